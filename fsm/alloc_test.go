@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"io"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/resp"
@@ -45,6 +46,21 @@ func TestApplyAllocatesOnlyWhatItStores(t *testing.T) {
 				t.Errorf("%s on the %s: %.2f allocations a command, want %.0f", c.line, who, got, c.stored)
 			}
 		}
+	}
+}
+
+// A snapshot leaves no garbage for each key: with millions of them it would cause a collection.
+func TestSnapshotAllocatesNothingForKeys(t *testing.T) {
+	const keys = 20_000
+	f := full(t, keys).m.Freeze()
+	defer f.Release()
+	n := testing.AllocsPerRun(1, func() {
+		if _, err := f.WriteTo(io.Discard); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if n > keys/100 {
+		t.Errorf("%v allocations for %d keys", n, keys)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // full returns a machine with keys of 16 bytes and values of 32.
-func full(b *testing.B, keys int) *rig {
+func full(b testing.TB, keys int) *rig {
 	r := newRig(b)
 	for i := range keys {
 		key := fmt.Appendf(nil, "key:%012d", i)

@@ -24,7 +24,6 @@ func allowed() map[string]string {
 		"export.go:range over a map": "a sum, for the leader of a slot that moves",
 		"view.go:select":             "reads wait for a script; nothing is applied there",
 
-		"keyspace/dense/array.go:import runtime":      "it gives others the processor, and asks nothing",
 		"keyspace/dense/index.go:import hash/maphash": "seeds are random, and no index is ever iterated",
 	}
 }

@@ -190,10 +190,15 @@ func (e *Export) countRound() {
 	e.due--
 }
 
-// pieceElements is how many elements of large keys a piece has at most, and those of one part more.
-// The target stands still while it takes them, and now and then one takes much longer than the
-// others, since an index grows.
-const pieceElements = 2 * partElements
+const (
+	// pieceElements is how many elements of large keys a piece has at most, and those of one part
+	// more. The target stands still while it takes them, and now and then one takes much longer than
+	// the others, since an index grows.
+	pieceElements = 2 * partElements
+	// comparingElements is for how many of them it counts that a part of two clones is compared,
+	// which takes its time even if they are equal there.
+	comparingElements = partElements / 2
+)
 
 func (e *Export) full() bool { return len(e.out.buf) >= e.limit || e.parts >= pieceElements }
 
@@ -281,8 +286,8 @@ func (e *Export) key(database uint32, key []byte, v keyspace.Value, expire int64
 	e.out.number(0)
 }
 
-// clone makes the clone of the large key that is to be sent, and finds out what has changed since
-// the last one. It stops the machine while tables of pages are copied, but not while they are
+// clone makes the clone of the large key that is to be sent, and begins to compare it with the
+// last one. It stops the machine while tables of pages are copied, but not while they are
 // compared.
 func (e *Export) clone() {
 	k := e.large.ChangedKey
@@ -291,24 +296,16 @@ func (e *Export) clone() {
 		e.large = largeKey{}
 		return
 	}
-	old := e.sent[k].Differ
+	old := e.sent[k]
 	if e.sent == nil {
 		e.sent = make(map[keyspace.ChangedKey]sentValue)
 	}
-	e.sent[k] = sentValue{v, v.Count()}
-	e.large.clone, e.large.rev, e.large.again = v, rev, old != nil
-	if old != nil && (isSticky(v) || !isSticky(old)) { // a patch cannot take the flag away
-		p := &patch{expire: expire}
-		if isSticky(v) {
-			p.flags |= keySticky
-		}
-		if v.Since(old, func(name []byte) { p.gone = append(p.gone, name) },
-			func(el keyspace.Element) { p.put = append(p.put, el) }) && len(p.gone)+len(p.put) < v.Count() {
-			e.large.patch = p
-			e.sent[k] = sentValue{v, len(p.gone) + len(p.put)}
-			return
-		}
+	e.large.clone, e.large.rev, e.large.again = v, rev, old.Differ != nil
+	if e.large.patch = newPatch(old.Differ, v, expire); e.large.patch != nil {
+		e.sent[k] = sentValue{v, old.elements} // until the patch knows better
+		return
 	}
+	e.sent[k] = sentValue{v, v.Count()}
 	e.out.keyHead(k.Database, []byte(k.Key), v, expire, 0)
 	e.out.number(0)
 }
@@ -339,9 +336,7 @@ func (e *Export) sendClone() {
 		e.clone()
 		return
 	case l.patch != nil:
-		e.parts += len(l.patch.put)
-		last = e.out.patch(l.Database, key, l.patch, l.rev)
-		e.parts -= len(l.patch.put)
+		last = e.sendPatch()
 	default:
 		e.parts -= l.from
 		l.from, last = e.out.part(l.Database, key, l.clone, l.from, l.rev)
@@ -350,6 +345,22 @@ func (e *Export) sendClone() {
 	if last {
 		e.large = largeKey{}
 	}
+}
+
+// sendPatch sends the next part of what has changed in the large key.
+func (e *Export) sendPatch() (last bool) {
+	l, p := &e.large, e.large.patch
+	if p.unsent() == 0 && p.next != 0 {
+		p.compare()
+		e.parts += comparingElements
+	}
+	if p.next == 0 {
+		e.sent[l.ChangedKey] = sentValue{l.clone, p.found}
+	}
+	e.parts += p.unsent()
+	last = e.out.patch(l.Database, []byte(l.Key), p, l.rev)
+	e.parts -= p.unsent()
+	return last
 }
 
 // more sends the next part of the large key. If that has changed it is sent again anyway.
@@ -402,8 +413,12 @@ func (e *Export) Total(handoff uint64) (t ExportTotal, gone []byte, ok bool) {
 }
 
 // Count counts the keys as they are now, if all have been read, so that Total has less to do. It
-// belongs behind Next, and does nothing if that had nothing to send.
+// belongs behind Next, and does nothing if that had nothing to send, or not enough room: it freezes
+// the keys, and a large value that is written to meanwhile has to be cloned.
 func (e *Export) Count() {
+	if e.large.patch != nil && e.full() {
+		return
+	}
 	if _, _, all := e.Left(); !all || len(e.out.buf) == 0 && e.sums.Looked > 0 {
 		return
 	}

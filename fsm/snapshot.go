@@ -43,7 +43,7 @@ func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	out.Header(f.fileVersion())
 	f.writeState(out)
 	stages := f.writeStages(out)
-	run := runBuffer{out: out}
+	run := newRunBuffer(out)
 	run.digest.state(&f.state)
 	run.digest.stages(stages)
 	for _, db := range f.databases() {
@@ -138,6 +138,20 @@ type runBuffer struct {
 	marks  []byte
 	head   []byte // memory of the field before a run
 	keys   [runKeys]frozenKey
+
+	// element writes an element and adds it to the digest. It is made once: one for each key would
+	// be garbage enough for a collection.
+	element func(e keyspace.Element) bool
+}
+
+func newRunBuffer(out *rdb.Writer) *runBuffer {
+	b := &runBuffer{out: out}
+	b.element = func(e keyspace.Element) bool {
+		b.out.Element(rdb.Element(e))
+		b.digest.element(e)
+		return true
+	}
+	return b
 }
 
 type frozenKey struct {
@@ -163,24 +177,21 @@ func (b *runBuffer) write(slot uint16) {
 	b.head = append(head, b.marks...)
 	b.out.Aux(auxRun, b.head)
 	for i := range b.n {
-		k := &b.keys[i]
-		if k.expire != 0 {
-			b.out.Expire(k.expire)
-		}
-		writeValue(b.out, k.key, k.value)
-		b.digest.whole(k.key, k.value, k.expire, k.rev)
+		b.writeKey(&b.keys[i])
 	}
 	clear(b.keys[:b.n])
 	b.n, b.marks = 0, b.marks[:0]
 }
 
-func writeValue(out *rdb.Writer, key []byte, v keyspace.Value) {
-	n := v.Count()
-	out.Begin(command.DumpKind(v), key, n)
-	v.Elements(0, n, func(e keyspace.Element) bool {
-		out.Element(rdb.Element(e))
-		return true
-	})
+func (b *runBuffer) writeKey(k *frozenKey) {
+	if k.expire != 0 {
+		b.out.Expire(k.expire)
+	}
+	n := k.value.Count()
+	b.out.Begin(command.DumpKind(k.value), k.key, n)
+	b.digest.key(k.key, k.value.Kind(), isSticky(k.value), k.expire, k.rev)
+	k.value.Elements(0, n, b.element)
+	b.digest.end()
 }
 
 // Frozen is a machine's state as it was after one entry. It may be read while the machine goes on.

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -100,11 +99,15 @@ func TestDamagedSnapshotsAreRefused(t *testing.T) {
 
 // TestForeignSnapshotsAreRefused writes well-formed files that no machine has written.
 func TestForeignSnapshotsAreRefused(t *testing.T) {
+	writeKey := func(w *rdb.Writer) {
+		w.Begin(rdb.String, []byte("a"), 1)
+		w.Element(rdb.Element{A: []byte("1")})
+	}
 	for name, write := range map[string]func(w *rdb.Writer){
 		"of redis": func(w *rdb.Writer) {
 			w.SelectDB(0)
 			w.ResizeDB(1, 0)
-			writeValue(w, []byte("a"), keyspace.CopyString([]byte("1")))
+			writeKey(w)
 		},
 		"empty":     func(w *rdb.Writer) {},
 		"newer":     func(w *rdb.Writer) { auxNumber(w, auxLevel, uint64(slotmap.NewestLevel)+1) },
@@ -112,7 +115,7 @@ func TestForeignSnapshotsAreRefused(t *testing.T) {
 		"bad field": func(w *rdb.Writer) { w.Aux(auxIndex, []byte("x")) },
 		"keys early": func(w *rdb.Writer) {
 			w.Aux(auxRun, []byte{0, 1, 2})
-			writeValue(w, []byte("a"), keyspace.CopyString([]byte("1")))
+			writeKey(w)
 		},
 	} {
 		var b bytes.Buffer

@@ -40,13 +40,44 @@ const (
 	partElements = 1024
 )
 
-// patch is what has changed in a large value.
+// patch is what has changed in a large value. It is found out in parts, as it is sent: all at once
+// would hold the node up.
 type patch struct {
-	flags  byte
-	expire int64
-	gone   [][]byte
-	put    []keyspace.Element
+	flags    byte
+	expire   int64
+	old, now keyspace.Differ
+	next     int // where the comparison goes on; 0: it is over
+	found    int // names and elements so far
+	gone     [][]byte
+	put      []keyspace.Element
 }
+
+// newPatch begins to compare two clones of a value. nil: all of the later one has to be sent, or
+// had better be.
+func newPatch(old, now keyspace.Differ, expire int64) *patch {
+	if old == nil || isSticky(old) && !isSticky(now) { // a patch cannot take the flag away
+		return nil
+	}
+	p := &patch{old: old, now: now, expire: expire}
+	if isSticky(now) {
+		p.flags |= keySticky
+	}
+	if !p.compare() || p.found >= now.Count() || p.next != 0 && old.Count() > 2*now.Count() {
+		return nil
+	}
+	return p
+}
+
+// compare finds the next part of the changes. false: the clones cannot be compared.
+func (p *patch) compare() (ok bool) {
+	p.next, ok = p.now.Since(p.old, p.next, func(name []byte) { p.gone = append(p.gone, name) },
+		func(e keyspace.Element) { p.put = append(p.put, e) })
+	p.found += p.unsent()
+	return ok
+}
+
+// unsent returns how many names and elements were found, and are still to be sent.
+func (p *patch) unsent() int { return len(p.gone) + len(p.put) }
 
 // patch writes as much of a patch as fits into one part, and takes that out. Elements come when no
 // names are left: both may be positions, which are those of a list without what is gone.
@@ -61,7 +92,7 @@ func (e *Encoder) patch(database uint32, key []byte, p *patch, rev uint64) (last
 	for ; put < min(len(p.put), partElements) && size < partBytes; put++ {
 		size += len(p.put[put].A) + len(p.put[put].B)
 	}
-	last = gone == len(p.gone) && put == len(p.put)
+	last = gone+put == p.unsent() && p.next == 0
 	e.buf = append(e.buf, itemPatch)
 	e.number(uint64(database))
 	e.bytes(key)

@@ -137,3 +137,47 @@ func TestListsThatChangeInManyPlacesMove(t *testing.T) {
 		t.Error("the target has another list")
 	}
 }
+
+// Where much of a large value has changed, no piece takes long: the changes are found as they are
+// sent. Those of the times of fields too, and values that are equal without sharing anything.
+func TestManyChangesAreFoundInParts(t *testing.T) {
+	r, to := newRig(t), New(Options{Table: testTable(t)})
+	const fields = 100_000
+	each := func(command, field string) {
+		for i := 0; i < fields; i += 1000 {
+			var line strings.Builder
+			for j := i; j < i+1000; j++ {
+				fmt.Fprintf(&line, field, j)
+			}
+			r.run(command + line.String())
+		}
+	}
+	each("HSETEX {a} PX 1000000 FIELDS 1000", " f%d old")
+	mv := newMove(t, r.m, to, slotmap.KeySlot([]byte("{a}")))
+	for mv.piece(1 << 20) {
+	}
+	for _, change := range []func(){
+		func() { each("HSETEX {a} KEEPTTL FIELDS 1000", " f%d new") },
+		func() { each("HPEXPIRE {a} 2000000 FIELDS 1000", " f%d") },
+		func() {
+			each("HSETEX {a} KEEPTTL FIELDS 1000", " f%d other")
+			each("HSETEX {a} KEEPTTL FIELDS 1000", " f%d new")
+		},
+	} {
+		change()
+		pieces := 0
+		for ; mv.piece(1 << 20); pieces++ {
+			if p := mv.export.large.patch; p != nil && p.unsent() > fields/10 {
+				t.Fatalf("%d changes were found at once", p.unsent())
+			}
+		}
+		if pieces < 3 {
+			t.Errorf("all was compared for %d pieces", pieces)
+		}
+	}
+	mv.index = max(mv.index, r.index)
+	mv.finish()
+	if contents(r.m, 0, mv.slots) != contents(mv.to, 0, mv.slots) {
+		t.Error("the values differ")
+	}
+}

@@ -10,13 +10,16 @@ import (
 
 // Differ is a value that can say which of its elements have changed since it was cloned. A clone
 // shares all pages but those that were written to since, so this costs little more than the change.
-// Whoever has the clone's elements elsewhere brings them up to date: with Drop for each name, and
-// then with Put for each element, in their order. Lists and streams follow at the end.
+// Whoever has the clone's elements elsewhere brings them up to date after each call of Since: with
+// Drop for each name, and then with Put for each element, in their order. Lists and streams follow
+// at the end.
 type Differ interface {
 	Value
 	// Since calls gone with the names of the elements that only old has, and put with those that
-	// are new or have another value. It returns false, and may have called both, if it cannot tell.
-	Since(old Value, gone func(name []byte), put func(e Element)) bool
+	// are new or have another value. It may tell a part of them only: from is 0, or the next that the
+	// call before has returned, and next is 0 after the last part. Neither value may change in
+	// between. ok is false, and nothing was called, if the two cannot be compared.
+	Since(old Value, from int, gone func(name []byte), put func(e Element)) (next int, ok bool)
 	// Drop deletes an element, and Put adds one, or gives it another value. false: that makes no
 	// sense here, so the value is not the one that Since has compared.
 	Drop(name []byte) bool
@@ -31,11 +34,12 @@ var (
 	_ Differ = (*Stream)(nil)
 )
 
-// Since implements Differ. Small hashes are not compared.
-func (h *Hash) Since(old Value, gone func(name []byte), put func(e Element)) bool {
+// Since implements Differ. Small hashes are not compared. Behind the positions of the fields come
+// those of their times.
+func (h *Hash) Since(old Value, from int, gone func([]byte), put func(Element)) (int, bool) {
 	o, ok := old.(*Hash)
 	if !ok || o.large == nil || h.large == nil {
-		return false
+		return 0, false
 	}
 	isNew := func(p *pair) bool {
 		at := o.find(view(p.field))
@@ -44,28 +48,36 @@ func (h *Hash) Since(old Value, gone func(name []byte), put func(e Element)) boo
 	send := func(p *pair) {
 		put(Element{A: view(p.field), B: view(p.value), Expire: h.ExpireAt(view(p.field))})
 	}
-	dense.Differences(&o.large.dense, &h.large.dense, func(p *pair) {
-		if h.find(view(p.field)) < 0 {
-			gone(view(p.field))
+	next := dense.Differences(&o.large.dense, &h.large.dense, from, func(was, is *pair) {
+		stays := was != nil && is != nil && was.field == is.field // as a rule: nothing to look up
+		if was != nil && !stays && h.find(view(was.field)) < 0 {
+			gone(view(was.field))
 		}
-	}, func(p *pair) {
-		if isNew(p) {
-			send(p)
+		if stays || is != nil && isNew(is) {
+			send(is)
 		}
 	})
-	h.timesSince(o, func(field []byte) {
+	if next != 0 {
+		return next, true
+	}
+	fields := max(o.Len(), h.Len())
+	next = h.timesSince(o, max(from-fields, 0), func(field []byte) {
 		if at := h.find(field); at >= 0 && !isNew(h.large.dense.At(at)) { // others were sent above
 			send(h.large.dense.At(at))
 		}
 	})
-	return true
+	if next == 0 {
+		return 0, true
+	}
+	return fields + next, true
 }
 
 // timesSince calls fn with the fields that expired at another time in old, or in only one of both.
-func (h *Hash) timesSince(old *Hash, fn func(field []byte)) {
+// from and next are as those of Since.
+func (h *Hash) timesSince(old *Hash, from int, fn func(field []byte)) (next int) {
 	was, is := old.times(), h.times()
-	if is.Since(was, fn, func(e Element) { fn(e.A) }) {
-		return
+	if next, ok := is.Since(was, from, fn, func(e Element) { fn(e.A) }); ok {
+		return next
 	}
 	was.Range(0, was.Len(), func(field []byte, at float64) bool {
 		if now, ok := is.Score(field); !ok || now != at {
@@ -79,6 +91,7 @@ func (h *Hash) timesSince(old *Hash, fn func(field []byte)) {
 		}
 		return true
 	})
+	return 0
 }
 
 // times returns when fields expire.
@@ -103,21 +116,19 @@ func (h *Hash) Drop(name []byte) bool {
 }
 
 // Since implements Differ. Small sets are not compared.
-func (s *Set) Since(old Value, gone func(name []byte), put func(e Element)) bool {
+func (s *Set) Since(old Value, from int, gone func([]byte), put func(Element)) (int, bool) {
 	o, ok := old.(*Set)
 	if !ok || o.large == nil || s.large == nil {
-		return false
+		return 0, false
 	}
-	dense.Differences(&o.large.dense, &s.large.dense, func(m *string) {
-		if s.find(view(*m)) < 0 {
-			gone(view(*m))
+	return dense.Differences(&o.large.dense, &s.large.dense, from, func(was, is *string) {
+		if was != nil && s.find(view(*was)) < 0 {
+			gone(view(*was))
 		}
-	}, func(m *string) {
-		if o.find(view(*m)) < 0 {
-			put(Element{A: view(*m)})
+		if is != nil && o.find(view(*is)) < 0 {
+			put(Element{A: view(*is)})
 		}
-	})
-	return true
+	}), true
 }
 
 // Put implements Differ.
@@ -133,21 +144,22 @@ func (s *Set) Drop(name []byte) bool {
 }
 
 // Since implements Differ. Small sorted sets are not compared.
-func (z *ZSet) Since(old Value, gone func(name []byte), put func(e Element)) bool {
+func (z *ZSet) Since(old Value, from int, gone func([]byte), put func(Element)) (int, bool) {
 	o, ok := old.(*ZSet)
 	if !ok || o.large == nil || z.large == nil {
-		return false
+		return 0, false
 	}
-	dense.Differences(&o.large.dense, &z.large.dense, func(m *scored) {
-		if z.large.find(view(m.member)) < 0 {
-			gone(view(m.member))
+	return dense.Differences(&o.large.dense, &z.large.dense, from, func(was, is *scored) {
+		if was != nil && z.large.find(view(was.member)) < 0 {
+			gone(view(was.member))
 		}
-	}, func(m *scored) {
-		if at := o.large.find(view(m.member)); at < 0 || o.large.dense.At(at).score != m.score {
-			put(Element{A: view(m.member), Score: m.score})
+		if is == nil {
+			return
 		}
-	})
-	return true
+		if at := o.large.find(view(is.member)); at < 0 || o.large.dense.At(at).score != is.score {
+			put(Element{A: view(is.member), Score: is.score})
+		}
+	}), true
 }
 
 // Put implements Differ.
@@ -162,7 +174,8 @@ func (z *ZSet) Drop(name []byte) bool {
 	return true
 }
 
-// Lists and streams as Differ. Their elements have an order, and no names of their own.
+// Lists and streams as Differ. Their elements have an order, and no names of their own, so Since
+// tells all in one call.
 //
 // Of a list a name is a run of positions: the first, and how many. Runs go from the last to the
 // first, so that no position changes before its turn. Then elements come, from the first to the
@@ -237,10 +250,10 @@ func position(b []byte, limit int) (n int, ok bool) {
 }
 
 // Since implements Differ. Small lists are not compared.
-func (l *List) Since(old Value, gone func(name []byte), put func(e Element)) bool {
+func (l *List) Since(old Value, _ int, gone func([]byte), put func(Element)) (int, bool) {
 	o, ok := old.(*List)
 	if !ok || o.large == nil || l.large == nil {
-		return false
+		return 0, false
 	}
 	runs := l.large.since(o.large)
 	for _, r := range slices.Backward(runs) {
@@ -253,7 +266,7 @@ func (l *List) Since(old Value, gone func(name []byte), put func(e Element)) boo
 			put(Element{A: view(e), B: appendPosition(nil, r.at+i)})
 		}
 	}
-	return true
+	return 0, true
 }
 
 // Drop implements Differ.
@@ -301,10 +314,10 @@ func (l *List) Put(e Element) bool {
 }
 
 // Since implements Differ.
-func (s *Stream) Since(old Value, gone func(name []byte), put func(e Element)) bool {
+func (s *Stream) Since(old Value, _ int, gone func([]byte), put func(Element)) (int, bool) {
 	o, ok := old.(*Stream)
 	if !ok {
-		return false
+		return 0, false
 	}
 	head := 1 + s.nodes.n // where it stands among the elements
 	end := head + 1
@@ -330,7 +343,7 @@ func (s *Stream) Since(old Value, gone func(name []byte), put func(e Element)) b
 		}
 	})
 	s.Elements(head, end, func(e Element) bool { return kept(put, e) })
-	return true
+	return 0, true
 }
 
 // kept gives an element of a stream to somebody who keeps it.

@@ -63,8 +63,10 @@ func followChanges(t *rapid.T, kind Kind) (compared int) {
 }
 
 func since(now Differ, before Value) (names [][]byte, elements []Element, ok bool) {
-	ok = now.Since(before, func(name []byte) { names = append(names, name) },
-		func(e Element) { elements = append(elements, e) })
+	for next, more := 0, true; more; more = next != 0 {
+		next, ok = now.Since(before, next, func(name []byte) { names = append(names, name) },
+			func(e Element) { elements = append(elements, e) })
+	}
 	return names, elements, ok
 }
 

@@ -125,10 +125,15 @@ func (d *FrozenDict) Len() int { return d.dense.Len() }
 
 // Each calls fn for every key in dense order until it returns false.
 func (d *FrozenDict) Each(fn func(key []byte, v Value, expire int64, rev uint64) bool) {
+	var keys [dense.PageLen]string
 	d.dense.Pages(func(items []record) bool {
+		// Keys stand anywhere in memory. In a loop of their own the processor fetches all at once.
+		for i := range items {
+			keys[i] = items[i].key()
+		}
 		for i := range items {
 			r := &items[i]
-			if !fn(view(r.key()), r.value(), r.expire, r.rev()) {
+			if !fn(view(keys[i]), r.value(), r.expire, r.rev()) {
 				return false
 			}
 		}

@@ -10,20 +10,21 @@
 // snapshots and COPY cheap, whatever the size.
 package dense
 
-import (
-	"runtime"
-	"slices"
-)
+import "slices"
+
+// PageLen is how many entries a page has at most.
+const PageLen = 1 << pageBits
 
 const (
 	pageBits = 4
-	pageLen  = 1 << pageBits // entries a page
-	pageMask = pageLen - 1
+	pageMask = PageLen - 1
 
-	// yieldAfter is how many pages Differences looks at before it gives the processor away, in
-	// about a millisecond. On a busy node it may have it back after ten: with 64 pages at a time,
-	// three million entries took 25 s there.
-	yieldAfter = 512
+	tablePages = 32                   // pages a table
+	tableLen   = tablePages * PageLen // entries a table
+	nearLen    = 8 * tableLen         // entries whose pages stand in no table
+
+	// comparedPages is how many pages one call of Differences looks into, in about a millisecond.
+	comparedPages = 512
 )
 
 // page is a run of entries. Only the array whose generation equals the page's may write to it.
@@ -32,17 +33,26 @@ type page[T any] struct {
 	gen   uint64
 }
 
+// table is a run of pages. It has a generation as they have.
+type table[T any] struct {
+	pages *[tablePages]page[T]
+	gen   uint64
+}
+
 // Array is a growing array in pages that are copied on write. All pages but the last are full. The
-// first stands in the array itself, since most arrays have no other.
+// first stands in the array itself, since most arrays have no other. Those of a long array stand in
+// tables, which are copied on write too: a list of all pages would be megabytes to copy for each
+// clone, while the array's owner stands still.
 //
-// The table of pages is the array's own. The entries of a page whose generation is the array's own
-// are reachable from this array alone. Whoever shares them (Clone, Detach) raises the generation of
+// The lists near and far are the array's own. A page or table whose generation is the array's own
+// is reachable from this array alone. Whoever shares them (Clone, Detach) raises the generation of
 // each array that may still write.
 type Array[T any] struct {
 	first page[T]
 	n     int
 	gen   uint64
-	more  []page[T]
+	near  []page[T]   // behind the first, up to position nearLen
+	far   *[]table[T] // from there on; nil: there are none
 }
 
 // New returns an empty array of a generation; see Detach. The zero value is one of generation 0.
@@ -51,12 +61,29 @@ func New[T any](gen uint64) Array[T] { return Array[T]{gen: gen} }
 // Len returns the number of entries.
 func (a *Array[T]) Len() int { return a.n }
 
-// page returns the page of position i.
+// page returns the page of position i for reading.
 func (a *Array[T]) page(i int) *page[T] {
-	if i < pageLen {
+	switch {
+	case i < PageLen:
 		return &a.first
+	case i < nearLen:
+		return &a.near[i>>pageBits-1]
 	}
-	return &a.more[i>>pageBits-1]
+	return &a.table(i).pages[uint(i)/PageLen%tablePages]
+}
+
+// table returns the table of position i >= nearLen.
+func (a *Array[T]) table(i int) *table[T] { return &(*a.far)[uint(i-nearLen)/tableLen] }
+
+// pageToChange is page, in a table of the array's own. The entries may still be shared.
+func (a *Array[T]) pageToChange(i int) *page[T] {
+	if i >= nearLen {
+		if t := a.table(i); t.gen != a.gen {
+			pages := *t.pages
+			t.pages, t.gen = &pages, a.gen
+		}
+	}
+	return a.page(i)
 }
 
 // At returns the entry at position i for reading.
@@ -65,7 +92,7 @@ func (a *Array[T]) At(i int) *T { return &a.page(i).items[i&pageMask] }
 // Own returns the entry at position i for writing, until the next Push or Pop. If the entries of
 // its page had to be copied for that, since other arrays share them, it returns all of them too.
 func (a *Array[T]) Own(i int) (entry *T, copied []T) {
-	p := a.page(i)
+	p := a.pageToChange(i)
 	if p.gen != a.gen {
 		p.items = Resized(p.items, cap(p.items))
 		p.gen = a.gen
@@ -81,12 +108,19 @@ func (a *Array[T]) BeginsPage() bool { return a.n&pageMask == 0 }
 // Push appends v.
 func (a *Array[T]) Push(v T) {
 	switch {
-	case a.n == 0:
-		a.first = page[T]{gen: a.gen}
-	case a.n&pageMask == 0:
-		a.more = append(a.more, page[T]{gen: a.gen})
+	case a.n == 0 || !a.BeginsPage():
+	case a.n < nearLen:
+		a.near = append(a.near, page[T]{})
+	case a.n%tableLen == 0:
+		if a.far == nil {
+			a.far = new([]table[T])
+		}
+		*a.far = append(*a.far, table[T]{new([tablePages]page[T]), a.gen})
 	}
-	p := a.page(a.n)
+	p := a.pageToChange(a.n)
+	if a.BeginsPage() {
+		*p = page[T]{gen: a.gen}
+	}
 	if len(p.items) == cap(p.items) {
 		p.items = Resized(p.items, grownPage(len(p.items)))
 	}
@@ -103,7 +137,7 @@ func (a *Array[T]) Pop() {
 	a.n--
 	if last == 0 {
 		*p = page[T]{}
-		a.more = a.more[:max(0, len(a.more)-1)]
+		a.dropPage()
 		return
 	}
 	if c := cap(p.items); c >= 16 && last*4 <= c {
@@ -111,11 +145,24 @@ func (a *Array[T]) Pop() {
 	}
 }
 
+// dropPage gives up the place of the page behind the last entry.
+func (a *Array[T]) dropPage() {
+	switch {
+	case a.n == 0:
+	case a.n < nearLen:
+		a.near = a.near[:len(a.near)-1]
+	case a.n == nearLen:
+		a.far = nil
+	case a.n%tableLen == 0:
+		*a.far = slices.Delete(*a.far, len(*a.far)-1, len(*a.far))
+	}
+}
+
 // Clone returns an array with the same content. Both copy a page before they next write to it.
 func (a *Array[T]) Clone() Array[T] {
 	a.gen++
 	c := *a
-	c.more = slices.Clone(a.more)
+	c.copyLists()
 	return c
 }
 
@@ -124,8 +171,17 @@ func (a *Array[T]) Clone() Array[T] {
 // the same again as long as there was none since.
 func (a *Array[T]) Detach(gen uint64) {
 	if a.gen != gen {
-		a.more = slices.Clone(a.more)
+		a.copyLists()
 		a.gen = gen
+	}
+}
+
+// copyLists replaces the lists of pages and tables by copies.
+func (a *Array[T]) copyLists() {
+	a.near = slices.Clone(a.near)
+	if a.far != nil {
+		far := slices.Clone(*a.far)
+		a.far = &far
 	}
 }
 
@@ -134,48 +190,53 @@ func (a *Array[T]) First() []T { return a.first.items }
 
 // Pages calls fn with the entries of every page until it returns false.
 func (a *Array[T]) Pages(fn func(items []T) bool) {
-	if !fn(a.first.items) {
-		return
-	}
-	for i := range a.more {
-		if !fn(a.more[i].items) {
-			return
-		}
+	for i := 0; i < a.n && fn(a.page(i).items); i += PageLen {
 	}
 }
 
-// Differences calls was and is with the entries of two arrays that stand at the same place in
-// both and differ, and with those that only one of them has. It looks only at pages that are not
-// shared, and lets others have the processor now and then: left alone it would keep it for 10 ms at
-// a time, while clients wait.
-func Differences[T comparable](old, now *Array[T], was, is func(e *T)) {
-	looked := 0
-	for i := 0; i < max(old.n, now.n); i += pageLen {
-		var before, after []T
-		if i < old.n {
-			before = old.page(i).items
+// Differences calls differ with the entries of two arrays that stand at the same position in both
+// and are not equal; nil stands for one that an array does not have. It looks only into pages that
+// are not shared, and only into some: it begins at from, which is 0 or what the call before has
+// returned, and returns 0 when it has come to the end.
+func Differences[T comparable](old, now *Array[T], from int, differ func(was, is *T)) (next int) {
+	compared := 0
+	for i := from; i < max(old.n, now.n); i += PageLen {
+		if i%tableLen == 0 && old.sharesTable(now, i) {
+			i += tableLen - PageLen
+			continue
 		}
-		if i < now.n {
-			after = now.page(i).items
-		}
+		before, after := old.itemsFrom(i), now.itemsFrom(i)
 		if len(before) == len(after) && &before[0] == &after[0] {
 			continue
 		}
-		if looked++; looked%yieldAfter == 0 {
-			runtime.Gosched()
+		if compared++; compared > comparedPages {
+			return i
 		}
 		for at := range max(len(before), len(after)) {
-			if at < len(before) && at < len(after) && before[at] == after[at] {
-				continue
-			}
-			if at < len(before) {
-				was(&before[at])
-			}
-			if at < len(after) {
-				is(&after[at])
+			switch {
+			case at >= len(after):
+				differ(&before[at], nil)
+			case at >= len(before):
+				differ(nil, &after[at])
+			case before[at] != after[at]:
+				differ(&before[at], &after[at])
 			}
 		}
 	}
+	return 0
+}
+
+// sharesTable reports whether position i stands in the same table in both arrays.
+func (a *Array[T]) sharesTable(other *Array[T], i int) bool {
+	return i >= nearLen && i < min(a.n, other.n) && a.table(i).pages == other.table(i).pages
+}
+
+// itemsFrom returns the entries of the page that begins at position i, none behind the end.
+func (a *Array[T]) itemsFrom(i int) []T {
+	if i >= a.n {
+		return nil
+	}
+	return a.page(i).items
 }
 
 // grownPage returns the capacity that follows n: small steps, since many arrays stay small.
@@ -183,7 +244,7 @@ func grownPage(n int) int {
 	if n < 4 {
 		return n + max(1, n)
 	}
-	return min(pageLen, n+4)
+	return min(PageLen, n+4)
 }
 
 // Resized returns a copy of items with a capacity.

@@ -3,7 +3,9 @@ package dense_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
@@ -87,5 +89,125 @@ func compare(t *testing.T, d *table, model []string) {
 		if got := *d.dense.At(pos); got != name || d.find(name) != pos {
 			t.Fatalf("%s stands at %d, where %s is, and is found at %d", name, pos, got, d.find(name))
 		}
+	}
+}
+
+// numbers is an array of the numbers from 0 on.
+func numbers(n int) *dense.Array[int] {
+	a := &dense.Array[int]{}
+	for i := range n {
+		push(a, i)
+	}
+	return a
+}
+
+func push(a *dense.Array[int], v int) {
+	if !a.BeginsPage() {
+		a.Own(a.Len() - 1)
+	}
+	a.Push(v)
+}
+
+func entries(a *dense.Array[int]) (all []int) {
+	a.Pages(func(items []int) bool {
+		all = append(all, items...)
+		return true
+	})
+	return all
+}
+
+// A long array is cloned again and again, and grows, shrinks and changes in between. The clones
+// stay as they were, and Differences names each position at which one differs from the next.
+func TestClonesOfLongArrays(t *testing.T) {
+	rnd := rand.New(rand.NewPCG(3, 4))
+	a, fresh := numbers(30_000), 30_000
+	model := entries(a)
+	clones, models := []dense.Array[int]{a.Clone()}, [][]int{slices.Clone(model)}
+	for range 100 {
+		for range rnd.IntN(1 << rnd.IntN(15)) {
+			if len(model) > 0 {
+				a.Own(len(model) - 1)
+				a.Pop()
+				model = model[:len(model)-1]
+			}
+		}
+		for range 1 + rnd.IntN(1<<rnd.IntN(15)) {
+			fresh++
+			push(a, fresh)
+			model = append(model, fresh)
+		}
+		for range rnd.IntN(1 << rnd.IntN(12)) {
+			fresh++
+			pos := rnd.IntN(len(model))
+			e, _ := a.Own(pos)
+			*e, model[pos] = fresh, fresh
+		}
+		clones, models = append(clones, a.Clone()), append(models, slices.Clone(model))
+	}
+	for i := range clones {
+		if !slices.Equal(entries(&clones[i]), models[i]) {
+			t.Fatalf("clone %d has changed", i)
+		}
+		if i > 0 {
+			checkDifferences(t, &clones[i-1], &clones[i])
+		}
+	}
+}
+
+func checkDifferences(t *testing.T, old, now *dense.Array[int]) {
+	t.Helper()
+	type difference struct{ was, is *int }
+	var got, want []difference
+	for next, more := 0, true; more; more = next != 0 {
+		next = dense.Differences(old, now, next, func(was, is *int) {
+			got = append(got, difference{was, is})
+		})
+	}
+	for pos := range max(old.Len(), now.Len()) {
+		var d difference
+		if pos < old.Len() {
+			d.was = old.At(pos)
+		}
+		if pos < now.Len() {
+			d.is = now.At(pos)
+		}
+		if d.was == nil || d.is == nil || *d.was != *d.is {
+			want = append(want, d)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Fatalf("%d differences were named, and there are %d", len(got), len(want))
+	}
+}
+
+// Whoever clones an array stops its owner meanwhile.
+func TestClonesAreCheap(t *testing.T) {
+	const n = 1 << 20
+	a := numbers(n)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	c := a.Clone()
+	runtime.ReadMemStats(&after)
+	if bytes := after.TotalAlloc - before.TotalAlloc; bytes > n/16 {
+		t.Errorf("a clone of %d entries takes %d bytes", c.Len(), bytes)
+	}
+}
+
+// An index that grows looks at its entries again, but never at many of them within a few commands.
+func TestIndexGrowsEvenly(t *testing.T) {
+	const entries, window = 1_000_000, 16_000
+	d, hashed, most := &table{}, 0, 0
+	hashAt := func(pos int) uint64 {
+		hashed++
+		return d.hashAt(pos)
+	}
+	for i := range entries {
+		dense.Append(&d.dense, &d.index, strconv.Itoa(i), hashAt)
+		if i%window == 0 {
+			most, hashed = max(most, hashed), 0
+		}
+	}
+	if most > 7*window {
+		t.Errorf("%d entries were hashed while %d were added", most, window)
 	}
 }

@@ -102,7 +102,7 @@ func (x *Index) Clone() Index {
 func (x *Index) add(pos int, hashAt Hasher) {
 	h := hashAt(pos)
 	seg := x.writable(h)
-	for !seg.takes(pos) {
+	for !seg.takes(h, pos) {
 		x.enlarge(seg, pos, h, hashAt)
 		seg = x.writable(h)
 	}
@@ -149,7 +149,7 @@ func (x *Index) tidy(h uint64, hashAt Hasher) {
 // all.
 func (x *Index) enlarge(seg *Segment, pos int, h uint64, hashAt Hasher) {
 	switch {
-	case !seg.full():
+	case !seg.full(h):
 		seg.widen(pos)
 	case len(seg.cells) < segmentCells:
 		*seg = seg.rebuilt(2*len(seg.cells), pos, hashAt)

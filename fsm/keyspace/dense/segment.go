@@ -1,13 +1,17 @@
 package dense
 
-import "math/bits"
+import (
+	"math/bits"
+	"slices"
+)
 
 const (
 	segmentBits  = 10
 	segmentCells = 1 << segmentBits // cells of a segment at most
 	minCells     = 16               // and at least
 	freeCell     = 0
-	sparePosBits = 2 // positions may grow fourfold before cells must be written anew
+	sparePosBits = 2  // positions may grow fourfold before cells must be written anew
+	copiedAtOnce = 64 // cells: see copyTo
 )
 
 // Segment is a hash table of positions: open addressing, linear probing, four bytes a cell.
@@ -18,8 +22,8 @@ const (
 // quarters full.
 type Segment struct {
 	cells   []uint32
-	used    uint32 // cells that are not free
 	gen     uint32 // of the index that may write to it; see Array
+	used    uint16 // cells that are not free
 	posBits uint8
 	depth   uint8 // number of hash bits that all its entries have in common; see directory
 }
@@ -83,10 +87,18 @@ func (s *Segment) find(h uint64, pos int) uint32 {
 	return cell
 }
 
-// takes reports whether pos can be added.
-func (s *Segment) takes(pos int) bool { return !s.full() && s.fits(pos) }
+// takes reports whether pos can be added, whose hash is h.
+func (s *Segment) takes(h uint64, pos int) bool { return !s.full(h) && s.fits(pos) }
 
-func (s *Segment) full() bool        { return int(s.used+1)*4 > len(s.cells)*3 }
+// full reports whether the segment of hash h has to be enlarged. All segments of an index fill at
+// the same pace, and thousands would be split within a few commands. So each is full up to 255
+// entries early, by the bits that its hashes have in common.
+func (s *Segment) full(h uint64) bool {
+	common := h >> segmentBits & (1<<s.depth - 1)
+	early := int(common * 0x9e3779b97f4a7c15 >> 56)
+	return (int(s.used)+1+early)*4 > len(s.cells)*3
+}
+
 func (s *Segment) fits(pos int) bool { return uint64(pos)+1 <= uint64(s.posMask()) }
 
 // sparse reports whether a quarter of the cells would do.
@@ -125,12 +137,25 @@ func (s *Segment) pos(cell uint32) int { return int(s.cells[cell]&s.posMask()) -
 
 // copyTo adds each entry to the segment that into returns for its hash. Their order cannot be
 // observed.
+//
+// Entries stand anywhere in memory. In a loop that does nothing but hash them the processor fetches
+// several at once.
 func (s *Segment) copyTo(hashAt Hasher, into func(h uint64) *Segment) {
-	for cell, c := range s.cells {
-		if c != freeCell {
-			pos := s.pos(uint32(cell))
-			h := hashAt(pos)
-			into(h).add(h, pos)
+	var positions [copiedAtOnce]int
+	var hashes [copiedAtOnce]uint64
+	for cells := range slices.Chunk(s.cells, copiedAtOnce) {
+		n := 0
+		for _, c := range cells {
+			if c != freeCell {
+				positions[n] = int(c&s.posMask()) - 1
+				n++
+			}
+		}
+		for i, pos := range positions[:n] {
+			hashes[i] = hashAt(pos)
+		}
+		for i, h := range hashes[:n] {
+			into(h).add(h, positions[i])
 		}
 	}
 }
