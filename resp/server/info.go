@@ -42,9 +42,9 @@ func lolwut(_ *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 func (s *Server) infoData() *info.Data {
 	d := &info.Data{
 		Config: s.cfg.Load(), RunID: s.history.RunID(), Started: s.started,
-		Clients: s.clientCount(), Links: len(s.inspect.Links()), Memory: *s.readMemory(),
-		Commands: s.history.CommandStats(), Errors: s.history.ErrorStats(),
-		Percentiles: s.percentiles(),
+		Clients: s.clientCount(), Links: len(s.inspect.Links()), Memory: s.readMemory,
+		Commands: s.history.CommandStats, Errors: s.history.ErrorStats(),
+		Percentiles: s.percentiles,
 		Persistence: s.inspect.Persistence(), Role: s.cluster.Role(), Groups: s.inspect.Groups(),
 		MetaLeader: s.topology.MetaLeader(),
 	}

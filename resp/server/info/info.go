@@ -26,7 +26,8 @@ func Spec() *command.Spec {
 	}
 }
 
-// Data are what INFO prints.
+// Data are what INFO prints. What takes a while to find out is a function, which only the section
+// that prints it calls: monitors ask for single sections many times a second.
 type Data struct {
 	Config  *config.Config
 	RunID   string // 40 hex digits
@@ -38,13 +39,13 @@ type Data struct {
 	Tracking Tracking
 	Blocked  int   // clients with a command that waits
 	Unsent   int64 // the most bytes that wait for one client
-	Memory   Memory
+	Memory   func() *Memory
 	Counters Counters // since the last CONFIG RESETSTAT
 	Rates    Rates
-	Commands map[string]CommandStats // by name
-	Errors   map[string]int64        // replies by error code
+	Commands func() map[string]CommandStats // by name
+	Errors   map[string]int64               // replies by error code
 
-	Percentiles map[string][]Percentile // by command
+	Percentiles func() map[string][]Percentile // by command
 
 	Databases   []Database // that have keys, by number
 	Persistence Persistence

@@ -21,6 +21,9 @@ func defaults(t *testing.T) *config.Config {
 
 // fieldsOf returns the fields and titles of sections.
 func fieldsOf(d *Data, sections ...string) (fields map[string]string, titles []string) {
+	d.Memory = func() *Memory { return &Memory{} }
+	d.Commands = func() map[string]CommandStats { return nil }
+	d.Percentiles = func() map[string][]Percentile { return nil }
 	var args [][]byte
 	for _, s := range sections {
 		args = append(args, []byte(s))

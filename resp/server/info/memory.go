@@ -52,7 +52,7 @@ func residentPages() (uint64, bool) {
 }
 
 func writeMemory(d *Data, b *text) {
-	m, p := d.Memory, &d.Programs
+	m, p := d.Memory(), &d.Programs
 	cfg := d.Config.Memory
 	total := systemMemory()
 	b.bytes("used_memory", m.Used)

@@ -183,8 +183,9 @@ func writeCPU(_ *Data, b *text) {
 func seconds(d time.Duration) string { return fmt.Sprintf("%.6f", d.Seconds()) }
 
 func writeCommandStats(d *Data, b *text) {
-	for _, name := range slices.Sorted(maps.Keys(d.Commands)) {
-		c := d.Commands[name]
+	commands := d.Commands()
+	for _, name := range slices.Sorted(maps.Keys(commands)) {
+		c := commands[name]
 		b.put("cmdstat_"+name, fmt.Sprintf(
 			"calls=%d,usec=%d,usec_per_call=%.2f,rejected_calls=%d,failed_calls=%d",
 			c.Calls, c.Micros, ratio(uint64(c.Micros), uint64(c.Calls)), c.Rejected, c.Failed))
@@ -192,9 +193,10 @@ func writeCommandStats(d *Data, b *text) {
 }
 
 func writeLatencyStats(d *Data, b *text) {
-	for _, name := range slices.Sorted(maps.Keys(d.Percentiles)) {
+	percentiles := d.Percentiles()
+	for _, name := range slices.Sorted(maps.Keys(percentiles)) {
 		var list []string
-		for _, p := range d.Percentiles[name] {
+		for _, p := range percentiles[name] {
 			list = append(list, fmt.Sprintf("p%v=%.3f", p.Percent, p.Micros))
 		}
 		b.put("latency_percentiles_usec_"+name, strings.Join(list, ","))
