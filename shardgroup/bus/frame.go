@@ -153,18 +153,27 @@ func (w *frameWriter) try(f frame) {
 	}
 }
 
+// copiedBytes is how much of a payload is copied, so that it is written together with its head.
+const copiedBytes = 4 << 10
+
 // send writes a frame and gives the turn back.
 func (w *frameWriter) send(f frame, deadline time.Time) (whole bool, err error) {
 	defer func() { w.turn <- struct{}{} }()
-	b := make([]byte, 0, frameHead+len(f.payload))
+	copied := min(len(f.payload), copiedBytes)
+	b := make([]byte, 0, frameHead+copied)
 	b = binary.BigEndian.AppendUint32(b, uint32(frameHead-4+len(f.payload)))
 	b = append(b, f.kind)
 	b = binary.BigEndian.AppendUint64(b, f.id)
-	b = append(b, f.payload...)
+	b = append(b, f.payload[:copied]...)
 	_ = w.conn.SetWriteDeadline(deadline)
 	n, err := w.conn.Write(b)
+	if err == nil && copied < len(f.payload) {
+		var more int
+		more, err = w.conn.Write(f.payload[copied:])
+		n += more
+	}
 	if err != nil {
 		_ = w.conn.Close()
 	}
-	return n == len(b), err
+	return n == frameHead+len(f.payload), err
 }
