@@ -230,11 +230,11 @@ func (l *moveLoad) end() {
 
 // write is one client.
 func (l *moveLoad) write(v *servers, id int, began time.Time) {
-	c := &router{Cluster: client.NewCluster(dial, v.addrs[:1], askTimeout)}
+	c := &router{Cluster: client.NewCluster(dial, v.addrs[:1], askTimeout), addrs: v.addrs}
 	defer c.Close()
 	for i := range v.shape.masters - v.shape.empty {
 		for first, end := v.shape.slots(i); first < end; first++ {
-			c.at[first] = v.addrs[i]
+			c.at[first] = uint8(i)
 		}
 	}
 	gap := time.Second * time.Duration(l.clients) / time.Duration(l.rate)
@@ -258,10 +258,12 @@ func (l *moveLoad) write(v *servers, id int, began time.Time) {
 	}
 }
 
-// router is a client that remembers where each slot is.
+// router is a client that remembers where each slot is. Its table has no pointers: the collector
+// would look through those of all clients, and their waiting would count as the servers'.
 type router struct {
 	*client.Cluster
-	at [slotmap.SlotCount]string
+	addrs []string
+	at    [slotmap.SlotCount]uint8 // of addrs
 }
 
 // maxRedirections is how often a write may be sent on.
@@ -270,7 +272,7 @@ const maxRedirections = 16
 // write writes a key wherever it is; a key that has moved ahead of its slot is written there.
 func (c *router) write(words []string) (r client.Reply) {
 	slot := slotmap.KeySlot([]byte(words[1]))
-	addr, asking := c.at[slot], false
+	addr, asking := c.addrs[c.at[slot]], false
 	for range maxRedirections {
 		conn, err := c.Open(context.Background(), addr)
 		if err != nil {
@@ -287,8 +289,9 @@ func (c *router) write(words []string) (r client.Reply) {
 		if !moved {
 			return r
 		}
-		if addr, asking = next, strings.HasPrefix(r.Err.Error(), "ASK"); !asking {
-			c.at[slot] = addr
+		addr, asking = next, strings.HasPrefix(r.Err.Error(), "ASK")
+		if i := slices.Index(c.addrs, addr); i >= 0 && !asking {
+			c.at[slot] = uint8(i)
 		}
 	}
 	return r
