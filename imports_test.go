@@ -12,7 +12,7 @@ const module = "github.com/redoubtdb/redoubt"
 
 // leaves may import nothing of this module.
 var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential/reply",
-	"fsm/keyspace/dense", "persistence/layout", "shardgroup/bus/memnet"}
+	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet"}
 
 // rules name, per package, what it may import of this module; "..." ends a prefix.
 func rules() map[string][]string {
@@ -22,7 +22,7 @@ func rules() map[string][]string {
 		"fsm/lua/syntax":     nil,
 		"fsm/lua":            {"fsm/lua/syntax", "fsm/command", "fsm/keyspace", "resp", "slotmap"},
 		"fsm":                {"fsm/command", "fsm/keyspace", "persistence/rdb", "resp", "slotmap"},
-		"persistence":        {"persistence/rdb"},
+		"persistence":        {"persistence/collector", "persistence/rdb"},
 		"persistence/rdb":    {"persistence/layout"},
 		"shardgroup/bus":     {"slotmap"},
 		"shardgroup/replica": {"persistence", "shardgroup/bus"},
@@ -47,7 +47,7 @@ func rules() map[string][]string {
 			"resp/server/tracking", "fsm", "fsm/command", "slotmap", "resp/processors"},
 		"cmd/redoubt-server/node": {"..."},
 		"cmd/redoubt-server": {"cmd/redoubt-server/node", "persistence", "resp/server/config",
-			"shardgroup/bus"},
+			"persistence/collector", "shardgroup/bus"},
 		"cmd/form": {"slotmap"},
 		"cmd/redoubt-cluster": {"cmd/form", "persistence/layout", "persistence/rdb",
 			"resp/server/config", "slotmap"},

@@ -307,6 +307,7 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	if releasing {
 		ask.Handoff = mig.Handoff
 	} else {
+		a.g.rest(ctx)
 		a.giveWay(ctx)
 	}
 	if stage.Handoff != 0 { // complete for a hand-over that was taken back
@@ -369,6 +370,15 @@ func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 		return false
 	}
 	return left <= fewKeys<<min(a.vain, fewKeyTimes)
+}
+
+// rest waits while this node collects garbage. Both sides do so between two pieces, as long as no
+// client waits for the slots: pieces are much to allocate, and so are the pages that writes copy
+// after a large key was cloned.
+func (g *Group) rest(ctx context.Context) {
+	if g.dep.Rest != nil {
+		g.dep.Rest(ctx)
+	}
 }
 
 // giveWay waits while other slots change hands to this group: clients wait for them, and each piece

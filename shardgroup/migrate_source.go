@@ -157,6 +157,9 @@ func (g *Group) serveExport(ctx context.Context, _ bus.Identity, body []byte) ([
 	if r.Portion != 0 {
 		return d.more(&r)
 	}
+	if r.Handoff == 0 {
+		g.rest(ctx)
+	}
 	g.at(StepRead)
 	answer, err := d.answer(ctx, &r)
 	if err != nil {

@@ -84,19 +84,31 @@ const (
 
 // heap is what the runtime knows of its memory, in bytes. held does not count the gaps between
 // objects: no collection gives them back, and one after another would be made in vain for them.
-type heap struct{ live, held, allocated uint64 }
+type heap struct {
+	live      uint64 // after the last collection
+	goal      uint64 // the next one is to be over before objects are so many
+	objects   uint64 // now, garbage included
+	held      uint64
+	allocated uint64 // since the start
+}
 
 func readHeap() heap {
 	s := []metrics.Sample{
-		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"},
+		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/goal:bytes"}, {Name: "/gc/heap/allocs:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"},
 	}
 	metrics.Read(s)
-	h := heap{live: s[0].Value.Uint64(), allocated: s[1].Value.Uint64()}
-	for _, part := range s[2:] {
-		h.held += part.Value.Uint64()
-	}
-	return h
+	at := func(i int) uint64 { return s[i].Value.Uint64() }
+	return heap{live: at(0), goal: at(1), allocated: at(2), objects: at(3), held: at(3) + at(4)}
+}
+
+// largeHeapBytes is from how much that lives a collection takes long enough to be noticed.
+const largeHeapBytes = 64 << 20
+
+// collectsSoon reports whether the heap is large, and has gone two thirds of the way to its goal.
+// The runtime begins no collection before seven tenths.
+func (h heap) collectsSoon() bool {
+	return h.live >= largeHeapBytes && 3*h.objects >= h.live+2*h.goal
 }
 
 // isCalm reports whether hardly anything was allocated since before.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/collector"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
@@ -114,7 +115,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	source := func() string { return live.Load().Network.BindSource }
 	n, err := node.Start(node.Deps{
 		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: listen,
-		Applying: planted(cfg),
+		Rest: collector.NewWatch().Rest, Applying: planted(cfg),
 	}, live)
 	if err != nil {
 		return err

@@ -15,6 +15,10 @@ import (
 // nothing to do the runtime wakes a thread for each, which finds nothing, or takes the goroutine to
 // a processor where all it needs has to follow. So a node runs on one as long as one is enough, and
 // on up to as many as there are when it is not.
+//
+// The number cannot change while garbage is collected, which takes seconds on a large heap. With
+// one processor the collector would take it from the clients for 20 ms at a time, and a node that
+// falls behind could not get another. So it takes more before a collection begins.
 const (
 	procsEvery = 50 * time.Millisecond
 	// procsCalm is how long fewer must have been enough before there are fewer.
@@ -26,6 +30,8 @@ const (
 	// longWait is how long no goroutine waits to run but for one that does not let go: the runtime
 	// interrupts those after 10 ms.
 	longWait = 8 * time.Millisecond
+	// collectProcs is how many a collection should find: with four it has one to itself.
+	collectProcs = 4
 )
 
 // procsPace decides on the number of processors.
@@ -36,9 +42,10 @@ type procsPace struct {
 
 // procsSample is what a node did in an interval.
 type procsSample struct {
-	used   float64 // processors it used
-	idle   float64 // processors of the machine that nobody used
-	waited bool    // a goroutine waited for longWait
+	used     float64 // processors it used
+	idle     float64 // processors of the machine that nobody used
+	waited   bool    // a goroutine waited for longWait
+	collects bool    // a long collection of garbage may begin soon
 }
 
 // next is the number of processors after an interval.
@@ -47,6 +54,11 @@ func (p *procsPace) next(s procsSample, interval time.Duration) int {
 	if s.waited || s.used > 0.9*n && s.idle > 0.25 {
 		p.calm = 0
 		p.procs = min(2*p.procs, p.limit)
+		return p.procs
+	}
+	if least := min(collectProcs, p.limit); s.collects && s.used >= idleUse && p.procs <= least {
+		p.calm = 0
+		p.procs = least
 		return p.procs
 	}
 	// where others need the machine, one more only means more switching
@@ -142,7 +154,7 @@ func (m *procsMeter) sample() (s procsSample, interval time.Duration) {
 	if m.stat == nil {
 		s.idle = 1
 	}
-	s.waited = waits > m.waits
+	s.waited, s.collects = waits > m.waits, readHeap().collectsSoon()
 	m.at, m.used, m.idle, m.waits = now, used, idle, waits
 	return s, interval
 }
