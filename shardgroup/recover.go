@@ -85,6 +85,51 @@ func (g *Group) HoldsMore(ctx context.Context, n *slotmap.Node) (more, answers b
 	return false, true
 }
 
+// HasMost finds out which data member of this older generation has the most of its log while a
+// later one is about to begin with this member: "" if no other one has more. Others may have closed
+// their members already. Those of the later generation that they open know where the older log
+// ended, so a node that has neither is asked again until ctx ends. Who does not answer does not
+// count.
+func (g *Group) HasMost(ctx context.Context, later *slotmap.Group) (most slotmap.NodeID) {
+	type answer struct {
+		id   slotmap.NodeID
+		last string
+	}
+	answers := make(chan answer, len(later.Members))
+	asked := 0
+	for _, id := range later.Members {
+		n := g.dep.Topology.Map().Node(id)
+		if n == nil || id == g.opt.Node {
+			continue
+		}
+		asked++
+		go func() { answers <- answer{id, g.lastOf(ctx, n, later.Generation)} }()
+	}
+	last := string(g.lastPosition())
+	for range asked {
+		if a := <-answers; a.last > last {
+			most, last = a.id, a.last
+		}
+	}
+	return most
+}
+
+// lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
+func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) string {
+	for {
+		for _, generation := range []uint64{g.opt.Generation, later} {
+			method := methodOf(g.opt.ID, generation, "last", false)
+			last, err := g.dep.Bus.Call(ctx, n.ServerID(), method, nil)
+			if err == nil || !errors.Is(err, bus.ErrNoMethod) {
+				return string(last)
+			}
+		}
+		if !g.pause(ctx, catchUpPoll) {
+			return ""
+		}
+	}
+}
+
 // lastPosition is where this member's log ends: term and index, eight bytes each, which compare as
 // numbers do. As long as it has nothing, it is where that of an older generation ends which its
 // node still has, and could go on with.

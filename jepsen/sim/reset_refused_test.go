@@ -50,11 +50,11 @@ func TestRefusedResetKeepsTheKeys(t *testing.T) {
 }
 
 // A group has lost its master and its witness, and the replica, which has the only copy of the
-// keys, is told to replicate another master. That is refused as soon as the cluster knows that the
-// others are dead. If it was told before, it still keeps its copy, also if somebody resets or
-// forgets it, and can take the group over when it is back there.
+// keys, is told to replicate another master. That is refused, also before the cluster knows that
+// the others are dead. If it was told while the master lived, it still keeps its copy, also if
+// somebody resets or forgets it, and can take the group over when it is back there.
 func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
-	for _, known := range []bool{false, true} {
+	for _, dead := range []bool{false, true} {
 		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 			const key, master, replica = "a", 2, 5
 			do(t, c, master, "SET", key, "1")
@@ -64,8 +64,9 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 			other := 1 - min(witness, 1)
 			to := string(c.Node(other).Map().GroupOf(c.Node(other).Self()).Leader)
 			c.Kill(witness)
-			c.Kill(master)
-			if known {
+			if dead {
+				c.Kill(master)
+				refused(t, c, replica, "keys", "CLUSTER", "REPLICATE", to)
 				if !Until(10*time.Second, func() bool {
 					return c.Node(replica).Map().Node(group.Leader).Failed
 				}) {
@@ -74,6 +75,7 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 				refused(t, c, replica, "failed", "CLUSTER", "REPLICATE", to)
 			} else {
 				do(t, c, replica, "CLUSTER", "REPLICATE", to)
+				c.Kill(master)
 				time.Sleep(5 * time.Second) // it has left its group, as far as the living know
 				if r := c.Call(replica, "CLUSTER", "RESET"); r.Err == nil {
 					t.Error("it is reset")

@@ -15,6 +15,49 @@ import (
 // the log of the leader there has the change. All lost nodes come back, the group has a master
 // again, and then the change is committed after all: the master's writes are kept.
 func TestTakeoverIsCommittedLater(t *testing.T) {
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, witness int) {
+		for h := range c.hosts { // master and witness hear of the change after the replica
+			if h != master && h != witness {
+				c.Net.Delay(c.Name(h), c.Name(master), 200*time.Millisecond)
+				c.Net.Delay(c.Name(h), c.Name(witness), 200*time.Millisecond)
+			}
+		}
+	})
+}
+
+// The same, and the master opens its member of the generation that was to begin when it hears of
+// the next one, which originates from the master itself.
+func TestTakeoverIsTakenBackInBetween(t *testing.T) {
+	met := false
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
+		for _, id := range group.Members {
+			if h := c.hostOf(id); h != master { // the replica, which asks for the next generation
+				for other := range c.hosts {
+					c.Net.Delay(c.Name(h), c.Name(other), 100*time.Millisecond)
+				}
+			}
+		}
+		node := c.Node(master)
+		c.hosts[master].disk.SetFault(func(what, name string) error {
+			began := strings.HasPrefix(name, "group-"+string(group.ID)+".")
+			if now := node.Map().Group(group.ID); what == "group" && began && now.Origin != node.Self() {
+				met = Until(5*time.Second, func() bool {
+					return node.Map().Group(group.ID).Origin == node.Self()
+				})
+			}
+			return nil
+		})
+	})
+	if !met {
+		t.Error("the master has not heard of the next generation in time: the test shows nothing")
+	}
+}
+
+// testLateTakeover is the story of TestTakeoverIsCommittedLater. Before the lost nodes hear of the
+// change it calls meanwhile.
+func testLateTakeover(
+	t *testing.T, meanwhile func(c *Cluster, group *slotmap.Group, master, witness int),
+) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)
 		m := c.Node(leader).Map()
@@ -88,12 +131,7 @@ func TestTakeoverIsCommittedLater(t *testing.T) {
 				}
 			}
 		}()
-		for h := range c.hosts { // master and witness hear of the change after the replica
-			if h != master && h != witness {
-				c.Net.Delay(c.Name(h), c.Name(master), 200*time.Millisecond)
-				c.Net.Delay(c.Name(h), c.Name(witness), 200*time.Millisecond)
-			}
-		}
+		meanwhile(c, group, master, witness)
 		c.Net.HealAll()
 		if err := c.Start(others[0]); err != nil {
 			t.Fatal(err)

@@ -87,7 +87,7 @@ func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader 
 //     store.
 //
 // The change may be committed late, when the group has its majority back, and a master: then the
-// origin does not begin, and leaves the group to the master (takeBack).
+// origin does not begin, and leaves the group to whoever has more (takeBack).
 //
 // Members of two generations have stores, and channels of the bus, of their own, so that nothing
 // old has a vote in the new one. Those of the older one may go on acknowledging writes, which are
@@ -264,31 +264,52 @@ func (gs *groups) originatesFrom(m *slotmap.Map, s memberKey) bool {
 		s.generation < g.Generation
 }
 
-// takeBack reports whether a group is to be rebuilt from this older member although it has a
-// master. The change of the map has come late: the metadata group lost its majority before it was
-// committed, and the data group has its own back since. The master has all acknowledged writes, so
-// the group begins one more generation, which originates from there. Until then this member goes
-// on.
+// takeBack reports whether the older member s, from which a group is to be rebuilt, has to go on.
+// The change of the map may come late: the metadata group lost its majority before it was
+// committed, and the data group has its own back since, and a master, whose writes this member may
+// lack. The master may even have heard of the change before, and have closed its member. So this
+// node asks the others once more. If one has more than this member, the group begins one more
+// generation, which originates from there. The caller holds mu.
 func (gs *groups) takeBack(m *slotmap.Map, s memberKey, g *shardgroup.Group) bool {
-	master := g.Leader()
-	if !gs.originatesFrom(m, s) || g.Held() != 0 || master == gs.identity.record().Node ||
-		!slices.Contains(m.Group(s.group).Members, master) {
+	if !gs.originatesFrom(m, s) || g.Held() != 0 || g.Leader() == gs.identity.record().Node {
+		return false
+	}
+	group := m.Group(s.group)
+	if begins := (memberKey{s.group, roleData, group.Generation}); gs.begins == begins {
 		return false
 	}
 	if !gs.undoing.start() {
 		return true
 	}
-	generation := m.Group(s.group).Generation
 	gs.background(func() {
+		defer gs.reconcile()
 		defer gs.undoing.finish()
-		ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
-		defer cancel()
-		_, err := gs.topology.Change(ctx,
-			slotmap.Takeover(s.group, master, generation+1).MadeBy(s.group, generation))
-		gs.log.Warn("TAKEOVER comes late, as the group has a master again: it is taken back",
-			"group", s.group, "master", master, "error", err)
+		gs.askBeforeBeginning(group, g)
 	})
 	return true
+}
+
+// askBeforeBeginning lets a group's new generation begin here if no other member has more than this
+// node's older one, and begins one more generation with that member otherwise.
+func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Group) {
+	from := older.Leader()
+	if !slices.Contains(group.Members, from) {
+		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
+		from = older.HasMost(ctx, group)
+		cancel()
+	}
+	if from == "" {
+		gs.mu.lock()
+		gs.begins = memberKey{group.ID, roleData, group.Generation}
+		gs.mu.unlock()
+		return
+	}
+	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
+	defer cancel()
+	_, err := gs.topology.Change(ctx,
+		slotmap.Takeover(group.ID, from, group.Generation+1).MadeBy(group.ID, group.Generation))
+	gs.log.Warn("TAKEOVER comes late, as another node has more of the group's log: it is taken back",
+		"group", group.ID, "node", from, "error", err)
 }
 
 // saveNewGeneration writes the map to the config file before a later generation of a group gets
@@ -305,6 +326,9 @@ func (gs *groups) saveNewGeneration(s memberKey) error {
 // from this node, and removes the older stores. The caller holds mu.
 func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) error {
 	m := gs.topology.Map()
+	if generationOf(m, s.group) != s.generation {
+		return nil // a later one has begun meanwhile, which may originate from this very member
+	}
 	members, err := gs.storedMembers()
 	if err != nil {
 		return err

@@ -119,6 +119,7 @@ type groups struct {
 	older         map[memberKey]bool // have a store that a later generation may yet need: failover.go
 	formerStarted bool               // all former members were, but for absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
+	begins        memberKey          // of a new generation, which nobody has more for than this node
 	closing       bool
 	lacksSpace    bool // something could not be started or written since the disk is full
 }
