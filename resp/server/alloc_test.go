@@ -84,13 +84,17 @@ const (
 	setRequest = "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000001\r\n$5\r\nvalue\r\n"
 )
 
+// warmUp is how many rounds come before those that count: the first calls of each command are
+// timed, which allocates.
+const warmUp = timedShare
+
 func TestHotPathDoesNotAllocate(t *testing.T) {
 	for name, in := range map[string]string{
 		"GET": getRequest, "SET": setRequest, "PING": "PING\r\n",
 		"pipeline": getRequest + setRequest + setRequest + getRequest + setRequest,
 	} {
 		c := newLoop(t, in)
-		for range 10 {
+		for range warmUp {
 			oneRound(t, c)
 		}
 		if n := testing.AllocsPerRun(100, func() { oneRound(t, c) }); n != 0 {
@@ -179,7 +183,7 @@ func TestTurnsDoNotAllocate(t *testing.T) {
 		"pipeline": getRequest + setRequest + getRequest,
 	} {
 		c := newTurns(t, in)
-		for range 10 {
+		for range warmUp {
 			oneTurn(c)
 		}
 		if sent := c.srv.stats.BytesOut.Load(); sent == 0 {
