@@ -183,6 +183,7 @@ func (b *runBuffer) write(slot uint16) {
 	b.n, b.marks = 0, b.marks[:0]
 }
 
+// writeKey writes a key, and adds to the digest what digest.whole would.
 func (b *runBuffer) writeKey(k *frozenKey) {
 	if k.expire != 0 {
 		b.out.Expire(k.expire)

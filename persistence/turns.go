@@ -22,15 +22,18 @@ var _ YieldingSink = (*snapshotSink)(nil)
 
 // Yield makes the sink take turns.
 func (k *snapshotSink) Yield() {
-	k.turns = &turns{pauses: pausesOn(runtime.NumCPU()), rest: collector.NewWatch().Rest}
+	k.turns = &turns{
+		pauseFactor: pauseFactorOn(runtime.NumCPU()), awaitGC: collector.NewWatch().Await,
+	}
 }
 
 // minPause is the shortest pause: the runtime's timers are not finer.
 const minPause = time.Millisecond
 
-// pausesOn returns how many times as long as a turn its pause is, on a machine with so many
-// processors. A snapshot takes half of one at most, and a quarter where there are few.
-func pausesOn(processors int) int {
+// pauseFactorOn returns how many times as long as a turn its pause is, on a machine with so many
+// processors. A snapshot takes half of one at most, and a quarter where there are few, since it
+// often shares one with the threads that serve. A container's quota does not make them fewer.
+func pauseFactorOn(processors int) int {
 	if processors < 4 {
 		return 3
 	}
@@ -39,11 +42,11 @@ func pausesOn(processors int) int {
 
 // turns splits a long job into pieces with pauses. On a machine without a free processor a job of
 // seconds costs every request a time slice at each of the dozen steps it takes; a job that works in
-// short turns costs it little. It rests while garbage is collected. Nil does not pause.
+// short turns costs it little. It waits while garbage is collected. Nil does not pause.
 type turns struct {
-	pauses int                   // a pause is so many times as long as the turn before it
-	since  time.Time             // the present turn began; zero: none has
-	rest   func(context.Context) // waits while garbage is collected
+	pauseFactor int                   // a pause is so many times as long as the turn before it
+	since       time.Time             // the present turn began; zero: none has
+	awaitGC     func(context.Context) // waits while garbage is collected
 }
 
 // pause ends a turn, if it was long enough.
@@ -51,9 +54,9 @@ func (t *turns) pause() {
 	if t == nil || t.since.IsZero() {
 		return
 	}
-	if pause := time.Since(t.since) * time.Duration(t.pauses); pause >= minPause {
+	if pause := time.Since(t.since) * time.Duration(t.pauseFactor); pause >= minPause {
 		time.Sleep(pause)
-		t.rest(context.Background())
+		t.awaitGC(context.Background())
 		t.since = time.Time{}
 	}
 }

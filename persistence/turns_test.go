@@ -13,21 +13,22 @@ import (
 // for, does not.
 func TestTurns(t *testing.T) {
 	const pieces = 4
-	noRest := func(context.Context) {}
+	noGC := func(context.Context) {}
 	for _, c := range []struct {
 		name  string
 		turns *turns
 		work  time.Duration
 		want  time.Duration // for all pieces
 	}{
-		{"long pieces", &turns{pauses: 1, rest: noRest}, 5 * time.Millisecond,
+		{"long pieces", &turns{pauseFactor: 1, awaitGC: noGC}, 5 * time.Millisecond,
 			2 * pieces * 5 * time.Millisecond},
-		{"with a rest", &turns{pauses: 1, rest: func(context.Context) { time.Sleep(time.Millisecond) }},
+		{"garbage is collected",
+			&turns{pauseFactor: 1, awaitGC: func(context.Context) { time.Sleep(time.Millisecond) }},
 			5 * time.Millisecond, 2*pieces*5*time.Millisecond + pieces*time.Millisecond},
-		{"short pieces are put together", &turns{pauses: 1, rest: noRest}, 600 * time.Microsecond,
-			2 * pieces * 600 * time.Microsecond},
-		{"few processors", &turns{pauses: pausesOn(2), rest: noRest}, 400 * time.Microsecond,
-			4 * pieces * 400 * time.Microsecond},
+		{"short pieces are put together", &turns{pauseFactor: 1, awaitGC: noGC},
+			600 * time.Microsecond, 2 * pieces * 600 * time.Microsecond},
+		{"few processors", &turns{pauseFactor: pauseFactorOn(2), awaitGC: noGC},
+			400 * time.Microsecond, 4 * pieces * 400 * time.Microsecond},
 		{"nobody waits for others", nil, 5 * time.Millisecond, pieces * 5 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -44,7 +44,7 @@ type Deps struct {
 	Applying func(entry []byte)   // nil, or a test's: called before each entry is applied
 	Probe    MigrationProbe       // nil, or a test's
 
-	Rest func(context.Context) // waits while garbage is collected; nil: nobody does
+	AwaitGC func(context.Context) // waits while garbage is collected; nil: nobody does
 
 	Databases func() int                    // how many there are; nil: any number
 	Compact   func() keyspace.CompactLimits // that OBJECT ENCODING goes by; nil: the defaults

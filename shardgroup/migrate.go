@@ -21,7 +21,8 @@ import (
 //  1. Copying. The leader of the target asks the leader of the source for one piece after another
 //     (migrate_source.go), and puts each into its own group's log. There the keys gather in a
 //     stage, which no command sees (fsm/stage.go). When all keys have been read once, those follow
-//     that have changed since, again and again, until few are left.
+//     that have changed since, again and again, until few are left. The next piece waits while
+//     either side collects garbage.
 //  2. The target's leader has the map begin the hand-over (ReleaseMigration), with epoch h.
 //  3. The source's leader commits *release h* in its log, like at every hand-over (gates.go).
 //     Behind that entry nothing changes the slots any more. Clients wait from here on.
@@ -307,7 +308,7 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	if releasing {
 		ask.Handoff = mig.Handoff
 	} else {
-		a.g.rest(ctx)
+		a.g.awaitGC(ctx)
 		a.giveWay(ctx)
 	}
 	if stage.Handoff != 0 { // complete for a hand-over that was taken back
@@ -372,12 +373,11 @@ func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 	return left <= fewKeys<<min(a.vain, fewKeyTimes)
 }
 
-// rest waits while this node collects garbage. Both sides do so between two pieces, as long as no
-// client waits for the slots: pieces are much to allocate, and so are the pages that writes copy
-// after a large key was cloned.
-func (g *Group) rest(ctx context.Context) {
-	if g.dep.Rest != nil {
-		g.dep.Rest(ctx)
+// awaitGC waits while this node collects garbage. Pieces are much to allocate, and so are the pages
+// that writes copy after a large key was cloned.
+func (g *Group) awaitGC(ctx context.Context) {
+	if g.dep.AwaitGC != nil {
+		g.dep.AwaitGC(ctx)
 	}
 }
 

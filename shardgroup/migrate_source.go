@@ -158,7 +158,7 @@ func (g *Group) serveExport(ctx context.Context, _ bus.Identity, body []byte) ([
 		return d.more(&r)
 	}
 	if r.Handoff == 0 {
-		g.rest(ctx)
+		g.awaitGC(ctx)
 	}
 	g.at(StepRead)
 	answer, err := d.answer(ctx, &r)

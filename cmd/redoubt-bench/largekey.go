@@ -43,8 +43,7 @@ func measureLargeKey(ctx context.Context, b *bench) error {
 			rows = append(rows, more...)
 		}
 	}
-	return b.print(markdown(append([]string{"a hash changes its master", "s", "writes/s"},
-		percentileTitles()...), rows))
+	return b.print(markdown(moveTitles("a hash changes its master"), rows))
 }
 
 // moveHash returns a row for the writes to the hash, and one for those to other keys, before the
@@ -77,14 +76,7 @@ func (b *bench) moveHash(
 			l := loads[i]
 			l.end()
 			title := fmt.Sprintf("%s, %s fields: %s %s", c.name, thousands(float64(fields)), what, when)
-			if l.refused > 0 {
-				title += fmt.Sprintf(" (%d refused: %v)", l.refused, l.reason)
-			}
-			took := l.took.Seconds()
-			cells := []string{
-				title, fmt.Sprintf("%.1f", took), thousands(float64(len(l.seen)) / took),
-			}
-			rows = append(rows, append(cells, percentileCells(l.seen)...))
+			rows = append(rows, l.row(title))
 			b.note("%v", rows[len(rows)-1])
 		}
 		return err
@@ -133,13 +125,8 @@ func hashLoads(key string, fields int) []*moveLoad {
 // moveSlotOf moves a hash from the first master to the second one, and makes sure that it arrives
 // with all of its fields.
 func (v *servers) moveSlotOf(ctx context.Context, key string, fields int) error {
-	to, err := ask(ctx, v.addrs[1], "CLUSTER", "MYID")
-	if err != nil {
-		return err
-	}
-	slot := strconv.Itoa(int(slotmap.KeySlot([]byte(key))))
-	if _, err := ask(ctx, v.addrs[0], "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE",
-		to); err != nil {
+	slot := int(slotmap.KeySlot([]byte(key)))
+	if err := v.migrate(ctx, slot, slot); err != nil {
 		return err
 	}
 	return v.nodes[0].awaitWithin(ctx, largeKeyLimit, pollInterval, func() error {

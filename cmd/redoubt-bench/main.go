@@ -156,6 +156,10 @@ func modes() []mode {
 				"millions of fields moves",
 			needsRedoubt: true, mayLackRedis: true, maxScale: 10, run: measureLargeKey,
 		},
+		{
+			name: "busyslots", summary: "how long writes wait when all of them go to slots that move",
+			needsRedoubt: true, mayLackRedis: true, maxScale: 10, run: measureBusySlots,
+		},
 	}
 }
 

@@ -192,7 +192,7 @@ func (v *servers) fillSlots(ctx context.Context, n int) error {
 func rebalanceKey(n int) string { return fmt.Sprintf("key:%012d", n) }
 
 // moveLoad is clients that write to a cluster at a fixed rate. A latency counts from when the write
-// was due.
+// was due. Without a rate each write is due when the one before is answered.
 type moveLoad struct {
 	clients, rate int             // rate: writes in a second, all clients together
 	request       func() []string // the next write, with one key behind the command's name
@@ -228,6 +228,21 @@ func (l *moveLoad) end() {
 	slices.Sort(l.seen)
 }
 
+// row is what the load has seen, when it has ended.
+func (l *moveLoad) row(title string) []string {
+	if l.refused > 0 {
+		title += fmt.Sprintf(" (%d refused: %v)", l.refused, l.reason)
+	}
+	took := l.took.Seconds()
+	cells := []string{title, fmt.Sprintf("%.1f", took), thousands(float64(len(l.seen)) / took)}
+	return append(cells, percentileCells(l.seen)...)
+}
+
+// moveTitles are those of such rows.
+func moveTitles(first string) []string {
+	return append([]string{first, "s", "writes/s"}, percentileTitles()...)
+}
+
 // write is one client.
 func (l *moveLoad) write(v *servers, id int, began time.Time) {
 	c := &router{Cluster: client.NewCluster(dial, v.addrs[:1], askTimeout), addrs: v.addrs}
@@ -237,9 +252,15 @@ func (l *moveLoad) write(v *servers, id int, began time.Time) {
 			c.at[first] = uint8(i)
 		}
 	}
-	gap := time.Second * time.Duration(l.clients) / time.Duration(l.rate)
+	var gap time.Duration
+	if l.rate > 0 {
+		gap = time.Second * time.Duration(l.clients) / time.Duration(l.rate)
+	}
 	var seen []time.Duration
 	for due := began.Add(gap * time.Duration(id) / time.Duration(l.clients)); ; due = due.Add(gap) {
+		if gap == 0 {
+			due = time.Now()
+		}
 		select {
 		case <-l.stop:
 			l.mu.Lock()

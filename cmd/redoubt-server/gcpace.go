@@ -86,7 +86,7 @@ const (
 // objects: no collection gives them back, and one after another would be made in vain for them.
 type heap struct {
 	live      uint64 // after the last collection
-	goal      uint64 // the next one is to be over before objects are so many
+	goal      uint64 // the size at which the next collection should end
 	objects   uint64 // now, garbage included
 	held      uint64
 	allocated uint64 // since the start
@@ -102,7 +102,7 @@ func readHeap() heap {
 	return heap{live: at(0), goal: at(1), allocated: at(2), objects: at(3), held: at(3) + at(4)}
 }
 
-// largeHeapBytes is from how much that lives a collection takes long enough to be noticed.
+// largeHeapBytes is how much has to live for a collection to delay clients.
 const largeHeapBytes = 64 << 20
 
 // collectsSoon reports whether the heap is large, and has gone two thirds of the way to its goal.

@@ -115,7 +115,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	source := func() string { return live.Load().Network.BindSource }
 	n, err := node.Start(node.Deps{
 		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: listen,
-		Rest: collector.NewWatch().Rest, Applying: planted(cfg),
+		AwaitGC: collector.NewWatch().Await, Applying: planted(cfg),
 	}, live)
 	if err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 //
 // The number cannot change while garbage is collected, which takes seconds on a large heap. With
 // one processor the collector would take it from the clients for 20 ms at a time, and a node that
-// falls behind could not get another. So it takes more before a collection begins.
+// falls behind could not get another. So a node takes more before a collection begins.
 const (
 	procsEvery = 50 * time.Millisecond
 	// procsCalm is how long fewer must have been enough before there are fewer.
@@ -30,7 +30,7 @@ const (
 	// longWait is how long no goroutine waits to run but for one that does not let go: the runtime
 	// interrupts those after 10 ms.
 	longWait = 8 * time.Millisecond
-	// collectProcs is how many a collection should find: with four it has one to itself.
+	// collectProcs is how many there are during a collection: of four it gets a whole one.
 	collectProcs = 4
 )
 

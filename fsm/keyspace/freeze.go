@@ -25,7 +25,7 @@ type FrozenDB struct {
 	Dicts   []FrozenDict // those with keys, by slot
 }
 
-// FrozenDict is one dictionary of a Frozen. The one it was taken from parts with its table of pages
+// FrozenDict is one dictionary of a Frozen. The one it was taken from copies its lists of pages
 // before it next writes.
 type FrozenDict struct {
 	Slot  uint16

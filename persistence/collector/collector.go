@@ -1,4 +1,4 @@
-// Package collector lets long jobs, such as snapshots and migrations, rest while the runtime
+// Package collector lets long jobs, such as snapshots and migrations, wait while the runtime
 // collects garbage. A collection takes a part of every processor, and all of those that are idle.
 // Whoever allocates much meanwhile makes everybody help with it, the goroutines of clients too.
 package collector
@@ -21,7 +21,7 @@ type Watch struct {
 
 	mu    sync.Mutex // guards what follows
 	ended counts     // when the last collection was seen to have ended
-	until time.Time  // nobody rests before
+	until time.Time  // nobody waits before
 }
 
 // counts are how many collections have ended, and how often they have stopped the world: as each
@@ -43,11 +43,11 @@ func readCounts() counts {
 	return c
 }
 
-// Rest waits for the end of the collection that is under way, if there is one. After a rest there
-// is none for as long as it took: where garbage is collected all the time, a job has to end, too.
-func (w *Watch) Rest(ctx context.Context) {
+// Await waits for the end of the collection that is under way, if there is one. After a wait it
+// returns at once for as long as that took, so that a job ends even if collections never do.
+func (w *Watch) Await(ctx context.Context) {
 	began := time.Now()
-	if !w.running() || !w.mayRest(began) {
+	if !w.running() || !w.mayWait(began) {
 		return
 	}
 	for time.Since(began) < patience && ctx.Err() == nil && w.running() {
@@ -63,7 +63,7 @@ func (w *Watch) Rest(ctx context.Context) {
 	}
 }
 
-func (w *Watch) mayRest(now time.Time) bool {
+func (w *Watch) mayWait(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !now.Before(w.until)

@@ -45,20 +45,20 @@ func TestCollectorIsWatched(t *testing.T) {
 	runtime.KeepAlive(heap)
 }
 
-// A job rests until a collection has ended, but neither for ever nor for most of its time.
-func TestRest(t *testing.T) {
-	const never = time.Hour
+// A job waits until a collection has ended, but neither for ever nor for most of its time.
+func TestAwait(t *testing.T) {
+	const never, job = time.Hour, 3 * patience
 	for _, c := range []struct {
 		name        string
 		takes, idle time.Duration // a collection, and the time until the next one
 		limit       time.Duration // of the job's context
-		want        time.Duration // for a job of a hundred milliseconds
+		least, most time.Duration // that the job waits
 	}{
-		{"no collection", 0, never, never, 100 * time.Millisecond},
-		{"one", 300 * time.Millisecond, never, never, 400 * time.Millisecond},
-		{"one that does not end", never, 0, never, patience + 100*time.Millisecond},
-		{"the job is given up", never, 0, 21 * time.Millisecond, 122 * time.Millisecond},
-		{"one after the other", 20 * time.Millisecond, 2 * time.Millisecond, never, 0},
+		{"no collection", 0, never, never, 0, 0},
+		{"one", 300 * time.Millisecond, never, never, 300 * time.Millisecond, 300 * time.Millisecond},
+		{"one that does not end", never, 0, never, patience, patience},
+		{"the job is given up", never, 0, 5 * poll / 2, 3 * poll, 3 * poll},
+		{"one after the other", 20 * time.Millisecond, poll, never, job / 5, job + 20*time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), c.limit)
@@ -72,14 +72,12 @@ func TestRest(t *testing.T) {
 				}
 				return counts{n + 1, 2*n + 2}
 			}}
-			for range 100 {
-				w.Rest(ctx)
+			for range job / time.Millisecond {
+				w.Await(ctx)
 				time.Sleep(time.Millisecond)
 			}
-			got := time.Since(began)
-			if c.want == 0 && (got < 120*time.Millisecond || got > 220*time.Millisecond) ||
-				c.want != 0 && got != c.want {
-				t.Errorf("%s: the job took %v", c.name, got)
+			if got := time.Since(began) - job; got < c.least || got > c.most {
+				t.Errorf("%s: the job waited for %v", c.name, got)
 			}
 		})
 	}

@@ -59,9 +59,9 @@ type Deps struct {
 	Logger  *slog.Logger
 	Clock   func() int64 // the wall clock in ms since 1970, nil: the machine's
 
-	// Rest waits while the process collects garbage; migrations call it between their pieces. Nil:
-	// they do not rest, as in virtual time, of which a collection takes any amount.
-	Rest func(context.Context)
+	// AwaitGC waits while the process collects garbage; migrations call it between their pieces. Nil:
+	// they do not wait, as in virtual time, of which a collection may take any amount.
+	AwaitGC func(context.Context)
 
 	// Newest is for tests: the highest level that this node knows, as if its build were older; 0:
 	// all that the build knows.

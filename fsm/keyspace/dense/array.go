@@ -190,7 +190,10 @@ func (a *Array[T]) First() []T { return a.first.items }
 
 // Pages calls fn with the entries of every page until it returns false.
 func (a *Array[T]) Pages(fn func(items []T) bool) {
-	for i := 0; i < a.n && fn(a.page(i).items); i += PageLen {
+	for i := 0; i < a.n; i += PageLen {
+		if !fn(a.page(i).items) {
+			return
+		}
 	}
 }
 

@@ -195,13 +195,13 @@ func TestClonesAreCheap(t *testing.T) {
 
 // An index that grows looks at its entries again, but never at many of them within a few commands.
 func TestIndexGrowsEvenly(t *testing.T) {
-	const entries, window = 1_000_000, 16_000
+	const n, window = 1_000_000, 16_000
 	d, hashed, most := &table{}, 0, 0
 	hashAt := func(pos int) uint64 {
 		hashed++
 		return d.hashAt(pos)
 	}
-	for i := range entries {
+	for i := range n {
 		dense.Append(&d.dense, &d.index, strconv.Itoa(i), hashAt)
 		if i%window == 0 {
 			most, hashed = max(most, hashed), 0

@@ -90,12 +90,13 @@ func (s *Segment) find(h uint64, pos int) uint32 {
 // takes reports whether pos can be added, whose hash is h.
 func (s *Segment) takes(h uint64, pos int) bool { return !s.full(h) && s.fits(pos) }
 
-// full reports whether the segment of hash h has to be enlarged. All segments of an index fill at
-// the same pace, and thousands would be split within a few commands. So each is full up to 255
-// entries early, by the bits that its hashes have in common.
+// full reports whether the segment of hash h has to be enlarged. Segments fill at the same pace,
+// and thousands would be split within a few commands. So each counts as full 0 to 255 entries
+// early, by a hash of the bits that its entries have in common.
 func (s *Segment) full(h uint64) bool {
+	const golden = 0x9e3779b97f4a7c15 // spreads small numbers over the highest bits
 	common := h >> segmentBits & (1<<s.depth - 1)
-	early := int(common * 0x9e3779b97f4a7c15 >> 56)
+	early := int(common * golden >> 56)
 	return (int(s.used)+1+early)*4 > len(s.cells)*3
 }
 
