@@ -275,6 +275,9 @@ func (h *Handler) Gone(slot uint16) bool {
 // there.
 func (h *Handler) Migrate(ctx context.Context, slot uint16, to *slotmap.Node) error {
 	v := h.glance()
+	if me := v.Node(v.self); me != nil && me.Group == to.Group {
+		return refusal(fmt.Sprintf(errSlotStaysF, slot, "the target is this node or its replica"))
+	}
 	if goesTo(v.Map, slot, to.Group) {
 		return nil
 	}

@@ -172,3 +172,18 @@ func TestMigrateInside(t *testing.T) {
 	}
 	d.wantCalls("queue [5] to " + string(groupOther) + " for SETSLOT")
 }
+
+// OK would say that the keys have left.
+func TestMigrateToTheSameGroup(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.populate()
+	const want = "ERR slot 5 stays where it is: the target is this node or its replica"
+	for _, id := range d.topology.m.Group(groupSelf).Members {
+		err := d.handler.Migrate(context.Background(), 5, d.topology.m.Node(id))
+		if err == nil || err.Error() != want {
+			t.Errorf("to %s: %v", id, err)
+		}
+	}
+	d.wantCalls()
+}
