@@ -150,10 +150,12 @@ type meter struct {
 // meterTime is for how long a meter counts before it shows another rate.
 const meterTime = 2 * time.Second
 
-// add counts bytes, and returns the rate.
+// add counts bytes, and returns the rate. The first ones only start the clock: nobody knows how
+// long they took.
 func (m *meter) add(bytes int) int64 {
 	if m.since.IsZero() {
 		m.since = time.Now()
+		return 0
 	}
 	m.bytes += int64(bytes)
 	passed := time.Since(m.since)

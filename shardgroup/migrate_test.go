@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -477,4 +478,17 @@ func TestLostPiecesEndACopying(t *testing.T) {
 	if ds.tidy(m, from); ds.all["m"] != nil {
 		t.Error("the copying goes on, and sends nothing")
 	}
+}
+
+func TestFirstPieceShowsNoRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m meter
+		if rate := m.add(1000); rate != 0 {
+			t.Errorf("after one piece the rate is %d", rate)
+		}
+		time.Sleep(time.Second)
+		if rate := m.add(1000); rate != 1000 {
+			t.Errorf("at 1000 bytes in a second the rate is %d", rate)
+		}
+	})
 }
