@@ -176,17 +176,27 @@ func TestSlotsStayWithoutMemory(t *testing.T) {
 
 		time.Sleep(time.Second) // the target deletes what had come, which counts until then
 		limit(3<<20 + 150*size)
-		err := reshardAll(c, []uint16{slotmap.KeySlot([]byte(mine[0])),
-			slotmap.KeySlot([]byte(mine[1]))},
-			from, to, always)
-		if err != nil {
-			t.Errorf("redis-cli does not wait for the slots that it moves: %v", err)
+		reshard := func(key string) error {
+			return c.reshard(slotmap.KeySlot([]byte(key)), from, to, always)
+		}
+		told := func(err error) bool { return err != nil && strings.Contains(err.Error(), "maxmemory") }
+		if err := reshard(mine[0]); !told(err) {
+			t.Errorf("redis-cli is not told that its only slot stays: %v", err)
+		}
+		time.Sleep(15 * time.Second) // that failure is no news any more
+
+		// A slot may be too large for a target that has much room. Then the next one is refused.
+		limit(4<<20 + 200*size)
+		large := "{" + mine[0] + "}large"
+		do(t, c, from, "SETRANGE", large, strconv.Itoa(200*size), "x")
+		if err := reshard(large); err != nil {
+			t.Errorf("redis-cli waits for a slot although there is room: %v", err)
 		}
 		time.Sleep(time.Second)
-		err = reshardAll(c, []uint16{slotmap.KeySlot([]byte(mine[2]))}, from, to, always)
-		if err == nil || !strings.Contains(err.Error(), "maxmemory") {
+		if err := reshard(mine[2]); !told(err) {
 			t.Errorf("redis-cli is not told that slots have stayed: %v", err)
 		}
+		do(t, c, from, "DEL", large)
 
 		limit(0)
 		if g := awaitMigration(t, c, migrate(t, c)); g.Phase != slotmap.MigrationDone {

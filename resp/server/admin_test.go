@@ -95,6 +95,7 @@ func (f *fakeInspector) Data() DataInspector                       { return f }
 func (f *fakeInspector) Persistence() info.Persistence             { return f.persistence }
 func (f *fakeInspector) Replication() cluster.ReplicationStatus    { return f.replication }
 func (f *fakeInspector) CountKeysInSlot(_ uint32, slot uint16) int { return len(f.keys[slot]) }
+func (f *fakeInspector) HasRoom(int64) bool                        { return true }
 func (f *fakeInspector) BytesInSlot(uint16) int64                  { return 0 }
 func (f *fakeInspector) Stats() KeyStats                           { return f.stats }
 func (f *fakeInspector) Keys() (keys, expires int) {

@@ -210,6 +210,11 @@ func (d dataInspector) BytesInSlot(slot uint16) int64 {
 	return 0
 }
 
+func (d dataInspector) HasRoom(bytes int64) bool {
+	m := d.shard.machine()
+	return m == nil || m.HasRoom(bytes)
+}
+
 func (d dataInspector) KeysInSlot(database uint32, slot uint16, count int) [][]byte {
 	if m := d.shard.machine(); m != nil && serves(m, slot) {
 		return m.SlotKeys(database, slot, count)

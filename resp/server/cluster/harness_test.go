@@ -130,6 +130,7 @@ func (f *fakeInspector) Verify(context.Context) ([]VerifyResult, error) { return
 func (f *fakeInspector) Links() []LinkInfo                              { return f.links }
 func (f *fakeInspector) Replication() ReplicationStatus                 { return f.replication }
 func (f *fakeInspector) CountKeysInSlot(_ uint32, slot uint16) int      { return len(f.keys[slot]) }
+func (f *fakeInspector) HasRoom(int64) bool                             { return true }
 func (f *fakeInspector) BytesInSlot(slot uint16) int64                  { return f.bytes[slot] }
 func (f *fakeInspector) Keys() (keys, expires int) {
 	for _, k := range f.keys {

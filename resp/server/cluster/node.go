@@ -157,6 +157,7 @@ type Data interface {
 	CountKeysInSlot(database uint32, slot uint16) int
 	BytesInSlot(slot uint16) int64 // what its keys take in all databases, about
 	KeysInSlot(database uint32, slot uint16, n int) [][]byte
+	HasRoom(bytes int64) bool // whether so many more fit into maxmemory, or keys can be evicted
 	Replication() ReplicationStatus
 }
 

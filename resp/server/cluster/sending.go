@@ -68,6 +68,21 @@ func (s *sending) failure(m *slotmap.Map, from slotmap.GroupID) error {
 	return nil
 }
 
+// tell notes that somebody is told how a migration ends, so that nobody else is.
+func (s *sending) tell(migration string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.told = migration
+}
+
+// refusal says why the map has refused a slot, once.
+func (s *sending) refusal() (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err, s.err = s.err, nil
+	return err
+}
+
 // add notes a slot. ok: it is noted. Otherwise there are too many, or it is being sent elsewhere.
 func (s *sending) add(slot uint16, sent *sentSlot) (ok, first bool, err error) {
 	s.mu.Lock()

@@ -35,6 +35,8 @@ import (
 // the node has noted what it wants (sending.go). Slots that come while others are on their way are
 // gathered in the map, and move together (slotmap.QueueSlots). CLUSTER NODES, with which each
 // command of redis-cli begins, is answered when all slots have arrived that were sent before it.
+// A target with little memory left answers step 3 only when the slot has arrived, or with the
+// reason why it stays: redis-cli would not hear of that if the slot was one of its last.
 //
 // Any of these may be repeated, or come in another order.
 
@@ -47,6 +49,8 @@ const (
 	settleLimit = 5 * time.Second
 	// maxQueuedSlots is how many slots wait for others to arrive. SETSLOT and MIGRATE of more wait.
 	maxQueuedSlots = 1024
+	// scarceShare is the part of maxmemory that a target must have left, or SETSLOT NODE waits.
+	scarceShare = 10
 )
 
 // openSlots are the slots for which SETSLOT has announced a move, as this node was told.
@@ -197,8 +201,37 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 	if err := h.send(ctx, slot, to.Group, patience); err != nil {
 		return err
 	}
+	spare := int64(h.node.Config.Load().Memory.Max / scarceShare)
+	if to.ID == v.self && !h.node.Data().HasRoom(spare) {
+		if err := h.awaitSent(ctx, slot, to.Group); err != nil {
+			return err
+		}
+	}
 	h.open.remove(slot)
 	return nil
+}
+
+// awaitSent waits until a slot that was sent to a group has arrived, or says why it stays.
+func (h *Handler) awaitSent(ctx context.Context, slot uint16, to slotmap.GroupID) error {
+	for h.sending.has(slot) {
+		if !pause(ctx, mapPoll) {
+			return ctx.Err()
+		}
+	}
+	m := h.node.Topology.Map()
+	if m.Owner(slot) == to {
+		return nil
+	}
+	if err := h.sending.refusal(); err != nil {
+		return err
+	}
+	for _, g := range slices.Backward(m.Migrations()) {
+		if g.To == to && slotmap.Contains(g.Slots, slot) {
+			h.sending.tell(g.ID)
+			return h.awaitArrival(ctx, slot, g.ID)
+		}
+	}
+	return fmt.Errorf(errSlotStaysF, slot, "it has gone to another master meanwhile")
 }
 
 // sent reports whether SETSLOT or MIGRATE have sent a slot of this node's group on its way.
