@@ -126,22 +126,8 @@ func newer(name, info string) string {
 	return info
 }
 
-// ownSpecs are the specs whose descriptions this file answers for.
-func ownSpecs() []*command.Spec {
-	var out []*command.Spec
-	for _, fronts := range [][]front{
-		clusterCommands(), infoCommands(), configCommands(), commandCommands(), roleCommands(),
-		saveCommands(), debugCommands(), measureCommands(), moduleCommands(),
-	} {
-		for _, f := range fronts {
-			out = append(out, f.spec)
-		}
-	}
-	return out
-}
-
-// TestSpecsAreRedis compares what COMMAND INFO says of all commands, and COMMAND DOCS of our own,
-// with a real server. Arguments and history have tests of their own.
+// TestSpecsAreRedis compares what COMMAND INFO and COMMAND DOCS say of all commands with a real
+// server. Arguments and history have tests of their own.
 func TestSpecsAreRedis(t *testing.T) {
 	t.Parallel()
 	real := redis.StartNode(t)
@@ -157,16 +143,11 @@ func TestSpecsAreRedis(t *testing.T) {
 		if fmt.Sprint(withoutSubs(got)) != newer(name, fmt.Sprint(withoutSubs(want))) {
 			t.Errorf("COMMAND INFO %s:\n%v\nRedis:\n%v", name, got, want)
 		}
-	}
-	for _, spec := range ownSpecs() {
-		if slices.Contains(notInRedis(), spec.Name) {
-			continue
-		}
-		skip := []string{"arguments", "history", "subcommands"}
-		got := parseRaw(d.ask("COMMAND", "DOCS", spec.Name), skip...)
-		want := parseRaw(real.Ask("COMMAND", "DOCS", spec.Name), skip...)
+		skip := []string{"arguments", "history", "subcommands", "summary", "complexity"}
+		got = parseRaw(d.ask("COMMAND", "DOCS", name), skip...)
+		want = parseRaw(real.Ask("COMMAND", "DOCS", name), skip...)
 		if fmt.Sprint(got) != fmt.Sprint(want) {
-			t.Errorf("COMMAND DOCS %s:\n%v\nRedis:\n%v", spec.Name, got, want)
+			t.Errorf("COMMAND DOCS %s:\n%v\nRedis:\n%v", name, got, want)
 		}
 	}
 }

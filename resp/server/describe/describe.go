@@ -2,6 +2,7 @@
 package describe
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -339,13 +340,14 @@ func writeDocs(w *resp.Writer, spec *command.Spec) {
 }
 
 // docFlags marks commands that clients should not use any more, or never: those that need an
-// enable-... directive.
+// enable-... directive, and those that servers use among themselves or for their own tests.
 func docFlags(spec *command.Spec) []string {
 	var out []string
 	if spec.DeprecatedSince != "" {
 		out = append(out, "deprecated")
 	}
-	if spec.Flags.Has(command.Protected) {
+	internal := []string{"pfdebug", "pfselftest", "replconf", "restore-asking"}
+	if spec.Flags.Has(command.Protected) || slices.Contains(internal, spec.Name) {
 		out = append(out, "syscmd")
 	}
 	return out
