@@ -172,7 +172,7 @@ local x = ('x'):rep(1e5) redis.call('BEGUN') `
 			h.stop.Store(true)
 			select {
 			case got := <-reply:
-				if !strings.Contains(got, "killed by user") {
+				if !strings.HasPrefix(got, "-ERR Script killed by user with SCRIPT KILL...") {
 					t.Errorf("reply %.200q", got)
 				}
 			case <-time.After(20 * time.Second):

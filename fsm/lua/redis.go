@@ -424,6 +424,9 @@ func (s *state) encodeFields(t *glua.LTable, values bool, depth, limit int) bool
 // replyError writes the reply of a script that ended with an error.
 func (s *state) replyError(err *glua.ApiError) {
 	text := errorText(err)
+	if s.watch.why == errKilled {
+		text = "ERR " + errKilled // gopher-lua puts the place in front, and Redis does not
+	}
 	if at := s.run.raised; at.source != "" {
 		text += fmt.Sprintf(" script: %s, on %s:%d.", s.run.name(), at.source, at.line)
 	}
