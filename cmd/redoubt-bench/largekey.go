@@ -14,15 +14,15 @@ import (
 // written to all the time, so that it has changed again whenever it has been sent.
 
 const (
-	hashRate      = 3000 // writes to the hash in a second
-	hashConns     = 50
-	hashFields    = 10 // that each of them sets
-	otherRate     = 400
-	otherConns    = 20
-	otherKeys     = 100_000
-	fieldsAtOnce  = 100             // in one command, when the hash is made
-	hashCalm      = 3 * time.Second // for which it is written to before it moves
-	largeKeyLimit = 5 * time.Minute
+	hashRate       = 3000 // writes to the hash in a second
+	hashConns      = 50
+	hashFields     = 10 // that each of them sets
+	otherRate      = 400
+	otherConns     = 20
+	otherKeys      = 100_000
+	elementsAtOnce = 100             // in one command, when a large value is made
+	hashCalm       = 3 * time.Second // for which it is written to before it moves
+	largeKeyLimit  = 5 * time.Minute
 )
 
 // hashSizes are how many fields the hashes have at scale 1.
@@ -36,7 +36,7 @@ func measureLargeKey(ctx context.Context, b *bench) error {
 			if c.name == redisName { // it moves a key in one piece, and stands still meanwhile
 				continue
 			}
-			more, err := b.moveHash(ctx, c, b.scaled(size/fieldsAtOnce, 1)*fieldsAtOnce)
+			more, err := b.moveHash(ctx, c, b.scaled(size/elementsAtOnce, 1)*elementsAtOnce)
 			if err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
 			}
@@ -63,7 +63,7 @@ func (b *bench) moveHash(
 		return nil, err
 	}
 	key := tag + "hash"
-	if err := v.fillHash(ctx, key, fields); err != nil {
+	if err := v.fillValue(ctx, "HSET", key, fields, hashField); err != nil {
 		return nil, fmt.Errorf("filling: %w", err)
 	}
 	measure := func(when string, work func() error) error {
@@ -89,17 +89,19 @@ func (b *bench) moveHash(
 	return rows, err
 }
 
-func hashField(n int) (name, value string) {
-	return fmt.Sprintf("field:%08d", n), fmt.Sprintf("value:%08d", n)
+// hashField is the name and the value of a field.
+func hashField(n int) []string {
+	return []string{fmt.Sprintf("field:%08d", n), fmt.Sprintf("value:%08d", n)}
 }
 
-// fillHash sets the fields 0 to n-1.
-func (v *servers) fillHash(ctx context.Context, key string, n int) error {
-	return fillWith(ctx, v.addrs[0], n/fieldsAtOnce, func(b []byte, i int) []byte {
-		words := []string{"HSET", key}
-		for j := range fieldsAtOnce {
-			name, value := hashField(i*fieldsAtOnce + j)
-			words = append(words, name, value)
+// fillValue gives a key the elements 0 to n-1 with a command that takes several.
+func (v *servers) fillValue(
+	ctx context.Context, command, key string, n int, element func(i int) []string,
+) error {
+	return fillWith(ctx, v.addrs[0], n/elementsAtOnce, func(b []byte, i int) []byte {
+		words := []string{command, key}
+		for j := range elementsAtOnce {
+			words = append(words, element(i*elementsAtOnce+j)...)
 		}
 		return appendCommand(b, words...)
 	})
@@ -111,15 +113,19 @@ func hashLoads(key string, fields int) []*moveLoad {
 		{clients: hashConns, rate: hashRate, request: func() []string {
 			words := []string{"HSET", key}
 			for range hashFields {
-				name, _ := hashField(rand.IntN(fields))
-				words = append(words, name, strconv.Itoa(rand.Int()))
+				words = append(words, hashField(rand.IntN(fields))[0], strconv.Itoa(rand.Int()))
 			}
 			return words
 		}},
-		{clients: otherConns, rate: otherRate, request: func() []string {
-			return []string{"SET", "key:" + strconv.Itoa(rand.IntN(otherKeys)), "x"}
-		}},
+		otherLoad(),
 	}
+}
+
+// otherLoad is a few writes to small keys.
+func otherLoad() *moveLoad {
+	return &moveLoad{clients: otherConns, rate: otherRate, request: func() []string {
+		return []string{"SET", "key:" + strconv.Itoa(rand.IntN(otherKeys)), "x"}
+	}}
 }
 
 // moveSlotOf moves a hash from the first master to the second one, and makes sure that it arrives

@@ -349,7 +349,7 @@ func (r refusal) Error() string { return string(r) }
 // errNonsense is returned when a reply is none.
 var errNonsense = errors.New("a reply that is not RESP2")
 
-// skip reads one reply of one line or one string. An error reply is a refusal.
+// skip reads one reply. An error reply is a refusal.
 func (w *wire) skip() error {
 	line, err := w.rd.ReadSlice('\n')
 	if err != nil {
@@ -369,6 +369,12 @@ func (w *wire) skip() error {
 			return err // -1 is the null reply
 		}
 		_, err = w.rd.Discard(n + 2)
+		return err
+	case '*':
+		n, err := strconv.Atoi(string(line[1 : len(line)-2]))
+		for ; err == nil && n > 0; n-- {
+			err = w.skip()
+		}
 		return err
 	}
 	return errNonsense

@@ -160,6 +160,11 @@ func modes() []mode {
 			name: "busyslots", summary: "how long writes wait when all of them go to slots that move",
 			needsRedoubt: true, mayLackRedis: true, maxScale: 10, run: measureBusySlots,
 		},
+		{
+			name: "long", summary: "what KEYS, SORT and the like take on a million elements, " +
+				"and how long others wait",
+			mayLackRedis: true, maxScale: 10, run: measureLongCommands,
+		},
 	}
 }
 

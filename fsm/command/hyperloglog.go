@@ -35,11 +35,12 @@ func hyperloglogSpecs() []*Spec {
 			Keys: append(keysAt(1, 0, "RW access insert"), keysAt(2, -1, "RO access")...), Since: "2.8.9",
 			Complexity: "O(N) for N keys",
 			Summary:    "Adds to a HyperLogLog what others were given"},
-		{Name: "pfselftest", Arity: 1, Flags: Admin, Do: Plain(runPfselftest),
+		{Name: "pfselftest", Arity: 1, Flags: Admin, Do: Plain(runPfselftest), Internal: true,
 			Since: "2.8.9", Complexity: "O(1), some milliseconds",
 			Summary: "Tests the estimates of HyperLogLogs"},
 		{Name: "pfdebug", Arity: 3, Flags: Write | DenyOOM | Admin, Do: Plain(runPfdebug),
-			Keys: keysAt(2, 0, "RW access"), Since: "2.8.9", Complexity: "O(1)",
+			Internal: true,
+			Keys:     keysAt(2, 0, "RW access"), Since: "2.8.9", Complexity: "O(1)",
 			Summary: "Shows the inside of a HyperLogLog"},
 	}))
 }

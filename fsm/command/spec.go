@@ -40,6 +40,7 @@ type Spec struct {
 	Complexity      string
 	DeprecatedSince string // empty: not deprecated
 	ReplacedBy      string
+	Internal        bool // servers use it among themselves, or for their own tests
 	Tips            []string
 
 	triple keyTriple // derived by NewTable

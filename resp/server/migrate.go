@@ -81,7 +81,7 @@ func migrateCommands() []front {
 				"RESTORE in the target instance.",
 		}},
 		{prepare: prepareRestoreAsking, write: true, spec: &command.Spec{
-			Name: "restore-asking", Arity: -4,
+			Name: "restore-asking", Arity: -4, Internal: true,
 			Flags: command.Write | command.DenyOOM | command.Asking,
 			Keys:  []command.KeySpec{{Flags: "OW update", Index: 1, Step: 1}},
 			Also:  []string{"keyspace", "dangerous"}, Since: "3.0.0", Group: "server",

@@ -225,7 +225,7 @@ func syncCommands() []front {
 			Summary: "Internal command used for replication",
 		}},
 		{run: replicaOptions, spec: &command.Spec{
-			Name: "replconf", Arity: -1, Since: "3.0.0", Group: "server",
+			Name: "replconf", Arity: -1, Since: "3.0.0", Group: "server", Internal: true,
 			Flags: command.Admin | command.NoScript | command.Loading | command.Stale |
 				command.AllowBusy,
 			Summary:    "An internal command for configuring the replication stream",

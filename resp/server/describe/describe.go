@@ -2,7 +2,6 @@
 package describe
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -346,8 +345,7 @@ func docFlags(spec *command.Spec) []string {
 	if spec.DeprecatedSince != "" {
 		out = append(out, "deprecated")
 	}
-	internal := []string{"pfdebug", "pfselftest", "replconf", "restore-asking"}
-	if spec.Flags.Has(command.Protected) || slices.Contains(internal, spec.Name) {
+	if spec.Flags.Has(command.Protected) || spec.Internal {
 		out = append(out, "syscmd")
 	}
 	return out
