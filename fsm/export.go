@@ -354,7 +354,7 @@ func (e *Export) sendPatch() (last bool) {
 		p.compare()
 		e.parts += comparingElements
 	}
-	if p.next == 0 {
+	if p.next == 0 || p.found > e.sent[l.ChangedKey].elements {
 		e.sent[l.ChangedKey] = sentValue{l.clone, p.found}
 	}
 	e.parts += p.unsent()

@@ -181,3 +181,34 @@ func TestManyChangesAreFoundInParts(t *testing.T) {
 		t.Error("the values differ")
 	}
 }
+
+// Few elements of a large value had changed the last time, and now all have. As soon as the export
+// has begun to find that out it does not say that few are left: the slots would be released, and
+// clients wait for all of them.
+func TestManyChangesAfterFewAreLeft(t *testing.T) {
+	r, to := newRig(t), New(Options{Table: testTable(t)})
+	const fields = 50_000
+	set := func(value string) {
+		for i := 0; i < fields; i += 1000 {
+			var line strings.Builder
+			for j := i; j < i+1000; j++ {
+				fmt.Fprintf(&line, " f%d %s", j, value)
+			}
+			r.run("HSET {a}" + line.String())
+		}
+	}
+	set("old")
+	mv := newMove(t, r.m, to, slotmap.KeySlot([]byte("{a}")))
+	for mv.piece(1 << 20) {
+	}
+	r.run("HSET {a} f0 other")
+	for mv.piece(1 << 20) {
+	}
+	set("new")
+	for mv.piece(1<<20) && mv.export.large.patch != nil {
+		found := mv.export.large.patch.found
+		if _, elements, all := mv.export.Left(); all && elements < found {
+			t.Fatalf("%d elements are said to have changed, and %d were found", elements, found)
+		}
+	}
+}
