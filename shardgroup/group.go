@@ -220,9 +220,11 @@ func (g *Group) Close() error {
 	finishAll(g.queue.close(), ErrClosed)
 	close(g.stop)
 	g.EndScripts()
+	g.leaveLast()
 	g.unhandle()
 	g.copying.close()
 	err := g.replica.Shutdown()
+	g.leaveLast() // the log may have grown
 	g.wg.Wait()
 	if g.member != nil {
 		g.member.drop() // the member may be opened anew while somebody still knows this one

@@ -87,9 +87,9 @@ func (g *Group) HoldsMore(ctx context.Context, n *slotmap.Node) (more, answers b
 
 // HasMost finds out which data member of this older generation has the most of its log while a
 // later one is about to begin with this member: "" if no other one has more. Others may have closed
-// their members already. Those of the later generation that they open know where the older log
-// ended, so a node that has neither is asked again until ctx ends. Who does not answer does not
-// count.
+// their members already. Their nodes remember where the log ended (leaveLast), and so do the
+// members of the later generation that they open. A node that knows nothing is asked again until
+// ctx ends. Who does not answer does not count.
 func (g *Group) HasMost(ctx context.Context, later *slotmap.Group) (most slotmap.NodeID) {
 	type answer struct {
 		id   slotmap.NodeID
@@ -116,9 +116,12 @@ func (g *Group) HasMost(ctx context.Context, later *slotmap.Group) (most slotmap
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
 func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) string {
+	methods := []string{
+		methodOf(g.opt.ID, g.opt.Generation, "last", false), methodOf(g.opt.ID, later, "last", false),
+		methodOf(g.opt.ID, g.opt.Generation, endedMethod, false),
+	}
 	for {
-		for _, generation := range []uint64{g.opt.Generation, later} {
-			method := methodOf(g.opt.ID, generation, "last", false)
+		for _, method := range methods {
 			last, err := g.dep.Bus.Call(ctx, n.ServerID(), method, nil)
 			if err == nil || !errors.Is(err, bus.ErrNoMethod) {
 				return string(last)
@@ -128,6 +131,20 @@ func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) strin
 			return ""
 		}
 	}
+}
+
+const endedMethod = "ended"
+
+// leaveLast has the node answer with the lastPosition of a data member that is closed since a later
+// generation has begun. Opening the next one may take longer than HasMost waits.
+func (g *Group) leaveLast() {
+	now := g.dep.Topology.Map().Group(g.opt.ID)
+	if g.Witness() || now == nil || now.Generation <= g.opt.Generation {
+		return
+	}
+	last := g.lastPosition()
+	g.dep.Bus.Handle(g.method(endedMethod),
+		func(context.Context, bus.Identity, []byte) ([]byte, error) { return last, nil })
 }
 
 // lastPosition is where this member's log ends: term and index, eight bytes each, which compare as

@@ -277,3 +277,27 @@ func TestRefusedResetTakesNoSlotsLater(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A group has lost its master for good, and its witness, after its keys were deleted and its slots
+// given up. The replica cannot know that its log comes to nothing, as it was started anew since. It
+// may replicate another master: there are no slots whose keys it could have.
+func TestReplicaOfTheDeadWithoutSlotsMovesOn(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const key, master, replica = "a", 2, 5
+		do(t, c, master, "SET", key, "1")
+		do(t, c, master, "DEL", key)
+		do(t, c, master, "CLUSTER", "FLUSHSLOTS")
+		time.Sleep(time.Second)
+		witness := c.hostOf(c.Node(replica).Map().GroupOf(c.Node(replica).Self()).Witness)
+		other := 1 - min(witness, 1)
+		to := string(c.Node(other).Map().GroupOf(c.Node(other).Self()).Leader)
+		c.Kill(master)
+		c.Kill(replica)
+		if err := c.Start(replica); err != nil {
+			t.Fatal(err)
+		}
+		c.Kill(witness)
+		time.Sleep(20 * time.Second)
+		do(t, c, replica, "CLUSTER", "REPLICATE", to)
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -22,21 +22,54 @@ func TestTakeoverIsCommittedLater(t *testing.T) {
 				c.Net.Delay(c.Name(h), c.Name(witness), 200*time.Millisecond)
 			}
 		}
+	}, nil)
+}
+
+// The same, and the replica is started anew when it has heard of the change and written it down,
+// before it could take it back.
+func TestTakeoverIsTakenBackAfterARestart(t *testing.T) {
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
+		delayReplica(c, group, master, 200*time.Millisecond)
+	}, func(t *testing.T, c *Cluster, replica int) {
+		c.Isolate(replica)
+		do(t, c, replica, "CLUSTER", "SAVECONFIG")
+		time.Sleep(300 * time.Millisecond)
+		c.Kill(replica)
+		c.Net.HealAll()
+		for h := range c.hosts {
+			c.Net.Delay(c.Name(replica), c.Name(h), 0)
+		}
+		if err := c.Start(replica); err != nil {
+			t.Fatal(err)
+		}
 	})
 }
 
-// The same, and the master opens its member of the generation that was to begin when it hears of
-// the next one, which originates from the master itself.
-func TestTakeoverIsTakenBackInBetween(t *testing.T) {
-	met := false
-	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
-		for _, id := range group.Members {
-			if h := c.hostOf(id); h != master { // the replica, which asks for the next generation
-				for other := range c.hosts {
-					c.Net.Delay(c.Name(h), c.Name(other), 100*time.Millisecond)
-				}
+// delayReplica delays all that the replica of a group sends.
+func delayReplica(c *Cluster, group *slotmap.Group, master int, by time.Duration) {
+	for _, id := range group.Members {
+		if h := c.hostOf(id); h != master {
+			for other := range c.hosts {
+				c.Net.Delay(c.Name(h), c.Name(other), by)
 			}
 		}
+	}
+}
+
+// The same, and the master opens its member of the generation that was to begin when it hears of
+// the next one, which originates from the master itself. Now and then events take another order.
+func TestTakeoverIsTakenBackInBetween(t *testing.T) {
+	for range 5 {
+		if takeBackInBetween(t) {
+			return
+		}
+	}
+	t.Error("the master has not heard of the next generation in time: the test shows nothing")
+}
+
+func takeBackInBetween(t *testing.T) (met bool) {
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
+		delayReplica(c, group, master, 100*time.Millisecond) // it asks for the next generation
 		node := c.Node(master)
 		c.hosts[master].disk.SetFault(func(what, name string) error {
 			began := strings.HasPrefix(name, "group-"+string(group.ID)+".")
@@ -47,16 +80,15 @@ func TestTakeoverIsTakenBackInBetween(t *testing.T) {
 			}
 			return nil
 		})
-	})
-	if !met {
-		t.Error("the master has not heard of the next generation in time: the test shows nothing")
-	}
+	}, nil)
+	return met
 }
 
 // testLateTakeover is the story of TestTakeoverIsCommittedLater. Before the lost nodes hear of the
-// change it calls meanwhile.
+// change it calls meanwhile, and heard, unless that is nil, as soon as the replica has.
 func testLateTakeover(
 	t *testing.T, meanwhile func(c *Cluster, group *slotmap.Group, master, witness int),
+	heard func(t *testing.T, c *Cluster, replica int),
 ) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)
@@ -115,8 +147,11 @@ func testLateTakeover(
 		}) {
 			t.Fatal("the group has no master again")
 		}
-		if c.Master(slotmap.KeySlot([]byte(key))) != master {
-			do(t, c, master, "CLUSTER", "FAILOVER")
+		if !Until(20*time.Second, func() bool {
+			return c.Master(slotmap.KeySlot([]byte(key))) == master ||
+				c.Call(master, "CLUSTER", "FAILOVER").Err == nil
+		}) {
+			t.Fatal("the old master does not lead again")
 		}
 		time.Sleep(15 * time.Second) // the operator has his answer
 		acknowledged := []string{"before"}
@@ -140,6 +175,9 @@ func testLateTakeover(
 			return c.Node(replica).Map().Group(group.ID).Generation > group.Generation
 		}) {
 			t.Fatal("the change is not committed: the test shows nothing")
+		}
+		if heard != nil {
+			heard(t, c, replica)
 		}
 		time.Sleep(5 * time.Second)
 		over.Store(true)

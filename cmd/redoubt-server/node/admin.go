@@ -219,7 +219,7 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	if me := m.Node(ad.topology.Self()); me != nil && isLastLiveMember(m, me) {
 		return errOthersFailed
 	}
-	if own := ad.shard.group.Load(); own != nil && own.OnlyCopy(ctx) {
+	if own := ad.shard.group.Load(); own != nil && m.Count(own.ID()) > 0 && own.OnlyCopy(ctx) {
 		return errNoOtherCopy
 	}
 	if ad.groups.hasOlderCopy() {

@@ -282,11 +282,19 @@ func (gs *groups) takeBack(m *slotmap.Map, s memberKey, g *shardgroup.Group) boo
 		return true
 	}
 	gs.background(func() {
-		defer gs.reconcile()
 		defer gs.undoing.finish()
 		gs.askBeforeBeginning(group, g)
 	})
 	return true
+}
+
+// hasToAsk reports whether a group is to be rebuilt from the stored member s, and the process has
+// ended before that began: then s is started once more, for takeBack. The caller holds mu.
+func (gs *groups) hasToAsk(m *slotmap.Map, s memberKey, stored []memberKey) bool {
+	later := func(o memberKey) bool {
+		return o.group == s.group && o.role == roleData && o.generation > s.generation
+	}
+	return gs.originatesFrom(m, s) && !gs.older[s] && !slices.ContainsFunc(stored, later)
 }
 
 // askBeforeBeginning lets a group's new generation begin here if no other member has more than this
@@ -298,10 +306,14 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		from = older.HasMost(ctx, group)
 		cancel()
 	}
+	if gs.ctx.Err() != nil {
+		return // the node stops, so nobody could answer
+	}
 	if from == "" {
 		gs.mu.lock()
 		gs.begins = memberKey{group.ID, roleData, group.Generation}
 		gs.mu.unlock()
+		gs.reconcile()
 		return
 	}
 	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -189,6 +190,11 @@ func (gs *groups) reconcile() (settled bool) {
 			gs.log.Error("the rebuilt metadata group cannot be followed yet", "error", err)
 		}
 	}
+	lacksSpace, err := gs.startFormerMembers(m)
+	if err != nil {
+		gs.fail(err)
+		return false
+	}
 	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt after all
 	for s, g := range gs.open {
 		switch {
@@ -200,11 +206,6 @@ func (gs *groups) reconcile() (settled bool) {
 		case released[g] && !gs.isListed(m, g):
 			gs.stopGroup(s, true)
 		}
-	}
-	lacksSpace, err := gs.startFormerMembers(m)
-	if err != nil {
-		gs.fail(err)
-		return false
 	}
 	for _, s := range gs.missing(m) {
 		if kept[s.group] {
@@ -351,6 +352,9 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		}
 	}
 	gs.absent = nil
+	slices.SortFunc(members, func(a, b memberKey) int {
+		return cmp.Compare(a.generation, b.generation) // one that is started knows the older ones
+	})
 	for _, s := range members {
 		switch {
 		case gs.open[s] != nil:
@@ -358,6 +362,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		case m.Group(s.group) == nil:
 			gs.absent = append(gs.absent, s)
 			continue
+		case gs.hasToAsk(m, s, members):
 		case s.generation < generationOf(m, s.group):
 			gs.older[s] = true
 			continue
