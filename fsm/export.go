@@ -195,9 +195,8 @@ const (
 	// more. The target stands still while it takes them, and now and then one takes much longer than
 	// the others, since an index grows.
 	pieceElements = 2 * partElements
-	// comparingElements is for how many of them it counts that a part of two clones is compared,
-	// which takes its time even if they are equal there.
-	comparingElements = partElements / 2
+	// compareCost is how many elements one step of a comparison counts as, even if it finds nothing.
+	compareCost = partElements / 2
 )
 
 func (e *Export) full() bool { return len(e.out.buf) >= e.limit || e.parts >= pieceElements }
@@ -287,8 +286,7 @@ func (e *Export) key(database uint32, key []byte, v keyspace.Value, expire int64
 }
 
 // clone makes the clone of the large key that is to be sent, and begins to compare it with the
-// last one. It stops the machine while tables of pages are copied, but not while they are
-// compared.
+// last one. It stops the machine while it clones, but not while it compares.
 func (e *Export) clone() {
 	k := e.large.ChangedKey
 	v, expire, rev := e.takeClone()
@@ -352,7 +350,7 @@ func (e *Export) sendPatch() (last bool) {
 	l, p := &e.large, e.large.patch
 	if p.unsent() == 0 && p.next != 0 {
 		p.compare()
-		e.parts += comparingElements
+		e.parts += compareCost
 	}
 	if p.next == 0 || p.found > e.sent[l.ChangedKey].elements {
 		e.sent[l.ChangedKey] = sentValue{l.clone, p.found}
@@ -413,8 +411,8 @@ func (e *Export) Total(handoff uint64) (t ExportTotal, gone []byte, ok bool) {
 }
 
 // Count counts the keys as they are now, if all have been read, so that Total has less to do. It
-// belongs behind Next, and does nothing if that had nothing to send, or not enough room: it freezes
-// the keys, and a large value that is written to meanwhile has to be cloned.
+// belongs behind Next, and does nothing if that had nothing to send. Nor does it while a patch
+// fills the pieces: each freeze would make the next write clone the value.
 func (e *Export) Count() {
 	if e.large.patch != nil && e.full() {
 		return

@@ -62,7 +62,12 @@ func newPatch(old, now keyspace.Differ, expire int64) *patch {
 	if isSticky(now) {
 		p.flags |= keySticky
 	}
-	if !p.compare() || p.found >= now.Count() || p.next != 0 && old.Count() > 2*now.Count() {
+	switch {
+	case !p.compare():
+		return nil
+	case p.found >= now.Count(): // the patch is no shorter than the value
+		return nil
+	case p.next != 0 && old.Count() > 2*now.Count(): // nor will it be: more is gone than is left
 		return nil
 	}
 	return p

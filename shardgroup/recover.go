@@ -85,12 +85,11 @@ func (g *Group) HoldsMore(ctx context.Context, n *slotmap.Node) (more, answers b
 	return false, true
 }
 
-// HasMost finds out which data member of this older generation has the most of its log while a
-// later one is about to begin with this member: "" if no other one has more. Others may have closed
-// their members already. Their nodes remember where the log ended (leaveLast), and so do the
-// members of the later generation that they open. A node that knows nothing is asked again until
-// ctx ends. Who does not answer does not count.
-func (g *Group) HasMost(ctx context.Context, later *slotmap.Group) (most slotmap.NodeID) {
+// LongestLog returns the data member with the longest log of this generation, "" if none is longer
+// than this member's. A node that has closed its member remembers where the log ended (leaveLast),
+// and so does its member of the later generation. One that knows nothing is asked again until ctx
+// ends. Who does not answer does not count.
+func (g *Group) LongestLog(ctx context.Context, later *slotmap.Group) (most slotmap.NodeID) {
 	type answer struct {
 		id   slotmap.NodeID
 		last string
@@ -123,7 +122,7 @@ func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) strin
 	for {
 		for _, method := range methods {
 			last, err := g.dep.Bus.Call(ctx, n.ServerID(), method, nil)
-			if err == nil || !errors.Is(err, bus.ErrNoMethod) {
+			if !errors.Is(err, bus.ErrNoMethod) {
 				return string(last)
 			}
 		}
@@ -136,7 +135,7 @@ func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) strin
 const endedMethod = "ended"
 
 // leaveLast has the node answer with the lastPosition of a data member that is closed since a later
-// generation has begun. Opening the next one may take longer than HasMost waits.
+// generation has begun. Opening the next one may take longer than LongestLog waits.
 func (g *Group) leaveLast() {
 	now := g.dep.Topology.Map().Group(g.opt.ID)
 	if g.Witness() || now == nil || now.Generation <= g.opt.Generation {

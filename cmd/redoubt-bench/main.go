@@ -158,7 +158,8 @@ func modes() []mode {
 		},
 		{
 			name: "busyslots", summary: "how long writes wait when all of them go to slots that move",
-			needsRedoubt: true, mayLackRedis: true, maxScale: 10, run: measureBusySlots,
+			flags: []string{"rounds"}, needsRedoubt: true, mayLackRedis: true, maxScale: 10,
+			run: measureBusySlots,
 		},
 		{
 			name: "long", summary: "what KEYS, SORT and the like take on a million elements, " +

@@ -100,6 +100,44 @@ func elementsOf(v Value) (all []string) {
 	return all
 }
 
+// Where much has changed Since tells it in parts, each of which can be applied by itself.
+func TestDifferencesComeInParts(t *testing.T) {
+	const many = 40_000
+	for _, v := range []Differ{NewSet(), NewHash(), NewZSet()} {
+		element := func(i, version int) (e Element) {
+			switch e.A = fmt.Append(nil, i); v.Kind() {
+			case KindHash:
+				e.B, e.Expire = fmt.Append(nil, version*(i%2)), int64(1000+version*(i%3))
+			case KindZSet:
+				e.Score = float64(version * (i % 2))
+			}
+			return e
+		}
+		for i := range many {
+			v.Put(element(i, 1))
+		}
+		before, there := v.Clone(), v.Clone().(Differ)
+		for i := range many * 5 / 4 {
+			if v.Put(element(i, 2)); i%7 == 0 {
+				v.Drop(element(i/2, 2).A) // another one takes its position
+			}
+		}
+		parts := 0
+		for next, more := 0, true; more; more = next != 0 {
+			var elements []Element
+			next, _ = v.Since(before, next, func(name []byte) { there.Drop(name) },
+				func(e Element) { elements = append(elements, e) })
+			for _, e := range elements {
+				there.Put(e)
+			}
+			parts++
+		}
+		if equal := slices.Equal(elementsOf(there), elementsOf(v)); !equal || parts < 3 {
+			t.Errorf("%s: %d parts, equal in the end: %v", v.Kind(), parts, equal)
+		}
+	}
+}
+
 // What Since says follows the size of the change, not that of the value.
 func TestDifferencesAreSmall(t *testing.T) {
 	const many, few = 100_000, 40

@@ -36,8 +36,6 @@ const (
 var (
 	errOthersFailed = replyError("ERR all other nodes with the data of this one have failed: " +
 		"start one of them, or FORGET them, first")
-	errNoOtherCopy = replyError("ERR no other node is known to have all of this one's keys: " +
-		"start one that has them, or wait until one has copied them, first")
 	errDBNotEmpty = replyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
 	errSlotsInUse = replyError("ERR some of these slots have keys: delete them first")
 	errReload     = replyError("ERR the data are not the same after they were loaded again")

@@ -87,7 +87,8 @@ func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader 
 //     store.
 //
 // The change may be committed late, when the group has its majority back, and a master: then the
-// origin does not begin, and leaves the group to whoever has more (takeBack).
+// origin does not begin, and leaves the group to whoever has more (keepsOlder). If that one does
+// not answer in time it counts as lost, as the operator has said.
 //
 // Members of two generations have stores, and channels of the bus, of their own, so that nothing
 // old has a vote in the new one. Those of the older one may go on acknowledging writes, which are
@@ -264,32 +265,32 @@ func (gs *groups) originatesFrom(m *slotmap.Map, s memberKey) bool {
 		s.generation < g.Generation
 }
 
-// takeBack reports whether the older member s, from which a group is to be rebuilt, has to go on.
+// keepsOlder reports whether the older member s, from which a group is to be rebuilt, has to go on.
 // The change of the map may come late: the metadata group lost its majority before it was
 // committed, and the data group has its own back since, and a master, whose writes this member may
 // lack. The master may even have heard of the change before, and have closed its member. So this
-// node asks the others once more. If one has more than this member, the group begins one more
-// generation, which originates from there. The caller holds mu.
-func (gs *groups) takeBack(m *slotmap.Map, s memberKey, g *shardgroup.Group) bool {
+// node asks the others once more. If one has a longer log, the TAKEOVER is taken back: the group
+// begins one more generation, which originates from there. The caller holds mu.
+func (gs *groups) keepsOlder(m *slotmap.Map, s memberKey, g *shardgroup.Group) bool {
 	if !gs.originatesFrom(m, s) || g.Held() != 0 || g.Leader() == gs.identity.record().Node {
 		return false
 	}
 	group := m.Group(s.group)
-	if begins := (memberKey{s.group, roleData, group.Generation}); gs.begins == begins {
+	if begins := (memberKey{s.group, roleData, group.Generation}); gs.mayBegin == begins {
 		return false
 	}
-	if !gs.undoing.start() {
+	if !gs.asking.start() {
 		return true
 	}
 	gs.background(func() {
-		defer gs.undoing.finish()
+		defer gs.asking.finish()
 		gs.askBeforeBeginning(group, g)
 	})
 	return true
 }
 
 // hasToAsk reports whether a group is to be rebuilt from the stored member s, and the process has
-// ended before that began: then s is started once more, for takeBack. The caller holds mu.
+// ended before that began: then s is started once more, for keepsOlder. The caller holds mu.
 func (gs *groups) hasToAsk(m *slotmap.Map, s memberKey, stored []memberKey) bool {
 	later := func(o memberKey) bool {
 		return o.group == s.group && o.role == roleData && o.generation > s.generation
@@ -301,9 +302,9 @@ func (gs *groups) hasToAsk(m *slotmap.Map, s memberKey, stored []memberKey) bool
 // node's older one, and begins one more generation with that member otherwise.
 func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Group) {
 	from := older.Leader()
-	if !slices.Contains(group.Members, from) {
+	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
 		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
-		from = older.HasMost(ctx, group)
+		from = older.LongestLog(ctx, group)
 		cancel()
 	}
 	if gs.ctx.Err() != nil {
@@ -311,7 +312,7 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 	}
 	if from == "" {
 		gs.mu.lock()
-		gs.begins = memberKey{group.ID, roleData, group.Generation}
+		gs.mayBegin = memberKey{group.ID, roleData, group.Generation}
 		gs.mu.unlock()
 		gs.reconcile()
 		return

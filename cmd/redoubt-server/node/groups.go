@@ -110,7 +110,7 @@ type groups struct {
 	events    *fsm.Events // likewise
 
 	changing busy                            // one change of cluster at a time
-	undoing  busy                            // a TAKEOVER is being taken back: takeBack
+	asking   busy                            // who has the longest log: keepsOlder
 	rules    atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
 	unsynced atomic.Bool // a log was opened that is synced behind its writes (appendfsync)
@@ -120,7 +120,7 @@ type groups struct {
 	older         map[memberKey]bool // have a store that a later generation may yet need: failover.go
 	formerStarted bool               // all former members were, but for absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
-	begins        memberKey          // of a new generation, which nobody has more for than this node
+	mayBegin      memberKey          // the generation that may begin here: no other log is longer
 	closing       bool
 	lacksSpace    bool // something could not be started or written since the disk is full
 }
@@ -198,7 +198,7 @@ func (gs *groups) reconcile() (settled bool) {
 	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt after all
 	for s, g := range gs.open {
 		switch {
-		case gs.takeBack(m, s, g):
+		case gs.keepsOlder(m, s, g):
 			kept[s.group] = true
 		case s.generation < generationOf(m, s.group):
 			gs.stopGroup(s, false)
