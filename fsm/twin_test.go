@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"encoding/hex"
 	"fmt"
 	"strings"
 	"testing"
@@ -15,7 +16,7 @@ import (
 )
 
 // Templates of random commands: K is a key, E an element, M many of them, N a small number, T a
-// time to live, D a database.
+// time to live, D a database. 0x begins bytes in hexadecimal.
 func twinCommands() []string {
 	return strings.Split(strings.TrimSpace(`
 SET K E
@@ -161,6 +162,27 @@ SCAN 0
 DBSIZE`), "\n")
 }
 
+// restoreCommands returns templates of RESTORE, with payloads of all types.
+func restoreCommands(t *testing.T) (templates []string) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now})) // for streams
+	for _, line := range []string{
+		"SET k 7", "RPUSH k 1 2 3", "HSET k 1 2 3 4", "SADD k 1 2 x", "ZADD k 1 2 3 4",
+		"XADD k 0-1 1 2", "PFADD k 1 2",
+	} {
+		r.run("DEL k", line)
+		var w resp.Writer
+		op := r.op("DUMP k")
+		r.m.View(&op, &w, r.now)
+		_, payload, _ := bytes.Cut(bytes.TrimSuffix(w.Bytes(), []byte("\r\n")), []byte("\r\n"))
+		restore := append(argv("RESTORE k 0"), payload, []byte("REPLACE"))
+		r.expect(r.do(opOf(r.table, restore)), "+OK ")
+		templates = append(templates, fmt.Sprintf("RESTORE K 0 %#x", payload),
+			fmt.Sprintf("RESTORE K T %#x REPLACE FREQ N", payload))
+	}
+	return templates
+}
+
 // twinDraw draws one command line. Its keys are in one slot, or now and then in several.
 func twinDraw(t *rapid.T, templates []string) [][]byte {
 	tags := []string{"{a}", "{b}", "{c}"}
@@ -190,6 +212,9 @@ func twinDraw(t *rapid.T, templates []string) [][]byte {
 			args[i+1] = fmt.Append(nil, -rapid.IntRange(1, 9).Draw(t, "n"))
 		case "T":
 			args[i+1] = fmt.Append(nil, rapid.IntRange(1, 50).Draw(t, "ttl"))
+		}
+		if digits, ok := bytes.CutPrefix(a, []byte("0x")); ok {
+			args[i+1], _ = hex.AppendDecode(nil, digits)
 		}
 	}
 	return args
@@ -243,7 +268,7 @@ func drawVictims(t *rapid.T, m *Machine) (all []Victim) {
 // again and again. They must not differ in anything.
 func TestTwins(t *testing.T) {
 	table := testTable(t)
-	templates := twinCommands()
+	templates := append(twinCommands(), restoreCommands(t)...)
 	rapid.Check(t, func(t *rapid.T) {
 		plain := func() *Machine { return New(Options{Table: table}) }
 		twins := []*twin{{m: plain()}, {m: New(nosy(table)), follow: true}, {m: plain()}}
