@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -81,6 +82,7 @@ func (m *Machine) publish(index uint64) {
 	s.bytes.Store(m.keyBytes())
 	s.keys.Store(int64(m.keys.Len()))
 	s.expires.Store(int64(m.keys.Expires()))
+	s.mean.Store(m.keys.DB(0).MeanExpiry())
 	next, _ := m.keys.NextExpiry()
 	if limit := m.waiters.limit(); next == 0 || limit != 0 && limit < next {
 		next = limit
@@ -99,7 +101,8 @@ func (s *status) publishDatabases(dbs []*keyspace.DB) {
 	sizes := make([]DatabaseSize, 0, len(dbs))
 	for _, db := range dbs {
 		if db.Len() > 0 {
-			sizes = append(sizes, DatabaseSize{db.Number(), db.Len(), db.Expires()})
+			sizes = append(sizes,
+				DatabaseSize{db.Number(), db.Len(), db.Expires(), db.MeanExpiry()})
 		}
 	}
 	if before := s.databases.Load(); before == nil || !slices.Equal(*before, sizes) {
@@ -204,6 +207,12 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	m.memory.room -= m.run.made
 	if err != nil {
 		return err
+	}
+	if l := &m.run.lookups; l.Hits|l.Misses != 0 { // by the reads of a transaction
+		if r != nil { // only the member that answers counts them
+			m.run.cell.take(l)
+		}
+		*l = command.Lookups{}
 	}
 	if w.Len() == mark { // otherwise the client does not wait
 		m.waiters.adopt(m.run.left, r)

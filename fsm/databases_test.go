@@ -46,7 +46,7 @@ func TestSnapshotOfDatabases(t *testing.T) {
 		r.do(r.in(uint32(i%3*5), fmt.Sprintf("SET k%d %d PX %d", i/2, i, 5000+i)), r.in(70, "FLUSHDB"))
 	}
 	r.do(r.in(9, "SET gone 1"), r.in(9, "DEL gone"))
-	want := []DatabaseSize{{0, 334, 334}, {5, 333, 333}, {10, 333, 333}}
+	want := []DatabaseSize{{0, 334, 334, 6499}, {5, 333, 333, 6499}, {10, 333, 333, 6500}}
 	if got := r.m.Databases(); !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
@@ -72,7 +72,7 @@ func TestScriptNamesWrongDatabase(t *testing.T) {
 	entry, order := evaluated(r.m, h, []*Request{request(script)})
 	r.apply(entry, order...)
 	r.expect(reply(order[0]), "*4 -"+resp.ErrDBIndex+" -"+resp.ErrDBIndex+" :1 $-1 ")
-	if got := fmt.Sprint(r.m.Databases()); got != "[{0 1 0} {1 1 0}]" {
+	if got := fmt.Sprint(r.m.Databases()); got != "[{0 1 0 0} {1 1 0 0}]" {
 		t.Error(got)
 	}
 }

@@ -151,6 +151,7 @@ type effects struct {
 	number  int    // of writes
 	problem string // "": none. Why the request is refused: it makes too many bytes
 	replies *resp.Writer
+	lookups command.Lookups // counted when the replies are given: it may be evaluated again
 
 	messages []Message
 	spoken   int // bytes of messages
@@ -194,7 +195,6 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 		r.ctx.OnEvent, r.ctx.Stopped, r.ctx.Databases = listener, nil, nil
 		r.ctx.Full = false
 		r.recording, r.evaluation = nil, nil
-		r.lookups.Missed = nil // what scripts look up is not told
 	}()
 	now := max(h.Now, m.Now())
 	r.begin(now, now, h)
@@ -243,6 +243,8 @@ func (m *Machine) evaluate(request *Request) *effects {
 		out.replies.Reset()
 		request.fail(out.replies, out.problem)
 	}
+	r.lookups.Missed = nil // what scripts look up is not told
+	out.lookups, r.lookups = r.lookups, command.Lookups{}
 	return out
 }
 
@@ -395,6 +397,7 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 		}
 		r.W.Append(r.effects.replies)
 		r.messages = r.effects.messages
+		m.run.cell.take(&r.effects.lookups)
 	default:
 		r.stale = true
 	}

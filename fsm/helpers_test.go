@@ -3,11 +3,13 @@ package fsm
 import (
 	"bytes"
 	"fmt"
+	"math/big"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -273,5 +275,22 @@ func identical(t fataler, a, b *Machine) {
 	}
 	if x, y := look(a), look(b); x != y {
 		t.Errorf("machines differ:\n%+v\n%+v", x, y)
+	}
+	checkMeanExpiry(t, a)
+	checkMeanExpiry(t, b)
+}
+
+// checkMeanExpiry compares the mean that each database keeps with that of its keys.
+func checkMeanExpiry(t fataler, m *Machine) {
+	t.Helper()
+	for _, db := range m.keys.DBs() {
+		var sum big.Int
+		db.Scan(0, db.Len(), func(_ []byte, _ keyspace.Value, expire int64) {
+			sum.Add(&sum, big.NewInt(expire))
+		})
+		want := sum.Div(&sum, big.NewInt(int64(max(db.Expires(), 1)))).Int64()
+		if got := db.MeanExpiry(); got != want {
+			t.Errorf("database %d: mean expiry %d, want %d", db.Number(), got, want)
+		}
 	}
 }

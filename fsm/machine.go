@@ -82,6 +82,7 @@ type status struct {
 	safe    atomic.Uint64
 	keys    atomic.Int64
 	expires atomic.Int64
+	mean    atomic.Int64 // DatabaseSize.MeanExpiry of database 0
 	bytes   atomic.Int64 // that the keys take
 	next    atomic.Int64 // when the next key or wait expires, 0: none does
 	waiters atomic.Int64
@@ -155,6 +156,7 @@ func (m *Machine) Expires() int { return int(m.status.expires.Load()) }
 type DatabaseSize struct {
 	Database      uint32
 	Keys, Expires int
+	MeanExpiry    int64 // the mean of the times at which they do, ms since 1970; 0: none does
 }
 
 // Databases returns the sizes of the databases that have keys, by number.
@@ -165,7 +167,7 @@ func (m *Machine) Databases() []DatabaseSize {
 	if m.Keys() == 0 {
 		return nil
 	}
-	return []DatabaseSize{{Keys: m.Keys(), Expires: m.Expires()}}
+	return []DatabaseSize{{Keys: m.Keys(), Expires: m.Expires(), MeanExpiry: m.status.mean.Load()}}
 }
 
 // NextExpiry returns the time after which the next key expires, or the next client has waited for

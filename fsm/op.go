@@ -139,6 +139,9 @@ func logged(s *command.Spec) bool {
 		s.Flags.Has(command.MayReplicate) && !s.Flags.Has(command.ReadOnly)
 }
 
+// onlyReads reports whether a command with these arguments changes no keys.
+func onlyReads(s *command.Spec, args [][]byte) bool { return !logged(s) || s.OnlyShows(args) }
+
 // scripting reports whether a command runs others, which may touch any slot.
 func scripting(s *command.Spec) bool { return s.Runs() && s.Flags.Has(command.Script) }
 

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -38,6 +39,7 @@ func (r *runner) attempt(op *Op, w *resp.Writer) (ok bool, why Gate, err error) 
 	text := resp.ErrPanicked
 	if !w.Muted() {
 		r.repeatSeed()
+		r.lookups = command.Lookups{} // they are made once more
 		if _, _, panicked, err = r.runUndoable(op, r.m.muted); !panicked {
 			text = resp.ErrReplyPanicked
 		}
@@ -120,7 +122,7 @@ func (m *Machine) undoTo(to stateMark) {
 // abandon forgets the command that has panicked.
 func (r *runner) abandon() {
 	r.ctx.Args, r.ctx.W, r.ctx.Applying, r.script = nil, nil, r.applier, nil
-	r.ctx.OnWait = nil
+	r.ctx.OnWait, r.ctx.OnlyReads = nil, false
 }
 
 // tryOp runs an op that changes nothing, or that is being evaluated. If it panics it has done

@@ -205,7 +205,9 @@ func (r *runner) runQueued(op *Op, w *resp.Writer) {
 	if op.timed() {
 		defer r.measure(op.Notes, w)()
 	}
+	r.ctx.OnlyReads = onlyReads(op.Spec, op.Args)
 	r.runCommand(op, w)
+	r.ctx.OnlyReads = false
 }
 
 // measure notes how long a command runs, from now until the function that it returns is called.

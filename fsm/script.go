@@ -76,7 +76,7 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 	}()
 	c := &r.inner
 	*c = r.ctx
-	c.Args, c.W = args, w
+	c.Args, c.W, c.OnlyReads = args, w, onlyReads(spec, args)
 	r.place(c, slot, r.ctx.Database)
 	mark := w.Len()
 	r.runIn(c, spec, slot)

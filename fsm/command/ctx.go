@@ -66,8 +66,10 @@ type Ctx struct {
 	// scripts that are evaluated look at it, and AllowFull lets them go on all the same.
 	Full, AllowFull bool
 
-	// Lookups, if set, counts what a view finds.
-	Lookups *Lookups
+	// Lookups, if set, counts what a view finds. OnlyReads has it count while Applying too: the
+	// command is a read in a transaction or script that may write.
+	Lookups   *Lookups
+	OnlyReads bool
 
 	// Call runs another command inside this one and writes its reply to w.
 	Call func(args [][]byte, w *resp.Writer)
@@ -387,9 +389,9 @@ func (c *Ctx) lookup(key []byte) (keyspace.Value, int64) {
 		v, expire, ok = d.Lookup(key)
 	}
 	ok = ok && !c.Gone(v, expire)
-	if c.Lookups != nil && !c.Applying {
+	if c.Lookups != nil && (!c.Applying || c.OnlyReads) {
 		c.Lookups.count(ok)
-		if !ok && c.Wants != nil && c.Wants(EventKeyMiss) {
+		if !ok && !c.Applying && c.Wants != nil && c.Wants(EventKeyMiss) {
 			c.Lookups.Missed = append(c.Lookups.Missed, Missed{c.Database, key})
 		}
 	}

@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"container/heap"
+	"math/bits"
 
 	"github.com/google/btree"
 )
@@ -31,6 +32,36 @@ type expiry struct {
 	place int      // in the heap of dictionaries; -1: none of the keys expires now
 
 	keys, hashes int // keys that expire, and hashes of which a field does
+
+	times timeSum // at which the keys expire
+}
+
+// timeSum is a sum of times in ms, of 128 bits: two times can overflow 64.
+type timeSum struct{ high, low uint64 }
+
+func (s *timeSum) add(o timeSum) {
+	low, carry := bits.Add64(s.low, o.low, 0)
+	s.high, s.low = s.high+o.high+carry, low
+}
+
+func (s *timeSum) subtract(o timeSum) {
+	low, borrow := bits.Sub64(s.low, o.low, 0)
+	s.high, s.low = s.high-o.high-borrow, low
+}
+
+// replace takes one time out of the sum and puts another in; 0 stands for none.
+func (s *timeSum) replace(before, now int64) {
+	s.add(timeSum{low: uint64(now)})
+	s.subtract(timeSum{low: uint64(before)})
+}
+
+// MeanExpiry returns the mean of the times at which keys expire, in ms; 0 if none does.
+func (db *DB) MeanExpiry() int64 {
+	if db.times.high >= uint64(db.expires) { // no key expires; Div64 would panic
+		return 0
+	}
+	mean, _ := bits.Div64(db.times.high, db.times.low, uint64(db.expires))
+	return int64(mean)
 }
 
 const expiryDegree = 32 // of the tree's nodes
@@ -93,6 +124,8 @@ func (d *Dict) relist(r *record, before, now deadlines) {
 		}
 	}
 	d.count(oneIf(now.key != 0)-oneIf(before.key != 0), oneIf(now.field != 0)-oneIf(before.field != 0))
+	d.expiry.times.replace(before.key, now.key)
+	d.db.times.replace(before.key, now.key)
 }
 
 // FieldDue reports whether a field of a hash expired before now.

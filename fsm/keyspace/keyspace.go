@@ -125,6 +125,7 @@ type DB struct {
 	number  uint32
 	keys    int
 	expires int         // keys that have an expiry
+	times   timeSum     // at which they expire
 	timed   int         // hashes of which fields expire
 	bytes   int64       // about what the keys take; see account.go
 	counts  [blocks]int // keys in each block of slots
@@ -169,6 +170,7 @@ func (db *DB) Clear() {
 		d.expiry, d.usage, d.units = nil, nil, 0
 	}
 	db.counts, db.keys, db.expires, db.timed, db.bytes = [blocks]int{}, 0, 0, 0, 0
+	db.times = timeSum{}
 	db.all.expiring.clean()
 }
 

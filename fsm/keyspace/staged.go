@@ -109,6 +109,8 @@ func (d *Dict) adopt(from *Dict) {
 		from.db.timed -= d.expiry.hashes
 		d.db.expires += d.expiry.keys
 		d.db.timed += d.expiry.hashes
+		from.db.times.subtract(d.expiry.times)
+		d.db.times.add(d.expiry.times)
 		d.all.expiring.move(d)
 	}
 }
@@ -128,6 +130,7 @@ func (d *Dict) Abandon() {
 	if d.expiry != nil && d.expiry.tree.Len() > 0 {
 		d.db.expires -= d.expiry.keys
 		d.db.timed -= d.expiry.hashes
+		d.db.times.subtract(d.expiry.times)
 		d.all.expiring.remove(d)
 	}
 	d.expiry = nil

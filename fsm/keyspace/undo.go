@@ -201,7 +201,7 @@ func (d *Dict) reinsert(pos int, r record) {
 // restore gives a database all its keys back.
 func (c *cleared) restore() {
 	c.db.keys, c.db.expires, c.db.timed = c.was.keys, c.was.expires, c.was.timed
-	c.db.counts, c.db.bytes = c.was.counts, c.was.bytes
+	c.db.counts, c.db.bytes, c.db.times = c.was.counts, c.was.bytes, c.was.times
 	for i := range c.dicts {
 		d, was := c.dicts[i].dict, &c.dicts[i].was
 		d.dense, d.index, d.expiry = was.dense, was.index, was.expiry

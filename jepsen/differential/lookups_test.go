@@ -26,9 +26,17 @@ func compareLookups(t *testing.T, s *servers) {
 		"SMEMBERS {a}set", "SISMEMBER {a}none 1", "ZSCORE {a}zset m", "ZUNION 2 {a}zset {a}none",
 		"DBSIZE", "SET {a}string 1", "INCR {a}string",
 		"DEL {a}none",
+		"MULTI; GET {a}string; INCR {a}string; LLEN {a}none; HGET {a}hash field; EXEC",
+		"MULTI; EXISTS {a}list {a}none; SMEMBERS {a}set; SORT {a}list; DEL {a}none; EXEC",
+		"EVAL redis.call('GET',KEYS[1])redis.call('INCR',KEYS[1])redis.call('GET','{a}none') " +
+			"1 {a}string",
+		"MULTI; GET {a}none; EVAL redis.call('GET',KEYS[1]) 1 {a}string; INCR {a}string; EXEC",
+		"EVAL_RO redis.call('GET',KEYS[1]) 1 {a}string",
 	} {
 		redisBefore, oursBefore := c.lookups(t)
-		c.say(t, gen.Step{Args: strings.Fields(line)})
+		for _, command := range strings.Split(line, ";") {
+			c.say(t, gen.Step{Args: strings.Fields(command)})
+		}
 		redis, ours := c.lookups(t)
 		for i, what := range lookupFields {
 			if want, got := redis[i]-redisBefore[i], ours[i]-oursBefore[i]; got != want {

@@ -10,6 +10,31 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
+// avg_ttl is the mean time that keys with an expiry have left, on master and replica.
+func TestAverageTTL(t *testing.T) {
+	simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+		expect := func(want time.Duration) {
+			t.Helper()
+			for host := range 2 {
+				_, text, _ := strings.Cut(c.Info(host, "db0", "INFO", "keyspace"), "avg_ttl=")
+				got, err := time.ParseDuration(text + "ms")
+				if err != nil || (got-want).Abs() > want/100 {
+					t.Errorf("host %d: avg_ttl is %q, want %v", host, text, want)
+				}
+			}
+		}
+		do(t, c, 0, "SET", "stays", "1")
+		do(t, c, 0, "SET", "a", "1", "EX", "100")
+		do(t, c, 0, "SET", "b", "1", "EX", "300")
+		time.Sleep(10 * time.Second)
+		expect(190 * time.Second)
+		do(t, c, 0, "PERSIST", "a")
+		do(t, c, 0, "DEL", "b")
+		time.Sleep(time.Second)
+		expect(0)
+	})
+}
+
 // INFO says how large the log is, that a snapshot has failed, and that one has worked since.
 // BGREWRITEAOF makes the log short.
 func TestInfoOfTheDisk(t *testing.T) {

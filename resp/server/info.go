@@ -62,7 +62,7 @@ func (s *Server) infoData() *info.Data {
 type Stats struct {
 	Connections  atomic.Int64 // accepted
 	Rejected     atomic.Int64 // refused because of maxclients or protected mode
-	Commands     atomic.Int64 // read from clients and dispatched
+	Commands     atomic.Int64 // read from clients and dispatched, or called by scripts
 	BytesIn      atomic.Int64
 	BytesOut     atomic.Int64
 	Requests     atomic.Int64 // handed to the group's log

@@ -122,6 +122,7 @@ func (s *Server) scriptCalls() func(fsm.Called) {
 		if last != c.Spec {
 			last, known = c.Spec, s.table.Find([]byte(c.Spec.Name)) // as clients know it
 		}
+		s.stats.Commands.Add(1)
 		if known != nil {
 			stat := s.history.Stat(&count, known)
 			stat.Calls.Add(1)

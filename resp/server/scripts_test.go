@@ -149,6 +149,10 @@ func TestCallsOfScriptsInInfo(t *testing.T) {
 			incr.Failed != 1 || errors["ERR"] != 1 {
 			t.Errorf("INCR %+v, errors %v", incr, errors)
 		}
+		synctest.Wait()
+		if n := f.server.stats.Commands.Load(); n != 5 {
+			t.Errorf("total_commands_processed is %d", n)
+		}
 	})
 }
 

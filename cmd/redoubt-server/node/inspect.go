@@ -188,7 +188,7 @@ func (d dataInspector) Databases() (sizes []info.Database) {
 	if m := d.shard.machine(); m != nil {
 		for _, s := range m.Databases() {
 			sizes = append(sizes, info.Database{Number: s.Database, Keys: s.Keys,
-				Expires: s.Expires})
+				Expires: s.Expires, MeanExpiry: s.MeanExpiry})
 		}
 	}
 	return sizes

@@ -71,6 +71,7 @@ type Tracking struct{ Clients, Keys, Items, Prefixes int }
 type Database struct {
 	Number        uint32
 	Keys, Expires int
+	MeanExpiry    int64 // the mean of the times at which keys expire, ms since 1970; 0: none does
 }
 
 // Counters count since some moment.

@@ -128,9 +128,10 @@ func okErr(ok bool) string {
 }
 
 func writeKeyspace(d *Data, b *text) {
+	now := time.Now().UnixMilli()
 	for _, db := range d.Databases {
-		b.put(fmt.Sprint("db", db.Number), fmt.Sprintf("keys=%d,expires=%d,avg_ttl=0",
-			db.Keys, db.Expires))
+		b.put(fmt.Sprint("db", db.Number), fmt.Sprintf("keys=%d,expires=%d,avg_ttl=%d",
+			db.Keys, db.Expires, max(db.MeanExpiry-now, 0)))
 	}
 }
 
