@@ -1,6 +1,6 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005; make down stops it, its data stay.
 # make test: installs what the tests need (redis-server, redis-tools, tcl, nodejs and python3-redis, as root on Debian) and runs them all.
-# make soak HOURS=8: everybody dies at each step of a migration; then random schedules of faults, with new seeds, for so many hours; then faults by chance for real processes, for as long. SIM_SEED, SIM_LOG and more: jepsen/sim/campaign_test.go.
+# make soak HOURS=8: everybody dies at each step of a migration, in virtual time and as real processes, and redis-cli reshards twenty times under load; then random schedules of faults, with new seeds, for so many hours; then faults by chance for real processes, for as long. SIM_SEED, SIM_LOG and more: jepsen/sim/campaign_test.go.
 # make demo: the same faults for a Redis Cluster and for Redoubt, and what each of them loses: jepsen/README.md.
 # make proof: six minutes: faults, the demonstration, and some planted mistakes, for real processes.
 # make jepsen SECONDS=600: all faults, one after the other, for real processes; make mutants: whether it would notice mistakes.
@@ -15,7 +15,7 @@ test: build ; ./scripts/deps.sh && ./scripts/apps.sh && go test -count=1 -timeou
 lint: ; ./scripts/lint.sh
 race: ; go test -race -timeout 30m ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/...
 sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...
-soak: build ; SIM_HOURS=$(or $(HOURS),1) go test -v -count=1 -timeout 0 -run 'TestRandomSchedules|DuringMigrations' ./jepsen/sim && ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)
+soak: build ; ./scripts/deps.sh && REDOUBT_MIGRATIONS=full go test -v -count=1 -timeout 0 -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc && SIM_HOURS=$(or $(HOURS),1) go test -v -count=1 -timeout 0 -run 'TestRandomSchedules|DuringMigrations' ./jepsen/sim && ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)
 suite: build ; ./scripts/deps.sh && ./jepsen/suite/run.sh $(UNITS)
 demo: build ; ./bin/redoubt-jepsen demo
 proof: build ; ./scripts/deps.sh && ./bin/redoubt-jepsen all && REDOUBT_JEPSEN=full go test -count=1 -run TestShortRun/planted ./cmd/redoubt-jepsen

@@ -113,10 +113,10 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 		return fmt.Errorf("opening the data directory: %w", err)
 	}
 	source := func() string { return live.Load().Network.BindSource }
-	n, err := node.Start(node.Deps{
+	n, err := node.Start(withFailpoints(node.Deps{
 		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: listen,
 		AwaitGC: collector.NewWatch().Await, Applying: planted(cfg),
-	}, live)
+	}, cfg.Network.Port), live)
 	if err != nil {
 		return err
 	}

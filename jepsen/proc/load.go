@@ -11,7 +11,8 @@ import (
 )
 
 // Load is clients that write to a cluster of processes and remember what was
-// acknowledged: each SETs fresh keys and INCRs a counter of its own.
+// acknowledged: each SETs fresh keys and INCRs a counter of its own. AddAllTypes
+// adds clients that write to collections too.
 type Load struct {
 	addrs   []string
 	timeout time.Duration
@@ -26,10 +27,14 @@ type Load struct {
 // writer is one client's account.
 type writer struct {
 	counter        string
+	prefix         string        // of the keys that it SETs
+	pause          time.Duration // between two writes
+	collections    []*collection
 	acked, unknown int
 	highest        int
 	attempts       int
 	keys           []string
+	unknownKeys    []string // whose SET may have run
 	wrong          []string
 	gap            time.Duration // longest time between two acknowledged writes
 }
@@ -38,15 +43,18 @@ type writer struct {
 func StartLoad(c *Cluster, n int, timeout time.Duration) *Load {
 	l := &Load{addrs: c.Addrs(), timeout: timeout, stop: make(chan struct{})}
 	for i := range n {
-		w := &writer{counter: fmt.Sprintf("counter:%d", i)}
+		w := &writer{counter: fmt.Sprintf("counter:%d", i), prefix: fmt.Sprintf("key:%d:", i)}
 		l.writers = append(l.writers, w)
-		l.wg.Go(func() { l.run(i, w) })
+		l.wg.Go(func() { l.run(w) })
 	}
 	c.loads = append(c.loads, l)
 	return l
 }
 
-func (l *Load) run(id int, w *writer) {
+// failurePause keeps a client from storming a cluster that is electing.
+const failurePause = 10 * time.Millisecond
+
+func (l *Load) run(w *writer) {
 	c := client.NewCluster(Dial, l.addrs, l.timeout)
 	defer c.Close()
 	last := time.Now()
@@ -56,37 +64,52 @@ func (l *Load) run(id int, w *writer) {
 			return
 		default:
 		}
-		var r client.Reply
-		key := fmt.Sprintf("key:%d:%d", id, n)
-		if n%2 == 0 {
-			r = c.Do(context.Background(), "INCR", w.counter)
-		} else {
-			r = c.Do(context.Background(), "SET", key, key)
-		}
+		r, note := w.write(c, n)
 		l.mu.Lock()
-		w.note(n%2 == 0, key, r)
+		w.attempts++
+		note()
+		pause := failurePause
 		if r.Outcome == client.Done {
 			now := time.Now()
 			w.gap = max(w.gap, now.Sub(last))
-			last = now
+			last, pause = now, w.pause
 		}
 		l.mu.Unlock()
-		if r.Outcome != client.Done {
-			select { // do not storm a cluster that is electing
+		if pause > 0 {
+			select {
 			case <-l.stop:
 				return
-			case <-time.After(10 * time.Millisecond):
+			case <-time.After(pause):
 			}
 		}
 	}
 }
 
+// write sends a client's nth write: INCR, SET and an addition to each collection take turns. It
+// returns the answer, and a function that enters it into the account.
+func (w *writer) write(c *client.Cluster, n int) (r client.Reply, note func()) {
+	name := strconv.Itoa(n)
+	turn := n % (2 + len(w.collections))
+	switch turn {
+	case 0:
+		r = c.Do(context.Background(), "INCR", w.counter)
+	case 1:
+		r = c.Do(context.Background(), "SET", w.prefix+name, w.prefix+name)
+	default:
+		k := w.collections[turn-2]
+		r = c.Do(context.Background(), k.add(k.key, name)...)
+		return r, func() { k.note(name, r) }
+	}
+	return r, func() { w.note(turn == 0, w.prefix+name, r) }
+}
+
 // note enters one outcome into the account.
 func (w *writer) note(incr bool, key string, r client.Reply) {
-	w.attempts++
 	switch {
 	case !incr && r.Outcome == client.Done:
 		w.keys = append(w.keys, key)
+	case !incr && r.Outcome == client.Unknown:
+		w.unknownKeys = append(w.unknownKeys, key)
 	case incr && r.Outcome == client.Unknown:
 		w.unknown++
 	case incr && r.Outcome == client.Done:
@@ -108,6 +131,9 @@ func (l *Load) Acked() int {
 	n := 0
 	for _, w := range l.writers {
 		n += w.acked + len(w.keys)
+		for _, k := range w.collections {
+			n += len(k.acked)
+		}
 	}
 	return n
 }
@@ -121,7 +147,7 @@ func (l *Load) Stop() {
 // Accounts is what a check found.
 type Accounts struct {
 	Attempted, Acked, Unknown int
-	Keys                      int      // that are there for certain
+	Keys                      int      // that the load has made
 	Wrong                     []string // lost, doubled, impossible
 	Gap                       time.Duration
 }
@@ -140,10 +166,13 @@ func (l *Load) Check() Accounts {
 		a.Attempted += w.attempts
 		a.Acked += w.acked + len(w.keys)
 		a.Unknown += w.unknown
-		a.Keys += len(w.keys) + min(w.acked, 1)
+		a.Keys += len(w.keys)
 		a.Gap = max(a.Gap, w.gap)
 		a.Wrong = append(a.Wrong, w.wrong...)
 		text, found := get(c, w.counter)
+		if found {
+			a.Keys++
+		}
 		v, err := strconv.Atoi(text)
 		if found && err != nil || v < w.acked || v > w.acked+w.unknown {
 			a.Wrong = append(a.Wrong, fmt.Sprintf("%s is %q: %d acknowledged, %d unknown",
@@ -154,6 +183,14 @@ func (l *Load) Check() Accounts {
 				a.Wrong = append(a.Wrong, fmt.Sprintf("%s was acknowledged and is %q", key, got))
 			}
 		}
+		for _, key := range w.unknownKeys {
+			if got, _ := get(c, key); got == key {
+				a.Keys++
+			}
+		}
+		for _, k := range w.collections {
+			k.check(c, &a)
+		}
 	}
 	return a
 }
@@ -163,12 +200,20 @@ const readAttempts = 200
 
 // get reads one key; found is false where it does not exist.
 func get(c *client.Cluster, key string) (value string, found bool) {
-	var r client.Reply
+	r := readPatiently(c, "GET", key)
+	if r.Outcome != client.Done {
+		return "unreadable: " + r.Err.Error(), true
+	}
+	return r.Value.String(), !r.Nil()
+}
+
+// readPatiently repeats a read until it is answered, readAttempts times at most.
+func readPatiently(c *client.Cluster, words ...string) (r client.Reply) {
 	for range readAttempts {
-		if r = c.Do(context.Background(), "GET", key); r.Outcome == client.Done {
-			return r.Value.String(), !r.Nil()
+		if r = c.Do(context.Background(), words...); r.Outcome == client.Done {
+			break
 		}
 		time.Sleep(pollInterval)
 	}
-	return "unreadable: " + r.Err.Error(), true
+	return r
 }

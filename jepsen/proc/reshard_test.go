@@ -1,16 +1,32 @@
 package proc
 
 import (
+	"os"
 	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
+// longMigrations reports whether the tests of moving slots play their long forms.
+func longMigrations() bool { return os.Getenv("REDOUBT_MIGRATIONS") == "full" }
+
+// tagOf returns a hash tag of a slot.
+func tagOf(slot int) string {
+	for n := 0; ; n++ {
+		if tag := "{" + strconv.Itoa(n) + "}"; int(slotmap.KeySlot([]byte(tag))) == slot {
+			return tag
+		}
+	}
+}
+
 // moveSlots is what redis-cli does with slots, while clients write: reshard, rebalance, fix, and
-// del-node of a master that has lost its slots. Each acknowledged write is there in the end.
+// del-node of a master that has lost its slots. Each acknowledged write is there in the end, on
+// every type of value.
 func moveSlots(t *testing.T, server string) {
 	c := nodes(t, server, 4)
 	startAll(t, c)
@@ -19,6 +35,8 @@ func moveSlots(t *testing.T, server string) {
 	cli(t, c, []string{"--cluster", "add-node", c.Addr(3), c.Addr(0)}, "New node added correctly")
 	eventually(t, "the new master is known", func() bool { return c.Unsettled() == "" })
 	load := StartLoad(c, 4, clientTimeout)
+	load.AddAllTypes(tagOf(0), tagOf(150), tagOf(299), tagOf(6000)) // each of these slots moves
+	await(t, load, 500)
 
 	first, last := id(t, c, 0), id(t, c, 3)
 	out := cli(t, c, []string{"--cluster", "reshard", c.Addr(1), "--cluster-from", first,
@@ -37,36 +55,53 @@ func moveSlots(t *testing.T, server string) {
 	cli(t, c, rebalance, "No rebalancing needed")
 
 	fixSlots(t, c)
+	if longMigrations() {
+		reshardToAndFro(t, c, load)
+	}
 	cli(t, c, []string{
 		"--cluster", "reshard", c.Addr(0), "--cluster-from", last, "--cluster-to", first,
 		"--cluster-slots", "200", "--cluster-yes",
 	}, "Moving slot ")
 	wantSlots(t, c, 3, 0)
 	cli(t, c, []string{"--cluster", "del-node", c.Addr(0), last}, "Sending CLUSTER RESET SOFT")
-	load.Stop()
-	a := load.Check()
-	t.Log(a)
-	if len(a.Wrong) > 0 {
-		t.Errorf("%d writes are wrong, among them %s", len(a.Wrong), a.Wrong[0])
-	}
+	await(t, load, 500)
+	a := audit(t, load)
 	var keys int
 	if !Until(20*time.Second, func() bool { // what has left a node is deleted there soon
 		keys = 0
 		for i := range 3 {
 			keys += c.Call(i, "DBSIZE").Value.Integer()
 		}
-		return keys >= a.Keys && keys <= a.Keys+a.Attempted-a.Acked
+		return keys == a.Keys
 	}) {
 		t.Errorf("there are %d keys, want %d: %s", keys, a.Keys, a)
 	}
 	cli(t, c, []string{"--cluster", "check", c.Addr(2)}, agreed, covered)
 }
 
+// reshardToAndFro moves slots from node 0 to node 3 and as many back, again and again.
+func reshardToAndFro(t *testing.T, c *Cluster, load *Load) {
+	t.Helper()
+	const reshards = 20
+	from, to := id(t, c, 0), id(t, c, 3)
+	for i := range reshards {
+		cli(t, c, []string{
+			"--cluster", "reshard", c.Addr(1), "--cluster-from", from, "--cluster-to", to,
+			"--cluster-slots", "300", "--cluster-yes",
+		}, "Moving slot ")
+		await(t, load, 500)
+		t.Logf("reshard %d: %d writes are acknowledged", i+1, load.Acked())
+		from, to = to, from
+	}
+	wantSlots(t, c, 3, 109)
+}
+
 // fixSlots leaves a reshard half-way, and a slot without owner, and has redis-cli repair both.
 func fixSlots(t *testing.T, c *Cluster) {
 	t.Helper()
 	from, to := id(t, c, 1), id(t, c, 3)
-	const open, free = "6000", "7000"
+	// DELSLOTS needs an empty slot. A client of the load comes to this one after 73963 writes.
+	const open, free = "6000", "7456"
 	cli(t, c, at(c, 3, "CLUSTER", "SETSLOT", open, "IMPORTING", from), "OK")
 	cli(t, c, at(c, 1, "CLUSTER", "SETSLOT", open, "MIGRATING", to), "OK")
 	cli(t, c, at(c, 0, "CLUSTER", "SETSLOT", "16000", "IMPORTING", id(t, c, 2)), "OK")
