@@ -4,6 +4,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -159,17 +160,21 @@ func (all *Keyspace) tellCleared(slot int) {
 }
 
 // Sums adds up what the revisions of keys make, again and again. A page that a Frozen has is never
-// written to, so it remembers the pages that it has seen, and looks at the keys of others only.
+// written to, so it remembers the dictionaries and pages that it has seen, and looks at the keys of
+// others only. It does not ask Changes: the sum is there to show that Changes has missed nothing.
 type Sums struct {
 	of    func(rev uint64) uint64
-	dicts map[dictName][]pageSum
+	dicts map[uint32][]dictSum // by database, in the order of their slots
 
 	Looked int // at so many keys so far
 }
 
-type dictName struct {
-	database uint32
-	slot     uint16
+// dictSum is what the keys of a dictionary make.
+type dictSum struct {
+	slot    uint16
+	version dense.Version[record]
+	sum     uint64
+	pages   []pageSum
 }
 
 // pageSum is what the keys of a page make.
@@ -181,25 +186,42 @@ type pageSum struct {
 
 // NewSums returns a Sums to which a key adds what of makes of its revision.
 func NewSums(of func(rev uint64) uint64) *Sums {
-	return &Sums{of: of, dicts: make(map[dictName][]pageSum)}
+	return &Sums{of: of, dicts: make(map[uint32][]dictSum)}
 }
 
 // Add returns the number of keys in some slots, and their sum.
 func (s *Sums) Add(f *Frozen, in func(slot uint16) bool) (keys int, sum uint64) {
 	for i := range f.dbs {
 		db := &f.dbs[i]
+		known := s.dicts[db.Number]
+		now := make([]dictSum, 0, len(known))
 		for j := range db.Dicts {
-			if d := &db.Dicts[j]; in(d.Slot) {
-				keys += d.Len()
-				sum += s.add(dictName{db.Number, d.Slot}, d)
+			d := &db.Dicts[j]
+			if !in(d.Slot) {
+				continue
 			}
+			for len(known) > 0 && known[0].slot < d.Slot {
+				known = known[1:]
+			}
+			if len(known) > 0 && known[0].slot == d.Slot {
+				now = append(now, known[0])
+			} else {
+				now = append(now, dictSum{slot: d.Slot})
+			}
+			keys += d.Len()
+			sum += s.add(&now[len(now)-1], d)
 		}
+		s.dicts[db.Number] = now
 	}
 	return keys, sum
 }
 
-func (s *Sums) add(name dictName, d *FrozenDict) (sum uint64) {
-	pages, at := s.dicts[name], 0
+// add brings what is known of a dictionary up to date, and returns its sum.
+func (s *Sums) add(known *dictSum, d *FrozenDict) (sum uint64) {
+	if known.version == d.dense.Version() {
+		return known.sum
+	}
+	pages, at := known.pages, 0
 	d.dense.Pages(func(items []record) bool {
 		if at == len(pages) {
 			pages = append(pages, pageSum{})
@@ -215,6 +237,6 @@ func (s *Sums) add(name dictName, d *FrozenDict) (sum uint64) {
 		at++
 		return true
 	})
-	s.dicts[name] = pages[:at]
+	known.version, known.sum, known.pages = d.dense.Version(), sum, pages[:at]
 	return sum
 }

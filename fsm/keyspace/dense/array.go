@@ -176,6 +176,22 @@ func (a *Array[T]) Detach(gen uint64) {
 	}
 }
 
+// Version tells copies of an array apart without a look at their pages.
+type Version[T any] struct {
+	gen   uint64
+	n     int
+	first *T
+}
+
+// Version is the same for two copies of an array's value (see Detach) only if it was not written to
+// in between.
+func (a *Array[T]) Version() Version[T] {
+	if a.n == 0 {
+		return Version[T]{}
+	}
+	return Version[T]{a.gen, a.n, &a.first.items[0]}
+}
+
 // copyLists replaces the lists of pages and tables by copies.
 func (a *Array[T]) copyLists() {
 	a.near = slices.Clone(a.near)
