@@ -33,7 +33,7 @@ func (w *Writer) insert(at int, kind byte, n int64) {
 	w.header(kind, n)
 	var head [maxHeader]byte
 	size := copy(head[:], w.buf[end:])
-	copy(w.buf[at+size:], w.buf[at:end])
+	shift(w.buf[at:], size)
 	copy(w.buf[at:], head[:size])
 }
 

@@ -8,10 +8,14 @@ import (
 // While bytes are copied or hashed, however many, the runtime can let nobody else have the
 // processor. An idle node uses one: it was silent towards the others for a tenth of a second when
 // somebody read a value of some hundred megabytes. So whatever may be long, be it a reply or a
-// request, is copied and hashed in pieces.
+// request, is copied and hashed in pieces. Memory that is touched for the first time takes up to
+// three milliseconds a megabyte, so "long" begins early.
 const (
-	longBytes  = 32 << 20
-	pieceBytes = 1 << 20
+	longBytes  = 2 << 20
+	pieceBytes = 512 << 10
+	// doubledBytes is up to which length a buffer doubles. Growing by a quarter, as append does, a
+	// reply of a million elements would leave four times its size as garbage.
+	doubledBytes = 64 << 20
 )
 
 // AppendLong is append for bytes of which there may be very many.
@@ -36,7 +40,18 @@ func room(b []byte, n int) []byte {
 	if cap(b)-len(b) >= n {
 		return b
 	}
-	return appendPieces(make([]byte, 0, len(b)+max(n, len(b)/4)), b) // as append does
+	more := max(n, min(len(b), doubledBytes), len(b)/4)
+	return appendPieces(make([]byte, 0, len(b)+more), b)
+}
+
+// shift moves all but the last n bytes of b towards its end by n, in pieces.
+func shift(b []byte, n int) {
+	for ; len(b) > pieceBytes+n; b = b[:len(b)-pieceBytes] {
+		from := len(b) - pieceBytes
+		copy(b[from:], b[from-n:])
+		runtime.Gosched()
+	}
+	copy(b[n:], b)
 }
 
 // appendPieces is append, and lets others have their turn between two pieces.

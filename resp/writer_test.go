@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"runtime"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -191,7 +192,7 @@ func TestWriterLimit(t *testing.T) {
 // group.
 func TestLongValueHoldsNobodyUp(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	value := make([]byte, 12*longBytes)
+	value := make([]byte, 384<<20)
 	for name, f := range map[string]func(){
 		"a reply":     func() { new(Writer).Bulk(value) },
 		"whole bytes": func() { new(Writer).Raw(value) },
@@ -240,6 +241,31 @@ func holdsNobodyUp(t *testing.T, f func()) {
 		}
 	}
 	t.Error("others have to wait for as long as it takes")
+}
+
+// A reply of many short elements, whose header comes last, is whole, and leaves little garbage.
+func TestLongReplyOfShortElements(t *testing.T) {
+	const n = 1_000_000
+	want := fmt.Appendf([]byte("+OK\r\n"), "*%d\r\n", n)
+	for i := n; i < 2*n; i++ {
+		want = fmt.Appendf(want, "$7\r\n%d\r\n", i)
+	}
+	var w Writer
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	w.OK()
+	at, element := w.Len(), make([]byte, 0, 7)
+	for i := n; i < 2*n; i++ {
+		w.Bulk(strconv.AppendInt(element, int64(i), 10))
+	}
+	w.InsertArray(at, n)
+	runtime.ReadMemStats(&after)
+	if !bytes.Equal(w.Bytes(), want) {
+		t.Errorf("%d bytes were written, not the %d that were expected", w.Len(), len(want))
+	}
+	if took := after.TotalAlloc - before.TotalAlloc; took > 4*uint64(w.Len()) {
+		t.Errorf("%d bytes were allocated for a reply of %d", took, w.Len())
+	}
 }
 
 func TestLongValuesAreWhole(t *testing.T) {
