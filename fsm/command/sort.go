@@ -315,23 +315,27 @@ func elementsInOrder(v keyspace.Value, n, from, to int, backwards bool) [][]byte
 // weighed is an element and what it is sorted by.
 type weighed struct {
 	element []byte
-	there   bool // false: BY finds nothing
-	text    []byte
 	number  float64
+	at      uint32 // where it stood
+	there   bool   // false: BY finds nothing
 }
 
 // sortElements reports whether all weights are numbers, as they must be without ALPHA.
 func sortElements(c *Ctx, all [][]byte, o sortOptions) (ok bool) {
 	ok = true
 	weights := make([]weighed, len(all))
+	texts := all // by where their elements stood
+	if o.by != nil {
+		texts = make([][]byte, len(all))
+	}
 	for i, e := range all {
-		w := weighed{element: e, there: true, text: e}
+		w := weighed{element: e, at: uint32(i), there: true}
 		if o.by != nil {
-			w.text, w.there = lookupPattern(c, o.by, e)
+			texts[i], w.there = lookupPattern(c, o.by, e)
 		}
 		if w.there && !o.alpha {
 			var isNumber bool
-			w.number, isNumber = sortNumber(w.text)
+			w.number, isNumber = sortNumber(texts[i])
 			ok = ok && isNumber
 		}
 		weights[i] = w
@@ -339,14 +343,19 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (ok bool) {
 	if !ok {
 		return false
 	}
-	slices.SortStableFunc(weights, func(a, b weighed) int {
+	slices.SortFunc(weights, func(a, b weighed) int {
+		stable := cmp.Compare(a.at, b.at)
 		if o.descending {
 			a, b = b, a
 		}
 		if o.alpha { // what is not there comes first
-			return cmp.Or(cmp.Compare(bitOf(a.there), bitOf(b.there)), bytes.Compare(a.text, b.text))
+			return cmp.Or(cmp.Compare(bitOf(a.there), bitOf(b.there)),
+				bytes.Compare(texts[a.at], texts[b.at]), stable)
 		}
-		return cmp.Or(cmp.Compare(a.number, b.number), bytes.Compare(a.element, b.element))
+		if order := cmp.Compare(a.number, b.number); order != 0 {
+			return order // without a look at the elements
+		}
+		return cmp.Or(bytes.Compare(a.element, b.element), stable)
 	})
 	for i := range weights {
 		all[i] = weights[i].element

@@ -226,6 +226,7 @@ func (u *undoLog) noteClear(db *DB) {
 		return
 	}
 	c := &cleared{db: db, was: *db}
+	c.dicts = make([]clearedDict, 0, min(db.keys, len(db.dicts)))
 	for _, d := range db.dicts {
 		if d.Len() > 0 {
 			c.dicts = append(c.dicts, clearedDict{d, *d})
