@@ -44,7 +44,8 @@ type Deps struct {
 	Applying func(entry []byte)   // nil, or a test's: called before each entry is applied
 	Probe    MigrationProbe       // nil, or a test's
 
-	AwaitGC func(context.Context) // waits while garbage is collected; nil: nobody does
+	AwaitGC      func(context.Context) // waits while garbage is collected; nil: nobody does
+	CountLongJob func(more int)        // 1 before a command that takes long, -1 after it; may be nil
 
 	Databases func() int                    // how many there are; nil: any number
 	Compact   func() keyspace.CompactLimits // that OBJECT ENCODING goes by; nil: the defaults

@@ -99,10 +99,27 @@ type readProcessors struct {
 }
 
 // Take implements fsm.Processors.
-func (p readProcessors) Take(n fsm.Length) bool { return p.g.reads[n].Take(p.ctx, p.g.Busy) }
+func (p readProcessors) Take(n fsm.Length) bool {
+	ok := p.g.reads[n].Take(p.ctx, p.g.Busy)
+	if ok && n == fsm.LongRead {
+		p.g.countLongJob(1)
+	}
+	return ok
+}
 
 // Free implements fsm.Processors.
-func (p readProcessors) Free(n fsm.Length) { p.g.reads[n].Free() }
+func (p readProcessors) Free(n fsm.Length) {
+	if n == fsm.LongRead {
+		p.g.countLongJob(-1)
+	}
+	p.g.reads[n].Free()
+}
+
+func (g *Group) countLongJob(more int) {
+	if g.dep.CountLongJob != nil {
+		g.dep.CountLongJob(more)
+	}
+}
 
 // readBy is Read with another way to look at the state than view.
 func (g *Group) readBy(

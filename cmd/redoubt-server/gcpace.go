@@ -14,11 +14,18 @@ import (
 // collects a small heap all the time. Here a heap may grow by a fixed amount while it is small.
 // What lives is known after each collection. With maxmemory the heap keeps to a quarter more than
 // that, and the fixed amount, as long as the collector need not run all the time for it.
+//
+// The runtime begins a collection just in time for what was allocated lately. If a command then
+// allocates tens of megabytes, all goroutines have to help until the collection is over, a tenth of
+// a second and more on a large heap. So a large heap may grow by half as much again, and the node
+// itself begins the collection where Go's rule would (isDue). The rest is for such commands.
 const (
-	gcRoomBytes  = 64 << 20
-	gcMinPercent = 100
-	gcMaxPercent = 800
-	gcLowPercent = 25 // near maxmemory
+	gcRoomBytes    = 64 << 20
+	gcMinPercent   = 100
+	gcLargePercent = 150 // of a heap of largeHeapBytes or more
+	gcDuePercent   = 90  // of what lives: after so much the node begins to collect such a heap
+	gcMaxPercent   = 800
+	gcLowPercent   = 25 // near maxmemory
 )
 
 // gcPercent is the collector's setting for a heap of which so much lives; maxmemory 0: there is no
@@ -28,6 +35,9 @@ func gcPercent(liveBytes, maxmemory uint64) int {
 		return gcMaxPercent
 	}
 	percent := min(max(100*gcRoomBytes/liveBytes, gcMinPercent), gcMaxPercent)
+	if liveBytes >= largeHeapBytes {
+		percent = gcLargePercent
+	}
 	if most := maxmemory + maxmemory/4 + gcRoomBytes; maxmemory > 0 {
 		percent = min(percent, max(100*(most-min(most, liveBytes))/liveBytes, gcLowPercent))
 	}
@@ -90,25 +100,36 @@ type heap struct {
 	objects   uint64 // now, garbage included
 	held      uint64
 	allocated uint64 // since the start
+	cycles    uint64 // collections that have ended
 }
 
 func readHeap() heap {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/goal:bytes"}, {Name: "/gc/heap/allocs:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"},
+		{Name: "/gc/cycles/total:gc-cycles"},
 	}
 	metrics.Read(s)
 	at := func(i int) uint64 { return s[i].Value.Uint64() }
-	return heap{live: at(0), goal: at(1), allocated: at(2), objects: at(3), held: at(3) + at(4)}
+	return heap{
+		live: at(0), goal: at(1), allocated: at(2), objects: at(3), held: at(3) + at(4), cycles: at(5),
+	}
 }
 
 // largeHeapBytes is how much has to live for a collection to delay clients.
 const largeHeapBytes = 64 << 20
 
-// collectsSoon reports whether the heap is large, and has gone two thirds of the way to its goal.
-// The runtime begins no collection before seven tenths.
+// collectsSoon reports whether the heap is large, and has gone nearly seven tenths of the way to
+// its goal, from where on the runtime may begin a collection.
 func (h heap) collectsSoon() bool {
-	return h.live >= largeHeapBytes && 3*h.objects >= h.live+2*h.goal
+	return h.live >= largeHeapBytes && 100*h.objects >= 32*h.live+68*h.goal
+}
+
+// isDue reports whether the node should begin a collection, since the runtime has not yet.
+// collected is the heap as it was soon after the last one.
+func (h heap) isDue(collected heap) bool {
+	return h.live >= largeHeapBytes && !h.collectsSoon() &&
+		100*(h.allocated-collected.allocated) >= gcDuePercent*h.live
 }
 
 // isCalm reports whether hardly anything was allocated since before.

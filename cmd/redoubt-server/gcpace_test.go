@@ -14,8 +14,8 @@ func TestGCPercent(t *testing.T) {
 		live uint64
 		want int
 	}{
-		{0, 800}, {1, 800}, {8 << 20, 800}, {16 << 20, 400}, {40 << 20, 160}, {64 << 20, 100},
-		{80 << 20, 100}, {1 << 40, 100}, {math.MaxUint64, 100},
+		{0, 800}, {1, 800}, {8 << 20, 800}, {16 << 20, 400}, {40 << 20, 160}, {63 << 20, 101},
+		{64 << 20, 150}, {1 << 40, 150}, {math.MaxUint64, 150},
 	} {
 		if got := gcPercent(c.live, 0); got != c.want {
 			t.Errorf("%d bytes live: %d %%, want %d", c.live, got, c.want)
@@ -29,10 +29,33 @@ func TestGCPercentWithMaxmemory(t *testing.T) {
 	for _, c := range []struct {
 		live uint64
 		want int
-	}{{8 << 20, 800}, {limit / 4, 100}, {limit / 2, 100}, {limit * 3 / 4, 75}, {limit, 31},
+	}{{8 << 20, 800}, {limit / 4, 150}, {limit / 2, 150}, {limit * 3 / 4, 75}, {limit, 31},
 		{2 * limit, 25}} {
 		if got := gcPercent(c.live, limit); got != c.want {
 			t.Errorf("%d bytes live: %d %%, want %d", c.live, got, c.want)
+		}
+	}
+}
+
+// The node collects a large heap where Go's rule would, unless the runtime may have begun.
+func TestCollectionIsDue(t *testing.T) {
+	const mib = 1 << 20
+	for _, c := range []struct {
+		name                       string
+		live, goal, since, objects uint64
+		due, soon                  bool
+	}{
+		{"early", 100, 250, 80, 180, false, false},
+		{"in time", 100, 250, 91, 191, true, false},
+		{"a burst", 100, 250, 110, 210, false, true},
+		{"near maxmemory", 100, 150, 40, 140, false, true},
+		{"garbage that is not swept yet", 100, 250, 1, 195, false, false},
+		{"a small heap", 10, 80, 60, 70, false, false},
+	} {
+		h := heap{live: c.live * mib, goal: c.goal * mib, objects: c.objects * mib,
+			allocated: (1000 + c.since) * mib}
+		if due := h.isDue(heap{allocated: 1000 * mib}); due != c.due || h.collectsSoon() != c.soon {
+			t.Errorf("%s: due %v, soon %v", c.name, due, h.collectsSoon())
 		}
 	}
 }

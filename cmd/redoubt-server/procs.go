@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -19,6 +20,7 @@ import (
 // The number cannot change while garbage is collected, which takes seconds on a large heap. With
 // one processor the collector would take it from the clients for 20 ms at a time, and a node that
 // falls behind could not get another. So a node takes more before a collection begins.
+// For the same reason it has two while a command takes long (longJobs).
 const (
 	procsEvery = 50 * time.Millisecond
 	// procsCalm is how long fewer must have been enough before there are fewer.
@@ -36,8 +38,8 @@ const (
 
 // procsPace decides on the number of processors.
 type procsPace struct {
-	limit, procs int
-	calm         time.Duration
+	least, limit, procs int
+	calm                time.Duration
 }
 
 // procsSample is what a node did in an interval.
@@ -46,6 +48,8 @@ type procsSample struct {
 	idle     float64 // processors of the machine that nobody used
 	waited   bool    // a goroutine waited for longWait
 	collects bool    // a long collection of garbage may begin soon
+	due      bool    // the node is to begin it
+	long     bool    // a long job runs
 }
 
 // next is the number of processors after an interval.
@@ -56,9 +60,9 @@ func (p *procsPace) next(s procsSample, interval time.Duration) int {
 		p.procs = min(2*p.procs, p.limit)
 		return p.procs
 	}
-	if least := min(collectProcs, p.limit); s.collects && s.used >= idleUse && p.procs <= least {
+	if needed := p.needed(s); needed > 1 && p.procs <= needed {
 		p.calm = 0
-		p.procs = least
+		p.procs = needed
 		return p.procs
 	}
 	// where others need the machine, one more only means more switching
@@ -74,18 +78,50 @@ func (p *procsPace) next(s procsSample, interval time.Duration) int {
 	return p.procs
 }
 
-// paceProcs keeps the number of processors fit for the load until stop. Whoever sets GOMAXPROCS has
-// the last word.
-func paceProcs(stop <-chan struct{}) {
+// needed is how many processors there should be at least, whatever the load.
+func (p *procsPace) needed(s procsSample) int {
+	n := 1
+	switch {
+	case s.due || s.collects && s.used >= idleUse:
+		n = collectProcs
+	case s.long:
+		n = 2
+	}
+	return max(min(n, p.limit), p.least)
+}
+
+// longJobs counts the commands that take long.
+type longJobs struct {
+	running atomic.Int32
+	began   chan struct{} // capacity 1
+}
+
+func newLongJobs() *longJobs { return &longJobs{began: make(chan struct{}, 1)} }
+
+// count is told 1 before such a command, and -1 after it.
+func (j *longJobs) count(more int) {
+	if j.running.Add(int32(more)); more < 0 || runtime.GOMAXPROCS(0) > 1 {
+		return
+	}
+	select {
+	case j.began <- struct{}{}:
+		runtime.Gosched() // so that paceProcs hears of it first
+	default:
+	}
+}
+
+// paceProcs keeps the number of processors fit for the load until stop, and begins the collections
+// that are due. Whoever sets GOMAXPROCS, or GOGC, has the last word.
+func paceProcs(jobs *longJobs, stop <-chan struct{}) {
+	p := procsPace{least: 1, limit: runtime.GOMAXPROCS(0)}
 	if os.Getenv("GOMAXPROCS") != "" {
-		return
+		p.least = p.limit
 	}
-	p := procsPace{limit: runtime.GOMAXPROCS(0), procs: 1}
-	if p.limit == 1 {
-		return
+	p.procs = p.least
+	if p.least < p.limit {
+		defer runtime.GOMAXPROCS(p.limit)
+		runtime.GOMAXPROCS(p.procs)
 	}
-	defer runtime.GOMAXPROCS(p.limit)
-	runtime.GOMAXPROCS(p.procs)
 	meter := newProcsMeter()
 	defer meter.close()
 	work := newWorkAlarm()
@@ -95,19 +131,24 @@ func paceProcs(stop <-chan struct{}) {
 	for {
 		select {
 		case <-t.C:
+		case <-jobs.began:
 		case <-stop:
 			return
 		}
 		before := p.procs
 		s, interval := meter.sample()
-		if before == 1 && s.used < idleUse {
+		s.long = jobs.running.Load() > 0
+		if now := p.next(s, interval); now != before {
+			runtime.GOMAXPROCS(now) // stops the world for a moment
+		}
+		switch {
+		case s.due:
+			runtime.GC()
+		case p.procs == p.least && s.used < idleUse:
 			awaitWork(func() { work.wait(idleAlarm, stop) }, stop)
 			meter.sample() // the interval begins now
 		}
 		t.Reset(procsEvery)
-		if now := p.next(s, interval); now != before {
-			runtime.GOMAXPROCS(now) // stops the world for a moment
-		}
 	}
 }
 
@@ -131,6 +172,8 @@ type procsMeter struct {
 	at          time.Time
 	used, idle  time.Duration
 	waits       uint64
+	collects    bool // the node begins collections itself
+	collected   heap // soon after the last one
 	latency     []metrics.Sample
 	stat        *os.File // nil: not known here
 	statContent [512]byte
@@ -138,6 +181,7 @@ type procsMeter struct {
 
 func newProcsMeter() *procsMeter {
 	m := &procsMeter{latency: []metrics.Sample{{Name: "/sched/latencies:seconds"}}}
+	m.collects = os.Getenv("GOGC") == ""
 	m.stat, _ = os.Open("/proc/stat")
 	m.sample()
 	return m
@@ -154,7 +198,13 @@ func (m *procsMeter) sample() (s procsSample, interval time.Duration) {
 	if m.stat == nil {
 		s.idle = 1
 	}
-	s.waited, s.collects = waits > m.waits, readHeap().collectsSoon()
+	s.waited = waits > m.waits
+	h := readHeap()
+	if h.cycles != m.collected.cycles {
+		m.collected = h
+	}
+	s.due = m.collects && h.isDue(m.collected)
+	s.collects = h.collectsSoon()
 	m.at, m.used, m.idle, m.waits = now, used, idle, waits
 	return s, interval
 }

@@ -32,8 +32,11 @@ func TestProcsPace(t *testing.T) {
 		{"others need the machine", 2, procsSample{used: 1}, calm, 1},
 		{"one by one", 4, procsSample{used: 0.1, idle: 1}, 2*calm - 1, 3},
 		{"before a collection", 1, procsSample{used: 0.3, idle: 1, collects: true}, 1, 4},
+		{"before its own", 1, procsSample{idle: 2, due: true}, 1, 4},
 		{"until it is over", 4, procsSample{used: 0.3, idle: 1, collects: true}, 1000, 4},
 		{"an idle node collects nothing", 4, procsSample{idle: 2, collects: true}, 3 * calm, 1},
+		{"a long job begins", 1, procsSample{long: true}, 1, 2},
+		{"and goes on, on a full machine", 2, procsSample{used: 0.7, long: true}, 1000, 2},
 		{"never none", 1, procsSample{}, 1000, 1},
 	} {
 		p := procsPace{limit: 4, procs: c.from}

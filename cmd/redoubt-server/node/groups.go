@@ -472,8 +472,8 @@ func (gs *groups) startGroup(s memberKey) error {
 		Events: gs.events, Databases: gs.databases, Memory: gs.rules.Load,
 		Compact: gs.compactLimits, Nodes: gs.nodeLimits,
 		Logger: gs.log, Full: gs.diskFull(), Applying: gs.dep.Applying, Probe: gs.dep.Probe,
-		AwaitGC: gs.dep.AwaitGC,
-		Fail:    func(err error) { gs.groupFailed(s, err) },
+		AwaitGC: gs.dep.AwaitGC, CountLongJob: gs.dep.CountLongJob,
+		Fail: func(err error) { gs.groupFailed(s, err) },
 	}, shardgroup.Options{
 		ID: s.group, Generation: s.generation, Node: gs.identity.record().Node,
 		ServerID: gs.serverID(s), Witness: s.role == roleWitness,
