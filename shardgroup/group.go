@@ -44,8 +44,8 @@ type Deps struct {
 	Applying func(entry []byte)   // nil, or a test's: called before each entry is applied
 	Probe    MigrationProbe       // nil, or a test's
 
-	AwaitGC      func(context.Context) // waits while garbage is collected; nil: nobody does
-	CountLongJob func(more int)        // 1 before a command that takes long, -1 after it; may be nil
+	AwaitGC   func(context.Context) // waits while garbage is collected; nil: nobody does
+	CountLong func(more int)        // 1 before a command that takes long, -1 after it; may be nil
 
 	Databases func() int                    // how many there are; nil: any number
 	Compact   func() keyspace.CompactLimits // that OBJECT ENCODING goes by; nil: the defaults
@@ -221,11 +221,11 @@ func (g *Group) Close() error {
 	finishAll(g.queue.close(), ErrClosed)
 	close(g.stop)
 	g.EndScripts()
-	g.leaveLast()
+	g.keepAnsweringLast()
 	g.unhandle()
 	g.copying.close()
 	err := g.replica.Shutdown()
-	g.leaveLast() // the log may have grown
+	g.keepAnsweringLast() // the log may have grown
 	g.wg.Wait()
 	if g.member != nil {
 		g.member.drop() // the member may be opened anew while somebody still knows this one

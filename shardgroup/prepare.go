@@ -75,8 +75,8 @@ func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
 
 // prepare makes a value on this member, and forgets it if no entry comes.
 func (g *Group) prepare(machine *fsm.Machine, op *fsm.Op) (current func() bool) {
-	g.countLongJob(1)
-	defer g.countLongJob(-1)
+	g.countLong(1)
+	defer g.countLong(-1)
 	forget, current := machine.Prepare(op, time.Now().UnixMilli())
 	if forget != nil {
 		time.AfterFunc(prepareTimeout, forget)

@@ -102,7 +102,7 @@ type readProcessors struct {
 func (p readProcessors) Take(n fsm.Length) bool {
 	ok := p.g.reads[n].Take(p.ctx, p.g.Busy)
 	if ok && n == fsm.LongRead {
-		p.g.countLongJob(1)
+		p.g.countLong(1)
 	}
 	return ok
 }
@@ -110,14 +110,14 @@ func (p readProcessors) Take(n fsm.Length) bool {
 // Free implements fsm.Processors.
 func (p readProcessors) Free(n fsm.Length) {
 	if n == fsm.LongRead {
-		p.g.countLongJob(-1)
+		p.g.countLong(-1)
 	}
 	p.g.reads[n].Free()
 }
 
-func (g *Group) countLongJob(more int) {
-	if g.dep.CountLongJob != nil {
-		g.dep.CountLongJob(more)
+func (g *Group) countLong(more int) {
+	if g.dep.CountLong != nil {
+		g.dep.CountLong(more)
 	}
 }
 

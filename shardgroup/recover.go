@@ -86,9 +86,9 @@ func (g *Group) HoldsMore(ctx context.Context, n *slotmap.Node) (more, answers b
 }
 
 // LongestLog returns the data member with the longest log of this generation, "" if none is longer
-// than this member's. A node that has closed its member remembers where the log ended (leaveLast),
-// and so does its member of the later generation. One that knows nothing is asked again until ctx
-// ends. Who does not answer does not count.
+// than this member's. A node that has closed its member remembers where the log ended
+// (keepAnsweringLast), and so does its member of the later generation. One that knows nothing is
+// asked again until ctx ends. Who does not answer does not count.
 func (g *Group) LongestLog(ctx context.Context, later *slotmap.Group) (most slotmap.NodeID) {
 	type answer struct {
 		id   slotmap.NodeID
@@ -134,9 +134,10 @@ func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) strin
 
 const endedMethod = "ended"
 
-// leaveLast has the node answer with the lastPosition of a data member that is closed since a later
-// generation has begun. Opening the next one may take longer than LongestLog waits.
-func (g *Group) leaveLast() {
+// keepAnsweringLast has the node answer, for as long as it runs, with the lastPosition of a data
+// member that is closed since a later generation has begun. Opening the next one may take longer
+// than LongestLog waits.
+func (g *Group) keepAnsweringLast() {
 	now := g.dep.Topology.Map().Group(g.opt.ID)
 	if g.Witness() || now == nil || now.Generation <= g.opt.Generation {
 		return

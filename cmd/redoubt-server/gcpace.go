@@ -17,8 +17,8 @@ import (
 //
 // The runtime begins a collection just in time for what was allocated lately. If a command then
 // allocates tens of megabytes, all goroutines have to help until the collection is over, a tenth of
-// a second and more on a large heap. So a large heap may grow by half as much again, and the node
-// itself begins the collection where Go's rule would (isDue). The rest is for such commands.
+// a second and more on a large heap. So a large heap may grow by 150 %, and the node itself begins
+// the collection at 90 %, where Go's rule would (isDue). The rest is for such commands.
 const (
 	gcRoomBytes    = 64 << 20
 	gcMinPercent   = 100

@@ -103,8 +103,8 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	defer signals.close()
 	live := config.NewLive(cfg)
 	defer start(func(stop <-chan struct{}) { paceGC(live, stop) })()
-	jobs := newLongJobs()
-	defer start(func(stop <-chan struct{}) { paceProcs(jobs, stop) })()
+	long := newLongCommands()
+	defer start(func(stop <-chan struct{}) { paceProcs(long, stop) })()
 	live.Subscribe(func(_, now *config.Config) { level.Set(levelOf(now.Process.LogLevel)) })
 	if err := node.Probe(listen, live); err != nil {
 		return err
@@ -116,7 +116,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	source := func() string { return live.Load().Network.BindSource }
 	n, err := node.Start(withFailpoints(node.Deps{
 		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: listen,
-		AwaitGC: collector.NewWatch().Await, CountLongJob: jobs.count, Applying: planted(cfg),
+		AwaitGC: collector.NewWatch().Await, CountLong: long.count, Applying: planted(cfg),
 	}, cfg.Network.Port), live)
 	if err != nil {
 		return err

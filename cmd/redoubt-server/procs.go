@@ -20,7 +20,7 @@ import (
 // The number cannot change while garbage is collected, which takes seconds on a large heap. With
 // one processor the collector would take it from the clients for 20 ms at a time, and a node that
 // falls behind could not get another. So a node takes more before a collection begins.
-// For the same reason it has two while a command takes long (longJobs).
+// A command that takes long would do the same, so there are two while one runs (longCommands).
 const (
 	procsEvery = 50 * time.Millisecond
 	// procsCalm is how long fewer must have been enough before there are fewer.
@@ -44,12 +44,12 @@ type procsPace struct {
 
 // procsSample is what a node did in an interval.
 type procsSample struct {
-	used     float64 // processors it used
-	idle     float64 // processors of the machine that nobody used
-	waited   bool    // a goroutine waited for longWait
-	collects bool    // a long collection of garbage may begin soon
-	due      bool    // the node is to begin it
-	long     bool    // a long job runs
+	used         float64 // processors it used
+	idle         float64 // processors of the machine that nobody used
+	waited       bool    // a goroutine waited for longWait
+	collectsSoon bool    // a long collection of garbage may begin soon
+	due          bool    // the node is to begin it
+	long         bool    // a long command runs
 }
 
 // next is the number of processors after an interval.
@@ -57,7 +57,7 @@ func (p *procsPace) next(s procsSample, interval time.Duration) int {
 	n, fewer := float64(p.procs), float64(p.procs-1)
 	if s.waited || s.used > 0.9*n && s.idle > 0.25 {
 		p.calm = 0
-		p.procs = min(2*p.procs, p.limit)
+		p.procs = max(min(2*p.procs, p.limit), p.needed(s))
 		return p.procs
 	}
 	if needed := p.needed(s); needed > 1 && p.procs <= needed {
@@ -82,7 +82,7 @@ func (p *procsPace) next(s procsSample, interval time.Duration) int {
 func (p *procsPace) needed(s procsSample) int {
 	n := 1
 	switch {
-	case s.due || s.collects && s.used >= idleUse:
+	case s.due || s.collectsSoon && s.used >= idleUse:
 		n = collectProcs
 	case s.long:
 		n = 2
@@ -90,29 +90,29 @@ func (p *procsPace) needed(s procsSample) int {
 	return max(min(n, p.limit), p.least)
 }
 
-// longJobs counts the commands that take long.
-type longJobs struct {
+// longCommands counts the commands that take long.
+type longCommands struct {
 	running atomic.Int32
 	began   chan struct{} // capacity 1
 }
 
-func newLongJobs() *longJobs { return &longJobs{began: make(chan struct{}, 1)} }
+func newLongCommands() *longCommands { return &longCommands{began: make(chan struct{}, 1)} }
 
 // count is told 1 before such a command, and -1 after it.
-func (j *longJobs) count(more int) {
-	if j.running.Add(int32(more)); more < 0 || runtime.GOMAXPROCS(0) > 1 {
+func (l *longCommands) count(more int) {
+	if l.running.Add(int32(more)); more < 0 || runtime.GOMAXPROCS(0) > 1 {
 		return
 	}
 	select {
-	case j.began <- struct{}{}:
-		runtime.Gosched() // so that paceProcs hears of it first
+	case l.began <- struct{}{}:
+		runtime.Gosched() // so that paceProcs hears of it first, unless it waits in awaitWork
 	default:
 	}
 }
 
 // paceProcs keeps the number of processors fit for the load until stop, and begins the collections
 // that are due. Whoever sets GOMAXPROCS, or GOGC, has the last word.
-func paceProcs(jobs *longJobs, stop <-chan struct{}) {
+func paceProcs(long *longCommands, stop <-chan struct{}) {
 	p := procsPace{least: 1, limit: runtime.GOMAXPROCS(0)}
 	if os.Getenv("GOMAXPROCS") != "" {
 		p.least = p.limit
@@ -131,13 +131,13 @@ func paceProcs(jobs *longJobs, stop <-chan struct{}) {
 	for {
 		select {
 		case <-t.C:
-		case <-jobs.began:
+		case <-long.began:
 		case <-stop:
 			return
 		}
 		before := p.procs
 		s, interval := meter.sample()
-		s.long = jobs.running.Load() > 0
+		s.long = long.running.Load() > 0
 		if now := p.next(s, interval); now != before {
 			runtime.GOMAXPROCS(now) // stops the world for a moment
 		}
@@ -172,7 +172,7 @@ type procsMeter struct {
 	at          time.Time
 	used, idle  time.Duration
 	waits       uint64
-	collects    bool // the node begins collections itself
+	startsGC    bool // the node begins collections itself
 	collected   heap // soon after the last one
 	latency     []metrics.Sample
 	stat        *os.File // nil: not known here
@@ -181,7 +181,7 @@ type procsMeter struct {
 
 func newProcsMeter() *procsMeter {
 	m := &procsMeter{latency: []metrics.Sample{{Name: "/sched/latencies:seconds"}}}
-	m.collects = os.Getenv("GOGC") == ""
+	m.startsGC = os.Getenv("GOGC") == ""
 	m.stat, _ = os.Open("/proc/stat")
 	m.sample()
 	return m
@@ -203,8 +203,8 @@ func (m *procsMeter) sample() (s procsSample, interval time.Duration) {
 	if h.cycles != m.collected.cycles {
 		m.collected = h
 	}
-	s.due = m.collects && h.isDue(m.collected)
-	s.collects = h.collectsSoon()
+	s.due = m.startsGC && h.isDue(m.collected)
+	s.collectsSoon = h.collectsSoon()
 	m.at, m.used, m.idle, m.waits = now, used, idle, waits
 	return s, interval
 }

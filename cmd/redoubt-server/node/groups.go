@@ -362,7 +362,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		case m.Group(s.group) == nil:
 			gs.absent = append(gs.absent, s)
 			continue
-		case gs.hasToAsk(m, s, members):
+		case gs.hasToAsk(m, s, members): // it is started like a former member, for keepsOlder
 		case s.generation < generationOf(m, s.group):
 			gs.older[s] = true
 			continue
@@ -472,7 +472,7 @@ func (gs *groups) startGroup(s memberKey) error {
 		Events: gs.events, Databases: gs.databases, Memory: gs.rules.Load,
 		Compact: gs.compactLimits, Nodes: gs.nodeLimits,
 		Logger: gs.log, Full: gs.diskFull(), Applying: gs.dep.Applying, Probe: gs.dep.Probe,
-		AwaitGC: gs.dep.AwaitGC, CountLongJob: gs.dep.CountLongJob,
+		AwaitGC: gs.dep.AwaitGC, CountLong: gs.dep.CountLong,
 		Fail: func(err error) { gs.groupFailed(s, err) },
 	}, shardgroup.Options{
 		ID: s.group, Generation: s.generation, Node: gs.identity.record().Node,

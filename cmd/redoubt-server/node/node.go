@@ -63,8 +63,8 @@ type Deps struct {
 	// they do not wait, as in virtual time, of which a collection may take any amount.
 	AwaitGC func(context.Context)
 
-	// CountLongJob, if set, is told 1 before a command that takes long, and -1 after it.
-	CountLongJob func(more int)
+	// CountLong, if set, is told 1 before a command that takes long, and -1 after it.
+	CountLong func(more int)
 
 	// Newest is for tests: the highest level that this node knows, as if its build were older; 0:
 	// all that the build knows.

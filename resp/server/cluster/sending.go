@@ -68,15 +68,15 @@ func (s *sending) failure(m *slotmap.Map, from slotmap.GroupID) error {
 	return nil
 }
 
-// tell notes that somebody is told how a migration ends, so that nobody else is.
+// tell notes that somebody is told that a migration has failed, so that nobody else is.
 func (s *sending) tell(migration string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.told = migration
 }
 
-// refusal says why the map has refused a slot, once.
-func (s *sending) refusal() (err error) {
+// takeRefusal says why the map has refused a slot, once.
+func (s *sending) takeRefusal() (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err, s.err = s.err, nil

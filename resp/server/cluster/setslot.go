@@ -45,7 +45,7 @@ const forSetSlot = "SETSLOT"
 
 const (
 	mapPoll = time.Millisecond
-	// settleLimit is how long CLUSTER NODES waits for slots that are on their way.
+	// settleLimit is how long CLUSTER NODES, or SETSLOT NODE, waits for slots on their way.
 	settleLimit = 5 * time.Second
 	// maxQueuedSlots is how many slots wait for others to arrive. SETSLOT and MIGRATE of more wait.
 	maxQueuedSlots = 1024
@@ -211,9 +211,13 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 	return nil
 }
 
-// awaitSent waits until a slot that was sent to a group has arrived, or says why it stays.
+// awaitSent waits until a slot that was sent to a group has arrived, or says why it stays. One that
+// is still on its way after settleLimit is treated like those that nobody waits for.
 func (h *Handler) awaitSent(ctx context.Context, slot uint16, to slotmap.GroupID) error {
-	for h.sending.has(slot) {
+	for began := time.Now(); h.sending.has(slot) || h.node.Topology.Map().MigrationOf(slot) != nil; {
+		if time.Since(began) > settleLimit {
+			return nil
+		}
 		if !pause(ctx, mapPoll) {
 			return ctx.Err()
 		}
@@ -222,11 +226,11 @@ func (h *Handler) awaitSent(ctx context.Context, slot uint16, to slotmap.GroupID
 	if m.Owner(slot) == to {
 		return nil
 	}
-	if err := h.sending.refusal(); err != nil {
+	if err := h.sending.takeRefusal(); err != nil {
 		return err
 	}
 	for _, g := range slices.Backward(m.Migrations()) {
-		if g.To == to && slotmap.Contains(g.Slots, slot) {
+		if g.To == to && g.Phase != slotmap.MigrationDone && slotmap.Contains(g.Slots, slot) {
 			h.sending.tell(g.ID)
 			return h.awaitArrival(ctx, slot, g.ID)
 		}
