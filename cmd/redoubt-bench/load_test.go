@@ -172,8 +172,9 @@ func TestRequests(t *testing.T) {
 
 func TestSkip(t *testing.T) {
 	w := &wire{rd: bufio.NewReader(strings.NewReader(
-		"+OK\r\n:1\r\n$3\r\na\r\n\r\n$0\r\n\r\n$-1\r\n-MOVED 1 h:1\r\n$-1\r\n"))}
-	for i, want := range []string{"", "", "", "", "", "MOVED 1 h:1", ""} {
+		"+OK\r\n:1\r\n$3\r\na\r\n\r\n$0\r\n\r\n$-1\r\n-MOVED 1 h:1\r\n$-1\r\n" +
+			"*2\r\n*1\r\n:1\r\n$1\r\na\r\n"))}
+	for i, want := range []string{"", "", "", "", "", "MOVED 1 h:1", "", ""} {
 		err := w.skip()
 		if (err == nil) != (want == "") || err != nil && err.Error() != want {
 			t.Errorf("reply %d: %v, want %q", i, err, want)
@@ -185,7 +186,7 @@ func TestSkip(t *testing.T) {
 	if err := w.skip(); !errors.Is(err, io.EOF) {
 		t.Errorf("at the end: %v", err)
 	}
-	for _, text := range []string{"*1\r\n$1\r\na\r\n", "\r\n", "$x\r\n", "$5\r\nab\r\n",
+	for _, text := range []string{"*2\r\n$1\r\na\r\n", "\r\n", "$x\r\n", "$5\r\nab\r\n",
 		"hello\r\n"} {
 		w := &wire{rd: bufio.NewReader(strings.NewReader(text))}
 		if err := w.skip(); err == nil {

@@ -50,11 +50,11 @@ func TestRefusedResetKeepsTheKeys(t *testing.T) {
 }
 
 // A group has lost its master and its witness, and the replica, which has the only copy of the
-// keys, is told to replicate another master. That is refused, also before the cluster knows that
-// the others are dead. If it was told while the master lived, it still keeps its copy, also if
-// somebody resets or forgets it, and can take the group over when it is back there.
+// keys, is told to replicate another master. That is refused as soon as the cluster knows that the
+// others are dead. If it was told before, it still keeps its copy, also if somebody resets or
+// forgets it, and can take the group over when it is back there.
 func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
-	for _, dead := range []bool{false, true} {
+	for _, known := range []bool{false, true} {
 		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 			const key, master, replica = "a", 2, 5
 			do(t, c, master, "SET", key, "1")
@@ -64,9 +64,8 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 			other := 1 - min(witness, 1)
 			to := string(c.Node(other).Map().GroupOf(c.Node(other).Self()).Leader)
 			c.Kill(witness)
-			if dead {
-				c.Kill(master)
-				refused(t, c, replica, "keys", "CLUSTER", "REPLICATE", to)
+			c.Kill(master)
+			if known {
 				if !Until(10*time.Second, func() bool {
 					return c.Node(replica).Map().Node(group.Leader).Failed
 				}) {
@@ -75,7 +74,6 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 				refused(t, c, replica, "failed", "CLUSTER", "REPLICATE", to)
 			} else {
 				do(t, c, replica, "CLUSTER", "REPLICATE", to)
-				c.Kill(master)
 				time.Sleep(5 * time.Second) // it has left its group, as far as the living know
 				if r := c.Call(replica, "CLUSTER", "RESET"); r.Err == nil {
 					t.Error("it is reset")
@@ -275,29 +273,5 @@ func TestRefusedResetTakesNoSlotsLater(t *testing.T) {
 		if r := c.Call(host, "GET", keyOf(slots.Start)); r.Value.String() != "1" {
 			t.Errorf("the key is %q %v", r.Value, r.Err)
 		}
-	}, "--cluster-require-full-coverage", "no")
-}
-
-// A group has lost its master for good, and its witness, after its keys were deleted and its slots
-// given up. The replica cannot know that its log comes to nothing, as it was started anew since. It
-// may replicate another master: there are no slots whose keys it could have.
-func TestReplicaOfTheDeadWithoutSlotsMovesOn(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		const key, master, replica = "a", 2, 5
-		do(t, c, master, "SET", key, "1")
-		do(t, c, master, "DEL", key)
-		do(t, c, master, "CLUSTER", "FLUSHSLOTS")
-		time.Sleep(time.Second)
-		witness := c.hostOf(c.Node(replica).Map().GroupOf(c.Node(replica).Self()).Witness)
-		other := 1 - min(witness, 1)
-		to := string(c.Node(other).Map().GroupOf(c.Node(other).Self()).Leader)
-		c.Kill(master)
-		c.Kill(replica)
-		if err := c.Start(replica); err != nil {
-			t.Fatal(err)
-		}
-		c.Kill(witness)
-		time.Sleep(20 * time.Second)
-		do(t, c, replica, "CLUSTER", "REPLICATE", to)
 	}, "--cluster-require-full-coverage", "no")
 }

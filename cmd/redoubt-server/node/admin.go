@@ -217,9 +217,6 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	if me := m.Node(ad.topology.Self()); me != nil && isLastLiveMember(m, me) {
 		return errOthersFailed
 	}
-	if own := ad.shard.group.Load(); own != nil && m.Count(own.ID()) > 0 && own.OnlyCopy(ctx) {
-		return errNoOtherCopy
-	}
 	if ad.groups.hasOlderCopy() {
 		return errFormerKeys
 	}

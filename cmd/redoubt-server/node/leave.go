@@ -27,14 +27,8 @@ var errOthersNeedVote = replyError("ERR the other nodes cannot go on without thi
 
 // ErrOnlyCopy refuses to remove keys that no other node is known to have: the others have lost
 // their data and are still being sent them, or do not answer.
-var ErrOnlyCopy = replyError(noOtherCopy +
+var ErrOnlyCopy = replyError("ERR no other node is known to have all of this one's keys: " +
 	"it leaves the cluster as soon as one has. To discard them, stop this node and remove its files")
-
-// errNoOtherCopy refuses REPLICATE for the same reason.
-var errNoOtherCopy = replyError(noOtherCopy +
-	"start one that has them, or wait until one has copied them, first")
-
-const noOtherCopy = "ERR no other node is known to have all of this one's keys: "
 
 // ErrVoteNeeded refuses RESET while a group needs this node's vote for its majority, since other
 // members are down, or a witness in its place has yet to copy the data.
