@@ -2,6 +2,7 @@ package proc
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +13,9 @@ import (
 
 // loadClients is how many clients write meanwhile, each one request at a time.
 const loadClients = 2
+
+// mostOfTheReserve is free space that counts as a full disk, and holds a segment for each group.
+const mostOfTheReserve = 6 << 20
 
 // When the disks of a group run full, writes are refused in so many words, reads go on,
 // and writes are back by themselves when there is space again.
@@ -68,8 +72,7 @@ func refusesWrites(t *testing.T, c *Cluster, m int, l *Load, disks []*disk) {
 	await(t, l, 100)
 }
 
-// The reserve is there for what has to go on: with all disks full a group elects another
-// leader, who serves reads, and a killed node starts.
+// With all disks full a group elects another leader, who serves reads, and a killed node starts.
 func failoverWithFullDisks(t *testing.T, server string) {
 	c, disks := groupOnDisks(t, server)
 	l := StartLoad(c, loadClients, clientTimeout)
@@ -92,12 +95,57 @@ func failoverWithFullDisks(t *testing.T, server string) {
 	if err := c.Start(m); err != nil {
 		t.Fatal(err)
 	}
+	// To follow it may need its reserve, which the ballast has taken: see cutOfALogOnAFullDisk.
+	disks[m].drain(t)
+	disks[m].fill(t, mostOfTheReserve)
 	settle(t, c)
 	for _, d := range disks {
 		d.drain(t)
 	}
 	await(t, l, 100)
 	audit(t, l)
+}
+
+// A former leader may have entries that nobody else got. To cut them off, its log begins a segment:
+// the reserve has room for that.
+func cutOfALogOnAFullDisk(t *testing.T, server string) {
+	c, disks := groupOnDisks(t, server)
+	var m int
+	eventually(t, "a leader has an entry that nobody else has", func() bool {
+		m = leader(c)
+		return m >= 0 && killWithLonelyEntry(t, c, m)
+	})
+	disks[m].fill(t, mostOfTheReserve)
+	check(t, c.Start((m+1)%3))
+	check(t, c.Start((m+2)%3))
+	eventually(t, "another member leads", func() bool { return leader(c) >= 0 })
+	check(t, c.Start(m))
+	eventually(t, "the former leader finds its disk full", func() bool {
+		log, _ := os.ReadFile(c.Log(m))
+		return strings.Contains(string(log), "full=true")
+	})
+	settle(t, c)
+}
+
+// killWithLonelyEntry kills a group of three when its leader m has an entry that the others have
+// not read. It kills nobody, and returns false, if m has stepped down before it took one.
+func killWithLonelyEntry(t *testing.T, c *Cluster, m int) bool {
+	t.Helper()
+	signal := func(s syscall.Signal, nodes ...int) {
+		for _, i := range nodes {
+			check(t, c.Signal(i%3, s))
+		}
+	}
+	lastIndex := func() string { return c.Info(m, "raft_last_index", "INFO", "raft") }
+	signal(syscall.SIGSTOP, m+1, m+2)
+	before := lastIndex()
+	c.Call(m, "SET", "alone", "1") // answered when m steps down
+	if lastIndex() == before {
+		signal(syscall.SIGCONT, m+1, m+2)
+		return false
+	}
+	signal(syscall.SIGKILL, m, m+1, m+2)
+	return true
 }
 
 // readsBehindRefusedWrites sends a pipeline whose writes have no room: its reads have.

@@ -18,6 +18,7 @@ func TestDisk(t *testing.T) {
 	}{
 		{"all disks of a group run full", fullDisksOfAGroup},
 		{"a failover while all disks are full", failoverWithFullDisks},
+		{"a log is cut on a full disk", cutOfALogOnAFullDisk},
 		{"a leader's disk runs full", fullDiskOfALeader},
 		{"a replica's disk is full to the last byte", fullDiskOfAReplica},
 		{"one value over and over", overwritesOnSmallDisks},
