@@ -87,12 +87,7 @@ func runSadd(c *Ctx) {
 		return
 	}
 	s, created, _ := editOrNew(c, key, keyspace.NewSet)
-	added := 0
-	for _, m := range c.Args[2:] {
-		if s.Add(m) {
-			added++
-		}
-	}
+	added := s.AddAll(c.Args[2:])
 	finishChange(c, key, s, created, EventSAdd)
 	c.W.Int(int64(added))
 }

@@ -118,10 +118,10 @@ func (h *Hash) Drop(name []byte) bool {
 // Since implements Differ. Small sets are not compared.
 func (s *Set) Since(old Value, from int, gone func([]byte), put func(Element)) (int, bool) {
 	o, ok := old.(*Set)
-	if !ok || o.large == nil || s.large == nil {
+	if !ok || o.large() == nil || s.large() == nil {
 		return 0, false
 	}
-	return dense.Differences(&o.large.dense, &s.large.dense, from, func(was, is *string) {
+	return dense.Differences(&o.large().dense, &s.large().dense, from, func(was, is *string) {
 		if was != nil && s.find(view(*was)) < 0 {
 			gone(view(*was))
 		}

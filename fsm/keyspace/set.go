@@ -7,18 +7,30 @@ const (
 	elementSize = 26  // bytes of a member or list element in a large collection without its data
 )
 
-// Set is a set of members, in dense order.
+// Set is a set of members, in dense order. A small one has a head of 24 bytes, since a few integers
+// take little more than that.
 type Set struct {
-	small stringBlock
-	large *members // then small is empty
-	bytes uint64   // of all members, see blockSize; largeFlag: was no intset once
+	small stringBlock // its flags are those of the set
+	more  *setMore    // nil while a small set has not been handed out to be changed
+}
+
+// The flags of a set.
+const (
+	setSticky = 1 << iota // it was no intset once
+	setLarge              // its members stand in more, and small is empty
+)
+
+// setMore is the undo log, and the members of a large set. Small sets share that of the undo log.
+type setMore struct {
 	undoable
+	members
 }
 
 // members are those of a large set.
 type members struct {
 	dense dense.Array[string]
 	index dense.Index
+	bytes uint64 // of all of them, see blockSize
 }
 
 var (
@@ -29,10 +41,18 @@ var (
 // NewSet returns an empty set.
 func NewSet() *Set { return &Set{} }
 
+// large returns the members of a large set, nil for a small one.
+func (s *Set) large() *members {
+	if s.small.flags&setLarge == 0 {
+		return nil
+	}
+	return &s.more.members
+}
+
 // Len returns the number of members.
 func (s *Set) Len() int {
-	if s.large != nil {
-		return s.large.dense.Len()
+	if l := s.large(); l != nil {
+		return l.dense.Len()
 	}
 	return s.small.count()
 }
@@ -42,8 +62,8 @@ func (s *Set) Has(m []byte) bool { return s.find(m) >= 0 }
 
 // At returns the member at position i, 0 <= i < Len().
 func (s *Set) At(i int) []byte {
-	if s.large != nil {
-		return view(*s.large.dense.At(i))
+	if l := s.large(); l != nil {
+		return view(*l.dense.At(i))
 	}
 	return s.small.at(i)
 }
@@ -53,7 +73,7 @@ func (s *Set) Each(fn func(m []byte) bool) { s.rangeOver(0, s.Len(), fn) }
 
 // rangeOver calls fn for the members at the positions from..to-1 until it returns false.
 func (s *Set) rangeOver(from, to int, fn func(m []byte) bool) {
-	if s.large == nil {
+	if s.large() == nil {
 		s.small.rangeOver(from, to, fn)
 		return
 	}
@@ -69,28 +89,40 @@ func (s *Set) Scan(cursor uint64, count int, fn func(m []byte)) (next uint64) {
 // Add stores a copy of m and reports whether it is new.
 func (s *Set) Add(m []byte) bool { return s.add(m, false) }
 
+// AddAll stores copies of members and returns how many are new.
+func (s *Set) AddAll(all [][]byte) (added int) {
+	if s.large() == nil && s.Len() == 0 {
+		s.small.reserve(all)
+	}
+	for _, m := range all {
+		if s.Add(m) {
+			added++
+		}
+	}
+	return added
+}
+
 // add is Add. lent: m never changes, and a large set may keep it.
 func (s *Set) add(m []byte, lent bool) bool {
 	if s.find(m) >= 0 {
 		return false
 	}
-	before := s.bytes
-	s.bytes += blockSize(m)
-	if s.large == nil && !isSmall(s.small.count()+1, s.bytes&^largeFlag) {
+	flags := s.small.flags
+	if s.large() == nil && !isSmall(s.small.count()+1, uint64(s.small.len)+blockSize(m)) {
 		s.outgrow()
 	}
-	switch {
-	case s.large == nil:
+	switch l := s.large(); {
+	case l == nil:
 		s.small.add(m)
 	case lent:
-		s.large.append(lend(m))
+		l.append(lend(m))
 	default:
-		s.large.append(string(m))
+		l.append(string(m))
 	}
 	if s.Len() > intsetLen || !isInt(m) {
 		s.SetSticky()
 	}
-	s.undo.note(s, changeInserted, s.Len()-1, before, "", "")
+	s.note(changeInserted, s.Len()-1, flags, "")
 	return true
 }
 
@@ -105,7 +137,7 @@ func Union(sets []*Set, clones bool) *Set {
 			out = s.Clone().(*Set)
 		default:
 			s.Each(func(m []byte) bool {
-				out.add(m, s.large != nil)
+				out.add(m, s.large() != nil)
 				return true
 			})
 		}
@@ -119,39 +151,60 @@ func (s *Set) Remove(m []byte) bool {
 	if pos < 0 {
 		return false
 	}
-	old, before := s.At(pos), s.bytes
+	old := s.At(pos)
 	s.remove(pos)
-	s.bytes -= blockSize(old)
-	s.undo.note(s, changeRemoved, pos, before, lend(old), "")
+	s.note(changeRemoved, pos, s.small.flags, lend(old))
 	return true
 }
 
+func (s *Set) noteIn(log *undoLog) {
+	if s.large() != nil {
+		s.more.noteIn(log)
+	} else if s.more != &log.smallSet {
+		s.more = &log.smallSet
+		s.more.noteIn(log)
+	}
+}
+
+// note notes a change, and the flags before it.
+func (s *Set) note(kind changeKind, pos int, flags uint16, member string) {
+	if s.more != nil {
+		s.more.undo.note(s, kind, pos, uint64(flags), member, "")
+	}
+}
+
+// takeBack leaves a set large that has become so.
 func (s *Set) takeBack(c *valueChange) {
-	pos := int(c.pos)
-	switch {
+	switch pos, l := int(c.pos), s.large(); {
 	case c.kind == changeInserted:
 		s.remove(pos)
-	case s.large == nil:
+	case l == nil:
 		s.small.reinsertDense(pos, view(c.a))
 	default:
-		dense.Reinsert(&s.large.dense, &s.large.index, pos, c.a, s.large.hashAt)
+		dense.Reinsert(&l.dense, &l.index, pos, c.a, l.hashAt)
+		l.bytes += blockSize(c.a)
 	}
-	s.bytes = c.size
+	if c.size&setSticky == 0 {
+		s.small.flags &^= setSticky
+	}
 }
 
 func (s *Set) Kind() Kind { return KindSet }
 
 // Clone shares the block, or the pages, with the original until one of them writes.
 func (s *Set) Clone() Value {
-	c := &Set{small: s.small.copied(), bytes: s.bytes}
-	if s.large != nil {
-		c.large = &members{s.large.dense.Clone(), s.large.index.Clone()}
+	c := &Set{small: s.small.copied()}
+	if l := s.large(); l != nil {
+		c.more = &setMore{members: members{l.dense.Clone(), l.index.Clone(), l.bytes}}
 	}
 	return c
 }
 
 func (s *Set) Size() int64 {
-	n, bytes := s.Len(), s.bytes&^largeFlag
+	n, bytes := s.Len(), uint64(s.small.len)
+	if l := s.large(); l != nil {
+		bytes = l.bytes
+	}
 	if isSmall(n, bytes) {
 		return smallSize + int64(bytes)
 	}
@@ -166,37 +219,47 @@ func (s *Set) Encoding() string {
 }
 
 // Sticky reports whether the set was anything but a small set of integers once.
-func (s *Set) Sticky() bool { return s.bytes&largeFlag != 0 }
+func (s *Set) Sticky() bool { return s.small.flags&setSticky != 0 }
 
 // SetSticky marks the set so.
-func (s *Set) SetSticky() { s.bytes |= largeFlag }
+func (s *Set) SetSticky() { s.small.flags |= setSticky }
 
 func (s *Set) find(m []byte) int {
-	if s.large != nil {
-		return s.large.find(m)
+	if l := s.large(); l != nil {
+		return l.find(m)
 	}
 	return s.small.find(m, 1)
 }
 
 func (s *Set) remove(pos int) {
-	if s.large == nil {
+	l := s.large()
+	if l == nil {
 		s.small.removeDense(pos, 1)
 		return
 	}
-	dense.Remove(&s.large.dense, &s.large.index, pos, s.large.hashAt)
+	l.bytes -= blockSize(*l.dense.At(pos))
+	dense.Remove(&l.dense, &l.index, pos, l.hashAt)
 }
 
 // outgrow makes a large set of a small one.
 func (s *Set) outgrow() {
-	large := &members{}
+	more := &setMore{}
+	if s.more != nil {
+		more.undo = s.more.undo
+	}
 	s.Each(func(m []byte) bool {
-		large.append(string(m))
+		more.append(string(m))
 		return true
 	})
-	s.small, s.large = stringBlock{}, large
+	s.small.set(nil, 0)
+	s.small.flags |= setLarge
+	s.more = more
 }
 
-func (l *members) append(m string) { dense.Append(&l.dense, &l.index, m, l.hashAt) }
+func (l *members) append(m string) {
+	dense.Append(&l.dense, &l.index, m, l.hashAt)
+	l.bytes += blockSize(m)
+}
 
 func (l *members) find(m []byte) int {
 	return dense.Find(&l.dense, &l.index, m, func(e *string) string { return *e })

@@ -17,10 +17,7 @@ import (
 // What a collection takes, and whether it is a block, follows from its elements, but for one that
 // has outgrown the limits: it stays large when it shrinks. Nobody can tell from outside, and a
 // snapshot that is loaded has small ones again.
-type stringBlock struct {
-	piece
-	n uint16 // strings
-}
+type stringBlock struct{ piece }
 
 const (
 	smallLen   = 32      // elements of a small collection at most
@@ -28,7 +25,7 @@ const (
 
 	shortString = 0x80 // the length of a string with one byte for it is less
 
-	smallSize = 48 // bytes of a small collection without its block
+	smallSize = 48 // bytes of a small collection without its block, at most
 	largeSize = 80 // bytes that a large one takes besides; see containerSize
 )
 
@@ -63,11 +60,6 @@ func readBlock(data []byte, at int) (s []byte, next int) {
 	next = at + size
 	return data[at:next:next], next
 }
-
-func (b *stringBlock) count() int { return int(b.n) }
-
-// set gives the block other strings.
-func (b *stringBlock) set(data []byte, n int) { b.piece, b.n = pieceOf(data), uint16(n) }
 
 // offset returns where string i begins, 0 <= i <= count().
 func (b *stringBlock) offset(i int) (at int) {
@@ -127,6 +119,21 @@ func (b *stringBlock) add(all ...[]byte) {
 		data = appendBlock(data, s)
 	}
 	b.set(data, b.count()+len(all))
+}
+
+// reserve gives an empty block room for strings, if all of them fit. A block that grows step by
+// step leaves holes between the keys, which take the same sizes of memory.
+func (b *stringBlock) reserve(all [][]byte) {
+	if len(all) > smallLen {
+		return
+	}
+	var size uint64
+	for _, s := range all {
+		size += blockSize(s)
+	}
+	if size <= smallBytes {
+		b.set(newPiece(int(size)), 0)
+	}
 }
 
 // newPiece returns memory for so many bytes. There are many small collections: they get no more
@@ -192,18 +199,24 @@ func (b *stringBlock) copied() (c stringBlock) {
 	return c
 }
 
-// piece is a slice of bytes with a head of half the size: there are many small collections. It
-// holds 64 KiB at most.
+// piece is a slice of bytes and the number of elements in them, with a head of 16 bytes: there are
+// many small collections. It holds 64 KiB at most.
 type piece struct {
 	first    *byte
 	len, cap uint16
+	n        uint16 // elements
+	flags    uint16 // of the collection, in what would be padding; see Set
 }
 
-func pieceOf(b []byte) piece {
-	if len(b) > math.MaxUint16 {
+func (p *piece) bytes() []byte { return unsafe.Slice(p.first, int(p.cap))[:p.len] }
+
+func (p *piece) count() int { return int(p.n) }
+
+// set gives the piece other bytes, which hold n elements.
+func (p *piece) set(data []byte, n int) {
+	if len(data) > math.MaxUint16 {
 		panic("keyspace: a small collection has grown large")
 	}
-	return piece{unsafe.SliceData(b), uint16(len(b)), uint16(min(cap(b), math.MaxUint16))}
+	p.first, p.n = unsafe.SliceData(data), uint16(n)
+	p.len, p.cap = uint16(len(data)), uint16(min(cap(data), math.MaxUint16))
 }
-
-func (p piece) bytes() []byte { return unsafe.Slice(p.first, int(p.cap))[:p.len] }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"testing"
+	"unsafe"
 
 	"pgregory.net/rapid"
 )
@@ -75,6 +76,22 @@ func TestStringBlockLengths(t *testing.T) {
 	}
 	if int(b.len) != want {
 		t.Errorf("%d bytes, want %d", b.len, want)
+	}
+}
+
+// TestSetOfFewIntegers: such a set is two pieces of memory, and one of them is its head.
+func TestSetOfFewIntegers(t *testing.T) {
+	var members [][]byte
+	for i := range 10 {
+		members = append(members, fmt.Append(nil, 1_000_000+i))
+	}
+	var s *Set
+	allocations := testing.AllocsPerRun(10, func() {
+		s = NewSet()
+		s.AddAll(members)
+	})
+	if head := unsafe.Sizeof(*s); allocations != 2 || head != 24 || s.Len() != len(members) {
+		t.Errorf("%v allocations, a head of %d bytes, %d members", allocations, head, s.Len())
 	}
 }
 

@@ -32,7 +32,8 @@ type undoLog struct {
 	weighs bool  // made is counted
 	made   int64 // bytes, see Keyspace.Made
 
-	plain hashMore // of all hashes without field times
+	plain    hashMore // of all hashes without field times
+	smallSet setMore  // of all small sets
 }
 
 // Damage is what a panic says when a structure in memory contradicts itself. It can be this
@@ -75,7 +76,7 @@ type dictChange struct {
 type valueChange struct {
 	value Value
 	a, b  string
-	size  uint64 // the value's count of bytes, with its flags, before
+	size  uint64 // the value's count of bytes, or its flags, or both, before
 	pos   uint32
 	kind  changeKind
 }
@@ -236,7 +237,7 @@ func (u *undoLog) noteClear(db *DB) {
 	u.rare.cleared, u.rare.used = append(u.rare.cleared, c), true
 }
 
-// undoable is embedded in every value but Hash.
+// undoable is embedded in every value but Hash and Set, which have no room for it.
 type undoable struct {
 	undo *undoLog // nil until a slot hands the value out to be changed
 }

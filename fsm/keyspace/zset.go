@@ -259,7 +259,9 @@ func (z *ZSet) Clone() Value {
 		c := &largeZSet{l.dense.Clone(), l.index.Clone(), l.ranking.clone(), l.bytes}
 		return &ZSet{large: c}
 	}
-	return &ZSet{small: memberBlock{pieceOf(slices.Clone(z.small.bytes())), z.small.n}}
+	c := NewZSet()
+	c.small.set(slices.Clone(z.small.bytes()), z.small.count())
+	return c
 }
 
 func (z *ZSet) Size() int64 {

@@ -14,10 +14,7 @@ import (
 // A score that is a whole number, as most are, takes four bytes, and the length has a flag then.
 // Whatever is looked for is found by a walk from the beginning, as in Redis' listpack, which has
 // the same limits.
-type memberBlock struct {
-	piece
-	n uint16
-}
+type memberBlock struct{ piece }
 
 const (
 	blockMembers = 128    // at most
@@ -26,8 +23,6 @@ const (
 	wholeScore   = 1 << 7 // flag in the length
 	longestHead  = 1 + 8  // bytes before a member
 )
-
-func (b *memberBlock) count() int { return int(b.n) }
 
 // fits reports whether one more member can be added.
 func (b *memberBlock) fits(member []byte) bool {
@@ -128,8 +123,7 @@ func (b *memberBlock) insert(m scored) (rank int) {
 	data = grown(data, len(entry))
 	copy(data[at+len(entry):], data[at:])
 	copy(data[at:], entry)
-	b.piece = pieceOf(data)
-	b.n++
+	b.set(data, b.count()+1)
 	return rank
 }
 
@@ -159,6 +153,5 @@ func (b *memberBlock) remove(rank int) {
 	if cap(data) > blockKept && len(data) < cap(data)/4 {
 		data = slices.Clone(data)
 	}
-	b.piece = pieceOf(data)
-	b.n--
+	b.set(data, b.count()-1)
 }
