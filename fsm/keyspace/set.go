@@ -1,14 +1,21 @@
 package keyspace
 
-import "github.com/redoubtdb/redoubt/fsm/keyspace/dense"
+import (
+	"strconv"
+
+	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
+)
 
 const (
 	intsetLen   = 512 // members up to which Redis' default set of integers is an intset
 	elementSize = 26  // bytes of a member or list element in a large collection without its data
 )
 
-// Set is a set of members, in dense order. A small one has a head of 24 bytes, since a few integers
-// take little more than that.
+// Set is a set of members, in dense order.
+//
+// A small one has a head of 24 bytes and a block. While it is what Redis calls an intset, the block
+// holds numbers in place of their digits (see appendIntMember): members are converted on their way
+// in and out, and all at once when the set becomes sticky.
 type Set struct {
 	small stringBlock // its flags are those of the set
 	more  *setMore    // nil while a small set has not been handed out to be changed
@@ -65,6 +72,9 @@ func (s *Set) At(i int) []byte {
 	if l := s.large(); l != nil {
 		return view(*l.dense.At(i))
 	}
+	if s.holdsNumbers() {
+		return view(strconv.FormatInt(readIntMember(s.small.at(i)), 10))
+	}
 	return s.small.at(i)
 }
 
@@ -73,11 +83,15 @@ func (s *Set) Each(fn func(m []byte) bool) { s.rangeOver(0, s.Len(), fn) }
 
 // rangeOver calls fn for the members at the positions from..to-1 until it returns false.
 func (s *Set) rangeOver(from, to int, fn func(m []byte) bool) {
-	if s.large() == nil {
+	switch {
+	case s.holdsNumbers():
+		text := s.asText()
+		text.rangeOver(from, to, fn)
+	case s.large() == nil:
 		s.small.rangeOver(from, to, fn)
-		return
-	}
-	for ; from < to && fn(s.At(from)); from++ {
+	default:
+		for ; from < to && fn(s.At(from)); from++ {
+		}
 	}
 }
 
@@ -91,8 +105,8 @@ func (s *Set) Add(m []byte) bool { return s.add(m, false) }
 
 // AddAll stores copies of members and returns how many are new.
 func (s *Set) AddAll(all [][]byte) (added int) {
-	if s.large() == nil && s.Len() == 0 {
-		s.small.reserve(all)
+	if s.holdsNumbers() && s.Len() == 0 && len(all) <= smallLen {
+		s.reserve(all)
 	}
 	for _, m := range all {
 		if s.Add(m) {
@@ -102,25 +116,43 @@ func (s *Set) AddAll(all [][]byte) (added int) {
 	return added
 }
 
+// reserve gives a new set room for its first members. A block that grows step by step leaves holes
+// between the keys, which take the same sizes of memory.
+func (s *Set) reserve(all [][]byte) {
+	var buf [maxNumberBytes]byte
+	var size uint64
+	for _, m := range all {
+		if isInt(m) {
+			size += blockSize(appendIntMember(buf[:0], m))
+		} else {
+			size += blockSize(m)
+		}
+	}
+	if size <= smallBytes {
+		s.small.set(newPiece(int(size)), 0)
+	}
+}
+
 // add is Add. lent: m never changes, and a large set may keep it.
 func (s *Set) add(m []byte, lent bool) bool {
 	if s.find(m) >= 0 {
 		return false
 	}
 	flags := s.small.flags
+	if !s.Sticky() && (s.Len() >= intsetLen || !isInt(m)) {
+		s.SetSticky()
+	}
 	if s.large() == nil && !isSmall(s.small.count()+1, uint64(s.small.len)+blockSize(m)) {
 		s.outgrow()
 	}
+	var buf [maxNumberBytes]byte
 	switch l := s.large(); {
 	case l == nil:
-		s.small.add(m)
+		s.small.add(s.stored(buf[:0], m))
 	case lent:
 		l.append(lend(m))
 	default:
 		l.append(string(m))
-	}
-	if s.Len() > intsetLen || !isInt(m) {
-		s.SetSticky()
 	}
 	s.note(changeInserted, s.Len()-1, flags, "")
 	return true
@@ -175,16 +207,18 @@ func (s *Set) note(kind changeKind, pos int, flags uint16, member string) {
 
 // takeBack leaves a set large that has become so.
 func (s *Set) takeBack(c *valueChange) {
+	var buf [maxNumberBytes]byte
 	switch pos, l := int(c.pos), s.large(); {
 	case c.kind == changeInserted:
 		s.remove(pos)
 	case l == nil:
-		s.small.reinsertDense(pos, view(c.a))
+		s.small.reinsertDense(pos, s.stored(buf[:0], view(c.a)))
 	default:
 		dense.Reinsert(&l.dense, &l.index, pos, c.a, l.hashAt)
 		l.bytes += blockSize(c.a)
 	}
-	if c.size&setSticky == 0 {
+	if c.size&setSticky == 0 && s.Sticky() {
+		s.small = s.asNumbers()
 		s.small.flags &^= setSticky
 	}
 }
@@ -200,11 +234,9 @@ func (s *Set) Clone() Value {
 	return c
 }
 
+// Size counts members by their digits, in whatever form they are held.
 func (s *Set) Size() int64 {
-	n, bytes := s.Len(), uint64(s.small.len)
-	if l := s.large(); l != nil {
-		bytes = l.bytes
-	}
+	n, bytes := s.Len(), s.textBytes()
 	if isSmall(n, bytes) {
 		return smallSize + int64(bytes)
 	}
@@ -222,13 +254,22 @@ func (s *Set) Encoding() string {
 func (s *Set) Sticky() bool { return s.small.flags&setSticky != 0 }
 
 // SetSticky marks the set so.
-func (s *Set) SetSticky() { s.small.flags |= setSticky }
+func (s *Set) SetSticky() {
+	if s.holdsNumbers() && s.Len() > 0 {
+		s.small = s.asText()
+	}
+	s.small.flags |= setSticky
+}
 
 func (s *Set) find(m []byte) int {
 	if l := s.large(); l != nil {
 		return l.find(m)
 	}
-	return s.small.find(m, 1)
+	if s.holdsNumbers() && !isInt(m) {
+		return -1
+	}
+	var buf [maxNumberBytes]byte
+	return s.small.find(s.stored(buf[:0], m), 1)
 }
 
 func (s *Set) remove(pos int) {
@@ -254,6 +295,92 @@ func (s *Set) outgrow() {
 	s.small.set(nil, 0)
 	s.small.flags |= setLarge
 	s.more = more
+}
+
+// holdsNumbers reports whether the members stand in the block, as numbers.
+func (s *Set) holdsNumbers() bool { return s.small.flags&(setSticky|setLarge) == 0 }
+
+// stored returns a member as it stands in the block, in buf if that is a number.
+func (s *Set) stored(buf, m []byte) []byte {
+	if s.holdsNumbers() {
+		return appendIntMember(buf, m)
+	}
+	return m
+}
+
+// textBytes returns how many bytes the members take in a block of text.
+func (s *Set) textBytes() (n uint64) {
+	if l := s.large(); l != nil {
+		return l.bytes
+	}
+	if !s.holdsNumbers() {
+		return uint64(s.small.len)
+	}
+	s.small.rangeOver(0, s.Len(), func(number []byte) bool {
+		n += 1 + uint64(decimalLen(readIntMember(number)))
+		return true
+	})
+	return n
+}
+
+// asText returns a block with the digits of the numbers in the set's own.
+func (s *Set) asText() stringBlock {
+	var buf [maxDecimalLen]byte
+	data := newPiece(int(s.textBytes()))
+	s.small.rangeOver(0, s.Len(), func(number []byte) bool {
+		data = appendBlock(data, strconv.AppendInt(buf[:0], readIntMember(number), 10))
+		return true
+	})
+	text := s.small
+	text.set(data, text.count())
+	return text
+}
+
+// asNumbers is the opposite of asText.
+func (s *Set) asNumbers() stringBlock {
+	var buf [maxNumberBytes]byte
+	numbers := s.small
+	numbers.set(nil, 0)
+	s.small.rangeOver(0, s.small.count(), func(m []byte) bool {
+		numbers.add(appendIntMember(buf[:0], m))
+		return true
+	})
+	return numbers
+}
+
+const (
+	maxNumberBytes = 8
+	maxDecimalLen  = len("-9223372036854775808")
+)
+
+// appendIntMember appends the integer whose digits m has in as few bytes as it needs, the lowest
+// first. The sign is the lowest bit.
+func appendIntMember(b, m []byte) []byte {
+	n, _ := strconv.ParseInt(lend(m), 10, 64) // the caller has asked isInt
+	for u := uint64(n<<1 ^ n>>63); u != 0; u >>= 8 {
+		b = append(b, byte(u))
+	}
+	return b
+}
+
+func readIntMember(b []byte) int64 {
+	var u uint64
+	for i, c := range b {
+		u |= uint64(c) << (8 * i)
+	}
+	return int64(u>>1) ^ -int64(u&1)
+}
+
+// decimalLen returns how many characters n is written with.
+func decimalLen(n int64) int {
+	length := 1
+	if n < 0 {
+		length++
+	}
+	for n /= 10; n != 0; n /= 10 {
+		length++
+	}
+	return length
 }
 
 func (l *members) append(m string) {

@@ -121,21 +121,6 @@ func (b *stringBlock) add(all ...[]byte) {
 	b.set(data, b.count()+len(all))
 }
 
-// reserve gives an empty block room for strings, if all of them fit. A block that grows step by
-// step leaves holes between the keys, which take the same sizes of memory.
-func (b *stringBlock) reserve(all [][]byte) {
-	if len(all) > smallLen {
-		return
-	}
-	var size uint64
-	for _, s := range all {
-		size += blockSize(s)
-	}
-	if size <= smallBytes {
-		b.set(newPiece(int(size)), 0)
-	}
-}
-
 // newPiece returns memory for so many bytes. There are many small collections: they get no more
 // room than they need, in the units in which memory is given out.
 func newPiece(size int) []byte { return make([]byte, 0, inUnits(int64(size))) }

@@ -3,6 +3,8 @@ package keyspace
 import (
 	"bytes"
 	"fmt"
+	"slices"
+	"strconv"
 	"testing"
 	"unsafe"
 
@@ -90,8 +92,79 @@ func TestSetOfFewIntegers(t *testing.T) {
 		s = NewSet()
 		s.AddAll(members)
 	})
-	if head := unsafe.Sizeof(*s); allocations != 2 || head != 24 || s.Len() != len(members) {
-		t.Errorf("%v allocations, a head of %d bytes, %d members", allocations, head, s.Len())
+	head, block := unsafe.Sizeof(*s), s.small.cap
+	if allocations != 2 || head != 24 || block != 48 || s.Len() != len(members) {
+		t.Errorf("%v allocations, a head of %d bytes, a block of %d, %d members", allocations, head,
+			block, s.Len())
+	}
+}
+
+// TestSetsOfNumbers changes a set whose members are integers as a rule, and a list of them beside
+// it. The set passes between numbers, text and the large form, also by undoing.
+func TestSetsOfNumbers(t *testing.T) {
+	digits := func(n int64) string { return strconv.FormatInt(n, 10) }
+	integer := rapid.Map(rapid.OneOf(rapid.Int64(), rapid.Int64Range(-130, 130)), digits)
+	other := rapid.SampledFrom([]string{"", "-0", "01", "+1", "\x02", "9223372036854775808"})
+	rapid.Check(t, func(t *rapid.T) {
+		db, key := New(), []byte("key")
+		d := db.Slot(0).In(0)
+		d.Put(key, NewSet(), 0)
+		var want []string
+		for range rapid.IntRange(1, 60).Draw(t, "steps") {
+			db.BeginUndo()
+			s, before := d.Edit(key).(*Set), slices.Clone(want)
+			wasSticky, undone := s.Sticky(), rapid.IntRange(0, 3).Draw(t, "undo") == 0
+			for range rapid.IntRange(1, 4).Draw(t, "changes") {
+				m := integer.Draw(t, "integer")
+				switch kind := rapid.IntRange(0, 9).Draw(t, "kind"); {
+				case kind == 9 && undone:
+					m = other.Draw(t, "other")
+				case kind == 8 && len(want) > 0:
+					m = rapid.SampledFrom(want).Draw(t, "member")
+				}
+				if i := slices.Index(want, m); i >= 0 {
+					s.Remove([]byte(m))
+					want[i] = want[len(want)-1]
+					want = want[:len(want)-1]
+				} else {
+					s.Add([]byte(m))
+					want = append(want, m)
+				}
+				checkMembers(t, s, want)
+			}
+			if !undone {
+				db.EndUndo()
+				continue
+			}
+			db.Undo()
+			if want = before; s.Sticky() != wasSticky {
+				t.Fatalf("sticky: %v after undoing", s.Sticky())
+			}
+			checkMembers(t, s, want)
+		}
+	})
+}
+
+// checkMembers wants the members of a set in an order, and the size that they have as text.
+func checkMembers(t *rapid.T, s *Set, want []string) {
+	var got []string
+	s.Each(func(m []byte) bool {
+		got = append(got, string(m))
+		return true
+	})
+	if !slices.Equal(got, want) {
+		t.Fatalf("members %q, want %q", got, want)
+	}
+	text := NewSet()
+	text.SetSticky()
+	for i, m := range want {
+		if text.Add([]byte(m)); string(s.At(i)) != m || !s.Has([]byte(m)) {
+			t.Fatalf("member %d is %q, want %q; found: %v", i, s.At(i), m, s.Has([]byte(m)))
+		}
+	}
+	if s.Size() != text.Size() || s.Has([]byte("\x04")) {
+		t.Fatalf("size %d, as text %d; 2 is found by its bytes: %v", s.Size(), text.Size(),
+			s.Has([]byte("\x04")))
 	}
 }
 
