@@ -81,7 +81,7 @@ func faultKinds() []faultKind {
 			hold: time.Second, proof: noProcess},
 		{name: "wipe", most: true, who: (*disturber).master, do: wipe, undo: launch,
 			hold: 4 * time.Second, proof: noProcess},
-		{name: "pause", most: true, who: (*disturber).master, do: send(syscall.SIGSTOP),
+		{name: "pause", most: true, who: (*disturber).master, do: pause,
 			undo: send(syscall.SIGCONT), hold: 5 * time.Second, proof: (*disturber).isSilent},
 		{name: "partition", need: network, most: true, who: (*disturber).master, do: cut,
 			undo: heal, hold: 8 * time.Second, proof: (*disturber).isCutOff},
@@ -148,6 +148,12 @@ func send(s syscall.Signal) func(*disturber, []int) error {
 	return func(d *disturber, who []int) error {
 		return forEach(who, func(i int) error { return d.cluster.Signal(i, s) })
 	}
+}
+
+// pause stops the processes of nodes.
+func pause(d *disturber, who []int) error {
+	d.paused = append(d.paused, who...)
+	return send(syscall.SIGSTOP)(d, who)
 }
 
 // launch starts nodes that do not run; where faults happen together somebody else may have.
@@ -229,7 +235,8 @@ type disturber struct {
 	network proc.Network // nil where there can be none
 	disks   []*proc.Disk // the same
 	next    string       // program that nodes run after an upgrade
-	hit     []int        // nodes that something is happening to already
+	hit     []int        // nodes that something is happening to already, and to them alone
+	paused  []int        // those of them whose processes are stopped
 	rand    *rand.Rand
 	began   time.Time
 	note    func(format string, args ...any)
@@ -260,7 +267,7 @@ func (d *disturber) play(ctx context.Context, names []string, seconds int) ([]fa
 // strike does something to some nodes, and takes it back after a while.
 func (d *disturber) strike(ctx context.Context, name string) (f fault, err error) {
 	f = fault{Kind: name, Began: time.Since(d.began)}
-	d.hit = nil
+	d.hit, d.paused = nil, nil
 	var undo []func() error
 	hold := time.Duration(0)
 	var targets, proofs []string
@@ -347,7 +354,7 @@ func (d *disturber) begin(k faultKind) (who []int, proof string, err error) {
 	if who, err = k.who(d); err != nil {
 		return nil, "", err
 	}
-	if len(who) < d.cluster.Len() { // what happens to all leaves nobody out
+	if len(who) == 1 { // what happens to many might leave no master for the next fault
 		d.hit = append(d.hit, who...)
 	}
 	if err := k.do(d, who); err != nil {
@@ -455,6 +462,9 @@ func (d *disturber) isSilent(i int) string {
 func (d *disturber) isCutOff(i int) string {
 	if !d.cluster.Running(i) { // another fault, at the same time, has killed it
 		return "no process is left there"
+	}
+	if slices.Contains(d.paused, i) { // or has paused it, so that it answers nobody
+		return "its process is stopped"
 	}
 	reaches := func(dial client.Dial) bool {
 		conn, err := client.Open(context.Background(), dial, d.cluster.Addr(i), proofTimeout)
