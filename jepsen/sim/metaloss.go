@@ -123,7 +123,7 @@ func (n *Nemesis) tryToLoseMeta(h int) (victims []int, how string) {
 		n.setDisk(v, n.schedule.Disk)
 	}
 	words := []string{"CLUSTER", "REBUILD-METADATA"}
-	if len(victims) == len(n.c.hosts)-1 {
+	if len(victims) == len(m.Nodes())-1 {
 		words = append(words, "FORCE") // they may come back under addresses that the host does not know
 	}
 	n.commands.Go(func() { n.repeatCommand(rebuildLimit, h, words...) })
