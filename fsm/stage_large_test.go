@@ -138,20 +138,24 @@ func TestListsThatChangeInManyPlacesMove(t *testing.T) {
 	}
 }
 
+// runForFields runs a command for so many fields of a hash, a thousand at a time. format makes the
+// arguments for one field of its number.
+func runForFields(r *rig, fields int, command, format string) {
+	for i := 0; i < fields; i += 1000 {
+		var line strings.Builder
+		for j := i; j < i+1000; j++ {
+			fmt.Fprintf(&line, format, j)
+		}
+		r.run(command + line.String())
+	}
+}
+
 // Where much of a large value has changed, no piece takes long: the changes are found as they are
 // sent. Those of the times of fields too, and values that are equal without sharing anything.
 func TestManyChangesAreFoundInParts(t *testing.T) {
 	r, to := newRig(t), New(Options{Table: testTable(t)})
 	const fields = 100_000
-	each := func(command, field string) {
-		for i := 0; i < fields; i += 1000 {
-			var line strings.Builder
-			for j := i; j < i+1000; j++ {
-				fmt.Fprintf(&line, field, j)
-			}
-			r.run(command + line.String())
-		}
-	}
+	each := func(command, field string) { runForFields(r, fields, command, field) }
 	each("HSETEX {a} PX 1000000 FIELDS 1000", " f%d old")
 	mv := newMove(t, r.m, to, slotmap.KeySlot([]byte("{a}")))
 	for mv.piece(1 << 20) {
@@ -188,15 +192,7 @@ func TestManyChangesAreFoundInParts(t *testing.T) {
 func TestManyChangesAfterFewAreLeft(t *testing.T) {
 	r, to := newRig(t), New(Options{Table: testTable(t)})
 	const fields = 50_000
-	set := func(value string) {
-		for i := 0; i < fields; i += 1000 {
-			var line strings.Builder
-			for j := i; j < i+1000; j++ {
-				fmt.Fprintf(&line, " f%d %s", j, value)
-			}
-			r.run("HSET {a}" + line.String())
-		}
-	}
+	set := func(value string) { runForFields(r, fields, "HSET {a}", " f%d "+value) }
 	set("old")
 	mv := newMove(t, r.m, to, slotmap.KeySlot([]byte("{a}")))
 	for mv.piece(1 << 20) {
