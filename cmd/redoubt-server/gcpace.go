@@ -44,10 +44,31 @@ func gcPercent(liveBytes, maxmemory uint64) int {
 	return int(percent)
 }
 
-// paceGC keeps the collector's setting fit for the heap and for maxmemory until stop. Whoever sets
-// GOGC has the last word.
-func paceGC(cfg *config.Live, stop <-chan struct{}) {
-	if os.Getenv("GOGC") != "" {
+// gcPace decides when garbage is collected.
+type gcPace struct {
+	off       bool // GOGC is set: the runtime alone decides
+	collected heap // soon after the last collection; only forecast uses it
+}
+
+func newGCPace() *gcPace { return &gcPace{off: os.Getenv("GOGC") != ""} }
+
+// forecast reports whether the runtime may soon begin a long collection, and whether the node is to
+// begin one itself. One goroutine calls it, many times a second.
+func (g *gcPace) forecast() (soon, due bool) {
+	h := readHeap()
+	if h.cycles != g.collected.cycles {
+		g.collected = h
+	}
+	return h.collectsSoon(), !g.off && h.isDue(g.collected)
+}
+
+// collect runs a collection that is due, to its end. The caller takes the processors for it first:
+// their number cannot change meanwhile.
+func (*gcPace) collect() { runtime.GC() }
+
+// run keeps the collector's setting fit for the heap and for maxmemory until stop.
+func (g *gcPace) run(cfg *config.Live, stop <-chan struct{}) {
+	if g.off {
 		return
 	}
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
@@ -119,10 +140,14 @@ func readHeap() heap {
 // largeHeapBytes is how much has to live for a collection to delay clients.
 const largeHeapBytes = 64 << 20
 
-// collectsSoon reports whether the heap is large, and has gone nearly seven tenths of the way to
-// its goal, from where on the runtime may begin a collection.
+// gcSoonPercent is a point on the way from what lives to the heap's goal, a little before the seven
+// tenths from where on the runtime may begin a collection.
+const gcSoonPercent = 68
+
+// collectsSoon reports whether the heap is large, and has reached gcSoonPercent.
 func (h heap) collectsSoon() bool {
-	return h.live >= largeHeapBytes && 100*h.objects >= 32*h.live+68*h.goal
+	return h.live >= largeHeapBytes &&
+		100*h.objects >= (100-gcSoonPercent)*h.live+gcSoonPercent*h.goal
 }
 
 // isDue reports whether the node should begin a collection, since the runtime has not yet.

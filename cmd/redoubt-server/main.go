@@ -102,9 +102,10 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	signals := newSignals(log)
 	defer signals.close()
 	live := config.NewLive(cfg)
-	defer start(func(stop <-chan struct{}) { paceGC(live, stop) })()
+	gc := newGCPace()
+	defer start(func(stop <-chan struct{}) { gc.run(live, stop) })()
 	long := newLongCommands()
-	defer start(func(stop <-chan struct{}) { paceProcs(long, stop) })()
+	defer start(func(stop <-chan struct{}) { paceProcs(long, gc, stop) })()
 	live.Subscribe(func(_, now *config.Config) { level.Set(levelOf(now.Process.LogLevel)) })
 	if err := node.Probe(listen, live); err != nil {
 		return err

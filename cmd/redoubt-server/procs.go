@@ -110,9 +110,9 @@ func (l *longCommands) count(more int) {
 	}
 }
 
-// paceProcs keeps the number of processors fit for the load until stop, and begins the collections
-// that are due. Whoever sets GOMAXPROCS, or GOGC, has the last word.
-func paceProcs(long *longCommands, stop <-chan struct{}) {
+// paceProcs keeps the number of processors fit for the load until stop. It lets gc collect when it
+// has taken the processors for that. Whoever sets GOMAXPROCS has the last word.
+func paceProcs(long *longCommands, gc *gcPace, stop <-chan struct{}) {
 	p := procsPace{least: 1, limit: runtime.GOMAXPROCS(0)}
 	if os.Getenv("GOMAXPROCS") != "" {
 		p.least = p.limit
@@ -122,7 +122,7 @@ func paceProcs(long *longCommands, stop <-chan struct{}) {
 		defer runtime.GOMAXPROCS(p.limit)
 		runtime.GOMAXPROCS(p.procs)
 	}
-	meter := newProcsMeter()
+	meter := newProcsMeter(gc)
 	defer meter.close()
 	work := newWorkAlarm()
 	defer work.close()
@@ -143,7 +143,7 @@ func paceProcs(long *longCommands, stop <-chan struct{}) {
 		}
 		switch {
 		case s.due:
-			runtime.GC()
+			gc.collect()
 		case p.procs == p.least && s.used < idleUse:
 			awaitWork(func() { work.wait(idleAlarm, stop) }, stop)
 			meter.sample() // the interval begins now
@@ -172,16 +172,14 @@ type procsMeter struct {
 	at          time.Time
 	used, idle  time.Duration
 	waits       uint64
-	startsGC    bool // the node begins collections itself
-	collected   heap // soon after the last one
+	gc          *gcPace
 	latency     []metrics.Sample
 	stat        *os.File // nil: not known here
 	statContent [512]byte
 }
 
-func newProcsMeter() *procsMeter {
-	m := &procsMeter{latency: []metrics.Sample{{Name: "/sched/latencies:seconds"}}}
-	m.startsGC = os.Getenv("GOGC") == ""
+func newProcsMeter(gc *gcPace) *procsMeter {
+	m := &procsMeter{gc: gc, latency: []metrics.Sample{{Name: "/sched/latencies:seconds"}}}
 	m.stat, _ = os.Open("/proc/stat")
 	m.sample()
 	return m
@@ -199,12 +197,7 @@ func (m *procsMeter) sample() (s procsSample, interval time.Duration) {
 		s.idle = 1
 	}
 	s.waited = waits > m.waits
-	h := readHeap()
-	if h.cycles != m.collected.cycles {
-		m.collected = h
-	}
-	s.due = m.startsGC && h.isDue(m.collected)
-	s.collectsSoon = h.collectsSoon()
+	s.collectsSoon, s.due = m.gc.forecast()
 	m.at, m.used, m.idle, m.waits = now, used, idle, waits
 	return s, interval
 }
