@@ -51,7 +51,7 @@ const (
 )
 
 // failure says why the latest migration of SETSLOT from a group has failed, once: redis-cli does
-// not wait for the slots that it moves, and has to stop. "" if it has not, or that is long ago.
+// not wait for the slots that it moves, and has to stop. nil if it has not, or that is long ago.
 func (s *sending) failure(m *slotmap.Map, from slotmap.GroupID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,9 +76,14 @@ func (s *sending) tell(migration string) {
 }
 
 // takeRefusal says why the map has refused a slot, once.
-func (s *sending) takeRefusal() (err error) {
+func (s *sending) takeRefusal() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.takeRefusalLocked()
+}
+
+// takeRefusalLocked is takeRefusal for a caller that holds mu.
+func (s *sending) takeRefusalLocked() (err error) {
 	err, s.err = s.err, nil
 	return err
 }
@@ -87,7 +92,7 @@ func (s *sending) takeRefusal() (err error) {
 func (s *sending) add(slot uint16, sent *sentSlot) (ok, first bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err, s.err = s.err, nil; err != nil {
+	if err := s.takeRefusalLocked(); err != nil {
 		return false, false, err
 	}
 	if old := s.slots[slot]; old != nil {

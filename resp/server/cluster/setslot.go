@@ -36,7 +36,9 @@ import (
 // gathered in the map, and move together (slotmap.QueueSlots). CLUSTER NODES, with which each
 // command of redis-cli begins, is answered when all slots have arrived that were sent before it.
 // A target with little memory left answers step 3 only when the slot has arrived, or with the
-// reason why it stays: redis-cli would not hear of that if the slot was one of its last.
+// reason why it stays: redis-cli would not hear of that if the slot was one of its last. Neither
+// waits for longer than five seconds (settleLimit). Then SETSLOT NODE answers OK, and the slot
+// stays on its way.
 //
 // Any of these may be repeated, or come in another order.
 
@@ -201,14 +203,19 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 	if err := h.send(ctx, slot, to.Group, patience); err != nil {
 		return err
 	}
-	spare := int64(h.node.Config.Load().Memory.Max / scarceShare)
-	if to.ID == v.self && !h.node.Data().HasRoom(spare) {
+	if to.ID == v.self && h.memoryIsScarce() {
 		if err := h.awaitSent(ctx, slot, to.Group); err != nil {
 			return err
 		}
 	}
 	h.open.remove(slot)
 	return nil
+}
+
+// memoryIsScarce reports whether this node has little left of its maxmemory.
+func (h *Handler) memoryIsScarce() bool {
+	spare := int64(h.node.Config.Load().Memory.Max / scarceShare)
+	return !h.node.Data().HasRoom(spare)
 }
 
 // awaitSent waits until a slot that was sent to a group has arrived, or says why it stays. One that
