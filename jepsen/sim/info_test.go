@@ -26,11 +26,11 @@ func TestAverageTTL(t *testing.T) {
 		do(t, c, 0, "SET", "stays", "1")
 		do(t, c, 0, "SET", "a", "1", "EX", "100")
 		do(t, c, 0, "SET", "b", "1", "EX", "300")
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // the mean of 200 seconds has to fall as time passes
 		expect(190 * time.Second)
 		do(t, c, 0, "PERSIST", "a")
 		do(t, c, 0, "DEL", "b")
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // the replica applies both
 		expect(0)
 	})
 }
