@@ -356,6 +356,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		return cmp.Compare(a.generation, b.generation) // one that is started knows the older ones
 	})
 	for _, s := range members {
+		why := "a former member is not released yet"
 		switch {
 		case gs.open[s] != nil:
 			continue
@@ -363,6 +364,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 			gs.absent = append(gs.absent, s)
 			continue
 		case gs.hasToAsk(m, s, members): // it is started like a former member, for keepsOlder
+			why = "TAKEOVER has not begun yet: the member of the older generation runs once more"
 		case s.generation < generationOf(m, s.group):
 			gs.older[s] = true
 			continue
@@ -375,8 +377,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 			return false, err
 		}
 		if lacksSpace = lacksSpace || waits; !waits {
-			gs.log.Info("a former member is not released yet", "group", s.group,
-				"witness", s.role == roleWitness)
+			gs.log.Info(why, "group", s.group, "witness", s.role == roleWitness)
 		}
 	}
 	return lacksSpace, nil
