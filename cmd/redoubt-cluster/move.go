@@ -77,9 +77,14 @@ func move(s *settings, options ...string) error {
 	for before, since, told := 0, time.Now(), false; ; time.Sleep(pollInterval) {
 		done, err := state(s, plan)
 		b.draw(done)
-		if err != nil || done == total {
+		if err != nil {
 			b.end()
 			return err
+		}
+		if done == total {
+			b.end()
+			fmt.Printf("Moved %d slots\n", total)
+			return nil
 		}
 		if done != before {
 			before, since, told = done, time.Now(), false

@@ -235,12 +235,12 @@ func growAndShrink(t *testing.T, server string) {
 		name := "key" + strconv.Itoa(i)
 		cli(t, c, []string{"-c", "-p", first, "SET", name, "value of " + name}, "OK")
 	}
-	contains(t, "add", run("add"), "Adding a master", "Moving 4096 slots")
+	contains(t, "add", run("add"), "Adding a master", "Moving 4096 slots", "Moved 4096 slots")
 	keys("after add")
-	contains(t, "drain", run("drain", third), "Moving 4096 slots")
+	contains(t, "drain", run("drain", third), "Moving 4096 slots", "Moved 4096 slots")
 	keys("after drain")
 	contains(t, "rebalance", run("rebalance", "-weights", third+"=0"), "where they belong")
-	contains(t, "rebalance", run("rebalance"), "Moving 4096 slots")
+	contains(t, "rebalance", run("rebalance"), "Moving 4096 slots", "Moved 4096 slots")
 	contains(t, "remove", run("remove", third),
 		"Moving 4096 slots", "Removing the node on port "+third)
 	keys("after remove")
