@@ -46,7 +46,7 @@ func mayCopy(op *Op) bool {
 // may look at keys that its arguments do not name, as SORT with BY or GET does, or, as OBJECT
 // IDLETIME, at what a copy does not have.
 func needsTheKeys(s *command.Spec) bool {
-	return scripting(s) || allSlots(s) || s.KeyPattern != nil || s.Container != "" || s.Name == "debug"
+	return scripting(s) || allSlots(s) || s.KeyPattern != nil || s.Container != ""
 }
 
 // viewCopy is View for a read that takes long.

@@ -2,15 +2,15 @@ package command
 
 // publishSpecs are PUBLISH and SPUBLISH as scripts call them. Clients have the frontend's.
 func publishSpecs() []*Spec {
-	specs := PublishSpecs()
-	specs[0].Do, specs[1].Do = Plain(runPublish), Plain(runSpublish)
-	return specs
+	plain, sharded := PublishSpecs()
+	plain.Do, sharded.Do = Plain(runPublish), Plain(runSpublish)
+	return []*Spec{plain, sharded}
 }
 
 // PublishSpecs describes PUBLISH and SPUBLISH for whoever runs them.
-func PublishSpecs() []*Spec {
+func PublishSpecs() (plain, sharded *Spec) {
 	const flags = PubSub | Loading | Stale | Fast
-	return inGroup("pubsub", []*Spec{
+	specs := inGroup("pubsub", []*Spec{
 		{Name: "publish", Arity: 3, Flags: flags,
 			Channels: OneChannel, Since: "2.0.0",
 			Complexity: "O(N+M) for N clients that listen to the channel and M patterns",
@@ -20,6 +20,7 @@ func PublishSpecs() []*Spec {
 			Complexity: "O(N) for N clients that listen to the channel",
 			Summary:    "Sends a message to all who listen to a channel of a shard"},
 	})
+	return specs[0], specs[1]
 }
 
 // maxMessageBytes is how long a message may be with its channel. The cluster bus takes no more.

@@ -68,10 +68,9 @@ func pubsubCommands() []front {
 		f.spec.Keys = []command.KeySpec{{Flags: "not_key", Index: 1, Last: -1, Step: 1}}
 		fronts = append(fronts, f)
 	}
-	for _, spec := range command.PublishSpecs() {
-		fronts = append(fronts,
-			front{spec: spec, run: publish(spec.Name == "spublish"), sends: true})
-	}
+	plain, sharded := command.PublishSpecs()
+	fronts = append(fronts, front{spec: plain, run: publish(false), sends: true},
+		front{spec: sharded, run: publish(true), sends: true})
 	return append(fronts, pubsubFamily()...)
 }
 
