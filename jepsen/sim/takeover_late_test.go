@@ -33,7 +33,7 @@ func TestTakeoverIsTakenBackAfterARestart(t *testing.T) {
 	}, func(t *testing.T, c *Cluster, replica int) {
 		c.Isolate(replica)
 		do(t, c, replica, "CLUSTER", "SAVECONFIG")
-		time.Sleep(300 * time.Millisecond) // it asks the others for their logs, and has no answer yet
+		time.Sleep(300 * time.Millisecond) // it asks the others, and has no answer yet
 		c.Kill(replica)
 		c.Net.HealAll()
 		for h := range c.hosts {

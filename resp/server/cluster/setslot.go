@@ -36,9 +36,9 @@ import (
 // gathered in the map, and move together (slotmap.QueueSlots). CLUSTER NODES, with which each
 // command of redis-cli begins, is answered when all slots have arrived that were sent before it.
 // A target with little memory left answers step 3 only when the slot has arrived, or with the
-// reason why it stays: redis-cli would not hear of that if the slot was one of its last. Neither
-// waits for longer than five seconds (settleLimit). Then SETSLOT NODE answers OK, and the slot
-// stays on its way.
+// reason why it stays: redis-cli would not hear of that if the slot was one of its last.
+// Both wait for five seconds at most (settleLimit). After that SETSLOT NODE answers OK anyway, and
+// the slot is still on its way.
 //
 // Any of these may be repeated, or come in another order.
 
