@@ -99,12 +99,12 @@ func walkBolt(path string) (err error) {
 }
 
 // openBoltLog opens the log engine boltdb and reads every entry once.
-func openBoltLog(path string, room *room, lazy *lazySync) (engineLog, error) {
+func openBoltLog(path string, spaceWait *spaceWait, lazy *lazySync) (engineLog, error) {
 	b, err := openBolt(path, lazy != nil)
 	if err != nil {
 		return nil, err
 	}
-	l := newCheckedLog(waitingBolt{b, room, lazy}, 0)
+	l := newCheckedLog(waitingBolt{b, spaceWait, lazy}, 0)
 	return readWhole(l, func(error) string { return path })
 }
 
@@ -112,8 +112,8 @@ func openBoltLog(path string, room *room, lazy *lazySync) (engineLog, error) {
 // undone.
 type waitingBolt struct {
 	*raftboltdb.BoltStore
-	room *room
-	lazy *lazySync // nil: every transaction is synced
+	spaceWait *spaceWait
+	lazy      *lazySync // nil: every transaction is synced
 }
 
 // StoreLogs stores entries.
@@ -127,7 +127,7 @@ func (b waitingBolt) DeleteRange(from, to uint64) error {
 }
 
 func (b waitingBolt) write(f func() error) error {
-	err := b.room.await(f)
+	err := b.spaceWait.await(f)
 	if b.lazy != nil {
 		b.lazy.mark(b.BoltStore)
 	}

@@ -55,7 +55,7 @@ type groupFiles struct {
 	snapshots *snapshotDir
 	marks     *Marks
 	guard     *guard
-	room      *room
+	spaceWait *spaceWait
 	disposer  *disposer
 	lazy      *lazySync   // nil: the log is synced batch by batch
 	closers   []io.Closer // in the order of opening
@@ -129,15 +129,15 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 		return err
 	}
 	g.guard = &guard{onFailure: o.OnFailure}
-	g.room, g.disposer = newRoom(g.path, log), newDisposer(log)
+	g.spaceWait, g.disposer = newSpaceWait(g.path, log), newDisposer(log)
 	g.closers = append(g.closers, g.disposer)
-	marks, err := openMarks(g.path, g.room)
+	marks, err := openMarks(g.path, g.spaceWait)
 	if err != nil {
 		return err
 	}
 	g.marks = marks.marks
 	g.closers = append(g.closers, marks)
-	stable, err := openStable(filepath.Join(g.path, stableName), g.room)
+	stable, err := openStable(filepath.Join(g.path, stableName), g.spaceWait)
 	if err != nil {
 		return err
 	}
@@ -160,8 +160,8 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 		return at(g.path, err)
 	}
 	g.markEnd = err == nil
-	g.closers = append(g.closers, g.room) // closed first: it may hold a writer
-	g.room.armed.Store(true)
+	g.closers = append(g.closers, g.spaceWait) // closed first: it may hold a writer
+	g.spaceWait.armed.Store(true)
 	return err
 }
 
@@ -223,8 +223,8 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 		g.lazy = newLazySync(o.SyncEvery, g.guard.fail)
 	}
 	entries, err := g.openEngine(info, walOptions{
-		size: o.segmentBytes, salt: info.Salt, room: g.room, lazy: g.lazy, unsynced: unsynced,
-		clean: end != nil, disposer: g.disposer, log: log,
+		size: o.segmentBytes, salt: info.Salt, spaceWait: g.spaceWait, lazy: g.lazy,
+		unsynced: unsynced, clean: end != nil, disposer: g.disposer, log: log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, g.stopLazy())
@@ -258,7 +258,7 @@ func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error)
 				return nil, err
 			}
 		}
-		return openBoltLog(path, g.room, g.lazy)
+		return openBoltLog(path, g.spaceWait, g.lazy)
 	}
 	space, err := spaceOf(g.path)
 	if err != nil {

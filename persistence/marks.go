@@ -125,11 +125,11 @@ func createMarks(dir string) error {
 // marksFile is the open file.
 type marksFile struct {
 	*os.File
-	marks *Marks
-	room  *room
+	marks     *Marks
+	spaceWait *spaceWait
 }
 
-func openMarks(dir string, room *room) (*marksFile, error) {
+func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
 	path := filepath.Join(dir, marksName)
 	page, err := os.ReadFile(path)
 	if err != nil {
@@ -149,7 +149,7 @@ func openMarks(dir string, room *room) (*marksFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &marksFile{File: file, room: room}
+	f := &marksFile{File: file, spaceWait: spaceWait}
 	boot := thisBoot()
 	f.marks = &Marks{
 		words: words[marksHead:], kept: words[1] == boot, sync: file.Sync,
@@ -166,7 +166,7 @@ func (f *marksFile) put(from int, words []uint64) error {
 	for _, w := range words {
 		b = binary.NativeEndian.AppendUint64(b, w)
 	}
-	return f.room.await(func() error { // some file systems write nothing in place
+	return f.spaceWait.await(func() error { // some file systems write nothing in place
 		_, err := f.WriteAt(b, int64(8*from))
 		return err
 	})

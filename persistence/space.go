@@ -96,14 +96,14 @@ func (d *Dir) Full(bytes int) bool {
 	return s.free-int64(bytes) < s.reserve(int(d.groups.Load()))
 }
 
-// roomPoll is how often a write that a full disk refused is tried again.
-const roomPoll = 200 * time.Millisecond
+// spacePoll is how often a write that a full disk refused is tried again.
+const spacePoll = 200 * time.Millisecond
 
-// room lets writes wait for space. A write that found none has changed nothing: the
+// spaceWait lets writes wait for space. A write that found none has changed nothing: the
 // disk has not lost what it once took, so it need not be mistrusted as after other
 // errors. Only writes that may be repeated as a whole go through it, and no sync ever:
 // that one cannot be repeated. Whoever watches the writer sees it stall.
-type room struct {
+type spaceWait struct {
 	path  string
 	log   *slog.Logger
 	armed atomic.Bool // while the group is being opened nothing waits: the error is told
@@ -113,37 +113,37 @@ type room struct {
 	waiting atomic.Int32 // writes that wait
 }
 
-func newRoom(path string, log *slog.Logger) *room {
-	return &room{path: path, log: log, gone: make(chan struct{})}
+func newSpaceWait(path string, log *slog.Logger) *spaceWait {
+	return &spaceWait{path: path, log: log, gone: make(chan struct{})}
 }
 
 // Close ends the waiting.
-func (r *room) Close() error {
-	r.once.Do(func() { close(r.gone) })
+func (w *spaceWait) Close() error {
+	w.once.Do(func() { close(w.gone) })
 	return nil
 }
 
 // await runs a write until it finds space.
-func (r *room) await(write func() error) error {
+func (w *spaceWait) await(write func() error) error {
 	err := write()
-	if !IsDiskFull(err) || r == nil || !r.armed.Load() {
+	if !IsDiskFull(err) || w == nil || !w.armed.Load() {
 		return err
 	}
-	r.waiting.Add(1)
-	defer r.waiting.Add(-1)
+	w.waiting.Add(1)
+	defer w.waiting.Add(-1)
 	began := time.Now()
-	r.log.Error("the disk is full: this group's log waits for space", "path", r.path, "error", err)
-	again := time.NewTicker(roomPoll)
+	w.log.Error("the disk is full: this group's log waits for space", "path", w.path, "error", err)
+	again := time.NewTicker(spacePoll)
 	defer again.Stop()
 	for IsDiskFull(err) {
 		select {
 		case <-again.C:
 			err = write()
-		case <-r.gone:
+		case <-w.gone:
 			return errors.Join(ErrClosed, err)
 		}
 	}
-	r.log.Info("the log does not wait for space any more", "path", r.path,
+	w.log.Info("the log does not wait for space any more", "path", w.path,
 		"waited", time.Since(began), "error", err)
 	return err
 }

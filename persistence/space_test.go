@@ -64,7 +64,7 @@ func waits(t *testing.T, d *Dir, outcome chan error) bool {
 			check(t, err)
 			return false
 		case <-time.After(time.Millisecond):
-			if d.open["g"].room.waiting.Load() > 0 {
+			if d.open["g"].spaceWait.waiting.Load() > 0 {
 				return true
 			}
 		}
@@ -162,9 +162,9 @@ func TestMarksOnAFullDisk(t *testing.T) {
 		t.Skip(err)
 	}
 	defer full.Close()
-	r := newRoom("marks", slog.New(slog.DiscardHandler))
+	r := newSpaceWait("marks", slog.New(slog.DiscardHandler))
 	r.armed.Store(true)
-	f := &marksFile{File: full, room: r}
+	f := &marksFile{File: full, spaceWait: r}
 	outcome := make(chan error, 1)
 	go func() { outcome <- f.put(0, []uint64{1}) }()
 	for r.waiting.Load() == 0 {

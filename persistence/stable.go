@@ -15,8 +15,8 @@ import (
 // vote could vote twice, so damage has to be seen; a general database without
 // checksums (bolt) reads a flipped bit in a key as "not found".
 type stableStore struct {
-	path string
-	room *room
+	path      string
+	spaceWait *spaceWait
 
 	mu     sync.Mutex // guards values, and orders the writing of the file
 	values map[string][]byte
@@ -31,12 +31,12 @@ func createStable(path string) error {
 	return s.save(map[string][]byte{})
 }
 
-func openStable(path string, room *room) (*stableStore, error) {
+func openStable(path string, spaceWait *spaceWait) (*stableStore, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	s := &stableStore{path: path, room: room}
+	s := &stableStore{path: path, spaceWait: spaceWait}
 	body, err := unseal(b)
 	if err == nil {
 		err = json.Unmarshal(body, &s.values)
@@ -81,7 +81,7 @@ func (s *stableStore) save(values map[string][]byte) error {
 	if err != nil {
 		return err
 	}
-	return s.room.await(func() error { return replaceFile(s.path, seal(body), dataFileMode) })
+	return s.spaceWait.await(func() error { return replaceFile(s.path, seal(body), dataFileMode) })
 }
 
 // Get returns a value, or ErrKeyNotFound.

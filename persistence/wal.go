@@ -48,21 +48,21 @@ func createWAL(dir string) error {
 
 // walOptions are how to open the log.
 type walOptions struct {
-	size     int       // of a segment
-	salt     uint64    // of the group
-	room     *room     // nil: a full disk is an error like others
-	lazy     *lazySync // nil: every batch is synced
-	unsynced bool      // the log was last written to by somebody who did not sync
-	clean    bool      // who wrote to it last has synced and closed it
-	disposer *disposer // nil: segments are deleted at once
-	log      *slog.Logger
+	size      int        // of a segment
+	salt      uint64     // of the group
+	spaceWait *spaceWait // nil: a full disk is an error like others
+	lazy      *lazySync  // nil: every batch is synced
+	unsynced  bool       // the log was last written to by somebody who did not sync
+	clean     bool       // who wrote to it last has synced and closed it
+	disposer  *disposer  // nil: segments are deleted at once
+	log       *slog.Logger
 }
 
 // openWAL opens the log in dir: mends what a crash left, opens, and reads every
 // entry once.
 func openWAL(dir string, o walOptions) (engineLog, error) {
 	late := &lateSync{}
-	files := &walFS{FS: walfs.New(), late: &lateSync{}, room: o.room, lazy: o.lazy,
+	files := &walFS{FS: walfs.New(), late: &lateSync{}, spaceWait: o.spaceWait, lazy: o.lazy,
 		disposer: o.disposer}
 	if o.lazy == nil { // who syncs in the background puts nothing off
 		files.late, files.zeros = late, make([]byte, zeroAheadBytes)
@@ -150,11 +150,11 @@ func entryFile(dir string, state types.PersistentState, err error) string {
 // walFS is the file system the log sees.
 type walFS struct {
 	*walfs.FS
-	late     *lateSync
-	room     *room
-	lazy     *lazySync
-	disposer *disposer
-	zeros    []byte
+	late      *lateSync
+	spaceWait *spaceWait
+	lazy      *lazySync
+	disposer  *disposer
+	zeros     []byte
 }
 
 // layOut makes the file of a segment, unless it is there, and syncs it and its directory. One
@@ -163,7 +163,7 @@ func (f *walFS) layOut(dir, name string, size uint64) error {
 	if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 		return nil
 	}
-	return f.room.await(func() error {
+	return f.spaceWait.await(func() error {
 		file, err := f.FS.Create(dir, name, size)
 		if IsDiskFull(err) {
 			return errors.Join(err, ifExists(os.Remove(filepath.Join(dir, name))))
@@ -203,7 +203,7 @@ func (f *walFS) wrap(file types.WritableFile, err error) (types.WritableFile, er
 	if err != nil {
 		return nil, err
 	}
-	wrapped, err := newSegmentFile(file, f.zeros, f.late, f.room)
+	wrapped, err := newSegmentFile(file, f.zeros, f.late, f.spaceWait)
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
@@ -230,18 +230,18 @@ const (
 // end.
 type segmentFile struct {
 	types.WritableFile
-	raw    syscall.RawConn
-	late   *lateSync
-	room   *room
-	zeros  []byte // zeroAheadBytes of them
-	size   int64  // that was laid out
-	filled int64  // up to where the file was written, with entries or zeros
-	named  bool   // the file's name is durable: Sync is for data alone
+	raw       syscall.RawConn
+	late      *lateSync
+	spaceWait *spaceWait
+	zeros     []byte // zeroAheadBytes of them
+	size      int64  // that was laid out
+	filled    int64  // up to where the file was written, with entries or zeros
+	named     bool   // the file's name is durable: Sync is for data alone
 }
 
 // newSegmentFile wraps a file that the log opened.
 func newSegmentFile(
-	file types.WritableFile, zeros []byte, late *lateSync, room *room,
+	file types.WritableFile, zeros []byte, late *lateSync, spaceWait *spaceWait,
 ) (types.WritableFile, error) {
 	f, ok := file.(interface {
 		Stat() (os.FileInfo, error)
@@ -258,14 +258,14 @@ func newSegmentFile(
 	if err != nil {
 		return nil, err
 	}
-	return &segmentFile{WritableFile: file, raw: raw, late: late, room: room, zeros: zeros,
-		size: info.Size()}, nil
+	return &segmentFile{WritableFile: file, raw: raw, late: late, spaceWait: spaceWait,
+		zeros: zeros, size: info.Size()}, nil
 }
 
 // WriteAt writes at the end of the log. What was laid out has its space, as a rule; but
 // not every file system lays out, and an entry may be larger than a segment.
 func (f *segmentFile) WriteAt(b []byte, off int64) (n int, err error) {
-	err = f.room.await(func() error {
+	err = f.spaceWait.await(func() error {
 		m, err := f.WritableFile.WriteAt(b[n:], off+int64(n))
 		n += m
 		return err
@@ -311,11 +311,11 @@ func (f *segmentFile) Sync() error {
 // walMeta keeps the log's list of segments in a small checksummed file, which is
 // replaced as a whole. The stable store is elsewhere.
 type walMeta struct {
-	path string
-	late *lateSync
-	room *room
-	lazy *lazySync // nil: segments are synced as they are written
-	lay  func(dir, name string, size uint64) error
+	path      string
+	late      *lateSync
+	spaceWait *spaceWait
+	lazy      *lazySync // nil: segments are synced as they are written
+	lay       func(dir, name string, size uint64) error
 
 	mu   sync.Mutex
 	last types.PersistentState // what the file holds; guarded by mu
@@ -334,8 +334,8 @@ func createMeta(dir string) error {
 }
 
 func openMeta(dir string, o walOptions, late *lateSync, files *walFS) (*walMeta, error) {
-	m := &walMeta{path: filepath.Join(dir, metaName), late: late, room: o.room, lazy: o.lazy,
-		lay: files.layOut}
+	m := &walMeta{path: filepath.Join(dir, metaName), late: late, spaceWait: o.spaceWait,
+		lazy: o.lazy, lay: files.layOut}
 	b, err := os.ReadFile(m.path)
 	if err != nil {
 		return nil, err
@@ -382,7 +382,7 @@ func (m *walMeta) CommitState(s types.PersistentState) error {
 			return fmt.Errorf("lay out segment: %w", err)
 		}
 	}
-	if err := m.room.await(func() error {
+	if err := m.spaceWait.await(func() error {
 		return replaceFile(m.path, seal(body), dataFileMode)
 	}); err != nil {
 		return fmt.Errorf("save list of segments: %w", err)

@@ -23,7 +23,7 @@ func AppendLong(to, b []byte) []byte {
 	if len(to)+len(b) < longBytes {
 		return append(to, b...)
 	}
-	return appendPieces(room(to, len(b)), b)
+	return appendPieces(makeRoom(to, len(b)), b)
 }
 
 // WriteLong writes bytes of which there may be very many into a hash.
@@ -35,8 +35,8 @@ func WriteLong(h io.Writer, b []byte) {
 	_, _ = h.Write(b)
 }
 
-// room makes room for n bytes behind those that are in b.
-func room(b []byte, n int) []byte {
+// makeRoom returns b with a capacity for n more bytes.
+func makeRoom(b []byte, n int) []byte {
 	if cap(b)-len(b) >= n {
 		return b
 	}

@@ -132,7 +132,7 @@ func (w *Writer) Bulk(b []byte) {
 	}
 	long := len(w.buf)+len(b) >= longBytes
 	if long {
-		w.buf = room(w.buf, maxHeader+len(b)+len("\r\n"))
+		w.buf = makeRoom(w.buf, maxHeader+len(b)+len("\r\n"))
 	}
 	w.appendHeader('$', int64(len(b)))
 	if long {

@@ -41,7 +41,7 @@ func (w *Writer) streamPart(e Element) {
 }
 
 func (w *Writer) id(ms, seq uint64) {
-	w.room(idBytes)
+	w.makeRoom(idBytes)
 	w.buf = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(w.buf, ms), seq)
 }
 

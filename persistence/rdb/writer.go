@@ -154,12 +154,12 @@ func (w *Writer) op(b byte) {
 	if w.left != 0 {
 		panic(fmt.Sprintf("rdb: key ends %d elements early", w.left))
 	}
-	w.room(1)
+	w.makeRoom(1)
 	w.buf = append(w.buf, b)
 }
 
 func (w *Writer) length(n uint64) {
-	w.room(9)
+	w.makeRoom(9)
 	w.buf = appendLength(w.buf, n)
 }
 
@@ -176,7 +176,7 @@ func appendLength(b []byte, n uint64) []byte {
 }
 
 func (w *Writer) fixed(n uint64) {
-	w.room(8)
+	w.makeRoom(8)
 	w.buf = binary.LittleEndian.AppendUint64(w.buf, n)
 }
 
@@ -187,15 +187,15 @@ func (w *Writer) string(b []byte) {
 
 func (w *Writer) bytes(b []byte) {
 	for len(b) > 0 {
-		w.room(1)
+		w.makeRoom(1)
 		n := copy(w.buf[len(w.buf):cap(w.buf)], b)
 		w.buf = w.buf[:len(w.buf)+n]
 		b = b[n:]
 	}
 }
 
-// room makes sure that n bytes fit into the buffer.
-func (w *Writer) room(n int) {
+// makeRoom makes sure that n bytes fit into the buffer.
+func (w *Writer) makeRoom(n int) {
 	if cap(w.buf)-len(w.buf) < n {
 		w.flush()
 	}
