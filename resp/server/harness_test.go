@@ -85,7 +85,7 @@ func newFixtureOf(
 		Config: f.config, Topology: f.topology, Shard: f.shard, Specs: specs, Scripts: engine,
 		Databases:  func() int { return cfg.Clients.Databases },
 		CrossSlots: func() bool { return f.config.Load().Cluster.AllowCrossSlot },
-		Admin:      mapKeeper{f: f}, Inspect: f.inspect,
+		Admin:      mapAdmin{f: f}, Inspect: f.inspect,
 		Peers: f.peers, Events: f.shard.events, Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -97,42 +97,42 @@ func newFixtureOf(
 	return f
 }
 
-// mapKeeper is an Admin that can do nothing but change the map's users and libraries.
-type mapKeeper struct {
+// mapAdmin is an Admin that can do nothing but change the map's users and libraries.
+type mapAdmin struct {
 	Admin
 	f *fixture
 }
 
-func (k mapKeeper) ChangeUsers(_ context.Context, c slotmap.Change) error {
-	if k.f.beforeChange != nil {
-		k.f.beforeChange()
+func (a mapAdmin) ChangeUsers(_ context.Context, c slotmap.Change) error {
+	if a.f.beforeChange != nil {
+		a.f.beforeChange()
 	}
-	m, err := k.f.topology.Map().Apply(c)
+	m, err := a.f.topology.Map().Apply(c)
 	if err == nil {
-		k.f.topology.show(m)
+		a.f.topology.show(m)
 	}
 	return err
 }
 
-func (k mapKeeper) ReadUserFile() ([]byte, error) {
-	if k.f.userFile == nil {
+func (a mapAdmin) ReadUserFile() ([]byte, error) {
+	if a.f.userFile == nil {
 		return nil, fs.ErrNotExist
 	}
-	return k.f.userFile, nil
+	return a.f.userFile, nil
 }
 
-func (k mapKeeper) WriteUserFile(content []byte) error {
-	k.f.userFile = content
+func (a mapAdmin) WriteUserFile(content []byte) error {
+	a.f.userFile = content
 	return nil
 }
 
-func (k mapKeeper) ChangeLibraries(_ context.Context, c slotmap.Change) error {
-	m, err := k.f.topology.Map().Apply(c)
+func (a mapAdmin) ChangeLibraries(_ context.Context, c slotmap.Change) error {
+	m, err := a.f.topology.Map().Apply(c)
 	if err != nil { // clients see what follows the kind of error, as the node has it
 		_, text, _ := strings.Cut(err.Error(), ": ")
 		return errors.New("ERR " + cmp.Or(text, "Library not found"))
 	}
-	k.f.topology.show(m)
+	a.f.topology.show(m)
 	return nil
 }
 

@@ -418,8 +418,8 @@ func (m *migration) remove(ctx context.Context, arrived []parcel) (changed [][]b
 	return changed, ""
 }
 
-// hello is what the target gets before the keys.
-func (m *migration) hello(w *resp.Writer) (commands int) {
+// writePreamble writes the commands that the target gets before the keys, and counts them.
+func (m *migration) writePreamble(w *resp.Writer) (commands int) {
 	if len(m.auth) > 0 {
 		w.Array(1 + len(m.auth))
 		w.BulkString("AUTH")
@@ -476,7 +476,7 @@ func (m *migration) dial(ctx context.Context) (t *target, text string) {
 	t = &target{nc: nc, in: bufio.NewReaderSize(nc, maxTargetLineBytes), limit: m.limit}
 	t.stop = context.AfterFunc(ctx, func() { _ = nc.Close() })
 	var w resp.Writer
-	commands := m.hello(&w)
+	commands := m.writePreamble(&w)
 	if text = t.write(w.Bytes()); text != "" {
 		t.close()
 		return nil, text

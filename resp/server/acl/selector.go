@@ -138,7 +138,7 @@ func (s *selector) applyOther(rule string) error {
 			return errUnknown
 		}
 		s.allow(id, false)
-		s.remember(rule)
+		s.noteRule(rule)
 		return nil
 	case rule[0] == '+':
 		return s.addCommand(rule)
@@ -166,7 +166,7 @@ func (s *selector) applyCategory(rule string) error {
 		return errUnknown
 	}
 	s.commands.inCategory(bit, func(id int) { s.allow(id, rule[0] == '+') })
-	s.remember(rule)
+	s.noteRule(rule)
 	return nil
 }
 
@@ -176,7 +176,7 @@ func (s *selector) addCommand(rule string) error {
 	bar := strings.LastIndexByte(name, '|')
 	if id := s.commands.find(name); id >= 0 {
 		s.allow(id, true)
-		s.remember(rule)
+		s.noteRule(rule)
 		return nil
 	}
 	if bar < 0 {
@@ -202,14 +202,14 @@ func (s *selector) addCommand(rule string) error {
 			s.firstArgs[id] = words{}
 		}
 		s.firstArgs[id][folded] = s.newWord(arg)
-		s.remember(rule)
+		s.noteRule(rule)
 	}
 	return nil
 }
 
-// remember notes a rule about commands and forgets those that it overrules: one about the same, and
+// noteRule notes a rule about commands and forgets those that it overrules: one about the same, and
 // if it is about a whole command all about its subcommands and first arguments.
-func (s *selector) remember(rule string) {
+func (s *selector) noteRule(rule string) {
 	about := string(resp.Lower(rule[1:]))
 	whole, _, part := strings.Cut(about, "|")
 	if !part || s.rules[whole] == nil {
