@@ -21,7 +21,7 @@ type Config struct {
 	Extras   []Extra // user and rename-command lines, in order
 
 	reg   *registry
-	text  []string // value of each directive of reg, as CONFIG GET prints it
+	text  []string // value of each directive of reg, as CONFIG GET prints it, but see directive.show
 	given []bool   // named by a file, the command line or CONFIG SET
 	files uint64   // how many files the process may have open, 0 unknown
 }
@@ -56,6 +56,9 @@ func (c *Config) Value(name string) (string, bool) {
 	if !ok {
 		return "", false
 	}
+	if show := c.reg.list[i].show; show != nil {
+		return show(c.text[i]), true
+	}
 	return c.text[i], true
 }
 
@@ -67,7 +70,8 @@ func (c *Config) Get(patterns ...string) [][2]string {
 		for _, name := range c.matching(pattern) {
 			key := strings.ToLower(name)
 			if _, ok := found[key]; !ok {
-				found[key] = [2]string{name, c.str(key)}
+				value, _ := c.Value(key)
+				found[key] = [2]string{name, value}
 			}
 		}
 	}

@@ -194,11 +194,11 @@ func (c *Config) raft() Raft {
 
 // str panics on a name that is not in the tables: that is a fault in this file.
 func (c *Config) str(name string) string {
-	v, ok := c.Value(name)
+	i, ok := c.reg.find(name)
 	if !ok {
 		panic("config: no directive " + name)
 	}
-	return v
+	return c.text[i]
 }
 
 func (c *Config) words(name string) []string { return strings.Fields(c.str(name)) }

@@ -37,6 +37,8 @@ type directive struct {
 	flags       flags
 	check       func(value string) error                            // further check of a string
 	parse       func(before string, words []string) (string, error) // of a special directive
+	// what CONFIG GET prints of a value, nil: all
+	show func(value string) string
 	// what differs from Redis, "" nothing
 	note string
 	// the value at which the note is not worth saying,

@@ -165,8 +165,11 @@ func parseEvents(_ string, words []string) (string, error) {
 	return formatEvents(given), nil
 }
 
-// formatEvents prints the classes given, each once. Unlike the others of its kind, n stands among
-// the classes of A when those are listed one by one, and is not printed together with A.
+// showEvents leaves out an n beside A, as Redis' CONFIG GET does. It is in force all the same.
+func showEvents(value string) string { return strings.Replace(value, "An", "A", 1) }
+
+// formatEvents prints the classes given, each once. Unlike the others of its kind, n stands right
+// behind the classes of A.
 func formatEvents(given string) string {
 	var out strings.Builder
 	each := func(classes string) {
@@ -183,9 +186,9 @@ func formatEvents(given string) string {
 	if all {
 		out.WriteByte('A')
 	} else {
-		each(eventClassesOfAll + "n")
+		each(eventClassesOfAll)
 	}
-	each("KEm")
+	each("nKEm")
 	return out.String()
 }
 

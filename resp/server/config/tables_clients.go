@@ -11,7 +11,8 @@ func clientDirectives() []directive {
 		special("client-output-buffer-limit", defaultOutputLimits, parseOutputLimits),
 		memory("proto-max-bulk-len", "536870912", megabyte, maxInt64),
 		integer("tracking-table-max-keys", "1000000", 0, maxInt64),
-		directive{name: "notify-keyspace-events", kind: kindSpecial, parse: parseEvents},
+		directive{name: "notify-keyspace-events", kind: kindSpecial, parse: parseEvents,
+			show: showEvents},
 		integer("databases", "1", 1, maxInt32).with(immutable).also("cluster-databases"),
 		integer("busy-reply-threshold", "5000", 0, maxInt64).also("lua-time-limit"),
 		integer("slowlog-log-slower-than", "10000", -1, maxInt64).
