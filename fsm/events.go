@@ -141,6 +141,10 @@ func (r *runner) takeLookups() {
 type Message struct {
 	Sharded       bool
 	Channel, Text []byte
+
+	// Behind is the last PUBLISH or SPUBLISH before the script in its transaction, nil: there is none.
+	// The frontend runs that later, and has to send its message first.
+	Behind *Place
 }
 
 // Messages returns what the scripts of a request have published, once it is answered: whoever asked
@@ -158,7 +162,8 @@ func (r *runner) publish(sharded bool, channel, message []byte) (receivers int) 
 	}
 	all := append(append(make([]byte, 0, len(channel)+len(message)), channel...), message...)
 	at := len(channel)
-	r.recording.messages = append(r.recording.messages, Message{sharded, all[:at:at], all[at:]})
+	r.recording.messages = append(r.recording.messages,
+		Message{sharded, all[:at:at], all[at:], r.behind})
 	r.recording.spoken += len(all)
 	return (*l).Receivers(sharded, channel)
 }

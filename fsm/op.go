@@ -94,6 +94,8 @@ func (op *Op) caller() command.Caller {
 type Place struct {
 	At    int                  // offset in the writer, or NoPlace
 	Reply func(w *resp.Writer) // writes it; only the frontend calls it, when the request is answered
+
+	Publishes bool // the command sends a message: see Message.Behind
 }
 
 // NoPlace is the place of a reply that is not sent: the transaction ended before, or has one error

@@ -31,6 +31,7 @@ type runner struct {
 	script     *command.Spec  // the script that is running
 	before     int            // how many writes its request had made before it
 	caller     command.Caller // of the script
+	behind     *Place         // see Message.Behind
 	reads      func()         // Op.Reads of it
 	evaluation *Evaluation    // which it is a part of; nil: none
 
@@ -149,10 +150,14 @@ func (r *runner) exec(op *Op, w *resp.Writer) {
 	before := r.beforeExec(w)
 	r.ctx.Looked = 0
 	w.Array(len(op.Queue))
+	defer func() { r.behind = nil }()
 	for i := range op.Queue {
 		switch q := &op.Queue[i]; {
 		case q.Spec == nil || !q.Spec.Runs():
 			q.SetPlace(w.Len())
+			if q.Place != nil && q.Place.Publishes {
+				r.behind = q.Place
+			}
 		case r.ctx.Looked > maxLooked && r.keepsWaiting() && r.ctx.Level >= slotmap.LevelSecond:
 			r.discard(op, w, before, errLooked)
 			return

@@ -293,7 +293,8 @@ func (tx *transaction) ops() []fsm.Op {
 					database = n
 				}
 			}
-			ops[i].Place = &fsm.Place{Reply: func(w *resp.Writer) { q.serveQueued(c, w) }}
+			ops[i].Place = &fsm.Place{Reply: func(w *resp.Writer) { q.serveQueued(c, w) },
+				Publishes: q.front.sends}
 		default:
 			ops[i] = q.opWith(c, true)
 			ops[i].Database = database

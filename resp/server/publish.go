@@ -244,9 +244,29 @@ func (s *Server) audience(sharded bool, channel []byte) int {
 	return patterns + s.hub.Count(pubsub.Channel, string(channel))
 }
 
-// publishAll sends what the scripts of a request have published.
+// publishAll sends what the scripts of a request have published. A PUBLISH in a transaction has not
+// run yet: the messages of scripts behind it are sent when it has.
 func (c *Conn) publishAll(r *fsm.Request) {
-	for _, m := range r.Messages() {
+	for rest := r.Messages(); len(rest) > 0; {
+		place, n := rest[0].Behind, 1
+		for n < len(rest) && rest[n].Behind == place {
+			n++
+		}
+		messages := rest[:n]
+		if rest = rest[n:]; place == nil {
+			c.publishEach(messages)
+			continue
+		}
+		reply := place.Reply
+		place.Reply = func(w *resp.Writer) {
+			reply(w)
+			c.publishEach(messages)
+		}
+	}
+}
+
+func (c *Conn) publishEach(messages []fsm.Message) {
+	for _, m := range messages {
 		c.yieldLoop()
 		c.srv.publish(m.Sharded, m.Channel, m.Text)
 	}

@@ -115,6 +115,18 @@ func TestEventsOfReplica(t *testing.T) {
 	})
 }
 
+// The class n counts beside A, although CONFIG GET does not show it there.
+func TestNewKeysBesideAllEvents(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c, listener := f.dial(), f.dial()
+		f.set("notify-keyspace-events", "EAn")
+		listener.do("SUBSCRIBE __keyevent@0__:new")
+		c.want("*2|$22|notify-keyspace-events|$2|AE|+OK|", "CONFIG GET notify-keyspace-events",
+			"SET k 1")
+		listener.want("*3|$7|message|$18|__keyevent@0__:new|$1|k|*2|$4|pong|$0||", "PING")
+	})
+}
+
 func TestPublishInScript(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newScriptFixture(t)
@@ -126,6 +138,10 @@ func TestPublishInScript(t *testing.T) {
 		listener.want(">3|$7|message|$1|a|$1|x|>4|$8|pmessage|$1|*|$1|a|$1|x|+PONG|", "PING")
 		c.do(`EVAL "redis.call('PUBLISH', 'a', 'x'); redis.call('SET', 'k')" 0`)
 		f.peers.want(t, "a script that fails keeps what it has done", "false a x")
+		script := `EVAL "redis.call('PUBLISH', 'a', ARGV[1])" 0 `
+		c.do("MULTI", script+"1", "PUBLISH a 2", script+"3", script+"4", "PUBLISH a 5", "EXEC")
+		f.peers.want(t, "a transaction keeps the order", "false a 1", "false a 2", "false a 3",
+			"false a 4", "false a 5")
 	})
 }
 
