@@ -16,6 +16,7 @@ import (
 // that cache (tracking.go). Each member of a group hears the same events, so a replica tells its
 // own clients, in the words of Redis' replicas. The state machine is told what is wanted, so it
 // costs nothing where nothing is; where something is, it only leaves it in a queue (deliverLater).
+// So clients hear of writes in their order, but perhaps after the writer has had its reply.
 
 var _ fsm.Listener = (*Server)(nil)
 

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -116,7 +115,7 @@ func (s *Server) invalidateChanged(events []fsm.KeyEvent) {
 			continue
 		}
 		own := int64(0) // who does not want to hear of it
-		if m := s.trackingOf(e.Client); m != nil && m.noloop {
+		if m := s.trackingOf(e.Client); m != nil && m.noloop && !m.bcast {
 			own = e.Client
 		}
 		readers := slices.DeleteFunc(s.tracked.Forget(e.Key, own), func(id int64) bool {
@@ -389,35 +388,39 @@ func (m *trackingMode) follow(before *trackingMode) (text string) {
 // prefixBytes is what a prefix takes besides its text, about.
 const prefixBytes = 300
 
-// overlap looks for two prefixes that fit the same keys. If there are any, two neighbours do in the
-// order of the alphabet.
+// overlap looks for two prefixes that fit the same keys. As Redis does, it names the first given
+// one that overlaps, and with it a known one if there is any. Known ones may overlap each other:
+// BCAST without PREFIX adds the empty one, whatever is there.
 func overlap(given, known []string) (text string) {
-	type prefix struct {
-		text string
-		at   int // in given; beyond: in known
+	overlapping := overlappingPrefixes(slices.Concat(given, known))
+	at := slices.IndexFunc(given, func(prefix string) bool { return overlapping[prefix] })
+	if at < 0 {
+		return ""
 	}
-	var all []prefix
-	for i, text := range slices.Concat(given, known) {
-		all = append(all, prefix{text, i})
+	first, later := given[at], given[at+1:]
+	overlaps := func(other string) bool {
+		return strings.HasPrefix(first, other) || strings.HasPrefix(other, first)
 	}
-	slices.SortFunc(all, func(a, b prefix) int {
-		return cmp.Or(cmp.Compare(a.text, b.text), cmp.Compare(a.at, b.at))
-	})
-	for i := 1; i < len(all); i++ {
-		a, b := all[i-1], all[i]
-		if !strings.HasPrefix(b.text, a.text) || a.at >= len(given) && b.at >= len(given) {
-			continue
-		}
-		if a.at > b.at {
-			a, b = b, a
-		}
-		whose := "another provided"
-		if b.at >= len(given) {
-			whose = "an existing"
-		}
-		return fmt.Sprintf(errOverlapF, a.text, whose, b.text)
+	if i := slices.IndexFunc(known, overlaps); i >= 0 {
+		return fmt.Sprintf(errOverlapF, first, "an existing", known[i])
 	}
-	return ""
+	return fmt.Sprintf(errOverlapF, first, "another provided",
+		later[slices.IndexFunc(later, overlaps)])
+}
+
+// overlappingPrefixes returns those that overlap another one. It sorts all: then the prefixes that
+// begin with another one stand right behind that.
+func overlappingPrefixes(all []string) map[string]bool {
+	slices.Sort(all)
+	overlapping := map[string]bool{}
+	for shortest, i := 0, 1; i < len(all); i++ {
+		if strings.HasPrefix(all[i], all[shortest]) {
+			overlapping[all[shortest]], overlapping[all[i]] = true, true
+		} else {
+			shortest = i
+		}
+	}
+	return overlapping
 }
 
 // clientCaching chooses whether the keys of the next command are remembered, or those of the next

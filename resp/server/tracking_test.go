@@ -101,3 +101,29 @@ func TestTrackingMissesNothing(t *testing.T) {
 		}
 	})
 }
+
+// The empty prefix overlaps all others, also where a third one stands between them in the alphabet.
+// The error names the first given prefix that overlaps.
+func TestTrackingOverlap(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		const on = "CLIENT TRACKING ON BCAST"
+		c := f.dial()
+		c.want("-"+fmt.Sprintf(errOverlapF, "b", "another provided", "bc")+"|",
+			on+" PREFIX b PREFIX a PREFIX ab PREFIX bc")
+		c.want("+OK|+OK|", on+" PREFIX a", on)
+		c.want("-"+fmt.Sprintf(errOverlapF, "b", "an existing", "")+"|", on+" PREFIX b")
+	})
+}
+
+// NOLOOP keeps no key for a client with BCAST: it has read that in an earlier mode.
+func TestTrackingAfterBroadcast(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c, other := f.dial(), f.dial()
+		other.do("CLIENT TRACKING ON") // or the table is cleared when c stops tracking
+		c.do("HELLO 3", "CLIENT TRACKING ON", "GET a", "CLIENT TRACKING OFF")
+		c.do("CLIENT TRACKING ON BCAST NOLOOP", "SET a 1")
+		c.do("CLIENT TRACKING OFF", "CLIENT TRACKING ON")
+		other.do("SET a 2")
+		c.want("+PONG|", "PING")
+	})
+}
