@@ -112,9 +112,9 @@ func libraryHead(code string) (name, source string, err error) {
 	}
 	named := false
 	for _, w := range words {
-		value, isName := strings.CutPrefix(string(w), "name=")
+		key, value, isPair := strings.Cut(string(w), "=")
 		switch {
-		case !isName:
+		case !isPair || !strings.EqualFold(key, "name"):
 			return "", "", replyError("ERR Invalid metadata value given: " + string(w))
 		case named:
 			return "", "", replyError("ERR Invalid metadata value, name argument was given " +
@@ -302,11 +302,12 @@ func (s *state) functionFlags(v glua.LValue, f *slotmap.Function) (problem strin
 	}
 	given := map[string]bool{}
 	for i := 1; t.RawGetInt(i) != glua.LNil; i++ {
-		name, _ := t.RawGetInt(i).(glua.LString)
-		if !slices.Contains(flagNames(), string(name)) {
+		text, _ := t.RawGetInt(i).(glua.LString)
+		name := strings.ToLower(string(text))
+		if !slices.Contains(flagNames(), name) {
 			return "unknown flag given"
 		}
-		given[string(name)] = true
+		given[name] = true
 	}
 	for _, name := range flagNames() {
 		if given[name] {

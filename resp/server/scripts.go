@@ -293,10 +293,12 @@ func prepareFcall(own scriptSpecs) func(*Conn, *call) string {
 	}
 }
 
-// awaitFunction reports whether there is a function of this name, or soon is.
+// awaitFunction reports whether there is a function of this name, or soon is. A node that is alone
+// has the newest map.
 func awaitFunction(c *Conn, name string) bool {
-	if scripts.Find(c.srv.topology.Map(), name) != nil {
-		return true
+	m := c.srv.topology.Map()
+	if found := scripts.Find(m, name) != nil; found || len(m.Nodes()) < 2 {
+		return found
 	}
 	c.yieldLoop()
 	ctx, cancel := context.WithTimeout(c.ctx, newMapWait)

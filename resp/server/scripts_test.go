@@ -179,3 +179,16 @@ func TestDebugInScripts(t *testing.T) {
 		c.want("+OK|", "DEBUG SET-DISABLE-DENY-SCRIPTS 0")
 	})
 }
+
+// A node that is alone waits for no newer map before it says that a function is not there.
+func TestFunctionOfLoneNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newScriptFixture(t)
+		defer f.close()
+		c, start := f.dial(), time.Now()
+		c.want("-ERR Function not found|", "FCALL nosuch 0")
+		if waited := time.Since(start); waited >= newMapWait {
+			t.Errorf("answered after %v", waited)
+		}
+	})
+}
