@@ -241,11 +241,20 @@ func refuseReplica(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 
 // replicaOptions is REPLCONF. Only what the file shall hold has an effect.
 func replicaOptions(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
-	for i := 1; i+1 < len(args); i += 2 {
-		if command.EqualFold(args[i], "rdb-filter-only") {
+	if len(args)%2 == 0 {
+		w.Error(resp.ErrSyntax)
+		return
+	}
+	for i := 1; i < len(args); i += 2 {
+		switch strings.ToLower(string(args[i])) {
+		case "listening-port", "ip-address", "capa", "ack", "getack", "rdb-only":
+		case "rdb-filter-only":
 			c.session.noKeys = true
 			c.session.noFunctions = !strings.Contains(strings.ToLower(string(args[i+1])),
 				"functions")
+		default:
+			w.Error("ERR Unrecognized REPLCONF option: " + string(args[i]))
+			return
 		}
 	}
 	w.OK()
