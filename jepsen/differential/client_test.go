@@ -19,6 +19,7 @@ const linesShown = 14
 // and compares the answers.
 type client struct {
 	name        string
+	servers     *servers
 	redis, ours *wire
 	g           *gen.Gen
 	log         *history
@@ -43,7 +44,7 @@ type line struct {
 func (s *servers) client(t *testing.T, g *gen.Gen, log *history, name string, proto int) *client {
 	t.Helper()
 	c := &client{name: name, redis: dial(t, s.redis), ours: dial(t, s.ours), g: g, log: log,
-		seen: map[string]int{}}
+		servers: s, seen: map[string]int{}}
 	if proto != 2 {
 		c.say(t, gen.Step{Args: []string{"HELLO", strconv.Itoa(proto)}, Compare: reply.Alike})
 	}
@@ -57,6 +58,7 @@ func (c *client) say(t *testing.T, pipeline ...gen.Step) {
 	for _, s := range pipeline {
 		encode(&request, s.Args)
 	}
+	c.servers.keepCalls(t, request.String())
 	want := c.answers(t, c.redis, request.Bytes(), pipeline)
 	got := c.answers(t, c.ours, request.Bytes(), pipeline)
 	for i, s := range pipeline {

@@ -43,6 +43,7 @@ func compareRaw(t *testing.T, s *servers) {
 
 func (s *servers) compareTalk(t *testing.T, g *gen.Gen, talk string) {
 	t.Helper()
+	s.keepCalls(t, talk)
 	want, got := s.answer(t, g, s.redis, talk), s.answer(t, g, s.ours, talk)
 	if want != got {
 		at := 0

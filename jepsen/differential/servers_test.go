@@ -20,6 +20,7 @@ const (
 type servers struct {
 	redis, ours string // addresses
 	seed        uint64
+	called      map[string]bool // commands that redis-server has run: see noteCalls
 }
 
 // startServers starts ours beside a real one, with the directives that make them alike, and stops
@@ -50,7 +51,7 @@ func startServers(t *testing.T, real *redis.Server, directives ...string) *serve
 	if !proc.Until(serveTimeout, func() bool { return proc.Serve(ours.Addr(0)) }) {
 		t.Fatal("Redoubt does not serve")
 	}
-	return &servers{redis: real.Addr, ours: ours.Addr(0),
+	return &servers{redis: real.Addr, ours: ours.Addr(0), called: map[string]bool{},
 		seed: setting(t, "REDOUBT_SEED", defaultSeed)}
 }
 
@@ -87,11 +88,33 @@ func TestAgainstRedisAlone(t *testing.T) {
 // TestAgainstRedis is one test, so that the processes are started once.
 func TestAgainstRedis(t *testing.T) {
 	s := startServers(t, redis.StartCluster(t))
-	t.Run("data", func(t *testing.T) { compareData(t, s) })
-	t.Run("expiry", func(t *testing.T) { compareExpiry(t, s) })
-	t.Run("lookups", func(t *testing.T) { compareLookups(t, s) })
-	t.Run("transactions", func(t *testing.T) { compareTransactions(t, s) })
-	t.Run("raw", func(t *testing.T) { compareRaw(t, s) })
-	t.Run("texts", func(t *testing.T) { compareTexts(t, s) })
-	t.Run("descriptions", func(t *testing.T) { compareDescriptions(t, s) })
+	parts := []struct {
+		name    string
+		compare func(*testing.T, *servers)
+	}{
+		{"data", compareData},
+		{"expiry", compareExpiry},
+		{"lookups", compareLookups},
+		{"transactions", compareTransactions},
+		{"pubsub", comparePubSub},
+		{"tracking", compareTracking},
+		{"functions", compareFunctions},
+		{"raw", compareRaw},
+		{"texts", compareTexts},
+		{"descriptions", compareDescriptions},
+		{"rest", compareRest},
+	}
+	ran := 0
+	for _, part := range parts {
+		t.Run(part.name, func(t *testing.T) {
+			ran++
+			part.compare(t, s)
+		})
+	}
+	t.Run("coverage", func(t *testing.T) {
+		if ran < len(parts) {
+			t.Skip("not all comparisons have run")
+		}
+		checkCoverage(t, s)
+	})
 }

@@ -86,7 +86,7 @@ func unsafeToChange(line string) bool {
 
 // describes reports whether a request asks for a description of the server, the commands or
 // the connection, which compareDescriptions looks at; or for help, whose words are our
-// own; or for client side caching, which Redoubt has not. SCRIPT DEBUG must not come in a
+// own; or for client side caching, which compareTracking does. SCRIPT DEBUG must not come in a
 // pipeline.
 func describes(args []string) bool {
 	first, second := strings.ToUpper(args[0]), ""
