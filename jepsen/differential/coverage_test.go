@@ -1,11 +1,13 @@
 package differential
 
 import (
+	"bytes"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/differential/gen"
+	"github.com/redoubtdb/redoubt/jepsen/differential/reply"
 )
 
 // notCompared tells which commands of redis-server no test of this package lets it run, and why.
@@ -53,7 +55,7 @@ func compareRest(t *testing.T, s *servers) {
 
 const dumpSteps = 300
 
-// compareDumps makes values of all types. Both servers restore what each has dumped of them, and
+// compareDumps makes values of all types. Each server restores what the other has dumped, and
 // the keys are compared then. The payloads themselves may differ: a value has several encodings.
 func (c *client) compareDumps(t *testing.T) {
 	t.Helper()
@@ -64,9 +66,21 @@ func (c *client) compareDumps(t *testing.T) {
 	c.say(t, fill...)
 	for _, key := range gen.KeyNames() {
 		redis, ours := c.ask(t, "DUMP", key)
-		c.say(t, step("RESTORE", key, "0", ours.Text),
-			step(c.g.OneOf("RESTORE", "RESTORE-ASKING"), key, "0", c.g.OneOf(redis.Text, ours.Text),
-				"REPLACE"))
+		c.say(t, step("RESTORE", key, "0", ours.Text)) // it is there, or the payload is empty
+		if redis.Null {
+			continue
+		}
+		restore := []string{c.g.OneOf("RESTORE", "RESTORE-ASKING"), key, "0"}
+		for w, payload := range map[*wire]string{c.redis: ours.Text, c.ours: redis.Text} {
+			var request bytes.Buffer
+			encode(&request, append(restore, payload, "REPLACE"))
+			if _, err := w.nc.Write(request.Bytes()); err != nil {
+				t.Fatal(err)
+			}
+			if v, err := reply.Read(w.r); err != nil || v.Kind != '+' {
+				t.Fatalf("RESTORE %s %q: %q, %v", key, payload, v.Raw, err)
+			}
+		}
 	}
 	c.compareState(t)
 }

@@ -22,6 +22,7 @@ func compareFunctions(t *testing.T, s *servers) {
 		case g.Often(3):
 			redis, ours := c.ask(t, "FUNCTION", "DUMP")
 			payloads = append(payloads, redis.Text, ours.Text)
+			c.checkDump(t, ours.Text)
 		case g.Often(6) && len(payloads) > 0:
 			c.restoreLibraries(t, g.OneOf(payloads...))
 		case g.Often(50):
@@ -72,6 +73,18 @@ func sameChange(want, got reply.Value) bool {
 // exists reports whether a reply says that a library, or a function, is there already.
 func exists(v reply.Value, what string) bool {
 	return strings.HasPrefix(v.Text, "ERR "+what+" ") && strings.HasSuffix(v.Text, " already exists")
+}
+
+// checkDump fails if Redis has other libraries after it has restored what Redoubt has just dumped.
+func (c *client) checkDump(t *testing.T, payload string) {
+	t.Helper()
+	before, _ := c.ask(t, listLibraries().Args...)
+	restored, _ := c.ask(t, "FUNCTION", "RESTORE", payload, "FLUSH")
+	after, _ := c.ask(t, listLibraries().Args...)
+	if restored.Kind != '+' || !gen.SameLibraries(before, after) {
+		t.Fatalf("FUNCTION RESTORE %q: %s\nbefore %q\nafter  %q", payload, restored.Text, before.Raw,
+			after.Raw)
+	}
 }
 
 // restoreLibraries gives both servers what one of them has dumped, now and then damaged. The

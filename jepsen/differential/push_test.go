@@ -41,7 +41,8 @@ const (
 // group is some clients that get pushes.
 type group struct {
 	servers  *servers
-	g        *gen.Gen
+	g        *gen.Gen // draws the program
+	cuts     *gen.Gen // draws the pieces that are sent; how often that is varies from run to run
 	log      *history
 	observer *client
 	clients  []*client
@@ -52,8 +53,9 @@ type group struct {
 // group connects the clients. Most of them speak proto at first.
 func (s *servers) group(t *testing.T, seed uint64, proto int) *group {
 	t.Helper()
-	p := &group{servers: s, g: gen.New(seed), log: &history{}, pushes: map[string]int{},
-		clients: make([]*client, groupSize), ids: make([]string, groupSize)}
+	p := &group{servers: s, g: gen.New(seed), cuts: gen.New(seed), log: &history{},
+		pushes: map[string]int{}, clients: make([]*client, groupSize),
+		ids: make([]string, groupSize)}
 	p.observer = s.client(t, p.g, &history{}, "observer", 3)
 	p.observer.say(t, step("FLUSHALL"))
 	p.observer.say(t, step("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", markerKey))
@@ -215,7 +217,7 @@ func (p *group) send(t *testing.T, w *wire, pipeline ...gen.Step) {
 	for _, s := range pipeline {
 		encode(&request, s.Args)
 	}
-	if err := w.send(p.g, request.Bytes()); err != nil {
+	if err := w.send(p.cuts, request.Bytes()); err != nil {
 		t.Fatal(err)
 	}
 }
