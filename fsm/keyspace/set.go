@@ -105,13 +105,17 @@ func (s *Set) Add(m []byte) bool { return s.add(m, false) }
 
 // AddAll stores copies of members and returns how many are new.
 func (s *Set) AddAll(all [][]byte) (added int) {
-	if s.holdsNumbers() && s.Len() == 0 && len(all) <= smallLen {
+	reserves := s.holdsNumbers() && s.Len() == 0 && len(all) <= smallLen
+	if reserves {
 		s.reserve(all)
 	}
 	for _, m := range all {
 		if s.Add(m) {
 			added++
 		}
+	}
+	if reserves && added < len(all) && s.large() == nil {
+		s.small.put(0, 0) // a copy without the room for repeated members, which Size does not count
 	}
 	return added
 }

@@ -3,6 +3,7 @@ package keyspace
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"testing"
@@ -96,6 +97,29 @@ func TestSetOfFewIntegers(t *testing.T) {
 	if allocations != 2 || head != 24 || block != 48 || s.Len() != len(members) {
 		t.Errorf("%v allocations, a head of %d bytes, a block of %d, %d members", allocations, head,
 			block, s.Len())
+	}
+}
+
+// TestSetKeepsNoRoomForRepeats: room for a member that was given many times would not be counted.
+func TestSetKeepsNoRoomForRepeats(t *testing.T) {
+	s := NewSet()
+	s.AddAll(slices.Repeat([][]byte{bytes.Repeat([]byte("m"), 31)}, smallLen))
+	if s.Len() != 1 || int64(s.small.cap) > s.Size() {
+		t.Errorf("%d members in a block of %d bytes count as %d", s.Len(), s.small.cap, s.Size())
+	}
+}
+
+func TestDecimalLen(t *testing.T) {
+	all := []int64{math.MinInt64, math.MaxInt64}
+	for n := int64(1); ; n *= 10 {
+		if all = append(all, n-1, n, 1-n, -n); n > math.MaxInt64/10 {
+			break
+		}
+	}
+	for _, n := range all {
+		if got, want := decimalLen(n), len(strconv.FormatInt(n, 10)); got != want {
+			t.Errorf("%d has %d characters, want %d", n, got, want)
+		}
 	}
 }
 
