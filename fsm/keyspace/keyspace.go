@@ -41,7 +41,7 @@ func New() *Keyspace {
 	all.nodes = btree.NewFreeListG[deadline](btree.DefaultFreeListSize)
 	db := &DB{all: all, dicts: make([]*Dict, len(all.slots))}
 	all.dbs = []*DB{db}
-	all.undo.plain.undo = &all.undo
+	all.undo.plain.undo, all.undo.smallSet.undo = &all.undo, &all.undo
 	for i := range all.slots {
 		d := &all.slots[i].first
 		d.all, d.db, d.slot = all, db, uint16(i)

@@ -13,9 +13,10 @@ const (
 
 // Set is a set of members, in dense order.
 //
-// A small one has a head of 24 bytes and a block. While it is what Redis calls an intset, the block
-// holds numbers in place of their digits (see appendIntMember): members are converted on their way
-// in and out, and all at once when the set becomes sticky.
+// It has one of three forms. A small set that Redis would keep as an intset holds numbers in its
+// block (see appendIntMember), any other small set holds text there, and a large set has an array
+// of text with an index. Callers see only text. Order and Size do not depend on the form, so the
+// form may differ between the nodes of a group.
 type Set struct {
 	small stringBlock // its flags are those of the set
 	more  *setMore    // nil while a small set has not been handed out to be changed
@@ -23,11 +24,12 @@ type Set struct {
 
 // The flags of a set.
 const (
-	setSticky = 1 << iota // it was no intset once
-	setLarge              // its members stand in more, and small is empty
+	setSticky = 1 << iota // it has had a member that is no integer, or too many for an intset
+	setLarge              // its members are in more, and small is empty
 )
 
-// setMore is the undo log, and the members of a large set. Small sets share that of the undo log.
+// setMore is what does not fit into the 24 bytes of a Set. A large set has its own. Small sets need
+// only the pointer to the undo log, so they all share undoLog.smallSet.
 type setMore struct {
 	undoable
 	members
@@ -120,8 +122,8 @@ func (s *Set) AddAll(all [][]byte) (added int) {
 	return added
 }
 
-// reserve gives a new set room for its first members. A block that grows step by step leaves holes
-// between the keys, which take the same sizes of memory.
+// reserve gives a new set room for its first members. Growing step by step would free blocks of
+// the sizes that keys have, and leave holes between the keys.
 func (s *Set) reserve(all [][]byte) {
 	var buf [maxNumberBytes]byte
 	var size uint64
@@ -198,7 +200,6 @@ func (s *Set) noteIn(log *undoLog) {
 		s.more.noteIn(log)
 	} else if s.more != &log.smallSet {
 		s.more = &log.smallSet
-		s.more.noteIn(log)
 	}
 }
 
@@ -209,7 +210,7 @@ func (s *Set) note(kind changeKind, pos int, flags uint16, member string) {
 	}
 }
 
-// takeBack leaves a set large that has become so.
+// takeBack restores the members, their order and the sticky flag. A large set stays large.
 func (s *Set) takeBack(c *valueChange) {
 	var buf [maxNumberBytes]byte
 	switch pos, l := int(c.pos), s.large(); {
@@ -222,7 +223,7 @@ func (s *Set) takeBack(c *valueChange) {
 		l.bytes += blockSize(c.a)
 	}
 	if c.size&setSticky == 0 && s.Sticky() {
-		s.small = s.asNumbers()
+		s.small = s.asNumbers() // empty, if the set is large
 		s.small.flags &^= setSticky
 	}
 }
@@ -301,10 +302,10 @@ func (s *Set) outgrow() {
 	s.more = more
 }
 
-// holdsNumbers reports whether the members stand in the block, as numbers.
+// holdsNumbers reports whether the set is small and its block holds numbers.
 func (s *Set) holdsNumbers() bool { return s.small.flags&(setSticky|setLarge) == 0 }
 
-// stored returns a member as it stands in the block, in buf if that is a number.
+// stored returns m in the form that the block holds. A number is appended to buf.
 func (s *Set) stored(buf, m []byte) []byte {
 	if s.holdsNumbers() {
 		return appendIntMember(buf, m)
@@ -327,16 +328,18 @@ func (s *Set) textBytes() (n uint64) {
 	return n
 }
 
-// asText returns a block with the digits of the numbers in the set's own.
+// asText returns a copy of the block in which the numbers are text.
 func (s *Set) asText() stringBlock {
-	var buf [maxDecimalLen]byte
-	data := newPiece(int(s.textBytes()))
-	s.small.rangeOver(0, s.Len(), func(number []byte) bool {
-		data = appendBlock(data, strconv.AppendInt(buf[:0], readIntMember(number), 10))
+	var buf [smallLen * (1 + maxDecimalLen)]byte
+	data := buf[:0]
+	s.small.rangeOver(0, s.small.count(), func(number []byte) bool {
+		at := len(data) // of the length, which takes one byte
+		data = strconv.AppendInt(append(data, 0), readIntMember(number), 10)
+		data[at] = byte(len(data) - at - 1)
 		return true
 	})
 	text := s.small
-	text.set(data, text.count())
+	text.set(append(newPiece(len(data)), data...), text.count())
 	return text
 }
 
@@ -357,16 +360,17 @@ const (
 	maxDecimalLen  = len("-9223372036854775808")
 )
 
-// appendIntMember appends the integer whose digits m has in as few bytes as it needs, the lowest
-// first. The sign is the lowest bit.
+// appendIntMember appends the number of m, which must pass isInt: zigzag-encoded, little-endian,
+// without high zero bytes. So 0 takes no byte.
 func appendIntMember(b, m []byte) []byte {
-	n, _ := strconv.ParseInt(lend(m), 10, 64) // the caller has asked isInt
+	n, _ := strconv.ParseInt(lend(m), 10, 64)
 	for u := uint64(n<<1 ^ n>>63); u != 0; u >>= 8 {
 		b = append(b, byte(u))
 	}
 	return b
 }
 
+// readIntMember decodes what appendIntMember has appended.
 func readIntMember(b []byte) int64 {
 	var u uint64
 	for i, c := range b {
@@ -377,11 +381,14 @@ func readIntMember(b []byte) int64 {
 
 // decimalLen returns how many characters n is written with.
 func decimalLen(n int64) int {
-	length := 1
+	length, u := 1, uint64(n)
 	if n < 0 {
-		length++
+		length, u = 2, -u
 	}
-	for n /= 10; n != 0; n /= 10 {
+	for ; u >= 1e8; u /= 1e8 {
+		length += 8
+	}
+	for limit := uint64(10); u >= limit; limit *= 10 {
 		length++
 	}
 	return length

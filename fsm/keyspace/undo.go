@@ -237,7 +237,7 @@ func (u *undoLog) noteClear(db *DB) {
 	u.rare.cleared, u.rare.used = append(u.rare.cleared, c), true
 }
 
-// undoable is embedded in every value but Hash and Set, which have no room for it.
+// undoable is embedded in every value but Hash and Set: see hashMore and setMore.
 type undoable struct {
 	undo *undoLog // nil until a slot hands the value out to be changed
 }
