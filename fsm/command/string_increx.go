@@ -9,7 +9,7 @@ import (
 )
 
 // INCREX counts within bounds and lets the counter expire, which takes a script otherwise: a rate
-// limiter is one command. It is of Redis 8.8.
+// limiter is one command. It is of Redis 8.8; NX and XX are of Valkey 9.2.
 
 func increxSpecs() []*Spec {
 	return []*Spec{
@@ -32,7 +32,7 @@ const (
 // increxOptions are those of INCREX. Numbers are in the fields that belong to the form of the
 // increment.
 type increxOptions struct {
-	setOptions      // when it expires
+	setOptions      // NX, XX, and when it expires
 	onlyFirst  bool // ENX: unless it expires already
 	saturate   bool
 
@@ -48,6 +48,10 @@ func parseIncrex(a *Args) (o increxOptions) {
 		switch word := rest[0]; {
 		case EqualFold(word, "SATURATE"):
 			o.saturate, used = true, 1
+		case EqualFold(word, "NX") && !o.onlyOld:
+			o.onlyNew, used = true, 1
+		case EqualFold(word, "XX") && !o.onlyNew:
+			o.onlyOld, used = true, 1
 		case EqualFold(word, "ENX") && !o.persist:
 			o.onlyFirst, used = true, 1
 		case EqualFold(word, "PERSIST") && o.form == noExpire && !o.onlyFirst:
@@ -142,20 +146,22 @@ func runIncrex(c *Ctx, o increxOptions) {
 	if s != nil {
 		text = s.Bytes()
 	}
+	declined := o.onlyNew && s != nil || o.onlyOld && s == nil
 	var sum []byte
 	e := EventIncrBy
 	if o.floats.by != nil {
-		sum, e = o.addFloat(c, text), EventIncrByFloat
+		sum, e = o.addFloat(c, text, declined), EventIncrByFloat
 	} else {
-		sum = o.addInt(c, text)
+		sum = o.addInt(c, text, declined)
 	}
 	if sum != nil {
 		o.store(c, sum, deadline, e)
 	}
 }
 
-// addInt replies, and returns the text of the new value, nil if there is none.
-func (o *increxOptions) addInt(c *Ctx, text []byte) []byte {
+// addInt replies, and returns the text of the new value, nil if there is none. declined says that
+// the key does not meet NX or XX.
+func (o *increxOptions) addInt(c *Ctx, text []byte, declined bool) []byte {
 	old, ok := intArg(c, text)
 	if !ok {
 		return nil
@@ -164,7 +170,7 @@ func (o *increxOptions) addInt(c *Ctx, text []byte) []byte {
 	sum, fits := addInts(old, by)
 	outside := !fits || sum < low || sum > high
 	switch {
-	case outside && !o.saturate:
+	case declined || outside && !o.saturate:
 		c.W.Array(2)
 		c.W.Int(old)
 		c.W.Int(0)
@@ -186,7 +192,7 @@ func (o *increxOptions) addInt(c *Ctx, text []byte) []byte {
 }
 
 // addFloat is addInt for C's long doubles (float.go).
-func (o *increxOptions) addFloat(c *Ctx, text []byte) []byte {
+func (o *increxOptions) addFloat(c *Ctx, text []byte, declined bool) []byte {
 	old, ok := parseLongDouble(text)
 	switch {
 	case !ok:
@@ -199,7 +205,7 @@ func (o *increxOptions) addFloat(c *Ctx, text []byte) []byte {
 	sum := new(big.Float).SetPrec(longDoubleBits).Add(old, o.floats.by)
 	above, below := sum.Cmp(o.floats.high) > 0, sum.Cmp(o.floats.low) < 0
 	switch {
-	case (above || below) && !o.saturate:
+	case declined || (above || below) && !o.saturate:
 		c.W.Array(2)
 		c.W.DoubleText(formatLongDouble(old))
 		c.W.DoubleText([]byte("0"))
