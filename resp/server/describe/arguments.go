@@ -200,6 +200,7 @@ client|kill filter(ip:port@-2.8.12|+new-format([client-id:integer=ID@2.8.12]|
 client|list [normal_master_replica_pubsub=TYPE@5.0.0(NORMAL|MASTER|REPLICA|PUBSUB)]
   [id=ID@6.2.0(+client-id:integer)]
 client|no-evict enabled(ON|OFF)
+client|no-touch enabled(ON|OFF)
 client|pause timeout:integer [mode@6.2.0(WRITE|ALL)]
 client|reply on_off_skip(ON|OFF|SKIP)
 client|setname connection-name
@@ -232,6 +233,9 @@ copy source#0 destination#1 [destination-db:integer=DB] [REPLACE]
 decr key#0
 decrby key#0 decrement:integer
 del +key#0
+delex key#0 [condition(ifeq-value=IFEQ|ifne-value=IFNE|ifdeq-digest=IFDEQ|ifdne-digest=IFDNE)]
+delifeq key#0 value
+digest key#0
 dump key#0
 echo message
 eval script numkeys:integer [+key#0] [+arg]
@@ -286,23 +290,45 @@ hdel key#0 +field
 hello [arguments(protover:integer [username_password=AUTH(username password)]
   [clientname=SETNAME])]
 hexists key#0 field
+hexpire key#0 seconds:integer [condition(NX|XX|GT|LT)] fields=FIELDS(numfields:integer +field)
+hexpireat key#0 unix-time-seconds:unix-time [condition(NX|XX|GT|LT)] fields=FIELDS(numfields:integer
+  +field)
+hexpiretime key#0 fields=FIELDS(numfields:integer +field)
 hget key#0 field
 hgetall key#0
+hgetdel key#0 fields=FIELDS(numfields:integer +field)
+hgetex key#0 [expiration(seconds:integer=EX|milliseconds:integer=PX|
+  unix-time-seconds:unix-time=EXAT|unix-time-milliseconds:unix-time=PXAT|PERSIST)]
+  fields=FIELDS(numfields:integer +field)
 hincrby key#0 field increment:integer
 hincrbyfloat key#0 field increment:double
 hkeys key#0
 hlen key#0
 hmget key#0 +field
 hmset key#0 +field_value(field value)
+hpersist key#0 fields=FIELDS(numfields:integer +field)
+hpexpire key#0 milliseconds:integer [condition(NX|XX|GT|LT)] fields=FIELDS(numfields:integer +field)
+hpexpireat key#0 unix-time-milliseconds:unix-time [condition(NX|XX|GT|LT)]
+  fields=FIELDS(numfields:integer +field)
+hpexpiretime key#0 fields=FIELDS(numfields:integer +field)
+hpttl key#0 fields=FIELDS(numfields:integer +field)
 hrandfield key#0 [options(count:integer [WITHVALUES])]
 hscan key#0 cursor:integer [pattern:pattern=MATCH] [count:integer=COUNT]
 hset key#0 +field_value(field value)
+hsetex key#0 [key-condition(NX|XX)] [fields-condition(FNX|FXX)] [expiration(seconds:integer=EX|
+  milliseconds:integer=PX|unix-time-seconds:unix-time=EXAT|unix-time-milliseconds:unix-time=PXAT|
+  KEEPTTL)] fields=FIELDS(numfields:integer +data(field value))
 hsetnx key#0 field value
 hstrlen key#0 field
+httl key#0 fields=FIELDS(numfields:integer +field)
 hvals key#0
 incr key#0
 incrby key#0 increment:integer
 incrbyfloat key#0 increment:double
+increx key#0 [condition(NX|XX)] [increment(integer:integer=BYINT|float:double=BYFLOAT)]
+  [lowerbound=LBOUND] [upperbound=UBOUND] [SATURATE] [expiration(seconds:integer=EX|
+  milliseconds:integer=PX|unix-time-seconds:unix-time=EXAT|unix-time-milliseconds:unix-time=PXAT|
+  PERSIST)] [ENX]
 info [+section]
 keys pattern:pattern
 latency|graph event
@@ -335,6 +361,9 @@ module|loadex path [+*configs=CONFIG(name value)] [+args=ARGS(arg)]
 module|unload name
 move key#0 db:integer
 mset +key_value(key#0 value)
+msetex numkeys:integer +key_value(key#0 value) [condition(NX|XX)] [expiration(seconds:integer=EX|
+  milliseconds:integer=PX|unix-time-seconds:unix-time=EXAT|unix-time-milliseconds:unix-time=PXAT|
+  KEEPTTL)]
 msetnx +key_value(key#0 value)
 object|encoding key#0
 object|freq key#0
@@ -421,8 +450,10 @@ type key#0
 unlink +key#0
 unsubscribe [+channel]
 wait numreplicas:integer timeout:integer
+waitaof numlocal:integer numreplicas:integer timeout:integer
 watch +key#0
 xack key#0 group +id
+xackdel key#0 group [mode(KEEPREF|DELREF|ACKED)] ids=IDS(numids:integer +id)
 xadd key#0 [NOMKSTREAM@6.2.0] [trim(strategy(MAXLEN|MINID@6.2.0)
   [operator(equal===|approximately==~)] threshold [count:integer=LIMIT@6.2.0])]
   id_or_auto(auto_id==*|id) +field_value(field value)
@@ -430,6 +461,7 @@ xautoclaim key#0 group consumer min-idle-time start [count:integer=COUNT] [JUSTI
 xclaim key#0 group consumer min-idle-time +id [ms:integer=IDLE]
   [unix-time-milliseconds:unix-time=TIME] [count:integer=RETRYCOUNT] [FORCE] [JUSTID] [id=LASTID]
 xdel key#0 +id
+xdelex key#0 [mode(KEEPREF|DELREF|ACKED)] ids=IDS(numids:integer +id)
 xgroup|create key#0 groupname id(id|new_id==$) [MKSTREAM] [entries_read:integer=ENTRIESREAD]
 xgroup|createconsumer key#0 groupname consumername
 xgroup|delconsumer key#0 groupname consumername

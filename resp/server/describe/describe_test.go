@@ -39,3 +39,17 @@ func TestFlagsOfManyKeys(t *testing.T) {
 		}
 	}
 }
+
+// Each command with keys documents them, also one that Redis 7.0 does not have.
+func TestCommandsWithKeysHaveArguments(t *testing.T) {
+	for _, s := range command.Specs() {
+		if s.Name == "spublish" {
+			continue // its channel has a key specification, and is no key
+		}
+		var w resp.Writer
+		describe.WriteArguments(&w, s.Name)
+		if len(s.Keys) > 0 && !strings.Contains(string(w.Bytes()), "key_spec_index") {
+			t.Errorf("COMMAND DOCS %s has no key among its arguments", s.Name)
+		}
+	}
+}
