@@ -319,6 +319,14 @@ func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 	if len(own)+len(refused) == 0 {
 		return
 	}
+	if c.out.Overflowed() { // the client gets no reply, but its transactions have been committed
+		for _, place := range own {
+			if place.Publishes && place.At != fsm.NoPlace {
+				place.Reply(c.out)
+			}
+		}
+		return
+	}
 	pieces := make([]piece, 0, len(own)+len(refused))
 	for _, place := range own {
 		if place.At != fsm.NoPlace {

@@ -145,6 +145,21 @@ func TestPublishInScript(t *testing.T) {
 	})
 }
 
+// What a transaction publishes is sent even if its reply is too long for the client.
+func TestPublishBeforeTooLongReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newScriptFixture(t, "--client-output-buffer-limit", "normal", "1kb", "0", "0")
+		defer f.close()
+		c := f.dial()
+		c.do("SETRANGE long 100000 x")
+		c.do("MULTI", "PUBLISH a 1", `EVAL "redis.call('PUBLISH', 'a', 2)" 0`, "INCR {long}n",
+			"GET long", "GET long")
+		c.do("EXEC")
+		f.dial().want("$1|1|", "GET {long}n")
+		f.peers.want(t, "the transaction", "false a 1", "false a 2")
+	})
+}
+
 // A subscriber that does not read is dropped at the limit of its class. The others get everything,
 // and nobody waits.
 func TestSlowSubscriber(t *testing.T) {
