@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -202,17 +201,19 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	}
 	m.run.lockSlotsOf(op)
 	mark := w.Len()
+	m.run.unasked = r == nil
 	ok, why, err := m.run.attempt(op, w)
+	m.run.unasked = false
 	m.run.unlockSlots()
 	m.memory.room -= m.run.made
 	if err != nil {
 		return err
 	}
-	if l := &m.run.lookups; l.Hits|l.Misses != 0 { // by the reads of a transaction
-		if r != nil { // only the member that answers counts them
-			m.run.cell.take(l)
+	if l := &m.run.lookups; l.Hits|l.Misses != 0 {
+		if r == nil { // only the member that answers counts them
+			*l = lookups{}
 		}
-		*l = command.Lookups{}
+		m.run.takeLookups()
 	}
 	if w.Len() == mark { // otherwise the client does not wait
 		m.waiters.adopt(m.run.left, r)

@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -151,7 +152,7 @@ type effects struct {
 	number  int    // of writes
 	problem string // "": none. Why the request is refused: it makes too many bytes
 	replies *resp.Writer
-	lookups command.Lookups // counted when the replies are given: it may be evaluated again
+	lookups lookups // counted when the replies are given: it may be evaluated again
 
 	messages []Message
 	spoken   int // bytes of messages
@@ -243,8 +244,7 @@ func (m *Machine) evaluate(request *Request) *effects {
 		out.replies.Reset()
 		request.fail(out.replies, out.problem)
 	}
-	r.lookups.Missed = nil // what scripts look up is not told
-	out.lookups, r.lookups = r.lookups, command.Lookups{}
+	out.lookups, r.lookups = r.lookups, lookups{}
 	return out
 }
 
@@ -312,9 +312,11 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	before := r.undoPoint()
 	r.recordWrite(slot, c.Database, c.Args)
 	r.expire(s, c)
+	misses := len(r.lookups.misses)
 	if !s.Try(c) {
 		r.undoTo(before)
 	}
+	r.lookups.misses = r.lookups.misses[:misses] // the write tells of its own when it runs again
 	made := r.m.keys.Made()
 	r.ctx.Made += made
 	if r.kept += made; r.kept > 2*keptBytes {
@@ -379,7 +381,11 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 	current, panicked := op.base == m.Applied(), false
 	if current {
 		var err error
+		if m.run.unasked = r == nil; r != nil && r.effects != nil {
+			m.run.evaluatedMisses = r.effects.lookups.misses
+		}
 		_, _, panicked, err = m.run.runUndoable(op, m.muted)
+		m.run.unasked, m.run.evaluatedMisses, m.run.lookups = false, nil, lookups{}
 		m.run.unlockSlots()
 		if err != nil {
 			return err
@@ -397,7 +403,8 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 		}
 		r.W.Append(r.effects.replies)
 		r.messages = r.effects.messages
-		m.run.cell.take(&r.effects.lookups)
+		m.run.lookups.Lookups = r.effects.lookups.Lookups
+		m.run.takeLookups()
 	default:
 		r.stale = true
 	}
@@ -414,7 +421,9 @@ func (r *Request) fail(w *resp.Writer, text string) {
 
 // runEffects runs the writes of an evaluated request again.
 func (r *runner) runEffects(op *Op) {
+	misses := r.evaluatedMisses
 	for i := range op.Queue {
+		misses = r.m.tellMisses(misses, i)
 		q := &op.Queue[i]
 		if q.serves {
 			r.serveWaiters()
@@ -425,4 +434,5 @@ func (r *runner) runEffects(op *Op) {
 		r.slot = q.Slot
 		r.runCommand(q, r.m.muted)
 	}
+	r.m.tellMisses(misses, math.MaxInt)
 }

@@ -61,11 +61,8 @@ func (e *Events) wants(w Wanted) bool { return e != nil && Wanted(e.wanted.Load(
 
 // wantsEvent is command.Ctx.Wants.
 func (e *Events) wantsEvent(event command.Event) bool {
-	switch event {
-	case command.EventNew:
+	if event == command.EventNew {
 		return e.wants(WantNew)
-	case command.EventKeyMiss:
-		return e.wants(WantMisses)
 	}
 	return e.wants(WantChanges)
 }
@@ -118,23 +115,6 @@ func (m *Machine) tellAll() {
 func (m *Machine) replaced(first, last uint16) {
 	m.tellAll()
 	m.events.replaced(first, last)
-}
-
-// takeLookups counts what a read has looked up, and tells of keys that it has not found.
-func (r *runner) takeLookups() {
-	var events []KeyEvent
-	for _, missed := range r.lookups.Missed {
-		events = append(events,
-			KeyEvent{Event: command.EventKeyMiss, Database: missed.Database, Key: bytes.Clone(missed.Key)})
-	}
-	switch {
-	case events == nil:
-	case r.applier:
-		r.m.told = append(r.m.told, events...)
-	default:
-		(*r.m.events.listener.Load()).KeyEvents(events)
-	}
-	r.cell.take(&r.lookups)
 }
 
 // Message is what a script has published.

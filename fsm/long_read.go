@@ -125,7 +125,7 @@ func (r *runner) viewHeader() Header {
 func (r *runner) viewed(w *resp.Writer, mark int) ViewResult {
 	if r.ctx.NeedTick || r.ctx.NeedCopy {
 		w.Truncate(mark)
-		r.lookups = command.Lookups{} // it is read once more
+		r.lookups = lookups{} // it is read once more
 	}
 	switch {
 	case r.ctx.NeedTick:

@@ -3,7 +3,6 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -39,7 +38,7 @@ func (r *runner) attempt(op *Op, w *resp.Writer) (ok bool, why Gate, err error) 
 	text := resp.ErrPanicked
 	if !w.Muted() {
 		r.repeatSeed()
-		r.lookups = command.Lookups{} // they are made once more
+		r.lookups = lookups{} // they are made once more
 		if _, _, panicked, err = r.runUndoable(op, r.m.muted); !panicked {
 			text = resp.ErrReplyPanicked
 		}

@@ -116,7 +116,9 @@ func (m *Machine) TakesLong(op *Op, now int64) bool {
 	r := m.views.Get().(*runner)
 	defer m.views.Put(r)
 	alone := Op{Spec: op.Spec, Args: op.Args, Slot: op.Slot, Database: op.Database}
+	r.ctx.Lookups = nil // they are counted when the write is applied
 	result := m.viewUpTo(command.LongRead, r, &alone, mutedWriter(), now)
+	r.ctx.Lookups = &r.lookups.Lookups
 	return result == tooLong
 }
 
@@ -139,7 +141,7 @@ func (m *Machine) Prepare(op *Op, now int64) (forget func(), current func() bool
 	built := false
 	r.ctx.OnBuilt = func(v keyspace.Value) { p.value, built = v, true }
 	r.tryOp(&alone, mutedWriter())
-	r.ctx.OnBuilt, r.lookups = nil, command.Lookups{}
+	r.ctx.OnBuilt, r.lookups = nil, lookups{}
 	if !built || r.ctx.NeedTick {
 		return nil, nil
 	}

@@ -13,9 +13,10 @@ type runner struct {
 	m       *Machine
 	applier bool
 	ctx     command.Ctx
-	lookups command.Lookups // by the present op
-	cell    *statCell       // where they are counted
-	inner   command.Ctx     // of the command a script calls
+	unasked bool        // the applier runs a write whose client is not here
+	lookups lookups     // by the present op
+	cell    *statCell   // where they are counted
+	inner   command.Ctx // of the command a script calls
 	rand    command.Rand
 	seed    uint64
 	item    uint64 // number of the write in its entry
@@ -39,6 +40,8 @@ type runner struct {
 	calls func(Called)
 	debug func(args [][]byte, w *resp.Writer)
 
+	evaluatedMisses []miss // by the reads of the request whose effects are applied
+
 	locks     slotLocks // that the applier holds
 	recording *effects  // of the request that is being evaluated, nil otherwise
 	counting  bool      // countMade is called
@@ -54,11 +57,11 @@ func (r *runner) init(m *Machine, applier bool) {
 	r.m, r.applier, r.slot = m, applier, NoSlot
 	r.cell = m.stats.cell()
 	r.ctx = command.Ctx{Keys: m.keys, Rand: &r.rand, Applying: applier, OnEvent: r.ctx.OnEvent,
-		Lookups: &r.lookups, Compact: m.compact}
+		Lookups: &r.lookups.Lookups, Compact: m.compact}
 	r.ctx.Call, r.ctx.Permits, r.ctx.Publish = r.call, r.permits, r.publish
 	r.onChange, r.onClear = r.changed, m.waiters.cleared
 	if m.events != nil {
-		r.ctx.Wants = m.events.wantsEvent
+		r.ctx.Wants, r.ctx.OnMiss = m.events.wantsEvent, r.missed
 	}
 	if applier {
 		r.ctx.Prepared = r.preparedValue

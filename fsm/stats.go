@@ -1,10 +1,19 @@
 package fsm
 
 import (
+	"bytes"
 	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 )
+
+// Hits and misses are no part of the state. Only the member that answers a command counts its
+// lookups (see command.Ctx.Read for which count), and tells the listener of its misses:
+//
+//   - A view keeps both until it is served, since it may have to run again.
+//   - The applier tells of a miss at once, among the events of the write.
+//   - An evaluation keeps both until its effects are applied. Its writes run again then and tell of
+//     their own misses, but are not counted again; the misses of its reads are told in between.
 
 // Stats counts what reads of clients found, and the keys that expired or were evicted. Machines
 // that follow one another may share it.
@@ -43,13 +52,68 @@ func (s *Stats) Evicted() uint64 { return s.evicted.Load() }
 
 func (s *Stats) cell() *statCell { return &s.cells[s.next.Add(1)%statCells] }
 
-// take adds what a read has counted.
-func (c *statCell) take(l *command.Lookups) {
+// lookups is what a runner has looked up, and has not yet counted or told.
+type lookups struct {
+	command.Lookups
+	misses    []miss
+	missBytes int // that they take
+}
+
+// miss is a key that was not found, after so many writes of an evaluated request.
+type miss struct {
+	event  KeyEvent
+	writes int
+}
+
+// maxMissBytes bounds the misses that one command or request tells of: a script can miss keys
+// without an end. Each takes missOverheadBytes besides its key.
+const (
+	maxMissBytes      = 64 << 20
+	missOverheadBytes = 80
+)
+
+// missed is command.Ctx.OnMiss.
+func (r *runner) missed(database uint32, key []byte) {
+	l := &r.lookups
+	if r.unasked || !r.m.events.wants(WantMisses) || l.missBytes > maxMissBytes {
+		return
+	}
+	l.missBytes += missOverheadBytes + len(key)
+	event := KeyEvent{Event: command.EventKeyMiss, Database: database, Key: bytes.Clone(key)}
+	switch {
+	case r.recording != nil:
+		l.misses = append(l.misses, miss{event, r.recording.number})
+	case r.applier:
+		r.m.told = append(r.m.told, event)
+	default:
+		l.misses = append(l.misses, miss{event: event})
+	}
+}
+
+// takeLookups counts what was looked up, and tells of the keys that a view has not found.
+func (r *runner) takeLookups() {
+	l := &r.lookups
 	if l.Hits > 0 {
-		c.hits.Add(l.Hits)
+		r.cell.hits.Add(l.Hits)
 	}
 	if l.Misses > 0 {
-		c.misses.Add(l.Misses)
+		r.cell.misses.Add(l.Misses)
 	}
-	*l = command.Lookups{}
+	if len(l.misses) > 0 {
+		events := make([]KeyEvent, len(l.misses))
+		for i := range events {
+			events[i] = l.misses[i].event
+		}
+		(*r.m.events.listener.Load()).KeyEvents(events)
+	}
+	*l = lookups{}
+}
+
+// tellMisses tells of what an evaluated request has missed before it had made more than so many
+// writes, and returns the other misses.
+func (m *Machine) tellMisses(misses []miss, writes int) (rest []miss) {
+	for len(misses) > 0 && misses[0].writes <= writes {
+		m.told, misses = append(m.told, misses[0].event), misses[1:]
+	}
+	return misses
 }

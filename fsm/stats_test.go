@@ -49,3 +49,48 @@ func TestMeanOfLateExpiries(t *testing.T) {
 	r.run("DEL a", "PERSIST b", "PEXPIREAT c 2000")
 	r.expect(fmt.Sprint(r.m.Databases()), "[{0 3 2 3000}]")
 }
+
+// A write counts the keys that it reads, and tells of those that it misses before it tells of its
+// changes. Members that do not answer it do neither.
+func TestLookupsOfWrites(t *testing.T) {
+	r := newRig(t)
+	h, _ := r.listen(WantChanges | WantMisses)
+	expect := func(hits, misses uint64) {
+		t.Helper()
+		if h, n := r.m.stats.Lookups(); h != hits || n != misses {
+			t.Errorf("%d hits and %d misses, want %d and %d", h, n, hits, misses)
+		}
+	}
+	r.run("SET {a}1 1 GET", "GETEX {a}1", "SETNX {a}1 2")
+	h.want(t, "writes", "keymiss 0 {a}1 by 0", "set 0 {a}1 by 0")
+	expect(1, 1)
+
+	store := r.op("SUNIONSTORE {a}2 {a}none")
+	r.m.TakesLong(&store, r.now)
+	r.apply(encode(r.header(), request(store)))
+	h.want(t, "a write that is only tried, or is another member's")
+	expect(1, 1)
+
+	script := opOf(r.table, [][]byte{[]byte("EVAL"),
+		[]byte("GET {a}x;SET {a}1 2;GET {a}y;GETSET {a}3 1;GET {a}z"), []byte("0")})
+	entry, batch := evaluated(r.m, r.header(), []*Request{request(script)})
+	h.want(t, "a script that is not yet applied")
+	r.apply(entry, batch...)
+	h.want(t, "a script", "keymiss 0 {a}x by 0", "set 0 {a}1 by 0", "keymiss 0 {a}y by 0",
+		"keymiss 0 {a}3 by 0", "set 0 {a}3 by 0", "keymiss 0 {a}z by 0")
+	expect(1, 5)
+
+	entry, _ = evaluated(r.m, r.header(), []*Request{request(opOf(r.table,
+		[][]byte{[]byte("EVAL"), []byte("GET {a}x;GETSET {a}4 1"), []byte("0")}))})
+	r.apply(entry)
+	h.want(t, "another member's script", "set 0 {a}4 by 0")
+	r.run("XGROUP CREATE {a}s g $ MKSTREAM")
+	expect(1, 5)
+
+	waits := request(r.op("XREADGROUP GROUP g c BLOCK 0 STREAMS {a}s >"))
+	r.apply(encode(r.header(), waits), waits)
+	expect(3, 5)
+	r.run("XADD {a}s * a b")
+	r.expect(fmt.Sprint(r.m.Waiters()), "0")
+	expect(3, 5)
+}

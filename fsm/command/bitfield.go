@@ -216,13 +216,16 @@ func (op *fieldOp) result(old int64) (n int64, ok bool) {
 }
 
 func runBitfield(c *Ctx, ops []fieldOp) {
-	key := c.Args[1]
-	s, ok := getString(c, key)
+	key, length, get := c.Args[1], writtenBytes(ops), getString
+	if length == 0 {
+		get = read[*keyspace.String]
+	}
+	s, ok := get(c, key)
 	if !ok {
 		return
 	}
 	created, changed := false, false
-	if length := writtenBytes(ops); length > 0 {
+	if length > 0 {
 		s, created, _ = editOrNew(c, key, emptyString)
 		if length > s.Len() {
 			s.SetRange(length-1, []byte{0})

@@ -316,7 +316,7 @@ func runBitop(c *Ctx, op bitOperation) {
 	target, keys := c.Args[2], c.Args[3:]
 	sources, longest := make([][]byte, len(keys)), 0
 	for i, key := range keys {
-		s, ok := getString(c, key)
+		s, ok := read[*keyspace.String](c, key)
 		if !ok {
 			return
 		}

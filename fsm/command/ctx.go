@@ -66,10 +66,12 @@ type Ctx struct {
 	// scripts that are evaluated look at it, and AllowFull lets them go on all the same.
 	Full, AllowFull bool
 
-	// Lookups, if set, counts what a view finds. OnlyReads has it count while Applying too: the
-	// command is a read in a transaction or script that may write.
+	// Lookups, if set, counts what a view finds, and what a write finds by Read. OnlyReads has it
+	// count all while Applying too: the command is a read in a transaction or script that may write.
+	// OnMiss, if set, is told of each key that is counted as a miss.
 	Lookups   *Lookups
 	OnlyReads bool
+	OnMiss    func(database uint32, key []byte)
 
 	// Call runs another command inside this one and writes its reply to w.
 	Call func(args [][]byte, w *resp.Writer)
@@ -127,16 +129,7 @@ type Caller interface {
 }
 
 // Lookups is how many keys were found, and how many were not.
-type Lookups struct {
-	Hits, Misses uint64
-	Missed       []Missed // if somebody wants EventKeyMiss
-}
-
-// Missed is a key that was not there.
-type Missed struct {
-	Database uint32
-	Key      []byte
-}
+type Lookups struct{ Hits, Misses uint64 }
 
 func (l *Lookups) count(found bool) {
 	if found {
@@ -150,6 +143,25 @@ func (l *Lookups) count(found bool) {
 func (c *Ctx) Get(key []byte) keyspace.Value {
 	v, _ := c.lookup(key)
 	return v
+}
+
+// Read is Get for a key whose lookup Redis counts as a hit or miss even if the command writes: the
+// source of SUNIONSTORE, the key of GETDEL. A command that has waited was counted before it did.
+func (c *Ctx) Read(key []byte) keyspace.Value {
+	before := c.OnlyReads
+	c.OnlyReads = c.Ready == nil
+	v, _ := c.lookup(key)
+	c.OnlyReads = before
+	return v
+}
+
+// uncounted is Peek for a lookup that is neither a hit nor a miss.
+func (c *Ctx) uncounted(key []byte) (v keyspace.Value, expire int64) {
+	before := c.Lookups
+	c.Lookups = nil
+	v, expire = c.Peek(key)
+	c.Lookups = before
+	return v, expire
 }
 
 // Peek returns value and expire time of key, nil and 0 if there is none, for commands that ask
@@ -391,8 +403,8 @@ func (c *Ctx) lookup(key []byte) (keyspace.Value, int64) {
 	ok = ok && !c.Gone(v, expire)
 	if c.Lookups != nil && (!c.Applying || c.OnlyReads) {
 		c.Lookups.count(ok)
-		if !ok && !c.Applying && c.Wants != nil && c.Wants(EventKeyMiss) {
-			c.Lookups.Missed = append(c.Lookups.Missed, Missed{c.Database, key})
+		if !ok && c.OnMiss != nil {
+			c.OnMiss(c.Database, key)
 		}
 	}
 	if !ok {

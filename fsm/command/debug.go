@@ -117,7 +117,7 @@ func debugDigestValue(c *Ctx) {
 	c.W.Array(len(c.Args) - 2)
 	for _, key := range c.Args[2:] {
 		var d redisDigest
-		if v, expire := c.lookup(key); v != nil {
+		if v, expire := c.uncounted(key); v != nil {
 			d.value(v, expire)
 		}
 		d.reply(c)

@@ -24,7 +24,7 @@ const (
 	EventEvicted Event = "evicted"
 
 	EventNew     Event = "new"     // comes before the event that says how; see Ctx.Wants
-	EventKeyMiss Event = "keymiss" // a read has not found the key; see Ctx.Wants
+	EventKeyMiss Event = "keymiss" // a read has not found the key; see Ctx.OnMiss
 
 	EventSet         Event = "set"
 	EventSetRange    Event = "setrange"

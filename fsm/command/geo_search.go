@@ -214,7 +214,7 @@ func (s *search) check(a *Args, name []byte) {
 }
 
 func runSearch(c *Ctx, s search) {
-	z, ok := getZSet(c, c.Args[s.form.source])
+	z, ok := read[*keyspace.ZSet](c, c.Args[s.form.source])
 	if !ok {
 		return
 	}

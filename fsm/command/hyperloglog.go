@@ -55,10 +55,10 @@ const (
 	errTestFailedF   = "ERR TESTFAILED %s"
 )
 
-// getSketch returns the HyperLogLog at key to read from, nil if there is none. If ok is false it is
-// something else, and the error is written.
-func getSketch(c *Ctx, key []byte) (k sketch, ok bool) {
-	s, ok := getString(c, key)
+// asSketch returns a key's value as a HyperLogLog to read from, nil if there is none. If ok is
+// false it is something else, and the error is written.
+func asSketch(c *Ctx, v keyspace.Value) (k sketch, ok bool) {
+	s, ok := typed[*keyspace.String](c, v)
 	if !ok || s == nil {
 		return nil, ok
 	}
@@ -86,7 +86,7 @@ func putSketch(c *Ctx, key []byte, k sketch) {
 
 func runPfadd(c *Ctx) {
 	key := c.Args[1]
-	k, ok := getSketch(c, key)
+	k, ok := asSketch(c, c.Get(key))
 	if !ok {
 		return
 	}
@@ -129,7 +129,7 @@ func runPfcount(c *Ctx, keys [][]byte) {
 		}
 		return
 	}
-	k, ok := getSketch(c, keys[0])
+	k, ok := asSketch(c, c.Get(keys[0]))
 	if !ok {
 		return
 	}
@@ -150,7 +150,7 @@ func runPfcount(c *Ctx, keys [][]byte) {
 func mergeSketches(c *Ctx, keys [][]byte) (all *registers, dense, ok bool) {
 	all = new(registers)
 	for _, key := range keys {
-		k, ok := getSketch(c, key)
+		k, ok := asSketch(c, c.Read(key))
 		if !ok {
 			return nil, false, false
 		}
@@ -172,7 +172,7 @@ func runPfmerge(c *Ctx, keys [][]byte) {
 	if !ok {
 		return
 	}
-	k, _ := getSketch(c, key)
+	k, _ := asSketch(c, c.Get(key))
 	if k = slices.Clone(k); k == nil {
 		k = newSketch()
 	}
@@ -194,7 +194,7 @@ func runPfdebug(c *Ctx) {
 		c.W.Error(errDebugNoKey)
 		return
 	}
-	k, ok := getSketch(c, key)
+	k, ok := asSketch(c, c.Get(key))
 	if !ok {
 		return
 	}

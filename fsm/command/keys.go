@@ -241,7 +241,7 @@ func runCopy(c *Ctx, o copyOptions) {
 		c.W.Error(resp.ErrSameObject)
 		return
 	}
-	v := c.Get(from)
+	v := c.Read(from)
 	if v == nil || !o.replace && there.Get(to) != nil {
 		c.W.Int(0)
 		return
@@ -454,7 +454,13 @@ func runScan(c *Ctx, s keyScan) {
 	}
 	var found [][]byte
 	next := c.Scan(s.cursor, s.count, func(key []byte, v keyspace.Value, expire int64) {
-		if s.matches(c, key) && s.matchesType(v) && !c.Gone(v, expire) {
+		if !s.matches(c, key) {
+			return
+		}
+		if s.kind != nil && c.Lookups != nil { // Redis looks each key up for its type
+			c.Lookups.Hits++
+		}
+		if s.matchesType(v) && !c.Gone(v, expire) {
 			found = append(found, key)
 		}
 	})
@@ -548,7 +554,10 @@ func runObjectRefcount(c *Ctx) {
 // objectArg returns the value of the key asked about; if there is none, nil is
 // replied.
 func objectArg(c *Ctx) keyspace.Value {
+	onMiss := c.OnMiss
+	c.OnMiss = nil // Redis counts a miss of OBJECT, but sends no event
 	v, _ := c.Peek(c.Args[2])
+	c.OnMiss = onMiss
 	if v == nil {
 		c.W.Null()
 	}

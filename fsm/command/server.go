@@ -115,7 +115,7 @@ func runTime(c *Ctx) {
 
 func runMemoryUsage(c *Ctx, _ struct{}) {
 	key := c.Args[2]
-	if v, _ := c.Peek(key); v == nil {
+	if v, _ := c.uncounted(key); v == nil {
 		c.W.Null()
 		return
 	}

@@ -267,6 +267,7 @@ func spopMany(c *Ctx, key []byte, count int64) {
 		c.W.Set(0)
 		return
 	case count >= int64(s.Len()):
+		c.Read(key) // Redis counts a hit when all members go
 		writeMembers(c, s)
 		c.Notify(EventSPop, key)
 		c.Del(key, EventDel)
@@ -349,7 +350,7 @@ func getSets(c *Ctx, keys [][]byte) ([]*keyspace.Set, bool) {
 	sets := make([]*keyspace.Set, len(keys))
 	for i, key := range keys {
 		var ok bool
-		if sets[i], ok = getSet(c, key); !ok {
+		if sets[i], ok = read[*keyspace.Set](c, key); !ok {
 			return nil, false
 		}
 	}

@@ -144,7 +144,7 @@ func patternSlot(pattern []byte) (uint16, bool) {
 }
 
 func runSort(c *Ctx, o sortOptions) {
-	v := c.Get(c.Args[1])
+	v := c.Read(c.Args[1])
 	switch v.(type) {
 	case nil, *keyspace.List, *keyspace.Set, *keyspace.ZSet:
 	default:
@@ -387,7 +387,7 @@ func lookupPattern(c *Ctx, pattern, element []byte) (value []byte, ok bool) {
 	if len(field) == 0 {
 		tail = pattern[len(head)+1:]
 	}
-	switch v := c.Get(slices.Concat(head, element, tail)).(type) {
+	switch v := c.Read(slices.Concat(head, element, tail)).(type) {
 	case *keyspace.String:
 		if len(field) == 0 {
 			return v.Bytes(), true

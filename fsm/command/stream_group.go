@@ -97,7 +97,7 @@ func consumerOf(c *Ctx, key []byte, g *keyspace.StreamGroup, name []byte) *keysp
 // editGroup returns a stream and one of its groups to change; if one of them is missing the error
 // is written.
 func editGroup(c *Ctx, key, group []byte) (s *keyspace.Stream, g *keyspace.StreamGroup) {
-	s, ok := editStream(c, key)
+	s, ok := readToEdit[*keyspace.Stream](c, key)
 	if !ok {
 		return nil, nil
 	}
@@ -272,7 +272,7 @@ func runXgroupHelp(c *Ctx) {
 }
 
 func runXack(c *Ctx) {
-	s, ok := editStream(c, c.Args[1])
+	s, ok := readToEdit[*keyspace.Stream](c, c.Args[1])
 	if !ok {
 		return
 	}

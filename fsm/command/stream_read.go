@@ -206,12 +206,21 @@ func (o *readOptions) only(c *Ctx, key []byte) bool {
 	return false
 }
 
+// lookup returns the value of a key. XREAD is applied only after a view has found nothing, and that
+// has counted its lookups.
+func (o *readOptions) lookup(c *Ctx, key []byte) keyspace.Value {
+	if o.group == nil {
+		return c.Get(key)
+	}
+	return c.Read(key)
+}
+
 // resolve returns behind which id entries of each stream are wanted. ">", entries that the group
 // has not read, is the last id there can be. If something is wrong the error is written.
 func (o *readOptions) resolve(c *Ctx) (after []keyspace.StreamID, ok bool) {
 	after = make([]keyspace.StreamID, len(o.keys))
 	for i, key := range o.keys {
-		s, ok := getStream(c, key)
+		s, ok := typed[*keyspace.Stream](c, o.lookup(c, key))
 		if !ok {
 			return nil, false
 		}
@@ -257,7 +266,7 @@ func newest(s *keyspace.Stream, entry bool) (id keyspace.StreamID) {
 func (o *readOptions) serve(c *Ctx, after []keyspace.StreamID) bool {
 	start, n, entries := c.W.Len(), 0, int64(0)
 	for i, key := range o.keys {
-		s, _ := c.Get(key).(*keyspace.Stream)
+		s, _ := o.lookup(c, key).(*keyspace.Stream)
 		if s == nil {
 			continue
 		}

@@ -147,7 +147,12 @@ func (o *setOptions) conditional() bool {
 // met reports whether SET may write. It writes the former value if that was asked for; if SET must
 // not write, the reply is complete.
 func (o *setOptions) met(c *Ctx) bool {
-	old := c.Get(c.Args[1])
+	var old keyspace.Value
+	if o.get {
+		old = c.Read(c.Args[1])
+	} else {
+		old = c.Get(c.Args[1])
+	}
 	fits, ok := o.compare.fits(c, old)
 	if !ok || o.get && !writeOld(c, old) {
 		return false
@@ -191,13 +196,13 @@ func setExpiring(c *Ctx, name string, o setOptions) {
 }
 
 func runGetset(c *Ctx) {
-	if writeOld(c, c.Get(c.Args[1])) {
+	if writeOld(c, c.Read(c.Args[1])) {
 		c.PutString(c.Args[1], c.Args[2], 0, EventSet)
 	}
 }
 
 func runGetdel(c *Ctx) {
-	if writeOld(c, c.Get(c.Args[1])) {
+	if writeOld(c, c.Read(c.Args[1])) {
 		c.Del(c.Args[1], EventDel)
 	}
 }
@@ -206,7 +211,7 @@ func runGetdel(c *Ctx) {
 func parseGetex(a *Args) setOptions { return parseSetOptions(a, a.All[2:], ofGetex) }
 
 func runGetex(c *Ctx, o setOptions) {
-	s, ok := getString(c, c.Args[1])
+	s, ok := read[*keyspace.String](c, c.Args[1])
 	if !ok {
 		return
 	}

@@ -82,6 +82,18 @@ func typed[T keyspace.Value](c *Ctx, v keyspace.Value) (T, bool) {
 	return t, ok
 }
 
+// read is getString and the like by Ctx.Read.
+func read[T keyspace.Value](c *Ctx, key []byte) (T, bool) { return typed[T](c, c.Read(key)) }
+
+// readToEdit is edit by Ctx.Read.
+func readToEdit[T keyspace.Value](c *Ctx, key []byte) (T, bool) {
+	old := c.Read(key)
+	if v, ok := typed[T](c, old); !ok || old == nil {
+		return v, ok
+	}
+	return c.editThere(key).(T), true
+}
+
 func edit[T keyspace.Value](c *Ctx, key []byte) (T, bool) {
 	v, _, ok := editFound[T](c, key)
 	return v, ok

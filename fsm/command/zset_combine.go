@@ -178,7 +178,7 @@ func (o *combineOptions) sources(c *Ctx) ([]zsource, bool) {
 		if s.weight = 1; o.weights != nil {
 			s.weight, _ = parseDouble(o.weights[i])
 		}
-		switch v := c.Get(key).(type) {
+		switch v := c.Read(key).(type) {
 		case nil:
 		case *keyspace.ZSet:
 			s.sorted = v

@@ -296,7 +296,7 @@ func runZrange(c *Ctx, o zrangeOptions) {
 }
 
 func runZrangestore(c *Ctx, o zrangeOptions) {
-	z, ok := getZSet(c, o.source)
+	z, ok := read[*keyspace.ZSet](c, o.source)
 	if !ok {
 		return
 	}

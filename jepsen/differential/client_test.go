@@ -29,6 +29,7 @@ type client struct {
 	multi    bool
 	watching bool
 	absent   []string       // watched keys that did not exist
+	answer   reply.Value    // the last one of Redis
 	seen     map[string]int // replies, by command and type
 }
 
@@ -65,6 +66,7 @@ func (c *client) say(t *testing.T, pipeline ...gen.Step) {
 		inside := c.multi
 		c.log.lines = append(c.log.lines, line{c.name, s.Args})
 		c.seen[kindOf(s, want[i])]++
+		c.answer = want[i]
 		if !c.equal(s, want[i], got[i]) {
 			t.Fatalf("%s, request %d %q\nredis %q\nours  %q%s\nlast requests about the same:\n%s",
 				c.name, len(c.log.lines), s.Args, want[i].Raw, got[i].Raw, c.first,
@@ -127,6 +129,14 @@ func (c *client) allEqual(queue []gen.Step, want, got []reply.Value) bool {
 		}
 	}
 	return true
+}
+
+// last returns the last n requests.
+func (h *history) last(n int) (requests [][]string) {
+	for _, l := range h.lines[len(h.lines)-n:] {
+		requests = append(requests, l.args)
+	}
+	return requests
 }
 
 // related lists the last requests that name one of the same keys, or all if asked to.

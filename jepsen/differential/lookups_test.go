@@ -1,11 +1,14 @@
 package differential
 
 import (
+	"bytes"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/differential/gen"
+	"github.com/redoubtdb/redoubt/jepsen/differential/reply"
 )
 
 // compareLookups compares what INFO counts after the same reads.
@@ -32,6 +35,11 @@ func compareLookups(t *testing.T, s *servers) {
 			"1 {a}string",
 		"MULTI; GET {a}none; EVAL redis.call('GET',KEYS[1]) 1 {a}string; INCR {a}string; EXEC",
 		"EVAL_RO redis.call('GET',KEYS[1]) 1 {a}string",
+		"SET {a}string 1 GET; GETEX {a}string; GETDEL {a}string; GETSET {a}string 1",
+		"XADD {a}stream 1 a b; XREAD BLOCK 1 STREAMS {a}stream 0",
+		"XREAD BLOCK 1 STREAMS {a}stream {a}none $ $",
+		"XGROUP CREATE {a}stream g $; XREADGROUP GROUP g c BLOCK 1 STREAMS {a}stream >",
+		"BLPOP {a}none 0.001", "MEMORY USAGE {a}none", "OBJECT ENCODING {a}none",
 	} {
 		redisBefore, oursBefore := c.lookups(t)
 		for _, command := range strings.Split(line, ";") {
@@ -51,6 +59,44 @@ func compareLookups(t *testing.T, s *servers) {
 	if _, ours := c.lookups(t); ours != [3]int{} {
 		t.Errorf("after CONFIG RESETSTAT: %v", ours)
 	}
+}
+
+const lookupSteps = 300
+
+// compareRandomLookups compares hits and misses after each of many random commands.
+func compareRandomLookups(t *testing.T, s *servers) {
+	for i, f := range append(gen.Families(), gen.All(), gen.Scripts()) {
+		t.Run(f.Name, func(t *testing.T) {
+			g := gen.New(s.seed*1000 + 700 + uint64(i))
+			c := s.client(t, g, &history{}, "client", 2)
+			c.say(t, gen.Step{Args: []string{"FLUSHALL"}})
+			redisBefore, oursBefore := c.lookups(t)
+			for range steps(t, lookupSteps) {
+				pipeline := []gen.Step{f.Next(g)}
+				if g.Often(10) {
+					pipeline = transaction(pipeline[0], f.Next(g))
+				}
+				c.say(t, pipeline...)
+				said, declared := c.log.last(len(pipeline)), countsOtherwise(pipeline, c.answer)
+				redis, ours := c.lookups(t)
+				want := [2]int{redis[0] - redisBefore[0], redis[1] - redisBefore[1]}
+				got := [2]int{ours[0] - oursBefore[0], ours[1] - oursBefore[1]}
+				if got != want && !declared {
+					t.Errorf("%.40q: hits and misses grow by %d, in redis by %d", said, got, want)
+				}
+				redisBefore, oursBefore = redis, ours
+			}
+		})
+	}
+}
+
+// countsOtherwise reports whether docs/divergence.md lets the counters differ after steps that
+// Redis has answered so. Redis 7.0 refuses patterns of SORT in a cluster. It looks up the key of an
+// XAUTOCLAIM with wrong arguments, which never enters the log here.
+func countsOtherwise(pipeline []gen.Step, redis reply.Value) bool {
+	claims := func(s gen.Step) bool { return slices.Contains(s.Args, "XAUTOCLAIM") }
+	return bytes.Contains(redis.Raw, []byte("option of SORT denied in Cluster mode.")) ||
+		slices.ContainsFunc(pipeline, claims) && bytes.Contains(redis.Raw, []byte("ERR "))
 }
 
 var lookupFields = [3]string{"keyspace_hits", "keyspace_misses", "expired_keys"}

@@ -282,10 +282,6 @@ func hasPush(v reply.Value) bool {
 
 // difference returns the first kind in which a client has got something else, and both sides.
 func difference(pipeline []gen.Step, want, got received) (kind, redis, ours string) {
-	if slices.ContainsFunc(pipeline, mayWrite) {
-		want.notifications = slices.DeleteFunc(want.notifications, isKeyMiss)
-		got.notifications = slices.DeleteFunc(got.notifications, isKeyMiss)
-	}
 	for i, v := range want.invalidations {
 		want.invalidations[i] = withOwnNull(v)
 	}
@@ -318,14 +314,11 @@ func sameReplies(pipeline []gen.Step, want, got []reply.Value) bool {
 		joined(want[:n]) == joined(got[:n]) && last.Equal(want[n], got[n])
 }
 
-// mayWrite reports whether a step is a write or a script. Redoubt does not notify of the keys that
-// these miss, nor of those that the rest of their transaction misses.
+// mayWrite reports whether a step is a write or a script.
 func mayWrite(s gen.Step) bool {
 	return mayTouchKeys(s) && !slices.Contains([]string{"GET", "MGET", "EXISTS", "TYPE", "STRLEN",
 		"LRANGE", "HGET", "SCARD", "TOUCH"}, s.Args[0])
 }
-
-func isKeyMiss(v reply.Value) bool { return bytes.Contains(v.Raw, []byte("keymiss\r\n")) }
 
 // withOwnNull corrects Redis' invalidation of all keys. Its null is in the protocol of the client
 // that tracks, even if the client that gets it by REDIRECT speaks the other one.

@@ -95,6 +95,7 @@ func TestAgainstRedis(t *testing.T) {
 		{"data", compareData},
 		{"expiry", compareExpiry},
 		{"lookups", compareLookups},
+		{"random lookups", compareRandomLookups},
 		{"transactions", compareTransactions},
 		{"pubsub", comparePubSub},
 		{"tracking", compareTracking},
