@@ -79,6 +79,7 @@ func (m *Machine) chain(index, term uint64, entry []byte) {
 func (m *Machine) publish(index uint64) {
 	s := &m.status
 	s.bytes.Store(m.keyBytes())
+	m.timeExcess()
 	s.keys.Store(int64(m.keys.Len()))
 	s.expires.Store(int64(m.keys.Expires()))
 	s.mean.Store(m.keys.DB(0).MeanExpiry())
@@ -269,6 +270,7 @@ func (m *Machine) applyTick(body []byte) error {
 	}
 	m.status.safe.Store(max(t.SafeIndex, m.SafeIndex()))
 	m.run.listen()
+	began := m.clock()
 	for left := tickMaxKeys; left > 0; {
 		d, key, ok := m.keys.Due(m.Now())
 		if !ok {
@@ -280,6 +282,7 @@ func (m *Machine) applyTick(body []byte) error {
 		left -= m.run.expireKey(&m.run.ctx, d, key, m.Now(), left)
 		s.Unlock()
 	}
+	m.countTick(began)
 	m.serveChanged()
 	return nil
 }

@@ -163,6 +163,7 @@ func (m *Machine) FollowMemoryRules() {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	m.followMemoryRules()
+	m.timeExcess()
 }
 
 func (m *Machine) followMemoryRules() {

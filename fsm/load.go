@@ -46,6 +46,7 @@ func (m *Machine) adopt(s *frozenState) {
 	m.status.hash, m.status.hashIndex = s.logHash, s.index
 	m.publishStages()
 	m.publish(s.index)
+	m.stats.loaded.Store(int64(m.keys.Len()))
 }
 
 // loader is told what a snapshot holds. Without a machine it only checks.

@@ -2,9 +2,12 @@ package fsm
 
 import (
 	"bytes"
+	"math"
+	"sync"
 	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/keyspace"
 )
 
 // Hits and misses are no part of the state. Only the member that answers a command counts its
@@ -25,6 +28,12 @@ type Stats struct {
 	next    atomic.Uint32 // the cell of the next runner
 	expired atomic.Uint64
 	evicted atomic.Uint64
+	loaded  atomic.Int64 // keys of the last snapshot that was loaded
+
+	tickNanos atomic.Int64
+	fullTicks atomic.Uint64
+	stale     atomic.Uint64 // bits of Expiry.StaleShare
+	excess    excessTime
 }
 
 const statCells = 64
@@ -49,6 +58,81 @@ func (s *Stats) Expired() uint64 { return s.expired.Load() }
 
 // Evicted returns how many keys were evicted.
 func (s *Stats) Evicted() uint64 { return s.evicted.Load() }
+
+// Loaded returns how many keys the last snapshot had that was loaded.
+func (s *Stats) Loaded() int64 { return s.loaded.Load() }
+
+// Expiry is how ticks keep up with the keys that expire.
+type Expiry struct {
+	Nanos      int64   // that ticks have taken to delete keys
+	FullTicks  uint64  // that have deleted as many as a tick may, and left others
+	StaleShare float64 // of the keys that expire, about how many the last tick left past their time
+}
+
+// Expiry returns what ticks have done so far.
+func (s *Stats) Expiry() Expiry {
+	return Expiry{s.tickNanos.Load(), s.fullTicks.Load(), math.Float64frombits(s.stale.Load())}
+}
+
+// staleSample is how many keys Expiry.StaleShare is estimated from.
+const staleSample = 200
+
+// countTick notes a tick that began to delete keys at a time of Options.Clock.
+func (m *Machine) countTick(began int64) {
+	m.stats.tickNanos.Add(m.clock() - began)
+	stale, seen := 0, 0
+	if at, ok := m.keys.NextExpiry(); ok && expired(at, m.Now()) {
+		m.stats.fullTicks.Add(1)
+		random := command.NewRand(m.Applied())
+		m.keys.Sample(staleSample, true, random.Intn, func(d *keyspace.Dict, pos int) {
+			seen++
+			if _, _, expire := d.Random(pos); expired(expire, m.Now()) {
+				stale++
+			}
+		})
+	}
+	m.stats.stale.Store(math.Float64bits(float64(stale) / float64(max(seen, 1))))
+}
+
+// excessTime measures for how long the keys take more than maxmemory.
+type excessTime struct {
+	running atomic.Bool
+
+	mu    sync.Mutex   // guards what follows
+	clock func() int64 // of the machine that began the present time; nil: there is none
+	began int64
+	past  int64 // nanoseconds of those that have ended
+}
+
+// ExcessNanos returns for how long the keys have taken more than maxmemory: in all, and since they
+// last took less.
+func (s *Stats) ExcessNanos() (total, current int64) {
+	e := &s.excess
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.clock != nil {
+		current = e.clock() - e.began
+	}
+	return e.past + current, current
+}
+
+// timeExcess is called when the size of the keys, or maxmemory, may have changed. The caller holds
+// Machine.applying.
+func (m *Machine) timeExcess() {
+	e, r := &m.stats.excess, m.memory.tracked
+	exceeds := r != nil && r.Max > 0 && m.Bytes() > r.Max
+	if exceeds == e.running.Load() {
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.clock != nil {
+		e.past, e.clock = e.past+e.clock()-e.began, nil
+	}
+	if e.running.Store(exceeds); exceeds {
+		e.clock, e.began = m.clock, m.clock()
+	}
+}
 
 func (s *Stats) cell() *statCell { return &s.cells[s.next.Add(1)%statCells] }
 

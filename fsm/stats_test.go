@@ -94,3 +94,39 @@ func TestLookupsOfWrites(t *testing.T) {
 	r.expect(fmt.Sprint(r.m.Waiters()), "0")
 	expect(3, 5)
 }
+
+func TestTimeAboveMaxmemory(t *testing.T) {
+	r := limited(t, &MemoryRules{Max: StartupBytes + 1<<20})
+	now := int64(100)
+	r.m.clock = func() int64 { return now }
+	after := func(nanos int64, want string) {
+		t.Helper()
+		now += nanos
+		r.expect(fmt.Sprint(r.m.stats.ExcessNanos()), want)
+	}
+	r.run("SET a 1")
+	after(1, "0 0")
+	r.run("SETRANGE a 2000000 x")
+	after(5, "5 5")
+	r.run("DEL a")
+	after(7, "5 0")
+	r.run("SET a 1")
+	lower := &MemoryRules{Max: 1}
+	r.m.memory.rules = func() *MemoryRules { return lower }
+	r.m.FollowMemoryRules()
+	after(2, "7 2")
+}
+
+func TestTicksThatLeaveKeys(t *testing.T) {
+	r := newRig(t)
+	now := int64(0)
+	r.m.clock = func() int64 { now++; return now }
+	for i := range tickMaxKeys + 500 {
+		r.run(fmt.Sprintf("SET {a}%d 1 PX 5", i))
+	}
+	r.now += 10
+	for _, want := range []string{"{1 1 1}", "{2 1 0}"} {
+		r.apply(EncodeTick(r.header(), TickBody{}))
+		r.expect(fmt.Sprint(r.m.stats.Expiry()), want)
+	}
+}

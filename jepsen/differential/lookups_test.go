@@ -59,6 +59,10 @@ func compareLookups(t *testing.T, s *servers) {
 	if _, ours := c.lookups(t); ours != [3]int{} {
 		t.Errorf("after CONFIG RESETSTAT: %v", ours)
 	}
+	c.say(t, gen.Step{Args: []string{"SAVE"}})
+	if _, ours := c.ask(t, "INFO", "persistence"); infoNumber(t, ours.Text, "rdb_saves") == 0 {
+		t.Error("rdb_saves does not count SAVE")
+	}
 }
 
 const lookupSteps = 300

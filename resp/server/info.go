@@ -55,6 +55,9 @@ func (s *Server) infoData() *info.Data {
 	d.Programs = s.programs()
 	d.Counters, d.Rates = s.history.Since(s.counters(), s.started)
 	d.Databases = s.inspect.Data().Databases()
+	keys := s.inspect.Data().Stats()
+	d.LoadedKeys, d.StaleShare = keys.Loaded, keys.Expiry.StaleShare
+	d.CurrentExcessNanos = keys.CurrentExcessNanos
 	return d
 }
 
@@ -74,7 +77,7 @@ type Stats struct {
 
 // counters returns what is counted now.
 func (s *Server) counters() info.Counters {
-	stats, keys := s.stats, s.inspect.Data().Stats()
+	stats, keys, saves := s.stats, s.inspect.Data().Stats(), s.inspect.Persistence()
 	return info.Counters{
 		Connections: stats.Connections.Load(), Rejected: stats.Rejected.Load(),
 		Commands: stats.Commands.Load(),
@@ -82,7 +85,9 @@ func (s *Server) counters() info.Counters {
 		Requests: stats.Requests.Load(), NotRun: stats.NotRun.Load(), Unknown: stats.Unknown.Load(),
 		Evicted: stats.Evicted.Load(), OutputClosed: stats.OutputClosed.Load(),
 		Hits: int64(keys.Hits), Misses: int64(keys.Misses), Expired: int64(keys.Expired),
-		EvictedKeys: int64(keys.Evicted),
+		EvictedKeys: int64(keys.Evicted), ExcessNanos: keys.ExcessNanos,
+		ExpiryNanos: keys.Expiry.Nanos, FullTicks: int64(keys.Expiry.FullTicks),
+		Saves: saves.Saves, Rewrites: saves.Rewrites,
 	}
 }
 

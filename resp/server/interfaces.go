@@ -168,6 +168,11 @@ type KeyStats struct {
 	Expired      uint64
 	Evicted      uint64
 	Bytes        int64 // that the keys take now
+	Loaded       int64 // from the last snapshot that was loaded
+	Expiry       fsm.Expiry
+
+	// For how long the keys have taken more than maxmemory: in all, and since they last took less.
+	ExcessNanos, CurrentExcessNanos int64
 }
 
 // Abilities that the node's Admin may have besides the interface itself. Without one, the command

@@ -177,7 +177,9 @@ func (d dataInspector) Keys() (keys, expires int) {
 func (d dataInspector) Stats() server.KeyStats {
 	hits, misses := d.groups.stats.Lookups()
 	stats := server.KeyStats{Hits: hits, Misses: misses,
-		Expired: d.groups.stats.Expired(), Evicted: d.groups.stats.Evicted()}
+		Expired: d.groups.stats.Expired(), Evicted: d.groups.stats.Evicted(),
+		Loaded: d.groups.stats.Loaded(), Expiry: d.groups.stats.Expiry()}
+	stats.ExcessNanos, stats.CurrentExcessNanos = d.groups.stats.ExcessNanos()
 	if m := d.shard.machine(); m != nil {
 		stats.Bytes = m.Bytes()
 	}

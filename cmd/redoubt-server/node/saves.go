@@ -37,6 +37,9 @@ type saves struct {
 	took    time.Duration
 	ok      bool
 	index   uint64
+
+	begun          [rewrites + 1]int64 // by kind
+	failedRewrites int64               // since the last one that succeeded
 }
 
 // saveKind is what a snapshot is taken for.
@@ -54,6 +57,7 @@ func (s *saves) begin(kind saveKind) (other saveKind) {
 	defer s.mu.Unlock()
 	if s.running == noSave {
 		s.running = kind
+		s.begun[kind]++
 		return noSave
 	}
 	return s.running
@@ -72,11 +76,19 @@ func (s *saves) schedule(kind saveKind) bool {
 func (s *saves) end(began time.Time, index uint64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	switch {
+	case s.running != rewrites:
+	case err == nil:
+		s.failedRewrites = 0
+	default:
+		s.failedRewrites++
+	}
 	s.running, s.next, s.took, s.ok = s.next, noSave, time.Since(began), err == nil
 	if err == nil {
 		s.last, s.index = time.Now(), index
 	}
 	if s.running != noSave {
+		s.begun[s.running]++
 		s.run(s.running)
 	}
 }
@@ -183,6 +195,7 @@ func (s *saves) status() info.Persistence {
 	p := info.Persistence{
 		Saving: s.running == savesAll, Rewriting: s.running == rewrites,
 		RewriteScheduled: s.next == rewrites, LastSave: s.last, LastSaveTook: s.took,
+		Saves: s.begun[savesAll], Rewrites: s.begun[rewrites], FailedRewrites: s.failedRewrites,
 	}
 	s.mu.Unlock()
 	if g := s.shard.group.Load(); g != nil {

@@ -47,6 +47,10 @@ type Data struct {
 
 	Percentiles func() map[string][]Percentile // by command
 
+	LoadedKeys         int64   // of the last snapshot that was loaded
+	StaleShare         float64 // of the keys that expire, about how many are past their time
+	CurrentExcessNanos int64   // since the keys last took less than maxmemory; 0: they do now
+
 	Databases   []Database // that have keys, by number
 	Persistence Persistence
 	Role        cluster.Role
@@ -82,9 +86,12 @@ type Counters struct {
 	Requests              int64 // handed to the group's log
 	NotRun, Unknown       int64 // of those: refused, and with unknown outcome
 	// clients closed because of what all together held, or of their own output
-	Evicted, OutputClosed int64
-	Hits, Misses          int64 // keys that reads of clients have found, and have not
-	Expired, EvictedKeys  int64
+	Evicted, OutputClosed  int64
+	Hits, Misses           int64 // keys that reads of clients have found, and have not
+	Expired, EvictedKeys   int64
+	ExpiryNanos, FullTicks int64 // see fsm.Expiry
+	ExcessNanos            int64 // for how long the keys have taken more than maxmemory
+	Saves, Rewrites        int64 // see Persistence
 }
 
 // Minus returns what has been counted since another moment.
@@ -96,7 +103,9 @@ func (c Counters) Minus(o Counters) Counters {
 		Requests: c.Requests - o.Requests, NotRun: c.NotRun - o.NotRun, Unknown: c.Unknown - o.Unknown,
 		Evicted: c.Evicted - o.Evicted, OutputClosed: c.OutputClosed - o.OutputClosed,
 		Hits: c.Hits - o.Hits, Misses: c.Misses - o.Misses, Expired: c.Expired - o.Expired,
-		EvictedKeys: c.EvictedKeys - o.EvictedKeys,
+		EvictedKeys: c.EvictedKeys - o.EvictedKeys, ExcessNanos: c.ExcessNanos - o.ExcessNanos,
+		ExpiryNanos: c.ExpiryNanos - o.ExpiryNanos, FullTicks: c.FullTicks - o.FullTicks,
+		Saves: c.Saves - o.Saves, Rewrites: c.Rewrites - o.Rewrites,
 	}
 }
 
@@ -116,6 +125,9 @@ type Percentile struct{ Percent, Micros float64 }
 type Persistence struct {
 	Saving    bool
 	Rewriting bool // BGREWRITEAOF is under way
+
+	Saves, Rewrites int64 // begun since the start: by SAVE, BGSAVE or save; by BGREWRITEAOF
+	FailedRewrites  int64 // since the last one that succeeded
 
 	RewriteScheduled bool      // it begins when the save has ended
 	LastSave         time.Time // zero: there was none

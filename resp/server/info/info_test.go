@@ -77,6 +77,26 @@ func TestFailedDisk(t *testing.T) {
 	}
 }
 
+func TestSavesExpiryAndExcess(t *testing.T) {
+	t.Parallel()
+	before := Counters{Saves: 1, Rewrites: 1, FullTicks: 1, ExpiryNanos: 1e6, ExcessNanos: 1e6}
+	now := Counters{Saves: 3, Rewrites: 4, FullTicks: 5, ExpiryNanos: 6e6, ExcessNanos: 10e6}
+	d := &Data{Counters: now.Minus(before), LoadedKeys: 7, StaleShare: 0.125,
+		CurrentExcessNanos: 8e6, Persistence: Persistence{FailedRewrites: 1}}
+	fields, _ := fieldsOf(d, "persistence", "stats")
+	for name, want := range map[string]string{
+		"rdb_saves": "2", "aof_rewrites": "3", "aof_rewrites_consecutive_failures": "1",
+		"aof_last_bgrewrite_status": "err", "rdb_last_load_keys_loaded": "7",
+		"expired_time_cap_reached_count": "4", "expire_cycle_cpu_milliseconds": "5",
+		"expired_stale_perc": "12.50", "total_eviction_exceeded_time": "9",
+		"current_eviction_exceeded_time": "8",
+	} {
+		if fields[name] != want {
+			t.Errorf("%s is %q, want %q", name, fields[name], want)
+		}
+	}
+}
+
 func TestRaft(t *testing.T) {
 	t.Parallel()
 	const self, group = "1111", "aaaa"

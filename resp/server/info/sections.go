@@ -100,13 +100,18 @@ func writePersistence(d *Data, b *text) {
 	b.put("rdb_last_bgsave_status", okErr(!p.LastSaveFailed))
 	b.put("rdb_last_bgsave_time_sec", lastTook(p))
 	b.put("rdb_current_bgsave_time_sec", -1)
+	b.put("rdb_saves", d.Counters.Saves)
 	b.put("rdb_last_cow_size", 0)
+	b.put("rdb_last_load_keys_expired", 0) // a load keeps them all: ticks delete them
+	b.put("rdb_last_load_keys_loaded", d.LoadedKeys)
 	b.put("aof_enabled", 0)
 	b.flag("aof_rewrite_in_progress", p.Rewriting)
 	b.flag("aof_rewrite_scheduled", p.RewriteScheduled)
 	b.put("aof_last_rewrite_time_sec", -1)
 	b.put("aof_current_rewrite_time_sec", -1)
-	b.put("aof_last_bgrewrite_status", "ok")
+	b.put("aof_last_bgrewrite_status", okErr(p.FailedRewrites == 0))
+	b.put("aof_rewrites", d.Counters.Rewrites)
+	b.put("aof_rewrites_consecutive_failures", p.FailedRewrites)
 	b.put("aof_last_write_status", okErr(!p.LogSyncFailed))
 	b.put("aof_last_cow_size", 0)
 	b.put("module_fork_in_progress", 0)
@@ -153,7 +158,10 @@ func writeStats(d *Data, b *text) {
 	for _, name := range [...]string{
 		"sync_full", "sync_partial_ok", "sync_partial_err",
 		"latest_fork_usec",
-		"total_forks", "migrate_cached_sockets",
+		"total_forks", "migrate_cached_sockets", "slave_expires_tracked_keys",
+		"active_defrag_hits", "active_defrag_misses", "active_defrag_key_hits",
+		"active_defrag_key_misses", "total_active_defrag_time", "current_active_defrag_time",
+		"io_threaded_reads_processed", "io_threaded_writes_processed",
 	} {
 		b.put(name, 0)
 	}
@@ -164,7 +172,14 @@ func writeStats(d *Data, b *text) {
 	b.put("tracking_total_items", d.Tracking.Items)
 	b.put("tracking_total_prefixes", d.Tracking.Prefixes)
 	b.put("expired_keys", c.Expired)
+	b.put("expired_stale_perc", fmt.Sprintf("%.2f", d.StaleShare*100))
+	b.put("expired_time_cap_reached_count", c.FullTicks)
+	b.put("expire_cycle_cpu_milliseconds", time.Duration(c.ExpiryNanos).Milliseconds())
 	b.put("evicted_keys", c.EvictedKeys)
+	b.put("total_eviction_exceeded_time", time.Duration(c.ExcessNanos).Milliseconds())
+	// CONFIG RESETSTAT cuts the present time short, too.
+	b.put("current_eviction_exceeded_time",
+		time.Duration(min(d.CurrentExcessNanos, c.ExcessNanos)).Milliseconds())
 	b.put("keyspace_hits", c.Hits)
 	b.put("keyspace_misses", c.Misses)
 	b.put("evicted_clients", c.Evicted)
