@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -80,6 +79,7 @@ func (m *Machine) chain(index, term uint64, entry []byte) {
 func (m *Machine) publish(index uint64) {
 	s := &m.status
 	s.bytes.Store(m.keyBytes())
+	m.timeExcess()
 	s.keys.Store(int64(m.keys.Len()))
 	s.expires.Store(int64(m.keys.Expires()))
 	s.mean.Store(m.keys.DB(0).MeanExpiry())
@@ -202,17 +202,19 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	}
 	m.run.lockSlotsOf(op)
 	mark := w.Len()
+	m.run.unasked = r == nil
 	ok, why, err := m.run.attempt(op, w)
+	m.run.unasked = false
 	m.run.unlockSlots()
 	m.memory.room -= m.run.made
 	if err != nil {
 		return err
 	}
-	if l := &m.run.lookups; l.Hits|l.Misses != 0 { // by the reads of a transaction
-		if r != nil { // only the member that answers counts them
-			m.run.cell.take(l)
+	if l := &m.run.lookups; l.Hits|l.Misses != 0 {
+		if r == nil { // only the member that answers counts them
+			*l = lookups{}
 		}
-		*l = command.Lookups{}
+		m.run.takeLookups()
 	}
 	if w.Len() == mark { // otherwise the client does not wait
 		m.waiters.adopt(m.run.left, r)
@@ -268,6 +270,7 @@ func (m *Machine) applyTick(body []byte) error {
 	}
 	m.status.safe.Store(max(t.SafeIndex, m.SafeIndex()))
 	m.run.listen()
+	began := m.clock()
 	for left := tickMaxKeys; left > 0; {
 		d, key, ok := m.keys.Due(m.Now())
 		if !ok {
@@ -279,6 +282,7 @@ func (m *Machine) applyTick(body []byte) error {
 		left -= m.run.expireKey(&m.run.ctx, d, key, m.Now(), left)
 		s.Unlock()
 	}
+	m.countTick(began)
 	m.serveChanged()
 	return nil
 }
