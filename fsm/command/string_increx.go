@@ -27,6 +27,8 @@ const (
 	errIncrexFloat    = " is not a valid float"
 	errIncrexOverflow = "ERR applied increment would overflow"
 	errIncrexInfinity = "ERR applied increment would be Infinity"
+	errIncrexByInf    = "ERR BYFLOAT increment cannot be Infinity"
+	errIncrexValueInf = "ERR value cannot be Infinity"
 )
 
 // increxOptions are those of INCREX. Numbers are in the fields that belong to the form of the
@@ -126,6 +128,9 @@ func (o *increxOptions) readFloats(a *Args, by, low, high []byte) {
 	}
 	largest := largestLongDouble()
 	o.floats.by = read(by, "Increment", new(big.Float))
+	if o.floats.by.IsInf() {
+		a.Fail(errIncrexByInf)
+	}
 	o.floats.low = read(low, "LBOUND", new(big.Float).Neg(largest))
 	o.floats.high = read(high, "UBOUND", largest)
 	if o.floats.low.Cmp(o.floats.high) > 0 {
@@ -198,8 +203,8 @@ func (o *increxOptions) addFloat(c *Ctx, text []byte, declined bool) []byte {
 	case !ok:
 		c.W.Error(resp.ErrNotFloat)
 		return nil
-	case old.IsInf() || o.floats.by.IsInf():
-		c.W.Error(resp.ErrNaNOrInfinity)
+	case old.IsInf():
+		c.W.Error(errIncrexValueInf)
 		return nil
 	}
 	sum := new(big.Float).SetPrec(longDoubleBits).Add(old, o.floats.by)
