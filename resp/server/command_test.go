@@ -188,15 +188,77 @@ func TestArgumentsAreRedis(t *testing.T) {
 		name := name.(string)
 		docs, _, _ := strings.Cut(real.Ask("COMMAND", "DOCS", name), "|$11|subcommands|")
 		_, want, _ := strings.Cut(docs, "|$9|arguments|")
-		if slices.Contains([]string{"zrank", "zrevrank"}, name) {
-			continue // WITHSCORE, since 7.2
-		}
 		var w resp.Writer
 		w.SetProto(3)
 		describe.WriteArguments(&w, name)
-		got := strings.ReplaceAll(string(w.Bytes()), "\r\n", "|")
+		got := strings.ReplaceAll(withoutNewer(string(w.Bytes())), "\r\n", "|")
 		if got = strings.TrimSuffix(got, "|"); got != strings.TrimSuffix(want, "|") {
 			t.Errorf("%s:\n%s\nRedis:\n%s", name, got, want)
+		}
+	}
+}
+
+// withoutNewer returns a list of arguments in RESP3 byte for byte, but for the arguments whose
+// "since" is newer than 7.0.
+func withoutNewer(list string) string {
+	if list == "" {
+		return ""
+	}
+	var kept []string
+	for _, argument := range elements(list) {
+		head, _, _ := strings.Cut(argument, "\n")
+		fields, newer := elements(argument), false
+		for i := 0; i < len(fields); i += 2 {
+			switch fields[i] {
+			case "$5\r\nsince\r\n":
+				newer = strings.Fields(fields[i+1])[1] > "7.1"
+			case "$9\r\narguments\r\n":
+				fields[i+1] = withoutNewer(fields[i+1])
+			}
+		}
+		if !newer {
+			kept = append(kept, head+"\n"+strings.Join(fields, ""))
+		}
+	}
+	return fmt.Sprintf("%c%d\r\n%s", list[0], len(kept), strings.Join(kept, ""))
+}
+
+// elements cuts an array or a map into its parts.
+func elements(raw string) (out []string) {
+	for _, rest, _ := strings.Cut(raw, "\n"); rest != ""; {
+		n := resp.Skip([]byte(rest))
+		out, rest = append(out, rest[:n]), rest[n:]
+	}
+	return out
+}
+
+// TestNewerArguments looks for what came after Redis 7.0, which TestArgumentsAreRedis leaves out.
+func TestNewerArguments(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	const filters = "MAXAGE NAME IDLE FLAGS LIB-NAME LIB-VER DB CAPA IP NOT-TYPE NOT-ID NOT-USER " +
+		"NOT-ADDR NOT-LADDR NOT-NAME NOT-FLAGS NOT-LIB-NAME NOT-LIB-VER NOT-DB NOT-CAPA NOT-IP"
+	for name, tokens := range map[string]string{
+		"set": "IFEQ IFNE IFDEQ IFDNE", "hscan": "NOVALUES",
+		"xadd": "KEEPREF DELREF ACKED", "xtrim": "KEEPREF DELREF ACKED",
+		"zrank": "WITHSCORE", "zrevrank": "WITHSCORE",
+		"client|kill": filters, "client|list": filters + " USER ADDR LADDR SKIPME",
+		"commandlog|get": "SLOW LARGE-REPLY", "cluster|slot-stats": "SLOTSRANGE ORDERBY DESC",
+	} {
+		docs := d.ask("COMMAND", "DOCS", name)
+		for _, token := range strings.Fields(tokens) {
+			if !strings.Contains(docs, fmt.Sprintf("|token|$%d|%s|", len(token), token)) {
+				t.Errorf("COMMAND DOCS %s lacks %s", name, token)
+			}
+		}
+	}
+	for _, top := range d.server.table.All() {
+		for _, s := range append([]*command.Spec{top}, top.Subs...) {
+			bare := len(s.Subs) > 0 || max(s.Arity, -s.Arity) == 1+strings.Count(s.Name, "|")
+			if s.Since > "7.1" && !bare &&
+				!strings.Contains(d.ask("COMMAND", "DOCS", s.Name), "|arguments|") {
+				t.Errorf("COMMAND DOCS %s has no arguments", s.Name)
+			}
 		}
 	}
 }

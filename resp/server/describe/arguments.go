@@ -194,15 +194,32 @@ bzmpop timeout:double numkeys:integer +key#0 where(MIN|MAX) [count:integer=COUNT
 bzpopmax +key#0 timeout:double
 bzpopmin +key#0 timeout:double
 client|caching mode(YES|NO)
+client|capa +capability
 client|kill filter(ip:port@-2.8.12|+new-format([client-id:integer=ID@2.8.12]|
   [normal_master_slave_pubsub=TYPE@2.8.12(NORMAL|MASTER@3.2.0|SLAVE|REPLICA@5.0.0|PUBSUB)]|
-  [username=USER]|[ip:port=ADDR]|[ip:port=LADDR@6.2.0]|[yes/no=SKIPME]))
+  [username=USER]|[ip:port=ADDR]|[ip:port=LADDR@6.2.0]|[yes/no=SKIPME]|
+  [maxage:integer=MAXAGE@8.0.0]|[name=NAME@9.0.0]|[idle:integer=IDLE@9.0.0]|[flags=FLAGS@9.0.0]|
+  [lib-name=LIB-NAME@9.0.0]|[lib-ver=LIB-VER@9.0.0]|[db:integer=DB@9.0.0]|[capa=CAPA@9.0.0]|
+  [ip=IP@9.0.0]|[not-type=NOT-TYPE@9.0.0(NORMAL|MASTER|REPLICA|PUBSUB)]|
+  [+not-id:integer=NOT-ID@9.0.0]|[not-username=NOT-USER@9.0.0]|[not-addr=NOT-ADDR@9.0.0]|
+  [not-laddr=NOT-LADDR@9.0.0]|[not-name=NOT-NAME@9.0.0]|[not-flags=NOT-FLAGS@9.0.0]|
+  [not-lib-name=NOT-LIB-NAME@9.0.0]|[not-lib-ver=NOT-LIB-VER@9.0.0]|[not-db:integer=NOT-DB@9.0.0]|
+  [not-capa=NOT-CAPA@9.0.0]|[not-ip=NOT-IP@9.0.0]))
 client|list [normal_master_replica_pubsub=TYPE@5.0.0(NORMAL|MASTER|REPLICA|PUBSUB)]
-  [id=ID@6.2.0(+client-id:integer)]
+  [id=ID@6.2.0(+client-id:integer)] [username=USER@8.1.0] [addr=ADDR@8.1.0] [laddr=LADDR@8.1.0]
+  [skipme=SKIPME@8.1.0(YES|NO)] [maxage:integer=MAXAGE@8.1.0] [name=NAME@9.0.0]
+  [idle:integer=IDLE@9.0.0] [flags=FLAGS@9.0.0] [lib-name=LIB-NAME@9.0.0] [lib-ver=LIB-VER@9.0.0]
+  [db:integer=DB@9.0.0] [capa=CAPA@9.0.0] [ip=IP@9.0.0]
+  [not-type=NOT-TYPE@9.0.0(NORMAL|MASTER|REPLICA|PUBSUB)] [+not-id:integer=NOT-ID@9.0.0]
+  [not-username=NOT-USER@9.0.0] [not-addr=NOT-ADDR@9.0.0] [not-laddr=NOT-LADDR@9.0.0]
+  [not-name=NOT-NAME@9.0.0] [not-flags=NOT-FLAGS@9.0.0] [not-lib-name=NOT-LIB-NAME@9.0.0]
+  [not-lib-ver=NOT-LIB-VER@9.0.0] [not-db:integer=NOT-DB@9.0.0] [not-capa=NOT-CAPA@9.0.0]
+  [not-ip=NOT-IP@9.0.0]
 client|no-evict enabled(ON|OFF)
 client|no-touch enabled(ON|OFF)
 client|pause timeout:integer [mode@6.2.0(WRITE|ALL)]
 client|reply on_off_skip(ON|OFF|SKIP)
+client|setinfo attr(libname=LIB-NAME|libver=LIB-VER)
 client|setname connection-name
 client|tracking status(ON|OFF) [client-id:integer=REDIRECT] [+*prefix=PREFIX] [BCAST] [OPTIN]
   [OPTOUT] [NOLOOP]
@@ -218,15 +235,25 @@ cluster|forget node-id
 cluster|getkeysinslot slot:integer count:integer
 cluster|keyslot key
 cluster|meet ip port:integer [cluster_bus_port:integer@4.0.0]
+cluster|migrateslots +migration(SLOTSRANGE +range(start-slot:integer end-slot:integer)
+  node-id=NODE)
+cluster|migration subcommand(+import=IMPORT(start-slot:integer end-slot:integer)|
+  cancel=CANCEL(task-id=ID|ALL)|pause=PAUSE(task-id=ID|ALL)|resume=RESUME(task-id=ID|ALL)|
+  status=STATUS(task-id=ID|ALL))
 cluster|replicas node-id
 cluster|replicate node-id
 cluster|reset [hard_soft(HARD|SOFT)]
 cluster|set-config-epoch config-epoch:integer
 cluster|setslot slot:integer subcommand(node-id=IMPORTING|node-id=MIGRATING|node-id=NODE|STABLE)
 cluster|slaves node-id
+cluster|slot-stats filter(slotsrange=SLOTSRANGE(start-slot:integer end-slot:integer)|
+  orderby=ORDERBY(metric [limit:integer=LIMIT] [order(ASC|DESC)]))
 command|docs [+command-name]
 command|info [+command-name]
 command|list [filterby=FILTERBY(module-name=MODULE|category=ACLCAT|pattern:pattern=PATTERN)]
+commandlog|get count:integer type(SLOW|LARGE-REQUEST|LARGE-REPLY)
+commandlog|len type(SLOW|LARGE-REQUEST|LARGE-REPLY)
+commandlog|reset type(SLOW|LARGE-REQUEST|LARGE-REPLY)
 config|get +parameter(parameter)
 config|set +parameter_value(parameter value)
 copy source#0 destination#1 [destination-db:integer=DB] [REPLACE]
@@ -306,6 +333,8 @@ hkeys key#0
 hlen key#0
 hmget key#0 +field
 hmset key#0 +field_value(field value)
+hotkeys|start metrics=METRICS(count:integer [CPU] [NET]) [k:integer=COUNT]
+  [seconds:integer=DURATION] [ratio:integer=SAMPLE] [slots=SLOTS(count:integer +slot:integer)]
 hpersist key#0 fields=FIELDS(numfields:integer +field)
 hpexpire key#0 milliseconds:integer [condition(NX|XX|GT|LT)] fields=FIELDS(numfields:integer +field)
 hpexpireat key#0 unix-time-milliseconds:unix-time [condition(NX|XX|GT|LT)]
@@ -313,7 +342,7 @@ hpexpireat key#0 unix-time-milliseconds:unix-time [condition(NX|XX|GT|LT)]
 hpexpiretime key#0 fields=FIELDS(numfields:integer +field)
 hpttl key#0 fields=FIELDS(numfields:integer +field)
 hrandfield key#0 [options(count:integer [WITHVALUES])]
-hscan key#0 cursor:integer [pattern:pattern=MATCH] [count:integer=COUNT]
+hscan key#0 cursor:integer [pattern:pattern=MATCH] [count:integer=COUNT] [NOVALUES@7.4.0]
 hset key#0 +field_value(field value)
 hsetex key#0 [key-condition(NX|XX)] [fields-condition(FNX|FXX)] [expiration(seconds:integer=EX|
   milliseconds:integer=PX|unix-time-seconds:unix-time=EXAT|unix-time-milliseconds:unix-time=PXAT|
@@ -409,7 +438,8 @@ script|load script
 sdiff +key#0
 sdiffstore destination#0 +key#1
 select index:integer
-set key#0 value [condition@2.6.12(NX|XX)] [GET@6.2.0]
+set key#0 value [condition@2.6.12(NX|XX|ifeq-value=IFEQ@8.1.0|ifne-value=IFNE@8.4.0|
+  ifdeq-digest=IFDEQ@8.4.0|ifdne-digest=IFDNE@8.4.0)] [GET@6.2.0]
   [expiration(seconds:integer=EX@2.6.12|milliseconds:integer=PX@2.6.12|
   unix-time-seconds:unix-time=EXAT@6.2.0|unix-time-milliseconds:unix-time=PXAT@6.2.0|
   KEEPTTL@6.0.0)]
@@ -454,7 +484,8 @@ waitaof numlocal:integer numreplicas:integer timeout:integer
 watch +key#0
 xack key#0 group +id
 xackdel key#0 group [mode(KEEPREF|DELREF|ACKED)] ids=IDS(numids:integer +id)
-xadd key#0 [NOMKSTREAM@6.2.0] [trim(strategy(MAXLEN|MINID@6.2.0)
+xadd key#0 [NOMKSTREAM@6.2.0] [mode@8.2.0(KEEPREF|DELREF|ACKED)]
+  [trim(strategy(MAXLEN|MINID@6.2.0)
   [operator(equal===|approximately==~)] threshold [count:integer=LIMIT@6.2.0])]
   id_or_auto(auto_id==*|id) +field_value(field value)
 xautoclaim key#0 group consumer min-idle-time start [count:integer=COUNT] [JUSTID]
@@ -481,7 +512,7 @@ xrevrange key#0 end start [count:integer=COUNT]
 xsetid key#0 last-id [entries_added:integer=ENTRIESADDED@7.0.0]
   [max_deleted_entry_id=MAXDELETEDID@7.0.0]
 xtrim key#0 trim(strategy(MAXLEN|MINID@6.2.0) [operator(equal===|approximately==~)] threshold
-  [count:integer=LIMIT@6.2.0])
+  [count:integer=LIMIT@6.2.0] [mode@8.2.0(KEEPREF|DELREF|ACKED)])
 zadd key#0 [condition@3.0.2(NX|XX)] [comparison@6.2.0(GT|LT)] [change==CH@3.0.2]
   [increment==INCR@3.0.2] +score_member(score:double member)
 zcard key#0
