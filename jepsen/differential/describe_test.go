@@ -74,6 +74,10 @@ func ownDirectives() map[string]string {
 		"commandlog-large-request-max-len":  "-",
 		"commandlog-reply-larger-than":      "-",
 		"commandlog-large-reply-max-len":    "-",
+
+		"hotkeys-top-k":               "of Valkey 9.2, as the next ones",
+		"hotkeys-sampling-percentage": "-",
+		"hotkeys-window-seconds":      "-",
 	}
 }
 

@@ -44,7 +44,7 @@ func (s *Server) infoData() *info.Data {
 		Config: s.cfg.Load(), RunID: s.history.RunID(), Started: s.started,
 		Clients: s.clientCount(), Links: len(s.inspect.Links()), Memory: s.readMemory,
 		Commands: s.history.CommandStats, Errors: s.history.ErrorStats(),
-		Percentiles: s.percentiles,
+		Percentiles: s.percentiles, HotWindow: s.history.Hot.LastWindow(),
 		Persistence: s.inspect.Persistence(), Role: s.cluster.Role(), Groups: s.inspect.Groups(),
 		MetaLeader: s.topology.MetaLeader(),
 	}

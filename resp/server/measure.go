@@ -23,8 +23,8 @@ import (
 // and counts for all of them. Always timed are commands that may be slow, the first calls of each,
 // and all if the slow log wants times below a millisecond.
 //
-// CLUSTER SLOT-STATS, if cluster-slot-stats-enabled says so, and HOTKEYS want the time of every
-// command, and how long it and its reply are.
+// CLUSTER SLOT-STATS, if cluster-slot-stats-enabled says so, and HOTKEYS START want the time of
+// every command, and how long it and its reply are.
 
 // timedShare is how many quick commands there are for each that is timed.
 const timedShare = 64
@@ -52,7 +52,7 @@ func (q *call) runCounted(c *Conn) {
 		q.run(c) // EXEC counts it
 		return
 	}
-	q.chooseTiming(c, c.srv.history.Stat(&c.tally.last, spec))
+	q.chooseTiming(c, c.srv.history.Stat(&c.tally.last, spec), c.session.database)
 	if q.share == 0 || q.front == nil || q.front.prepare != nil {
 		q.run(c)
 	} else {
@@ -69,19 +69,23 @@ func (q *call) runCounted(c *Conn) {
 }
 
 // chooseTiming decides whether the time of a command is taken, and remembers what was sent.
-func (q *call) chooseTiming(c *Conn, stat *measure.CommandStat) {
-	if q.share = q.shareOf(c, stat); q.share > 0 {
+// Valkey's form of HOTKEYS counts the command here, and needs no time.
+func (q *call) chooseTiming(c *Conn, stat *measure.CommandStat, database uint32) {
+	hot := &c.srv.history.Hot
+	searched := hot.Active() && !hot.Count(q.spec, q.args, database)
+	if q.share = q.shareOf(c, stat, searched); q.share > 0 {
 		q.sent, q.sentArgs = q.spec, q.args
 	}
 }
 
 // shareOf returns how many commands the time of this one stands for, 0 if it is not taken.
-func (q *call) shareOf(c *Conn, stat *measure.CommandStat) int64 {
+// searched says that HOTKEYS START wants it.
+func (q *call) shareOf(c *Conn, stat *measure.CommandStat, searched bool) int64 {
 	c.tally.commands++
 	cfg := c.srv.cfg.Load()
 	slow := cfg.Process.CommandLogs[measure.LogSlow].From
 	switch {
-	case cfg.Cluster.SlotStats || c.srv.history.Hot.Active():
+	case cfg.Cluster.SlotStats || searched:
 		return 1
 	case !q.spec.Quick() || stat.Calls.Load() < timedShare:
 		return 1

@@ -276,7 +276,7 @@ func (tx *transaction) ops() []fsm.Op {
 		q := &tx.queue[i]
 		text := cmp.Or(q.forbiddenAtExec(c), q.wrong)
 		stat := c.srv.history.Stat(nil, q.spec)
-		q.chooseTiming(c, stat)
+		q.chooseTiming(c, stat, database)
 		stat.Calls.Add(1)
 		if text == "" && q.front != nil && q.front.prepare != nil {
 			text = q.front.prepare(c, q)

@@ -186,12 +186,13 @@ func New(d Deps) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.events.Tell(s)
 	s.updateWanted()
+	s.history.Hot.Configure(s.cfg.Load().Process.HotKeys)
 	s.cfg.Subscribe(s.configChanged)
 	return s, nil
 }
 
 // configChanged makes a new timeout count for clients that are idle now, gives up keys beyond a new
-// limit, and lets the state machine know which events are wanted.
+// limit, and lets the state machine know which events are wanted, and HOTKEYS its directives.
 func (s *Server) configChanged(before, now *config.Config) {
 	if before.Network.IdleTimeout != now.Network.IdleTimeout {
 		s.clients.wake()
@@ -202,6 +203,9 @@ func (s *Server) configChanged(before, now *config.Config) {
 	}
 	if before.Clients.KeyspaceEvents != now.Clients.KeyspaceEvents {
 		s.updateWanted()
+	}
+	if before.Process.HotKeys != now.Process.HotKeys {
+		s.history.Hot.Configure(now.Process.HotKeys)
 	}
 }
 

@@ -58,6 +58,10 @@ func (c *Config) process() Process {
 		LatencyThreshold: c.span("latency-monitor-threshold", time.Millisecond),
 		LatencyTracking:  c.bool("latency-tracking"),
 		Percentiles:      c.percentiles(),
+		HotKeys: HotKeys{
+			Top: int(c.int64("hotkeys-top-k")), Percent: c.int64("hotkeys-sampling-percentage"),
+			Window: c.span("hotkeys-window-seconds", time.Second),
+		},
 	}
 }
 

@@ -30,6 +30,7 @@ func ours() []string {
 		"commandlog-execution-slower-than", "commandlog-slow-execution-max-len",
 		"commandlog-request-larger-than", "commandlog-large-request-max-len",
 		"commandlog-reply-larger-than", "commandlog-large-reply-max-len",
+		"hotkeys-top-k", "hotkeys-sampling-percentage", "hotkeys-window-seconds",
 	}
 }
 

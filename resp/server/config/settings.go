@@ -57,6 +57,14 @@ type Process struct {
 	LatencyThreshold           time.Duration // 0: off
 	LatencyTracking            bool
 	Percentiles                []float64 // that INFO latencystats shows
+	HotKeys                    HotKeys
+}
+
+// HotKeys is how HOTKEYS counts the uses of keys, in Valkey's form.
+type HotKeys struct {
+	Top     int   // keys that are shown; 0: it is off
+	Percent int64 // of the commands that are counted
+	Window  time.Duration
 }
 
 // CommandLog is what a log of COMMANDLOG notes.

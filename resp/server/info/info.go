@@ -46,6 +46,7 @@ type Data struct {
 	Errors   map[string]int64               // replies by error code
 
 	Percentiles func() map[string][]Percentile // by command
+	HotWindow   HotWindow
 
 	Databases   []Database // that have keys, by number
 	Persistence Persistence
@@ -53,6 +54,17 @@ type Data struct {
 	Groups      []cluster.GroupStatus // the Raft groups of which this node is a member
 	MetaLeader  slotmap.NodeID        // "" unknown
 	Links       int                   // connections of the cluster bus
+}
+
+// HotWindow is the window of time that HOTKEYS GET shows while hotkeys-top-k is above 0.
+type HotWindow struct {
+	Samples int64         // uses of keys that were counted
+	Length  time.Duration // 0: none is complete
+}
+
+func writeHotKeys(d *Data, b *text) {
+	b.put("hotkeys_last_window_samples", d.HotWindow.Samples)
+	b.put("hotkeys_last_window_duration_ms", d.HotWindow.Length.Milliseconds())
 }
 
 // Programs are the scripts and functions that this node keeps.
@@ -162,6 +174,7 @@ func sections() []section {
 			write: func(_ *Data, b *text) { b.put("cluster_enabled", 1) }},
 		{name: "keyspace", title: "Keyspace", write: writeKeyspace},
 		{name: "raft", title: "Raft", write: writeRaft},
+		{name: "hotkeys", title: "Hotkeys", extra: true, write: writeHotKeys},
 	}
 }
 

@@ -44,7 +44,8 @@ func TestSections(t *testing.T) {
 	usual := []string{"Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "CPU",
 		"Modules", "Errorstats", "Cluster", "Keyspace", "Raft"}
 	all := []string{"Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "CPU",
-		"Modules", "Commandstats", "Errorstats", "Latencystats", "Cluster", "Keyspace", "Raft"}
+		"Modules", "Commandstats", "Errorstats", "Latencystats", "Cluster", "Keyspace", "Raft",
+		"Hotkeys"}
 	for _, c := range []struct {
 		args string
 		want []string

@@ -20,17 +20,18 @@ import (
 
 // HOTKEYS finds the keys that cost this node most: processor time, and bytes of requests and
 // replies. While a search is on, every command is timed, and what it has cost is added to the
-// accounts of its keys. Only the costliest accounts are kept.
+// accounts of its keys. Only the costliest accounts are kept. That is Redis' form of the command;
+// hotkeys_rates.go has Valkey's.
 
 // HotKeys is the last search, if there was one. The zero value is ready.
 type HotKeys struct{ last atomic.Pointer[search] }
 
-// Active reports whether a search is on.
+// Active reports whether a search is on, or Valkey's form.
 func (h *HotKeys) Active() bool { return h.active() != nil }
 
 // Add adds what a command has cost, if a search is on: time, and bytes of request and reply.
 func (h *HotKeys) Add(spec *command.Spec, args [][]byte, nanos, bytes int64) {
-	if s := h.active(); s != nil {
+	if s := h.active(); s != nil && s.rates == nil {
 		s.add(spec, args, cost{nanos, bytes})
 	}
 }
@@ -45,6 +46,8 @@ func (h *HotKeys) active() *search {
 
 // search is one search. It stays until the next one, or HOTKEYS RESET.
 type search struct {
+	rates *rates // not nil: Valkey's form is on, and the other fields are not used
+
 	metrics []string // hotTime, hotTraffic
 	count   int      // how many keys are shown
 	sample  int64    // one of so many commands counts for its keys
@@ -172,7 +175,7 @@ const (
 	errHotSlotTwo  = "ERR duplicate slot number"
 )
 
-// HotKeysContainer is HOTKEYS, which Redis has since 8.6.
+// HotKeysContainer is HOTKEYS, which Redis has since 8.6 and Valkey since 9.2.
 func HotKeysContainer() *command.Spec {
 	return &command.Spec{
 		Name: "hotkeys", Arity: -2, Since: "8.6.0", Group: "server",
@@ -193,11 +196,14 @@ func HotKeysCommands() []Command {
 	get.Spec.Tips = []string{
 		"nondeterministic_output", "request_policy:special", "response_policy:special",
 	}
+	reset := sub("reset", 2, "Forgets which keys are hot", "O(1)", hotKeysReset)
+	get.Spec.Flags |= command.Loading | command.Stale
+	reset.Spec.Flags |= command.Loading | command.Stale
 	return []Command{
 		sub("start", -2, "Starts to look for hot keys", "O(1)", hotKeysStart),
 		sub("stop", 2, "Stops looking for hot keys", "O(1)", hotKeysStop),
 		get,
-		sub("reset", 2, "Forgets which keys are hot", "O(1)", hotKeysReset),
+		reset,
 	}
 }
 
@@ -208,13 +214,14 @@ func HotKeysHelp() []string {
 		" [SLOTS <number> <slot> [<slot> ...]]",
 		" Look for the keys that take most processor time, or most traffic.",
 		"STOP", " Stop that. The result stays.",
-		"GET", " Show the result so far.",
+		"GET", " Show the result so far. While hotkeys-top-k is above 0, show instead which keys",
+		" were used most in the last hotkeys-window-seconds, and how often a second.",
 		"RESET", " Forget the result.",
 	}
 }
 
 func hotKeysStop(s *Source, _ [][]byte, w *resp.Writer) {
-	if h := s.Hot.last.Load(); h != nil && h.stop() {
+	if h := s.Hot.last.Load(); h != nil && h.rates == nil && h.stop() {
 		w.OK()
 	} else {
 		w.Null()
@@ -222,16 +229,22 @@ func hotKeysStop(s *Source, _ [][]byte, w *resp.Writer) {
 }
 
 func hotKeysReset(s *Source, _ [][]byte, w *resp.Writer) {
-	if s.Hot.Active() {
+	switch h := s.Hot.last.Load(); {
+	case h == nil:
+	case h.rates != nil:
+		h.rates.reset()
+	case h.over.Load():
+		s.Hot.last.CompareAndSwap(h, nil)
+	default:
 		w.Error(errHotStop)
 		return
 	}
-	s.Hot.last.Store(nil)
 	w.OK()
 }
 
 func hotKeysStart(s *Source, args [][]byte, w *resp.Writer) {
-	if s.Hot.Active() {
+	old := s.Hot.last.Load()
+	if old != nil && !old.over.Load() {
 		w.Error(errHotActive)
 		return
 	}
@@ -249,7 +262,11 @@ func hotKeysStart(s *Source, args [][]byte, w *resp.Writer) {
 	if limit > 0 {
 		h.timer = time.AfterFunc(limit, func() { h.stop() })
 	}
-	s.Hot.last.Store(h)
+	if !s.Hot.last.CompareAndSwap(old, h) { // by another client, or by the directive
+		h.stop()
+		w.Error(errHotActive)
+		return
+	}
 	w.OK()
 }
 
@@ -347,13 +364,20 @@ func (s *Source) parseHotSlots(args [][]byte) (slots []uint16, text string) {
 	return slots, ""
 }
 
-// hotKeysGet answers a list of one map, which clients can join to those of other nodes.
 func hotKeysGet(s *Source, _ [][]byte, w *resp.Writer) {
 	h := s.Hot.last.Load()
-	if h == nil {
-		w.Null()
-		return
+	switch {
+	case h == nil:
+		w.Array(0)
+	case h.rates != nil:
+		h.rates.write(w)
+	default:
+		h.writeResult(s, w)
 	}
+}
+
+// writeResult answers a list of one map, which clients can join to those of other nodes.
+func (h *search) writeResult(s *Source, w *resp.Writer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	active, until := int64(1), time.Now()

@@ -4,8 +4,12 @@ import (
 	"bytes"
 	"fmt"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -51,4 +55,30 @@ func TestHotKeysOfVeryMany(t *testing.T) {
 	if got[0] != "hot" || a.costs["hot"] != 10*maxAccounts || len(got) > maxAccounts {
 		t.Errorf("%s of %d has cost %d", got[0], len(got), a.costs[got[0]])
 	}
+}
+
+// Where one command of ten is counted, each sample stands for ten uses.
+func TestHotKeysAreSampled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, err := command.NewTable(command.Specs())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var h HotKeys
+		h.Configure(config.HotKeys{Top: 1, Percent: 10, Window: time.Second})
+		get := bytes.Fields([]byte("get k"))
+		for range 100_000 {
+			h.Count(table.Lookup(get[0]), get, 0)
+		}
+		time.Sleep(time.Second)
+		samples := h.LastWindow().Samples
+		if samples < 8000 || samples > 12_000 { // more than 20 standard deviations
+			t.Errorf("%d samples", samples)
+		}
+		var w resp.Writer
+		h.rates().write(&w)
+		if !bytes.HasSuffix(w.Bytes(), fmt.Appendf(nil, "qps\r\n:%d\r\n", 10*samples)) {
+			t.Errorf("%q of %d samples", w.Bytes(), samples)
+		}
+	})
 }
