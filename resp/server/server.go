@@ -186,7 +186,7 @@ func New(d Deps) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.events.Tell(s)
 	s.updateWanted()
-	s.history.Hot.Configure(s.cfg.Load().Process.HotKeys)
+	s.history.Hot.Configure(measure.HotOptions(s.cfg.Load().Process.HotKeys))
 	s.cfg.Subscribe(s.configChanged)
 	return s, nil
 }
@@ -205,7 +205,7 @@ func (s *Server) configChanged(before, now *config.Config) {
 		s.updateWanted()
 	}
 	if before.Process.HotKeys != now.Process.HotKeys {
-		s.history.Hot.Configure(now.Process.HotKeys)
+		s.history.Hot.Configure(measure.HotOptions(now.Process.HotKeys))
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
-	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/resp/server/info"
 )
 
@@ -19,10 +18,17 @@ import (
 // timed. Time is cut into windows of equal length, and GET shows the last one that is complete.
 // There is no timer: whoever comes first after the end of a window closes it.
 
+// HotOptions are the directives of Valkey's form.
+type HotOptions struct {
+	Top     int   // keys that are shown; 0: it is off
+	Percent int64 // of the commands that are counted
+	Window  time.Duration
+}
+
 // rates are the two windows.
 type rates struct {
 	mu         sync.Mutex // guards all below
-	cfg        config.HotKeys
+	cfg        HotOptions
 	began      time.Time // when the open window did
 	open, last window
 }
@@ -40,7 +46,7 @@ const databaseBytes = 4
 
 // Configure follows the directives. Turning Valkey's form on forgets a search. Calls must not
 // overlap.
-func (h *HotKeys) Configure(cfg config.HotKeys) {
+func (h *HotKeys) Configure(cfg HotOptions) {
 	switch r := h.rates(); {
 	case r == nil && cfg.Top > 0:
 		r = &rates{cfg: cfg}
@@ -72,7 +78,8 @@ func (h *HotKeys) rates() *rates {
 // Channels are no keys, and OBJECT does not use its key.
 func (h *HotKeys) Count(spec *command.Spec, args [][]byte, database uint32) bool {
 	r := h.rates()
-	if r != nil && spec.HasKeys() && spec.Group != "pubsub" && !strings.HasPrefix(spec.Name, "object|") {
+	if r != nil && spec.HasKeys() && spec.Group != "pubsub" &&
+		!strings.HasPrefix(spec.Name, "object|") {
 		r.count(spec, args, database)
 	}
 	return r != nil

@@ -9,7 +9,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
-	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -65,7 +64,7 @@ func TestHotKeysAreSampled(t *testing.T) {
 			t.Fatal(err)
 		}
 		var h HotKeys
-		h.Configure(config.HotKeys{Top: 1, Percent: 10, Window: time.Second})
+		h.Configure(HotOptions{Top: 1, Percent: 10, Window: time.Second})
 		get := bytes.Fields([]byte("get k"))
 		for range 100_000 {
 			h.Count(table.Lookup(get[0]), get, 0)
