@@ -3,6 +3,7 @@ package apps
 import (
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"syscall"
@@ -22,6 +23,9 @@ type application struct {
 	// waits says that it gets on only when the dead node is back: node-redis learns who the masters
 	// are when a node tells it MOVED, and commands for a dead one wait for that.
 	waits bool
+	// blocks says that it has a client named "idle" that blocks on an empty key of that slot. When
+	// this client has got UNBLOCKED it is given work, and reports the step "unblocked" for it.
+	blocks bool
 	// run works on the cluster until w.stop is closed, and then checks what is there.
 	run func(nodes []string, w *work)
 	// probe is a command that fails where something is missing that the application needs.
@@ -34,15 +38,16 @@ var (
 )
 
 var applications = []application{
-	{"go-redis", "{tasks}", 7, false, goRedis, nil},
-	{"rueidis", "count:0", 5, false, rueidisClient, nil},
-	{"ioredis", "{list}", 6, false, process("node", "ioredis.js"), hasNode},
-	{"bullmq", "{jobs}", 5, false, process("node", "bullmq.js"), hasNode},
-	{"node-redis", "events", 4, true, process("node", "node-redis.js"), hasNode},
-	{"sessions", "any", 2, true, process("node", "sessions.js"), hasNode},
-	{"limiter", "limit:a", 2, false, process("node", "limiter.js"), hasNode},
-	{"redlock", "door", 3, false, process("node", "redlock.js"), hasNode},
-	{"redis-py", "{py}", 5, false, process("/usr/bin/python3", "../python/redispy.py"), hasPython},
+	{"go-redis", "{tasks}", 7, false, false, goRedis, nil},
+	{"rueidis", "count:0", 5, false, false, rueidisClient, nil},
+	{"ioredis", "{list}", 6, false, true, process("node", "ioredis.js"), hasNode},
+	{"bullmq", "{jobs}", 5, false, true, process("node", "bullmq.js"), hasNode},
+	{"node-redis", "events", 4, true, false, process("node", "node-redis.js"), hasNode},
+	{"sessions", "any", 2, true, false, process("node", "sessions.js"), hasNode},
+	{"limiter", "limit:a", 2, false, false, process("node", "limiter.js"), hasNode},
+	{"redlock", "door", 3, false, false, process("node", "redlock.js"), hasNode},
+	{"redis-py", "{py}", 5, false, false, process("/usr/bin/python3", "../python/redispy.py"),
+		hasPython},
 }
 
 const (
@@ -54,6 +59,7 @@ const (
 
 // TestApplications runs the applications one after the other. While one of them works the master
 // that matters most to it dies, and comes back when all parts of the application have got on.
+// Before that the master hands over, if the application has a client that blocks.
 // REDOUBT_ROUNDS=n lets all masters go, in all ways, n times.
 func TestApplications(t *testing.T) {
 	c := cluster(t)
@@ -73,6 +79,10 @@ func play(t *testing.T, c *proc.Cluster, a application) {
 	defer restore(t, c)
 	w := startWork(a.run, c.Addrs())
 	defer w.report(t)
+	if a.blocks {
+		getsOn(t, w, a.parts)
+		unblock(t, c, w, a.key)
+	}
 	for _, l := range losses(a.key) {
 		getsOn(t, w, a.parts)
 		began := time.Now()
@@ -87,6 +97,31 @@ func play(t *testing.T, c *proc.Cluster, a application) {
 		w.say("%v later all parts have got on", time.Since(began).Round(time.Millisecond))
 		restore(t, c)
 	}
+}
+
+// idleClient matches its line of CLIENT LIST while it is blocked.
+var idleClient = regexp.MustCompile(`name=\S*idle .*flags=b `)
+
+// unblock lets the master of a key hand over while the application's idle client is blocked there.
+// That client has to get UNBLOCKED, and then work from the new master.
+func unblock(t *testing.T, c *proc.Cluster, w *work, key string) {
+	t.Helper()
+	master := masterOf(t, c, key)
+	var clients string
+	if !proc.Until(patience, func() bool {
+		clients = c.Call(master, "CLIENT", "LIST").Value.String()
+		return idleClient.MatchString(clients)
+	}) {
+		t.Fatalf("the idle client does not block:\n%s", clients)
+	}
+	w.say("%s a master %s", time.Now().Format("05.000"), handsOver.name)
+	if err := handsOver.change(c, master); err != nil {
+		t.Fatal(err)
+	}
+	if !proc.Until(patience, func() bool { return w.progress()["unblocked"] > 0 }) {
+		t.Fatal("the idle client has not got UNBLOCKED, or no work after it")
+	}
+	restore(t, c)
 }
 
 // way in which a group gets another master.

@@ -1,11 +1,13 @@
 // A service that works by BullMQ: jobs, delayed jobs, jobs that a scheduler repeats, and flows, whose
 // parents run when all their children have.
 //
-// A job that was accepted runs to its end once. BullMQ itself promises "at least once": where a job
-// runs again somebody has reported an error or a stalled job, and that is said at the end.
+// A job that was accepted runs to its end once. BullMQ itself promises "at least once": a job
+// may run again only if BullMQ has recorded, since its last run, that this very job has stalled.
+// The job's own counter says so. The event "stalled" does not always: it comes of a reply, which a
+// master that dies may not send.
 import { Cluster } from "ioredis";
 import { FlowProducer, Queue, Worker } from "bullmq";
-import { nodes, work, step, failed, complain, last, until, say, sleep } from "./work.js";
+import { nodes, work, step, failed, isUnblocked, complain, last, until, say, sleep } from "./work.js";
 
 const prefix = "{jobs}";
 const clients = [];
@@ -18,9 +20,9 @@ const connect = () => {
 };
 const options = () => ({ connection: connect(), prefix });
 
-const runs = new Map(); // how often each job has run, by its id
+const runs = new Map(); // by a job's id: for each of its runs, how often it had stalled before
 const stalled = new Set();
-const note = (id) => runs.set(id, (runs.get(id) ?? 0) + 1);
+const note = (id, job) => runs.set(id, [...runs.get(id) ?? [], job.stalledCounter]);
 
 const workers = ["plain", "later", "often", "parents", "children"].map((name) => {
   const worker = new Worker(name, async (job) => {
@@ -30,7 +32,7 @@ const workers = ["plain", "later", "often", "parents", "children"].map((name) =>
       const children = Object.values(await job.getChildrenValues());
       if (children.length !== 3) complain(`parent ${job.id} ran with ${children.length} children`);
     }
-    note(`${name}:${job.id}`);
+    note(`${name}:${job.id}`, job);
     return job.id;
   }, { ...options(), concurrency: 10, stalledInterval: 2000, lockDuration: 5000 });
   worker.on("error", (error) => failed(`worker of ${name}`, error));
@@ -39,6 +41,18 @@ const workers = ["plain", "later", "often", "parents", "children"].map((name) =>
   worker.on("completed", () => step(name));
   return worker;
 });
+
+// The idle worker blocks for longer than the test takes. It gets one job, after the error UNBLOCKED.
+const idleQueue = new Queue("idle", options());
+idleQueue.on("error", (error) => failed("queue idle", error));
+const idle = new Worker("idle", async () => step("unblocked"), {
+  ...options(), name: "idle", drainDelay: 3600,
+});
+idle.on("error", (error) => {
+  failed("idle worker", error);
+  if (isUnblocked(error)) last(() => idleQueue.add("job", {}, { jobId: "only" }));
+});
+workers.push(idle);
 
 const queues = {};
 for (const name of ["plain", "later", "often", "parents", "children"]) {
@@ -100,8 +114,10 @@ for (const [name, queue] of Object.entries(queues)) {
     complain(`${name} has ${counts.completed} finished jobs`);
   }
 }
-const twice = [...runs].filter(([, times]) => times > 1).map(([id]) => id);
+const twice = [...runs].filter(([, stalls]) => stalls.length > 1);
 say(`${runs.size} jobs, ${twice.length} ran more than once, ${stalled.size} were reported as stalled`);
-for (const id of twice) if (!stalled.has(id) && !work.errors) complain(`${id} ran twice, and nobody was told`);
+for (const [id, stalls] of twice) {
+  if (new Set(stalls).size < stalls.length) complain(`${id} ran again without a stall: ${stalls}`);
+}
 for (const client of clients) client.disconnect();
 process.exit();

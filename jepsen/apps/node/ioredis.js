@@ -1,7 +1,9 @@
 // A service written with ioredis: counters, also in transactions, a list that one worker fills and
-// another empties by BLMOVE, a script, and channels.
+// another empties by BLMOVE, a script, channels, and a worker that is idle until a failover.
 import { Cluster } from "ioredis";
-import { nodes, work, step, failed, complain, repeat, last, until, say, sleep } from "./work.js";
+import {
+  nodes, work, step, failed, isUnblocked, complain, repeat, last, until, say, sleep,
+} from "./work.js";
 
 const connect = (options) => {
   const db = new Cluster(nodes, options);
@@ -91,5 +93,23 @@ async function channels() {
   subscriber.disconnect();
 }
 
+// idle blocks without a time-out, on a list that gets a task only after the error UNBLOCKED.
+async function idle(worker) {
+  while (!work.over) {
+    try {
+      await worker.blpop("{list}:idle", 0);
+      step("unblocked");
+    } catch (error) {
+      if (work.over) return;
+      failed("idle", error);
+      if (isUnblocked(error)) await last(() => db.rpush("{list}:idle", "task"));
+      await sleep(20);
+    }
+  }
+}
+
+const idler = connect({ redisOptions: { connectionName: "idle" } });
+idle(idler);
 await Promise.all([counters(), transactions(), scripts(), list(), channels()]);
+idler.disconnect();
 db.disconnect();

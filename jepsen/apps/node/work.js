@@ -30,6 +30,9 @@ export function failed(part, error) {
   seen.add(text);
 }
 
+// isUnblocked reports whether an error is the one that a blocked client gets at a failover.
+export const isUnblocked = (error) => error.message.startsWith("UNBLOCKED force unblock");
+
 // complain notes a promise that was broken.
 export function complain(...words) {
   console.log("WRONG:", ...words);
