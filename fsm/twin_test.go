@@ -2,8 +2,10 @@ package fsm
 
 import (
 	"bytes"
+	_ "embed"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,152 +17,15 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Templates of random commands: K is a key, E an element, M many of them, N a small number, T a
-// time to live, D a database. 0x begins bytes in hexadecimal.
+//go:embed testdata/commands.txt
+var commandsFile string
+
+// twinCommands returns templates of random commands; their file explains them. In those made
+// elsewhere 0x begins bytes in hexadecimal.
 func twinCommands() []string {
-	return strings.Split(strings.TrimSpace(`
-SET K E
-SET K E PX T
-SET K E KEEPTTL
-SETNX K E
-GETDEL K
-GETEX K PX T
-APPEND K E
-SETRANGE K N E
-INCR K
-INCRBYFLOAT K 1.5
-MSET K E K E
-DEL K K
-RENAME K K
-RENAMENX K K
-UNLINK K K
-DELIFEQ K E
-COPY K K REPLACE
-COPY K K DB D REPLACE
-MOVE K D
-MOVE K D
-FLUSHDB
-SELECT D
-PEXPIRE K T
-PERSIST K
-LPUSH K E E E
-RPUSH K E E
-LPOP K
-RPOP K N
-LSET K 0 E
-LINSERT K BEFORE E E
-LREM K 0 E
-LTRIM K 0 N
-LMOVE K K LEFT RIGHT
-HSET K E E E E
-HDEL K E
-HINCRBY K E N
-SET K E IFNE E PX T
-MSETEX 2 K E K E NX PX T
-INCREX K BYINT N UBOUND 50 SATURATE PX T ENX
-INCREX K BYFLOAT N LBOUND 0
-INCREX K NX PX T
-DELEX K IFDNE 0123456789abcdef
-HPEXPIRE K T FIELDS 2 E E
-HPEXPIRE K T FIELDS 2 E E
-HPERSIST K FIELDS 1 E
-HSETEX K PX T FIELDS 2 E E E E
-HSETEX K KEEPTTL FIELDS 1 E E
-HGETEX K PX T FIELDS 2 E E
-HGETDEL K FIELDS 1 E
-SADD K E E E
-SREM K E
-SPOP K
-SMOVE K K E
-SUNIONSTORE K K K
-SINTERSTORE K K K
-ZADD K N E N E N E
-ZADD K CH GT 7 E
-ZINCRBY K 2.5 E
-ZREM K E
-ZPOPMIN K
-ZPOPMAX K N
-ZREMRANGEBYRANK K 1 N
-ZREMRANGEBYSCORE K 3 N
-ZREMRANGEBYLEX K - (3
-ZRANGESTORE K K 0 N
-ZUNIONSTORE K 2 K K
-ZINTERSTORE K 2 K K WEIGHTS 2 N
-HINCRBYFLOAT K E 0.1
-MSETNX K E K E
-GETSET K E
-LMPOP 2 K K RIGHT COUNT N
-LPUSH K M
-RPUSH K M
-LTRIM K N -N
-SADD K M
-SPOP K N
-SPOP K 140
-SDIFFSTORE K K K
-ZADD K INCR -inf E
-ZMPOP 2 K K MAX COUNT N
-ZPOPMIN K 140
-ZREMRANGEBYRANK K N -N
-ZDIFFSTORE K 2 K K
-FLUSHALL
-BLPOP K K 0
-BRPOP K 0.01
-BLMOVE K K LEFT RIGHT 0
-BRPOPLPUSH K K 0
-BLMPOP 0 2 K K LEFT COUNT N
-BZPOPMIN K K 0.03
-BZPOPMAX K 0
-BZMPOP 0 2 K K MAX COUNT N
-XADD K * E E E E
-XADD K MAXLEN N * E E
-XADD K MAXLEN ~ N 0-* E E
-XTRIM K MAXLEN N
-XDEL K 0-1 0-2
-XSETID K 0-9
-XGROUP CREATE K g $ MKSTREAM
-XGROUP CREATE K g 0
-XGROUP SETID K g 0
-XGROUP DESTROY K g
-XGROUP DELCONSUMER K g c
-XREADGROUP GROUP g c COUNT N STREAMS K >
-XREADGROUP GROUP g E BLOCK 0 STREAMS K K > >
-XREADGROUP GROUP g c BLOCK 20 NOACK STREAMS K >
-XREADGROUP GROUP g c STREAMS K 0
-XREAD BLOCK 0 STREAMS K K $ 0
-XACK K g 0-1 0-2
-XACKDEL K g ACKED IDS 2 0-1 0-2
-XDELEX K DELREF IDS 2 0-1 0-3
-XAUTOCLAIM K g E 0 0
-XCLAIM K g E 0 0-1 0-2
-SETBIT K N 1
-BITFIELD K SET u8 N 7 INCRBY i5 N 9
-BITOP XOR K K K
-PFADD K E E E
-PFMERGE K K K
-GEOADD K 1.5 N E
-GEOSEARCHSTORE K K FROMLONLAT 2 3 BYRADIUS 500 km
-GEORADIUS K 2 3 500 km STOREDIST K
-SORT K ALPHA DESC STORE K
-GET K
-ZRANGE K 0 -1 WITHSCORES
-ZRANDMEMBER K
-ZSCAN K 0
-SRANDMEMBER K
-HRANDFIELD K
-HGETALL K
-HLEN K
-HPTTL K FIELDS 2 E E
-LRANGE K 0 -1
-SMEMBERS K
-OBJECT ENCODING K
-XRANGE K - +
-XPENDING K g
-XINFO STREAM K FULL
-PFCOUNT K
-PTTL K
-RANDOMKEY
-SCAN 0
-DBSIZE`), "\n")
+	return slices.DeleteFunc(strings.Split(commandsFile, "\n"), func(line string) bool {
+		return line == "" || line[0] == '#'
+	})
 }
 
 // restoreCommands returns templates of RESTORE, with payloads of all types.
@@ -308,6 +173,39 @@ func TestTwins(t *testing.T) {
 		identical(t, twins[0].m, twins[1].m)
 		identical(t, twins[0].m, twins[2].m)
 	})
+}
+
+// TestTwinsHaveAllWrites fails if a command that writes has no template that TestTwins can run it
+// with. Its draws are always the same: those of TestTwins may miss a command by chance.
+func TestTwinsHaveAllWrites(t *testing.T) {
+	r, templates := newRig(t), append(twinCommands(), restoreCommands(t)...)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now})) // for streams
+	missing := map[string]bool{}
+	for _, container := range r.table.All() {
+		for _, spec := range append([]*command.Spec{container}, container.Subs...) {
+			if spec.Flags.Has(command.Write) {
+				missing[spec.Name] = true
+			}
+		}
+	}
+	for seed := range 10 { // with one seed all templates draw the same key
+		for i := range templates {
+			draw := rapid.Custom(func(t *rapid.T) [][]byte { return twinDraw(t, templates[i:i+1]) })
+			op := opOf(r.table, draw.Example(seed))
+			op.Waits = false
+			answer := r.do(op)
+			if strings.HasPrefix(answer, "-WRONGTYPE") {
+				r.run("FLUSHALL")
+				answer = r.do(op)
+			}
+			if !strings.HasPrefix(answer, "-") {
+				delete(missing, op.Spec.Name)
+			}
+		}
+	}
+	for name := range missing {
+		t.Errorf("%s has no template, or always fails", name)
+	}
 }
 
 // drawEntry draws an entry; ops are the commands it was made of, if it is made of commands.
