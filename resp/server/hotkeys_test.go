@@ -72,7 +72,7 @@ func TestHotKeysByDirective(t *testing.T) {
 				t.Errorf("got %v, want %d samples in %d ms", got, samples, millis)
 			}
 		}
-		c.do("SET a 1", "GET a", "MGET a a a {a}b", "GET a", "OBJECT ENCODING a", "SPUBLISH a x",
+		c.do("SET a 1", "GET a", "MGET a a a {a}b", "OBJECT ENCODING a", "SPUBLISH a x",
 			"PING", "MULTI", "SELECT 3", "GET a", "GET a", "GET a", "GET a", "EXEC")
 		c.want("*0|", "HOTKEYS GET")
 		window(0, 0)

@@ -3,7 +3,6 @@ package measure
 import (
 	"encoding/binary"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"time"
 
@@ -75,11 +74,9 @@ func (h *HotKeys) rates() *rates {
 }
 
 // Count counts a command for its keys if Valkey's form is on, and reports whether it is.
-// Channels are no keys, and OBJECT does not use its key.
 func (h *HotKeys) Count(spec *command.Spec, args [][]byte, database uint32) bool {
 	r := h.rates()
-	if r != nil && spec.HasKeys() && spec.Group != "pubsub" &&
-		!strings.HasPrefix(spec.Name, "object|") {
+	if r != nil && spec.HasKeys() && spec.Flags&command.PubSub == 0 {
 		r.count(spec, args, database)
 	}
 	return r != nil
