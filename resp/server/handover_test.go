@@ -197,6 +197,7 @@ func TestRefusedCommandBeforeOneThatWaits(t *testing.T) {
 			From: slot, To: slot, Gate: fsm.GateOwned, Epoch: f.topology.Map().SlotEpoch(slot),
 		})
 		time.Sleep(2 * masterPoll)
+		synctest.Wait() // a sleep does not order the next line behind the server's use of the hook
 		f.shard.do = nil
 		if got := c.take(); got != "-"+resp.ErrIndeterminate+"|" {
 			t.Errorf("got %q", got)

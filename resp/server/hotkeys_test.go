@@ -61,7 +61,7 @@ func hotRate(key string, database, qps int) string {
 }
 
 // With hotkeys-top-k, GET shows how often keys were used in the last complete window. The clock is
-// that of the bubble.
+// that of the bubble: each sleep ends a window.
 func TestHotKeysByDirective(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		c := f.dial()
@@ -111,7 +111,7 @@ func TestHotKeysInInfo(t *testing.T) {
 		d.want("CONFIG SET hotkeys-top-k 1 hotkeys-sampling-percentage 100", "+OK|")
 		get := [][]byte{[]byte("get"), []byte("k")}
 		d.server.history.Hot.Count(d.server.table.Lookup(get[0]), get, 0)
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // the window ends
 		const want = "|# Hotkeys|hotkeys_last_window_samples:1|hotkeys_last_window_duration_ms:1000|"
 		if got := d.ask("INFO", "hotkeys"); !strings.Contains(got, want) {
 			t.Errorf("got %s", got)
