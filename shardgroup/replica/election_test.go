@@ -1,9 +1,13 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 func TestElectionAndProposals(t *testing.T) {
@@ -53,4 +57,321 @@ func TestGroupOfOne(t *testing.T) {
 		g.leader()
 		g.converge()
 	})
+}
+
+// A voter that was away while another was replaced does not know the new one. If then the
+// leader's disk is lost, these two are a majority, and must elect.
+func TestVoteForStranger(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		g.mustPut(l, "x")
+		g.converge()
+		rest := g.others(l)
+		away, old := rest[0], rest[1]
+		g.isolate(away)
+		d := g.join("d")
+		if err := l.AddLearner(d.options.ID); err != nil {
+			t.Fatal(err)
+		}
+		g.mustPut(l, "y")
+		g.eventually("d has caught up", func() bool {
+			return l.Promote(t.Context(), d.options.ID) == nil
+		})
+		if err := l.Remove(t.Context(), old.options.ID); err != nil {
+			t.Fatal(err)
+		}
+		g.mustPut(l, "z")
+		old.shutdown()
+		l.crash() // for good
+		g.net.HealBoth(away.name, d.name)
+		heir := g.leader(l, old)
+		g.mustPut(heir, "after")
+		for _, m := range []*member{away, d} {
+			g.eventually("all of it at "+m.name, func() bool {
+				return m.fsm.has("y") && m.fsm.has("z") && m.fsm.has("after")
+			})
+		}
+	})
+}
+
+// A member that has never been told anything votes for nobody: an earlier life of the same
+// name may have a vote in somebody's old configuration.
+func TestBlankMemberDoesNotVote(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		g.leader()
+		b := g.join("b")
+		time.Sleep(time.Second)
+		a := g.member("a")
+		var vote raft.RequestVoteResponse
+		head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("x:1"),
+			Addr: []byte("x:1")}
+		err := a.transport.NetworkTransport.RequestVote(raft.ServerID(b.options.ID),
+			raft.ServerAddress(b.options.ID),
+			&raft.RequestVoteRequest{RPCHeader: head, Term: 9, LastLogIndex: 9, LastLogTerm: 9}, &vote)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if vote.Granted {
+			t.Error("it voted")
+		}
+	})
+}
+
+// Whoever has voted for one candidate refuses every other one in that term, even if it has been
+// restarted in between. Two masters could be elected otherwise.
+func TestOneVoteATerm(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		asker := g.join("d") // has no vote, so it does not stand itself
+		g.member("b").shutdown()
+		g.member("c").shutdown()
+		time.Sleep(2 * time.Second) // nobody leads now
+		voter := g.member("a")
+		term := voter.Term() + 1
+		ask := func(candidate string) bool {
+			t.Helper()
+			var vote raft.RequestVoteResponse
+			head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax,
+				ID: []byte(candidate), Addr: []byte(candidate)}
+			request := &raft.RequestVoteRequest{RPCHeader: head, Term: term,
+				LastLogIndex: 999, LastLogTerm: term}
+			g.eventually("an answer", func() bool { // not over connections from before a restart
+				return asker.transport.NetworkTransport.RequestVote(raft.ServerID(voter.options.ID),
+					raft.ServerAddress(voter.options.ID), request, &vote) == nil
+			})
+			return vote.Granted
+		}
+		if !ask("b:1") {
+			t.Fatal("b gets no vote, which it must have for this test to show anything")
+		}
+		if ask("c:1") {
+			t.Error("c gets a vote, too")
+		}
+		voter.crash()
+		voter.restart()
+		time.Sleep(2 * time.Second) // it votes for nobody at first
+		if voter.Term() != term {
+			t.Fatalf("the term is %d, not %d: the test proves nothing", voter.Term(), term)
+		}
+		if ask("c:1") {
+			t.Error("c gets a vote, too, after a restart")
+		}
+		if !ask("b:1") {
+			t.Error("b does not get the vote that it has")
+		}
+	})
+}
+
+// A witness lets data members stand for election first.
+func TestWitnessIsPatient(t *testing.T) {
+	inBubble(t, "a b w", func(t *testing.T, g *trio) {
+		w := g.member("w")
+		w.shutdown()
+		w.options.Witness = true
+		w.restart()
+		for i := range 10 {
+			l := g.leader()
+			g.mustPut(l, fmt.Sprint(i))
+			g.converge()
+			if l == w {
+				t.Fatal("the witness leads although data members could")
+			}
+			l.crash()
+			g.leader(l)
+			l.restart()
+			g.converge()
+		}
+	})
+}
+
+// The leader dies, and of the two that are left only the witness has all: it does not wait for its
+// own time-out.
+func TestWitnessStandsAtOnceWhereItMust(t *testing.T) {
+	inBubble(t, "a b w", func(t *testing.T, g *trio) {
+		a, b, w := g.member("a"), g.member("b"), g.member("w")
+		w.shutdown()
+		w.options.Witness = true
+		w.restart()
+		for i := range 10 {
+			if l := g.leader(w); l != a {
+				if err := l.Transfer(t.Context(), "a:1"); err != nil {
+					t.Fatal(err)
+				}
+				g.leader(w, b)
+			}
+			g.mustPut(a, fmt.Sprint("both ", i))
+			g.converge()
+			g.isolate(b)
+			g.mustPut(a, fmt.Sprint("not b ", i))
+			a.crash()
+			g.net.Reset(a.name, b.name)
+			g.net.HealAll()
+			began := time.Now()
+			g.eventually("the witness leads, and hands over", func() bool {
+				if w.IsLeader() {
+					_ = w.Transfer(t.Context(), "b:1")
+				}
+				return b.IsLeader()
+			})
+			o := w.running.Load().options
+			if took, limit := time.Since(began), o.election()*5/4+20*time.Millisecond; took > limit {
+				t.Errorf("a new leader took %v, not at most %v; the time-out of a witness is %v",
+					took, limit, o.leaderTimeout())
+			}
+			g.mustPut(b, fmt.Sprint("b ", i))
+			a.restart()
+			g.converge()
+		}
+	})
+}
+
+func TestNextChange(t *testing.T) {
+	yes, no := func(term uint64) LeaderChange { return LeaderChange{true, term} },
+		func(term uint64) LeaderChange { return LeaderChange{false, term} }
+	for _, c := range []struct {
+		told, now, next LeaderChange
+		pending         bool
+	}{
+		{told: no(0), now: no(0)},
+		{told: no(0), now: yes(2), next: yes(2), pending: true},
+		{told: yes(2), now: yes(2)},
+		{told: yes(2), now: no(2), next: no(2), pending: true},
+		{told: yes(2), now: yes(4), next: no(2), pending: true}, // lost and won again meanwhile
+		{told: no(2), now: yes(4), next: yes(4), pending: true},
+		{told: no(2), now: no(4)}, // won and lost meanwhile: nothing to tell
+	} {
+		if next, pending := nextChange(c.told, c.now); pending != c.pending || pending && next != c.next {
+			t.Errorf("told %v, now %v: %v %v", c.told, c.now, next, pending)
+		}
+	}
+}
+
+func TestTransfer(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		next := g.others(l)[0]
+		if err := l.Transfer(t.Context(), l.options.ID); !errors.Is(err, ErrNotRun) {
+			t.Errorf("transferred to itself: %v", err)
+		}
+		if err := next.Transfer(t.Context(), l.options.ID); !errors.Is(err, ErrNotLeader) {
+			t.Errorf("a follower transferred: %v", err)
+		}
+		g.mustPut(l, "x")
+		began := time.Now()
+		if err := l.Transfer(t.Context(), next.options.ID); err != nil {
+			t.Fatal(err)
+		}
+		if g.leader() != next || time.Since(began) > 100*time.Millisecond {
+			t.Errorf("%s leads after %v", g.leader().name, time.Since(began))
+		}
+		g.mustPut(next, "y")
+		g.converge()
+	})
+}
+
+// A member closes connections on which nothing comes. Leadership can be handed to it all the same,
+// when the request to take over meets such a connection.
+func TestTransferOnIdleConnection(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		for i := range 6 {
+			l := g.leader()
+			next := g.others(l)[i%2]
+			var requests sync.WaitGroup
+			for range maxPool { // as many connections
+				requests.Go(func() {
+					id := raft.ServerID(next.options.ID)
+					req := &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}}
+					_ = l.transport.NetworkTransport.RequestPreVote(id, raft.ServerAddress(id), req,
+						new(raft.RequestPreVoteResponse))
+				})
+			}
+			requests.Wait()
+			time.Sleep(2 * idleLimit)
+			g.net.Delay(l.name, next.name, 100*time.Millisecond) // heartbeats keep the living one busy
+			time.Sleep(time.Second)
+			if err := l.Transfer(t.Context(), next.options.ID); err != nil {
+				t.Errorf("transfer %d: %v", i, err)
+			}
+			g.net.Delay(l.name, next.name, 0)
+		}
+		g.converge()
+	})
+}
+
+// A transfer to a member that falls silent fails; the leader leads on, writes,
+// and does not use its lease for the rest of the term.
+func TestFailedTransfer(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		dead := g.others(l)[0]
+		g.net.CutBoth(l.name, dead.name)
+		if err := l.Transfer(t.Context(), dead.options.ID); err == nil || errors.Is(err, ErrNotRun) {
+			t.Fatalf("transfer: %v", err)
+		}
+		term := l.Term()
+		for range 3000 {
+			if l.Term() == term && l.LeaseValid() {
+				t.Fatal("a lease after a failed transfer")
+			}
+			time.Sleep(time.Millisecond)
+		}
+		if l.IsLeader() && l.Term() == term {
+			if err := l.Confirm(t.Context()); err != nil {
+				t.Error(err)
+			}
+			g.mustPut(l, "x")
+		}
+		// The request to take over arrives late: nobody obeys.
+		g.net.HealAll()
+		time.Sleep(time.Second)
+		select {
+		case err := <-l.Failed():
+			t.Errorf("failed: %v", err)
+		default:
+		}
+		// A member that lags or is away is not even tried.
+		g.isolate(dead)
+		now := g.leaderAny(dead)
+		time.Sleep(time.Second)
+		if err := now.Transfer(t.Context(), dead.options.ID); !errors.Is(err, ErrNotCaughtUp) {
+			t.Errorf("transfer to a member that is away: %v", err)
+		}
+		g.net.HealAll()
+		g.converge()
+	})
+}
+
+// A transfer fails since the other member's disk is slow. It was not asked to take over, so the
+// leader has its lease as before.
+func TestLeaseAfterTransferThatWasNotSent(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		slow := g.others(l)[0]
+		g.mustPut(l, "before")
+		g.converge()
+		slow.slowLog(2 * time.Second)
+		g.mustPut(l, "x")
+		err := l.Transfer(t.Context(), slow.options.ID)
+		if err == nil || errors.Is(err, ErrNotRun) {
+			t.Fatalf("transfer: %v", err)
+		}
+		if !l.LeaseValid() {
+			t.Error("no lease")
+		}
+		slow.disk.SetFault(nil)
+		g.eventually("writes go on", func() bool { return g.put(l, "after") == nil })
+		g.converge()
+	})
+}
+
+// leaderAny waits for a leader, with or without a lease.
+func (g *trio) leaderAny(not *member) (found *member) {
+	g.eventually("a leader", func() bool {
+		for _, m := range g.members {
+			if m.up && m != not && m.IsLeader() {
+				found = m
+			}
+		}
+		return found != nil
+	})
+	return found
 }

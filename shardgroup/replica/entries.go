@@ -2,22 +2,43 @@ package replica
 
 import (
 	"bufio"
+	"encoding/binary"
 	"errors"
 	"io"
 	"net"
+	"os"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/redoubtdb/redoubt/persistence"
 )
 
-// Connections for AppendEntries. They begin like all of the group's, and the one who has dialed
-// says a byte that is no request of the library's (greeting). The other side's library sees nothing
-// of that: its goroutine for the connection is in the stream's first Read, and serves the requests
-// from there. It passes them to the filter, like all others, and answers them in their order.
+// How AppendEntries travel. Nearly all that members say to each other is AppendEntries: entries,
+// and heartbeats. The library looks up how to encode them field by field, each with its name, which
+// took a twelfth of the processor time of a write and most of that of an idle cluster. So these
+// requests have connections and an encoding of their own; everything else is the library's
+// (docs/adr/0055).
 //
-// A build that does not know the greeting closes the connection. If it does so twice, since a
-// member that stops closes its connections too, it gets the library's requests for oldPeerTime.
+//  1. Such a connection begins like all of the group's. Then the side that has dialed sends a byte
+//     that is no request of the library's (greeting). A build that does not know the greeting
+//     closes the connection. If it does so twice, since a member that stops closes its connections
+//     too, it gets the library's requests for oldPeerTime.
+//  2. The leader sends one request and waits for its answer (exchange), or, once the peer keeps up,
+//     sends the next one without waiting (pipeline).
+//  3. The other side's library sees nothing of that: its goroutine for the connection is in the
+//     stream's first Read, and serves the requests from there (serveEntries). It passes them to the
+//     filter, like all others, and answers them in their order.
+//
+// In the encoding numbers are varints, and bytes follow their length.
+//
+//	request  protocol version, id and address of the sender, term, index and term of the entry
+//	         before, commit index, number of entries, entries
+//	entry    index, term, type, when it was proposed (ns since 1970, 0: unknown), data, extensions
+//	answer   flags, term, last index, and with flagError the text of an error
 
 const (
 	greeting      = 'E'
@@ -226,4 +247,384 @@ func (t *transport) serveEntries(conn net.Conn) error {
 			return ErrClosed
 		}
 	}
+}
+
+// pipelined is how many requests may be on their way to a peer.
+const pipelined = 2
+
+var errPipelineClosed = errors.New("the pipeline is closed")
+
+// pipeline sends AppendEntries to one peer without waiting for the answers. The library's goroutine
+// for the peer sends; another one reads the answers, records what they prove, and passes them on.
+type pipeline struct {
+	conn      *entryConn
+	transport *transport
+	peer      string
+	room      chan struct{} // has a token for each request that is on its way
+	out       chan raft.AppendFuture
+	stop      chan struct{} // closed by Close
+	broken    chan struct{} // closed when no answers come any more
+	once      sync.Once
+	told      atomic.Uint64 // up to here the library knows that the peer has, and knows, everything
+
+	mu    sync.Mutex // guards what follows
+	sent  []*sentEntries
+	bytes int       // of their entries
+	due   time.Time // when the next answer has to be there, if one is awaited
+	alarm time.Time // the connection's deadline for reading
+}
+
+// sentEntries is one request, and when it has come out of the pipeline its answer.
+type sentEntries struct {
+	req     *raft.AppendEntriesRequest
+	resp    *raft.AppendEntriesResponse
+	started moment
+	err     error
+}
+
+func (s *sentEntries) Start() time.Time                      { return s.started.at }
+func (s *sentEntries) Request() *raft.AppendEntriesRequest   { return s.req }
+func (s *sentEntries) Response() *raft.AppendEntriesResponse { return s.resp }
+func (s *sentEntries) Error() error                          { return s.err }
+
+// AppendEntriesPipeline opens a pipeline to a peer.
+func (t *transport) AppendEntriesPipeline(
+	_ raft.ServerID, target raft.ServerAddress,
+) (raft.AppendPipeline, error) {
+	conn, err := t.entryConn(string(target))
+	if errors.Is(err, errOldPeer) {
+		return nil, raft.ErrPipelineReplicationNotSupported
+	}
+	if err != nil {
+		return nil, err
+	}
+	p := &pipeline{
+		conn: conn, transport: t, peer: string(target), room: make(chan struct{}, pipelined),
+		out: make(chan raft.AppendFuture), stop: make(chan struct{}), broken: make(chan struct{}),
+	}
+	t.pipes.Go(p.forward)
+	return p, nil
+}
+
+// AppendEntries sends entries without waiting for the answer. A request that says nothing new waits
+// for news (idle.go); if new entries come the library sends them next, and this request goes
+// nowhere. The library looks at the answers only where Consumer delivers them.
+func (p *pipeline) AppendEntries(
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
+	p.transport.feeder.hold(p.peer, req)
+	if err := p.transport.mute(); err != nil {
+		return nil, err
+	}
+	p.transport.flusher.capCommit(req)
+	if p.isRedundant(req) && !p.transport.awaitEntries(p.peer, req, p.broken) {
+		return nil, nil
+	}
+	p.transport.sending.begin(p.peer)
+	defer p.transport.sending.end(p.peer)
+	select {
+	case p.room <- struct{}{}:
+	case <-p.broken:
+		return nil, errPipelineClosed
+	case <-p.stop:
+		return nil, errPipelineClosed
+	}
+	p.await(&sentEntries{req: req, resp: resp, started: p.transport.evidence.start()})
+	err := p.conn.send(req)
+	if err != nil {
+		p.transport.feeder.hurry()
+	}
+	return nil, err
+}
+
+// isRedundant reports whether the peer has and knows everything that a request tells it.
+func (p *pipeline) isRedundant(req *raft.AppendEntriesRequest) bool {
+	last := req.PrevLogEntry
+	return len(req.Entries) == 0 && p.told.Load() >= last && req.LeaderCommitIndex >= last
+}
+
+// await notes a request that is about to be sent, and when its answer is due. The connection's
+// deadline is not put off for each: when it has passed, late sees whether it still means anything.
+func (p *pipeline) await(s *sentEntries) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.sent = append(p.sent, s)
+	p.bytes += requestBytes(s.req)
+	p.due = s.started.at.Add(p.conn.allowed(p.bytes))
+	if p.alarm.IsZero() || p.due.Before(p.alarm) {
+		p.alarm = p.due
+		_ = p.conn.SetReadDeadline(p.alarm)
+	}
+}
+
+// late reports whether an answer is overdue after the connection's deadline has passed, and sets
+// the next one if not.
+func (p *pipeline) late() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.sent) > 0 && !time.Now().Before(p.due) {
+		return true
+	}
+	p.alarm = time.Time{} // none, as long as nothing is awaited
+	if len(p.sent) > 0 {
+		p.alarm = p.due
+	}
+	_ = p.conn.SetReadDeadline(p.alarm)
+	return false
+}
+
+// answered takes out the request that was sent first. nil: there is none.
+func (p *pipeline) answered() *sentEntries {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.sent) == 0 {
+		return nil
+	}
+	s := p.sent[0]
+	p.sent = append(p.sent[:0], p.sent[1:]...)
+	p.bytes -= requestBytes(s.req)
+	p.due = time.Now().Add(p.conn.allowed(p.bytes)) // counted from the last progress
+	<-p.room
+	return s
+}
+
+// next waits for the next answer. nil: there will be none, and nobody waits for one.
+func (p *pipeline) next() *sentEntries {
+	_, err := p.conn.in.Peek(1)
+	for errors.Is(err, os.ErrDeadlineExceeded) && !p.late() {
+		_, err = p.conn.in.Peek(1)
+	}
+	var resp raft.AppendEntriesResponse
+	var refused error
+	if err == nil {
+		refused, err = readAnswer(p.conn.in, &resp)
+	}
+	s := p.answered()
+	if err != nil || s == nil {
+		_ = p.conn.Close()
+		p.stopSending()
+		p.transport.feeder.hurry()
+	}
+	if s != nil {
+		*s.resp = resp
+		s.err = errors.Join(refused, err)
+	}
+	return s
+}
+
+// stopSending lets nobody send any more.
+func (p *pipeline) stopSending() {
+	select {
+	case <-p.broken:
+	default:
+		close(p.broken)
+	}
+}
+
+// Consumer delivers the answers.
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.out }
+
+// Close ends the pipeline.
+func (p *pipeline) Close() error {
+	p.once.Do(func() { close(p.stop) })
+	return p.conn.Close()
+}
+
+// forward records each answer and passes it on. At the first that is no success the library
+// stops listening, but may go on sending for a while; if nobody took the answers then, its
+// sender would wait for ever, and the peer would never get an entry again.
+func (p *pipeline) forward() {
+	out := p.out       // nil: nobody listens any more
+	var learned uint64 // by the answer before
+	for s := p.next(); s != nil; s = p.next() {
+		p.conclude(s)
+		if out == nil {
+			continue
+		}
+		select {
+		case out <- s: // so the library is done with the one before
+			p.told.Store(learned)
+			learned = covered(s)
+		case <-p.stop:
+			return
+		}
+		if !p.transport.exposed.has(hazardLostAnswers) && (s.err != nil || !s.resp.Success) {
+			out = nil
+		}
+	}
+}
+
+func (p *pipeline) conclude(s *sentEntries) {
+	if s.err != nil {
+		p.transport.feeder.hurry()
+		return
+	}
+	p.transport.conclude(p.peer, s.req, s.resp, s.started)
+}
+
+// covered is up to where a peer that gave this answer has everything and knows that it is
+// committed.
+func covered(s *sentEntries) uint64 {
+	if s.err != nil || !s.resp.Success {
+		return 0
+	}
+	return min(s.req.LeaderCommitIndex, s.req.PrevLogEntry+uint64(len(s.req.Entries)))
+}
+
+// What an answer's first byte says.
+const (
+	flagSuccess     = 1 << iota // the log matches
+	flagNoPause                 // do not wait before the next attempt
+	flagError                   // the request was not handled
+	answerFlags     = flagSuccess | flagNoPause | flagError
+	maxHeaderBytes  = 1 << 10 // of an id, an address or an error
+	entriesExpected = 64      // room is made for so many before they have come
+	atOnceBytes     = 4 << 20 // so much is allocated before it has come
+)
+
+var errWire = errors.New("malformed AppendEntries")
+
+// appendRequest encodes a request.
+func appendRequest(b []byte, r *raft.AppendEntriesRequest) []byte {
+	b = binary.AppendUvarint(b, uint64(r.ProtocolVersion))
+	b = appendPart(appendPart(b, r.ID), r.Addr)
+	for _, n := range []uint64{
+		r.Term, r.PrevLogEntry, r.PrevLogTerm, r.LeaderCommitIndex, uint64(len(r.Entries)),
+	} {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, e := range r.Entries {
+		b = binary.AppendUvarint(b, e.Index)
+		b = binary.AppendUvarint(b, e.Term)
+		b = binary.AppendUvarint(b, uint64(e.Type))
+		proposed := int64(0)
+		if !e.AppendedAt.IsZero() {
+			proposed = e.AppendedAt.UnixNano()
+		}
+		b = binary.AppendVarint(b, proposed)
+		b = appendPart(appendPart(b, e.Data), e.Extensions)
+	}
+	return b
+}
+
+func appendPart(b, part []byte) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(part))), part...)
+}
+
+// requestBytes is about how long a request gets.
+func requestBytes(r *raft.AppendEntriesRequest) (n int) {
+	for _, e := range r.Entries {
+		n += len(e.Data) + len(e.Extensions)
+	}
+	return n
+}
+
+// wireReader reads numbers and bytes. After the first error everything reads as empty.
+type wireReader struct {
+	*bufio.Reader
+	err error
+}
+
+func (r *wireReader) number() uint64 {
+	if r.err != nil {
+		return 0
+	}
+	n, err := binary.ReadUvarint(r.Reader)
+	r.err = err
+	return n
+}
+
+// part reads bytes of their own memory. What is large takes memory as it comes.
+func (r *wireReader) part(limit uint64) []byte {
+	n := r.number()
+	if n > limit {
+		r.err = errWire
+	}
+	if n == 0 || r.err != nil {
+		return nil
+	}
+	b := make([]byte, min(n, atOnceBytes))
+	_, r.err = io.ReadFull(r, b)
+	for uint64(len(b)) < n && r.err == nil {
+		have := len(b)
+		b = append(b, make([]byte, min(n-uint64(have), uint64(have)))...)
+		_, r.err = io.ReadFull(r, b[have:])
+	}
+	return slices.Clip(b)
+}
+
+// readRequest reads a request, or waits for it.
+func readRequest(in *bufio.Reader) (*raft.AppendEntriesRequest, error) {
+	r := wireReader{Reader: in}
+	req := new(raft.AppendEntriesRequest)
+	req.ProtocolVersion = raft.ProtocolVersion(r.number())
+	req.ID, req.Addr = r.part(maxHeaderBytes), r.part(maxHeaderBytes)
+	req.Term, req.PrevLogEntry, req.PrevLogTerm = r.number(), r.number(), r.number()
+	req.LeaderCommitIndex = r.number()
+	if n := r.number(); n > 0 {
+		req.Entries = make([]*raft.Log, 0, min(n, entriesExpected))
+		for range n {
+			if r.err != nil {
+				break
+			}
+			req.Entries = append(req.Entries, r.entry())
+		}
+	}
+	return req, r.err
+}
+
+func (r *wireReader) entry() *raft.Log {
+	e := &raft.Log{Index: r.number(), Term: r.number(), Type: raft.LogType(r.number())}
+	if r.err == nil {
+		var proposed int64
+		if proposed, r.err = binary.ReadVarint(r.Reader); proposed != 0 {
+			e.AppendedAt = time.Unix(0, proposed)
+		}
+	}
+	e.Data, e.Extensions = r.part(persistence.MaxEntryBytes), r.part(persistence.MaxEntryBytes)
+	return e
+}
+
+// appendAnswer encodes what the library, or the filter, has answered.
+func appendAnswer(b []byte, a raft.RPCResponse) []byte {
+	resp, _ := a.Response.(*raft.AppendEntriesResponse)
+	if resp == nil {
+		resp = new(raft.AppendEntriesResponse)
+	}
+	flags := byte(0)
+	if resp.Success {
+		flags |= flagSuccess
+	}
+	if resp.NoRetryBackoff {
+		flags |= flagNoPause
+	}
+	if a.Error != nil {
+		flags |= flagError
+	}
+	b = binary.AppendUvarint(binary.AppendUvarint(append(b, flags), resp.Term), resp.LastLog)
+	if a.Error != nil {
+		text := a.Error.Error()
+		b = appendPart(b, []byte(text[:min(len(text), maxHeaderBytes)]))
+	}
+	return b
+}
+
+// readAnswer reads an answer. refused is the other side's error, err the connection's.
+func readAnswer(in *bufio.Reader, resp *raft.AppendEntriesResponse) (refused, err error) {
+	flags, err := in.ReadByte()
+	if err != nil {
+		return nil, err
+	}
+	if flags&^answerFlags != 0 {
+		return nil, errWire
+	}
+	r := wireReader{Reader: in}
+	*resp = raft.AppendEntriesResponse{
+		RPCHeader: header(), Term: r.number(), LastLog: r.number(),
+		Success: flags&flagSuccess != 0, NoRetryBackoff: flags&flagNoPause != 0,
+	}
+	if flags&flagError != 0 {
+		refused = errors.New(string(r.part(maxHeaderBytes)))
+	}
+	return refused, r.err
 }

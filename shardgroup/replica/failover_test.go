@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -194,102 +193,4 @@ func (g *trio) mischief(rnd *rand.Rand) {
 			_ = a.Promote(g.t.Context(), b.options.ID)
 		}
 	}
-}
-
-// A leader that is cut off stops reading before anybody else may lead, and an
-// idle one keeps its lease.
-func TestLeaseOfIsolatedLeader(t *testing.T) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		l := g.leader()
-		time.Sleep(10 * time.Second)
-		for range 2000 { // idle
-			if !l.LeaseValid() {
-				t.Fatal("an idle leader lost its lease")
-			}
-			time.Sleep(time.Millisecond)
-		}
-		g.isolate(l)
-		began := time.Now()
-		for l.LeaseValid() {
-			time.Sleep(time.Millisecond)
-		}
-		if d := time.Since(began); d > Lease {
-			t.Errorf("lease outlived the partition by %v", d)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := l.Confirm(ctx); !errors.Is(err, ErrNotRun) {
-			t.Errorf("confirm on an isolated leader: %v", err)
-		}
-		next := g.leader(l)
-		g.mustPut(next, "x")
-		g.net.HealAll()
-		g.converge()
-		if l.LeaseValid() {
-			t.Error("the old leader has a lease")
-		}
-	})
-}
-
-// Over slow links answers are old when they arrive, and the library's leader
-// goes on for as long after the last one; the lease counts from the question.
-func TestLeaseOverSlowLinks(t *testing.T) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		for range 20 {
-			l := g.leaderAny(nil)
-			for _, m := range g.others(l) {
-				g.net.Delay(l.name, m.name, 10*time.Millisecond)
-				g.net.Delay(m.name, l.name, 300*time.Millisecond)
-			}
-			time.Sleep(2 * time.Second)
-			g.isolate(l)
-			g.leader(l)
-			for _, m := range g.others(l) {
-				g.net.Delay(l.name, m.name, 0)
-				g.net.Delay(m.name, l.name, 0)
-			}
-			g.net.HealAll()
-			time.Sleep(time.Second)
-		}
-	})
-}
-
-// A member that answered its leader just before a restart must not help to
-// elect another one while that leader's lease lasts. b restarts again and
-// again while it is the only one that both a leader and a candidate reach.
-func TestVoteSilenceAfterRestart(t *testing.T) {
-	if overlaps := restartLoop(t, func(*member) {}); overlaps > 0 {
-		t.Errorf("two leases at %d moments", overlaps)
-	}
-}
-
-// The same without the promise: the overlap is real, so the test above can fail.
-// One loop in sixty sees none, by the chances of elections.
-func TestVoteSilenceIsNeeded(t *testing.T) {
-	for range 10 {
-		if restartLoop(t, func(m *member) { m.filter.heard.Store(nil) }) > 0 {
-			return
-		}
-	}
-	t.Error("no overlap even without the silence: the test proves nothing")
-}
-
-func restartLoop(t *testing.T, after func(*member)) (overlaps int) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		for range 40 {
-			l := g.leader()
-			candidate, between := g.others(l)[0], g.others(l)[1]
-			g.net.CutBoth(l.name, candidate.name)
-			time.Sleep(3 * time.Second) // the candidate asks for votes by now
-			between.crash()
-			g.net.CutBoth(l.name, between.name)
-			between.restart()
-			after(between)
-			time.Sleep(400 * time.Millisecond)
-			g.net.HealAll()
-			time.Sleep(2 * time.Second)
-		}
-		overlaps, g.overlap = g.overlap, 0
-	})
-	return overlaps
 }

@@ -1,17 +1,24 @@
 package replica
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"math"
+	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// filter stands between the network and the library: every request of a peer passes it, one at a
-// time and in order. It decides about votes where the library would decide wrongly:
+// The filter stands between the network and the library: every request of a peer passes it, one at
+// a time and in order (run). It decides about votes, answers heartbeats while the library is busy,
+// and limits how much one request commits. What it does about snapshots stands in snapshots.go,
+// what about entries that the group has lost in rollback.go.
+//
+// Votes. The filter decides where the library would decide wrongly (vote, preVote):
 //
 //   - No vote within ElectionFloor of an AppendEntries that this member may have answered with
 //     success, nor of a restart, before which it may have answered one. Leases rest on this
@@ -27,11 +34,55 @@ import (
 //     refuses, and then two of three voters, one of which was away while the third was replaced,
 //     could never elect a leader. Removed members cannot win, since their logs lack entries.
 //   - A member without any configuration has no log to compare with, and votes for nobody.
+//
+// Heartbeats. The library stores a leader's entries in the same loop that answers its heartbeats.
+// So if the disks of a majority took half a second for a write, or it was one of some ten
+// megabytes, a leader would hear nothing, and give up: its clients would get INDETERMINATE, for a
+// change of leader that helps nobody.
+//
+// While the library is busy with a request of a leader it cannot vote, nor follow anybody else. So
+// the filter answers that leader's heartbeats in its place (answerHeartbeat). It gives the promise
+// before it looks whom the library follows, and lets no vote pass behind that, so leases may rest
+// on the answer. But a request for a vote that waits for the library has passed already. From then
+// on heartbeats wait, too. Where a disk takes longer than DiskStall its leader hears nothing, as
+// with any other fault.
+//
+// Whoever gets no answer asks again, on a new connection, for as long as the library is busy. A
+// disk can hang for hours, and a request may have some megabytes. So of all that a peer asks the
+// latest request of each kind is kept (answerOrKeep), and those before are answered with an error:
+// the peer has one at a time on its way, and has given them up.
+//
+// Commits. The library hands committed entries to the state machine in the loop that answers
+// requests for votes, and waits there while the state machine is behind. As a rule that is not for
+// long: a request says no more than that its own entries are committed. But a member that was
+// started again hears from its leader's first request that all of its log is, a million entries
+// perhaps. If the leader died then, nobody could be elected who needs this member's vote before all
+// were applied.
+//
+// So the filter has the library commit commitStep entries of such a request (limitCommit). For the
+// others it makes requests itself, one after the other, and lets what comes meanwhile pass in
+// between. As long as there are any this member does not take over, and waits longer before it
+// becomes a candidate: whoever has applied more serves clients sooner.
+
+// commitStep is how many entries more than it has applied the library is told to be committed.
+const commitStep = DefaultMaxAppend
+
+var (
+	errStaleTransfer = errors.New("transfer of leadership by somebody who does not lead here")
+	errUnknownRPC    = errors.New("unknown request")
+	errFailed        = errors.New("this member has failed")
+)
+
+var errGivenUp = errors.New("the same was asked again")
+
+var errBehind = errors.New("this member has yet to apply what is committed")
+
+// filter decides about the requests of peers. One goroutine runs it.
 type filter struct {
 	in           <-chan raft.RPC // requests of peers
 	stop         <-chan struct{} // closed when the filter ends
-	entries      chan raft.RPC   // those that do not come through the library: entries_conn.go
-	kept         []raft.RPC      // those that came while the library was busy: busy.go
+	entries      chan raft.RPC   // those that do not come through the library: entries.go
+	kept         []raft.RPC      // those that came while the library was busy
 	out          chan raft.RPC
 	leader       []byte // whose request the library took last, if that was a leader's
 	leaderTerm   uint64 // and in which term
@@ -46,7 +97,7 @@ type filter struct {
 	syncing      func() <-chan struct{} // closed when the log is durable; nil: it is
 	exposed      hazards
 
-	// See commits.go.
+	// What is committed and not yet told to the library: see limitCommit.
 	rest         *raft.AppendEntriesRequest // says what else is committed; nil: nothing
 	always       chan struct{}              // closed
 	leaderCommit atomic.Uint64              // the latest commit index that a leader has told
@@ -98,12 +149,6 @@ const (
 // position is a place in the log.
 type position struct{ index, term uint64 }
 
-var (
-	errStaleTransfer = errors.New("transfer of leadership by somebody who does not lead here")
-	errUnknownRPC    = errors.New("unknown request")
-	errFailed        = errors.New("this member has failed")
-)
-
 func newFilter(b memberView, silenceLimit time.Duration) *filter {
 	f := &filter{
 		out: make(chan raft.RPC), late: make(chan raft.RPC), entries: make(chan raft.RPC),
@@ -113,26 +158,6 @@ func newFilter(b memberView, silenceLimit time.Duration) *filter {
 	}
 	close(f.always)
 	return f
-}
-
-// promise begins the promise anew.
-func (f *filter) promise() {
-	now := time.Now()
-	f.heard.Store(&now)
-}
-
-// promised reports whether the promise forbids to vote.
-func (f *filter) promised() bool {
-	heard := f.heard.Load()
-	return heard != nil && time.Since(*heard) < ElectionFloor
-}
-
-// silence is how long no leader has been heard of.
-func (f *filter) silence() time.Duration {
-	if heard := f.heard.Load(); heard != nil {
-		return time.Since(*heard)
-	}
-	return time.Since(f.began)
 }
 
 // run passes requests on until stop.
@@ -169,36 +194,6 @@ func (f *filter) take(rpc raft.RPC, stop <-chan struct{}) {
 	} else if !f.delayPreVote(rpc, stop) && !f.refuse(&rpc) {
 		f.pass(rpc, stop)
 	}
-}
-
-// delayPreVote lets a request for a pre-vote wait until the leader has been silent for an election
-// time, if that is soon.
-func (f *filter) delayPreVote(rpc raft.RPC, stop <-chan struct{}) bool {
-	if _, ok := rpc.Command.(*raft.RequestPreVoteRequest); !ok {
-		return false
-	}
-	left, follows := f.leaderTimeLeft()
-	if !follows || left <= 0 || left > f.silenceLimit/jitterPart {
-		return false
-	}
-	time.AfterFunc(left, func() {
-		select {
-		case f.late <- rpc:
-		case <-stop:
-		}
-	})
-	return true
-}
-
-// pass gives a request to the library, unless this member has failed.
-func (f *filter) pass(rpc raft.RPC, stop <-chan struct{}) bool {
-	select {
-	case <-f.broken:
-		rpc.Respond(nil, errFailed)
-		return false
-	default:
-	}
-	return f.give(rpc, stop)
 }
 
 // refuse answers a request that must not reach the library, or prepares it for
@@ -243,6 +238,19 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 	return true
 }
 
+// pass gives a request to the library, unless this member has failed.
+func (f *filter) pass(rpc raft.RPC, stop <-chan struct{}) bool {
+	select {
+	case <-f.broken:
+		rpc.Respond(nil, errFailed)
+		return false
+	default:
+	}
+	return f.give(rpc, stop)
+}
+
+func header() raft.RPCHeader { return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax} }
+
 // hear notes a request of a leader, unless it is one of the past.
 func (f *filter) hear(term uint64) {
 	if term < f.member.Term() {
@@ -262,6 +270,26 @@ func (f *filter) hear(term uint64) {
 // tellAfter has heardLate signal the first request of a leader that comes after d, once.
 func (f *filter) tellAfter(d time.Duration) {
 	f.tellFrom.Store(int64(time.Since(f.began) + d))
+}
+
+// promise begins the promise anew.
+func (f *filter) promise() {
+	now := time.Now()
+	f.heard.Store(&now)
+}
+
+// promised reports whether the promise forbids to vote.
+func (f *filter) promised() bool {
+	heard := f.heard.Load()
+	return heard != nil && time.Since(*heard) < ElectionFloor
+}
+
+// silence is how long no leader has been heard of.
+func (f *filter) silence() time.Duration {
+	if heard := f.heard.Load(); heard != nil {
+		return time.Since(*heard)
+	}
+	return time.Since(f.began)
 }
 
 // vote handles a request for a vote. One that comes of a transfer is the
@@ -304,6 +332,25 @@ func (f *filter) preVote(rpc *raft.RPC, req *raft.RequestPreVoteRequest) (answer
 	return true
 }
 
+// delayPreVote lets a request for a pre-vote wait until the leader has been silent for an election
+// time, if that is soon.
+func (f *filter) delayPreVote(rpc raft.RPC, stop <-chan struct{}) bool {
+	if _, ok := rpc.Command.(*raft.RequestPreVoteRequest); !ok {
+		return false
+	}
+	left, follows := f.leaderTimeLeft()
+	if !follows || left <= 0 || left > f.silenceLimit/jitterPart {
+		return false
+	}
+	time.AfterFunc(left, func() {
+		select {
+		case f.late <- rpc:
+		case <-stop:
+		}
+	})
+	return true
+}
+
 // knowsNoLeader reports whether this member knows no leader.
 func (f *filter) knowsNoLeader() bool {
 	leader, _ := f.member.following()
@@ -341,4 +388,173 @@ func (f *filter) fromOwnLeader(req *raft.TimeoutNowRequest) bool {
 		string(req.ID) == leader
 }
 
-func header() raft.RPCHeader { return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax} }
+// give gives the library a request, unless that is answered while the library is busy. Whatever
+// else comes meanwhile is answered too, or kept for later.
+func (f *filter) give(rpc raft.RPC, stop <-chan struct{}) (taken bool) {
+	select {
+	case f.out <- rpc:
+		f.noteTaken(rpc)
+		return true
+	default:
+		if f.answerHeartbeat(&rpc) {
+			return false
+		}
+	}
+	if _, vote := rpc.Command.(*raft.RequestVoteRequest); vote {
+		f.noteTaken(rpc) // no heartbeat is answered from now on
+	}
+	for {
+		select {
+		case f.out <- rpc:
+			f.noteTaken(rpc)
+			return true
+		case next := <-f.in:
+			f.answerOrKeep(next)
+		case next := <-f.entries:
+			f.answerOrKeep(next)
+		case <-f.broken:
+			rpc.Respond(nil, errFailed)
+			return false
+		case <-stop:
+			return false
+		}
+	}
+}
+
+// settle waits until the log is durable; false: this member stops.
+func (f *filter) settle() bool {
+	busy := f.syncing()
+	if busy == nil {
+		return true
+	}
+	_, ok := waitFor(f, busy, f.stop)
+	return ok
+}
+
+// waitFor waits for a signal, and answers or keeps what comes meanwhile. false: stop came first.
+func waitFor[T any](f *filter, signal <-chan T, stop <-chan struct{}) (v T, ok bool) {
+	for {
+		select {
+		case v = <-signal:
+			return v, true
+		case next := <-f.in:
+			f.answerOrKeep(next)
+		case next := <-f.entries:
+			f.answerOrKeep(next)
+		case <-stop:
+			return v, false
+		}
+	}
+}
+
+func (f *filter) answerOrKeep(rpc raft.RPC) {
+	if f.answerHeartbeat(&rpc) {
+		return
+	}
+	f.kept = slices.DeleteFunc(f.kept, func(old raft.RPC) bool {
+		again := kindOf(old) == kindOf(rpc)
+		if again {
+			old.Respond(nil, errGivenUp)
+		}
+		return again
+	})
+	f.kept = append(f.kept, rpc)
+}
+
+// requestKind is who asks for what.
+type requestKind struct {
+	from      string
+	command   reflect.Type
+	heartbeat bool
+}
+
+func kindOf(rpc raft.RPC) requestKind {
+	k := requestKind{command: reflect.TypeOf(rpc.Command)}
+	if c, ok := rpc.Command.(raft.WithRPCHeader); ok {
+		k.from = string(c.GetRPCHeader().ID)
+	}
+	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
+		k.heartbeat = isHeartbeat(req)
+	}
+	return k
+}
+
+// noteTaken notes whose request the library is busy with.
+func (f *filter) noteTaken(rpc raft.RPC) {
+	f.leader, f.leaderTerm = nil, 0
+	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
+		f.leader, f.leaderTerm = req.ID, req.Term
+	}
+}
+
+// answerHeartbeat answers a heartbeat of the leader whose request the library took last.
+func (f *filter) answerHeartbeat(rpc *raft.RPC) bool {
+	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
+	if !ok || !isHeartbeat(req) || req.Term != f.leaderTerm || !bytes.Equal(req.ID, f.leader) {
+		return false
+	}
+	f.hear(req.Term)
+	if leader, follows := f.member.following(); !follows || leader != string(req.ID) ||
+		f.member.Term() != req.Term || f.member.mute() != nil {
+		return false
+	}
+	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: header(), Term: req.Term,
+		Success: true}, nil)
+	return true
+}
+
+// isHeartbeat reports whether a leader's request says only that it leads.
+func isHeartbeat(req *raft.AppendEntriesRequest) bool {
+	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
+}
+
+// limitCommit limits how much a request commits, and notes the rest. sent is the request as it
+// came.
+func (f *filter) limitCommit(req, sent *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	commit := req.LeaderCommitIndex
+	if commit == 0 || req.Term < f.member.Term() {
+		return req
+	}
+	f.leaderCommit.Store(commit)
+	if !f.behind() {
+		return req
+	}
+	if f.rest == nil || f.rest.Term < req.Term || f.rest.LeaderCommitIndex < commit {
+		rest, last := *sent, theirEntry(sent, math.MaxUint64)
+		// A log that has the last entry of the request has the leader's entries up to there.
+		rest.PrevLogEntry, rest.PrevLogTerm = last.index, last.term
+		rest.LeaderCommitIndex, rest.Entries = commit, nil
+		f.rest = &rest
+	}
+	limited := *req
+	limited.LeaderCommitIndex = min(commit, f.member.appliedByRaft()+commitStep)
+	return &limited
+}
+
+// behind reports whether much is committed that this member has not applied.
+func (f *filter) behind() bool {
+	return f.leaderCommit.Load() > f.member.appliedByRaft()+commitStep
+}
+
+// restDue returns a channel that can be read from if there is a rest. It waits while the leader is
+// silent, since the library takes each request for a sign of life.
+func (f *filter) restDue() <-chan struct{} {
+	if f.rest == nil || f.silence() >= f.silenceLimit {
+		return nil
+	}
+	return f.always
+}
+
+// commitMore has the library commit more of the rest.
+func (f *filter) commitMore(stop <-chan struct{}) {
+	req := *f.rest
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, f.member.appliedByRaft()+commitStep)
+	answer := make(chan raft.RPCResponse, 1)
+	f.pass(raft.RPC{Command: &req, RespChan: answer}, stop)
+	a, _ := waitFor(f, answer, stop)
+	resp, _ := a.Response.(*raft.AppendEntriesResponse)
+	done := req.LeaderCommitIndex == f.rest.LeaderCommitIndex
+	if resp == nil || !resp.Success || f.member.appliedByRaft() < req.LeaderCommitIndex || done {
+		f.rest = nil // unless it is done, a leader has yet to send what comes before, and says it again
+	}
+}

@@ -2,9 +2,12 @@ package replica
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
-	"slices"
+	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -249,166 +252,214 @@ func TestFilterTransfers(t *testing.T) {
 	})
 }
 
-// entriesOf makes entries from..to of term 3.
-func entriesOf(from, to uint64) (out []*raft.Log) {
-	for i := from; i <= to; i++ {
-		out = append(out, &raft.Log{Index: i, Term: 3})
+// slowDisks makes all disks take that long for a write to the log.
+func (g *trio) slowDisks(d time.Duration) {
+	for _, m := range g.members {
+		m.slowLog(d)
 	}
-	return out
 }
 
-func TestBeginBehindSnapshot(t *testing.T) {
-	for _, c := range []struct {
-		name             string
-		prev, prevTerm   uint64
-		from, to, commit uint64
-		want             string // prev prevTerm entries commit
+// The disks of all members are slow for a moment, or have much to store. Nobody else could lead
+// any better, so the leader stays, and reads go on.
+func TestLeaderStaysWhileDisksAreSlow(t *testing.T) {
+	for _, test := range []struct {
+		name  string
+		bytes int
+		takes time.Duration
 	}{
-		{"a heartbeat", 0, 0, 1, 0, 0, "0 0 [] 0"},
-		{"behind the snapshot", 25, 3, 26, 28, 27, "25 3 [26 27 28] 27"},
-		{"commit beyond what is sent", 25, 3, 26, 28, 99, "25 3 [26 27 28] 28"},
-		{"commit beyond, nothing sent", 25, 3, 1, 0, 99, "25 3 [] 25"},
-		{"exactly behind", 20, 3, 21, 22, 21, "0 0 [21 22] 21"},
-		{"exactly behind, nothing sent", 20, 3, 1, 0, 99, "0 0 [] 20"},
-		{"another entry there", 20, 2, 21, 22, 21, "20 2 [21 22] 21"},
-		{"begins before", 15, 3, 16, 22, 22, "0 0 [21 22] 22"},
-		{"from the first on", 0, 0, 1, 25, 25, "0 0 [21 22 23 24 25] 25"},
-		{"ends at it", 15, 3, 16, 20, 20, "0 0 [] 20"},
-		{"ends before it", 10, 3, 11, 15, 99, "0 0 [] 15"},
+		{"a moment", 10, 700 * time.Millisecond},
+		{"a large entry", 24 << 20, 3 * time.Second},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			b := &standIn{term: 5, snap: position{20, 3}}
-			req := &raft.AppendEntriesRequest{Term: 5, PrevLogEntry: c.prev, PrevLogTerm: c.prevTerm,
-				Entries: entriesOf(c.from, c.to), LeaderCommitIndex: c.commit}
-			before := *req
-			got := newFilter(b, time.Second).beginBehindSnapshot(req)
-			indexes := []uint64{}
-			for _, e := range got.Entries {
-				indexes = append(indexes, e.Index)
-			}
-			s := fmt.Sprint(got.PrevLogEntry, " ", got.PrevLogTerm, " ", indexes, " ", got.LeaderCommitIndex)
-			if s != c.want {
-				t.Errorf("got %s, want %s", s, c.want)
-			}
-			if req.PrevLogEntry != before.PrevLogEntry || len(req.Entries) != len(before.Entries) {
-				t.Error("the request itself was changed")
+		t.Run(test.name, func(t *testing.T) {
+			inBubble(t, "a b c", func(t *testing.T, g *trio) {
+				l := g.leader()
+				g.mustPut(l, "before")
+				term := l.Term()
+				time.Sleep(time.Second)
+				g.slowDisks(test.takes)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				p := l.Propose(make([]byte, test.bytes))
+				for range int(test.takes / time.Millisecond) {
+					time.Sleep(time.Millisecond)
+					if !l.LeaseValid() {
+						t.Fatal("the lease is over")
+					}
+				}
+				if err := p.Wait(ctx); err != nil || l.Term() != term {
+					t.Errorf("%v, and the term went from %d to %d", err, term, l.Term())
+				}
+			})
+		})
+	}
+}
+
+// A voter whose disk is busy has been without its leader for long enough to vote for another one,
+// whose request waits for the disk. If the leader is back before that has its turn, it must not be
+// told that this member follows it: its lease would go on while the other one is elected.
+func TestNoLeaseBesideAVoteThatWaits(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		for range 10 {
+			l := g.leader()
+			busy, candidate := g.others(l)[0], g.others(l)[1]
+			g.mustPut(l, "before")
+			g.net.Delay(candidate.name, l.name, 200*time.Millisecond) // so the leader goes on longer
+			time.Sleep(time.Second)
+			busy.slowLog(740 * time.Millisecond) // at 750 its disk would count as one that stands still
+			l.Propose([]byte("slow"))
+			time.Sleep(time.Millisecond)
+			busy.disk.SetFault(nil)
+			g.net.Cut(l.name, busy.name)
+			g.net.Cut(l.name, candidate.name)
+			time.Sleep(630 * time.Millisecond) // the candidate asks for votes after 625 at most
+			g.net.Heal(l.name, busy.name)
+			time.Sleep(10 * time.Millisecond)
+			g.net.CutBoth(l.name, busy.name)
+			time.Sleep(time.Second) // the leases are watched
+			g.net.Delay(candidate.name, l.name, 0)
+			g.net.HealAll()
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+// Disks are slow, answers late, and links cut off for about as long as leases and elections take:
+// no two members ever have a lease.
+func TestLeasesWhileAllIsSlow(t *testing.T) {
+	for seed := range chaosSeeds() {
+		inBubble(t, "a b c", func(t *testing.T, g *trio) {
+			rnd := rand.New(rand.NewPCG(seed, 0))
+			for range 100 {
+				g.slowRound(g.leader(), rnd)
 			}
 		})
 	}
 }
 
-// A snapshot that we have already is not installed again, one that we lack is,
-// and the log knows for how long.
-func TestFilterInstall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := &standIn{term: 5, applied: 100}
-		g := newFilter(b, time.Second)
-		durable := false
-		g.syncing = func() <-chan struct{} { durable = true; return nil }
-		late := ask(g, &raft.InstallSnapshotRequest{Term: 5, LastLogIndex: 90, Size: 3}, "old")
-		if !durable {
-			t.Error("it has said that it has what may not be durable")
+// slowRound has a leader write, and keeps it from the others for a while.
+func (g *trio) slowRound(l *member, rnd *rand.Rand) {
+	g.t.Helper()
+	about := func(from, to int) time.Duration {
+		return time.Duration(from+rnd.IntN(to-from)) * time.Millisecond
+	}
+	for _, m := range g.others(l) {
+		g.net.Delay(m.name, l.name, about(0, 250))
+		if rnd.IntN(2) == 0 {
+			m.slowLog(about(400, 745)) // more would be a disk that stands still
 		}
-		if r, ok := late.answer.(*raft.InstallSnapshotResponse); late.passed != nil || !ok || !r.Success {
-			t.Errorf("a snapshot that came late: %+v", late)
-		}
-		fine := ask(g, &raft.InstallSnapshotRequest{Term: 5, LastLogIndex: 110, Size: 3}, "new")
-		if fine.passed == nil || fine.answer != "from the library" ||
-			!slices.Equal(b.install, []bool{true, false}) {
-			t.Errorf("a new snapshot: %+v, installing %v", fine, b.install)
-		}
-		if o := ask(g, &raft.InstallSnapshotRequest{Term: 4, LastLogIndex: 90}, ""); o.passed == nil {
-			t.Error("a snapshot of a leader of the past is the library's to refuse")
-		}
-	})
+	}
+	time.Sleep(about(0, 400))
+	l.Propose([]byte("slow"))
+	time.Sleep(about(0, 10))
+	var cuts sync.WaitGroup
+	for _, m := range g.others(l) {
+		m.disk.SetFault(nil)
+		g.net.Cut(l.name, m.name)
+		back, gone, goes := about(450, 850), about(0, 200), rnd.IntN(2) == 0
+		cuts.Go(func() {
+			time.Sleep(back)
+			g.net.Heal(l.name, m.name)
+			time.Sleep(gone)
+			if goes {
+				g.net.CutBoth(l.name, m.name)
+			}
+		})
+	}
+	if rnd.IntN(4) == 0 {
+		time.Sleep(about(0, 700))
+		ctx, cancel := context.WithTimeout(g.t.Context(), 500*time.Millisecond)
+		_ = l.Transfer(ctx, g.others(l)[0].options.ID)
+		cancel()
+	}
+	cuts.Wait()
+	time.Sleep(about(0, 1000))
+	for _, m := range g.others(l) {
+		g.net.Delay(m.name, l.name, 0)
+	}
+	if l.noLease.Load() == l.Term() { // it has none for the rest of the term
+		g.isolate(l)
+		g.leader(l)
+	}
+	g.net.HealAll()
+	time.Sleep(about(0, 1000))
 }
 
-// A member whose log went on, wrongly, behind the snapshot that it is sent is
-// caught up without a restart.
-func TestSnapshotOverWrongTail(t *testing.T) {
+// While a member's disk hangs others repeat their requests again and again. These do not pile up
+// there: whoever asks anew has given up the request before.
+func TestRequestsDoNotPileUp(t *testing.T) {
+	for name, pick := range map[string]func(g *trio) *member{
+		"follower":      func(g *trio) *member { return g.others(g.leader())[0] },
+		"former leader": func(g *trio) *member { return g.leader() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "a b c", func(t *testing.T, g *trio) {
+				m := pick(g)
+				g.mustPut(g.leader(), "before")
+				g.converge()
+				hang := make(chan struct{})
+				m.disk.SetFault(func(string, string) error { <-hang; return nil })
+				_ = m.Propose([]byte("stalled"))
+				l := g.leader(m)
+				for i := range 100 {
+					g.mustPut(l, fmt.Sprint(i))
+				}
+				time.Sleep(2 * time.Minute)
+				synctest.Wait()
+				if n := m.connections(); n > 20 {
+					t.Errorf("%d connections", n)
+				}
+				if n := len(m.filter.kept); n > 10 {
+					t.Errorf("%d requests are kept", n)
+				}
+				m.disk.SetFault(nil)
+				close(hang)
+				g.converge()
+			})
+		})
+	}
+}
+
+// connections counts those that this member has with others.
+func (m *member) connections() int {
+	s := m.transport.streams
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns)
+}
+
+// A replica has been started again, and has a long log to apply, when the master dies: the other
+// one needs its vote, and leads at once.
+func TestVoteWhileApplying(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
-		for i := range 100 {
+		slow, other := g.others(l)[0], g.others(l)[1]
+		for i := range 3000 {
 			g.mustPut(l, fmt.Sprint(i))
 		}
-		victim := l
-		g.isolate(victim)
-		for i := range 50 { // nobody else gets these
-			victim.Propose([]byte(fmt.Sprint("lost ", i)))
+		g.converge()
+		slow.crash()
+		slow.pace = 5 * time.Millisecond
+		slow.restart()
+		g.eventually("it hears what is committed", func() bool { return slow.raft.CommitIndex() > 0 })
+		if slow.Restored() {
+			t.Error("it counts as restored at once")
 		}
-		time.Sleep(time.Second)
-		l = g.leader(victim)
-		for i := range 20 {
-			g.mustPut(l, fmt.Sprint("more ", i))
+		time.Sleep(100 * time.Millisecond)
+		if err := l.Transfer(t.Context(), slow.options.ID); !errors.Is(err, ErrNotCaughtUp) {
+			t.Errorf("asked to take over it says %v", err)
 		}
-		if err := l.TakeSnapshot(); err != nil {
-			t.Fatal(err)
-		}
-		first, _ := l.store.Log.FirstIndex()
-		if last := victim.LastIndex(); first < 105 || l.SnapshotIndex() >= last {
-			t.Fatalf("the leader has %d on, snapshot %d, the victim ends at %d: nothing to test",
-				first, l.SnapshotIndex(), last)
-		}
-		time.Sleep(5 * time.Second) // entries that were to be sent before are given up
-		g.net.HealAll()
+		l.crash()
 		began := time.Now()
-		g.mustPut(l, "end")
-		g.converge()
-		if d := time.Since(began); d > 2*time.Second {
-			t.Errorf("took %v", d)
+		if now := g.leader(l); now != other {
+			t.Errorf("%s leads, which has %d entries to apply", now.name,
+				now.LastIndex()-now.AppliedIndex())
 		}
-		if victim.fsm.restore == 0 {
-			t.Error("no snapshot was needed: the test tests nothing")
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("nobody led for %v", took)
 		}
-	})
-}
-
-// entriesFromBelow sends a member entries that begin before the snapshot behind which its log
-// begins, and returns whether they are accepted.
-func entriesFromBelow(t *testing.T, h hazards) (ok bool) {
-	inBubbleExposed(t, "a b c", h, func(t *testing.T, g *trio) {
-		l := g.leader()
-		for i := range 100 {
-			g.mustPut(l, fmt.Sprint(i))
-		}
-		g.converge()
-		f := g.others(l)[0]
-		if err := f.TakeSnapshot(); err != nil {
-			t.Fatal(err)
-		}
-		first, _ := f.store.Log.FirstIndex()
-		req := &raft.AppendEntriesRequest{
-			RPCHeader: l.header(),
-			Term:      l.Term(), PrevLogEntry: first - 20, PrevLogTerm: l.Term(),
-			LeaderCommitIndex: l.CommitIndex(),
-		}
-		for i := first - 19; i <= l.LastIndex(); i++ {
-			e := new(raft.Log)
-			if err := l.store.Log.GetLog(i, e); err != nil {
-				t.Fatal(err)
-			}
-			req.Entries = append(req.Entries, e)
-		}
-		var resp raft.AppendEntriesResponse
-		target := raft.ServerAddress(f.options.ID)
-		err := l.transport.NetworkTransport.AppendEntries(raft.ServerID(target), target, req, &resp)
-		ok = err == nil && resp.Success
-		g.mustPut(l, "end")
+		l.restart()
+		g.mustPut(other, "last")
+		g.eventually("it has applied everything", slow.Restored)
 		g.converge()
 	})
-	return ok
-}
-
-// Entries that lie before the snapshot of a member whose log begins behind it are accepted, as the
-// paper has it, from wherever the leader begins.
-func TestEntriesFromBelowTheSnapshot(t *testing.T) {
-	if !entriesFromBelow(t, 0) {
-		t.Error("they were refused")
-	}
-}
-
-func TestBeginningBehindSnapshotIsNeeded(t *testing.T) {
-	if entriesFromBelow(t, hazardBegin) {
-		t.Error("they were accepted: the test shows nothing")
-	}
 }

@@ -2,8 +2,13 @@ package replica
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -460,4 +465,163 @@ func (g *trio) isolate(m *member) {
 func (m *member) header() raft.RPCHeader {
 	id := []byte(m.options.ID)
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: id, Addr: id}
+}
+
+// list is a state machine that remembers every entry.
+type list struct {
+	mu      sync.Mutex
+	entries []string
+	index   uint64
+	term    uint64
+	restore int   // how many snapshots were restored
+	halted  error // set by the entry "halt"
+	onApply func(index uint64, entry string)
+	tear    bool            // Restore fails half-way
+	until   <-chan struct{} // nil, or when snapshots are written
+	pace    time.Duration   // that an entry takes; not changed any more
+}
+
+func (l *list) Apply(index, term uint64, data []byte) {
+	if l.pace > 0 {
+		time.Sleep(l.pace)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if index <= l.index || term < l.term {
+		panic(fmt.Sprintf("entry %d of term %d after %d of %d", index, term, l.index, l.term))
+	}
+	l.index, l.term = index, term
+	if string(data) == "halt" {
+		l.halted = errors.New("told to halt")
+		return
+	}
+	l.entries = append(l.entries, string(data))
+	if l.onApply != nil {
+		l.onApply(index, string(data))
+	}
+}
+
+func (l *list) Halted() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.halted
+}
+
+type listSnapshot struct {
+	Index, Term uint64
+	Entries     []string
+}
+
+func (s *listSnapshot) Write(w io.Writer) error { return json.NewEncoder(w).Encode(s) }
+func (s *listSnapshot) Release()                {}
+
+func (l *list) Snapshot() (Snapshot, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := &listSnapshot{l.index, l.term, slices.Clone(l.entries)}
+	if l.until != nil {
+		return slowSnapshot{s, l.until}, nil
+	}
+	return s, nil
+}
+
+// delay has snapshots written when a channel is closed.
+func (l *list) delay(until <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.until = until
+}
+
+func (l *list) Restore(r io.Reader) error {
+	var s listSnapshot
+	if err := json.NewDecoder(r).Decode(&s); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.tear {
+		l.entries = s.Entries[:len(s.Entries)/2]
+		return errors.New("torn")
+	}
+	l.entries, l.index, l.term = s.Entries, s.Index, s.Term
+	l.restore++
+	return nil
+}
+
+// has reports whether an entry was applied; only the latest few are looked at,
+// the caller asks for recent ones.
+func (l *list) has(entry string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Contains(l.entries[max(0, len(l.entries)-200):], entry)
+}
+
+func (l *list) all() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(l.entries), func(e string) bool { return e == newTerm })
+}
+
+// keep forgets all but the latest entries, as if they had overwritten the others.
+func (l *list) keep(n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries = l.entries[len(l.entries)-n:]
+}
+
+// tornLayer is a network on which what a member sends comes in pieces, some of them late, and on
+// which a connection breaks now and then with a part of a request, or of an answer, on its way.
+type tornLayer struct {
+	StreamLayer
+	mu  sync.Mutex // guards rnd
+	rnd *rand.Rand
+}
+
+// maxLate is how late a piece comes at most.
+const maxLate = 30 * time.Millisecond
+
+var errTorn = errors.New("the connection broke in the middle")
+
+func (l *tornLayer) Dial(id string, timeout time.Duration) (net.Conn, error) {
+	return l.tear(l.StreamLayer.Dial(id, timeout))
+}
+
+func (l *tornLayer) Accept() (net.Conn, error) { return l.tear(l.StreamLayer.Accept()) }
+
+func (l *tornLayer) tear(c net.Conn, err error) (net.Conn, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &tornConn{c, l}, nil
+}
+
+// roll is a number below n.
+func (l *tornLayer) roll(n int) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.rnd.IntN(n)
+}
+
+type tornConn struct {
+	net.Conn
+	of *tornLayer
+}
+
+func (c *tornConn) Write(b []byte) (n int, err error) {
+	const breaks, late = 500, 50 // one write in so many
+	torn := c.of.roll(breaks) == 0
+	for len(b) > n && err == nil {
+		piece := 1 + c.of.roll(len(b)-n)
+		var wrote int
+		wrote, err = c.Conn.Write(b[n : n+piece])
+		n += wrote
+		if err == nil && torn {
+			_ = c.Close()
+			return n, errTorn
+		}
+		if c.of.roll(late) == 0 {
+			time.Sleep(time.Duration(c.of.roll(int(maxLate))))
+		}
+	}
+	return n, err
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -221,61 +220,4 @@ func TestLimitOfCommitIndexIsNeeded(t *testing.T) {
 	if !foreignCommit(t, hazardBegin) {
 		t.Error("nothing wrong was applied: the test shows nothing")
 	}
-}
-
-// returning has a member come back after a minute, and returns how long it waits for its entries.
-func returning(t *testing.T, h hazards) (took time.Duration) {
-	inBubbleExposed(t, "a b c", h, func(t *testing.T, g *trio) {
-		l := g.leader()
-		absent := g.others(l)[0]
-		g.isolate(absent)
-		for i := range 60 {
-			g.mustPut(l, fmt.Sprint(i))
-			time.Sleep(time.Second)
-		}
-		g.net.HealAll()
-		began := time.Now()
-		g.eventually("the member has the log", func() bool {
-			return l.Matched(idOf(absent.name)) == l.LastIndex()
-		})
-		took = time.Since(began)
-		g.converge()
-	})
-	return took
-}
-
-func TestRepeatedRequestsAreNeeded(t *testing.T) {
-	if took := returning(t, hazardReturn); took < returnLimit {
-		t.Errorf("a member that comes back waits only %v without them: the test shows nothing", took)
-	}
-}
-
-// A member stops at once, although its main loop reads a snapshot whose sender has fallen silent.
-func TestShutdownWaitsForNobody(t *testing.T) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		l := g.leader()
-		g.mustPut(l, "x")
-		f := g.others(l)[0]
-		req := &raft.InstallSnapshotRequest{
-			RPCHeader:       l.header(),
-			SnapshotVersion: 1, Term: l.Term(), LastLogIndex: l.LastIndex() + 100, LastLogTerm: l.Term(),
-			Configuration:      raft.EncodeConfiguration(toRaft(l.Configuration())),
-			ConfigurationIndex: 1, Size: 1000,
-		}
-		silent, end := io.Pipe()
-		var w sync.WaitGroup
-		w.Go(func() {
-			target := raft.ServerAddress(f.options.ID)
-			_ = l.transport.NetworkTransport.InstallSnapshot(raft.ServerID(target), target, req,
-				new(raft.InstallSnapshotResponse), silent)
-		})
-		time.Sleep(100 * time.Millisecond)
-		began := time.Now()
-		f.shutdown()
-		if took := time.Since(began); took > 100*time.Millisecond {
-			t.Errorf("took %v", took)
-		}
-		_ = end.Close()
-		w.Wait()
-	})
 }

@@ -9,6 +9,18 @@ import (
 	"time"
 )
 
+// How a leader proves that it still leads, so that it may answer reads. The transport records, for
+// each peer, when the latest AppendEntries was started that the peer answered with success
+// (evidence). The latest moment for which a majority has answered is when the leadership was last
+// confirmed.
+//
+//   - LeaseValid: that moment is less than Lease ago. This rests on clocks, and on every member's
+//     promise not to vote within ElectionFloor of a leader's request (filter.go).
+//   - Confirm: that moment lies behind the call. This costs a round of heartbeats, and needs no
+//     clock.
+//
+// shardgroup/read.go tells the whole way of a read.
+
 // LeaseValid reports whether the state, as it was at some moment since the call
 // began, is what a leader may show: so read first, ask then. It costs a few
 // loads from memory.

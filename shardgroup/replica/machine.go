@@ -7,8 +7,44 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/redoubtdb/redoubt/persistence"
 )
+
+// How committed entries reach the owner's StateMachine. The library calls machine, which gives an
+// entry on only when it is durable here (stores.go) and the member is not held before it
+// (suspect.go). machine also notes what is applied, since the library's own index runs ahead. After
+// the first error it halts, and the state machine gets nothing more.
+
+// StateMachine is what committed entries are applied to. All its methods are
+// called from one goroutine.
+type StateMachine interface {
+	// Apply runs one entry. data belongs to the log and must not be changed.
+	Apply(index, term uint64, data []byte)
+	// Snapshot captures the state in constant time.
+	Snapshot() (Snapshot, error)
+	// Restore replaces the state. After an error nothing else is called.
+	Restore(r io.Reader) error
+}
+
+// Halter is implemented by a state machine that can find itself unable to go
+// on, for example at an entry it cannot decode. It is asked after every Apply;
+// an error is reported by Failed, and nothing is applied after it.
+type Halter interface {
+	Halted() error
+}
+
+// Answerer is implemented by a state machine that answers clients before Apply returns. It has to
+// call f when the entry has run, before it answers them.
+type Answerer interface {
+	OnApplied(f func(index uint64))
+}
+
+// Snapshot is a captured state, written while entries go on being applied.
+type Snapshot interface {
+	Write(w io.Writer) error
+	Release()
+}
 
 // machine is the library's view of the state machine. Its methods run on the
 // library's one goroutine for that, except the accessors.
@@ -163,24 +199,3 @@ func (s *machineSnapshot) Persist(sink raft.SnapshotSink) error {
 }
 
 func (s *machineSnapshot) Release() { s.inner.Release() }
-
-func fromRaft(c raft.Configuration) Configuration {
-	out := Configuration{Servers: make([]Server, len(c.Servers))}
-	for i, s := range c.Servers {
-		out.Servers[i] = Server{ID: string(s.ID), Voter: s.Suffrage == raft.Voter}
-	}
-	return out
-}
-
-func toRaft(c Configuration) raft.Configuration {
-	var out raft.Configuration
-	for _, s := range c.Servers {
-		server := raft.Server{ID: raft.ServerID(s.ID), Address: raft.ServerAddress(s.ID),
-			Suffrage: raft.Nonvoter}
-		if s.Voter {
-			server.Suffrage = raft.Voter
-		}
-		out.Servers = append(out.Servers, server)
-	}
-	return out
-}

@@ -4,11 +4,88 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/redoubtdb/redoubt/persistence"
 )
+
+// How a member comes into a group's configuration, and how it leaves. Which configuration is
+// wanted, and the order of the steps, is the owner's matter (shardgroup/members.go).
+//
+//  1. The first member writes the first configuration into its empty store (Bootstrap).
+//  2. Every other one begins with an empty store, and the leader adds it as a learner (AddLearner).
+//  3. It gets a vote when it has caught up (Promote), and loses it by Demote or Remove.
+//
+// The leader makes one change at a time (change), and changes the voters only when a majority of
+// those who vote afterwards answers (Replica.majority).
+//
+// A member that begins with an empty store may have had a vote in the group before, under the same
+// name: its node has moved away and back, or a witness was placed elsewhere and here again. What it
+// acknowledged then is gone. But the beginning of the log that its leader sends says that it has a
+// vote, perhaps the only one, and so does the log of a member that was away all the time. Either of
+// them could lead without what was committed in between.
+//
+// So a newcomer votes for nobody, itself included, until it has all that was committed when it
+// came: its log has the entry that a leader calls committed, and that is of the leader's own term.
+//
+// Nor does it follow a leader that was deposed before it came (Options.Term). One whose process was
+// stopped for seconds may not know it yet, and take it for the voter that it was: the two would be
+// a majority.
+
+// Server is one member of a group.
+type Server struct {
+	ID    string
+	Voter bool
+}
+
+// Configuration is the membership of a group.
+type Configuration struct {
+	Servers []Server
+}
+
+// Find returns the member with that id.
+func (c Configuration) Find(id string) (Server, bool) {
+	i := slices.IndexFunc(c.Servers, func(s Server) bool { return s.ID == id })
+	if i < 0 {
+		return Server{}, false
+	}
+	return c.Servers[i], true
+}
+
+// Voters counts the members that vote.
+func (c Configuration) Voters() int {
+	n := 0
+	for _, s := range c.Servers {
+		if s.Voter {
+			n++
+		}
+	}
+	return n
+}
+
+func fromRaft(c raft.Configuration) Configuration {
+	out := Configuration{Servers: make([]Server, len(c.Servers))}
+	for i, s := range c.Servers {
+		out.Servers[i] = Server{ID: string(s.ID), Voter: s.Suffrage == raft.Voter}
+	}
+	return out
+}
+
+func toRaft(c Configuration) raft.Configuration {
+	var out raft.Configuration
+	for _, s := range c.Servers {
+		server := raft.Server{ID: raft.ServerID(s.ID), Address: raft.ServerAddress(s.ID),
+			Suffrage: raft.Nonvoter}
+		if s.Voter {
+			server.Suffrage = raft.Voter
+		}
+		out.Servers = append(out.Servers, server)
+	}
+	return out
+}
 
 // ErrNotEmpty is returned by Bootstrap when the store has taken part already.
 var ErrNotEmpty = errors.New("the store is not empty")
@@ -255,4 +332,75 @@ func (r *Replica) answered(votes votersAfter, since time.Time) bool {
 		}
 	}
 	return 2*heard > voters
+}
+
+// neverElects is a time-out of the library that does not end.
+const neverElects = 100 * 365 * 24 * time.Hour
+
+// keyNewcomer is where a member notes that it is a newcomer, 1, or no longer, 0.
+func keyNewcomer() []byte { return []byte("Newcomer") }
+
+// lookForNewcomer finds out whether this member is one, before the library starts.
+func (r *Replica) lookForNewcomer(d Deps) error {
+	blank, err := IsBlank(d.Store)
+	if err != nil {
+		return err
+	}
+	if blank {
+		r.newcomer.Store(true)
+		return errors.Join(d.Store.Stable.SetUint64(keyNewcomer(), 1), r.adoptGroupTerm(d))
+	}
+	n, err := storedNumber(d.Store.Stable, keyNewcomer())
+	if err != nil {
+		return err
+	}
+	r.newcomer.Store(n == 1)
+	return nil
+}
+
+// adoptGroupTerm lets a newcomer begin in a term that the group has reached.
+func (r *Replica) adoptGroupTerm(d Deps) error {
+	own, err := storedNumber(d.Store.Stable, keyTerm())
+	if err != nil || own >= r.options.Term {
+		return err
+	}
+	return d.Store.Stable.SetUint64(keyTerm(), r.options.Term)
+}
+
+// checkNewcomer is called at each request of a leader, and finds out whether this newcomer has
+// caught up.
+func (r *Replica) checkNewcomer(req *raft.AppendEntriesRequest) {
+	if !r.newcomer.Load() || req.Term < r.Term() {
+		return
+	}
+	if l := r.lacks; l.index > 0 {
+		switch term, known := r.termOf(l.index); {
+		case known && term == l.term:
+			r.endNewcomer()
+			return
+		case !known && l.term == req.Term && l.index > r.snapshots.position().index:
+			return // it is still to come
+		}
+	}
+	if req.LeaderCommitIndex > 0 { // no heartbeat
+		r.lacks = position{req.LeaderCommitIndex, req.Term}
+	}
+}
+
+// newcomerLeaderSilent reports whether this is a newcomer whose leader is silent. The library
+// forgets a leader when it begins an election, which a newcomer does not.
+func (r *Replica) newcomerLeaderSilent() bool {
+	return r.newcomer.Load() && r.filter.silence() > 2*r.options.leaderTimeout()
+}
+
+func (r *Replica) endNewcomer() {
+	if r.stores.over.Load() {
+		return
+	}
+	if err := r.stable.SetUint64(keyNewcomer(), 0); err != nil {
+		r.fail(fmt.Errorf("%w: store %s: %w", ErrStore, keyNewcomer(), err))
+		return
+	}
+	r.newcomer.Store(false)
+	r.restoreTimeouts()
 }

@@ -4,11 +4,59 @@ import (
 	"cmp"
 	"errors"
 	"hash/fnv"
+	"log/slog"
 	"math"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/redoubtdb/redoubt/persistence"
 )
+
+// What a member is started with, and what follows from it. All time-outs of a group derive from
+// Options.NodeTimeout (election); only the two on which the lease rests are fixed. raftConfig
+// translates the options for the library.
+
+// Deps is what a member is made of.
+type Deps struct {
+	Store  *persistence.GroupStore // stays the caller's: Shutdown does not close it
+	Layer  StreamLayer             // becomes the member's: Shutdown closes it
+	FSM    StateMachine
+	Logger *slog.Logger
+	// Retain gives the first index that must stay in the log because some
+	// data member still lacks it; 0 means that nothing may be truncated. The
+	// entry before it stays too, for otherwise the lagging member could not be
+	// sent the next. Only a witness has it.
+	Retain func() uint64
+}
+
+// Options of a member. Zero values stand for the defaults below.
+type Options struct {
+	ID          string        // server id
+	NodeTimeout time.Duration // elections take half of it, at least ElectionFloor
+	Witness     bool          // a voter that would rather not lead
+	// IsWitness says whether a server is one; nil: none is.
+	IsWitness func(id string) bool
+	// Term is one in which the group is known to have had a leader: if this member begins without
+	// data it follows no older one.
+	Term uint64
+	// SnapshotEntries and SnapshotBytes say after how many entries or bytes
+	// since the last snapshot the next is due; whichever comes first.
+	SnapshotEntries, SnapshotBytes uint64
+	TrailingEntries                uint64 // kept in the log behind a snapshot
+	// CommitInterval is how long after the last entry a leader tells its followers
+	// the commit index (randomly up to twice as long).
+	CommitInterval time.Duration
+	MaxAppend      int           // entries in one AppendEntries
+	DiskStall      time.Duration // a write to the log that takes longer is a stall
+
+	// Holds says that this member applies no entry at which its process has died again and again,
+	// and Skipped which ones are never to be applied.
+	Holds   bool
+	Skipped []Entry
+
+	exposed hazards // of tests
+}
 
 // Times on which the lease rests. A leader trusts a majority's answers to
 // AppendEntries started less than Lease ago; no member votes within

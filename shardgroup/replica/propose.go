@@ -7,8 +7,14 @@ import (
 	"reflect"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/redoubtdb/redoubt/persistence"
 )
+
+// How an entry is proposed, and what its proposer learns. Propose hands it to the library without
+// waiting for the disk. Wait returns one of three outcomes: it is applied here (nil), it is in no
+// log and never will be (ErrNotRun), or nobody knows (ErrUnknown); classify decides which.
+// shardgroup/commit_loop.go tells the whole way of a write.
 
 // Proposal is an entry on its way. Its Wait must be called, once.
 type Proposal struct {

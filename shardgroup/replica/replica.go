@@ -1,3 +1,34 @@
+// Package replica is one member of one Raft group, and the only place besides
+// persistence that knows hashicorp/raft.
+//
+// Its job: to start and stop the member, to propose entries and say honestly
+// what became of them, to tell who leads and whether this member may read as
+// leader (lease, quorum), to change the configuration one step at a time, to
+// hand leadership over, to decide when a snapshot is due, and to work around
+// what the library leaves to its user (see DESIGN.md).
+//
+// This file starts and stops a member, from what options.go describes. It wraps each part of the
+// library: the log (stores.go), snapshots (snapshots.go), what is sent to other members
+// (transport.go, entries.go), what comes in from them (filter.go), and the state machine
+// (machine.go). What the owner asks of a member stands in propose.go, lease.go, election.go,
+// members.go and status.go.
+//
+// Not its job: what an entry means, which configuration is desired, batching,
+// and what a client is told.
+//
+// Invariants:
+//   - ErrNotRun means that the entry is in no log and never will be. Whatever
+//     is not certain is ErrUnknown.
+//   - At no moment do two members of a group report LeaseValid. It rests on
+//     the promise every member keeps: no vote, for itself or for another,
+//     within ElectionFloor of an AppendEntries it may have answered with
+//     success, or of its own restart.
+//   - Index and term given to the state machine never decrease, and no entry
+//     is given twice, except after a Restore.
+//   - Once Failed has delivered an error the state machine is given nothing
+//     more, nothing is proposed and no lease is valid.
+//   - Shutdown returns: the library's goroutines are cut off from network and
+//     disk rather than waited for.
 package replica
 
 import (
@@ -57,7 +88,7 @@ type Replica struct {
 	compacting  atomic.Bool       // the snapshot under way is there to make the log short
 	unsaved     atomic.Bool       // the last snapshot failed
 	restoring   atomic.Uint64     // what was committed when a leader was first heard: see Restored
-	newcomer    atomic.Bool       // this member does not vote yet: newcomer.go
+	newcomer    atomic.Bool       // this member does not vote yet: members.go
 	lacks       position          // what a newcomer has to have first; the filter's goroutine uses it
 }
 

@@ -16,7 +16,7 @@ import (
 // ErrRolledBack, as soon as it sees that: when it is told to cut off what is
 // committed (checkRollback), or when a leader has other entries than its snapshot holds
 // (rolledBack, rolledBackBy). What to do about it is its owner's decision: docs/adr/0021.
-
+//
 // A witness may be the one that has the other entries. It has no data to give for those that this
 // member would discard, and may not even have the log to bring anybody else up to date. So this
 // member keeps what it has, and takes nothing from that leader, until a data member leads.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/redoubtdb/redoubt/persistence"
 )
 
@@ -18,13 +20,33 @@ import (
 //  1. When enough entries or bytes lie behind the newest snapshot (checkSnapshotDue) the member
 //     takes another one (snapshotLoop, TakeSnapshot).
 //  2. The state machine freezes its state, which takes constant time, and goes on. The frozen state
-//     is written to disk in short turns.
+//     is written to disk in short turns (snapshotStore).
 //  3. When it is there the library cuts the log, but for a tail that is less to send than the
 //     snapshot (trailing), for members that are a little behind.
-//  4. A member that needs entries from before that tail is sent the leader's snapshot. It installs
-//     it unless it has all of it already (install).
-//  5. At a start the newest whole snapshot is loaded, and the log behind it applied. One that turns
+//  4. A member that needs entries from before that tail is sent the leader's snapshot, and needs
+//     the log behind it next. To store and to load a large one takes minutes, in which the leader
+//     takes more snapshots. If it cut its log behind them as usual, that member would need one
+//     snapshot after another and never catch up. So the leader keeps what such members need
+//     (deliveries).
+//  5. The member installs the snapshot unless it has all of it already (install).
+//  6. At a start the newest whole snapshot is loaded, and the log behind it applied. One that turns
 //     out to be damaged is replaced by a new one (snapshotDamaged).
+//
+// What a snapshot holds is committed, so every later leader has the same. The library does not use
+// that: it looks for the entry before those that it is sent in its log only, and, after it has
+// installed a snapshot, goes on believing that the log ends where it ended before. So a follower
+// whose log begins behind what the leader sends would refuse it for ever, and a snapshot that
+// arrives late would throw acknowledged entries away. The filter mends both (beginBehindSnapshot,
+// install).
+//
+// A member can also get another one's state without the leader's help: the one opens its newest
+// snapshot (OpenSnapshot), the other stores a copy of it among its own (StoreSnapshot), and goes on
+// from there when it is opened anew. Its log, vote and term stay.
+//
+// A witness keeps its log as long as a data member is away, and may exchange most of it for such a
+// copy (ExchangeLog): whoever needs what is gone from the log is sent that one. The witness's own
+// snapshots hold no data and would hide the copy, as the library sends the newest. So none is taken
+// until the log is cut; from then on logStore.suffices sees to it.
 
 // checkSnapshotDue is called after each entry, on the state machine's
 // goroutine: it compares what lies behind the newest snapshot with the limits.
@@ -284,12 +306,78 @@ func says(err, ours error) bool {
 	return err != nil && strings.HasSuffix(err.Error(), ours.Error())
 }
 
-// What a snapshot holds is committed, so every later leader has the same. The
-// library does not use that: it looks for the entry before those that it is
-// sent in its log only, and, after it has installed a snapshot, goes on
-// believing that the log ends where it ended before. So a follower whose log
-// begins behind what the leader sends refuses it for ever; and a snapshot that
-// arrives late throws acknowledged entries away. The filter mends both.
+// deliveryLimit is how long a leader keeps its log for a member of which it hears nothing.
+const deliveryLimit = 10 * time.Second
+
+// deliveries are the snapshots that this member sends to others.
+type deliveries struct {
+	mu sync.Mutex // guards to
+	to map[string]delivery
+}
+
+// delivery is the latest snapshot that a member was sent.
+type delivery struct {
+	index uint64    // of its last entry
+	ended time.Time // zero: it is under way
+	taken bool      // the member has it
+}
+
+func (d *deliveries) begin(peer string, index uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.to == nil {
+		d.to = make(map[string]delivery)
+	}
+	d.to[peer] = delivery{index: index}
+}
+
+func (d *deliveries) end(peer string, taken bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.to[peer] = delivery{d.to[peer].index, time.Now(), taken}
+}
+
+// time is what Peer.Delivery says.
+func (d *deliveries) time(peer string) time.Time {
+	switch sent, ok := d.latest(peer); {
+	case ok && sent.ended.IsZero():
+		return time.Now()
+	case sent.taken:
+		return sent.ended
+	}
+	return time.Time{}
+}
+
+// latest returns what a peer was sent last, if anything was.
+func (d *deliveries) latest(peer string) (sent delivery, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	sent, ok = d.to[peer]
+	return sent, ok
+}
+
+// NeedsSnapshot reports whether this leader has had to send a member its newest snapshot since a
+// time: the member lacks what the log does not have any more.
+func (r *Replica) NeedsSnapshot(id string, since time.Time) bool {
+	sent, ok := r.transport.deliveries.latest(id)
+	return ok && sent.ended.After(since)
+}
+
+// awaited is how many entries at the end of this leader's log are needed by members that were sent
+// a snapshot, and are busy with it or have answered lately. The entry before the first that such a
+// member lacks counts too: AppendEntries names it.
+func (r *Replica) awaited() (entries uint64) {
+	last := r.raft.LastIndex()
+	for _, p := range r.Progress() {
+		sent, ok := r.transport.deliveries.latest(p.ID)
+		if !ok || !sent.ended.IsZero() && time.Since(sent.ended) > deliveryLimit &&
+			time.Since(p.LastContact) > deliveryLimit {
+			continue
+		}
+		entries = max(entries, last+1-min(last, max(sent.index, p.Matched)))
+	}
+	return entries
+}
 
 // beginBehindSnapshot makes a request that begins at or before our snapshot begin behind it.
 // It also limits the commit index to what the request itself covers: what may
@@ -381,10 +469,6 @@ func (f *filter) decline(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: header(), Term: req.Term, Success: true}, nil)
 }
 
-// A member can get another one's state without the leader's help: the one opens its newest
-// snapshot, the other stores a copy of it among its own, and goes on from there when it is opened
-// anew. Its log, vote and term stay.
-
 // errNoSnapshot is returned when a member has no snapshot that goes far enough.
 var errNoSnapshot = errors.New("replica: no snapshot goes that far")
 
@@ -438,4 +522,61 @@ func (r *Replica) storeSnapshot(about []byte, file io.Reader, yields bool) error
 		return errors.Join(err, sink.Cancel())
 	}
 	return sink.Close()
+}
+
+// errHidden is returned when the copy is not the newest snapshot.
+var errHidden = errors.New("replica: there is a newer snapshot")
+
+// Behind returns how many entries the log has behind an index, and about how many bytes they take.
+func (r *Replica) Behind(index uint64) (entries, bytes uint64) {
+	first, err := r.entries.FirstIndex()
+	last := r.raft.LastIndex()
+	if err != nil || first == 0 || last <= max(index, first) {
+		return 0, 0
+	}
+	entries = last - max(index, first-1)
+	return entries, uint64(float64(r.LogBytes()) * float64(entries) / float64(last-first+1))
+}
+
+// ExchangeLog stores a copy of a data member's snapshot, as OpenSnapshot describes it, and cuts the
+// log up to its end.
+func (r *Replica) ExchangeLog(ctx context.Context, about []byte, file io.Reader) error {
+	r.guarded.exchanging.Store(true)
+	defer r.guarded.exchanging.Store(false)
+	if err := r.TakeSnapshot(); err != nil { // takes none, but waits for one that is under way
+		return err
+	}
+	var m raft.SnapshotMeta
+	if err := json.Unmarshal(about, &m); err != nil {
+		return fmt.Errorf("description of a snapshot: %w", err)
+	}
+	if m.Index <= r.SnapshotIndex() {
+		return errHidden
+	}
+	if !r.poll(ctx, func() bool { return r.raft.AppliedIndex() >= m.Index }) {
+		return fmt.Errorf("this member has not applied entry %d yet: %w", m.Index, ErrNotCaughtUp)
+	}
+	if err := r.storeSnapshot(about, file, true); err != nil {
+		return err
+	}
+	list, err := r.snapshots.List()
+	if err != nil {
+		return err
+	}
+	if len(list) == 0 || list[0].Index != m.Index {
+		return errHidden
+	}
+	r.snapshots.note(position{m.Index, m.Term}, uint64(m.Size))
+	return r.guarded.cut(m.Index)
+}
+
+// cut deletes the entries before one that a snapshot ends with. That one stays: AppendEntries names
+// it.
+func (l *logStore) cut(index uint64) error {
+	first, err := l.FirstIndex()
+	if err != nil || first == 0 || first >= index {
+		return err
+	}
+	l.flusher.settle()
+	return l.stores.check("truncate log", l.inner.DeleteRange(first, index-1))
 }

@@ -1,6 +1,13 @@
 package replica
 
-import "github.com/hashicorp/raft"
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// What a member knows of itself and of its group: who leads, who belongs to it, and how far the log
+// is stored, committed and applied, here and on the others. Nothing here sends a message.
 
 // LeadingTerm is the term this member leads in, if it leads and can.
 func (r *Replica) LeadingTerm() (term uint64, ok bool) {
@@ -162,6 +169,20 @@ func reachesMachine(t raft.LogType) bool {
 
 // SnapshotIndex is the index of this member's newest snapshot, 0 without one.
 func (r *Replica) SnapshotIndex() uint64 { return r.snapshots.position().index }
+
+// Peer is what a leader knows of another member.
+type Peer struct {
+	ID    string
+	Voter bool
+	// LastContact is when the latest AppendEntries was started that the peer
+	// answered with success; zero if there is none in this term.
+	LastContact time.Time
+	// Delivery is when it was sent a snapshot last, now if that is under way: meanwhile it answers
+	// nothing. Zero if there was none, or it failed.
+	Delivery time.Time
+	// Matched is the highest index known to be in the peer's log.
+	Matched uint64
+}
 
 // Progress is what this leader knows of the others; empty if it does not lead.
 func (r *Replica) Progress() []Peer {

@@ -4,16 +4,22 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/redoubtdb/redoubt/persistence"
 )
 
-// stores is what the library gets instead of the group's storage. The library
-// panics at some errors of its stores, and goes on after others. Here the first
-// error fails the replica, and from then on (and after Shutdown, when the
-// storage may be closed) the storage is not touched any more:
+// What stands between the library and the disk. The library's log is recentEntries, which keeps the
+// latest entries in memory. Below it logStore handles errors and limits what is truncated, and the
+// flusher syncs a leader's entries in the background. Term and vote go through stableStore.
+//
+// Errors. The library panics at some errors of its stores, and goes on after others. Here the first
+// error fails the replica, and from then on (and after Shutdown, when the storage may be closed)
+// the storage is not touched any more:
 //
 //   - A write ends the library's main goroutine, which is the only one that
 //     writes: its deferred functions run, nothing else does, and the process
@@ -22,6 +28,24 @@ import (
 //     sends nothing as leader and gives its state machine nothing.
 //
 // While the library starts, on our own goroutine, errors are just returned.
+//
+// Syncs. The library writes a leader's entries to its disk before it sends them, so that a write
+// would wait for two disks one after the other. A leader here stores them without waiting for its
+// disk (Raft thesis, section 10.2.1): they go to the followers while the sync is under way. The
+// library counts the leader's own copy at once, which is too early, so what follows from that count
+// waits for the sync:
+//
+//   - The leader's state machine gets an entry only when it is durable here (machine.Apply): what
+//     was answered, or read, is on the disks of a majority.
+//   - Followers are told of a commit index only as far as it is durable here (capCommit): else they
+//     would apply an entry that only one disk has.
+//   - One that led before answers a new leader only when what it stored is durable (filter.settle).
+//
+// Only one sync is under way at a time, and whatever else writes to the log waits for it. So a
+// crash leaves at most one torn write, at the end.
+
+// stores is what the log and the stable store share: whether they may be used, and since when a
+// write has been under way.
 type stores struct {
 	fail    func(error) // sets over
 	started *atomic.Bool
@@ -30,24 +54,6 @@ type stores struct {
 	installing atomic.Bool
 	writing    atomic.Pointer[time.Time] // start of the present write to the log, plus its allowance
 	marking    stopwatch                 // runs while marks are written (suspect.go)
-}
-
-// stopwatch says for how long something has been going on that is done for each entry.
-type stopwatch struct {
-	born  time.Time
-	since atomic.Int64 // nanoseconds from born on; 0: nothing is going on
-}
-
-func (w *stopwatch) start() { w.since.Store(max(1, int64(time.Since(w.born)))) }
-
-func (w *stopwatch) stop() { w.since.Store(0) }
-
-func (w *stopwatch) elapsed() time.Duration {
-	since := w.since.Load()
-	if since == 0 {
-		return 0
-	}
-	return time.Since(w.born) - time.Duration(since)
 }
 
 // write runs a write of the main goroutine.
@@ -84,6 +90,108 @@ func (s *stores) stalledFor() time.Duration {
 	return stalled
 }
 
+// stopwatch says for how long something has been going on that is done for each entry.
+type stopwatch struct {
+	born  time.Time
+	since atomic.Int64 // nanoseconds from born on; 0: nothing is going on
+}
+
+func (w *stopwatch) start() { w.since.Store(max(1, int64(time.Since(w.born)))) }
+
+func (w *stopwatch) stop() { w.since.Store(0) }
+
+func (w *stopwatch) elapsed() time.Duration {
+	since := w.since.Load()
+	if since == 0 {
+		return 0
+	}
+	return time.Since(w.born) - time.Duration(since)
+}
+
+// What the latest entries may take in memory. A leader reads them to send them, a moment after it
+// has stored them.
+const (
+	recentCount = 128
+	recentBytes = 8 << 20
+)
+
+// recentEntries is a log whose latest entries are in memory. The library has the like, which counts
+// entries only: 128 of the largest take 8 GB.
+type recentEntries struct {
+	raft.LogStore
+
+	mu          sync.RWMutex // guards what follows
+	entries     [recentCount]*raft.Log
+	first, next uint64 // those from first to the one before next are there
+	bytes       int    // of their data
+}
+
+var (
+	_ raft.LogStore          = (*recentEntries)(nil)
+	_ raft.MonotonicLogStore = (*recentEntries)(nil)
+)
+
+// IsMonotonic is the inner log's.
+func (r *recentEntries) IsMonotonic() bool {
+	m, ok := r.LogStore.(raft.MonotonicLogStore)
+	return ok && m.IsMonotonic()
+}
+
+// GetLog reads an entry.
+func (r *recentEntries) GetLog(index uint64, e *raft.Log) error {
+	r.mu.RLock()
+	if r.first <= index && index < r.next {
+		*e = *r.entries[index%recentCount]
+		r.mu.RUnlock()
+		return nil
+	}
+	r.mu.RUnlock()
+	return r.LogStore.GetLog(index, e)
+}
+
+// StoreLog stores one entry.
+func (r *recentEntries) StoreLog(e *raft.Log) error { return r.StoreLogs([]*raft.Log{e}) }
+
+// StoreLogs stores entries, and remembers them.
+func (r *recentEntries) StoreLogs(entries []*raft.Log) error {
+	if err := r.LogStore.StoreLogs(entries); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range entries {
+		if e.Index != r.next {
+			r.forget(r.next)
+			r.first, r.next = e.Index, e.Index
+		}
+		r.forget(r.next + 1 - min(r.next+1, recentCount))
+		r.entries[e.Index%recentCount] = e
+		r.bytes += len(e.Data)
+		r.next++
+		for r.bytes > recentBytes {
+			r.forget(r.first + 1)
+		}
+	}
+	return nil
+}
+
+// forget drops the entries before one. The lock is held.
+func (r *recentEntries) forget(before uint64) {
+	for ; r.first < before; r.first++ {
+		e := &r.entries[r.first%recentCount]
+		r.bytes -= len((*e).Data)
+		*e = nil
+	}
+}
+
+// DeleteRange deletes entries, and forgets all.
+func (r *recentEntries) DeleteRange(from, to uint64) error {
+	r.mu.Lock()
+	r.forget(r.next)
+	r.mu.Unlock()
+	return r.LogStore.DeleteRange(from, to)
+}
+
 // logStore guards the log.
 type logStore struct {
 	inner     raft.LogStore
@@ -96,7 +204,7 @@ type logStore struct {
 	deferred  func([]*raft.Log) bool // whether entries may be stored before they are durable
 	news      *entrySignal           // told of what was stored
 
-	exchanging atomic.Bool // see exchange.go
+	exchanging atomic.Bool // ExchangeLog is under way
 }
 
 var (
@@ -146,6 +254,42 @@ func (l *logStore) GetLog(index uint64, e *raft.Log) error {
 
 // StoreLog stores one entry.
 func (l *logStore) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
+
+// StoreLogs stores entries, with the time at hand for those who watch for stalls.
+func (l *logStore) StoreLogs(entries []*raft.Log) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	began := time.Now().Add(allowance(entries))
+	l.flusher.settle()
+	l.stores.writing.Store(&began)
+	if l.deferred(entries) {
+		err := l.stores.write("store log", func() error { return l.flusher.store(entries) })
+		if err != nil {
+			l.stores.writing.Store(nil)
+			return err
+		}
+		l.news.stored(entries[len(entries)-1].Index)
+		return nil
+	}
+	defer l.stores.writing.Store(nil)
+	err := l.stores.write("store log", func() error { return l.inner.StoreLogs(entries) })
+	if err == nil {
+		last := entries[len(entries)-1].Index
+		l.flusher.durable.Store(last)
+		l.news.stored(last)
+	}
+	return err
+}
+
+// allowance is how much longer than others a write of entries may take, for their size.
+func allowance(entries []*raft.Log) time.Duration {
+	size := 0
+	for _, e := range entries {
+		size += len(e.Data)
+	}
+	return time.Duration(size) * time.Second / ackRate
+}
 
 // DeleteRange truncates the log.
 //
@@ -210,6 +354,119 @@ func (l *logStore) suffices() bool {
 	}
 	first, err := l.FirstIndex()
 	return err == nil && (first == 1 || first > 0 && first < l.retain())
+}
+
+// flusher makes the entries of a leader durable in the background.
+type flusher struct {
+	log     persistence.DeferringLog
+	done    func(err error) // told the outcome of each sync, before anybody waits no more
+	durable atomic.Uint64   // entries up to this index are durable, or were never stored by a leader
+	told    atomic.Uint64   // the highest commit index that this member has sent to others as leader
+
+	mu     sync.Mutex
+	busy   chan struct{} // guarded by mu; closed when the sync under way has ended; nil: none
+	ending sync.WaitGroup
+}
+
+// syncedLog is a log that cannot store before it syncs.
+type syncedLog struct{ raft.LogStore }
+
+func (l syncedLog) StoreUnsynced(entries []*raft.Log) error { return l.StoreLogs(entries) }
+
+func (syncedLog) Sync() error { return nil }
+
+// newFlusher makes the flusher of a log whose content is durable.
+func (r *Replica) newFlusher(log raft.LogStore) (*flusher, error) {
+	last, err := log.LastIndex()
+	if err != nil {
+		return nil, err
+	}
+	deferring, ok := log.(persistence.DeferringLog)
+	if !ok {
+		deferring = syncedLog{log}
+	}
+	f := &flusher{log: deferring, done: r.flushed}
+	f.durable.Store(max(last, r.snapshots.position().index))
+	return f, nil
+}
+
+// store stores entries and starts their sync.
+func (f *flusher) store(entries []*raft.Log) error {
+	f.durable.Store(entries[0].Index - 1)
+	if err := f.log.StoreUnsynced(entries); err != nil {
+		return err
+	}
+	busy := make(chan struct{})
+	f.mu.Lock()
+	f.busy = busy
+	f.mu.Unlock()
+	last := entries[len(entries)-1].Index
+	f.ending.Go(func() {
+		err := f.log.Sync()
+		if err == nil {
+			f.durable.Store(last)
+		}
+		f.done(err)
+		f.mu.Lock()
+		f.busy = nil
+		f.mu.Unlock()
+		close(busy)
+	})
+	return nil
+}
+
+// underWay returns what is closed when the sync under way has ended, nil if there is none.
+func (f *flusher) underWay() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.busy
+}
+
+// settle waits for the sync under way, if there is one.
+func (f *flusher) settle() {
+	if busy := f.underWay(); busy != nil {
+		<-busy
+	}
+}
+
+// await waits until an entry that is committed is durable here; false means that it will not be.
+func (f *flusher) await(index uint64) bool {
+	busy := f.underWay()
+	// Looked at in this order, busy is the sync of this entry, and not one behind it that hangs.
+	if f.durable.Load() < index && busy != nil {
+		<-busy
+	}
+	return f.durable.Load() >= index
+}
+
+// deferred reports whether entries may be stored before they are durable: those of commands, by a
+// leader. The library looks at its own configuration entries as soon as they are committed by its
+// count.
+func (r *Replica) deferred(entries []*raft.Log) bool {
+	if !r.started.Load() || r.raft.State() != raft.Leader {
+		return false
+	}
+	for _, e := range entries {
+		if e.Type != raft.LogCommand {
+			return false
+		}
+	}
+	return true
+}
+
+// flushed ends a sync: the log is in no write any more, and an error fails the member.
+func (r *Replica) flushed(err error) {
+	r.stores.writing.Store(nil)
+	_ = r.stores.check("sync log", err)
+}
+
+// capCommit limits the commit index of a request to what is durable here. Without it a follower
+// would apply an entry that was counted on this disk and is not on it yet.
+func (f *flusher) capCommit(req *raft.AppendEntriesRequest) {
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, f.durable.Load())
+	for told := f.told.Load(); told < req.LeaderCommitIndex; told = f.told.Load() {
+		f.told.CompareAndSwap(told, req.LeaderCommitIndex)
+	}
 }
 
 // stableStore guards term and vote.
