@@ -22,6 +22,11 @@ import (
 // A copying has a number, by which both sides know whether they mean the same one. It is replaced
 // only on a request that names it, so that a request that is late cannot end the copying that is
 // going on.
+//
+// An answer has about as many keys as fit into a piece. But one element of a hash, or of a list,
+// can be as long as the largest write, which is more than a call may return, and more than a slow
+// network carries in the time of one. So the target fetches a long answer in portions (fetchAll),
+// and looks at it when it has all of them. If one is lost, it asks for the piece again.
 
 const (
 	exportMethod = "export"
@@ -45,7 +50,7 @@ type exportRequest struct {
 	Instead   uint64 `json:"instead,omitempty"` // begin a new copying, if this one is going on
 	Keys      int    `json:"keys,omitempty"`    // that the target has, for people
 
-	// Not 0: for more of this long answer, from this byte on. See migrate_portions.go.
+	// Not 0: for more of this long answer, from this byte on (fetchAll).
 	Portion uint64 `json:"portion,omitempty"`
 	From    int    `json:"from,omitempty"`
 }
@@ -423,4 +428,76 @@ func (ds *departures) overdue(mig *slotmap.Migration) bool {
 		return false
 	}
 	return time.Since(r.at) > releaseLimit
+}
+
+// portionBytes is how much of an answer one call returns at most.
+const portionBytes = 1 << 20
+
+// errPortion is returned when a long answer is not the latest one any more.
+var errPortion = errors.New("shardgroup: this answer is over")
+
+// longAnswer is the latest answer of a copying that takes several calls.
+type longAnswer struct {
+	number uint64 // counts them
+	body   []byte
+}
+
+// first returns what the first call is answered with: body itself, unless it is long.
+func (d *departure) first(body []byte) ([]byte, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.long.body = nil
+	if len(body) <= portionBytes {
+		return body, nil
+	}
+	d.long.number++
+	d.long.body = body
+	return d.portion(0)
+}
+
+// more answers a request for another portion.
+func (d *departure) more(r *exportRequest) ([]byte, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	known := r.Copying == d.copying && r.Portion == d.long.number
+	if !known || r.From < 0 || r.From >= len(d.long.body) {
+		return nil, errPortion
+	}
+	d.used = time.Now()
+	return d.portion(r.From)
+}
+
+func (d *departure) portion(from int) ([]byte, error) {
+	part := exportAnswer{
+		Copying: d.copying, Portion: d.long.number, From: from, Size: len(d.long.body),
+		keys: d.long.body[from:min(from+portionBytes, len(d.long.body))],
+	}
+	return part.encode()
+}
+
+// fetchAll asks for an answer, and for all that belongs to it. call makes one call.
+func fetchAll(
+	ctx context.Context, r *exportRequest,
+	call func(context.Context, *exportRequest) (*exportAnswer, error),
+) (*exportAnswer, error) {
+	answer, err := call(ctx, r)
+	if err != nil || answer.Size == 0 {
+		return answer, err
+	}
+	body := answer.keys
+	for len(body) < answer.Size {
+		next := exportRequest{
+			Migration: r.Migration, Copying: answer.Copying, Portion: answer.Portion, From: len(body),
+		}
+		more, err := call(ctx, &next)
+		switch {
+		case err != nil:
+			return nil, err
+		case more.Copying != answer.Copying || more.Portion != answer.Portion || more.From != len(body) ||
+			more.Size != answer.Size || len(more.keys) == 0:
+			return nil, fmt.Errorf("%w: byte %d of %d", errPortion, len(body), answer.Size)
+		}
+		body = append(body, more.keys...)
+	}
+	return decodeExportAnswer(body)
 }

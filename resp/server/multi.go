@@ -57,7 +57,7 @@ const (
 	watchedBytes  = 200
 )
 
-// addMemory notes what the transaction takes more, or less (client_memory.go).
+// addMemory notes what the transaction takes more, or less (client_list.go).
 func (tx *transaction) addMemory(n int64) {
 	tx.memory += n
 	tx.c.addMemory(n)

@@ -145,7 +145,7 @@ func unsubscribeFrom(k pubsub.Kind) runner {
 	}
 }
 
-// countSubscriptions notes what the client's subscriptions hold (client_memory.go).
+// countSubscriptions notes what the client's subscriptions hold (client_list.go).
 func (c *Conn) countSubscriptions() {
 	now := int64(c.srv.hub.Weight(c))
 	c.addMemory(now - c.subscribed)

@@ -1,9 +1,13 @@
 package server
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -12,6 +16,18 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
+
+// Where a command with keys runs. The map says whose its slot is (view). The command runs here if
+// this node leads that group, or is a replica of it and the client may read from one; otherwise the
+// client is told where to go (route). An op that the group then refuses is routed again (redirect).
+//
+// While a group changes its master, for some milliseconds nobody serves its slots: the old master
+// takes no writes any more, and the new one is not elected or not ready yet. Client libraries send
+// a command that is refused three or four times, which may be over by then. So a command that meets
+// this moment waits for the master, as in Redis, whose master holds its clients during a failover.
+// It certainly has not run; then it runs here or is redirected.
+//
+// The same holds while a slot is on its way to or from this node's group (awaitSlot).
 
 // asker is what routing needs to know of a client.
 type asker struct {
@@ -272,4 +288,293 @@ func (s *Server) notLeading() string {
 		return resp.ErrTryAgain
 	}
 	return resp.ErrReadOnlyReplica
+}
+
+const (
+	masterLimit = time.Second      // how long a command waits: less than client libraries do
+	masterRest  = 10 * time.Second // after that was in vain, a connection's commands do not wait
+	masterPoll  = 2 * time.Millisecond
+)
+
+// sharedWait lets connections wait for the same thing, such as a master: one of them polls, and
+// wakes the others.
+type sharedWait struct {
+	mu   sync.Mutex
+	over chan struct{} // closed when the one who looks has finished; nil: nobody looks
+}
+
+// await returns when known reports true, or ctx ends.
+func (m *sharedWait) await(ctx context.Context, known func() bool) bool {
+	for !known() {
+		m.mu.Lock()
+		over := m.over
+		if over != nil {
+			m.mu.Unlock()
+			select {
+			case <-over:
+				continue
+			case <-ctx.Done():
+				return false
+			}
+		}
+		over = make(chan struct{})
+		m.over = over
+		m.mu.Unlock()
+		for !known() && sleep(ctx, masterPoll) {
+		}
+		m.mu.Lock()
+		m.over = nil
+		m.mu.Unlock()
+		close(over)
+		if ctx.Err() != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// sleep waits, and reports whether ctx goes on.
+func sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// masterKnown reports whether this node serves its group's slots, or knows who does.
+func (s *Server) masterKnown() bool {
+	leader := s.shard.Leader()
+	return s.shard.Leading() || leader != "" && leader != s.topology.Self()
+}
+
+// handoverWait lets the commands of one connection wait.
+type handoverWait struct {
+	c      *Conn
+	inVain time.Time // when one has last waited in vain
+}
+
+// awaitMaster waits until the master of this node's group is known, and reports whether it is.
+func (h *handoverWait) awaitMaster() bool {
+	s := h.c.srv
+	if s.masterKnown() {
+		return true
+	}
+	if h.gaveUp() {
+		return false
+	}
+	h.c.yieldLoop()
+	ctx, cancel := context.WithTimeout(h.c.ctx, masterLimit)
+	defer cancel()
+	if s.masters.await(ctx, s.masterKnown) {
+		return true
+	}
+	h.inVain = time.Now()
+	return false
+}
+
+// gaveUp reports whether a command of the connection has waited in vain lately: then the others are
+// refused at once, or a pipeline would take a second for each of them.
+func (h *handoverWait) gaveUp() bool { return time.Since(h.inVain) < masterRest }
+
+// awaitRoute reports whether a command that routing refused with text should be routed once more:
+// its slot is this node's group's, which had no master and has one now, or it has gone to another
+// group meanwhile.
+func (h *handoverWait) awaitRoute(slot uint16, text string) bool {
+	if text != resp.ErrTryAgain && text != resp.ErrClusterDown {
+		return false
+	}
+	v := h.c.srv.view()
+	return v.moving.has(slot) && h.awaitSlot(slot) || v.owned.has(slot) && h.awaitMaster()
+}
+
+// onItsWay reports whether a slot is changing hands: it is leaving this node's group, or the group
+// was given it and does not serve it yet.
+func (s *Server) onItsWay(slot uint16) bool {
+	v := s.view()
+	gates, ok := s.shard.(Gates)
+	return v.moving.has(slot) || ok && v.owned.has(slot) && !gates.Opened(slot)
+}
+
+// awaitSlot waits until a slot is not on its way any more, and reports whether that is so.
+func (h *handoverWait) awaitSlot(slot uint16) bool {
+	for began := time.Now(); h.c.srv.onItsWay(slot); {
+		h.c.yieldLoop()
+		if h.gaveUp() || !sleep(h.c.ctx, masterPoll) {
+			return false
+		}
+		if time.Since(began) >= masterLimit {
+			h.inVain = time.Now()
+			return false
+		}
+	}
+	return true
+}
+
+// arrives waits for a slot that is on its way, if there is one and it is.
+func (h *handoverWait) arrives(slot int32) bool {
+	return slot >= 0 && h.c.srv.onItsWay(uint16(slot)) && h.awaitSlot(uint16(slot))
+}
+
+// awaitOwner returns the error that says where slots are served, one of which has left its group,
+// or that they are apart now. The group that had it stops before the map says who has it next.
+func (h *handoverWait) awaitOwner(slots []uint16) (text string) {
+	c := h.c
+	for began := time.Now(); ; {
+		m := c.srv.view().m
+		apart := slices.ContainsFunc(slots, func(s uint16) bool {
+			return m.Owner(s) != m.Owner(slots[0])
+		})
+		where, text := c.srv.route(question{
+			asker: c.asker(), slot: slots[0], write: true, cross: apart,
+		})
+		if where == elsewhere && text != resp.ErrTryAgain {
+			return text
+		}
+		c.yieldLoop()
+		if time.Since(began) >= masterLimit || !sleep(c.ctx, masterPoll) {
+			return resp.ErrTryAgain
+		}
+	}
+}
+
+// awaitKeys waits until no slot is on its way, and what has left this group is deleted. DBSIZE,
+// KEYS and SCAN would show keys that the new master shows too, or that neither does.
+func (h *handoverWait) awaitKeys() {
+	srv := h.c.srv
+	if srv.settled() || h.gaveUp() {
+		return
+	}
+	h.c.yieldLoop()
+	ctx, cancel := context.WithTimeout(h.c.ctx, masterLimit)
+	defer cancel()
+	if !srv.settling.await(ctx, srv.settled) {
+		h.inVain = time.Now()
+	}
+}
+
+// repeat runs again what certainly did not run, while this node leads: a master that hands over
+// refuses everything until it is a replica. err is why it did not run.
+func (h *handoverWait) repeat(err error, run func() error) error {
+	h.c.yieldLoop()
+	for began := time.Now(); errors.Is(err, ErrNotRun) && !h.gaveUp(); err = run() {
+		if time.Since(began) >= masterLimit {
+			h.inVain = time.Now()
+			return err
+		}
+		if !sleep(h.c.ctx, masterPoll) || !h.awaitMaster() || !h.c.srv.shard.Leading() {
+			return err
+		}
+	}
+	return err
+}
+
+// settled reports whether this node's group has the keys of its slots, and no others. Once that is
+// so it stays so until the map changes.
+func (s *Server) settled() bool {
+	v := s.view()
+	gates, ok := s.shard.(Gates)
+	if !ok || v.settled.Load() {
+		return true
+	}
+	for slot := range uint16(slotmap.SlotCount) {
+		if v.moving.has(slot) || v.owned.has(slot) && !gates.Opened(slot) ||
+			!v.owned.has(slot) && !gates.Empty(slot) {
+			return false
+		}
+	}
+	v.settled.Store(true)
+	return true
+}
+
+// refusedOp is an op of a request that was refused since its slot was on its way, and waits for it.
+type refusedOp struct {
+	from, to int // where the refusal stands
+	slot     uint16
+	op       fsm.Op
+	waiting  *fsm.Waiting // of a command that may wait for a key, nil for others
+}
+
+// answerRefused answers an op when its slot has arrived: it runs here, or the client is sent away.
+func (p *pipeline) answerRefused(r *refusedOp) {
+	c := p.c
+	text := resp.ErrTryAgain
+	if c.handover.awaitSlot(r.slot) {
+		text = c.srv.redirect(&r.op, c.asker())
+	}
+	switch {
+	case text != resp.ErrTryAgain:
+		c.out.Error(text)
+	case r.op.IsWrite():
+		p.runRefused(r)
+	default:
+		c.reads.runOrFail(&r.op)
+	}
+}
+
+// runRefused runs a write by itself.
+func (p *pipeline) runRefused(r *refusedOp) {
+	c := p.c
+	w := c.newWriter()
+	request := &fsm.Request{
+		Ops: []fsm.Op{r.op}, W: w, Client: c.id, Waiting: r.waiting,
+		Refuse: func(w *resp.Writer, op *fsm.Op, _ fsm.Gate) {
+			w.Error(c.srv.redirect(op, c.asker()))
+		},
+	}
+	err := p.propose(request)
+	switch {
+	case err == nil:
+		c.publishAll(request)
+		p.answerWith(w.Bytes(), places(r.op.Queue))
+	case errors.Is(err, ErrNotRun):
+		c.out.Error(c.srv.redirect(&r.op, c.asker()))
+	case errors.Is(err, ErrBusy):
+		c.out.Error(c.srv.busyText())
+	case errors.Is(err, ErrNoSpace):
+		c.out.Error(resp.ErrDiskFull)
+	default:
+		c.srv.stats.Unknown.Add(1)
+		c.out.Error(resp.ErrIndeterminate)
+		c.in.abandon() // Do may still look at the arguments
+		if r.waiting != nil {
+			p.abandon() // which tells blocking.run
+		}
+	}
+}
+
+// answerWith answers with replies of the state machine, and runs the frontend's commands among them
+// in their places.
+func (p *pipeline) answerWith(replies []byte, own []*fsm.Place) {
+	c := p.c
+	at := 0
+	for _, place := range own {
+		if place.At != fsm.NoPlace {
+			c.out.Raw(replies[at:place.At])
+			at = place.At
+			place.Reply(c.out)
+		}
+	}
+	c.out.Raw(replies[at:])
+}
+
+// prepareScripted waits for the slots of a request that has a script in it, if they are on their
+// way. What is refused then is not run later: such a request is answered before its entry is made,
+// and perhaps when this connection has given it up, so that refusing must not touch the connection.
+func (p *pipeline) prepareScripted() {
+	r := p.request
+	for i := range r.Ops {
+		p.c.handover.arrives(slotOfOp(&r.Ops[i]))
+	}
+	s, by := p.c.srv, p.c.asker()
+	r.Refuse = func(w *resp.Writer, op *fsm.Op, g fsm.Gate) {
+		text := resp.ErrTryAgain
+		if g != fsm.GateSplit {
+			text = s.redirect(op, by)
+		}
+		w.Error(text)
+	}
 }

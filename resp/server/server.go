@@ -12,10 +12,10 @@
 //   - A request with unknown outcome keeps its memory: the connection goes on with fresh buffers.
 //   - Every goroutine belongs to the Server and is gone when Close returns.
 //
-// The way of a command: conn.go reads and parses, dispatch.go passes it through the checks
-// (checks.go, routing.go) and chooses who runs it, pipeline.go gathers writes and what stands
-// behind them into one request, reads.go answers what is only read. output.go tells how replies and
-// all else get to the client, waiting.go what becomes of commands that wait.
+// The way of a command: conn.go reads and parses, dispatch.go passes it through the checks and
+// chooses who runs it, routing.go says whether it runs on this node, pipeline.go gathers writes and
+// what stands behind them into one request, reads.go answers what is only read. output.go tells how
+// replies and all else get to the client, waiting.go what becomes of commands that wait.
 package server
 
 import (
@@ -100,7 +100,7 @@ type Server struct {
 	compiling    processors.Long  // for scripts
 	publishing   processors.Long  // for messages to many
 	rounds       processors.Short // for those of connections that have a goroutine (loop.go)
-	handshakes   *processors.Long // for TLS (tls.go)
+	handshakes   *processors.Long // for TLS (accept.go)
 	syncs        permits          // for files of SYNC (replication.go)
 	migrations   permits          // for MIGRATE to other servers
 	monitors     monitors
@@ -136,7 +136,7 @@ type Server struct {
 	strangers atomic.Int64 // when the log last had a line about one
 	purged    atomic.Int64 // when MEMORY PURGE last did something
 
-	clientMemory atomic.Int64 // bytes that all clients hold (client_memory.go)
+	clientMemory atomic.Int64 // bytes that all clients hold (client_list.go)
 	evicting     sync.Mutex   // one goroutine at a time chooses whom to close
 }
 

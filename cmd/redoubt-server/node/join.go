@@ -84,7 +84,7 @@ type invitation struct {
 type joinRequest struct {
 	Cluster string         `json:"cluster"` // the one the joiner was told of
 	Change  slotmap.Change `json:"change"`
-	Public  []byte         `json:"public"` // for the cluster's key in the answer: clusterkey.go
+	Public  []byte         `json:"public"` // for the cluster's key in the answer: protect.go
 }
 
 // errRefused ends an attempt to join for good; the text says why.
