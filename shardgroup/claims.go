@@ -87,8 +87,8 @@ func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []hand
 	if r.unclaimed.IsZero() {
 		r.unclaimed = time.Now()
 	}
-	patience := claimTimeouts*r.g.opt.NodeTimeout + claimTime
-	if time.Since(r.unclaimed) < patience || !r.retaking.start() {
+	limit := claimTimeouts*r.g.opt.NodeTimeout + claimTime
+	if time.Since(r.unclaimed) < limit || !r.retaking.start() {
 		return
 	}
 	r.wg.Go(func() {

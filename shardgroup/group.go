@@ -268,7 +268,7 @@ func (g *Group) ID() slotmap.GroupID { return g.opt.ID }
 // Generation is the group's generation that this member belongs to.
 func (g *Group) Generation() uint64 { return g.opt.Generation }
 
-// Proposer is the number that this member has until it is closed. It stands in its entries.
+// Proposer is the number by which this member recognizes its own entries, until it is closed.
 func (g *Group) Proposer() uint64 { return g.proposer }
 
 // Witness reports whether this member holds no data.
@@ -304,7 +304,7 @@ func (g *Group) Machine() *fsm.Machine {
 	return g.member.machine.Load()
 }
 
-// SetActiveExpire says whether this member, while it leads, has keys deleted when they expire, as
+// SetActiveExpire sets whether this member, while it leads, has keys deleted when they expire, as
 // it does from the start. Otherwise they are hidden until somebody reads one. For tests: as long as
 // there is such a key the group makes no ticks, so a witness keeps its log.
 func (g *Group) SetActiveExpire(on bool) { g.keepExpired.Store(!on) }

@@ -15,6 +15,13 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
+// What a leader does besides committing requests. A data member that is elected first proposes an
+// entry of its own term, and serves nobody before that is applied. From then on it does its duties
+// in turn, until its term ends: it lets time go on (tick), makes the gates follow the map
+// (gates.go), moves slots (migrate.go), evicts keys (evict.go), changes the members (members.go),
+// reports itself to the metadata group, looks at the disks (space.go) and compares states
+// (compare.go). A witness that is elected hands over instead (successor.go).
+
 const (
 	// dutyInterval is about how often a leader looks after its group when nothing calls it.
 	dutyInterval = 100 * time.Millisecond

@@ -49,7 +49,7 @@ func MigrationSteps() []MigrationStep {
 	}
 }
 
-// MigrationProbe is how a test takes part in migrations. A node that serves people has none.
+// MigrationProbe is how a test takes part in migrations. A node in production has none.
 type MigrationProbe interface {
 	// At is called at each step, on the goroutine that takes it.
 	At(MigrationStep)

@@ -20,9 +20,9 @@ const (
 	prepareTimeout = 30 * time.Second
 	// prepareAttempts is how often a value is made whose keys have changed meanwhile.
 	prepareAttempts = 3
-	// Members that are slower than the leader have this part of its own time more, and laggardTime.
-	laggardPart = 2
-	laggardTime = 100 * time.Millisecond
+	// Members that are slower than the leader have this part of its own time more, and slowerTime.
+	slowerPart = 2
+	slowerTime = 100 * time.Millisecond
 )
 
 // TakesLong reports whether a write is one that Prepare is for.
@@ -67,7 +67,7 @@ func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
 		}
 	}
 	current := g.prepare(machine, op)
-	late := time.AfterFunc(time.Since(began)/laggardPart+laggardTime, cancel)
+	late := time.AfterFunc(time.Since(began)/slowerPart+slowerTime, cancel)
 	others.Wait()
 	late.Stop()
 	return current == nil || current()

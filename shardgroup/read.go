@@ -146,9 +146,9 @@ func (g *Group) readBy(
 	return nil
 }
 
-// Peek runs one read-only command on the present state, by a clock that said now (ms since 1970),
-// if this node leads and reads by lease, and the command is quick. Its answer counts only if Holds
-// says so afterwards for the same term. False: nothing was written.
+// Peek runs one read-only command on the present state, at the time now (ms since 1970), if this
+// node leads and reads by lease, and the command is quick. The caller may send the answer only if
+// Holds reports true afterwards for the same term. False: nothing was written.
 func (g *Group) Peek(op *fsm.Op, w *resp.Writer, now int64) (term uint64, ok bool) {
 	term, ok = g.leadingTerm()
 	if !ok || g.opt.Reads() != ReadLease || g.replica.Ahead() != 0 {

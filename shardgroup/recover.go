@@ -69,7 +69,7 @@ func planLost(
 }
 
 // HoldsMore asks the node of another member, or witness, of the group whether it has something in
-// its log that this member may lack. If it does not answer it may.
+// its log that this member may lack. No answer counts as yes.
 func (g *Group) HoldsMore(ctx context.Context, n *slotmap.Node) (more, answers bool) {
 	mine := g.lastPosition()
 	for _, id := range []string{n.ServerID(), n.WitnessID()} {

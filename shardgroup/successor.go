@@ -126,9 +126,9 @@ func (g *Group) others(ctx context.Context) (enough, waits bool) {
 	return false, false
 }
 
-// AwaitMembers waits until the other data members are there, with what they have to load and to
-// apply: this member is about to be away itself for as long as that takes. Whose node does not
-// answer is not waited for. It reports whether it had to wait.
+// AwaitMembers waits until the other data members have loaded and applied their state, since this
+// member is about to be away for as long as that takes. It does not wait for members whose nodes do
+// not answer. It reports whether it had to wait.
 func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
 	away := func(id string) bool {
 		if id == g.opt.ServerID {

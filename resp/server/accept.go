@@ -17,7 +17,7 @@ import (
 // (encrypt); the handshake is a part of the first read.
 
 // Accepting fails for want of file descriptors above all. Whoever is connected is served on, and
-// newcomers wait in the listener's queue until some are closed.
+// new clients wait in the listener's queue until some are closed.
 const (
 	acceptRetryMilli = 50 // the pause after a failure
 	acceptLogSeconds = 10 // the pause between two lines in the log about it
@@ -215,7 +215,7 @@ type encryption struct {
 	owner    *Conn
 	tls      *tls.Conn
 	sealed   *resp.Writer // not yet sent
-	begun    bool         // the handshake is over. Read cannot ask greets: TLS holds a lock then
+	begun    bool         // the handshake is over. Read cannot call inHandshake: TLS holds a lock
 	computes bool         // it has a processor of Server.handshakes
 }
 
@@ -226,8 +226,8 @@ func (c *Conn) encrypt(cfg *tls.Config) {
 	c.tls, c.nc = e, e.tls
 }
 
-// greets reports whether the handshake is not over. After a time-out it never will be.
-func (e *encryption) greets() bool { return !e.tls.ConnectionState().HandshakeComplete }
+// inHandshake reports whether the handshake is not over. After a time-out it never will be.
+func (e *encryption) inHandshake() bool { return !e.tls.ConnectionState().HandshakeComplete }
 
 // seal takes everything out of w and returns it encrypted.
 func (e *encryption) seal(w *resp.Writer) (*resp.Writer, error) {
@@ -288,7 +288,7 @@ func (*encryption) SetWriteDeadline(time.Time) error { return nil }
 // the connection ends.
 func (e *encryption) end(err error) {
 	e.endHandshake()
-	if s := e.owner.srv; e.greets() && !quiet(err) && s.mayLogStranger() {
+	if s := e.owner.srv; e.inHandshake() && !quiet(err) && s.mayLogStranger() {
 		s.log.Warn("a client could not begin with TLS", "addr", e.RemoteAddr(), "error", err)
 	}
 	_ = e.tls.CloseWrite() // it fails before the handshake is over

@@ -106,7 +106,7 @@ func (c *Conn) end(err error) {
 		c.tls.end(err)
 	}
 	if !errors.Is(err, errOutputLimit) {
-		c.box.finish(c.srv.ctx, c.lastPatience())
+		c.box.finish(c.srv.ctx, c.lastRepliesTimeout())
 	}
 	_ = c.box.nc.Close()
 	c.box.end()
@@ -120,9 +120,9 @@ func (c *Conn) end(err error) {
 	c.srv.log.Debug("client connection ended", "id", c.id, "addr", c.nc.RemoteAddr(), "error", err)
 }
 
-// lastPatience is how long a client may take nothing of its last replies before they are dropped.
-// One that has said QUIT may have sent a long pipeline before it, and reads only now.
-func (c *Conn) lastPatience() time.Duration {
+// lastRepliesTimeout is how long a client may take nothing of its last replies before they are
+// dropped. One that has said QUIT may have sent a long pipeline before it, and reads only now.
+func (c *Conn) lastRepliesTimeout() time.Duration {
 	if c.closing && !c.dismissed() && !c.srv.clients.closing.Load() {
 		return lastRepliesSeconds * time.Second
 	}
@@ -199,7 +199,7 @@ func (c *Conn) fill() error {
 			return nil
 		}
 		err := c.receive()
-		if !errors.Is(err, os.ErrDeadlineExceeded) || c.tls != nil && c.tls.greets() {
+		if !errors.Is(err, os.ErrDeadlineExceeded) || c.tls != nil && c.tls.inHandshake() {
 			c.unread = 0
 			c.shared.touch()
 			return err
@@ -432,11 +432,11 @@ func (c *Conn) send() error {
 	return c.box.send(sealed)
 }
 
-// tooSlow notes that the client is dropped because of its output buffer limit; news: in the log
-// too.
-func (c *Conn) tooSlow(news bool) {
+// tooSlow notes that the client is dropped because of its output buffer limit, and logs it if
+// that is asked for.
+func (c *Conn) tooSlow(logged bool) {
 	c.srv.stats.OutputClosed.Add(1)
-	if !news {
+	if !logged {
 		return
 	}
 	c.srv.log.Warn("client closed: its replies exceed client-output-buffer-limit",

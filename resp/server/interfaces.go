@@ -56,11 +56,11 @@ type Submitter interface {
 type Preparer interface {
 	// TakesLong reports whether a write would keep others waiting, unless it is prepared.
 	TakesLong(op *fsm.Op) bool
-	// Prepare returns when the write will be quick, or nobody can help it. It keeps nothing of op.
+	// Prepare returns when the write will be quick, or cannot be made so. It keeps nothing of op.
 	Prepare(ctx context.Context, op *fsm.Op)
 }
 
-// Scripts is implemented by a Shard that can tell of the script which it runs, and end it.
+// Scripts is implemented by a Shard that reports which script it runs, and can end it.
 type Scripts interface {
 	Busy() bool       // a script has been running for longer than busy-reply-threshold
 	KillScript() bool // reports whether there was one; it has done nothing then
@@ -74,8 +74,8 @@ type Memory interface {
 	Full() bool
 }
 
-// Gates is implemented by a Shard that can tell whether it serves a slot yet which the map gives to
-// its group.
+// Gates is implemented by a Shard that reports whether its group has begun to serve a slot that the
+// map gives to it.
 type Gates interface {
 	Opened(slot uint16) bool
 	Empty(slot uint16) bool // has no keys here, in any database
@@ -180,7 +180,7 @@ type KeyStats struct {
 
 // Debugger serves subcommands of DEBUG that reach into the node.
 type Debugger interface {
-	// SetActiveExpire says whether expired keys are deleted at once, or stay hidden for a while.
+	// SetActiveExpire sets whether expired keys are deleted at once, or stay hidden for a while.
 	SetActiveExpire(on bool)
 	// Reload writes the data as a snapshot, reads that as a restart would, and compares the two.
 	Reload(ctx context.Context) error

@@ -491,8 +491,8 @@ func (c *Conn) turn() error {
 		c.loop.left = false
 		return c.round()
 	}
-	news, err := c.look()
-	if err != nil || !news {
+	hasWork, err := c.look()
+	if err != nil || !hasWork {
 		return err
 	}
 	return c.round()
@@ -507,7 +507,7 @@ func (c *Conn) hasTurn() bool {
 
 // look reads once, and reports whether there is anything to do. It keeps to the limits that fill
 // keeps to.
-func (c *Conn) look() (news bool, err error) {
+func (c *Conn) look() (hasWork bool, err error) {
 	why := c.loop.state.And(^uint32(stateMore | stateRest))
 	cfg := c.srv.cfg.Load()
 	if int64(c.in.waiting()) > cfg.Clients.QueryLimit {

@@ -311,15 +311,15 @@ func (o *outbox) fail(err error) {
 }
 
 // finish gives what is unsent a last chance before the connection is closed, as long as the client
-// takes some of it within patience.
-func (o *outbox) finish(ctx context.Context, patience time.Duration) {
+// takes some of it within timeout.
+func (o *outbox) finish(ctx context.Context, timeout time.Duration) {
 	o.mu.Lock()
 	done, draining := o.done, o.draining && o.err == nil
 	o.mu.Unlock()
 	if !draining {
 		return
 	}
-	t := time.NewTimer(patience)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	for {
 		select {
@@ -329,7 +329,7 @@ func (o *outbox) finish(ctx context.Context, patience time.Duration) {
 			return
 		case <-t.C:
 		}
-		left := patience - o.owner.shared.idle()
+		left := timeout - o.owner.shared.idle()
 		if left <= 0 {
 			return
 		}

@@ -25,7 +25,7 @@ type Peeker interface {
 	Glance(op *fsm.Op, w *resp.Writer, asked Asked) bool
 }
 
-// Proof is whoever knows whether this node leads.
+// Proof reports whether this node still leads, for reads that have run already.
 type Proof interface {
 	// Holds reports whether this node led in the term when the call began, and nobody else can have
 	// led since it did.

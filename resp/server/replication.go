@@ -209,7 +209,7 @@ const (
 
 	maxSyncs         = 8 // files that are sent at once
 	syncPieceBytes   = 256 << 10
-	syncPatience     = 60 * time.Second // how long the client may take nothing, as repl-timeout
+	syncTimeout      = 60 * time.Second // how long the client may take nothing, as repl-timeout
 	syncEndMarkBytes = 40
 )
 
@@ -358,7 +358,7 @@ func (s *stream) Write(b []byte) (int, error) {
 	if err := s.c.flush(); err != nil {
 		return 0, err
 	}
-	s.c.box.finish(s.c.Context(), syncPatience)
+	s.c.box.finish(s.c.Context(), syncTimeout)
 	if s.c.box.stalled() { // messages that wait are no reason to break off
 		return 0, errOutputLimit
 	}

@@ -273,11 +273,11 @@ func (s *Server) Close() {
 		s.wg.Wait()
 		close(done)
 	}()
-	patience := time.NewTimer(closeGraceSeconds * time.Second)
-	defer patience.Stop()
+	timeout := time.NewTimer(closeGraceSeconds * time.Second)
+	defer timeout.Stop()
 	select {
 	case <-done:
-	case <-patience.C:
+	case <-timeout.C:
 		s.cancel()
 		s.clients.cut()
 		<-done

@@ -33,8 +33,8 @@ import (
 // the successor to take over (endLease), and a transfer that neither succeeds nor ends fails the
 // member (watchTransfer). The reasons are in docs/adr/0012 and 0014.
 
-// watchLeader makes this member a candidate when its leader has been silent for patience and
-// a random time more, or at once when campaign is called. The library's own timer would fire
+// watchLeader makes this member a candidate when its leader has been silent for candidacyTimeout
+// and a random time more, or at once when campaign is called. The library's own timer would fire
 // between one and two time-outs later. On a leader this loop sends the heartbeats (see idle.go).
 //
 // As long as the leader is heard no timer fires: its requests bring this loop to begin a new one.
@@ -68,7 +68,7 @@ func (r *Replica) watchLeader() {
 // time-out, and if the leader is not heard by then, when the time-out has passed. With now an
 // election time of silence is enough, also on a witness.
 func (r *Replica) checkLeader(now bool) time.Duration {
-	limit, silence := r.patience(), r.filter.silence()
+	limit, silence := r.candidacyTimeout(), r.filter.silence()
 	leader, follows := r.following()
 	follows = follows && leader != ""
 	if silence < limit && !(now && silence >= r.options.election()) {
@@ -87,8 +87,9 @@ func (r *Replica) checkLeader(now bool) time.Duration {
 	return limit / 10
 }
 
-// patience is how long this member's leader may be silent before the member becomes a candidate.
-func (r *Replica) patience() time.Duration {
+// candidacyTimeout is how long this member's leader may be silent before the member becomes a
+// candidate.
+func (r *Replica) candidacyTimeout() time.Duration {
 	if r.filter.behind() {
 		return 2 * r.options.election()
 	}
@@ -114,9 +115,9 @@ func (r *Replica) votes() bool {
 // time. It does so when its time-out is shortened.
 func (r *Replica) makeLibraryCheck(within time.Duration) {
 	limit := r.options.leaderTimeout()
-	r.pace.Lock()
+	r.timeouts.Lock()
 	r.setTimeouts(within-time.Millisecond, limit)
-	r.pace.Unlock()
+	r.timeouts.Unlock()
 	if within < limit { // the library compares with the new time-out
 		r.awaitCandidacy()
 	}
@@ -307,7 +308,7 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 	} else {
 		r.spawn(func() { r.watchTransfer(term, nth, began) })
 	}
-	if says(err, errBehind) {
+	if hasTextOf(err, errBehind) {
 		err = ErrNotCaughtUp
 	}
 	return fmt.Errorf("transfer to %s: %w", id, errors.Join(err, ErrUnknown))

@@ -61,7 +61,7 @@ func TestGroupOfOne(t *testing.T) {
 
 // A voter that was away while another was replaced does not know the new one. If then the
 // leader's disk is lost, these two are a majority, and must elect.
-func TestVoteForStranger(t *testing.T) {
+func TestVoteForUnknownVoter(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
 		g.mustPut(l, "x")

@@ -260,7 +260,7 @@ type pipeline struct {
 	conn      *entryConn
 	transport *transport
 	peer      string
-	room      chan struct{} // has a token for each request that is on its way
+	underWay  chan struct{} // has a token for each request that is on its way
 	out       chan raft.AppendFuture
 	stop      chan struct{} // closed by Close
 	broken    chan struct{} // closed when no answers come any more
@@ -299,15 +299,15 @@ func (t *transport) AppendEntriesPipeline(
 		return nil, err
 	}
 	p := &pipeline{
-		conn: conn, transport: t, peer: string(target), room: make(chan struct{}, pipelined),
+		conn: conn, transport: t, peer: string(target), underWay: make(chan struct{}, pipelined),
 		out: make(chan raft.AppendFuture), stop: make(chan struct{}), broken: make(chan struct{}),
 	}
 	t.pipes.Go(p.forward)
 	return p, nil
 }
 
-// AppendEntries sends entries without waiting for the answer. A request that says nothing new waits
-// for news (idle.go); if new entries come the library sends them next, and this request goes
+// AppendEntries sends entries without waiting for the answer. A request that says nothing new is
+// held back (awaitEntries); if new entries come the library sends them next, and this request goes
 // nowhere. The library looks at the answers only where Consumer delivers them.
 func (p *pipeline) AppendEntries(
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
@@ -323,7 +323,7 @@ func (p *pipeline) AppendEntries(
 	p.transport.sending.begin(p.peer)
 	defer p.transport.sending.end(p.peer)
 	select {
-	case p.room <- struct{}{}:
+	case p.underWay <- struct{}{}:
 	case <-p.broken:
 		return nil, errPipelineClosed
 	case <-p.stop:
@@ -384,7 +384,7 @@ func (p *pipeline) answered() *sentEntries {
 	p.sent = append(p.sent[:0], p.sent[1:]...)
 	p.bytes -= requestBytes(s.req)
 	p.due = time.Now().Add(p.conn.allowed(p.bytes)) // counted from the last progress
-	<-p.room
+	<-p.underWay
 	return s
 }
 
@@ -478,7 +478,7 @@ const (
 	flagError                   // the request was not handled
 	answerFlags     = flagSuccess | flagNoPause | flagError
 	maxHeaderBytes  = 1 << 10 // of an id, an address or an error
-	entriesExpected = 64      // room is made for so many before they have come
+	entriesExpected = 64      // memory is allocated for so many before they have come
 	atOnceBytes     = 4 << 20 // so much is allocated before it has come
 )
 

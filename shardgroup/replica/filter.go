@@ -15,8 +15,8 @@ import (
 
 // The filter stands between the network and the library: every request of a peer passes it, one at
 // a time and in order (run). It decides about votes, answers heartbeats while the library is busy,
-// and limits how much one request commits. What it does about snapshots stands in snapshots.go,
-// what about entries that the group has lost in rollback.go.
+// and limits how much one request commits. Its part in snapshots stands in snapshots.go, and
+// rollback.go tells how it notices entries that the group has lost.
 //
 // Votes. The filter decides where the library would decide wrongly (vote, preVote):
 //

@@ -197,7 +197,7 @@ func TestFilterLetsEarlyCandidatesWait(t *testing.T) {
 
 // A candidate that our configuration does not know gets a vote if its log deserves it;
 // who has no configuration votes for nobody.
-func TestFilterStrangers(t *testing.T) {
+func TestFilterUnknownVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &standIn{term: 5, follows: true, known: unknownVoter}
 		g := newFilter(b, 500*time.Millisecond)

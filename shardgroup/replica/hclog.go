@@ -14,8 +14,8 @@ import (
 
 // hclogger is the library's logger over ours. The library warns of what happens in every group:
 // an election, a log that is behind. And it calls an error what happens whenever a peer is away.
-// Both are news here; its other errors are warnings, since what ends a replica is delivered by
-// Failed.
+// Both are logged as information here; its other errors are warnings, since what ends a replica is
+// delivered by Failed.
 type hclogger struct {
 	log  *slog.Logger
 	name string
@@ -38,7 +38,7 @@ func slogLevel(l hclog.Level) slog.Level {
 	return slog.LevelDebug
 }
 
-// expected reports whether an error with these arguments is part of a group's daily life: a peer
+// expected reports whether an error with these arguments is usual in a healthy group: a peer
 // cannot be reached, or needs entries that are in the snapshot by now.
 func expected(args []any) bool {
 	return slices.ContainsFunc(args, func(a any) bool {

@@ -33,8 +33,8 @@ const (
 	// longTimeoutFactor makes the library send a heartbeat, if nobody asks it to, after 0.4 to 0.8
 	// of the time that a follower waits.
 	longTimeoutFactor = 4
-	// newsLimit is how long a connection to a follower may be quiet: it must not look abandoned.
-	newsLimit = entriesIdle / 2
+	// quietLimit is how long a connection to a follower may be quiet: it must not look abandoned.
+	quietLimit = entriesIdle / 2
 )
 
 // heartbeatInterval is the time between two heartbeats.
@@ -72,7 +72,7 @@ func (r *Replica) heartbeat() time.Duration {
 
 // tellRoleChange tells watchLeader that this member leads, or no longer.
 func (r *Replica) tellRoleChange() {
-	r.news.fire()
+	r.newEntries.fire()
 	select {
 	case r.roleChanged <- struct{}{}:
 	default:
@@ -82,8 +82,8 @@ func (r *Replica) tellRoleChange() {
 // lengthenTimeouts makes the library's time-outs long, but for a leader that has tried to hand
 // over: that may take one of the library's time-outs, and everything is refused meanwhile.
 func (r *Replica) lengthenTimeouts() {
-	r.pace.Lock()
-	defer r.pace.Unlock()
+	r.timeouts.Lock()
+	defer r.timeouts.Unlock()
 	if r.lengthened || r.transferred.Load() == r.raft.CurrentTerm() {
 		return
 	}
@@ -94,8 +94,8 @@ func (r *Replica) lengthenTimeouts() {
 
 // restoreTimeouts makes the library's time-outs those of the options.
 func (r *Replica) restoreTimeouts() {
-	r.pace.Lock()
-	defer r.pace.Unlock()
+	r.timeouts.Lock()
+	defer r.timeouts.Unlock()
 	r.lengthened = false
 	r.setTimeouts(r.options.leaderTimeout(), r.options.leaderTimeout())
 }
@@ -165,7 +165,7 @@ func (t *transport) awaitEntries(
 	if t.newEntries.last.Load() > req.PrevLogEntry {
 		return false
 	}
-	limit := time.NewTimer(newsLimit)
+	limit := time.NewTimer(quietLimit)
 	defer limit.Stop()
 	select {
 	case <-happened:

@@ -59,7 +59,7 @@ func TestIdleGroupIsQuiet(t *testing.T) {
 	})
 }
 
-// Whenever a write comes, a sender that has been waiting for news sends it at once.
+// Whenever a write comes, a sender that has been waiting for entries sends it at once.
 func TestWritesAfterPauses(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
@@ -87,7 +87,7 @@ func TestRestartOfIdleFollower(t *testing.T) {
 		l := g.leader()
 		back, dead := g.others(l)[0], g.others(l)[1]
 		for i := range 10 {
-			time.Sleep(2*newsLimit + 2*time.Second) // a moment at which the sender would not send anyway
+			time.Sleep(2*quietLimit + 2*time.Second) // a moment at which the sender would not send anyway
 			back.crash()
 			back.restart()
 			time.Sleep(500 * time.Millisecond)

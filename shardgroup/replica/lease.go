@@ -21,9 +21,8 @@ import (
 //
 // shardgroup/read.go tells the whole way of a read.
 
-// LeaseValid reports whether the state, as it was at some moment since the call
-// began, is what a leader may show: so read first, ask then. It costs a few
-// loads from memory.
+// LeaseValid reports whether this member leads and holds a lease, so that it may answer with what
+// it has read. Read first, and ask then. It costs a few loads from memory.
 //
 // It needs an entry of this term to be applied (Raft's own do not count), for
 // only then does the state machine hold all that earlier leaders committed;

@@ -49,19 +49,19 @@ type Snapshot interface {
 // machine is the library's view of the state machine. Its methods run on the
 // library's one goroutine for that, except the accessors.
 type machine struct {
-	inner   StateMachine
-	fail    func(error)
-	due     func(index uint64, bytes uint64) // called after each entry: what the last snapshot lacks
-	started *atomic.Bool
-	durable func(index uint64) bool // waits until an entry is durable here; false: it will not be
-	spare   func() bool             // reports whether a new snapshot may replace the last one
-	halted  atomic.Bool
-	applied atomic.Uint64                 // index of what the state machine got last
-	term    atomic.Uint64                 // term of the last entry
-	bytes   atomic.Uint64                 // in entries since the last Snapshot
-	config  atomic.Pointer[Configuration] // the latest that is committed
-	before  atomic.Pointer[Configuration] // the same, but none behind an entry that is held
-	exposed hazards
+	inner       StateMachine
+	fail        func(error)
+	due         func(index uint64, bytes uint64) // after each entry: what the last snapshot lacks
+	started     *atomic.Bool
+	durable     func(index uint64) bool // waits until an entry is durable here; false: it will not be
+	maySnapshot func() bool             // reports whether a new snapshot may replace the last one
+	halted      atomic.Bool
+	applied     atomic.Uint64                 // index of what the state machine got last
+	term        atomic.Uint64                 // term of the last entry
+	bytes       atomic.Uint64                 // in entries since the last Snapshot
+	config      atomic.Pointer[Configuration] // the latest that is committed
+	before      atomic.Pointer[Configuration] // the same, but none behind an entry that is held
+	exposed     hazards
 
 	suspects *suspects // nil: every entry is applied
 }
@@ -102,7 +102,7 @@ func (m *machine) Apply(l *raft.Log) any {
 	}
 	m.applied.Store(l.Index)
 	m.term.Store(l.Term)
-	if bytes := m.bytes.Add(uint64(len(l.Data))); m.spare() {
+	if bytes := m.bytes.Add(uint64(len(l.Data))); m.maySnapshot() {
 		m.due(l.Index, bytes)
 	}
 	return nil
@@ -146,7 +146,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.halted.Load() {
 		return nil, ErrHalted
 	}
-	if !m.spare() {
+	if !m.maySnapshot() {
 		return nil, raft.ErrNothingNewToSnapshot
 	}
 	if _, held := m.suspects.held(); held {

@@ -28,7 +28,7 @@ import (
 // vote, perhaps the only one, and so does the log of a member that was away all the time. Either of
 // them could lead without what was committed in between.
 //
-// So a newcomer votes for nobody, itself included, until it has all that was committed when it
+// So such a newcomer votes for nobody, itself included, until it has all that was committed when it
 // came: its log has the entry that a leader calls committed, and that is of the leader's own term.
 //
 // Nor does it follow a leader that was deposed before it came (Options.Term). One whose process was
@@ -271,11 +271,12 @@ func without(id string) votersAfter {
 }
 
 // majority returns nil once a majority of those who have a vote after a change, this leader among
-// them, has answered something that was sent after the call. Who changes the voters asks this
-// first: a configuration counts from the moment it is in the log, so a group that takes out one of
-// three voters while another one is dead, or gives the fourth vote to a server that has just died
-// while one of the three is dead too, waits for the dead, and cannot even take that back. It waits
-// an election time at most.
+// them, has answered something that was sent after the call. It waits an election time at most.
+//
+// Every change of the voters asks this first, since a configuration counts from the moment it is in
+// the log. A group that takes out one of three voters while another one is down has no majority,
+// and cannot even take the change back. Nor has one that gives the fourth vote to a server that has
+// just died while one of the three is down too.
 func (r *Replica) majority(ctx context.Context, votes votersAfter) error {
 	began := time.Now()
 	_ = r.raft.VerifyLeader() // sends heartbeats

@@ -35,7 +35,7 @@ type Options struct {
 	ID          string        // server id
 	NodeTimeout time.Duration // elections take half of it, at least ElectionFloor
 	Witness     bool          // a voter that would rather not lead
-	// IsWitness says whether a server is one; nil: none is.
+	// IsWitness reports whether a server is one; nil: none is.
 	IsWitness func(id string) bool
 	// Term is one in which the group is known to have had a leader: if this member begins without
 	// data it follows no older one.

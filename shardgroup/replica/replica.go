@@ -13,7 +13,7 @@
 // (machine.go). What the owner asks of a member stands in propose.go, lease.go, election.go,
 // members.go and status.go.
 //
-// Not its job: what an entry means, which configuration is desired, batching,
+// Not its job: what an entry means, which configuration is desired, group commit,
 // and what a client is told.
 //
 // Invariants:
@@ -47,22 +47,22 @@ import (
 
 // Replica is one running member of one group.
 type Replica struct {
-	options   Options
-	log       *slog.Logger
-	raft      *raft.Raft
-	machine   *machine
-	stores    *stores
-	flusher   *flusher
-	feeder    *feeder
-	snapshots *snapshotStore
-	entries   raft.LogStore
-	guarded   *logStore            // what entries reads
-	sized     persistence.SizedLog // nil: the log does not know its size
-	transport *transport
-	evidence  *evidence
-	filter    *filter
-	news      entrySignal
-	stable    raft.StableStore // as it was given to us
+	options    Options
+	log        *slog.Logger
+	raft       *raft.Raft
+	machine    *machine
+	stores     *stores
+	flusher    *flusher
+	feeder     *feeder
+	snapshots  *snapshotStore
+	entries    raft.LogStore
+	guarded    *logStore            // what entries reads
+	sized      persistence.SizedLog // nil: the log does not know its size
+	transport  *transport
+	evidence   *evidence
+	filter     *filter
+	newEntries entrySignal
+	stable     raft.StableStore // as it was given to us
 
 	ctx      context.Context // ends when Shutdown begins
 	stop     context.CancelFunc
@@ -78,8 +78,8 @@ type Replica struct {
 	failure     chan error        // has room for the one error
 	leadership  chan LeaderChange // to its one reader
 	confirming  chan struct{}     // signals that somebody waits in Confirm
-	pace        sync.Mutex        // held while the library's time-outs are changed
-	lengthened  bool              // they are long; guarded by pace
+	timeouts    sync.Mutex        // held while the library's time-outs are changed
+	lengthened  bool              // they are long; guarded by timeouts
 	roleChanged chan struct{}     // signals that this member began or ceased to lead
 	campaignNow chan struct{}     // signals that watchLeader is not to wait any longer: see campaign
 	snapshotDue chan struct{}     // signals that a snapshot is due
@@ -155,7 +155,7 @@ func (r *Replica) open(d Deps) (err error) {
 		return err
 	}
 	guarded := &logStore{
-		inner: d.Store.Log, stores: r.stores, snapshots: r.snapshots, news: &r.news,
+		inner: d.Store.Log, stores: r.stores, snapshots: r.snapshots, newEntries: &r.newEntries,
 		retain: d.Retain, trailing: r.trailing, flusher: r.flusher, deferred: r.deferred,
 	}
 	r.guarded = guarded
@@ -166,8 +166,8 @@ func (r *Replica) open(d Deps) (err error) {
 	r.entries = &recentEntries{LogStore: guarded}
 	r.machine = &machine{
 		inner: d.FSM, fail: r.fail, due: r.checkSnapshotDue, started: &r.started,
-		durable: r.flusher.await,
-		spare:   guarded.suffices, exposed: r.options.exposed,
+		durable:     r.flusher.await,
+		maySnapshot: guarded.suffices, exposed: r.options.exposed,
 	}
 	if err := r.watchDeaths(d); err != nil {
 		return err
@@ -219,7 +219,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		flusher:    r.flusher,
 		feeder:     r.feeder,
 		streams:    s,
-		newEntries: &r.news,
+		newEntries: &r.newEntries,
 		mute:       r.mute,
 		endLease:   r.endLease,
 		leads:      r.leadsPeer,

@@ -206,8 +206,8 @@ func TestCheckRollback(t *testing.T) {
 			}
 			var failure error
 			l := &logStore{
-				news:  &entrySignal{},
-				inner: g.Log, stores: &stores{fail: func(err error) { failure = err }},
+				newEntries: &entrySignal{},
+				inner:      g.Log, stores: &stores{fail: func(err error) { failure = err }},
 				snapshots: &snapshotStore{newest: position{c.snapshot, 3}},
 				committed: func() uint64 { return c.committed },
 			}

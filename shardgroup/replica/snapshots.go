@@ -110,7 +110,7 @@ func (r *Replica) TakeSnapshot() error {
 		return ErrClosed
 	}
 	err := r.await(r.ctx, r.raft.Snapshot())
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) || says(err, errOvertaken) {
+	if errors.Is(err, raft.ErrNothingNewToSnapshot) || hasTextOf(err, errOvertaken) {
 		err = nil
 	}
 	r.unsaved.Store(err != nil)
@@ -301,8 +301,9 @@ func (s *snapshotSink) Close() error {
 
 var errOvertaken = errors.New("a newer snapshot has come meanwhile")
 
-// says reports whether an error ends with the text of one of ours: the library keeps only that.
-func says(err, ours error) bool {
+// hasTextOf reports whether an error ends with the text of one of ours: the library keeps only
+// that.
+func hasTextOf(err, ours error) bool {
 	return err != nil && strings.HasSuffix(err.Error(), ours.Error())
 }
 

@@ -103,9 +103,9 @@ func (r *Replica) CommitIndex() uint64 { return max(r.raft.CommitIndex(), r.Snap
 // LastIndex is the last index in this member's log or snapshot.
 func (r *Replica) LastIndex() uint64 { return r.raft.LastIndex() }
 
-// Last is where this member's log, or else its newest snapshot, ends: zeros if it has nothing. Of
-// two members the one with the higher term, or in the same term the higher index, has all that is
-// committed and the other one has.
+// Last returns where this member's log, or else its newest snapshot, ends: zeros if it has nothing.
+// Of two members the one with the higher term, or in the same term the higher index, has every
+// committed entry that the other one has.
 func (r *Replica) Last() (term, index uint64) {
 	index = r.raft.LastIndex()
 	var e raft.Log
@@ -203,7 +203,7 @@ func (r *Replica) Progress() []Peer {
 }
 
 // Advanced returns a channel that is closed when another member is next known to hold more of the
-// log than Progress says from now on. Take it first, look then, and wait after that.
+// log. To miss nothing, call it before Progress, and wait on the channel afterwards.
 func (r *Replica) Advanced() <-chan struct{} { return r.evidence.advance() }
 
 // Matched is the highest index known to be in that member's log, 0 if this

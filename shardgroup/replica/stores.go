@@ -194,15 +194,15 @@ func (r *recentEntries) DeleteRange(from, to uint64) error {
 
 // logStore guards the log.
 type logStore struct {
-	inner     raft.LogStore
-	stores    *stores
-	snapshots *snapshotStore
-	retain    func() uint64 // nil: no limit
-	trailing  func() uint64 // entries that stay behind a snapshot
-	committed func() uint64 // the last index that this member takes for committed; nil: nobody asks
-	flusher   *flusher
-	deferred  func([]*raft.Log) bool // whether entries may be stored before they are durable
-	news      *entrySignal           // told of what was stored
+	inner      raft.LogStore
+	stores     *stores
+	snapshots  *snapshotStore
+	retain     func() uint64 // nil: no limit
+	trailing   func() uint64 // entries that stay behind a snapshot
+	committed  func() uint64 // the last index that this member takes for committed; nil: nobody asks
+	flusher    *flusher
+	deferred   func([]*raft.Log) bool // whether entries may be stored before they are durable
+	newEntries *entrySignal           // told of what was stored
 
 	exchanging atomic.Bool // ExchangeLog is under way
 }
@@ -269,7 +269,7 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 			l.stores.writing.Store(nil)
 			return err
 		}
-		l.news.stored(entries[len(entries)-1].Index)
+		l.newEntries.stored(entries[len(entries)-1].Index)
 		return nil
 	}
 	defer l.stores.writing.Store(nil)
@@ -277,7 +277,7 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 	if err == nil {
 		last := entries[len(entries)-1].Index
 		l.flusher.durable.Store(last)
-		l.news.stored(last)
+		l.newEntries.stored(last)
 	}
 	return err
 }

@@ -215,7 +215,7 @@ func TestRetainLimit(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			inner := raft.NewInmemStore()
 			l := &logStore{
-				inner: inner, news: &entrySignal{}, stores: &stores{started: new(atomic.Bool)},
+				inner: inner, newEntries: &entrySignal{}, stores: &stores{started: new(atomic.Bool)},
 				snapshots: &snapshotStore{newest: position{index: 50}},
 				retain:    func() uint64 { return c.keep }, trailing: func() uint64 { return 1 },
 				flusher: &flusher{log: syncedLog{inner}}, deferred: func([]*raft.Log) bool { return false },

@@ -343,7 +343,7 @@ func (s *streams) closeAll() {
 
 // stream is one connection. The library sets a fixed deadline for each
 // request, which is too long for a heartbeat over a dead link and too short
-// for a large batch over a slow one; so a deadline here is the layer's limit,
+// for a large request over a slow one; so a deadline here is the layer's limit,
 // counted from the last progress, plus what the peer needs to store the
 // request's bytes.
 //

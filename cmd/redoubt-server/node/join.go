@@ -53,7 +53,7 @@ const (
 
 // Methods of those who are not in the map, or not as they are now.
 const (
-	methodNodeInfo = "node.hello"
+	methodNodeInfo = "node.hello" // older builds know it by this name
 	methodInvite   = "node.invite"
 	methodJoin     = "node.join"
 	methodRejoin   = "node.rejoin"

@@ -69,13 +69,13 @@ func (n *Node) HoldsLease(slot uint16) (term uint64, ok bool) {
 	return term, ok && g.Holds(term) && n.Serves(slot)
 }
 
-// Leaderless reports whether this node knows nobody who leads its group.
+// Leaderless reports whether this node knows no leader of its group.
 func (n *Node) Leaderless() bool {
 	g := n.shard.group.Load()
 	return g == nil || g.Leader() == ""
 }
 
-// Leadership is what only one node can have.
+// Leadership names a term of a group: only one node may lead in it.
 type Leadership struct {
 	Meta    bool
 	Cluster string          // of the metadata group
