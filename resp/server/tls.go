@@ -1,0 +1,98 @@
+package server
+
+import (
+	"crypto/tls"
+	"net"
+	"time"
+
+	"github.com/redoubtdb/redoubt/resp"
+)
+
+// encryption is the TLS of a connection. It stands above the outbox, so that a client that does not
+// read is treated like any other: what TLS writes is gathered here and sent as replies are.
+type encryption struct {
+	net.Conn // the client
+	owner    *Conn
+	tls      *tls.Conn
+	sealed   *resp.Writer // not yet sent
+	begun    bool         // the handshake is over. Read cannot call inHandshake: TLS holds a lock
+	computes bool         // it has a processor of Server.handshakes
+}
+
+// encrypt puts TLS between the client and the connection, which has not begun.
+func (c *Conn) encrypt(cfg *tls.Config) {
+	e := &encryption{Conn: c.nc, owner: c, sealed: &resp.Writer{}}
+	e.tls = tls.Server(e, cfg)
+	c.tls, c.nc = e, e.tls
+}
+
+// inHandshake reports whether the handshake is not over. After a time-out it never will be.
+func (e *encryption) inHandshake() bool { return !e.tls.ConnectionState().HandshakeComplete }
+
+// seal takes everything out of w and returns it encrypted.
+func (e *encryption) seal(w *resp.Writer) (*resp.Writer, error) {
+	_, err := e.tls.Write(w.Bytes())
+	if cap(w.Bytes()) > maxKeptReplyBytes {
+		w.Detach(nil)
+	}
+	w.Reset()
+	return e.sealed, err
+}
+
+// Write is called by TLS.
+func (e *encryption) Write(b []byte) (int, error) {
+	e.sealed.Raw(b)
+	return len(b), nil
+}
+
+// Read is called by TLS. What it has written before, its part of the handshake, must go first.
+//
+// Anybody may begin a handshake, and it takes a thousand times as long as a command. So it needs
+// one of a few processors, from one read to the next; the others are left to everything else. It
+// also needs one of those that all connections share: a crowd that connects makes the others wait a
+// little, and does not come on top of what they make the node compute.
+func (e *encryption) Read(b []byte) (int, error) {
+	e.endHandshake()
+	if e.sealed.Len() > 0 {
+		if err := e.owner.box.send(e.sealed); err != nil {
+			return 0, err
+		}
+	}
+	e.owner.freeProcessor()
+	n, err := e.Conn.Read(b)
+	switch s := e.owner.srv; {
+	case n == 0:
+	case e.begun:
+		e.owner.takeProcessor()
+	default:
+		if e.computes = s.handshakes.Take(e.owner.ctx, s.clients.closing.Load); !e.computes {
+			return 0, net.ErrClosed
+		}
+		e.owner.takeProcessor()
+	}
+	return n, err
+}
+
+// endHandshake gives back the processor of a handshake, or of a part of it.
+func (e *encryption) endHandshake() {
+	if e.computes {
+		e.computes = false
+		e.owner.srv.handshakes.Free()
+	}
+}
+
+// SetWriteDeadline is called by TLS, too, when it ends: what waits then must still get through.
+func (*encryption) SetWriteDeadline(time.Time) error { return nil }
+
+// end tells the client that nothing more comes, or what was wrong with its handshake. err is why
+// the connection ends.
+func (e *encryption) end(err error) {
+	e.endHandshake()
+	if s := e.owner.srv; e.inHandshake() && !quiet(err) && s.mayLogStranger() {
+		s.log.Warn("a client could not begin with TLS", "addr", e.RemoteAddr(), "error", err)
+	}
+	_ = e.tls.CloseWrite() // it fails before the handshake is over
+	if e.sealed.Len() > 0 {
+		_ = e.owner.box.send(e.sealed)
+	}
+}
