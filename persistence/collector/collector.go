@@ -17,11 +17,10 @@ const (
 
 // Watch watches the garbage collector. Any goroutine may use it.
 type Watch struct {
-	read func() counts
-
 	mu    sync.Mutex // guards what follows
-	ended counts     // when the last collection was seen to have ended
-	until time.Time  // nobody waits before
+	read  func() counts
+	ended counts    // when the last collection was seen to have ended
+	until time.Time // nobody waits before
 }
 
 // counts are how many collections have ended, and how often they have stopped the world: as each
@@ -29,12 +28,15 @@ type Watch struct {
 type counts struct{ cycles, stops uint64 }
 
 // NewWatch begins to watch. A collection that is under way already is not noticed.
-func NewWatch() *Watch { return &Watch{read: readCounts, ended: readCounts()} }
-
-func readCounts() counts {
+func NewWatch() *Watch {
+	// The samples are used again: a new histogram for each look is much garbage.
 	s := []metrics.Sample{
 		{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/sched/pauses/total/gc:seconds"},
 	}
+	return &Watch{read: func() counts { return readCounts(s) }, ended: readCounts(s)}
+}
+
+func readCounts(s []metrics.Sample) counts {
 	metrics.Read(s)
 	c := counts{cycles: s[0].Value.Uint64()}
 	for _, n := range s[1].Value.Float64Histogram().Counts {

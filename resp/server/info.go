@@ -42,10 +42,11 @@ func lolwut(_ *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 func (s *Server) infoData() *info.Data {
 	d := &info.Data{
 		Config: s.cfg.Load(), RunID: s.history.RunID(), Started: s.started,
-		Clients: s.clientCount(), Links: len(s.inspect.Links()), Memory: s.readMemory,
+		Clients: s.clientCount(), Links: func() int { return len(s.inspect.Links()) },
+		Memory:   s.readMemory,
 		Commands: s.history.CommandStats, Errors: s.history.ErrorStats(),
 		Percentiles: s.percentiles, HotWindow: s.history.Hot.LastWindow(),
-		Persistence: s.inspect.Persistence(), Role: s.cluster.Role(), Groups: s.inspect.Groups(),
+		Persistence: s.inspect.Persistence(), Role: s.cluster.Role, Groups: s.inspect.Groups,
 		MetaLeader: s.topology.MetaLeader(),
 	}
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()

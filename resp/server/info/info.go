@@ -54,10 +54,10 @@ type Data struct {
 
 	Databases   []Database // that have keys, by number
 	Persistence Persistence
-	Role        cluster.Role
-	Groups      []cluster.GroupStatus // the Raft groups of which this node is a member
-	MetaLeader  slotmap.NodeID        // "" unknown
-	Links       int                   // connections of the cluster bus
+	Role        func() cluster.Role
+	Groups      func() []cluster.GroupStatus // the Raft groups of which this node is a member
+	MetaLeader  slotmap.NodeID               // "" unknown
+	Links       func() int                   // connections of the cluster bus
 }
 
 // HotWindow is the window of time that HOTKEYS GET shows while hotkeys-top-k is above 0.

@@ -24,6 +24,11 @@ func fieldsOf(d *Data, sections ...string) (fields map[string]string, titles []s
 	d.Memory = func() *Memory { return &Memory{} }
 	d.Commands = func() map[string]CommandStats { return nil }
 	d.Percentiles = func() map[string][]Percentile { return nil }
+	d.Role = func() cluster.Role { return cluster.Role{} }
+	d.Links = func() int { return 0 }
+	if d.Groups == nil {
+		d.Groups = func() []cluster.GroupStatus { return nil }
+	}
 	var args [][]byte
 	for _, s := range sections {
 		args = append(args, []byte(s))
@@ -102,7 +107,7 @@ func TestRaft(t *testing.T) {
 	t.Parallel()
 	const self, group = "1111", "aaaa"
 	d := &Data{Config: defaults(t), MetaLeader: self}
-	d.Groups = []cluster.GroupStatus{
+	groups := []cluster.GroupStatus{
 		{Kind: cluster.GroupMeta, State: "follower"},
 		{Kind: cluster.GroupData, ID: group, State: "leader", Leader: self, Term: 4, CommitIndex: 9,
 			LeaseValid: true, Pending: "a vote", Compared: 8, Mismatches: 2, Panics: 3,
@@ -110,6 +115,7 @@ func TestRaft(t *testing.T) {
 				{Node: "3333", Voter: true, Witness: true}, {Node: "2222"}}},
 		{Kind: cluster.GroupWitness, ID: "bbbb"},
 	}
+	d.Groups = func() []cluster.GroupStatus { return groups }
 	fields, _ := fieldsOf(d, "raft")
 	for name, want := range map[string]string{
 		"raft_state": "leader", "raft_term": "4", "raft_commit_index": "9",
@@ -122,7 +128,7 @@ func TestRaft(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, fields[name], want)
 		}
 	}
-	d.Groups[0].Pending, d.Groups[1].Pending = "a leader", ""
+	groups[0].Pending, groups[1].Pending = "a leader", ""
 	if fields, _ := fieldsOf(d, "raft"); fields["raft_pending"] != "a leader" {
 		t.Errorf("the metadata group lacks a leader, raft_pending is %q", fields["raft_pending"])
 	}

@@ -11,11 +11,11 @@ import (
 const noReplID = "0000000000000000000000000000000000000000"
 
 func writeReplication(d *Data, b *text) {
-	r := &d.Role
+	r := d.Role()
 	if r.Master {
 		b.put("role", "master")
 	} else {
-		writeReplica(r, b)
+		writeReplica(&r, b)
 	}
 	b.put("connected_slaves", len(r.Replicas))
 	for i, replica := range r.Replicas {
@@ -76,7 +76,7 @@ func writeRaft(d *Data, b *text) {
 	b.put("raft_meta_leader", d.MetaLeader)
 	witnessed := 0
 	own, meta := "this node's group does not run", "its member of the metadata group does not run"
-	for _, g := range d.Groups {
+	for _, g := range d.Groups() {
 		switch g.Kind {
 		case cluster.GroupMeta:
 			meta = g.Pending

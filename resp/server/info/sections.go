@@ -75,7 +75,7 @@ func machineName(arch string) string {
 
 func writeClients(d *Data, b *text) {
 	b.put("connected_clients", d.Clients)
-	b.put("cluster_connections", d.Links)
+	b.put("cluster_connections", d.Links())
 	b.put("maxclients", d.Config.Clients.Max)
 	b.put("client_recent_max_input_buffer", 0)
 	b.put("client_recent_max_output_buffer", d.Unsent)
