@@ -8,8 +8,8 @@ import (
 )
 
 // DeferringLog is a log whose entries can be stored before they are durable, so that whoever stores
-// them may do something else meanwhile. One batch may be not durable at a time: a crash then leaves
-// a torn end and nothing worse.
+// them may do something else meanwhile. One append may be not durable at a time: a crash then
+// leaves a torn end and nothing worse.
 type DeferringLog interface {
 	raft.LogStore
 	// StoreUnsynced stores entries that can be read at once. They are durable when Sync has

@@ -14,7 +14,7 @@ import (
 
 // checkedLog is a log engine whose entries have checksums. The engines do not
 // check what they read (bolt has no checksums, the WAL looks at those of its last
-// batch alone), so they are handed an entry as the data of another.
+// append alone), so they are handed an entry as the data of another.
 type checkedLog struct {
 	engineLog
 	wrapper *wrapper

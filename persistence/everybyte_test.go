@@ -31,7 +31,7 @@ const (
 // specimenSegment is large enough for its log.
 const specimenSegment = 2048
 
-// newSpecimen makes one: a snapshot, two batches in the log of which one can be torn, a vote.
+// newSpecimen makes one: a snapshot, two appends in the log of which one can be torn, a vote.
 func newSpecimen(t *testing.T, engine string, crashed bool) *specimen {
 	t.Helper()
 	work := t.TempDir()
@@ -85,7 +85,7 @@ func (s *specimen) try(t *testing.T, file string, damaged []byte, what string) {
 	}
 }
 
-// wrong compares an opened group with what it was. After a crash the last batch may be cut.
+// wrong compares an opened group with what it was. After a crash the last append may be cut.
 func (s *specimen) wrong(g *groupFiles) string {
 	first, last, err := logRange(g.log)
 	if err != nil || first != 6 || last != 12 && !(s.crashed && last == 10) {
@@ -125,7 +125,7 @@ func ramDir(t *testing.T) string {
 
 // TestEveryByte inverts each byte of each file of a group, and cuts each file off at each
 // length: the group is refused with advice, or whole. After a crash, when nothing tells where
-// the log ended, its last batch may be taken for torn.
+// the log ended, its last append may be taken for torn.
 func TestEveryByte(t *testing.T) {
 	for _, engine := range []string{EngineWAL, EngineBolt} {
 		for _, crashed := range []bool{false, true} {

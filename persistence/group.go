@@ -25,7 +25,7 @@ import (
 //	log.db            the log, engine boltdb
 //	marks             numbers that outlive the process, see marks.go
 //	closed.json       where the log ended at a clean stop, see log_end.go
-//	unsynced          stands here while the log is not synced batch by batch, see lazy.go
+//	unsynced          stands here while the log is not synced at each append, see lazy.go
 //	snapshots/ID/     one directory a snapshot, see snapshots.go
 //
 // It is made under another name and renamed when all of it is there, so that a
@@ -57,7 +57,7 @@ type groupFiles struct {
 	guard     *guard
 	spaceWait *spaceWait
 	disposer  *disposer
-	lazy      *lazySync   // nil: the log is synced batch by batch
+	lazy      *lazySync   // nil: the log is synced at each append
 	closers   []io.Closer // in the order of opening
 	markEnd   bool        // at closing: all was found whole, and is synced
 }

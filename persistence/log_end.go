@@ -23,8 +23,8 @@ import (
 //
 // The engine takes whatever ends its walk through the segment for the torn tail
 // of a crash. If damage in the middle ended it, entries that were acknowledged
-// would vanish without a word. A batch is written only when the one before it is
-// on disk, so whole entries behind a later batch's commit prove damage.
+// would vanish without a word. An append is written only when the one before it is
+// on disk, so whole entries behind a later append's commit prove damage.
 //
 // Clients could write values that look like a commit and an entry. So each entry has a number, the
 // salt, that was chosen by chance when the group was made, and that only its directory tells.
@@ -32,7 +32,7 @@ import (
 // What is cut is overwritten with zeros, so that bytes of one crash cannot pass
 // for proof at the next.
 //
-// In a log that was not synced batch by batch (see lazy.go) nothing is proof: after a
+// In a log that was not synced at each append (see lazy.go) nothing is proof: after a
 // crash of the machine any page of this segment may be missing.
 //
 // What is left counts from now on: Raft answers for an entry that it finds and does not
@@ -164,7 +164,7 @@ func frame(b []byte, at int) (kind byte, size int, ok bool) {
 }
 
 // provesDamage looks, in what lies behind the last good commit, for a commit
-// with a whole entry behind it. One batch may be torn there, but a second one
+// with a whole entry behind it. One append may be torn there, but a second one
 // was written only after the first was on disk.
 func provesDamage(b []byte, salt uint64) bool {
 	for at := 0; at+frameHeaderBytes <= len(b); at += frameHeaderBytes {
@@ -203,7 +203,7 @@ func clearTail(path string, b []byte, end int, log *slog.Logger) error {
 	if last == end {
 		return nil
 	}
-	log.Warn("log ends in the middle of a batch, as after a crash: cut", "path", path, "offset", end,
+	log.Warn("log ends in the middle of an append, as after a crash: cut", "path", path, "offset", end,
 		"bytes", last-end)
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {

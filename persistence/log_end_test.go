@@ -57,7 +57,7 @@ func onlySegment(t *testing.T, dir string) (path string, b []byte) {
 	return paths[0], b
 }
 
-// TestTornTailIsCut has every part of the last batch reach the disk or not, at
+// TestTornTailIsCut has every part of the last append reach the disk or not, at
 // every place, and crashes a second time after that.
 func TestTornTailIsCut(t *testing.T) {
 	dir, l := newSmallWAL(t)
@@ -97,7 +97,7 @@ func TestTornTailIsCut(t *testing.T) {
 	}
 }
 
-// forgedEntry is what stands in a segment between two batches, as a client could write it: the
+// forgedEntry is what stands in a segment between two appends, as a client could write it: the
 // commit of one and an entry of the next, at each alignment.
 func forgedEntry(t *testing.T, index uint64) (value []byte) {
 	t.Helper()
@@ -142,7 +142,7 @@ func TestValuesProveNoDamage(t *testing.T) {
 	}
 }
 
-// TestDamageBeforeTailIsRefused damages batches that others follow: cutting there
+// TestDamageBeforeTailIsRefused damages appends that others follow: cutting there
 // would lose acknowledged entries.
 func TestDamageBeforeTailIsRefused(t *testing.T) {
 	dir, l := newSmallWAL(t)
@@ -150,8 +150,8 @@ func TestDamageBeforeTailIsRefused(t *testing.T) {
 		check(t, l.StoreLogs(entries(i, i+2, 1)))
 	}
 	path, whole := onlySegment(t, dir)
-	lastBatch := strings.Index(string(whole), "entry 10 of") - 100
-	for i := segmentHeaderBytes; i < lastBatch; i++ {
+	lastAppend := strings.Index(string(whole), "entry 10 of") - 100
+	for i := segmentHeaderBytes; i < lastAppend; i++ {
 		for _, flip := range []byte{0x01, 0x80} {
 			damaged := append([]byte(nil), whole...)
 			damaged[i] ^= flip

@@ -53,13 +53,13 @@ func (w *powerWriter) run(t *testing.T) {
 
 func (w *powerWriter) step(t *testing.T, step int) error {
 	last := w.told.last
-	var batch []*raft.Log
+	var logs []*raft.Log
 	for i := last + 1; i <= last+3; i++ {
 		e := entries(i, i, 1)[0]
 		e.Extensions = make([]byte, rand.IntN(40<<10)) // segments of a small disk are full soon
-		batch = append(batch, e)
+		logs = append(logs, e)
 	}
-	if err := w.append(batch, step%2 == 0); err != nil {
+	if err := w.append(logs, step%2 == 0); err != nil {
 		return err
 	}
 	w.told.last += 3
@@ -93,12 +93,12 @@ func (w *powerWriter) step(t *testing.T, step int) error {
 }
 
 // append stores entries. With late the power may be cut when they are stored and not yet synced.
-func (w *powerWriter) append(batch []*raft.Log, late bool) error {
+func (w *powerWriter) append(logs []*raft.Log, late bool) error {
 	if !late {
-		return w.store.Log.StoreLogs(batch)
+		return w.store.Log.StoreLogs(logs)
 	}
 	log := w.store.Log.(DeferringLog)
-	if err := log.StoreUnsynced(batch); err != nil {
+	if err := log.StoreUnsynced(logs); err != nil {
 		return err
 	}
 	w.mu.Unlock()

@@ -51,7 +51,7 @@ type walOptions struct {
 	size      int        // of a segment
 	salt      uint64     // of the group
 	spaceWait *spaceWait // nil: a full disk is an error like others
-	lazy      *lazySync  // nil: every batch is synced
+	lazy      *lazySync  // nil: every append is synced
 	unsynced  bool       // the log was last written to by somebody who did not sync
 	clean     bool       // who wrote to it last has synced and closed it
 	disposer  *disposer  // nil: segments are deleted at once

@@ -28,18 +28,18 @@ import (
 // user has said what to do (--replace, --keep, --salvage).
 //
 // The second reading sends each key with RESTORE, whose argument is the value as it stands in the
-// file. Keys are gathered in batches, and several workers send them at a time, each batch to the
-// masters of its keys (import_send.go). Values that are too large for one command are built from
-// parts under another name, and then renamed (import_large.go). So a key is there whole, or not at
-// all, whatever ends the import.
+// file. Keys are gathered in pipelines, and several workers send them at a time, each pipeline to
+// the masters of its keys (import_send.go). Values that are too large for one command are built
+// from parts under another name, and then renamed (import_large.go). So a key is there whole, or
+// not at all, whatever ends the import.
 //
 // An import that was ended is repeated with --keep, which loads what is missing, or with --replace.
 
 const (
-	importWorkers = 12
-	largeWorkers  = 3
-	batchBytes    = 256 << 10
-	batchRequests = 256
+	importWorkers    = 12
+	largeWorkers     = 3
+	pipelineBytes    = 256 << 10
+	pipelineRequests = 256
 	// oneCommandBytes is the largest value that is sent with one command. A write that takes longer
 	// holds up the others of its group.
 	oneCommandBytes = 8 << 20
@@ -204,17 +204,17 @@ func listed(names []string, n int) string {
 // checking is told by the first reading what the file holds.
 type checking struct {
 	*importer
-	batches *batches
-	asks    bool // whether the cluster has the keys
-	lastDB  int
+	pipelines *pipelines
+	asks      bool // whether the cluster has the keys
+	lastDB    int
 
 	mu    sync.Mutex // guards what is below
 	busy  int        // keys that the cluster has
 	names []string   // of some of them
 }
 
-func (c *checking) start(b *batches) { c.batches = b }
-func (c *checking) end()             {}
+func (c *checking) start(p *pipelines) { c.pipelines = p }
+func (c *checking) end()               {}
 
 func (c *checking) Function(code []byte) error {
 	c.functions = append(c.functions, string(code))
@@ -223,19 +223,19 @@ func (c *checking) Function(code []byte) error {
 
 func (c *checking) Value(v rdb.Value) error {
 	if c.isExpired(v) {
-		return c.batches.ctx.Err()
+		return c.pipelines.ctx.Err()
 	}
 	c.found++
 	if v.DB > c.lastDB {
 		c.lastDB = v.DB
-		if err := c.target.hasDatabase(c.batches.ctx, v.DB); err != nil {
+		if err := c.target.hasDatabase(c.pipelines.ctx, v.DB); err != nil {
 			return err
 		}
 	}
 	if !c.asks {
-		return c.batches.ctx.Err()
+		return c.pipelines.ctx.Err()
 	}
-	return c.batches.add(newRequest(v.DB, v.Name, "EXISTS", v.Name))
+	return c.pipelines.add(newRequest(v.DB, v.Name, "EXISTS", v.Name))
 }
 
 // existing takes the answer to EXISTS.
@@ -318,20 +318,20 @@ func (im *importer) loadFunctions(ctx context.Context) error {
 // loading is told by the second reading what the file holds.
 type loading struct {
 	*importer
-	batches *batches
-	large   chan rdb.Value // with their payloads where these are sent whole
-	workers sync.WaitGroup // of large values
+	pipelines *pipelines
+	large     chan rdb.Value // with their payloads where these are sent whole
+	workers   sync.WaitGroup // of large values
 }
 
-func (l *loading) start(b *batches) {
-	l.batches, l.large = b, make(chan rdb.Value)
+func (l *loading) start(p *pipelines) {
+	l.pipelines, l.large = p, make(chan rdb.Value)
 	for range largeWorkers {
 		l.workers.Go(func() {
 			s := newSender(l.target)
 			defer s.close()
 			for v := range l.large {
-				if err := l.loadLarge(b.ctx, s, v); err != nil {
-					b.fail(err)
+				if err := l.loadLarge(p.ctx, s, v); err != nil {
+					p.fail(err)
 				}
 			}
 		})
@@ -359,11 +359,11 @@ func (l *loading) Value(v rdb.Value) error {
 		select {
 		case l.large <- v:
 			return nil
-		case <-l.batches.ctx.Done():
-			return context.Cause(l.batches.ctx)
+		case <-l.pipelines.ctx.Done():
+			return context.Cause(l.pipelines.ctx)
 		}
 	}
-	return l.batches.add(l.restore(v))
+	return l.pipelines.add(l.restore(v))
 }
 
 // restore is the request that makes a key at once.
@@ -401,15 +401,15 @@ func isBusy(answer resp.Value) bool { return strings.HasPrefix(answer.String(), 
 func (im *importer) pass(ctx context.Context, doing string, h reading, answered answered) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	b := &batches{ctx: ctx, fail: cancel, full: make(chan []*request)}
-	h.start(b)
+	p := &pipelines{ctx: ctx, fail: cancel, full: make(chan []*request)}
+	h.start(p)
 	var workers sync.WaitGroup
 	for range importWorkers {
 		workers.Go(func() {
 			s := newSender(im.target)
 			defer s.close()
-			for batch := range b.full {
-				if err := s.send(ctx, batch, answered); err != nil {
+			for pipeline := range p.full {
+				if err := s.send(ctx, pipeline, answered); err != nil {
 					cancel(err)
 				}
 			}
@@ -419,8 +419,8 @@ func (im *importer) pass(ctx context.Context, doing string, h reading, answered 
 	shown := im.showProgress(doing, &at)
 	file := &counted{io.NewSectionReader(im.file, 0, im.size), &at}
 	err := rdb.NewReader(file).ReadRaw(h, im.limits.stream)
-	sent := b.flush()
-	close(b.full)
+	sent := p.flush()
+	close(p.full)
 	workers.Wait()
 	h.end()
 	shown()
@@ -433,12 +433,12 @@ func (im *importer) pass(ctx context.Context, doing string, h reading, answered 
 // reading is told what the file holds, and makes requests of it.
 type reading interface {
 	rdb.RawHandler
-	start(*batches)
+	start(*pipelines)
 	end() // waits for what was begun
 }
 
-// batches gathers requests for the workers.
-type batches struct {
+// pipelines gathers requests for the workers.
+type pipelines struct {
 	ctx   context.Context
 	fail  context.CancelCauseFunc // ends the reading
 	full  chan []*request
@@ -446,26 +446,26 @@ type batches struct {
 	bytes int
 }
 
-func (b *batches) add(r *request) error {
-	b.next = append(b.next, r)
-	b.bytes += len(r.text)
-	if len(b.next) < batchRequests && b.bytes < batchBytes {
+func (p *pipelines) add(r *request) error {
+	p.next = append(p.next, r)
+	p.bytes += len(r.text)
+	if len(p.next) < pipelineRequests && p.bytes < pipelineBytes {
 		return nil
 	}
-	return b.flush()
+	return p.flush()
 }
 
-func (b *batches) flush() error {
-	if len(b.next) == 0 {
+func (p *pipelines) flush() error {
+	if len(p.next) == 0 {
 		return nil
 	}
-	batch := b.next
-	b.next, b.bytes = nil, 0
+	pipeline := p.next
+	p.next, p.bytes = nil, 0
 	select {
-	case b.full <- batch:
+	case p.full <- pipeline:
 		return nil
-	case <-b.ctx.Done():
-		return context.Cause(b.ctx)
+	case <-p.ctx.Done():
+		return context.Cause(p.ctx)
 	}
 }
 

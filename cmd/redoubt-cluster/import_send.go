@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// patience is how long no request of a batch may succeed. A group elects a new master in a
+	// patience is how long no request of a pipeline may succeed. A group elects a new master in a
 	// second or two; a cluster that is restarted takes longer.
 	patience   = time.Minute
 	retryPause = 100 * time.Millisecond
@@ -311,7 +311,7 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 		if err != nil {
 			return err
 		}
-		l = &link{client: c, out: bufio.NewWriterSize(c.nc, batchBytes)}
+		l = &link{client: c, out: bufio.NewWriterSize(c.nc, pipelineBytes)}
 		s.links[addr] = l
 	}
 	_ = l.nc.SetDeadline(time.Now().Add(patience))

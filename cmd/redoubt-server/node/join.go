@@ -508,10 +508,10 @@ func (ms *membership) askNodeInfo(ctx context.Context, addr string) (nodeInfo, e
 	var h nodeInfo
 	body, err := ms.bus.CallAddr(ctx, addr, methodNodeInfo, nil)
 	if err != nil {
-		return h, fmt.Errorf("saying hello to %s: %w", addr, err)
+		return h, fmt.Errorf("asking %s who it is: %w", addr, err)
 	}
 	if err := json.Unmarshal(body, &h); err != nil {
-		return h, fmt.Errorf("malformed hello from %s: %w", addr, err)
+		return h, fmt.Errorf("malformed answer of %s: %w", addr, err)
 	}
 	return h.withLevels(), nil
 }
