@@ -174,6 +174,15 @@ func (c *Ctx) Peek(key []byte) (v keyspace.Value, expire int64) {
 	return v, expire
 }
 
+// stored returns the value of key even if that is past its time, nil if there is none. It is no use
+// of the key, and neither a hit nor a miss.
+func (c *Ctx) stored(key []byte) keyspace.Value {
+	if v, _, ok := c.dictOf(key).Lookup(key); ok {
+		return v
+	}
+	return nil
+}
+
 // Edit returns the value of key to change in place, nil if there is none. Call
 // Touched after the change, or Del if the value became empty.
 func (c *Ctx) Edit(key []byte) keyspace.Value {
@@ -186,7 +195,7 @@ func (c *Ctx) Edit(key []byte) keyspace.Value {
 // editThere is Edit for a key that was just found.
 func (c *Ctx) editThere(key []byte) keyspace.Value {
 	c.mustApply()
-	return c.DictOf(key).Edit(key)
+	return c.dictOf(key).Edit(key)
 }
 
 // Put stores v at key without an expire time.
@@ -200,7 +209,7 @@ func (c *Ctx) PutExpireAt(key []byte, v keyspace.Value, ms int64, e Event) {
 
 func (c *Ctx) put(key []byte, v keyspace.Value, ms int64, e Event) {
 	c.mustApply()
-	c.DictOf(key).Put(key, v, ms)
+	c.dictOf(key).Put(key, v, ms)
 	c.Notify(e, key)
 }
 
@@ -208,7 +217,7 @@ func (c *Ctx) put(key []byte, v keyspace.Value, ms int64, e Event) {
 func (c *Ctx) PutString(key, b []byte, ms int64, e Event) {
 	c.mustApply()
 	c.notifyNew(key)
-	c.DictOf(key).PutString(key, b, ms)
+	c.dictOf(key).PutString(key, b, ms)
 	c.Notify(e, key)
 }
 
@@ -222,7 +231,7 @@ func (c *Ctx) PutStringKeepTTL(key, b []byte, e Event) {
 func (c *Ctx) Del(key []byte, e Event) bool {
 	c.mustApply()
 	v, _ := c.lookup(key)
-	if !c.DictOf(key).Delete(key) || v == nil {
+	if !c.dictOf(key).Delete(key) || v == nil {
 		return false
 	}
 	c.Notify(e, key)
@@ -242,7 +251,7 @@ func (c *Ctx) SetExpireAt(key []byte, ms int64) bool {
 	if v, _ := c.lookup(key); v == nil {
 		return false
 	}
-	c.DictOf(key).SetExpire(key, ms)
+	c.dictOf(key).SetExpire(key, ms)
 	c.Notify(EventExpire, key)
 	return true
 }
@@ -253,7 +262,7 @@ func (c *Ctx) Persist(key []byte) bool {
 	if v, expire := c.lookup(key); v == nil || expire == 0 {
 		return false
 	}
-	c.DictOf(key).SetExpire(key, 0)
+	c.dictOf(key).SetExpire(key, 0)
 	c.Notify(EventPersist, key)
 	return true
 }
@@ -261,7 +270,7 @@ func (c *Ctx) Persist(key []byte) bool {
 // Touched marks key as changed after its value was changed in place.
 func (c *Ctx) Touched(key []byte, e Event) {
 	c.mustApply()
-	c.DictOf(key).Touch(key)
+	c.dictOf(key).Touch(key)
 	c.Notify(e, key)
 }
 
@@ -281,6 +290,36 @@ func (c *Ctx) Expired(expire int64) bool {
 	return true
 }
 
+// bytesOf returns about how much memory a key takes. The key must be there.
+func (c *Ctx) bytesOf(key []byte) int64 {
+	d := c.dictOf(key)
+	return d.BytesAt(d.Find(key))
+}
+
+// tracked returns what this member keeps about the use of keys, nil if nothing.
+func (c *Ctx) tracked() *keyspace.Usage { return c.Keys.Tracked() }
+
+// idle returns for how many ms a key was not used, 0 if that is not kept. The key must be there.
+func (c *Ctx) idle(key []byte) int64 {
+	d := c.dictOf(key)
+	return d.Idle(d.Find(key), c.Now)
+}
+
+// frequency returns how often a key is used, up to 255; 0 if that is not kept. The key must be
+// there.
+func (c *Ctx) frequency(key []byte) int64 {
+	d := c.dictOf(key)
+	return d.Frequency(d.Find(key), c.Now)
+}
+
+// setLastUse notes that a key was last used at a time in ms, if such times are kept.
+func (c *Ctx) setLastUse(key []byte, ms int64) { c.dictOf(key).SetIdle(key, ms) }
+
+// setFrequency notes how often a key is used, if that is kept.
+func (c *Ctx) setFrequency(key []byte, frequency uint8) {
+	c.dictOf(key).SetFrequency(key, frequency, c.Now)
+}
+
 // In returns a context for another database. All else is the same.
 func (c *Ctx) In(database uint32) *Ctx {
 	c.mustApply()
@@ -291,17 +330,17 @@ func (c *Ctx) In(database uint32) *Ctx {
 	return &other
 }
 
-// DictOf returns the dictionary of a key.
-func (c *Ctx) DictOf(key []byte) *keyspace.Dict {
+// dictOf returns the dictionary of a key. It is for the accessors in this file only.
+func (c *Ctx) dictOf(key []byte) *keyspace.Dict {
 	if c.Dict != nil {
 		return c.Dict
 	}
-	return c.dictOf(key)
+	return c.findDict(key)
 }
 
-func (c *Ctx) dictOf(key []byte) *keyspace.Dict { return c.DictIn(slotmap.KeySlot(key)) }
+func (c *Ctx) findDict(key []byte) *keyspace.Dict { return c.DictIn(slotmap.KeySlot(key)) }
 
-// DictIn returns the dictionary of a slot.
+// DictIn returns the dictionary of a slot. It is for the state machine, not for handlers.
 func (c *Ctx) DictIn(slot uint16) *keyspace.Dict {
 	s := c.Keys.Slot(slot)
 	if c.Applying {
@@ -331,6 +370,23 @@ func (c *Ctx) EachKey(visit func(key []byte, v keyspace.Value, expire int64)) {
 		return
 	}
 	c.Frozen.Each(c.Database, visit)
+}
+
+// eachKeyOfAll visits the keys of all databases, and calls begin before those of each database that
+// has some. Handlers ask Gone or Expired about each key.
+func (c *Ctx) eachKeyOfAll(
+	begin func(database uint32), visit func(key []byte, v keyspace.Value, expire int64),
+) {
+	const keysAtOnce = 1000
+	for _, db := range c.Keys.DBs() {
+		if db.Len() == 0 {
+			continue
+		}
+		begin(db.Number())
+		for cursor := db.Scan(0, keysAtOnce, visit); cursor != 0; {
+			cursor = db.Scan(cursor, keysAtOnce, visit)
+		}
+	}
 }
 
 // build returns the new value that a command is about to store, made by fresh from so many
@@ -388,7 +444,7 @@ func (c *Ctx) cleared(database uint32) {
 
 // lookup returns the value and expire time of key, nil and 0 if there is none.
 func (c *Ctx) lookup(key []byte) (keyspace.Value, int64) {
-	d := c.DictOf(key)
+	d := c.dictOf(key)
 	if c.Keys.Tracked() != nil && !c.Untouched {
 		d.Use(key, c.Now, c.Rand.Peek())
 	}

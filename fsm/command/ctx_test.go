@@ -164,11 +164,20 @@ func TestKeysOnlyThroughCtx(t *testing.T) {
 			t.Fatal(err)
 		}
 		ast.Inspect(file, func(n ast.Node) bool {
-			s, ok := n.(*ast.SelectorExpr)
-			if ok && (slices.Contains([]string{"DB", "Slot", "MachineNow"}, s.Sel.Name)) {
+			if s, ok := n.(*ast.SelectorExpr); ok && bypassesAccessors(s) {
 				t.Errorf("%s: %s is used directly", fset.Position(s.Pos()), s.Sel.Name)
 			}
 			return true
 		})
 	}
+}
+
+// bypassesAccessors reports whether s names the key space, a part of it, or the machine's own time.
+func bypassesAccessors(s *ast.SelectorExpr) bool {
+	if x, ok := s.X.(*ast.Ident); ok && x.Name == "c" && s.Sel.Name == "Keys" {
+		return true // Spec, Args and Wait have Keys too; a Ctx is always called c
+	}
+	return slices.Contains([]string{
+		"DB", "DBs", "Slot", "Dict", "DictOf", "dictOf", "findDict", "DictIn", "Frozen", "MachineNow",
+	}, s.Sel.Name)
 }

@@ -32,8 +32,8 @@ func DebugSpec(args [][]byte) *Spec {
 // debugObject describes a value, also one that is past its time. Values have no address that would
 // mean anything.
 func debugObject(c *Ctx) {
-	v, _, ok := c.DictOf(c.Args[2]).Lookup(c.Args[2])
-	if !ok {
+	v := c.stored(c.Args[2])
+	if v == nil {
 		c.W.Error(resp.ErrNoSuchKey)
 		return
 	}
@@ -126,27 +126,15 @@ func debugDigestValue(c *Ctx) {
 
 // debugDigest is that of all databases.
 func debugDigest(c *Ctx) {
-	const keysAtOnce = 1000
 	var all redisDigest
-	for _, db := range c.Keys.DBs() {
-		if db.Len() == 0 {
-			continue
+	c.eachKeyOfAll(all.mixNumber, func(key []byte, v keyspace.Value, expire int64) {
+		if c.Expired(expire) {
+			return
 		}
-		all.mixNumber(db.Number())
-		for cursor := uint64(0); ; {
-			cursor = db.Scan(cursor, keysAtOnce, func(key []byte, v keyspace.Value, expire int64) {
-				if c.Expired(expire) {
-					return
-				}
-				var d redisDigest
-				d.mix(key)
-				d.value(v, expire)
-				all.combine(d[:])
-			})
-			if cursor == 0 {
-				break
-			}
-		}
-	}
+		var d redisDigest
+		d.mix(key)
+		d.value(v, expire)
+		all.combine(d[:])
+	})
 	all.reply(c)
 }

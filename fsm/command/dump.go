@@ -151,10 +151,10 @@ func runRestore(c *Ctx, o restoreOptions) {
 func (o *restoreOptions) setUsage(c *Ctx, key []byte) {
 	const second = 1000
 	if o.idle >= 0 {
-		c.DictOf(key).SetIdle(key, max(c.Now-min(o.idle, c.Now/second)*second, 0))
+		c.setLastUse(key, max(c.Now-min(o.idle, c.Now/second)*second, 0))
 	}
 	if o.frequency >= 0 {
-		c.DictOf(key).SetFrequency(key, uint8(o.frequency), c.Now)
+		c.setFrequency(key, uint8(o.frequency))
 	}
 }
 

@@ -515,13 +515,12 @@ const (
 )
 
 func runObjectFreq(c *Ctx) {
-	switch v, u := objectArg(c), c.Keys.Tracked(); {
+	switch v, u := objectArg(c), c.tracked(); {
 	case v == nil:
 	case u == nil || !u.Frequency:
 		c.W.Error(errNoLFU)
 	default:
-		d := c.DictOf(c.Args[2])
-		c.W.Int(d.Frequency(d.Find(c.Args[2]), c.Now))
+		c.W.Int(c.frequency(c.Args[2]))
 	}
 }
 
@@ -531,12 +530,11 @@ func runObjectIdletime(c *Ctx) {
 	if objectArg(c) == nil {
 		return
 	}
-	if u := c.Keys.Tracked(); u != nil && u.Frequency {
+	if u := c.tracked(); u != nil && u.Frequency {
 		c.W.Error(errLFU)
 		return
 	}
-	d := c.DictOf(c.Args[2])
-	c.W.Int(d.Idle(d.Find(c.Args[2]), c.Now) / second)
+	c.W.Int(c.idle(c.Args[2]) / second)
 }
 
 // runObjectRefcount shows small integers as shared, as Redis does unless each has a time of use.
@@ -544,7 +542,7 @@ func runObjectRefcount(c *Ctx) {
 	v := objectArg(c)
 	switch {
 	case v == nil:
-	case isSharedInteger(v) && c.Keys.Tracked() == nil:
+	case isSharedInteger(v) && c.tracked() == nil:
 		c.W.Int(sharedRefcount)
 	default:
 		c.W.Int(1)

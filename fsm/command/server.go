@@ -119,8 +119,7 @@ func runMemoryUsage(c *Ctx, _ struct{}) {
 		c.W.Null()
 		return
 	}
-	d := c.DictOf(key)
-	c.W.Int(d.BytesAt(d.Find(key)))
+	c.W.Int(c.bytesOf(key))
 }
 
 // parseMemoryUsage accepts SAMPLES without need of it: keys are counted as they change.
