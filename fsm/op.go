@@ -37,7 +37,8 @@ type Op struct {
 	Reads func()
 	// Calls, if it is set, is told of each command that a script has called, on any goroutine.
 	Calls func(Called)
-	// Debug, if it is set, answers DEBUG when the op's script calls it. For tests.
+	// Debug, if it is set, answers DEBUG (the flag command.Debug) when the op's script calls it.
+	// For tests.
 	Debug func(args [][]byte, w *resp.Writer)
 	// Waits says that the command may have to wait for a key. Then it goes through the log, even if
 	// it only reads.

@@ -46,7 +46,7 @@ func (r *runner) runScript(op *Op) {
 // call runs a command for a script and writes its reply to w. A script without declared keys is
 // bound to the slot of the first key it touches, unless it may use several slots.
 func (r *runner) call(args [][]byte, w *resp.Writer) {
-	if r.debug != nil && len(args) > 0 && command.EqualFold(args[0], "DEBUG") {
+	if r.debug != nil && r.asksDebug(args) {
 		r.debug(args, w)
 		return
 	}
@@ -85,6 +85,15 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 	}
 	r.ctx.NeedTick = r.ctx.NeedTick || c.NeedTick
 	r.ctx.Database = c.Database // SELECT holds for the rest of the script
+}
+
+// asksDebug reports whether a script calls the command that Op.Debug answers.
+func (r *runner) asksDebug(args [][]byte) bool {
+	if len(args) == 0 {
+		return false
+	}
+	spec := r.m.table.Lookup(args[0])
+	return spec != nil && spec.Flags.Has(command.Debug)
 }
 
 // callable finds the command and checks whether this script may call it at all.

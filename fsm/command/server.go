@@ -37,7 +37,7 @@ func serverSpecs() []*Spec {
 			Summary: "Answers the time",
 			Tips:    []string{"nondeterministic_output"}},
 		{
-			Name: "memory", Arity: -2,
+			Name: "memory", Arity: -2, Flags: Memory,
 			Since: "4.0.0", Group: "server",
 			Summary:    "Looks at memory",
 			Complexity: "That of the subcommand",

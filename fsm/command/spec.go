@@ -24,6 +24,7 @@ type Spec struct {
 	// it finds, 0 if there is none; nil: there never is.
 	KeyPattern func(args [][]byte) (at int)
 	Channels   ChannelArgs
+	Program    Program
 
 	// Waits reports whether a command with the flag Blocking may wait with these arguments; nil:
 	// with any.
@@ -43,8 +44,10 @@ type Spec struct {
 	Internal        bool // servers use it among themselves, or for their own tests
 	Tips            []string
 
-	triple keyTriple // derived by NewTable
-	quick  bool      // likewise
+	// NewTable derives these.
+	triple     keyTriple
+	quick      bool
+	categories []string
 }
 
 // Runs reports whether the state machine runs the command; otherwise the frontend does.
@@ -108,6 +111,21 @@ const (
 	MasterOnly
 	// Builds marks a command that may store a new value of the elements of others: see build.
 	Builds
+	// Debug marks the command that Op.Debug answers when a script calls it.
+	Debug
+	// Memory marks the container to which the frontend adds the subcommands about its process.
+	Memory
+)
+
+// Program says what the first argument is of a command with which the state machine runs Lua. The
+// frontend builds its own commands on these; the flag ReadOnly tells the two of a kind apart.
+type Program uint8
+
+// First arguments that say what to run.
+const (
+	NoProgram    Program = iota
+	ScriptBody           // the text of a script
+	FunctionName         // the name of a function of a library
 )
 
 // ChannelArgs says which arguments of a command name channels that it uses. ACL rules may limit a
@@ -154,13 +172,27 @@ func (f Flag) Names() []string {
 
 // InCategory reports whether the command belongs to an ACL category, in whatever case.
 func (s *Spec) InCategory(name string) bool {
-	return slices.ContainsFunc(s.Categories(), func(c string) bool {
+	return slices.ContainsFunc(s.categories, func(c string) bool {
 		return strings.EqualFold(c, name)
 	})
 }
 
-// Categories returns the command's ACL categories without '@', in Redis' order.
-func (s *Spec) Categories() []string {
+// Categories returns the ACL categories of a command in a table, without '@', in Redis' order.
+func (s *Spec) Categories() []string { return slices.Clone(s.categories) }
+
+// derive fills in what follows from the declaration.
+func (s *Spec) derive() {
+	s.quick = s.Flags.Has(Fast) || s.Complexity == "O(1)"
+	s.categories = s.deriveCategories()
+	var movable bool
+	if s.triple, movable = tripleOf(s.Keys); movable || s.FindKeys != nil {
+		s.Flags |= movableKeys
+	}
+}
+
+// deriveCategories is the only code that decides anything by a command's group. All other code asks
+// flags and fields; TestNoTestOnNameOrGroup keeps it so.
+func (s *Spec) deriveCategories() []string {
 	group := s.Group
 	if len(s.Subs) > 0 { // each subcommand has the group's; the container has none
 		group = ""

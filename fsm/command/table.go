@@ -119,15 +119,6 @@ func insert(m map[string]*Spec, s *Spec) error {
 	return nil
 }
 
-// derive fills in what follows from the declaration.
-func (s *Spec) derive() {
-	s.quick = s.Flags.Has(Fast) || s.Complexity == "O(1)"
-	var movable bool
-	if s.triple, movable = tripleOf(s.Keys); movable || s.FindKeys != nil {
-		s.Flags |= movableKeys
-	}
-}
-
 // All returns the commands sorted by name; subcommands hang below their
 // containers. The caller must not change the slice.
 func (t *Table) All() []*Spec { return t.all }

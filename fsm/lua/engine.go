@@ -248,7 +248,7 @@ func readFlags(script string) (f flags, source string, err error) {
 // turns it into EVAL.
 func Specs(e *Engine) []*command.Spec {
 	eval := &command.Spec{
-		Name: "eval", Arity: -3, Since: "2.6.0", Group: "scripting",
+		Name: "eval", Arity: -3, Since: "2.6.0", Group: "scripting", Program: command.ScriptBody,
 		Flags: command.NoScript | command.Stale | command.SkipMonitor | command.MayReplicate |
 			command.NoMandatoryKeys | command.Script,
 		Keys:       keySpecs("RW access update", "RW and UPDATE"),

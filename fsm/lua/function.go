@@ -324,6 +324,7 @@ func functionSpecs(e *Engine, fcall, readOnly command.Spec) []*command.Spec {
 	fcall.Do = command.Parsed(parseFcall, func(c *command.Ctx, o call) { e.fcall(c, o, false) })
 	readOnly.Name, readOnly.Summary = "fcall_ro", "Calls a read-only function"
 	readOnly.Complexity = fcall.Complexity
+	fcall.Program, readOnly.Program = command.FunctionName, command.FunctionName
 	readOnly.Do = command.Parsed(parseFcall, func(c *command.Ctx, o call) { e.fcall(c, o, true) })
 	return []*command.Spec{&fcall, &readOnly}
 }

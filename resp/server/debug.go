@@ -29,8 +29,8 @@ const (
 
 func debugCommands() []front {
 	return []front{{run: runDebug, spec: &command.Spec{
-		Name: "debug", Arity: -2, Flags: flagsServer | command.Protected, Since: "1.0.0",
-		Group:   "server",
+		Name: "debug", Arity: -2, Flags: flagsServer | command.Protected | command.Debug,
+		Since: "1.0.0", Group: "server",
 		Summary: "A container for debugging commands", Complexity: "Depends on subcommand.",
 	}}}
 }

@@ -190,15 +190,17 @@ func (f *fixture) set(name, value string) {
 // dataSpecs are the state machine's commands, and stand-ins for the scripts.
 func dataSpecs() []*command.Spec {
 	return append(command.Specs(),
-		fakeScript("eval", command.MayReplicate), fakeScript("eval_ro", command.ReadOnly),
-		fakeScript("fcall", command.MayReplicate), fakeScript("fcall_ro", command.ReadOnly))
+		fakeScript("eval", command.ScriptBody, command.MayReplicate),
+		fakeScript("eval_ro", command.ScriptBody, command.ReadOnly),
+		fakeScript("fcall", command.FunctionName, command.MayReplicate),
+		fakeScript("fcall_ro", command.FunctionName, command.ReadOnly))
 }
 
 // fakeScript answers the script's text; "bad" ones do not compile.
-func fakeScript(name string, flags command.Flag) *command.Spec {
+func fakeScript(name string, program command.Program, flags command.Flag) *command.Spec {
 	return &command.Spec{
 		Name: name, Arity: -3, Flags: flags | command.NoScript | command.NoMandatoryKeys, Group: "fake",
-		Keys: []command.KeySpec{{Index: 2, KeyNum: true, FirstKey: 1, Step: 1}},
+		Keys: []command.KeySpec{{Index: 2, KeyNum: true, FirstKey: 1, Step: 1}}, Program: program,
 		Do: command.Parsed(
 			func(a *command.Args) int64 { return a.IntIn(a.All[2], 0, int64(len(a.All)-3)) },
 			func(c *command.Ctx, _ int64) {

@@ -23,6 +23,14 @@ import (
 // only lets them read.
 type scriptSpecs struct{ run, read *command.Spec }
 
+func (p *scriptSpecs) add(s *command.Spec) {
+	if s.Flags.Has(command.ReadOnly) {
+		p.read = s
+	} else {
+		p.run = s
+	}
+}
+
 // ownScripts are all such commands, and MEMORY, of which the frontend runs most subcommands.
 type ownScripts struct {
 	eval, fcall scriptSpecs
@@ -31,18 +39,15 @@ type ownScripts struct {
 
 var errNoScripts = errors.New("EVAL, FCALL and their _RO are missing")
 
+// findScripts picks them from the state machine's commands, by what these declare.
 func findScripts(data []*command.Spec) (own ownScripts, err error) {
 	for _, s := range data {
-		switch s.Name {
-		case "eval":
-			own.eval.run = s
-		case "eval_ro":
-			own.eval.read = s
-		case "fcall":
-			own.fcall.run = s
-		case "fcall_ro":
-			own.fcall.read = s
-		case "memory":
+		switch {
+		case s.Program == command.ScriptBody:
+			own.eval.add(s)
+		case s.Program == command.FunctionName:
+			own.fcall.add(s)
+		case s.Flags.Has(command.Memory):
 			own.memory = s
 		}
 	}
@@ -55,7 +60,7 @@ func findScripts(data []*command.Spec) (own ownScripts, err error) {
 // shownSpec is a script command as COMMAND INFO shows it.
 func shownSpec(own *command.Spec, name string) *command.Spec {
 	s := *own
-	s.Name, s.Do = name, command.Handler{}
+	s.Name, s.Do, s.Program = name, command.Handler{}, command.NoProgram
 	s.Flags &^= command.MayReplicate | command.Write
 	return &s
 }
