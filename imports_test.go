@@ -12,13 +12,15 @@ const module = "github.com/redoubtdb/redoubt"
 
 // leaves may import nothing of this module.
 var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential/reply",
-	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet"}
+	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
+	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll"}
 
 // rules name, per package, what it may import of this module; "..." ends a prefix.
 func rules() map[string][]string {
 	r := map[string][]string{
-		"fsm/keyspace":       {"fsm/keyspace/dense", "persistence/layout", "slotmap"},
-		"fsm/command":        {"fsm/keyspace", "persistence/rdb", "resp", "slotmap"},
+		"fsm/keyspace": {"fsm/keyspace/dense", "persistence/layout", "slotmap"},
+		"fsm/command": {"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll",
+			"fsm/keyspace", "persistence/rdb", "resp", "slotmap"},
 		"fsm/lua/syntax":     nil,
 		"fsm/lua":            {"fsm/lua/syntax", "fsm/command", "fsm/keyspace", "resp", "slotmap"},
 		"fsm":                {"fsm/command", "fsm/keyspace", "persistence/rdb", "resp", "slotmap"},

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
+	"github.com/redoubtdb/redoubt/fsm/command/geohash"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -42,17 +44,17 @@ const (
 )
 
 // parsePlace reads a longitude and a latitude.
-func parsePlace(a *Args, args [][]byte) (p place) {
-	p.lon = parseFloat(a, args[0], resp.ErrNotFloat)
-	p.lat = parseFloat(a, args[1], resp.ErrNotFloat)
-	if !a.Failed() && !p.onMap() {
-		a.Failf(errPlaceF, sixDecimals(p.lon), sixDecimals(p.lat))
+func parsePlace(a *Args, args [][]byte) (p geohash.Place) {
+	p.Lon = parseFloat(a, args[0], resp.ErrNotFloat)
+	p.Lat = parseFloat(a, args[1], resp.ErrNotFloat)
+	if !a.Failed() && !p.OnMap() {
+		a.Failf(errPlaceF, sixDecimals(p.Lon), sixDecimals(p.Lat))
 	}
 	return p
 }
 
 func parseFloat(a *Args, arg []byte, problem string) float64 {
-	f, ok := parseDouble(arg)
+	f, ok := cfloat.ParseDouble(arg)
 	if !ok {
 		a.Fail(problem)
 	}
@@ -94,8 +96,8 @@ func parseGeoadd(a *Args) (o zaddOptions) {
 		return o
 	}
 	for ; len(places) > 0 && !a.Failed(); places = places[3:] {
-		from, _ := cellOf(parsePlace(a, places), finestStep).scores()
-		o.pairs = append(o.pairs, strconv.AppendUint(nil, uint64(from), 10), places[2])
+		score := parsePlace(a, places).Score()
+		o.pairs = append(o.pairs, strconv.AppendUint(nil, uint64(score), 10), places[2])
 	}
 	return o
 }
@@ -106,7 +108,7 @@ func isAny(arg []byte, words ...string) bool {
 
 // eachPlace replies with an array of what write makes of each member's place; missing stands for
 // those that are not there.
-func eachPlace(c *Ctx, write func(p place), missing func()) {
+func eachPlace(c *Ctx, write func(p geohash.Place), missing func()) {
 	z, ok := getZSet(c, c.Args[1])
 	if !ok {
 		return
@@ -114,7 +116,7 @@ func eachPlace(c *Ctx, write func(p place), missing func()) {
 	c.W.Array(len(c.Args) - 2)
 	for _, member := range c.Args[2:] {
 		if score, ok := scoreOf(z, member); ok {
-			write(placeOf(score))
+			write(geohash.PlaceOf(score))
 		} else {
 			missing()
 		}
@@ -122,18 +124,18 @@ func eachPlace(c *Ctx, write func(p place), missing func()) {
 }
 
 func runGeopos(c *Ctx) {
-	eachPlace(c, func(p place) { writePlace(c, p) }, c.W.NullArray)
+	eachPlace(c, func(p geohash.Place) { writePlace(c, p) }, c.W.NullArray)
 }
 
-func writePlace(c *Ctx, p place) {
+func writePlace(c *Ctx, p geohash.Place) {
 	c.W.Array(2)
-	writeDegrees(c, p.lon)
-	writeDegrees(c, p.lat)
+	writeDegrees(c, p.Lon)
+	writeDegrees(c, p.Lat)
 }
 
 // writeDegrees replies with 17 decimals, without zeros at the end.
 func writeDegrees(c *Ctx, f float64) {
-	text := strconv.AppendFloat(nil, f, 'f', longDoubleDecimals, 64)
+	text := strconv.AppendFloat(nil, f, 'f', cfloat.LongDecimals, 64)
 	text = bytes.TrimSuffix(bytes.TrimRight(text, "0"), []byte("."))
 	if string(text) == "-0" {
 		text = text[1:]
@@ -145,19 +147,8 @@ func writeDegrees(c *Ctx, f float64) {
 	}
 }
 
-// geohashDigits are those of geohash.org.
-const geohashDigits = "0123456789bcdefghjkmnpqrstuvwxyz"
-
 func runGeohash(c *Ctx) {
-	eachPlace(c, func(p place) {
-		const digits, digitBits = 11, 5
-		n := cellAt(p, place{180, 90}, finestStep).number()
-		text := bytes.Repeat([]byte("0"), digits) // the last one would need three bits more
-		for i := range digits - 1 {
-			text[i] = geohashDigits[n>>(scoreBits-digitBits*(i+1))&(1<<digitBits-1)]
-		}
-		c.W.Bulk(text)
-	}, c.W.Null)
+	eachPlace(c, func(p geohash.Place) { c.W.Bulk(p.Text()) }, c.W.Null)
 }
 
 // parseGeodist returns how many metres the unit has.
@@ -183,7 +174,7 @@ func runGeodist(c *Ctx, unit float64) {
 		c.W.Null()
 		return
 	}
-	writeDistance(c, distance(placeOf(from), placeOf(to))/unit)
+	writeDistance(c, geohash.Distance(geohash.PlaceOf(from), geohash.PlaceOf(to))/unit)
 }
 
 // writeDistance replies with four decimals.

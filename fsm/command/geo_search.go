@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/redoubtdb/redoubt/fsm/command/geohash"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -93,7 +94,7 @@ type search struct {
 	target []byte // nil: the result is the reply
 
 	members [][]byte // FROMMEMBER: the last is the center, but all have to be there
-	shape   shape
+	shape   geohash.Shape
 	located bool // there is a center
 	sized   bool // there is a radius or a box
 
@@ -124,12 +125,12 @@ func (s *search) parse(a *Args, args [][]byte) {
 	const aroundPlace = 6
 	switch {
 	case s.form.around && s.form.options == aroundPlace:
-		s.shape.center = parsePlace(a, args[2:4])
-		s.shape.parseRadius(a, args[4:6])
+		s.shape.Center = parsePlace(a, args[2:4])
+		parseRadius(a, args[4:6], &s.shape)
 	case s.form.around:
 		var radius Args
 		s.members = args[2:3]
-		s.shape.parseRadius(&radius, args[3:5])
+		parseRadius(&radius, args[3:5], &s.shape)
 		s.radiusProblem = radius.problem
 	case s.form.event != "":
 		s.target = args[1]
@@ -180,14 +181,14 @@ func (s *search) where(a *Args, rest [][]byte) int {
 		s.members, s.located = append(s.members, rest[1]), true
 		return 2
 	case EqualFold(name, "FROMLONLAT") && more >= 2 && s.members == nil:
-		s.shape.center, s.located = parsePlace(a, rest[1:3]), true
+		s.shape.Center, s.located = parsePlace(a, rest[1:3]), true
 		return 3
-	case EqualFold(name, "BYRADIUS") && more >= 2 && !s.shape.box:
-		s.shape.parseRadius(a, rest[1:3])
+	case EqualFold(name, "BYRADIUS") && more >= 2 && !s.shape.Box:
+		parseRadius(a, rest[1:3], &s.shape)
 		s.sized = true
 		return 3
-	case EqualFold(name, "BYBOX") && more >= 3 && (!s.sized || s.shape.box):
-		s.shape.parseBox(a, rest[1:4])
+	case EqualFold(name, "BYBOX") && more >= 3 && (!s.sized || s.shape.Box):
+		parseBox(a, rest[1:4], &s.shape)
 		s.sized = true
 		return 4
 	}
@@ -233,7 +234,7 @@ func runSearch(c *Ctx, s search) {
 		for i := range all {
 			score := all[i].score
 			if s.storeDistance {
-				score = all[i].distance / s.shape.unit
+				score = all[i].distance / s.shape.Unit
 			}
 			stored.Set(all[i].member, score)
 		}
@@ -254,7 +255,7 @@ func (s *search) locate(z *keyspace.ZSet) (problem string) {
 		if !ok {
 			return errSearchMember
 		}
-		s.shape.center = placeOf(score)
+		s.shape.Center = geohash.PlaceOf(score)
 	}
 	if s.radiusProblem != "" {
 		return s.radiusProblem
@@ -267,8 +268,8 @@ func (s *search) steps(z *keyspace.ZSet) (n int) {
 	if zcard(z) <= QuickRead {
 		return 0
 	}
-	for _, cell := range s.shape.cells() {
-		from, to := cell.scores()
+	for _, cell := range s.shape.Cells() {
+		from, to := cell.Scores()
 		n += z.RankOf(to, false) - z.RankOf(from, false)
 	}
 	return n
@@ -279,21 +280,21 @@ func (s *search) find(z *keyspace.ZSet) (all []found) {
 	if z == nil {
 		return nil
 	}
-	s.shape.fix()
+	s.shape.Fix()
 	enough := int64(math.MaxInt64)
 	if s.any {
 		enough = s.count
 	}
-	for _, cell := range s.shape.cells() {
-		from, to := cell.scores()
+	for _, cell := range s.shape.Cells() {
+		from, to := cell.Scores()
 		first := z.RankOf(from, false)
 		z.Range(first, z.Len(), func(member []byte, score float64) bool {
 			if int64(len(all)) >= enough || score >= to {
 				return false
 			}
-			f := found{member: member, score: score, place: placeOf(score)}
-			if s.shape.holds(&f) {
-				all = append(all, f)
+			place := geohash.PlaceOf(score)
+			if metres, ok := s.shape.Holds(place); ok {
+				all = append(all, found{member: member, score: score, place: place, distance: metres})
 			}
 			return true
 		})
@@ -311,7 +312,7 @@ func (s *search) find(z *keyspace.ZSet) (all []found) {
 type found struct {
 	member   []byte
 	score    float64
-	place    place
+	place    geohash.Place
 	distance float64 // metres from the center
 }
 
@@ -338,7 +339,7 @@ func (s *search) reply(c *Ctx, all []found) {
 		}
 		c.W.Bulk(f.member)
 		if s.withDistance {
-			writeDistance(c, f.distance/s.shape.unit)
+			writeDistance(c, f.distance/s.shape.Unit)
 		}
 		if s.withScore {
 			c.W.Int(int64(f.score))
@@ -349,134 +350,20 @@ func (s *search) reply(c *Ctx, all []found) {
 	}
 }
 
-// shape is a circle or a box on the earth. Lengths are in units.
-type shape struct {
-	center        place
-	box           bool
-	radius        float64
-	width, height float64
-	unit          float64 // in metres
-
-	from                    fixedPoint // the center: see fix
-	farMetres, farHaversine float64    // what is farther away is not in the circle
-}
-
 // parseRadius reads a radius and its unit.
-func (s *shape) parseRadius(a *Args, args [][]byte) {
-	if s.radius = parseFloat(a, args[0], errRadius); s.radius < 0 {
+func parseRadius(a *Args, args [][]byte, s *geohash.Shape) {
+	if s.Radius = parseFloat(a, args[0], errRadius); s.Radius < 0 {
 		a.Fail(errNegative)
 	}
-	s.unit = parseUnit(a, args[1])
+	s.Unit = parseUnit(a, args[1])
 }
 
 // parseBox reads a width, a height and their unit.
-func (s *shape) parseBox(a *Args, args [][]byte) {
-	s.box = true
-	s.width, s.height = parseFloat(a, args[0], errWidth), parseFloat(a, args[1], errHeight)
-	if s.width < 0 || s.height < 0 {
+func parseBox(a *Args, args [][]byte, s *geohash.Shape) {
+	s.Box = true
+	s.Width, s.Height = parseFloat(a, args[0], errWidth), parseFloat(a, args[1], errHeight)
+	if s.Width < 0 || s.Height < 0 {
 		a.Fail(errBoxSize)
 	}
-	s.unit = parseUnit(a, args[2])
-}
-
-// holds reports whether a member is in the shape, and notes how far it is from the center. fix has
-// been called.
-func (s *shape) holds(f *found) bool {
-	switch {
-	case s.box:
-		if latDistance(f.place.lat, s.center.lat) > s.height*s.unit/2 ||
-			distance(f.place, place{s.center.lon, f.place.lat}) > s.width*s.unit/2 {
-			return false
-		}
-	case s.from.latDistance(f.place) > s.farMetres:
-		return false
-	default:
-		if h, _ := s.from.haversine(f.place); h > s.farHaversine {
-			return false
-		}
-	}
-	f.distance = s.from.distance(f.place)
-	return s.box || f.distance <= s.radius*s.unit
-}
-
-// fix computes what is the same for all members. Most of those that are looked at are clearly too
-// far away, which is found out without their exact distance.
-func (s *shape) fix() {
-	const margin = 1 + 1e-6
-	s.from = fixPoint(s.center)
-	s.farMetres, s.farHaversine = s.radius*s.unit*margin, 1
-	if angle := s.farMetres / earthRadius; angle < math.Pi/2 {
-		half := sine(angle / 2)
-		s.farHaversine = half * half * margin
-	}
-}
-
-// reach returns the corners of what the shape may reach, in degrees.
-func (s *shape) reach() (low, high place) {
-	up, side := s.radius, s.radius
-	if s.box {
-		up, side = s.height/2, s.width/2
-	}
-	lat := up * s.unit / earthRadius / degree
-	widest := s.center.lat + lat
-	if s.center.lat < 0 {
-		widest = s.center.lat - lat
-	}
-	lon := side * s.unit / earthRadius / cosine(widest*degree) / degree
-	low = place{s.center.lon - lon, s.center.lat - lat}
-	high = place{s.center.lon + lon, s.center.lat + lat}
-	return low, high
-}
-
-// step returns the grid whose cells are about as large as the shape.
-func (s *shape) step() int {
-	radius := s.radius
-	if s.box {
-		radius = math.Sqrt(float64(s.width/2*(s.width/2)) + float64(s.height/2*(s.height/2)))
-	}
-	if radius *= s.unit; radius == 0 {
-		return finestStep
-	}
-	step := -1 // so that nine cells hold it, mostly
-	for ; radius < worldWidth; radius *= 2 {
-		step++
-	}
-	switch lat := math.Abs(s.center.lat); { // cells are narrow near the poles
-	case lat > 80:
-		step -= 2
-	case lat > 66:
-		step--
-	}
-	return min(max(step, 1), finestStep)
-}
-
-// cells returns those that the shape reaches into.
-func (s *shape) cells() (all []cell) {
-	low, high := s.reach()
-	step := s.step()
-	center := cellOf(s.center, step)
-	_, north := center.neighbour(0, 1).corners()
-	south, _ := center.neighbour(0, -1).corners()
-	_, east := center.neighbour(1, 0).corners()
-	west, _ := center.neighbour(-1, 0).corners()
-	if step > 1 && (north.lat < high.lat || south.lat > low.lat ||
-		east.lon < high.lon || west.lon > low.lon) {
-		step--
-		center = cellOf(s.center, step)
-	}
-	from, to := center.corners()
-	all = append(make([]cell, 0, 9), center)
-	for _, by := range [...]struct{ lon, lat int32 }{
-		{0, 1}, {0, -1}, {1, 0}, {-1, 0}, {1, 1}, {-1, 1}, {1, -1}, {-1, -1},
-	} {
-		beyond := by.lat < 0 && from.lat < low.lat || by.lat > 0 && to.lat > high.lat ||
-			by.lon < 0 && from.lon < low.lon || by.lon > 0 && to.lon > high.lon
-		next := center.neighbour(by.lon, by.lat)
-		// Where there are few cells two neighbours may be the same one.
-		if step >= 2 && beyond || len(all) > 1 && next == all[len(all)-1] {
-			continue
-		}
-		all = append(all, next)
-	}
-	return all
+	s.Unit = parseUnit(a, args[2])
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -254,7 +255,7 @@ func runHincrby(c *Ctx, by int64) {
 
 // parseHincrbyfloat only looks whether the number is one.
 func parseHincrbyfloat(a *Args) []byte {
-	by, ok := parseLongDouble(a.All[3])
+	by, ok := cfloat.ParseLong(a.All[3])
 	switch {
 	case !ok:
 		a.Fail(resp.ErrNotFloat)

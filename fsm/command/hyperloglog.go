@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
+	"github.com/redoubtdb/redoubt/fsm/command/hll"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // A HyperLogLog estimates how many different elements it has been given. It is a string whose bytes
-// are Redis' (see sketch.go), so that GET, SET, DUMP and RESTORE carry it between the two.
+// are Redis' (package hll), so that GET, SET, DUMP and RESTORE carry it between the two.
 //
 // Redis keeps the last estimate in the string too: its PFCOUNT, though a read, writes there. Here
 // reads change nothing. An estimate that came with a string from Redis is used as long as it holds.
@@ -57,12 +57,12 @@ const (
 
 // asSketch returns a key's value as a HyperLogLog to read from, nil if there is none. If ok is
 // false it is something else, and the error is written.
-func asSketch(c *Ctx, v keyspace.Value) (k sketch, ok bool) {
+func asSketch(c *Ctx, v keyspace.Value) (k hll.Sketch, ok bool) {
 	s, ok := typed[*keyspace.String](c, v)
 	if !ok || s == nil {
 		return nil, ok
 	}
-	if k = s.Bytes(); !k.wellFormed() {
+	if k = s.Bytes(); !k.WellFormed() {
 		c.W.Error(errNoSketch)
 		return nil, false
 	}
@@ -70,8 +70,8 @@ func asSketch(c *Ctx, v keyspace.Value) (k sketch, ok bool) {
 }
 
 // putSketch stores a HyperLogLog that has changed, and owns its memory from now on.
-func putSketch(c *Ctx, key []byte, k sketch) {
-	k.forgetEstimate()
+func putSketch(c *Ctx, key []byte, k hll.Sketch) {
+	k.ForgetEstimate()
 	s, _ := editString(c, key)
 	if s == nil {
 		s = keyspace.NewString(k)
@@ -92,16 +92,16 @@ func runPfadd(c *Ctx) {
 	}
 	changed := k == nil
 	if changed {
-		k = newSketch()
+		k = hll.New()
 	}
 	for _, element := range c.Args[2:] {
-		register, n := observe(element)
-		old, ok := k.register(register)
+		register, n := hll.Observe(element)
+		old, ok := k.Register(register)
 		if ok && old < n {
 			if !changed {
 				k, changed = slices.Clone(k), true
 			}
-			k, ok = k.raise(register, n)
+			k, ok = k.Raise(register, n)
 		}
 		if !ok {
 			c.W.Error(errDamagedSketch)
@@ -125,7 +125,7 @@ func runPfcount(c *Ctx, keys [][]byte) {
 	}
 	if len(keys) > 1 {
 		if all, _, ok := mergeSketches(c, keys); ok {
-			c.W.Int(all.estimate())
+			c.W.Int(all.Estimate())
 		}
 		return
 	}
@@ -133,22 +133,22 @@ func runPfcount(c *Ctx, keys [][]byte) {
 	if !ok {
 		return
 	}
-	n, known := k.knownEstimate()
+	n, known := k.KnownEstimate()
 	if !known {
-		all := new(registers)
-		if !k.mergeInto(all) {
+		all := new(hll.Registers)
+		if !k.MergeInto(all) {
 			c.W.Error(errDamagedSketch)
 			return
 		}
-		n = all.estimate()
+		n = all.Estimate()
 	}
 	c.W.Int(n)
 }
 
 // mergeSketches returns the highest of the registers of several HyperLogLogs, and whether one of
 // them is dense. If ok is false the error is written.
-func mergeSketches(c *Ctx, keys [][]byte) (all *registers, dense, ok bool) {
-	all = new(registers)
+func mergeSketches(c *Ctx, keys [][]byte) (all *hll.Registers, dense, ok bool) {
+	all = new(hll.Registers)
 	for _, key := range keys {
 		k, ok := asSketch(c, c.Read(key))
 		if !ok {
@@ -157,7 +157,7 @@ func mergeSketches(c *Ctx, keys [][]byte) (all *registers, dense, ok bool) {
 		if k == nil {
 			continue
 		}
-		if dense = dense || k.dense(); !k.mergeInto(all) {
+		if dense = dense || k.Dense(); !k.MergeInto(all) {
 			c.W.Error(errDamagedSketch)
 			return nil, false, false
 		}
@@ -174,14 +174,14 @@ func runPfmerge(c *Ctx, keys [][]byte) {
 	}
 	k, _ := asSketch(c, c.Get(key))
 	if k = slices.Clone(k); k == nil {
-		k = newSketch()
+		k = hll.New()
 	}
 	if dense {
-		k, _ = k.toDense()
+		k, _ = k.ToDense()
 	}
 	for register, n := range all {
 		if n > 0 {
-			k, _ = k.raise(register, n)
+			k, _ = k.Raise(register, n)
 		}
 	}
 	putSketch(c, key, k)
@@ -201,18 +201,18 @@ func runPfdebug(c *Ctx) {
 	switch {
 	case EqualFold(what, "GETREG"):
 		writeRegisters(c, k)
-	case EqualFold(what, "DECODE") && k.dense():
+	case EqualFold(what, "DECODE") && k.Dense():
 		c.W.Error(errDebugDense)
 	case EqualFold(what, "DECODE"):
-		c.W.BulkString(k.describe())
-	case EqualFold(what, "ENCODING") && k.dense():
+		c.W.BulkString(k.Describe())
+	case EqualFold(what, "ENCODING") && k.Dense():
 		c.W.SimpleString("dense")
 	case EqualFold(what, "ENCODING"):
 		c.W.SimpleString("sparse")
-	case EqualFold(what, "TODENSE") && k.dense():
+	case EqualFold(what, "TODENSE") && k.Dense():
 		c.W.Int(0)
 	case EqualFold(what, "TODENSE"):
-		if k, ok = k.toDense(); !ok {
+		if k, ok = k.ToDense(); !ok {
 			c.W.Error(errDamagedSketch)
 			return
 		}
@@ -224,9 +224,9 @@ func runPfdebug(c *Ctx) {
 }
 
 // writeRegisters replies with all registers. In Redis this makes the sketch dense.
-func writeRegisters(c *Ctx, k sketch) {
-	all := new(registers)
-	if !k.mergeInto(all) {
+func writeRegisters(c *Ctx, k hll.Sketch) {
+	all := new(hll.Registers)
+	if !k.MergeInto(all) {
 		c.W.Error(errDamagedSketch)
 		return
 	}
@@ -234,24 +234,6 @@ func writeRegisters(c *Ctx, k sketch) {
 	for _, n := range all {
 		c.W.Int(int64(n))
 	}
-}
-
-// describe lists the runs of a sparse sketch as PFDEBUG DECODE does.
-func (k sketch) describe() string {
-	var out []string
-	for at := sketchHeader; at < len(k); {
-		r := k.runAt(at)
-		switch {
-		case r.value > 0:
-			out = append(out, fmt.Sprintf("v:%d,%d", r.value, r.length))
-		case r.size == 1:
-			out = append(out, fmt.Sprintf("z:%d", r.length))
-		default:
-			out = append(out, fmt.Sprintf("Z:%d", r.length))
-		}
-		at += r.size
-	}
-	return strings.Join(out, " ")
 }
 
 // runPfselftest adds different elements to a sketch that begins sparse and to one that is dense,
@@ -264,22 +246,22 @@ func runPfselftest(c *Ctx) {
 		tolerance = 6          // times as much
 	)
 	c.looks(most)
-	k := newSketch()
-	dense, _ := k.toDense()
+	k := hll.New()
+	dense, _ := k.ToDense()
 	seed, checkpoint := c.Rand.Uint64(), 1
 	for i := 1; i <= most; i++ {
-		register, n := observe(binary.LittleEndian.AppendUint64(nil, uint64(i)^seed))
-		k, _ = k.raise(register, n)
-		dense, _ = dense.raise(register, n)
+		register, n := hll.Observe(binary.LittleEndian.AppendUint64(nil, uint64(i)^seed))
+		k, _ = k.Raise(register, n)
+		dense, _ = dense.Raise(register, n)
 		if i < checkpoint {
 			continue
 		}
-		a, b := new(registers), new(registers)
-		if k.mergeInto(a); !dense.mergeInto(b) || *a != *b {
+		a, b := new(hll.Registers), new(hll.Registers)
+		if k.MergeInto(a); !dense.MergeInto(b) || *a != *b {
 			c.W.Errorf(errTestFailedF, "dense/sparse disagree")
 			return
 		}
-		off := math.Abs(float64(a.estimate() - int64(i)))
+		off := math.Abs(float64(a.Estimate() - int64(i)))
 		if off > math.Ceil(errorRate*tolerance*float64(i)) {
 			c.W.Errorf(errTestFailedF, fmt.Sprintf("Too big error. card:%d abserr:%.0f", i, off))
 			return

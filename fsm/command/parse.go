@@ -3,6 +3,7 @@ package command
 import (
 	"math"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/resp"
 )
 
@@ -50,6 +51,27 @@ func intArg(c *Ctx, b []byte) (int64, bool) {
 		c.W.Error(resp.ErrNotInteger)
 	}
 	return n, ok
+}
+
+// addLongDouble adds two numbers given as text and returns the sum's text. If
+// that cannot be done the second result is the text of the error reply.
+func addLongDouble(a, b []byte) (sum []byte, problem string) {
+	x, ok := cfloat.ParseLong(a)
+	if !ok {
+		return nil, resp.ErrNotFloat
+	}
+	y, ok := cfloat.ParseLong(b)
+	if !ok {
+		return nil, resp.ErrNotFloat
+	}
+	if x.IsInf() || y.IsInf() {
+		return nil, resp.ErrNaNOrInfinity
+	}
+	z := cfloat.NewLong().Add(x, y)
+	if cfloat.TooLarge(z) {
+		return nil, resp.ErrNaNOrInfinity
+	}
+	return cfloat.FormatLong(z), ""
 }
 
 // EqualFold reports whether arg is the keyword, in whatever case.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -370,7 +371,7 @@ func sortNumber(b []byte) (float64, bool) {
 	if len(b) == 0 {
 		return 0, true
 	}
-	return parseDouble(bytes.TrimLeft(b, " \t\n\v\f\r"))
+	return cfloat.ParseDouble(bytes.TrimLeft(b, " \t\n\v\f\r"))
 }
 
 // lookupPattern returns the string at the key that a pattern makes of an element, or the field of

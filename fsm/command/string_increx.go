@@ -5,6 +5,7 @@ import (
 	"math/big"
 	"strconv"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/resp"
 )
 
@@ -119,14 +120,14 @@ func (o *increxOptions) readFloats(a *Args, by, low, high []byte) {
 		if b == nil {
 			return without
 		}
-		x, ok := parseLongDouble(b)
+		x, ok := cfloat.ParseLong(b)
 		if !ok {
 			a.Fail("ERR " + name + errIncrexFloat)
 			return without
 		}
 		return x
 	}
-	largest := largestLongDouble()
+	largest := cfloat.LargestLong()
 	o.floats.by = read(by, "Increment", new(big.Float))
 	if o.floats.by.IsInf() {
 		a.Fail(errIncrexByInf)
@@ -196,9 +197,9 @@ func (o *increxOptions) addInt(c *Ctx, text []byte, declined bool) []byte {
 	return strconv.AppendInt(nil, sum, 10)
 }
 
-// addFloat is addInt for C's long doubles (float.go).
+// addFloat is addInt for C's long doubles (package cfloat).
 func (o *increxOptions) addFloat(c *Ctx, text []byte, declined bool) []byte {
-	old, ok := parseLongDouble(text)
+	old, ok := cfloat.ParseLong(text)
 	switch {
 	case !ok:
 		c.W.Error(resp.ErrNotFloat)
@@ -207,12 +208,12 @@ func (o *increxOptions) addFloat(c *Ctx, text []byte, declined bool) []byte {
 		c.W.Error(errIncrexValueInf)
 		return nil
 	}
-	sum := new(big.Float).SetPrec(longDoubleBits).Add(old, o.floats.by)
+	sum := cfloat.NewLong().Add(old, o.floats.by)
 	above, below := sum.Cmp(o.floats.high) > 0, sum.Cmp(o.floats.low) < 0
 	switch {
 	case declined || (above || below) && !o.saturate:
 		c.W.Array(2)
-		c.W.DoubleText(formatLongDouble(old))
+		c.W.DoubleText(cfloat.FormatLong(old))
 		c.W.DoubleText([]byte("0"))
 		return nil
 	case above:
@@ -220,15 +221,15 @@ func (o *increxOptions) addFloat(c *Ctx, text []byte, declined bool) []byte {
 	case below:
 		sum = o.floats.low
 	}
-	added := new(big.Float).SetPrec(longDoubleBits).Sub(sum, old)
-	if tooLarge(added) {
+	added := cfloat.NewLong().Sub(sum, old)
+	if cfloat.TooLarge(added) {
 		c.W.Error(errIncrexInfinity)
 		return nil
 	}
-	result := formatLongDouble(sum)
+	result := cfloat.FormatLong(sum)
 	c.W.Array(2)
 	c.W.DoubleText(result)
-	c.W.DoubleText(formatLongDouble(added))
+	c.W.DoubleText(cfloat.FormatLong(added))
 	return result
 }
 

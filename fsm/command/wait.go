@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/big"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -63,7 +64,7 @@ func (a *Args) Seconds(b []byte) (millis int64) {
 	if millis, ok := plainSeconds(b); ok {
 		return millis
 	}
-	x, ok := parseLongDouble(b)
+	x, ok := cfloat.ParseLong(b)
 	if !ok {
 		a.Fail(resp.ErrTimeoutNotFloat)
 		return 0

@@ -4,6 +4,7 @@ import (
 	"math"
 	"strconv"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -105,7 +106,7 @@ func parseScores(a *Args, o zaddOptions) zaddOptions {
 		a.Fail(errAddIncrOnce)
 	}
 	for i := 0; i < len(o.pairs) && !a.Failed(); i += 2 {
-		if _, ok := parseDouble(o.pairs[i]); !ok {
+		if _, ok := cfloat.ParseDouble(o.pairs[i]); !ok {
 			a.Fail(resp.ErrNotFloat)
 		}
 	}
@@ -151,7 +152,7 @@ func runZadd(c *Ctx, o zaddOptions) {
 	added, changed := 0, 0
 	for i := 0; i < len(o.pairs); i += 2 {
 		member := o.pairs[i+1]
-		given, _ := parseDouble(o.pairs[i])
+		given, _ := cfloat.ParseDouble(o.pairs[i])
 		old, there := z.Score(member)
 		score, ok = o.score(old, given, there)
 		switch {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -110,7 +111,7 @@ func (o *combineOptions) option(a *Args, rest [][]byte, form combineForm) int {
 	case form.weighted && len(rest) > len(o.keys) && EqualFold(rest[0], "WEIGHTS"):
 		o.weights = rest[1 : 1+len(o.keys)]
 		for _, weight := range o.weights {
-			if _, ok := parseDouble(weight); !ok {
+			if _, ok := cfloat.ParseDouble(weight); !ok {
 				a.Fail(resp.ErrWeightNotFloat)
 			}
 		}
@@ -176,7 +177,7 @@ func (o *combineOptions) sources(c *Ctx) ([]zsource, bool) {
 	for i, key := range o.keys {
 		s := &sources[i]
 		if s.weight = 1; o.weights != nil {
-			s.weight, _ = parseDouble(o.weights[i])
+			s.weight, _ = cfloat.ParseDouble(o.weights[i])
 		}
 		switch v := c.Read(key).(type) {
 		case nil:

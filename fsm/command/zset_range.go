@@ -3,6 +3,7 @@ package command
 import (
 	"bytes"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -129,7 +130,7 @@ func parseScoreEnd(a *Args, arg []byte) (e rangeEnd) {
 		return e
 	}
 	var ok bool
-	if e.score, _, ok = strtod(bytes.TrimLeft(arg, " \t\n\v\f\r")); !ok {
+	if e.score, _, ok = cfloat.Strtod(bytes.TrimLeft(arg, " \t\n\v\f\r")); !ok {
 		a.Fail(resp.ErrMinMaxNotFloat)
 	}
 	return e

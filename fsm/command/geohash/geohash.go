@@ -1,19 +1,22 @@
-package command
-
-import "math"
-
-// Places on the earth as sorted sets hold them: the score of a member is the number of a cell.
+// Package geohash computes with places on the earth as sorted sets hold them: the score of a member
+// is the number of a cell. It knows no commands and no keys; shape.go finds the cells of a search.
 //
 // The earth, but for what is near its poles, is a grid of 2^step columns and as many rows. The bits
 // of a cell's column and row take turns in its number, so that a cell of a coarser grid is a range
 // of scores. Scores are of the grid with 2^26 columns and have 52 bits, which a float64 holds.
 //
-// What is computed here is stored (GEOADD, STORE, STOREDIST), and must be the same on all
+// What is computed here is stored (GEOADD, STORE, STOREdistance), and must be the same on all
 // processors. So each product is rounded by a conversion before it is added to anything, and sines
 // are made of sums and products: the functions of package math are not the same everywhere.
+package geohash
 
-// place is a point on the earth, in degrees.
-type place struct{ lon, lat float64 }
+import (
+	"bytes"
+	"math"
+)
+
+// Place is a point on the earth, in degrees.
+type Place struct{ Lon, Lat float64 }
 
 const (
 	maxLon      = 180
@@ -25,33 +28,53 @@ const (
 	degree      = math.Pi / 180
 )
 
-// onMap reports whether the place has a cell.
-func (p place) onMap() bool {
-	return p.lon >= -maxLon && p.lon <= maxLon && p.lat >= -maxLat && p.lat <= maxLat
+// OnMap reports whether the place has a cell.
+func (p Place) OnMap() bool {
+	return p.Lon >= -maxLon && p.Lon <= maxLon && p.Lat >= -maxLat && p.Lat <= maxLat
 }
 
-// cell is one of a grid.
-type cell struct {
+// Score returns the score of a place on the map.
+func (p Place) Score() float64 {
+	from, _ := cellOf(p, finestStep).Scores()
+	return from
+}
+
+// Text returns the place as geohash.org writes it, whose grid reaches to the poles.
+func (p Place) Text() []byte {
+	const (
+		alphabet          = "0123456789bcdefghjkmnpqrstuvwxyz"
+		digits, digitBits = 11, 5
+	)
+	n := cellAt(p, Place{180, 90}, finestStep).number()
+	text := bytes.Repeat([]byte("0"), digits) // the last one would need three bits more
+	for i := range digits - 1 {
+		text[i] = alphabet[n>>(scoreBits-digitBits*(i+1))&(1<<digitBits-1)]
+	}
+	return text
+}
+
+// Cell is one of a grid.
+type Cell struct {
 	lon, lat uint32 // column and row, from the south-west
 	step     int
 }
 
 // cellAt returns the cell of a place in a grid that reaches from -highest to highest.
-func cellAt(p, highest place, step int) cell {
+func cellAt(p, highest Place, step int) Cell {
 	size := float64(uint64(1) << step)
-	lon := (p.lon + highest.lon) / (2 * highest.lon)
-	lat := (p.lat + highest.lat) / (2 * highest.lat)
-	return cell{uint32(lon * size), uint32(lat * size), step}
+	lon := (p.Lon + highest.Lon) / (2 * highest.Lon)
+	lat := (p.Lat + highest.Lat) / (2 * highest.Lat)
+	return Cell{uint32(lon * size), uint32(lat * size), step}
 }
 
 // cellOf returns the cell of a place on the map.
-func cellOf(p place, step int) cell { return cellAt(p, place{maxLon, maxLat}, step) }
+func cellOf(p Place, step int) Cell { return cellAt(p, Place{maxLon, maxLat}, step) }
 
 // number returns the number of the cell in its grid.
-func (c cell) number() uint64 { return spread(c.lat) | spread(c.lon)<<1 }
+func (c Cell) number() uint64 { return spread(c.lat) | spread(c.lon)<<1 }
 
-// scores returns the lowest score in the cell, and the lowest behind it.
-func (c cell) scores() (from, to float64) {
+// Scores returns the lowest score in the cell, and the lowest behind it.
+func (c Cell) Scores() (from, to float64) {
 	n, shift := c.number(), scoreBits-2*c.step
 	return float64(n << shift), float64((n + 1) << shift)
 }
@@ -77,18 +100,18 @@ func gather(x uint64) uint32 {
 }
 
 // corners returns the south-western and the north-eastern corner of the cell.
-func (c cell) corners() (low, high place) {
+func (c Cell) corners() (low, high Place) {
 	size := float64(uint64(1) << c.step)
 	at := func(n uint32, highest float64) float64 {
 		return float64(float64(n)/size*(2*highest)) - highest
 	}
-	low = place{at(c.lon, maxLon), at(c.lat, maxLat)}
-	high = place{at(c.lon+1, maxLon), at(c.lat+1, maxLat)}
+	low = Place{at(c.lon, maxLon), at(c.lat, maxLat)}
+	high = Place{at(c.lon+1, maxLon), at(c.lat+1, maxLat)}
 	return low, high
 }
 
 // neighbour returns the cell so many columns and rows away. Behind the edge the map begins anew.
-func (c cell) neighbour(lon, lat int32) cell {
+func (c Cell) neighbour(lon, lat int32) Cell {
 	mask := uint32(1)<<c.step - 1
 	if lon != 0 {
 		c.lon = (c.lon + uint32(lon)) & mask
@@ -99,13 +122,13 @@ func (c cell) neighbour(lon, lat int32) cell {
 	return c
 }
 
-// placeOf returns the middle of the cell with a score. Any score is that of some place.
-func placeOf(score float64) place {
+// PlaceOf returns the middle of the cell with a score. Any score is that of some place.
+func PlaceOf(score float64) Place {
 	n := wholeScore(score)
-	low, high := cell{gather(n >> 1), gather(n), finestStep}.corners()
-	return place{
-		min(max((low.lon+high.lon)/2, -maxLon), maxLon),
-		min(max((low.lat+high.lat)/2, -maxLat), maxLat),
+	low, high := Cell{gather(n >> 1), gather(n), finestStep}.corners()
+	return Place{
+		min(max((low.Lon+high.Lon)/2, -maxLon), maxLon),
+		min(max((low.Lat+high.Lat)/2, -maxLat), maxLat),
 	}
 }
 
@@ -124,8 +147,8 @@ func wholeScore(score float64) uint64 {
 	return half
 }
 
-// distance returns the metres between two places on a sphere.
-func distance(a, b place) float64 {
+// Distance returns the metres between two places on a sphere.
+func Distance(a, b Place) float64 {
 	from := fixPoint(a)
 	return from.distance(b)
 }
@@ -133,11 +156,11 @@ func distance(a, b place) float64 {
 // fixedPoint is a place from which many distances are taken, in radians.
 type fixedPoint struct{ lon, lat, cosLat float64 }
 
-func fixPoint(p place) fixedPoint {
-	return fixedPoint{float64(p.lon * degree), float64(p.lat * degree), cosine(p.lat * degree)}
+func fixPoint(p Place) fixedPoint {
+	return fixedPoint{float64(p.Lon * degree), float64(p.Lat * degree), cosine(p.Lat * degree)}
 }
 
-func (from *fixedPoint) distance(to place) float64 {
+func (from *fixedPoint) distance(to Place) float64 {
 	h, same := from.haversine(to)
 	if same {
 		return from.latDistance(to)
@@ -147,18 +170,18 @@ func (from *fixedPoint) distance(to place) float64 {
 
 // haversine returns the square of the sine of half the angle to another place; same: both are on
 // one meridian, and there is nothing to compute.
-func (from *fixedPoint) haversine(to place) (h float64, same bool) {
-	v := sine((float64(to.lon*degree) - from.lon) / 2)
+func (from *fixedPoint) haversine(to Place) (h float64, same bool) {
+	v := sine((float64(to.Lon*degree) - from.lon) / 2)
 	if v == 0 {
 		return 0, true
 	}
-	u := sine((float64(to.lat*degree) - from.lat) / 2)
-	return float64(u*u) + float64(from.cosLat*cosine(to.lat*degree)*v*v), false
+	u := sine((float64(to.Lat*degree) - from.lat) / 2)
+	return float64(u*u) + float64(from.cosLat*cosine(to.Lat*degree)*v*v), false
 }
 
 // latDistance returns the metres to the parallel of another place.
-func (from *fixedPoint) latDistance(to place) float64 {
-	return earthRadius * math.Abs(float64(to.lat*degree)-from.lat)
+func (from *fixedPoint) latDistance(to Place) float64 {
+	return earthRadius * math.Abs(float64(to.Lat*degree)-from.lat)
 }
 
 // latDistance returns the metres between two places on one meridian.

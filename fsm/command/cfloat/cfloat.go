@@ -1,4 +1,12 @@
-package command
+// Package cfloat reads and prints floating-point numbers as Redis does with C's library.
+//
+// INCRBYFLOAT and HINCRBYFLOAT calculate in C's long double, which on x86-64 has a 64-bit mantissa
+// and a 15-bit exponent. A big.Float of that precision rounds alike, so replies equal Redis' to the
+// last digit, and on every architecture.
+//
+// Scores and weights are doubles, which Redis reads by strtod. Go's ParseFloat rounds alike and
+// reads nearly the same texts.
+package cfloat
 
 import (
 	"bytes"
@@ -6,56 +14,35 @@ import (
 	"math/big"
 	"strconv"
 	"strings"
-
-	"github.com/redoubtdb/redoubt/resp"
 )
-
-// INCRBYFLOAT and HINCRBYFLOAT calculate in C's long double, which on x86-64 has
-// a 64-bit mantissa and a 15-bit exponent. A big.Float of that precision rounds
-// alike, so replies equal Redis' to the last digit, and on every architecture.
 
 // Limits of x86's long double and of Redis' conversions.
 const (
-	longDoubleBits     = 64
-	longDoubleMaxExp   = 16384  // a mantissa in [0.5, 1) times 2^16384 is the largest
-	longDoubleMinExp   = -16445 // below the smallest denormal
-	longDoubleTextMax  = 5*1024 - 1
-	longDoubleDecimals = 17    // digits after the point that are printed
-	decimalExpMax      = 20000 // beyond it a text of longDoubleTextMax is zero or infinite
+	longDoubleBits    = 64
+	longDoubleMaxExp  = 16384  // a mantissa in [0.5, 1) times 2^16384 is the largest
+	longDoubleMinExp  = -16445 // below the smallest denormal
+	longDoubleTextMax = 5*1024 - 1
+	decimalExpMax     = 20000 // beyond it a text of longDoubleTextMax is zero or infinite
 )
 
-// addLongDouble adds two numbers given as text and returns the sum's text. If
-// that cannot be done the second result is the text of the error reply.
-func addLongDouble(a, b []byte) (sum []byte, problem string) {
-	x, ok := parseLongDouble(a)
-	if !ok {
-		return nil, resp.ErrNotFloat
-	}
-	y, ok := parseLongDouble(b)
-	if !ok {
-		return nil, resp.ErrNotFloat
-	}
-	if x.IsInf() || y.IsInf() {
-		return nil, resp.ErrNaNOrInfinity
-	}
-	z := new(big.Float).SetPrec(longDoubleBits).Add(x, y)
-	if tooLarge(z) {
-		return nil, resp.ErrNaNOrInfinity
-	}
-	return formatLongDouble(z), ""
-}
+// LongDecimals is how many digits after the point Redis prints of a long double.
+const LongDecimals = 17
 
-// largestLongDouble returns C's LDBL_MAX.
-func largestLongDouble() *big.Float {
-	mantissa := new(big.Float).SetPrec(longDoubleBits).SetUint64(math.MaxUint64)
+// NewLong returns a long double that is 0. What is computed into it is rounded as C rounds it.
+func NewLong() *big.Float { return new(big.Float).SetPrec(longDoubleBits) }
+
+// LargestLong returns C's LDBL_MAX.
+func LargestLong() *big.Float {
+	mantissa := NewLong().SetUint64(math.MaxUint64)
 	return mantissa.SetMantExp(mantissa, longDoubleMaxExp-longDoubleBits)
 }
 
-func tooLarge(x *big.Float) bool { return x.IsInf() || x.MantExp(nil) > longDoubleMaxExp }
+// TooLarge reports whether x is infinite as a long double.
+func TooLarge(x *big.Float) bool { return x.IsInf() || x.MantExp(nil) > longDoubleMaxExp }
 
-// formatLongDouble prints x with 17 decimals and drops the zeros at the end.
-func formatLongDouble(x *big.Float) []byte {
-	text := x.Append(nil, 'f', longDoubleDecimals)
+// FormatLong prints x with 17 decimals and drops the zeros at the end.
+func FormatLong(x *big.Float) []byte {
+	text := x.Append(nil, 'f', LongDecimals)
 	text = bytes.TrimSuffix(bytes.TrimRight(text, "0"), []byte("."))
 	if string(text) == "-0" {
 		return text[1:]
@@ -63,9 +50,9 @@ func formatLongDouble(x *big.Float) []byte {
 	return text
 }
 
-// parseLongDouble reads what C's strtold reads, without spaces and not-a-number.
+// ParseLong reads what C's strtold reads, without spaces and not-a-number.
 // It refuses what overflows, and what is so small that it would become zero.
-func parseLongDouble(b []byte) (*big.Float, bool) {
+func ParseLong(b []byte) (*big.Float, bool) {
 	if len(b) == 0 || len(b) > longDoubleTextMax {
 		return nil, false
 	}
@@ -108,13 +95,13 @@ func parseMagnitude(s string) (*big.Float, bool) {
 		return nil, false
 	}
 	if mantissa.Sign() == 0 {
-		return new(big.Float).SetPrec(longDoubleBits), true
+		return NewLong(), true
 	}
 	if exp < -decimalExpMax || exp > decimalExpMax {
 		return nil, false
 	}
 	x := scale(mantissa, base, exp, len(decimals))
-	if tooLarge(x) || x.MantExp(nil) < longDoubleMinExp {
+	if TooLarge(x) || x.MantExp(nil) < longDoubleMinExp {
 		return nil, false
 	}
 	return x, true
@@ -153,7 +140,7 @@ func parseDigits(s string, base int) (*big.Int, bool) {
 // scale returns mantissa * base^-decimals * b^exp rounded once, where b is 10 for
 // decimal numbers and 2 for hexadecimal ones.
 func scale(mantissa *big.Int, base, exp, decimals int) *big.Float {
-	x := new(big.Float).SetPrec(longDoubleBits)
+	x := NewLong()
 	if base == 16 {
 		x.SetInt(mantissa)
 		return x.SetMantExp(x, exp-4*decimals)
@@ -167,13 +154,10 @@ func scale(mantissa *big.Int, base, exp, decimals int) *big.Float {
 	return x.Quo(new(big.Float).SetInt(mantissa), new(big.Float).SetInt(power))
 }
 
-// Scores and weights are read by C's strtod in Redis. Go's ParseFloat rounds alike and reads nearly
-// the same texts.
-
-// parseDouble reads a number as ZADD takes it: no spaces, nothing that is not a number, nothing too
+// ParseDouble reads a number as ZADD takes it: no spaces, nothing that is not a number, nothing too
 // large or too small for a float64.
-func parseDouble(b []byte) (float64, bool) {
-	f, exact, ok := strtod(b)
+func ParseDouble(b []byte) (float64, bool) {
+	f, exact, ok := Strtod(b)
 	return f, ok && exact
 }
 
@@ -204,9 +188,9 @@ func parseShortDouble(b []byte) (float64, bool) {
 	return f, true
 }
 
-// strtod reads what C's function does, and wants all of b. exact: the number is neither too large
+// Strtod reads what C's function does, and wants all of b. exact: the number is neither too large
 // for a float64, which makes it infinite, nor so small that it became zero.
-func strtod(b []byte) (f float64, exact, ok bool) {
+func Strtod(b []byte) (f float64, exact, ok bool) {
 	if f, ok := parseShortDouble(b); ok {
 		return f, true, true
 	}

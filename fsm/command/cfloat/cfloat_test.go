@@ -1,4 +1,4 @@
-package command
+package cfloat
 
 import (
 	"math"
@@ -16,7 +16,7 @@ func TestParseDouble(t *testing.T) {
 		"123456789012345678": 123456789012345678,
 	}
 	for text, want := range good {
-		if got, ok := parseDouble([]byte(text)); !ok || got != want {
+		if got, ok := ParseDouble([]byte(text)); !ok || got != want {
 			t.Errorf("%q: got %v, %v", text, got, ok)
 		}
 	}
@@ -24,7 +24,7 @@ func TestParseDouble(t *testing.T) {
 		"", " 1", "1 ", "-", ".", "-.", "1e", "0x", "0x_1", "1_0", "1e400", "-1e400", "1e-400",
 		"0x1p-9999", "nan", "-nan", "1.2.3", "1f", "0b1", "--1",
 	} {
-		if got, ok := parseDouble([]byte(text)); ok {
+		if got, ok := ParseDouble([]byte(text)); ok {
 			t.Errorf("%q: got %v", text, got)
 		}
 	}

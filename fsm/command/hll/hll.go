@@ -1,15 +1,7 @@
-package command
-
-import (
-	"encoding/binary"
-	"math"
-	"math/bits"
-	"slices"
-)
-
-// sketch is a HyperLogLog in Redis' encoding. There are 16384 registers; the hash of an element
-// chooses one, which keeps the longest run of zero bits that the rest of such a hash has begun
-// with, plus one.
+// Package hll is a HyperLogLog in Redis' encoding. It knows no commands and no keys.
+//
+// There are 16384 registers; the hash of an element chooses one, which keeps the longest run of
+// zero bits that the rest of such a hash has begun with, plus one.
 //
 //	"HYLL" | encoding | 3 bytes of 0 | estimate, 8 bytes | registers
 //
@@ -22,7 +14,19 @@ import (
 //
 // Equal registers may be cut into runs in several ways. Both the runs and the moment at which a
 // sparse sketch becomes dense follow from what was added, in that order, exactly as in Redis.
-type sketch []byte
+package hll
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"math/bits"
+	"slices"
+	"strings"
+)
+
+// Sketch is a HyperLogLog: the bytes of a string, as the package comment has them.
+type Sketch []byte
 
 const (
 	registerCount  = 1 << indexBits
@@ -43,27 +47,29 @@ const (
 	sparseMaxEqual = 4  // in a run that is not 0
 )
 
-// registers are those of a sketch, a byte each.
-type registers [registerCount]byte
+// Registers are those of a sketch, a byte each.
+type Registers [registerCount]byte
 
-func newSketch() sketch {
-	k := make(sketch, sketchHeader, sketchHeader+16)
+// New returns a sparse sketch to which nothing was added.
+func New() Sketch {
+	k := make(Sketch, sketchHeader, sketchHeader+16)
 	copy(k, "HYLL")
 	k[encodingAt] = encodingSparse
 	return appendRun(k, 0, registerCount)
 }
 
-// wellFormed reports whether a string may be a sketch. Its runs may be damaged still.
-func (k sketch) wellFormed() bool {
+// WellFormed reports whether a string may be a sketch. Its runs may be damaged still.
+func (k Sketch) WellFormed() bool {
 	return len(k) >= sketchHeader && string(k[:4]) == "HYLL" && k[encodingAt] <= encodingSparse &&
-		(!k.dense() || len(k) == denseBytes)
+		(!k.Dense() || len(k) == denseBytes)
 }
 
-func (k sketch) dense() bool { return k[encodingAt] == encodingDense }
+// Dense reports whether the sketch has the dense encoding.
+func (k Sketch) Dense() bool { return k[encodingAt] == encodingDense }
 
-// knownEstimate returns the estimate that the sketch holds, which is 0 for none at all; false if it
+// KnownEstimate returns the estimate that the sketch holds, which is 0 for none at all; false if it
 // has to be made.
-func (k sketch) knownEstimate() (n int64, ok bool) {
+func (k Sketch) KnownEstimate() (n int64, ok bool) {
 	if k == nil {
 		return 0, true
 	}
@@ -71,10 +77,11 @@ func (k sketch) knownEstimate() (n int64, ok bool) {
 	return n, n >= 0
 }
 
-func (k sketch) forgetEstimate() { k[sketchHeader-1] |= estimateStale }
+// ForgetEstimate notes in the sketch that its estimate does not hold any more.
+func (k Sketch) ForgetEstimate() { k[sketchHeader-1] |= estimateStale }
 
-// observe returns the register that an element belongs to, and what that must be at least.
-func observe(element []byte) (register int, n byte) {
+// Observe returns the register that an element belongs to, and what that must be at least.
+func Observe(element []byte) (register int, n byte) {
 	hash := murmur64A(element)
 	rest := hash>>indexBits | 1<<hashBits
 	return int(hash % registerCount), byte(bits.TrailingZeros64(rest)) + 1
@@ -98,9 +105,9 @@ func murmur64A(b []byte) uint64 {
 	return h ^ h>>r
 }
 
-// register returns a register; false if the sketch is damaged.
-func (k sketch) register(i int) (n byte, ok bool) {
-	if k.dense() {
+// Register returns a register; false if the sketch is damaged.
+func (k Sketch) Register(i int) (n byte, ok bool) {
+	if k.Dense() {
 		return k.denseRegister(i), true
 	}
 	_, at, _ := k.findRun(i)
@@ -110,17 +117,17 @@ func (k sketch) register(i int) (n byte, ok bool) {
 	return k.runAt(at).value, true
 }
 
-// raise returns the sketch with a register that is at least n; false if it is damaged. It writes to
+// Raise returns the sketch with a register that is at least n; false if it is damaged. It writes to
 // the memory of k.
-func (k sketch) raise(i int, n byte) (sketch, bool) {
-	if !k.dense() {
+func (k Sketch) Raise(i int, n byte) (Sketch, bool) {
+	if !k.Dense() {
 		if n <= sparseMaxValue {
 			if raised, ok := k.raiseSparse(i, n); ok {
 				return raised, true
 			}
 		}
 		var ok bool
-		if k, ok = k.toDense(); !ok {
+		if k, ok = k.ToDense(); !ok {
 			return k, false
 		}
 	}
@@ -130,7 +137,7 @@ func (k sketch) raise(i int, n byte) (sketch, bool) {
 	return k, true
 }
 
-func (k sketch) denseRegister(i int) byte {
+func (k Sketch) denseRegister(i int) byte {
 	at, shift := sketchHeader+i*registerBits/8, i*registerBits%8
 	n := k[at] >> shift
 	if shift+registerBits > 8 {
@@ -139,7 +146,7 @@ func (k sketch) denseRegister(i int) byte {
 	return n & (1<<registerBits - 1)
 }
 
-func (k sketch) setDenseRegister(i int, n byte) {
+func (k Sketch) setDenseRegister(i int, n byte) {
 	const mask = 1<<registerBits - 1
 	at, shift := sketchHeader+i*registerBits/8, i*registerBits%8
 	k[at] = k[at]&^(mask<<shift) | n<<shift
@@ -155,7 +162,7 @@ type run struct {
 	size   int // in bytes
 }
 
-func (k sketch) runAt(at int) run {
+func (k Sketch) runAt(at int) run {
 	b := k[at]
 	switch {
 	case b >= 0x80:
@@ -185,7 +192,7 @@ func appendRun(b []byte, value byte, length int) []byte {
 
 // findRun returns where the run with a register stands, len(k) if there is none, where the one
 // before it does, and the first register of the run.
-func (k sketch) findRun(i int) (before, at, first int) {
+func (k Sketch) findRun(i int) (before, at, first int) {
 	before, at = sketchHeader, sketchHeader
 	for at < len(k) {
 		r := k.runAt(at)
@@ -198,9 +205,9 @@ func (k sketch) findRun(i int) (before, at, first int) {
 	return before, min(at, len(k)), first
 }
 
-// raiseSparse is raise for a sparse sketch. It does nothing, and returns false, if the sketch would
+// raiseSparse is Raise for a sparse sketch. It does nothing, and returns false, if the sketch would
 // become too large, or is damaged.
-func (k sketch) raiseSparse(i int, n byte) (sketch, bool) {
+func (k Sketch) raiseSparse(i int, n byte) (Sketch, bool) {
 	before, at, first := k.findRun(i)
 	if at == len(k) {
 		return k, false
@@ -222,7 +229,7 @@ func (k sketch) raiseSparse(i int, n byte) (sketch, bool) {
 
 // joinRuns unites equal runs that stand side by side. Like Redis it takes five steps, each of which
 // unites two or goes on to the next.
-func (k sketch) joinRuns(at int) sketch {
+func (k Sketch) joinRuns(at int) Sketch {
 	const steps = 5
 	for range steps {
 		if at >= len(k) {
@@ -243,7 +250,7 @@ func (k sketch) joinRuns(at int) sketch {
 }
 
 // eachRun calls fn for the runs of a sparse sketch. false: it is damaged.
-func (k sketch) eachRun(fn func(first int, r run)) bool {
+func (k Sketch) eachRun(fn func(first int, r run)) bool {
 	first := 0
 	for at := sketchHeader; at < len(k); {
 		r := k.runAt(at)
@@ -256,12 +263,12 @@ func (k sketch) eachRun(fn func(first int, r run)) bool {
 	return first == registerCount
 }
 
-// toDense returns the sketch in the dense encoding; false if it is damaged.
-func (k sketch) toDense() (sketch, bool) {
-	if k.dense() {
+// ToDense returns the sketch in the dense encoding; false if it is damaged.
+func (k Sketch) ToDense() (Sketch, bool) {
+	if k.Dense() {
 		return k, true
 	}
-	dense := make(sketch, denseBytes)
+	dense := make(Sketch, denseBytes)
 	copy(dense, k[:sketchHeader])
 	dense[encodingAt] = encodingDense
 	ok := k.eachRun(func(first int, r run) {
@@ -272,9 +279,27 @@ func (k sketch) toDense() (sketch, bool) {
 	return dense, ok
 }
 
-// mergeInto raises registers to those of the sketch; false if that is damaged.
-func (k sketch) mergeInto(all *registers) bool {
-	if !k.dense() {
+// Describe lists the runs of a sparse sketch as PFDEBUG DECODE does.
+func (k Sketch) Describe() string {
+	var out []string
+	for at := sketchHeader; at < len(k); {
+		r := k.runAt(at)
+		switch {
+		case r.value > 0:
+			out = append(out, fmt.Sprintf("v:%d,%d", r.value, r.length))
+		case r.size == 1:
+			out = append(out, fmt.Sprintf("z:%d", r.length))
+		default:
+			out = append(out, fmt.Sprintf("Z:%d", r.length))
+		}
+		at += r.size
+	}
+	return strings.Join(out, " ")
+}
+
+// MergeInto raises registers to those of the sketch; false if that is damaged.
+func (k Sketch) MergeInto(all *Registers) bool {
+	if !k.Dense() {
 		return k.eachRun(func(first int, r run) {
 			for i := first; r.value > 0 && i < first+r.length; i++ {
 				all[i] = max(all[i], r.value)
@@ -290,10 +315,10 @@ func (k sketch) mergeInto(all *registers) bool {
 	return true
 }
 
-// estimate returns how many different elements there were, by Otmar Ertl's formula ("New
+// Estimate returns how many different elements there were, by Otmar Ertl's formula ("New
 // cardinality estimation algorithms for HyperLogLog sketches", 2017). Products are rounded before
 // they are added to something, on every processor.
-func (all *registers) estimate() int64 {
+func (all *Registers) Estimate() int64 {
 	const m = float64(registerCount)
 	var count [1 << registerBits]int
 	for _, n := range all {
