@@ -5,7 +5,11 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
+
+// The commands of lists: those that work at the ends, those that look inside, those that move
+// elements between lists, and last those that wait for an element.
 
 func listSpecs() []*Spec {
 	return inGroup("list", []*Spec{
@@ -64,6 +68,31 @@ func listSpecs() []*Spec {
 			Keys: countedKeys(1, "RW access delete"), Since: "7.0.0",
 			Complexity: "O(N+M) for N keys and M elements",
 			Summary:    "Takes elements of the first list that has some"},
+		{Name: "blpop", Arity: -3, Flags: Write | Blocking | NoScript,
+			Do:   Parsed(parseBlockingPop, runBlpop),
+			Keys: keysAt(1, -2, "RW access delete"), Since: "2.0.0", Level: slotmap.LevelSecond,
+			Complexity: "O(N) for N keys",
+			Summary:    "Takes the first element of the first list that has one, or waits for one"},
+		{Name: "brpop", Arity: -3, Flags: Write | Blocking | NoScript,
+			Do:   Parsed(parseBlockingPop, runBrpop),
+			Keys: keysAt(1, -2, "RW access delete"), Since: "2.0.0", Level: slotmap.LevelSecond,
+			Complexity: "O(N) for N keys",
+			Summary:    "Takes the last element of the first list that has one, or waits for one"},
+		{Name: "blmove", Arity: 6, Flags: Write | Blocking | NoScript | DenyOOM,
+			Do:   Parsed(parseBlmove, runBlmove),
+			Keys: twoKeys("RW access delete", "RW insert"), Since: "6.2.0", Level: slotmap.LevelSecond,
+			Complexity: "O(1)",
+			Summary:    "Moves an element from an end of a list to an end of a list, or waits for one"},
+		{Name: "brpoplpush", Arity: 4, Flags: Write | Blocking | NoScript | DenyOOM,
+			Do:   Parsed(parseBrpoplpush, runBlmove),
+			Keys: twoKeys("RW access delete", "RW insert"), Since: "2.2.0", Level: slotmap.LevelSecond,
+			Complexity:      "O(1)",
+			Summary:         "Moves the last element of a list to the head of a list, or waits for one",
+			DeprecatedSince: "6.2.0", ReplacedBy: "`BLMOVE` with the `RIGHT` and `LEFT` arguments"},
+		{Name: "blmpop", Arity: -5, Flags: Write | Blocking, Do: Parsed(parseBlmpop, runBlmpop),
+			Keys: countedKeys(2, "RW access delete"), Since: "7.0.0", Level: slotmap.LevelSecond,
+			Complexity: "O(N+M) for N keys and M elements",
+			Summary:    "Takes elements of the first list that has some, or waits for some"},
 	})
 }
 
@@ -635,4 +664,61 @@ func popCount(a *Args, rest [][]byte) int64 {
 		a.Fail(resp.ErrSyntax)
 	}
 	return n
+}
+
+// BLPOP and the like wait until a list has elements, and then do what the commands without B do.
+// How they wait stands in wait.go.
+
+func runBlpop(c *Ctx, millis int64) { blockingPop(c, left, millis) }
+func runBrpop(c *Ctx, millis int64) { blockingPop(c, right, millis) }
+
+func blockingPop(c *Ctx, end listSide, millis int64) {
+	takeOrWait(c, keyspace.KindList, millis, func(key []byte, l *keyspace.List) {
+		c.W.Array(2)
+		c.W.Bulk(key)
+		c.W.Bulk(end.pop(l))
+		finishChange(c, key, l, false, end.popped())
+	})
+}
+
+// blockingMove is a move and how long it may wait.
+type blockingMove struct {
+	move
+	millis int64
+}
+
+func parseBlmove(a *Args) blockingMove {
+	a.Awaits(a.All[1:2])
+	return blockingMove{parseMove(a), a.Seconds(a.All[5])}
+}
+
+func parseBrpoplpush(a *Args) blockingMove {
+	a.Awaits(a.All[1:2])
+	return blockingMove{move{right, left}, a.Seconds(a.All[3])}
+}
+
+func runBlmove(c *Ctx, o blockingMove) {
+	source := c.Args[1:2]
+	if c.Get(source[0]) == nil &&
+		c.Wait(Wait{Kind: keyspace.KindList, Keys: source, Millis: o.millis}) {
+		return
+	}
+	moveElement(c, o.move)
+}
+
+type blockingListPop struct {
+	popOptions
+	millis int64
+}
+
+func parseBlmpop(a *Args) (o blockingListPop) {
+	o.popOptions, o.millis = behindTimeout(a, parseListPop)
+	a.Awaits(o.keys)
+	return o
+}
+
+func runBlmpop(c *Ctx, o blockingListPop) {
+	if !popFirstList(c, c.Candidates(o.keys), o.popOptions) {
+		waitOrNothing(c, keyspace.KindList, o.keys, o.millis)
+	}
 }

@@ -7,6 +7,9 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
+// The commands of sets: those that name members or take them by chance, then those that make one
+// set of several.
+
 func setSpecs() []*Spec {
 	return inGroup("set", []*Spec{
 		{Name: "sadd", Arity: -3, Flags: Write | DenyOOM | Fast, Do: Plain(runSadd),

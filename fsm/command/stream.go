@@ -3,22 +3,23 @@ package command
 import (
 	"bytes"
 	"math"
+	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Streams: this file has the commands that add, remove and show entries. Those that wait for new
-// ones stand in stream_read.go, those of consumer groups in stream_group.go, XINFO in
-// stream_info.go.
+// The commands of streams: how ids are read and entries are answered, then the commands that add,
+// show and remove entries, and last those that read new ones. Consumer groups are a story of their
+// own: stream_group.go has their commands, and XINFO.
 
 // streamLevel is that of clusters which have streams. Below it no entry has their commands, and
 // RESTORE refuses them.
 const streamLevel = slotmap.LevelSecond
 
 func streamSpecs() []*Spec {
-	specs := inGroup("stream", []*Spec{
+	return fromLevel(streamLevel, inGroup("stream", []*Spec{
 		{Name: "xadd", Arity: -5, Flags: Write | DenyOOM | Fast, Do: Parsed(parseXadd, runXadd),
 			Keys: []KeySpec{{
 				Notes: "UPDATE instead of INSERT because of the optional trimming feature",
@@ -49,18 +50,163 @@ func streamSpecs() []*Spec {
 		{Name: "xsetid", Arity: -3, Flags: Write | DenyOOM | Fast, Do: Parsed(parseXsetid, runXsetid),
 			Keys: oneKey("RW update"), Since: "5.0.0", Complexity: "O(1)",
 			Summary: "Sets what a stream knows of its past"},
-	})
-	specs = append(append(append(specs, streamReadSpecs()...), streamGroupSpecs()...), xinfoSpec())
-	for _, s := range specs {
-		s.Level = streamLevel
-		for _, sub := range s.Subs {
-			sub.Level = streamLevel
-		}
-	}
-	return specs
+		{Name: "xread", Arity: -4, Flags: ReadOnly | Blocking, Do: Parsed(parseXread, runXread),
+			Waits: readWaits, Keys: keysBehindStreams(1), FindKeys: readKeysFrom(1), Since: "5.0.0",
+			Complexity: "O(N) for N entries answered",
+			Summary:    "Answers entries of streams behind given ids"},
+		{Name: "xreadgroup", Arity: -7, Flags: Write | Blocking, Do: Parsed(parseXreadgroup, runXread),
+			Waits: readWaits, Keys: keysBehindStreams(4), FindKeys: readKeysFrom(4), Since: "5.0.0",
+			Complexity: "O(N) for N entries answered",
+			Summary:    "Gives entries of streams to a consumer of a group"},
+	}))
 }
 
-// Error texts of the commands in this file.
+const errStreamID = "ERR Invalid stream ID specified as stream command argument"
+
+// StreamID reads the id of an entry: "ms-seq", or "ms", which gets the missing part.
+func (a *Args) StreamID(b []byte, missing uint64) keyspace.StreamID {
+	id, _, ok := parseStreamID(b, missing, false)
+	if !ok {
+		a.Fail(errStreamID)
+	}
+	return id
+}
+
+// anyStreamID is StreamID that also takes "-" and "+", the lowest and the highest id.
+func (a *Args) anyStreamID(b []byte, missing uint64) keyspace.StreamID {
+	switch string(b) {
+	case "-":
+		return keyspace.StreamID{}
+	case "+":
+		return keyspace.LastStreamID()
+	}
+	return a.StreamID(b, missing)
+}
+
+// streamFrom reads the lower end of a range, which "(" excludes.
+func (a *Args) streamFrom(b []byte) keyspace.StreamID {
+	if len(b) < 2 || b[0] != '(' {
+		return a.anyStreamID(b, 0)
+	}
+	id, ok := a.StreamID(b[1:], 0).Next()
+	if !ok {
+		a.Fail("ERR invalid start ID for the interval")
+	}
+	return id
+}
+
+// streamTo reads the upper end of a range, which "(" excludes.
+func (a *Args) streamTo(b []byte) keyspace.StreamID {
+	if len(b) < 2 || b[0] != '(' {
+		return a.anyStreamID(b, math.MaxUint64)
+	}
+	id, ok := a.StreamID(b[1:], math.MaxUint64).Previous()
+	if !ok {
+		a.Fail("ERR invalid end ID for the interval")
+	}
+	return id
+}
+
+// parseStreamID reads an id. open: the form "ms-*" is allowed, whose second part is still to be
+// found.
+func parseStreamID(b []byte, missing uint64, open bool) (id keyspace.StreamID, whole, ok bool) {
+	const longest = 127
+	if len(b) > longest {
+		return id, true, false
+	}
+	b = clipC(b, longest)
+	ms, seq, both := bytes.Cut(b, []byte("-"))
+	id.Ms, ok = parseUnsigned(ms)
+	switch {
+	case !both:
+		id.Seq = missing
+	case open && string(seq) == "*":
+		return id, false, ok
+	case ok:
+		id.Seq, ok = parseUnsigned(seq)
+	}
+	return id, true, ok
+}
+
+// parseUnsigned reads a number as C's strtoull does, which Redis uses for ids: behind spaces and
+// with a sign and zeros before it, if it is not a plain one.
+func parseUnsigned(b []byte) (n uint64, ok bool) {
+	if n, ok := ParseInt(b); ok {
+		return uint64(n), n >= 0
+	}
+	b = bytes.TrimLeft(b, " \t\n\v\f\r")
+	negative := len(b) > 0 && b[0] == '-'
+	if negative || len(b) > 0 && b[0] == '+' {
+		b = b[1:]
+	}
+	for _, c := range b {
+		digit := uint64(c - '0')
+		if c < '0' || c > '9' || n > (math.MaxUint64-digit)/10 {
+			return 0, false
+		}
+		n = n*10 + digit
+	}
+	if negative {
+		n = -n
+	}
+	return n, len(b) > 0
+}
+
+// streamIDs reads ids.
+func streamIDs(a *Args, args [][]byte) []keyspace.StreamID {
+	ids := make([]keyspace.StreamID, len(args))
+	for i, b := range args {
+		ids[i] = a.StreamID(b, 0)
+	}
+	return ids
+}
+
+func writeStreamID(c *Ctx, id keyspace.StreamID) {
+	var buf [2*maxInt64Digits + 1]byte
+	c.W.Bulk(id.AppendTo(buf[:0]))
+}
+
+// writeStreamEntry replies with an entry: its id, then fields and values.
+func writeStreamEntry(c *Ctx, e *keyspace.StreamEntry) {
+	c.W.Array(2)
+	writeStreamID(c, e.ID)
+	c.W.Array(2 * e.Len())
+	e.Each(func(field, value []byte) {
+		c.W.Bulk(field)
+		c.W.Bulk(value)
+	})
+}
+
+// writeStreamRange replies with the entries from..to, count of them at most, 0: all, and returns
+// their number. The command has answered others before.
+func writeStreamRange(
+	c *Ctx, s *keyspace.Stream, from, to keyspace.StreamID, count int64, reverse bool, before int64,
+) (n int64) {
+	walk := s.Range
+	if reverse {
+		walk = s.RangeBack
+	}
+	start := c.W.Len()
+	walk(from, to, func(e *keyspace.StreamEntry) bool {
+		writeStreamEntry(c, e)
+		n++
+		return n != count && !c.TooLong(int(before+n)) // nobody knows before how many there are
+	})
+	c.W.InsertArray(start, int(n))
+	return n
+}
+
+// writeOneEntry replies with an entry, or reports that it is not there.
+func writeOneEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) (found bool) {
+	s.Range(id, id, func(e *keyspace.StreamEntry) bool {
+		writeStreamEntry(c, e)
+		found = true
+		return false
+	})
+	return found
+}
+
+// Error texts of the commands that add and remove entries.
 const (
 	errTrimTwice = "ERR syntax error, MAXLEN and MINID options at the same time are not " +
 		"compatible"
@@ -528,4 +674,290 @@ func runXsetid(c *Ctx, o xsetidOptions) {
 	s.SetLast(o.last, added, maxDeleted)
 	c.Notify(EventXSetID, key)
 	c.W.OK()
+}
+
+// XREAD and XREADGROUP answer entries that somebody has not seen yet. They run in two steps: the
+// first finds out from which ids on (resolve), the second looks for entries behind them (serve). A
+// client that waits for entries waits with the ids that the first step has found, so "$" stays
+// where it was when the command came. What XREADGROUP does to its group stands in stream_group.go.
+
+func keysBehindStreams(from int) []KeySpec {
+	return []KeySpec{{
+		Flags: "RO access", Keyword: "STREAMS", StartFrom: from, Last: -1, Step: 1, Limit: 2,
+	}}
+}
+
+// Error texts of XREAD and XREADGROUP.
+const (
+	errReadUnbalanced = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' " +
+		"must be specified."
+	errReadGroupF = "ERR The %s option is only supported by XREADGROUP. You called XREAD " +
+		"instead."
+	errReadNoGroup = "ERR Missing GROUP option for XREADGROUP"
+	errReadNewest  = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to " +
+		"read the history of this consumer by specifying a proper ID, or use the > ID to get new " +
+		"messages. The $ ID would just return an empty result set."
+	errReadNew = "ERR The > ID can be specified only when calling XREADGROUP using the " +
+		"GROUP <group> <consumer> option."
+	errReadNoGroupF = "NOGROUP No such key '%s' or consumer group '%s' in XREADGROUP with " +
+		"GROUP option"
+	errReadStreamGone = "UNBLOCKED the stream key no longer exists"
+	errReadGroupGone  = "NOGROUP the consumer group this client was blocked on no longer exists"
+)
+
+// readKeysFrom returns a function that finds the positions of the streams, which stand behind
+// STREAMS; that stands at least so far behind the name: GROUP comes first.
+func readKeysFrom(least int) func(args [][]byte) ([]int, error) {
+	return func(args [][]byte) ([]int, error) { return findReadKeys(args, least) }
+}
+
+// findReadKeys finds them. STREAMS may also be the name of a group or a consumer. What else is
+// wrong the command will find out.
+func findReadKeys(args [][]byte, least int) (keys []int, err error) {
+	at := 1
+	for at < len(args) && !EqualFold(args[at], "STREAMS") {
+		switch {
+		case EqualFold(args[at], "BLOCK"), EqualFold(args[at], "COUNT"):
+			at += 2
+		case EqualFold(args[at], "GROUP"):
+			at += 3
+		default:
+			at++
+		}
+	}
+	left := len(args) - at - 1
+	if left < 2 || at < least {
+		return nil, ErrKeyArguments
+	}
+	for i := range left / 2 {
+		keys = append(keys, at+1+i)
+	}
+	return keys, nil
+}
+
+// readWaits reports whether a command has the option BLOCK.
+func readWaits(args [][]byte) bool {
+	for at := 1; at < len(args) && !EqualFold(args[at], "STREAMS"); at++ {
+		switch {
+		case EqualFold(args[at], "BLOCK"):
+			return true
+		case EqualFold(args[at], "COUNT"):
+			at++
+		case EqualFold(args[at], "GROUP"):
+			at += 2
+		}
+	}
+	return false
+}
+
+// readOptions is what XREAD and XREADGROUP are asked for.
+type readOptions struct {
+	waits     bool  // BLOCK
+	timeout   int64 // ms, 0: for ever
+	count     int64 // entries a stream at most, 0: all
+	keys, ids [][]byte
+
+	group    []byte // nil: XREAD
+	consumer []byte
+	noAck    bool
+}
+
+func parseXread(a *Args) readOptions      { return parseRead(a, false) }
+func parseXreadgroup(a *Args) readOptions { return parseRead(a, true) }
+
+func parseRead(a *Args, grouped bool) (o readOptions) {
+	for at := 1; at < len(a.All) && !a.Failed() && o.keys == nil; {
+		at += o.take(a, at, grouped)
+	}
+	switch {
+	case o.keys == nil:
+		a.Fail(resp.ErrSyntax)
+	case grouped && o.group == nil:
+		a.Fail(errReadNoGroup)
+	case o.waits:
+		a.Awaits(o.keys)
+	}
+	return o
+}
+
+// take reads the option at a position and returns how many arguments it took.
+func (o *readOptions) take(a *Args, at int, grouped bool) int {
+	arg, rest := a.All[at], a.All[at+1:]
+	switch {
+	case EqualFold(arg, "BLOCK") && len(rest) > 0:
+		o.waits = true
+		o.timeout = a.Millis(rest[0])
+		return 2
+	case EqualFold(arg, "COUNT") && len(rest) > 0:
+		o.count = max(0, a.Int(rest[0]))
+		return 2
+	case EqualFold(arg, "STREAMS") && len(rest) > 0:
+		if len(rest)%2 != 0 {
+			a.Fail(errReadUnbalanced)
+		}
+		o.keys, o.ids = rest[:len(rest)/2], rest[len(rest)/2:]
+		a.NotOften(o.keys)
+		return len(a.All)
+	case EqualFold(arg, "GROUP") && len(rest) > 1:
+		if !grouped {
+			a.Failf(errReadGroupF, "GROUP")
+		}
+		o.group, o.consumer = rest[0], rest[1]
+		return 3
+	case EqualFold(arg, "NOACK"):
+		if !grouped {
+			a.Failf(errReadGroupF, "NOACK")
+		}
+		o.noAck = true
+		return 1
+	}
+	a.Fail(resp.ErrSyntax)
+	return 1
+}
+
+func runXread(c *Ctx, o readOptions) {
+	if c.Ready != nil && !o.only(c, c.Ready) {
+		return
+	}
+	after, ok := o.resolve(c)
+	if !ok || o.serve(c, after) || o.waits && c.Wait(o.wait(c, after)) {
+		return
+	}
+	c.W.NullArray()
+}
+
+// wait returns what the client waits for when there are no entries behind the ids of resolve.
+func (o *readOptions) wait(c *Ctx, after []keyspace.StreamID) Wait {
+	args := slices.Clone(c.Args)
+	ids := args[len(args)-len(o.ids):]
+	for i, id := range after {
+		if id != keyspace.LastStreamID() {
+			ids[i] = id.AppendTo(nil)
+		}
+	}
+	return Wait{
+		Kind: keyspace.KindStream, Keys: o.keys, Millis: o.timeout, Args: args, Gone: o.group != nil,
+	}
+}
+
+// only leaves the one stream that a client has waited for and that has changed. If its group is
+// gone the error is written.
+func (o *readOptions) only(c *Ctx, key []byte) bool {
+	i := slices.IndexFunc(o.keys, func(k []byte) bool { return bytes.Equal(k, key) })
+	o.keys, o.ids = o.keys[i:i+1], o.ids[i:i+1]
+	if o.group == nil {
+		return true
+	}
+	s, ok := c.Get(key).(*keyspace.Stream)
+	switch {
+	case !ok:
+		c.W.Error(errReadStreamGone)
+	case s.Group(o.group) == nil:
+		c.W.Error(errReadGroupGone)
+	default:
+		return true
+	}
+	return false
+}
+
+// lookup returns the value of a key. XREAD is applied only after a view has found nothing, and that
+// has counted its lookups.
+func (o *readOptions) lookup(c *Ctx, key []byte) keyspace.Value {
+	if o.group == nil {
+		return c.Get(key)
+	}
+	return c.Read(key)
+}
+
+// resolve returns behind which id entries of each stream are wanted. ">", entries that the group
+// has not read, is the last id there can be. If something is wrong the error is written.
+func (o *readOptions) resolve(c *Ctx) (after []keyspace.StreamID, ok bool) {
+	after = make([]keyspace.StreamID, len(o.keys))
+	for i, key := range o.keys {
+		s, ok := typed[*keyspace.Stream](c, o.lookup(c, key))
+		if !ok {
+			return nil, false
+		}
+		if o.group != nil && (s == nil || s.Group(o.group) == nil) {
+			c.W.Errorf(errReadNoGroupF, textC(key), textC(o.group))
+			return nil, false
+		}
+		var a Args
+		switch id := string(o.ids[i]); {
+		case id == "$" && o.group != nil:
+			a.Fail(errReadNewest)
+		case id == ">" && o.group == nil:
+			a.Fail(errReadNew)
+		case id == "$", id == "+" && o.group == nil:
+			after[i] = newest(s, id == "+")
+		case id == ">":
+			after[i] = keyspace.LastStreamID()
+		default:
+			after[i] = a.StreamID(o.ids[i], 0)
+		}
+		if a.Failed() {
+			c.W.Error(a.problem)
+			return nil, false
+		}
+	}
+	return after, true
+}
+
+// newest returns the last id of a stream, or, so that the last entry is read, the id before that.
+func newest(s *keyspace.Stream, entry bool) (id keyspace.StreamID) {
+	switch {
+	case s == nil:
+	case entry && s.Len() > 0:
+		id, _ = s.Top().Previous()
+	default:
+		id = s.Last()
+	}
+	return id
+}
+
+// serve replies with the entries behind the ids that resolve returned, or reports that there are
+// none and has written nothing.
+func (o *readOptions) serve(c *Ctx, after []keyspace.StreamID) bool {
+	start, n, entries := c.W.Len(), 0, int64(0)
+	for i, key := range o.keys {
+		s, _ := o.lookup(c, key).(*keyspace.Stream)
+		if s == nil {
+			continue
+		}
+		from, history := after[i], false
+		if o.group != nil {
+			g := s.Group(o.group)
+			if g == nil {
+				continue
+			}
+			if history = from != keyspace.LastStreamID(); !history {
+				from = g.Last()
+			}
+		}
+		if !history && s.Top().Compare(from) <= 0 {
+			continue
+		}
+		n++
+		if c.W.Proto() == 2 {
+			c.W.Array(2)
+		}
+		c.W.Bulk(key)
+		from, _ = from.Next()
+		switch {
+		case o.group == nil:
+			entries += writeStreamRange(c, s, from, keyspace.LastStreamID(), o.count, false, entries)
+		case history:
+			o.repeat(c, key, from)
+		default:
+			o.deliver(c, key, from)
+		}
+	}
+	switch {
+	case n == 0:
+	case c.W.Proto() == 2: // an array of pairs
+		c.W.InsertArray(start, n)
+	default:
+		c.W.InsertMap(start, n)
+	}
+	return n > 0
 }

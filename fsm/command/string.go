@@ -1,12 +1,26 @@
 package command
 
 import (
+	"bytes"
+	"fmt"
 	"math"
+	"math/big"
 	"strconv"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/slotmap"
+	"github.com/zeebo/xxh3"
 )
+
+// The commands of strings: those that store and answer them, those that count, and last those that
+// Redis and Valkey have added since 7.0, which write only on a condition. LCS compares two strings,
+// which is a story of its own: string_lcs.go.
+
+// stringIfLevel is that of clusters that know the commands and options with conditions: SET with
+// IFEQ and the like, DELEX, DELIFEQ, DIGEST, MSETEX and INCREX.
+const stringIfLevel = slotmap.LevelSecond
 
 func stringSpecs() []*Spec {
 	return inGroup("string", []*Spec{
@@ -86,6 +100,30 @@ func stringSpecs() []*Spec {
 		{Name: "incrbyfloat", Arity: 3, Flags: Write | DenyOOM | Fast, Do: Plain(runIncrbyfloat),
 			Keys: oneKey("RW access update"), Since: "2.6.0", Complexity: "O(1)",
 			Summary: "Adds to a decimal number"},
+		{Name: "delex", Arity: -2, Flags: Write | Fast, Do: Parsed(parseDelex, runDelex),
+			Keys: []KeySpec{{
+				Flags: "RW delete variable_flags", Index: 1, Step: 1, Varies: delexFlags,
+			}},
+			Since:      "8.4.0",
+			Complexity: "O(1), and O(N) for IFDEQ and IFDNE of a string of N bytes",
+			Level:      stringIfLevel,
+			Summary:    "Deletes a key if its value is, or is not, a given one"},
+		{Name: "delifeq", Arity: 3, Flags: Write | Fast, Do: Plain(runDelifeq),
+			Keys: oneKey("RM delete"), Since: "9.0.0", Complexity: "O(1)", Level: stringIfLevel,
+			Summary: "Deletes a key if its value is a given one"},
+		{Name: "digest", Arity: 2, Flags: ReadOnly | Fast, Do: Plain(runDigest),
+			Keys: oneKey("RO access"), Since: "8.4.0", Complexity: "O(N) for a string of N bytes",
+			Level:   stringIfLevel,
+			Summary: "Answers a hash of a string"},
+		{Name: "msetex", Arity: -4, Flags: Write | DenyOOM, Do: Parsed(parseMsetex, runMsetex),
+			Keys:  []KeySpec{{Flags: "OW update", Index: 1, KeyNum: true, FirstKey: 1, Step: 2}},
+			Since: "8.4.0", Complexity: "O(N) for N keys", Level: stringIfLevel,
+			Summary: "Stores several strings that expire at the same time",
+			Tips:    []string{"request_policy:multi_shard", "response_policy:all_succeeded"}},
+		{Name: "increx", Arity: -2, Flags: Write | DenyOOM | Fast, Do: Parsed(parseIncrex, runIncrex),
+			Level: stringIfLevel, Keys: oneKey("RW access update"), Since: "8.8.0",
+			Complexity: "O(1)",
+			Summary:    "Adds to a number within bounds, and changes when it expires"},
 	})
 }
 
@@ -545,4 +583,411 @@ func runIncrbyfloat(c *Ctx) {
 	}
 	c.W.Bulk(sum)
 	c.PutStringKeepTTL(c.Args[1], sum, EventIncrByFloat)
+}
+
+// SET with IFEQ and the like, DELEX and DELIFEQ change a string only if it is what the client
+// believes it to be. MSETEX asks for all keys or none.
+
+const (
+	errDigestLength   = "ERR must be exactly 16 hexadecimal characters"
+	errDelexCondition = "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"
+	errDelexType      = "ERR Key should be of string type if conditions are specified"
+	errMsetexKeys     = "ERR invalid numkeys value"
+	errMsetexPairs    = "ERR wrong number of key-value pairs"
+)
+
+// digestLength is that of a digest in hexadecimal.
+const digestLength = 16
+
+// comparison is what a string is asked for before it is changed: IFEQ and IFNE compare it with a
+// value, IFDEQ and IFDNE its digest. The zero one lets everything pass.
+type comparison struct {
+	word  string
+	value []byte
+}
+
+func (q *comparison) given() bool { return q.word != "" }
+
+// read takes an option and its value, and reports whether it is a comparison, and the only one.
+func (q *comparison) read(option, value []byte) bool {
+	for _, word := range [...]string{"IFEQ", "IFNE", "IFDEQ", "IFDNE"} {
+		if EqualFold(option, word) && (!q.given() || q.word == word) {
+			q.word, q.value = word, value
+			return true
+		}
+	}
+	return false
+}
+
+// fits reports whether old, nil if there is no key, is what the comparison asks for. If ok is false
+// that cannot be said, and the error is written.
+func (q *comparison) fits(c *Ctx, old keyspace.Value) (fits, ok bool) {
+	if !q.given() {
+		return true, true
+	}
+	s, ok := typed[*keyspace.String](c, old)
+	switch {
+	case !ok:
+		return false, false
+	case s == nil:
+		return q.word == "IFNE" || q.word == "IFDNE", true
+	case q.word == "IFEQ":
+		return bytes.Equal(s.Bytes(), q.value), true
+	case q.word == "IFNE":
+		return !bytes.Equal(s.Bytes(), q.value), true
+	case len(q.value) != digestLength:
+		c.W.Error(errDigestLength)
+		return false, false
+	}
+	return EqualFold(q.value, digest(c, s)) == (q.word == "IFDEQ"), true
+}
+
+// digest is the hash XXH3 of a string, as Redis 8 shows it.
+func digest(c *Ctx, s *keyspace.String) string {
+	c.looks(s.Len() / stepBytes)
+	return fmt.Sprintf("%0*x", digestLength, xxh3.Hash(s.Bytes()))
+}
+
+func runDigest(c *Ctx) {
+	switch s, ok := getString(c, c.Args[1]); {
+	case !ok:
+	case s == nil:
+		c.W.Null()
+	default:
+		c.W.BulkString(digest(c, s))
+	}
+}
+
+// delexFlags says that DELEX without a condition reads nothing.
+func delexFlags(args [][]byte) string {
+	if len(args) == 2 {
+		return "RM delete"
+	}
+	return "RW delete"
+}
+
+// parseDelex leaves an unknown condition alone: Redis looks at the key first.
+func parseDelex(a *Args) (q comparison) {
+	switch len(a.All) {
+	case 2:
+	case 4:
+		if !q.read(a.All[2], a.All[3]) {
+			q.word = "unknown"
+		}
+	default:
+		a.Failf(resp.ErrWrongArityF, "delex")
+	}
+	return q
+}
+
+func runDelex(c *Ctx, q comparison) {
+	old := c.Get(c.Args[1])
+	if _, isString := old.(*keyspace.String); old != nil && q.given() {
+		switch {
+		case !isString:
+			c.W.Error(errDelexType)
+			return
+		case q.word == "unknown":
+			c.W.Error(errDelexCondition)
+			return
+		}
+	}
+	deleteIf(c, old, &q)
+}
+
+func runDelifeq(c *Ctx) {
+	deleteIf(c, c.Get(c.Args[1]), &comparison{"IFEQ", c.Args[2]})
+}
+
+// deleteIf deletes the key, whose value is old, if that fits.
+func deleteIf(c *Ctx, old keyspace.Value, q *comparison) {
+	switch fits, ok := q.fits(c, old); {
+	case !ok:
+	case fits && c.Del(c.Args[1], EventDel):
+		c.W.Int(1)
+	default:
+		c.W.Int(0)
+	}
+}
+
+// manyOptions are those of MSETEX.
+type manyOptions struct {
+	setOptions
+	pairs pairs
+}
+
+func parseMsetex(a *Args) (o manyOptions) {
+	n, ok := ParseInt(a.All[1])
+	switch {
+	case !ok || n < 1:
+		a.Fail(errMsetexKeys)
+		return o
+	case n > int64(len(a.All)-2)/2:
+		a.Fail(errMsetexPairs)
+		return o
+	}
+	end := 2 + 2*int(n)
+	o.pairs, o.setOptions = a.All[2:end], parseSetOptions(a, a.All[end:], ofMsetex)
+	o.readExpire(a, "msetex")
+	return o
+}
+
+func runMsetex(c *Ctx, o manyOptions) {
+	deadline, ok := o.deadline(c, "msetex")
+	if !ok {
+		return
+	}
+	for i := 0; i < len(o.pairs) && (o.onlyNew || o.onlyOld); i += 2 {
+		if there := c.Get(o.pairs[i]) != nil; there == o.onlyNew {
+			c.W.Int(0)
+			return
+		}
+	}
+	for i := 0; i < len(o.pairs); i += 2 {
+		key, value := o.pairs[i], o.pairs[i+1]
+		if o.keepTTL {
+			c.PutStringKeepTTL(key, value, EventSet)
+			continue
+		}
+		c.PutString(key, value, deadline, EventSet)
+		if o.form != noExpire {
+			c.Notify(EventExpire, key)
+		}
+	}
+	c.W.Int(1)
+}
+
+// INCREX counts within bounds and lets the counter expire, which takes a script otherwise: a rate
+// limiter is one command. It is of Redis 8.8; NX and XX are of Valkey 9.2.
+
+const (
+	errIncrexENX      = "ERR ENX flag requires an expiration"
+	errIncrexBounds   = "ERR LBOUND can't be greater than UBOUND"
+	errIncrexInt      = " is not an integer or out of range"
+	errIncrexFloat    = " is not a valid float"
+	errIncrexOverflow = "ERR applied increment would overflow"
+	errIncrexInfinity = "ERR applied increment would be Infinity"
+	errIncrexByInf    = "ERR BYFLOAT increment cannot be Infinity"
+	errIncrexValueInf = "ERR value cannot be Infinity"
+)
+
+// increxOptions are those of INCREX. Numbers are in the fields that belong to the form of the
+// increment.
+type increxOptions struct {
+	setOptions      // NX, XX, and when it expires
+	onlyFirst  bool // ENX: unless it expires already
+	saturate   bool
+
+	ints   struct{ by, low, high int64 }
+	floats struct{ by, low, high *big.Float } // by is nil for integers
+}
+
+func parseIncrex(a *Args) (o increxOptions) {
+	var by, low, high []byte
+	isFloat := false
+	for rest := a.All[2:]; len(rest) > 0 && !a.Failed(); {
+		used := 2
+		switch word := rest[0]; {
+		case EqualFold(word, "SATURATE"):
+			o.saturate, used = true, 1
+		case EqualFold(word, "NX") && !o.onlyOld:
+			o.onlyNew, used = true, 1
+		case EqualFold(word, "XX") && !o.onlyNew:
+			o.onlyOld, used = true, 1
+		case EqualFold(word, "ENX") && !o.persist:
+			o.onlyFirst, used = true, 1
+		case EqualFold(word, "PERSIST") && o.form == noExpire && !o.onlyFirst:
+			o.persist, used = true, 1
+		case len(rest) == 1:
+			a.Fail(resp.ErrSyntax)
+		case EqualFold(word, "BYINT") && !isFloat:
+			by = rest[1]
+		case EqualFold(word, "BYFLOAT") && (by == nil || isFloat):
+			by, isFloat = rest[1], true
+		case EqualFold(word, "LBOUND"):
+			low = rest[1]
+		case EqualFold(word, "UBOUND"):
+			high = rest[1]
+		default:
+			o.expireOption(a, word, rest[1])
+		}
+		rest = rest[min(used, len(rest)):]
+	}
+	if o.onlyFirst && o.form == noExpire {
+		a.Fail(errIncrexENX)
+	}
+	o.readExpire(a, "increx")
+	if isFloat {
+		o.readFloats(a, by, low, high)
+	} else {
+		o.readInts(a, by, low, high)
+	}
+	return o
+}
+
+// expireOption takes EX and the like.
+func (o *increxOptions) expireOption(a *Args, word, value []byte) {
+	f := parseExpireForm(word)
+	if f == noExpire || o.persist || o.form != noExpire && o.form != f {
+		a.Fail(resp.ErrSyntax)
+		return
+	}
+	o.form, o.expire = f, value
+}
+
+func (o *increxOptions) readInts(a *Args, by, low, high []byte) {
+	read := func(b []byte, name string, without int64) int64 {
+		if b == nil {
+			return without
+		}
+		n, ok := ParseInt(b)
+		if !ok {
+			a.Fail("ERR " + name + errIncrexInt)
+		}
+		return n
+	}
+	o.ints.by = read(by, "Increment", 1)
+	o.ints.low = read(low, "LBOUND", math.MinInt64)
+	o.ints.high = read(high, "UBOUND", math.MaxInt64)
+	if o.ints.low > o.ints.high {
+		a.Fail(errIncrexBounds)
+	}
+}
+
+func (o *increxOptions) readFloats(a *Args, by, low, high []byte) {
+	read := func(b []byte, name string, without *big.Float) *big.Float {
+		if b == nil {
+			return without
+		}
+		x, ok := cfloat.ParseLong(b)
+		if !ok {
+			a.Fail("ERR " + name + errIncrexFloat)
+			return without
+		}
+		return x
+	}
+	largest := cfloat.LargestLong()
+	o.floats.by = read(by, "Increment", new(big.Float))
+	if o.floats.by.IsInf() {
+		a.Fail(errIncrexByInf)
+	}
+	o.floats.low = read(low, "LBOUND", new(big.Float).Neg(largest))
+	o.floats.high = read(high, "UBOUND", largest)
+	if o.floats.low.Cmp(o.floats.high) > 0 {
+		a.Fail(errIncrexBounds)
+	}
+}
+
+func runIncrex(c *Ctx, o increxOptions) {
+	deadline, ok := o.deadline(c, "increx")
+	if !ok {
+		return
+	}
+	s, ok := getString(c, c.Args[1])
+	if !ok {
+		return
+	}
+	text := []byte("0")
+	if s != nil {
+		text = s.Bytes()
+	}
+	declined := o.onlyNew && s != nil || o.onlyOld && s == nil
+	var sum []byte
+	e := EventIncrBy
+	if o.floats.by != nil {
+		sum, e = o.addFloat(c, text, declined), EventIncrByFloat
+	} else {
+		sum = o.addInt(c, text, declined)
+	}
+	if sum != nil {
+		o.store(c, sum, deadline, e)
+	}
+}
+
+// addInt replies, and returns the text of the new value, nil if there is none. declined says that
+// the key does not meet NX or XX.
+func (o *increxOptions) addInt(c *Ctx, text []byte, declined bool) []byte {
+	old, ok := intArg(c, text)
+	if !ok {
+		return nil
+	}
+	by, low, high := o.ints.by, o.ints.low, o.ints.high
+	sum, fits := addInts(old, by)
+	outside := !fits || sum < low || sum > high
+	switch {
+	case declined || outside && !o.saturate:
+		c.W.Array(2)
+		c.W.Int(old)
+		c.W.Int(0)
+		return nil
+	case outside && (!fits && by > 0 || fits && sum > high):
+		sum = high
+	case outside:
+		sum = low
+	}
+	added := sum - old
+	if (sum < old) != (added < 0) {
+		c.W.Error(errIncrexOverflow)
+		return nil
+	}
+	c.W.Array(2)
+	c.W.Int(sum)
+	c.W.Int(added)
+	return strconv.AppendInt(nil, sum, 10)
+}
+
+// addFloat is addInt for C's long doubles (package cfloat).
+func (o *increxOptions) addFloat(c *Ctx, text []byte, declined bool) []byte {
+	old, ok := cfloat.ParseLong(text)
+	switch {
+	case !ok:
+		c.W.Error(resp.ErrNotFloat)
+		return nil
+	case old.IsInf():
+		c.W.Error(errIncrexValueInf)
+		return nil
+	}
+	sum := cfloat.NewLong().Add(old, o.floats.by)
+	above, below := sum.Cmp(o.floats.high) > 0, sum.Cmp(o.floats.low) < 0
+	switch {
+	case declined || (above || below) && !o.saturate:
+		c.W.Array(2)
+		c.W.DoubleText(cfloat.FormatLong(old))
+		c.W.DoubleText([]byte("0"))
+		return nil
+	case above:
+		sum = o.floats.high
+	case below:
+		sum = o.floats.low
+	}
+	added := cfloat.NewLong().Sub(sum, old)
+	if cfloat.TooLarge(added) {
+		c.W.Error(errIncrexInfinity)
+		return nil
+	}
+	result := cfloat.FormatLong(sum)
+	c.W.Array(2)
+	c.W.DoubleText(result)
+	c.W.DoubleText(cfloat.FormatLong(added))
+	return result
+}
+
+// store puts the new value in place, and lets it expire as the options say.
+func (o *increxOptions) store(c *Ctx, sum []byte, deadline int64, e Event) {
+	key := c.Args[1]
+	old, _ := c.ExpireAt(key)
+	switch {
+	case o.persist:
+		c.PutString(key, sum, 0, e)
+		if old != 0 {
+			c.Notify(EventPersist, key)
+		}
+	case o.form == noExpire || o.onlyFirst && old != 0:
+		c.PutString(key, sum, old, e)
+	case deadline <= c.Now:
+		c.Del(key, EventDel)
+	default:
+		c.PutString(key, sum, deadline, e)
+		c.Notify(EventExpire, key)
+	}
 }

@@ -27,27 +27,18 @@ var ErrBadSpec = errors.New("command: malformed spec")
 // new specs, so that nothing is shared between two tables.
 func Specs() []*Spec {
 	return slices.Concat(
-		stringSpecs(),
-		stringIfSpecs(),
-		increxSpecs(),
-		keysSpecs(),
-		expireSpecs(),
-		keyspaceSpecs(),
-		serverSpecs(),
-		dumpSpecs(),
-		listSpecs(),
-		hashSpecs(),
-		hashExpireSpecs(),
-		setSpecs(),
-		zsetSpecs(),
-		blockingSpecs(),
-		streamSpecs(),
+		keysSpecs(), sortSpecs(),
+		stringSpecs(), lcsSpecs(),
 		bitmapSpecs(),
 		hyperloglogSpecs(),
+		listSpecs(),
+		hashSpecs(),
+		setSpecs(),
+		zsetSpecs(), zsetCombineSpecs(),
 		geoSpecs(),
-		lcsSpecs(),
-		sortSpecs(),
+		streamSpecs(), streamGroupSpecs(),
 		publishSpecs(),
+		serverSpecs(),
 	)
 }
 
@@ -59,10 +50,11 @@ func inGroup(group string, specs []*Spec) []*Spec {
 	return specs
 }
 
-// fromLevel lets clusters have commands from a level on.
+// fromLevel lets clusters have commands, and their subcommands, from a level on.
 func fromLevel(l slotmap.Level, specs []*Spec) []*Spec {
 	for _, s := range specs {
 		s.Level = l
+		fromLevel(l, s.Subs)
 	}
 	return specs
 }

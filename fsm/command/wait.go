@@ -113,3 +113,51 @@ func (a *Args) notNegative(millis int64) int64 {
 	}
 	return millis
 }
+
+// The blocking commands of lists and of sorted sets share the following functions.
+
+// waitOrNothing lets the client wait, or answers that there is nothing.
+func waitOrNothing(c *Ctx, kind keyspace.Kind, keys [][]byte, millis int64) {
+	if !c.Wait(Wait{Kind: kind, Keys: keys, Millis: millis}) {
+		c.W.NullArray()
+	}
+}
+
+// parseBlockingPop reads the time-out behind the keys.
+func parseBlockingPop(a *Args) (millis int64) {
+	last := len(a.All) - 1
+	a.Awaits(a.All[1:last])
+	return a.Seconds(a.All[last])
+}
+
+// takeOrWait gives take the first key that has a value, or lets the client wait for one. The keys
+// stand before the time-out.
+func takeOrWait[V interface {
+	comparable
+	keyspace.Value
+}](c *Ctx, kind keyspace.Kind, millis int64, take func(key []byte, v V)) {
+	var none V
+	keys := c.Args[1 : len(c.Args)-1]
+	for _, key := range c.Candidates(keys) {
+		v, ok := edit[V](c, key)
+		if !ok {
+			return
+		}
+		if v != none {
+			take(key, v)
+			return
+		}
+	}
+	waitOrNothing(c, kind, keys, millis)
+}
+
+// behindTimeout reads what stands behind the time-out as the command without B does, and then the
+// time-out.
+func behindTimeout[O any](a *Args, parse func(a *Args) O) (o O, millis int64) {
+	rest := Args{All: a.All[1:]}
+	o = parse(&rest)
+	if rest.Failed() {
+		a.Fail(rest.problem)
+	}
+	return o, a.Seconds(a.All[1])
+}

@@ -14,7 +14,7 @@ import (
 // were 1.
 
 func zsetCombineSpecs() []*Spec {
-	return inGroup("sorted-set", []*Spec{
+	return fromLevel(zsetLevel, inGroup("sorted-set", []*Spec{
 		{Name: "zunion", Arity: -3, Flags: ReadOnly,
 			Do:   replyZcombined(zunite, overAll, combineForm{weighted: true}),
 			Keys: countedKeys(1, "RO access"), Since: "6.2.0",
@@ -51,7 +51,7 @@ func zsetCombineSpecs() []*Spec {
 			Keys: countedKeys(1, "RO access"), Since: "7.0.0",
 			Complexity: "O(N*K) for K sets, the smallest of N members",
 			Summary:    "Counts what is in all of some sorted sets"},
-	})
+	}))
 }
 
 const errNoInputKeyF = "ERR at least 1 input key is needed for '%s' command"
