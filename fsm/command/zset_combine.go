@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -13,7 +14,7 @@ import (
 // were 1.
 
 func zsetCombineSpecs() []*Spec {
-	return inGroup("sorted-set", []*Spec{
+	return fromLevel(zsetLevel, inGroup("sorted-set", []*Spec{
 		{Name: "zunion", Arity: -3, Flags: ReadOnly,
 			Do:   replyZcombined(zunite, overAll, combineForm{weighted: true}),
 			Keys: countedKeys(1, "RO access"), Since: "6.2.0",
@@ -50,7 +51,7 @@ func zsetCombineSpecs() []*Spec {
 			Keys: countedKeys(1, "RO access"), Since: "7.0.0",
 			Complexity: "O(N*K) for K sets, the smallest of N members",
 			Summary:    "Counts what is in all of some sorted sets"},
-	})
+	}))
 }
 
 const errNoInputKeyF = "ERR at least 1 input key is needed for '%s' command"
@@ -110,7 +111,7 @@ func (o *combineOptions) option(a *Args, rest [][]byte, form combineForm) int {
 	case form.weighted && len(rest) > len(o.keys) && EqualFold(rest[0], "WEIGHTS"):
 		o.weights = rest[1 : 1+len(o.keys)]
 		for _, weight := range o.weights {
-			if _, ok := parseDouble(weight); !ok {
+			if _, ok := cfloat.ParseDouble(weight); !ok {
 				a.Fail(resp.ErrWeightNotFloat)
 			}
 		}
@@ -176,7 +177,7 @@ func (o *combineOptions) sources(c *Ctx) ([]zsource, bool) {
 	for i, key := range o.keys {
 		s := &sources[i]
 		if s.weight = 1; o.weights != nil {
-			s.weight, _ = parseDouble(o.weights[i])
+			s.weight, _ = cfloat.ParseDouble(o.weights[i])
 		}
 		switch v := c.Read(key).(type) {
 		case nil:
