@@ -119,32 +119,67 @@ func (f *fixture) run(line string) {
 	}
 }
 
-// migrateTo runs MIGRATE on a server of its own, whose keys {k}1 and {k}2 are "old", and {k}3 is a
-// stream with an entry that a group has not acknowledged yet.
-func migrateTo(
-	t *testing.T, answer func(f *fixture, args []string) string, options string,
-) (f *fixture, sent []string, reply string) {
+// newMigrateFixture returns a server whose keys {k}1 and {k}2 are "old", and {k}3 is a stream with
+// an entry that a group has not acknowledged yet.
+func newMigrateFixture(t *testing.T) *fixture {
 	t.Helper()
-	f = newFixture(t)
+	f := newFixture(t)
 	t.Cleanup(f.close)
 	f.shard.set(t, "{k}1", "old")
 	f.shard.set(t, "{k}2", "old")
 	f.run("XADD {k}3 1-1 a b")
 	f.run("XGROUP CREATE {k}3 group 0")
 	f.run("XREADGROUP GROUP group me STREAMS {k}3 >")
-	sent, reply = f.migrate(answer, "300 "+options)
+	return f
+}
+
+// migrateTo runs MIGRATE on a server of its own.
+func migrateTo(
+	t *testing.T, answer func(f *fixture, args []string) string, options string,
+) (f *fixture, sent []string, reply string) {
+	t.Helper()
+	f = newMigrateFixture(t)
+	sent, reply = f.migrate(answer, options)
 	return f, sent, reply
 }
 
-// migrate runs MIGRATE to a server that answers so. options begin with the time-out in ms.
+// migrate runs MIGRATE over TCP to a server that answers so. No test reaches its time-out.
 func (f *fixture) migrate(
 	answer func(f *fixture, args []string) string, options string,
 ) (sent []string, reply string) {
+	f.t.Helper()
+	target := newFakeTarget(f.t, func(args []string) string { return answer(f, args) })
+	reply = f.runMigrate(target.ln.Addr().String(), "60000 "+options)
+	return target.commands(), reply
+}
+
+// migrateTimeout is that of migrateInBubble.
+const migrateTimeout = 300 * time.Millisecond
+
+// migrateInBubble is migrate for tests of the time-out. It goes over a pipe, so that virtual time
+// passes only while answer sleeps. In real time a busy machine can hold any answer up for longer.
+func (f *fixture) migrateInBubble(
+	answer func(args []string) string, options string,
+) (reply string, took time.Duration) {
+	f.t.Helper()
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	f.server.dialer = func(context.Context, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		serving.Go(func() { (&fakeTarget{answer: answer}).serve(far) })
+		return near, nil
+	}
+	began := time.Now()
+	reply = f.runMigrate("10.9.9.9:6379", fmt.Sprint(migrateTimeout.Milliseconds(), " ", options))
+	return reply, time.Since(began)
+}
+
+// runMigrate returns whether there were keys, and the error. options begin with the time-out in ms.
+func (f *fixture) runMigrate(addr, options string) (reply string) {
 	t := f.t
 	t.Helper()
 	f.raiseLevel()
-	target := newFakeTarget(t, func(args []string) string { return answer(f, args) })
-	host, port, _ := net.SplitHostPort(target.ln.Addr().String())
+	host, port, _ := net.SplitHostPort(addr)
 	var args [][]byte
 	for _, word := range strings.Fields("MIGRATE " + host + " " + port + " - 0 " + options) {
 		args = append(args, []byte(strings.TrimPrefix(word, "-")))
@@ -155,7 +190,7 @@ func (f *fixture) migrate(
 	}
 	m.srv = f.server
 	found, text := m.run(context.Background())
-	return target.commands(), fmt.Sprint(found, " ", text)
+	return fmt.Sprint(found, " ", text)
 }
 
 // value returns a key's value, "" if it is gone.
@@ -222,21 +257,43 @@ func TestMigrateAuthenticates(t *testing.T) {
 	}
 }
 
-// A key that never rests stays here, and the client is told.
+// A key that never rests is sent again until the time-out is over. It stays here, and the client is
+// told.
 func TestMigrateGivesUpOnKeysThatNeverRest(t *testing.T) {
-	t.Parallel()
-	n := 0
-	f, _, reply := migrateTo(t, func(f *fixture, args []string) string {
-		if args[1] == "{k}1" {
-			n++
-			f.shard.set(t, "{k}1", fmt.Sprint(n))
+	synctest.Test(t, func(t *testing.T) {
+		const travel = 40 * time.Millisecond
+		f, n := newMigrateFixture(t), 0
+		reply, took := f.migrateInBubble(func(args []string) string {
+			if args[1] == "{k}1" {
+				n++
+				f.shard.set(t, "{k}1", fmt.Sprint(n))
+				time.Sleep(travel) // virtual: nothing else lets time pass
+			}
+			return "+OK"
+		}, "KEYS {k}1 {k}2")
+		if reply != "true "+errMigrateChanging {
+			t.Error(reply)
 		}
-		return "+OK"
-	}, "KEYS {k}1 {k}2")
-	if reply != "true "+errMigrateChanging {
-		t.Error(reply)
-	}
-	f.wantValues(t, fmt.Sprint(n), "")
+		if took <= migrateTimeout || took > migrateTimeout+travel {
+			t.Errorf("it gave up after %v and %d attempts", took, n)
+		}
+		f.wantValues(t, fmt.Sprint(n), "")
+	})
+}
+
+// A key stays here if the target does not answer within the time-out.
+func TestMigrateGivesUpOnSilentTarget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newMigrateFixture(t)
+		reply, took := f.migrateInBubble(func([]string) string {
+			time.Sleep(2 * migrateTimeout) // virtual: the answer comes too late
+			return "+OK"
+		}, "KEYS {k}1")
+		if reply != "true "+errMigrateRead || took != migrateTimeout {
+			t.Errorf("%s, after %v", reply, took)
+		}
+		f.wantValues(t, "old", "old")
+	})
 }
 
 func TestMigrateKeepsWhatHasNotArrived(t *testing.T) {
@@ -260,10 +317,6 @@ func TestMigrateKeepsWhatHasNotArrived(t *testing.T) {
 			"KEYS {k}1 {k}2", "true " + errMigrateRead, "", "old"},
 		{"no such server", func(*fixture, []string) string { return "HTTP/1.1 400 Bad Request" },
 			"KEYS {k}1", "true " + errMigrateRead, "old", "old"},
-		{"silent", func(_ *fixture, a []string) string {
-			time.Sleep(600 * time.Millisecond) // twice the time-out
-			return "+OK"
-		}, "KEYS {k}1", "true " + errMigrateRead, "old", "old"},
 		{"copied", func(*fixture, []string) string { return "+OK" },
 			"COPY KEYS {k}1 {k}2", "true ", "old", "old"},
 		{"slot gone", func(f *fixture, _ []string) string {
@@ -363,7 +416,7 @@ func TestMigrateLargeValues(t *testing.T) {
 			}
 		}
 		return "+OK"
-	}, "60000 KEYS "+strings.Join(keys, " "))
+	}, "KEYS "+strings.Join(keys, " "))
 	if len(sent) != len(keys) || reply != "true " {
 		t.Errorf("%s, %d keys were sent", reply, len(sent))
 	}
