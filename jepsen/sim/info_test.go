@@ -35,6 +35,49 @@ func TestAverageTTL(t *testing.T) {
 	})
 }
 
+// aof_rewrites counts BGREWRITEAOF and no other snapshot, until CONFIG RESETSTAT.
+// rdb_last_load_keys_loaded is the keys of the snapshot that a start has loaded, without the log's.
+func TestInfoCountsRewritesAndLoadedKeys(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		field := func(name string) string { return c.Info(0, name, "INFO", "persistence") }
+		expect := func(when, rewrites, loaded string) {
+			t.Helper()
+			r, l := field("aof_rewrites"), field("rdb_last_load_keys_loaded")
+			if r != rewrites || l != loaded {
+				t.Errorf("%s: %q rewrites and %q keys loaded, want %s and %s", when, r, l, rewrites,
+					loaded)
+			}
+		}
+		rewrite := func() {
+			t.Helper()
+			do(t, c, 0, "BGREWRITEAOF")
+			if !Until(time.Minute, func() bool { return field("aof_rewrite_in_progress") == "0" }) {
+				t.Fatal("BGREWRITEAOF does not end")
+			}
+		}
+		do(t, c, 0, "SET", "a", "1")
+		do(t, c, 0, "SAVE")
+		expect("after SAVE", "0", "0")
+		for _, key := range []string{"b", "c"} {
+			do(t, c, 0, "SET", key, "1")
+			rewrite()
+		}
+		expect("after two rewrites", "2", "0")
+
+		do(t, c, 0, "SET", "only in the log", "1")
+		c.Kill(0)
+		if err := errors.Join(c.Start(0), c.Settle(time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		do(t, c, 0, "SET", "later", "1")
+		expect("after a start", "0", "3")
+		rewrite()
+		expect("after another rewrite", "1", "3")
+		do(t, c, 0, "CONFIG", "RESETSTAT")
+		expect("after CONFIG RESETSTAT", "0", "3")
+	})
+}
+
 // INFO says how large the log is, that a snapshot has failed, and that one has worked since.
 // BGREWRITEAOF makes the log short.
 func TestInfoOfTheDisk(t *testing.T) {

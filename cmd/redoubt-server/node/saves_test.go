@@ -63,4 +63,8 @@ func TestSavesAreScheduled(t *testing.T) {
 	if s.running != noSave || s.next != noSave || !s.failed() {
 		t.Errorf("%+v", s.status())
 	}
+	// What was refused, or scheduled and has not begun, does not count.
+	if p := s.status(); p.Saves != 2 || p.Rewrites != 1 {
+		t.Errorf("%d saves and %d rewrites have begun", p.Saves, p.Rewrites)
+	}
 }
