@@ -27,6 +27,7 @@ type client struct {
 	queue    []gen.Step // between MULTI and EXEC
 	first    string     // difference within EXEC's reply
 	multi    bool
+	inside   bool // the last request came behind MULTI
 	watching bool
 	absent   []string       // watched keys that did not exist
 	answer   reply.Value    // the last one of Redis
@@ -55,6 +56,15 @@ func (s *servers) client(t *testing.T, g *gen.Gen, log *history, name string, pr
 // say sends the steps as one pipeline and compares the replies.
 func (c *client) say(t *testing.T, pipeline ...gen.Step) {
 	t.Helper()
+	if difference := c.try(t, pipeline...); difference != "" {
+		t.Fatalf("%s\nlast requests about the same:\n%s", difference,
+			c.log.related(c.log.last(1)[0], c.inside))
+	}
+}
+
+// try is say that returns the first difference, "" if there is none. All replies have been read.
+func (c *client) try(t *testing.T, pipeline ...gen.Step) (difference string) {
+	t.Helper()
 	var request bytes.Buffer
 	for _, s := range pipeline {
 		encode(&request, s.Args)
@@ -63,16 +73,16 @@ func (c *client) say(t *testing.T, pipeline ...gen.Step) {
 	want := c.answers(t, c.redis, request.Bytes(), pipeline)
 	got := c.answers(t, c.ours, request.Bytes(), pipeline)
 	for i, s := range pipeline {
-		inside := c.multi
+		c.inside = c.multi
 		c.log.lines = append(c.log.lines, line{c.name, s.Args})
 		c.seen[kindOf(s, want[i])]++
 		c.answer = want[i]
 		if !c.equal(s, want[i], got[i]) {
-			t.Fatalf("%s, request %d %q\nredis %q\nours  %q%s\nlast requests about the same:\n%s",
-				c.name, len(c.log.lines), s.Args, want[i].Raw, got[i].Raw, c.first,
-				c.log.related(s.Args, inside))
+			return fmt.Sprintf("%s, request %d %q\nredis %q\nours  %q%s", c.name, len(c.log.lines),
+				s.Args, want[i].Raw, got[i].Raw, c.first)
 		}
 	}
+	return ""
 }
 
 // kindOf tells replies apart by command and type, for the record.

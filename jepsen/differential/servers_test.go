@@ -83,6 +83,7 @@ func TestAgainstRedisAlone(t *testing.T) {
 	for i, f := range []gen.Family{gen.All(), gen.Scripts()} {
 		t.Run(f.Name, func(t *testing.T) { compareFamily(t, s, f, 2, s.seed*1000+uint64(i)) })
 	}
+	t.Run("short", func(t *testing.T) { compareShortAlone(t, s) })
 }
 
 // TestAgainstRedis is one test, so that the processes are started once.
@@ -93,6 +94,8 @@ func TestAgainstRedis(t *testing.T) {
 		compare func(*testing.T, *servers)
 	}{
 		{"data", compareData},
+		{"short", compareShort},
+		{"once failed", compareOnceFailed},
 		{"expiry", compareExpiry},
 		{"lookups", compareLookups},
 		{"random lookups", compareRandomLookups},

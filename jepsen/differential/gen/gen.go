@@ -8,6 +8,7 @@
 package gen
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -98,15 +99,44 @@ const (
 // Gen draws the random parts of requests. All draws come from one seed.
 type Gen struct {
 	*rand.Rand
-	lastTTL int64
-	lastID  int // of an entry of a stream: its time
+	keys       []string // what Key draws from
+	streamKeys []string // keys that only commands of streams name
+	huge       int      // of 100 values
+	variety    int      // if not 0: so many words and members, and few of them in a request
+	lastTTL    int64
+	lastID     int // of an entry of a stream: its time
 }
 
 // New returns a source of requests that are the same for the same seed.
-func New(seed uint64) *Gen { return &Gen{Rand: rand.New(rand.NewPCG(seed, seed))} }
+func New(seed uint64) *Gen {
+	g := &Gen{Rand: rand.New(rand.NewPCG(seed, seed)), streamKeys: streamNames()}
+	for i := range KeyUniverse {
+		g.keys = append(g.keys, KeyName(i))
+	}
+	return g
+}
+
+// NewShort is New for a short program. It has one to four keys, and mostly as few fields and
+// members, so that a few requests create, change and empty the same key. Some seeds have binary
+// keys, and some have huge values.
+func NewShort(seed uint64) *Gen {
+	g := New(seed)
+	g.keys, g.streamKeys = g.keys[:1+g.IntN(4)], g.streamKeys[:1+g.IntN(2)]
+	for i := range g.keys {
+		if g.Often(25) {
+			g.keys[i] = g.OneOf("\x00", "\r\n", "\xff\xfe", " ", "*", `"'\`, "é", "%s",
+				strings.Repeat("long", 80)) + g.keys[i]
+		}
+	}
+	if g.Often(10) {
+		g.huge = 10
+	}
+	g.variety = g.IntN(4)
+	return g
+}
 
 // Key returns one of a few keys.
-func (g *Gen) Key() string { return KeyName(g.IntN(KeyUniverse)) }
+func (g *Gen) Key() string { return g.OneOf(g.keys...) }
 
 // KeyName is the name of key i of KeyUniverse.
 func KeyName(i int) string { return "k" + strconv.Itoa(i) + KeyTag }
@@ -127,6 +157,9 @@ func (g *Gen) Keys(least, most int) []string {
 
 // Some draws between least and most things.
 func (g *Gen) Some(least, most int, draw func() string) []string {
+	if g.variety > 0 {
+		most = min(most, least+2)
+	}
 	out := make([]string, least+g.IntN(most-least+1))
 	for i := range out {
 		out[i] = draw()
@@ -142,6 +175,12 @@ func (g *Gen) Often(p int) bool { return g.IntN(100) < p }
 
 // Value returns a string of some kind: small or large numbers, text, binary.
 func (g *Gen) Value() string {
+	if g.huge > 0 && g.Often(g.huge) {
+		return strings.Repeat(g.OneOf("h", "\xfe"), g.oneInt(1<<14, 1<<16, 1<<18)-1+g.IntN(3))
+	}
+	if g.variety > 0 && g.Often(60) {
+		return g.Word()
+	}
 	switch g.IntN(10) {
 	case 0:
 		return ""
@@ -159,7 +198,8 @@ func (g *Gen) Value() string {
 
 // Word returns one of a few short strings, so that equal ones meet.
 func (g *Gen) Word() string {
-	return g.OneOf("a", "b", "c", "d", "foo", "bar", "Foo", "hello world")
+	words := []string{"a", "b", "c", "d", "foo", "bar", "Foo", "hello world"}
+	return words[g.IntN(cmp.Or(g.variety, len(words)))]
 }
 
 // Small returns a small integer, now and then a negative one.

@@ -6,7 +6,7 @@ import "github.com/redoubtdb/redoubt/jepsen/differential/reply"
 // that GET shows it, and we do not. Others may have been damaged by other commands; they are given
 // one element at a time, since Redis keeps what came before the one at which it notices that.
 func hyperloglogFamily() Family {
-	own := func(g *Gen) string { return g.OneOf("hll0", "hll1", "hll2") + KeyTag }
+	own := func(g *Gen) string { return g.OneOf(hyperloglogNames()...) }
 	any := func(g *Gen) string { return g.OneOf(own(g), own(g), g.Key()) }
 	element := func(g *Gen) string {
 		return g.OneOf(itoa(g.IntN(100_000)), itoa(g.IntN(100)), g.Value())
@@ -40,6 +40,10 @@ func hyperloglogFamily() Family {
 		{1, func(g *Gen) Step { return g.plain("SET", g.Key(), g.OneOf("HYLL", g.Value())) }},
 		{1, func(g *Gen) Step { return g.plain("RPUSH", g.Key(), "x") }},
 	}}
+}
+
+func hyperloglogNames() []string {
+	return []string{"hll0" + KeyTag, "hll1" + KeyTag, "hll2" + KeyTag}
 }
 
 // withoutEstimate compares HyperLogLogs but for the estimate that Redis keeps in them.

@@ -54,6 +54,11 @@ func keysFamily() Family {
 	}}
 }
 
+// Expire makes a request that gives a key an expiry, long after the end of the test.
+func (g *Gen) Expire() Step {
+	return g.plain("EXPIREAT", g.Key(), strconv.FormatInt(g.farTime(), 10))
+}
+
 func makeExpire(g *Gen) Step {
 	name, when := g.expireTime()
 	args := []string{name, g.Key(), when}
@@ -81,6 +86,9 @@ func (g *Gen) expireTime() (name, when string) {
 	}
 	return "PEXPIREAT", strconv.FormatInt(g.farTime()*1000+7, 10)
 }
+
+// Databases returns the numbers of those that requests may write to.
+func Databases() []string { return []string{"0", "1", "2"} }
 
 // database is the number of one, seldom of one that does not exist.
 func (g *Gen) database() string {

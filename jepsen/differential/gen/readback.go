@@ -1,10 +1,20 @@
 package gen
 
-import "github.com/redoubtdb/redoubt/jepsen/differential/reply"
+import (
+	"slices"
+
+	"github.com/redoubtdb/redoubt/jepsen/differential/reply"
+)
 
 // ReadBack returns the request that shows the whole value of a key of the kind that TYPE
 // names; false if there is none.
 func ReadBack(kind, key string) (Step, bool) {
+	switch {
+	case kind == "string" && slices.Contains(hyperloglogNames(), key):
+		return Step{[]string{"GET", key}, withoutEstimate}, true
+	case kind == "zset" && key == distances:
+		return Step{[]string{"ZRANGE", key, "0", "-1", "WITHSCORES"}, reply.NearNumbers}, true
+	}
 	switch kind {
 	case "string":
 		return Step{Args: []string{"GET", key}}, true

@@ -1,6 +1,7 @@
 package gen
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/redoubtdb/redoubt/jepsen/differential/reply"
@@ -42,7 +43,7 @@ func setFamily() Family {
 // member returns mostly one of a few integers, so that intsets occur too.
 func (g *Gen) member() string {
 	if g.Often(80) {
-		return itoa(g.IntN(12))
+		return itoa(g.IntN(cmp.Or(g.variety, 12)))
 	}
 	return g.Value()
 }

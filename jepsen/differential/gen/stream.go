@@ -77,7 +77,7 @@ func (g *Gen) stream() string {
 	if g.Often(20) {
 		return g.Key()
 	}
-	return g.OneOf(streamNames()...)
+	return g.OneOf(g.streamKeys...)
 }
 
 func streamNames() []string {
