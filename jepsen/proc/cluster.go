@@ -39,6 +39,9 @@ type Cluster struct {
 	// Everywhere has nodes that are started from now on listen to all addresses, as they do where
 	// nobody says more.
 	Everywhere bool
+	// Grouped has each node lead a process group, and Signal go to all of it: redis-server writes
+	// snapshots in a child, which would go on alone. It is set before any node is started.
+	Grouped bool
 }
 
 // process is one node: its port and files outlive the process.
@@ -182,8 +185,10 @@ func (c *Cluster) Launch(i int) error {
 	args = append(args, p.args...)
 	p.cmd = exec.Command(c.server, args...)
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = p.dir, log, log
-	p.cmd.SysProcAttr = endsWithUs()
+	p.cmd.SysProcAttr = cmp.Or(endsWithUs(), &syscall.SysProcAttr{})
+	p.cmd.SysProcAttr.Setpgid = c.Grouped
 	if err := p.start(p.cmd); err != nil {
+		p.cmd = nil
 		return err
 	}
 	done := make(chan struct{})
@@ -221,7 +226,9 @@ func (c *Cluster) Signal(i int, s syscall.Signal) error {
 	if p.cmd == nil {
 		return nil
 	}
-	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if c.Grouped && c.Running(i) {
+		_ = syscall.Kill(-c.Pid(i), s) // it may just have ended
+	} else if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	if s == syscall.SIGKILL || s == syscall.SIGTERM {
@@ -234,6 +241,9 @@ func (c *Cluster) Signal(i int, s syscall.Signal) error {
 	}
 	return nil
 }
+
+// Pid is the process id of node i, which was started and not ended by Signal.
+func (c *Cluster) Pid(i int) int { return c.nodes[i].cmd.Process.Pid }
 
 // Running reports whether node i has a process that lives.
 func (c *Cluster) Running(i int) bool {
