@@ -51,7 +51,7 @@ func rules() map[string][]string {
 		"cmd/form": {"slotmap"},
 		"cmd/redoubt-cluster": {"cmd/form", "persistence/layout", "persistence/rdb",
 			"resp/server/config", "slotmap"},
-		"cmd/redoubt-bench": {"cmd/form", "jepsen/client", "slotmap"},
+		"cmd/redoubt-bench": {"cmd/form", "jepsen/client", "jepsen/proc", "slotmap"},
 		"jepsen/client":     {},
 		"jepsen/check":      {"jepsen/client"},
 		"jepsen/workload":   {"jepsen/check", "jepsen/client", "jepsen/differential/gen"},

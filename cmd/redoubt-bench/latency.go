@@ -1,172 +1,165 @@
 package main
 
+// Latencies at half of the peak rate: of SET and GET beside snapshots, and of each way to read.
+
 import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
 const (
-	latencyKeys = 2_000_000
-	quietTime   = 8 * time.Second
-	savingTime  = 15 * time.Second
+	latencyKeys   = 2_000_000
+	quietTime     = 8 * time.Second
+	savingTime    = 15 * time.Second
+	saverInterval = 10 * time.Millisecond
 )
 
-// latencyLoads are the workloads whose peak rate is measured, and what is sent at half of it.
-func latencyLoads() []workload {
-	return []workload{
-		{title: "SET", command: "set", clients: loadConns, pipeline: 1, requests: 150_000},
-		{title: "GET", command: "get", clients: loadConns, pipeline: 1, requests: 200_000},
-	}
-}
-
-// measureLatency loads the systems one after the other.
-func measureLatency(ctx context.Context, b *bench) error {
+func (b *bench) latency(ctx context.Context) error {
 	n := b.scaled(latencyKeys, 1)
-	var rows [][]string
-	for _, c := range b.contenders(b.startRedis) {
-		more, err := b.latencyOf(ctx, c, n)
-		if err != nil {
-			return fmt.Errorf("%s: %w", c.name, err)
+	err := b.each(ctx, groupOfThree(), func(v *servers) error {
+		if err := v.fill(ctx, n); err != nil {
+			return err
 		}
-		rows = append(rows, more...)
-	}
-	titles := append([]string{"latency at half of the peak, " + thousands(float64(n)) + " keys",
-		"peak/s", "sent/s"}, percentileTitles()...)
-	return b.print(markdown(append(titles, "sent late, p99.9, ms", "snapshots", "each, s"), rows))
-}
-
-func (b *bench) latencyOf(ctx context.Context, c contender, n int) ([][]string, error) {
-	v, err := c.start(ctx, groupOfThree())
-	if err != nil {
-		return nil, err
-	}
-	defer v.remove()
-	if err := v.fill(ctx, n); err != nil {
-		return nil, fmt.Errorf("filling: %w", err)
-	}
-	b.note("%-14s filled", c.name)
-	var rows [][]string
-	for _, w := range latencyLoads() {
-		peak, err := b.drive(ctx, w, peer{name: c.name, addr: v.addrs[0], keys: n})
-		if err != nil {
-			return nil, err
+		if err := b.latencyOf(ctx, v, "SET", set(""), 150_000); err != nil {
+			return err
 		}
-		t := traffic{addr: v.addrs[0], write: w.command == "set", keys: n}
-		for _, saving := range []bool{false, true} {
-			row, err := b.latencyRow(ctx, t, c.name+", "+w.title, peak, saving)
-			if err != nil {
-				return nil, err
-			}
-			rows = append(rows, row)
-		}
-	}
-	return rows, nil
-}
-
-// latencyRow loads the master at half of its peak rate, with or without snapshots.
-func (b *bench) latencyRow(
-	ctx context.Context, t traffic, title string, peak float64, saving bool,
-) ([]string, error) {
-	lasting := b.lasting(quietTime)
-	var s *saver
-	if saving {
-		lasting, s = b.lasting(savingTime), startSaver(ctx, t.addr)
-		title += ", snapshot going on"
-		defer s.stop()
-	}
-	l, err := openLoad(ctx, t, peak/2, lasting)
-	if err != nil {
-		return nil, err
-	}
-	row := append([]string{title, thousands(peak), thousands(l.rate())}, percentileCells(l.all)...)
-	row = append(row, milliseconds(percentile(l.late, 0.999)))
-	if l.refused > 0 {
-		row[0] += fmt.Sprintf(" (%d refused: %v)", l.refused, l.reason)
-	}
-	count, each := "-", "-"
-	if s != nil {
-		if err := s.stop(); err != nil {
-			return nil, err
-		}
-		count, each = fmt.Sprint(s.begun), twoDigits(s.each())
-	}
-	b.note("%v", row)
-	return append(row, count, each), nil
-}
-
-const saverInterval = 10 * time.Millisecond
-
-// saver keeps a snapshot going on: as one ends it asks for the next.
-type saver struct {
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-
-	// What follows may be read after stop.
-	begun int           // snapshots
-	saved time.Duration // that one was going on
-	err   error
-}
-
-func startSaver(ctx context.Context, addr string) *saver {
-	ctx, cancel := context.WithCancel(ctx)
-	s := &saver{cancel: cancel}
-	s.wg.Go(func() {
-		if err := s.run(ctx, addr); ctx.Err() == nil {
-			s.err = err
-		}
+		return b.latencyOf(ctx, v, "GET", get(), 200_000)
 	})
-	return s
+	titles := latencyTitles("latency at half of the peak, "+thousands(n)+" keys", "peak/s")
+	return b.print(err, append(titles, "sent late, p99.9, ms", "snapshots")...)
 }
 
-// stop ends it; it may be called twice. A snapshot that is going on is not waited for.
-func (s *saver) stop() error {
-	s.cancel()
-	s.wg.Wait()
-	if s.err == nil && s.begun == 0 {
-		return errors.New("no snapshot has begun")
-	}
-	return s.err
-}
-
-// each is the mean of how long a snapshot took, in seconds; the last one may not be over.
-func (s *saver) each() float64 { return s.saved.Seconds() / float64(max(1, s.begun)) }
-
-func (s *saver) run(ctx context.Context, addr string) error {
-	c, err := client.Open(ctx, dial, addr, askTimeout)
+// latencyOf finds a command's peak rate with so many requests, and loads the master at half of it:
+// without snapshots, and with them.
+func (b *bench) latencyOf(ctx context.Context, v *servers, name string, text []byte, n int) error {
+	peak, err := b.benchmark(ctx, v,
+		workload{test: "-t " + name, clients: loadConns, pipeline: 1, requests: n})
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	defer context.AfterFunc(ctx, c.Close)()
-	last, saving := time.Now(), false
-	for {
-		r := c.Do("INFO", "persistence")
-		if r.Err != nil {
-			return fmt.Errorf("looking after a snapshot: %w", r.Err)
+	t := traffic{addr: v.Addr(0), request: numbered(text), keys: v.keys}
+	add := func(title string, seen latencies, snapshots string) {
+		b.add(append(seen.row(v.name+", "+title, thousands(peak.rate)),
+			milliseconds(percentile(seen.late, 0.999)), snapshots)...)
+	}
+	seen, err := openLoad(ctx, t, peak.rate/2, b.lasting(quietTime))
+	if err != nil {
+		return err
+	}
+	add(name, seen, "-")
+	snapshots, err := whileSaving(ctx, t.addr, func(ctx context.Context) (err error) {
+		seen, err = openLoad(ctx, t, peak.rate/2, b.lasting(savingTime))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	add(name+", snapshot going on", seen, strconv.Itoa(snapshots))
+	return nil
+}
+
+// whileSaving keeps a snapshot going on while work does: as one ends it asks for the next. It
+// returns how many have begun, and does not wait for the last.
+func whileSaving(ctx context.Context, addr string, work func(context.Context) error) (int, error) {
+	begun := 0
+	connect := func(ctx context.Context, _ int) (func() error, error) {
+		c, err := client.Open(ctx, dialer(ctx), addr, replyTimeout)
+		return func() error {
+			r := c.Do("INFO", "persistence")
+			if r.Err == nil && !strings.Contains(r.Value.String(), "rdb_bgsave_in_progress:1") {
+				// redis-server refuses while it writes its append only file anew.
+				if r = c.Do("BGSAVE"); r.Err == nil {
+					begun++
+				} else if !client.Broken(r) {
+					r.Err = nil
+				}
+			}
+			if r.Err != nil {
+				return fmt.Errorf("looking after a snapshot: %w", r.Err)
+			}
+			return pause(ctx, saverInterval)
+		}, err
+	}
+	_, err := load{clients: 1, connect: connect}.during(ctx, work)
+	if err == nil && begun == 0 {
+		err = errors.New("no snapshot has begun")
+	}
+	return begun, err
+}
+
+const (
+	readPeakTime    = 4 * time.Second
+	readLatencyTime = 6 * time.Second
+)
+
+// readKind is one way to read.
+type readKind struct {
+	title   string
+	replica bool
+	master  string // read-consistency
+	follow  string // replica-read-consistency
+}
+
+func (v *servers) readKinds() []readKind {
+	if v.redis {
+		return []readKind{{title: "master"}, {title: "replica (asynchronous)", replica: true}}
+	}
+	return []readKind{
+		{"master, lease", false, "lease", "linearizable"},
+		{"master, quorum", false, "quorum", "linearizable"},
+		{"replica, linearizable (master: lease)", true, "lease", "linearizable"},
+		{"replica, linearizable (master: quorum)", true, "quorum", "linearizable"},
+		{"replica, stale", true, "lease", "stale"},
+	}
+}
+
+func (b *bench) reads(ctx context.Context) error {
+	err := b.each(ctx, groupOfThree(), func(v *servers) error {
+		if err := v.fill(ctx, v.keys); err != nil {
+			return err
 		}
-		now := time.Now()
-		if saving {
-			s.saved += now.Sub(last)
-		}
-		last, saving = now, field(r.Value.String(), "rdb_bgsave_in_progress") == "1"
-		if !saving {
-			// It is refused while redis-server writes its append only file anew; then the next turn
-			// tries again.
-			switch r := c.Do("BGSAVE"); {
-			case r.Err == nil:
-				s.begun++
-				saving = true
-			case client.Broken(r):
-				return fmt.Errorf("asking for a snapshot: %w", r.Err)
+		for _, k := range v.readKinds() {
+			if err := b.read(ctx, v, k); err != nil {
+				return fmt.Errorf("%s: %w", k.title, err)
 			}
 		}
-		if pause(ctx, saverInterval) != nil {
-			return nil
+		return nil
+	})
+	return b.print(err, latencyTitles(fmt.Sprintf("GET, %d connections", loadConns), "peak/s")...)
+}
+
+// read sets the nodes to one way of reading, and reads as fast as possible and at half of that.
+func (b *bench) read(ctx context.Context, v *servers, k readKind) error {
+	for i := 0; i < v.Len() && !v.redis; i++ {
+		if _, err := v.ask(i, "CONFIG", "SET", "read-consistency", k.master,
+			"replica-read-consistency", k.follow); err != nil {
+			return err
 		}
 	}
+	master, replica, err := v.firstGroup()
+	if err != nil {
+		return err
+	}
+	t := traffic{addr: v.Addr(master), request: numbered(get()), keys: v.keys}
+	if k.replica {
+		t.addr = v.Addr(replica)
+	}
+	if k.replica && v.cluster {
+		t.prelude = "READONLY"
+	}
+	peak, err := closedLoad(ctx, []traffic{t}, b.lasting(readPeakTime))
+	if err != nil {
+		return err
+	}
+	seen, err := openLoad(ctx, t, peak.rate()/2, b.lasting(readLatencyTime))
+	if err == nil {
+		b.add(seen.row(v.name+", "+k.title, thousands(peak.rate()))...)
+	}
+	return err
 }

@@ -1,383 +1,265 @@
 package main
 
+// The loads of our own. Each counts a latency from when the request was due: waiting for a slow
+// server to take it counts, and so does a load that could not keep up (no coordinated omission).
+
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"runtime"
 	"slices"
-	"strconv"
+	"strings"
 	"sync"
 	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-const (
-	loadConns = 50
-	// drainTime is how long replies are waited for after the last request.
-	drainTime = 30 * time.Second
-)
+const loadConns = 50
 
-// latencies are what an open load has seen.
+// latencies are what a load, or one of its connections, has seen.
 type latencies struct {
-	all     []time.Duration // sorted
-	late    []time.Duration // how long after its time each request was sent, sorted
-	refused int             // error replies, which are not among all
-	reason  error           // one of them
-	took    time.Duration   // from the first request's time to the last one's sending
-}
-
-// rate is what was really sent a second.
-func (l latencies) rate() float64 { return float64(len(l.late)) / l.took.Seconds() }
-
-// errUnanswered is returned when not a single request was answered well.
-var errUnanswered = errors.New("no request was answered")
-
-// openLoad sends requests at a fixed rate, whether or not those before were answered, as many users
-// would. A latency is the time from when the request was due: waiting for a slow server to take it
-// counts, and so does a load that could not keep up (no coordinated omission).
-func openLoad(
-	ctx context.Context, t traffic, rate float64, lasting time.Duration,
-) (latencies, error) {
-	lines, err := openLines(ctx, t, lasting+drainTime)
-	defer closeLines(lines)
-	if err != nil {
-		return latencies{}, err
-	}
-	p := pacer{traffic: t, lines: lines, rate: rate, number: max(1, int(rate*lasting.Seconds())),
-		start: time.Now()}
-	// The first function sends, the others read, a connection each.
-	err = together(ctx, 1+len(lines), func(ctx context.Context, i int) error {
-		if i == 0 {
-			return p.run(ctx)
-		}
-		return lines[i-1].read(p.start)
-	})
-	if err != nil {
-		return latencies{}, err
-	}
-	return p.gather()
-}
-
-// gather puts together what the connections have seen.
-func (p *pacer) gather() (latencies, error) {
-	result := latencies{late: p.late, took: p.took}
-	for _, l := range p.lines {
-		result.all = append(result.all, l.seen...)
-		if result.refused += l.refused; l.reason != nil {
-			result.reason = l.reason
-		}
-	}
-	slices.Sort(result.all)
-	slices.Sort(result.late)
-	if len(result.all) == 0 {
-		return latencies{}, errors.Join(errUnanswered, result.reason)
-	}
-	return result, nil
-}
-
-const maxNap = 10 * time.Millisecond
-
-// pacer sends the requests of an open load, each on the next connection.
-type pacer struct {
-	traffic traffic
-	lines   []*line
-	rate    float64 // requests a second
-	number  int     // of requests
-	start   time.Time
-	late    []time.Duration // how long after its time each was sent
+	all     []time.Duration // sorted when the load has ended
+	late    []time.Duration // of an open load: how long after its time each request was sent
+	refused int             // requests that are not among all
+	reason  error           // of one of them
 	took    time.Duration
 }
 
-// run keeps a thread to itself, so that it wakes in time.
-func (p *pacer) run(ctx context.Context) error {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	defer func() {
-		for _, l := range p.lines {
-			close(l.owed)
-		}
-		p.took = time.Since(p.start)
-	}()
-	p.late = make([]time.Duration, 0, p.number)
-	var buf []byte
-	for k := range p.number {
-		due := time.Duration(float64(k) / p.rate * float64(time.Second))
-		if err := napUntil(ctx, p.start.Add(due)); err != nil {
-			return err
-		}
-		buf = p.traffic.request(buf[:0])
-		if err := p.send(ctx, p.lines[k%len(p.lines)], buf, due); err != nil {
-			return err
-		}
+// note records how a request has ended. It returns an error that is no refusal.
+func (l *latencies) note(due time.Time, err error) error {
+	if err == nil {
+		l.all = append(l.all, time.Since(due))
+		return nil
 	}
+	if !errors.As(err, new(refusal)) {
+		return err
+	}
+	l.refused, l.reason = l.refused+1, err
 	return nil
 }
 
-func (p *pacer) send(ctx context.Context, l *line, request []byte, due time.Duration) error {
-	select {
-	case l.owed <- due:
-	case <-ctx.Done():
-		return context.Cause(ctx)
+// gather adds what the connections have seen.
+func (l *latencies) gather(parts []latencies) {
+	for _, p := range parts {
+		l.all = append(l.all, p.all...)
+		l.refused, l.reason = l.refused+p.refused, cmp.Or(l.reason, p.reason)
 	}
-	p.late = append(p.late, time.Since(p.start)-due)
-	if _, err := l.nc.Write(request); err != nil {
-		return fmt.Errorf("sending a request: %w", err)
-	}
-	return nil
+	slices.Sort(l.all)
+	slices.Sort(l.late)
 }
 
-func napUntil(ctx context.Context, at time.Time) error {
-	for {
-		d := time.Until(at)
-		if d <= 0 {
+// rate is how many requests were answered a second.
+func (l latencies) rate() float64 { return float64(len(l.all)) / l.took.Seconds() }
+
+// load is clients that have one request on its way at most.
+type load struct {
+	clients int
+	rate    int // requests a second of all together; 0: each is due when the one before is answered
+	// connect makes client number i, which lasts until ctx ends; ask makes its next request.
+	connect func(ctx context.Context, i int) (ask func() error, err error)
+}
+
+// during runs the load while work does.
+func (l load) during(ctx context.Context, work func(context.Context) error) (latencies, error) {
+	parts, began := make([]latencies, l.clients), time.Now()
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	err := together(ctx, l.clients+1, func(ctx context.Context, i int) error {
+		if i == l.clients {
+			defer stop()
+			return work(ctx)
+		}
+		ask, err := l.connect(ctx, i)
+		for k := i; err == nil; k += l.clients {
+			due := time.Now()
+			if l.rate > 0 {
+				due = began.Add(time.Duration(k) * time.Second / time.Duration(l.rate))
+				_ = pause(working, time.Until(due))
+			}
+			if working.Err() != nil {
+				break
+			}
+			err = parts[i].note(due, ask())
+		}
+		return err
+	})
+	seen := latencies{took: time.Since(began)}
+	seen.gather(parts)
+	return seen, err
+}
+
+// waiting is work that only lets time pass.
+func waiting(d time.Duration) func(context.Context) error {
+	return func(ctx context.Context) error { return pause(ctx, d) }
+}
+
+// traffic is requests of one kind to one node, for the keys 0 to keys-1 at random.
+type traffic struct {
+	addr    string
+	prelude string // what each connection says first
+	request request
+	waits   bool // WAIT stands behind each request, and has a reply too
+	keys    int
+}
+
+// closedLoad sends a request on each connection as soon as the one before is answered. The
+// connections take the kinds of traffic in turn. A refusal is an error.
+func closedLoad(ctx context.Context, kinds []traffic, lasting time.Duration) (latencies, error) {
+	connect := func(ctx context.Context, i int) (func() error, error) {
+		t, replies := kinds[i%len(kinds)], 1
+		if t.waits {
+			replies++
+		}
+		w, err := openWire(ctx, t.addr, t.prelude)
+		var buf []byte
+		return func() error {
+			buf = t.request(buf[:0], rand.IntN(t.keys))
+			return w.exchange(buf, replies)
+		}, err
+	}
+	seen, err := load{clients: loadConns, connect: connect}.during(ctx, waiting(lasting))
+	return seen, cmp.Or(err, seen.reason)
+}
+
+// maxRedirections is how often a write may be sent on.
+const maxRedirections = 16
+
+// writers are clients that follow MOVED and ASK. next returns a command with a key behind its name.
+// Whatever goes wrong counts as a refusal.
+func (v *servers) writers(clients, rate int, next func() []string) load {
+	return load{clients, rate, func(ctx context.Context, _ int) (func() error, error) {
+		r := &router{Cluster: client.NewCluster(dialer(ctx), nil, replyTimeout), addrs: v.Addrs()}
+		for i := range v.masters - v.empty {
+			for first, end := v.slots(i); first < end; first++ {
+				r.at[first] = uint8(i)
+			}
+		}
+		return func() error {
+			if err := r.write(ctx, next()); err != nil {
+				return refusal(err.Error())
+			}
 			return nil
-		}
-		nap(min(d, maxNap))
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-	}
+		}, nil
+	}}
 }
 
-// maxOwed bounds the requests of a connection that are not answered yet. Where it is reached the
-// next request is sent late, and its latency counts from when it should have been.
-const maxOwed = 1 << 14
+// router is a client that remembers where each slot is. Its table has no pointers: the collector
+// would look through those of all clients, and their waiting would count as the servers'.
+type router struct {
+	*client.Cluster
+	addrs []string
+	at    [slotmap.SlotCount]uint8 // of addrs
+}
+
+// write writes a key wherever it is; a key that has moved ahead of its slot is written there.
+func (c *router) write(ctx context.Context, words []string) error {
+	slot := slotOf(words[1])
+	addr, asking := c.addrs[c.at[slot]], false
+	for range maxRedirections {
+		conn, err := c.Open(ctx, addr)
+		if err != nil {
+			return err
+		}
+		if asking {
+			conn.Do("ASKING")
+		}
+		r := conn.Do(words...)
+		if client.Broken(r) {
+			c.Drop(conn)
+		}
+		next, moved := client.Moved(r)
+		if !moved {
+			return r.Err
+		}
+		addr, asking = next, strings.HasPrefix(r.Err.Error(), "ASK")
+		if i := slices.Index(c.addrs, addr); i >= 0 && !asking {
+			c.at[slot] = uint8(i)
+		}
+	}
+	return errors.New("too many redirections")
+}
+
+const (
+	// maxOwed bounds the requests of a connection that are not answered yet. Where it is reached the
+	// next request is sent late.
+	maxOwed = 1 << 14
+	maxNap  = 10 * time.Millisecond
+)
 
 // line is one connection of an open load.
 type line struct {
 	*wire
-	owed    chan time.Duration // when the unanswered requests were due, after the start
-	seen    []time.Duration
-	refused int
-	reason  error
+	owed chan time.Duration // when the unanswered requests were due, after the start
 }
 
-func openLines(ctx context.Context, t traffic, limit time.Duration) ([]*line, error) {
-	lines := make([]*line, loadConns)
-	return lines, together(ctx, loadConns, func(_ context.Context, i int) error {
-		w, err := openWire(ctx, t.addr, limit, t.prelude)
-		if err == nil {
-			lines[i] = &line{wire: w, owed: make(chan time.Duration, maxOwed)}
-		}
-		return err
-	})
-}
-
-// closeLines closes those that were opened.
-func closeLines(lines []*line) {
-	for _, l := range lines {
-		if l != nil {
-			l.close()
+// openLoad sends requests at a fixed rate, whether or not those before were answered, as many users
+// would. Its time ends when the last one is sent.
+func openLoad(
+	ctx context.Context, t traffic, rate float64, lasting time.Duration,
+) (seen latencies, err error) {
+	ctx, cancel := context.WithTimeout(ctx, lasting+replyTimeout)
+	defer cancel()
+	lines, parts := make([]line, loadConns), make([]latencies, loadConns)
+	for i := range lines {
+		lines[i].owed = make(chan time.Duration, maxOwed)
+		if lines[i].wire, err = openWire(ctx, t.addr, t.prelude); err != nil {
+			return seen, err
 		}
 	}
-}
-
-// read takes the replies of one connection.
-func (l *line) read(start time.Time) error {
-	var refused refusal
-	for due := range l.owed {
-		err := l.skip()
-		switch {
-		case err == nil:
-			l.seen = append(l.seen, time.Since(start)-due)
-		case errors.As(err, &refused):
-			l.refused, l.reason = l.refused+1, err
-		default:
-			return fmt.Errorf("reading a reply: %w", err)
-		}
-	}
-	return nil
-}
-
-// closedLoad sends a request on each of its connections as soon as the one before is answered. The
-// connections take the kinds of traffic in turn. It returns all latencies, sorted, and requests a
-// second.
-func closedLoad(
-	ctx context.Context, kinds []traffic, lasting time.Duration,
-) ([]time.Duration, float64, error) {
-	var seen [loadConns][]time.Duration
 	start := time.Now()
-	err := together(ctx, loadConns, func(ctx context.Context, i int) (err error) {
-		seen[i], err = kinds[i%len(kinds)].repeat(ctx, start, lasting)
-		return err
-	})
-	took := time.Since(start)
-	all := slices.Concat(seen[:]...)
-	slices.Sort(all)
-	return all, float64(len(all)) / took.Seconds(), err
-}
-
-// repeat is one connection of a closed load.
-func (t traffic) repeat(
-	ctx context.Context, start time.Time, lasting time.Duration,
-) ([]time.Duration, error) {
-	w, err := openWire(ctx, t.addr, lasting+drainTime, t.prelude)
-	if err != nil {
-		return nil, err
-	}
-	defer w.close()
-	var buf []byte
-	var seen []time.Duration
-	for sent := time.Since(start); sent < lasting; {
-		buf = t.request(buf[:0])
-		if _, err := w.nc.Write(buf); err != nil {
-			return nil, fmt.Errorf("sending a request: %w", err)
+	err = together(ctx, len(lines)+1, func(ctx context.Context, i int) (err error) {
+		if i == len(lines) {
+			seen.late, err = t.send(ctx, lines, start, rate, max(1, int(rate*lasting.Seconds())))
+			seen.took = time.Since(start)
+			return err
 		}
-		for range t.replies() {
-			if err := w.skip(); err != nil {
-				return nil, fmt.Errorf("request to %s: %w", t.addr, err)
+		for due := range lines[i].owed {
+			if err := parts[i].note(start.Add(due), lines[i].skip()); err != nil {
+				return fmt.Errorf("reading a reply: %w", err)
 			}
 		}
-		now := time.Since(start)
-		seen = append(seen, now-sent)
-		sent = now
-	}
-	return seen, nil
-}
-
-// traffic is requests of one kind to one node.
-type traffic struct {
-	addr    string
-	prelude []string // what each connection says first
-	tag     string   // a hash tag before each key, or ""
-	write   bool     // SET, else GET
-	waits   bool     // WAIT 1 behind each SET, in one pipeline
-	keys    int      // the requests take keys 0 to keys-1 at random
-}
-
-func (t traffic) request(b []byte) []byte { return t.requestFor(b, rand.IntN(t.keys)) }
-
-// requestFor appends the request for key number n.
-func (t traffic) requestFor(b []byte, n int) []byte {
-	if !t.write {
-		return append(t.appendKey(append(b, getHead...), n), getTail...)
-	}
-	b = append(t.appendKey(append(b, setHead...), n), setTail...)
-	if t.waits {
-		b = append(b, wait...)
-	}
-	return b
-}
-
-// replies is how many a request has.
-func (t traffic) replies() int {
-	if t.waits {
-		return 2
-	}
-	return 1
-}
-
-// What the requests of our own load are made of. The keys are redis-benchmark's: 16 bytes, and the
-// tag.
-const (
-	setHead = "*3\r\n$3\r\nSET\r\n$"
-	getHead = "*2\r\n$3\r\nGET\r\n$"
-	keyHead = "key:"
-	setTail = "\r\n$32\r\nxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx\r\n" // valueBytes of them
-	getTail = "\r\n"
-	wait    = "*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n"
-
-	keyDigits = 12
-)
-
-// appendKey appends key number n with its length. It makes no garbage, for the load shares the
-// processors with what it measures.
-func (t traffic) appendKey(b []byte, n int) []byte {
-	b = strconv.AppendInt(b, int64(len(t.tag)+len(keyHead)+keyDigits), 10)
-	b = append(append(append(b, "\r\n"...), t.tag...), keyHead...)
-	return appendDigits(b, n)
-}
-
-func appendDigits(b []byte, n int) []byte {
-	for range keyDigits {
-		b = append(b, '0')
-	}
-	for i := len(b) - 1; n > 0; i, n = i-1, n/10 {
-		b[i] = byte('0' + n%10)
-	}
-	return b
-}
-
-// wire is a connection that carries many requests at once.
-type wire struct {
-	nc   net.Conn
-	rd   *bufio.Reader
-	stop func() bool
-}
-
-// openWire connects. The connection breaks when ctx ends, and after limit. The prelude is sent
-// first, a word each, and has to succeed.
-func openWire(
-	ctx context.Context, addr string, limit time.Duration, prelude []string,
-) (*wire, error) {
-	nc, err := dial(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	w := &wire{nc: nc, rd: bufio.NewReader(nc), stop: context.AfterFunc(ctx, func() {
-		_ = nc.Close()
-	})}
-	err = nc.SetDeadline(time.Now().Add(limit))
-	for _, word := range prelude {
-		if err == nil {
-			_, err = nc.Write([]byte(word + "\r\n"))
-		}
-		if err == nil {
-			err = w.skip()
-		}
-	}
-	if err != nil {
-		w.close()
-		return nil, fmt.Errorf("beginning a session on %s: %w", addr, err)
-	}
-	return w, nil
-}
-
-func (w *wire) close() {
-	w.stop()
-	_ = w.nc.Close()
-}
-
-// refusal is an error reply: the connection is in order.
-type refusal string
-
-func (r refusal) Error() string { return string(r) }
-
-// errNonsense is returned when a reply is none.
-var errNonsense = errors.New("a reply that is not RESP2")
-
-// skip reads one reply. An error reply is a refusal.
-func (w *wire) skip() error {
-	line, err := w.rd.ReadSlice('\n')
-	if err != nil {
-		return err
-	}
-	if len(line) < 3 {
-		return errNonsense
-	}
-	switch line[0] {
-	case '+', ':':
 		return nil
-	case '-':
-		return refusal(line[1 : len(line)-2])
-	case '$':
-		n, err := strconv.Atoi(string(line[1 : len(line)-2]))
-		if err != nil || n < 0 {
-			return err // -1 is the null reply
-		}
-		_, err = w.rd.Discard(n + 2)
-		return err
-	case '*':
-		n, err := strconv.Atoi(string(line[1 : len(line)-2]))
-		for ; err == nil && n > 0; n-- {
-			err = w.skip()
-		}
-		return err
+	})
+	if seen.gather(parts); err == nil && len(seen.all) == 0 {
+		err = fmt.Errorf("no request was answered: %w", seen.reason)
 	}
-	return errNonsense
+	return seen, err
+}
+
+// send sends n requests, each on the next line, and returns how late each was. It keeps a thread to
+// itself, so that it wakes in time.
+func (t traffic) send(
+	ctx context.Context, lines []line, start time.Time, rate float64, n int,
+) ([]time.Duration, error) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	for _, l := range lines {
+		defer close(l.owed)
+	}
+	late := make([]time.Duration, n)
+	var buf []byte
+	for k := range n {
+		l, due := lines[k%len(lines)], time.Duration(float64(k)/rate*float64(time.Second))
+		for d := due - time.Since(start); d > 0 && ctx.Err() == nil; d = due - time.Since(start) {
+			nap(min(d, maxNap))
+		}
+		buf = t.request(buf[:0], rand.IntN(t.keys))
+		select {
+		case l.owed <- due:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+		late[k] = time.Since(start) - due
+		if _, err := l.Write(buf); err != nil {
+			return nil, fmt.Errorf("sending a request: %w", err)
+		}
+	}
+	return late, nil
 }
 
 // together runs f n times at once and waits for all. The first error is the one that counts; the
@@ -397,74 +279,11 @@ func together(ctx context.Context, n int, f func(ctx context.Context, i int) err
 	return context.Cause(ctx)
 }
 
-const (
-	fillConns   = 4
-	fillBurst   = 500 // commands sent before their replies are read
-	fillTimeout = time.Minute
-	fillRate    = 5000 // keys a second that a fill may be expected to write, at the very least
-)
-
-// fillAttempts is how often a fill begins anew when it is refused, as on a machine that is busy
-// with something else.
-const fillAttempts = 3
-
-// fill writes the keys 0 to n-1 to the first master, and makes sure that it is still the master
-// then.
-func (v *servers) fill(ctx context.Context, n int) (err error) {
-	var refused refusal
-	for range fillAttempts {
-		if err = fill(ctx, v.addrs[0], n); err == nil {
-			return v.leadFirst(ctx)
-		}
-		if !v.cluster || !errors.As(err, &refused) {
-			return err
-		}
-		if err := v.leadFirst(ctx); err != nil {
-			return err
-		}
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return err
 }
-
-// fill writes the keys 0 to n-1, so that each GET finds one.
-func fill(ctx context.Context, addr string, n int) error {
-	return fillWith(ctx, addr, n, traffic{write: true}.requestFor)
-}
-
-// fillWith makes the requests 0 to n-1, which request appends to a buffer.
-func fillWith(ctx context.Context, addr string, n int, request func(b []byte, i int) []byte) error {
-	share := (n + fillConns - 1) / fillConns
-	return together(ctx, fillConns, func(ctx context.Context, i int) error {
-		return fillPart(ctx, addr, i*share, min(n, (i+1)*share), n, request)
-	})
-}
-
-// fillPart makes the requests from first to end-1 of n.
-func fillPart(
-	ctx context.Context, addr string, first, end, n int, request func(b []byte, i int) []byte,
-) error {
-	w, err := openWire(ctx, addr, fillLimit(n), nil)
-	if err != nil {
-		return err
-	}
-	defer w.close()
-	var buf []byte
-	for from := first; from < end; from += fillBurst {
-		to := min(end, from+fillBurst)
-		buf = buf[:0]
-		for key := from; key < to; key++ {
-			buf = request(buf, key)
-		}
-		if _, err := w.nc.Write(buf); err != nil {
-			return err
-		}
-		for range to - from {
-			if err := w.skip(); err != nil {
-				return fmt.Errorf("a write on %s: %w", addr, err)
-			}
-		}
-	}
-	return nil
-}
-
-func fillLimit(n int) time.Duration { return fillTimeout + time.Duration(n/fillRate)*time.Second }

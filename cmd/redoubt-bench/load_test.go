@@ -4,19 +4,21 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // standIn is a server that answers every request line that begins a command, as it is told to.
 func standIn(t *testing.T, answer func(nc net.Conn, word string) bool) string {
 	t.Helper()
-	l, err := net.Listen("tcp", local(0))
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,6 +44,11 @@ func standIn(t *testing.T, answer func(nc net.Conn, word string) bool) string {
 	return l.Addr().String()
 }
 
+// gets are GETs to a stand-in.
+func gets(addr, prelude string) traffic {
+	return traffic{addr: addr, prelude: prelude, request: numbered(get()), keys: 10}
+}
+
 func ok(nc net.Conn, _ string) bool {
 	_, err := nc.Write([]byte("+OK\r\n"))
 	return err == nil
@@ -63,7 +70,7 @@ func TestWaitingCounts(t *testing.T) {
 		time.Sleep(time.Until(goesOn()))
 		return ok(nc, word)
 	})
-	l, err := openLoad(t.Context(), traffic{addr: addr, keys: 10, write: true}, rate, lasting)
+	l, err := openLoad(t.Context(), gets(addr, ""), rate, lasting)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,8 +96,7 @@ func TestOpenLoadCountsRefusals(t *testing.T) {
 		}
 		return ok(nc, word)
 	})
-	l, err := openLoad(t.Context(), traffic{addr: addr, keys: 10, prelude: []string{"READONLY"}},
-		1000, 100*time.Millisecond)
+	l, err := openLoad(t.Context(), gets(addr, "READONLY"), 1000, 100*time.Millisecond)
 	if err != nil || l.refused != 50 || len(l.all) != 50 || l.reason == nil ||
 		l.reason.Error() != "CLUSTERDOWN no" {
 		t.Errorf("%d refused, %d answered, reason %v, %v", l.refused, len(l.all), l.reason, err)
@@ -121,60 +127,80 @@ func TestLoadsEnd(t *testing.T) {
 		says string
 	}{
 		// of reading a reply or of sending a request
-		{"the server goes", t.Context(), traffic{addr: gone, keys: 1}, "re"},
-		{"all refused", t.Context(), traffic{addr: refusing, keys: 1}, "ERR no"},
-		{"no session", t.Context(), traffic{addr: refusing, keys: 1, prelude: []string{"READONLY"}},
-			"beginning a session"},
-		{"interrupted", interrupted, traffic{addr: silent, keys: 1}, "canceled"},
+		{"the server goes", t.Context(), gets(gone, ""), "re"},
+		{"all refused", t.Context(), gets(refusing, ""), "ERR no"},
+		{"no session", t.Context(), gets(refusing, "READONLY"), "beginning a session"},
+		{"interrupted", interrupted, gets(silent, ""), "canceled"},
 	} {
 		if _, err := openLoad(c.ctx, c.t, 1000, 100*time.Millisecond); err == nil ||
 			!strings.Contains(err.Error(), c.says) {
 			t.Errorf("open load, %s: %v", c.name, err)
 		}
 	}
-	_, _, err := closedLoad(t.Context(), []traffic{{addr: refusing, keys: 1}}, time.Second)
+	_, err := closedLoad(t.Context(), []traffic{gets(refusing, "")}, 500*time.Millisecond)
 	if !errors.As(err, new(refusal)) {
 		t.Errorf("closed load: %v", err)
 	}
-	if _, _, err := closedLoad(short(), []traffic{{addr: silent, keys: 1}}, time.Minute); err == nil {
+	if _, err := closedLoad(short(), []traffic{gets(silent, "")}, time.Minute); err == nil {
 		t.Error("closed load was not interrupted")
 	}
-	if _, rate, err := closedLoad(t.Context(), []traffic{{addr: standIn(t, ok), keys: 1}},
-		50*time.Millisecond); err != nil || rate <= 0 {
-		t.Errorf("closed load: %v/s, %v", rate, err)
+	if l, err := closedLoad(t.Context(), []traffic{gets(standIn(t, ok), "")},
+		50*time.Millisecond); err != nil || l.rate() <= 0 {
+		t.Errorf("closed load: %v/s, %v", l.rate(), err)
 	}
 }
 
+// Clients with a rate count from when a request was due too: the second one of a client whose first
+// is held up has waited nearly as long.
+func TestPacedClientsCountWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		asked := 0
+		ask := func() error {
+			switch asked++; asked {
+			case 1:
+				return pause(t.Context(), 250*time.Millisecond)
+			case 4:
+				return refusal("no")
+			}
+			return nil
+		}
+		l := load{1, 10, func(context.Context, int) (func() error, error) { return ask, nil }}
+		seen, err := l.during(t.Context(), waiting(450*time.Millisecond))
+		if got := fmt.Sprint(seen.all, seen.refused, seen.took, err); got !=
+			"[0s 50ms 150ms 250ms] 1 450ms <nil>" {
+			t.Errorf("latencies, refusals, time and error: %s", got)
+		}
+	})
+}
+
 func TestRequests(t *testing.T) {
-	const set = "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000001230\r\n" +
-		"$32\r\nxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx\r\n"
-	if got := string(traffic{write: true}.requestFor(nil, 1230)); got != set {
+	const value = "$32\r\nxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx\r\n"
+	const plain = "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000001230\r\n" + value
+	if got := string(numbered(set(""))(nil, 1230)); got != plain {
 		t.Errorf("SET is %q", got)
 	}
-	const get = "before *2\r\n$3\r\nGET\r\n$16\r\nkey:999999999999\r\n"
-	if got := string(traffic{}.requestFor([]byte("before "), 999_999_999_999)); got != get {
+	const second = "before *2\r\n$3\r\nGET\r\n$16\r\nkey:999999999999\r\n"
+	if got := string(numbered(get())([]byte("before "), 999_999_999_999)); got != second {
 		t.Errorf("GET is %q", got)
 	}
-	tagged := traffic{tag: "{0a}", write: true, waits: true}
-	const confirmed = "*3\r\n$3\r\nSET\r\n$20\r\n{0a}key:000000000007" + setTail +
+	const confirmed = "*3\r\n$3\r\nSET\r\n$20\r\n{0a}key:000000000007\r\n" + value +
 		"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n"
-	if got := string(tagged.requestFor(nil, 7)); got != confirmed || tagged.replies() != 2 {
+	request := numbered(appendCommand(set("{0a}"), "WAIT", "1", "0"))
+	if got := string(request(nil, 7)); got != confirmed {
 		t.Errorf("SET with WAIT is %q", got)
 	}
-	if got := keyName(0); got != "key:000000000000" {
-		t.Errorf("key %q", got)
-	}
-	if want := strings.Repeat("x", valueBytes); !strings.Contains(setTail, want) ||
-		strings.Contains(setTail, want+"x") {
-		t.Errorf("the value of SET is not %d bytes long", valueBytes)
+	buf := request(nil, 0)
+	if n := testing.AllocsPerRun(10, func() { buf = request(buf[:0], 7) }); n != 0 {
+		t.Errorf("a request makes %v allocations", n)
 	}
 }
 
 func TestSkip(t *testing.T) {
 	w := &wire{rd: bufio.NewReader(strings.NewReader(
 		"+OK\r\n:1\r\n$3\r\na\r\n\r\n$0\r\n\r\n$-1\r\n-MOVED 1 h:1\r\n$-1\r\n" +
-			"*2\r\n*1\r\n:1\r\n$1\r\na\r\n"))}
-	for i, want := range []string{"", "", "", "", "", "MOVED 1 h:1", "", ""} {
+			"*2\r\n*1\r\n:1\r\n$1\r\na\r\n*-1\r\n"))}
+	for i, want := range []string{"", "", "", "", "", "MOVED 1 h:1", "", "",
+		errNoElement.Error()} {
 		err := w.skip()
 		if (err == nil) != (want == "") || err != nil && err.Error() != want {
 			t.Errorf("reply %d: %v, want %q", i, err, want)
@@ -193,61 +219,4 @@ func TestSkip(t *testing.T) {
 			t.Errorf("%q passes for a reply", text)
 		}
 	}
-}
-
-func TestEvent(t *testing.T) {
-	began := time.Now()
-	at := func(ms int) time.Time { return began.Add(time.Duration(ms) * time.Millisecond) }
-	e := &event{old: "old", began: began, last: began, taken: make(chan struct{})}
-	taken := func() bool {
-		select {
-		case <-e.taken:
-			return true
-		default:
-			return false
-		}
-	}
-	e.note("old", at(1), at(5))  // the old master still answers
-	e.note("new", at(-1), at(7)) // sent before the event
-	if taken() {
-		t.Fatal("taken over before another node acknowledged a later write")
-	}
-	e.note("new", at(20), at(40))
-	if !taken() || e.first != 40*time.Millisecond {
-		t.Errorf("first acknowledgement after %v", e.first)
-	}
-	e.note("new", at(41), at(42))
-	if e.first != 40*time.Millisecond || e.longest != 33*time.Millisecond {
-		t.Errorf("first acknowledgement after %v, longest pause %v", e.first, e.longest)
-	}
-}
-
-func TestLostWritesAreCounted(t *testing.T) {
-	l := &load{}
-	ack := func(numbers ...int) {
-		for _, n := range numbers {
-			l.acknowledged(3, n, "node", time.Now())
-		}
-	}
-	check := func(lost, total int) {
-		t.Helper()
-		if l.lost != lost || l.total != total {
-			t.Errorf("%d of %d lost, want %d of %d", l.lost, l.total, lost, total)
-		}
-	}
-	l.found(3, 0) // nothing was written yet
-	ack(1, 2, 4, 7)
-	l.found(3, 7)
-	check(0, 4)
-	l.found(3, 9) // one that was written, but not acknowledged
-	check(0, 4)
-	l.found(3, 3) // 4 and 7 are gone; 3 was not acknowledged
-	check(2, 4)
-	l.found(3, 3) // they are counted once
-	check(2, 4)
-	ack(10, 11)
-	l.found(3, 0)
-	check(6, 6)
-	l.found(4, 0) // another writer has lost nothing
-	check(6, 6)
 }

@@ -1,21 +1,20 @@
 package main
 
+// What commands take on a million keys or elements, and how long other clients of the node wait
+// meanwhile.
+
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"time"
 )
 
-// What commands take on a million keys or elements, and how long other clients of the node wait
-// meanwhile.
-
 const (
 	longElements = 1_000_000
 	longRepeats  = 1000
-	longLimit    = 2 * time.Minute
 	// longAfter is for how long others are still watched: replicas, and the collector, come later.
 	longAfter = time.Second
 )
@@ -48,81 +47,60 @@ func longCommands(n int) []longCommand {
 	}
 }
 
-// measureLongCommands fills the systems one after the other.
-func measureLongCommands(ctx context.Context, b *bench) error {
+func (b *bench) long(ctx context.Context) error {
 	n := b.scaled(longElements/elementsAtOnce, 1) * elementsAtOnce
-	titles := []string{thousands(float64(n)) + " keys, or elements"}
-	var rows [][]string
+	columns := [][]string{{thousands(n) + " keys, or elements"}}
 	for _, c := range longCommands(n) {
-		rows = append(rows, []string{c.title})
+		columns[0] = append(columns[0], c.title)
 	}
-	for _, c := range b.contenders(b.startRedis) {
-		titles = append(titles, c.name+", ms", "others wait, ms")
-		if err := b.runLongCommands(ctx, c, n, rows); err != nil {
-			return fmt.Errorf("%s: %w", c.name, err)
+	err := b.each(ctx, groupOfThree(), func(v *servers) error {
+		if err := v.fillLong(ctx, n); err != nil {
+			return err
 		}
-	}
-	return b.print(markdown(titles, rows))
-}
-
-// runLongCommands adds two cells to each row.
-func (b *bench) runLongCommands(ctx context.Context, c contender, n int, rows [][]string) error {
-	v, err := c.start(ctx, groupOfThree())
+		takes, waits := []string{v.name + ", ms"}, []string{"others wait, ms"}
+		for _, c := range longCommands(n) {
+			var each time.Duration
+			others, err := v.otherWriters().during(ctx, func(ctx context.Context) (err error) {
+				each, err = c.run(ctx, v.Addr(0))
+				return cmp.Or(err, pause(ctx, b.lasting(longAfter)))
+			})
+			if err := cmp.Or(err, others.reason); err != nil {
+				return fmt.Errorf("%s: %w", c.title, err)
+			}
+			if !v.leads(0) {
+				return fmt.Errorf("%s has caused a failover", c.title)
+			}
+			longest := percentile(others.all, 1)
+			takes, waits = append(takes, milliseconds(each)), append(waits, milliseconds(longest))
+			b.note("%s, %s: %v, others wait %v", v.name, c.title, each, longest)
+		}
+		columns = append(columns, takes, waits)
+		return nil
+	})
 	if err != nil {
 		return err
 	}
-	defer v.remove()
-	if err := v.fillLong(ctx, n); err != nil {
-		return fmt.Errorf("filling: %w", err)
-	}
-	for i, command := range longCommands(n) {
-		others := otherLoad()
-		others.begin(v)
-		each, err := command.run(ctx, v.addrs[0])
-		err = errors.Join(err, pause(ctx, b.lasting(longAfter)))
-		others.end()
-		if err := errors.Join(err, others.reason); err != nil {
-			return fmt.Errorf("%s: %w", command.title, err)
-		}
-		if master, err := v.master(ctx); err != nil || master != 0 {
-			return errors.Join(fmt.Errorf("%s has caused a failover", command.title), err)
-		}
-		rows[i] = append(rows[i], milliseconds(each), milliseconds(percentile(others.seen, 1)))
-		b.note("%v", rows[i])
-	}
-	return nil
+	return b.printTable(transposed(columns))
 }
 
 // run returns the mean of how long the command takes.
 func (c longCommand) run(ctx context.Context, addr string) (time.Duration, error) {
-	w, err := openWire(ctx, addr, longLimit, nil)
-	if err != nil {
-		return 0, err
-	}
-	defer w.close()
+	w, err := openWire(ctx, addr, "")
 	began := time.Now()
-	for range c.repeats {
-		if _, err := w.nc.Write(appendCommand(nil, c.words()...)); err != nil {
-			return 0, err
-		}
-		if err := w.skip(); err != nil {
-			return 0, err
-		}
+	for i := 0; i < c.repeats && err == nil; i++ {
+		err = w.exchange(appendCommand(nil, c.words()...), 1)
 	}
-	return time.Since(began) / time.Duration(c.repeats), nil
+	return time.Since(began) / time.Duration(c.repeats), err
 }
 
 // fillLong makes n keys, and the values of n elements that longCommands use.
 func (v *servers) fillLong(ctx context.Context, n int) error {
-	member := func(prefix string) func(i int) []string {
-		return func(i int) []string { return []string{prefix + strconv.Itoa(i)} }
-	}
 	for _, value := range []struct {
 		command, key string
-		element      func(i int) []string
+		element      element
 	}{
-		{"SADD", "{l}set", member("a:")},
-		{"SADD", "{l}other", member("b:")},
+		{"SADD", "{l}set", members("a:%d")},
+		{"SADD", "{l}other", members("b:%d")},
 		{"RPUSH", "{l}list", func(int) []string { return []string{strconv.Itoa(rand.IntN(n))} }},
 		{"ZADD", "{l}zset", func(i int) []string { return []string{strconv.Itoa(i), strconv.Itoa(i)} }},
 	} {
@@ -131,10 +109,9 @@ func (v *servers) fillLong(ctx context.Context, n int) error {
 		}
 	}
 	// Ids must grow, so one connection adds them all.
-	err := fillPart(ctx, v.addrs[0], 1, n+1, n, func(b []byte, i int) []byte {
+	if err := fillPart(ctx, v.Addr(0), 1, n+1, func(b []byte, i int) []byte {
 		return appendCommand(b, "XADD", "{l}stream", strconv.Itoa(i), "field", "value")
-	})
-	if err != nil {
+	}); err != nil {
 		return err
 	}
 	return v.fill(ctx, n)

@@ -13,16 +13,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"os"
+	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 )
 
 func main() {
@@ -30,10 +35,7 @@ func main() {
 		syscall.SIGHUP)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
-	if errors.Is(err, flag.ErrHelp) {
-		return
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
 		fmt.Fprintln(os.Stderr, "redoubt-bench:", err)
 		os.Exit(1)
 	}
@@ -41,157 +43,205 @@ func main() {
 
 // run is the whole program; out gets the results, progress what goes on meanwhile.
 func run(ctx context.Context, args []string, out, progress io.Writer) error {
-	s, err := parseSettings(args, progress)
-	if err != nil {
+	b := &bench{out: out, progress: progress}
+	if err := b.parse(args); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp(s.dir, "redoubt-bench-")
-	if err != nil {
-		return fmt.Errorf("making a directory for the data: %w", err)
-	}
-	f := &fleet{dir: dir}
-	defer func() {
-		f.killAll()
-		_ = os.RemoveAll(dir)
-	}()
-	err = s.mode.run(ctx, &bench{settings: s, fleet: f, out: out, progress: progress})
+	err := b.mode.run(b, ctx)
 	if ctx.Err() != nil {
 		return errors.New("interrupted")
 	}
 	return err
 }
 
-// bench is one run of this program: what was asked for, and where everything goes.
-type bench struct {
-	*settings
-	fleet    *fleet
-	out      io.Writer // gets the results
-	progress io.Writer // gets what goes on meanwhile
-}
-
-// note tells what goes on.
-func (b *bench) note(format string, args ...any) { fmt.Fprintf(b.progress, format+"\n", args...) }
-
-// print writes a result.
-func (b *bench) print(text string) error {
-	_, err := io.WriteString(b.out, text)
-	return err
-}
-
 // mode is one thing that this program measures.
 type mode struct {
-	name         string
-	summary      string
-	flags        []string // flags that only some modes have a use for, and this one has
-	benchmark    bool     // redis-benchmark makes its load
-	needsRedoubt bool     // without Redoubt there is nothing to measure
-	mayLackRedis bool     // a redis-server that is not there is left out, unless it was asked for
-	maxScale     float64
-	workloads    func() []workload // what -only chooses from; nil: allWorkloads
-	run          func(context.Context, *bench) error
+	name    string
+	run     func(*bench, context.Context) error
+	summary string
+	choices []string // what -only chooses from
+	rounds  bool     // -rounds has a meaning
+	noRedis bool     // redis-server has no such command
 }
 
-// special are the flags that not every mode has a use for.
-func special() []string { return []string{"only", "rounds", "peer", "failover"} }
-
-// modes are in the order of the usage text; the first is the default.
+// modes are in the order of the usage text.
 func modes() []mode {
-	const most = 1000
 	return []mode{
-		{
-			name: "throughput", summary: "requests a second of a master with two replicas",
-			flags: []string{"only", "rounds", "peer"}, benchmark: true, maxScale: most,
-			run: measureThroughput,
-		},
-		{
-			name: "cluster", summary: "the same of three masters with a replica each, with CPU " +
-				"time and p99",
-			flags: []string{"only", "rounds"}, benchmark: true, maxScale: most, run: measureCluster,
-			workloads: clusterWorkloads,
-		},
-		{
-			name: "failover", summary: "how long writes stop when a master goes, and whether " +
-				"acknowledged ones are lost",
-			flags: []string{"failover"}, needsRedoubt: true, mayLackRedis: true, maxScale: 100,
-			run: measureFailovers,
-		},
-		{
-			name: "latency", summary: "latency at half of the peak rate, without and with a " +
-				"snapshot going on",
-			benchmark: true, maxScale: 50, run: measureLatency,
-		},
-		{
-			name: "families", summary: "requests a second of one test for each family of commands",
-			flags: []string{"only", "rounds"}, benchmark: true, maxScale: most,
-			run:       measureFamilies,
-			workloads: familyWorkloads,
-		},
-		{
-			name: "memory", summary: "resident bytes a key, of strings and of small collections",
-			flags: []string{"only"}, maxScale: 100, run: measureMemory,
-			workloads: memoryWorkloads,
-		},
-		{name: "restart", summary: "time until keys are served again, from the log and from a " +
-			"snapshot", maxScale: 3, run: measureRestart},
-		{
-			name: "cpu", summary: "CPU seconds for a million requests, on masters and on replicas",
-			flags: []string{"only", "rounds"}, benchmark: true, maxScale: most, run: measureCPU,
-		},
-		{
-			name: "groups", summary: "throughput and CPU from one to eight groups on this machine",
-			flags: []string{"only"}, benchmark: true, needsRedoubt: true, maxScale: most,
-			run: measureGroups,
-		},
-		{
-			name: "reads", summary: "throughput and latency of GET with each kind of consistency",
-			needsRedoubt: true, maxScale: 100, run: measureReads,
-		},
-		{
-			name: "rebalance", summary: "how long a fourth master waits for its share of the " +
-				"keys, and writers meanwhile",
-			maxScale: 10, run: measureRebalance,
-		},
-		{
-			name: "largekey", summary: "how long commands wait while the slot of a hash of " +
-				"millions of fields moves",
-			needsRedoubt: true, mayLackRedis: true, maxScale: 10, run: measureLargeKey,
-		},
-		{
-			name: "busyslots", summary: "how long writes wait when all of them go to slots that move",
-			flags: []string{"rounds"}, needsRedoubt: true, mayLackRedis: true, maxScale: 10,
-			run: measureBusySlots,
-		},
-		{
-			name: "long", summary: "what KEYS, SORT and the like take on a million elements, " +
-				"and how long others wait",
-			mayLackRedis: true, maxScale: 10, run: measureLongCommands,
-		},
+		{name: "throughput", run: (*bench).throughput, choices: ids(workloads()), rounds: true,
+			summary: "requests a second of a master with two replicas"},
+		{name: "cpu", run: (*bench).cpu, choices: ids(workloads()), rounds: true,
+			summary: "CPU seconds for a million of them, on the master and on a replica"},
+		{name: "cluster", run: (*bench).cluster, choices: ids(clusterWorkloads()), rounds: true,
+			summary: "requests a second, CPU time and p99 of three masters with a replica each"},
+		{name: "groups", run: (*bench).groups, choices: ids(workloads()),
+			summary: "requests a second and CPU time, from one to eight groups"},
+		{name: "families", run: (*bench).families, choices: ids(familyWorkloads()), rounds: true,
+			summary: "requests a second of one test for each family of commands"},
+		{name: "latency", run: (*bench).latency,
+			summary: "latency at half of the peak rate, without and with a snapshot going on"},
+		{name: "reads", run: (*bench).reads,
+			summary: "throughput and latency of GET with each kind of consistency"},
+		{name: "long", run: (*bench).long,
+			summary: "what KEYS, SORT and the like take, and how long others wait"},
+		{name: "memory", run: (*bench).memory, choices: valueKinds(),
+			summary: "resident bytes a key, of strings and of small collections"},
+		{name: "restart", run: (*bench).restart,
+			summary: "time until keys are served again, from the log and from a snapshot"},
+		{name: "failover", run: (*bench).failover,
+			summary: "how long writes stop when a master goes, and whether any are lost"},
+		{name: "rebalance", run: (*bench).rebalance,
+			summary: "how long a fourth master waits for its share, and writers meanwhile"},
+		{name: "largekey", run: (*bench).largeKey, noRedis: true,
+			summary: "how long commands wait while a hash of millions of fields moves"},
+		{name: "busyslots", run: (*bench).busySlots, rounds: true, noRedis: true,
+			summary: "how long writes wait when all of them go to slots that move"},
 	}
 }
 
-func modeNames() string {
-	var names []string
+// bench is one run of this program: what was asked for, and where everything goes.
+type bench struct {
+	mode      mode
+	scale     float64
+	rounds    int
+	failovers int
+	only      []string // of the mode's choices; none: all
+	systems   []system // the first is what the others are compared with
+	extra     []string // further arguments for each Redoubt node
+	dir       string
+
+	out, progress io.Writer
+	rows          [][]string // of the table that is printed next
+}
+
+const (
+	maxCount         = 1000 // of -n, -rounds and -failover
+	defaultFailovers = 3    // of each kind, at scale 1
+)
+
+// parse reads and checks the command line, and finds the servers' programs.
+func (b *bench) parse(args []string) (err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	f := flag.NewFlagSet("redoubt-bench", flag.ContinueOnError)
+	f.SetOutput(b.progress)
+	f.Usage = func() { usage(f) }
+	what := f.String("what", "throughput", "what to measure, see above")
+	f.Float64Var(&b.scale, "n", 1, "factor for the number of requests, of keys, of failovers and "+
+		"for durations; with 1 each mode takes two to three minutes")
+	f.IntVar(&b.rounds, "rounds", 3, "how often everything is measured; the table shows medians")
+	f.IntVar(&b.failovers, "failover", 0, "measure this many failovers of each kind")
+	only := f.String("only", "", "comma-separated workloads or kinds of values; a wrong one "+
+		"lists them")
+	dir := f.String("dir", ".", "where data directories are made; on the disk to be measured")
+	redoubt := f.String("redoubt", filepath.Join(filepath.Dir(self), "redoubt-server"),
+		`redoubt-server, or "none"`)
+	other := f.String("other", "none", "redoubt-server of another build, to be measured too")
+	redis := f.String("redis", "redis-server", `redis-server to compare with, or "none"`)
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	given := map[string]bool{}
+	f.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	if !given["failover"] {
+		b.failovers = b.scaled(defaultFailovers, 1)
+	} else if !given["what"] {
+		*what = "failover"
+	}
+	if *only != "" {
+		b.only = strings.Split(*only, ",")
+	}
+	if err := b.choose(*what, given); err != nil {
+		return err
+	}
+	if b.mode.noRedis {
+		*redis = "none"
+	}
+	b.extra = f.Args()
+	b.dir, err = filepath.Abs(*dir)
+	return cmp.Or(err, b.find([]system{
+		{redisName, *redis}, {"Redoubt", *redoubt}, {"the other build", *other},
+	}))
+}
+
+func usage(f *flag.FlagSet) {
+	fmt.Fprint(f.Output(), "Usage: redoubt-bench [flags] [-- arguments for each redoubt-server]\n\n"+
+		"What it measures (-what):\n")
 	for _, m := range modes() {
-		names = append(names, m.name)
+		fmt.Fprintf(f.Output(), "  %-11s %s\n", m.name, m.summary)
 	}
-	return strings.Join(names, ", ")
+	fmt.Fprint(f.Output(), "\nFlags:\n")
+	f.PrintDefaults()
 }
 
-func findMode(name string) (mode, error) {
-	all := modes()
-	i := slices.IndexFunc(all, func(m mode) bool { return m.name == name })
+// choose finds the mode, and makes sure that the flags that were given fit it.
+func (b *bench) choose(what string, given map[string]bool) error {
+	i := slices.IndexFunc(modes(), func(m mode) bool { return m.name == what })
 	if i < 0 {
-		return mode{}, fmt.Errorf("-what: there is no %q; there are %s", name, modeNames())
+		return fmt.Errorf("-what: there is no %q; -h lists what there is", what)
 	}
-	return all[i], nil
-}
-
-// refuse tells of a flag that was given but has no meaning in this mode.
-func (m mode) refuse(given []string) error {
-	for _, name := range given {
-		if slices.Contains(special(), name) && !slices.Contains(m.flags, name) {
-			return fmt.Errorf("-%s has no meaning with -what %s", name, m.name)
+	b.mode = modes()[i]
+	switch {
+	case !(b.scale > 0 && b.scale <= maxCount):
+		return fmt.Errorf("-n %v: a factor above 0 and up to %d is needed", b.scale, maxCount)
+	case b.rounds < 1 || b.rounds > maxCount:
+		return fmt.Errorf("-rounds %d: between 1 and %d are possible", b.rounds, maxCount)
+	case given["failover"] && (b.failovers < 1 || b.failovers > maxCount):
+		return fmt.Errorf("-failover %d: between 1 and %d are possible", b.failovers, maxCount)
+	case given["failover"] && given["n"]:
+		return errors.New("-failover and -n both say how many failovers there are to be")
+	case given["failover"] && what != "failover":
+		return fmt.Errorf("-failover has no meaning with -what %s", what)
+	case given["rounds"] && !b.mode.rounds:
+		return fmt.Errorf("-rounds has no meaning with -what %s", what)
+	case given["only"] && b.mode.choices == nil:
+		return fmt.Errorf("-only has no meaning with -what %s", what)
+	}
+	for _, id := range b.only {
+		if !slices.Contains(b.mode.choices, id) {
+			return fmt.Errorf("-only: no %q here; there are %s", id, strings.Join(b.mode.choices, ","))
 		}
 	}
 	return nil
+}
+
+// find keeps the systems that are wanted, and makes sure that their programs are there.
+func (b *bench) find(all []system) error {
+	for _, s := range all {
+		if s.path == "none" {
+			continue
+		}
+		found, err := exec.LookPath(s.path)
+		if err != nil {
+			return fmt.Errorf("%s: %w (-h says how to name another, or none)", s.name, err)
+		}
+		if s.path, err = filepath.Abs(found); err != nil {
+			return err
+		}
+		b.systems = append(b.systems, s)
+	}
+	if b.systems == nil {
+		return errors.New("there is nothing to measure")
+	}
+	return nil
+}
+
+// wants reports whether one of the mode's choices is to be measured.
+func (b *bench) wants(id string) bool { return b.only == nil || slices.Contains(b.only, id) }
+
+// scaled is a number of things at the scale that was asked for.
+func (b *bench) scaled(number, least int) int {
+	return max(least, int(math.Round(float64(number)*b.scale)))
+}
+
+// Limits of how far durations are scaled: what is measured with more keys need not take for ever.
+const (
+	leastDuration = 200 * time.Millisecond
+	maxStretch    = 10
+)
+
+// lasting is a duration at the scale that was asked for.
+func (b *bench) lasting(d time.Duration) time.Duration {
+	return max(leastDuration, time.Duration(float64(d)*min(b.scale, maxStretch)))
 }

@@ -3,128 +3,151 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
+	"strconv"
+	"strings"
 	"time"
 )
 
 const (
-	memoryKeys = 1_000_000
-	// Memory counts as settled when it has moved by less than a hundredth for calmTime.
+	stringKeys     = 1_000_000
+	collectionKeys = 500_000
+	fewElements    = 10
+	streamKeys     = 20_000
+	streamEntries  = 100
+)
+
+// collection is a kind of value whose memory is measured.
+type collection struct {
+	id, title string // -only names the id
+	keys      int    // at scale 1
+	requests  int    // for each key
+	request   request
+}
+
+// collections are small ones, since most are.
+func collections() []collection {
+	few := func(id, title, command string, e element) collection {
+		return collection{id, title, collectionKeys, 1, func(b []byte, n int) []byte {
+			return e.appendCommand(b, command, keyName(n), n%collectionKeys*fewElements, fewElements)
+		}}
+	}
+	return []collection{
+		few("hashes", "hashes of 10", "HSET", func(i int) []string {
+			return []string{"field:" + strconv.Itoa(i%fewElements), fmt.Sprintf("value:%06d", i)}
+		}),
+		few("sets", "sets of 10", "SADD", members("member:%06d")),
+		few("intsets", "sets of 10 integers", "SADD", members("%d")),
+		few("zsets", "sorted sets of 10", "ZADD", func(i int) []string {
+			return []string{strconv.Itoa(i % 1000), fmt.Sprintf("member:%06d", i)}
+		}),
+		few("lists", "lists of 10", "RPUSH", members("element:%06d")),
+		{"streams", "streams of 100", streamKeys, streamEntries, func(b []byte, n int) []byte {
+			return appendCommand(b, "XADD", keyName(n/streamEntries), "*", "field",
+				fmt.Sprintf("value:%06d", n%1_000_000))
+		}},
+	}
+}
+
+// valueKinds are what -only chooses from.
+func valueKinds() []string {
+	all := []string{"strings"}
+	for _, kind := range collections() {
+		all = append(all, kind.id)
+	}
+	return all
+}
+
+// memory tells by how much fresh nodes grow for a key: a group for strings, and a node alone for
+// each kind of collection.
+func (b *bench) memory(ctx context.Context) error {
+	c := compare("resident bytes a key", thousands)
+	if b.wants("strings") {
+		n := b.scaled(stringKeys, 1)
+		title := thousands(n) + " strings"
+		if err := b.each(ctx, groupOfThree(), func(v *servers) error {
+			fill := func() error { return v.fill(ctx, n) }
+			return b.growth(ctx, v, c, n, fill, title, title+", all written again")
+		}); err != nil {
+			return err
+		}
+	}
+	for _, kind := range collections() {
+		if !b.wants(kind.id) {
+			continue
+		}
+		n := b.scaled(kind.keys, 1)
+		if err := b.each(ctx, shape{masters: 1}, func(v *servers) error {
+			fill := func() error { return v.fillWith(ctx, n*kind.requests, kind.request) }
+			return b.growth(ctx, v, c, n, fill, thousands(n)+" "+kind.title)
+		}); err != nil {
+			return err
+		}
+	}
+	return b.printTable(transposed(c.table()))
+}
+
+// growth writes n keys once for each title, and notes what the master, and a replica if there is
+// one, then occupy more than when they were empty.
+func (b *bench) growth(
+	ctx context.Context, v *servers, c *comparison, n int, fill func() error, titles ...string,
+) error {
+	empty, err := v.resident(ctx)
+	if err != nil {
+		return err
+	}
+	for _, title := range titles {
+		if err := fill(); err != nil {
+			return err
+		}
+		full, err := v.resident(ctx)
+		if err != nil {
+			return err
+		}
+		for i, role := range []string{"", ", replica"}[:len(full)] {
+			c.add(v.name, title+role, float64(full[i]-empty[i])/float64(n))
+			b.note("%s, %s: from %d to %d MiB", v.name, title+role, empty[i]>>20, full[i]>>20)
+		}
+	}
+	return nil
+}
+
+// Memory counts as settled when it has moved by less than a hundredth for calmTime.
+const (
 	calmTime     = 4 * time.Second // Redoubt gives memory back after two
 	calmInterval = 200 * time.Millisecond
 	calmTimeout  = 20 * time.Second
 )
 
-// footprint is what a node occupies at one moment.
-type footprint struct{ now, highest int64 }
-
-// measureMemory fills the systems one after the other and tells what their nodes occupy for it.
-func measureMemory(ctx context.Context, b *bench) error {
-	if b.wants(stringsID) {
-		if err := measureStrings(ctx, b); err != nil {
-			return err
-		}
-	}
-	return measureCollections(ctx, b)
-}
-
-func measureStrings(ctx context.Context, b *bench) error {
-	n := b.scaled(memoryKeys, 1)
-	var rows [][]string
-	var bases [][]footprint // of the first system
-	for _, c := range b.contenders(b.startRedis) {
-		steps, err := b.footprints(ctx, c, n)
-		if err != nil {
-			return fmt.Errorf("%s: %w", c.name, err)
-		}
-		if bases == nil {
-			bases = steps
-		}
-		for node, role := range []string{"master", "replica"} {
-			rows = append(rows, append([]string{c.name + ", " + role},
-				memoryCells(steps, bases, node, n)...))
-		}
-	}
-	titles := []string{
-		"resident memory, " + thousands(float64(n)) + " keys", "empty, MiB", "filled, MiB",
-		"bytes a key", "ratio",
-		"all written again, MiB", "bytes a key", "ratio", "highest, MiB",
-	}
-	return b.print(markdown(titles, rows) + "\n")
-}
-
-// memoryCells are a node's row of the table.
-func memoryCells(steps, bases [][]footprint, node, n int) []string {
-	cells := []string{mebibytes(steps[0][node].now)}
-	for i := range steps[1:] {
-		mine, base := growth(steps, 1+i, node), growth(bases, 1+i, node)
-		ratio := "-"
-		if base > 0 {
-			ratio = twoDigits(float64(mine) / float64(base))
-		}
-		cells = append(cells, mebibytes(steps[1+i][node].now),
-			fmt.Sprintf("%.0f", float64(mine)/float64(n)), ratio)
-	}
-	highest := int64(0)
-	for _, step := range steps {
-		highest = max(highest, step[node].highest)
-	}
-	return append(cells, mebibytes(highest))
-}
-
-// growth is what a node occupies more than when it was empty.
-func growth(steps [][]footprint, step, node int) int64 {
-	return steps[step][node].now - steps[0][node].now
-}
-
-func mebibytes(n int64) string { return fmt.Sprintf("%.0f", float64(n)/(1<<20)) }
-
-// footprints measures the master and a replica: empty, filled, and with each key written once more.
-func (b *bench) footprints(ctx context.Context, c contender, n int) ([][]footprint, error) {
-	v, err := c.start(ctx, groupOfThree())
-	if err != nil {
-		return nil, err
-	}
-	defer v.remove()
-	var steps [][]footprint
-	for i := range 3 {
-		if i > 0 {
-			if err := v.fill(ctx, n); err != nil {
-				return nil, fmt.Errorf("filling: %w", err)
-			}
-		}
-		var step []footprint
-		for _, p := range v.nodes[:2] {
-			f, err := p.settled(ctx)
-			if err != nil {
+// resident returns the bytes in RAM of the first two nodes, each when they have settled.
+func (v *servers) resident(ctx context.Context) ([]int64, error) {
+	sizes := make([]int64, min(2, v.Len()))
+	for i := range sizes {
+		var reference int64
+		since, begin := time.Now(), time.Now()
+		for time.Since(since) < calmTime && time.Since(begin) < calmTimeout {
+			if err := pause(ctx, calmInterval); err != nil {
 				return nil, err
 			}
-			step = append(step, f)
+			text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", v.Pid(i)))
+			if err == nil {
+				sizes[i], err = parseStatus(string(text))
+			}
+			if err != nil {
+				return nil, fmt.Errorf("memory of node %d: %w", i, err)
+			}
+			if max(sizes[i]-reference, reference-sizes[i]) > sizes[i]/100 {
+				reference, since = sizes[i], time.Now()
+			}
 		}
-		b.note("%-14s %s  master %s MiB, replica %s MiB", c.name,
-			[]string{"empty ", "filled", "again "}[i], mebibytes(step[0].now),
-			mebibytes(step[1].now))
-		steps = append(steps, step)
 	}
-	return steps, nil
+	return sizes, nil
 }
 
-// settled waits until a node's memory hardly moves any more, or calmTimeout has passed.
-func (p *process) settled(ctx context.Context) (footprint, error) {
-	var reference int64
-	since, begin := time.Now(), time.Now()
-	for {
-		now, highest, err := p.resident()
-		if err != nil {
-			return footprint{}, err
-		}
-		if diff := max(now-reference, reference-now); diff > now/100 {
-			reference, since = now, time.Now()
-		}
-		if time.Since(since) >= calmTime || time.Since(begin) >= calmTimeout {
-			return footprint{now, highest}, nil
-		}
-		if err := pause(ctx, calmInterval); err != nil {
-			return footprint{}, err
-		}
-	}
+// parseStatus reads VmRSS of /proc/PID/status, in bytes.
+func parseStatus(text string) (int64, error) {
+	var kB int64
+	_, rest, _ := strings.Cut(text, "\nVmRSS:")
+	_, err := fmt.Sscanf(rest, "%d kB", &kB)
+	return kB << 10, err
 }

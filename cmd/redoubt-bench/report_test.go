@@ -1,64 +1,38 @@
 package main
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"time"
 )
 
-func TestParseOutcome(t *testing.T) {
-	const header = `"test","rps","avg_latency_ms","min_latency_ms"` + "\n"
-	for _, c := range []struct {
-		name, text string
-		rate       float64
-		says       string
-	}{
-		{"of version 7", header + `"SET","64766.84","0.4","0.1"` + "\n", 64766.84, ""},
-		{"columns elsewhere", `"rps","test"` + "\n" + `"5.00","SET"` + "\n", 5, ""},
-		{"without header", `"SET","12.50"` + "\n", 12.5, ""},
-		{"several tests", header + `"GET","1.00","0","0"` + "\n" + `"SET","2.00","0","0"` + "\n", 2,
-			""},
-		{"nothing", "", 0, "no row"},
-		{"another test", header + `"GET","1.00","0","0"` + "\n", 0, "no row"},
-		{"no rate", header + `"SET","fast","0","0"` + "\n", 0, "fast"},
-		{"rate zero", header + `"SET","0.00","0","0"` + "\n", 0, "0.00"},
-		{"endless rate", header + `"SET","inf","0","0"` + "\n", 0, "inf"},
-		{"rate that is none", header + `"SET","nan","0","0"` + "\n", 0, "nan"},
-		{"no rates at all", `"test"` + "\n" + `"SET"` + "\n", 0, "no row"},
-		{"no CSV", `"SET`, 0, "output"},
-		{"no latency", `"test","rps","p99_latency_ms"` + "\n" + `"SET","2.00","long"` + "\n", 0,
-			"long"},
-	} {
-		got, err := parseOutcome(c.text, "set")
-		if rate := got.rate; rate != c.rate || (err == nil) != (c.says == "") || err != nil &&
-			!strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, %v", c.name, rate, err)
-		}
-	}
-	const text = `"test","rps","p99_latency_ms"` + "\n" + `"SET","2.00","3.25"` + "\n"
-	if got, err := parseOutcome(text, "set"); got != (outcome{2, 3.25}) || err != nil {
-		t.Errorf("with latency: %v, %v", got, err)
-	}
-}
-
 func TestTable(t *testing.T) {
-	m := newMeasurements([]peer{{name: "one"}, {name: "two"}},
-		[]workload{{title: "A"}, {title: "B"}})
-	// The second peer has half of the rate in most rounds, though the rates themselves jump about.
+	c := compare("requests/s", thousands)
+	// The second system has half of the rate in most rounds, though the rates themselves jump about.
 	for i, rate := range []float64{100, 1000, 10_000} {
-		m.add(0, 0, rate)
-		m.add(1, 0, []float64{rate / 2, rate / 2, rate}[i])
-		m.add(0, 1, 1)
-		m.add(1, 1, 1_234_567)
+		c.add("one", "A", rate)
+		c.add("two", "A", []float64{rate / 2, rate * 2, rate / 2}[i])
+		c.add("one", "B", 0)
+		c.add("two", "B", 1_234_567)
 	}
-	want := `| requests/s | A | B |
+	const want = `| requests/s | A | B |
 | --- | ---: | ---: |
-| one | 1,000 | 1 |
-| two | 500 | 1,234,567 |
-| two / one | 0.50 | 1234567.00 |
+| one | 1,000 | 0 |
+| two | 2,000 | 1,234,567 |
+| two / one | 0.50 | - |
+
+| requests/s | one | two | two / one |
+| --- | ---: | ---: | ---: |
+| A | 1,000 | 2,000 | 0.50 |
+| B | 0 | 1,234,567 | - |
+
 `
-	if got := m.table(); got != want {
-		t.Errorf("table:\n%s\nwant:\n%s", got, want)
+	var got strings.Builder
+	b := &bench{out: &got}
+	if err := cmp.Or(b.printTable(c.table()), b.printTable(transposed(c.table()))); err != nil ||
+		got.String() != want {
+		t.Errorf("%v, tables:\n%s\nwant:\n%s", err, &got, want)
 	}
 }
 
@@ -76,52 +50,10 @@ func TestMedian(t *testing.T) {
 
 func TestThousands(t *testing.T) {
 	for rate, want := range map[float64]string{0: "0", 12.4: "12", 999.5: "1,000",
-		64766.84: "64,767", 1130000: "1,130,000"} {
+		64766.84: "64,767", 1130000: "1,130,000", -123456: "-123,456"} {
 		if got := thousands(rate); got != want {
 			t.Errorf("%v is written %s, want %s", rate, got, want)
 		}
-	}
-}
-
-func TestTableWithBases(t *testing.T) {
-	m := cpuMeasurements([]contender{{name: "one"}, {name: "two"}}, []workload{{title: "A"}})
-	for i, v := range []float64{2, 0, 3, 1} {
-		m.add(i, 0, v)
-	}
-	want := `| CPU s per million requests | A |
-| --- | ---: |
-| one, master | 2.00 |
-| one, replica | 0.00 |
-| two, master | 3.00 |
-| two, replica | 1.00 |
-| two, master / one, master | 1.50 |
-| two, replica / one, replica | - |
-`
-	if got := m.table(); got != want {
-		t.Errorf("table:\n%s\nwant:\n%s", got, want)
-	}
-}
-
-func TestFailoverTable(t *testing.T) {
-	rows := []failoverRow{{"three", "kill", []float64{900, 1100.4, 800}, 12345, 67}}
-	want := `| failover | number | median, ms | worst, ms | writes acknowledged | of these lost |
-| --- | ---: | ---: | ---: | ---: | ---: |
-| kill: three | 3 | 900 | 1100 | 12,345 | 67 |
-`
-	if got := failoverTable(rows); got != want || lostIn(rows) != 67 {
-		t.Errorf("table:\n%s\nwant:\n%s", got, want)
-	}
-}
-
-func TestByKind(t *testing.T) {
-	kinds := failoverKinds()
-	rows := byKind([]failoverRow{
-		{system: "a", title: kinds[0].title}, {system: "a", title: kinds[1].title},
-		{system: "b", title: kinds[0].title},
-	})
-	if len(rows) != 3 || rows[0].system != "a" || rows[1].system != "b" ||
-		rows[2].title != kinds[1].title {
-		t.Errorf("rows %v", rows)
 	}
 }
 
@@ -146,9 +78,12 @@ func TestPercentile(t *testing.T) {
 			t.Errorf("%v of %d values is %d, want %d", c.share, c.n, got, c.want)
 		}
 	}
-	got := strings.Join(percentileCells([]time.Duration{time.Millisecond, 1500 * time.Microsecond,
-		2 * time.Second}), " ")
-	if want := "1.50 2000.00 2000.00 2000.00"; got != want || len(percentileTitles()) != 4 {
+	l := latencies{all: []time.Duration{time.Millisecond, 1500 * time.Microsecond, 2 * time.Second},
+		took: time.Second, refused: 2, reason: refusal("no")}
+	row := l.row("a", "b")
+	if got, want := strings.Join(row, " "),
+		"a (2 refused: no) b 3 1.50 2000.00 2000.00 2000.00"; got != want ||
+		len(latencyTitles("a", "b")) != len(row) {
 		t.Errorf("cells %q, want %q", got, want)
 	}
 }

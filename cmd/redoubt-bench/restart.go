@@ -1,10 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
@@ -16,199 +17,118 @@ const (
 	restartInterval = 5 * time.Millisecond
 )
 
-// measureRestart fills the systems, one after the other, and restarts them: from the log alone, and
-// from a snapshot.
-func measureRestart(ctx context.Context, b *bench) error {
+// restart restarts a node alone, and a group of three.
+func (b *bench) restart(ctx context.Context) error {
 	n := b.scaled(restartKeys, 1)
-	var rows [][]string
-	for _, c := range b.contenders(b.startRedis) {
-		for _, s := range []shape{{masters: 1}, groupOfThree()} {
-			more, err := b.restartRows(ctx, c, s, n)
-			if err != nil {
-				return fmt.Errorf("%s, %v: %w", c.name, s, err)
-			}
-			rows = append(rows, more...)
+	for _, replicas := range []int{0, 2} {
+		// No node makes its log shorter by itself, and next to nothing of it stays behind a snapshot.
+		s := shape{masters: 1, replicas: replicas,
+			redisArgs:   []string{"--auto-aof-rewrite-percentage", "0"},
+			redoubtArgs: []string{"--raft-snapshot-entries", "1000000000", "--raft-trailing-entries", "1"},
+		}
+		if err := b.each(ctx, s, func(v *servers) error { return b.restarts(ctx, v, n) }); err != nil {
+			return err
 		}
 	}
-	titles := []string{"restart with " + thousands(float64(n)) + " keys, until", "log alone, s",
-		"snapshot, s"}
-	return b.print(markdown(titles, rows))
+	return b.print(nil, "restart with "+thousands(n)+" keys, until", "log alone, s", "snapshot, s")
 }
 
-// restartArgs keep a node from making its log shorter by itself, and leave next to nothing of the
-// log behind a snapshot.
-func restartArgs(c contender) []string {
-	if c.name == redisName {
-		return []string{"--auto-aof-rewrite-percentage", "0"}
-	}
-	return []string{"--raft-snapshot-entries", "1000000000", "--raft-trailing-entries", "1"}
-}
-
-// restartRows fills one system, and restarts it from its log and then from a snapshot.
-func (b *bench) restartRows(ctx context.Context, c contender, s shape, n int) ([][]string, error) {
-	v, err := c.start(ctx, s, restartArgs(c)...)
-	if err != nil {
-		return nil, err
-	}
-	defer v.remove()
+// restarts fills the nodes, and restarts them from their logs and then from snapshots.
+func (b *bench) restarts(ctx context.Context, v *servers, n int) error {
 	if err := v.fill(ctx, n); err != nil {
-		return nil, fmt.Errorf("filling: %w", err)
+		return err
 	}
-	if v.cluster {
-		if err := expect(ctx, v.addrs[0], "raft_snapshot_index", "0", "INFO", "raft"); err != nil {
-			return nil, fmt.Errorf("the log is not alone: %w", err)
+	if !v.redis {
+		if err := v.expect(0, "raft_snapshot_index", "0", "INFO", "raft"); err != nil {
+			return fmt.Errorf("the log is not alone: %w", err)
 		}
 	}
-	fromLog, err := b.restarts(ctx, c.name+", log", v, n)
+	allFromLog, oneFromLog, err := v.restartAllThenOne(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("from the log: %w", err)
+		return fmt.Errorf("from the log: %w", err)
 	}
-	if err := v.save(ctx); err != nil {
-		return nil, err
+	for i := range v.Len() {
+		// redis-server would still load its append only file, so that is turned off.
+		if err := cmp.Or(v.last(ctx, i, []string{"SAVE"}).Err, v.configureRedis(i, "no")); err != nil {
+			return fmt.Errorf("a snapshot of node %d: %w", i, err)
+		}
 	}
-	fromSnapshot, err := b.restarts(ctx, c.name+", snapshot", v, n)
+	all, one, err := v.restartAllThenOne(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("from the snapshot: %w", err)
+		return fmt.Errorf("from the snapshot: %w", err)
 	}
-	return restartCells(c.name, fromLog, fromSnapshot), nil
+	b.add(v.String()+", all killed: GET is answered", twoDigits(allFromLog), twoDigits(all))
+	if v.replicas > 0 {
+		b.add(v.String()+", a replica killed: it has caught up", twoDigits(oneFromLog), twoDigits(one))
+	}
+	return nil
 }
 
-// restartCells are the rows of one system: of a node alone, or of three nodes and of one of them.
-func restartCells(name string, fromLog, fromSnapshot []time.Duration) (rows [][]string) {
-	titles := []string{"one node alone, all killed: GET is answered"}
-	if len(fromLog) > 1 {
-		titles = []string{"three nodes, all killed: GET is answered",
-			"three nodes, a replica killed: it has caught up"}
-	}
-	for i, title := range titles {
-		rows = append(rows, []string{name + ", " + title, twoDigits(fromLog[i].Seconds()),
-			twoDigits(fromSnapshot[i].Seconds())})
-	}
-	return rows
-}
-
-// restarts kills all nodes, and then a replica if there is one.
-func (b *bench) restarts(
-	ctx context.Context, title string, v *servers, n int,
-) ([]time.Duration, error) {
-	all, err := v.restart(ctx, v.nodes, func(ctx context.Context) error { return v.serves(ctx, n) })
-	if err != nil {
-		return nil, err
-	}
-	b.note("%-24s %d nodes  %.2f s", title, len(v.nodes), all.Seconds())
-	if v.shape.replicas == 0 {
-		return []time.Duration{all}, nil
-	}
-	if err := v.settle(ctx); err != nil {
-		return nil, err
-	}
-	master, err := v.master(ctx)
-	if err != nil {
-		return nil, err
-	}
-	i, err := v.replica(master)
-	if err != nil {
-		return nil, err
-	}
-	one, err := v.restart(ctx, v.nodes[i:i+1], func(ctx context.Context) error {
-		return v.follows(ctx, i, n)
+// restartAllThenOne returns the seconds until some node answers for the last key after all were
+// killed, and until a replica, if there is one, is linked to its master and does so itself.
+func (v *servers) restartAllThenOne(ctx context.Context) (all, one float64, err error) {
+	get := []string{"GET", keyName(v.keys - 1)}
+	all, err = v.restartNodes(ctx, 0, v.Len(), func() (err error) {
+		for i := range v.Len() {
+			if err = whole(v.Call(i, get...)); err == nil {
+				break
+			}
+		}
+		return err
 	})
-	if err != nil {
-		return nil, err
+	if err != nil || v.replicas == 0 {
+		return all, 0, err
 	}
-	b.note("%-24s a replica  %.2f s", title, one.Seconds())
-	return []time.Duration{all, one}, v.settle(ctx)
+	_, i, err := v.firstGroup()
+	if err != nil {
+		return 0, 0, err
+	}
+	one, err = v.restartNodes(ctx, i, i+1, func() error {
+		if err := v.expect(i, "master_link_status", "up", "INFO", "replication"); err != nil {
+			return err
+		}
+		return whole(v.last(ctx, i, []string{"READONLY"}, get)) // only a cluster needs the first
+	})
+	return all, one, err
 }
 
-// restart kills nodes and starts them again, and returns how long it took from the start until
-// done.
-func (v *servers) restart(
-	ctx context.Context, nodes []*process, done func(context.Context) error,
-) (time.Duration, error) {
-	for _, p := range nodes {
-		p.kill()
-	}
-	begin := time.Now()
-	for _, p := range nodes {
-		if err := p.start(); err != nil {
+// restartNodes kills the nodes from first to end-1 and starts them again. It returns the seconds
+// from the start until done, when all has settled.
+func (v *servers) restartNodes(
+	ctx context.Context, first, end int, done func() error,
+) (float64, error) {
+	for i := first; i < end; i++ {
+		if err := v.Signal(i, syscall.SIGKILL); err != nil {
 			return 0, err
 		}
 	}
-	err := nodes[0].awaitWithin(ctx, restartTimeout, restartInterval,
-		func() error { return done(ctx) })
-	return time.Since(begin), err
-}
-
-// serves makes sure that some node answers for the last key.
-func (v *servers) serves(ctx context.Context, n int) (err error) {
-	for _, addr := range v.addrs {
-		var value string
-		if value, err = ask(ctx, addr, "GET", keyName(n-1)); err == nil {
-			return whole(value)
+	begin := time.Now()
+	for i := first; i < end; i++ {
+		if err := v.Launch(i); err != nil {
+			return 0, err
 		}
 	}
-	return err
+	if err := v.awaitWithin(ctx, first, restartTimeout, restartInterval, done); err != nil {
+		return 0, err
+	}
+	took := time.Since(begin)
+	return took.Seconds(), v.settle(ctx)
 }
 
-// follows makes sure that a replica is linked to its master again and answers for the last key
-// itself.
-func (v *servers) follows(ctx context.Context, i, n int) error {
-	err := expect(ctx, v.addrs[i], "master_link_status", "up", "INFO", "replication")
+// last makes commands that may take long on one connection, and returns the last reply.
+func (v *servers) last(ctx context.Context, i int, commands ...[]string) client.Reply {
+	c, err := client.Open(ctx, dialer(ctx), v.Addr(i), replyTimeout)
 	if err != nil {
-		return err
-	}
-	c, err := client.Open(ctx, dial, v.addrs[i], askTimeout)
-	if err != nil {
-		return err
+		return client.Reply{Err: err}
 	}
 	defer c.Close()
-	defer context.AfterFunc(ctx, c.Close)()
-	if v.cluster {
-		if r := c.Do("READONLY"); r.Err != nil {
-			return r.Err
-		}
-	}
-	r := c.Do("GET", keyName(n-1))
-	if r.Err != nil {
-		return r.Err
-	}
-	return whole(r.Value.String())
+	return c.Pipeline(commands...)[len(commands)-1]
 }
 
-func keyName(n int) string { return "key:" + string(appendDigits(nil, n)) }
-
-// whole makes sure that a value is what fill wrote.
-func whole(value string) error {
-	if value != strings.Repeat("x", valueBytes) {
-		return fmt.Errorf("a key has the value %q", value)
+// whole makes sure that a reply is the value that fill wrote.
+func whole(r client.Reply) error {
+	if r.Err == nil && r.Value.String() != strings.Repeat("x", valueBytes) {
+		return fmt.Errorf("a key has the value %q", r.Value)
 	}
-	return nil
-}
-
-// save has every node take a snapshot. redis-server would still load its append only file, so that
-// is turned off.
-func (v *servers) save(ctx context.Context) error {
-	for i, p := range v.nodes {
-		if err := saveNode(ctx, v.addrs[i]); err != nil {
-			return err
-		}
-		if at := slices.Index(p.args, "--appendonly"); at >= 0 {
-			p.args[at+1] = "no"
-		}
-	}
-	return nil
-}
-
-// saveNode waits for the snapshot as long as it takes, within reason.
-func saveNode(ctx context.Context, addr string) error {
-	c, err := client.Open(ctx, dial, addr, restartTimeout)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	defer context.AfterFunc(ctx, c.Close)()
-	if r := c.Do("SAVE"); r.Err != nil {
-		return fmt.Errorf("SAVE on %s: %w", addr, r.Err)
-	}
-	return nil
+	return r.Err
 }

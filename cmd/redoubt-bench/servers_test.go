@@ -16,33 +16,6 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-func TestShape(t *testing.T) {
-	for _, c := range []struct {
-		shape shape
-		count int
-		text  string
-	}{
-		{shape{masters: 1}, 1, "1 master"}, {shape{masters: 8}, 8, "8 masters"},
-		{shape{masters: 1, replicas: 2}, 3, "1 master, 2 replicas"},
-		{shape{masters: 1, replicas: 1}, 2, "1 master, 1 replica"},
-		{shape{masters: 3, replicas: 1}, 6, "3 masters, 1 replica each"},
-	} {
-		if c.shape.count() != c.count || c.shape.String() != c.text {
-			t.Errorf("%d nodes: %v", c.shape.count(), c.shape)
-		}
-	}
-	v := &servers{shape: threeMasters(), addrs: make([]string, 6)}
-	for master, want := range []int{3, 4, 5, 0, 1, 2} {
-		if got, err := v.replica(master); got != want || err != nil {
-			t.Errorf("the replica of %d is %d, %v", master, got, err)
-		}
-	}
-	lone := &servers{shape: shape{masters: 2}, addrs: make([]string, 2)}
-	if _, err := lone.replica(1); err == nil {
-		t.Error("a lone master has a replica")
-	}
-}
-
 func TestCountMasters(t *testing.T) {
 	const nodes = `a 127.0.0.1:1@2 myself,master - 0 0 1 connected 0-1
 b 127.0.0.1:3@4 slave a 0 0 1 connected
@@ -58,86 +31,29 @@ e 127.0.0.1:9@10 master - 0 0 3 connected 6-16383
 	}
 }
 
-// TestLoadTag: all keys of the load belong to the slot of the first master.
-func TestLoadTag(t *testing.T) {
-	tag := loadTag[1 : len(loadTag)-1]
-	var crc uint16 // CRC16, polynomial 0x1021, as keys get their slots
-	for i := range len(tag) {
-		crc ^= uint16(tag[i]) << 8
-		for range 8 {
-			if carry := crc&0x8000 != 0; carry {
-				crc = crc<<1 ^ 0x1021
-			} else {
-				crc <<= 1
-			}
-		}
-	}
-	if crc%slotmap.SlotCount != 0 || loadTag != "{"+tag+"}" {
-		t.Errorf("%s has slot %d", loadTag, crc%slotmap.SlotCount)
-	}
-}
-
-func TestFleetKillsEverything(t *testing.T) {
-	f := &fleet{dir: t.TempDir()}
-	var pids []int
-	for _, name := range []string{"a", "b"} {
-		p, err := f.add(name, "/bin/sleep", "600")
-		if err != nil {
-			t.Fatal(err)
-		}
-		pids = append(pids, p.cmd.Process.Pid)
-	}
-	if _, err := f.add("c", "/nonexistent/program"); err == nil {
-		t.Error("a program that does not exist was started")
-	}
-	f.killAll()
-	f.killAll() // does no harm
-	for _, pid := range pids {
-		if err := syscall.Kill(pid, 0); !errors.Is(err, syscall.ESRCH) {
-			t.Errorf("process %d: %v", pid, err)
-		}
-	}
-}
-
-func TestAwaitTellsWhyAServerEnded(t *testing.T) {
-	f := &fleet{dir: t.TempDir()}
-	defer f.killAll()
-	p, err := f.add("a", "/bin/sh", "-c", "echo out of paper; exit 1")
-	if err != nil {
+// script makes a shell script that passes for a server.
+func script(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "server")
+	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	err = p.await(t.Context(), func() error { return errors.New("not yet") })
-	if !errors.Is(err, errEnded) || !strings.Contains(err.Error(), "out of paper") {
-		t.Errorf("error %v", err)
-	}
+	return path
 }
 
-func TestAwaitEndsWithItsContext(t *testing.T) {
-	f := &fleet{dir: t.TempDir()}
-	defer f.killAll()
-	p, err := f.add("a", "/bin/sleep", "600")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := p.await(ctx, func() error { return errors.New("not yet") }); err == nil ||
-		!strings.Contains(err.Error(), "not yet") {
-		t.Errorf("error %v", err)
-	}
-}
-
-func TestFreePortsDiffer(t *testing.T) {
-	ports, err := freePorts(20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := map[int]bool{}
-	for _, p := range ports {
-		if p == 0 || seen[p] {
-			t.Errorf("port %d of %v", p, ports)
+func TestStartTellsWhyItFails(t *testing.T) {
+	b := &bench{dir: t.TempDir()}
+	for path, says := range map[string]string{
+		script(t, "echo out of paper; exit 1"): "has ended; its log ends with:\nout of paper",
+		"/nonexistent/program":                 "no such file",
+	} {
+		_, err := b.start(t.Context(), system{"a", path}, groupOfThree())
+		if err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("error %v, want one with %q", err, says)
 		}
-		seen[p] = true
+	}
+	if left, err := os.ReadDir(b.dir); err != nil || len(left) != 0 {
+		t.Errorf("left behind: %v, %v", left, err)
 	}
 }
 
@@ -146,19 +62,17 @@ func TestFreePortsDiffer(t *testing.T) {
 func TestInterruptLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	pidFile := filepath.Join(dir, "pid")
-	server := filepath.Join(dir, "server")
-	script := "#!/bin/sh\necho $$ >" + pidFile + ".new && mv " + pidFile + ".new " + pidFile +
-		" && exec sleep 600\n"
-	if err := os.WriteFile(server, []byte(script), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	// The child is what redis-server writes snapshots in.
+	childFile := filepath.Join(dir, "child")
+	server := script(t, "sleep 600 & echo $! >"+childFile+"\necho $$ >"+pidFile+".new && mv "+
+		pidFile+".new "+pidFile+" && wait")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan error, 1)
 	var out bytes.Buffer
 	go func() {
-		done <- run(ctx, []string{"-failover", "1", "-dir", dir, "-redoubt", server}, &out,
-			io.Discard)
+		done <- run(ctx, []string{"-failover", "1", "-dir", dir, "-redoubt", server,
+			"-redis", "none"}, &out, io.Discard)
 	}()
 	pid := awaitPid(t, pidFile)
 	cancel()
@@ -172,6 +86,7 @@ func TestInterruptLeavesNothing(t *testing.T) {
 	if err != nil || len(left) != 0 || out.Len() != 0 {
 		t.Errorf("left behind: %v, printed: %q, %v", left, &out, err)
 	}
+	awaitDeath(t, awaitPid(t, childFile))
 }
 
 func awaitPid(t *testing.T, path string) int {
@@ -192,19 +107,8 @@ func awaitPid(t *testing.T, path string) int {
 	return 0
 }
 
-// TestKillTakesChildrenAlong: redis-server writes snapshots in a child.
-func TestKillTakesChildrenAlong(t *testing.T) {
-	dir := t.TempDir()
-	f := &fleet{dir: dir}
-	defer f.killAll()
-	pidFile := filepath.Join(dir, "child")
-	p, err := f.add("a", "/bin/sh", "-c",
-		"sleep 600 & echo $! >"+pidFile+".new && mv "+pidFile+".new "+pidFile+" && wait")
-	if err != nil {
-		t.Fatal(err)
-	}
-	child := awaitPid(t, pidFile)
-	p.kill()
+func awaitDeath(t *testing.T, child int) {
+	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		// Who adopts it may take a moment to bury it, or never do so: it is dead as soon as it is a
 		// zombie.
@@ -226,6 +130,9 @@ func TestSlotsOfMasters(t *testing.T) {
 		if first != next || end <= first {
 			t.Errorf("master %d has the slots from %d to %d, the one before ends at %d", i, first,
 				end, next)
+		}
+		if slot := slotOf(s.ownTag(i)); slot < first || slot >= end {
+			t.Errorf("the tag of master %d has slot %d", i, slot)
 		}
 		next = end
 	}

@@ -1,190 +1,321 @@
 package main
 
+// Requests a second and what they cost. The modes here differ in their shapes, their workloads, and
+// the figures that they print of the same samples.
+
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"errors"
+	"encoding/csv"
 	"fmt"
+	"math"
+	"os"
 	"os/exec"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
+
+// workload is one column of a table.
+type workload struct {
+	id, title string // -only names the id
+	test      string // arguments of redis-benchmark: one of its tests, or a command
+	clients   int
+	pipeline  int
+	requests  int // at scale 1
+	// drive takes the place of redis-benchmark, or does more than run it.
+	drive func(*bench, context.Context, *servers, workload) (sample, error)
+}
+
+// workloads take two to three seconds each where redis-server serves 70,000 writes a second.
+func workloads() []workload {
+	return []workload{
+		{"set50", "SET 50 conn.", "-t set", 50, 1, 120_000, nil},
+		{"set200", "SET 200 conn.", "-t set", 200, 1, 120_000, nil},
+		{"set1", "SET 1 conn.", "-t set", 1, 1, 6_000, nil},
+		{"set50p16", "SET 50 conn., pipeline 16", "-t set", 50, 16, 600_000, nil},
+		{"get50", "GET 50 conn.", "-t get", 50, 1, 200_000, nil},
+		{"get50p16", "GET 50 conn., pipeline 16", "-t get", 50, 16, 1_600_000, nil},
+	}
+}
+
+func clusterWorkloads() []workload {
+	return append(workloads(),
+		workload{id: "setwait50", title: "SET 50 conn., with WAIT 1", drive: (*bench).confirmed})
+}
+
+func ids(all []workload) (ids []string) {
+	for _, w := range all {
+		ids = append(ids, w.id)
+	}
+	return ids
+}
+
+// wanted leaves out the workloads that -only does.
+func (b *bench) wanted(all []workload) []workload {
+	return slices.DeleteFunc(all, func(w workload) bool { return !b.wants(w.id) })
+}
+
+// sample is one run of one workload.
+type sample struct {
+	requests int
+	rate     float64 // requests a second
+	p99      float64 // milliseconds, as the clients saw it
+	// CPU seconds for a million requests: of all nodes, of the first, of the others in the mean.
+	cpu, masterCPU, replicaCPU float64
+}
+
+// results are the figures of all samples.
+type results struct{ rate, p99, cpu, masterCPU, replicaCPU *comparison }
+
+func (b *bench) throughput(ctx context.Context) error {
+	r, err := b.inRounds(ctx, groupOfThree(), b.fillForBenchmark, workloads())
+	if err != nil {
+		return err
+	}
+	return b.printTable(r.rate.table())
+}
+
+func (b *bench) cpu(ctx context.Context) error {
+	r, err := b.inRounds(ctx, groupOfThree(), b.fillForBenchmark, workloads())
+	if err != nil {
+		return err
+	}
+	return cmp.Or(b.printTable(r.masterCPU.table()), b.printTable(r.replicaCPU.table()))
+}
+
+func (b *bench) cluster(ctx context.Context) error {
+	r, err := b.inRounds(ctx, threeMasters(), b.fillForBenchmark, clusterWorkloads())
+	if err != nil {
+		return err
+	}
+	return cmp.Or(b.printTable(r.rate.table()), b.printTable(r.cpu.table()),
+		b.printTable(r.p99.table()))
+}
+
+// inRounds starts and prepares all systems, and runs every workload against them in turn.
+func (b *bench) inRounds(
+	ctx context.Context, s shape, prepare func(context.Context, *servers) error, all []workload,
+) (results, error) {
+	const cost = "CPU s per million requests, "
+	r := results{
+		compare("requests/s", thousands), compare("p99, ms", twoDigits),
+		compare(cost+"all nodes", twoDigits), compare(cost+"master", twoDigits),
+		compare(cost+"replica", twoDigits),
+	}
+	var started []*servers
+	for _, sys := range b.systems {
+		v, err := b.start(ctx, sys, s)
+		if err != nil {
+			return r, err
+		}
+		defer v.remove()
+		if err := prepare(ctx, v); err != nil {
+			return r, fmt.Errorf("%v: %w", v, err)
+		}
+		started = append(started, v)
+	}
+	all = b.wanted(all)
+	for round := range b.rounds {
+		for _, w := range all {
+			for _, v := range started {
+				got, err := b.sample(ctx, v, w)
+				if err != nil {
+					return r, fmt.Errorf("%v: %w", v, err)
+				}
+				r.rate.add(v.name, w.title, got.rate)
+				r.p99.add(v.name, w.title, got.p99)
+				r.cpu.add(v.name, w.title, got.cpu)
+				r.masterCPU.add(v.name, w.title, got.masterCPU)
+				r.replicaCPU.add(v.name, w.title, got.replicaCPU)
+				b.note("round %d  %-26s %-15s %10s/s  %7.2f CPU s per million  p99 %.2f ms",
+					round+1, w.title, v.name, thousands(got.rate), got.cpu, got.p99)
+			}
+		}
+	}
+	return r, nil
+}
+
+// groups runs the workloads once against what two cores can bear: up to eight groups without
+// replicas, and four with one each.
+func (b *bench) groups(ctx context.Context) error {
+	if b.only == nil {
+		b.only = []string{"set200", "get50"}
+	}
+	all, titles := b.wanted(workloads()), []string{"cluster"}
+	for _, w := range all {
+		titles = append(titles, w.title+", requests/s", "CPU s per million")
+	}
+	measure := func(v *servers) error {
+		if err := b.fillForBenchmark(ctx, v); err != nil {
+			return err
+		}
+		cells := []string{v.String()}
+		for _, w := range all {
+			got, err := b.sample(ctx, v, w)
+			if err != nil {
+				return err
+			}
+			cells = append(cells, thousands(got.rate), twoDigits(got.cpu))
+		}
+		b.add(cells...)
+		return nil
+	}
+	for replicas, counts := range [][]int{{1, 2, 4, 8}, {1, 2, 4}} {
+		for _, masters := range counts {
+			s := shape{masters: masters, replicas: replicas, cluster: true}
+			if err := b.each(ctx, s, measure); err != nil {
+				return err
+			}
+		}
+	}
+	return b.print(nil, titles...)
+}
+
+// sample runs one workload, and reads before and after it what processor time the nodes have taken.
+func (b *bench) sample(ctx context.Context, v *servers, w workload) (sample, error) {
+	if w.drive == nil {
+		w.drive = (*bench).benchmark
+	}
+	first, all := v.cpuSeconds()
+	s, err := w.drive(b, ctx, v, w)
+	if err != nil {
+		return s, fmt.Errorf("%s: %w", w.title, err)
+	}
+	firstAfter, allAfter := v.cpuSeconds()
+	millions := float64(s.requests) / 1e6
+	s.cpu, s.masterCPU = (allAfter-all)/millions, (firstAfter-first)/millions
+	s.replicaCPU = (s.cpu - s.masterCPU) / float64(v.Len()-1)
+	return s, nil
+}
+
+// cpuSeconds is the processor time that the first node, and all nodes, have taken.
+func (v *servers) cpuSeconds() (first, all float64) {
+	for i := range v.Len() {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", v.Pid(i)))
+		if all += parseStat(string(text)); i == 0 {
+			first = all
+		}
+	}
+	return first, all
+}
+
+// parseStat adds up the seconds of a process and of the children that it has waited for, from
+// /proc/PID/stat. It returns NaN where that file is missing or different: rates need no Linux.
+func parseStat(text string) float64 {
+	const (
+		first, number = 11, 4 // utime, stime, cutime, cstime, counted from behind the name
+		ticksASecond  = 100
+	)
+	// The name may have blanks and parentheses in it.
+	words := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
+	if len(words) < first+number {
+		return math.NaN()
+	}
+	var ticks float64
+	for _, word := range words[first : first+number] {
+		ticks += parseNumber(word)
+	}
+	return ticks / ticksASecond
+}
+
+// parseNumber returns NaN for a text that is none.
+func parseNumber(text string) float64 {
+	n, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return math.NaN()
+	}
+	return n
+}
+
+// confirmedTime is how long each measurement of confirmed writes lasts at scale 1.
+const confirmedTime = 3 * time.Second
+
+// confirmed writes with SET and WAIT 1 in one pipeline, which redis-benchmark cannot: so a client
+// of Redis asks for what Redoubt's SET gives by itself, a write that two nodes have. Both count as
+// one request.
+func (b *bench) confirmed(ctx context.Context, v *servers, _ workload) (sample, error) {
+	var kinds []traffic
+	for i := range v.masters {
+		kinds = append(kinds, traffic{addr: v.Addr(i), keys: v.keys / v.masters, waits: true,
+			request: numbered(appendCommand(set(v.ownTag(i)), "WAIT", "1", "0"))})
+	}
+	seen, err := closedLoad(ctx, kinds, b.lasting(confirmedTime))
+	return seen.sample(), err
+}
+
+func (l latencies) sample() sample {
+	return sample{requests: len(l.all), rate: l.rate(), p99: percentile(l.all, 0.99).Seconds() * 1000}
+}
+
+// fillFactor is how many writes to random keys a fill takes for each key; five leave fewer than one
+// key in a hundred out.
+const fillFactor = 5
+
+// fillForBenchmark writes the keys that redis-benchmark asks for. In a cluster it picks their slots
+// itself, so they are filled by it too.
+func (b *bench) fillForBenchmark(ctx context.Context, v *servers) error {
+	if v.masters == 1 {
+		return v.fill(ctx, v.keys)
+	}
+	w := workload{test: "-t set", clients: loadConns, pipeline: 16}
+	return v.refill(ctx, func() error {
+		_, err := b.runBenchmark(ctx, w.args(v.Port(0), v.masters, v.keys, fillFactor*v.keys))
+		return err
+	})
+}
+
+// benchmark has redis-benchmark run a workload.
+func (b *bench) benchmark(ctx context.Context, v *servers, w workload) (sample, error) {
+	requests := b.scaled(w.requests, w.clients*w.pipeline) // each client sends once at least
+	s, err := b.runBenchmark(ctx, w.args(v.Port(0), v.masters, v.keys, requests))
+	s.requests = requests
+	return s, err
+}
+
+// args is the command line of redis-benchmark. In a cluster it uses one slot of each master, and so
+// many keys in each; it refuses to take one master for a cluster.
+func (w workload) args(port, masters, keys, requests int) []string {
+	line := fmt.Sprintf("-h 127.0.0.1 -p %d --csv -c %d -P %d -n %d -d %d -r %d ", port, w.clients,
+		w.pipeline, requests, valueBytes, keys/masters)
+	if masters > 1 {
+		line += "--cluster "
+	}
+	return strings.Fields(line + w.test)
+}
 
 // benchmarkTimeout bounds one run of redis-benchmark at scale 1, which takes seconds on a machine
 // that has nothing else to do.
 const benchmarkTimeout = 10 * time.Minute
 
-// peer is a server under measurement.
-type peer struct {
-	name    string
-	addr    string
-	masters int // of the cluster that it belongs to, 0 if it serves alone
-	keys    int // that requests are drawn from, 0 for the usual number
-}
-
-// measureThroughput starts and fills the servers, drives them in turn and prints the table.
-func measureThroughput(ctx context.Context, b *bench) error {
-	peers, err := b.startPeers(ctx)
-	if err != nil {
-		return err
-	}
-	m, err := b.comparePeers(ctx, peers, b.drive)
-	if err != nil {
-		return err
-	}
-	return b.print(m.table())
-}
-
-// startPeers starts and fills what is to be compared.
-func (b *bench) startPeers(ctx context.Context) ([]peer, error) {
-	var peers []peer
-	for _, c := range b.contenders(b.startRedis) {
-		v, err := c.start(ctx, groupOfThree())
-		if err != nil {
-			return nil, err
-		}
-		if err := v.fill(ctx, keys); err != nil {
-			return nil, fmt.Errorf("filling %s: %w", c.name, err)
-		}
-		peers = append(peers, peer{name: c.name, addr: v.addrs[0]})
-	}
-	for _, p := range b.peers {
-		if err := fill(ctx, p.addr, keys); err != nil {
-			return nil, fmt.Errorf("filling %s: %w", p.name, err)
-		}
-		peers = append(peers, p)
-	}
-	return peers, nil
-}
-
-// comparePeers runs every workload against every peer, in rounds. drive returns requests a second.
-func (b *bench) comparePeers(
-	ctx context.Context, peers []peer, drive func(context.Context, workload, peer) (float64, error),
-) (*measurements, error) {
-	m := newMeasurements(peers, b.workloads)
-	for round := range b.rounds {
-		for i, w := range b.workloads {
-			for j, p := range peers {
-				rate, err := drive(ctx, w, p)
-				if err != nil {
-					return nil, err
-				}
-				m.add(j, i, rate)
-				b.note("round %d  %-26s %-14s %10s/s", round+1, w.title, p.name, thousands(rate))
-			}
-		}
-	}
-	return m, nil
-}
-
-// drive runs redis-benchmark once and returns requests a second.
-func (b *bench) drive(ctx context.Context, w workload, p peer) (float64, error) {
-	result, err := b.driveTimed(ctx, w, p)
-	return result.rate, err
-}
-
-// driveTimed runs redis-benchmark once.
-func (b *bench) driveTimed(ctx context.Context, w workload, p peer) (outcome, error) {
-	result, err := b.runBenchmark(ctx, w, p)
-	if err != nil {
-		return outcome{}, fmt.Errorf("%s of %s: %w", w.title, p.name, err)
-	}
-	return result, nil
-}
-
-func (b *bench) runBenchmark(ctx context.Context, w workload, p peer) (outcome, error) {
-	args, err := w.args(p, b.scale)
-	if err != nil {
-		return outcome{}, err
-	}
-	limit := time.Duration(float64(benchmarkTimeout) * max(1, b.scale))
-	ctx, cancel := context.WithTimeoutCause(ctx, limit,
-		fmt.Errorf("it has not ended after %v", limit))
+func (b *bench) runBenchmark(ctx context.Context, args []string) (sample, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(benchmarkTimeout)*max(1, b.scale)))
 	defer cancel()
-	cmd := exec.CommandContext(ctx, b.benchmark, args...)
-	cmd.SysProcAttr = serverAttributes()
-	var errs strings.Builder
-	cmd.Stderr = &errs
+	cmd := exec.CommandContext(ctx, "redis-benchmark", args...)
+	var complaints bytes.Buffer
+	cmd.Stderr = &complaints
 	out, err := cmd.Output()
-	if ctx.Err() != nil {
-		err = context.Cause(ctx)
+	if err != nil || complaints.Len() > 0 { // it goes on after error replies, and exits with 0
+		return sample{}, fmt.Errorf("redis-benchmark (%v): %s", cmp.Or(ctx.Err(), err), &complaints)
 	}
-	if err != nil {
-		return outcome{}, fmt.Errorf("redis-benchmark: %w: %s", err,
-			strings.TrimSpace(errs.String()))
-	}
-	// It goes on after error replies and exits with 0, but tells them.
-	if errs.Len() > 0 {
-		return outcome{}, errors.New("redis-benchmark: " + strings.TrimSpace(errs.String()))
-	}
-	return parseOutcome(string(out), cmp.Or(w.row, w.command))
+	return parseBenchmark(string(out))
 }
 
-// groupShapes are what two cores can bear: eight groups without replicas, four with one each. Of
-// one master with one replica there is no majority without both; all larger clusters of pairs have
-// a witness for each.
-func groupShapes() []shape {
-	return []shape{{masters: 1}, {masters: 2}, {masters: 4}, {masters: 8},
-		{masters: 1, replicas: 1}, {masters: 2, replicas: 1}, {masters: 4, replicas: 1}}
-}
-
-// measureGroups runs the workloads against clusters of more and more groups on this machine.
-func measureGroups(ctx context.Context, b *bench) error {
-	titles := []string{"cluster"}
-	for _, w := range b.workloads {
-		titles = append(titles, w.title+", requests/s", "CPU s per million")
-	}
-	var rows [][]string
-	for _, s := range groupShapes() {
-		for _, c := range b.contenders(b.startRedisCluster) {
-			cells, err := b.measureShape(ctx, s, c)
-			if err != nil {
-				return fmt.Errorf("%s, %v: %w", clusterName(c), s, err)
-			}
-			rows = append(rows, append([]string{clusterName(c) + ", " + s.String()}, cells...))
+// parseBenchmark reads the last row of redis-benchmark's CSV: rows before it prepare for that test.
+func parseBenchmark(text string) (sample, error) {
+	_, table, _ := strings.Cut(text, `"test",`) // of a cluster it lists the nodes first
+	rows, err := csv.NewReader(strings.NewReader("test," + table)).ReadAll()
+	if err == nil && len(rows) > 1 {
+		values := map[string]float64{}
+		for i, title := range rows[0] {
+			values[title] = parseNumber(rows[len(rows)-1][i])
+		}
+		s := sample{rate: values["rps"], p99: values["p99_latency_ms"]}
+		if s.rate > 0 && !math.IsInf(s.rate, 0) && s.p99 >= 0 {
+			return s, nil
 		}
 	}
-	return b.print(markdown(titles, rows))
-}
-
-// measureShape starts one cluster, drives it and ends it.
-func (b *bench) measureShape(ctx context.Context, s shape, c contender) ([]string, error) {
-	v, err := c.start(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	defer v.remove()
-	p := v.peer(clusterName(c))
-	if err := b.fillCluster(ctx, v, p); err != nil {
-		return nil, err
-	}
-	var cells []string
-	for _, w := range b.workloads {
-		before, err := v.cpuTotal()
-		if err != nil {
-			return nil, err
-		}
-		rate, err := b.drive(ctx, w, p)
-		if err != nil {
-			return nil, err
-		}
-		after, err := v.cpuTotal()
-		if err != nil {
-			return nil, err
-		}
-		cost := perMillion(after-before, w.count(b.scale))
-		cells = append(cells, thousands(rate), twoDigits(cost))
-		b.note("%-14s %-22v %-14s %10s/s  %6.2f CPU s per million", p.name, s, w.title,
-			thousands(rate), cost)
-	}
-	return cells, nil
-}
-
-// cpuTotal is the processor time of all nodes.
-func (v *servers) cpuTotal() (total time.Duration, err error) {
-	times, err := v.cpuTimes()
-	for _, t := range times {
-		total += t
-	}
-	return total, err
+	return sample{}, fmt.Errorf("redis-benchmark tells no rate and latency: %q", text)
 }

@@ -5,12 +5,6 @@ import (
 	"time"
 )
 
-// serverAttributes keep Ctrl-C from the servers, which are ended in order, and end them even if
-// this program is killed.
-func serverAttributes() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-}
-
 // nap sleeps more exactly than a timer of Go's, whose grain is a millisecond where nothing else
 // goes on.
 func nap(d time.Duration) {
