@@ -76,7 +76,7 @@ func (d *Disk) Close() error { return errors.Join(d.Thaw(), run("umount", d.moun
 func (d *Disk) Free() (int64, error) {
 	var s syscall.Statfs_t
 	err := syscall.Statfs(d.mount, &s)
-	return int64(s.Bavail) * s.Bsize, err
+	return int64(s.Bavail) * int64(s.Bsize), err
 }
 
 func (d *Disk) ballast() string { return filepath.Join(d.mount, "ballast") }
