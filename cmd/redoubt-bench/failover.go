@@ -40,8 +40,8 @@ func failoverKinds() []failoverKind {
 	}
 }
 
-// failover measures Redoubt's single group; and beside a Redis Cluster three masters, without which
-// that fails over nobody.
+// failover measures a single group of Redoubt. If redis-server is compared, it also measures all
+// systems with three masters: a Redis Cluster with fewer cannot fail over.
 func (b *bench) failover(ctx context.Context) error {
 	var broken error
 	measure := func(v *servers) error {

@@ -115,7 +115,7 @@ func (v *servers) restartNodes(
 	return took.Seconds(), v.settle(ctx)
 }
 
-// last makes commands that may take long on one connection, and returns the last reply.
+// last sends commands, which may take long, on one connection and returns the last reply.
 func (v *servers) last(ctx context.Context, i int, commands ...[]string) client.Reply {
 	c, err := client.Open(ctx, dialer(ctx), v.Addr(i), replyTimeout)
 	if err != nil {

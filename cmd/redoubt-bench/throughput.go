@@ -53,7 +53,7 @@ func ids(all []workload) (ids []string) {
 	return ids
 }
 
-// wanted leaves out the workloads that -only does.
+// wanted returns the workloads that -only names, or all if it is not given.
 func (b *bench) wanted(all []workload) []workload {
 	return slices.DeleteFunc(all, func(w workload) bool { return !b.wants(w.id) })
 }
@@ -221,7 +221,7 @@ func parseStat(text string) float64 {
 	return ticks / ticksASecond
 }
 
-// parseNumber returns NaN for a text that is none.
+// parseNumber returns NaN for a text that is not a number.
 func parseNumber(text string) float64 {
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil {

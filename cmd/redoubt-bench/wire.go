@@ -126,7 +126,7 @@ func (r refusal) Error() string { return string(r) }
 // errNoElement is returned for the null array, with which a blocking command gives up.
 const errNoElement = refusal("no element has come")
 
-// errNonsense is returned when a reply is none.
+// errNonsense is returned for bytes that are no RESP2 reply.
 var errNonsense = errors.New("a reply that is not RESP2")
 
 // skip reads one reply.

@@ -117,8 +117,9 @@ const (
 	Memory
 )
 
-// Program says what the first argument is of a command with which the state machine runs Lua. The
-// frontend builds its own commands on these; the flag ReadOnly tells the two of a kind apart.
+// Program marks the commands with which the state machine runs Lua, and says what their first
+// argument is. The frontend builds its own commands on these. Each kind has two commands, of which
+// one has the flag ReadOnly: EVAL and EVAL_RO, FCALL and FCALL_RO.
 type Program uint8
 
 // First arguments that say what to run.

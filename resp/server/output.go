@@ -33,7 +33,7 @@ import (
 //     reading. While there is a drainer all output goes through it; it ends when it has caught up.
 //     For most clients there never is one.
 //  5. With TLS, Conn.flush encrypts what it sends, and from there on the way is the same: TLS
-//     itself never sees that a write stalled, which would end it (accept.go).
+//     itself never sees that a write stalled, which would end it (tls.go).
 //
 // What waits for a client, messages and what the drainer has, is bounded by
 // client-output-buffer-limit of its class. A client that exceeds its limit is dropped at once, and

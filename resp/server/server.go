@@ -100,7 +100,7 @@ type Server struct {
 	compiling    processors.Long  // for scripts
 	publishing   processors.Long  // for messages to many
 	rounds       processors.Short // for those of connections that have a goroutine (loop.go)
-	handshakes   *processors.Long // for TLS (accept.go)
+	handshakes   *processors.Long // for TLS (tls.go)
 	syncs        permits          // for files of SYNC (replication.go)
 	migrations   permits          // for MIGRATE to other servers
 	monitors     monitors

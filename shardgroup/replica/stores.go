@@ -42,7 +42,7 @@ import (
 //   - One that led before answers a new leader only when what it stored is durable (filter.settle).
 //
 // Only one sync is under way at a time, and whatever else writes to the log waits for it. So a
-// crash leaves at most one torn write, at the end.
+// crash leaves at most one torn append, at the end.
 
 // stores is what the log and the stable store share: whether they may be used, and since when a
 // write has been under way.

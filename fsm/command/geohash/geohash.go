@@ -5,7 +5,7 @@
 // of a cell's column and row take turns in its number, so that a cell of a coarser grid is a range
 // of scores. Scores are of the grid with 2^26 columns and have 52 bits, which a float64 holds.
 //
-// What is computed here is stored (GEOADD, STORE, STOREdistance), and must be the same on all
+// What is computed here is stored (GEOADD, STORE, STOREDIST), and must be the same on all
 // processors. So each product is rounded by a conversion before it is added to anything, and sines
 // are made of sums and products: the functions of package math are not the same everywhere.
 package geohash
