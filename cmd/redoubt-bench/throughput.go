@@ -184,6 +184,11 @@ func (b *bench) sample(ctx context.Context, v *servers, w workload) (sample, err
 	if err != nil {
 		return s, fmt.Errorf("%s: %w", w.title, err)
 	}
+	for i := range v.Len() {
+		if !v.Running(i) {
+			return s, fmt.Errorf("%s: node %d of %s has ended", w.title, i, v.name)
+		}
+	}
 	firstAfter, allAfter := v.cpuSeconds()
 	millions := float64(s.requests) / 1e6
 	s.cpu, s.masterCPU = (allAfter-all)/millions, (firstAfter-first)/millions
