@@ -167,32 +167,6 @@ func (h heap) wastes() bool {
 	return h.held > h.live+max(h.live/wasteShare, wasteBytes)
 }
 
-// hugeHeapBytes is how much has to live for huge pages to be worth their making.
-const hugeHeapBytes = 256 << 20
-
-// keepPagesHuge has the pages of a large heap joined after each collection, until stop: see
-// hugepages_linux.go. The node uses its memory again then, and seldom needs a new page, for which
-// it would have to wait during a join. It has a second processor meanwhile, as for a long command.
-func keepPagesHuge(long *longCommands, stop <-chan struct{}) {
-	if !hasHugePages() {
-		return
-	}
-	collected := make(chan struct{}, 1)
-	notifyCollection(collected, stop)
-	for {
-		select {
-		case <-collected:
-		case <-stop:
-			return
-		}
-		if readHeap().live >= hugeHeapBytes {
-			long.count(1)
-			joinPages(stop)
-			long.count(-1)
-		}
-	}
-}
-
 // notifyCollection signals each garbage collection until stop: it leaves something behind that the
 // next one finds.
 func notifyCollection(collected chan<- struct{}, stop <-chan struct{}) {

@@ -106,7 +106,6 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	defer start(func(stop <-chan struct{}) { gc.run(live, stop) })()
 	long := newLongCommands()
 	defer start(func(stop <-chan struct{}) { paceProcs(long, gc, stop) })()
-	defer start(func(stop <-chan struct{}) { keepPagesHuge(long, stop) })()
 	live.Subscribe(func(_, now *config.Config) { level.Set(levelOf(now.Process.LogLevel)) })
 	if err := node.Probe(listen, live); err != nil {
 		return err

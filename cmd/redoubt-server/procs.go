@@ -90,7 +90,7 @@ func (p *procsPace) needed(s procsSample) int {
 	return max(min(n, p.limit), p.least)
 }
 
-// longCommands counts the commands that take long, and what else may keep a processor for long.
+// longCommands counts the commands that take long.
 type longCommands struct {
 	running atomic.Int32
 	began   chan struct{} // capacity 1
