@@ -16,8 +16,10 @@ import (
 const (
 	latencyKeys   = 2_000_000
 	quietTime     = 8 * time.Second
-	savingTime    = 15 * time.Second
 	saverInterval = 10 * time.Millisecond
+	// savingTime is long enough for each node to collect its garbage several times. The slowest
+	// writes fall into collections, so with one or none the 99.9th percentile is a matter of chance.
+	savingTime = time.Minute
 )
 
 func (b *bench) latency(ctx context.Context) error {
