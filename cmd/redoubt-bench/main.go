@@ -129,7 +129,7 @@ func (b *bench) parse(args []string) (err error) {
 	f.Usage = func() { usage(f) }
 	what := f.String("what", "throughput", "what to measure, see above")
 	f.Float64Var(&b.scale, "n", 1, "factor for the number of requests, of keys, of failovers and "+
-		"for durations; with 1 each mode takes two to three minutes")
+		"for durations; with 1 each mode takes some minutes")
 	f.IntVar(&b.rounds, "rounds", 3, "how often everything is measured; the table shows medians")
 	f.IntVar(&b.failovers, "failover", 0, "measure this many failovers of each kind")
 	only := f.String("only", "", "comma-separated workloads or kinds of values; a wrong one "+
