@@ -212,7 +212,7 @@ type LeaderChange struct {
 
 // Leadership delivers the changes of this member's leadership to one reader, in order, without ever
 // making the library wait: a late reader gets the present state, but always the end of a term that
-// it knew before the next one.
+// it knew before the next one. Proposals may be refused within a term, while the disk stalls.
 func (r *Replica) Leadership() <-chan LeaderChange { return r.leadership }
 
 // followLeadership turns the library's signals, which may be dropped, into
@@ -239,9 +239,10 @@ func (r *Replica) followLeadership() {
 	}
 }
 
-// observeLeadership looks how things stand, and tells the evidence.
+// observeLeadership looks how things stand, and tells the evidence. A disk that stalls does not
+// count here: the library gives no signal when that is over.
 func (r *Replica) observeLeadership(before LeaderChange) LeaderChange {
-	term, ok := r.LeadingTerm()
+	term, ok := r.electedTerm()
 	if before.Leader && (!ok || term != before.Term) {
 		r.log.Debug("leadership lost", "member", r.options.ID, "term", before.Term)
 	}

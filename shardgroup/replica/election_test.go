@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -374,4 +375,43 @@ func (g *trio) leaderAny(not *member) (found *member) {
 		return found != nil
 	})
 	return found
+}
+
+// A member whose disk stalls just as it is elected is told of its term all the same. It would lead
+// for good otherwise, and nobody would be served.
+func TestElectedWhileTheDiskStalls(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		next := g.others(l)[0]
+		next.shutdown()
+		next.deaf = true
+		next.restart()
+		g.mustPut(l, "before")
+		g.converge()
+		next.disk.SetFault(func(what, _ string) error {
+			if what != "log" { // its term: it has taken the request to take over
+				next.stores.marking.since.Store(1) // a write that has been going on from the start
+			}
+			return nil
+		})
+		time.Sleep(2 * next.Replica.options.DiskStall) // so that such a write is a stall
+		if err := l.Transfer(t.Context(), next.options.ID); err != nil {
+			t.Fatal(err)
+		}
+		g.eventually("it is elected", func() bool { return next.raft.State() == raft.Leader })
+		synctest.Wait()
+		if next.IsLeader() {
+			t.Fatal("its disk does not stall: the test shows nothing")
+		}
+		next.disk.SetFault(nil)
+		next.stores.marking.stop()
+		select {
+		case change := <-next.Leadership():
+			if !change.Leader || change.Term != next.Term() {
+				t.Errorf("it leads in term %d, and is told %+v", next.Term(), change)
+			}
+		case <-time.After(time.Minute):
+			t.Errorf("it is not told of its term; it leads: %v", next.IsLeader())
+		}
+	})
 }

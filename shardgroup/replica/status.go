@@ -14,6 +14,11 @@ func (r *Replica) LeadingTerm() (term uint64, ok bool) {
 	if r.ctx.Err() != nil || r.mute() != nil {
 		return 0, false
 	}
+	return r.electedTerm()
+}
+
+// electedTerm is the term in which the library leads, whether or not this member can act on it.
+func (r *Replica) electedTerm() (term uint64, ok bool) {
 	for {
 		term = r.raft.CurrentTerm()
 		if r.raft.State() != raft.Leader {
