@@ -307,10 +307,7 @@ func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 	r.keys, _ = s.AppendKeyPositions(r.keys[:0], c.Args) // the command itself reports what is wrong
 	for _, at := range r.keys {
 		key := c.Args[at]
-		d := c.Dict
-		if d == nil {
-			d = c.DictIn(slotmap.KeySlot(key))
-		}
+		d := c.DictOf(key)
 		if v, when, ok := d.Lookup(key); ok && gone(v, when, c.Now) {
 			r.expireKey(c, d, key, c.Now, 1)
 		}

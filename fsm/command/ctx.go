@@ -177,7 +177,7 @@ func (c *Ctx) Peek(key []byte) (v keyspace.Value, expire int64) {
 // stored returns the value of key even if that is past its time, nil if there is none. It is no use
 // of the key, and neither a hit nor a miss.
 func (c *Ctx) stored(key []byte) keyspace.Value {
-	if v, _, ok := c.dictOf(key).Lookup(key); ok {
+	if v, _, ok := c.DictOf(key).Lookup(key); ok {
 		return v
 	}
 	return nil
@@ -195,7 +195,7 @@ func (c *Ctx) Edit(key []byte) keyspace.Value {
 // editThere is Edit for a key that was just found.
 func (c *Ctx) editThere(key []byte) keyspace.Value {
 	c.mustApply()
-	return c.dictOf(key).Edit(key)
+	return c.DictOf(key).Edit(key)
 }
 
 // Put stores v at key without an expire time.
@@ -209,7 +209,7 @@ func (c *Ctx) PutExpireAt(key []byte, v keyspace.Value, ms int64, e Event) {
 
 func (c *Ctx) put(key []byte, v keyspace.Value, ms int64, e Event) {
 	c.mustApply()
-	c.dictOf(key).Put(key, v, ms)
+	c.DictOf(key).Put(key, v, ms)
 	c.Notify(e, key)
 }
 
@@ -217,7 +217,7 @@ func (c *Ctx) put(key []byte, v keyspace.Value, ms int64, e Event) {
 func (c *Ctx) PutString(key, b []byte, ms int64, e Event) {
 	c.mustApply()
 	c.notifyNew(key)
-	c.dictOf(key).PutString(key, b, ms)
+	c.DictOf(key).PutString(key, b, ms)
 	c.Notify(e, key)
 }
 
@@ -231,7 +231,7 @@ func (c *Ctx) PutStringKeepTTL(key, b []byte, e Event) {
 func (c *Ctx) Del(key []byte, e Event) bool {
 	c.mustApply()
 	v, _ := c.lookup(key)
-	if !c.dictOf(key).Delete(key) || v == nil {
+	if !c.DictOf(key).Delete(key) || v == nil {
 		return false
 	}
 	c.Notify(e, key)
@@ -251,7 +251,7 @@ func (c *Ctx) SetExpireAt(key []byte, ms int64) bool {
 	if v, _ := c.lookup(key); v == nil {
 		return false
 	}
-	c.dictOf(key).SetExpire(key, ms)
+	c.DictOf(key).SetExpire(key, ms)
 	c.Notify(EventExpire, key)
 	return true
 }
@@ -262,7 +262,7 @@ func (c *Ctx) Persist(key []byte) bool {
 	if v, expire := c.lookup(key); v == nil || expire == 0 {
 		return false
 	}
-	c.dictOf(key).SetExpire(key, 0)
+	c.DictOf(key).SetExpire(key, 0)
 	c.Notify(EventPersist, key)
 	return true
 }
@@ -270,7 +270,7 @@ func (c *Ctx) Persist(key []byte) bool {
 // Touched marks key as changed after its value was changed in place.
 func (c *Ctx) Touched(key []byte, e Event) {
 	c.mustApply()
-	c.dictOf(key).Touch(key)
+	c.DictOf(key).Touch(key)
 	c.Notify(e, key)
 }
 
@@ -292,7 +292,7 @@ func (c *Ctx) Expired(expire int64) bool {
 
 // bytesOf returns about how much memory a key takes. The key must be there.
 func (c *Ctx) bytesOf(key []byte) int64 {
-	d := c.dictOf(key)
+	d := c.DictOf(key)
 	return d.BytesAt(d.Find(key))
 }
 
@@ -301,23 +301,23 @@ func (c *Ctx) tracked() *keyspace.Usage { return c.Keys.Tracked() }
 
 // idle returns for how many ms a key was not used, 0 if that is not kept. The key must be there.
 func (c *Ctx) idle(key []byte) int64 {
-	d := c.dictOf(key)
+	d := c.DictOf(key)
 	return d.Idle(d.Find(key), c.Now)
 }
 
 // frequency returns how often a key is used, up to 255; 0 if that is not kept. The key must be
 // there.
 func (c *Ctx) frequency(key []byte) int64 {
-	d := c.dictOf(key)
+	d := c.DictOf(key)
 	return d.Frequency(d.Find(key), c.Now)
 }
 
 // setLastUse notes that a key was last used at a time in ms, if such times are kept.
-func (c *Ctx) setLastUse(key []byte, ms int64) { c.dictOf(key).SetIdle(key, ms) }
+func (c *Ctx) setLastUse(key []byte, ms int64) { c.DictOf(key).SetIdle(key, ms) }
 
 // setFrequency notes how often a key is used, if that is kept.
 func (c *Ctx) setFrequency(key []byte, frequency uint8) {
-	c.dictOf(key).SetFrequency(key, frequency, c.Now)
+	c.DictOf(key).SetFrequency(key, frequency, c.Now)
 }
 
 // In returns a context for another database. All else is the same.
@@ -330,8 +330,9 @@ func (c *Ctx) In(database uint32) *Ctx {
 	return &other
 }
 
-// dictOf returns the dictionary of a key. It is for the accessors in this file only.
-func (c *Ctx) dictOf(key []byte) *keyspace.Dict {
+// DictOf returns the dictionary of a key. It is for the accessors in this file and for the state
+// machine, not for handlers.
+func (c *Ctx) DictOf(key []byte) *keyspace.Dict {
 	if c.Dict != nil {
 		return c.Dict
 	}
@@ -444,7 +445,7 @@ func (c *Ctx) cleared(database uint32) {
 
 // lookup returns the value and expire time of key, nil and 0 if there is none.
 func (c *Ctx) lookup(key []byte) (keyspace.Value, int64) {
-	d := c.dictOf(key)
+	d := c.DictOf(key)
 	if c.Keys.Tracked() != nil && !c.Untouched {
 		d.Use(key, c.Now, c.Rand.Peek())
 	}

@@ -178,6 +178,6 @@ func bypassesAccessors(s *ast.SelectorExpr) bool {
 		return true // Spec, Args and Wait have Keys too; a Ctx is always called c
 	}
 	return slices.Contains([]string{
-		"DB", "DBs", "Slot", "Dict", "DictOf", "dictOf", "findDict", "DictIn", "Frozen", "MachineNow",
+		"DB", "DBs", "Slot", "Dict", "DictOf", "findDict", "DictIn", "Frozen", "MachineNow",
 	}, s.Sel.Name)
 }
