@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
 
@@ -99,6 +100,12 @@ func (m *Machine) Glance(op *Op, w *resp.Writer, now int64) ViewResult {
 	defer m.views.Put(r)
 	return m.viewUpTo(command.QuickRead, r, op, w, now)
 }
+
+// MaxPrefetched is how many keys one Prefetch looks at.
+const MaxPrefetched = keyspace.MaxPrefetched
+
+// Prefetch makes the reads of some keys quicker that follow at once. It never waits.
+func (m *Machine) Prefetch(database uint32, keys [][]byte) { m.keys.Prefetch(database, keys) }
 
 // viewUpTo is view for reads that look at so many elements at most. Others are tooLong.
 func (m *Machine) viewUpTo(most int, r *runner, op *Op, w *resp.Writer, now int64) ViewResult {

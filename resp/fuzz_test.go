@@ -34,6 +34,47 @@ func FuzzParser(f *testing.F) {
 	})
 }
 
+// FuzzFirstArguments checks that it finds nothing but what the Parser finds, wherever the bytes
+// end.
+func FuzzFirstArguments(f *testing.F) {
+	for _, seed := range fuzzSeeds() {
+		f.Add([]byte(seed + seed))
+	}
+	f.Fuzz(func(t *testing.T, in []byte) {
+		for end := range min(len(in), 200) + 1 {
+			var p Parser
+			buf := in[:end:end]
+			for _, first := range FirstArguments(make([][]byte, 0, 4), buf) {
+				args, n, err := p.Next(buf, DefaultLimits())
+				if err != nil {
+					break // the Parser refuses more, such as zeros before a number
+				}
+				if len(args) < 2 || !bytes.Equal(args[1], first) {
+					t.Fatalf("%q is said to be the first argument of %q", first, args)
+				}
+				buf = buf[n:]
+			}
+		}
+	})
+}
+
+func TestFirstArguments(t *testing.T) {
+	const get, set = "*2\r\n$3\r\nGET\r\n$1\r\na\r\n", "*3\r\n$3\r\nSET\r\n$1\r\nb\r\n$0\r\n\r\n"
+	long := "*2\r\n$3\r\nGET\r\n$1000\r\n" + strings.Repeat("k", 1000) + "\r\n"
+	for in, want := range map[string]string{
+		get + set + get + set:              "a b a",
+		get + set[:len(set)-1]:             "a",
+		get + "*1\r\n$4\r\nPING\r\n" + get: "a",
+		get + "GET a\r\n":                  "a",
+		get + long:                         "a",
+	} {
+		got := bytes.Join(FirstArguments(make([][]byte, 0, 3), []byte(in)), []byte(" "))
+		if string(got) != want {
+			t.Errorf("%.80q: %q, want %q", in, got, want)
+		}
+	}
+}
+
 // fuzzSeeds are requests of each form, whole, odd and wrong.
 func fuzzSeeds() []string {
 	return []string{

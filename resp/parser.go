@@ -195,3 +195,51 @@ func (p *Parser) alloc(n int) [][]byte {
 	p.arena = p.arena[:start+n]
 	return p.arena[start : start+n : start+n]
 }
+
+// Bounds of the requests that FirstArguments looks at, so that it is quick whatever a client sends.
+const (
+	maxShortArgs   = 9
+	maxShortDigits = 3 // of the size of an argument
+)
+
+// FirstArguments appends the first argument, behind the name, of the requests at the start of buf
+// to args, until that is full. For most commands it is the key. It stops at the first request that
+// has none, or is not a short and complete array. It checks less than a Parser.
+func FirstArguments(args [][]byte, buf []byte) [][]byte {
+	for len(args) < cap(args) {
+		var count, size int
+		var first []byte
+		if count, buf = shortHeader('*', buf); count < 2 || count > maxShortArgs {
+			break
+		}
+		for i := range count {
+			if size, buf = shortHeader('$', buf); size < 0 || len(buf) < size+len("\r\n") {
+				return args
+			}
+			if i == 1 {
+				first = buf[:size]
+			}
+			buf = buf[size+len("\r\n"):]
+		}
+		args = append(args, first)
+	}
+	return args
+}
+
+// shortHeader reads a line of a kind and a small number; -1 if buf begins with none.
+func shortHeader(kind byte, buf []byte) (n int, rest []byte) {
+	if len(buf) == 0 || buf[0] != kind {
+		return -1, nil
+	}
+	for at := 1; at <= 1+maxShortDigits && at+1 < len(buf); at++ {
+		switch c := buf[at]; {
+		case '0' <= c && c <= '9':
+			n = 10*n + int(c-'0')
+		case c == '\r' && at > 1:
+			return n, buf[at+len("\r\n"):]
+		default:
+			return -1, nil
+		}
+	}
+	return -1, nil
+}

@@ -145,6 +145,8 @@ func (p surePeeker) Peek(op *fsm.Op, w *resp.Writer, _ int64) (Proof, uint64) {
 
 func (surePeeker) Holds(uint64) bool { return true }
 
+func (surePeeker) Prefetch(uint32, [][]byte) {}
+
 func (surePeeker) Glance(*fsm.Op, *resp.Writer, Asked) bool { return false }
 
 // oneTurn lets the event loop serve a connection whose client has sent something.

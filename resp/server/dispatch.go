@@ -402,7 +402,7 @@ func (q *call) runData(c *Conn) {
 		c.pipeline.commit()
 	}
 	if !q.write && c.pipeline.empty() {
-		c.reads.one = q.op(c)
+		q.fillOp(&c.reads.one, c, false)
 		c.reads.run(q.replica)
 		c.noteTime(&c.reads.one)
 		return
@@ -438,18 +438,18 @@ func (c *Conn) prepareLong(op *fsm.Op) bool {
 }
 
 // op makes an op of a command of the state machine.
-func (q *call) op(c *Conn) fsm.Op {
-	return q.opWith(c, !c.pipeline.empty() && !q.spec.MayWait(q.args))
+func (q *call) op(c *Conn) (op fsm.Op) {
+	q.fillOp(&op, c, !c.pipeline.empty() && !q.spec.MayWait(q.args))
+	return op
 }
 
-// opWith is op; others says whether writes may run before it in the same entry.
-func (q *call) opWith(c *Conn, others bool) fsm.Op {
-	op := fsm.Op{
-		Spec: q.spec, Args: q.args, Slot: q.opSlot(c), Database: c.session.database, Asking: q.asking,
-		NoTouch: c.session.noTouch, Notes: q.notes(c),
-	}
+// fillOp is op in place; others says whether writes may run before it in the same entry.
+func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
+	*op = fsm.Op{}
+	op.Spec, op.Args, op.Slot, op.Database = q.spec, q.args, q.opSlot(c), c.session.database
+	op.Asking, op.NoTouch, op.Notes = q.asking, c.session.noTouch, q.notes(c)
 	if c.shared.tracking.Load() != nil {
-		c.trackReads(&op, others)
+		c.trackReads(op, others)
 	}
 	if q.spec.Flags.Has(command.Script) {
 		op.Calls = c.srv.scriptCalls()
@@ -457,7 +457,6 @@ func (q *call) opWith(c *Conn, others bool) fsm.Op {
 			op.Debug = debugInScript
 		}
 	}
-	return op
 }
 
 // argOverheadBytes is what an argument takes in an entry besides its bytes, at most.

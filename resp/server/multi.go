@@ -296,7 +296,7 @@ func (tx *transaction) ops() []fsm.Op {
 			ops[i].Place = &fsm.Place{Reply: func(w *resp.Writer) { q.serveQueued(c, w) },
 				Publishes: q.front.sends}
 		default:
-			ops[i] = q.opWith(c, true)
+			q.fillOp(&ops[i], c, true)
 			ops[i].Database = database
 		}
 	}

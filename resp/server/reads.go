@@ -23,6 +23,8 @@ type Peeker interface {
 	// Glance answers a quick read into w as a replica that need not ask its master, or has done so.
 	// False: nothing was written, and Read has to be used.
 	Glance(op *fsm.Op, w *resp.Writer, asked Asked) bool
+	// Prefetch tells of keys that will probably be read next. It never waits.
+	Prefetch(database uint32, keys [][]byte)
 }
 
 // Proof reports whether this node still leads, for reads that have run already.
@@ -35,6 +37,9 @@ type Proof interface {
 // maxPeeked is how many reads wait for one proof.
 const maxPeeked = 256
 
+// minPrefetched is how many keys make it worth while to fetch them together.
+const minPrefetched = 3
+
 // reads are the direct reads of a connection, and those of them that wait for a proof.
 type reads struct {
 	c   *Conn
@@ -46,6 +51,9 @@ type reads struct {
 	peeked []peeked
 
 	asked Asked // for what the client has sent until now
+
+	ahead      [][]byte // scratch memory of prefetch
+	prefetched int      // reads to come that it has told of
 }
 
 // peeked is a read and where its answer stands in the output.
@@ -57,6 +65,7 @@ type peeked struct {
 // run answers r.one directly.
 func (r *reads) run(replica bool) {
 	c := r.c
+	r.prefetch()
 	mark := c.out.Len()
 	if replica && !r.glance() || !replica && !r.peek() {
 		r.prove()
@@ -70,6 +79,27 @@ func (r *reads) run(replica bool) {
 		refuseScriptWrites(c.out, mark)
 	}
 	c.countFailure(mark)
+}
+
+// prefetch tells the shard of the keys of the next requests in the read buffer, since those behind
+// a read are mostly reads too. It is a guess: one that is wrong costs only time.
+func (r *reads) prefetch() {
+	c := r.c
+	if r.prefetched > 0 {
+		r.prefetched--
+		return
+	}
+	if c.in.waiting() == 0 || c.srv.peeker == nil {
+		return
+	}
+	if r.ahead == nil {
+		r.ahead = make([][]byte, 0, fsm.MaxPrefetched)
+	}
+	keys := resp.FirstArguments(r.ahead, c.in.buf[c.in.start:c.in.end])
+	if r.prefetched = len(keys); len(keys) >= minPrefetched {
+		c.srv.peeker.Prefetch(c.session.database, keys)
+	}
+	clear(keys)
 }
 
 // runIfAny answers a command that could wait for a key and only reads, if there is something for

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"bytes"
 	"reflect"
+	"strings"
 	"sync"
 	"testing"
 
@@ -17,6 +19,7 @@ type lender struct {
 	term  uint64
 	asked []uint64 // terms that proofs were asked for
 	holds func()   // called by Holds, which then fails; nil: it holds
+	ahead []string // the keys of each Prefetch
 	peeks int
 	most  int // no more peeks are served; 0: all are
 }
@@ -40,6 +43,12 @@ func (l *lender) Peek(op *fsm.Op, w *resp.Writer, now int64) (Proof, uint64) {
 }
 
 func (*lender) Glance(*fsm.Op, *resp.Writer, Asked) bool { return false }
+
+func (l *lender) Prefetch(_ uint32, keys [][]byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ahead = append(l.ahead, string(bytes.Join(keys, []byte(" "))))
+}
 
 func (l *lender) Holds(term uint64) bool {
 	l.mu.Lock()
@@ -85,6 +94,24 @@ func TestReadsShareAProof(t *testing.T) {
 		if _, reads := f.shard.taken(); len(reads) != 0 ||
 			!reflect.DeepEqual(l.asked, []uint64{7}) {
 			t.Errorf("reads %v, proofs %v", reads, l.asked)
+		}
+	})
+}
+
+// The shard is told once of the keys that stand behind a read, if there are enough of them.
+func TestKeysOfAPipelineArePrefetched(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		l := f.lend()
+		c := f.dial()
+		for _, keys := range []string{"a", "ab", "abcde"} {
+			var requests []string
+			for _, key := range keys {
+				requests = append(requests, "*2\r\n$6\r\nEXISTS\r\n$1\r\n"+string(key))
+			}
+			c.want(strings.Repeat(":0|", len(keys)), requests...)
+		}
+		if want := []string{"b c d e"}; !reflect.DeepEqual(l.ahead, want) {
+			t.Errorf("prefetched %q, want %q", l.ahead, want)
 		}
 	})
 }

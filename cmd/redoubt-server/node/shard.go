@@ -150,6 +150,13 @@ func (s *shard) Glance(op *fsm.Op, w *resp.Writer, a server.Asked) bool {
 	return (index > 0 || s.stale()) && g.GlanceReplica(op, w, index)
 }
 
+// Prefetch implements server.Peeker.
+func (s *shard) Prefetch(database uint32, keys [][]byte) {
+	if g := s.group.Load(); g != nil && g.Machine() != nil {
+		g.Machine().Prefetch(database, keys)
+	}
+}
+
 // Watch implements server.Shard.
 func (s *shard) Watch(ctx context.Context, database uint32, key []byte) (fsm.Watch, error) {
 	s.sleep.awaitEnd()

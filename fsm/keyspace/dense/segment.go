@@ -56,6 +56,9 @@ func (s *Segment) tag(h uint64) uint32  { return uint32(h>>32) &^ s.posMask() }
 // First returns the first position that may be the one searched and its cell; -1 if there is none.
 func (s *Segment) First(h uint64) (pos int, cell uint32) { return s.probe(h, s.home(h)) }
 
+// Home returns what stands in the cell where the search for a hash begins.
+func (s *Segment) Home(h uint64) uint32 { return s.cells[s.home(h)] }
+
 // Next continues a search behind cell.
 func (s *Segment) Next(h uint64, cell uint32) (pos int, at uint32) {
 	return s.probe(h, (cell+1)&s.wrap())
