@@ -5,6 +5,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -175,6 +176,46 @@ func TestMigrateToNobody(t *testing.T) {
 		do(t, c, 0, "MIGRATE", "10.9.9.9", "6379", "a", "0", "1000")
 		if got := do(t, c, 0, "EXISTS", "a"); got != "0" {
 			t.Error("the key is still here")
+		}
+	})
+}
+
+// redis-cli calls the node that it was started with by the name that it was given, such as
+// localhost, which the map does not have. Slots go to that node all the same. Keys of such a slot
+// still go to a server outside, be it at the same port.
+func TestMigrateToAnotherName(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		slot, port := strconv.Itoa(int(movedSlot())), strconv.Itoa(clientPort)
+		stays, leaves := movedKey(0), movedKey(1)
+		do(t, c, 0, "MSET", stays, "1", leaves, "2")
+		do(t, c, 1, "CLUSTER", "SETSLOT", slot, "IMPORTING", string(c.Node(0).Self()))
+		do(t, c, 0, "CLUSTER", "SETSLOT", slot, "MIGRATING", string(c.Node(1).Self()))
+
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		do(t, c, 2, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		awaitValue := func(host int, key, want string) {
+			t.Helper()
+			var got string
+			if !Until(10*time.Second, func() bool {
+				got = c.Call(host, "GET", key).Value.String()
+				return got == want
+			}) {
+				t.Fatalf("%s on host %d is %q, not %q", key, host, got, want)
+			}
+		}
+		awaitValue(2, leaves, "")
+		do(t, c, 0, "MIGRATE", c.Name(2)+domain, port, leaves, "0", "1000")
+		awaitValue(2, leaves, "2")
+
+		do(t, c, 0, "MIGRATE", c.Name(1)+domain, port, "", "0", "1000", "KEYS", stays)
+		awaitValue(1, stays, "1")
+		awaitValue(1, leaves, "")
+		// redis-cli may have heard of keys just before the slot has left.
+		got := do(t, c, 0, "MIGRATE", c.Name(1)+domain, port, "", "0", "1000", "KEYS", stays)
+		if got != "NOKEY" {
+			t.Errorf("MIGRATE of a slot that has left answers %q", got)
 		}
 	})
 }

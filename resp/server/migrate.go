@@ -206,7 +206,7 @@ func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 
 // run sends the keys. found reports whether there were any, text is the first error.
 func (m *migration) run(ctx context.Context) (found bool, text string) {
-	if to := m.srv.cluster.NodeAt(m.host, m.port); to != nil {
+	if to := m.targetNode(ctx); to != nil {
 		return m.moveSlot(ctx, to)
 	}
 	if !m.srv.migrations.take(ctx) {
@@ -238,6 +238,22 @@ func (m *migration) run(ctx context.Context) (found bool, text string) {
 		}
 	}
 	return found, text
+}
+
+// targetNode returns the node of this cluster that the keys are to go to, nil for another server.
+// redis-cli calls one node by the name that it was started with, such as localhost, which the map
+// need not have. So the target is asked who it is if SETSLOT has announced a move of the slot.
+func (m *migration) targetNode(ctx context.Context) *slotmap.Node {
+	to := m.srv.cluster.NodeAt(m.host, m.port)
+	if to != nil || len(m.keys) == 0 || !m.srv.cluster.Announced(slotmap.KeySlot(m.keys[0])) {
+		return to
+	}
+	t, text := m.dial(ctx)
+	if text != "" {
+		return nil // sending the keys fails too, and says why
+	}
+	defer t.close()
+	return m.srv.topology.Map().Node(t.nodeID())
 }
 
 // moveSlot moves the slot of the keys to another node of this cluster, if one of them is here.
@@ -503,6 +519,22 @@ func (t *target) close() {
 		t.stop()
 		_ = t.nc.Close()
 	}
+}
+
+// nodeID asks the target for its node id; "" if it tells none.
+func (t *target) nodeID() slotmap.NodeID {
+	var w resp.Writer
+	w.Array(2)
+	w.BulkString("CLUSTER")
+	w.BulkString("MYID")
+	if t.write(w.Bytes()) != "" {
+		return ""
+	}
+	if head, text := t.line(); text != "" || head[0] != '$' {
+		return ""
+	}
+	id, _ := t.line()
+	return slotmap.NodeID(id)
 }
 
 // restore sends keys and returns those that have arrived. refused is the target's first error, text

@@ -308,6 +308,12 @@ func (h *Handler) NodeAt(host, port string) *slotmap.Node {
 	return nil
 }
 
+// Announced reports whether SETSLOT has announced a move of a slot, even if that has come true.
+func (h *Handler) Announced(slot uint16) bool {
+	_, ok := h.open.get(slot)
+	return ok
+}
+
 // Gone reports whether a slot that SETSLOT had announced to leave this node has left it. MIGRATE
 // finds no keys then, where any other command is sent to the new owner.
 func (h *Handler) Gone(slot uint16) bool {
