@@ -6,9 +6,11 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
-// Group commit: how the writes of many connections become one entry of the log.
+// Group commit: how the writes of many connections become one entry of the log. The loop
+// stands here; Do, Submit, propose and conclude are in batch.go, the queue in pending.go.
 //
-//  1. Do puts a connection's request into the queue, and waits.
+//  1. Do puts a connection's request into the queue, and waits. The event loop uses Submit, which
+//     takes the requests of many connections and does not wait.
 //  2. One entry of commands is on its way at a time. While it is, requests gather in the queue.
 //  3. When its outcome is known the commit loop arms the queue: it says how many requests make the
 //     next entry (queue.arm). The connection whose request is the last of them takes all requests

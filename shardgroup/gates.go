@@ -19,7 +19,7 @@ import (
 //     from opening the gate. To nobody a slot goes only if it is empty, which the same entry
 //     decides; if it has keys the owner goes on serving, and the leader has the map cancel the
 //     hand-over.
-//  3. The map finishes the hand-over of epoch h, and the slot is the other group's, since f.
+//  3. The map finishes the hand-over of epoch h. The slot is the other group's, with a new epoch f.
 //  4. The other group commits *acquire f*.
 //  5. What the former owner still holds of the slot is deleted by an entry of its log.
 //

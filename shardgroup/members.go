@@ -13,10 +13,10 @@ import (
 // changes the configuration one step at a time. Each step follows from the two alone (nextStep), so
 // the next leader goes on where the last one stopped:
 //
-//  1. Who has lost its disk, or is gone for good, loses its vote: it only weakens the majority.
+//  1. A member that has lost its disk, or is gone for good, loses its vote: it can never use it.
 //  2. A new data member comes in as a learner, and gets a vote when it has caught up and answers.
 //  3. So does the witness, as soon as the data members that vote are even in number.
-//  4. Who is not wanted any more goes when the group can spare its vote.
+//  4. A member that is not wanted any more is removed when the group can spare its vote.
 //  5. A leader that is not wanted itself hands over first.
 //
 // Nobody comes in before the metadata group has heard who leads: the leader's map may be old.

@@ -14,15 +14,15 @@ import (
 // How reads are answered, so that none shows less than what was acknowledged before it came:
 //
 //   - On the leader a read runs on the present state; then the leader proves that it still leads
-//     (proved), by its lease or by a round of messages.
+//     (proved), by its lease or by a round of messages (replica/lease.go).
 //   - The reads of a pipeline run first and share one proof (Peek, Holds).
 //   - A read that stands behind writes in a pipeline runs with their entry, at its place.
 //   - A read that meets a key which has expired by the leader's clock, but not by the time of the
 //     entries applied so far, runs with the next entry (readByTick).
 //   - A replica asks the leader how far the log goes, waits until it has applied that, and then
 //     runs the read (ReadReplica).
-//   - So clients may know from a replica what the leader has committed, but not applied yet. It
-//     reads when it has caught up (caughtUp).
+//   - So clients may know from a replica what the leader has committed, but not applied yet. The
+//     leader applies that before it reads (caughtUp).
 
 // ReadConsistency says how a leader proves that it still leads when it reads.
 type ReadConsistency uint8

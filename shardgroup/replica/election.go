@@ -15,8 +15,8 @@ import (
 // How a member becomes the leader, and how it hands leadership over.
 //
 //  1. A follower measures for how long its leader has been silent. After an election time, and up
-//     to a quarter more at random, it has the library become a candidate (watchLeader,
-//     checkLeader). A witness waits twice as long.
+//     to a quarter more at random, it tells the library, hashicorp/raft, to become a candidate
+//     (watchLeader, checkLeader). A witness waits twice as long.
 //  2. The library asks the others whether they would vote for it, and if a majority would, begins a
 //     new term and asks for their votes. What a voter answers is up to its filter (filter.go):
 //     nothing within ElectionFloor of a leader's request, for leases rest on that; after an
@@ -26,7 +26,7 @@ import (
 //  4. The new leader serves nobody before an entry of its own term is applied. A witness hands over
 //     to a data member instead (shardgroup/successor.go).
 //
-// The owner hears when this member begins and ceases to lead (Leadership).
+// Leadership tells the code that runs this member when it begins and ceases to lead.
 //
 // A leader that goes on purpose has its successor elected without the silence (Transfer). The
 // successor must have caught up. The leader's lease ends for the rest of the term before it asks
