@@ -30,7 +30,8 @@ func up(ctx context.Context, s *settings) error {
 		}
 	}
 	if ran > 0 && !slices.Equal(s.extra, s.before.Arguments) {
-		fmt.Printf("%s ran already: new directives count after `down` and `up`\n", number(ran, "node"))
+		fmt.Printf("%s ran already: the new directives take effect after `down` and `up`\n",
+			number(ran, "node"))
 	}
 	if err := s.keepDirectives(ran < s.count()); err != nil {
 		return err

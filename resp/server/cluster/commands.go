@@ -81,7 +81,7 @@ func Help() []string {
 		"BUMPEPOCH", " Raise this shard's config epoch above all others.",
 		"CANCELSLOTMIGRATIONS", " Cancel all migrations of slots from this node's shard.",
 		"COUNT-FAILURE-REPORTS <node-id>",
-		" Return 1 if the cluster holds the node for failed, else 0.",
+		" Return 1 if the node is marked as failed, else 0.",
 		"COUNTKEYSINSLOT <slot>", " Return how many keys of a slot this node holds.",
 		"DELSLOTS <slot> [<slot> ...]",
 		" Take slots away from this node's shard; they serve nobody then.",
