@@ -66,3 +66,16 @@ func TestScriptWaitsForLevel(t *testing.T) {
 		}
 	}
 }
+
+// A leader of the oldest build logs all writes that a script has called, also those that it has
+// refused for their arguments. A COPY that names another database does nothing on its members.
+func TestCopyWaitsForLevel(t *testing.T) {
+	r := newRig(t)
+	r.run("SET {k}a 1")
+	refused := "-" + resp.ErrLevel + " "
+	r.expect(r.run("COPY {k}a {k}b DB 2"), refused)
+	r.expect(r.run("COPY {k}a {k}b DB 16 DB 0"), refused)
+	r.expect(r.run("COPY {k}a {k}b DB 15 DB 0"), ":1 ") // as that build has it
+	r.apply(EncodeNewTerm(Header{Level: slotmap.LevelSecond, Now: r.now}))
+	r.expect(r.run("COPY {k}a {k}b DB 2"), ":1 ")
+}

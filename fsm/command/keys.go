@@ -256,6 +256,10 @@ func runCopy(c *Ctx, o copyOptions) {
 	c.W.Int(1)
 }
 
+// firstLevelDatabases is how many databases builds of the first level let COPY name. They copy
+// only if the last one that it names is 0.
+const firstLevelDatabases = 16
+
 func parseCopy(a *Args) (o copyOptions) {
 	for i := 3; i < len(a.All) && !a.Failed(); i++ {
 		switch arg := a.All[i]; {
@@ -264,9 +268,15 @@ func parseCopy(a *Args) (o copyOptions) {
 		case EqualFold(arg, "DB") && i+1 < len(a.All):
 			i++
 			o.other, o.database = true, a.Database(a.All[i])
+			if o.database >= firstLevelDatabases {
+				a.Needs(slotmap.LevelSecond)
+			}
 		default:
 			a.Fail(resp.ErrSyntax)
 		}
+	}
+	if o.database != 0 {
+		a.Needs(slotmap.LevelSecond)
 	}
 	return o
 }
