@@ -121,6 +121,15 @@ func (e *Evaluation) End() {
 	e.Stop()
 }
 
+// resume lets the next script run after Stop, and reports whether it may: not after End.
+func (e *Evaluation) resume() bool {
+	if e.stop.Store(false); e.ended.Load() {
+		e.Stop()
+		return false
+	}
+	return true
+}
+
 // Done is closed when the scripts have ended.
 func (e *Evaluation) Done() <-chan struct{} { return e.done }
 
@@ -205,7 +214,7 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 	defer m.keys.CountMade(false)
 	r.kept = 0
 	for size := 0; n < len(requests) && (n == 0 || r.kept < keptBytes && room(size)); n++ {
-		if e.stop.Store(false); e.ended.Load() {
+		if !e.resume() {
 			break
 		}
 		requests[n].effects = m.evaluate(requests[n])

@@ -95,3 +95,45 @@ func TestScriptsAreWatchedOnce(t *testing.T) {
 	}
 	expect("0 y", "[0] GET a: $-1") // as it saw the key
 }
+
+// TestStopEndsOneScript: SCRIPT KILL ends the script that is running. Those behind it in the same
+// pipeline or transaction run, unless all scripts have to end.
+func TestStopEndsOneScript(t *testing.T) {
+	var end func() // called by the first script, as it logs
+	engine := lua.NewEngine(nil, func(int, string) { end() })
+	table, err := command.NewTable(command.Specs(), lua.Specs(engine),
+		[]*command.Spec{{Name: "exec", Arity: 1, Flags: command.NoScript | command.Exec}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newRigWith(t, table)
+	scripts := func(name string) (ops []Op) {
+		for _, body := range []string{"redis.log(3, 'x') while true do end", "return 7"} {
+			ops = append(ops, opOf(table, [][]byte{[]byte(name), []byte(body), []byte("0")}))
+		}
+		return ops
+	}
+	transaction := func(name string) Op {
+		return Op{Spec: table.Lookup([]byte("exec")), Slot: NoSlot, Queue: scripts(name)}
+	}
+	for killed, how := range map[int]func(*Evaluation){1: (*Evaluation).Stop, 2: (*Evaluation).End} {
+		r.m.scripts = func(e *Evaluation) func() {
+			end = func() { how(e) }
+			return func() {}
+		}
+		var replies []string
+		for _, req := range []*Request{request(scripts("EVAL")...), request(transaction("EVAL"))} {
+			entry, batch := evaluated(r.m, r.header(), []*Request{req})
+			r.apply(entry, batch...)
+			replies = append(replies, reply(req))
+		}
+		read, w := transaction("EVAL_RO"), new(resp.Writer)
+		r.m.View(&read, w, r.now)
+		for _, got := range append(replies, answered(w)) {
+			ran := strings.Count(got, ":7 ")
+			if strings.Count(got, "Script killed") != killed || killed+ran != 2 {
+				t.Errorf("%d shall be killed: %q", killed, got)
+			}
+		}
+	}
+}

@@ -31,15 +31,20 @@ func (r *runner) runScript(op *Op) {
 		r.evaluation.runs(op.Args)
 		defer r.evaluation.runs(nil)
 	}
-	if r.recording == nil {
-		op.Spec.Run(&r.ctx)
+	var mark undoPoint
+	if r.recording != nil {
+		mark = r.undoPoint()
+		r.before = mark.number
+	}
+	if op.Spec.Run(&r.ctx); !r.ctx.Aborted {
 		return
 	}
-	mark := r.undoPoint()
-	r.before = mark.number
-	if op.Spec.Run(&r.ctx); r.ctx.Aborted {
-		r.ctx.Aborted = false
+	r.ctx.Aborted = false
+	if r.recording != nil {
 		r.undoTo(mark)
+	}
+	if r.evaluation != nil {
+		r.evaluation.resume()
 	}
 }
 
