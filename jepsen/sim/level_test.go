@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -71,4 +73,46 @@ func TestUpgradeUnderLoad(t *testing.T) {
 		c.hosts[2].newest = 0
 		finish(t, c, l)
 	})
+}
+
+// CLUSTER RESET takes a node back to the first level, and its connections stay. What they have
+// selected, queued or watched before must not get into a log that older builds may come to read.
+func TestConnectionsOutliveTheLevel(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.NewestLevel)
+		sessions := [][]string{ // the last command of each comes after RESET
+			{"SELECT 3", "SET a 1"},
+			{"MULTI", "ZADD a 1 x", "EXEC"},
+			{"SELECT 3", "WATCH a", "SELECT 0", "MULTI", "SET a 1", "EXEC"},
+		}
+		var conns []*client.Conn
+		for _, lines := range sessions {
+			conn, err := client.Open(t.Context(), c.Dial, c.Addr(0), time.Minute)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			conns = append(conns, conn)
+			for _, line := range lines[:len(lines)-1] {
+				if r := conn.Do(strings.Fields(line)...); r.Err != nil {
+					t.Fatalf("%s: %v", line, r.Err)
+				}
+			}
+		}
+		for _, line := range []string{"CLUSTER RESET", "CLUSTER ADDSLOTSRANGE 1 16383"} {
+			if r := c.Call(0, strings.Fields(line)...); r.Err != nil {
+				t.Fatalf("%s: %v", line, r.Err)
+			}
+		}
+		untilLevel(t, c, slotmap.LevelFirst)
+		if !Until(10*time.Second, func() bool { return c.Call(0, "DEL", "a").Err == nil }) {
+			t.Fatal("the node does not serve")
+		}
+		for i, lines := range sessions {
+			r := conns[i].Do(strings.Fields(lines[len(lines)-1])...)
+			if r.Err == nil || !strings.HasSuffix(r.Err.Error(), strings.TrimPrefix(resp.ErrLevel, "ERR")) {
+				t.Errorf("%q: %v %v", lines, r.Value, r.Err)
+			}
+		}
+	}, "--databases", "16", "--cluster-require-full-coverage", "no")
 }

@@ -284,7 +284,7 @@ func (q *call) atReplica(yes bool) {
 
 func passLevel(c *Conn, q *call) string {
 	if q.spec.Runs() && q.spec.Level > slotmap.LevelFirst &&
-		!c.srv.topology.Map().Allows(q.spec.Level) {
+		!c.srv.topology.Map().Allows(q.spec.Level) || q.write && q.aboveLevel(c) {
 		return resp.ErrLevel
 	}
 	return ""

@@ -121,6 +121,19 @@ func (c *Conn) inExec() bool { return c.call.isExec() }
 
 func (q *call) isExec() bool { return q.spec != nil && q.spec.Flags.Has(command.Exec) }
 
+// aboveLevel reports whether a write needs a higher level than the cluster has for what its client
+// has selected, queued or watched before. The level was higher then: CLUSTER RESET has come since.
+func (q *call) aboveLevel(c *Conn) bool {
+	gone := func(database uint32) bool { return database != 0 && int(database) >= c.srv.databases() }
+	if !q.isExec() {
+		return gone(c.session.database)
+	}
+	level := c.srv.topology.Map().Level
+	newer := func(q call) bool { return q.spec.Runs() && q.spec.Level > level }
+	return gone(c.session.database) || slices.ContainsFunc(c.tx.queue, newer) ||
+		slices.ContainsFunc(c.tx.watch, func(w fsm.Watch) bool { return gone(w.Database) })
+}
+
 // enqueue keeps a command for EXEC, unless that is going to abort anyhow.
 func (tx *transaction) enqueue(q *call) {
 	c := tx.c
@@ -188,7 +201,8 @@ func execMulti(c *Conn, q *call) {
 	op.Queue = tx.ops()
 	several := func(op fsm.Op) bool { return op.Slot == fsm.ManySlots }
 	if tx.cross || slices.ContainsFunc(op.Queue, several) {
-		op.Slot = fsm.ManySlots
+		// Only the gates of the ops' keys are asked, and tx.slot may be that of none of them.
+		op.Slot, op.WatchGates = fsm.ManySlots, len(op.Watch) > 0
 	}
 	own := places(op.Queue)
 	if op.IsWrite() {

@@ -99,6 +99,21 @@ func TestWatchedKeyWhoseSlotIsGone(t *testing.T) {
 	}
 }
 
+// The only command in the watched key's slot does not reach the state machine, which so has no
+// reason of its own to ask that slot's gate.
+func TestWatchedSlotIsGoneInTransactionOfSeveralSlots(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c := f.dial()
+		got := c.do("WATCH a") + c.do("MULTI") + c.do("SPUBLISH a x") + c.do("SET b 1")
+		slot := slotmap.KeySlot([]byte("a"))
+		f.shard.gate(t, fsm.GateChange{From: slot, To: slot, Epoch: 2})
+		got += c.do("EXEC") + c.do("EXISTS b")
+		if want := "+OK|+OK|+QUEUED|+QUEUED|*-1|:0|"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}, "--cluster-allow-cross-slot", "yes")
+}
+
 // What is routed elsewhere when it is queued spoils the transaction; what has moved since then is
 // routed by EXEC.
 func TestTransactionRouting(t *testing.T) {
