@@ -104,16 +104,23 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	case "all":
 		return all(ctx, args[1:], out, progress)
 	case "check":
-		if len(args) == 2 {
+		if len(args) == 2 && !asksForHelp(args[1]) {
 			return recheck(args[1], out)
 		}
 	case "repeat":
-		if len(args) == 2 {
+		if len(args) == 2 && !asksForHelp(args[1]) {
 			return repeat(ctx, args[1], out, progress)
 		}
 	case "serve":
 		return serve(ctx, args[1:], out, progress)
 	}
 	fmt.Fprint(progress, usage)
-	return flag.ErrHelp
+	if len(args) == 0 || slices.ContainsFunc(args, asksForHelp) {
+		return flag.ErrHelp
+	}
+	return fmt.Errorf("%q is none of these", strings.Join(args, " ")) // it must not end with 0
+}
+
+func asksForHelp(arg string) bool {
+	return slices.Contains([]string{"-h", "-help", "--help", "help"}, arg)
 }
