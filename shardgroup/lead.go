@@ -78,8 +78,12 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	if err := g.proposeNewTerm(ctx, term); err != nil {
 		g.log.Info("the first entry of the term failed", "term", term, "error", err)
 	}
-	timer := time.NewTimer(0)
+	timer, due := time.NewTimer(0), time.Now()
 	defer timer.Stop()
+	dutiesIn := func(wait time.Duration) {
+		due = time.Now().Add(wait)
+		timer.Reset(wait)
+	}
 	for {
 		changed := g.dep.Topology.Changed()
 		select {
@@ -95,11 +99,13 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			done <- g.giveUp(ctx)
 		case <-changed:
 			r.duties(ctx)
-		case <-g.waited:
-			timer.Reset(r.next())
+		case <-g.waited: // never later: clients may begin to wait all the time
+			if wait := r.next(); wait < time.Until(due) {
+				dutiesIn(wait)
+			}
 		case <-timer.C:
 			r.duties(ctx)
-			timer.Reset(r.next())
+			dutiesIn(r.next())
 		}
 	}
 }

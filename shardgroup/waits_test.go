@@ -7,6 +7,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // waiting is a request of a client that waits for a list.
@@ -63,5 +64,28 @@ func TestWaitOfUnknownOutcomeEnds(t *testing.T) {
 		if got, err := g.do("LLEN list"); got != ":1\r\n" || err != nil {
 			t.Errorf("%q, %v: nobody got the element", got, err)
 		}
+	})
+}
+
+// A leader does its duties however often clients begin to wait, as the workers of a busy queue do.
+func TestDutiesWhileClientsBeginToWait(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, leaves := g.leader(), g.followers()[0]
+		if _, err := g.Change(t.Context(), slotmap.SetLeaving(leaves.node)); err != nil {
+			t.Fatal(err)
+		}
+		for range 1000 {
+			if err := l.Do(g.waiting("BLPOP jobs 0", func(fsm.Ending, []byte) {})); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := g.doOn(l, "RPUSH jobs a"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(minTick / 2)
+			if l.replica.HasLeft(leaves.opt.ServerID) {
+				return
+			}
+		}
+		t.Error("a replica that is being forgotten is still a member after ten seconds")
 	})
 }
