@@ -301,7 +301,7 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 	defer cancel()
 	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(id),
 		raft.ServerAddress(id)))
-	if now, ok := r.LeadingTerm(); !ok || now != term {
+	if !r.staysElected(term) {
 		return nil
 	}
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
@@ -342,21 +342,42 @@ func (r *Replica) sendingStuck(id string, term uint64) bool {
 // began, the library still refuses everything because of it: such a transfer
 // may never end (hashicorp/raft #696). A barrier is refused then; otherwise it
 // does no harm. If another transfer has begun since, that one is watched.
+//
+// A disk that stalls gives no verdict, and the library may begin the transfer only when that is
+// over. So the look is repeated, and the first refusal after a stall does not count.
 func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
-	t := time.NewTimer(time.Until(began.Add(transferFactor * r.options.election())))
+	limit := transferFactor * r.options.election()
+	t := time.NewTimer(time.Until(began.Add(limit)))
 	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-r.ctx.Done():
-		return
+	watched := func() bool { return r.staysElected(term) && r.transfers.Load() == nth }
+	for stalled := r.mute() != nil; ; t.Reset(limit) {
+		select {
+		case <-t.C:
+		case <-r.ctx.Done():
+			return
+		}
+		if !watched() {
+			return
+		}
+		err := r.barrier()
+		if err == nil {
+			return
+		}
+		refused := errors.Is(err, raft.ErrLeadershipTransferInProgress)
+		if refused && !stalled && watched() {
+			r.fail(ErrTransferStuck)
+			return
+		}
+		stalled = !refused
 	}
-	if now, ok := r.LeadingTerm(); !ok || now != term || r.transfers.Load() != nth {
-		return
+}
+
+// barrier has the library commit an entry without content, and waits an election time at most.
+func (r *Replica) barrier() error {
+	if err := r.mute(); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, r.options.election())
 	defer cancel()
-	err := r.await(ctx, r.raft.Barrier(enqueueLimit))
-	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-		r.fail(ErrTransferStuck)
-	}
+	return r.await(ctx, r.raft.Barrier(enqueueLimit))
 }

@@ -180,6 +180,48 @@ func TestTransferThatHangs(t *testing.T) {
 	})
 }
 
+// stallAround lets this member's disk count as stalled for a moment around a time from now. That is
+// too short to end its leadership.
+func (m *member) stallAround(at time.Duration) {
+	const half = 50 * time.Millisecond
+	marking := &m.stores.marking
+	time.AfterFunc(at-half, func() { marking.since.Store(1) }) // going on from the start
+	time.AfterFunc(at+half, marking.stop)
+}
+
+// A transfer that does not end is noticed although the disk stalls when it is looked at first.
+func TestTransferThatHangsWhileTheDiskStalls(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, _, release := g.stuckTransfer()
+		defer release()
+		term, began, limit := l.Term(), time.Now(), transferFactor*l.Replica.options.election()
+		l.stallAround(limit)
+		l.spawn(func() { l.watchTransfer(term, 0, began) })
+		if err := l.failedWithin(4 * limit); !errors.Is(err, ErrTransferStuck) {
+			t.Errorf("%v; a write: %v", err, g.put(l, "x"))
+		}
+	})
+}
+
+// A leader whose disk stalls just when its transfer fails does not say that it has handed over.
+func TestFailedTransferWhileTheDiskStalls(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		term, target := l.Term(), g.others(l)[0]
+		time.Sleep(2 * l.Replica.options.DiskStall) // so that a write from the start is a stall
+		g.net.CutBoth(l.name, target.name)
+		l.stallAround(l.Replica.options.election())
+		err := l.Transfer(t.Context(), target.options.ID)
+		if l.mute() == nil {
+			t.Fatal("its disk does not stall: the test shows nothing")
+		}
+		g.eventually("it takes writes again", func() bool { return g.put(l, "x") == nil })
+		if l.Term() != term || !errors.Is(err, ErrUnknown) {
+			t.Errorf("it leads in term %d, as in %d, and the transfer has said: %v", l.Term(), term, err)
+		}
+	})
+}
+
 // A member whose disk stands still answers heartbeats, and takes no entries: nothing is handed over
 // to it, and writes go on.
 func TestNoTransferToAStalledDisk(t *testing.T) {

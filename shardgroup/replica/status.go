@@ -30,6 +30,13 @@ func (r *Replica) electedTerm() (term uint64, ok bool) {
 	}
 }
 
+// staysElected reports whether this member leads in that term, or will when its disk has stopped
+// stalling.
+func (r *Replica) staysElected(term uint64) bool {
+	now, ok := r.electedTerm()
+	return ok && now == term && r.ctx.Err() == nil && !r.failed.Load()
+}
+
 // leadsPeer reports whether this member leads in that term and the peer is in its group.
 func (r *Replica) leadsPeer(term uint64, peer string) bool {
 	if now, ok := r.LeadingTerm(); !ok || now != term {
