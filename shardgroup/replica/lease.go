@@ -104,7 +104,12 @@ func (r *Replica) confirmLoop() {
 		case <-r.ctx.Done():
 			return
 		}
-		for r.evidence.waiting() && r.IsLeader() {
+		for r.evidence.waiting() {
+			term, ok := r.LeadingTerm()
+			if !ok {
+				break
+			}
+			r.evidence.lead(term) // it may have become the only voter, and no answer will come
 			_ = r.raft.VerifyLeader()
 			t.Reset(pause)
 			select {

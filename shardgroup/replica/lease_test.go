@@ -195,3 +195,24 @@ func restartLoop(t *testing.T, after func(*member)) (overlaps int) {
 	})
 	return overlaps
 }
+
+// A leader's disk stalls for long while it takes the only other voter out, which dies meanwhile. No
+// answer of a peer ever comes again, and the leader, a majority by itself, reads all the same.
+func TestReadsAfterRemovalWhileTheDiskStalls(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		l := g.leader()
+		other, free := g.others(l)[0], make(chan struct{})
+		l.disk.SetFault(func(string, string) error { <-free; return nil })
+		if err := l.Remove(t.Context(), other.options.ID); !errors.Is(err, ErrUnknown) {
+			t.Errorf("the disk stalls, and the outcome is %v", err)
+		}
+		other.crash()
+		close(free)
+		g.eventually("it takes writes again", func() bool { return g.put(l, "x") == nil })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := l.Confirm(ctx); err != nil || !l.LeaseValid() {
+			t.Errorf("proof: %v, lease: %v", err, l.LeaseValid())
+		}
+	})
+}
