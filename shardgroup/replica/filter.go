@@ -381,10 +381,12 @@ func (f *filter) takeOver(stop <-chan struct{}) {
 }
 
 // fromOwnLeader reports whether a transfer comes from the leader of our own term,
-// who gave up its lease for the rest of it.
+// who gave up its lease for the rest of it. The library may be busy with the request of a newer
+// leader, and not show that term yet.
 func (f *filter) fromOwnLeader(req *raft.TimeoutNowRequest) bool {
 	leader, ok := f.member.following()
-	return ok && len(req.Addr) == 8 && binary.BigEndian.Uint64(req.Addr) == f.member.Term() &&
+	term := max(f.member.Term(), f.leaderTerm)
+	return ok && len(req.Addr) == 8 && binary.BigEndian.Uint64(req.Addr) == term &&
 		string(req.ID) == leader
 }
 

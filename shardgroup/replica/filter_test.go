@@ -252,6 +252,21 @@ func TestFilterTransfers(t *testing.T) {
 	})
 }
 
+// The library shows a new term only when that is on the disk. A request to take over that comes
+// meanwhile is of the past all the same: the new leader has a lease.
+func TestLateTransferBehindANewLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFilter(&standIn{term: 5, leader: "a:1", follows: true}, time.Second)
+		if o := ask(g, &raft.AppendEntriesRequest{Term: 6}, ""); o.passed == nil {
+			t.Fatalf("the new leader's request: %+v", o)
+		}
+		from := raft.RPCHeader{ID: []byte("a:1"), Addr: binary.BigEndian.AppendUint64(nil, 5)}
+		if o := ask(g, &raft.TimeoutNowRequest{RPCHeader: from}, ""); o.passed != nil {
+			t.Error("it takes over from a leader that has not agreed")
+		}
+	})
+}
+
 // slowDisks makes all disks take that long for a write to the log.
 func (g *trio) slowDisks(d time.Duration) {
 	for _, m := range g.members {
