@@ -116,3 +116,31 @@ func TestFailoverOverABadLink(t *testing.T) {
 		})
 	}
 }
+
+// A replica has deposed its master and is cut off before it gets any vote. The master is elected
+// again, and CLUSTER FAILOVER says OK only if the replica has taken over after all.
+func TestFailoverThatLosesTheElection(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		others := []int{0, 1, 2, 4, 5}
+		for _, i := range others {
+			c.Net.Delay(c.Name(i), c.Name(3), 20*time.Millisecond)
+		}
+		answer := make(chan client.Reply, 1)
+		go func() { answer <- c.Call(3, "CLUSTER", "FAILOVER") }()
+		for began := time.Now(); !c.Node(0).Leaderless(); time.Sleep(time.Millisecond) {
+			if time.Since(began) > time.Second {
+				t.Fatal("the master is not deposed")
+			}
+		}
+		for _, i := range others {
+			c.Net.CutBoth(c.Name(i), c.Name(3))
+		}
+		if !Until(10*time.Second, func() bool { return c.Master(0) == 0 }) {
+			t.Fatal("the master is not elected again")
+		}
+		c.Net.HealAll()
+		if reply := <-answer; reply.Err == nil && c.Master(0) != 3 {
+			t.Errorf("OK, and host %d is the master", c.Master(0))
+		}
+	})
+}

@@ -44,19 +44,34 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 	return nil
 }
 
-// requestTransfer asks the group's leader to hand over to this node.
+// errNotElected is returned when the master has given way, and this node has not taken its place.
+var errNotElected = replyError("ERR the master has stepped down, but this node was not elected")
+
+// requestTransfer asks the group's leader to hand over to this node, and again if that one is
+// elected once more in its place.
 func (ad *admin) requestTransfer(ctx context.Context, g *shardgroup.Group) error {
-	leader, _ := g.Replica().Leader()
+	leader, term := g.Replica().Leader()
 	if leader == "" {
 		return replyError(cluster.ErrFailoverDown)
 	}
 	ctx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
-	// This node may have been elected although the master's request to it seemed lost.
-	if _, err := g.RequestTransfer(ctx, leader); err != nil && !g.Replica().IsLeader() {
-		return fmt.Errorf("ERR the master could not hand over: %w", err)
+	for again := true; again; {
+		// This node may have been elected although the master's request to it seemed lost.
+		if _, err := g.RequestTransfer(ctx, leader); err != nil && !g.Replica().IsLeader() {
+			return fmt.Errorf("ERR the master could not hand over: %w", err)
+		}
+		asked := term
+		ad.until(ctx, func() bool {
+			var now string
+			now, term = g.Replica().Leader()
+			again = now == leader && term > asked
+			return again || g.Leading()
+		})
 	}
-	ad.until(ctx, g.Leading)
+	if g.Leader() != ad.topology.Self() {
+		return errNotElected
+	}
 	return nil
 }
 
