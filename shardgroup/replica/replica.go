@@ -276,9 +276,10 @@ func (r *Replica) Fail(err error) { r.fail(err) }
 // call Shutdown.
 func (r *Replica) Failed() <-chan error { return r.failure }
 
-// mute says why this member must not act as leader or candidate.
+// mute says why this member must not act as leader or candidate. It goes by stores.over, since from
+// then on reads of the log find empty entries: failed is set later, and during Shutdown not at all.
 func (r *Replica) mute() error {
-	if !r.started.Load() || r.failed.Load() || r.stores.stalledFor() > r.options.DiskStall {
+	if !r.started.Load() || r.stores.over.Load() || r.stores.stalledFor() > r.options.DiskStall {
 		return errMuted
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -48,6 +49,54 @@ func TestDiskFailure(t *testing.T) {
 			})
 		})
 	}
+}
+
+// unreadableLog is a log of which nothing can be read once it is broken.
+type unreadableLog struct {
+	raft.LogStore
+	broken *atomic.Bool
+}
+
+func (l unreadableLog) GetLog(index uint64, e *raft.Log) error {
+	if l.broken.Load() {
+		return errors.New("input/output error")
+	}
+	return l.LogStore.GetLog(index, e)
+}
+
+// A leader's log cannot be read just when Shutdown has begun, and its connections are still open.
+// The empty entries that the library is given then must not reach anybody: a member that catches up
+// would store them in place of the real ones.
+func TestUnreadEntriesAreNotSent(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		var broken atomic.Bool
+		for _, m := range g.members {
+			m.shutdown()
+			m.wrapLog = func(log raft.LogStore) raft.LogStore { return unreadableLog{log, &broken} }
+			m.restart()
+		}
+		l := g.leader()
+		g.mustPut(l, "x")
+		g.converge()
+		to := g.members[(slices.Index(g.members, l)+1)%len(g.members)]
+		last, term := l.LastIndex(), l.Term()
+
+		l.stop() // the first step of Shutdown
+		broken.Store(true)
+		var e raft.Log
+		if err := l.entries.GetLog(last+1, &e); err != nil {
+			t.Fatal(err)
+		}
+		broken.Store(false)
+		id, addr := raft.ServerID(idOf(to.name)), raft.ServerAddress(idOf(to.name))
+		req := &raft.AppendEntriesRequest{RPCHeader: header(), Term: term,
+			PrevLogEntry: last, PrevLogTerm: term, Entries: []*raft.Log{&e}}
+		req.ID, req.Addr = []byte(idOf(l.name)), []byte(idOf(l.name))
+		err := l.transport.AppendEntries(id, addr, req, new(raft.AppendEntriesResponse))
+		if !errors.Is(err, errMuted) || to.LastIndex() != last {
+			t.Errorf("sent with %v; the other log ends at %d, not %d", err, to.LastIndex(), last)
+		}
+	})
 }
 
 // A leader whose disk hangs does not hold the group: its followers stop
