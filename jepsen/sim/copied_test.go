@@ -52,6 +52,54 @@ func TestCopyOfANode(t *testing.T) {
 	}
 }
 
+// The same, but the files were copied before the node got another address, as with the snapshot of
+// a pod's volume. The copy is started elsewhere, or where the node was then.
+func TestCopyFromBeforeAMove(t *testing.T) {
+	const master = 1 // it has no replica
+	for _, how := range []struct{ whole, inPlace bool }{
+		{whole: true}, {whole: true, inPlace: true}, {},
+	} {
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			key := keyOf(c.Node(master).Map().Ranges(groupOf(c, master))[0].Start)
+			c.Stop(master)
+			files, before := c.hosts[master].disk.Copy(), c.IP(master)
+			moveAll(t, c, master)
+			shown(t, c)
+			if err := c.Settle(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			do(t, c, master, "SET", key, "1")
+
+			c.addHost(3, c.hosts[0].args)
+			c.hosts[3].spare, c.hosts[3].disk = true, files
+			if !how.whole {
+				c.Wipe(3, false)
+			}
+			if how.inPlace {
+				c.hosts[3].addr = before
+			}
+			if err := c.Start(3); err != nil {
+				t.Fatal(err)
+			}
+			select {
+			case <-c.Node(3).Done():
+			case <-c.Node(master).Done():
+				t.Errorf("%+v: the node with the keys ends: %v", how, c.Node(master).Err())
+			case <-time.After(2 * time.Second):
+				t.Errorf("%+v: the copy goes on", how)
+			}
+			c.Kill(3)
+			if n := c.Node(0).Map().Node(c.Node(master).Self()); n.Host != c.IP(master) ||
+				n.ServerID() != c.Node(master).ServerID() {
+				t.Errorf("%+v: it has taken the node's place", how)
+			}
+			if r := c.Call(master, "GET", key); r.Value.String() != "1" {
+				t.Errorf("%+v: the key is %q: %v", how, r.Value.String(), r.Err)
+			}
+		})
+	}
+}
+
 // Two nodes that were made from the same files, such as copies of one machine, are told to meet.
 func TestCopiesMeet(t *testing.T) {
 	bare(t, 2, func(t *testing.T, c *Cluster) {

@@ -174,7 +174,12 @@ func (v *addresses) swapAddresses(ctx context.Context, addr string) error {
 	if err := v.learnHost(ctx, addr); err != nil {
 		return err
 	}
-	body, err := json.Marshal(v.list())
+	return v.sendAddresses(ctx, addr, v.list())
+}
+
+// sendAddresses tells the member at addr some addresses, and learns all that it knows.
+func (v *addresses) sendAddresses(ctx context.Context, addr string, told []*slotmap.Node) error {
+	body, err := json.Marshal(told)
 	if err != nil {
 		return err
 	}
@@ -231,7 +236,10 @@ func (v *addresses) tellPeers() {
 
 // publishAddress sees to it that the map shows where this process listens, as long as it runs.
 func (v *addresses) publishAddress() {
-	looked := false
+	if v.endIfCopy() { // also where the map shows this address: the map may be an old one
+		return
+	}
+	looked := true
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {

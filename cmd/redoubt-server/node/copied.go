@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -16,10 +17,11 @@ import (
 // or has lost its disk: it would go on with the copy, which lacks what was acknowledged since, and
 // the first process would have no place any more.
 //
-// So a node that is not where the map has it, or that has lost its data, looks whether another
-// process answers there under its name, before it tells the others of itself. If so it ends.
+// So a node that starts, or finds that it is not where the map has it, looks whether another
+// process answers there under its name, before it tells the others of itself. If so it ends. It
+// asks the others first where that is: the node may have moved since the files were copied.
 
-// copyTimeout bounds the wait for an answer: a node that has moved has nobody there.
+// copyTimeout bounds each wait for answers: nobody is at the address that a node has left.
 const copyTimeout = 500 * time.Millisecond
 
 // errCopies refuses to let two copies meet.
@@ -38,9 +40,10 @@ func (v *addresses) endIfCopy() bool {
 	if known == nil || len(m.Nodes()) < 2 {
 		return false
 	}
+	v.askPeers()
 	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
 	defer cancel()
-	addr := known.BusAddr()
+	addr := v.newest(known).BusAddr()
 	body, err := v.bus.CallMember(ctx, addr, methodNodeInfo, nil)
 	var them nodeInfo
 	if err != nil || json.Unmarshal(body, &them) != nil || !them.isCopy(self, v.run) {
@@ -50,4 +53,15 @@ func (v *addresses) endIfCopy() bool {
 		"to take its place; if its files were copied to make a new node, remove the cluster config "+
 		"file and all that is in %s", self, addr, dataPath(v.dep.Storage)))
 	return true
+}
+
+// askPeers learns the addresses that the others know, and tells them none.
+func (v *addresses) askPeers() {
+	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, addr := range v.peerAddrs() {
+		wg.Go(func() { _ = v.sendAddresses(ctx, addr, nil) })
+	}
+	wg.Wait()
 }
