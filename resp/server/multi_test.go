@@ -114,6 +114,19 @@ func TestWatchedSlotIsGoneInTransactionOfSeveralSlots(t *testing.T) {
 	}, "--cluster-allow-cross-slot", "yes")
 }
 
+// A client whose reply is too long is closed, but its transaction has been committed: the commands
+// of the frontend in it run too.
+func TestTransactionWithTooLongReplyRunsWhole(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		c := f.dial()
+		c.do("SETRANGE long 100000 x", "ACL SETUSER bob on nopass")
+		c.do("MULTI", "INCR {long}n", "GET long", "GET long", "ACL DELUSER bob")
+		c.want("<closed>", "EXEC")
+		f.dial().want("$1|1|*1|$7|default|", "GET {long}n", "ACL USERS")
+	}, "--client-output-buffer-limit", "normal", "1kb", "0", "0")
+}
+
 // What is routed elsewhere when it is queued spoils the transaction; what has moved since then is
 // routed by EXEC.
 func TestTransactionRouting(t *testing.T) {

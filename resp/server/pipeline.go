@@ -321,7 +321,7 @@ func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 	}
 	if c.out.Overflowed() { // the client gets no reply, but its transactions have been committed
 		for _, place := range own {
-			if place.Publishes && place.At != fsm.NoPlace {
+			if place.At != fsm.NoPlace {
 				place.Reply(c.out)
 			}
 		}
