@@ -408,7 +408,7 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 		r.fail(r.W, resp.ErrPanicked)
 	case current:
 		for i := range r.Ops {
-			r.Ops[i].movePlaces(r.W.Len())
+			r.Ops[i].MovePlaces(r.W.Len())
 		}
 		r.W.Append(r.effects.replies)
 		r.messages = r.effects.messages

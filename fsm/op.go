@@ -171,13 +171,13 @@ func (op *Op) SetPlace(at int) {
 	}
 }
 
-// movePlaces notes that the replies around them now stand further behind.
-func (op *Op) movePlaces(by int) {
+// MovePlaces notes that the replies around them now stand further behind.
+func (op *Op) MovePlaces(by int) {
 	if op.Place != nil && op.Place.At != NoPlace {
 		op.Place.At += by
 	}
 	for i := range op.Queue {
-		op.Queue[i].movePlaces(by)
+		op.Queue[i].MovePlaces(by)
 	}
 }
 

@@ -346,7 +346,7 @@ func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 }
 
 // rewrite replaces n pieces of the replies that wait to be sent. piece tells where the i-th stands,
-// and write appends what shall stand there.
+// and write appends what shall stand there; it may call rewrite for what it has appended.
 func (p *pipeline) rewrite(n int, piece func(i int) (from, to int), write func(i int)) {
 	c := p.c
 	if n == 0 || c.out.Overflowed() {

@@ -529,7 +529,9 @@ func (p *pipeline) runRefused(r *refusedOp) {
 	switch {
 	case err == nil:
 		c.publishAll(request)
-		p.answerWith(w.Bytes(), places(r.op.Queue))
+		r.op.MovePlaces(c.out.Len())
+		c.out.Append(w)
+		p.insert(places(r.op.Queue))
 	case errors.Is(err, ErrNotRun):
 		c.out.Error(c.srv.redirect(&r.op, c.asker()))
 	case errors.Is(err, ErrBusy):
@@ -544,21 +546,6 @@ func (p *pipeline) runRefused(r *refusedOp) {
 			p.abandon() // which tells blocking.run
 		}
 	}
-}
-
-// answerWith answers with replies of the state machine, and runs the frontend's commands among them
-// in their places.
-func (p *pipeline) answerWith(replies []byte, own []*fsm.Place) {
-	c := p.c
-	at := 0
-	for _, place := range own {
-		if place.At != fsm.NoPlace {
-			c.out.Raw(replies[at:place.At])
-			at = place.At
-			place.Reply(c.out)
-		}
-	}
-	c.out.Raw(replies[at:])
 }
 
 // prepareScripted waits for the slots of a request that has a script in it, if they are on their
