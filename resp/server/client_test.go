@@ -203,6 +203,31 @@ func TestKillAnswersWrites(t *testing.T) {
 	}
 }
 
+// So does one whose write has run, and whose reply waits for a slow command behind it. Writes that
+// were only gathered do not run, and no later reply takes the place of theirs.
+func TestKillAnswersWritesThatHaveRun(t *testing.T) {
+	const wrong = "-" + resp.ErrWrongPass + "|"
+	for _, tt := range []struct {
+		lines   []string // AUTH and FCALL_RO wait for a newer map
+		replies string
+	}{
+		{[]string{"INCR n", "AUTH nobody x", "INCR m", "PING"}, ":1|" + wrong},
+		{[]string{"INCR n", "CLIENT ID", "INCR m", "MULTI", "FCALL_RO none 0", "EXEC"}, ":1|:1|"},
+	} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			f.addPartner()
+			c, other := f.dial(), f.dial()
+			c.want("", tt.lines...)
+			other.want(":1|", "CLIENT KILL ID 1")
+			time.Sleep(2 * newMapWait)
+			if got := c.take(); got != tt.replies+"<closed>" {
+				t.Errorf("%q: %q, want %q", tt.lines, got, tt.replies)
+			}
+			other.want("$1|1|$-1|", "GET n", "GET m")
+		})
+	}
+}
+
 // A client that was killed is in no list, though its goroutine may be busy for a while.
 func TestClientListWithoutTheKilled(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {

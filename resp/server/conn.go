@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -338,7 +339,7 @@ func (c *Conn) runAll() error {
 func (c *Conn) dispatchAll() error {
 	commands := int64(0)
 	defer func() { c.srv.stats.Commands.Add(commands) }()
-	for !c.closing && !c.blocking.active && !c.pipeline.follows && !c.leaves() {
+	for !c.closing && !c.dismissed() && !c.blocking.active && !c.pipeline.follows && !c.leaves() {
 		args, ok, err := c.in.next(c.limits())
 		if err != nil {
 			c.protocolError(err)
@@ -398,8 +399,18 @@ func (c *Conn) protocolError(err error) {
 	c.closing = true
 }
 
-// flush sends the replies.
+// flush sends the replies. It ends a connection that was dismissed while it had some to writes.
 func (c *Conn) flush() error {
+	err := c.sendReplies()
+	if w := &c.pipeline.writing; w.Load() == writesNothing ||
+		w.CompareAndSwap(writesNow, writesNothing) {
+		return err
+	}
+	c.closing = true
+	return cmp.Or(err, net.ErrClosed)
+}
+
+func (c *Conn) sendReplies() error {
 	if c.shared.changes.Load() {
 		c.shared.changes.Store(false)
 	}

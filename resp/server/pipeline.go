@@ -128,8 +128,9 @@ func (p *pipeline) begin() bool {
 	if p.empty() {
 		return false
 	}
-	if !p.writing.CompareAndSwap(writesNothing, writesNow) { // the client is gone
+	if !p.writing.CompareAndSwap(writesNothing, writesNow) && c.dismissed() {
 		c.closing = true
+		c.out.SetMute(true) // a later reply would be taken for one to these commands
 		p.recycle()
 		return false
 	}
@@ -172,7 +173,7 @@ func (p *pipeline) conclude(err error) {
 		p.then = nil
 		then(p.request == request)
 	}
-	if !p.writing.CompareAndSwap(writesNow, writesNothing) {
+	if c.dismissed() {
 		c.closing = true
 	}
 }
@@ -198,12 +199,12 @@ func (p *pipeline) follow() {
 // What a connection is doing with writes, and whether it may go on.
 const (
 	writesNothing = iota
-	writesNow     // a request is under way
+	writesNow     // a request is under way, or its replies have not been sent
 	writesNoMore  // it was dismissed
 )
 
-// dismiss drops the client because somebody wants that. If writes are under way they are answered
-// first: a client that only loses its connection may send them again.
+// dismiss drops the client because somebody wants that. Writes that are under way, or have run, are
+// answered first: a client that only loses its connection may send them again.
 func (c *Conn) dismiss() {
 	if c.pipeline.writing.Swap(writesNoMore) == writesNothing {
 		c.kill()
