@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -94,8 +95,13 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		if err := s.announce(c, before, next); err != nil {
 			return err
 		}
-		if err := s.changePassword(c, before, next); err != nil || about == "" {
-			return err
+		if slices.ContainsFunc(pairs, setsPassword) {
+			if err := s.changePassword(c, before, next); err != nil {
+				return err
+			}
+		}
+		if about == "" {
+			return nil
 		}
 		return s.certificates.Load(&next.TLS)
 	})
@@ -106,6 +112,8 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	s.logConfigSet(pairs)
 	w.OK()
 }
+
+func setsPassword(pair [2]string) bool { return strings.EqualFold(pair[0], "requirepass") }
 
 // aboutTLS returns a directive of TLS among those that are set, "" if there is none. Its files are
 // read anew then, also if it gets the value that it has: that is how a certificate is renewed.

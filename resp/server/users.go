@@ -278,15 +278,19 @@ func (k *knownUsers) toStored(change userChange) slotmap.Change {
 	return slotmap.ChangeUsers(stored, change.gone, k.m.Version)
 }
 
-// changePassword is CONFIG SET requirepass where the cluster has users.
+// changePassword is CONFIG SET requirepass where the cluster has users. That the configuration has
+// the password already says nothing about them.
 func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	password := next.Security.RequirePass
-	if before.Security.RequirePass == password || len(s.users().stored) == 0 ||
-		next.Security.Rescue {
+	if len(s.users().stored) == 0 || next.Security.Rescue {
 		return nil
 	}
 	text := s.changeUsers(c, func(now *knownUsers) userChange {
-		return userChange{set: []*acl.User{now.named[slotmap.DefaultUser].WithPassword(password)}}
+		u := now.named[slotmap.DefaultUser]
+		if before.Security.RequirePass == password && u.HasPassword(password) {
+			return userChange{}
+		}
+		return userChange{set: []*acl.User{u.WithPassword(password)}}
 	})
 	if text != "" {
 		return errors.New(text)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -84,6 +85,26 @@ func TestPasswordOfTheClusterIsChanged(t *testing.T) {
 			t.Errorf("the cluster's default user is %q", u.Rules)
 		}
 	})
+}
+
+// The node's configuration may have that password already, while the cluster has another one: it
+// was changed on another node, or before this one was started again.
+func TestPasswordOfTheConfigurationIsSetAgain(t *testing.T) {
+	const wrong = "-" + resp.ErrWrongPass + "|"
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		c := f.dial()
+		c.want("+OK|", "AUTH one")
+		for _, rules := range []string{"resetpass >leaked", "nopass"} {
+			c.want("+OK|+OK|", "ACL SETUSER default "+rules, "CONFIG SET timeout 0")
+			f.dial().want("+OK|", "AUTH default leaked")
+			c.want("+OK|", "CONFIG SET RequirePass one")
+			f.dial().want(wrong+"+OK|", "AUTH default leaked", "AUTH default one")
+		}
+		// As in Redis, setting the password that holds leaves a second one alone.
+		c.want("+OK|+OK|", "ACL SETUSER default >next", "CONFIG SET requirepass one")
+		f.dial().want("+OK|+OK|", "AUTH next", "AUTH one")
+	}, "--requirepass", "one")
 }
 
 // Who has locked everybody out starts a node with acl-rescue.

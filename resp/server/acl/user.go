@@ -81,6 +81,14 @@ func (u *User) WithPassword(password string) *User {
 	return c
 }
 
+// HasPassword reports whether this is one of the user's passwords; "": whether he needs none.
+func (u *User) HasPassword(password string) bool {
+	if password == "" {
+		return u.nopass
+	}
+	return u.hasPassword[hashOf([]byte(password))]
+}
+
 func (u *User) setPassword(password string) {
 	u.setPasswords(false, hashOf([]byte(password)))
 }
