@@ -29,6 +29,8 @@ import (
 //     these count on all nodes, on those that join later too, whatever stands in configurations. A
 //     node that joins brings its users along only if the cluster has none; ACL LOAD brings in what
 //     was changed in a file, and CONFIG SET requirepass the password of the default user.
+//   - A node that leaves the cluster keeps its users, in place of those of the configuration, until
+//     it is started again.
 //   - Nobody can lock himself out for ever: on a node that is started with "acl-rescue yes" the
 //     default user may do everything, with requirepass as his password.
 //
@@ -42,8 +44,8 @@ type accounts struct {
 	commands      *acl.Commands // that rules may name
 	known         atomic.Pointer[knownUsers]
 	renewing      sync.Mutex  // held while others wait for what one works out
-	configured    []*acl.User // of the configuration's lines, or the aclfile
-	firstPassword string      // requirepass when the server was made
+	configured    []*acl.User // of the configuration's lines, the aclfile, or keepUsers
+	firstPassword string      // requirepass when these were read
 	log           acl.Log
 }
 
@@ -93,6 +95,9 @@ func (s *Server) renewUsers() *knownUsers {
 	case len(m.Users()) > 0:
 		k.userList = s.storedUsers(before, m.Users())
 	default:
+		if before != nil && len(before.stored) > 0 {
+			s.keepUsers(before)
+		}
 		k.userList = newUserList(s.ownUsers(cfg))
 	}
 	if cfg.Security.Rescue {
@@ -132,6 +137,17 @@ func (s *Server) storedUsers(before *knownUsers, stored []*slotmap.User) *userLi
 	l := newUserList(all)
 	l.stored = stored
 	return l
+}
+
+// keepUsers makes the users of the cluster that this node has left its own. Its configuration may
+// have no password at all, and would let everybody in.
+func (s *Server) keepUsers(last *knownUsers) {
+	s.accounts.configured, s.accounts.firstPassword = nil, last.config.Security.RequirePass
+	for _, u := range last.all {
+		own := *u
+		own.Since = 0
+		s.accounts.configured = append(s.accounts.configured, &own)
+	}
 }
 
 // ownUsers are those of this node's configuration. Where that does not describe the default user,

@@ -107,6 +107,20 @@ func TestPasswordOfTheConfigurationIsSetAgain(t *testing.T) {
 	}, "--requirepass", "one")
 }
 
+// A node that is reset gets a map without users. It goes on asking for their passwords.
+func TestUsersOutliveReset(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		f.dial().want("+OK|+OK|", "ACL SETUSER bob on >b +ping", "ACL SETUSER default >secret")
+		f.topology.show(newFakeTopology(t).Map())
+		c := f.dial()
+		c.want("-NOAUTH Authentication required.|+OK|+PONG|", "PING", "AUTH bob b", "PING")
+		f.dial().want("+OK|+OK|+OK|", "AUTH secret", "CONFIG SET requirepass new", "ACL SETUSER eve")
+		f.dial().want("-"+resp.ErrWrongPass+"|+OK|", "AUTH secret", "AUTH new")
+		c.want("+PONG|", "PING")
+	})
+}
+
 // Who has locked everybody out starts a node with acl-rescue.
 func TestRescue(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
