@@ -128,8 +128,9 @@ func (p *pipeline) begin() bool {
 	if p.empty() {
 		return false
 	}
-	if !p.writing.CompareAndSwap(writesNothing, writesNow) { // the client is gone
+	if !p.writing.CompareAndSwap(writesNothing, writesNow) && c.dismissed() {
 		c.closing = true
+		c.out.SetMute(true) // a later reply would be taken for one to these commands
 		p.recycle()
 		return false
 	}
@@ -172,7 +173,7 @@ func (p *pipeline) conclude(err error) {
 		p.then = nil
 		then(p.request == request)
 	}
-	if !p.writing.CompareAndSwap(writesNow, writesNothing) {
+	if c.dismissed() {
 		c.closing = true
 	}
 }
@@ -198,12 +199,12 @@ func (p *pipeline) follow() {
 // What a connection is doing with writes, and whether it may go on.
 const (
 	writesNothing = iota
-	writesNow     // a request is under way
+	writesNow     // a request is under way, or its replies have not been sent
 	writesNoMore  // it was dismissed
 )
 
-// dismiss drops the client because somebody wants that. If writes are under way they are answered
-// first: a client that only loses its connection may send them again.
+// dismiss drops the client because somebody wants that. Writes that are under way, or have run, are
+// answered first: a client that only loses its connection may send them again.
 func (c *Conn) dismiss() {
 	if c.pipeline.writing.Swap(writesNoMore) == writesNothing {
 		c.kill()
@@ -321,7 +322,7 @@ func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 	}
 	if c.out.Overflowed() { // the client gets no reply, but its transactions have been committed
 		for _, place := range own {
-			if place.Publishes && place.At != fsm.NoPlace {
+			if place.At != fsm.NoPlace {
 				place.Reply(c.out)
 			}
 		}
@@ -346,7 +347,7 @@ func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 }
 
 // rewrite replaces n pieces of the replies that wait to be sent. piece tells where the i-th stands,
-// and write appends what shall stand there.
+// and write appends what shall stand there; it may call rewrite for what it has appended.
 func (p *pipeline) rewrite(n int, piece func(i int) (from, to int), write func(i int)) {
 	c := p.c
 	if n == 0 || c.out.Overflowed() {

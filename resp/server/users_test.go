@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -83,6 +84,40 @@ func TestPasswordOfTheClusterIsChanged(t *testing.T) {
 		if u := f.topology.Map().User("default"); u.Rules != "on "+one+" ~* &* +@all" {
 			t.Errorf("the cluster's default user is %q", u.Rules)
 		}
+	})
+}
+
+// The node's configuration may have that password already, while the cluster has another one: it
+// was changed on another node, or before this one was started again.
+func TestPasswordOfTheConfigurationIsSetAgain(t *testing.T) {
+	const wrong = "-" + resp.ErrWrongPass + "|"
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		c := f.dial()
+		c.want("+OK|", "AUTH one")
+		for _, rules := range []string{"resetpass >leaked", "nopass"} {
+			c.want("+OK|+OK|", "ACL SETUSER default "+rules, "CONFIG SET timeout 0")
+			f.dial().want("+OK|", "AUTH default leaked")
+			c.want("+OK|", "CONFIG SET RequirePass one")
+			f.dial().want(wrong+"+OK|", "AUTH default leaked", "AUTH default one")
+		}
+		// As in Redis, setting the password that holds leaves a second one alone.
+		c.want("+OK|+OK|", "ACL SETUSER default >next", "CONFIG SET requirepass one")
+		f.dial().want("+OK|+OK|", "AUTH next", "AUTH one")
+	}, "--requirepass", "one")
+}
+
+// A node that is reset gets a map without users. It goes on asking for their passwords.
+func TestUsersOutliveReset(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		f.dial().want("+OK|+OK|", "ACL SETUSER bob on >b +ping", "ACL SETUSER default >secret")
+		f.topology.show(newFakeTopology(t).Map())
+		c := f.dial()
+		c.want("-NOAUTH Authentication required.|+OK|+PONG|", "PING", "AUTH bob b", "PING")
+		f.dial().want("+OK|+OK|+OK|", "AUTH secret", "CONFIG SET requirepass new", "ACL SETUSER eve")
+		f.dial().want("-"+resp.ErrWrongPass+"|+OK|", "AUTH secret", "AUTH new")
+		c.want("+PONG|", "PING")
 	})
 }
 
