@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"slices"
 	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -31,6 +32,8 @@ type KeyEvent struct {
 
 	// Read, if it is set, is the Op.Reads of a command that has read here; the rest is empty.
 	Read func()
+
+	flush bool // it stands for KeysReplaced of all slots, and no Listener gets it
 }
 
 // Wanted is what a Listener wants to hear of keys.
@@ -103,12 +106,30 @@ func (r *runner) noteRead(op *Op) {
 	op.Reads()
 }
 
+// noteFlush notes that a database was emptied. The listener is told of it with the other events,
+// since its transaction may yet be taken back.
+func (m *Machine) noteFlush() {
+	if m.events.wants(WantChanges) {
+		m.told = append(m.told, KeyEvent{flush: true})
+	}
+}
+
 // tellAll tells the listener of what the entry has done so far.
 func (m *Machine) tellAll() {
-	if len(m.told) > 0 {
-		(*m.events.listener.Load()).KeyEvents(m.told)
-		m.told = nil
+	for len(m.told) > 0 {
+		n := slices.IndexFunc(m.told, func(e KeyEvent) bool { return e.flush })
+		if n == 0 {
+			m.events.Replaced()
+			m.told = m.told[1:]
+			continue
+		}
+		if n < 0 {
+			n = len(m.told)
+		}
+		(*m.events.listener.Load()).KeyEvents(m.told[:n:n])
+		m.told = m.told[n:]
 	}
+	m.told = nil
 }
 
 // replaced is Events.replaced for the applier: what was told before comes first.

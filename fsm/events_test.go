@@ -163,3 +163,21 @@ func BenchmarkListener(b *testing.B) {
 		})
 	}
 }
+
+// Nobody hears of what a transaction did before it was discarded, also if that was a flush.
+func TestDiscardedFlushIsNotTold(t *testing.T) {
+	r := newRig(t)
+	h, _ := r.listen(WantChanges)
+	lines := slices.Concat([]string{"SET {k}a 1", "FLUSHDB", "SET {k}b 1"},
+		slices.Repeat([]string{"SET {k}c 1", "FLUSHDB"}, 5000))
+	header, req := r.header(), request(r.op("SET before 1"), r.exec(nil, lines...))
+	header.Level = slotmap.LevelSecond
+	r.apply(encode(header, req), req)
+	r.expect(reply(req), "+OK -"+errLooked+" ")
+	if got := h.take(); !slices.Equal(got, []string{"set 0 before by 0"}) {
+		t.Errorf("heard of %d events, the first of them %q", len(got), got[:min(4, len(got))])
+	}
+	r.do(r.exec(nil, lines[:5]...))
+	h.want(t, "one that runs", "set 0 {k}a by 0", "replaced 0-16383", "set 0 {k}b by 0",
+		"set 0 {k}c by 0", "replaced 0-16383")
+}

@@ -55,7 +55,7 @@ func (r *runner) runUndoable(op *Op, w *resp.Writer) (ok bool, why Gate, panicke
 	defer func() {
 		if p := recover(); p != nil {
 			panicked, err = true, r.undo(r.report(op.name(), p))
-			r.m.told = r.m.told[:min(told, len(r.m.told))]
+			r.m.told = r.m.told[:told]
 		}
 	}()
 	r.beginUndo()

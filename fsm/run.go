@@ -202,7 +202,7 @@ func (r *runner) discard(op *Op, w *resp.Writer, to execStart, why string) {
 		r.undoTo(to.undoPoint)
 	case r.ctx.Applying:
 		r.m.undoTo(to.stateMark)
-		r.m.told = r.m.told[:min(to.told, len(r.m.told))]
+		r.m.told = r.m.told[:to.told]
 	}
 	op.SetPlace(NoPlace)
 	w.Truncate(to.reply)
@@ -293,7 +293,7 @@ func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
 		s.Run(c)
 		if allSlots(s) { // FLUSHALL names no keys
 			r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
-			r.m.replaced(0, slotmap.SlotCount-1)
+			r.m.noteFlush()
 		}
 	}
 }
