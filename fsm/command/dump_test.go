@@ -142,8 +142,10 @@ func dumped(v keyspace.Value) []byte {
 }
 
 // sealed makes a payload of a value: Redis' checksum begins at zero and is not inverted.
-func sealed(value []byte) []byte {
-	b := binary.LittleEndian.AppendUint16(append([]byte(nil), value...), rdb.VersionValkey)
+func sealed(value []byte) []byte { return sealedAs(rdb.VersionValkey, value) }
+
+func sealedAs(version uint16, value []byte) []byte {
+	b := binary.LittleEndian.AppendUint16(append([]byte(nil), value...), version)
 	table := crc64.MakeTable(0x95ac9329ac4bc9b5)
 	return binary.LittleEndian.AppendUint64(b, ^crc64.Update(^uint64(0), table, b))
 }
@@ -170,9 +172,28 @@ func TestRestoreAsksTheLevel(t *testing.T) {
 
 // TestRestoreIsBounded: a payload of some megabytes must not take gigabytes of every member.
 func TestRestoreIsBounded(t *testing.T) {
-	const size = maxStringBytes + 1
-	payload := []byte{0, 0xC3} // a string, compressed
-	packed := []byte{0, 0}     // one zero
+	payload := sealed(appendZeros([]byte{0}, maxStringBytes+1)) // a string
+	r := restorer{level: slotmap.NewestLevel}
+	if err := rdb.Restore(payload, rdb.VersionValkey, &r); err == nil {
+		t.Errorf("%d bytes become a string of %d", len(payload), r.value.Size())
+	}
+	r = restorer{level: boundsLevel, value: keyspace.NewList(), bytes: maxValueBytes - 100}
+	if err := r.Element(rdb.Element{A: make([]byte, 100)}); !errors.Is(err, errTooLarge) {
+		t.Error(err)
+	}
+	long := rdb.Element{A: make([]byte, maxElementBytes+1)}
+	for _, v := range []keyspace.Value{keyspace.NewList(), keyspace.NewString(nil)} {
+		r = restorer{level: boundsLevel, value: v}
+		if err := r.Element(long); errors.Is(err, errTooLarge) != (v.Kind() == keyspace.KindList) {
+			t.Errorf("a long element of a %s: %v", v.Kind(), err)
+		}
+	}
+}
+
+// appendZeros appends a compressed string of so many zeros to a payload.
+func appendZeros(payload []byte, size int) []byte {
+	payload = append(payload, 0xC3)
+	packed := []byte{0, 0} // one zero
 	for left := size - 1; left > 0; {
 		n := min(left, 264) // the longest copy, of what stands one byte before
 		if n < 9 {
@@ -186,19 +207,23 @@ func TestRestoreIsBounded(t *testing.T) {
 	for _, n := range []int{len(packed), size} {
 		payload = binary.BigEndian.AppendUint32(append(payload, 0x80), uint32(n))
 	}
-	r := restorer{level: slotmap.NewestLevel}
-	if err := rdb.Restore(sealed(append(payload, packed...)), rdb.VersionValkey, &r); err == nil {
-		t.Errorf("%d bytes become a string of %d", len(packed), r.value.Size())
-	}
-	r = restorer{value: keyspace.NewList(), bytes: maxValueBytes - 100}
-	if err := r.Element(rdb.Element{A: make([]byte, 100)}); !errors.Is(err, errTooLarge) {
-		t.Error(err)
-	}
-	long := rdb.Element{A: make([]byte, maxElementBytes+1)}
-	for _, v := range []keyspace.Value{keyspace.NewList(), keyspace.NewString(nil)} {
-		r = restorer{value: v}
-		if err := r.Element(long); errors.Is(err, errTooLarge) != (v.Kind() == keyspace.KindList) {
-			t.Errorf("a long element of a %s: %v", v.Kind(), err)
+	return append(payload, packed...)
+}
+
+// The oldest build has no bounds. What it has restored must not be missing on a member of this
+// build that applies the same entry.
+func TestRestoreBoundsWaitForLevel(t *testing.T) {
+	list := appendZeros([]byte{1, 1}, maxElementBytes+1) // of one element
+	payload := sealedAs(rdb.Version, list)
+	for level, want := range map[slotmap.Level]string{
+		slotmap.LevelFirst: "+OK\r\n", slotmap.LevelSecond: "-" + errValueLarge + "\r\n",
+	} {
+		db := keyspace.New()
+		c := &Ctx{W: &resp.Writer{}, Keys: db, Dict: db.Slot(0).In(0), Level: level, Applying: true}
+		c.Args = [][]byte{[]byte("RESTORE"), []byte("k"), []byte("0"), payload}
+		newTestTable(t).Lookup([]byte("restore")).Run(c)
+		if got := string(c.W.Bytes()); got != want {
+			t.Errorf("at level %d: %q", level, got)
 		}
 	}
 }

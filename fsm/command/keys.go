@@ -717,11 +717,8 @@ func runRestore(c *Ctx, o restoreOptions) {
 		c.W.Error(a.problem)
 		return
 	}
-	r, newest := restorer{level: c.Level}, uint16(rdb.PayloadRedis)
-	if c.Level >= fieldTimesLevel {
-		newest = rdb.VersionValkey
-	}
-	if err := rdb.Restore(c.Args[3], newest, &r); err != nil {
+	r := restorer{level: c.Level}
+	if err := r.read(c.Args[3]); err != nil {
 		switch {
 		case errors.Is(err, rdb.ErrPayload):
 			c.W.Error(resp.ErrPayload)
@@ -758,6 +755,9 @@ func (o *restoreOptions) setUsage(c *Ctx, key []byte) {
 	}
 }
 
+// boundsLevel is that from which on a restored value is bounded. Builds before it restore any.
+const boundsLevel = slotmap.LevelSecond
+
 // restorer makes a value of what a payload holds. That may be compressed: of each of its bytes come
 // up to 88, or 44 elements, so the value is bounded.
 type restorer struct {
@@ -775,6 +775,14 @@ var (
 
 	errTooLarge = errors.New("command: the value is too large")
 )
+
+// read makes the value of a payload, as all builds of the level do.
+func (r *restorer) read(payload []byte) error {
+	if r.level < boundsLevel { // fields of hashes do not expire there either
+		return rdb.RestoreUnbounded(payload, r)
+	}
+	return rdb.Restore(payload, rdb.VersionValkey, r)
+}
 
 func (*restorer) Aux(_, _ []byte) error            { return nil }
 func (*restorer) ResizeDB(_ int, _, _ int64) error { return nil }
@@ -794,7 +802,8 @@ func (r *restorer) Element(e rdb.Element) error {
 	}
 	size := len(e.A) + len(e.B)
 	_, text := r.value.(*keyspace.String)
-	if r.bytes += size + elementBytes; r.bytes > maxValueBytes || size > maxElementBytes && !text {
+	r.bytes += size + elementBytes
+	if r.level >= boundsLevel && (r.bytes > maxValueBytes || size > maxElementBytes && !text) {
 		return errTooLarge
 	}
 	take := r.value.Take

@@ -77,8 +77,23 @@ func Restore(payload []byte, newest uint16, h Handler) error {
 	if err != nil {
 		return err
 	}
+	return r.restore(footer, h)
+}
+
+// RestoreUnbounded is Restore of PayloadRedis whose strings may be as long as those of a file.
+func RestoreUnbounded(payload []byte, h Handler) error {
+	r, footer, err := openPayload(payload, PayloadRedis)
+	if err != nil {
+		return err
+	}
+	r.longest = maxStringBytes
+	return r.restore(footer, h)
+}
+
+// restore tells h the value that ends at the footer.
+func (r *Reader) restore(footer int, h Handler) error {
 	r.h = h
-	err = r.payload()
+	err := r.payload()
 	if err == nil && r.src.offset() != int64(footer) {
 		err = corrupt("%d bytes behind the value", int64(footer)-r.src.offset())
 	}
