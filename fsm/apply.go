@@ -203,7 +203,7 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	m.run.lockSlotsOf(op)
 	mark := w.Len()
 	m.run.unasked = r == nil
-	ok, why, err := m.run.attempt(op, w)
+	ok, err := m.run.attempt(op, w)
 	m.run.unasked = false
 	m.run.unlockSlots()
 	m.memory.room -= m.run.made
@@ -220,7 +220,7 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 		m.waiters.adopt(m.run.left, r)
 	}
 	if !ok && r != nil {
-		r.refuse(w, asked, why)
+		r.refuse(w, asked)
 	}
 	return nil
 }
@@ -245,8 +245,8 @@ func adoptPlaces(op, asked *Op) error {
 func (m *Machine) applyRead(r *Request, op *Op) {
 	m.run.asReader()
 	defer m.run.asWriter()
-	if ok, why := m.run.admit(op); !ok {
-		r.refuse(r.W, op, why)
+	if !m.run.admit(op) {
+		r.refuse(r.W, op)
 		return
 	}
 	m.run.tryOp(op, r.W)
@@ -254,13 +254,13 @@ func (m *Machine) applyRead(r *Request, op *Op) {
 }
 
 // refuse answers an op that its gate did not let through.
-func (r *Request) refuse(w *resp.Writer, op *Op, why Gate) {
+func (r *Request) refuse(w *resp.Writer, op *Op) {
 	op.SetPlace(NoPlace)
 	if r.Refuse == nil {
 		w.Error(resp.ErrSlotNotServed)
 		return
 	}
-	r.Refuse(w, op, why)
+	r.Refuse(w, op, GateNone)
 }
 
 func (m *Machine) applyTick(body []byte) error {

@@ -111,7 +111,7 @@ func TestItemsRoundTrip(t *testing.T) {
 		for range rapid.IntRange(0, 20).Draw(t, "ops") {
 			op := drawOp(t, table, templates)
 			if op.withdraws == nil {
-				op.Asking, op.WatchGates = rapid.Bool().Draw(t, "asking"), rapid.Bool().Draw(t, "gates")
+				op.WatchGates = rapid.Bool().Draw(t, "gates")
 			}
 			if op.IsWrite() {
 				want = append(want, op)
@@ -164,8 +164,7 @@ func show(op *Op) string {
 	if op.Spec != nil && op.Spec.Runs() {
 		name = op.Spec.Name
 	}
-	out := fmt.Sprintf("%s %q %d %v %v %v [",
-		name, op.Args, op.Slot, op.Asking, op.WatchGates, op.Watch)
+	out := fmt.Sprintf("%s %q %d %v %v [", name, op.Args, op.Slot, op.WatchGates, op.Watch)
 	for i := range op.Queue {
 		out += show(&op.Queue[i]) + ", "
 	}
@@ -194,7 +193,7 @@ func FuzzEntry(f *testing.F) {
 	f.Add(EncodeGates(Header{}, []GateChange{{To: 100, Gate: GateOwned, Epoch: 5, IfEmpty: true}}))
 	f.Add(EncodeGates(Header{}, []GateChange{
 		{From: 5, To: 5, Epoch: math.MaxUint64, Drop: true},
-		{To: 16383, Gate: GateImporting, Epoch: 1 << 40, IfEmpty: true},
+		{To: 16383, Gate: GateOwned, Epoch: 1 << 40, IfEmpty: true},
 	}))
 	f.Add(EncodeGates(Header{}, nil))
 	f.Add(EncodeDigest(Header{}, 1))
@@ -231,9 +230,8 @@ func FuzzEntry(f *testing.F) {
 func fuzzSeeds(table *command.Table) []Op {
 	set, long := opOf(table, argv("SET a 1")),
 		opOf(table, [][]byte{[]byte("set"), []byte("k"), bytes.Repeat([]byte("x"), 300)})
-	set.Asking = true
 	placeholder := Op{Slot: NoSlot, Place: &Place{}}
-	exec := Op{Spec: table.Lookup([]byte("exec")), Slot: set.Slot, Asking: true,
+	exec := Op{Spec: table.Lookup([]byte("exec")), Slot: set.Slot, WatchGates: true,
 		Queue: []Op{placeholder, set, long},
 		Watch: []Watch{{Key: []byte("a"), Exists: true, Rev: math.MaxUint64}, {Key: []byte{}}}}
 	empty := opOf(table, [][]byte{[]byte("SET"), {}, {}})
@@ -315,4 +313,18 @@ func TestLongCommandsLeaveNothing(t *testing.T) {
 	if cap(it.args) == 0 {
 		t.Error("each entry needs memory of its own")
 	}
+}
+
+// Older builds have noted in the log that a client had sent ASKING.
+func TestEntryWithAsking(t *testing.T) {
+	r := newRig(t)
+	op := r.op("SET a 1")
+	var e Encoder
+	e.Begin(r.header())
+	e.buf = append(e.buf, itemCommand)
+	e.slot(op.Slot)
+	e.flags(1, flagDatabase, 0)
+	e.arguments(op.Args)
+	r.apply(e.Finish())
+	r.expect(r.run("GET a"), "$1 1 ")
 }

@@ -199,7 +199,7 @@ func (it *items) place(op *Op) {
 	if flags&^flagsKnown != 0 {
 		it.fail()
 	}
-	op.Slot, op.Asking, op.WatchGates = slot, flags&flagAsking != 0, flags&flagWatchGates != 0
+	op.Slot, op.WatchGates = slot, flags&flagWatchGates != 0
 	if flags&flagDatabase != 0 {
 		op.Database = it.database()
 	}

@@ -33,7 +33,7 @@ const (
 	itemVictims     = 6
 	itemRoom        = 7
 
-	flagAsking     = 1
+	flagAsking     = 1 // older builds write it after ASKING; it has no effect
 	flagWatchGates = 2 // of a transaction
 	flagDatabase   = 4 // it is not database 0
 	flagsKnown     = flagAsking | flagWatchGates | flagDatabase
@@ -146,9 +146,6 @@ func (e *Encoder) begin(item byte, op *Op) {
 	e.buf = append(e.buf, item)
 	e.slot(op.Slot)
 	var flags byte
-	if op.Asking {
-		flags |= flagAsking
-	}
 	if op.WatchGates {
 		flags |= flagWatchGates
 	}

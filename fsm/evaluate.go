@@ -264,8 +264,8 @@ func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) {
 		defer r.asWriter()
 	}
 	r.lockSlotsOf(op)
-	if ok, why := r.admit(op); !ok {
-		request.refuse(w, op, why)
+	if !r.admit(op) {
+		request.refuse(w, op)
 		return
 	}
 	r.tryOp(op, w)
@@ -393,7 +393,7 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 		if m.run.unasked = r == nil; r != nil && r.effects != nil {
 			m.run.evaluatedMisses = r.effects.lookups.misses
 		}
-		_, _, panicked, err = m.run.runUndoable(op, m.muted)
+		_, panicked, err = m.run.runUndoable(op, m.muted)
 		m.run.unasked, m.run.evaluatedMisses, m.run.lookups = false, nil, lookups{}
 		m.run.unlockSlots()
 		if err != nil {

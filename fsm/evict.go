@@ -389,7 +389,7 @@ func (m *Machine) applyVictims() error {
 // mayEvict reports whether keys of the slot may go. Nothing changes those of a slot that was
 // released: another group has them, or is about to.
 func (m *Machine) mayEvict(slot uint16) bool {
-	return m.gates[slot] == GateOwned || m.gates[slot] == GateMigrating
+	return m.gates[slot] == GateOwned
 }
 
 func (m *Machine) evict(slot uint16, database uint32, key []byte, rev uint64) {

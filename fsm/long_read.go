@@ -75,7 +75,7 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 	machine := m.Now()
 	r.begin(max(now, machine), machine, r.viewHeader())
 	r.reseed()
-	if ok, _ := r.admit(op); !ok {
+	if !r.admit(op) {
 		return NotOwned
 	}
 	if op.touches(allSlots) {

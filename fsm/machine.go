@@ -205,11 +205,11 @@ func (m *Machine) GatesVersion() (sum uint64) {
 	return sum
 }
 
-// Owned returns the slots that are served here, those that are being moved away included.
+// Owned returns the slots that are served here.
 func (m *Machine) Owned() []slotmap.Range {
 	var slots []uint16
 	for i := range uint16(slotmap.SlotCount) {
-		if g, _ := m.Gate(i); g == GateOwned || g == GateMigrating {
+		if g, _ := m.Gate(i); g == GateOwned {
 			slots = append(slots, i)
 		}
 	}

@@ -231,23 +231,11 @@ func TestGates(t *testing.T) {
 			t.Errorf("a change of epoch %d was obeyed: gate %d, epoch %d", epoch, g, now)
 		}
 	}
-	gate(GateMigrating, 3, false)
-	r.expect(r.run("GET a{x}", "GET b{x}", "MGET a{x} b{x}", "SET b{x} 1"),
-		"$1 1 -REFUSED 2 -REFUSED 255 -REFUSED 2 ")
-	r.expect(r.do(r.exec(nil, "GET a{x}", "GET b{x}")), "-REFUSED 255 ")
-	gate(GateImporting, 4, false)
-	asking := func(line string) Op {
-		op := r.op(line)
-		op.Asking = true
-		return op
-	}
-	r.expect(r.run("GET a{x}", "SET a{x} 1"), "-REFUSED 3 -REFUSED 3 ")
-	r.expect(r.do(asking("GET a{x}"), asking("SET b{x} 1"), asking("MGET a{x} b{x}"),
-		asking("MGET a{x} c{x}")),
-		"$1 1 +OK *2 $1 1 $1 1 -REFUSED 255 ")
 	if got := len(r.m.Owned()); got != 2 {
 		t.Errorf("%d ranges owned", got)
 	}
+	gate(GateOwned, 3, false)
+	r.expect(r.run("GET a{x}", "SET b{x} 1"), "$1 1 +OK ")
 	if n := r.m.SlotLen(slot); n != 2 || len(r.m.SlotKeys(0, slot, 1)) != 1 ||
 		string(r.m.SlotKeys(0, slot, 9)[1]) != "b{x}" {
 		t.Errorf("%d keys in the slot", n)

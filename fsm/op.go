@@ -24,7 +24,6 @@ type Op struct {
 	Queue    []Op
 	Notes    *Notes // nil: none
 	Watch    []Watch
-	Asking   bool // the client sent ASKING
 	// WatchGates says that a watched key counts as changed when its slot is not served here.
 	// Entries of older versions do not say it.
 	WatchGates bool

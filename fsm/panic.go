@@ -29,28 +29,28 @@ import (
 
 // attempt runs a write that has its locks, if its gate lets it. An error means that the state is
 // damaged.
-func (r *runner) attempt(op *Op, w *resp.Writer) (ok bool, why Gate, err error) {
+func (r *runner) attempt(op *Op, w *resp.Writer) (ok bool, err error) {
 	mark := w.Len()
-	ok, why, panicked, err := r.runUndoable(op, w)
+	ok, panicked, err := r.runUndoable(op, w)
 	if !panicked || err != nil {
-		return ok, why, err
+		return ok, err
 	}
 	text := resp.ErrPanicked
 	if !w.Muted() {
 		r.repeatSeed()
 		r.lookups = lookups{} // they are made once more
-		if _, _, panicked, err = r.runUndoable(op, r.m.muted); !panicked {
+		if _, panicked, err = r.runUndoable(op, r.m.muted); !panicked {
 			text = resp.ErrReplyPanicked
 		}
 	}
 	op.SetPlace(NoPlace)
 	w.Truncate(mark)
 	w.Error(text)
-	return true, why, err
+	return true, err
 }
 
 // runUndoable runs a write, and takes back what it did if it panics.
-func (r *runner) runUndoable(op *Op, w *resp.Writer) (ok bool, why Gate, panicked bool, err error) {
+func (r *runner) runUndoable(op *Op, w *resp.Writer) (ok, panicked bool, err error) {
 	told := len(r.m.told)
 	defer func() {
 		if p := recover(); p != nil {
@@ -59,12 +59,12 @@ func (r *runner) runUndoable(op *Op, w *resp.Writer) (ok bool, why Gate, panicke
 		}
 	}()
 	r.beginUndo()
-	if ok, why = r.admit(op); ok {
+	if ok = r.admit(op); ok {
 		r.runOp(op, w)
 		r.serveWaiters()
 	}
 	r.endUndo()
-	return ok, why, false, nil
+	return ok, false, nil
 }
 
 // undo takes back the write that has panicked.

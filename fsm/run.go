@@ -240,12 +240,8 @@ func (r *runner) losesFields(w *Watch) bool {
 	return pastFields(v, r.ctx.Now) > 0
 }
 
-// visible reports whether this group still knows what becomes of a watched key: its slot is served
-// here and the key, if the slot is being moved, has not gone yet.
-func (r *runner) visible(w *Watch) bool {
-	gate := r.m.gates[slotmap.KeySlot(w.Key)]
-	return gate == GateOwned || gate == GateMigrating && w.Exists
-}
+// visible reports whether this group still knows what becomes of a watched key.
+func (r *runner) visible(w *Watch) bool { return r.open(int32(slotmap.KeySlot(w.Key))) }
 
 // runCommand runs a single command.
 func (r *runner) runCommand(op *Op, w *resp.Writer) {

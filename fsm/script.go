@@ -222,11 +222,6 @@ func (r *runner) served(args [][]byte) (slot int32, text string) {
 	return slot, ""
 }
 
-func (r *runner) open(slot int32) bool {
-	g := r.m.gates[slot]
-	return g == GateOwned || g == GateMigrating
-}
-
 // bindTo binds the script to a slot unless it is bound to another one. Keys of one command in
 // several slots are what Redis calls non local, whatever else is wrong.
 func (r *runner) bindTo(slot int32, several bool) (text string) {

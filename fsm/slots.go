@@ -12,7 +12,7 @@ import (
 // stand in several slots of the group: then Op.Slot is ManySlots, and the slots are found from the
 // keys, here and by every accessor of command.Ctx. Such an op is one item of an entry like any
 // other, so it happens in all of its slots or in none. It runs only if the gates of all of them let
-// it. Where one of the slots is being moved, all of its keys that the op names have to be here.
+// it.
 //
 // The applier takes the locks of an op's slots in ascending order and gives them back when the op
 // is done; scripts take more as they go. Views of several slots take none: they hold
@@ -32,49 +32,21 @@ func (r *runner) eachKey(op *Op, fn func(q *Op, key []byte)) {
 	}
 }
 
-// admit asks the gates of the op's slots.
-func (r *runner) admit(op *Op) (ok bool, why Gate) {
+// admit reports whether the gates of all of the op's slots let it run.
+func (r *runner) admit(op *Op) (ok bool) {
 	switch op.Slot {
 	case NoSlot:
-		return true, GateOwned
+		return true
 	case ManySlots:
-		return r.admitMany(op)
+		ok = true
+		r.eachKey(op, func(_ *Op, key []byte) { ok = ok && r.open(int32(slotmap.KeySlot(key))) })
+		return ok
 	}
-	return admit(r.m.gates[op.Slot], op.Asking, func() (here, missing int) { return r.count(op) })
+	return r.open(op.Slot)
 }
 
-// admitMany is admit for keys in several slots: the first that may not be used here decides.
-func (r *runner) admitMany(op *Op) (ok bool, why Gate) {
-	ok, why = true, GateOwned
-	r.eachKey(op, func(q *Op, key []byte) {
-		gate := r.m.gates[slotmap.KeySlot(key)]
-		if !ok || gate == GateOwned {
-			return
-		}
-		if gate != GateMigrating && (gate != GateImporting || !op.Asking) {
-			ok, why = false, gate
-		} else if !r.exists(q.Database, key) {
-			ok, why = false, GateSplit
-		}
-	})
-	return ok, why
-}
-
-// count returns how many keys of an op exist and how many do not.
-func (r *runner) count(op *Op) (here, missing int) {
-	r.eachKey(op, func(q *Op, key []byte) {
-		if r.exists(q.Database, key) {
-			here++
-		} else {
-			missing++
-		}
-	})
-	return here, missing
-}
-
-func (r *runner) exists(database uint32, key []byte) bool {
-	return observe(r.m.keys.Slot(slotmap.KeySlot(key)), database, key, r.ctx.Now).Exists
-}
+// open reports whether a slot is served here.
+func (r *runner) open(slot int32) bool { return r.m.gates[slot] == GateOwned }
 
 // slotLocks are the locks of slots that the applier holds.
 type slotLocks struct {

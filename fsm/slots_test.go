@@ -14,36 +14,19 @@ func (r *rig) setGate(key string, gate Gate) {
 		[]GateChange{{From: slot, To: slot, Gate: gate, Epoch: r.index + 1}}))
 }
 
-// A command with keys in several slots asks the gates of all of them, when it is applied. Where a
-// slot is being moved, its keys have to be here. What is refused has done nothing.
+// A command with keys in several slots asks the gates of all of them, when it is applied. What is
+// refused has done nothing.
 func TestGatesOfSeveralSlots(t *testing.T) {
-	for _, c := range []struct {
-		gate   Gate
-		asking bool
-		here   bool // the key of that slot is here
-		want   Gate // GateOwned: it runs
-	}{
-		{GateOwned, false, false, GateOwned},
-		{GateNone, false, true, GateNone},
-		{GateMigrating, false, true, GateOwned},
-		{GateMigrating, false, false, GateSplit},
-		{GateImporting, false, true, GateImporting},
-		{GateImporting, true, true, GateOwned},
-		{GateImporting, true, false, GateSplit},
-	} {
+	for _, gate := range []Gate{GateOwned, GateNone} {
 		r := newRig(t)
 		r.run("SET a 1", "SET b 1")
-		if !c.here {
-			r.run("DEL b")
-		}
-		r.setGate("b", c.gate)
-		refused, one := fmt.Sprintf("-REFUSED %d ", c.want), "$1 1 "
+		r.setGate("b", gate)
+		refused, one := fmt.Sprintf("-REFUSED %d ", gate), "$1 1 "
 		for _, op := range []Op{r.op("MSET a 2 b 2"), r.exec(nil, "SET a 2", "SET b 2")} {
-			op.Asking = c.asking
 			got := r.do(op)
-			if c.want == GateOwned {
+			if gate == GateOwned {
 				if got == "" || got[0] == '-' {
-					t.Errorf("%+v: %q", c, got)
+					t.Errorf("gate %d: %q", gate, got)
 				}
 				one = "$1 2 "
 				continue
@@ -52,10 +35,9 @@ func TestGatesOfSeveralSlots(t *testing.T) {
 		}
 		r.expect(r.run("GET a"), one)
 		read := r.op("MGET a b")
-		read.Asking = c.asking
 		served := r.m.View(&read, r.m.muted, r.now) == Served
-		if want := c.want == GateOwned; served != want {
-			t.Errorf("%+v: a read is served: %v", c, served)
+		if served != (gate == GateOwned) {
+			t.Errorf("gate %d: a read is served: %v", gate, served)
 		}
 	}
 }

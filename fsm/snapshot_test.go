@@ -32,7 +32,7 @@ func filled(t testing.TB) *rig {
 	r.apply(EncodeTick(r.header(), TickBody{SafeIndex: 3}))
 	r.apply(EncodeGates(r.header(),
 		[]GateChange{{From: 100, To: 200, Gate: GateNone, Epoch: 5},
-			{From: 150, To: 150, Gate: GateImporting, Epoch: 6}}))
+			{From: 150, To: 150, Gate: GateOwned, Epoch: 6}}))
 	return r
 }
 

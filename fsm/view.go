@@ -125,7 +125,7 @@ func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult 
 	defer lock.RUnlock()
 	r.begin(max(now, machine), machine, r.viewHeader())
 	r.reseed()
-	if ok, _ := r.admit(op); !ok {
+	if !r.admit(op) {
 		return NotOwned
 	}
 	mark := w.Len()

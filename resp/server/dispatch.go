@@ -447,7 +447,7 @@ func (q *call) op(c *Conn) (op fsm.Op) {
 func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 	*op = fsm.Op{}
 	op.Spec, op.Args, op.Slot, op.Database = q.spec, q.args, q.opSlot(c), c.session.database
-	op.Asking, op.NoTouch, op.Notes = q.asking, c.session.noTouch, q.notes(c)
+	op.NoTouch, op.Notes = c.session.noTouch, q.notes(c)
 	if c.shared.tracking.Load() != nil {
 		c.trackReads(op, others)
 	}

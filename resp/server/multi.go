@@ -196,7 +196,7 @@ func execMulti(c *Conn, q *call) {
 		return
 	}
 	c.tx.end()
-	op := fsm.Op{Spec: q.spec, Args: copyArgs(q.args), Slot: tx.slot, Asking: q.asking,
+	op := fsm.Op{Spec: q.spec, Args: copyArgs(q.args), Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
 	op.Queue = tx.ops()
 	several := func(op fsm.Op) bool { return op.Slot == fsm.ManySlots }

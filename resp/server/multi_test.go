@@ -138,23 +138,15 @@ func TestTransactionRouting(t *testing.T) {
 // ASKING holds for one command, or for the transaction that follows it.
 func TestAsking(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
-		var asked []bool
-		f.shard.do = func(_ context.Context, r *fsm.Request) error {
-			for i := range r.Ops {
-				asked = append(asked, r.Ops[i].Asking)
-			}
-			return f.shard.apply(r)
-		}
+		f.addPartner()
+		n := []slotmap.Range{{Start: 3432, End: 3432}} // its gate stays open
+		f.topology.change(t, slotmap.UnassignSlots(groupSelf, n, true),
+			slotmap.AssignSlots(groupOther, n))
+		const moved = "-MOVED 3432 1.2.3.4:9999|"
 		c := f.dial()
-		c.do("ASKING", "INCR n", "INCR n", "ASKING", "PING", "INCR n", "ASKING", "ASKING", "INCR n")
-		if want := []bool{true, false, false, true}; !reflect.DeepEqual(asked, want) {
-			t.Errorf("got %v, want %v", asked, want)
-		}
-		asked = nil
-		c.do("ASKING", "MULTI", "INCR n", "EXEC", "INCR n")
-		if want := []bool{true, false}; !reflect.DeepEqual(asked, want) {
-			t.Errorf("transaction: got %v, want %v", asked, want)
-		}
+		c.want("+OK|:1|"+moved+"+OK|+PONG|"+moved+"+OK|+OK|:2|",
+			"ASKING", "INCR n", "INCR n", "ASKING", "PING", "INCR n", "ASKING", "ASKING", "INCR n")
+		c.want("+OK|+OK|+QUEUED|*1|:3|"+moved, "ASKING", "MULTI", "INCR n", "EXEC", "INCR n")
 	})
 }
 

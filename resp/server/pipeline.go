@@ -280,11 +280,7 @@ func (p *pipeline) answerUnknown(before []byte) {
 
 // noteRefused answers an op that the gate of its slot did not let through. It is called while the
 // request is applied, and w is c.out.
-func (p *pipeline) noteRefused(w *resp.Writer, op *fsm.Op, g fsm.Gate) {
-	if g == fsm.GateSplit {
-		w.Error(resp.ErrTryAgain)
-		return
-	}
+func (p *pipeline) noteRefused(w *resp.Writer, op *fsm.Op, _ fsm.Gate) {
 	from, text := w.Len(), p.c.srv.redirect(op, p.c.asker())
 	w.Error(text)
 	slot := slotOfOp(op)

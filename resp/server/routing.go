@@ -570,11 +570,5 @@ func (p *pipeline) prepareScripted() {
 		p.c.handover.arrives(slotOfOp(&r.Ops[i]))
 	}
 	s, by := p.c.srv, p.c.asker()
-	r.Refuse = func(w *resp.Writer, op *fsm.Op, g fsm.Gate) {
-		text := resp.ErrTryAgain
-		if g != fsm.GateSplit {
-			text = s.redirect(op, by)
-		}
-		w.Error(text)
-	}
+	r.Refuse = func(w *resp.Writer, op *fsm.Op, _ fsm.Gate) { w.Error(s.redirect(op, by)) }
 }

@@ -21,7 +21,7 @@ type session struct {
 	free          bool        // user may do everything
 	readonly      bool        // READONLY: reads may be served by this node as a replica
 	caching       bool        // CLIENT CACHING: the next command is an exception to OPTIN or OPTOUT
-	asking        bool        // ASKING: the next command may use a slot that is being imported
+	asking        bool        // ASKING: the gate decides on the next command, and not the map
 	proto         int         // of the replies, 2 or 3
 	database      uint32
 	noTouch       bool // CLIENT NO-TOUCH: reads are no use of their keys
