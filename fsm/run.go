@@ -202,7 +202,7 @@ func (r *runner) discard(op *Op, w *resp.Writer, to execStart, why string) {
 		r.undoTo(to.undoPoint)
 	case r.ctx.Applying:
 		r.m.undoTo(to.stateMark)
-		r.m.told = r.m.told[:min(to.told, len(r.m.told))]
+		r.m.told = r.m.told[:to.told]
 	}
 	op.SetPlace(NoPlace)
 	w.Truncate(to.reply)
@@ -240,12 +240,8 @@ func (r *runner) losesFields(w *Watch) bool {
 	return pastFields(v, r.ctx.Now) > 0
 }
 
-// visible reports whether this group still knows what becomes of a watched key: its slot is served
-// here and the key, if the slot is being moved, has not gone yet.
-func (r *runner) visible(w *Watch) bool {
-	gate := r.m.gates[slotmap.KeySlot(w.Key)]
-	return gate == GateOwned || gate == GateMigrating && w.Exists
-}
+// visible reports whether this group still knows what becomes of a watched key.
+func (r *runner) visible(w *Watch) bool { return r.open(int32(slotmap.KeySlot(w.Key))) }
 
 // runCommand runs a single command.
 func (r *runner) runCommand(op *Op, w *resp.Writer) {
@@ -293,7 +289,7 @@ func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
 		s.Run(c)
 		if allSlots(s) { // FLUSHALL names no keys
 			r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
-			r.m.replaced(0, slotmap.SlotCount-1)
+			r.m.noteFlush()
 		}
 	}
 }
