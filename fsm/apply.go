@@ -260,7 +260,7 @@ func (r *Request) refuse(w *resp.Writer, op *Op) {
 		w.Error(resp.ErrSlotNotServed)
 		return
 	}
-	r.Refuse(w, op, GateNone)
+	r.Refuse(w, op)
 }
 
 func (m *Machine) applyTick(body []byte) error {

@@ -142,8 +142,8 @@ func (r *rig) exec(watch []Watch, lines ...string) Op {
 
 // request makes a request whose refusals are visible as errors.
 func request(ops ...Op) *Request {
-	return &Request{Ops: ops, W: &resp.Writer{}, Refuse: func(w *resp.Writer, op *Op, g Gate) {
-		w.Errorf("REFUSED %d", g)
+	return &Request{Ops: ops, W: &resp.Writer{}, Refuse: func(w *resp.Writer, _ *Op) {
+		w.Error("REFUSED")
 	}}
 }
 

@@ -178,7 +178,7 @@ func TestPlaces(t *testing.T) {
 	r.apply(entry, order...)
 	r.expect(reply(req), "+OK $1 2 +PONG *1 +OK *2 +OK +PONG +PONG $1 4 ")
 	r.apply(allGates(r.header(), GateNone, 2))
-	r.expect(r.do(ping(), r.exec(nil, "PING", "SET a 1")), fmt.Sprintf("+PONG -REFUSED %d ", GateNone))
+	r.expect(r.do(ping(), r.exec(nil, "PING", "SET a 1")), "+PONG -REFUSED ")
 }
 
 func TestWatchSeesExpiry(t *testing.T) {
@@ -220,8 +220,8 @@ func TestGates(t *testing.T) {
 	r.expect(r.run("GET a{x}"), "$1 1 ")
 	gate(GateNone, 2, false)
 	r.expect(r.run("SET a{x} 2", "GET a{x}", "SET other 1", "EVAL GET 1 a{x}"),
-		"-REFUSED 0 -REFUSED 0 +OK -REFUSED 0 ")
-	r.expect(r.do(r.exec(nil, "SET a{x} 2")), "-REFUSED 0 ")
+		"-REFUSED -REFUSED +OK -REFUSED ")
+	r.expect(r.do(r.exec(nil, "SET a{x} 2")), "-REFUSED ")
 	if _, res := r.view("GET a{x}", r.now); res != NotOwned {
 		t.Error(res)
 	}

@@ -213,7 +213,7 @@ type Request struct {
 	// nobody.
 	Client int64
 	// Refuse answers an op whose slot may not be served here; nothing of it has run.
-	Refuse func(w *resp.Writer, op *Op, g Gate)
+	Refuse func(w *resp.Writer, op *Op)
 	// Waiting is whose last command may wait; nil: it is none that does.
 	Waiting *Waiting
 

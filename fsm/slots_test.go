@@ -21,7 +21,7 @@ func TestGatesOfSeveralSlots(t *testing.T) {
 		r := newRig(t)
 		r.run("SET a 1", "SET b 1")
 		r.setGate("b", gate)
-		refused, one := fmt.Sprintf("-REFUSED %d ", gate), "$1 1 "
+		refused, one := "-REFUSED ", "$1 1 "
 		for _, op := range []Op{r.op("MSET a 2 b 2"), r.exec(nil, "SET a 2", "SET b 2")} {
 			got := r.do(op)
 			if gate == GateOwned {

@@ -296,7 +296,7 @@ func applyToAll(t *rapid.T, twins []*twin, index uint64, entry []byte, ops []Op)
 	for i, tw := range twins {
 		mine := bytes.Clone(entry) // each member has its own copy, and may keep nothing of it
 		req := &Request{Ops: ops, W: &resp.Writer{},
-			Refuse: func(w *resp.Writer, _ *Op, g Gate) { w.Errorf("REFUSED %d", g) }}
+			Refuse: func(w *resp.Writer, _ *Op) { w.Error("REFUSED") }}
 		var batch []*Request
 		if ops != nil && !tw.follow {
 			batch = []*Request{req}

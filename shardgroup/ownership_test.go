@@ -192,7 +192,7 @@ func (o *ownership) write(g *groupLog, line string) {
 	spec, _ := o.table.Resolve(args)
 	op := fsm.Op{Spec: spec, Args: args, Slot: int32(o.slot().Start)}
 	refused := false
-	refuse := func(*resp.Writer, *fsm.Op, fsm.Gate) { refused = true }
+	refuse := func(*resp.Writer, *fsm.Op) { refused = true }
 	r := &fsm.Request{Ops: []fsm.Op{op}, W: new(resp.Writer), Refuse: refuse}
 	var e fsm.Encoder
 	e.Begin(fsm.Header{Kind: fsm.KindCommands})

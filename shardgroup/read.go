@@ -182,7 +182,7 @@ func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 	scratch.SetProto(w.Proto())
 	refused := false
 	r := &fsm.Request{Ops: []fsm.Op{*op}, W: scratch,
-		Refuse: func(*resp.Writer, *fsm.Op, fsm.Gate) { refused = true }}
+		Refuse: func(*resp.Writer, *fsm.Op) { refused = true }}
 	err := g.Do(r)
 	switch {
 	case errors.Is(err, ErrIndeterminate):

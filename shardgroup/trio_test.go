@@ -268,7 +268,7 @@ func (g *trio) doOn(s *testMember, line string) (string, error) {
 
 func (g *trio) doOp(s *testMember, op fsm.Op) (string, error) {
 	w := new(resp.Writer)
-	refuse := func(w *resp.Writer, _ *fsm.Op, _ fsm.Gate) { w.Error("REFUSED") }
+	refuse := func(w *resp.Writer, _ *fsm.Op) { w.Error("REFUSED") }
 	err := s.Do(&fsm.Request{Ops: []fsm.Op{op}, W: w, Refuse: refuse})
 	return string(w.Bytes()), err
 }

@@ -262,7 +262,7 @@ func (p *populator) commit() {
 		return
 	}
 	r := &fsm.Request{
-		Ops: p.ops, W: &resp.Writer{}, Refuse: func(*resp.Writer, *fsm.Op, fsm.Gate) {},
+		Ops: p.ops, W: &resp.Writer{}, Refuse: func(*resp.Writer, *fsm.Op) {},
 	}
 	switch err := p.s.shard.Do(p.c.Context(), r); {
 	case err == nil:

@@ -406,7 +406,7 @@ func (m *migration) refused(key []byte) string {
 // is the error if none was deleted, or nobody knows.
 func (m *migration) remove(ctx context.Context, arrived []parcel) (changed [][]byte, text string) {
 	var w resp.Writer
-	r := &fsm.Request{W: &w, Refuse: func(w *resp.Writer, _ *fsm.Op, _ fsm.Gate) { w.Error("moved") }}
+	r := &fsm.Request{W: &w, Refuse: func(w *resp.Writer, _ *fsm.Op) { w.Error("moved") }}
 	for i := range arrived {
 		op := m.transaction(arrived[i].note.Key, "del")
 		op.Watch = []fsm.Watch{arrived[i].note}

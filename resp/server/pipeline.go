@@ -42,7 +42,7 @@ type pipeline struct {
 	bytes   int  // of arguments in it
 	long    int  // ops in it that are not quick
 	clears  bool // an op in it looks at all slots: FLUSHALL
-	refuse  func(w *resp.Writer, op *fsm.Op, g fsm.Gate)
+	refuse  func(w *resp.Writer, op *fsm.Op)
 	own     []*fsm.Place // of the frontend's commands, in order
 
 	// Since begin, for conclude.
@@ -281,7 +281,7 @@ func (p *pipeline) answerUnknown(before []byte) {
 
 // noteRefused answers an op that the gate of its slot did not let through. It is called while the
 // request is applied, and w is c.out.
-func (p *pipeline) noteRefused(w *resp.Writer, op *fsm.Op, _ fsm.Gate) {
+func (p *pipeline) noteRefused(w *resp.Writer, op *fsm.Op) {
 	from, text := w.Len(), p.c.srv.redirect(op, p.c.asker())
 	w.Error(text)
 	slot := slotOfOp(op)

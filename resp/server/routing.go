@@ -521,7 +521,7 @@ func (p *pipeline) runRefused(r *refusedOp) {
 	w := c.newWriter()
 	request := &fsm.Request{
 		Ops: []fsm.Op{r.op}, W: w, Client: c.id, Waiting: r.waiting,
-		Refuse: func(w *resp.Writer, op *fsm.Op, _ fsm.Gate) {
+		Refuse: func(w *resp.Writer, op *fsm.Op) {
 			w.Error(c.srv.redirect(op, c.asker()))
 		},
 	}
@@ -557,5 +557,5 @@ func (p *pipeline) prepareScripted() {
 		p.c.handover.arrives(slotOfOp(&r.Ops[i]))
 	}
 	s, by := p.c.srv, p.c.asker()
-	r.Refuse = func(w *resp.Writer, op *fsm.Op, _ fsm.Gate) { w.Error(s.redirect(op, by)) }
+	r.Refuse = func(w *resp.Writer, op *fsm.Op) { w.Error(s.redirect(op, by)) }
 }

@@ -66,7 +66,7 @@ func (c *crowd) set(n *Node, key, value string) error {
 	op.Spec, _ = n.groups.table.Resolve(op.Args)
 	w := new(resp.Writer)
 	r := &fsm.Request{Ops: []fsm.Op{op}, W: w,
-		Refuse: func(w *resp.Writer, _ *fsm.Op, _ fsm.Gate) { w.Error("ERR refused") }}
+		Refuse: func(w *resp.Writer, _ *fsm.Op) { w.Error("ERR refused") }}
 	if err := n.shard.Do(context.Background(), r); err != nil {
 		return err
 	}
