@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -168,7 +169,7 @@ func (n *Nemesis) groupsLostBy(m *slotmap.Map, victims []int) (groups []lostGrou
 		// A learner may have more of the log than the voters that are left. TAKEOVER is then refused
 		// by these, and names it.
 		var survivors, learners []int
-		witness := false // is left
+		witness := n.runsWitness(g.ID, victims) // is left
 		for _, member := range leader.Members {
 			witness = witness || member.Witness && member.Voter && !lost(&member)
 			i := n.hostOf(member.Node) // -1 if it does not run
@@ -193,6 +194,16 @@ func (n *Nemesis) groupsLostBy(m *slotmap.Map, victims []int) (groups []lostGrou
 		}
 	}
 	return groups, true
+}
+
+// runsWitness reports whether a host other than some runs a witness of a group. One that the leader
+// has just removed may still have more of the log than the others.
+func (n *Nemesis) runsWitness(id slotmap.GroupID, but []int) bool {
+	witness := func(g cluster.GroupStatus) bool { return g.ID == id && g.Kind == cluster.GroupWitness }
+	return slices.ContainsFunc(n.hosts(), func(h int) bool {
+		node := n.c.hosts[h].node
+		return node != nil && !slices.Contains(but, h) && slices.ContainsFunc(node.Groups(), witness)
+	})
 }
 
 // expectLoss notes that a group is about to lose what its remaining members have not. All hosts may
