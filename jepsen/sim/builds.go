@@ -15,7 +15,7 @@ import (
 
 // rollBuilds is the chance of builds, which each schedule has for itself; nil: all are new.
 func rollBuilds(seed uint64) *rand.Rand {
-	dice := rand.New(rand.NewPCG(seed, 4))
+	dice := rand.New(rand.NewPCG(seed, 18)) // a stream that no kind of fault draws from
 	if dice.IntN(3) > 0 {
 		return nil
 	}
