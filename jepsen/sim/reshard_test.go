@@ -219,3 +219,23 @@ func TestMigrateToAnotherName(t *testing.T) {
 		}
 	})
 }
+
+// With cluster-allow-cross-slot the keys of one MIGRATE may stand in several slots. All of them go.
+func TestMigrateKeysOfSeveralSlots(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		keys := []string{"{b}1", "{c}1", "{b}2"}
+		do(t, c, 0, "MSET", keys[0], "v", keys[1], "v", keys[2], "v")
+		for _, key := range keys[:2] {
+			slot := do(t, c, 0, "CLUSTER", "KEYSLOT", key)
+			do(t, c, 1, "CLUSTER", "SETSLOT", slot, "IMPORTING", string(c.Node(0).Self()))
+			do(t, c, 0, "CLUSTER", "SETSLOT", slot, "MIGRATING", string(c.Node(1).Self()))
+		}
+		do(t, c, 0, append([]string{"MIGRATE", c.IP(1), strconv.Itoa(clientPort), "", "0", "5000",
+			"KEYS"}, keys...)...)
+		for _, key := range keys {
+			if !Until(10*time.Second, func() bool { return c.Call(1, "GET", key).Value.String() == "v" }) {
+				t.Errorf("%s has not arrived: %v", key, c.Call(1, "GET", key).Err)
+			}
+		}
+	}, "--cluster-allow-cross-slot", "yes")
+}

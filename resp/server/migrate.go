@@ -207,7 +207,7 @@ func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 // run sends the keys. found reports whether there were any, text is the first error.
 func (m *migration) run(ctx context.Context) (found bool, text string) {
 	if to := m.targetNode(ctx); to != nil {
-		return m.moveSlot(ctx, to)
+		return m.moveSlots(ctx, to)
 	}
 	if !m.srv.migrations.take(ctx) {
 		return false, errMigrateConnect // the client is gone
@@ -256,21 +256,29 @@ func (m *migration) targetNode(ctx context.Context) *slotmap.Node {
 	return m.srv.topology.Map().Node(t.nodeID())
 }
 
-// moveSlot moves the slot of the keys to another node of this cluster, if one of them is here.
-func (m *migration) moveSlot(ctx context.Context, to *slotmap.Node) (found bool, text string) {
+// moveSlots moves the slots of those keys that are here to another node of this cluster.
+func (m *migration) moveSlots(ctx context.Context, to *slotmap.Node) (found bool, text string) {
+	var sent slotBits
 	for _, key := range m.keys {
+		slot := slotmap.KeySlot(key)
+		if sent.has(slot) {
+			continue
+		}
 		switch note, err := m.srv.shard.Watch(ctx, m.from, key); {
 		case errors.Is(err, ErrNotOwned): // the slot is gone
-			return false, ""
 		case err != nil:
 			return false, m.refused(key)
 		case note.Exists && (m.copies || m.database != int64(m.from)):
 			return false, errMigrateInside
 		case note.Exists:
-			return true, m.moveAll(ctx, slotmap.KeySlot(key), to)
+			if text = m.moveAll(ctx, slot, to); text != "" {
+				return true, text
+			}
+			sent.add(slot)
+			found = true
 		}
 	}
-	return false, ""
+	return found, ""
 }
 
 func (m *migration) moveAll(ctx context.Context, slot uint16, to *slotmap.Node) (text string) {
