@@ -81,7 +81,7 @@ func TestDutiesWhileClientsBeginToWait(t *testing.T) {
 			if _, err := g.doOn(l, "RPUSH jobs a"); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(minTick / 2)
+			time.Sleep(minTick / 2) // waits begin more often than duties can be due
 			if l.replica.HasLeft(leaves.opt.ServerID) {
 				return
 			}

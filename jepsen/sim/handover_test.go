@@ -127,6 +127,7 @@ func TestFailoverThatLosesTheElection(t *testing.T) {
 		}
 		answer := make(chan client.Reply, 1)
 		go func() { answer <- c.Call(3, "CLUSTER", "FAILOVER") }()
+		// Until looks too seldom: the cut has to come before the votes, which take 20 ms.
 		for began := time.Now(); !c.Node(0).Leaderless(); time.Sleep(time.Millisecond) {
 			if time.Since(began) > time.Second {
 				t.Fatal("the master is not deposed")

@@ -219,7 +219,7 @@ func TestKillAnswersWritesThatHaveRun(t *testing.T) {
 			c, other := f.dial(), f.dial()
 			c.want("", tt.lines...)
 			other.want(":1|", "CLIENT KILL ID 1")
-			time.Sleep(2 * newMapWait)
+			time.Sleep(2 * newMapWait) // AUTH and FCALL_RO wait for a map with what they name
 			if got := c.take(); got != tt.replies+"<closed>" {
 				t.Errorf("%q: %q, want %q", tt.lines, got, tt.replies)
 			}

@@ -399,7 +399,7 @@ func (c *Conn) protocolError(err error) {
 	c.closing = true
 }
 
-// flush sends the replies. It ends a connection that was dismissed while it had some to writes.
+// flush sends the replies. A client that was dismissed while it had writes unanswered ends here.
 func (c *Conn) flush() error {
 	err := c.sendReplies()
 	if w := &c.pipeline.writing; w.Load() == writesNothing ||

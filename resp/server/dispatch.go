@@ -443,7 +443,8 @@ func (q *call) op(c *Conn) (op fsm.Op) {
 	return op
 }
 
-// fillOp is op in place; others says whether writes may run before it in the same entry.
+// fillOp makes the op where it is needed, since an op is large to copy. others says whether writes
+// may run before it in the same entry.
 func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 	*op = fsm.Op{}
 	op.Spec, op.Args, op.Slot, op.Database = q.spec, q.args, q.opSlot(c), c.session.database

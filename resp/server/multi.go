@@ -121,8 +121,8 @@ func (c *Conn) inExec() bool { return c.call.isExec() }
 
 func (q *call) isExec() bool { return q.spec != nil && q.spec.Flags.Has(command.Exec) }
 
-// aboveLevel reports whether a write needs a higher level than the cluster has for what its client
-// has selected, queued or watched before. The level was higher then: CLUSTER RESET has come since.
+// aboveLevel reports whether a write uses a database, or a queued command, that the cluster's level
+// no longer allows. CLUSTER RESET lowers the level while connections stay.
 func (q *call) aboveLevel(c *Conn) bool {
 	gone := func(database uint32) bool { return database != 0 && int(database) >= c.srv.databases() }
 	if !q.isExec() {

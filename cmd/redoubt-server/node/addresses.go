@@ -239,7 +239,7 @@ func (v *addresses) publishAddress() {
 	if v.endIfCopy() { // also where the map shows this address: the map may be an old one
 		return
 	}
-	looked := true
+	looked := true // for a copy, since the map last showed this address
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
