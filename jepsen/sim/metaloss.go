@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -95,11 +96,10 @@ func (n *Nemesis) loseMetaForGood(h int) (how string) {
 }
 
 func (n *Nemesis) tryToLoseMeta(h int) (victims []int, how string) {
-	node := n.c.hosts[h].node
-	if node == nil {
+	if n.c.hosts[h].node == nil {
 		return nil, "it is down"
 	}
-	m := node.Map()
+	m := n.c.hosts[h].node.Map()
 	if !n.atHome(h) || !m.Allows(slotmap.LevelSecond) {
 		return nil, "it is not in the cluster, or that has an older level"
 	}
@@ -135,7 +135,7 @@ func (n *Nemesis) tryToLoseMeta(h int) (victims []int, how string) {
 }
 
 // takeOverBy lets one of some hosts take their group over, whichever may, as soon as they run and
-// the metadata group is rebuilt.
+// the metadata group is rebuilt. One that has been moved meanwhile is sent back, if it says so.
 func (n *Nemesis) takeOverBy(hosts []int) {
 	answer, done := "", false
 	possible := time.Now() // at the earliest
@@ -146,6 +146,9 @@ func (n *Nemesis) takeOverBy(hosts []int) {
 				return true
 			}
 			answer = r.Err.Error()
+			if master, ok := strings.CutPrefix(answer, node.ErrMovedAway.Error()); ok {
+				n.c.Call(h, "CLUSTER", "REPLICATE", master)
+			}
 			if !strings.HasPrefix(answer, "ERR ") || strings.Contains(answer, "REBUILD-METADATA") {
 				possible = time.Now() // the host is down, or the metadata group
 			}
@@ -201,8 +204,8 @@ func (n *Nemesis) groupsLostBy(m *slotmap.Map, victims []int) (groups []lostGrou
 func (n *Nemesis) runsWitness(id slotmap.GroupID, but []int) bool {
 	witness := func(g cluster.GroupStatus) bool { return g.ID == id && g.Kind == cluster.GroupWitness }
 	return slices.ContainsFunc(n.hosts(), func(h int) bool {
-		node := n.c.hosts[h].node
-		return node != nil && !slices.Contains(but, h) && slices.ContainsFunc(node.Groups(), witness)
+		up := n.c.hosts[h].node
+		return up != nil && !slices.Contains(but, h) && slices.ContainsFunc(up.Groups(), witness)
 	})
 }
 

@@ -52,7 +52,7 @@ func TestRefusedResetKeepsTheKeys(t *testing.T) {
 // A group has lost its master and its witness, and the replica, which has the only copy of the
 // keys, is told to replicate another master. That is refused as soon as the cluster knows that the
 // others are dead. If it was told before, it still keeps its copy, also if somebody resets or
-// forgets it, and can take the group over when it is back there.
+// forgets it. TAKEOVER tells it the way back to the group, and works there.
 func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
@@ -82,6 +82,7 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 					t.Error("it is forgotten")
 				}
 				time.Sleep(5 * time.Second) // whoever wanted to remove its copy has had the time
+				refused(t, c, replica, "REPLICATE "+string(group.Leader), "CLUSTER", "FAILOVER", "TAKEOVER")
 				do(t, c, replica, "CLUSTER", "REPLICATE", string(group.Leader))
 			}
 			takeOver(t, c, replica)

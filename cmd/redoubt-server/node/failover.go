@@ -116,6 +116,10 @@ var (
 		"TAKEOVER is for a group whose majority is gone for good")
 	errNoData   = replyError("ERR this node holds no data of a group")
 	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet")
+
+	// ErrMovedAway is followed by the id of a node.
+	ErrMovedAway = replyError("ERR this node's group has a leader, but the group that it was in " +
+		"before has none. To take that one over, go back to it first: CLUSTER REPLICATE ")
 )
 
 // takeover implements CLUSTER FAILOVER TAKEOVER. It answers when this node leads. A group whose
@@ -123,10 +127,13 @@ var (
 func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
+	m := ad.topology.Map()
 	if g.Leader() != "" && g.Held() == 0 {
+		if master := ad.leaderlessFormer(m); master != "" {
+			return replyError(ErrMovedAway.Error() + string(master))
+		}
 		return errHasLeader
 	}
-	m := ad.topology.Map()
 	group := m.GroupOf(ad.topology.Self())
 	if group == nil || group.ID != g.ID() || g.Witness() {
 		return errNoData
@@ -144,6 +151,24 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 		return errRebuilds
 	}
 	return nil
+}
+
+// leaderlessFormer looks for a group without a leader that this node has moved away from, and whose
+// data it still has. It returns the node by which REPLICATE leads back there, "" if there is none.
+// REPLICATE cannot prevent that case: the others may die while it is carried out.
+func (ad *admin) leaderlessFormer(m *slotmap.Map) slotmap.NodeID {
+	for _, g := range ad.groups.running(nil) {
+		group := m.Group(g.ID())
+		if group == nil || group.ID == ad.topology.myGroup(m) || g.Witness() || g.Leader() != "" {
+			continue
+		}
+		for _, id := range group.Members {
+			if mayHaveReplicas(m, m.Node(id)) {
+				return id
+			}
+		}
+	}
+	return ""
 }
 
 // holdsMoreError refuses a TAKEOVER because another node may have more of the log, and says what to
