@@ -38,7 +38,17 @@ const (
 )
 
 // WriteTo writes the snapshot and returns its size. Equal states give equal bytes.
-func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
+func (f *Frozen) WriteTo(w io.Writer) (int64, error) { return f.write(w, func(uint16) {}) }
+
+// WriteAndRelease writes the snapshot, and releases each slot as soon as it is written.
+func (f *Frozen) WriteAndRelease(w io.Writer) error {
+	defer f.Release()
+	_, err := f.write(w, f.keys.ReleaseBelow)
+	return err
+}
+
+// write tells passed of slots below which it will read nothing any more.
+func (f *Frozen) write(w io.Writer, passed func(slot uint16)) (int64, error) {
 	out := rdb.NewWriter(w)
 	out.Header(f.fileVersion())
 	f.writeState(out)
@@ -46,9 +56,11 @@ func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	run := newRunBuffer(out)
 	run.digest.state(&f.state)
 	run.digest.stages(stages)
-	for _, db := range f.databases() {
-		run.database(&db)
+	dbs := f.databases()
+	for _, db := range dbs[:len(dbs)-1] {
+		run.database(&db, func(uint16) {})
 	}
+	run.database(&dbs[len(dbs)-1], passed)
 	err := out.Err()
 	if err == nil {
 		auxNumber(out, auxDigest, f.state.seal(run.digest.sum))
@@ -105,12 +117,13 @@ func auxNumber(out *rdb.Writer, name string, n uint64) {
 	out.Aux(name, strconv.AppendUint(nil, n, 10))
 }
 
-// database writes a database.
-func (b *runBuffer) database(db *keyspace.FrozenDB) {
+// database writes a database, and tells begins of each slot that it comes to.
+func (b *runBuffer) database(db *keyspace.FrozenDB, begins func(slot uint16)) {
 	b.out.SelectDB(int(db.Number))
 	b.out.ResizeDB(db.Keys, db.Expires)
 	b.digest.database(db.Number)
 	for i := range db.Dicts {
+		begins(db.Dicts[i].Slot)
 		if b.slot(&db.Dicts[i]); b.out.Err() != nil {
 			return
 		}

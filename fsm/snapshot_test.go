@@ -65,6 +65,41 @@ func TestFrozenStaysAsItWas(t *testing.T) {
 	}
 }
 
+// busyBuffer does something before each write.
+type busyBuffer struct {
+	bytes.Buffer
+	meanwhile func()
+}
+
+func (b *busyBuffer) Write(p []byte) (int, error) {
+	b.meanwhile()
+	return b.Buffer.Write(p)
+}
+
+// A snapshot that releases its slots one by one is the same, whatever is written to them meanwhile.
+func TestSnapshotReleasesOnlyWhatIsWritten(t *testing.T) {
+	r := newRig(t)
+	edit := func(element string) {
+		for i := range 200 {
+			r.do(r.in(uint32(i%3), "RPUSH l"+strconv.Itoa(i/3)+" "+element))
+		}
+	}
+	edit(strings.Repeat("x", 8<<10))
+	var want bytes.Buffer
+	f := r.m.Freeze()
+	if _, err := f.WriteTo(&want); err != nil {
+		t.Fatal(err)
+	}
+	writes := 0
+	got := busyBuffer{meanwhile: func() { writes++; edit("more") }}
+	if err := f.WriteAndRelease(&got); err != nil || !bytes.Equal(got.Bytes(), want.Bytes()) {
+		t.Errorf("the snapshot is another one; %v", err)
+	}
+	if writes < 10 {
+		t.Errorf("it was written in %d parts: the test shows nothing", writes)
+	}
+}
+
 func TestDamagedSnapshotsAreRefused(t *testing.T) {
 	r := filled(t)
 	b, _ := snapshot(t, r.m)

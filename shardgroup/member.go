@@ -225,10 +225,7 @@ func (m *member) wakeWaiters(index uint64) {
 // frozenSnapshot adapts a frozen machine to the replica.
 type frozenSnapshot struct{ f *fsm.Frozen }
 
-func (s frozenSnapshot) Write(w io.Writer) error {
-	_, err := s.f.WriteTo(w)
-	return err
-}
+func (s frozenSnapshot) Write(w io.Writer) error { return s.f.WriteAndRelease(w) }
 
 func (s frozenSnapshot) Release() { s.f.Release() }
 

@@ -242,8 +242,5 @@ func (g *Group) WriteData(ctx context.Context, w io.Writer) error {
 	if machine.Applied() < index { // a snapshot is about to be loaded
 		return ErrNotOwned
 	}
-	frozen := machine.Freeze()
-	defer frozen.Release()
-	_, err = frozen.WriteTo(w)
-	return err
+	return machine.Freeze().WriteAndRelease(w)
 }

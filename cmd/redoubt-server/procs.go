@@ -232,7 +232,8 @@ func (m *procsMeter) idleTime() time.Duration {
 		return 0
 	}
 	n, _ := m.stat.ReadAt(m.statContent[:], 0)
-	fields := bytes.Fields(m.statContent[:n])
+	all, _, _ := bytes.Cut(m.statContent[:n], []byte("\n"))
+	fields := bytes.Fields(all)
 	if len(fields) < 6 {
 		return 0
 	}

@@ -159,9 +159,9 @@ func (all *Keyspace) tellCleared(slot int) {
 	}
 }
 
-// Sums adds up what the revisions of keys make, again and again. A page that a Frozen has is never
-// written to, so it remembers the dictionaries and pages that it has seen, and looks at the keys of
-// others only. It does not ask Changes: the sum is there to show that Changes has missed nothing.
+// Sums adds up what the revisions of keys make, again and again. A page that it has seen is never
+// written to, so it remembers those dictionaries and pages, and looks at the keys of others only.
+// It does not ask Changes: the sum is there to show that Changes has missed nothing.
 type Sums struct {
 	of    func(rev uint64) uint64
 	dicts map[uint32][]dictSum // by database, in the order of their slots
@@ -191,6 +191,7 @@ func NewSums(of func(rev uint64) uint64) *Sums {
 
 // Add returns the number of keys in some slots, and their sum.
 func (s *Sums) Add(f *Frozen, in func(slot uint16) bool) (keys int, sum uint64) {
+	f.keepPages()
 	for i := range f.dbs {
 		db := &f.dbs[i]
 		known := s.dicts[db.Number]

@@ -22,8 +22,8 @@
 //     needed.
 //   - A dictionary is a dense array with an index over it. Deleting moves the last entry into the
 //     hole, so that positions only ever shrink; scans walk downwards and miss nothing that stays.
-//   - What a Frozen sees never changes: a page of the array is copied before its first change after
-//     the freeze, a value before its first edit.
+//   - What a Frozen sees never changes: a page of the array is copied before its first change
+//     during the freeze, a value before its first edit.
 //   - A string and its key stand in one block of memory without pointers, which never changes (see
 //     String).
 //   - Small collections stand in blocks of their own (stringBlock, memberBlock). In which form a

@@ -13,6 +13,7 @@ type Frozen struct {
 	all      *Keyspace
 	dbs      []FrozenDB
 	rev      uint64
+	epoch    uint64
 	released atomic.Bool
 }
 
@@ -37,7 +38,7 @@ type FrozenDict struct {
 func (all *Keyspace) Freeze() *Frozen {
 	all.epoch++
 	all.live.Add(1)
-	f := &Frozen{all: all, dbs: make([]FrozenDB, len(all.dbs)), rev: all.rev}
+	f := &Frozen{all: all, dbs: make([]FrozenDB, len(all.dbs)), rev: all.rev, epoch: all.epoch}
 	for i, db := range all.dbs {
 		f.dbs[i] = db.freeze()
 	}
@@ -57,6 +58,13 @@ func (db *DB) freeze() FrozenDB {
 
 // frozen reports whether some Frozen is still read.
 func (all *Keyspace) frozen() bool { return all.live.Load() > 0 }
+
+// slotFrozen reports whether some Frozen may still read a slot. Where there are several, passed
+// says nothing of the others.
+func (all *Keyspace) slotFrozen(slot uint16) bool {
+	live := all.live.Load() // before passed: Release changes them in the other order
+	return live > 1 || live == 1 && uint32(slot) >= all.passed.Load()
+}
 
 // DBs returns the databases that have had keys, by number. Database 0 is always there.
 func (f *Frozen) DBs() []FrozenDB { return f.dbs }
@@ -141,10 +149,22 @@ func (d *FrozenDict) Each(fn func(key []byte, v Value, expire int64, rev uint64)
 	})
 }
 
+// ReleaseBelow ends the freeze of the slots below one, in all databases, so that writes to them
+// need no copies. Most of the garbage that a snapshot makes is those copies.
+func (f *Frozen) ReleaseBelow(slot uint16) { f.all.passed.Store(uint32(slot)) }
+
+// keepPages lets the pages stay as they are after Release too.
+func (f *Frozen) keepPages() {
+	for last := f.all.summed.Load(); last < f.epoch; last = f.all.summed.Load() {
+		f.all.summed.CompareAndSwap(last, f.epoch)
+	}
+}
+
 // Release ends the freeze; nobody may read it any more. Calling it again does nothing.
 func (f *Frozen) Release() {
 	if f.released.CompareAndSwap(false, true) {
 		f.dbs = nil
+		f.all.passed.Store(0)
 		f.all.live.Add(-1)
 	}
 }

@@ -31,8 +31,10 @@ type Keyspace struct {
 		pos  int
 	}
 
-	epoch uint64       // number of freezes so far
-	live  atomic.Int64 // freezes not yet released
+	epoch  uint64        // number of freezes so far
+	live   atomic.Int64  // freezes not yet released
+	passed atomic.Uint32 // one of them needs no slot below this any more: see Frozen.ReleaseBelow
+	summed atomic.Uint64 // the last freeze whose pages are known beyond its release: see Sums
 }
 
 // New returns an empty keyspace.

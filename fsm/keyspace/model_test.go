@@ -182,11 +182,15 @@ func same(t *rapid.T, all *Keyspace, m *model) {
 }
 
 // sameFrozen compares a freeze with the model as it was then.
-func sameFrozen(t *rapid.T, f *Frozen, m *model) {
-	total := 0
+func sameFrozen(t *rapid.T, p frozenPair) {
+	f, m, total := p.f, p.m, 0
 	for _, db := range f.DBs() {
 		for i := range db.Dicts {
 			d := &db.Dicts[i]
+			if d.Slot < p.passed {
+				total += d.Len()
+				continue
+			}
 			at, n := place{db.Number, d.Slot}, 0
 			keys := m.dicts[at]
 			d.Each(func(key []byte, v Value, expire int64, rev uint64) bool {
@@ -213,8 +217,9 @@ func sameFrozen(t *rapid.T, f *Frozen, m *model) {
 
 // frozenPair is a freeze and what it must show for ever.
 type frozenPair struct {
-	f *Frozen
-	m *model
+	f      *Frozen
+	m      *model
+	passed uint16 // the slots below are released
 }
 
 // world is the state machine of the property test.
@@ -382,7 +387,7 @@ func (w *world) Expire(t *rapid.T) {
 
 func (w *world) Freeze(t *rapid.T) {
 	if len(w.frozen) < 3 {
-		w.frozen = append(w.frozen, frozenPair{w.db.Freeze(), w.model.clone()})
+		w.frozen = append(w.frozen, frozenPair{w.db.Freeze(), w.model.clone(), 0})
 	}
 }
 
@@ -391,9 +396,19 @@ func (w *world) Release(t *rapid.T) {
 		return
 	}
 	i := rapid.IntRange(0, len(w.frozen)-1).Draw(t, "freeze")
-	sameFrozen(t, w.frozen[i].f, w.frozen[i].m)
+	sameFrozen(t, w.frozen[i])
 	w.frozen[i].f.Release()
 	w.frozen = slices.Delete(w.frozen, i, i+1)
+}
+
+func (w *world) ReleaseBelow(t *rapid.T) {
+	if len(w.frozen) == 0 {
+		return
+	}
+	p := &w.frozen[rapid.IntRange(0, len(w.frozen)-1).Draw(t, "freeze")]
+	at, _ := w.key(t)
+	p.passed = max(p.passed, at.slot)
+	p.f.ReleaseBelow(p.passed)
 }
 
 func (w *world) Clear(t *rapid.T) {
@@ -413,7 +428,7 @@ func (w *world) Clear(t *rapid.T) {
 func (w *world) Check(t *rapid.T) {
 	same(t, w.db, w.model)
 	for _, p := range w.frozen {
-		sameFrozen(t, p.f, p.m)
+		sameFrozen(t, p)
 	}
 	at, key := w.key(t)
 	v, expire, ok := w.dict(at).Lookup([]byte(key))

@@ -387,6 +387,9 @@ func (d *Dict) remove(pos int) {
 // be copied are shared with the original from then on.
 func (d *Dict) writable(pos int) *record {
 	d.dense.Detach(d.all.epoch)
+	if !d.all.slotFrozen(d.slot) {
+		d.dense.Reclaim(pos, d.all.summed.Load())
+	}
 	r, copied := d.dense.Own(pos)
 	for i := range copied {
 		copied[i].mark |= sharedBit

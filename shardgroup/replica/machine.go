@@ -40,7 +40,7 @@ type Answerer interface {
 	OnApplied(f func(index uint64))
 }
 
-// Snapshot is a captured state, written while entries go on being applied.
+// Snapshot is a captured state, written once at most, while entries go on being applied.
 type Snapshot interface {
 	Write(w io.Writer) error
 	Release()

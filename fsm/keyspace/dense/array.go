@@ -101,6 +101,14 @@ func (a *Array[T]) Own(i int) (entry *T, copied []T) {
 	return &p.items[i&pageMask], copied
 }
 
+// Reclaim spares Own the copy of the page of position i, if that is of generation since or a later
+// one. The caller knows that nobody looks any more at the copies of the array that were made since.
+func (a *Array[T]) Reclaim(i int, since uint64) {
+	if p := a.pageToChange(i); p.gen >= since {
+		p.gen = a.gen
+	}
+}
+
 // BeginsPage reports whether the next entry begins a page. If not, the caller of Push has to Own
 // the last one first.
 func (a *Array[T]) BeginsPage() bool { return a.n&pageMask == 0 }
