@@ -1,6 +1,7 @@
 package main
 
 import (
+	"math/rand/v2"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -18,12 +19,16 @@ import (
 // The runtime begins a collection just in time for what was allocated lately. If a command then
 // allocates tens of megabytes, all goroutines have to help until the collection is over, a tenth of
 // a second and more on a large heap. So a large heap may grow by 150 %, and the node itself begins
-// the collection at 90 %, where Go's rule would (isDue). The rest is for such commands.
+// the collection at about 90 %, where Go's rule would (isDue). The rest is for such commands.
+//
+// The replicas of a group allocate alike, and would all collect at the same moment. A write needs
+// only one of them, so each draws the exact point by chance.
 const (
 	gcRoomBytes    = 64 << 20
 	gcMinPercent   = 100
 	gcLargePercent = 150 // of a heap of largeHeapBytes or more
 	gcDuePercent   = 90  // of what lives: after so much the node begins to collect such a heap
+	gcDueSpread    = 10  // or so much more or less
 	gcMaxPercent   = 800
 	gcLowPercent   = 25 // near maxmemory
 )
@@ -46,20 +51,25 @@ func gcPercent(liveBytes, maxmemory uint64) int {
 
 // gcPace decides when garbage is collected.
 type gcPace struct {
-	off       bool // GOGC is set: the runtime alone decides
-	collected heap // soon after the last collection; only forecast uses it
+	off bool // GOGC is set: the runtime alone decides
+
+	// Only forecast uses these.
+	collected heap   // soon after the last collection
+	percent   uint64 // by which it grows until the next one is due
 }
 
-func newGCPace() *gcPace { return &gcPace{off: os.Getenv("GOGC") != ""} }
+func newGCPace() *gcPace { return &gcPace{off: os.Getenv("GOGC") != "", percent: drawDuePercent()} }
+
+func drawDuePercent() uint64 { return gcDuePercent - gcDueSpread + rand.Uint64N(2*gcDueSpread+1) }
 
 // forecast reports whether the runtime may soon begin a long collection, and whether the node is to
 // begin one itself. One goroutine calls it, many times a second.
 func (g *gcPace) forecast() (soon, due bool) {
 	h := readHeap()
 	if h.cycles != g.collected.cycles {
-		g.collected = h
+		g.collected, g.percent = h, drawDuePercent()
 	}
-	return h.collectsSoon(), !g.off && h.isDue(g.collected)
+	return h.collectsSoon(), !g.off && h.isDue(g.collected, g.percent)
 }
 
 // collect runs a collection that is due, to its end. The caller takes the processors for it first:
@@ -152,9 +162,9 @@ func (h heap) collectsSoon() bool {
 
 // isDue reports whether the node should begin a collection, since the runtime has not yet.
 // collected is the heap as it was soon after the last one.
-func (h heap) isDue(collected heap) bool {
+func (h heap) isDue(collected heap, percent uint64) bool {
 	return h.live >= largeHeapBytes && !h.collectsSoon() &&
-		100*(h.allocated-collected.allocated) >= gcDuePercent*h.live
+		100*(h.allocated-collected.allocated) >= percent*h.live
 }
 
 // isCalm reports whether hardly anything was allocated since before.

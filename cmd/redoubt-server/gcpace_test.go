@@ -54,9 +54,24 @@ func TestCollectionIsDue(t *testing.T) {
 	} {
 		h := heap{live: c.live * mib, goal: c.goal * mib, objects: c.objects * mib,
 			allocated: (1000 + c.since) * mib}
-		if due := h.isDue(heap{allocated: 1000 * mib}); due != c.due || h.collectsSoon() != c.soon {
+		due := h.isDue(heap{allocated: 1000 * mib}, gcDuePercent)
+		if due != c.due || h.collectsSoon() != c.soon {
 			t.Errorf("%s: due %v, soon %v", c.name, due, h.collectsSoon())
 		}
+	}
+}
+
+// Members that allocate alike do not collect at the same point, and none leaves it to the runtime.
+func TestCollectionsAreSpread(t *testing.T) {
+	seen := map[uint64]bool{}
+	for range 1000 {
+		percent := newGCPace().percent
+		if seen[percent] = true; 100*percent >= gcSoonPercent*gcLargePercent {
+			t.Fatalf("at %d %% the runtime may have begun", percent)
+		}
+	}
+	if len(seen) < gcDueSpread {
+		t.Errorf("they collect at %v", seen)
 	}
 }
 
