@@ -202,7 +202,7 @@ func (m *Machine) ChooseVictims(
 		m.memory.pool, m.memory.pooledBy = nil, r
 	}
 	offer := func(d *keyspace.Dict, pos int) {
-		if m.mayEvict(d.Slot()) {
+		if m.serves(d.Slot()) {
 			c.offer(d, pos)
 		}
 	}
@@ -386,14 +386,8 @@ func (m *Machine) applyVictims() error {
 	return it.end()
 }
 
-// mayEvict reports whether keys of the slot may go. Nothing changes those of a slot that was
-// released: another group has them, or is about to.
-func (m *Machine) mayEvict(slot uint16) bool {
-	return m.gates[slot] == GateOwned
-}
-
 func (m *Machine) evict(slot uint16, database uint32, key []byte, rev uint64) {
-	if !m.mayEvict(slot) {
+	if !m.serves(slot) {
 		return
 	}
 	s := m.keys.Slot(slot)

@@ -241,7 +241,7 @@ func (r *runner) losesFields(w *Watch) bool {
 }
 
 // visible reports whether this group still knows what becomes of a watched key.
-func (r *runner) visible(w *Watch) bool { return r.open(int32(slotmap.KeySlot(w.Key))) }
+func (r *runner) visible(w *Watch) bool { return r.m.serves(slotmap.KeySlot(w.Key)) }
 
 // runCommand runs a single command.
 func (r *runner) runCommand(op *Op, w *resp.Writer) {

@@ -208,7 +208,7 @@ func slotsOf(args [][]byte, keys []int) (first int32, several bool) {
 // served here.
 func (r *runner) served(args [][]byte) (slot int32, text string) {
 	for _, at := range r.keys {
-		if !r.open(int32(slotmap.KeySlot(args[at]))) {
+		if !r.m.serves(slotmap.KeySlot(args[at])) {
 			return NoSlot, errScriptNonLocal
 		}
 	}
@@ -229,7 +229,7 @@ func (r *runner) bindTo(slot int32, several bool) (text string) {
 		return errScriptNonLocal
 	}
 	if r.slot == NoSlot {
-		if !r.open(slot) {
+		if !r.m.serves(uint16(slot)) {
 			return errScriptNonLocal
 		}
 		r.slot = slot

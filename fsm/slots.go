@@ -39,14 +39,15 @@ func (r *runner) admit(op *Op) (ok bool) {
 		return true
 	case ManySlots:
 		ok = true
-		r.eachKey(op, func(_ *Op, key []byte) { ok = ok && r.open(int32(slotmap.KeySlot(key))) })
+		r.eachKey(op, func(_ *Op, key []byte) { ok = ok && r.m.serves(slotmap.KeySlot(key)) })
 		return ok
 	}
-	return r.open(op.Slot)
+	return r.m.serves(uint16(op.Slot))
 }
 
-// open reports whether a slot is served here.
-func (r *runner) open(slot int32) bool { return r.m.gates[slot] == GateOwned }
+// serves reports whether a slot's gate is open. Nothing changes the keys of one that was released,
+// not even eviction: another group has them, or is about to.
+func (m *Machine) serves(slot uint16) bool { return m.gates[slot] == GateOwned }
 
 // slotLocks are the locks of slots that the applier holds.
 type slotLocks struct {
