@@ -36,6 +36,8 @@ const markerBytes = uint64(len(witnessMagic) + 8)
 //     be cut. Raft sends the newest snapshot there is, so a marker would hide a whole one. The
 //     witness takes one only when the log by itself is enough for everybody (replica's
 //     logStore.suffices).
+//   - A witness that leads sends no snapshot to the witness that replaces it: a marker is of no use
+//     without the log before it.
 type witness struct {
 	fail    func(error)
 	newest  slotmap.Level // that this node knows

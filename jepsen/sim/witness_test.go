@@ -104,6 +104,84 @@ func TestReplacedWitnessHasTheData(t *testing.T) {
 	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
 }
 
+// A replica is down, and the witness is being replaced. The old witness is elected before the new
+// one has anything: its marker must not take the place of the log there. When the master's disk is
+// lost later, the new witness brings the replica up to date.
+func TestWitnessIsElectedWhileItIsReplaced(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const tag = "b" // slot 3300, of hosts 0 and 3
+		group := c.Node(0).Map().GroupOf(c.Node(0).Self()).ID
+		set(t, c, 0, tag, 0, 200)
+		time.Sleep(time.Second) // the witness is told that it may cut its log
+		c.Kill(3)
+		set(t, c, 0, tag, 200, 300)
+		old, next := c.witnessOf(0, group), -1
+		oldID := c.Node(old).Self()
+		c.Kill(old)
+		if !Until(10*time.Second, func() bool { next = c.witnessOf(0, group); return next >= 0 }) {
+			t.Fatal("the witness is not replaced")
+		}
+		c.hosts[next].disk.SetFault(func(what, _ string) error { // it gets nothing of the master
+			if what == "snapshot" {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		if err := c.Start(old); err != nil {
+			t.Fatal(err)
+		}
+		if !Until(20*time.Second, func() bool { return c.counts(0, group, c.Node(next).Self()) }) {
+			t.Fatal("the new witness is not taken in")
+		}
+		time.Sleep(time.Second) // the old one hears of it
+		c.Net.CutBoth(c.Name(0), c.Name(next))
+		c.hosts[next].disk.SetFault(nil)
+		c.restartUntilElected(t, 0, old, group)
+		time.Sleep(time.Second)
+		c.Net.HealAll()
+		if !Until(time.Minute, func() bool { return c.votes(0, next) && !c.counts(0, group, oldID) }) {
+			t.Fatal("the new witness does not take the place of the old one")
+		}
+		time.Sleep(time.Second)
+		c.Kill(0)
+		c.Wipe(0, false)
+		if err := c.Start(3); err != nil {
+			t.Fatal(err)
+		}
+		if !Until(20*time.Second, func() bool { return c.Call(3, "GET", "{"+tag+"}0").Err == nil }) {
+			t.Fatal("the replica and the witness, two voters of three with their disks, have no " +
+				"master")
+		}
+		for i := range 300 {
+			if got := do(t, c, 3, "GET", "{"+tag+"}"+strconv.Itoa(i)); got != strconv.Itoa(i) {
+				t.Fatalf("key %d is %q", i, got)
+			}
+		}
+	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
+}
+
+// restartUntilElected kills a master and starts it again, until its witness wins the election.
+func (c *Cluster) restartUntilElected(t *testing.T, master, witness int, group slotmap.GroupID) {
+	t.Helper()
+	for range 100 {
+		c.Kill(master)
+		time.Sleep(2 * time.Second) // the witness is a candidate by then
+		if err := c.Start(master); err != nil {
+			t.Fatal(err)
+		}
+		for began := time.Now(); !c.leadsGroup(master, group); time.Sleep(time.Millisecond) {
+			if c.leadsGroup(witness, group) {
+				return
+			}
+			if time.Since(began) > time.Minute {
+				t.Fatal("nobody is elected")
+			}
+		}
+		time.Sleep(time.Second)
+	}
+	t.Fatal("the witness is never elected: the test shows nothing")
+}
+
 // A witness that was replaced while it was down goes when it is back, although the group's leader
 // sends nothing to a member that it does not have any more.
 func TestReplacedWitnessGoes(t *testing.T) {

@@ -221,6 +221,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		streams:    s,
 		newEntries: &r.newEntries,
 		mute:       r.mute,
+		witness:    r.witness,
 		endLease:   r.endLease,
 		leads:      r.leadsPeer,
 		done:       r.ctx.Done(),

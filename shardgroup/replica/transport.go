@@ -27,6 +27,7 @@ import (
 var (
 	errMuted    = errors.New("this member does not act as leader: its log is stalled or has failed")
 	errPromised = errors.New("this member has promised not to vote yet")
+	errNoData   = errors.New("a witness sends no snapshot to another witness")
 )
 
 // transport is the library's network transport, in which this package controls three things:
@@ -40,6 +41,7 @@ type transport struct {
 	flusher    *flusher
 	feeder     *feeder
 	mute       func() error
+	witness    func(id string) bool
 	endLease   func() (term uint64)
 	leads      func(term uint64, peer string) bool // in that term, and the peer is in the group
 	done       <-chan struct{}                     // closed when the member stops
@@ -183,12 +185,18 @@ func (s *sending) stuck(peer string, limit time.Duration) bool {
 }
 
 // InstallSnapshot sends a snapshot; its success tells what the peer holds.
+//
+// A witness sends none to another witness. Its own hold no data, so the other one would have
+// neither data nor log for a member that is away. The data member that leads next sends it one.
 func (t *transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
 	if err := t.mute(); err != nil {
 		return err
+	}
+	if t.witness(t.streams.self) && t.witness(string(id)) {
+		return errNoData
 	}
 	t.deliveries.begin(string(id), req.LastLogIndex)
 	err := t.NetworkTransport.InstallSnapshot(id, target, req, resp, data)
