@@ -252,6 +252,7 @@ func (r *Replica) observeLeadership(before LeaderChange) LeaderChange {
 	}
 	if term != before.Term || !before.Leader {
 		r.log.Debug("leadership won", "member", r.options.ID, "term", term)
+		r.watchEarlierTransfer(term)
 	}
 	r.evidence.depose(term-1, ErrNotLeader)
 	r.evidence.lead(term)
@@ -294,13 +295,16 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 	}
 	r.feedWitnesses()
 	nth := r.transfers.Add(1)
-	r.transferred.Store(term)
+	if r.transferred.Swap(term) == term {
+		r.repeated.Store(true)
+	}
 	r.restoreTimeouts()
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, transferFactor*r.options.election())
 	defer cancel()
 	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(id),
 		raft.ServerAddress(id)))
+	r.transferEnd = r.raft.LastIndex()
 	if !r.staysElected(term) {
 		return nil
 	}
@@ -328,14 +332,25 @@ func (r *Replica) endLease() (term uint64) {
 // sendingStuck reports whether entries do not get to a peer. Before it hands over the library has
 // its goroutine for the peer send once more, and refuses all writes until then. If that goroutine
 // is stuck, the second such transfer of a term never ends: the request of the first one still
-// blocks it.
+// blocks it. The goroutine may also pause after failures, or send a snapshot, which no request for
+// entries shows. So the peer must have what the log had at the end of the transfer before.
 func (r *Replica) sendingStuck(id string, term uint64) bool {
 	const limitAfterTransfer = 10 * time.Millisecond
 	limit := r.options.election() / 4
-	if r.transferred.Load() == term {
-		limit = min(limit, limitAfterTransfer)
+	if r.transferred.Load() != term {
+		return r.transport.sending.stuck(id, limit)
 	}
-	return r.transport.sending.stuck(id, limit)
+	return r.evidence.contact(id, term).matched < r.transferEnd ||
+		r.transport.sending.stuck(id, min(limit, limitAfterTransfer))
+}
+
+// watchEarlierTransfer is called when a term begins. A transfer that hangs outlasts its own term,
+// which may end before watchTransfer has looked: the library refuses everything in later ones too.
+func (r *Replica) watchEarlierTransfer(term uint64) {
+	if r.repeated.Load() {
+		nth, began := r.transfers.Load(), time.Now()
+		r.spawn(func() { r.watchTransfer(term, nth, began) })
+	}
 }
 
 // watchTransfer fails this member if, three election times after a transfer

@@ -180,6 +180,92 @@ func TestTransferThatHangs(t *testing.T) {
 	})
 }
 
+// pausedSender returns a leader, and a member that answers its heartbeats and is sent nothing else
+// for ten seconds: it has died while it was sent a snapshot, and the library pauses after failures.
+func (g *trio) pausedSender() (l, back *member) {
+	g.t.Helper()
+	l = g.leader()
+	back = g.others(l)[0]
+	g.isolate(back)
+	for i := range 50 {
+		g.mustPut(l, fmt.Sprint("lacking ", i))
+	}
+	if err := l.TakeSnapshot(); err != nil {
+		g.t.Fatal(err)
+	}
+	time.Sleep(2 * l.Replica.options.rpcLimit()) // what was on its way is given up
+	back.disk.SetFault(func(what, _ string) error {
+		if what == "snapshot" {
+			time.Sleep(time.Second)
+		}
+		return nil
+	})
+	g.net.HealAll()
+	attempt := func() (delivery, bool) { return l.transport.deliveries.latest(back.options.ID) }
+	g.eventually("it is sent a snapshot", func() bool { _, ok := attempt(); return ok })
+	back.crash()
+	back.disk.SetFault(nil)
+	time.Sleep(time.Minute)
+	before, _ := attempt()
+	g.eventually("another attempt", func() bool { now, _ := attempt(); return now != before })
+	time.Sleep(4 * DefaultCommitInterval) // the pause before the next one has begun
+	back.restart()
+	g.eventually("it answers", func() bool { return l.caughtUp(back.options.ID) == nil })
+	return l, back
+}
+
+// A transfer has failed since nothing is sent to its target. A second one is not begun: it would
+// hang, also beyond the term, and this member would refuse all writes whenever it leads.
+func TestSecondTransferWhileNothingIsSent(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, back := g.pausedSender()
+		if err := l.Transfer(t.Context(), back.options.ID); !errors.Is(err, ErrUnknown) {
+			t.Fatalf("the first transfer: %v: the test shows nothing", err)
+		}
+		time.Sleep(20 * time.Millisecond)
+		second := l.Transfer(t.Context(), back.options.ID)
+		g.electAgain(l)
+		time.Sleep(time.Minute)
+		if !errors.Is(second, ErrNotRun) {
+			t.Errorf("the second transfer: %v", second)
+		}
+		if err := g.put(l, "x"); err != nil {
+			t.Errorf("a write, a minute after it was elected again: %v", err)
+		}
+	})
+}
+
+// A transfer hangs, and its term ends before it is looked at. It is noticed in the next one that
+// this member leads.
+func TestTransferThatHangsBeyondItsTerm(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, _, release := g.stuckTransfer()
+		defer release()
+		l.repeated.Store(true) // as Transfer would have noted
+		g.electAgain(l)
+		err := l.failedWithin(2 * transferFactor * l.Replica.options.election())
+		if !errors.Is(err, ErrTransferStuck) {
+			t.Errorf("%v; a write: %v", err, g.put(l, "x"))
+		}
+	})
+}
+
+// electAgain ends a member's term, and has it lead in a later one.
+func (g *trio) electAgain(l *member) {
+	g.t.Helper()
+	g.isolate(l)
+	g.eventually("its term ends", func() bool { return !l.IsLeader() })
+	g.net.HealAll()
+	g.eventually("it is elected again", func() bool {
+		for _, m := range g.others(l) {
+			if m.IsLeader() {
+				_ = m.Transfer(g.t.Context(), l.options.ID)
+			}
+		}
+		return l.IsLeader()
+	})
+}
+
 // stallAround lets this member's disk count as stalled for a moment around a time from now. That is
 // too short to end its leadership.
 func (m *member) stallAround(at time.Duration) {

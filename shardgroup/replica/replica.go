@@ -73,6 +73,8 @@ type Replica struct {
 	noLease     atomic.Uint64 // the term whose lease a transfer took away
 	transferred atomic.Uint64 // the term in which a transfer was begun last
 	transfers   atomic.Uint64 // how many were begun
+	repeated    atomic.Bool   // two were begun in one term: only then one may hang
+	transferEnd uint64        // the last index when the latest one ended; guarded by changing
 	started     atomic.Bool   // the library runs; until then errors are Start's
 	failed      atomic.Bool
 	failure     chan error        // has room for the one error
