@@ -382,9 +382,10 @@ func (r *Replica) awaited() (entries uint64) {
 
 // beginBehindSnapshot makes a request that begins at or before our snapshot begin behind it.
 // It also limits the commit index to what the request itself covers: what may
-// follow in our log is not known to be the leader's.
+// follow in our log is not known to be the leader's. A leader that was started again names no
+// commit index before it has committed an entry, so that does not tell a heartbeat.
 func (f *filter) beginBehindSnapshot(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	if req.LeaderCommitIndex == 0 || f.exposed.has(hazardBegin) { // 0: a heartbeat
+	if isHeartbeat(req) || f.exposed.has(hazardBegin) {
 		return req
 	}
 	out := *req

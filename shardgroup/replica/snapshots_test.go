@@ -498,3 +498,39 @@ func TestBeginningBehindSnapshotIsNeeded(t *testing.T) {
 		t.Error("they were accepted: the test shows nothing")
 	}
 }
+
+// All that is left of a former leader's log lies behind its snapshot, and was never committed.
+// The next leader was started again, so its requests name no commit index yet. The two are a
+// majority, and go on.
+func TestEntriesFromBelowWithoutCommitIndex(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		old := g.leader()
+		g.mustPut(old, "before")
+		g.converge()
+		g.isolate(old)
+		var lost []*Proposal
+		for range old.options.TrailingEntries { // as many as stay behind a snapshot
+			lost = append(lost, old.Propose([]byte("lost")))
+		}
+		for _, p := range lost {
+			if p.Wait(t.Context()) == nil {
+				t.Fatal("a write without a majority")
+			}
+		}
+		if err := old.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		if first, _ := old.store.Log.FirstIndex(); first != old.SnapshotIndex()+1 {
+			t.Fatalf("its log begins at %d: the test shows nothing", first)
+		}
+		next := g.leader(old)
+		g.mustPut(next, "meanwhile")
+		for _, m := range g.others(old) {
+			m.crash()
+		}
+		g.net.HealAll()
+		next.restart()
+		g.mustPut(g.leader(), "after")
+		g.converge()
+	})
+}
