@@ -469,16 +469,17 @@ func (m *member) header() raft.RPCHeader {
 
 // list is a state machine that remembers every entry.
 type list struct {
-	mu      sync.Mutex
-	entries []string
-	index   uint64
-	term    uint64
-	restore int   // how many snapshots were restored
-	halted  error // set by the entry "halt"
-	onApply func(index uint64, entry string)
-	tear    bool            // Restore fails half-way
-	until   <-chan struct{} // nil, or when snapshots are written
-	pace    time.Duration   // that an entry takes; not changed any more
+	mu        sync.Mutex
+	entries   []string
+	index     uint64
+	term      uint64
+	restore   int   // how many snapshots were restored
+	halted    error // set by the entry "halt"
+	onApply   func(index uint64, entry string)
+	onRestore func()          // nil, or called by Restore
+	tear      bool            // Restore fails half-way
+	until     <-chan struct{} // nil, or when snapshots are written
+	pace      time.Duration   // that an entry takes; not changed any more
 }
 
 func (l *list) Apply(index, term uint64, data []byte) {
@@ -539,6 +540,9 @@ func (l *list) Restore(r io.Reader) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.onRestore != nil {
+		l.onRestore()
+	}
 	if l.tear {
 		l.entries = s.Entries[:len(s.Entries)/2]
 		return errors.New("torn")

@@ -46,7 +46,8 @@ import (
 // A witness keeps its log as long as a data member is away, and may exchange most of it for such a
 // copy (ExchangeLog): whoever needs what is gone from the log is sent that one. The witness's own
 // snapshots hold no data and would hide the copy, as the library sends the newest. So none is taken
-// until the log is cut; from then on logStore.suffices sees to it.
+// until the log is cut, nor while a leader's is installed; from then on logStore.suffices sees to
+// it.
 
 // checkSnapshotDue is called after each entry, on the state machine's
 // goroutine: it compares what lies behind the newest snapshot with the limits.

@@ -534,3 +534,38 @@ func TestEntriesFromBelowWithoutCommitIndex(t *testing.T) {
 		g.converge()
 	})
 }
+
+// A snapshot is due on a witness while it installs its leader's. It takes none: its own would end
+// at the same entry, and be sent in place of the one with the data.
+func TestWitnessTakesNoSnapshotWhileItInstalls(t *testing.T) {
+	withWitness(t, func(t *testing.T, g *trio, a, b, w *member) {
+		w.shutdown()
+		for i := range 50 {
+			g.mustPut(a, fmt.Sprint("lacking ", i))
+		}
+		if err := a.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		w.retain = func() uint64 { return 0 }
+		g.isolate(w)
+		w.restart()
+		w.slowLog(10 * time.Millisecond)
+		loading := make(chan struct{})
+		w.fsm.mu.Lock()
+		w.fsm.onRestore = func() {
+			close(loading)
+			time.Sleep(100 * time.Millisecond)
+		}
+		w.fsm.mu.Unlock()
+		g.net.HealAll()
+		<-loading
+		sent, _ := w.store.Snapshots.List()
+		if err := w.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		if now, _ := w.store.Snapshots.List(); now[0].ID != sent[0].ID {
+			t.Errorf("its newest snapshot is %s, not the leader's, %s", now[0].ID, sent[0].ID)
+		}
+	})
+}

@@ -349,7 +349,7 @@ func (l *logStore) suffices() bool {
 	if l.retain == nil {
 		return true
 	}
-	if l.exchanging.Load() {
+	if l.exchanging.Load() || l.stores.installing.Load() { // the log is about to be cut
 		return false
 	}
 	first, err := l.FirstIndex()
