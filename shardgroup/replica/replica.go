@@ -73,6 +73,8 @@ type Replica struct {
 	noLease     atomic.Uint64 // the term whose lease a transfer took away
 	transferred atomic.Uint64 // the term in which a transfer was begun last
 	transfers   atomic.Uint64 // how many were begun
+	repeated    atomic.Bool   // two were begun in one term: only then one may hang
+	transferEnd uint64        // the last index when the latest one ended; guarded by changing
 	started     atomic.Bool   // the library runs; until then errors are Start's
 	failed      atomic.Bool
 	failure     chan error        // has room for the one error
@@ -221,6 +223,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		streams:    s,
 		newEntries: &r.newEntries,
 		mute:       r.mute,
+		witness:    r.witness,
 		endLease:   r.endLease,
 		leads:      r.leadsPeer,
 		done:       r.ctx.Done(),

@@ -46,7 +46,8 @@ import (
 // A witness keeps its log as long as a data member is away, and may exchange most of it for such a
 // copy (ExchangeLog): whoever needs what is gone from the log is sent that one. The witness's own
 // snapshots hold no data and would hide the copy, as the library sends the newest. So none is taken
-// until the log is cut; from then on logStore.suffices sees to it.
+// until the log is cut, nor while a leader's is installed; from then on logStore.suffices sees to
+// it.
 
 // checkSnapshotDue is called after each entry, on the state machine's
 // goroutine: it compares what lies behind the newest snapshot with the limits.
@@ -382,9 +383,10 @@ func (r *Replica) awaited() (entries uint64) {
 
 // beginBehindSnapshot makes a request that begins at or before our snapshot begin behind it.
 // It also limits the commit index to what the request itself covers: what may
-// follow in our log is not known to be the leader's.
+// follow in our log is not known to be the leader's. A leader that was started again names no
+// commit index before it has committed an entry, so that does not tell a heartbeat.
 func (f *filter) beginBehindSnapshot(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	if req.LeaderCommitIndex == 0 || f.exposed.has(hazardBegin) { // 0: a heartbeat
+	if isHeartbeat(req) || f.exposed.has(hazardBegin) {
 		return req
 	}
 	out := *req

@@ -498,3 +498,74 @@ func TestBeginningBehindSnapshotIsNeeded(t *testing.T) {
 		t.Error("they were accepted: the test shows nothing")
 	}
 }
+
+// All that is left of a former leader's log lies behind its snapshot, and was never committed.
+// The next leader was started again, so its requests name no commit index yet. The two are a
+// majority, and go on.
+func TestEntriesFromBelowWithoutCommitIndex(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		old := g.leader()
+		g.mustPut(old, "before")
+		g.converge()
+		g.isolate(old)
+		var lost []*Proposal
+		for range old.options.TrailingEntries { // as many as stay behind a snapshot
+			lost = append(lost, old.Propose([]byte("lost")))
+		}
+		for _, p := range lost {
+			if p.Wait(t.Context()) == nil {
+				t.Fatal("a write without a majority")
+			}
+		}
+		if err := old.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		if first, _ := old.store.Log.FirstIndex(); first != old.SnapshotIndex()+1 {
+			t.Fatalf("its log begins at %d: the test shows nothing", first)
+		}
+		next := g.leader(old)
+		g.mustPut(next, "meanwhile")
+		for _, m := range g.others(old) {
+			m.crash()
+		}
+		g.net.HealAll()
+		next.restart()
+		g.mustPut(g.leader(), "after")
+		g.converge()
+	})
+}
+
+// A snapshot is due on a witness while it installs its leader's. It takes none: its own would end
+// at the same entry, and be sent in place of the one with the data.
+func TestWitnessTakesNoSnapshotWhileItInstalls(t *testing.T) {
+	withWitness(t, func(t *testing.T, g *trio, a, b, w *member) {
+		w.shutdown()
+		for i := range 50 {
+			g.mustPut(a, fmt.Sprint("lacking ", i))
+		}
+		if err := a.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		w.retain = func() uint64 { return 0 }
+		g.isolate(w)
+		w.restart()
+		w.slowLog(10 * time.Millisecond)
+		loading := make(chan struct{})
+		w.fsm.mu.Lock()
+		w.fsm.onRestore = func() {
+			close(loading)
+			time.Sleep(100 * time.Millisecond)
+		}
+		w.fsm.mu.Unlock()
+		g.net.HealAll()
+		<-loading
+		sent, _ := w.store.Snapshots.List()
+		if err := w.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		if now, _ := w.store.Snapshots.List(); now[0].ID != sent[0].ID {
+			t.Errorf("its newest snapshot is %s, not the leader's, %s", now[0].ID, sent[0].ID)
+		}
+	})
+}
