@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -219,11 +220,11 @@ func (d *disposer) next(done bool) (string, bool) {
 	return d.paths[0], true
 }
 
-// shrink cuts the files at or in path down to a piece each. Its errors are those that deleting will
-// meet, too.
+// shrink cuts the files at or in path down to a piece each, but for those that somebody else still
+// has. Its errors are those that deleting will meet, too.
 func (d *disposer) shrink(path string) {
 	_ = filepath.Walk(path, func(name string, info os.FileInfo, err error) error {
-		if err != nil || !info.Mode().IsRegular() {
+		if err != nil || !info.Mode().IsRegular() || isShared(name, info) {
 			return nil
 		}
 		piece := max(disposeBytes, info.Size()/disposeParts)
@@ -234,6 +235,13 @@ func (d *disposer) shrink(path string) {
 		}
 		return nil
 	})
+}
+
+// isShared reports whether a file has another name, or is open. Operators make backups by linking
+// to a snapshot, or by copying it, which may take longer than the node keeps it.
+func isShared(path string, info os.FileInfo) bool {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return ok && stat.Nlink > 1 || isOpen(path)
 }
 
 // pause waits; false means that the time for pauses is over.

@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -76,6 +79,37 @@ func TestReaderOutlivesItsSnapshot(t *testing.T) {
 			t.Errorf("%d bytes, %v", len(b), err)
 		}
 	})
+}
+
+// Operators copy a snapshot while the node runs, or link to it. Its removal must not cut it short.
+func TestBackupOutlivesItsSnapshot(t *testing.T) {
+	for _, how := range []string{"link", "copy"} {
+		t.Run(how, func(t *testing.T) {
+			if how == "copy" && runtime.GOOS != "linux" {
+				t.Skip("only Linux tells whether a file is open")
+			}
+			work := t.TempDir()
+			g, err := openTestDir(t, work).OpenGroup("g", GroupOptions{RetainSnapshots: 1})
+			check(t, err)
+			data := strings.Repeat("old", disposeBytes) // some pieces
+			id := addSnapshot(t, g.Snapshots, 1, 1, data)
+			dump := filepath.Join(groupDir(work), snapshotsName, id, dumpFileName)
+			read := func() ([]byte, error) { return os.ReadFile(filepath.Join(work, "backup")) }
+			if how == "link" {
+				check(t, os.Link(dump, filepath.Join(work, "backup")))
+			} else {
+				f, err := os.Open(dump)
+				check(t, err)
+				defer f.Close()
+				read = func() ([]byte, error) { return io.ReadAll(f) }
+			}
+			addSnapshot(t, g.Snapshots, 2, 1, "new")
+			check(t, g.Close()) // the old one is gone when that returns
+			if b, err := read(); err != nil || string(b) != data {
+				t.Errorf("the backup has %d bytes of %d: %v", len(b), len(data), err)
+			}
+		})
+	}
 }
 
 func TestRefusedSnapshotLeavesNothing(t *testing.T) {

@@ -51,3 +51,14 @@ func dropCached(f *os.File) error {
 	})
 	return errors.Join(control, err)
 }
+
+// isOpen reports whether some process has a file open: the kernel gives no lease on it then.
+func isOpen(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close() // that ends the lease
+	_, err = unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
+	return errors.Is(err, syscall.EAGAIN)
+}
