@@ -209,15 +209,18 @@ func (e *entryError) Unwrap() error { return e.err }
 type guard struct {
 	onFailure func(error)
 
-	mu  sync.Mutex
-	err error // the first failure; guarded by mu
+	mu      sync.Mutex     // guards what follows
+	err     error          // the first failure
+	closing bool           // no write begins any more, and onFailure is not told
+	writes  sync.WaitGroup // that are under way
 }
 
 // write runs one write, unless one has failed before.
 func (g *guard) write(what string, f func() error) error {
-	if err := g.failed(); err != nil {
-		return fmt.Errorf("%s: %w: %w", what, ErrFailed, err)
+	if err := g.begin(); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
+	defer g.writes.Done()
 	err := f()
 	if err == nil {
 		return nil
@@ -229,6 +232,31 @@ func (g *guard) write(what string, f func() error) error {
 	return err
 }
 
+// begin counts a write, or says why there must be none.
+func (g *guard) begin() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case g.err != nil:
+		return fmt.Errorf("%w: %w", ErrFailed, g.err)
+	case g.closing:
+		return ErrClosed
+	}
+	g.writes.Add(1)
+	return nil
+}
+
+// close ends all writes, and waits for those that are under way: a group whose disk is slow or full
+// is closed without waiting for Raft. Those that wait for space, or behind a segment that does,
+// fail now, which says nothing about the disk.
+func (g *guard) close(space *spaceWait) {
+	g.mu.Lock()
+	g.closing = true
+	g.mu.Unlock()
+	_ = space.Close()
+	g.writes.Wait()
+}
+
 func (g *guard) failed() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -237,12 +265,12 @@ func (g *guard) failed() error {
 
 func (g *guard) fail(err error) {
 	g.mu.Lock()
-	first := g.err == nil
-	if first {
+	tell := g.err == nil && !g.closing
+	if g.err == nil {
 		g.err = err
 	}
 	g.mu.Unlock()
-	if first && g.onFailure != nil {
+	if tell && g.onFailure != nil {
 		g.onFailure(err)
 	}
 }

@@ -160,7 +160,6 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 		return at(g.path, err)
 	}
 	g.markEnd = err == nil
-	g.closers = append(g.closers, g.spaceWait) // closed first: it may hold a writer
 	g.spaceWait.armed.Store(true)
 	return err
 }
@@ -272,6 +271,9 @@ func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error)
 func (g *groupFiles) close() error {
 	var last uint64
 	var err error
+	if g.guard != nil {
+		g.guard.close(g.spaceWait) // first: a write may still move the log's end
+	}
 	if g.markEnd {
 		last, err = g.log.LastIndex()
 	}

@@ -296,3 +296,29 @@ func TestEntryBytes(t *testing.T) {
 		}
 	}
 }
+
+// A member whose disk is slow is closed without waiting for Raft, perhaps while that cuts the log.
+// The end that is noted must be the one behind the cut, or the next start finds entries missing.
+func TestClosedWhileTheLogIsCut(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	g, err := d.OpenGroup("g", GroupOptions{Engine: EngineWAL})
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(1, 10, 1)))
+	files := d.open["g"]
+	meta := files.log.(*guardedLog).LogStore.(checkedLog).engineLog.(*walLog).meta
+	lay, cutting := meta.lay, make(chan struct{})
+	meta.lay = func(dir, name string, size uint64) error {
+		close(cutting)
+		<-files.spaceWait.gone // Close has begun
+		return lay(dir, name, size)
+	}
+	cut := make(chan error)
+	go func() { cut <- g.Log.DeleteRange(8, 10) }()
+	<-cutting
+	check(t, g.Close())
+	check(t, <-cut)
+	g, err = d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	defer g.Close()
+	checkLog(t, g.Log, 1, 7)
+}

@@ -135,6 +135,44 @@ func TestCloseOnAFullDisk(t *testing.T) {
 	}
 }
 
+// The engine lays out the next segment in the background, and the next write waits behind that.
+// Closing the group then makes that write fail, which is no failure of the disk.
+func TestCloseWhileASegmentWaitsForSpace(t *testing.T) {
+	work := smallDisk(t, 12)
+	d := openTestDir(t, work)
+	g, err := d.OpenGroup("g", GroupOptions{Engine: EngineWAL,
+		OnFailure: func(err error) { t.Errorf("failed: %v", err) }})
+	check(t, err)
+	space, err := spaceOf(work)
+	check(t, err)
+	ballast := filepath.Join(work, "ballast")
+	check(t, os.WriteFile(ballast, make([]byte, space.free-minSegmentBytes/2), 0o600))
+	filling := &raft.Log{Index: 1, Term: 1, Data: make([]byte, minSegmentBytes)}
+	check(t, g.Log.StoreLogs([]*raft.Log{filling}))
+	outcome := make(chan error, 1)
+	go func() { outcome <- g.Log.StoreLogs(entries(2, 2, 1)) }()
+	if !waits(t, d, outcome) {
+		t.Fatal("an entry was stored behind a full segment")
+	}
+	storing := &g.Log.(*guardedLog).LogStore.(checkedLog).wrapper.mu
+	eventually(t, "the write begins", func() bool {
+		free := storing.TryLock()
+		if free {
+			storing.Unlock()
+		}
+		return !free
+	})
+	check(t, g.Close())
+	if <-outcome == nil {
+		t.Error("the write has ended without an error")
+	}
+	check(t, os.Remove(ballast))
+	g, err = d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	defer g.Close()
+	check(t, g.Log.StoreLogs(entries(2, 2, 1)))
+}
+
 // A snapshot that finds no space is an error, and leaves the space that it took.
 func TestSnapshotOnAFullDisk(t *testing.T) {
 	work := smallDisk(t, 12)

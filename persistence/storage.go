@@ -62,7 +62,8 @@ type GroupOptions struct {
 	RetainSnapshots int
 
 	// OnFailure, if set, is called once, with the first write that failed. From
-	// then on the GroupStore refuses to write: the member must be stopped.
+	// then on the GroupStore refuses to write: the member must be stopped. Writes that fail while
+	// the store is being closed are not told.
 	OnFailure func(err error)
 
 	segmentBytes int // of tests; 0: by the size of the disk
