@@ -169,9 +169,10 @@ func (g *StreamGroup) AddConsumer(name []byte, seen int64) *StreamConsumer {
 	if exists {
 		return nil
 	}
-	free := slices.Index(g.numbered, nil)
-	if free < 0 {
-		free = len(g.numbered)
+	free := len(g.numbered)
+	if len(g.consumers) < free { // otherwise there is none to look for, as while a snapshot is loaded
+		free = slices.Index(g.numbered, nil)
+	} else {
 		g.numbered = append(g.numbered, nil)
 	}
 	c := &StreamConsumer{Name: string(name), seen: seen, number: uint32(free)}

@@ -75,3 +75,17 @@ func BenchmarkStream(b *testing.B) {
 		})
 	}
 }
+
+// TestManyConsumersComeQuickly: workers that choose a new name at each start leave a consumer each.
+// A snapshot with them is loaded one consumer after the other.
+func TestManyConsumersComeQuickly(t *testing.T) {
+	s := NewStream()
+	s.AddGroup([]byte("g"), StreamID{}, 0)
+	g, began := s.Groups()[0], time.Now()
+	for i := range 400_000 {
+		g.AddConsumer(fmt.Appendf(nil, "%08d", i), 1)
+		if i%1000 == 0 && time.Since(began) > 15*time.Second {
+			t.Fatalf("%d consumers take %v", i, time.Since(began))
+		}
+	}
+}
