@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -170,4 +171,30 @@ func checkByRedis(t *testing.T, b []byte) {
 	if err != nil || !strings.Contains(string(out), "RDB looks OK") {
 		t.Errorf("%v\n%s", err, out)
 	}
+}
+
+// Whatever commands make of a restored stream, its snapshot must be one that can be loaded.
+func TestSnapshotOfAStreamThatHadMostEntries(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now})) // for streams
+	restore := func(added uint64) string {
+		s := keyspace.NewStream()
+		s.SetLast(keyspace.StreamID{}, added, keyspace.StreamID{})
+		payload := rdb.Dump(rdb.Stream, s.Count(), func(put func(rdb.Element)) {
+			s.Elements(0, s.Count(), func(e keyspace.Element) bool {
+				put(rdb.Element(e))
+				return true
+			})
+		})
+		return r.do(opOf(r.table, append(argv("RESTORE s 0"), payload)))
+	}
+	const most = 3 << 62
+	r.expect(restore(most+1), "-ERR Bad data format ")
+	r.expect(restore(most), "+OK ")
+	r.expect(r.run("XADD s 1-1 f v"), "$3 1-1 ")
+	b, _ := snapshot(t, r.m)
+	if err := CheckSnapshot(bytes.NewReader(b)); err != nil {
+		t.Error(err)
+	}
+	identical(t, r.m, restored(t, r.m))
 }

@@ -190,6 +190,26 @@ func TestRestoreIsBounded(t *testing.T) {
 	}
 }
 
+// Entries of a node share the names of their fields. Where a long node is cut each entry may get
+// them for itself: what counts is what the stream takes then, and not what the payload does.
+func TestRestoredStreamIsBounded(t *testing.T) {
+	const nameBytes, entries = 100 << 10, 1000
+	from, name := keyspace.NewStream(), make([]byte, nameBytes)
+	for i := range uint64(entries) {
+		from.Add(keyspace.StreamID{Ms: i + 1}, [][]byte{name, nil},
+			keyspace.NodeLimits{Entries: entries, Bytes: keyspace.MaxNodeBytes})
+	}
+	const room = 10 * nameBytes
+	payload := dumped(from)
+	r := restorer{level: boundsLevel, bytes: maxValueBytes - room}
+	if err := r.read(payload); !errors.Is(err, errTooLarge) || r.value.Size() > 2*room {
+		t.Errorf("%d bytes become a stream of %d: %v", len(payload), r.value.Size(), err)
+	}
+	if r = (restorer{level: boundsLevel}); r.read(payload) != nil {
+		t.Error("it is refused although there is room")
+	}
+}
+
 // appendZeros appends a compressed string of so many zeros to a payload.
 func appendZeros(payload []byte, size int) []byte {
 	payload = append(payload, 0xC3)

@@ -806,11 +806,22 @@ func (r *restorer) Element(e rdb.Element) error {
 	if r.level >= boundsLevel && (r.bytes > maxValueBytes || size > maxElementBytes && !text) {
 		return errTooLarge
 	}
-	take := r.value.Take
 	if s, ok := r.value.(*keyspace.Stream); ok {
-		take = s.TakeForeign
+		return r.streamPart(s, keyspace.Element(e))
 	}
-	if !take(keyspace.Element(e)) {
+	if !r.value.Take(keyspace.Element(e)) {
+		return errTwice
+	}
+	return nil
+}
+
+// streamPart takes a part of a stream, which may need more memory there than in the payload.
+func (r *restorer) streamPart(s *keyspace.Stream, e keyspace.Element) error {
+	more, ok := s.TakeForeign(e, maxValueBytes-r.bytes)
+	switch r.bytes += more; {
+	case r.bytes > maxValueBytes:
+		return errTooLarge
+	case !ok:
 		return errTwice
 	}
 	return nil

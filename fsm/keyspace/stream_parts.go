@@ -119,19 +119,30 @@ func (s *Stream) Take(e Element) bool {
 // foreignNodeBytes is how long a node may be that comes from elsewhere.
 const foreignNodeBytes = 4 * nodeBytes
 
+// mostAdded is how many entries a stream that comes from elsewhere may ever have had. XSETID sets
+// up to two thirds of that. With more the number could come to its end, and be lower than that of
+// the entries. Our own streams go on counting from there, so Take has no such limit.
+const mostAdded = 3 << 62
+
 // TakeForeign is Take for a stream that comes from elsewhere, such as a client. Whoever looks for
 // an entry walks over those before it in its node. So a long node is cut into such as Add makes.
-func (s *Stream) TakeForeign(e Element) bool {
+// Each of these has the names of the fields again, so together they may take far more bytes than
+// the long one. more says how many; it gives up when that is above room.
+func (s *Stream) TakeForeign(e Element, room int) (more int, ok bool) {
 	part, n, _, ok := layout.ReadPart(e.B)
-	if !ok || part != layout.StreamNode || len(e.A) <= foreignNodeBytes {
-		return s.Take(e)
+	switch {
+	case part == layout.StreamHead && n[7] > mostAdded:
+		return 0, false
+	case !ok || part != layout.StreamNode || len(e.A) <= foreignNodeBytes:
+		return 0, s.Take(e)
 	}
 	node := streamNode{first: StreamID{n[0], n[1]}, data: e.A}
 	if _, _, ok := soundNode(node.first, node.data, s.last); !ok {
-		return false
+		return 0, false
 	}
 	var entry StreamEntry
-	for entry.enter(&node, false); entry.next(); {
+	uncut := s.bytes + int64(len(e.A))
+	for entry.enter(&node, false); more <= room && entry.next(); {
 		if entry.deleted() {
 			continue
 		}
@@ -140,8 +151,9 @@ func (s *Stream) TakeForeign(e Element) bool {
 			pairs = append(pairs, slices.Clone(field), slices.Clone(value))
 		})
 		s.Add(entry.ID, pairs, NodeLimits{})
+		more = int(max(s.bytes-uncut, 0))
 	}
-	return true
+	return more, more <= room
 }
 
 // StreamCheck finds what is wrong with a stream's entries, as Take would, and keeps none of them.
@@ -167,11 +179,8 @@ func (c *StreamCheck) Take(e Element) bool {
 
 // soundHead reports whether a stream's head can be that of so many entries up to an id.
 func soundHead(n *[layout.StreamNumbers]uint64, entries uint64, top StreamID) bool {
-	// XSETID sets entries ever added up to half of that. With more the number could come to its
-	// end, and be lower than that of the entries.
-	const mostAdded = 3 << 62
 	last := StreamID{n[1], n[2]}
-	return n[0] == entries && last.Compare(top) >= 0 && n[7] <= mostAdded
+	return n[0] == entries && last.Compare(top) >= 0
 }
 
 // takeNode adds a node.

@@ -195,7 +195,7 @@ func TestLongForeignNodesAreCut(t *testing.T) {
 	}
 	from.AddGroup([]byte("g"), from.First(), 1)
 	from.Elements(0, from.Count(), func(e Element) bool {
-		if !to.TakeForeign(e) {
+		if _, ok := to.TakeForeign(e, MaxNodeBytes); !ok {
 			t.Fatalf("%x is refused", e.B)
 		}
 		return true
