@@ -2,10 +2,12 @@ package fsm
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -84,4 +86,69 @@ func TestTransactionThatKeepsTooMuch(t *testing.T) {
 		}
 	}
 	identical(t, r.m, other)
+}
+
+// TestTransactionKeepsNoCopies: what a transaction replaces is kept until it is over. That must not
+// be all of a large value for each short command.
+func TestTransactionKeepsNoCopies(t *testing.T) {
+	const times, most = 5000, 10 << 20
+	var alive int64
+	weigh := func(c *command.Ctx) {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		alive = int64(stats.HeapAlloc)
+		c.W.OK()
+	}
+	table, err := command.NewTable(command.Specs(), []*command.Spec{
+		{Name: "exec", Arity: 1, Flags: command.NoScript | command.Exec},
+		{Name: "weigh", Arity: 1, Flags: command.Write, Do: command.Plain(weigh)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newRigWith(t, table)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("RPUSH {k}list "+strings.Repeat("x", 20<<10), "PFADD {k}dense", "PFDEBUG TODENSE {k}dense",
+		"SET {k}long HYLL\x01"+strings.Repeat("\x00", 100<<10)) // each register is a run, and more
+	for _, line := range []string{
+		"LMOVE {k}list {k}list LEFT RIGHT", "PFADD {k}dense #", "PFMERGE {k}dense", "PFADD {k}long #",
+	} {
+		var lines []string
+		for i := range times {
+			lines = append(lines, strings.ReplaceAll(line, "#", fmt.Sprint(i)))
+		}
+		op := r.exec(nil, append(lines, "WEIGH")...)
+		r.run("WEIGH")
+		before := alive
+		r.apply(encode(r.header(), request(op)))
+		if kept := alive - before; kept > most {
+			t.Errorf("%d times %s keep %d bytes", times, line, kept)
+		}
+	}
+}
+
+// TestDeliveriesCountInTransactions: a group can be given all entries of a stream again and again,
+// and each time takes memory until the transaction is over.
+func TestDeliveriesCountInTransactions(t *testing.T) {
+	const entries = 10_000
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run(slices.Repeat([]string{"XADD {k} * f v"}, entries)...)
+	add := "SADD {k}s"
+	for i := range entries {
+		add += fmt.Sprint(" ", i)
+	}
+	r.run(add, "XGROUP CREATE {k} g 0", "XREADGROUP GROUP g c STREAMS {k} >")
+	nearly := slices.Repeat([]string{"SINTERCARD 1 {k}s LIMIT 1"}, maxLooked/entries-10)
+	for _, lines := range [][]string{
+		{"XGROUP SETID {k} g 0", "XREADGROUP GROUP g c STREAMS {k} >"},
+		{"XREADGROUP GROUP g c STREAMS {k} 0"},
+		{"XAUTOCLAIM {k} g c 0 0 COUNT 10000 JUSTID"},
+	} {
+		got := r.do(r.exec(nil, slices.Concat(nearly, slices.Repeat(lines, 12))...))
+		if got != "-"+errLooked+" " {
+			t.Errorf("%s: %.40q", lines, got)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -79,9 +80,25 @@ func putSketch(c *Ctx, key []byte, k hll.Sketch) {
 		c.Put(key, s, EventPFAdd)
 		return
 	}
-	s.Set(k)
-	s.SetSticky()
+	if s.Len() == len(k) {
+		overwrite(s, k)
+	} else {
+		s.Set(k)
+		s.SetSticky()
+	}
 	c.Touched(key, EventPFAdd)
+}
+
+// overwrite gives a string other bytes of the same length, and writes only parts that differ. What
+// is replaced is kept until a transaction ends: a whole dense sketch would be 12 KB for each PFADD.
+func overwrite(s *keyspace.String, b []byte) {
+	const partBytes = 64
+	for at := 0; at < len(b); at += partBytes {
+		part := b[at:min(at+partBytes, len(b))]
+		if at == 0 || !bytes.HasPrefix(s.Bytes()[at:], part) { // the first makes it "raw" in any case
+			s.SetRange(at, part)
+		}
+	}
 }
 
 func runPfadd(c *Ctx) {

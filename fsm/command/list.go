@@ -578,12 +578,12 @@ func moveElement(c *Ctx, m move) {
 	l, _ = editList(c, source)
 	e := m.from.pop(l)
 	if string(source) == string(target) {
-		m.to.push(l, e)
+		l.PushPopped(e, m.to == left)
 		c.Touched(source, m.to.pushed())
 		c.Notify(m.from.popped(), source)
 	} else {
 		t, created, _ := editOrNew(c, target, keyspace.NewList)
-		m.to.push(t, e)
+		t.PushPopped(e, m.to == left)
 		finishChange(c, target, t, created, m.to.pushed())
 		finishChange(c, source, l, false, m.from.popped())
 	}

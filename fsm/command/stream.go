@@ -760,6 +760,7 @@ type readOptions struct {
 	group    []byte // nil: XREAD
 	consumer []byte
 	noAck    bool
+	entries  int // that the consumer has got so far, of all streams
 }
 
 func parseXread(a *Args) readOptions      { return parseRead(a, false) }

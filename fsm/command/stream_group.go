@@ -161,6 +161,13 @@ func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
 		n++
 		return n != o.count
 	})
+	o.delivered(c, start, n)
+}
+
+// delivered ends the answer for one stream, which has n entries from an offset on.
+func (o *readOptions) delivered(c *Ctx, start int, n int64) {
+	o.entries += int(n)
+	c.looks(o.entries * deliverySteps)
 	c.W.InsertArray(start, int(n))
 }
 
@@ -186,7 +193,7 @@ func (o *readOptions) repeat(c *Ctx, key []byte, from keyspace.StreamID) {
 		}
 		from, more = p.ID.Next()
 	}
-	c.W.InsertArray(start, int(n))
+	o.delivered(c, start, n)
 }
 
 // editGroup returns a stream and one of its groups to change; if one of them is missing the error
@@ -669,8 +676,8 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 	}
 	claims := claim{delivered: c.Now, retries: -1, justID: o.justID}
 	var deleted []keyspace.StreamID
-	next, more := o.from, true
-	for looks, left := 10*o.count, o.count; looks > 0 && left > 0 && more; looks-- {
+	next, more, looked := o.from, true, int64(0)
+	for left := o.count; looked < 10*o.count && left > 0 && more; looked++ {
 		p, ok := g.PendingFrom(next)
 		if !ok {
 			break
@@ -686,6 +693,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 			left--
 		}
 	}
+	c.looks(int(looked) * deliverySteps)
 	var cursor keyspace.Pending
 	if more {
 		cursor, _ = g.PendingFrom(next)

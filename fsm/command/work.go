@@ -31,6 +31,7 @@ const (
 const (
 	stepBytes     = 1 << 10 // bytes that are compared: one element
 	comparedSteps = 16      // elements that are compared and not answered: one element
+	deliverySteps = 8       // an entry that a consumer gets, with what takes that back: so many
 	sketchSteps   = 64      // a HyperLogLog that is read: so many elements
 	clearSteps    = 4096    // a database that is cleared: so many elements
 )

@@ -25,7 +25,7 @@ func (l *List) PushBack(b []byte) {
 	if l.staysSmall(1, b) {
 		l.small.add(b)
 	} else {
-		l.large.pushBack(b)
+		l.large.pushBack(string(b))
 	}
 	l.undo.note(l, changeInserted, l.Len()-1, 0, "", "")
 }
@@ -35,9 +35,27 @@ func (l *List) PushFront(b []byte) {
 	if l.staysSmall(1, b) {
 		l.small.put(0, 0, b)
 	} else {
-		l.large.pushFront(b)
+		l.large.pushFront(string(b))
 	}
 	l.undo.note(l, changeInserted, 0, 0, "", "")
+}
+
+// PushPopped is PushFront, or PushBack, for an element that a list has handed out. A long one is
+// not copied: the undo log keeps the original, so each move of a transaction would take its size.
+func (l *List) PushPopped(e []byte, front bool) {
+	short := len(e) <= smallBytes || l.staysSmall(1, e) // then it may be a part of a block
+	switch {
+	case short && front:
+		l.PushFront(e)
+	case short:
+		l.PushBack(e)
+	case front:
+		l.large.pushFront(lend(e))
+		l.undo.note(l, changeInserted, 0, 0, "", "")
+	default:
+		l.large.pushBack(lend(e))
+		l.undo.note(l, changeInserted, l.Len()-1, 0, "", "")
+	}
 }
 
 // PopBack removes the last element and returns it.
@@ -240,7 +258,7 @@ func (l *List) staysSmall(more int, b []byte) bool {
 	}
 	large := &chunks{}
 	l.small.rangeOver(0, l.small.count(), func(e []byte) bool {
-		large.pushBack(e)
+		large.pushBack(string(e))
 		return true
 	})
 	l.small, l.large = stringBlock{}, large

@@ -14,18 +14,18 @@ type chunks struct {
 	gen   uint64
 }
 
-func (l *chunks) pushBack(b []byte) {
+func (l *chunks) pushBack(e string) {
 	if c := l.all(); len(c) == 0 || c[len(c)-1].full() {
 		l.growBack()
 	}
-	l.own(len(l.all()) - 1).pushBack(l.addCopy(b))
+	l.own(len(l.all()) - 1).pushBack(l.addElement(e))
 }
 
-func (l *chunks) pushFront(b []byte) {
+func (l *chunks) pushFront(e string) {
 	if c := l.all(); len(c) == 0 || c[0].full() {
 		l.growFront()
 	}
-	l.own(0).pushFront(l.addCopy(b))
+	l.own(0).pushFront(l.addElement(e))
 }
 
 func (l *chunks) popBack() []byte {
@@ -63,7 +63,7 @@ func (l *chunks) insertBefore(i int, b []byte) {
 			target = l.all()[c+1]
 		}
 	}
-	target.insert(at, l.addCopy(b))
+	target.insert(at, l.addElement(string(b)))
 }
 
 func (l *chunks) removeAll(at []int) {
@@ -165,10 +165,11 @@ func (l *chunks) growFront() {
 	l.dir[l.head] = &chunk{gen: l.gen}
 }
 
-func (l *chunks) addCopy(b []byte) string {
+// addElement counts an element that is about to be added, and returns it.
+func (l *chunks) addElement(e string) string {
 	l.n++
-	l.bytes += blockSize(b)
-	return string(b)
+	l.bytes += blockSize(e)
+	return e
 }
 
 // dropElement counts element e of chunk c as removed, and the chunk too if it is empty now.

@@ -110,8 +110,9 @@ func (k Sketch) Register(i int) (n byte, ok bool) {
 	if k.Dense() {
 		return k.denseRegister(i), true
 	}
+	const longest = sketchHeader + 2*registerCount // with a run of two bytes for each register
 	_, at, _ := k.findRun(i)
-	if at >= len(k) {
+	if at >= len(k) || len(k) > longest {
 		return 0, false
 	}
 	return k.runAt(at).value, true
