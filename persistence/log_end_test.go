@@ -322,3 +322,18 @@ func TestClosedWhileTheLogIsCut(t *testing.T) {
 	defer g.Close()
 	checkLog(t, g.Log, 1, 7)
 }
+
+// The name of a directory is no pattern: neither a wrong one, nor one that fits another node's.
+func TestOddNamesOfDirectories(t *testing.T) {
+	work := t.TempDir()
+	open := func(name string) *GroupStore {
+		check(t, os.MkdirAll(filepath.Join(work, name), dataDirMode))
+		g, err := openTestDir(t, filepath.Join(work, name)).OpenGroup("g", GroupOptions{})
+		check(t, err)
+		return g
+	}
+	check(t, open("node1").Log.StoreLogs(entries(1, 3, 1)))
+	open("node[1]")
+	onlySegment(t, filepath.Join(groupDir(filepath.Join(work, "node1")), walName))
+	open("node[")
+}

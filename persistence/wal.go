@@ -94,7 +94,7 @@ func openWAL(dir string, o walOptions) (engineLog, error) {
 // no longer were. The engine does so too, but by a list that it makes before it lays out the next
 // segment, which may have the same name.
 func removeUnlisted(dir string, state types.PersistentState) error {
-	files, err := filepath.Glob(filepath.Join(dir, "*"+segmentSuffix))
+	files, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
@@ -102,9 +102,9 @@ func removeUnlisted(dir string, state types.PersistentState) error {
 	for _, s := range state.Segments {
 		listed[segment.FileName(s)] = true
 	}
-	for _, path := range files {
-		if !listed[filepath.Base(path)] {
-			if err := os.Remove(path); err != nil {
+	for _, f := range files {
+		if filepath.Ext(f.Name()) == segmentSuffix && !listed[f.Name()] {
+			if err := os.Remove(filepath.Join(dir, f.Name())); err != nil {
 				return err
 			}
 		}
