@@ -139,6 +139,7 @@ type leaderTerm struct {
 
 	// the disk has been full, or a hand-over because of it was tried; zero: it is not
 	fullSince   time.Time
+	noSuccessor sync.Once // says in the log that nobody can take over from a full disk
 	comparing   busy      // the members' states
 	compared    time.Time // when that was begun last
 	idlePace    idlePace

@@ -17,7 +17,7 @@ import (
 // is clients who fill the disks. So a leader refuses their writes while its own disk, or
 // those of too many voters, have nothing left but the reserve, and lets everything else
 // go on: reads, expiry, elections, membership. A leader whose disk is full for a while
-// hands over to a member whose disk is not.
+// hands over to a member whose disk is not, if the others can elect that one by themselves.
 //
 // Before it comes to that, each member makes its log short by a snapshot, as long as there is room
 // for one, and again as soon as there is. Otherwise a small disk that its log has filled would stay
@@ -231,6 +231,7 @@ func (r *leaderTerm) space(ctx context.Context) {
 		defer r.config.finish()
 		to := g.successorWithRoom()
 		if to == "" {
+			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
 			return
 		}
 		g.log.Warn("the disk is full: handing over", "to", to)
@@ -240,12 +241,21 @@ func (r *leaderTerm) space(ctx context.Context) {
 	})
 }
 
-// successorWithRoom is who may take over, "" for nobody.
+// successorWithRoom is who may take over, "" for nobody. It has to win without this member, whose
+// disk may have no room for a vote: the group would have no leader then, and serve no reads.
 func (g *Group) successorWithRoom() string {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
 		return ""
 	}
+	c, peers := g.replica.Configuration(), g.peersNow()
 	full := g.full.now(time.Now())
-	return g.bestSuccessor(slices.DeleteFunc(w.data, func(id string) bool { return full[id] }))
+	unable := make(map[string]bool, len(c.Servers))
+	for _, s := range c.Servers {
+		unable[s.ID] = s.ID == g.opt.ServerID || full[s.ID] || !peers[s.ID].alive
+	}
+	if tooManyFull(c, unable) {
+		return ""
+	}
+	return g.bestSuccessor(slices.DeleteFunc(w.data, func(id string) bool { return unable[id] }))
 }

@@ -188,6 +188,32 @@ func fullDiskOfALeader(t *testing.T, server string) {
 	}
 }
 
+// A leader whose disk is full to the last byte cannot store a vote. Where nobody is elected without
+// that vote, here as the third member is down, it stays the leader, and reads go on.
+func fullDiskOfANeededLeader(t *testing.T, server string) {
+	c, disks := groupOnDisks(t, server)
+	m := leader(c)
+	third := (m + 1) % c.Len()
+	check(t, c.Signal(third, syscall.SIGKILL))
+	must(t, c, m, "SET", "key", "1")
+	disks[m].fill(t, 0)
+	eventually(t, "the leader has decided whether to hand over", func() bool {
+		return strings.Contains(c.LogTail(m), "the disk is full: handing over") ||
+			strings.Contains(c.LogTail(m), "no other member can take over")
+	})
+	eventually(t, "the key is read", func() bool {
+		return c.Call(m, "GET", "key").Value.String() == "1"
+	})
+	if strings.Contains(c.LogTail(m), "the disk is full: handing over") {
+		t.Error("the leader has handed over")
+	}
+	check(t, c.Start(third))
+	takesWrites := func(i int) bool { return c.Call(i, "SET", "key", "2").Outcome == client.Done }
+	eventually(t, "another member takes writes", func() bool {
+		return takesWrites(third) || takesWrites((third+1)%c.Len())
+	})
+}
+
 // A replica whose disk is full to the last byte stops following; its group goes on, and
 // it comes back by itself when there is space again.
 func fullDiskOfAReplica(t *testing.T, server string) {

@@ -20,6 +20,7 @@ func TestDisk(t *testing.T) {
 		{"a failover while all disks are full", failoverWithFullDisks},
 		{"a log is cut on a full disk", cutOfALogOnAFullDisk},
 		{"a leader's disk runs full", fullDiskOfALeader},
+		{"a leader whose vote is needed has a full disk", fullDiskOfANeededLeader},
 		{"a replica's disk is full to the last byte", fullDiskOfAReplica},
 		{"one value over and over", overwritesOnSmallDisks},
 		{"a leader's disk stalls", stalledDisk},
