@@ -293,6 +293,28 @@ func TestTakeoverWithoutData(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// A master without a replica comes back without its data. TAKEOVER on it is all that it takes to
+// serve its slots again, empty, as docs/operations.md says.
+func TestTakeoverOfAMasterThatLostItsData(t *testing.T) {
+	for master, key := range []string{"b", "c", "a"} { // slots 3300, 7365 and 15495
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			do(t, c, master, "SET", key, "1")
+			c.Kill(master)
+			c.Wipe(master, false)
+			if err := c.Start(master); err != nil {
+				t.Fatal(err)
+			}
+			takeOver(t, c, master)
+			if err := c.Settle(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			if got := do(t, c, master, "INCR", key); got != "1" {
+				t.Errorf("the key is %q", got)
+			}
+		})
+	}
+}
+
 // A node is killed at any moment of its TAKEOVER: it goes on with it when it is back, and nothing
 // that it had is lost.
 func TestTakeoverInterrupted(t *testing.T) {
