@@ -3,9 +3,14 @@ package sim
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -191,4 +196,171 @@ func TestProtectedMode(t *testing.T) {
 			t.Error("they are together")
 		}
 	})
+}
+
+// Where only users keep clients out, and nodes have no password to ask for, nobody comes in by the
+// bus. Whoever sends MEET is told what to set, and so are both logs.
+func TestUsersKeepStrangersOut(t *testing.T) {
+	for name, rules := range map[string][]string{
+		"password": {">pw"}, "off": {"off"}, "no rights": {"-@all", "+ping"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			logs := &logBuffer{}
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				c.log = slog.New(slog.NewTextHandler(logs, nil))
+				restartAs(t, c, 1, 0)
+				c.addHost(3, nil)
+				if err := c.Start(3); err != nil {
+					t.Fatal(err)
+				}
+				do(t, c, 0, "ACL", "SETUSER", "admin", "on", ">secret", "+@all", "~*")
+				do(t, c, 0, append([]string{"ACL", "SETUSER", "default"}, rules...)...)
+				time.Sleep(time.Second)
+				admin := asUser(t, c, 1, "admin", "secret")
+				defer admin.Close()
+
+				refused(t, c, 3, "masterauth", "CLUSTER", "MEET", c.IP(1), "7000")
+				wantLogged(t, logs, "masterauth", c.Name(1), c.Name(3))
+				if r := admin.Do("CLUSTER", "MEET", c.IP(3), "7000"); r.Err == nil ||
+					!strings.Contains(r.Err.Error(), "masterauth") {
+					t.Errorf("MEET from within is answered %v, %v", r.Value, r.Err)
+				}
+				wantLogged(t, logs, "masterauth", c.Name(1), c.Name(3))
+				time.Sleep(20 * time.Second)
+				if n := len(c.Node(1).Map().Nodes()); n != 3 {
+					t.Errorf("the cluster has %d nodes", n)
+				}
+
+				admin.Do("CONFIG", "SET", "masterauth", "bus")
+				do(t, c, 3, "CONFIG", "SET", "masterauth", "bus")
+				meet(t, c, 3, 1)
+				together(t, c, 4, 0, 1, 2, 3)
+			})
+		})
+	}
+}
+
+// wantLogged checks that each of some hosts has logged a text, and empties the log.
+func wantLogged(t *testing.T, logs *logBuffer, text string, hosts ...string) {
+	t.Helper()
+	time.Sleep(time.Second)
+	logs.mu.Lock()
+	defer logs.mu.Unlock()
+	for _, host := range hosts {
+		if !slices.ContainsFunc(strings.Split(logs.b.String(), "\n"), func(line string) bool {
+			return strings.Contains(line, "host="+host+" ") && strings.Contains(line, text)
+		}) {
+			t.Errorf("the log of %s says nothing of %s", host, text)
+		}
+	}
+	logs.b.Reset()
+}
+
+// The users of a configuration count as well, also for a stranger who does not ask first, and
+// while the node starts.
+func TestUsersOfTheConfigurationKeepStrangersOut(t *testing.T) {
+	bare(t, 1, func(t *testing.T, c *Cluster) {
+		stranger, err := bus.Open(bus.Deps{
+			Network: c.Net.Host("stranger"),
+			Self:    func() bus.Identity { return bus.Identity{Node: "a", Incarnation: "b"} },
+			Resolve: func(string) (string, error) { return "", io.EOF },
+		}, "stranger:17000")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stranger.Close()
+		contact := net.JoinHostPort(c.IP(0), strconv.Itoa(busPort))
+		c.Stop(0)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		for _, method := range []string{"hello", "invite", "join", "portion", "whole"} {
+			calls.Go(func() {
+				for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+					_, err := stranger.CallAddr(ctx, contact, "node."+method, nil)
+					if remote := (*bus.RemoteError)(nil); err == nil || errors.As(err, &remote) {
+						t.Errorf("a stranger has called %s: %v", method, err)
+						return
+					}
+				}
+			})
+		}
+		c.hosts[0].disk.SetFault(func(what, _ string) error {
+			if what == "open" {
+				time.Sleep(100 * time.Millisecond)
+			}
+			return nil
+		})
+		if err := c.Start(0); err != nil {
+			t.Fatal(err)
+		}
+	}, "--user", "default", "on", ">pw", "~*", "+@all")
+}
+
+// Members need no password where strangers are kept out by users alone: they come back without a
+// disk and under a new address, and one that was reset unheard can be forgotten.
+func TestUsersKeepNoMemberOut(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		_, replica, other := c.pairWithoutMeta(t)
+		do(t, c, other, "ACL", "SETUSER", "default", "-acl")
+		time.Sleep(2 * time.Second)
+		c.Kill(replica)
+		c.Wipe(replica, false)
+		c.Move(replica)
+		if err := c.Start(replica); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.Settle(time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		do(t, c, other, "CLUSTER", "MEET", c.IP(replica), "7000")
+
+		master, replica, other := c.pairWithoutMeta(t)
+		group, gone := c.Node(other).Map().GroupOf(c.Node(master).Self()), c.Node(replica).Self()
+		witness := c.hostOf(group.Witness)
+		c.Kill(master)
+		if !Until(10*time.Second, func() bool {
+			return c.Node(other).Map().Group(group.ID).Leader == gone
+		}) {
+			t.Fatal("the replica is not shown as the master")
+		}
+		c.Kill(witness)
+		time.Sleep(5 * time.Second)
+		do(t, c, replica, "CLUSTER", "RESET")
+		do(t, c, other, "CLUSTER", "FORGET", string(gone))
+	})
+}
+
+// A default user that is off, or has a password by a line of the configuration, keeps strangers out
+// as requirepass does. Such a node does not get the open users of the one that it meets.
+func TestNobodyOpensANodeWithUsers(t *testing.T) {
+	for name, args := range map[string][]string{
+		"off": nil, "configuration": {"--user", "default", "on", ">pw", "~*", "+@all"},
+	} {
+		for round := range 6 { // who moves is chance
+			bare(t, 2, func(t *testing.T, c *Cluster) {
+				c.Stop(1)
+				c.hosts[1].args = append(args, "--masterauth", "secret")
+				if err := c.Start(1); err != nil {
+					t.Fatal(err)
+				}
+				owner := asUser(t, c, 1, "default", "pw")
+				defer owner.Close()
+				owner.Do("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+				owner.Do("SET", "a", "1")
+				if args == nil {
+					owner.Do("ACL", "SETUSER", "default", "off")
+				}
+				do(t, c, 0, "ACL", "SETUSER", "bob", "on", ">pw", "+get")
+				time.Sleep(2 * time.Second)
+				_ = c.Node(round%2).Meet(t.Context(), c.IP(1-round%2), clientPort, 0)
+				time.Sleep(20 * time.Second)
+				if r := c.Call(1, "GET", "a"); r.Err == nil ||
+					!strings.HasPrefix(r.Err.Error(), "NOAUTH") {
+					t.Errorf("%s: a stranger is answered %v, %v", name, r.Value, r.Err)
+				}
+			}, "--masterauth", "secret")
+		}
+	}
 }

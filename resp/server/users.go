@@ -79,6 +79,17 @@ func (s *Server) users() *knownUsers {
 	return s.renewUsers()
 }
 
+// AsksForPassword reports whether clients have to log in.
+func (s *Server) AsksForPassword() bool { return !s.users().defaultUser.Open() }
+
+// TrustsAnybody reports whether a client without a password can do everything: it may at least give
+// itself the rights that it lacks.
+func (s *Server) TrustsAnybody() bool {
+	u, setUser := s.users().defaultUser, [][]byte{[]byte("acl"), []byte("setuser")}
+	why, _ := u.Check(s.table.Named(setUser), setUser)
+	return u.Open() && why == acl.Allowed
+}
+
 // renewUsers makes the present users, from the last ones as far as it can. After a change all
 // connections come here at once: one of them works out what users with many rules may do.
 func (s *Server) renewUsers() *knownUsers {
@@ -208,7 +219,7 @@ func (s *Server) warnOfUsers() {
 	if len(s.accounts.configured) > 0 ||
 		len(password) > 0 && !known.defaultUser.Authenticates(password) {
 		s.log.Warn("the cluster has users of its own: those of this node's configuration, " +
-			"and its requirepass, do not count")
+			"and its requirepass, do not count for clients")
 	}
 }
 

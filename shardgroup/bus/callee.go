@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"sync"
 	"time"
@@ -127,10 +128,25 @@ func (c *callee) permitted(r *request) (method, error) {
 	if !ok || m.access < c.access {
 		return method{}, fmt.Errorf("%w: %.64q", ErrNoMethod, r.method)
 	}
-	if c.access != accessMember {
-		return m, nil
+	switch c.access {
+	case accessMember:
+		return m, c.bus.admit(c.from, Channel{Kind: KindRPC})
+	case accessStranger:
+		return m, c.admitOpenCall(r.method)
 	}
-	return m, c.bus.admit(c.from, Channel{Kind: KindRPC})
+	return m, nil
+}
+
+func (c *callee) admitOpenCall(method string) error {
+	if c.bus.deps.AdmitOpenCall == nil {
+		return nil
+	}
+	err := c.bus.deps.AdmitOpenCall(method)
+	if err != nil {
+		c.bus.notices.note(slog.LevelInfo, "bus: call refused",
+			"remote", c.conn.RemoteAddr().String(), "error", err)
+	}
+	return err
 }
 
 // begin makes the context of a handler and counts it.

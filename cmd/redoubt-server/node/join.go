@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -54,6 +55,7 @@ const (
 // Methods of those who are not in the map, or not as they are now.
 const (
 	methodNodeInfo = "node.hello" // older builds know it by this name
+	methodWho      = "node.who"
 	methodInvite   = "node.invite"
 	methodJoin     = "node.join"
 	methodRejoin   = "node.rejoin"
@@ -113,11 +115,14 @@ type membership struct {
 	returning busy        // while this node asks to be entered again: adopt
 	portions  portions    // of another node's request to join
 	excluded  atomic.Bool // the log says that the cluster has forgotten this node: sendMap
+
+	frontend atomic.Pointer[server.Server] // knows the users; nil while the node starts
 }
 
 // handleCalls registers what this node answers on the bus.
 func (ms *membership) handleCalls() {
 	ms.bus.HandleOpen(methodNodeInfo, ms.serveNodeInfo)
+	ms.bus.HandleOpen(methodWho, ms.serveWho)
 	ms.bus.HandleOpen(methodInvite, ms.serveInvite)
 	ms.bus.HandleOpen(methodJoin, ms.serveJoin)
 	ms.bus.HandleOpen(methodPortion, ms.servePortion)
@@ -176,6 +181,9 @@ func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) 
 	}
 	if refusal != nil {
 		ms.log.Warn("meeting refused", "address", addr, "error", refusal)
+		if errors.Is(refusal, errOnlyUsers) {
+			ms.tellRefusal(ctx, addr)
+		}
 		return refusal
 	}
 	ms.background(func() { ms.meet(addr) })
@@ -201,7 +209,17 @@ func (ms *membership) checkMeet(addr string, them nodeInfo) error {
 	if err := ms.admitStranger(busAddr(addr)); err != nil {
 		return replyError("ERR " + err.Error())
 	}
+	if err := ms.admitOpenCall(methodJoin); err != nil {
+		return fmt.Errorf("ERR %w", err)
+	}
 	return nil
+}
+
+// tellRefusal invites a node that is going to be refused, so that its log too says what to set.
+func (ms *membership) tellRefusal(ctx context.Context, addr string) {
+	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	defer cancel()
+	_ = ms.invite(ctx, addr)
 }
 
 // busAddr is the address of a node that there is no connection to.
@@ -278,6 +296,9 @@ func (ms *membership) serveInvite(
 	ctx, cancel := context.WithTimeout(ctx, joinCallTimeout)
 	defer cancel()
 	_, err := ms.meetOnceAsJoiner(ctx, inv.Contact)
+	if errors.Is(err, bus.ErrDenied) {
+		ms.log.Warn("meeting refused", "address", inv.Contact, "error", err)
+	}
 	return nil, err
 }
 
@@ -503,10 +524,32 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 }
 
 func (ms *membership) askNodeInfo(ctx context.Context, addr string) (nodeInfo, error) {
+	return ms.askInfo(ctx, addr, methodNodeInfo)
+}
+
+// askWho asks the node at addr only who it is and was. It says so even if it meets no strangers: a
+// node that was reset has no key in common with its former cluster, which has to know that it left.
+func (ms *membership) askWho(ctx context.Context, addr string) (nodeInfo, error) {
+	them, err := ms.askInfo(ctx, addr, methodWho)
+	if errors.Is(err, bus.ErrNoMethod) { // an older build
+		return ms.askNodeInfo(ctx, addr)
+	}
+	return them, err
+}
+
+// serveWho is the other side of askWho.
+func (ms *membership) serveWho(context.Context, bus.Identity, []byte) ([]byte, error) {
+	h := ms.nodeInfo()
+	return json.Marshal(nodeInfo{
+		Cluster: h.Cluster, Node: h.Node, FormerIDs: h.FormerIDs, AbandonedJoins: h.AbandonedJoins,
+	})
+}
+
+func (ms *membership) askInfo(ctx context.Context, addr, method string) (nodeInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
 	defer cancel()
 	var h nodeInfo
-	body, err := ms.bus.CallAddr(ctx, addr, methodNodeInfo, nil)
+	body, err := ms.bus.CallAddr(ctx, addr, method, nil)
 	if err != nil {
 		return h, fmt.Errorf("asking %s who it is: %w", addr, err)
 	}

@@ -253,7 +253,7 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 		if added && member.Replica().Matched(peer.ServerID()) == 0 {
 			continue // it has no entry yet, so it does not know that it was added
 		}
-		them, err := ms.askNodeInfo(ctx, ms.addresses.newest(peer).BusAddr())
+		them, err := ms.askWho(ctx, ms.addresses.newest(peer).BusAddr())
 		if err == nil && them.Node == peer.ID && them.Cluster == m.ClusterID {
 			return false
 		}
@@ -503,7 +503,7 @@ func othersFailed(m *slotmap.Map, g *slotmap.Group, id slotmap.NodeID) bool {
 
 // hasLeft asks a node of the map whether it still belongs to this cluster.
 func (ms *membership) hasLeft(ctx context.Context, node *slotmap.Node) bool {
-	them, err := ms.askNodeInfo(ctx, node.BusAddr())
+	them, err := ms.askWho(ctx, node.BusAddr())
 	return err == nil && them.hasLeft(node, ms.topology.Map().ClusterID)
 }
 

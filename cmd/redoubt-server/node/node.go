@@ -202,7 +202,7 @@ func (n *Node) startCluster() error {
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
 		Self: n.identity.onBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
 		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStranger,
-		PasswordHint: hintPassword,
+		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
 	}, busListenAddr(n.config.Load()))
 	if err != nil {
 		return fmt.Errorf("opening the cluster bus: %w", err)
@@ -246,6 +246,7 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 		return fmt.Errorf("starting the frontend: %w", err)
 	}
 	n.server = s
+	n.membership.frontend.Store(s)
 	n.peers.handle(s)
 	n.wg.Go(n.slotsLoop)
 	cfg := n.config.Load()

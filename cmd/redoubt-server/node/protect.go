@@ -23,7 +23,9 @@ import (
 //
 // Whoever is no member, and wants to meet or to join, proves the password: masterauth, or
 // requirepass where that is not set. Without any password nothing is proved, and protected mode
-// lets only this machine in.
+// lets only this machine in. Who joins can read and change everything. So where ACL users keep
+// clients without a password from that, no stranger comes in until nodes have a password, not even
+// one of this machine (admitOpenCall). Members that come back need none: they have the key.
 //
 // To get the key the joiner sends a fresh X25519 public key with its request. The answer has one of
 // the node that takes it in, and the cluster's key encrypted with what only the two can compute:
@@ -59,21 +61,47 @@ func (p *process) admitStranger(remote net.Addr) error {
 	return errProtected
 }
 
+// errOnlyUsers refuses all strangers, and is what they are told.
+var errOnlyUsers = errors.New("the node has ACL users for its clients and no password for nodes, " +
+	"so it meets no new ones: set the same masterauth on all nodes")
+
+// admitOpenCall keeps strangers from getting by the bus what the client port would refuse them.
+func (ms *membership) admitOpenCall(method string) error {
+	switch frontend := ms.frontend.Load(); {
+	case method == methodWho:
+		return nil
+	case frontend == nil: // the users of the configuration are not known yet
+		return fmt.Errorf("the node is starting: %w", bus.ErrBusy)
+	case ms.password() == "" && !frontend.TrustsAnybody():
+		return errOnlyUsers
+	}
+	return nil
+}
+
+// asksForPassword reports whether this node's clients have to log in; yes, until that is known.
+func (ms *membership) asksForPassword() bool {
+	frontend := ms.frontend.Load()
+	return frontend == nil || frontend.AsksForPassword()
+}
+
 var errOpenJoiner = errors.New("the joining node has users of its own, among them a default user " +
 	"without a password, and this cluster asks for one: give him a password there")
 
 // wouldOpenCluster reports whether a cluster that asks for a password would let everybody in, were
 // these users of a joining node its own. They become so if the cluster has only the users of config
 // files.
-func (p *process) wouldOpenCluster(users []*slotmap.User) bool {
-	return p.config.Load().Security.RequirePass != "" && needNoPassword(users)
+func (ms *membership) wouldOpenCluster(users []*slotmap.User) bool {
+	return ms.asksForPassword() && needNoPassword(users)
 }
 
-// needNoPassword reports whether the default user among these needs no password.
+// needNoPassword reports whether the default user among these is on, and needs no password.
 func needNoPassword(users []*slotmap.User) bool {
 	return slices.ContainsFunc(users, func(u *slotmap.User) bool {
-		return u != nil && u.Name == slotmap.DefaultUser &&
-			slices.Contains(strings.Fields(u.Rules), "nopass")
+		if u == nil || u.Name != slotmap.DefaultUser {
+			return false
+		}
+		rules := strings.Fields(u.Rules)
+		return slices.Contains(rules, "on") && slices.Contains(rules, "nopass")
 	})
 }
 
@@ -84,12 +112,7 @@ var errOpenCluster = errors.New("this node has slots and asks for a password, " 
 // checkOpenCluster returns errOpenCluster if this node would lose its password by joining the
 // cluster of the other one.
 func (ms *membership) checkOpenCluster(them nodeInfo) error {
-	m := ms.topology.Map()
-	asks := ms.config.Load().Security.RequirePass != ""
-	if len(m.Users()) > 0 {
-		asks = !needNoPassword(m.Users())
-	}
-	if them.Open && asks && m.Assigned() > 0 {
+	if them.Open && ms.asksForPassword() && ms.topology.Map().Assigned() > 0 {
 		return errOpenCluster
 	}
 	return nil
