@@ -2,11 +2,17 @@ package sim
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"io"
 	"log/slog"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -363,4 +369,50 @@ func TestNobodyOpensANodeWithUsers(t *testing.T) {
 			}, "--masterauth", "secret")
 		}
 	}
+}
+
+// Where only certificates keep clients out no node of another machine comes in without a password:
+// on the bus nobody shows one.
+func TestCertificatesKeepStrangersOut(t *testing.T) {
+	file := selfSigned(t)
+	bare(t, 2, func(t *testing.T, c *Cluster) {
+		restart := func(i int, args ...string) {
+			c.Stop(i)
+			c.hosts[i].args = append(c.hosts[i].args, args...)
+			if err := c.Start(i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		restart(0, "--port", "0", "--tls-port", "7000", "--tls-cert-file", file,
+			"--tls-key-file", file, "--tls-ca-cert-file", file)
+		for i := range 2 {
+			err := c.Node(i).Meet(t.Context(), c.IP(1-i), clientPort, 0)
+			if err == nil || !strings.Contains(err.Error(), "masterauth") {
+				t.Errorf("host %d met the other one: %v", i, err)
+			}
+		}
+		time.Sleep(20 * time.Second)
+		if n := len(c.Node(0).Map().Nodes()); n != 1 {
+			t.Error("they are together")
+		}
+		restart(0, "--masterauth", "bus")
+		restart(1, "--masterauth", "bus")
+		meet(t, c, 1, 0)
+		together(t, c, 2, 0, 1)
+	})
+}
+
+// selfSigned writes a certificate and its key into one file, and returns its name.
+func selfSigned(t *testing.T) string {
+	public, private, _ := ed25519.GenerateKey(nil)
+	cert, err1 := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{},
+		public, private)
+	key, err2 := x509.MarshalPKCS8PrivateKey(private)
+	name := filepath.Join(t.TempDir(), "node.pem")
+	text := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
+	if err := errors.Join(err1, err2, os.WriteFile(name, text, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return name
 }

@@ -141,7 +141,7 @@ func (c *callee) admitOpenCall(method string) error {
 	if c.bus.deps.AdmitOpenCall == nil {
 		return nil
 	}
-	err := c.bus.deps.AdmitOpenCall(method)
+	err := c.bus.deps.AdmitOpenCall(c.conn.RemoteAddr(), method)
 	if err != nil {
 		c.bus.notices.note(slog.LevelInfo, "bus: call refused",
 			"remote", c.conn.RemoteAddr().String(), "error", err)

@@ -121,7 +121,7 @@ type Deps struct {
 	// methods; its reason reaches the stranger. nil admits.
 	AdmitStranger func(remote net.Addr) error
 	// AdmitOpenCall is the same for one call of a stranger who was admitted.
-	AdmitOpenCall func(method string) error
+	AdmitOpenCall func(remote net.Addr, method string) error
 	// Key is what members of the cluster that we are in prove to each other,
 	// Password what strangers prove. nil or "" means that nothing is proved.
 	Key, Password func() string

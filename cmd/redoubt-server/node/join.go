@@ -181,7 +181,7 @@ func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) 
 	}
 	if refusal != nil {
 		ms.log.Warn("meeting refused", "address", addr, "error", refusal)
-		if errors.Is(refusal, errOnlyUsers) {
+		if errors.Is(refusal, errNoNodePassword) {
 			ms.tellRefusal(ctx, addr)
 		}
 		return refusal
@@ -209,7 +209,7 @@ func (ms *membership) checkMeet(addr string, them nodeInfo) error {
 	if err := ms.admitStranger(busAddr(addr)); err != nil {
 		return replyError("ERR " + err.Error())
 	}
-	if err := ms.admitOpenCall(methodJoin); err != nil {
+	if err := ms.admitOpenCall(busAddr(addr), methodJoin); err != nil {
 		return fmt.Errorf("ERR %w", err)
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -25,7 +26,8 @@ import (
 // requirepass where that is not set. Without any password nothing is proved, and protected mode
 // lets only this machine in. Who joins can read and change everything. So where ACL users keep
 // clients without a password from that, no stranger comes in until nodes have a password, not even
-// one of this machine (admitOpenCall). Members that come back need none: they have the key.
+// one of this machine (admitOpenCall). Where certificates do, none of another machine comes in.
+// Members that come back need no password: they have the key.
 //
 // To get the key the joiner sends a fresh X25519 public key with its request. The answer has one of
 // the node that takes it in, and the cluster's key encrypted with what only the two can compute:
@@ -51,31 +53,41 @@ func (p *process) password() string {
 
 // admitStranger is protected mode for the cluster bus.
 func (p *process) admitStranger(remote net.Addr) error {
-	if !p.config.Load().Network.ProtectedMode || p.password() != "" {
-		return nil
-	}
-	host, _, err := net.SplitHostPort(remote.String())
-	if ip := net.ParseIP(host); err == nil && ip != nil && ip.IsLoopback() {
+	if !p.config.Load().Network.ProtectedMode || p.password() != "" || isLoopback(remote) {
 		return nil
 	}
 	return errProtected
 }
 
-// errOnlyUsers refuses all strangers, and is what they are told.
-var errOnlyUsers = errors.New("the node has ACL users for its clients and no password for nodes, " +
-	"so it meets no new ones: set the same masterauth on all nodes")
+func isLoopback(a net.Addr) bool {
+	host, _, err := net.SplitHostPort(a.String())
+	return err == nil && net.ParseIP(host).IsLoopback()
+}
+
+// errNoNodePassword refuses strangers, and is what they are told.
+var errNoNodePassword = errors.New("it has no password for nodes, so it meets no new ones: " +
+	"set the same masterauth on all nodes")
 
 // admitOpenCall keeps strangers from getting by the bus what the client port would refuse them.
-func (ms *membership) admitOpenCall(method string) error {
+func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 	switch frontend := ms.frontend.Load(); {
 	case method == methodWho:
 		return nil
 	case frontend == nil: // the users of the configuration are not known yet
 		return fmt.Errorf("the node is starting: %w", bus.ErrBusy)
-	case ms.password() == "" && !frontend.TrustsAnybody():
-		return errOnlyUsers
+	case ms.password() != "":
+		return nil
+	case !frontend.TrustsAnybody():
+		return fmt.Errorf("the node's clients log in as ACL users, and %w", errNoNodePassword)
+	case needsCertificates(ms.config.Load()) && !isLoopback(remote):
+		return fmt.Errorf("the node's clients need certificates, and %w", errNoNodePassword)
 	}
 	return nil
+}
+
+// needsCertificates reports whether no client gets in without a certificate.
+func needsCertificates(c *config.Config) bool {
+	return c.Network.Port == 0 && c.TLS.AuthClients == "yes"
 }
 
 // asksForPassword reports whether this node's clients have to log in; yes, until that is known.
