@@ -416,3 +416,22 @@ func selfSigned(t *testing.T) string {
 	}
 	return name
 }
+
+// A password that was set just before all nodes ended holds from their first moment on, and not
+// only when the metadata group has a leader again.
+func TestPasswordOutlivesARestart(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		time.Sleep(5 * time.Second)
+		do(t, c, 0, "ACL", "SETUSER", "admin", "on", ">secret", "+@all")
+		time.Sleep(100 * time.Millisecond)
+		do(t, c, 0, "ACL", "SETUSER", "default", ">pw")
+		time.Sleep(300 * time.Millisecond)
+		for i := range 3 {
+			c.Kill(i)
+		}
+		if err := c.Start(0); err != nil {
+			t.Fatal(err)
+		}
+		refused(t, c, 0, "NOAUTH", "ACL", "WHOAMI")
+	})
+}

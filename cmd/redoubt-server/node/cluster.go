@@ -189,7 +189,8 @@ func (gs *groups) wipe(hard bool) error {
 
 // saveMapLoop keeps the map in the config file up to date: it is where a node that
 // lost its data, or that starts while its cluster is down, finds its peers. Who the
-// peers are is written at once: a node that knows of none takes itself for a cluster of its own.
+// peers are is written at once: a node that knows of none takes itself for a cluster of its own. So
+// are the users: a node that starts lets clients in by these, and they stay.
 func (gs *groups) saveMapLoop() {
 	for {
 		saved := gs.topology.Map()
@@ -205,14 +206,15 @@ func (gs *groups) saveMapLoop() {
 	}
 }
 
-// awaitMapChange returns when the peers are not those of the saved map, or when anything else
-// has changed and saveMapInterval is over; false means that the node stops.
+// awaitMapChange returns when the peers or users are not those of the saved map, or when anything
+// else has changed and saveMapInterval is over; false means that the node stops.
 func (gs *groups) awaitMapChange(saved *slotmap.Map) bool {
 	interval := time.NewTimer(saveMapInterval)
 	defer interval.Stop()
 	for over := false; ; {
 		changed := gs.topology.Changed()
-		if now := gs.topology.Map(); !samePeers(saved, now) || over && now != saved {
+		now := gs.topology.Map()
+		if !samePeers(saved, now) || !slices.Equal(saved.Users(), now.Users()) || over && now != saved {
 			return true
 		}
 		select {
