@@ -99,3 +99,27 @@ func TestUsersAreTheClusters(t *testing.T) {
 		}
 	})
 }
+
+// A node has not heard yet what was done to a user on another one. What it is asked to do with him
+// is done, although by its own map there is nothing to do.
+func TestUsersChangeOnANodeThatIsBehind(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		for round := range 6 {
+			first, second := round%3, (round+1+round/3)%3
+			do(t, c, first, "ACL", "SETUSER", "alice", "on", ">secret")
+			if n := do(t, c, second, "ACL", "DELUSER", "alice"); n != "1" {
+				t.Errorf("round %d: %s users were deleted", round, n)
+			}
+			do(t, c, first, "ACL", "SETUSER", "alice", "off", ">secret")
+			time.Sleep(time.Second)
+			do(t, c, first, "ACL", "SETUSER", "alice", "on")
+			do(t, c, second, "ACL", "SETUSER", "alice", "off")
+			time.Sleep(time.Second)
+			if asUser(t, c, first, "alice", "secret") != nil {
+				t.Errorf("round %d: alice was turned off, and logs in", round)
+			}
+			do(t, c, first, "ACL", "DELUSER", "alice")
+			time.Sleep(time.Second)
+		}
+	})
+}

@@ -266,14 +266,21 @@ func (s *Server) changeUsers(
 		}
 		s.closeGone()
 	}()
-	for {
+	for caughtUp := false; ; {
 		now := s.users()
 		change := decide(now)
+		none := len(change.set)+len(change.gone) == 0
 		switch {
 		case change.text != "":
 			return change.text
-		case len(change.set)+len(change.gone) == 0:
+		case none && (caughtUp || len(now.m.Nodes()) < 2 || !now.m.Allows(slotmap.LevelSecond)):
 			return ""
+		case none: // by a map that may be behind: an empty change brings the newest one
+			if err := admin.ChangeUsers(c.ctx, slotmap.ChangeUsers(nil, nil, 0)); err != nil {
+				return resp.ErrorText(err)
+			}
+			caughtUp = true
+			continue
 		case !now.m.Allows(slotmap.LevelSecond) && len(now.m.Nodes()) > 1:
 			return resp.ErrLevel
 		}
