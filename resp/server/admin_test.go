@@ -325,6 +325,36 @@ func TestConfigRewrite(t *testing.T) {
 	d.want("CONFIG REWRITE", "-ERR Rewriting config file: read-only file system|")
 }
 
+// A line about the default user counts instead of requirepass at a start, so it is rewritten too.
+func TestConfigRewriteKeepsANewPassword(t *testing.T) {
+	t.Parallel()
+	for _, rules := range []string{"nopass", ">old"} {
+		file := []byte("user default on " + rules + ` "~it's" +@all (+get ~b)` + "\nuser bob on\n")
+		start := func() *desk {
+			cfg, _, err := config.Parse([]string{"/redis.conf"},
+				func(string) ([]byte, error) { return file, nil })
+			if err != nil {
+				t.Fatal(err)
+			}
+			d := newDesk(t)
+			d.server.cfg, d.admin.file = config.NewLive(cfg), file
+			d.server.accounts.known.Store(nil)
+			if err := d.server.loadUsers(); err != nil {
+				t.Fatal(err)
+			}
+			return d
+		}
+		d := start()
+		d.want("CONFIG SET requirepass new", "+OK|")
+		d.want("CONFIG REWRITE", "+OK|")
+		want := fmt.Sprint(d.server.users().all)
+		file = d.admin.file
+		if got := fmt.Sprint(start().server.users().all); got != want {
+			t.Errorf("after a start the users are\n%s, and were\n%s", got, want)
+		}
+	}
+}
+
 func TestShutdownClosesTheConnection(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T, f *fixture) {

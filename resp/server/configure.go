@@ -9,6 +9,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/certs"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 const (
@@ -178,7 +179,9 @@ func (s *Server) rewriteConfig() string {
 	}
 	old, err := file.ReadConfigFile()
 	if err == nil {
-		err = file.WriteConfigFile(cfg.Rewrite(old))
+		// A line about the default user counts instead of requirepass, which may have been changed.
+		u := s.users().named[slotmap.DefaultUser]
+		err = file.WriteConfigFile(cfg.Rewrite(config.RewriteUser(old, u.Name, u.Rules())))
 	}
 	if err != nil {
 		s.log.Error("CONFIG REWRITE failed", "file", cfg.File, "error", err)

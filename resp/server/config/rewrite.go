@@ -23,6 +23,24 @@ func (c *Config) Rewrite(old []byte) []byte {
 	return r.content()
 }
 
+// RewriteUser returns old with other rules in the line about a user, if it has one.
+func RewriteUser(old []byte, name, rules string) []byte {
+	now := strings.Split("user "+name+" "+rules, " ")
+	for i, word := range now {
+		if strings.ContainsAny(word, `"'`) {
+			now[i] = Quote(word)
+		}
+	}
+	lines := strings.Split(string(old), "\n")
+	for i, line := range lines {
+		words, _ := SplitWords(line)
+		if len(words) >= 2 && strings.EqualFold(words[0], "user") && words[1] == name {
+			lines[i] = strings.Join(now, " ")
+		}
+	}
+	return []byte(strings.Join(lines, "\n"))
+}
+
 type rewriter struct {
 	config *Config
 	lines  []string
