@@ -233,6 +233,19 @@ func TestMigrateSendsAgainWhatHasChanged(t *testing.T) {
 	f.wantValues(t, "", "")
 }
 
+// A key that is deleted while it travels stays at the target. Another MIGRATE of it may have
+// deleted it here, and then that is the only copy.
+func TestMigrateTakesNothingBack(t *testing.T) {
+	t.Parallel()
+	_, sent, reply := migrateTo(t, func(f *fixture, _ []string) string {
+		f.run("DEL {k}1")
+		return "+OK"
+	}, "KEYS {k}1")
+	if len(sent) != 1 || reply != "true " {
+		t.Errorf("%s; the target got %q", reply, sent)
+	}
+}
+
 // The target is told the password, and the user if there is one, before it gets a key.
 func TestMigrateAuthenticates(t *testing.T) {
 	t.Parallel()
