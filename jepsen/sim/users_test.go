@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -121,5 +122,18 @@ func TestUsersChangeOnANodeThatIsBehind(t *testing.T) {
 			do(t, c, first, "ACL", "DELUSER", "alice")
 			time.Sleep(time.Second)
 		}
+	})
+}
+
+// A node has not heard yet that the cluster has users of its own. The password that it is given is
+// not only one of its configuration, which does not count any more.
+func TestPasswordIsSetOnANodeThatIsBehind(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		first := slices.IndexFunc([]int{0, 1, 2}, c.leadsMeta)
+		second := (first + 1) % 3
+		do(t, c, first, "ACL", "SETUSER", "alice", "on", ">secret")
+		do(t, c, second, "CONFIG", "SET", "requirepass", "pw")
+		time.Sleep(time.Second)
+		refused(t, c, second, "NOAUTH", "PING")
 	})
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -273,10 +274,10 @@ func (s *Server) changeUsers(
 		switch {
 		case change.text != "":
 			return change.text
-		case none && (caughtUp || len(now.m.Nodes()) < 2 || !now.m.Allows(slotmap.LevelSecond)):
+		case none && caughtUp:
 			return ""
-		case none: // by a map that may be behind: an empty change brings the newest one
-			if err := admin.ChangeUsers(c.ctx, slotmap.ChangeUsers(nil, nil, 0)); err != nil {
+		case none: // by a map that may be behind
+			if err := s.catchUp(c.ctx); err != nil {
 				return resp.ErrorText(err)
 			}
 			caughtUp = true
@@ -292,6 +293,16 @@ func (s *Server) changeUsers(
 			return resp.ErrorText(err)
 		}
 	}
+}
+
+// catchUp returns when this node knows all changes of users that were answered before, on whichever
+// node: an empty change brings the newest map.
+func (s *Server) catchUp(ctx context.Context) error {
+	admin, ok := s.admin.(UserChanger)
+	if m := s.topology.Map(); !ok || len(m.Nodes()) < 2 || !m.Allows(slotmap.LevelSecond) {
+		return nil
+	}
+	return admin.ChangeUsers(ctx, slotmap.ChangeUsers(nil, nil, 0))
 }
 
 // toStored makes a change of the map. The first one brings all users.
@@ -316,6 +327,11 @@ func (k *knownUsers) toStored(change userChange) slotmap.Change {
 // the password already says nothing about them.
 func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	password := next.Security.RequirePass
+	if len(s.users().stored) == 0 { // another node may have made the first one a moment ago
+		ctx, cancel := context.WithTimeout(c.ctx, newMapWait)
+		defer cancel()
+		_ = s.catchUp(ctx) // a node that is cut off can get a password too
+	}
 	if len(s.users().stored) == 0 || next.Security.Rescue {
 		return nil
 	}
