@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -97,5 +98,42 @@ func TestUsersAreTheClusters(t *testing.T) {
 		}) {
 			t.Error("alice can still log in somewhere")
 		}
+	})
+}
+
+// A node has not heard yet what was done to a user on another one. What it is asked to do with him
+// is done, although by its own map there is nothing to do.
+func TestUsersChangeOnANodeThatIsBehind(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		for round := range 6 {
+			first, second := round%3, (round+1+round/3)%3
+			do(t, c, first, "ACL", "SETUSER", "alice", "on", ">secret")
+			if n := do(t, c, second, "ACL", "DELUSER", "alice"); n != "1" {
+				t.Errorf("round %d: %s users were deleted", round, n)
+			}
+			do(t, c, first, "ACL", "SETUSER", "alice", "off", ">secret")
+			time.Sleep(time.Second)
+			do(t, c, first, "ACL", "SETUSER", "alice", "on")
+			do(t, c, second, "ACL", "SETUSER", "alice", "off")
+			time.Sleep(time.Second)
+			if asUser(t, c, first, "alice", "secret") != nil {
+				t.Errorf("round %d: alice was turned off, and logs in", round)
+			}
+			do(t, c, first, "ACL", "DELUSER", "alice")
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+// A node has not heard yet that the cluster has users of its own. The password that it is given is
+// not only one of its configuration, which does not count any more.
+func TestPasswordIsSetOnANodeThatIsBehind(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		first := slices.IndexFunc([]int{0, 1, 2}, c.leadsMeta)
+		second := (first + 1) % 3
+		do(t, c, first, "ACL", "SETUSER", "alice", "on", ">secret")
+		do(t, c, second, "CONFIG", "SET", "requirepass", "pw")
+		time.Sleep(time.Second)
+		refused(t, c, second, "NOAUTH", "PING")
 	})
 }

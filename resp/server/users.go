@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -77,6 +78,17 @@ func (s *Server) users() *knownUsers {
 		return k
 	}
 	return s.renewUsers()
+}
+
+// AsksForPassword reports whether clients have to log in.
+func (s *Server) AsksForPassword() bool { return !s.users().defaultUser.Open() }
+
+// TrustsAnybody reports whether a client without a password can do everything: it may at least give
+// itself the rights that it lacks.
+func (s *Server) TrustsAnybody() bool {
+	u, setUser := s.users().defaultUser, [][]byte{[]byte("acl"), []byte("setuser")}
+	why, _ := u.Check(s.table.Named(setUser), setUser)
+	return u.Open() && why == acl.Allowed
 }
 
 // renewUsers makes the present users, from the last ones as far as it can. After a change all
@@ -208,7 +220,7 @@ func (s *Server) warnOfUsers() {
 	if len(s.accounts.configured) > 0 ||
 		len(password) > 0 && !known.defaultUser.Authenticates(password) {
 		s.log.Warn("the cluster has users of its own: those of this node's configuration, " +
-			"and its requirepass, do not count")
+			"and its requirepass, do not count for clients")
 	}
 }
 
@@ -255,14 +267,21 @@ func (s *Server) changeUsers(
 		}
 		s.closeGone()
 	}()
-	for {
+	for caughtUp := false; ; {
 		now := s.users()
 		change := decide(now)
+		none := len(change.set)+len(change.gone) == 0
 		switch {
 		case change.text != "":
 			return change.text
-		case len(change.set)+len(change.gone) == 0:
+		case none && caughtUp:
 			return ""
+		case none: // by a map that may be behind
+			if err := s.catchUp(c.ctx); err != nil {
+				return resp.ErrorText(err)
+			}
+			caughtUp = true
+			continue
 		case !now.m.Allows(slotmap.LevelSecond) && len(now.m.Nodes()) > 1:
 			return resp.ErrLevel
 		}
@@ -274,6 +293,16 @@ func (s *Server) changeUsers(
 			return resp.ErrorText(err)
 		}
 	}
+}
+
+// catchUp returns when this node knows all changes of users that were answered before, on whichever
+// node: an empty change brings the newest map.
+func (s *Server) catchUp(ctx context.Context) error {
+	admin, ok := s.admin.(UserChanger)
+	if m := s.topology.Map(); !ok || len(m.Nodes()) < 2 || !m.Allows(slotmap.LevelSecond) {
+		return nil
+	}
+	return admin.ChangeUsers(ctx, slotmap.ChangeUsers(nil, nil, 0))
 }
 
 // toStored makes a change of the map. The first one brings all users.
@@ -298,6 +327,11 @@ func (k *knownUsers) toStored(change userChange) slotmap.Change {
 // the password already says nothing about them.
 func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	password := next.Security.RequirePass
+	if len(s.users().stored) == 0 { // another node may have made the first one a moment ago
+		ctx, cancel := context.WithTimeout(c.ctx, newMapWait)
+		defer cancel()
+		_ = s.catchUp(ctx) // a node that is cut off can get a password too
+	}
 	if len(s.users().stored) == 0 || next.Security.Rescue {
 		return nil
 	}
