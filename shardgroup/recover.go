@@ -68,21 +68,12 @@ func planLost(
 	return changes
 }
 
-// HoldsMore asks the node of another member, or witness, of the group whether it has something in
-// its log that this member may lack. No answer counts as yes.
-func (g *Group) HoldsMore(ctx context.Context, n *slotmap.Node) (more, answers bool) {
+// HoldsMore asks another member, or witness, of the group whether it has something in its log that
+// this member may lack. bus.ErrNoMethod: its node does not run such a member.
+func (g *Group) HoldsMore(ctx context.Context, serverID string) (bool, error) {
 	mine := g.lastPosition()
-	for _, id := range []string{n.ServerID(), n.WitnessID()} {
-		theirs, err := g.call(ctx, id, "last", nil)
-		switch {
-		case errors.Is(err, bus.ErrNoMethod): // it is nothing of that kind
-		case err != nil:
-			return true, false
-		case string(theirs) > string(mine):
-			return true, true
-		}
-	}
-	return false, true
+	theirs, err := g.call(ctx, serverID, "last", nil)
+	return err == nil && string(theirs) > string(mine), err
 }
 
 // LongestLog returns the data member with the longest log of this generation, "" if none is longer

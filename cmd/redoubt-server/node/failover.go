@@ -14,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -129,8 +130,8 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	defer cancel()
 	m := ad.topology.Map()
 	if g.Leader() != "" && g.Held() == 0 {
-		if master := ad.leaderlessFormer(m); master != "" {
-			return replyError(ErrMovedAway.Error() + string(master))
+		if former := ad.leaderlessFormer(m); former != nil {
+			return replyError(ErrMovedAway.Error() + string(wayInto(former)))
 		}
 		return errHasLeader
 	}
@@ -154,29 +155,35 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 }
 
 // leaderlessFormer looks for a group without a leader that this node has moved away from, and whose
-// data it still has. It returns the node by which REPLICATE leads back there, "" if there is none.
-// REPLICATE cannot prevent that case: the others may die while it is carried out.
-func (ad *admin) leaderlessFormer(m *slotmap.Map) slotmap.NodeID {
+// data it still has; nil if there is none. REPLICATE cannot prevent that case: the others may die
+// while it is carried out.
+func (ad *admin) leaderlessFormer(m *slotmap.Map) *slotmap.Group {
 	for _, g := range ad.groups.running(nil) {
 		group := m.Group(g.ID())
-		if group == nil || group.ID == ad.topology.myGroup(m) || g.Witness() || g.Leader() != "" {
-			continue
-		}
-		for _, id := range group.Members {
-			if mayHaveReplicas(m, m.Node(id)) {
-				return id
-			}
+		if group != nil && group.ID != ad.topology.myGroup(m) && !g.Witness() && g.Leader() == "" {
+			return group
 		}
 	}
-	return ""
+	return nil
 }
+
+// wayInto is the node that REPLICATE has to name to lead into a group.
+func wayInto(g *slotmap.Group) slotmap.NodeID { return cmp.Or(masterOf(g), g.Members[0]) }
 
 // holdsMoreError refuses a TAKEOVER because another node may have more of the log, and says what to
 // do. marked: there is a metadata leader, which marks nodes as failed.
-func holdsMoreError(group *slotmap.Group, node *slotmap.Node, marked bool) error {
+func holdsMoreError(group *slotmap.Group, h *holder, marked bool) error {
 	advice := "send it CLUSTER FAILOVER TAKEOVER instead, or, if it is dead, " +
 		"wait until it is marked as failed"
-	if !slices.Contains(group.Members, node.ID) {
+	switch {
+	case h.unopened:
+		advice = "it has not opened them yet: wait until it has loaded them, " +
+			"or make room on its disk if that is full"
+	case slices.Contains(group.Members, h.ID):
+	case h.answers && h.role == roleData:
+		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
+			string(wayInto(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
+	default:
 		advice = "it is or was the group's witness, without keys; if nobody who has them will come " +
 			"back, stop it, and repeat this when it is marked as failed"
 	}
@@ -185,8 +192,7 @@ func holdsMoreError(group *slotmap.Group, node *slotmap.Node, marked bool) error
 			"or, if most of them are gone for good, send CLUSTER REBUILD-METADATA"
 	}
 	return replyError(fmt.Sprintf("ERR node %s (%s) may hold acknowledged writes that this node "+
-		"lacks: %s", node.ID, net.JoinHostPort(node.ClientHost(), strconv.Itoa(node.ClientPort())),
-		advice))
+		"lacks: %s", h.ID, net.JoinHostPort(h.ClientHost(), strconv.Itoa(h.ClientPort())), advice))
 }
 
 // rebuild begins a new generation of a group, if nobody lives who may have more than this member,
@@ -225,7 +231,42 @@ const holderTimeout = time.Second
 // holder is another node that may have some of a group's log.
 type holder struct {
 	*slotmap.Node
-	more, answers bool // shardgroup.Group's HoldsMore
+	more     bool // it may have what this member lacks; also if it does not answer
+	answers  bool
+	role     role // in which it has more
+	unopened bool // it has a store that is not open, so nobody knows how much is in there
+}
+
+// methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
+const methodStored = "node.stored"
+
+// serveStored does not take mu, which is held for as long as a member loads its keys.
+func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([]byte, error) {
+	names, err := gs.dep.Storage.GroupNames()
+	if slices.Contains(names, string(name)) {
+		return []byte("yes"), nil
+	}
+	return []byte("no"), err
+}
+
+// askHolder asks a node what it has, as a data member and as a witness. A member that does not run
+// there may still be on its disk: the node loads its keys, which can take minutes, or waits for
+// space.
+func (ad *admin) askHolder(ctx context.Context, g *shardgroup.Group, h *holder) {
+	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
+	for _, h.role = range []role{roleData, roleWitness} {
+		more, err := g.HoldsMore(ctx, servers[h.role])
+		if errors.Is(err, bus.ErrNoMethod) {
+			var stored []byte
+			name := memberKey{g.ID(), h.role, g.Generation()}.store()
+			stored, err = ad.bus.Call(ctx, h.ServerID(), methodStored, []byte(name))
+			h.unopened = string(stored) == "yes"
+		}
+		h.answers = err == nil || errors.Is(err, bus.ErrNoMethod) // an older build cannot tell
+		if h.more = more || h.unopened || !h.answers; h.more {
+			return
+		}
+	}
 }
 
 // askHolders asks them all at once what they have. Who is marked as failed may be back.
@@ -241,7 +282,7 @@ func (ad *admin) askHolders(
 		}
 		h := &holder{Node: node}
 		others = append(others, h)
-		wg.Go(func() { h.more, h.answers = g.HoldsMore(ctx, node) })
+		wg.Go(func() { ad.askHolder(ctx, g, h) })
 	}
 	wg.Wait()
 	return others
@@ -257,7 +298,7 @@ func (ad *admin) lostHolders(
 		case h.Failed && !h.answers:
 			lost = append(lost, h.ID)
 		case h.more:
-			return nil, holdsMoreError(group, h.Node, ad.topology.MetaLeader() != "")
+			return nil, holdsMoreError(group, h, ad.topology.MetaLeader() != "")
 		}
 	}
 	return lost, nil

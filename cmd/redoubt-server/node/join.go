@@ -125,6 +125,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleReturning(methodRejoin, ms.serveRejoin)
 	ms.bus.HandleReturning(methodAddresses, ms.addresses.serveAddresses)
 	ms.bus.Handle(methodReleased, ms.serveReleased)
+	ms.bus.Handle(methodStored, ms.groups.serveStored)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // who was forgotten may not know it
 	ms.bus.HandleReturning(methodNewer, ms.serveNewer)
 	ms.bus.HandleReturning(methodReturn, ms.serveReturn)

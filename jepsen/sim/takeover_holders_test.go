@@ -1,0 +1,96 @@
+package sim
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// A master that has more than its replica is started again, and the witness is dead. While the
+// master loads its keys, or waits for space on its disk, TAKEOVER is refused to the replica.
+func TestTakeoverWhileTheMasterLoads(t *testing.T) {
+	for _, full := range []bool{false, true} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			const key, slot, master, replica = "a", 15495, 2, 5
+			group := c.Node(master).Map().GroupOf(c.Node(master).Self())
+			c.Net.CutBoth(c.Name(master), c.Name(replica))
+			do(t, c, master, "SET", key, "1")
+			c.Kill(c.hostOf(group.Witness))
+			c.Kill(master)
+			c.Net.HealAll()
+			c.hasManyKeys(master)
+			if full {
+				c.hosts[master].disk.SetFault(func(what, name string) error {
+					if what == "open" && strings.HasPrefix(name, "group-") {
+						return syscall.ENOSPC
+					}
+					return nil
+				})
+			}
+			started := make(chan error, 1)
+			go func() { started <- c.Start(master) }()
+			time.Sleep(loadingTime / 2) // the witness is marked as failed, and the master is not
+			refused(t, c, replica, "not opened", "CLUSTER", "FAILOVER", "TAKEOVER")
+			c.hosts[master].disk.SetFault(nil)
+			if err := <-started; err != nil {
+				t.Fatal(err)
+			}
+			if !Until(20*time.Second, func() bool { return c.Master(slot) >= 0 }) {
+				t.Fatal("the slot has no master")
+			}
+			if got := do(t, c, c.Master(slot), "GET", key); got != "1" {
+				t.Errorf("the key is %q", got)
+			}
+		}, "--cluster-require-full-coverage", "no")
+	}
+}
+
+// movedAway lets the master of a group, which has the key "a", and its witness lose their disks,
+// and sends the replica to another master before anybody knows. Then the two come back. It returns
+// the group as it was, and a host that had no part in it.
+func movedAway(t *testing.T, c *Cluster, master, replica int) (group *slotmap.Group, other int) {
+	t.Helper()
+	do(t, c, master, "SET", "a", "1")
+	do(t, c, master, "WAIT", "1", "5000")
+	time.Sleep(2 * time.Second) // the map is stored
+	group = c.Node(replica).Map().GroupOf(c.Node(replica).Self())
+	lost := []int{master, c.hostOf(group.Witness)}
+	other = 1 - min(lost[1]%3, 1)
+	for _, h := range lost {
+		c.Kill(h)
+		c.Wipe(h, false)
+	}
+	do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(other).Self()))
+	for _, h := range lost {
+		if err := c.Start(h); err != nil {
+			t.Fatal(err)
+		}
+	}
+	time.Sleep(10 * time.Second) // they are members again, without data
+	return group, other
+}
+
+// The only copy of a group's keys is on a node that has moved away. TAKEOVER on the empty master
+// says how to get at them, and not that this node should be stopped.
+func TestTakeoverNamesWhoMovedAway(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group, _ := movedAway(t, c, master, replica)
+		refused(t, c, master, "CLUSTER REPLICATE "+string(group.Leader),
+			"CLUSTER", "FAILOVER", "TAKEOVER")
+		comeBack(t, c, replica, group)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// comeBack sends a node back to a group, which it takes over with the key "a".
+func comeBack(t *testing.T, c *Cluster, host int, group *slotmap.Group) {
+	t.Helper()
+	do(t, c, host, "CLUSTER", "REPLICATE", string(group.Leader))
+	takeOver(t, c, host)
+	if got := do(t, c, host, "GET", "a"); got != "1" {
+		t.Errorf("the key is %q", got)
+	}
+}
