@@ -30,7 +30,7 @@ func applyMoveNode(d *draft, c Change) error {
 		return ErrNoGroup
 	case n.Group == g.ID:
 		return nil
-	case n.Leaving || d.staying(g.ID, "") == 0:
+	case n.Leaving && !(c.Force && slices.Contains(g.Former, n.ID)), d.staying(g.ID, "") == 0:
 		return ErrLeaving
 	case n.Group != "" && d.needs(n):
 		return ErrNotEmpty
@@ -39,6 +39,7 @@ func applyMoveNode(d *draft, c Change) error {
 	d.leaveGroup(n)
 	d.addFormer(former, n.ID)
 	d.enterGroup(n.ID, g.ID)
+	d.editNode(n.ID).Leaving = false
 	return nil
 }
 

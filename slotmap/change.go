@@ -227,6 +227,14 @@ func MoveNode(id NodeID, group GroupID) Change {
 	return Change{Kind: KindMoveNode, ID: id, Group: group}
 }
 
+// MoveBack is MoveNode to a group that the node has left, and that has not let it go. It also calls
+// off a FORGET of the node, which waits for that group: the node may have all that is left of it.
+func (m *Map) MoveBack(id NodeID, group GroupID) Change {
+	c := MoveNode(id, group)
+	c.Force = m.Allows(LevelSecond)
+	return c
+}
+
 // AssignSlots gives slots without owner to a group. All or none: *SlotBusyError if another group
 // owns one.
 func AssignSlots(group GroupID, slots []Range) Change {

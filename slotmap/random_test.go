@@ -36,6 +36,9 @@ func drawChange(t *rapid.T, m *slotmap.Map) slotmap.Change {
 	case 5:
 		return drawDrop(t, m, slotmap.DropMember(id.Draw(t, "id"), group.Draw(t, "group")))
 	case 6:
+		if rapid.Bool().Draw(t, "back") {
+			return m.MoveBack(id.Draw(t, "id"), group.Draw(t, "group"))
+		}
 		return slotmap.MoveNode(id.Draw(t, "id"), group.Draw(t, "group"))
 	case 7:
 		return slotmap.AssignSlots(group.Draw(t, "group"), drawRanges(t))

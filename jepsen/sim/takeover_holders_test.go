@@ -94,3 +94,23 @@ func comeBack(t *testing.T, c *Cluster, host int, group *slotmap.Group) {
 		t.Errorf("the key is %q", got)
 	}
 }
+
+// Somebody wants to forget that node, which cannot come to its end. It can still go back.
+func TestForgottenNodeGoesBackWithTheKeys(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group, other := movedAway(t, c, master, replica)
+		if c.Call(other, "CLUSTER", "FORGET", string(c.Node(replica).Self())).Err == nil {
+			t.Fatal("it is forgotten")
+		}
+		time.Sleep(10 * time.Second) // it is out of the group that it had moved to
+		refused(t, c, master, "REPLICATE "+string(group.Leader), "CLUSTER", "FAILOVER", "TAKEOVER")
+		comeBack(t, c, replica, group)
+		if c.Node(replica).Map().Node(c.Node(replica).Self()).Leaving {
+			t.Error("it is still to be forgotten")
+		}
+		if got := do(t, c, replica, "WAIT", "1", "5000"); got != "1" {
+			t.Errorf("it has %s replicas", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -221,7 +221,11 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 		return errFormerKeys
 	}
 	ad.passWitness(ctx, target.Group)
-	if _, err := ad.change(ctx, slotmap.MoveNode(ad.topology.Self(), target.Group)); err != nil {
+	move := slotmap.MoveNode(ad.topology.Self(), target.Group)
+	if former := ad.leaderlessFormer(m); former != nil && former.ID == target.Group {
+		move = m.MoveBack(ad.topology.Self(), former.ID)
+	}
+	if _, err := ad.change(ctx, move); err != nil {
 		return err
 	}
 	ad.groups.reconcile()
