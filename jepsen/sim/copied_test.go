@@ -114,3 +114,54 @@ func TestCopiesMeet(t *testing.T) {
 		together(t, c, 2, 0, 1)
 	})
 }
+
+// The files of a node were copied while it was alone, as in the image of a machine. Later a copy is
+// started and meets another node of the cluster, as by redis-cli's add-node. The first node may be
+// the one whose cluster the others have joined, or one of these.
+func TestCopyFromBeforeTheCluster(t *testing.T) {
+	for _, how := range []struct{ founder, asked bool }{
+		{true, false}, {true, true}, {false, false}, {false, true},
+	} {
+		bare(t, 4, func(t *testing.T, c *Cluster) {
+			const copied, third = 3, 2
+			first := 0
+			if (c.Node(0).Self() < c.Node(1).Self()) != how.founder {
+				first = 1
+			}
+			c.Kill(copied)
+			c.hosts[copied].disk = c.hosts[first].disk.Copy()
+			meet(t, c, 0, 1)
+			together(t, c, 2, 0, 1)
+			meet(t, c, third, 0)
+			together(t, c, 3, 0, 1, third)
+			do(t, c, first, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+			do(t, c, first, "SET", "a", "1")
+			if err := c.Settle(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			if err := c.Start(copied); err != nil {
+				t.Fatal(err)
+			}
+			from, to := copied, third
+			if how.asked {
+				from, to = to, from
+			}
+			time.Sleep(time.Second) // it has noted its address
+			refused(t, c, from, "copied", "CLUSTER", "MEET", c.IP(to), "7000")
+			time.Sleep(time.Second) // the meeting would be over
+			c.Stop(first)
+			if err := c.Start(first); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Second) // whatever the copy has told the others shows by now
+			for h := range copied {
+				if err := c.Node(h).Err(); err != nil {
+					t.Errorf("%+v: host %d has ended: %v", how, h, err)
+				}
+			}
+			if r := c.Call(first, "GET", "a"); r.Value.String() != "1" {
+				t.Errorf("%+v: the key is %q: %v", how, r.Value.String(), r.Err)
+			}
+		})
+	}
+}

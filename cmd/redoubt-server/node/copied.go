@@ -19,7 +19,8 @@ import (
 //
 // So a node that starts, or finds that it is not where the map has it, looks whether another
 // process answers there under its name, before it tells the others of itself. If so it ends. It
-// asks the others first where that is: the node may have moved since the files were copied.
+// asks the others first where that is: the node may have moved since the files were copied. A copy
+// from when the node was alone has nobody to ask: it is found out when it is to meet the cluster.
 
 // copyTimeout bounds each wait for answers: nobody is at the address that a node has left.
 const copyTimeout = 500 * time.Millisecond
@@ -27,6 +28,10 @@ const copyTimeout = 500 * time.Millisecond
 // errCopies refuses to let two copies meet.
 var errCopies = replyError("ERR that node has the id of this one, as its files were copied: " +
 	"send one of them CLUSTER RESET HARD first")
+
+// errLoneCopy refuses to let a copy into the cluster of the first process.
+var errLoneCopy = replyError("ERR the node that is alone has the id of one that runs in the " +
+	"cluster, as its files were copied: send it CLUSTER RESET HARD first")
 
 // isCopy reports whether who answers is the node of this id, and not the process that asks.
 func (h *nodeInfo) isCopy(id slotmap.NodeID, run string) bool {
@@ -53,6 +58,22 @@ func (v *addresses) endIfCopy() bool {
 		"to take its place; if its files were copied to make a new node, remove the cluster config "+
 		"file and all that is in %s", self, addr, dataPath(v.dep.Storage)))
 	return true
+}
+
+// meetsLoneCopy reports whether this node or the other one is alone, and another process runs as
+// that node where the cluster has it.
+func (ms *membership) meetsLoneCopy(ctx context.Context, them *nodeInfo) bool {
+	lone, addr := ms.nodeInfo(), them.ListedAt
+	if known := ms.topology.Map().Node(them.Node); known != nil && them.Known == 1 {
+		lone, addr = *them, ms.addresses.newest(known).BusAddr()
+	}
+	if lone.Known > 1 || addr == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	first, err := ms.askNodeInfo(ctx, addr)
+	return err == nil && first.isCopy(lone.Node, lone.Run)
 }
 
 // askPeers learns the addresses that the others know, and tells them none.

@@ -66,6 +66,7 @@ type nodeInfo struct {
 	Known          int            `json:"known"`            // nodes in its cluster, itself included
 	Peers          []string       `json:"peers,omitempty"`  // bus addresses of some of the others
 	Listed         bool           `json:"listed,omitempty"` // its map has the one who asks
+	ListedAt       string         `json:"at,omitempty"`     // with this bus address
 	EndedClusters  []string       `json:"left,omitempty"`   // clusters that ended when it left them
 	FormerIDs      []string       `json:"was,omitempty"`    // server ids from before it was reset
 	AbandonedJoins []string       `json:"gaveup,omitempty"` // clusters that it has given up joining
@@ -135,7 +136,9 @@ func (ms *membership) serveNodeInfo(
 	_ context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
 	h, m := ms.nodeInfo(), ms.topology.Map()
-	h.Listed = m.Node(slotmap.NodeID(from.Node)) != nil
+	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
+		h.Listed, h.ListedAt = true, ms.addresses.newest(asker).BusAddr()
+	}
 	for _, peer := range m.Nodes() {
 		if peer.ID != h.Node && !peer.Failed && len(h.Peers) < maxPeersTold {
 			h.Peers = append(h.Peers, peer.BusAddr())
@@ -169,6 +172,9 @@ func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) 
 	}
 	if err == nil && them.isCopy(ms.topology.Self(), ms.run) {
 		return errCopies
+	}
+	if err == nil && ms.meetsLoneCopy(ctx, &them) {
+		return errLoneCopy
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
 		if ms.addresses.swapAddresses(ctx, addr) == nil {
