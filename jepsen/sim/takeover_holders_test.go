@@ -20,6 +20,7 @@ func TestTakeoverWhileTheMasterLoads(t *testing.T) {
 			do(t, c, master, "SET", key, "1")
 			c.Kill(c.hostOf(group.Witness))
 			c.Kill(master)
+			c.Net.Reset(c.Name(master), c.Name(replica)) // what was on its way is lost
 			c.Net.HealAll()
 			c.hasManyKeys(master)
 			if full {
