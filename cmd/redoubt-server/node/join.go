@@ -68,6 +68,7 @@ type nodeInfo struct {
 	Known          int            `json:"known"`            // nodes in its cluster, itself included
 	Peers          []string       `json:"peers,omitempty"`  // bus addresses of some of the others
 	Listed         bool           `json:"listed,omitempty"` // its map has the one who asks
+	ListedAt       string         `json:"at,omitempty"`     // with this bus address
 	EndedClusters  []string       `json:"left,omitempty"`   // clusters that ended when it left them
 	FormerIDs      []string       `json:"was,omitempty"`    // server ids from before it was reset
 	AbandonedJoins []string       `json:"gaveup,omitempty"` // clusters that it has given up joining
@@ -130,6 +131,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleReturning(methodRejoin, ms.serveRejoin)
 	ms.bus.HandleReturning(methodAddresses, ms.addresses.serveAddresses)
 	ms.bus.Handle(methodReleased, ms.serveReleased)
+	ms.bus.Handle(methodStored, ms.groups.serveStored)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // who was forgotten may not know it
 	ms.bus.HandleReturning(methodNewer, ms.serveNewer)
 	ms.bus.HandleReturning(methodReturn, ms.serveReturn)
@@ -139,7 +141,9 @@ func (ms *membership) serveNodeInfo(
 	_ context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
 	h, m := ms.nodeInfo(), ms.topology.Map()
-	h.Listed = m.Node(slotmap.NodeID(from.Node)) != nil
+	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
+		h.Listed, h.ListedAt = true, ms.addresses.newest(asker).BusAddr()
+	}
 	for _, peer := range m.Nodes() {
 		if peer.ID != h.Node && !peer.Failed && len(h.Peers) < maxPeersTold {
 			h.Peers = append(h.Peers, peer.BusAddr())
@@ -173,6 +177,9 @@ func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) 
 	}
 	if err == nil && them.isCopy(ms.topology.Self(), ms.run) {
 		return errCopies
+	}
+	if err == nil && ms.meetsLoneCopy(ctx, &them) {
+		return errLoneCopy
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
 		if ms.addresses.swapAddresses(ctx, addr) == nil {
