@@ -85,6 +85,7 @@ type Replica struct {
 	roleChanged chan struct{}     // signals that this member began or ceased to lead
 	campaignNow chan struct{}     // signals that watchLeader is not to wait any longer: see campaign
 	snapshotDue chan struct{}     // signals that a snapshot is due
+	taking      atomic.Int32      // calls of TakeSnapshot that are under way
 	changing    sync.Mutex        // held during a configuration change or a transfer
 	renewed     atomic.Int64      // when a damaged snapshot was last replaced, ns since 1970
 	compacting  atomic.Bool       // the snapshot under way is there to make the log short

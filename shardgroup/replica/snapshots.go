@@ -91,6 +91,7 @@ func (r *Replica) snapshotLoop() {
 			return
 		}
 		if err := r.TakeSnapshot(); err == nil {
+			r.checkDueAgain()
 			continue
 		} else if r.ctx.Err() == nil {
 			r.log.Warn("snapshot failed", "member", r.options.ID, "error", err)
@@ -104,12 +105,26 @@ func (r *Replica) snapshotLoop() {
 	}
 }
 
+// checkDueAgain is called after a snapshot. The entries that came while it was written were counted
+// from the one before, so each of them said that another is due.
+func (r *Replica) checkDueAgain() {
+	select {
+	case <-r.snapshotDue:
+		if m := r.machine; m.maySnapshot() {
+			r.checkSnapshotDue(m.applied.Load(), m.bytes.Load())
+		}
+	default:
+	}
+}
+
 // TakeSnapshot takes a snapshot now and waits until it is stored. It returns
 // nil also when there is nothing to put into one.
 func (r *Replica) TakeSnapshot() error {
 	if r.ctx.Err() != nil {
 		return ErrClosed
 	}
+	r.taking.Add(1)
+	defer r.taking.Add(-1)
 	err := r.await(r.ctx, r.raft.Snapshot())
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) || hasTextOf(err, errOvertaken) {
 		err = nil
@@ -117,6 +132,9 @@ func (r *Replica) TakeSnapshot() error {
 	r.unsaved.Store(err != nil)
 	return err
 }
+
+// TakesSnapshot reports whether a snapshot is under way.
+func (r *Replica) TakesSnapshot() bool { return r.taking.Load() > 0 }
 
 // SnapshotFailed reports whether the last snapshot failed.
 func (r *Replica) SnapshotFailed() bool { return r.unsaved.Load() }

@@ -89,6 +89,34 @@ func TestSnapshotsByEntriesAndBytes(t *testing.T) {
 	}
 }
 
+// A snapshot that takes long is followed by another only if enough entries have come meanwhile.
+func TestEntriesDuringASnapshot(t *testing.T) {
+	for entries, another := range map[int]bool{140: false, 300: true} {
+		inBubble(t, "a", func(t *testing.T, g *trio) {
+			a := g.leader()
+			a.shutdown()
+			a.options.SnapshotEntries = 100 // the first one begins at 125 at the latest
+			a.restart()
+			g.leader()
+			until := make(chan struct{})
+			a.fsm.delay(until)
+			for i := range entries {
+				g.mustPut(a, fmt.Sprint(i))
+				synctest.Wait()
+			}
+			took := a.TakesSnapshot()
+			close(until)
+			time.Sleep(time.Minute)
+			if !took || a.TakesSnapshot() {
+				t.Errorf("a snapshot is under way: %v, and later %v", took, a.TakesSnapshot())
+			}
+			if at := a.SnapshotIndex(); at < 100 || at >= uint64(entries) != another {
+				t.Errorf("after %d entries the newest snapshot ends at %d", entries, at)
+			}
+		})
+	}
+}
+
 // Who has taken two snapshots since the members changed, and starts again, knows them all: the log
 // does not tell it any more. (Redis-Raft forgot them with the second one, issue 44.)
 func TestSecondSnapshotHasTheMembers(t *testing.T) {

@@ -215,7 +215,7 @@ func (s *saves) pointsLoop() {
 	w := saveWatch{last: time.Now()}
 	for sleep(s.ctx, replica.UntilCommon(time.Second)) {
 		g := s.shard.group.Load()
-		if g == nil {
+		if g == nil || g.Replica().TakesSnapshot() {
 			continue
 		}
 		now := time.Now()
