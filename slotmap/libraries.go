@@ -38,9 +38,19 @@ type Function struct {
 	Flags       []string `json:"flags,omitempty"` // in the order in which FUNCTION LIST shows them
 }
 
-// MaxLibraryBytes bounds the code of all libraries together, with the names and descriptions that
-// it makes: each node keeps the whole map in its config file, and sends it to whoever joins.
+// MaxLibraryBytes bounds the code of all libraries together, with the functions that it registers:
+// each node keeps the whole map in its config file, and sends it to whoever joins.
 const MaxLibraryBytes = 4 << 20
+
+// size is what a function counts for. A short loop can register thousands, so what stands around
+// them in JSON counts too.
+func (f *Function) size() int {
+	n := len(`{"name":"","description":"","flags":[]},`) + len(f.Name) + len(f.Description)
+	for _, flag := range f.Flags {
+		n += len(`"",`) + len(flag)
+	}
+	return n
+}
 
 // Libraries returns all libraries sorted by name.
 func (m *Map) Libraries() []Library { return m.libraries }
@@ -125,7 +135,7 @@ func checkLibraries(m *Map) error {
 	for _, l := range m.libraries {
 		size += len(l.Code)
 		for _, f := range l.Functions {
-			size += len(f.Name) + len(f.Description)
+			size += f.size()
 			name := strings.ToLower(f.Name) // clients may write it as they like
 			if functions[name] {
 				return fmt.Errorf("%w: Function %s already exists", ErrLibrary, f.Name)

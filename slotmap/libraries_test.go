@@ -2,6 +2,7 @@ package slotmap_test
 
 import (
 	"errors"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -64,6 +65,34 @@ func TestLibraries(t *testing.T) {
 		}
 		if got != step.want {
 			t.Errorf("%+v: %q, want %q", step.change, got, step.want)
+		}
+	}
+}
+
+// A short loop registers many functions, whose flags take much more of the map than their names.
+// The map has to fit into a call between nodes, and into a snapshot.
+func TestManyFunctionsAreBounded(t *testing.T) {
+	flags := []string{"no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"}
+	var libraries []slotmap.Library
+	for i := range int64(15) {
+		l := library("l"+strconv.FormatInt(i, 10), strings.Repeat("x", 250))
+		for j := range int64(5000) {
+			name := strconv.FormatInt(i*5000+j, 36)
+			l.Functions = append(l.Functions, slotmap.Function{Name: name, Flags: flags})
+		}
+		libraries = append(libraries, l)
+	}
+	empty := slotmap.NewMap("c", newNode("a"), slotmap.Group{ID: "ga"})
+	for _, n := range []int{1, 5, len(libraries)} {
+		m, err := empty.Apply(slotmap.AddLibraries(libraries[:n], false))
+		if n > 1 && errors.Is(err, slotmap.ErrLibrary) {
+			continue
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if b, err := m.MarshalJSON(); err != nil || len(b) > 3*slotmap.MaxLibraryBytes/2 {
+			t.Errorf("with %d libraries the map takes %d bytes: %v", n, len(b), err)
 		}
 	}
 }
