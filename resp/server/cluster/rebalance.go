@@ -28,6 +28,9 @@ const (
 	errMasterFailedF = "ERR Master %s has failed: slots cannot be moved from it or to it"
 )
 
+// maxWeight keeps sums and products of weights finite.
+const maxWeight = math.MaxFloat32
+
 // rebalanceOptions are the arguments of REBALANCE.
 type rebalanceOptions struct {
 	weights  map[slotmap.GroupID]float64 // of those that are named; others have 1
@@ -93,7 +96,7 @@ func (v *view) parseRebalance(args [][]byte) (o rebalanceOptions, text string) {
 func (v *view) parseWeight(arg string, weights map[slotmap.GroupID]float64) (text string) {
 	id, number, _ := strings.Cut(arg, "=")
 	weight, err := strconv.ParseFloat(number, 64)
-	if err != nil || weight < 0 || math.IsInf(weight, 0) || math.IsNaN(weight) || id == "" {
+	if err != nil || weight < 0 || weight > maxWeight || math.IsNaN(weight) || id == "" {
 		return fmt.Sprintf(errWeightF, arg)
 	}
 	var found *slotmap.Node

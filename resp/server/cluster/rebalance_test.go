@@ -38,6 +38,7 @@ func TestRebalance(t *testing.T) {
 		"CLUSTER REBALANCE WEIGHT":                    "ERR syntax error",
 		"CLUSTER REBALANCE WEIGHT 3333=x":             "ERR Invalid weight: 3333=x" + written,
 		"CLUSTER REBALANCE WEIGHT 3333=-1":            "ERR Invalid weight: 3333=-1" + written,
+		"CLUSTER REBALANCE WEIGHT 3333=1e305":         "ERR Invalid weight: 3333=1e305" + written,
 		"CLUSTER REBALANCE WEIGHT 2222=1":             "ERR No such master node 2222",
 		"CLUSTER REBALANCE WEIGHT 1=0 3=0":            errNoWeight,
 		"CLUSTER REBALANCE WEIGHT 1=0 3=0 4=2 DRYRUN": errNoWeight,
