@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"strings"
 	"syscall"
 	"testing"
@@ -112,6 +113,51 @@ func TestForgottenNodeGoesBackWithTheKeys(t *testing.T) {
 		}
 		if got := do(t, c, replica, "WAIT", "1", "5000"); got != "1" {
 			t.Errorf("it has %s replicas", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// Somebody wants to reset and forget the empty master. The group would end with it, and the node
+// that has moved away would remove the keys.
+func TestResetOfAMasterWhoseKeysMovedAway(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group, other := movedAway(t, c, master, replica)
+		refused(t, c, master, "CLUSTER REPLICATE "+string(group.Leader), "CLUSTER", "RESET")
+		if c.Call(other, "CLUSTER", "FORGET", string(group.Leader)).Err == nil {
+			t.Error("it is forgotten")
+		}
+		time.Sleep(5 * time.Second) // whoever wanted to remove the keys has had the time
+		comeBack(t, c, replica, group)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The node that has taken a group over loses its disk before anybody has copied it. The old master
+// comes back, and loads the keys of the older generation: the empty node must not take over again.
+func TestTakeoverWhileAnOlderGenerationLoads(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const key, master, replica = "a", 2, 5
+		do(t, c, master, "SET", key, "1")
+		do(t, c, master, "WAIT", "1", "5000")
+		time.Sleep(2 * time.Second) // the map is stored
+		_, witness := loseMajority(t, c, replica)
+		c.Kill(replica)
+		c.Wipe(replica, false)
+		c.hasManyKeys(master)
+		started := make(chan error, 1)
+		go func() { started <- c.Start(master) }()
+		if err := errors.Join(c.Start(witness), c.Start(replica)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(loadingTime / 2) // all are members again
+		refused(t, c, replica, "not opened", "CLUSTER", "FAILOVER", "TAKEOVER")
+		c.hosts[master].disk.SetFault(nil)
+		if err := <-started; err != nil {
+			t.Fatal(err)
+		}
+		takeOver(t, c, master)
+		if got := do(t, c, master, "GET", key); got != "1" {
+			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no")
 }

@@ -240,10 +240,16 @@ type holder struct {
 // methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
 const methodStored = "node.stored"
 
-// serveStored does not take mu, which is held for as long as a member loads its keys.
+// serveStored does not take mu, which is held for as long as a member loads its keys. For a data
+// member the store of an older generation counts too: the node may be loading that one.
 func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([]byte, error) {
-	names, err := gs.dep.Storage.GroupNames()
-	if slices.Contains(names, string(name)) {
+	asked, _ := memberOfStore(string(name))
+	member := asked.role == roleData && gs.topology.myGroup(gs.topology.Map()) == asked.group
+	stored, err := gs.storedMembers()
+	if slices.ContainsFunc(stored, func(s memberKey) bool {
+		older := s.group == asked.group && s.role == roleData && s.generation < asked.generation
+		return s == asked || member && older
+	}) {
 		return []byte("yes"), nil
 	}
 	return []byte("no"), err
@@ -252,14 +258,14 @@ func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([
 // askHolder asks a node what it has, as a data member and as a witness. A member that does not run
 // there may still be on its disk: the node loads its keys, which can take minutes, or waits for
 // space.
-func (ad *admin) askHolder(ctx context.Context, g *shardgroup.Group, h *holder) {
+func (gs *groups) askHolder(ctx context.Context, g *shardgroup.Group, h *holder) {
 	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
 	for _, h.role = range []role{roleData, roleWitness} {
 		more, err := g.HoldsMore(ctx, servers[h.role])
 		if errors.Is(err, bus.ErrNoMethod) {
 			var stored []byte
 			name := memberKey{g.ID(), h.role, g.Generation()}.store()
-			stored, err = ad.bus.Call(ctx, h.ServerID(), methodStored, []byte(name))
+			stored, err = gs.bus.Call(ctx, h.ServerID(), methodStored, []byte(name))
 			h.unopened = string(stored) == "yes"
 		}
 		h.answers = err == nil || errors.Is(err, bus.ErrNoMethod) // an older build cannot tell
@@ -270,19 +276,19 @@ func (ad *admin) askHolder(ctx context.Context, g *shardgroup.Group, h *holder) 
 }
 
 // askHolders asks them all at once what they have. Who is marked as failed may be back.
-func (ad *admin) askHolders(
+func (gs *groups) askHolders(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) (others []*holder) {
 	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, node := range holders(m, group, g) {
-		if node.ID == ad.topology.Self() {
+		if node.ID == gs.topology.Self() {
 			continue
 		}
 		h := &holder{Node: node}
 		others = append(others, h)
-		wg.Go(func() { ad.askHolder(ctx, g, h) })
+		wg.Go(func() { gs.askHolder(ctx, g, h) })
 	}
 	wg.Wait()
 	return others
@@ -293,7 +299,7 @@ func (ad *admin) askHolders(
 func (ad *admin) lostHolders(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) (lost []slotmap.NodeID, err error) {
-	for _, h := range ad.askHolders(ctx, m, group, g) {
+	for _, h := range ad.groups.askHolders(ctx, m, group, g) {
 		switch {
 		case h.Failed && !h.answers:
 			lost = append(lost, h.ID)

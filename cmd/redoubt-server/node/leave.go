@@ -79,6 +79,9 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy() {
 		return errFormerKeys
 	}
+	if err := ms.checkMovedAway(ctx, g); err != nil {
+		return err
+	}
 	ms.topology.refuseJoins(true)
 	defer ms.topology.refuseJoins(false)
 	ms.untilTimeout(ctx, ms.topology.noJoins)
@@ -106,6 +109,24 @@ func (ms *membership) hasFormerKeys(ctx context.Context) bool {
 	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
 		return g != own && !g.Witness() && !ms.groups.isReleased(ctx, g) && g.OnlyCopy(ctx)
 	})
+}
+
+// checkMovedAway refuses RESET to the last member of a group with slots, g, if it has lost its data
+// and a node that has moved away still has them. The group would end, and that node remove them.
+func (ms *membership) checkMovedAway(ctx context.Context, g *shardgroup.Group) error {
+	m, self := ms.topology.Map(), ms.topology.Self()
+	group := m.GroupOf(self)
+	stays := func(id slotmap.NodeID) bool { return id != self && !m.Node(id).Leaving }
+	if g == nil || group == nil || group.ID != g.ID() || g.Replica().LastIndex() > 0 ||
+		m.Count(group.ID) == 0 || slices.ContainsFunc(group.Members, stays) {
+		return nil
+	}
+	for _, h := range ms.groups.askHolders(ctx, m, group, g) {
+		if h.answers && h.more && h.role == roleData && h.Group != group.ID {
+			return holdsMoreError(group, h, true)
+		}
+	}
+	return nil
 }
 
 // leaveInOrder leaves the cluster with this node's member g, nil for none. An error means that
