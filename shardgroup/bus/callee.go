@@ -137,11 +137,15 @@ func (c *callee) permitted(r *request) (method, error) {
 	return m, nil
 }
 
-func (c *callee) admitOpenCall(method string) error {
-	if c.bus.deps.AdmitOpenCall == nil {
-		return nil
+// admitOpenCall decides about one call of a stranger, who may have held his connection since before
+// the password was set. That is looked at last: AdmitOpenCall trusts whoever has proved it.
+func (c *callee) admitOpenCall(method string) (err error) {
+	if c.bus.deps.AdmitOpenCall != nil {
+		err = c.bus.deps.AdmitOpenCall(c.conn.RemoteAddr(), method)
 	}
-	err := c.bus.deps.AdmitOpenCall(c.conn.RemoteAddr(), method)
+	if err == nil && c.conn.proved != c.bus.secret(accessStranger) {
+		err = fmt.Errorf("%w: the password has changed since the handshake", ErrAuth)
+	}
 	if err != nil {
 		c.bus.notices.note(slog.LevelInfo, "bus: call refused",
 			"remote", c.conn.RemoteAddr().String(), "error", err)

@@ -126,6 +126,7 @@ func receive(
 		_ = writeMessage(conn, msgVerdict, (&verdict{code: "auth"}).encode())
 		return h, err
 	}
+	conn.proved = secret
 	v := &verdict{self: self}
 	refused := judge(h)
 	if refused != nil {

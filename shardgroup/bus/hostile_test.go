@@ -137,6 +137,30 @@ func TestStrangersMakeRoom(t *testing.T) {
 	})
 }
 
+// A stranger who has connected while there was no password, and holds his connection, has not
+// proved the one that is set later.
+func TestStrangerFromBeforeThePassword(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		b := f.open("c", "b", "")
+		var calls atomic.Int64
+		b.HandleOpen("join", func(context.Context, bus.Identity, []byte) ([]byte, error) {
+			calls.Add(1)
+			return nil, nil
+		})
+		c := f.rawDial("b")
+		strangerPreamble(t, c)
+		payload := append([]byte{0, 0, 0, 0, 0, 4}, "join"...)
+		for id := range uint64(2) {
+			_, _ = c.Write(append(frameHeader(9+len(payload), 1, id), payload...))
+			synctest.Wait()
+			b.secret = "s"
+		}
+		if n := calls.Load(); n != 1 {
+			t.Errorf("%d calls have run; one came before the password was set", n)
+		}
+	})
+}
+
 // A stranger who waits for a slow answer is no idle one: he stays, though others come and go.
 func TestSlowAnswerToAStranger(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {

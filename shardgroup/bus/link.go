@@ -15,7 +15,8 @@ type link struct {
 	bus            *Bus
 	once           sync.Once
 	sent, received atomic.Uint64
-	seal           *seal // of what follows the handshake; nil without a secret
+	seal           *seal  // of what follows the handshake; nil without a secret
+	proved         string // the secret that the caller of an incoming one has proved
 
 	info Link // guarded by bus.mu
 }
