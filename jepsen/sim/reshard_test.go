@@ -220,6 +220,33 @@ func TestMigrateToAnotherName(t *testing.T) {
 	})
 }
 
+// A node that is sent keys by itself, under a name that the map does not have, would replace what
+// clients write meanwhile with what it has read before.
+func TestMigrateToItself(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		master := c.hostOf(c.Node(0).Map().Group(c.Node(0).Map().Owner(0)).Leader)
+		for i := range 3 {
+			c.Net.Delay(c.IP(master), c.IP(i), time.Millisecond)
+		}
+		do(t, c, master, "SET", "n", "0")
+		const writes = 100
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for range writes {
+				if r := c.Call(master, "INCR", "n"); r.Err != nil {
+					t.Error(r.Err)
+				}
+			}
+		})
+		refused(t, c, master, "the target is this node", "MIGRATE", c.Name(master)+domain,
+			strconv.Itoa(clientPort), "n", "0", "1000", "REPLACE")
+		writer.Wait()
+		if got := do(t, c, master, "GET", "n"); got != strconv.Itoa(writes) {
+			t.Errorf("%d increments were acknowledged, and the key has %q", writes, got)
+		}
+	})
+}
+
 // With cluster-allow-cross-slot the keys of one MIGRATE may stand in several slots. All of them go.
 func TestMigrateKeysOfSeveralSlots(t *testing.T) {
 	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {

@@ -48,7 +48,7 @@ const (
 	defaultMigrateLimit = time.Second // where the request has no time-out
 )
 
-// Redis' texts, but for the last three.
+// Redis' texts, but for the last four.
 const (
 	errMigrateKeys = "ERR When using MIGRATE KEYS option, the key argument must be set to " +
 		"the empty string"
@@ -62,6 +62,7 @@ const (
 		"are not possible"
 	errMigrateChanging = "IOERR a key changes faster than it can be sent: " +
 		"it stays here, and the target has an older copy"
+	errMigrateSelf = "ERR the target is this node itself"
 )
 
 // migrateCommands are MIGRATE and the command with which it arrives at its target.
@@ -225,7 +226,10 @@ func (m *migration) run(ctx context.Context) (found bool, text string) {
 		}
 		found = true
 		if t == nil {
-			if t, problem = m.dial(ctx); problem != "" {
+			if t, problem = m.dial(ctx); problem == "" {
+				problem = m.refuseSelf(t)
+			}
+			if problem != "" {
 				return found, problem
 			}
 		}
@@ -253,7 +257,22 @@ func (m *migration) targetNode(ctx context.Context) *slotmap.Node {
 		return nil // sending the keys fails too, and says why
 	}
 	defer t.close()
-	return m.srv.topology.Map().Node(t.nodeID())
+	id, _ := t.nodeID()
+	return m.srv.topology.Map().Node(id)
+}
+
+// refuseSelf returns an error if the target is this node under another name: what it has read would
+// replace newer writes.
+func (m *migration) refuseSelf(t *target) (text string) {
+	cfg := m.srv.cfg.Load()
+	if m.port != strconv.Itoa(cfg.Network.Port) && m.port != strconv.Itoa(cfg.TLS.Port) {
+		return ""
+	}
+	id, text := t.nodeID()
+	if id == m.srv.topology.Self() {
+		return errMigrateSelf
+	}
+	return text
 }
 
 // moveSlots moves the slots of those keys that are here to another node of this cluster.
@@ -529,20 +548,20 @@ func (t *target) close() {
 	}
 }
 
-// nodeID asks the target for its node id; "" if it tells none.
-func (t *target) nodeID() slotmap.NodeID {
+// nodeID asks the target for its node id; "" if it tells none. text is why it has not answered.
+func (t *target) nodeID() (id slotmap.NodeID, text string) {
 	var w resp.Writer
 	w.Array(2)
 	w.BulkString("CLUSTER")
 	w.BulkString("MYID")
-	if t.write(w.Bytes()) != "" {
-		return ""
+	if text := t.write(w.Bytes()); text != "" {
+		return "", text
 	}
 	if head, text := t.line(); text != "" || head[0] != '$' {
-		return ""
+		return "", text
 	}
-	id, _ := t.line()
-	return slotmap.NodeID(id)
+	line, text := t.line()
+	return slotmap.NodeID(line), text
 }
 
 // restore sends keys and returns those that have arrived. refused is the target's first error, text
