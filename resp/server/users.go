@@ -46,7 +46,7 @@ type accounts struct {
 	known         atomic.Pointer[knownUsers]
 	renewing      sync.Mutex  // held while others wait for what one works out
 	configured    []*acl.User // of the configuration's lines, the aclfile, or keepUsers
-	firstPassword string      // requirepass when these were read
+	firstPassword string      // requirepass when these were read or changed
 	log           acl.Log
 }
 
@@ -172,6 +172,8 @@ func (s *Server) ownUsers(cfg *config.Config) []*acl.User {
 		all = append(all, acl.NewDefault(s.accounts.commands, password))
 	case password != s.accounts.firstPassword:
 		all[i] = all[i].WithPassword(password)
+		// For good: the first requirepass must not bring back what a line has said, such as nopass.
+		s.accounts.configured, s.accounts.firstPassword = slices.Clone(all), password
 	}
 	return all
 }

@@ -107,6 +107,19 @@ func TestPasswordOfTheConfigurationIsSetAgain(t *testing.T) {
 	}, "--requirepass", "one")
 }
 
+// A line about the default user counts instead of requirepass at the start. It does not come back
+// when requirepass is changed, and then set to what it was.
+func TestFirstPasswordIsSetAgain(t *testing.T) {
+	const noAuth, wrong = "-NOAUTH Authentication required.|", "-" + resp.ErrWrongPass + "|"
+	for _, rule := range []string{"nopass", ">old"} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			f.dial().want("+OK|+OK|+OK|", "AUTH default old", "CONFIG SET requirepass two",
+				"CONFIG SET requirepass one")
+			f.dial().want(noAuth+wrong+"+OK|", "PING", "AUTH default old", "AUTH default one")
+		}, "--requirepass", "one", "--user", "default", "on", rule, "+@all")
+	}
+}
+
 // A node that is reset gets a map without users. It goes on asking for their passwords.
 func TestUsersOutliveReset(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
