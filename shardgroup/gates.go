@@ -304,10 +304,15 @@ func (g *Group) MayHaveKeys() bool {
 	return inside || !g.Leading() && g.replica.Waits(bringsKeys)
 }
 
-// MayHaveWrites reports whether this witness has commands in its log that some data member may
-// lack.
+// MayHaveWrites reports whether this witness has writes that some data member may lack: in its log,
+// or in a snapshot of data that it has in place of the log.
 func (g *Group) MayHaveWrites() bool {
-	return g.witness != nil && g.replica.HasAfter(g.witness.safe.Load(), bringsKeys)
+	if g.witness == nil {
+		return false
+	}
+	safe := g.witness.safe.Load()
+	return g.replica.SnapshotIndex() > safe && g.replica.SnapshotBytes() != markerBytes ||
+		g.replica.HasAfter(safe, bringsKeys)
 }
 
 // bringsKeys reports whether an entry may bring keys.

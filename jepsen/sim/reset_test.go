@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -401,6 +402,46 @@ func TestResetOfAWitnessThatIsCutOff(t *testing.T) {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// The same where the witness is a new one, and was sent a snapshot: no entry of its log is a write.
+func TestResetOfAWitnessWithASnapshot(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const key, slot = "a", 15495 // hosts 2 and 5
+		group := groupOf(c, 2)
+		c.Kill(5)
+		for i := range 200 {
+			do(t, c, 2, "SET", key, strconv.Itoa(i))
+		}
+		do(t, c, 2, "SAVE")
+		old, witness := c.witnessOf(2, group), -1
+		oldID := c.Node(old).Self()
+		c.Kill(old)
+		if !Until(10*time.Second, func() bool { witness = c.witnessOf(2, group); return witness >= 0 }) {
+			t.Fatal("the witness is not replaced")
+		}
+		if err := c.Start(old); err != nil {
+			t.Fatal(err)
+		}
+		if !Until(time.Minute, func() bool { return c.votes(2, witness) && !c.counts(2, group, oldID) }) {
+			t.Fatal("the new witness does not take the place of the old one")
+		}
+		time.Sleep(time.Second)
+		c.Kill(2)
+		c.Wipe(2, false)
+		if err := c.Call(witness, "CLUSTER", "RESET").Err; err == nil {
+			t.Error("the witness is reset")
+		}
+		if err := c.Start(5); err != nil {
+			t.Fatal(err)
+		}
+		if !Until(20*time.Second, func() bool { return c.Master(slot) >= 0 }) {
+			t.Fatal("the slots have no master")
+		}
+		if got := do(t, c, c.Master(slot), "GET", key); got != "199" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no", "--raft-trailing-entries", "16")
 }
 
 // A master without keys and its replica are reset, one shortly after the other. If one of them has
