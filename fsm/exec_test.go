@@ -128,6 +128,30 @@ func TestTransactionKeepsNoCopies(t *testing.T) {
 	}
 }
 
+// TestMovedValueIsCopiedOnce: a value that a snapshot reads is copied before it changes. The copy
+// is nobody else's, under whatever name.
+func TestMovedValueIsCopiedOnce(t *testing.T) {
+	const size, rounds = 1 << 20, 100
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run(fmt.Sprintf("SETRANGE {k}a %d x", size))
+	f := r.m.Freeze()
+	defer f.Release()
+	digest := f.Digest()
+	round := []string{"RENAME {k}a {k}b", "SETRANGE {k}b 0 x", "RENAME {k}b {k}a"}
+	op := r.exec(nil, slices.Repeat(round, rounds)...)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	r.do(op)
+	runtime.ReadMemStats(&after)
+	if used := after.TotalAlloc - before.TotalAlloc; used > 10*size {
+		t.Errorf("%d rounds took %d bytes", rounds, used)
+	}
+	if f.Digest() != digest {
+		t.Error("the frozen state has changed")
+	}
+}
+
 // TestDeliveriesCountInTransactions: a group can be given all entries of a stream again and again,
 // and each time takes memory until the transaction is over.
 func TestDeliveriesCountInTransactions(t *testing.T) {

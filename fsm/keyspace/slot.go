@@ -247,7 +247,7 @@ func (d *Dict) Put(key []byte, v Value, expire int64) {
 		return
 	}
 	r := boxedRecord(key, v, expire, d.all.nextRev())
-	if d.all.frozen() {
+	if d.all.frozen() && !d.all.undo.removedUnshared(v) {
 		r.mark |= sharedBit
 	}
 	d.put(key, r)

@@ -221,6 +221,17 @@ func (u *undoLog) noteDict(d *Dict, kind changeKind, pos int, old record) {
 	}
 }
 
+// removedUnshared reports whether the last change has removed a key with this value, and no Frozen
+// needs the value. Then it need not be copied under its new key either. The log keeps all copies,
+// so a transaction that renames and edits by turns would take the value's size each time.
+func (u *undoLog) removedUnshared(v Value) bool {
+	if len(u.dicts) == 0 {
+		return false
+	}
+	last := &u.dicts[len(u.dicts)-1]
+	return last.kind == changeRemoved && last.old.mark&sharedBit == 0 && last.old.value() == v
+}
+
 // noteClear notes the state that DB.Clear is about to take away.
 func (u *undoLog) noteClear(db *DB) {
 	if !u.on {
