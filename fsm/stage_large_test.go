@@ -208,3 +208,24 @@ func TestManyChangesAfterFewAreLeft(t *testing.T) {
 		}
 	}
 }
+
+// TestStagedHashWithFewTimesLeft: times of fields that were many stand in another form than the
+// same ones in a member that has loaded a snapshot. The stages must not differ by that.
+func TestStagedHashWithFewTimesLeft(t *testing.T) {
+	from, to := newRig(t), newRig(t)
+	from.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: from.now}))
+	to.apply(allGates(to.header(), GateNone, 2))
+	for i := range 200 {
+		from.run(fmt.Sprintf("HSETEX {a} PX 1000000 FIELDS 1 f%d %s", i, strings.Repeat("v", 600)))
+	}
+	mv := newMove(t, from.m, to.m, slotmap.KeySlot([]byte("a")))
+	defer mv.export.Close()
+	for left := 200; left > 85; left-- {
+		for mv.piece(1 << 20) {
+		}
+		if left <= 100 && left%5 == 0 { // about here it fits into one part
+			identical(t, to.m, restored(t, to.m))
+		}
+		from.run(fmt.Sprintf("HDEL {a} f%d", left-1))
+	}
+}

@@ -79,7 +79,7 @@ func (w *stageWriter) stage(s *frozenStage) {
 func (w *stageWriter) key(
 	database uint32, key []byte, v keyspace.Value, expire int64, rev uint64,
 ) {
-	if v.Size() <= partBytes {
+	if keyspace.WeightOf(v) <= partBytes {
 		w.keyHead(database, key, v, expire, rev)
 		w.elements(v, 0, v.Count())
 		w.full()

@@ -63,9 +63,9 @@ func (d *Dict) grow(bytes int64) {
 	d.units += uint32(bytes / unitBytes)
 }
 
-// weightOf is Size without what differs between members: the times of fields may stand in another
+// WeightOf is Size without what differs between members: the times of fields may stand in another
 // form once a snapshot was loaded.
-func weightOf(v Value) int64 {
+func WeightOf(v Value) int64 {
 	if h, ok := v.(*Hash); ok {
 		return h.sizeOfFields()
 	}

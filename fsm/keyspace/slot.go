@@ -255,7 +255,7 @@ func (d *Dict) Put(key []byte, v Value, expire int64) {
 
 func (d *Dict) put(key []byte, r record) {
 	if u := &d.all.undo; u.weighs {
-		u.made += weightOf(r.value())
+		u.made += WeightOf(r.value())
 	}
 	pos := d.findAgain(key)
 	if pos < 0 {
