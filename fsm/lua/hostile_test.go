@@ -217,6 +217,12 @@ func TestMemory(t *testing.T) {
 		"for i = 1, 1e9 do kept = {a = kept} kept.b = 1 kept.c = 2 end",
 		"for i = 1, 1e9 do local t = {kept} kept = t " + strings.Join(fields, " ") + " end",
 		"local function f(n) return (x .. n):gsub('.$', function() return f(n + 1) end) end f(1)",
+		"x = x:rep(10) while true do kept[#kept + 1] = redis.error_reply(x) end",
+		"x = x:rep(200) while true do local co = coroutine.create(function() error(x) end) " +
+			"kept[#kept + 1] = {coroutine.resume(co)} end",
+		"local function all(...) return arg end local function f(n, ...) " +
+			"if n > 0 then return f(n - 1, " + strings.Repeat("1, ", 100) + "...) end " +
+			"while true do kept[#kept + 1] = all(...) end end f(800)",
 	} {
 		t.Run(work, func(t *testing.T) {
 			const budget = 64 << 20

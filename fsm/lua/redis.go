@@ -137,7 +137,7 @@ func (s *state) textReply(L *glua.LState, name string) int {
 			message = "ERR " + message
 		}
 	}
-	return push(L, fieldTable(L, name, message))
+	return push(L, wrapped(L, name, s.newString(message)))
 }
 
 // maxLoggedBytes bounds a line of the log.

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"sync/atomic"
+	"time"
 
 	glua "github.com/yuin/gopher-lua"
 )
@@ -27,11 +28,13 @@ type watch struct {
 	why             string        // why the run must end; empty while it may go on
 	ended           chan struct{} // closed
 
-	limit uint64 // bytes
-	heap  uint64 // when the run began; 0: not known yet
-	alive uint64 // of which the collector knew
-	turn  int    // steps since the last look
-	read  []metrics.Sample
+	limit  uint64    // bytes
+	heap   uint64    // when the run began; 0: not known yet
+	alive  uint64    // of which the collector knew
+	turn   int       // steps since the last look
+	asks   int       // at which of them it next asks whether a look is due
+	looked time.Time // when the last look was
+	read   []metrics.Sample
 }
 
 const (
@@ -40,6 +43,10 @@ const (
 	stepsPerLook = 16384
 	// bytesPerStep is how many bytes bring the next look one instruction nearer.
 	bytesPerStep = 256
+	// lookTime brings the look earlier where instructions are slow: one that passes on "..." may
+	// take megabytes, and tells nobody. The clock is read once in stepsPerClock instructions.
+	lookTime      = 5 * time.Millisecond
+	stepsPerClock = 256
 )
 
 // Texts of the errors that end a script for good.
@@ -64,12 +71,13 @@ func (w *watch) begin(stopped *atomic.Bool) {
 		stopped = new(atomic.Bool)
 	}
 	w.stopped, w.why, w.heap, w.turn = stopped, "", 0, 0
+	w.asks, w.looked = stepsPerClock, time.Now()
 }
 
 // Done returns a closed channel if the run must end, else nil.
 func (w *watch) Done() <-chan struct{} {
-	if w.turn++; w.turn >= stepsPerLook {
-		w.look()
+	if w.turn++; w.turn >= w.asks {
+		w.lookIfDue()
 	}
 	if w.why == "" && !w.stopped.Load() {
 		return nil
@@ -80,8 +88,15 @@ func (w *watch) Done() <-chan struct{} {
 	return w.ended
 }
 
+func (w *watch) lookIfDue() {
+	if w.turn >= stepsPerLook || time.Since(w.looked) >= lookTime {
+		w.look()
+		w.turn, w.looked = 0, time.Now()
+	}
+	w.asks = w.turn + stepsPerClock
+}
+
 func (w *watch) look() {
-	w.turn = 0
 	metrics.Read(w.read)
 	all, alive := w.read[0].Value.Uint64(), w.read[1].Value.Uint64()
 	if w.heap == 0 {
