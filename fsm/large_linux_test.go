@@ -92,6 +92,7 @@ func TestTrimmingBesideSlowGroups(t *testing.T) {
 		{"XACK {k}x slow 51-1 20000-1", entries - 50 + 1, 6 * time.Millisecond},
 	} {
 		r.run(c.before)
+		runtime.GC() // so that this thread does not have to help with one
 		begin := threadTime(t)
 		r.run("XADD {k}x MAXLEN 1000 ACKED * f v")
 		took := threadTime(t) - begin
