@@ -139,6 +139,7 @@ func (g *trio) stuckTransfer() (l, silent *member, release func()) {
 	l.raft.LeadershipTransferToServer(to, raft.ServerAddress(to))
 	time.Sleep(2 * l.options.election())
 	queue := replicationQueue(l.raft, to)
+	_ = l.raft.Barrier(0).Error() // is refused; it orders our look before the end of the term
 	return l, silent, func() {
 		for range 2 {
 			queue.TryRecv()
