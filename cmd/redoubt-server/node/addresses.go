@@ -227,9 +227,14 @@ func (v *addresses) peerAddrs() (addrs []string) {
 
 // tellPeers exchanges addresses with everybody who can be found.
 func (v *addresses) tellPeers() {
+	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr) })
+}
+
+// callPeers runs call for the addresses of all peers at once, and waits for it.
+func (v *addresses) callPeers(call func(addr string)) {
 	var wg sync.WaitGroup
 	for _, addr := range v.peerAddrs() {
-		wg.Go(func() { _ = v.swapAddresses(v.ctx, addr) })
+		wg.Go(func() { call(addr) })
 	}
 	wg.Wait()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -80,9 +79,5 @@ func (ms *membership) meetsLoneCopy(ctx context.Context, them *nodeInfo) bool {
 func (v *addresses) askPeers() {
 	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
-	for _, addr := range v.peerAddrs() {
-		wg.Go(func() { _ = v.sendAddresses(ctx, addr, nil) })
-	}
-	wg.Wait()
+	v.callPeers(func(addr string) { _ = v.sendAddresses(ctx, addr, nil) })
 }
