@@ -47,7 +47,7 @@ func (f *Frozen) WriteAndRelease(w io.Writer) error {
 	return err
 }
 
-// write tells passed of slots below which it will read nothing any more.
+// write calls passed with each slot below which it will read nothing any more.
 func (f *Frozen) write(w io.Writer, passed func(slot uint16)) (int64, error) {
 	out := rdb.NewWriter(w)
 	out.Header(f.fileVersion())
@@ -117,7 +117,7 @@ func auxNumber(out *rdb.Writer, name string, n uint64) {
 	out.Aux(name, strconv.AppendUint(nil, n, 10))
 }
 
-// database writes a database, and tells begins of each slot that it comes to.
+// database writes a database, and calls begins before each slot.
 func (b *runBuffer) database(db *keyspace.FrozenDB, begins func(slot uint16)) {
 	b.out.SelectDB(int(db.Number))
 	b.out.ResizeDB(db.Keys, db.Expires)

@@ -221,7 +221,7 @@ func TestUsersKeepStrangersOut(t *testing.T) {
 				}
 				do(t, c, 0, "ACL", "SETUSER", "admin", "on", ">secret", "+@all", "~*")
 				do(t, c, 0, append([]string{"ACL", "SETUSER", "default"}, rules...)...)
-				time.Sleep(time.Second)
+				time.Sleep(time.Second) // host 1 knows the users
 				admin := asUser(t, c, 1, "admin", "secret")
 				defer admin.Close()
 
@@ -232,7 +232,7 @@ func TestUsersKeepStrangersOut(t *testing.T) {
 					t.Errorf("MEET from within is answered %v, %v", r.Value, r.Err)
 				}
 				wantLogged(t, logs, "masterauth", c.Name(1), c.Name(3))
-				time.Sleep(20 * time.Second)
+				time.Sleep(20 * time.Second) // a join would be over
 				if n := len(c.Node(1).Map().Nodes()); n != 3 {
 					t.Errorf("the cluster has %d nodes", n)
 				}
@@ -249,7 +249,7 @@ func TestUsersKeepStrangersOut(t *testing.T) {
 // wantLogged checks that each of some hosts has logged a text, and empties the log.
 func wantLogged(t *testing.T, logs *logBuffer, text string, hosts ...string) {
 	t.Helper()
-	time.Sleep(time.Second)
+	time.Sleep(time.Second) // the other side has logged it too
 	logs.mu.Lock()
 	defer logs.mu.Unlock()
 	for _, host := range hosts {
@@ -310,7 +310,7 @@ func TestUsersKeepNoMemberOut(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		_, replica, other := c.pairWithoutMeta(t)
 		do(t, c, other, "ACL", "SETUSER", "default", "-acl")
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * time.Second) // all nodes have stored the users
 		c.Kill(replica)
 		c.Wipe(replica, false)
 		c.Move(replica)
@@ -332,7 +332,7 @@ func TestUsersKeepNoMemberOut(t *testing.T) {
 			t.Fatal("the replica is not shown as the master")
 		}
 		c.Kill(witness)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // it is marked as failed
 		do(t, c, replica, "CLUSTER", "RESET")
 		do(t, c, other, "CLUSTER", "FORGET", string(gone))
 	})
@@ -361,7 +361,7 @@ func TestNobodyOpensANodeWithUsers(t *testing.T) {
 				do(t, c, 0, "ACL", "SETUSER", "bob", "on", ">pw", "+get")
 				time.Sleep(2 * time.Second)
 				_ = c.Node(round%2).Meet(t.Context(), c.IP(1-round%2), clientPort, 0)
-				time.Sleep(20 * time.Second)
+				time.Sleep(20 * time.Second) // a join would be over
 				if r := c.Call(1, "GET", "a"); r.Err == nil ||
 					!strings.HasPrefix(r.Err.Error(), "NOAUTH") {
 					t.Errorf("%s: a stranger is answered %v, %v", name, r.Value, r.Err)
@@ -391,7 +391,7 @@ func TestCertificatesKeepStrangersOut(t *testing.T) {
 				t.Errorf("host %d met the other one: %v", i, err)
 			}
 		}
-		time.Sleep(20 * time.Second)
+		time.Sleep(20 * time.Second) // a join would be over
 		if n := len(c.Node(0).Map().Nodes()); n != 1 {
 			t.Error("they are together")
 		}
@@ -425,7 +425,7 @@ func TestPasswordOutlivesARestart(t *testing.T) {
 		do(t, c, 0, "ACL", "SETUSER", "admin", "on", ">secret", "+@all")
 		time.Sleep(100 * time.Millisecond)
 		do(t, c, 0, "ACL", "SETUSER", "default", ">pw")
-		time.Sleep(300 * time.Millisecond)
+		time.Sleep(300 * time.Millisecond) // less than the interval in which other changes are stored
 		for i := range 3 {
 			c.Kill(i)
 		}
