@@ -69,7 +69,7 @@ func (b *bench) latencyOf(ctx context.Context, v *servers, name string, text []b
 // whileSaving keeps a snapshot going on while work does: as one ends it asks for the next. It
 // returns how many have begun, and does not wait for the last.
 func whileSaving(ctx context.Context, addr string, work func(context.Context) error) (int, error) {
-	begun := 0
+	begun, first := 0, make(chan struct{})
 	connect := func(ctx context.Context, _ int) (func() error, error) {
 		c, err := client.Open(ctx, dialer(ctx), addr, replyTimeout)
 		return func() error {
@@ -77,7 +77,9 @@ func whileSaving(ctx context.Context, addr string, work func(context.Context) er
 			if r.Err == nil && !strings.Contains(r.Value.String(), "rdb_bgsave_in_progress:1") {
 				// redis-server refuses while it writes its append only file anew.
 				if r = c.Do("BGSAVE"); r.Err == nil {
-					begun++
+					if begun++; begun == 1 {
+						close(first)
+					}
 				} else if !client.Broken(r) {
 					r.Err = nil
 				}
@@ -88,7 +90,14 @@ func whileSaving(ctx context.Context, addr string, work func(context.Context) er
 			return pause(ctx, saverInterval)
 		}, err
 	}
-	_, err := load{clients: 1, connect: connect}.during(ctx, work)
+	_, err := load{clients: 1, connect: connect}.during(ctx, func(ctx context.Context) error {
+		select { // short work could be over before the first one
+		case <-first:
+		case <-time.After(replyTimeout):
+		case <-ctx.Done():
+		}
+		return work(ctx)
+	})
 	if err == nil && begun == 0 {
 		err = errors.New("no snapshot has begun")
 	}
