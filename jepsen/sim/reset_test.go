@@ -289,11 +289,13 @@ func TestResetWhileTheMasterRestarts(t *testing.T) {
 }
 
 // A master that is being written to is reset just when its replica has gone to another master, or
-// is coming.
+// is coming. Whether the key is there at that moment is chance, so the moments are played again,
+// a little later each, until RESET has been both carried out and refused.
 func TestResetBesideAReplicaThatMoves(t *testing.T) {
+	const moments, rounds = 16, 10
 	for _, comes := range []bool{false, true} {
-		resets, tries := 0, 16
-		for at := range tries {
+		resets, at := 0, 0
+		for ; at < moments || (resets == 0 || resets == at) && at < rounds*moments; at++ {
 			bare(t, 3, func(t *testing.T, c *Cluster) {
 				do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 				meet(t, c, 0, 1)
@@ -314,7 +316,7 @@ func TestResetBesideAReplicaThatMoves(t *testing.T) {
 					to = 0
 				}
 				go c.Call(2, "CLUSTER", "REPLICATE", string(c.Node(to).Self()))
-				time.Sleep(time.Duration(at) * 4310 * time.Microsecond)
+				time.Sleep(time.Duration(at%moments*4310+at/moments*430) * time.Microsecond)
 				r := c.Call(0, "CLUSTER", "RESET")
 				time.Sleep(10 * time.Millisecond)
 				w.end()
@@ -349,8 +351,8 @@ func TestResetBesideAReplicaThatMoves(t *testing.T) {
 				}
 			})
 		}
-		if resets == 0 || resets == tries {
-			t.Errorf("%d of %d resets were carried out: the test shows nothing", resets, tries)
+		if resets == 0 || resets == at {
+			t.Errorf("%d of %d resets were carried out: the test shows nothing", resets, at)
 		}
 	}
 }

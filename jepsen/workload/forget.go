@@ -47,11 +47,11 @@ func hideable(s check.Step) bool {
 }
 
 // taken reports whether somebody has taken an element before its own client had heard that it is in
-// the queue. It is too late then to lose it.
-func (h *History) taken(push check.Step) bool {
-	return push.Do == check.Push && slices.ContainsFunc(h.ops, func(o check.Op) bool {
+// the list or the stream. It is too late then to lose it.
+func (h *History) taken(in check.Step) bool {
+	return slices.ContainsFunc(h.ops, func(o check.Op) bool {
 		return slices.ContainsFunc(o.Steps, func(s check.Step) bool {
-			return s.Do == check.Pop && s.Key == push.Key && s.Got == push.Value
+			return (s.Do == check.Pop || s.Do == check.Take) && s.Key == in.Key && s.Got == in.Value
 		})
 	})
 }

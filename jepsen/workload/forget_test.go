@@ -41,20 +41,22 @@ func TestForget(t *testing.T) {
 
 // An element that was taken before the answer to its push came cannot be the one that is lost.
 func TestForgetWhatIsStillThere(t *testing.T) {
-	h := NewHistory(nil, Options{Forget: true})
-	steps := make([]check.Step, forgetAfter, forgetAfter+4)
-	for i := range steps {
-		steps[i] = check.Step{Do: check.Pop, Key: "x"}
-	}
-	steps = append(steps,
-		check.Step{Do: check.Pop, Key: "x", Got: 7}, check.Step{Do: check.Push, Key: "x", Value: 7},
-		check.Step{Do: check.Push, Key: "x", Value: 8}, check.Step{Do: check.Pop, Key: "x", Got: 8})
-	for _, s := range steps {
-		h.note(check.Op{Steps: []check.Step{s}}, nil)
-	}
-	ops := h.Ops()
-	if got := ops[len(ops)-1].Steps[0].Got; got != 0 {
-		t.Errorf("nothing was lost: the last one took %d", got)
+	for in, out := range map[check.Verb]check.Verb{check.Push: check.Pop, check.Enter: check.Take} {
+		h := NewHistory(nil, Options{Forget: true})
+		steps := make([]check.Step, forgetAfter, forgetAfter+4)
+		for i := range steps {
+			steps[i] = check.Step{Do: out, Key: "x"}
+		}
+		steps = append(steps,
+			check.Step{Do: out, Key: "x", Got: 7}, check.Step{Do: in, Key: "x", Value: 7},
+			check.Step{Do: in, Key: "x", Value: 8}, check.Step{Do: out, Key: "x", Got: 8})
+		for _, s := range steps {
+			h.note(check.Op{Steps: []check.Step{s}}, nil)
+		}
+		ops := h.Ops()
+		if got := ops[len(ops)-1].Steps[0].Got; got != 0 {
+			t.Errorf("%v: nothing was lost: the last one took %d", in, got)
+		}
 	}
 }
 
