@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -25,6 +26,10 @@ import (
 // (slotmap.SkipEntry); it does so only if the map, and with it the list of those who were asked, is
 // still the same. Either way the member is then opened anew. Otherwise it asks again: who does not
 // answer may have acknowledged the entry.
+//
+// So may one that is gone, with its disk or from the group. Then the entry is never skipped. The
+// members take their promises back and try it again and again, until one of them survives it or an
+// operator gives it up.
 //
 // The snapshot is fetched in parts (copyState). Each part is a call of its own:
 //
@@ -57,6 +62,8 @@ type position struct {
 	Hold    *replica.Hold `json:"hold,omitempty"`
 	Witness bool          `json:"witness,omitempty"` // it applies nothing
 	Bytes   uint64        `json:"bytes,omitempty"`   // of its newest snapshot
+	// MayHave are the data members that may have the entry, by the log of one that is held.
+	MayHave []string `json:"may_have,omitempty"`
 }
 
 func (g *Group) position() position {
@@ -64,6 +71,13 @@ func (g *Group) position() position {
 		Bytes: g.replica.SnapshotBytes()}
 	if h, ok := g.replica.PromisedHold(); ok {
 		p.Hold = &h
+	}
+	if g.Held() != 0 {
+		for _, s := range g.replica.MayHave().Servers {
+			if !slotmap.IsWitnessID(s.ID) {
+				p.MayHave = append(p.MayHave, s.ID)
+			}
+		}
 	}
 	return p
 }
@@ -145,6 +159,8 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 			_ = g.askTransfer(ctx, plan.from)
 		}
 		return "", g.copyState(ctx, plan.from, h.Index)
+	case plan.gone && !h.Applied:
+		return g.withdrawPromise(ctx, m, h.Entry)
 	case plan.why != "":
 		return plan.why, nil
 	}
@@ -165,19 +181,34 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 	return "", nil
 }
 
+// withdrawPromise lets this member try an entry again that cannot be skipped, as by the map m
+// somebody is gone. An old map may lack one who has just come, and then another member may be about
+// to skip the entry. So a skip is proposed to which nobody has agreed: it is refused for that only
+// if m is the newest map.
+func (g *Group) withdrawPromise(
+	ctx context.Context, m *slotmap.Map, e replica.Entry,
+) (why string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
+	defer cancel()
+	probe := slotmap.SkipEntry(g.opt.ID, slotmap.LogEntry(e), nil, m.Version)
+	if _, err := g.dep.Topology.Change(ctx, probe); !errors.Is(err, slotmap.ErrNotAgreed) {
+		return "the metadata group", err
+	}
+	return "", g.replica.CountAsApplied(e)
+}
+
 // positions asks everybody who may have applied an entry of the group, or may yet. Who does not
 // answer has nil.
 func (g *Group) positions(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, at replica.Entry,
 ) map[string]*position {
-	out := make(map[string]*position)
+	out, own := make(map[string]*position), g.position()
 	for _, node := range slices.Concat(group.Members, group.Former) {
 		id := m.Node(node).ServerID()
 		switch former := !slices.Contains(group.Members, node); {
 		case id == g.opt.ServerID:
-			p := g.position()
-			out[id] = &p
-		case former && !g.replica.MayHave(id): // it was a witness, or has left before
+			out[id] = &own
+		case former && !slices.Contains(own.MayHave, id): // it was a witness, or has left before
 			out[id] = &position{Witness: true}
 		default:
 			out[id] = g.askPosition(ctx, id, at)
@@ -205,7 +236,14 @@ func (g *Group) askPosition(ctx context.Context, id string, heldAt replica.Entry
 
 // holdPlan is what to do about a hold: take the state of a member, or wait, or, with neither, skip
 // the entry.
-type holdPlan struct{ from, why string }
+type holdPlan struct {
+	from, why string
+	gone      bool // somebody who may have applied the entry cannot be asked any more
+}
+
+// operatorsChoice is what ends a hold at an entry that may have been acknowledged.
+const operatorsChoice = "give the machine more memory and start it again, " +
+	"or give the entry up with CLUSTER FAILOVER TAKEOVER"
 
 func planHold(h replica.Hold, self string, positions map[string]*position) (plan holdPlan) {
 	ids := make([]string, 0, len(positions))
@@ -223,16 +261,30 @@ func planHold(h replica.Hold, self string, positions map[string]*position) (plan
 		case p.Hold == nil || p.Hold.Entry != h.Entry:
 			plan.why = id + " is not held there"
 		case p.Hold.Applied:
-			plan.why = fmt.Sprintf(
-				"%s has applied the entry before, and may have acknowledged it: "+
-					"give the machine more memory and start it again, or give the entry up with "+
-					"CLUSTER FAILOVER TAKEOVER", id)
+			plan.why = id + " may have applied and acknowledged the entry before: " + operatorsChoice
 		}
 	}
-	if _, in := positions[self]; !in && plan.why == "" {
-		plan.why = "this member is not in the map"
+	if _, in := positions[self]; !in {
+		plan.why = cmp.Or(plan.why, "this member is not in the map")
+	} else if id := goneMember(positions); id != "" {
+		plan.why, plan.gone = id+" is gone, and may have acknowledged the entry: "+operatorsChoice, true
 	}
 	return plan
+}
+
+// goneMember finds one that may have the entry, and is not among those who are asked.
+func goneMember(positions map[string]*position) string {
+	for _, p := range positions {
+		if p == nil {
+			continue
+		}
+		for _, id := range p.MayHave {
+			if _, asked := positions[id]; !asked {
+				return id
+			}
+		}
+	}
+	return ""
 }
 
 // skippedEntries are those of a group that no member may apply.

@@ -26,6 +26,8 @@ func TestPlanHold(t *testing.T) {
 		"one does not answer":   {[]*position{held, nil}, false, false},
 		"held at another entry": {[]*position{{Applied: 5, Hold: &elsewhere}}, false, false},
 		"applied it once":       {[]*position{held, {Applied: 6, Hold: &before}}, false, false},
+		"one is gone":           {[]*position{{Hold: &at, MayHave: []string{"z"}}}, false, false},
+		"none is gone":          {[]*position{{Hold: &at, MayHave: []string{"me", "a"}}}, false, true},
 		"silent, but one has":   {[]*position{nil, ahead}, true, false},
 	} {
 		positions := map[string]*position{"me": held}

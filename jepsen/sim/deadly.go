@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -61,6 +62,26 @@ func (d *deadly) kills(host int, entry []byte) bool {
 		}
 	}
 	return false
+}
+
+// disarm lets processes survive all planted entries, as more memory would.
+func (d *deadly) disarm() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	clear(d.hosts)
+}
+
+// held reports whether the member on a host is held before an entry.
+func (c *Cluster) held(host int) bool { return c.pendingHas(host, "is held before") }
+
+// waitsForOperator reports whether it is held before one that cannot be skipped.
+func (c *Cluster) waitsForOperator(host int) bool {
+	return c.pendingHas(host, "may have been acknowledged")
+}
+
+func (c *Cluster) pendingHas(host int, words string) bool {
+	n := c.hosts[host].node
+	return n != nil && strings.Contains(n.Unsettled(), words)
 }
 
 // restartDelay is how long a supervisor waits before it starts a process again.

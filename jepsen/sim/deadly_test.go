@@ -1,13 +1,26 @@
 package sim
 
 import (
-	"strings"
 	"testing"
 	"time"
 )
 
 // deathsUntilHeld is how often a process dies at an entry before its member is held there.
 const deathsUntilHeld = 3
+
+// supervised restarts what dies at planted entries until something is done, for two minutes: a
+// member that waits for the operator tries its entry again after one.
+func supervised(t *testing.T, c *Cluster, what string, done func() bool) {
+	t.Helper()
+	if !Until(2*time.Minute, func() bool {
+		if _, err := c.Supervise(); err != nil {
+			t.Fatal(err)
+		}
+		return done()
+	}) {
+		t.Fatalf("%s: not in time: %s", what, c.unsettled())
+	}
+}
 
 // TestDeadlyEntry plants an entry at which every process of a group dies that applies it. The
 // members find it, agree, and go on without it; nothing that was acknowledged is lost.
@@ -64,25 +77,11 @@ func TestDeadlyEntryAndPower(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		supervised := func(what string, limit time.Duration, done func() bool) {
-			t.Helper()
-			if !Until(limit, func() bool {
-				if _, err := c.Supervise(); err != nil {
-					t.Fatal(err)
-				}
-				return done()
-			}) {
-				t.Fatalf("%s: not within %v: %s", what, limit, c.unsettled())
-			}
-		}
-		supervised("a hold", time.Minute, func() bool {
-			return strings.Contains(c.Node(0).Unsettled(), "is held before") &&
-				strings.Contains(c.Node(1).Unsettled(), "is held before")
-		})
-		supervised("TAKEOVER", time.Minute, func() bool {
+		supervised(t, c, "a hold", func() bool { return c.held(0) && c.held(1) })
+		supervised(t, c, "TAKEOVER", func() bool {
 			return c.Call(0, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
 		})
-		supervised("service", time.Minute, func() bool {
+		supervised(t, c, "service", func() bool {
 			return c.Master(0) >= 0 && c.unsettled() == ""
 		})
 		if got := do(t, c, c.Master(0), "GET", "before"); got != "1" {
@@ -130,36 +129,62 @@ func TestDeadlyEntryAndNewcomer(t *testing.T) {
 		c.Plant("deadly", 0, 2, 3)
 		c.Stop(2)
 		c.Call(0, "APPEND", "b", "deadly")
-		supervised := func(what string, done func() bool) {
-			t.Helper()
-			if !Until(time.Minute, func() bool {
-				if _, err := c.Supervise(); err != nil {
-					t.Fatal(err)
-				}
-				return done()
-			}) {
-				t.Fatalf("%s: not within a minute: %s", what, c.unsettled())
-			}
-		}
-		supervised("a hold", func() bool {
-			return strings.Contains(c.Node(0).Unsettled(), "is held before")
-		})
+		supervised(t, c, "a hold", func() bool { return c.held(0) })
 		id := string(c.Node(0).Self())
-		supervised("a newcomer", func() bool {
+		supervised(t, c, "a newcomer", func() bool {
 			return c.Call(3, "CLUSTER", "REPLICATE", id).Err == nil
 		})
 		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
-		supervised("service", func() bool {
+		supervised(t, c, "service", func() bool {
 			m := c.Master(0)
 			return m >= 0 && c.Call(m, "GET", "b").Value.String() == "1"
 		})
-		supervised("a replica", func() bool {
+		supervised(t, c, "a replica", func() bool {
 			return c.Master(0) == 3 || c.Call(3, "CLUSTER", "FAILOVER").Err == nil
 		})
 		if got := do(t, c, 3, "GET", "b"); got != "1" {
 			t.Errorf("after a failover the key is %q", got)
 		}
 	})
+}
+
+// An entry ends only the replica's process; the master acknowledges it and then loses its disk. It
+// is not skipped: who takes the master's place applies it, or, if that one dies at it too, the
+// members wait until the operator has given them more memory.
+func TestDeadlyEntryOfALostMaster(t *testing.T) {
+	for name, diesToo := range map[string]bool{"it applies it": false, "it dies too": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				const master, replica = 0, 3
+				witness := c.witnessOf(replica, c.Node(replica).Map().Owner(0))
+				c.Plant("deadly", replica)
+				do(t, c, master, "SET", "b", "deadly")
+				c.Kill(master)
+				supervised(t, c, "a hold", func() bool { return c.held(replica) })
+				c.Wipe(master, false)
+				if diesToo {
+					c.Plant("deadly", master, replica)
+				}
+				// Without a majority nobody is taken in: the master promises before it has the entry.
+				c.Net.CutBoth(c.hosts[replica].name, c.hosts[witness].name)
+				if err := c.Start(master); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(5 * time.Second)
+				c.Net.HealAll()
+				if diesToo {
+					supervised(t, c, "two holds", func() bool {
+						return c.waitsForOperator(master) && c.waitsForOperator(replica)
+					})
+					c.deadly.disarm()
+				}
+				supervised(t, c, "service", func() bool { return c.Master(0) >= 0 })
+				if got := do(t, c, c.Master(0), "GET", "b"); got != "deadly" {
+					t.Errorf("what was acknowledged is %q", got)
+				}
+			})
+		})
+	}
 }

@@ -99,6 +99,7 @@ func (n *Nemesis) Heal() {
 	n.upgrade()
 	n.supervise()
 	n.awaitPlanted()
+	n.addMemory()
 	n.note("healed")
 }
 
@@ -110,6 +111,19 @@ func (n *Nemesis) awaitPlanted() {
 		n.pass(time.Now().Add(watchInterval))
 		if len(n.ended) > 0 {
 			last = time.Now()
+		}
+	}
+}
+
+// addMemory is the operator's part where members die at an entry that cannot be skipped, because
+// one that may have acknowledged it is gone. They start again, and survive it.
+func (n *Nemesis) addMemory() {
+	for _, h := range n.hosts() {
+		if n.c.waitsForOperator(h) {
+			n.note("host %d gets more memory: %s", h, n.c.hosts[h].node.Unsettled())
+			n.c.deadly.disarm()
+			n.stop(h)
+			n.restart(h)
 		}
 	}
 }

@@ -357,6 +357,27 @@ func TestResetBesideAReplicaThatMoves(t *testing.T) {
 	}
 }
 
+// A master is reset while it is cut off, so the others still list it. A node that is told to
+// replicate it finds no leader there, and serves the slots after a TAKEOVER.
+func TestReplicaOfAMasterThatHasLeft(t *testing.T) {
+	simulate(t, 5, 4, func(t *testing.T, c *Cluster) {
+		const slot, replica = 5000, 4
+		master := c.Master(slot)
+		id := c.Node(master).Self()
+		c.Isolate(master)
+		do(t, c, master, "CLUSTER", "RESET")
+		c.Net.HealAll()
+		if !Until(time.Minute, func() bool { return c.Node(0).Map().Node(id).Failed }) {
+			t.Fatal("the master is not marked as failed")
+		}
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(id))
+		do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+		if !Until(time.Minute, func() bool { return c.Master(slot) == replica }) {
+			t.Errorf("the slots have no master: %s", c.Node(replica).Unsettled())
+		}
+	})
+}
+
 // A replica is reset while it is cut off from everybody: it may have the only copy of its keys, and
 // keeps them.
 func TestResetOfAReplicaThatIsCutOff(t *testing.T) {

@@ -164,6 +164,9 @@ func (n *Nemesis) member(st Step, h int) string {
 		if other == nil || m.Node(other.Self()) == nil {
 			return "it does not know the other one"
 		}
+		if other.Map().ClusterID != m.ClusterID && m.ByServerID(other.ServerID()) == nil {
+			return "the other one has left: its place is taken with a TAKEOVER only"
+		}
 		master := slotmap.NodeID("")
 		if g := m.GroupOf(other.Self()); g != nil {
 			master = g.Leader

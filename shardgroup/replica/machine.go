@@ -60,7 +60,7 @@ type machine struct {
 	term        atomic.Uint64                 // term of the last entry
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
 	config      atomic.Pointer[Configuration] // the latest that is committed
-	before      atomic.Pointer[Configuration] // the same, but none behind an entry that is held
+	since       atomic.Pointer[Configuration] // the same, with all servers since an entry that is held
 	exposed     hazards
 
 	suspects *suspects // nil: every entry is applied
@@ -136,9 +136,11 @@ func (m *machine) StoreConfiguration(index uint64, c raft.Configuration) {
 func (m *machine) noteConfiguration(c raft.Configuration) {
 	now := fromRaft(c)
 	m.config.Store(&now)
-	if _, held := m.suspects.held(); !held {
-		m.before.Store(&now)
+	all := now
+	if _, held := m.suspects.held(); held {
+		all = now.with(m.since.Load())
 	}
+	m.since.Store(&all)
 }
 
 // Snapshot captures the state, if a snapshot may be taken now.

@@ -35,7 +35,7 @@ import (
 //   - No member has, and all have promised not to: the metadata group says that the entry is
 //     skipped.
 //
-// That no member skips what another has applied rests on four things.
+// That no member skips what another has applied rests on five things.
 //
 //   - A hold is a promise. It outlives restarts, and ends only by one of the two ways.
 //   - Who has applied an entry once, and answered clients perhaps, remembers it (markApplied) and
@@ -43,8 +43,10 @@ import (
 //     tries anew at each start. A loss of power may take marks back, and then all that is in the
 //     log counts as applied; unless a process has died before, for then the mark of that is
 //     durable, and a later success is made so (noteApplied) before any client hears of it.
+//   - What a member remembered is lost with its disk. If one that may have had the entry is gone
+//     (MayHave), the others count it as applied (CountAsApplied).
 //   - Who is a member by the map, and has nothing of the group yet, promises to hold there too
-//     (PromiseHold): a leader that is held takes nobody in.
+//     (PromiseHold): the group may have no majority to take it in.
 //   - Whoever becomes a member later knows what is skipped from the map that made it one, and notes
 //     it (markSkipped) before it applies anything: after a restart its map may be older for a
 //     while.
@@ -81,7 +83,7 @@ type Entry struct{ Index, Term uint64 }
 // Hold says where a member is held.
 type Hold struct {
 	Entry
-	Applied bool // it has applied the entry before: the entry must not be skipped
+	Applied bool // it, or one that is gone, may have applied the entry: it must not be skipped
 }
 
 // suspects decides for each entry whether it may be applied. The state machine's goroutine uses it.
@@ -341,11 +343,31 @@ func (r *Replica) PromiseHold(e Entry) (bool, error) {
 // Held returns where this member is held, if it is.
 func (r *Replica) Held() (Hold, bool) { return r.machine.suspects.held() }
 
-// MayHave reports whether a member may have the entry at which this one is held, or will have it:
-// it was in the configuration when the entry was written, or came in behind it.
-func (r *Replica) MayHave(id string) bool {
-	c := r.machine.before.Load()
-	return c == nil || !hasLeft(id, c, r.Configuration())
+// CountAsApplied takes back the promise of a member that is held: from its next opening on it tries
+// the entry again. The caller knows that nobody will skip the entry because of that promise.
+func (r *Replica) CountAsApplied(e Entry) error {
+	marks := r.machine.suspects.marks
+	marks.Store(markApplied, max(e.Index, marks.Load(markApplied)))
+	marks.Store(markDeaths, 0)
+	return marks.Sync()
+}
+
+// MayHave returns the servers that may have the entry at which this member is held, or will have
+// it: they were in the configuration when the entry was written, or came in behind it.
+func (r *Replica) MayHave() Configuration { return r.Configuration().with(r.machine.since.Load()) }
+
+// with adds the servers of another configuration, which may be nil.
+func (c Configuration) with(other *Configuration) Configuration {
+	if other == nil {
+		return c
+	}
+	c.Servers = slices.Clone(c.Servers)
+	for _, s := range other.Servers {
+		if _, in := c.Find(s.ID); !in {
+			c.Servers = append(c.Servers, s)
+		}
+	}
+	return c
 }
 
 // HoldBegun delivers a signal when this member is held.

@@ -272,9 +272,13 @@ func (in *inspector) groupPending() string {
 	if g == nil || g.ID() != me.Group {
 		return "its group does not run"
 	}
-	if entry := g.Held(); entry != 0 {
-		return fmt.Sprintf("the member is held before entry %d, "+
-			"at which its process died again and again", entry)
+	if h, held := g.Replica().Held(); held {
+		why := fmt.Sprintf("the member is held before entry %d, "+
+			"at which its process died again and again", h.Index)
+		if h.Applied {
+			why += ", and which may have been acknowledged"
+		}
+		return why
 	}
 	group := m.Group(me.Group)
 	if g.Leader() == "" {
