@@ -168,12 +168,13 @@ func TestDeadlyEntryOfALostMaster(t *testing.T) {
 					c.Plant("deadly", master, replica)
 				}
 				// Without a majority nobody is taken in: the master promises before it has the entry.
-				c.Net.CutBoth(c.hosts[replica].name, c.hosts[witness].name)
-				if err := c.Start(master); err != nil {
-					t.Fatal(err)
+				c.Kill(witness)
+				for _, host := range []int{master, witness} {
+					if err := c.Start(host); err != nil {
+						t.Fatal(err)
+					}
+					time.Sleep(10 * time.Second) // it joins, and is asked
 				}
-				time.Sleep(5 * time.Second)
-				c.Net.HealAll()
 				if diesToo {
 					supervised(t, c, "two holds", func() bool {
 						return c.waitsForOperator(master) && c.waitsForOperator(replica)
