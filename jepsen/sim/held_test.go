@@ -6,7 +6,8 @@ import (
 )
 
 // A master is held before a deadly entry while its replica is gone for good: nobody can say whether
-// the replica has applied it. The operator forgets the replica, and the group goes on.
+// the replica has applied it. Nor can they when it is forgotten. The operator gives the entry up,
+// and the group goes on.
 func TestHeldWithoutItsReplica(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		set(t, c, 0, "b", 0, 20)
@@ -27,6 +28,8 @@ func TestHeldWithoutItsReplica(t *testing.T) {
 			t.Fatal("somebody serves, though the replica may have applied the entry")
 		}
 		do(t, c, 1, "CLUSTER", "FORGET", string(gone))
+		supervised(t, c, "the operator's turn", func() bool { return c.waitsForOperator(0) })
+		do(t, c, 0, "CLUSTER", "FAILOVER", "TAKEOVER")
 		if !Until(time.Minute, func() bool { return c.Master(3300) >= 0 }) {
 			t.Fatalf("nobody serves: %s", c.unsettled())
 		}
