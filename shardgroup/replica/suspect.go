@@ -27,6 +27,7 @@ import (
 //
 //   - What the log had when the process started: some of it was applied before.
 //   - carefulEntries behind a place where a process has died.
+//   - All up to an entry at which the member has promised to hold.
 //
 // There are two ways on, and shardgroup/hold.go finds out which:
 //
@@ -124,6 +125,7 @@ func newSuspects(
 	}
 	if deaths >= deadlyStarts && !slices.Contains(s.skipped, suspect) {
 		s.suspect = suspect
+		s.marked = max(s.marked, suspect.Index) // a death at an unnamed entry would end the promise
 		if suspect.Index <= marks.Load(markApplied) {
 			deaths = 0 // no promise, so the next start may try again
 		}
@@ -334,10 +336,14 @@ func (r *Replica) PromiseHold(e Entry) (bool, error) {
 	if s == nil || r.raft.LastIndex() > 0 || r.AppliedIndex() > 0 {
 		return false, nil
 	}
+	return true, s.promiseHold(e)
+}
+
+func (s *suspects) promiseHold(e Entry) error {
 	s.marks.Store(markSuspect, e.Index)
 	s.marks.Store(markSuspectTerm, e.Term)
 	s.marks.Store(markDeaths, deadlyStarts)
-	return true, s.marks.Sync()
+	return s.marks.Sync()
 }
 
 // Held returns where this member is held, if it is.

@@ -265,3 +265,22 @@ func TestHaltIsADeath(t *testing.T) {
 	l.apply(1, 4)
 	l.expect(5, holdEntry)
 }
+
+// A member without any entry promises to hold at one that is far ahead. It is killed on its way
+// there, or when it is there, and keeps the promise.
+func TestPromiseOfANewcomerOutlivesAKill(t *testing.T) {
+	const at = 2 * carefulEntries
+	for _, applied := range []uint64{at - 2, at - 1} {
+		l := newLife(t)
+		l.start()
+		if err := l.now.promiseHold(Entry{at, 1}); err != nil {
+			t.Fatal(err)
+		}
+		l.start()
+		l.apply(1, applied)
+		l.disk.Crash()
+		l.open(at)
+		l.apply(1, at-1)
+		l.expect(at, holdEntry)
+	}
+}
