@@ -17,7 +17,8 @@ import (
 // on above the given one. fsm must be empty; it is not used afterwards.
 //
 // The old store stays as it is, and the last thing that is written is what makes the fresh one
-// count: after a crash Recover is repeated, and one that has come to its end is not.
+// count: after a crash Recover is repeated, and one that has come to its end is not. Only the old
+// store's marks change: an entry at which a member would be held (suspect.go) is skipped.
 func Recover(
 	old, fresh *persistence.GroupStore, id string, term uint64, fsm StateMachine, log *slog.Logger,
 ) error {
@@ -46,7 +47,7 @@ func Recover(
 		return err
 	}
 	snapshots := moving{newestSnapshot{old.Snapshots}, fresh.Snapshots}
-	err = raft.RecoverCluster(conf, recovering{fsm, suspects}, untouched{old.Log}, old.Stable,
+	err = raft.RecoverCluster(conf, recovering{fsm, suspects, log}, untouched{old.Log}, old.Stable,
 		snapshots, transport, alone)
 	if err = errors.Join(err, unmarked); err != nil {
 		return fmt.Errorf("rebuilding the group from this member: %w", err)
@@ -92,27 +93,45 @@ func (m moving) Create(
 type recovering struct {
 	fsm      StateMachine
 	suspects *suspects
+	log      *slog.Logger
 }
 
 var _ raft.FSM = recovering{}
 
 func (r recovering) Apply(l *raft.Log) any {
-	if h, ok := r.fsm.(Halter); ok && h.Halted() != nil {
+	if r.halted() != nil {
 		return errHaltedBefore
 	}
-	if r.suspects.decide(Entry{l.Index, l.Term}) != applyEntry {
-		r.suspects.skipSuspect() // nobody is left who may have applied it
+	e := Entry{l.Index, l.Term}
+	switch r.suspects.decide(e) {
+	case holdEntry:
+		r.log.Error("TAKEOVER GIVES UP AN ENTRY AT WHICH THE PROCESS DIED AGAIN AND AGAIN",
+			"entry", e.Index, "term", e.Term)
+		r.suspects.giveUp(e)
+		return ErrSkipped
+	case skipEntry:
 		return ErrSkipped
 	}
 	r.fsm.Apply(l.Index, l.Term, l.Data)
+	if err := r.halted(); err != nil {
+		r.suspects.halted(e)
+		return err
+	}
 	r.suspects.noteApplied(l.Index)
+	return nil
+}
+
+func (r recovering) halted() error {
+	if h, ok := r.fsm.(Halter); ok {
+		return h.Halted()
+	}
 	return nil
 }
 
 // Snapshot comes behind all entries, and before anything is written.
 func (r recovering) Snapshot() (raft.FSMSnapshot, error) {
-	if h, ok := r.fsm.(Halter); ok && h.Halted() != nil {
-		return nil, fmt.Errorf("%w: %w", ErrHalted, h.Halted())
+	if err := r.halted(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrHalted, err)
 	}
 	s, err := r.fsm.Snapshot()
 	return recovered{s}, err

@@ -290,13 +290,19 @@ func (s *suspects) write(marks func() error) {
 func (s *suspects) restored(index uint64) {
 	s.noteApplied(index)
 	if s.suspect.Index != 0 && index >= s.suspect.Index {
-		s.skipSuspect()
+		s.endHold()
 	}
 }
 
-// skipSuspect leaves out the entry at which this member would be held. It is for the last member of
-// a group, which the operator rebuilds from it: nobody is left who has applied the entry.
-func (s *suspects) skipSuspect() {
+// giveUp skips the entry at which this member is held, now and at all later starts: the process may
+// die at another entry behind it. It is for the member from which the operator rebuilds a group.
+func (s *suspects) giveUp(e Entry) {
+	s.learn(append(s.skipped, e))
+	s.write(s.marks.Sync)
+	s.endHold()
+}
+
+func (s *suspects) endHold() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.suspect, s.hold = Entry{}, Hold{}
