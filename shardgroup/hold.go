@@ -27,9 +27,13 @@ import (
 // still the same. Either way the member is then opened anew. Otherwise it asks again: who does not
 // answer may have acknowledged the entry.
 //
-// So may one that is gone, with its disk or from the group. Then the entry is never skipped. The
-// members take their promises back and try it again and again, until one of them survives it or an
-// operator gives it up.
+// In two cases the entry can be neither copied nor skipped:
+//
+//   - A server that may have acknowledged it has lost its disk, or has left the group.
+//   - Another member has applied it and is held at a later entry, so it takes no snapshot.
+//
+// Then the member withdraws its promise and retries the entry every holdRetry, until its process
+// survives it or the operator ends the hold with TAKEOVER.
 //
 // The snapshot is fetched in parts (copyState). Each part is a call of its own:
 //
@@ -46,7 +50,7 @@ const (
 	holdTimeout = time.Second
 	// holdAlarm is how often a hold that lasts is logged.
 	holdAlarm = time.Minute
-	// holdRetry is after how long a member tries an entry again that it has applied before.
+	// holdRetry is after how long a member tries an entry again that must not be skipped.
 	holdRetry = time.Minute
 	// copyTimeout bounds the call for one part of a snapshot; the first may have to wait for the
 	// snapshot to be taken.
@@ -62,8 +66,8 @@ type position struct {
 	Hold    *replica.Hold `json:"hold,omitempty"`
 	Witness bool          `json:"witness,omitempty"` // it applies nothing
 	Bytes   uint64        `json:"bytes,omitempty"`   // of its newest snapshot
-	// MayHave are the data members that may have the entry, by the log of one that is held.
-	MayHave []string `json:"may_have,omitempty"`
+	// Recipients are the data members among replica.Recipients. Only a held member names them.
+	Recipients []string `json:"recipients,omitempty"`
 }
 
 func (g *Group) position() position {
@@ -73,9 +77,9 @@ func (g *Group) position() position {
 		p.Hold = &h
 	}
 	if g.Held() != 0 {
-		for _, s := range g.replica.MayHave().Servers {
+		for _, s := range g.replica.Recipients().Servers {
 			if !slotmap.IsWitnessID(s.ID) {
-				p.MayHave = append(p.MayHave, s.ID)
+				p.Recipients = append(p.Recipients, s.ID)
 			}
 		}
 	}
@@ -159,7 +163,7 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 			_ = g.askTransfer(ctx, plan.from)
 		}
 		return "", g.copyState(ctx, plan.from, h.Index)
-	case plan.gone && !h.Applied:
+	case plan.retry && !h.Applied:
 		return g.withdrawPromise(ctx, m, h.Entry)
 	case plan.why != "":
 		return plan.why, nil
@@ -181,10 +185,12 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 	return "", nil
 }
 
-// withdrawPromise lets this member try an entry again that cannot be skipped, as by the map m
-// somebody is gone. An old map may lack one who has just come, and then another member may be about
-// to skip the entry. So a skip is proposed to which nobody has agreed: it is refused for that only
-// if m is the newest map.
+// withdrawPromise lets this member retry an entry that, judged by the map m, must not be skipped.
+//
+// That is only safe if m is the newest map. In an older one a server that has just joined looks as
+// if it had left, and the entry may be skipped already. To find out, the member proposes a skip
+// that nobody has agreed to. The metadata group checks the map's version first, so ErrNotAgreed
+// proves that m is the newest.
 func (g *Group) withdrawPromise(
 	ctx context.Context, m *slotmap.Map, e replica.Entry,
 ) (why string, err error) {
@@ -194,7 +200,7 @@ func (g *Group) withdrawPromise(
 	if _, err := g.dep.Topology.Change(ctx, probe); !errors.Is(err, slotmap.ErrNotAgreed) {
 		return "the metadata group", err
 	}
-	return "", g.replica.CountAsApplied(e)
+	return "", g.replica.WithdrawPromise(e)
 }
 
 // positions asks everybody who may have applied an entry of the group, or may yet. Who does not
@@ -208,7 +214,7 @@ func (g *Group) positions(
 		switch former := !slices.Contains(group.Members, node); {
 		case id == g.opt.ServerID:
 			out[id] = &own
-		case former && !slices.Contains(own.MayHave, id): // it was a witness, or has left before
+		case former && !slices.Contains(own.Recipients, id): // a witness, or left earlier
 			out[id] = &position{Witness: true}
 		default:
 			out[id] = g.askPosition(ctx, id, at)
@@ -234,23 +240,27 @@ func (g *Group) askPosition(ctx context.Context, id string, heldAt replica.Entry
 	return p
 }
 
-// holdPlan is what to do about a hold: take the state of a member, or wait, or, with neither, skip
-// the entry.
+// holdPlan is what to do about a hold. The zero plan is to skip the entry.
 type holdPlan struct {
-	from, why string
-	gone      bool // somebody who may have applied the entry cannot be asked any more
+	from  string // copy the state of this member
+	why   string // wait, for this reason
+	retry bool   // the entry can be neither copied nor skipped: withdraw the promise
 }
 
-// operatorsChoice is what ends a hold at an entry that may have been acknowledged.
-const operatorsChoice = "give the machine more memory and start it again, " +
-	"or give the entry up with CLUSTER FAILOVER TAKEOVER"
+// What the log tells the operator where an entry may have been acknowledged.
+const (
+	adviceMemory = "give the machine more memory and start it again"
+	adviceGiveUp = adviceMemory + ", or give the entry up with CLUSTER FAILOVER TAKEOVER"
+)
 
+// planHold decides about the hold h of the member self, from the answers of all who were asked.
 func planHold(h replica.Hold, self string, positions map[string]*position) (plan holdPlan) {
 	ids := make([]string, 0, len(positions))
 	for id := range positions {
 		ids = append(ids, id)
 	}
 	slices.Sort(ids)
+	ahead := "" // has applied the entry, and is held at a later one
 	for _, id := range ids {
 		switch p := positions[id]; {
 		case p == nil:
@@ -258,27 +268,36 @@ func planHold(h replica.Hold, self string, positions map[string]*position) (plan
 		case p.Witness:
 		case p.Hold == nil && p.Applied >= h.Index:
 			return holdPlan{from: id}
+		case p.Applied >= h.Index:
+			ahead = id
 		case p.Hold == nil || p.Hold.Entry != h.Entry:
 			plan.why = id + " is not held there"
 		case p.Hold.Applied:
-			plan.why = id + " may have applied and acknowledged the entry before: " + operatorsChoice
+			plan.why = id + " may have applied and acknowledged the entry before: " + adviceGiveUp
 		}
 	}
-	if _, in := positions[self]; !in {
+	switch gone := goneRecipient(positions); {
+	case positions[self] == nil:
 		plan.why = cmp.Or(plan.why, "this member is not in the map")
-	} else if id := goneMember(positions); id != "" {
-		plan.why, plan.gone = id+" is gone, and may have acknowledged the entry: "+operatorsChoice, true
+	case ahead != "":
+		plan.retry = true
+		plan.why = ahead + " has applied the entry, and is held at a later one: " + adviceMemory +
+			", or send CLUSTER FAILOVER TAKEOVER to that member"
+	case gone != "":
+		plan.retry = true
+		plan.why = gone + " is gone, and may have acknowledged the entry: " + adviceGiveUp
 	}
 	return plan
 }
 
-// goneMember finds one that may have the entry, and is not among those who are asked.
-func goneMember(positions map[string]*position) string {
+// goneRecipient returns a server that may have received the entry, and that the map no longer has
+// in the group; "" if there is none. A node that has lost its disk counts: it has a new server id.
+func goneRecipient(positions map[string]*position) string {
 	for _, p := range positions {
 		if p == nil {
 			continue
 		}
-		for _, id := range p.MayHave {
+		for _, id := range p.Recipients {
 			if _, asked := positions[id]; !asked {
 				return id
 			}

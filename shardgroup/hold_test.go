@@ -10,10 +10,12 @@ import (
 func TestPlanHold(t *testing.T) {
 	at := replica.Hold{Entry: replica.Entry{Index: 7, Term: 2}}
 	elsewhere := replica.Hold{Entry: replica.Entry{Index: 6, Term: 2}}
+	later := replica.Hold{Entry: replica.Entry{Index: 9, Term: 2}}
 	before := at
 	before.Applied = true
 	held, ahead, behind := &position{Applied: 6, Hold: &at}, &position{Applied: 7},
 		&position{Applied: 6}
+	naming := func(ids ...string) *position { return &position{Hold: &at, Recipients: ids} }
 	for name, c := range map[string]struct {
 		others     []*position
 		from, skip bool
@@ -26,8 +28,9 @@ func TestPlanHold(t *testing.T) {
 		"one does not answer":   {[]*position{held, nil}, false, false},
 		"held at another entry": {[]*position{{Applied: 5, Hold: &elsewhere}}, false, false},
 		"applied it once":       {[]*position{held, {Applied: 6, Hold: &before}}, false, false},
-		"one is gone":           {[]*position{{Hold: &at, MayHave: []string{"z"}}}, false, false},
-		"none is gone":          {[]*position{{Hold: &at, MayHave: []string{"me", "a"}}}, false, true},
+		"one is gone":           {[]*position{naming("z")}, false, false},
+		"none is gone":          {[]*position{naming("me", "a")}, false, true},
+		"held at a later entry": {[]*position{{Applied: 8, Hold: &later}}, false, false},
 		"silent, but one has":   {[]*position{nil, ahead}, true, false},
 	} {
 		positions := map[string]*position{"me": held}

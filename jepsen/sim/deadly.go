@@ -74,7 +74,7 @@ func (d *deadly) disarm() {
 // held reports whether the member on a host is held before an entry.
 func (c *Cluster) held(host int) bool { return c.pendingHas(host, "is held before") }
 
-// waitsForOperator reports whether it is held before one that cannot be skipped.
+// waitsForOperator reports whether that member is held before an entry that must not be skipped.
 func (c *Cluster) waitsForOperator(host int) bool {
 	return c.pendingHas(host, "may have been acknowledged")
 }

@@ -189,3 +189,38 @@ func TestDeadlyEntryOfALostMaster(t *testing.T) {
 		})
 	}
 }
+
+// The replica is held at an entry that its master has acknowledged. The master is held at a later
+// one, so it takes no snapshot that the replica could copy. Each of the two things that the log
+// tells the operator to do ends both holds.
+func TestHoldsAtTwoEntries(t *testing.T) {
+	const master, replica = 0, 3
+	for name, act := range map[string]func(c *Cluster) bool{
+		"more memory": func(c *Cluster) bool { c.Plant("first"); return true },
+		"TAKEOVER": func(c *Cluster) bool {
+			return c.Call(master, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				c.Stop(replica)
+				c.Plant("first", replica)
+				c.Plant("second", master, replica)
+				do(t, c, master, "SET", "b", "first")
+				c.Call(master, "SET", "b", "second")
+				supervised(t, c, "the master's hold", func() bool { return c.held(master) })
+				if err := c.Start(replica); err != nil {
+					t.Fatal(err)
+				}
+				supervised(t, c, "two holds", func() bool { return c.waitsForOperator(replica) })
+				supervised(t, c, name, func() bool { return act(c) })
+				supervised(t, c, "service", func() bool {
+					return c.Master(0) >= 0 && c.unsettled() == ""
+				})
+				if got := do(t, c, c.Master(0), "GET", "b"); got != "first" {
+					t.Errorf("what was acknowledged is %q", got)
+				}
+			})
+		})
+	}
+}

@@ -115,8 +115,8 @@ func (n *Nemesis) awaitPlanted() {
 	}
 }
 
-// addMemory is the operator's part where members die at an entry that cannot be skipped, because
-// one that may have acknowledged it is gone. They start again, and survive it.
+// addMemory does what an operator would for members that are held at an entry that must not be
+// skipped: it restarts them, and from then on no planted entry ends a process.
 func (n *Nemesis) addMemory() {
 	for _, h := range n.hosts() {
 		if n.c.waitsForOperator(h) {

@@ -60,7 +60,7 @@ type machine struct {
 	term        atomic.Uint64                 // term of the last entry
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
 	config      atomic.Pointer[Configuration] // the latest that is committed
-	since       atomic.Pointer[Configuration] // the same, with all servers since an entry that is held
+	recipients  atomic.Pointer[Configuration] // config; during a hold, all servers since its entry
 	exposed     hazards
 
 	suspects *suspects // nil: every entry is applied
@@ -136,11 +136,11 @@ func (m *machine) StoreConfiguration(index uint64, c raft.Configuration) {
 func (m *machine) noteConfiguration(c raft.Configuration) {
 	now := fromRaft(c)
 	m.config.Store(&now)
-	all := now
+	recipients := now
 	if _, held := m.suspects.held(); held {
-		all = now.with(m.since.Load())
+		recipients = now.union(m.recipients.Load())
 	}
-	m.since.Store(&all)
+	m.recipients.Store(&recipients)
 }
 
 // Snapshot captures the state, if a snapshot may be taken now.

@@ -38,16 +38,17 @@ import (
 //
 // That no member skips what another has applied rests on five things.
 //
-//   - A hold is a promise. It outlives restarts, and ends only by one of the two ways.
+//   - A hold is a promise not to apply the entry. It outlives restarts. It ends by one of the two
+//     ways, or when it is certain that the entry will never be skipped (WithdrawPromise).
 //   - Who has applied an entry once, and answered clients perhaps, remembers it (markApplied) and
 //     never agrees to skip it, even if its own process dies when it applies the entry again. It
 //     tries anew at each start. A loss of power may take marks back, and then all that is in the
 //     log counts as applied; unless a process has died before, for then the mark of that is
 //     durable, and a later success is made so (noteApplied) before any client hears of it.
-//   - What a member remembered is lost with its disk. If one that may have had the entry is gone
-//     (MayHave), the others count it as applied (CountAsApplied).
-//   - Who is a member by the map, and has nothing of the group yet, promises to hold there too
-//     (PromiseHold): the group may have no majority to take it in.
+//   - A server that has lost its disk, or has left the group, cannot say whether it applied the
+//     entry. If it may have received it (Recipients), the entry is never skipped.
+//   - A member by the map whose log is still empty promises to hold there too (PromiseHold). The
+//     others cannot wait until it has the entry: the group may have no majority to add it.
 //   - Whoever becomes a member later knows what is skipped from the map that made it one, and notes
 //     it (markSkipped) before it applies anything: after a restart its map may be older for a
 //     while.
@@ -84,7 +85,7 @@ type Entry struct{ Index, Term uint64 }
 // Hold says where a member is held.
 type Hold struct {
 	Entry
-	Applied bool // it, or one that is gone, may have applied the entry: it must not be skipped
+	Applied bool // this member or another may have applied the entry: it must not be skipped
 }
 
 // suspects decides for each entry whether it may be applied. The state machine's goroutine uses it.
@@ -355,31 +356,20 @@ func (s *suspects) promiseHold(e Entry) error {
 // Held returns where this member is held, if it is.
 func (r *Replica) Held() (Hold, bool) { return r.machine.suspects.held() }
 
-// CountAsApplied takes back the promise of a member that is held: from its next opening on it tries
-// the entry again. The caller knows that nobody will skip the entry because of that promise.
-func (r *Replica) CountAsApplied(e Entry) error {
+// WithdrawPromise marks the entry of a hold as if this member had applied it once. From its next
+// opening on the member retries the entry, and never agrees to skip it. The caller must know that
+// no skip is under way that relies on the promise.
+func (r *Replica) WithdrawPromise(e Entry) error {
 	marks := r.machine.suspects.marks
 	marks.Store(markApplied, max(e.Index, marks.Load(markApplied)))
 	marks.Store(markDeaths, 0)
 	return marks.Sync()
 }
 
-// MayHave returns the servers that may have the entry at which this member is held, or will have
-// it: they were in the configuration when the entry was written, or came in behind it.
-func (r *Replica) MayHave() Configuration { return r.Configuration().with(r.machine.since.Load()) }
-
-// with adds the servers of another configuration, which may be nil.
-func (c Configuration) with(other *Configuration) Configuration {
-	if other == nil {
-		return c
-	}
-	c.Servers = slices.Clone(c.Servers)
-	for _, s := range other.Servers {
-		if _, in := c.Find(s.ID); !in {
-			c.Servers = append(c.Servers, s)
-		}
-	}
-	return c
+// Recipients returns the servers that may have received the entry at which this member is held:
+// those of the configuration in which it was appended, and of the later ones.
+func (r *Replica) Recipients() Configuration {
+	return r.Configuration().union(r.machine.recipients.Load())
 }
 
 // HoldBegun delivers a signal when this member is held.
