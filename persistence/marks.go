@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // Marks are a few numbers of a group that outlive the process: whatever ends it, the next one finds
@@ -86,7 +87,7 @@ func unlessClosed(err error) error {
 }
 
 // Kept reports whether the numbers are certainly the last ones that were flushed: the machine has
-// not been restarted since the last process ran.
+// not been restarted since numbers were last written.
 func (m *Marks) Kept() bool { return m.kept }
 
 // close forgets the numbers.
@@ -127,6 +128,7 @@ type marksFile struct {
 	*os.File
 	marks     *Marks
 	spaceWait *spaceWait
+	current   atomic.Bool // the file names this boot
 }
 
 func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
@@ -150,15 +152,19 @@ func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
 		return nil, err
 	}
 	f := &marksFile{File: file, spaceWait: spaceWait}
-	boot := thisBoot()
-	f.marks = &Marks{
-		words: words[marksHead:], kept: words[1] == boot, sync: file.Sync,
-		write: func(from int, words []uint64) error { return f.put(marksHead+from, words) },
-	}
-	if err := f.put(1, []uint64{boot}); err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
+	kept := words[1] == thisBoot()
+	f.current.Store(kept)
+	f.marks = &Marks{words: words[marksHead:], kept: kept, sync: file.Sync, write: f.write}
 	return f, nil
+}
+
+// write writes numbers of Marks. The boot is noted behind the first ones, and not at the opening: a
+// process may end before it has made up for what a loss of power took back.
+func (f *marksFile) write(from int, words []uint64) error {
+	if err := f.put(marksHead+from, words); err != nil || f.current.Swap(true) {
+		return err
+	}
+	return f.put(1, []uint64{thisBoot()})
 }
 
 func (f *marksFile) put(from int, words []uint64) error {

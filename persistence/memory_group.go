@@ -22,7 +22,7 @@ type memoryGroup struct {
 	marks     []uint64       // as the last process left them
 	synced    []uint64       // as they were at the last Sync
 	live      *Marks         // of the session
-	powerCut  bool           // since the marks were kept
+	powerCut  bool           // since marks were last written
 	unsynced  int            // how many entries at the end only the operating system has, see PowerCut
 }
 
@@ -48,12 +48,16 @@ func (s *memorySession) marks() *Marks {
 		if standstill != nil {
 			standstill()
 		}
-		return s.read(func(g *memoryGroup) error { copy(g.marks[from:], words); return nil })
+		return s.read(func(g *memoryGroup) error {
+			copy(g.marks[from:], words)
+			g.powerCut = false
+			return nil
+		})
 	}
 	live.sync = func() error {
 		return s.read(func(g *memoryGroup) error { g.synced = slices.Clone(g.marks); return nil })
 	}
-	s.group.live, s.group.powerCut = live, false
+	s.group.live = live
 	return live
 }
 

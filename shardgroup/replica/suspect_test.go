@@ -193,6 +193,29 @@ func TestPowerFailsAfterSuccess(t *testing.T) {
 	}
 }
 
+// The power takes back the marks of entries that were applied, and the next process is killed when
+// it has just opened its store. The entries count as applied all the same.
+func TestKillAfterPowerFailure(t *testing.T) {
+	for seed := range uint64(16) {
+		l := newLife(t)
+		l.disk.Seed(seed)
+		l.start()
+		l.apply(1, 8)
+		l.disk.PowerCut()
+		l.disk.Reopen()
+		openStore(t, l.disk, "g")
+		l.disk.Crash()
+		l.open(8)
+		l.die(5, deadlyStarts)
+		l.start()
+		l.apply(1, 4)
+		l.expect(5, holdEntry)
+		if h, _ := l.now.held(); !h.Applied {
+			t.Errorf("seed %d: the entry counts as never applied", seed)
+		}
+	}
+}
+
 // TestOrdinaryLifeMarksOnce: the entry that is about to be applied is only marked where a process
 // has died, or where the last one has been.
 func TestOrdinaryLifeMarksOnce(t *testing.T) {
