@@ -193,6 +193,29 @@ func TestPowerFailsAfterSuccess(t *testing.T) {
 	}
 }
 
+// The power takes back the marks of entries that were applied, and the next process is killed when
+// it has just opened its store. The entries count as applied all the same.
+func TestKillAfterPowerFailure(t *testing.T) {
+	for seed := range uint64(16) {
+		l := newLife(t)
+		l.disk.Seed(seed)
+		l.start()
+		l.apply(1, 8)
+		l.disk.PowerCut()
+		l.disk.Reopen()
+		openStore(t, l.disk, "g")
+		l.disk.Crash()
+		l.open(8)
+		l.die(5, deadlyStarts)
+		l.start()
+		l.apply(1, 4)
+		l.expect(5, holdEntry)
+		if h, _ := l.now.held(); !h.Applied {
+			t.Errorf("seed %d: the entry counts as never applied", seed)
+		}
+	}
+}
+
 // TestOrdinaryLifeMarksOnce: the entry that is about to be applied is only marked where a process
 // has died, or where the last one has been.
 func TestOrdinaryLifeMarksOnce(t *testing.T) {
@@ -264,4 +287,23 @@ func TestHaltIsADeath(t *testing.T) {
 	l.start()
 	l.apply(1, 4)
 	l.expect(5, holdEntry)
+}
+
+// A member without any entry promises to hold at one that is far ahead. It is killed on its way
+// there, or when it is there, and keeps the promise.
+func TestPromiseOfANewcomerOutlivesAKill(t *testing.T) {
+	const at = 2 * carefulEntries
+	for _, applied := range []uint64{at - 2, at - 1} {
+		l := newLife(t)
+		l.start()
+		if err := l.now.promiseHold(Entry{at, 1}); err != nil {
+			t.Fatal(err)
+		}
+		l.start()
+		l.apply(1, applied)
+		l.disk.Crash()
+		l.open(at)
+		l.apply(1, at-1)
+		l.expect(at, holdEntry)
+	}
 }
