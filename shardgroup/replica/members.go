@@ -20,7 +20,8 @@ import (
 //  3. It gets a vote when it has caught up (Promote), and loses it by Demote or Remove.
 //
 // The leader makes one change at a time (change), and changes the voters only when a majority of
-// those who vote afterwards answers (Replica.majority).
+// those who vote afterwards answers (Replica.majority). Who has no vote afterwards is sent the
+// change only when it is committed (awaitChange).
 //
 // A member that begins with an empty store may have had a vote in the group before, under the same
 // name: its node has moved away and back, or a witness was placed elsewhere and here again. What it
@@ -333,6 +334,27 @@ func (r *Replica) answered(votes votersAfter, since time.Time) bool {
 		}
 	}
 	return 2*heard > voters
+}
+
+// awaitChange waits before a request is sent that has a change of this leader's, after which the
+// peer has no vote, until that is committed. Otherwise the peer might be the only one to have it
+// when the leader is lost. The others would still need its vote, which it refuses to shorter logs,
+// and it would never be a candidate itself.
+func (r *Replica) awaitChange(peer string, req *raft.AppendEntriesRequest) error {
+	for _, e := range req.Entries {
+		if e.Type != raft.LogConfiguration || e.Term != req.Term {
+			continue
+		}
+		if s, _ := fromRaft(raft.DecodeConfiguration(e.Data)).Find(peer); s.Voter {
+			continue
+		}
+		for r.CommitIndex() < e.Index {
+			if !r.staysElected(req.Term) || !r.transport.pause(pollInterval) {
+				return ErrNotLeader
+			}
+		}
+	}
+	return nil
 }
 
 // neverElects is a time-out of the library that does not end.

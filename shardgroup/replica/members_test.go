@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"strconv"
 	"testing"
@@ -94,6 +95,35 @@ func TestPromotionOfTheDead(t *testing.T) {
 		g.mustPut(l, "z")
 		g.converge()
 	})
+}
+
+// One of four voters loses its vote, and the leader reaches only that one with the change before it
+// is lost. The other three elect a leader.
+func TestLeaderIsLostWhileItTakesAVote(t *testing.T) {
+	for name, change := range map[string]func(*Replica, context.Context, string) error{
+		"remove": (*Replica).Remove, "demote": (*Replica).Demote,
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "a b c d", func(t *testing.T, g *trio) {
+				l := g.leader()
+				g.mustPut(l, "x")
+				g.converge()
+				out, stay := g.others(l)[0], g.others(l)[1:]
+				l.disk.SetFault(func(what, _ string) error {
+					if what == "log" { // the change
+						g.net.CutBoth(l.name, stay[0].name)
+						g.net.CutBoth(l.name, stay[1].name)
+					}
+					return nil
+				})
+				if err := change(l.Replica, t.Context(), out.options.ID); !errors.Is(err, ErrUnknown) {
+					t.Fatalf("the change has ended with %v", err)
+				}
+				l.crash()
+				g.mustPut(g.leader(l), "y")
+			})
+		})
+	}
 }
 
 func TestRemoveAndDemote(t *testing.T) {
