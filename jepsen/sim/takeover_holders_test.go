@@ -132,6 +132,25 @@ func TestResetOfAMasterWhoseKeysMovedAway(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The same while the node that has the keys is down.
+func TestResetOfAMasterWhoseKeysAreOutOfReach(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group, other := movedAway(t, c, master, replica)
+		c.Kill(replica)
+		time.Sleep(10 * time.Second) // other groups do without it
+		refused(t, c, master, "does not answer", "CLUSTER", "RESET")
+		if c.Call(other, "CLUSTER", "FORGET", string(group.Leader)).Err == nil {
+			t.Error("it is forgotten")
+		}
+		if err := c.Start(replica); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second) // whoever wanted to remove the keys has had the time
+		comeBack(t, c, replica, group)
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // The node that has taken a group over loses its disk before anybody has copied it. The old master
 // comes back, and loads the keys of the older generation: the empty node must not take over again.
 func TestTakeoverWhileAnOlderGenerationLoads(t *testing.T) {

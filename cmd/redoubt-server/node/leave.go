@@ -112,7 +112,8 @@ func (ms *membership) hasFormerKeys(ctx context.Context) bool {
 }
 
 // checkMovedAway refuses RESET to the last member of a group with slots, g, if it has lost its data
-// and a node that has moved away still has them. The group would end, and that node remove them.
+// and a node that has moved away still has them, or does not say. The group would end, and that
+// node remove them.
 func (ms *membership) checkMovedAway(ctx context.Context, g *shardgroup.Group) error {
 	m, self := ms.topology.Map(), ms.topology.Self()
 	group := m.GroupOf(self)
@@ -124,6 +125,11 @@ func (ms *membership) checkMovedAway(ctx context.Context, g *shardgroup.Group) e
 	for _, h := range ms.groups.askHolders(ctx, m, group, g) {
 		if h.answers && h.more && h.role == roleData && h.Group != group.ID {
 			return holdsMoreError(group, h, true)
+		}
+		if !h.answers && slices.Contains(group.Former, h.ID) && !ms.hasLeft(ctx, h.Node) {
+			return fmt.Errorf("ERR node %s has left this one's group, may have the only copy of its "+
+				"keys, and does not answer: start it, or, if it is gone for good, "+
+				"send CLUSTER FAILOVER TAKEOVER first", h.ID)
 		}
 	}
 	return nil
