@@ -79,11 +79,14 @@ func (g *Group) HoldsMore(ctx context.Context, serverID string) (bool, error) {
 // LongestLog returns the data member with the longest log of this generation, "" if none is longer
 // than this member's. A node that has closed its member remembers where the log ended
 // (keepAnsweringLast), and so does its member of the later generation. One that knows nothing is
-// asked again until ctx ends. Who does not answer does not count.
-func (g *Group) LongestLog(ctx context.Context, later *slotmap.Group) (most slotmap.NodeID) {
+// asked again until ctx ends, and is among the unknown then. Who does not answer does not count.
+func (g *Group) LongestLog(
+	ctx context.Context, later *slotmap.Group,
+) (most slotmap.NodeID, unknown []*slotmap.Node) {
 	type answer struct {
-		id   slotmap.NodeID
-		last string
+		node    *slotmap.Node
+		last    string
+		unknown bool
 	}
 	answers := make(chan answer, len(later.Members))
 	asked := 0
@@ -93,19 +96,28 @@ func (g *Group) LongestLog(ctx context.Context, later *slotmap.Group) (most slot
 			continue
 		}
 		asked++
-		go func() { answers <- answer{id, g.lastOf(ctx, n, later.Generation)} }()
+		go func() {
+			last, unknown := g.lastOf(ctx, n, later.Generation)
+			answers <- answer{n, last, unknown}
+		}()
 	}
 	last := string(g.lastPosition())
 	for range asked {
-		if a := <-answers; a.last > last {
-			most, last = a.id, a.last
+		switch a := <-answers; {
+		case a.unknown:
+			unknown = append(unknown, a.node)
+		case a.last > last:
+			most, last = a.node.ID, a.last
 		}
 	}
-	return most
+	return most, unknown
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
-func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) string {
+// unknown: the node has answered, but runs no such member.
+func (g *Group) lastOf(
+	ctx context.Context, n *slotmap.Node, later uint64,
+) (position string, unknown bool) {
 	methods := []string{
 		methodOf(g.opt.ID, g.opt.Generation, "last", false), methodOf(g.opt.ID, later, "last", false),
 		methodOf(g.opt.ID, g.opt.Generation, endedMethod, false),
@@ -114,11 +126,12 @@ func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) strin
 		for _, method := range methods {
 			last, err := g.dep.Bus.Call(ctx, n.ServerID(), method, nil)
 			if !errors.Is(err, bus.ErrNoMethod) {
-				return string(last)
+				return string(last), unknown && err != nil
 			}
+			unknown = true
 		}
 		if !g.pause(ctx, catchUpPoll) {
-			return ""
+			return "", true
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,6 +41,30 @@ func TestTakeoverIsTakenBackAfterARestart(t *testing.T) {
 			c.Net.Delay(c.Name(replica), c.Name(h), 0)
 		}
 		if err := c.Start(replica); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+// The same, and the replica lacks the last writes, the witness is down, and the master has been
+// started again and loads its keys.
+func TestTakeoverIsCommittedWhileTheMasterLoads(t *testing.T) {
+	var started chan error
+	var loading, down int
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, witness int) {
+		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		c.Net.CutBoth(c.Name(master), c.Name(replica))
+		time.Sleep(200 * time.Millisecond) // master and witness acknowledge some writes
+		c.Kill(witness)
+		c.Kill(master)
+		c.Net.Reset(c.Name(master), c.Name(replica)) // what was on its way is lost
+		opened := c.hasManyKeys(master)
+		started, loading, down = make(chan error, 1), master, witness
+		go func() { started <- c.Start(master) }()
+		Until(time.Minute, func() bool { return opened.Load() > 0 })
+	}, func(t *testing.T, c *Cluster, _ int) {
+		c.hosts[loading].disk.SetFault(nil)
+		if err := errors.Join(<-started, c.Start(down)); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -104,7 +104,7 @@ func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader 
 //
 // The change may be committed late, when the group has its majority back, and a master: then the
 // origin does not begin, and leaves the group to whoever has more (keepsOlder). If that one does
-// not answer in time it counts as lost, as the operator has said.
+// not answer in time it counts as lost, as the operator has said; one that loads is waited for.
 //
 // Members of two generations have stores, and channels of the bus, of their own, so that nothing
 // old has a vote in the new one. Those of the older one may go on acknowledging writes, which are
@@ -391,8 +391,11 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 	from := older.Leader()
 	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
 		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
-		from = older.LongestLog(ctx, group)
+		longest, unknown := older.LongestLog(ctx, group)
 		cancel()
+		if from = longest; from == "" && gs.awaitsUnopened(older, unknown) {
+			return // the next reconcile asks again
+		}
 	}
 	if gs.ctx.Err() != nil {
 		return // the node stops, so nobody could answer
@@ -410,6 +413,23 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		slotmap.Takeover(group.ID, from, group.Generation+1).MadeBy(group.ID, group.Generation))
 	gs.log.Warn("TAKEOVER comes late, as another node has more of the group's log: it is taken back",
 		"group", group.ID, "node", from, "error", err)
+}
+
+// awaitsUnopened reports whether one of some nodes, which run no member of the older generation,
+// has a store of it: the node loads its keys, or waits for space.
+func (gs *groups) awaitsUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bool {
+	name := []byte(memberKeyOf(older).store())
+	return slices.ContainsFunc(nodes, func(n *slotmap.Node) bool {
+		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
+		defer cancel()
+		stored, _ := gs.bus.Call(ctx, n.ServerID(), methodStored, name)
+		if string(stored) != "yes" {
+			return false
+		}
+		gs.log.Warn("TAKEOVER waits for a node that has not opened its keys yet",
+			"group", older.ID(), "node", n.ID)
+		return true
+	})
 }
 
 // saveNewGeneration writes the map to the config file before a later generation of a group gets
