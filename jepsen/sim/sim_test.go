@@ -26,6 +26,13 @@ func (l *logBuffer) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
+// all returns what has been written: the nodes may still run.
+func (l *logBuffer) all() []byte {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.Bytes()
+}
+
 // maxLogLines is how much of the log a failing test prints.
 const maxLogLines = 150
 
@@ -57,13 +64,13 @@ func simulateAs(
 		}
 		defer c.Close()
 		defer func() {
-			missed := bytes.Count(logs.b.Bytes(), []byte("THE KEYS OF A MIGRATION ARE NOT ALL THERE"))
+			missed := bytes.Count(logs.all(), []byte("THE KEYS OF A MIGRATION ARE NOT ALL THERE"))
 			if missed != int(c.probe.robbed.Load()) {
 				t.Errorf("migrations have missed keys, and begun again, %d times", missed)
 			}
 			if t.Failed() {
 				if path := os.Getenv("SIM_LOG"); path != "" {
-					_ = os.WriteFile(path, logs.b.Bytes(), 0o644)
+					_ = os.WriteFile(path, logs.all(), 0o644)
 				}
 				t.Logf("the end of the nodes' logs:\n%s", logs.tail())
 			}
