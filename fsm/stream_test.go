@@ -40,6 +40,30 @@ func TestStreamsAreLoaded(t *testing.T) {
 	}
 }
 
+// The number of a node's entries takes another byte from 128 on, and all behind it moves.
+func TestLongNodesKeepTheirFields(t *testing.T) {
+	for _, first := range []string{"f v", "\xe9t\xe9 v g w"} {
+		r := newRig(t)
+		r.m.panicked = func(name string, value any) { t.Errorf("%s: %v", name, value) }
+		other := "1" + first[strings.Index(first, " "):] // only the first field is another one
+		for i := 1; i <= 128; i++ {
+			pairs := first
+			if i == 128 {
+				pairs = other
+			}
+			h := r.header()
+			h.Level = slotmap.LevelSecond
+			h.Nodes = keyspace.NodeLimitsOf(1000, 4096)
+			req := request(r.op(fmt.Sprintf("XADD k %d %s", i, pairs)))
+			r.apply(encode(h, req), req)
+		}
+		if got := r.run("XRANGE k 128 +"); !strings.Contains(got, " $1 1 $1 v ") {
+			t.Errorf("%q was added, and %q is read", other, got)
+		}
+		identical(t, r.m, restored(t, r.m))
+	}
+}
+
 func streamCommands() []string {
 	return strings.Split(strings.TrimSpace(`
 XADD K I f v

@@ -114,13 +114,12 @@ func (n *streamNode) counts() (live, deleted int64) {
 
 // add appends an entry.
 func (n *streamNode) add(id StreamID, pairs [][]byte) {
-	h := n.head()
-	n.count(packHead, 1)
-	p, flags := packTail(n.data), int64(0)
-	if n.sameFields(h, pairs) {
+	flags := int64(0)
+	if n.sameFields(pairs) {
 		flags = entrySameFields
 	}
-	p = appendNumber(p, flags)
+	n.count(packHead, 1) // it may move all that stands behind it
+	p := appendNumber(packTail(n.data), flags)
 	p = appendNumber(p, int64(id.Ms-n.first.Ms))
 	p = appendNumber(p, int64(id.Seq-n.first.Seq))
 	parts := entryHeadParts + len(pairs)/2
@@ -136,7 +135,8 @@ func (n *streamNode) add(id StreamID, pairs [][]byte) {
 	n.data = sealPack(appendNumber(p, int64(parts)), parts+1)
 }
 
-func (n *streamNode) sameFields(h nodeHead, pairs [][]byte) bool {
+func (n *streamNode) sameFields(pairs [][]byte) bool {
+	h := n.head()
 	if h.fields != len(pairs)/2 {
 		return false
 	}
