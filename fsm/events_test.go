@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -86,7 +87,7 @@ func TestWhoseEvents(t *testing.T) {
 	do := func(client int64, line string, more ...Victim) *Request {
 		req := request(r.op(line))
 		req.Client, req.Ops[0].Waits = client, true
-		req.Waiting = &Waiting{End: func(Ending, []byte) {}}
+		req.Waiting = &Waiting{End: func(Ending, *resp.Writer) {}}
 		var e Encoder
 		e.Begin(r.header())
 		e.AddRequest(req)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -65,10 +66,10 @@ type Waiting struct {
 	// End is told how the wait ended, and the reply if it was served, by some goroutine that must
 	// not be held up. It may be called before the request is answered, and more than once: then the
 	// first call counts.
-	End func(how Ending, reply []byte)
+	End func(how Ending, reply *resp.Writer)
 
-	proto  int   // of the reply
-	number int64 // Request.Client
+	like   *resp.Writer // has the protocol and the limit of the reply
+	number int64        // Request.Client
 }
 
 // waiter is a command that waits. But for client it never changes, since snapshots share it.
@@ -122,7 +123,7 @@ type waiters struct {
 type ended struct {
 	client *Waiting
 	how    Ending
-	reply  []byte
+	reply  *resp.Writer
 }
 
 // waitersUndo notes who came and who went.
@@ -193,7 +194,7 @@ func (ws *waiters) count(w *waiter, n int) {
 }
 
 // end removes a waiter and has its client told.
-func (ws *waiters) end(w *waiter, how Ending, reply []byte) {
+func (ws *waiters) end(w *waiter, how Ending, reply *resp.Writer) {
 	ws.remove(w)
 	if w.client != nil {
 		ws.ended = append(ws.ended, ended{w.client, how, reply})

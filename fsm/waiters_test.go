@@ -40,10 +40,10 @@ func (r *waitRig) wait(name, line string) (id WaiterID, answer string) {
 	r.t.Helper()
 	req := request(r.op(line))
 	req.Ops[0].Waits = true
-	req.Waiting = &Waiting{End: func(how Ending, reply []byte) {
-		text := strings.ReplaceAll(string(reply), "\r\n", " ")
-		if how != EndServed {
-			text = fmt.Sprintf("ending %d", how)
+	req.Waiting = &Waiting{End: func(how Ending, reply *resp.Writer) {
+		text := fmt.Sprintf("ending %d", how)
+		if how == EndServed {
+			text = strings.ReplaceAll(string(reply.Bytes()), "\r\n", " ")
 		}
 		r.told = append(r.told, name+": "+strings.TrimSpace(text))
 	}}
@@ -243,8 +243,8 @@ func TestServedCommandFails(t *testing.T) {
 func TestWaiterBehindAPush(t *testing.T) {
 	r := newWaitRig(t)
 	req := request(r.op("RPUSH a 1"), r.op("GET x"), r.op("BLPOP b 0"))
-	req.Waiting = &Waiting{End: func(_ Ending, reply []byte) {
-		r.told = append(r.told, string(reply))
+	req.Waiting = &Waiting{End: func(_ Ending, reply *resp.Writer) {
+		r.told = append(r.told, string(reply.Bytes()))
 	}}
 	r.apply(encode(r.header(), req), req)
 	r.follow()

@@ -11,7 +11,7 @@ import (
 )
 
 // waiting is a request of a client that waits for a list.
-func (g *trio) waiting(line string, end func(how fsm.Ending, reply []byte)) *fsm.Request {
+func (g *trio) waiting(line string, end func(fsm.Ending, *resp.Writer)) *fsm.Request {
 	g.t.Helper()
 	op := g.op(line)
 	op.Waits = true
@@ -26,7 +26,9 @@ func TestWaitsEndInTime(t *testing.T) {
 		for _, submits := range []bool{false, true} {
 			for range 10 {
 				ended, began := make(chan fsm.Ending, 1), time.Now()
-				r := g.waiting("BLPOP list 0.03", func(how fsm.Ending, _ []byte) { ended <- how })
+				r := g.waiting("BLPOP list 0.03", func(how fsm.Ending, _ *resp.Writer) {
+					ended <- how
+				})
 				if submits {
 					l.Submit([]*fsm.Request{r}, []func(error){func(error) {}})
 				} else if err := l.Do(r); err != nil {
@@ -49,8 +51,8 @@ func TestWaitOfUnknownOutcomeEnds(t *testing.T) {
 		l, free := g.leader(), make(chan struct{})
 		time.Sleep(time.Second)
 		l.disk.SetStandstill(func() { <-free })
-		err := l.Do(g.waiting("BLPOP list 0", func(how fsm.Ending, reply []byte) {
-			t.Logf("ended: %v, %q", how, reply)
+		err := l.Do(g.waiting("BLPOP list 0", func(how fsm.Ending, _ *resp.Writer) {
+			t.Logf("ended: %v", how)
 		}))
 		if !errors.Is(err, ErrIndeterminate) {
 			t.Fatalf("the disk stands still, and the outcome is %v", err)
@@ -75,7 +77,8 @@ func TestDutiesWhileClientsBeginToWait(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 1000 {
-			if err := l.Do(g.waiting("BLPOP jobs 0", func(fsm.Ending, []byte) {})); err != nil {
+			r := g.waiting("BLPOP jobs 0", func(fsm.Ending, *resp.Writer) {})
+			if err := l.Do(r); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := g.doOn(l, "RPUSH jobs a"); err != nil {

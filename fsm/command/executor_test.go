@@ -148,7 +148,7 @@ const longestWait = 5
 // write runs a command through an entry. If it waits for a key its time is over at once.
 func (e *executor) write(op *fsm.Op) {
 	over := false
-	waiting := &fsm.Waiting{End: func(how fsm.Ending, _ []byte) {
+	waiting := &fsm.Waiting{End: func(how fsm.Ending, _ *resp.Writer) {
 		over = how == fsm.EndTimeout
 		e.w.NullArray()
 	}}

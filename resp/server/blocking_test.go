@@ -27,6 +27,27 @@ func waiters(t *testing.T, test func(f *fixture, c, other *client)) {
 	})
 }
 
+// A client that waited in XREAD was made a reply of all of a stream, whatever its limit.
+func TestReplyToAWaiterHasALimit(t *testing.T) {
+	waiters(t, func(f *fixture, _, other *client) {
+		for range 400 {
+			other.send("XADD {k}full * f " + strings.Repeat("v", 60_000) + "\r\n")
+		}
+		other.take()
+		f.set("client-output-buffer-limit", "normal 1mb 0 0")
+		c := f.dial()
+		c.want("", "XREAD BLOCK 0 STREAMS {k} 0")
+		before := allocated()
+		other.want("+OK|", "RENAME {k}full {k}")
+		if got := c.take(); got != "<closed>" {
+			t.Errorf("the client got %d bytes", len(got))
+		}
+		if grown := allocated() - before; grown > 10<<20 {
+			t.Errorf("%d MB were allocated", grown>>20)
+		}
+	})
+}
+
 // However the wait ends, the client gets one reply, and then those to what it has sent meanwhile.
 func TestBlockingCommandsEnd(t *testing.T) {
 	for _, tt := range []struct {

@@ -245,7 +245,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 	}
 	op.Waits = true
 	p, slots, slot := b.newParked(), slotsOf(&op), op.Slot
-	left := &fsm.Waiting{End: func(how fsm.Ending, reply []byte) {
+	left := &fsm.Waiting{End: func(how fsm.Ending, reply *resp.Writer) {
 		p.answer(func(w *resp.Writer) {
 			b.answerEnd(w, slots, how, reply)
 			if how == fsm.EndServed {
@@ -290,10 +290,10 @@ func (b *blocking) didNotWait(p *parked, op *fsm.Op, known bool) {
 }
 
 // answerEnd answers a client whose wait has ended.
-func (b *blocking) answerEnd(w *resp.Writer, slots []uint16, how fsm.Ending, reply []byte) {
+func (b *blocking) answerEnd(w *resp.Writer, slots []uint16, how fsm.Ending, reply *resp.Writer) {
 	switch how {
 	case fsm.EndServed:
-		w.Raw(reply)
+		w.Append(reply)
 	case fsm.EndTimeout:
 		w.NullArray()
 	case fsm.EndUnblocked:
