@@ -152,6 +152,33 @@ func TestMovedValueIsCopiedOnce(t *testing.T) {
 	}
 }
 
+// TestStreamsCountInTransactions: short commands that walk over what a stream has, or its groups.
+func TestStreamsCountInTransactions(t *testing.T) {
+	const n = 2000 // nodes, pending entries, consumers, and groups
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run(slices.Repeat([]string{"XADD {k} * f " + strings.Repeat("v", 4096)}, n)...)
+	r.run("XGROUP CREATE {k} g 0", "XREADGROUP GROUP g c STREAMS {k} >")
+	add := "SADD {k}s"
+	for i := range n {
+		add += fmt.Sprint(" ", i)
+		r.run(fmt.Sprint("XGROUP CREATECONSUMER {k} g ", i),
+			fmt.Sprintf("XGROUP CREATE {k}groups %d 0 MKSTREAM", i))
+	}
+	r.run(add)
+	nearly := slices.Repeat([]string{"SINTERCARD 1 {k}s LIMIT 1"}, maxLooked/n-2)
+	for _, line := range []string{
+		"XTRIM {k} MAXLEN 0 ACKED", "XADD {k} MAXLEN 0 ACKED * f v", "XINFO STREAM {k}",
+		"XINFO CONSUMERS {k} g", "XPENDING {k} g", "XINFO GROUPS {k}groups",
+		"XINFO STREAM {k}groups FULL", "XDELEX {k}groups DELREF IDS 1 1",
+	} {
+		lines := slices.Concat(nearly, slices.Repeat([]string{line}, 50), []string{"SET {k}a 1"})
+		if got := r.do(r.exec(nil, lines...)); got != "-"+errLooked+" " {
+			t.Errorf("%s: %.40q", line, got)
+		}
+	}
+}
+
 // TestDeliveriesCountInTransactions: a group can be given all entries of a stream again and again,
 // and each time takes memory until the transaction is over.
 func TestDeliveriesCountInTransactions(t *testing.T) {

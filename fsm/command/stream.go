@@ -312,7 +312,9 @@ func (o *trimOptions) trim(c *Ctx, s *keyspace.Stream) (removed int64) {
 			t.Limit = min(trimmedNodes*int64(n), maxTrimmed)
 		}
 	}
-	return s.Trim(&t)
+	removed, looked := s.Trim(&t)
+	c.looks(looked)
+	return removed
 }
 
 // parseReferences reads what happens to pending entries.
@@ -588,6 +590,9 @@ func runDeletion(c *Ctx, d deletion) {
 	before := 0
 	if s != nil {
 		before = s.Len()
+		if d.refs != keyspace.KeepReferences {
+			c.looks(len(d.ids) * len(s.Groups()))
+		}
 	}
 	c.W.Array(len(d.ids))
 	for _, id := range d.ids {

@@ -464,6 +464,7 @@ func writePendingSummary(c *Ctx, g *keyspace.StreamGroup) {
 	}
 	writeStreamID(c, first.ID)
 	writeStreamID(c, g.LastPending())
+	c.looks(len(g.Consumers()))
 	start, n := c.W.Len(), 0
 	for _, consumer := range g.Consumers() {
 		if consumer.Len() > 0 {
@@ -739,6 +740,7 @@ func runXinfoConsumers(c *Ctx) {
 		c.W.Errorf(errGroupNoneF, textC(c.Args[3]), textC(c.Args[2]))
 		return
 	}
+	c.looks(len(g.Consumers()))
 	c.W.Array(len(g.Consumers()))
 	for _, consumer := range g.Consumers() {
 		c.W.Map(3)
@@ -754,6 +756,7 @@ func runXinfoGroups(c *Ctx) {
 	if s == nil {
 		return
 	}
+	c.looks(len(s.Groups()))
 	c.W.Array(len(s.Groups()))
 	for _, g := range s.Groups() {
 		c.W.Map(6)
@@ -796,7 +799,7 @@ func writeGroupProgress(c *Ctx, g *keyspace.StreamGroup) {
 type xinfoStreamOptions struct {
 	full  bool
 	count int64 // of entries, and of pending ones in each list; 0: all
-	seen  int64 // entries that were answered, pending ones too
+	seen  int64 // entries that were answered, pending ones, groups and consumers too
 }
 
 func parseXinfoStream(a *Args) xinfoStreamOptions {
@@ -833,6 +836,7 @@ func runXinfoStream(c *Ctx) {
 	c.W.Map(pairs)
 	writeInfo(c, "length", int64(s.Len()))
 	keys, nodes := s.TreeSize()
+	c.looks(keys)
 	writeInfo(c, "radix-tree-keys", int64(keys))
 	writeInfo(c, "radix-tree-nodes", int64(nodes))
 	writeInfoID(c, "last-generated-id", s.Last())
@@ -851,7 +855,9 @@ func runXinfoStream(c *Ctx) {
 	c.W.Array(len(s.Groups()))
 	for _, g := range s.Groups() {
 		o.group(c, g)
+		o.seen += int64(1 + len(g.Consumers()))
 	}
+	c.looks(int(o.seen))
 }
 
 func writeEdge(c *Ctx, s *keyspace.Stream, name string, id keyspace.StreamID) {

@@ -24,23 +24,24 @@ const (
 // Trim removes entries from the beginning and returns how many. Whole nodes go at once, unless the
 // groups are to be asked or told about each entry. With OnlyUnneeded it does not look at those that
 // a group has yet to read: there may be millions while consumers are down, and each XADD may trim.
-func (s *Stream) Trim(t *Trimming) (removed int64) {
+// looked is at how many pending entries it has looked for that.
+func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
 	last, needed := LastStreamID(), func(StreamID) bool { return false } // behind last nothing goes
 	if t.Refs == OnlyUnneeded {
-		last, needed = s.readByAll(), s.neededInOrder()
+		last, needed = s.readByAll(), s.neededInOrder(&looked)
 	}
 	for at := (idPlace{}); ; {
 		node := s.nodes.at(at)
 		if node == nil || node.first.Compare(last) > 0 || !t.ByID && uint64(s.n) <= t.MaxLen {
-			return removed
+			return removed, looked
 		}
 		first, live := node.first, node.head().live
 		if t.Limit > 0 && removed+live > t.Limit {
-			return removed
+			return removed, looked
 		}
 		whole, quick := t.whole(node, uint64(s.n), live), t.Refs == KeepReferences
 		if !whole && quick && t.Rough {
-			return removed
+			return removed, looked
 		}
 		marked := int64(0)
 		if !whole || !quick {
@@ -49,7 +50,7 @@ func (s *Stream) Trim(t *Trimming) (removed int64) {
 		}
 		switch {
 		case !whole: // what is behind it stays too
-			return removed
+			return removed, looked
 		case quick || marked == live:
 			removed += live - marked
 			s.removeNode(first)
