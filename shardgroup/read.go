@@ -178,8 +178,7 @@ func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 	if g.keepExpired.Load() { // nobody else deletes it
 		g.proposeTick(ctx, g.Machine().SafeIndex())
 	}
-	scratch := new(resp.Writer)
-	scratch.SetProto(w.Proto())
+	scratch := w.Fresh() // the group may still write to it when Do has given up
 	refused := false
 	r := &fsm.Request{Ops: []fsm.Op{*op}, W: scratch,
 		Refuse: func(*resp.Writer, *fsm.Op) { refused = true }}
@@ -192,7 +191,8 @@ func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 	case refused:
 		return ErrNotOwned
 	}
-	w.Raw(scratch.Bytes())
+	op.MovePlaces(w.Len())
+	w.Append(scratch)
 	return nil
 }
 

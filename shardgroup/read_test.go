@@ -237,3 +237,26 @@ func TestReadsDeleteWhatIsKept(t *testing.T) {
 		}
 	})
 }
+
+// The reply to a read that meets an expired key has the limit of any other reply.
+func TestReadOfAnExpiredKeyHasALimit(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const valueBytes, limit = 1000, 10_000
+		l := g.leader()
+		if _, err := g.do("SET {k}long " + strings.Repeat("v", valueBytes)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := g.do("SET k v PX 1"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Millisecond)
+		op, w := g.op("MGET k"+strings.Repeat(" {k}long", 1000)), new(resp.Writer)
+		w.SetLimit(limit)
+		if err := l.readByTick(t.Context(), &op, w); err != nil {
+			t.Fatal(err)
+		}
+		if !w.Overflowed() || w.Len() > limit+2*valueBytes {
+			t.Errorf("a reply of %d bytes; overflowed: %v", w.Len(), w.Overflowed())
+		}
+	})
+}

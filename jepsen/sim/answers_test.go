@@ -147,3 +147,30 @@ func TestMasterWithoutADiskKnowsTheNext(t *testing.T) {
 		c.hosts[old].disk.SetFault(nil)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A transaction that only reads meets a key that has just expired, and so runs with an entry. The
+// replies to the frontend's commands in it stand in their places all the same.
+func TestTransactionReadsAnExpiredKey(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		conn, err := client.Open(t.Context(), c.Dial, c.Addr(0), 30*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		for range 3 {
+			do(t, c, 0, "SET", "k", "v", "PX", "1")
+			time.Sleep(2 * time.Millisecond)
+			var got []string
+			for _, r := range conn.Pipeline([]string{"MULTI"}, []string{"EXISTS", "k"},
+				[]string{"PUBLISH", "news", "x"}, []string{"TTL", "k"}, []string{"EXEC"}) {
+				if r.Err != nil {
+					t.Fatalf("%v, behind %q", r.Err, got)
+				}
+				got = append(got, r.Value.String())
+			}
+			if want := "[OK QUEUED QUEUED QUEUED [0 0 -2]]"; fmt.Sprint(got) != want {
+				t.Fatalf("%q, wanted %s", got, want)
+			}
+		}
+	})
+}
