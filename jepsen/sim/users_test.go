@@ -137,3 +137,34 @@ func TestPasswordIsSetOnANodeThatIsBehind(t *testing.T) {
 		refused(t, c, second, "NOAUTH", "PING")
 	})
 }
+
+// The first command about users makes those of its node the cluster's, also if it finds nothing to
+// change there: the configurations of the others may differ.
+func TestFirstChangeOfUsersChangesNothingOnItsNode(t *testing.T) {
+	for _, command := range [][]string{{"ACL", "SETUSER", "bob", "off"}, {"ACL", "DELUSER", "bob"}} {
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			untilLevel(t, c, slotmap.LevelSecond)
+			configure := func(i int, rules ...string) {
+				c.Stop(i)
+				c.hosts[i].args = slices.Concat(c.hosts[i].args, []string{"--user", "bob"}, rules)
+				if err := c.Start(i); err != nil {
+					t.Fatal(err)
+				}
+				if err := c.Settle(time.Minute); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if command[1] == "SETUSER" {
+				configure(0, "off")
+			}
+			configure(1, "on", ">secret")
+			if asUser(t, c, 1, "bob", "secret") == nil {
+				t.Fatal("bob cannot log in")
+			}
+			do(t, c, 0, command...)
+			if !Until(10*time.Second, func() bool { return asUser(t, c, 1, "bob", "secret") == nil }) {
+				t.Errorf("%q: bob can still log in on another node", command)
+			}
+		})
+	}
+}

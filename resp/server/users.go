@@ -276,14 +276,14 @@ func (s *Server) changeUsers(
 		switch {
 		case change.text != "":
 			return change.text
-		case none && caughtUp:
-			return ""
-		case none: // by a map that may be behind
+		case none && !caughtUp: // by a map that may be behind
 			if err := s.catchUp(c.ctx); err != nil {
 				return resp.ErrorText(err)
 			}
 			caughtUp = true
 			continue
+		case none && !now.mayDiffer():
+			return ""
 		case !now.m.Allows(slotmap.LevelSecond) && len(now.m.Nodes()) > 1:
 			return resp.ErrLevel
 		}
@@ -295,6 +295,12 @@ func (s *Server) changeUsers(
 			return resp.ErrorText(err)
 		}
 	}
+}
+
+// mayDiffer reports whether other nodes may have other users, and could be given these. Then a
+// command that changes nothing here still has something to do.
+func (k *knownUsers) mayDiffer() bool {
+	return len(k.stored) == 0 && len(k.m.Nodes()) > 1 && k.m.Allows(slotmap.LevelSecond)
 }
 
 // catchUp returns when this node knows all changes of users that were answered before, on whichever
