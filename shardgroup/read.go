@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -178,9 +179,14 @@ func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 	if g.keepExpired.Load() { // nobody else deletes it
 		g.proposeTick(ctx, g.Machine().SafeIndex())
 	}
-	scratch := w.Fresh() // the group may still write to it when Do has given up
+	// The applier may still use the writer and the arguments when Do has given up.
+	scratch, own := w.Fresh(), *op
+	own.Args = make([][]byte, len(op.Args))
+	for i, arg := range op.Args {
+		own.Args[i] = bytes.Clone(arg)
+	}
 	refused := false
-	r := &fsm.Request{Ops: []fsm.Op{*op}, W: scratch,
+	r := &fsm.Request{Ops: []fsm.Op{own}, W: scratch,
 		Refuse: func(*resp.Writer, *fsm.Op) { refused = true }}
 	err := g.Do(r)
 	switch {

@@ -260,3 +260,23 @@ func TestReadOfAnExpiredKeyHasALimit(t *testing.T) {
 		}
 	})
 }
+
+// A read that met an expired key is given up before its entry is applied. Its connection then uses
+// the memory of the arguments for the next command, which would make a write of the read.
+func TestReadThatIsGivenUpKeepsItsArguments(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l, goOn := g.leader(), make(chan struct{})
+		synctest.Wait()
+		l.member.applying = func([]byte) { <-goOn }
+		op := g.op("SORT k BY nosort")
+		if err := l.readByTick(t.Context(), &op, new(resp.Writer)); !errors.Is(err, ErrNotRun) {
+			t.Errorf("the read has ended with %v", err)
+		}
+		copy(op.Args, g.op("SORT k STORE {k}2").Args)
+		close(goOn)
+		synctest.Wait()
+		if !l.HasState() {
+			t.Error("the member has stopped")
+		}
+	})
+}
