@@ -237,3 +237,46 @@ func TestReadsDeleteWhatIsKept(t *testing.T) {
 		}
 	})
 }
+
+// The reply to a read that meets an expired key has the limit of any other reply.
+func TestReadOfAnExpiredKeyHasALimit(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const valueBytes, limit = 1000, 10_000
+		l := g.leader()
+		if _, err := g.do("SET {k}long " + strings.Repeat("v", valueBytes)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := g.do("SET k v PX 1"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Millisecond)
+		op, w := g.op("MGET k"+strings.Repeat(" {k}long", 1000)), new(resp.Writer)
+		w.SetLimit(limit)
+		if err := l.readByTick(t.Context(), &op, w); err != nil {
+			t.Fatal(err)
+		}
+		if !w.Overflowed() || w.Len() > limit+2*valueBytes {
+			t.Errorf("a reply of %d bytes; overflowed: %v", w.Len(), w.Overflowed())
+		}
+	})
+}
+
+// A read that met an expired key is given up before its entry is applied. Its connection then uses
+// the memory of the arguments for the next command, which would make a write of the read.
+func TestReadThatIsGivenUpKeepsItsArguments(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l, goOn := g.leader(), make(chan struct{})
+		synctest.Wait()
+		l.member.applying = func([]byte) { <-goOn }
+		op := g.op("SORT k BY nosort")
+		if err := l.readByTick(t.Context(), &op, new(resp.Writer)); !errors.Is(err, ErrNotRun) {
+			t.Errorf("the read has ended with %v", err)
+		}
+		copy(op.Args, g.op("SORT k STORE {k}2").Args)
+		close(goOn)
+		synctest.Wait()
+		if !l.HasState() {
+			t.Error("the member has stopped")
+		}
+	})
+}
