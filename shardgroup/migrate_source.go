@@ -258,6 +258,9 @@ func (ds *departures) get(
 	if unattached(g.dep.Topology.Map(), g.opt.ID, machine, mig.Slots) {
 		return nil, errNotYetOurs
 	}
+	if g.MayHaveLeft(mig.Slots) {
+		return nil, ErrMayHaveLeft
+	}
 	if d != nil {
 		d.close()
 	}

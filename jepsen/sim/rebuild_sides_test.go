@@ -304,3 +304,58 @@ func TestRebuildByOneThatIsCutOff(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A slot has gone to another group by steps that the rebuilt metadata group has missed, and that
+// group is down, so it cannot say so. The former owner is told to give the slot away once more.
+func TestSlotThatHasLeftIsNotGivenAgain(t *testing.T) {
+	const source, target, third, rebuilder = 1, 2, 3, 4
+	for name, again := range map[string]func(c *Cluster, slot string){
+		"migration": func(c *Cluster, slot string) {
+			c.Call(third, "CLUSTER", "MIGRATION", "IMPORT", slot, slot)
+		},
+		"DELSLOTS": func(c *Cluster, slot string) {
+			c.Call(source, "CLUSTER", "DELSLOTS", slot)
+			c.Call(third, "CLUSTER", "ADDSLOTS", slot)
+		},
+		"RESET": func(c *Cluster, slot string) {
+			c.Call(source, "CLUSTER", "RESET")
+			c.Call(third, "CLUSTER", "ADDSLOTS", slot)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+				slot := c.Node(source).Map().Ranges(groupOf(c, source))[0].Start
+				key, number := keyOf(slot), strconv.Itoa(int(slot))
+				within := func(what string, done func() bool) {
+					t.Helper()
+					if !Until(time.Minute, done) {
+						t.Fatalf("%s: not within a minute", what)
+					}
+				}
+				c.Isolate(rebuilder)
+				within("the migration", func() bool {
+					c.Call(target, "CLUSTER", "MIGRATION", "IMPORT", number, number)
+					return c.Call(target, "SET", key, "acknowledged").Err == nil
+				})
+				c.Kill(target)
+				within("the rebuild", func() bool {
+					return c.Call(rebuilder, "CLUSTER", rebuildMetadata, "FORCE").Err == nil
+				})
+				c.Net.HealAll()
+				within("the new map", func() bool {
+					return c.Node(source).Map().MetaGroup() != 0 && c.Node(third).Map().MetaGroup() != 0
+				})
+				time.Sleep(5 * time.Second) // they become members of the new metadata group
+				again(c, number)
+				time.Sleep(5 * time.Second) // it would be done by then
+				if m := c.Master(slot); m >= 0 {
+					t.Errorf("host %d serves the slot", m)
+				}
+				start(t, c, target)
+				within("the key", func() bool {
+					return c.Call(target, "GET", key).Value.String() == "acknowledged"
+				})
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
+}

@@ -36,10 +36,11 @@ const (
 var (
 	errOthersFailed = replyError("ERR all other nodes with the data of this one have failed: " +
 		"start one of them, or FORGET them, first")
-	errDBNotEmpty = replyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
-	errSlotsInUse = replyError("ERR some of these slots have keys: delete them first")
-	errReload     = replyError("ERR the data are not the same after they were loaded again")
-	errTimedOut   = replyError("ERR the cluster has not done this in time, and may still do it: " +
+	errDBNotEmpty  = replyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
+	errSlotsInUse  = replyError("ERR some of these slots have keys: delete them first")
+	errMayHaveLeft = replyError("ERR " + shardgroup.ErrMayHaveLeft.Error())
+	errReload      = replyError("ERR the data are not the same after they were loaded again")
+	errTimedOut    = replyError("ERR the cluster has not done this in time, and may still do it: " +
 		"see whether it has before you repeat it")
 )
 
@@ -117,6 +118,9 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 	}
 	if len(ranges) == 0 {
 		return nil
+	}
+	if g := ad.shard.group.Load(); g != nil && g.MayHaveLeft(ranges) {
+		return errMayHaveLeft
 	}
 	begun, err := ad.change(ctx, m.GiveBack(mine, ranges))
 	if err != nil {

@@ -66,6 +66,9 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if mine && g != nil && g.MayHaveKeys() {
 		return errKeysInside
 	}
+	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
+		return errMayHaveLeft
+	}
 	if !ms.groups.changing.start() {
 		return errBusy
 	}
