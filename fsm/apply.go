@@ -174,6 +174,7 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	if !m.items.more() {
 		return ErrBatchMismatch
 	}
+	m.prefetchWrites()
 	op, err := m.items.next()
 	if err != nil {
 		return err
@@ -223,6 +224,23 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 		r.refuse(w, asked)
 	}
 	return nil
+}
+
+// minKeysToPrefetch is about how many keys no longer fit into the cache of a processor.
+const minKeysToPrefetch = 4096
+
+// prefetchWrites is called before each item. Every few items it fetches the memory that the next
+// ones will need, all at once (keyspace/prefetch.go).
+func (m *Machine) prefetchWrites() {
+	it := &m.items
+	if it.prefetched == 0 && m.Keys() >= minKeysToPrefetch {
+		var room [MaxPrefetched][]byte
+		keys := it.firstArguments(room[:0])
+		if it.prefetched = len(keys); len(keys) > 1 {
+			m.keys.Prefetch(0, keys)
+		}
+	}
+	it.prefetched = max(it.prefetched-1, 0)
 }
 
 // adoptPlaces lets a transaction note the places of its frontend's commands, the times of others,

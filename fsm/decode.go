@@ -127,11 +127,13 @@ type items struct {
 	args  [][]byte      // of all commands of op
 	last  *command.Spec // that was found; nil: none
 	err   error         // what is wrong beside the structure
+
+	prefetched int // of how many of the next items the keys are in the cache
 }
 
 func (it *items) reset(body []byte) {
 	it.decoder = decoder{rest: body}
-	it.err = nil
+	it.err, it.prefetched = nil, 0
 }
 
 // more reports whether another item follows.
@@ -160,6 +162,25 @@ func (it *items) next() (*Op, error) {
 		return nil, it.decoder.err()
 	}
 	return op, it.err
+}
+
+// firstArguments appends the first argument of each of the next items, which is its key most often,
+// without reading on. It stops when keys is full, and at what is no command of the first database.
+func (it *items) firstArguments(keys [][]byte) [][]byte {
+	for d := it.decoder; len(keys) < cap(keys) && len(d.rest) > 0 && d.byte() == itemCommand; {
+		d.number() // the slot
+		if d.byte()&flagDatabase != 0 {
+			break
+		}
+		var key []byte
+		for i := range d.count() {
+			if arg := d.bytes(); i == 1 {
+				key = arg
+			}
+		}
+		keys = append(keys, key)
+	}
+	return keys
 }
 
 // How many arguments, and how many commands and watched keys of a transaction, there is memory for
