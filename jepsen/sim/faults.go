@@ -343,20 +343,32 @@ func (c *chance) disband(at time.Duration) {
 	c.add(at+c.between(0, 100), KindClear, master, nil, 0)
 }
 
-// plant adds deadly entries to one schedule in three: for all hosts, or for some. Its chance is its
-// own, so that the rest of a seed's schedule does not depend on it.
+// plant adds deadly entries to one schedule in three: for all hosts, or for some. Half of them are
+// followed by the loss of a disk, before the members have agreed on what to do about the entry.
+// Its chance is its own, so that the rest of a seed's schedule does not depend on it.
 func (c *chance) plant(seed uint64, length time.Duration) {
 	own := &chance{Rand: rand.New(rand.NewPCG(seed, 1)),
 		Schedule: Schedule{Hosts: c.Hosts, Spares: c.Spares}}
 	if !own.one(3) {
 		return
 	}
+	var times []time.Duration
 	for range 1 + own.IntN(2) {
 		hosts := own.everybody(false)
 		if own.one(2) {
 			hosts = own.some(1 + own.IntN(c.Hosts))
 		}
-		c.add(time.Duration(own.Int64N(int64(length))), KindPlant, hosts, nil, 0)
+		at := time.Duration(own.Int64N(int64(length)))
+		c.add(at, KindPlant, hosts, nil, 0)
+		times = append(times, at)
+	}
+	for _, at := range times {
+		if own.one(2) {
+			at += own.between(50, 4000)
+			h := []int{own.IntN(c.Hosts)}
+			c.add(at, KindWipe, h, nil, 0)
+			c.add(at+own.down(), KindStart, h, nil, 0)
+		}
 	}
 }
 
