@@ -22,8 +22,9 @@ import (
 // to somebody, or to nobody. The group that has it claims it; its nodes may have to be entered in
 // the map again first. If no group does for a while, and the leaders of all other groups say that
 // theirs do not serve it, it never arrived anywhere, and this group serves it again (RetakeSlots),
-// with its keys. Until then, and as long as one of them does not answer, the slot is not served. Nor
-// is it given away (MayHaveLeft): the map would refuse the claim after that, and with it the keys.
+// with its keys. Until then, and as long as one of them does not answer, the slot is not served.
+// It must not be given away either (MayHaveLeft). That would give it a newer epoch, so the map
+// would ignore the claim, and the group that has the keys would delete them.
 //
 // The map may also have missed that the group itself was rebuilt from one member (TAKEOVER). Then
 // the leader of the later generation has the map begin one more, which originates from its own node
@@ -80,11 +81,12 @@ func (g *Group) serveServed(ctx context.Context, _ bus.Identity, _ []byte) ([]by
 }
 
 // ErrMayHaveLeft refuses to give away slots of which MayHaveLeft is true.
-var ErrMayHaveLeft = errors.New("some of these slots were on their way when the metadata group " +
-	"was rebuilt, and another group may have them: try again when all groups have a master")
+var ErrMayHaveLeft = errors.New("some of these slots may have been on their way when the " +
+	"metadata group was rebuilt, and another group may have them: " +
+	"try again when all groups have a master")
 
 // MayHaveLeft reports whether the group has released one of the slots by a step that the map does
-// not know.
+// not know. It looks at what this member has applied, which may be behind: see CatchUp.
 func (g *Group) MayHaveLeft(slots []slotmap.Range) bool {
 	m, machine := g.dep.Topology.Map(), g.Machine()
 	for slot := range slotmap.SlotsOf(slots) {

@@ -29,6 +29,12 @@ func (g *Group) ReadReplica(
 	return index, g.ReadStale(ctx, op, w)
 }
 
+// CatchUp returns when this member has applied all that was acknowledged before the call.
+func (g *Group) CatchUp(ctx context.Context) error {
+	_, err := g.awaitAcknowledged(ctx, 0)
+	return err
+}
+
 // awaitAcknowledged returns when this member has applied up to index; 0: all that was acknowledged
 // before the call, and how far that goes.
 func (g *Group) awaitAcknowledged(ctx context.Context, index uint64) (uint64, error) {

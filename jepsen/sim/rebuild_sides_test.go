@@ -321,6 +321,14 @@ func TestSlotThatHasLeftIsNotGivenAgain(t *testing.T) {
 			c.Call(source, "CLUSTER", "RESET")
 			c.Call(third, "CLUSTER", "ADDSLOTS", slot)
 		},
+		"DELSLOTS before the log is applied": func(c *Cluster, slot string) {
+			c.Kill(source)
+			if err := c.Start(source); err != nil {
+				t.Error(err)
+			}
+			c.Call(source, "CLUSTER", "DELSLOTS", slot)
+			c.Call(third, "CLUSTER", "ADDSLOTS", slot)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
@@ -358,4 +366,44 @@ func TestSlotThatHasLeftIsNotGivenAgain(t *testing.T) {
 			}, "--cluster-require-full-coverage", "no")
 		})
 	}
+}
+
+// The same, and the command is sent to a replica of the former owner that has not heard of the
+// release yet: it is the node that was cut off, and still does not reach the others of its group.
+func TestReplicaDoesNotGiveAwayASlotThatHasLeft(t *testing.T) {
+	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
+		groups := c.Node(0).Map().Groups()
+		source, target := groups[0], groups[1]
+		slot := c.Node(0).Map().Ranges(source.ID)[0].Start
+		key, number := keyOf(slot), strconv.Itoa(int(slot))
+		within := func(what string, done func() bool) {
+			t.Helper()
+			if !Until(time.Minute, done) {
+				t.Fatalf("%s: not within a minute", what)
+			}
+		}
+		replica := c.hostOf(source.Members[(slices.Index(source.Members, source.Leader)+1)%3])
+		taker := c.hostOf(target.Leader)
+		c.Isolate(replica)
+		within("the migration", func() bool {
+			c.Call(taker, "CLUSTER", "MIGRATION", "IMPORT", number, number)
+			return c.Call(taker, "SET", key, "acknowledged").Err == nil
+		})
+		var down []int
+		for _, id := range target.Members {
+			down = append(down, c.hostOf(id))
+			c.Kill(c.hostOf(id))
+		}
+		within("the rebuild", func() bool {
+			return c.Call(replica, "CLUSTER", rebuildMetadata, "FORCE").Err == nil
+		})
+		refused(t, c, replica, "another group may have them", "CLUSTER", "DELSLOTS", number)
+		c.Net.HealAll()
+		time.Sleep(10 * time.Second) // the slot would be given back by then
+		start(t, c, down...)
+		within("the key", func() bool {
+			m := c.Master(slot)
+			return m >= 0 && c.Call(m, "GET", key).Value.String() == "acknowledged"
+		})
+	}, "--cluster-require-full-coverage", "no")
 }

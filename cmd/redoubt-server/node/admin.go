@@ -119,7 +119,7 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 	if len(ranges) == 0 {
 		return nil
 	}
-	if g := ad.shard.group.Load(); g != nil && g.MayHaveLeft(ranges) {
+	if ad.mayHaveLeft(ctx, mine, ranges) {
 		return errMayHaveLeft
 	}
 	begun, err := ad.change(ctx, m.GiveBack(mine, ranges))
@@ -142,6 +142,17 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 		}
 	}
 	return nil
+}
+
+// mayHaveLeft reports whether slots of a group may have gone to another one by steps that a rebuilt
+// metadata group has missed. A replica, or a member that has just started, may not have applied the
+// release yet. So it catches up first, and if it cannot, any slot may have left.
+func (ad *admin) mayHaveLeft(ctx context.Context, id slotmap.GroupID, ranges []slotmap.Range) bool {
+	if ad.topology.Map().MetaGroup() == 0 { // never rebuilt
+		return false
+	}
+	g := ad.shard.group.Load()
+	return g == nil || g.ID() != id || g.CatchUp(ctx) != nil || g.MayHaveLeft(ranges)
 }
 
 // othersSlot is the answer to DELSLOTS of a slot that this node's group does not own.
