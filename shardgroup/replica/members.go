@@ -20,8 +20,8 @@ import (
 //  3. It gets a vote when it has caught up (Promote), and loses it by Demote or Remove.
 //
 // The leader makes one change at a time (change), and changes the voters only when a majority of
-// those who vote afterwards answers (Replica.majority). Who has no vote afterwards is sent the
-// change only when it is committed (awaitChange).
+// those who vote afterwards answers (Replica.majority). A server that has no vote afterwards
+// is sent the change only when it is committed (awaitConfigCommit).
 //
 // A member that begins with an empty store may have had a vote in the group before, under the same
 // name: its node has moved away and back, or a witness was placed elsewhere and here again. What it
@@ -350,16 +350,25 @@ func (r *Replica) answered(votes votersAfter, since time.Time) bool {
 	return 2*heard > voters
 }
 
-// awaitChange waits before a request is sent that has a change of this leader's, after which the
-// peer has no vote, until that is committed. Otherwise the peer might be the only one to have it
-// when the leader is lost. The others would still need its vote, which it refuses to shorter logs,
-// and it would never be a candidate itself.
-func (r *Replica) awaitChange(peer string, req *raft.AppendEntriesRequest) error {
+// awaitConfigCommit delays a request until every configuration in it that gives the peer no vote is
+// committed. Otherwise the peer might be the only one to have such an entry when the leader is
+// lost. It would never be a candidate, and it would refuse its vote to the others, whose logs are
+// shorter and who still need that vote.
+//
+// The wait cannot block the commit, which needs only the voters of the latest configuration.
+// Heartbeats carry no entries, so leases do not wait either.
+func (r *Replica) awaitConfigCommit(peer string, req *raft.AppendEntriesRequest) error {
 	for _, e := range req.Entries {
-		if e.Type != raft.LogConfiguration || e.Term != req.Term {
+		if e.Type != raft.LogConfiguration {
 			continue
 		}
 		if s, _ := fromRaft(raft.DecodeConfiguration(e.Data)).Find(peer); s.Voter {
+			continue
+		}
+		// A new leader may not know yet that an old entry is committed, and the peer may have got a
+		// vote since. For an entry of this term Configuration is of no use: the library begins to
+		// send the entry before it adopts it.
+		if s, _ := r.Configuration().Find(peer); s.Voter && e.Term < req.Term {
 			continue
 		}
 		for r.CommitIndex() < e.Index {

@@ -126,6 +126,49 @@ func TestLeaderIsLostWhileItTakesAVote(t *testing.T) {
 	}
 }
 
+// The same with a change that the leader has made in an earlier term, and that nobody else has.
+func TestLeaderIsLostWhileItTakesAVoteAgain(t *testing.T) {
+	inBubble(t, "a b c d", func(t *testing.T, g *trio) {
+		l := g.leader()
+		g.mustPut(l, "x")
+		g.converge()
+		out, stay := g.others(l)[0], g.others(l)[1:]
+		term := l.Term()
+		l.disk.SetFault(func(what, _ string) error {
+			if what == "log" { // the change, and then the first entry of the next term
+				g.net.CutBoth(l.name, stay[0].name)
+				g.net.CutBoth(l.name, stay[1].name)
+			}
+			return nil
+		})
+		parted := func() { // only l can be elected
+			g.net.HealAll()
+			g.net.CutBoth(out.name, stay[0].name)
+			g.net.CutBoth(out.name, stay[1].name)
+			g.net.CutBoth(stay[0].name, stay[1].name)
+		}
+		parted()
+		if err := l.Demote(t.Context(), out.options.ID); !errors.Is(err, ErrUnknown) {
+			t.Fatalf("the change has ended with %v", err)
+		}
+		time.Sleep(5 * time.Second) // l steps down
+		for _, n := range stay {
+			g.net.Reset(l.name, n.name) // what was on its way is lost
+		}
+		parted()
+		time.Sleep(10 * time.Second) // l is elected, and steps down again
+		if last, _ := l.Last(); last == term {
+			t.Fatal("it was not elected again: the test shows nothing")
+		}
+		l.crash()
+		for _, n := range stay {
+			g.net.Reset(l.name, n.name)
+		}
+		g.net.HealAll()
+		g.mustPut(g.leader(l), "y")
+	})
+}
+
 func TestRemoveAndDemote(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
