@@ -229,13 +229,14 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 // minKeysToPrefetch is about how many keys no longer fit into the cache of a processor.
 const minKeysToPrefetch = 4096
 
-// prefetchWrites is called before each item. Every few items it fetches the memory that the next
-// ones will need, all at once (keyspace/prefetch.go).
+// prefetchWrites is called before each item. Every few items it loads the keys of the next ones
+// into the processor's cache, all at once (keyspace/prefetch.go). It is only a hint: a wrong guess
+// at a key changes no result.
 func (m *Machine) prefetchWrites() {
 	it := &m.items
 	if it.prefetched == 0 && m.Keys() >= minKeysToPrefetch {
 		var room [MaxPrefetched][]byte
-		keys := it.firstArguments(room[:0])
+		keys := it.peekKeys(room[:0])
 		if it.prefetched = len(keys); len(keys) > 1 {
 			m.keys.Prefetch(0, keys)
 		}

@@ -329,8 +329,8 @@ func TestEntryWithAsking(t *testing.T) {
 	r.expect(r.run("GET a"), "$1 1 ")
 }
 
-// The look ahead finds the keys of plain commands, leaves the reader where it is, and bears any cut.
-func TestFirstArguments(t *testing.T) {
+// peekKeys finds the keys of plain commands, consumes nothing, and accepts a truncated entry.
+func TestPeekKeys(t *testing.T) {
 	r := newRig(t)
 	elsewhere := r.op("SET d 1")
 	elsewhere.Database = 1
@@ -342,14 +342,14 @@ func TestFirstArguments(t *testing.T) {
 	var it items
 	for room, want := range map[int]string{2: `["a" ""]`, 8: `["a" "" "c"]`} {
 		it.reset(body)
-		got := fmt.Sprintf("%q", it.firstArguments(make([][]byte, 0, room)))
+		got := fmt.Sprintf("%q", it.peekKeys(make([][]byte, 0, room)))
 		if got != want || len(it.rest) != len(body) {
 			t.Errorf("room for %d: %s, and %d bytes of %d are left", room, got, len(it.rest), len(body))
 		}
 	}
 	for cut := range body {
 		it.reset(body[:cut])
-		if it.firstArguments(make([][]byte, 0, 8)); it.bad {
+		if it.peekKeys(make([][]byte, 0, 8)); it.bad {
 			t.Errorf("cut at %d: the reader has failed before it has read", cut)
 		}
 	}

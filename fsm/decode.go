@@ -128,7 +128,7 @@ type items struct {
 	last  *command.Spec // that was found; nil: none
 	err   error         // what is wrong beside the structure
 
-	prefetched int // of how many of the next items the keys are in the cache
+	prefetched int // how many of the next items have had their keys prefetched
 }
 
 func (it *items) reset(body []byte) {
@@ -164,9 +164,9 @@ func (it *items) next() (*Op, error) {
 	return op, it.err
 }
 
-// firstArguments appends the first argument of each of the next items, which is its key most often,
-// without reading on. It stops when keys is full, and at what is no command of the first database.
-func (it *items) firstArguments(keys [][]byte) [][]byte {
+// peekKeys appends the likely key of each of the next items, its first argument, and consumes
+// nothing. It stops when keys is full, or at an item that is not a plain command in database 0.
+func (it *items) peekKeys(keys [][]byte) [][]byte {
 	for d := it.decoder; len(keys) < cap(keys) && len(d.rest) > 0 && d.byte() == itemCommand; {
 		d.number() // the slot
 		if d.byte()&flagDatabase != 0 {

@@ -53,7 +53,7 @@ func cloneAll(args [][]byte) [][]byte {
 // adopt makes a request's client known to the waiter that its command has left, if it has.
 func (ws *waiters) adopt(w *waiter, r *Request) {
 	if w != nil && r != nil && r.Waiting != nil {
-		r.Waiting.ID, r.Waiting.like = w.WaiterID, r.W.Fresh()
+		r.Waiting.ID, r.Waiting.template = w.WaiterID, r.W.Fresh()
 		r.Waiting.number = r.Client
 		w.client = r.Waiting
 		ws.clients++
@@ -138,7 +138,7 @@ func (r *runner) serve(w *waiter, key []byte) {
 	out := r.m.muted
 	defer r.m.actAs(0)()
 	if w.client != nil && r.recording == nil {
-		out = w.client.like.Fresh()
+		out = w.client.template.Fresh()
 		r.m.client = w.client.number
 	}
 	goesOn, panicked := r.tryWaiter(w, key, out)

@@ -68,8 +68,8 @@ type Waiting struct {
 	// first call counts.
 	End func(how Ending, reply *resp.Writer)
 
-	like   *resp.Writer // has the protocol and the limit of the reply
-	number int64        // Request.Client
+	template *resp.Writer // empty; it has the client's protocol version and output limit
+	number   int64        // Request.Client
 }
 
 // waiter is a command that waits. But for client it never changes, since snapshots share it.

@@ -179,7 +179,9 @@ func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 	if g.keepExpired.Load() { // nobody else deletes it
 		g.proposeTick(ctx, g.Machine().SafeIndex())
 	}
-	// The applier may still use the writer and the arguments when Do has given up.
+	// The applier may still look at the request after Do has given up, when the connection has
+	// reused its buffers. So the request gets its own writer and arguments. The commands of a
+	// transaction are copies already.
 	scratch, own := w.Fresh(), *op
 	own.Args = make([][]byte, len(op.Args))
 	for i, arg := range op.Args {

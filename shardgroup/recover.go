@@ -78,15 +78,16 @@ func (g *Group) HoldsMore(ctx context.Context, serverID string) (bool, error) {
 
 // LongestLog returns the data member with the longest log of this generation, "" if none is longer
 // than this member's. A node that has closed its member remembers where the log ended
-// (keepAnsweringLast), and so does its member of the later generation. One that knows nothing is
-// asked again until ctx ends, and is among the unknown then. Who does not answer does not count.
+// (keepAnsweringLast), and so does its member of the later generation. A node that answers but
+// runs no such member is asked again until ctx ends, and is then returned in notRunning: it may be
+// loading its keys. A node that does not answer is ignored.
 func (g *Group) LongestLog(
 	ctx context.Context, later *slotmap.Group,
-) (most slotmap.NodeID, unknown []*slotmap.Node) {
+) (most slotmap.NodeID, notRunning []*slotmap.Node) {
 	type answer struct {
-		node    *slotmap.Node
-		last    string
-		unknown bool
+		node       *slotmap.Node
+		last       string
+		notRunning bool
 	}
 	answers := make(chan answer, len(later.Members))
 	asked := 0
@@ -97,27 +98,27 @@ func (g *Group) LongestLog(
 		}
 		asked++
 		go func() {
-			last, unknown := g.lastOf(ctx, n, later.Generation)
-			answers <- answer{n, last, unknown}
+			last, notRunning := g.lastOf(ctx, n, later.Generation)
+			answers <- answer{n, last, notRunning}
 		}()
 	}
 	last := string(g.lastPosition())
 	for range asked {
 		switch a := <-answers; {
-		case a.unknown:
-			unknown = append(unknown, a.node)
+		case a.notRunning:
+			notRunning = append(notRunning, a.node)
 		case a.last > last:
 			most, last = a.node.ID, a.last
 		}
 	}
-	return most, unknown
+	return most, notRunning
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
-// unknown: the node has answered, but runs no such member.
+// notRunning reports that the node has answered, but runs no such member.
 func (g *Group) lastOf(
 	ctx context.Context, n *slotmap.Node, later uint64,
-) (position string, unknown bool) {
+) (position string, notRunning bool) {
 	methods := []string{
 		methodOf(g.opt.ID, g.opt.Generation, "last", false), methodOf(g.opt.ID, later, "last", false),
 		methodOf(g.opt.ID, g.opt.Generation, endedMethod, false),
@@ -126,9 +127,9 @@ func (g *Group) lastOf(
 		for _, method := range methods {
 			last, err := g.dep.Bus.Call(ctx, n.ServerID(), method, nil)
 			if !errors.Is(err, bus.ErrNoMethod) {
-				return string(last), unknown && err != nil
+				return string(last), notRunning && err != nil
 			}
-			unknown = true
+			notRunning = true
 		}
 		if !g.pause(ctx, catchUpPoll) {
 			return "", true

@@ -24,7 +24,7 @@ const (
 // Trim removes entries from the beginning and returns how many. Whole nodes go at once, unless the
 // groups are to be asked or told about each entry. With OnlyUnneeded it does not look at those that
 // a group has yet to read: there may be millions while consumers are down, and each XADD may trim.
-// looked is at how many pending entries it has looked for that.
+// looked counts the groups and pending entries that OnlyUnneeded has examined.
 func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
 	last, needed := LastStreamID(), func(StreamID) bool { return false } // behind last nothing goes
 	if t.Refs == OnlyUnneeded {

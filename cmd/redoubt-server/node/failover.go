@@ -104,7 +104,8 @@ func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader 
 //
 // The change may be committed late, when the group has its majority back, and a master: then the
 // origin does not begin, and leaves the group to whoever has more (keepsOlder). If that one does
-// not answer in time it counts as lost, as the operator has said; one that loads is waited for.
+// not answer in time it counts as lost, as the operator has said. A node that is still loading its
+// keys is waited for.
 //
 // Members of two generations have stores, and channels of the bus, of their own, so that nothing
 // old has a vote in the new one. Those of the older one may go on acknowledging writes, which are
@@ -391,9 +392,9 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 	from := older.Leader()
 	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
 		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
-		longest, unknown := older.LongestLog(ctx, group)
+		longest, notRunning := older.LongestLog(ctx, group)
 		cancel()
-		if from = longest; from == "" && gs.awaitsUnopened(older, unknown) {
+		if from = longest; from == "" && gs.anyUnopened(older, notRunning) {
 			return // the next reconcile asks again
 		}
 	}
@@ -415,9 +416,9 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		"group", group.ID, "node", from, "error", err)
 }
 
-// awaitsUnopened reports whether one of some nodes, which run no member of the older generation,
-// has a store of it: the node loads its keys, or waits for space.
-func (gs *groups) awaitsUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bool {
+// anyUnopened reports whether one of the nodes, none of which runs a member of the older
+// generation, has a store of it. Such a node is loading its keys, or waiting for disk space.
+func (gs *groups) anyUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bool {
 	name := []byte(memberKeyOf(older).store())
 	return slices.ContainsFunc(nodes, func(n *slotmap.Node) bool {
 		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
