@@ -8,17 +8,24 @@ import (
 // deathsUntilHeld is how often a process dies at an entry before its member is held there.
 const deathsUntilHeld = 3
 
-// supervised restarts what dies at planted entries until something is done, for two minutes: a
-// member that waits for the operator tries its entry again after one.
+// supervised restarts what dies at planted entries until something is done, for a minute at most.
 func supervised(t *testing.T, c *Cluster, what string, done func() bool) {
 	t.Helper()
-	if !Until(2*time.Minute, func() bool {
+	supervisedFor(t, c, time.Minute, what, done)
+}
+
+// retryLimit has room for the minute after which a member that is held tries its entry again.
+const retryLimit = 2 * time.Minute
+
+func supervisedFor(t *testing.T, c *Cluster, limit time.Duration, what string, done func() bool) {
+	t.Helper()
+	if !Until(limit, func() bool {
 		if _, err := c.Supervise(); err != nil {
 			t.Fatal(err)
 		}
 		return done()
 	}) {
-		t.Fatalf("%s: not in time: %s", what, c.unsettled())
+		t.Fatalf("%s: not within %v: %s", what, limit, c.unsettled())
 	}
 }
 
@@ -181,7 +188,7 @@ func TestDeadlyEntryOfALostMaster(t *testing.T) {
 					})
 					c.deadly.disarm()
 				}
-				supervised(t, c, "service", func() bool { return c.Master(0) >= 0 })
+				supervisedFor(t, c, retryLimit, "service", func() bool { return c.Master(0) >= 0 })
 				if got := do(t, c, c.Master(0), "GET", "b"); got != "deadly" {
 					t.Errorf("what was acknowledged is %q", got)
 				}
@@ -214,7 +221,7 @@ func TestHoldsAtTwoEntries(t *testing.T) {
 				}
 				supervised(t, c, "two holds", func() bool { return c.waitsForOperator(replica) })
 				supervised(t, c, name, func() bool { return act(c) })
-				supervised(t, c, "service", func() bool {
+				supervisedFor(t, c, retryLimit, "service", func() bool {
 					return c.Master(0) >= 0 && c.unsettled() == ""
 				})
 				if got := do(t, c, c.Master(0), "GET", "b"); got != "first" {
