@@ -371,7 +371,13 @@ func TestReplicaOfAMasterThatHasLeft(t *testing.T) {
 			t.Fatal("the master is not marked as failed")
 		}
 		do(t, c, replica, "CLUSTER", "REPLICATE", string(id))
-		do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+		var err error // it is refused while the group's new witness opens its store
+		if !Until(10*time.Second, func() bool {
+			err = c.Call(replica, "CLUSTER", "FAILOVER", "TAKEOVER").Err
+			return err == nil
+		}) {
+			t.Fatal(err)
+		}
 		if !Until(time.Minute, func() bool { return c.Master(slot) == replica }) {
 			t.Errorf("the slots have no master: %s", c.Node(replica).Unsettled())
 		}
