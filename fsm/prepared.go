@@ -133,7 +133,7 @@ func (m *Machine) Prepare(op *Op, now int64) (forget func(), current func() bool
 		return nil, nil
 	}
 	defer r.useMachineKeys()
-	p := &prepared{args: cloneAll(op.Args), database: op.Database}
+	p := &prepared{args: CloneArgs(op.Args), database: op.Database}
 	for _, s := range r.space.sources {
 		s.key = bytes.Clone(s.key)
 		p.sources = append(p.sources, s)

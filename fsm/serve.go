@@ -30,10 +30,10 @@ func (r *runner) wait(op *Op, want command.Wait) {
 	ws.last++
 	w := &waiter{
 		WaiterID: WaiterID{ws.last, r.proposer}, spec: op.Spec, database: op.Database,
-		kind: want.Kind, gone: want.Gone, keys: cloneAll(want.Keys), args: cloneAll(want.Args),
+		kind: want.Kind, gone: want.Gone, keys: CloneArgs(want.Keys), args: CloneArgs(want.Args),
 	}
 	if want.Args == nil {
-		w.args = cloneAll(op.Args)
+		w.args = CloneArgs(op.Args)
 	}
 	if until := r.ctx.Now + want.Millis; want.Millis > 0 && until > 0 { // it has not overflowed
 		w.until = until
@@ -42,7 +42,8 @@ func (r *runner) wait(op *Op, want command.Wait) {
 	r.left = w
 }
 
-func cloneAll(args [][]byte) [][]byte {
+// CloneArgs copies arguments, for whoever keeps them longer than their owner does.
+func CloneArgs(args [][]byte) [][]byte {
 	all := make([][]byte, len(args))
 	for i, a := range args {
 		all[i] = bytes.Clone(a)

@@ -362,7 +362,7 @@ func decodeWaiters(field []byte, table *command.Table) (f frozenWaiters, err err
 		w.database = d.database()
 		kind := d.number()
 		w.kind, w.gone = keyspace.Kind(kind>>1), kind&1 != 0
-		w.keys, w.args = cloneAll(d.strings()), cloneAll(d.strings())
+		w.keys, w.args = CloneArgs(d.strings()), CloneArgs(d.strings())
 		if d.bad || len(w.args) == 0 || w.Number > ws.last {
 			return f, fmt.Errorf("%w: malformed waiters", ErrCorrupt)
 		}

@@ -1,7 +1,6 @@
 package shardgroup
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -183,10 +182,7 @@ func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 	// reused its buffers. So the request gets its own writer and arguments. The commands of a
 	// transaction are copies already.
 	scratch, own := w.Fresh(), *op
-	own.Args = make([][]byte, len(op.Args))
-	for i, arg := range op.Args {
-		own.Args[i] = bytes.Clone(arg)
-	}
+	own.Args = fsm.CloneArgs(op.Args)
 	refused := false
 	r := &fsm.Request{Ops: []fsm.Op{own}, W: scratch,
 		Refuse: func(*resp.Writer, *fsm.Op) { refused = true }}

@@ -249,7 +249,7 @@ func TestReadOfAnExpiredKeyHasALimit(t *testing.T) {
 		if _, err := g.do("SET k v PX 1"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * time.Millisecond)
+		time.Sleep(2 * time.Millisecond) // in virtual time: the key has just expired
 		op, w := g.op("MGET k"+strings.Repeat(" {k}long", 1000)), new(resp.Writer)
 		w.SetLimit(limit)
 		if err := l.readByTick(t.Context(), &op, w); err != nil {

@@ -159,7 +159,7 @@ func TestTransactionReadsAnExpiredKey(t *testing.T) {
 		defer conn.Close()
 		for range 3 {
 			do(t, c, 0, "SET", "k", "v", "PX", "1")
-			time.Sleep(2 * time.Millisecond)
+			time.Sleep(2 * time.Millisecond) // in virtual time: the key has just expired
 			var got []string
 			for _, r := range conn.Pipeline([]string{"MULTI"}, []string{"EXISTS", "k"},
 				[]string{"PUBLISH", "news", "x"}, []string{"TTL", "k"}, []string{"EXEC"}) {

@@ -241,6 +241,12 @@ type holder struct {
 // methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
 const methodStored = "node.stored"
 
+// askStored asks a node whether it has the store of a member.
+func (gs *groups) askStored(ctx context.Context, n *slotmap.Node, key memberKey) (bool, error) {
+	answer, err := gs.bus.Call(ctx, n.ServerID(), methodStored, []byte(key.store()))
+	return string(answer) == "yes", err
+}
+
 // serveStored does not take mu, which is held for as long as a member loads its keys. For a data
 // member the store of an older generation counts too: the node may be loading that one.
 func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([]byte, error) {
@@ -264,10 +270,7 @@ func (gs *groups) askHolder(ctx context.Context, g *shardgroup.Group, h *holder)
 	for _, h.role = range []role{roleData, roleWitness} {
 		more, err := g.HoldsMore(ctx, servers[h.role])
 		if errors.Is(err, bus.ErrNoMethod) {
-			var stored []byte
-			name := memberKey{g.ID(), h.role, g.Generation()}.store()
-			stored, err = gs.bus.Call(ctx, h.ServerID(), methodStored, []byte(name))
-			h.unopened = string(stored) == "yes"
+			h.unopened, err = gs.askStored(ctx, h.Node, memberKey{g.ID(), h.role, g.Generation()})
 		}
 		h.answers = err == nil || errors.Is(err, bus.ErrNoMethod) // an older build cannot tell
 		if h.more = more || h.unopened || !h.answers; h.more {
@@ -419,12 +422,10 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 // anyUnopened reports whether one of the nodes, none of which runs a member of the older
 // generation, has a store of it. Such a node is loading its keys, or waiting for disk space.
 func (gs *groups) anyUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bool {
-	name := []byte(memberKeyOf(older).store())
 	return slices.ContainsFunc(nodes, func(n *slotmap.Node) bool {
 		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
 		defer cancel()
-		stored, _ := gs.bus.Call(ctx, n.ServerID(), methodStored, name)
-		if string(stored) != "yes" {
+		if stored, _ := gs.askStored(ctx, n, memberKeyOf(older)); !stored {
 			return false
 		}
 		gs.log.Warn("TAKEOVER waits for a node that has not opened its keys yet",
