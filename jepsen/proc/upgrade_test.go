@@ -241,8 +241,17 @@ func TestBuildsMeet(t *testing.T) {
 	}) {
 		t.Errorf("the old node does not give up: %s", c.LogTail(3))
 	}
-	if r := c.Call(3, "CLUSTER", "ADDSLOTS", "1"); r.Err != nil || !known(3, "1") ||
-		!known(2, "1") {
+	r := c.Call(3, "CLUSTER", "ADDSLOTS", "1")
+	if strings.Contains(fmt.Sprint(r.Err), "may have taken it in") {
+		// The old build asks again and again until its time is up. If that happens before an
+		// answer has come, it cannot know that it was refused, and its error says what to do.
+		id := c.Call(2, "CLUSTER", "MYID").Value.String()
+		if err := c.Call(3, "CLUSTER", "FORGET", id).Err; err != nil {
+			t.Fatal(err)
+		}
+		r = c.Call(3, "CLUSTER", "ADDSLOTS", "1")
+	}
+	if r.Err != nil || !known(3, "1") || !known(2, "1") {
 		t.Errorf("the old node is not what it was: %v", r.Err)
 	}
 }
