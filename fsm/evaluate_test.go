@@ -449,3 +449,20 @@ func TestRepliesBesideScripts(t *testing.T) {
 		t.Error("nobody knows that replies are missing")
 	}
 }
+
+// A leader that has applied no write since its start has random numbers for its scripts too.
+func TestScriptDrawsBeforeAnyWrite(t *testing.T) {
+	r := newRig(t)
+	// Of four: the number 0, again and again, would keep a draw from three going for ever.
+	r.run("SADD s a b c d")
+	m, seen := restored(t, r.m), make(map[string]bool)
+	for range 20 {
+		req := request(r.op("EVAL x 0"))
+		req.Ops[0].Args[1] = []byte("SRANDMEMBER s")
+		evaluated(m, r.header(), []*Request{req})
+		seen[string(req.effects.replies.Bytes())] = true
+	}
+	if len(seen) < 2 {
+		t.Errorf("twenty scripts have drawn %v", seen)
+	}
+}

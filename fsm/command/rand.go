@@ -10,11 +10,11 @@ import (
 // Rand is a small deterministic generator: xoshiro256** (Blackman and Vigna),
 // its state filled by splitmix64. The same seed gives the same numbers on every
 // member and in every version: changing it needs a new entry version. Not for
-// secrets. The zero value is not seeded; use [NewRand] or Seed.
+// secrets. The zero value has the seed 0.
 type Rand struct {
-	s    [4]uint64
-	seed uint64 // that fills the state when the first number is drawn, if late is set
-	late bool
+	s      [4]uint64
+	seed   uint64 // that fills the state when the first number is drawn
+	filled bool
 }
 
 // NewRand returns a generator seeded with seed.
@@ -25,7 +25,7 @@ func NewRand(seed uint64) *Rand {
 }
 
 // Seed starts the sequence that belongs to seed. Each command gets one, and few draw numbers.
-func (r *Rand) Seed(seed uint64) { r.seed, r.late = seed, true }
+func (r *Rand) Seed(seed uint64) { r.seed, r.filled = seed, false }
 
 func (r *Rand) fill() {
 	seed := r.seed
@@ -36,12 +36,12 @@ func (r *Rand) fill() {
 		z = (z ^ z>>27) * 0x94d049bb133111eb
 		r.s[i] = z ^ z>>31
 	}
-	r.late = false
+	r.filled = true
 }
 
 // Peek returns 64 bits and leaves the sequence as it is. It is for what not all members do alike.
 func (r *Rand) Peek() uint64 {
-	if r.late {
+	if !r.filled {
 		r.fill()
 	}
 	return r.s[0]
@@ -49,7 +49,7 @@ func (r *Rand) Peek() uint64 {
 
 // Uint64 returns the next 64 bits.
 func (r *Rand) Uint64() uint64 {
-	if r.late {
+	if !r.filled {
 		r.fill()
 	}
 	s := &r.s
