@@ -351,8 +351,8 @@ func (g *Group) Stay() { g.gaveUp.Store(false) }
 // slots to the group.
 func (g *Group) giveUp(ctx context.Context) error {
 	machine := g.Machine()
-	g.arrivals.settle.Lock()
-	defer g.arrivals.settle.Unlock()
+	g.arrivals.settle <- struct{}{}
+	defer func() { <-g.arrivals.settle }()
 	if keysOnTheWay(machine) {
 		return ErrKeysInside
 	}

@@ -110,8 +110,9 @@ type arrivals struct {
 	all map[string]*arrival
 
 	// settle is held by whoever completes a stage or gives up all slots (see Group.giveUp): what is
-	// given up must not get keys afterwards.
-	settle sync.Mutex
+	// given up must not get keys afterwards. It is held for as long as an entry takes, and a wait for
+	// a mutex would stop virtual time.
+	settle chan struct{} // capacity 1
 }
 
 // arrival is one migration to this group.
@@ -514,8 +515,8 @@ func (a *arrival) complete(
 	ctx context.Context, mig *slotmap.Migration, answer *exportAnswer,
 ) error {
 	all := &a.g.arrivals
-	all.settle.Lock()
-	defer all.settle.Unlock()
+	all.settle <- struct{}{}
+	defer func() { <-all.settle }()
 	if a.g.gaveUp.Load() {
 		return a.fail(ctx, "the target is leaving the cluster")
 	}
