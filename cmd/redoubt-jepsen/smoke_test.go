@@ -49,6 +49,12 @@ func TestShortRun(t *testing.T) {
 			}
 		}
 	})
+	t.Run("asked for", func(t *testing.T) {
+		t.Parallel()
+		out := run(t, 0, "test", "-workload", "script,multikey,go-redis", "-faults", "failover",
+			"-seconds", "4", "-out", t.TempDir())
+		contain(t, out, "Nothing acknowledged was lost")
+	})
 	t.Run("visit", func(t *testing.T) {
 		t.Setenv(passwordVariable, "secret")
 		s := redisserver.StartAlone(t, "--requirepass", "secret")

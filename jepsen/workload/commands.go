@@ -14,6 +14,14 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
+// onLists is a script that appends a value to each of its keys, or reads it where the value is 0.
+const onLists = `local all = {}
+for i, key in ipairs(KEYS) do
+  if ARGV[i] == '0' then all[i] = redis.call('LRANGE', key, 0, -1)
+  else all[i] = redis.call('RPUSH', key, ARGV[i]) end
+end
+return all`
+
 // Scripts that do what no single command does. Each gets one key.
 const (
 	// swap writes a value where it finds another one, and returns what it found.
@@ -190,10 +198,45 @@ func askReplica(ctx context.Context, c *client.Cluster, addr string, words []str
 	return r
 }
 
+// sender sends several steps so that they run as one. The reply has one element for each.
+type sender func(context.Context, *client.Cluster, []check.Step) client.Reply
+
+func inTransaction(ctx context.Context, c *client.Cluster, steps []check.Step) client.Reply {
+	commands := make([][]string, len(steps))
+	for i, s := range steps {
+		commands[i] = command(s)
+	}
+	return c.Transaction(ctx, commands...)
+}
+
+// inScript is for steps on lists.
+func inScript(ctx context.Context, c *client.Cluster, steps []check.Step) client.Reply {
+	var keys, values []string
+	for _, s := range steps {
+		keys, values = append(keys, s.Key), append(values, strconv.Itoa(s.Value))
+	}
+	return c.Do(ctx, slices.Concat([]string{"EVAL", onLists, strconv.Itoa(len(keys))}, keys,
+		values)...)
+}
+
+// inOneCommand is for steps on registers that all read, or all write.
+func inOneCommand(ctx context.Context, c *client.Cluster, steps []check.Step) client.Reply {
+	var words []string
+	for _, s := range steps {
+		words = append(words, command(s)[1:]...)
+	}
+	if !steps[0].Writes() {
+		return c.Do(ctx, append([]string{"MGET"}, words...)...)
+	}
+	r := c.Do(ctx, append([]string{"MSET"}, words...)...)
+	r.Value = resp.ArrayValue(slices.Repeat([]resp.Value{r.Value}, len(steps)))
+	return r
+}
+
 // do runs the steps of an operation as one command, or as one transaction, and completes them.
 // wrong is an answer that no such command can have. A node may be named for a single read, "" for
 // none; the master is asked if that one has no such key.
-func do(ctx context.Context, c *client.Cluster, node string, steps []check.Step) (
+func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []check.Step) (
 	r client.Reply, wrong error) {
 	switch s := &steps[0]; {
 	case s.Do == check.Transfer:
@@ -220,17 +263,16 @@ func do(ctx context.Context, c *client.Cluster, node string, steps []check.Step)
 		}
 		return r, wrong
 	}
-	commands := make([][]string, len(steps))
-	for i, s := range steps {
-		commands[i] = command(s)
+	send := inTransaction
+	if k.together != nil {
+		send = k.together
 	}
-	if r = c.Transaction(ctx, commands...); r.Outcome != client.Done {
+	if r = send(ctx, c, steps); r.Outcome != client.Done {
 		return r, nil
 	}
 	results := r.Value.Array()
 	if len(results) != len(steps) {
-		return r, fmt.Errorf("%d commands between MULTI and EXEC had %d answers", len(steps),
-			len(results))
+		return r, fmt.Errorf("%d steps had %d answers", len(steps), len(results))
 	}
 	for i := range steps {
 		if err := read(&steps[i], results[i]); err != nil {

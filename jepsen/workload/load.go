@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/redoubtdb/redoubt/jepsen/check"
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
@@ -24,12 +26,18 @@ type Options struct {
 	Began    time.Time // of the run: times in the history count from here
 	Replicas bool      // a third of the single reads ask any node that has the key, not the master
 	Forget   bool      // plant a mistake: hide an acknowledged write from all reads
+
+	// Think takes the place of Rate if it is set. It waits until a client's next operation is due,
+	// or returns false when stop is closed.
+	Think func(r *rand.Rand, stop <-chan struct{}) bool
 }
 
 // History is what the clients of a workload were told.
 type History struct {
 	Workload *Workload
 	Options
+
+	library *redis.ClusterClient // takes the place of our own clients while those of GoRedis run
 
 	mu     sync.Mutex // guards what follows
 	ops    []check.Op
@@ -51,6 +59,10 @@ func NewHistory(w *Workload, o Options) *History {
 
 // Run has the clients work until ctx ends, and returns when all have stopped.
 func (h *History) Run(ctx context.Context) {
+	if h.Workload.Name == GoRedis {
+		h.library = newLibrary(h.Options)
+		defer func() { _, h.library = h.library.Close(), nil }()
+	}
 	var clients sync.WaitGroup
 	for id := range h.Clients {
 		clients.Go(func() { h.client(ctx, id) })
@@ -68,28 +80,39 @@ func (h *History) Run(ctx context.Context) {
 // listenerIDs is the number of the first client that listens.
 const listenerIDs = 1000
 
-// client works at a steady pace, and notes everything.
+// client works at its pace, and notes everything.
 func (h *History) client(ctx context.Context, id int) {
 	r := rand.New(rand.NewPCG(h.Seed, uint64(id)))
 	c := client.NewCluster(h.Dial, h.Addrs, h.Timeout)
 	defer c.Close()
-	pace := time.Duration(h.Clients) * time.Second / time.Duration(h.Rate)
-	for next := time.Now(); ; {
+	think := h.Think
+	if think == nil {
+		think = steady(time.Duration(h.Clients) * time.Second / time.Duration(h.Rate))
+	}
+	for think(r, ctx.Done()) {
 		steps, node := h.Workload.Next(r), ""
 		if h.Replicas && len(steps) == 1 && !steps[0].Writes() && r.IntN(3) == 0 {
 			node = h.Addrs[r.IntN(len(h.Addrs))]
 		}
 		if h.operate(c, id, node, steps) != client.Done {
-			next = later(next, time.Now().Add(refusedPause))
+			time.Sleep(refusedPause)
 		} else if s, after, ok := follow(steps[0], r); ok {
 			time.Sleep(after)
 			h.operate(c, id, "", []check.Step{s})
 		}
+	}
+}
+
+// steady is an Options.Think for one client, whose operations begin so far apart on average.
+func steady(pace time.Duration) func(*rand.Rand, <-chan struct{}) bool {
+	next := time.Now()
+	return func(r *rand.Rand, stop <-chan struct{}) bool {
 		next = later(next.Add(time.Duration(r.Int64N(int64(2*pace)))), time.Now())
 		select {
-		case <-ctx.Done():
-			return
+		case <-stop:
+			return false
 		case <-time.After(time.Until(next)):
+			return true
 		}
 	}
 }
@@ -106,7 +129,13 @@ func (h *History) operate(
 	c *client.Cluster, id int, node string, steps []check.Step) client.Outcome {
 	o := check.Op{Client: id, Steps: steps, Began: time.Since(h.Began)}
 	h.begin(o)
-	r, wrong := do(context.Background(), c, node, steps)
+	var r client.Reply
+	var wrong error
+	if h.library != nil {
+		r = askLibrary(context.Background(), h.library, &steps[0])
+	} else {
+		r, wrong = h.Workload.do(context.Background(), c, node, steps)
+	}
 	o.Ended, o.Outcome, o.Node = time.Since(h.Began), r.Outcome, c.At()
 	if r.Err != nil {
 		o.Err = r.Err.Error()

@@ -40,6 +40,8 @@ type kind struct {
 	past      bool         // some reads are of keys that nobody writes any more
 	wait      int          // for how many milliseconds a pop waits, if not for popWait
 	rare      bool         // is played only if it is asked for
+	alike     bool         // the steps of an operation all read, or all write
+	together  sender       // of several steps; nil: between MULTI and EXEC
 }
 
 // key is in use until it has had its writes.
@@ -82,6 +84,21 @@ func kinds() map[string]kind {
 		"values": {
 			about: "transactions that write values and read them", steps: 4, keysPer: 2,
 			write: []check.Verb{check.Write}, read: check.Get, readShare: 0.5, perKey: 64,
+		},
+		"script": {
+			about: "scripts that append to lists and read them", steps: 4, keysPer: 2,
+			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
+			together: inScript, rare: true,
+		},
+		"multikey": {
+			about: "values that are written by MSET and read by MGET", steps: 4, keysPer: 3,
+			write: []check.Verb{check.Write}, read: check.Get, readShare: 0.5, perKey: 64,
+			together: inOneCommand, alike: true, rare: true,
+		},
+		GoRedis: {
+			about: "sets that the clients of a library add to", steps: 1, keysPer: 2,
+			write: []check.Verb{check.Add}, read: check.Members, readShare: 0.1, perKey: 256,
+			rare: true,
 		},
 		"set": {
 			about: "sets that many clients add to", steps: 1, keysPer: 2,
@@ -176,11 +193,14 @@ func (w *Workload) fresh(tag int) *key {
 func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	tag := r.IntN(Tags)
-	for range 1 + r.IntN(w.steps) {
+	tag, reads := r.IntN(Tags), false
+	for n := range 1 + r.IntN(w.steps) {
 		i := r.IntN(w.keysPer)
 		k := w.keys[tag][i]
-		if r.Float64() < w.readShare {
+		if n == 0 || !w.alike {
+			reads = r.Float64() < w.readShare
+		}
+		if reads {
 			name := k.name
 			if w.past && r.IntN(pastReads) == 0 {
 				name = w.all[r.IntN(len(w.all))]
