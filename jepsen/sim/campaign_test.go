@@ -49,7 +49,7 @@ func TestRandomSchedules(t *testing.T) {
 		wg.Go(c.work)
 	}
 	wg.Wait()
-	t.Logf("%v", c.sum)
+	t.Logf("%v\noperations of workloads: %v\n%v", c.sum, c.sum.work, c.sum.hits)
 }
 
 // campaign is many schedules, and what they come to.
@@ -73,6 +73,8 @@ type totals struct {
 	virtual, large               time.Duration // large: in clusters of six nodes or more
 	faults                       int
 	operations, refused, unknown int
+	work                         map[string]int // operations that were done, by workload
+	hits                         Hits
 }
 
 func (s *totals) add(o totals) {
@@ -84,6 +86,18 @@ func (s *totals) add(o totals) {
 	s.operations += o.operations
 	s.refused += o.refused
 	s.unknown += o.unknown
+	s.work, s.hits = added(s.work, o.work), added(s.hits, o.hits)
+}
+
+// added adds counts to a sum, which may be nil.
+func added[K comparable](sum, counts map[K]int) map[K]int {
+	if sum == nil {
+		sum = make(map[K]int)
+	}
+	for k, n := range counts {
+		sum[k] += n
+	}
+	return sum
 }
 
 func (s totals) String() string {
@@ -160,7 +174,8 @@ func readSchedule(t *testing.T, path string) *Schedule {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := ParseSchedule(strings.TrimSpace(string(text)))
+	first, _, _ := strings.Cut(string(text), "\n\n") // SIM_LOG has more behind it
+	s, err := ParseSchedule(first)
 	if err != nil {
 		t.Fatal(err)
 	}

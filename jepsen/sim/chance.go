@@ -64,7 +64,11 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.strikes(length)
 	c.administer(length)
 	c.metaLosses(length)
-	c.sort()
+	c.clocks(length)
+	c.fullDisks(length)
+	c.workloads(length)
+	c.ambushes(length)
+	sortSteps(c.Steps)
 	c.losePower()
 	c.decidable()
 	return &c.Schedule
@@ -74,7 +78,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 // and the next start nobody knows whether the entry was acknowledged, and only an operator can
 // decide: TestDeadlyEntryAndPower plays that.
 func (c *chance) decidable() {
-	if slices.ContainsFunc(c.Steps, func(s Step) bool { return s.Kind == KindPower }) {
+	if c.has(KindPower) {
 		c.Steps = slices.DeleteFunc(c.Steps, func(s Step) bool { return s.Kind == KindPlant })
 	}
 }

@@ -3,7 +3,7 @@
 // testing/synctest bubble hours of faults pass in seconds.
 //
 // A Cluster starts, kills, restarts, cuts off and freezes nodes, and is formed the way an operator
-// does it. Whether clients were answered rightly is decided in history.go and workload.go.
+// does it. Whether clients were answered rightly is decided in history.go, workload.go and work.go.
 package sim
 
 import (
@@ -62,10 +62,20 @@ type host struct {
 	node  *node.Node   // nil while it is down
 	spare bool         // the cluster was formed without it
 	skew  atomic.Int64 // ms: how wrong its wall clock is
+	full  atomic.Bool  // its disk has nothing but the reserve
 	died  atomic.Int64 // how often its process has died
 	// newest is the highest level that its next node knows, as if its build were older; 0: all.
 	newest slotmap.Level
 }
+
+// storage is a host's disk as its node sees it.
+type storage struct {
+	*persistence.Memory
+	host *host
+}
+
+// Full implements persistence.SpaceTeller.
+func (s storage) Full(int) bool { return s.host.full.Load() }
 
 // New makes a cluster of n hosts; none runs. Log lines of all nodes go to w. The
 // arguments are further directives for every node.
@@ -198,7 +208,8 @@ func (c *Cluster) Start(i int) error {
 	log := slog.New(&processLog{c.log.Handler(), h, h.died.Load()})
 	net := c.Net.Host(h.name)
 	h.node, err = node.Start(node.Deps{
-		Storage: h.disk, Bus: named{net, c}, Listen: net.Listen, Logger: log.With("host", h.name),
+		Storage: storage{h.disk, h}, Bus: named{net, c}, Listen: net.Listen,
+		Logger:   log.With("host", h.name),
 		Clock:    func() int64 { return time.Now().UnixMilli() + h.skew.Load() },
 		Applying: func(entry []byte) { c.meet(i, entry) },
 		Probe:    &c.probe,

@@ -405,3 +405,33 @@ func (c *chance) strikes(length time.Duration) {
 		c.add(at+c.down(), KindStart, []int{second}, nil, 0)
 	}
 }
+
+// clocks lets wall clocks jump, forwards or back, in one schedule of four. Its chance is its own.
+func (c *chance) clocks(length time.Duration) {
+	c.Rand = rand.New(rand.NewPCG(c.Seed, 21))
+	if !c.one(4) {
+		return
+	}
+	for at := c.between(500, 5000); at < length; at += c.between(1000, 15000) {
+		hosts := c.some(1 + c.IntN(2))
+		wrong := []time.Duration{300 * time.Millisecond, 10 * time.Second, 2 * time.Hour}[c.IntN(3)]
+		if c.one(2) {
+			wrong = -wrong
+		}
+		c.add(at, KindClock, hosts, nil, wrong)
+		c.add(at+c.between(200, 8000), KindClock, hosts, nil, 0)
+	}
+}
+
+// fullDisks lets disks run full for a while, in one schedule of four. Its chance is its own.
+func (c *chance) fullDisks(length time.Duration) {
+	c.Rand = rand.New(rand.NewPCG(c.Seed, 22))
+	if !c.one(4) {
+		return
+	}
+	for at := c.between(500, 5000); at < length; at += c.between(2000, 20000) {
+		hosts := c.some(1 + c.IntN(3))
+		c.add(at, KindDiskFull, hosts, nil, 0)
+		c.add(at+c.between(500, 6000), KindDisk, hosts, nil, c.Disk)
+	}
+}

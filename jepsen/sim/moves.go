@@ -86,9 +86,9 @@ func (c *chance) migrations(length time.Duration) {
 	}
 }
 
-// migrate lets the moved slot go to the group of a host with its keys.
-func (n *Nemesis) migrate(to int, cancel time.Duration) string {
-	node, slot := n.c.hosts[to].node, strconv.Itoa(int(movedSlot()))
+// migrate lets a slot go to the group of a host with its keys.
+func (n *Nemesis) migrate(number uint16, to int, cancel time.Duration) string {
+	node, slot := n.c.hosts[to].node, strconv.Itoa(int(number))
 	if g := node.Map().GroupOf(node.Self()); g != nil {
 		if master := n.hostOf(g.Leader); master >= 0 {
 			to = master

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
@@ -31,6 +32,9 @@ type Nemesis struct {
 	schedule *Schedule
 	owners   *owners
 	traffic  *Traffic     // of the keys whose slot moves
+	work     *Work        // the clients that steps have started
+	ambushes []ambush     // that wait; see states.go
+	hits     Hits         // of all faults so far
 	giving   atomic.Bool  // that slot is on its way
 	taker    int          // the host to which it goes, or went last
 	claims   []*claim     // what hosts took while they were alone
@@ -63,6 +67,7 @@ func NewNemesis(c *Cluster, s *Schedule) *Nemesis {
 	return &Nemesis{
 		home: c.hosts[0].node.Map().ClusterID,
 		c:    c, schedule: s, owners: newOwners(s), began: time.Now(),
+		work: newWork(c, s.Seed), hits: make(Hits),
 		failing: make(map[int]bool), suspect: make(map[int]bool), ended: make(map[int]time.Time),
 		dying: make(map[int]chan struct{}), ids: make(map[int]string),
 		resetting: make(map[int]int), met: make(map[int]bool),
@@ -78,11 +83,27 @@ func (n *Nemesis) Play() {
 	for _, h := range n.hosts() {
 		n.setDisk(h, n.schedule.Disk)
 	}
-	for _, st := range n.schedule.Steps {
-		n.pass(n.began.Add(st.At))
-		n.note("%s: %s", st, n.do(st))
+	for todo := slices.Clone(n.schedule.Steps); len(todo) > 0; todo = todo[1:] {
+		if sprung := n.lurk(n.began.Add(todo[0].At)); sprung != nil {
+			todo = append(sprung, todo...)
+			sortSteps(todo)
+		}
+		n.note("%s: %s", todo[0], n.strike(todo[0]))
 	}
 	n.pass(n.began.Add(n.schedule.End()))
+}
+
+// lurk is pass, but it returns the steps of an ambush as soon as that has sprung.
+func (n *Nemesis) lurk(until time.Time) []Step {
+	for len(n.ambushes) > 0 && time.Until(until) > watchInterval {
+		if steps := n.spring(); steps != nil {
+			return steps
+		}
+		n.look()
+		time.Sleep(watchInterval)
+	}
+	n.pass(until)
+	return nil
 }
 
 // Heal ends every fault and brings every node up.
@@ -92,6 +113,7 @@ func (n *Nemesis) Heal() {
 	n.delay(append(all, theClient), append(all, theClient), 0)
 	for _, h := range all {
 		n.setDisk(h, 0)
+		n.c.SetClock(h, 0)
 	}
 	for _, h := range all {
 		n.restart(h)
@@ -171,17 +193,22 @@ func (n *Nemesis) hosts() (all []int) {
 // pass lets time pass and looks at the nodes meanwhile.
 func (n *Nemesis) pass(until time.Time) {
 	for {
-		n.c.losses.look(n.c)
-		n.owners.look(n.c)
-		n.countCopies()
-		n.supervise()
-		n.askMaster()
+		n.look()
 		left := time.Until(until)
 		if left <= 0 {
 			return
 		}
 		time.Sleep(min(left, watchInterval))
 	}
+}
+
+// look checks what must hold at every moment, and restarts nodes that have ended.
+func (n *Nemesis) look() {
+	n.c.losses.look(n.c)
+	n.owners.look(n.c)
+	n.countCopies()
+	n.supervise()
+	n.askMaster()
 }
 
 // awaitLastDeath passes time until no process dies at a planted entry any more. A fault that was
@@ -239,7 +266,7 @@ func (n *Nemesis) start(h int) string {
 	switch err := n.startBuild(h); {
 	case err == nil:
 		return "done"
-	case n.failing[h], n.c.deadly.hasKilled(h):
+	case n.failing[h], n.c.deadly.hasKilled(h), persistence.IsDiskFull(err):
 		n.ended[h] = time.Now()
 		return err.Error()
 	default:
@@ -302,6 +329,7 @@ const standstill = 500 * time.Millisecond
 // setDisk makes every write of a host take d.
 func (n *Nemesis) setDisk(h int, d time.Duration) {
 	delete(n.failing, h)
+	n.c.hosts[h].full.Store(false)
 	var fault persistence.Fault
 	var standsStill func()
 	if d > 0 {
@@ -317,6 +345,18 @@ func (n *Nemesis) setDisk(h int, d time.Duration) {
 func (n *Nemesis) failDisk(h int) {
 	n.failing[h], n.suspect[h] = true, true
 	n.c.hosts[h].disk.SetFault(func(string, string) error { return errDisk })
+}
+
+// fillDisk leaves a host's disk its reserve, which is enough for logs, votes and the cluster config
+// file, and for nothing else.
+func (n *Nemesis) fillDisk(h int) {
+	n.c.hosts[h].full.Store(true)
+	n.c.hosts[h].disk.SetFault(func(what, _ string) error {
+		if what == "log" || what == "stable" || what == "config" {
+			return nil
+		}
+		return syscall.ENOSPC
+	})
 }
 
 // name is a host on the network.

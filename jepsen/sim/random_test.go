@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"runtime/pprof"
 	"strings"
@@ -117,6 +118,7 @@ func (r *run) play(t *testing.T) {
 	}
 	r.load.Stop()
 	r.traffic.Stop()
+	r.n.work.Stop()
 	r.n.checkClaims()
 	r.checkAccounts(t, c)
 }
@@ -200,6 +202,9 @@ func (r *run) checkAccounts(t *testing.T, c *Cluster) {
 	for _, key := range r.traffic.ReadBack() {
 		r.wrong(t, "%s cannot be read at the end", key)
 	}
+	if err := r.n.work.ReadBack(); err != nil {
+		r.wrong(t, "%v", err)
+	}
 	for _, w := range r.traffic.Sets.Wrong() {
 		r.wrong(t, "%s", w)
 	}
@@ -216,7 +221,7 @@ func (r *run) checkAccounts(t *testing.T, c *Cluster) {
 		refused: a.Attempted - a.Acked - a.Unknown + failed})
 }
 
-// checkHistory looks for registers that are not linearizable, outside virtual time.
+// checkHistory judges what the clients were told, outside virtual time.
 func (r *run) checkHistory(t *testing.T) {
 	t.Helper()
 	if r.traffic == nil {
@@ -226,6 +231,11 @@ func (r *run) checkHistory(t *testing.T) {
 		checkBudget) {
 		r.wrong(t, "%s", w)
 	}
+	wrong, done := r.n.work.Judge()
+	for _, w := range wrong[:min(10, len(wrong))] {
+		r.wrong(t, "%s", w)
+	}
+	r.sum.add(totals{hits: r.n.hits, work: done})
 }
 
 // wrong fails the test, and says so in the diary too: whoever waits for a long campaign
@@ -251,23 +261,26 @@ func (r *run) report(t *testing.T) {
 		path = fmt.Sprintf("%s.%d", path, r.s.Seed)
 		_ = os.WriteFile(path, append([]byte(r.s.String()+"\n"+diary+"\n\n"), r.logs.b.Bytes()...),
 			0o644)
+		t.Logf("to cut it down:\n  SIM_MINIMISE=%s go test -count=1 -timeout 0 -run 'TestMinimise$' "+
+			"./jepsen/sim", path)
 	} else {
 		t.Logf("the end of the nodes' logs (SIM_LOG=file keeps all of them):\n%s", r.logs.tail())
 	}
 }
 
-// TestKnownSchedules plays schedules that have found something and have no shorter test: they are
-// what guards it.
-//
-//	79   a witness that the map had replaced was not started again, although its group still
-//	     needed its vote (5 runs of 16)
+// TestKnownSchedules plays the schedules that have found something and have no shorter test: they
+// are what guards it. Each file says what that was.
 func TestKnownSchedules(t *testing.T) {
-	for _, seed := range []uint64{79} {
-		for range 2 {
-			var sum totals
-			s := RandomSchedule(seed, 0)
-			play(t, s, fmt.Sprintf("SIM_SEED=%d SIM_RUNS=1 go test -count=1 -run "+
-				"TestRandomSchedules ./jepsen/sim", seed), &sum)
-		}
+	paths, err := filepath.Glob("testdata/schedules/*.schedule")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("there are no schedules: %v", err)
+	}
+	for _, path := range paths {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			for range 2 {
+				play(t, readSchedule(t, path), fmt.Sprintf("SIM_SCHEDULE=%s go test -count=1 -run "+
+					"TestRandomSchedules ./jepsen/sim", path), &totals{})
+			}
+		})
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // Schedule is one run of faults: a cluster, and what happens to it when. RandomSchedule
 // makes one from a seed and from nothing else. Its text (String) can be edited and read
-// back (ParseSchedule), so that a failure can be cut down by hand.
+// back (ParseSchedule), so that a failure can be cut down (Minimise) and kept.
 type Schedule struct {
 	Seed    uint64
 	Hosts   int // that form the cluster: the first Masters are masters, the rest replicas in turn
@@ -32,6 +32,7 @@ type Step struct {
 	Hosts []int // theClient stands for all clients
 	Peers []int
 	D     time.Duration // of kinds that need one
+	What  string        // likewise; one word
 }
 
 // theClient is the number of the host that the clients are on.
@@ -56,6 +57,8 @@ const (
 	KindDelay    Kind = "delay"    // messages from Hosts to Peers take D
 	KindDisk     Kind = "disk"     // writes of Hosts take D
 	KindDiskFail Kind = "diskfail" // writes of Hosts fail: the node has to end itself
+	KindDiskFull Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
+	KindClock    Kind = "clock"    // wall clocks of Hosts are wrong by D
 	KindSleep    Kind = "sleep"    // DEBUG SLEEP D
 	KindFailover Kind = "failover" // CLUSTER FAILOVER on each of Hosts
 	KindForce    Kind = "force"    // CLUSTER FAILOVER FORCE
@@ -76,12 +79,15 @@ const (
 	// CLUSTER RESET, with D HARD, if the host's groups can bear that
 	KindClear Kind = "clear"
 	KindGive  Kind = "give" // the slot that moves goes to the group of Hosts
-	// the same, with its keys; after D, if that is not 0, it is cancelled
+	// the same, with its keys; after D, if that is not 0, it is cancelled; with What the slot of
+	// that hash tag goes instead
 	KindMigrate Kind = "migrate"
 	KindReshard Kind = "reshard" // the same as redis-cli does it, which dies after D commands
 	KindLoad    Kind = "load"    // FUNCTION LOAD of a library that no stranger could send
 	KindTimeout Kind = "timeout" // CONFIG SET cluster-node-timeout D, on all Hosts at once
 	KindClaim   Kind = "claim"   // Hosts, if alone, takes all slots and is written to
+	KindWork    Kind = "work"    // the clients of the workload What begin
+	KindAmbush  Kind = "ambush"  // a fault waits for the state What, for D at most; see states.go
 )
 
 // End is when the last step is over.
@@ -99,10 +105,12 @@ func (s *Schedule) End() time.Duration {
 
 // faults counts the steps that disturb something; what is cut in both directions counts once.
 func (s *Schedule) faults() (n int) {
+	harmless := []Kind{KindStart, KindHeal, KindPace, KindWork, KindAmbush}
 	var last Step
 	for _, st := range s.Steps {
-		over := st.Kind == KindDelay && st.D == s.Trip || st.Kind == KindDisk && st.D == s.Disk
-		if over || st.Kind == KindStart || st.Kind == KindHeal || st.Kind == KindPace {
+		over := st.Kind == KindDelay && st.D == s.Trip || st.Kind == KindDisk && st.D == s.Disk ||
+			st.Kind == KindClock && st.D == 0
+		if over || slices.Contains(harmless, st.Kind) {
 			continue
 		}
 		if st.At != last.At || st.Kind != last.Kind {
@@ -113,9 +121,14 @@ func (s *Schedule) faults() (n int) {
 	return n
 }
 
-// sort puts the steps in order of time.
-func (s *Schedule) sort() {
-	slices.SortStableFunc(s.Steps, func(a, b Step) int { return cmp.Compare(a.At, b.At) })
+// has reports whether there is a step of a kind.
+func (s *Schedule) has(kind Kind) bool {
+	return slices.ContainsFunc(s.Steps, func(st Step) bool { return st.Kind == kind })
+}
+
+// sortSteps puts steps in order of time.
+func sortSteps(steps []Step) {
+	slices.SortStableFunc(steps, func(a, b Step) int { return cmp.Compare(a.At, b.At) })
 }
 
 // String is the text of a schedule: a line for the cluster, then one for each step.
@@ -130,7 +143,8 @@ func (s *Schedule) String() string {
 }
 
 func (st Step) String() string {
-	return fmt.Sprintf("%v %s %s %s %v", st.At, st.Kind, numbers(st.Hosts), numbers(st.Peers), st.D)
+	return strings.TrimSpace(fmt.Sprintf("%v %s %s %s %v %s", st.At, st.Kind, numbers(st.Hosts),
+		numbers(st.Peers), st.D, st.What))
 }
 
 // numbers writes a list of hosts, "-" for none.
@@ -150,24 +164,25 @@ func numbers(hosts []int) string {
 
 var errNoSchedule = errors.New("sim: not a schedule")
 
-// ParseSchedule reads what String writes.
+// ParseSchedule reads what String writes, and passes over lines that begin with "#".
 func ParseSchedule(text string) (*Schedule, error) {
 	s := &Schedule{}
 	for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
 		f := strings.Fields(line)
 		var err error
 		switch {
-		case len(f) == 0:
+		case len(f) == 0 || strings.HasPrefix(f[0], "#"):
 		case f[0] == "cluster" && len(f) >= 7:
 			_, err = fmt.Sscanf(strings.Join(f[1:5], " "), "seed=%d hosts=%d masters=%d spares=%d",
 				&s.Seed, &s.Hosts, &s.Masters, &s.Spares)
 			s.Trip = parseDuration(strings.TrimPrefix(f[5], "trip="), &err)
 			s.Disk = parseDuration(strings.TrimPrefix(f[6], "disk="), &err)
 			s.Args = f[7:]
-		case len(f) == 5:
+		case len(f) == 5 || len(f) == 6:
 			s.Steps = append(s.Steps, Step{
 				At: parseDuration(f[0], &err), Kind: Kind(f[1]), Hosts: parseNumbers(f[2], &err),
 				Peers: parseNumbers(f[3], &err), D: parseDuration(f[4], &err),
+				What: strings.Join(f[5:], ""),
 			})
 		default:
 			err = errNoSchedule

@@ -33,6 +33,12 @@ func (n *Nemesis) do(st Step) string {
 		n.delay(st.Hosts, st.Peers, st.D)
 	case KindPlant:
 		return n.plant(st.Hosts)
+	case KindAmbush:
+		return n.lieInWait(st)
+	case KindWork:
+		if err := n.work.Begin(st.What); err != nil {
+			n.complain("%v", err)
+		}
 	default:
 		how := "done"
 		for _, h := range st.Hosts {
@@ -69,6 +75,10 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		n.setDisk(h, st.D)
 	case KindDiskFail:
 		n.failDisk(h)
+	case KindDiskFull:
+		n.fillDisk(h)
+	case KindClock:
+		n.c.SetClock(h, st.D)
 	case KindSleep:
 		n.command(h, "DEBUG", "SLEEP", seconds(st.D))
 	case KindFailover:
@@ -151,7 +161,7 @@ func (n *Nemesis) member(st Step, h int) string {
 	case KindGive:
 		return n.give(h)
 	case KindMigrate:
-		return n.migrate(h, st.D)
+		return n.migrate(slotOf(st), h, st.D)
 	case KindReshard:
 		return n.reshardMoved(h, st.D)
 	case KindClaim:

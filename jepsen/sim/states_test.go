@@ -1,0 +1,48 @@
+package sim
+
+import (
+	"testing"
+	"time"
+)
+
+// playText plays the steps of a schedule on a cluster that is formed, and heals it.
+func playText(t *testing.T, c *Cluster, text string) *Nemesis {
+	t.Helper()
+	s, err := ParseSchedule(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := NewNemesis(c, s)
+	n.Play()
+	n.Heal()
+	n.commands.Wait()
+	if err := c.Settle(time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	for _, w := range n.Wrong() {
+		t.Error(w)
+	}
+	return n
+}
+
+// An ambush strikes when its state has come, and once. One whose state does not come strikes never.
+func TestAmbush(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		n := playText(t, c, `
+			cluster seed=1 hosts=3 masters=1 spares=0 trip=0s disk=0s
+			0s ambush - - 30s stop/master/short
+			0s ambush - - 30s freeze/replica/migrating
+			2s kill 2 - 0s
+			20s start 2 - 0s`)
+		for h, want := range map[hit]int{
+			{byKill, roleReplica, whileCalm}:        1,
+			{byStop, roleMaster, whileShort}:        1,
+			{byStop, roleMaster, whileCalm}:         0,
+			{byFreeze, roleReplica, whileMigrating}: 0,
+		} {
+			if n.hits[h] != want {
+				t.Errorf("%v was counted %d times, not %d:\n%s", h, n.hits[h], want, n.Diary())
+			}
+		}
+	})
+}

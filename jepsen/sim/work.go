@@ -1,0 +1,147 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/check"
+	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// The workloads that redoubt-jepsen plays against real processes are played in the schedules too,
+// by the same clients and before the same judges (packages workload and check). Each schedule has
+// two of them, and the slots of their keys go from group to group meanwhile.
+
+const (
+	workloadsPerSchedule = 2
+	workClients          = 3 // of each workload
+	// lastReadsLimit is how long the reads of all keys may take in the end.
+	lastReadsLimit = time.Minute
+)
+
+// workloadNames lists all but that of go-redis, which is left to real processes: a library that
+// waits for a mutex would stop virtual time.
+func workloadNames() []string {
+	return slices.DeleteFunc(workload.Names(), func(name string) bool {
+		return name == workload.GoRedis
+	})
+}
+
+// workloads adds the steps that begin them and move their slots, by a chance of its own.
+func (c *chance) workloads(length time.Duration) {
+	c.Rand = rand.New(rand.NewPCG(c.Seed, 19))
+	names := workloadNames()
+	if c.has(KindClock) { // keys may expire early then
+		names = slices.DeleteFunc(names, func(name string) bool {
+			return name == "ttl" || name == "lock"
+		})
+	}
+	for _, i := range c.Perm(len(names))[:workloadsPerSchedule] {
+		c.Steps = append(c.Steps, Step{Kind: KindWork, What: names[i]})
+	}
+	if c.Masters == 1 || c.one(3) {
+		return
+	}
+	for at := c.between(500, 5000); at < length; at += c.between(1000, 10000) {
+		c.Steps = append(c.Steps, Step{At: at, Kind: KindMigrate, Hosts: c.some(1),
+			What: workload.Tag(c.IntN(workload.Tags))})
+		if c.one(2) {
+			c.burst(at)
+		}
+	}
+}
+
+// Work is the clients of some workloads.
+type Work struct {
+	cluster   *Cluster
+	seed      uint64
+	histories []*workload.History
+	ctx       context.Context
+	stop      context.CancelFunc
+	clients   sync.WaitGroup
+}
+
+// newWork returns work that has no clients yet.
+func newWork(c *Cluster, seed uint64) *Work {
+	w := &Work{cluster: c, seed: seed}
+	w.ctx, w.stop = context.WithCancel(context.Background())
+	c.loads = append(c.loads, w)
+	return w
+}
+
+// Begin starts the clients of a workload.
+func (w *Work) Begin(name string) error {
+	kind, err := workload.New(name, "")
+	if err != nil {
+		return err
+	}
+	h := workload.NewHistory(kind, workload.Options{
+		Dial: w.cluster.Dial, Addrs: w.cluster.formed(), Clients: workClients,
+		Timeout: trafficTimeout, Seed: w.seed, Began: time.Now(), Replicas: true,
+		Think: w.cluster.pace.think,
+	})
+	w.histories = append(w.histories, h)
+	w.clients.Go(func() { h.Run(w.ctx) })
+	return nil
+}
+
+// Stop ends the clients.
+func (w *Work) Stop() {
+	w.stop()
+	w.clients.Wait()
+}
+
+// ReadBack reads every key once more, when the cluster is whole.
+func (w *Work) ReadBack() error {
+	ctx, cancel := context.WithTimeout(context.Background(), lastReadsLimit)
+	defer cancel()
+	for _, h := range w.histories {
+		if err := h.Finish(ctx); err != nil {
+			return fmt.Errorf("workload %s: %w", h.Workload.Name, err)
+		}
+	}
+	return nil
+}
+
+// Judge returns what is wrong with the histories, and how many operations were done in each. That
+// may take real time.
+func (w *Work) Judge() (wrong []string, done map[string]int) {
+	done = make(map[string]int)
+	for _, h := range w.histories {
+		ops := w.kept(h)
+		for _, f := range append(check.All(ops), h.Wrong()...) {
+			wrong = append(wrong, fmt.Sprintf("workload %s, %s (%s): %s", h.Workload.Name, f.Kind,
+				f.Name, strings.Join(append([]string{f.Text}, f.Cycle...), "\n")))
+		}
+		for _, o := range ops {
+			if o.Outcome == client.Done {
+				done[h.Workload.Name]++
+			}
+		}
+	}
+	return wrong, done
+}
+
+// kept is a history without the slots of which a TAKEOVER may have lost something. All keys of an
+// operation have the same slot. Messages are kept nowhere, so none of them is excused.
+func (w *Work) kept(h *workload.History) []check.Op {
+	return slices.DeleteFunc(h.Ops(), func(o check.Op) bool {
+		s := o.Steps[0]
+		return s.Do != check.Publish && s.Do != check.Hear && w.cluster.losses.cover(s.Key, h.Began)
+	})
+}
+
+// slotOf is the slot that a step moves: that of a workload's hash tag, if it names one.
+func slotOf(st Step) uint16 {
+	if st.What == "" {
+		return movedSlot()
+	}
+	return slotmap.KeySlot([]byte(st.What))
+}
