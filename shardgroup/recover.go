@@ -80,7 +80,8 @@ func (g *Group) HoldsMore(ctx context.Context, serverID string) (bool, error) {
 // than this member's. A node that has closed its member remembers where the log ended
 // (keepAnsweringLast), and so does its member of the later generation. A node that answers but
 // runs no such member is asked again until ctx ends, and is then returned in notRunning: it may be
-// loading its keys. A node that does not answer is ignored.
+// loading its keys. A node that does not answer is ignored, unless it votes and a witness has more
+// than all who do answer: the witness got that from such a node.
 func (g *Group) LongestLog(
 	ctx context.Context, later *slotmap.Group,
 ) (most slotmap.NodeID, notRunning []*slotmap.Node) {
@@ -89,6 +90,8 @@ func (g *Group) LongestLog(
 		last       string
 		notRunning bool
 	}
+	witnessed := make(chan string, 1)
+	go func() { witnessed <- g.lastOfWitnesses(ctx) }()
 	answers := make(chan answer, len(later.Members))
 	asked := 0
 	for _, id := range later.Members {
@@ -103,15 +106,38 @@ func (g *Group) LongestLog(
 		}()
 	}
 	last := string(g.lastPosition())
+	var silent slotmap.NodeID
 	for range asked {
 		switch a := <-answers; {
 		case a.notRunning:
 			notRunning = append(notRunning, a.node)
 		case a.last > last:
 			most, last = a.node.ID, a.last
+		case a.last == "":
+			if s, _ := g.replica.Configuration().Find(a.node.ServerID()); s.Voter {
+				silent = a.node.ID
+			}
 		}
 	}
+	if <-witnessed > last && most == "" && len(notRunning) == 0 {
+		most = silent
+	}
 	return most, notRunning
+}
+
+// lastOfWitnesses is the highest lastPosition of the witnesses of this generation that answer.
+func (g *Group) lastOfWitnesses(ctx context.Context) (last string) {
+	for _, s := range g.replica.Configuration().Servers {
+		if !slotmap.IsWitnessID(s.ID) {
+			continue
+		}
+		theirs, err := g.call(ctx, s.ID, "last", nil)
+		if errors.Is(err, bus.ErrNoMethod) {
+			theirs, _ = g.call(ctx, s.ID, endedMethod, nil)
+		}
+		last = max(last, string(theirs))
+	}
+	return last
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
@@ -139,12 +165,12 @@ func (g *Group) lastOf(
 
 const endedMethod = "ended"
 
-// keepAnsweringLast has the node answer, for as long as it runs, with the lastPosition of a data
+// keepAnsweringLast has the node answer, for as long as it runs, with the lastPosition of a
 // member that is closed since a later generation has begun. Opening the next one may take longer
 // than LongestLog waits.
 func (g *Group) keepAnsweringLast() {
 	now := g.dep.Topology.Map().Group(g.opt.ID)
-	if g.Witness() || now == nil || now.Generation <= g.opt.Generation {
+	if now == nil || now.Generation <= g.opt.Generation {
 		return
 	}
 	last := g.lastPosition()

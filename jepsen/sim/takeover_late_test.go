@@ -70,6 +70,26 @@ func TestTakeoverIsCommittedWhileTheMasterLoads(t *testing.T) {
 	})
 }
 
+// The same, and the replica lacks the last writes, and the master does not answer and then is down
+// for a while. Only the witness can tell that there are more.
+func TestTakeoverIsCommittedWhileOnlyTheWitnessAnswers(t *testing.T) {
+	var down int
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
+		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
+		time.Sleep(3 * time.Second) // the replica knows no leader any more
+		down = master
+	}, func(t *testing.T, c *Cluster, replica int) {
+		c.Kill(down)
+		c.Net.Reset(c.Name(down), c.Name(replica)) // what was on its way is lost
+		c.Net.Delay(c.Name(down), c.Name(replica), 0)
+		time.Sleep(5 * time.Second)
+		if err := c.Start(down); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
 // delayReplica delays all that the replica of a group sends.
 func delayReplica(c *Cluster, group *slotmap.Group, master int, by time.Duration) {
 	for _, id := range group.Members {

@@ -104,8 +104,8 @@ func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader 
 //
 // The change may be committed late, when the group has its majority back, and a master: then the
 // origin does not begin, and leaves the group to whoever has more (keepsOlder). If that one does
-// not answer in time it counts as lost, as the operator has said. A node that is still loading its
-// keys is waited for.
+// not answer in time it counts as lost, as the operator has said, unless the witness shows that it
+// has more. A node that is still loading its keys is waited for.
 //
 // Members of two generations have stores, and channels of the bus, of their own, so that nothing
 // old has a vote in the new one. Those of the older one may go on acknowledging writes, which are
