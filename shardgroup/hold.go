@@ -66,13 +66,15 @@ type position struct {
 	Hold    *replica.Hold `json:"hold,omitempty"`
 	Witness bool          `json:"witness,omitempty"` // it applies nothing
 	Bytes   uint64        `json:"bytes,omitempty"`   // of its newest snapshot
+	// Ever is the newest entry that it may have applied, also before its last start.
+	Ever uint64 `json:"ever,omitempty"`
 	// Recipients are the data members among replica.Recipients. Only a held member names them.
 	Recipients []string `json:"recipients,omitempty"`
 }
 
 func (g *Group) position() position {
 	p := position{Applied: g.replica.AppliedIndex(), Witness: g.witness != nil,
-		Bytes: g.replica.SnapshotBytes()}
+		Bytes: g.replica.SnapshotBytes(), Ever: g.replica.EverApplied()}
 	if h, ok := g.replica.PromisedHold(); ok {
 		p.Hold = &h
 	}
@@ -238,6 +240,17 @@ func (g *Group) askPosition(ctx context.Context, id string, heldAt replica.Entry
 		return nil
 	}
 	return p
+}
+
+// HasPassedHold asks another data member whether it has applied the entry at which this one is
+// held, or will be. One that dies there too by now, or earlier, has not: it can keep no more.
+func (g *Group) HasPassedHold(ctx context.Context, serverID string) bool {
+	h, held := g.replica.PromisedHold()
+	if !held || slotmap.IsWitnessID(serverID) {
+		return false
+	}
+	p := g.askPosition(ctx, serverID, replica.Entry{})
+	return p != nil && max(p.Applied, p.Ever) >= h.Index && (p.Hold == nil || p.Hold.Index > h.Index)
 }
 
 // holdPlan is what to do about a hold. The zero plan is to skip the entry.

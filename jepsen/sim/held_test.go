@@ -38,3 +38,29 @@ func TestHeldWithoutItsReplica(t *testing.T) {
 		}
 	})
 }
+
+// The replica is held at an entry that its master has acknowledged, and the master at a later one.
+// TAKEOVER on the replica would give the first entry up.
+func TestTakeoverOfAMemberThatIsHeldEarlier(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 3
+		c.Stop(replica)
+		c.Plant("first", replica)
+		c.Plant("second", master, replica)
+		do(t, c, master, "SET", "b", "first")
+		c.Call(master, "SET", "b", "second")
+		supervised(t, c, "the master's hold", func() bool { return c.held(master) })
+		if err := c.Start(replica); err != nil {
+			t.Fatal(err)
+		}
+		supervised(t, c, "two holds", func() bool { return c.waitsForOperator(replica) })
+		time.Sleep(5 * time.Second) // their logs are alike
+		refused(t, c, replica, "has applied the entry", "CLUSTER", "FAILOVER", "TAKEOVER")
+		supervised(t, c, "TAKEOVER", func() bool {
+			return c.Call(master, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		})
+		if got := do(t, c, master, "GET", "b"); got != "first" {
+			t.Errorf("what was acknowledged is %q", got)
+		}
+	})
+}

@@ -353,6 +353,14 @@ func (s *suspects) promiseHold(e Entry) error {
 	return s.marks.Sync()
 }
 
+// EverApplied is the newest entry that this member may have applied, in any of its processes.
+func (r *Replica) EverApplied() uint64 {
+	if r.machine.suspects == nil {
+		return 0
+	}
+	return r.machine.suspects.marks.Load(markApplied)
+}
+
 // Held returns where this member is held, if it is.
 func (r *Replica) Held() (Hold, bool) { return r.machine.suspects.held() }
 

@@ -180,6 +180,9 @@ func holdsMoreError(group *slotmap.Group, h *holder, marked bool) error {
 	case h.unopened:
 		advice = "it has not opened them yet: wait until it has loaded them, " +
 			"or make room on its disk if that is full"
+	case h.passed && slices.Contains(group.Members, h.ID):
+		advice = "it has applied the entry before which this node is held: wait until its state is " +
+			"copied, or, if it is held too, send it CLUSTER FAILOVER TAKEOVER instead"
 	case slices.Contains(group.Members, h.ID):
 	case h.answers && h.role == roleData:
 		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
@@ -236,6 +239,7 @@ type holder struct {
 	answers  bool
 	role     role // in which it has more
 	unopened bool // it has a store that is not open, so nobody knows how much is in there
+	passed   bool // it has applied the entry at which this member is held, and would give up
 }
 
 // methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
@@ -269,11 +273,12 @@ func (gs *groups) askHolder(ctx context.Context, g *shardgroup.Group, h *holder)
 	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
 	for _, h.role = range []role{roleData, roleWitness} {
 		more, err := g.HoldsMore(ctx, servers[h.role])
+		h.passed = err == nil && !more && g.HasPassedHold(ctx, servers[h.role])
 		if errors.Is(err, bus.ErrNoMethod) {
 			h.unopened, err = gs.askStored(ctx, h.Node, memberKey{g.ID(), h.role, g.Generation()})
 		}
 		h.answers = err == nil || errors.Is(err, bus.ErrNoMethod) // an older build cannot tell
-		if h.more = more || h.unopened || !h.answers; h.more {
+		if h.more = more || h.passed || h.unopened || !h.answers; h.more {
 			return
 		}
 	}
