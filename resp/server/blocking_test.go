@@ -203,6 +203,31 @@ func TestKilledClientTakesNothing(t *testing.T) {
 	}
 }
 
+// A push that is under way when a client that waits is killed does not lose its element.
+func TestKilledWhileAPushIsUnderWay(t *testing.T) {
+	for _, end := range []string{"CLIENT KILL ID 1", "ACL DELUSER waits"} {
+		waiters(t, func(f *fixture, c, other *client) {
+			other.want("+OK|", "ACL SETUSER waits on nopass +@all ~*")
+			c.want("+OK|", "AUTH waits x", "BLPOP k 0", "ECHO behind")
+			entry := make(chan struct{}, 1) // one is under way at a time
+			f.shard.do = func(_ context.Context, r *fsm.Request) error {
+				entry <- struct{}{}
+				defer func() { <-entry }()
+				time.Sleep(10 * time.Millisecond)
+				return f.shard.apply(r)
+			}
+			pusher := f.dial()
+			pusher.send("RPUSH k v\r\n")
+			synctest.Wait()
+			other.send(end + "\r\n")
+			time.Sleep(time.Second)
+			if got := other.take() + pusher.take() + c.take(); got != ":1|:1|*2|$1|k|$1|v|<closed>" {
+				t.Errorf("%s: got %q", end, got)
+			}
+		})
+	}
+}
+
 // A client may be killed while its BLPOP is on its way to the log. What is pushed right behind
 // CLIENT KILL reaches it then, and what comes later is for others.
 func TestKilledAsItBeginsToWait(t *testing.T) {

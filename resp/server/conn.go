@@ -402,8 +402,14 @@ func (c *Conn) protocolError(err error) {
 // flush sends the replies. A client that was dismissed while it had writes unanswered ends here.
 func (c *Conn) flush() error {
 	err := c.sendReplies()
-	if w := &c.pipeline.writing; w.Load() == writesNothing ||
-		w.CompareAndSwap(writesNow, writesNothing) {
+	switch w := &c.pipeline.writing; {
+	case w.Load() == writesNothing:
+		return err
+	case c.blocking.waitsForKey(): // a push may serve it at any moment
+		if !c.dismissed() {
+			return err
+		}
+	case w.CompareAndSwap(writesNow, writesNothing):
 		return err
 	}
 	c.closing = true

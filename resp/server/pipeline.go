@@ -199,7 +199,7 @@ func (p *pipeline) follow() {
 // What a connection is doing with writes, and whether it may go on.
 const (
 	writesNothing = iota
-	writesNow     // a request is under way, or its replies have not been sent
+	writesNow     // a request is under way or waits for a key, or its replies have not been sent
 	writesNoMore  // it was dismissed
 )
 
@@ -208,6 +208,8 @@ const (
 func (c *Conn) dismiss() {
 	if c.pipeline.writing.Swap(writesNoMore) == writesNothing {
 		c.kill()
+	} else {
+		c.notify() // it may wait for a key: it ends that wait, and then itself
 	}
 }
 

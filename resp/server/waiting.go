@@ -131,6 +131,12 @@ func (b *blocking) postpone() {
 
 func (b *blocking) postponed() bool { return b.active && b.c.shared.parked.Load() == nil }
 
+// waitsForKey reports whether the command that is parked has left a waiter in the state machine.
+func (b *blocking) waitsForKey() bool {
+	p := b.c.shared.parked.Load()
+	return p != nil && p.waiter != fsm.WaiterID{}
+}
+
 // resume goes on behind a command that waited, if it need not wait any longer.
 func (b *blocking) resume() {
 	c := b.c
@@ -340,9 +346,8 @@ func (s *Server) release(p *parked) {
 	}
 }
 
-// endDismissedWait ends the wait of a client that was dismissed just as it began, and reports
-// whether that is certain. Its connection is still open: what was pushed meanwhile goes there, and
-// is not lost.
+// endDismissedWait ends the wait of a client that was dismissed, and reports whether that is
+// certain. Its connection is still open: what was pushed meanwhile goes there, and is not lost.
 func (s *Server) endDismissedWait(p *parked) bool {
 	_, err := s.endWaiter(s.ctx, p, fsm.EndGone)
 	return err == nil
