@@ -168,3 +168,23 @@ func TestFirstChangeOfUsersChangesNothingOnItsNode(t *testing.T) {
 		})
 	}
 }
+
+// A node is down while the cluster gets its first password. By its own map it asks for none, but it
+// lets nobody in when it is back.
+func TestPasswordIsSetWhileANodeIsDown(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond)
+		down := (metaLeader(c) + 1) % 3
+		other := (down + 1) % 3
+		c.Stop(down)
+		do(t, c, other, "ACL", "SETUSER", "default", ">secret")
+		time.Sleep(5 * time.Second)
+		for h := range c.hosts { // the stranger is nearer than the others
+			c.Net.Delay(c.Name(h), c.Name(down), 10*time.Millisecond)
+		}
+		if err := c.Start(down); err != nil {
+			t.Fatal(err)
+		}
+		refused(t, c, down, "NOAUTH", "PING")
+	})
+}

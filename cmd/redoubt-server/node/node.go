@@ -246,18 +246,30 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 		return fmt.Errorf("starting the frontend: %w", err)
 	}
 	n.server = s
-	n.membership.frontend.Store(s)
+	usersKnown := make(chan struct{})
+	learnUsers := func() {
+		n.membership.fetchUsers()
+		n.membership.frontend.Store(s)
+		close(usersKnown)
+	}
+	if len(n.topology.Map().Nodes()) < 2 {
+		learnUsers() // there is nobody to ask
+	} else {
+		n.wg.Go(learnUsers)
+	}
 	n.peers.handle(s)
 	n.wg.Go(n.slotsLoop)
 	cfg := n.config.Load()
-	if err := n.listen(clientListenAddrs(cfg, cfg.Network.Port), s.Serve); err != nil {
+	if err := n.listen(clientListenAddrs(cfg, cfg.Network.Port), usersKnown, s.Serve); err != nil {
 		return err
 	}
-	return n.listen(clientListenAddrs(cfg, cfg.TLS.Port), s.ServeTLS)
+	return n.listen(clientListenAddrs(cfg, cfg.TLS.Port), usersKnown, s.ServeTLS)
 }
 
-// listen opens addresses for clients.
-func (n *Node) listen(addrs []listenAddr, serve func(net.Listener) error) error {
+// listen opens addresses for clients. They wait in the listener's queue until ready is closed.
+func (n *Node) listen(
+	addrs []listenAddr, ready <-chan struct{}, serve func(net.Listener) error,
+) error {
 	for _, addr := range addrs {
 		l, err := n.dep.Listen(addr.addr)
 		if err != nil && addr.optional {
@@ -268,6 +280,7 @@ func (n *Node) listen(addrs []listenAddr, serve func(net.Listener) error) error 
 			return fmt.Errorf("listening for clients on %s: %w", addr.addr, err)
 		}
 		n.wg.Go(func() {
+			<-ready
 			if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
 				n.fail(fmt.Errorf("serving clients: %w", err))
 			}

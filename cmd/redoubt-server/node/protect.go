@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"crypto/cipher"
 	"crypto/ecdh"
 	"crypto/rand"
@@ -10,6 +11,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -73,7 +76,7 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 	switch frontend := ms.frontend.Load(); {
 	case method == methodWho:
 		return nil
-	case frontend == nil: // the users of the configuration are not known yet
+	case frontend == nil: // the users are not known yet
 		return fmt.Errorf("the node is starting: %w", bus.ErrBusy)
 	case ms.password() != "":
 		return nil
@@ -83,6 +86,38 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 		return fmt.Errorf("the node's clients need certificates, and %w", errNoNodePassword)
 	}
 	return nil
+}
+
+// usersTimeout is how long a node that starts waits for the others before it lets clients in by the
+// users that it knows.
+const usersTimeout = 500 * time.Millisecond
+
+// fetchUsers takes the map of another node if that is newer, and has other users. They may have
+// been changed while this node was down, and a client that gets in by the old ones stays logged in.
+// All nodes are asked, since any of them may be down, or behind.
+func (ms *membership) fetchUsers() {
+	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
+	defer cancel()
+	same := func(a, b *slotmap.User) bool { return *a == *b }
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, n := range ms.topology.Map().Nodes() {
+		if n.ID == ms.topology.Self() {
+			continue
+		}
+		wg.Go(func() {
+			// This node may have lost its data, and be none that the other one's map has.
+			body, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
+			var state metaState
+			if err != nil || json.Unmarshal(body, &state) != nil {
+				return
+			}
+			m, err := slotmap.Decode(state.Committed)
+			if err == nil && !slices.EqualFunc(m.Users(), ms.topology.Map().Users(), same) {
+				_ = ms.adopt(m)
+			}
+		})
+	}
 }
 
 // needsCertificates reports whether no client gets in without a certificate.
