@@ -301,9 +301,13 @@ var errLogTooShort = fmt.Errorf("%w: no data member has what comes before this w
 // lacksNeededLog reports whether this witness, which has led since then, can bring no data member
 // up to date: each of them lacks entries that the witness has deleted. It did so when all data
 // members had them; then they lost them in a power failure, as logs that are not synced can. While
-// it leads, or votes, the data members cannot go on with what is left.
+// it leads, or votes, the data members cannot go on with what is left. Learners do not count: none
+// can take over, whatever it has.
 func (g *Group) lacksNeededLog(since time.Time) bool {
-	data := g.dataMembers()
+	data := slices.DeleteFunc(g.dataMembers(), func(id string) bool {
+		s, _ := g.replica.Configuration().Find(id)
+		return !s.Voter
+	})
 	return len(data) > 0 && g.replica.SnapshotBytes() == markerBytes &&
 		!slices.ContainsFunc(data, func(id string) bool {
 			return !g.replica.NeedsSnapshot(id, since)

@@ -1,11 +1,16 @@
 package sim
 
 import (
+	"errors"
+	"slices"
 	"strconv"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup"
 )
 
@@ -112,6 +117,67 @@ func TestPowerFailsBehindAWitness(t *testing.T) {
 		verify(t, c)
 	}, "--appendfsync", "everysec", "--raft-snapshot-entries", "64",
 		"--raft-trailing-entries", "16")
+}
+
+// The same just when a third data member has become a learner, in the witness's log alone. It is
+// away, and the witness could not hand over to it anyway.
+func TestPowerFailsBehindAWitnessAndALearner(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		group := c.Node(0).Map().GroupOf(c.Node(0).Self()).ID
+		for _, h := range []int{0, 3} { // no snapshot keeps what their logs lose
+			c.Stop(h)
+			c.hosts[h].args = slices.Concat(c.hosts[h].args, []string{"--raft-snapshot-entries", "9999"})
+			start(t, c, h)
+		}
+		master, witness, learner := c.Master(3300), c.witnessOf(0, group), 4
+		if witness == learner {
+			learner = 5
+		}
+		set(t, c, master, "b", 0, 10)
+		raft := func() (status cluster.GroupStatus) {
+			all := c.Node(master).Groups()
+			return all[slices.IndexFunc(all, func(g cluster.GroupStatus) bool { return g.ID == group })]
+		}
+		kept := raft().AppliedIndex
+		for round := range 3 {
+			set(t, c, master, "b", 100*round, 100*round+100)
+			time.Sleep(2 * time.Second) // the witness hears what all have, and cuts its log
+		}
+		c.hosts[learner].disk.SetFault(func(what, _ string) error {
+			if what == "group" { // so it stays a learner
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		go c.Call(learner, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+		if !Until(10*time.Second, func() bool { return len(raft().Members) == 4 }) {
+			t.Fatal("the group has no learner")
+		}
+		time.Sleep(time.Second) // the witness has the entry
+		c.PowerCut()
+		for _, h := range []int{0, 3} {
+			c.hosts[h].disk.Reopen()
+			store, err := c.hosts[h].disk.OpenGroup("group-"+string(group), persistence.GroupOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			last, err := store.Log.LastIndex()
+			if err := errors.Join(err, store.Log.DeleteRange(kept+1, last), store.Close()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		others := slices.DeleteFunc([]int{1, 2, 4, 5}, func(h int) bool { return h == learner })
+		for _, h := range append(others, 3, 0) {
+			if err := c.Start(h); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(3 * time.Second) // the witness is elected before the last one is back
+		}
+		if !Until(time.Minute, func() bool { return c.Master(3300) >= 0 }) {
+			t.Fatalf("nobody serves: %s", c.unsettled())
+		}
+	}, "--appendfsync", "everysec", "--raft-snapshot-entries", "64",
+		"--raft-trailing-entries", "16", "--cluster-require-full-coverage", "no")
 }
 
 // The power fails while slots change hands. With appendfsync everysec that may take the last writes
