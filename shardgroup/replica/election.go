@@ -353,15 +353,15 @@ func (r *Replica) watchEarlierTransfer(term uint64) {
 	}
 }
 
-// watchTransfer fails this member if, three election times after a transfer
-// began, the library still refuses everything because of it: such a transfer
-// may never end (hashicorp/raft #696). A barrier is refused then; otherwise it
-// does no harm. If another transfer has begun since, that one is watched.
+// watchTransfer fails this member if, three of the library's time-outs after a transfer began (on a
+// witness they are twice as long), the library still refuses everything because of it: such a
+// transfer may never end (hashicorp/raft #696). A barrier is refused then; otherwise it does no
+// harm. If another transfer has begun since, that one is watched.
 //
 // A disk that stalls gives no verdict, and the library may begin the transfer only when that is
 // over. So the look is repeated, and the first refusal after a stall does not count.
 func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
-	limit := transferFactor * r.options.election()
+	limit := transferFactor * r.options.leaderTimeout()
 	t := time.NewTimer(time.Until(began.Add(limit)))
 	defer t.Stop()
 	watched := func() bool { return r.staysElected(term) && r.transfers.Load() == nth }

@@ -290,6 +290,34 @@ func TestTransferThatHangsWhileTheDiskStalls(t *testing.T) {
 	})
 }
 
+// A witness's request to take over is slow, and leads to nothing. The library waits longer on a
+// witness than on others before it gives up: that is no transfer that hangs.
+func TestSlowTransferOfAWitness(t *testing.T) {
+	withWitness(t, func(t *testing.T, g *trio, a, b, w *member) {
+		g.eventually("the witness leads", func() bool {
+			_ = a.Transfer(t.Context(), w.options.ID)
+			return w.IsLeader()
+		})
+		g.mustPut(w, "x")
+		time.Sleep(time.Second)
+		election := w.Replica.options.election()
+		b.disk.SetFault(func(what, _ string) error {
+			if what == "stable" { // so it does not begin its term
+				time.Sleep(20 * election)
+			}
+			return nil
+		})
+		g.net.Delay(b.name, w.name, 3*election/2)
+		term := w.Term()
+		_ = w.Transfer(t.Context(), b.options.ID)
+		if err := w.failedWithin(4 * transferFactor * election); err != nil || w.Term() != term {
+			t.Errorf("%v in term %d, after %d", err, w.Term(), term)
+		}
+		b.disk.SetFault(nil)
+		time.Sleep(20 * election)
+	})
+}
+
 // A leader whose disk stalls just when its transfer fails does not say that it has handed over.
 func TestFailedTransferWhileTheDiskStalls(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
