@@ -171,10 +171,34 @@ func TestStreamsCountInTransactions(t *testing.T) {
 		"XTRIM {k} MAXLEN 0 ACKED", "XADD {k} MAXLEN 0 ACKED * f v", "XINFO STREAM {k}",
 		"XINFO CONSUMERS {k} g", "XPENDING {k} g", "XINFO GROUPS {k}groups",
 		"XINFO STREAM {k}groups FULL", "XDELEX {k}groups DELREF IDS 1 1",
+		"XADD {k}groups MAXLEN 0 DELREF * f v",
 	} {
 		lines := slices.Concat(nearly, slices.Repeat([]string{line}, 50), []string{"SET {k}a 1"})
 		if got := r.do(r.exec(nil, lines...)); got != "-"+errLooked+" " {
 			t.Errorf("%s: %.40q", line, got)
+		}
+	}
+}
+
+// One command must not ask very many groups about very many ids.
+func TestDeletionAsksFewGroups(t *testing.T) {
+	const groups = 2000
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	for i := range groups {
+		r.run(fmt.Sprintf("XGROUP CREATE {k} %d 0 MKSTREAM", i))
+	}
+	r.run("XADD {k} 1 f v")
+	ids := func(n int) string { return fmt.Sprint(" IDS ", n, strings.Repeat(" 1", n)) }
+	for _, line := range []string{"XDELEX {k} DELREF", "XDELEX {k} ACKED", "XACKDEL {k} 0 DELREF"} {
+		if got := r.run(line+ids(10_001), "XLEN {k}"); !strings.HasPrefix(got, "-ERR too many IDs") ||
+			!strings.HasSuffix(got, ":1 ") {
+			t.Errorf("%s: %.40q", line, got)
+		}
+	}
+	for _, line := range []string{"XDELEX {k} ACKED" + ids(10_000), "XDELEX {k}" + ids(10_001)} {
+		if got := r.run(line); got[0] != '*' {
+			t.Errorf("%.20s: %.40q", line, got)
 		}
 	}
 }

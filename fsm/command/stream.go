@@ -313,6 +313,9 @@ func (o *trimOptions) trim(c *Ctx, s *keyspace.Stream) (removed int64) {
 		}
 	}
 	removed, looked := s.Trim(&t)
+	if t.Refs == keyspace.DropReferences {
+		looked += int(removed) * len(s.Groups())
+	}
 	c.looks(looked)
 	return removed
 }
@@ -591,7 +594,12 @@ func runDeletion(c *Ctx, d deletion) {
 	if s != nil {
 		before = s.Len()
 		if d.refs != keyspace.KeepReferences {
-			c.looks(len(d.ids) * len(s.Groups()))
+			asked := len(d.ids) * len(s.Groups())
+			if asked > maxAsked && c.Level >= slotmap.LevelSecond {
+				c.W.Error(errAsked)
+				return
+			}
+			c.looks(asked)
 		}
 	}
 	c.W.Array(len(d.ids))

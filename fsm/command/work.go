@@ -48,6 +48,8 @@ const (
 	// maxRepeats is how many elements a negative count may ask for, where Redis would write until its
 	// memory ends, and how many keys SORT may look up for unusual patterns.
 	maxRepeats = 10_000_000
+	// maxAsked bounds the ids of an XDELEX or XACKDEL times the groups that are asked about each.
+	maxAsked = 20_000_000
 )
 
 // How large a value may get that can be far larger than its request: that of RESTORE, and of SORT
@@ -63,6 +65,7 @@ const (
 const (
 	errNamedOften = "ERR a key is named too often"
 	errIDOften    = "ERR an ID is named too often"
+	errAsked      = "ERR too many IDs for a stream with so many consumer groups"
 	errAwaited    = "ERR a client cannot wait for so many keys"
 	errWaiting    = "ERR a command that waits cannot be longer than 1 MiB"
 )
