@@ -170,21 +170,29 @@ func TestFirstChangeOfUsersChangesNothingOnItsNode(t *testing.T) {
 }
 
 // A node is down while the cluster gets its first password. By its own map it asks for none, but it
-// lets nobody in when it is back.
+// lets nobody in when it is back, with its data or without.
 func TestPasswordIsSetWhileANodeIsDown(t *testing.T) {
-	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
-		untilLevel(t, c, slotmap.LevelSecond)
-		down := (metaLeader(c) + 1) % 3
-		other := (down + 1) % 3
-		c.Stop(down)
-		do(t, c, other, "ACL", "SETUSER", "default", ">secret")
-		time.Sleep(5 * time.Second)
-		for h := range c.hosts { // the stranger is nearer than the others
-			c.Net.Delay(c.Name(h), c.Name(down), 10*time.Millisecond)
-		}
-		if err := c.Start(down); err != nil {
-			t.Fatal(err)
-		}
-		refused(t, c, down, "NOAUTH", "PING")
-	})
+	for _, wiped := range []bool{false, true} {
+		simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+			untilLevel(t, c, slotmap.LevelSecond)
+			down := (metaLeader(c) + 1) % 3
+			other := (down + 1) % 3
+			c.Stop(down)
+			if wiped {
+				c.Wipe(down, false)
+			}
+			do(t, c, other, "ACL", "SETUSER", "default", ">secret")
+			time.Sleep(5 * time.Second)
+			for h := range c.hosts { // the stranger is nearer than the others
+				c.Net.Delay(c.Name(h), c.Name(down), 10*time.Millisecond)
+			}
+			if err := c.Start(down); err != nil {
+				t.Fatal(err)
+			}
+			refused(t, c, down, "NOAUTH", "PING")
+			if !Until(time.Minute, func() bool { return c.Node(down).Unsettled() == "" }) {
+				t.Errorf("it does not come back: %s", c.Node(down).Unsettled())
+			}
+		})
+	}
 }
