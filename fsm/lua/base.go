@@ -2,7 +2,6 @@ package lua
 
 import (
 	"math"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -421,28 +420,16 @@ func (s *state) coWrap(L *glua.LState) int {
 	}))
 }
 
-// coYield refuses to yield where a library function, or an instruction that has called a metamethod
-// or an iterator, would be left half done.
+// coYield refuses to yield where a library function would be left half done.
 func (s *state) coYield(L *glua.LState) int {
-	if !resumedDirectly() {
-		s.throw(L, glua.LString("attempt to yield across metamethod/C-call boundary"))
-	}
-	return -1 // gopher-lua's sign of a yield
-}
-
-// resumedDirectly reports whether the innermost loop of the interpreter is the one that resume has
-// begun. gopher-lua begins another one for each call from Go, and can leave only the first. Lua's
-// stack does not show which of its calls are such, so Go's is asked.
-func resumedDirectly() bool {
-	const library = "github.com/yuin/gopher-lua."
-	var callers [8]uintptr
-	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
-	for more, inLoop := true, false; more; {
-		var f runtime.Frame
-		if f, more = frames.Next(); inLoop {
-			return f.Function == library+"threadRun"
+	for level := 1; ; level++ {
+		debug, ok := L.GetStack(level)
+		if !ok {
+			return -1 // gopher-lua's sign of a yield
 		}
-		inLoop = strings.HasPrefix(f.Function, library+"mainLoop")
+		fn, err := L.GetInfo("f", debug, glua.LNil)
+		if f, isFn := fn.(*glua.LFunction); err == nil && isFn && f.IsG {
+			s.throw(L, glua.LString("attempt to yield across metamethod/C-call boundary"))
+		}
 	}
-	return false
 }
