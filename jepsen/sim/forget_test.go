@@ -226,7 +226,8 @@ func TestForgetMasterWithDeadReplica(t *testing.T) {
 		replica := string(c.Node(2).Self())
 		c.Kill(2)
 		time.Sleep(5 * time.Second)
-		refused(t, c, 1, "have failed", "CLUSTER", "FORGET", string(c.Node(0).Self()))
+		refused(t, c, 1, "the node to be forgotten have failed", "CLUSTER", "FORGET",
+			string(c.Node(0).Self()))
 		do(t, c, 1, "CLUSTER", "FORGET", replica)
 		refused(t, c, 1, "only copy", "CLUSTER", "FORGET", string(c.Node(0).Self()))
 		if c.Node(1).Map().Node(c.Node(0).Self()).Leaving {

@@ -42,6 +42,10 @@ var errFormerKeys = replyError("ERR this node may have the only copy of keys, of
 	"it replicated before, or from before a TAKEOVER: start another node that has them, " +
 	"or REPLICATE that master again if need be, and take the group over")
 
+// errForgetLast is errOthersFailed for FORGET, which is sent to another node.
+var errForgetLast = replyError("ERR all other nodes with the data of the node to be forgotten " +
+	"have failed: start one of them, or FORGET them, first")
+
 // errNotOpen refuses RESET while nobody can tell whether this node has the only copy of keys.
 var errNotOpen = replyError("ERR the disk is full, and what this node has on it cannot be " +
 	"opened: make room first. To discard everything, stop this node and remove its files")
@@ -466,7 +470,7 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	case masterOf(m.GroupOf(ms.topology.Self())) == id:
 		return replyError(cluster.ErrForgetMaster)
 	case isLastLiveMember(m, m.Node(id)), isLastFormerMember(m, m.Node(id)):
-		return errOthersFailed
+		return errForgetLast
 	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
