@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -18,13 +20,18 @@ import (
 //
 // A gate is open by such a step: the slot is this group's, and the map is told so (ClaimSlots).
 //
-// A gate was shut by such a step, and the map still gives the slot to this group: it was on its way
-// to somebody, or to nobody. The group that has it claims it; its nodes may have to be entered in
-// the map again first. If no group does for a while, and the leaders of all other groups say that
-// theirs do not serve it, it never arrived anywhere, and this group serves it again (RetakeSlots),
-// with its keys. Until then, and as long as one of them does not answer, the slot is not served.
-// It must not be given away either (MayHaveLeft). That would give it a newer epoch, so the map
-// would ignore the claim, and the group that has the keys would delete them.
+// A gate was shut by such a step: the slot was on its way to somebody, or to nobody. The group that
+// serves it claims it; its nodes may have to be entered in the map again first. If none does, the
+// keys are where the last step has left them: with the group that has released the slot, or in the
+// stage of the target, since the source deletes them as soon as the map has finished. So both are
+// kept. After a while the leader of such a group asks those of all groups. If nobody serves the
+// slot, or knows of a later step, its group takes the slot up (RetakeSlots). A stage that is
+// complete counts as later than its release. Until then, and as long as one group does not answer,
+// the slot is not served.
+//
+// It must not be given away either. That would give it a newer epoch, so the map would ignore the
+// claim, and the group that has the keys would delete them. Its owner by the map can tell by its
+// own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed).
 //
 // The map may also have missed that the group itself was rebuilt from one member (TAKEOVER). Then
 // the leader of the later generation has the map begin one more, which originates from its own node
@@ -44,8 +51,56 @@ const servedMethod = "served"
 // servedSlots is the answer of a group's leader.
 type servedSlots struct {
 	// slotmap.Map.MetaGroup of its map: by an older one it may still open gates
-	Meta  uint64          `json:"meta"`
-	Slots []slotmap.Range `json:"slots,omitempty"`
+	Meta     uint64          `json:"meta"`
+	Slots    []slotmap.Range `json:"slots,omitempty"`
+	UnderWay []missedStep    `json:"under_way,omitempty"`
+}
+
+// missedStep is a release of slots that the map does not know, and that a group may take up.
+type missedStep struct {
+	Slots  []slotmap.Range `json:"slots"`
+	Epoch  uint64          `json:"epoch"`
+	Staged bool            `json:"staged,omitempty"` // it has all keys in a stage, as the target
+}
+
+// after reports whether this step is the later one.
+func (s missedStep) after(other missedStep) bool {
+	return s.Epoch > other.Epoch || s.Epoch == other.Epoch && s.Staged && !other.Staged
+}
+
+// has reports whether the group serves a slot, or knows of a later step with it than this one.
+func (a *servedSlots) has(slot uint16, than missedStep) bool {
+	return slotmap.Contains(a.Slots, slot) || slices.ContainsFunc(a.UnderWay, func(s missedStep) bool {
+		return s.after(than) && slotmap.Contains(s.Slots, slot)
+	})
+}
+
+// missedSteps lists what a group has released, and what it has staged, by steps that the map does
+// not know.
+func missedSteps(m *slotmap.Map, machine *fsm.Machine, released []handover) (all []missedStep) {
+	for _, h := range released {
+		all = append(all, missedStep{Slots: h.slots, Epoch: h.epoch})
+	}
+	for _, s := range machine.Stages() {
+		if slots := stranded(m, machine, s); len(slots) > 0 {
+			all = append(all, missedStep{Slots: slots, Epoch: s.Handoff, Staged: true})
+		}
+	}
+	return all
+}
+
+// stranded returns the slots whose keys a stage has for a hand-over that the map does not know.
+func stranded(m *slotmap.Map, machine gateView, s fsm.StageInfo) []slotmap.Range {
+	if s.Handoff == 0 || m.MetaGroup() == 0 {
+		return nil
+	}
+	var slots []uint16
+	for slot := range slotmap.SlotsOf(s.Slots) {
+		if _, at := machine.Gate(slot); at < s.Handoff && m.Behind(slot, s.Handoff) {
+			slots = append(slots, slot)
+		}
+	}
+	return slotmap.RangesOf(slots)
 }
 
 // claimGeneration tells a map that has missed this generation of the group. It reports whether that
@@ -65,11 +120,16 @@ func (r *leaderTerm) claimGeneration(ctx context.Context, m *slotmap.Map) bool {
 func (g *Group) serveServed(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
 	var answer servedSlots
 	err := g.proved(ctx, func() bool {
-		answer = servedSlots{Meta: g.dep.Topology.Map().MetaGroup()}
-		machine := g.Machine()
-		for s := range slotmap.SlotCount {
-			if gate, _ := machine.Gate(uint16(s)); gate != fsm.GateNone {
-				answer.Slots = appendSlot(answer.Slots, uint16(s))
+		answer = servedSlots{Meta: g.follows.Load()}
+		m, machine := g.dep.Topology.Map(), g.Machine()
+		var plan gatesPlan
+		for s := range uint16(slotmap.SlotCount) {
+			plan.slot(m, g.opt.ID, machine, s)
+		}
+		answer.UnderWay = missedSteps(m, machine, plan.underWay)
+		for s := range uint16(slotmap.SlotCount) { // last: a gate may be opened meanwhile
+			if gate, _ := machine.Gate(s); gate != fsm.GateNone {
+				answer.Slots = appendSlot(answer.Slots, s)
 			}
 		}
 		return true
@@ -97,9 +157,31 @@ func (g *Group) MayHaveLeft(slots []slotmap.Range) bool {
 	return false
 }
 
-// retake takes up slots again that this group has released to nobody who has them.
+// CheckUnclaimed returns an error unless the leaders of all groups say that theirs has none of the
+// slots, be it served or on its way.
+func (g *Group) CheckUnclaimed(ctx context.Context, slots []slotmap.Range) error {
+	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
+	defer cancel()
+	answers, err := g.askAllGroups(ctx, g.dep.Topology.Map())
+	if err != nil {
+		return fmt.Errorf("the metadata group was rebuilt, and any group may have these slots: %w. "+
+			"Try again when it has one: start its nodes, or send TAKEOVER, or FORGET them", err)
+	}
+	for slot := range slotmap.SlotsOf(slots) {
+		for _, a := range answers {
+			if a.has(slot, missedStep{}) {
+				return fmt.Errorf("another group has slot %d, by steps that the rebuilt metadata "+
+					"group has missed: the map is about to show it", slot)
+			}
+		}
+	}
+	return nil
+}
+
+// retake takes up slots that were on their way, and whose keys this group had last.
 func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []handover) {
-	if len(released) == 0 {
+	steps := missedSteps(m, r.g.Machine(), released)
+	if len(steps) == 0 {
 		r.unclaimed = time.Time{}
 		return
 	}
@@ -114,21 +196,13 @@ func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []hand
 		defer r.retaking.finish()
 		ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
 		defer cancel()
-		served, err := r.g.servedElsewhere(ctx, m)
+		answers, err := r.g.askAllGroups(ctx, m)
 		if err != nil {
 			r.g.log.Warn("slots that were on their way are not served until all groups have a leader",
 				"error", err)
 			return
 		}
-		for _, h := range released {
-			left := slices.Collect(slotmap.SlotsOf(h.slots))
-			left = slices.DeleteFunc(left, func(s uint16) bool {
-				return slotmap.Contains(served, s)
-			})
-			if len(left) == 0 {
-				continue
-			}
-			change := slotmap.RetakeSlots(r.g.opt.ID, slotmap.RangesOf(left), h.epoch)
+		for _, change := range planRetaking(m, r.g.opt.ID, steps, answers) {
 			change = change.MadeBy(r.g.opt.ID, r.g.opt.Generation)
 			if _, err := r.g.dep.Topology.Change(ctx, change); err != nil {
 				r.g.log.Warn("slots could not be taken up again", "slots", change.Slots,
@@ -138,30 +212,77 @@ func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []hand
 	})
 }
 
-// servedElsewhere asks the leaders of all other groups which slots theirs serve.
-func (g *Group) servedElsewhere(
-	ctx context.Context, m *slotmap.Map,
-) (all []slotmap.Range, err error) {
-	for _, other := range m.Groups() {
-		if other.ID == g.opt.ID {
-			continue
+// planRetaking says what becomes of the slots of a group's steps. Their owner by the map may serve
+// them as if it had never released them, since it has lost that with a TAKEOVER. It has been
+// written to since, so it keeps them, and the step ends for all.
+func planRetaking(
+	m *slotmap.Map, id slotmap.GroupID, steps []missedStep,
+	answers map[slotmap.GroupID]*servedSlots,
+) (changes []slotmap.Change) {
+	for _, step := range steps {
+		var left []uint16
+		kept := make(map[slotmap.GroupID][]uint16)
+		for slot := range slotmap.SlotsOf(step.Slots) {
+			elsewhere := false
+			for _, a := range answers {
+				elsewhere = elsewhere || a.has(slot, step)
+			}
+			switch owner := m.Owner(slot); {
+			case !elsewhere:
+				left = append(left, slot)
+			case owner != "" && slotmap.Contains(answers[owner].Slots, slot):
+				kept[owner] = append(kept[owner], slot)
+			}
 		}
-		leader := m.Node(other.Leader)
-		if leader == nil {
-			return nil, errors.New("group " + string(other.ID) + " has no leader")
+		if len(left) > 0 {
+			changes = append(changes,
+				slotmap.RetakeSlots(id, slotmap.RangesOf(left), step.Epoch, step.Staged))
 		}
-		body, err := g.dep.Bus.Call(ctx, leader.ServerID(), MethodOf(other, servedMethod), nil)
-		if err != nil {
-			return nil, err
+		for _, owner := range slices.Sorted(maps.Keys(kept)) {
+			changes = append(changes,
+				slotmap.ClaimSlots(owner, slotmap.RangesOf(kept[owner]), step.Epoch))
 		}
-		var answer servedSlots
-		if err := json.Unmarshal(body, &answer); err != nil {
-			return nil, err
-		}
-		if answer.Meta != m.MetaGroup() {
-			return nil, errors.New("group " + string(other.ID) + " does not have the new map yet")
-		}
-		all = append(all, answer.Slots...)
 	}
-	return all, nil
+	return changes
+}
+
+// askAllGroups asks the leaders of all groups, this one too, which slots theirs have.
+func (g *Group) askAllGroups(
+	ctx context.Context, m *slotmap.Map,
+) (map[slotmap.GroupID]*servedSlots, error) {
+	answers := make(map[slotmap.GroupID]*servedSlots)
+	for _, group := range m.Groups() {
+		answer, err := g.askServed(ctx, m, group)
+		if err != nil {
+			return nil, fmt.Errorf("the group of node %s has no master that answers (%w)",
+				group.Members[0], err)
+		}
+		answers[group.ID] = answer
+	}
+	return answers, nil
+}
+
+func (g *Group) askServed(
+	ctx context.Context, m *slotmap.Map, group *slotmap.Group,
+) (answer *servedSlots, err error) {
+	var body []byte
+	switch leader := m.Node(group.Leader); {
+	case group.ID == g.opt.ID && g.Leading():
+		body, err = g.serveServed(ctx, bus.Identity{}, nil)
+	case leader == nil:
+		err = errors.New("none is known")
+	default:
+		body, err = g.dep.Bus.Call(ctx, leader.ServerID(), MethodOf(group, servedMethod), nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	answer = &servedSlots{}
+	if err := json.Unmarshal(body, answer); err != nil {
+		return nil, err
+	}
+	if answer.Meta != m.MetaGroup() {
+		return nil, errors.New("it does not have the new map yet")
+	}
+	return answer, nil
 }

@@ -117,7 +117,7 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 	switch {
 	case !shut && m.Behind(slot, at):
 		p.claimed = p.addStep(p.claimed, slot, id, at)
-	case mine && m.Behind(slot, at):
+	case m.Behind(slot, at) && (mine || machine.SlotLen(slot) > 0):
 		p.underWay = p.addStep(p.underWay, slot, id, at)
 	case shut && at <= m.OwnedSince(slot) && machine.SlotLen(slot) > 0:
 		p.change(slot, fsm.GateChange{Epoch: at, Drop: true})
@@ -237,18 +237,19 @@ func (p *gatesPlan) cancellations(machine gateView) []slotmap.Change {
 }
 
 // gates makes the slots' gates follow the map, and tells the metadata group what has come of it.
-func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
+// It returns gatesPlan.underWay.
+func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) (underWay []handover) {
 	g, machine := r.g, r.g.Machine()
 	seen := seeGates(m, machine)
 	pages, some := seen.changed(&r.quiet)
 	if !some || g.gaveUp.Load() {
-		return
+		return nil
 	}
 	plan := planGates(m, g.opt.ID, machine, &pages)
 	var forMap []slotmap.Change
 	if len(plan.changes) > 0 {
 		if g.proposeGates(ctx, plan.changes) != nil {
-			return
+			return nil
 		}
 		forMap = plan.cancellations(machine)
 		seen = seeGates(m, machine)
@@ -256,7 +257,6 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 	}
 	forMap = append(forMap, plan.mapChanges(m, g.opt.ID)...)
 	r.change(ctx, forMap...)
-	r.retake(ctx, m, plan.underWay)
 	r.unfinished = len(plan.changes) > 0 && len(forMap) == 0
 	for i, looked := range pages {
 		switch {
@@ -267,6 +267,7 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 		}
 	}
 	r.quiet = *seen
+	return plan.underWay
 }
 
 func (g *Group) proposeGates(ctx context.Context, changes []fsm.GateChange) error {
@@ -300,7 +301,7 @@ func (g *Group) OnlyHolder() bool {
 // MayHaveKeys reports whether this data member has keys, or is loading them, or has commands in its
 // log that it has not applied: without a leader it does not know what is committed.
 func (g *Group) MayHaveKeys() bool {
-	inside := !g.HasState() || g.Machine().Keys() > 0 || keysOnTheWay(g.Machine())
+	inside := !g.HasState() || g.Machine().Keys() > 0 || KeysOnTheWay(g.Machine())
 	return inside || !g.Leading() && g.replica.Waits(bringsKeys)
 }
 
@@ -353,7 +354,7 @@ func (g *Group) giveUp(ctx context.Context) error {
 	machine := g.Machine()
 	g.arrivals.settle.Lock()
 	defer g.arrivals.settle.Unlock()
-	if keysOnTheWay(machine) {
+	if KeysOnTheWay(machine) {
 		return ErrKeysInside
 	}
 	changes := planGivingUp(g.dep.Topology.Map(), g.opt.ID, machine)

@@ -111,6 +111,7 @@ type Group struct {
 
 	arrivals   arrivals
 	departures departures
+	follows    atomic.Uint64 // the metadata group by whose map a leader's duties were last begun
 
 	keepExpired atomic.Bool // see SetActiveExpire
 

@@ -174,13 +174,14 @@ func (r *leaderTerm) duties(ctx context.Context) {
 		return
 	}
 	m := g.dep.Topology.Map()
+	g.follows.Store(m.MetaGroup())
 	r.tick(ctx, m)
 	if r.claimGeneration(ctx, m) {
 		return
 	}
 	r.endLostWaits()
 	if r.salvageStages(ctx, m) {
-		r.gates(ctx, m)
+		r.retake(ctx, m, r.gates(ctx, m))
 		r.migrations(ctx, m)
 	}
 	r.evict(ctx)

@@ -49,6 +49,7 @@ import (
 //     are its own already. It keeps what has come (salvageStages).
 //   - A migration that was cancelled, or has failed, ends the stage (dropStages). It must not be
 //     ended because a leader has an old map, so a stage knows the version with which it began.
+//     Nor does a rebuilt map end a complete stage whose hand-over it has missed (claims.go).
 //
 // # Large keys
 //
@@ -584,9 +585,9 @@ func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
 	return err
 }
 
-// keysOnTheWay reports whether the group has all keys of slots that are its own, or are about to
+// KeysOnTheWay reports whether the group has all keys of slots that are its own, or are about to
 // be, but its gates have not taken them along yet.
-func keysOnTheWay(m *fsm.Machine) bool {
+func KeysOnTheWay(m *fsm.Machine) bool {
 	return slices.ContainsFunc(m.Stages(), func(s fsm.StageInfo) bool { return s.Handoff != 0 })
 }
 
@@ -630,7 +631,8 @@ func stageIsOver(m *slotmap.Map, id slotmap.GroupID, s fsm.StageInfo, machine ga
 	if m.Version < s.Version || mig != nil && mig.Phase.Active() && mig.To == id {
 		return false
 	}
-	return s.Handoff == 0 || !unattached(m, id, machine, s.Slots)
+	return s.Handoff == 0 ||
+		!unattached(m, id, machine, s.Slots) && len(stranded(m, machine, s)) == 0
 }
 
 // unattached reports whether one of the slots is the group's by a migration, and its gate has not

@@ -12,6 +12,9 @@ func applyAssignSlots(d *draft, c Change) error {
 		switch d.slot(i).owner {
 		case g.ID:
 		case "":
+			if d.slot(i).seized != 0 && !c.Force {
+				return ErrSeized
+			}
 			free = true
 		default:
 			return &SlotBusyError{Slot: i}
@@ -58,8 +61,15 @@ func applyUnassignSlots(d *draft, c Change) error {
 	return nil
 }
 
-// clear takes a slot from its owner.
-func (d *draft) clear(i uint16) { *d.editSlot(i) = ownedSlot("", d.nextFence()) }
+// clear takes a slot from its owner, which may not have been asked. So a rebuilt map still listens
+// to claims (rebuild.go).
+func (d *draft) clear(i uint16) {
+	s := ownedSlot("", d.nextFence())
+	if old := d.slot(i); len(d.rebuilds) > 0 && old.owner != "" {
+		s.seized = max(old.epoch, old.handoff)
+	}
+	*d.editSlot(i) = s
+}
 
 // cancel leaves a slot with its owner under a new epoch, with which it may be taken up again.
 func (d *draft) cancel(i uint16) {

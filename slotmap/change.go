@@ -56,6 +56,7 @@ type Change struct {
 	Epoch       uint64  `json:"epoch,omitempty"` // a config epoch, or the fence of a step
 	Failed      bool    `json:"failed,omitempty"`
 	Force       bool    `json:"force,omitempty"`
+	Staged      bool    `json:"staged,omitempty"` // RetakeSlots
 	Incarnation string  `json:"incarnation,omitempty"`
 	Old         string  `json:"old,omitempty"` // the incarnation that is replaced
 
@@ -236,7 +237,7 @@ func (m *Map) MoveBack(id NodeID, group GroupID) Change {
 }
 
 // AssignSlots gives slots without owner to a group. All or none: *SlotBusyError if another group
-// owns one.
+// owns one; ErrSeized.
 func AssignSlots(group GroupID, slots []Range) Change {
 	return Change{Kind: KindAssignSlots, Group: group, Slots: slots}
 }

@@ -34,6 +34,7 @@ type slotRun struct {
 	To      GroupID `json:"to,omitempty"`
 	Handoff uint64  `json:"handoff,omitempty"`
 	Came    uint64  `json:"came,omitempty"`
+	Seized  uint64  `json:"seized,omitempty"`
 }
 
 // MarshalJSON encodes the map; equal maps give equal bytes.
@@ -54,7 +55,7 @@ func (m *Map) runs() []slotRun {
 			continue
 		}
 		run := slotRun{Range: r, Group: s.owner, Epoch: s.epoch, To: s.to,
-			Handoff: s.handoff, Came: s.came}
+			Handoff: s.handoff, Came: s.came, Seized: s.seized}
 		if s.since != s.epoch {
 			run.Since = s.since
 		}
@@ -67,6 +68,7 @@ func (r slotRun) slot() slot {
 	since := cmp.Or(r.Since, r.Epoch)
 	return slot{
 		owner: r.Group, since: since, epoch: r.Epoch, to: r.To, handoff: r.Handoff, came: r.Came,
+		seized: r.Seized,
 	}
 }
 

@@ -39,6 +39,9 @@ var (
 	ErrConflict = errors.New("slots owned by other groups")
 	// ErrSlotBusy is matched by *SlotBusyError.
 	ErrSlotBusy = errors.New("slot is owned by another group")
+	// ErrSeized is returned when a slot is assigned that some group may have without the map's
+	// knowledge: see AssignSeized.
+	ErrSeized = errors.New("slot was taken from its owner by a rebuilt metadata group")
 	// ErrUnassigned is returned when a slot without an owner is to be handed over.
 	ErrUnassigned = errors.New("slot has no owner")
 	// ErrHandoffActive is returned when a slot is being handed over to another group already.
@@ -116,7 +119,7 @@ func codes() []coded {
 		{"stale-handoff", ErrStaleHandoff}, {"epoch-set", ErrEpochSet}, {"knows-others", ErrKnowsOthers},
 		{"bad-change", ErrBadChange}, {"bad-range", ErrBadRange}, {"unknown-kind", ErrUnknownKind},
 		{"codec", ErrCodec}, {"library", ErrLibrary}, {"no-library", ErrNoLibrary},
-		{"forgotten", ErrForgotten},
+		{"forgotten", ErrForgotten}, {"seized", ErrSeized},
 	}
 }
 

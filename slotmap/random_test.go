@@ -103,7 +103,7 @@ func drawReturn(t *rapid.T, known, m *slotmap.Map) slotmap.Change {
 		slot := rapid.SampledFrom([]uint16{0, 3, 250, 256, 300}).Draw(t, "slot")
 		if rapid.Bool().Draw(t, "retakes") {
 			return slotmap.RetakeSlots(n.Group, []slotmap.Range{{Start: slot, End: slot}},
-				known.SlotEpoch(slot))
+				known.SlotEpoch(slot), rapid.Bool().Draw(t, "staged"))
 		}
 		return slotmap.ClaimSlots(n.Group, []slotmap.Range{{Start: slot, End: slot}},
 			known.SlotEpoch(slot))
@@ -288,6 +288,8 @@ func mustBeAllowed(t *rapid.T, m, next *slotmap.Map, c slotmap.Change, slot uint
 		ok = ok && after == "" && slices.Equal(m.Group(before).Members, []slotmap.NodeID{c.ID})
 	case slotmap.KindClaimSlots:
 		ok = after == c.Group && m.Behind(slot, c.Epoch)
+	case slotmap.KindRetakeSlots:
+		ok = ok && after == c.Group && m.Behind(slot, c.Epoch)
 	default:
 		ok = false
 	}

@@ -23,8 +23,11 @@ import (
 //     an owner has released them, and who has taken them up since, only the groups' logs can tell.
 //   - A group that serves slots by a step that the map does not know tells it so (ClaimSlots): the
 //     groups' logs are what is true of the slots. The claim has no effect if the map has taken a
-//     step with the slot since. If nobody has a slot that was on its way, its owner takes it up
-//     again (RetakeSlots).
+//     step with the slot since. If nobody serves a slot that was on its way, the group that had
+//     it last takes it up (RetakeSlots).
+//   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten. That
+//     owner may have given it away long ago, so this is no step that overrules a claim. Assigning
+//     the slot is one, and so all groups are asked first (AssignSeized).
 //   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
 //     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
 //     that was in another group there: it may have nothing left of the one that it is listed in.
@@ -117,7 +120,14 @@ func (m *Map) isGone(id NodeID) bool {
 // Behind reports whether a group's log knows of a step with a slot that this map cannot know.
 func (m *Map) Behind(slot uint16, epoch uint64) bool {
 	s := m.slot(slot)
-	return len(m.rebuilds) > 0 && epoch > max(s.epoch, s.handoff)
+	return len(m.rebuilds) > 0 && epoch > max(s.epoch, s.handoff) ||
+		s.seized != 0 && s.seized < epoch && epoch < s.epoch
+}
+
+// AssignSeized is AssignSlots, also of slots that were seized: the leaders of all groups have said
+// that theirs do not have them.
+func AssignSeized(group GroupID, slots []Range) Change {
+	return Change{Kind: KindAssignSlots, Group: group, Slots: slots, Force: true}
 }
 
 // ClaimSlots says that a group serves slots by a step of this epoch, which the map may not know:
@@ -150,21 +160,32 @@ func applyClaimSlots(d *draft, c Change) error {
 	return nil
 }
 
-// RetakeSlots says that a group has released slots by a step of this epoch, which the map may not
-// know, and that no other group serves them: they stay with the group, which takes them up again
-// under a new epoch. Slots that it does not own, or with which the map has taken a later step, are
-// left alone.
-func RetakeSlots(group GroupID, slots []Range, epoch uint64) Change {
-	return Change{Kind: KindRetakeSlots, Group: group, Slots: slots, Epoch: epoch}
+// RetakeSlots says that slots were released by a step of this epoch, which the map may not know,
+// and that no group serves them or knows of a later step. This group has their keys: it has
+// released them, or it has staged them for that hand-over. It takes them up under a new epoch.
+// Slots with which the map has taken a later step are left alone.
+func RetakeSlots(group GroupID, slots []Range, epoch uint64, staged bool) Change {
+	return Change{Kind: KindRetakeSlots, Group: group, Slots: slots, Epoch: epoch, Staged: staged}
 }
 
 func applyRetakeSlots(d *draft, c Change) error {
+	if d.Group(c.Group) == nil {
+		return ErrNoGroup
+	}
 	if err := d.checkStep(c.Epoch); err != nil {
 		return err
 	}
 	for i := range SlotsOf(c.Slots) {
-		if d.slot(i).owner == c.Group && c.Group != "" && d.Behind(i, c.Epoch) {
+		switch {
+		case !d.Behind(i, c.Epoch):
+		case c.Staged:
+			*d.editSlot(i) = slot{
+				owner: c.Group, since: d.nextFence(), epoch: d.nextFence(), came: c.Epoch,
+			}
+		case d.slot(i).owner == c.Group:
 			d.cancel(i)
+		default: // it had the slot before it released it, so its keys are not outdated
+			*d.editSlot(i) = slot{owner: c.Group, since: c.Epoch - 1, epoch: d.nextFence()}
 		}
 	}
 	return nil

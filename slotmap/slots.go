@@ -20,6 +20,7 @@ type slot struct {
 	to      GroupID // the hand-over's target; "" means that the slot becomes unassigned
 	handoff uint64  // fence of the hand-over under way, 0 none
 	came    uint64  // see Map.CameBy
+	seized  uint64  // not 0: it was taken from its owner by force, after a step of this epoch
 }
 
 // ownedSlot is a slot that was just given to a group; "": to none.

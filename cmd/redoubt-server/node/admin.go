@@ -83,7 +83,14 @@ func clientError(err error) error {
 // AddSlots implements CLUSTER ADDSLOTS: it answers when the slots are this group's and,
 // where this node leads it, are served.
 func (ad *admin) AddSlots(ctx context.Context, ranges []slotmap.Range) error {
-	m, err := ad.change(ctx, slotmap.AssignSlots(ad.topology.myGroup(ad.topology.Map()), ranges))
+	mine := ad.topology.myGroup(ad.topology.Map())
+	m, err := ad.change(ctx, slotmap.AssignSlots(mine, ranges))
+	if g := ad.shard.group.Load(); errors.Is(err, slotmap.ErrSeized) && g != nil {
+		if err := g.CheckUnclaimed(ctx, ranges); err != nil {
+			return clientError(err)
+		}
+		m, err = ad.change(ctx, slotmap.AssignSeized(mine, ranges))
+	}
 	if err != nil {
 		return err
 	}
@@ -225,7 +232,7 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	}
 	if masterOf(m.GroupOf(ad.topology.Self())) == ad.topology.Self() {
 		if machine := ad.shard.machine(); m.Count(ad.topology.myGroup(m)) > 0 ||
-			(machine != nil && machine.Keys() > 0) {
+			machine != nil && (machine.Keys() > 0 || shardgroup.KeysOnTheWay(machine)) {
 			return replyError(cluster.ErrReplicateFull)
 		}
 	}

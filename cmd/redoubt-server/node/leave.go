@@ -70,6 +70,8 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if mine && g != nil && g.MayHaveKeys() {
 		return errKeysInside
 	}
+	// This member may be behind, and RESET cannot wait for a leader. Then the slots are seized, and
+	// the group that has them can still claim them (slotmap/rebuild.go).
 	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
 		return errMayHaveLeft
 	}

@@ -1,0 +1,244 @@
+package sim
+
+import (
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// missedMove is a cluster of seven masters in which slots move while one node is cut off. That node
+// then rebuilds the metadata group.
+type missedMove struct {
+	t     *testing.T
+	c     *Cluster
+	slots slotmap.Range // all that the source has
+	key   string        // in the first of them
+}
+
+const moveSource, moveTarget, moveThird, moveRebuilder = 1, 2, 3, 4
+
+func missMove(t *testing.T, test func(*missedMove)) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		slots := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0]
+		m := &missedMove{t, c, slots, keyOf(slots.Start)}
+		do(t, c, moveSource, "SET", m.key, "acknowledged")
+		m.cutOff()
+		test(m)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+func (m *missedMove) cutOff() {
+	m.c.Isolate(moveRebuilder)
+	time.Sleep(10 * time.Second) // the others have a metadata leader, and another voter
+}
+
+func (m *missedMove) within(what string, done func() bool) {
+	m.t.Helper()
+	if !Until(time.Minute, done) {
+		m.t.Fatalf("%s: not within a minute", what)
+	}
+}
+
+// moveTo moves the slots to a host, which dies at a step of that; "": at none.
+func (m *missedMove) moveTo(host int, dies shardgroup.MigrationStep) {
+	m.t.Helper()
+	var dead atomic.Bool
+	at := func(s shardgroup.MigrationStep) {
+		if s == dies && dead.CompareAndSwap(false, true) {
+			m.c.Isolate(host) // or it would connect anew before it is killed
+			m.c.crash(host)
+		}
+	}
+	m.c.probe.at.Store(&at)
+	defer m.c.probe.at.Store(nil)
+	m.c.Call(host, "CLUSTER", "MIGRATION", "IMPORT",
+		strconv.Itoa(int(m.slots.Start)), strconv.Itoa(int(m.slots.End)))
+	if dies == "" {
+		m.within("the migration", func() bool { return m.c.Master(m.slots.Start) == host })
+		return
+	}
+	m.within("the step", dead.Load)
+	m.c.Kill(host)
+}
+
+func (m *missedMove) hasNoKeys(host int) func() bool {
+	return func() bool { return m.c.Call(host, "DBSIZE").Value.String() == "0" }
+}
+
+func (m *missedMove) rebuild() {
+	m.t.Helper()
+	m.c.rebuildMeta(m.t, moveRebuilder)
+	m.c.Net.HealAll()
+	m.within("the new map", func() bool {
+		return m.c.Node(0).Map().MetaGroup() == m.c.Node(moveRebuilder).Map().MetaGroup()
+	})
+	time.Sleep(5 * time.Second) // all become members of the new metadata group
+}
+
+func (m *missedMove) start(hosts ...int) {
+	m.t.Helper()
+	for _, h := range hosts {
+		if err := m.c.Start(h); err != nil {
+			m.t.Fatal(err)
+		}
+	}
+}
+
+// servedBy waits until a host serves the slots, and looks at the key.
+func (m *missedMove) servedBy(host int, value string) {
+	m.t.Helper()
+	m.within("an owner", func() bool {
+		h := m.c.Master(m.slots.Start)
+		return h >= 0 && m.c.Node(0).Map().Owner(m.slots.Start) == groupOf(m.c, h)
+	})
+	h := m.c.Master(m.slots.Start)
+	if got := do(m.t, m.c, h, "GET", m.key); h != host || got != value {
+		m.t.Errorf("host %d serves the slot, and the key is %q", h, got)
+	}
+	if got := do(m.t, m.c, h, "DBSIZE"); got != "1" {
+		m.t.Errorf("it has %s keys", got)
+	}
+}
+
+// The target dies before it opens the slots, and the source deletes the keys. They are only in the
+// target's stage then, of a migration that the rebuilt map does not know.
+func TestRebuildMissesTheEndOfAMigration(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		m.moveTo(moveTarget, shardgroup.StepOpen)
+		m.within("the deletion", m.hasNoKeys(moveSource))
+		m.rebuild()
+		m.start(moveTarget)
+		m.servedBy(moveTarget, "acknowledged")
+	})
+}
+
+// The same with a new master, which looks empty until it has the slots: it has no others.
+func TestStagedKeysKeepAMasterFromReplicating(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		m.rebuild()
+		m.within("DELSLOTS", func() bool {
+			return m.c.Call(moveTarget, "CLUSTER", "FLUSHSLOTS").Err == nil
+		})
+		time.Sleep(time.Second) // all hear of it
+		m.cutOff()
+		m.moveTo(moveTarget, shardgroup.StepOpen)
+		m.within("the deletion", m.hasNoKeys(moveSource))
+		m.rebuild()
+		m.start(moveTarget)
+		time.Sleep(5 * time.Second) // it becomes a member of the new metadata group
+		refused(m.t, m.c, moveTarget, "must be empty", "CLUSTER", "REPLICATE",
+			string(m.c.Node(moveThird).Self()))
+		m.servedBy(moveTarget, "acknowledged")
+	})
+}
+
+// The target dies with all keys in its stage, but the source takes the slots back and is written
+// to. The stage is outdated, also while the source is down and cannot say so.
+func TestRebuildMissesThatSlotsWentBack(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		m.moveTo(moveTarget, shardgroup.StepFinish)
+		m.within("the return", func() bool {
+			return m.c.Call(moveSource, "SET", m.key, "later").Err == nil
+		})
+		m.c.Kill(moveSource)
+		m.rebuild()
+		m.start(moveTarget)
+		time.Sleep(time.Minute) // longer than a slot waits for a claim
+		if h := m.c.Master(m.slots.Start); h >= 0 {
+			m.t.Errorf("host %d serves the slot", h)
+		}
+		m.start(moveSource)
+		m.servedBy(moveSource, "later")
+		m.within("RESET, which a stage prevents", func() bool {
+			return m.c.Call(moveTarget, "CLUSTER", "RESET").Err == nil
+		})
+	})
+}
+
+// The slots have moved, and their new owner has released them for a third group, which does not
+// have all keys yet. Nobody serves them, and the owner by the rebuilt map has no keys.
+func TestRebuildMissesTwoMigrations(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		m.moveTo(moveTarget, "")
+		m.within("the deletion", m.hasNoKeys(moveSource))
+		m.moveTo(moveThird, shardgroup.StepComplete)
+		m.c.Kill(moveTarget) // before it takes the slots back
+		m.rebuild()
+		m.start(moveTarget, moveThird)
+		m.servedBy(moveTarget, "acknowledged")
+	})
+}
+
+// The source has given all its slots away and was reset. By the rebuilt map it still has them, and
+// they become unassigned when it is forgotten. The target is down meanwhile.
+func TestRebuildMissesThatTheSourceHasLeft(t *testing.T) {
+	for name, dies := range map[string]shardgroup.MigrationStep{
+		"served": shardgroup.StepOpened, "staged": shardgroup.StepOpen,
+	} {
+		t.Run(name, func(t *testing.T) {
+			missMove(t, func(m *missedMove) {
+				c, source := m.c, m.c.Node(moveSource).Self()
+				m.moveTo(moveTarget, dies)
+				m.within("the deletion", m.hasNoKeys(moveSource))
+				do(m.t, c, moveSource, "CLUSTER", "RESET")
+				m.rebuild()
+				do(m.t, c, 0, "CLUSTER", "FORGET", string(source))
+				first := strconv.Itoa(int(m.slots.Start))
+				refused(m.t, c, moveThird, "has no master", "CLUSTER", "ADDSLOTS", first)
+				m.start(moveTarget)
+				for range 20 { // before the target has the slots, and after
+					if c.Call(moveThird, "CLUSTER", "ADDSLOTS", first).Err == nil {
+						m.t.Fatal("the slot is given to somebody else")
+					}
+					time.Sleep(500 * time.Millisecond)
+				}
+				m.servedBy(moveTarget, "acknowledged")
+			})
+		})
+	}
+}
+
+// The source loses its disk and is rebuilt by TAKEOVER, without the release, and written to. It
+// keeps the slots then, and the target does not keep its stage for ever.
+func TestTakeoverEndsAStrandedStage(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		m.moveTo(moveTarget, shardgroup.StepOpen)
+		m.c.Kill(moveSource)
+		m.c.Wipe(moveSource, false)
+		m.rebuild()
+		m.start(moveSource)
+		m.within("TAKEOVER", func() bool {
+			return m.c.Call(moveSource, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		})
+		m.within("a write", func() bool {
+			return m.c.Call(moveSource, "SET", m.key, "later").Err == nil
+		})
+		m.start(moveTarget)
+		if err := m.c.Settle(time.Minute); err != nil {
+			m.t.Error(err)
+		}
+		m.servedBy(moveSource, "later")
+	})
+}
+
+// Slots that nobody has can be given away in a rebuilt cluster, as soon as all groups have said so
+// or are forgotten.
+func TestSlotsOfAResetMasterAfterARebuild(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		c, first := m.c, strconv.Itoa(int(m.slots.Start))
+		m.rebuild()
+		do(m.t, c, moveTarget, "CLUSTER", "FLUSHSLOTS")
+		dead := c.Node(moveTarget).Self()
+		c.Kill(moveTarget)
+		do(m.t, c, moveSource, "FLUSHALL")
+		do(m.t, c, moveSource, "CLUSTER", "RESET")
+		refused(m.t, c, moveThird, string(dead), "CLUSTER", "ADDSLOTS", first)
+		do(m.t, c, moveThird, "CLUSTER", "FORGET", string(dead))
+		do(m.t, c, moveThird, "CLUSTER", "ADDSLOTS", first)
+		do(m.t, c, moveThird, "SET", m.key, "new")
+	})
+}
