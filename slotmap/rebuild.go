@@ -21,6 +21,7 @@ import (
 //     gives (firstGeneration), for the same reason.
 //   - Hand-overs and migrations under way are called off, but the slots keep their epochs: whether
 //     an owner has released them, and who has taken them up since, only the groups' logs can tell.
+//     A migration whose end is in a log, but not known to be committed, is under way (Undecided).
 //   - A group that serves slots by a step that the map does not know tells it so (ClaimSlots): the
 //     groups' logs are what is true of the slots. The claim has no effect if the map has taken a
 //     step with the slot since. If nobody serves a slot that was on its way, the group that had
@@ -61,7 +62,7 @@ func (m *Map) Rebuilt(committed uint64, chance uint32, by ...NodeID) *Map {
 	d.Version, d.Fence, d.dirty = began-1, m.Fence+ahead, true
 	for _, g := range m.migrations {
 		if g.Phase.Active() {
-			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = "the metadata group was rebuilt"
+			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = whyRebuilt
 		}
 	}
 	for _, h := range m.Handoffs() {
@@ -72,6 +73,29 @@ func (m *Map) Rebuilt(committed uint64, chance uint32, by ...NodeID) *Map {
 	}
 	return d.finish()
 }
+
+// Undecided returns this map, whose last changes may never have counted, without what these have
+// decided about migrations that are releasing in the newest map that is known to be committed. The
+// old group may have decided the opposite, with the same epoch, and no claim could correct that.
+func (m *Map) Undecided(committed *Map) *Map {
+	d := newDraft(m)
+	for _, g := range committed.migrations {
+		now := m.Migration(g.ID)
+		if g.Phase != MigrationReleasing || now == nil || m.Group(g.From) == nil ||
+			now.Phase == MigrationReleasing && now.Handoff == g.Handoff {
+			continue
+		}
+		d.editMigration(g.ID, MigrationFailed, now.Changed).Why = whyRebuilt
+		for i := range SlotsOf(g.Slots) {
+			s := committed.slot(i)
+			s.to, s.handoff = "", 0
+			*d.editSlot(i) = s
+		}
+	}
+	return d.finish()
+}
+
+const whyRebuilt = "the metadata group was rebuilt"
 
 // MetaGroup names the metadata group: it is the version with which that was rebuilt last, 0 if it
 // never was.

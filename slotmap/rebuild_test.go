@@ -102,3 +102,40 @@ func TestReturnUnderANewName(t *testing.T) {
 		t.Errorf("it is listed as %+v", n)
 	}
 }
+
+// A slot that a rebuilt map has taken from its owner by force can still be claimed, but only by a
+// step that the map has missed, and only until it is assigned.
+func TestSeizedSlot(t *testing.T) {
+	node := func(id slotmap.NodeID) slotmap.Change {
+		return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
+			slotmap.Group{ID: "g" + slotmap.GroupID(id)}, nil, 0, 0)
+	}
+	slots := []slotmap.Range{{Start: 7, End: 7}}
+	old := applyAll(t, startMap(), node("n1"), node("n2"), node("n3"),
+		slotmap.AssignSlots("gn1", slots))
+	known := old.SlotEpoch(7)
+	applyAll(t, old, slotmap.Leave("n1", ""), slotmap.AssignSlots("gn3", slots)) // never rebuilt
+
+	encoded, err := applyAll(t, old.Rebuilt(old.Version, 1), slotmap.Leave("n1", "")).MarshalJSON()
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := slotmap.Decode(encoded)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for epoch, want := range map[uint64]slotmap.GroupID{
+		known: "", known + 1: "gn2", m.SlotEpoch(7): "",
+	} {
+		if got := applyAll(t, m, slotmap.ClaimSlots("gn2", slots, epoch)).Owner(7); got != want {
+			t.Errorf("after a claim of epoch %d the owner is %q", epoch, got)
+		}
+	}
+	if _, err := m.Apply(slotmap.AssignSlots("gn3", slots)); !errors.Is(err, slotmap.ErrSeized) {
+		t.Errorf("it is assigned without asking: %v", err)
+	}
+	m = applyAll(t, m, slotmap.AssignSeized("gn3", slots), slotmap.ClaimSlots("gn2", slots, known+1))
+	if m.Owner(7) != "gn3" {
+		t.Errorf("the owner is %q", m.Owner(7))
+	}
+}

@@ -46,6 +46,10 @@ func (m *missedMove) within(what string, done func() bool) {
 // moveTo moves the slots to a host, which dies at a step of that; "": at none.
 func (m *missedMove) moveTo(host int, dies shardgroup.MigrationStep) {
 	m.t.Helper()
+	m.within("a map with the owner", func() bool {
+		h := m.c.Master(m.slots.Start)
+		return h >= 0 && m.c.Node(host).Map().Owner(m.slots.Start) == groupOf(m.c, h)
+	})
 	var dead atomic.Bool
 	at := func(s shardgroup.MigrationStep) {
 		if s == dies && dead.CompareAndSwap(false, true) {
@@ -241,4 +245,39 @@ func TestSlotsOfAResetMasterAfterARebuild(t *testing.T) {
 		do(m.t, c, moveThird, "CLUSTER", "ADDSLOTS", first)
 		do(m.t, c, moveThird, "SET", m.key, "new")
 	})
+}
+
+// The target leads the metadata group, and is cut off just as it finishes the migration: only its
+// own log has that. The others give the slots back to the source, with the same epoch, and it is
+// written to. Then the target rebuilds the metadata group from its log.
+func TestRebuildFromAnEndThatNeverCounted(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		target := metaLeader(c)
+		source := (target + 1) % 7
+		slots := c.Node(source).Map().Ranges(groupOf(c, source))[0]
+		m := &missedMove{t, c, slots, keyOf(slots.Start)}
+		do(t, c, source, "SET", m.key, "before")
+		var cut atomic.Bool
+		at := func(s shardgroup.MigrationStep) {
+			if s == shardgroup.StepFinish && cut.CompareAndSwap(false, true) {
+				c.Isolate(target)
+			}
+		}
+		c.probe.at.Store(&at)
+		defer c.probe.at.Store(nil)
+		c.Call(target, "CLUSTER", "MIGRATION", "IMPORT",
+			strconv.Itoa(int(slots.Start)), strconv.Itoa(int(slots.End)))
+		m.within("the cut", cut.Load)
+		m.within("the return", func() bool { return c.Call(source, "SET", m.key, "later").Err == nil })
+		c.rebuildMeta(t, target)
+		time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+		if r := c.Call(target, "GET", m.key); r.Err == nil {
+			t.Errorf("the target serves the slot beside the source: %q", r.Value.String())
+		}
+		c.Net.HealAll()
+		if err := c.Settle(time.Minute); err != nil {
+			t.Error(err)
+		}
+		m.servedBy(source, "later")
+	}, "--cluster-require-full-coverage", "no")
 }

@@ -143,13 +143,14 @@ func newestMap(answers map[string]*metaState) (m *slotmap.Map, common uint64, er
 		return nil, 0, errMetaHasMajority
 	}
 	m, err = slotmap.Decode(last.Map)
-	if err == nil && m.Version < newest.Version { // nobody who is left has it in a log
-		m, err = slotmap.Decode(newest.Committed)
-	}
-	if err != nil {
+	committed, err2 := slotmap.Decode(newest.Committed)
+	if err := errors.Join(err, err2); err != nil {
 		return nil, 0, fmt.Errorf("ERR the newest map: %w", err)
 	}
-	return m, newest.Version, nil
+	if m.Version < committed.Version { // nobody who is left has it in a log
+		m = committed
+	}
+	return m.Undecided(committed), committed.Version, nil
 }
 
 // metaLeaderTime is how long a node waits for word of a metadata leader before it rebuilds the
