@@ -27,7 +27,8 @@ import (
 // kept. After a while the leader of such a group asks those of all groups. If nobody serves the
 // slot, or knows of a later step, its group takes the slot up (RetakeSlots). A stage that is
 // complete counts as later than its release. Until then, and as long as one group does not answer,
-// the slot is not served.
+// the slot is not served. If no group has keys, the target may be one that the map has missed too.
+// Then the slot becomes unassigned, and can still be claimed (SeizeSlots).
 //
 // It must not be given away either. That would give it a newer epoch, so the map would ignore the
 // claim, and the group that has the keys would delete them. Its owner by the map can tell by its
@@ -61,6 +62,8 @@ type missedStep struct {
 	Slots  []slotmap.Range `json:"slots"`
 	Epoch  uint64          `json:"epoch"`
 	Staged bool            `json:"staged,omitempty"` // it has all keys in a stage, as the target
+	// The keys are gone, if there were any, and the map knows of no target: it may lack that group.
+	gone bool
 }
 
 // after reports whether this step is the later one.
@@ -79,7 +82,8 @@ func (a *servedSlots) has(slot uint16, than missedStep) bool {
 // not know.
 func missedSteps(m *slotmap.Map, machine *fsm.Machine, released []handover) (all []missedStep) {
 	for _, h := range released {
-		all = append(all, missedStep{Slots: h.slots, Epoch: h.epoch})
+		gone := slotKeys(machine, h.slots) == 0 && !m.CalledOff(h.slots[0].Start)
+		all = append(all, missedStep{Slots: h.slots, Epoch: h.epoch, gone: gone})
 	}
 	for _, s := range machine.Stages() {
 		if slots := stranded(m, machine, s); len(slots) > 0 {
@@ -203,6 +207,10 @@ func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []hand
 			return
 		}
 		for _, change := range planRetaking(m, r.g.opt.ID, steps, answers) {
+			if change.Group == "" {
+				r.g.log.Warn("slots that were given away become unassigned: start the node that has "+
+					"them, or, if there is none, send ADDSLOTS", "slots", change.Slots)
+			}
 			change = change.MadeBy(r.g.opt.ID, r.g.opt.Generation)
 			if _, err := r.g.dep.Topology.Change(ctx, change); err != nil {
 				r.g.log.Warn("slots could not be taken up again", "slots", change.Slots,
@@ -234,7 +242,11 @@ func planRetaking(
 				kept[owner] = append(kept[owner], slot)
 			}
 		}
-		if len(left) > 0 {
+		switch {
+		case len(left) == 0:
+		case step.gone:
+			changes = append(changes, slotmap.SeizeSlots(slotmap.RangesOf(left), step.Epoch))
+		default:
 			changes = append(changes,
 				slotmap.RetakeSlots(id, slotmap.RangesOf(left), step.Epoch, step.Staged))
 		}

@@ -26,9 +26,10 @@ import (
 //     groups' logs are what is true of the slots. The claim has no effect if the map has taken a
 //     step with the slot since. If nobody serves a slot that was on its way, the group that had
 //     it last takes it up (RetakeSlots).
-//   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten. That
-//     owner may have given it away long ago, so this is no step that overrules a claim. Assigning
-//     the slot is one, and so all groups are asked first (AssignSeized).
+//   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten, or has
+//     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
+//     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
+//     first (AssignSeized).
 //   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
 //     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
 //     that was in another group there: it may have nothing left of the one that it is listed in.
@@ -192,8 +193,19 @@ func RetakeSlots(group GroupID, slots []Range, epoch uint64, staged bool) Change
 	return Change{Kind: KindRetakeSlots, Group: group, Slots: slots, Epoch: epoch, Staged: staged}
 }
 
+// SeizeSlots is RetakeSlots where no group of the map has the keys: the slots become unassigned. A
+// group that the map does not know yet may have them, by that step or a later one.
+func SeizeSlots(slots []Range, epoch uint64) Change { return RetakeSlots("", slots, epoch, false) }
+
+// CalledOff reports whether the slot was in a migration when the metadata group was rebuilt.
+func (m *Map) CalledOff(slot uint16) bool {
+	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
+		return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
+	})
+}
+
 func applyRetakeSlots(d *draft, c Change) error {
-	if d.Group(c.Group) == nil {
+	if c.Group != "" && d.Group(c.Group) == nil {
 		return ErrNoGroup
 	}
 	if err := d.checkStep(c.Epoch); err != nil {
@@ -202,6 +214,9 @@ func applyRetakeSlots(d *draft, c Change) error {
 	for i := range SlotsOf(c.Slots) {
 		switch {
 		case !d.Behind(i, c.Epoch):
+		case c.Group == "":
+			d.clear(i)
+			d.editSlot(i).seized = c.Epoch - 1
 		case c.Staged:
 			*d.editSlot(i) = slot{
 				owner: c.Group, since: d.nextFence(), epoch: d.nextFence(), came: c.Epoch,

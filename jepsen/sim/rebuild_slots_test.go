@@ -97,7 +97,7 @@ func (m *missedMove) servedBy(host int, value string) {
 	m.t.Helper()
 	m.within("an owner", func() bool {
 		h := m.c.Master(m.slots.Start)
-		return h >= 0 && m.c.Node(0).Map().Owner(m.slots.Start) == groupOf(m.c, h)
+		return h >= 0 && m.c.Node(h).Map().Owner(m.slots.Start) == groupOf(m.c, h)
 	})
 	h := m.c.Master(m.slots.Start)
 	if got := do(m.t, m.c, h, "GET", m.key); h != host || got != value {
@@ -280,4 +280,45 @@ func TestRebuildFromAnEndThatNeverCounted(t *testing.T) {
 		}
 		m.servedBy(source, "later")
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// The rebuilt map has missed that the target has joined, too, so nobody can wait for its answer.
+func TestRebuildMissesTheTarget(t *testing.T) {
+	for name, dies := range map[string]shardgroup.MigrationStep{
+		"served": shardgroup.StepOpened, "staged": shardgroup.StepOpen,
+	} {
+		t.Run(name, func(t *testing.T) {
+			missMove(t, func(m *missedMove) {
+				const target = 7
+				if err := m.c.addSpares(1); err != nil {
+					m.t.Fatal(err)
+				}
+				meet(m.t, m.c, target, 0)
+				together(m.t, m.c, 8, 0, target)
+				m.moveTo(target, dies)
+				m.within("the deletion", m.hasNoKeys(moveSource))
+				m.rebuild()
+				time.Sleep(time.Minute) // longer than a slot waits for a claim
+				if h := m.c.Master(m.slots.Start); h >= 0 {
+					m.t.Errorf("host %d serves the slot", h)
+				}
+				m.start(target)
+				m.servedBy(target, "acknowledged")
+			})
+		})
+	}
+}
+
+// A slot was given back, which the rebuilt map has missed. It can be assigned again.
+func TestRebuildMissesDelSlots(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		last := strconv.Itoa(int(m.slots.End))
+		do(m.t, m.c, moveSource, "CLUSTER", "DELSLOTS", last)
+		m.rebuild()
+		m.within("ADDSLOTS", func() bool {
+			return m.c.Call(moveThird, "CLUSTER", "ADDSLOTS", last).Err == nil
+		})
+		do(m.t, m.c, moveThird, "SET", keyOf(m.slots.End), "new")
+		m.servedBy(moveSource, "acknowledged")
+	})
 }
