@@ -82,7 +82,9 @@ func (a *servedSlots) has(slot uint16, than missedStep) bool {
 // not know.
 func missedSteps(m *slotmap.Map, machine *fsm.Machine, released []handover) (all []missedStep) {
 	for _, h := range released {
-		gone := slotKeys(machine, h.slots) == 0 && !m.CalledOff(h.slots[0].Start)
+		// A cluster of one group comes back with all its slots, even if it has missed a DELSLOTS.
+		gone := slotKeys(machine, h.slots) == 0 && !m.CalledOff(h.slots[0].Start) &&
+			len(m.Groups()) > 1
 		all = append(all, missedStep{Slots: h.slots, Epoch: h.epoch, gone: gone})
 	}
 	for _, s := range machine.Stages() {
