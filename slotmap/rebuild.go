@@ -21,10 +21,15 @@ import (
 //     gives (firstGeneration), for the same reason.
 //   - Hand-overs and migrations under way are called off, but the slots keep their epochs: whether
 //     an owner has released them, and who has taken them up since, only the groups' logs can tell.
+//     A migration whose end is in a log, but not known to be committed, is under way (Undecided).
 //   - A group that serves slots by a step that the map does not know tells it so (ClaimSlots): the
 //     groups' logs are what is true of the slots. The claim has no effect if the map has taken a
-//     step with the slot since. If nobody has a slot that was on its way, its owner takes it up
-//     again (RetakeSlots).
+//     step with the slot since. If nobody serves a slot that was on its way, the group that had
+//     it last takes it up (RetakeSlots).
+//   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten, or has
+//     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
+//     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
+//     first (AssignSeized).
 //   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
 //     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
 //     that was in another group there: it may have nothing left of the one that it is listed in.
@@ -58,7 +63,7 @@ func (m *Map) Rebuilt(committed uint64, chance uint32, by ...NodeID) *Map {
 	d.Version, d.Fence, d.dirty = began-1, m.Fence+ahead, true
 	for _, g := range m.migrations {
 		if g.Phase.Active() {
-			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = "the metadata group was rebuilt"
+			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = whyRebuilt
 		}
 	}
 	for _, h := range m.Handoffs() {
@@ -69,6 +74,29 @@ func (m *Map) Rebuilt(committed uint64, chance uint32, by ...NodeID) *Map {
 	}
 	return d.finish()
 }
+
+// Undecided returns this map, whose last changes may never have counted, without what these have
+// decided about migrations that are releasing in the newest map that is known to be committed. The
+// old group may have decided the opposite, with the same epoch, and no claim could correct that.
+func (m *Map) Undecided(committed *Map) *Map {
+	d := newDraft(m)
+	for _, g := range committed.migrations {
+		now := m.Migration(g.ID)
+		if g.Phase != MigrationReleasing || now == nil || m.Group(g.From) == nil ||
+			now.Phase == MigrationReleasing && now.Handoff == g.Handoff {
+			continue
+		}
+		d.editMigration(g.ID, MigrationFailed, now.Changed).Why = whyRebuilt
+		for i := range SlotsOf(g.Slots) {
+			s := committed.slot(i)
+			s.to, s.handoff = "", 0
+			*d.editSlot(i) = s
+		}
+	}
+	return d.finish()
+}
+
+const whyRebuilt = "the metadata group was rebuilt"
 
 // MetaGroup names the metadata group: it is the version with which that was rebuilt last, 0 if it
 // never was.
@@ -117,7 +145,14 @@ func (m *Map) isGone(id NodeID) bool {
 // Behind reports whether a group's log knows of a step with a slot that this map cannot know.
 func (m *Map) Behind(slot uint16, epoch uint64) bool {
 	s := m.slot(slot)
-	return len(m.rebuilds) > 0 && epoch > max(s.epoch, s.handoff)
+	return len(m.rebuilds) > 0 && epoch > max(s.epoch, s.handoff) ||
+		s.seized != 0 && s.seized < epoch && epoch < s.epoch
+}
+
+// AssignSeized is AssignSlots, also of slots that were seized: the leaders of all groups have said
+// that theirs do not have them.
+func AssignSeized(group GroupID, slots []Range) Change {
+	return Change{Kind: KindAssignSlots, Group: group, Slots: slots, Force: true}
 }
 
 // ClaimSlots says that a group serves slots by a step of this epoch, which the map may not know:
@@ -150,21 +185,46 @@ func applyClaimSlots(d *draft, c Change) error {
 	return nil
 }
 
-// RetakeSlots says that a group has released slots by a step of this epoch, which the map may not
-// know, and that no other group serves them: they stay with the group, which takes them up again
-// under a new epoch. Slots that it does not own, or with which the map has taken a later step, are
-// left alone.
-func RetakeSlots(group GroupID, slots []Range, epoch uint64) Change {
-	return Change{Kind: KindRetakeSlots, Group: group, Slots: slots, Epoch: epoch}
+// RetakeSlots says that slots were released by a step of this epoch, which the map may not know,
+// and that no group serves them or knows of a later step. This group has their keys: it has
+// released them, or it has staged them for that hand-over. It takes them up under a new epoch.
+// Slots with which the map has taken a later step are left alone.
+func RetakeSlots(group GroupID, slots []Range, epoch uint64, staged bool) Change {
+	return Change{Kind: KindRetakeSlots, Group: group, Slots: slots, Epoch: epoch, Staged: staged}
+}
+
+// SeizeSlots is RetakeSlots where no group of the map has the keys: the slots become unassigned. A
+// group that the map does not know yet may have them, by that step or a later one.
+func SeizeSlots(slots []Range, epoch uint64) Change { return RetakeSlots("", slots, epoch, false) }
+
+// CalledOff reports whether the slot was in a migration when the metadata group was rebuilt.
+func (m *Map) CalledOff(slot uint16) bool {
+	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
+		return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
+	})
 }
 
 func applyRetakeSlots(d *draft, c Change) error {
+	if c.Group != "" && d.Group(c.Group) == nil {
+		return ErrNoGroup
+	}
 	if err := d.checkStep(c.Epoch); err != nil {
 		return err
 	}
 	for i := range SlotsOf(c.Slots) {
-		if d.slot(i).owner == c.Group && c.Group != "" && d.Behind(i, c.Epoch) {
+		switch {
+		case !d.Behind(i, c.Epoch):
+		case c.Group == "":
+			d.clear(i)
+			d.editSlot(i).seized = c.Epoch - 1
+		case c.Staged:
+			*d.editSlot(i) = slot{
+				owner: c.Group, since: d.nextFence(), epoch: d.nextFence(), came: c.Epoch,
+			}
+		case d.slot(i).owner == c.Group:
 			d.cancel(i)
+		default: // it had the slot before it released it, so its keys are not outdated
+			*d.editSlot(i) = slot{owner: c.Group, since: c.Epoch - 1, epoch: d.nextFence()}
 		}
 	}
 	return nil
