@@ -91,3 +91,39 @@ func TestRebuildRightAfterTheStart(t *testing.T) {
 		}
 	})
 }
+
+// A node has lost its disk and is a member again, which a rebuilt map has missed. It comes back
+// under a new address. So nobody finds it, and all whom it calls take it for a stranger.
+func TestRebuildMissesANodeThatHasMoved(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		const renewed, by = 3, 4
+		c.Kill(by)
+		c.Kill(renewed)
+		c.Wipe(renewed, false)
+		if err := c.Start(renewed); err != nil {
+			t.Fatal(err)
+		}
+		knownTo := func(h int) bool {
+			m := c.Node(h).Map()
+			n := m.ByServerID(c.Node(renewed).ServerID())
+			return n != nil && !n.Failed && n.Host == c.IP(renewed)
+		}
+		if !Until(20*time.Second, func() bool { return knownTo(0) && knownTo(renewed) }) {
+			t.Fatal("the node has not come back")
+		}
+		for h := range by {
+			c.Kill(h)
+		}
+		c.Move(renewed)
+		if err := c.Start(by); err != nil {
+			t.Fatal(err)
+		}
+		do(t, c, by, "CLUSTER", rebuildMetadata, "FORCE")
+		if err := c.Start(renewed); err != nil {
+			t.Fatal(err)
+		}
+		if !Until(30*time.Second, func() bool { return knownTo(by) }) {
+			t.Error("the node has not returned")
+		}
+	})
+}

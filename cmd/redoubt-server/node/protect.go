@@ -107,12 +107,7 @@ func (ms *membership) fetchUsers() {
 		}
 		wg.Go(func() {
 			// This node may have lost its data, and be none that the other one's map has.
-			body, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
-			var state metaState
-			if err != nil || json.Unmarshal(body, &state) != nil {
-				return
-			}
-			m, err := slotmap.Decode(state.Committed)
+			m, err := ms.mapAtAddress(ctx, n)
 			if err == nil && !slices.EqualFunc(m.Users(), ms.topology.Map().Users(), same) {
 				_ = ms.adopt(m)
 			}

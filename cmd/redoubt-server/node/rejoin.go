@@ -178,20 +178,35 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 }
 
 // fetchMap is the map of another node, nil if it is not newer. That node may have lost its data,
-// and be a member again under a name of which this one has not heard.
+// and be a member again under a name of which this one has not heard. Or it has not heard of this
+// one's name, since the metadata group was rebuilt from an older map. If this node has a new address
+// too, nobody finds it to tell it so.
 func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
 	ctx, cancel := context.WithTimeout(ms.ctx, contactTimeout)
 	defer cancel()
 	m, err := member.FetchMap(ctx, peer.ServerID())
-	if errors.Is(err, bus.ErrWrongIncarnation) {
-		var state *metaState
-		if state, err = ms.askMetaState(ctx, peer); err == nil {
-			m, err = slotmap.Decode(state.Committed)
-		}
+	denied := errors.Is(err, bus.ErrDenied)
+	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
+		m, err = ms.mapAtAddress(ctx, peer)
 	}
-	if err != nil || m.ClusterID != ms.topology.Map().ClusterID ||
-		m.Version <= ms.topology.Map().Version {
+	now := ms.topology.Map()
+	if err != nil || m.ClusterID != now.ClusterID || m.Version <= now.Version ||
+		denied && !ms.topology.lacksThisNode(now, m) {
 		return nil
 	}
 	return m
+}
+
+// mapAtAddress is the committed map of whichever member of the cluster has the address of a node.
+// Neither of the two needs to know the other's name.
+func (ms *membership) mapAtAddress(ctx context.Context, n *slotmap.Node) (*slotmap.Map, error) {
+	body, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
+	if err != nil {
+		return nil, err
+	}
+	var state metaState
+	if err := json.Unmarshal(body, &state); err != nil {
+		return nil, err
+	}
+	return slotmap.Decode(state.Committed)
 }
