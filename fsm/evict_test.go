@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -296,4 +297,24 @@ func TestRoomOfAnEntry(t *testing.T) {
 	e.AddRequest(moving)
 	r.apply(e.Finish(), moving)
 	r.expect(reply(moving), "*4 +OK +OK +OK +OK +OK ")
+}
+
+// A member that has loaded a snapshot notes the use of keys at once: in an idle group no entry may
+// come for long.
+func TestUseIsNotedBehindASnapshot(t *testing.T) {
+	rules := &MemoryRules{Policy: Policy{By: ByFrequency}}
+	r := limited(t, rules)
+	r.run("SET k v")
+	file, _ := snapshot(t, r.m)
+	m, err := Load(bytes.NewReader(file),
+		Options{Table: r.table, Memory: func() *MemoryRules { return rules }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.m = m
+	for _, want := range []string{":5 ", ":6 "} {
+		got, _ := r.view("OBJECT FREQ k", r.now)
+		r.expect(got, want)
+		r.view("GET k", r.now)
+	}
 }

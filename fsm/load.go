@@ -44,6 +44,7 @@ func (m *Machine) adopt(s *frozenState) {
 	m.status.level.Store(uint32(s.level))
 	m.status.safe.Store(s.safe)
 	m.status.hash, m.status.hashIndex = s.logHash, s.index
+	m.followMemoryRules() // reads may come long before the next entry
 	m.publishStages()
 	m.publish(s.index)
 	m.stats.loaded.Store(int64(m.keys.Len()))
