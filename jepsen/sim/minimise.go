@@ -7,7 +7,7 @@ import "slices"
 // last steps are tried first: what comes after a failure has no part in it.
 //
 // fails plays a schedule, several times if need be. If it misses a failure, a step stays that could
-// have gone; what is returned has been seen to fail in any case, unless it is s.
+// have gone. The result is s, or a schedule that has been seen to fail, perhaps in another way.
 func Minimise(s *Schedule, fails func(*Schedule) bool) *Schedule {
 	for size := (len(s.Steps) + 1) / 2; size > 0; {
 		before := len(s.Steps)

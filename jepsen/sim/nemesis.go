@@ -84,19 +84,19 @@ func (n *Nemesis) Play() {
 		n.setDisk(h, n.schedule.Disk)
 	}
 	for todo := slices.Clone(n.schedule.Steps); len(todo) > 0; todo = todo[1:] {
-		if sprung := n.lurk(n.began.Add(todo[0].At)); sprung != nil {
-			todo = append(sprung, todo...)
+		if due := n.passUntilAmbush(n.began.Add(todo[0].At)); due != nil {
+			todo = append(due, todo...)
 			sortSteps(todo)
 		}
-		n.note("%s: %s", todo[0], n.strike(todo[0]))
+		n.note("%s: %s", todo[0], n.doAndCount(todo[0]))
 	}
 	n.pass(n.began.Add(n.schedule.End()))
 }
 
-// lurk is pass, but it returns the steps of an ambush as soon as that has sprung.
-func (n *Nemesis) lurk(until time.Time) []Step {
+// passUntilAmbush is pass, but it returns early, with the steps of an ambush, when one is due.
+func (n *Nemesis) passUntilAmbush(until time.Time) []Step {
 	for len(n.ambushes) > 0 && time.Until(until) > watchInterval {
-		if steps := n.spring(); steps != nil {
+		if steps := n.takeDueAmbush(); steps != nil {
 			return steps
 		}
 		n.look()

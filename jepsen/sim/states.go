@@ -15,12 +15,12 @@ import (
 // one that hit a member in a certain role while its group was still busy with the first. Such
 // moments are short, and faults at random times miss most of them.
 //
-// So the nemesis notes, for each host that it strikes, the host's roles and what is going on in
-// their groups. A campaign adds that up and says which combinations it has never reached (Hits).
-// And schedules have ambushes: a fault that waits until some host is in a given state, and strikes
-// that one.
+// A host's state in a group is its role there and a condition of that group. The nemesis counts
+// each fault by the states of the hosts that it strikes, and a campaign lists the combinations that
+// it has never reached (Hits). Schedules also have ambushes: faults that wait until some host is in
+// a given state, and then strike that host.
 
-// The faults that are counted, and that can wait in ambush.
+// The faults that are counted, and that an ambush can have.
 const (
 	byKill   = "kill"   // also with the power, or to a new address
 	byStop   = "stop"   // SIGTERM
@@ -40,7 +40,7 @@ const (
 	roleMetaVoter  = "meta-voter"
 )
 
-// What may be going on in a group. Several of them can be true at once.
+// The conditions of a group. Several of them can be true at once.
 const (
 	whileCalm       = "calm"       // none of the others
 	whileLeaderless = "leaderless" // the host knows no leader
@@ -53,19 +53,26 @@ const (
 	whileRebuilt    = "rebuilt"    // hosts differ on whether the group has been rebuilt
 )
 
-// hit is a fault that strikes a host in some role, while something is going on in that group.
-type hit struct{ fault, role, during string }
+// hostState is a host's role in one of its groups, and one condition of that group.
+type hostState struct{ role, condition string }
 
-func (h hit) String() string { return h.fault + "/" + h.role + "/" + h.during }
+// hit is a fault that strikes a host in some state.
+type hit struct {
+	fault string
+	hostState
+}
 
-// allHits lists those that can happen.
+func (h hit) String() string { return h.fault + "/" + h.role + "/" + h.condition }
+
+// allHits lists those that a campaign should reach. Ambushes are drawn from the list, so a change
+// of it changes the schedules of all seeds.
 func allHits() (all []hit) {
 	for _, fault := range []string{byKill, byStop, byWipe, byCut, byFreeze, byDisk} {
 		for _, role := range []string{roleMaster, roleReplica, roleWitness, roleLearner,
 			roleMetaLeader, roleMetaVoter} {
-			for _, during := range []string{whileCalm, whileLeaderless, whileShort, whileDiskLost,
+			for _, condition := range []string{whileCalm, whileLeaderless, whileShort, whileDiskLost,
 				whileChanging, whileReplacing, whileOldMap, whileMigrating, whileRebuilt} {
-				if h := (hit{fault, role, during}); h.possible() {
+				if h := (hit{fault, hostState{role, condition}}); h.expected() {
 					all = append(all, h)
 				}
 			}
@@ -74,11 +81,12 @@ func allHits() (all []hit) {
 	return all
 }
 
-func (h hit) possible() bool {
-	switch h.during {
-	case whileCalm:
+// expected reports whether schedules can bring the hit about.
+func (h hit) expected() bool {
+	switch h.condition {
+	case whileCalm: // a group that has a learner is changing
 		return h.role != roleLearner
-	case whileLeaderless: // without a leader nobody can tell whether a disk may be lost
+	case whileLeaderless: // a leader knows one, and canLose needs one to allow a wipe
 		return h.role != roleMaster && h.role != roleMetaLeader && h.fault != byWipe
 	}
 	return true
@@ -125,12 +133,14 @@ func (n *Nemesis) faultOf(st Step) string {
 	return ""
 }
 
-// strike does a step, and counts the states in which it finds its hosts.
-func (n *Nemesis) strike(st Step) string {
+// doAndCount does a step. If that is a fault, it counts the states in which its hosts were.
+func (n *Nemesis) doAndCount(st Step) string {
 	var hits []hit
 	if fault := n.faultOf(st); fault != "" {
 		for _, h := range st.Hosts {
-			hits = append(hits, n.hitsOn(h, fault)...)
+			for _, s := range n.statesOf(h) {
+				hits = append(hits, hit{fault, s})
+			}
 		}
 	}
 	how := n.do(st)
@@ -142,27 +152,28 @@ func (n *Nemesis) strike(st Step) string {
 	return how
 }
 
-// hitsOn returns what a fault would be for a host at this moment.
-func (n *Nemesis) hitsOn(h int, fault string) (hits []hit) {
+// statesOf returns the states in which a host is now: none if it is down, or in another cluster.
+func (n *Nemesis) statesOf(h int) (states []hostState) {
 	if h == theClient || !n.atHome(h) {
 		return nil
 	}
 	node := n.c.hosts[h].node
 	for _, g := range node.Groups() {
-		if role := roleIn(g, node.Self()); role != "" {
-			for _, during := range n.goingOn(h, g) {
-				hits = append(hits, hit{fault, role, during})
+		if role := roleIn(g, node.ServerID()); role != "" {
+			for _, condition := range n.conditionsOf(h, g, role) {
+				states = append(states, hostState{role, condition})
 			}
 		}
 	}
-	return hits
+	return states
 }
 
-// roleIn returns the role of a node in one of its groups, "" for none that counts.
-func roleIn(g cluster.GroupStatus, self slotmap.NodeID) string {
+// roleIn returns the role of a node in one of its groups, "" for a learner of the metadata group.
+// The node's id would not do: after a lost disk its former incarnation may still be a voter.
+func roleIn(g cluster.GroupStatus, serverID string) string {
 	witness := g.Kind == cluster.GroupWitness
 	votes := slices.ContainsFunc(g.Members, func(m cluster.MemberStatus) bool {
-		return m.Node == self && m.Witness == witness && m.Voter
+		return strings.TrimSuffix(m.ServerID, asWitness) == serverID && m.Witness == witness && m.Voter
 	})
 	switch meta := g.Kind == cluster.GroupMeta; {
 	case meta && leads(g):
@@ -181,16 +192,18 @@ func roleIn(g cluster.GroupStatus, self slotmap.NodeID) string {
 	return roleReplica
 }
 
-// goingOn returns what is going on in a group of a host.
-func (n *Nemesis) goingOn(h int, g cluster.GroupStatus) (during []string) {
+// conditionsOf returns the conditions of a group in which a host has a role.
+func (n *Nemesis) conditionsOf(h int, g cluster.GroupStatus, role string) (all []string) {
 	node, meta := n.c.hosts[h].node, g.Kind == cluster.GroupMeta
-	note := func(what string, is bool) {
-		if is {
-			during = append(during, what)
+	note := func(condition string, holds bool) {
+		if holds {
+			all = append(all, condition)
 		}
 	}
 	lost := n.lostWith()
-	down, diskLost, changing := false, false, node.ChangesMembers(meta, g.ID)
+	down, diskLost := false, false
+	// A learner may not have the entry yet that adds it.
+	changing := role == roleLearner || node.ChangesMembers(meta, g.ID)
 	for _, m := range g.Members {
 		down = down || m.Voter && n.hostOf(m.Node) < 0
 		diskLost = diskLost || m.Voter && lost(&m)
@@ -208,8 +221,8 @@ func (n *Nemesis) goingOn(h int, g cluster.GroupStatus) (during []string) {
 			return m.Phase.Active() && (meta || m.From == g.ID || m.To == g.ID)
 		}))
 	note(whileRebuilt, rebuilt)
-	note(whileCalm, len(during) == 0)
-	return during
+	note(whileCalm, len(all) == 0)
+	return all
 }
 
 // mapsDiffer reports whether some host of the cluster has a newer map than m, and whether one has
@@ -230,8 +243,8 @@ func (n *Nemesis) mapsDiffer(m *slotmap.Map, group slotmap.GroupID) (newer, rebu
 	return newer, rebuilt
 }
 
-// ambushTime is how long an ambush waits for its state.
-const ambushTime = 40 * time.Second
+// ambushWait is how long an ambush waits for its state, unless the last step comes before.
+const ambushWait = 40 * time.Second
 
 // ambushes adds some to two schedules of three, by a chance of its own. Each state is as likely to
 // be waited for as any other, however rare it is.
@@ -240,10 +253,10 @@ func (c *chance) ambushes(length time.Duration) {
 	if c.one(3) {
 		return
 	}
-	rare := slices.DeleteFunc(allHits(), func(h hit) bool { return h.during == whileCalm })
+	rare := slices.DeleteFunc(allHits(), func(h hit) bool { return h.condition == whileCalm })
 	for at := c.between(0, 2000); at < length; at += c.between(0, 8000) {
 		c.Steps = append(c.Steps,
-			Step{At: at, Kind: KindAmbush, D: ambushTime, What: rare[c.IntN(len(rare))].String()})
+			Step{At: at, Kind: KindAmbush, D: ambushWait, What: rare[c.IntN(len(rare))].String()})
 	}
 }
 
@@ -253,8 +266,8 @@ type ambush struct {
 	until time.Time
 }
 
-// lieInWait begins the ambush of a step.
-func (n *Nemesis) lieInWait(st Step) string {
+// addAmbush lets the ambush of a step begin to wait.
+func (n *Nemesis) addAmbush(st Step) string {
 	all := allHits()
 	i := slices.IndexFunc(all, func(h hit) bool { return h.String() == st.What })
 	if i < 0 {
@@ -265,8 +278,9 @@ func (n *Nemesis) lieInWait(st Step) string {
 	return "it waits"
 }
 
-// spring returns the steps of the first ambush whose state has come, and ends it.
-func (n *Nemesis) spring() []Step {
+// takeDueAmbush removes an ambush whose state some host is in, and returns the steps of its fault;
+// nil if there is none.
+func (n *Nemesis) takeDueAmbush() []Step {
 	n.ambushes = slices.DeleteFunc(n.ambushes, func(a ambush) bool {
 		return time.Now().After(a.until)
 	})
@@ -274,15 +288,14 @@ func (n *Nemesis) spring() []Step {
 		return nil
 	}
 	for h := range n.c.hosts {
-		for _, now := range n.hitsOn(h, "") {
+		for _, now := range n.statesOf(h) {
 			i := slices.IndexFunc(n.ambushes, func(a ambush) bool {
-				return a.role == now.role && a.during == now.during &&
-					(a.fault != byWipe || n.canLose(h))
+				return a.hostState == now && (a.fault != byWipe || n.canLose(h))
 			})
 			if i >= 0 {
 				a := n.ambushes[i]
 				n.ambushes = slices.Delete(n.ambushes, i, i+1)
-				n.note("host %d falls into the ambush %v", h, a.hit)
+				n.note("host %d is in the state of the ambush %v", h, a.hit)
 				return n.stepsOf(a.fault, h)
 			}
 		}
@@ -290,14 +303,14 @@ func (n *Nemesis) spring() []Step {
 	return nil
 }
 
-// ambushLasts is how long the fault of an ambush lasts: longer than any election.
-const ambushLasts = 3 * time.Second
+// ambushFaultTime is how long the fault of an ambush lasts: longer than an election.
+const ambushFaultTime = 3 * time.Second
 
 // stepsOf returns the steps of a fault that strikes a host now, and of its end.
 func (n *Nemesis) stepsOf(fault string, h int) []Step {
 	c := chance{Schedule: Schedule{Hosts: len(n.c.hosts)}}
 	at, one := time.Since(n.began), []int{h}
-	switch end := at + ambushLasts; fault {
+	switch end := at + ambushFaultTime; fault {
 	case byCut:
 		others := c.everybody(false, h)
 		c.add(at, KindCut, one, others, 0)
@@ -305,9 +318,9 @@ func (n *Nemesis) stepsOf(fault string, h int) []Step {
 		c.add(end, KindHeal, one, others, 0)
 		c.add(end, KindHeal, others, one, 0)
 	case byFreeze:
-		c.add(at, KindSleep, one, nil, ambushLasts)
+		c.add(at, KindSleep, one, nil, ambushFaultTime)
 	case byDisk:
-		c.add(at, KindDisk, one, nil, ambushLasts)
+		c.add(at, KindDisk, one, nil, ambushFaultTime)
 		c.add(end, KindDisk, one, nil, n.schedule.Disk)
 	default: // these faults are named as their steps
 		c.add(at, Kind(fault), one, nil, 0)

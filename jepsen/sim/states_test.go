@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 )
 
 // playText plays the steps of a schedule on a cluster that is formed, and heals it.
@@ -35,14 +37,38 @@ func TestAmbush(t *testing.T) {
 			2s kill 2 - 0s
 			20s start 2 - 0s`)
 		for h, want := range map[hit]int{
-			{byKill, roleReplica, whileCalm}:        1,
-			{byStop, roleMaster, whileShort}:        1,
-			{byStop, roleMaster, whileCalm}:         0,
-			{byFreeze, roleReplica, whileMigrating}: 0,
+			{byKill, hostState{roleReplica, whileCalm}}:        1,
+			{byStop, hostState{roleMaster, whileShort}}:        1,
+			{byStop, hostState{roleMaster, whileCalm}}:         0,
+			{byFreeze, hostState{roleReplica, whileMigrating}}: 0,
 		} {
 			if n.hits[h] != want {
 				t.Errorf("%v was counted %d times, not %d:\n%s", h, n.hits[h], want, n.Diary())
 			}
 		}
 	})
+}
+
+// A node that has lost its disk is a learner, also while its former incarnation is a voter.
+func TestRoleAfterALostDisk(t *testing.T) {
+	members := []cluster.MemberStatus{
+		{Node: "a", ServerID: "a:old", Voter: true},
+		{Node: "a", ServerID: "a:new"},
+		{Node: "b", ServerID: "b:old" + asWitness, Voter: true, Witness: true},
+	}
+	for _, c := range []struct {
+		kind           cluster.GroupKind
+		serverID, want string
+	}{
+		{cluster.GroupData, "a:old", roleReplica},
+		{cluster.GroupData, "a:new", roleLearner},
+		{cluster.GroupWitness, "b:old", roleWitness},
+		{cluster.GroupWitness, "b:new", roleLearner},
+		{cluster.GroupMeta, "a:old", roleMetaVoter},
+		{cluster.GroupMeta, "a:new", ""},
+	} {
+		if got := roleIn(cluster.GroupStatus{Kind: c.kind, Members: members}, c.serverID); got != c.want {
+			t.Errorf("%s in a %v group is %q, not %q", c.serverID, c.kind, got, c.want)
+		}
+	}
 }

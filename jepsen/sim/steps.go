@@ -34,7 +34,7 @@ func (n *Nemesis) do(st Step) string {
 	case KindPlant:
 		return n.plant(st.Hosts)
 	case KindAmbush:
-		return n.lieInWait(st)
+		return n.addAmbush(st)
 	case KindWork:
 		if err := n.work.Begin(st.What); err != nil {
 			n.complain("%v", err)

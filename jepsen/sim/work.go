@@ -34,7 +34,7 @@ func workloadNames() []string {
 	})
 }
 
-// workloads adds the steps that begin them and move their slots, by a chance of its own.
+// workloads adds the steps that begin two workloads and move their slots. Its chance is its own.
 func (c *chance) workloads(length time.Duration) {
 	c.Rand = rand.New(rand.NewPCG(c.Seed, 19))
 	names := workloadNames()
@@ -92,7 +92,7 @@ func (w *Work) Begin(name string) error {
 	return nil
 }
 
-// Stop ends the clients.
+// Stop ends the clients, and waits for their last operations.
 func (w *Work) Stop() {
 	w.stop()
 	w.clients.Wait()
@@ -115,7 +115,7 @@ func (w *Work) ReadBack() error {
 func (w *Work) Judge() (wrong []string, done map[string]int) {
 	done = make(map[string]int)
 	for _, h := range w.histories {
-		ops := w.kept(h)
+		ops := w.judged(h)
 		for _, f := range append(check.All(ops), h.Wrong()...) {
 			wrong = append(wrong, fmt.Sprintf("workload %s, %s (%s): %s", h.Workload.Name, f.Kind,
 				f.Name, strings.Join(append([]string{f.Text}, f.Cycle...), "\n")))
@@ -129,9 +129,10 @@ func (w *Work) Judge() (wrong []string, done map[string]int) {
 	return wrong, done
 }
 
-// kept is a history without the slots of which a TAKEOVER may have lost something. All keys of an
-// operation have the same slot. Messages are kept nowhere, so none of them is excused.
-func (w *Work) kept(h *workload.History) []check.Op {
+// judged returns the operations of a history, but for those on slots of which a TAKEOVER may have
+// lost something. All keys of an operation have the same slot. Published messages are not stored,
+// so TAKEOVER excuses nothing about them.
+func (w *Work) judged(h *workload.History) []check.Op {
 	return slices.DeleteFunc(h.Ops(), func(o check.Op) bool {
 		s := o.Steps[0]
 		return s.Do != check.Publish && s.Do != check.Hear && w.cluster.losses.cover(s.Key, h.Began)

@@ -13,6 +13,7 @@ func TestWorkloads(t *testing.T) {
 	for _, sync := range []string{"always", "no"} {
 		var work *Work
 		simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+			// With --appendfsync in its schedule the nemesis does not count the copies on disks.
 			text := "cluster seed=1 hosts=1 masters=1 spares=0 trip=200us disk=0s --appendfsync " +
 				sync + "\n"
 			for _, name := range workloadNames() {

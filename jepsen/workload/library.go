@@ -13,14 +13,14 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
-// GoRedis is the workload whose clients are those of applications: the library follows redirects,
-// keeps its own map of the slots, and repeats commands as it sees fit. So it has only commands that
-// may run twice, and no error says that one did not run.
+// GoRedis is the workload that uses go-redis, as applications do. The library follows redirects,
+// keeps its own map of the slots, and repeats commands by itself. So the workload has only commands
+// that may run twice, and every error counts as an unknown outcome.
 const GoRedis = "go-redis"
 
-// newLibrary returns a client of go-redis with the settings that it has by itself.
+// newLibrary returns a client of go-redis with its default settings.
 func newLibrary(o Options) *redis.ClusterClient {
-	logging.Disable() // it would tell of each node that is down
+	logging.Disable() // it would log each node that is down
 	return redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: o.Addrs,
 		Dialer: func(ctx context.Context, _, addr string) (net.Conn, error) {

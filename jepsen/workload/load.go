@@ -61,7 +61,10 @@ func NewHistory(w *Workload, o Options) *History {
 func (h *History) Run(ctx context.Context) {
 	if h.Workload.Name == GoRedis {
 		h.library = newLibrary(h.Options)
-		defer func() { _, h.library = h.library.Close(), nil }()
+		defer func() {
+			_ = h.library.Close()
+			h.library = nil // the last reads are made by our own clients
+		}()
 	}
 	var clients sync.WaitGroup
 	for id := range h.Clients {
