@@ -190,9 +190,14 @@ func (n *Nemesis) hostOf(id slotmap.NodeID) int {
 }
 
 // adopt sees to it that somebody has the moved slot when all faults are over. Whoever had it may
-// have been reset, and then it is unassigned, or listed with a node that has to be forgotten.
+// have been reset, and then it is unassigned, or listed with a node that has to be forgotten. After
+// the metadata group was rebuilt the slot may wait for any node that was reset and is still listed.
 func (n *Nemesis) adopt() {
-	if !Until(2*giveLimit, n.adopted) {
+	if Until(giveLimit, n.adopted) {
+		return
+	}
+	n.forgetReset(giveLimit)
+	if !Until(giveLimit, n.adopted) {
 		n.complain("nobody takes slot %d", movedSlot())
 	}
 }
