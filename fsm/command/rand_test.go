@@ -5,7 +5,8 @@ import "testing"
 // TestRandSequence pins the generator: members of different versions must draw
 // the same numbers from the same entry.
 func TestRandSequence(t *testing.T) {
-	r := Rand{s: [4]uint64{1, 2, 3, 4}} // the state of the algorithm's published test vector
+	// This is the state of the algorithm's published test vector.
+	r := Rand{s: [4]uint64{1, 2, 3, 4}, filled: true}
 	for i, want := range []uint64{11520, 0, 1509978240, 1215971899390074240, 1216172134540287360,
 		607988272756665600} {
 		if got := r.Uint64(); got != want {

@@ -179,8 +179,8 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 
 // fetchMap is the map of another node, nil if it is not newer. That node may have lost its data,
 // and be a member again under a name of which this one has not heard. Or it has not heard of this
-// one's name, since the metadata group was rebuilt from an older map. If this node has a new address
-// too, nobody finds it to tell it so.
+// one's name, since the metadata group was rebuilt from an older map. If this node has a new
+// address too, nobody finds it to tell it so.
 func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
 	ctx, cancel := context.WithTimeout(ms.ctx, contactTimeout)
 	defer cancel()
