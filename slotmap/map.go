@@ -86,6 +86,7 @@ func (m *Map) ByServerID(serverID string) *Node {
 func (m *Map) Owner(slot uint16) GroupID { return m.slot(slot).owner }
 
 // SlotEpoch returns the fence of the slot's assignment. It grows whenever ownership takes a step.
+// Only a claim of a seized slot goes back, to the claimer's step: a seizure is none (rebuild.go).
 func (m *Map) SlotEpoch(slot uint16) uint64 { return m.slot(slot).epoch }
 
 // OwnedSince returns the fence with which the slot's owner got it, or with which its last owner

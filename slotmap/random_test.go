@@ -257,7 +257,8 @@ func mustFollow(t *rapid.T, m, next *slotmap.Map, c slotmap.Change) {
 		t.Fatalf("%+v: the joiner was ahead\n%s", c, render(next))
 	}
 	for i := range uint16(slotmap.SlotCount) {
-		if m.SlotEpoch(i) > next.SlotEpoch(i) {
+		undoesSeizure := c.Kind == slotmap.KindClaimSlots && m.Owner(i) == "" && m.Behind(i, c.Epoch)
+		if m.SlotEpoch(i) > next.SlotEpoch(i) && !undoesSeizure {
 			t.Fatalf("%+v: epoch of slot %d", c, i)
 		}
 		if before, after := m.Owner(i), next.Owner(i); before != after {

@@ -214,6 +214,7 @@ func applyRetakeSlots(d *draft, c Change) error {
 	for i := range SlotsOf(c.Slots) {
 		switch {
 		case !d.Behind(i, c.Epoch):
+		case c.Group == "" && d.slot(i).owner == "" && d.slot(i).seized == c.Epoch-1: // sent again
 		case c.Group == "":
 			d.clear(i)
 			d.editSlot(i).seized = c.Epoch - 1
