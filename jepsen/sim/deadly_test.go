@@ -210,16 +210,7 @@ func TestHoldsAtTwoEntries(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-				c.Stop(replica)
-				c.Plant("first", replica)
-				c.Plant("second", master, replica)
-				do(t, c, master, "SET", "b", "first")
-				c.Call(master, "SET", "b", "second")
-				supervised(t, c, "the master's hold", func() bool { return c.held(master) })
-				if err := c.Start(replica); err != nil {
-					t.Fatal(err)
-				}
-				supervised(t, c, "two holds", func() bool { return c.waitsForOperator(replica) })
+				holdBoth(t, c, master, replica)
 				supervised(t, c, name, func() bool { return act(c) })
 				supervisedFor(t, c, retryLimit, "service", func() bool {
 					return c.Master(0) >= 0 && c.unsettled() == ""

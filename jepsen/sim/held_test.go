@@ -44,16 +44,7 @@ func TestHeldWithoutItsReplica(t *testing.T) {
 func TestTakeoverOfAMemberThatIsHeldEarlier(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const master, replica = 0, 3
-		c.Stop(replica)
-		c.Plant("first", replica)
-		c.Plant("second", master, replica)
-		do(t, c, master, "SET", "b", "first")
-		c.Call(master, "SET", "b", "second")
-		supervised(t, c, "the master's hold", func() bool { return c.held(master) })
-		if err := c.Start(replica); err != nil {
-			t.Fatal(err)
-		}
-		supervised(t, c, "two holds", func() bool { return c.waitsForOperator(replica) })
+		holdBoth(t, c, master, replica)
 		time.Sleep(5 * time.Second) // their logs are alike
 		refused(t, c, replica, "has applied the entry", "CLUSTER", "FAILOVER", "TAKEOVER")
 		supervised(t, c, "TAKEOVER", func() bool {
@@ -63,4 +54,20 @@ func TestTakeoverOfAMemberThatIsHeldEarlier(t *testing.T) {
 			t.Errorf("what was acknowledged is %q", got)
 		}
 	})
+}
+
+// holdBoth has a replica held at a write that its master has acknowledged, and the master at the
+// next one.
+func holdBoth(t *testing.T, c *Cluster, master, replica int) {
+	t.Helper()
+	c.Stop(replica)
+	c.Plant("first", replica)
+	c.Plant("second", master, replica)
+	do(t, c, master, "SET", "b", "first")
+	c.Call(master, "SET", "b", "second")
+	supervised(t, c, "the master's hold", func() bool { return c.held(master) })
+	if err := c.Start(replica); err != nil {
+		t.Fatal(err)
+	}
+	supervised(t, c, "two holds", func() bool { return c.waitsForOperator(replica) })
 }

@@ -137,13 +137,7 @@ func TestWaitsEndBeforeTheServer(t *testing.T) {
 	waiters(t, func(f *fixture, c, other *client) {
 		c.send("BLPOP k 0\r\n")
 		synctest.Wait()
-		entry := make(chan struct{}, 1) // one is under way at a time
-		f.shard.do = func(_ context.Context, r *fsm.Request) error {
-			entry <- struct{}{}
-			defer func() { <-entry }()
-			time.Sleep(10 * time.Millisecond)
-			return f.shard.apply(r)
-		}
+		f.slowEntries()
 		other.send("RPUSH k v\r\n")
 		synctest.Wait()
 		f.server.Close()
@@ -209,13 +203,7 @@ func TestKilledWhileAPushIsUnderWay(t *testing.T) {
 		waiters(t, func(f *fixture, c, other *client) {
 			other.want("+OK|", "ACL SETUSER waits on nopass +@all ~*")
 			c.want("+OK|", "AUTH waits x", "BLPOP k 0", "ECHO behind")
-			entry := make(chan struct{}, 1) // one is under way at a time
-			f.shard.do = func(_ context.Context, r *fsm.Request) error {
-				entry <- struct{}{}
-				defer func() { <-entry }()
-				time.Sleep(10 * time.Millisecond)
-				return f.shard.apply(r)
-			}
+			f.slowEntries()
 			pusher := f.dial()
 			pusher.send("RPUSH k v\r\n")
 			synctest.Wait()
@@ -233,13 +221,7 @@ func TestKilledWhileAPushIsUnderWay(t *testing.T) {
 func TestKilledAsItBeginsToWait(t *testing.T) {
 	for _, pushed := range []string{"", "RPUSH k v\r\n"} {
 		waiters(t, func(f *fixture, c, other *client) {
-			entry := make(chan struct{}, 1) // one is under way at a time
-			f.shard.do = func(_ context.Context, r *fsm.Request) error {
-				entry <- struct{}{}
-				defer func() { <-entry }()
-				time.Sleep(10 * time.Millisecond)
-				return f.shard.apply(r)
-			}
+			f.slowEntries()
 			c.send("BLPOP k 0\r\n")
 			synctest.Wait()
 			other.want(":1|", "CLIENT KILL ID 1")
@@ -296,4 +278,15 @@ func TestScriptAndWait(t *testing.T) {
 			t.Errorf("after it: %q", got)
 		}
 	})
+}
+
+// slowEntries lets each entry take 10 ms of virtual time.
+func (f *fixture) slowEntries() {
+	entry := make(chan struct{}, 1) // one is under way at a time
+	f.shard.do = func(_ context.Context, r *fsm.Request) error {
+		entry <- struct{}{}
+		defer func() { <-entry }()
+		time.Sleep(10 * time.Millisecond)
+		return f.shard.apply(r)
+	}
 }
