@@ -91,7 +91,7 @@ func (m *Memory) Copy() *Memory {
 		c.groups[name] = &memoryGroup{
 			name: name, first: g.first, entries: slices.Clone(g.entries), stable: maps.Clone(g.stable),
 			snapshots: slices.Clone(g.snapshots), marks: slices.Clone(g.marks),
-			synced: slices.Clone(g.synced),
+			synced: slices.Clone(g.synced), damaged: g.damaged,
 		}
 	}
 	return c
@@ -240,6 +240,9 @@ func (m *Memory) begin(name string, o GroupOptions) (*memorySession, error) {
 	if g.session != nil {
 		return nil, ErrGroupOpen
 	}
+	if err := g.skipDamage(); err != nil {
+		return nil, &CorruptError{Path: name, Remove: "the data directory", Err: err}
+	}
 	if !m.trusting {
 		g.unsynced = 0 // as Dir syncs what it finds
 	}
@@ -317,6 +320,9 @@ func (m *Memory) PowerCut() {
 		lost := m.rng.IntN(g.unsynced + 1)
 		g.entries = slices.Clone(g.entries[:len(g.entries)-lost])
 		g.unsynced = 0
+		if g.damaged > g.lastIndex() {
+			g.damaged = 0
+		}
 		g.cutPower(m.rng)
 	}
 }
@@ -403,4 +409,71 @@ func allOrNothing(f func()) func(*rand.Rand) {
 			f()
 		}
 	}
+}
+
+// Damage makes a bit wrong in each group that has something: in its newest snapshot, or in one
+// entry of its log. Whoever reads that finds out, as with Dir.
+func (m *Memory) Damage() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, name := range sortedNames(m.groups) {
+		g := m.groups[name]
+		switch {
+		case len(g.snapshots) > 0 && len(g.snapshots[0].data) > 0 && m.rng.IntN(3) > 0:
+			g.snapshots[0] = g.snapshots[0].withWrongBit(m.rng)
+		case len(g.entries) > 0:
+			g.damaged = g.first + m.rng.Uint64N(uint64(len(g.entries)))
+		}
+	}
+}
+
+// withWrongBit returns a damaged copy: readers, and copies of the disk, share the snapshot.
+func (s *memorySnapshot) withWrongBit(rng *rand.Rand) *memorySnapshot {
+	if s.whole != nil {
+		return s
+	}
+	data := bytes.Clone(s.data)
+	data[rng.IntN(len(data))] ^= 1 << rng.IntN(8)
+	return &memorySnapshot{meta: s.meta, data: data, whole: s.data}
+}
+
+// Repair puts right what is left of Damage, and reports whether anything was.
+func (m *Memory) Repair() (damaged bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, g := range m.groups {
+		damaged = damaged || g.damaged != 0
+		g.damaged = 0
+		for i, s := range g.snapshots {
+			if s.whole != nil {
+				damaged = true
+				g.snapshots[i] = &memorySnapshot{meta: s.meta, data: s.whole}
+			}
+		}
+	}
+	return damaged
+}
+
+// skipDamage does what Dir does with a group that it opens: it refuses a damaged log, and does
+// without damaged snapshots if an older one and the log make up for them.
+func (g *memoryGroup) skipDamage() error {
+	if g.damaged != 0 {
+		return &entryError{g.damaged, errEntryDamaged}
+	}
+	rest := g.snapshots
+	for len(rest) > 0 && rest[0].whole != nil {
+		rest = rest[1:]
+	}
+	if len(rest) == len(g.snapshots) {
+		return nil
+	}
+	var index uint64
+	if len(rest) > 0 {
+		index = rest[0].meta.Index
+	}
+	if err := checkContinuity(g.first, g.lastIndex(), index, g.snapshots[0].meta.Index); err != nil {
+		return err
+	}
+	g.snapshots = rest
+	return nil
 }

@@ -24,6 +24,7 @@ type memoryGroup struct {
 	live      *Marks         // of the session
 	powerCut  bool           // since marks were last written
 	unsynced  int            // how many entries at the end only the operating system has, see PowerCut
+	damaged   uint64         // index of the entry that has a wrong bit, 0 for none; see Damage
 }
 
 // memorySession is one opening of a group: what it handed out dies with it.
@@ -158,6 +159,9 @@ func (l *memoryLog) GetLog(index uint64, e *raft.Log) error {
 		if index < g.first || index > g.lastIndex() {
 			return raft.ErrLogNotFound
 		}
+		if index == g.damaged {
+			return errEntryDamaged
+		}
 		*e = copyEntry(&g.entries[index-g.first])
 		return nil
 	})
@@ -212,6 +216,9 @@ func (g *memoryGroup) store(entries []*raft.Log, o *GroupOptions, noSync bool) e
 
 func (l *memoryLog) DeleteRange(from, to uint64) error {
 	return l.s.write("log", func(g *memoryGroup) error {
+		if from <= g.damaged && g.damaged <= to {
+			g.damaged = 0
+		}
 		last := g.lastIndex()
 		switch {
 		case last == 0 || from > to || to < g.first || from > last:
@@ -273,8 +280,19 @@ func (t *memoryStable) GetUint64(key []byte) (uint64, error) {
 
 // memorySnapshot is a complete snapshot.
 type memorySnapshot struct {
-	meta raft.SnapshotMeta
-	data []byte
+	meta  raft.SnapshotMeta
+	data  []byte
+	whole []byte // what data was before a bit went wrong; nil if none did
+}
+
+// open reads the snapshot, and finds a wrong bit when Dir would: at the end.
+func (s *memorySnapshot) open() io.ReadCloser {
+	r := io.NopCloser(bytes.NewReader(s.data))
+	if s.whole == nil {
+		return r
+	}
+	return &dumpReader{f: r, name: s.meta.ID, left: s.meta.Size, want: checksum(s.whole),
+		done: func() {}}
 }
 
 // memorySnapshots is the snapshot store of a session.
@@ -318,7 +336,7 @@ func (st *memorySnapshots) Open(id string) (meta *raft.SnapshotMeta, r io.ReadCl
 			return fmt.Errorf("open snapshot %s: %w", id, ErrNoSnapshot)
 		}
 		copied := snap.meta
-		meta, r = &copied, io.NopCloser(bytes.NewReader(snap.data))
+		meta, r = &copied, snap.open()
 		return nil
 	})
 	return meta, r, err
@@ -379,7 +397,7 @@ func (k *memorySink) commit() error {
 	}
 	k.meta.Size = int64(len(data))
 	return k.s.write("snapshot", func(g *memoryGroup) error {
-		g.snapshots = append(g.snapshots, &memorySnapshot{k.meta, data})
+		g.snapshots = append(g.snapshots, &memorySnapshot{meta: k.meta, data: data})
 		slices.SortFunc(g.snapshots, func(a, b *memorySnapshot) int {
 			return compareIDs(a.meta.ID, b.meta.ID)
 		})

@@ -186,3 +186,46 @@ func TestClosedDuringAWrite(t *testing.T) {
 		t.Errorf("the write returns %v", err)
 	}
 }
+
+// A wrong bit is found as Dir finds it: by whoever reads it, and when the group is opened.
+func TestMemoryDamage(t *testing.T) {
+	found := map[string]int{}
+	for seed := range uint64(40) {
+		m := NewMemory()
+		m.Seed(seed)
+		g, err := m.OpenGroup("g", GroupOptions{})
+		check(t, err)
+		check(t, g.Log.StoreLogs(entries(1, 10, 1)))
+		old := addSnapshot(t, g.Snapshots, 4, 1, "old state")
+		newest := addSnapshot(t, g.Snapshots, 8, 1, "new state")
+		logIsCut := seed%2 == 0
+		if logIsCut {
+			check(t, g.Log.DeleteRange(1, 7))
+		}
+		m.Damage()
+		_, _, unreadable := readSnapshot(g.Snapshots, newest)
+		check(t, g.Close())
+
+		g, err = m.OpenGroup("g", GroupOptions{})
+		if unreadable != nil && !logIsCut {
+			check(t, err)
+			if got := ids(t, g.Snapshots); len(got) != 1 || got[0] != old {
+				t.Errorf("snapshots %q, want %q alone", got, old)
+			}
+			found["skipped"]++
+			continue
+		}
+		if !errors.Is(err, ErrCorrupt) || !m.Repair() || m.Repair() {
+			t.Fatalf("seed %d: opened with %v, or not repaired at once", seed, err)
+		}
+		found[fmt.Sprint("refused; in the snapshot: ", unreadable != nil)]++
+		g, err = m.OpenGroup("g", GroupOptions{})
+		check(t, err)
+		if _, state, err := readSnapshot(g.Snapshots, newest); state != "new state" {
+			t.Errorf("the snapshot that was repaired: %q, %v", state, err)
+		}
+	}
+	if len(found) != 3 {
+		t.Errorf("what happened, and how often: %v", found)
+	}
+}

@@ -199,7 +199,7 @@ func (s *snapshotDir) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)
 		s.read(id, -1)
 		return nil, nil, fmt.Errorf("open snapshot %s: %w", id, err)
 	}
-	return &d.meta, &dumpReader{f: f, left: d.meta.Size, want: d.sum,
+	return &d.meta, &dumpReader{f: f, name: f.Name(), left: d.meta.Size, want: d.sum,
 		done: func() { s.read(id, -1) }}, nil
 }
 
@@ -266,7 +266,8 @@ func (s *snapshotDir) remove(id string) error {
 // dumpReader reads a dump and checks it: the last bytes come only when the
 // checksum is right.
 type dumpReader struct {
-	f    *os.File
+	f    io.ReadCloser
+	name string
 	left int64
 	sum  uint32
 	want uint32
@@ -285,7 +286,7 @@ func (r *dumpReader) Read(b []byte) (int, error) {
 	case err == io.EOF && r.left > 0:
 		return 0, io.ErrUnexpectedEOF
 	case r.left == 0 && r.sum != r.want:
-		return 0, fmt.Errorf("%s: %w", r.f.Name(), errSeal)
+		return 0, fmt.Errorf("%s: %w", r.name, errSeal)
 	case err == io.EOF:
 		err = nil
 	}

@@ -66,6 +66,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.metaLosses(length)
 	c.clocks(length)
 	c.fullDisks(length)
+	c.wrongBits(length)
 	c.workloads(length)
 	c.ambushes(length)
 	sortSteps(c.Steps)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -38,5 +39,27 @@ func TestSparesDoNotDecideWhatIsBorne(t *testing.T) {
 		if err := c.SettleAround(time.Minute); err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+// Bits go wrong in the files of one node after another, while each is down. A node that has no
+// older snapshot to begin with refuses to start.
+func TestWrongBitsAreNoticed(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		n := NewNemesis(c, &Schedule{Hosts: 4, Masters: 2})
+		l := StartLoad(c, 2, 1)
+		for h := range 4 {
+			n.pass(time.Now().Add(2 * time.Second))
+			n.kill([]int{h})
+			n.do(Step{Kind: KindDamage, Hosts: []int{h}})
+			if how := n.start(h); !strings.Contains(how, "damaged data") {
+				t.Errorf("start of host %d: %s", h, how)
+			}
+			n.restart(h)
+		}
+		for _, w := range n.Wrong() {
+			t.Error(w)
+		}
+		finish(t, c, l)
 	})
 }

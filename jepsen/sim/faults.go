@@ -435,3 +435,28 @@ func (c *chance) fullDisks(length time.Duration) {
 		c.add(at+c.between(500, 6000), KindDisk, hosts, nil, c.Disk)
 	}
 }
+
+// wrongBits damages files, in one schedule of four. Nobody notices that before they are read, so
+// the node is started again, or another one, which may then need what this one has. Its chance is
+// its own.
+func (c *chance) wrongBits(length time.Duration) {
+	c.Rand = rand.New(rand.NewPCG(c.Seed, 23))
+	if !c.one(4) {
+		return
+	}
+	for at := c.between(500, 10000); at < length; at += c.between(2000, 15000) {
+		h := c.IntN(c.Hosts)
+		c.add(at, KindDamage, []int{h}, nil, 0)
+		at += c.between(0, 500)
+		peer := []int{(h + c.Masters) % c.Hosts} // of the same group, unless somebody has moved
+		switch c.IntN(3) {
+		case 0:
+			c.kill(at, []int{h})
+		case 1:
+			c.kill(at, peer)
+		default:
+			c.add(at, KindWipe, peer, nil, 0)
+			c.add(at+c.between(0, 300), KindStart, peer, nil, 0)
+		}
+	}
+}

@@ -114,6 +114,9 @@ func (n *Nemesis) Heal() {
 	for _, h := range all {
 		n.setDisk(h, 0)
 		n.c.SetClock(h, 0)
+		if n.repair(h) {
+			n.suspect[h] = true // the node may have read it a moment ago
+		}
 	}
 	for _, h := range all {
 		n.restart(h)
@@ -242,7 +245,7 @@ func (n *Nemesis) supervise() {
 			err := host.node.Err()
 			n.kill([]int{h})
 			n.ended[h] = time.Now()
-			if n.suspect[h] || n.c.deadly.hasKilled(h) || n.cameTooLate(h, err) {
+			if n.suspect[h] || n.c.deadly.hasKilled(h) || n.cameTooLate(h, err) || n.repair(h) {
 				n.note("host %d ended itself: %v", h, err)
 			} else {
 				n.complain("host %d ended itself although nothing was wrong with its disk: %v", h,
@@ -267,6 +270,9 @@ func (n *Nemesis) start(h int) string {
 	case err == nil:
 		return "done"
 	case n.failing[h], n.c.deadly.hasKilled(h), persistence.IsDiskFull(err):
+		n.ended[h] = time.Now()
+		return err.Error()
+	case errors.Is(err, persistence.ErrCorrupt) && n.repair(h):
 		n.ended[h] = time.Now()
 		return err.Error()
 	default:
@@ -357,6 +363,17 @@ func (n *Nemesis) fillDisk(h int) {
 		}
 		return syscall.ENOSPC
 	})
+}
+
+// repair puts right the wrong bits on a host's disk, and reports whether there were any. An operator
+// would empty the data directory, which is KindWipe, and not always safe. What has to be shown here
+// is that a node does no harm before it notices, and none if it goes on without the file.
+func (n *Nemesis) repair(h int) bool {
+	damaged := n.c.hosts[h].disk.Repair()
+	if damaged {
+		n.note("the files of host %d are put right", h)
+	}
+	return damaged
 }
 
 // name is a host on the network.

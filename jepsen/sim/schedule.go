@@ -58,6 +58,7 @@ const (
 	KindDisk     Kind = "disk"     // writes of Hosts take D
 	KindDiskFail Kind = "diskfail" // writes of Hosts fail: the node has to end itself
 	KindDiskFull Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
+	KindDamage   Kind = "damage"   // a bit goes wrong in each group's files on Hosts
 	KindClock    Kind = "clock"    // wall clocks of Hosts are wrong by D
 	KindSleep    Kind = "sleep"    // DEBUG SLEEP D
 	KindFailover Kind = "failover" // CLUSTER FAILOVER on each of Hosts

@@ -27,7 +27,7 @@ const (
 	byWipe   = "wipe"   // the disk is lost
 	byCut    = "cut"    // from some hosts or all
 	byFreeze = "freeze" // DEBUG SLEEP
-	byDisk   = "disk"   // it is slow, full, or fails
+	byDisk   = "disk"   // it is slow, full, damaged, or fails
 )
 
 // The roles of a host. It has one in each of its groups.
@@ -127,7 +127,7 @@ func (n *Nemesis) faultOf(st Step) string {
 		if st.D > n.schedule.Disk {
 			return byDisk
 		}
-	case KindDiskFail, KindDiskFull:
+	case KindDiskFail, KindDiskFull, KindDamage:
 		return byDisk
 	}
 	return ""

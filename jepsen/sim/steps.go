@@ -77,6 +77,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		n.failDisk(h)
 	case KindDiskFull:
 		n.fillDisk(h)
+	case KindDamage:
+		n.c.hosts[h].disk.Damage()
 	case KindClock:
 		n.c.SetClock(h, st.D)
 	case KindSleep:
