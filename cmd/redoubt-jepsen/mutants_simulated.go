@@ -70,7 +70,9 @@ func (s *settings) simulate(
 			found.By[mutant.Simulation] = time.Since(began)
 		}
 	}
-	stop()
+	if found.Noticed() || lines.Err() != nil { // otherwise it has come to its end
+		stop()
+	}
 	err = cmd.Wait()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()

@@ -76,8 +76,12 @@ func TestReplacedWitnessHasTheData(t *testing.T) {
 		if !Until(20*time.Second, func() bool { return c.votes(0, c.witnessOf(0, group)) }) {
 			t.Fatal("the new witness does not vote")
 		}
+		if !Until(20*time.Second, func() bool { return !c.counts(0, group, c.Node(old).Self()) }) {
+			t.Fatal("the old witness stays")
+		}
+		// No pause behind the writes: the witness would fetch another snapshot of the master, which
+		// makes up for a marker that it should not have taken.
 		set(t, c, 0, tag, 300, 800)
-		time.Sleep(5 * time.Second)
 		c.Kill(0)
 		c.Wipe(0, false)
 		if err := c.Start(3); err != nil {
