@@ -216,6 +216,38 @@ func TestKilledWhileAPushIsUnderWay(t *testing.T) {
 	}
 }
 
+// A client that waits is killed, and its wait cannot be withdrawn: the master has ceased to lead.
+// The client gets what it was served, or else is told that nobody knows. If it only lost its
+// connection it would pop again.
+func TestKilledWhileTheWaitCannotBeEnded(t *testing.T) {
+	for _, failure := range []error{ErrNotRun, ErrIndeterminate} {
+		for _, served := range []bool{false, true} {
+			waiters(t, func(f *fixture, c, other *client) {
+				c.send("BLPOP k 0\r\nECHO behind\r\n")
+				synctest.Wait()
+				f.shard.do = func(_ context.Context, r *fsm.Request) error {
+					if r.Ops[0].Spec != nil {
+						return f.shard.apply(r)
+					}
+					time.Sleep(10 * time.Millisecond)
+					return failure
+				}
+				other.send("CLIENT KILL ID 1\r\n")
+				synctest.Wait()
+				want := "-" + resp.ErrIndeterminate + "|<closed>"
+				if served {
+					f.dial().want(":1|", "RPUSH k v")
+					want = "*2|$1|k|$1|v|<closed>"
+				}
+				time.Sleep(time.Second)
+				if got := c.take(); got != want {
+					t.Errorf("%v: got %q, want %q", failure, got, want)
+				}
+			})
+		}
+	}
+}
+
 // A client may be killed while its BLPOP is on its way to the log. What is pushed right behind
 // CLIENT KILL reaches it then, and what comes later is for others.
 func TestKilledAsItBeginsToWait(t *testing.T) {

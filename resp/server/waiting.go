@@ -44,6 +44,7 @@ type parked struct {
 
 	memory int64 // bytes that the state machine keeps for it
 
+	ended    atomic.Bool // the state machine has told how the wait for a key ended
 	answered atomic.Bool
 	reply    func(w *resp.Writer) // set once, before ready
 	ready    atomic.Bool
@@ -177,7 +178,9 @@ func (b *blocking) end() {
 	case !waits || p.ready.Load():
 	case s.clients.closing.Load():
 		s.release(p)
-	case !c.closing || !s.endDismissedWait(p):
+	case c.closing:
+		s.endDismissedWait(p)
+	default:
 		s.wg.Go(func() { s.endGoneWait(p) })
 		return
 	}
@@ -252,6 +255,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 	op.Waits = true
 	p, slots, slot := b.newParked(), slotsOf(&op), op.Slot
 	left := &fsm.Waiting{End: func(how fsm.Ending, reply *resp.Writer) {
+		p.ended.Store(true)
 		p.answer(func(w *resp.Writer) {
 			b.answerEnd(w, slots, how, reply)
 			if how == fsm.EndServed {
@@ -346,17 +350,20 @@ func (s *Server) release(p *parked) {
 	}
 }
 
-// endDismissedWait ends the wait of a client that was dismissed, and reports whether that is
-// certain. Its connection is still open: what was pushed meanwhile goes there, and is not lost.
-func (s *Server) endDismissedWait(p *parked) bool {
-	_, err := s.endWaiter(s.ctx, p, fsm.EndGone)
-	return err == nil
+// endDismissedWait ends the wait of a client that was dismissed. Its connection is still open: what
+// was pushed meanwhile goes there, and is not lost. If the wait cannot be ended now, for whatever
+// reason, a push may still serve it.
+func (s *Server) endDismissedWait(p *parked) {
+	if _, err := s.endWaiter(s.ctx, p, fsm.EndGone); err != nil {
+		p.answer(func(w *resp.Writer) { w.Error(resp.ErrIndeterminate) })
+		s.wg.Go(func() { s.endGoneWait(p) })
+	}
 }
 
 // endGoneWait ends the wait of a client that is gone, so that it takes nothing with it. If this
 // fails for good another member leads, whose first entry ends all waits.
 func (s *Server) endGoneWait(p *parked) {
-	for !p.answered.Load() {
+	for !p.ended.Load() {
 		if _, err := s.endWaiter(s.ctx, p, fsm.EndGone); err == nil || !sleep(s.ctx, goneWaitPause) {
 			return
 		}
