@@ -58,7 +58,7 @@ func nextWord(line []byte) (word []byte, size int, ok bool) {
 	case line[size] != '"' && line[size] != '\'':
 		return line[:size:size], size, true
 	}
-	word = append(word, line[:size]...)
+	word = append([]byte{}, line[:size]...) // never nil, which commands take for a missing option
 	for ; size < len(line) && !isBlank(line[size]); size++ {
 		if c := line[size]; c != '"' && c != '\'' {
 			word = append(word, c)

@@ -132,3 +132,13 @@ func (c *client) want(replies string, lines ...string) {
 		c.t.Errorf("%q:\n got %q\nwant %q", lines, got, replies)
 	}
 }
+
+// An empty word of an inline request is an argument like any other, and no option that is missing.
+func TestEmptyInlineArgument(t *testing.T) {
+	bubble(t, func(_ *testing.T, f *fixture) {
+		c := f.dial()
+		c.want("+OK|", "SET k v")
+		c.want("*2|$1|0|*0|", `SCAN 0 MATCH "" COUNT 100000`)
+		c.want("*3|$9|subscribe|$0||:1|", "SUBSCRIBE ''")
+	})
+}
