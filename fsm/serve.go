@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"bytes"
-
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
@@ -42,13 +40,21 @@ func (r *runner) wait(op *Op, want command.Wait) {
 	r.left = w
 }
 
-// CloneArgs copies arguments, for whoever keeps them longer than their owner does.
+// CloneArgs copies arguments, for whoever keeps them longer than their owner does. The copies share
+// one piece of memory.
 func CloneArgs(args [][]byte) [][]byte {
-	all := make([][]byte, len(args))
-	for i, a := range args {
-		all[i] = bytes.Clone(a)
+	size := 0
+	for _, a := range args {
+		size += len(a)
 	}
-	return all
+	all := make([]byte, 0, size)
+	out := make([][]byte, len(args))
+	for i, a := range args {
+		from := len(all)
+		all = append(all, a...)
+		out[i] = all[from:len(all):len(all)]
+	}
+	return out
 }
 
 // adopt makes a request's client known to the waiter that its command has left, if it has.

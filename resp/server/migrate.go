@@ -179,7 +179,7 @@ func parseMigrate(args [][]byte) (m migration, text string) {
 }
 
 func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-	m, text := parseMigrate(copyArgs(args))
+	m, text := parseMigrate(fsm.CloneArgs(args))
 	if text != "" {
 		w.Error(text)
 		return

@@ -150,7 +150,7 @@ func (tx *transaction) enqueue(q *call) {
 		return
 	}
 	kept := *q
-	kept.args, kept.keys = copyArgs(q.args), nil
+	kept.args, kept.keys = fsm.CloneArgs(q.args), nil
 	tx.queue = append(tx.queue, kept)
 	tx.write = tx.write || q.write
 	tx.needsMemory = tx.needsMemory || q.spec.Flags.Has(command.DenyOOM)
@@ -166,22 +166,6 @@ func (tx *transaction) enqueue(q *call) {
 
 func replyQueued(w *resp.Writer) { w.SimpleString("QUEUED") }
 
-// copyArgs copies arguments out of the read buffer, all into one piece of memory.
-func copyArgs(args [][]byte) [][]byte {
-	size := 0
-	for _, a := range args {
-		size += len(a)
-	}
-	all := make([]byte, 0, size)
-	out := make([][]byte, len(args))
-	for i, a := range args {
-		from := len(all)
-		all = append(all, a...)
-		out[i] = all[from:len(all):len(all)]
-	}
-	return out
-}
-
 // execMulti ends a transaction by running it: as one op, for which the queue and the notes of WATCH
 // are turned into what the state machine takes. It goes through the log if anything in it writes.
 func execMulti(c *Conn, q *call) {
@@ -196,7 +180,7 @@ func execMulti(c *Conn, q *call) {
 		return
 	}
 	c.tx.end()
-	op := fsm.Op{Spec: q.spec, Args: copyArgs(q.args), Slot: tx.slot,
+	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
 	op.Queue = tx.ops()
 	several := func(op fsm.Op) bool { return op.Slot == fsm.ManySlots }

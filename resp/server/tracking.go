@@ -78,7 +78,7 @@ func (c *Conn) trackReads(op *fsm.Op, others bool) {
 	case spec.Flags.Has(command.Script):
 		op.Reads = func() { c.remember(spec, args) }
 	case spec.Flags.Has(command.ReadOnly) && others:
-		args = copyArgs(args) // the connection may be reading the next request by then
+		args = fsm.CloneArgs(args) // the connection may be reading the next request by then
 		op.Reads = func() { c.remember(spec, args) }
 	case spec.Flags.Has(command.ReadOnly):
 		c.remember(spec, args)

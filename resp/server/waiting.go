@@ -270,7 +270,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 			return
 		}
 		if n := op.Notes; n != nil && n.Timed { // it is noted when it has got something
-			n.Args = copyArgs(n.Args)
+			n.Args = fsm.CloneArgs(n.Args)
 			p.notes = n
 		}
 		p.waiter, p.memory = left.ID, int64(size)
