@@ -11,7 +11,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -99,20 +98,13 @@ func (ms *membership) fetchUsers() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()
 	same := func(a, b *slotmap.User) bool { return *a == *b }
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for _, n := range ms.topology.Map().Nodes() {
-		if n.ID == ms.topology.Self() {
-			continue
+	ms.askOthers(ms.topology.Map(), func(n *slotmap.Node) {
+		// This node may have lost its data, and be none that the other one's map has.
+		m, err := ms.mapAtAddress(ctx, n)
+		if err == nil && !slices.EqualFunc(m.Users(), ms.topology.Map().Users(), same) {
+			_ = ms.adopt(m)
 		}
-		wg.Go(func() {
-			// This node may have lost its data, and be none that the other one's map has.
-			m, err := ms.mapAtAddress(ctx, n)
-			if err == nil && !slices.EqualFunc(m.Users(), ms.topology.Map().Users(), same) {
-				_ = ms.adopt(m)
-			}
-		})
-	}
+	})
 }
 
 // needsCertificates reports whether no client gets in without a certificate.

@@ -223,25 +223,29 @@ func (ms *membership) askMetaStates(
 	defer cancel()
 	var mu sync.Mutex // guards answers and emptied
 	answers = make(map[string]*metaState)
+	ms.askOthers(m, func(n *slotmap.Node) {
+		a, err := ms.askMetaState(ctx, n)
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case err == nil:
+			answers[a.Self] = a
+		case errors.Is(err, errEmptied):
+			emptied++
+		}
+	})
+	return answers, emptied
+}
+
+// askOthers calls ask for all other nodes of a map at once, and waits for it.
+func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 	var wg sync.WaitGroup
 	for _, n := range m.Nodes() {
-		if n.ID == ms.topology.Self() {
-			continue
+		if n.ID != ms.topology.Self() {
+			wg.Go(func() { ask(n) })
 		}
-		wg.Go(func() {
-			a, err := ms.askMetaState(ctx, n)
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case err == nil:
-				answers[a.Self] = a
-			case errors.Is(err, errEmptied):
-				emptied++
-			}
-		})
 	}
 	wg.Wait()
-	return answers, emptied
 }
 
 // errEmptied is returned for a node that has come back without its data, and so has no map.
@@ -252,15 +256,30 @@ var errEmptied = errors.New("the node has lost its data")
 func (ms *membership) askMetaState(ctx context.Context, n *slotmap.Node) (*metaState, error) {
 	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, nil)
 	if errors.Is(err, bus.ErrWrongIncarnation) {
-		body, err = ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
+		a, err := ms.metaStateAtAddress(ctx, n)
 		var refusal *bus.RemoteError
 		if errors.As(err, &refusal) {
 			return nil, errEmptied
 		}
+		return a, err
 	}
 	if err != nil {
 		return nil, err
 	}
+	return decodeMetaState(n, body)
+}
+
+// metaStateAtAddress asks whichever member of the cluster has the address of a node. Neither of the
+// two needs to know the other's name.
+func (ms *membership) metaStateAtAddress(ctx context.Context, n *slotmap.Node) (*metaState, error) {
+	body, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
+	if err != nil {
+		return nil, err
+	}
+	return decodeMetaState(n, body)
+}
+
+func decodeMetaState(n *slotmap.Node, body []byte) (*metaState, error) {
 	a := &metaState{Self: n.ServerID()}
 	return a, json.Unmarshal(body, a)
 }

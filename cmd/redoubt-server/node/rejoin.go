@@ -198,14 +198,9 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 }
 
 // mapAtAddress is the committed map of whichever member of the cluster has the address of a node.
-// Neither of the two needs to know the other's name.
 func (ms *membership) mapAtAddress(ctx context.Context, n *slotmap.Node) (*slotmap.Map, error) {
-	body, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
+	state, err := ms.metaStateAtAddress(ctx, n)
 	if err != nil {
-		return nil, err
-	}
-	var state metaState
-	if err := json.Unmarshal(body, &state); err != nil {
 		return nil, err
 	}
 	return slotmap.Decode(state.Committed)
