@@ -207,7 +207,7 @@ func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []hand
 			return
 		}
 		for _, change := range planRetaking(m, r.g.opt.ID, steps, answers) {
-			if change.Group == "" {
+			if change.Kind == slotmap.KindSeizeSlots {
 				r.g.log.Warn("slots that were given away become unassigned: start the node that has "+
 					"them, or, if there is none, send ADDSLOTS", "slots", change.Slots)
 			}

@@ -99,6 +99,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyClaimSlots
 	case KindRetakeSlots:
 		return applyRetakeSlots
+	case KindSeizeSlots:
+		return applySeizeSlots
 	case KindReturnNode:
 		return applyReturnNode
 	}

@@ -12,7 +12,7 @@ func applyAssignSlots(d *draft, c Change) error {
 		switch d.slot(i).owner {
 		case g.ID:
 		case "":
-			if d.slot(i).seized != 0 && !c.Force {
+			if d.slot(i).seized() && !c.Force {
 				return ErrSeized
 			}
 			free = true
@@ -55,20 +55,10 @@ func applyUnassignSlots(d *draft, c Change) error {
 	for i := range SlotsOf(c.Slots) {
 		late := c.Epoch != 0 && d.slot(i).epoch > c.Epoch // see Abandon
 		if d.slot(i).owner == c.Group && !late {
-			d.clear(i)
+			d.seize(i, d.slot(i).lastStep()+1)
 		}
 	}
 	return nil
-}
-
-// clear takes a slot from its owner, which may not have been asked. So a rebuilt map still listens
-// to claims (rebuild.go).
-func (d *draft) clear(i uint16) {
-	s := ownedSlot("", d.nextFence())
-	if old := d.slot(i); len(d.rebuilds) > 0 && old.owner != "" {
-		s.seized = max(old.epoch, old.handoff)
-	}
-	*d.editSlot(i) = s
 }
 
 // cancel leaves a slot with its owner under a new epoch, with which it may be taken up again.
@@ -81,7 +71,7 @@ func (d *draft) cancel(i uint16) {
 // hand-overs to it are cancelled.
 func (d *draft) releaseAll(g GroupID) {
 	for i := range SlotsOf(d.index.ranges[g]) {
-		d.clear(i)
+		d.seize(i, d.slot(i).lastStep()+1)
 	}
 	for _, h := range d.index.handoffs {
 		if h.To != g {

@@ -40,6 +40,7 @@ const (
 	KindDropLibrary      Kind = "drop-library"
 	KindClaimSlots       Kind = "claim-slots"
 	KindRetakeSlots      Kind = "retake-slots"
+	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"
 )
 

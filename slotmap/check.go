@@ -117,8 +117,9 @@ func checkSlots(m *Map) error {
 			return fmt.Errorf("slot %d is owned without an epoch", i)
 		case s.came > 0 && (s.owner == "" || s.came >= s.since):
 			return fmt.Errorf("slot %d came with keys at %d, but changed hands at %d", i, s.came, s.since)
-		case s.seized > 0 && (s.owner != "" || s.seized >= s.epoch):
-			return fmt.Errorf("slot %d was seized after %d, but has an owner or is older", i, s.seized)
+		case s.seized() && (s.owner != "" || s.claimFrom > s.epoch):
+			return fmt.Errorf("slot %d can be claimed from %d, but has an owner or is older",
+				i, s.claimFrom)
 		case s.handoff == 0 && s.to != "":
 			return fmt.Errorf("slot %d has a target but no hand-over", i)
 		case s.handoff != 0 && (s.owner == "" || s.to == s.owner || s.handoff <= s.epoch):

@@ -34,7 +34,8 @@ type slotRun struct {
 	To      GroupID `json:"to,omitempty"`
 	Handoff uint64  `json:"handoff,omitempty"`
 	Came    uint64  `json:"came,omitempty"`
-	Seized  uint64  `json:"seized,omitempty"`
+
+	ClaimFrom uint64 `json:"claim_from,omitempty"`
 }
 
 // MarshalJSON encodes the map; equal maps give equal bytes.
@@ -55,7 +56,7 @@ func (m *Map) runs() []slotRun {
 			continue
 		}
 		run := slotRun{Range: r, Group: s.owner, Epoch: s.epoch, To: s.to,
-			Handoff: s.handoff, Came: s.came, Seized: s.seized}
+			Handoff: s.handoff, Came: s.came, ClaimFrom: s.claimFrom}
 		if s.since != s.epoch {
 			run.Since = s.since
 		}
@@ -68,7 +69,7 @@ func (r slotRun) slot() slot {
 	since := cmp.Or(r.Since, r.Epoch)
 	return slot{
 		owner: r.Group, since: since, epoch: r.Epoch, to: r.To, handoff: r.Handoff, came: r.Came,
-		seized: r.Seized,
+		claimFrom: r.ClaimFrom,
 	}
 }
 

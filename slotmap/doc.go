@@ -15,7 +15,7 @@
 //   - Version, Epoch, Fence and Level never decrease; no two groups have the same nonzero config
 //     epoch;
 //   - the owner of a slot changes only from nobody (AssignSlots, AddNode), by a finished hand-over,
-//     or to nobody;
+//     or to nobody; where the metadata group was rebuilt also by a group's claim (rebuild.go);
 //   - there are no users, or the default one is among them;
 //   - a change that is applied again has no further effect and is no error.
 //

@@ -101,6 +101,9 @@ func drawReturn(t *rapid.T, known, m *slotmap.Map) slotmap.Change {
 	n := rapid.SampledFrom(known.Nodes()).Draw(t, "returns")
 	if n.Group == "" || rapid.Bool().Draw(t, "claims") {
 		slot := rapid.SampledFrom([]uint16{0, 3, 250, 256, 300}).Draw(t, "slot")
+		if rapid.IntRange(0, 3).Draw(t, "seizes") == 0 {
+			return slotmap.SeizeSlots([]slotmap.Range{{Start: slot, End: slot}}, known.SlotEpoch(slot))
+		}
 		if rapid.Bool().Draw(t, "retakes") {
 			return slotmap.RetakeSlots(n.Group, []slotmap.Range{{Start: slot, End: slot}},
 				known.SlotEpoch(slot), rapid.Bool().Draw(t, "staged"))
@@ -289,7 +292,7 @@ func mustBeAllowed(t *rapid.T, m, next *slotmap.Map, c slotmap.Change, slot uint
 		ok = ok && after == "" && slices.Equal(m.Group(before).Members, []slotmap.NodeID{c.ID})
 	case slotmap.KindClaimSlots:
 		ok = after == c.Group && m.Behind(slot, c.Epoch)
-	case slotmap.KindRetakeSlots:
+	case slotmap.KindRetakeSlots, slotmap.KindSeizeSlots:
 		ok = ok && after == c.Group && m.Behind(slot, c.Epoch)
 	default:
 		ok = false

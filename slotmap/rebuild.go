@@ -142,11 +142,32 @@ func (m *Map) isGone(id NodeID) bool {
 	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool { return slices.Contains(r.Gone, id) })
 }
 
-// Behind reports whether a group's log knows of a step with a slot that this map cannot know.
+// Behind reports whether a group's log is right about a slot, and this map is not, if the log's
+// last step with the slot has this epoch. That is never so unless the metadata group was rebuilt.
 func (m *Map) Behind(slot uint16, epoch uint64) bool {
 	s := m.slot(slot)
-	return len(m.rebuilds) > 0 && epoch > max(s.epoch, s.handoff) ||
-		s.seized != 0 && s.seized < epoch && epoch < s.epoch
+	return len(m.rebuilds) > 0 && (epoch > s.lastStep() || s.seizureYieldsTo(epoch))
+}
+
+// lastStep is the epoch of the map's last step with the slot.
+func (s slot) lastStep() uint64 { return max(s.epoch, s.handoff) }
+
+// seizureYieldsTo reports whether the slot is seized, and a step of this epoch overrules that,
+// although it is older than the seizure.
+func (s slot) seizureYieldsTo(epoch uint64) bool {
+	return s.seized() && s.claimFrom <= epoch && epoch < s.epoch
+}
+
+func (s slot) seized() bool { return s.claimFrom != 0 }
+
+// seize makes a slot unassigned without a hand-over. If the metadata group was rebuilt, steps with
+// the epoch claimFrom or a later one can still claim it.
+func (d *draft) seize(i uint16, claimFrom uint64) {
+	s := ownedSlot("", d.nextFence())
+	if len(d.rebuilds) > 0 {
+		s.claimFrom = claimFrom
+	}
+	*d.editSlot(i) = s
 }
 
 // AssignSeized is AssignSlots, also of slots that were seized: the leaders of all groups have said
@@ -193,19 +214,8 @@ func RetakeSlots(group GroupID, slots []Range, epoch uint64, staged bool) Change
 	return Change{Kind: KindRetakeSlots, Group: group, Slots: slots, Epoch: epoch, Staged: staged}
 }
 
-// SeizeSlots is RetakeSlots where no group of the map has the keys: the slots become unassigned. A
-// group that the map does not know yet may have them, by that step or a later one.
-func SeizeSlots(slots []Range, epoch uint64) Change { return RetakeSlots("", slots, epoch, false) }
-
-// CalledOff reports whether the slot was in a migration when the metadata group was rebuilt.
-func (m *Map) CalledOff(slot uint16) bool {
-	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
-		return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
-	})
-}
-
 func applyRetakeSlots(d *draft, c Change) error {
-	if c.Group != "" && d.Group(c.Group) == nil {
+	if d.Group(c.Group) == nil {
 		return ErrNoGroup
 	}
 	if err := d.checkStep(c.Epoch); err != nil {
@@ -214,10 +224,6 @@ func applyRetakeSlots(d *draft, c Change) error {
 	for i := range SlotsOf(c.Slots) {
 		switch {
 		case !d.Behind(i, c.Epoch):
-		case c.Group == "" && d.slot(i).owner == "" && d.slot(i).seized == c.Epoch-1: // sent again
-		case c.Group == "":
-			d.clear(i)
-			d.editSlot(i).seized = c.Epoch - 1
 		case c.Staged:
 			*d.editSlot(i) = slot{
 				owner: c.Group, since: d.nextFence(), epoch: d.nextFence(), came: c.Epoch,
@@ -229,6 +235,33 @@ func applyRetakeSlots(d *draft, c Change) error {
 		}
 	}
 	return nil
+}
+
+// SeizeSlots says that slots were released by a step of this epoch, which the map may not know, and
+// that no group of the map has their keys: they become unassigned. A group that the map does not
+// know yet may have them, and can claim them by that step or a later one. Slots with which the map
+// has taken a later step are left alone.
+func SeizeSlots(slots []Range, epoch uint64) Change {
+	return Change{Kind: KindSeizeSlots, Slots: slots, Epoch: epoch}
+}
+
+func applySeizeSlots(d *draft, c Change) error {
+	if err := d.checkStep(c.Epoch); err != nil {
+		return err
+	}
+	for i := range SlotsOf(c.Slots) {
+		if again := d.slot(i).claimFrom == c.Epoch; !again && d.Behind(i, c.Epoch) {
+			d.seize(i, c.Epoch)
+		}
+	}
+	return nil
+}
+
+// CalledOff reports whether the slot was in a migration when the metadata group was rebuilt.
+func (m *Map) CalledOff(slot uint16) bool {
+	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
+		return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
+	})
 }
 
 // ReturnNode enters a node again, with its group as it is in this map, the node's own, into that of

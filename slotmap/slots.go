@@ -20,7 +20,9 @@ type slot struct {
 	to      GroupID // the hand-over's target; "" means that the slot becomes unassigned
 	handoff uint64  // fence of the hand-over under way, 0 none
 	came    uint64  // see Map.CameBy
-	seized  uint64  // not 0: it was taken from its owner by force, after a step of this epoch
+
+	// claimFrom is not 0 if the slot is seized: the lowest epoch of a step that can claim it.
+	claimFrom uint64
 }
 
 // ownedSlot is a slot that was just given to a group; "": to none.
