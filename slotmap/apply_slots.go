@@ -71,7 +71,7 @@ func (d *draft) cancel(i uint16) {
 // hand-overs to it are cancelled.
 func (d *draft) releaseAll(g GroupID) {
 	for i := range SlotsOf(d.index.ranges[g]) {
-		d.seize(i, d.slot(i).lastStep()+1)
+		d.seize(i, d.slot(i).epoch) // the group may return with a member that a rebuilt map lacks
 	}
 	for _, h := range d.index.handoffs {
 		if h.To != g {

@@ -290,6 +290,9 @@ func mustBeAllowed(t *rapid.T, m, next *slotmap.Map, c slotmap.Change, slot uint
 		ok = ok && after == "" && (c.Force || active && to == "") && c.Group == before
 	case slotmap.KindLeave:
 		ok = ok && after == "" && slices.Equal(m.Group(before).Members, []slotmap.NodeID{c.ID})
+	case slotmap.KindReturnNode:
+		ok = ok && after == "" && slices.Equal(m.Group(before).Members, []slotmap.NodeID{c.Node.ID}) &&
+			m.Group(c.Joiner.Group.ID) == nil
 	case slotmap.KindClaimSlots:
 		ok = after == c.Group && m.Behind(slot, c.Epoch)
 	case slotmap.KindRetakeSlots, slotmap.KindSeizeSlots:

@@ -29,7 +29,8 @@ import (
 //   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten, or has
 //     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
 //     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
-//     first (AssignSeized).
+//     first (AssignSeized). If the owner's group ends, it can claim the slot too: it may have
+//     members of which the map has not heard.
 //   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
 //     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
 //     that was in another group there: it may have nothing left of the one that it is listed in.
@@ -266,8 +267,8 @@ func (m *Map) CalledOff(slot uint16) bool {
 
 // ReturnNode enters a node again, with its group as it is in this map, the node's own, into that of
 // the rebuilt metadata group, which lacks it. If that one lists the node with another incarnation,
-// this is replaced; if in another group, the node moves, unless that group needs it. ErrNoNode if
-// the rebuilt map has come from the node's, or has forgotten it.
+// this is replaced; if in another group, the node moves, unless that group needs it and the map has
+// both. ErrNoNode if the rebuilt map has come from the node's, or has forgotten it.
 //
 // The change may arrive late, when the node has returned, and has become a replica of somebody else
 // since, or lost its disk. So it says how the rebuilt map lists the node. Once that has changed: no
@@ -332,11 +333,12 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 	}
 }
 
-// moveBack moves a node to the group that it was in, which the map may not have yet.
+// moveBack moves a node to the group that it was in. If the map does not have that yet, the node
+// moves even if its group by the map needs it: nobody else may be left to bring the other one.
 func (d *draft) moveBack(n *Node, j Joiner) {
 	former, group := n.Group, j.Group.ID
-	if former == group || n.Leaving || former != "" && d.needs(n) ||
-		d.Group(group) != nil && d.staying(group, "") == 0 {
+	if former == group || n.Leaving ||
+		d.Group(group) != nil && (former != "" && d.needs(n) || d.staying(group, "") == 0) {
 		return
 	}
 	d.leaveGroup(n)

@@ -104,7 +104,8 @@ func TestReturnUnderANewName(t *testing.T) {
 }
 
 // A slot that a rebuilt map has taken from its owner by force can still be claimed, but only by a
-// step that the map has missed, and only until it is assigned.
+// step that the map has missed, or by the last one if the owner's group has ended, and only until
+// it is assigned.
 func TestSeizedSlot(t *testing.T) {
 	node := func(id slotmap.NodeID) slotmap.Change {
 		return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
@@ -125,10 +126,17 @@ func TestSeizedSlot(t *testing.T) {
 		t.Fatal(err)
 	}
 	for epoch, want := range map[uint64]slotmap.GroupID{
-		known: "", known + 1: "gn2", m.SlotEpoch(7): "",
+		known - 1: "", known: "gn2", known + 1: "gn2", m.SlotEpoch(7): "",
 	} {
 		if got := applyAll(t, m, slotmap.ClaimSlots("gn2", slots, epoch)).Owner(7); got != want {
 			t.Errorf("after a claim of epoch %d the owner is %q", epoch, got)
+		}
+	}
+	abandoned := old.Rebuilt(old.Version, 1)
+	abandoned = applyAll(t, abandoned, abandoned.Abandon("gn1"))
+	for epoch, want := range map[uint64]slotmap.GroupID{known: "", known + 1: "gn1"} {
+		if got := applyAll(t, abandoned, slotmap.ClaimSlots("gn1", slots, epoch)).Owner(7); got != want {
+			t.Errorf("after a claim of epoch %d the owner of an abandoned slot is %q", epoch, got)
 		}
 	}
 	if _, err := m.Apply(slotmap.AssignSlots("gn3", slots)); !errors.Is(err, slotmap.ErrSeized) {

@@ -322,3 +322,45 @@ func TestRebuildMissesDelSlots(t *testing.T) {
 		m.servedBy(moveSource, "acknowledged")
 	})
 }
+
+// A master was reset, joined again and was given slots with their keys. By the rebuilt map it is
+// still all that its former group has.
+func TestRebuildMissesThatTheTargetWasReset(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		c, id := m.c, m.c.Node(moveTarget).Self()
+		do(m.t, c, moveTarget, "CLUSTER", "RESET")
+		m.within("the leave", func() bool { return c.Node(0).Map().Node(id) == nil })
+		meet(m.t, c, moveTarget, 0)
+		together(m.t, c, 7, 0, moveTarget)
+		m.moveTo(moveTarget, "")
+		m.within("the deletion", m.hasNoKeys(moveSource))
+		m.rebuild()
+		m.servedBy(moveTarget, "acknowledged")
+	})
+}
+
+// A master was replaced by a new node, which is down. By the rebuilt map the old one is still all
+// that the group has, and the group ends when it is forgotten.
+func TestRebuildMissesThatAMasterWasReplaced(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		const successor = 7
+		c, old := m.c, m.c.Node(moveSource).Self()
+		if err := c.addSpares(1); err != nil {
+			m.t.Fatal(err)
+		}
+		meet(m.t, c, successor, 0)
+		together(m.t, c, 8, 0, successor)
+		do(m.t, c, successor, "CLUSTER", "REPLICATE", string(c.Node(moveSource).Self()))
+		do(m.t, c, 0, "CLUSTER", "FORGET", string(old))
+		together(m.t, c, 1, moveSource)
+		m.servedBy(successor, "acknowledged")
+		time.Sleep(5 * time.Second) // it has saved the map, and has no witness any more
+		c.Kill(successor)
+		m.rebuild()
+		do(m.t, c, 0, "CLUSTER", "FORGET", string(old))
+		m.start(successor)
+		m.within("the return", func() bool { return c.Node(successor).Map().MetaGroup() != 0 })
+		time.Sleep(time.Second) // its gates follow that map
+		m.servedBy(successor, "acknowledged")
+	})
+}
