@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -107,7 +106,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	long := newLongCommands()
 	defer start(func(stop <-chan struct{}) { paceProcs(long, gc, stop) })()
 	live.Subscribe(func(_, now *config.Config) { level.Set(levelOf(now.Process.LogLevel)) })
-	if err := node.Probe(listen, live); err != nil {
+	if err := node.Probe(bus.ListenTCP, live); err != nil {
 		return err
 	}
 	storage, err := persistence.OpenDir(".", cfg.Cluster.ConfigFile, log)
@@ -116,7 +115,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	}
 	source := func() string { return live.Load().Network.BindSource }
 	n, err := node.Start(withFailpoints(node.Deps{
-		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: listen,
+		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: bus.ListenTCP,
 		AwaitGC: collector.NewWatch().Await, CountLong: long.count, Applying: planted(cfg),
 	}, cfg.Network.Port), live)
 	if err != nil {
@@ -158,8 +157,6 @@ func start(f func(stop <-chan struct{})) (end func()) {
 		running.Wait()
 	}
 }
-
-func listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
 
 // answer serves the options that only print something.
 func answer(args []string) (bool, error) {

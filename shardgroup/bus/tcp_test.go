@@ -1,6 +1,9 @@
 package bus
 
-import "testing"
+import (
+	"net"
+	"testing"
+)
 
 func TestOwnAddresses(t *testing.T) {
 	for host, want := range map[string]bool{
@@ -11,5 +14,17 @@ func TestOwnAddresses(t *testing.T) {
 		if got := (TCPNetwork{}).HasAddress(host); got != want {
 			t.Errorf("%s: %v", host, got)
 		}
+	}
+}
+
+// 0.0.0.0 stands for IPv4 alone, as in Redis: the port is not open by IPv6, where "::" may take it.
+func TestListensInOneFamily(t *testing.T) {
+	l, err := TCPNetwork{}.Listen("0.0.0.0:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if ip := l.Addr().(*net.TCPAddr).IP; ip.To4() == nil {
+		t.Errorf("listens on %v", ip)
 	}
 }

@@ -28,11 +28,24 @@ var _ Network = TCPNetwork{}
 
 // Listen opens a TCP listener on addr ("host:port").
 func (TCPNetwork) Listen(addr string) (net.Listener, error) {
-	l, err := net.Listen("tcp", addr)
+	l, err := ListenTCP(addr)
 	if err != nil {
 		return nil, err
 	}
 	return tcpListener{l}, nil
+}
+
+// ListenTCP listens on addr, and only in the family of its address, as Redis does. Go would take
+// 0.0.0.0 and "::" each for all addresses of both families.
+func ListenTCP(addr string) (net.Listener, error) {
+	host, _, _ := net.SplitHostPort(addr)
+	switch ip := net.ParseIP(host); {
+	case ip == nil:
+		return net.Listen("tcp", addr)
+	case ip.To4() != nil:
+		return net.Listen("tcp4", addr)
+	}
+	return net.Listen("tcp6", addr)
 }
 
 // HasAddress reports whether this machine has an address; yes, if the system does not tell.

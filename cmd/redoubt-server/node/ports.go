@@ -97,23 +97,24 @@ func busListenAddr(c *config.Config) string {
 // allLoopback reports whether every address is reachable on this machine only.
 func allLoopback(addrs []listenAddr) bool {
 	for _, a := range addrs {
-		h, _, _ := net.SplitHostPort(a.addr)
-		if ip := net.ParseIP(h); ip == nil || !ip.IsLoopback() {
+		if host, _, _ := net.SplitHostPort(a.addr); !isLoopbackHost(host) {
 			return false
 		}
 	}
 	return true
 }
 
-// boundHost is the address that bind tells to others, "" if it is a wildcard.
+func isLoopbackHost(host string) bool {
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// boundHost is the address that bind tells to others, its first one. It is "" for a wildcard, and
+// for a loopback address beside others, since the peers may be on this machine or on another one.
 func boundHost(c *config.Config) string {
-	if len(c.Network.Bind) == 0 {
+	addrs := clientListenAddrs(c, c.Cluster.BusPort)
+	host, _, _ := net.SplitHostPort(addrs[0].addr)
+	if net.ParseIP(host).IsUnspecified() || isLoopbackHost(host) && !allLoopback(addrs) {
 		return ""
 	}
-	switch host := strings.TrimPrefix(c.Network.Bind[0], "-"); host {
-	case "*", "0.0.0.0", "::", "::0":
-		return ""
-	default:
-		return host
-	}
+	return host
 }
