@@ -9,7 +9,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"strconv"
 	"sync"
 	"syscall"
@@ -205,18 +204,6 @@ func readFile(name string) ([]byte, error) {
 		return io.ReadAll(os.Stdin)
 	}
 	return os.ReadFile(name)
-}
-
-// openLog opens the log file, or standard output where there is none.
-func openLog(name string) (io.Writer, func(), error) {
-	if name == "" {
-		return os.Stdout, func() {}, nil
-	}
-	f, err := os.OpenFile(filepath.Clean(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return nil, nil, fmt.Errorf("opening the log file: %w", err)
-	}
-	return f, func() { _ = f.Close() }, nil
 }
 
 // levelOf maps Redis' log levels.
