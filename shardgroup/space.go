@@ -84,6 +84,13 @@ type diskLook struct {
 	full bool
 }
 
+// expire makes the next diskIsFull look at the disk.
+func (l *diskLook) expire() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.at = time.Time{}
+}
+
 // diskIsFull is ownFull(0) for those who ask all the time: see idleLook.
 func (g *Group) diskIsFull() bool {
 	l := &g.diskLook
@@ -98,6 +105,7 @@ func (g *Group) diskIsFull() bool {
 // noRoom reports whether writes have to be refused.
 func (g *Group) noRoom(bytes int) bool {
 	if g.ownFull(bytes) {
+		g.diskLook.expire() // writes that are refused do not make the log grow
 		return true
 	}
 	full := g.full.now(time.Now())

@@ -90,3 +90,27 @@ func TestNodesWithFullDisksComeAndGo(t *testing.T) {
 		}
 	})
 }
+
+// The disk of an idle master runs full. INFO says so, and the master hands over some three seconds
+// after it has refused a write, whenever it had last looked at its disk.
+func TestIdleMasterWithAFullDisk(t *testing.T) {
+	for _, idle := range []time.Duration{10 * time.Second, 13 * time.Second, 16 * time.Second} {
+		simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+			status := func() string { return c.Info(0, "aof_last_write_status", "INFO", "persistence") }
+			time.Sleep(idle)
+			c.hosts[0].full.Store(true)
+			refused(t, c, 0, "MISCONF", "SET", "a", "1")
+			follows := func() bool { return c.Info(0, "raft_state", "INFO", "raft") != "leader" }
+			if !Until(5*time.Second, follows) {
+				t.Errorf("idle for %v: the master has not handed over", idle)
+			}
+			if got := status(); got != "err" {
+				t.Errorf("aof_last_write_status is %q", got)
+			}
+			c.hosts[0].full.Store(false)
+			if got := status(); got != "ok" {
+				t.Errorf("with room aof_last_write_status is %q", got)
+			}
+		})
+	}
+}

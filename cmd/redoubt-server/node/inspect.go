@@ -31,6 +31,9 @@ var _ server.Inspector = (*inspector)(nil)
 func (in *inspector) Persistence() info.Persistence {
 	p := in.saves.status()
 	p.LogUnsynced = in.groups.unsynced.Load()
+	if full := in.groups.diskFull(); full != nil {
+		p.DiskFull = full(0)
+	}
 	return p
 }
 

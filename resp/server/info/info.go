@@ -147,7 +147,7 @@ type Persistence struct {
 	LastSaveTook     time.Duration
 	ChangesSince     uint64 // changes of keys since the last snapshot
 	LogBytes         int64
-	LogSyncFailed    bool
+	DiskFull         bool // only the reserve is left
 	LogUnsynced      bool // writes may be answered before the log is on the disk
 }
 

@@ -70,7 +70,7 @@ func TestSections(t *testing.T) {
 
 func TestFailedDisk(t *testing.T) {
 	t.Parallel()
-	d := &Data{Persistence: Persistence{LastSaveFailed: true, LogSyncFailed: true, Saving: true,
+	d := &Data{Persistence: Persistence{LastSaveFailed: true, DiskFull: true, Saving: true,
 		Rewriting: true}}
 	fields, _ := fieldsOf(d, "persistence")
 	for name, want := range map[string]string{

@@ -112,7 +112,7 @@ func writePersistence(d *Data, b *text) {
 	b.put("aof_last_bgrewrite_status", okErr(p.FailedRewrites == 0))
 	b.put("aof_rewrites", d.Counters.Rewrites)
 	b.put("aof_rewrites_consecutive_failures", p.FailedRewrites)
-	b.put("aof_last_write_status", okErr(!p.LogSyncFailed))
+	b.put("aof_last_write_status", okErr(!p.DiskFull))
 	b.put("aof_last_cow_size", 0)
 	b.put("module_fork_in_progress", 0)
 	b.put("module_fork_last_cow_size", 0)
