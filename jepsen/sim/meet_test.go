@@ -367,3 +367,15 @@ func TestMeetTellsOwnAddresses(t *testing.T) {
 		}
 	}, "--bind", "*")
 }
+
+// A node that is known by a loopback address, as with the redis.conf that is delivered, meets no
+// node of another machine. That one would call itself, and take 127.0.0.1 for its own address.
+func TestMeetFromLoopback(t *testing.T) {
+	bare(t, 2, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "CONFIG", "SET", "cluster-announce-ip", "127.0.0.1")
+		refused(t, c, 0, "set bind or cluster-announce-ip", "CLUSTER", "MEET", c.IP(1), "7000")
+		do(t, c, 0, "CONFIG", "SET", "cluster-announce-ip", "")
+		meet(t, c, 0, 1)
+		together(t, c, 2, 0, 1)
+	})
+}

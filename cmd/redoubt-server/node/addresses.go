@@ -340,6 +340,20 @@ func (v *addresses) checkHost() {
 	}
 }
 
+// checkReachable refuses to meet the node at addr if that is on another machine, and this node is
+// known by a loopback address. The other one would call itself, and learn that address as its own.
+func (v *addresses) checkReachable(addr string) error {
+	me := v.self(v.config.Load().Cluster.Announce)
+	own, _, _ := net.SplitHostPort(me.BusAddr())
+	other, _, _ := net.SplitHostPort(addr)
+	network, ok := v.dep.Bus.(addressChecker)
+	if !isLoopbackHost(own) || isLoopbackHost(other) || ok && network.HasAddress(other) {
+		return nil
+	}
+	return fmt.Errorf("ERR this node is known as %s, which another machine cannot call: "+
+		"set bind or cluster-announce-ip to an address that it can", own)
+}
+
 // errNotInMap is returned while a node has been forgotten and does not have a map of its own yet.
 var errNotInMap = errors.New("this node is leaving its cluster")
 

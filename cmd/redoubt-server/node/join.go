@@ -207,6 +207,9 @@ func (ms *membership) checkMeet(addr string, them nodeInfo) error {
 	case me.Known > 1 && them.Known > 1:
 		return errTwoClusters
 	}
+	if err := ms.addresses.checkReachable(addr); err != nil {
+		return err
+	}
 	if err := checkMeetLevels(me, them); err != nil {
 		return replyError("ERR " + err.Error())
 	}
@@ -289,7 +292,7 @@ func (ms *membership) invite(ctx context.Context, addr string) error {
 	if _, err := ms.bus.CallAddr(ctx, addr, methodInvite, body); err != nil {
 		return fmt.Errorf("inviting: %w", err)
 	}
-	return errors.New("invited, not joined yet")
+	return fmt.Errorf("invited to call this node at %s, but it has not joined", contact)
 }
 
 // serveInvite lets this node join the inviter.
