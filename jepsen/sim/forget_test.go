@@ -381,3 +381,21 @@ func TestLateReplicateMovesNobody(t *testing.T) {
 		}
 	})
 }
+
+// Both members of a group are dead for good, and an operator tries to forget them. The answers say
+// what the cluster waits for, and what to do. So does that to a change without a metadata leader.
+func TestForgetSaysWhatToDo(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		master, replica := string(c.Node(0).Self()), string(c.Node(3).Self())
+		c.Kill(0)
+		c.Kill(3)
+		time.Sleep(5 * time.Second)
+		refused(t, c, 1, "has no leader", "CLUSTER", "FORGET", master)
+		refused(t, c, 1, "FAILOVER TAKEOVER", "CLUSTER", "FORGET", replica)
+		for _, h := range []int{2, 4, 5} {
+			c.Kill(h)
+		}
+		time.Sleep(5 * time.Second)
+		refused(t, c, 1, "start the nodes that are down", "ACL", "SETUSER", "a")
+	})
+}

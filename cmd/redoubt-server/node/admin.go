@@ -76,6 +76,8 @@ func clientError(err error) error {
 	case errors.Is(err, slotmap.ErrLibrary): // clients see what follows the colon
 		_, text, _ := strings.Cut(err.Error(), slotmap.ErrLibrary.Error()+": ")
 		return replyError("ERR " + text)
+	case errors.Is(err, metaraft.ErrNoLeader):
+		return fmt.Errorf("ERR %w: start the nodes that are down; CLUSTER GROUPS lists the voters", err)
 	}
 	return fmt.Errorf("ERR %w", err)
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	crand "crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -311,6 +312,10 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 	r, err := decodeRecord(b)
 	if errors.Is(err, slotmap.ErrLevel) {
 		return nil, err // nothing is wrong with the file
+	}
+	if err != nil && bytes.Contains(b, []byte("vars currentEpoch")) {
+		return nil, errors.New("not a cluster config file of this program, but of redis-server, " +
+			"which may still need it: set another dir or cluster-config-file")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the cluster config file cannot be used: %w; "+

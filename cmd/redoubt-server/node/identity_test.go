@@ -123,6 +123,8 @@ func TestRefusals(t *testing.T) {
 			_ = s.SaveConfig([]byte(strings.Replace(string(b), `"cluster":"`, `"cluster":"0`, 1)))
 		}},
 		{"another program's config file", "not a cluster config file",
+			func(t *testing.T, s *persistence.Memory) { _ = s.SaveConfig([]byte("port 7000\n")) }},
+		{"redis-server's config file", "of redis-server, which may still need it",
 			func(t *testing.T, s *persistence.Memory) {
 				_ = s.SaveConfig([]byte("vars currentEpoch 1 lastVoteEpoch 0\n"))
 			}},

@@ -46,6 +46,10 @@ var errFormerKeys = replyError("ERR this node may have the only copy of keys, of
 var errForgetLast = replyError("ERR all other nodes with the data of the node to be forgotten " +
 	"have failed: start one of them, or FORGET them, first")
 
+// errForgetWaits is errTimedOut for FORGET.
+var errForgetWaits = replyError("ERR the node is not forgotten yet, and the work goes on: one of " +
+	"its groups copies data, or has no leader. CLUSTER GROUPS on their other members shows which")
+
 // errNotOpen refuses RESET while nobody can tell whether this node has the only copy of keys.
 var errNotOpen = replyError("ERR the disk is full, and what this node has on it cannot be " +
 	"opened: make room first. To discard everything, stop this node and remove its files")
@@ -489,7 +493,7 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 		_, _ = ms.topology.Change(ctx, slotmap.Leave(id, m.Node(id).Incarnation))
 	}
 	if !ms.until(ctx, gone) {
-		return errTimedOut
+		return errForgetWaits
 	}
 	return nil
 }

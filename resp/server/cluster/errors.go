@@ -49,8 +49,9 @@ const (
 	errSlotStaysF   = "ERR slot %d stays where it is: %s"
 	errSlotNobodysF = "ERR slot %d has no owner: send CLUSTER ADDSLOTS to the node that shall " +
 		"have it"
-	errLastHolder = "ERR this node holds the only copy of slots of the cluster: " +
-		"move its slots, or give it a replica, first"
+	errLastHolder = "ERR the node to be forgotten holds the only copy of its slots: move them " +
+		"first. If it is dead for good, give up their keys: send a new node CLUSTER REPLICATE " +
+		"with the id of the dead master, and then CLUSTER FAILOVER TAKEOVER"
 	errNotConfirmed = "ERR The change was not confirmed in time; it may still happen"
 )
 
