@@ -304,7 +304,7 @@ func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
 // learnHost finds out the address of this machine when bind does not tell: it is the local end of
 // the first connection to a peer.
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
-	if v.ownHost() != "" {
+	if v.ownHost() != "" && !v.mustLearnAgain(addr) {
 		return nil
 	}
 	c, err := v.dep.Bus.Dial(ctx, addr)
@@ -320,6 +320,14 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	defer v.mu.Unlock()
 	v.host = host
 	return nil
+}
+
+// mustLearnAgain reports whether this node is alone and has learned a loopback address, from a
+// meeting on its own machine, while the peer at addr has another one.
+func (v *addresses) mustLearnAgain(addr string) bool {
+	other, _, _ := net.SplitHostPort(addr)
+	return boundHost(v.config.Load()) == "" && isLoopbackHost(v.ownHost()) &&
+		!isLoopbackHost(other) && len(v.topology.Map().Nodes()) == 1
 }
 
 // addressChecker is a network that knows the addresses of its machine.
@@ -347,7 +355,8 @@ func (v *addresses) checkReachable(addr string) error {
 	own, _, _ := net.SplitHostPort(me.BusAddr())
 	other, _, _ := net.SplitHostPort(addr)
 	network, ok := v.dep.Bus.(addressChecker)
-	if !isLoopbackHost(own) || isLoopbackHost(other) || ok && network.HasAddress(other) {
+	near := isLoopbackHost(other) || ok && network.HasAddress(other)
+	if !isLoopbackHost(own) || near || v.mustLearnAgain(addr) {
 		return nil
 	}
 	return fmt.Errorf("ERR this node is known as %s, which another machine cannot call: "+

@@ -1,0 +1,75 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
+)
+
+// withLoopback is the network of a host that reaches itself at 127.0.0.1 too.
+type withLoopback struct {
+	bus.Network
+	host string
+}
+
+func (n withLoopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	port, own := strings.CutPrefix(addr, "127.0.0.1:")
+	if !own {
+		return n.Network.Dial(ctx, addr)
+	}
+	c, err := n.Network.Dial(ctx, n.host+":"+port)
+	if err != nil {
+		return nil, err
+	}
+	return loopbackConn{c}, nil
+}
+
+type loopbackConn struct{ net.Conn }
+
+func (loopbackConn) LocalAddr() net.Addr { return busAddr("127.0.0.1:1") }
+
+// redis-cli --cluster create was given 127.0.0.1 for its first node, so each of the others has met
+// itself there. In the next attempt they take the address from which they reach each other.
+func TestLoopbackIsUnlearned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, nodes := memnet.New(), map[string]*Node{}
+		for _, host := range []string{"10.0.0.1", "10.0.0.2"} {
+			cfg, _, err := config.Parse([]string{"--port", "7000", "--protected-mode", "no"}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			n, err := Start(Deps{
+				Storage: persistence.NewMemory(), Bus: withLoopback{network.Host(host), host},
+				Listen: network.Host(host).Listen, Logger: slog.New(slog.DiscardHandler),
+			}, config.NewLive(cfg))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer n.Kill()
+			if err := n.membership.Meet(t.Context(), "127.0.0.1", 7000, 0); err != nil {
+				t.Fatal(err)
+			}
+			nodes[host] = n
+		}
+		time.Sleep(10 * time.Second)
+		if err := nodes["10.0.0.2"].membership.Meet(t.Context(), "10.0.0.1", 7000, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		m := nodes["10.0.0.1"].Map()
+		for host, n := range nodes {
+			if known := m.Node(n.Self()); known == nil || known.Host != host {
+				t.Errorf("the node on %s is known as %+v", host, known)
+			}
+		}
+	})
+}
