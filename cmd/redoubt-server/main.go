@@ -8,9 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
-	"path/filepath"
 	"strconv"
 	"sync"
 	"syscall"
@@ -107,7 +105,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	long := newLongCommands()
 	defer start(func(stop <-chan struct{}) { paceProcs(long, gc, stop) })()
 	live.Subscribe(func(_, now *config.Config) { level.Set(levelOf(now.Process.LogLevel)) })
-	if err := node.Probe(listen, live); err != nil {
+	if err := node.Probe(bus.ListenTCP, live); err != nil {
 		return err
 	}
 	storage, err := persistence.OpenDir(".", cfg.Cluster.ConfigFile, log)
@@ -116,7 +114,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	}
 	source := func() string { return live.Load().Network.BindSource }
 	n, err := node.Start(withFailpoints(node.Deps{
-		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: listen,
+		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: bus.ListenTCP,
 		AwaitGC: collector.NewWatch().Await, CountLong: long.count, Applying: planted(cfg),
 	}, cfg.Network.Port), live)
 	if err != nil {
@@ -158,8 +156,6 @@ func start(f func(stop <-chan struct{})) (end func()) {
 		running.Wait()
 	}
 }
-
-func listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
 
 // answer serves the options that only print something.
 func answer(args []string) (bool, error) {
@@ -208,18 +204,6 @@ func readFile(name string) ([]byte, error) {
 		return io.ReadAll(os.Stdin)
 	}
 	return os.ReadFile(name)
-}
-
-// openLog opens the log file, or standard output where there is none.
-func openLog(name string) (io.Writer, func(), error) {
-	if name == "" {
-		return os.Stdout, func() {}, nil
-	}
-	f, err := os.OpenFile(filepath.Clean(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return nil, nil, fmt.Errorf("opening the log file: %w", err)
-	}
-	return f, func() { _ = f.Close() }, nil
 }
 
 // levelOf maps Redis' log levels.

@@ -304,7 +304,7 @@ func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
 // learnHost finds out the address of this machine when bind does not tell: it is the local end of
 // the first connection to a peer.
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
-	if v.ownHost() != "" {
+	if v.ownHost() != "" && !v.mustLearnAgain(addr) {
 		return nil
 	}
 	c, err := v.dep.Bus.Dial(ctx, addr)
@@ -320,6 +320,14 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	defer v.mu.Unlock()
 	v.host = host
 	return nil
+}
+
+// mustLearnAgain reports whether this node is alone and has learned a loopback address, from a
+// meeting on its own machine, while the peer at addr has another one.
+func (v *addresses) mustLearnAgain(addr string) bool {
+	other, _, _ := net.SplitHostPort(addr)
+	return boundHost(v.config.Load()) == "" && isLoopbackHost(v.ownHost()) &&
+		!isLoopbackHost(other) && len(v.topology.Map().Nodes()) == 1
 }
 
 // addressChecker is a network that knows the addresses of its machine.
@@ -338,6 +346,21 @@ func (v *addresses) checkHost() {
 		v.log.Info("this machine has lost the address by which the others know it", "address", v.host)
 		v.host = ""
 	}
+}
+
+// checkReachable refuses to meet the node at addr if that is on another machine, and this node is
+// known by a loopback address. The other one would call itself, and learn that address as its own.
+func (v *addresses) checkReachable(addr string) error {
+	me := v.self(v.config.Load().Cluster.Announce)
+	own, _, _ := net.SplitHostPort(me.BusAddr())
+	other, _, _ := net.SplitHostPort(addr)
+	network, ok := v.dep.Bus.(addressChecker)
+	near := isLoopbackHost(other) || ok && network.HasAddress(other)
+	if !isLoopbackHost(own) || near || v.mustLearnAgain(addr) {
+		return nil
+	}
+	return fmt.Errorf("ERR this node is known as %s, which another machine cannot call: "+
+		"set bind or cluster-announce-ip to an address that it can", own)
 }
 
 // errNotInMap is returned while a node has been forgotten and does not have a map of its own yet.
