@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -316,10 +317,26 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	if err != nil {
 		return fmt.Errorf("finding this node's own address: %w", err)
 	}
+	former := v.formerHost()
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	if isLoopbackHost(host) { // a peer's name may lead there, while others are on other machines
+		host = cmp.Or(v.host, former, host)
+	}
 	v.host = host
 	return nil
+}
+
+// formerHost is the address that the map shows to this node's peers, "" if there are none or the
+// machine has lost it.
+func (v *addresses) formerHost() string {
+	m := v.topology.Map()
+	known := m.Node(v.topology.Self())
+	network, ok := v.dep.Bus.(addressChecker)
+	if known == nil || len(m.Nodes()) == 1 || !ok || !network.HasAddress(known.Host) {
+		return ""
+	}
+	return known.Host
 }
 
 // mustLearnAgain reports whether this node is alone and has learned a loopback address, from a

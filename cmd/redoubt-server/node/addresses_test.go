@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -71,5 +72,71 @@ func TestLoopbackIsUnlearned(t *testing.T) {
 				t.Errorf("the node on %s is known as %+v", host, known)
 			}
 		}
+	})
+}
+
+// withOwnName is the network of a host whose name is "machine-" and its address. As on Debian, that
+// name leads to a loopback address there.
+type withOwnName struct{ withLoopback }
+
+func (n withOwnName) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	time.Sleep(time.Millisecond) // no connection is there at once
+	if port, own := strings.CutPrefix(addr, "machine-"+n.host+":"); own {
+		time.Sleep(time.Millisecond) // the name is looked up
+		addr = "127.0.0.1:" + port
+	}
+	return n.withLoopback.Dial(ctx, strings.TrimPrefix(addr, "machine-"))
+}
+
+func (n withOwnName) HasAddress(host string) bool { return host == n.host || isLoopbackHost(host) }
+
+// After a power failure one machine is back before the other. Its two nodes reach each other by
+// name too, and keep the address at which the other machine can call them.
+func TestLoopbackIsNotLearnedByName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts, network := []string{"10.0.0.1", "10.0.0.1", "10.0.0.2"}, memnet.New()
+		disks := []persistence.Storage{
+			persistence.NewMemory(), persistence.NewMemory(), persistence.NewMemory(),
+		}
+		nodes := make([]*Node, len(hosts))
+		start := func(i int) {
+			cfg, _, err := config.Parse([]string{"--port", strconv.Itoa(7000 + i),
+				"--protected-mode", "no", "--cluster-announce-hostname", "machine-" + hosts[i]}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			host := network.Host(hosts[i])
+			nodes[i], err = Start(Deps{
+				Storage: disks[i], Bus: withOwnName{withLoopback{host, hosts[i]}},
+				Listen: host.Listen, Logger: slog.New(slog.DiscardHandler),
+			}, config.NewLive(cfg))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(nodes[i].Kill)
+			time.Sleep(10 * time.Second)
+		}
+		check := func(when string) {
+			for i, n := range nodes {
+				if known := nodes[0].Map().Node(n.Self()); known == nil || known.Host != hosts[i] {
+					t.Fatalf("%s, the node on %s is known as %+v", when, hosts[i], known)
+				}
+			}
+		}
+		for i := range nodes {
+			start(i)
+			if err := nodes[i].membership.Meet(t.Context(), hosts[0], 7000, 0); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		check("at first")
+		for _, n := range nodes {
+			n.Kill()
+		}
+		for i := range nodes {
+			start(i)
+		}
+		check("after the restart")
 	})
 }
