@@ -1,10 +1,17 @@
 package server
 
 import (
+	"context"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/redis"
+	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -42,6 +49,46 @@ func TestClusterStateIsWhatTheGatesSay(t *testing.T) {
 			t.Errorf("%s: a command of a slot of this node is answered %q", c.name, text)
 		}
 	}
+}
+
+// endlessMigrations is a cluster.Admin whose migrations take longer than anybody waits.
+type endlessMigrations struct{ cluster.Admin }
+
+func (endlessMigrations) AwaitMigration(ctx context.Context, _ string) (slotmap.Migration, error) {
+	<-ctx.Done()
+	return slotmap.Migration{}, ctx.Err()
+}
+
+// CLUSTER NODES waits for a slot that redis-cli has sent away. However many clients ask, they wait
+// side by side, and nobody else waits for them.
+func TestClusterNodesHoldsUpNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDesk(t)
+		d.populate()
+		d.admin.Admin = endlessMigrations{}
+		d.topology.change(t, slotmap.RaiseLevel(slotmap.NewestLevel, d.topology.Map().Version))
+		d.topology.change(t, slotmap.QueueSlots(slotmap.Migration{ID: "m", For: "SETSLOT",
+			Slots: []slotmap.Range{{Start: 5, End: 5}}, From: groupSelf, To: groupOther}))
+		began := time.Now()
+		answered := func(sub string) time.Duration {
+			args := [][]byte{[]byte("cluster"), []byte(sub)}
+			d.server.fronts[d.server.table.Named(args)].serve(d.server, d.conn, args, &resp.Writer{})
+			return time.Since(began)
+		}
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for range 2 * max(runtime.GOMAXPROCS(0), 2) {
+			wg.Go(func() {
+				if took := answered("nodes"); took != 5*time.Second {
+					t.Errorf("CLUSTER NODES took %v", took)
+				}
+			})
+		}
+		synctest.Wait()
+		if took := answered("slots"); took != 0 {
+			t.Errorf("CLUSTER SLOTS took %v", took)
+		}
+	})
 }
 
 // TestClusterErrorsAreRedis sends wrong commands to a real cluster and to us. SELF is the node that

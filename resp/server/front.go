@@ -40,6 +40,9 @@ type front struct {
 	// run at once (resp/processors).
 	computes bool
 
+	// wait, if it is set, is called before run, and before the command has a processor.
+	wait func(s *Server, c *Conn)
+
 	// inline takes run's place, but for inside MULTI, for what must not wait for the writes before
 	// it: it acts while the pipeline is being read, and answers through c.answer.
 	inline func(c *Conn, q *call)
@@ -78,6 +81,9 @@ type runner func(s *Server, c *Conn, args [][]byte, w *resp.Writer)
 // serve calls run, and counts its error.
 func (f *front) serve(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	mark := w.Len()
+	if f.wait != nil {
+		f.wait(s, c)
+	}
 	if f.computes && s.computing.Take(c.ctx, nil) {
 		defer s.computing.Free()
 	}
@@ -220,7 +226,11 @@ func clusterCommands() []front {
 			sub.Run(s.cluster.For(c.session.database, c.tls != nil), c.Context(), args, w)
 		}
 		looks := !sub.Pure && !sub.Spec.Flags.Has(command.Admin) // at the whole map, or at many keys
-		subs = append(subs, front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks})
+		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks}
+		if sub.Wait != nil {
+			f.wait = func(s *Server, c *Conn) { sub.Wait(s.cluster, c.Context()) }
+		}
+		subs = append(subs, f)
 	}
 	const summary = "Show helpful text about the different subcommands"
 	return family(container, append(subs,

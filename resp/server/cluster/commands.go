@@ -42,9 +42,12 @@ func (h *Handler) For(database uint32, tls bool) *Handler {
 type Command struct {
 	Spec *command.Spec // its name without "cluster|"
 
-	// Run writes exactly one reply. args are the whole command, and right in number. It may block
-	// until ctx ends.
+	// Run writes exactly one reply. args are the whole command, and right in number. That of an
+	// administrative command may block until ctx ends; only a few of the others run at once.
 	Run func(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer)
+
+	// Wait, if it is set, is called before Run, and may block until ctx ends.
+	Wait func(h *Handler, ctx context.Context)
 
 	// Pure says that Run is short, never blocks and touches nothing.
 	Pure bool

@@ -197,6 +197,9 @@ func (d *desk) ask(args ...string) string {
 			c.Spec.Arity > 0 && n != c.Spec.Arity {
 			d.t.Fatalf("%q has a wrong number of arguments", args)
 		}
+		if c.Wait != nil {
+			c.Wait(d.handler, d.t.Context())
+		}
 		return d.write(func(w *resp.Writer) { c.Run(d.handler, d.t.Context(), words, w) })
 	}
 	d.t.Fatalf("%q is not there", args)

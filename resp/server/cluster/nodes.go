@@ -15,7 +15,7 @@ import (
 func nodeCommands() []Command {
 	const perNode = "O(N) where N is the total number of Cluster nodes"
 	return []Command{
-		{Run: (*Handler).nodes, Spec: &command.Spec{
+		{Run: (*Handler).nodes, Wait: (*Handler).settle, Spec: &command.Spec{
 			Name: "nodes", Arity: 2, Flags: command.Stale, Since: "3.0.0", Tips: []string{vague},
 			Summary: "Get Cluster config for the node", Complexity: perNode,
 		}},
@@ -135,8 +135,7 @@ func (v *view) replicaLines(master *slotmap.Node) []string {
 	return out
 }
 
-func (h *Handler) nodes(ctx context.Context, _ [][]byte, w *resp.Writer) {
-	h.settle(ctx)
+func (h *Handler) nodes(_ context.Context, _ [][]byte, w *resp.Writer) {
 	w.Verbatim("txt", h.view().nodesText())
 }
 
