@@ -335,10 +335,10 @@ func (s *selector) describeCommands() string {
 	return s.commands.describe(s.allowed, s.future, s.firstArgs)
 }
 
-// text is the selector in one line, with the given rules about commands.
-func (s *selector) text(commands string) string {
+// text is the selector in one line, with the given rules about keys and commands.
+func (s *selector) text(keys, commands string) string {
 	var words []string
-	if keys := s.describeKeys(); keys != "" {
+	if keys != "" {
 		words = append(words, keys)
 	}
 	if !s.allChannels {
@@ -348,6 +348,16 @@ func (s *selector) text(commands string) string {
 		words = append(words, channels)
 	}
 	return strings.Join(append(words, commands), " ")
+}
+
+// keysText is describeKeys in a form that can be read again. "~*" would be read as allkeys, behind
+// which no pattern may stand.
+func (s *selector) keysText() string {
+	words := strings.Split(s.describeKeys(), " ")
+	if i := slices.Index(words, "~*"); i >= 0 && !s.allKeys {
+		words[i] = "%RW~*"
+	}
+	return strings.Join(words, " ")
 }
 
 // rulesText is what the selector was told about commands.

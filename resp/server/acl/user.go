@@ -268,20 +268,20 @@ func (u *User) flags() []string {
 
 // Rules returns what makes the user again, in a form that does not depend on which commands this
 // build has: what is known of commands is kept as it was said.
-func (u *User) Rules() string { return u.text((*selector).rulesText) }
+func (u *User) Rules() string { return u.text((*selector).keysText, (*selector).rulesText) }
 
 // String describes the user as ACL LIST does.
 func (u *User) String() string {
-	return "user " + u.Name + " " + u.text((*selector).describeCommands)
+	return "user " + u.Name + " " + u.text((*selector).describeKeys, (*selector).describeCommands)
 }
 
-func (u *User) text(commands func(*selector) string) string {
+func (u *User) text(keys, commands func(*selector) string) string {
 	words := u.flags()
 	for _, hash := range u.passwords {
 		words = append(words, "#"+hash)
 	}
 	for i, s := range u.selectors {
-		text := s.text(commands(s))
+		text := s.text(keys(s), commands(s))
 		if i > 0 {
 			text = "(" + text + ")"
 		}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp/server/acl"
 )
@@ -31,6 +33,8 @@ func TestRulesMakeTheSameUser(t *testing.T) {
 		{"+get +@all -get", "off resetchannels +@all -get"},
 		{"+time|now +time|then -time +time|x", "off resetchannels -@all -time +time|x"},
 		{"%R~a %W~a %W~b &c &d &c", "off ~a %W~b resetchannels &c &d -@all"},
+		{"%R~* ~a %W~*", "off %RW~* ~a resetchannels -@all"},
+		{"(%RW~* ~a +get)", "off resetchannels -@all (%RW~* ~a resetchannels -@all +get)"},
 		{"(+get ~x) (~*) reset (+set %R~y)", "off sanitize-payload resetchannels -@all (%R~y " +
 			"resetchannels -@all +set)"},
 	} {
@@ -46,6 +50,39 @@ func TestRulesMakeTheSameUser(t *testing.T) {
 			t.Errorf("%s: %s became %s", tt.rules, u, again)
 		}
 	}
+}
+
+// Whatever rules have made a user, he is the same in the map of another node, and in an ACL file.
+func TestAnyUserIsReadBack(t *testing.T) {
+	known := commands(t)
+	inner := rapid.SampledFrom(strings.Fields(`~* ~a ~ ~( ~a) ~"' %R~* %W~* %RW~* %R~a %W~a %r~~ %R
+		allkeys resetkeys &* &a & &) allchannels resetchannels +@all -@all +@read -@read +@string
+		-@slow +@keyspace +get -get +GET +get|a +get|A +get|( +object -object +object|freq
+		-object|freq +keys -KEYS +keys|a`))
+	rule := rapid.OneOf(inner, inner,
+		rapid.SampledFrom(strings.Fields(`on off nopass resetpass >a >b <a reset clearselectors
+			sanitize-payload skip-sanitize-payload`)),
+		rapid.Map(rapid.SliceOfN(inner, 0, 6), func(words []string) string {
+			return "(" + strings.Join(words, " ") + ")"
+		}))
+	rapid.Check(t, func(t *rapid.T) {
+		u := acl.NewUser(known, "u", rapid.Bool().Draw(t, "allChannels"))
+		for _, r := range rapid.SliceOfN(rule, 0, 30).Draw(t, "rules") {
+			if changed, _, err := u.Change([]string{r}, false); err == nil {
+				u = changed
+			}
+		}
+		users, problems := acl.ParseFile(known, "f", []byte("user u "+u.Rules()),
+			rapid.Bool().Draw(t, "allChannels of the reader"))
+		if problems != "" {
+			t.Fatalf("%s: %s", u.Rules(), problems)
+		}
+		for _, again := range append(users, acl.Parse(known, "u", u.Rules())) {
+			if again.String() != u.String() || again.Rules() != u.Rules() {
+				t.Fatalf("%s became %s", u.Rules(), again.Rules())
+			}
+		}
+	})
 }
 
 // A user may have as many rules as the cluster's map has room for. Each node reads them anew when
