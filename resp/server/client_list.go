@@ -578,6 +578,12 @@ func (s *Server) evict() {
 	}
 }
 
+// mustGiveBack reports whether a client that was evicted has no more time to take its last replies.
+// Evictions do not count what such clients hold, so it needs a bound of its own.
+func (c *Conn) mustGiveBack() bool {
+	return c.shared.evicted.Load() && c.srv.clientMemory.Load()/2 > c.srv.clientMemoryLimit()
+}
+
 // largestClient returns the client that holds most of those that may be closed, and what all hold;
 // those that are on their way out do not count.
 func (s *Server) largestClient() (victim *Conn, all int64) {

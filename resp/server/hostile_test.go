@@ -378,6 +378,35 @@ func TestMemoryOfAllClients(t *testing.T) {
 	}
 }
 
+// A client that is evicted while it waits for a key gets its last replies, however slowly it reads.
+// But not if all clients hold far too much then: one after another could take all memory so.
+func TestEvictedClientReadsSlowly(t *testing.T) {
+	const size, values = 50_000, 20
+	for limit, all := range map[int]bool{size * values * 3 / 4: true, size * values / 4: false} {
+		waiters(t, func(f *fixture, _, _ *client) {
+			nc := f.stalled()
+			defer nc.Close()
+			for range values {
+				_, _ = fmt.Fprintf(nc, "ECHO %s\r\n", strings.Repeat("v", size))
+			}
+			_, _ = io.WriteString(nc, "BLPOP q 0\r\n")
+			synctest.Wait()
+			f.set("maxmemory-clients", fmt.Sprint(limit))
+			f.server.evict()
+			got := 0
+			for buf := make([]byte, maxPieceBytes); ; time.Sleep(700 * time.Millisecond) {
+				n, err := nc.Read(buf)
+				if got += n; err != nil {
+					break
+				}
+			}
+			if got >= size*values != all || f.server.stats.Evicted.Load() != 1 {
+				t.Errorf("with a limit of %d it got %d bytes", limit, got)
+			}
+		})
+	}
+}
+
 // The replies of a client that reads slowly all get through before the connection is closed after
 // QUIT, those to its writes too.
 func TestSlowClientQuits(t *testing.T) {

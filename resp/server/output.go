@@ -311,7 +311,7 @@ func (o *outbox) fail(err error) {
 }
 
 // finish gives what is unsent a last chance before the connection is closed, as long as the client
-// takes some of it within timeout.
+// takes some of it within timeout, and the memory can be spared.
 func (o *outbox) finish(ctx context.Context, timeout time.Duration) {
 	o.mu.Lock()
 	done, draining := o.done, o.draining && o.err == nil
@@ -330,7 +330,7 @@ func (o *outbox) finish(ctx context.Context, timeout time.Duration) {
 		case <-t.C:
 		}
 		left := timeout - o.owner.shared.idle()
-		if left <= 0 {
+		if left <= 0 || o.owner.mustGiveBack() {
 			return
 		}
 		t.Reset(left)
