@@ -50,7 +50,8 @@ func (l *Log) Add(e Entry, limit int) {
 	l.last++
 	l.entries = append(l.entries, e)
 	if more := len(l.entries) - limit; more > 0 {
-		l.entries = slices.Delete(l.entries, 0, more)
+		clear(l.entries[:more])
+		l.entries = l.entries[more:] // the others are not moved: there may be very many
 	}
 }
 
