@@ -115,7 +115,7 @@ func TestSetAnswersAreRedis(t *testing.T) {
 		"yes", "NO", "zz$$", "", "always", "ALWAYS", "KEA", "nosave force", "default", "a-b.c",
 		"-9223372036854775808", "9223372036854775807", "9223372036854775808",
 		"007", "+1", "0", "1", "101", "1k", "1kb", "5MB", "10%", "110%", "-5%",
-		"60 5", "60  5", "60 5 1", "50 99", "1e1 100", strings.Repeat("h", 256),
+		"60 5", "60  5", "60 5 1", "50 99", "1e1 100", "nan", strings.Repeat("h", 256),
 	}
 	for _, name := range config.Default().Names() {
 		if _, ok := notCompared()[name]; ok || isOurs(name) {

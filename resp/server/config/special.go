@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"unicode"
@@ -118,7 +119,7 @@ func parsePercentiles(_ string, words []string) (string, error) {
 	out := make([]string, len(words))
 	for i, word := range words {
 		f, err := strconv.ParseFloat(word, 64)
-		if err != nil {
+		if err != nil || math.IsNaN(f) {
 			return "", refusal("Invalid latency-tracking-info-percentiles parameters")
 		}
 		if f < 0 || f > maxPercentileRank {
