@@ -42,6 +42,9 @@ func clientCommands() []front {
 	setInfo.spec.Tips = []string{"request_policy:all_nodes", "response_policy:all_succeeded"}
 	capa := sub("capa", -3, "8.0.0", "Notes what the client can do", clientCapa)
 	capa.spec.Flags |= command.AllowBusy
+	caching := sub("caching", 3, "6.0.0", "Chooses whether the next command's keys are tracked",
+		clientCaching)
+	caching.early = true
 	container := &command.Spec{
 		Name: "client", Arity: -2, Group: "connection", Since: "2.4.0",
 		Summary: "Commands about client connections", Complexity: "Depends on subcommand.",
@@ -68,8 +71,7 @@ func clientCommands() []front {
 		admin("unpause", 2, "6.2.0", "Ends CLIENT PAUSE",
 			"O(N) Where N is the number of paused clients", clientUnpause),
 		list,
-		sub("caching", 3, "6.0.0", "Chooses whether the next command's keys are tracked",
-			clientCaching),
+		caching,
 		info,
 	)
 	for i := range all {

@@ -45,6 +45,21 @@ func TestTrackingInTransaction(t *testing.T) {
 	})
 }
 
+// Inside a transaction it holds for the commands behind it, as in Redis.
+func TestCachingInsideTransaction(t *testing.T) {
+	const two, three = ">2|$10|invalidate|*1|$4|{a}2|", ">2|$10|invalidate|*1|$4|{a}3|"
+	bubble(t, func(t *testing.T, f *fixture) {
+		c, writer := f.dial(), f.dial()
+		c.do("HELLO 3", "CLIENT TRACKING ON OPTIN")
+		c.do("MULTI", "GET {a}1", "CLIENT CACHING YES", "GET {a}2", "GET {a}3")
+		c.want("*4|_|+OK|_|_|_|", "EXEC", "GET {a}4")
+		writer.do("SET {a}1 x", "SET {a}2 x", "SET {a}3 x", "SET {a}4 x")
+		if got := c.take(); got != two+three {
+			t.Errorf("got %q", got)
+		}
+	})
+}
+
 // Another client may get the invalidations: a RESP2 client can, since it listens to channels.
 func TestTrackingRedirect(t *testing.T) {
 	const published = "*3|$7|message|$20|__redis__:invalidate|*1|$1|a|"
