@@ -241,6 +241,28 @@ func TestContactIsReplaced(t *testing.T) {
 	}
 }
 
+// All nodes of the cluster get new addresses before the answer arrives. The joiner finds them by
+// their names.
+func TestAllMoveDuringAJoin(t *testing.T) {
+	waited := 0
+	for at := 100 * time.Millisecond; at <= 200*time.Millisecond; at += 10 * time.Millisecond {
+		bare(t, 3, func(t *testing.T, c *Cluster) {
+			meet(t, c, 1, 0)
+			together(t, c, 2, 0, 1)
+			if !lostAnswer(t, c, 2, 0, at) {
+				return
+			}
+			waited++
+			moveAll(t, c, 0, 1)
+			c.Net.HealAll()
+			together(t, c, 3, 0, 1, 2)
+		}, "--cluster-announce-hostname", itself+domain)
+	}
+	if waited == 0 {
+		t.Error("no answer was lost: the test shows nothing")
+	}
+}
+
 // The only node of the cluster that was asked is reset: that cluster has ended, whether it had
 // taken the joiner in or not.
 func TestContactEndsItsCluster(t *testing.T) {

@@ -220,10 +220,15 @@ func (v *addresses) peerAddrs() (addrs []string) {
 		peer = v.newest(peer)
 		addrs = append(addrs, peer.BusAddr())
 		if peer.Hostname != "" {
-			addrs = append(addrs, net.JoinHostPort(peer.Hostname, strconv.Itoa(peer.ClientBusPort())))
+			addrs = append(addrs, namedAddr(peer))
 		}
 	}
 	return addrs
+}
+
+// namedAddr is the bus address of a node by its hostname.
+func namedAddr(n *slotmap.Node) string {
+	return net.JoinHostPort(n.Hostname, strconv.Itoa(n.ClientBusPort()))
 }
 
 // tellPeers exchanges addresses with everybody who can be found.

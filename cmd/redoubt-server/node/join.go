@@ -46,8 +46,9 @@ const (
 	minHandshake = 5 * time.Second
 	// maxJoinRetry bounds the pause while it is not known whether the node was taken in.
 	maxJoinRetry = 2 * time.Second
-	// maxPeersTold bounds the addresses in a nodeInfo.
+	// maxPeersTold bounds the addresses in a nodeInfo, and maxNamesTold those by name.
 	maxPeersTold = 16
+	maxNamesTold = 4
 	// joinCallTimeout bounds one attempt.
 	joinCallTimeout = 5 * time.Second
 )
@@ -67,6 +68,7 @@ type nodeInfo struct {
 	Node           slotmap.NodeID `json:"node"`
 	Known          int            `json:"known"`            // nodes in its cluster, itself included
 	Peers          []string       `json:"peers,omitempty"`  // bus addresses of some of the others
+	Names          []string       `json:"names,omitempty"`  // of some nodes, by their hostnames
 	Listed         bool           `json:"listed,omitempty"` // its map has the one who asks
 	ListedAt       string         `json:"at,omitempty"`     // with this bus address
 	EndedClusters  []string       `json:"left,omitempty"`   // clusters that ended when it left them
@@ -147,6 +149,9 @@ func (ms *membership) serveNodeInfo(
 	for _, peer := range m.Nodes() {
 		if peer.ID != h.Node && !peer.Failed && len(h.Peers) < maxPeersTold {
 			h.Peers = append(h.Peers, peer.BusAddr())
+		}
+		if peer.Hostname != "" && !peer.Failed && len(h.Names) < maxNamesTold {
+			h.Names = append(h.Names, namedAddr(peer))
 		}
 	}
 	return json.Marshal(h)
@@ -372,7 +377,8 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 		return false, err // another node has joined this one: the next attempt finds out who has to move
 	}
 	change.Level = ms.newest
-	if err := ms.identity.noteJoin(openJoin{addr, them.Cluster, them.Node, them.Peers}); err != nil {
+	others := slices.Concat(them.Names, them.Peers)
+	if err := ms.identity.noteJoin(openJoin{addr, them.Cluster, them.Node, others}); err != nil {
 		return false, err
 	}
 	m, key, err := ms.callJoin(ctx, addr, joinRequest{Cluster: them.Cluster, Change: change})
@@ -406,7 +412,8 @@ func notAdmitted(err error) bool {
 
 // finishJoining repeats the request to join until it is known whether this node is a member of the
 // other cluster, or RESET has made it another node, or an operator ends the join. The node that was
-// asked first may have left that cluster, so the others there are asked in turn.
+// asked first may have left that cluster, so the others there are asked in turn, and by name too:
+// all may have other addresses by now.
 func (ms *membership) finishJoining() {
 	if !ms.joining.start() {
 		return
