@@ -332,18 +332,6 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	return nil
 }
 
-// learnRealHost is for a node that joins a cluster at addr. If that is a loopback address while a
-// peer there has a real one, other machines may have to call this node: it takes the address from
-// which it reaches that peer, if it does.
-func (v *addresses) learnRealHost(ctx context.Context, addr string, peers []string) {
-	isReal := func(addr string) bool { return !isLoopback(busAddr(addr)) }
-	if i := slices.IndexFunc(peers, isReal); i >= 0 && !isReal(addr) {
-		ctx, cancel := context.WithTimeout(ctx, contactTimeout)
-		defer cancel()
-		_ = v.learnHost(ctx, peers[i])
-	}
-}
-
 // formerHost is the address that the map shows to this node's peers, "" if there are none or the
 // machine has lost it.
 func (v *addresses) formerHost() string {

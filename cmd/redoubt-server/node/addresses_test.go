@@ -75,40 +75,6 @@ func TestLoopbackIsUnlearned(t *testing.T) {
 	})
 }
 
-// redis-cli --cluster add-node is given 127.0.0.1 for both nodes, on one machine of a cluster that
-// has several. The new node takes an address at which the other machines can call it.
-func TestJoinByLoopback(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := memnet.New()
-		for i, at := range []struct{ host, meets string }{
-			{"10.0.0.1", "10.0.0.1"}, {"10.0.0.2", "10.0.0.1"}, {"10.0.0.1", "127.0.0.1"},
-		} {
-			cfg, _, err := config.Parse([]string{"--port", strconv.Itoa(7000 + i),
-				"--protected-mode", "no"}, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			host := network.Host(at.host)
-			n, err := Start(Deps{
-				Storage: persistence.NewMemory(), Bus: withLoopback{host, at.host},
-				Listen: host.Listen, Logger: slog.New(slog.DiscardHandler),
-			}, config.NewLive(cfg))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer n.Kill()
-			if err := n.membership.Meet(t.Context(), at.meets, 7000, 0); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(time.Minute)
-			m := n.Map()
-			if me := m.Node(n.Self()); len(m.Nodes()) != i+1 || i > 0 && me.Host != at.host {
-				t.Fatalf("node %d knows %d nodes, and itself as %+v", i, len(m.Nodes()), me)
-			}
-		}
-	})
-}
-
 // withOwnName is the network of a host whose name is "machine-" and its address. As on Debian, that
 // name leads to a loopback address there.
 type withOwnName struct{ withLoopback }

@@ -359,7 +359,6 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if !ms.shard.servesMap(ms.topology.Map(), ms.topology.myGroup(ms.topology.Map())) {
 		return false, errors.New("the group has not opened all of its slots yet")
 	}
-	ms.addresses.learnRealHost(ctx, addr, them.Peers)
 	if err := ms.addresses.showHost(ctx, addr); err != nil {
 		return false, err
 	}
