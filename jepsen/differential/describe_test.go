@@ -78,6 +78,13 @@ func ownDirectives() map[string]string {
 		"hotkeys-top-k":               "of Valkey 9.2, as the next ones",
 		"hotkeys-sampling-percentage": "-",
 		"hotkeys-window-seconds":      "-",
+
+		"locale-collate":                   "in the files of newer servers, as the next ones",
+		"set-max-listpack-entries":         "-",
+		"set-max-listpack-value":           "-",
+		"hide-user-data-from-log":          "-",
+		"rdb-version-check":                "-",
+		"dual-channel-replication-enabled": "-",
 	}
 }
 

@@ -394,3 +394,49 @@ func TestWhatOthersAreShown(t *testing.T) {
 		}
 	}
 }
+
+// The files that Redis 7.2 to 8.0 and Valkey 8 and 9 deliver have these lines besides 7.0's.
+func TestNewerRedisConfIsAccepted(t *testing.T) {
+	t.Parallel()
+	c := parse(t, "--locale-collate", "", "--set-max-listpack-entries", "128",
+		"--set-max-listpack-value", "64", "--hide-user-data-from-log", "yes",
+		"--rdb-version-check", "strict", "--dual-channel-replication-enabled", "no")
+	for _, n := range c.Notices() {
+		if !n.Usual {
+			t.Errorf("the log warns of %q", n.Names)
+		}
+	}
+}
+
+// redis-server changes to dir as soon as it has read that line.
+func TestIncludeBeginsAtDir(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "a.inc"), []byte("requirepass x"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"a.inc", "*.inc", filepath.Join(dir, "a.inc")} {
+		c, _, err := config.Parse([]string{"--dir", dir, "--include", name}, os.ReadFile)
+		if err != nil || c.Security.RequirePass != "x" {
+			t.Errorf("%s is not read: %v", name, err)
+		}
+	}
+}
+
+// With tls-cluster, cluster-announce-port is the TLS port unless that has a line of its own.
+func TestAnnouncedPorts(t *testing.T) {
+	t.Parallel()
+	for more, want := range map[string][2]int{
+		"--port 1":                   {30, 2},
+		"--port 0":                   {0, 30},
+		"--port 0 --tls-cluster yes": {0, 30},
+		"--port 1 --tls-cluster yes": {1, 30},
+
+		"--port 1 --tls-cluster yes --cluster-announce-tls-port 40": {30, 40},
+	} {
+		c := parse(t, strings.Fields("--tls-port 2 --cluster-announce-port 30 "+more)...)
+		if plain, tls := c.ClientPorts(c.Cluster.Announce); [2]int{plain, tls} != want {
+			t.Errorf("%s: %d and %d, want %d", more, plain, tls, want)
+		}
+	}
+}

@@ -159,6 +159,10 @@ func (c *Config) cluster() Cluster {
 	if out.Port = c.clientPort(); out.BusPort == 0 {
 		out.BusPort = out.Port + busPortOffset
 	}
+	// As in Redis 7.0, cluster-announce-port alone is the port by which this node is known.
+	if a := &out.Announce; a.TLSPort == 0 && out.Port != c.int("port") {
+		a.Port, a.TLSPort = 0, a.Port
+	}
 	return out
 }
 

@@ -31,6 +31,8 @@ func ours() []string {
 		"commandlog-request-larger-than", "commandlog-large-request-max-len",
 		"commandlog-reply-larger-than", "commandlog-large-reply-max-len",
 		"hotkeys-top-k", "hotkeys-sampling-percentage", "hotkeys-window-seconds",
+		"locale-collate", "set-max-listpack-entries", "set-max-listpack-value",
+		"hide-user-data-from-log", "rdb-version-check", "dual-channel-replication-enabled",
 	}
 }
 

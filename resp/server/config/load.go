@@ -175,12 +175,15 @@ func (l *loader) other(e Extra) error {
 }
 
 // include reads further files; a name with glob characters stands for those that match now, in
-// order, maybe none.
+// order, maybe none. A relative name begins at the dir that has been read so far, as in Redis.
 func (l *loader) include(name string) error {
 	if l.depth++; l.depth > maxIncludeDepth {
 		return errIncludeDepth
 	}
 	defer func() { l.depth-- }()
+	if dir := l.config.str("dir"); dir != "." && !filepath.IsAbs(name) {
+		name = filepath.Join(dir, name)
+	}
 	names := []string{name}
 	if strings.ContainsAny(name, "*?[") {
 		found, err := filepath.Glob(name)

@@ -35,6 +35,7 @@ func storageDirectives() []directive {
 		boolean("rdbchecksum", "yes").with(immutable).says(noteRDB),
 		boolean("rdb-save-incremental-fsync", "yes").says(noteRDB),
 		boolean("rdb-del-sync-files", "no").says(noteRDB),
+		enum("rdb-version-check", "strict", "strict", "relaxed").says(noteRDB),
 	}
 }
 
@@ -69,6 +70,7 @@ func replicationDirectives() []directive {
 		memory("repl-backlog-size", "1048576", 1, maxInt64).says(noteReplStream),
 		integer("repl-backlog-ttl", "3600", 0, maxInt64).says(noteReplStream),
 		boolean("repl-disable-tcp-nodelay", "no").says(noteReplStream),
+		boolean("dual-channel-replication-enabled", "no").says(noteReplStream),
 		boolean("repl-diskless-sync", "yes").says(noteReplStream),
 		integer("repl-diskless-sync-delay", "5", 0, maxInt32).says(noteReplStream),
 		integer("repl-diskless-sync-max-replicas", "0", 0, maxInt32).says(noteReplStream),

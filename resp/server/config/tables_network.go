@@ -104,6 +104,9 @@ func processDirectives() []directive {
 		text("bio_cpulist", "").with(immutable).says(noteOS),
 		text("aof_rewrite_cpulist", "").with(immutable).says(noteOS),
 		text("bgsave_cpulist", "").with(immutable).says(noteOS),
+		text("locale-collate", "").says("has no effect: strings are compared by their bytes").
+			unless(""),
+		boolean("hide-user-data-from-log", "yes").says("has no effect: it does not change the log"),
 		text("ignore-warnings", "").says(noteOS),
 		integer("io-threads", "1", 1, 128).with(immutable).says(noteOS).unless("1"),
 		boolean("io-threads-do-reads", "no").with(immutable).says(noteOS).unless("no"),
