@@ -183,7 +183,8 @@ func (h *Handler) send(
 	for began := time.Now(); ; {
 		m := h.node.Topology.Map()
 		g, now := m.MigrationOf(slot), time.Now()
-		queued := m.QueueOf(m.Owner(slot), to, slotmap.MigrationQueued)
+		from := m.Owner(slot)
+		queued := m.QueueOf(from, to, slotmap.MigrationQueued)
 		switch {
 		case goesTo(m, slot, to):
 			return nil
@@ -191,6 +192,8 @@ func (h *Handler) send(
 			return slotmap.ErrNoGroup
 		case failed(m, to):
 			return fmt.Errorf(errMasterFailedF, m.Group(to).Leader)
+		case m.Group(from) != nil && failed(m, from):
+			return fmt.Errorf(errMasterFailedF, m.Group(from).Leader)
 		case !m.Allows(slotmap.LevelSecond): // the error says what to do
 			return h.putIntoMap(ctx, []uint16{slot}, to)
 		case g != nil && g.To == to:

@@ -297,15 +297,16 @@ func (h *Handler) awaitArrival(ctx context.Context, slot uint16, id string) erro
 }
 
 // NodeAt returns the node that has an address for clients, nil if there is none in this cluster.
-func (h *Handler) NodeAt(host, port string) *slotmap.Node {
+// A dead node keeps its address until it is forgotten, and another one may have that by now.
+func (h *Handler) NodeAt(host, port string) (found *slotmap.Node) {
 	for _, n := range h.node.Topology.Map().Nodes() {
 		has := port == strconv.Itoa(n.ClientPortFor(false)) ||
 			port == strconv.Itoa(n.ClientPortFor(true))
-		if has && (n.ClientHost() == host || n.Hostname == host) {
-			return n
+		if has && (n.ClientHost() == host || n.Hostname == host) && (found == nil || found.Failed) {
+			found = n
 		}
 	}
-	return nil
+	return found
 }
 
 // Announced reports whether SETSLOT has announced a move of a slot, even if that has come true.

@@ -173,6 +173,32 @@ func TestMigrateInside(t *testing.T) {
 	d.wantCalls("queue [5] to " + string(groupOther) + " for SETSLOT")
 }
 
+// A node that has lost its files comes back at its address, and nobody has forgotten the old id.
+func TestNodeAtIsNotTheDeadOne(t *testing.T) {
+	t.Parallel()
+	for _, dead := range []slotmap.NodeID{nodePartner, nodeOther} {
+		d := newDesk(t)
+		d.populate()
+		moved := *d.topology.m.Node(nodePartner)
+		moved.Host, moved.Port, moved.Moved = "10.0.0.3", 7003, moved.Moved+1
+		d.topology.change(t, slotmap.SetAddress(moved), slotmap.SetHealth(dead, true))
+		if to := d.handler.NodeAt("10.0.0.3", "7003"); to == nil || to.ID == dead {
+			t.Errorf("found %v", to)
+		}
+	}
+}
+
+// The migration would wait for ever, and REBALANCE for the migration.
+func TestSetSlotOfAFailedMaster(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.populate()
+	d.topology.change(t, slotmap.SetHealth(nodeOther, true))
+	d.want("CLUSTER SETSLOT 9000 NODE "+string(nodeSelf), "-ERR Master "+string(nodeOther)+
+		" has failed: slots cannot be moved from it or to it|")
+	d.wantCalls()
+}
+
 // OK would say that the keys have left.
 func TestMigrateToTheSameGroup(t *testing.T) {
 	t.Parallel()
