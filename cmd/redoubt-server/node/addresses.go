@@ -307,6 +307,11 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	if v.ownHost() != "" && !v.mustLearnAgain(addr) {
 		return nil
 	}
+	return v.findHost(ctx, addr)
+}
+
+// findHost takes the local end of a connection to addr for this machine's address.
+func (v *addresses) findHost(ctx context.Context, addr string) error {
 	c, err := v.dep.Bus.Dial(ctx, addr)
 	if err != nil {
 		return fmt.Errorf("finding this node's own address: %w", err)
@@ -340,11 +345,32 @@ func (v *addresses) checkHost() {
 	if !ok {
 		return
 	}
+	v.leaveLoopback(network)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.host != "" && !network.HasAddress(v.host) {
 		v.log.Info("this machine has lost the address by which the others know it", "address", v.host)
 		v.host = ""
+	}
+}
+
+// leaveLoopback replaces a loopback address that was learned from a peer on this machine, if there
+// are peers on other machines too: they cannot call it.
+func (v *addresses) leaveLoopback(network addressChecker) {
+	c := v.config.Load()
+	if !isLoopbackHost(v.ownHost()) || boundHost(c) != "" || c.Cluster.Announce.Host != "" {
+		return
+	}
+	for _, addr := range v.peerAddrs() {
+		if other, _, _ := net.SplitHostPort(addr); isLoopbackHost(other) || network.HasAddress(other) {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(v.ctx, contactTimeout)
+		err := v.findHost(ctx, addr)
+		cancel()
+		if err == nil {
+			return
+		}
 	}
 }
 

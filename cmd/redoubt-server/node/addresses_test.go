@@ -33,9 +33,27 @@ func (n withLoopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return loopbackConn{c}, nil
 }
 
+func (n withLoopback) HasAddress(host string) bool { return host == n.host || host == "127.0.0.1" }
+
 type loopbackConn struct{ net.Conn }
 
 func (loopbackConn) LocalAddr() net.Addr { return busAddr("127.0.0.1:1") }
+
+func startWithLoopback(t *testing.T, network *memnet.Net, host, port string) *Node {
+	t.Helper()
+	cfg, _, err := config.Parse([]string{"--port", port, "--protected-mode", "no"}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := Start(Deps{
+		Storage: persistence.NewMemory(), Bus: withLoopback{network.Host(host), host},
+		Listen: network.Host(host).Listen, Logger: slog.New(slog.DiscardHandler),
+	}, config.NewLive(cfg))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
 
 // redis-cli --cluster create was given 127.0.0.1 for its first node, so each of the others has met
 // itself there. In the next attempt they take the address from which they reach each other.
@@ -43,17 +61,7 @@ func TestLoopbackIsUnlearned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, nodes := memnet.New(), map[string]*Node{}
 		for _, host := range []string{"10.0.0.1", "10.0.0.2"} {
-			cfg, _, err := config.Parse([]string{"--port", "7000", "--protected-mode", "no"}, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			n, err := Start(Deps{
-				Storage: persistence.NewMemory(), Bus: withLoopback{network.Host(host), host},
-				Listen: network.Host(host).Listen, Logger: slog.New(slog.DiscardHandler),
-			}, config.NewLive(cfg))
-			if err != nil {
-				t.Fatal(err)
-			}
+			n := startWithLoopback(t, network, host, "7000")
 			defer n.Kill()
 			if err := n.membership.Meet(t.Context(), "127.0.0.1", 7000, 0); err != nil {
 				t.Fatal(err)
@@ -70,6 +78,30 @@ func TestLoopbackIsUnlearned(t *testing.T) {
 			if known := m.Node(n.Self()); known == nil || known.Host != host {
 				t.Errorf("the node on %s is known as %+v", host, known)
 			}
+		}
+	})
+}
+
+// A second node on a machine is added by 127.0.0.1 to a cluster that has other machines too.
+func TestAddedByLoopback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		near := startWithLoopback(t, network, "10.0.0.1", "7000")
+		defer near.Kill()
+		far := startWithLoopback(t, network, "10.0.0.2", "7000")
+		defer far.Kill()
+		added := startWithLoopback(t, network, "10.0.0.1", "7001")
+		defer added.Kill()
+		if err := far.membership.Meet(t.Context(), "10.0.0.1", 7000, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if err := added.membership.Meet(t.Context(), "127.0.0.1", 7000, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(20 * time.Second)
+		if known := far.Map().Node(added.Self()); known == nil || known.Host != "10.0.0.1" {
+			t.Errorf("it is known as %+v", known)
 		}
 	})
 }
