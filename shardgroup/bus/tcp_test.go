@@ -14,6 +14,9 @@ func TestOwnAddresses(t *testing.T) {
 		if got := (TCPNetwork{}).HasAddress(host); got != want {
 			t.Errorf("%s: %v", host, got)
 		}
+		if ip := net.ParseIP(host); ip != nil && canBind(ip) != want {
+			t.Errorf("%s, without the list of addresses: %v", host, !want)
+		}
 	}
 }
 

@@ -51,11 +51,26 @@ func ListenTCP(addr string) (net.Listener, error) {
 // HasAddress reports whether this machine has an address; yes, if the system does not tell.
 func (TCPNetwork) HasAddress(host string) bool {
 	ip := net.ParseIP(host)
+	if ip == nil {
+		return true
+	}
 	all, err := net.InterfaceAddrs()
-	return ip == nil || err != nil || slices.ContainsFunc(all, func(a net.Addr) bool {
+	if err != nil { // the systemd unit of redis-server forbids the kind of socket that lists them
+		return canBind(ip)
+	}
+	return slices.ContainsFunc(all, func(a net.Addr) bool {
 		own, ok := a.(*net.IPNet)
 		return ok && own.IP.Equal(ip)
 	})
+}
+
+// canBind reports whether a socket may have an address; yes, if the system does not tell.
+func canBind(ip net.IP) bool {
+	c, err := net.ListenUDP("udp", &net.UDPAddr{IP: ip})
+	if err == nil {
+		_ = c.Close()
+	}
+	return !errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
 type tcpListener struct{ net.Listener }
