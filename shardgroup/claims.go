@@ -202,8 +202,11 @@ func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []hand
 		defer cancel()
 		answers, err := r.g.askAllGroups(ctx, m)
 		if err != nil {
-			r.g.log.Warn("slots that were on their way are not served until all groups have a leader",
-				"error", err)
+			if time.Since(r.warned) >= warnPause {
+				r.warned = time.Now()
+				r.g.log.Warn("slots that were on their way are not served until all groups have a leader",
+					"error", err)
+			}
 			return
 		}
 		for _, change := range planRetaking(m, r.g.opt.ID, steps, answers) {

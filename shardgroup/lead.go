@@ -146,6 +146,7 @@ type leaderTerm struct {
 	endingWaits busy      // their waits are being ended
 	retaking    busy      // slots that were on their way: claims.go
 	unclaimed   time.Time // since when there are such slots; zero: there are none
+	warned      time.Time // when the log was last told of them; guarded by retaking
 }
 
 // busy admits one worker at a time.

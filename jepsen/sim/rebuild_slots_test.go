@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"log/slog"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -362,5 +364,21 @@ func TestRebuildMissesThatAMasterWasReplaced(t *testing.T) {
 		m.within("the return", func() bool { return c.Node(successor).Map().MetaGroup() != 0 })
 		time.Sleep(time.Second) // its gates follow that map
 		m.servedBy(successor, "acknowledged")
+	})
+}
+
+// While the target stays down the source says now and then what it waits for.
+func TestWaitingSlotsDoNotFillTheLog(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		m.moveTo(moveTarget, shardgroup.StepOpen)
+		m.rebuild()
+		logs := &logBuffer{}
+		m.c.Stop(moveSource)
+		m.c.log = slog.New(slog.NewTextHandler(logs, nil))
+		m.start(moveSource)
+		time.Sleep(time.Minute)
+		if n := strings.Count(string(logs.all()), "are not served until"); n == 0 || n > 6 {
+			m.t.Errorf("%d lines in a minute", n)
+		}
 	})
 }

@@ -62,7 +62,12 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 		if auth := (*AuthError)(nil); errors.As(err, &auth) && auth.Password {
 			args = append(args, "hint", b.deps.PasswordHint)
 		}
-		b.notices.note(slog.LevelInfo, "bus: connection refused", args...)
+		notices := b.notices
+		if errors.Is(err, ErrNoChannel) || errors.Is(err, ErrWrongNode) ||
+			errors.Is(err, ErrWrongIncarnation) {
+			notices = b.absences
+		}
+		notices.note(slog.LevelInfo, "bus: connection refused", args...)
 		_ = conn.Close()
 		return
 	}

@@ -30,6 +30,7 @@ type Bus struct {
 	strangerConns *connLimit     // connections of strangers
 	openRuns      chan struct{}  // a token for each handler that runs for a stranger
 	notices       *notices
+	absences      *notices // of calls for a member that is not here, which come with each heartbeat
 	callers       *callers
 
 	mu      sync.Mutex // guards the rest; held for moments only
@@ -80,7 +81,8 @@ func newBus(d Deps, listener net.Listener) *Bus {
 		handshakes:    newConnLimit(maxHandshakes),
 		strangerConns: newConnLimit(maxStrangers),
 		openRuns:      make(chan struct{}, maxOpenCalls),
-		notices:       &notices{log: d.Logger},
+		notices:       &notices{log: d.Logger, period: time.Second},
+		absences:      &notices{log: d.Logger, period: 10 * time.Minute},
 		links:         make(map[*link]struct{}),
 		layers:        make(map[Channel]*Layer),
 		methods:       make(map[string]method),

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -30,6 +31,7 @@ type fleet struct {
 	t     *testing.T
 	net   *memnet.Net
 	nodes map[string]*node
+	log   *slog.Logger // of the nodes that are opened next
 }
 
 func newFleet(t *testing.T) *fleet {
@@ -43,6 +45,7 @@ func (f *fleet) open(cluster, name, secret string) *node {
 	n.id.Store(&bus.Identity{Cluster: cluster, Node: name, Incarnation: "1"})
 	b, err := bus.Open(bus.Deps{
 		Network: f.net.Host(name),
+		Logger:  f.log,
 		Self:    func() bus.Identity { return *n.id.Load() },
 		Resolve: func(serverID string) (string, error) {
 			host, _, _ := strings.Cut(serverID, ":")
@@ -357,4 +360,26 @@ func TestIdentityChangesDuringTheHandshake(t *testing.T) {
 			_ = now.Close()
 		}
 	})
+}
+
+// Peers call a member that is not there with every heartbeat, maybe for days.
+func TestCallsOfAbsentMembersDoNotFillTheLog(t *testing.T) {
+	for _, absent := range []string{"b:1", "b:2"} {
+		inBubble(t, func(t *testing.T, f *fleet) {
+			var log bytes.Buffer
+			caller := layer(t, f.open("c", "a", ""))
+			f.log = slog.New(slog.NewTextHandler(&log, nil))
+			f.open("c", "b", "")
+			for range 200 {
+				if _, err := caller.Dial(absent, time.Second); err == nil {
+					t.Fatal("it is there")
+				}
+				time.Sleep(150 * time.Millisecond)
+			}
+			synctest.Wait()
+			if n := strings.Count(log.String(), "connection refused"); n == 0 || n > 10 {
+				t.Errorf("%s: %d lines", absent, n)
+			}
+		})
+	}
 }

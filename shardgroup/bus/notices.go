@@ -7,13 +7,14 @@ import (
 	"time"
 )
 
-// noticesPerSecond bounds what a bus writes to the log about connections that
+// noticesPerPeriod bounds what a bus writes to the log about connections that
 // came to nothing: anybody can make as many of them as he likes.
-const noticesPerSecond = 10
+const noticesPerPeriod = 10
 
 // notices writes such lines, and counts those that it leaves out.
 type notices struct {
-	log *slog.Logger
+	log    *slog.Logger
+	period time.Duration
 
 	mu      sync.Mutex // guards the rest
 	since   time.Time
@@ -21,14 +22,14 @@ type notices struct {
 	skipped int
 }
 
-// note writes a line, unless the second has had its share.
+// note writes a line, unless the period has had its share.
 func (n *notices) note(level slog.Level, text string, args ...any) {
 	n.mu.Lock()
 	now := time.Now()
-	if now.Sub(n.since) >= time.Second {
+	if now.Sub(n.since) >= n.period {
 		n.since, n.written = now, 0
 	}
-	if n.written >= noticesPerSecond {
+	if n.written >= noticesPerPeriod {
 		n.skipped++
 		n.mu.Unlock()
 		return
