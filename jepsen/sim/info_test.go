@@ -121,3 +121,33 @@ func TestInfoOfTheDisk(t *testing.T) {
 		}
 	})
 }
+
+// Probes and scripts stop the next node when they see master_link_status:up or state=online. As in
+// Redis, a new replica has the data by then.
+func TestReplicaIsUpWhenItHasTheData(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		const keys = 500
+		for i := range keys {
+			do(t, c, 0, "SET", strconv.Itoa(i), "1")
+		}
+		written, _ := strconv.Atoi(c.Info(0, "master_repl_offset", "INFO", "replication"))
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		meet(t, c, 1, 0)
+		together(t, c, 2, 0, 1)
+		c.Net.Delay(c.Name(0), c.Name(1), 30*time.Millisecond)
+		c.Call(1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		if !Until(time.Minute, func() bool {
+			up := c.Info(1, "master_link_status", "INFO", "replication") == "up"
+			online := strings.Contains(c.Info(0, "slave0", "INFO", "replication"), "state=online")
+			has, _ := strconv.Atoi(c.Info(1, "raft_last_index", "INFO", "raft"))
+			if (up || online) && has < written {
+				t.Fatalf("up: %v, online: %v, with %d of %d entries", up, online, has, written)
+			}
+			return up && online
+		}) {
+			t.Error("the replica is never up")
+		}
+	})
+}

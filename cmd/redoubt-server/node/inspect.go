@@ -242,8 +242,10 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	r := g.Replica()
 	s.ReplID, s.Leading, s.Leader = string(g.ID()), g.Leading(), g.Leader()
 	s.Offset = r.AppliedIndex()
-	s.LinkUp = s.Leader != "" && r.Restored()
-	s.Syncing = !s.Leading && s.Offset == 0
+	// A new member gets its vote when it has the data. Scripts wait for that by these fields.
+	own, _ := r.Configuration().Find(d.groups.identity.record().serverID())
+	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter)
+	s.LinkUp = s.Leader != "" && r.Restored() && !s.Syncing
 	if !s.Leading {
 		return s
 	}
@@ -256,7 +258,7 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 		status := cluster.ReplicaStatus{Node: node, Offset: p.Matched}
 		if !p.LastContact.IsZero() {
 			status.Lag = time.Since(p.LastContact)
-			status.Online = status.Lag < d.nodeTimeout()
+			status.Online = status.Lag < d.nodeTimeout() && p.Voter && !p.Delivery.After(p.LastContact)
 		}
 		s.Replicas = append(s.Replicas, status)
 	}
