@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"syscall"
@@ -64,12 +66,30 @@ func run(args []string) error {
 	if cfg, err = limitFiles(cfg, log); err != nil {
 		return err
 	}
-	err = serve(cfg, log, level)
+	err = advise(serve(cfg, log, level), cfg.Storage.Dir)
 	// Standard error has it too, which a reader of the log file does not see.
 	if err != nil && cfg.Process.LogFile != "" {
 		log.Error("this node has ended", "error", err)
 	}
 	return err
+}
+
+// advise says what to do about a file that this process may not use. Its name is mostly relative.
+func advise(err error, dir string) error {
+	var file *fs.PathError
+	if !errors.As(err, &file) || !os.IsPermission(file) && !errors.Is(file, syscall.EROFS) {
+		return err
+	}
+	return fmt.Errorf("%w: this process runs as user %d, and dir is %s; "+
+		"give that user the files, on a disk that can be written", err, os.Geteuid(), dir)
+}
+
+// isOutside reports whether a path, which begins at dir if it is relative, leads out of dir.
+func isOutside(dir, path string) bool {
+	if rel, err := filepath.Rel(dir, path); err == nil {
+		path = rel
+	}
+	return !filepath.IsLocal(path)
 }
 
 // leastFiles is how many open files a node needs to start: without any client it has about forty.
@@ -111,6 +131,10 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	storage, err := persistence.OpenDir(".", cfg.Cluster.ConfigFile, log)
 	if err != nil {
 		return fmt.Errorf("opening the data directory: %w", err)
+	}
+	if isOutside(cfg.Storage.Dir, storage.Path()) {
+		log.Warn("all data stand beside cluster-config-file, and NOT in dir: "+
+			"that disk has to last, and to have room for them", "data", storage.Path())
 	}
 	source := func() string { return live.Load().Network.BindSource }
 	n, err := node.Start(withFailpoints(node.Deps{

@@ -297,8 +297,9 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 		return nil, err
 	}
 	b, err := s.LoadConfig()
+	empty := err == nil && len(bytes.TrimSpace(b)) == 0 // as scripts make it for redis-server
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && disk == nil:
+	case (errors.Is(err, fs.ErrNotExist) || empty) && disk == nil:
 		r := freshRecord("")
 		log.Info("no cluster configuration found", "id", r.Node)
 		return r, save(s, r)

@@ -146,6 +146,19 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+// Scripts for redis-server make the file before the first start. Beside data it is a lost one.
+func TestEmptyConfigFile(t *testing.T) {
+	for _, content := range []string{"", "\n"} {
+		s := persistence.NewMemory()
+		_ = s.SaveConfig([]byte(content))
+		load(t, s)
+		_ = s.SaveConfig([]byte(content))
+		if _, err := loadRecord(s, quiet); err == nil || !strings.Contains(err.Error(), "restore it") {
+			t.Errorf("%q beside data: %v", content, err)
+		}
+	}
+}
+
 func TestConfigFileLostButDataThere(t *testing.T) {
 	s := persistence.NewMemory()
 	load(t, s)
