@@ -15,8 +15,8 @@ import (
 
 // TestPlanScenarios runs testdata/plan. Commands:
 //
-//	cluster              a line a node: NAME group=G [host=H] [slots=A-B] [voter|learner]; the
-//	                     first one plans
+//	cluster              a line a node: NAME group=G [host=H] [announce=H] [slots=A-B]
+//	                     [voter|learner]; the first one plans
 //	set NAME flags...    health: silent, heard (and not silent), failed, leaving, lagging, or renew
 //	self NAME            another node leads and plans from now on
 //	gone NAME            the node leaves the map; add NAME group=G: it joins
@@ -95,6 +95,8 @@ func (s *planScenario) add(t *testing.T, args []datadriven.CmdArg) {
 			group = slotmap.GroupID(a.Vals[0])
 		case "host":
 			n.Host = a.Vals[0]
+		case "announce":
+			n.AnnounceHost = a.Vals[0]
 		}
 	}
 	own := slotmap.Group{ID: "own-" + slotmap.GroupID(name)}

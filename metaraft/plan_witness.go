@@ -88,9 +88,10 @@ func (p *planner) witnessHost(
 		if n.Group == g.ID || n.Group == "" || n.ID == but || n.Leaving || !p.alive(n) {
 			continue
 		}
-		cost := []int{p.neighbours(n, g), 0, load[n.ID]}
+		announced, own := p.neighbours(n, g)
+		cost := []int{announced, own, 0, load[n.ID]}
 		if slices.Contains(g.Former, n.ID) {
-			cost[1] = 1
+			cost[2] = 1
 		}
 		if best == nil || slices.Compare(cost, bestCost) < 0 {
 			best, bestCost = n, cost
@@ -102,12 +103,18 @@ func (p *planner) witnessHost(
 	return best.ID
 }
 
-// neighbours counts the members of a group that share a node's host.
-func (p *planner) neighbours(n *slotmap.Node, g *slotmap.Group) (count int) {
+// neighbours counts the members of a group that share a node's host, by the address that it
+// announces and by its own. The first tells more: containers have addresses of their own, the same
+// ones on each machine, and announce their machine's.
+func (p *planner) neighbours(n *slotmap.Node, g *slotmap.Group) (announced, own int) {
 	for _, id := range g.Members {
-		if p.Map.Node(id).Host == n.Host {
-			count++
+		member := p.Map.Node(id)
+		if member.ClientHost() == n.ClientHost() {
+			announced++
+		}
+		if member.Host == n.Host {
+			own++
 		}
 	}
-	return count
+	return announced, own
 }
