@@ -365,9 +365,9 @@ func (n *Nemesis) fillDisk(h int) {
 	})
 }
 
-// repair puts right the wrong bits on a host's disk, and reports whether there were any. An operator
-// would empty the data directory, which is KindWipe, and not always safe. What has to be shown here
-// is that a node does no harm before it notices, and none if it goes on without the file.
+// repair puts right the wrong bits on a host's disk, and reports whether there were any. An
+// operator would empty the data directory, which is KindWipe, and not always safe. What is to be
+// shown here is that a node does no harm before it notices, or when it goes on without the file.
 func (n *Nemesis) repair(h int) bool {
 	damaged := n.c.hosts[h].disk.Repair()
 	if damaged {
