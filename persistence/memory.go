@@ -17,7 +17,7 @@ import (
 // it may be used again at once, as a disk is by the next process; after Crash or
 // PowerCut it answers ErrClosed until Reopen, so that what is left of the old node
 // cannot write. What the crash of a process and of a machine may leave behind is
-// in `unfinished`, below.
+// in `unfinished`, below; Damage makes bits go wrong.
 type Memory struct {
 	mu         sync.Mutex // guards what follows, and all that stands in groups
 	down       bool

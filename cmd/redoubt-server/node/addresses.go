@@ -32,6 +32,12 @@ import (
 // A machine may also get another address while the node runs. The node looks for that as long as it
 // runs (checkHost), and then does the same.
 //
+// Where bind does not tell, a node's address is the local end of a connection to a peer (findHost).
+// With a peer on the same machine that may be a loopback address, which other machines cannot call.
+// So it never replaces a real one, and is itself replaced as soon as the node meets, or has, a peer
+// elsewhere (mustLearnAgain, leaveLoopback). If bind allows no other, MEET is refused
+// (checkReachable).
+//
 // Of two addresses of a node the one with the greater number (Node.Moved) is newer. Only the node
 // itself gives numbers: one more than the greatest that it has given or that anybody has told it.
 
