@@ -389,13 +389,13 @@ func TestForgetSaysWhatToDo(t *testing.T) {
 		master, replica := string(c.Node(0).Self()), string(c.Node(3).Self())
 		c.Kill(0)
 		c.Kill(3)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // both are marked as failed
 		refused(t, c, 1, "has no leader", "CLUSTER", "FORGET", master)
 		refused(t, c, 1, "FAILOVER TAKEOVER", "CLUSTER", "FORGET", replica)
 		for _, h := range []int{2, 4, 5} {
 			c.Kill(h)
 		}
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // the one that is left knows no metadata leader any more
 		refused(t, c, 1, "start the nodes that are down", "ACL", "SETUSER", "a")
 	})
 }

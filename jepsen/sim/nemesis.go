@@ -269,10 +269,8 @@ func (n *Nemesis) start(h int) string {
 	switch err := n.startBuild(h); {
 	case err == nil:
 		return "done"
-	case n.failing[h], n.c.deadly.hasKilled(h), persistence.IsDiskFull(err):
-		n.ended[h] = time.Now()
-		return err.Error()
-	case errors.Is(err, persistence.ErrCorrupt) && n.repair(h):
+	case n.failing[h], n.c.deadly.hasKilled(h), persistence.IsDiskFull(err),
+		errors.Is(err, persistence.ErrCorrupt) && n.repair(h):
 		n.ended[h] = time.Now()
 		return err.Error()
 	default:

@@ -16,6 +16,8 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 )
 
+// These tests run in virtual time. Their pauses let a meeting, or a start, come to its end.
+
 // withLoopback is the network of a host that reaches itself at 127.0.0.1 too.
 type withLoopback struct {
 	bus.Network
@@ -42,13 +44,21 @@ func (loopbackConn) LocalAddr() net.Addr { return busAddr("127.0.0.1:1") }
 
 func startWithLoopback(t *testing.T, network *memnet.Net, host, port string) *Node {
 	t.Helper()
-	cfg, _, err := config.Parse([]string{"--port", port, "--protected-mode", "no"}, nil)
+	on := network.Host(host)
+	return startOn(t, on, withLoopback{on, host}, persistence.NewMemory(), "--port", port)
+}
+
+// startOn starts a node on a host that reaches the others by peers.
+func startOn(
+	t *testing.T, host *memnet.Host, peers bus.Network, disk persistence.Storage, args ...string,
+) *Node {
+	t.Helper()
+	cfg, _, err := config.Parse(append(args, "--protected-mode", "no"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	n, err := Start(Deps{
-		Storage: persistence.NewMemory(), Bus: withLoopback{network.Host(host), host},
-		Listen: network.Host(host).Listen, Logger: slog.New(slog.DiscardHandler),
+		Storage: disk, Bus: peers, Listen: host.Listen, Logger: slog.New(slog.DiscardHandler),
 	}, config.NewLive(cfg))
 	if err != nil {
 		t.Fatal(err)
@@ -108,19 +118,9 @@ func TestLoopbackIsNotLearnedByName(t *testing.T) {
 		}
 		nodes := make([]*Node, len(hosts))
 		start := func(i int) {
-			cfg, _, err := config.Parse([]string{"--port", strconv.Itoa(7000 + i),
-				"--protected-mode", "no", "--cluster-announce-hostname", "machine-" + hosts[i]}, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
 			host := network.Host(hosts[i])
-			nodes[i], err = Start(Deps{
-				Storage: disks[i], Bus: withOwnName{withLoopback{host, hosts[i]}},
-				Listen: host.Listen, Logger: slog.New(slog.DiscardHandler),
-			}, config.NewLive(cfg))
-			if err != nil {
-				t.Fatal(err)
-			}
+			nodes[i] = startOn(t, host, withOwnName{withLoopback{host, hosts[i]}}, disks[i],
+				"--port", strconv.Itoa(7000+i), "--cluster-announce-hostname", "machine-"+hosts[i])
 			t.Cleanup(nodes[i].Kill)
 			time.Sleep(10 * time.Second)
 		}
