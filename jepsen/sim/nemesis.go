@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,6 +45,7 @@ type Nemesis struct {
 	commands sync.WaitGroup
 	failing  map[int]bool          // hosts whose disk fails
 	suspect  map[int]bool          // hosts whose disk has failed since their start
+	damaged  map[int]bool          // hosts whose files have had a wrong bit since their start
 	ended    map[int]time.Time     // hosts whose node ended itself, and when
 	home     string                // id of the cluster that was formed
 	died     time.Time             // when a process has last died at a planted entry
@@ -67,7 +69,7 @@ func NewNemesis(c *Cluster, s *Schedule) *Nemesis {
 	return &Nemesis{
 		home: c.hosts[0].node.Map().ClusterID,
 		c:    c, schedule: s, owners: newOwners(s), began: time.Now(),
-		work: newWork(c, s.Seed), hits: make(Hits),
+		work: newWork(c, s.Seed), hits: make(Hits), damaged: make(map[int]bool),
 		failing: make(map[int]bool), suspect: make(map[int]bool), ended: make(map[int]time.Time),
 		dying: make(map[int]chan struct{}), ids: make(map[int]string),
 		resetting: make(map[int]int), met: make(map[int]bool),
@@ -114,9 +116,7 @@ func (n *Nemesis) Heal() {
 	for _, h := range all {
 		n.setDisk(h, 0)
 		n.c.SetClock(h, 0)
-		if n.repair(h) {
-			n.suspect[h] = true // the node may have read it a moment ago
-		}
+		n.repair(h)
 	}
 	for _, h := range all {
 		n.restart(h)
@@ -245,11 +245,11 @@ func (n *Nemesis) supervise() {
 			err := host.node.Err()
 			n.kill([]int{h})
 			n.ended[h] = time.Now()
-			if n.suspect[h] || n.c.deadly.hasKilled(h) || n.cameTooLate(h, err) || n.repair(h) {
+			if n.suspect[h] || n.c.deadly.hasKilled(h) || n.cameTooLate(h, err) ||
+				n.foundDamage(h, err) {
 				n.note("host %d ended itself: %v", h, err)
 			} else {
-				n.complain("host %d ended itself although nothing was wrong with its disk: %v", h,
-					err)
+				n.complain("host %d ended itself for no fault of its disk: %v", h, err)
 			}
 		default:
 		}
@@ -265,7 +265,7 @@ func (n *Nemesis) start(h int) string {
 		<-dying
 	}
 	delete(n.ended, h)
-	n.suspect[h] = n.failing[h]
+	n.suspect[h], n.damaged[h] = n.failing[h], false
 	switch err := n.startBuild(h); {
 	case err == nil:
 		return "done"
@@ -369,10 +369,24 @@ func (n *Nemesis) fillDisk(h int) {
 func (n *Nemesis) repair(h int) bool {
 	damaged := n.c.hosts[h].disk.Repair()
 	if damaged {
+		n.damaged[h] = true // the node may have read it a moment ago
 		n.note("the files of host %d are put right", h)
 	}
 	return damaged
 }
+
+// foundDamage reports whether a node has ended because it read a wrong bit, which is then put
+// right. It goes by the error's text: the Raft library passes on nothing else when it gives up.
+func (n *Nemesis) foundDamage(h int, err error) bool {
+	if !aboutDamage.MatchString(fmt.Sprint(err)) {
+		return false
+	}
+	return n.repair(h) || n.damaged[h]
+}
+
+// aboutDamage matches what the log and the readers of snapshots say to a wrong bit.
+var aboutDamage = regexp.MustCompile(`is damaged|damaged data|checksum does not match|` +
+	`bad snapshot|unknown version|undecodable metadata`)
 
 // name is a host on the network.
 func (n *Nemesis) name(h int) string {
