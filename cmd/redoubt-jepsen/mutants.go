@@ -88,8 +88,8 @@ const mutantAttempts = 3
 func (s *settings) tryMutant(
 	ctx context.Context, source string, m mutant.Mutant, progress io.Writer,
 ) (found *sighting, err error) {
-	if slices.Contains(m.Workloads, mutant.Simulation) {
-		return s.simulate(ctx, source, m, progress)
+	if m.Test != "" {
+		return s.tryTest(ctx, source, m, progress)
 	}
 	own := *s
 	own.system, own.eager, own.out = redoubt, true, filepath.Join(s.out, m.Name)

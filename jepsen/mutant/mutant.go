@@ -18,7 +18,10 @@
 // The source is not touched: the compiler is given changed copies (go build -overlay).
 //
 // Some mistakes show too seldom among real processes. Their workload is "simulation": the random
-// schedules of jepsen/sim, or another test there that the flags name, in virtual time.
+// schedules of jepsen/sim, in virtual time. For others there is a test that was written for them.
+// Their patch names its package and the test in place of workloads, and so shows that it can fail:
+//
+//	test: shardgroup/replica TestBlankMemberDoesNotVote
 //
 // A file of a library is named PACKAGE/, its package, and its name. In this way Clock changes the
 // standard library, since nothing else can set the clock of a single Go program.
@@ -41,10 +44,13 @@ import (
 //go:embed patches clock
 var patches embed.FS
 
-// Simulation stands for the random schedules of jepsen/sim among a mutant's workloads.
-const Simulation = "simulation"
+// Among a mutant's workloads these two stand for tests.
+const (
+	Simulation = "simulation" // the random schedules
+	OwnTest    = "test"       // one that was written for the mistake
+)
 
-// Finding begins the line that they print as soon as one of them has failed.
+// Finding begins the line that the random schedules print as soon as one of them has failed.
 const Finding = "A FINDING: "
 
 // Mutant is a planted mistake.
@@ -55,7 +61,9 @@ type Mutant struct {
 	edits  []edit
 
 	Workloads []string // of redoubt-jepsen, that notice it soon
-	Flags     []string // the same, that it takes besides; of a simulation, of its test program
+	Flags     []string // the same, that it takes besides; or of the test program
+
+	Package, Test string // that notices it, if no workload of real processes does
 }
 
 // edit replaces the text of one place.
@@ -105,6 +113,7 @@ func parse(text string) (m Mutant, err error) {
 		faults, isFaults := strings.CutPrefix(line, "faults: ")
 		workloads, isWorkloads := strings.CutPrefix(line, "workloads: ")
 		flags, isFlags := strings.CutPrefix(line, "flags: ")
+		test, isTest := strings.CutPrefix(line, "test: ")
 		switch {
 		case begins, strings.HasPrefix(line, "@@"):
 			if begins {
@@ -113,6 +122,11 @@ func parse(text string) (m Mutant, err error) {
 			m.edits = append(m.edits, edit{file: file})
 		case file == "" && isFaults:
 			m.Faults = faults
+		case file == "" && isWorkloads && workloads == Simulation:
+			m.Workloads, m.Package, m.Test = []string{Simulation}, "jepsen/sim", "TestRandomSchedules"
+		case file == "" && isTest:
+			m.Workloads = []string{OwnTest}
+			m.Package, m.Test, _ = strings.Cut(test, " ")
 		case file == "" && isWorkloads:
 			m.Workloads = strings.Split(workloads, ",")
 		case file == "" && isFlags:
@@ -155,9 +169,9 @@ func Build(source, work, out string, mutants ...Mutant) error {
 	return compile(source, work, mutants, "build", "-trimpath", "-o", out, "./cmd/redoubt-server")
 }
 
-// BuildSimulation does the same with the tests of jepsen/sim, which run in that directory.
-func BuildSimulation(source, work, out string, mutants ...Mutant) error {
-	return compile(source, work, mutants, "test", "-c", "-trimpath", "-o", out, "./jepsen/sim")
+// BuildTests does the same with the tests of a mutant's package, which run in its directory.
+func BuildTests(source, work, out string, m Mutant) error {
+	return compile(source, work, []Mutant{m}, "test", "-c", "-trimpath", "-o", out, "./"+m.Package)
 }
 
 // changes are the files that mutants change.

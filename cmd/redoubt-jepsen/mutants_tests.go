@@ -9,32 +9,34 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/mutant"
 )
 
 const (
-	simulatedHours = 1 // of virtual time that a simulation may take to notice a mistake
-	simulationLog  = "simulation.log"
+	simulatedHours = 1 // of virtual time that the random schedules may take to notice a mistake
+	testLog        = "test.log"
 )
 
-// simulate plays the random schedules of jepsen/sim, or the test that the mutant's flags name,
-// built with a mistake, until one fails.
-func (s *settings) simulate(
+// failed matches the first line by which a test program says so, or dies.
+var failed = regexp.MustCompile(`^(` + mutant.Finding + `|--- FAIL: |panic: |fatal error: )`)
+
+// tryTest builds a mutant's test with the mistake, and runs it until it fails.
+func (s *settings) tryTest(
 	ctx context.Context, source string, m mutant.Mutant, progress io.Writer,
 ) (found *sighting, err error) {
 	found = &sighting{Mutant: m.Name, About: m.About, Faults: m.Faults, Workloads: m.Workloads,
-		By: make(map[string]time.Duration), Page: m.Name + "/" + simulationLog}
+		By: make(map[string]time.Duration), Page: m.Name + "/" + testLog}
 	work, err := os.MkdirTemp("", "redoubt-jepsen")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(work)
-	program := filepath.Join(work, "simulation")
-	if err := mutant.BuildSimulation(source, work, program, m); err != nil {
+	program := filepath.Join(work, "test")
+	if err := mutant.BuildTests(source, work, program, m); err != nil {
 		return nil, err
 	}
 	page := filepath.Join(s.out, found.Page)
@@ -49,25 +51,24 @@ func (s *settings) simulate(
 
 	playing, stop := context.WithCancel(ctx)
 	defer stop()
-	args := append([]string{"-test.v", "-test.run", "^TestRandomSchedules$"}, m.Flags...)
+	args := append([]string{"-test.v", "-test.run", "^" + m.Test + "$"}, m.Flags...)
 	cmd := exec.CommandContext(playing, program, args...)
-	cmd.Dir = filepath.Join(source, "jepsen", "sim")
+	cmd.Dir = filepath.Join(source, m.Package)
 	cmd.Env = append(os.Environ(), "SIM_VIRTUAL="+strconv.Itoa(simulatedHours))
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
 	}
 	cmd.Stderr = cmd.Stdout
-	fmt.Fprintln(progress, "  in virtual time")
+	fmt.Fprintf(progress, "  %s of %s\n", m.Test, m.Package)
 	began := time.Now()
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
 	lines := bufio.NewScanner(io.TeeReader(out, log))
 	for !found.Noticed() && lines.Scan() {
-		if text := lines.Text(); strings.HasPrefix(text, mutant.Finding) ||
-			strings.HasPrefix(text, "--- FAIL: ") {
-			found.By[mutant.Simulation] = time.Since(began)
+		if failed.Match(lines.Bytes()) {
+			found.By[m.Workloads[0]] = time.Since(began)
 		}
 	}
 	if found.Noticed() || lines.Err() != nil { // otherwise it has come to its end
