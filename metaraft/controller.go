@@ -20,6 +20,10 @@ const (
 	maxLag         = 100                   // entries
 )
 
+// calmTime is how long the map stays the same before a witness that works is moved. It must not go
+// to a machine that comes and goes, nor back to a node that has just given it away for REPLICATE.
+const calmTime = 5 * time.Second
+
 // supervise runs a controller while this member leads.
 func (m *Member) supervise() {
 	stop := func() {}
@@ -64,6 +68,9 @@ type controller struct {
 	since        map[string]time.Time // since when the leader has listened to a server
 	reachability *reachability
 	wg           sync.WaitGroup // of what goes on beside the rounds
+
+	seen   *slotmap.Map // in the latest round
+	seenAt time.Time    // for the first time
 }
 
 // run brings the map up to date, then looks after the cluster until its context ends.
@@ -199,9 +206,13 @@ func (c *controller) act(ctx context.Context, a Action) error {
 // view is what this leader sees now.
 func (c *controller) view(ctx context.Context, now time.Time) View {
 	current, _ := c.m.machine.state()
+	if current != c.seen {
+		c.seen, c.seenAt = current, now
+	}
 	v := View{
 		Map: current, Config: c.m.replica.Configuration(), Self: c.m.opt.Self,
 		Health: map[slotmap.NodeID]Health{}, Limit: c.m.opt.NodeTimeout,
+		Calm: now.Sub(c.seenAt) >= calmTime,
 	}
 	peers := map[string]replica.Peer{}
 	for _, p := range c.m.replica.Progress() {

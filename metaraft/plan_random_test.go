@@ -37,6 +37,7 @@ func drawPlanScenario(t *testing.T, rt *rapid.T) *planScenario {
 		s.drawNode(t, rt, i+1)
 	}
 	s.silenceSome(rt)
+	s.view.Calm = rapid.Bool().Draw(rt, "calm")
 	return s
 }
 

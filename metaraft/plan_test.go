@@ -20,6 +20,7 @@ import (
 //	set NAME flags...    health: silent, heard (and not silent), failed, leaving, lagging, or renew
 //	self NAME            another node leads and plans from now on
 //	gone NAME            the node leaves the map; add NAME group=G: it joins
+//	calm                 from now on the map counts as calm
 //	plan                 prints what Plan says now
 //	run                  does what Plan says until it says nothing; prints that, and the result
 func TestPlanScenarios(t *testing.T) {
@@ -53,6 +54,9 @@ func (s *planScenario) run(t *testing.T, d *datadriven.TestData) string {
 		return ""
 	case "add":
 		s.add(t, d.CmdArgs)
+		return ""
+	case "calm":
+		s.view.Calm = true
 		return ""
 	case "plan":
 		return describe(Plan(s.view))

@@ -1,6 +1,7 @@
 package metaraft
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -8,7 +9,7 @@ import (
 
 // planWitnesses gives every group with an even number of members a witness on a node of another
 // group, and takes it from the others. A witness whose node has failed moves, if there is a better
-// place.
+// place. So does one that shares a host with a member, when the map is calm.
 func (p *planner) planWitnesses() {
 	load := witnessLoad(p.Map)
 	for _, g := range p.Map.Groups() {
@@ -44,6 +45,35 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 	return p.witnessHost(g, witnessLoad(m), g.Witness)
 }
 
+// WitnessWillMove reports whether a group's witness is about to go to a host with fewer members.
+func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
+	p := planner{View: View{Map: m}}
+	return p.saferHost(g, nil) != ""
+}
+
+// saferHost returns a node whose host has fewer members of a group than that of its witness; "" if
+// there is none, or the group has a failed member or one that has yet to go. While a machine is
+// restarted a witness may have to stand beside a member, and the group cannot lose that host.
+func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
+	present := p.Map.Node(g.Witness)
+	failed := func(id slotmap.NodeID) bool { return !p.alive(p.Map.Node(id)) }
+	if present == nil || len(g.Former) > 0 || slices.ContainsFunc(g.Members, failed) {
+		return ""
+	}
+	announced, own := p.neighbours(present, g)
+	if announced+own == 0 {
+		return ""
+	}
+	best := p.Map.Node(p.witnessHost(g, load, g.Witness))
+	if best == nil {
+		return ""
+	}
+	if a, o := p.neighbours(best, g); cmp.Or(a-announced, o-own) >= 0 {
+		return ""
+	}
+	return best.ID
+}
+
 // witness returns where a group's witness should be; "" nowhere. Members that are leaving count
 // until they have left: a dead one may not be the only other voter when the witness goes. If those
 // that stay will be even in number, the witness comes before the others go, so that the group can
@@ -54,6 +84,9 @@ func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap
 	}
 	present := p.Map.Node(g.Witness)
 	if present != nil && !present.Leaving && p.alive(present) {
+		if p.Calm {
+			return cmp.Or(p.saferHost(g, load), g.Witness)
+		}
 		return g.Witness
 	}
 	if best := p.witnessHost(g, load, ""); best != "" {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/info"
@@ -308,12 +309,30 @@ func (in *inspector) groupPending() string {
 	if own, _ := c.Find(me.ServerID()); !own.Voter {
 		return "this node has yet to copy the group's data"
 	}
+	if why := witnessPending(m, group, c); why != "" {
+		return why
+	}
 	if g.Leading() && !in.shard.servesMap(m, me.Group) {
 		return "slots are not served yet"
 	}
 	if g.Leading() &&
 		(in.shard.compareGates(m, me.Group).formerKeys || len(g.Machine().Stages()) > 0) {
 		return "keys of slots are on their way"
+	}
+	return ""
+}
+
+// witnessPending says why a group's witness is not yet where it is going to stay, "" if it is.
+func witnessPending(m *slotmap.Map, g *slotmap.Group, c replica.Configuration) string {
+	witness := m.Node(g.Witness)
+	if witness == nil {
+		return ""
+	}
+	if s, _ := c.Find(witness.WitnessID()); !s.Voter {
+		return "the group's witness has no vote yet"
+	}
+	if metaraft.WitnessWillMove(m, g) {
+		return "the group's witness shares a machine with a member, and is about to move"
 	}
 	return ""
 }

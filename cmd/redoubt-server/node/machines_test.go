@@ -1,0 +1,99 @@
+package node
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// These tests run in virtual time. Their pauses let the cluster do what it does by itself.
+
+// machines is the usual cluster: three machines, each with a master and the replica of another one.
+// Node i stands on machine i%3, and the first three are the masters.
+type machines struct {
+	t       *testing.T
+	network *memnet.Net
+	disks   [6]persistence.Storage
+	nodes   [6]*Node // nil while one is down
+}
+
+func machineOf(node int) string { return "10.0.0." + strconv.Itoa(1+node%3) }
+
+func formMachines(t *testing.T) *machines {
+	c := &machines{t: t, network: memnet.New()}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := range c.nodes {
+		c.disks[i] = persistence.NewMemory()
+		c.start(i)
+		must(c.nodes[i].membership.Meet(t.Context(), machineOf(0), 7000, 0))
+		time.Sleep(5 * time.Second)
+	}
+	for i, master := range c.nodes[:3] {
+		must(master.admin.AddSlots(t.Context(), []slotmap.Range{{Start: uint16(i), End: uint16(i)}}))
+		must(c.nodes[3+(i+1)%3].admin.Replicate(t.Context(), master.Self()))
+	}
+	c.settle()
+	return c
+}
+
+// settle waits as an operator does: until no node is marked as failed, and nothing is pending.
+func (c *machines) settle() {
+	c.t.Helper()
+	failed := func(n *slotmap.Node) bool { return n.Failed }
+	pending := func(n *Node) bool {
+		return n.Unsettled() != "" || slices.ContainsFunc(n.Map().Nodes(), failed)
+	}
+	for began := time.Now(); time.Since(began) < time.Minute; {
+		time.Sleep(time.Second)
+		if !slices.ContainsFunc(c.nodes[:], pending) {
+			return
+		}
+	}
+	c.t.Fatal("the cluster does not settle")
+}
+
+func (c *machines) start(i int) {
+	host := c.network.Host(machineOf(i))
+	c.nodes[i] = startOn(c.t, host, host, c.disks[i], "--port", strconv.Itoa(7000+i))
+	c.t.Cleanup(c.nodes[i].Kill)
+}
+
+// lose ends the nodes of a machine, and checks that the others serve all slots.
+func (c *machines) lose(machine int) {
+	c.t.Helper()
+	for _, i := range []int{machine, machine + 3} {
+		c.nodes[i].Kill()
+		c.nodes[i] = nil
+	}
+	time.Sleep(10 * time.Second)
+	for slot := range uint16(3) {
+		if !slices.ContainsFunc(c.nodes[:], func(n *Node) bool { return n != nil && n.Serves(slot) }) {
+			c.t.Fatalf("nobody serves slot %d without machine %d", slot, machine)
+		}
+	}
+}
+
+// While a machine is away its witness has to stand beside a member of its group. It must not stay
+// there, or that group would not survive the loss of the next machine.
+func TestMachinesAreRestartedInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := formMachines(t)
+		for _, machine := range []int{0, 1, 2, 0} {
+			c.lose(machine)
+			c.start(machine)
+			c.start(machine + 3)
+			c.settle()
+		}
+	})
+}
