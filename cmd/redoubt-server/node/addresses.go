@@ -132,7 +132,7 @@ func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) {
 func (v *addresses) present(known *slotmap.Node, a config.Announce) *slotmap.Node {
 	me := v.self(a)
 	if me.Host == "" {
-		me.Host = known.Host // until a peer is reached
+		me.Host = v.keptHost(known)
 	}
 	if last := v.lastTold(known, v.identity.record()); last.SameAddress(&me) {
 		me.Moved = last.Moved
@@ -150,6 +150,16 @@ func (v *addresses) present(known *slotmap.Node, a config.Announce) *slotmap.Nod
 		v.log.Warn("this node's new address cannot be noted", "error", err)
 	}
 	return &me
+}
+
+// keptHost is this node's address until a peer is reached: the one that the map shows. A node that
+// is alone reaches none. If its machine has lost that address it tells none, as a new node does.
+func (v *addresses) keptHost(known *slotmap.Node) string {
+	network, ok := v.dep.Bus.(addressChecker)
+	if ok && len(v.topology.Map().Nodes()) == 1 && !network.HasAddress(known.Host) {
+		return ""
+	}
+	return known.Host
 }
 
 // lastTold is this node with the newest address that anybody can have heard of.
@@ -293,7 +303,7 @@ func (v *addresses) shown() bool {
 	}
 	me := v.self(v.config.Load().Cluster.Announce)
 	if me.Host == "" && len(m.Nodes()) == 1 {
-		return true // nobody asks for it
+		me.Host = v.keptHost(known)
 	}
 	return known.SameAddress(&me) && v.lastTold(known, v.identity.record()).Moved == known.Moved
 }

@@ -172,3 +172,55 @@ func TestAddedByLoopback(t *testing.T) {
 		}
 	})
 }
+
+// A node is all that is left of its cluster, and comes back at another address. No peer tells it
+// which one. Clients that are told none stay with the one that they have called.
+func TestLoneNodeDoesNotTellALostAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, disk := memnet.New(), persistence.NewMemory()
+		start := func(host string) *Node {
+			on := network.Host(host)
+			n := startOn(t, on, withLoopback{on, host}, disk, "--port", "7000")
+			t.Cleanup(n.Kill)
+			time.Sleep(10 * time.Second)
+			return n
+		}
+		n, other := start("10.0.0.1"), startWithLoopback(t, network, "10.0.0.2", "7000")
+		defer other.Kill()
+		if err := n.membership.Meet(t.Context(), "10.0.0.2", 7000, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if err := n.membership.Forget(t.Context(), other.Self()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		for _, step := range []struct{ host, told string }{{"10.0.0.1", "10.0.0.1"}, {"10.0.0.3", ""}} {
+			n.Kill()
+			n = start(step.host)
+			if told := n.Map().Node(n.Self()).ClientHost(); told != step.told {
+				t.Errorf("the node on %s tells clients %q", step.host, told)
+			}
+		}
+	})
+}
+
+// A node that has never met another one, and so knows no address of its own, gets other directives.
+func TestLoneNodeTellsItsNewDirectives(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		host, disk := memnet.New().Host("10.0.0.1"), persistence.NewMemory()
+		for _, step := range []struct{ args, told string }{
+			{"--port 7000", ":7000"},
+			{"--port 7001", ":7001"},
+			{"--port 7001 --cluster-announce-ip 192.0.2.1", "192.0.2.1:7001"},
+		} {
+			n := startOn(t, host, host, disk, strings.Fields(step.args)...)
+			time.Sleep(10 * time.Second)
+			me := n.Map().Node(n.Self())
+			if told := me.ClientHost() + ":" + strconv.Itoa(me.ClientPort()); told != step.told {
+				t.Errorf("with %s the node tells clients %s", step.args, told)
+			}
+			n.Kill()
+		}
+	})
+}
