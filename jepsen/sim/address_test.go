@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -240,4 +241,20 @@ func TestAddressesChangePlaces(t *testing.T) {
 			shown(t, c)
 		})
 	}
+}
+
+// CONFIG SET has the map changed first, and the configuration after that. In between the node must
+// not take the map for wrong, and announce the old value again.
+func TestAnnouncementIsNotTakenBack(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		for i := range 100 {
+			name := "name-" + strconv.Itoa(i)
+			before := c.Node(0).Map().Version
+			do(t, c, 0, "CONFIG", "SET", "cluster-announce-hostname", name)
+			time.Sleep(time.Second) // for a change that takes it back, and one that mends that
+			if m := c.Node(0).Map(); m.Version != before+1 || m.Nodes()[0].Hostname != name {
+				t.Fatalf("%s took %d changes: %+v", name, m.Version-before, m.Nodes()[0])
+			}
+		}
+	})
 }

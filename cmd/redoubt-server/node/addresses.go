@@ -44,6 +44,10 @@ import (
 // methodAddresses exchanges lists of nodes for the sake of their addresses.
 const methodAddresses = "node.addresses"
 
+// configPause is how long a node waits before it corrects what the map shows of it. CONFIG SET
+// changes the map first, and the configuration a moment later.
+const configPause = 50 * time.Millisecond
+
 // addresses are those of this node, and those of others that are newer than what the map shows.
 type addresses struct {
 	*process
@@ -278,6 +282,9 @@ func (v *addresses) publishAddress() {
 			}
 			pause, looked = joinRetry, false
 			v.checkHost()
+			if !v.shown() && !sleep(v.ctx, configPause) {
+				return
+			}
 		}
 		if !looked && v.endIfCopy() {
 			return

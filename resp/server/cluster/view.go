@@ -19,7 +19,7 @@ type view struct {
 	unready   bool
 	refuses   bool   // this node serves nothing, as some slot has no owner
 	endpoints string // cluster-preferred-endpoint-type
-	zone      string // of self, which a node that is alone does not tell the map
+	zone      string // of self, which a node that is alone may not tell the map
 	plainPort int    // of self, likewise, if there is a port for TLS
 	tlsPort   int    // of self, 0: there is none
 	tls       bool   // the client speaks TLS
