@@ -44,10 +44,6 @@ import (
 // methodAddresses exchanges lists of nodes for the sake of their addresses.
 const methodAddresses = "node.addresses"
 
-// configPause is how long a node waits before it corrects what the map shows of it. CONFIG SET
-// changes the map first, and the configuration a moment later.
-const configPause = 50 * time.Millisecond
-
 // addresses are those of this node, and those of others that are newer than what the map shows.
 type addresses struct {
 	*process
@@ -282,9 +278,6 @@ func (v *addresses) publishAddress() {
 			}
 			pause, looked = joinRetry, false
 			v.checkHost()
-			if !v.shown() && !sleep(v.ctx, configPause) {
-				return
-			}
 		}
 		if !looked && v.endIfCopy() {
 			return
@@ -307,6 +300,9 @@ func (v *addresses) shown() bool {
 	known := m.Node(v.topology.Self())
 	if known == nil {
 		return true // it has been forgotten, and will see that
+	}
+	if v.config.Changing() {
+		return true // CONFIG SET changes the map first, so it is the configuration that may be old
 	}
 	me := v.self(v.config.Load().Cluster.Announce)
 	if me.Host == "" && len(m.Nodes()) == 1 {

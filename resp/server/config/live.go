@@ -7,7 +7,8 @@ import (
 
 // Live is a node's current configuration. Readers load it without locks; CONFIG SET replaces it.
 type Live struct {
-	current atomic.Pointer[Config]
+	current  atomic.Pointer[Config]
+	changing atomic.Bool
 
 	mu          sync.Mutex // guards changes: one at a time, and the list below
 	subscribers []func(before, now *Config)
@@ -22,6 +23,10 @@ func NewLive(c *Config) *Live {
 
 // Load returns the configuration as it is now.
 func (l *Live) Load() *Config { return l.current.Load() }
+
+// Changing reports whether a Set is under way. Whoever has seen what its approve did, and is then
+// told no, gets the outcome of that Set from Load.
+func (l *Live) Changing() bool { return l.changing.Load() }
 
 // Subscribe calls f after every change, in the order of changes, on the goroutine that made the
 // change. f must not change the configuration itself.
@@ -38,6 +43,8 @@ func (l *Live) Set(
 ) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.changing.Store(true)
+	defer l.changing.Store(false)
 	before := l.Load()
 	next, err := before.Set(pairs, o)
 	if err != nil {
