@@ -423,6 +423,24 @@ func TestIncludeBeginsAtDir(t *testing.T) {
 	}
 }
 
+// The name of dir is no pattern. One that fits no file would leave a node without its password.
+func TestIncludeInOddDir(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "node[1]")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "a.inc"), []byte("requirepass x"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"a.inc", "*.inc"} {
+		c, _, err := config.Parse([]string{"--dir", dir, "--include", name}, os.ReadFile)
+		if err != nil || c.Security.RequirePass != "x" {
+			t.Errorf("%s is not read: %v", name, err)
+		}
+	}
+}
+
 // With tls-cluster, cluster-announce-port is the TLS port unless that has a line of its own.
 func TestAnnouncedPorts(t *testing.T) {
 	t.Parallel()

@@ -181,11 +181,15 @@ func (l *loader) include(name string) error {
 		return errIncludeDepth
 	}
 	defer func() { l.depth-- }()
+	pattern := strings.ContainsAny(name, "*?[")
 	if dir := l.config.str("dir"); dir != "." && !filepath.IsAbs(name) {
+		if pattern { // dir is none, whatever is in its name
+			dir = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
+		}
 		name = filepath.Join(dir, name)
 	}
 	names := []string{name}
-	if strings.ContainsAny(name, "*?[") {
+	if pattern {
 		found, err := filepath.Glob(name)
 		if err != nil {
 			return &OpenError{File: name, Err: err}
