@@ -215,6 +215,9 @@ func refuse(cfg *config.Config) error {
 	if cfg.Network.Port == 0 && cfg.TLS.Port == 0 {
 		return errors.New("redoubt-server needs a client port: with port 0 set tls-port")
 	}
+	if len(cfg.Network.Bind) == 0 { // in Redis that is no address; it must not become all
+		return errors.New("bind names no address, and there are no unix sockets: name one")
+	}
 	for _, e := range cfg.Extras {
 		if e.Words[0] != "user" {
 			return e.Fault("Renamed commands are not supported: see ACL for forbidding them")

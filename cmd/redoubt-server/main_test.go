@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
 func TestAdviceOnFiles(t *testing.T) {
@@ -34,6 +36,19 @@ func TestDataOutsideOfDir(t *testing.T) {
 	} {
 		if isOutside("/data", path) != want {
 			t.Errorf("%s: %v", path, !want)
+		}
+	}
+}
+
+// Redis listens on no address then. A node must not listen on all of them instead.
+func TestEmptyBindIsRefused(t *testing.T) {
+	for bind, refused := range map[string]bool{"": true, "*": false, "127.0.0.1": false} {
+		cfg, _, err := config.Parse([]string{"--bind", bind}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := refuse(cfg); (err != nil) != refused {
+			t.Errorf("bind %q: %v", bind, err)
 		}
 	}
 }

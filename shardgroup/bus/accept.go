@@ -112,7 +112,7 @@ func (b *Bus) meet(conn net.Conn) (*link, *preamble, Identity, error) {
 	}
 	self := b.deps.Self()
 	_ = conn.SetDeadline(time.Now().Add(handshakeLimit))
-	judge := func(h *preamble) error { return b.judge(h, self, conn.RemoteAddr()) }
+	judge := func(h *preamble) error { return b.judge(h, self, conn) }
 	h, err := receive(l, self, b.secret, judge)
 	if err != nil {
 		_ = l.Close()
@@ -127,7 +127,7 @@ func (b *Bus) meet(conn net.Conn) (*link, *preamble, Identity, error) {
 }
 
 // judge decides whether a preamble is accepted.
-func (b *Bus) judge(h *preamble, self Identity, remote net.Addr) error {
+func (b *Bus) judge(h *preamble, self Identity, conn net.Conn) error {
 	switch {
 	case h.version != protoVersion:
 		return ErrVersion
@@ -136,7 +136,7 @@ func (b *Bus) judge(h *preamble, self Identity, remote net.Addr) error {
 	case h.access() != accessMember && h.channel.Kind != KindRPC:
 		return ErrDenied
 	case h.stranger():
-		return b.admitStranger(remote)
+		return b.admitStranger(conn)
 	case h.from.Cluster != self.Cluster:
 		return ErrForeignCluster
 	case h.access() == accessReturning:
@@ -151,11 +151,11 @@ func (b *Bus) judge(h *preamble, self Identity, remote net.Addr) error {
 	return b.admit(h.from, h.channel)
 }
 
-func (b *Bus) admitStranger(remote net.Addr) error {
+func (b *Bus) admitStranger(conn net.Conn) error {
 	if b.deps.AdmitStranger == nil {
 		return nil
 	}
-	return b.deps.AdmitStranger(remote)
+	return b.deps.AdmitStranger(conn.LocalAddr(), conn.RemoteAddr())
 }
 
 func (b *Bus) serves(ch Channel) bool {

@@ -145,9 +145,9 @@ type Deps struct {
 	// Admit reports whether a peer of our own cluster may use a channel. It is
 	// asked at the handshake, and for calls again at every call. nil admits.
 	Admit func(from Identity, ch Channel) error
-	// AdmitStranger reports whether a stranger at that address may call open
+	// AdmitStranger reports whether a stranger whose connection has these ends may call open
 	// methods; its reason reaches the stranger. nil admits.
-	AdmitStranger func(remote net.Addr) error
+	AdmitStranger func(local, remote net.Addr) error
 	// AdmitOpenCall is the same for one call of a stranger who was admitted.
 	AdmitOpenCall func(remote net.Addr, method string) error
 	// Key is what members of the cluster that we are in prove to each other,

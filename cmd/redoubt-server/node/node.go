@@ -201,7 +201,7 @@ func (n *Node) startCluster() error {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
 		Self: n.identity.onBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
-		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStranger,
+		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStrangerAt,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
 	}, busListenAddr(n.config.Load()))
 	if err != nil {

@@ -53,6 +53,9 @@ type portions struct {
 func (p *portions) put(one *portion, now time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if len(one.Token) == 0 { // it would be taken for that of no request
+		return errors.New("a portion without a token")
+	}
 	if !bytes.Equal(p.token, one.Token) {
 		if now.Sub(p.since) < joinCallTimeout && p.data != nil {
 			return errors.New("another node is joining")

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -84,7 +86,8 @@ func clientListenAddrs(c *config.Config, number int) (out []listenAddr) {
 	return out
 }
 
-// busListenAddr is the first bind address with the bus port.
+// busListenAddr is the first bind address with the bus port; all addresses if bind has several, and
+// not only loopback ones (isBound).
 func busListenAddr(c *config.Config) string {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
 	host, _, err := net.SplitHostPort(addrs[0].addr)
@@ -92,6 +95,24 @@ func busListenAddr(c *config.Config) string {
 		host = ""
 	}
 	return net.JoinHostPort(host, strconv.Itoa(c.Cluster.BusPort))
+}
+
+// isBound reports whether bind names the address at which the bus was called.
+func isBound(ctx context.Context, c *config.Config, host string) bool {
+	addrs := clientListenAddrs(c, c.Cluster.BusPort)
+	if len(addrs) == 1 {
+		return true // the bus listens there only
+	}
+	host, _, _ = strings.Cut(host, "%") // the zone of an IPv6 address
+	called := net.ParseIP(host)
+	fits := func(a net.IPAddr) bool {
+		return a.IP.Equal(called) || a.IP.IsUnspecified() && (a.IP.To4() == nil) == (called.To4() == nil)
+	}
+	return slices.ContainsFunc(addrs, func(a listenAddr) bool {
+		name, _, _ := net.SplitHostPort(a.addr)
+		all, _ := net.DefaultResolver.LookupIPAddr(ctx, name) // asks nobody about a number
+		return slices.ContainsFunc(all, fits)
+	})
 }
 
 // allLoopback reports whether every address is reachable on this machine only.

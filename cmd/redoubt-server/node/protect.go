@@ -29,7 +29,8 @@ import (
 // lets only this machine in. Who joins can read and change everything. So where ACL users keep
 // clients without a password from that, no stranger comes in until nodes have a password, not even
 // one of this machine (admitOpenCall). Where certificates do, none of another machine comes in.
-// Members that come back need no password: they have the key.
+// Members that come back need no password: they have the key. Where bind has several addresses the
+// bus listens on all that the machine has, but strangers come in only by those of bind.
 //
 // To get the key the joiner sends a fresh X25519 public key with its request. The answer has one of
 // the node that takes it in, and the cluster's key encrypted with what only the two can compute:
@@ -51,6 +52,14 @@ func (p *process) password() string {
 		return s.MasterAuth
 	}
 	return s.RequirePass
+}
+
+// admitStrangerAt decides about a stranger who has called this machine at the address local.
+func (p *process) admitStrangerAt(local, remote net.Addr) error {
+	if host, _, _ := net.SplitHostPort(local.String()); !isBound(p.ctx, p.config.Load(), host) {
+		return fmt.Errorf("it was called at %s, which its bind does not name", host)
+	}
+	return p.admitStranger(remote)
 }
 
 // admitStranger is protected mode for the cluster bus.

@@ -4,9 +4,13 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -85,5 +89,39 @@ func TestAdmit(t *testing.T) {
 				t.Errorf("%s:%s on channel %c: %v", c.node, c.incarnation, kind, err)
 			}
 		}
+	}
+}
+
+// A machine has a public address and a private one, and only bind keeps strangers out. With several
+// addresses in bind the bus listens on all, but nobody joins by one that bind does not name.
+func TestNobodyJoinsPastBind(t *testing.T) {
+	for bind, joins := range map[string]bool{
+		"127.0.0.1 10.0.0.1":    false,
+		"127.0.0.1 -::*":        false,
+		"127.0.0.1 203.0.113.1": true,
+		"0.0.0.0 -::1":          true,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			public := network.Host("203.0.113.1")
+			n := startOn(t, public, public, persistence.NewMemory(),
+				append([]string{"--port", "7000", "--bind"}, strings.Fields(bind)...)...)
+			defer n.Kill()
+			stranger := startWithLoopback(t, network, "203.0.113.2", "7000")
+			defer stranger.Kill()
+			err := stranger.membership.Meet(t.Context(), "203.0.113.1", 7000, 0)
+			time.Sleep(10 * time.Second) // virtual; the meeting comes to its end
+			if joined := len(n.Map().Nodes()) == 2; joined != joins || joins != (err == nil) {
+				t.Errorf("bind %s: joined is %v, and MEET answers %v", bind, joined, err)
+			}
+		})
+	}
+}
+
+// A portion that names no request is refused, and does not end the process.
+func TestPortionWithoutToken(t *testing.T) {
+	ms := &membership{}
+	if _, err := ms.servePortion(t.Context(), bus.Identity{}, []byte("{}")); err == nil {
+		t.Error("it was taken")
 	}
 }
