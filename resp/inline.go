@@ -17,6 +17,9 @@ func (p *Parser) inline(buf []byte, lim Limits) (args [][]byte, n int, err error
 	if end > lim.MaxInline {
 		return nil, 0, &ProtocolError{tooBigInline}
 	}
+	if len(p.arena) >= maxArenaKept { // it is left to those who hold its arguments, as in alloc
+		p.arena = nil
+	}
 	start := len(p.arena)
 	words, ok := SplitWords(p.arena, bytes.TrimSuffix(buf[:end], []byte{'\r'}))
 	if !ok {

@@ -229,3 +229,15 @@ func message(err error) string {
 	}
 	return "not a ProtocolError: " + err.Error()
 }
+
+// However long a pipeline of inline requests is, the Parser does not keep all of their words.
+func TestWordsOfInlinePipeline(t *testing.T) {
+	var p Parser
+	for buf := []byte(strings.Repeat("a b\n", 10*maxArenaKept)); len(buf) > 0; {
+		args, n, err := p.Next(buf, DefaultLimits())
+		if err != nil || len(args) != 2 || cap(p.arena) > 2*maxArenaKept {
+			t.Fatalf("%q, %v, with room for %d words", args, err, cap(p.arena))
+		}
+		buf = buf[n:]
+	}
+}

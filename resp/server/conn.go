@@ -243,6 +243,7 @@ const idleMemoryTime = 2 * time.Second
 // for that. Otherwise a pool of connections that have each sent a large value once would hold, for
 // good, all that clients may hold together.
 func (c *Conn) spareMemory() {
+	c.forgetArgs()
 	little := minReadBufferBytes // then the request and the parser are small, too
 	if c.loop.socket != nil {
 		little = maxLentBytes // takeBack sees to all others
@@ -252,7 +253,6 @@ func (c *Conn) spareMemory() {
 	case c.shared.idle() >= idleMemoryTime:
 		c.in.shrink()
 		c.pipeline.request, c.reads.peeked = &fsm.Request{}, nil
-		c.forgetArgs()
 		c.countBuffer()
 	case c.spares == nil:
 		c.spares = time.AfterFunc(idleMemoryTime, c.wake)
@@ -261,8 +261,10 @@ func (c *Conn) spareMemory() {
 	}
 }
 
-// forgetArgs forgets what points into the read buffer.
+// forgetArgs forgets what points into the read buffer. Short arguments take many times their bytes,
+// which nobody counts: a client must not keep them by leaving its next request unfinished.
 func (c *Conn) forgetArgs() {
+	c.in.parser.Recycle()
 	c.reads.one, c.call.args, c.call.sentArgs = fsm.Op{}, nil, nil
 }
 

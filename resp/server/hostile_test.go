@@ -563,3 +563,28 @@ func TestIdleClientsHoldLittle(t *testing.T) {
 		})
 	}
 }
+
+// Each word of an inline request takes twelve times its bytes, which no limit counts. A stranger
+// must not keep that by leaving a request unfinished behind it.
+func TestStrangersKeepNoArguments(t *testing.T) {
+	const clients, uncounted = 20, 200 << 10 // the words of one line take 750 KiB
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.set("requirepass", "secret")
+		unknown := func() int64 {
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.GC() // empties the pools
+			runtime.ReadMemStats(&m)
+			return int64(m.HeapAlloc) - f.server.clientMemory.Load()
+		}
+		before := unknown()
+		for range clients {
+			c := f.dial()
+			c.send("GET" + strings.Repeat(" a", 32_000) + "\nx")
+			c.take()
+		}
+		if each := (unknown() - before) / clients; each > uncounted {
+			t.Errorf("each holds %d bytes that are not counted", each)
+		}
+	})
+}

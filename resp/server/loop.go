@@ -572,18 +572,19 @@ func (l *loop) lend(c *Conn) {
 
 // takeBack takes the memory back, if there is nothing in it.
 func (l *loop) takeBack(c *Conn) {
+	if c.loop.scratch == nil {
+		return
+	}
 	c.spareMemory()
-	if c.in.waiting() > 0 || len(c.in.buf) > maxLentBytes || c.out.Len() > 0 || c.loop.scratch == nil {
+	if c.in.waiting() > 0 || len(c.in.buf) > maxLentBytes || c.out.Len() > 0 {
 		return
 	}
 	d := c.loop.scratch
 	c.loop.scratch = nil
-	c.in.parser.Recycle()
 	d.in, d.parser, d.req, d.reads = c.in.buf, c.in.parser, c.pipeline.request, c.reads.peeked
 	d.out = c.out.Detach(nil)
 	c.in.buf, c.in.start, c.in.end = nil, 0, 0
 	c.in.parser, c.pipeline.request, c.reads.peeked = nil, nil, nil
-	c.forgetArgs()
 	// the connection itself takes about as much
 	if more := minReadBufferBytes - c.readBuffer; more != 0 {
 		c.addMemory(int64(more))
