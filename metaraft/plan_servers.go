@@ -220,26 +220,30 @@ func (p *planner) handOver() bool {
 type cost struct {
 	failed int // voters that do not answer
 	groups int // crowding in data groups: the sum of squares, so that an even spread is the least
-	shown  int // the same for hosts, by the addresses that nodes announce: see neighbours
+	zones  int // the same for availability zones
+	shown  int // for hosts, by the addresses that nodes announce: see neighbours
 	hosts  int // and by their own
 }
 
 func (c cost) compare(o cost) int {
-	return slices.Compare([]int{c.failed, c.groups, c.shown, c.hosts},
-		[]int{o.failed, o.groups, o.shown, o.hosts})
+	return slices.Compare([]int{c.failed, c.groups, c.zones, c.shown, c.hosts},
+		[]int{o.failed, o.groups, o.zones, o.shown, o.hosts})
 }
 
 func (p *planner) cost(voters []*slotmap.Node) (c cost) {
-	groups, shown, hosts := map[slotmap.GroupID]int{}, map[string]int{}, map[string]int{}
+	groups := map[slotmap.GroupID]int{}
+	zones, shown, hosts := map[string]int{}, map[string]int{}, map[string]int{}
 	for _, n := range voters {
 		if !p.alive(n) {
 			c.failed++
 		}
 		// (k+1)² - k² = 2k+1: adding up in this way needs no walk over the maps.
 		c.groups += 2*groups[n.Group] + 1
+		c.zones += 2*zones[n.Zone] + 1
 		c.shown += 2*shown[n.ClientHost()] + 1
 		c.hosts += 2*hosts[n.Host] + 1
 		groups[n.Group]++
+		zones[n.Zone]++
 		shown[n.ClientHost()]++
 		hosts[n.Host]++
 	}

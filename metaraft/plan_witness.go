@@ -9,7 +9,7 @@ import (
 
 // planWitnesses gives every group with an even number of members a witness on a node of another
 // group, and takes it from the others. A witness whose node has failed moves, if there is a better
-// place. So does one that shares a host with a member, when the map is calm.
+// place. So does one that shares a zone or a host with a member, when the map is calm.
 func (p *planner) planWitnesses() {
 	load := witnessLoad(p.Map)
 	for _, g := range p.Map.Groups() {
@@ -45,30 +45,27 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 	return p.witnessHost(g, witnessLoad(m), g.Witness)
 }
 
-// WitnessWillMove reports whether a group's witness is about to go to a host with fewer members.
+// WitnessWillMove reports whether a group's witness is about to go where fewer members are.
 func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
 	p := planner{View: View{Map: m}}
 	return p.saferHost(g, nil) != ""
 }
 
-// saferHost returns a node whose host has fewer members of a group than that of its witness; "" if
+// saferHost returns a node that has fewer members of a group for neighbours than its witness; "" if
 // there is none, or the group has a failed member or one that has yet to go. While a machine is
-// restarted a witness may have to stand beside a member, and the group cannot lose that host.
+// restarted a witness may have to stand beside a member, and the group cannot lose that one's.
 func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	present := p.Map.Node(g.Witness)
 	failed := func(id slotmap.NodeID) bool { return !p.alive(p.Map.Node(id)) }
 	if present == nil || len(g.Former) > 0 || slices.ContainsFunc(g.Members, failed) {
 		return ""
 	}
-	announced, own := p.neighbours(present, g)
-	if announced+own == 0 {
+	now := p.neighbours(present, g)
+	if slices.Max(now) == 0 {
 		return ""
 	}
 	best := p.Map.Node(p.witnessHost(g, load, g.Witness))
-	if best == nil {
-		return ""
-	}
-	if a, o := p.neighbours(best, g); cmp.Or(a-announced, o-own) >= 0 {
+	if best == nil || slices.Compare(p.neighbours(best, g), now) >= 0 {
 		return ""
 	}
 	return best.ID
@@ -108,10 +105,10 @@ func (p *planner) staying(g *slotmap.Group) (count int) {
 	return count
 }
 
-// witnessHost returns the best living node of another group, but not the given one: on a host
-// without members of the group, not one that has just left it, with the fewest witnesses, with the
-// lowest id. Who has just left has a vote there still, and the group could not lose a node with
-// two.
+// witnessHost returns the best living node of another group, but not the given one: in a zone and
+// on a host without members of the group, not one that has just left it, with the fewest witnesses,
+// with the lowest id. Who has just left has a vote there still, and the group could not lose a node
+// with two.
 func (p *planner) witnessHost(
 	g *slotmap.Group, load map[slotmap.NodeID]int, but slotmap.NodeID,
 ) slotmap.NodeID {
@@ -121,11 +118,11 @@ func (p *planner) witnessHost(
 		if n.Group == g.ID || n.Group == "" || n.ID == but || n.Leaving || !p.alive(n) {
 			continue
 		}
-		announced, own := p.neighbours(n, g)
-		cost := []int{announced, own, 0, load[n.ID]}
+		former := 0
 		if slices.Contains(g.Former, n.ID) {
-			cost[2] = 1
+			former = 1
 		}
+		cost := append(p.neighbours(n, g), former, load[n.ID])
 		if best == nil || slices.Compare(cost, bestCost) < 0 {
 			best, bestCost = n, cost
 		}
@@ -136,12 +133,16 @@ func (p *planner) witnessHost(
 	return best.ID
 }
 
-// neighbours counts the members of a group that share a node's host, by the address that it
-// announces and by its own. The first tells more: containers have addresses of their own, the same
-// ones on each machine, and announce their machine's.
-func (p *planner) neighbours(n *slotmap.Node, g *slotmap.Group) (announced, own int) {
+// neighbours counts the members of a group that may fail together with a node: those in its zone,
+// those that announce its address, and those that have its own. What is announced tells more:
+// containers have addresses of their own, the same on each machine, and announce their machine's.
+func (p *planner) neighbours(n *slotmap.Node, g *slotmap.Group) []int {
+	var zone, announced, own int
 	for _, id := range g.Members {
 		member := p.Map.Node(id)
+		if n.Zone != "" && member.Zone == n.Zone {
+			zone++
+		}
 		if member.ClientHost() == n.ClientHost() {
 			announced++
 		}
@@ -149,5 +150,5 @@ func (p *planner) neighbours(n *slotmap.Node, g *slotmap.Group) (announced, own 
 			own++
 		}
 	}
-	return announced, own
+	return []int{zone, announced, own}
 }

@@ -67,12 +67,21 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.clocks(length)
 	c.fullDisks(length)
 	c.wrongBits(length)
+	c.zones()
 	c.workloads(length)
 	c.ambushes(length)
 	sortSteps(c.Steps)
 	c.losePower()
 	c.decidable()
 	return &c.Schedule
+}
+
+// zones spreads the hosts of one schedule in four over three zones. Then witnesses that work are
+// moved too, when there is a place further from their groups.
+func (c *chance) zones() {
+	if c.Rand = rand.New(rand.NewPCG(c.Seed, 24)); c.one(4) {
+		c.Args = append(c.Args, "--availability-zone", itsZone)
+	}
 }
 
 // decidable leaves out deadly entries where the power fails as well. If it fails between a death

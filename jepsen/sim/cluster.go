@@ -153,6 +153,9 @@ const (
 	domain = ".cluster"
 )
 
+// itsZone in an argument stands for one of three zones: hosts 0 and 1 have the first, and so on.
+const itsZone = "{zone}"
+
 // named is the network of a node, which finds hosts by name too.
 type named struct {
 	*memnet.Host
@@ -196,8 +199,9 @@ func (c *Cluster) Start(i int) error {
 	h.disk.Reopen()
 	args := []string{"--port", strconv.Itoa(clientPort), "--bind", h.addr, "--protected-mode", "no",
 		"--enable-debug-command", "yes", "--databases", "16"}
+	own := strings.NewReplacer(itself, h.name, itsZone, "zone-"+strconv.Itoa(i/2%3))
 	for _, arg := range h.args {
-		args = append(args, strings.ReplaceAll(arg, itself, h.name))
+		args = append(args, own.Replace(arg))
 	}
 	cfg, _, err := config.Parse(args, func(string) ([]byte, error) {
 		return nil, errors.New("sim: no files")

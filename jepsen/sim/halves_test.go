@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // The cluster is cut into two halves, each with a master and the majority of its group. Both groups
@@ -40,6 +42,36 @@ func TestCutThroughTheMiddle(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// Three zones have two hosts each, and no master shares one with its replica. Any zone may go down,
+// also after another one has been away, and witnesses have had to leave it.
+func TestZonesGoDownInTurn(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond) // the map has zones from then on
+		for _, zone := range [][]int{{0, 1}, {2, 3}, {4, 5}, {0, 1}} {
+			time.Sleep(2 * time.Second) // for each node to tell the map of itself
+			if err := c.Settle(time.Minute); err != nil {
+				t.Fatalf("before hosts %v go down: %v", zone, err)
+			}
+			for _, h := range zone {
+				c.Kill(h)
+			}
+			time.Sleep(10 * time.Second) // elections are over, witnesses have moved
+			for _, slot := range []uint16{0, 8000, 16000} {
+				if !slices.ContainsFunc([]int{0, 1, 2, 3, 4, 5}, func(h int) bool {
+					return c.Node(h) != nil && c.Call(h, "SET", keyOf(slot), "1").Err == nil
+				}) {
+					t.Fatalf("without hosts %v nobody serves slot %d", zone, slot)
+				}
+			}
+			for _, h := range zone {
+				if err := c.Start(h); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	}, "--availability-zone", itsZone)
 }
 
 // halves finds a cut into halves of which each has a master with the majority of its group: slots
