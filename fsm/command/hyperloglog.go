@@ -221,7 +221,11 @@ func runPfdebug(c *Ctx) {
 	case EqualFold(what, "DECODE") && k.Dense():
 		c.W.Error(errDebugDense)
 	case EqualFold(what, "DECODE"):
-		c.W.BulkString(k.Describe())
+		if runs, ok := k.Describe(); ok {
+			c.W.BulkString(runs)
+		} else {
+			c.W.Error(errDamagedSketch)
+		}
 	case EqualFold(what, "ENCODING") && k.Dense():
 		c.W.SimpleString("dense")
 	case EqualFold(what, "ENCODING"):

@@ -30,6 +30,8 @@ func TestSmallRequestsAskForLittle(t *testing.T) {
 	e.do("XGROUP", "CREATE", "{k}w", "g", "0")
 	e.do("XREADGROUP", "GROUP", "g", "c", "STREAMS", "{k}w", ">")
 	e.do("PFADD", "{k}p", "a")
+	e.do("PFADD", "{k}runs", "a")
+	e.do("SETRANGE", "{k}runs", "1000000", "x") // each byte passes for a run
 	e.do("SETRANGE", "{k}b", "1000000", "x")
 	e.do("SETRANGE", "{k}longx", fmt.Sprint(60<<20), "x")
 	e.do("RPUSH", "{k}one", "x")
@@ -62,6 +64,7 @@ func TestSmallRequestsAskForLittle(t *testing.T) {
 		{all("BITOP XOR {k}to", again("{k}b")), often},
 		{all("PFCOUNT", again("{k}p")), often},
 		{all("PFMERGE {k}to", again("{k}p")), often},
+		{all("PFDEBUG DECODE {k}runs"), "-INVALIDOBJ Corrupted HLL object detected\r\n"},
 		{all("XREADGROUP GROUP g c STREAMS", again("{k}x"), again("0")), often},
 		{all("XDEL {k}w", again("6-0")), ":0\r\n"},
 		{all("XCLAIM {k}w g c 0", again("5-0")), "-ERR an ID is named too often\r\n"},

@@ -40,6 +40,7 @@ const (
 	encodingDense  = 0
 	encodingSparse = 1
 	denseBytes     = sketchHeader + registerCount*registerBits/8
+	longestSparse  = sketchHeader + 2*registerCount // with a run of two bytes for each register
 
 	sparseMaxBytes = 3000 // Redis' default of hll-sparse-max-bytes: all members must do the same
 	sparseMaxValue = 32
@@ -110,9 +111,8 @@ func (k Sketch) Register(i int) (n byte, ok bool) {
 	if k.Dense() {
 		return k.denseRegister(i), true
 	}
-	const longest = sketchHeader + 2*registerCount // with a run of two bytes for each register
 	_, at, _ := k.findRun(i)
-	if at >= len(k) || len(k) > longest {
+	if at >= len(k) || len(k) > longestSparse {
 		return 0, false
 	}
 	return k.runAt(at).value, true
@@ -280,8 +280,12 @@ func (k Sketch) ToDense() (Sketch, bool) {
 	return dense, ok
 }
 
-// Describe lists the runs of a sparse sketch as PFDEBUG DECODE does.
-func (k Sketch) Describe() string {
+// Describe lists the runs of a sparse sketch as PFDEBUG DECODE does; false if it is too long to be
+// one: the list takes many times the memory of the string.
+func (k Sketch) Describe() (runs string, ok bool) {
+	if len(k) > longestSparse {
+		return "", false
+	}
 	var out []string
 	for at := sketchHeader; at < len(k); {
 		r := k.runAt(at)
@@ -295,7 +299,7 @@ func (k Sketch) Describe() string {
 		}
 		at += r.size
 	}
-	return strings.Join(out, " ")
+	return strings.Join(out, " "), true
 }
 
 // MergeInto raises registers to those of the sketch; false if that is damaged.
