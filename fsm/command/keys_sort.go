@@ -45,7 +45,8 @@ func sortSpecs() []*Spec {
 const (
 	errSortSlotF = "ERR %s option of SORT denied in Cluster mode " +
 		"when keys formed by the pattern may be in different slots."
-	errSortNumber = "ERR One or more scores can't be converted into double"
+	errSortNumber  = "ERR One or more scores can't be converted into double"
+	errSortWeights = "ERR the values to sort by take more than 1 GiB"
 )
 
 // sortKeys finds the key of the last STORE.
@@ -169,9 +170,9 @@ func runSort(c *Ctx, o sortOptions) {
 	if c.TooLong(size) {
 		return
 	}
-	elements, ok := sortedElements(c, v, o)
-	if !ok {
-		c.W.Error(errSortNumber)
+	elements, problem := sortedElements(c, v, o)
+	if problem != "" {
+		c.W.Error(problem)
 		return
 	}
 	c.W.Array(len(elements) * max(len(o.get), 1))
@@ -216,9 +217,10 @@ func lookupCost(pattern []byte) int { return 1 + len(pattern)/patternBytes }
 
 func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
 	bytes, tooLarge := 0, false // with GET the result may be far larger than what is sorted
+	problem := errSortNumber    // all that can be wrong with a list that was prepared
 	list, ok := build(c, size, func() *keyspace.List {
-		elements, ok := sortedElements(c, v, o)
-		if !ok {
+		var elements [][]byte
+		if elements, problem = sortedElements(c, v, o); problem != "" {
 			return nil
 		}
 		list := keyspace.NewList()
@@ -238,7 +240,7 @@ func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
 		c.W.Error(errValueLarge)
 		return
 	case list == nil:
-		c.W.Error(errSortNumber)
+		c.W.Error(problem)
 		return
 	case list.Len() == 0:
 		c.Del(o.target, EventDel)
@@ -261,8 +263,8 @@ func eachSorted(c *Ctx, elements, get [][]byte, visit func(b []byte, ok bool)) {
 	}
 }
 
-// sortedElements returns the elements that are asked for, in order; false: some are no numbers.
-func sortedElements(c *Ctx, v keyspace.Value, o sortOptions) (all [][]byte, ok bool) {
+// sortedElements returns the elements that are asked for, in order, or what is wrong.
+func sortedElements(c *Ctx, v keyspace.Value, o sortOptions) (all [][]byte, problem string) {
 	n := 0
 	if holder, ok := v.(container); ok {
 		n = holder.Len()
@@ -273,15 +275,15 @@ func sortedElements(c *Ctx, v keyspace.Value, o sortOptions) (all [][]byte, ok b
 		to = from + min(o.count, to-from)
 	}
 	if _, isSet := v.(*keyspace.Set); o.unsorted && !isSet {
-		return elementsInOrder(v, n, int(from), int(to), o.descending), true
+		return elementsInOrder(v, n, int(from), int(to), o.descending), ""
 	} else if o.unsorted { // a set has no order: this one is the same on all members
 		o.alpha, o.by = true, nil
 	}
 	all = elementsInOrder(v, n, 0, n, false)
-	if !sortElements(c, all, o) {
-		return nil, false
+	if problem = sortElements(c, all, o); problem != "" {
+		return nil, problem
 	}
-	return all[from:to], true
+	return all[from:to], ""
 }
 
 // elementsInOrder returns the elements at some positions of n, which are counted from the end if
@@ -321,9 +323,10 @@ type weighed struct {
 	there   bool   // false: BY finds nothing
 }
 
-// sortElements reports whether all weights are numbers, as they must be without ALPHA.
-func sortElements(c *Ctx, all [][]byte, o sortOptions) (ok bool) {
-	ok = true
+// sortElements sorts, or returns what is wrong. Without ALPHA all weights must be numbers. Those of
+// BY are bounded together: a million elements may all name one value of many megabytes.
+func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
+	ok, size := true, 0
 	weights := make([]weighed, len(all))
 	texts := all // by where their elements stood
 	if o.by != nil {
@@ -333,16 +336,17 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (ok bool) {
 		w := weighed{element: e, at: uint32(i), there: true}
 		if o.by != nil {
 			texts[i], w.there = lookupPattern(c, o.by, e)
+			if size += len(texts[i]); size > maxValueBytes {
+				return errSortWeights
+			}
 		}
-		if w.there && !o.alpha {
-			var isNumber bool
-			w.number, isNumber = sortNumber(texts[i])
-			ok = ok && isNumber
+		if ok && w.there && !o.alpha {
+			w.number, ok = sortNumber(texts[i])
 		}
 		weights[i] = w
 	}
 	if !ok {
-		return false
+		return errSortNumber
 	}
 	slices.SortFunc(weights, func(a, b weighed) int {
 		stable := cmp.Compare(a.at, b.at)
@@ -361,7 +365,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (ok bool) {
 	for i := range weights {
 		all[i] = weights[i].element
 	}
-	return true
+	return ""
 }
 
 // sortNumber reads a number as C does: spaces before it are skipped, a zero byte ends the text, and

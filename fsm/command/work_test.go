@@ -35,6 +35,8 @@ func TestSmallRequestsAskForLittle(t *testing.T) {
 	e.do("SETRANGE", "{k}b", "1000000", "x")
 	e.do("SETRANGE", "{k}longx", fmt.Sprint(60<<20), "x")
 	e.do("RPUSH", "{k}one", "x")
+	e.do("BITOP", "NOT", "{k}weightx", "{k}b")
+	e.do(append([]string{"RPUSH", "{k}same"}, slices.Repeat([]string{"x"}, named)...)...)
 	e.do("HSET", "{k}h", strings.Repeat("a", 1<<20), "v")
 	small := []string{"{k}s"}
 	for i := range named {
@@ -48,6 +50,7 @@ func TestSmallRequestsAskForLittle(t *testing.T) {
 	const often, tooMuch = "-ERR a key is named too often\r\n", "-ERR value is out of range\r\n"
 	const tooMany = "-ERR a client cannot wait for so many keys\r\n"
 	const tooLong = "-ERR a command that waits cannot be longer than 1 MiB\r\n"
+	const tooHeavy = "-ERR the values to sort by take more than 1 GiB\r\n"
 	long := "{k}" + strings.Repeat("a", 1<<20)
 	again := func(s string) []string { return slices.Repeat([]string{s}, named) }
 	for _, tt := range []struct {
@@ -78,6 +81,8 @@ func TestSmallRequestsAskForLittle(t *testing.T) {
 		{all("SORT {k}l BY {k}" + strings.Repeat("a", 1<<20) + "*"), tooMuch},
 		{all("SORT {k}one BY nosort GET {k}long* STORE {k}to"),
 			"-ERR the value takes more than 1 GiB, or one of its elements more than 60 MiB\r\n"},
+		{all("SORT {k}same BY {k}weight* STORE {k}to"), tooHeavy},
+		{all("SORT {k}same BY {k}weight* ALPHA"), tooHeavy},
 		{all("HSCAN {k}h 0 MATCH *" + strings.Repeat("a", 1<<19) + "b"),
 			"-ERR the pattern takes too long to compare with long names\r\n"},
 	} {
