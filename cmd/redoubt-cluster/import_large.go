@@ -19,7 +19,8 @@ import (
 // the same slot, and in the end the key is renamed. Where anything goes wrong on the way all begins
 // again, since one cannot know which parts are there; and under a new name, since a part may still
 // be on its way to the old one. The names are the same in each import, so that one clears away what
-// another has left.
+// another has left. The cluster may evict the parts like any other key, so they are counted before
+// the renaming.
 
 const (
 	partBytes    = 128 << 10
@@ -95,6 +96,7 @@ type builder struct {
 	bytes   int
 	parts   []*request // not sent yet
 	waiting int        // their bytes
+	length  int        // of the value so far, without fields that expire
 	stream  *streamBuilder
 	renamed bool // the last step was tried: the key may be there
 }
@@ -102,7 +104,7 @@ type builder struct {
 var _ rdb.Handler = (*builder)(nil)
 
 func (b *builder) build() error {
-	b.words, b.bytes, b.parts = nil, 0, nil
+	b.words, b.bytes, b.parts, b.length = nil, 0, nil, 0
 	remove := newRequest(b.value.DB, b.name, "DEL", b.name)
 	// Unlike round, send waits for a master.
 	if err := b.sender.send(b.ctx, []*request{remove}, succeeded); err != nil {
@@ -110,6 +112,9 @@ func (b *builder) build() error {
 	}
 	b.stream = &streamBuilder{builder: b}
 	if err := rdb.ReadElements(b.file, b.value, b); err != nil {
+		return err
+	}
+	if err := b.checkLength(); err != nil {
 		return err
 	}
 	if b.value.ExpireMs != 0 {
@@ -120,6 +125,19 @@ func (b *builder) build() error {
 	return b.rename()
 }
 
+// checkLength makes sure that no parts are missing.
+func (b *builder) checkLength() error {
+	command := map[rdb.Kind]string{
+		rdb.String: "STRLEN", rdb.List: "LLEN", rdb.Set: "SCARD", rdb.Hash: "HLEN",
+		rdb.ZSet: "ZCARD", rdb.Stream: "XLEN",
+	}[b.value.Kind]
+	answer, err := b.do(command, b.name)
+	if err == nil && answer.Integer() < b.length {
+		err = fmt.Errorf("%w: it was evicted or deleted meanwhile", errAgain)
+	}
+	return err
+}
+
 func (b *builder) rename() error {
 	command := "RENAMENX"
 	if b.replace {
@@ -128,6 +146,11 @@ func (b *builder) rename() error {
 	again := b.renamed
 	b.renamed = true
 	answer, err := b.do(command, b.name, b.value.Name)
+	mayExpire := b.value.ExpireMs != 0 || b.length == 0 // the key, or all fields of it
+	if err != nil && mayExpire && err.Error() == "ERR no such key" {
+		b.expired.Add(1)
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -202,6 +225,7 @@ func (b *builder) Element(e rdb.Element) error {
 		return b.stream.part(e)
 	}
 	if b.value.Kind == rdb.String {
+		b.length = len(e.A)
 		for part := range slices.Chunk(e.A, partBytes) {
 			if err := b.later("APPEND", b.name, part); err != nil {
 				return err
@@ -224,6 +248,7 @@ func (b *builder) Element(e rdb.Element) error {
 	if e.Expire != 0 {
 		return b.addExpiring(e)
 	}
+	b.length++
 	if b.bytes < partBytes && len(b.words) < partElements {
 		return nil
 	}

@@ -58,6 +58,7 @@ func (s *streamBuilder) part(e rdb.Element) error {
 }
 
 func (s *streamBuilder) entry(e rdb.StreamEntry) error {
+	s.length++
 	words := []any{"XADD", s.name, id(e.Ms, e.Seq)}
 	for _, text := range e.Pairs {
 		words = append(words, text)

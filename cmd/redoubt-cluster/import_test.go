@@ -1,6 +1,8 @@
 package main
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -13,6 +15,7 @@ import (
 	"github.com/tidwall/resp"
 
 	"github.com/redoubtdb/redoubt/jepsen/redis"
+	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -61,6 +64,61 @@ func TestValuesInParts(t *testing.T) {
 			t.Errorf("%s:\n%.3000s\nwant\n%.3000s", words, got, want)
 		}
 	}
+}
+
+// The parts of a large value are a key like others, which a cluster at its maxmemory may evict. The
+// parts that follow must not pass for the value.
+func TestPartsAreEvicted(t *testing.T) {
+	const elements, elementBytes = 100, 100_000
+	to := redis.StartCluster(t)
+	target := connect(t, to.Addr)
+	must(t, target, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
+	im := open(t, writeFile(t, func(w *rdb.Writer) {
+		w.Begin(rdb.List, []byte("list"), elements)
+		for range elements {
+			w.Element(rdb.Element{A: make([]byte, elementBytes)})
+		}
+	}), to.Addr)
+	if err := im.load(t.Context()); err == nil {
+		t.Error("a value was loaded for which there is no room")
+	}
+	if n := must(t, target, "LLEN", "list").Integer(); n != 0 {
+		t.Errorf("the list has %d of its %d elements", n, elements)
+	}
+}
+
+// A large value whose time passes during the import is left out, and the import goes on.
+func TestLargeValueExpiresOnItsWay(t *testing.T) {
+	const expires = 1_000_000
+	to := redis.StartCluster(t)
+	im := open(t, writeFile(t, func(w *rdb.Writer) {
+		w.Expire(expires)
+		for _, key := range []string{"mortal", "lasting"} {
+			w.Begin(rdb.String, []byte(key), 1)
+			w.Element(rdb.Element{A: []byte("v")})
+		}
+	}), to.Addr)
+	im.began = time.UnixMilli(expires - 1)
+	if err := im.load(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if loaded, expired := im.loaded.Load(), im.expired.Load(); loaded != 1 || expired != 1 {
+		t.Errorf("%d keys loaded, %d expired", loaded, expired)
+	}
+}
+
+// writeFile returns the path of a new RDB file with some keys.
+func writeFile(t *testing.T, keys func(w *rdb.Writer)) string {
+	t.Helper()
+	var b bytes.Buffer
+	w := rdb.NewWriter(&b)
+	w.Header(rdb.Version)
+	keys(w)
+	path := filepath.Join(t.TempDir(), "dump.rdb")
+	if err := errors.Join(w.Footer(), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
 
 // known leaves out when consumers were seen, which no command can set, and the form of the tree.
