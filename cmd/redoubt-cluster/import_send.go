@@ -213,8 +213,24 @@ func (s *sender) close() {
 // link is a connection to a node.
 type link struct {
 	*client
-	out *bufio.Writer
-	db  int
+	out     *bufio.Writer
+	db      int
+	highest int // database that the node is known to have
+}
+
+// checkDatabases makes sure that the node has the databases of some requests. Behind a SELECT that
+// fails in a pipeline they would run in another one.
+func (l *link) checkDatabases(requests []*request) error {
+	for _, r := range requests {
+		if r.db <= l.highest {
+			continue
+		}
+		if _, err := l.ask("SELECT", strconv.Itoa(r.db)); err != nil {
+			return fmt.Errorf("database %d: %w", r.db, err)
+		}
+		l.db, l.highest = r.db, r.db
+	}
+	return nil
 }
 
 // send sends requests, each to the master of its slot, until all have an answer that is final.
@@ -313,6 +329,10 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 		}
 		l = &link{client: c, out: bufio.NewWriterSize(c.nc, pipelineBytes)}
 		s.links[addr] = l
+	}
+	if err := l.checkDatabases(requests); err != nil {
+		s.drop(addr)
+		return err
 	}
 	_ = l.nc.SetDeadline(time.Now().Add(patience))
 	db := l.db

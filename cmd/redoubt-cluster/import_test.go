@@ -107,6 +107,21 @@ func TestLargeValueExpiresOnItsWay(t *testing.T) {
 	}
 }
 
+// Each node has its own number of databases. Keys of one that a master lacks must not get into
+// another one.
+func TestMasterWithoutTheDatabase(t *testing.T) {
+	to := redis.StartCluster(t) // it has database 0 only
+	s := newSender(open(t, writeFile(t, func(*rdb.Writer) {}), to.Addr).target)
+	defer s.close()
+	set := newRequest(1, []byte("k"), "SET", "k", "v")
+	if again, cause, _ := s.round(t.Context(), []*request{set}, succeeded); len(again) != 1 {
+		t.Errorf("the request is not sent again: %v", cause)
+	}
+	if must(t, connect(t, to.Addr), "EXISTS", "k").Integer() != 0 {
+		t.Error("the key is in database 0")
+	}
+}
+
 // writeFile returns the path of a new RDB file with some keys.
 func writeFile(t *testing.T, keys func(w *rdb.Writer)) string {
 	t.Helper()
