@@ -149,7 +149,7 @@ func partByChance(r *rand.Rand, possible []string) part {
 // may take both copies of somebody's data away.
 func mayOverlap(one, other string) bool {
 	first, all := []string{"failover", "leave", "upgrade"}, []string{"kill-all", "power", "upgrade"}
-	erasing := []string{"wipe", "damage"}
+	erasing := []string{"wipe", "damage", "leave"}
 	return one != other && !slices.Contains(first, other) && !slices.Contains(all, one) &&
 		!(needs(one, disks) && slices.Contains(all, other)) &&
 		!(slices.Contains(erasing, one) && slices.Contains(erasing, other))

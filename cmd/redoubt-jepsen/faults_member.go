@@ -19,9 +19,13 @@ func leave(d *disturber, who []int) error {
 	return nil
 }
 
-// join takes it in again, as a replica of the master that has the fewest.
+// join takes it in again, as a replica of the master that has the fewest. redis-cli counts only
+// those that it reaches: while one is coming back it may choose another, and leave a master alone.
 func join(d *disturber, who []int) error {
 	i := who[0]
+	if !proc.Until(settleTimeout, func() bool { return d.othersAreWell(i) }) {
+		return errors.New("the others are not well, so that nobody can say who lacks a replica")
+	}
 	var out string
 	var err error
 	if !proc.Until(settleTimeout, func() bool { // it may still be busy with leaving
@@ -38,6 +42,20 @@ func join(d *disturber, who []int) error {
 		return errors.New("the node that came back is no replica")
 	}
 	return nil
+}
+
+// othersAreWell reports whether all nodes but one answer, and miss nobody.
+func (d *disturber) othersAreWell(but int) bool {
+	for i := range d.cluster.Len() {
+		if i == but {
+			continue
+		}
+		seen := d.nodesSeenBy(i)
+		if seen == "" || strings.Contains(seen, "fail") || strings.Contains(seen, "disconnected") {
+			return false
+		}
+	}
+	return true
 }
 
 func (d *disturber) somebodyElse(i int) string { return d.cluster.Addr((i + 1) % d.cluster.Len()) }
