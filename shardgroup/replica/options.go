@@ -90,6 +90,7 @@ const (
 	entriesIdle    = 2 * time.Minute       // the same for a connection of entries: see stream
 	paceStep       = 64 << 10              // bytes written that count as progress
 	ackRate        = 8 << 20               // bytes a second that a peer must be able to store
+	loadRate       = 256 << 10             // bytes of a snapshot that it must be able to load
 	snapshotRetry  = 5 * time.Second       // after a snapshot that failed
 	renewLimit     = time.Minute           // between two snapshots that replace damaged ones
 	neverByLibrary = 24 * time.Hour        // between the library's own looks for a due snapshot

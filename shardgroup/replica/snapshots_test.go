@@ -217,7 +217,13 @@ func TestOwnSnapshotsYield(t *testing.T) {
 
 // A member that needs a snapshot catches up although the group is written to, and its leader takes
 // more snapshots, before it has stored the one that it was sent.
-func TestSnapshotIsFollowedByTheLog(t *testing.T) {
+func TestSnapshotIsFollowedByTheLog(t *testing.T) { catchUpBySnapshot(t, 800*time.Millisecond) }
+
+// So it does if that takes longer than to store as many bytes of entries.
+func TestSnapshotThatLoadsSlowly(t *testing.T) { catchUpBySnapshot(t, 3*time.Second) }
+
+// catchUpBySnapshot has a member take so long for each snapshot.
+func catchUpBySnapshot(t *testing.T, takes time.Duration) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		for _, m := range g.members {
 			m.shutdown()
@@ -239,7 +245,7 @@ func TestSnapshotIsFollowedByTheLog(t *testing.T) {
 		}
 		behind.disk.SetFault(func(what, _ string) error {
 			if what == "snapshot" {
-				time.Sleep(800 * time.Millisecond)
+				time.Sleep(takes)
 			}
 			return nil
 		})

@@ -357,7 +357,9 @@ func (s *streams) closeAll() {
 // request, which is too long for a heartbeat over a dead link and too short
 // for a large request over a slow one; so a deadline here is the layer's limit,
 // counted from the last progress, plus what the peer needs to store the
-// request's bytes.
+// request's bytes. The answer may take longer, since a snapshot is checked and loaded first. A
+// leader that gave it up would not learn that the peer has the snapshot, and would send its next
+// one, and so on for as long as the group is written to.
 //
 // An incoming connection has no requests of its own. There the library would
 // wait for ever, in its main loop, for the rest of a snapshot whose sender has
@@ -409,10 +411,14 @@ func (k *stream) begin(both bool) {
 }
 
 // due is the deadline as of now.
-func (k *stream) due() time.Time {
+func (k *stream) due() time.Time { return k.dueAt(ackRate) }
+
+// dueAt is due for a peer that gets through so many bytes a second.
+func (k *stream) dueAt(rate time.Duration) time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return time.Now().Add(k.of.limit + time.Duration(k.written)*time.Second/ackRate)
+	perByte := time.Second / rate // first, since 9.3 GB times a second overflow
+	return time.Now().Add(k.of.limit + time.Duration(k.written)*perByte)
 }
 
 // Read waits for the next bytes.
@@ -447,10 +453,9 @@ func (k *stream) Write(b []byte) (int, error) {
 	both := k.both
 	k.mu.Unlock()
 	if err == nil && n >= paceStep {
+		_ = k.Conn.SetWriteDeadline(k.due())
 		if both {
-			_ = k.Conn.SetDeadline(k.due())
-		} else {
-			_ = k.Conn.SetWriteDeadline(k.due())
+			_ = k.Conn.SetReadDeadline(k.dueAt(loadRate))
 		}
 	}
 	return n, err

@@ -111,6 +111,29 @@ func TestStreamDeadlines(t *testing.T) {
 	})
 }
 
+// A snapshot of any size is sent to its end: a number of bytes times a second soon overflows.
+func TestStreamOfManyGigabytes(t *testing.T) {
+	for _, written := range []int64{9_300_000_000, 1 << 40} {
+		synctest.Test(t, func(t *testing.T) {
+			k, far := streamPair(t, memnet.New(), false)
+			go func() {
+				_, _ = io.CopyN(io.Discard, far, 2*paceStep)
+				_, _ = far.Write([]byte("ok"))
+			}()
+			_ = k.SetDeadline(time.Now().Add(time.Hour))
+			k.written = written
+			for range 2 {
+				if _, err := k.Write(make([]byte, paceStep)); err != nil {
+					t.Fatalf("behind %d bytes: %v", written, err)
+				}
+			}
+			if _, err := k.Read(make([]byte, 2)); err != nil {
+				t.Errorf("the answer to %d bytes: %v", written, err)
+			}
+		})
+	}
+}
+
 // With the library's fixed deadline the same request fails.
 func TestStreamDeadlinesAreNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
