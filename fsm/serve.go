@@ -252,16 +252,19 @@ func (m *Machine) TellClients() {
 }
 
 // Abandon tells all waiting clients of this process that the outcome is unknown: this machine gets
-// no more entries, or none for a long time.
+// no more entries, or none for a long time. Their waits are orphans, should it go on.
 func (m *Machine) Abandon() {
-	m.applying.RLock()
-	defer m.applying.RUnlock()
+	m.applying.Lock()
+	defer m.applying.Unlock()
 	m.waiters.all.Ascend(func(w *waiter) bool {
 		if w.client != nil {
 			w.client.End(EndUnknown, nil)
+			w.client = nil
 		}
 		return true
 	})
+	m.waiters.clients = 0
+	m.status.clients.Store(0)
 }
 
 // Disown is told of requests of the last entry whose clients were answered INDETERMINATE all the

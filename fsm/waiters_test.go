@@ -159,6 +159,9 @@ func TestOrphans(t *testing.T) {
 	}
 	r.m.Abandon()
 	r.tells("known: ending 6")
+	if ids := r.m.Orphans(5); !r.m.Orphaned() || len(ids) != 1 {
+		t.Errorf("orphans %v after the client was told that the outcome is unknown", ids)
+	}
 }
 
 // Waiters wait on in a snapshot, and are served in the same order.

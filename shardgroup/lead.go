@@ -137,6 +137,9 @@ type leaderTerm struct {
 
 	unfinished bool // more gates, keys of slots that were shut, or evictions are to follow at once
 
+	stalled   time.Time // since when the disk is seen to stand still; zero: it does not
+	abandoned bool      // the clients that wait have been told of that
+
 	// the disk has been full, or a hand-over because of it was tried; zero: it is not
 	fullSince   time.Time
 	noSuccessor sync.Once // says in the log that nobody can take over from a full disk
@@ -162,6 +165,7 @@ func (b *busy) finish()     { b.on.Store(false) }
 // disk is left (space.go), and the members' states are compared (compare.go).
 func (r *leaderTerm) duties(ctx context.Context) {
 	g := r.g
+	r.watchStall()
 	if _, held := g.replica.Held(); held {
 		m := g.dep.Topology.Map()
 		r.members(ctx, m) // a change of the members may let the group go on

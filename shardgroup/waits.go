@@ -1,6 +1,8 @@
 package shardgroup
 
 import (
+	"time"
+
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -11,7 +13,8 @@ import (
 //   - The leader ends waits whose clients were told that the outcome is unknown (endLostWaits).
 //   - A member that no longer leads hears from the next leader's first entry that all waits have
 //     ended. If that does not come, or a snapshot comes in its place, the member tells its clients
-//     that the outcome is unknown (Machine.Abandon).
+//     that the outcome is unknown (Machine.Abandon). So does a leader whose disk stands still, which
+//     may not learn that it leads no longer (watchStall).
 
 // maxLostWaits is how many waits one request ends.
 const maxLostWaits = 4096
@@ -63,5 +66,21 @@ func (r *leaderTerm) endLostWaits() {
 func (g *Group) abandonWaits() {
 	if g.member != nil {
 		g.wg.Go(g.Machine().Abandon)
+	}
+}
+
+// watchStall treats clients as after the end of the term while the disk stands still, if somebody
+// else can be elected: those that cache forget what they have, and those that wait are told later.
+func (r *leaderTerm) watchStall() {
+	g := r.g
+	switch {
+	case !g.replica.Stalled() || g.replica.Configuration().Voters() == 1:
+		r.stalled, r.abandoned = time.Time{}, false
+	case r.stalled.IsZero():
+		r.stalled = time.Now()
+		g.dep.Events.Replaced()
+	case !r.abandoned && time.Since(r.stalled) > g.opt.RequestTimeout:
+		r.abandoned = true
+		g.abandonWaits()
 	}
 }

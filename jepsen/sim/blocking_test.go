@@ -68,6 +68,41 @@ func TestClientsWaitForKeys(t *testing.T) {
 	})
 }
 
+// A master's disk hangs with one entry in its sync and a second one behind it, so that its Raft
+// stands still as the leader. Another master serves. Clients that wait at the old one, or cache
+// what they have read there, hear of that.
+func TestClientsOfAMasterWhoseDiskHangs(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const old = 0
+		list, cached := keyOf(0), keyOf(1)
+		conn, invalidations := caching(t, c, old)
+		defer conn.Close()
+		conn.Do("GET", cached)
+		waits, reply := blocked(t, c, old, "BLPOP", list, "3")
+		defer waits.Close()
+		do(t, c, old, "SET", keyOf(2), "its expiry is the second entry", "PX", "200")
+		free := make(chan struct{})
+		defer close(free)
+		c.hosts[old].disk.SetFault(func(string, string) error { <-free; return nil })
+		c.Call(old, "SET", keyOf(3), "the first entry")
+
+		var next int
+		if !Until(10*time.Second, func() bool { next = c.Master(0); return next > old }) {
+			t.Fatal("no other master")
+		}
+		do(t, c, next, "SET", cached, "new")
+		select {
+		case r := <-reply:
+			if !strings.HasPrefix(fmt.Sprint(r.Err), "INDETERMINATE ") {
+				t.Errorf("the client that waits gets %s, %v", r.Value, r.Err)
+			}
+		case <-time.After(time.Minute):
+			t.Error("a client that wanted to wait for 3 seconds still waits after a minute")
+		}
+		invalidations.want(t, "the client that caches", "message __redis__:invalidate ")
+	})
+}
+
 // queues is the account of elements that are pushed once each, and taken by clients that wait.
 type queues struct {
 	mu     sync.Mutex                // guards what follows

@@ -142,24 +142,32 @@ func TestShardChannelsAndNotifications(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// caching connects a client that caches what it reads from host i, and one that gets its
+// invalidations.
+func caching(t *testing.T, c *Cluster, i int) (*client.Conn, *subscriber) {
+	t.Helper()
+	invalidations := subscribe(t, c, i, "CLIENT ID\r\nSUBSCRIBE __redis__:invalidate")
+	conn, err := client.Open(context.Background(), c.Dial, c.Addr(i), time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := ""
+	for line := range strings.Lines(do(t, c, i, "CLIENT", "LIST", "TYPE", "pubsub")) {
+		id, _, _ = strings.Cut(strings.TrimPrefix(line, "id="), " ")
+	}
+	if r := conn.Do("CLIENT", "TRACKING", "ON", "REDIRECT", id); r.Err != nil {
+		t.Fatal(r.Err)
+	}
+	return conn, invalidations
+}
+
 // A client that caches is told to forget everything when the master it has read from does not lead
 // any more.
 func TestFailoverInvalidates(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		const master, replica = 0, 1
-		invalidations := subscribe(t, c, master, "CLIENT ID\r\nSUBSCRIBE __redis__:invalidate")
-		conn, err := client.Open(context.Background(), c.Dial, c.Addr(master), time.Minute)
-		if err != nil {
-			t.Fatal(err)
-		}
+		conn, invalidations := caching(t, c, master)
 		defer conn.Close()
-		id := ""
-		for line := range strings.Lines(do(t, c, master, "CLIENT", "LIST", "TYPE", "pubsub")) {
-			id, _, _ = strings.Cut(strings.TrimPrefix(line, "id="), " ")
-		}
-		if r := conn.Do("CLIENT", "TRACKING", "ON", "REDIRECT", id); r.Err != nil {
-			t.Fatal(r.Err)
-		}
 		key := keyOf(slotmap.SlotCount - 1)
 		conn.Do("GET", key)
 		do(t, c, master, "SET", key, "1")

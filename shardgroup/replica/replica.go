@@ -283,7 +283,7 @@ func (r *Replica) Failed() <-chan error { return r.failure }
 // mute says why this member must not act as leader or candidate. It goes by stores.over, since from
 // then on reads of the log find empty entries: failed is set later, and during Shutdown not at all.
 func (r *Replica) mute() error {
-	if !r.started.Load() || r.stores.over.Load() || r.stores.stalledFor() > r.options.DiskStall {
+	if !r.started.Load() || r.stores.over.Load() || r.Stalled() {
 		return errMuted
 	}
 	return nil
