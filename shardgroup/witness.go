@@ -185,12 +185,14 @@ func (g *Group) exchangeLog(ctx context.Context, bytes uint64) error {
 	if g.ownFull(int(p.Bytes)) {
 		return ErrNoSpace
 	}
-	newer := max(g.replica.AppliedIndex(), g.replica.SnapshotIndex()+1) // than the witness's own ones
-	c, err := g.copyFrom(ctx, leader, newer)
-	if err != nil {
-		return err
+	open := func(index uint64) ([]byte, io.Reader, error) {
+		c, err := g.copyFrom(ctx, leader, index)
+		if err != nil {
+			return nil, nil, err
+		}
+		return c.about, c, nil
 	}
-	if err := g.replica.ExchangeLog(ctx, c.about, c); err != nil {
+	if err := g.replica.ExchangeLog(ctx, open); err != nil {
 		return err
 	}
 	g.log.Info("the log that is kept for a member that is away was exchanged for a snapshot",

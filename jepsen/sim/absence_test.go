@@ -57,3 +57,31 @@ func TestWitnessOfALongAbsence(t *testing.T) {
 		verify(t, c)
 	})
 }
+
+// The witness gets rid of its log also if the master takes longer for a snapshot than the group for
+// the entries between two, as one with millions of keys does.
+func TestWitnessWaitsForASlowSnapshot(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 2
+		group := c.Node(master).Map().GroupOf(c.Node(master).Self()).ID
+		witness := c.Node(c.witnessOf(master, group))
+		c.Kill(replica)
+		c.hosts[master].disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" {
+				time.Sleep(3 * time.Second)
+			}
+			return nil
+		})
+		defer c.hosts[master].disk.SetFault(nil)
+		value, before := strings.Repeat("x", 4<<10), witness.WitnessLog(group)
+		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
+			do(t, c, master, "SET", "{b}k", value)
+			now := witness.WitnessLog(group)
+			if now+1<<20 < before {
+				return
+			}
+			before = now
+		}
+		t.Errorf("the witness keeps %d KB of log for 4 KB of data", before>>10)
+	}, "--raft-snapshot-entries", "50")
+}

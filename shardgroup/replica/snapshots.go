@@ -559,12 +559,19 @@ func (r *Replica) Behind(index uint64) (entries, bytes uint64) {
 	return entries, uint64(float64(r.LogBytes()) * float64(entries) / float64(last-first+1))
 }
 
-// ExchangeLog stores a copy of a data member's snapshot, as OpenSnapshot describes it, and cuts the
-// log up to its end.
-func (r *Replica) ExchangeLog(ctx context.Context, about []byte, file io.Reader) error {
+// ExchangeLog stores a copy of a data member's snapshot, and cuts the log up to its end. open gets
+// it from that member's OpenSnapshot, which may take as long as a snapshot does: one of this member
+// from that time would be the newer one.
+func (r *Replica) ExchangeLog(
+	ctx context.Context, open func(index uint64) (about []byte, file io.Reader, err error),
+) error {
 	r.guarded.exchanging.Store(true)
 	defer r.guarded.exchanging.Store(false)
 	if err := r.TakeSnapshot(); err != nil { // takes none, but waits for one that is under way
+		return err
+	}
+	about, file, err := open(max(r.AppliedIndex(), r.SnapshotIndex()+1))
+	if err != nil {
 		return err
 	}
 	var m raft.SnapshotMeta
