@@ -13,8 +13,8 @@ import (
 //   - The leader ends waits whose clients were told that the outcome is unknown (endLostWaits).
 //   - A member that no longer leads hears from the next leader's first entry that all waits have
 //     ended. If that does not come, or a snapshot comes in its place, the member tells its clients
-//     that the outcome is unknown (Machine.Abandon). So does a leader whose disk stands still, which
-//     may not learn that it leads no longer (watchStall).
+//     that the outcome is unknown (Machine.Abandon). So does a leader whose disk stands still,
+//     which may not learn that it leads no longer (watchStall).
 
 // maxLostWaits is how many waits one request ends.
 const maxLostWaits = 4096

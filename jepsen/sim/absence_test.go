@@ -74,7 +74,8 @@ func TestWitnessWaitsForASlowSnapshot(t *testing.T) {
 		})
 		defer c.hosts[master].disk.SetFault(nil)
 		value, before := strings.Repeat("x", 4<<10), witness.WitnessLog(group)
-		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
+		for began := time.Now(); time.Since(began) < time.Minute; {
+			time.Sleep(20 * time.Millisecond)
 			do(t, c, master, "SET", "{b}k", value)
 			now := witness.WitnessLog(group)
 			if now+1<<20 < before {
