@@ -32,11 +32,11 @@ import (
 // A machine may also get another address while the node runs. The node looks for that as long as it
 // runs (checkHost), and then does the same.
 //
-// Where bind does not tell, a node's address is the local end of a connection to a peer (findHost).
-// With a peer on the same machine that may be a loopback address, which other machines cannot call.
-// So it never replaces a real one, and is itself replaced as soon as the node meets, or has, a peer
-// elsewhere (mustLearnAgain, leaveLoopback). If bind allows no other, MEET is refused
-// (checkReachable).
+// Where bind does not tell, a node's address is the local end of a connection to a peer
+// (learnHost). With a peer on the same machine that may be a loopback address, which other machines
+// cannot call. So it holds only until the node calls a peer at a real address, and a node that has
+// peers on other machines does that (leaveLoopback). A node whose configuration allows no other
+// address than a loopback one does not join them (checkReachable).
 //
 // Of two addresses of a node the one with the greater number (Node.Moved) is newer. Only the node
 // itself gives numbers: one more than the greatest that it has given or that anybody has told it.
@@ -266,6 +266,9 @@ func (v *addresses) publishAddress() {
 	if v.endIfCopy() { // also where the map shows this address: the map may be an old one
 		return
 	}
+	if err := v.checkReachable(v.peerAddrs()...); err != nil {
+		v.log.Warn("the cluster has nodes that cannot call this one", "error", err)
+	}
 	looked := true // for a copy, since the map last showed this address
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
@@ -329,14 +332,10 @@ func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
 // learnHost finds out the address of this machine when bind does not tell: it is the local end of
 // the first connection to a peer.
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
-	if v.ownHost() != "" && !v.mustLearnAgain(addr) {
+	peer, _, _ := net.SplitHostPort(addr)
+	if v.ownHost() != "" && (!v.learnedLoopback() || isLoopbackHost(peer)) {
 		return nil
 	}
-	return v.findHost(ctx, addr)
-}
-
-// findHost takes the local end of a connection to addr for this machine's address.
-func (v *addresses) findHost(ctx context.Context, addr string) error {
 	c, err := v.dep.Bus.Dial(ctx, addr)
 	if err != nil {
 		return fmt.Errorf("finding this node's own address: %w", err)
@@ -349,11 +348,17 @@ func (v *addresses) findHost(ctx context.Context, addr string) error {
 	former := v.formerHost()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if isLoopbackHost(host) { // a peer's name may lead there, while others are on other machines
+	// Such a connection may not be in the network in which the nodes have met: names are for clients.
+	if isLoopbackHost(host) || net.ParseIP(peer) == nil {
 		host = cmp.Or(v.host, former, host)
 	}
 	v.host = host
 	return nil
+}
+
+// learnedLoopback reports whether this node's address is a loopback one, and not that of bind.
+func (v *addresses) learnedLoopback() bool {
+	return isLoopbackHost(v.ownHost()) && boundHost(v.config.Load()) == ""
 }
 
 // formerHost is the address that the map shows to this node's peers, "" if there are none or the
@@ -368,14 +373,6 @@ func (v *addresses) formerHost() string {
 	return known.Host
 }
 
-// mustLearnAgain reports whether this node is alone and has learned a loopback address, from a
-// meeting on its own machine, while the peer at addr has another one.
-func (v *addresses) mustLearnAgain(addr string) bool {
-	other, _, _ := net.SplitHostPort(addr)
-	return boundHost(v.config.Load()) == "" && isLoopbackHost(v.ownHost()) &&
-		!isLoopbackHost(other) && len(v.topology.Map().Nodes()) == 1
-}
-
 // addressChecker is a network that knows the addresses of its machine.
 type addressChecker interface{ HasAddress(host string) bool }
 
@@ -386,7 +383,7 @@ func (v *addresses) checkHost() {
 	if !ok {
 		return
 	}
-	v.leaveLoopback(network)
+	v.leaveLoopback()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.host != "" && !network.HasAddress(v.host) {
@@ -397,36 +394,35 @@ func (v *addresses) checkHost() {
 
 // leaveLoopback replaces a loopback address that was learned from a peer on this machine, if there
 // are peers on other machines too: they cannot call it.
-func (v *addresses) leaveLoopback(network addressChecker) {
-	c := v.config.Load()
-	if !isLoopbackHost(v.ownHost()) || boundHost(c) != "" || c.Cluster.Announce.Host != "" {
+func (v *addresses) leaveLoopback() {
+	if !v.learnedLoopback() {
 		return
 	}
 	for _, addr := range v.peerAddrs() {
-		if other, _, _ := net.SplitHostPort(addr); isLoopbackHost(other) || network.HasAddress(other) {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(v.ctx, contactTimeout)
-		err := v.findHost(ctx, addr)
-		cancel()
-		if err == nil {
-			return
+		if v.isElsewhere(addr) {
+			ctx, cancel := context.WithTimeout(v.ctx, contactTimeout)
+			_ = v.learnHost(ctx, addr) // tried again with the next checkHost
+			cancel()
 		}
 	}
 }
 
-// checkReachable refuses to meet the node at addr if that is on another machine, and this node is
-// known by a loopback address. The other one would call itself, and learn that address as its own.
-func (v *addresses) checkReachable(addr string) error {
-	me := v.self(v.config.Load().Cluster.Announce)
-	own, _, _ := net.SplitHostPort(me.BusAddr())
-	other, _, _ := net.SplitHostPort(addr)
+// isElsewhere reports whether addr is on another machine.
+func (v *addresses) isElsewhere(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
 	network, ok := v.dep.Bus.(addressChecker)
-	near := isLoopbackHost(other) || ok && network.HasAddress(other)
-	if !isLoopbackHost(own) || near || v.mustLearnAgain(addr) {
+	return !isLoopbackHost(host) && (!ok || !network.HasAddress(host))
+}
+
+// checkReachable returns an error if this node's configuration gives it a loopback address, and one
+// of the peers is on another machine. That one would call itself.
+func (v *addresses) checkReachable(peers ...string) error {
+	c := v.config.Load()
+	own := cmp.Or(c.Cluster.Announce.Host, boundHost(c))
+	if !isLoopbackHost(own) || !slices.ContainsFunc(peers, v.isElsewhere) {
 		return nil
 	}
-	return fmt.Errorf("ERR this node is known as %s, which another machine cannot call: "+
+	return fmt.Errorf("this node is known as %s, which another machine cannot call: "+
 		"set bind or cluster-announce-ip to an address that it can", own)
 }
 

@@ -33,19 +33,37 @@ func (n withLoopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return loopbackConn{c}, nil
+	return connFrom{c, "127.0.0.1"}, nil
+}
+
+func (n withLoopback) Listen(addr string) (net.Listener, error) {
+	return n.Network.Listen(strings.TrimPrefix(addr, "127.0.0.1"))
 }
 
 func (n withLoopback) HasAddress(host string) bool { return host == n.host || host == "127.0.0.1" }
 
-type loopbackConn struct{ net.Conn }
+// connFrom is a connection whose local end has another address.
+type connFrom struct {
+	net.Conn
+	host string
+}
 
-func (loopbackConn) LocalAddr() net.Addr { return busAddr("127.0.0.1:1") }
+func (c connFrom) LocalAddr() net.Addr { return busAddr(c.host + ":1") }
 
-func startWithLoopback(t *testing.T, network *memnet.Net, host, port string) *Node {
+func startWithLoopback(t *testing.T, network *memnet.Net, host, port string, args ...string) *Node {
 	t.Helper()
 	on := network.Host(host)
-	return startOn(t, on, withLoopback{on, host}, persistence.NewMemory(), "--port", port)
+	args = append(args, "--port", port)
+	return startOn(t, on, withLoopback{on, host}, persistence.NewMemory(), args...)
+}
+
+// mustMeet has a node meet the one on port 7000 of a host.
+func mustMeet(t *testing.T, n *Node, host string) {
+	t.Helper()
+	if err := n.membership.Meet(t.Context(), host, 7000, 0); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(10 * time.Second)
 }
 
 // startOn starts a node on a host that reaches the others by peers.
@@ -80,10 +98,7 @@ func TestLoopbackIsUnlearned(t *testing.T) {
 			nodes[host] = n
 		}
 		time.Sleep(10 * time.Second)
-		if err := nodes["10.0.0.2"].membership.Meet(t.Context(), "10.0.0.1", 7000, 0); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(10 * time.Second)
+		mustMeet(t, nodes["10.0.0.2"], "10.0.0.1")
 		m := nodes["10.0.0.1"].Map()
 		for host, n := range nodes {
 			if known := m.Node(n.Self()); known == nil || known.Host != host {
@@ -133,10 +148,7 @@ func TestLoopbackIsNotLearnedByName(t *testing.T) {
 		}
 		for i := range nodes {
 			start(i)
-			if err := nodes[i].membership.Meet(t.Context(), hosts[0], 7000, 0); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(10 * time.Second)
+			mustMeet(t, nodes[i], hosts[0])
 		}
 		check("at first")
 		for _, n := range nodes {
@@ -159,15 +171,160 @@ func TestAddedByLoopback(t *testing.T) {
 		defer far.Kill()
 		added := startWithLoopback(t, network, "10.0.0.1", "7001")
 		defer added.Kill()
-		if err := far.membership.Meet(t.Context(), "10.0.0.1", 7000, 0); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(10 * time.Second)
+		mustMeet(t, far, "10.0.0.1")
 		if err := added.membership.Meet(t.Context(), "127.0.0.1", 7000, 0); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(20 * time.Second)
 		if known := far.Map().Node(added.Self()); known == nil || known.Host != "10.0.0.1" {
+			t.Errorf("it is known as %+v", known)
+		}
+	})
+}
+
+// A node that has to keep its loopback address, as with the redis.conf that is delivered, does not
+// get into a cluster that has other machines, whoever is told to meet whom.
+func TestBoundToLoopbackStaysOut(t *testing.T) {
+	for _, directive := range []string{"--bind", "--cluster-announce-ip"} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			near := startWithLoopback(t, network, "10.0.0.1", "7000")
+			defer near.Kill()
+			far := startWithLoopback(t, network, "10.0.0.2", "7000")
+			defer far.Kill()
+			added := startWithLoopback(t, network, "10.0.0.1", "7001", directive, "127.0.0.1")
+			defer added.Kill()
+			mustMeet(t, far, "10.0.0.1")
+			err := added.membership.Meet(t.Context(), "127.0.0.1", 7000, 0)
+			if err == nil || !strings.Contains(err.Error(), "set bind or cluster-announce-ip") {
+				t.Errorf("%s: MEET answers %v", directive, err)
+			}
+			_ = near.membership.Meet(t.Context(), "127.0.0.1", 7001, 0)
+			_ = far.membership.Meet(t.Context(), "10.0.0.1", 7001, 0)
+			time.Sleep(20 * time.Second)
+			if known := far.Map().Node(added.Self()); known != nil {
+				t.Errorf("%s: it has joined as %s", directive, known.BusAddr())
+			}
+		})
+	}
+}
+
+// A cluster that was formed by 127.0.0.1 meets a node of another machine.
+func TestLoopbackClusterGrows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		first := startWithLoopback(t, network, "10.0.0.1", "7000")
+		defer first.Kill()
+		second := startWithLoopback(t, network, "10.0.0.1", "7001")
+		defer second.Kill()
+		far := startWithLoopback(t, network, "10.0.0.2", "7000")
+		defer far.Kill()
+		mustMeet(t, second, "127.0.0.1")
+		mustMeet(t, second, "10.0.0.2")
+		for _, n := range []*Node{first, second} {
+			if known := far.Map().Node(n.Self()); known == nil || known.Host != "10.0.0.1" {
+				t.Errorf("a node is known as %+v", known)
+			}
+		}
+	})
+}
+
+// withOuterName is the network of a host that is in a second network too, 10.1.0.0 beside 10.0.0.0.
+// The names of all hosts lead there.
+type withOuterName struct{ withLoopback }
+
+func (n withOuterName) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	time.Sleep(time.Millisecond) // no connection is there at once
+	addr, named := strings.CutPrefix(addr, "machine-")
+	c, err := n.withLoopback.Dial(ctx, addr)
+	if err != nil || !named {
+		return c, err
+	}
+	time.Sleep(time.Millisecond) // the name is looked up
+	return connFrom{c, strings.Replace(n.host, "10.0.", "10.1.", 1)}, nil
+}
+
+// The nodes have met in a private network, and their hostnames are those for clients, in another
+// one. A restart does not take a node there.
+func TestRestartKeepsTheNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, disk := memnet.New(), persistence.NewMemory()
+		start := func(host string, disk persistence.Storage) *Node {
+			on := network.Host(host)
+			n := startOn(t, on, withOuterName{withLoopback{on, host}}, disk,
+				"--port", "7000", "--cluster-announce-hostname", "machine-"+host)
+			t.Cleanup(n.Kill)
+			return n
+		}
+		first, second := start("10.0.0.1", persistence.NewMemory()), start("10.0.0.2", disk)
+		mustMeet(t, second, "10.0.0.1")
+		second.Kill()
+		second = start("10.0.0.2", disk)
+		time.Sleep(10 * time.Second)
+		known := first.membership.addresses.newest(first.Map().Node(second.Self()))
+		if known.Host != "10.0.0.2" {
+			t.Errorf("it is known as %s", known.Host)
+		}
+	})
+}
+
+// A member that is started with the bind of the delivered redis.conf says why nobody calls it.
+func TestMemberBoundToLoopbackWarns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, disk := memnet.New(), persistence.NewMemory()
+		far := startWithLoopback(t, network, "10.0.0.2", "7000")
+		defer far.Kill()
+		on := network.Host("10.0.0.1")
+		n := startOn(t, on, on, disk)
+		mustMeet(t, n, "10.0.0.2")
+		n.Kill()
+		cfg, _, err := config.Parse([]string{"--bind", "127.0.0.1"}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var log strings.Builder
+		n, err = Start(Deps{
+			Storage: disk, Bus: on, Listen: on.Listen, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		}, config.NewLive(cfg))
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		n.Kill()
+		if !strings.Contains(log.String(), "set bind or cluster-announce-ip") {
+			t.Errorf("the log has no advice:\n%s", &log)
+		}
+	})
+}
+
+// The address that a node announces leads nowhere any more. CONFIG SET gives it the right one,
+// although the metadata leader cannot call it until then.
+func TestAnnouncedAddressIsCorrected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, disk := memnet.New(), persistence.NewMemory()
+		first := startWithLoopback(t, network, "10.0.0.1", "7000")
+		defer first.Kill()
+		second := startWithLoopback(t, network, "10.0.0.2", "7000")
+		defer second.Kill()
+		mustMeet(t, second, "10.0.0.1")
+		start := func(host string) *Node {
+			on := network.Host(host)
+			return startOn(t, on, on, disk, "--cluster-announce-ip", "10.0.0.3")
+		}
+		moved := start("10.0.0.3")
+		mustMeet(t, moved, "10.0.0.1")
+		moved.Kill()
+		moved = start("10.0.0.4")
+		defer moved.Kill()
+		time.Sleep(time.Minute)
+		v := moved.membership.addresses
+		err := v.config.Set([][2]string{{"cluster-announce-ip", "10.0.0.4"}}, config.SetOptions{},
+			func(_, next *config.Config) error { return v.Announce(t.Context(), next.Cluster.Announce) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if known := first.Map().Node(moved.Self()); known.Failed || known.ClientHost() != "10.0.0.4" {
 			t.Errorf("it is known as %+v", known)
 		}
 	})

@@ -212,8 +212,8 @@ func (ms *membership) checkMeet(addr string, them nodeInfo) error {
 	case me.Known > 1 && them.Known > 1:
 		return errTwoClusters
 	}
-	if err := ms.addresses.checkReachable(addr); err != nil {
-		return err
+	if err := ms.addresses.checkReachable(append(them.Peers, addr)...); err != nil {
+		return replyError("ERR " + err.Error())
 	}
 	if err := checkMeetLevels(me, them); err != nil {
 		return replyError("ERR " + err.Error())
@@ -358,6 +358,9 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	}
 	if !ms.shard.servesMap(ms.topology.Map(), ms.topology.myGroup(ms.topology.Map())) {
 		return false, errors.New("the group has not opened all of its slots yet")
+	}
+	if err := ms.addresses.checkReachable(append(them.Peers, addr)...); err != nil && !open {
+		return false, fmt.Errorf("%w: %w", errRefused, err)
 	}
 	if err := ms.addresses.showHost(ctx, addr); err != nil {
 		return false, err
