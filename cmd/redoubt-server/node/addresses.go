@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -24,7 +25,7 @@ import (
 // calls the node at the old one. So the node tells its peers directly: it and each of them exchange
 // all addresses that they know (swapAddresses), which takes the cluster's key and no place in the
 // map. From then on they call it there, the leader too, and then the node has the map changed as
-// usual (Announce). It goes on telling until the map shows the new address, and also while it hears
+// usual (putInMap). It goes on telling until the map shows the new address, and also while it hears
 // of no metadata leader; so nodes that have moved at the same time find each other through one that
 // has not. Where all have, they are looked for by their cluster-announce-hostname; without one an
 // operator introduces them with CLUSTER MEET.
@@ -50,6 +51,7 @@ type addresses struct {
 	identity  *identity
 	topology  *topology
 	forgotten *forgotten
+	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -70,8 +72,17 @@ func describe(c *config.Config, r *record, a config.Announce, host string) slotm
 	return n
 }
 
+// announced is what the cluster-announce-… directives say, or are about to say.
+func (v *addresses) announced() config.Announce {
+	if a := v.proposed.Load(); a != nil {
+		return *a
+	}
+	return v.config.Load().Cluster.Announce
+}
+
 // self describes this process for the map.
-func (v *addresses) self(a config.Announce) slotmap.Node {
+func (v *addresses) self() slotmap.Node {
+	a := v.announced()
 	n := describe(v.config.Load(), v.identity.record(), a, v.ownHost())
 	if v.topology.Map().Allows(slotmap.LevelSecond) {
 		n.Zone = a.Zone
@@ -129,8 +140,8 @@ func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) {
 // present is this node with the addresses that it has now; known is what the map shows. A new
 // address is noted before anybody is told: those who have heard its number may be out of reach when
 // this node has the next one.
-func (v *addresses) present(known *slotmap.Node, a config.Announce) *slotmap.Node {
-	me := v.self(a)
+func (v *addresses) present(known *slotmap.Node) *slotmap.Node {
+	me := v.self()
 	if me.Host == "" {
 		me.Host = v.keptHost(known)
 	}
@@ -175,7 +186,7 @@ func (v *addresses) lastTold(known *slotmap.Node, r *record) *slotmap.Node {
 func (v *addresses) list() (list []*slotmap.Node) {
 	for _, node := range v.topology.Map().Nodes() {
 		if node.ID == v.topology.Self() {
-			list = append(list, v.present(node, v.config.Load().Cluster.Announce))
+			list = append(list, v.present(node))
 		} else {
 			list = append(list, v.newest(node))
 		}
@@ -288,7 +299,7 @@ func (v *addresses) publishAddress() {
 		looked = true
 		v.tellPeers()
 		ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
-		_ = v.Announce(ctx, v.config.Load().Cluster.Announce) // tried again until it is shown
+		_ = v.putInMap(ctx) // tried again until it is shown
 		cancel()
 		if !sleep(v.ctx, pause) {
 			return
@@ -307,21 +318,29 @@ func (v *addresses) shown() bool {
 	if v.config.Changing() {
 		return true // CONFIG SET changes the map first, so it is the configuration that may be old
 	}
-	me := v.self(v.config.Load().Cluster.Announce)
+	me := v.self()
 	if me.Host == "" && len(m.Nodes()) == 1 {
 		me.Host = v.keptHost(known)
 	}
 	return known.SameAddress(&me) && v.lastTold(known, v.identity.record()).Moved == known.Moved
 }
 
-// Announce implements server.Announcer: it brings this node's addresses in the map up
-// to date.
+// Announce implements server.Announcer. The peers are told first, as the address that they know may
+// lead nowhere any more. If the map does not take the new one, publishAddress takes it back.
 func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
+	v.proposed.Store(&a)
+	defer v.proposed.Store(nil)
+	v.tellPeers()
+	return v.putInMap(ctx)
+}
+
+// putInMap brings this node's addresses in the map up to date.
+func (v *addresses) putInMap(ctx context.Context) error {
 	known := v.topology.Map().Node(v.topology.Self())
 	if known == nil {
 		return nil
 	}
-	me := v.present(known, a)
+	me := v.present(known)
 	if known.SameAddress(me) && known.Moved == me.Moved {
 		return nil
 	}
@@ -417,8 +436,7 @@ func (v *addresses) isElsewhere(addr string) bool {
 // checkReachable returns an error if this node's configuration gives it a loopback address, and one
 // of the peers is on another machine. That one would call itself.
 func (v *addresses) checkReachable(peers ...string) error {
-	c := v.config.Load()
-	own := cmp.Or(c.Cluster.Announce.Host, boundHost(c))
+	own := cmp.Or(v.announced().Host, boundHost(v.config.Load()))
 	if !isLoopbackHost(own) || !slices.ContainsFunc(peers, v.isElsewhere) {
 		return nil
 	}
@@ -438,7 +456,7 @@ func (v *addresses) showHost(ctx context.Context, addr string) error {
 	if known == nil {
 		return errNotInMap
 	}
-	me := v.present(known, v.config.Load().Cluster.Announce)
+	me := v.present(known)
 	if known.SameAddress(me) {
 		return nil
 	}
@@ -454,7 +472,7 @@ func (v *addresses) showHostTo(ctx context.Context, joiner *slotmap.Node) error 
 	if err := v.learnHost(ctx, joiner.BusAddr()); err != nil {
 		return fmt.Errorf("the joining node cannot be called back: %w", err)
 	}
-	return v.Announce(ctx, v.config.Load().Cluster.Announce)
+	return v.putInMap(ctx)
 }
 
 // resolve finds the bus address of a Raft server id, also of one that has just left the map.

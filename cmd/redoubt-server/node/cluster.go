@@ -181,7 +181,7 @@ func (gs *groups) wipe(hard bool) error {
 	}
 	clear(gs.older)
 	gs.absent = nil
-	m := singleNodeMap(gs.identity.record(), gs.addresses.self(gs.config.Load().Cluster.Announce))
+	m := singleNodeMap(gs.identity.record(), gs.addresses.self())
 	gs.topology.replace(m)
 	gs.topology.release()
 	return gs.openMeta(m)
