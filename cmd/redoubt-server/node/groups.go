@@ -203,7 +203,7 @@ func (gs *groups) reconcile() (settled bool) {
 		case s.generation < generationOf(m, s.group):
 			gs.stopGroup(s, false)
 			gs.older[s] = true
-		case released[g] && !gs.isListed(m, g):
+		case released[g].holds(g) && !gs.isListed(m, g):
 			gs.stopGroup(s, true)
 		}
 	}
@@ -388,10 +388,22 @@ func (gs *groups) isListed(m *slotmap.Map, g *shardgroup.Group) bool {
 	return roleOf(m, gs.identity.record().Node, g.ID()) == memberKeyOf(g).role
 }
 
+// release says whether a member may go.
+type release struct {
+	granted   bool
+	lastIndex uint64 // of its log before the leader was asked
+}
+
+// holds reports whether g may still go. If it has got entries since it asked, it may have been
+// taken in again, and have a vote, before this node's map shows that.
+func (r release) holds(g *shardgroup.Group) bool {
+	return r.granted && r.lastIndex == g.Replica().LastIndex()
+}
+
 // releasedGroups finds the members that may go: the map does not list them any more,
 // and their group is gone, or its leader has taken them out of Raft's configuration.
-func (gs *groups) releasedGroups() map[*shardgroup.Group]bool {
-	released := make(map[*shardgroup.Group]bool)
+func (gs *groups) releasedGroups() map[*shardgroup.Group]release {
+	released := make(map[*shardgroup.Group]release)
 	m := gs.topology.Map()
 	if m.Node(gs.topology.Self()) == nil {
 		return released
@@ -400,7 +412,8 @@ func (gs *groups) releasedGroups() map[*shardgroup.Group]bool {
 		if gs.isListed(m, g) || g.Generation() < generationOf(m, g.ID()) {
 			continue
 		}
-		released[g] = gs.topology.hasEnded(g.ID()) || gs.isReleased(gs.ctx, g)
+		last := g.Replica().LastIndex()
+		released[g] = release{gs.topology.hasEnded(g.ID()) || gs.isReleased(gs.ctx, g), last}
 	}
 	return released
 }
