@@ -15,7 +15,8 @@ import (
 //
 // A disk that is lost may have had it. And what was applied before the latest change of the members
 // was committed by others. A group that was disbanded, which had no slots, loses its members one by
-// one; its last leader may not know it yet.
+// one; its last leader may not know it yet. Nor may it know of a TAKEOVER, after which a witness
+// removes its log.
 
 // countCopies complains of groups whose latest leader has applied what too few disks have.
 func (n *Nemesis) countCopies() {
@@ -23,7 +24,7 @@ func (n *Nemesis) countCopies() {
 		return // the operator has chosen to do without
 	}
 	for group, l := range n.latestLeaders() {
-		if n.disbanded(group, l.host) {
+		if n.superseded(l) {
 			continue
 		}
 		if wrong := n.c.lacksCopies(n.whole(), l.host, l.Leadership); wrong != "" {
@@ -32,15 +33,18 @@ func (n *Nemesis) countCopies() {
 	}
 }
 
-// disbanded reports whether a newer map of the cluster of its leader's host does not have a group.
-func (n *Nemesis) disbanded(group slotmap.GroupID, leader int) bool {
-	old := n.c.hosts[leader].node.Map()
+// superseded reports whether a newer map of its host's cluster does not have a leader's group, or
+// has a later generation of it.
+func (n *Nemesis) superseded(l leading) bool {
+	old := n.c.hosts[l.host].node.Map()
 	return slices.ContainsFunc(n.c.hosts, func(h *host) bool {
 		if h.node == nil {
 			return false
 		}
 		m := h.node.Map()
-		return m.ClusterID == old.ClusterID && m.Version >= old.Version && m.Group(group) == nil
+		g := m.Group(l.Group)
+		return m.ClusterID == old.ClusterID && m.Version >= old.Version &&
+			(g == nil || g.Generation > l.Generation)
 	})
 }
 
