@@ -25,6 +25,9 @@ const (
 	theTag = "{moved}"
 	// giveLimit bounds how long an operator tries to give a slot to somebody.
 	giveLimit = 10 * time.Second
+	// retakeLimit is how long a leader waits before it takes up a slot that was on its way when the
+	// metadata group was rebuilt, with the longest node time-out that schedules have.
+	retakeLimit = 20 * time.Second
 	// claimTime is how long a host that is alone is written to.
 	claimTime = 3 * time.Second
 )
@@ -197,7 +200,7 @@ func (n *Nemesis) adopt() {
 		return
 	}
 	n.forgetReset(giveLimit)
-	if !Until(giveLimit, n.adopted) {
+	if !Until(retakeLimit, n.adopted) {
 		n.complain("nobody takes slot %d", movedSlot())
 	}
 }
