@@ -29,8 +29,11 @@ func (n *Nemesis) canReset(h int) bool {
 // canSpare is canLose without one of the groups.
 func (n *Nemesis) canSpare(h int, but slotmap.GroupID) bool {
 	node := n.c.hosts[h].node
-	lost := n.lostWith(h)
-	for _, g := range node.Groups() {
+	lost, groups := n.lostWith(h), node.Groups()
+	if !runsAllMembers(node.Map(), node.ServerID(), groups) {
+		return false
+	}
+	for _, g := range groups {
 		meta := g.Kind == cluster.GroupMeta
 		if !meta && g.ID == but {
 			continue
@@ -48,6 +51,16 @@ func (n *Nemesis) canSpare(h int, but slotmap.GroupID) bool {
 		}
 	}
 	return true
+}
+
+// runsAllMembers reports whether a node runs a member for each data group in which its map has it.
+// One that is being restarted, as for a new cluster-node-timeout, has its vote all the same.
+func runsAllMembers(m *slotmap.Map, server string, running []cluster.GroupStatus) bool {
+	self := m.ByServerID(server)
+	return self == nil || !slices.ContainsFunc(m.Groups(), func(g *slotmap.Group) bool {
+		runs := func(s cluster.GroupStatus) bool { return s.ID == g.ID }
+		return (g.ID == self.Group || g.Witness == self.ID) && !slices.ContainsFunc(running, runs)
+	})
 }
 
 // lostWith reports which members have no disk any more when some hosts lose theirs. A vote under an
