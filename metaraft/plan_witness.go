@@ -53,7 +53,7 @@ func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
 
 // saferHost returns a node that has fewer members of a group for neighbours than its witness; "" if
 // there is none, or the group has a failed member or one that has yet to go. While a machine is
-// restarted a witness may have to stand beside a member, and the group cannot lose that one's.
+// restarted a witness may have to stand beside a member, where one failure takes two votes.
 func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	present := p.Map.Node(g.Witness)
 	failed := func(id slotmap.NodeID) bool { return !p.alive(p.Map.Node(id)) }

@@ -21,7 +21,7 @@ const (
 	testLog        = "test.log"
 )
 
-// failed matches the first line by which a test program says so, or dies.
+// failed matches the first line by which a test program says that it has failed, or dies.
 var failed = regexp.MustCompile(`^(` + mutant.Finding + `|--- FAIL: |panic: |fatal error: )`)
 
 // tryTest builds a mutant's test with the mistake, and runs it until it fails.

@@ -344,10 +344,7 @@ func TestLoneNodeDoesNotTellALostAddress(t *testing.T) {
 		}
 		n, other := start("10.0.0.1"), startWithLoopback(t, network, "10.0.0.2", "7000")
 		defer other.Kill()
-		if err := n.membership.Meet(t.Context(), "10.0.0.2", 7000, 0); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(10 * time.Second)
+		mustMeet(t, n, "10.0.0.2")
 		if err := n.membership.Forget(t.Context(), other.Self()); err != nil {
 			t.Fatal(err)
 		}
