@@ -96,7 +96,7 @@ func (v *addresses) self() slotmap.Node {
 // ownHost is the address that bind tells or, where it does not, the one that this process has in
 // connections to its peers; "" before there was any.
 func (v *addresses) ownHost() string {
-	if host := boundHost(v.config.Load()); host != "" {
+	if host := boundHost(v.config.Load(), v.dep.Bus); host != "" {
 		return host
 	}
 	v.mu.Lock()
@@ -166,8 +166,7 @@ func (v *addresses) present(known *slotmap.Node) *slotmap.Node {
 // keptHost is this node's address until a peer is reached: the one that the map shows. A node that
 // is alone reaches none. If its machine has lost that address it tells none, as a new node does.
 func (v *addresses) keptHost(known *slotmap.Node) string {
-	network, ok := v.dep.Bus.(addressChecker)
-	if ok && len(v.topology.Map().Nodes()) == 1 && !network.HasAddress(known.Host) {
+	if len(v.topology.Map().Nodes()) == 1 && lacks(v.dep.Bus, known.Host) {
 		return ""
 	}
 	return known.Host
@@ -349,7 +348,7 @@ func (v *addresses) putInMap(ctx context.Context) error {
 }
 
 // learnHost finds out the address of this machine when bind does not tell: it is the local end of
-// the first connection to a peer.
+// the first connection to a peer, unless bind leaves that out.
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	peer, _, _ := net.SplitHostPort(addr)
 	if v.ownHost() != "" && (!v.learnedLoopback() || isLoopbackHost(peer)) {
@@ -364,6 +363,7 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	if err != nil {
 		return fmt.Errorf("finding this node's own address: %w", err)
 	}
+	host = listenedHost(ctx, v.config.Load(), v.dep.Bus, host)
 	former := v.formerHost()
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -377,7 +377,7 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 
 // learnedLoopback reports whether this node's address is a loopback one, and not that of bind.
 func (v *addresses) learnedLoopback() bool {
-	return isLoopbackHost(v.ownHost()) && boundHost(v.config.Load()) == ""
+	return isLoopbackHost(v.ownHost()) && boundHost(v.config.Load(), v.dep.Bus) == ""
 }
 
 // formerHost is the address that the map shows to this node's peers, "" if there are none or the
@@ -391,9 +391,6 @@ func (v *addresses) formerHost() string {
 	}
 	return known.Host
 }
-
-// addressChecker is a network that knows the addresses of its machine.
-type addressChecker interface{ HasAddress(host string) bool }
 
 // checkHost forgets the address that learnHost has found when the machine does not have it any
 // more. Until the next connection to a peer shows another one the map keeps it.
@@ -436,7 +433,7 @@ func (v *addresses) isElsewhere(addr string) bool {
 // checkReachable returns an error if this node's configuration gives it a loopback address, and one
 // of the peers is on another machine. That one would call itself.
 func (v *addresses) checkReachable(peers ...string) error {
-	own := cmp.Or(v.announced().Host, boundHost(v.config.Load()))
+	own := cmp.Or(v.announced().Host, boundHost(v.config.Load(), v.dep.Bus))
 	if !isLoopbackHost(own) || !slices.ContainsFunc(peers, v.isElsewhere) {
 		return nil
 	}

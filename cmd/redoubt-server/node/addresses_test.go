@@ -268,6 +268,45 @@ func TestRestartKeepsTheNetwork(t *testing.T) {
 	})
 }
 
+// withSecondAddress is the network of a host that calls others from one address, and listens for
+// them at another one.
+type withSecondAddress struct {
+	withLoopback
+	source string
+}
+
+func (n withSecondAddress) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := n.withLoopback.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return connFrom{c, n.source}, nil
+}
+
+func (n withSecondAddress) HasAddress(host string) bool {
+	return host == n.source || n.withLoopback.HasAddress(host)
+}
+
+// A node does not tell an address at which no client reaches it: neither the one from which its
+// machine calls, if bind leaves that out, nor an optional one that the machine lacks.
+func TestToldAddressIsListenedOn(t *testing.T) {
+	for _, bind := range []string{"127.0.0.1 10.0.0.2", "-10.0.0.9 10.0.0.2"} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			first := startWithLoopback(t, network, "10.0.0.1", "7000")
+			defer first.Kill()
+			on := network.Host("10.0.0.2")
+			peers := withSecondAddress{withLoopback{on, "10.0.0.2"}, "10.0.0.8"}
+			second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+			defer second.Kill()
+			mustMeet(t, second, "10.0.0.1")
+			if known := first.Map().Node(second.Self()); known == nil || known.Host != "10.0.0.2" {
+				t.Errorf("bind %s: it is known as %+v", bind, known)
+			}
+		})
+	}
+}
+
 // A member that is started with the bind of the delivered redis.conf says why nobody calls it.
 func TestMemberBoundToLoopbackWarns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
-	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -28,7 +27,7 @@ const (
 )
 
 // initialMap is what a node knows before its metadata group has spoken.
-func initialMap(c *config.Config, r *record) (*slotmap.Map, error) {
+func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 	if len(r.Map) > 0 {
 		m, err := slotmap.Decode(r.Map)
 		if err != nil {
@@ -38,7 +37,8 @@ func initialMap(c *config.Config, r *record) (*slotmap.Map, error) {
 			return m, nil
 		}
 	}
-	return singleNodeMap(r, describe(c, r, c.Cluster.Announce, boundHost(c))), nil
+	c := p.config.Load()
+	return singleNodeMap(r, describe(c, r, c.Cluster.Announce, boundHost(c, p.dep.Bus))), nil
 }
 
 // singleNodeMap is the map of a node that is by itself a whole cluster.

@@ -159,7 +159,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{process: p, identity: newIdentity(p.dep.Storage, r)}
-	m, err := initialMap(p.config.Load(), r)
+	m, err := p.initialMap(r)
 	if err != nil {
 		return nil, err
 	}

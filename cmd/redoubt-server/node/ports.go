@@ -12,6 +12,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/resp/server/certs"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
 const (
@@ -62,6 +63,11 @@ type listenAddr struct {
 	optional bool
 }
 
+func (a listenAddr) host() string {
+	host, _, _ := net.SplitHostPort(a.addr)
+	return host
+}
+
 // clientListenAddrs is where clients connect to a port, none if that is 0, by bind. "*" stands for
 // every address of both families, so that "::*" beside it adds nothing.
 func clientListenAddrs(c *config.Config, number int) (out []listenAddr) {
@@ -90,8 +96,8 @@ func clientListenAddrs(c *config.Config, number int) (out []listenAddr) {
 // not only loopback ones (isBound).
 func busListenAddr(c *config.Config) string {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
-	host, _, err := net.SplitHostPort(addrs[0].addr)
-	if err != nil || len(addrs) > 1 && !allLoopback(addrs) {
+	host := addrs[0].host()
+	if len(addrs) > 1 && !allLoopback(addrs) {
 		host = ""
 	}
 	return net.JoinHostPort(host, strconv.Itoa(c.Cluster.BusPort))
@@ -109,33 +115,55 @@ func isBound(ctx context.Context, c *config.Config, host string) bool {
 		return a.IP.Equal(called) || a.IP.IsUnspecified() && (a.IP.To4() == nil) == (called.To4() == nil)
 	}
 	return slices.ContainsFunc(addrs, func(a listenAddr) bool {
-		name, _, _ := net.SplitHostPort(a.addr)
-		all, _ := net.DefaultResolver.LookupIPAddr(ctx, name) // asks nobody about a number
+		all, _ := net.DefaultResolver.LookupIPAddr(ctx, a.host()) // asks nobody about a number
 		return slices.ContainsFunc(all, fits)
 	})
 }
 
 // allLoopback reports whether every address is reachable on this machine only.
 func allLoopback(addrs []listenAddr) bool {
-	for _, a := range addrs {
-		if host, _, _ := net.SplitHostPort(a.addr); !isLoopbackHost(host) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(addrs, func(a listenAddr) bool { return !isLoopbackHost(a.host()) })
 }
 
 func isLoopbackHost(host string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// boundHost is the address that bind tells to others, its first one. It is "" for a wildcard, and
-// for a loopback address beside others, since the peers may be on this machine or on another one.
-func boundHost(c *config.Config) string {
+// boundHost is the address that bind tells to others: its first one, of which the optional ones
+// that the machine lacks do not count. It is "" for a wildcard, and for a loopback address beside
+// others, since the peers may be on this machine or on another one.
+func boundHost(c *config.Config, network bus.Network) string {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
-	host, _, _ := net.SplitHostPort(addrs[0].addr)
+	for len(addrs) > 1 && addrs[0].optional && lacks(network, addrs[0].host()) {
+		addrs = addrs[1:]
+	}
+	host := addrs[0].host()
 	if net.ParseIP(host).IsUnspecified() || isLoopbackHost(host) && !allLoopback(addrs) {
 		return ""
 	}
 	return host
+}
+
+// listenedHost is host, an address of this machine, if clients reach the node there; otherwise the
+// first one at which those of other machines do.
+func listenedHost(ctx context.Context, c *config.Config, network bus.Network, host string) string {
+	if isLoopbackHost(host) || isBound(ctx, c, host) {
+		return host
+	}
+	for _, a := range clientListenAddrs(c, c.Cluster.BusPort) {
+		other := a.host()
+		if !isLoopbackHost(other) && !net.ParseIP(other).IsUnspecified() && !lacks(network, other) {
+			return other
+		}
+	}
+	return host
+}
+
+// addressChecker is a network that knows the addresses of its machine.
+type addressChecker interface{ HasAddress(host string) bool }
+
+// lacks reports whether the machine is known not to have an address.
+func lacks(network bus.Network, host string) bool {
+	checker, ok := network.(addressChecker)
+	return ok && !checker.HasAddress(host)
 }

@@ -18,6 +18,8 @@ func TestBoundHost(t *testing.T) {
 		"127.0.0.1 192.0.2.1":       "",
 		"localhost 192.0.2.1":       "",
 		"127.0.0.1 -::1 -192.0.2.1": "",
+		"-192.0.2.1 192.0.2.9":      "192.0.2.1",
+		"-192.0.2.9 192.0.2.1":      "192.0.2.1",
 		"* -::*":                    "",
 		"0.0.0.0 ::":                "",
 		"::*":                       "",
@@ -26,7 +28,7 @@ func TestBoundHost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := boundHost(cfg); got != want {
+		if got := boundHost(cfg, withLoopback{host: "192.0.2.1"}); got != want {
 			t.Errorf("bind %s: %q, not %q", bind, got, want)
 		}
 	}
