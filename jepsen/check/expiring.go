@@ -1,6 +1,8 @@
 package check
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
@@ -34,7 +36,7 @@ func Expiring(ops []Op) (found []Finding) {
 		writers := make(map[int]access)
 		for _, a := range of[key] {
 			if a.Do == Keep && a.op.Outcome != client.Failed {
-				writers[a.Value] = a
+				writers[a.Value] = confirmed(a, of[key])
 			}
 		}
 		var gone []*Op // reads that found nothing
@@ -53,6 +55,21 @@ func Expiring(ops []Op) (found []Finding) {
 		}
 	}
 	return found
+}
+
+// confirmed takes the first read of a value for the answer to its write, if that had none.
+func confirmed(w access, all []access) access {
+	if w.op.Outcome == client.Done {
+		return w
+	}
+	o := *w.op
+	for _, r := range all {
+		if r.Do == Look && r.op.Outcome == client.Done && r.Got == w.Value &&
+			(o.Outcome != client.Done || r.op.Ended < o.Ended) {
+			o.Outcome, o.Ended = client.Done, r.op.Ended
+		}
+	}
+	return access{w.Step, &o}
 }
 
 // readAfterGone finds out whether a value is read after it was gone.
@@ -95,8 +112,8 @@ func judgeExpiring(key string, r access, writers map[int]access) []Finding {
 	}
 	for _, w := range writers { // any that may have been the last before the read
 		replaced := before(*w.op, *latest.op)
-		if !replaced && w.op.Began < r.op.Ended && (w.op.Outcome != client.Done ||
-			r.op.Ended >= w.op.Began+w.lifetime()-early) {
+		ran := max(w.op.Began, latest.op.Began) // at the earliest, if it was the last
+		if !replaced && r.op.Ended >= ran+w.lifetime()-early {
 			return nil
 		}
 	}
@@ -115,28 +132,47 @@ func Locks(ops []Op) (found []Finding) {
 				opened[a.Value] = a.op
 			}
 		}
+		var refused []access // though nobody is known to have had it
 		for _, a := range of[key] {
-			if a.Do != Lock || a.op.Outcome != client.Done {
-				continue
-			}
-			if a.Got == 1 {
+			switch {
+			case a.op.Outcome != client.Done:
+			case a.Do == Unlock:
+				found = append(found, lostLock(key, a, of[key])...)
+			case a.Got == 1:
 				found = append(found, secondHolder(key, a, of[key], opened)...)
-			} else if !mayBeHeld(a, of[key], opened) {
-				found = append(found, finding(Resurrected, "locked by nobody", a.op.Began,
-					"%s was not free for %v; but nobody can have had it any more", key, a.op))
+			case !mayBeHeld(a, of[key], opened):
+				refused = append(refused, a)
 			}
 		}
+		found = append(found, lockedByNobody(key, refused, of[key])...)
 	}
 	return found
 }
 
-// secondHolder finds who certainly had the lock when somebody else was given it.
-func secondHolder(key string, got access, all []access, opened map[int]*Op) []Finding {
+// granted reports whether the step is known to have got a lock.
+func (a access) granted() bool { return a.Do == Lock && a.op.Outcome == client.Done && a.Got == 1 }
+
+// lostLock finds a holder that gives a lock back in time, and is told that it does not have it.
+func lostLock(key string, back access, all []access) []Finding {
 	for _, a := range all {
-		if a.Do != Lock || a.Got != 1 || !isThereDuring(a, got.op) {
-			continue
+		if back.Got == 0 && a.granted() && a.Value == back.Value && isThereDuring(a, back.op) {
+			return []Finding{finding(Lost, "lost lock", back.op.Ended,
+				"%s was gone before its time was over: %v; but %v", key, a.op, back.op)}
 		}
-		if by := opened[a.Value]; by == nil || by.Began > got.op.Ended {
+	}
+	return nil
+}
+
+// secondHolder finds who certainly had the lock when somebody else was given it. Of two that asked
+// at the same time either may have been the first.
+func secondHolder(key string, got access, all []access, opened map[int]*Op) []Finding {
+	outlasts := func(a, b access) bool { // a's lock cannot have ended before b had its answer
+		by := opened[a.Value]
+		return b.op.Ended < a.op.Began+a.lifetime()-early && (by == nil || by.Began > b.op.Ended)
+	}
+	for _, a := range all {
+		if a.granted() && a.op != got.op && a.op.Began <= got.op.Began && outlasts(a, got) &&
+			(before(*a.op, *got.op) || outlasts(got, a)) {
 			return []Finding{finding(Lost, "two holders of a lock", got.op.Ended,
 				"%s was given to two: %v; and %v", key, a.op, got.op)}
 		}
@@ -144,17 +180,33 @@ func secondHolder(key string, got access, all []access, opened map[int]*Op) []Fi
 	return nil
 }
 
-// mayBeHeld reports whether somebody can have had a lock that was refused.
+// mayBeHeld reports whether somebody who was given a lock can have had it when it was refused.
 func mayBeHeld(refused access, all []access, opened map[int]*Op) bool {
-	for _, a := range all {
-		switch by := opened[a.Value]; {
-		case a.Do != Lock || a.op == refused.op || a.op.Began > refused.op.Ended:
-		case a.op.Outcome == client.Unknown: // it may have run at any time
-			return true
-		case a.op.Outcome == client.Failed || a.Got != 1 || over(a, refused.op):
-		case by == nil || !before(*by, *refused.op):
-			return true
+	return slices.ContainsFunc(all, func(a access) bool {
+		by := opened[a.Value]
+		return a.granted() && a.op.Began <= refused.op.Ended && !over(a, refused.op) &&
+			(by == nil || !before(*by, *refused.op))
+	})
+}
+
+// lockedByNobody finds the refusals that no request of unknown outcome explains. Each of those may
+// have got the lock at any moment after it began, but only once, and only for its time.
+func lockedByNobody(key string, refused, all []access) (found []Finding) {
+	unknown := slices.DeleteFunc(slices.Clone(all), func(a access) bool {
+		return a.Do != Lock || a.op.Outcome != client.Unknown
+	})
+	slices.SortFunc(unknown, func(a, b access) int { return cmp.Compare(a.op.Began, b.op.Began) })
+	slices.SortFunc(refused, func(a, b access) int { return cmp.Compare(a.op.Ended, b.op.Ended) })
+	held := time.Duration(-1) // until then, by the last of them
+	for _, r := range refused {
+		switch {
+		case r.op.Began <= held:
+		case len(unknown) > 0 && unknown[0].op.Began <= r.op.Ended:
+			held, unknown = r.op.Ended+unknown[0].lifetime()+late, unknown[1:]
+		default:
+			found = append(found, finding(Resurrected, "locked by nobody", r.op.Began,
+				"%s was not free for %v; but nobody can have had it any more", key, r.op))
 		}
 	}
-	return false
+	return found
 }

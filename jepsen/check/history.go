@@ -52,7 +52,7 @@ const (
 
 	Enter   Verb = "enter"   // Value goes into the stream
 	Take    Verb = "take"    // Got is given to this consumer, 0 if there was nothing
-	Finish  Verb = "finish"  // Value was taken and has been dealt with
+	Finish  Verb = "finish"  // Value has been dealt with; Got is 1 if it was still pending
 	Left    Verb = "left"    // reads Values: those that nobody has taken yet
 	Pending Verb = "pending" // reads Values: those that were taken and not finished
 )

@@ -28,12 +28,14 @@ func Lists(ops []Op) []Finding {
 	var found []Finding
 	for i := range ops {
 		found = append(found, internal(&ops[i])...)
+		found = append(found, futureRead(&ops[i], List, Append)...)
 	}
 	g := newGraph(ops, appending())
 	for _, key := range keys {
 		found = append(found, growing(key, of[key], Append)...)
 		order, f := versions(key, of[key])
 		if found = append(found, f...); f == nil {
+			found = append(found, swapped(key, order, of[key])...)
 			g.addKey(key, order, of[key])
 		}
 	}
@@ -65,6 +67,39 @@ func internal(o *Op) (found []Finding) {
 			v = view{s.Values, true}
 		}
 		views[s.Key] = v
+	}
+	return found
+}
+
+// futureRead finds a transaction that reads what it writes later itself. The graph has no edges
+// within a transaction, so it does not show that.
+func futureRead(o *Op, read, write Verb) []Finding {
+	for i, r := range o.Steps {
+		if r.Do == read && o.Outcome == client.Done &&
+			slices.ContainsFunc(o.Steps[i+1:], func(w Step) bool {
+				return w.Do == write && w.Key == r.Key &&
+					(r.Got == w.Value || slices.Contains(r.Values, w.Value))
+			}) {
+			return []Finding{finding(Impossible, "future read", o.Ended,
+				"a transaction has read from %s what it wrote only later: %v", r.Key, o)}
+		}
+	}
+	return nil
+}
+
+// swapped finds appends of one transaction that stand in the list in another order.
+func swapped(key string, order []int, all []access) (found []Finding) {
+	var last access // the append before
+	for _, a := range all {
+		if a.Do != Append {
+			continue
+		}
+		if at := slices.Index(order, a.Value); a.op == last.op && at >= 0 &&
+			slices.Contains(order[at:], last.Value) {
+			found = append(found, finding(Impossible, "internal", a.op.Ended,
+				"%s has %d before %d: %v", key, a.Value, last.Value, a.op))
+		}
+		last = a
 	}
 	return found
 }

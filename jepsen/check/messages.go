@@ -52,6 +52,10 @@ func judgeConnection(key string, a access, senders map[int]*Op) (found []Finding
 		}
 		from, done := way{o.Client, o.Node}, o.Outcome == client.Done // else the node is not known
 		switch {
+		case o.Outcome == client.Failed:
+			found = append(found, finding(Impossible, "G1a (aborted read)", a.op.Began,
+				"client %d heard %d from %s, though it was answered %q: %v",
+				a.op.Client, v, key, o.Err, o))
 		case had[v]:
 			found = append(found, finding(Doubled, "heard twice", a.op.Began,
 				"client %d heard %d from %s twice: %v", a.op.Client, v, key, o))

@@ -26,12 +26,13 @@ func lastTake(pop *Op) time.Duration {
 // taken or left in the end.
 //
 // A pop of unknown outcome may have taken a value that its client never got. So as many values may
-// be missing, but only such as were put in before that client had gone for long.
+// be missing, but only such as can have been first in the queue while it ran, or soon after its
+// client had gone.
 //
 // Of streams the consumers' group keeps who has taken what until they say that they are done with
 // it: that list must be right in the end, too.
 func Queues(ops []Op) (found []Finding) {
-	for _, verbs := range [][3]Verb{{Push, Pop, Rest}, {Enter, Take, Left}} {
+	for _, verbs := range [][4]Verb{{Push, Pop, Rest}, {Enter, Take, Left, Pending}} {
 		keys, of := byKey(ops, verbs[:]...)
 		for _, key := range keys {
 			q := newQueue(key, of[key], verbs)
@@ -63,10 +64,12 @@ type queue struct {
 	unknown []*Op   // pops without an answer
 	nothing []*Op   // pops that found nothing
 	last    *Op     // the last read of what is left
+	left    []int   // what that has read
+	pending access  // of a stream: the last read of what was taken and not finished
 	wrong   []Finding
 }
 
-func newQueue(key string, all []access, verbs [3]Verb) *queue {
+func newQueue(key string, all []access, verbs [4]Verb) *queue {
 	q := &queue{key: key, items: make(map[int]*item)}
 	for _, a := range all {
 		if a.Do == verbs[0] {
@@ -78,7 +81,6 @@ func newQueue(key string, all []access, verbs [3]Verb) *queue {
 	slices.SortStableFunc(q.sorted, func(a, b *item) int {
 		return cmp.Compare(a.in.Began, b.in.Began)
 	})
-	var left []int
 	for _, a := range all {
 		switch done := a.op.Outcome == client.Done; {
 		case a.Do == verbs[1] && a.op.Outcome == client.Unknown:
@@ -88,10 +90,12 @@ func newQueue(key string, all []access, verbs [3]Verb) *queue {
 		case a.Do == verbs[1] && done:
 			q.take(a.Got, a.op, false)
 		case a.Do == verbs[2] && done && (q.last == nil || a.op.Began > q.last.Began):
-			q.last, left = a.op, a.Values
+			q.last, q.left = a.op, a.Values
+		case a.Do == verbs[3] && done && (q.pending.op == nil || a.op.Began > q.pending.op.Began):
+			q.pending = a
 		}
 	}
-	for _, v := range left {
+	for _, v := range q.left {
 		q.take(v, q.last, true)
 	}
 	return q
@@ -109,6 +113,9 @@ func (q *queue) take(value int, by *Op, left bool) {
 			"%s had %d, though its push was answered %q: %v", q.key, value, i.in.Err, by))
 	case i.out == nil:
 		i.out, i.left = by, left
+	case left && i.left:
+		q.wrong = append(q.wrong, finding(Doubled, "duplicate", by.Ended,
+			"%s has %d twice: read by %v", q.key, value, by))
 	case left && before(*i.out, *by):
 		q.wrong = append(q.wrong, finding(Resurrected, "taken and there again", by.Ended,
 			"%d was taken from %s by %v; and it is there again for %v", value, q.key, i.out, by))
@@ -124,28 +131,62 @@ func (q *queue) missing() (found []Finding) {
 	if q.last == nil {
 		return nil
 	}
-	unknown := slices.Clone(q.unknown)
-	slices.SortStableFunc(unknown, func(a, b *Op) int {
-		return cmp.Compare(lastTake(a), lastTake(b))
-	})
+	pops := make(map[*item][]*Op)
+	took := make(map[*Op]*item)
+	// explain finds a pop for a value. One that explains another value will do if that finds
+	// another pop.
+	var explain func(i *item, tried map[*Op]bool) bool
+	explain = func(i *item, tried map[*Op]bool) bool {
+		for _, pop := range pops[i] {
+			if tried[pop] {
+				continue
+			}
+			if tried[pop] = true; took[pop] == nil || explain(took[pop], tried) {
+				took[pop] = i
+				return true
+			}
+		}
+		return false
+	}
 	for _, i := range q.sorted {
 		if i.out != nil || !before(*i.in, *q.last) {
 			continue
 		}
-		for len(unknown) > 0 && lastTake(unknown[0]) < i.in.Began {
-			unknown = unknown[1:]
+		if pops[i] = q.mayHaveTaken(i); !explain(i, make(map[*Op]bool)) {
+			found = append(found, finding(Lost, "lost element", i.in.Ended,
+				"%d of %s is gone, and nobody has taken it: %v", i.value, q.key, i.in))
 		}
-		if len(unknown) > 0 {
-			unknown = unknown[1:]
-			continue
-		}
-		found = append(found, finding(Lost, "lost element", i.in.Ended,
-			"%d of %s is gone, and nobody has taken it: %v", i.value, q.key, i.in))
 	}
 	return found
 }
 
-// order finds a value that was taken before one that had certainly been put in earlier.
+// mayHaveTaken returns the pops of unknown outcome that may have taken a missing value. It was gone
+// when a later value was taken, or none was found. A stream keeps it as pending from then on.
+func (q *queue) mayHaveTaken(i *item) []*Op {
+	from, to := i.in.Began, q.last.Ended
+	for _, other := range q.sorted {
+		if other.left && before(*other.in, *i.in) {
+			return nil // it has never been the first
+		}
+		if other.out != nil && before(*i.in, *other.in) {
+			to = min(to, other.out.Ended)
+		}
+	}
+	for _, pop := range q.nothing {
+		if before(*i.in, *pop) {
+			to = min(to, pop.Ended)
+		}
+	}
+	if q.pending.op != nil && !slices.Contains(q.pending.Values, i.value) {
+		from = max(from, q.pending.op.Began)
+	}
+	return slices.DeleteFunc(slices.Clone(q.unknown), func(pop *Op) bool {
+		return lastTake(pop) < from || pop.Began > to
+	})
+}
+
+// order finds a value that was taken, or is left, before one that had certainly been put in
+// earlier.
 func (q *queue) order() []Finding {
 	for n, a := range q.sorted {
 		if a.out == nil || a.in.Outcome != client.Done {
@@ -156,6 +197,12 @@ func (q *queue) order() []Finding {
 				return []Finding{finding(Impossible, "out of order", b.out.Ended,
 					"%s gave %d before %d, which had been put in earlier: %v; %v; but %v; %v",
 					q.key, b.value, a.value, a.in, b.in, b.out, a.out)}
+			}
+			if a.left && b.left && before(*a.in, *b.in) &&
+				slices.Index(q.left, b.value) < slices.Index(q.left, a.value) {
+				return []Finding{finding(Impossible, "out of order", b.out.Ended,
+					"%s has %d before %d, which had been put in earlier: %v; %v; but %v",
+					q.key, b.value, a.value, a.in, b.in, b.out)}
 			}
 		}
 	}
@@ -185,7 +232,10 @@ func deliveries(key string, all []access) (found []Finding) {
 	for _, a := range all {
 		switch {
 		case a.Do == Finish && a.op.Outcome != client.Failed:
-			finished[a.Value] = a.op
+			if finished[a.Value] = a.op; a.op.Outcome == client.Done && a.Got == 0 {
+				found = append(found, finding(Lost, "lost delivery", a.op.Ended,
+					"%s did not know that %d had been taken: %v", key, a.Value, a.op))
+			}
 		case a.op.Outcome != client.Done:
 		case a.Do == Take && a.Got != 0:
 			taken[a.Got] = a.op
@@ -194,7 +244,7 @@ func deliveries(key string, all []access) (found []Finding) {
 		}
 	}
 	if last.op == nil {
-		return nil
+		return found
 	}
 	for v, o := range taken {
 		f := finished[v]

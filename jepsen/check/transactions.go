@@ -31,6 +31,9 @@ func Transactions(ops []Op) (found []Finding) {
 	if !any {
 		return nil
 	}
+	for i := range ops {
+		found = append(found, futureRead(&ops[i], Get, Write)...)
+	}
 	g.addTime()
 	return append(found, g.anomalies()...)
 }

@@ -123,7 +123,7 @@ func read(s *check.Step, v resp.Value) (err error) {
 		if !v.IsNull() {
 			s.Got, right = 1, v.String() == "OK"
 		}
-	case check.Enter, check.Publish, check.Finish:
+	case check.Enter, check.Publish:
 	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances:
 		if right = v.Type() == resp.Array; right {
 			err = readValues(s, v.Array())

@@ -1,0 +1,141 @@
+package check
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/redoubtdb/redoubt/jepsen/client"
+)
+
+// unsure is an operation that had no answer.
+func unsure(from, to int, steps ...Step) Op {
+	o := did(from, to, steps...)
+	o.Outcome, o.Err = client.Unknown, "EOF"
+	return o
+}
+
+// refused is an operation that certainly did not run.
+func refused(from, to int, steps ...Step) Op {
+	o := did(from, to, steps...)
+	o.Outcome, o.Err = client.Failed, "CLUSTERDOWN"
+	return o
+}
+
+func step(do Verb, value, got int) Step { return Step{Do: do, Key: "x", Value: value, Got: got} }
+func many(do Verb, values ...int) Step  { return Step{Do: do, Key: "x", Values: values} }
+
+// A near miss is a wrong history that is easy to overlook, or a right one that is much like it.
+type nearMiss struct {
+	about string
+	name  string // of the finding, "" if there must be none
+	ops   []Op
+}
+
+func judgeAll(t *testing.T, cases []nearMiss) {
+	t.Helper()
+	for _, c := range cases {
+		found := All(c.ops)
+		named := slices.ContainsFunc(found, func(f Finding) bool { return f.Name == c.name })
+		if c.name == "" && len(found) > 0 || c.name != "" && !named {
+			t.Errorf("%s: want %q, found %+v", c.about, c.name, found)
+		}
+	}
+}
+
+// The commands of a transaction run in their order.
+func TestOrderWithinTransactions(t *testing.T) {
+	judgeAll(t, []nearMiss{
+		{"a list is read with what is appended later", "future read", []Op{
+			did(0, 10, listed("x", 1), appended("x", 1)), did(20, 30, listed("x", 1))}},
+		{"a value is read that is written later", "future read", []Op{
+			did(0, 10, got("x", 1), wrote("x", 1)), did(20, 30, got("x", 1))}},
+		{"the same value goes to another key", "", []Op{did(0, 10, appended("x", 1)),
+			did(20, 30, listed("x", 1), appended("y", 1))}},
+		{"appends have changed places", "internal", []Op{
+			did(0, 10, appended("x", 1), appended("x", 2)), did(20, 30, listed("x", 2, 1))}},
+		{"the later append is there without the earlier one", "G-single (read skew)", []Op{
+			unsure(0, 10, appended("x", 1), appended("x", 2)), did(20, 30, listed("x", 2))}},
+	})
+}
+
+func TestWhatQueuesHave(t *testing.T) {
+	two := []Op{did(0, 10, pushed(1)), did(20, 30, pushed(2))}
+	then := func(more ...Op) []Op { return slices.Concat(two, more) }
+	entered := did(0, 10, step(Enter, 1, 0))
+	judgeAll(t, []nearMiss{
+		{"a value is left twice", "duplicate", then(did(40, 50, many(Rest, 1, 2, 2)))},
+		{"values are left in the wrong order", "out of order", then(did(40, 50, many(Rest, 2, 1)))},
+		{"values were pushed at the same time", "", []Op{did(0, 30, pushed(1)),
+			did(20, 30, pushed(2)), did(40, 50, many(Rest, 2, 1))}},
+
+		{"the next value was taken before the pop without an answer began", "lost element",
+			then(did(40, 50, popped(2)), unsure(60, 70, popped(0)), did(80, 90, many(Rest)))},
+		{"it was taken while that ran", "",
+			then(did(40, 65, popped(2)), unsure(60, 70, popped(0)), did(80, 90, many(Rest)))},
+		{"the queue was empty before that began", "lost element", []Op{did(0, 10, pushed(1)),
+			did(40, 50, popped(0)), unsure(60, 70, popped(0)), did(80, 90, many(Rest))}},
+		{"the value before the missing one is still there", "lost element",
+			then(unsure(60, 70, popped(0)), did(80, 90, many(Rest, 1)))},
+		{"the value behind it is", "",
+			then(unsure(60, 70, popped(0)), did(80, 90, many(Rest, 2)))},
+		{"only the longer pop can have taken the first value", "", then(unsure(0, 90, popped(0)),
+			did(12, 15, popped(0)), unsure(40, 50, popped(0)), did(100, 110, many(Rest)))},
+
+		{"an entry is neither left nor pending", "lost element", []Op{entered,
+			unsure(20, 30, step(Take, 0, 0)), did(40, 50, many(Left)), did(40, 50, many(Pending))}},
+		{"it is pending", "", []Op{entered, unsure(20, 30, step(Take, 0, 0)),
+			did(40, 50, many(Left)), did(40, 50, many(Pending, 1))}},
+		{"it was taken between the two reads", "", []Op{entered, unsure(20, 55, step(Take, 0, 0)),
+			did(40, 50, many(Pending)), did(60, 70, many(Left))}},
+		{"the group did not know what a consumer has finished", "lost delivery", []Op{entered,
+			did(20, 30, step(Take, 0, 1)), did(40, 50, step(Finish, 1, 0)),
+			did(60, 70, many(Left)), did(60, 70, many(Pending))}},
+		{"it did", "", []Op{entered, did(20, 30, step(Take, 0, 1)), did(40, 50, step(Finish, 1, 1)),
+			did(60, 70, many(Left)), did(60, 70, many(Pending))}},
+	})
+}
+
+func TestWhoHasLocks(t *testing.T) {
+	judgeAll(t, []nearMiss{
+		{"two ask at the same time, and both get it", "two holders of a lock", []Op{
+			did(0, 10, locked(1, 1)), did(5, 15, locked(2, 1))}},
+		{"one of them gives it back meanwhile", "", []Op{
+			did(0, 50, locked(1, 1)), did(5, 15, locked(2, 1)), did(20, 30, step(Unlock, 2, 1))}},
+		{"the time of one ends meanwhile", "", []Op{
+			did(0, 1100, locked(1, 1)), did(5, 15, locked(2, 1))}},
+		{"its holder does not find it", "lost lock", []Op{
+			did(0, 10, locked(1, 1)), did(20, 30, step(Unlock, 1, 0))}},
+		{"its holder comes too late", "", []Op{
+			did(0, 10, locked(1, 1)), did(20, 1000, step(Unlock, 1, 0))}},
+		{"one request without an answer has it for good", "locked by nobody", []Op{
+			unsure(0, 10, locked(1, 0)), did(20, 30, locked(2, 0)), did(9000, 9010, locked(3, 0))}},
+		{"it has run late", "", []Op{unsure(0, 10, locked(1, 0)),
+			did(8500, 8510, locked(2, 0)), did(9000, 9010, locked(3, 0))}},
+		{"there were two", "", []Op{unsure(0, 10, locked(1, 0)), unsure(0, 10, locked(4, 0)),
+			did(20, 30, locked(2, 0)), did(9000, 9010, locked(3, 0))}},
+	})
+}
+
+// A write without an answer has run once somebody has read it.
+func TestExpiringWithoutAnswer(t *testing.T) {
+	looked := func(v int) Step { return step(Look, 0, v) }
+	judgeAll(t, []nearMiss{
+		{"it never ends", "outlived its time", []Op{unsure(0, 10, kept(1)),
+			did(20, 30, looked(1)), did(9000, 9010, looked(1))}},
+		{"it has run late", "", []Op{unsure(0, 10, kept(1)),
+			did(20, 30, looked(0)), did(9000, 9010, looked(1))}},
+		{"it is taken back", "stale read", []Op{did(0, 10, kept(1)), unsure(20, 30, kept(2)),
+			did(40, 50, looked(2)), did(60, 70, looked(1))}},
+		{"it cannot have come and gone since the last write", "gone before its time", []Op{
+			unsure(0, 10, kept(1)), did(5000, 5010, kept(2)), did(5020, 5030, looked(0))}},
+		{"it can", "", []Op{unsure(0, 10, Step{Do: Keep, Key: "x", Value: 1, If: 300}),
+			did(5000, 5010, kept(2)), did(5400, 5410, looked(0))}},
+	})
+}
+
+func TestRefusedMessage(t *testing.T) {
+	judgeAll(t, []nearMiss{
+		{"it is heard", "G1a (aborted read)", []Op{refused(0, 10, sent(1)), did(0, 30, heard(1))}},
+		{"it had no answer", "", []Op{unsure(0, 10, sent(1)), did(0, 30, heard(1))}},
+	})
+}
