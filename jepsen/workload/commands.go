@@ -191,11 +191,11 @@ func askReplica(ctx context.Context, c *client.Cluster, addr string, words []str
 	if err != nil {
 		return client.Reply{Outcome: client.Failed, Err: err}
 	}
-	r := conn.Pipeline([]string{"READONLY"}, words, []string{"READWRITE"})[1]
-	if client.Broken(r) {
+	replies := conn.Pipeline([]string{"READONLY"}, words, []string{"READWRITE"})
+	if client.Broken(replies[2]) { // it may still come, in the place of the next command's answer
 		c.Drop(conn)
 	}
-	return r
+	return replies[1]
 }
 
 // sender sends several steps so that they run as one. The reply has one element for each.
