@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -72,16 +73,51 @@ func newAccount(name string, ops []check.Op, found []check.Finding) account {
 	return a
 }
 
+// leastTries is how often something has to be tried in vain before that says anything.
+const leastTries = 20
+
+// neverAcknowledged names a kind of operation that clients tried in vain for as long as they
+// worked, "" if there is none. Other kinds may have made the minimum rate all the same.
+func neverAcknowledged(ops []check.Op, took time.Duration) string {
+	tried, done := make(map[string]int), make(map[string]bool)
+	for _, o := range ops {
+		kind := string(o.Steps[0].Do)
+		if len(o.Steps) > 1 {
+			kind = "transaction"
+		}
+		if o.Began < took {
+			tried[kind]++
+			done[kind] = done[kind] || o.Outcome == client.Done
+		}
+	}
+	for _, kind := range slices.Sorted(maps.Keys(tried)) {
+		if tried[kind] >= leastTries && !done[kind] {
+			return kind
+		}
+	}
+	return ""
+}
+
+// tagOf returns the hash tag of an operation's keys, without the braces.
+func tagOf(o check.Op) string {
+	_, rest, _ := strings.Cut(o.Steps[0].Key, "{")
+	tag, _, _ := strings.Cut(rest, "}")
+	return tag
+}
+
 // longestPause is the longest time for which no operation was acknowledged on the keys of some hash
 // tag, while clients worked. Messages do not count: any node takes them.
 func longestPause(ops []check.Op, took time.Duration) (longest time.Duration) {
 	ends := make(map[string][]time.Duration)
 	for _, o := range ops {
-		_, rest, _ := strings.Cut(o.Steps[0].Key, "{")
-		tag, _, _ := strings.Cut(rest, "}")
+		tag := tagOf(o)
 		messages := o.Steps[0].Do == check.Publish || o.Steps[0].Do == check.Hear
-		if o.Outcome == client.Done && o.Ended < took && !messages {
+		switch {
+		case messages || o.Began >= took:
+		case o.Outcome == client.Done && o.Ended < took:
 			ends[tag] = append(ends[tag], o.Ended)
+		case ends[tag] == nil: // a tag counts even if nothing is ever acknowledged
+			ends[tag] = []time.Duration{0}
 		}
 	}
 	for _, times := range ends {
@@ -160,6 +196,9 @@ func recheck(path string, out io.Writer) error {
 	printFindings(out, found)
 	if a.wrong() > 0 {
 		return errWrong
+	}
+	if a.writes == 0 {
+		return fmt.Errorf("%s has no acknowledged write, so it shows nothing", path)
 	}
 	return nil
 }

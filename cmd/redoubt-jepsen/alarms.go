@@ -11,10 +11,12 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
-// alarm is a line of a node's log that must never be there: the runtime's last words, or what
-// Redoubt says in capital letters, such as that the members of a group have different states.
+// alarm is a line of a node's log that must never be there: the runtime's last words, a panic that
+// the node has survived, or what Redoubt says in capital letters, such as that the members of a
+// group have different states.
 func alarm() *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^.*(panic: |fatal error: |DATA RACE|[A-Z]+( [A-Z]+){4,}).*$`)
+	return regexp.MustCompile(
+		`(?m)^.*(panic: | panicked|fatal error: |DATA RACE|[A-Z]+( [A-Z]+){4,}).*$`)
 }
 
 const alarmInLog = "alarm in a log"

@@ -51,24 +51,21 @@ func busyTimes(ctx context.Context, dir string, began time.Time) (busy []fault) 
 	return busy
 }
 
+// calm reports whether clients worked from one moment to another, and there was no fault.
+func calm(from, to time.Duration, faults []fault, took time.Duration) bool {
+	return to <= took && !slices.ContainsFunc(faults, func(f fault) bool {
+		return to >= f.Began && from <= f.Served+afterFault
+	})
+}
+
 // unanswered finds out whether too many operations had no answer while there was no fault.
 func unanswered(ops []check.Op, faults []fault, took time.Duration) []check.Finding {
-	calm := func(o check.Op) bool {
-		if o.Ended > took {
-			return false
-		}
-		for _, f := range faults {
-			if o.Ended >= f.Began && o.Began <= f.Served+afterFault {
-				return false
-			}
-		}
-		return true
-	}
 	all, without := 0, 0
 	answered, waited := 1, time.Duration(0) // those that have nothing to wait for
 	var first check.Op
 	for _, o := range ops {
-		if o.Steps[0].Do == check.Talk || !calm(o) { // a talk may take long on a busy machine
+		// A talk may take long on a busy machine.
+		if o.Steps[0].Do == check.Talk || !calm(o.Began, o.Ended, faults, took) {
 			continue
 		}
 		if all++; o.Outcome == client.Unknown {
@@ -86,6 +83,30 @@ func unanswered(ops []check.Op, faults []fault, took time.Duration) []check.Find
 	return []check.Finding{{Kind: check.Impossible, Name: "no answer", Count: without,
 		At: first.Ended, Text: "operations had no answer though nothing was wrong: " +
 			first.String() + ": " + first.Err}}
+}
+
+// refusedSlots finds slots that took no writes for too long while there was no fault. A refusal is
+// an answer, so unanswered does not count it.
+func refusedSlots(ops []check.Op, faults []fault, took time.Duration) (found []check.Finding) {
+	inVain, told := make(map[string][]check.Op), make(map[string]bool) // by hash tag
+	for _, o := range ops {
+		tag, s := tagOf(o), o.Steps[0]
+		if !s.Writes() || s.Do == check.Any || told[tag] { // many random commands are wrong
+			continue
+		}
+		tries := append(inVain[tag], o)
+		first := tries[0]
+		if o.Outcome == client.Done || !calm(first.Began, o.Ended, faults, took) {
+			tries = nil
+		}
+		if inVain[tag] = tries; len(tries) >= leastTries && o.Began-first.Ended > serviceLimit {
+			told[tag] = true
+			found = append(found, check.Finding{Kind: check.Impossible, Name: "no service",
+				At: first.Began, Count: 1, Text: fmt.Sprintf("a slot took no writes for more than "+
+					"%v though nothing was wrong: %v: %s", serviceLimit, first, first.Err)})
+		}
+	}
+	return found
 }
 
 // longOutages finds faults that left every group a majority, and kept clients from writing for too

@@ -253,6 +253,9 @@ func (d *disturber) play(ctx context.Context, names []string, seconds int) ([]fa
 		if err := wait(ctx, quiet); err != nil {
 			return done, err
 		}
+		if err := d.allRun(); err != nil { // the fault might start it again, and nobody would know
+			return done, err
+		}
 		name := names[n%len(names)]
 		f, err := d.strike(ctx, name)
 		done = append(done, f)

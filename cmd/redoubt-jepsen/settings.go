@@ -271,8 +271,8 @@ func (s *settings) check() error {
 		}
 	}
 	switch {
-	case s.workloads == nil && s.command != "mutants":
-		return errors.New("-workload is empty")
+	case len(s.workloads) == 0 && s.command != "mutants":
+		return errors.New("-workload has none that can be played with these flags")
 	case s.addr != "" && s.faults != nil:
 		return errors.New("-faults are only for clusters that this program starts itself")
 	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > mostRate:

@@ -152,11 +152,15 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 		found := h.Judge()
 		if s.system == redoubt {
 			found = append(found, unanswered(h.Ops(), r.disturbed(), r.Took)...)
+			found = append(found, refusedSlots(h.Ops(), r.disturbed(), r.Took)...)
 		}
 		a := newAccount(h.Workload.Name, h.Ops(), found)
 		if a.writes < leastWrites*s.seconds {
 			err = errors.Join(err,
 				fmt.Errorf("%s: %d acknowledged writes show nothing", a.Name, a.writes))
+		}
+		if kind := neverAcknowledged(h.Ops(), r.Took); kind != "" {
+			err = errors.Join(err, fmt.Errorf("%s: no %s was ever acknowledged", a.Name, kind))
 		}
 		total.add(a)
 		r.Accounts, r.Findings = append(r.Accounts, a), append(r.Findings, found...)

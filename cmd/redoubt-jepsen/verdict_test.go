@@ -1,0 +1,108 @@
+package main
+
+import (
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/check"
+	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/jepsen/proc"
+)
+
+// tenASecond returns operations with the same steps and outcome, from one second to another.
+func tenASecond(from, to int, outcome client.Outcome, steps ...check.Step) (ops []check.Op) {
+	for i := 10 * from; i < 10*to; i++ {
+		began := time.Duration(i) * time.Second / 10
+		ops = append(ops, check.Op{Began: began, Ended: began + time.Millisecond,
+			Outcome: outcome, Steps: steps})
+	}
+	return ops
+}
+
+// A slot that only refuses is without service, though every command has an answer.
+func TestRefusedSlot(t *testing.T) {
+	const took = 30 * time.Second
+	good, bad := check.Step{Do: check.Incr, Key: "{0}"}, check.Step{Do: check.Incr, Key: "{1}"}
+	refusedUntil := func(second int) []check.Op {
+		ops := append(tenASecond(0, 30, client.Done, good),
+			tenASecond(0, second, client.Failed, bad)...)
+		return append(ops, tenASecond(second, 30, client.Done, bad)...)
+	}
+	if pause := longestPause(refusedUntil(30), took); pause != took {
+		t.Errorf("the longest pause is %v, want %v", pause, took)
+	}
+	if found := refusedSlots(refusedUntil(30), nil, took); len(found) != 1 {
+		t.Errorf("all the time: found %v", found)
+	}
+	if found := refusedSlots(refusedUntil(9), nil, took); found != nil {
+		t.Errorf("for 9 s: found %v", found)
+	}
+	between := []fault{{Began: 8 * time.Second, Served: 9 * time.Second}}
+	if found := refusedSlots(refusedUntil(20), between, took); found != nil {
+		t.Errorf("before and after a fault: found %v", found)
+	}
+}
+
+// A workload shows nothing about commands that were always refused, however many others ran.
+func TestNeverAcknowledged(t *testing.T) {
+	const took = 10 * time.Second
+	add, list := check.Step{Do: check.Append}, check.Step{Do: check.List}
+	refused := tenASecond(0, 9, client.Failed, list)
+	for want, more := range map[string][]check.Op{
+		"":            slices.Concat(refused, tenASecond(9, 10, client.Done, list)),
+		"list":        slices.Concat(refused, tenASecond(11, 12, client.Done, list)),
+		"transaction": tenASecond(0, 9, client.Failed, add, list),
+	} {
+		ops := append(tenASecond(0, 10, client.Done, add), more...)
+		if got := neverAcknowledged(ops, took); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+// Neither a run without a workload nor an empty history may pass.
+func TestNothingToJudge(t *testing.T) {
+	args := []string{"-addr", "127.0.0.1:1", "-workload", "types"} // which is left out there
+	if _, err := parseSettings("test", args, io.Discard); err == nil {
+		t.Errorf("%q is taken", args)
+	}
+	empty := filepath.Join(t.TempDir(), "empty.jsonl")
+	if err := os.WriteFile(empty, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := recheck(empty, io.Discard); err == nil || errors.Is(err, errWrong) {
+		t.Errorf("an empty history: %v", err)
+	}
+}
+
+// A node goes on after a panic in a command or a connection, and only its log tells of that.
+func TestPanicIsAnAlarm(t *testing.T) {
+	for _, line := range []string{
+		`level=ERROR msg="a command panicked" command=get panic="index out of range [1]"`,
+		`level=ERROR msg="a connection panicked, and was closed" id=7 panic="nil map"`,
+	} {
+		if !alarm().MatchString(line) {
+			t.Errorf("no alarm: %s", line)
+		}
+	}
+}
+
+// A fault must not start a node again that has ended by itself since the last one.
+func TestFaultHidesNoEnding(t *testing.T) {
+	dir := t.TempDir()
+	c, err := proc.New(filepath.Join(dir, "no-server"), dir, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	d := &disturber{cluster: c, rand: rand.New(rand.NewPCG(1, 1)), began: time.Now()}
+	if done, err := d.play(t.Context(), []string{"kill-all"}, 0); endings(err) == nil {
+		t.Errorf("played %v: %v", done, err)
+	}
+}
