@@ -123,7 +123,7 @@ func read(s *check.Step, v resp.Value) (err error) {
 		if !v.IsNull() {
 			s.Got, right = 1, v.String() == "OK"
 		}
-	case check.Enter, check.Publish, check.Finish:
+	case check.Enter, check.Publish:
 	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances:
 		if right = v.Type() == resp.Array; right {
 			err = readValues(s, v.Array())
@@ -191,11 +191,11 @@ func askReplica(ctx context.Context, c *client.Cluster, addr string, words []str
 	if err != nil {
 		return client.Reply{Outcome: client.Failed, Err: err}
 	}
-	r := conn.Pipeline([]string{"READONLY"}, words, []string{"READWRITE"})[1]
-	if client.Broken(r) {
+	replies := conn.Pipeline([]string{"READONLY"}, words, []string{"READWRITE"})
+	if client.Broken(replies[2]) { // it may still come, in the place of the next command's answer
 		c.Drop(conn)
 	}
-	return r
+	return replies[1]
 }
 
 // sender sends several steps so that they run as one. The reply has one element for each.
