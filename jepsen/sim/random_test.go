@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -121,6 +122,7 @@ func (r *run) play(t *testing.T) {
 	r.n.work.Stop()
 	r.n.checkClaims()
 	r.checkAccounts(t, c)
+	r.checkPanics(t)
 }
 
 // tick shows virtual time to the real one.
@@ -219,6 +221,18 @@ func (r *run) checkAccounts(t *testing.T, c *Cluster) {
 	done, failed, unknown := r.traffic.counts()
 	r.sum.add(totals{operations: a.Acked + done, unknown: a.Unknown + unknown,
 		refused: a.Attempted - a.Acked - a.Unknown + failed})
+}
+
+// checkPanics finds a panic that a node has survived. Its client got an error or lost its
+// connection, which no other check minds.
+func (r *run) checkPanics(t *testing.T) {
+	t.Helper()
+	for line := range bytes.Lines(r.logs.all()) {
+		if bytes.Contains(line, []byte(" panic=")) {
+			r.wrong(t, "a node has panicked: %s", line)
+			return
+		}
+	}
 }
 
 // checkHistory judges what the clients were told, outside virtual time.
