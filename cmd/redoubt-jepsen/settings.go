@@ -192,7 +192,7 @@ func (s *settings) take(l *lists, progress io.Writer) {
 		s.faults = slices.DeleteFunc(s.faults, impossible)
 	}
 	if !proc.OwnNetwork() && !s.proxy && s.addr == "" && proc.TryNetwork() == nil {
-		fmt.Fprintln(progress, "No network namespaces here, which root may make: "+
+		fmt.Fprintln(progress, "Nodes get no network of their own here: "+
 			"a proxy joins the nodes, and loses no packets.")
 	}
 	if !s.ours() { // its keys have names of their own, and only Redoubt compares its members

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/jepsen/proc"
 	redisserver "github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
@@ -54,6 +55,16 @@ func TestShortRun(t *testing.T) {
 		out := run(t, 0, "test", "-workload", "script,multikey,go-redis", "-faults", "failover",
 			"-seconds", "4", "-out", t.TempDir())
 		contain(t, out, "Nothing acknowledged was lost")
+	})
+	t.Run("without ip", func(t *testing.T) {
+		// The workload is wrong, so the command ends as soon as it has chosen its network.
+		cmd := exec.Command(filepath.Join(dir, "redoubt-jepsen"), "test", "-workload", "nothing")
+		cmd.Env = []string{"PATH=" + dir}
+		said, _ := cmd.CombinedOutput()
+		contain(t, string(said), "there is no workload")
+		if proc.TryNetwork() == nil {
+			contain(t, string(said), "a proxy joins the nodes")
+		}
 	})
 	t.Run("visit", func(t *testing.T) {
 		t.Setenv(passwordVariable, "secret")

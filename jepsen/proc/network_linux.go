@@ -2,6 +2,7 @@ package proc
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -14,16 +15,23 @@ import (
 // inNetwork is set in the environment of a process that has a network of its own.
 const inNetwork = "REDOUBT_JEPSEN_NETWORK"
 
+// codeNoNetwork is the exit code of a process that has got its namespaces and cannot use them.
+const codeNoNetwork = 77
+
 // OwnNetwork reports whether this process has a network of its own.
 func OwnNetwork() bool { return os.Getenv(inNetwork) != "" }
 
 // EnterNetwork runs this program once more, with the arguments given, in new namespaces for network
 // and mounts, which needs root or the right to make user namespaces. It returns that one's exit
 // code; inside is true for the process that is to do the work: the new one, or this one where
-// namespaces are not allowed.
+// namespaces are not allowed or cannot be used.
 func EnterNetwork(args ...string) (code int, inside bool) {
-	if OwnNetwork() { // what is mounted here shall not be seen elsewhere
-		return 0, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") == nil
+	if OwnNetwork() {
+		if err := prepareNamespaces(); err != nil {
+			fmt.Fprintln(os.Stderr, "Namespaces cannot be used:", err)
+			os.Exit(codeNoNetwork)
+		}
+		return 0, true
 	}
 	runtime.LockOSThread() // the other process ends with the thread that has started it
 	cmd := exec.Command("/proc/self/exe", args...)
@@ -54,8 +62,27 @@ func EnterNetwork(args ...string) (code int, inside bool) {
 	switch err := cmd.Wait(); {
 	case err == nil:
 		return 0, false
+	case cmd.ProcessState.ExitCode() == codeNoNetwork:
+		signal.Stop(signals)
+		return 0, true
 	case errors.As(err, &exit) && exit.ExitCode() > 0:
 		return exit.ExitCode(), false
 	}
 	return 2, false
+}
+
+// prepareNamespaces hides this process' mounts from others, and looks for what a network is made
+// with. A system may allow new namespaces and still refuse one of these.
+func prepareNamespaces() error {
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return fmt.Errorf("making mounts private: %w", err)
+	}
+	if _, err := exec.LookPath("ip"); err != nil {
+		return fmt.Errorf("%w; Debian has it in iproute2", err)
+	}
+	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return tun.Close()
 }
