@@ -31,11 +31,7 @@ type part struct {
 func shortParts(note io.Writer) (parts []part) {
 	var faults []string
 	for _, f := range []string{"kill", "pause", "partition", "failover", "power"} {
-		why := missing(f)
-		if why == nil && needs(f, disks) {
-			why = proc.TryDisk()
-		}
-		if why != nil {
+		if why := missing(f); why != nil {
 			fmt.Fprintf(note, "without %s: %v\n", f, why)
 			continue
 		}

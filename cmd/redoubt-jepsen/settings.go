@@ -229,8 +229,13 @@ func (s *settings) need(what need) bool {
 
 // missing returns what a fault needs and this process cannot have.
 func missing(fault string) error {
-	if needs(fault, disks) && (os.Getuid() != 0 || !proc.OwnNetwork()) {
-		return fmt.Errorf("%s needs file systems of its own: run this as root", fault)
+	if needs(fault, disks) {
+		if !proc.OwnNetwork() {
+			return fmt.Errorf("%s needs root, and namespaces for its file systems", fault)
+		}
+		if err := proc.TryDisk(); err != nil { // in a user namespace everybody seems to be root
+			return fmt.Errorf("%s needs root and loop devices: %w", fault, err)
+		}
 	}
 	if needs(fault, network) || needs(fault, clocks) { // a node looks for its clock where it runs
 		if err := proc.TryNetwork(); err != nil {
@@ -238,8 +243,9 @@ func missing(fault string) error {
 		}
 	}
 	if needs(fault, clocks) {
-		_, err := mutant.Source()
-		return err
+		if _, err := mutant.Source(); err != nil {
+			return fmt.Errorf("%s needs a server of its own: %w", fault, err)
+		}
 	}
 	return nil
 }
