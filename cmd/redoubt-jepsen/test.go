@@ -44,6 +44,15 @@ type result struct {
 	busy      []fault // when the machine was too busy for nodes to answer in time
 }
 
+// newResult begins the result of a run. It says what was planted, lest the store be blamed for it.
+func (s *settings) newResult() *result {
+	r := &result{System: s.system}
+	if s.plant {
+		r.Planted = "an acknowledged write of each workload was hidden from its readers."
+	}
+	return r
+}
+
 // disturbed is when answers could not be expected.
 func (r *result) disturbed() []fault { return slices.Concat(r.Faults, r.busy) }
 
@@ -57,6 +66,9 @@ func test(ctx context.Context, s *settings, out, progress io.Writer) error {
 	}
 	printAccounts(out, r.Accounts)
 	printFindings(out, r.Findings)
+	if r.Planted != "" {
+		fmt.Fprintln(out, "Planted:", r.Planted)
+	}
 	fmt.Fprintf(out, "No slot was without service for more than %.1f s.\n", r.Pause.Seconds())
 	if err = s.report(out, err, r); err != nil {
 		return err
@@ -111,10 +123,7 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 	note("the cluster serves; clients begin: %s", strings.Join(s.workloads, ", "))
 	began = time.Now()
 	d.began = began
-	r = &result{System: s.system}
-	if s.plant {
-		r.Planted = "an acknowledged write of each workload was hidden from its readers."
-	}
+	r = s.newResult()
 	histories, err := load(ctx, s, d, r)
 	r.Took = time.Since(began)
 	if err == nil {

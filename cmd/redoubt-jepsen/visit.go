@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"strings"
@@ -28,7 +29,8 @@ func visit(ctx context.Context, s *settings, progress io.Writer) (*result, error
 	}
 	began := time.Now()
 	note := notes(progress, &began)
-	prefix := fmt.Sprintf("redoubt-jepsen:%d:", s.seed)
+	// Not the seed: a run that was killed has left its keys, and its repetition must not read them.
+	prefix := fmt.Sprintf("redoubt-jepsen:%08x:", rand.Uint32())
 	note("%d nodes; clients begin, with keys %s*: %s",
 		len(addrs), prefix, strings.Join(s.workloads, ", "))
 	working, stop := context.WithTimeout(ctx, time.Duration(s.seconds)*time.Second)
@@ -36,7 +38,8 @@ func visit(ctx context.Context, s *settings, progress io.Writer) (*result, error
 	o := workload.Options{Dial: dialWithPassword, Addrs: addrs, Began: began}
 	histories, end := s.begin(working, o, prefix)
 	end()
-	r := &result{System: s.system, Took: time.Since(began)}
+	r := s.newResult()
+	r.Took = time.Since(began)
 	err = errors.Join(finish(ctx, histories), r.judge(s, histories))
 	for _, h := range histories { // after an interruption too
 		removing, cancel := context.WithTimeout(context.Background(), finishTimeout)
@@ -56,6 +59,9 @@ func nodesOf(ctx context.Context, addr string) (addrs []string, err error) {
 	}
 	defer conn.Close()
 	if r := conn.Do("PING"); r.Err != nil {
+		if strings.HasPrefix(r.Err.Error(), "NOAUTH") {
+			return nil, fmt.Errorf("%s wants a password: put it into %s", addr, passwordVariable)
+		}
 		return nil, fmt.Errorf("%s: %w", addr, r.Err)
 	}
 	for line := range strings.Lines(conn.Do("CLUSTER", "NODES").Value.String()) {
