@@ -152,7 +152,13 @@ func recheck(path string, out io.Writer) error {
 		} else if err != nil {
 			return fmt.Errorf("%s: operation %d: %w", path, len(ops)+1, err)
 		}
+		if len(o.Steps) == 0 {
+			return fmt.Errorf("%s is no history: operation %d has no steps", path, len(ops)+1)
+		}
 		ops = append(ops, o)
+	}
+	if len(ops) == 0 {
+		return fmt.Errorf("%s is no history: it is empty", path)
 	}
 	found := check.All(ops)
 	a := newAccount("all", ops, found)

@@ -72,6 +72,9 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
+	if f.NArg() > 0 {
+		return fmt.Errorf("%q is no flag", f.Arg(0))
+	}
 	failed := 0
 	play := func(name string, p part) {
 		if ctx.Err() != nil {

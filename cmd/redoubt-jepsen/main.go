@@ -76,10 +76,10 @@ const usage = `Usage:
   redoubt-jepsen demo [flags]    do the same to a Redis Cluster and to Redoubt
   redoubt-jepsen mutants [flags] plant mistakes in Redoubt, and see which workload notices them
   redoubt-jepsen all [flags]     a short form of these; with -hours faults by chance for so long
-  redoubt-jepsen check FILE      judge the history in a file again
+  redoubt-jepsen check FILE      judge a history again, such as redoubt.jsonl of a run
   redoubt-jepsen repeat DIR      play a run again whose results are in a directory
   redoubt-jepsen serve [flags]   show the results of all runs in a browser
-  redoubt-jepsen test -h         shows the flags
+  redoubt-jepsen COMMAND -h      show the flags of a command
 `
 
 // run is the whole program; out gets the results, progress what goes on meanwhile.

@@ -2,6 +2,8 @@ package main
 
 import (
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -14,6 +16,30 @@ func TestWrongCommandLines(t *testing.T) {
 		err := run(t.Context(), strings.Fields(line), io.Discard, io.Discard)
 		if got := exitCode(err); got != want {
 			t.Errorf("%q ends with %d, want %d", line, got, want)
+		}
+	}
+}
+
+// What would show nothing is refused, with words that say why.
+func TestRefusals(t *testing.T) {
+	other := filepath.Join(t.TempDir(), resultsFile)
+	if err := writeJSON(other, results{}); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{"test", "-addr", "127.0.0.1:1", "-workload", "types"}, "no workload is left"},
+		{[]string{"test", "-system", "valkey"}, `not "valkey"`},
+		{[]string{"check", os.DevNull}, "no history"},
+		{[]string{"check", other}, "no history"},
+		{[]string{"serve", "somewhere"}, "-dir names"},
+		{[]string{"mutants", "-server", os.Args[0], "-mutant", "unwatched,x"}, `no mutant "x"`},
+	} {
+		err := run(t.Context(), c.args, io.Discard, io.Discard)
+		if exitCode(err) != 2 || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%q: %v, want an error with %q", c.args, err, c.want)
 		}
 	}
 }

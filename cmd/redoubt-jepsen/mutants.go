@@ -44,12 +44,21 @@ func mutants(ctx context.Context, s *settings, out, progress io.Writer) error {
 	if err != nil {
 		return err
 	}
+	var names []string
+	for _, m := range all {
+		names = append(names, m.Name)
+	}
+	for _, name := range s.mutants {
+		if !slices.Contains(names, name) {
+			return fmt.Errorf("there is no mutant %q; there are %s", name,
+				strings.Join(names, ", "))
+		}
+	}
 	source, err := mutant.Source()
 	if err != nil {
 		return err
 	}
 	var seen []*sighting
-	skipped := 0 // since this machine cannot have their faults
 	for _, m := range all {
 		if s.mutants != nil && !slices.Contains(s.mutants, m.Name) {
 			continue
@@ -57,7 +66,6 @@ func mutants(ctx context.Context, s *settings, out, progress io.Writer) error {
 		fmt.Fprintf(progress, "\n%s: %s\n", m.Name, m.About)
 		if why := missing(m.Faults); why != nil {
 			fmt.Fprintln(progress, why)
-			skipped++
 			continue
 		}
 		var found *sighting
@@ -67,8 +75,8 @@ func mutants(ctx context.Context, s *settings, out, progress io.Writer) error {
 		}
 		seen = append(seen, found)
 	}
-	if err == nil && (len(seen) == 0 || s.mutants != nil && len(seen)+skipped < len(s.mutants)) {
-		return fmt.Errorf("there are not all of %q", s.mutants)
+	if err == nil && len(seen) == 0 {
+		return errors.New("this machine cannot have the faults that these mutants need")
 	}
 	printSightings(out, seen)
 	if err := errors.Join(err, s.reportMutants(out, seen)); err != nil {

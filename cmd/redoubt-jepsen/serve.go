@@ -95,6 +95,9 @@ func serve(ctx context.Context, args []string, out, progress io.Writer) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
+	if f.NArg() > 0 {
+		return fmt.Errorf("%q is no flag; -dir names the directory", f.Arg(0))
+	}
 	if _, err := os.Stat(*dir); err != nil {
 		return fmt.Errorf("there are no results yet: %w", err)
 	}

@@ -279,12 +279,15 @@ func (s *settings) check() error {
 	switch {
 	case s.workloads == nil && s.command != "mutants":
 		return errors.New("-workload is empty")
+	case s.workloads != nil && len(s.workloads) == 0:
+		return errors.New("no workload is left: types does not go with -addr or Redis, " +
+			"ttl and lock do not go with the fault clock")
 	case s.addr != "" && s.faults != nil:
 		return errors.New("-faults are only for clusters that this program starts itself")
 	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > mostRate:
 		return fmt.Errorf("-seconds, -clients and -rate are at least 1, -rate at most %d", mostRate)
 	case s.command == "test" && s.system != redoubt && s.system != redis && s.addr == "":
-		return fmt.Errorf("-system is redoubt or redis, not %q", s.system)
+		return fmt.Errorf("-system is redoubt or redis, not %q", string(s.system))
 	case s.command == "demo" || s.system == redis: // its nodes need directories of their own
 		return proc.TryNetwork()
 	}
