@@ -48,7 +48,9 @@ func (s *settings) report(out io.Writer, err error, runs ...*result) error {
 		all.Verdict, err = wrong, errors.Join(errWrong, err)
 	}
 	page := filepath.Join(s.out, reportFile)
-	fmt.Fprintf(out, "\nreport   %s\nrepeat   %s\n", page, commandLine(all.Args))
+	// The program as it was called: it is seldom in the PATH.
+	typed := strings.Replace(commandLine(all.Args), "redoubt-jepsen", os.Args[0], 1)
+	fmt.Fprintf(out, "\nreport   %s\nrepeat   %s\n", page, typed)
 	return errors.Join(err, writePage(page, commandLine(all.Args), all.Problem, runs...),
 		writeJSON(filepath.Join(s.out, resultsFile), all))
 }
@@ -106,6 +108,9 @@ func (s *settings) again() []string {
 	}
 	if s.plant {
 		add("-plant")
+	}
+	if s.named {
+		add("-server", s.server)
 	}
 	if s.next != "" {
 		add("-next", s.next)

@@ -60,6 +60,8 @@ func TestAgain(t *testing.T) {
 			t.Errorf("%q becomes %q", s.again(), again.again())
 		}
 	}
+	s, _ := parseSettings("test", []string{"-server", "mine"}, io.Discard)
+	contain(t, commandLine(s.again()), "-server mine")
 	want := "redoubt-jepsen test -- --save ''"
 	if got := commandLine([]string{"test", "--", "--save", ""}); got != want {
 		t.Errorf("%s, want %s", got, want)
