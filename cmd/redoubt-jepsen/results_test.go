@@ -91,13 +91,13 @@ func TestRepeatedRunsNeedANetwork(t *testing.T) {
 // The list shows every run that is there, and leads to its files.
 func TestStore(t *testing.T) {
 	dir := t.TempDir()
-	for name, verdict := range map[string]verdict{"one": good, "two": wrong} {
+	for name, verdict := range map[string]verdict{"one": good, "two": wrong, "all/test": good} {
 		s := settings{command: "test", system: redoubt, out: filepath.Join(dir, name), seed: 5}
 		a := account{Name: "all", Attempted: 10, Acknowledged: 9}
 		if verdict == wrong {
 			a.Lost = 3
 		}
-		if err := os.Mkdir(s.out, 0o755); err != nil {
+		if err := os.MkdirAll(s.out, 0o755); err != nil {
 			t.Fatal(err)
 		}
 		r := &result{System: redoubt, Took: time.Second, Accounts: []account{a}}
@@ -111,6 +111,7 @@ func TestStore(t *testing.T) {
 		return w.Body.String()
 	}
 	contain(t, get("/"), "nothing wrong", "3 wrong", `href="one/report.html"`, "-seed 5")
+	contain(t, get("/"), `href="all/test/report.html"`)
 	contain(t, get("/two/report.html"), "3 acknowledged writes lost")
 	contain(t, get("/two/results.json"), `"verdict": "wrong"`, `"lost": 3`)
 }

@@ -44,8 +44,10 @@ func storedRuns(dir string) (all []stored, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, path := range found {
-		s := stored{Dir: filepath.Base(filepath.Dir(path))}
+	parts, _ := filepath.Glob(filepath.Join(dir, "all", "*", resultsFile)) // of the command all
+	for _, path := range append(found, parts...) {
+		var s stored
+		s.Dir, _ = filepath.Rel(dir, filepath.Dir(path)) // it is in dir
 		if err := readJSON(path, &s.results); err != nil || len(s.Args) == 0 {
 			continue // it is being written, or of something else
 		}
