@@ -33,13 +33,13 @@ type fault struct {
 }
 
 func (f fault) String() string {
-	text := fmt.Sprintf("%s of %s from %.1f s to %.1f s, all in order at %.1f s: %s",
-		f.Kind, f.Target, f.Began.Seconds(), f.Ended.Seconds(), f.Served.Seconds(), f.Proof)
+	text := fmt.Sprintf("%s of %s from %.1f s to %.1f s (%s)",
+		f.Kind, f.Target, f.Began.Seconds(), f.Ended.Seconds(), f.Proof)
 	if f.Writes > 0 {
-		text += fmt.Sprintf("; %.1f s later all slots had taken writes",
+		text += fmt.Sprintf("; all slots took writes within %.1f s",
 			(f.Writes - f.Began).Seconds())
 	}
-	return text
+	return text + fmt.Sprintf("; all in order at %.1f s", f.Served.Seconds())
 }
 
 // need is what a fault takes that not every machine has.

@@ -37,6 +37,9 @@ type pageRun struct {
 	More     int
 }
 
+// History is the name of the file with all operations, beside the page.
+func (r pageRun) History() string { return string(r.System) + ".jsonl" }
+
 // findingsOfKind is how many findings of each kind and name the page tells.
 const findingsOfKind = 3
 
@@ -45,6 +48,7 @@ const findingsOfKind = 3
 func writePage(path, command, problem string, results ...*result) error {
 	page := struct {
 		Title, About, Command, Problem string
+		Undecided                      bool
 		Runs                           []pageRun
 	}{Command: command, Problem: problem}
 	var titles []string
@@ -60,9 +64,15 @@ func writePage(path, command, problem string, results ...*result) error {
 		page.Runs = append(page.Runs, pageRun{r, sum, chart(r, longest), shown, more})
 	}
 	page.Title = strings.Join(titles, ", ")
+	if problem != "" && results[len(results)-1].total().wrong() == 0 {
+		page.Title, page.Undecided = "Undecided: this run shows nothing", true
+	}
 	if results[0].System != visited {
-		page.About = fmt.Sprintf("%d masters with %d replica each; "+
-			"every command is synced to disk before it is answered.", masters, replicas)
+		nodes := "every command is synced to disk before it is answered."
+		if _, extra, ok := strings.Cut(command, " -- "); ok { // they may say otherwise
+			nodes = "nodes of Redoubt were started with " + extra
+		}
+		page.About = fmt.Sprintf("%d masters with %d replica each; %s", masters, replicas, nodes)
 	}
 	f, err := os.Create(path)
 	if err != nil {

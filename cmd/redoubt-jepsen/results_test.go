@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net/http/httptest"
@@ -114,6 +115,24 @@ func TestStore(t *testing.T) {
 	contain(t, get("/"), `href="all/test/report.html"`)
 	contain(t, get("/two/report.html"), "3 acknowledged writes lost")
 	contain(t, get("/two/results.json"), `"verdict": "wrong"`, `"lost": 3`)
+}
+
+// A page claims no more than its run has shown.
+func TestPageClaims(t *testing.T) {
+	s := settings{command: "test", system: redoubt, out: t.TempDir(),
+		extra: []string{"--appendfsync", "everysec"}}
+	r := &result{System: redoubt, Took: time.Second, Accounts: []account{{Name: "all"}}}
+	_ = s.report(io.Discard, errors.New("interrupted"), r)
+	page, err := os.ReadFile(filepath.Join(s.out, reportFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	contain(t, string(page), "<h1>Undecided", "with --appendfsync everysec", "redoubt.jsonl")
+	for _, claim := range []string{"lost no", "verdict good", "is synced"} {
+		if strings.Contains(string(page), claim) {
+			t.Errorf("the page says %q", claim)
+		}
+	}
 }
 
 // A cycle is drawn with each of its transactions and why it came before the next one.

@@ -67,7 +67,8 @@ func parseSettings(command string, args []string, progress io.Writer) (*settings
 	f := flag.NewFlagSet("redoubt-jepsen "+command, flag.ContinueOnError)
 	f.SetOutput(progress)
 	f.Usage = func() {
-		fmt.Fprintf(progress, "Usage: %s [flags] [-- arguments for each node]\n", f.Name())
+		fmt.Fprintf(progress, "Usage: %s [flags] [-- --directive value ... for Redoubt's nodes]\n",
+			f.Name())
 		f.PrintDefaults()
 	}
 	lists := s.lists(f)

@@ -120,8 +120,8 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 			err = os.RemoveAll(nodes) // otherwise their logs may tell why
 		}
 	}()
-	note("the cluster serves; clients begin: %s", strings.Join(s.workloads, ", "))
 	began = time.Now()
+	note("the cluster serves; clients begin: %s", strings.Join(s.workloads, ", "))
 	d.began = began
 	r = s.newResult()
 	histories, err := load(ctx, s, d, r)
