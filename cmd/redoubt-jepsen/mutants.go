@@ -223,7 +223,7 @@ func until(ops []check.Op, t time.Duration) (known []check.Op) {
 func (s *settings) reportMutants(out io.Writer, seen []*sighting) error {
 	page := filepath.Join(s.out, "mutants.html")
 	command := commandLine(s.again())
-	fmt.Fprintf(out, "\nreport   %s\nrepeat   %s\n", page, command)
+	printReport(out, page, command)
 	f, err := os.Create(page)
 	if err != nil {
 		return err

@@ -48,11 +48,16 @@ func (s *settings) report(out io.Writer, err error, runs ...*result) error {
 		all.Verdict, err = wrong, errors.Join(errWrong, err)
 	}
 	page := filepath.Join(s.out, reportFile)
-	// The program as it was called: it is seldom in the PATH.
-	typed := strings.Replace(commandLine(all.Args), "redoubt-jepsen", os.Args[0], 1)
-	fmt.Fprintf(out, "\nreport   %s\nrepeat   %s\n", page, typed)
+	printReport(out, page, commandLine(all.Args))
 	return errors.Join(err, writePage(page, commandLine(all.Args), all.Problem, runs...),
 		writeJSON(filepath.Join(s.out, resultsFile), all))
+}
+
+// printReport says where the page is and how to repeat the run. It names this program as it was
+// called, since that is seldom in the PATH.
+func printReport(out io.Writer, page, command string) {
+	command = strings.Replace(command, "redoubt-jepsen", os.Args[0], 1)
+	fmt.Fprintf(out, "\nreport   %s\nrepeat   %s\n", page, command)
 }
 
 // writeJSON writes a value for programs to read.
@@ -109,8 +114,8 @@ func (s *settings) again() []string {
 	if s.plant {
 		add("-plant")
 	}
-	if s.named {
-		add("-server", s.server)
+	if s.named != "" {
+		add("-server", s.named)
 	}
 	if s.next != "" {
 		add("-next", s.next)

@@ -39,7 +39,7 @@ type settings struct {
 	out       string   // directory of the results
 	server    string   // path of redoubt-server
 	next      string   // the same, of the one that an upgrade brings; "": the same one
-	named     bool     // the command line has named the server
+	named     string   // the same as the command line has it; "": it has none
 	extra     []string // further arguments for each node of Redoubt
 }
 
@@ -76,7 +76,7 @@ func parseSettings(command string, args []string, progress io.Writer) (*settings
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
-	s.extra, s.named = f.Args(), s.server != ""
+	s.extra, s.named = f.Args(), s.server
 	s.take(lists, progress)
 	s.complete()
 	return s, errors.Join(s.check(), s.find())
