@@ -31,11 +31,7 @@ type part struct {
 func shortParts(note io.Writer) (parts []part) {
 	var faults []string
 	for _, f := range []string{"kill", "pause", "partition", "failover", "power"} {
-		why := missing(f)
-		if why == nil && needs(f, disks) {
-			why = proc.TryDisk()
-		}
-		if why != nil {
+		if why := missing(f); why != nil {
 			fmt.Fprintf(note, "without %s: %v\n", f, why)
 			continue
 		}
@@ -75,6 +71,9 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 	proxy := f.Bool("proxy", false, "join the nodes by a proxy (see redoubt-jepsen test -h)")
 	if err := f.Parse(args); err != nil {
 		return err
+	}
+	if f.NArg() > 0 {
+		return fmt.Errorf("%q is no flag", f.Arg(0))
 	}
 	failed := 0
 	play := func(name string, p part) {

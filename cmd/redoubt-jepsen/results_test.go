@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net/http/httptest"
@@ -60,6 +61,8 @@ func TestAgain(t *testing.T) {
 			t.Errorf("%q becomes %q", s.again(), again.again())
 		}
 	}
+	s, _ := parseSettings("test", []string{"-server", "mine"}, io.Discard)
+	contain(t, commandLine(s.again()), "-server mine")
 	want := "redoubt-jepsen test -- --save ''"
 	if got := commandLine([]string{"test", "--", "--save", ""}); got != want {
 		t.Errorf("%s, want %s", got, want)
@@ -89,13 +92,13 @@ func TestRepeatedRunsNeedANetwork(t *testing.T) {
 // The list shows every run that is there, and leads to its files.
 func TestStore(t *testing.T) {
 	dir := t.TempDir()
-	for name, verdict := range map[string]verdict{"one": good, "two": wrong} {
+	for name, verdict := range map[string]verdict{"one": good, "two": wrong, "all/test": good} {
 		s := settings{command: "test", system: redoubt, out: filepath.Join(dir, name), seed: 5}
 		a := account{Name: "all", Attempted: 10, Acknowledged: 9}
 		if verdict == wrong {
 			a.Lost = 3
 		}
-		if err := os.Mkdir(s.out, 0o755); err != nil {
+		if err := os.MkdirAll(s.out, 0o755); err != nil {
 			t.Fatal(err)
 		}
 		r := &result{System: redoubt, Took: time.Second, Accounts: []account{a}}
@@ -109,8 +112,27 @@ func TestStore(t *testing.T) {
 		return w.Body.String()
 	}
 	contain(t, get("/"), "nothing wrong", "3 wrong", `href="one/report.html"`, "-seed 5")
+	contain(t, get("/"), `href="all/test/report.html"`)
 	contain(t, get("/two/report.html"), "3 acknowledged writes lost")
 	contain(t, get("/two/results.json"), `"verdict": "wrong"`, `"lost": 3`)
+}
+
+// A page claims no more than its run has shown.
+func TestPageClaims(t *testing.T) {
+	s := settings{command: "test", system: redoubt, out: t.TempDir(),
+		extra: []string{"--appendfsync", "everysec"}}
+	r := &result{System: redoubt, Took: time.Second, Accounts: []account{{Name: "all"}}}
+	_ = s.report(io.Discard, errors.New("interrupted"), r)
+	page, err := os.ReadFile(filepath.Join(s.out, reportFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	contain(t, string(page), "<h1>Undecided", "with --appendfsync everysec", "redoubt.jsonl")
+	for _, claim := range []string{"lost no", "verdict good", "is synced"} {
+		if strings.Contains(string(page), claim) {
+			t.Errorf("the page says %q", claim)
+		}
+	}
 }
 
 // A cycle is drawn with each of its transactions and why it came before the next one.

@@ -39,6 +39,7 @@ type settings struct {
 	out       string   // directory of the results
 	server    string   // path of redoubt-server
 	next      string   // the same, of the one that an upgrade brings; "": the same one
+	named     string   // the same as the command line has it; "": it has none
 	extra     []string // further arguments for each node of Redoubt
 }
 
@@ -66,7 +67,8 @@ func parseSettings(command string, args []string, progress io.Writer) (*settings
 	f := flag.NewFlagSet("redoubt-jepsen "+command, flag.ContinueOnError)
 	f.SetOutput(progress)
 	f.Usage = func() {
-		fmt.Fprintf(progress, "Usage: %s [flags] [-- arguments for each node]\n", f.Name())
+		fmt.Fprintf(progress, "Usage: %s [flags] [-- --directive value ... for Redoubt's nodes]\n",
+			f.Name())
 		f.PrintDefaults()
 	}
 	lists := s.lists(f)
@@ -74,7 +76,7 @@ func parseSettings(command string, args []string, progress io.Writer) (*settings
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
-	s.extra = f.Args()
+	s.extra, s.named = f.Args(), s.server
 	s.take(lists, progress)
 	s.complete()
 	return s, errors.Join(s.check(), s.find())
@@ -192,7 +194,7 @@ func (s *settings) take(l *lists, progress io.Writer) {
 		s.faults = slices.DeleteFunc(s.faults, impossible)
 	}
 	if !proc.OwnNetwork() && !s.proxy && s.addr == "" && proc.TryNetwork() == nil {
-		fmt.Fprintln(progress, "No network namespaces here, which root may make: "+
+		fmt.Fprintln(progress, "Nodes get no network of their own here: "+
 			"a proxy joins the nodes, and loses no packets.")
 	}
 	if !s.ours() { // its keys have names of their own, and only Redoubt compares its members
@@ -229,8 +231,13 @@ func (s *settings) need(what need) bool {
 
 // missing returns what a fault needs and this process cannot have.
 func missing(fault string) error {
-	if needs(fault, disks) && (os.Getuid() != 0 || !proc.OwnNetwork()) {
-		return fmt.Errorf("%s needs file systems of its own: run this as root", fault)
+	if needs(fault, disks) {
+		if !proc.OwnNetwork() {
+			return fmt.Errorf("%s needs root, and namespaces for its file systems", fault)
+		}
+		if err := proc.TryDisk(); err != nil { // in a user namespace everybody seems to be root
+			return fmt.Errorf("%s needs root and loop devices: %w", fault, err)
+		}
 	}
 	if needs(fault, network) || needs(fault, clocks) { // a node looks for its clock where it runs
 		if err := proc.TryNetwork(); err != nil {
@@ -238,8 +245,9 @@ func missing(fault string) error {
 		}
 	}
 	if needs(fault, clocks) {
-		_, err := mutant.Source()
-		return err
+		if _, err := mutant.Source(); err != nil {
+			return fmt.Errorf("%s needs a server of its own: %w", fault, err)
+		}
 	}
 	return nil
 }
@@ -271,14 +279,17 @@ func (s *settings) check() error {
 		}
 	}
 	switch {
-	case len(s.workloads) == 0 && s.command != "mutants":
-		return errors.New("-workload has none that can be played with these flags")
+	case s.workloads == nil && s.command != "mutants":
+		return errors.New("-workload is empty")
+	case s.workloads != nil && len(s.workloads) == 0:
+		return errors.New("no workload is left: types does not go with -addr or Redis, " +
+			"ttl and lock do not go with the fault clock")
 	case s.addr != "" && s.faults != nil:
 		return errors.New("-faults are only for clusters that this program starts itself")
 	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > mostRate:
 		return fmt.Errorf("-seconds, -clients and -rate are at least 1, -rate at most %d", mostRate)
 	case s.command == "test" && s.system != redoubt && s.system != redis && s.addr == "":
-		return fmt.Errorf("-system is redoubt or redis, not %q", s.system)
+		return fmt.Errorf("-system is redoubt or redis, not %q", string(s.system))
 	case s.command == "demo" || s.system == redis: // its nodes need directories of their own
 		return proc.TryNetwork()
 	}
