@@ -13,9 +13,9 @@ import (
 // new one, by chance. When all faults are over every node gets the new build, and the cluster's
 // level has to rise. A node halts at whatever needs a higher level than its build knows.
 
-// rollBuilds is the chance of builds, which each schedule has for itself; nil: all are new.
+// rollBuilds returns the random numbers that choose builds, nil if a seed has new ones only.
 func rollBuilds(seed uint64) *rand.Rand {
-	dice := rand.New(rand.NewPCG(seed, 18)) // a stream that no kind of fault draws from
+	dice := rand.New(rand.NewPCG(seed, streamBuilds))
 	if dice.IntN(3) > 0 {
 		return nil
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// shapes are the clusters that schedules are about: hosts and masters.
+// shapes are the clusters that schedules have: the numbers of hosts and of masters.
 var shapes = [][2]int{
 	{2, 1}, // one master and its replica: no place for a witness, writes wait for both
 	{3, 1}, // three data members
@@ -31,16 +31,42 @@ var shapes = [][2]int{
 // largeShapes are played less often: what happens in them takes longer to compute.
 var largeShapes = [][2]int{{15, 5}, {18, 6}, {20, 10}, {24, 8}, {30, 10}, {30, 15}}
 
-// How long faults go on where nobody says how long.
+// Bounds of the length that a seed chooses.
 const (
 	shortest = 20 * time.Second
 	longest  = 120 * time.Second
 )
 
+// Each part of a schedule draws from its own stream of a seed's random numbers, so that a new or
+// changed part leaves the others as they were. To change a number changes what all seeds play.
+const (
+	streamFaults      = 0 // the cluster too
+	streamDisaster    = 1
+	streamDeadly      = streamDisaster
+	streamPower       = 2
+	streamHandOvers   = 3
+	streamAddresses   = 4
+	streamOperators   = 5
+	streamMigrations  = 6
+	streamDoubleFault = 7
+	streamMetaLosses  = 8
+	streamBuilds      = 18
+	streamWorkloads   = 19
+	streamAmbushes    = 20
+	streamClocks      = 21
+	streamFullDisks   = 22
+	streamWrongBits   = 23
+	streamZones       = 24
+)
+
+// drawFrom begins one of the seed's streams.
+func (c *chance) drawFrom(stream uint64) { c.Rand = rand.New(rand.NewPCG(c.Seed, stream)) }
+
 // RandomSchedule is the schedule of a seed; its faults begin within length, or within a
 // time of the seed's choice if that is 0.
 func RandomSchedule(seed uint64, length time.Duration) *Schedule {
-	c := &chance{Rand: rand.New(rand.NewPCG(seed, 0)), Schedule: Schedule{Seed: seed}}
+	c := &chance{Schedule: Schedule{Seed: seed}}
+	c.drawFrom(streamFaults)
 	c.shape()
 	c.directives()
 	c.Trip = []time.Duration{0, 200 * time.Microsecond, 2 * time.Millisecond,
@@ -56,12 +82,12 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 			c.burst(at)
 		}
 	}
-	c.moves(length)
+	c.handOvers(length)
 	c.migrations(length)
 	c.addDisaster(length)
 	c.relocate(length)
-	c.plant(seed, length)
-	c.strikes(length)
+	c.plant(length)
+	c.doubleFaults(length)
 	c.administer(length)
 	c.metaLosses(length)
 	c.clocks(length)
@@ -72,31 +98,31 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.ambushes(length)
 	sortSteps(c.Steps)
 	c.losePower()
-	c.decidable()
+	c.dropUndecidable()
 	return &c.Schedule
 }
 
 // zones spreads the hosts of one schedule in four over three zones. Then witnesses that work are
 // moved too, when there is a place further from their groups.
 func (c *chance) zones() {
-	if c.Rand = rand.New(rand.NewPCG(c.Seed, 24)); c.one(4) {
+	c.drawFrom(streamZones)
+	if c.one(4) {
 		c.Args = append(c.Args, "--availability-zone", itsZone)
 	}
 }
 
-// decidable leaves out deadly entries where the power fails as well. If it fails between a death
-// and the next start nobody knows whether the entry was acknowledged, and only an operator can
-// decide: TestDeadlyEntryAndPower plays that.
-func (c *chance) decidable() {
+// dropUndecidable leaves out deadly entries where the power fails as well. If it fails between a
+// death and the next start nobody knows whether the entry was acknowledged, and only an operator
+// can decide: TestDeadlyEntryAndPower plays that.
+func (c *chance) dropUndecidable() {
 	if c.has(KindPower) {
 		c.Steps = slices.DeleteFunc(c.Steps, func(s Step) bool { return s.Kind == KindPlant })
 	}
 }
 
-// addDisaster adds one of the faults that take long to some schedules. It has a chance of its own,
-// so that the other seeds' schedules stay what they were without it.
+// addDisaster adds one of the faults that take long to some schedules.
 func (c *chance) addDisaster(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 1))
+	c.drawFrom(streamDisaster)
 	at := time.Duration(c.Int64N(int64(length))).Round(time.Millisecond)
 	switch c.IntN(6) {
 	case 0:
@@ -111,14 +137,14 @@ func (c *chance) addDisaster(length time.Duration) {
 }
 
 // losePower turns some of the kills into losses of power, which must not matter where writes
-// are synced. It has dice of its own, so that the rest of a seed's schedule is what it was.
+// are synced.
 func (c *chance) losePower() {
 	if slices.Contains(c.Args, "--appendfsync") {
 		return
 	}
-	dice := rand.New(rand.NewPCG(c.Seed, 2))
+	c.drawFrom(streamPower)
 	for i := range c.Steps {
-		if c.Steps[i].Kind == KindKill && dice.IntN(3) == 0 {
+		if c.Steps[i].Kind == KindKill && c.one(3) {
 			c.Steps[i].Kind = KindPower
 		}
 	}
@@ -136,17 +162,17 @@ func (c *chance) shape() {
 	}
 }
 
-// chance makes a schedule.
+// chance makes a schedule from random numbers.
 type chance struct {
 	*rand.Rand
 	Schedule
 	calm time.Duration // what the clients think while nothing makes them hurry
 }
 
-// one is true once in n times.
+// one reports true once in n times.
 func (c *chance) one(n int) bool { return c.IntN(n) == 0 }
 
-// between is a time in milliseconds.
+// between picks a time; its bounds are in milliseconds.
 func (c *chance) between(from, to int) time.Duration {
 	return time.Duration(from+c.IntN(to-from+1)) * time.Millisecond
 }
@@ -164,7 +190,7 @@ func (c *chance) gap() time.Duration {
 	}
 }
 
-// setCalm lets the clients begin at their leisure.
+// setCalm chooses how long clients think outside of bursts.
 func (c *chance) setCalm() {
 	c.calm = []time.Duration{200, 400, 800}[c.IntN(3)] * time.Millisecond
 	c.add(0, KindPace, nil, nil, c.calm)
@@ -196,15 +222,15 @@ func (c *chance) some(n int) []int {
 	return c.Perm(c.Hosts)[:min(n, c.Hosts)]
 }
 
-// any picks one host, a spare one too.
-func (c *chance) any() int { return c.IntN(c.Hosts + c.Spares) }
+// anyHost picks one, a spare one too.
+func (c *chance) anyHost() int { return c.IntN(c.Hosts + c.Spares) }
 
 func (c *chance) spare() int { return c.Hosts + c.IntN(c.Spares) }
 
 // everybody lists all hosts but those, with the clients if wanted.
 func (c *chance) everybody(clients bool, but ...int) (hosts []int) {
 	for h := range c.Hosts + c.Spares {
-		if len(but) == 0 || h != but[0] {
+		if !slices.Contains(but, h) {
 			hosts = append(hosts, h)
 		}
 	}

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"math/rand/v2"
 	"time"
 )
 
@@ -42,7 +41,7 @@ func (c *chance) down() time.Duration {
 	return c.between(300, 6000)
 }
 
-func (c *chance) killOne(at time.Duration) { c.kill(at, []int{c.any()}) }
+func (c *chance) killOne(at time.Duration) { c.kill(at, []int{c.anyHost()}) }
 
 func (c *chance) killSome(at time.Duration) { c.kill(at, c.some(2+c.IntN(c.Hosts))) }
 
@@ -59,7 +58,7 @@ func (c *chance) kill(at time.Duration, hosts []int) {
 // relocate lets nodes restart under new addresses now and then. They have names, or else nobody
 // could find anybody after all have moved.
 func (c *chance) relocate(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 4)) // the rest of a seed's schedule is what it was
+	c.drawFrom(streamAddresses)
 	if !c.one(3) {
 		if c.one(3) {
 			c.Args = append(c.Args, "--bind", "*") // the nodes find out their own addresses
@@ -91,7 +90,7 @@ func (c *chance) move(at time.Duration) {
 }
 
 func (c *chance) stopOne(at time.Duration) {
-	h := []int{c.any()}
+	h := []int{c.anyHost()}
 	c.add(at, KindStop, h, nil, 0)
 	c.add(at+c.down(), KindStart, h, nil, 0)
 }
@@ -107,14 +106,14 @@ func (c *chance) bounce(at time.Duration) {
 }
 
 func (c *chance) wipe(at time.Duration) {
-	h := []int{c.any()}
+	h := []int{c.anyHost()}
 	c.add(at, KindWipe, h, nil, 0)
 	c.add(at+c.down(), KindStart, h, nil, 0)
 }
 
-// outlast keeps one host down for so long that the others' logs begin behind what it has. Meanwhile
-// these are away for seconds, one after the other, so that witnesses are replaced. Then a host that
-// may be the only other one with its data loses its disk, and it comes back.
+// outlast keeps one host down until the others have dropped the entries that it needs. Meanwhile
+// they are away for seconds, one after the other, so that witnesses are replaced. Then a host that
+// may be the only other one with its data loses its disk, and the first one comes back.
 func (c *chance) outlast(at time.Duration) {
 	behind := c.IntN(c.Hosts)
 	peer := (behind + c.Masters) % c.Hosts // of the same group, unless somebody has moved
@@ -153,7 +152,7 @@ func (c *chance) takeover(at time.Duration) {
 
 // isolate cuts a host off from all others, half the time from the clients too.
 func (c *chance) isolate(at time.Duration) {
-	h := c.any()
+	h := c.anyHost()
 	c.cutBoth(at, []int{h}, c.everybody(c.one(2), h))
 }
 
@@ -171,7 +170,7 @@ func (c *chance) cutBoth(at time.Duration, a, b []int) {
 
 // oneWay cuts one direction: a host is deaf, or mute, or does not reach another one.
 func (c *chance) oneWay(at time.Duration) {
-	h := c.any()
+	h := c.anyHost()
 	a, b := []int{h}, c.everybody(false, h)
 	switch c.IntN(3) {
 	case 0:
@@ -190,8 +189,8 @@ func (c *chance) partition(at time.Duration) {
 	c.cutBoth(at, all[:k], all[k:])
 }
 
-// fade lets what a host hears of the others be old, and then cuts it off: it believes to
-// be followed for longer than it is. Clients hurry, to catch it at reading.
+// fade delays what a host hears from the others, and then cuts it off. If it leads, the late
+// answers make its majority seem newer than it is. Clients hurry, so that a stale read would show.
 func (c *chance) fade(at time.Duration) {
 	h := c.IntN(c.Hosts)
 	one, others := []int{h}, c.everybody(false, h)
@@ -234,20 +233,20 @@ func (c *chance) slowLinks(at time.Duration) {
 }
 
 func (c *chance) sleep(at time.Duration) {
-	c.add(at, KindSleep, []int{c.any()}, nil,
+	c.add(at, KindSleep, []int{c.anyHost()}, nil,
 		[]time.Duration{100, 250, 700, 2000, 5000}[c.IntN(5)]*time.Millisecond)
 }
 
 // slowDisk lets every write take long; with the longest times the disk hangs.
 func (c *chance) slowDisk(at time.Duration) {
-	h := []int{c.any()}
+	h := []int{c.anyHost()}
 	c.add(at, KindDisk, h, nil, []time.Duration{20, 60, 250, 1500,
 		5000}[c.IntN(5)]*time.Millisecond)
 	c.add(at+c.between(500, 6000), KindDisk, h, nil, c.Disk)
 }
 
 func (c *chance) failDisk(at time.Duration) {
-	h := []int{c.any()}
+	h := []int{c.anyHost()}
 	end := at + c.between(200, 2000)
 	c.add(at, KindDiskFail, h, nil, 0)
 	c.add(end, KindDisk, h, nil, c.Disk)
@@ -308,14 +307,14 @@ func (c *chance) spareMoves(at time.Duration) {
 // administer lets operators of some clusters load functions, which makes joins large, change the
 // node time-out everywhere at once, and remove a group of spares.
 func (c *chance) administer(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 5)) // the rest of a seed's schedule is what it was
+	c.drawFrom(streamOperators)
 	if !c.one(4) {
 		return
 	}
 	for at := c.between(0, 10000); at < length; at += c.between(3000, 30000) {
 		switch c.IntN(3) {
 		case 0:
-			c.add(at, KindLoad, []int{c.any()}, nil, 0)
+			c.add(at, KindLoad, []int{c.anyHost()}, nil, 0)
 		case 1:
 			c.add(at, KindTimeout, c.everybody(false), nil, c.between(600, 3000))
 		default:
@@ -345,39 +344,37 @@ func (c *chance) disband(at time.Duration) {
 
 // plant adds deadly entries to one schedule in three: for all hosts, or for some. Half of them are
 // followed by the loss of a disk, before the members have agreed on what to do about the entry.
-// Its chance is its own, so that the rest of a seed's schedule does not depend on it.
-func (c *chance) plant(seed uint64, length time.Duration) {
-	own := &chance{Rand: rand.New(rand.NewPCG(seed, 1)),
-		Schedule: Schedule{Hosts: c.Hosts, Spares: c.Spares}}
-	if !own.one(3) {
+// Most of these schedules lose the entries again: see dropUndecidable.
+func (c *chance) plant(length time.Duration) {
+	c.drawFrom(streamDeadly)
+	if !c.one(3) {
 		return
 	}
 	var times []time.Duration
-	for range 1 + own.IntN(2) {
-		hosts := own.everybody(false)
-		if own.one(2) {
-			hosts = own.some(1 + own.IntN(c.Hosts))
+	for range 1 + c.IntN(2) {
+		hosts := c.everybody(false)
+		if c.one(2) {
+			hosts = c.some(1 + c.IntN(c.Hosts))
 		}
-		at := time.Duration(own.Int64N(int64(length)))
+		at := time.Duration(c.Int64N(int64(length)))
 		c.add(at, KindPlant, hosts, nil, 0)
 		times = append(times, at)
 	}
 	for _, at := range times {
-		if own.one(2) {
-			at += own.between(50, 4000)
-			h := []int{own.IntN(c.Hosts)}
+		if c.one(2) {
+			at += c.between(50, 4000)
+			h := []int{c.IntN(c.Hosts)}
 			c.add(at, KindWipe, h, nil, 0)
-			c.add(at+own.down(), KindStart, h, nil, 0)
+			c.add(at+c.down(), KindStart, h, nil, 0)
 		}
 	}
 }
 
-// strikes hits groups in the middle of a burst, in one schedule of two: a data member is killed, or
-// does not answer, and a moment later another one's disk is lost. What was acknowledged between the
-// two only the witness has besides. Its chance is its own, so that the rest of a seed's schedule
-// does not depend on it.
-func (c *chance) strikes(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 7))
+// doubleFaults hits groups in the middle of a burst, in one schedule of two: a data member is
+// killed, or does not answer, and a moment later another one's disk is lost. Then only the witness
+// has what was acknowledged between the two.
+func (c *chance) doubleFaults(length time.Duration) {
+	c.drawFrom(streamDoubleFault)
 	if c.Hosts == c.Masters || c.one(2) {
 		return
 	}
@@ -406,9 +403,9 @@ func (c *chance) strikes(length time.Duration) {
 	}
 }
 
-// clocks lets wall clocks jump, forwards or back, in one schedule of four. Its chance is its own.
+// clocks lets wall clocks jump, forwards or back, in one schedule of four.
 func (c *chance) clocks(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 21))
+	c.drawFrom(streamClocks)
 	if !c.one(4) {
 		return
 	}
@@ -423,9 +420,9 @@ func (c *chance) clocks(length time.Duration) {
 	}
 }
 
-// fullDisks lets disks run full for a while, in one schedule of four. Its chance is its own.
+// fullDisks lets disks run full for a while, in one schedule of four.
 func (c *chance) fullDisks(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 22))
+	c.drawFrom(streamFullDisks)
 	if !c.one(4) {
 		return
 	}
@@ -437,10 +434,9 @@ func (c *chance) fullDisks(length time.Duration) {
 }
 
 // wrongBits damages files, in one schedule of four. Nobody notices that before they are read, so
-// the node is started again, or another one, which may then need what this one has. Its chance is
-// its own.
+// the node is started again, or another one, which may then need what this one has.
 func (c *chance) wrongBits(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 23))
+	c.drawFrom(streamWrongBits)
 	if !c.one(4) {
 		return
 	}

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -16,10 +15,9 @@ import (
 // lost for good, with empty ones. In that case a data group may have lost its majority too. Then
 // the operator has a member that is left take it over, and what the others had may be gone.
 
-// metaLosses adds such events. They come from a chance of their own: the rest of a seed's schedule
-// stays as it is without them.
+// metaLosses adds such events to one schedule in three.
 func (c *chance) metaLosses(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 8))
+	c.drawFrom(streamMetaLosses)
 	if !c.one(3) {
 		return
 	}

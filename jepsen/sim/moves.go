@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"time"
@@ -32,10 +31,9 @@ const (
 	claimTime = 3 * time.Second
 )
 
-// moves adds its steps. They come from a chance of their own: the rest of a seed's schedule stays
-// as it is without them.
-func (c *chance) moves(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 3))
+// handOvers lets the slot go to other groups without its keys, in two schedules of three.
+func (c *chance) handOvers(length time.Duration) {
+	c.drawFrom(streamHandOvers)
 	if c.one(3) {
 		return
 	}
@@ -67,9 +65,9 @@ func (c *chance) moves(length time.Duration) {
 	}
 }
 
-// migrations adds that the slot goes to other groups with its keys, by a chance of its own again.
+// migrations lets the slot go to other groups with its keys, in two schedules of three.
 func (c *chance) migrations(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 6))
+	c.drawFrom(streamMigrations)
 	if c.one(3) {
 		return
 	}

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -246,10 +245,10 @@ func (n *Nemesis) mapsDiffer(m *slotmap.Map, group slotmap.GroupID) (newer, rebu
 // ambushWait is how long an ambush waits for its state, unless the last step comes before.
 const ambushWait = 40 * time.Second
 
-// ambushes adds some to two schedules of three, by a chance of its own. Each state is as likely to
-// be waited for as any other, however rare it is.
+// ambushes adds some to two schedules of three. Each state is as likely to be waited for as any
+// other, however rare it is.
 func (c *chance) ambushes(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 20))
+	c.drawFrom(streamAmbushes)
 	if c.one(3) {
 		return
 	}

@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -34,9 +33,9 @@ func workloadNames() []string {
 	})
 }
 
-// workloads adds the steps that begin two workloads and move their slots. Its chance is its own.
+// workloads adds the steps that begin two workloads and move their slots.
 func (c *chance) workloads(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 19))
+	c.drawFrom(streamWorkloads)
 	names := workloadNames()
 	if c.has(KindClock) { // keys may expire early then
 		names = slices.DeleteFunc(names, func(name string) bool {
