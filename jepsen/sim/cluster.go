@@ -1,9 +1,9 @@
 // Package sim runs whole clusters in one process: real nodes (the same composition as
 // redoubt-server) on an in-memory network and in-memory disks, so that inside a
-// testing/synctest bubble hours of faults pass in seconds.
+// testing/synctest bubble an hour of faults passes in minutes.
 //
 // A Cluster starts, kills, restarts, cuts off and freezes nodes, and is formed the way an operator
-// does it. Whether clients were answered rightly is decided in history.go, workload.go and work.go.
+// does it. Most tests play one scenario with it. schedule.go tells how faults are played by chance.
 package sim
 
 import (
@@ -44,7 +44,7 @@ type Cluster struct {
 	loads  []interface{ Stop() }
 	pace   *pace  // of the clients
 	losses losses // that TAKEOVERs excuse
-	chaos  uint64 // what the next disk's chance begins with
+	seed   uint64 // of the disk that was made last
 	moves  int    // how many new addresses were given out
 	deadly deadly
 	// applying is called before a data member applies an entry, if a test has set it. If it returns
@@ -102,18 +102,18 @@ func (c *Cluster) Move(i int) {
 // IP is the address of host i, which its name is until it moves.
 func (c *Cluster) IP(i int) string { return c.hosts[i].addr }
 
-// newDisk is an empty disk. What a crash leaves of unfinished writes is another chance
-// with each of them.
+// newDisk is an empty disk. Each has its own seed, which decides what a crash leaves of unfinished
+// writes.
 func (c *Cluster) newDisk() *persistence.Memory {
-	c.chaos++
+	c.seed++
 	disk := persistence.NewMemory()
-	disk.Seed(c.chaos)
+	disk.Seed(c.seed)
 	return disk
 }
 
-// reseed gives all disks another chance, before anything runs.
+// reseed gives all hosts disks with other seeds, before anything runs.
 func (c *Cluster) reseed(seed uint64) {
-	c.chaos = seed << 16
+	c.seed = seed << 16
 	for _, h := range c.hosts {
 		h.disk = c.newDisk()
 	}
@@ -146,8 +146,8 @@ func (c *Cluster) formed() (addrs []string) {
 	return addrs
 }
 
-// A host has the name "10.0.0.1.cluster" wherever it is; itself in an argument stands for its part
-// before the dot.
+// Host 0 can be dialled as "10.0.0.1.cluster" whatever address it has, and so on. In an argument
+// the placeholder itself stands for the part before the domain.
 const (
 	itself = "{host}"
 	domain = ".cluster"
@@ -215,7 +215,7 @@ func (c *Cluster) Start(i int) error {
 		Storage: storage{h.disk, h}, Bus: named{net, c}, Listen: net.Listen,
 		Logger:   log.With("host", h.name),
 		Clock:    func() int64 { return time.Now().UnixMilli() + h.skew.Load() },
-		Applying: func(entry []byte) { c.meet(i, entry) },
+		Applying: func(entry []byte) { c.beforeApply(i, entry) },
 		Probe:    &c.probe,
 		Newest:   h.newest,
 	}, config.NewLive(cfg))
@@ -365,8 +365,8 @@ func Until(limit time.Duration, cond func() bool) bool {
 	return cond()
 }
 
-// Form starts all hosts and makes the first masters of them, the rest their replicas
-// in turn, as an operator does with ADDSLOTSRANGE, MEET and REPLICATE.
+// Form starts all hosts and makes a cluster of them, as an operator does with ADDSLOTSRANGE, MEET
+// and REPLICATE. The first hosts become the masters, the rest their replicas in turn.
 func (c *Cluster) Form(masters int) error {
 	for i := range c.hosts {
 		if err := c.Start(i); err != nil {

@@ -26,9 +26,9 @@ func (c *Cluster) Plant(text string, hosts ...int) {
 	c.deadly.hosts[text] = hosts
 }
 
-// meet is called on the goroutine that applies entries. If the process has to die it does not
-// return.
-func (c *Cluster) meet(host int, entry []byte) {
+// beforeApply is called on the goroutine that applies entries. If the process has to die it does
+// not return.
+func (c *Cluster) beforeApply(host int, entry []byte) {
 	if f := c.applying.Load(); f != nil && (*f)(host, entry) {
 		c.crash(host)
 		runtime.Goexit()

@@ -53,8 +53,8 @@ func (n *Nemesis) loseMetaMajority(h int) string {
 	return "killed " + numbers(victims)
 }
 
-// metaMajority chooses a majority of the metadata group's voters without a host, of whom all run.
-// It asks about each more that it takes. nil: there is none.
+// metaMajority chooses a majority of the metadata group's voters among the running hosts other
+// than h, nil if there is none. It adds a host only if may allows the victims with that one.
 func (n *Nemesis) metaMajority(h int, may func(victims []int) bool) (victims []int) {
 	voters := n.c.hosts[h].node.MetaVoters()
 	for _, id := range voters {
@@ -117,9 +117,7 @@ func (n *Nemesis) tryToLoseMeta(h int) (victims []int, how string) {
 	}
 	n.kill(victims)
 	for _, v := range victims {
-		n.c.Wipe(v, false)
-		delete(n.ids, v)
-		n.setDisk(v, n.schedule.Disk)
+		n.emptyDisk(v)
 	}
 	words := []string{"CLUSTER", "REBUILD-METADATA"}
 	if len(victims) == len(m.Nodes())-1 {
@@ -158,8 +156,8 @@ func (n *Nemesis) takeOverBy(hosts []int) {
 }
 
 // groupsLostBy lists the data groups that lose the majority of their disks with those of some
-// hosts. It is not ok if one of them would keep no data member that runs, or its witness, or if
-// nobody can tell.
+// hosts. ok is false if such a group would have no running data member left, if it would still
+// have its witness, or if nobody can tell.
 func (n *Nemesis) groupsLostBy(m *slotmap.Map, victims []int) (groups []lostGroup, ok bool) {
 	lost := n.lostWith(victims...)
 	for _, g := range m.Groups() {
@@ -210,8 +208,7 @@ func (n *Nemesis) runsWitness(id slotmap.GroupID, but []int) bool {
 // expectLoss notes that a group is about to lose what its remaining members have not. All hosts may
 // have had a part in it.
 func (n *Nemesis) expectLoss(g *slotmap.Group) {
-	one := &loss{group: g.ID, generation: g.Generation, slots: n.c.slotsOf(g.ID), unaware: n.hosts()}
-	n.c.losses.mu.Lock()
-	defer n.c.losses.mu.Unlock()
-	n.c.losses.all = append(n.c.losses.all, one)
+	n.c.losses.add(&loss{
+		group: g.ID, generation: g.Generation, slots: n.c.slotsOf(g.ID), unaware: n.hosts(),
+	})
 }

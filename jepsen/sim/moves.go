@@ -12,12 +12,15 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Slots that change hands while they are written to. One slot, of the keys with theTag, is taken
-// from its master again and again and given to another group, which takes that its keys are
-// deleted. The clients go on writing them, so that it is often refused; their history is checked
-// like that of every register. A spare host that is alone takes all slots, is written to, and then
-// meets the cluster; and spares that got the slot are reset. Nothing that was acknowledged may be
-// gone. Now and then the slot goes to another group with its keys.
+// Slots that change hands while they are written to. Nothing that was acknowledged may be gone.
+//
+// One slot, that of the keys with theTag, goes from group to group: by a migration with its keys,
+// or by DELSLOTS and ADDSLOTS. DELSLOTS needs an empty slot, so the nemesis deletes the keys first.
+// The clients go on writing them, so it is often refused. Their history is checked like that of
+// every register.
+//
+// Spares take part in two ways: one that is alone takes all slots, is written to, and then meets
+// the cluster; and one that has got the slot is reset.
 
 const (
 	// theTag is the hash tag of the keys whose slot moves.
@@ -89,12 +92,8 @@ func (c *chance) migrations(length time.Duration) {
 
 // migrate lets a slot go to the group of a host with its keys.
 func (n *Nemesis) migrate(number uint16, to int, cancel time.Duration) string {
-	node, slot := n.c.hosts[to].node, strconv.Itoa(int(number))
-	if g := node.Map().GroupOf(node.Self()); g != nil {
-		if master := n.hostOf(g.Leader); master >= 0 {
-			to = master
-		}
-	}
+	to = n.masterOf(to)
+	slot := strconv.Itoa(int(number))
 	n.commands.Go(func() {
 		r := n.c.Call(to, "CLUSTER", "MIGRATION", "IMPORT", slot, slot)
 		n.note("host %d was to import slot %s: %q %v", to, slot, r.Value.String(), r.Err)
@@ -132,8 +131,8 @@ func (u *user) take(key string) { u.do(Op{Kind: opTake, Key: key}, "GETDEL", key
 const leaveLimit = 20 * time.Second
 
 // give takes the moved slot from its master, if it has one, and gives it to the group of a host.
-// Clients would take one that is just leaving, and gets the slot as a cluster of its own, for a
-// part of theirs.
+// It refuses a host that may be leaving: that would get the slot as a cluster of its own, and
+// clients would take it for a part of theirs.
 func (n *Nemesis) give(to int) string {
 	m := n.c.hosts[to].node.Map()
 	owner := m.Group(m.Owner(movedSlot()))
@@ -188,6 +187,17 @@ func (n *Nemesis) hostOf(id slotmap.NodeID) int {
 	return slices.IndexFunc(n.c.hosts, func(h *host) bool {
 		return h.node != nil && h.node.Self() == id
 	})
+}
+
+// masterOf is the host of a running host's master, or that host itself if no such master runs.
+func (n *Nemesis) masterOf(h int) int {
+	node := n.c.hosts[h].node
+	if g := node.Map().GroupOf(node.Self()); g != nil {
+		if master := n.hostOf(g.Leader); master >= 0 {
+			return master
+		}
+	}
+	return h
 }
 
 // adopt sees to it that somebody has the moved slot when all faults are over. Whoever had it may

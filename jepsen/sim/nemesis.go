@@ -327,7 +327,7 @@ func (n *Nemesis) stop(h int) {
 // errDisk is what a failing disk says.
 var errDisk = errors.New("the disk failed")
 
-// standstill is from when on a slow disk does not even take what the operating system keeps for it.
+// standstill is the delay from which a slow disk also holds up writes that are not synced.
 const standstill = 500 * time.Millisecond
 
 // setDisk makes every write of a host take d.
@@ -364,8 +364,8 @@ func (n *Nemesis) fillDisk(h int) {
 }
 
 // repair puts right the wrong bits on a host's disk, and reports whether there were any. An
-// operator would empty the data directory, which is KindWipe, and not always safe. What is to be
-// shown here is that a node does no harm before it notices, or when it goes on without the file.
+// operator would empty the data directory instead (KindWipe), which is not always safe. This fault
+// is to show that a node does no harm before it notices, or when it goes on without the file.
 func (n *Nemesis) repair(h int) bool {
 	damaged := n.c.hosts[h].disk.Repair()
 	if damaged {
@@ -431,8 +431,8 @@ func (n *Nemesis) command(h int, words ...string) {
 	})
 }
 
-// departed is a server that a cluster may still list, or with HARD whatever has the node's id,
-// which never comes back.
+// departed is a server that was reset and never comes back, though its cluster may still list it.
+// After RESET HARD that holds for every server with the node's id.
 type departed struct {
 	node   slotmap.NodeID
 	server string // "" any of the node's
@@ -480,7 +480,7 @@ func (n *Nemesis) forgetReset(limit time.Duration) {
 	}
 }
 
-// runs reports whether some host runs what seemed to go.
+// runs reports whether some host still runs the server: its reset may have been refused.
 func (n *Nemesis) runs(d departed) bool {
 	return slices.ContainsFunc(n.c.hosts, func(h *host) bool {
 		return h.node != nil && h.node.Self() == d.node &&

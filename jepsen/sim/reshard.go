@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -57,25 +58,16 @@ func forCommands(n int) (lives func() bool) {
 	return func() bool { n--; return n >= 0 }
 }
 
-const (
-	errHostDown   = simError("the host is down")
-	errClientDied = simError("redis-cli has died")
+var (
+	errHostDown   = errors.New("the host is down")
+	errClientDied = errors.New("redis-cli has died")
 )
-
-type simError string
-
-func (e simError) Error() string { return string(e) }
 
 // reshardMoved lets the moved slot go to the group of a host as redis-cli does it, which ends after
 // so many commands.
 func (n *Nemesis) reshardMoved(to int, commands time.Duration) string {
-	node := n.c.hosts[to].node
-	m := node.Map()
-	if g := m.GroupOf(node.Self()); g != nil {
-		if master := n.hostOf(g.Leader); master >= 0 {
-			to = master
-		}
-	}
+	m := n.c.hosts[to].node.Map()
+	to = n.masterOf(to)
 	owner := m.Group(m.Owner(movedSlot()))
 	if owner == nil {
 		return "nobody has the slot"

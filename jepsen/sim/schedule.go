@@ -10,6 +10,26 @@ import (
 	"time"
 )
 
+// How a random schedule is played, from the seed to the verdict:
+//
+//  1. RandomSchedule (chance.go, faults.go) turns the seed into a cluster and a list of steps.
+//  2. The test (random_test.go) forms the cluster and starts clients. Those of Load write each key
+//     once, those of Traffic share a few hot keys, and those of Work play two of the workloads of
+//     redoubt-jepsen.
+//  3. The Nemesis does each step at its time (steps.go), and each ambush when some host is in its
+//     state (states.go). It skips a step that would destroy more disks than a group survives
+//     (majority.go). Where it has an operator use TAKEOVER, it notes which writes may be lost
+//     (takeover.go), and the checks excuse those.
+//  4. Every 20 ms it checks that no slot has two masters and no term two leaders (owners.go), and
+//     that a majority of disks has what a master has applied (copies.go). It restarts nodes that
+//     have ended, and complains if no fault explains their end.
+//  5. It ends all faults. Then every group has to take writes again, the cluster has to settle, and
+//     every key is read once more.
+//  6. The histories are judged, outside virtual time.
+//
+// The seed decides the steps, not how goroutines interleave. So a schedule that has failed may have
+// to be played several times before it fails again.
+
 // Schedule is one run of faults: a cluster, and what happens to it when. RandomSchedule
 // makes one from a seed and from nothing else. Its text (String) can be edited and read
 // back (ParseSchedule), so that a failure can be cut down (Minimise) and kept.
@@ -31,8 +51,8 @@ type Step struct {
 	Kind  Kind
 	Hosts []int // theClient stands for all clients
 	Peers []int
-	D     time.Duration // of kinds that need one
-	What  string        // likewise; one word
+	D     time.Duration // a time; for some kinds a count or a switch
+	What  string        // one word, for the kinds that name it
 }
 
 // theClient is the number of the host that the clients are on.
@@ -80,11 +100,11 @@ const (
 	// CLUSTER RESET, with D HARD, if the host's groups can bear that
 	KindClear Kind = "clear"
 	KindGive  Kind = "give" // the slot that moves goes to the group of Hosts
-	// the same, with its keys; after D, if that is not 0, it is cancelled; with What the slot of
-	// that hash tag goes instead
+	// KindGive with the slot's keys. If D is not 0 the migration is cancelled after D. If What is a
+	// hash tag, its slot goes instead.
 	KindMigrate Kind = "migrate"
-	KindReshard Kind = "reshard" // the same as redis-cli does it, which dies after D commands
-	KindLoad    Kind = "load"    // FUNCTION LOAD of a library that no stranger could send
+	KindReshard Kind = "reshard" // KindMigrate by redis-cli, which dies after D commands
+	KindLoad    Kind = "load"    // FUNCTION LOAD of a library of 128 KiB
 	KindTimeout Kind = "timeout" // CONFIG SET cluster-node-timeout D, on all Hosts at once
 	KindClaim   Kind = "claim"   // Hosts, if alone, takes all slots and is written to
 	KindWork    Kind = "work"    // the clients of the workload What begin

@@ -8,9 +8,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// SettleAround waits until the cluster of host 0 is whole: every running node that its map
-// lists has the same map, is settled, and every other node is in a cluster of such nodes: a
-// forgotten one may have met a spare. Meanwhile it does what else there is to do.
+// SettleAround waits until the cluster of host 0 is whole: every node that its map lists runs, has
+// the same map, and is settled. Other nodes may be in clusters of their own: a forgotten one may
+// have met a spare. It calls meanwhile before each look.
 func (c *Cluster) SettleAround(limit time.Duration, meanwhile ...func()) error {
 	var why string
 	if Until(limit, func() bool {

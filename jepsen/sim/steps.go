@@ -198,7 +198,7 @@ func (n *Nemesis) member(st Step, h int) string {
 }
 
 // wipe kills a node and empties its data directory, if every group that it votes in keeps a
-// majority whose disks are whole: more nobody promises.
+// majority whose disks are whole. Redoubt promises no more than that.
 func (n *Nemesis) wipe(h int) string {
 	if n.c.hosts[h].node == nil {
 		return "it is down"
@@ -210,8 +210,13 @@ func (n *Nemesis) wipe(h int) string {
 		return "another one may just be joining the cluster through it"
 	}
 	n.kill([]int{h})
+	n.emptyDisk(h)
+	return "done"
+}
+
+// emptyDisk empties the data directory of a host whose node is down, and ends its disk's faults.
+func (n *Nemesis) emptyDisk(h int) {
 	n.c.Wipe(h, false)
 	delete(n.ids, h)
 	n.setDisk(h, n.schedule.Disk)
-	return "done"
 }

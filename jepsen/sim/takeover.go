@@ -30,6 +30,12 @@ type loss struct {
 	until      time.Time // zero: it goes on
 }
 
+func (l *losses) add(one *loss) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = append(l.all, one)
+}
+
 // cover reports whether a write to a key at that time, or before, may be lost.
 func (l *losses) cover(key string, at time.Time) bool {
 	return l.coverSlot(slotmap.KeySlot([]byte(key)), at)
@@ -105,9 +111,7 @@ func (n *Nemesis) loseMajority(h int) string {
 	if !n.metaSurvives(h, victims) {
 		return "the metadata group could not bear it"
 	}
-	n.c.losses.mu.Lock()
-	n.c.losses.all = append(n.c.losses.all, one)
-	n.c.losses.mu.Unlock()
+	n.c.losses.add(one)
 	n.kill(victims)
 	n.commands.Go(func() { n.takeOver(h) })
 	return "killed " + numbers(victims)
@@ -144,7 +148,7 @@ func (n *Nemesis) takeOver(h int) {
 }
 
 // repeatCommand is an operator who repeats a command that is refused: the lost nodes are not missed
-// at once. That nothing has to be done it believes only after a while.
+// at once. If it is told for takeoverLimit that the metadata group has a leader, it gives up.
 func (n *Nemesis) repeatCommand(limit time.Duration, h int, words ...string) {
 	var r client.Reply
 	needed := time.Now() // the latest moment at which nobody said that it is needless

@@ -15,7 +15,7 @@ import (
 )
 
 // The workloads that redoubt-jepsen plays against real processes are played in the schedules too,
-// by the same clients and before the same judges (packages workload and check). Each schedule has
+// by the same clients and with the same checkers (packages workload and check). Each schedule has
 // two of them, and the slots of their keys go from group to group meanwhile.
 
 const (

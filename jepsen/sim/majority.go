@@ -76,7 +76,7 @@ func (n *Nemesis) lostWith(victims ...int) func(*cluster.MemberStatus) bool {
 // votes are those of a group, and how many of them are left when some disks are lost.
 type votes struct {
 	all, left int
-	changes   []votes // what each may add that is perhaps on its way
+	changes   []votes // what each change of members that may be under way would add
 }
 
 // count counts votes. wanted is the group in the map, nil for the metadata group, of which no map
@@ -107,8 +107,8 @@ func count(
 	return v
 }
 
-// majority reports whether a majority is left. It is not sure if the change of the membership that
-// may be on its way would turn that.
+// majority reports whether a majority is left. sure is false if a change of members that may be
+// under way would turn the answer.
 func (v votes) majority() (yes, sure bool) {
 	yes = 2*v.left > v.all
 	return yes, !slices.ContainsFunc(v.changes, func(c votes) bool {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"sort"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -177,7 +177,7 @@ func (l *Load) Check() Accounts {
 			}
 		}
 	}
-	sort.Strings(a.Wrong)
+	slices.Sort(a.Wrong)
 	return a
 }
 
