@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,17 +16,21 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
+// A fault is a row of faultKinds: whom it hits, what it does, how it is taken back, and what proves
+// that it has struck. The disturber plays the rows that were asked for. What they do is in the
+// files faults_*.go.
+
 // fault is something that was done to nodes.
 type fault struct {
 	Kind   string        `json:"kind"`
 	Target string        `json:"target"`
 	Proof  string        `json:"proof"`  // how it is known to have struck
-	Began  time.Duration `json:"began"`  // since the run began, as the others
+	Began  time.Duration `json:"began"`  // like all its times, since the run began
 	Ended  time.Duration `json:"ended"`  // when it was taken back
 	Served time.Duration `json:"served"` // when all nodes were in order again
 
-	// Writes is when all slots that clients use had taken a write in spite of it; 0: it was not of
-	// a kind that leaves every group a majority.
+	// Writes is when all slots that clients use had taken a write in spite of it. It is 0 where that
+	// is not asked: for faults that happen together, or may leave a group without a majority.
 	Writes time.Duration `json:"writes,omitempty"`
 }
 
@@ -42,7 +44,7 @@ func (f fault) String() string {
 	return text
 }
 
-// need is what a fault takes that not every machine has.
+// need is what a fault needs that not every machine has.
 type need uint8
 
 const (
@@ -68,12 +70,6 @@ type faultKind struct {
 }
 
 func faultKinds() []faultKind {
-	noProcess := func(d *disturber, i int) string {
-		if d.cluster.Running(i) {
-			return ""
-		}
-		return "no process is left"
-	}
 	return []faultKind{
 		{name: "kill", most: true, who: (*disturber).master, do: send(syscall.SIGKILL),
 			undo: launch, hold: 4 * time.Second, proof: noProcess},
@@ -112,6 +108,13 @@ func faultKinds() []faultKind {
 	}
 }
 
+func faultNames() (names []string) {
+	for _, k := range faultKinds() {
+		names = append(names, k.name)
+	}
+	return names
+}
+
 // faultNamed returns a kind of fault.
 func faultNamed(name string) (faultKind, bool) {
 	kinds := faultKinds()
@@ -122,8 +125,8 @@ func faultNamed(name string) (faultKind, bool) {
 	return kinds[i], true
 }
 
-// has reports whether a fault, or one of several that happen together, is such a kind.
-func has(together string, such func(k faultKind) bool) bool {
+// hasKind reports whether a fault, or one of several that are joined by +, is of such a kind.
+func hasKind(together string, such func(k faultKind) bool) bool {
 	return slices.ContainsFunc(strings.Split(together, "+"), func(name string) bool {
 		k, _ := faultNamed(name)
 		return such(k)
@@ -132,7 +135,7 @@ func has(together string, such func(k faultKind) bool) bool {
 
 // needs reports whether a fault, or one of several that happen together, needs something.
 func needs(together string, what need) bool {
-	return has(together, func(k faultKind) bool { return k.need == what })
+	return hasKind(together, func(k faultKind) bool { return k.need == what })
 }
 
 // forEach does something to each of some nodes, even if it fails for one.
@@ -143,84 +146,8 @@ func forEach(who []int, do func(i int) error) (err error) {
 	return err
 }
 
-// send sends a signal to nodes.
-func send(s syscall.Signal) func(*disturber, []int) error {
-	return func(d *disturber, who []int) error {
-		return forEach(who, func(i int) error { return d.cluster.Signal(i, s) })
-	}
-}
-
-// pause stops the processes of nodes.
-func pause(d *disturber, who []int) error {
-	d.paused = append(d.paused, who...)
-	return send(syscall.SIGSTOP)(d, who)
-}
-
-// launch starts nodes that do not run; where faults happen together somebody else may have.
-func launch(d *disturber, who []int) error {
-	return forEach(who, func(i int) error {
-		if d.cluster.Running(i) {
-			return nil
-		}
-		return d.cluster.Launch(i)
-	})
-}
-
-// wipe kills nodes and deletes all but what tells them which cluster they are in.
-func wipe(d *disturber, who []int) error {
-	return errors.Join(send(syscall.SIGKILL)(d, who), forEach(who, func(i int) error {
-		ofRedis := filepath.Join(filepath.Dir(d.cluster.ConfigFile(i)), "appendonlydir")
-		return errors.Join(empty(d.cluster.DataDir(i)), empty(ofRedis))
-	}))
-}
-
-// upgrade has all nodes end in order and start again, one after the other, with the next program.
-func upgrade(d *disturber, who []int) error {
-	d.cluster.Use(d.next)
-	return forEach(who, func(i int) error {
-		return errors.Join(d.cluster.Signal(i, syscall.SIGTERM), d.cluster.Start(i),
-			d.cluster.Settle(settleTimeout))
-	})
-}
-
-// runsAgain looks at a node that upgrade has seen end.
-func (d *disturber) runsAgain(i int) string {
-	if !d.cluster.Running(i) {
-		return ""
-	}
-	return "all have ended and run again, one after the other"
-}
-
-// empty removes what a directory has; it may be a disk of its own.
-func empty(dir string) (err error) {
-	inside, _ := filepath.Glob(filepath.Join(dir, "*"))
-	for _, path := range inside {
-		err = errors.Join(err, os.RemoveAll(path))
-	}
-	return err
-}
-
+// nothing undoes a fault that ends by itself.
 func nothing(*disturber, []int) error { return nil }
-
-// failover has a replica take over from its master, which goes on as its replica. On a machine that
-// is too busy for an election the master refuses or goes on, so it is asked again, as an operator
-// would.
-func failover(d *disturber, who []int) (err error) {
-	if proc.Until(serviceLimit, func() bool {
-		err = d.cluster.Call(who[0], "CLUSTER", "FAILOVER").Err
-		return err == nil || d.cluster.Info(who[0], "role", "INFO", "replication") == "master"
-	}) {
-		return nil
-	}
-	return err
-}
-
-func faultNames() (names []string) {
-	for _, k := range faultKinds() {
-		names = append(names, k.name)
-	}
-	return names
-}
 
 // Times of the schedule.
 const (
@@ -239,7 +166,55 @@ type disturber struct {
 	paused  []int        // those of them whose processes are stopped
 	rand    *rand.Rand
 	began   time.Time
-	note    func(format string, args ...any)
+	note    note
+}
+
+// start forms a cluster, with a network that can be disturbed if there can be one. Nodes have disks
+// of their own if a fault needs them.
+func (d *disturber) start(s *settings, dir string) error {
+	server := s.server
+	if s.system == redis {
+		server = "redis-server"
+	}
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	if proc.TryNetwork() != nil {
+		d.cluster, err = proc.New(server, dir, masters*(1+replicas), s.args()...)
+	} else if d.network, err = proc.NewNetwork(masters * (1 + replicas)); err == nil {
+		d.cluster, err = proc.NewOn(d.network, server, dir, s.args()...)
+	}
+	if err != nil {
+		return err
+	}
+	if s.need(disks) {
+		for i := range d.cluster.Len() {
+			disk, err := d.cluster.NewDisk(i, dir, diskMiB)
+			if err != nil {
+				return err
+			}
+			d.disks = append(d.disks, disk)
+		}
+	}
+	return d.cluster.Form(replicas)
+}
+
+// close ends all that start has begun.
+func (d *disturber) close() (err error) {
+	for _, disk := range d.disks { // nobody can end whose disk stalls
+		err = errors.Join(err, disk.Thaw())
+	}
+	if d.cluster != nil {
+		d.cluster.Close()
+	}
+	for _, disk := range d.disks {
+		err = errors.Join(err, disk.Close())
+	}
+	if d.network != nil {
+		err = errors.Join(err, d.network.Close())
+	}
+	return err
 }
 
 // play has faults happen in turn until the time is over and each has happened. Those that are
@@ -303,9 +278,8 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 }
 
 // takesWrites waits until every slot that clients use takes a write, although something is wrong
-// with some nodes. If the network is split it does not wait for a slot that was just changing hands
-// from a master on the smaller side to one on the other: whose it is can be said when the split is
-// over.
+// with some nodes. If the network is split it excuses a slot whose hand-over is stuck: nobody can
+// say whose it is until the split is over.
 func (d *disturber) takesWrites(ctx context.Context, split bool) error {
 	c := client.NewCluster(proc.Dial, d.cluster.Addrs(), proofTimeout)
 	defer c.Close()
@@ -349,7 +323,7 @@ func (d *disturber) changesHands(tag string) bool {
 	return false
 }
 
-// begin does one thing, and makes sure that it has an effect. who is nil if it was not done.
+// begin does one kind of fault, and makes sure that it has an effect. who is nil if none was hit.
 func (d *disturber) begin(k faultKind) (who []int, proof string, err error) {
 	if who, err = k.who(d); err != nil {
 		return nil, "", err
@@ -368,8 +342,7 @@ func (d *disturber) begin(k faultKind) (who []int, proof string, err error) {
 	return who, proof, nil
 }
 
-// settle waits until the cluster is in order again, or a node has ended, which may be why it never
-// will be.
+// settle waits until the cluster is in order again. It gives up at once if a node has ended.
 func (d *disturber) settle() error {
 	var ended error
 	why := ""
@@ -405,13 +378,13 @@ func (d *disturber) master() ([]int, error) { return d.oneOf("master") }
 // replica picks one by chance.
 func (d *disturber) replica() ([]int, error) { return d.oneOf("slave") }
 
-// oneOf waits for one, since what happens at the same time may have left some groups without.
+// oneOf picks a node that has a role. It may have to wait: another fault may have just hit one.
 func (d *disturber) oneOf(role string) (who []int, err error) {
 	order := d.rand.Perm(d.cluster.Len())
 	if !proc.Until(settleTimeout, func() bool {
 		i := slices.IndexFunc(order, func(i int) bool {
 			return !slices.Contains(d.hit, i) && d.cluster.Running(i) &&
-				d.cluster.Info(i, "role", "INFO", "replication") == role
+				d.cluster.Role(i) == role
 		})
 		if i >= 0 {
 			who = []int{order[i]}
@@ -429,64 +402,6 @@ func (d *disturber) half() ([]int, error) {
 }
 
 func (d *disturber) everybody() ([]int, error) { return d.rand.Perm(d.cluster.Len()), nil }
-
-// leads waits until a node is a master.
-func (d *disturber) leads(i int) string {
-	if proc.Until(settleTimeout, func() bool {
-		return d.cluster.Info(i, "role", "INFO", "replication") == "master"
-	}) {
-		return "it became the master"
-	}
-	return ""
-}
-
-// isSilent asks a node that has been stopped until it does not answer; the system still takes
-// connections for it. Its threads run on until the one that has got the signal is back from the
-// disk.
-func (d *disturber) isSilent(i int) string {
-	if !proc.Until(settleTimeout, func() bool {
-		conn, err := client.Open(context.Background(), proc.Dial, d.cluster.Addr(i), proofTimeout)
-		if err == nil {
-			err = conn.Do("PING").Err
-			conn.Close()
-		}
-		var late net.Error
-		return errors.As(err, &late) && late.Timeout()
-	}) {
-		return ""
-	}
-	return "its process does not answer"
-}
-
-// isCutOff asks node i something from other nodes, and from here.
-func (d *disturber) isCutOff(i int) string {
-	if !d.cluster.Running(i) { // another fault, at the same time, has killed it
-		return "no process is left there"
-	}
-	if slices.Contains(d.paused, i) { // or has paused it, so that it answers nobody
-		return "its process is stopped"
-	}
-	reaches := func(dial client.Dial) bool {
-		conn, err := client.Open(context.Background(), dial, d.cluster.Addr(i), proofTimeout)
-		if err != nil {
-			return false
-		}
-		defer conn.Close()
-		return !client.Broken(conn.Do("PING"))
-	}
-	for other := range d.cluster.Len() {
-		if reaches(func(ctx context.Context, addr string) (net.Conn, error) {
-			return d.network.Dial(ctx, other, addr)
-		}) {
-			continue
-		}
-		if !proc.Until(settleTimeout, func() bool { return reaches(proc.Dial) }) {
-			return ""
-		}
-		return fmt.Sprintf("clients reached it, %s did not", d.cluster.Addr(other))
-	}
-	return ""
-}
 
 // wait returns after a while, or with an error when ctx ends.
 func wait(ctx context.Context, d time.Duration) error {

@@ -37,7 +37,7 @@ func resetClock(d *disturber, who []int) error {
 func (d *disturber) isOff(i int) string {
 	const enough = 5 * time.Second
 	var off time.Duration
-	if !proc.Until(settleTimeout, func() bool { // it looks often how late it is
+	if !proc.Until(settleTimeout, func() bool { // the node may not have read its file yet
 		if said := d.cluster.Call(i, "TIME").Value.Array(); len(said) == 2 {
 			off = time.Until(time.Unix(int64(said[0].Integer()), 0))
 		}

@@ -40,7 +40,7 @@ func thaw(d *disturber, who []int) error {
 	return forEach(who, func(i int) error { return d.disks[i].Thaw() })
 }
 
-// hangs reports whether a write to the disk of a node does not end.
+// hangs tries a write to the disk of a node, which must not end.
 func (d *disturber) hangs(i int) string {
 	written := make(chan error, 1)
 	go func() { // it ends when the disk goes on
@@ -55,7 +55,7 @@ func (d *disturber) hangs(i int) string {
 	}
 }
 
-// damage kills nodes and makes a byte of each one's newest log wrong.
+// damage kills nodes and flips a bit in the last file of each one's log.
 func damage(d *disturber, who []int) error {
 	return errors.Join(send(syscall.SIGKILL)(d, who), forEach(who, func(i int) error {
 		logs, _ := filepath.Glob(filepath.Join(d.cluster.DataDir(i), "groups/group-*/wal/*.wal"))
@@ -70,7 +70,7 @@ func damage(d *disturber, who []int) error {
 	}))
 }
 
-// repair starts them again. One that refuses says that its data have to be deleted, which is done.
+// repair starts them again. If one refuses and asks for its data to be deleted, that is done.
 func repair(d *disturber, who []int) error {
 	return forEach(who, func(i int) error {
 		err := errors.Join(launch(d, []int{i}), d.cluster.AwaitPing(i, settleTimeout))

@@ -8,6 +8,8 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
+// Faults that change who is in a group, and who leads it.
+
 // leave has a replica leave the cluster, by redis-cli.
 func leave(d *disturber, who []int) error {
 	i := who[0]
@@ -19,8 +21,8 @@ func leave(d *disturber, who []int) error {
 	return nil
 }
 
-// join takes it in again, as a replica of the master that has the fewest. redis-cli counts only
-// those that it reaches: while one is coming back it may choose another, and leave a master alone.
+// join takes it in again, as a replica of the master that has the fewest. It waits for the other
+// nodes first: redis-cli counts only the replicas that it reaches, and might choose another master.
 func join(d *disturber, who []int) error {
 	i := who[0]
 	if !proc.Until(settleTimeout, func() bool { return d.othersAreWell(i) }) {
@@ -37,7 +39,7 @@ func join(d *disturber, who []int) error {
 		return fmt.Errorf("redis-cli --cluster add-node: %w: %s", err, out)
 	}
 	if !proc.Until(settleTimeout, func() bool {
-		return d.cluster.Info(i, "role", "INFO", "replication") == "slave"
+		return d.cluster.Role(i) == "slave"
 	}) {
 		return errors.New("the node that came back is no replica")
 	}
@@ -74,4 +76,27 @@ func (d *disturber) isUnknown(i int) string {
 		return ""
 	}
 	return "the others do not know it any more"
+}
+
+// failover has a replica take over from its master, which goes on as its replica. On a machine that
+// is too busy for an election the master refuses or goes on, so it is asked again, as an operator
+// would.
+func failover(d *disturber, who []int) (err error) {
+	if proc.Until(serviceLimit, func() bool {
+		err = d.cluster.Call(who[0], "CLUSTER", "FAILOVER").Err
+		return err == nil || d.cluster.Role(who[0]) == "master"
+	}) {
+		return nil
+	}
+	return err
+}
+
+// leads waits until a node is a master.
+func (d *disturber) leads(i int) string {
+	if proc.Until(settleTimeout, func() bool {
+		return d.cluster.Role(i) == "master"
+	}) {
+		return "it became the master"
+	}
+	return ""
 }

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"net"
+	"slices"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
@@ -49,4 +53,34 @@ func (d *disturber) isSlow(int) string {
 		return ""
 	}
 	return fmt.Sprintf("%d packets and more were late, lost, or came twice", enough)
+}
+
+// isCutOff looks for another node that cannot reach node i, while clients can.
+func (d *disturber) isCutOff(i int) string {
+	if !d.cluster.Running(i) { // another fault, at the same time, has killed it
+		return "no process is left there"
+	}
+	if slices.Contains(d.paused, i) { // or has paused it, so that it answers nobody
+		return "its process is stopped"
+	}
+	reaches := func(dial client.Dial) bool {
+		conn, err := client.Open(context.Background(), dial, d.cluster.Addr(i), proofTimeout)
+		if err != nil {
+			return false
+		}
+		defer conn.Close()
+		return !client.Broken(conn.Do("PING"))
+	}
+	for other := range d.cluster.Len() {
+		if reaches(func(ctx context.Context, addr string) (net.Conn, error) {
+			return d.network.Dial(ctx, other, addr)
+		}) {
+			continue
+		}
+		if !proc.Until(settleTimeout, func() bool { return reaches(proc.Dial) }) {
+			return ""
+		}
+		return fmt.Sprintf("clients reached it, %s did not", d.cluster.Addr(other))
+	}
+	return ""
 }

@@ -109,7 +109,7 @@ func (m *mover) misplaced(tag, slot string) string {
 	owner := ""
 	for i := range m.cluster.Len() {
 		says := m.cluster.Addr(i)
-		master := m.cluster.Info(i, "role", "INFO", "replication") == "master"
+		master := m.cluster.Role(i) == "master"
 		if to, moved := client.Moved(m.cluster.Call(i, "GET", tag)); moved {
 			if n := m.cluster.Call(i, "CLUSTER", "COUNTKEYSINSLOT", slot).Value; master &&
 				n.Integer() > 0 {

@@ -264,7 +264,7 @@ func (s *settings) check() error {
 		if err := missing(name); err != nil {
 			return err
 		}
-		if s.system == redis && has(name, func(k faultKind) bool {
+		if s.system == redis && hasKind(name, func(k faultKind) bool {
 			return k.ours || k.need == disks || k.need == clocks
 		}) {
 			return fmt.Errorf("%s is only for Redoubt", name)

@@ -167,54 +167,6 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 	return errors.Join(err, writeHistory(filepath.Join(s.out, string(s.system)+".jsonl"), r.ops))
 }
 
-// start forms a cluster, with a network that can be disturbed if there can be one. Nodes have disks
-// of their own if a fault needs them.
-func (d *disturber) start(s *settings, dir string) error {
-	server := s.server
-	if s.system == redis {
-		server = "redis-server"
-	}
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return err
-	}
-	if proc.TryNetwork() != nil {
-		d.cluster, err = proc.New(server, dir, masters*(1+replicas), s.args()...)
-	} else if d.network, err = proc.NewNetwork(masters * (1 + replicas)); err == nil {
-		d.cluster, err = proc.NewOn(d.network, server, dir, s.args()...)
-	}
-	if err != nil {
-		return err
-	}
-	if s.need(disks) {
-		for i := range d.cluster.Len() {
-			disk, err := d.cluster.NewDisk(i, dir, diskMiB)
-			if err != nil {
-				return err
-			}
-			d.disks = append(d.disks, disk)
-		}
-	}
-	return d.cluster.Form(replicas)
-}
-
-// close ends all that start has begun.
-func (d *disturber) close() (err error) {
-	for _, disk := range d.disks { // nobody can end whose disk stalls
-		err = errors.Join(err, disk.Thaw())
-	}
-	if d.cluster != nil {
-		d.cluster.Close()
-	}
-	for _, disk := range d.disks {
-		err = errors.Join(err, disk.Close())
-	}
-	if d.network != nil {
-		err = errors.Join(err, d.network.Close())
-	}
-	return err
-}
-
 // load has clients work while the faults are played, and notes in r what was done to the nodes.
 func load(ctx context.Context, s *settings, d *disturber, r *result) ([]*workload.History, error) {
 	working, stop := context.WithCancelCause(ctx)

@@ -306,6 +306,9 @@ func (c *Cluster) Info(i int, field string, words ...string) string {
 	return ""
 }
 
+// Role is "master" or "slave", as node i says, and "" if it does not answer.
+func (c *Cluster) Role(i int) string { return c.Info(i, "role", "INFO", "replication") }
+
 // CLI runs redis-cli and returns what it printed.
 func (c *Cluster) CLI(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
