@@ -19,7 +19,7 @@ func alarm() *regexp.Regexp {
 
 const alarmInLog = "alarm in a log"
 
-// endings is the same for a node that has ended by itself, if that is why a run could not go on.
+// endings returns a finding if err says that a node has ended by itself.
 func endings(err error) []check.Finding {
 	var ended *endedError
 	if !errors.As(err, &ended) {
@@ -44,9 +44,9 @@ func alarms(c *proc.Cluster) (found []check.Finding) {
 	return found
 }
 
-// compare has the members of each group compare their states after the same entry, and tells what
-// differs.
-func compare(c *proc.Cluster) (found []check.Finding, err error) {
+// compareMembers has the members of each group compare their states after the same entry, and tells
+// what differs.
+func compareMembers(c *proc.Cluster) (found []check.Finding, err error) {
 	var said string
 	if !proc.Until(settleTimeout, func() bool { // a member that is behind cannot be compared
 		said = ""

@@ -17,9 +17,9 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
-// The short form of everything: a run with the faults that matter most, the demonstration, which
-// has to fail on Redis, and some planted mistakes, which have to be noticed. Whoever has hours
-// gives them to runs with faults by chance, alone and together; each has another seed.
+// The command all plays a short form of everything: a run with the faults that matter most, the
+// demonstration, which has to fail on Redis, and some planted mistakes, which have to be noticed.
+// With -hours it goes on with runs whose faults and seeds are chosen by chance.
 
 // part is a command with what it shows.
 type part struct {
@@ -27,7 +27,7 @@ type part struct {
 	args  []string
 }
 
-// shortParts are what everybody can wait for. What this machine cannot do is left out, and said.
+// shortParts are the short form. It leaves out what this machine cannot do, and says so.
 func shortParts(note io.Writer) (parts []part) {
 	var faults []string
 	for _, f := range []string{"kill", "pause", "partition", "failover", "power"} {
@@ -144,9 +144,9 @@ func partByChance(r *rand.Rand, possible []string) part {
 	return part{list + ", seed " + seed, []string{"test", "-faults", list, "-seed", seed}}
 }
 
-// mayOverlap reports whether the second fault can happen while the first one goes on. What needs a
-// cluster in order comes first, and what hits all nodes last. Whose disk stalls cannot end. Nobody
-// may take both copies of somebody's data away.
+// mayOverlap reports whether the second fault can happen while the first one goes on. A fault that
+// needs a cluster in order has to be the first, and one that hits all nodes the second. A node
+// whose disk stalls cannot be killed. Two faults that erase data might take both copies of a key.
 func mayOverlap(one, other string) bool {
 	first, all := []string{"failover", "leave", "upgrade"}, []string{"kill-all", "power", "upgrade"}
 	erasing := []string{"wipe", "damage", "leave"}

@@ -23,8 +23,8 @@ const (
 
 	serviceLimit = 10 * time.Second // until all slots take writes again, though nodes are away
 
-	// quickAnswer is what answers take at most, on the average, where a missing one says something.
-	// On a machine that is so busy that they take longer, some take longer than clients wait.
+	// If answers take longer than quickAnswer on average, the machine is so busy that some will
+	// time out. A missing answer says nothing then.
 	quickAnswer = answerTimeout / 20
 
 	afterFault    = 2 * time.Second // clients may still have connections that are dead

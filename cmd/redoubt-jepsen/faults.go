@@ -181,9 +181,9 @@ func (d *disturber) start(s *settings, dir string) error {
 		return err
 	}
 	if proc.TryNetwork() != nil {
-		d.cluster, err = proc.New(server, dir, masters*(1+replicas), s.args()...)
+		d.cluster, err = proc.New(server, dir, masters*(1+replicas), s.nodeArgs()...)
 	} else if d.network, err = proc.NewNetwork(masters * (1 + replicas)); err == nil {
-		d.cluster, err = proc.NewOn(d.network, server, dir, s.args()...)
+		d.cluster, err = proc.NewOn(d.network, server, dir, s.nodeArgs()...)
 	}
 	if err != nil {
 		return err

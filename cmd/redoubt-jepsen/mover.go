@@ -89,12 +89,12 @@ func (m *mover) String() string {
 
 // scattered finds slots whose keys are not where they belong in the end: with one master and its
 // replicas, and nowhere else. All nodes must agree on who that is.
-func (m *mover) scattered() (found []check.Finding) {
+func scattered(c *proc.Cluster) (found []check.Finding) {
 	for i := range workload.Tags {
 		tag, why := workload.Tag(i), ""
-		slot := strconv.Itoa(m.cluster.Call(0, "CLUSTER", "KEYSLOT", tag).Value.Integer())
+		slot := strconv.Itoa(c.Call(0, "CLUSTER", "KEYSLOT", tag).Value.Integer())
 		if !proc.Until(settleTimeout, func() bool { // what has moved away is deleted soon
-			why = m.misplaced(tag, slot)
+			why = misplaced(c, tag, slot)
 			return why == ""
 		}) {
 			found = append(found, check.Finding{Kind: check.Impossible, Name: "scattered slot",
@@ -105,15 +105,15 @@ func (m *mover) scattered() (found []check.Finding) {
 }
 
 // misplaced says what is wrong with a slot, "" if nothing is.
-func (m *mover) misplaced(tag, slot string) string {
+func misplaced(c *proc.Cluster, tag, slot string) string {
 	owner := ""
-	for i := range m.cluster.Len() {
-		says := m.cluster.Addr(i)
-		master := m.cluster.Role(i) == "master"
-		if to, moved := client.Moved(m.cluster.Call(i, "GET", tag)); moved {
-			if n := m.cluster.Call(i, "CLUSTER", "COUNTKEYSINSLOT", slot).Value; master &&
+	for i := range c.Len() {
+		says := c.Addr(i)
+		master := c.Role(i) == "master"
+		if to, moved := client.Moved(c.Call(i, "GET", tag)); moved {
+			if n := c.Call(i, "CLUSTER", "COUNTKEYSINSLOT", slot).Value; master &&
 				n.Integer() > 0 {
-				return fmt.Sprintf("%s still has %d keys", m.cluster.Addr(i), n.Integer())
+				return fmt.Sprintf("%s still has %d keys", c.Addr(i), n.Integer())
 			}
 			says = to
 		}

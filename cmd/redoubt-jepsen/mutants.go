@@ -26,7 +26,7 @@ type sighting struct {
 	Mutant  string                   `json:"mutant"`
 	About   string                   `json:"about"`
 	Faults  string                   `json:"faults"`
-	By      map[string]time.Duration `json:"by"`              // workloads: when it could tell
+	By      map[string]time.Duration `json:"by"`              // when each workload noticed it
 	Alarm   bool                     `json:"alarm,omitempty"` // a node's log has told it
 	Problem string                   `json:"problem,omitempty"`
 
@@ -36,6 +36,16 @@ type sighting struct {
 
 // Noticed reports whether anybody has found the mutant.
 func (s *sighting) Noticed() bool { return len(s.By) > 0 || s.Alarm }
+
+// unnoticed counts the mutants that nobody has found.
+func unnoticed(seen []*sighting) (n int) {
+	for _, s := range seen {
+		if !s.Noticed() {
+			n++
+		}
+	}
+	return n
+}
 
 // mutants runs servers with planted mistakes, one after the other, and prints which workload has
 // noticed which mistake, and how soon.
@@ -63,7 +73,7 @@ func mutants(ctx context.Context, s *settings, out, progress io.Writer) error {
 		var found *sighting
 		if found, err = s.tryMutant(ctx, source, m, progress); err != nil {
 			err = fmt.Errorf("%s: %w", m.Name, err)
-			break // the others have been of use all the same
+			break // those before it are reported all the same
 		}
 		seen = append(seen, found)
 	}
@@ -74,7 +84,7 @@ func mutants(ctx context.Context, s *settings, out, progress io.Writer) error {
 	if err := errors.Join(err, s.reportMutants(out, seen)); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(seen, func(f *sighting) bool { return !f.Noticed() }) {
+	if unnoticed(seen) > 0 {
 		return errUnnoticed
 	}
 	return nil
@@ -118,12 +128,12 @@ func (s *settings) tryMutant(
 		if ctx.Err() != nil { // what was interrupted shows nothing
 			return nil, ctx.Err()
 		}
-		if err != nil && !errors.Is(err, errFound) { // not what a workload has to see
+		if err != nil && !errors.Is(err, errFound) { // that does not count as noticed
 			found.Problem = err.Error()
 		}
 		if r != nil {
 			r.Planted = m.About
-			found.in(r)
+			found.search(r)
 			err = writePage(filepath.Join(own.out, reportFile), commandLine(own.again()),
 				found.Problem, r)
 		}
@@ -147,8 +157,8 @@ func (s *settings) adjust(flags []string) error {
 	return f.Parse(flags)
 }
 
-// in looks for the mistake in what a run has shown.
-func (s *sighting) in(r *result) {
+// search looks for the mistake in what a run has shown.
+func (s *sighting) search(r *result) {
 	for _, h := range r.histories {
 		if at, ok := noticed(h.Ops()); ok {
 			s.By[h.Workload.Name] = at
@@ -164,7 +174,7 @@ func (s *sighting) in(r *result) {
 	})
 }
 
-// build makes a server with mistakes, which is played with from now on.
+// build makes a server with mistakes, and has the runs of these settings use it.
 func (s *settings) build(source string, planted ...mutant.Mutant) (remove func(), err error) {
 	work, err := os.MkdirTemp("", "redoubt-jepsen")
 	if err != nil {
@@ -185,7 +195,7 @@ func noticed(ops []check.Op) (at time.Duration, ok bool) {
 	}
 	const exact = 100 * time.Millisecond
 	for to-from > exact {
-		if middle := (from + to) / 2; len(check.All(until(ops, middle))) > 0 {
+		if middle := (from + to) / 2; len(check.All(knownAt(ops, middle))) > 0 {
 			to = middle
 		} else {
 			from = middle
@@ -194,8 +204,8 @@ func noticed(ops []check.Op) (at time.Duration, ok bool) {
 	return to, true
 }
 
-// until returns what was known of a history at some moment.
-func until(ops []check.Op, t time.Duration) (known []check.Op) {
+// knownAt returns what was known of a history at some moment.
+func knownAt(ops []check.Op, t time.Duration) (known []check.Op) {
 	for _, o := range ops {
 		if o.Began > t {
 			continue
@@ -226,7 +236,7 @@ func (s *settings) reportMutants(out io.Writer, seen []*sighting) error {
 		Command   string
 	}{played(seen), seen, command})
 	all := results{Date: time.Now().UTC(), Args: s.again(), Verdict: good}
-	if slices.ContainsFunc(seen, func(f *sighting) bool { return !f.Noticed() }) {
+	if unnoticed(seen) > 0 {
 		all.Verdict = wrong
 	}
 	return errors.Join(err, f.Close(), writeJSON(filepath.Join(s.out, mutantsFile), seen),

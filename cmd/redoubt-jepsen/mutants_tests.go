@@ -21,8 +21,8 @@ const (
 	testLog        = "test.log"
 )
 
-// failed matches the first line by which a test program says that it has failed, or dies.
-var failed = regexp.MustCompile(`^(` + mutant.Finding + `|--- FAIL: |panic: |fatal error: )`)
+// failure matches the first line by which a test program says that it has failed, or dies.
+var failure = regexp.MustCompile(`^(` + mutant.Finding + `|--- FAIL: |panic: |fatal error: )`)
 
 // tryTest builds a mutant's test with the mistake, and runs it until it fails.
 func (s *settings) tryTest(
@@ -67,7 +67,7 @@ func (s *settings) tryTest(
 	}
 	lines := bufio.NewScanner(io.TeeReader(out, log))
 	for !found.Noticed() && lines.Scan() {
-		if failed.Match(lines.Bytes()) {
+		if failure.Match(lines.Bytes()) {
 			found.By[m.Workloads[0]] = time.Since(began)
 		}
 	}

@@ -73,8 +73,8 @@ func readJSON(path string, v any) error {
 	return nil
 }
 
-// again returns the arguments that make the same clients and faults. What the processes do between
-// them is left to chance.
+// again returns the arguments that make the same clients and faults. How the processes take turns
+// is left to chance.
 func (s *settings) again() []string {
 	args := []string{s.command}
 	add := func(more ...string) { args = append(args, more...) }

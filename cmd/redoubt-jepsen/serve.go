@@ -54,12 +54,7 @@ func storedRuns(dir string) (all []stored, err error) {
 		}
 		var seen []*sighting
 		if readJSON(filepath.Join(dir, s.Dir, mutantsFile), &seen) == nil {
-			s.Mutants = true
-			for _, f := range seen {
-				if !f.Noticed() {
-					s.Unseen++
-				}
-			}
+			s.Mutants, s.Unseen = true, unnoticed(seen)
 		}
 		all = append(all, s)
 	}

@@ -34,19 +34,19 @@ type settings struct {
 	replicas  bool
 	mutants   []string // nil: all
 	plant     bool
-	proxy     bool     // joins the nodes, though there may be a network for them
-	eager     bool     // to end at the first finding
+	proxy     bool     // join the nodes by a proxy, even where namespaces are allowed
+	eager     bool     // end the run at the first finding
 	out       string   // directory of the results
 	server    string   // path of redoubt-server
-	next      string   // the same, of the one that an upgrade brings; "": the same one
+	next      string   // path of the one that nodes run after an upgrade; "": server
 	extra     []string // further arguments for each node of Redoubt
 }
 
 // resultsDir gets a directory for each run.
 const resultsDir = "jepsen-results"
 
-// mostRate is more than one process can do.
-const mostRate = 100_000
+// maxRate is more than one process can do.
+const maxRate = 100_000
 
 // system is what is tested.
 type system string
@@ -69,22 +69,22 @@ func parseSettings(command string, args []string, progress io.Writer) (*settings
 		fmt.Fprintf(progress, "Usage: %s [flags] [-- arguments for each node]\n", f.Name())
 		f.PrintDefaults()
 	}
-	lists := s.lists(f)
-	s.numbers(f)
+	lists := s.listFlags(f)
+	s.numberFlags(f)
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
 	s.extra = f.Args()
-	s.take(lists, progress)
+	s.takeLists(lists, progress)
 	s.complete()
-	return s, errors.Join(s.check(), s.find())
+	return s, errors.Join(s.check(), s.findPrograms())
 }
 
 // lists are names with commas between them, as the command line has them.
 type lists struct {
 	workloads, mutants string
 	faults             string
-	chosen             bool // the faults were: they are not the default
+	chosen             bool // the faults were asked for, and are not the default
 }
 
 // Set implements flag.Value for the faults.
@@ -95,20 +95,20 @@ func (l *lists) Set(text string) error {
 
 func (l *lists) String() string { return l.faults }
 
-// lists declares the flags that say what is tested, and how.
-func (s *settings) lists(f *flag.FlagSet) *lists {
+// listFlags declares the flags that say what is tested, and how.
+func (s *settings) listFlags(f *flag.FlagSet) *lists {
 	l := &lists{workloads: strings.Join(workload.Usual(), ",")}
 	switch s.command {
 	case "demo":
 		l.workloads, l.faults = "append,counter,register,set", "partition"
 	case "mutants":
-		// Each mutant says itself who notices it soon, and which faults that takes.
+		// Each patch names its own workloads and faults.
 		l.workloads, l.faults, l.chosen = "", "none", true
 		s.system, s.move, s.replicas = redoubt, true, true
 		f.StringVar(&l.mutants, "mutant", "", "mistakes to plant, by name (default: all)")
 	default:
 		l.faults = usualFaults()
-		s.systems(f)
+		s.systemFlags(f)
 	}
 	f.StringVar(&l.workloads, "workload", l.workloads,
 		"what clients do, all at the same time: "+strings.Join(workload.Names(), ", "))
@@ -129,8 +129,8 @@ func usualFaults() string {
 	return strings.Join(names, ",")
 }
 
-// systems declares the flags about the system under test.
-func (s *settings) systems(f *flag.FlagSet) {
+// systemFlags declares the flags about the system under test.
+func (s *settings) systemFlags(f *flag.FlagSet) {
 	f.StringVar((*string)(&s.system), "system", string(redoubt), "what is tested: redoubt or redis")
 	f.StringVar(&s.addr, "addr", "",
 		"host:port of a node of your own cluster, which is tested then, but not disturbed; "+
@@ -145,8 +145,8 @@ func (s *settings) systems(f *flag.FlagSet) {
 		"hide an acknowledged write of each workload from its readers: it has to be noticed")
 }
 
-// numbers declares how much is done, and where the results go.
-func (s *settings) numbers(f *flag.FlagSet) {
+// numberFlags declares how much is done, and where the results go.
+func (s *settings) numberFlags(f *flag.FlagSet) {
 	seconds := 30
 	switch s.command {
 	case "demo":
@@ -167,9 +167,9 @@ func (s *settings) numbers(f *flag.FlagSet) {
 	f.StringVar(&s.server, "server", "", "path of redoubt-server (default: beside this program)")
 }
 
-// take makes names of the lists. Faults that were not asked for are left out where this process
-// cannot cause them, or must not.
-func (s *settings) take(l *lists, progress io.Writer) {
+// takeLists splits the lists into names. Faults that were not asked for by name are left out where
+// this process cannot cause them, or must not; so are workloads that cannot be judged.
+func (s *settings) takeLists(l *lists, progress io.Writer) {
 	impossible := func(fault string) bool {
 		why := missing(fault)
 		if why != nil {
@@ -195,7 +195,7 @@ func (s *settings) take(l *lists, progress io.Writer) {
 		fmt.Fprintln(progress, "No network namespaces here, which root may make: "+
 			"a proxy joins the nodes, and loses no packets.")
 	}
-	if !s.ours() { // its keys have names of their own, and only Redoubt compares its members
+	if !s.ours() { // the keys of types have no prefix, and only Redoubt compares its members
 		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "types" })
 	}
 	if s.need(clocks) { // keys may expire early then, as everywhere
@@ -227,12 +227,12 @@ func (s *settings) need(what need) bool {
 	return slices.ContainsFunc(s.faults, func(f string) bool { return needs(f, what) })
 }
 
-// missing returns what a fault needs and this process cannot have.
+// missing returns why this process cannot cause a fault, nil if it can.
 func missing(fault string) error {
 	if needs(fault, disks) && (os.Getuid() != 0 || !proc.OwnNetwork()) {
 		return fmt.Errorf("%s needs file systems of its own: run this as root", fault)
 	}
-	if needs(fault, network) || needs(fault, clocks) { // a node looks for its clock where it runs
+	if needs(fault, network) || needs(fault, clocks) { // a clock is a file in a node's directory
 		if err := proc.TryNetwork(); err != nil {
 			return fmt.Errorf("%s: %w", fault, err)
 		}
@@ -275,8 +275,8 @@ func (s *settings) check() error {
 		return errors.New("-workload is empty")
 	case s.addr != "" && s.faults != nil:
 		return errors.New("-faults are only for clusters that this program starts itself")
-	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > mostRate:
-		return fmt.Errorf("-seconds, -clients and -rate are at least 1, -rate at most %d", mostRate)
+	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > maxRate:
+		return fmt.Errorf("-seconds, -clients and -rate are at least 1, -rate at most %d", maxRate)
 	case s.command == "test" && s.system != redoubt && s.system != redis && s.addr == "":
 		return fmt.Errorf("-system is redoubt or redis, not %q", s.system)
 	case s.command == "demo" || s.system == redis: // its nodes need directories of their own
@@ -285,8 +285,8 @@ func (s *settings) check() error {
 	return nil
 }
 
-// find looks for the programs.
-func (s *settings) find() error {
+// findPrograms makes sure that the programs exist which the run needs.
+func (s *settings) findPrograms() error {
 	if s.addr != "" {
 		return nil
 	}
@@ -317,9 +317,9 @@ func (s *settings) find() error {
 	return nil
 }
 
-// args are those of each node. Both systems write every command to disk before they answer, and
-// wait two seconds for a silent node.
-func (s *settings) args() []string {
+// nodeArgs are the arguments of each node. Both systems write every command to disk before they
+// answer, and wait two seconds for a silent node.
+func (s *settings) nodeArgs() []string {
 	args := []string{
 		"--protected-mode", "no", "--cluster-node-timeout", "2000", "--appendfsync", "always",
 	}

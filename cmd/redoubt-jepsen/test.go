@@ -19,6 +19,21 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
+// A run, from beginning to end (play):
+//
+//  1. Six nodes start and form a cluster, on a network that this process controls (package proc).
+//  2. The clients of all workloads begin, and keep a history of what they are told (package
+//     workload). Beside them the mover migrates their slots (mover.go).
+//  3. The disturber plays the faults in turn (faults.go). After each one it waits until the cluster
+//     is in order again.
+//  4. The clients stop, and every key is read once more.
+//  5. The histories are judged (package check). Redoubt also has to have served in time (calm.go),
+//     its members have to be alike, and its logs free of alarms (alarms.go).
+//  6. The account, the page and the results are written (account.go, page.go, results.go).
+//
+// A finding is something that the store has done wrong. An error means that the run shows nothing,
+// as when a fault had no effect. A run can have both, and then the findings decide.
+
 const (
 	masters       = 3
 	replicas      = 1 // of each master
@@ -76,17 +91,17 @@ func notes(progress io.Writer, began *time.Time) note {
 	}
 }
 
-// play runs a cluster, its clients and its faults, and judges what the clients were told. If it
-// could not be played to its end there are a result and an error.
+// play runs a cluster, its clients and its faults, and judges what the clients were told. A run
+// that has begun and could not be finished returns both a result and an error.
 func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err error) {
 	if s.addr != "" {
 		return visit(ctx, s, progress)
 	}
 	began := time.Now()
 	note := notes(progress, &began)
-	nodes := filepath.Join(s.out, string(s.system)+"-nodes")
+	nodes := filepath.Join(s.out, string(s.system)+"-nodes") // an earlier run may have left them
 	if err := errors.Join(os.RemoveAll(nodes), os.MkdirAll(nodes, 0o755)); err != nil {
-		return nil, err // those of an earlier run may have been kept there
+		return nil, err
 	}
 	if s.need(clocks) && s.command != "mutants" { // those are built already
 		remove, err := s.buildClock(note)
@@ -124,12 +139,12 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 	if s.system == redoubt {
 		r.Findings = endings(err)
 		if err == nil {
-			r.Findings, err = compare(d.cluster)
+			r.Findings, err = compareMembers(d.cluster)
 		}
 		r.Findings = slices.Concat(r.Findings, alarms(d.cluster), longOutages(r.Faults, r.busy))
 	}
 	if s.move && err == nil {
-		r.Findings = append(r.Findings, (&mover{cluster: d.cluster}).scattered()...)
+		r.Findings = append(r.Findings, scattered(d.cluster)...)
 	}
 	return r, errors.Join(err, r.judge(s, histories))
 }
@@ -171,7 +186,7 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 func load(ctx context.Context, s *settings, d *disturber, r *result) ([]*workload.History, error) {
 	working, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	histories, end := s.begin(working, workload.Options{
+	histories, end := s.startClients(working, workload.Options{
 		Dial: proc.Dial, Addrs: d.cluster.Addrs(), Began: d.began, Replicas: s.replicas,
 	}, "")
 	m := &mover{cluster: d.cluster, rand: rand.New(rand.NewPCG(s.seed, 1))}
@@ -206,7 +221,7 @@ func load(ctx context.Context, s *settings, d *disturber, r *result) ([]*workloa
 	return histories, err
 }
 
-// errFound ends a run that was to show one finding.
+// errFound ends a run that was to stop at its first finding.
 var errFound = errors.New("something wrong was found, so the run has ended")
 
 // judgeMeanwhile judges the histories again and again, and stops the run when one shows something
@@ -221,8 +236,8 @@ func judgeMeanwhile(ctx context.Context, c *proc.Cluster, histories []*workload.
 	}
 }
 
-// awaitProgress waits until each workload can show something, which takes longer where others use
-// the machine. judge says so if it has been in vain.
+// awaitProgress waits until each workload has enough writes and a slot has moved, which takes
+// longer on a busy machine. If they never come, judge and load return the error.
 func (s *settings) awaitProgress(ctx context.Context, all []*workload.History, m *mover) error {
 	for end := time.Now().Add(settleTimeout); time.Now().Before(end); {
 		if (!s.move || m.moved.Load() > 0) && !slices.ContainsFunc(all, s.tooShort) {
@@ -244,8 +259,8 @@ func (s *settings) tooShort(h *workload.History) bool {
 	return writes < leastWrites*s.seconds
 }
 
-// begin has the clients of all workloads work until ctx ends. end waits for that.
-func (s *settings) begin(ctx context.Context, o workload.Options, prefix string) (
+// startClients has the clients of all workloads work until ctx ends. end waits for that.
+func (s *settings) startClients(ctx context.Context, o workload.Options, prefix string) (
 	all []*workload.History, end func()) {
 	var working sync.WaitGroup
 	for i, name := range s.workloads {

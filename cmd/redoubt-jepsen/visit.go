@@ -34,7 +34,7 @@ func visit(ctx context.Context, s *settings, progress io.Writer) (*result, error
 	working, stop := context.WithTimeout(ctx, time.Duration(s.seconds)*time.Second)
 	defer stop()
 	o := workload.Options{Dial: dialWithPassword, Addrs: addrs, Began: began}
-	histories, end := s.begin(working, o, prefix)
+	histories, end := s.startClients(working, o, prefix)
 	end()
 	r := &result{System: s.system, Took: time.Since(began)}
 	err = errors.Join(finish(ctx, histories), r.judge(s, histories))
