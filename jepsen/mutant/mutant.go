@@ -23,8 +23,9 @@
 //
 //	test: shardgroup/replica TestBlankMemberDoesNotVote
 //
-// A file of a library is named PACKAGE/, its package, and its name. In this way Clock changes the
-// standard library, since nothing else can set the clock of a single Go program.
+// A file outside this module is named by "PACKAGE/", its import path and its name, as in
+// PACKAGE/time/time.go. In this way Clock changes the standard library, since nothing else can set
+// the clock of a single Go program.
 package mutant
 
 import (
@@ -57,11 +58,11 @@ const Finding = "A FINDING: "
 type Mutant struct {
 	Name   string
 	About  string
-	Faults string // that it takes to see it, as redoubt-jepsen names them; "none" if it takes none
+	Faults string // that bring it out, or "none"; without Test, as redoubt-jepsen names them
 	edits  []edit
 
 	Workloads []string // of redoubt-jepsen, that notice it soon
-	Flags     []string // the same, that it takes besides; or of the test program
+	Flags     []string // further flags for redoubt-jepsen, or with Test for the test program
 
 	Package, Test string // that notices it, if no workload of real processes does
 }
@@ -71,21 +72,21 @@ type edit struct{ file, from, to string }
 
 // All returns all mutants, by name.
 func All() ([]Mutant, error) {
-	return in("patches")
+	return readPatches("patches")
 }
 
 // Clock makes a server whose wall clock can be set: the file "clock" in its working directory says
 // by how many seconds it is off. It is no mistake, but needed for one kind of fault.
 func Clock() (Mutant, error) {
-	all, err := in("clock")
+	all, err := readPatches("clock")
 	if err != nil {
 		return Mutant{}, err
 	}
 	return all[0], nil
 }
 
-// in reads the patches of a directory.
-func in(dir string) (all []Mutant, err error) {
+// readPatches reads the patches of a directory.
+func readPatches(dir string) (all []Mutant, err error) {
 	files, err := patches.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -147,7 +148,7 @@ func parse(text string) (m Mutant, err error) {
 		}
 	}
 	if m.About == "" || m.Faults == "" || len(m.edits) == 0 {
-		return m, fmt.Errorf("it needs a description, faults and places")
+		return m, errors.New("it needs a description, faults and places")
 	}
 	return m, nil
 }
@@ -157,7 +158,7 @@ func Source() (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
 	path, dir, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
 	if err != nil || path != "github.com/redoubtdb/redoubt" {
-		return "", fmt.Errorf("mutants are built from source: run this in Redoubt's repository")
+		return "", errors.New("mutants are built from source: run this in Redoubt's repository")
 	}
 	return dir, nil
 }
@@ -177,8 +178,8 @@ func BuildTests(source, work, out string, m Mutant) error {
 // changes are the files that mutants change.
 type changes struct {
 	source    string            // directory of this module
-	files     map[string]string // changed ones, by their paths
-	libraries map[string]string // directories of the modules of which some are, by the modules' names
+	files     map[string]string // their new texts, by path
+	libraries map[string]string // directories of other modules with changed files, by module
 }
 
 // compile runs a command of go, which reads the changed copies.
@@ -224,7 +225,7 @@ func (c *changes) write(work string) (flags []string, err error) {
 	return append(flags, "-overlay", list), os.WriteFile(list, text, 0o644)
 }
 
-// copyLibraries makes changed copies of whole modules: go takes no other files in place of theirs.
+// copyLibraries makes changed copies of whole modules: an overlay cannot replace their files.
 func (c *changes) copyLibraries(work string) (flags []string, err error) {
 	if len(c.libraries) == 0 {
 		return nil, nil

@@ -9,8 +9,8 @@ import (
 )
 
 // TestMutantsFit builds a server with all mistakes at once: each still finds its place in the
-// source, and compiles, and its test is still there. Whether they are noticed shows redoubt-jepsen
-// mutants.
+// source, and compiles, and its test is still there. redoubt-jepsen mutants shows whether they are
+// noticed.
 func TestMutantsFit(t *testing.T) {
 	all, err := All()
 	if err != nil {

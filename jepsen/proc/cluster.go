@@ -1,7 +1,8 @@
 // Package proc runs clusters of real redoubt-server processes on real ports with real
 // files, and kills them with real signals.
 //
-// Its job: processes, ports, directories, redis-cli. Not its job: to judge a history.
+// Its job: processes, ports, directories, redis-cli, and a network (Network) and disks (Disk) that
+// can be disturbed. Not its job: to judge a history; Load only looks for acknowledged writes.
 package proc
 
 import (
@@ -36,10 +37,10 @@ type Cluster struct {
 	nodes  []*process
 	loads  []*Load
 
-	// Everywhere has nodes that are started from now on listen to all addresses, as they do where
-	// nobody says more.
+	// Everywhere leaves out --bind for nodes that are started from now on, so that they listen on
+	// all addresses.
 	Everywhere bool
-	// Grouped has each node lead a process group, and Signal go to all of it: redis-server writes
+	// Grouped gives each node a process group, which Signal reaches as a whole: redis-server writes
 	// snapshots in a child, which would go on alone. It is set before any node is started.
 	Grouped bool
 }
@@ -89,8 +90,8 @@ func New(server, dir string, n int, args ...string) (*Cluster, error) {
 	return c, nil
 }
 
-// NewOn prepares a node for each place in a network, in a directory of its own, so that servers fit
-// that keep files of fixed names.
+// NewOn prepares a node for each place in a network, in a directory of its own: some servers keep
+// files with fixed names.
 func NewOn(n Network, server, dir string, args ...string) (*Cluster, error) {
 	c := &Cluster{Dir: dir, server: server, ports: &ports{}}
 	for i := range n.Ways().Len() {
@@ -138,8 +139,8 @@ func (c *Cluster) DataDir(i int) string {
 	return filepath.Join(c.nodes[i].dir, fmt.Sprintf("node-%d.data", c.nodes[i].port))
 }
 
-// SetClock lets the clock of node i be off by so many seconds, if its program looks at that
-// (mutant.Clock). It needs a machine of its own.
+// SetClock lets the clock of node i be off by so many seconds, if its program was built for that
+// (mutant.Clock). The node needs a directory of its own (NewOn).
 func (c *Cluster) SetClock(i int, off int) error {
 	return os.WriteFile(filepath.Join(c.nodes[i].dir, "clock"), []byte(strconv.Itoa(off)), 0o644)
 }
@@ -157,7 +158,7 @@ func (c *Cluster) Start(i int) error {
 	return c.AwaitPing(i, 20*time.Second)
 }
 
-// Configure gives node i a redis.conf. The command line goes on to override it.
+// Configure gives node i a redis.conf. Its command line still overrides that.
 func (c *Cluster) Configure(i int, text string) error {
 	p := c.nodes[i]
 	p.conf = filepath.Join(c.Dir, fmt.Sprintf("redis-%d.conf", p.port))
@@ -374,7 +375,7 @@ func (c *Cluster) unsettledAmong(n int) string {
 	return ""
 }
 
-// Serve gives all slots to a lone node and tells whether it serves yet.
+// Serve gives all slots to a lone node and reports whether it serves yet.
 func Serve(addr string) bool {
 	conn, err := client.Open(context.Background(), Dial, addr, time.Second)
 	if err != nil {

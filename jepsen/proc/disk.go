@@ -11,7 +11,7 @@ import (
 )
 
 // Disk is a small file system of its own, in an image, mounted on a node's data directory. The
-// cluster config file and the log stay outside. Only root can have some.
+// cluster config file and the log stay outside. Only root can make one.
 type Disk struct {
 	image, mount string
 	frozen       bool
@@ -81,7 +81,7 @@ func (d *Disk) Free() (int64, error) {
 
 func (d *Disk) ballast() string { return filepath.Join(d.mount, "ballast") }
 
-// Fill takes all space but some.
+// Fill takes all free space but so many bytes.
 func (d *Disk) Fill(leave int64) error {
 	n, err := d.Free()
 	if n -= leave; err != nil || n <= 0 {
@@ -90,7 +90,7 @@ func (d *Disk) Fill(leave int64) error {
 	if err := run("fallocate", "-l", strconv.FormatInt(n, 10), d.ballast()); leave > 0 {
 		return err
 	}
-	return nil // the last bytes may be somebody else's
+	return nil // the node may have taken the last bytes meanwhile
 }
 
 // Drain gives it back.
@@ -112,8 +112,8 @@ func (d *Disk) Thaw() error {
 	return run("fsfreeze", "-u", d.mount)
 }
 
-// CutPower kills a stopped node and takes away what only the kernel's memory had of its disk: a
-// copy of the image's file, taken while the process that writes stands still, has just the rest.
+// CutPower kills a stopped node and drops what the kernel has not written to its disk yet. It
+// copies the image while the node stands still, and mounts the copy in place of the disk.
 func (c *Cluster) CutPower(i int, d *Disk) error {
 	after := d.image + "-after"
 	if err := run("cp", "--sparse=always", d.image, after); err != nil {

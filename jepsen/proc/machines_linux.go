@@ -22,9 +22,8 @@ import (
 //
 // Each machine has a TUN device, and so has this process, for clients: what the system sends there
 // comes out of a file here, packet by packet, and what is written into the file arrives. A
-// goroutine for each of them reads the packets and does to them what the link from there to the
-// receiver is like (Link). Connections notice nothing else: they stay open while their packets are
-// lost.
+// goroutine for each device reads the packets and passes them on as the Link from the sender to the
+// receiver says. Connections stay open while their packets are lost.
 //
 // Nothing of it has a name outside of this process, which must have a network namespace of its own
 // (EnterNetwork). So nothing is left when it ends, however it ends.
@@ -135,8 +134,7 @@ func (m *Machines) send(to int, packet []byte, l Link, chance *rand.Rand) {
 	}
 	kept := append([]byte(nil), packet...)
 	for {
-		after := l.Delay/2 + time.Duration(chance.Int64N(int64(l.Delay)+1))
-		time.AfterFunc(after, func() { _, _ = m.ports[to].Write(kept) })
+		time.AfterFunc(l.delay(chance), func() { _, _ = m.ports[to].Write(kept) })
 		if chance.Float64() >= l.Twice {
 			return
 		}

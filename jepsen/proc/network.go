@@ -2,6 +2,7 @@ package proc
 
 import (
 	"context"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -9,11 +10,11 @@ import (
 	"time"
 )
 
-// Network is what joins the nodes of a cluster (NewOn), so that each can be kept from speaking to
-// each other one while clients reach all of them: Machines, or Proxies where this process may not
+// Network joins the nodes of a cluster (NewOn). The way from any node to any other one can be
+// disturbed, while clients reach all of them. It is Machines, or Proxies where this process may not
 // have network namespaces.
 type Network interface {
-	// Ways are those between the nodes.
+	// Ways returns the links between the nodes.
 	Ways() *Links
 	// Dial connects to an address as node from does.
 	Dial(ctx context.Context, from int, addr string) (net.Conn, error)
@@ -46,7 +47,12 @@ type Link struct {
 	Delay time.Duration // on the average; they vary by half, so some overtake others
 }
 
-// packetSize is the most that is taken at once from who sends it.
+// delay draws how long one packet takes.
+func (l Link) delay(chance *rand.Rand) time.Duration {
+	return l.Delay/2 + time.Duration(chance.Int64N(int64(l.Delay)+1))
+}
+
+// packetSize is the most that is read from a sender at once.
 const packetSize = 16 << 10
 
 // Links are the ways from each node to each other one, and from and to this process, whose number
@@ -67,7 +73,7 @@ func newLinks(nodes int) *Links {
 	return l
 }
 
-// Ways returns them itself, for those that embed it.
+// Ways implements Network for the types that embed Links.
 func (l *Links) Ways() *Links { return l }
 
 // Len is the number of nodes.
@@ -94,7 +100,7 @@ func (l *Links) Set(from, to []int, is Link) {
 	l.tell()
 }
 
-// tell wakes who waits for news. The lock is held.
+// tell wakes those who wait for news. The lock is held.
 func (l *Links) tell() {
 	close(l.news)
 	l.news = make(chan struct{})

@@ -16,9 +16,9 @@ import (
 // Proxies join nodes on one machine where nobody may have network namespaces.
 //
 // Each node announces two ports of this process in place of its own, so what clients and other
-// nodes send to it comes here first. It is handed on as the way between the two is like (Link). Who
-// has sent it shows the address that the connection comes from: each node has one to dial from
-// (bind-source-addr), out of the many that every Linux machine has for itself.
+// nodes send to it comes here first. It is passed on as the Link between the two says. The source
+// address of a connection tells which node has made it: each dials from a loopback address of its
+// own (bind-source-addr).
 //
 // They see connections, not packets. So nothing gets lost: it comes later, as if it had been sent
 // once more. Nothing comes twice, and nothing overtakes. Connections can be made whatever the way
@@ -35,7 +35,7 @@ type Proxies struct {
 const (
 	// sourceNet begins the addresses that nodes dial from.
 	sourceNet = "127.77.0."
-	// sentAgain is how much later comes what was lost.
+	// sentAgain is the delay that stands for a lost packet.
 	sentAgain = 200 * time.Millisecond
 	// piecesUnderWay bounds what was read of a connection and may not arrive yet. The rest stays
 	// with its sender.
@@ -181,7 +181,7 @@ func (p *Proxies) read(from, to int, src *net.TCPConn, pieces chan<- piece) {
 		is := piece{data: append([]byte(nil), buffer[:n]...)}
 		if l, _ := p.way(from, to); l != (Link{}) {
 			p.changed.Add(1)
-			late := l.Delay/2 + time.Duration(chance.Int64N(int64(l.Delay)+1))
+			late := l.delay(chance)
 			if chance.Float64() < l.Loss {
 				late += sentAgain
 			}
@@ -191,7 +191,7 @@ func (p *Proxies) read(from, to int, src *net.TCPConn, pieces chan<- piece) {
 	}
 }
 
-// await returns when something may arrive that was due at a time, or when all is over.
+// await waits until the time has come and the link is not cut, or until the proxies are closed.
 func (p *Proxies) await(from, to int, due time.Time) {
 	if late := time.Until(due); late > 0 {
 		select {
