@@ -2,7 +2,7 @@ package check
 
 import "github.com/redoubtdb/redoubt/jepsen/client"
 
-// Accounts judges transfers between accounts, which have 0 together at every moment. Each account
+// Accounts judges transfers between accounts, whose balances always add up to 0. Each account
 // must in the end have what was transferred to it, give or take transfers of unknown outcome.
 func Accounts(ops []Op) (found []Finding) {
 	keys, of := byKey(ops, Transfer, Exchange, Balances)

@@ -24,7 +24,7 @@ func Counters(ops []Op) []Finding {
 	return found
 }
 
-// countsOf is who was told a count.
+// countsOf is the operations that were answered with one value.
 type countsOf struct {
 	incr  *Op
 	reads []*Op
@@ -86,8 +86,8 @@ func missing(key string, all []access) *Finding {
 	return &f
 }
 
-// firstTwice is the end of the first INCR whose answer another one was given too, or otherwise the
-// moment given.
+// firstTwice returns when the first INCR ended that got the same answer as another one. If there
+// is none it returns otherwise.
 func firstTwice(all []access, otherwise time.Duration) time.Duration {
 	first := otherwise
 	ended := make(map[int]time.Duration)
@@ -106,7 +106,7 @@ func firstTwice(all []access, otherwise time.Duration) time.Duration {
 // replay goes through the values of a counter, each as early as possible.
 func replay(key string, at func(int) *countsOf, highest int, unknown []*Op) (found []Finding) {
 	var now time.Duration // T(v)
-	var after *Op         // who makes it that late
+	var after *Op         // the operation before whose beginning it cannot be
 	later := func(o *Op) {
 		if o.Began > now {
 			now, after = o.Began, o

@@ -57,17 +57,17 @@ const (
 	Pending Verb = "pending" // reads Values: those that were taken and not finished
 )
 
-// Some accounts have 0 together, always.
+// The balances of the accounts of a bank always add up to 0.
 const (
 	Transfer Verb = "transfer" // Value from one account to another: Values are their numbers
-	Exchange Verb = "exchange" // the same, in another way
+	Exchange Verb = "exchange" // the same, by WATCH and SET in place of increments
 	Balances Verb = "balances" // reads Values: what each account has
 )
 
-// A lock is had by one at a time, for If milliseconds at most.
+// A lock is held by one client at a time, for If milliseconds at most.
 const (
 	Lock   Verb = "lock"   // Value; Got is 1 if the lock was free
-	Unlock Verb = "unlock" // Value; Got is 1 if that still had it
+	Unlock Verb = "unlock" // Value; Got is 1 if Value still held the lock
 )
 
 // An expiring value is there for If milliseconds, or until the next one. 0 is none.
@@ -82,8 +82,8 @@ const (
 	Hear    Verb = "hear"    // Values, in the order in which they came over one connection
 )
 
-// A talk is many commands in one piece with Values marks between them, which should come back as 1,
-// 2, 3 and so on.
+// A talk is a pipeline with numbered marks (ECHO) between its commands. Values are the marks as
+// they came back, and should be 1, 2, 3 and so on.
 const Talk Verb = "talk"
 
 // Any is some command on keys of any type. What it answers is not judged, but the members of a

@@ -37,7 +37,7 @@ func Registers(ops []Op) []Finding {
 }
 
 // calls prepares the operations on one key. Reads without an answer say nothing. Neither does a
-// write of unknown outcome whose value nobody has read, nor wanted to swap: it may never have
+// write of unknown outcome whose value no read has seen and no swap has expected: it may never have
 // happened.
 func calls(all []access) (out []porcupine.Operation) {
 	read := make(map[int]bool)

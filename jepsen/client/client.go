@@ -1,6 +1,6 @@
-// Package client is the suite's RESP client: one connection, one command at a time, no
-// retries and no redirects behind the caller's back, and a verdict on what an answer
-// says about the command: done, certainly not done, or unknown.
+// Package client is the suite's RESP client: it never repeats a command that may have run, and it
+// tells of each command whether it was done, certainly not done, or may have been. A Conn speaks
+// with one node; a Cluster follows redirects.
 package client
 
 import (
@@ -55,14 +55,14 @@ type Reply struct {
 // Nil reports whether the answer is the null reply.
 func (r Reply) Nil() bool { return r.Outcome == Done && r.Value.IsNull() }
 
-// definite begins the error replies of commands that certainly did not run.
+// definite has the prefixes of error replies which say that a command certainly did not run.
 var definite = []string{
 	"MOVED ", "ASK ", "CLUSTERDOWN", "TRYAGAIN", "CROSSSLOT", "LOADING", "READONLY", "EXECABORT",
 	"ERR ", "WRONGTYPE", "NOAUTH", "WRONGPASS", "NOSCRIPT", "MASTERDOWN", "BUSY", "OOM", "MISCONF",
 	"UNBLOCKED ", "NOGROUP ", "BUSYGROUP ",
 }
 
-// Judge says what an error reply says of its command.
+// Judge returns the outcome of a command that got this error reply.
 func Judge(text string) Outcome {
 	for _, prefix := range definite {
 		if strings.HasPrefix(text, prefix) {
@@ -94,8 +94,7 @@ func Open(ctx context.Context, dial Dial, addr string, timeout time.Duration) (*
 // Close ends the connection.
 func (c *Conn) Close() { _ = c.nc.Close() }
 
-// Do sends one command and waits for its answer. After an outcome that came with a
-// broken connection the Conn must be closed: Broken tells.
+// Do sends one command and waits for its answer. If the reply is Broken the Conn must be closed.
 func (c *Conn) Do(words ...string) Reply {
 	args := make([]resp.Value, len(words))
 	for i, w := range words {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Pin returns the connection on which the last command was answered, for those that
-// belong together (WATCH, MULTI, EXEC), or nil. A connection that broke, or whose
-// session is not what it should be any more, must be given to Drop.
+// Pin returns the connection on which the last command was answered, or nil. It is for commands
+// that have to share one, such as WATCH, MULTI and EXEC. If the connection breaks, or may be left
+// in the middle of them, it must be given to Drop.
 func (c *Cluster) Pin() *Conn { return c.conns[c.at] }
 
 // At is the address of the node to which the next command goes first: the one that has answered the

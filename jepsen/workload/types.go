@@ -10,8 +10,8 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/differential/gen"
 )
 
-// lucky are commands on a set whose effects are a matter of luck, so the differential tests cannot
-// compare them. All members of a group must have the same luck.
+// lucky are commands on a set whose effects are random, so the differential tests cannot compare
+// them. They must have the same effect on all members of a group.
 func lucky(key string) [][]string {
 	const script = `local now = redis.call('TIME')
 redis.call('SADD', KEYS[1], now[2], redis.call('SRANDMEMBER', KEYS[1]) or 'none')
@@ -20,7 +20,7 @@ return redis.call('SPOP', KEYS[1], math.random(5))`
 	return [][]string{{"EVAL", script, "1", key}, {"SPOP", key}, {"SPOP", key, "3"}}
 }
 
-// luckyPart is how many commands have one among them whose effect is a matter of luck.
+// One in luckyPart commands is a lucky one.
 const luckyPart = 8
 
 // randomCommand sends a command that the differential tests make, too, or a lucky one. It is one on

@@ -50,14 +50,13 @@ type key struct {
 	writes int
 }
 
-// Keys are spread over so many hash tags, so all masters have some; a transaction stays in one.
+// Tags is how many hash tags keys have: enough for all masters. A transaction stays in one.
 const Tags = 6
 
 // accounts is how many a key of the workload bank has.
 const accounts = 4
 
-// pastReads is how many reads have one among them of any key that there ever was, where there are
-// such reads.
+// One in pastReads reads is of any key that there ever was, in the workloads that read past keys.
 const pastReads = 4
 
 // Times of locks and expiring values, in milliseconds.
@@ -67,7 +66,7 @@ const (
 	maxKeepTime = 1500
 )
 
-// Tag is a hash tag that keys have.
+// Tag returns hash tag i, with its braces.
 func Tag(i int) string { return fmt.Sprintf("{%d}", i) }
 
 func kinds() map[string]kind {
@@ -234,7 +233,7 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 	case check.Any:
 		s.Value = r.Int()
 	case check.Swap:
-		s.If = k.writes - 1 // which it is, unless somebody else writes now, or a write failed
+		s.If = k.writes - 1 // the present value, unless another write is under way or has failed
 	case check.Lock:
 		s.If = lockTime
 	case check.Keep:
