@@ -38,7 +38,7 @@ type settings struct {
 	eager     bool     // end the run at the first finding
 	out       string   // directory of the results
 	server    string   // path of redoubt-server
-	next      string   // path of the one that nodes run after an upgrade; "": server
+	next      string   // the same, of the one that an upgrade brings; "": the same one
 	extra     []string // further arguments for each node of Redoubt
 }
 
@@ -75,7 +75,7 @@ func parseSettings(command string, args []string, progress io.Writer) (*settings
 		return nil, err
 	}
 	s.extra = f.Args()
-	s.takeLists(lists, progress)
+	s.take(lists, progress)
 	s.complete()
 	return s, errors.Join(s.check(), s.findPrograms())
 }
@@ -167,9 +167,9 @@ func (s *settings) numberFlags(f *flag.FlagSet) {
 	f.StringVar(&s.server, "server", "", "path of redoubt-server (default: beside this program)")
 }
 
-// takeLists splits the lists into names. Faults that were not asked for by name are left out where
+// take splits the lists into names. Faults that were not asked for by name are left out where
 // this process cannot cause them, or must not; so are workloads that cannot be judged.
-func (s *settings) takeLists(l *lists, progress io.Writer) {
+func (s *settings) take(l *lists, progress io.Writer) {
 	impossible := func(fault string) bool {
 		why := missing(fault)
 		if why != nil {

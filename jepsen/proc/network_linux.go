@@ -22,7 +22,7 @@ func OwnNetwork() bool { return os.Getenv(inNetwork) != "" }
 // code; inside is true for the process that is to do the work: the new one, or this one where
 // namespaces are not allowed.
 func EnterNetwork(args ...string) (code int, inside bool) {
-	if OwnNetwork() { // keeps the mounts of this process from showing elsewhere
+	if OwnNetwork() { // what is mounted here shall not be seen elsewhere
 		return 0, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") == nil
 	}
 	runtime.LockOSThread() // the other process ends with the thread that has started it
