@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -16,10 +15,9 @@ import (
 // lost for good, with empty ones. In that case a data group may have lost its majority too. Then
 // the operator has a member that is left take it over, and what the others had may be gone.
 
-// metaLosses adds such events. They come from a chance of their own: the rest of a seed's schedule
-// stays as it is without them.
+// metaLosses adds such events to one schedule in three.
 func (c *chance) metaLosses(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 8))
+	c.drawFrom(streamMetaLosses)
 	if !c.one(3) {
 		return
 	}
@@ -55,8 +53,8 @@ func (n *Nemesis) loseMetaMajority(h int) string {
 	return "killed " + numbers(victims)
 }
 
-// metaMajority chooses a majority of the metadata group's voters without a host, of whom all run.
-// It asks about each more that it takes. nil: there is none.
+// metaMajority chooses a majority of the metadata group's voters among the running hosts other
+// than h, nil if there is none. It adds a host only if may allows the victims with that one.
 func (n *Nemesis) metaMajority(h int, may func(victims []int) bool) (victims []int) {
 	voters := n.c.hosts[h].node.MetaVoters()
 	for _, id := range voters {
@@ -119,9 +117,7 @@ func (n *Nemesis) tryToLoseMeta(h int) (victims []int, how string) {
 	}
 	n.kill(victims)
 	for _, v := range victims {
-		n.c.Wipe(v, false)
-		delete(n.ids, v)
-		n.setDisk(v, n.schedule.Disk)
+		n.emptyDisk(v)
 	}
 	words := []string{"CLUSTER", "REBUILD-METADATA"}
 	if len(victims) == len(m.Nodes())-1 {
@@ -160,8 +156,8 @@ func (n *Nemesis) takeOverBy(hosts []int) {
 }
 
 // groupsLostBy lists the data groups that lose the majority of their disks with those of some
-// hosts. It is not ok if one of them would keep no data member that runs, or its witness, or if
-// nobody can tell.
+// hosts. ok is false if such a group would have no running data member left, if it would still
+// have its witness, or if nobody can tell.
 func (n *Nemesis) groupsLostBy(m *slotmap.Map, victims []int) (groups []lostGroup, ok bool) {
 	lost := n.lostWith(victims...)
 	for _, g := range m.Groups() {
@@ -212,8 +208,7 @@ func (n *Nemesis) runsWitness(id slotmap.GroupID, but []int) bool {
 // expectLoss notes that a group is about to lose what its remaining members have not. All hosts may
 // have had a part in it.
 func (n *Nemesis) expectLoss(g *slotmap.Group) {
-	one := &loss{group: g.ID, generation: g.Generation, slots: n.c.slotsOf(g.ID), unaware: n.hosts()}
-	n.c.losses.mu.Lock()
-	defer n.c.losses.mu.Unlock()
-	n.c.losses.all = append(n.c.losses.all, one)
+	n.c.losses.add(&loss{
+		group: g.ID, generation: g.Generation, slots: n.c.slotsOf(g.ID), unaware: n.hosts(),
+	})
 }

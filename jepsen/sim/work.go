@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +15,7 @@ import (
 )
 
 // The workloads that redoubt-jepsen plays against real processes are played in the schedules too,
-// by the same clients and before the same judges (packages workload and check). Each schedule has
+// by the same clients and with the same checkers (packages workload and check). Each schedule has
 // two of them, and the slots of their keys go from group to group meanwhile.
 
 const (
@@ -34,9 +33,9 @@ func workloadNames() []string {
 	})
 }
 
-// workloads adds the steps that begin two workloads and move their slots. Its chance is its own.
+// workloads adds the steps that begin two workloads and move their slots.
 func (c *chance) workloads(length time.Duration) {
-	c.Rand = rand.New(rand.NewPCG(c.Seed, 19))
+	c.drawFrom(streamWorkloads)
 	names := workloadNames()
 	if c.has(KindClock) { // keys may expire early then
 		names = slices.DeleteFunc(names, func(name string) bool {
