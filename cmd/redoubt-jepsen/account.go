@@ -73,6 +73,18 @@ func newAccount(name string, ops []check.Op, found []check.Finding) account {
 	return a
 }
 
+// decided makes an error of what a checker could not judge: the store is not to blame for it.
+func decided(all []check.Finding) (found []check.Finding, err error) {
+	for _, f := range all {
+		if f.Name == check.Undecided {
+			err = errors.Join(err, errors.New(f.Text))
+		} else {
+			found = append(found, f)
+		}
+	}
+	return found, err
+}
+
 // leastTries is how often something has to be tried in vain before that says anything.
 const leastTries = 20
 
@@ -196,7 +208,7 @@ func recheck(path string, out io.Writer) error {
 	if len(ops) == 0 {
 		return fmt.Errorf("%s is no history: it is empty", path)
 	}
-	found := check.All(ops)
+	found, err := decided(check.All(ops))
 	a := newAccount("all", ops, found)
 	printAccounts(out, []account{a})
 	printFindings(out, found)
@@ -206,5 +218,5 @@ func recheck(path string, out io.Writer) error {
 	if a.writes == 0 {
 		return fmt.Errorf("%s has no acknowledged write, so it shows nothing", path)
 	}
-	return nil
+	return err
 }

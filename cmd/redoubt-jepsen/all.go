@@ -75,7 +75,7 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 	if f.NArg() > 0 {
 		return fmt.Errorf("%q is no flag", f.Arg(0))
 	}
-	failed := 0
+	var failed error
 	play := func(name string, p part) {
 		if ctx.Err() != nil {
 			return
@@ -91,7 +91,7 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 		}
 		verdict := "ok  "
 		if err != nil {
-			failed++
+			failed = worse(failed, err)
 			verdict = "FAIL"
 			_, _ = said.WriteTo(out)
 		} else if strings.HasPrefix(name, byChance) {
@@ -108,16 +108,22 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 	}
 	chance := rand.New(rand.NewPCG(*seed, 0))
 	possible := slices.DeleteFunc(faultNames(), func(f string) bool { return missing(f) != nil })
-	for n := 1; time.Since(began).Hours() < *hours && ctx.Err() == nil; n++ {
-		play(fmt.Sprint(byChance, n), partByChance(chance, possible))
+	for time.Since(began).Hours() < *hours && ctx.Err() == nil {
+		// The time keeps it from the place of what an earlier command has found.
+		play(byChance+time.Now().UTC().Format(dirTime), partByChance(chance, possible))
 	}
 	if ctx.Err() != nil {
 		return errors.New("interrupted")
 	}
-	if failed > 0 {
-		return errParts
+	return failed
+}
+
+// worse is what all ends with if one more part has failed. A broken promise decides.
+func worse(sofar, err error) error {
+	if errors.Is(sofar, errWrong) || errors.Is(err, errWrong) {
+		return errWrong
 	}
-	return nil
+	return errParts
 }
 
 // byChance begins the names of runs whose faults nobody has chosen.
@@ -141,15 +147,4 @@ func partByChance(r *rand.Rand, possible []string) part {
 	seed := fmt.Sprint(r.IntN(1_000_000) + 1)
 	list := strings.Join(faults, ",")
 	return part{list + ", seed " + seed, []string{"test", "-faults", list, "-seed", seed}}
-}
-
-// mayOverlap reports whether the second fault can happen while the first one goes on. A fault that
-// needs a cluster in order has to be the first, and one that hits all nodes the second. A node
-// whose disk stalls cannot be killed. Two faults that erase data might take both copies of a key.
-func mayOverlap(one, other string) bool {
-	first, all := []string{"failover", "leave", "upgrade"}, []string{"kill-all", "power", "upgrade"}
-	erasing := []string{"wipe", "damage", "leave"}
-	return one != other && !slices.Contains(first, other) && !slices.Contains(all, one) &&
-		!(needs(one, disks) && slices.Contains(all, other)) &&
-		!(slices.Contains(erasing, one) && slices.Contains(erasing, other))
 }

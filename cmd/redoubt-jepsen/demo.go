@@ -15,10 +15,11 @@ var errNothingLost = errors.New("the Redis Cluster has lost nothing this time: t
 func demo(ctx context.Context, s *settings, out, progress io.Writer) error {
 	var results []*result
 	var sums []account
+	var err error // of Redoubt's run, whose findings count even if it was not finished
 	for _, system := range []system{redis, redoubt} {
 		s.system = system
-		r, err := play(ctx, s, progress)
-		if err != nil {
+		var r *result
+		if r, err = play(ctx, s, progress); r == nil || err != nil && system == redis {
 			return fmt.Errorf("%v: %w", system, err)
 		}
 		sum := r.total()
@@ -29,8 +30,7 @@ func demo(ctx context.Context, s *settings, out, progress io.Writer) error {
 	if sums[1].wrong() > 0 {
 		printFindings(out, results[1].Findings)
 	}
-	var err error
-	if sums[0].Lost == 0 {
+	if sums[0].Lost == 0 && err == nil {
 		err = errNothingLost
 	}
 	if err := s.report(out, err, results...); err != nil {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -136,6 +137,34 @@ func hasKind(together string, such func(k faultKind) bool) bool {
 // needs reports whether a fault, or one of several that happen together, needs something.
 func needs(together string, what need) bool {
 	return hasKind(together, func(k faultKind) bool { return k.need == what })
+}
+
+// mayOverlap reports whether the second fault can happen while the first one goes on. A fault that
+// needs a cluster in order has to be the first, and one that hits all nodes the second. A node
+// whose disk stalls cannot be killed. Two faults that erase data might take both copies of a key.
+func mayOverlap(one, other string) bool {
+	first, all := []string{"failover", "leave", "upgrade"}, []string{"kill-all", "power", "upgrade"}
+	erasing := []string{"wipe", "damage", "leave"}
+	return one != other && !slices.Contains(first, other) && !slices.Contains(all, one) &&
+		!(needs(one, disks) && slices.Contains(all, other)) &&
+		!(slices.Contains(erasing, one) && slices.Contains(erasing, other))
+}
+
+// checkFault refuses a fault that does not exist, and several that cannot happen together.
+func checkFault(together string) error {
+	names := strings.Split(together, "+")
+	for i, name := range names {
+		if _, known := faultNamed(name); !known {
+			return fmt.Errorf("there is no fault %q; there are %s", name,
+				strings.Join(faultNames(), ", "))
+		}
+		for _, earlier := range names[:i] {
+			if !mayOverlap(earlier, name) {
+				return fmt.Errorf("%s cannot happen while %s goes on", name, earlier)
+			}
+		}
+	}
+	return nil
 }
 
 // forEach does something to each of some nodes, even if it fails for one.
@@ -284,18 +313,23 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 // with some nodes. If the network is split it excuses a slot whose hand-over is stuck: nobody can
 // say whose it is until the split is over.
 func (d *disturber) takesWrites(ctx context.Context, split bool) error {
-	c := client.NewCluster(proc.Dial, d.cluster.Addrs(), proofTimeout)
-	defer c.Close()
+	errs := make([]error, workload.Tags)
+	var probes sync.WaitGroup // side by side and as patient as clients, whose outage this measures
 	for i := range workload.Tags {
-		tag, began := workload.Tag(i), time.Now()
-		if !proc.Until(settleTimeout, func() bool {
-			return ctx.Err() != nil || c.Do(ctx, "SET", "probe:"+tag, "x").Outcome == client.Done ||
-				split && time.Since(began) > handOverLimit && d.changesHands(tag)
-		}) {
-			return fmt.Errorf("the slot of %s takes no writes, though a majority is left", tag)
-		}
+		probes.Go(func() {
+			c := client.NewCluster(proc.Dial, d.cluster.Addrs(), answerTimeout)
+			defer c.Close()
+			tag, began := workload.Tag(i), time.Now()
+			if !proc.Until(settleTimeout, func() bool {
+				return ctx.Err() != nil || c.Do(ctx, "SET", "probe:"+tag, "x").Outcome == client.Done ||
+					split && time.Since(began) > handOverLimit && d.changesHands(tag)
+			}) {
+				errs[i] = fmt.Errorf("the slot of %s takes no writes, though a majority is left", tag)
+			}
+		})
 	}
-	return nil
+	probes.Wait()
+	return errors.Join(errs...)
 }
 
 // handOverLimit is how long a slot may change hands. After that its former master takes it back, if

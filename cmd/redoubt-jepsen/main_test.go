@@ -32,6 +32,7 @@ func TestRefusals(t *testing.T) {
 	}{
 		{[]string{"test", "-addr", "127.0.0.1:1", "-workload", "types"}, "no workload is left"},
 		{[]string{"test", "-system", "valkey"}, `not "valkey"`},
+		{[]string{"test", "-faults", "wipe+damage"}, "damage cannot happen while wipe"},
 		{[]string{"check", os.DevNull}, "no history"},
 		{[]string{"check", other}, "no history"},
 		{[]string{"serve", "somewhere"}, "-dir names"},

@@ -210,6 +210,9 @@ func (s *settings) take(l *lists, progress io.Writer) {
 // ours reports whether it is Redoubt that is tested, in a cluster that this program starts.
 func (s *settings) ours() bool { return s.addr == "" && s.system != redis }
 
+// dirTime is the time in the name of a run's directory. Two runs may begin in the same second.
+const dirTime = "2006-01-02T15-04-05.000"
+
 // complete fills in what was left open, and leaves out what only Redoubt can do.
 func (s *settings) complete() {
 	if s.addr != "" {
@@ -220,7 +223,7 @@ func (s *settings) complete() {
 		s.seed = rand.Uint64N(1_000_000) + 1
 	}
 	if s.out == "" {
-		s.out = filepath.Join(resultsDir, time.Now().UTC().Format("2006-01-02T15-04-05"))
+		s.out = filepath.Join(resultsDir, time.Now().UTC().Format(dirTime))
 	}
 }
 
@@ -263,11 +266,8 @@ func (s *settings) check() error {
 		}
 	}
 	for _, name := range s.faults {
-		for _, one := range strings.Split(name, "+") {
-			if _, known := faultNamed(one); !known {
-				return fmt.Errorf("there is no fault %q; there are %s", one,
-					strings.Join(faultNames(), ", "))
-			}
+		if err := checkFault(name); err != nil {
+			return err
 		}
 		if err := missing(name); err != nil {
 			return err

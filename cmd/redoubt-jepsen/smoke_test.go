@@ -44,6 +44,9 @@ func TestShortRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		contain(t, string(page), "0 acknowledged writes lost", "kill of ", "</html>")
+		const history = `<a href="redoubt.jsonl">`
+		contain(t, string(page), history)
+		page = bytes.Replace(page, []byte(history), nil, 1)
 		for _, text := range []string{"src=", "href=", "http"} {
 			if bytes.Contains(page, []byte(text)) {
 				t.Errorf("the page needs something else: it has %q", text)

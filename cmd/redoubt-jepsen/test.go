@@ -173,7 +173,8 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 	total := account{Name: "all", Impossible: len(r.Findings)}
 	r.histories = histories
 	for _, h := range histories {
-		found := h.Judge()
+		found, open := decided(h.Judge())
+		err = errors.Join(err, open)
 		if s.system == redoubt {
 			found = append(found, unanswered(h.Ops(), r.disturbed(), r.Took)...)
 			found = append(found, refusedSlots(h.Ops(), r.disturbed(), r.Took)...)

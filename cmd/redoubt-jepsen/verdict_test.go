@@ -106,3 +106,17 @@ func TestFaultHidesNoEnding(t *testing.T) {
 		t.Errorf("played %v: %v", done, err)
 	}
 }
+
+// The exit code tells a broken promise from a run that shows nothing.
+func TestOnlyTheStoreIsBlamed(t *testing.T) {
+	lost, tooLong := check.Finding{Kind: check.Lost}, check.Finding{Name: check.Undecided}
+	if found, err := decided([]check.Finding{tooLong, lost}); len(found) != 1 || exitCode(err) != 2 {
+		t.Errorf("a key that was not judged: %v, %v", found, err)
+	}
+	if code := exitCode(worse(worse(nil, errWrong), errNothingLost)); code != 1 {
+		t.Errorf("a part has lost a write, and all ends with %d", code)
+	}
+	if code := exitCode(worse(nil, errNothingLost)); code != 2 {
+		t.Errorf("a part has shown nothing, and all ends with %d", code)
+	}
+}

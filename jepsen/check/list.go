@@ -116,8 +116,13 @@ func versions(key string, all []access) (order []int, found []Finding) {
 	for _, a := range all {
 		if a.Do == List && a.op.Outcome == client.Done &&
 			!slices.Equal(a.Values, order[:len(a.Values)]) {
+			at := 0
+			for a.Values[at] == order[at] {
+				at++
+			}
 			return nil, []Finding{finding(Impossible, "incompatible order", a.op.Ended,
-				"%s has had two histories: %v; and %v", key, a.op, longest)}
+				"%s has had two histories, with %d and with %d at index %d: %v; and %v",
+				key, a.Values[at], order[at], at, a.op, longest)}
 		}
 	}
 	sorted := slices.Sorted(slices.Values(order))

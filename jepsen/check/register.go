@@ -13,6 +13,9 @@ import (
 // budget bounds how long one register may take; those of our workloads take milliseconds.
 const budget = 20 * time.Second
 
+// Undecided is the name of a finding that says only that a key could not be judged.
+const Undecided = "undecided"
+
 // Registers judges registers with porcupine, one by one. What it refuses is searched for lost
 // writes and stale reads, which say more than that there is no order.
 func Registers(ops []Op) []Finding {
@@ -22,7 +25,7 @@ func Registers(ops []Op) []Finding {
 		switch porcupine.CheckOperationsTimeout(register(), calls(of[key]), budget) {
 		case porcupine.Ok:
 		case porcupine.Unknown:
-			found = append(found, finding(Impossible, "undecided", 0,
+			found = append(found, finding(Impossible, Undecided, 0,
 				"%s has too many operations to be judged within %v", key, budget))
 		case porcupine.Illegal:
 			old := outdated(key, of[key])

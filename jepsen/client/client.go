@@ -76,7 +76,6 @@ func Judge(text string) Outcome {
 type Conn struct {
 	nc      net.Conn
 	rd      *resp.Reader
-	wr      *resp.Writer
 	timeout time.Duration
 }
 
@@ -88,7 +87,7 @@ func Open(ctx context.Context, dial Dial, addr string, timeout time.Duration) (*
 	if err != nil {
 		return nil, fmt.Errorf("connecting to %s: %w", addr, err)
 	}
-	return &Conn{nc: nc, rd: resp.NewReader(nc), wr: resp.NewWriter(nc), timeout: timeout}, nil
+	return &Conn{nc: nc, rd: resp.NewReader(nc), timeout: timeout}, nil
 }
 
 // Close ends the connection.

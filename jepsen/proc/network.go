@@ -86,13 +86,14 @@ func (l *Links) way(from, to int) (is Link, news <-chan struct{}) {
 	return l.ways[from][to], l.news
 }
 
-// Set says what the way from some nodes to others is like from now on.
+// Set says what the way from some nodes to others is like from now on. One that is cut stays so
+// until Heal.
 func (l *Links) Set(from, to []int, is Link) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, a := range from {
 		for _, b := range to {
-			if a != b {
+			if a != b && !l.ways[a][b].Cut {
 				l.ways[a][b] = is
 			}
 		}

@@ -79,6 +79,7 @@ func TestProxiesCut(t *testing.T) {
 	client, other := p.Len(), 0
 	for name, cut := range map[string]func(){
 		"both ways": func() { p.Cut(1) },
+		"and slow":  func() { p.Cut(1); p.Set([]int{0, 1}, []int{0, 1}, Link{Delay: 1}) },
 		"to it":     func() { p.Set([]int{0, 2}, []int{1}, Link{Cut: true}) },
 		"from it":   func() { p.Set([]int{1}, []int{0, 2}, Link{Cut: true}) },
 	} {

@@ -43,6 +43,7 @@ type Nemesis struct {
 	began    time.Time
 	asked    time.Time // when a master was last asked whether it serves
 	commands sync.WaitGroup
+	taking   atomic.Int64          // how many operators are sending TAKEOVER
 	failing  map[int]bool          // hosts whose disk fails
 	suspect  map[int]bool          // hosts whose disk has failed since their start
 	damaged  map[int]bool          // hosts whose files have had a wrong bit since their start

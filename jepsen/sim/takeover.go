@@ -113,7 +113,11 @@ func (n *Nemesis) loseMajority(h int) string {
 	}
 	n.c.losses.add(one)
 	n.kill(victims)
-	n.commands.Go(func() { n.takeOver(h) })
+	n.taking.Add(1)
+	n.commands.Go(func() {
+		defer n.taking.Add(-1)
+		n.takeOver(h)
+	})
 	return "killed " + numbers(victims)
 }
 

@@ -28,7 +28,6 @@ type Workload struct {
 
 // kind is what differs between workloads.
 type kind struct {
-	about     string
 	steps     int          // of an operation, at most; several make a transaction
 	write     []check.Verb // one of them, by chance
 	read      check.Verb
@@ -71,80 +70,80 @@ func Tag(i int) string { return fmt.Sprintf("{%d}", i) }
 
 func kinds() map[string]kind {
 	return map[string]kind{
-		"append": {
-			about: "transactions that append to lists and read them", steps: 4, keysPer: 2,
+		"append": { // transactions that append to lists and read them
+			steps: 4, keysPer: 2,
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 		},
-		"register": {
-			about: "values that are written, read, and swapped by scripts", steps: 1, keysPer: 2,
+		"register": { // values that are written, read, and swapped by scripts
+			steps: 1, keysPer: 2,
 			write: []check.Verb{check.Write, check.Swap}, read: check.Get, readShare: 0.5,
 			perKey: 64,
 		},
-		"values": {
-			about: "transactions that write values and read them", steps: 4, keysPer: 2,
+		"values": { // transactions that write values and read them
+			steps: 4, keysPer: 2,
 			write: []check.Verb{check.Write}, read: check.Get, readShare: 0.5, perKey: 64,
 		},
-		"script": {
-			about: "scripts that append to lists and read them", steps: 4, keysPer: 2,
+		"script": { // scripts that append to lists and read them
+			steps: 4, keysPer: 2,
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 			together: inScript, rare: true,
 		},
-		"multikey": {
-			about: "values that are written by MSET and read by MGET", steps: 4, keysPer: 3,
+		"multikey": { // values that are written by MSET and read by MGET
+			steps: 4, keysPer: 3,
 			write: []check.Verb{check.Write}, read: check.Get, readShare: 0.5, perKey: 64,
 			together: inOneCommand, alike: true, rare: true,
 		},
-		GoRedis: {
-			about: "sets that the clients of a library add to", steps: 1, keysPer: 2,
+		GoRedis: { // sets that the clients of a library add to
+			steps: 1, keysPer: 2,
 			write: []check.Verb{check.Add}, read: check.Members, readShare: 0.1, perKey: 256,
 			rare: true,
 		},
-		"set": {
-			about: "sets that many clients add to", steps: 1, keysPer: 2,
+		"set": { // sets that many clients add to
+			steps: 1, keysPer: 2,
 			write: []check.Verb{check.Add}, read: check.Members, readShare: 0.1, perKey: 256,
 		},
-		"counter": {
-			about: "counters that are counted up", steps: 1, keysPer: 2,
+		"counter": { // counters that are counted up
+			steps: 1, keysPer: 2,
 			write: []check.Verb{check.Incr}, read: check.Count, readShare: 0.2, perKey: 256,
 		},
-		"queue": {
-			about: "lists whose clients wait for elements", steps: 1, keysPer: 1,
+		"queue": { // lists whose clients wait for elements
+			steps: 1, keysPer: 1,
 			write: []check.Verb{check.Push, check.Pop}, perKey: 128, last: []check.Verb{check.Rest},
 		},
-		"wait": {
-			about: "lists whose clients wait for longer than it takes to elect a master", steps: 1,
+		"wait": { // lists whose clients wait for longer than it takes to elect a master
+			steps:   1,
 			keysPer: 1, write: []check.Verb{check.Push, check.Pop}, perKey: 128,
 			last: []check.Verb{check.Rest}, wait: 5000, rare: true,
 		},
-		"stream": {
-			about: "streams with a group of consumers", steps: 1, keysPer: 1,
+		"stream": { // streams with a group of consumers
+			steps: 1, keysPer: 1,
 			write: []check.Verb{check.Enter, check.Take}, perKey: 128,
 			last: []check.Verb{check.Left, check.Pending},
 		},
-		"bank": {
-			about: "transfers between accounts, by MULTI and by WATCH", steps: 1, keysPer: 1,
+		"bank": { // transfers between accounts, by MULTI and by WATCH
+			steps: 1, keysPer: 1,
 			write: []check.Verb{check.Transfer, check.Exchange}, read: check.Balances,
 			readShare: 0.4, perKey: 256,
 		},
-		"lock": {
-			about: "locks that are given back, or end by themselves", steps: 1, keysPer: 1,
+		"lock": { // locks that are given back, or end by themselves
+			steps: 1, keysPer: 1,
 			write: []check.Verb{check.Lock}, perKey: 64, last: []check.Verb{check.Lock},
 		},
-		"ttl": {
-			about: "values that are there for a limited time", steps: 1, keysPer: 1,
+		"ttl": { // values that are there for a limited time
+			steps: 1, keysPer: 1,
 			write: []check.Verb{check.Keep}, read: check.Look, readShare: 0.7, perKey: 32,
 			past: true,
 		},
-		"talk": {
-			about: "many commands in one piece, some refused, some waiting", steps: 1, keysPer: 1,
+		"talk": { // many commands in one piece, some refused, some waiting
+			steps: 1, keysPer: 1,
 			write: []check.Verb{check.Talk}, perKey: 64, last: []check.Verb{},
 		},
-		"types": {
-			about: "all commands, by chance, on keys of all types", steps: 1, keysPer: 1,
+		"types": { // all commands, by chance, on keys of all types
+			steps: 1, keysPer: 1,
 			write: []check.Verb{check.Any}, perKey: 1 << 20, last: []check.Verb{},
 		},
-		"pubsub": {
-			about: "messages to all who listen, on any node", steps: 4, keysPer: 1, listeners: 3,
+		"pubsub": { // messages to all who listen, on any node
+			steps: 4, keysPer: 1, listeners: 3,
 			write: []check.Verb{check.Publish}, perKey: 1 << 20, last: []check.Verb{},
 		},
 	}
