@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -87,6 +88,41 @@ func TestTakeoverIsCommittedWhileOnlyTheWitnessAnswers(t *testing.T) {
 		if err := c.Start(down); err != nil {
 			t.Fatal(err)
 		}
+	})
+}
+
+// The same, and the master's disk is lost while the TAKEOVER is taken back to it. Nobody leads
+// then. The replica has kept its keys, and a second TAKEOVER goes on from them.
+func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
+	var lost int
+	delay := func(c *Cluster, group *slotmap.Group, by time.Duration) {
+		for h, host := range c.hosts { // the replica keeps up: what it lacked would be lost
+			if host.node == nil || !slices.Contains(group.Members, host.node.Self()) {
+				c.Net.Delay(c.Name(h), c.Name(lost), by)
+			}
+		}
+	}
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
+		lost = master
+		delay(c, group, 200*time.Millisecond) // the master hears of the change after the replica
+	}, func(t *testing.T, c *Cluster, replica int) {
+		id := c.Node(lost).Self()
+		group := func() *slotmap.Group { return c.Node(replica).Map().GroupOf(id) }
+		synctest.Wait() // the replica has all that was sent to it
+		c.Kill(lost)
+		c.Wipe(lost, false)
+		if !Until(20*time.Second, func() bool { return group().Origin == id }) {
+			t.Fatal("it is not taken back: the test shows nothing")
+		}
+		delay(c, group(), 0)
+		if err := c.Start(lost); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if !c.Node(replica).Leaderless() {
+			t.Fatal("the group goes on, though the one that it was to begin with has nothing")
+		}
+		do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
 	})
 }
 
