@@ -310,26 +310,39 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 }
 
 // takesWrites waits until every slot that clients use takes a write, although something is wrong
-// with some nodes. If the network is split it excuses a slot whose hand-over is stuck: nobody can
-// say whose it is until the split is over.
+// with some nodes.
 func (d *disturber) takesWrites(ctx context.Context, split bool) error {
 	errs := make([]error, workload.Tags)
-	var probes sync.WaitGroup // side by side and as patient as clients, whose outage this measures
+	var probes sync.WaitGroup
 	for i := range workload.Tags {
 		probes.Go(func() {
-			c := client.NewCluster(proc.Dial, d.cluster.Addrs(), answerTimeout)
-			defer c.Close()
-			tag, began := workload.Tag(i), time.Now()
-			if !proc.Until(settleTimeout, func() bool {
-				return ctx.Err() != nil || c.Do(ctx, "SET", "probe:"+tag, "x").Outcome == client.Done ||
-					split && time.Since(began) > handOverLimit && d.changesHands(tag)
-			}) {
+			if tag := workload.Tag(i); !d.takesWrite(ctx, tag, split) {
 				errs[i] = fmt.Errorf("the slot of %s takes no writes, though a majority is left", tag)
 			}
 		})
 	}
 	probes.Wait()
 	return errors.Join(errs...)
+}
+
+// takesWrite waits for the slot of one tag. Two clients try: one that soon gives up a node that
+// hangs, and one that waits for the answers of a busy machine. If the network is split it excuses a
+// slot whose hand-over is stuck: nobody can say whose it is until the split is over.
+func (d *disturber) takesWrite(ctx context.Context, tag string, split bool) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // ends the other client
+	began, took := time.Now(), make(chan bool, 2)
+	for _, timeout := range []time.Duration{proofTimeout, answerTimeout} {
+		go func() {
+			c := client.NewCluster(proc.Dial, d.cluster.Addrs(), timeout)
+			defer c.Close()
+			took <- proc.Until(settleTimeout, func() bool {
+				return ctx.Err() != nil || c.Do(ctx, "SET", "probe:"+tag, "x").Outcome == client.Done ||
+					split && time.Since(began) > handOverLimit && d.changesHands(tag)
+			})
+		}()
+	}
+	return <-took
 }
 
 // handOverLimit is how long a slot may change hands. After that its former master takes it back, if
