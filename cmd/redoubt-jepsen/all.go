@@ -109,7 +109,7 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 	chance := rand.New(rand.NewPCG(*seed, 0))
 	possible := slices.DeleteFunc(faultNames(), func(f string) bool { return missing(f) != nil })
 	for time.Since(began).Hours() < *hours && ctx.Err() == nil {
-		// The time keeps it from the place of what an earlier command has found.
+		// Named by the time, so that it does not overwrite what an earlier command has found.
 		play(byChance+time.Now().UTC().Format(dirTime), partByChance(chance, possible))
 	}
 	if ctx.Err() != nil {
@@ -118,7 +118,8 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 	return failed
 }
 
-// worse is what all ends with if one more part has failed. A broken promise decides.
+// worse returns the error of the command all after one more failed part: errWrong if any part has
+// shown a broken promise.
 func worse(sofar, err error) error {
 	if errors.Is(sofar, errWrong) || errors.Is(err, errWrong) {
 		return errWrong

@@ -316,7 +316,7 @@ func (d *disturber) takesWrites(ctx context.Context, split bool) error {
 	var probes sync.WaitGroup
 	for i := range workload.Tags {
 		probes.Go(func() {
-			if tag := workload.Tag(i); !d.takesWrite(ctx, tag, split) {
+			if tag := workload.Tag(i); !d.probeSlot(ctx, tag, split) {
 				errs[i] = fmt.Errorf("the slot of %s takes no writes, though a majority is left", tag)
 			}
 		})
@@ -325,10 +325,11 @@ func (d *disturber) takesWrites(ctx context.Context, split bool) error {
 	return errors.Join(errs...)
 }
 
-// takesWrite waits for the slot of one tag. Two clients try: one that soon gives up a node that
-// hangs, and one that waits for the answers of a busy machine. If the network is split it excuses a
-// slot whose hand-over is stuck: nobody can say whose it is until the split is over.
-func (d *disturber) takesWrite(ctx context.Context, tag string, split bool) bool {
+// probeSlot reports whether the slot of a tag takes a write within settleTimeout. Two clients try:
+// one that soon gives up a node that hangs, and one that waits for the answers of a busy machine.
+// If the network is split it excuses a slot whose hand-over is stuck: nobody can say whose it is
+// until the split is over.
+func (d *disturber) probeSlot(ctx context.Context, tag string, split bool) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends the other client
 	began, took := time.Now(), make(chan bool, 2)

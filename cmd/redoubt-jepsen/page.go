@@ -37,9 +37,6 @@ type pageRun struct {
 	More     int
 }
 
-// History is the name of the file with all operations, beside the page.
-func (r pageRun) History() string { return string(r.System) + ".jsonl" }
-
 // findingsOfKind is how many findings of each kind and name the page tells.
 const findingsOfKind = 3
 

@@ -39,7 +39,7 @@ type settings struct {
 	out       string   // directory of the results
 	server    string   // path of redoubt-server
 	next      string   // the same, of the one that an upgrade brings; "": the same one
-	named     string   // the same as the command line has it; "": it has none
+	named     string   // what -server says, for the command that repeats the run
 	extra     []string // further arguments for each node of Redoubt
 }
 

@@ -68,6 +68,9 @@ func (s *settings) newResult() *result {
 	return r
 }
 
+// HistoryFile is the name of the file with all operations, beside the page.
+func (r *result) HistoryFile() string { return string(r.System) + ".jsonl" }
+
 // disturbed is when answers could not be expected.
 func (r *result) disturbed() []fault { return slices.Concat(r.Faults, r.busy) }
 
@@ -193,7 +196,7 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 	}
 	r.Accounts = append(r.Accounts, total)
 	r.Pause = longestPause(r.ops, r.Took)
-	return errors.Join(err, writeHistory(filepath.Join(s.out, string(s.system)+".jsonl"), r.ops))
+	return errors.Join(err, writeHistory(filepath.Join(s.out, r.HistoryFile()), r.ops))
 }
 
 // load has clients work while the faults are played, and notes in r what was done to the nodes.

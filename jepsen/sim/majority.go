@@ -30,7 +30,7 @@ func (n *Nemesis) canReset(h int) bool {
 func (n *Nemesis) canSpare(h int, but slotmap.GroupID) bool {
 	node := n.c.hosts[h].node
 	lost, groups := n.lostWith(h), node.Groups()
-	if n.taking.Load() > 0 { // a TAKEOVER leaves a group one voter, which may be any member
+	if n.takeovers.Load() > 0 { // a TAKEOVER leaves a group one voter, which may be any member
 		return false
 	}
 	if !runsAllMembers(node.Map(), node.ServerID(), groups) {

@@ -29,34 +29,34 @@ const (
 // Nemesis plays a schedule. All that it does to nodes it does on its caller's
 // goroutine; commands of an operator, which may take long, run beside it.
 type Nemesis struct {
-	c        *Cluster
-	schedule *Schedule
-	owners   *owners
-	traffic  *Traffic     // of the keys whose slot moves
-	work     *Work        // the clients that steps have started
-	ambushes []ambush     // that wait; see states.go
-	hits     Hits         // of all faults so far
-	giving   atomic.Bool  // that slot is on its way
-	taker    int          // the host to which it goes, or went last
-	claims   []*claim     // what hosts took while they were alone
-	met      map[int]bool // hosts that have met others since the cluster was formed
-	began    time.Time
-	asked    time.Time // when a master was last asked whether it serves
-	commands sync.WaitGroup
-	taking   atomic.Int64          // how many operators are sending TAKEOVER
-	failing  map[int]bool          // hosts whose disk fails
-	suspect  map[int]bool          // hosts whose disk has failed since their start
-	damaged  map[int]bool          // hosts whose files have had a wrong bit since their start
-	ended    map[int]time.Time     // hosts whose node ended itself, and when
-	home     string                // id of the cluster that was formed
-	died     time.Time             // when a process has last died at a planted entry
-	dying    map[int]chan struct{} // of killed nodes: closed when nothing is left of them
-	ids      map[int]string        // the server id that the disk of a host has
-	planted  int                   // deadly entries so far
-	builds   *rand.Rand            // builds.go
-	started  map[int]time.Time     // hosts whose node was started again, and when
-	leaves   map[int]time.Time     // hosts that were told to leave the cluster, and when
-	received map[int]time.Time     // hosts through which others were told to join it, and when
+	c         *Cluster
+	schedule  *Schedule
+	owners    *owners
+	traffic   *Traffic     // of the keys whose slot moves
+	work      *Work        // the clients that steps have started
+	ambushes  []ambush     // that wait; see states.go
+	hits      Hits         // of all faults so far
+	giving    atomic.Bool  // that slot is on its way
+	taker     int          // the host to which it goes, or went last
+	claims    []*claim     // what hosts took while they were alone
+	met       map[int]bool // hosts that have met others since the cluster was formed
+	began     time.Time
+	asked     time.Time // when a master was last asked whether it serves
+	commands  sync.WaitGroup
+	takeovers atomic.Int64          // how many operators are sending TAKEOVER
+	failing   map[int]bool          // hosts whose disk fails
+	suspect   map[int]bool          // hosts whose disk has failed since their start
+	damaged   map[int]bool          // hosts whose files have had a wrong bit since their start
+	ended     map[int]time.Time     // hosts whose node ended itself, and when
+	home      string                // id of the cluster that was formed
+	died      time.Time             // when a process has last died at a planted entry
+	dying     map[int]chan struct{} // of killed nodes: closed when nothing is left of them
+	ids       map[int]string        // the server id that the disk of a host has
+	planted   int                   // deadly entries so far
+	builds    *rand.Rand            // builds.go
+	started   map[int]time.Time     // hosts whose node was started again, and when
+	leaves    map[int]time.Time     // hosts that were told to leave the cluster, and when
+	received  map[int]time.Time     // hosts through which others were told to join it, and when
 
 	mu        sync.Mutex  // guards what follows
 	resetting map[int]int // CLUSTER RESETs of a host that are under way

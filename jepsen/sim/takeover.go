@@ -113,9 +113,9 @@ func (n *Nemesis) loseMajority(h int) string {
 	}
 	n.c.losses.add(one)
 	n.kill(victims)
-	n.taking.Add(1)
+	n.takeovers.Add(1)
 	n.commands.Go(func() {
-		defer n.taking.Add(-1)
+		defer n.takeovers.Add(-1)
 		n.takeOver(h)
 	})
 	return "killed " + numbers(victims)

@@ -122,7 +122,7 @@ func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
 		if err := c.Start(lost); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // virtual: the node rejoins, and nobody may be elected meanwhile
 		if !c.Node(replica).Leaderless() {
 			t.Fatal("the group goes on, though the one that it was to begin with has nothing")
 		}

@@ -129,9 +129,9 @@ func isLoopbackHost(host string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// boundHost is the address that bind tells to others: its first one, of which the optional ones
-// that the machine lacks do not count. It is "" for a wildcard, and for a loopback address beside
-// others, since the peers may be on this machine or on another one.
+// boundHost is the address that bind tells to others: the first one, skipping optional ones that
+// the machine lacks. It is "" for a wildcard, and for a loopback address beside others, since the
+// peers may be on this machine or on another one.
 func boundHost(c *config.Config, network bus.Network) string {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
 	for len(addrs) > 1 && addrs[0].optional && lacks(network, addrs[0].host()) {
@@ -144,8 +144,8 @@ func boundHost(c *config.Config, network bus.Network) string {
 	return host
 }
 
-// listenedHost is host, an address of this machine, if clients reach the node there; otherwise the
-// first one at which those of other machines do.
+// listenedHost returns host if bind covers it. Otherwise it returns the first address of bind that
+// other machines can call, if there is one.
 func listenedHost(ctx context.Context, c *config.Config, network bus.Network, host string) string {
 	if isLoopbackHost(host) || isBound(ctx, c, host) {
 		return host
