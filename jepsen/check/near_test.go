@@ -62,6 +62,8 @@ func TestWhatQueuesHave(t *testing.T) {
 	two := []Op{did(0, 10, pushed(1)), did(20, 30, pushed(2))}
 	then := func(more ...Op) []Op { return slices.Concat(two, more) }
 	entered := did(0, 10, step(Enter, 1, 0))
+	gaveUp := unsure(0, 2000, popped(0))
+	gaveUp.Err = "i/o timeout"
 	judgeAll(t, []nearMiss{
 		{"a value is left twice", "duplicate", then(did(40, 50, many(Rest, 1, 2, 2)))},
 		{"values are left in the wrong order", "out of order", then(did(40, 50, many(Rest, 2, 1)))},
@@ -80,6 +82,10 @@ func TestWhatQueuesHave(t *testing.T) {
 			then(unsure(60, 70, popped(0)), did(80, 90, many(Rest, 2)))},
 		{"only the longer pop can have taken the first value", "", then(unsure(0, 90, popped(0)),
 			did(12, 15, popped(0)), unsure(40, 50, popped(0)), did(100, 110, many(Rest)))},
+		{"a server that was paused runs a pop whose client has given up", "", []Op{gaveUp,
+			did(7000, 8000, pushed(1)), did(9000, 9010, many(Rest))}},
+		{"it has gone on long before", "lost element", []Op{gaveUp, did(3000, 3010, popped(0)),
+			did(7000, 8000, pushed(1)), did(9000, 9010, many(Rest))}},
 
 		{"an entry is neither left nor pending", "lost element", []Op{entered,
 			unsure(20, 30, step(Take, 0, 0)), did(40, 50, many(Left)), did(40, 50, many(Pending))}},

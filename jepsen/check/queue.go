@@ -13,15 +13,6 @@ import (
 // The store promises that it takes nothing then; it may need a moment to notice.
 const goneLimit = 2 * time.Second
 
-// lastTake is the moment until which a pop without an answer may have taken something. Where it was
-// the server that has gone, nobody takes anything for its clients any more.
-func lastTake(pop *Op) time.Duration {
-	if strings.Contains(pop.Err, "EOF") || strings.Contains(pop.Err, "reset") {
-		return pop.Ended
-	}
-	return pop.Ended + goneLimit
-}
-
 // Queues judges queues: each value that was put in comes out at most once, in order, and is either
 // taken or left in the end.
 //
@@ -63,6 +54,7 @@ type queue struct {
 	sorted  []*item // by the beginning of in
 	unknown []*Op   // pops without an answer
 	nothing []*Op   // pops that found nothing
+	done    []*Op   // all that was acknowledged
 	last    *Op     // the last read of what is left
 	left    []int   // what that has read
 	pending access  // of a stream: the last read of what was taken and not finished
@@ -82,7 +74,11 @@ func newQueue(key string, all []access, verbs [4]Verb) *queue {
 		return cmp.Compare(a.in.Began, b.in.Began)
 	})
 	for _, a := range all {
-		switch done := a.op.Outcome == client.Done; {
+		done := a.op.Outcome == client.Done
+		if done {
+			q.done = append(q.done, a.op)
+		}
+		switch {
 		case a.Do == verbs[1] && a.op.Outcome == client.Unknown:
 			q.unknown = append(q.unknown, a.op)
 		case a.Do == verbs[1] && done && a.Got == 0:
@@ -181,8 +177,25 @@ func (q *queue) mayHaveTaken(i *item) []*Op {
 		from = max(from, q.pending.op.Began)
 	}
 	return slices.DeleteFunc(slices.Clone(q.unknown), func(pop *Op) bool {
-		return lastTake(pop) < from || pop.Began > to
+		return q.lastTake(pop) < from || pop.Began > to
 	})
+}
+
+// lastTake is the moment until which a pop without an answer may have taken something. Where it was
+// the server that has gone, nobody takes anything for its clients any more. Where the client has
+// given up, the server may have been paused: it reads the request when it goes on, as Redis does.
+// So goneLimit counts from when the queue is known to be served again.
+func (q *queue) lastTake(pop *Op) time.Duration {
+	if strings.Contains(pop.Err, "EOF") || strings.Contains(pop.Err, "reset") {
+		return pop.Ended
+	}
+	served := q.last.Ended
+	for _, op := range q.done {
+		if op.Began > pop.Ended {
+			served = min(served, op.Ended)
+		}
+	}
+	return served + goneLimit
 }
 
 // order finds a value that was taken, or is left, before one that had certainly been put in

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
+	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -49,8 +50,24 @@ func (n *Nemesis) loseMetaMajority(h int) string {
 		return "not enough of the others run"
 	}
 	n.kill(victims)
-	n.commands.Go(func() { n.repeatCommand(takeoverLimit, h, "CLUSTER", "REBUILD-METADATA") })
+	n.commands.Go(func() { n.repeatRebuild(takeoverLimit, h) })
 	return "killed " + numbers(victims)
+}
+
+// repeatRebuild is an operator who repeats a REBUILD-METADATA that is refused: the lost nodes are
+// not missed at once. If it is told for takeoverLimit that the group has a leader, it gives up.
+func (n *Nemesis) repeatRebuild(limit time.Duration, h int, options ...string) {
+	words := append([]string{"CLUSTER", "REBUILD-METADATA"}, options...)
+	var r client.Reply
+	needed := time.Now() // the latest moment at which nobody said that it is needless
+	Until(limit, func() bool {
+		r = n.c.Call(h, words...)
+		if !answered(r, node.ErrMetaHasLeader) {
+			needed = time.Now()
+		}
+		return r.Err == nil || time.Since(needed) > takeoverLimit
+	})
+	n.note("host %d answered %s with %q %v", h, strings.Join(words, " "), r.Value.String(), r.Err)
 }
 
 // metaMajority chooses a majority of the metadata group's voters among the running hosts other
@@ -72,6 +89,7 @@ func (n *Nemesis) metaMajority(h int, may func(victims []int) bool) (victims []i
 type lostGroup struct {
 	id        slotmap.GroupID
 	survivors []int
+	loss      *loss
 }
 
 // calmLimit is how long the metadata group's loss waits for a moment at which it can be borne.
@@ -112,31 +130,32 @@ func (n *Nemesis) tryToLoseMeta(h int) (victims []int, how string) {
 	if victims == nil {
 		return nil, "no majority can go: a data group would keep nobody, or is in doubt"
 	}
-	for _, g := range groups {
-		n.expectLoss(m.Group(g.id))
+	for i, g := range groups {
+		groups[i].loss = n.expectLoss(m.Group(g.id))
 	}
 	n.kill(victims)
 	for _, v := range victims {
 		n.emptyDisk(v)
 	}
-	words := []string{"CLUSTER", "REBUILD-METADATA"}
+	var options []string
 	if len(victims) == len(m.Nodes())-1 {
-		words = append(words, "FORCE") // they may come back under addresses that the host does not know
+		options = []string{"FORCE"} // they may come back under addresses that the host does not know
 	}
-	n.commands.Go(func() { n.repeatCommand(rebuildLimit, h, words...) })
+	n.commands.Go(func() { n.repeatRebuild(rebuildLimit, h, options...) })
 	for _, g := range groups {
-		n.commands.Go(func() { n.takeOverBy(g.survivors) })
+		n.commands.Go(func() { n.takeOverLost(g) })
 	}
 	return victims, "the disks are lost of " + numbers(victims)
 }
 
-// takeOverBy lets one of some hosts take their group over, whichever may, as soon as they run and
+// takeOverLost lets one of a group's survivors take it over, whichever may, as soon as they run and
 // the metadata group is rebuilt. One that has been moved meanwhile is sent back, if it says so.
-func (n *Nemesis) takeOverBy(hosts []int) {
+// The operator does not give up while faults go on: they may be why the command is refused.
+func (n *Nemesis) takeOverLost(g lostGroup) {
 	answer, done := "", false
 	possible := time.Now() // at the earliest
 	Until(rebuildLimit, func() bool {
-		done = slices.ContainsFunc(hosts, func(h int) bool {
+		done = n.c.losses.isOver(g.loss) || slices.ContainsFunc(g.survivors, func(h int) bool {
 			r := n.c.Call(h, "CLUSTER", "FAILOVER", "TAKEOVER")
 			if r.Err == nil {
 				return true
@@ -145,39 +164,39 @@ func (n *Nemesis) takeOverBy(hosts []int) {
 			if master, ok := strings.CutPrefix(answer, node.ErrMovedAway.Error()); ok {
 				n.c.Call(h, "CLUSTER", "REPLICATE", master)
 			}
-			if !strings.HasPrefix(answer, "ERR ") || strings.Contains(answer, "REBUILD-METADATA") {
-				possible = time.Now() // the host is down, or the metadata group
+			if !n.healed.Load() || !strings.HasPrefix(answer, "ERR ") ||
+				strings.Contains(answer, "REBUILD-METADATA") {
+				possible = time.Now() // faults go on, or the host is down, or the metadata group
 			}
 			return false
 		})
 		return done || time.Since(possible) > 2*takeoverLimit
 	})
-	n.note("hosts %v were told to take over: %v %s", hosts, done, answer)
+	n.note("hosts %v were told to take over: %v %s", g.survivors, done, answer)
 }
 
 // groupsLostBy lists the data groups that lose the majority of their disks with those of some
 // hosts. ok is false if such a group would have no running data member left, if it would still
 // have its witness, or if nobody can tell.
 func (n *Nemesis) groupsLostBy(m *slotmap.Map, victims []int) (groups []lostGroup, ok bool) {
-	lost := n.lostWith(victims...)
+	lost, whole := n.lostWith(victims...), n.whole()
 	for _, g := range m.Groups() {
 		leader := n.leaderOf(m.ClusterID, false, g.ID)
 		if leader == nil {
 			return nil, false
 		}
-		// A learner may have more of the log than the voters that are left. TAKEOVER is then refused
-		// by these, and names it.
-		var survivors, learners []int
+		// A learner, or a member that is down, may have more of the log than the voters that run.
+		// TAKEOVER is then refused by these, and names it.
+		var survivors, others []int
 		witness := n.runsWitness(g.ID, victims) // is left
 		for _, member := range leader.Members {
 			witness = witness || member.Witness && member.Voter && !lost(&member)
-			i := n.hostOf(member.Node) // -1 if it does not run
-			switch here := i >= 0 && slices.Contains(g.Members, member.Node); {
-			case !here || member.Witness || lost(&member):
-			case member.Voter:
+			switch i := whole[member.ServerID]; {
+			case !slices.Contains(g.Members, member.Node) || member.Witness || lost(&member):
+			case member.Voter && n.c.hosts[i].node != nil:
 				survivors = append(survivors, i)
 			default:
-				learners = append(learners, i)
+				others = append(others, i)
 			}
 		}
 		switch majority, sure := count(leader.Members, g, lost).majority(); {
@@ -189,7 +208,7 @@ func (n *Nemesis) groupsLostBy(m *slotmap.Map, victims []int) (groups []lostGrou
 		case witness:
 			return nil, false // it may have more of the log: TAKEOVER waits until it is stopped, too
 		default:
-			groups = append(groups, lostGroup{g.ID, append(survivors, learners...)})
+			groups = append(groups, lostGroup{id: g.ID, survivors: append(survivors, others...)})
 		}
 	}
 	return groups, true
@@ -207,8 +226,8 @@ func (n *Nemesis) runsWitness(id slotmap.GroupID, but []int) bool {
 
 // expectLoss notes that a group is about to lose what its remaining members have not. All hosts may
 // have had a part in it.
-func (n *Nemesis) expectLoss(g *slotmap.Group) {
-	n.c.losses.add(&loss{
-		group: g.ID, generation: g.Generation, slots: n.c.slotsOf(g.ID), unaware: n.hosts(),
-	})
+func (n *Nemesis) expectLoss(g *slotmap.Group) *loss {
+	one := &loss{group: g.ID, generation: g.Generation, slots: n.c.slotsOf(g.ID), unaware: n.hosts()}
+	n.c.losses.add(one)
+	return one
 }

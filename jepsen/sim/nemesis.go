@@ -43,6 +43,7 @@ type Nemesis struct {
 	began     time.Time
 	asked     time.Time // when a master was last asked whether it serves
 	commands  sync.WaitGroup
+	healed    atomic.Bool           // all faults are over
 	takeovers atomic.Int64          // how many operators are sending TAKEOVER
 	failing   map[int]bool          // hosts whose disk fails
 	suspect   map[int]bool          // hosts whose disk has failed since their start
@@ -126,6 +127,7 @@ func (n *Nemesis) Heal() {
 	n.supervise()
 	n.awaitPlanted()
 	n.addMemory()
+	n.healed.Store(true)
 	n.note("healed")
 }
 

@@ -2,11 +2,9 @@ package sim
 
 import (
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -34,6 +32,14 @@ func (l *losses) add(one *loss) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all = append(l.all, one)
+}
+
+// isOver reports whether everybody knows that a group has been taken over. Its operator must stop
+// then, even if no answer has said so: one more TAKEOVER, when others are down, would lose more.
+func (l *losses) isOver(one *loss) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !one.until.IsZero()
 }
 
 // cover reports whether a write to a key at that time, or before, may be lost.
@@ -116,7 +122,7 @@ func (n *Nemesis) loseMajority(h int) string {
 	n.takeovers.Add(1)
 	n.commands.Go(func() {
 		defer n.takeovers.Add(-1)
-		n.takeOver(h)
+		n.takeOver(h, one)
 	})
 	return "killed " + numbers(victims)
 }
@@ -147,21 +153,16 @@ func (n *Nemesis) metaSurvives(h int, victims []int) bool {
 	return 2*left > len(voters)
 }
 
-func (n *Nemesis) takeOver(h int) {
-	n.repeatCommand(takeoverLimit, h, "CLUSTER", "FAILOVER", "TAKEOVER")
-}
-
-// repeatCommand is an operator who repeats a command that is refused: the lost nodes are not missed
-// at once. If it is told for takeoverLimit that the metadata group has a leader, it gives up.
-func (n *Nemesis) repeatCommand(limit time.Duration, h int, words ...string) {
+// takeOver is an operator who repeats a TAKEOVER that is refused: the lost nodes are not missed at
+// once.
+func (n *Nemesis) takeOver(h int, one *loss) {
 	var r client.Reply
-	needed := time.Now() // the latest moment at which nobody said that it is needless
-	Until(limit, func() bool {
-		r = n.c.Call(h, words...)
-		if !answered(r, node.ErrMetaHasLeader) {
-			needed = time.Now()
+	Until(takeoverLimit, func() bool {
+		if n.c.losses.isOver(one) {
+			return true
 		}
-		return r.Err == nil || time.Since(needed) > takeoverLimit
+		r = n.c.Call(h, "CLUSTER", "FAILOVER", "TAKEOVER")
+		return r.Err == nil
 	})
-	n.note("host %d answered %s with %q %v", h, strings.Join(words, " "), r.Value.String(), r.Err)
+	n.note("host %d answered CLUSTER FAILOVER TAKEOVER with %q %v", h, r.Value.String(), r.Err)
 }

@@ -162,6 +162,8 @@ func (r *Replica) following() (leader string, ok bool) {
 	return string(id), r.raft.State() == raft.Follower
 }
 
+func (r *Replica) isCandidate() bool { return r.raft.State() == raft.Candidate }
+
 func (r *Replica) witness(id string) bool {
 	return r.options.IsWitness != nil && r.options.IsWitness(id)
 }

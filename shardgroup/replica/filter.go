@@ -108,6 +108,8 @@ type memberView interface {
 	Term() uint64
 	// following reports whether this member is a follower, and of whom ("": nobody).
 	following() (leader string, ok bool)
+	// isCandidate reports whether this member asks for votes.
+	isCandidate() bool
 	// candidateStatus is what our configuration says of a candidate.
 	candidateStatus(id string) candidateStatus
 	// eligible reports whether our log would let us vote for the candidate.
@@ -365,10 +367,11 @@ func (f *filter) leaderSilent() bool {
 }
 
 // leaderTimeLeft is how long the leader that this member follows, if it follows one, may still be
-// silent.
+// silent. A candidate that has got a snapshot counts as a follower here: the library takes the
+// sender for its leader, stays a candidate, and refuses all others until it hears from a leader.
 func (f *filter) leaderTimeLeft() (left time.Duration, follows bool) {
 	leader, follows := f.member.following()
-	return f.silenceLimit - f.silence(), follows && leader != ""
+	return f.silenceLimit - f.silence(), leader != "" && (follows || f.member.isCandidate())
 }
 
 // takeOver makes the library begin an election at once.
@@ -500,6 +503,7 @@ func (f *filter) answerHeartbeat(rpc *raft.RPC) bool {
 		f.member.Term() != req.Term || f.member.mute() != nil {
 		return false
 	}
+	f.member.checkNewcomer(req)
 	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: header(), Term: req.Term,
 		Success: true}, nil)
 	return true

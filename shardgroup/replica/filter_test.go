@@ -39,6 +39,7 @@ func (s *standIn) rollback(index uint64)                       { s.lost = append
 func (s *standIn) termOf(index uint64) (uint64, bool) {
 	return s.snap.term, index == s.snap.index && index > 0
 }
+func (s *standIn) isCandidate() bool                        { return false }
 func (s *standIn) campaign()                                { s.campaigns++ }
 func (s *standIn) checkNewcomer(*raft.AppendEntriesRequest) {}
 func (s *standIn) witness(string) bool                      { return s.noData }

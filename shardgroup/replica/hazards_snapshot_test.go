@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
 // tornRestore has a follower fail half-way in restoring the snapshot that it is sent. It returns
@@ -53,6 +55,28 @@ func TestRestoreThatFailsHalfWay(t *testing.T) {
 	if torn || !errors.Is(failure, ErrHalted) {
 		t.Errorf("went on with half a state: %v; failure: %v", torn, failure)
 	}
+}
+
+// A member that cannot load its snapshot says why: its build may be too old.
+func TestStartNamesWhyASnapshotIsNotLoaded(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l := g.leader()
+		g.mustPut(l, "x")
+		if err := l.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		l.shutdown()
+		l.open()
+		defer func() { _, _ = l.bus.Close(), l.store.Close() }()
+		layer, err := l.bus.Layer(bus.Channel{Kind: bus.KindGroup, Group: "g"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = Start(Deps{Store: l.store, Layer: layer, FSM: &list{tear: true}}, l.options)
+		if !errors.Is(err, ErrHalted) {
+			t.Errorf("started with %v", err)
+		}
+	})
 }
 
 func TestHaltAfterRestoreIsNeeded(t *testing.T) {
@@ -128,6 +152,31 @@ func lateSnapshot(t *testing.T, h hazards) (lost bool) {
 }
 
 // A snapshot that arrives late takes nothing away.
+// A candidate gets a snapshot, and its sender is lost. The other voter has the longer log, and
+// needs the candidate's vote.
+func TestCandidateThatGotASnapshotVotes(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		behind, ahead := g.others(l)[0], g.others(l)[1]
+		g.converge()
+		g.isolate(behind)
+		g.mustPut(l, "x")
+		if err := l.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		snapshot := l.newestSnapshot()
+		g.mustPut(l, "y")
+		g.eventually("a candidate", behind.isCandidate)
+		l.crash()
+		g.net.HealBoth(ahead.name, behind.name)
+		snapshot.send(ahead, behind)
+		if leader, _ := behind.Leader(); leader != "" {
+			t.Errorf("a candidate knows %s as its leader", leader)
+		}
+		g.mustPut(g.leader(), "z")
+	})
+}
+
 func TestLateSnapshot(t *testing.T) {
 	if lateSnapshot(t, 0) {
 		t.Error("acknowledged entries are gone")

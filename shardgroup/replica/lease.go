@@ -153,7 +153,8 @@ type moment struct {
 // contact is the evidence from one peer.
 type contact struct {
 	moment
-	matched uint64
+	matched uint64 // its log matches ours up to here
+	told    uint64 // the highest commit index in a request that it has answered
 }
 
 // confirmed is the latest moment at which a majority is known to have followed this leader.
@@ -180,18 +181,19 @@ func (e *evidence) start() moment {
 	return moment{order: e.order.Add(1), at: time.Now()}
 }
 
-// record takes a peer's success: its log matches ours up to `matched`.
-func (e *evidence) record(peer string, term uint64, started moment, matched uint64) {
+// record takes a peer's success with one request.
+func (e *evidence) record(peer string, term uint64, latest contact) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.enter(term) {
 		return
 	}
 	c := e.peers[peer]
-	if started.order > c.order {
-		c.moment = started
+	if latest.order > c.order {
+		c.moment = latest.moment
 	}
-	e.match(peer, c, matched)
+	c.told = max(c.told, latest.told)
+	e.match(peer, c, latest.matched)
 	e.recompute()
 }
 

@@ -56,6 +56,7 @@ type machine struct {
 	durable     func(index uint64) bool // waits until an entry is durable here; false: it will not be
 	maySnapshot func() bool             // reports whether a new snapshot may replace the last one
 	halted      atomic.Bool
+	haltedBy    atomic.Pointer[error]         // the latest error of the state machine
 	applied     atomic.Uint64                 // index of what the state machine got last
 	term        atomic.Uint64                 // term of the last entry
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
@@ -118,6 +119,7 @@ func (m *machine) decide(l *raft.Log) decision {
 func (m *machine) halt(err error) error {
 	m.halted.Store(true)
 	err = fmt.Errorf("%w: %w", ErrHalted, err)
+	m.haltedBy.Store(&err)
 	m.fail(err)
 	return err
 }

@@ -165,15 +165,10 @@ func (r *Replica) AddLearner(id string) error {
 }
 
 // Promote gives a caught-up learner its vote, once it answers, and with it a majority. By then it
-// has all that was committed before the call, so that it is no newcomer any more: it can vote.
+// is no newcomer any more, so it can vote if this leader is lost.
 func (r *Replica) Promote(ctx context.Context, id string) error {
-	commit := r.CommitIndex()
-	lacks := func() bool {
-		_, in := r.Configuration().Find(id)
-		return in && r.IsLeader() && r.Matched(id) < commit
-	}
-	if !r.poll(ctx, func() bool { return !lacks() }) {
-		return notRun(fmt.Errorf("%s lacks entries up to %d: %w", id, commit, ErrNotCaughtUp))
+	if err := r.awaitNewcomer(ctx, id); err != nil {
+		return notRun(err)
 	}
 	return r.changeVoters(ctx, with(id), func(c Configuration) error {
 		if s, ok := c.Find(id); !ok || s.Voter {
@@ -183,6 +178,26 @@ func (r *Replica) Promote(ctx context.Context, id string) error {
 	}, func() raft.IndexFuture {
 		return r.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, enqueueLimit)
 	})
+}
+
+// awaitNewcomer waits until a learner has been told what is committed by now, and has all that it
+// was told. With the next request it ceases to be a newcomer (checkNewcomer).
+func (r *Replica) awaitNewcomer(ctx context.Context, id string) error {
+	commit, told := r.CommitIndex(), uint64(0)
+	if r.poll(ctx, func() bool {
+		term, leads := r.LeadingTerm()
+		if _, in := r.Configuration().Find(id); !in || !leads {
+			return true // the change is refused for that
+		}
+		c := r.evidence.contact(id, term)
+		if told < commit {
+			told = c.told
+		}
+		return commit <= told && told <= c.matched
+	}) {
+		return nil
+	}
+	return fmt.Errorf("%s lacks entries up to %d: %w", id, commit, ErrNotCaughtUp)
 }
 
 // Demote takes a voter's vote once a majority of the others answers.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -67,6 +69,39 @@ func TestLearnerBecomesVoter(t *testing.T) {
 	})
 }
 
+// A new leader sends a learner all entries before it knows what is committed. The learner gets its
+// vote only when it has heard that too: until then it would vote for nobody.
+func TestNoVoteForANewcomer(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		if err := g.leader().AddLearner("d:1"); err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range g.members {
+			m.crash()
+			m.options.CommitInterval, m.deaf = 200*time.Millisecond, true // no entry follows the first
+		}
+		g.net.Delay("a", "b", 2*time.Millisecond)
+		g.net.Delay("b", "a", 2*time.Millisecond)
+		for _, m := range g.members {
+			m.restart()
+		}
+		d := g.join("d")
+		var l *member
+		g.eventually("a leader has committed an entry", func() bool {
+			i := slices.IndexFunc(g.members, func(m *member) bool { return m.IsLeader() })
+			l = g.members[max(i, 0)]
+			return i >= 0 && l.CommitIndex() > 0
+		})
+		var promotion sync.WaitGroup
+		defer promotion.Wait()
+		promotion.Go(func() { _ = l.Promote(t.Context(), "d:1") })
+		g.eventually("d has a vote", func() bool { return l.Configuration().Voters() == 3 })
+		if d.newcomer.Load() {
+			t.Error("d has a vote, and does not use it")
+		}
+	})
+}
+
 // A learner that has died since it caught up gets no vote: with one of three voters dead, the group
 // would need it, and could not take its vote back.
 func TestPromotionOfTheDead(t *testing.T) {
@@ -80,7 +115,7 @@ func TestPromotionOfTheDead(t *testing.T) {
 		dead := g.others(l)[0]
 		dead.crash()
 		g.mustPut(l, "x")
-		g.eventually("d has that too", func() bool { return l.Matched("d:1") >= l.CommitIndex() })
+		g.eventually("d has that too", func() bool { return l.awaitNewcomer(t.Context(), "d:1") == nil })
 		d.crash()
 		if err := l.Promote(t.Context(), "d:1"); !errors.Is(err, ErrNoMajority) ||
 			!errors.Is(err, ErrNotRun) {

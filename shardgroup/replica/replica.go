@@ -250,8 +250,8 @@ func (r *Replica) newRaft(c *raft.Config, log raft.LogStore, stable raft.StableS
 		}
 	}()
 	r.raft, err = raft.NewRaft(c, r.machine, log, stable, r.snapshots, r.transport)
-	if err == nil && r.machine.halted.Load() {
-		return ErrHalted // nothing was restored after all
+	if r.machine.halted.Load() {
+		return *r.machine.haltedBy.Load() // the library says only that no snapshot could be loaded
 	}
 	return err
 }

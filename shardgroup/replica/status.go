@@ -69,7 +69,7 @@ func (r *Replica) IsLeader() bool {
 
 // Leader is the leader this member knows ("" none) and this member's term.
 func (r *Replica) Leader() (serverID string, term uint64) {
-	if r.newcomerLeaderSilent() {
+	if r.newcomerLeaderSilent() || r.isCandidate() {
 		return "", r.raft.CurrentTerm()
 	}
 	_, id := r.raft.LeaderWithID()

@@ -155,7 +155,10 @@ func (t *transport) conclude(
 	peer string, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, started moment,
 ) {
 	if resp.Success && resp.Term == req.Term {
-		t.evidence.record(peer, req.Term, started, req.PrevLogEntry+uint64(len(req.Entries)))
+		t.evidence.record(peer, req.Term, contact{
+			moment: started, matched: req.PrevLogEntry + uint64(len(req.Entries)),
+			told: req.LeaderCommitIndex,
+		})
 	}
 }
 
