@@ -3,8 +3,8 @@ package replica
 import (
 	"context"
 	"errors"
-	"strconv"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
