@@ -110,6 +110,25 @@ func neverAcknowledged(ops []check.Op, took time.Duration) string {
 	return ""
 }
 
+// leastReads is how many single reads show that replicas answer none. One in 18 is sent to a
+// replica of its key, so chance explains that in fewer than one run of ten million.
+const leastReads = 300
+
+// singleReads counts the reads that may be sent to any node, and those that a replica has answered.
+func singleReads(ops []check.Op, took time.Duration) (all, byReplicas int) {
+	for _, o := range ops {
+		s := o.Steps[0]
+		if len(o.Steps) > 1 || s.Writes() || s.Do == check.Hear || o.Outcome != client.Done ||
+			o.Began >= took {
+			continue
+		}
+		if all++; s.ByReplica {
+			byReplicas++
+		}
+	}
+	return all, byReplicas
+}
+
 // tagOf returns the hash tag of an operation's keys, without the braces.
 func tagOf(o check.Op) string {
 	_, rest, _ := strings.Cut(o.Steps[0].Key, "{")

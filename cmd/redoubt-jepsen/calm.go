@@ -108,19 +108,3 @@ func refusedSlots(ops []check.Op, faults []fault, took time.Duration) (found []c
 	}
 	return found
 }
-
-// longOutages finds faults that left every group a majority, and kept clients from writing for too
-// long all the same. Where the machine was busy meanwhile nobody can tell.
-func longOutages(faults, busy []fault) (found []check.Finding) {
-	for _, f := range faults {
-		if f.Writes-f.Began <= serviceLimit || slices.ContainsFunc(busy, func(b fault) bool {
-			return b.Served >= f.Began && b.Began <= f.Writes
-		}) {
-			continue
-		}
-		found = append(found, check.Finding{Kind: check.Impossible, Name: "no service", At: f.Began,
-			Count: 1, Text: fmt.Sprintf("some slots took no writes for more than %v, "+
-				"though their groups had a majority: %v", serviceLimit, f)})
-	}
-	return found
-}

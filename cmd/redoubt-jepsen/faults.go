@@ -12,9 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
-	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
 // A fault is a row of faultKinds: whom it hits, what it does, how it is taken back, and what proves
@@ -31,16 +29,22 @@ type fault struct {
 	Served time.Duration `json:"served"` // when all nodes were in order again
 
 	// Writes is when all slots that clients use had taken a write in spite of it. It is 0 where that
-	// is not asked: for faults that happen together, or may leave a group without a majority.
+	// is not asked, since a group may be without a majority.
 	Writes time.Duration `json:"writes,omitempty"`
+	// Minority says which node has answered though it was cut off from its majority.
+	Minority string `json:"minority,omitempty"`
+
+	last time.Duration // when the last one began, of several that happen together
 }
+
+// outage is how long it took until all slots took writes.
+func (f fault) outage() time.Duration { return f.Writes - max(f.Began, f.last) }
 
 func (f fault) String() string {
 	text := fmt.Sprintf("%s of %s from %.1f s to %.1f s (%s)",
 		f.Kind, f.Target, f.Began.Seconds(), f.Ended.Seconds(), f.Proof)
 	if f.Writes > 0 {
-		text += fmt.Sprintf("; all slots took writes within %.1f s",
-			(f.Writes - f.Began).Seconds())
+		text += fmt.Sprintf("; all slots took writes within %.1f s", f.outage().Seconds())
 	}
 	return text + fmt.Sprintf("; all in order at %.1f s", f.Served.Seconds())
 }
@@ -61,6 +65,7 @@ type faultKind struct {
 	need need
 	rare bool                              // happens only if it is asked for
 	most bool                              // it leaves no group without a majority of its members
+	cuts bool                              // those whom it hits cannot talk with the others
 	ours bool                              // only Redoubt can do it, or survive it
 	who  func(d *disturber) ([]int, error) // picks the nodes that it hits
 	do   func(d *disturber, who []int) error
@@ -80,19 +85,21 @@ func faultKinds() []faultKind {
 			hold: 4 * time.Second, proof: noProcess},
 		{name: "pause", most: true, who: (*disturber).master, do: pause,
 			undo: send(syscall.SIGCONT), hold: 5 * time.Second, proof: (*disturber).isSilent},
-		{name: "partition", need: network, most: true, who: (*disturber).master, do: cut,
-			undo: heal, hold: 8 * time.Second, proof: (*disturber).isCutOff},
-		{name: "split", need: network, most: true, who: (*disturber).half, do: cut,
-			undo: heal, hold: 8 * time.Second, proof: (*disturber).isCutOff},
+		{name: "partition", need: network, most: true, cuts: true, who: (*disturber).master,
+			do: cut, undo: heal, hold: 8 * time.Second, proof: (*disturber).isCutOff},
+		{name: "split", need: network, most: true, cuts: true, who: (*disturber).half,
+			do: cut, undo: heal, hold: 8 * time.Second, proof: (*disturber).isCutOff},
 		{name: "failover", most: true, who: (*disturber).replica, do: failover,
 			undo: nothing, hold: time.Second, proof: (*disturber).leads},
-		{name: "mute", need: network, rare: true, most: true, who: (*disturber).master,
+		{name: "mute", need: network, rare: true, most: true, cuts: true, who: (*disturber).master,
 			do: loseOutgoing, undo: heal, hold: 6 * time.Second, proof: (*disturber).isCutOff},
-		{name: "deaf", need: network, rare: true, most: true, who: (*disturber).master,
+		{name: "deaf", need: network, rare: true, most: true, cuts: true, who: (*disturber).master,
 			do: loseIncoming, undo: heal, hold: 6 * time.Second, proof: (*disturber).isCutOff},
 		{name: "slow", need: network, rare: true, who: (*disturber).everybody, do: slowDown,
 			undo: heal, hold: 8 * time.Second, proof: (*disturber).isSlow},
 		{name: "power", need: disks, rare: true, who: (*disturber).everybody, do: cutPower,
+			undo: launch, hold: time.Second, proof: noProcess},
+		{name: "torn", rare: true, ours: true, who: (*disturber).everybody, do: tear,
 			undo: launch, hold: time.Second, proof: noProcess},
 		{name: "disk-full", need: disks, rare: true, most: true, who: (*disturber).master, do: fill,
 			undo: drain, hold: 5 * time.Second, proof: (*disturber).isFull},
@@ -141,13 +148,15 @@ func needs(together string, what need) bool {
 
 // mayOverlap reports whether the second fault can happen while the first one goes on. A fault that
 // needs a cluster in order has to be the first, and one that hits all nodes the second. A node
-// whose disk stalls cannot be killed. Two faults that erase data might take both copies of a key.
+// whose disk stalls cannot be killed. Two faults that erase data might take both copies of a key,
+// and what is erased cannot be torn.
 func mayOverlap(one, other string) bool {
-	first, all := []string{"failover", "leave", "upgrade"}, []string{"kill-all", "power", "upgrade"}
+	first := []string{"failover", "leave", "upgrade"}
+	all := []string{"kill-all", "power", "torn", "upgrade"}
 	erasing := []string{"wipe", "damage", "leave"}
 	return one != other && !slices.Contains(first, other) && !slices.Contains(all, one) &&
 		!(needs(one, disks) && slices.Contains(all, other)) &&
-		!(slices.Contains(erasing, one) && slices.Contains(erasing, other))
+		!(slices.Contains(erasing, one) && (slices.Contains(erasing, other) || other == "torn"))
 }
 
 // checkFault refuses a fault that does not exist, and several that cannot happen together.
@@ -187,6 +196,7 @@ const (
 
 // disturber plays the faults of a run.
 type disturber struct {
+	system  system
 	cluster *proc.Cluster
 	network proc.Network // nil where there can be none
 	disks   []*proc.Disk // the same
@@ -211,7 +221,7 @@ func (d *disturber) start(s *settings, dir string) error {
 	}
 	if proc.TryNetwork() != nil {
 		d.cluster, err = proc.New(server, dir, masters*(1+replicas), s.nodeArgs()...)
-	} else if d.network, err = proc.NewNetwork(masters * (1 + replicas)); err == nil {
+	} else if d.network, err = proc.NewNetwork(masters*(1+replicas), s.seed); err == nil {
 		d.cluster, err = proc.NewOn(d.network, server, dir, s.nodeArgs()...)
 	}
 	if err != nil {
@@ -273,34 +283,32 @@ func (d *disturber) play(ctx context.Context, names []string, seconds int) ([]fa
 
 // strike does something to some nodes, and takes it back after a while.
 func (d *disturber) strike(ctx context.Context, name string) (f fault, err error) {
-	f = fault{Kind: name, Began: time.Since(d.began)}
-	d.hit, d.paused = nil, nil
-	var undo []func() error
-	hold := time.Duration(0)
-	var targets, proofs []string
-	for _, one := range strings.Split(name, "+") {
-		k, _ := faultNamed(one)
-		who, proof, failed := d.begin(k)
-		if who != nil {
-			undo = append(undo, func() error { return k.undo(d, who) })
-		}
-		for _, i := range who {
-			targets = append(targets, d.cluster.Addr(i))
-		}
-		if hold, proofs = max(hold, k.hold), append(proofs, proof); failed != nil {
-			err = errors.Join(err, failed)
-			break
+	kind, alone := faultNamed(name)
+	var voters [][]string
+	if !alone && d.system == redoubt {
+		if voters, err = d.voters(); err != nil {
+			return fault{Kind: name}, err
 		}
 	}
-	f.Target, f.Proof = strings.Join(targets, ", "), strings.Join(proofs, "; ")
-	if k, one := faultNamed(name); one && k.most && err == nil {
+	f = fault{Kind: name, Began: time.Since(d.began)}
+	blows, err := d.beginAll(&f)
+	goesOn, end := context.WithCancel(ctx)
+	var asking sync.WaitGroup
+	if kind.cuts && err == nil {
+		asking.Go(func() { f.Minority = d.askBothSides(goesOn, blows[0].who) })
+	}
+	if err == nil && (kind.most || voters != nil && leavesMajorities(voters, d.away(blows))) {
 		err = d.takesWrites(ctx, name == "split")
 		f.Writes = time.Since(d.began)
 	}
-	err = errors.Join(err, wait(ctx, hold-(time.Since(d.began)-f.Began)))
+	for _, b := range blows {
+		err = errors.Join(err, wait(ctx, b.hold-(time.Since(d.began)-f.Began)))
+	}
+	end()
+	asking.Wait()
 	f.Ended = time.Since(d.began)
-	for _, back := range slices.Backward(undo) {
-		err = errors.Join(err, back())
+	for _, b := range slices.Backward(blows) {
+		err = errors.Join(err, b.undo(d, b.who))
 	}
 	if err == nil {
 		err = d.settle()
@@ -309,69 +317,45 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 	return f, err
 }
 
-// takesWrites waits until every slot that clients use takes a write, although something is wrong
-// with some nodes.
-func (d *disturber) takesWrites(ctx context.Context, split bool) error {
-	errs := make([]error, workload.Tags)
-	var probes sync.WaitGroup
-	for i := range workload.Tags {
-		probes.Go(func() {
-			if tag := workload.Tag(i); !d.probeSlot(ctx, tag, split) {
-				errs[i] = fmt.Errorf("the slot of %s takes no writes, though a majority is left", tag)
-			}
-		})
-	}
-	probes.Wait()
-	return errors.Join(errs...)
+// blow is one kind of fault, and the nodes that it has hit.
+type blow struct {
+	faultKind
+	who []int
 }
 
-// probeSlot reports whether the slot of a tag takes a write within settleTimeout. Two clients try:
-// one that soon gives up a node that hangs, and one that waits for the answers of a busy machine.
-// If the network is split it excuses a slot whose hand-over is stuck: nobody can say whose it is
-// until the split is over.
-func (d *disturber) probeSlot(ctx context.Context, tag string, split bool) bool {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // ends the other client
-	began, took := time.Now(), make(chan bool, 2)
-	for _, timeout := range []time.Duration{proofTimeout, answerTimeout} {
-		go func() {
-			c := client.NewCluster(proc.Dial, d.cluster.Addrs(), timeout)
-			defer c.Close()
-			took <- proc.Until(settleTimeout, func() bool {
-				return ctx.Err() != nil || c.Do(ctx, "SET", "probe:"+tag, "x").Outcome == client.Done ||
-					split && time.Since(began) > handOverLimit && d.changesHands(tag)
-			})
-		}()
+// beginAll begins the kinds of a fault one after the other, until one fails, and notes in f whom
+// they hit.
+func (d *disturber) beginAll(f *fault) (blows []blow, err error) {
+	d.hit, d.paused = nil, nil
+	var targets, proofs []string
+	for name := range strings.SplitSeq(f.Kind, "+") {
+		k, _ := faultNamed(name)
+		f.last = time.Since(d.began)
+		who, proof, failed := d.begin(k)
+		if who != nil {
+			blows = append(blows, blow{k, who})
+		}
+		for _, i := range who {
+			targets = append(targets, d.cluster.Addr(i))
+		}
+		if proofs, err = append(proofs, proof), failed; err != nil {
+			break
+		}
 	}
-	return <-took
+	f.Target, f.Proof = strings.Join(targets, ", "), strings.Join(proofs, "; ")
+	return blows, err
 }
 
-// handOverLimit is how long a slot may change hands. After that its former master takes it back, if
-// it reaches most nodes.
-const handOverLimit = 6 * time.Second
-
-// changesHands reports whether a tag's slot has left its master for another one, which has not got
-// it yet.
-func (d *disturber) changesHands(tag string) bool {
-	for i := range d.cluster.Len() {
-		slot := d.cluster.Call(i, "CLUSTER", "KEYSLOT", tag).Value.Integer()
-		for _, task := range d.cluster.Call(i, "CLUSTER", "MIGRATION", "STATUS", "ALL").Value.Array() {
-			about := make(map[string]string)
-			for field := range slices.Chunk(task.Array(), 2) {
-				about[field[0].String()] = field[len(field)-1].String()
-			}
-			if about["state"] != "handoff" {
-				continue
-			}
-			for _, r := range strings.Fields(about["slots"]) {
-				var first, last int
-				if n, _ := fmt.Sscanf(r, "%d-%d", &first, &last); n == 2 && first <= slot && slot <= last {
-					return true
-				}
+// away lists the addresses of the nodes on whose votes nobody may count.
+func (d *disturber) away(blows []blow) (addrs []string) {
+	for _, b := range blows {
+		for _, i := range b.who {
+			if b.name != "failover" {
+				addrs = append(addrs, d.cluster.Addr(i))
 			}
 		}
 	}
-	return false
+	return addrs
 }
 
 // begin does one kind of fault, and makes sure that it has an effect. who is nil if none was hit.

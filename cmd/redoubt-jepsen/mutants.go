@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -142,6 +143,7 @@ func (s *settings) tryMutant(
 		if r != nil {
 			r.Planted = m.About
 			found.search(r)
+			found.dropIfLate(m.Within, r.Took)
 			err = writePage(filepath.Join(own.out, reportFile), commandLine(own.again()),
 				found.Problem, r)
 		}
@@ -180,6 +182,21 @@ func (s *sighting) search(r *result) {
 	s.Alarm = slices.ContainsFunc(r.Findings, func(f check.Finding) bool {
 		return f.Name == alarmInLog
 	})
+}
+
+// dropIfLate forgets a sighting that has come later than it has to, 0 for no limit. An alarm is
+// known to have come by the end of its run.
+func (s *sighting) dropIfLate(within, took time.Duration) {
+	times := slices.Collect(maps.Values(s.By))
+	if s.Alarm {
+		times = append(times, took)
+	}
+	if within == 0 || len(times) == 0 || slices.Min(times) <= within {
+		return
+	}
+	s.Problem = fmt.Sprintf("It was noticed after %.1f s, and has to be within %v.",
+		slices.Min(times).Seconds(), within)
+	s.By, s.Alarm = nil, false
 }
 
 // build makes a server with mistakes, and has the runs of these settings use it.

@@ -90,7 +90,9 @@ func (s *settings) again() []string {
 	}
 	switch {
 	case s.addr != "":
-		add("-addr", s.addr)
+		if add("-addr", s.addr); s.faults != nil {
+			add("-faults", strings.Join(s.faults, ","))
+		}
 	case s.command == "mutants":
 		if s.mutants != nil {
 			add("-mutant", strings.Join(s.mutants, ","))

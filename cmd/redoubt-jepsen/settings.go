@@ -135,7 +135,7 @@ func usualFaults() string {
 func (s *settings) systemFlags(f *flag.FlagSet) {
 	f.StringVar((*string)(&s.system), "system", string(redoubt), "what is tested: redoubt or redis")
 	f.StringVar(&s.addr, "addr", "",
-		"host:port of a node of your own cluster, which is tested then, but not disturbed; "+
+		"host:port of a node of your own cluster, which is disturbed only with -faults failover; "+
 			"a password is taken from "+passwordVariable)
 	f.BoolVar(&s.move, "move", true,
 		"have slots go from master to master all the time, with their keys; only with Redoubt")
@@ -284,8 +284,8 @@ func (s *settings) check() error {
 	case s.workloads != nil && len(s.workloads) == 0:
 		return errors.New("no workload is left: types does not go with -addr or Redis, " +
 			"ttl and lock do not go with the fault clock")
-	case s.addr != "" && s.faults != nil:
-		return errors.New("-faults are only for clusters that this program starts itself")
+	case s.addr != "" && s.faults != nil && !slices.Equal(s.faults, []string{"failover"}):
+		return errors.New("with -addr the only fault is failover: the others need the nodes' machines")
 	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > maxRate:
 		return fmt.Errorf("-seconds, -clients and -rate are at least 1, -rate at most %d", maxRate)
 	case s.command == "test" && s.system != redoubt && s.system != redis && s.addr == "":

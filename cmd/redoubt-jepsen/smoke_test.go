@@ -82,6 +82,30 @@ func TestShortRun(t *testing.T) {
 			t.Errorf("%d keys are left", left)
 		}
 	})
+	t.Run("visit with failovers", func(t *testing.T) {
+		c, err := proc.New(filepath.Join(dir, "redoubt-server"), t.TempDir(), masters*(1+replicas))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if err := c.Form(replicas); err != nil {
+			t.Fatal(err)
+		}
+		roles := func() (all string) {
+			for i := range c.Len() {
+				all += c.Role(i) + " "
+			}
+			return all
+		}
+		before, results := roles(), t.TempDir()
+		run(t, 0, "test", "-addr", c.Addr(0), "-faults", "failover", "-workload", "set",
+			"-seconds", "1", "-out", results)
+		page, _ := os.ReadFile(filepath.Join(results, "report.html"))
+		contain(t, string(page), "it became the master")
+		if !proc.Until(settleTimeout, func() bool { return roles() == before }) {
+			t.Errorf("the roles were %s, and are %s", before, roles())
+		}
+	})
 	t.Run("planted", func(t *testing.T) {
 		if os.Getenv("REDOUBT_JEPSEN") != "full" {
 			t.Skip("make proof plays it, alone on its machine: its clients have to be quick")

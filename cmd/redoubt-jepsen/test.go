@@ -27,8 +27,9 @@ import (
 //  3. The disturber plays the faults in turn (faults.go). After each one it waits until the cluster
 //     is in order again.
 //  4. The clients stop, and every key is read once more.
-//  5. The histories are judged (package check). Redoubt also has to have served in time (calm.go),
-//     its members have to be alike, and its logs free of alarms (alarms.go).
+//  5. The histories are judged (package check). Redoubt also has to have served in time (calm.go)
+//     and only with a majority (majority.go), its members have to be alike, and its logs free of
+//     alarms (alarms.go).
 //  6. The account, the page and the results are written (account.go, page.go, results.go).
 //
 // A finding is something that the store has done wrong. An error means that the run shows nothing,
@@ -53,6 +54,8 @@ type result struct {
 	Moves    string          `json:"moves,omitempty"`   // what was moved meanwhile
 	Planted  string          `json:"planted,omitempty"` // the mistake that has to be noticed
 	Findings []check.Finding `json:"findings"`
+
+	ByReplicas int `json:"byReplicas,omitempty"` // reads that replicas have answered
 
 	ops       []check.Op
 	histories []*workload.History
@@ -127,7 +130,8 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 	}
 	note("%v: starting %d masters with %d replica each", s.system, masters, replicas)
 	d := &disturber{
-		rand: rand.New(rand.NewPCG(s.seed, 0)), note: note, next: cmp.Or(s.next, s.server),
+		system: s.system,
+		rand:   rand.New(rand.NewPCG(s.seed, 0)), note: note, next: cmp.Or(s.next, s.server),
 	}
 	if err := d.start(s, nodes); err != nil {
 		return nil, errors.Join(err, d.close())
@@ -153,7 +157,8 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 		if err == nil {
 			r.Findings, err = compareMembers(d.cluster)
 		}
-		r.Findings = slices.Concat(r.Findings, alarms(d.cluster), longOutages(r.Faults, r.busy))
+		r.Findings = slices.Concat(r.Findings, alarms(d.cluster), longOutages(r.Faults, r.busy),
+			minorities(r.Faults))
 	}
 	if s.move && err == nil {
 		r.Findings = append(r.Findings, scattered(d.cluster)...)
@@ -195,6 +200,10 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 		r.ops = append(r.ops, h.Ops()...)
 	}
 	r.Accounts = append(r.Accounts, total)
+	reads, byReplicas := singleReads(r.ops, r.Took)
+	if r.ByReplicas = byReplicas; s.replicas && reads >= leastReads && byReplicas == 0 {
+		err = errors.Join(err, fmt.Errorf("none of %d reads was answered by a replica", reads))
+	}
 	r.Pause = longestPause(r.ops, r.Took)
 	return errors.Join(err, writeHistory(filepath.Join(s.out, r.HistoryFile()), r.ops))
 }

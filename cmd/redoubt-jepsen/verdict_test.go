@@ -120,3 +120,16 @@ func TestOnlyTheStoreIsBlamed(t *testing.T) {
 		t.Errorf("a part has shown nothing, and all ends with %d", code)
 	}
 }
+
+func TestNoticedTooLate(t *testing.T) {
+	const limit = 10 * time.Second
+	for at, want := range map[time.Duration]bool{limit: true, limit + 1: false} {
+		byWorkload := sighting{By: map[string]time.Duration{"set": at, "append": time.Minute}}
+		byAlarm := sighting{Alarm: true}
+		byWorkload.dropIfLate(limit, time.Minute)
+		byAlarm.dropIfLate(limit, at)
+		if byWorkload.Noticed() != want || byAlarm.Noticed() != want {
+			t.Errorf("after %v: %+v, %+v", at, byWorkload, byAlarm)
+		}
+	}
+}

@@ -18,7 +18,8 @@ import (
 )
 
 // visit has clients use a cluster that somebody else has built, with keys of their own, which it
-// deletes in the end. To disturb the cluster meanwhile is left to its owner.
+// deletes in the end. The only fault that it can cause there is failover, if that is asked for; all
+// others are left to the cluster's owner.
 func visit(ctx context.Context, s *settings, progress io.Writer) (*result, error) {
 	addrs, err := nodesOf(ctx, s.addr)
 	if err != nil {
@@ -33,14 +34,23 @@ func visit(ctx context.Context, s *settings, progress io.Writer) (*result, error
 	prefix := fmt.Sprintf("redoubt-jepsen:%08x:", rand.Uint32())
 	note("%d nodes; clients begin, with keys %s*: %s",
 		len(addrs), prefix, strings.Join(s.workloads, ", "))
-	working, stop := context.WithTimeout(ctx, time.Duration(s.seconds)*time.Second)
+	working, stop := context.WithCancel(ctx)
 	defer stop()
 	o := workload.Options{Dial: dialWithPassword, Addrs: addrs, Began: began}
 	histories, end := s.startClients(working, o, prefix)
-	end()
 	r := s.newResult()
+	until := began.Add(time.Duration(s.seconds) * time.Second)
+	if s.faults != nil {
+		v := &visitor{addrs: addrs, rand: rand.New(rand.NewPCG(s.seed, 0)), began: began, note: note}
+		r.Faults, err = v.play(ctx, until)
+	}
+	if err == nil {
+		_ = wait(ctx, time.Until(until)) // an interrupted run is judged as far as it has come
+	}
+	stop()
+	end()
 	r.Took = time.Since(began)
-	err = errors.Join(finish(ctx, histories), r.judge(s, histories))
+	err = errors.Join(err, finish(ctx, histories), r.judge(s, histories))
 	for _, h := range histories { // after an interruption too
 		removing, cancel := context.WithTimeout(context.Background(), finishTimeout)
 		if failed := h.Remove(removing); failed != nil {
@@ -49,6 +59,76 @@ func visit(ctx context.Context, s *settings, progress io.Writer) (*result, error
 		cancel()
 	}
 	return r, err
+}
+
+// visitor has the replicas of somebody else's cluster take over, one at a time, and gives each
+// master its role back.
+type visitor struct {
+	addrs []string
+	rand  *rand.Rand
+	began time.Time
+	note  note
+}
+
+// play has one failover after the other, until the time is over and there has been one.
+func (v *visitor) play(ctx context.Context, until time.Time) (done []fault, err error) {
+	for (done == nil || time.Now().Add(quiet).Before(until)) && wait(ctx, quiet) == nil {
+		replica, master := v.pick()
+		if replica == "" {
+			return done, errors.New("failover: no node is a replica")
+		}
+		f := fault{Kind: "failover", Target: replica, Began: time.Since(v.began),
+			Proof: "it became the master, and gave the role back"}
+		if err := makeMaster(replica); err != nil {
+			return done, err
+		}
+		_ = wait(ctx, quiet) // the role is given back after an interruption too
+		f.Ended = time.Since(v.began)
+		if err := makeMaster(master); err != nil {
+			return done, fmt.Errorf("%s stays the master: %w", replica, err)
+		}
+		f.Served = time.Since(v.began)
+		done = append(done, f)
+		v.note("%v", f)
+	}
+	return done, nil
+}
+
+// pick chooses a replica by chance, "" if there is none.
+func (v *visitor) pick() (replica, master string) {
+	for _, i := range v.rand.Perm(len(v.addrs)) {
+		role := ask(v.addrs[i], "ROLE").Value.Array()
+		if len(role) > 2 && role[0].String() == "slave" {
+			return v.addrs[i], net.JoinHostPort(role[1].String(), role[2].String())
+		}
+	}
+	return "", ""
+}
+
+// makeMaster sends CLUSTER FAILOVER to a node until it is a master.
+func makeMaster(addr string) error {
+	isMaster := func() bool {
+		role := ask(addr, "ROLE").Value.Array()
+		return len(role) > 0 && role[0].String() == "master"
+	}
+	var err error
+	if !proc.Until(settleTimeout, func() bool {
+		err = ask(addr, "CLUSTER", "FAILOVER").Err
+		return err == nil && proc.Until(serviceLimit, isMaster) || isMaster()
+	}) {
+		return errors.Join(fmt.Errorf("failover: %s has not become a master", addr), err)
+	}
+	return nil
+}
+
+// ask sends one command to a node of the visited cluster.
+func ask(addr string, words ...string) client.Reply {
+	conn, err := client.Open(context.Background(), dialWithPassword, addr, serviceLimit)
+	if err != nil {
+		return client.Reply{Outcome: client.Failed, Err: err}
+	}
+	defer conn.Close()
+	return conn.Do(words...)
 }
 
 // nodesOf asks a node for the addresses of all. One that is in no cluster is alone.

@@ -99,6 +99,8 @@ type Step struct {
 	Got    int    `json:"got,omitempty"`
 	Values []int  `json:"values,omitempty"`
 	ID     string `json:"id,omitempty"` // of the entry that Take and Finish are about
+
+	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read
 }
 
 // Writes reports whether the step changes its key, or may do so.

@@ -7,6 +7,7 @@
 //	faults: kill,partition
 //	workloads: append,set
 //	flags: -clients 20
+//	within: 30s
 //	--- shardgroup/read.go
 //	-	the lines that are there
 //	+	the lines that take their place
@@ -40,6 +41,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 //go:embed patches clock
@@ -63,6 +65,8 @@ type Mutant struct {
 
 	Workloads []string // of redoubt-jepsen, that notice it soon
 	Flags     []string // further flags for redoubt-jepsen, or with Test for the test program
+
+	Within time.Duration // by when a run has to have noticed it; 0: by its end
 
 	Package, Test string // that notices it, if no workload of real processes does
 }
@@ -115,6 +119,7 @@ func parse(text string) (m Mutant, err error) {
 		workloads, isWorkloads := strings.CutPrefix(line, "workloads: ")
 		flags, isFlags := strings.CutPrefix(line, "flags: ")
 		test, isTest := strings.CutPrefix(line, "test: ")
+		within, isWithin := strings.CutPrefix(line, "within: ")
 		switch {
 		case begins, strings.HasPrefix(line, "@@"):
 			if begins {
@@ -132,6 +137,10 @@ func parse(text string) (m Mutant, err error) {
 			m.Workloads = strings.Split(workloads, ",")
 		case file == "" && isFlags:
 			m.Flags = strings.Fields(flags)
+		case file == "" && isWithin:
+			if m.Within, err = time.ParseDuration(within); err != nil {
+				return m, err
+			}
 		case file == "":
 			m.About = strings.TrimSpace(m.About + " " + line)
 		default:

@@ -46,8 +46,8 @@ const (
 )
 
 // NewMachines makes n of them.
-func NewMachines(n int) (*Machines, error) {
-	m := &Machines{Links: newLinks(n), numbers: make(map[byte]int)}
+func NewMachines(n int, seed uint64) (*Machines, error) {
+	m := &Machines{Links: newLinks(n, seed), numbers: make(map[byte]int)}
 	for i := range n {
 		space, err := newSpace()
 		if err != nil {
@@ -102,7 +102,7 @@ func ip(commands ...string) error {
 // forward takes what one machine sends to where it belongs, until the switch is closed.
 func (m *Machines) forward(from int) {
 	const version, target = 0, 19 // places in the header of an IPv4 packet
-	chance := rand.New(rand.NewPCG(uint64(from), 0))
+	chance := rand.New(rand.NewPCG(m.seed, uint64(from)))
 	packet := make([]byte, packetSize)
 	for {
 		n, err := m.ports[from].Read(packet)
@@ -142,8 +142,8 @@ func (m *Machines) send(to int, packet []byte, l Link, chance *rand.Rand) {
 }
 
 // ownMachines is NewMachines for NewNetwork.
-func ownMachines(n int) (Network, error) {
-	m, err := NewMachines(n)
+func ownMachines(n int, seed uint64) (Network, error) {
+	m, err := NewMachines(n, seed)
 	if err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ func onMachines(t *testing.T, test func(t *testing.T)) {
 // all addresses.
 func everywhere(t *testing.T, server string, args ...[]string) (*Cluster, *Machines) {
 	t.Helper()
-	m, err := NewMachines(len(args))
+	m, err := NewMachines(len(args), 1)
 	if err != nil {
 		t.Fatal(err)
 	}

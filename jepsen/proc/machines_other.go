@@ -8,7 +8,7 @@ import (
 )
 
 // ownMachines returns an error here.
-func ownMachines(int) (Network, error) {
+func ownMachines(int, uint64) (Network, error) {
 	return nil, errors.New("proc: only Linux has network namespaces")
 }
 

@@ -23,12 +23,13 @@ type Network interface {
 	node(i int) *process // without a directory
 }
 
-// NewNetwork joins n nodes in the best way that this process can.
-func NewNetwork(n int) (Network, error) {
+// NewNetwork joins n nodes in the best way that this process can. The seed decides which
+// packets of a node are lost or late, on the ways that do that.
+func NewNetwork(n int, seed uint64) (Network, error) {
 	if OwnNetwork() {
-		return ownMachines(n)
+		return ownMachines(n, seed)
 	}
-	return newProxies(n)
+	return newProxies(n, seed)
 }
 
 // TryNetwork finds out whether NewNetwork works here.
@@ -58,6 +59,8 @@ const packetSize = 16 << 10
 // Links are the ways from each node to each other one, and from and to this process, whose number
 // follows theirs.
 type Links struct {
+	seed uint64
+
 	mu   sync.RWMutex  // guards what follows
 	ways [][]Link      // from, to
 	news chan struct{} // closed when a way changes
@@ -65,8 +68,8 @@ type Links struct {
 	changed atomic.Int64 // packets that did not arrive as they should
 }
 
-func newLinks(nodes int) *Links {
-	l := &Links{news: make(chan struct{})}
+func newLinks(nodes int, seed uint64) *Links {
+	l := &Links{seed: seed, news: make(chan struct{})}
 	for range nodes + 1 {
 		l.ways = append(l.ways, make([]Link, nodes+1))
 	}

@@ -55,12 +55,12 @@ func tryProxies() error {
 }
 
 // newProxies begins to serve for n nodes.
-func newProxies(n int) (Network, error) {
+func newProxies(n int, seed uint64) (Network, error) {
 	claimed, err := claimPorts(2 * n)
 	if err = errors.Join(err, tryProxies()); err != nil {
 		return nil, err
 	}
-	p := &Proxies{Links: newLinks(n), ports: claimed}
+	p := &Proxies{Links: newLinks(n, seed), ports: claimed}
 	p.open, p.close = context.WithCancel(context.Background())
 	for i := range n {
 		for _, offset := range []int{0, busPortOffset} {
@@ -171,7 +171,7 @@ func (p *Proxies) carry(from, to int, src, dst *net.TCPConn) {
 
 // read takes what one end sends, and says when it may arrive.
 func (p *Proxies) read(from, to int, src *net.TCPConn, pieces chan<- piece) {
-	chance := rand.New(rand.NewPCG(uint64(from), uint64(to)))
+	chance := rand.New(rand.NewPCG(p.seed, uint64(from<<16|to)))
 	buffer := make([]byte, packetSize)
 	for {
 		n, err := src.Read(buffer)

@@ -19,7 +19,7 @@ func echoes(t *testing.T) *Proxies {
 	if err := tryProxies(); err != nil {
 		t.Skip(err)
 	}
-	n, err := newProxies(3)
+	n, err := newProxies(3, 1)
 	if err != nil {
 		t.Fatal(err)
 	}

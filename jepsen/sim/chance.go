@@ -57,6 +57,7 @@ const (
 	streamFullDisks   = 22
 	streamWrongBits   = 23
 	streamZones       = 24
+	streamLostPackets = 25
 )
 
 // drawFrom begins one of the seed's streams.
@@ -93,6 +94,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.clocks(length)
 	c.fullDisks(length)
 	c.wrongBits(length)
+	c.lostPackets(length)
 	c.zones()
 	c.workloads(length)
 	c.ambushes(length)

@@ -420,6 +420,23 @@ func (c *chance) clocks(length time.Duration) {
 	}
 }
 
+// lostPackets lets packets between nodes get lost, in one schedule of four. Unlike a delay, that
+// has what goes over one connection overtake what goes over another one between the same nodes.
+func (c *chance) lostPackets(length time.Duration) {
+	c.drawFrom(streamLostPackets)
+	if !c.one(4) {
+		return
+	}
+	for at := c.between(500, 5000); at < length; at += c.between(2000, 15000) {
+		from, to := c.some(1+c.IntN(c.Hosts)), c.everybody(false)
+		if c.one(2) {
+			from, to = to, from
+		}
+		c.add(at, KindLose, from, to, []time.Duration{1, 5, 20}[c.IntN(3)])
+		c.add(at+c.between(1000, 8000), KindLose, from, to, 0)
+	}
+}
+
 // fullDisks lets disks run full for a while, in one schedule of four.
 func (c *chance) fullDisks(length time.Duration) {
 	c.drawFrom(streamFullDisks)

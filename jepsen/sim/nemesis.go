@@ -115,6 +115,7 @@ func (n *Nemesis) Heal() {
 	n.c.Net.HealAll()
 	all := n.hosts()
 	n.delay(append(all, theClient), append(all, theClient), 0)
+	n.lose(all, all, 0)
 	for _, h := range all {
 		n.setDisk(h, 0)
 		n.c.SetClock(h, 0)
@@ -412,6 +413,10 @@ func (n *Nemesis) each(from, to []int, f func(from, to string)) {
 
 func (n *Nemesis) delay(from, to []int, d time.Duration) {
 	n.each(from, to, func(a, b string) { n.c.Net.Delay(a, b, d) })
+}
+
+func (n *Nemesis) lose(from, to []int, share float64) {
+	n.each(from, to, func(a, b string) { n.c.Net.Lose(a, b, share) })
 }
 
 // command sends a command beside the schedule; a refusal is noted and no more.

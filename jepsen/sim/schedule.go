@@ -75,6 +75,7 @@ const (
 	KindHeal     Kind = "heal"     // it does again
 	KindReset    Kind = "reset"    // break the connections between Hosts and Peers
 	KindDelay    Kind = "delay"    // messages from Hosts to Peers take D
+	KindLose     Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
 	KindDisk     Kind = "disk"     // writes of Hosts take D
 	KindDiskFail Kind = "diskfail" // writes of Hosts fail: the node has to end itself
 	KindDiskFull Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
@@ -130,7 +131,7 @@ func (s *Schedule) faults() (n int) {
 	var last Step
 	for _, st := range s.Steps {
 		over := st.Kind == KindDelay && st.D == s.Trip || st.Kind == KindDisk && st.D == s.Disk ||
-			st.Kind == KindClock && st.D == 0
+			(st.Kind == KindClock || st.Kind == KindLose) && st.D == 0
 		if over || slices.Contains(harmless, st.Kind) {
 			continue
 		}

@@ -31,6 +31,8 @@ func (n *Nemesis) do(st Step) string {
 		n.c.pace.set(st.D)
 	case KindDelay:
 		n.delay(st.Hosts, st.Peers, st.D)
+	case KindLose:
+		n.lose(st.Hosts, st.Peers, float64(st.D)/100)
 	case KindPlant:
 		return n.plant(st.Hosts)
 	case KindAmbush:

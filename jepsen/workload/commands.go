@@ -186,15 +186,18 @@ func readValues(s *check.Step, all []resp.Value) error {
 }
 
 // askReplica sends a read to one node, which answers if it is a replica or the master of the key.
-func askReplica(ctx context.Context, c *client.Cluster, addr string, words []string) client.Reply {
+func askReplica(ctx context.Context, c *client.Cluster, addr string, s *check.Step) client.Reply {
 	conn, err := c.Open(ctx, addr)
 	if err != nil {
 		return client.Reply{Outcome: client.Failed, Err: err}
 	}
-	replies := conn.Pipeline([]string{"READONLY"}, words, []string{"READWRITE"})
-	if client.Broken(replies[2]) { // it may still come, in the place of the next command's answer
+	replies := conn.Pipeline([]string{"READONLY"}, command(*s), []string{"READWRITE"},
+		[]string{"ROLE"})
+	if client.Broken(replies[3]) { // it may still come, in the place of the next command's answer
 		c.Drop(conn)
 	}
+	role := replies[3].Value.Array()
+	s.ByReplica = replies[1].Outcome == client.Done && len(role) > 0 && role[0].String() == "slave"
 	return replies[1]
 }
 
@@ -250,7 +253,7 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 	case len(steps) == 1:
 		r = client.Reply{Outcome: client.Failed}
 		if node != "" {
-			r = askReplica(ctx, c, node, command(*s))
+			r = askReplica(ctx, c, node, s)
 		}
 		if r.Outcome == client.Failed {
 			r = c.Do(ctx, command(*s)...)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/check"
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
@@ -26,11 +27,11 @@ func TestLateAnswerOfAReplica(t *testing.T) {
 			return conn, nil
 		}, []string{"replica"}, time.Second)
 		defer c.Close()
-		r := askReplica(t.Context(), c, "replica", []string{"GET", "x"})
+		r := askReplica(t.Context(), c, "replica", &check.Step{Do: check.Get, Key: "x"})
 		if r.Value.Integer() != 7 {
 			t.Fatalf("the read: %+v", r)
 		}
-		if askReplica(t.Context(), c, "replica", []string{"GET", "x"}); dialed != 2 {
+		if askReplica(t.Context(), c, "replica", &check.Step{Do: check.Get, Key: "x"}); dialed != 2 {
 			t.Error("the next read was sent over the same connection")
 		}
 	})

@@ -140,6 +140,9 @@ func (h *History) operate(
 		r, wrong = h.Workload.do(context.Background(), c, node, steps)
 	}
 	o.Ended, o.Outcome, o.Node = time.Since(h.Began), r.Outcome, c.At()
+	if steps[0].ByReplica {
+		o.Node = node
+	}
 	if r.Err != nil {
 		o.Err = r.Err.Error()
 	}

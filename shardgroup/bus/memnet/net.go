@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"syscall"
@@ -31,6 +32,20 @@ type path struct {
 	cut   bool
 	cutAt time.Time
 	delay time.Duration
+	loss  float64 // share of the packets
+}
+
+// resendAfter is how long TCP waits before it sends a lost packet again. Each further attempt waits
+// twice as long.
+const resendAfter = 200 * time.Millisecond
+
+// trip draws how long some bytes take.
+func (p *path) trip() time.Duration {
+	d := p.delay
+	for wait := resendAfter; p.loss > 0 && rand.Float64() < p.loss; wait *= 2 {
+		d += wait
+	}
+	return d
 }
 
 // New makes an empty network without faults.
@@ -133,6 +148,14 @@ func (n *Net) Delay(from, to string, d time.Duration) {
 	defer n.mu.Unlock()
 	n.path(from, to).delay = d
 	n.wake()
+}
+
+// Lose sets the share of packets that get lost from one host to another, less than 1. What they
+// carry comes late, and holds up its own connection but no other.
+func (n *Net) Lose(from, to string, share float64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.path(from, to).loss = share
 }
 
 // Reset breaks every connection between two hosts, in both directions and at

@@ -95,6 +95,24 @@ func TestDelayKeepsOrder(t *testing.T) {
 	})
 }
 
+// Lost packets are sent again: some bytes come late, and all come in order.
+func TestLostPacketsComeLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New()
+		near, far := pairOf(t, n)
+		n.Lose("a", "b", 0.2)
+		began := time.Now()
+		for range 100 {
+			send(t, near, "1")
+			send(t, near, "2")
+			expect(t, far, "12")
+		}
+		if time.Since(began) == 0 {
+			t.Fatal("none of 200 packets was lost")
+		}
+	})
+}
+
 // A cut holds what is written after it, and what was still on its way; what
 // had arrived can be read. A heal delivers the rest.
 func TestCutHoldsAndHealDelivers(t *testing.T) {

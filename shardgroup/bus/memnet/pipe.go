@@ -147,7 +147,7 @@ func (p *pipe) Write(b []byte) (int, error) {
 // push puts a segment on its way to the other end.
 func (p *pipe) push(s segment) {
 	o := p.other
-	s.due = time.Now().Add(p.out.delay)
+	s.due = time.Now().Add(p.out.trip())
 	if k := len(o.inbox); k > 0 && s.due.Before(o.inbox[k-1].due) {
 		s.due = o.inbox[k-1].due // a stream does not overtake itself
 	}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestWhoKeepsAMajority(t *testing.T) {
+	groups := ledGroups(strings.Split(`meta state=leader term=2 last=9
+  a leader vote=yes lag=0
+  b voter vote=yes lag=0
+  c voter vote=yes lag=0
+  d voter vote=yes lag=0
+  e voter vote=yes lag=0
+  f learner vote=no lag=0
+data 1 state=follower term=2 last=9
+  a leader vote=yes lag=0`, "\n"))
+	if len(groups) != 1 || len(groups[0]) != 5 {
+		t.Fatalf("the voters are %q", groups)
+	}
+	groups = append(groups, []string{"a", "d", "b"}, []string{"b", "e", "c"}, []string{"c", "f", "a"})
+	for _, c := range []struct {
+		hit  []string
+		want bool
+	}{{[]string{"a", "e"}, true}, {[]string{"a", "b"}, false}, {[]string{"d", "e", "f"}, true}} {
+		if got := leavesMajorities(groups, c.hit); got != c.want {
+			t.Errorf("without %q: %v", c.hit, got)
+		}
+	}
+}
+
+func TestWhoIsInTheMinority(t *testing.T) {
+	// Nodes 0 and 1 have answered for the first slot, node 2 for the second one.
+	answered := [][]bool{{true, false}, {true, false}, {false, true}, {false, false}}
+	for _, c := range []struct {
+		cutOff []int
+		want   bool
+	}{{[]int{3}, false}, {[]int{2}, true}, {[]int{0, 1}, false}, {[]int{0, 2}, true}} {
+		if _, _, got := inMinority(answered, c.cutOff); got != c.want {
+			t.Errorf("%v are cut off: %v", c.cutOff, got)
+		}
+	}
+}
