@@ -106,10 +106,7 @@ func (r *Replica) exceeded(silence time.Duration) time.Duration {
 }
 
 // votes reports whether this member is a voter.
-func (r *Replica) votes() bool {
-	s, ok := r.Configuration().Find(r.options.ID)
-	return ok && s.Voter
-}
+func (r *Replica) votes() bool { return r.Configuration().votes(r.options.ID) }
 
 // makeLibraryCheck makes the library check at once whether it has heard from its leader within a
 // time. It does so when its time-out is shortened.

@@ -313,7 +313,7 @@ func (p *pipeline) AppendEntries(
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
 	p.transport.feeder.hold(p.peer, req)
-	if err := p.transport.feeder.member.awaitConfigCommit(p.peer, req); err != nil {
+	if err := p.transport.feeder.member.delayEntries(p.peer, req); err != nil {
 		return nil, err
 	}
 	if err := p.transport.mute(); err != nil {

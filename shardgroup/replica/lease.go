@@ -154,7 +154,7 @@ type moment struct {
 type contact struct {
 	moment
 	matched uint64 // its log matches ours up to here
-	told    uint64 // the highest commit index in a request that it has answered
+	commit  uint64 // the highest commit index in a request that it has answered
 }
 
 // confirmed is the latest moment at which a majority is known to have followed this leader.
@@ -192,7 +192,7 @@ func (e *evidence) record(peer string, term uint64, latest contact) {
 	if latest.order > c.order {
 		c.moment = latest.moment
 	}
-	c.told = max(c.told, latest.told)
+	c.commit = max(c.commit, latest.commit)
 	e.match(peer, c, latest.matched)
 	e.recompute()
 }

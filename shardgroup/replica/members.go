@@ -21,7 +21,8 @@ import (
 //
 // The leader makes one change at a time (change), and changes the voters only when a majority of
 // those who vote afterwards answers (Replica.majority). A server that has no vote afterwards
-// is sent the change only when it is committed (awaitConfigCommit).
+// is sent the change only when it is committed, and a learner gets no entries from a leader that
+// has yet to commit one (delayEntries).
 //
 // A member that begins with an empty store may have had a vote in the group before, under the same
 // name: its node has moved away and back, or a witness was placed elsewhere and here again. What it
@@ -30,7 +31,8 @@ import (
 // them could lead without what was committed in between.
 //
 // So such a newcomer votes for nobody, itself included, until it has all that was committed when it
-// came: its log has the entry that a leader calls committed, and that is of the leader's own term.
+// came: its log reaches the first commit index that it has heard from a leader, and has a committed
+// entry of that leader's own term. The leader promotes it only after that (awaitLearner).
 //
 // Nor does it follow a leader that was deposed before it came (Options.Term). One whose process was
 // stopped for seconds may not know it yet, and take it for the voter that it was: the two would be
@@ -54,6 +56,12 @@ func (c Configuration) Find(id string) (Server, bool) {
 		return Server{}, false
 	}
 	return c.Servers[i], true
+}
+
+// votes reports whether a server is a member with a vote.
+func (c Configuration) votes(id string) bool {
+	s, _ := c.Find(id)
+	return s.Voter
 }
 
 // Voters counts the members that vote.
@@ -167,7 +175,7 @@ func (r *Replica) AddLearner(id string) error {
 // Promote gives a caught-up learner its vote, once it answers, and with it a majority. By then it
 // is no newcomer any more, so it can vote if this leader is lost.
 func (r *Replica) Promote(ctx context.Context, id string) error {
-	if err := r.awaitNewcomer(ctx, id); err != nil {
+	if err := r.awaitLearner(ctx, id); err != nil {
 		return notRun(err)
 	}
 	return r.changeVoters(ctx, with(id), func(c Configuration) error {
@@ -180,24 +188,29 @@ func (r *Replica) Promote(ctx context.Context, id string) error {
 	})
 }
 
-// awaitNewcomer waits until a learner has been told what is committed by now, and has all that it
-// was told. With the next request it ceases to be a newcomer (checkNewcomer).
-func (r *Replica) awaitNewcomer(ctx context.Context, id string) error {
-	commit, told := r.CommitIndex(), uint64(0)
-	if r.poll(ctx, func() bool {
-		term, leads := r.LeadingTerm()
-		if _, in := r.Configuration().Find(id); !in || !leads {
-			return true // the change is refused for that
-		}
-		c := r.evidence.contact(id, term)
-		if told < commit {
-			told = c.told
-		}
-		return commit <= told && told <= c.matched
-	}) {
-		return nil
+// awaitLearner waits until a learner has what ends its time as a newcomer: a commit index of this
+// leader's term, and the log up to there. It finds that out at the next request (checkNewcomer),
+// and changeVoters waits for the answer to one.
+func (r *Replica) awaitLearner(ctx context.Context, id string) error {
+	term, leads := r.LeadingTerm()
+	if _, in := r.Configuration().Find(id); !in || !leads {
+		return nil // changeVoters says why it refuses
 	}
-	return fmt.Errorf("%s lacks entries up to %d: %w", id, commit, ErrNotCaughtUp)
+	ctx, cancel := context.WithTimeout(ctx, r.options.election())
+	defer cancel()
+	learner := func() contact { return r.evidence.contact(id, term) }
+	if !r.poll(ctx, func() bool { return r.hasCommittedIn(term) }) {
+		return fmt.Errorf("nothing is committed in term %d: %w", term, ErrNotReady)
+	}
+	commit := r.CommitIndex()
+	if !r.poll(ctx, func() bool { return learner().commit >= commit }) {
+		return fmt.Errorf("%s lacks the commit index %d: %w", id, commit, ErrNotCaughtUp)
+	}
+	commit = learner().commit // it may have heard a later one first, and waits for that entry
+	if !r.poll(ctx, func() bool { return learner().matched >= commit }) {
+		return fmt.Errorf("%s lacks entries up to %d: %w", id, commit, ErrNotCaughtUp)
+	}
+	return nil
 }
 
 // Demote takes a voter's vote once a majority of the others answers.
@@ -365,34 +378,49 @@ func (r *Replica) answered(votes votersAfter, since time.Time) bool {
 	return 2*heard > voters
 }
 
-// awaitConfigCommit delays a request until every configuration in it that gives the peer no vote is
-// committed. Otherwise the peer might be the only one to have such an entry when the leader is
-// lost. It would never be a candidate, and it would refuse its vote to the others, whose logs are
-// shorter and who still need that vote.
+// delayEntries delays a request for as long as it could give the best log to a peer without a vote.
+// If the leader were lost then, that peer would never be a candidate, and would refuse its vote to
+// the others. They may need that vote, since their configurations may be other ones:
+//
+//   - They lack the entry that takes the peer's vote. So such an entry waits until it is committed.
+//   - One has an entry of an earlier leader that promotes the peer. So a learner gets no entries
+//     until one of this term is committed: then a majority has a better log than that one.
 //
 // The wait cannot block the commit, which needs only the voters of the latest configuration.
 // Heartbeats carry no entries, so leases do not wait either.
-func (r *Replica) awaitConfigCommit(peer string, req *raft.AppendEntriesRequest) error {
-	for _, e := range req.Entries {
-		if e.Type != raft.LogConfiguration {
-			continue
+func (r *Replica) delayEntries(peer string, req *raft.AppendEntriesRequest) error {
+	for r.tooEarlyFor(peer, req) {
+		if !r.staysElected(req.Term) || !r.transport.pause(pollInterval) {
+			return ErrNotLeader
 		}
-		if s, _ := fromRaft(raft.DecodeConfiguration(e.Data)).Find(peer); s.Voter {
-			continue
+	}
+	return nil
+}
+
+// tooEarlyFor reports whether a request has to wait: see delayEntries.
+func (r *Replica) tooEarlyFor(peer string, req *raft.AppendEntriesRequest) bool {
+	if len(req.Entries) > 0 && !r.hasCommittedIn(req.Term) && !r.Configuration().votes(peer) {
+		return true
+	}
+	return slices.ContainsFunc(req.Entries, func(e *raft.Log) bool {
+		if e.Type != raft.LogConfiguration || e.Index <= r.CommitIndex() ||
+			fromRaft(raft.DecodeConfiguration(e.Data)).votes(peer) {
+			return false
 		}
 		// A new leader may not know yet that an old entry is committed, and the peer may have got a
 		// vote since. For an entry of this term Configuration is of no use: the library begins to
 		// send the entry before it adopts it.
-		if s, _ := r.Configuration().Find(peer); s.Voter && e.Term < req.Term {
-			continue
-		}
-		for r.CommitIndex() < e.Index {
-			if !r.staysElected(req.Term) || !r.transport.pause(pollInterval) {
-				return ErrNotLeader
-			}
-		}
+		return e.Term == req.Term || !r.Configuration().votes(peer)
+	})
+}
+
+// hasCommittedIn reports whether this member knows an entry of a term to be committed.
+func (r *Replica) hasCommittedIn(term uint64) bool {
+	if r.machine.term.Load() == term { // as a rule, and the log is not read
+		return true
 	}
-	return nil
+	latest, _ := r.termOf(r.CommitIndex())
+	return latest == term
 }
 
 // neverElects is a time-out of the library that does not end.
@@ -429,22 +457,20 @@ func (r *Replica) adoptGroupTerm(d Deps) error {
 }
 
 // checkNewcomer is called at each request of a leader, and finds out whether this newcomer has
-// caught up.
+// caught up by the requests before.
 func (r *Replica) checkNewcomer(req *raft.AppendEntriesRequest) {
 	if !r.newcomer.Load() || req.Term < r.Term() {
 		return
 	}
-	if l := r.lacks; l.index > 0 {
-		switch term, known := r.termOf(l.index); {
-		case known && term == l.term:
+	committed := max(min(r.filter.leaderCommit.Load(), r.LastIndex()), r.SnapshotIndex())
+	if first := r.firstCommit; first.index > 0 && committed >= first.index {
+		if term, _ := r.termOf(committed); term == first.term {
 			r.endNewcomer()
 			return
-		case !known && l.term == req.Term && l.index > r.snapshots.position().index:
-			return // it is still to come
 		}
 	}
-	if req.LeaderCommitIndex > 0 { // no heartbeat
-		r.lacks = position{req.LeaderCommitIndex, req.Term}
+	if req.LeaderCommitIndex > 0 && req.Term > r.firstCommit.term {
+		r.firstCommit = position{req.LeaderCommitIndex, req.Term}
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/redoubtdb/redoubt/persistence"
 )
 
@@ -102,6 +104,128 @@ func TestNoVoteForANewcomer(t *testing.T) {
 	})
 }
 
+// A new leader's commit index is of an earlier term at first, and does not let a newcomer vote.
+func TestNoVoteByAnOldCommitIndex(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		for _, m := range g.members {
+			m.crash()
+			m.options.CommitInterval = 200 * time.Millisecond
+			m.restart()
+		}
+		old := g.leader()
+		l := g.others(old)[0]
+		if err := old.AddLearner("d:1"); err != nil {
+			t.Fatal(err)
+		}
+		g.eventually("all is committed", func() bool { return l.CommitIndex() == old.LastIndex() })
+		g.net.Delay(old.name, l.name, 50*time.Millisecond)
+		g.net.CutBoth(old.name, "d")
+		d := g.join("d")
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		calls.Go(func() { _ = old.Transfer(t.Context(), l.options.ID) })
+		g.eventually("the other one leads", l.IsLeader)
+		calls.Go(func() { _ = l.Promote(t.Context(), "d:1") })
+		g.eventually("d has a vote", func() bool { return l.Configuration().Voters() == 3 })
+		if d.newcomer.Load() {
+			t.Error("d has a vote, and does not use it")
+		}
+	})
+}
+
+// Promote relies on this: when a newcomer has a commit index of its leader's term and the log up to
+// there, a heartbeat lets it vote. Which commit index it heard first does not matter, nor whether
+// it got entries or a snapshot.
+func TestHeartbeatLetsANewcomerVote(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l := g.leader()
+		g.mustPut(l, "x")
+		last, log := l.LastIndex(), []*raft.Log(nil)
+		for i := range last {
+			log = append(log, new(raft.Log))
+			if err := l.entries.GetLog(i+1, log[i]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := l.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		send := func(to *member, commit uint64, entries []*raft.Log) {
+			req := &raft.AppendEntriesRequest{RPCHeader: l.header(), Term: l.Term(),
+				LeaderCommitIndex: commit, Entries: entries}
+			id, resp := to.options.ID, new(raft.AppendEntriesResponse)
+			err := l.transport.exchange(raft.ServerID(id), raft.ServerAddress(id), req, resp)
+			if err != nil || !resp.Success {
+				t.Fatal(resp, err)
+			}
+		}
+		votes := func(m *member) bool {
+			send(m, 0, nil)
+			return !m.newcomer.Load()
+		}
+		b, c, d := g.join("b"), g.join("c"), g.join("d")
+		send(b, 1, nil) // of an earlier term
+		send(b, last, log)
+		if !votes(b) {
+			t.Error("it has all entries, and does not vote")
+		}
+		send(c, last-1, log[:1])
+		l.newestSnapshot().send(l, c)
+		if !votes(c) {
+			t.Error("it has a snapshot of all entries, and does not vote")
+		}
+		if send(d, 1, log); votes(d) {
+			t.Error("it votes, and knows of no committed entry of its leader's term")
+		}
+		e := g.join("e")
+		if send(e, last, log[:last-1]); votes(e) {
+			t.Error("it votes, and lacks an entry that was committed when it came")
+		}
+	})
+}
+
+// A leader is cut off when only it has the entry that promotes a learner. The next one reaches only
+// that learner, and is lost. The first one needs the learner's vote then, and the third voter needs
+// that of the first one.
+func TestLeadersAreLostWhileALearnerIsPromoted(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		first := g.leader()
+		rest := g.others(first)
+		d := g.join("d")
+		if err := first.AddLearner(d.options.ID); err != nil {
+			t.Fatal(err)
+		}
+		g.mustPut(first, "x")
+		g.converge()
+		onEntry := func(m *member, f func()) {
+			m.disk.SetFault(func(what, _ string) error {
+				if what == "log" {
+					f()
+				}
+				return nil
+			})
+		}
+		onEntry(first, func() { g.isolate(first) })
+		for _, m := range rest {
+			onEntry(m, func() { g.net.CutBoth(rest[0].name, rest[1].name) })
+		}
+		if err := first.Promote(t.Context(), d.options.ID); !errors.Is(err, ErrUnknown) {
+			t.Fatalf("the change has ended with %v", err)
+		}
+		g.eventually("another leader", func() bool { return rest[0].IsLeader() || rest[1].IsLeader() })
+		second := rest[slices.IndexFunc(rest, func(m *member) bool { return m.IsLeader() })]
+		g.eventually("it steps down", func() bool { return !second.IsLeader() })
+		second.crash()
+		for _, m := range g.members {
+			m.disk.SetFault(nil)
+			g.net.Reset(first.name, m.name) // what was on its way is lost
+			g.net.Reset(second.name, m.name)
+		}
+		g.net.HealAll()
+		g.mustPut(g.leader(), "y")
+	})
+}
+
 // A learner that has died since it caught up gets no vote: with one of three voters dead, the group
 // would need it, and could not take its vote back.
 func TestPromotionOfTheDead(t *testing.T) {
@@ -115,7 +239,9 @@ func TestPromotionOfTheDead(t *testing.T) {
 		dead := g.others(l)[0]
 		dead.crash()
 		g.mustPut(l, "x")
-		g.eventually("d has that too", func() bool { return l.awaitNewcomer(t.Context(), "d:1") == nil })
+		if err := l.awaitLearner(t.Context(), "d:1"); err != nil {
+			t.Fatal(err)
+		}
 		d.crash()
 		if err := l.Promote(t.Context(), "d:1"); !errors.Is(err, ErrNoMajority) ||
 			!errors.Is(err, ErrNotRun) {

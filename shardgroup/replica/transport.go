@@ -17,7 +17,7 @@ import (
 //   - A member whose log has failed or is stalled sends nothing as leader or candidate (mute).
 //   - An AppendEntries is repeated until it arrives or the leadership ends. Its success is
 //     recorded: leases rest on that (lease.go).
-//   - A peer is not told that it has no vote before that is committed (awaitConfigCommit).
+//   - A peer without a vote does not get a better log than the voters have (delayEntries).
 //   - A member does not ask for votes while it has promised not to vote (filter.go).
 //   - A request to take over carries the term whose lease has ended for it (TimeoutNow).
 //
@@ -99,7 +99,7 @@ func (t *transport) AppendEntries(
 	if len(req.Entries) > 0 {
 		t.feeder.fill(req, t.feeder.member.options.MaxAppend)
 	}
-	if err := t.feeder.member.awaitConfigCommit(string(id), req); err != nil {
+	if err := t.feeder.member.delayEntries(string(id), req); err != nil {
 		return err
 	}
 	if !isHeartbeat(req) {
@@ -157,7 +157,7 @@ func (t *transport) conclude(
 	if resp.Success && resp.Term == req.Term {
 		t.evidence.record(peer, req.Term, contact{
 			moment: started, matched: req.PrevLogEntry + uint64(len(req.Entries)),
-			told: req.LeaderCommitIndex,
+			commit: req.LeaderCommitIndex,
 		})
 	}
 }
