@@ -153,12 +153,13 @@ func (r *Replica) campaign() {
 
 var _ memberView = (*Replica)(nil)
 
-// following reports whether this member is a follower, and of whom.
+// following returns the leader that the library knows, and whether it is a follower.
 func (r *Replica) following() (leader string, ok bool) {
 	_, id := r.raft.LeaderWithID()
 	return string(id), r.raft.State() == raft.Follower
 }
 
+// isCandidate reports whether this member asks for votes.
 func (r *Replica) isCandidate() bool { return r.raft.State() == raft.Candidate }
 
 func (r *Replica) witness(id string) bool {

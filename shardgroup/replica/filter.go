@@ -27,6 +27,9 @@ import (
 //   - Once the leader has been silent for an election time this member votes as if it knew no
 //     leader. The library refuses every candidate until its own timer has run out, up to twice as
 //     late: a new leader would have to wait for the last member to notice, not for the first.
+//   - That holds for a candidate too. The library stays one when the leader of its term sends it a
+//     snapshot, or anything during a transfer. It knows that leader from then on, and if that one
+//     were lost it would refuse all other candidates for ever.
 //   - A candidate that asks a moment before that time gets its answer a moment later. If it were
 //     refused it would try again only an election time later.
 //   - A candidate that this member's configuration does not list as a voter gets a vote too, as
@@ -106,7 +109,7 @@ type filter struct {
 // memberView is what the filter asks of the rest of the member.
 type memberView interface {
 	Term() uint64
-	// following reports whether this member is a follower, and of whom ("": nobody).
+	// following returns the leader that the library knows ("": none), and whether it is a follower.
 	following() (leader string, ok bool)
 	// isCandidate reports whether this member asks for votes.
 	isCandidate() bool
@@ -340,8 +343,8 @@ func (f *filter) delayPreVote(rpc raft.RPC, stop <-chan struct{}) bool {
 	if _, ok := rpc.Command.(*raft.RequestPreVoteRequest); !ok {
 		return false
 	}
-	left, follows := f.leaderTimeLeft()
-	if !follows || left <= 0 || left > f.silenceLimit/jitterPart {
+	left, known := f.leaderTimeLeft()
+	if !known || left <= 0 || left > f.silenceLimit/jitterPart {
 		return false
 	}
 	time.AfterFunc(left, func() {
@@ -359,17 +362,16 @@ func (f *filter) knowsNoLeader() bool {
 	return leader == ""
 }
 
-// leaderSilent reports whether this member follows a leader that has been silent for an election
+// leaderSilent reports whether this member knows a leader that has been silent for an election
 // time.
 func (f *filter) leaderSilent() bool {
-	left, follows := f.leaderTimeLeft()
-	return follows && left <= 0
+	left, known := f.leaderTimeLeft()
+	return known && left <= 0
 }
 
-// leaderTimeLeft is how long the leader that this member follows, if it follows one, may still be
-// silent. A candidate that has got a snapshot counts as a follower here: the library takes the
-// sender for its leader, stays a candidate, and refuses all others until it hears from a leader.
-func (f *filter) leaderTimeLeft() (left time.Duration, follows bool) {
+// leaderTimeLeft is how long this member's leader may still be silent. known reports whether it has
+// one, as a follower or as a candidate.
+func (f *filter) leaderTimeLeft() (left time.Duration, known bool) {
 	leader, follows := f.member.following()
 	return f.silenceLimit - f.silence(), leader != "" && (follows || f.member.isCandidate())
 }
@@ -503,7 +505,7 @@ func (f *filter) answerHeartbeat(rpc *raft.RPC) bool {
 		f.member.Term() != req.Term || f.member.mute() != nil {
 		return false
 	}
-	f.member.checkNewcomer(req)
+	f.member.checkNewcomer(req) // before the answer, on which Promote relies
 	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: header(), Term: req.Term,
 		Success: true}, nil)
 	return true

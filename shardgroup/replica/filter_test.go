@@ -20,6 +20,7 @@ type standIn struct {
 	term      uint64
 	leader    string
 	follows   bool
+	candidate bool
 	snap      position
 	applied   uint64
 	install   []bool
@@ -39,7 +40,7 @@ func (s *standIn) rollback(index uint64)                       { s.lost = append
 func (s *standIn) termOf(index uint64) (uint64, bool) {
 	return s.snap.term, index == s.snap.index && index > 0
 }
-func (s *standIn) isCandidate() bool                        { return false }
+func (s *standIn) isCandidate() bool                        { return s.candidate }
 func (s *standIn) campaign()                                { s.campaigns++ }
 func (s *standIn) checkNewcomer(*raft.AppendEntriesRequest) {}
 func (s *standIn) witness(string) bool                      { return s.noData }
@@ -142,6 +143,38 @@ func TestFilterKeepsPromise(t *testing.T) {
 		b.follows = false // it leads, or is a candidate: the library knows best
 		if o := vote(false); o.passed == nil || o.passed.(*raft.RequestVoteRequest).LeadershipTransfer {
 			t.Errorf("no follower: %+v", o)
+		}
+	})
+}
+
+// A candidate that knows a leader keeps its promise like a follower, and votes when that leader is
+// silent. A leader does not take itself for silent.
+func TestFilterOfACandidateThatKnowsALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const silent = 500 * time.Millisecond
+		b := &standIn{term: 5, leader: "a:1", candidate: true, known: knownVoter}
+		g := newFilter(b, silent)
+		vote := func() (passed, despiteLeader bool) {
+			o := ask(g, &raft.RequestVoteRequest{Term: 6}, "")
+			req, ok := o.passed.(*raft.RequestVoteRequest)
+			return ok, ok && req.LeadershipTransfer
+		}
+		ask(g, &raft.AppendEntriesRequest{Term: 5}, "")
+		time.Sleep(ElectionFloor - time.Millisecond)
+		if passed, _ := vote(); passed {
+			t.Error("the promise was broken")
+		}
+		time.Sleep(silent - ElectionFloor)
+		if _, despiteLeader := vote(); despiteLeader {
+			t.Error("it votes before its leader is silent")
+		}
+		time.Sleep(time.Millisecond)
+		if _, despiteLeader := vote(); !despiteLeader {
+			t.Error("it refuses a candidate for a leader that is silent")
+		}
+		b.candidate = false // it has been elected
+		if _, despiteLeader := vote(); despiteLeader {
+			t.Error("a leader votes for another one")
 		}
 	})
 }

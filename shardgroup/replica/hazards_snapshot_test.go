@@ -151,7 +151,6 @@ func lateSnapshot(t *testing.T, h hazards) (lost bool) {
 	return lost
 }
 
-// A snapshot that arrives late takes nothing away.
 // A candidate gets a snapshot, and its sender is lost. The other voter has the longer log, and
 // needs the candidate's vote.
 func TestCandidateThatGotASnapshotVotes(t *testing.T) {
@@ -177,6 +176,7 @@ func TestCandidateThatGotASnapshotVotes(t *testing.T) {
 	})
 }
 
+// A snapshot that arrives late takes nothing away.
 func TestLateSnapshot(t *testing.T) {
 	if lateSnapshot(t, 0) {
 		t.Error("acknowledged entries are gone")

@@ -117,9 +117,9 @@ func (m *machine) decide(l *raft.Log) decision {
 }
 
 func (m *machine) halt(err error) error {
-	m.halted.Store(true)
 	err = fmt.Errorf("%w: %w", ErrHalted, err)
-	m.haltedBy.Store(&err)
+	m.haltedBy.Store(&err) // first: Start reads it when it sees halted
+	m.halted.Store(true)
 	m.fail(err)
 	return err
 }

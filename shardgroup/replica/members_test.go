@@ -212,8 +212,9 @@ func TestLeadersAreLostWhileALearnerIsPromoted(t *testing.T) {
 		if err := first.Promote(t.Context(), d.options.ID); !errors.Is(err, ErrUnknown) {
 			t.Fatalf("the change has ended with %v", err)
 		}
-		g.eventually("another leader", func() bool { return rest[0].IsLeader() || rest[1].IsLeader() })
-		second := rest[slices.IndexFunc(rest, func(m *member) bool { return m.IsLeader() })]
+		leads := func(m *member) bool { return m.IsLeader() }
+		g.eventually("another leader", func() bool { return slices.ContainsFunc(rest, leads) })
+		second := rest[slices.IndexFunc(rest, leads)]
 		g.eventually("it steps down", func() bool { return !second.IsLeader() })
 		second.crash()
 		for _, m := range g.members {
