@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/tidwall/resp"
@@ -92,6 +93,22 @@ func Open(ctx context.Context, dial Dial, addr string, timeout time.Duration) (*
 
 // Close ends the connection.
 func (c *Conn) Close() { _ = c.nc.Close() }
+
+// hasEnded reports whether the other end has closed a socket, and nothing is left to read.
+func (c *Conn) hasEnded() (ended bool) {
+	socket, ok := c.nc.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	if err == nil {
+		err = raw.Control(func(fd uintptr) { // Go's sockets do not block
+			n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK)
+			ended = err == nil && n == 0 || errors.Is(err, syscall.ECONNRESET)
+		})
+	}
+	return ended || err != nil
+}
 
 // Do sends one command and waits for its answer. If the reply is Broken the Conn must be closed.
 func (c *Conn) Do(words ...string) Reply {

@@ -95,7 +95,10 @@ func (c *Cluster) rotate() string {
 
 func (c *Cluster) conn(ctx context.Context, addr string) (*Conn, error) {
 	if conn := c.conns[addr]; conn != nil {
-		return conn, nil
+		if !conn.hasEnded() {
+			return conn, nil
+		}
+		c.Drop(conn) // a command sent over it would have an unknown outcome for no reason
 	}
 	conn, err := Open(ctx, c.dial, addr, c.timeout)
 	if err == nil {
