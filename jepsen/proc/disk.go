@@ -94,8 +94,14 @@ func (d *Disk) Fill(leave int64) error {
 	return nil // the node may have taken the last bytes meanwhile
 }
 
-// Drain gives it back.
-func (d *Disk) Drain() error { return os.Remove(d.ballast()) }
+// Drain gives it back, for good: a loss of power must not fill the disk again.
+func (d *Disk) Drain() error {
+	dir, err := os.Open(d.mount)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(d.ballast()), dir.Sync(), dir.Close())
+}
 
 // Freeze makes every write hang.
 func (d *Disk) Freeze() error {

@@ -1,6 +1,7 @@
 package proc
 
 import (
+	"errors"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -27,6 +28,7 @@ func TestDisk(t *testing.T) {
 		{"the disk of one group stalls", stalledGroup},
 		{"the power fails", powerCut},
 		{"the power of a whole group fails", powerCutOfAGroup},
+		{"space that was given back stays so", drainOutlivesALossOfPower},
 		{"save points", savePoints},
 		{"damaged files", damagedFiles},
 	} {
@@ -34,6 +36,24 @@ func TestDisk(t *testing.T) {
 			t.Parallel()
 			test.run(t, server)
 		})
+	}
+}
+
+// drainOutlivesALossOfPower is about the faults themselves: one must not bring back another.
+func drainOutlivesALossOfPower(t *testing.T, server string) {
+	c, err := New(server, t.TempDir(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	d := ownDisk(t, c, 0, 16).Disk
+	// To freeze a file system writes out all that it has.
+	err = errors.Join(d.Fill(1<<20), d.Freeze(), d.Thaw(), d.Drain(), c.CutPower(0, d))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if free, err := d.Free(); err != nil || free <= 2<<20 {
+		t.Errorf("%d bytes are free: %v", free, err)
 	}
 }
 
