@@ -64,6 +64,8 @@ func TestWhatQueuesHave(t *testing.T) {
 	entered := did(0, 10, step(Enter, 1, 0))
 	gaveUp := unsure(0, 2000, popped(0))
 	gaveUp.Err = "i/o timeout"
+	answered := gaveUp
+	answered.Err = "INDETERMINATE the write may or may not have been applied"
 	judgeAll(t, []nearMiss{
 		{"a value is left twice", "duplicate", then(did(40, 50, many(Rest, 1, 2, 2)))},
 		{"values are left in the wrong order", "out of order", then(did(40, 50, many(Rest, 2, 1)))},
@@ -83,6 +85,8 @@ func TestWhatQueuesHave(t *testing.T) {
 		{"only the longer pop can have taken the first value", "", then(unsure(0, 90, popped(0)),
 			did(12, 15, popped(0)), unsure(40, 50, popped(0)), did(100, 110, many(Rest)))},
 		{"a server that was paused runs a pop whose client has given up", "", []Op{gaveUp,
+			did(7000, 8000, pushed(1)), did(9000, 9010, many(Rest))}},
+		{"it has answered that pop long before", "lost element", []Op{answered,
 			did(7000, 8000, pushed(1)), did(9000, 9010, many(Rest))}},
 		{"it has gone on long before", "lost element", []Op{gaveUp, did(3000, 3010, popped(0)),
 			did(7000, 8000, pushed(1)), did(9000, 9010, many(Rest))}},

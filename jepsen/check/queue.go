@@ -184,10 +184,14 @@ func (q *queue) mayHaveTaken(i *item) []*Op {
 // lastTake is the moment until which a pop without an answer may have taken something. Where it was
 // the server that has gone, nobody takes anything for its clients any more. Where the client has
 // given up, the server may have been paused: it reads the request when it goes on, as Redis does.
-// So goneLimit counts from when the queue is known to be served again.
+// So goneLimit counts from when the queue is known to be served again. A server that has answered
+// INDETERMINATE was not paused.
 func (q *queue) lastTake(pop *Op) time.Duration {
 	if strings.Contains(pop.Err, "EOF") || strings.Contains(pop.Err, "reset") {
 		return pop.Ended
+	}
+	if !strings.Contains(pop.Err, "i/o timeout") {
+		return pop.Ended + goneLimit
 	}
 	served := q.last.Ended
 	for _, op := range q.done {
