@@ -15,6 +15,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
 // account is the sum of a workload, or of a run.
@@ -114,8 +115,12 @@ func neverAcknowledged(ops []check.Op, took time.Duration) string {
 // replica of its key, so chance explains that in fewer than one run of ten million.
 const leastReads = 300
 
-// singleReads counts the reads that may be sent to any node, and those that a replica has answered.
-func singleReads(ops []check.Op, took time.Duration) (all, byReplicas int) {
+// singleReads counts the reads of a workload that may be sent to any node, and those that a replica
+// has answered.
+func singleReads(name string, ops []check.Op, took time.Duration) (all, byReplicas int) {
+	if name == workload.GoRedis { // the library asks only masters
+		return 0, 0
+	}
 	for _, o := range ops {
 		s := o.Steps[0]
 		if len(o.Steps) > 1 || s.Writes() || s.Do == check.Hear || o.Outcome != client.Done ||

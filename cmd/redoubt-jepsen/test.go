@@ -180,6 +180,7 @@ func finish(ctx context.Context, histories []*workload.History) (err error) {
 func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 	total := account{Name: "all", Impossible: len(r.Findings)}
 	r.histories = histories
+	reads := 0
 	for _, h := range histories {
 		found, open := decided(h.Judge())
 		err = errors.Join(err, open)
@@ -195,13 +196,14 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 		if kind := neverAcknowledged(h.Ops(), r.Took); kind != "" {
 			err = errors.Join(err, fmt.Errorf("%s: no %s was ever acknowledged", a.Name, kind))
 		}
+		single, byReplicas := singleReads(a.Name, h.Ops(), r.Took)
+		reads, r.ByReplicas = reads+single, r.ByReplicas+byReplicas
 		total.add(a)
 		r.Accounts, r.Findings = append(r.Accounts, a), append(r.Findings, found...)
 		r.ops = append(r.ops, h.Ops()...)
 	}
 	r.Accounts = append(r.Accounts, total)
-	reads, byReplicas := singleReads(r.ops, r.Took)
-	if r.ByReplicas = byReplicas; s.replicas && reads >= leastReads && byReplicas == 0 {
+	if s.replicas && reads >= leastReads && r.ByReplicas == 0 {
 		err = errors.Join(err, fmt.Errorf("none of %d reads was answered by a replica", reads))
 	}
 	r.Pause = longestPause(r.ops, r.Took)

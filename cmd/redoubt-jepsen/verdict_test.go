@@ -13,6 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/check"
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
 // tenASecond returns operations with the same steps and outcome, from one second to another.
@@ -118,6 +119,16 @@ func TestOnlyTheStoreIsBlamed(t *testing.T) {
 	}
 	if code := exitCode(worse(nil, errNothingLost)); code != 2 {
 		t.Errorf("a part has shown nothing, and all ends with %d", code)
+	}
+}
+
+// Replicas need not answer where nobody asks them.
+func TestWhichReadsReplicasMayGet(t *testing.T) {
+	ops := tenASecond(0, 1, client.Done, check.Step{Do: check.Members, Key: "x"})
+	for name, want := range map[string]int{"set": len(ops), workload.GoRedis: 0} {
+		if got, _ := singleReads(name, ops, time.Minute); got != want {
+			t.Errorf("%s: %d reads, want %d", name, got, want)
+		}
 	}
 }
 
