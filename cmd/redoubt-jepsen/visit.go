@@ -79,12 +79,15 @@ func (v *visitor) play(ctx context.Context, until time.Time) (done []fault, err 
 		}
 		f := fault{Kind: "failover", Target: replica, Began: time.Since(v.began),
 			Proof: "it became the master, and gave the role back"}
-		if err := makeMaster(replica); err != nil {
+		if err := makeMaster(ctx, replica, master); err != nil {
 			return done, err
+		}
+		if !isMaster(replica) && ctx.Err() != nil { // interrupted before anything has changed
+			break
 		}
 		_ = wait(ctx, quiet) // the role is given back after an interruption too
 		f.Ended = time.Since(v.began)
-		if err := makeMaster(master); err != nil {
+		if err := makeMaster(context.WithoutCancel(ctx), master, replica); err != nil {
 			return done, fmt.Errorf("%s stays the master: %w", replica, err)
 		}
 		f.Served = time.Since(v.began)
@@ -105,20 +108,26 @@ func (v *visitor) pick() (replica, master string) {
 	return "", ""
 }
 
-// makeMaster sends CLUSTER FAILOVER to a node until it is a master.
-func makeMaster(addr string) error {
-	isMaster := func() bool {
-		role := ask(addr, "ROLE").Value.Array()
-		return len(role) > 0 && role[0].String() == "master"
-	}
+// makeMaster sends CLUSTER FAILOVER to a node until it is a master and its former master is none.
+// When ctx has ended it sends no more, but it waits for a failover that has been accepted.
+func makeMaster(ctx context.Context, addr, former string) error {
+	done := func() bool { return isMaster(addr) && !isMaster(former) }
 	var err error
 	if !proc.Until(settleTimeout, func() bool {
+		if ctx.Err() != nil || done() {
+			return true
+		}
 		err = ask(addr, "CLUSTER", "FAILOVER").Err
-		return err == nil && proc.Until(serviceLimit, isMaster) || isMaster()
+		return err == nil && proc.Until(serviceLimit, done)
 	}) {
-		return errors.Join(fmt.Errorf("failover: %s has not become a master", addr), err)
+		return errors.Join(fmt.Errorf("failover: %s has not taken over from %s", addr, former), err)
 	}
 	return nil
+}
+
+func isMaster(addr string) bool {
+	role := ask(addr, "ROLE").Value.Array()
+	return len(role) > 0 && role[0].String() == "master"
 }
 
 // ask sends one command to a node of the visited cluster.
