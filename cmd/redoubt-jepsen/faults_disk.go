@@ -72,41 +72,44 @@ func damage(d *disturber, who []int) error {
 }
 
 // tear kills nodes, and lets each of their logs end in an append that has reached the disk in part.
-// A real one is too seldom under way when a process is stopped. No node may need help to start.
+// A kill alone seldom leaves one. The nodes have to start again without help.
 func tear(d *disturber, who []int) error {
 	return errors.Join(send(syscall.SIGKILL)(d, who), forEach(who, func(i int) (err error) {
 		dirs, _ := filepath.Glob(filepath.Join(d.cluster.DataDir(i), "groups/*/wal"))
-		if len(dirs) == 0 {
-			return errors.New("it has no log to tear")
-		}
+		some := false
 		for _, dir := range dirs {
 			if logs, _ := filepath.Glob(filepath.Join(dir, "*.wal")); len(logs) > 0 {
-				err = errors.Join(err, d.tearLog(logs[len(logs)-1]))
+				torn, failed := d.tearLog(logs[len(logs)-1])
+				some, err = some || torn, errors.Join(err, failed)
 			}
+		}
+		if err == nil && !some {
+			return errors.New("it has no log to tear")
 		}
 		return err
 	}))
 }
 
 // tearLog writes the head of an entry, and up to a page of other bytes, behind the last append of a
-// file. persistence/log_end.go tells the layout.
-func (d *disturber) tearLog(path string) error {
+// file. A file without entries is left alone. persistence/log_end.go tells the layout: an append
+// ends with a commit, whose first byte is not 0, so nothing of it is overwritten.
+func (d *disturber) tearLog(path string) (torn bool, err error) {
 	const header, frame, page = 32, 8, 4096
 	b, err := os.ReadFile(path)
 	end := (len(bytes.TrimRight(b, "\x00")) + frame - 1) / frame * frame
 	if err != nil || end <= header {
-		return err
+		return false, err
 	}
-	torn := slices.Clone(b[header : header+frame])
+	part := slices.Clone(b[header : header+frame])
 	for range d.rand.IntN(page) {
-		torn = append(torn, byte(d.rand.Uint32()))
+		part = append(part, byte(d.rand.Uint32()))
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
-		return err
+		return false, err
 	}
-	_, err = f.WriteAt(torn, int64(end))
-	return errors.Join(err, f.Close())
+	_, err = f.WriteAt(part, int64(end))
+	return true, errors.Join(err, f.Close())
 }
 
 // repair starts them again. If one refuses and asks for its data to be deleted, that is done.
