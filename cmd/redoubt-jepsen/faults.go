@@ -34,11 +34,11 @@ type fault struct {
 	// Minority says which node has answered though it was cut off from its majority.
 	Minority string `json:"minority,omitempty"`
 
-	last time.Duration // when the last one began, of several that happen together
+	lastBegan time.Duration // of several kinds that happen together: when the last one began
 }
 
-// outage is how long it took until all slots took writes.
-func (f fault) outage() time.Duration { return f.Writes - max(f.Began, f.last) }
+// outage is how long it took until all slots took writes, from when the last kind began.
+func (f fault) outage() time.Duration { return f.Writes - max(f.Began, f.lastBegan) }
 
 func (f fault) String() string {
 	text := fmt.Sprintf("%s of %s from %.1f s to %.1f s (%s)",
@@ -291,24 +291,24 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 		}
 	}
 	f = fault{Kind: name, Began: time.Since(d.began)}
-	blows, err := d.beginAll(&f)
+	active, err := d.beginAll(&f)
 	goesOn, end := context.WithCancel(ctx)
 	var asking sync.WaitGroup
 	if kind.cuts && err == nil {
-		asking.Go(func() { f.Minority = d.askBothSides(goesOn, blows[0].who) })
+		asking.Go(func() { f.Minority = d.askBothSides(goesOn, active[0].who) })
 	}
-	if err == nil && (kind.most || voters != nil && leavesMajorities(voters, d.away(blows))) {
+	if err == nil && (kind.most || voters != nil && leavesMajorities(voters, d.away(active))) {
 		err = d.takesWrites(ctx, name == "split")
 		f.Writes = time.Since(d.began)
 	}
-	for _, b := range blows {
-		err = errors.Join(err, wait(ctx, b.hold-(time.Since(d.began)-f.Began)))
+	for _, a := range active {
+		err = errors.Join(err, wait(ctx, a.hold-(time.Since(d.began)-f.Began)))
 	}
 	end()
 	asking.Wait()
 	f.Ended = time.Since(d.began)
-	for _, b := range slices.Backward(blows) {
-		err = errors.Join(err, b.undo(d, b.who))
+	for _, a := range slices.Backward(active) {
+		err = errors.Join(err, a.undo(d, a.who))
 	}
 	if err == nil {
 		err = d.settle()
@@ -317,23 +317,23 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 	return f, err
 }
 
-// blow is one kind of fault, and the nodes that it has hit.
-type blow struct {
+// activeFault is one kind of fault that has begun, and the nodes that it has hit.
+type activeFault struct {
 	faultKind
 	who []int
 }
 
 // beginAll begins the kinds of a fault one after the other, until one fails, and notes in f whom
 // they hit.
-func (d *disturber) beginAll(f *fault) (blows []blow, err error) {
+func (d *disturber) beginAll(f *fault) (active []activeFault, err error) {
 	d.hit, d.paused = nil, nil
 	var targets, proofs []string
 	for name := range strings.SplitSeq(f.Kind, "+") {
 		k, _ := faultNamed(name)
-		f.last = time.Since(d.began)
+		f.lastBegan = time.Since(d.began)
 		who, proof, failed := d.begin(k)
 		if who != nil {
-			blows = append(blows, blow{k, who})
+			active = append(active, activeFault{k, who})
 		}
 		for _, i := range who {
 			targets = append(targets, d.cluster.Addr(i))
@@ -343,14 +343,15 @@ func (d *disturber) beginAll(f *fault) (blows []blow, err error) {
 		}
 	}
 	f.Target, f.Proof = strings.Join(targets, ", "), strings.Join(proofs, "; ")
-	return blows, err
+	return active, err
 }
 
-// away lists the addresses of the nodes on whose votes nobody may count.
-func (d *disturber) away(blows []blow) (addrs []string) {
-	for _, b := range blows {
-		for _, i := range b.who {
-			if b.name != "failover" {
+// away lists the addresses of the nodes that faults have hit, and whose votes may be missing. A
+// failover takes no vote away.
+func (d *disturber) away(active []activeFault) (addrs []string) {
+	for _, a := range active {
+		for _, i := range a.who {
+			if a.name != "failover" {
 				addrs = append(addrs, d.cluster.Addr(i))
 			}
 		}

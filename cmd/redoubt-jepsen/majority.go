@@ -22,9 +22,9 @@ import (
 // together that depends on whom they hit (leavesMajorities).
 //
 // A minority must not. While nodes are cut off, each node is asked for each slot, again and again
-// (askBothSides). A node that is alone may answer for none, and of two halves only one may answer
-// for a slot. The histories would show that only if a client happened to ask the wrong node, and
-// got an old value from it.
+// (askBothSides). A node that is alone must not answer, and of two halves only one may answer for a
+// slot. The histories would show that only if a client happened to ask the wrong node, and got an
+// old value from it. Faults that happen together are not checked in this way.
 
 // voters lists the addresses of the voters of each group, the metadata group too, as its leader
 // knows them.
@@ -44,7 +44,8 @@ func (d *disturber) voters() (groups [][]string, err error) {
 	return groups, nil
 }
 
-// ledGroups reads answers to CLUSTER GROUPS, and returns the voters that leaders have told.
+// ledGroups reads answers to CLUSTER GROUPS, and returns the voters of each group from the answer
+// of its leader.
 func ledGroups(lines []string) (groups [][]string) {
 	leads := false
 	for _, line := range lines {
@@ -152,7 +153,8 @@ func longOutages(faults, busy []fault) (found []check.Finding) {
 }
 
 // askBothSides asks all nodes for all slots that clients use, until ctx ends. It says who has
-// answered without a majority, "" if nobody has. The cut has to be older than a lease.
+// answered without a majority, "" if nobody has. The cut has to be older than a lease (200 ms). It
+// is, since isCutOff has waited for proofTimeout.
 func (d *disturber) askBothSides(ctx context.Context, cutOff []int) string {
 	answered := make([][]bool, d.cluster.Len()) // by node and tag
 	var asking sync.WaitGroup
@@ -209,11 +211,9 @@ func (d *disturber) answers(ctx context.Context, node int, tag string) bool {
 func minorities(faults []fault) (found []check.Finding) {
 	for _, f := range faults {
 		if f.Minority != "" {
-			found = append(found, check.Finding{Kind: check.Impossible, Name: minorityAnswers,
+			found = append(found, check.Finding{Kind: check.Impossible, Name: "a minority answers",
 				At: f.Began, Count: 1, Text: fmt.Sprintf("%s without a majority: %v", f.Minority, f)})
 		}
 	}
 	return found
 }
-
-const minorityAnswers = "a minority answers"

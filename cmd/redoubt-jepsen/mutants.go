@@ -184,8 +184,8 @@ func (s *sighting) search(r *result) {
 	})
 }
 
-// dropIfLate forgets a sighting that has come later than it has to, 0 for no limit. An alarm is
-// known to have come by the end of its run.
+// dropIfLate counts a mistake as unnoticed if nobody has noticed it within a limit; 0 is no limit.
+// An alarm has no time of its own, so it gets that of the run's end.
 func (s *sighting) dropIfLate(within, took time.Duration) {
 	times := slices.Collect(maps.Values(s.By))
 	if s.Alarm {

@@ -90,7 +90,8 @@ func (s *settings) again() []string {
 	}
 	switch {
 	case s.addr != "":
-		if add("-addr", s.addr); s.faults != nil {
+		add("-addr", s.addr)
+		if s.faults != nil {
 			add("-faults", strings.Join(s.faults, ","))
 		}
 	case s.command == "mutants":

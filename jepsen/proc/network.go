@@ -23,8 +23,8 @@ type Network interface {
 	node(i int) *process // without a directory
 }
 
-// NewNetwork joins n nodes in the best way that this process can. The seed decides which
-// packets of a node are lost or late, on the ways that do that.
+// NewNetwork joins n nodes in the best way that this process can. The seed decides which packets
+// are lost or late where a Link has Loss or Delay.
 func NewNetwork(n int, seed uint64) (Network, error) {
 	if OwnNetwork() {
 		return ownMachines(n, seed)
