@@ -71,8 +71,9 @@ func TestLearnerBecomesVoter(t *testing.T) {
 	})
 }
 
-// A new leader sends a learner all entries before it knows what is committed. The learner gets its
-// vote only when it has heard that too: until then it would vote for nobody.
+// A new leader may make its request for a learner before it knows what is committed. The learner
+// gets its vote only when it has heard that too: until then it would vote for nobody. The order is
+// not forced: without the wait in Promote about one run in four fails.
 func TestNoVoteForANewcomer(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		if err := g.leader().AddLearner("d:1"); err != nil {
