@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -71,31 +72,58 @@ func TestOldMapTakesNobodyIn(t *testing.T) {
 	})
 }
 
-// By a leader's old map a node that had left the group is a member again. It has moved away once
-// more since, and still has a vote. The leader does not tell the metadata group that it may be
+// By a new leader's old map a node that had left the group is a member again. It has moved away
+// once more since, and still has a vote. The leader does not tell the metadata group that it may be
 // forgotten.
 func TestOldMapLetsNobodyGo(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		heir := g.followers()[0].node
-		moves := g.followers()[1].node
-		g.mu.Lock()
-		m := mustApply(t, g.topology, slotmap.AddNode(slotmap.Node{ID: "d", Incarnation: "1"},
-			slotmap.Group{ID: "of d"}, nil, 0, 0))
-		m = mustApply(t, m, slotmap.MoveNode(moves, "of d"))
-		m = mustApply(t, m, slotmap.MoveNode(moves, testGroup))
-		g.old.Store(m)
-		g.topology = mustApply(t, m, slotmap.MoveNode(moves, "of d"))
-		g.mu.Unlock()
-		if err := g.leader().transfer(t.Context(), slotmap.ServerID(heir, "1")); err != nil {
+		heir, moves := g.followers()[0], g.followers()[1]
+		g.cutOff.Store(true)
+		if err := g.leader().transfer(t.Context(), slotmap.ServerID(heir.node, "1")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(5 * time.Second)
-		g.old.Store(nil)
-		if g.leader().replica.Configuration().Voters() != 3 {
-			t.Fatal("it has no vote any more: the test shows nothing")
-		}
-		if !slices.Contains(g.Map().Group(testGroup).Former, moves) {
-			t.Error("it may be forgotten, and has a vote")
-		}
+		g.until("another leader", func() bool { return g.leader() == heir })
+		synctest.Wait() // the leader before it looks at the map no more
+		g.staysFormer(moves.node)
 	})
+}
+
+// The same for a leader that the map knows, and that cannot tell that its map lags. It does tell
+// the metadata group, which sees from the second level on by which map it went.
+func TestLaggingMapLetsNobodyGo(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		raise := slotmap.RaiseLevel(slotmap.LevelSecond, g.Map().Version)
+		if _, err := g.Change(t.Context(), raise); err != nil {
+			t.Fatal(err)
+		}
+		g.staysFormer(g.followers()[0].node)
+	})
+}
+
+// staysFormer moves a node out of the group, back, and out again; the members' map lacks the last
+// move. It checks that the metadata group goes on waiting for the node's vote to be taken away.
+func (g *trio) staysFormer(moves slotmap.NodeID) {
+	t := g.t
+	t.Helper()
+	add := slotmap.AddNode(slotmap.Node{ID: "d", Incarnation: "1"}, slotmap.Group{ID: "of d"},
+		nil, 0, 0)
+	add.Level = slotmap.NewestLevel
+	m := mustApply(t, g.Map(), add)
+	m = mustApply(t, m, slotmap.MoveNode(moves, "of d"))
+	m = mustApply(t, m, slotmap.MoveNode(moves, testGroup))
+	g.old.Store(m)
+	m = mustApply(t, m, slotmap.MoveNode(moves, "of d"))
+	g.mu.Lock()
+	g.topology = m
+	g.mu.Unlock()
+	g.cutOff.Store(false)
+	time.Sleep(5 * time.Second)
+	if g.leader().replica.Configuration().Voters() != 3 {
+		t.Fatal("it has no vote any more: the test shows nothing")
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !slices.Contains(g.topology.Group(testGroup).Former, moves) {
+		t.Error("it may be forgotten, and has a vote")
+	}
 }
