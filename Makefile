@@ -15,7 +15,7 @@ test: build ; ./scripts/deps.sh && ./scripts/apps.sh && go test -count=1 -timeou
 lint: ; ./scripts/lint.sh
 race: ; go test -race -timeout 30m ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/...
 sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...
-soak: build ; ./scripts/deps.sh && REDOUBT_MIGRATIONS=full go test -v -count=1 -timeout 0 -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc && SIM_HOURS=$(or $(HOURS),1) go test -v -count=1 -timeout 0 -run 'TestRandomSchedules|DuringMigrations' ./jepsen/sim && ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)
+soak: build ; ./scripts/deps.sh && REDOUBT_MIGRATIONS=full go test -v -count=1 -timeout 0 -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc && SIM_SEED=$(or $(SIM_SEED),$$(date +%s)) SIM_HOURS=$(or $(HOURS),1) go test -v -count=1 -timeout 0 -run 'TestRandomSchedules|DuringMigrations' ./jepsen/sim && ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)
 suite: build ; ./scripts/deps.sh && ./jepsen/suite/run.sh $(UNITS)
 demo: build ; ./bin/redoubt-jepsen demo
 proof: build ; ./scripts/deps.sh && ./bin/redoubt-jepsen all && REDOUBT_JEPSEN=full go test -count=1 -run TestShortRun/planted ./cmd/redoubt-jepsen
