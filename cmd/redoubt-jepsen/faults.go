@@ -294,8 +294,8 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 	active, err := d.beginAll(&f)
 	goesOn, end := context.WithCancel(ctx)
 	var asking sync.WaitGroup
-	if kind.cuts && err == nil {
-		asking.Go(func() { f.Minority = d.askBothSides(goesOn, active[0].who) })
+	if cuts := cutOff(active); cuts != nil && err == nil {
+		asking.Go(func() { f.Minority = d.askBothSides(goesOn, cuts) })
 	}
 	if err == nil && (kind.most || voters != nil && leavesMajorities(voters, d.away(active))) {
 		err = d.takesWrites(ctx, name == "split")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -41,12 +42,13 @@ func thaw(d *disturber, who []int) error {
 	return forEach(who, func(i int) error { return d.disks[i].Thaw() })
 }
 
-// hangs tries a write to the disk of a node, which must not end.
+// hangs tries a write to the disk of a node, which must not end. Another process makes it: see
+// proc.Disk.Freeze.
 func (d *disturber) hangs(i int) string {
 	written := make(chan error, 1)
 	go func() { // it ends when the disk goes on
 		probe := filepath.Join(d.cluster.DataDir(i), "probe")
-		written <- errors.Join(os.WriteFile(probe, nil, 0o600), os.Remove(probe))
+		written <- errors.Join(exec.Command("touch", probe).Run(), os.Remove(probe))
 	}()
 	select {
 	case <-written:

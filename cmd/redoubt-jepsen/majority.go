@@ -24,7 +24,7 @@ import (
 // A minority must not. While nodes are cut off, each node is asked for each slot, again and again
 // (askBothSides). A node that is alone must not answer, and of two halves only one may answer for a
 // slot. The histories would show that only if a client happened to ask the wrong node, and got an
-// old value from it. Faults that happen together are not checked in this way.
+// old value from it.
 
 // voters lists the addresses of the voters of each group, the metadata group too, as its leader
 // knows them.
@@ -152,10 +152,24 @@ func longOutages(faults, busy []fault) (found []check.Finding) {
 	return found
 }
 
+// cutOff lists, for each fault that cuts, the nodes that it has cut off. There are none while a
+// replica has left: its master is a majority by itself then.
+func cutOff(active []activeFault) (cuts [][]int) {
+	for _, a := range active {
+		if a.name == "leave" {
+			return nil
+		}
+		if a.cuts {
+			cuts = append(cuts, a.who)
+		}
+	}
+	return cuts
+}
+
 // askBothSides asks all nodes for all slots that clients use, until ctx ends. It says who has
 // answered without a majority, "" if nobody has. The cut has to be older than a lease (200 ms). It
 // is, since isCutOff has waited for proofTimeout.
-func (d *disturber) askBothSides(ctx context.Context, cutOff []int) string {
+func (d *disturber) askBothSides(ctx context.Context, cuts [][]int) string {
 	answered := make([][]bool, d.cluster.Len()) // by node and tag
 	var asking sync.WaitGroup
 	for node := range answered {
@@ -165,19 +179,22 @@ func (d *disturber) askBothSides(ctx context.Context, cutOff []int) string {
 		}
 	}
 	asking.Wait()
-	if node, tag, found := inMinority(answered, cutOff); found {
-		return fmt.Sprintf("%s answered for the slot of %s", d.cluster.Addr(node), workload.Tag(tag))
+	for _, cut := range cuts {
+		if node, tag, found := inMinority(answered, cut); found {
+			return fmt.Sprintf("%s answered for the slot of %s", d.cluster.Addr(node),
+				workload.Tag(tag))
+		}
 	}
 	return ""
 }
 
 // inMinority finds a node that is cut off and has answered for a slot, though it is alone or the
 // other side has answered for that slot too.
-func inMinority(answered [][]bool, cutOff []int) (node, tag int, found bool) {
-	for _, node := range cutOff {
+func inMinority(answered [][]bool, cut []int) (node, tag int, found bool) {
+	for _, node := range cut {
 		for tag, yes := range answered[node] {
 			for other := range answered {
-				if yes && (len(cutOff) == 1 || answered[other][tag] && !slices.Contains(cutOff, other)) {
+				if yes && (len(cut) == 1 || answered[other][tag] && !slices.Contains(cut, other)) {
 					return node, tag, true
 				}
 			}

@@ -30,6 +30,7 @@ type sighting struct {
 	By      map[string]time.Duration `json:"by"`              // when each workload noticed it
 	Alarm   bool                     `json:"alarm,omitempty"` // a node's log has told it
 	Problem string                   `json:"problem,omitempty"`
+	Missed  int                      `json:"missed,omitempty"` // runs before, which noticed nothing
 
 	Workloads []string `json:"workloads"` // that were played
 	Page      string   `json:"page"`      // with the details, beside the matrix
@@ -129,10 +130,10 @@ func (s *settings) tryMutant(
 	if err != nil {
 		return nil, err
 	}
-	for range mutantAttempts {
+	for missed := range mutantAttempts {
 		found = &sighting{Mutant: m.Name, About: m.About, Faults: m.Faults,
 			Workloads: own.workloads, By: make(map[string]time.Duration),
-			Page: m.Name + "/" + reportFile}
+			Page: m.Name + "/" + reportFile, Missed: missed}
 		r, err := play(ctx, &own, progress)
 		if ctx.Err() != nil { // what was interrupted shows nothing
 			return nil, ctx.Err()
@@ -301,6 +302,9 @@ func printSightings(out io.Writer, seen []*sighting) {
 	for _, f := range seen {
 		if !f.Noticed() {
 			fmt.Fprintf(out, "NOBODY HAS NOTICED %s: %s %s\n", f.Mutant, f.About, f.Problem)
+		} else if f.Missed > 0 {
+			fmt.Fprintf(out, "%s was noticed only in run %d; the seconds are of that run\n", f.Mutant,
+				f.Missed+1)
 		}
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
@@ -106,6 +108,12 @@ func TestShortRun(t *testing.T) {
 			t.Errorf("the roles were %s, and are %s", before, roles())
 		}
 	})
+	t.Run("killed while a disk stalls", func(t *testing.T) {
+		if err := proc.TryDisk(); err != nil {
+			t.Skip("no disk can stall here: ", err)
+		}
+		killWhileStalled(t, filepath.Join(dir, "redoubt-jepsen"))
+	})
 	t.Run("planted", func(t *testing.T) {
 		if os.Getenv("REDOUBT_JEPSEN") != "full" {
 			t.Skip("make proof plays it, alone on its machine: its clients have to be quick")
@@ -128,6 +136,38 @@ func TestShortRun(t *testing.T) {
 		}
 		contain(t, run(t, 1, "check", filepath.Join(results, "redoubt.jsonl")), all)
 	})
+}
+
+// killWhileStalled kills the command and all its children at the worst moment. No process may stay,
+// and no loop device, which a mount or a namespace that stayed would keep.
+func killWhileStalled(t *testing.T, program string) {
+	results := t.TempDir()
+	left := func() (found []string) {
+		commands, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+		devices, _ := filepath.Glob("/sys/block/loop*/loop/backing_file")
+		for _, file := range append(commands, devices...) {
+			if text, _ := os.ReadFile(file); bytes.Contains(text, []byte(results)) {
+				found = append(found, strings.ReplaceAll(string(text), "\x00", " "))
+			}
+		}
+		return found
+	}
+	cmd := exec.Command(program, "test", "-faults", "disk-stall", "-workload", "set", "-out", results)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	stalls := proc.Until(2*settleTimeout, func() bool {
+		return slices.ContainsFunc(left(), func(s string) bool { return strings.HasPrefix(s, "touch ") })
+	})
+	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have ended: then nothing has stalled
+	_ = cmd.Wait()
+	if !stalls {
+		t.Fatal("no write has hung")
+	}
+	if !proc.Until(settleTimeout, func() bool { return len(left()) == 0 }) {
+		t.Errorf("these are left: %q", left())
+	}
 }
 
 func contain(t *testing.T, text string, parts ...string) {

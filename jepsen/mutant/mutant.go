@@ -159,6 +159,9 @@ func parse(text string) (m Mutant, err error) {
 	if m.About == "" || m.Faults == "" || len(m.edits) == 0 {
 		return m, errors.New("it needs a description, faults and places")
 	}
+	if m.Within != 0 && m.Test != "" {
+		return m, errors.New("within is for workloads, and not for tests")
+	}
 	return m, nil
 }
 

@@ -2,6 +2,7 @@ package proc
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -15,7 +16,7 @@ import (
 // cluster config file and the log stay outside. Only root can make one.
 type Disk struct {
 	image, mount string
-	frozen       bool
+	thaw         func() error // nil unless it is frozen
 }
 
 // NewDisk gives node i, which does not run, a disk of so many MiB, whose image is in dir.
@@ -103,20 +104,44 @@ func (d *Disk) Drain() error {
 	return errors.Join(os.Remove(d.ballast()), dir.Sync(), dir.Close())
 }
 
-// Freeze makes every write hang.
+// keepFrozen is a script that freezes a file system, says so, and thaws it when its input ends.
+const keepFrozen = `trap "" PIPE; fsfreeze -f "$0" || exit; echo; read line; fsfreeze -u "$0"`
+
+// Freeze makes every write hang. Not even SIGKILL ends a process whose write hangs, so the disk has
+// to thaw however this process ends: a shell in a session of its own sees to that. It notices only
+// when all threads have ended, so this process must not write to the disk meanwhile.
 func (d *Disk) Freeze() error {
-	err := run("fsfreeze", "-f", d.mount)
-	d.frozen = err == nil
-	return err
+	var said bytes.Buffer
+	cmd := exec.Command("sh", "-c", keepFrozen, d.mount)
+	cmd.Stderr, cmd.SysProcAttr = &said, &syscall.SysProcAttr{Setsid: true}
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr); err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	d.thaw = func() error {
+		_ = in.Close() // Wait tells what came of it
+		if err := cmd.Wait(); err != nil {
+			return fmt.Errorf("fsfreeze %s: %w: %s", d.mount, err, bytes.TrimSpace(said.Bytes()))
+		}
+		return nil
+	}
+	if _, err := out.Read(make([]byte, 1)); err != nil {
+		return cmp.Or(d.Thaw(), err)
+	}
+	return nil
 }
 
 // Thaw lets writes go on.
 func (d *Disk) Thaw() error {
-	if !d.frozen {
+	thaw := d.thaw
+	if d.thaw = nil; thaw == nil {
 		return nil
 	}
-	d.frozen = false
-	return run("fsfreeze", "-u", d.mount)
+	return thaw()
 }
 
 // CutPower kills a stopped node and drops what the kernel has not written to its disk yet. It
