@@ -111,9 +111,9 @@ func neverAcknowledged(ops []check.Op, took time.Duration) string {
 	return ""
 }
 
-// leastReads is how many single reads show that replicas answer none. One in 18 is sent to a
-// replica of its key, so chance explains that in fewer than one run of ten million.
-const leastReads = 300
+// leastReads is how many single reads for each master show that replicas answer none. Some 17 of
+// them are sent to a replica of their key, so chance explains that in one run of ten million.
+const leastReads = 100
 
 // singleReads counts the reads of a workload that may be sent to any node, and those that a replica
 // has answered.

@@ -10,16 +10,18 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
 // The command all plays a short form of everything: a run with the faults that matter most, the
 // demonstration, which has to fail on Redis, and some planted mistakes, which have to be noticed.
-// With -hours it goes on with runs whose faults and seeds are chosen by chance.
+// With -hours it goes on with runs whose faults and workloads are chosen by chance.
 
 // part is a command with what it shows.
 type part struct {
@@ -83,8 +85,8 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 		began := time.Now()
 		results := filepath.Join(*dir, name)
 		var said bytes.Buffer
-		given := slices.Concat(p.args, []string{"-out", results, "-server", *server,
-			fmt.Sprintf("-proxy=%t", *proxy)})
+		given := slices.Concat(p.args[:1], []string{"-out", results, "-server", *server,
+			fmt.Sprintf("-proxy=%t", *proxy)}, p.args[1:])
 		err := run(ctx, given, &said, progress)
 		for n := 1; n < demoAttempts && shownNothing(err); n++ {
 			err = run(ctx, given, &said, progress)
@@ -133,10 +135,21 @@ const byChance = "chance-"
 // faultsByChance is how many such a run has, at least.
 const faultsByChance = 4
 
-// partByChance makes a run of some of the faults that are possible here. About half of them happen
-// together with another one.
+// workloadsByChance is how many it has.
+const workloadsByChance = 8
+
+// partByChance makes a run of some workloads, and of some of the faults that are possible here.
+// About half of these happen together with another one. Now and then the cluster has another shape,
+// or reads in another way.
 func partByChance(r *rand.Rand, possible []string) part {
-	anyFault := func() string { return possible[r.IntN(len(possible))] }
+	oneOf := func(words ...string) string { return words[r.IntN(len(words))] }
+	anyFault := func() string {
+		name := oneOf(possible...)
+		if k, _ := faultNamed(name); k.is(aimed) {
+			name += oneOf("", "", ":replica", ":meta")
+		}
+		return name
+	}
 	var faults []string
 	for len(faults) < faultsByChance {
 		one, other := anyFault(), anyFault()
@@ -145,7 +158,11 @@ func partByChance(r *rand.Rand, possible []string) part {
 		}
 		faults = append(faults, one)
 	}
-	seed := fmt.Sprint(r.IntN(1_000_000) + 1)
-	list := strings.Join(faults, ",")
-	return part{list + ", seed " + seed, []string{"test", "-faults", list, "-seed", seed}}
+	workloads := workload.Names()
+	r.Shuffle(len(workloads), reflect.Swapper(workloads))
+	flags := fmt.Sprintf("-faults %s -workload %s -seed %d%s%s", strings.Join(faults, ","),
+		strings.Join(workloads[:workloadsByChance], ","), r.IntN(1_000_000)+1,
+		oneOf("", "", "", " -members 3", " -masters 4"),
+		oneOf("", "", "", " -- --read-consistency quorum"))
+	return part{flags, strings.Fields("test " + flags)}
 }

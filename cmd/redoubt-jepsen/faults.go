@@ -4,20 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
-// A fault is a row of faultKinds: whom it hits, what it does, how it is taken back, and what proves
-// that it has struck. The disturber plays the rows that were asked for. What they do is in the
-// files faults_*.go.
+// A kind of fault is a row of a table: whom it hits, what it does, how it is taken back, and what
+// proves that it has struck. The tables are in the files faults_*.go, with what their rows do. The
+// disturber plays the rows that were asked for.
 
 // fault is something that was done to nodes.
 type fault struct {
@@ -28,8 +28,10 @@ type fault struct {
 	Ended  time.Duration `json:"ended"`  // when it was taken back
 	Served time.Duration `json:"served"` // when all nodes were in order again
 
-	// Writes is when all slots that clients use had taken a write in spite of it. It is 0 where that
-	// is not asked, since a group may be without a majority.
+	// Recovery is how long after it was taken back all slots that clients use took a write.
+	Recovery time.Duration `json:"recovery,omitempty"`
+	// Writes is when they all had taken one in spite of it. It is 0 where that is not asked, since a
+	// group may be without a majority.
 	Writes time.Duration `json:"writes,omitempty"`
 	// Minority says which node has answered though it was cut off from its majority.
 	Minority string `json:"minority,omitempty"`
@@ -45,6 +47,8 @@ func (f fault) String() string {
 		f.Kind, f.Target, f.Began.Seconds(), f.Ended.Seconds(), f.Proof)
 	if f.Writes > 0 {
 		text += fmt.Sprintf("; all slots took writes within %.1f s", f.outage().Seconds())
+	} else if f.Recovery > 0 {
+		text += fmt.Sprintf("; all slots took writes %.1f s later", f.Recovery.Seconds())
 	}
 	return text + fmt.Sprintf("; all in order at %.1f s", f.Served.Seconds())
 }
@@ -59,61 +63,44 @@ const (
 	clocks        // a server that was built so that its clock can be set
 )
 
+// trait is something that holds for some kinds of faults. Several are joined by |.
+type trait uint16
+
+const (
+	rare   trait = 1 << iota // it happens only if it is asked for
+	ours                     // only Redoubt can do it, or survive it
+	aimed                    // it hits a master, or the node that is named behind a colon
+	most                     // it leaves no group without a majority of its members
+	votes                    // those whom it hits go on voting
+	cuts                     // those whom it hits cannot talk with the others
+	splits                   // two groups that have their majorities may not reach each other
+	erases                   // the node may have none of its data afterwards
+	first                    // it cannot begin while another fault goes on
+	last                     // no other fault can begin while it goes on
+)
+
+// action is something that is done to nodes.
+type action func(d *disturber, who []int) error
+
 // faultKind is one way to disturb a cluster.
 type faultKind struct {
-	name string
-	need need
-	rare bool                              // happens only if it is asked for
-	most bool                              // it leaves no group without a majority of its members
-	cuts bool                              // those whom it hits cannot talk with the others
-	ours bool                              // only Redoubt can do it, or survive it
-	who  func(d *disturber) ([]int, error) // picks the nodes that it hits
-	do   func(d *disturber, who []int) error
-	undo func(d *disturber, who []int) error // after hold
-	hold time.Duration
+	name   string
+	traits trait
+	need   need
+	who    func(d *disturber) ([]int, error) // picks the nodes that it hits
+	do     action
+	undo   action // after hold
+	hold   time.Duration
 	// proof says what shows that a node has been hit, "" if nothing does.
 	proof func(d *disturber, i int) string
 }
 
+// is reports whether a kind has one of some traits.
+func (k faultKind) is(t trait) bool { return k.traits&t != 0 }
+
 func faultKinds() []faultKind {
-	return []faultKind{
-		{name: "kill", most: true, who: (*disturber).master, do: send(syscall.SIGKILL),
-			undo: launch, hold: 4 * time.Second, proof: noProcess},
-		{name: "kill-all", who: (*disturber).everybody, do: send(syscall.SIGKILL), undo: launch,
-			hold: time.Second, proof: noProcess},
-		{name: "wipe", most: true, who: (*disturber).master, do: wipe, undo: launch,
-			hold: 4 * time.Second, proof: noProcess},
-		{name: "pause", most: true, who: (*disturber).master, do: pause,
-			undo: send(syscall.SIGCONT), hold: 5 * time.Second, proof: (*disturber).isSilent},
-		{name: "partition", need: network, most: true, cuts: true, who: (*disturber).master,
-			do: cut, undo: heal, hold: 8 * time.Second, proof: (*disturber).isCutOff},
-		{name: "split", need: network, most: true, cuts: true, who: (*disturber).half,
-			do: cut, undo: heal, hold: 8 * time.Second, proof: (*disturber).isCutOff},
-		{name: "failover", most: true, who: (*disturber).replica, do: failover,
-			undo: nothing, hold: time.Second, proof: (*disturber).leads},
-		{name: "mute", need: network, rare: true, most: true, cuts: true, who: (*disturber).master,
-			do: loseOutgoing, undo: heal, hold: 6 * time.Second, proof: (*disturber).isCutOff},
-		{name: "deaf", need: network, rare: true, most: true, cuts: true, who: (*disturber).master,
-			do: loseIncoming, undo: heal, hold: 6 * time.Second, proof: (*disturber).isCutOff},
-		{name: "slow", need: network, rare: true, who: (*disturber).everybody, do: slowDown,
-			undo: heal, hold: 8 * time.Second, proof: (*disturber).isSlow},
-		{name: "power", need: disks, rare: true, who: (*disturber).everybody, do: cutPower,
-			undo: launch, hold: time.Second, proof: noProcess},
-		{name: "torn", rare: true, ours: true, who: (*disturber).everybody, do: tear,
-			undo: launch, hold: time.Second, proof: noProcess},
-		{name: "disk-full", need: disks, rare: true, most: true, who: (*disturber).master, do: fill,
-			undo: drain, hold: 5 * time.Second, proof: (*disturber).isFull},
-		{name: "disk-stall", need: disks, rare: true, most: true, who: (*disturber).master,
-			do: freeze, undo: thaw, hold: 5 * time.Second, proof: (*disturber).hangs},
-		{name: "clock", need: clocks, rare: true, most: true, who: (*disturber).master,
-			do: setClock, undo: resetClock, hold: 5 * time.Second, proof: (*disturber).isOff},
-		{name: "damage", rare: true, most: true, ours: true, who: (*disturber).master, do: damage,
-			undo: repair, hold: 4 * time.Second, proof: noProcess},
-		{name: "leave", rare: true, most: true, ours: true, who: (*disturber).replica, do: leave,
-			undo: join, hold: 2 * time.Second, proof: (*disturber).isUnknown},
-		{name: "upgrade", rare: true, ours: true, who: (*disturber).everybody, do: upgrade,
-			undo: nothing, proof: (*disturber).runsAgain},
-	}
+	return slices.Concat(processFaults(), networkFaults(), diskFaults(), clockFaults(),
+		memberFaults())
 }
 
 func faultNames() (names []string) {
@@ -123,14 +110,25 @@ func faultNames() (names []string) {
 	return names
 }
 
-// faultNamed returns a kind of fault.
-func faultNamed(name string) (faultKind, bool) {
+// faultNamed returns a kind of fault, such as kill or kill:replica.
+func faultNamed(name string) (k faultKind, known bool) {
+	name, target, targeted := strings.Cut(name, ":")
 	kinds := faultKinds()
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.name == name })
-	if i < 0 {
-		return faultKind{}, false
+	if i < 0 || targeted && !kinds[i].is(aimed) {
+		return k, false
 	}
-	return kinds[i], true
+	switch k = kinds[i]; {
+	case target == "replica":
+		k.who = (*disturber).replica
+	case target == "meta":
+		k.who, k.traits = (*disturber).metaLeader, k.traits|ours|first
+	case targeted:
+		return k, false
+	case k.is(aimed):
+		k.who = (*disturber).master
+	}
+	return k, true
 }
 
 // hasKind reports whether a fault, or one of several that are joined by +, is of such a kind.
@@ -146,17 +144,14 @@ func needs(together string, what need) bool {
 	return hasKind(together, func(k faultKind) bool { return k.need == what })
 }
 
-// mayOverlap reports whether the second fault can happen while the first one goes on. A fault that
-// needs a cluster in order has to be the first, and one that hits all nodes the second. A node
-// whose disk stalls cannot be killed. Two faults that erase data might take both copies of a key,
-// and what is erased cannot be torn.
+// mayOverlap reports whether the second fault can begin while the first one goes on. A fault that
+// is last kills whomever it likes, and a node whose disk stalls cannot be killed. Two faults that
+// erase data might take all copies of a key, and what is erased cannot be torn.
 func mayOverlap(one, other string) bool {
-	first := []string{"failover", "leave", "upgrade"}
-	all := []string{"kill-all", "power", "torn", "upgrade"}
-	erasing := []string{"wipe", "damage", "leave"}
-	return one != other && !slices.Contains(first, other) && !slices.Contains(all, one) &&
-		!(needs(one, disks) && slices.Contains(all, other)) &&
-		!(slices.Contains(erasing, one) && (slices.Contains(erasing, other) || other == "torn"))
+	a, _ := faultNamed(one)
+	b, _ := faultNamed(other)
+	return a.name != b.name && !a.is(last) && !b.is(first) && !(a.need == disks && b.is(last)) &&
+		!(a.is(erases) && (b.is(erases) || b.name == "torn"))
 }
 
 // checkFault refuses a fault that does not exist, and several that cannot happen together.
@@ -164,8 +159,8 @@ func checkFault(together string) error {
 	names := strings.Split(together, "+")
 	for i, name := range names {
 		if _, known := faultNamed(name); !known {
-			return fmt.Errorf("there is no fault %q; there are %s", name,
-				strings.Join(faultNames(), ", "))
+			return fmt.Errorf("there is no fault %q; there are %s; those that hit a master may "+
+				"end in :replica or :meta", name, strings.Join(faultNames(), ", "))
 		}
 		for _, earlier := range names[:i] {
 			if !mayOverlap(earlier, name) {
@@ -184,6 +179,21 @@ func forEach(who []int, do func(i int) error) (err error) {
 	return err
 }
 
+// often does something and takes it back several times, and then does it once more. The pauses are
+// of all lengths from less than a heartbeat to more than an election.
+func often(do, undo action) action {
+	const times, shortest, doublings = 5, 20 * time.Millisecond, 6.5
+	return func(d *disturber, who []int) error {
+		for _, act := range slices.Repeat([]action{do, undo}, times) {
+			if err := act(d, who); err != nil {
+				return err
+			}
+			time.Sleep(time.Duration(float64(shortest) * math.Exp2(doublings*d.rand.Float64())))
+		}
+		return do(d, who)
+	}
+}
+
 // nothing undoes a fault that ends by itself.
 func nothing(*disturber, []int) error { return nil }
 
@@ -197,6 +207,7 @@ const (
 // disturber plays the faults of a run.
 type disturber struct {
 	system  system
+	masters int
 	cluster *proc.Cluster
 	network proc.Network // nil where there can be none
 	disks   []*proc.Disk // the same
@@ -220,8 +231,8 @@ func (d *disturber) start(s *settings, dir string) error {
 		return err
 	}
 	if proc.TryNetwork() != nil {
-		d.cluster, err = proc.New(server, dir, masters*(1+replicas), s.nodeArgs()...)
-	} else if d.network, err = proc.NewNetwork(masters*(1+replicas), s.seed); err == nil {
+		d.cluster, err = proc.New(server, dir, s.nodes(), s.nodeArgs()...)
+	} else if d.network, err = proc.NewNetwork(s.nodes(), s.seed); err == nil {
 		d.cluster, err = proc.NewOn(d.network, server, dir, s.nodeArgs()...)
 	}
 	if err != nil {
@@ -236,7 +247,7 @@ func (d *disturber) start(s *settings, dir string) error {
 			d.disks = append(d.disks, disk)
 		}
 	}
-	return d.cluster.Form(replicas)
+	return d.cluster.Form(s.members - 1)
 }
 
 // close ends all that start has begun.
@@ -294,11 +305,11 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 	active, err := d.beginAll(&f)
 	goesOn, end := context.WithCancel(ctx)
 	var asking sync.WaitGroup
-	if cuts := cutOff(active); cuts != nil && err == nil {
-		asking.Go(func() { f.Minority = d.askBothSides(goesOn, cuts) })
+	if sides := cutOff(active); sides != nil && err == nil {
+		asking.Go(func() { f.Minority = d.askBothSides(goesOn, sides) })
 	}
-	if err == nil && (kind.most || voters != nil && leavesMajorities(voters, d.away(active))) {
-		err = d.takesWrites(ctx, name == "split")
+	if err == nil && (kind.is(most) || voters != nil && leavesMajorities(voters, d.away(active))) {
+		err = d.takesWrites(ctx, hasKind(name, func(k faultKind) bool { return k.is(splits) }))
 		f.Writes = time.Since(d.began)
 	}
 	for _, a := range active {
@@ -310,8 +321,10 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 	for _, a := range slices.Backward(active) {
 		err = errors.Join(err, a.undo(d, a.who))
 	}
-	if err == nil {
-		err = d.settle()
+	if undone := time.Now(); err == nil {
+		err = d.takesWrites(ctx, false)
+		f.Recovery = time.Since(undone)
+		err = errors.Join(err, d.settle())
 	}
 	f.Served = time.Since(d.began)
 	return f, err
@@ -346,12 +359,11 @@ func (d *disturber) beginAll(f *fault) (active []activeFault, err error) {
 	return active, err
 }
 
-// away lists the addresses of the nodes that faults have hit, and whose votes may be missing. A
-// failover takes no vote away.
+// away lists the addresses of the nodes that faults have hit, and whose votes may be missing.
 func (d *disturber) away(active []activeFault) (addrs []string) {
 	for _, a := range active {
 		for _, i := range a.who {
-			if a.name != "failover" {
+			if !a.is(votes) {
 				addrs = append(addrs, d.cluster.Addr(i))
 			}
 		}
@@ -409,25 +421,36 @@ func (d *disturber) allRun() error {
 }
 
 // master picks one by chance.
-func (d *disturber) master() ([]int, error) { return d.oneOf("master") }
+func (d *disturber) master() ([]int, error) {
+	return d.oneOf("a master", func(i int) bool { return d.cluster.Role(i) == "master" })
+}
 
 // replica picks one by chance.
-func (d *disturber) replica() ([]int, error) { return d.oneOf("slave") }
+func (d *disturber) replica() ([]int, error) {
+	return d.oneOf("a replica", func(i int) bool { return d.cluster.Role(i) == "slave" })
+}
+
+// metaLeader picks the leader of the metadata group.
+func (d *disturber) metaLeader() ([]int, error) {
+	return d.oneOf("the metadata leader", func(i int) bool {
+		id := d.cluster.Call(i, "CLUSTER", "MYID").Value.String()
+		return id != "" && id == d.cluster.Info(i, "raft_meta_leader", "INFO", "raft")
+	})
+}
 
 // oneOf picks a node that has a role. It may have to wait: another fault may have just hit one.
-func (d *disturber) oneOf(role string) (who []int, err error) {
+func (d *disturber) oneOf(role string, has func(i int) bool) (who []int, err error) {
 	order := d.rand.Perm(d.cluster.Len())
 	if !proc.Until(settleTimeout, func() bool {
 		i := slices.IndexFunc(order, func(i int) bool {
-			return !slices.Contains(d.hit, i) && d.cluster.Running(i) &&
-				d.cluster.Role(i) == role
+			return !slices.Contains(d.hit, i) && d.cluster.Running(i) && has(i)
 		})
 		if i >= 0 {
 			who = []int{order[i]}
 		}
 		return who != nil
 	}) {
-		return nil, fmt.Errorf("no node is a %s", role)
+		return nil, fmt.Errorf("no node is %s", role)
 	}
 	return who, nil
 }
@@ -435,6 +458,11 @@ func (d *disturber) oneOf(role string) (who []int, err error) {
 // half picks half of the nodes by chance.
 func (d *disturber) half() ([]int, error) {
 	return d.rand.Perm(d.cluster.Len())[:d.cluster.Len()/2], nil
+}
+
+// majority picks just more than half of them.
+func (d *disturber) majority() ([]int, error) {
+	return d.rand.Perm(d.cluster.Len())[:d.cluster.Len()/2+1], nil
 }
 
 func (d *disturber) everybody() ([]int, error) { return d.rand.Perm(d.cluster.Len()), nil }

@@ -8,6 +8,11 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
+func clockFaults() []faultKind {
+	return []faultKind{{name: "clock", traits: rare | aimed | most | votes, need: clocks,
+		do: setClock, undo: resetClock, hold: 5 * time.Second, proof: (*disturber).isOff}}
+}
+
 // buildClock makes a server whose clock can be set.
 func (s *settings) buildClock(note note) (remove func(), err error) {
 	note("building a server whose clock can be set")

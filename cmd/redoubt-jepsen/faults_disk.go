@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,21 @@ import (
 	"syscall"
 	"time"
 )
+
+func diskFaults() []faultKind {
+	return []faultKind{
+		{name: "power", traits: rare | last, need: disks, who: (*disturber).everybody,
+			do: cutPower, undo: launch, hold: time.Second, proof: noProcess},
+		{name: "torn", traits: rare | ours | last, who: (*disturber).everybody,
+			do: tear, undo: launch, hold: time.Second, proof: noProcess},
+		{name: "disk-full", traits: rare | aimed | most, need: disks,
+			do: fill, undo: drain, hold: 5 * time.Second, proof: (*disturber).isFull},
+		{name: "disk-stall", traits: rare | aimed | most, need: disks,
+			do: freeze, undo: thaw, hold: 5 * time.Second, proof: (*disturber).hangs},
+		{name: "damage", traits: rare | ours | aimed | most | erases,
+			do: damage, undo: repair, hold: 4 * time.Second, proof: noProcess},
+	}
+}
 
 // diskMiB is the size of each node's disk, where nodes have disks of their own. Only what is used
 // takes space.
@@ -58,20 +74,31 @@ func (d *disturber) hangs(i int) string {
 	}
 }
 
-// damage kills nodes and flips a bit in the last file of each one's log.
+// damage kills nodes and flips a bit in the last file of each one's log, or in a snapshot.
 func damage(d *disturber, who []int) error {
 	return errors.Join(send(syscall.SIGKILL)(d, who), forEach(who, func(i int) error {
-		logs, _ := filepath.Glob(filepath.Join(d.cluster.DataDir(i), "groups/group-*/wal/*.wal"))
+		group := filepath.Join(d.cluster.DataDir(i), "groups/group-*")
+		logs, _ := filepath.Glob(filepath.Join(group, "wal/*.wal"))
+		snapshots, _ := filepath.Glob(filepath.Join(group, "snapshots/*[0-9]/dump.rdb"))
 		if len(logs) == 0 {
 			return errors.New("it has no log to damage")
 		}
-		b, err := os.ReadFile(logs[len(logs)-1])
-		if written := len(bytes.TrimRight(b, "\x00")); written > 0 {
-			b[d.rand.IntN(written)] ^= 1 << d.rand.IntN(8)
+		path := logs[len(logs)-1]
+		b, err := os.ReadFile(path)
+		if len(snapshots) > 0 && (d.rand.IntN(2) == 0 || writtenPart(b) == 0) {
+			path = snapshots[d.rand.IntN(len(snapshots))]
+			b, err = os.ReadFile(path)
 		}
-		return errors.Join(err, os.WriteFile(logs[len(logs)-1], b, 0o600))
+		if writtenPart(b) == 0 {
+			return errors.Join(err, fmt.Errorf("%s has nothing to damage", path))
+		}
+		b[d.rand.IntN(writtenPart(b))] ^= 1 << d.rand.IntN(8)
+		return os.WriteFile(path, b, 0o600)
 	}))
 }
+
+// writtenPart is the length of a file without the zeros at its end, which logs keep in reserve.
+func writtenPart(file []byte) int { return len(bytes.TrimRight(file, "\x00")) }
 
 // tear kills nodes, and lets each of their logs end in an append that has reached the disk in part.
 // A kill alone seldom leaves one. The nodes have to start again without help.
@@ -98,7 +125,7 @@ func tear(d *disturber, who []int) error {
 func (d *disturber) tearLog(path string) (torn bool, err error) {
 	const header, frame, page = 32, 8, 4096
 	b, err := os.ReadFile(path)
-	end := (len(bytes.TrimRight(b, "\x00")) + frame - 1) / frame * frame
+	end := (writtenPart(b) + frame - 1) / frame * frame
 	if err != nil || end <= header {
 		return false, err
 	}

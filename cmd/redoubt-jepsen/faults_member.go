@@ -4,11 +4,21 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
 // Faults that change who is in a group, and who leads it.
+
+func memberFaults() []faultKind {
+	return []faultKind{
+		{name: "failover", traits: most | votes | first, who: (*disturber).replica,
+			do: failover, undo: nothing, hold: time.Second, proof: (*disturber).leads},
+		{name: "leave", traits: rare | ours | most | erases | first, who: (*disturber).replica,
+			do: leave, undo: join, hold: 2 * time.Second, proof: (*disturber).isUnknown},
+	}
+}
 
 // leave has a replica leave the cluster, by redis-cli.
 func leave(d *disturber, who []int) error {

@@ -13,8 +13,58 @@ import (
 
 // Faults of the network between nodes. Clients go on reaching all of them.
 
+func networkFaults() []faultKind {
+	const short, long = 6 * time.Second, 8 * time.Second
+	kinds := []faultKind{
+		{name: "partition", traits: aimed | most | cuts,
+			do: cut, hold: long, proof: (*disturber).isCutOff},
+		{name: "partition-often", traits: rare | aimed | first,
+			do: often(cut, heal), proof: (*disturber).isCutOff},
+		{name: "mute", traits: rare | aimed | most | cuts,
+			do: loseOutgoing, hold: short, proof: (*disturber).isCutOff},
+		{name: "deaf", traits: rare | aimed | most | cuts,
+			do: loseIncoming, hold: short, proof: (*disturber).isCutOff},
+		{name: "split", traits: most | cuts | splits, who: (*disturber).half,
+			do: cut, hold: long, proof: (*disturber).isCutOff},
+		{name: "bridge", traits: rare | most | splits, who: (*disturber).half,
+			do: cutButOne, hold: long, proof: (*disturber).isCutOff},
+		{name: "ring", traits: rare, who: (*disturber).everybody,
+			do: cutToRing, hold: long, proof: (*disturber).isCutOff},
+		{name: "slow", traits: rare | most | votes, who: (*disturber).everybody,
+			do: slowDown, hold: long, proof: (*disturber).isSlow},
+	}
+	for i := range kinds {
+		kinds[i].need, kinds[i].undo = network, heal
+	}
+	return kinds
+}
+
 func cut(d *disturber, who []int) error {
 	d.network.Ways().Cut(who...)
+	return nil
+}
+
+// cutButOne cuts nodes off from the others but one, which goes on reaching both sides.
+func cutButOne(d *disturber, who []int) error {
+	ways := d.network.Ways()
+	others := ways.Others(who...)
+	bridge := d.rand.IntN(len(others))
+	others = slices.Delete(others, bridge, bridge+1)
+	ways.Set(who, others, proc.Link{Cut: true})
+	ways.Set(others, who, proc.Link{Cut: true})
+	return nil
+}
+
+// cutToRing puts nodes in a ring, and lets each reach only its nearest neighbours: as few as make a
+// majority with it. No two have the same majority.
+func cutToRing(d *disturber, who []int) error {
+	reach := (len(who)/2 + 1) / 2 // to each side
+	for at, from := range who {
+		for distance := reach + 1; distance < len(who)-reach; distance++ {
+			to := who[(at+distance)%len(who)]
+			d.network.Ways().Set([]int{from}, []int{to}, proc.Link{Cut: true})
+		}
+	}
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
@@ -14,8 +15,30 @@ import (
 
 // Faults that kill, stop and restart the processes of nodes.
 
+func processFaults() []faultKind {
+	kill, resume := send(syscall.SIGKILL), send(syscall.SIGCONT)
+	return []faultKind{
+		{name: "kill", traits: aimed | most,
+			do: kill, undo: launch, hold: 4 * time.Second, proof: noProcess},
+		{name: "kill-often", traits: rare | aimed | first,
+			do: often(kill, launch), undo: launch, proof: noProcess},
+		{name: "kill-most", traits: rare | last, who: (*disturber).majority,
+			do: kill, undo: launch, hold: 4 * time.Second, proof: noProcess},
+		{name: "kill-all", traits: last, who: (*disturber).everybody,
+			do: kill, undo: launch, hold: time.Second, proof: noProcess},
+		{name: "wipe", traits: aimed | most | erases,
+			do: wipe, undo: launch, hold: 4 * time.Second, proof: isWiped},
+		{name: "pause", traits: aimed | most,
+			do: pause, undo: resume, hold: 5 * time.Second, proof: (*disturber).isSilent},
+		{name: "pause-often", traits: rare | aimed | first,
+			do: often(pause, resume), undo: resume, proof: (*disturber).isSilent},
+		{name: "upgrade", traits: rare | ours | first | last, who: (*disturber).everybody,
+			do: upgrade, undo: nothing, proof: (*disturber).runsAgain},
+	}
+}
+
 // send sends a signal to nodes.
-func send(s syscall.Signal) func(*disturber, []int) error {
+func send(s syscall.Signal) action {
 	return func(d *disturber, who []int) error {
 		return forEach(who, func(i int) error { return d.cluster.Signal(i, s) })
 	}
@@ -68,6 +91,14 @@ func wipe(d *disturber, who []int) error {
 		ofRedis := filepath.Join(filepath.Dir(d.cluster.ConfigFile(i)), "appendonlydir")
 		return errors.Join(empty(d.cluster.DataDir(i)), empty(ofRedis))
 	}))
+}
+
+// isWiped looks into the node's directory.
+func isWiped(d *disturber, i int) string {
+	if left, _ := os.ReadDir(d.cluster.DataDir(i)); len(left) > 0 || d.cluster.Running(i) {
+		return ""
+	}
+	return "neither a process nor data are left"
 }
 
 // empty removes all that is in a directory. The directory stays, since it may be a mount point.

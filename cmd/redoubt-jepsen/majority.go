@@ -19,7 +19,8 @@ import (
 //
 // A majority has to. Where a fault leaves each group most of its voters, every slot that clients
 // use has to take a write within serviceLimit (takesWrites, longOutages). Of faults that happen
-// together that depends on whom they hit (leavesMajorities).
+// together that depends on whom they hit (leavesMajorities). When any fault is taken back, the
+// same limit holds once more.
 //
 // A minority must not. While nodes are cut off, each node is asked for each slot, again and again
 // (askBothSides). A node that is alone must not answer, and of two halves only one may answer for a
@@ -37,7 +38,7 @@ func (d *disturber) voters() (groups [][]string, err error) {
 			}
 		}
 		groups = ledGroups(lines)
-		return len(groups) > masters
+		return len(groups) > d.masters
 	}) {
 		return nil, fmt.Errorf("only %d groups have a leader", len(groups))
 	}
@@ -71,15 +72,14 @@ func leavesMajorities(groups [][]string, hit []string) bool {
 	})
 }
 
-// takesWrites waits until every slot that clients use takes a write, although something is wrong
-// with some nodes.
+// takesWrites waits until every slot that clients use takes a write.
 func (d *disturber) takesWrites(ctx context.Context, split bool) error {
 	errs := make([]error, workload.Tags)
 	var probes sync.WaitGroup
 	for i := range workload.Tags {
 		probes.Go(func() {
 			if tag := workload.Tag(i); !d.probeSlot(ctx, tag, split) {
-				errs[i] = fmt.Errorf("the slot of %s takes no writes, though a majority is left", tag)
+				errs[i] = fmt.Errorf("the slot of %s takes no writes, though it has a majority", tag)
 			}
 		})
 	}
@@ -136,40 +136,43 @@ func (d *disturber) changesHands(tag string) bool {
 	return false
 }
 
-// longOutages finds faults that left every group a majority, and kept clients from writing for too
-// long all the same. Where the machine was busy meanwhile nobody can tell.
+// longOutages finds faults that kept clients from writing for too long, while every group had a
+// majority or when they were over. Where the machine was busy meanwhile nobody can tell.
 func longOutages(faults, busy []fault) (found []check.Finding) {
-	for _, f := range faults {
-		if f.outage() <= serviceLimit || slices.ContainsFunc(busy, func(b fault) bool {
-			return b.Served >= f.Began && b.Began <= f.Writes
+	judge := func(f fault, outage, from, to time.Duration, when string) {
+		if outage > serviceLimit && !slices.ContainsFunc(busy, func(b fault) bool {
+			return b.Served >= from && b.Began <= to
 		}) {
-			continue
+			found = append(found, check.Finding{Kind: check.Impossible, Name: "no service", At: from,
+				Count: 1, Text: fmt.Sprintf("some slots took no writes for %.1f s, %s: %v",
+					outage.Seconds(), when, f)})
 		}
-		found = append(found, check.Finding{Kind: check.Impossible, Name: "no service", At: f.Began,
-			Count: 1, Text: fmt.Sprintf("some slots took no writes for more than %v, "+
-				"though their groups had a majority: %v", serviceLimit, f)})
+	}
+	for _, f := range faults {
+		judge(f, f.outage(), f.Began, f.Writes, "though their groups had a majority")
+		judge(f, f.Recovery, f.Ended, f.Served, "when the fault was over")
 	}
 	return found
 }
 
 // cutOff lists, for each fault that cuts, the nodes that it has cut off. There are none while a
 // replica has left: its master is a majority by itself then.
-func cutOff(active []activeFault) (cuts [][]int) {
+func cutOff(active []activeFault) (sides [][]int) {
 	for _, a := range active {
 		if a.name == "leave" {
 			return nil
 		}
-		if a.cuts {
-			cuts = append(cuts, a.who)
+		if a.is(cuts) {
+			sides = append(sides, a.who)
 		}
 	}
-	return cuts
+	return sides
 }
 
 // askBothSides asks all nodes for all slots that clients use, until ctx ends. It says who has
 // answered without a majority, "" if nobody has. The cut has to be older than a lease (200 ms). It
 // is, since isCutOff has waited for proofTimeout.
-func (d *disturber) askBothSides(ctx context.Context, cuts [][]int) string {
+func (d *disturber) askBothSides(ctx context.Context, sides [][]int) string {
 	answered := make([][]bool, d.cluster.Len()) // by node and tag
 	var asking sync.WaitGroup
 	for node := range answered {
@@ -179,7 +182,7 @@ func (d *disturber) askBothSides(ctx context.Context, cuts [][]int) string {
 		}
 	}
 	asking.Wait()
-	for _, cut := range cuts {
+	for _, cut := range sides {
 		if node, tag, found := inMinority(answered, cut); found {
 			return fmt.Sprintf("%s answered for the slot of %s", d.cluster.Addr(node),
 				workload.Tag(tag))

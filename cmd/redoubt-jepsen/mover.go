@@ -22,12 +22,15 @@ type mover struct {
 	cluster *proc.Cluster
 	rand    *rand.Rand
 	moved   atomic.Int64
+
+	cancelled int
 }
 
 const (
 	movePause   = 200 * time.Millisecond
 	moveTimeout = 5 * time.Second // then it is left to itself; nodes may be down
 	movePoll    = 20 * time.Millisecond
+	cancelEvery = 8 // one move in so many is cancelled, at any of its steps
 )
 
 // errNothingMoved is returned when a run was to move slots and has not.
@@ -59,6 +62,13 @@ func (m *mover) move(ctx context.Context, tag, to string) bool {
 	if conn.Do("CLUSTER", "MIGRATION", "IMPORT", slot, slot).Outcome != client.Done {
 		return false
 	}
+	if m.rand.IntN(cancelEvery) == 0 {
+		_ = wait(ctx, time.Duration(m.rand.Int64N(int64(2*movePoll)))) // the run may have ended
+		if conn.Do("CLUSTER", "MIGRATION", "CANCEL", "ALL").Value.Integer() > 0 {
+			m.cancelled++
+			return false
+		}
+	}
 	for end := time.Now().Add(moveTimeout); time.Now().Before(end); {
 		r := conn.Do("EXISTS", tag)
 		if r.Outcome == client.Done {
@@ -83,8 +93,8 @@ func ownsSlots(nodes string) bool {
 }
 
 func (m *mover) String() string {
-	return fmt.Sprintf("slots in use went to another master %d times, with their keys",
-		m.moved.Load())
+	return fmt.Sprintf("slots in use went to another master %d times, with their keys; "+
+		"cancelled on the way: %d", m.moved.Load(), m.cancelled)
 }
 
 // scattered finds slots whose keys are not where they belong in the end: with one master and its

@@ -37,6 +37,9 @@ type pageRun struct {
 	More     int
 }
 
+// Timeline is timeline for templates.
+func (r pageRun) Timeline(f check.Finding) []bar { return timeline(f, r.ops) }
+
 // findingsOfKind is how many findings of each kind and name the page tells.
 const findingsOfKind = 3
 
@@ -69,7 +72,7 @@ func writePage(path, command, problem string, results ...*result) error {
 		if _, extra, ok := strings.Cut(command, " -- "); ok { // they may say otherwise
 			nodes = "nodes of Redoubt were started with " + extra
 		}
-		page.About = fmt.Sprintf("%d masters with %d replica each; %s", masters, replicas, nodes)
+		page.About = results[0].Shape + "; " + nodes
 	}
 	f, err := os.Create(path)
 	if err != nil {

@@ -105,6 +105,9 @@ func (s *settings) again() []string {
 	}
 	add("-seconds", fmt.Sprint(s.seconds), "-clients", fmt.Sprint(s.clients),
 		"-rate", fmt.Sprint(s.rate), "-seed", fmt.Sprint(s.seed))
+	if s.nodes() != usualMasters*usualMembers {
+		add("-masters", fmt.Sprint(s.masters), "-members", fmt.Sprint(s.members))
+	}
 	if s.command == "test" && s.system == redis {
 		add("-system", string(s.system))
 	}

@@ -39,6 +39,7 @@ func TestByChance(t *testing.T) {
 		{"kill", "pause"}: true, {"leave", "kill"}: true, {"pause", "failover"}: false,
 		{"kill-all", "pause"}: false, {"disk-stall", "power"}: false, {"kill", "kill"}: false,
 		{"damage", "wipe"}: false, {"damage", "pause"}: true, {"kill", "upgrade"}: false,
+		{"wipe:replica", "damage"}: false, {"kill:meta", "pause"}: true, {"pause", "kill:meta"}: false,
 	} {
 		if mayOverlap(pair[0], pair[1]) != can {
 			t.Errorf("%q can happen together: %t, want %t", pair, !can, can)
@@ -50,6 +51,7 @@ func TestByChance(t *testing.T) {
 func TestAgain(t *testing.T) {
 	for _, args := range [][]string{
 		{"-faults", "kill,kill+pause", "-workload", "queue,bank", "-rate", "7", "-clients", "3"},
+		{"-faults", "kill:meta", "-masters", "4", "-members", "3"},
 		{"-faults", "none", "-move=false", "-plant", "-proxy", "--", "--save", ""},
 	} {
 		s, err := parseSettings("test", args, io.Discard)
@@ -192,6 +194,25 @@ func TestAway(t *testing.T) {
 		if found := longOutages([]fault{f}, busy); len(found) != c.found {
 			t.Errorf("writes at %v, busy at %v: %v", c.writes, c.busy, found)
 		}
+	}
+	for recovery, want := range map[time.Duration]int{serviceLimit: 0, serviceLimit + 1: 1} {
+		f := fault{Kind: "power", Ended: second, Recovery: recovery, Served: second + recovery}
+		if found := longOutages([]fault{f}, nil); len(found) != want {
+			t.Errorf("writes %v after the fault: %v", recovery, found)
+		}
+	}
+}
+
+func TestTimeline(t *testing.T) {
+	ops := slices.Concat(tenASecond(0, 9, client.Done, check.Step{Do: check.Get, Key: "k:1"}),
+		tenASecond(9, 10, client.Done, check.Step{Do: check.Get, Key: "k:12"}))
+	f := check.Finding{At: 8900 * time.Millisecond, Text: "k:1, as in " + ops[0].String()}
+	bars := timeline(f, ops)
+	if len(bars) != timelineAround+2 || !bars[0].Named || bars[1].Named {
+		t.Fatalf("the time line is %+v", bars)
+	}
+	if last := bars[len(bars)-1]; bars[0].Left != 0 || last.Left+last.Width != 100 {
+		t.Errorf("the bars go from %+v to %+v", bars[0], last)
 	}
 }
 

@@ -26,6 +26,8 @@ type settings struct {
 	addr      string // of a cluster that exists, "" to start one
 	workloads []string
 	faults    []string
+	masters   int
+	members   int // of each group: a master and its replicas
 	seconds   int
 	clients   int // of each workload
 	rate      int // operations a second, of each workload
@@ -46,6 +48,17 @@ type settings struct {
 // resultsDir gets a directory for each run.
 const resultsDir = "jepsen-results"
 
+// The cluster that is started unless the command line asks for another one, and the largest.
+const usualMasters, usualMembers, maxNodes = 3, 2, 30
+
+// nodes is the size of the cluster.
+func (s *settings) nodes() int { return s.masters * s.members }
+
+// shape says it in words.
+func (s *settings) shape() string {
+	return fmt.Sprintf("%d masters with %s each", s.masters, counted(s.members-1, "replica"))
+}
+
 // maxRate is more than one process can do.
 const maxRate = 100_000
 
@@ -63,7 +76,7 @@ func (s system) String() string {
 }
 
 func parseSettings(command string, args []string, progress io.Writer) (*settings, error) {
-	s := &settings{command: command}
+	s := &settings{command: command, masters: usualMasters, members: usualMembers}
 	f := flag.NewFlagSet("redoubt-jepsen "+command, flag.ContinueOnError)
 	f.SetOutput(progress)
 	f.Usage = func() {
@@ -116,7 +129,7 @@ func (s *settings) listFlags(f *flag.FlagSet) *lists {
 		"what clients do, all at the same time: "+strings.Join(workload.Names(), ", "))
 	if s.command != "mutants" {
 		f.Var(l, "faults", "what happens to the nodes, in turn: "+strings.Join(faultNames(), ", ")+
-			`; "all", "none"; a+b for two at the same time`)
+			`; "all", "none"; a+b for two at the same time; a:replica or a:meta for other victims`)
 	}
 	return l
 }
@@ -124,7 +137,7 @@ func (s *settings) listFlags(f *flag.FlagSet) *lists {
 func usualFaults() string {
 	var names []string
 	for _, k := range faultKinds() {
-		if !k.rare {
+		if !k.is(rare) {
 			names = append(names, k.name)
 		}
 	}
@@ -137,6 +150,8 @@ func (s *settings) systemFlags(f *flag.FlagSet) {
 	f.StringVar(&s.addr, "addr", "",
 		"host:port of a node of your own cluster, which is disturbed only with -faults failover; "+
 			"a password is taken from "+passwordVariable)
+	f.IntVar(&s.masters, "masters", s.masters, "of the cluster that is started")
+	f.IntVar(&s.members, "members", s.members, "of each of its groups: a master and its replicas")
 	f.BoolVar(&s.move, "move", true,
 		"have slots go from master to master all the time, with their keys; only with Redoubt")
 	f.BoolVar(&s.replicas, "replicas", true,
@@ -273,7 +288,7 @@ func (s *settings) check() error {
 			return err
 		}
 		if s.system == redis && hasKind(name, func(k faultKind) bool {
-			return k.ours || k.need == disks || k.need == clocks
+			return k.is(ours) || k.need == disks || k.need == clocks
 		}) {
 			return fmt.Errorf("%s is only for Redoubt", name)
 		}
@@ -286,6 +301,9 @@ func (s *settings) check() error {
 			"ttl and lock do not go with the fault clock")
 	case s.addr != "" && s.faults != nil && !slices.Equal(s.faults, []string{"failover"}):
 		return errors.New("with -addr the only fault is failover: the others need the nodes' machines")
+	case s.masters < usualMasters || s.members < usualMembers || s.members > maxNodes/s.masters:
+		return fmt.Errorf("-masters is at least %d and -members at least %d, for %d nodes at most",
+			usualMasters, usualMembers, maxNodes)
 	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > maxRate:
 		return fmt.Errorf("-seconds, -clients and -rate are at least 1, -rate at most %d", maxRate)
 	case s.command == "test" && s.system != redoubt && s.system != redis && s.addr == "":
@@ -300,6 +318,14 @@ func (s *settings) check() error {
 func (s *settings) findPrograms() error {
 	if s.addr != "" {
 		return nil
+	}
+	for _, path := range []*string{&s.server, &s.next} {
+		if strings.Contains(*path, "/") { // nodes run in directories of their own
+			abs, err := filepath.Abs(*path)
+			if *path = abs; err != nil {
+				return err
+			}
+		}
 	}
 	if s.next != "" {
 		if _, err := exec.LookPath(s.next); err != nil {

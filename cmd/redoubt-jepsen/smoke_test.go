@@ -30,7 +30,7 @@ func TestShortRun(t *testing.T) {
 		t.Helper()
 		var out, progress bytes.Buffer
 		cmd := exec.Command(filepath.Join(dir, "redoubt-jepsen"), args...)
-		cmd.Stdout, cmd.Stderr = &out, &progress
+		cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &progress
 		if err := cmd.Run(); cmd.ProcessState.ExitCode() != code {
 			t.Fatalf("%q: %v, not exit code %d\n%s%s", args, err, code, &out, &progress)
 		}
@@ -46,6 +46,9 @@ func TestShortRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		contain(t, string(page), "0 acknowledged writes lost", "kill of ", "</html>")
+		if bytes.Contains(page, []byte("elections: 0")) {
+			t.Error("a master was replaced, and no log tells of an election")
+		}
 		const history = `<a href="redoubt.jsonl">`
 		contain(t, string(page), history)
 		page = bytes.Replace(page, []byte(history), nil, 1)
@@ -58,7 +61,7 @@ func TestShortRun(t *testing.T) {
 	t.Run("asked for", func(t *testing.T) {
 		t.Parallel()
 		out := run(t, 0, "test", "-workload", "script,multikey,go-redis", "-faults", "failover",
-			"-seconds", "4", "-out", t.TempDir())
+			"-server", "./redoubt-server", "-seconds", "4", "-out", t.TempDir())
 		contain(t, out, "Nothing acknowledged was lost")
 	})
 	t.Run("without ip", func(t *testing.T) {
@@ -85,12 +88,13 @@ func TestShortRun(t *testing.T) {
 		}
 	})
 	t.Run("visit with failovers", func(t *testing.T) {
-		c, err := proc.New(filepath.Join(dir, "redoubt-server"), t.TempDir(), masters*(1+replicas))
+		c, err := proc.New(filepath.Join(dir, "redoubt-server"), t.TempDir(),
+			usualMasters*usualMembers)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if err := c.Form(replicas); err != nil {
+		if err := c.Form(usualMembers - 1); err != nil {
 			t.Fatal(err)
 		}
 		roles := func() (all string) {

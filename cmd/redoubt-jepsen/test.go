@@ -21,23 +21,21 @@ import (
 
 // A run, from beginning to end (play):
 //
-//  1. Six nodes start and form a cluster, on a network that this process controls (package proc).
+//  1. Nodes start and form a cluster, on a network that this process controls (package proc).
 //  2. The clients of all workloads begin, and keep a history of what they are told (package
 //     workload). Beside them the mover migrates their slots (mover.go).
 //  3. The disturber plays the faults in turn (faults.go). After each one it waits until the cluster
 //     is in order again.
 //  4. The clients stop, and every key is read once more.
 //  5. The histories are judged (package check). Redoubt also has to have served in time (calm.go)
-//     and only with a majority (majority.go), its members have to be alike, and its logs free of
-//     alarms (alarms.go).
+//     and only with a majority (majority.go), its members have to be alike, and its nodes free of
+//     alarms and leaks (alarms.go).
 //  6. The account, the page and the results are written (account.go, page.go, results.go).
 //
 // A finding is something that the store has done wrong. An error means that the run shows nothing,
 // as when a fault had no effect. A run can have both, and then the findings decide.
 
 const (
-	masters       = 3
-	replicas      = 1 // of each master
 	answerTimeout = 2 * time.Second
 	finishTimeout = time.Minute // for the reads in the end
 	leastWrites   = 2           // acknowledged a second in each workload, or the run shows nothing
@@ -47,11 +45,13 @@ const (
 // result is all that is known of a run.
 type result struct {
 	System   system          `json:"system"`
-	Took     time.Duration   `json:"took"`     // in nanoseconds, as all times
-	Accounts []account       `json:"accounts"` // of each workload, and the sum
+	Shape    string          `json:"shape,omitempty"` // of a cluster that was started
+	Took     time.Duration   `json:"took"`            // in nanoseconds, as all times
+	Accounts []account       `json:"accounts"`        // of each workload, and the sum
 	Faults   []fault         `json:"faults"`
 	Pause    time.Duration   `json:"pause"`             // the longest without an answer for some slot
 	Moves    string          `json:"moves,omitempty"`   // what was moved meanwhile
+	Events   string          `json:"events,omitempty"`  // what else the nodes' logs tell of
 	Planted  string          `json:"planted,omitempty"` // the mistake that has to be noticed
 	Findings []check.Finding `json:"findings"`
 
@@ -128,10 +128,10 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 			return nil, err
 		}
 	}
-	note("%v: starting %d masters with %d replica each", s.system, masters, replicas)
+	note("%v: starting %s", s.system, s.shape())
 	d := &disturber{
-		system: s.system,
-		rand:   rand.New(rand.NewPCG(s.seed, 0)), note: note, next: cmp.Or(s.next, s.server),
+		system: s.system, masters: s.masters,
+		rand: rand.New(rand.NewPCG(s.seed, 0)), note: note, next: cmp.Or(s.next, s.server),
 	}
 	if err := d.start(s, nodes); err != nil {
 		return nil, errors.Join(err, d.close())
@@ -146,6 +146,8 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 	note("the cluster serves; clients begin: %s", strings.Join(s.workloads, ", "))
 	d.began = began
 	r = s.newResult()
+	r.Shape = s.shape()
+	files := openFiles(d.cluster)
 	histories, err := load(ctx, s, d, r)
 	r.Took = time.Since(began)
 	if err == nil {
@@ -157,8 +159,14 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 		if err == nil {
 			r.Findings, err = compareMembers(d.cluster)
 		}
-		r.Findings = slices.Concat(r.Findings, alarms(d.cluster), longOutages(r.Faults, r.busy),
-			minorities(r.Faults))
+		if err == nil {
+			r.Findings = append(r.Findings, leaks(d.cluster, files)...)
+		}
+		logs := readLogs(d.cluster)
+		r.Findings = slices.Concat(r.Findings, logs.alarms(), logs.secondLeaders(),
+			longOutages(r.Faults, r.busy), minorities(r.Faults))
+		r.Events = logs.events()
+		note("%s", r.Events)
 	}
 	if s.move && err == nil {
 		r.Findings = append(r.Findings, scattered(d.cluster)...)
@@ -203,7 +211,7 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 		r.ops = append(r.ops, h.Ops()...)
 	}
 	r.Accounts = append(r.Accounts, total)
-	if s.replicas && reads >= leastReads && r.ByReplicas == 0 {
+	if s.replicas && reads >= leastReads*s.masters && r.ByReplicas == 0 {
 		err = errors.Join(err, fmt.Errorf("none of %d reads was answered by a replica", reads))
 	}
 	r.Pause = longestPause(r.ops, r.Took)
@@ -257,7 +265,7 @@ var errFound = errors.New("something wrong was found, so the run has ended")
 func judgeMeanwhile(ctx context.Context, c *proc.Cluster, histories []*workload.History,
 	stop context.CancelCauseFunc) {
 	for wait(ctx, time.Second) == nil {
-		if len(alarms(c)) > 0 || slices.ContainsFunc(histories,
+		if len(readLogs(c).alarms()) > 0 || slices.ContainsFunc(histories,
 			func(h *workload.History) bool { return len(h.Judge()) > 0 }) {
 			stop(errFound)
 		}

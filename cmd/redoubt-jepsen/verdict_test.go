@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -91,6 +92,17 @@ func TestPanicIsAnAlarm(t *testing.T) {
 		if !alarm().MatchString(line) {
 			t.Errorf("no alarm: %s", line)
 		}
+	}
+}
+
+func TestSecondLeaders(t *testing.T) {
+	won := func(what string) string { return `msg="raft: election won" group=` + what + "\n" }
+	logs := nodeLogs{
+		{"a", won("meta term=2 tally=1") + won("meta term=3 tally=3") + won("g term=4 tally=2")},
+		{"b", won("meta term=2 tally=1") + won("g term=3 tally=2") + won("g term=4 tally=2")},
+	}
+	if found := logs.secondLeaders(); len(found) != 1 || !strings.HasSuffix(found[0].Text, "term=4") {
+		t.Errorf("found %v", found)
 	}
 }
 
