@@ -110,13 +110,13 @@ func faultNames() (names []string) {
 	return names
 }
 
-// faultNamed returns a kind of fault, such as kill or kill:replica.
+// faultNamed returns a kind, such as kill or kill:replica; of other names the zero value.
 func faultNamed(name string) (k faultKind, known bool) {
 	name, target, targeted := strings.Cut(name, ":")
 	kinds := faultKinds()
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.name == name })
 	if i < 0 || targeted && !kinds[i].is(aimed) {
-		return k, false
+		return faultKind{}, false
 	}
 	switch k = kinds[i]; {
 	case target == "replica":
@@ -124,7 +124,7 @@ func faultNamed(name string) (k faultKind, known bool) {
 	case target == "meta":
 		k.who, k.traits = (*disturber).metaLeader, k.traits|ours|first
 	case targeted:
-		return k, false
+		return faultKind{}, false
 	case k.is(aimed):
 		k.who = (*disturber).master
 	}

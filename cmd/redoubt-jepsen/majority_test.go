@@ -29,6 +29,13 @@ data 1 state=follower term=2 last=9
 	}
 }
 
+// Whether faults that happen together leave a majority is not for the first of them to say.
+func TestSeveralFaultsAreNoKind(t *testing.T) {
+	if k, known := faultNamed("kill:meta+torn"); known || k.is(most) {
+		t.Errorf("it is taken for %s", k.name)
+	}
+}
+
 func TestWhoIsInTheMinority(t *testing.T) {
 	// Nodes 0 and 1 have answered for the first slot, node 2 for the second one.
 	answered := [][]bool{{true, false}, {true, false}, {false, true}, {false, false}}

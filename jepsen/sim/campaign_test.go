@@ -16,6 +16,10 @@ import (
 // defaultRuns is how many seeds a plain go test plays.
 const defaultRuns = 8
 
+// leastRate is how many operations a virtual second have to succeed; some 35 do. A single schedule
+// may keep its cluster down most of the time, so it holds for defaultRuns or more together.
+const leastRate = 5
+
 // Random schedules of faults, a new one for each seed, as many at a time as there are processors.
 // The environment chooses:
 //
@@ -50,6 +54,10 @@ func TestRandomSchedules(t *testing.T) {
 	}
 	wg.Wait()
 	t.Logf("%v\noperations of workloads: %v\n%v", c.sum, c.sum.work, c.sum.hits)
+	if c.sum.schedules >= defaultRuns && c.only == nil &&
+		float64(c.sum.operations) < leastRate*c.sum.virtual.Seconds() {
+		t.Errorf("fewer than %d operations a second were done: that shows nothing", leastRate)
+	}
 }
 
 // campaign is many schedules, and what they come to.
