@@ -97,6 +97,14 @@ func (s store) step(p Step) Step {
 		if p.Got = number; p.Got == p.If {
 			s[p.Key] = []int{p.Value}
 		}
+	case Replace, Update:
+		p.Got, s[p.Key] = number, []int{p.Value}
+	case Create:
+		if p.Got = 0; len(is) == 0 {
+			p.Got, s[p.Key] = 1, []int{p.Value}
+		}
+	case Delete:
+		p.Got, s[p.Key] = min(len(is), 1), nil
 	}
 	return p
 }
@@ -146,9 +154,12 @@ func history(r *rand.Rand, step func(r *rand.Rand, n int) []Step, read Verb) []O
 		}
 		ops = append(ops, o)
 	}
+	_, of := byKey(ops, Append, Write)
 	last := Op{Client: n, Began: 10000, Ended: 10001}
 	for _, key := range []string{"x", "y"} {
-		last.Steps = append(last.Steps, now.step(Step{Do: read, Key: key}))
+		if _, used := of[key]; used || key == "x" {
+			last.Steps = append(last.Steps, now.step(Step{Do: read, Key: key}))
+		}
 	}
 	return append(ops, last)
 }
@@ -160,11 +171,11 @@ func TestBruteForce(t *testing.T) {
 	one := func(verbs ...Verb) func(*rand.Rand, int) []Step {
 		return func(r *rand.Rand, n int) []Step {
 			s := Step{Do: verbs[r.IntN(len(verbs))], Key: "x"}
-			if s.Do == Write || s.Do == Swap || s.Do == Add {
+			if s.Writes() && s.Do != Incr && s.Do != Delete {
 				s.Value = n + 1
 			}
 			if s.Do == Swap {
-				s.If = 10*r.IntN(3) + 1
+				s.If = []int{0, 1, 11, 21}[r.IntN(4)]
 			}
 			return []Step{s}
 		}
@@ -184,6 +195,7 @@ func TestBruteForce(t *testing.T) {
 			return steps
 		}, List},
 		"registers": {one(Write, Get, Swap), Get},
+		"deletions": {one(Write, Get, Swap, Replace, Update, Create, Create, Delete, Delete), Get},
 		"sets":      {one(Add, Add, Members), Members},
 		"counters":  {one(Incr, Incr, Count), Count},
 	} {

@@ -25,11 +25,15 @@ const (
 	List   Verb = "list"   // reads Values
 )
 
-// A register holds one value; each is written once. 0 is a register that was never written.
+// A register holds one value; each is written once. 0 is a register whose key is not there.
 const (
-	Write Verb = "write" // Value
-	Get   Verb = "get"   // reads Got
-	Swap  Verb = "swap"  // reads Got and, if that is If, writes Value
+	Write   Verb = "write"   // Value
+	Get     Verb = "get"     // reads Got
+	Swap    Verb = "swap"    // reads Got and, if that is If, writes Value
+	Replace Verb = "replace" // reads Got and writes Value
+	Update  Verb = "update"  // the same by WATCH: it fails if another write comes between the two
+	Create  Verb = "create"  // Value, unless the key is there; Got is 1 if it was not
+	Delete  Verb = "delete"  // Got is 1 if the key was there
 )
 
 // A set only grows, by each value once.
@@ -106,7 +110,8 @@ type Step struct {
 // Writes reports whether the step changes its key, or may do so.
 func (s Step) Writes() bool {
 	return slices.Contains([]Verb{Append, Write, Swap, Add, Incr, Push, Pop, Enter, Take, Finish,
-		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any}, s.Do)
+		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any,
+		Replace, Update, Create, Delete}, s.Do)
 }
 
 func (s Step) String() string {
@@ -119,6 +124,8 @@ func (s Step) String() string {
 		return fmt.Sprintf("keep %s %d for %d ms", s.Key, s.Value, s.If)
 	case Transfer, Exchange:
 		return fmt.Sprintf("%s %s %d from and to %v", s.Do, s.Key, s.Value, s.Values)
+	case Replace, Update, Create:
+		return fmt.Sprintf("%s %s %d = %d", s.Do, s.Key, s.Value, s.Got)
 	case Swap:
 		return fmt.Sprintf("swap %s %d for %d, found %d", s.Key, s.If, s.Value, s.Got)
 	case List, Members, Rest, Left, Pending, Balances, Hear, Talk:

@@ -78,6 +78,12 @@ func command(s check.Step) []string {
 		return []string{"SET", s.Key, value}
 	case check.Swap:
 		return []string{"EVAL", swap, "1", s.Key, limit, value}
+	case check.Replace:
+		return []string{"GETSET", s.Key, value}
+	case check.Create:
+		return []string{"SETNX", s.Key, value}
+	case check.Delete:
+		return []string{"DEL", s.Key}
 	case check.Add:
 		return []string{"SADD", s.Key, value}
 	case check.Members:
@@ -246,6 +252,8 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 		return transfer(ctx, c, s), nil
 	case s.Do == check.Exchange:
 		return exchange(ctx, c, s)
+	case s.Do == check.Update:
+		return update(ctx, c, s)
 	case s.Do == check.Talk:
 		return sendGroups(ctx, c, s), nil
 	case s.Do == check.Any:
@@ -292,32 +300,49 @@ func transfer(ctx context.Context, c *client.Cluster, s *check.Step) client.Repl
 		[]string{"INCRBY", keys[s.Values[1]], n})
 }
 
-// errOvertaken is returned when somebody else has changed an account meanwhile.
+// exchange does the same by reading the accounts and writing what they are to have.
+func exchange(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
+	all := accountsOf(s.Key)
+	return watched(ctx, c, []string{all[s.Values[0]], all[s.Values[1]]}, func(has []int) []int {
+		return []int{has[0] - s.Value, has[1] + s.Value}
+	})
+}
+
+// update reads a register and writes it.
+func update(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
+	return watched(ctx, c, []string{s.Key}, func(has []int) []int {
+		s.Got = has[0]
+		return []int{s.Value}
+	})
+}
+
+// errOvertaken is returned when somebody else has changed a key meanwhile.
 var errOvertaken = errors.New("a watched key has changed")
 
-// exchange does the same by reading the accounts and writing what they are to have, unless somebody
-// else changes them meanwhile.
-func exchange(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
-	from, to := accountsOf(s.Key)[s.Values[0]], accountsOf(s.Key)[s.Values[1]]
-	r := c.Do(ctx, "WATCH", from, to)
+// watched reads keys and writes what next makes of their values, unless somebody else changes them
+// meanwhile.
+func watched(ctx context.Context, c *client.Cluster, keys []string, next func([]int) []int) (
+	client.Reply, error) {
+	r := c.Do(ctx, append([]string{"WATCH"}, keys...)...)
 	if r.Outcome != client.Done {
 		return client.Reply{Outcome: client.Failed, Err: r.Err}, nil
 	}
 	conn := c.Pin()
-	r = conn.Do("MGET", from, to)
-	has := check.Step{Do: check.Balances, Key: s.Key}
+	r = conn.Do(append([]string{"MGET"}, keys...)...)
 	if r.Outcome != client.Done {
 		c.Drop(conn)
 		return client.Reply{Outcome: client.Failed, Err: r.Err}, nil
 	}
-	if err := readValues(&has, r.Value.Array()); err != nil || len(has.Values) != 2 {
+	var has check.Step
+	if err := readValues(&has, r.Value.Array()); err != nil || len(has.Values) != len(keys) {
 		c.Drop(conn)
 		return client.Reply{Outcome: client.Failed}, fmt.Errorf("MGET was answered %q", r.Value)
 	}
-	replies := conn.Pipeline([]string{"MULTI"},
-		[]string{"SET", from, strconv.Itoa(has.Values[0] - s.Value)},
-		[]string{"SET", to, strconv.Itoa(has.Values[1] + s.Value)}, []string{"EXEC"})
-	r = replies[len(replies)-1]
+	commands := [][]string{{"MULTI"}}
+	for i, value := range next(has.Values) {
+		commands = append(commands, []string{"SET", keys[i], strconv.Itoa(value)})
+	}
+	r = conn.Pipeline(append(commands, []string{"EXEC"})...)[len(commands)]
 	if r.Outcome != client.Done {
 		c.Drop(conn)
 	}

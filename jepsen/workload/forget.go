@@ -42,6 +42,8 @@ func hideable(s check.Step) bool {
 	switch s.Do {
 	case check.Swap, check.Pop, check.Take, check.Finish, check.Unlock, check.Any:
 		return false
+	case check.Create, check.Delete: // they may have changed nothing
+		return false
 	}
 	return s.Writes()
 }
@@ -64,7 +66,7 @@ func hide(s, hidden *check.Step) {
 		if s.Got == hidden.Value {
 			s.Got = 0
 		}
-	case check.Write: // and all that is written later
+	case check.Write, check.Replace, check.Update: // and all that is written later
 		s.Got = min(s.Got, hidden.Value-1)
 	case check.Incr:
 		s.Got--

@@ -74,10 +74,11 @@ func kinds() map[string]kind {
 			steps: 4, keysPer: 2,
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 		},
-		"register": { // values that are written, read, and swapped by scripts
+		"register": { // values that are written, read, swapped and deleted
 			steps: 1, keysPer: 2,
-			write: []check.Verb{check.Write, check.Swap}, read: check.Get, readShare: 0.5,
-			perKey: 64,
+			write: []check.Verb{check.Write, check.Swap, check.Replace, check.Update, check.Create,
+				check.Delete},
+			read: check.Get, readShare: 0.5, perKey: 64,
 		},
 		"values": { // transactions that write values and read them
 			steps: 4, keysPer: 2,
@@ -225,7 +226,7 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		return s
 	}
 	k.writes++
-	if do != check.Incr {
+	if do != check.Incr && do != check.Delete {
 		s.Value = k.writes
 	}
 	switch do {
