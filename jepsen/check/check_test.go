@@ -105,6 +105,23 @@ func (s store) step(p Step) Step {
 		}
 	case Delete:
 		p.Got, s[p.Key] = min(len(is), 1), nil
+	case WriteTwo, DeleteTwo:
+		got := 0
+		for _, i := range p.Values {
+			do := map[Verb]Verb{WriteTwo: Write, DeleteTwo: Delete}[p.Do]
+			got += s.step(Step{Do: do, Key: fmt.Sprint(p.Key, i), Value: p.Value}).Got
+		}
+		p.Got = got
+	case Rename:
+		from, to := fmt.Sprint(p.Key, p.Values[0]), fmt.Sprint(p.Key, p.Values[1])
+		if p.Got = 0; len(s[from]) > 0 {
+			p.Got, s[to], s[from] = 1, s[from], nil
+		}
+	case GetAll:
+		p.Values = nil
+		for i := range Together {
+			p.Values = append(p.Values, s.step(Step{Do: Get, Key: fmt.Sprint(p.Key, i)}).Got)
+		}
 	}
 	return p
 }
@@ -196,8 +213,12 @@ func TestBruteForce(t *testing.T) {
 		}, List},
 		"registers": {one(Write, Get, Swap), Get},
 		"deletions": {one(Write, Get, Swap, Replace, Update, Create, Create, Delete, Delete), Get},
-		"sets":      {one(Add, Add, Members), Members},
-		"counters":  {one(Incr, Incr, Count), Count},
+		"multikey": {func(r *rand.Rand, n int) []Step {
+			do := []Verb{WriteTwo, WriteTwo, DeleteTwo, Rename, GetAll}[r.IntN(5)]
+			return []Step{{Do: do, Key: "x", Value: n + 1, Values: r.Perm(3)[:2]}}
+		}, GetAll},
+		"sets":     {one(Add, Add, Members), Members},
+		"counters": {one(Incr, Incr, Count), Count},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

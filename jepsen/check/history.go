@@ -36,6 +36,15 @@ const (
 	Delete  Verb = "delete"  // Got is 1 if the key was there
 )
 
+// Several registers of one slot are used together; Key is what their names begin with. Each of
+// these writes names two of them by their numbers, in Values.
+const (
+	WriteTwo  Verb = "write-two"  // Value
+	DeleteTwo Verb = "delete-two" // Got is how many were there
+	Rename    Verb = "rename"     // the first to the second; Got is 1 if the first was there
+	GetAll    Verb = "get-all"    // reads Values: what each has
+)
+
 // A set only grows, by each value once.
 const (
 	Add     Verb = "add"     // Value
@@ -111,7 +120,7 @@ type Step struct {
 func (s Step) Writes() bool {
 	return slices.Contains([]Verb{Append, Write, Swap, Add, Incr, Push, Pop, Enter, Take, Finish,
 		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any,
-		Replace, Update, Create, Delete}, s.Do)
+		Replace, Update, Create, Delete, WriteTwo, DeleteTwo, Rename}, s.Do)
 }
 
 func (s Step) String() string {
@@ -126,6 +135,12 @@ func (s Step) String() string {
 		return fmt.Sprintf("%s %s %d from and to %v", s.Do, s.Key, s.Value, s.Values)
 	case Replace, Update, Create:
 		return fmt.Sprintf("%s %s %d = %d", s.Do, s.Key, s.Value, s.Got)
+	case WriteTwo:
+		return fmt.Sprintf("%s %s %d to %v", s.Do, s.Key, s.Value, s.Values)
+	case DeleteTwo, Rename:
+		return fmt.Sprintf("%s %s %v = %d", s.Do, s.Key, s.Values, s.Got)
+	case GetAll:
+		return fmt.Sprintf("%s %s = %v", s.Do, s.Key, s.Values)
 	case Swap:
 		return fmt.Sprintf("swap %s %d for %d, found %d", s.Key, s.If, s.Value, s.Got)
 	case List, Members, Rest, Left, Pending, Balances, Hear, Talk:
@@ -209,7 +224,7 @@ func All(ops []Op) []Finding {
 	var all []Finding
 	for _, judge := range []func([]Op) []Finding{
 		Lists, Registers, Transactions, Sets, Counters, Queues, Accounts, Locks, Expiring, Messages,
-		Talks,
+		Talks, MultiKeys,
 	} {
 		all = append(all, judge(ops)...)
 	}

@@ -44,3 +44,23 @@ func TestRegisterWithManyUnknownOutcomes(t *testing.T) {
 		{"the value is back", "deleted and there again", append(ops, did(240, 250, got("x", 1)))},
 	})
 }
+
+func TestRegistersTogether(t *testing.T) {
+	const back, none = "deleted and there again", "not linearizable"
+	two := func(do Verb, got int, keys ...int) Step {
+		return Step{Do: do, Key: "x", Value: 7, Got: got, Values: keys}
+	}
+	written, renamed := did(0, 10, two(WriteTwo, 0, 0, 1)), did(20, 30, two(Rename, 1, 0, 2))
+	read := func(values ...int) Op { return did(40, 50, many(GetAll, values...)) }
+	judgeAll(t, []nearMiss{
+		{"half a write", none, []Op{unsure(0, 10, two(WriteTwo, 0, 0, 1)), read(7, 0, 0, 0)}},
+		{"half a deletion", back, []Op{written, did(20, 30, two(DeleteTwo, 2, 0, 1)),
+			read(0, 7, 0, 0)}},
+		{"a key has its new name", "", []Op{written, renamed, read(0, 7, 7, 0)}},
+		{"it has both", back, []Op{written, renamed, read(7, 7, 7, 0)}},
+		{"it has neither", none, []Op{written, renamed, read(0, 7, 0, 0)}},
+		{"it was not found", none, []Op{written, did(20, 30, two(Rename, 0, 0, 2))}},
+		{"it has got the old one back without an answer", "", []Op{
+			unsure(0, 5, two(Rename, 0, 2, 0)), written, renamed, read(7, 7, 0, 0)}},
+	})
+}

@@ -58,12 +58,18 @@ const consumers = "consumers"
 // answer.
 const popWait = 300
 
-// accountsOf returns the keys of the accounts of a bank.
+// accountsOf returns the keys of the accounts of a bank, or of registers that are used together.
 func accountsOf(key string) (keys []string) {
-	for i := range accounts {
+	for i := range check.Together {
 		keys = append(keys, fmt.Sprintf("%s:%d", key, i))
 	}
 	return keys
+}
+
+// twoOf returns the two of them that a step names.
+func twoOf(s check.Step) []string {
+	all := accountsOf(s.Key)
+	return []string{all[s.Values[0]], all[s.Values[1]]}
 }
 
 // command is what a step sends.
@@ -84,6 +90,13 @@ func command(s check.Step) []string {
 		return []string{"SETNX", s.Key, value}
 	case check.Delete:
 		return []string{"DEL", s.Key}
+	case check.WriteTwo:
+		keys := twoOf(s)
+		return []string{"MSET", keys[0], value, keys[1], value}
+	case check.DeleteTwo:
+		return append([]string{"DEL"}, twoOf(s)...)
+	case check.Rename:
+		return append([]string{"RENAME"}, twoOf(s)...)
 	case check.Add:
 		return []string{"SADD", s.Key, value}
 	case check.Members:
@@ -103,7 +116,7 @@ func command(s check.Step) []string {
 		return []string{"EVAL", left, "1", s.Key}
 	case check.Pending:
 		return []string{"EVAL", pending, "1", s.Key}
-	case check.Balances:
+	case check.Balances, check.GetAll:
 		return append([]string{"MGET"}, accountsOf(s.Key)...)
 	case check.Lock:
 		return []string{"SET", s.Key, value, "NX", "PX", limit}
@@ -123,14 +136,15 @@ func read(s *check.Step, v resp.Value) (err error) {
 	switch s.Do {
 	case check.Append, check.Add, check.Push:
 		right = v.Type() == resp.Integer && v.Integer() > 0
-	case check.Write, check.Keep:
+	case check.Write, check.WriteTwo, check.Keep:
 		right = v.String() == "OK"
-	case check.Lock:
+	case check.Lock, check.Rename:
 		if !v.IsNull() {
 			s.Got, right = 1, v.String() == "OK"
 		}
 	case check.Enter, check.Publish:
-	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances:
+	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances,
+		check.GetAll:
 		if right = v.Type() == resp.Array; right {
 			err = readValues(s, v.Array())
 		}
@@ -228,20 +242,6 @@ func inScript(ctx context.Context, c *client.Cluster, steps []check.Step) client
 		values)...)
 }
 
-// inOneCommand is for steps on registers that all read, or all write.
-func inOneCommand(ctx context.Context, c *client.Cluster, steps []check.Step) client.Reply {
-	var words []string
-	for _, s := range steps {
-		words = append(words, command(s)[1:]...)
-	}
-	if !steps[0].Writes() {
-		return c.Do(ctx, append([]string{"MGET"}, words...)...)
-	}
-	r := c.Do(ctx, append([]string{"MSET"}, words...)...)
-	r.Value = resp.ArrayValue(slices.Repeat([]resp.Value{r.Value}, len(steps)))
-	return r
-}
-
 // do runs the steps of an operation as one command, or as one transaction, and completes them.
 // wrong is an answer that no such command can have. A node may be named for a single read, "" for
 // none; the master is asked if that one has no such key.
@@ -268,6 +268,9 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 		}
 		if s.Do == check.Take && r.Err != nil && strings.HasPrefix(r.Err.Error(), "NOGROUP") {
 			c.Do(ctx, "XGROUP", "CREATE", s.Key, consumers, "0", "MKSTREAM")
+		}
+		if s.Do == check.Rename && r.Err != nil && r.Err.Error() == "ERR no such key" {
+			return client.Reply{Outcome: client.Done}, nil // which has to be true
 		}
 		if r.Outcome == client.Done {
 			wrong = read(s, r.Value)
@@ -302,8 +305,7 @@ func transfer(ctx context.Context, c *client.Cluster, s *check.Step) client.Repl
 
 // exchange does the same by reading the accounts and writing what they are to have.
 func exchange(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
-	all := accountsOf(s.Key)
-	return watched(ctx, c, []string{all[s.Values[0]], all[s.Values[1]]}, func(has []int) []int {
+	return watched(ctx, c, twoOf(*s), func(has []int) []int {
 		return []int{has[0] - s.Value, has[1] + s.Value}
 	})
 }

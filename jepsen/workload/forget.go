@@ -42,7 +42,7 @@ func hideable(s check.Step) bool {
 	switch s.Do {
 	case check.Swap, check.Pop, check.Take, check.Finish, check.Unlock, check.Any:
 		return false
-	case check.Create, check.Delete: // they may have changed nothing
+	case check.Create, check.Delete, check.DeleteTwo, check.Rename: // they may change nothing
 		return false
 	}
 	return s.Writes()
@@ -68,6 +68,12 @@ func hide(s, hidden *check.Step) {
 		}
 	case check.Write, check.Replace, check.Update: // and all that is written later
 		s.Got = min(s.Got, hidden.Value-1)
+	case check.WriteTwo: // the same
+		if s.Do == check.GetAll {
+			for i, v := range s.Values {
+				s.Values[i] = min(v, hidden.Value-1)
+			}
+		}
 	case check.Incr:
 		s.Got--
 	case check.Transfer, check.Exchange:

@@ -146,6 +146,9 @@ func (h *History) operate(
 	if r.Err != nil {
 		o.Err = r.Err.Error()
 	}
+	if r.Outcome != client.Unknown {
+		h.Workload.known(steps[0])
+	}
 	h.note(o, wrong)
 	return r.Outcome
 }

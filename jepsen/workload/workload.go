@@ -24,6 +24,8 @@ type Workload struct {
 	mu   sync.Mutex // guards what follows
 	keys [][]*key   // the present ones, by hash tag
 	all  []string   // all that there ever were
+
+	unknown map[string]int // writes of each key whose outcome is not known, or not yet; if bounded
 }
 
 // kind is what differs between workloads.
@@ -39,7 +41,7 @@ type kind struct {
 	past      bool         // some reads are of keys that nobody writes any more
 	wait      int          // for how many milliseconds a pop waits, if not for popWait
 	rare      bool         // is played only if it is asked for
-	alike     bool         // the steps of an operation all read, or all write
+	bounded   bool         // a key is given up when check.MaxUnknown writes have no outcome
 	together  sender       // of several steps; nil: between MULTI and EXEC
 }
 
@@ -51,9 +53,6 @@ type key struct {
 
 // Tags is how many hash tags keys have: enough for all masters. A transaction stays in one.
 const Tags = 6
-
-// accounts is how many a key of the workload bank has.
-const accounts = 4
 
 // One in pastReads reads is of any key that there ever was, in the workloads that read past keys.
 const pastReads = 4
@@ -89,10 +88,10 @@ func kinds() map[string]kind {
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 			together: inScript, rare: true,
 		},
-		"multikey": { // values that are written by MSET and read by MGET
-			steps: 4, keysPer: 3,
-			write: []check.Verb{check.Write}, read: check.Get, readShare: 0.5, perKey: 64,
-			together: inOneCommand, alike: true, rare: true,
+		"multikey": { // values that are written, renamed and deleted together
+			steps: 1, keysPer: 1,
+			write: []check.Verb{check.WriteTwo, check.WriteTwo, check.Rename, check.DeleteTwo},
+			read:  check.GetAll, readShare: 0.5, perKey: 64, bounded: true, rare: true,
 		},
 		GoRedis: { // sets that the clients of a library add to
 			steps: 1, keysPer: 2,
@@ -173,6 +172,7 @@ func New(name, prefix string) (*Workload, error) {
 			strings.Join(Names(), ", "))
 	}
 	w := &Workload{Name: name, kind: k, prefix: prefix, keys: make([][]*key, Tags)}
+	w.unknown = make(map[string]int)
 	for tag := range w.keys {
 		for range k.keysPer {
 			w.keys[tag] = append(w.keys[tag], w.fresh(tag))
@@ -192,14 +192,11 @@ func (w *Workload) fresh(tag int) *key {
 func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	tag, reads := r.IntN(Tags), false
-	for n := range 1 + r.IntN(w.steps) {
+	tag := r.IntN(Tags)
+	for range 1 + r.IntN(w.steps) {
 		i := r.IntN(w.keysPer)
 		k := w.keys[tag][i]
-		if n == 0 || !w.alike {
-			reads = r.Float64() < w.readShare
-		}
-		if reads {
+		if r.Float64() < w.readShare {
 			name := k.name
 			if w.past && r.IntN(pastReads) == 0 {
 				name = w.all[r.IntN(len(w.all))]
@@ -212,11 +209,23 @@ func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 			s.If = max(popWait, w.wait)
 		}
 		steps = append(steps, s)
-		if k.writes == w.perKey {
+		if w.bounded {
+			w.unknown[k.name]++
+		}
+		if k.writes == w.perKey || w.unknown[k.name] == check.MaxUnknown {
 			w.keys[tag][i] = w.fresh(tag)
 		}
 	}
 	return steps
+}
+
+// known notes that a step has certainly run, or certainly not.
+func (w *Workload) known(s check.Step) {
+	if w.bounded && s.Writes() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.unknown[s.Key]--
+	}
 }
 
 // change makes a step that changes the key.
@@ -226,7 +235,7 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		return s
 	}
 	k.writes++
-	if do != check.Incr && do != check.Delete {
+	if !slices.Contains([]check.Verb{check.Incr, check.Delete, check.DeleteTwo, check.Rename}, do) {
 		s.Value = k.writes
 	}
 	switch do {
@@ -238,9 +247,9 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		s.If = lockTime
 	case check.Keep:
 		s.If = minKeepTime + r.IntN(maxKeepTime-minKeepTime)
-	case check.Transfer, check.Exchange:
-		from := r.IntN(accounts)
-		s.Values = []int{from, (from + 1 + r.IntN(accounts-1)) % accounts}
+	case check.Transfer, check.Exchange, check.WriteTwo, check.DeleteTwo, check.Rename:
+		from := r.IntN(check.Together)
+		s.Values = []int{from, (from + 1 + r.IntN(check.Together-1)) % check.Together}
 	}
 	return s
 }
@@ -284,7 +293,7 @@ func (w *Workload) Keys() (keys []string) {
 	defer w.mu.Unlock()
 	for _, name := range w.all {
 		switch w.write[0] {
-		case check.Transfer:
+		case check.Transfer, check.WriteTwo:
 			keys = append(keys, accountsOf(name)...)
 		case check.Talk:
 			keys = append(keys, name, name+listSuffix)
