@@ -201,9 +201,7 @@ func (s *settings) take(l *lists, progress io.Writer) {
 		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "types" })
 	}
 	if s.need(clocks) { // keys may expire early then, as everywhere
-		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool {
-			return w == "ttl" || w == "lock"
-		})
+		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "lock" })
 	}
 }
 
@@ -283,7 +281,7 @@ func (s *settings) check() error {
 		return errors.New("-workload is empty")
 	case s.workloads != nil && len(s.workloads) == 0:
 		return errors.New("no workload is left: types does not go with -addr or Redis, " +
-			"ttl and lock do not go with the fault clock")
+			"lock does not go with the fault clock")
 	case s.addr != "" && s.faults != nil && !slices.Equal(s.faults, []string{"failover"}):
 		return errors.New("with -addr the only fault is failover: the others need the nodes' machines")
 	case s.seconds < 1 || s.clients < 1 || s.rate < 1 || s.rate > maxRate:

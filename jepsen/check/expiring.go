@@ -29,32 +29,60 @@ func over(a access, b *Op) bool {
 	return a.op.Outcome == client.Done && a.op.Ended+a.lifetime()+late < b.Began
 }
 
-// Expiring judges values that are there for a limited time.
+// Expiring judges values that are there for a limited time. Where clocks jump it asks only for what
+// holds under any clock: a value that was seen to be gone or was overwritten does not come back, a
+// value has a time to live until somebody takes that away, and after that it stays.
 func Expiring(ops []Op) (found []Finding) {
-	keys, of := byKey(ops, Keep, Look)
+	keys, of := byKey(ops, Keep, Look, Expire, Persist, TimeLeft)
 	for _, key := range keys {
 		writers := make(map[int]access)
-		for _, a := range of[key] {
-			if a.Do == Keep && a.op.Outcome != client.Failed {
-				writers[a.Value] = confirmed(a, of[key])
-			}
-		}
+		var reads []access
 		var gone []*Op // reads that found nothing
 		for _, a := range of[key] {
-			if a.Do == Look && a.op.Outcome == client.Done {
-				found = append(found, judgeExpiring(key, a, writers)...)
-				if a.Got == 0 {
+			switch {
+			case a.Do == Keep && a.op.Outcome != client.Failed:
+				writers[a.Value] = confirmed(a, of[key])
+			case a.looked():
+				if reads = append(reads, a); a.Got == 0 {
 					gone = append(gone, a.op)
 				}
 			}
 		}
-		for _, a := range of[key] {
-			if w, ok := writers[a.Got]; ok && a.Do == Look && a.op.Outcome == client.Done {
-				found = append(found, readAfterGone(key, a, w, gone)...)
+		for _, r := range reads {
+			found = append(found, judgeExpiring(key, r, writers, of[key])...)
+			if w, ok := writers[r.Got]; ok {
+				found = append(found, readAfterGone(key, r, w, gone)...)
 			}
 		}
 	}
 	return found
+}
+
+// looked reports whether the step was told an expiring value.
+func (a access) looked() bool { return a.Do != Keep && a.op.Outcome == client.Done }
+
+// timers returns the steps that may have been the last to set the time of w's value before a read:
+// w itself, those that have found the value, and those of unknown outcome.
+func timers(w access, read *Op, all []access) []access {
+	some := []access{w}
+	for _, a := range all {
+		if (a.Do == Expire || a.Do == Persist) && a.op != read && a.op.Began <= read.Ended &&
+			(a.op.Outcome == client.Unknown || a.looked() && a.Got == w.Value) {
+			some = append(some, a)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(some), func(a access) bool {
+		return slices.ContainsFunc(some[1:], func(b access) bool {
+			return before(*b.op, *read) && (a.Do == Keep || before(*a.op, *b.op))
+		})
+	})
+}
+
+// mayEndBy reports whether the time that a step has set can be over at some moment, if the step has
+// not run before another one.
+func (a access) mayEndBy(end, notBefore time.Duration) bool {
+	return a.Do != Persist &&
+		(a.op.AnyClock || end >= max(a.op.Began, notBefore)+a.lifetime()-early)
 }
 
 // confirmed takes the first read of a value for the answer to its write, if that had none.
@@ -64,7 +92,7 @@ func confirmed(w access, all []access) access {
 	}
 	o := *w.op
 	for _, r := range all {
-		if r.Do == Look && r.op.Outcome == client.Done && r.Got == w.Value &&
+		if r.looked() && r.Got == w.Value &&
 			(o.Outcome != client.Done || r.op.Ended < o.Ended) {
 			o.Outcome, o.Ended = client.Done, r.op.Ended
 		}
@@ -84,7 +112,7 @@ func readAfterGone(key string, r, w access, gone []*Op) []Finding {
 }
 
 // judgeExpiring judges one read.
-func judgeExpiring(key string, r access, writers map[int]access) []Finding {
+func judgeExpiring(key string, r access, writers map[int]access, all []access) []Finding {
 	var latest access // of the writes that were done before the read
 	for _, w := range writers {
 		if before(*w.op, *r.op) && (latest.op == nil || w.op.Began > latest.op.Began) {
@@ -97,15 +125,12 @@ func judgeExpiring(key string, r access, writers map[int]access) []Finding {
 		case !known:
 			return []Finding{finding(Impossible, "unwritten", r.op.Began,
 				"%s was %d, which nobody wrote: %v", key, r.Got, r.op)}
-		case over(w, r.op):
-			return []Finding{finding(Resurrected, "outlived its time", r.op.Began,
-				"%s still was %d for %v, which was to be over by then: %v", key, r.Got, r.op, w.op)}
 		case latest.op != nil && before(*w.op, *latest.op):
 			return []Finding{finding(Stale, "stale read", r.op.Began,
 				"%s was %d for %v; but this had overwritten that before: %v",
 				key, r.Got, r.op, latest.op)}
 		}
-		return nil
+		return judgeTime(key, r, timers(w, r.op, all))
 	}
 	if latest.op == nil {
 		return nil
@@ -113,12 +138,31 @@ func judgeExpiring(key string, r access, writers map[int]access) []Finding {
 	for _, w := range writers { // any that may have been the last before the read
 		replaced := before(*w.op, *latest.op)
 		ran := max(w.op.Began, latest.op.Began) // at the earliest, if it was the last
-		if !replaced && r.op.Ended >= ran+w.lifetime()-early {
+		if !replaced && slices.ContainsFunc(timers(w, r.op, all), func(a access) bool {
+			return a.mayEndBy(r.op.Ended, ran)
+		}) {
 			return nil
 		}
 	}
 	return []Finding{finding(Lost, "gone before its time", latest.op.Ended,
 		"%s was nothing for %v, although its time was not over: %v", key, r.op, latest.op)}
+}
+
+// judgeTime judges a read that has found a value, by the steps that may have set its time. How much
+// time it has left is judged only from below: a slot that moves may add to it.
+func judgeTime(key string, r access, timers []access) []Finding {
+	some := func(may func(access) bool) bool { return slices.ContainsFunc(timers, may) }
+	forEver := some(func(a access) bool { return a.Do == Persist })
+	switch {
+	case !forEver && !r.op.AnyClock && !some(func(a access) bool { return !over(a, r.op) }):
+		return []Finding{finding(Resurrected, "outlived its time", r.op.Began,
+			"%s still was %d for %v, which was to be over by then: %v", key, r.Got, r.op, timers[0].op)}
+	case r.Do != TimeLeft, r.If == -1 && forEver,
+		r.If >= 0 && some(func(a access) bool { return a.mayEndBy(r.op.Ended+r.lifetime(), 0) }):
+		return nil
+	}
+	return []Finding{finding(Lost, "wrong time to live", r.op.Began,
+		"%s has not the time that it was given: %v; but %v", key, timers[0].op, r.op)}
 }
 
 // Locks judges locks, which end by themselves after a time: nobody else has one meanwhile, and it

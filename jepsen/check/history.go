@@ -85,8 +85,11 @@ const (
 
 // An expiring value is there for If milliseconds, or until the next one. 0 is none.
 const (
-	Keep Verb = "keep" // Value
-	Look Verb = "look" // reads Got
+	Keep     Verb = "keep"      // Value
+	Look     Verb = "look"      // reads Got
+	Expire   Verb = "expire"    // reads Got, which is there for If milliseconds from now on
+	Persist  Verb = "persist"   // reads Got, which is there for ever from now on
+	TimeLeft Verb = "time-left" // reads Got, and If: how long it is still there, -1 for ever
 )
 
 // A channel brings messages to those who listen.
@@ -120,7 +123,7 @@ type Step struct {
 func (s Step) Writes() bool {
 	return slices.Contains([]Verb{Append, Write, Swap, Add, Incr, Push, Pop, Enter, Take, Finish,
 		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any,
-		Replace, Update, Create, Delete, WriteTwo, DeleteTwo, Rename}, s.Do)
+		Replace, Update, Create, Delete, WriteTwo, DeleteTwo, Rename, Expire, Persist}, s.Do)
 }
 
 func (s Step) String() string {
@@ -131,6 +134,10 @@ func (s Step) String() string {
 		return fmt.Sprintf("%s %s by %d = %t", s.Do, s.Key, s.Value, s.Got == 1)
 	case Keep:
 		return fmt.Sprintf("keep %s %d for %d ms", s.Key, s.Value, s.If)
+	case Expire:
+		return fmt.Sprintf("expire %s in %d ms = %d", s.Key, s.If, s.Got)
+	case TimeLeft:
+		return fmt.Sprintf("time-left %s = %d for %d ms", s.Key, s.Got, s.If)
 	case Transfer, Exchange:
 		return fmt.Sprintf("%s %s %d from and to %v", s.Do, s.Key, s.Value, s.Values)
 	case Replace, Update, Create:
@@ -169,6 +176,8 @@ type Op struct {
 	Ended   time.Duration  `json:"ended"` // of an unknown outcome: when the client gave up
 	Outcome client.Outcome `json:"outcome"`
 	Err     string         `json:"error,omitempty"`
+
+	AnyClock bool `json:"anyClock,omitempty"` // clocks jump in this run: values may end at any time
 }
 
 func (o Op) String() string {

@@ -33,6 +33,9 @@ return is`
 	unlock = `if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 return redis.call('DEL', KEYS[1])`
 
+	// timed runs a command on the time of a value, and returns the value and the answer.
+	timed = `return {redis.call('GET', KEYS[1]), redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))}`
+
 	// left returns the values of a stream that were given to nobody.
 	left = `if redis.call('EXISTS', KEYS[1]) == 0 then return {} end
 local from, values = '-', {}
@@ -124,6 +127,12 @@ func command(s check.Step) []string {
 		return []string{"EVAL", unlock, "1", s.Key, value}
 	case check.Keep:
 		return []string{"SET", s.Key, value, "PX", limit}
+	case check.Expire:
+		return []string{"EVAL", timed, "1", s.Key, "PEXPIRE", limit}
+	case check.Persist:
+		return []string{"EVAL", timed, "1", s.Key, "PERSIST"}
+	case check.TimeLeft:
+		return []string{"EVAL_RO", timed, "1", s.Key, "PTTL"}
 	case check.Publish:
 		return []string{"PUBLISH", s.Key, value}
 	}
@@ -148,6 +157,8 @@ func read(s *check.Step, v resp.Value) (err error) {
 		if right = v.Type() == resp.Array; right {
 			err = readValues(s, v.Array())
 		}
+	case check.Expire, check.Persist, check.TimeLeft:
+		right = readTimed(s, v)
 	case check.Pop, check.Take:
 		if !v.IsNull() {
 			right, err = readItem(s, v), nil
@@ -184,6 +195,21 @@ func readItem(s *check.Step, v resp.Value) bool {
 	n, err := strconv.Atoi(v.String())
 	s.Got = n
 	return err == nil && n > 0
+}
+
+// readTimed reads what the script timed returns, and reports whether its two parts agree.
+func readTimed(s *check.Step, v resp.Value) bool {
+	var both check.Step
+	if readValues(&both, v.Array()) != nil || len(both.Values) != 2 {
+		return false
+	}
+	s.Got = both.Values[0]
+	answer, there := both.Values[1], min(s.Got, 1)
+	if s.Do == check.TimeLeft {
+		s.If = answer
+		return (answer == -2) == (s.Got == 0)
+	}
+	return answer == there || s.Do == check.Persist && answer == 0 // it may have had no time
 }
 
 // readValues reads numbers; nothing counts as 0.

@@ -42,8 +42,8 @@ func hideable(s check.Step) bool {
 	switch s.Do {
 	case check.Swap, check.Pop, check.Take, check.Finish, check.Unlock, check.Any:
 		return false
-	case check.Create, check.Delete, check.DeleteTwo, check.Rename: // they may change nothing
-		return false
+	case check.Create, check.Delete, check.DeleteTwo, check.Rename, check.Expire, check.Persist:
+		return false // they may change nothing
 	}
 	return s.Writes()
 }
@@ -80,8 +80,8 @@ func hide(s, hidden *check.Step) {
 		if s.Do == check.Balances {
 			s.Values[hidden.Values[0]] += hidden.Value
 		}
-	case check.Keep:
-		s.Got = 0
+	case check.Keep: // all that is written later, which shows under any clock
+		s.Got = hidden.Value
 	case check.Talk: // one answer is missing
 		if s.Value != hidden.Value {
 			s.Values = s.Values[min(1, len(s.Values)):]

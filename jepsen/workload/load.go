@@ -26,6 +26,7 @@ type Options struct {
 	Began    time.Time // of the run: times in the history count from here
 	Replicas bool      // a third of the single reads ask any node that has the key, not the master
 	Forget   bool      // plant a mistake: hide an acknowledged write from all reads
+	AnyClock bool      // the nodes' clocks may jump
 
 	// Think takes the place of Rate if it is set. It waits until a client's next operation is due,
 	// or returns false when stop is closed.
@@ -130,7 +131,7 @@ func later(a, b time.Time) time.Time {
 // operate runs one operation to its end: clients are not interrupted, so every answer counts.
 func (h *History) operate(
 	c *client.Cluster, id int, node string, steps []check.Step) client.Outcome {
-	o := check.Op{Client: id, Steps: steps, Began: time.Since(h.Began)}
+	o := check.Op{Client: id, Steps: steps, Began: time.Since(h.Began), AnyClock: h.AnyClock}
 	h.begin(o)
 	var r client.Reply
 	var wrong error

@@ -33,6 +33,7 @@ type kind struct {
 	steps     int          // of an operation, at most; several make a transaction
 	write     []check.Verb // one of them, by chance
 	read      check.Verb
+	otherRead check.Verb // takes the place of one read in three, if there is one
 	readShare float64
 	perKey    int          // writes, before another key takes its place
 	last      []check.Verb // reads of each key in the end; nil: read
@@ -131,8 +132,8 @@ func kinds() map[string]kind {
 		},
 		"ttl": { // values that are there for a limited time
 			steps: 1, keysPer: 1,
-			write: []check.Verb{check.Keep}, read: check.Look, readShare: 0.7, perKey: 32,
-			past: true,
+			write: []check.Verb{check.Keep, check.Keep, check.Keep, check.Expire, check.Persist},
+			read:  check.Look, otherRead: check.TimeLeft, readShare: 0.7, perKey: 32, past: true,
 		},
 		"talk": { // many commands in one piece, some refused, some waiting
 			steps: 1, keysPer: 1,
@@ -201,7 +202,11 @@ func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 			if w.past && r.IntN(pastReads) == 0 {
 				name = w.all[r.IntN(len(w.all))]
 			}
-			steps = append(steps, check.Step{Do: w.read, Key: name})
+			do := w.read
+			if w.otherRead != "" && r.IntN(3) == 0 {
+				do = w.otherRead
+			}
+			steps = append(steps, check.Step{Do: do, Key: name})
 			continue
 		}
 		s := k.change(w.write[r.IntN(len(w.write))], r)
@@ -235,7 +240,8 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		return s
 	}
 	k.writes++
-	if !slices.Contains([]check.Verb{check.Incr, check.Delete, check.DeleteTwo, check.Rename}, do) {
+	if !slices.Contains([]check.Verb{check.Incr, check.Delete, check.DeleteTwo, check.Rename,
+		check.Expire, check.Persist}, do) {
 		s.Value = k.writes
 	}
 	switch do {
@@ -245,7 +251,7 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		s.If = k.writes - 1 // the present value, unless another write is under way or has failed
 	case check.Lock:
 		s.If = lockTime
-	case check.Keep:
+	case check.Keep, check.Expire:
 		s.If = minKeepTime + r.IntN(maxKeepTime-minKeepTime)
 	case check.Transfer, check.Exchange, check.WriteTwo, check.DeleteTwo, check.Rename:
 		from := r.IntN(check.Together)

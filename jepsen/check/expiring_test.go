@@ -1,0 +1,53 @@
+package check
+
+import "testing"
+
+func TestTimesThatChange(t *testing.T) {
+	const long, short, time = "outlived its time", "gone before its time", "wrong time to live"
+	looked := func(at, v int) Op { return did(at, at+10, step(Look, 0, v)) }
+	left := func(at, ms int) Op { return did(at, at+10, Step{Do: TimeLeft, Key: "x", Got: 1, If: ms}) }
+	expire := func(ms int) Step { return Step{Do: Expire, Key: "x", Got: 1, If: ms} }
+	written, persist := did(0, 10, kept(1)), step(Persist, 0, 1)
+	persisted := did(20, 30, persist)
+
+	byTime := []nearMiss{
+		{"it never ends", long, []Op{written, looked(9000, 1)}},
+		{"it ends at once", short, []Op{written, looked(20, 0)}},
+		{"more time is forgotten", short, []Op{written, did(20, 30, expire(5000)), looked(2000, 0)}},
+		{"less time is", long, []Op{written, did(20, 30, expire(100)), looked(2500, 1)}},
+		{"it is given time when that is over", long, []Op{written, did(9000, 9010, expire(100))}},
+		{"the next value does not end", long, []Op{written, persisted, did(40, 50, kept(2)),
+			looked(9000, 2)}},
+		{"it has too little time", time, []Op{written, left(100, 500)}},
+	}
+	judgeAll(t, byTime)
+	always := []nearMiss{
+		{"it is back", "there again", []Op{written, looked(1200, 0), did(1300, 1310, persist)}},
+		{"it is taken back", "stale read", []Op{written, did(20, 30, kept(2)), left(40, 990)}},
+		{"it ends though it has no time", short, []Op{written, persisted, looked(2000, 0)}},
+		{"it stays", "", []Op{written, persisted, looked(9000, 1), left(9020, -1)}},
+		{"it has a time again", "", []Op{written, persisted, did(40, 50, expire(100)),
+			looked(200, 0)}},
+		{"it has lost its time", time, []Op{written, left(20, -1)}},
+		{"it has kept it", time, []Op{written, persisted, left(40, 990)}},
+		{"it has what is left", "", []Op{written, left(100, 900)}},
+		{"that was taken without an answer", "", []Op{unsure(0, 5, step(Persist, 0, 0)), written,
+			left(20, 990), left(9000, -1)}},
+		{"it was shortened without an answer", "", []Op{unsure(0, 5, expire(100)), written,
+			persisted, looked(200, 0)}},
+		{"either of two was the last", "", []Op{written, persisted, did(20, 30, expire(100)),
+			looked(200, 0)}},
+	}
+	judgeAll(t, always)
+
+	for i := range byTime {
+		byTime[i].name = ""
+	}
+	all := append(byTime, always...)
+	for _, c := range all {
+		for i := range c.ops {
+			c.ops[i].AnyClock = true
+		}
+	}
+	t.Run("while clocks jump", func(t *testing.T) { judgeAll(t, all) })
+}
