@@ -73,6 +73,11 @@ func (s store) step(p Step) Step {
 		if p.Got = 0; len(is) > 0 {
 			p.Got, s[p.Key] = is[0], is[1:]
 		}
+		if p.Move && p.Got != 0 {
+			s.step(Step{Do: Push, Key: "moved", Value: p.Got})
+		}
+	case Moved:
+		p.Values = s["moved"]
 	case Rest:
 		p.Values = is
 	case Transfer:
@@ -255,6 +260,10 @@ func TestNoFalseAlarm(t *testing.T) {
 				return []Step{{Do: Pop, Key: "x"}}
 			}
 			return []Step{{Do: Push, Key: "x", Value: n + 1}}
+		}, Rest},
+		"moves": {func(r *rand.Rand, n int) []Step {
+			do := []Verb{Push, Push, Pop, Pop, Moved}[r.IntN(5)]
+			return []Step{{Do: do, Key: "x", Value: n + 1, Move: do == Pop && r.IntN(3) > 0}}
 		}, Rest},
 		"transactions": {func(r *rand.Rand, n int) (steps []Step) {
 			for i := range 1 + r.IntN(3) {

@@ -63,6 +63,8 @@ const (
 	Pop  Verb = "pop"  // Got, 0 if there was nothing; it may wait, for If milliseconds
 	Rest Verb = "rest" // reads Values: all that is left
 
+	Moved Verb = "moved" // reads Values: the list that pops with Move have put theirs into
+
 	Enter   Verb = "enter"   // Value goes into the stream
 	Take    Verb = "take"    // Got is given to this consumer, 0 if there was nothing
 	Finish  Verb = "finish"  // Value has been dealt with; Got is 1 if it was still pending
@@ -116,6 +118,7 @@ type Step struct {
 	Values []int  `json:"values,omitempty"`
 	ID     string `json:"id,omitempty"` // of the entry that Take and Finish are about
 
+	Move      bool `json:"move,omitempty"`      // this Pop puts what it takes into another list
 	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read
 }
 
@@ -150,7 +153,7 @@ func (s Step) String() string {
 		return fmt.Sprintf("%s %s = %v", s.Do, s.Key, s.Values)
 	case Swap:
 		return fmt.Sprintf("swap %s %d for %d, found %d", s.Key, s.If, s.Value, s.Got)
-	case List, Members, Rest, Left, Pending, Balances, Hear, Talk:
+	case List, Members, Rest, Moved, Left, Pending, Balances, Hear, Talk:
 		return fmt.Sprintf("%s %s = %s", s.Do, s.Key, shorten(s.Values))
 	}
 	return fmt.Sprintf("%s %s = %d", s.Do, s.Key, s.Got)

@@ -105,6 +105,22 @@ func TestWhatQueuesHave(t *testing.T) {
 	})
 }
 
+func TestWhatIsMoved(t *testing.T) {
+	in, move := did(0, 10, pushed(1)), Step{Do: Pop, Key: "x", Got: 1, Move: true}
+	none, there := did(40, 50, many(Moved)), did(40, 50, many(Moved, 1))
+	empty, still := did(60, 70, many(Rest)), did(60, 70, many(Rest, 1))
+	judgeAll(t, []nearMiss{
+		{"it has arrived", "", []Op{in, did(20, 30, move), there, empty}},
+		{"it has not", "half a move", []Op{in, did(20, 30, move), none, empty}},
+		{"it has twice", "duplicate", []Op{in, did(20, 30, move), did(40, 50, many(Moved, 1, 1))}},
+		{"it was popped too", "half a move", []Op{in, did(20, 30, popped(1)), there, empty}},
+		{"it has arrived without an answer", "", []Op{in, unsure(20, 30, move), there, empty}},
+		{"it is in neither list", "lost element", []Op{in, unsure(20, 30, move), none, empty}},
+		{"it is in both", "half a move", []Op{in, unsure(20, 30, move), there, still}},
+		{"it was moved between the two reads", "", []Op{in, unsure(20, 55, move), none, empty}},
+	})
+}
+
 func TestWhoHasLocks(t *testing.T) {
 	judgeAll(t, []nearMiss{
 		{"two ask at the same time, and both get it", "two holders of a lock", []Op{

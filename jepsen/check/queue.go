@@ -21,9 +21,9 @@ const goneLimit = 2 * time.Second
 // client had gone.
 //
 // Of streams the consumers' group keeps who has taken what until they say that they are done with
-// it: that list must be right in the end, too.
+// it: that list must be right in the end, too. So must the list that pops move values to.
 func Queues(ops []Op) (found []Finding) {
-	for _, verbs := range [][4]Verb{{Push, Pop, Rest}, {Enter, Take, Left, Pending}} {
+	for _, verbs := range [][4]Verb{{Push, Pop, Rest, Moved}, {Enter, Take, Left, Pending}} {
 		keys, of := byKey(ops, verbs[:]...)
 		for _, key := range keys {
 			q := newQueue(key, of[key], verbs)
@@ -31,6 +31,7 @@ func Queues(ops []Op) (found []Finding) {
 			found = append(found, q.missing()...)
 			found = append(found, q.order()...)
 			found = append(found, q.empty()...)
+			found = append(found, q.moved()...)
 		}
 	}
 	keys, of := byKey(ops, Take, Finish, Pending)
@@ -57,7 +58,7 @@ type queue struct {
 	done    []*Op   // all that was acknowledged
 	last    *Op     // the last read of what is left
 	left    []int   // what that has read
-	pending access  // of a stream: the last read of what was taken and not finished
+	pending access  // the last read of what was taken and not finished, or of what was moved
 	wrong   []Finding
 }
 
@@ -157,7 +158,8 @@ func (q *queue) missing() (found []Finding) {
 }
 
 // mayHaveTaken returns the pops of unknown outcome that may have taken a missing value. It was gone
-// when a later value was taken, or none was found. A stream keeps it as pending from then on.
+// when a later value was taken, or none was found. A stream keeps it as pending from then on, and
+// a pop that moves it leaves it in the other list.
 func (q *queue) mayHaveTaken(i *item) []*Op {
 	from, to := i.in.Began, q.last.Ended
 	for _, other := range q.sorted {
@@ -173,11 +175,11 @@ func (q *queue) mayHaveTaken(i *item) []*Op {
 			to = min(to, pop.Ended)
 		}
 	}
-	if q.pending.op != nil && !slices.Contains(q.pending.Values, i.value) {
-		from = max(from, q.pending.op.Began)
-	}
+	notKept := q.pending.op != nil && !slices.Contains(q.pending.Values, i.value)
 	return slices.DeleteFunc(slices.Clone(q.unknown), func(pop *Op) bool {
-		return q.lastTake(pop) < from || pop.Began > to
+		keeps := pop.Steps[0].Do == Take || pop.Steps[0].Move
+		return q.lastTake(pop) < from || pop.Began > to ||
+			keeps && notKept && q.lastTake(pop) < q.pending.op.Began
 	})
 }
 
@@ -236,6 +238,38 @@ func (q *queue) empty() (found []Finding) {
 			found = append(found, finding(Stale, "nothing found", pop.Began,
 				"%s was empty for %v; but %d was in it from %v to %v",
 				q.key, pop, q.sorted[i].value, q.sorted[i].in, q.sorted[i].out))
+		}
+	}
+	return found
+}
+
+// moved compares the list that pops move values to with what they were told.
+func (q *queue) moved() (found []Finding) {
+	read := q.pending
+	if read.Do != Moved {
+		return nil
+	}
+	times := make(map[int]int)
+	for _, v := range read.Values {
+		if times[v]++; q.items[v] == nil || q.items[v].in.Outcome == client.Failed {
+			found = append(found, finding(Impossible, "unwritten", read.op.Ended,
+				"%d was moved from %s, and nobody has put it in: %v", v, q.key, read.op))
+		}
+	}
+	for _, i := range q.sorted {
+		n, moved := times[i.value], i.out != nil && i.out.Steps[0].Move
+		// A pop without an answer may have moved it between the two reads.
+		between := i.left && !before(*read.op, *q.last) && len(q.unknown) > 0
+		switch {
+		case n == 0 && moved && before(*i.out, *read.op):
+			found = append(found, finding(Lost, "half a move", i.out.Ended,
+				"%d has left %s and has not arrived: %v; but %v", i.value, q.key, i.out, read.op))
+		case n > 1:
+			found = append(found, finding(Doubled, "duplicate", read.op.Ended,
+				"%d was moved from %s twice: %v", i.value, q.key, read.op))
+		case n == 1 && i.out != nil && !moved && !between:
+			found = append(found, finding(Doubled, "half a move", read.op.Ended,
+				"%d was moved and has not left %s: %v; but %v", i.value, q.key, read.op, i.out))
 		}
 	}
 	return found

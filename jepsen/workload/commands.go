@@ -57,6 +57,9 @@ return values`
 // consumers is the group of each stream.
 const consumers = "consumers"
 
+// movedSuffix makes the name of the list that values of a queue are moved to.
+const movedSuffix = ":moved"
+
 // popWait is how long clients wait for something, in milliseconds: less than they wait for an
 // answer.
 const popWait = 300
@@ -107,7 +110,13 @@ func command(s check.Step) []string {
 	case check.Incr:
 		return []string{"INCR", s.Key}
 	case check.Pop:
-		return []string{"BLPOP", s.Key, fmt.Sprint(float64(s.If) / 1000)}
+		wait := fmt.Sprint(float64(s.If) / 1000)
+		if s.Move {
+			return []string{"BLMOVE", s.Key, s.Key + movedSuffix, "LEFT", "RIGHT", wait}
+		}
+		return []string{"BLPOP", s.Key, wait}
+	case check.Moved:
+		return []string{"LRANGE", s.Key + movedSuffix, "0", "-1"}
 	case check.Enter:
 		return []string{"XADD", s.Key, "*", "v", value}
 	case check.Take:
@@ -153,7 +162,7 @@ func read(s *check.Step, v resp.Value) (err error) {
 		}
 	case check.Enter, check.Publish:
 	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances,
-		check.GetAll:
+		check.GetAll, check.Moved:
 		if right = v.Type() == resp.Array; right {
 			err = readValues(s, v.Array())
 		}
@@ -177,7 +186,7 @@ func read(s *check.Step, v resp.Value) (err error) {
 	return nil
 }
 
-// readItem reads what BLPOP or XREADGROUP has found, and reports whether it could. The value stands
+// readItem reads what a pop or XREADGROUP has found, and reports whether it could. The value stands
 // last in the innermost array, and an entry's id before that array.
 func readItem(s *check.Step, v resp.Value) bool {
 	id, before := "", ""

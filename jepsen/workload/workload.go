@@ -109,7 +109,8 @@ func kinds() map[string]kind {
 		},
 		"queue": { // lists whose clients wait for elements
 			steps: 1, keysPer: 1,
-			write: []check.Verb{check.Push, check.Pop}, perKey: 128, last: []check.Verb{check.Rest},
+			write: []check.Verb{check.Push, check.Pop}, perKey: 128,
+			last: []check.Verb{check.Rest, check.Moved},
 		},
 		"wait": { // lists whose clients wait for longer than it takes to elect a master
 			steps:   1,
@@ -212,6 +213,7 @@ func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 		s := k.change(w.write[r.IntN(len(w.write))], r)
 		if s.Do == check.Pop {
 			s.If = max(popWait, w.wait)
+			s.Move = slices.Contains(w.last, check.Moved) && r.IntN(2) == 0
 		}
 		steps = append(steps, s)
 		if w.bounded {
@@ -301,6 +303,8 @@ func (w *Workload) Keys() (keys []string) {
 		switch w.write[0] {
 		case check.Transfer, check.WriteTwo:
 			keys = append(keys, accountsOf(name)...)
+		case check.Push:
+			keys = append(keys, name, name+movedSuffix)
 		case check.Talk:
 			keys = append(keys, name, name+listSuffix)
 		case check.Publish:
