@@ -1,6 +1,12 @@
 package check
 
-import "testing"
+import (
+	"math"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/redoubtdb/redoubt/jepsen/client"
+)
 
 func TestTimesThatChange(t *testing.T) {
 	const long, short, time = "outlived its time", "gone before its time", "wrong time to live"
@@ -50,4 +56,44 @@ func TestTimesThatChange(t *testing.T) {
 		}
 	}
 	t.Run("while clocks jump", func(t *testing.T) { judgeAll(t, all) })
+}
+
+// A store that is right raises no alarm, however late its steps of unknown outcome run, and however
+// its time goes where that is allowed.
+func TestExpiringWithoutFalseAlarm(t *testing.T) {
+	for seed := range uint64(2000) {
+		r, anyClock := rand.New(rand.NewPCG(seed, 3)), seed%2 == 0
+		var ops []Op
+		var moment, now, value, end int
+		for n := range 12 {
+			passed := 1 + r.IntN(1500)
+			if moment += passed; anyClock {
+				passed = r.IntN(2) * r.IntN(5000)
+			}
+			if now += passed; now > end {
+				value = 0
+			}
+			s := step([]Verb{Keep, Keep, Look, Expire, Persist, TimeLeft}[r.IntN(6)], 0, value)
+			switch s.If = 300 + r.IntN(3000); s.Do {
+			case Keep:
+				s.Value, value, end = n+1, n+1, now+s.If
+			case Expire:
+				end = now + s.If
+			case Persist:
+				end = math.MaxInt
+			case TimeLeft:
+				if s.If = end - now; end == math.MaxInt {
+					s.If = -1
+				}
+			}
+			o := did(moment-r.IntN(2)*r.IntN(2000), moment+r.IntN(2)*r.IntN(2000), s)
+			if o.AnyClock = anyClock; r.IntN(5) == 0 {
+				o.Outcome, o.Began, o.Ended, o.Steps[0].Got = client.Unknown, 0, 0, 0
+			}
+			ops = append(ops, o)
+		}
+		if found := Expiring(ops); found != nil {
+			t.Fatalf("seed %d: false alarm %v in\n%s", seed, found, lines(ops))
+		}
+	}
 }

@@ -80,7 +80,7 @@ func hide(s, hidden *check.Step) {
 		if s.Do == check.Balances {
 			s.Values[hidden.Values[0]] += hidden.Value
 		}
-	case check.Keep: // all that is written later, which shows under any clock
+	case check.Keep: // it stays, whatever is written later: that shows under any clock
 		s.Got = hidden.Value
 	case check.Talk: // one answer is missing
 		if s.Value != hidden.Value {

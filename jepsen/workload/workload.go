@@ -42,7 +42,7 @@ type kind struct {
 	past      bool         // some reads are of keys that nobody writes any more
 	wait      int          // for how many milliseconds a pop waits, if not for popWait
 	rare      bool         // is played only if it is asked for
-	bounded   bool         // a key is given up when check.MaxUnknown writes have no outcome
+	bounded   bool         // a key is given up when check.MaxUnknown writes have no known outcome
 	together  sender       // of several steps; nil: between MULTI and EXEC
 }
 
