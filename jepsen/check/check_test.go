@@ -73,6 +73,11 @@ func (s store) step(p Step) Step {
 		if p.Got = 0; len(is) > 0 {
 			p.Got, s[p.Key] = is[0], is[1:]
 		}
+		if p.Move && p.Got != 0 {
+			s.step(Step{Do: Push, Key: "moved", Value: p.Got})
+		}
+	case Moved:
+		p.Values = s["moved"]
 	case Rest:
 		p.Values = is
 	case Transfer:
@@ -96,6 +101,31 @@ func (s store) step(p Step) Step {
 	case Swap:
 		if p.Got = number; p.Got == p.If {
 			s[p.Key] = []int{p.Value}
+		}
+	case Replace, Update:
+		p.Got, s[p.Key] = number, []int{p.Value}
+	case Create:
+		if p.Got = 0; len(is) == 0 {
+			p.Got, s[p.Key] = 1, []int{p.Value}
+		}
+	case Delete:
+		p.Got, s[p.Key] = min(len(is), 1), nil
+	case WriteTwo, DeleteTwo:
+		got := 0
+		for _, i := range p.Values {
+			do := map[Verb]Verb{WriteTwo: Write, DeleteTwo: Delete}[p.Do]
+			got += s.step(Step{Do: do, Key: fmt.Sprint(p.Key, i), Value: p.Value}).Got
+		}
+		p.Got = got
+	case Rename:
+		from, to := fmt.Sprint(p.Key, p.Values[0]), fmt.Sprint(p.Key, p.Values[1])
+		if p.Got = 0; len(s[from]) > 0 {
+			p.Got, s[to], s[from] = 1, s[from], nil
+		}
+	case GetAll:
+		p.Values = nil
+		for i := range Together {
+			p.Values = append(p.Values, s.step(Step{Do: Get, Key: fmt.Sprint(p.Key, i)}).Got)
 		}
 	}
 	return p
@@ -146,9 +176,12 @@ func history(r *rand.Rand, step func(r *rand.Rand, n int) []Step, read Verb) []O
 		}
 		ops = append(ops, o)
 	}
+	_, of := byKey(ops, Append, Write)
 	last := Op{Client: n, Began: 10000, Ended: 10001}
 	for _, key := range []string{"x", "y"} {
-		last.Steps = append(last.Steps, now.step(Step{Do: read, Key: key}))
+		if _, used := of[key]; used || key == "x" {
+			last.Steps = append(last.Steps, now.step(Step{Do: read, Key: key}))
+		}
 	}
 	return append(ops, last)
 }
@@ -160,11 +193,11 @@ func TestBruteForce(t *testing.T) {
 	one := func(verbs ...Verb) func(*rand.Rand, int) []Step {
 		return func(r *rand.Rand, n int) []Step {
 			s := Step{Do: verbs[r.IntN(len(verbs))], Key: "x"}
-			if s.Do == Write || s.Do == Swap || s.Do == Add {
+			if s.Writes() && s.Do != Incr && s.Do != Delete {
 				s.Value = n + 1
 			}
 			if s.Do == Swap {
-				s.If = 10*r.IntN(3) + 1
+				s.If = []int{0, 1, 11, 21}[r.IntN(4)]
 			}
 			return []Step{s}
 		}
@@ -184,8 +217,13 @@ func TestBruteForce(t *testing.T) {
 			return steps
 		}, List},
 		"registers": {one(Write, Get, Swap), Get},
-		"sets":      {one(Add, Add, Members), Members},
-		"counters":  {one(Incr, Incr, Count), Count},
+		"deletions": {one(Write, Get, Swap, Replace, Update, Create, Create, Delete, Delete), Get},
+		"multikey": {func(r *rand.Rand, n int) []Step {
+			do := []Verb{WriteTwo, WriteTwo, DeleteTwo, Rename, GetAll}[r.IntN(5)]
+			return []Step{{Do: do, Key: "x", Value: n + 1, Values: r.Perm(3)[:2]}}
+		}, GetAll},
+		"sets":     {one(Add, Add, Members), Members},
+		"counters": {one(Incr, Incr, Count), Count},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -222,6 +260,10 @@ func TestNoFalseAlarm(t *testing.T) {
 				return []Step{{Do: Pop, Key: "x"}}
 			}
 			return []Step{{Do: Push, Key: "x", Value: n + 1}}
+		}, Rest},
+		"moves": {func(r *rand.Rand, n int) []Step {
+			do := []Verb{Push, Push, Pop, Pop, Moved}[r.IntN(5)]
+			return []Step{{Do: do, Key: "x", Value: n + 1, Move: do == Pop && r.IntN(3) > 0}}
 		}, Rest},
 		"transactions": {func(r *rand.Rand, n int) (steps []Step) {
 			for i := range 1 + r.IntN(3) {

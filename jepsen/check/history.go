@@ -25,11 +25,24 @@ const (
 	List   Verb = "list"   // reads Values
 )
 
-// A register holds one value; each is written once. 0 is a register that was never written.
+// A register holds one value; each is written once. 0 is a register whose key is not there.
 const (
-	Write Verb = "write" // Value
-	Get   Verb = "get"   // reads Got
-	Swap  Verb = "swap"  // reads Got and, if that is If, writes Value
+	Write   Verb = "write"   // Value
+	Get     Verb = "get"     // reads Got
+	Swap    Verb = "swap"    // reads Got and, if that is If, writes Value
+	Replace Verb = "replace" // reads Got and writes Value
+	Update  Verb = "update"  // the same by WATCH: it fails if another write comes between the two
+	Create  Verb = "create"  // Value, unless the key is there; Got is 1 if it was not
+	Delete  Verb = "delete"  // Got is 1 if the key was there
+)
+
+// Several registers of one slot are used together; Key is what their names begin with. Each of
+// these writes names two of them by their numbers, in Values.
+const (
+	WriteTwo  Verb = "write-two"  // Value
+	DeleteTwo Verb = "delete-two" // Got is how many were there
+	Rename    Verb = "rename"     // the first to the second; Got is 1 if the first was there
+	GetAll    Verb = "get-all"    // reads Values: what each has
 )
 
 // A set only grows, by each value once.
@@ -49,6 +62,8 @@ const (
 	Push Verb = "push" // Value
 	Pop  Verb = "pop"  // Got, 0 if there was nothing; it may wait, for If milliseconds
 	Rest Verb = "rest" // reads Values: all that is left
+
+	Moved Verb = "moved" // reads Values: the list that pops with Move have put theirs into
 
 	Enter   Verb = "enter"   // Value goes into the stream
 	Take    Verb = "take"    // Got is given to this consumer, 0 if there was nothing
@@ -72,8 +87,11 @@ const (
 
 // An expiring value is there for If milliseconds, or until the next one. 0 is none.
 const (
-	Keep Verb = "keep" // Value
-	Look Verb = "look" // reads Got
+	Keep     Verb = "keep"      // Value
+	Look     Verb = "look"      // reads Got
+	Expire   Verb = "expire"    // reads Got, which is there for If milliseconds from now on
+	Persist  Verb = "persist"   // reads Got, which is there for ever from now on
+	TimeLeft Verb = "time-left" // reads Got, and If: how long it is still there, -1 for ever
 )
 
 // A channel brings messages to those who listen.
@@ -100,13 +118,15 @@ type Step struct {
 	Values []int  `json:"values,omitempty"`
 	ID     string `json:"id,omitempty"` // of the entry that Take and Finish are about
 
+	Move      bool `json:"move,omitempty"`      // this Pop puts what it takes into another list
 	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read
 }
 
 // Writes reports whether the step changes its key, or may do so.
 func (s Step) Writes() bool {
 	return slices.Contains([]Verb{Append, Write, Swap, Add, Incr, Push, Pop, Enter, Take, Finish,
-		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any}, s.Do)
+		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any,
+		Replace, Update, Create, Delete, WriteTwo, DeleteTwo, Rename, Expire, Persist}, s.Do)
 }
 
 func (s Step) String() string {
@@ -117,11 +137,23 @@ func (s Step) String() string {
 		return fmt.Sprintf("%s %s by %d = %t", s.Do, s.Key, s.Value, s.Got == 1)
 	case Keep:
 		return fmt.Sprintf("keep %s %d for %d ms", s.Key, s.Value, s.If)
+	case Expire:
+		return fmt.Sprintf("expire %s in %d ms = %d", s.Key, s.If, s.Got)
+	case TimeLeft:
+		return fmt.Sprintf("time-left %s = %d for %d ms", s.Key, s.Got, s.If)
 	case Transfer, Exchange:
 		return fmt.Sprintf("%s %s %d from and to %v", s.Do, s.Key, s.Value, s.Values)
+	case Replace, Update, Create:
+		return fmt.Sprintf("%s %s %d = %d", s.Do, s.Key, s.Value, s.Got)
+	case WriteTwo:
+		return fmt.Sprintf("%s %s %d to %v", s.Do, s.Key, s.Value, s.Values)
+	case DeleteTwo, Rename:
+		return fmt.Sprintf("%s %s %v = %d", s.Do, s.Key, s.Values, s.Got)
+	case GetAll:
+		return fmt.Sprintf("%s %s = %v", s.Do, s.Key, s.Values)
 	case Swap:
 		return fmt.Sprintf("swap %s %d for %d, found %d", s.Key, s.If, s.Value, s.Got)
-	case List, Members, Rest, Left, Pending, Balances, Hear, Talk:
+	case List, Members, Rest, Moved, Left, Pending, Balances, Hear, Talk:
 		return fmt.Sprintf("%s %s = %s", s.Do, s.Key, shorten(s.Values))
 	}
 	return fmt.Sprintf("%s %s = %d", s.Do, s.Key, s.Got)
@@ -147,6 +179,8 @@ type Op struct {
 	Ended   time.Duration  `json:"ended"` // of an unknown outcome: when the client gave up
 	Outcome client.Outcome `json:"outcome"`
 	Err     string         `json:"error,omitempty"`
+
+	AnyClock bool `json:"anyClock,omitempty"` // clocks jump in this run: values may end at any time
 }
 
 func (o Op) String() string {
@@ -202,7 +236,7 @@ func All(ops []Op) []Finding {
 	var all []Finding
 	for _, judge := range []func([]Op) []Finding{
 		Lists, Registers, Transactions, Sets, Counters, Queues, Accounts, Locks, Expiring, Messages,
-		Talks,
+		Talks, MultiKeys,
 	} {
 		all = append(all, judge(ops)...)
 	}

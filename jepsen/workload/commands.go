@@ -33,6 +33,9 @@ return is`
 	unlock = `if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 return redis.call('DEL', KEYS[1])`
 
+	// timed runs a command on the time of a value, and returns the value and the answer.
+	timed = `return {redis.call('GET', KEYS[1]), redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))}`
+
 	// left returns the values of a stream that were given to nobody.
 	left = `if redis.call('EXISTS', KEYS[1]) == 0 then return {} end
 local from, values = '-', {}
@@ -54,16 +57,25 @@ return values`
 // consumers is the group of each stream.
 const consumers = "consumers"
 
+// movedSuffix makes the name of the list that values of a queue are moved to.
+const movedSuffix = ":moved"
+
 // popWait is how long clients wait for something, in milliseconds: less than they wait for an
 // answer.
 const popWait = 300
 
-// accountsOf returns the keys of the accounts of a bank.
+// accountsOf returns the keys of the accounts of a bank, or of registers that are used together.
 func accountsOf(key string) (keys []string) {
-	for i := range accounts {
+	for i := range check.Together {
 		keys = append(keys, fmt.Sprintf("%s:%d", key, i))
 	}
 	return keys
+}
+
+// twoOf returns the two of them that a step names.
+func twoOf(s check.Step) []string {
+	all := accountsOf(s.Key)
+	return []string{all[s.Values[0]], all[s.Values[1]]}
 }
 
 // command is what a step sends.
@@ -78,6 +90,19 @@ func command(s check.Step) []string {
 		return []string{"SET", s.Key, value}
 	case check.Swap:
 		return []string{"EVAL", swap, "1", s.Key, limit, value}
+	case check.Replace:
+		return []string{"GETSET", s.Key, value}
+	case check.Create:
+		return []string{"SETNX", s.Key, value}
+	case check.Delete:
+		return []string{"DEL", s.Key}
+	case check.WriteTwo:
+		keys := twoOf(s)
+		return []string{"MSET", keys[0], value, keys[1], value}
+	case check.DeleteTwo:
+		return append([]string{"DEL"}, twoOf(s)...)
+	case check.Rename:
+		return append([]string{"RENAME"}, twoOf(s)...)
 	case check.Add:
 		return []string{"SADD", s.Key, value}
 	case check.Members:
@@ -85,7 +110,13 @@ func command(s check.Step) []string {
 	case check.Incr:
 		return []string{"INCR", s.Key}
 	case check.Pop:
-		return []string{"BLPOP", s.Key, fmt.Sprint(float64(s.If) / 1000)}
+		wait := fmt.Sprint(float64(s.If) / 1000)
+		if s.Move {
+			return []string{"BLMOVE", s.Key, s.Key + movedSuffix, "LEFT", "RIGHT", wait}
+		}
+		return []string{"BLPOP", s.Key, wait}
+	case check.Moved:
+		return []string{"LRANGE", s.Key + movedSuffix, "0", "-1"}
 	case check.Enter:
 		return []string{"XADD", s.Key, "*", "v", value}
 	case check.Take:
@@ -97,7 +128,7 @@ func command(s check.Step) []string {
 		return []string{"EVAL", left, "1", s.Key}
 	case check.Pending:
 		return []string{"EVAL", pending, "1", s.Key}
-	case check.Balances:
+	case check.Balances, check.GetAll:
 		return append([]string{"MGET"}, accountsOf(s.Key)...)
 	case check.Lock:
 		return []string{"SET", s.Key, value, "NX", "PX", limit}
@@ -105,6 +136,12 @@ func command(s check.Step) []string {
 		return []string{"EVAL", unlock, "1", s.Key, value}
 	case check.Keep:
 		return []string{"SET", s.Key, value, "PX", limit}
+	case check.Expire:
+		return []string{"EVAL", timed, "1", s.Key, "PEXPIRE", limit}
+	case check.Persist:
+		return []string{"EVAL", timed, "1", s.Key, "PERSIST"}
+	case check.TimeLeft:
+		return []string{"EVAL_RO", timed, "1", s.Key, "PTTL"}
 	case check.Publish:
 		return []string{"PUBLISH", s.Key, value}
 	}
@@ -117,17 +154,20 @@ func read(s *check.Step, v resp.Value) (err error) {
 	switch s.Do {
 	case check.Append, check.Add, check.Push:
 		right = v.Type() == resp.Integer && v.Integer() > 0
-	case check.Write, check.Keep:
+	case check.Write, check.WriteTwo, check.Keep:
 		right = v.String() == "OK"
-	case check.Lock:
+	case check.Lock, check.Rename:
 		if !v.IsNull() {
 			s.Got, right = 1, v.String() == "OK"
 		}
 	case check.Enter, check.Publish:
-	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances:
+	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances,
+		check.GetAll, check.Moved:
 		if right = v.Type() == resp.Array; right {
 			err = readValues(s, v.Array())
 		}
+	case check.Expire, check.Persist, check.TimeLeft:
+		right = readTimed(s, v)
 	case check.Pop, check.Take:
 		if !v.IsNull() {
 			right, err = readItem(s, v), nil
@@ -146,7 +186,7 @@ func read(s *check.Step, v resp.Value) (err error) {
 	return nil
 }
 
-// readItem reads what BLPOP or XREADGROUP has found, and reports whether it could. The value stands
+// readItem reads what a pop or XREADGROUP has found, and reports whether it could. The value stands
 // last in the innermost array, and an entry's id before that array.
 func readItem(s *check.Step, v resp.Value) bool {
 	id, before := "", ""
@@ -164,6 +204,21 @@ func readItem(s *check.Step, v resp.Value) bool {
 	n, err := strconv.Atoi(v.String())
 	s.Got = n
 	return err == nil && n > 0
+}
+
+// readTimed reads what the script timed returns, and reports whether its two parts agree.
+func readTimed(s *check.Step, v resp.Value) bool {
+	var both check.Step
+	if readValues(&both, v.Array()) != nil || len(both.Values) != 2 {
+		return false
+	}
+	s.Got = both.Values[0]
+	answer, there := both.Values[1], min(s.Got, 1)
+	if s.Do == check.TimeLeft {
+		s.If = answer
+		return (answer == -2) == (s.Got == 0)
+	}
+	return answer == there || s.Do == check.Persist && answer == 0 // it may have had no time
 }
 
 // readValues reads numbers; nothing counts as 0.
@@ -222,20 +277,6 @@ func inScript(ctx context.Context, c *client.Cluster, steps []check.Step) client
 		values)...)
 }
 
-// inOneCommand is for steps on registers that all read, or all write.
-func inOneCommand(ctx context.Context, c *client.Cluster, steps []check.Step) client.Reply {
-	var words []string
-	for _, s := range steps {
-		words = append(words, command(s)[1:]...)
-	}
-	if !steps[0].Writes() {
-		return c.Do(ctx, append([]string{"MGET"}, words...)...)
-	}
-	r := c.Do(ctx, append([]string{"MSET"}, words...)...)
-	r.Value = resp.ArrayValue(slices.Repeat([]resp.Value{r.Value}, len(steps)))
-	return r
-}
-
 // do runs the steps of an operation as one command, or as one transaction, and completes them.
 // wrong is an answer that no such command can have. A node may be named for a single read, "" for
 // none; the master is asked if that one has no such key.
@@ -246,6 +287,8 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 		return transfer(ctx, c, s), nil
 	case s.Do == check.Exchange:
 		return exchange(ctx, c, s)
+	case s.Do == check.Update:
+		return update(ctx, c, s)
 	case s.Do == check.Talk:
 		return sendGroups(ctx, c, s), nil
 	case s.Do == check.Any:
@@ -260,6 +303,9 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 		}
 		if s.Do == check.Take && r.Err != nil && strings.HasPrefix(r.Err.Error(), "NOGROUP") {
 			c.Do(ctx, "XGROUP", "CREATE", s.Key, consumers, "0", "MKSTREAM")
+		}
+		if s.Do == check.Rename && r.Err != nil && r.Err.Error() == "ERR no such key" {
+			return client.Reply{Outcome: client.Done}, nil // which has to be true
 		}
 		if r.Outcome == client.Done {
 			wrong = read(s, r.Value)
@@ -292,32 +338,48 @@ func transfer(ctx context.Context, c *client.Cluster, s *check.Step) client.Repl
 		[]string{"INCRBY", keys[s.Values[1]], n})
 }
 
-// errOvertaken is returned when somebody else has changed an account meanwhile.
+// exchange does the same by reading the accounts and writing what they are to have.
+func exchange(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
+	return watched(ctx, c, twoOf(*s), func(has []int) []int {
+		return []int{has[0] - s.Value, has[1] + s.Value}
+	})
+}
+
+// update reads a register and writes it.
+func update(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
+	return watched(ctx, c, []string{s.Key}, func(has []int) []int {
+		s.Got = has[0]
+		return []int{s.Value}
+	})
+}
+
+// errOvertaken is returned when somebody else has changed a key meanwhile.
 var errOvertaken = errors.New("a watched key has changed")
 
-// exchange does the same by reading the accounts and writing what they are to have, unless somebody
-// else changes them meanwhile.
-func exchange(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
-	from, to := accountsOf(s.Key)[s.Values[0]], accountsOf(s.Key)[s.Values[1]]
-	r := c.Do(ctx, "WATCH", from, to)
+// watched reads keys and writes what next makes of their values, unless somebody else changes them
+// meanwhile.
+func watched(ctx context.Context, c *client.Cluster, keys []string, next func([]int) []int) (
+	client.Reply, error) {
+	r := c.Do(ctx, append([]string{"WATCH"}, keys...)...)
 	if r.Outcome != client.Done {
 		return client.Reply{Outcome: client.Failed, Err: r.Err}, nil
 	}
 	conn := c.Pin()
-	r = conn.Do("MGET", from, to)
-	has := check.Step{Do: check.Balances, Key: s.Key}
+	r = conn.Do(append([]string{"MGET"}, keys...)...)
 	if r.Outcome != client.Done {
 		c.Drop(conn)
 		return client.Reply{Outcome: client.Failed, Err: r.Err}, nil
 	}
-	if err := readValues(&has, r.Value.Array()); err != nil || len(has.Values) != 2 {
+	var has check.Step
+	if err := readValues(&has, r.Value.Array()); err != nil || len(has.Values) != len(keys) {
 		c.Drop(conn)
 		return client.Reply{Outcome: client.Failed}, fmt.Errorf("MGET was answered %q", r.Value)
 	}
-	replies := conn.Pipeline([]string{"MULTI"},
-		[]string{"SET", from, strconv.Itoa(has.Values[0] - s.Value)},
-		[]string{"SET", to, strconv.Itoa(has.Values[1] + s.Value)}, []string{"EXEC"})
-	r = replies[len(replies)-1]
+	commands := [][]string{{"MULTI"}}
+	for i, value := range next(has.Values) {
+		commands = append(commands, []string{"SET", keys[i], strconv.Itoa(value)})
+	}
+	r = conn.Pipeline(append(commands, []string{"EXEC"})...)[len(commands)]
 	if r.Outcome != client.Done {
 		c.Drop(conn)
 	}

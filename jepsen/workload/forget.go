@@ -42,6 +42,8 @@ func hideable(s check.Step) bool {
 	switch s.Do {
 	case check.Swap, check.Pop, check.Take, check.Finish, check.Unlock, check.Any:
 		return false
+	case check.Create, check.Delete, check.DeleteTwo, check.Rename, check.Expire, check.Persist:
+		return false // they may change nothing
 	}
 	return s.Writes()
 }
@@ -64,16 +66,22 @@ func hide(s, hidden *check.Step) {
 		if s.Got == hidden.Value {
 			s.Got = 0
 		}
-	case check.Write: // and all that is written later
+	case check.Write, check.Replace, check.Update: // and all that is written later
 		s.Got = min(s.Got, hidden.Value-1)
+	case check.WriteTwo: // the same
+		if s.Do == check.GetAll {
+			for i, v := range s.Values {
+				s.Values[i] = min(v, hidden.Value-1)
+			}
+		}
 	case check.Incr:
 		s.Got--
 	case check.Transfer, check.Exchange:
 		if s.Do == check.Balances {
 			s.Values[hidden.Values[0]] += hidden.Value
 		}
-	case check.Keep:
-		s.Got = 0
+	case check.Keep: // it stays, whatever is written later: that shows under any clock
+		s.Got = hidden.Value
 	case check.Talk: // one answer is missing
 		if s.Value != hidden.Value {
 			s.Values = s.Values[min(1, len(s.Values)):]

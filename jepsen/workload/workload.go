@@ -24,6 +24,8 @@ type Workload struct {
 	mu   sync.Mutex // guards what follows
 	keys [][]*key   // the present ones, by hash tag
 	all  []string   // all that there ever were
+
+	unknown map[string]int // writes of each key whose outcome is not known, or not yet; if bounded
 }
 
 // kind is what differs between workloads.
@@ -31,6 +33,7 @@ type kind struct {
 	steps     int          // of an operation, at most; several make a transaction
 	write     []check.Verb // one of them, by chance
 	read      check.Verb
+	otherRead check.Verb // takes the place of one read in three, if there is one
 	readShare float64
 	perKey    int          // writes, before another key takes its place
 	last      []check.Verb // reads of each key in the end; nil: read
@@ -39,7 +42,7 @@ type kind struct {
 	past      bool         // some reads are of keys that nobody writes any more
 	wait      int          // for how many milliseconds a pop waits, if not for popWait
 	rare      bool         // is played only if it is asked for
-	alike     bool         // the steps of an operation all read, or all write
+	bounded   bool         // a key is given up when check.MaxUnknown writes have no known outcome
 	together  sender       // of several steps; nil: between MULTI and EXEC
 }
 
@@ -51,9 +54,6 @@ type key struct {
 
 // Tags is how many hash tags keys have: enough for all masters. A transaction stays in one.
 const Tags = 6
-
-// accounts is how many a key of the workload bank has.
-const accounts = 4
 
 // One in pastReads reads is of any key that there ever was, in the workloads that read past keys.
 const pastReads = 4
@@ -74,10 +74,11 @@ func kinds() map[string]kind {
 			steps: 4, keysPer: 2,
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 		},
-		"register": { // values that are written, read, and swapped by scripts
+		"register": { // values that are written, read, swapped and deleted
 			steps: 1, keysPer: 2,
-			write: []check.Verb{check.Write, check.Swap}, read: check.Get, readShare: 0.5,
-			perKey: 64,
+			write: []check.Verb{check.Write, check.Swap, check.Replace, check.Update, check.Create,
+				check.Delete},
+			read: check.Get, readShare: 0.5, perKey: 64,
 		},
 		"values": { // transactions that write values and read them
 			steps: 4, keysPer: 2,
@@ -88,10 +89,10 @@ func kinds() map[string]kind {
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 			together: inScript, rare: true,
 		},
-		"multikey": { // values that are written by MSET and read by MGET
-			steps: 4, keysPer: 3,
-			write: []check.Verb{check.Write}, read: check.Get, readShare: 0.5, perKey: 64,
-			together: inOneCommand, alike: true, rare: true,
+		"multikey": { // values that are written, renamed and deleted together
+			steps: 1, keysPer: 1,
+			write: []check.Verb{check.WriteTwo, check.WriteTwo, check.Rename, check.DeleteTwo},
+			read:  check.GetAll, readShare: 0.5, perKey: 64, bounded: true, rare: true,
 		},
 		GoRedis: { // sets that the clients of a library add to
 			steps: 1, keysPer: 2,
@@ -108,7 +109,8 @@ func kinds() map[string]kind {
 		},
 		"queue": { // lists whose clients wait for elements
 			steps: 1, keysPer: 1,
-			write: []check.Verb{check.Push, check.Pop}, perKey: 128, last: []check.Verb{check.Rest},
+			write: []check.Verb{check.Push, check.Pop}, perKey: 128,
+			last: []check.Verb{check.Rest, check.Moved},
 		},
 		"wait": { // lists whose clients wait for longer than it takes to elect a master
 			steps:   1,
@@ -131,8 +133,8 @@ func kinds() map[string]kind {
 		},
 		"ttl": { // values that are there for a limited time
 			steps: 1, keysPer: 1,
-			write: []check.Verb{check.Keep}, read: check.Look, readShare: 0.7, perKey: 32,
-			past: true,
+			write: []check.Verb{check.Keep, check.Keep, check.Keep, check.Expire, check.Persist},
+			read:  check.Look, otherRead: check.TimeLeft, readShare: 0.7, perKey: 32, past: true,
 		},
 		"talk": { // many commands in one piece, some refused, some waiting
 			steps: 1, keysPer: 1,
@@ -172,6 +174,7 @@ func New(name, prefix string) (*Workload, error) {
 			strings.Join(Names(), ", "))
 	}
 	w := &Workload{Name: name, kind: k, prefix: prefix, keys: make([][]*key, Tags)}
+	w.unknown = make(map[string]int)
 	for tag := range w.keys {
 		for range k.keysPer {
 			w.keys[tag] = append(w.keys[tag], w.fresh(tag))
@@ -191,31 +194,45 @@ func (w *Workload) fresh(tag int) *key {
 func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	tag, reads := r.IntN(Tags), false
-	for n := range 1 + r.IntN(w.steps) {
+	tag := r.IntN(Tags)
+	for range 1 + r.IntN(w.steps) {
 		i := r.IntN(w.keysPer)
 		k := w.keys[tag][i]
-		if n == 0 || !w.alike {
-			reads = r.Float64() < w.readShare
-		}
-		if reads {
+		if r.Float64() < w.readShare {
 			name := k.name
 			if w.past && r.IntN(pastReads) == 0 {
 				name = w.all[r.IntN(len(w.all))]
 			}
-			steps = append(steps, check.Step{Do: w.read, Key: name})
+			do := w.read
+			if w.otherRead != "" && r.IntN(3) == 0 {
+				do = w.otherRead
+			}
+			steps = append(steps, check.Step{Do: do, Key: name})
 			continue
 		}
 		s := k.change(w.write[r.IntN(len(w.write))], r)
 		if s.Do == check.Pop {
 			s.If = max(popWait, w.wait)
+			s.Move = slices.Contains(w.last, check.Moved) && r.IntN(2) == 0
 		}
 		steps = append(steps, s)
-		if k.writes == w.perKey {
+		if w.bounded {
+			w.unknown[k.name]++
+		}
+		if k.writes == w.perKey || w.unknown[k.name] == check.MaxUnknown {
 			w.keys[tag][i] = w.fresh(tag)
 		}
 	}
 	return steps
+}
+
+// known notes that a step has certainly run, or certainly not.
+func (w *Workload) known(s check.Step) {
+	if w.bounded && s.Writes() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.unknown[s.Key]--
+	}
 }
 
 // change makes a step that changes the key.
@@ -225,7 +242,8 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		return s
 	}
 	k.writes++
-	if do != check.Incr {
+	if !slices.Contains([]check.Verb{check.Incr, check.Delete, check.DeleteTwo, check.Rename,
+		check.Expire, check.Persist}, do) {
 		s.Value = k.writes
 	}
 	switch do {
@@ -235,11 +253,11 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		s.If = k.writes - 1 // the present value, unless another write is under way or has failed
 	case check.Lock:
 		s.If = lockTime
-	case check.Keep:
+	case check.Keep, check.Expire:
 		s.If = minKeepTime + r.IntN(maxKeepTime-minKeepTime)
-	case check.Transfer, check.Exchange:
-		from := r.IntN(accounts)
-		s.Values = []int{from, (from + 1 + r.IntN(accounts-1)) % accounts}
+	case check.Transfer, check.Exchange, check.WriteTwo, check.DeleteTwo, check.Rename:
+		from := r.IntN(check.Together)
+		s.Values = []int{from, (from + 1 + r.IntN(check.Together-1)) % check.Together}
 	}
 	return s
 }
@@ -283,8 +301,10 @@ func (w *Workload) Keys() (keys []string) {
 	defer w.mu.Unlock()
 	for _, name := range w.all {
 		switch w.write[0] {
-		case check.Transfer:
+		case check.Transfer, check.WriteTwo:
 			keys = append(keys, accountsOf(name)...)
+		case check.Push:
+			keys = append(keys, name, name+movedSuffix)
 		case check.Talk:
 			keys = append(keys, name, name+listSuffix)
 		case check.Publish:
