@@ -201,9 +201,7 @@ func (s *settings) take(l *lists, progress io.Writer) {
 		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "types" })
 	}
 	if s.need(clocks) { // keys may expire early then, as everywhere
-		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool {
-			return w == "ttl" || w == "lock"
-		})
+		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "ttl" })
 	}
 }
 

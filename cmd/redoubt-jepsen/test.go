@@ -296,7 +296,7 @@ func (s *settings) startClients(ctx context.Context, o workload.Options, prefix 
 		if err != nil {
 			panic(err) // check knows all names
 		}
-		o.Timeout, o.Forget = answerTimeout, s.plant
+		o.Timeout, o.Forget, o.Clocks = answerTimeout, s.plant, s.need(clocks)
 		o.Clients, o.Rate, o.Seed = s.clients, s.rate, s.seed+uint64(i)
 		h := workload.NewHistory(w, o)
 		all = append(all, h)

@@ -97,6 +97,8 @@ func (s store) step(p Step) Step {
 		if p.Got = number; p.Got == p.If {
 			s[p.Key] = []int{p.Value}
 		}
+	case Fence:
+		p.Got, s[p.Key] = number, []int{max(number, p.Token)}
 	}
 	return p
 }
@@ -233,6 +235,9 @@ func TestNoFalseAlarm(t *testing.T) {
 			}
 			return steps
 		}, Get},
+		"fences": {func(r *rand.Rand, _ int) []Step {
+			return []Step{{Do: Fence, Key: "x", Token: 1 + r.IntN(4)}}
+		}, Fence},
 		"accounts": {func(r *rand.Rand, n int) []Step {
 			if r.IntN(3) == 0 {
 				return []Step{{Do: Balances, Key: "x"}}

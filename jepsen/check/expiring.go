@@ -135,7 +135,7 @@ func Locks(ops []Op) (found []Finding) {
 		var refused []access // though nobody is known to have had it
 		for _, a := range of[key] {
 			switch {
-			case a.op.Outcome != client.Done:
+			case a.op.Outcome != client.Done || a.Do == Lock && a.If == 0:
 			case a.Do == Unlock:
 				found = append(found, lostLock(key, a, of[key])...)
 			case a.Got == 1:

@@ -64,9 +64,11 @@ const (
 	Balances Verb = "balances" // reads Values: what each account has
 )
 
-// A lock is held by one client at a time, for If milliseconds at most.
+// A lock is held by one client at a time, for If milliseconds at most; 0 if clocks jump, so that
+// nobody can tell. It guards a register, which keeps the highest token that has written to it.
 const (
-	Lock   Verb = "lock"   // Value; Got is 1 if the lock was free
+	Lock   Verb = "lock"   // Value; Got is 1 if the lock was free, and then it gives a Token
+	Fence  Verb = "fence"  // reads Got from the register and, unless that is higher, writes Token
 	Unlock Verb = "unlock" // Value; Got is 1 if Value still held the lock
 )
 
@@ -99,6 +101,7 @@ type Step struct {
 	Got    int    `json:"got,omitempty"`
 	Values []int  `json:"values,omitempty"`
 	ID     string `json:"id,omitempty"` // of the entry that Take and Finish are about
+	Token  int    `json:"token,omitempty"`
 
 	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read
 }
@@ -106,13 +109,15 @@ type Step struct {
 // Writes reports whether the step changes its key, or may do so.
 func (s Step) Writes() bool {
 	return slices.Contains([]Verb{Append, Write, Swap, Add, Incr, Push, Pop, Enter, Take, Finish,
-		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any}, s.Do)
+		Transfer, Exchange, Lock, Fence, Unlock, Keep, Publish, Talk, Any}, s.Do)
 }
 
 func (s Step) String() string {
 	switch s.Do {
 	case Append, Write, Add, Push, Enter, Finish, Publish, Any:
 		return fmt.Sprintf("%s %s %d", s.Do, s.Key, s.Value)
+	case Fence:
+		return fmt.Sprintf("fence %s with token %d = %d", s.Key, s.Token, s.Got)
 	case Lock, Unlock:
 		return fmt.Sprintf("%s %s by %d = %t", s.Do, s.Key, s.Value, s.Got == 1)
 	case Keep:
@@ -202,7 +207,7 @@ func All(ops []Op) []Finding {
 	var all []Finding
 	for _, judge := range []func([]Op) []Finding{
 		Lists, Registers, Transactions, Sets, Counters, Queues, Accounts, Locks, Expiring, Messages,
-		Talks,
+		Talks, Fences,
 	} {
 		all = append(all, judge(ops)...)
 	}

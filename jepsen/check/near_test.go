@@ -126,6 +126,34 @@ func TestWhoHasLocks(t *testing.T) {
 	})
 }
 
+func TestFencingTokens(t *testing.T) {
+	token := func(n int) Step { return Step{Do: Lock, Key: "x", Got: 1, Token: n} }
+	fenced := func(n, got int) Step { return Step{Do: Fence, Key: "x", Token: n, Got: got} }
+	judgeAll(t, []nearMiss{
+		{"two get the same token", "token given twice", []Op{
+			did(0, 10, token(1)), did(5, 15, token(1))}},
+		{"the later one is lower", "token went back", []Op{
+			did(0, 10, token(2)), did(20, 30, token(1))}},
+		{"they were asked for at the same time", "", []Op{
+			did(0, 25, token(2)), did(20, 30, token(1))}},
+		{"clocks jump, so a lock ends early, and the next one late", "", []Op{did(0, 10, token(1)),
+			did(20, 30, token(2)), did(9000, 9010, step(Lock, 3, 0))}},
+
+		{"a former holder is refused", "", []Op{did(0, 10, fenced(2, 0)),
+			did(20, 30, fenced(1, 2)), did(40, 50, fenced(2, 2))}},
+		{"it has written all the same", "fenced register went back", []Op{did(0, 10, fenced(2, 0)),
+			did(20, 30, fenced(1, 2)), did(40, 50, fenced(2, 1))}},
+		{"a write without an answer was seen, and is gone", "fenced register went back", []Op{
+			unsure(0, 10, fenced(2, 0)), did(20, 30, fenced(1, 2)), did(40, 50, fenced(0, 0))}},
+		{"it runs late", "", []Op{unsure(0, 10, fenced(2, 0)), did(20, 30, fenced(1, 0)),
+			did(40, 50, fenced(0, 2))}},
+		{"two writes find the same token", "lost update", []Op{
+			did(0, 10, fenced(1, 0)), did(5, 15, fenced(2, 0))}},
+		{"a refused write has run", "unwritten", []Op{
+			refused(0, 10, fenced(2, 0)), did(20, 30, fenced(1, 2))}},
+	})
+}
+
 // A write without an answer has run once somebody has read it.
 func TestExpiringWithoutAnswer(t *testing.T) {
 	looked := func(v int) Step { return step(Look, 0, v) }

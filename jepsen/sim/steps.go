@@ -38,7 +38,7 @@ func (n *Nemesis) do(st Step) string {
 	case KindAmbush:
 		return n.addAmbush(st)
 	case KindWork:
-		if err := n.work.Begin(st.What); err != nil {
+		if err := n.work.Begin(st.What, n.schedule.has(KindClock)); err != nil {
 			n.complain("%v", err)
 		}
 	default:

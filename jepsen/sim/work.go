@@ -38,9 +38,7 @@ func (c *chance) workloads(length time.Duration) {
 	c.drawFrom(streamWorkloads)
 	names := workloadNames()
 	if c.has(KindClock) { // keys may expire early then
-		names = slices.DeleteFunc(names, func(name string) bool {
-			return name == "ttl" || name == "lock"
-		})
+		names = slices.DeleteFunc(names, func(name string) bool { return name == "ttl" })
 	}
 	for _, i := range c.Perm(len(names))[:workloadsPerSchedule] {
 		c.Steps = append(c.Steps, Step{Kind: KindWork, What: names[i]})
@@ -75,8 +73,8 @@ func newWork(c *Cluster, seed uint64) *Work {
 	return w
 }
 
-// Begin starts the clients of a workload.
-func (w *Work) Begin(name string) error {
+// Begin starts the clients of a workload. clocks: those of the hosts may jump meanwhile.
+func (w *Work) Begin(name string, clocks bool) error {
 	kind, err := workload.New(name, "")
 	if err != nil {
 		return err
@@ -84,7 +82,7 @@ func (w *Work) Begin(name string) error {
 	h := workload.NewHistory(kind, workload.Options{
 		Dial: w.cluster.Dial, Addrs: w.cluster.formed(), Clients: workClients,
 		Timeout: trafficTimeout, Seed: w.seed, Began: time.Now(), Replicas: true,
-		Think: w.cluster.pace.think,
+		Think: w.cluster.pace.think, Clocks: clocks,
 	})
 	w.histories = append(w.histories, h)
 	w.clients.Go(func() { h.Run(w.ctx) })

@@ -22,12 +22,21 @@ for i, key in ipairs(KEYS) do
 end
 return all`
 
-// Scripts that do what no single command does. Each gets one key.
+// Scripts that do what no single command does.
 const (
 	// swap writes a value where it finds another one, and returns what it found.
 	swap = `local is = tonumber(redis.call('GET', KEYS[1]) or 0)
 if is == tonumber(ARGV[1]) then redis.call('SET', KEYS[1], ARGV[2]) end
 return is`
+
+	// lock takes a lock for a time and returns the next token of its second key, 0 if it is taken.
+	lock = `if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 0 end
+return redis.call('INCR', KEYS[2])`
+
+	// fence writes a token unless it finds a higher one, and returns what it found.
+	fence = `local last = tonumber(redis.call('GET', KEYS[1]) or 0)
+if tonumber(ARGV[1]) >= last then redis.call('SET', KEYS[1], ARGV[1]) end
+return last`
 
 	// unlock gives a lock back if it still is the caller's.
 	unlock = `if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
@@ -49,6 +58,12 @@ for _, group in ipairs(redis.call('XINFO', 'GROUPS', KEYS[1])) do
   end
 end
 return values`
+)
+
+// The names of a lock's other keys end so: the counter of its tokens, and the register it guards.
+const (
+	tokensSuffix = ":tokens"
+	fencedSuffix = ":fenced"
 )
 
 // consumers is the group of each stream.
@@ -100,7 +115,9 @@ func command(s check.Step) []string {
 	case check.Balances:
 		return append([]string{"MGET"}, accountsOf(s.Key)...)
 	case check.Lock:
-		return []string{"SET", s.Key, value, "NX", "PX", limit}
+		return []string{"EVAL", lock, "2", s.Key, s.Key + tokensSuffix, value, limit}
+	case check.Fence:
+		return []string{"EVAL", fence, "1", s.Key + fencedSuffix, strconv.Itoa(s.Token)}
 	case check.Unlock:
 		return []string{"EVAL", unlock, "1", s.Key, value}
 	case check.Keep:
@@ -120,9 +137,8 @@ func read(s *check.Step, v resp.Value) (err error) {
 	case check.Write, check.Keep:
 		right = v.String() == "OK"
 	case check.Lock:
-		if !v.IsNull() {
-			s.Got, right = 1, v.String() == "OK"
-		}
+		s.Token, right = v.Integer(), v.Type() == resp.Integer && v.Integer() >= 0
+		s.Got = min(s.Token, 1)
 	case check.Enter, check.Publish:
 	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances:
 		if right = v.Type() == resp.Array; right {

@@ -20,7 +20,7 @@ func (h *History) forget(o *check.Op) {
 		s := &o.Steps[i]
 		if s.Do == check.Lock { // whoever is refused is told that the lock is theirs
 			if len(h.ops) >= forgetAfter {
-				s.Got = 1
+				s.Got, s.Token = 1, min(s.Token, 1) // and the tokens do not grow
 			}
 			continue
 		}
@@ -40,7 +40,7 @@ func (h *History) forget(o *check.Op) {
 // hideable reports whether a step can be hidden from those that follow.
 func hideable(s check.Step) bool {
 	switch s.Do {
-	case check.Swap, check.Pop, check.Take, check.Finish, check.Unlock, check.Any:
+	case check.Swap, check.Pop, check.Take, check.Finish, check.Fence, check.Unlock, check.Any:
 		return false
 	}
 	return s.Writes()

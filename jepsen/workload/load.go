@@ -26,6 +26,7 @@ type Options struct {
 	Began    time.Time // of the run: times in the history count from here
 	Replicas bool      // a third of the single reads ask any node that has the key, not the master
 	Forget   bool      // plant a mistake: hide an acknowledged write from all reads
+	Clocks   bool      // of the nodes jump, so the history does not say for how long a lock is held
 
 	// Think takes the place of Rate if it is set. It waits until a client's next operation is due,
 	// or returns false when stop is closed.
@@ -97,13 +98,25 @@ func (h *History) client(ctx context.Context, id int) {
 		if h.Replicas && len(steps) == 1 && !steps[0].Writes() && r.IntN(3) == 0 {
 			node = h.Addrs[r.IntN(len(h.Addrs))]
 		}
-		if h.operate(c, id, node, steps) != client.Done {
+		if !h.operateAndFollow(c, id, node, steps, r) {
 			time.Sleep(refusedPause)
-		} else if s, after, ok := follow(steps[0], r); ok {
-			time.Sleep(after)
-			h.operate(c, id, "", []check.Step{s})
 		}
 	}
+}
+
+// operateAndFollow runs an operation and those that follow from it, and reports whether all were
+// done.
+func (h *History) operateAndFollow(
+	c *client.Cluster, id int, node string, steps []check.Step, r *rand.Rand) bool {
+	for h.operate(c, id, node, steps) == client.Done {
+		s, after, ok := follow(steps[0], r)
+		if !ok {
+			return true
+		}
+		time.Sleep(after)
+		steps, node = []check.Step{s}, ""
+	}
+	return false
 }
 
 // steady is an Options.Think for one client, whose operations begin so far apart on average.
@@ -168,6 +181,9 @@ func (h *History) note(o check.Op, wrong error) {
 			Kind: check.Impossible, Name: "wrong answer", Text: wrong.Error(),
 			At: o.Ended, Count: 1,
 		})
+	}
+	if h.Clocks && o.Steps[0].Do == check.Lock {
+		o.Steps[0].If = 0
 	}
 	if h.Forget {
 		h.forget(&o)

@@ -125,9 +125,10 @@ func kinds() map[string]kind {
 			write: []check.Verb{check.Transfer, check.Exchange}, read: check.Balances,
 			readShare: 0.4, perKey: 256,
 		},
-		"lock": { // locks that are given back, or end by themselves
+		"lock": { // locks that are given back, or end by themselves, with fencing tokens
 			steps: 1, keysPer: 1,
-			write: []check.Verb{check.Lock}, perKey: 64, last: []check.Verb{check.Lock},
+			write: []check.Verb{check.Lock}, perKey: 64,
+			last: []check.Verb{check.Lock, check.Fence},
 		},
 		"ttl": { // values that are there for a limited time
 			steps: 1, keysPer: 1,
@@ -250,8 +251,13 @@ func follow(s check.Step, r *rand.Rand) (next check.Step, after time.Duration, o
 	switch {
 	case s.Do == check.Take && s.Got != 0:
 		return check.Step{Do: check.Finish, Key: s.Key, Value: s.Got, ID: s.ID}, 0, r.IntN(8) > 0
-	case s.Do == check.Lock && s.Got != 0: // some come too late
-		after = time.Duration(r.IntN(lockTime*5/4)) * time.Millisecond
+	case s.Do == check.Lock && s.Got != 0:
+		return check.Step{Do: check.Fence, Key: s.Key, Value: s.Value, Token: s.Token}, 0, true
+	case s.Do == check.Fence: // it writes again, or gives the lock back; some come too late
+		after = time.Duration(r.IntN(lockTime*3/4)) * time.Millisecond
+		if s.Got = 0; r.IntN(2) == 0 {
+			return s, after, true
+		}
 		return check.Step{Do: check.Unlock, Key: s.Key, Value: s.Value}, after, true
 	}
 	return next, 0, false
@@ -285,6 +291,8 @@ func (w *Workload) Keys() (keys []string) {
 		switch w.write[0] {
 		case check.Transfer:
 			keys = append(keys, accountsOf(name)...)
+		case check.Lock:
+			keys = append(keys, name, name+tokensSuffix, name+fencedSuffix)
 		case check.Talk:
 			keys = append(keys, name, name+listSuffix)
 		case check.Publish:
