@@ -33,9 +33,12 @@ func Lists(ops []Op) []Finding {
 	g := newGraph(ops, appending())
 	for _, key := range keys {
 		found = append(found, growing(key, of[key], Append)...)
+		found = append(found, intermediateReads(key, of[key])...)
+		found = append(found, lostUpdates(key, of[key])...)
 		order, f := versions(key, of[key])
 		if found = append(found, f...); f == nil {
 			found = append(found, swapped(key, order, of[key])...)
+			found = append(found, dirtyUpdates(key, order, of[key])...)
 			g.addKey(key, order, of[key])
 		}
 	}
@@ -100,6 +103,80 @@ func swapped(key string, order []int, all []access) (found []Finding) {
 				"%s has %d before %d: %v", key, a.Value, last.Value, a.op))
 		}
 		last = a
+	}
+	return found
+}
+
+// appenders returns who has appended each value, or has tried to.
+func appenders(all []access) map[int]*Op {
+	writer := make(map[int]*Op)
+	for _, a := range all {
+		if a.Do == Append {
+			writer[a.Value] = a.op
+		}
+	}
+	return writer
+}
+
+// intermediateReads finds reads of a list as it was between two appends of another transaction.
+func intermediateReads(key string, all []access) (found []Finding) {
+	writer, final := appenders(all), make(map[*Op]int)
+	for _, a := range all {
+		if a.Do == Append {
+			final[a.op] = a.Value
+		}
+	}
+	for _, a := range all {
+		n := len(a.Values)
+		for n > 0 && writer[a.Values[n-1]] == a.op {
+			n--
+		}
+		if a.Do != List || a.op.Outcome != client.Done || n == 0 {
+			continue
+		}
+		if v := a.Values[n-1]; writer[v] != nil && final[writer[v]] != v {
+			found = append(found, finding(Impossible, "G1b (intermediate read)", a.op.Ended,
+				"%s was read up to %d, though the transaction of that went on to append %d: %v; "+
+					"read by %v", key, v, final[writer[v]], writer[v], a.op))
+		}
+	}
+	return found
+}
+
+// lostUpdates finds two transactions that read the same list, and then both appended to it.
+func lostUpdates(key string, all []access) (found []Finding) {
+	first := make(map[string]*Op) // by what it has read
+	for i := 1; i < len(all); i++ {
+		r, w := all[i-1], all[i]
+		if r.Do != List || w.Do != Append || r.op != w.op || r.op.Outcome != client.Done {
+			continue
+		}
+		read := fmt.Sprint(r.Values)
+		if o := first[read]; o == nil {
+			first[read] = r.op
+		} else if o != r.op {
+			found = append(found, finding(Impossible, "lost update", r.op.Ended,
+				"two transactions read %s as %s and appended to it, so neither saw the other: "+
+					"%v; and %v", key, shorten(r.Values), o, r.op))
+		}
+	}
+	return found
+}
+
+// dirtyUpdates finds acknowledged appends that stand behind a refused one.
+func dirtyUpdates(key string, order []int, all []access) (found []Finding) {
+	writer, dirty := appenders(all), 0
+	for _, v := range order {
+		switch o := writer[v]; {
+		case o == nil:
+		case o.Outcome == client.Failed:
+			dirty = v
+		case o.Outcome == client.Done && dirty != 0:
+			found = append(found, finding(Impossible, "dirty update", o.Ended,
+				"%s has %d behind %d, whose write was answered %q: %v; behind %v",
+				key, v, dirty, writer[dirty].Err, o, writer[dirty]))
+			dirty = 0
+		}
 	}
 	return found
 }
@@ -209,14 +286,10 @@ func (g *graph) add(from, to *Op, why relation, key string, value int) {
 // addKey adds what one key says of the order. What was appended for certain, and nobody has read,
 // came after all that was read.
 func (g *graph) addKey(key string, order []int, all []access) {
-	writer := make(map[int]*Op)
+	writer := appenders(all)
 	var unread []access
 	for _, a := range all {
-		if a.Do != Append {
-			continue
-		}
-		writer[a.Value] = a.op
-		if g.seen[g.index[a.op]] && !slices.Contains(order, a.Value) {
+		if a.Do == Append && g.seen[g.index[a.op]] && !slices.Contains(order, a.Value) {
 			unread = append(unread, a)
 		}
 	}
@@ -273,6 +346,15 @@ func (g *graph) addTime() {
 	}
 }
 
+// rwLimit says which edges rw a cycle may have.
+type rwLimit uint8
+
+const (
+	anyRW   rwLimit = iota
+	oneRW           // at most one
+	apartRW         // none right behind another
+)
+
 // anomalies finds cycles, the worst kinds first: those that need the fewest kinds of edges. Of
 // transactions that hang together one cycle is told.
 func (g *graph) anomalies() (found []Finding) {
@@ -280,13 +362,16 @@ func (g *graph) anomalies() (found []Finding) {
 	for _, clock := range []relation{0, rt} {
 		for _, search := range []struct {
 			use   relation
-			maxRW int
-		}{{ww, 0}, {ww | wr, 0}, {ww | wr | rw, 1}, {ww | wr | rw, 2}} {
+			limit rwLimit
+		}{
+			{ww, anyRW}, {ww | wr, anyRW},
+			{ww | wr | rw, oneRW}, {ww | wr | rw, apartRW}, {ww | wr | rw, anyRW},
+		} {
 			for _, part := range g.components(search.use | clock) {
 				if slices.ContainsFunc(part, func(i int) bool { return told[i] }) {
 					continue
 				}
-				if c := g.cycle(part, search.use|clock, search.maxRW); c != nil {
+				if c := g.cycle(part, search.use|clock, search.limit); c != nil {
 					found = append(found, g.tell(c))
 					for _, i := range part {
 						told[i] = true
@@ -348,14 +433,13 @@ const maxStarts = 200
 type hop struct {
 	from int
 	edge
-	rws  int // rw edges so far
+	rws  int // rw edges that count towards the limit
 	back *hop
 	cost int // edges so far; those between moments cost nothing
 }
 
-// cycle returns the shortest cycle found among some nodes with at most maxRW edges rw, where 2
-// stands for any number; nil if there is none.
-func (g *graph) cycle(part []int, use relation, maxRW int) []hop {
+// cycle returns the shortest cycle found among some nodes; nil if there is none.
+func (g *graph) cycle(part []int, use relation, limit rwLimit) []hop {
 	inside := make(map[int]bool, len(part))
 	for _, i := range part {
 		inside[i] = true
@@ -369,7 +453,7 @@ func (g *graph) cycle(part []int, use relation, maxRW int) []hop {
 		if starts++; best != nil && (starts > maxStarts || best.cost == 2) {
 			break
 		}
-		if h := g.cycleFrom(start, inside, use, maxRW); h != nil &&
+		if h := g.cycleFrom(start, inside, use, limit); h != nil &&
 			(best == nil || h.cost < best.cost) {
 			best = h
 		}
@@ -383,7 +467,7 @@ func (g *graph) cycle(part []int, use relation, maxRW int) []hop {
 }
 
 // cycleFrom searches the shortest way from a node back to itself, breadth first.
-func (g *graph) cycleFrom(start int, inside map[int]bool, use relation, maxRW int) *hop {
+func (g *graph) cycleFrom(start int, inside map[int]bool, use relation, limit rwLimit) *hop {
 	type state struct{ node, rws int }
 	visited := make(map[state]bool)
 	now, next := []*hop{{edge: edge{to: start}}}, []*hop(nil) // by cost
@@ -391,7 +475,8 @@ func (g *graph) cycleFrom(start int, inside map[int]bool, use relation, maxRW in
 		for len(now) > 0 {
 			h := now[len(now)-1]
 			now = now[:len(now)-1]
-			if h.to == start && h.back != nil {
+			// With apartRW the last edge is no rw, since the first may be one.
+			if h.to == start && h.back != nil && (limit != apartRW || h.rws == 0) {
 				return h
 			}
 			if s := (state{h.to, h.rws}); visited[s] {
@@ -401,11 +486,13 @@ func (g *graph) cycleFrom(start int, inside map[int]bool, use relation, maxRW in
 			}
 			for _, e := range g.out[h.to] {
 				n := &hop{from: h.to, edge: e, rws: h.rws, back: h, cost: h.cost}
-				if e.why == rw && n.rws < 2 {
+				if e.why == rw && limit != anyRW {
 					n.rws++
+				} else if limit == apartRW {
+					n.rws = 0
 				}
 				switch {
-				case e.why&use == 0 || !inside[e.to] || maxRW < 2 && n.rws > maxRW:
+				case e.why&use == 0 || !inside[e.to] || n.rws > 1:
 				case h.to >= len(g.ops):
 					now = append(now, n)
 				default:
@@ -433,12 +520,15 @@ func (g *graph) tell(c []hop) Finding {
 		return fmt.Sprintf("T%d", slices.Index(names, id)+1)
 	}
 	var why []string
+	adjacent, clients := false, false // two edges rw are; an edge rt joins two clients
 	from := c[0].from
-	for _, h := range c {
+	for i, h := range c {
+		adjacent = adjacent || h.why == rw && c[(i+1)%len(c)].why == rw
 		if h.to >= len(g.ops) { // a moment: the way goes on to an operation
 			continue
 		}
 		a, b := name(from), name(h.to)
+		clients = clients || h.why == rt && g.ops[from].Client != g.ops[h.to].Client
 		from = h.to
 		count[h.why]++
 		why = append(why, fmt.Sprintf(g.words[h.why], a, b, h.value, h.key))
@@ -446,8 +536,10 @@ func (g *graph) tell(c []hop) Finding {
 			ww: "wrote before", wr: "was read by", rw: "did not see", rt: "ended before"}[h.why])
 	}
 	switch {
-	case count[rw] > 1:
+	case adjacent:
 		f.Name = "G2 (write skew)"
+	case count[rw] > 1:
+		f.Name = "G-nonadjacent (long fork)"
 	case count[rw] == 1:
 		f.Name = "G-single (read skew)"
 	case count[wr] > 0:
@@ -455,8 +547,10 @@ func (g *graph) tell(c []hop) Finding {
 	default:
 		f.Name = "G0 (write cycle)"
 	}
-	if count[rt] > 0 {
+	if clients {
 		f.Name += " against real time"
+	} else if count[rt] > 0 {
+		f.Name += " against the order of a client"
 	}
 	f.Text = strings.Join(lines, " ") +
 		" Each must have come before the next, and the last before the first: " +

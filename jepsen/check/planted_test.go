@@ -68,7 +68,7 @@ func TestPlanted(t *testing.T) {
 		{Impossible, "G2 (write skew)", []Op{did(0, 90, listed("x"), appended("y", 1)),
 			did(0, 90, listed("y"), appended("x", 1)),
 			did(0, 90, listed("x", 1), listed("y", 1))}, "T1 read"},
-		{Impossible, "G-single (read skew) against real time",
+		{Impossible, "G-single (read skew) against the order of a client",
 			[]Op{did(0, 10, appended("x", 1)), did(20, 30, listed("x")),
 				did(40, 50, listed("x", 1))}, "had its answer before"},
 		{Lost, "lost write", []Op{did(0, 10, Step{Do: Write, Key: "x", Value: 1}),
