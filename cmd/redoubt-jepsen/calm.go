@@ -85,6 +85,14 @@ func unanswered(ops []check.Op, faults []fault, took time.Duration) []check.Find
 			first.String() + ": " + first.Err}}
 }
 
+// gaps finds messages that were lost between nodes while there was no fault.
+func (r *result) gaps(ops []check.Op) []check.Finding {
+	faults := r.disturbed()
+	return check.Gaps(ops, func(from, to time.Duration) bool {
+		return calm(from, to, faults, r.Took)
+	})
+}
+
 // refusedSlots finds slots that took no writes for too long while there was no fault. A refusal is
 // an answer, so unanswered does not count it.
 func refusedSlots(ops []check.Op, faults []fault, took time.Duration) (found []check.Finding) {

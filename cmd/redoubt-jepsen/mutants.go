@@ -174,7 +174,8 @@ func (s *sighting) search(r *result) {
 		if at, ok := noticed(h.Ops()); ok {
 			s.By[h.Workload.Name] = at
 		}
-		for _, f := range append(h.Wrong(), unanswered(h.Ops(), r.disturbed(), r.Took)...) {
+		for _, f := range slices.Concat(h.Wrong(), unanswered(h.Ops(), r.disturbed(), r.Took),
+			r.gaps(h.Ops())) {
 			if at, ok := s.By[h.Workload.Name]; !ok || f.At < at {
 				s.By[h.Workload.Name] = f.At
 			}

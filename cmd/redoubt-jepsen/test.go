@@ -188,6 +188,9 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 			found = append(found, unanswered(h.Ops(), r.disturbed(), r.Took)...)
 			found = append(found, refusedSlots(h.Ops(), r.disturbed(), r.Took)...)
 		}
+		if s.ours() { // the faults of other clusters are not known
+			found = append(found, r.gaps(h.Ops())...)
+		}
 		a := newAccount(h.Workload.Name, h.Ops(), found)
 		if a.writes < leastWrites*s.seconds {
 			err = errors.Join(err,

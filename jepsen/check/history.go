@@ -78,7 +78,9 @@ const (
 	Look Verb = "look" // reads Got
 )
 
-// A channel brings messages to those who listen.
+// A channel brings messages to those who listen. Those of a shard's channel (Sharded) are apart
+// from the others. Hear begins when the subscription is confirmed. The node has said that it has
+// sent all messages of the first If milliseconds.
 const (
 	Publish Verb = "publish" // Value
 	Hear    Verb = "hear"    // Values, in the order in which they came over one connection
@@ -104,6 +106,7 @@ type Step struct {
 	Token  int    `json:"token,omitempty"`
 
 	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read
+	Sharded   bool `json:"sharded,omitempty"`   // SPUBLISH or SSUBSCRIBE
 }
 
 // Writes reports whether the step changes its key, or may do so.

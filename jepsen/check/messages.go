@@ -1,6 +1,8 @@
 package check
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
@@ -9,8 +11,9 @@ import (
 // silence is for how long nobody may hear anything while messages are sent.
 const silence = 10 * time.Second
 
-// Messages judges channels. Messages may be lost on the way to a node that cannot be reached. But
-// nobody gets one twice, and those that a client has given to the same node come in their order.
+// Messages judges channels. Nobody gets a message twice, and those that a client has given to the
+// same node come in their order. While a subscription lasts it gets all that its own node takes.
+// Messages may be lost on the way to a node that cannot be reached: see Gaps.
 func Messages(ops []Op) (found []Finding) {
 	keys, of := byKey(ops, Publish, Hear)
 	heard, sent, last := 0, 0, time.Duration(0)
@@ -29,6 +32,7 @@ func Messages(ops []Op) (found []Finding) {
 			}
 		}
 	}
+	eachSubscription(ops, func(s subscription) { found = append(found, s.lostOnItsNode()...) })
 	if heard == 0 && last > silence {
 		found = append(found, finding(Lost, "nobody heard anything", 0,
 			"%d messages were sent, and nobody got any", sent))
@@ -69,6 +73,94 @@ func judgeConnection(key string, a access, senders map[int]*Op) (found []Finding
 		}
 	}
 	return found
+}
+
+// Gaps finds messages that were lost between two nodes, though nothing was wrong with them. A
+// history does not tell that: calm reports whether there was no fault from one moment to another.
+func Gaps(ops []Op, calm func(from, to time.Duration) bool) (found []Finding) {
+	eachSubscription(ops, func(s subscription) {
+		if calm(s.op.Began, s.op.Ended) {
+			found = append(found, s.lostOnTheWay()...)
+		}
+	})
+	return found
+}
+
+// subscription is what one connection has heard of a channel, and the acknowledged messages of its
+// kind that were sent meanwhile, in the order of their beginning.
+type subscription struct {
+	access
+	heard, missed []access
+}
+
+// eachSubscription calls judge with each.
+func eachSubscription(ops []Op, judge func(subscription)) {
+	keys, of := byKey(ops, Publish, Hear)
+	for _, key := range keys {
+		all := of[key]
+		slices.SortStableFunc(all, func(a, b access) int {
+			return cmp.Compare(a.op.Began, b.op.Began)
+		})
+		for i, a := range all {
+			if a.Do == Hear {
+				judge(newSubscription(a, all[i+1:]))
+			}
+		}
+	}
+}
+
+func newSubscription(hear access, later []access) subscription {
+	s, had := subscription{access: hear}, make(map[int]bool)
+	for _, v := range hear.Values {
+		had[v] = true
+	}
+	for _, a := range later {
+		switch {
+		case a.op.Began > s.op.Ended:
+			return s
+		case a.Do != Publish || a.op.Outcome != client.Done || a.Sharded != s.Sharded:
+		case a.op.Began == s.op.Began: // in virtual time either may have been the first
+		case had[a.Value]:
+			s.heard = append(s.heard, a)
+		default:
+			s.missed = append(s.missed, a)
+		}
+	}
+	return s
+}
+
+// lostOnItsNode finds the messages that the subscriber's node had taken before it said that it had
+// sent all, or before another one was published that came.
+func (s subscription) lostOnItsNode() (found []Finding) {
+	until := s.op.Began + time.Duration(s.If)*time.Millisecond
+	if n := len(s.heard); n > 0 {
+		until = max(until, s.heard[n-1].op.Began)
+	}
+	for _, m := range s.missed {
+		if m.op.Node == s.op.Node && m.op.Ended < until {
+			found = append(found, s.lost(m, "that same node"))
+		}
+	}
+	return found
+}
+
+// lostOnTheWay finds the messages that another node took between two which came from it.
+func (s subscription) lostOnTheWay() (found []Finding) {
+	for _, m := range s.missed {
+		earlier := func(a access) bool { return a.op.Node == m.op.Node && before(*a.op, *m.op) }
+		later := func(a access) bool { return a.op.Node == m.op.Node && before(*m.op, *a.op) }
+		if m.op.Node != s.op.Node && slices.ContainsFunc(s.heard, earlier) &&
+			slices.ContainsFunc(s.heard, later) {
+			found = append(found, s.lost(m, m.op.Node+", which reached that node before and after"))
+		}
+	}
+	return found
+}
+
+func (s subscription) lost(m access, takenBy string) Finding {
+	return finding(Lost, "lost message", s.op.Ended,
+		"%d of %s did not come to a subscriber of %s, though it was taken by %s: %v; but %v",
+		m.Value, s.Key, s.op.Node, takenBy, m.op, s.op)
 }
 
 // Talks judges connections: each command has one answer, in order. That is so whatever becomes of

@@ -3,6 +3,7 @@ package check
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
@@ -175,5 +176,79 @@ func TestRefusedMessage(t *testing.T) {
 	judgeAll(t, []nearMiss{
 		{"it is heard", "G1a (aborted read)", []Op{refused(0, 10, sent(1)), did(0, 30, heard(1))}},
 		{"it had no answer", "", []Op{unsure(0, 10, sent(1)), did(0, 30, heard(1))}},
+	})
+}
+
+// A subscriber gets all that its own node takes.
+func TestLostMessages(t *testing.T) {
+	one, two := did(10, 20, sent(1)), did(30, 40, sent(2))
+	elsewhere, sharded, pinged := one, did(10, 20, sent(1)), heard()
+	elsewhere.Node, sharded.Steps[0].Sharded, pinged.If = "other", true, 25
+	ofShard := pinged
+	ofShard.Sharded = true
+	judgeAll(t, []nearMiss{
+		{"a later one came", "lost message", []Op{one, two, did(0, 50, heard(2))}},
+		{"it was sent before the subscription", "", []Op{one, two, did(15, 50, heard(2))}},
+		{"the connection broke before it", "", []Op{one, two, did(0, 50, heard(1))}},
+		{"it was acknowledged before the PING", "lost message", []Op{one, did(0, 50, pinged)}},
+		{"it was sent after the PING", "", []Op{two, did(0, 50, pinged)}},
+		{"it had no answer", "", []Op{unsure(10, 20, sent(1)), did(0, 50, pinged)}},
+		{"another node took it", "", []Op{elsewhere, two, did(0, 50, heard(2))}},
+		{"it was for the shard's channel", "", []Op{sharded, did(0, 50, pinged)}},
+		{"so was the subscription", "lost message", []Op{sharded, did(0, 50, ofShard)}},
+	})
+}
+
+// Between nodes a message is lost only by a fault.
+func TestGaps(t *testing.T) {
+	for _, c := range []struct {
+		heard []int
+		calm  bool
+		lost  int
+	}{{[]int{1, 3}, true, 1}, {[]int{1, 3}, false, 0}, {[]int{1}, true, 0}, {[]int{3}, true, 0}} {
+		ops := []Op{did(0, 90, heard(c.heard...)),
+			did(10, 20, sent(1)), did(30, 40, sent(2)), did(50, 60, sent(3))}
+		ops[0].Node = "other"
+		found := Gaps(ops, func(_, _ time.Duration) bool { return c.calm })
+		if len(found) != c.lost {
+			t.Errorf("%+v: found %+v", c, found)
+		}
+	}
+}
+
+// Each anomaly of lists has its name.
+func TestNamesOfAnomalies(t *testing.T) {
+	all := func(steps ...Step) Op { return did(0, 90, steps...) }
+	twice := all(appended("x", 1), appended("x", 2))
+	apart := []Op{all(appended("x", 1)), all(listed("x", 1), listed("y")),
+		all(appended("y", 1)), all(listed("y", 1), listed("x"))}
+	other := did(20, 30, listed("x"))
+	other.Client = 1
+	judgeAll(t, []nearMiss{
+		{"a list is read between two appends", "G1b (intermediate read)", []Op{
+			twice, all(listed("x", 1))}},
+		{"and appended to", "G1b (intermediate read)", []Op{
+			twice, all(appended("x", 3), listed("x", 1, 3))}},
+		{"by their own transaction", "", []Op{
+			all(appended("x", 1), listed("x", 1), appended("x", 2))}},
+		{"two append to what both have read", "lost update", []Op{
+			all(listed("x"), appended("x", 1)), all(listed("x"), appended("x", 2))}},
+		{"one of them was refused", "", []Op{all(listed("x"), appended("x", 1)),
+			refused(0, 90, listed("x"), appended("x", 2))}},
+		{"one has read what the other has left", "", []Op{
+			all(appended("x", 1), listed("x", 1)), all(listed("x", 1), appended("x", 2))}},
+		{"an append builds on a refused one", "dirty update", []Op{
+			refused(0, 90, appended("x", 1)), all(appended("x", 2)), all(listed("x", 1, 2))}},
+		{"two readers see two writes in different orders", "G-nonadjacent (long fork)", apart},
+		{"there is a shorter cycle of a milder kind too", "G-nonadjacent (long fork)", []Op{
+			all(appended("x", 1), listed("z")), apart[1], apart[2], apart[3],
+			all(listed("x"), appended("z", 1))}},
+		{"the two reads are the cycle's last edge and its first", "G2 (write skew)", []Op{
+			all(listed("x"), appended("z", 1)), all(appended("x", 1), appended("y", 1)),
+			all(listed("y", 1), listed("z"))}},
+		{"a client misses its own append", "G-single (read skew) against the order of a client",
+			[]Op{did(0, 10, appended("x", 1)), did(20, 30, listed("x"))}},
+		{"another one misses it", "G-single (read skew) against real time",
+			[]Op{did(0, 10, appended("x", 1)), other}},
 	})
 }

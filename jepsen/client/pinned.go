@@ -27,6 +27,14 @@ func (c *Cluster) Drop(conn *Conn) {
 // Open returns the connection to one node, whatever it serves.
 func (c *Cluster) Open(ctx context.Context, addr string) (*Conn, error) { return c.conn(ctx, addr) }
 
+// OpenAnother opens a second connection to the node of the pinned one. The caller closes it.
+func (c *Cluster) OpenAnother(ctx context.Context) (*Conn, error) {
+	return Open(ctx, c.dial, c.at, c.timeout)
+}
+
+// Ping sends PING, also while another goroutine waits in Next. That gets the answer, or the error.
+func (c *Conn) Ping() { _, _ = c.nc.Write([]byte("*1\r\n$4\r\nPING\r\n")) }
+
 // Next waits for what the node sends without being asked.
 func (c *Conn) Next(limit time.Duration) Reply {
 	if err := c.nc.SetDeadline(time.Now().Add(limit)); err != nil {

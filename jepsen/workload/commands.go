@@ -123,6 +123,9 @@ func command(s check.Step) []string {
 	case check.Keep:
 		return []string{"SET", s.Key, value, "PX", limit}
 	case check.Publish:
+		if s.Sharded {
+			return []string{"SPUBLISH", s.Key, value}
+		}
 		return []string{"PUBLISH", s.Key, value}
 	}
 	return []string{"GET", s.Key}
@@ -139,7 +142,9 @@ func read(s *check.Step, v resp.Value) (err error) {
 	case check.Lock:
 		s.Token, right = v.Integer(), v.Type() == resp.Integer && v.Integer() >= 0
 		s.Got = min(s.Token, 1)
-	case check.Enter, check.Publish:
+	case check.Publish:
+		right = v.Type() == resp.Integer
+	case check.Enter:
 	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances:
 		if right = v.Type() == resp.Array; right {
 			err = readValues(s, v.Array())
@@ -263,7 +268,7 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 	case s.Do == check.Exchange:
 		return exchange(ctx, c, s)
 	case s.Do == check.Talk:
-		return sendGroups(ctx, c, s), nil
+		return sendGroups(ctx, c, s)
 	case s.Do == check.Any:
 		return randomCommand(ctx, c, s), nil
 	case len(steps) == 1:

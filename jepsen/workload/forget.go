@@ -20,7 +20,7 @@ func (h *History) forget(o *check.Op) {
 		s := &o.Steps[i]
 		if s.Do == check.Lock { // whoever is refused is told that the lock is theirs
 			if len(h.ops) >= forgetAfter {
-				s.Got, s.Token = 1, min(s.Token, 1) // and the tokens do not grow
+				s.Got, s.Token = 1, min(s.Token, 1) // and no token is higher than the first
 			}
 			continue
 		}
@@ -43,7 +43,7 @@ func hideable(s check.Step) bool {
 	case check.Swap, check.Pop, check.Take, check.Finish, check.Fence, check.Unlock, check.Any:
 		return false
 	}
-	return s.Writes()
+	return s.Writes() && !s.Sharded // mostly nobody listens to a channel of a shard
 }
 
 // taken reports whether somebody has taken an element before its own client had heard that it is in

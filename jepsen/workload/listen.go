@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"math/rand/v2"
 	"strconv"
 	"time"
 
@@ -9,41 +10,89 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
-// listenLimit is how long a client listens over one connection; the next one goes to another node.
-const listenLimit = 3 * time.Second
+const (
+	listenLimit = 3 * time.Second        // over one connection; the next one goes to another node
+	listenPause = 100 * time.Millisecond // between two connections
+)
 
-// listener listens to all channels of the workload, at one node after the other, until ctx ends.
-// The history has an operation for each channel and connection.
+// listener listens at one node after the other, until ctx ends. Every other one listens to a
+// channel of a shard, and the rest to all channels of the workload. The history has an operation
+// for each channel and connection.
 func (h *History) listener(ctx context.Context, id int) {
-	for turn := id; ctx.Err() == nil; turn++ {
-		conn, err := client.Open(ctx, h.Dial, h.Addrs[turn%len(h.Addrs)], h.Timeout)
-		if err == nil {
-			h.listen(ctx, conn, id, h.Addrs[turn%len(h.Addrs)])
-			conn.Close()
-			continue
+	r := rand.New(rand.NewPCG(h.Seed, uint64(id)))
+	for ctx.Err() == nil {
+		node, channels := h.Addrs[r.IntN(len(h.Addrs))], h.Workload.channels()
+		subscribe := []string{"PSUBSCRIBE", h.Workload.prefix + h.Workload.Name + ":*"}
+		if id%2 == 1 {
+			channels = channels[r.IntN(len(channels)):][:1]
+			subscribe = []string{"SSUBSCRIBE", channels[0]}
+		}
+		if addr, moved := client.Moved(h.listen(ctx, id, node, subscribe, channels)); moved {
+			h.listen(ctx, id, addr, subscribe, channels)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(refusedPause):
+		case <-time.After(listenPause):
 		}
 	}
 }
 
-// listen notes what comes over one connection.
-func (h *History) listen(ctx context.Context, conn *client.Conn, id int, node string) {
-	defer context.AfterFunc(ctx, conn.Close)()
-	began := time.Since(h.Began)
-	heard := make(map[string][]int)
-	end := time.Now().Add(listenLimit)
-	r := conn.Do("PSUBSCRIBE", h.Workload.prefix+h.Workload.Name+":*")
-	for ; r.Outcome == client.Done; r = conn.Next(time.Until(end)) {
-		if words := r.Value.Array(); len(words) == 4 {
-			n, _ := strconv.Atoi(words[3].String()) // 0 is sent by nobody
-			heard[words[2].String()] = append(heard[words[2].String()], n)
-		}
+// channels returns the names of the keys that are in use.
+func (w *Workload) channels() (names []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, keys := range w.keys {
+		names = append(names, keys[0].name)
 	}
-	for channel, values := range heard {
+	return names
+}
+
+// listen notes what comes over one connection, and returns the answer to its subscription.
+func (h *History) listen(
+	ctx context.Context, id int, node string, subscribe, channels []string) client.Reply {
+	conn, err := client.Open(ctx, h.Dial, node, h.Timeout)
+	if err != nil {
+		return client.Reply{Outcome: client.Failed, Err: err}
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, conn.Close)()
+	r := conn.Do(subscribe...)
+	if r.Outcome != client.Done {
+		return r
+	}
+	began := time.Since(h.Began)
+	heard, whole := h.hear(conn)
+	for _, channel := range channels {
+		s := check.Step{Do: check.Hear, Key: channel, Values: heard[channel],
+			Sharded: subscribe[0] == "SSUBSCRIBE"}
+		if whole {
+			s.If = int(listenLimit.Milliseconds())
+		}
 		h.note(check.Op{Client: id, Node: node, Began: began, Ended: time.Since(h.Began),
-			Steps: []check.Step{{Do: check.Hear, Key: channel, Values: values}}}, nil)
+			Steps: []check.Step{s}}, nil)
+	}
+	return r
+}
+
+// hear reads messages, and sends PING after listenLimit. What the node had by then comes before the
+// answer. whole reports whether that came, and a second one, which shows that the subscription had
+// not just ended.
+func (h *History) hear(conn *client.Conn) (heard map[string][]int, whole bool) {
+	heard = make(map[string][]int)
+	defer time.AfterFunc(listenLimit, conn.Ping).Stop()
+	for answered := false; ; {
+		switch words := conn.Next(listenLimit + h.Timeout).Value.Array(); {
+		case len(words) < 2 || words[0].String() == "sunsubscribe": // broken, or the slot has left
+			return heard, false
+		case words[0].String() != "pong":
+			channel := words[len(words)-2].String()
+			n, _ := strconv.Atoi(words[len(words)-1].String()) // 0 is sent by nobody
+			heard[channel] = append(heard[channel], n)
+		case answered:
+			return heard, true
+		default:
+			answered = true
+			conn.Ping()
+		}
 	}
 }

@@ -1,68 +1,187 @@
 package workload
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
+	"regexp"
 	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tidwall/resp"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
-// marks is how many groups of commands a talk has.
-const marks = 4
+const (
+	marks      = 4       // groups of commands in a talk
+	listSuffix = ":list" // ends the name of a talk's second key
 
-// listSuffix ends the name of a talk's second key.
-const listSuffix = ":list"
+	bigShare = 16        // one in so many talks begins with a big reply
+	bigBytes = 100 << 10 // more than a node writes at once to a client that is slow
 
-// commandGroups are groups of commands that leave the connection as it was. Some are refused, and
-// some wait.
-func commandGroups(key string) [][][]string {
-	list := key + listSuffix
-	return [][][]string{
-		{{"INCR", key}},
-		{{"GET", key}},
-		{{"RPUSH", key, "x"}},
-		{{"NOSUCH"}},
-		{{"MULTI"}, {"INCR", key}, {"ECHO", "no mark"}, {"DISCARD"}},
-		{{"MULTI"}, {"GET", key}, {"INCR", key}, {"EXEC"}},
-		{{"MULTI"}, {"NOSUCH"}, {"EXEC"}},
-		{{"WATCH", key}, {"UNWATCH"}},
-		{{"BLPOP", list, "0.005"}},
-		{{"RPUSH", list, "x"}, {"BLPOP", list, "0.05"}},
-		{{"EVAL", "return redis.call('INCR', KEYS[1])", "1", key}},
-		{{"READONLY"}, {"GET", key}, {"READWRITE"}},
+	killShare  = 16 // one in so many talks has its connection killed
+	killWithin = 10 * time.Millisecond
+)
+
+// group is commands that leave the connection as it was.
+type group struct {
+	commands []string // KEY and LIST stand for the two keys
+	replies  []string // a pattern for the shape of each; any of them may be an error instead
+}
+
+// commandGroups returns all groups. Some are refused, and some wait.
+func commandGroups() []group {
+	const (
+		number = `:\d+`
+		value  = `(\$\d+|\$nil)`
+		popped = `\[\$\S+:list \$x\]|\*nil`
+		ok     = `\+OK`
+		queued = `\+QUEUED`
+		never  = `-` // only an error
+	)
+	return []group{
+		{[]string{"INCR KEY"}, []string{number}},
+		{[]string{"GET KEY"}, []string{value}},
+		{[]string{"RPUSH KEY x"}, []string{number}},
+		{[]string{"NOSUCH"}, []string{never}},
+		{[]string{"MULTI", "INCR KEY", "ECHO 1", "DISCARD"}, []string{ok, queued, queued, ok}},
+		{[]string{"MULTI", "GET KEY", "INCR KEY", "EXEC"},
+			[]string{ok, queued, queued, `\[(` + value + `|-) (` + number + `|-)\]`}},
+		{[]string{"MULTI", "NOSUCH", "EXEC"}, []string{ok, never, never}},
+		{[]string{"WATCH KEY", "UNWATCH"}, []string{ok, ok}},
+		{[]string{"BLPOP LIST 0.005"}, []string{popped}},
+		{[]string{"RPUSH LIST x", "BLPOP LIST 0.05"}, []string{number, popped}},
+		{[]string{"EVAL return(redis.call('INCR',KEYS[1])) 1 KEY"}, []string{number}},
+		{[]string{"READONLY", "GET KEY", "READWRITE"}, []string{ok, value, ok}},
 	}
 }
 
-// sendGroups sends groups of commands in one piece, and a mark behind each. Whatever becomes of the
-// commands, each has one answer, so the marks come back in their places.
-func sendGroups(ctx context.Context, c *client.Cluster, s *check.Step) client.Reply {
+// shape writes a reply with its types, and errors without their texts.
+func shape(v resp.Value) string {
+	switch {
+	case v.Type() == resp.Error:
+		return "-"
+	case v.IsNull():
+		return string(byte(v.Type())) + "nil"
+	case v.Type() != resp.Array:
+		return string(byte(v.Type())) + v.String()
+	}
+	var all []string
+	for _, e := range v.Array() {
+		all = append(all, shape(e))
+	}
+	return "[" + strings.Join(all, " ") + "]"
+}
+
+// talk is what is sent in one piece.
+type talk struct {
+	commands [][]string
+	fits     []func(shape string) bool // of each reply; nil for a mark
+}
+
+// newTalk chooses groups of commands, and puts a mark behind each.
+func newTalk(key string, chance *rand.Rand) (t talk) {
+	if chance.IntN(bigShare) == 0 {
+		n := bigBytes / len(key)
+		t.add(func(s string) bool { return s == "$"+strings.Repeat(key, n) },
+			"EVAL", "return string.rep(KEYS[1], ARGV[1])", "1", key, strconv.Itoa(n))
+	}
+	groups, names := commandGroups(), map[string]string{"KEY": key, "LIST": key + listSuffix}
+	for mark := range marks {
+		g := groups[chance.IntN(len(groups))]
+		for i, command := range g.commands {
+			words := strings.Fields(command)
+			for n, word := range words {
+				words[n] = cmp.Or(names[word], word)
+			}
+			t.add(regexp.MustCompile("^("+g.replies[i]+")$").MatchString, words...)
+		}
+		t.add(nil, "ECHO", strconv.Itoa(mark+1))
+	}
+	return t
+}
+
+func (t *talk) add(fits func(string) bool, words ...string) {
+	t.commands, t.fits = append(t.commands, words), append(t.fits, fits)
+}
+
+// read returns the marks as they came back, and the first reply that its command cannot have.
+func (t *talk) read(replies []client.Reply) (marks []int, wrong error) {
+	for i, r := range replies {
+		switch {
+		case client.Broken(r) && strings.Contains(r.Err.Error(), "Protocol error"):
+			return marks, fmt.Errorf("the answer to %q is no RESP: %w", t.commands[i], r.Err)
+		case client.Broken(r):
+			return marks, wrong
+		case t.fits[i] == nil:
+			mark, _ := strconv.Atoi(strings.TrimPrefix(shape(r.Value), "$")) // 0 is none
+			marks = append(marks, mark)
+		case wrong == nil && r.Err == nil && !t.fits[i](shape(r.Value)):
+			wrong = fmt.Errorf("command %d of %q was answered %.100q", i+1, t.commands,
+				shape(r.Value))
+		}
+	}
+	return marks, wrong
+}
+
+// sendGroups sends a talk. Whatever becomes of the commands, each has one answer, so the marks come
+// back in their places. If the connection is killed meanwhile, that holds as far as answers come.
+func sendGroups(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
 	if r := c.Do(ctx, "EXISTS", s.Key); r.Outcome != client.Done {
-		return client.Reply{Outcome: client.Failed, Err: r.Err}
+		return client.Reply{Outcome: client.Failed, Err: r.Err}, nil
 	}
 	conn := c.Pin()
-	chance := rand.New(rand.NewPCG(uint64(s.Value), 0))
-	var all [][]string
-	var places []int
-	for i := range marks {
-		some := commandGroups(s.Key)
-		all = append(all, some[chance.IntN(len(some))]...)
-		places = append(places, len(all))
-		all = append(all, []string{"ECHO", strconv.Itoa(i + 1)})
-	}
-	replies := conn.Pipeline(all...)
-	last := replies[len(replies)-1]
-	s.Values = nil
-	for _, at := range places {
-		if client.Broken(replies[at]) {
-			break
+	chance := rand.New(rand.NewPCG(uint64(s.Value), uint64(crc32.ChecksumIEEE([]byte(s.Key)))))
+	t, killed := newTalk(s.Key, chance), client.Reply{Outcome: client.Failed}
+	var killer sync.WaitGroup
+	if chance.IntN(killShare) == 0 {
+		defer c.Drop(conn)
+		other, id, err := killerOf(ctx, c, conn)
+		if err != nil {
+			return client.Reply{Outcome: client.Failed, Err: err}, nil
 		}
-		mark, _ := strconv.Atoi(replies[at].Value.String()) // 0 is none
-		s.Values = append(s.Values, mark)
+		defer other.Close()
+		killer.Go(func() {
+			time.Sleep(time.Duration(chance.Int64N(int64(killWithin))))
+			killed = other.Do("CLIENT", "KILL", "ID", id)
+		})
+	}
+	replies := conn.Pipeline(t.commands...)
+	killer.Wait()
+	last := replies[len(replies)-1]
+	var wrong error
+	s.Values, wrong = t.read(replies)
+	if killed.Outcome == client.Done && !client.Broken(last) && !client.Broken(conn.Do("PING")) {
+		wrong = fmt.Errorf("a connection still serves after CLIENT KILL was answered %q",
+			shape(killed.Value))
 	}
 	if last.Outcome != client.Done {
 		c.Drop(conn)
 	}
-	return last
+	if killed.Outcome == client.Done { // answers may be missing then
+		return killed, wrong
+	}
+	return last, wrong
+}
+
+// killerOf returns the id of a pinned connection, and another connection to its node. That has had
+// an answer between two of the pinned one's. So both go to the same process, and the id is nobody
+// else's.
+func killerOf(ctx context.Context, c *client.Cluster, conn *client.Conn) (
+	other *client.Conn, id string, err error) {
+	if other, err = c.OpenAnother(ctx); err != nil {
+		return nil, "", err
+	}
+	first, second := other.Do("PING"), conn.Do("CLIENT", "ID")
+	if err = errors.Join(first.Err, second.Err); err != nil {
+		other.Close()
+	}
+	return other, second.Value.String(), err
 }

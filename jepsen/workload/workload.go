@@ -144,7 +144,7 @@ func kinds() map[string]kind {
 			write: []check.Verb{check.Any}, perKey: 1 << 20, last: []check.Verb{},
 		},
 		"pubsub": { // messages to all who listen, on any node
-			steps: 4, keysPer: 1, listeners: 3,
+			steps: 4, keysPer: 1, listeners: 4,
 			write: []check.Verb{check.Publish}, perKey: 1 << 20, last: []check.Verb{},
 		},
 	}
@@ -236,6 +236,8 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		s.If = k.writes - 1 // the present value, unless another write is under way or has failed
 	case check.Lock:
 		s.If = lockTime
+	case check.Publish:
+		s.Sharded = r.IntN(3) == 0
 	case check.Keep:
 		s.If = minKeepTime + r.IntN(maxKeepTime-minKeepTime)
 	case check.Transfer, check.Exchange:
