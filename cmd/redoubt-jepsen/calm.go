@@ -64,15 +64,15 @@ func unanswered(ops []check.Op, faults []fault, took time.Duration) []check.Find
 	answered, waited := 1, time.Duration(0) // those that have nothing to wait for
 	var first check.Op
 	for _, o := range ops {
-		// A talk may take long on a busy machine.
-		if o.Steps[0].Do == check.Talk || !calm(o.Began, o.Ended, faults, took) {
+		do := o.Steps[0].Do // a talk may take long on a busy machine
+		if do == check.Talk || !calm(o.Began, o.Ended, faults, took) {
 			continue
 		}
 		if all++; o.Outcome == client.Unknown {
 			if without++; without == 1 {
 				first = o
 			}
-		} else if o.Steps[0].Do != check.Pop && o.Steps[0].Do != check.Take {
+		} else if do != check.Pop && do != check.Take && do != check.Hear {
 			answered, waited = answered+1, waited+o.Ended-o.Began
 		}
 	}
@@ -83,6 +83,14 @@ func unanswered(ops []check.Op, faults []fault, took time.Duration) []check.Find
 	return []check.Finding{{Kind: check.Impossible, Name: "no answer", Count: without,
 		At: first.Ended, Text: "operations had no answer though nothing was wrong: " +
 			first.String() + ": " + first.Err}}
+}
+
+// gaps finds messages that were lost between nodes while there was no fault.
+func (r *result) gaps(ops []check.Op) []check.Finding {
+	faults := r.disturbed()
+	return check.Gaps(ops, func(from, to time.Duration) bool {
+		return calm(from, to, faults, r.Took)
+	})
 }
 
 // refusedSlots finds slots that took no writes for too long while there was no fault. A refusal is

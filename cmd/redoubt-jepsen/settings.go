@@ -215,9 +215,6 @@ func (s *settings) take(l *lists, progress io.Writer) {
 	if !s.ours() { // the keys of types have no prefix, and only Redoubt compares its members
 		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "types" })
 	}
-	if s.need(clocks) { // keys may expire early then, as everywhere
-		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "lock" })
-	}
 }
 
 // ours reports whether it is Redoubt that is tested, in a cluster that this program starts.
@@ -295,8 +292,7 @@ func (s *settings) check() error {
 	case s.workloads == nil && s.command != "mutants":
 		return errors.New("-workload is empty")
 	case s.workloads != nil && len(s.workloads) == 0:
-		return errors.New("no workload is left: types does not go with -addr or Redis, " +
-			"lock does not go with the fault clock")
+		return errors.New("no workload is left: types does not go with -addr or Redis")
 	case s.addr != "" && s.faults != nil && !slices.Equal(s.faults, []string{"failover"}):
 		return errors.New("with -addr the only fault is failover: the others need the nodes' machines")
 	case s.masters < usualMasters || s.members < usualMembers || s.members > maxNodes/s.masters:

@@ -127,6 +127,8 @@ func (s store) step(p Step) Step {
 		for i := range Together {
 			p.Values = append(p.Values, s.step(Step{Do: Get, Key: fmt.Sprint(p.Key, i)}).Got)
 		}
+	case Fence:
+		p.Got, s[p.Key] = number, []int{max(number, p.Token)}
 	}
 	return p
 }
@@ -275,6 +277,9 @@ func TestNoFalseAlarm(t *testing.T) {
 			}
 			return steps
 		}, Get},
+		"fences": {func(r *rand.Rand, _ int) []Step {
+			return []Step{{Do: Fence, Key: "x", Token: 1 + r.IntN(4)}}
+		}, Fence},
 		"accounts": {func(r *rand.Rand, n int) []Step {
 			if r.IntN(3) == 0 {
 				return []Step{{Do: Balances, Key: "x"}}

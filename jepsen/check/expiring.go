@@ -166,7 +166,8 @@ func judgeTime(key string, r access, timers []access) []Finding {
 }
 
 // Locks judges locks, which end by themselves after a time: nobody else has one meanwhile, and it
-// is free when the time of everybody who may have had it is over.
+// is free when the time of everybody who may have had it is over. Where clocks jump only their
+// tokens can be judged (Fences).
 func Locks(ops []Op) (found []Finding) {
 	keys, of := byKey(ops, Lock, Unlock)
 	for _, key := range keys {
@@ -179,7 +180,7 @@ func Locks(ops []Op) (found []Finding) {
 		var refused []access // though nobody is known to have had it
 		for _, a := range of[key] {
 			switch {
-			case a.op.Outcome != client.Done:
+			case a.op.Outcome != client.Done || a.op.AnyClock:
 			case a.Do == Unlock:
 				found = append(found, lostLock(key, a, of[key])...)
 			case a.Got == 1:

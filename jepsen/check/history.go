@@ -79,9 +79,11 @@ const (
 	Balances Verb = "balances" // reads Values: what each account has
 )
 
-// A lock is held by one client at a time, for If milliseconds at most.
+// A lock is held by one client at a time, for If milliseconds at most. It guards a register, which
+// keeps the highest token that has written to it.
 const (
-	Lock   Verb = "lock"   // Value; Got is 1 if the lock was free
+	Lock   Verb = "lock"   // Value; Got is 1 if the lock was free, and then it gives a Token
+	Fence  Verb = "fence"  // reads Got from the register and, unless that is higher, writes Token
 	Unlock Verb = "unlock" // Value; Got is 1 if Value still held the lock
 )
 
@@ -94,7 +96,9 @@ const (
 	TimeLeft Verb = "time-left" // reads Got, and If: how long it is still there, -1 for ever
 )
 
-// A channel brings messages to those who listen.
+// A channel brings messages to those who listen. Those of a shard's channel (Sharded) are apart
+// from the others. Hear begins when the subscription is confirmed. The node has said that it has
+// sent all messages of the first If milliseconds.
 const (
 	Publish Verb = "publish" // Value
 	Hear    Verb = "hear"    // Values, in the order in which they came over one connection
@@ -117,15 +121,17 @@ type Step struct {
 	Got    int    `json:"got,omitempty"`
 	Values []int  `json:"values,omitempty"`
 	ID     string `json:"id,omitempty"` // of the entry that Take and Finish are about
+	Token  int    `json:"token,omitempty"`
 
 	Move      bool `json:"move,omitempty"`      // this Pop puts what it takes into another list
 	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read
+	Sharded   bool `json:"sharded,omitempty"`   // SPUBLISH or SSUBSCRIBE
 }
 
 // Writes reports whether the step changes its key, or may do so.
 func (s Step) Writes() bool {
 	return slices.Contains([]Verb{Append, Write, Swap, Add, Incr, Push, Pop, Enter, Take, Finish,
-		Transfer, Exchange, Lock, Unlock, Keep, Publish, Talk, Any,
+		Transfer, Exchange, Lock, Fence, Unlock, Keep, Publish, Talk, Any,
 		Replace, Update, Create, Delete, WriteTwo, DeleteTwo, Rename, Expire, Persist}, s.Do)
 }
 
@@ -133,6 +139,8 @@ func (s Step) String() string {
 	switch s.Do {
 	case Append, Write, Add, Push, Enter, Finish, Publish, Any:
 		return fmt.Sprintf("%s %s %d", s.Do, s.Key, s.Value)
+	case Fence:
+		return fmt.Sprintf("fence %s with token %d = %d", s.Key, s.Token, s.Got)
 	case Lock, Unlock:
 		return fmt.Sprintf("%s %s by %d = %t", s.Do, s.Key, s.Value, s.Got == 1)
 	case Keep:
@@ -236,7 +244,7 @@ func All(ops []Op) []Finding {
 	var all []Finding
 	for _, judge := range []func([]Op) []Finding{
 		Lists, Registers, Transactions, Sets, Counters, Queues, Accounts, Locks, Expiring, Messages,
-		Talks, MultiKeys,
+		Talks, MultiKeys, Fences,
 	} {
 		all = append(all, judge(ops)...)
 	}

@@ -37,9 +37,6 @@ func workloadNames() []string {
 func (c *chance) workloads(length time.Duration) {
 	c.drawFrom(streamWorkloads)
 	names := workloadNames()
-	if c.has(KindClock) { // keys may expire early then
-		names = slices.DeleteFunc(names, func(name string) bool { return name == "lock" })
-	}
 	for _, i := range c.Perm(len(names))[:workloadsPerSchedule] {
 		c.Steps = append(c.Steps, Step{Kind: KindWork, What: names[i]})
 	}

@@ -22,12 +22,21 @@ for i, key in ipairs(KEYS) do
 end
 return all`
 
-// Scripts that do what no single command does. Each gets one key.
+// Scripts that do what no single command does.
 const (
 	// swap writes a value where it finds another one, and returns what it found.
 	swap = `local is = tonumber(redis.call('GET', KEYS[1]) or 0)
 if is == tonumber(ARGV[1]) then redis.call('SET', KEYS[1], ARGV[2]) end
 return is`
+
+	// lock takes a lock for a time and returns the next token of its second key, 0 if it is taken.
+	lock = `if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 0 end
+return redis.call('INCR', KEYS[2])`
+
+	// fence writes a token unless it finds a higher one, and returns what it found.
+	fence = `local last = tonumber(redis.call('GET', KEYS[1]) or 0)
+if tonumber(ARGV[1]) >= last then redis.call('SET', KEYS[1], ARGV[1]) end
+return last`
 
 	// unlock gives a lock back if it still is the caller's.
 	unlock = `if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
@@ -52,6 +61,12 @@ for _, group in ipairs(redis.call('XINFO', 'GROUPS', KEYS[1])) do
   end
 end
 return values`
+)
+
+// The names of a lock's other keys end so: the counter of its tokens, and the register it guards.
+const (
+	tokensSuffix = ":tokens"
+	fencedSuffix = ":fenced"
 )
 
 // consumers is the group of each stream.
@@ -131,7 +146,9 @@ func command(s check.Step) []string {
 	case check.Balances, check.GetAll:
 		return append([]string{"MGET"}, accountsOf(s.Key)...)
 	case check.Lock:
-		return []string{"SET", s.Key, value, "NX", "PX", limit}
+		return []string{"EVAL", lock, "2", s.Key, s.Key + tokensSuffix, value, limit}
+	case check.Fence:
+		return []string{"EVAL", fence, "1", s.Key + fencedSuffix, strconv.Itoa(s.Token)}
 	case check.Unlock:
 		return []string{"EVAL", unlock, "1", s.Key, value}
 	case check.Keep:
@@ -143,6 +160,9 @@ func command(s check.Step) []string {
 	case check.TimeLeft:
 		return []string{"EVAL_RO", timed, "1", s.Key, "PTTL"}
 	case check.Publish:
+		if s.Sharded {
+			return []string{"SPUBLISH", s.Key, value}
+		}
 		return []string{"PUBLISH", s.Key, value}
 	}
 	return []string{"GET", s.Key}
@@ -156,11 +176,16 @@ func read(s *check.Step, v resp.Value) (err error) {
 		right = v.Type() == resp.Integer && v.Integer() > 0
 	case check.Write, check.WriteTwo, check.Keep:
 		right = v.String() == "OK"
-	case check.Lock, check.Rename:
+	case check.Rename:
 		if !v.IsNull() {
 			s.Got, right = 1, v.String() == "OK"
 		}
-	case check.Enter, check.Publish:
+	case check.Lock:
+		s.Token, right = v.Integer(), v.Type() == resp.Integer && v.Integer() >= 0
+		s.Got = min(s.Token, 1)
+	case check.Publish:
+		right = v.Type() == resp.Integer
+	case check.Enter:
 	case check.List, check.Members, check.Rest, check.Left, check.Pending, check.Balances,
 		check.GetAll, check.Moved:
 		if right = v.Type() == resp.Array; right {
@@ -290,7 +315,7 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 	case s.Do == check.Update:
 		return update(ctx, c, s)
 	case s.Do == check.Talk:
-		return sendGroups(ctx, c, s), nil
+		return sendGroups(ctx, c, s)
 	case s.Do == check.Any:
 		return randomCommand(ctx, c, s), nil
 	case len(steps) == 1:

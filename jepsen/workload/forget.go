@@ -20,7 +20,7 @@ func (h *History) forget(o *check.Op) {
 		s := &o.Steps[i]
 		if s.Do == check.Lock { // whoever is refused is told that the lock is theirs
 			if len(h.ops) >= forgetAfter {
-				s.Got = 1
+				s.Got, s.Token = 1, min(s.Token, 1) // and no token is higher than the first
 			}
 			continue
 		}
@@ -40,12 +40,12 @@ func (h *History) forget(o *check.Op) {
 // hideable reports whether a step can be hidden from those that follow.
 func hideable(s check.Step) bool {
 	switch s.Do {
-	case check.Swap, check.Pop, check.Take, check.Finish, check.Unlock, check.Any:
+	case check.Swap, check.Pop, check.Take, check.Finish, check.Fence, check.Unlock, check.Any:
 		return false
 	case check.Create, check.Delete, check.DeleteTwo, check.Rename, check.Expire, check.Persist:
 		return false // they may change nothing
 	}
-	return s.Writes()
+	return s.Writes() && !s.Sharded // mostly nobody listens to a channel of a shard
 }
 
 // taken reports whether somebody has taken an element before its own client had heard that it is in

@@ -98,13 +98,25 @@ func (h *History) client(ctx context.Context, id int) {
 		if h.Replicas && len(steps) == 1 && !steps[0].Writes() && r.IntN(3) == 0 {
 			node = h.Addrs[r.IntN(len(h.Addrs))]
 		}
-		if h.operate(c, id, node, steps) != client.Done {
+		if !h.operateAndFollow(c, id, node, steps, r) {
 			time.Sleep(refusedPause)
-		} else if s, after, ok := follow(steps[0], r); ok {
-			time.Sleep(after)
-			h.operate(c, id, "", []check.Step{s})
 		}
 	}
+}
+
+// operateAndFollow runs an operation and those that follow from it, and reports whether all were
+// done.
+func (h *History) operateAndFollow(
+	c *client.Cluster, id int, node string, steps []check.Step, r *rand.Rand) bool {
+	for h.operate(c, id, node, steps) == client.Done {
+		s, after, ok := follow(steps[0], r)
+		if !ok {
+			return true
+		}
+		time.Sleep(after)
+		steps, node = []check.Step{s}, ""
+	}
+	return false
 }
 
 // steady is an Options.Think for one client, whose operations begin so far apart on average.

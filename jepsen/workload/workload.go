@@ -127,9 +127,10 @@ func kinds() map[string]kind {
 			write: []check.Verb{check.Transfer, check.Exchange}, read: check.Balances,
 			readShare: 0.4, perKey: 256,
 		},
-		"lock": { // locks that are given back, or end by themselves
+		"lock": { // locks that are given back, or end by themselves, with fencing tokens
 			steps: 1, keysPer: 1,
-			write: []check.Verb{check.Lock}, perKey: 64, last: []check.Verb{check.Lock},
+			write: []check.Verb{check.Lock}, perKey: 64,
+			last: []check.Verb{check.Lock, check.Fence},
 		},
 		"ttl": { // values that are there for a limited time
 			steps: 1, keysPer: 1,
@@ -145,7 +146,7 @@ func kinds() map[string]kind {
 			write: []check.Verb{check.Any}, perKey: 1 << 20, last: []check.Verb{},
 		},
 		"pubsub": { // messages to all who listen, on any node
-			steps: 4, keysPer: 1, listeners: 3,
+			steps: 4, keysPer: 1, listeners: 4,
 			write: []check.Verb{check.Publish}, perKey: 1 << 20, last: []check.Verb{},
 		},
 	}
@@ -253,6 +254,8 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 		s.If = k.writes - 1 // the present value, unless another write is under way or has failed
 	case check.Lock:
 		s.If = lockTime
+	case check.Publish:
+		s.Sharded = r.IntN(3) == 0
 	case check.Keep, check.Expire:
 		s.If = minKeepTime + r.IntN(maxKeepTime-minKeepTime)
 	case check.Transfer, check.Exchange, check.WriteTwo, check.DeleteTwo, check.Rename:
@@ -268,8 +271,13 @@ func follow(s check.Step, r *rand.Rand) (next check.Step, after time.Duration, o
 	switch {
 	case s.Do == check.Take && s.Got != 0:
 		return check.Step{Do: check.Finish, Key: s.Key, Value: s.Got, ID: s.ID}, 0, r.IntN(8) > 0
-	case s.Do == check.Lock && s.Got != 0: // some come too late
-		after = time.Duration(r.IntN(lockTime*5/4)) * time.Millisecond
+	case s.Do == check.Lock && s.Got != 0:
+		return check.Step{Do: check.Fence, Key: s.Key, Value: s.Value, Token: s.Token}, 0, true
+	case s.Do == check.Fence: // it writes again, or gives the lock back; some come too late
+		after = time.Duration(r.IntN(lockTime*3/4)) * time.Millisecond
+		if s.Got = 0; r.IntN(2) == 0 {
+			return s, after, true
+		}
 		return check.Step{Do: check.Unlock, Key: s.Key, Value: s.Value}, after, true
 	}
 	return next, 0, false
@@ -305,6 +313,8 @@ func (w *Workload) Keys() (keys []string) {
 			keys = append(keys, accountsOf(name)...)
 		case check.Push:
 			keys = append(keys, name, name+movedSuffix)
+		case check.Lock:
+			keys = append(keys, name, name+tokensSuffix, name+fencedSuffix)
 		case check.Talk:
 			keys = append(keys, name, name+listSuffix)
 		case check.Publish:
