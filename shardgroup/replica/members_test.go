@@ -72,8 +72,13 @@ func TestLearnerBecomesVoter(t *testing.T) {
 }
 
 // A new leader may make its request for a learner before it knows what is committed. The learner
-// gets its vote only when it has heard that too: until then it would vote for nobody. The order is
-// not forced: without the wait in Promote about one run in four fails.
+// gets its vote only when it has heard that too: until then it would vote for nobody.
+//
+// The delays force that order. The leader's first request is made before its own entry is stored,
+// so it is empty, and goes out at once. The learner's refusal comes after that entry is stored and
+// before it is committed: the second request has the whole log, and no commit index. The learner
+// takes so long to store it that it answers a heartbeat meanwhile, which is all that a vote needs
+// without the wait in Promote.
 func TestNoVoteForANewcomer(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		if err := g.leader().AddLearner("d:1"); err != nil {
@@ -83,12 +88,15 @@ func TestNoVoteForANewcomer(t *testing.T) {
 			m.crash()
 			m.options.CommitInterval, m.deaf = 200*time.Millisecond, true // no entry follows the first
 		}
-		g.net.Delay("a", "b", 2*time.Millisecond)
-		g.net.Delay("b", "a", 2*time.Millisecond)
+		g.net.Delay("a", "b", 20*time.Millisecond)
+		g.net.Delay("b", "a", 20*time.Millisecond)
 		for _, m := range g.members {
+			g.net.Delay(m.name, "d", 3*time.Millisecond)
 			m.restart()
+			m.slowLog(time.Millisecond)
 		}
 		d := g.join("d")
+		d.slowLog(200 * time.Millisecond)
 		var l *member
 		g.eventually("a leader has committed an entry", func() bool {
 			i := slices.IndexFunc(g.members, func(m *member) bool { return m.IsLeader() })
