@@ -236,6 +236,23 @@ func TestSecondTransferWhileNothingIsSent(t *testing.T) {
 	})
 }
 
+// Transfer watches what it begins. Here that hangs behind a transfer that it knows nothing of.
+func TestTransferIsWatched(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, back := g.pausedSender()
+		to, election := raft.ServerID(back.options.ID), l.Replica.options.election()
+		_ = l.raft.LeadershipTransferToServer(to, raft.ServerAddress(to)).Error()
+		g.eventually("the first one is over", func() bool { return l.barrier() == nil })
+		defer replicationQueue(l.raft, to).TryRecv() // lets the goroutine of the second one go
+		if err := l.Transfer(t.Context(), back.options.ID); !errors.Is(err, ErrUnknown) {
+			t.Fatalf("the second transfer: %v: the test shows nothing", err)
+		}
+		if err := l.failedWithin(2 * transferFactor * election); !errors.Is(err, ErrTransferStuck) {
+			t.Errorf("%v; a write: %v", err, g.put(l, "x"))
+		}
+	})
+}
+
 // A transfer hangs, and its term ends before it is looked at. It is noticed in the next one that
 // this member leads.
 func TestTransferThatHangsBeyondItsTerm(t *testing.T) {
