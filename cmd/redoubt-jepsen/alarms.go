@@ -12,7 +12,11 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
-// alarm is a line of a node's log that must never be there: the runtime's last words, a panic that
+// What no history shows, and must hold of Redoubt's nodes all the same: none ends by itself, no log
+// has an alarm, no term has two leaders, open files do not pile up, and the members of each group
+// are alike.
+
+// alarm is a line of a node's log that must never be there: a crash, a data race, a panic that
 // the node has survived, or what Redoubt says in capital letters, such as that the members of a
 // group have different states.
 func alarm() *regexp.Regexp {
@@ -20,6 +24,7 @@ func alarm() *regexp.Regexp {
 		`(?m)^.*(panic: | panicked|fatal error: |DATA RACE|[A-Z]+( [A-Z]+){4,}).*$`)
 }
 
+// alarmInLog is the name of all findings of this file, also of those that no log has told.
 const alarmInLog = "alarm in a log"
 
 // endings returns a finding if err says that a node has ended by itself.
@@ -46,7 +51,7 @@ func readLogs(c *proc.Cluster) (logs nodeLogs) {
 	return logs
 }
 
-// alarms tells the first alarm of each node.
+// alarms returns the first alarm of each node.
 func (logs nodeLogs) alarms() (found []check.Finding) {
 	for _, l := range logs {
 		if line := alarm().FindString(l.text); line != "" {
@@ -57,8 +62,8 @@ func (logs nodeLogs) alarms() (found []check.Finding) {
 	return found
 }
 
-// election matches one that took more than one vote. Each node wins the first term of a metadata
-// group by itself, before it joins the others.
+// election matches the line of an election that was won with more than one vote. The others do not
+// count: each node wins the same term of a metadata group of its own before it joins the cluster.
 var election = regexp.MustCompile(`election won" (group=\S+ term=\d+) tally=(?:[2-9]|\d\d)`)
 
 // secondLeaders finds terms of a group in which two elections were won.

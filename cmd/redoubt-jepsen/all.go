@@ -132,11 +132,11 @@ func worse(sofar, err error) error {
 // byChance begins the names of runs whose faults nobody has chosen.
 const byChance = "chance-"
 
-// faultsByChance is how many such a run has, at least.
-const faultsByChance = 4
-
-// workloadsByChance is how many it has.
-const workloadsByChance = 8
+// How many faults such a run has, each alone or with a second one, and how many workloads.
+const (
+	faultsByChance    = 4
+	workloadsByChance = 8
+)
 
 // partByChance makes a run of some workloads, and of some of the faults that are possible here.
 // About half of these happen together with another one. Now and then the cluster has another shape,

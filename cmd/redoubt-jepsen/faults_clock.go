@@ -8,6 +8,8 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
+// The fault that sets the clock of a node, and the server that is built for it.
+
 func clockFaults() []faultKind {
 	return []faultKind{{name: "clock", traits: rare | aimed | most | votes, need: clocks,
 		do: setClock, undo: resetClock, hold: 5 * time.Second, proof: (*disturber).isOff}}

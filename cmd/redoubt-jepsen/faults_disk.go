@@ -13,6 +13,8 @@ import (
 	"time"
 )
 
+// Faults that fill, stall or damage the disks of nodes, or take what was not synced.
+
 func diskFaults() []faultKind {
 	return []faultKind{
 		{name: "power", traits: rare | last, need: disks, who: (*disturber).everybody,
@@ -58,8 +60,8 @@ func thaw(d *disturber, who []int) error {
 	return forEach(who, func(i int) error { return d.disks[i].Thaw() })
 }
 
-// hangs tries a write to the disk of a node, which must not end. Another process makes it: see
-// proc.Disk.Freeze.
+// hangs tries a write to the disk of a node, which must not end. Another process makes it, since
+// this one must not write to a frozen disk (proc.Disk.Freeze).
 func (d *disturber) hangs(i int) string {
 	written := make(chan error, 1)
 	go func() { // it ends when the disk goes on
@@ -141,7 +143,8 @@ func (d *disturber) tearLog(path string) (torn bool, err error) {
 	return true, errors.Join(err, f.Close())
 }
 
-// repair starts them again. If one refuses and asks for its data to be deleted, that is done.
+// repair starts damaged nodes again. If one refuses and asks for its data to be deleted, that is
+// done.
 func repair(d *disturber, who []int) error {
 	return forEach(who, func(i int) error {
 		err := errors.Join(launch(d, []int{i}), d.cluster.AwaitPing(i, settleTimeout))

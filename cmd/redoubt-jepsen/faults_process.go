@@ -22,7 +22,7 @@ func processFaults() []faultKind {
 			do: kill, undo: launch, hold: 4 * time.Second, proof: noProcess},
 		{name: "kill-often", traits: rare | aimed | first,
 			do: often(kill, launch), undo: launch, proof: noProcess},
-		{name: "kill-most", traits: rare | last, who: (*disturber).majority,
+		{name: "kill-most", traits: rare | last, who: (*disturber).justOverHalf,
 			do: kill, undo: launch, hold: 4 * time.Second, proof: noProcess},
 		{name: "kill-all", traits: last, who: (*disturber).everybody,
 			do: kill, undo: launch, hold: time.Second, proof: noProcess},

@@ -1,7 +1,7 @@
 // Command redoubt-jepsen tries to make Redoubt lose a write.
 //
-//	redoubt-jepsen test     starts six nodes, has clients use them while it kills, stops and cuts
-//	                        off masters, and judges all that the clients were told
+//	redoubt-jepsen test     starts a cluster, has clients use it while it kills, stops and cuts
+//	                        off nodes, and judges all that the clients were told
 //	redoubt-jepsen demo     does the same to a Redis Cluster and to Redoubt, and compares
 //	redoubt-jepsen mutants  plants mistakes in Redoubt, and shows which workload notices which
 //	redoubt-jepsen all      plays a short form of these, and goes on for as many hours as one likes

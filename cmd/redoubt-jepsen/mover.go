@@ -21,16 +21,16 @@ import (
 type mover struct {
 	cluster *proc.Cluster
 	rand    *rand.Rand
-	moved   atomic.Int64
 
-	cancelled int
+	moved     atomic.Int64
+	cancelled int // may be read only when run has returned
 }
 
 const (
 	movePause   = 200 * time.Millisecond
 	moveTimeout = 5 * time.Second // then it is left to itself; nodes may be down
 	movePoll    = 20 * time.Millisecond
-	cancelEvery = 8 // one move in so many is cancelled, at any of its steps
+	cancelEvery = 8 // one move in so many is told to cancel, soon after it has begun
 )
 
 // errNothingMoved is returned when a run was to move slots and has not.

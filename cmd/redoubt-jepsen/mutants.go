@@ -28,7 +28,7 @@ type sighting struct {
 	About   string                   `json:"about"`
 	Faults  string                   `json:"faults"`
 	By      map[string]time.Duration `json:"by"`              // when each workload noticed it
-	Alarm   bool                     `json:"alarm,omitempty"` // a node's log has told it
+	Alarm   bool                     `json:"alarm,omitempty"` // the nodes have shown it (alarms.go)
 	Problem string                   `json:"problem,omitempty"`
 	Missed  int                      `json:"missed,omitempty"` // runs before, which noticed nothing
 

@@ -37,7 +37,7 @@ type pageRun struct {
 	More     int
 }
 
-// Timeline is timeline for templates.
+// Timeline returns the time line of a finding.
 func (r pageRun) Timeline(f check.Finding) []bar { return timeline(f, r.ops) }
 
 // findingsOfKind is how many findings of each kind and name the page tells.
@@ -293,4 +293,48 @@ func drawDelays(draw draw, x scale, ops []check.Op) {
 		draw(`<circle class="%v" cx="%.1f" cy="%.1f" r="%.1f"/>`, o.Outcome, x(o.Began),
 			delayTop+delayHeight-delayHeight*min(1, max(0, share)), radius)
 	}
+}
+
+// Below each finding the page has a time line: what clients did with its keys around then, one
+// operation a row. The bars show which operations overlapped, and not how long they took: most are
+// so much shorter than the pauses between them that they would not be seen.
+
+// timelineAround is how many operations a time line has before a finding, and how many after it.
+const timelineAround = 6
+
+// bar is an operation in a time line.
+type bar struct {
+	check.Op
+	Left, Width int  // in percent
+	Named       bool // the finding tells of it
+}
+
+// timeline makes the bars of a finding, nil if it names no key. ops are in the order of their
+// beginning.
+func timeline(f check.Finding, ops []check.Op) (bars []bar) {
+	words := make(map[string]bool)
+	for word := range strings.FieldsSeq(f.Text) {
+		words[strings.TrimRight(word, ".,:;")] = true
+	}
+	ops = slices.DeleteFunc(slices.Clone(ops), func(o check.Op) bool {
+		return !slices.ContainsFunc(o.Steps, func(s check.Step) bool { return words[s.Key] })
+	})
+	at, _ := slices.BinarySearchFunc(ops, f.At,
+		func(o check.Op, t time.Duration) int { return int(o.Began - t) })
+	var moments []time.Duration
+	for i, o := range ops {
+		named := strings.Contains(f.Text, o.String())
+		if named || at-timelineAround <= i && i < at+timelineAround {
+			bars = append(bars, bar{Op: o, Named: named})
+			moments = append(moments, o.Began, o.Ended)
+		}
+	}
+	slices.Sort(moments)
+	percent := func(t time.Duration) int {
+		return 100 * slices.Index(moments, t) / (len(moments) - 1)
+	}
+	for i, b := range bars {
+		bars[i].Left, bars[i].Width = percent(b.Began), percent(b.Ended)-percent(b.Began)
+	}
+	return bars
 }

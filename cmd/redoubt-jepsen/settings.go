@@ -48,13 +48,17 @@ type settings struct {
 // resultsDir gets a directory for each run.
 const resultsDir = "jepsen-results"
 
-// The cluster that is started unless the command line asks for another one, and the largest.
-const usualMasters, usualMembers, maxNodes = 3, 2, 30
+// The usual cluster is also the smallest one that can be asked for.
+const (
+	usualMasters = 3
+	usualMembers = 2
+	maxNodes     = 30
+)
 
 // nodes is the size of the cluster.
 func (s *settings) nodes() int { return s.masters * s.members }
 
-// shape says it in words.
+// shape describes the cluster in words.
 func (s *settings) shape() string {
 	return fmt.Sprintf("%d masters with %s each", s.masters, counted(s.members-1, "replica"))
 }
@@ -129,7 +133,8 @@ func (s *settings) listFlags(f *flag.FlagSet) *lists {
 		"what clients do, all at the same time: "+strings.Join(workload.Names(), ", "))
 	if s.command != "mutants" {
 		f.Var(l, "faults", "what happens to the nodes, in turn: "+strings.Join(faultNames(), ", ")+
-			`; "all", "none"; a+b for two at the same time; a:replica or a:meta for other victims`)
+			`; "all", "none"; a+b for two at the same time; a:replica or a:meta hits a replica `+
+			"or the leader of the metadata group, where a hits a master")
 	}
 	return l
 }
@@ -150,8 +155,9 @@ func (s *settings) systemFlags(f *flag.FlagSet) {
 	f.StringVar(&s.addr, "addr", "",
 		"host:port of a node of your own cluster, which is disturbed only with -faults failover; "+
 			"a password is taken from "+passwordVariable)
-	f.IntVar(&s.masters, "masters", s.masters, "of the cluster that is started")
-	f.IntVar(&s.members, "members", s.members, "of each of its groups: a master and its replicas")
+	f.IntVar(&s.masters, "masters", s.masters, "masters of the cluster that is started")
+	f.IntVar(&s.members, "members", s.members,
+		"nodes of each shard of that cluster: a master and its replicas")
 	f.BoolVar(&s.move, "move", true,
 		"have slots go from master to master all the time, with their keys; only with Redoubt")
 	f.BoolVar(&s.replicas, "replicas", true,
@@ -159,7 +165,7 @@ func (s *settings) systemFlags(f *flag.FlagSet) {
 	f.StringVar(&s.next, "next", "",
 		"path of the redoubt-server that nodes run after the fault upgrade (default: the same)")
 	f.BoolVar(&s.plant, "plant", false,
-		"hide an acknowledged write of each workload from its readers: it has to be noticed")
+		"tell the clients of each workload something wrong: it has to be noticed")
 }
 
 // numberFlags declares how much is done, and where the results go.
@@ -212,13 +218,14 @@ func (s *settings) take(l *lists, progress io.Writer) {
 		fmt.Fprintln(progress, "Nodes get no network of their own here: "+
 			"a proxy joins the nodes, and loses no packets.")
 	}
-	if !s.ours() { // the keys of types have no prefix, and only Redoubt compares its members
+	// The keys of types have no prefix, and only Redoubt compares its members.
+	if !s.startsRedoubt() {
 		s.workloads = slices.DeleteFunc(s.workloads, func(w string) bool { return w == "types" })
 	}
 }
 
-// ours reports whether it is Redoubt that is tested, in a cluster that this program starts.
-func (s *settings) ours() bool { return s.addr == "" && s.system != redis }
+// startsRedoubt reports whether Redoubt is tested, in a cluster that this program starts.
+func (s *settings) startsRedoubt() bool { return s.addr == "" && s.system != redis }
 
 // dirTime is the time in the name of a run's directory. Two runs may begin in the same second.
 const dirTime = "2006-01-02T15-04-05.000"
@@ -357,7 +364,7 @@ func (s *settings) nodeArgs() []string {
 	if s.system == redis {
 		return append(args, "--appendonly", "yes", "--save", "", "--repl-diskless-sync-delay", "0")
 	}
-	// Snapshots every two seconds or so: most mistakes of such systems were found around them.
+	// Snapshots come often: most mistakes of such systems were found around them.
 	args = append(args, "--raft-snapshot-entries", strconv.Itoa(50*len(s.workloads)),
 		"--raft-trailing-entries", strconv.Itoa(10*len(s.workloads)))
 	return append(args, s.extra...)

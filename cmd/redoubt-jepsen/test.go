@@ -24,8 +24,8 @@ import (
 //  1. Nodes start and form a cluster, on a network that this process controls (package proc).
 //  2. The clients of all workloads begin, and keep a history of what they are told (package
 //     workload). Beside them the mover migrates their slots (mover.go).
-//  3. The disturber plays the faults in turn (faults.go). After each one it waits until the cluster
-//     is in order again.
+//  3. The disturber plays the faults in turn (disturber.go). After each one it waits until the
+//     cluster is in order again.
 //  4. The clients stop, and every key is read once more.
 //  5. The histories are judged (package check). Redoubt also has to have served in time (calm.go)
 //     and only with a majority (majority.go), its members have to be alike, and its nodes free of
@@ -51,7 +51,7 @@ type result struct {
 	Faults   []fault         `json:"faults"`
 	Pause    time.Duration   `json:"pause"`             // the longest without an answer for some slot
 	Moves    string          `json:"moves,omitempty"`   // what was moved meanwhile
-	Events   string          `json:"events,omitempty"`  // what else the nodes' logs tell of
+	Events   string          `json:"events,omitempty"`  // elections, snapshots and witnesses
 	Planted  string          `json:"planted,omitempty"` // the mistake that has to be noticed
 	Findings []check.Finding `json:"findings"`
 
@@ -196,7 +196,7 @@ func (r *result) judge(s *settings, histories []*workload.History) (err error) {
 			found = append(found, unanswered(h.Ops(), r.disturbed(), r.Took)...)
 			found = append(found, refusedSlots(h.Ops(), r.disturbed(), r.Took)...)
 		}
-		if s.ours() { // the faults of other clusters are not known
+		if s.startsRedoubt() { // the faults of other clusters are not known
 			found = append(found, r.gaps(h.Ops())...)
 		}
 		a := newAccount(h.Workload.Name, h.Ops(), found)

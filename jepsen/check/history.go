@@ -96,9 +96,9 @@ const (
 	TimeLeft Verb = "time-left" // reads Got, and If: how long it is still there, -1 for ever
 )
 
-// A channel brings messages to those who listen. Those of a shard's channel (Sharded) are apart
-// from the others. Hear begins when the subscription is confirmed. The node has said that it has
-// sent all messages of the first If milliseconds.
+// A channel brings messages to those who listen. A shard's channel (Sharded) shares none with an
+// ordinary one of the same name. Hear begins when the subscription is confirmed. Its node has
+// confirmed, by answering PING, that it has sent all that it took in the first If milliseconds.
 const (
 	Publish Verb = "publish" // Value
 	Hear    Verb = "hear"    // Values, in the order in which they came over one connection
@@ -120,8 +120,8 @@ type Step struct {
 	If     int    `json:"if,omitempty"`
 	Got    int    `json:"got,omitempty"`
 	Values []int  `json:"values,omitempty"`
-	ID     string `json:"id,omitempty"` // of the entry that Take and Finish are about
-	Token  int    `json:"token,omitempty"`
+	ID     string `json:"id,omitempty"`    // of the entry that Take and Finish are about
+	Token  int    `json:"token,omitempty"` // that Lock has given, or that Fence writes
 
 	Move      bool `json:"move,omitempty"`      // this Pop puts what it takes into another list
 	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read

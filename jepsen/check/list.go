@@ -520,7 +520,7 @@ func (g *graph) tell(c []hop) Finding {
 		return fmt.Sprintf("T%d", slices.Index(names, id)+1)
 	}
 	var why []string
-	adjacent, clients := false, false // two edges rw are; an edge rt joins two clients
+	adjacent, clients := false, false // an rw follows an rw; an rt joins two clients
 	from := c[0].from
 	for i, h := range c {
 		adjacent = adjacent || h.why == rw && c[(i+1)%len(c)].why == rw

@@ -93,7 +93,7 @@ type subscription struct {
 	heard, missed []access
 }
 
-// eachSubscription calls judge with each.
+// eachSubscription calls judge with each subscription of a history.
 func eachSubscription(ops []Op, judge func(subscription)) {
 	keys, of := byKey(ops, Publish, Hear)
 	for _, key := range keys {

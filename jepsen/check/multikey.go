@@ -10,11 +10,12 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
 
-// Together is how many registers are used together.
+// Together is how many registers are used together, and how many accounts a bank has.
 const Together = 4
 
-// MaxUnknown is how many writes of unknown outcome they should have at most. None can be left out,
-// since it may have moved a value or made room for one, and each doubles what has to be tried.
+// MaxUnknown is how many writes of unknown outcome such registers should have at most. None can be
+// left out, since it may have moved a value or made room for one, and each doubles what has to be
+// tried.
 const MaxUnknown = 4
 
 // MultiKeys judges registers that are used together with porcupine, as one state.

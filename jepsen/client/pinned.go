@@ -32,8 +32,9 @@ func (c *Cluster) OpenAnother(ctx context.Context) (*Conn, error) {
 	return Open(ctx, c.dial, c.at, c.timeout)
 }
 
-// Ping sends PING, also while another goroutine waits in Next. That gets the answer, or the error.
-func (c *Conn) Ping() { _, _ = c.nc.Write([]byte("*1\r\n$4\r\nPING\r\n")) }
+// SendPing sends PING and does not wait. Next returns the answer, or the error; another goroutine
+// may be waiting in it already.
+func (c *Conn) SendPing() { _, _ = c.nc.Write([]byte("*1\r\n$4\r\nPING\r\n")) }
 
 // Next waits for what the node sends without being asked.
 func (c *Conn) Next(limit time.Duration) Reply {

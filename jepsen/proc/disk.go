@@ -108,8 +108,9 @@ func (d *Disk) Drain() error {
 const keepFrozen = `trap "" PIPE; fsfreeze -f "$0" || exit; echo; read line; fsfreeze -u "$0"`
 
 // Freeze makes every write hang. Not even SIGKILL ends a process whose write hangs, so the disk has
-// to thaw however this process ends: a shell in a session of its own sees to that. It notices only
-// when all threads have ended, so this process must not write to the disk meanwhile.
+// to thaw however this process ends. A shell in a session of its own thaws it when its input is
+// closed. That happens only when all threads of this process have ended, so none of them may write
+// to the disk meanwhile.
 func (d *Disk) Freeze() error {
 	var said bytes.Buffer
 	cmd := exec.Command("sh", "-c", keepFrozen, d.mount)

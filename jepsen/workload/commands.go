@@ -29,7 +29,7 @@ const (
 if is == tonumber(ARGV[1]) then redis.call('SET', KEYS[1], ARGV[2]) end
 return is`
 
-	// lock takes a lock for a time and returns the next token of its second key, 0 if it is taken.
+	// lock takes a lock for a time and returns a new token from its second key; 0 if it is held.
 	lock = `if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 0 end
 return redis.call('INCR', KEYS[2])`
 
@@ -42,7 +42,7 @@ return last`
 	unlock = `if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 return redis.call('DEL', KEYS[1])`
 
-	// timed runs a command on the time of a value, and returns the value and the answer.
+	// timed runs PEXPIRE, PERSIST or PTTL, and returns the key's value and the command's answer.
 	timed = `return {redis.call('GET', KEYS[1]), redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))}`
 
 	// left returns the values of a stream that were given to nobody.
@@ -63,33 +63,32 @@ end
 return values`
 )
 
-// The names of a lock's other keys end so: the counter of its tokens, and the register it guards.
+// Some steps use further keys, whose names are that of the step's key and one of these.
 const (
-	tokensSuffix = ":tokens"
-	fencedSuffix = ":fenced"
+	tokensSuffix = ":tokens" // the counter of a lock's tokens
+	fencedSuffix = ":fenced" // the register that a lock guards
+	movedSuffix  = ":moved"  // the list that values of a queue are moved to
+	listSuffix   = ":list"   // the list of a talk
 )
 
 // consumers is the group of each stream.
 const consumers = "consumers"
 
-// movedSuffix makes the name of the list that values of a queue are moved to.
-const movedSuffix = ":moved"
-
 // popWait is how long clients wait for something, in milliseconds: less than they wait for an
 // answer.
 const popWait = 300
 
-// accountsOf returns the keys of the accounts of a bank, or of registers that are used together.
-func accountsOf(key string) (keys []string) {
+// numberedKeys returns the keys of the accounts of a bank, or of registers that are used together.
+func numberedKeys(key string) (keys []string) {
 	for i := range check.Together {
 		keys = append(keys, fmt.Sprintf("%s:%d", key, i))
 	}
 	return keys
 }
 
-// twoOf returns the two of them that a step names.
-func twoOf(s check.Step) []string {
-	all := accountsOf(s.Key)
+// twoKeys returns the two numbered keys that a step names in its Values.
+func twoKeys(s check.Step) []string {
+	all := numberedKeys(s.Key)
 	return []string{all[s.Values[0]], all[s.Values[1]]}
 }
 
@@ -112,12 +111,12 @@ func command(s check.Step) []string {
 	case check.Delete:
 		return []string{"DEL", s.Key}
 	case check.WriteTwo:
-		keys := twoOf(s)
+		keys := twoKeys(s)
 		return []string{"MSET", keys[0], value, keys[1], value}
 	case check.DeleteTwo:
-		return append([]string{"DEL"}, twoOf(s)...)
+		return append([]string{"DEL"}, twoKeys(s)...)
 	case check.Rename:
-		return append([]string{"RENAME"}, twoOf(s)...)
+		return append([]string{"RENAME"}, twoKeys(s)...)
 	case check.Add:
 		return []string{"SADD", s.Key, value}
 	case check.Members:
@@ -144,7 +143,7 @@ func command(s check.Step) []string {
 	case check.Pending:
 		return []string{"EVAL", pending, "1", s.Key}
 	case check.Balances, check.GetAll:
-		return append([]string{"MGET"}, accountsOf(s.Key)...)
+		return append([]string{"MGET"}, numberedKeys(s.Key)...)
 	case check.Lock:
 		return []string{"EVAL", lock, "2", s.Key, s.Key + tokensSuffix, value, limit}
 	case check.Fence:
@@ -315,7 +314,7 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 	case s.Do == check.Update:
 		return update(ctx, c, s)
 	case s.Do == check.Talk:
-		return sendGroups(ctx, c, s)
+		return sendTalk(ctx, c, s)
 	case s.Do == check.Any:
 		return randomCommand(ctx, c, s), nil
 	case len(steps) == 1:
@@ -330,7 +329,7 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 			c.Do(ctx, "XGROUP", "CREATE", s.Key, consumers, "0", "MKSTREAM")
 		}
 		if s.Do == check.Rename && r.Err != nil && r.Err.Error() == "ERR no such key" {
-			return client.Reply{Outcome: client.Done}, nil // which has to be true
+			return client.Reply{Outcome: client.Done}, nil // Got is 0, and is judged
 		}
 		if r.Outcome == client.Done {
 			wrong = read(s, r.Value)
@@ -358,14 +357,14 @@ func (k *kind) do(ctx context.Context, c *client.Cluster, node string, steps []c
 
 // transfer changes two accounts in one transaction.
 func transfer(ctx context.Context, c *client.Cluster, s *check.Step) client.Reply {
-	keys, n := accountsOf(s.Key), strconv.Itoa(s.Value)
+	keys, n := numberedKeys(s.Key), strconv.Itoa(s.Value)
 	return c.Transaction(ctx, []string{"DECRBY", keys[s.Values[0]], n},
 		[]string{"INCRBY", keys[s.Values[1]], n})
 }
 
-// exchange does the same by reading the accounts and writing what they are to have.
+// exchange does what transfer does, by reading the accounts and writing what they are to have.
 func exchange(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
-	return watched(ctx, c, twoOf(*s), func(has []int) []int {
+	return watched(ctx, c, twoKeys(*s), func(has []int) []int {
 		return []int{has[0] - s.Value, has[1] + s.Value}
 	})
 }

@@ -75,11 +75,11 @@ func (h *History) listen(
 }
 
 // hear reads messages, and sends PING after listenLimit. What the node had by then comes before the
-// answer. whole reports whether that came, and a second one, which shows that the subscription had
-// not just ended.
+// answer. whole reports whether the answer came, and also that to a second PING, which shows that
+// the subscription had not just ended.
 func (h *History) hear(conn *client.Conn) (heard map[string][]int, whole bool) {
 	heard = make(map[string][]int)
-	defer time.AfterFunc(listenLimit, conn.Ping).Stop()
+	defer time.AfterFunc(listenLimit, conn.SendPing).Stop()
 	for answered := false; ; {
 		switch words := conn.Next(listenLimit + h.Timeout).Value.Array(); {
 		case len(words) < 2 || words[0].String() == "sunsubscribe": // broken, or the slot has left
@@ -92,7 +92,7 @@ func (h *History) hear(conn *client.Conn) (heard map[string][]int, whole bool) {
 			return heard, true
 		default:
 			answered = true
-			conn.Ping()
+			conn.SendPing()
 		}
 	}
 }

@@ -160,7 +160,7 @@ func (h *History) operate(
 		o.Err = r.Err.Error()
 	}
 	if r.Outcome != client.Unknown {
-		h.Workload.known(steps[0])
+		h.Workload.noteKnown(steps[0])
 	}
 	h.note(o, wrong)
 	return r.Outcome

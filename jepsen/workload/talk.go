@@ -20,8 +20,7 @@ import (
 )
 
 const (
-	marks      = 4       // groups of commands in a talk
-	listSuffix = ":list" // ends the name of a talk's second key
+	marksPerTalk = 4 // one behind each sequence of commands
 
 	bigShare = 16        // one in so many talks begins with a big reply
 	bigBytes = 100 << 10 // more than a node writes at once to a client that is slow
@@ -30,14 +29,14 @@ const (
 	killWithin = 10 * time.Millisecond
 )
 
-// group is commands that leave the connection as it was.
-type group struct {
+// sequence is some commands that together leave the connection as it was.
+type sequence struct {
 	commands []string // KEY and LIST stand for the two keys
 	replies  []string // a pattern for the shape of each; any of them may be an error instead
 }
 
-// commandGroups returns all groups. Some are refused, and some wait.
-func commandGroups() []group {
+// sequences returns all that a talk may have. Some are refused, and some wait.
+func sequences() []sequence {
 	const (
 		number = `:\d+`
 		value  = `(\$\d+|\$nil)`
@@ -46,7 +45,7 @@ func commandGroups() []group {
 		queued = `\+QUEUED`
 		never  = `-` // only an error
 	)
-	return []group{
+	return []sequence{
 		{[]string{"INCR KEY"}, []string{number}},
 		{[]string{"GET KEY"}, []string{value}},
 		{[]string{"RPUSH KEY x"}, []string{number}},
@@ -86,22 +85,22 @@ type talk struct {
 	fits     []func(shape string) bool // of each reply; nil for a mark
 }
 
-// newTalk chooses groups of commands, and puts a mark behind each.
+// newTalk chooses sequences of commands, and puts a mark behind each.
 func newTalk(key string, chance *rand.Rand) (t talk) {
 	if chance.IntN(bigShare) == 0 {
 		n := bigBytes / len(key)
 		t.add(func(s string) bool { return s == "$"+strings.Repeat(key, n) },
 			"EVAL", "return string.rep(KEYS[1], ARGV[1])", "1", key, strconv.Itoa(n))
 	}
-	groups, names := commandGroups(), map[string]string{"KEY": key, "LIST": key + listSuffix}
-	for mark := range marks {
-		g := groups[chance.IntN(len(groups))]
-		for i, command := range g.commands {
+	all, names := sequences(), map[string]string{"KEY": key, "LIST": key + listSuffix}
+	for mark := range marksPerTalk {
+		seq := all[chance.IntN(len(all))]
+		for i, command := range seq.commands {
 			words := strings.Fields(command)
 			for n, word := range words {
 				words[n] = cmp.Or(names[word], word)
 			}
-			t.add(regexp.MustCompile("^("+g.replies[i]+")$").MatchString, words...)
+			t.add(regexp.MustCompile("^("+seq.replies[i]+")$").MatchString, words...)
 		}
 		t.add(nil, "ECHO", strconv.Itoa(mark+1))
 	}
@@ -131,9 +130,9 @@ func (t *talk) read(replies []client.Reply) (marks []int, wrong error) {
 	return marks, wrong
 }
 
-// sendGroups sends a talk. Whatever becomes of the commands, each has one answer, so the marks come
+// sendTalk sends a talk. Whatever becomes of the commands, each has one answer, so the marks come
 // back in their places. If the connection is killed meanwhile, that holds as far as answers come.
-func sendGroups(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
+func sendTalk(ctx context.Context, c *client.Cluster, s *check.Step) (client.Reply, error) {
 	if r := c.Do(ctx, "EXISTS", s.Key); r.Outcome != client.Done {
 		return client.Reply{Outcome: client.Failed, Err: r.Err}, nil
 	}
@@ -143,7 +142,7 @@ func sendGroups(ctx context.Context, c *client.Cluster, s *check.Step) (client.R
 	var killer sync.WaitGroup
 	if chance.IntN(killShare) == 0 {
 		defer c.Drop(conn)
-		other, id, err := killerOf(ctx, c, conn)
+		other, id, err := openKiller(ctx, c, conn)
 		if err != nil {
 			return client.Reply{Outcome: client.Failed, Err: err}, nil
 		}
@@ -171,10 +170,10 @@ func sendGroups(ctx context.Context, c *client.Cluster, s *check.Step) (client.R
 	return last, wrong
 }
 
-// killerOf returns the id of a pinned connection, and another connection to its node. That has had
-// an answer between two of the pinned one's. So both go to the same process, and the id is nobody
-// else's.
-func killerOf(ctx context.Context, c *client.Cluster, conn *client.Conn) (
+// openKiller opens a second connection to the node of a pinned one, and returns the pinned one's
+// id. The second one gets an answer between two answers of the pinned one. So the node has not
+// restarted in between, and CLIENT KILL with that id cannot hit another client.
+func openKiller(ctx context.Context, c *client.Cluster, conn *client.Conn) (
 	other *client.Conn, id string, err error) {
 	if other, err = c.OpenAnother(ctx); err != nil {
 		return nil, "", err

@@ -25,7 +25,8 @@ type Workload struct {
 	keys [][]*key   // the present ones, by hash tag
 	all  []string   // all that there ever were
 
-	unknown map[string]int // writes of each key whose outcome is not known, or not yet; if bounded
+	// unknown counts the writes of each key that are under way or had no answer, if bounded is set.
+	unknown map[string]int
 }
 
 // kind is what differs between workloads.
@@ -52,7 +53,8 @@ type key struct {
 	writes int
 }
 
-// Tags is how many hash tags keys have: enough for all masters. A transaction stays in one.
+// Tags is how many hash tags keys have, and so how many slots are used. A transaction stays in
+// one.
 const Tags = 6
 
 // One in pastReads reads is of any key that there ever was, in the workloads that read past keys.
@@ -227,8 +229,8 @@ func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 	return steps
 }
 
-// known notes that a step has certainly run, or certainly not.
-func (w *Workload) known(s check.Step) {
+// noteKnown notes that a step has certainly run, or certainly not.
+func (w *Workload) noteKnown(s check.Step) {
 	if w.bounded && s.Writes() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -310,7 +312,7 @@ func (w *Workload) Keys() (keys []string) {
 	for _, name := range w.all {
 		switch w.write[0] {
 		case check.Transfer, check.WriteTwo:
-			keys = append(keys, accountsOf(name)...)
+			keys = append(keys, numberedKeys(name)...)
 		case check.Push:
 			keys = append(keys, name, name+movedSuffix)
 		case check.Lock:

@@ -16,7 +16,7 @@ func TestUnknownOutcomesAreBounded(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 100 {
-		w.known(w.Next(r)[0])
+		w.noteKnown(w.Next(r)[0])
 	}
 	if len(w.all) != Tags {
 		t.Errorf("keys were given up though all had answers: %q", w.all)
