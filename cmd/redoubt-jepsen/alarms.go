@@ -24,8 +24,14 @@ func alarm() *regexp.Regexp {
 		`(?m)^.*(panic: | panicked|fatal error: |DATA RACE|[A-Z]+( [A-Z]+){4,}).*$`)
 }
 
-// alarmInLog is the name of all findings of this file, also of those that no log has told.
-const alarmInLog = "alarm in a log"
+// alarmName is the name of all findings of this file.
+const alarmName = "something is wrong with the nodes"
+
+// raise makes one of them.
+func raise(format string, args ...any) []check.Finding {
+	return []check.Finding{{Kind: check.Impossible, Name: alarmName, Count: 1,
+		Text: fmt.Sprintf(format, args...)}}
+}
 
 // endings returns a finding if err says that a node has ended by itself.
 func endings(err error) []check.Finding {
@@ -33,8 +39,7 @@ func endings(err error) []check.Finding {
 	if !errors.As(err, &ended) {
 		return nil
 	}
-	return []check.Finding{{Kind: check.Impossible, Name: alarmInLog, Count: 1,
-		Text: ended.addr + ": the node has ended by itself"}}
+	return raise("%s has ended by itself", ended.addr)
 }
 
 // nodeLog is all that a node has logged.
@@ -55,8 +60,7 @@ func readLogs(c *proc.Cluster) (logs nodeLogs) {
 func (logs nodeLogs) alarms() (found []check.Finding) {
 	for _, l := range logs {
 		if line := alarm().FindString(l.text); line != "" {
-			found = append(found, check.Finding{Kind: check.Impossible, Name: alarmInLog,
-				Text: l.addr + ": " + line, Count: 1})
+			found = append(found, raise("%s has logged: %s", l.addr, line)...)
 		}
 	}
 	return found
@@ -73,8 +77,7 @@ func (logs nodeLogs) secondLeaders() (found []check.Finding) {
 		for _, won := range election.FindAllStringSubmatch(l.text, -1) {
 			term := won[1]
 			if other, twice := winners[term]; twice {
-				found = append(found, check.Finding{Kind: check.Impossible, Name: alarmInLog,
-					Text: fmt.Sprintf("%s and %s were both elected: %s", other, l.addr, term), Count: 1})
+				found = append(found, raise("%s and %s were both elected: %s", other, l.addr, term)...)
 			}
 			winners[term] = l.addr
 		}
@@ -118,8 +121,7 @@ func leaks(c *proc.Cluster, before []int) []check.Finding {
 	}) {
 		return nil
 	}
-	return []check.Finding{{Kind: check.Impossible, Name: alarmInLog, Count: 1,
-		Text: fmt.Sprintf("the nodes had %v open files, and have %v in the end", before, now)}}
+	return raise("the nodes had %v open files, and have %v in the end", before, now)
 }
 
 // compareMembers has the members of each group compare their states after the same entry, and tells
@@ -136,8 +138,7 @@ func compareMembers(c *proc.Cluster) (found []check.Finding, err error) {
 		return nil, fmt.Errorf("the members of the groups cannot be compared: %s", said)
 	}
 	if strings.HasPrefix(said, "different") {
-		found = append(found, check.Finding{Kind: check.Impossible, Name: alarmInLog, Text: said,
-			Count: 1})
+		found = raise("the members of a group are %s", said)
 	}
 	return found, nil
 }

@@ -147,6 +147,9 @@ func forEach(who []int, do func(i int) error) (err error) {
 func often(do, undo action) action {
 	const times, shortest, doublings = 5, 20 * time.Millisecond, 6.5
 	return func(d *disturber, who []int) error {
+		do := func(d *disturber, who []int) error { // a kill would hide that a start has failed
+			return errors.Join(d.allRun(), do(d, who))
+		}
 		for _, act := range slices.Repeat([]action{do, undo}, times) {
 			if err := act(d, who); err != nil {
 				return err

@@ -182,7 +182,7 @@ func (s *sighting) search(r *result) {
 		}
 	}
 	s.Alarm = slices.ContainsFunc(r.Findings, func(f check.Finding) bool {
-		return f.Name == alarmInLog
+		return f.Name == alarmName
 	})
 }
 
@@ -283,7 +283,7 @@ func played(seen []*sighting) (workloads []string) {
 // has noticed nothing.
 func printSightings(out io.Writer, seen []*sighting) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "mistake\tfaults\t%s\tlog\n", strings.Join(played(seen), "\t"))
+	fmt.Fprintf(w, "mistake\tfaults\t%s\tnodes\n", strings.Join(played(seen), "\t"))
 	for _, f := range seen {
 		fmt.Fprintf(w, "%s\t%s", f.Mutant, f.Faults)
 		for _, name := range played(seen) {

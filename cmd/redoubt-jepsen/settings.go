@@ -364,8 +364,11 @@ func (s *settings) nodeArgs() []string {
 	if s.system == redis {
 		return append(args, "--appendonly", "yes", "--save", "", "--repl-diskless-sync-delay", "0")
 	}
-	// Snapshots come often: most mistakes of such systems were found around them.
-	args = append(args, "--raft-snapshot-entries", strconv.Itoa(50*len(s.workloads)),
-		"--raft-trailing-entries", strconv.Itoa(10*len(s.workloads)))
+	args = append(args, "--raft-snapshot-entries", strconv.Itoa(s.snapshotEntries()),
+		"--raft-trailing-entries", strconv.Itoa(s.snapshotEntries()/5))
 	return append(args, s.extra...)
 }
+
+// snapshotEntries is after how many entries a node takes a snapshot. They are few: most mistakes of
+// such systems were found around snapshots.
+func (s *settings) snapshotEntries() int { return 50 * len(s.workloads) }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -66,7 +67,7 @@ type result struct {
 func (s *settings) newResult() *result {
 	r := &result{System: s.system}
 	if s.plant {
-		r.Planted = "an acknowledged write of each workload was hidden from its readers."
+		r.Planted = "the clients of each workload were told something wrong, mostly of one write."
 	}
 	return r
 }
@@ -167,11 +168,28 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 			longOutages(r.Faults, r.busy), minorities(r.Faults))
 		r.Events = logs.events()
 		note("%s", r.Events)
+		if err == nil && len(s.extra) == 0 { // they may say when snapshots are taken
+			err = s.lacksSnapshots(d.cluster)
+		}
 	}
 	if s.move && err == nil {
 		r.Findings = append(r.Findings, scattered(d.cluster)...)
 	}
 	return r, errors.Join(err, r.judge(s, histories))
+}
+
+// lacksSnapshots returns an error if a node has no snapshot, though several have been due.
+func (s *settings) lacksSnapshots(c *proc.Cluster) error {
+	const several = 4
+	for i := range c.Len() {
+		applied, _ := strconv.Atoi(c.Info(i, "raft_applied_index", "INFO", "raft"))
+		if applied > several*s.snapshotEntries() && !proc.Until(settleTimeout, func() bool {
+			return c.Info(i, "raft_snapshot_index", "INFO", "raft") != "0"
+		}) {
+			return fmt.Errorf("%s has taken no snapshot in %d entries", c.Addr(i), applied)
+		}
+	}
+	return nil
 }
 
 // finish reads everything once more.
