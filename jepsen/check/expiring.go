@@ -136,9 +136,11 @@ func judgeExpiring(key string, r access, writers map[int]access, all []access) [
 		return nil
 	}
 	for _, w := range writers { // any that may have been the last before the read
-		replaced := before(*w.op, *latest.op)
+		if before(*w.op, *latest.op) || before(*r.op, *w.op) {
+			continue
+		}
 		ran := max(w.op.Began, latest.op.Began) // at the earliest, if it was the last
-		if !replaced && slices.ContainsFunc(timers(w, r.op, all), func(a access) bool {
+		if slices.ContainsFunc(timers(w, r.op, all), func(a access) bool {
 			return a.mayEndBy(r.op.Ended, ran)
 		}) {
 			return nil

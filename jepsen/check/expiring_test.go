@@ -31,6 +31,8 @@ func TestTimesThatChange(t *testing.T) {
 		{"it is back", "there again", []Op{written, looked(1200, 0), did(1300, 1310, persist)}},
 		{"it is taken back", "stale read", []Op{written, did(20, 30, kept(2)), left(40, 990)}},
 		{"it ends though it has no time", short, []Op{written, persisted, looked(2000, 0)}},
+		{"and a later value is no excuse", short, []Op{written, persisted, looked(2000, 0),
+			did(3000, 3010, kept(2))}},
 		{"it stays", "", []Op{written, persisted, looked(9000, 1), left(9020, -1)}},
 		{"it has a time again", "", []Op{written, persisted, did(40, 50, expire(100)),
 			looked(200, 0)}},

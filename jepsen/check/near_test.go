@@ -119,6 +119,12 @@ func TestWhatIsMoved(t *testing.T) {
 		{"it is in neither list", "lost element", []Op{in, unsure(20, 30, move), none, empty}},
 		{"it is in both", "half a move", []Op{in, unsure(20, 30, move), there, still}},
 		{"it was moved between the two reads", "", []Op{in, unsure(20, 55, move), none, empty}},
+		{"it is in both, read as clients do", "half a move", []Op{in, unsure(20, 30, move),
+			did(35, 45, many(Rest, 1)), there}},
+		{"it was moved between those reads", "", []Op{in, unsure(20, 45, move),
+			did(32, 38, many(Rest, 1)), there}},
+		{"one move has brought two", "lost element", []Op{in, did(0, 10, pushed(2)),
+			unsure(20, 30, move), unsure(20, 30, popped(0)), did(40, 50, many(Moved, 1, 2)), empty}},
 	})
 }
 

@@ -175,10 +175,11 @@ func (q *queue) mayHaveTaken(i *item) []*Op {
 			to = min(to, pop.Ended)
 		}
 	}
-	notKept := q.pending.op != nil && !slices.Contains(q.pending.Values, i.value)
+	kept := slices.Contains(q.pending.Values, i.value)
+	notKept := q.pending.op != nil && !kept
 	return slices.DeleteFunc(slices.Clone(q.unknown), func(pop *Op) bool {
 		keeps := pop.Steps[0].Do == Take || pop.Steps[0].Move
-		return q.lastTake(pop) < from || pop.Began > to ||
+		return q.lastTake(pop) < from || pop.Began > to || kept && !keeps ||
 			keeps && notKept && q.lastTake(pop) < q.pending.op.Began
 	})
 }
@@ -256,10 +257,13 @@ func (q *queue) moved() (found []Finding) {
 				"%d was moved from %s, and nobody has put it in: %v", v, q.key, read.op))
 		}
 	}
+	// A pop without an answer may have moved a value after it was read as left.
+	between := q.last != nil && !before(*read.op, *q.last) &&
+		slices.ContainsFunc(q.unknown, func(pop *Op) bool {
+			return pop.Steps[0].Move && q.lastTake(pop) >= q.last.Began
+		})
 	for _, i := range q.sorted {
 		n, moved := times[i.value], i.out != nil && i.out.Steps[0].Move
-		// A pop without an answer may have moved it between the two reads.
-		between := i.left && !before(*read.op, *q.last) && len(q.unknown) > 0
 		switch {
 		case n == 0 && moved && before(*i.out, *read.op):
 			found = append(found, finding(Lost, "half a move", i.out.Ended,
@@ -267,7 +271,7 @@ func (q *queue) moved() (found []Finding) {
 		case n > 1:
 			found = append(found, finding(Doubled, "duplicate", read.op.Ended,
 				"%d was moved from %s twice: %v", i.value, q.key, read.op))
-		case n == 1 && i.out != nil && !moved && !between:
+		case n == 1 && i.out != nil && !moved && !(i.left && between):
 			found = append(found, finding(Doubled, "half a move", read.op.Ended,
 				"%d was moved and has not left %s: %v; but %v", i.value, q.key, read.op, i.out))
 		}
