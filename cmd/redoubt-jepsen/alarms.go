@@ -59,14 +59,15 @@ func (logs nodeLogs) alarms() (found []check.Finding) {
 
 // election matches one that took more than one vote. Each node wins the first term of a metadata
 // group by itself, before it joins the others.
-var election = regexp.MustCompile(`election won" (group=\S+ term=\d+) tally=(?:[2-9]|\d\d)`)
+var election = regexp.MustCompile(
+	`election won" (group=\S+)(?: witness=true)?( term=\d+) tally=(?:[2-9]|\d\d)`)
 
 // secondLeaders finds terms of a group in which two elections were won.
 func (logs nodeLogs) secondLeaders() (found []check.Finding) {
 	winners := make(map[string]string)
 	for _, l := range logs {
 		for _, won := range election.FindAllStringSubmatch(l.text, -1) {
-			term := won[1]
+			term := won[1] + won[2]
 			if other, twice := winners[term]; twice {
 				found = append(found, check.Finding{Kind: check.Impossible, Name: alarmInLog,
 					Text: fmt.Sprintf("%s and %s were both elected: %s", other, l.addr, term), Count: 1})

@@ -104,6 +104,10 @@ func TestSecondLeaders(t *testing.T) {
 	if found := logs.secondLeaders(); len(found) != 1 || !strings.HasSuffix(found[0].Text, "term=4") {
 		t.Errorf("found %v", found)
 	}
+	logs[1].text = won("g witness=true term=4 tally=2")
+	if found := logs.secondLeaders(); len(found) != 1 {
+		t.Errorf("a witness was the second, and this was found: %v", found)
+	}
 }
 
 // A fault must not start a node again that has ended by itself since the last one.
