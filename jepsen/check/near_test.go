@@ -124,7 +124,8 @@ func TestWhatIsMoved(t *testing.T) {
 		{"it was moved between those reads", "", []Op{in, unsure(20, 45, move),
 			did(32, 38, many(Rest, 1)), there}},
 		{"one move has brought two", "lost element", []Op{in, did(0, 10, pushed(2)),
-			unsure(20, 30, move), unsure(20, 30, popped(0)), did(40, 50, many(Moved, 1, 2)), empty}},
+			unsure(20, 30, move), unsure(20, 30, popped(0)),
+			did(40, 50, many(Moved, 1, 2)), empty}},
 	})
 }
 
