@@ -68,14 +68,15 @@ func (logs nodeLogs) alarms() (found []check.Finding) {
 
 // election matches the line of an election that was won with more than one vote. The others do not
 // count: each node wins the same term of a metadata group of its own before it joins the cluster.
-var election = regexp.MustCompile(`election won" (group=\S+ term=\d+) tally=(?:[2-9]|\d\d)`)
+var election = regexp.MustCompile(
+	`election won" (group=\S+)(?: witness=true)?( term=\d+) tally=(?:[2-9]|\d\d)`)
 
 // secondLeaders finds terms of a group in which two elections were won.
 func (logs nodeLogs) secondLeaders() (found []check.Finding) {
 	winners := make(map[string]string)
 	for _, l := range logs {
 		for _, won := range election.FindAllStringSubmatch(l.text, -1) {
-			term := won[1]
+			term := won[1] + won[2]
 			if other, twice := winners[term]; twice {
 				found = append(found, raise("%s and %s were both elected: %s", other, l.addr, term)...)
 			}
