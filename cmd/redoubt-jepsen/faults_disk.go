@@ -76,7 +76,7 @@ func (d *disturber) hangs(i int) string {
 	}
 }
 
-// damage kills nodes and flips a bit in the last file of each one's log, or in a snapshot.
+// damage kills nodes and flips a bit in the last file of each one's log, or in its newest snapshot.
 func damage(d *disturber, who []int) error {
 	return errors.Join(send(syscall.SIGKILL)(d, who), forEach(who, func(i int) error {
 		group := filepath.Join(d.cluster.DataDir(i), "groups/group-*")
@@ -88,7 +88,7 @@ func damage(d *disturber, who []int) error {
 		path := logs[len(logs)-1]
 		b, err := os.ReadFile(path)
 		if len(snapshots) > 0 && (d.rand.IntN(2) == 0 || writtenPart(b) == 0) {
-			path = snapshots[d.rand.IntN(len(snapshots))]
+			path = slices.MaxFunc(snapshots, byAge)
 			b, err = os.ReadFile(path)
 		}
 		if writtenPart(b) == 0 {
@@ -97,6 +97,11 @@ func damage(d *disturber, who []int) error {
 		b[d.rand.IntN(writtenPart(b))] ^= 1 << d.rand.IntN(8)
 		return os.WriteFile(path, b, 0o600)
 	}))
+}
+
+// byAge orders the files of snapshots, whose directories' names end in the time.
+func byAge(a, b string) int {
+	return strings.Compare(a[strings.LastIndex(a, "-"):], b[strings.LastIndex(b, "-"):])
 }
 
 // writtenPart is the length of a file without the zeros at its end, which logs keep in reserve.
@@ -148,9 +153,11 @@ func (d *disturber) tearLog(path string) (torn bool, err error) {
 func repair(d *disturber, who []int) error {
 	return forEach(who, func(i int) error {
 		err := errors.Join(launch(d, []int{i}), d.cluster.AwaitPing(i, settleTimeout))
-		if err == nil || d.cluster.Running(i) ||
-			!strings.Contains(d.cluster.LogTail(i), "the node will rejoin") {
+		if err == nil || d.cluster.Running(i) {
 			return err
+		}
+		if log := d.cluster.LogTail(i); !strings.Contains(log, "the node will rejoin") {
+			return &endedError{d.cluster.Addr(i), log}
 		}
 		d.note("%s has noticed the damage, and begins anew", d.cluster.Addr(i))
 		return errors.Join(empty(d.cluster.DataDir(i)), d.cluster.Launch(i))
