@@ -97,7 +97,8 @@ func comeBack(t *testing.T, c *Cluster, host int, group *slotmap.Group) {
 	}
 }
 
-// Somebody wants to forget that node, which cannot come to its end. It can still go back.
+// Somebody wants to forget that node, which cannot come to its end. It can still go back, and
+// says so itself.
 func TestForgottenNodeGoesBackWithTheKeys(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const master, replica = 2, 5
@@ -106,7 +107,9 @@ func TestForgottenNodeGoesBackWithTheKeys(t *testing.T) {
 			t.Fatal("it is forgotten")
 		}
 		time.Sleep(10 * time.Second) // it is out of the group that it had moved to
-		refused(t, c, master, "REPLICATE "+string(group.Leader), "CLUSTER", "FAILOVER", "TAKEOVER")
+		for _, h := range []int{master, replica} {
+			refused(t, c, h, "REPLICATE "+string(group.Leader), "CLUSTER", "FAILOVER", "TAKEOVER")
+		}
 		comeBack(t, c, replica, group)
 		if c.Node(replica).Map().Node(c.Node(replica).Self()).Leaving {
 			t.Error("it is still to be forgotten")

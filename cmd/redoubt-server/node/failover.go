@@ -22,6 +22,9 @@ import (
 // Failover implements CLUSTER FAILOVER: leadership is handed to this node.
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
 	g := ad.shard.group.Load()
+	if g == nil && mode == cluster.FailoverTakeover { // a node that is being forgotten has no group
+		return ad.goBackFirst(replyError(cluster.ErrFailoverMaster))
+	}
 	if g == nil || g.Leading() && g.Held() == 0 {
 		return replyError(cluster.ErrFailoverMaster)
 	}
@@ -120,8 +123,8 @@ var (
 	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet")
 
 	// ErrMovedAway is followed by the id of a node.
-	ErrMovedAway = replyError("ERR this node's group has a leader, but the group that it was in " +
-		"before has none. To take that one over, go back to it first: CLUSTER REPLICATE ")
+	ErrMovedAway = replyError("ERR the group that this node was in before has no leader. " +
+		"To take that one over, go back to it first: CLUSTER REPLICATE ")
 )
 
 // takeover implements CLUSTER FAILOVER TAKEOVER. It answers when this node leads. A group whose
@@ -131,10 +134,7 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	defer cancel()
 	m := ad.topology.Map()
 	if g.Leader() != "" && g.Held() == 0 {
-		if former := ad.leaderlessFormer(m); former != nil {
-			return replyError(ErrMovedAway.Error() + string(wayInto(former)))
-		}
-		return errHasLeader
+		return ad.goBackFirst(errHasLeader)
 	}
 	group := m.GroupOf(ad.topology.Self())
 	if group == nil || group.ID != g.ID() || g.Witness() {
@@ -153,6 +153,14 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 		return errRebuilds
 	}
 	return nil
+}
+
+// goBackFirst refuses a TAKEOVER: with the way to a former group that may need it, if there is one.
+func (ad *admin) goBackFirst(otherwise error) error {
+	if former := ad.leaderlessFormer(ad.topology.Map()); former != nil {
+		return replyError(ErrMovedAway.Error() + string(wayInto(former)))
+	}
+	return otherwise
 }
 
 // leaderlessFormer looks for a group without a leader that this node has moved away from, and whose

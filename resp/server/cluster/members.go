@@ -180,6 +180,8 @@ func (v *view) refuseFailover(mode FailoverMode) string {
 	switch {
 	case mode == FailoverTakeover && me != nil && v.ledBefore(me):
 		return "" // it may be a master that has lost the majority of its group: the node knows
+	case mode == FailoverTakeover && me != nil && me.Group == "":
+		return "" // it is being forgotten, and may have all that is left of a former group
 	case me == nil || v.isMaster(me):
 		return ErrFailoverMaster
 	}
