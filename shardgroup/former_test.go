@@ -117,7 +117,7 @@ func (g *trio) staysFormer(moves slotmap.NodeID) {
 	g.topology = m
 	g.mu.Unlock()
 	g.cutOff.Store(false)
-	time.Sleep(5 * time.Second)
+	time.Sleep(5 * time.Second) // virtual: the leader does its duties many times by the old map
 	if g.leader().replica.Configuration().Voters() != 3 {
 		t.Fatal("it has no vote any more: the test shows nothing")
 	}

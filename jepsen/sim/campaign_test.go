@@ -16,7 +16,7 @@ import (
 // defaultRuns is how many seeds a plain go test plays.
 const defaultRuns = 8
 
-// leastRate is how many operations a virtual second have to succeed; some 35 do. A single schedule
+// leastRate is how many operations a virtual second have to succeed; some 30 do. A single schedule
 // may keep its cluster down most of the time, so it holds for defaultRuns or more together.
 const leastRate = 5
 
