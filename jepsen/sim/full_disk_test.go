@@ -76,6 +76,9 @@ func TestNodesWithFullDisksComeAndGo(t *testing.T) {
 		const h = 3
 		c.fill(h, "", "config")
 		refused(t, c, h, "config file", "CLUSTER", "RESET")
+		c.fill(h, "", "file")
+		refused(t, c, h, "identity", "CLUSTER", "RESET")
+		c.fill(h, "", "config")
 		do(t, c, 0, "CLUSTER", "FORGET", string(c.Node(h).Self()))
 		time.Sleep(10 * time.Second)
 		runsOn(t, c, h)
@@ -89,6 +92,41 @@ func TestNodesWithFullDisksComeAndGo(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// A node has lost its data, and its disk runs full before the cluster answers: that it is taken
+// back, or that it was forgotten. It waits for space, and goes on then.
+func TestRejoinWaitsForSpace(t *testing.T) {
+	for _, tc := range []struct {
+		full      string
+		forgotten bool
+	}{{"config", false}, {"config", true}, {"file", true}} {
+		simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+			const h = 3
+			id := c.Node(h).Self()
+			c.Kill(h)
+			c.Wipe(h, false)
+			if tc.forgotten {
+				do(t, c, 0, "CLUSTER", "FORGET", string(id))
+			}
+			c.Isolate(h)
+			if err := c.Start(h); err != nil {
+				t.Fatal(err)
+			}
+			c.fill(h, "", tc.full)
+			c.Net.HealAll()
+			time.Sleep(time.Minute)
+			runsOn(t, c, h)
+			if tc.forgotten {
+				together(t, c, 1, h)
+				meet(t, c, h, 0)
+			}
+			together(t, c, 4, 0, 1, 2, h)
+			if err := c.Settle(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
 }
 
 // The disk of an idle master runs full. INFO says so, and the master hands over some three seconds

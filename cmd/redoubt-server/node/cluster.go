@@ -142,7 +142,7 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 	}
 	gs.closeMeta()
 	if err := gs.identity.move(m.ClusterID, key, raw); err != nil {
-		gs.fail(err) // neither here nor there: a restart finds the old config file
+		gs.failUnlessRejoining(err)
 		return err
 	}
 	gs.topology.replace(m)
@@ -164,8 +164,19 @@ func (gs *groups) beginAnew(hard bool) {
 		return
 	}
 	if err := gs.wipe(hard); err != nil {
-		gs.fail(err)
+		gs.failUnlessRejoining(err)
 	}
+}
+
+// failUnlessRejoining ends a node that could not write who it is now: its members are stopped, and
+// only a start finds out which of the two nodes its disk belongs to. One that has lost its data and
+// rejoins has no members, and asks again until its disk has space. The caller holds mu.
+func (gs *groups) failUnlessRejoining(err error) {
+	if gs.identity.record().Replaces == "" {
+		gs.fail(err)
+		return
+	}
+	gs.failUnlessFull(err)
 }
 
 // wipe does the work of beginAnew. The caller holds mu.

@@ -70,6 +70,21 @@ func (i *identity) amend(change func(r *record)) error {
 	return nil
 }
 
+// rewrite writes the config file and the data directory's identity as they are, to find out whether
+// that can be done.
+func (i *identity) rewrite() error {
+	i.mu.lock()
+	defer i.mu.unlock()
+	if err := saveConfig(i.storage, i.record()); err != nil {
+		return err
+	}
+	disk, err := loadDiskIdentity(i.storage)
+	if err != nil || disk == nil {
+		return err
+	}
+	return saveDiskIdentity(i.storage, disk)
+}
+
 // noteJoin notes in the config file that this node may belong to another cluster
 // already, so that neither a lost answer nor a crash can leave it between two clusters.
 // An empty one: it certainly does not.

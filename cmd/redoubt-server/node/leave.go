@@ -86,7 +86,7 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if ms.groups.hasUnopened() {
 		return errNotOpen
 	}
-	if err := ms.identity.amend(func(*record) {}); err != nil { // then it could not begin anew
+	if err := ms.identity.rewrite(); err != nil { // then it could not begin anew
 		return fmt.Errorf("ERR %w", err)
 	}
 	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy() {
