@@ -97,7 +97,7 @@ func (c *Cluster) lacksCopies(whole map[string]int, host int, l node.Leadership)
 	if !ok && last.Index > 0 {
 		return fmt.Sprintf("entry %d is applied on host %d and not on its disk", last.Index, host)
 	}
-	if term == 0 || last.Index <= disk.MembersChanged(last.Store) {
+	if term == 0 {
 		return ""
 	}
 	copies := 0
@@ -112,7 +112,8 @@ func (c *Cluster) lacksCopies(whole map[string]int, host int, l node.Leadership)
 			copies++
 		}
 	}
-	if copies > len(last.Voters)/2 {
+	// The members are asked for last: a voter may have been let go while the disks were looked at.
+	if copies > len(last.Voters)/2 || last.Index <= disk.MembersChanged(last.Store) {
 		return ""
 	}
 	return fmt.Sprintf("entry %d is applied on host %d, and on %d disks of %d", last.Index, host,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Administrative commands by chance on a cluster that is written to. Then all nodes die at once,
@@ -51,6 +52,7 @@ type oldMaps struct {
 	*Nemesis
 	rng    *rand.Rand
 	files  map[int]oldConfig
+	newest *slotmap.Map      // of all that any node has shown
 	copies map[string]uint64 // entries of the copies that are wanted
 }
 
@@ -146,12 +148,17 @@ func (o *oldMaps) watch(d time.Duration) {
 	}
 }
 
-// countEntries complains of data members of the newest map that have no entries any more.
+// countEntries complains of data members of the newest map that have no entries any more. The
+// nodes that are up may all show an older one, which lists members that were let go since.
 func (o *oldMaps) countEntries() {
 	m := o.c.newestMap(o.home)
 	if m == nil {
 		return
 	}
+	if o.newest != nil && o.newest.Version > m.Version {
+		m = o.newest
+	}
+	o.newest = m
 	now := make(map[string]uint64)
 	for _, n := range m.Nodes() {
 		group, h := m.GroupOf(n.ID), o.c.hostOf(n.ID)
