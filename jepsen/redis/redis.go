@@ -113,8 +113,7 @@ func launch(t testing.TB, args []string) (s *Server, printed string) {
 	}()
 	t.Cleanup(s.Stop)
 	for end := time.Now().Add(startTimeout); time.Now().Before(end); time.Sleep(pollPause) {
-		if c, err := net.Dial("tcp", s.Addr); err == nil {
-			_ = c.Close()
+		if answers(s.Addr) {
 			return s, ""
 		}
 		select {
@@ -125,6 +124,22 @@ func launch(t testing.TB, args []string) (s *Server, printed string) {
 	}
 	t.Fatalf("redis-server %q neither answers nor ends", args)
 	return nil, ""
+}
+
+// answers reports whether a PING gets any reply. That a connection is accepted says too little: a
+// node of a cluster listens for clients first, and ends if it then finds the port of its bus taken.
+func answers(addr string) bool {
+	c, err := net.Dial("tcp", addr)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(startTimeout))
+	if _, err := c.Write([]byte("PING\r\n")); err != nil {
+		return false
+	}
+	_, err = c.Read(make([]byte, 1))
+	return err == nil
 }
 
 // Stop kills it before the test ends.
