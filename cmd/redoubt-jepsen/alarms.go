@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -113,23 +114,23 @@ func openFiles(c *proc.Cluster) []int {
 
 // leaks finds a node that has far more open files when all is over than any had before. Some more
 // are in order: it may lead more groups, have more witnesses, and keep connections for later use.
-func leaks(c *proc.Cluster, before []int) []check.Finding {
+func leaks(ctx context.Context, c *proc.Cluster, before []int) []check.Finding {
 	const factor = 3
 	var now []int
-	if proc.Until(serviceLimit, func() bool {
+	if staysFalse(ctx, serviceLimit, func() bool {
 		now = openFiles(c)
 		return slices.Max(now) <= factor*slices.Max(before)
 	}) {
-		return nil
+		return raise("the nodes had %v open files, and have %v in the end", before, now)
 	}
-	return raise("the nodes had %v open files, and have %v in the end", before, now)
+	return nil
 }
 
 // compareMembers has the members of each group compare their states after the same entry, and tells
 // what differs.
-func compareMembers(c *proc.Cluster) (found []check.Finding, err error) {
+func compareMembers(ctx context.Context, c *proc.Cluster) (found []check.Finding, err error) {
 	var said string
-	if !proc.Until(settleTimeout, func() bool { // a member that is behind cannot be compared
+	if staysFalse(ctx, settleTimeout, func() bool { // a member that is behind cannot be compared
 		said = ""
 		for _, line := range c.Call(0, "CLUSTER", "VERIFY").Value.Array() {
 			said += line.String() + "\n"

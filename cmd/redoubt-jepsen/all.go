@@ -115,7 +115,7 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 		play(byChance+time.Now().UTC().Format(dirTime), partByChance(chance, possible))
 	}
 	if ctx.Err() != nil {
-		return errors.New("interrupted")
+		return errInterrupted
 	}
 	return failed
 }

@@ -167,7 +167,8 @@ func (d *disturber) strike(ctx context.Context, name string) (f fault, err error
 	if sides := cutOff(active); sides != nil && err == nil {
 		asking.Go(func() { f.Minority = d.askBothSides(goesOn, sides) })
 	}
-	if err == nil && (kind.is(most) || voters != nil && leavesMajorities(voters, d.away(active))) {
+	if err == nil &&
+		(kind.is(sparesMajority) || voters != nil && leavesMajorities(voters, d.away(active))) {
 		err = d.takesWrites(ctx, hasKind(name, func(k faultKind) bool { return k.is(splits) }))
 		f.Writes = time.Since(d.began)
 	}
@@ -222,7 +223,7 @@ func (d *disturber) beginAll(f *fault) (active []activeFault, err error) {
 func (d *disturber) away(active []activeFault) (addrs []string) {
 	for _, a := range active {
 		for _, i := range a.who {
-			if !a.is(votes) {
+			if !a.is(stillVotes) {
 				addrs = append(addrs, d.cluster.Addr(i))
 			}
 		}
@@ -283,7 +284,7 @@ func (d *disturber) allRun() error {
 func wait(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
-		return errors.New("interrupted")
+		return errInterrupted
 	case <-time.After(d):
 		return nil
 	}

@@ -29,16 +29,16 @@ const (
 type trait uint16
 
 const (
-	rare   trait = 1 << iota // it happens only if it is asked for
-	ours                     // only Redoubt can do it, or survive it
-	aimed                    // it hits one node: a master, or what :replica or :meta says
-	most                     // it leaves no group without a majority of its members
-	votes                    // those whom it hits go on voting
-	cuts                     // those whom it hits cannot talk with the others
-	splits                   // two groups that have their majorities may not reach each other
-	erases                   // the node may have none of its data afterwards
-	first                    // it cannot begin while another fault goes on
-	last                     // no other fault can begin while it goes on
+	rare           trait = 1 << iota // it happens only if it is asked for
+	redoubtOnly                      // only Redoubt can do it, or survive it
+	aimed                            // it hits one node: a master, or what :replica or :meta says
+	sparesMajority                   // it leaves no group without a majority of its members
+	stillVotes                       // those whom it hits go on voting
+	cuts                             // those whom it hits cannot talk with the others
+	splits                           // two groups with their majorities may not reach each other
+	erases                           // the node may have none of its data afterwards
+	first                            // it cannot begin while another fault goes on
+	last                             // no other fault can begin while it goes on
 )
 
 // action is something that is done to nodes.
@@ -85,7 +85,7 @@ func faultNamed(name string) (k faultKind, known bool) {
 	case target == "replica":
 		k.who = (*disturber).replica
 	case target == "meta":
-		k.who, k.traits = (*disturber).metaLeader, k.traits|ours|first
+		k.who, k.traits = (*disturber).metaLeader, k.traits|redoubtOnly|first
 	case targeted:
 		return faultKind{}, false
 	case k.is(aimed):

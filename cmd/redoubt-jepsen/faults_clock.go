@@ -11,8 +11,8 @@ import (
 // The fault that sets the clock of a node, and the server that is built for it.
 
 func clockFaults() []faultKind {
-	return []faultKind{{name: "clock", traits: rare | aimed | most | votes, need: clocks,
-		do: setClock, undo: resetClock, hold: 5 * time.Second, proof: (*disturber).isOff}}
+	return []faultKind{{name: "clock", traits: rare | aimed | sparesMajority | stillVotes,
+		need: clocks, do: setClock, undo: resetClock, hold: 5 * time.Second, proof: (*disturber).isOff}}
 }
 
 // buildClock makes a server whose clock can be set.

@@ -19,13 +19,13 @@ func diskFaults() []faultKind {
 	return []faultKind{
 		{name: "power", traits: rare | last, need: disks, who: (*disturber).everybody,
 			do: cutPower, undo: launch, hold: time.Second, proof: noProcess},
-		{name: "torn", traits: rare | ours | last, who: (*disturber).everybody,
+		{name: "torn", traits: rare | redoubtOnly | last, who: (*disturber).everybody,
 			do: tear, undo: launch, hold: time.Second, proof: noProcess},
-		{name: "disk-full", traits: rare | aimed | most, need: disks,
+		{name: "disk-full", traits: rare | aimed | sparesMajority, need: disks,
 			do: fill, undo: drain, hold: 5 * time.Second, proof: (*disturber).isFull},
-		{name: "disk-stall", traits: rare | aimed | most, need: disks,
+		{name: "disk-stall", traits: rare | aimed | sparesMajority, need: disks,
 			do: freeze, undo: thaw, hold: 5 * time.Second, proof: (*disturber).hangs},
-		{name: "damage", traits: rare | ours | aimed | most | erases,
+		{name: "damage", traits: rare | redoubtOnly | aimed | sparesMajority | erases,
 			do: damage, undo: repair, hold: 4 * time.Second, proof: noProcess},
 	}
 }

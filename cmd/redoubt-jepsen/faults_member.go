@@ -13,10 +13,11 @@ import (
 
 func memberFaults() []faultKind {
 	return []faultKind{
-		{name: "failover", traits: most | votes | first, who: (*disturber).replica,
+		{name: "failover", traits: sparesMajority | stillVotes | first, who: (*disturber).replica,
 			do: failover, undo: nothing, hold: time.Second, proof: (*disturber).leads},
-		{name: "leave", traits: rare | ours | most | erases | first, who: (*disturber).replica,
-			do: leave, undo: join, hold: 2 * time.Second, proof: (*disturber).isUnknown},
+		{name: "leave", traits: rare | redoubtOnly | sparesMajority | erases | first,
+			who: (*disturber).replica, do: leave, undo: join, hold: 2 * time.Second,
+			proof: (*disturber).isUnknown},
 	}
 }
 

@@ -16,21 +16,21 @@ import (
 func networkFaults() []faultKind {
 	const short, long = 6 * time.Second, 8 * time.Second
 	kinds := []faultKind{
-		{name: "partition", traits: aimed | most | cuts,
+		{name: "partition", traits: aimed | sparesMajority | cuts,
 			do: cut, hold: long, proof: (*disturber).isCutOff},
 		{name: "partition-often", traits: rare | aimed | first,
 			do: often(cut, heal), proof: (*disturber).isCutOff},
-		{name: "mute", traits: rare | aimed | most | cuts,
+		{name: "mute", traits: rare | aimed | sparesMajority | cuts,
 			do: loseOutgoing, hold: short, proof: (*disturber).isCutOff},
-		{name: "deaf", traits: rare | aimed | most | cuts,
+		{name: "deaf", traits: rare | aimed | sparesMajority | cuts,
 			do: loseIncoming, hold: short, proof: (*disturber).isCutOff},
-		{name: "split", traits: most | cuts | splits, who: (*disturber).half,
+		{name: "split", traits: sparesMajority | cuts | splits, who: (*disturber).half,
 			do: cut, hold: long, proof: (*disturber).isCutOff},
-		{name: "bridge", traits: rare | most | splits, who: (*disturber).half,
+		{name: "bridge", traits: rare | sparesMajority | splits, who: (*disturber).half,
 			do: cutButOne, hold: long, proof: (*disturber).isCutOff},
 		{name: "ring", traits: rare, who: (*disturber).everybody,
 			do: cutToRing, hold: long, proof: (*disturber).isCutOff},
-		{name: "slow", traits: rare | most | votes, who: (*disturber).everybody,
+		{name: "slow", traits: rare | sparesMajority | stillVotes, who: (*disturber).everybody,
 			do: slowDown, hold: long, proof: (*disturber).isSlow},
 	}
 	for i := range kinds {
@@ -49,9 +49,7 @@ func cutButOne(d *disturber, who []int) error {
 	ways := d.network.Ways()
 	others := ways.Others(who...)
 	bridge := d.rand.IntN(len(others))
-	others = slices.Delete(others, bridge, bridge+1)
-	ways.Set(who, others, proc.Link{Cut: true})
-	ways.Set(others, who, proc.Link{Cut: true})
+	ways.Separate(who, slices.Delete(others, bridge, bridge+1))
 	return nil
 }
 

@@ -18,7 +18,7 @@ import (
 func processFaults() []faultKind {
 	kill, resume := send(syscall.SIGKILL), send(syscall.SIGCONT)
 	return []faultKind{
-		{name: "kill", traits: aimed | most,
+		{name: "kill", traits: aimed | sparesMajority,
 			do: kill, undo: launch, hold: 4 * time.Second, proof: noProcess},
 		{name: "kill-often", traits: rare | aimed | first,
 			do: often(kill, launch), undo: launch, proof: noProcess},
@@ -26,13 +26,13 @@ func processFaults() []faultKind {
 			do: kill, undo: launch, hold: 4 * time.Second, proof: noProcess},
 		{name: "kill-all", traits: last, who: (*disturber).everybody,
 			do: kill, undo: launch, hold: time.Second, proof: noProcess},
-		{name: "wipe", traits: aimed | most | erases,
+		{name: "wipe", traits: aimed | sparesMajority | erases,
 			do: wipe, undo: launch, hold: 4 * time.Second, proof: isWiped},
-		{name: "pause", traits: aimed | most,
+		{name: "pause", traits: aimed | sparesMajority,
 			do: pause, undo: resume, hold: 5 * time.Second, proof: (*disturber).isSilent},
 		{name: "pause-often", traits: rare | aimed | first,
 			do: often(pause, resume), undo: resume, proof: (*disturber).isSilent},
-		{name: "upgrade", traits: rare | ours | first | last, who: (*disturber).everybody,
+		{name: "upgrade", traits: rare | redoubtOnly | first | last, who: (*disturber).everybody,
 			do: upgrade, undo: nothing, proof: (*disturber).runsAgain},
 	}
 }

@@ -32,6 +32,9 @@ import (
 // errWrong is returned when clients were told what cannot be; the details are printed by then.
 var errWrong = errors.New("the store has broken its promises")
 
+// errInterrupted is returned by what a signal has ended.
+var errInterrupted = errors.New("interrupted")
+
 func main() {
 	code, inside := 0, true
 	if needsNetwork(os.Args[1:]) {

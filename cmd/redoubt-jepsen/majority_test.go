@@ -31,7 +31,7 @@ data 1 state=follower term=2 last=9
 
 // Whether faults that happen together leave a majority is not for the first of them to say.
 func TestSeveralFaultsAreNoKind(t *testing.T) {
-	if k, known := faultNamed("kill:meta+torn"); known || k.is(most) {
+	if k, known := faultNamed("kill:meta+torn"); known || k.is(sparesMajority) {
 		t.Errorf("it is taken for %s", k.name)
 	}
 }

@@ -99,11 +99,11 @@ func (m *mover) String() string {
 
 // scattered finds slots whose keys are not where they belong in the end: with one master and its
 // replicas, and nowhere else. All nodes must agree on who that is.
-func scattered(c *proc.Cluster) (found []check.Finding) {
+func scattered(ctx context.Context, c *proc.Cluster) (found []check.Finding) {
 	for i := range workload.Tags {
 		tag, why := workload.Tag(i), ""
 		slot := strconv.Itoa(c.Call(0, "CLUSTER", "KEYSLOT", tag).Value.Integer())
-		if !proc.Until(settleTimeout, func() bool { // what has moved away is deleted soon
+		if staysFalse(ctx, settleTimeout, func() bool { // what has moved away is deleted soon
 			why = misplaced(c, tag, slot)
 			return why == ""
 		}) {

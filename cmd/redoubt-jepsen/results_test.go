@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"io"
 	"math/rand/v2"
 	"net/http/httptest"
@@ -124,7 +123,7 @@ func TestPageClaims(t *testing.T) {
 	s := settings{command: "test", system: redoubt, out: t.TempDir(),
 		extra: []string{"--appendfsync", "everysec"}}
 	r := &result{System: redoubt, Took: time.Second, Accounts: []account{{Name: "all"}}}
-	_ = s.report(io.Discard, errors.New("interrupted"), r)
+	_ = s.report(io.Discard, errInterrupted, r)
 	page, err := os.ReadFile(filepath.Join(s.out, reportFile))
 	if err != nil {
 		t.Fatal(err)

@@ -290,7 +290,7 @@ func (s *settings) check() error {
 			return err
 		}
 		if s.system == redis && hasKind(name, func(k faultKind) bool {
-			return k.is(ours) || k.need == disks || k.need == clocks
+			return k.is(redoubtOnly) || k.need == disks || k.need == clocks
 		}) {
 			return fmt.Errorf("%s is only for Redoubt", name)
 		}

@@ -155,35 +155,55 @@ func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err 
 		note("clients have stopped; reading everything once more")
 		err = finish(ctx, histories)
 	}
+	if err == nil {
+		r.Findings, err = s.examine(ctx, d.cluster, files)
+	}
 	if s.system == redoubt {
-		r.Findings = endings(err)
-		if err == nil {
-			r.Findings, err = compareMembers(d.cluster)
-		}
-		if err == nil {
-			r.Findings = append(r.Findings, leaks(d.cluster, files)...)
-		}
 		logs := readLogs(d.cluster)
-		r.Findings = slices.Concat(r.Findings, logs.alarms(), logs.secondLeaders(),
+		r.Findings = slices.Concat(endings(err), r.Findings, logs.alarms(), logs.secondLeaders(),
 			longOutages(r.Faults, r.busy), minorities(r.Faults))
 		r.Events = logs.events()
 		note("%s", r.Events)
-		if err == nil && len(s.extra) == 0 { // they may say when snapshots are taken
-			err = s.lacksSnapshots(d.cluster)
-		}
-	}
-	if s.move && err == nil {
-		r.Findings = append(r.Findings, scattered(d.cluster)...)
 	}
 	return r, errors.Join(err, r.judge(s, histories))
 }
 
+// examine asks the nodes, when the clients have gone, whether all is in order. files is how many
+// each had open in the beginning. Ctrl-C ends the nodes too, so what they say, or fail to say,
+// after ctx has ended is no finding.
+func (s *settings) examine(
+	ctx context.Context, c *proc.Cluster, files []int,
+) (found []check.Finding, err error) {
+	if s.system == redoubt {
+		if found, err = compareMembers(ctx, c); err != nil {
+			return nil, err
+		}
+		found = append(found, leaks(ctx, c, files)...)
+		if len(s.extra) == 0 { // they may say when snapshots are taken
+			err = s.lacksSnapshots(ctx, c)
+		}
+	}
+	if s.move && err == nil {
+		found = append(found, scattered(ctx, c)...)
+	}
+	if ctx.Err() != nil {
+		return found, errInterrupted
+	}
+	return found, err
+}
+
+// staysFalse reports whether a condition does not come true in time. It gives up when ctx ends,
+// and reports false then.
+func staysFalse(ctx context.Context, limit time.Duration, cond func() bool) bool {
+	return !proc.Until(limit, func() bool { return ctx.Err() != nil || cond() })
+}
+
 // lacksSnapshots returns an error if a node has no snapshot, though several have been due.
-func (s *settings) lacksSnapshots(c *proc.Cluster) error {
+func (s *settings) lacksSnapshots(ctx context.Context, c *proc.Cluster) error {
 	const several = 4
 	for i := range c.Len() {
 		applied, _ := strconv.Atoi(c.Info(i, "raft_applied_index", "INFO", "raft"))
-		if applied > several*s.snapshotEntries() && !proc.Until(settleTimeout, func() bool {
+		if applied > several*s.snapshotEntries() && staysFalse(ctx, settleTimeout, func() bool {
 			return c.Info(i, "raft_snapshot_index", "INFO", "raft") != "0"
 		}) {
 			return fmt.Errorf("%s has taken no snapshot in %d entries", c.Addr(i), applied)

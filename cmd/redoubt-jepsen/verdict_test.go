@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -157,6 +158,24 @@ func TestNoticedTooLate(t *testing.T) {
 		byAlarm.dropIfLate(limit, at)
 		if byWorkload.Noticed() != want || byAlarm.Noticed() != want {
 			t.Errorf("after %v: %+v, %+v", at, byWorkload, byAlarm)
+		}
+	}
+}
+
+// Ctrl-C ends the nodes too. That they do not answer any more is neither waited for nor a finding.
+func TestInterruptedExamination(t *testing.T) {
+	c, err := proc.New("never started", t.TempDir(), 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ctx, interrupt := context.WithCancel(t.Context())
+	interrupt()
+	for _, of := range []system{redoubt, redis} {
+		s := &settings{system: of, move: true}
+		found, err := s.examine(ctx, c, make([]int, c.Len()))
+		if len(found) > 0 || !errors.Is(err, errInterrupted) {
+			t.Errorf("%v: %v, %v", of, found, err)
 		}
 	}
 }

@@ -122,10 +122,12 @@ func (l *Links) Heal() {
 
 // Cut separates some nodes from all others, in both directions. Clients go on reaching all of them,
 // since this process is on neither side.
-func (l *Links) Cut(which ...int) {
-	rest := l.Others(which...)
-	l.Set(which, rest, Link{Cut: true})
-	l.Set(rest, which, Link{Cut: true})
+func (l *Links) Cut(which ...int) { l.Separate(which, l.Others(which...)) }
+
+// Separate cuts the ways between two sets of nodes, in both directions.
+func (l *Links) Separate(some, others []int) {
+	l.Set(some, others, Link{Cut: true})
+	l.Set(others, some, Link{Cut: true})
 }
 
 // Others are the nodes that are not named.
