@@ -16,7 +16,7 @@ const (
 )
 
 // lifetime is how long the value of a step is there after the step has run.
-func (a access) lifetime() time.Duration { return time.Duration(a.If) * time.Millisecond }
+func (a access) lifetime() time.Duration { return time.Duration(a.Millis) * time.Millisecond }
 
 // isThereDuring reports whether the value of a is there during all of b, by its time: a has run
 // before, and b ends before it can be over.
@@ -159,8 +159,8 @@ func judgeTime(key string, r access, timers []access) []Finding {
 	case !forEver && !r.op.AnyClock && !some(func(a access) bool { return !over(a, r.op) }):
 		return []Finding{finding(Resurrected, "outlived its time", r.op.Began,
 			"%s still was %d for %v, which was to be over by then: %v", key, r.Got, r.op, timers[0].op)}
-	case r.Do != TimeLeft, r.If == -1 && forEver,
-		r.If >= 0 && some(func(a access) bool { return a.mayEndBy(r.op.Ended+r.lifetime(), 0) }):
+	case r.Do != TimeLeft, r.Millis == -1 && forEver,
+		r.Millis >= 0 && some(func(a access) bool { return a.mayEndBy(r.op.Ended+r.lifetime(), 0) }):
 		return nil
 	}
 	return []Finding{finding(Lost, "wrong time to live", r.op.Began,

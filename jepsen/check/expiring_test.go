@@ -11,8 +11,10 @@ import (
 func TestTimesThatChange(t *testing.T) {
 	const long, short, time = "outlived its time", "gone before its time", "wrong time to live"
 	looked := func(at, v int) Op { return did(at, at+10, step(Look, 0, v)) }
-	left := func(at, ms int) Op { return did(at, at+10, Step{Do: TimeLeft, Key: "x", Got: 1, If: ms}) }
-	expire := func(ms int) Step { return Step{Do: Expire, Key: "x", Got: 1, If: ms} }
+	left := func(at, ms int) Op {
+		return did(at, at+10, Step{Do: TimeLeft, Key: "x", Got: 1, Millis: ms})
+	}
+	expire := func(ms int) Step { return Step{Do: Expire, Key: "x", Got: 1, Millis: ms} }
 	written, persist := did(0, 10, kept(1)), step(Persist, 0, 1)
 	persisted := did(20, 30, persist)
 
@@ -76,16 +78,16 @@ func TestExpiringWithoutFalseAlarm(t *testing.T) {
 				value = 0
 			}
 			s := step([]Verb{Keep, Keep, Look, Expire, Persist, TimeLeft}[r.IntN(6)], 0, value)
-			switch s.If = 300 + r.IntN(3000); s.Do {
+			switch s.Millis = 300 + r.IntN(3000); s.Do {
 			case Keep:
-				s.Value, value, end = n+1, n+1, now+s.If
+				s.Value, value, end = n+1, n+1, now+s.Millis
 			case Expire:
-				end = now + s.If
+				end = now + s.Millis
 			case Persist:
 				end = math.MaxInt
 			case TimeLeft:
-				if s.If = end - now; end == math.MaxInt {
-					s.If = -1
+				if s.Millis = end - now; end == math.MaxInt {
+					s.Millis = -1
 				}
 			}
 			o := did(moment-r.IntN(2)*r.IntN(2000), moment+r.IntN(2)*r.IntN(2000), s)

@@ -60,7 +60,7 @@ const (
 // A queue, of a list or of a stream with a group of consumers; each value is put in once.
 const (
 	Push Verb = "push" // Value
-	Pop  Verb = "pop"  // Got, 0 if there was nothing; it may wait, for If milliseconds
+	Pop  Verb = "pop"  // Got, 0 if there was nothing; it may wait, for Millis
 	Rest Verb = "rest" // reads Values: all that is left
 
 	Moved Verb = "moved" // reads Values: the list that pops with Move have put theirs into
@@ -79,7 +79,7 @@ const (
 	Balances Verb = "balances" // reads Values: what each account has
 )
 
-// A lock is held by one client at a time, for If milliseconds at most. It guards a register, which
+// A lock is held by one client at a time, for Millis at most. It guards a register, which
 // keeps the highest token that has written to it.
 const (
 	Lock   Verb = "lock"   // Value; Got is 1 if the lock was free, and then it gives a Token
@@ -87,18 +87,18 @@ const (
 	Unlock Verb = "unlock" // Value; Got is 1 if Value still held the lock
 )
 
-// An expiring value is there for If milliseconds, or until the next one. 0 is none.
+// An expiring value is there for Millis, or until the next one. 0 is none.
 const (
 	Keep     Verb = "keep"      // Value
 	Look     Verb = "look"      // reads Got
-	Expire   Verb = "expire"    // reads Got, which is there for If milliseconds from now on
+	Expire   Verb = "expire"    // reads Got, which is there for Millis from now on
 	Persist  Verb = "persist"   // reads Got, which is there for ever from now on
-	TimeLeft Verb = "time-left" // reads Got, and If: how long it is still there, -1 for ever
+	TimeLeft Verb = "time-left" // reads Got, and Millis: how long it is still there, -1 for ever
 )
 
 // A channel brings messages to those who listen. A shard's channel (Sharded) shares none with an
 // ordinary one of the same name. Hear begins when the subscription is confirmed. Its node has
-// confirmed, by answering PING, that it has sent all that it took in the first If milliseconds.
+// confirmed, by answering PING, that it has sent all that it took in the first Millis.
 const (
 	Publish Verb = "publish" // Value
 	Hear    Verb = "hear"    // Values, in the order in which they came over one connection
@@ -117,7 +117,8 @@ type Step struct {
 	Do     Verb   `json:"do"`
 	Key    string `json:"key"`
 	Value  int    `json:"value,omitempty"`
-	If     int    `json:"if,omitempty"`
+	If     int    `json:"if,omitempty"` // what Swap expects
+	Millis int    `json:"ms,omitempty"` // how long, in milliseconds
 	Got    int    `json:"got,omitempty"`
 	Values []int  `json:"values,omitempty"`
 	ID     string `json:"id,omitempty"`    // of the entry that Take and Finish are about
@@ -144,11 +145,11 @@ func (s Step) String() string {
 	case Lock, Unlock:
 		return fmt.Sprintf("%s %s by %d = %t", s.Do, s.Key, s.Value, s.Got == 1)
 	case Keep:
-		return fmt.Sprintf("keep %s %d for %d ms", s.Key, s.Value, s.If)
+		return fmt.Sprintf("keep %s %d for %d ms", s.Key, s.Value, s.Millis)
 	case Expire:
-		return fmt.Sprintf("expire %s in %d ms = %d", s.Key, s.If, s.Got)
+		return fmt.Sprintf("expire %s in %d ms = %d", s.Key, s.Millis, s.Got)
 	case TimeLeft:
-		return fmt.Sprintf("time-left %s = %d for %d ms", s.Key, s.Got, s.If)
+		return fmt.Sprintf("time-left %s = %d for %d ms", s.Key, s.Got, s.Millis)
 	case Transfer, Exchange:
 		return fmt.Sprintf("%s %s %d from and to %v", s.Do, s.Key, s.Value, s.Values)
 	case Replace, Update, Create:

@@ -132,7 +132,7 @@ func newSubscription(hear access, later []access) subscription {
 // lostOnItsNode finds the messages that the subscriber's node had taken before it said that it had
 // sent all, or before another one was published that came.
 func (s subscription) lostOnItsNode() (found []Finding) {
-	until := s.op.Began + time.Duration(s.If)*time.Millisecond
+	until := s.op.Began + time.Duration(s.Millis)*time.Millisecond
 	if n := len(s.heard); n > 0 {
 		until = max(until, s.heard[n-1].op.Began)
 	}

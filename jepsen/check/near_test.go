@@ -192,7 +192,7 @@ func TestExpiringWithoutAnswer(t *testing.T) {
 			did(40, 50, looked(2)), did(60, 70, looked(1))}},
 		{"it cannot have come and gone since the last write", "gone before its time", []Op{
 			unsure(0, 10, kept(1)), did(5000, 5010, kept(2)), did(5020, 5030, looked(0))}},
-		{"it can", "", []Op{unsure(0, 10, Step{Do: Keep, Key: "x", Value: 1, If: 300}),
+		{"it can", "", []Op{unsure(0, 10, Step{Do: Keep, Key: "x", Value: 1, Millis: 300}),
 			did(5000, 5010, kept(2)), did(5400, 5410, looked(0))}},
 	})
 }
@@ -208,7 +208,7 @@ func TestRefusedMessage(t *testing.T) {
 func TestLostMessages(t *testing.T) {
 	one, two := did(10, 20, sent(1)), did(30, 40, sent(2))
 	elsewhere, sharded, pinged := one, did(10, 20, sent(1)), heard()
-	elsewhere.Node, sharded.Steps[0].Sharded, pinged.If = "other", true, 25
+	elsewhere.Node, sharded.Steps[0].Sharded, pinged.Millis = "other", true, 25
 	ofShard := pinged
 	ofShard.Sharded = true
 	judgeAll(t, []nearMiss{

@@ -23,8 +23,8 @@ func got(key string, v int) Step   { return Step{Do: Get, Key: key, Got: v} }
 
 func pushed(v int) Step        { return Step{Do: Push, Key: "x", Value: v} }
 func popped(v int) Step        { return Step{Do: Pop, Key: "x", Got: v} }
-func locked(v, got int) Step   { return Step{Do: Lock, Key: "x", Value: v, If: 1000, Got: got} }
-func kept(v int) Step          { return Step{Do: Keep, Key: "x", Value: v, If: 1000} }
+func locked(v, got int) Step   { return Step{Do: Lock, Key: "x", Value: v, Millis: 1000, Got: got} }
+func kept(v int) Step          { return Step{Do: Keep, Key: "x", Value: v, Millis: 1000} }
 func sent(v int) Step          { return Step{Do: Publish, Key: "x", Value: v} }
 func heard(values ...int) Step { return Step{Do: Hear, Key: "x", Values: values} }
 

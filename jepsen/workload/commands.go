@@ -94,7 +94,7 @@ func twoKeys(s check.Step) []string {
 
 // command is what a step sends.
 func command(s check.Step) []string {
-	value, limit := strconv.Itoa(s.Value), strconv.Itoa(s.If)
+	value, millis := strconv.Itoa(s.Value), strconv.Itoa(s.Millis)
 	switch s.Do {
 	case check.Append, check.Push:
 		return []string{"RPUSH", s.Key, value}
@@ -103,7 +103,7 @@ func command(s check.Step) []string {
 	case check.Write:
 		return []string{"SET", s.Key, value}
 	case check.Swap:
-		return []string{"EVAL", swap, "1", s.Key, limit, value}
+		return []string{"EVAL", swap, "1", s.Key, strconv.Itoa(s.If), value}
 	case check.Replace:
 		return []string{"GETSET", s.Key, value}
 	case check.Create:
@@ -124,7 +124,7 @@ func command(s check.Step) []string {
 	case check.Incr:
 		return []string{"INCR", s.Key}
 	case check.Pop:
-		wait := fmt.Sprint(float64(s.If) / 1000)
+		wait := fmt.Sprint(float64(s.Millis) / 1000)
 		if s.Move {
 			return []string{"BLMOVE", s.Key, s.Key + movedSuffix, "LEFT", "RIGHT", wait}
 		}
@@ -145,15 +145,15 @@ func command(s check.Step) []string {
 	case check.Balances, check.GetAll:
 		return append([]string{"MGET"}, numberedKeys(s.Key)...)
 	case check.Lock:
-		return []string{"EVAL", lock, "2", s.Key, s.Key + tokensSuffix, value, limit}
+		return []string{"EVAL", lock, "2", s.Key, s.Key + tokensSuffix, value, millis}
 	case check.Fence:
 		return []string{"EVAL", fence, "1", s.Key + fencedSuffix, strconv.Itoa(s.Token)}
 	case check.Unlock:
 		return []string{"EVAL", unlock, "1", s.Key, value}
 	case check.Keep:
-		return []string{"SET", s.Key, value, "PX", limit}
+		return []string{"SET", s.Key, value, "PX", millis}
 	case check.Expire:
-		return []string{"EVAL", timed, "1", s.Key, "PEXPIRE", limit}
+		return []string{"EVAL", timed, "1", s.Key, "PEXPIRE", millis}
 	case check.Persist:
 		return []string{"EVAL", timed, "1", s.Key, "PERSIST"}
 	case check.TimeLeft:
@@ -239,7 +239,7 @@ func readTimed(s *check.Step, v resp.Value) bool {
 	s.Got = both.Values[0]
 	answer, there := both.Values[1], min(s.Got, 1)
 	if s.Do == check.TimeLeft {
-		s.If = answer
+		s.Millis = answer
 		return (answer == -2) == (s.Got == 0)
 	}
 	return answer == there || s.Do == check.Persist && answer == 0 // it may have had no time

@@ -16,7 +16,7 @@ func TestForget(t *testing.T) {
 			return check.Step{Do: check.Talk, Key: "x", Value: i, Values: []int{1, 2, 3}}
 		},
 		"lock": func(i int) check.Step { // the last one is held by the one before
-			s := check.Step{Do: check.Lock, Key: "x", Value: i, If: lockTime, Got: 1}
+			s := check.Step{Do: check.Lock, Key: "x", Value: i, Millis: lockTime, Got: 1}
 			if i < forgetAfter {
 				s.Key = string(rune('a' + i))
 			} else if i > forgetAfter {

@@ -66,7 +66,7 @@ func (h *History) listen(
 		s := check.Step{Do: check.Hear, Key: channel, Values: heard[channel],
 			Sharded: subscribe[0] == "SSUBSCRIBE"}
 		if whole {
-			s.If = int(listenLimit.Milliseconds())
+			s.Millis = int(listenLimit.Milliseconds())
 		}
 		h.note(check.Op{Client: id, Node: node, Began: began, Ended: time.Since(h.Began),
 			Steps: []check.Step{s}}, nil)

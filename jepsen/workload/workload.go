@@ -215,7 +215,7 @@ func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 		}
 		s := k.change(w.write[r.IntN(len(w.write))], r)
 		if s.Do == check.Pop {
-			s.If = max(popWait, w.wait)
+			s.Millis = max(popWait, w.wait)
 			s.Move = slices.Contains(w.last, check.Moved) && r.IntN(2) == 0
 		}
 		steps = append(steps, s)
@@ -255,11 +255,11 @@ func (k *key) change(do check.Verb, r *rand.Rand) check.Step {
 	case check.Swap:
 		s.If = k.writes - 1 // the present value, unless another write is under way or has failed
 	case check.Lock:
-		s.If = lockTime
+		s.Millis = lockTime
 	case check.Publish:
 		s.Sharded = r.IntN(3) == 0
 	case check.Keep, check.Expire:
-		s.If = minKeepTime + r.IntN(maxKeepTime-minKeepTime)
+		s.Millis = minKeepTime + r.IntN(maxKeepTime-minKeepTime)
 	case check.Transfer, check.Exchange, check.WriteTwo, check.DeleteTwo, check.Rename:
 		from := r.IntN(check.Together)
 		s.Values = []int{from, (from + 1 + r.IntN(check.Together-1)) % check.Together}
@@ -297,7 +297,7 @@ func (w *Workload) Last() (reads []check.Step) {
 		for _, do := range verbs {
 			s := check.Step{Do: do, Key: name}
 			if do == check.Lock { // a number that nobody has, so the lock is free in the end
-				s.Value, s.If = w.perKey+1, lockTime
+				s.Value, s.Millis = w.perKey+1, lockTime
 			}
 			reads = append(reads, s)
 		}
