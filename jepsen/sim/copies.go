@@ -112,7 +112,7 @@ func (c *Cluster) lacksCopies(whole map[string]int, host int, l node.Leadership)
 			copies++
 		}
 	}
-	// The members are asked for last: a voter may have been let go while the disks were looked at.
+	// MembersChanged is read after the disks: a voter may have been let go meanwhile.
 	if copies > len(last.Voters)/2 || last.Index <= disk.MembersChanged(last.Store) {
 		return ""
 	}

@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -94,28 +95,34 @@ func TestNodesWithFullDisksComeAndGo(t *testing.T) {
 	})
 }
 
+// startWipedAndCutOff starts a host without its data. It cannot rejoin until the network is healed.
+func startWipedAndCutOff(t *testing.T, c *Cluster, h int, forgotten bool) {
+	t.Helper()
+	id := c.Node(h).Self()
+	c.Kill(h)
+	c.Wipe(h, false)
+	if forgotten {
+		do(t, c, 0, "CLUSTER", "FORGET", string(id))
+	}
+	c.Isolate(h)
+	if err := c.Start(h); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // A node has lost its data, and its disk runs full before the cluster answers: that it is taken
 // back, or that it was forgotten. It waits for space, and goes on then.
 func TestRejoinWaitsForSpace(t *testing.T) {
 	for _, tc := range []struct {
 		full      string
 		forgotten bool
-	}{{"config", false}, {"config", true}, {"file", true}} {
+	}{{"config", false}, {"config", true}, {"file", true}, {"group", true}} {
 		simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
 			const h = 3
-			id := c.Node(h).Self()
-			c.Kill(h)
-			c.Wipe(h, false)
-			if tc.forgotten {
-				do(t, c, 0, "CLUSTER", "FORGET", string(id))
-			}
-			c.Isolate(h)
-			if err := c.Start(h); err != nil {
-				t.Fatal(err)
-			}
+			startWipedAndCutOff(t, c, h, tc.forgotten)
 			c.fill(h, "", tc.full)
 			c.Net.HealAll()
-			time.Sleep(time.Minute)
+			time.Sleep(20 * time.Second)
 			runsOn(t, c, h)
 			if tc.forgotten {
 				together(t, c, 1, h)
@@ -125,6 +132,34 @@ func TestRejoinWaitsForSpace(t *testing.T) {
 			if err := c.Settle(time.Minute); err != nil {
 				t.Fatal(err)
 			}
+		})
+	}
+}
+
+// The disk runs full in the middle of a RESET. The answer says so, and the reset is finished later.
+func TestResetWaitsForSpace(t *testing.T) {
+	for _, rejoins := range []bool{false, true} {
+		simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+			const h = 3
+			if rejoins {
+				startWipedAndCutOff(t, c, h, false)
+			}
+			id := c.Node(h).Self()
+			var probed atomic.Bool // RESET writes the file once before it begins
+			c.hosts[h].disk.SetFault(func(what, _ string) error {
+				if what == "file" && probed.Swap(true) {
+					return syscall.ENOSPC
+				}
+				return nil
+			})
+			refused(t, c, h, "the reset has begun", "CLUSTER", "RESET", "HARD")
+			c.Net.HealAll()
+			time.Sleep(10 * time.Second)
+			runsOn(t, c, h)
+			if !Until(time.Minute, func() bool { return c.Node(h).Self() != id }) {
+				t.Fatal("the node keeps its id")
+			}
+			together(t, c, 1, h)
 		})
 	}
 }

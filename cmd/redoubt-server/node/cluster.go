@@ -90,6 +90,9 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 	if me.Replaces != "" {
 		return nil // first the cluster must know the new incarnation: rejoin.go
 	}
+	if gs.identity.resetting() {
+		return nil // the old incarnation may have lost its votes already
+	}
 	o := metaraft.Options{Self: me.serverID(), NodeTimeout: gs.nodeTimeout(), Known: m,
 		Newest: gs.newest}
 	if len(m.Nodes()) == 1 && m.Node(me.Node) != nil {
@@ -142,7 +145,11 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 	}
 	gs.closeMeta()
 	if err := gs.identity.move(m.ClusterID, key, raw); err != nil {
-		gs.failUnlessRejoining(err)
+		if gs.identity.record().Replaces != "" {
+			gs.failUnlessFull(err) // a node that rejoins has no members yet, and asks again
+		} else {
+			gs.fail(err) // neither here nor there: a restart finds the old config file
+		}
 		return err
 	}
 	gs.topology.replace(m)
@@ -155,28 +162,20 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 	return nil
 }
 
-// beginAnew makes this node a cluster of its own again: with hard under a new id,
-// always under a new incarnation and without any data.
-func (gs *groups) beginAnew(hard bool) {
+// beginAnew makes this node a cluster of its own again: with hard under a new id, always under a
+// new incarnation and without any data. There is no way back: if the disk is full, reconcile
+// finishes the work later, and no member runs until then.
+func (gs *groups) beginAnew(hard bool) error {
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	if gs.closing {
-		return
+		return nil
 	}
-	if err := gs.wipe(hard); err != nil {
-		gs.failUnlessRejoining(err)
+	err := gs.wipe(hard)
+	if err != nil {
+		gs.failUnlessFull(err)
 	}
-}
-
-// failUnlessRejoining ends a node that could not write who it is now: its members are stopped, and
-// only a start finds out which of the two nodes its disk belongs to. One that has lost its data and
-// rejoins has no members, and asks again until its disk has space. The caller holds mu.
-func (gs *groups) failUnlessRejoining(err error) {
-	if gs.identity.record().Replaces == "" {
-		gs.fail(err)
-		return
-	}
-	gs.failUnlessFull(err)
+	return err
 }
 
 // wipe does the work of beginAnew. The caller holds mu.

@@ -23,7 +23,7 @@ import (
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
 	g := ad.shard.group.Load()
 	if g == nil && mode == cluster.FailoverTakeover { // a node that is being forgotten has no group
-		return ad.goBackFirst(replyError(cluster.ErrFailoverMaster))
+		return ad.refuseTakeover(replyError(cluster.ErrFailoverMaster))
 	}
 	if g == nil || g.Leading() && g.Held() == 0 {
 		return replyError(cluster.ErrFailoverMaster)
@@ -134,7 +134,7 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	defer cancel()
 	m := ad.topology.Map()
 	if g.Leader() != "" && g.Held() == 0 {
-		return ad.goBackFirst(errHasLeader)
+		return ad.refuseTakeover(errHasLeader)
 	}
 	group := m.GroupOf(ad.topology.Self())
 	if group == nil || group.ID != g.ID() || g.Witness() {
@@ -155,8 +155,8 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	return nil
 }
 
-// goBackFirst refuses a TAKEOVER: with the way to a former group that may need it, if there is one.
-func (ad *admin) goBackFirst(otherwise error) error {
+// refuseTakeover names the way to a former group that may need a TAKEOVER, if there is one.
+func (ad *admin) refuseTakeover(otherwise error) error {
 	if former := ad.leaderlessFormer(ad.topology.Map()); former != nil {
 		return replyError(ErrMovedAway.Error() + string(wayInto(former)))
 	}

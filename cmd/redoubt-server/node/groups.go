@@ -163,10 +163,11 @@ func (gs *groups) reconcile() (settled bool) {
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	m, me := gs.topology.Map(), gs.identity.record()
-	if gs.closing || m.ClusterID != me.Cluster || me.Replaces != "" {
+	resetting := gs.identity.resetting()
+	if gs.closing || !resetting && (m.ClusterID != me.Cluster || me.Replaces != "") {
 		return false
 	}
-	if m.Node(me.Node) == nil {
+	if resetting || m.Node(me.Node) == nil {
 		if gs.changing.on.Load() {
 			return false // RESET is removing the data
 		}

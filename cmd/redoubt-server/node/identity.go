@@ -35,7 +35,9 @@ type identity struct {
 	storage persistence.Storage
 	current atomic.Pointer[record] // is replaced, and never changed
 
-	mu lock // held while either of the two is written
+	mu       lock    // held while either of the two is written; guards what follows
+	next     *record // who this node will be when a reset is finished
+	resetErr error   // why it is not
 }
 
 func newIdentity(s persistence.Storage, r *record) *identity {
@@ -61,6 +63,9 @@ func (i *identity) key() string { return i.record().Key }
 func (i *identity) amend(change func(r *record)) error {
 	i.mu.lock()
 	defer i.mu.unlock()
+	if i.resetErr != nil {
+		return i.resetErr
+	}
 	next := *i.record()
 	change(&next)
 	if err := save(i.storage, &next); err != nil {
@@ -70,14 +75,13 @@ func (i *identity) amend(change func(r *record)) error {
 	return nil
 }
 
-// rewrite writes the config file and the data directory's identity as they are, to find out whether
-// that can be done.
-func (i *identity) rewrite() error {
-	i.mu.lock()
-	defer i.mu.unlock()
-	if err := saveConfig(i.storage, i.record()); err != nil {
+// checkWritable writes the config file and the data directory's identity again, as they are.
+func (i *identity) checkWritable() error {
+	if err := i.amend(func(*record) {}); err != nil {
 		return err
 	}
+	i.mu.lock()
+	defer i.mu.unlock()
 	disk, err := loadDiskIdentity(i.storage)
 	if err != nil || disk == nil {
 		return err
@@ -111,30 +115,48 @@ func (i *identity) move(cluster, key string, m json.RawMessage) error {
 
 // beginAnew removes all data and makes this node a cluster of its own, under a new incarnation and
 // with hard under a new id. ended: the cluster that it leaves ends with it.
+//
+// A write that fails may have had its effect. So the next call goes on with the same new name, and
+// nothing else is written until it succeeds: a start knows what to do with these two names only.
 func (i *identity) beginAnew(hard, ended bool) error {
 	i.mu.lock()
 	defer i.mu.unlock()
-	before := *i.record()
-	if ended {
-		before.noteClusterEnded()
+	if i.next == nil {
+		before := *i.record()
+		if ended {
+			before.noteClusterEnded()
+		}
+		id := before.Node
+		if hard {
+			id = ""
+		}
+		i.next = before.successor(id)
+		i.next.ResetFrom = before.serverID()
 	}
-	id := before.Node
-	if hard {
-		id = ""
+	if i.resetErr = saveConfig(i.storage, i.next); i.resetErr == nil {
+		i.resetErr = finishReset(i.storage, i.next)
 	}
-	r := before.successor(id)
-	r.ResetFrom = before.serverID()
-	if err := saveConfig(i.storage, r); err != nil {
-		return err
+	if i.resetErr != nil {
+		return i.resetErr
 	}
-	if err := removeGroups(i.storage); err != nil {
-		return err
-	}
-	if err := save(i.storage, r); err != nil {
-		return err
-	}
-	i.current.Store(r.afterReset())
+	i.current.Store(i.next.afterReset())
+	i.next = nil
 	return nil
+}
+
+// resetting reports whether beginAnew has failed, and has to be called again.
+func (i *identity) resetting() bool {
+	i.mu.lock()
+	defer i.mu.unlock()
+	return i.next != nil
+}
+
+// finishReset removes all data, and gives the data directory to the node that the config file has.
+func finishReset(s persistence.Storage, r *record) error {
+	if err := removeGroups(s); err != nil {
+		return err
+	}
+	return save(s, r)
 }
 
 // noteStore adds a group's store to the list in the data directory, or takes it off, while the node
@@ -345,10 +367,7 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 		return r, save(s, r)
 	case r.ResetFrom != "" && r.ResetFrom == slotmap.ServerID(disk.Node, disk.Incarnation):
 		log.Info("finishing a reset that was interrupted")
-		if err := removeGroups(s); err != nil {
-			return nil, err
-		}
-		return r.afterReset(), save(s, r)
+		return r.afterReset(), finishReset(s, r)
 	case disk.Node != r.Node || disk.Incarnation != r.Incarnation:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, "+
 			"the cluster config file to %s:%s: two nodes must not share a cluster-config-file",

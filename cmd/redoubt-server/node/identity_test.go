@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/persistence"
@@ -342,6 +343,39 @@ func (d *fullDisk) SaveConfig(b []byte) error {
 		return errors.New("no space left on device")
 	}
 	return d.Storage.SaveConfig(b)
+}
+
+// unsureDisk is a storage that says it is full, and writes the data directory's identity once more
+// all the same.
+type unsureDisk struct {
+	persistence.Storage
+	written bool
+}
+
+func (d *unsureDisk) WriteFile(name string, b []byte) error {
+	if !d.written {
+		d.written = d.Storage.WriteFile(name, b) == nil
+	}
+	return syscall.ENOSPC
+}
+
+// A reset fails after a write that had its effect. It goes on under the same new name.
+func TestResetThatIsTriedAgain(t *testing.T) {
+	s := persistence.NewMemory()
+	before := load(t, s)
+	i := newIdentity(&unsureDisk{Storage: s}, before)
+	if i.beginAnew(false, false) == nil {
+		t.Fatal("written to a full disk")
+	}
+	if i.amend(func(*record) {}) == nil {
+		t.Error("the old name is written in the middle of a reset")
+	}
+	if err := i.beginAnew(false, false); err != nil {
+		t.Errorf("only the config file was left to write: %v", err)
+	}
+	if id := load(t, s).serverID(); id == before.serverID() || id != i.record().serverID() {
+		t.Errorf("the node starts as %s", id)
+	}
 }
 
 // A map that could not be written is not taken for written.

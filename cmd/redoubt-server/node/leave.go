@@ -86,7 +86,7 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if ms.groups.hasUnopened() {
 		return errNotOpen
 	}
-	if err := ms.identity.rewrite(); err != nil { // then it could not begin anew
+	if err := ms.identity.checkWritable(); err != nil { // then it could not begin anew
 		return fmt.Errorf("ERR %w", err)
 	}
 	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy() {
@@ -111,7 +111,9 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 		}
 		return err
 	}
-	ms.groups.beginAnew(hard)
+	if err := ms.groups.beginAnew(hard); err != nil {
+		return fmt.Errorf("ERR the reset has begun, and goes on when the disk can be written: %w", err)
+	}
 	return nil
 }
 

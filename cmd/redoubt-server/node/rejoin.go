@@ -58,8 +58,7 @@ func (ms *membership) rejoinAt(addr string) error {
 	}
 	if err != nil {
 		ms.log.Warn("the cluster has forgotten this node: it begins anew, alone")
-		ms.groups.beginAnew(false)
-		return nil
+		return ms.groups.beginAnew(false)
 	}
 	return ms.groups.moveTo(m, me.Key)
 }
