@@ -145,16 +145,21 @@ func TestResetWaitsForSpace(t *testing.T) {
 				startWipedAndCutOff(t, c, h, false)
 			}
 			id := c.Node(h).Self()
-			var probed atomic.Bool // RESET writes the file once before it begins
+			listed := c.Node(0).Map().Node(id).ServerID()
+			var probed atomic.Bool // RESET writes both files once before it begins
 			c.hosts[h].disk.SetFault(func(what, _ string) error {
-				if what == "file" && probed.Swap(true) {
+				if what == "file" && probed.Swap(true) || what == "config" && probed.Load() {
 					return syscall.ENOSPC
 				}
 				return nil
 			})
 			refused(t, c, h, "the reset has begun", "CLUSTER", "RESET", "HARD")
+			time.Sleep(30 * time.Second) // a request to rejoin that was under way is given up
 			c.Net.HealAll()
 			time.Sleep(10 * time.Second)
+			if n := c.Node(0).Map().Node(id); n != nil && n.ServerID() != listed {
+				t.Errorf("it has rejoined in the middle of its reset, as %s", n.ServerID())
+			}
 			runsOn(t, c, h)
 			if !Until(time.Minute, func() bool { return c.Node(h).Self() != id }) {
 				t.Fatal("the node keeps its id")

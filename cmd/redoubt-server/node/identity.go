@@ -152,11 +152,12 @@ func (i *identity) resetting() bool {
 }
 
 // finishReset removes all data, and gives the data directory to the node that the config file has.
+// The identity is written even if it is there: the write that put it there may have failed to sync.
 func finishReset(s persistence.Storage, r *record) error {
 	if err := removeGroups(s); err != nil {
 		return err
 	}
-	return save(s, r)
+	return saveDiskIdentity(s, &diskIdentity{Node: r.Node, Incarnation: r.Incarnation})
 }
 
 // noteStore adds a group's store to the list in the data directory, or takes it off, while the node

@@ -359,7 +359,8 @@ func (d *unsureDisk) WriteFile(name string, b []byte) error {
 	return syscall.ENOSPC
 }
 
-// A reset fails after a write that had its effect. It goes on under the same new name.
+// A reset fails after a write that had its effect. It goes on under the same new name, so
+// that the node can start whenever it dies.
 func TestResetThatIsTriedAgain(t *testing.T) {
 	s := persistence.NewMemory()
 	before := load(t, s)
@@ -370,11 +371,11 @@ func TestResetThatIsTriedAgain(t *testing.T) {
 	if i.amend(func(*record) {}) == nil {
 		t.Error("the old name is written in the middle of a reset")
 	}
-	if err := i.beginAnew(false, false); err != nil {
-		t.Errorf("only the config file was left to write: %v", err)
+	if i.beginAnew(false, false) == nil {
+		t.Error("an identity that may not be synced is taken for written")
 	}
-	if id := load(t, s).serverID(); id == before.serverID() || id != i.record().serverID() {
-		t.Errorf("the node starts as %s", id)
+	if load(t, s).serverID() == before.serverID() {
+		t.Error("the node starts under its old name")
 	}
 }
 

@@ -112,7 +112,8 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 		return err
 	}
 	if err := ms.groups.beginAnew(hard); err != nil {
-		return fmt.Errorf("ERR the reset has begun, and goes on when the disk can be written: %w", err)
+		return fmt.Errorf("ERR the reset has begun, and goes on when the disk can be written; "+
+			"send it again if the node is restarted before: %w", err)
 	}
 	return nil
 }

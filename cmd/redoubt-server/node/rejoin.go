@@ -44,6 +44,9 @@ func (ms *membership) rejoin() {
 
 // rejoinAt asks one node, and does what its answer means.
 func (ms *membership) rejoinAt(addr string) error {
+	if ms.identity.resetting() {
+		return nil // RESET has ended this incarnation, which must not take the place of another
+	}
 	me := ms.identity.record()
 	m, err := ms.askForAll(addr, me)
 	if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
