@@ -30,7 +30,8 @@ import (
 //     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
 //     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
 //     first (AssignSeized). If the owner's group ends, it can claim the slot too: it may have
-//     members of which the map has not heard.
+//     members of which the map has not heard. Slots that are unassigned in the first map are seized
+//     too: the old group may have assigned them.
 //   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
 //     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
 //     that was in another group there: it may have nothing left of the one that it is listed in.
@@ -71,6 +72,11 @@ func (m *Map) Rebuilt(committed uint64, chance uint32, by ...NodeID) *Map {
 		for i := range SlotsOf([]Range{h.Range}) {
 			s := d.editSlot(i)
 			s.to, s.handoff = "", 0
+		}
+	}
+	for i := range uint16(SlotCount) {
+		if s := m.slot(i); s.owner == "" && !s.seized() {
+			d.seize(i, s.lastStep()+1)
 		}
 	}
 	return d.finish()

@@ -249,6 +249,29 @@ func TestSlotsOfAResetMasterAfterARebuild(t *testing.T) {
 	})
 }
 
+// The rebuilt map has missed that an unassigned slot was given to a group, which is down now. The
+// slot is not given to another one.
+func TestMissedAddSlots(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		slot := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0].Start
+		m, number := &missedMove{t, c, slotmap.Range{Start: slot, End: slot}, keyOf(slot)},
+			strconv.Itoa(int(slot))
+		do(t, c, moveSource, "CLUSTER", "DELSLOTS", number)
+		m.within("maps without an owner", func() bool {
+			return c.all(func(i int) bool { return c.Node(i).Map().Owner(slot) == "" })
+		})
+		m.cutOff()
+		do(t, c, moveTarget, "CLUSTER", "ADDSLOTS", number)
+		do(t, c, moveTarget, "SET", m.key, "acknowledged")
+		down := c.Node(moveTarget).Self()
+		c.Kill(moveTarget)
+		m.rebuild()
+		refused(t, c, moveThird, string(down), "CLUSTER", "ADDSLOTS", number)
+		m.start(moveTarget)
+		m.servedBy(moveTarget, "acknowledged")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // The target leads the metadata group, and is cut off just as it finishes the migration: only its
 // own log has that. The others give the slots back to the source, with the same epoch, and it is
 // written to. Then the target rebuilds the metadata group from its log.
