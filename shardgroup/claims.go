@@ -167,8 +167,8 @@ func (g *Group) CheckUnclaimed(ctx context.Context, slots []slotmap.Range) error
 	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
 	defer cancel()
 	answers, err := g.askAllGroups(ctx, g.dep.Topology.Map())
-	if err != nil {
-		return fmt.Errorf("the metadata group was rebuilt, and any group may have these slots: %w. "+
+	if err != nil { // not wrapped: a time-out would be answered as a change that may still happen
+		return fmt.Errorf("the metadata group was rebuilt, and any group may have these slots: %v. "+
 			"Try again when it has one: start its nodes, or send TAKEOVER, or FORGET them", err)
 	}
 	for slot := range slotmap.SlotsOf(slots) {

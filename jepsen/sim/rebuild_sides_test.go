@@ -53,8 +53,8 @@ func (c *Cluster) names(hosts []int) (names []string) {
 	return names
 }
 
-// The metadata group was rebuilt on both sides of a partition, and both have given the same slot
-// away. When they see each other again, one group has it.
+// The metadata group was rebuilt on both sides of a partition. Both refuse ADDSLOTS of a free slot,
+// but take in a new node that brings it. When they see each other again, one group has it.
 func TestBothSidesGiveASlotAway(t *testing.T) {
 	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
 		voters := c.metaVoters()
@@ -64,9 +64,18 @@ func TestBothSidesGiveASlotAway(t *testing.T) {
 		if !Until(10*time.Second, func() bool { return c.Node(b).Map().Owner(slot) == "" }) {
 			t.Fatal("the slot is not free")
 		}
-		bothRebuild(t, c, voters[0], a, b)
-		for _, h := range []int{a, b} {
+		here, there := bothRebuild(t, c, voters[0], a, b)
+		takers := []int{len(c.hosts), len(c.hosts) + 1}
+		if err := c.addSpares(len(takers)); err != nil {
+			t.Fatal(err)
+		}
+		c.Net.Partition(c.names(append(here, takers[0])), c.names(append(there, takers[1])))
+		for i, known := range []int{a, b} {
+			h := takers[i]
+			refused(t, c, known, "any group may have", "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
 			do(t, c, h, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+			meet(t, c, h, known)
+			together(t, c, takers[0]+1, known, h)
 			do(t, c, h, "SET", keyOf(slot), strconv.Itoa(h))
 			t.Logf("host %d has the slot since %d", h, c.Node(h).Map().SlotEpoch(slot))
 		}
@@ -74,7 +83,7 @@ func TestBothSidesGiveASlotAway(t *testing.T) {
 		start(t, c, voters[0])
 		time.Sleep(time.Minute)
 		served, keys := 0, 0
-		for _, h := range []int{a, b} {
+		for _, h := range takers {
 			if r := c.Call(h, "GET", keyOf(slot)); r.Err == nil {
 				served++
 			}
