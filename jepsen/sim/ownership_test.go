@@ -93,10 +93,12 @@ func (w *writer) end() {
 }
 
 // A master that is being written to is reset: either that is refused, or nothing is lost, since its
-// slots were shut while they were empty.
+// slots were shut while they were empty. That is so at about one moment in twenty, so later moments
+// are played until it has happened a few times.
 func TestResetLosesNothing(t *testing.T) {
-	resets := 0
-	for at := range 40 {
+	const moments, enough = 40, 3
+	resets, at := 0, 0
+	for ; at < moments || resets < enough && at < 10*moments; at++ {
 		bare(t, 2, func(t *testing.T, c *Cluster) {
 			do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 			meet(t, c, 0, 1)
@@ -122,8 +124,8 @@ func TestResetLosesNothing(t *testing.T) {
 			}
 		})
 	}
-	if resets == 0 || resets == 40 {
-		t.Errorf("%d of 40 resets were carried out: the test shows nothing", resets)
+	if resets < enough || resets == at {
+		t.Errorf("%d of %d resets were carried out: the test shows nothing", resets, at)
 	}
 }
 
