@@ -29,7 +29,7 @@ import (
 //     request withdraws it, since its client is gone or was unblocked; its slot is no longer served
 //     here; or another term begins. Either it was served before that entry or it never is. So a
 //     client gets an element or is told that there is none, and a client that is gone takes none
-//     with it.
+//     with it from that entry on.
 //
 // Only the member that has proposed the command knows its client (Waiting). It tells the client
 // when the entry that ends the waiter has been applied here, also if another member leads by then.

@@ -249,6 +249,9 @@ func (r *run) checkHistory(t *testing.T) {
 	for _, w := range wrong[:min(10, len(wrong))] {
 		r.wrong(t, "%s", w)
 	}
+	if len(wrong) > 0 && os.Getenv("SIM_LOG") != "" { // a seed seldom gives the same history again
+		r.n.work.Print(r.logs)
+	}
 	r.sum.add(totals{hits: r.n.hits, work: done})
 }
 

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -121,6 +122,15 @@ func (w *Work) Judge() (wrong []string, done map[string]int) {
 		}
 	}
 	return wrong, done
+}
+
+// Print writes the operations that are judged, one in a line.
+func (w *Work) Print(to io.Writer) {
+	for _, h := range w.histories {
+		for _, o := range w.judged(h) {
+			fmt.Fprintf(to, "workload %s: %v: %v %s\n", h.Workload.Name, o, o.Outcome, o.Err)
+		}
+	}
 }
 
 // judged returns the operations of a history, but for those on slots of which a TAKEOVER may have

@@ -46,3 +46,25 @@ func TestWorkloads(t *testing.T) {
 		}
 	}
 }
+
+// The network breaks the connections of clients that wait, and the master lives on. Until it has
+// their withdrawal in the log a push still serves them; later nothing is taken for them.
+func TestBrokenConnectionsOfWaitingClients(t *testing.T) {
+	var work *Work
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		text := "cluster seed=1 hosts=3 masters=1 spares=0 trip=2ms disk=100ms\n" +
+			"0s pace - - 25ms\n0s work - - 0s queue\n"
+		for i := range 100 { // further apart than the checker's patience
+			text += fmt.Sprintf("%ds reset 0,1,2 client 0s\n", 3*(i+1))
+		}
+		work = playText(t, c, text).work
+		work.Stop()
+		if err := work.ReadBack(); err != nil {
+			t.Error(err)
+		}
+	})
+	wrong, done := work.Judge()
+	if len(wrong) > 0 || done["queue"] == 0 {
+		t.Errorf("%d operations were done:\n%s", done["queue"], strings.Join(wrong, "\n"))
+	}
+}

@@ -160,6 +160,7 @@ func (n *Net) Lose(from, to string, share float64) {
 
 // Reset breaks every connection between two hosts, in both directions and at
 // once; called before Heal, it is a partition that killed its connections.
+// The error is not that of Crash: a test can tell that the other end lives on.
 func (n *Net) Reset(a, b string) {
 	n.resetWhere(func(p *pipe) bool {
 		return p.local == a && p.remote == b || p.local == b && p.remote == a
@@ -194,8 +195,8 @@ func (n *Net) resetWhere(hit func(*pipe) bool) {
 	defer n.mu.Unlock()
 	for p := range n.conns {
 		if hit(p) {
-			p.fail(syscall.ECONNRESET)
-			p.other.fail(syscall.ECONNRESET)
+			p.fail(syscall.ECONNABORTED)
+			p.other.fail(syscall.ECONNABORTED)
 		}
 	}
 }

@@ -206,7 +206,7 @@ func TestResetBreaksAtOnce(t *testing.T) {
 		n.CutBoth("a", "b")
 		n.Reset("b", "a")
 		for _, c := range []net.Conn{near, far} {
-			if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+			if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNABORTED) {
 				t.Fatal(err)
 			}
 		}
