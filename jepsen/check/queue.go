@@ -10,7 +10,7 @@ import (
 )
 
 // goneLimit is how long after its client has gone a command that waits may still take something.
-// The store promises that it takes nothing then; it may need a moment to notice.
+// The store needs a moment to notice, and to commit the end of the wait.
 const goneLimit = 2 * time.Second
 
 // Queues judges queues: each value that was put in comes out at most once, in order, and is either
@@ -188,7 +188,8 @@ func (q *queue) mayHaveTaken(i *item) []*Op {
 // the server that has gone, nobody takes anything for its clients any more. Where the client has
 // given up, the server may have been paused: it reads the request when it goes on, as Redis does.
 // So goneLimit counts from when the queue is known to be served again. A server that has answered
-// INDETERMINATE was not paused.
+// INDETERMINATE was not paused. EOF and a reset count as the server's end: the simulated network
+// breaks connections with another error.
 func (q *queue) lastTake(pop *Op) time.Duration {
 	if strings.Contains(pop.Err, "EOF") || strings.Contains(pop.Err, "reset") {
 		return pop.Ended
