@@ -406,8 +406,8 @@ func (c *Cluster) Form(masters int) error {
 	return c.Settle(time.Minute)
 }
 
-// Settle waits until every running node sees the cluster ok and every group has the
-// voters that its map asks for.
+// Settle waits until every running node sees the cluster ok, with the map that its metadata leader
+// has, and every group has the voters that the map asks for.
 func (c *Cluster) Settle(limit time.Duration) error {
 	var why string
 	if Until(limit, func() bool { why = c.unsettled(); return why == "" }) {
@@ -429,7 +429,18 @@ func (c *Cluster) unsettled() string {
 			return fmt.Sprintf("host %d: %s", i, why)
 		}
 	}
+	if !c.all(c.hasLeadersMap) {
+		return "a host lacks the latest map"
+	}
 	return ""
+}
+
+// hasLeadersMap reports whether the map of host i is as new as that of its metadata leader.
+func (c *Cluster) hasLeadersMap(i int) bool {
+	return c.all(func(j int) bool {
+		return c.Node(j).Self() != c.Node(i).MetaLeader() ||
+			c.Node(j).Map().Version <= c.Node(i).Map().Version
+	})
 }
 
 func (c *Cluster) all(f func(i int) bool) bool {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -174,6 +175,25 @@ func TestForm(t *testing.T) {
 		l := StartLoad(c, 4, 1)
 		time.Sleep(5 * time.Second)
 		finish(t, c, l)
+	})
+}
+
+// Tests cut a node off when the cluster has settled, and rely on what it knows then. One that has
+// missed both a DELSLOTS and an ADDSLOTS sees nothing wrong with its map.
+func TestSettleWaitsForLateMaps(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		taker, late := (leader+1)%5, (leader+2)%5
+		slot := c.Node(leader).Map().Ranges(groupOf(c, leader))[0].Start
+		c.Net.Delay(c.Name(leader), c.Name(late), 300*time.Millisecond)
+		do(t, c, leader, "CLUSTER", "DELSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, taker, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		if err := c.Settle(time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		if c.Node(late).Map().Owner(slot) != groupOf(c, taker) {
+			t.Error("the cluster has settled, and a node does not know whose the slot is")
+		}
 	})
 }
 
