@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,7 +33,9 @@ import (
 //
 // So such a newcomer votes for nobody, itself included, until it has all that was committed when it
 // came: its log reaches the first commit index that it has heard from a leader, and has a committed
-// entry of that leader's own term. The leader promotes it only after that (awaitLearner).
+// entry of that leader's own term. The leader promotes it only after that (awaitLearner). The
+// newcomer has on disk what it has heard (heardCommits): if it is restarted just before it gets its
+// vote, an idle leader may send nothing but heartbeats, which have no commit index.
 //
 // Nor does it follow a leader that was deposed before it came (Options.Term). One whose process was
 // stopped for seconds may not know it yet, and take it for the voter that it was: the two would be
@@ -429,15 +432,60 @@ const neverElects = 100 * 365 * 24 * time.Hour
 // keyNewcomer is where a member notes that it is a newcomer, 1, or no longer, 0.
 func keyNewcomer() []byte { return []byte("Newcomer") }
 
-// lookForNewcomer finds out whether this member is one, before the library starts.
-func (r *Replica) lookForNewcomer(d Deps) error {
-	blank, err := IsBlank(d.Store)
+// heardCommits is what a newcomer knows of its leader's commit index.
+type heardCommits struct {
+	Term  uint64 // of that leader; 0: none has told a commit index
+	First uint64 // the first one in that term
+	Last  uint64 // the latest one, of the requests that let the log reach First
+}
+
+// keyHeardCommits is where a newcomer keeps its heardCommits.
+func keyHeardCommits() []byte { return []byte("HeardCommits") }
+
+// after returns what is known after a request. It stays the same while the newcomer copies the log.
+func (h heardCommits) after(req *raft.AppendEntriesRequest) heardCommits {
+	switch commit := req.LeaderCommitIndex; {
+	case commit > 0 && req.Term > h.Term:
+		return heardCommits{Term: req.Term, First: commit, Last: commit}
+	case req.PrevLogEntry+uint64(len(req.Entries)) >= h.First:
+		h.Last = max(h.Last, commit)
+	}
+	return h
+}
+
+func (r *Replica) loadHeardCommits() error {
+	b, err := r.stable.Get(keyHeardCommits())
+	if isNotFound(err) {
+		return nil
+	}
+	if err == nil {
+		_, err = binary.Decode(b, binary.BigEndian, &r.heard)
+	}
+	return err
+}
+
+func (r *Replica) storeHeardCommits(h heardCommits) error {
+	if h == r.heard || r.stores.over.Load() {
+		return nil
+	}
+	b, err := binary.Append(nil, binary.BigEndian, h)
 	if err != nil {
 		return err
 	}
-	if blank {
+	r.heard = h
+	return r.stable.Set(keyHeardCommits(), b)
+}
+
+// lookForNewcomer finds out whether this member is one, before the library starts.
+func (r *Replica) lookForNewcomer(d Deps) error {
+	blank, err := IsBlank(d.Store)
+	if err := errors.Join(err, r.loadHeardCommits()); err != nil {
+		return err
+	}
+	if blank { // its log may have been emptied: what it heard before says nothing about the next one
 		r.newcomer.Store(true)
-		return errors.Join(d.Store.Stable.SetUint64(keyNewcomer(), 1), r.adoptGroupTerm(d))
+		return errors.Join(r.storeHeardCommits(heardCommits{}),
+			d.Store.Stable.SetUint64(keyNewcomer(), 1), r.adoptGroupTerm(d))
 	}
 	n, err := storedNumber(d.Store.Stable, keyNewcomer())
 	if err != nil {
@@ -462,15 +510,15 @@ func (r *Replica) checkNewcomer(req *raft.AppendEntriesRequest) {
 	if !r.newcomer.Load() || req.Term < r.Term() {
 		return
 	}
-	committed := max(min(r.filter.leaderCommit.Load(), r.LastIndex()), r.SnapshotIndex())
-	if first := r.firstCommit; first.index > 0 && committed >= first.index {
-		if term, _ := r.termOf(committed); term == first.term {
+	committed := max(min(r.heard.Last, r.LastIndex()), r.SnapshotIndex())
+	if r.heard.First > 0 && committed >= r.heard.First {
+		if term, _ := r.termOf(committed); term == r.heard.Term {
 			r.endNewcomer()
 			return
 		}
 	}
-	if req.LeaderCommitIndex > 0 && req.Term > r.firstCommit.term {
-		r.firstCommit = position{req.LeaderCommitIndex, req.Term}
+	if err := r.storeHeardCommits(r.heard.after(req)); err != nil {
+		r.fail(fmt.Errorf("%w: store %s: %w", ErrStore, keyHeardCommits(), err))
 	}
 }
 

@@ -144,8 +144,13 @@ func TestNoVoteByAnOldCommitIndex(t *testing.T) {
 
 // Promote relies on this: when a newcomer has a commit index of its leader's term and the log up to
 // there, a heartbeat lets it vote. Which commit index it heard first does not matter, nor whether
-// it got entries or a snapshot.
+// it got entries or a snapshot, nor whether it was restarted before the heartbeat.
 func TestHeartbeatLetsANewcomerVote(t *testing.T) {
+	t.Run("running", func(t *testing.T) { testHeartbeatLetsANewcomerVote(t, false) })
+	t.Run("restarted", func(t *testing.T) { testHeartbeatLetsANewcomerVote(t, true) })
+}
+
+func testHeartbeatLetsANewcomerVote(t *testing.T, restart bool) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
 		l := g.leader()
 		g.mustPut(l, "x")
@@ -163,12 +168,18 @@ func TestHeartbeatLetsANewcomerVote(t *testing.T) {
 			req := &raft.AppendEntriesRequest{RPCHeader: l.header(), Term: l.Term(),
 				LeaderCommitIndex: commit, Entries: entries}
 			id, resp := to.options.ID, new(raft.AppendEntriesResponse)
-			err := l.transport.exchange(raft.ServerID(id), raft.ServerAddress(id), req, resp)
-			if err != nil || !resp.Success {
-				t.Fatal(resp, err)
+			g.eventually("an answer", func() bool { // a restart breaks the connections
+				return l.transport.exchange(raft.ServerID(id), raft.ServerAddress(id), req, resp) == nil
+			})
+			if !resp.Success {
+				t.Fatal(resp)
 			}
 		}
 		votes := func(m *member) bool {
+			if restart {
+				m.crash()
+				m.restart()
+			}
 			send(m, 0, nil)
 			return !m.newcomer.Load()
 		}
