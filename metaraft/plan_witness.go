@@ -9,7 +9,8 @@ import (
 
 // planWitnesses gives every group with an even number of members a witness on a node of another
 // group, and takes it from the others. A witness whose node has failed moves, if there is a better
-// place. So does one that shares a zone or a host with a member, when the map is calm.
+// place. When the map is calm, so does one whose disk is full, or that shares a zone or a host with
+// a member.
 func (p *planner) planWitnesses() {
 	load := witnessLoad(p.Map)
 	for _, g := range p.Map.Groups() {
@@ -45,27 +46,28 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 	return p.witnessHost(g, witnessLoad(m), g.Witness)
 }
 
-// WitnessWillMove reports whether a group's witness is about to go where fewer members are.
+// WitnessWillMove reports whether a group's witness is about to go to a safer node.
 func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
 	p := planner{View: View{Map: m}}
 	return p.saferHost(g, nil) != ""
 }
 
-// saferHost returns a node that has fewer members of a group for neighbours than its witness; "" if
-// there is none, or the group has a failed member or one that has yet to go. While a machine is
-// restarted a witness may have to stand beside a member, where one failure takes two votes.
+// saferHost returns a node with lower risks than a group's witness has; "" if there is none, or the
+// group has a failed member or one that has yet to go. While a machine is restarted a witness may
+// have to stand beside a member, where one failure takes two votes. The log that a witness keeps
+// for a failed member may be what has filled its disk, and would fill the next one.
 func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	present := p.Map.Node(g.Witness)
 	failed := func(id slotmap.NodeID) bool { return !p.alive(p.Map.Node(id)) }
 	if present == nil || len(g.Former) > 0 || slices.ContainsFunc(g.Members, failed) {
 		return ""
 	}
-	now := p.neighbours(present, g)
+	now := p.risks(present, g)
 	if slices.Max(now) == 0 {
 		return ""
 	}
 	best := p.Map.Node(p.witnessHost(g, load, g.Witness))
-	if best == nil || slices.Compare(p.neighbours(best, g), now) >= 0 {
+	if best == nil || slices.Compare(p.risks(best, g), now) >= 0 {
 		return ""
 	}
 	return best.ID
@@ -105,10 +107,9 @@ func (p *planner) staying(g *slotmap.Group) (count int) {
 	return count
 }
 
-// witnessHost returns the best living node of another group, but not the given one: in a zone and
-// on a host without members of the group, not one that has just left it, with the fewest witnesses,
-// with the lowest id. Who has just left has a vote there still, and the group could not lose a node
-// with two.
+// witnessHost returns the best living node of another group, but not the given one: with the lowest
+// risks, not one that has just left the group, with the fewest witnesses, with the lowest id. Who
+// has just left has a vote there still, and the group could not lose a node with two.
 func (p *planner) witnessHost(
 	g *slotmap.Group, load map[slotmap.NodeID]int, but slotmap.NodeID,
 ) slotmap.NodeID {
@@ -122,7 +123,7 @@ func (p *planner) witnessHost(
 		if slices.Contains(g.Former, n.ID) {
 			former = 1
 		}
-		cost := append(p.neighbours(n, g), former, load[n.ID])
+		cost := append(p.risks(n, g), former, load[n.ID])
 		if best == nil || slices.Compare(cost, bestCost) < 0 {
 			best, bestCost = n, cost
 		}
@@ -133,11 +134,16 @@ func (p *planner) witnessHost(
 	return best.ID
 }
 
-// neighbours counts the members of a group that may fail together with a node: those in its zone,
-// those that announce its address, and those that have its own. What is announced tells more:
-// containers have addresses of their own, the same on each machine, and announce their machine's.
-func (p *planner) neighbours(n *slotmap.Node, g *slotmap.Group) []int {
-	var zone, announced, own int
+// risks counts what speaks against a node as a group's witness, the gravest first. With a full disk
+// it is of no help whichever member fails. Then come the members that may fail together with it:
+// those in its zone, those that announce its address, and those that have its own. What is
+// announced tells more: containers have addresses of their own, the same on each machine, and
+// announce their machine's.
+func (p *planner) risks(n *slotmap.Node, g *slotmap.Group) []int {
+	var full, zone, announced, own int
+	if n.Full {
+		full = 1
+	}
 	for _, id := range g.Members {
 		member := p.Map.Node(id)
 		if n.Zone != "" && member.Zone == n.Zone {
@@ -150,5 +156,5 @@ func (p *planner) neighbours(n *slotmap.Node, g *slotmap.Group) []int {
 			own++
 		}
 	}
-	return []int{zone, announced, own}
+	return []int{full, zone, announced, own}
 }

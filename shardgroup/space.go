@@ -84,15 +84,16 @@ type diskLook struct {
 	full bool
 }
 
-// expire makes the next diskIsFull look at the disk.
+// expire makes the next DiskIsFull look at the disk.
 func (l *diskLook) expire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.at = time.Time{}
 }
 
-// diskIsFull is ownFull(0) for those who ask all the time: see idleLook.
-func (g *Group) diskIsFull() bool {
+// DiskIsFull reports whether this node's disk is full. While the log does not grow, a no may be
+// idleLook old.
+func (g *Group) DiskIsFull() bool {
 	l := &g.diskLook
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -152,7 +153,7 @@ func (g *Group) watchDisk() {
 		case <-g.stop:
 			return
 		}
-		if now := g.diskIsFull(); now != full {
+		if now := g.DiskIsFull(); now != full {
 			full = now
 			g.log.Warn("the disk's space has changed", "full", full)
 		}
@@ -224,7 +225,7 @@ func (g *Group) serveFull(_ context.Context, from bus.Identity, body []byte) ([]
 // so long that everybody else would have told by now.
 func (r *leaderTerm) space(ctx context.Context) {
 	g, now := r.g, time.Now()
-	if !g.diskIsFull() {
+	if !g.DiskIsFull() {
 		r.fullSince = time.Time{}
 		return
 	}

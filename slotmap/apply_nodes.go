@@ -27,6 +27,9 @@ func applyAddNode(d *draft, c Change) error {
 	if taken := d.taken(c.Joiner.Slots); len(taken) > 0 {
 		return &SlotConflictError{Slots: named(taken)}
 	}
+	if err := d.checkSeized(c, c.Joiner.Slots); err != nil {
+		return err
+	}
 	d.admit(*c.Node, *c.Joiner)
 	if err := d.adoptUsers(c.Joiner.Users); err != nil {
 		return err
@@ -186,7 +189,7 @@ func (d *draft) leaveGroup(n *Node) {
 }
 
 // keepLastMembers lets the leaving members of a group stay if it owns slots and no other member is
-// left, as only Leave can bring about.
+// left, as only Leave and Rebuilt can bring about.
 func (d *draft) keepLastMembers(g *Group) {
 	if !d.ownsOrAwaits(g.ID) || d.staying(g.ID, "") > 0 {
 		return
@@ -243,6 +246,17 @@ func applySetHealth(d *draft, c Change) error {
 	}
 	if n.Failed != c.Failed {
 		d.editNode(c.ID).Failed = c.Failed
+	}
+	return nil
+}
+
+func applySetFull(d *draft, c Change) error {
+	n := d.Node(c.ID)
+	if n == nil {
+		return ErrNoNode
+	}
+	if n.Full != c.Full {
+		d.editNode(c.ID).Full = c.Full
 	}
 	return nil
 }

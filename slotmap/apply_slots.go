@@ -12,9 +12,6 @@ func applyAssignSlots(d *draft, c Change) error {
 		switch d.slot(i).owner {
 		case g.ID:
 		case "":
-			if d.slot(i).seized() && !c.Force {
-				return ErrSeized
-			}
 			free = true
 		default:
 			return &SlotBusyError{Slot: i}
@@ -22,6 +19,9 @@ func applyAssignSlots(d *draft, c Change) error {
 	}
 	if !free {
 		return nil
+	}
+	if err := d.checkSeized(c, c.Slots); err != nil {
+		return err
 	}
 	if d.staying(g.ID, "") == 0 {
 		return ErrLeaving

@@ -42,6 +42,7 @@ const (
 	KindRetakeSlots      Kind = "retake-slots"
 	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"
+	KindSetFull          Kind = "set-full"
 )
 
 // Change is one step from a Map to the next. Which fields count depends on the kind; make changes
@@ -56,6 +57,7 @@ type Change struct {
 	Term        uint64  `json:"term,omitempty"`
 	Epoch       uint64  `json:"epoch,omitempty"` // a config epoch, or the fence of a step
 	Failed      bool    `json:"failed,omitempty"`
+	Full        bool    `json:"full,omitempty"`
 	Force       bool    `json:"force,omitempty"`
 	Staged      bool    `json:"staged,omitempty"` // RetakeSlots
 	Incarnation string  `json:"incarnation,omitempty"`
@@ -112,9 +114,9 @@ type Joiner struct {
 
 // AddNode lets a node join with its group and slots. The node again with the same incarnation: no
 // effect; with another: ErrIncarnation. A build that does not know the cluster's level: ErrLevel.
-// Slots that other groups own: *SlotConflictError. Libraries that do not fit: ErrLibrary. Its users
-// become the cluster's only if that has none. The cluster's epoch and fence become the greater of
-// both; a config epoch that another group has is replaced by a new one.
+// Slots that other groups own: *SlotConflictError, or may own: ErrSeized. Libraries that do not
+// fit: ErrLibrary. Its users become the cluster's only if that has none. The cluster's epoch and
+// fence become the greater of both; a config epoch that another group has is replaced by a new one.
 func AddNode(n Node, g Group, slots []Range, epoch, fence uint64) Change {
 	return Change{Kind: KindAddNode, Node: &n,
 		Joiner: &Joiner{Group: g, Slots: slots, Epoch: epoch, Fence: fence}}
@@ -295,6 +297,9 @@ func CancelHandoff(slots []Range, epoch uint64) Change {
 func SetHealth(id NodeID, failed bool) Change {
 	return Change{Kind: KindSetHealth, ID: id, Failed: failed}
 }
+
+// SetFull says whether a node's disk is full. It needs LevelSecond.
+func SetFull(id NodeID, full bool) Change { return Change{Kind: KindSetFull, ID: id, Full: full} }
 
 // ReportLeader says who leads a group. Older terms are left alone, and leaders that are no members
 // any more. A new leader gets a new config epoch.

@@ -40,7 +40,7 @@ var (
 	// ErrSlotBusy is matched by *SlotBusyError.
 	ErrSlotBusy = errors.New("slot is owned by another group")
 	// ErrSeized is returned when a slot is assigned that some group may have without the map's
-	// knowledge: see AssignSeized.
+	// knowledge: see Change.Unclaimed.
 	ErrSeized = errors.New("slot was taken from its owner by a rebuilt metadata group")
 	// ErrUnassigned is returned when a slot without an owner is to be handed over.
 	ErrUnassigned = errors.New("slot has no owner")

@@ -51,6 +51,9 @@ func drawChange(t *rapid.T, m *slotmap.Map) slotmap.Change {
 	case 12:
 		return slotmap.CancelHandoff(drawRanges(t), small.Draw(t, "of epoch"))
 	case 13:
+		if rapid.Bool().Draw(t, "disk") {
+			return slotmap.SetFull(id.Draw(t, "id"), rapid.Bool().Draw(t, "full"))
+		}
 		return slotmap.SetHealth(id.Draw(t, "id"), rapid.Bool().Draw(t, "failed"))
 	case 14:
 		return slotmap.ReportLeader(group.Draw(t, "group"), id.Draw(t, "id"), small.Draw(t, "term"))
@@ -204,11 +207,18 @@ func TestRandomChangesKeepTheInvariants(t *testing.T) {
 			m = busyMap(t)
 		}
 		var lost []*slotmap.Map // what others may have who went on while the group was rebuilt
+		committed := m          // the newest map that is known to be, of the same metadata group
 		for range rapid.IntRange(1, 80).Draw(t, "changes") {
+			if rapid.IntRange(0, 7).Draw(t, "commit") == 7 {
+				committed = m
+			}
 			if rapid.IntRange(0, 15).Draw(t, "rebuild") == 0 {
 				lost = append(lost, m)
-				m = rapid.SampledFrom(lost).Draw(t, "left")
-				m = m.Rebuilt(m.Version, uint32(len(lost)))
+				if left := rapid.SampledFrom(lost).Draw(t, "left"); left != m {
+					m, committed = left, left
+				}
+				m = m.Rebuilt(committed, uint32(len(lost)))
+				committed = m
 				if err := m.Check(); err != nil {
 					t.Fatalf("rebuilt: %v\n%s", err, render(m))
 				}

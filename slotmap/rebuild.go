@@ -21,7 +21,10 @@ import (
 //     gives (firstGeneration), for the same reason.
 //   - Hand-overs and migrations under way are called off, but the slots keep their epochs: whether
 //     an owner has released them, and who has taken them up since, only the groups' logs can tell.
-//     A migration whose end is in a log, but not known to be committed, is under way (Undecided).
+//   - The new map begins with all that is in the latest log, committed or not, except for steps
+//     with slots. These count only if they are known to be committed: the old group may have given
+//     the same epoch to another step, and no claim could correct that. If such a step was committed
+//     after all, it is one that the map has missed.
 //   - A group that serves slots by a step that the map does not know tells it so (ClaimSlots): the
 //     groups' logs are what is true of the slots. The claim has no effect if the map has taken a
 //     step with the slot since. If nobody serves a slot that was on its way, the group that had
@@ -29,9 +32,9 @@ import (
 //   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten, or has
 //     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
 //     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
-//     first (AssignSeized). If the owner's group ends, it can claim the slot too: it may have
-//     members of which the map has not heard. Slots that are unassigned in the first map are seized
-//     too: the old group may have assigned them.
+//     first, also if a new node brings it (Unclaimed). If the owner's group ends, it can claim the
+//     slot too: it may have members of which the map has not heard. Slots that are unassigned in
+//     the first map are seized too: the old group may have assigned them.
 //   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
 //     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
 //     that was in another group there: it may have nothing left of the one that it is listed in.
@@ -53,54 +56,45 @@ type Rebuild struct {
 // unseenSteps is more steps than a cluster takes while others do not hear of them.
 const unseenSteps = 1 << 32
 
-// Rebuilt returns the map with which the metadata group begins anew after this one. Up to the
-// version committed all nodes have known the same maps; the old group may have given later versions
-// to other maps than this one. Two nodes that do that at the same time take different chances: the
+// Rebuilt returns the map with which the metadata group begins anew after this one. committed is
+// the newest map that is known to be committed; the old group may have given later versions to
+// other maps than this one. Two nodes that do that at the same time take different chances: the
 // later version counts in the end. by are the nodes that take part.
-func (m *Map) Rebuilt(committed uint64, chance uint32, by ...NodeID) *Map {
+func (m *Map) Rebuilt(committed *Map, chance uint32, by ...NodeID) *Map {
 	d := newDraft(m)
 	ahead := unseenSteps + uint64(chance)
 	began := m.Version + ahead
-	d.rebuilds = append(slices.Clone(m.rebuilds), Rebuild{From: committed, Began: began, By: by})
-	d.Version, d.Fence, d.dirty = began-1, m.Fence+ahead, true
+	d.rebuilds = append(slices.Clone(m.rebuilds),
+		Rebuild{From: committed.Version, Began: began, By: by})
+	d.Version, d.Fence, d.dirty = began-1, max(m.Fence, committed.Fence)+ahead, true
 	for _, g := range m.migrations {
-		if g.Phase.Active() {
+		known := committed.Migration(g.ID)
+		if g.Phase.Active() || known != nil && known.Phase.Active() {
 			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = whyRebuilt
 		}
 	}
-	for _, h := range m.Handoffs() {
-		for i := range SlotsOf([]Range{h.Range}) {
-			s := d.editSlot(i)
-			s.to, s.handoff = "", 0
-		}
-	}
-	for i := range uint16(SlotCount) {
-		if s := m.slot(i); s.owner == "" && !s.seized() {
-			d.seize(i, s.lastStep()+1)
-		}
-	}
+	d.restoreSlots(committed)
 	return d.finish()
 }
 
-// Undecided returns this map, whose last changes may never have counted, without what these have
-// decided about migrations that are releasing in the newest map that is known to be committed. The
-// old group may have decided the opposite, with the same epoch, and no claim could correct that.
-func (m *Map) Undecided(committed *Map) *Map {
-	d := newDraft(m)
-	for _, g := range committed.migrations {
-		now := m.Migration(g.ID)
-		if g.Phase != MigrationReleasing || now == nil || m.Group(g.From) == nil ||
-			now.Phase == MigrationReleasing && now.Handoff == g.Handoff {
-			continue
-		}
-		d.editMigration(g.ID, MigrationFailed, now.Changed).Why = whyRebuilt
-		for i := range SlotsOf(g.Slots) {
-			s := committed.slot(i)
+// restoreSlots gives each slot the owner and the epoch that it has in another map, without any
+// hand-over. Slots whose owner has ended since, or that have none, are seized.
+func (d *draft) restoreSlots(from *Map) {
+	for i := range uint16(SlotCount) {
+		switch s := from.slot(i); {
+		case s.owner == "" && !s.seized():
+			d.seize(i, s.epoch+1)
+		case s.owner != "" && d.Group(s.owner) == nil:
+			d.seize(i, s.epoch)
+		default:
 			s.to, s.handoff = "", 0
 			*d.editSlot(i) = s
 		}
 	}
-	return d.finish()
+	d.index = d.makeIndex()
+	for _, g := range d.groups {
+		d.keepLastMembers(g)
+	}
 }
 
 const whyRebuilt = "the metadata group was rebuilt"
@@ -177,10 +171,21 @@ func (d *draft) seize(i uint16, claimFrom uint64) {
 	*d.editSlot(i) = s
 }
 
-// AssignSeized is AssignSlots, also of slots that were seized: the leaders of all groups have said
-// that theirs do not have them.
-func AssignSeized(group GroupID, slots []Range) Change {
-	return Change{Kind: KindAssignSlots, Group: group, Slots: slots, Force: true}
+// Unclaimed lets an AssignSlots or an AddNode take slots that were seized: the leaders of all
+// groups have said that theirs do not have them.
+func (c Change) Unclaimed() Change {
+	c.Force = true
+	return c
+}
+
+// checkSeized returns ErrSeized if a change would take seized slots although nobody was asked.
+func (d *draft) checkSeized(c Change, slots []Range) error {
+	for i := range SlotsOf(slots) {
+		if d.slot(i).seized() && !c.Force {
+			return ErrSeized
+		}
+	}
+	return nil
 }
 
 // ClaimSlots says that a group serves slots by a step of this epoch, which the map may not know:

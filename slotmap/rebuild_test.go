@@ -7,17 +7,19 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
+// addNode lets a node join without slots. Its group is named after it.
+func addNode(id slotmap.NodeID) slotmap.Change {
+	return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
+		slotmap.Group{ID: "g" + slotmap.GroupID(id)}, nil, 0, 0)
+}
+
 // Of two nodes that a rebuilt metadata group has not heard of one returns. One that it has
 // forgotten stays out, although that one knows a later map of the old group.
 func TestReturn(t *testing.T) {
-	node := func(id slotmap.NodeID) slotmap.Change {
-		return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
-			slotmap.Group{ID: "g" + slotmap.GroupID(id)}, nil, 0, 0)
-	}
-	left := applyAll(t, startMap(), node("n1"), node("n2"))
-	lost := applyAll(t, left, node("n3"),
+	left := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
+	lost := applyAll(t, left, addNode("n3"),
 		slotmap.AssignSlots("gn3", []slotmap.Range{{Start: 7, End: 9}}))
-	rebuilt := applyAll(t, left.Rebuilt(left.Version, 1),
+	rebuilt := applyAll(t, left.Rebuilt(left, 1),
 		slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2"))
 	if !rebuilt.LacksVersion(lost.Version) || rebuilt.LacksVersion(left.Version) {
 		t.Error("the map does not know which maps it has come from")
@@ -37,14 +39,10 @@ func TestReturn(t *testing.T) {
 
 // A map that comes from nodes that were forgotten is not for those who had forgotten them.
 func TestByForgotten(t *testing.T) {
-	node := func(id slotmap.NodeID) slotmap.Change {
-		return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
-			slotmap.Group{ID: "g" + slotmap.GroupID(id)}, nil, 0, 0)
-	}
-	old := applyAll(t, startMap(), node("n1"), node("n2"))
+	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
 	forgot := applyAll(t, old, slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2"))
-	later := applyAll(t, old, node("n3"))
-	forced := applyAll(t, old.Rebuilt(old.Version, 1, "n2"), node("n4"))
+	later := applyAll(t, old, addNode("n3"))
+	forced := applyAll(t, old.Rebuilt(old, 1, "n2"), addNode("n4"))
 	for now, want := range map[*slotmap.Map]bool{
 		old: false, forgot: true, later: false, forced: false,
 	} {
@@ -52,7 +50,7 @@ func TestByForgotten(t *testing.T) {
 			t.Errorf("version %d: not %v", now.Version, want)
 		}
 	}
-	if old.Rebuilt(old.Version, 1, "n2", "n1").ByForgotten(forgot) {
+	if old.Rebuilt(old, 1, "n2", "n1").ByForgotten(forgot) {
 		t.Error("one of those who began it is still a node")
 	}
 }
@@ -61,19 +59,15 @@ func TestByForgotten(t *testing.T) {
 // leader nor the member that it was rebuilt from. These may never come: the map is sound without
 // them, and shows the leader as soon as that says so, in whatever term it has been leading.
 func TestReturnOfAGroup(t *testing.T) {
-	node := func(id slotmap.NodeID) slotmap.Change {
-		return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
-			slotmap.Group{ID: "g" + slotmap.GroupID(id)}, nil, 0, 0)
-	}
 	const group, term = "gn2", 7
 	for _, listed := range []bool{true, false} {
-		left := applyAll(t, startMap(), node("n1"))
+		left := applyAll(t, startMap(), addNode("n1"))
 		if listed {
-			left = applyAll(t, left, node("n3"))
+			left = applyAll(t, left, addNode("n3"))
 		}
-		lost := applyAll(t, left, node("n2"), node("n3"), slotmap.MoveNode("n3", group),
+		lost := applyAll(t, left, addNode("n2"), addNode("n3"), slotmap.MoveNode("n3", group),
 			slotmap.Takeover(group, "n2", 1), slotmap.ReportLeader(group, "n2", term))
-		m := left.Rebuilt(left.Version, 1)
+		m := left.Rebuilt(left, 1)
 		m = applyAll(t, m, lost.ReturnNode("n3", m))
 		if err := m.Check(); err != nil {
 			t.Errorf("listed %t: %v", listed, err)
@@ -90,13 +84,9 @@ func TestReturnOfAGroup(t *testing.T) {
 
 // A rebuilt metadata group has missed that a node lost its disk, and that it became a replica then.
 func TestReturnUnderANewName(t *testing.T) {
-	node := func(id slotmap.NodeID) slotmap.Change {
-		return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
-			slotmap.Group{ID: "g" + slotmap.GroupID(id)}, nil, 0, 0)
-	}
-	left := applyAll(t, startMap(), node("n1"), node("n2"))
+	left := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
 	lost := applyAll(t, left, slotmap.RenewIncarnation("n2", "1", "2"), slotmap.MoveNode("n2", "gn1"))
-	m := left.Rebuilt(left.Version, 1)
+	m := left.Rebuilt(left, 1)
 	m = applyAll(t, m, lost.ReturnNode("n2", m))
 	if n := m.Node("n2"); n.Incarnation != "2" || n.Group != "gn1" {
 		t.Errorf("it is listed as %+v", n)
@@ -107,17 +97,13 @@ func TestReturnUnderANewName(t *testing.T) {
 // step that the map has missed, or by the last one if the owner's group has ended, and only until
 // it is assigned.
 func TestSeizedSlot(t *testing.T) {
-	node := func(id slotmap.NodeID) slotmap.Change {
-		return slotmap.AddNode(slotmap.Node{ID: id, Incarnation: "1"},
-			slotmap.Group{ID: "g" + slotmap.GroupID(id)}, nil, 0, 0)
-	}
 	slots := []slotmap.Range{{Start: 7, End: 7}}
-	old := applyAll(t, startMap(), node("n1"), node("n2"), node("n3"),
+	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"), addNode("n3"),
 		slotmap.AssignSlots("gn1", slots))
 	known := old.SlotEpoch(7)
 	applyAll(t, old, slotmap.Leave("n1", ""), slotmap.AssignSlots("gn3", slots)) // never rebuilt
 
-	encoded, err := applyAll(t, old.Rebuilt(old.Version, 1), slotmap.Leave("n1", "")).MarshalJSON()
+	encoded, err := applyAll(t, old.Rebuilt(old, 1), slotmap.Leave("n1", "")).MarshalJSON()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +118,7 @@ func TestSeizedSlot(t *testing.T) {
 			t.Errorf("after a claim of epoch %d the owner is %q", epoch, got)
 		}
 	}
-	abandoned := old.Rebuilt(old.Version, 1)
+	abandoned := old.Rebuilt(old, 1)
 	abandoned = applyAll(t, abandoned, abandoned.Abandon("gn1"))
 	for epoch, want := range map[uint64]slotmap.GroupID{known: "", known + 1: "gn1"} {
 		if got := applyAll(t, abandoned, slotmap.ClaimSlots("gn1", slots, epoch)).Owner(7); got != want {
@@ -142,8 +128,47 @@ func TestSeizedSlot(t *testing.T) {
 	if _, err := m.Apply(slotmap.AssignSlots("gn3", slots)); !errors.Is(err, slotmap.ErrSeized) {
 		t.Errorf("it is assigned without asking: %v", err)
 	}
-	m = applyAll(t, m, slotmap.AssignSeized("gn3", slots), slotmap.ClaimSlots("gn2", slots, known+1))
+	m = applyAll(t, m, slotmap.AssignSlots("gn3", slots).Unclaimed(),
+		slotmap.ClaimSlots("gn2", slots, known+1))
 	if m.Owner(7) != "gn3" {
 		t.Errorf("the owner is %q", m.Owner(7))
+	}
+}
+
+// Whatever a log has done with a slot that is not known to be committed, the old group may have
+// done something else with the same epochs. The rebuilt map takes the claim of that.
+func TestStepsThatMayNeverHaveCounted(t *testing.T) {
+	slots := []slotmap.Range{{Start: 7, End: 7}}
+	free := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
+	owned := applyAll(t, free, slotmap.AssignSlots("gn1", slots))
+	leaving := applyAll(t, owned, slotmap.BeginHandoff(slots, ""))
+	joiner := addNode("n3")
+	joiner.Joiner.Slots = slots
+	for name, tc := range map[string]struct {
+		committed *slotmap.Map
+		logged    slotmap.Change
+	}{
+		"ADDSLOTS":           {free, slotmap.AssignSlots("gn1", slots)},
+		"MEET":               {free, joiner},
+		"RESET":              {owned, slotmap.Leave("n1", "")},
+		"DELSLOTS":           {leaving, slotmap.FinishHandoff(slots, "", leaving.HandoffEpoch(7))},
+		"cancelled DELSLOTS": {leaving, slotmap.CancelHandoff(slots, 0)},
+	} {
+		latest := applyAll(t, tc.committed, tc.logged)
+		m := applyAll(t, latest.Rebuilt(tc.committed, 1),
+			slotmap.ClaimSlots("gn2", slots, latest.SlotEpoch(7)))
+		if m.Owner(7) != "gn2" {
+			t.Errorf("%s: the owner is %q", name, m.Owner(7))
+		}
+	}
+}
+
+// A master was being forgotten, after a DELSLOTS that the rebuilt map takes back. It stays.
+func TestOwnerOfARestoredSlotStays(t *testing.T) {
+	slots := []slotmap.Range{{Start: 7, End: 7}}
+	committed := applyAll(t, startMap(), addNode("n1"), slotmap.AssignSlots("gn1", slots))
+	latest := applyAll(t, committed, committed.Abandon("gn1"), slotmap.SetLeaving("n1"))
+	if m := latest.Rebuilt(committed, 1); m.Owner(7) != "gn1" || m.Node("n1").Leaving {
+		t.Error(render(m))
 	}
 }

@@ -7,6 +7,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // fill lets a host's disk have no space for some kinds of writes (persistence.Fault), to stores
@@ -189,6 +192,50 @@ func TestIdleMasterWithAFullDisk(t *testing.T) {
 			if got := status(); got != "ok" {
 				t.Errorf("with room aof_last_write_status is %q", got)
 			}
+		})
+	}
+}
+
+// All nodes but one that could have a group's witness have full disks. Wherever the witness is, it
+// goes to that one, and the group can lose its master.
+func TestWitnessGoesWhereThereIsRoom(t *testing.T) {
+	for name, witnessDies := range map[string]bool{"it is full": false, "it dies": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				m := c.Node(0).Map()
+				group, roomy := m.GroupOf(c.Node(0).Self()), slotmap.NodeID("")
+				for _, n := range m.Nodes() {
+					switch h := c.hostOf(n.ID); {
+					case n.Group == group.ID:
+					case roomy == "" && n.ID != group.Witness && n.ID != metaraft.OtherWitness(m, group):
+						roomy = n.ID
+					default:
+						c.hosts[h].full.Store(true)
+						c.fill(h, "witness-", "group", "open")
+					}
+				}
+				if witnessDies {
+					c.Kill(c.hostOf(group.Witness))
+				}
+				if !Until(time.Minute, func() bool {
+					return c.Node(0).Map().Group(group.ID).Witness == roomy && c.Node(0).Unsettled() == ""
+				}) {
+					t.Fatalf("the witness is not where there is room: %s", c.Node(0).Unsettled())
+				}
+				c.Kill(0)
+				if !Until(10*time.Second, func() bool { return c.Call(3, "SET", keyOf(0), "1").Err == nil }) {
+					t.Error("the replica takes no writes")
+				}
+				for _, h := range c.hosts {
+					h.full.Store(false)
+					h.disk.SetFault(nil)
+				}
+				if !Until(10*time.Second, func() bool {
+					return c.all(func(h int) bool { return !c.Node(3).Map().Node(c.Node(h).Self()).Full })
+				}) {
+					t.Error("disks that have room again are shown as full")
+				}
+			})
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -53,18 +54,16 @@ func (c *Cluster) names(hosts []int) (names []string) {
 	return names
 }
 
-// The metadata group was rebuilt on both sides of a partition. Both refuse ADDSLOTS of a free slot,
-// but take in a new node that brings it. When they see each other again, one group has it.
+// The metadata group was rebuilt on both sides of a partition. Both refuse to give a free slot away
+// until they have taken the only data group over. Then each takes in a new node that brings the
+// slot. When they see each other again, one group has it.
 func TestBothSidesGiveASlotAway(t *testing.T) {
-	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
-		voters := c.metaVoters()
-		a, b := voters[1], voters[2]
-		slot := c.Node(a).Map().Ranges(groupOf(c, a))[0].Start
-		do(t, c, a, "CLUSTER", "DELSLOTS", strconv.Itoa(int(slot)))
-		if !Until(10*time.Second, func() bool { return c.Node(b).Map().Owner(slot) == "" }) {
-			t.Fatal("the slot is not free")
-		}
-		here, there := bothRebuild(t, c, voters[0], a, b)
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		const lost, a, b = 0, 1, 2
+		free, number := freeSlot(t, c, lost)
+		slot := free.slots.Start
+		synctest.Wait() // all members have the same log, so any may take over
+		here, there := bothRebuild(t, c, lost, a, b)
 		takers := []int{len(c.hosts), len(c.hosts) + 1}
 		if err := c.addSpares(len(takers)); err != nil {
 			t.Fatal(err)
@@ -72,15 +71,16 @@ func TestBothSidesGiveASlotAway(t *testing.T) {
 		c.Net.Partition(c.names(append(here, takers[0])), c.names(append(there, takers[1])))
 		for i, known := range []int{a, b} {
 			h := takers[i]
-			refused(t, c, known, "any group may have", "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
-			do(t, c, h, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+			refused(t, c, known, "any group may have", "CLUSTER", "ADDSLOTS", number)
+			takeOver(t, c, known)
+			do(t, c, h, "CLUSTER", "ADDSLOTS", number)
 			meet(t, c, h, known)
 			together(t, c, takers[0]+1, known, h)
 			do(t, c, h, "SET", keyOf(slot), strconv.Itoa(h))
 			t.Logf("host %d has the slot since %d", h, c.Node(h).Map().SlotEpoch(slot))
 		}
 		c.Net.HealAll()
-		start(t, c, voters[0])
+		start(t, c, lost)
 		time.Sleep(time.Minute)
 		served, keys := 0, 0
 		for _, h := range takers {

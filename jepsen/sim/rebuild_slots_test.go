@@ -249,17 +249,35 @@ func TestSlotsOfAResetMasterAfterARebuild(t *testing.T) {
 	})
 }
 
+// freeSlot lets a host give its first slot back, and waits until all know that.
+func freeSlot(t *testing.T, c *Cluster, host int) (m *missedMove, number string) {
+	t.Helper()
+	slot := c.Node(host).Map().Ranges(groupOf(c, host))[0].Start
+	m = &missedMove{t, c, slotmap.Range{Start: slot, End: slot}, keyOf(slot)}
+	number = strconv.Itoa(int(slot))
+	do(t, c, host, "CLUSTER", "DELSLOTS", number)
+	m.within("maps without an owner", func() bool {
+		return c.all(func(i int) bool { return c.Node(i).Map().Owner(slot) == "" })
+	})
+	return m, number
+}
+
+// spareWith starts a node that is alone, and gives it a slot.
+func spareWith(t *testing.T, c *Cluster, slot string) (host int) {
+	t.Helper()
+	if err := c.addSpares(1); err != nil {
+		t.Fatal(err)
+	}
+	host = len(c.hosts) - 1
+	do(t, c, host, "CLUSTER", "ADDSLOTS", slot)
+	return host
+}
+
 // The rebuilt map has missed that an unassigned slot was given to a group, which is down now. The
-// slot is not given to another one.
+// slot is not given to another one, nor to a new node that brings it.
 func TestMissedAddSlots(t *testing.T) {
 	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
-		slot := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0].Start
-		m, number := &missedMove{t, c, slotmap.Range{Start: slot, End: slot}, keyOf(slot)},
-			strconv.Itoa(int(slot))
-		do(t, c, moveSource, "CLUSTER", "DELSLOTS", number)
-		m.within("maps without an owner", func() bool {
-			return c.all(func(i int) bool { return c.Node(i).Map().Owner(slot) == "" })
-		})
+		m, number := freeSlot(t, c, moveSource)
 		m.cutOff()
 		do(t, c, moveTarget, "CLUSTER", "ADDSLOTS", number)
 		do(t, c, moveTarget, "SET", m.key, "acknowledged")
@@ -267,8 +285,57 @@ func TestMissedAddSlots(t *testing.T) {
 		c.Kill(moveTarget)
 		m.rebuild()
 		refused(t, c, moveThird, string(down), "CLUSTER", "ADDSLOTS", number)
+		spare := spareWith(t, c, number)
+		meet(t, c, spare, moveThird)
+		time.Sleep(20 * time.Second) // it has given up by then
 		m.start(moveTarget)
+		m.within("the claim", func() bool {
+			return c.Node(moveThird).Map().Owner(m.slots.Start) == groupOf(c, moveTarget)
+		})
+		meet(t, c, spare, moveThird) // it gives its empty slot up
+		together(t, c, 8, spare, moveThird)
 		m.servedBy(moveTarget, "acknowledged")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// A new node brings a slot that had no owner at a rebuild. All groups say that they do not have it,
+// so it joins with its keys.
+func TestJoinWithASeizedSlot(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		m, number := freeSlot(t, c, moveSource)
+		m.cutOff()
+		m.rebuild()
+		spare := spareWith(t, c, number)
+		do(t, c, spare, "SET", m.key, "brought")
+		meet(t, c, spare, moveThird)
+		together(t, c, 8, spare, moveThird)
+		m.servedBy(spare, "brought")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The metadata leader is cut off, so only its own log has its ADDSLOTS. The others give the slot to
+// another group, with the same epoch. Then that leader rebuilds the metadata group from its log.
+func TestRebuildFromAnAddSlotsThatNeverCounted(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		former := metaLeader(c)
+		owner := (former + 1) % 7
+		m, number := freeSlot(t, c, owner)
+		c.Isolate(former)
+		if c.Call(former, "CLUSTER", "ADDSLOTS", number).Err == nil {
+			t.Fatal("ADDSLOTS has counted: the test shows nothing")
+		}
+		m.within("ADDSLOTS", func() bool {
+			return c.Call(owner, "CLUSTER", "ADDSLOTS", number).Err == nil
+		})
+		do(t, c, owner, "SET", m.key, "acknowledged")
+		c.rebuildMeta(t, former)
+		time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+		if c.Call(former, "GET", m.key).Err == nil {
+			t.Error("two groups serve the slot")
+		}
+		c.Net.HealAll()
+		start(t, c)
+		m.servedBy(owner, "acknowledged")
 	}, "--cluster-require-full-coverage", "no")
 }
 

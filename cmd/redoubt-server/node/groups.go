@@ -109,9 +109,10 @@ type groups struct {
 	stats     *fsm.Stats  // of all machines that were ever open
 	events    *fsm.Events // likewise
 
-	changing busy                            // one change of cluster at a time
-	asking   busy                            // who has the longest log: keepsOlder
-	rules    atomic.Pointer[fsm.MemoryRules] // for maxmemory
+	changing  busy                            // one change of cluster at a time
+	asking    busy                            // who has the longest log: keepsOlder
+	reporting busy                            // to the metadata group: reportSpace
+	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
 	unsynced atomic.Bool // a log was opened that is synced behind its writes (appendfsync)
 
@@ -147,6 +148,7 @@ func (gs *groups) reconcileLoop() {
 		} else {
 			timer.Reset(releaseInterval)
 		}
+		gs.reportSpace()
 		select {
 		case <-gs.ctx.Done():
 			return
@@ -325,6 +327,28 @@ func (gs *groups) failUnlessFull(err error) {
 		gs.log.Error("this node waits for space on the disk", "error", err)
 	}
 	gs.lacksSpace = true
+}
+
+// reportSpace has the map say whether this node's disk is full, so that witnesses go elsewhere.
+func (gs *groups) reportSpace() {
+	m, own := gs.topology.Map(), gs.shard.group.Load()
+	me := m.Node(gs.topology.Self())
+	if me == nil || !m.Allows(slotmap.LevelSecond) {
+		return
+	}
+	gs.mu.lock()
+	full := gs.lacksSpace
+	gs.mu.unlock()
+	full = full || own != nil && own.DiskIsFull()
+	if full == me.Full || !gs.reporting.start() {
+		return
+	}
+	gs.background(func() {
+		defer gs.reporting.finish()
+		ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
+		defer cancel()
+		_, _ = gs.topology.Change(ctx, slotmap.SetFull(me.ID, full)) // repeated until the map has it
+	})
 }
 
 // hasUnopened reports whether there are members on the disk that could not be opened, as it is

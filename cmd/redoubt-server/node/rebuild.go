@@ -118,13 +118,12 @@ func (ms *membership) metaState() (*metaState, error) {
 	return l, errors.Join(err, err2)
 }
 
-// newestMap is the map with which the metadata group begins anew, and the version up to which the
-// old one may have committed the same.
-func newestMap(answers map[string]*metaState) (m *slotmap.Map, common uint64, err error) {
+// newestMaps returns the map after the latest log, and the newest that is known to be committed.
+func newestMaps(answers map[string]*metaState) (m, committed *slotmap.Map, err error) {
 	last, newest := &metaState{}, &metaState{}
 	for _, a := range answers {
 		if a.Leader != "" {
-			return nil, 0, ErrMetaHasLeader
+			return nil, nil, ErrMetaHasLeader
 		}
 		if last.Map == nil || a.compare(last) > 0 {
 			last = a
@@ -140,17 +139,17 @@ func newestMap(answers map[string]*metaState) (m *slotmap.Map, common uint64, er
 		}
 	}
 	if 2*alive > len(last.Voters) {
-		return nil, 0, errMetaHasMajority
+		return nil, nil, errMetaHasMajority
 	}
 	m, err = slotmap.Decode(last.Map)
 	committed, err2 := slotmap.Decode(newest.Committed)
 	if err := errors.Join(err, err2); err != nil {
-		return nil, 0, fmt.Errorf("ERR the newest map: %w", err)
+		return nil, nil, fmt.Errorf("ERR the newest map: %w", err)
 	}
 	if m.Version < committed.Version { // nobody who is left has it in a log
 		m = committed
 	}
-	return m.Undecided(committed), committed.Version, nil
+	return m, committed, nil
 }
 
 // metaLeaderTime is how long a node waits for word of a metadata leader before it rebuilds the
@@ -187,7 +186,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		return ErrCutOff
 	}
 	answers[ms.identity.record().serverID()] = own
-	latest, common, err := newestMap(answers)
+	latest, committed, err := newestMaps(answers)
 	if err != nil {
 		return err
 	}
@@ -200,7 +199,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	ms.log.Error("REBUILD-METADATA: the metadata group begins anew with this node; "+
 		"CHANGES OF THE CLUSTER THAT ONLY THE LOST NODES HAD ARE LOST", "version", latest.Version,
 		"answered", len(answers)-1)
-	first := latest.Rebuilt(common, rand.Uint32(), nodesOf(answers)...)
+	first := latest.Rebuilt(committed, rand.Uint32(), nodesOf(answers)...)
 	if err := ms.groups.beginMeta(first); err != nil {
 		return fmt.Errorf("ERR %w", err)
 	}
