@@ -121,19 +121,33 @@ func Lower[T string | []byte](s T) []byte {
 	return b
 }
 
-// shortClass is how many bytes a class may have that ShortGlob leaves as it is.
+// shortClass is how many bytes a class, or a row of stars, may have that ShortGlob leaves as it is.
 const shortClass = 32
 
 // ShortGlob returns a pattern that fits the same strings, and whose classes are a few hundred bytes
-// long at most. Whoever compares many strings with a client's pattern does it with this one: each
-// byte that is compared with a class takes as long as the class is.
+// long at most, as are its rows of stars. Whoever compares many strings with a client's pattern
+// does it with this one: each comparison with a class or a row takes as long as that is.
 func ShortGlob(pattern []byte) []byte {
-	var short []byte
+	short, _ := ShortGlobStars(pattern)
+	return short
+}
+
+// ShortGlobStars is ShortGlob, and also returns how many stars it has dropped from rows.
+func ShortGlobStars(pattern []byte) (short []byte, dropped int) {
+	const keptStars = 2 // a lone star would fit the empty name in KEYS and SCAN
+
 	copied := 0 // bytes of pattern
 	for at := 0; at < len(pattern); {
 		switch {
 		case pattern[at] == '\\':
 			at += 2
+		case pattern[at] == '*':
+			end := len(pattern) - len(skipStars(pattern[at:]))
+			if end-at > shortClass {
+				short = append(short, pattern[copied:at+keptStars]...)
+				copied, dropped = end, dropped+end-at-keptStars
+			}
+			at = end
 		case pattern[at] != '[':
 			at++
 		default:
@@ -147,9 +161,9 @@ func ShortGlob(pattern []byte) []byte {
 		}
 	}
 	if copied == 0 {
-		return pattern
+		return pattern, 0
 	}
-	return append(short, pattern[copied:]...)
+	return append(short, pattern[copied:]...), dropped
 }
 
 // byteClass is a class that was read.

@@ -72,6 +72,23 @@ func TestShortGlob(t *testing.T) {
 	}
 }
 
+// Each name that is compared with a row of stars takes as long as the row is. A row does not become
+// a lone star, which fits even the empty name in KEYS and SCAN.
+func TestShortGlobOfStars(t *testing.T) {
+	stars := strings.Repeat("*", 1<<20)
+	for _, tt := range []struct{ pattern, want string }{
+		{stars, "**"}, {"a" + stars + "b" + stars, "a**b**"}, {`\` + stars + "x", `\***x`},
+		{"[" + stars + "]" + stars, "[*-*]**"}, {"a***b", "a***b"},
+	} {
+		if got := string(ShortGlob([]byte(tt.pattern))); got != tt.want {
+			t.Errorf("%.20q became %.20q, not %q", tt.pattern, got, tt.want)
+		}
+	}
+	if short, dropped := ShortGlobStars([]byte(stars + stars)); len(short)+dropped != 2*len(stars) {
+		t.Errorf("%d stars are left, and %d were dropped", len(short), dropped)
+	}
+}
+
 // FuzzShortGlob compares with all strings of one byte, and some longer ones.
 func FuzzShortGlob(f *testing.F) {
 	for _, class := range []string{"a-c", `\]`, "^", "a-]", "-", "--", "[", `z-\`, "\xff", "^-a"} {

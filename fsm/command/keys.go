@@ -437,7 +437,8 @@ func runKeys(c *Ctx) {
 	if c.TooLong(c.Len()) {
 		return
 	}
-	o := scanOptions{match: resp.ShortGlob(c.Args[1])}
+	var o scanOptions
+	o.match, o.dropped = resp.ShortGlobStars(c.Args[1])
 	at, n := c.W.Len(), 0
 	c.EachKey(func(key []byte, v keyspace.Value, expire int64) {
 		if o.matches(c, key) && !c.Gone(v, expire) {

@@ -21,6 +21,10 @@ type scanOptions struct {
 
 	steps int // that were taken so far: see matches
 	vain  int // bytes that were compared in vain, less what the length of the names allows
+
+	// dropped is how many stars the client's pattern has more than match. They count for steps,
+	// which decide whether a transaction is discarded: all builds must agree on that.
+	dropped int
 }
 
 const (
@@ -97,7 +101,7 @@ func parseScanOptions(a *Args, args [][]byte, ofKeys bool) (o scanOptions) {
 			}
 			o.count = int(n)
 		case EqualFold(args[0], "MATCH"):
-			o.match = resp.ShortGlob(args[1])
+			o.match, o.dropped = resp.ShortGlobStars(args[1])
 		case EqualFold(args[0], "TYPE") && ofKeys:
 			o.kind = args[1]
 		default:
@@ -115,7 +119,7 @@ func (o *scanOptions) matches(c *Ctx, name []byte) bool {
 	if o.match == nil || isAll(o.match) {
 		return true
 	}
-	o.steps += 1 + len(name)*min(len(name), len(o.match))/stepBytes
+	o.steps += 1 + len(name)*min(len(name), len(o.match)+o.dropped)/stepBytes
 	if o.gaveUp() || c.TooLong(o.steps) {
 		return false
 	}
