@@ -211,7 +211,7 @@ func (c *Conn) fill() error {
 
 // receive reads once.
 func (c *Conn) receive() error {
-	c.reads.asked = Asked{}
+	c.reads.asked, c.handover.mapDue = Asked{}, time.Time{}
 	c.spareMemory()
 	n, err := c.in.fill(c.nc)
 	if c.tls != nil {

@@ -271,6 +271,16 @@ func (s *Server) changeLibraries(ctx context.Context, change slotmap.Change) err
 // hear of that within a heartbeat.
 const newMapWait = 500 * time.Millisecond
 
+// mapDeadline returns until when the commands that have been read may wait for a newer map, all
+// together: by then this node has heard of what was changed before they were sent. If each waited
+// by itself, a transaction could run hours after its user's rights were checked.
+func (h *handoverWait) mapDeadline() time.Time {
+	if h.mapDue.IsZero() {
+		h.mapDue = time.Now().Add(newMapWait)
+	}
+	return h.mapDue
+}
+
 // newerMap is closed when there is a newer map than at the time of the call.
 func (s *Server) newerMap() <-chan struct{} {
 	if t, ok := s.topology.(ChangingTopology); ok {
@@ -306,7 +316,7 @@ func awaitFunction(c *Conn, name string) bool {
 		return found
 	}
 	c.yieldLoop()
-	ctx, cancel := context.WithTimeout(c.ctx, newMapWait)
+	ctx, cancel := context.WithDeadline(c.ctx, c.handover.mapDeadline())
 	defer cancel()
 	for {
 		newer := c.srv.newerMap()

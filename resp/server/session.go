@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
@@ -227,7 +228,11 @@ func auth(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 // authenticate makes the client a user if the password is his. What it has been before counts no
 // more then; otherwise it stays that.
 func (c *Conn) authenticate(name, password []byte) bool {
-	known, u := c.srv.findUser(c.ctx, string(name), password)
+	until := deadline(newMapWait)
+	if c.inExec() {
+		until = c.handover.mapDeadline()
+	}
+	known, u := c.srv.findUser(c.ctx, until, string(name), password)
 	if u == nil {
 		context := "toplevel"
 		if c.inExec() {
@@ -245,9 +250,9 @@ func (c *Conn) authenticate(name, password []byte) bool {
 // him a moment ago, or changed his password: a newer map is waited for, and always for the same
 // time, so that nobody learns from it which names there are.
 func (s *Server) findUser(
-	ctx context.Context, name string, password []byte,
+	ctx context.Context, until time.Time, name string, password []byte,
 ) (known *knownUsers, u *acl.User) {
-	ctx, cancel := context.WithTimeout(ctx, newMapWait)
+	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
 	for {
 		newer := s.newerMap()

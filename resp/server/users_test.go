@@ -343,3 +343,29 @@ func TestSortOfUsers(t *testing.T) {
 		f.dial().want("+OK|*1|$6|secret|", "AUTH reader x", "SORT {a}list GET {a}*")
 	})
 }
+
+// What a client has sent at once waits for a newer map once. Else a transaction could run hours
+// after its user has lost the right to it, and a pipeline could go unanswered for as long.
+func TestOneWaitForANewerMap(t *testing.T) {
+	many := func(line string) []string { return slices.Repeat([]string{line}, 20) }
+	multi, incr, exec := []string{"MULTI"}, []string{"INCR n"}, []string{"EXEC"}
+	for name, lines := range map[string][]string{
+		"FCALL in a pipeline":    slices.Concat(many("FCALL none 0"), incr),
+		"FCALL in a transaction": slices.Concat(multi, many("FCALL none 0"), incr, exec),
+		"AUTH in a transaction":  slices.Concat(multi, many("AUTH nobody x"), incr, exec),
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, f *fixture) {
+				f.addPartner()
+				c := f.dial()
+				for _, last := range []string{":1|", ":2|"} { // what is sent later waits anew
+					c.want("", lines...)
+					time.Sleep(2 * newMapWait)
+					if got := c.take(); !strings.HasSuffix(got, last) {
+						t.Fatalf("after %v the client has got %q", 2*newMapWait, got)
+					}
+				}
+			})
+		})
+	}
+}
