@@ -76,22 +76,22 @@ func (c *Conn) trackReads(op *fsm.Op, others bool) {
 	switch spec, args := op.Spec, op.Args; {
 	case m.bcast || m.optin && !c.session.caching || m.optout && c.session.caching:
 	case spec.Flags.Has(command.Script):
-		op.Reads = func() { c.remember(spec, args) }
+		op.Reads = func() { c.trackKeys(spec, args) }
 	case spec.Flags.Has(command.ReadOnly) && others:
 		args = fsm.CloneArgs(args) // the connection may be reading the next request by then
-		op.Reads = func() { c.remember(spec, args) }
+		op.Reads = func() { c.trackKeys(spec, args) }
 	case spec.Flags.Has(command.ReadOnly):
-		c.remember(spec, args)
+		c.trackKeys(spec, args)
 	}
 }
 
-// remember notes that the client is going to have the values of a command's keys. Any goroutine may
+// trackKeys notes that the client is going to have the values of a command's keys. Any goroutine may
 // call it.
-func (c *Conn) remember(spec *command.Spec, args [][]byte) {
+func (c *Conn) trackKeys(spec *command.Spec, args [][]byte) {
 	limit := c.srv.cfg.Load().Clients.TrackingMax
 	keys, _ := spec.KeyPositions(args)
 	for _, at := range keys {
-		c.srv.invalidateForgotten(c.srv.tracked.Remember(c.id, args[at], limit))
+		c.srv.invalidateForgotten(c.srv.tracked.Track(c.id, args[at], limit))
 	}
 }
 

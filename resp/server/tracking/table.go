@@ -40,9 +40,9 @@ type Forgotten struct {
 // may read keys that do not exist, with names of megabytes.
 const maxNameBytes = 256 << 20
 
-// Remember notes that a client may have the value of a key. If that makes more keys than limit (0:
+// Track notes that a client may have the value of a key. If that makes more keys than limit (0:
 // any number), or too much of their names, others are forgotten: their clients have to be told.
-func (t *Table) Remember(client int64, key []byte, limit int64) (forgotten []Forgotten) {
+func (t *Table) Track(client int64, key []byte, limit int64) (forgotten []Forgotten) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	slot := slotmap.KeySlot(key)

@@ -12,9 +12,9 @@ import (
 func TestTable(t *testing.T) {
 	var table Table
 	for _, client := range []int64{3, 1, 2, 1} {
-		table.Remember(client, []byte("a"), 0)
+		table.Track(client, []byte("a"), 0)
 	}
-	table.Remember(1, []byte("b"), 0)
+	table.Track(1, []byte("b"), 0)
 	if keys, items, _ := table.Sizes(); keys != 2 || items != 4 {
 		t.Errorf("%d keys, %d items", keys, items)
 	}
@@ -43,7 +43,7 @@ func TestTable(t *testing.T) {
 func TestTableLimit(t *testing.T) {
 	var table Table
 	for i := range byte(100) {
-		for _, f := range table.Remember(1, []byte{i}, 10) {
+		for _, f := range table.Track(1, []byte{i}, 10) {
 			if f.Key == string([]byte{i}) {
 				t.Errorf("key %d went at once", i)
 			}
@@ -61,7 +61,7 @@ func TestLongNames(t *testing.T) {
 	name, forgotten := make([]byte, long), 0
 	for i := range byte(keys) {
 		name[0] = i
-		forgotten += len(table.Remember(1, name, 1_000_000))
+		forgotten += len(table.Track(1, name, 1_000_000))
 	}
 	if left, _, _ := table.Sizes(); left != maxNameBytes/long || left+forgotten != keys {
 		t.Errorf("%d keys are left, and %d forgotten", left, forgotten)
@@ -118,9 +118,9 @@ func TestSweep(t *testing.T) {
 	var table Table
 	const clients = 2 * minSweptItems
 	for id := range int64(clients) {
-		table.Remember(id, []byte("a"), 0)
+		table.Track(id, []byte("a"), 0)
 	}
-	table.Remember(1, []byte("b"), 0)
+	table.Track(1, []byte("b"), 0)
 	stays := int64(clients - 1)
 	table.Sweep(func(id int64) bool { return id != stays })
 	if keys, items, _ := table.Sizes(); keys != 1 || items != 1 {
