@@ -173,9 +173,24 @@ func (g *Group) keepAnsweringLast() {
 	if now == nil || now.Generation <= g.opt.Generation {
 		return
 	}
-	last := g.lastPosition()
-	g.dep.Bus.Handle(g.method(endedMethod),
-		func(context.Context, bus.Identity, []byte) ([]byte, error) { return last, nil })
+	g.dep.Bus.Handle(g.method(endedMethod), answerWith(g.lastPosition()))
+}
+
+// AnswerForWitness is keepAnsweringLast after a restart, for the store of a witness of an older
+// generation.
+func AnswerForWitness(
+	b *bus.Bus, id slotmap.GroupID, generation uint64, store *persistence.GroupStore,
+) error {
+	term, index, err := replica.LastOf(store)
+	if err != nil {
+		return err
+	}
+	b.Handle(methodOf(id, generation, endedMethod, true), answerWith(encodePosition(term, index)))
+	return nil
+}
+
+func answerWith(body []byte) bus.Handler {
+	return func(context.Context, bus.Identity, []byte) ([]byte, error) { return body, nil }
 }
 
 // lastPosition is where this member's log ends: term and index, eight bytes each, which compare as
@@ -186,6 +201,10 @@ func (g *Group) lastPosition() []byte {
 	if index == 0 {
 		term, index = g.opt.OlderTerm, g.opt.OlderIndex
 	}
+	return encodePosition(term, index)
+}
+
+func encodePosition(term, index uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, term), index)
 }
 

@@ -73,15 +73,24 @@ func TestTakeoverIsCommittedWhileTheMasterLoads(t *testing.T) {
 }
 
 // The same, and the replica lacks the last writes, and the master does not answer and then is down
-// for a while. Only the witness can tell that there are more.
+// for a while. Only the witness can tell that there are more, also if it was restarted with the new
+// map before it is asked.
 func TestTakeoverIsCommittedWhileOnlyTheWitnessAnswers(t *testing.T) {
-	var down int
-	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
+	t.Run("running", func(t *testing.T) { testOnlyTheWitnessAnswers(t, false) })
+	t.Run("restarted", func(t *testing.T) { testOnlyTheWitnessAnswers(t, true) })
+}
+
+func testOnlyTheWitnessAnswers(t *testing.T, restart bool) {
+	var down, asked int
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, witness int) {
 		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
 		c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
 		time.Sleep(3 * time.Second) // the replica knows no leader any more
-		down = master
+		down, asked = master, witness
 	}, func(t *testing.T, c *Cluster, replica int) {
+		if restart {
+			restartWithMapOf(t, c, replica, asked)
+		}
 		c.Kill(down)
 		c.Net.Reset(c.Name(down), c.Name(replica)) // what was on its way is lost
 		c.Net.Delay(c.Name(down), c.Name(replica), 0)
@@ -90,6 +99,23 @@ func TestTakeoverIsCommittedWhileOnlyTheWitnessAnswers(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// restartWithMapOf restarts a witness when it has saved the map that a replica has now. The replica
+// is down meanwhile, so it has to ask again afterwards.
+func restartWithMapOf(t *testing.T, c *Cluster, replica, witness int) {
+	t.Helper()
+	version := c.Node(replica).Map().Version
+	for _, h := range []int{replica, witness} {
+		if !Until(20*time.Second, func() bool { return c.Node(h).Map().Version >= version }) {
+			t.Fatal("the witness does not hear of the TAKEOVER")
+		}
+		do(t, c, h, "CLUSTER", "SAVECONFIG")
+		c.Kill(h)
+	}
+	if err := errors.Join(c.Start(witness), c.Start(replica)); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // The same, and the master's disk is lost while the TAKEOVER is taken back to it. Nobody leads

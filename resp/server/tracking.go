@@ -85,8 +85,8 @@ func (c *Conn) trackReads(op *fsm.Op, others bool) {
 	}
 }
 
-// trackKeys notes that the client is going to have the values of a command's keys. Any goroutine may
-// call it.
+// trackKeys notes that the client is going to have the values of a command's keys. Any goroutine
+// may call it.
 func (c *Conn) trackKeys(spec *command.Spec, args [][]byte) {
 	limit := c.srv.cfg.Load().Clients.TrackingMax
 	keys, _ := spec.KeyPositions(args)

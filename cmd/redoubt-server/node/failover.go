@@ -531,6 +531,20 @@ func (gs *groups) olderPosition(s memberKey) (term, index uint64, err error) {
 	return term, index, errors.Join(err, store.Close())
 }
 
+// foundOlder notes a store of an older generation that was there at the start. The origin may yet
+// ask where a witness's log ends. The caller holds mu.
+func (gs *groups) foundOlder(s memberKey) {
+	if s.role == roleWitness && !gs.older[s] {
+		err := gs.withStore(s, func(store *persistence.GroupStore) error {
+			return shardgroup.AnswerForWitness(gs.bus, s.group, s.generation, store)
+		})
+		if err != nil {
+			gs.log.Warn("the log of a former witness cannot be read", "group", s.group, "error", err)
+		}
+	}
+	gs.older[s] = true
+}
+
 // dropOlder removes the stores of older generations that nobody needs any more. It reports whether
 // none is left. The caller holds mu.
 func (gs *groups) dropOlder(m *slotmap.Map) bool {
@@ -564,14 +578,14 @@ func (gs *groups) hasOlderCopy() bool {
 
 // replaced reports whether an older generation's store is not needed any more: in the present one
 // this node has a vote, and so all data, or it is not a member and the group has a leader. A
-// witness's store is never needed.
+// witness's store is needed until the group has a leader: the origin asks where its log ends.
 func (gs *groups) replaced(m *slotmap.Map, s memberKey) bool {
 	group := m.Group(s.group)
-	if group == nil || s.role == roleWitness {
+	if group == nil {
 		return true
 	}
 	now := memberKey{s.group, roleOf(m, gs.identity.record().Node, s.group), group.Generation}
-	if now.role == roleNone {
+	if now.role == roleNone || s.role == roleWitness {
 		return group.Leader != ""
 	}
 	g := gs.open[now]

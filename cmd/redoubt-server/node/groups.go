@@ -391,7 +391,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		case gs.hasToAsk(m, s, members): // it is started like a former member, for keepsOlder
 			why = "TAKEOVER has not begun yet: the member of the older generation runs once more"
 		case s.generation < generationOf(m, s.group):
-			gs.older[s] = true
+			gs.foundOlder(s)
 			continue
 		case s.generation == generationOf(m, s.group) &&
 			roleOf(m, gs.identity.record().Node, s.group) == s.role:
