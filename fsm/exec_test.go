@@ -227,3 +227,47 @@ func TestDeliveriesCountInTransactions(t *testing.T) {
 		}
 	}
 }
+
+// TestShortSearchesInTransactions: a search that ends early counts as far as it went, however large
+// the value is. Libraries send their pipelines as transactions.
+func TestShortSearchesInTransactions(t *testing.T) {
+	const times = 2000
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("RPUSH {k}l"+strings.Repeat(" a", 200_000), fmt.Sprintf("SETRANGE {k}b %d x", 16<<20))
+	for _, line := range []string{
+		"LREM {k}l 1 a", "LREM {k}l -1 a", "LINSERT {k}l BEFORE a a", "LPOS {k}l a",
+		"LPOS {k}l b MAXLEN 10", "BITCOUNT {k}b 0 99", "BITPOS {k}b 0", "BITPOS {k}b 1 -99",
+	} {
+		lines := append(slices.Repeat([]string{line}, times), "SET {k}a 1")
+		if got := r.do(r.exec(nil, lines...)); got[0] != '*' {
+			t.Errorf("%s: %.40q", line, got)
+		}
+	}
+	r.expectTooMuch("LREM {k}l 1 b", "LREM {k}l 2 a", "LINSERT {k}l BEFORE b a", "LPOS {k}l b",
+		"BITCOUNT {k}b", "BITPOS {k}b 1", "BITPOS {k}b 1 0 -2")
+}
+
+// expectTooMuch checks that each command counts as more than a thousand elements in a transaction.
+func (r *rig) expectTooMuch(lines ...string) {
+	r.t.Helper()
+	const members, times = 2000, 2
+	add := "SADD {k}filler"
+	for i := range members {
+		add += fmt.Sprint(" ", i)
+	}
+	r.run(add)
+	nearly := slices.Repeat([]string{"SINTERCARD 1 {k}filler LIMIT 1"}, maxLooked/members-1)
+	behind := func(line string) string {
+		all := slices.Concat(nearly, slices.Repeat([]string{line}, times), []string{"SET {k}a 1"})
+		return r.do(r.exec(nil, all...))
+	}
+	if got := behind("PING"); got[0] != '*' {
+		r.t.Fatalf("without any of them: %.40q", got)
+	}
+	for _, line := range lines {
+		if got := behind(line); got != "-"+errLooked+" " {
+			r.t.Errorf("%s: %.40q", line, got)
+		}
+	}
+}

@@ -178,9 +178,12 @@ func runBitcount(c *Ctx) {
 		c.W.Error(a.problem)
 		return
 	}
-	c.looks(s.Len() / stepBytes)
+	c.looks(bitSteps(from, to))
 	c.W.Int(countBits(s.Bytes(), from, to))
 }
+
+// bitSteps returns as how many elements the bits from..to-1 count.
+func bitSteps(from, to int64) int { return int(max(to-from, 0) / 8 / stepBytes) }
 
 // parseBitcount reads the range to count in a string of n bytes.
 func parseBitcount(a *Args, args [][]byte, n int64) (from, to int64) {
@@ -240,8 +243,12 @@ func runBitpos(c *Ctx, on bool) {
 		c.W.Error(a.problem)
 		return
 	}
-	c.looks(s.Len() / stepBytes)
 	pos := findBit(s.Bytes(), on, from, to)
+	if pos < 0 {
+		c.looks(bitSteps(from, to))
+	} else {
+		c.looks(bitSteps(from, pos))
+	}
 	if pos < 0 && !on && open && from < to {
 		pos = to // the first of those behind the string
 	}

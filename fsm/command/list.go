@@ -359,10 +359,10 @@ func runLpos(c *Ctx, o posOptions) {
 	}
 	var found []int
 	if l != nil {
-		if c.TooLong(l.Len() / comparedSteps) {
+		if c.needsCopy(l.Len() / comparedSteps) {
 			return
 		}
-		found = o.search(l, c.Args[2])
+		found = o.search(c, l, c.Args[2])
 	}
 	switch {
 	case o.counted:
@@ -418,7 +418,7 @@ func (o *posOptions) setRank(a *Args, rank int64) {
 }
 
 // search returns the positions of the matches, in the order they are found.
-func (o *posOptions) search(l *keyspace.List, want []byte) (found []int) {
+func (o *posOptions) search(c *Ctx, l *keyspace.List, want []byte) (found []int) {
 	skip, seen := o.skip, int64(0)
 	visit := func(i int, e []byte) bool {
 		if string(e) == string(want) {
@@ -436,6 +436,7 @@ func (o *posOptions) search(l *keyspace.List, want []byte) (found []int) {
 	} else {
 		l.Range(0, l.Len()-1, visit)
 	}
+	c.looks(int(seen) / comparedSteps)
 	return found
 }
 
@@ -474,8 +475,10 @@ func runLrem(c *Ctx, count int64) {
 	}
 	var at []int
 	if l != nil {
+		at = matches(c, l, c.Args[3], count)
+	}
+	if len(at) > 1 { // a copy of the list is kept, to take that back
 		c.looks(l.Len() / comparedSteps)
-		at = matches(l, c.Args[3], count)
 	}
 	if len(at) > 0 {
 		l, _ = editList(c, key)
@@ -487,9 +490,10 @@ func runLrem(c *Ctx, count int64) {
 
 // matches returns where count elements equal e, from the tail if count is negative, all if it is 0:
 // highest position first, so that the elements can be removed in this order.
-func matches(l *keyspace.List, e []byte, count int64) []int {
-	var at []int
+func matches(c *Ctx, l *keyspace.List, e []byte, count int64) (at []int) {
+	seen := 0
 	visit := func(i int, x []byte) bool {
+		seen++
 		if string(x) == string(e) {
 			at = append(at, i)
 		}
@@ -498,10 +502,11 @@ func matches(l *keyspace.List, e []byte, count int64) []int {
 	}
 	if count < 0 {
 		l.RangeBack(visit)
-		return at
+	} else {
+		l.Range(0, l.Len()-1, visit)
+		slices.Reverse(at)
 	}
-	l.Range(0, l.Len()-1, visit)
-	slices.Reverse(at)
+	c.looks(max(seen/comparedSteps, l.Len()/passedSteps))
 	return at
 }
 
@@ -539,8 +544,7 @@ func runLinsert(c *Ctx, after bool) {
 		c.W.Int(0)
 		return
 	}
-	c.looks(l.Len() / comparedSteps)
-	at := matches(l, c.Args[3], 1)
+	at := matches(c, l, c.Args[3], 1)
 	if len(at) == 0 {
 		c.W.Int(-1)
 		return

@@ -31,6 +31,7 @@ const (
 const (
 	stepBytes     = 1 << 10 // bytes that are compared: one element
 	comparedSteps = 16      // elements that are compared and not answered: one element
+	passedSteps   = 2048    // elements of a list whose chunks a change walks over: one element
 	deliverySteps = 8       // an entry that a consumer gets, with what takes that back: so many
 	sketchSteps   = 64      // a HyperLogLog that is read: so many elements
 	clearSteps    = 4096    // a database that is cleared: so many elements
@@ -77,6 +78,11 @@ func (c *Ctx) looks(elements int) { c.Looked = max(c.Looked, c.Before+elements) 
 // returns, and is called again where it keeps nobody waiting.
 func (c *Ctx) TooLong(elements int) bool {
 	c.looks(elements)
+	return c.needsCopy(elements)
+}
+
+// needsCopy is TooLong for a read that may end early, and says afterwards how far it has looked.
+func (c *Ctx) needsCopy(elements int) bool {
 	if c.Most == 0 || elements <= c.Most {
 		return false
 	}
