@@ -271,3 +271,30 @@ func (r *rig) expectTooMuch(lines ...string) {
 		}
 	}
 }
+
+// TestLongElementsCountInTransactions: short commands that copy, hash or compare a few elements of
+// many megabytes.
+func TestLongElementsCountInTransactions(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	long := strings.Repeat("0", 2<<20)
+	r.run("SET {k}t "+long, "RPUSH {k}l "+long, "SADD {k}s "+long, "ZADD {k}z 1 "+long,
+		"HSET {k}h f "+long, "XADD {k}x * f "+long, "RPUSH {k}names t", "SADD {k}short a b")
+	r.expectTooMuch("DUMP {k}l", "DUMP {k}s", "DUMP {k}z", "DUMP {k}h", "DUMP {k}x",
+		"SINTERCARD 2 {k}short {k}s", "SUNION {k}short {k}s", "SDIFFSTORE {k}to {k}s {k}s",
+		"ZINTERCARD 2 {k}z {k}s", "ZUNION 1 {k}z", "ZDIFF 2 {k}z {k}s",
+		"SORT {k}l", "SORT {k}l BY {k}*", "SORT {k}l BY nosort GET {k}*", "SORT {k}names BY {k}*",
+		"LCS {k}t {k}none", "LCS {k}none {k}t")
+}
+
+// One SORT must not make very many names of keys from a long element.
+func TestSortMakesFewLongNames(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("RPUSH {k}l " + strings.Repeat("x", 1<<20))
+	sort := func(patterns int) string {
+		return r.run("SORT {k}l ALPHA STORE {k}to" + strings.Repeat(" GET {k}*", patterns))
+	}
+	r.expect(sort(40), ":40 ")
+	r.expect(sort(10_000), "-"+resp.ErrOutOfRange+" ")
+}

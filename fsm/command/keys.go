@@ -637,9 +637,7 @@ func runDump(c *Ctx) {
 		c.W.Null()
 		return
 	}
-	if text, ok := v.(*keyspace.String); ok {
-		c.looks(text.Len() / stepBytes)
-	}
+	c.looks(v.Count() + longSteps(v))
 	if !c.TooLong(v.Count()) {
 		c.W.Bulk(dump(v))
 	}

@@ -161,7 +161,7 @@ func runSort(c *Ctx, o sortOptions) {
 	c.looks(lookups)
 	size := 0
 	if v != nil && o.by == nil && o.get == nil { // patterns name keys that nobody would copy
-		size = v.Count()
+		size = v.Count() + longSteps(v)
 	}
 	if o.target != nil {
 		storeSorted(c, v, o, size)
@@ -203,14 +203,15 @@ func (o *sortOptions) lookups(v keyspace.Value) (n int, usual bool) {
 	for _, pattern := range o.get {
 		get += lookupCost(pattern)
 	}
+	long := 0 // each name has its element in it, and even a single result may be the long one
 	if v != nil {
-		n = v.(container).Len()
+		n, long = v.(container).Len(), longSteps(v)
 	}
 	results := n
 	if o.count >= 0 {
 		results = int(min(int64(n), o.count))
 	}
-	return n*by + results*get, max(by, get) <= usualLookups
+	return (n+long)*by + (results+long)*get, max(by, get) <= usualLookups
 }
 
 func lookupCost(pattern []byte) int { return 1 + len(pattern)/patternBytes }
@@ -336,7 +337,8 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
 		w := weighed{element: e, at: uint32(i), there: true}
 		if o.by != nil {
 			texts[i], w.there = lookupPattern(c, o.by, e)
-			if size += len(texts[i]); size > maxValueBytes {
+			size += len(texts[i])
+			if c.looks(size / stepBytes); size > maxValueBytes {
 				return errSortWeights
 			}
 		}

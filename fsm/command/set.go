@@ -298,7 +298,7 @@ func runSunionstore(c *Ctx) { storeCombined(c, unite, overAll, EventSUnionStore)
 func runSdiffstore(c *Ctx)  { storeCombined(c, subtract, overFirst, EventSDiffStore) }
 
 func replyCombined(c *Ctx, f combine, over walk) {
-	if sets, ok := getSets(c, c.Args[1:]); ok && !c.TooLong(stepsOver(over, sets, membersOf)) {
+	if sets, ok := getSets(c, c.Args[1:]); ok && !c.TooLong(stepsOver(over, sets, sizeOfSet)) {
 		writeMembers(c, f(c, sets))
 	}
 }
@@ -309,7 +309,7 @@ func storeCombined(c *Ctx, f combine, over walk, e Event) {
 	if !ok {
 		return
 	}
-	s, ok := build(c, stepsOver(over, sets, membersOf), func() *keyspace.Set { return f(c, sets) })
+	s, ok := build(c, stepsOver(over, sets, sizeOfSet), func() *keyspace.Set { return f(c, sets) })
 	if !ok {
 		return
 	}
@@ -330,19 +330,35 @@ const (
 	overSmallest
 )
 
-// stepsOver returns how many members a walk meets, or looks up in other sets.
-func stepsOver[S any](over walk, sets []S, size func(s S) int) int {
-	first, all := size(sets[0]), 0
+// setSize is how many members a set has, and its longSteps.
+type setSize struct{ members, long int }
+
+func (s setSize) steps() int { return s.members + s.long }
+
+// sizeOfSet returns the size of s, which may be nil.
+func sizeOfSet(s *keyspace.Set) setSize {
+	if s == nil {
+		return setSize{}
+	}
+	return setSize{s.Len(), longSteps(s)}
+}
+
+// stepsOver returns how many members a walk meets, or looks up in other sets; more if they are
+// long.
+func stepsOver[S any](over walk, sets []S, sizeOf func(s S) setSize) int {
+	first, all := sizeOf(sets[0]), 0
 	least := first
 	for _, s := range sets {
-		all += size(s)
-		least = min(least, size(s))
+		size := sizeOf(s)
+		if all += size.steps(); size.members < least.members {
+			least = size
+		}
 	}
 	switch others := max(1, len(sets)-1); over {
 	case overFirst:
-		return min(first*others, all) // see inAny
+		return min(first.steps()*others, all) // see inAny
 	case overSmallest:
-		return least * others
+		return least.steps() * others
 	}
 	return all
 }
@@ -409,7 +425,7 @@ func subtract(_ *Ctx, sets []*keyspace.Set) *keyspace.Set {
 	for i := range others {
 		others[i].plain = sets[1+i]
 	}
-	has := inAny(others, sets[0].Len())
+	has := inAny(others, sizeOfSet(sets[0]).steps())
 	sets[0].Each(func(m []byte) bool {
 		if !has(m) {
 			out.Add(m)
@@ -421,11 +437,12 @@ func subtract(_ *Ctx, sets []*keyspace.Set) *keyspace.Set {
 
 // inAny returns a function that reports whether one of some sets has a member. It will be asked so
 // many times. If that means more steps than the sets have members, these are gathered first.
+// Long members count as several on both sides.
 func inAny(sets []zsource, times int) func(member []byte) bool {
 	const gathering = 4 // steps that it takes to gather a member
 	members := 0
 	for i := range sets {
-		members += sets[i].len()
+		members += sets[i].size().steps()
 	}
 	if times*len(sets) <= times+gathering*members {
 		return func(member []byte) bool {
@@ -471,7 +488,7 @@ func parseIntercard(a *Args) (o intercard) {
 
 func runSintercard(c *Ctx, o intercard) {
 	sets, ok := getSets(c, o.keys)
-	if !ok || c.TooLong(stepsOver(overSmallest, sets, membersOf)) {
+	if !ok || c.TooLong(stepsOver(overSmallest, sets, sizeOfSet)) {
 		return
 	}
 	n := int64(0)

@@ -82,7 +82,7 @@ func runLCS(c *Ctx, o lcsOptions) {
 		c.W.Error(errLCSLong)
 	case (len(a)+1)*(len(b)+1) > maxLCSPairs:
 		c.W.Error(errLCSMemory)
-	case c.TooLong(len(a) * len(b) / lcsPairs):
+	case c.TooLong(max(len(a), 1) * max(len(b), 1) / lcsPairs):
 	case o.length:
 		c.W.Int(int64(longestCommon(a, b, nil)))
 	case o.ranges:

@@ -74,6 +74,12 @@ const (
 // looks notes at how many elements the command looks.
 func (c *Ctx) looks(elements int) { c.Looked = max(c.Looked, c.Before+elements) }
 
+// longSteps returns how many elements more a value counts as, because its elements are long, for a
+// command that copies, hashes or compares their bytes. It is 0 for most values.
+func longSteps(v keyspace.Value) int {
+	return max(int(keyspace.WeightOf(v)/stepBytes)-v.Count(), 0)
+}
+
 // TooLong is asked by a read that is about to look at so many elements. If it says yes the handler
 // returns, and is called again where it keeps nobody waiting.
 func (c *Ctx) TooLong(elements int) bool {

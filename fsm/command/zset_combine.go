@@ -199,6 +199,13 @@ func (o *combineOptions) sources(c *Ctx) ([]zsource, bool) {
 
 func (s zsource) len() int { return zcard(s.sorted) + membersOf(s.plain) }
 
+func (s zsource) size() setSize {
+	if s.sorted == nil {
+		return sizeOfSet(s.plain)
+	}
+	return setSize{s.sorted.Len(), longSteps(s.sorted)}
+}
+
 func (s *zsource) score(member []byte) (float64, bool) {
 	if s.plain != nil {
 		return 1, s.plain.Has(member)
@@ -271,7 +278,7 @@ func zintersect(o *combineOptions, sources []zsource) (all []zmember) {
 }
 
 func zsubtract(_ *combineOptions, sources []zsource) (all []zmember) {
-	has := inAny(sources[1:], sources[0].len())
+	has := inAny(sources[1:], sources[0].size().steps())
 	sources[0].each(func(member []byte, score float64) bool {
 		if !has(member) {
 			all = append(all, zmember{member, score})
@@ -283,7 +290,7 @@ func zsubtract(_ *combineOptions, sources []zsource) (all []zmember) {
 
 func runZintercard(c *Ctx, o combineOptions) {
 	sources, ok := o.sources(c)
-	if ok && !c.TooLong(stepsOver(overSmallest, sources, zsource.len)) {
+	if ok && !c.TooLong(stepsOver(overSmallest, sources, zsource.size)) {
 		c.W.Int(int64(len(zintersect(&o, sources))))
 	}
 }
@@ -305,7 +312,7 @@ func replyZcombined(f zcombine, over walk, form combineForm) Handler {
 	form.scores = true
 	return Parsed(parseCombine(1, form), func(c *Ctx, o combineOptions) {
 		sources, ok := o.sources(c)
-		if !ok || c.TooLong(stepsOver(over, sources, zsource.len)) {
+		if !ok || c.TooLong(stepsOver(over, sources, zsource.size)) {
 			return
 		}
 		all, r := o.combined(f, sources), replyOf(c, o.scores)
@@ -323,7 +330,7 @@ func storeZcombined(f zcombine, over walk, form combineForm, e Event) Handler {
 		if !ok {
 			return
 		}
-		stored, ok := build(c, stepsOver(over, sources, zsource.len), func() *keyspace.ZSet {
+		stored, ok := build(c, stepsOver(over, sources, zsource.size), func() *keyspace.ZSet {
 			stored := keyspace.NewZSet()
 			for _, m := range o.combined(f, sources) {
 				stored.Set(m.name, m.score)
