@@ -491,26 +491,26 @@ func (o *scanOptions) matchesType(v keyspace.Value) bool {
 const randomKeyTries = 100
 
 func runRandomkey(c *Ctx) {
-	if key := randomKey(c); key != nil {
+	if key, ok := randomKey(c); ok {
 		c.W.Bulk(key)
 	} else {
 		c.W.Null()
 	}
 }
 
-// randomKey returns a key that is not expired, nil if there is none.
-func randomKey(c *Ctx) []byte {
+// randomKey returns a key that is not expired; false if there is none.
+func randomKey(c *Ctx) ([]byte, bool) {
 	for range min(randomKeyTries, c.Len()) {
 		if key, v, expire := c.KeyAt(c.Rand.Intn(c.Len())); !c.Gone(v, expire) {
-			return key
+			return key, true
 		}
 	}
 	for rank := range c.Len() {
 		if key, v, expire := c.KeyAt(rank); !c.Gone(v, expire) {
-			return key
+			return key, true
 		}
 	}
-	return nil
+	return nil, false
 }
 
 func runObjectEncoding(c *Ctx) {

@@ -49,3 +49,11 @@ func TestRandomkeyDrawsAll(t *testing.T) {
 		t.Errorf("drawn: %v", seen)
 	}
 }
+
+func TestRandomkeyDrawsTheEmptyName(t *testing.T) {
+	e := newExecutor(t, 2, func() int64 { return scenarioStart })
+	e.do("RPUSH", "", "a")
+	if got := string(e.do("RANDOMKEY")); got != "$0\r\n\r\n" {
+		t.Errorf("got %q", got)
+	}
+}
