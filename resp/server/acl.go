@@ -81,7 +81,13 @@ func aclCommands() []front {
 	)
 }
 
-func aclWhoAmI(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) { w.BulkString(c.session.user.Name) }
+func aclWhoAmI(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
+	if c.session.user == nil { // an earlier command of this transaction has deleted him
+		w.Null()
+		return
+	}
+	w.BulkString(c.session.user.Name)
+}
 
 func aclUsers(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 	all := s.users().all

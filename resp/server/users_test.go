@@ -222,6 +222,8 @@ func TestUserDeletesHimself(t *testing.T) {
 		f.raiseLevel()
 		f.dial().want("+OK|+OK|+PONG|:1|<closed>", "ACL SETUSER me on nopass +@all", "AUTH me x",
 			"PING", "ACL DELUSER me", "PING")
+		f.dial().want("+OK|+OK|+OK|+QUEUED|+QUEUED|*2|:1|$-1|<closed>", "ACL SETUSER me on nopass +@all",
+			"AUTH me x", "MULTI", "ACL DELUSER me", "ACL WHOAMI", "EXEC")
 	})
 }
 
