@@ -239,3 +239,24 @@ func TestWitnessGoesWhereThereIsRoom(t *testing.T) {
 		})
 	}
 }
+
+// Two nodes could have a group's witness, and each has room only while it has none: the reserve
+// grows with every group. The witness does not go back and forth all the time.
+func TestWitnessThatFillsEachDisk(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		moves, last := 0, slotmap.NodeID("")
+		for range 300 {
+			witness := c.Node(0).Map().Group(groupOf(c, 0)).Witness
+			if witness != last {
+				moves, last = moves+1, witness
+			}
+			for i, h := range c.hosts {
+				h.full.Store(c.Node(i).Self() == witness)
+			}
+			time.Sleep(time.Second)
+		}
+		if moves > 12 {
+			t.Errorf("the witness has moved %d times in five minutes", moves)
+		}
+	})
+}

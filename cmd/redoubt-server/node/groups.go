@@ -141,6 +141,7 @@ func (gs *groups) close() {
 func (gs *groups) reconcileLoop() {
 	timer := time.NewTimer(releaseInterval)
 	defer timer.Stop()
+	var space spaceHistory
 	for {
 		changed := gs.topology.Changed()
 		if gs.reconcile() {
@@ -148,7 +149,7 @@ func (gs *groups) reconcileLoop() {
 		} else {
 			timer.Reset(releaseInterval)
 		}
-		gs.reportSpace()
+		gs.reportSpace(&space)
 		select {
 		case <-gs.ctx.Done():
 			return
@@ -329,8 +330,38 @@ func (gs *groups) failUnlessFull(err error) {
 	gs.lacksSpace = true
 }
 
+// How long a disk that has run full again must have room before the map says so.
+const (
+	minRoomTime = time.Minute
+	maxRoomTime = time.Hour
+)
+
+// spaceHistory is what a node remembers of its disk. A witness may be what makes a disk full. Then
+// there is room as soon as it has moved away, and it would come back at once. So each time that the
+// disk runs full again, it has to have room for twice as long.
+type spaceHistory struct {
+	full     bool // the last answer
+	lastFull time.Time
+	roomTime time.Duration
+}
+
+// countsAsFull notes a look at the disk, and reports whether the map should show it as full.
+func (h *spaceHistory) countsAsFull(full bool, now time.Time) bool {
+	switch {
+	case now.Sub(h.lastFull) > 2*maxRoomTime:
+		h.roomTime = 0
+	case full && !h.full:
+		h.roomTime = min(max(2*h.roomTime, minRoomTime), maxRoomTime)
+	}
+	if full {
+		h.lastFull = now
+	}
+	h.full = full || now.Sub(h.lastFull) < h.roomTime
+	return h.full
+}
+
 // reportSpace has the map say whether this node's disk is full, so that witnesses go elsewhere.
-func (gs *groups) reportSpace() {
+func (gs *groups) reportSpace(space *spaceHistory) {
 	m, own := gs.topology.Map(), gs.shard.group.Load()
 	me := m.Node(gs.topology.Self())
 	if me == nil || !m.Allows(slotmap.LevelSecond) {
@@ -339,7 +370,7 @@ func (gs *groups) reportSpace() {
 	gs.mu.lock()
 	full := gs.lacksSpace
 	gs.mu.unlock()
-	full = full || own != nil && own.DiskIsFull()
+	full = space.countsAsFull(full || own != nil && own.DiskIsFull(), time.Now())
 	if full == me.Full || !gs.reporting.start() {
 		return
 	}
