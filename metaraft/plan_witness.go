@@ -56,10 +56,13 @@ func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
 // group has a failed member or one that has yet to go. While a machine is restarted a witness may
 // have to stand beside a member, where one failure takes two votes. The log that a witness keeps
 // for a failed member may be what has filled its disk, and would fill the next one.
+//
+// A witness with a full disk does not wait for those that have yet to go: they may be waiting for
+// its vote. It does not move to one of them, which would have two votes.
 func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	present := p.Map.Node(g.Witness)
 	failed := func(id slotmap.NodeID) bool { return !p.alive(p.Map.Node(id)) }
-	if present == nil || len(g.Former) > 0 || slices.ContainsFunc(g.Members, failed) {
+	if present == nil || len(g.Former) > 0 && !present.Full || slices.ContainsFunc(g.Members, failed) {
 		return ""
 	}
 	now := p.risks(present, g)
@@ -67,7 +70,8 @@ func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotm
 		return ""
 	}
 	best := p.Map.Node(p.witnessHost(g, load, g.Witness))
-	if best == nil || slices.Compare(p.risks(best, g), now) >= 0 {
+	if best == nil || slices.Contains(g.Former, best.ID) ||
+		slices.Compare(p.risks(best, g), now) >= 0 {
 		return ""
 	}
 	return best.ID

@@ -260,3 +260,20 @@ func TestWitnessThatFillsEachDisk(t *testing.T) {
 		}
 	})
 }
+
+// A witness dies, and only the attempt to start the next one shows that its disk is full. The dead
+// one keeps its vote until another one has one, so the witness must not wait for that to move on.
+func TestWitnessMovesOnFromAFullDisk(t *testing.T) {
+	simulate(t, 5, 4, func(t *testing.T, c *Cluster) {
+		m := c.Node(0).Map()
+		group := m.GroupOf(c.Node(0).Self())
+		c.fill(c.hostOf(metaraft.OtherWitness(m, group)), "witness-", "group", "open")
+		c.Kill(c.hostOf(group.Witness))
+		if !Until(time.Minute, func() bool {
+			now := c.Node(0).Map().Group(group.ID)
+			return now.Witness != group.Witness && len(now.Former) == 0
+		}) {
+			t.Errorf("the dead witness is not replaced: %s", c.Node(0).Unsettled())
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
