@@ -2,6 +2,7 @@ package sim
 
 import (
 	"log/slog"
+	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -471,4 +472,42 @@ func TestWaitingSlotsDoNotFillTheLog(t *testing.T) {
 			m.t.Errorf("%d lines in a minute", n)
 		}
 	})
+}
+
+// The node that rebuilds has a whole migration in its log, but was restarted with a saved map from
+// before. The keys are only in the target's stage. The source comes back, with its disk or without.
+func TestRebuildWithAnOldSavedMap(t *testing.T) {
+	for name, wiped := range map[string]bool{"restart": false, "takeover": true} {
+		t.Run(name, func(t *testing.T) {
+			if wiped && os.Getenv("SIM_OPEN") == "" {
+				t.Skip("open: see docs/testing.md")
+			}
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				slots := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0]
+				m := &missedMove{t, c, slots, keyOf(slots.Start)}
+				do(t, c, moveSource, "SET", m.key, "acknowledged")
+				time.Sleep(3 * time.Second) // all have saved the map
+				c.fill(0, "", "config")
+				m.moveTo(moveTarget, shardgroup.StepOpen)
+				m.within("the deletion", m.hasNoKeys(moveSource))
+				time.Sleep(time.Second) // host 0 has the whole log
+				c.Kill(0)
+				c.Kill(moveSource)
+				c.hosts[0].disk.SetFault(nil)
+				c.Net.HealAll()
+				m.start(0)
+				c.rebuildMeta(t, 0)
+				if wiped {
+					c.Wipe(moveSource, false)
+				}
+				m.start(moveSource)
+				if wiped {
+					takeOver(t, c, moveSource)
+				}
+				m.start(moveTarget)
+				time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+				m.servedBy(moveTarget, "acknowledged")
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
 }
