@@ -239,3 +239,41 @@ func TestWitnessGoesWhereThereIsRoom(t *testing.T) {
 		})
 	}
 }
+
+// Two nodes could have a group's witness, and each has room only while it has none: the reserve
+// grows with every group. The witness does not go back and forth all the time.
+func TestWitnessThatFillsEachDisk(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		moves, last := 0, slotmap.NodeID("")
+		for range 300 {
+			witness := c.Node(0).Map().Group(groupOf(c, 0)).Witness
+			if witness != last {
+				moves, last = moves+1, witness
+			}
+			for i, h := range c.hosts {
+				h.full.Store(c.Node(i).Self() == witness)
+			}
+			time.Sleep(time.Second)
+		}
+		if moves > 12 {
+			t.Errorf("the witness has moved %d times in five minutes", moves)
+		}
+	})
+}
+
+// A witness dies, and only the attempt to start the next one shows that its disk is full. The dead
+// one keeps its vote until another one has one, so the witness must not wait for that to move on.
+func TestWitnessMovesOnFromAFullDisk(t *testing.T) {
+	simulate(t, 5, 4, func(t *testing.T, c *Cluster) {
+		m := c.Node(0).Map()
+		group := m.GroupOf(c.Node(0).Self())
+		c.fill(c.hostOf(metaraft.OtherWitness(m, group)), "witness-", "group", "open")
+		c.Kill(c.hostOf(group.Witness))
+		if !Until(time.Minute, func() bool {
+			now := c.Node(0).Map().Group(group.ID)
+			return now.Witness != group.Witness && len(now.Former) == 0
+		}) {
+			t.Errorf("the dead witness is not replaced: %s", c.Node(0).Unsettled())
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
