@@ -19,12 +19,12 @@ import (
 //     slot may have the same epoch on both.
 //   - A data group that is rebuilt from one member after that has a generation which no other map
 //     gives (firstGeneration), for the same reason.
+//   - The new map has all that is in the latest log, committed or not, except for steps with slots.
+//     These count only if they are known to be committed: the old group may have given the same
+//     epoch to another step, and no claim could correct that. If such a step was committed after
+//     all, it is one that the map has missed. restoreSlots has one exception.
 //   - Hand-overs and migrations under way are called off, but the slots keep their epochs: whether
 //     an owner has released them, and who has taken them up since, only the groups' logs can tell.
-//   - The new map begins with all that is in the latest log, committed or not, except for steps
-//     with slots. These count only if they are known to be committed: the old group may have given
-//     the same epoch to another step, and no claim could correct that. If such a step was committed
-//     after all, it is one that the map has missed.
 //   - A group that serves slots by a step that the map does not know tells it so (ClaimSlots): the
 //     groups' logs are what is true of the slots. The claim has no effect if the map has taken a
 //     step with the slot since. If nobody serves a slot that was on its way, the group that had
@@ -69,7 +69,7 @@ func (m *Map) Rebuilt(committed *Map, chance uint32, by ...NodeID) *Map {
 	d.Version, d.Fence, d.dirty = began-1, max(m.Fence, committed.Fence)+ahead, true
 	for _, g := range m.migrations {
 		known := committed.Migration(g.ID)
-		if g.Phase.Active() || known != nil && known.Phase.Active() {
+		if g.Phase.Active() || known != nil && known.Phase == MigrationReleasing {
 			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = whyRebuilt
 		}
 	}
@@ -77,15 +77,22 @@ func (m *Map) Rebuilt(committed *Map, chance uint32, by ...NodeID) *Map {
 	return d.finish()
 }
 
-// restoreSlots gives each slot the owner and the epoch that it has in another map, without any
-// hand-over. Slots whose owner has ended since, or that have none, are seized.
-func (d *draft) restoreSlots(from *Map) {
+// restoreSlots gives each slot the owner and the epoch that it has in the committed map, without
+// any hand-over. An owner that was being forgotten stays.
+//
+// If the log has both the release and the end of a migration, the committed map is an old one that
+// a restarted node had saved. That migration stands: its source may have deleted the keys long ago.
+func (d *draft) restoreSlots(committed *Map) {
 	for i := range uint16(SlotCount) {
-		switch s := from.slot(i); {
+		s := committed.slot(i)
+		if s.handoff == 0 && d.slot(i).came > s.epoch {
+			s = d.slot(i)
+		}
+		switch {
 		case s.owner == "" && !s.seized():
-			d.seize(i, s.epoch+1)
+			d.seize(i, s.epoch+1) // only a later step can claim it
 		case s.owner != "" && d.Group(s.owner) == nil:
-			d.seize(i, s.epoch)
+			d.seize(i, s.epoch) // so can its owner, should it return
 		default:
 			s.to, s.handoff = "", 0
 			*d.editSlot(i) = s

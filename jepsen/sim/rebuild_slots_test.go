@@ -2,7 +2,6 @@ package sim
 
 import (
 	"log/slog"
-	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -479,9 +478,6 @@ func TestWaitingSlotsDoNotFillTheLog(t *testing.T) {
 func TestRebuildWithAnOldSavedMap(t *testing.T) {
 	for name, wiped := range map[string]bool{"restart": false, "takeover": true} {
 		t.Run(name, func(t *testing.T) {
-			if wiped && os.Getenv("SIM_OPEN") == "" {
-				t.Skip("open: see docs/testing.md")
-			}
 			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 				slots := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0]
 				m := &missedMove{t, c, slots, keyOf(slots.Start)}
