@@ -62,7 +62,8 @@ func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
 func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	present := p.Map.Node(g.Witness)
 	failed := func(id slotmap.NodeID) bool { return !p.alive(p.Map.Node(id)) }
-	if present == nil || len(g.Former) > 0 && !present.Full || slices.ContainsFunc(g.Members, failed) {
+	if present == nil || len(g.Former) > 0 && !present.DiskFull ||
+		slices.ContainsFunc(g.Members, failed) {
 		return ""
 	}
 	now := p.risks(present, g)
@@ -145,7 +146,7 @@ func (p *planner) witnessHost(
 // announce their machine's.
 func (p *planner) risks(n *slotmap.Node, g *slotmap.Group) []int {
 	var full, zone, announced, own int
-	if n.Full {
+	if n.DiskFull {
 		full = 1
 	}
 	for _, id := range g.Members {

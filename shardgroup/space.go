@@ -18,6 +18,7 @@ import (
 // those of too many voters, have nothing left but the reserve, and lets everything else
 // go on: reads, expiry, elections, membership. A leader whose disk is full for a while
 // hands over to a member whose disk is not, if the others can elect that one by themselves.
+// Witnesses are moved by the metadata leader, which goes by slotmap.Node.DiskFull.
 //
 // Before it comes to that, each member makes its log short by a snapshot, as long as there is room
 // for one, and again as soon as there is. Otherwise a small disk that its log has filled would stay
@@ -91,8 +92,8 @@ func (l *diskLook) expire() {
 	l.at = time.Time{}
 }
 
-// DiskIsFull reports whether this node's disk is full. While the log does not grow, a no may be
-// idleLook old.
+// DiskIsFull reports whether this node's disk is full. While the log does not grow, false is
+// cached for idleLook.
 func (g *Group) DiskIsFull() bool {
 	l := &g.diskLook
 	l.mu.Lock()

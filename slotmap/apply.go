@@ -55,8 +55,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyCancelHandoff
 	case KindSetHealth:
 		return applySetHealth
-	case KindSetFull:
-		return applySetFull
+	case KindSetDiskFull:
+		return applySetDiskFull
 	case KindReportLeader:
 		return applyReportLeader
 	case KindSetWitness:

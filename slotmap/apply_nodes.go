@@ -250,13 +250,13 @@ func applySetHealth(d *draft, c Change) error {
 	return nil
 }
 
-func applySetFull(d *draft, c Change) error {
+func applySetDiskFull(d *draft, c Change) error {
 	n := d.Node(c.ID)
 	if n == nil {
 		return ErrNoNode
 	}
-	if n.Full != c.Full {
-		d.editNode(c.ID).Full = c.Full
+	if n.DiskFull != c.DiskFull {
+		d.editNode(c.ID).DiskFull = c.DiskFull
 	}
 	return nil
 }

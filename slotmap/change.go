@@ -42,7 +42,7 @@ const (
 	KindRetakeSlots      Kind = "retake-slots"
 	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"
-	KindSetFull          Kind = "set-full"
+	KindSetDiskFull      Kind = "set-disk-full"
 )
 
 // Change is one step from a Map to the next. Which fields count depends on the kind; make changes
@@ -57,7 +57,7 @@ type Change struct {
 	Term        uint64  `json:"term,omitempty"`
 	Epoch       uint64  `json:"epoch,omitempty"` // a config epoch, or the fence of a step
 	Failed      bool    `json:"failed,omitempty"`
-	Full        bool    `json:"full,omitempty"`
+	DiskFull    bool    `json:"disk_full,omitempty"`
 	Force       bool    `json:"force,omitempty"`
 	Staged      bool    `json:"staged,omitempty"` // RetakeSlots
 	Incarnation string  `json:"incarnation,omitempty"`
@@ -298,8 +298,10 @@ func SetHealth(id NodeID, failed bool) Change {
 	return Change{Kind: KindSetHealth, ID: id, Failed: failed}
 }
 
-// SetFull says whether a node's disk is full. It needs LevelSecond.
-func SetFull(id NodeID, full bool) Change { return Change{Kind: KindSetFull, ID: id, Full: full} }
+// SetDiskFull says whether a node's disk is full. It needs LevelSecond.
+func SetDiskFull(id NodeID, full bool) Change {
+	return Change{Kind: KindSetDiskFull, ID: id, DiskFull: full}
+}
 
 // ReportLeader says who leads a group. Older terms are left alone, and leaders that are no members
 // any more. A new leader gets a new config epoch.

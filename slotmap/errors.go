@@ -40,8 +40,8 @@ var (
 	// ErrSlotBusy is matched by *SlotBusyError.
 	ErrSlotBusy = errors.New("slot is owned by another group")
 	// ErrSeized is returned when a slot is assigned that some group may have without the map's
-	// knowledge: see Change.Unclaimed.
-	ErrSeized = errors.New("slot was taken from its owner by a rebuilt metadata group")
+	// knowledge: see Change.AllowSeized.
+	ErrSeized = errors.New("slot may have an owner that the rebuilt metadata group does not know")
 	// ErrUnassigned is returned when a slot without an owner is to be handed over.
 	ErrUnassigned = errors.New("slot has no owner")
 	// ErrHandoffActive is returned when a slot is being handed over to another group already.

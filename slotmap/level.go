@@ -36,7 +36,7 @@ const (
 	// migrations of slots with their keys, clients that wait for keys, eviction, functions, users,
 	// availability zones of nodes, their ports with and without TLS, limits of streams' nodes,
 	// metadata groups that were rebuilt, changes that may arrive late (GiveBack, Abandon, and the
-	// methods Leave, SetLeaving, DropMember and DropFormer of Map), MoveBack, SetFull, and all
+	// methods Leave, SetLeaving, DropMember and DropFormer of Map), MoveBack, SetDiskFull, and all
 	// commands and types of value that LevelFirst lacks.
 	LevelSecond Level = 2
 

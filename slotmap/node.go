@@ -46,8 +46,8 @@ type Node struct {
 	Failed  bool    `json:"failed,omitempty"`  // the metadata leader's verdict
 	Leaving bool    `json:"leaving,omitempty"` // FORGET has begun: leaves its group, then the map
 
-	// Full is the node's own report that its disk is full. It needs LevelSecond.
-	Full bool `json:"full,omitempty"`
+	// DiskFull is the node's own report that its disk is full. It needs LevelSecond.
+	DiskFull bool `json:"disk_full,omitempty"`
 }
 
 // ServerID is the node's name in every Raft group. A node that lost its disk has another one.

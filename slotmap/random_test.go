@@ -52,7 +52,7 @@ func drawChange(t *rapid.T, m *slotmap.Map) slotmap.Change {
 		return slotmap.CancelHandoff(drawRanges(t), small.Draw(t, "of epoch"))
 	case 13:
 		if rapid.Bool().Draw(t, "disk") {
-			return slotmap.SetFull(id.Draw(t, "id"), rapid.Bool().Draw(t, "full"))
+			return slotmap.SetDiskFull(id.Draw(t, "id"), rapid.Bool().Draw(t, "full"))
 		}
 		return slotmap.SetHealth(id.Draw(t, "id"), rapid.Bool().Draw(t, "failed"))
 	case 14:

@@ -32,9 +32,9 @@ import (
 //   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten, or has
 //     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
 //     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
-//     first, also if a new node brings it (Unclaimed). If the owner's group ends, it can claim the
-//     slot too: it may have members of which the map has not heard. Slots that are unassigned in
-//     the first map are seized too: the old group may have assigned them.
+//     first, also if a new node brings it (AllowSeized). If the owner's group ends, it can claim
+//     the slot too: it may have members of which the map has not heard. Slots that are unassigned
+//     in the first map are seized too: the old group may have assigned them.
 //   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
 //     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
 //     that was in another group there: it may have nothing left of the one that it is listed in.
@@ -58,11 +58,11 @@ const unseenSteps = 1 << 32
 
 // Rebuilt returns the map with which the metadata group begins anew after this one. committed is
 // the newest map that is known to be committed; the old group may have given later versions to
-// other maps than this one. Two nodes that do that at the same time take different chances: the
-// later version counts in the end. by are the nodes that take part.
-func (m *Map) Rebuilt(committed *Map, chance uint32, by ...NodeID) *Map {
+// other maps than this one. random separates two rebuilds at the same time: the higher version
+// wins. by are the nodes that take part.
+func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
 	d := newDraft(m)
-	ahead := unseenSteps + uint64(chance)
+	ahead := unseenSteps + uint64(random)
 	began := m.Version + ahead
 	d.rebuilds = append(slices.Clone(m.rebuilds),
 		Rebuild{From: committed.Version, Began: began, By: by})
@@ -178,9 +178,9 @@ func (d *draft) seize(i uint16, claimFrom uint64) {
 	*d.editSlot(i) = s
 }
 
-// Unclaimed lets an AssignSlots or an AddNode take slots that were seized: the leaders of all
+// AllowSeized lets an AssignSlots or an AddNode take slots that were seized: the leaders of all
 // groups have said that theirs do not have them.
-func (c Change) Unclaimed() Change {
+func (c Change) AllowSeized() Change {
 	c.Force = true
 	return c
 }

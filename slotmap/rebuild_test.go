@@ -128,7 +128,7 @@ func TestSeizedSlot(t *testing.T) {
 	if _, err := m.Apply(slotmap.AssignSlots("gn3", slots)); !errors.Is(err, slotmap.ErrSeized) {
 		t.Errorf("it is assigned without asking: %v", err)
 	}
-	m = applyAll(t, m, slotmap.AssignSlots("gn3", slots).Unclaimed(),
+	m = applyAll(t, m, slotmap.AssignSlots("gn3", slots).AllowSeized(),
 		slotmap.ClaimSlots("gn2", slots, known+1))
 	if m.Owner(7) != "gn3" {
 		t.Errorf("the owner is %q", m.Owner(7))

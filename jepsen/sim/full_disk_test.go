@@ -231,7 +231,7 @@ func TestWitnessGoesWhereThereIsRoom(t *testing.T) {
 					h.disk.SetFault(nil)
 				}
 				if !Until(10*time.Second, func() bool {
-					return c.all(func(h int) bool { return !c.Node(3).Map().Node(c.Node(h).Self()).Full })
+					return c.all(func(h int) bool { return !c.Node(3).Map().Node(c.Node(h).Self()).DiskFull })
 				}) {
 					t.Error("disks that have room again are shown as full")
 				}

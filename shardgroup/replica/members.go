@@ -34,8 +34,8 @@ import (
 // So such a newcomer votes for nobody, itself included, until it has all that was committed when it
 // came: its log reaches the first commit index that it has heard from a leader, and has a committed
 // entry of that leader's own term. The leader promotes it only after that (awaitLearner). The
-// newcomer has on disk what it has heard (heardCommits): if it is restarted just before it gets its
-// vote, an idle leader may send nothing but heartbeats, which have no commit index.
+// newcomer has on disk what it has heard (leaderCommits): if it is restarted just before it gets
+// its vote, an idle leader may send nothing but heartbeats, which have no commit index.
 //
 // Nor does it follow a leader that was deposed before it came (Options.Term). One whose process was
 // stopped for seconds may not know it yet, and take it for the voter that it was: the two would be
@@ -432,59 +432,63 @@ const neverElects = 100 * 365 * 24 * time.Hour
 // keyNewcomer is where a member notes that it is a newcomer, 1, or no longer, 0.
 func keyNewcomer() []byte { return []byte("Newcomer") }
 
-// heardCommits is what a newcomer knows of its leader's commit index.
-type heardCommits struct {
+// leaderCommits is what a newcomer knows of its leader's commit index.
+type leaderCommits struct {
 	Term  uint64 // of that leader; 0: none has told a commit index
 	First uint64 // the first one in that term
-	Last  uint64 // the latest one, of the requests that let the log reach First
+	Last  uint64 // the highest one; only requests that reach First advance it
 }
 
-// keyHeardCommits is where a newcomer keeps its heardCommits.
-func keyHeardCommits() []byte { return []byte("HeardCommits") }
+// keyLeaderCommits is where a newcomer keeps its leaderCommits.
+func keyLeaderCommits() []byte { return []byte("LeaderCommits") }
 
-// after returns what is known after a request. It stays the same while the newcomer copies the log.
-func (h heardCommits) after(req *raft.AppendEntriesRequest) heardCommits {
+// after returns what is known after a request. It stays the same while the newcomer copies the log,
+// so that costs no extra syncs.
+func (h leaderCommits) after(req *raft.AppendEntriesRequest) leaderCommits {
 	switch commit := req.LeaderCommitIndex; {
 	case commit > 0 && req.Term > h.Term:
-		return heardCommits{Term: req.Term, First: commit, Last: commit}
+		return leaderCommits{Term: req.Term, First: commit, Last: commit}
 	case req.PrevLogEntry+uint64(len(req.Entries)) >= h.First:
 		h.Last = max(h.Last, commit)
 	}
 	return h
 }
 
-func (r *Replica) loadHeardCommits() error {
-	b, err := r.stable.Get(keyHeardCommits())
+func (r *Replica) loadLeaderCommits() error {
+	b, err := r.stable.Get(keyLeaderCommits())
 	if isNotFound(err) {
 		return nil
 	}
 	if err == nil {
-		_, err = binary.Decode(b, binary.BigEndian, &r.heard)
+		_, err = binary.Decode(b, binary.BigEndian, &r.commits)
 	}
 	return err
 }
 
-func (r *Replica) storeHeardCommits(h heardCommits) error {
-	if h == r.heard || r.stores.over.Load() {
+func (r *Replica) storeLeaderCommits(h leaderCommits) error {
+	if h == r.commits || r.stores.over.Load() {
 		return nil
 	}
 	b, err := binary.Append(nil, binary.BigEndian, h)
 	if err != nil {
 		return err
 	}
-	r.heard = h
-	return r.stable.Set(keyHeardCommits(), b)
+	if err := r.stable.Set(keyLeaderCommits(), b); err != nil {
+		return err
+	}
+	r.commits = h
+	return nil
 }
 
 // lookForNewcomer finds out whether this member is one, before the library starts.
 func (r *Replica) lookForNewcomer(d Deps) error {
 	blank, err := IsBlank(d.Store)
-	if err := errors.Join(err, r.loadHeardCommits()); err != nil {
+	if err := errors.Join(err, r.loadLeaderCommits()); err != nil {
 		return err
 	}
 	if blank { // its log may have been emptied: what it heard before says nothing about the next one
 		r.newcomer.Store(true)
-		return errors.Join(r.storeHeardCommits(heardCommits{}),
+		return errors.Join(r.storeLeaderCommits(leaderCommits{}),
 			d.Store.Stable.SetUint64(keyNewcomer(), 1), r.adoptGroupTerm(d))
 	}
 	n, err := storedNumber(d.Store.Stable, keyNewcomer())
@@ -510,15 +514,15 @@ func (r *Replica) checkNewcomer(req *raft.AppendEntriesRequest) {
 	if !r.newcomer.Load() || req.Term < r.Term() {
 		return
 	}
-	committed := max(min(r.heard.Last, r.LastIndex()), r.SnapshotIndex())
-	if r.heard.First > 0 && committed >= r.heard.First {
-		if term, _ := r.termOf(committed); term == r.heard.Term {
+	committed := max(min(r.commits.Last, r.LastIndex()), r.SnapshotIndex())
+	if r.commits.First > 0 && committed >= r.commits.First {
+		if term, _ := r.termOf(committed); term == r.commits.Term {
 			r.endNewcomer()
 			return
 		}
 	}
-	if err := r.storeHeardCommits(r.heard.after(req)); err != nil {
-		r.fail(fmt.Errorf("%w: store %s: %w", ErrStore, keyHeardCommits(), err))
+	if err := r.storeLeaderCommits(r.commits.after(req)); err != nil {
+		r.fail(fmt.Errorf("%w: store %s: %w", ErrStore, keyLeaderCommits(), err))
 	}
 }
 

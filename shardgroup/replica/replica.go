@@ -92,7 +92,7 @@ type Replica struct {
 	unsaved     atomic.Bool       // the last snapshot failed
 	restoring   atomic.Uint64     // what was committed when a leader was first heard: see Restored
 	newcomer    atomic.Bool       // this member does not vote yet: members.go
-	heard       heardCommits      // as a newcomer; the filter's goroutine uses it
+	commits     leaderCommits     // that a newcomer has heard; the filter's goroutine uses it
 }
 
 // Start opens the member and lets it take part.

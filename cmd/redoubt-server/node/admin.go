@@ -91,7 +91,7 @@ func (ad *admin) AddSlots(ctx context.Context, ranges []slotmap.Range) error {
 		if err := g.CheckUnclaimed(ctx, ranges); err != nil {
 			return clientError(err)
 		}
-		m, err = ad.change(ctx, slotmap.AssignSlots(mine, ranges).Unclaimed())
+		m, err = ad.change(ctx, slotmap.AssignSlots(mine, ranges).AllowSeized())
 	}
 	if err != nil {
 		return err

@@ -111,7 +111,7 @@ type groups struct {
 
 	changing  busy                            // one change of cluster at a time
 	asking    busy                            // who has the longest log: keepsOlder
-	reporting busy                            // to the metadata group: reportSpace
+	reporting busy                            // to the metadata group: reportDiskFull
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
 	unsynced atomic.Bool // a log was opened that is synced behind its writes (appendfsync)
@@ -137,7 +137,8 @@ func (gs *groups) close() {
 	gs.closeMeta()
 }
 
-// reconcileLoop keeps the groups that run here equal to those the map wants here.
+// reconcileLoop keeps the groups that run here equal to those the map wants here, and reports a
+// full disk to the metadata group.
 func (gs *groups) reconcileLoop() {
 	timer := time.NewTimer(releaseInterval)
 	defer timer.Stop()
@@ -149,7 +150,7 @@ func (gs *groups) reconcileLoop() {
 		} else {
 			timer.Reset(releaseInterval)
 		}
-		gs.reportSpace(&space)
+		gs.reportDiskFull(&space)
 		select {
 		case <-gs.ctx.Done():
 			return
@@ -336,7 +337,7 @@ const (
 	maxRoomTime = time.Hour
 )
 
-// spaceHistory is what a node remembers of its disk. A witness may be what makes a disk full. Then
+// spaceHistory is how often a disk has been full. A witness may be what makes a disk full. Then
 // there is room as soon as it has moved away, and it would come back at once. So each time that the
 // disk runs full again, it has to have room for twice as long.
 type spaceHistory struct {
@@ -360,8 +361,9 @@ func (h *spaceHistory) countsAsFull(full bool, now time.Time) bool {
 	return h.full
 }
 
-// reportSpace has the map say whether this node's disk is full, so that witnesses go elsewhere.
-func (gs *groups) reportSpace(space *spaceHistory) {
+// reportDiskFull records in the map whether this node's disk is full, so that witnesses go
+// elsewhere.
+func (gs *groups) reportDiskFull(space *spaceHistory) {
 	m, own := gs.topology.Map(), gs.shard.group.Load()
 	me := m.Node(gs.topology.Self())
 	if me == nil || !m.Allows(slotmap.LevelSecond) {
@@ -371,14 +373,14 @@ func (gs *groups) reportSpace(space *spaceHistory) {
 	full := gs.lacksSpace
 	gs.mu.unlock()
 	full = space.countsAsFull(full || own != nil && own.DiskIsFull(), time.Now())
-	if full == me.Full || !gs.reporting.start() {
+	if full == me.DiskFull || !gs.reporting.start() {
 		return
 	}
 	gs.background(func() {
 		defer gs.reporting.finish()
 		ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
 		defer cancel()
-		_, _ = gs.topology.Change(ctx, slotmap.SetFull(me.ID, full)) // repeated until the map has it
+		_, _ = gs.topology.Change(ctx, slotmap.SetDiskFull(me.ID, full)) // repeated until the map has it
 	})
 }
 

@@ -29,8 +29,9 @@ import (
 //     notes in its config file which cluster it joins, and asks the other node to take it in with
 //     its group and its slots (callJoin; portions.go if that is much).
 //  3. Where both own a slot the joiner gives it up if it is empty, and asks again
-//     (giveUpConflictingSlots). If there are keys in it the join is refused. So it is while a
-//     rebuilt metadata group cannot tell whether somebody has the slot (slotmap/rebuild.go).
+//     (giveUpConflictingSlots). If there are keys in it the join is refused. It is also refused
+//     while a rebuilt metadata group cannot tell whether somebody has the slot
+//     (slotmap/rebuild.go).
 //  4. The answer has the new map and the cluster's key. The joiner writes both to its config file;
 //     from then on it belongs to the new cluster, whatever happens (moveTo).
 //
@@ -534,7 +535,7 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 		if err := g.CheckUnclaimed(ctx, r.Change.Joiner.Slots); err != nil {
 			return nil, notJoinedError{err}
 		}
-		m, err = ms.topology.Change(ctx, r.Change.Unclaimed())
+		m, err = ms.topology.Change(ctx, r.Change.AllowSeized())
 	}
 	if errors.Is(err, errChanging) || errors.Is(err, metaraft.ErrNotRun) ||
 		errors.Is(err, slotmap.ErrLevel) {

@@ -22,9 +22,10 @@ import (
 //
 // The node that is asked looks among all nodes that answer for the log that Raft would let lead: it
 // has all that was committed, as far as anybody has it. The map after its last entry, committed or
-// not, is the one with which the group begins anew, with the only vote. The version of a map says
-// nothing here: a former leader may have many changes in its log that never counted. The first map
-// is newer than any that the old group can make (slotmap/rebuild.go).
+// not, is the one with which the group begins anew, with the only vote; but its slots come from the
+// newest map that is known to be committed. The version of a map says nothing here: a former leader
+// may have many changes in its log that never counted. The first map is newer than any that the old
+// group can make (slotmap/rebuild.go).
 //
 // The rebuilt group has a store and a channel of its own, named after that map, so that nothing of
 // the old one counts in it. A node that sees the map leaves the old group and waits until the new
