@@ -18,6 +18,10 @@ import (
 // that may run twice, and every error counts as an unknown outcome.
 const GoRedis = "go-redis"
 
+// libraryHasNoNodes is what go-redis answers when it has taken its map from a node that was reset.
+// By itself it asks again only after a minute, with redis-server too.
+const libraryHasNoNodes = "redis: cluster has no nodes"
+
 // newLibrary returns a client of go-redis with its default settings.
 func newLibrary(o Options) *redis.ClusterClient {
 	logging.Disable() // it would log each node that is down
@@ -38,6 +42,9 @@ func askLibrary(ctx context.Context, library *redis.ClusterClient, s *check.Step
 		members := library.SMembers(ctx, s.Key)
 		err = errors.Join(members.Err(), members.ScanSlice(&s.Values))
 		slices.Sort(s.Values)
+	}
+	if err != nil && err.Error() == libraryHasNoNodes {
+		library.ReloadState(ctx)
 	}
 	if err != nil {
 		return client.Reply{Outcome: client.Unknown, Err: err}
