@@ -475,6 +475,7 @@ func TestWaitingSlotsDoNotFillTheLog(t *testing.T) {
 
 // The node that rebuilds has a whole migration in its log, but was restarted with a saved map from
 // before. The keys are only in the target's stage. The source comes back, with its disk or without.
+// With a map from the middle of the hand-over the latter loses the keys (docs/testing.md).
 func TestRebuildWithAnOldSavedMap(t *testing.T) {
 	for name, wiped := range map[string]bool{"restart": false, "takeover": true} {
 		t.Run(name, func(t *testing.T) {
@@ -483,13 +484,13 @@ func TestRebuildWithAnOldSavedMap(t *testing.T) {
 				m := &missedMove{t, c, slots, keyOf(slots.Start)}
 				do(t, c, moveSource, "SET", m.key, "acknowledged")
 				time.Sleep(3 * time.Second) // all have saved the map
-				c.fill(0, "", "config")
+				putBack := c.backUpConfig(t, 0)
 				m.moveTo(moveTarget, shardgroup.StepOpen)
 				m.within("the deletion", m.hasNoKeys(moveSource))
 				time.Sleep(time.Second) // host 0 has the whole log
 				c.Kill(0)
 				c.Kill(moveSource)
-				c.hosts[0].disk.SetFault(nil)
+				putBack()
 				c.Net.HealAll()
 				m.start(0)
 				c.rebuildMeta(t, 0)
