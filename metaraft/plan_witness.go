@@ -8,9 +8,9 @@ import (
 )
 
 // planWitnesses gives every group with an even number of members a witness on a node of another
-// group, and takes it from the others. A witness whose node has failed moves, if there is a better
-// place. When the map is calm, so does one whose disk is full, or that shares a zone or a host with
-// a member.
+// group, and takes it from the others. A witness whose node has failed or has a full disk moves, if
+// there is a better place. So does one that shares a zone or a host with a member, when the map is
+// calm.
 func (p *planner) planWitnesses() {
 	load := witnessLoad(p.Map)
 	for _, g := range p.Map.Groups() {
@@ -88,7 +88,7 @@ func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap
 	}
 	present := p.Map.Node(g.Witness)
 	if present != nil && !present.Leaving && p.alive(present) {
-		if p.Calm {
+		if p.Calm || present.DiskFull {
 			return cmp.Or(p.saferHost(g, load), g.Witness)
 		}
 		return g.Witness

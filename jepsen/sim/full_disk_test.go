@@ -197,7 +197,7 @@ func TestIdleMasterWithAFullDisk(t *testing.T) {
 }
 
 // All nodes but one that could have a group's witness have full disks. Wherever the witness is, it
-// goes to that one, and the group can lose its master.
+// goes to that one, although the map changes every second, and the group can lose its master.
 func TestWitnessGoesWhereThereIsRoom(t *testing.T) {
 	for name, witnessDies := range map[string]bool{"it is full": false, "it dies": true} {
 		t.Run(name, func(t *testing.T) {
@@ -218,6 +218,7 @@ func TestWitnessGoesWhereThereIsRoom(t *testing.T) {
 					c.Kill(c.hostOf(group.Witness))
 				}
 				if !Until(time.Minute, func() bool {
+					c.Call(0, "ACL", "SETUSER", "busy", "reset", ">"+time.Now().Format(time.RFC3339))
 					return c.Node(0).Map().Group(group.ID).Witness == roomy && c.Node(0).Unsettled() == ""
 				}) {
 					t.Fatalf("the witness is not where there is room: %s", c.Node(0).Unsettled())
