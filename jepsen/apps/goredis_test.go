@@ -19,7 +19,12 @@ import (
 // The library sends a command again when a connection breaks, so each command may run twice. The
 // accounts allow for that: nothing that was acknowledged may be missing.
 func goRedis(nodes []string, w *work) {
-	s := &goRedisService{w: w, db: redis.NewClusterClient(&redis.ClusterOptions{Addrs: nodes})}
+	s := &goRedisService{w: w, db: redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs: nodes,
+		// As docs/operations.md advises. After as many failed dials as its pool has connections, a
+		// dead node no longer makes the library ask for the map. By default it asks a minute later.
+		ClusterStateReloadInterval: time.Second,
+	})}
 	defer s.db.Close()
 	var parts sync.WaitGroup
 	for _, part := range []func(context.Context){
