@@ -254,7 +254,7 @@ func TestWitnessThatFillsEachDisk(t *testing.T) {
 			for i, h := range c.hosts {
 				h.full.Store(c.Node(i).Self() == witness)
 			}
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // one look each virtual second
 		}
 		if moves > 12 {
 			t.Errorf("the witness has moved %d times in five minutes", moves)

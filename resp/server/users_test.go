@@ -362,7 +362,7 @@ func TestOneWaitForANewerMap(t *testing.T) {
 				c := f.dial()
 				for _, last := range []string{":1|", ":2|"} { // what is sent later waits anew
 					c.want("", lines...)
-					time.Sleep(2 * newMapWait)
+					time.Sleep(2 * newMapWait) // virtual: enough for one wait, not for twenty
 					if got := c.take(); !strings.HasSuffix(got, last) {
 						t.Fatalf("after %v the client has got %q", 2*newMapWait, got)
 					}
