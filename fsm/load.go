@@ -267,22 +267,23 @@ func (l *loader) EndKey() error {
 	if l.m == nil {
 		return nil
 	}
-	if !l.restore(mark>>1, mark&1 != 0) {
+	dict := l.m.keys.Slot(l.slot).Make(l.database)
+	if !l.restore(dict, mark>>1, mark&1 != 0) {
 		return badSnapshot("key %q stands twice", l.key)
 	}
+	dict.Reserve(len(l.marks))
 	return nil
 }
 
-// restore puts the present key into its slot unless it is there.
-func (l *loader) restore(rev uint64, sticky bool) bool {
-	slot := l.m.keys.Slot(l.slot).Make(l.database)
+// restore puts the present key into a dictionary unless it is there.
+func (l *loader) restore(dict *keyspace.Dict, rev uint64, sticky bool) bool {
 	if l.kind == keyspace.KindString && !sticky {
-		return slot.RestoreString(l.key, l.text, l.expire, rev)
+		return dict.RestoreString(l.key, l.text, l.expire, rev)
 	}
 	if l.kind == keyspace.KindString {
 		text := keyspace.CopyString(l.text)
 		text.SetSticky()
 		l.value = text
 	}
-	return slot.Restore(l.key, l.value, l.expire, rev)
+	return dict.Restore(l.key, l.value, l.expire, rev)
 }

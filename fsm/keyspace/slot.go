@@ -339,6 +339,13 @@ func (d *Dict) RestoreString(key, value []byte, expire int64, rev uint64) bool {
 	return d.restore(key, packedRecord(key, value, expire, rev))
 }
 
+// Reserve, right after a key was restored, says how many more will follow. It saves growing in
+// small steps.
+func (d *Dict) Reserve(more int) {
+	d.dense.Reserve(more)
+	d.index.Reserve(d.dense.Len() + more)
+}
+
 func (d *Dict) restore(key []byte, r record) bool {
 	if d.find(key) >= 0 {
 		return false

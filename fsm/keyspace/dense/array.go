@@ -136,6 +136,15 @@ func (a *Array[T]) Push(v T) {
 	a.n++
 }
 
+// Reserve makes room for more entries in one step, as far as the last page goes. The caller has to
+// Own the last entry.
+func (a *Array[T]) Reserve(more int) {
+	p := a.page(a.n - 1)
+	if n := min(len(p.items)+more, PageLen); n > cap(p.items) {
+		p.items = Resized(p.items, n)
+	}
+}
+
 // Pop drops the last entry, which the caller has to Own.
 func (a *Array[T]) Pop() {
 	p := a.page(a.n - 1)

@@ -60,6 +60,18 @@ func (x *Index) Enter(n, limit int, hashAt Hasher) {
 	}
 }
 
+// Reserve makes room for n entries in one step, as far as a single segment goes. It does nothing
+// while there is no index.
+func (x *Index) Reserve(n int) {
+	cells := len(x.root.cells)
+	for 0 < cells && cells < segmentCells && n*4 > cells*3 {
+		cells *= 2
+	}
+	if cells > len(x.root.cells) {
+		x.root.resize(cells)
+	}
+}
+
 // Leave takes out the entry at pos and gives its place to the last one. The array has not changed
 // yet.
 func (x *Index) Leave(pos, last int, hashAt Hasher) (h uint64) {
@@ -141,7 +153,7 @@ func (x *Index) tidy(h uint64, hashAt Hasher) {
 	case x.dir != nil:
 		x.merge(h, hashAt)
 	case len(seg.cells) > minCells:
-		x.root = seg.rebuilt(len(seg.cells)/2, seg.highest(), hashAt)
+		seg.resize(len(seg.cells) / 2)
 	}
 }
 
@@ -152,7 +164,7 @@ func (x *Index) enlarge(seg *Segment, pos int, h uint64, hashAt Hasher) {
 	case !seg.full(h):
 		seg.widen(pos)
 	case len(seg.cells) < segmentCells:
-		*seg = seg.rebuilt(2*len(seg.cells), pos, hashAt)
+		seg.resize(2 * len(seg.cells))
 	default:
 		x.split(h, pos, hashAt)
 	}

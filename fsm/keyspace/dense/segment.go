@@ -20,6 +20,10 @@ const (
 //
 // The bits of the hash make that a probe seldom looks at a wrong entry. The table is at most three
 // quarters full.
+//
+// Most indexes have a single segment, of depth 0. Its positions are small, so its cells have room
+// for the bits that give the home cell too. It grows, shrinks and closes gaps without a look at the
+// entries, each of which would be a wait for memory.
 type Segment struct {
 	cells   []uint32
 	gen     uint32 // of the index that may write to it; see Array
@@ -30,7 +34,11 @@ type Segment struct {
 
 // makeSegment returns an empty segment for positions up to pos.
 func makeSegment(cells, pos int, depth uint8, gen uint32) Segment {
-	return Segment{cells: make([]uint32, cells), gen: gen, posBits: posBitsFor(pos), depth: depth}
+	s := Segment{cells: make([]uint32, cells), gen: gen, posBits: segmentBits, depth: depth}
+	if depth > 0 {
+		s.posBits = posBitsFor(pos)
+	}
+	return s
 }
 
 func posBitsFor(pos int) uint8 { return uint8(min(32, bits.Len(uint(pos+1))+sparePosBits)) }
@@ -48,10 +56,25 @@ func (s *Segment) widen(pos int) {
 func (s *Segment) wrap() uint32    { return uint32(len(s.cells) - 1) }
 func (s *Segment) posMask() uint32 { return uint32(1)<<s.posBits - 1 }
 
-// home is the cell where the search for a hash begins; it comes from the lowest bits, the tag from
-// the upper half, the directory's index from the bits between.
+// home is the cell where the search for a hash begins. It comes from the lowest bits; the
+// directory's index comes from the next ones.
 func (s *Segment) home(h uint64) uint32 { return uint32(h) & s.wrap() }
-func (s *Segment) tag(h uint64) uint32  { return uint32(h>>32) &^ s.posMask() }
+
+// tag is what a cell keeps of a hash: its highest bits, or in a single segment its lowest.
+func (s *Segment) tag(h uint64) uint32 {
+	if s.depth == 0 {
+		return uint32(h) << segmentBits
+	}
+	return uint32(h>>32) &^ s.posMask()
+}
+
+// hashIn returns as much of the hash of a cell's entry as home and tag look at.
+func (s *Segment) hashIn(cell uint32, hashAt Hasher) uint64 {
+	if s.depth == 0 {
+		return uint64(s.cells[cell] >> segmentBits)
+	}
+	return hashAt(s.pos(cell))
+}
 
 // First returns the first position that may be the one searched and its cell; -1 if there is none.
 func (s *Segment) First(h uint64) (pos int, cell uint32) { return s.probe(h, s.home(h)) }
@@ -126,7 +149,7 @@ func (s *Segment) move(h uint64, from, to int) {
 func (s *Segment) remove(h uint64, pos int, hashAt Hasher) {
 	hole := s.find(h, pos)
 	for cell := (hole + 1) & s.wrap(); s.cells[cell] != freeCell; cell = (cell + 1) & s.wrap() {
-		home := s.home(hashAt(s.pos(cell)))
+		home := s.home(s.hashIn(cell, hashAt))
 		if (cell-home)&s.wrap() >= (cell-hole)&s.wrap() {
 			s.cells[hole] = s.cells[cell]
 			hole = cell
@@ -175,11 +198,15 @@ func (s *Segment) highest() int {
 	return top
 }
 
-// rebuilt returns a segment of the given size for positions up to top that holds the same entries.
-func (s *Segment) rebuilt(cells, top int, hashAt Hasher) Segment {
-	c := makeSegment(cells, top, s.depth, s.gen)
-	s.copyTo(hashAt, func(uint64) *Segment { return &c })
-	return c
+// resize gives the single segment of an index another number of cells.
+func (s *Segment) resize(cells int) {
+	old := *s
+	s.cells, s.used = make([]uint32, cells), 0
+	for cell := range uint32(len(old.cells)) {
+		if old.cells[cell] != freeCell {
+			s.add(old.hashIn(cell, nil), old.pos(cell))
+		}
+	}
 }
 
 // Damage is what a panic says when a structure in memory contradicts itself.
