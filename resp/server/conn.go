@@ -67,6 +67,7 @@ type Conn struct {
 	direct    int              // commands answered at once since the last read, or since it gave way
 	closing   bool             // no further command is read; what is answered is still sent
 	unread    int              // rounds in a row that only sent messages
+	mapDue    time.Time        // see mapDeadline; zero: none has asked since the last read
 	notified  atomic.Bool      // others have something for the connection
 	woken     chan struct{}    // from wake to awaitNotice
 
@@ -211,7 +212,7 @@ func (c *Conn) fill() error {
 
 // receive reads once.
 func (c *Conn) receive() error {
-	c.reads.asked, c.handover.mapDue = Asked{}, time.Time{}
+	c.reads.asked, c.mapDue = Asked{}, time.Time{}
 	c.spareMemory()
 	n, err := c.in.fill(c.nc)
 	if c.tls != nil {

@@ -355,7 +355,6 @@ func (s *Server) masterKnown() bool {
 type handoverWait struct {
 	c      *Conn
 	inVain time.Time // when one has last waited in vain
-	mapDue time.Time // see mapDeadline; zero: none has asked since the client was last read
 }
 
 // awaitMaster waits until the master of this node's group is known, and reports whether it is.

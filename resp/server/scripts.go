@@ -274,11 +274,11 @@ const newMapWait = 500 * time.Millisecond
 // mapDeadline returns until when the commands that have been read may wait for a newer map, all
 // together: by then this node has heard of what was changed before they were sent. If each waited
 // by itself, a transaction could run hours after its user's rights were checked.
-func (h *handoverWait) mapDeadline() time.Time {
-	if h.mapDue.IsZero() {
-		h.mapDue = time.Now().Add(newMapWait)
+func (c *Conn) mapDeadline() time.Time {
+	if c.mapDue.IsZero() {
+		c.mapDue = time.Now().Add(newMapWait)
 	}
-	return h.mapDue
+	return c.mapDue
 }
 
 // newerMap is closed when there is a newer map than at the time of the call.
@@ -316,7 +316,7 @@ func awaitFunction(c *Conn, name string) bool {
 		return found
 	}
 	c.yieldLoop()
-	ctx, cancel := context.WithDeadline(c.ctx, c.handover.mapDeadline())
+	ctx, cancel := context.WithDeadline(c.ctx, c.mapDeadline())
 	defer cancel()
 	for {
 		newer := c.srv.newerMap()

@@ -230,7 +230,7 @@ func auth(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 func (c *Conn) authenticate(name, password []byte) bool {
 	until := deadline(newMapWait)
 	if c.inExec() {
-		until = c.handover.mapDeadline()
+		until = c.mapDeadline()
 	}
 	known, u := c.srv.findUser(c.ctx, until, string(name), password)
 	if u == nil {

@@ -1,0 +1,115 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// A full disk does not end a node. A member that cannot be started for lack of space is tried again
+// by reconcile, while the others run. The node has the map record that its disk is full, and the
+// metadata leader then moves its witnesses elsewhere. What a running member does on a full disk is
+// in shardgroup/space.go.
+
+// startIfSpace is startGroup for a member that can wait for space on the disk: the node's others go
+// on, and this one is to be started later. The caller holds mu.
+func (gs *groups) startIfSpace(s memberKey) (waits bool, err error) {
+	err = gs.startGroup(s)
+	switch {
+	case persistence.IsDiskFull(err):
+		if !gs.lacksSpace {
+			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
+		}
+		return true, nil
+	case err != nil:
+		return false, fmt.Errorf("group %s cannot be started: %w", s.group, err)
+	}
+	return false, nil
+}
+
+// failUnlessFull ends the node since something could not be written or opened. Where only the disk
+// is full reconcile tries it again. The caller holds mu.
+func (gs *groups) failUnlessFull(err error) {
+	if !persistence.IsDiskFull(err) {
+		gs.fail(err)
+		return
+	}
+	if !gs.lacksSpace {
+		gs.log.Error("this node waits for space on the disk", "error", err)
+	}
+	gs.lacksSpace = true
+}
+
+// How long a disk that has run full again must have room before the map says so.
+const (
+	minRoomTime = time.Minute
+	maxRoomTime = time.Hour
+)
+
+// spaceHistory is how often a disk has been full. A witness may be what makes a disk full. Then
+// there is room as soon as it has moved away, and it would come back at once. So each time that the
+// disk runs full again, it has to have room for twice as long.
+type spaceHistory struct {
+	full     bool // the last answer
+	lastFull time.Time
+	roomTime time.Duration
+}
+
+// countsAsFull notes a look at the disk, and reports whether the map should show it as full.
+func (h *spaceHistory) countsAsFull(full bool, now time.Time) bool {
+	switch {
+	case now.Sub(h.lastFull) > 2*maxRoomTime:
+		h.roomTime = 0
+	case full && !h.full:
+		h.roomTime = min(max(2*h.roomTime, minRoomTime), maxRoomTime)
+	}
+	if full {
+		h.lastFull = now
+	}
+	h.full = full || now.Sub(h.lastFull) < h.roomTime
+	return h.full
+}
+
+// reportDiskFull records in the map whether this node's disk is full, so that witnesses go
+// elsewhere.
+func (gs *groups) reportDiskFull(space *spaceHistory) {
+	m, own := gs.topology.Map(), gs.shard.group.Load()
+	me := m.Node(gs.topology.Self())
+	if me == nil || !m.Allows(slotmap.LevelSecond) {
+		return
+	}
+	gs.mu.lock()
+	full := gs.lacksSpace
+	gs.mu.unlock()
+	if look := gs.diskFull(); space.full && look != nil {
+		full = full || look(0) // the member's last look may be from before the disk ran full
+	}
+	full = space.countsAsFull(full || own != nil && own.DiskIsFull(), time.Now())
+	if full == me.DiskFull || !gs.reporting.start() {
+		return
+	}
+	gs.background(func() {
+		defer gs.reporting.finish()
+		ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
+		defer cancel()
+		_, _ = gs.topology.Change(ctx, slotmap.SetDiskFull(me.ID, full)) // repeated until the map has it
+	})
+}
+
+// hasUnopened reports whether there are members on the disk that could not be opened, as it is
+// full.
+func (gs *groups) hasUnopened() bool {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	if !gs.lacksSpace {
+		return false
+	}
+	members, err := gs.storedMembers()
+	return err != nil || slices.ContainsFunc(members, func(s memberKey) bool {
+		return gs.open[s] == nil && !gs.older[s]
+	})
+}
