@@ -1,27 +1,40 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005; make down stops it, its data stay.
 # make test: installs what the tests need (redis-server, redis-tools, tcl, nodejs and python3-redis, as root on Debian) and runs them all.
-# make soak HOURS=8: everybody dies at each step of a migration, in virtual time and as real processes, and redis-cli reshards twenty times under load; then random schedules of faults, with new seeds, for so many hours; then faults by chance for real processes, for as long, and a minute with the race detector. SIM_SEED, SIM_LOG and more: jepsen/sim/campaign_test.go.
+# make soak HOURS=8: three parts, one after the other; make -j3 soak runs them side by side.
+#   soak-steps: everybody dies at each step of a migration, redis-cli reshards twenty times under load, a minute with the race detector.
+#   soak-sim: random schedules of faults, with new seeds, for so many hours. SIM_SEED, SIM_LOG and more: jepsen/sim/campaign_test.go.
+#   soak-real: faults by chance for real processes, for as long.
 # make demo: the same faults for a Redis Cluster and for Redoubt, and what each of them loses: jepsen/README.md.
 # make proof: six minutes: faults, the demonstration, and some planted mistakes, for real processes.
 # make jepsen SECONDS=600: all faults, one after the other, for real processes; make mutants: whether it would notice mistakes.
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; make test has a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
-.PHONY: up down build test lint race sim soak bench suite apps demo proof jepsen mutants
+.PHONY: up down build deps test lint race sim soak soak-steps soak-sim soak-real bench suite apps demo proof jepsen mutants
 # The usual faults, for nodes with the race detector, whose reports are alarms in their logs.
 raced = go build -trimpath -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20
+long = go test -v -count=1 -timeout 0
+# Virtual time can wait for a processor, real processes cannot: hence nice.
+simulate = SIM_SEED=$(or $(SIM_SEED),$$(date +%s)) SIM_HOURS=$(or $(HOURS),1) nice $(long)
+deps: ; ./scripts/deps.sh
 build: ; go build -trimpath -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
 # The random schedules come last and alone: they take all processors, and other tests measure real time.
-test: build ; ./scripts/deps.sh && ./scripts/apps.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
+test: build deps ; ./scripts/apps.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
 lint: ; ./scripts/lint.sh
 race: build ; go test -race -timeout 30m ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/... && $(raced)
 sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...
-soak: build ; ./scripts/deps.sh && REDOUBT_MIGRATIONS=full go test -v -count=1 -timeout 0 -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc && SIM_SEED=$(or $(SIM_SEED),$$(date +%s)) SIM_HOURS=$(or $(HOURS),1) go test -v -count=1 -timeout 0 -run 'TestRandomSchedules|DuringMigrations' ./jepsen/sim && ./bin/redoubt-jepsen all -hours $(or $(HOURS),1) && $(raced)
-suite: build ; ./scripts/deps.sh && ./jepsen/suite/run.sh $(UNITS)
+soak: soak-steps soak-sim soak-real
+soak-steps: build deps
+	REDOUBT_MIGRATIONS=full $(long) -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc
+	$(simulate) -run DuringMigrations ./jepsen/sim
+	$(raced)
+soak-sim: ; $(simulate) -run TestRandomSchedules ./jepsen/sim
+soak-real: build deps ; ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)
+suite: build deps ; ./jepsen/suite/run.sh $(UNITS)
 demo: build ; ./bin/redoubt-jepsen demo
-proof: build ; ./scripts/deps.sh && ./bin/redoubt-jepsen all && REDOUBT_JEPSEN=full go test -count=1 -run TestShortRun/planted ./cmd/redoubt-jepsen
+proof: build deps ; ./bin/redoubt-jepsen all && REDOUBT_JEPSEN=full go test -count=1 -run TestShortRun/planted ./cmd/redoubt-jepsen
 jepsen: build ; ./bin/redoubt-jepsen test -faults all -seconds $(or $(SECONDS),600)
 mutants: build ; ./bin/redoubt-jepsen mutants
-apps: build ; ./scripts/deps.sh && ./scripts/apps.sh && REDOUBT_ROUNDS=$(or $(ROUNDS),1) go test -v -count=1 -timeout 0 ./jepsen/apps
+apps: build deps ; ./scripts/apps.sh && REDOUBT_ROUNDS=$(or $(ROUNDS),1) $(long) ./jepsen/apps
 bench: build ; ./bin/redoubt-bench
