@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
@@ -18,11 +19,9 @@ import (
 // that may run twice, and every error counts as an unknown outcome.
 const GoRedis = "go-redis"
 
-// libraryHasNoNodes is what go-redis answers when it has taken its map from a node that was reset.
-// By itself it asks again only after a minute, with redis-server too.
-const libraryHasNoNodes = "redis: cluster has no nodes"
-
-// newLibrary returns a client of go-redis with its default settings.
+// newLibrary returns a client of go-redis that is set up as docs/operations.md advises. By default
+// it may keep to a dead master, or to the map of a node that was reset, for a minute; with
+// redis-server too.
 func newLibrary(o Options) *redis.ClusterClient {
 	logging.Disable() // it would log each node that is down
 	return redis.NewClusterClient(&redis.ClusterOptions{
@@ -30,6 +29,7 @@ func newLibrary(o Options) *redis.ClusterClient {
 		Dialer: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			return o.Dial(ctx, addr)
 		},
+		ClusterStateReloadInterval: time.Second,
 	})
 }
 
@@ -42,9 +42,6 @@ func askLibrary(ctx context.Context, library *redis.ClusterClient, s *check.Step
 		members := library.SMembers(ctx, s.Key)
 		err = errors.Join(members.Err(), members.ScanSlice(&s.Values))
 		slices.Sort(s.Values)
-	}
-	if err != nil && err.Error() == libraryHasNoNodes {
-		library.ReloadState(ctx)
 	}
 	if err != nil {
 		return client.Reply{Outcome: client.Unknown, Err: err}

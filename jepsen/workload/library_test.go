@@ -26,7 +26,7 @@ func TestLibraryReloadsAnEmptyMap(t *testing.T) {
 	add := func() client.Reply {
 		return askLibrary(t.Context(), library, &check.Step{Do: check.Add, Key: "a", Value: 1})
 	}
-	if err := add().Err; err == nil || err.Error() != libraryHasNoNodes {
+	if err := add().Err; err == nil || err.Error() != "redis: cluster has no nodes" {
 		t.Fatalf("without slots the answer is %v", err)
 	}
 	node.Ask("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
