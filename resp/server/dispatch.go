@@ -223,6 +223,9 @@ func passKeys(c *Conn, q *call) string {
 	q.keys, err = q.spec.AppendKeyPositions(q.keys, q.args)
 	if q.spec.Runs() {
 		q.wrong = q.spec.Check(q.args, &c.reader)
+		if q.wrong == resp.ErrDBIndex && c.srv.databaseIsConfigured(q) {
+			q.wrong = resp.ErrLevel
+		}
 	}
 	if err != nil {
 		q.keys = q.keys[:0]

@@ -57,5 +57,9 @@ func TestDatabasesWaitForLevel(t *testing.T) {
 		if want := "+OK|-" + resp.ErrLevel + "|-" + resp.ErrSelectInCluster + "|"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+		got = c.do("COPY a a DB 15") + c.do("COPY a a DB 16")
+		if want := "-" + resp.ErrLevel + "|-" + resp.ErrDBIndex + "|"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	})
 }

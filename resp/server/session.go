@@ -133,6 +133,13 @@ func (s *Server) parseSelect(args [][]byte) (database uint32, text string) {
 	return database, text
 }
 
+// databaseIsConfigured reports whether a command would be right if the cluster's level allowed all
+// databases that are configured.
+func (s *Server) databaseIsConfigured(q *call) bool {
+	configured := func() int { return s.cfg.Load().Clients.Databases }
+	return q.spec.Check(q.args, &command.Args{Databases: configured}) == ""
+}
+
 func quit(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	c.closing = true
 	w.OK()
