@@ -57,7 +57,7 @@ type Options struct {
 	// Newest is the highest level that this node knows; 0: all that the build knows.
 	Newest slotmap.Level
 
-	// After how many entries a snapshot is due, and how many stay in the log behind it; 0:
+	// After how many entries a snapshot is due, and how many then stay in the log; 0:
 	// defaultSnapshotEntries, defaultTrailingEntries.
 	SnapshotEntries, TrailingEntries uint64
 }

@@ -165,7 +165,7 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 }
 
 // syncNames makes durable which files there are. A process that was killed between a rename and
-// the sync behind it leaves a vote, a list of segments or a snapshot that this process sees,
+// the sync after it leaves a vote, a list of segments or a snapshot that this process sees,
 // and that a loss of power would take away.
 func (g *groupFiles) syncNames(engine string) error {
 	err := errors.Join(syncDir(g.path), syncDir(filepath.Join(g.path, snapshotsName)))
@@ -408,7 +408,7 @@ func parseSuffrage(s string) (raft.ServerSuffrage, error) {
 //
 // Raft installs a snapshot by writing it, then emptying the log. If the process
 // dies between the two, the log still holds entries that the snapshot replaces;
-// Raft would go on behind the snapshot, and the log would refuse the gap for
+// Raft would go on after the snapshot, and the log would refuse the gap for
 // ever. So a log that ends before the snapshot, or that has another entry at its
 // place, is emptied here.
 //

@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// lazySync syncs the log behind its writers' backs, for GroupOptions.NoSync: every
-// now and then if it is told to, before a segment counts as closed, and at the end.
-// So what a crash of the machine can tear is the segment that was being written.
+// lazySync syncs the log in the background, for GroupOptions.NoSync: every now and then if it is
+// told to, before a segment counts as closed, and at the end. So what a crash of the machine can
+// tear is the segment that was being written.
 type lazySync struct {
 	fail func(error) // told when a sync fails: nothing that was written since the last is certain
 
@@ -112,7 +112,7 @@ func (f lazyFile) Close() error {
 
 // unsyncedName stands in a group's directory while its log may hold entries that no
 // sync has followed. After a crash of the machine the last segment may then have holes
-// anywhere, so that what is written behind one proves no damage.
+// anywhere, so that what is written after one proves no damage.
 const unsyncedName = "unsynced"
 
 func isUnsynced(dir string) (bool, error) {

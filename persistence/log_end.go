@@ -24,10 +24,10 @@ import (
 // The engine takes whatever ends its walk through the segment for the torn tail
 // of a crash. If damage in the middle ended it, entries that were acknowledged
 // would vanish without a word. An append is written only when the one before it is
-// on disk, so whole entries behind a later append's commit prove damage.
+// on disk, so whole entries after a later append's commit prove damage.
 //
 // Clients could write values that look like a commit and an entry. So each entry has a number, the
-// salt, that was chosen by chance when the group was made, and that only its directory tells.
+// salt, that was chosen at random when the group was made, and that only its directory tells.
 //
 // What is cut is overwritten with zeros, so that bytes of one crash cannot pass
 // for proof at the next.
@@ -100,7 +100,7 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 
 // checkTail compares the segment with what the list says of it. It was laid out before it was
 // listed. Entries that are cut off its beginning were durable before that was noted, and so was
-// at least one behind them: without any the segment would have been replaced.
+// at least one after them: without any the segment would have been replaced.
 func checkTail(tail types.SegmentInfo, size int, found segmentScan) error {
 	if size < int(tail.SizeLimit) {
 		return fmt.Errorf("%d bytes are left of the %d that were laid out", size, tail.SizeLimit)
@@ -114,7 +114,7 @@ func checkTail(tail types.SegmentInfo, size int, found segmentScan) error {
 
 // segmentScan is what a segment holds up to its last good commit.
 type segmentScan struct {
-	end        int    // just behind that commit
+	end        int    // just after that commit
 	entries    int    // before it
 	indexStart uint64 // offset of the index that closes the segment; 0: it is open
 }
@@ -163,8 +163,8 @@ func frame(b []byte, at int) (kind byte, size int, ok bool) {
 	return 0, 0, false
 }
 
-// provesDamage looks, in what lies behind the last good commit, for a commit
-// with a whole entry behind it. One append may be torn there, but a second one
+// provesDamage looks, in what comes after the last good commit, for a commit
+// with a whole entry after it. One append may be torn there, but a second one
 // was written only after the first was on disk.
 func provesDamage(b []byte, salt uint64) bool {
 	for at := 0; at+frameHeaderBytes <= len(b); at += frameHeaderBytes {
@@ -194,7 +194,7 @@ func wholeEntry(b []byte, at int, salt uint64) (whole bool) {
 	return err == nil && (salt == 0 || wrapped.Term == salt) && decodeEntry(wrapped.Data, &e) == nil
 }
 
-// clearTail overwrites what lies behind the last good commit with zeros.
+// clearTail overwrites what comes after the last good commit with zeros.
 func clearTail(path string, b []byte, end int, log *slog.Logger) error {
 	last := len(b)
 	for last > end && b[last-1] == 0 {
@@ -213,7 +213,7 @@ func clearTail(path string, b []byte, end int, log *slog.Logger) error {
 	return errors.Join(err, f.Close())
 }
 
-// rotate is the list of segments with its last closed and a new one behind it.
+// rotate is the list of segments with its last closed and a new one after it.
 func rotate(state types.PersistentState, found segmentScan) types.PersistentState {
 	now := time.Now()
 	segments := append([]types.SegmentInfo(nil), state.Segments...)

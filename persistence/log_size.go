@@ -50,7 +50,7 @@ type logSizes struct {
 	mu    sync.Mutex // guards what follows
 	marks []sizeMark // in order; the first is at or before the log's first entry
 	end   uint64     // bytes up to the end of the log, counted like those of the marks
-	next  uint64     // index behind the last entry
+	next  uint64     // index after the last entry
 }
 
 // sizeMark is an entry, and the bytes of those before it since the log was opened.

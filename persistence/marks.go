@@ -158,7 +158,7 @@ func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
 	return f, nil
 }
 
-// write writes numbers of Marks. The boot is noted behind the first ones, and not at the opening: a
+// write writes numbers of Marks. The boot is noted after the first ones, and not at the opening: a
 // process may end before it has made up for what a loss of power took back.
 func (f *marksFile) write(from int, words []uint64) error {
 	if err := f.put(marksHead+from, words); err != nil || f.current.Swap(true) {

@@ -284,7 +284,7 @@ func sortedNames(groups map[string]*memoryGroup) []string {
 // A write that was begun and not acknowledged may have reached the disk when the process
 // or the machine dies: not at all, in part, or as a whole. So Memory keeps what is under
 // way apart, and the crash decides. Of entries the first few may be there (Dir cuts the
-// torn one behind them when it opens the log); everything else Dir replaces by a rename,
+// torn one after them when it opens the log); everything else Dir replaces by a rename,
 // so that it is the old or the new one. A write that failed is decided in the same way,
 // a group's when its session ends.
 //

@@ -195,7 +195,7 @@ func (l *memoryLog) Sync() error {
 	}, func(*rand.Rand) {})
 }
 
-// store appends entries. A sync behind them makes durable what was there before, too.
+// store appends entries. A sync after them makes durable what was there before, too.
 func (g *memoryGroup) store(entries []*raft.Log, o *GroupOptions, noSync bool) error {
 	if err := checkEntries(entries, g.lastIndex()); err != nil {
 		return err

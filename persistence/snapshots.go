@@ -120,7 +120,7 @@ func (s *snapshotDir) damaged() (newest uint64) {
 }
 
 // List returns the whole snapshots, newest first. One that cannot be read now and may be whole is
-// left out only behind a newer one: an older one must not pass for the newest.
+// left out only if a newer one is listed: an older one must not pass for the newest.
 func (s *snapshotDir) List() ([]*raft.SnapshotMeta, error) {
 	ids, err := s.ids()
 	if err != nil {

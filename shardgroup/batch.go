@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxEntryBytes bounds one entry; requests behind it wait for the next one.
+	// maxEntryBytes bounds one entry; requests after it wait for the next one.
 	maxEntryBytes = 1 << 20
 	// maxRequestBytes bounds an entry that one large request makes: the log takes no
 	// more. The frontend refuses such a request with a text of its own.

@@ -25,7 +25,7 @@ import (
 //     either side collects garbage.
 //  2. The target's leader has the map begin the hand-over (ReleaseMigration), with epoch h.
 //  3. The source's leader commits *release h* in its log, like at every hand-over (gates.go).
-//     Behind that entry nothing changes the slots any more. Clients wait from here on.
+//     After that entry nothing changes the slots any more. Clients wait from here on.
 //  4. The target fetches what is left, and last the source's count of keys and the sum of their
 //     revisions. An entry of the target compares them with the stage. If they are equal, the stage
 //     is complete for h.
@@ -63,7 +63,7 @@ import (
 //
 // Every change of a key gives it a new revision, the same on all members. So equal sums of
 // revisions mean that no change was missed. Keys keep their revisions, and the target's counter
-// goes on behind the source's: a key that is watched never gets the same revision twice, wherever
+// continues above the source's: a key that is watched never gets the same revision twice, wherever
 // it was meanwhile.
 //
 // Keys keep the points in time at which they expire. But if the target's time is ahead of the

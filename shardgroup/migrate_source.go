@@ -340,7 +340,7 @@ func (d *departure) again(r *exportRequest) *exportAnswer {
 	return &a
 }
 
-// next reads the next piece. If the slots are released, and nothing is left behind it, it is the
+// next reads the next piece. If the slots are released, and nothing is left after it, it is the
 // last one.
 func (d *departure) next(r *exportRequest) *exportAnswer {
 	a := exportAnswer{Copying: d.copying, Number: r.Number,
@@ -359,13 +359,13 @@ func (d *departure) next(r *exportRequest) *exportAnswer {
 	return &a
 }
 
-// left says how much is left behind a piece.
+// left says how much is left after a piece.
 func (d *departure) left(a *exportAnswer) {
 	a.Left, a.Elements, a.All = d.export.Left()
 	a.Rounds = d.export.Rounds()
 }
 
-// count makes a piece the last one if nothing is left behind it.
+// count makes a piece the last one if nothing is left after it.
 func (d *departure) count(a *exportAnswer, handoff uint64) {
 	if total, gone, ok := d.export.Total(handoff); ok {
 		a.Total, a.keys = &total, slices.Concat(a.keys, gone)

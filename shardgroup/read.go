@@ -16,7 +16,7 @@ import (
 //   - On the leader a read runs on the present state; then the leader proves that it still leads
 //     (proved), by its lease or by a round of messages (replica/lease.go).
 //   - The reads of a pipeline run first and share one proof (Peek, Holds).
-//   - A read that stands behind writes in a pipeline runs with their entry, at its place.
+//   - A read that comes after writes in a pipeline runs with their entry, at its place.
 //   - A read that meets a key which has expired by the leader's clock, but not by the time of the
 //     entries applied so far, runs with the next entry (readByTick).
 //   - A replica asks the leader how far the log goes, waits until it has applied that, and then

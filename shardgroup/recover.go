@@ -40,7 +40,7 @@ type lastMember struct {
 	m  *slotmap.Map
 }
 
-// Snapshot implements replica.StateMachine. It comes behind all entries.
+// Snapshot implements replica.StateMachine. It comes after all entries.
 func (l *lastMember) Snapshot() (replica.Snapshot, error) {
 	machine := l.machine.Load()
 	machine.ChangeGates(planLost(l.m, l.id, machine))

@@ -28,7 +28,7 @@ const markerBytes = uint64(len(witnessMagic) + 8)
 // be able to bring every voting data member up to date:
 //
 //   - The leader's ticks carry the safe index, up to which all of them have the log. What lies
-//     behind it stays in the witness's log (retain).
+//     after it stays in the witness's log (retain).
 //   - A witness that was away, or is new, may get a whole snapshot of data from the leader, in
 //     place of entries that the leader's log does not have any more. It stays on disk as it came,
 //     and a data member that needs it gets it.

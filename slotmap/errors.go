@@ -53,7 +53,7 @@ var (
 	// ErrNotAgreed is returned when an entry is to be skipped that a member may have applied.
 	ErrNotAgreed = errors.New("a member has not agreed to skip the entry")
 	// ErrLibrary is returned when libraries of functions do not fit together. What follows it in
-	// the text, behind a colon, is meant for clients.
+	// the text, after a colon, is meant for clients.
 	ErrLibrary = errors.New("libraries do not fit together")
 	// ErrNoLibrary is returned when a library is to be removed that is not there.
 	ErrNoLibrary = errors.New("Library not found")

@@ -8,7 +8,7 @@ const SlotCount = 16384
 // crcPoly is the polynomial of CRC16/XMODEM, the checksum that Redis Cluster hashes keys with.
 const crcPoly = 0x1021
 
-// crcTables[n] is the CRC16/XMODEM remainder of each byte that has n zero bytes behind it, so that
+// crcTables[n] is the CRC16/XMODEM remainder of each byte that has n zero bytes after it, so that
 // four bytes are taken in one step. It is never written after it is made.
 var crcTables = makeCRCTables()
 

@@ -66,7 +66,7 @@ func SlotsOf(ranges []Range) iter.Seq[uint16] {
 // InOrder sorts ranges and joins those that touch or overlap.
 func InOrder(ranges []Range) []Range { return RangesOf(slices.Collect(SlotsOf(ranges))) }
 
-// extend adds a range that lies behind all of ranges.
+// extend adds a range that comes after all of ranges.
 func extend(ranges []Range, r Range) []Range {
 	if n := len(ranges); n > 0 && int(ranges[n-1].End)+1 == int(r.Start) {
 		ranges[n-1].End = r.End

@@ -9,7 +9,7 @@ import (
 // User is one of the cluster's ACL users. What its rules mean is the frontend's to know.
 type User struct {
 	Name  string `json:"name"`
-	Rules string `json:"rules"` // as behind the name in a line of an ACL file; passwords as SHA-256
+	Rules string `json:"rules"` // as after the name in a line of an ACL file; passwords as SHA-256
 	// Since is the version of the map that brought somebody of this name: who was deleted and made
 	// anew is another user. It is 0 for those that the cluster began with.
 	Since uint64 `json:"since,omitempty"`

@@ -20,7 +20,7 @@ import (
 //
 // The payload of a pong is the callee's clock: the nanoseconds since it accepted
 // the connection (8). Older builds send empty pongs, and know no timed requests.
-// The payload of a timed request is that of a request, behind the moment, by the
+// The payload of a timed request is that of a request, after the moment, by the
 // callee's clock, at which the caller gives up (8).
 const (
 	frameRequest  byte = 1

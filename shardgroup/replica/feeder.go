@@ -155,7 +155,7 @@ func (f *feeder) dispensable(term, index uint64) bool {
 	return 2*have > c.Voters()
 }
 
-// fill adds to a request the entries behind it, up to so many in all, and what is committed by now.
+// fill adds to a request the entries after it, up to so many in all, and what is committed by now.
 // If this member has led in the request's term all the time, that is what the library would send
 // next.
 func (f *feeder) fill(req *raft.AppendEntriesRequest, most int) {

@@ -45,7 +45,7 @@ import (
 //
 // While the library is busy with a request of a leader it cannot vote, nor follow anybody else. So
 // the filter answers that leader's heartbeats in its place (answerHeartbeat). It gives the promise
-// before it looks whom the library follows, and lets no vote pass behind that, so leases may rest
+// before it looks whom the library follows, and lets no vote pass after that, so leases may rest
 // on the answer. But a request for a vote that waits for the library has passed already. From then
 // on heartbeats wait, too. Where a disk takes longer than DiskStall its leader hears nothing, as
 // with any other fault.

@@ -16,7 +16,7 @@ import (
 //
 //   - LeaseValid: that moment is less than Lease ago. This rests on clocks, and on every member's
 //     promise not to vote within ElectionFloor of a leader's request (filter.go).
-//   - Confirm: that moment lies behind the call. This costs a round of heartbeats, and needs no
+//   - Confirm: that moment comes after the call. This costs a round of heartbeats, and needs no
 //     clock.
 //
 // shardgroup/read.go tells the whole way of a read.

@@ -43,7 +43,7 @@ type Options struct {
 	// SnapshotEntries and SnapshotBytes say after how many entries or bytes
 	// since the last snapshot the next is due; whichever comes first.
 	SnapshotEntries, SnapshotBytes uint64
-	TrailingEntries                uint64 // kept in the log behind a snapshot
+	TrailingEntries                uint64 // kept in the log when a snapshot is taken
 	// CommitInterval is how long after the last entry a leader tells its followers
 	// the commit index (randomly up to twice as long).
 	CommitInterval time.Duration
@@ -179,7 +179,7 @@ const (
 	hazardInstall                         // a snapshot that comes late is installed
 	hazardBegin                           // see beginBehindSnapshot
 	hazardRollback                        // what the group has lost stays applied
-	hazardLostAnswers                     // nobody takes the answers behind one that is no success
+	hazardLostAnswers                     // nobody takes the answers after one that is no success
 	hazardReturn                          // requests that failed are left to the library's pauses
 	hazardOldBuild                        // the library encodes AppendEntries, as in older builds
 )

@@ -128,7 +128,7 @@ func (r recovering) halted() error {
 	return nil
 }
 
-// Snapshot comes behind all entries, and before anything is written.
+// Snapshot comes after all entries, and before anything is written.
 func (r recovering) Snapshot() (raft.FSMSnapshot, error) {
 	if err := r.halted(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHalted, err)

@@ -17,25 +17,25 @@ import (
 
 // How snapshots take the place of the log.
 //
-//  1. When enough entries or bytes lie behind the newest snapshot (checkSnapshotDue) the member
+//  1. When enough entries or bytes come after the newest snapshot (checkSnapshotDue) the member
 //     takes another one (snapshotLoop, TakeSnapshot).
 //  2. The state machine freezes its state, which takes constant time, and goes on. The frozen state
 //     is written to disk in short turns (snapshotStore).
 //  3. When it is there the library cuts the log, but for a tail that is less to send than the
 //     snapshot (trailing), for members that are a little behind.
 //  4. A member that needs entries from before that tail is sent the leader's snapshot, and needs
-//     the log behind it next. To store and to load a large one takes minutes, in which the leader
-//     takes more snapshots. If it cut its log behind them as usual, that member would need one
+//     the log after it next. To store and to load a large one takes minutes, in which the leader
+//     takes more snapshots. If it cut its log after them as usual, that member would need one
 //     snapshot after another and never catch up. So the leader keeps what such members need
 //     (deliveries).
 //  5. The member installs the snapshot unless it has all of it already (install).
-//  6. At a start the newest whole snapshot is loaded, and the log behind it applied. One that turns
+//  6. At a start the newest whole snapshot is loaded, and the log after it applied. One that turns
 //     out to be damaged is replaced by a new one (snapshotDamaged).
 //
 // What a snapshot holds is committed, so every later leader has the same. The library does not use
 // that: it looks for the entry before those that it is sent in its log only, and, after it has
 // installed a snapshot, goes on believing that the log ends where it ended before. So a follower
-// whose log begins behind what the leader sends would refuse it for ever, and a snapshot that
+// whose log begins after what the leader sends would refuse it for ever, and a snapshot that
 // arrives late would throw acknowledged entries away. The filter mends both (beginBehindSnapshot,
 // install).
 //
@@ -50,7 +50,7 @@ import (
 // it.
 
 // checkSnapshotDue is called after each entry, on the state machine's
-// goroutine: it compares what lies behind the newest snapshot with the limits.
+// goroutine: it compares what comes after the newest snapshot with the limits.
 func (r *Replica) checkSnapshotDue(index, bytes uint64) {
 	spread := r.options.spread()
 	entries := index - min(index, r.SnapshotIndex())
@@ -146,10 +146,10 @@ func (r *Replica) Compact() error {
 	return r.TakeSnapshot()
 }
 
-// trailing is how many entries stay in the log behind a snapshot, for members that lag. They are
-// worth their space as long as they are less to send than the snapshot itself. For those that are
-// being brought up to date there may be more than the options say. What a witness waits for stays
-// in any case.
+// trailing is how many entries stay in the log when a snapshot is taken, for members that lag. They
+// are worth their space as long as they are less to send than the snapshot itself. For those that
+// are being brought up to date there may be more than the options say. What a witness waits for
+// stays in any case.
 func (r *Replica) trailing() uint64 {
 	most, lack := r.options.TrailingEntries, uint64(0)
 	if r.started.Load() {
@@ -309,7 +309,7 @@ func (s *snapshotSink) Yield() {
 // Close completes the snapshot. While a member writes its own its leader may send it a newer one,
 // and the library would take the one that is complete last for the newest: as a leader it would not
 // find the entry before its log any more, and send snapshots without end to whoever needs the first
-// entry behind it. It forgets a snapshot that is not stored.
+// entry after it. It forgets a snapshot that is not stored.
 func (s *snapshotSink) Close() error {
 	err := s.SnapshotSink.Close()
 	if err == nil && !s.store.note(s.at, s.bytes) {
@@ -399,7 +399,7 @@ func (r *Replica) awaited() (entries uint64) {
 	return entries
 }
 
-// beginBehindSnapshot makes a request that begins at or before our snapshot begin behind it.
+// beginBehindSnapshot makes a request that begins at or before our snapshot begin after it.
 // It also limits the commit index to what the request itself covers: what may
 // follow in our log is not known to be the leader's. A leader that was started again names no
 // commit index before it has committed an entry, so that does not tell a heartbeat.
@@ -459,7 +459,7 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 
 // has reports whether our state has what is in a snapshot, or our log its last entry, and so all
 // before it. The library would read the members from the snapshot, and never again from the log
-// behind it: it looks at entries that it has not had yet.
+// after it: it looks at entries that it has not had yet.
 func (f *filter) has(req *raft.InstallSnapshotRequest) bool {
 	if req.Term < f.member.Term() {
 		return false
@@ -548,7 +548,7 @@ func (r *Replica) storeSnapshot(about []byte, file io.Reader, yields bool) error
 // errHidden is returned when the copy is not the newest snapshot.
 var errHidden = errors.New("replica: there is a newer snapshot")
 
-// Behind returns how many entries the log has behind an index, and about how many bytes they take.
+// Behind returns how many entries the log has after an index, and about how many bytes they take.
 func (r *Replica) Behind(index uint64) (entries, bytes uint64) {
 	first, err := r.entries.FirstIndex()
 	last := r.raft.LastIndex()

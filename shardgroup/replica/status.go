@@ -137,7 +137,7 @@ func (r *Replica) Last() (term, index uint64) {
 // state machine. After a start that is so until the group has a leader.
 func (r *Replica) Waits(f func(data []byte) bool) bool { return r.HasAfter(r.AppliedIndex(), f) }
 
-// HasAfter reports whether an entry that f accepts is in this member's log behind an index.
+// HasAfter reports whether an entry that f accepts is in this member's log after an index.
 func (r *Replica) HasAfter(index uint64, f func(data []byte) bool) bool {
 	for i := index + 1; i <= r.LastIndex(); i++ {
 		var e raft.Log

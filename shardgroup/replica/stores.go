@@ -198,7 +198,7 @@ type logStore struct {
 	stores     *stores
 	snapshots  *snapshotStore
 	retain     func() uint64 // nil: no limit
-	trailing   func() uint64 // entries that stay behind a snapshot
+	trailing   func() uint64 // entries that stay when a snapshot is taken
 	committed  func() uint64 // the last index that this member takes for committed; nil: nobody asks
 	flusher    *flusher
 	deferred   func([]*raft.Log) bool // whether entries may be stored before they are durable
@@ -294,8 +294,8 @@ func allowance(entries []*raft.Log) time.Duration {
 // DeleteRange truncates the log.
 //
 // After it has installed a snapshot the library wants to empty the log, but
-// goes on believing in the last entry it had. If that lies behind the snapshot,
-// what lies behind the snapshot stays, so that the belief is true; the leader
+// goes on believing in the last entry it had. If that comes after the snapshot,
+// what comes after the snapshot stays, so that the belief is true; the leader
 // overwrites what is wrong there, as always.
 //
 // Otherwise what a snapshot replaces goes, but no further than trailing and retain allow; or a tail
@@ -344,7 +344,7 @@ func (l *logStore) limit(from, to uint64) (uint64, error) {
 
 // suffices reports whether the log by itself brings every data member up to date. A member without
 // data takes no snapshot before that: its own holds nothing, and would be sent in place of the
-// whole one that the log begins behind.
+// whole one that the log begins after.
 func (l *logStore) suffices() bool {
 	if l.retain == nil {
 		return true
@@ -432,7 +432,7 @@ func (f *flusher) settle() {
 // await waits until an entry that is committed is durable here; false means that it will not be.
 func (f *flusher) await(index uint64) bool {
 	busy := f.underWay()
-	// Looked at in this order, busy is the sync of this entry, and not one behind it that hangs.
+	// Looked at in this order, busy is the sync of this entry, and not one after it that hangs.
 	if f.durable.Load() < index && busy != nil {
 		<-busy
 	}

@@ -16,17 +16,17 @@ import (
 // native code. If an entry causes one, each member dies when it applies it, again at every restart,
 // and the group is gone for good. So a member marks, in numbers that outlive the process
 // (persistence.Marks), where it is. A start that finds that processes have died at the same entry
-// three times in a row holds there: the state machine gets neither this entry nor any behind it,
+// three times in a row holds there: the state machine gets neither this entry nor any after it,
 // takes no snapshot, and shows nothing, while Raft goes on: the member votes and keeps its log.
 //
 // A mark is a system call, and each entry would need two: that it is about to be applied, and that
 // it was. The second one is needed before a client hears of the entry. The first one is left out in
 // ordinary life, where entries are applied one after the other for the first time: a process that
-// dies then has died at the one behind the last that was applied (unnamed), or at none. Both are
+// dies then has died at the one after the last that was applied (unnamed), or at none. Both are
 // marked where that would not do, or not be sure enough (marked):
 //
 //   - What the log had when the process started: some of it was applied before.
-//   - carefulEntries behind a place where a process has died.
+//   - carefulEntries after a place where a process has died.
 //   - All up to an entry at which the member has promised to hold.
 //
 // There are two ways on, and shardgroup/hold.go finds out which:
@@ -62,9 +62,9 @@ var ErrSkipped = errors.New("the entry is skipped by all members")
 const (
 	// deadlyStarts is how often in a row a process has to die at an entry before the entry is held.
 	deadlyStarts = 3
-	// carefulEntries is how many entries are marked twice behind one at which a process has died.
+	// carefulEntries is how many entries are marked twice after one at which a process has died.
 	carefulEntries = 1000
-	// unnamed stands for the first entry of the state machine behind markApplied.
+	// unnamed stands for the first entry of the state machine after markApplied.
 	unnamed = math.MaxUint64
 )
 
@@ -143,7 +143,7 @@ func newSuspects(
 
 // deaths returns the entry at which processes have died in a row until now, and how many. An entry
 // that is held stays so, even if the process is killed while it applies what comes before. Where
-// nothing is logged behind what was applied, nobody has died at the next entry.
+// nothing is logged after what was applied, nobody has died at the next entry.
 func (s *suspects) deaths(last uint64) (e Entry, deaths uint64) {
 	e, deaths = s.entry(markSuspect), s.marks.Load(markDeaths)
 	now := s.entry(markApplying)
@@ -166,7 +166,7 @@ func (s *suspects) deaths(last uint64) (e Entry, deaths uint64) {
 	return Entry{}, 0
 }
 
-// entry reads an index and the term behind it.
+// entry reads an index and the term after it.
 func (s *suspects) entry(at int) Entry { return Entry{s.marks.Load(at), s.marks.Load(at + 1)} }
 
 // learn notes the skipped entries that the owner knows, and adds those noted before.
@@ -230,7 +230,7 @@ func (s *suspects) halted(e Entry) {
 	}
 }
 
-// close notes that the process ends between two entries. It comes behind the last one.
+// close notes that the process ends between two entries. It comes after the last one.
 func (s *suspects) close() {
 	if s != nil && s.ordinary() {
 		s.marks.Store(markApplying, 0)
@@ -296,7 +296,7 @@ func (s *suspects) restored(index uint64) {
 }
 
 // giveUp skips the entry at which this member is held, now and at all later starts: the process may
-// die at another entry behind it. It is for the member from which the operator rebuilds a group.
+// die at another entry after it. It is for the member from which the operator rebuilds a group.
 func (s *suspects) giveUp(e Entry) {
 	s.learn(append(s.skipped, e))
 	s.write(s.marks.Sync)
