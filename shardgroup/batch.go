@@ -46,8 +46,8 @@ func (b *batch) fail(err error) {
 	}
 }
 
-// giveUp finishes all requests of an entry that was not run to its end, or whose end the disk has
-// not noted.
+// giveUp fails all requests with ErrIndeterminate: their entry was not applied completely, or its
+// mark as applied (replica/suspect.go) was not written in time.
 func (b *batch) giveUp() {
 	if b == nil {
 		return
@@ -59,7 +59,7 @@ func (b *batch) giveUp() {
 	}
 }
 
-// inflight is the batch whose entry is on its way.
+// inflight has the batch that is proposed and not yet answered.
 type inflight struct {
 	queue *queue
 
@@ -69,8 +69,8 @@ type inflight struct {
 	ends  bool   // expireAll was called
 }
 
-// ran takes a batch whose requests have run. They may be answered when the disk has noted that,
-// which may take as long as a disk can hang: until then they can be given up.
+// ran records a batch whose entry is applied. Its requests are answered only after the entry is
+// marked as applied on disk. The disk may hang, so until then they can still expire.
 func (f *inflight) ran(b *batch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -149,7 +149,7 @@ func (f *inflight) expireAll() {
 // is about to be closed, and so are the connections of the clients that wait.
 func (g *Group) EndRequests() {
 	finishAll(g.queue.close(), ErrClosed)
-	g.inflight.expireAll() // one that is not there yet: propose
+	g.inflight.expireAll() // propose expires a batch that is not in flight yet
 }
 
 // Do hands the request to consensus and returns when it is answered into r.W (nil),
@@ -317,7 +317,7 @@ func (g *Group) conclude(b *batch, err error) {
 	case left:
 		b.fail(ErrIndeterminate)
 	}
-	if left || err == nil { // otherwise the applier may still be at it
+	if left || err == nil { // otherwise the applier may still be using b
 		g.queue.recycle(b.pendings)
 		b.reset()
 		g.spare = b

@@ -13,8 +13,8 @@ const slewParts = 10
 // is ahead of all entries there are. Where it is behind, since it was set back or an earlier
 // leader's ran ahead, the entries' time must not go back with it; nor must it stand still, or
 // nothing would expire for as long as the clock was wrong. So it goes on by the monotonic clock, a
-// little slower: times to live are right within a tenth at once, points in time when the rest is
-// made up.
+// little slower: relative expiry times are off by a tenth at most, and absolute ones are exact
+// again when the wall clock has caught up.
 type clock struct {
 	wall  func() int64 // ms since 1970
 	began time.Time
@@ -25,7 +25,7 @@ type clock struct {
 	at   time.Duration // ...this long after began, as entries or the wall clock told it last
 }
 
-// stopwatch returns the time since now, in nanoseconds.
+// stopwatch returns a function that gives the nanoseconds since this call.
 func stopwatch() func() int64 {
 	began := time.Now()
 	return func() int64 { return int64(time.Since(began)) }

@@ -6,17 +6,17 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
-// Group commit: how the writes of many connections become one entry of the log. The loop
-// stands here; Do, Submit, propose and conclude are in batch.go, the queue in pending.go.
+// Group commit: how the writes of many connections become one entry of the log. The loop is in this
+// file; Do, Submit, propose and conclude are in batch.go, the queue in pending.go.
 //
 //  1. Do puts a connection's request into the queue, and waits. The event loop uses Submit, which
 //     takes the requests of many connections and does not wait.
-//  2. One entry of commands is on its way at a time. While it is, requests gather in the queue.
+//  2. Only one entry of commands is in flight at a time. Meanwhile requests gather in the queue.
 //  3. When its outcome is known the commit loop arms the queue: it says how many requests make the
 //     next entry (queue.arm). The connection whose request is the last of them takes all requests
 //     out and makes the entry itself (propose), so that no goroutine has to wake up in between.
-//     If they do not come in time the loop makes the entry of those that are there. The time counts
-//     from when the first of them has come: before that, nobody waits.
+//     If they do not come in time the loop makes the entry of those that are there. The timer
+//     starts when the first request arrives.
 //  4. propose runs scripts (scripts.go), encodes the requests, and hands the entry to Raft.
 //  5. The entry is applied. On this member the applier finds the batch again (member.Apply), writes
 //     the replies into the connections' buffers, and wakes those who wait in Do.
@@ -24,8 +24,9 @@ import (
 //     answered are answered by an error: ErrNotLeading where the entry certainly is in no log,
 //     ErrIndeterminate otherwise.
 //
-// Requests that wait for longer than Options.RequestTimeout are given up, in the queue or on their
-// way (expire). Why there is one entry at a time, and what the waiting gains: docs/adr/0016.
+// Requests that wait for longer than Options.RequestTimeout fail (expire): with ErrNoQuorum in the
+// queue, with ErrIndeterminate in flight. Why there is one entry at a time, and what the waiting
+// gains: docs/adr/0016.
 
 // expiryChecks is how often in RequestTimeout requests that wait too long are looked
 // for.
@@ -71,8 +72,8 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 	l.g.conclude(b, err)
 }
 
-// next returns the next entry on its way, nil if it did not come about; false means
-// that there will be none, since the group is closed.
+// next returns the next batch that was proposed, nil if proposing failed. open is false once the
+// group is closed.
 func (l *commitLoop) next() (b *batch, open bool) {
 	q := l.g.queue
 	more := l.pacer.plan()
@@ -154,7 +155,7 @@ const (
 	// answered.
 	minWait = 50 * time.Microsecond
 	maxWait = 10 * time.Millisecond
-	// stragglerPart is the part of them that is not waited for.
+	// An entry does not wait for the last 1/stragglerPart of those clients.
 	stragglerPart = 8
 	// maxSkip is how many entries go out at once after waiting has not paid.
 	maxSkip = 63
@@ -185,7 +186,7 @@ func (p *pacer) ended(n int, took time.Duration) {
 	p.flight += (took - p.flight) / flightWeight
 }
 
-// failed notes that an entry has not come about: nobody was answered.
+// failed lets the next entry go out at once: the last one failed, or was full.
 func (p *pacer) failed() { p.answered = 0 }
 
 // plan returns how many requests the next entry waits for.

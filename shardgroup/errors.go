@@ -22,7 +22,8 @@ var (
 	ErrBusy = notRun("a script is running")
 	// ErrKeysInside is returned by GiveUp while slots of the group have keys.
 	ErrKeysInside = notRun("slots of the group have keys")
-	// ErrNoQuorum is returned by reads when leadership could not be proved.
+	// ErrNoQuorum is returned by reads when leadership could not be proved, and for a request that
+	// timed out before it was proposed.
 	ErrNoQuorum = notRun("leadership could not be confirmed")
 )
 

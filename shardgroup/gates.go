@@ -8,16 +8,16 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// How a slot changes hands. The map says whose a slot is to be, a gate in each group's log says
-// whether the group serves it. Every step takes a number, its epoch, from one counter of the map; a
-// gate keeps the epoch of its last change, and nothing older moves it. A leader compares map and
-// gates (planGates):
+// How a slot is handed over. The map says which group should own a slot. A gate in each group's
+// replicated state says whether that group serves it. Every step takes a number, its epoch, from
+// one counter of the map. A gate keeps the epoch of its last change and ignores changes with an
+// older one. Each leader compares the map with its gates (planGates):
 //
 //  1. The map begins a hand-over, with epoch h, to another group or to nobody.
 //  2. The owner commits *release h* in its log. It does so even if it never served the slot: a
 //     member with an older map may be elected at any time, and only an epoch in the log keeps it
-//     from opening the gate. To nobody a slot goes only if it is empty, which the same entry
-//     decides; if it has keys the owner goes on serving, and the leader has the map cancel the
+//     from opening the gate. A slot becomes unassigned only if it is empty when that entry is
+//     applied; if it has keys the owner goes on serving, and the leader has the map cancel the
 //     hand-over.
 //  3. The map finishes the hand-over of epoch h. The slot is the other group's, with a new epoch f.
 //  4. The other group commits *acquire f*.
@@ -25,15 +25,15 @@ import (
 //
 // Each step can be repeated, so any leader goes on after any crash.
 //
-// Until step 3 the keys are the owner's: where the hand-over is cancelled, as when the other group
-// vanishes, it takes the slot up again with them. After step 3 they must never be seen again. The
-// owner may miss that step and see the map only when the slot has come back to it. So what counts
-// is since when the map has the slot with its present owner: keys in a slot that was shut before
-// then are deleted first, and the gate opens when none is left.
+// Until step 3 the keys belong to the owner. If the hand-over is cancelled, for example because the
+// other group is gone, the owner serves them again. After step 3 they must never be visible again.
+// But the owner may miss step 3, and see the map only when the slot is its own once more. So it
+// compares the gate's epoch with Map.OwnedSince. If the gate was shut no later than that, the keys
+// are stale: they are deleted, and only then does the gate open.
 //
 // Where the metadata group was rebuilt the map may not know of some steps: see claims.go.
 //
-// A node that is reset gives up all slots of its group on its own (giveUp): it may not reach the
+// A node that is reset gives up all slots of its group on its own (reset.go): it may not reach the
 // metadata group.
 
 // gatesPlan is what a leader does about its slots.
@@ -164,8 +164,8 @@ func (p *gatesPlan) change(slot uint16, c fsm.GateChange) {
 	p.changes = appendChange(p.changes, slot, c)
 }
 
-// appendChange adds a change of one slot. If it is the last change for the next slot, that one is
-// made longer.
+// appendChange adds a change of one slot. If the last change is the same and ends at the slot
+// before, its range is extended instead.
 func appendChange(changes []fsm.GateChange, slot uint16, c fsm.GateChange) []fsm.GateChange {
 	if n := len(changes); n > 0 {
 		longer := changes[n-1]
@@ -348,8 +348,8 @@ func (g *Group) GiveUp(ctx context.Context) error {
 // somebody can be given them.
 func (g *Group) Stay() { g.gaveUp.Store(false) }
 
-// giveUp does it. From then on this leader does not follow the map any more, which may still give
-// slots to the group.
+// giveUp is GiveUp on the leadership loop. From then on this leader does not follow the map any
+// more, which may still give slots to the group.
 func (g *Group) giveUp(ctx context.Context) error {
 	machine := g.Machine()
 	g.arrivals.settle <- struct{}{}

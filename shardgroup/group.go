@@ -36,7 +36,7 @@ type Deps struct {
 	Bus      *bus.Bus
 	Topology Topology
 	Table    *command.Table
-	Stats    *fsm.Stats  // nil: nobody asks for them
+	Stats    *fsm.Stats  // nil: none are collected
 	Events   *fsm.Events // who is told what happens to keys; nil: nobody
 	Logger   *slog.Logger
 	Full     func(bytes int) bool // whether the disk lacks room for so many bytes; nil: never
@@ -44,7 +44,7 @@ type Deps struct {
 	Applying func(entry []byte)   // nil, or a test's: called before each entry is applied
 	Probe    MigrationProbe       // nil, or a test's
 
-	AwaitGC   func(context.Context) // waits while garbage is collected; nil: nobody does
+	AwaitGC   func(context.Context) // waits while garbage is collected; nil: no waiting
 	CountLong func(more int)        // 1 before a command that takes long, -1 after it; may be nil
 
 	Databases func() int                    // how many there are; nil: any number
@@ -66,7 +66,7 @@ type Options struct {
 	TrailingEntries uint64
 	Reads           func() ReadConsistency // may change while running
 	BusyAfter       func() time.Duration   // until scripts make the group answer BUSY; 0, nil: never
-	Clock           func() int64           // the wall clock in ms since 1970, nil: the machine's
+	Clock           func() int64           // the wall clock in ms since 1970, nil: time.Now
 	MigrationBytes  func() int64           // of migrations, in a second; 0, nil: no limit
 	Newest          slotmap.Level          // the highest that this node knows; 0: the build's
 
@@ -209,7 +209,8 @@ func Open(d Deps, o Options) (*Group, error) {
 	return g, nil
 }
 
-// lastTerm is the newest term in which a leader of a group has told the metadata group of itself.
+// lastTerm is the newest term in which a leader of a group has reported itself to the metadata
+// group.
 func lastTerm(m *slotmap.Map, id slotmap.GroupID) uint64 {
 	if g := m.Group(id); g != nil {
 		return g.Term
@@ -230,7 +231,7 @@ func (g *Group) Close() error {
 	g.keepAnsweringLast() // the log may have grown
 	g.wg.Wait()
 	if g.member != nil {
-		g.member.drop() // the member may be opened anew while somebody still knows this one
+		g.member.drop() // the member may be opened anew while this Group is still referenced
 		g.member.digests.wg.Wait()
 	}
 	if cerr := g.dep.Store.Close(); err == nil {

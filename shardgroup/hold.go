@@ -17,15 +17,15 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// How a member goes on that is held before an entry at which its process died again and again. What
-// a hold is, and why nobody skips what another has applied, stands in replica/suspect.go.
+// How a hold ends. A member is held when its process has died three times at the same entry.
+// replica/suspect.go explains holds, and why no member skips an entry that another has applied.
 //
 // The member asks all who may have applied the entry: the group's data members by the map, and
 // those who were. If one has, its snapshot is fetched. If all are held at the same entry and none
 // has ever applied it, the metadata group is asked to record that it is skipped
 // (slotmap.SkipEntry); it does so only if the map, and with it the list of those who were asked, is
-// still the same. Either way the member is then opened anew. Otherwise it asks again: who does not
-// answer may have acknowledged the entry.
+// still the same. Either way the member is then opened anew. Otherwise it asks again: a member that
+// does not answer may have acknowledged the entry.
 //
 // In two cases the entry can be neither copied nor skipped:
 //
@@ -57,7 +57,8 @@ const (
 	copyTimeout = 5 * time.Minute
 )
 
-// ErrHoldOver is why a member has to be opened anew that was held, or has promised to be.
+// ErrHoldOver is passed to Deps.Fail when the member must be reopened: its hold has ended, it is to
+// retry the entry, or it has just promised a hold.
 var ErrHoldOver = errors.New("this member was held, and can go on")
 
 // position is what a data member answers: how far it is, and where it is held, or will be.
@@ -98,7 +99,7 @@ func (g *Group) Held() uint64 {
 func (g *Group) servePosition(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
 	p := g.position()
 	var at replica.Entry
-	if len(body) > 0 { // an older build asks without a word
+	if len(body) > 0 { // an older build sends no body
 		if err := json.Unmarshal(body, &at); err != nil {
 			return nil, err
 		}
@@ -205,8 +206,8 @@ func (g *Group) withdrawPromise(
 	return "", g.replica.WithdrawPromise(e)
 }
 
-// positions asks everybody who may have applied an entry of the group, or may yet. Who does not
-// answer has nil.
+// positions asks everybody who may have applied an entry of the group, or may yet. The position of
+// a server that does not answer is nil.
 func (g *Group) positions(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, at replica.Entry,
 ) map[string]*position {
@@ -226,7 +227,7 @@ func (g *Group) positions(
 }
 
 // askPosition asks a member how far it is. heldAt is the entry at which this member is held, if it
-// is: who has nothing of the group yet promises to hold there as well.
+// is: a member with an empty log then promises to hold there as well.
 func (g *Group) askPosition(ctx context.Context, id string, heldAt replica.Entry) *position {
 	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
 	defer cancel()
@@ -243,7 +244,8 @@ func (g *Group) askPosition(ctx context.Context, id string, heldAt replica.Entry
 }
 
 // HasPassedHold asks another data member whether it has applied the entry at which this one is
-// held, or will be. One that dies there too by now, or earlier, has not: it can keep no more.
+// held, or will be. The answer is false if that member is itself held at this entry or an earlier
+// one.
 func (g *Group) HasPassedHold(ctx context.Context, serverID string) bool {
 	h, held := g.replica.PromisedHold()
 	if !held || slotmap.IsWitnessID(serverID) {

@@ -17,19 +17,20 @@ import (
 
 // What a leader does besides committing requests. A data member that is elected first proposes an
 // entry of its own term, and serves nobody before that is applied. From then on it does its duties
-// in turn, until its term ends: it lets time go on (tick), makes the gates follow the map
-// (gates.go), moves slots (migrate.go), evicts keys (evict.go), changes the members (members.go),
-// reports itself to the metadata group, looks at the disks (space.go) and compares states
-// (compare.go). A witness that is elected hands over instead (successor.go).
+// in turn, until its term ends: it advances the group's time (tick), ends the waits of lost clients
+// (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
+// (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
+// disks (space.go) and compares states (compare.go). A witness that is elected hands over instead
+// (successor.go).
 
 const (
-	// dutyInterval is about how often a leader looks after its group when nothing calls it.
+	// dutyInterval is about how often a leader does its duties if no event wakes it.
 	dutyInterval = 100 * time.Millisecond
 	// dutyTimeout bounds one call to the metadata group.
 	dutyTimeout = 3 * time.Second
 	// minTick is the shortest time between two entries that only advance time.
 	minTick = 20 * time.Millisecond
-	// aheadWarning is how far the group's time may be ahead of a new leader's clock without a word.
+	// A new leader warns if the group's time is more than aheadWarning ahead of its clock.
 	aheadWarning = time.Second
 	// inFlightEntries is how far a voter may seem to be behind that has kept up: entries whose
 	// answer is on its way.
@@ -118,7 +119,7 @@ func (g *Group) proposeNewTerm(ctx context.Context, term uint64) error {
 	return g.replica.Propose(fsm.EncodeNewTerm(g.header(fsm.KindNewTerm, g.seq.Add(1)))).Wait(ctx)
 }
 
-// leaderTerm is the state of one term's duties. The map-side calls run beside the loop,
+// leaderTerm is the state of one term's duties. Calls to the metadata group run in the background,
 // one at a time, since the metadata group may be slow or without majority.
 type leaderTerm struct {
 	g      *Group
@@ -158,11 +159,8 @@ type busy struct{ on atomic.Bool }
 func (b *busy) start() bool { return b.on.CompareAndSwap(false, true) }
 func (b *busy) finish()     { b.on.Store(false) }
 
-// duties does what a leader has to do at this moment; each duty looks by itself whether it is due:
-// time goes on (tick), clients that are gone wait no longer (waits.go), the slots' gates follow the
-// map (gates.go), slots come and go with their keys (migrate.go), keys are evicted (evict.go),
-// Raft's configuration follows the map too (members.go), which shows who leads (report), a full
-// disk is left (space.go), and the members' states are compared (compare.go).
+// duties runs the duties that the head of this file lists. Each checks for itself whether it is
+// due.
 func (r *leaderTerm) duties(ctx context.Context) {
 	g := r.g
 	r.watchStall()
@@ -261,8 +259,8 @@ func (g *Group) hasWitness() bool {
 }
 
 // safeIndex is the lowest index that every data member is known to have. A learner counts: once it
-// votes, it and a witness that has dropped what is safe may be all that is left. What was called
-// safe before it came, it has to have before it gets its vote (hasSafe).
+// votes, it and a witness that has dropped what is safe may be all that is left. A learner that was
+// added later must reach the safe index before it is promoted (hasSafe).
 func (g *Group) safeIndex() uint64 {
 	safe := g.replica.LastIndex()
 	if g.dep.Topology.Map().Group(g.opt.ID) == nil {
@@ -285,8 +283,8 @@ func (r *leaderTerm) hasSafe(server string) bool {
 	return r.g.replica.Matched(server) >= max(r.told, r.g.Machine().SafeIndex())
 }
 
-// want is the function of that name; it remembers the answer for as long as the map is the same. In
-// a map without the group nobody is wanted.
+// want returns the membership that m asks for, cached until the map changes. It is empty if m lacks
+// the group.
 func (r *leaderTerm) want(m *slotmap.Map) wanted {
 	if m != r.wantedBy {
 		r.wanted, _ = want(m, r.g.opt.ID)
@@ -323,8 +321,8 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	})
 }
 
-// meet notes who is in the configuration, and returns since when each of them is. Who comes back
-// begins anew.
+// meet records when this leader first saw each server of c, and returns these times. A server that
+// was removed and added again gets a new time.
 func (r *leaderTerm) meet(c replica.Configuration) map[string]time.Time {
 	if r.since == nil {
 		r.since = make(map[string]time.Time)
@@ -384,16 +382,17 @@ func (r *leaderTerm) known(group *slotmap.Group) bool {
 }
 
 // upToDate reports whether a map is from after the beginning of this term, and so at least as new
-// as those by which the leaders before changed the membership. All nodes may come back with older
-// ones, as the map is stored some seconds late. By such a map a leader would take back in who has
-// been forgotten since, and will never vote, and take out who has come since, and would delete its
-// copy; or it would let a node be forgotten that has a vote again.
+// as those by which the leaders before changed the membership. The map is saved a few seconds late,
+// so after a restart every node may have an older one. With such a map a leader would add a
+// forgotten server that will never vote, remove a new member that would then delete its data, or
+// let a node be forgotten that is a voter again.
 func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
 	group, answered := m.Group(r.g.opt.ID), r.answered.Load()
 	return group != nil && (r.known(group) || answered != 0 && m.Version >= answered)
 }
 
-// change sends changes to the metadata group beside the loop, unless others are on their way.
+// change sends changes to the metadata group in the background. It drops them if a call is in
+// flight: the next round of duties repeats them.
 func (r *leaderTerm) change(ctx context.Context, changes ...slotmap.Change) {
 	r.changeOf(ctx, r.g.opt.Generation, changes...)
 }

@@ -162,9 +162,9 @@ func (m *member) Snapshot() (replica.Snapshot, error) {
 	return frozenSnapshot{f}, nil
 }
 
-// Restore replaces the state by a snapshot. A machine has room for one state, so the old one goes
-// first. Until the new one is there, or for good after an error, which ends this member, nothing is
-// shown.
+// Restore replaces the state by a snapshot. There may not be memory for two states, so the old one
+// is dropped first. Until the new one is there, or for good after an error, which ends this member,
+// nothing is shown.
 func (m *member) Restore(r io.Reader) error {
 	m.drop()
 	machine, err := fsm.Load(r, m.options)

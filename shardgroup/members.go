@@ -10,8 +10,9 @@ import (
 
 // How Raft's configuration follows the map. The map says who belongs to the group (want): its data
 // members, a witness if they are even in number, and who is being forgotten. The group's leader
-// changes the configuration one step at a time. Each step follows from the two alone (nextStep), so
-// the next leader goes on where the last one stopped:
+// changes the configuration one step at a time. Each step is a function of the map, the
+// configuration and the peers' progress (nextStep), so the next leader goes on where the last one
+// stopped:
 //
 //  1. A member that has lost its disk, or is gone for good, loses its vote: it can never use it.
 //  2. A new data member comes in as a learner, and gets a vote when it has caught up and answers.
@@ -19,7 +20,8 @@ import (
 //  4. A member that is not wanted any more is removed when the group can spare its vote.
 //  5. A leader that is not wanted itself hands over first.
 //
-// Nobody comes in before the metadata group has heard who leads: the leader's map may be old.
+// A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
+// from after its election (upToDate).
 //
 // No node has two votes, as the witness and as a data member, or its loss could end a group of
 // four votes. So a witness goes to another node before its own becomes a member (admin.Replicate),
@@ -154,8 +156,8 @@ type peerState struct {
 	copying bool
 }
 
-// peerStates digests the progress report of a replica. since is when it first saw each server in
-// its configuration as the leader. Who is not there is not dead.
+// peerStates summarizes the leader's Progress. since has the time at which this leader first saw
+// each server in its configuration; a server that is not in since never counts as dead.
 func peerStates(
 	peers []replica.Peer, last uint64, since map[string]time.Time, now time.Time,
 	limit time.Duration,
@@ -228,10 +230,10 @@ func superseded(id string, have replica.Configuration, peers map[string]peerStat
 	})
 }
 
-// complete reports whether everybody who is wanted has a vote. Before that a vote is not taken away
-// from an odd number of voters, even from a server that is dead but may come back: the group could
-// lose one server less without it, three voters one and two none. Only who is forgotten does not
-// wait for those that are dead, nor for a witness that waits for them.
+// complete reports whether every wanted server is a voter. Until then no voter is removed from an
+// odd number of voters, even a dead one that may come back: three voters tolerate one failure, two
+// tolerate none. If out is being forgotten, dead servers are not waited for, nor is a witness that
+// cannot vote before they do.
 func (w *wanted) complete(
 	out string, in map[string]bool, wantedIDs []string, peers map[string]peerState,
 ) bool {
@@ -245,9 +247,9 @@ func (w *wanted) complete(
 	return w.placed
 }
 
-// removalOrder says who goes first: who will never come back, since its vote is void already; then
-// data members that are being forgotten, before the witness that is no longer needed without them,
-// since the two that stayed otherwise could not lose one any more.
+// removalOrder sorts servers for removal. First come those that will never return, since they
+// cannot vote anyway. Servers that are being forgotten come next, before a witness that is no
+// longer needed: if the witness went first, the two remaining voters would tolerate no failure.
 func (w *wanted) removalOrder(unwanted []string) []string {
 	turn := func(id string) (n int) {
 		if w.nodes[id] {
@@ -316,7 +318,7 @@ func (w *wanted) leavingData() []string {
 	return slices.DeleteFunc(slices.Clone(w.leaving), slotmap.IsWitnessID)
 }
 
-// votes counts those of the servers that have one.
+// votes counts the voters among servers.
 func votes(in map[string]bool, servers []string) (n int) {
 	for _, id := range servers {
 		if in[id] {

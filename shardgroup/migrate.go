@@ -14,9 +14,8 @@ import (
 
 // How slots move to another group with their keys, while clients use them.
 //
-// The map has the migration and its phase (slotmap/migration.go). Until the last but one step the
-// source serves the slots as if nothing were, and from the last step on the target does. No key is
-// ever in two places that clients can see.
+// The map has the migration and its phase (slotmap/migration.go). The source serves the slots until
+// step 3, and the target from step 6 on. No key is ever in two places that clients can see.
 //
 //  1. Copying. The leader of the target asks the leader of the source for one piece after another
 //     (migrate_source.go), and puts each into its own group's log. There the keys gather in a
@@ -30,9 +29,9 @@ import (
 //     revisions. An entry of the target compares them with the stage. If they are equal, the stage
 //     is complete for h.
 //  5. The target's leader has the map finish the migration (FinishMigration): the slots are the
-//     target's, and came by h.
-//  6. The target's leader commits *acquire*, which takes the keys along whose stage is complete for
-//     just this h. Clients are sent there.
+//     target's, and the map records h for them (Map.CameBy).
+//  6. The target's leader commits *acquire*, which moves the keys from the stage into the slots, if
+//     the stage is complete for exactly this h. Clients are sent there.
 //  7. The source deletes its keys (gates.go, step 5 there).
 //
 // Whoever leads one of the groups goes on from what the map and its own log say, after any crash:
@@ -57,7 +56,7 @@ import (
 // clone, which shares all pages with the value but those that are written to meanwhile. When the
 // value has changed it compares the pages, and sends only those elements that differ, again and
 // again. The slots are released when few elements have changed, as with keys: so a hash of millions
-// of fields that never rests has few of them left then.
+// of fields that is written all the time has few fields left to send.
 //
 // # Revisions and times
 //
@@ -586,8 +585,8 @@ func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
 	return err
 }
 
-// KeysOnTheWay reports whether the group has all keys of slots that are its own, or are about to
-// be, but its gates have not taken them along yet.
+// KeysOnTheWay reports whether the machine has a complete stage: all keys of slots that the group
+// owns or is about to own, which it may not serve yet.
 func KeysOnTheWay(m *fsm.Machine) bool {
 	return slices.ContainsFunc(m.Stages(), func(s fsm.StageInfo) bool { return s.Handoff != 0 })
 }

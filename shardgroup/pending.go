@@ -40,7 +40,7 @@ type queue struct {
 	mu     sync.Mutex // guards what follows
 	items  []*pending
 	spare  []*pending // memory for items
-	need   int        // so many make an entry; 0: one is being made or on its way
+	need   int        // requests that complete an entry; 0: one is being made or in flight
 	marked bool       // mark was called since the last arm
 	back   int        // requests that have come since
 	closed bool
@@ -86,16 +86,16 @@ func (q *queue) take() []*pending {
 }
 
 // mark is called before the clients of an entry are answered. Requests that they send before arm is
-// called count as come, so that arm does not wait for them again.
+// called count towards arm's more, so that arm does not wait for these clients a second time.
 func (q *queue) mark() {
 	q.mu.Lock()
 	q.marked, q.back = true, 0
 	q.mu.Unlock()
 }
 
-// arm lets the next entry be made: of what waits now, or waited at the last mark, and so many more.
-// It returns the requests if they are complete already, and how many waited; false means that the
-// queue is closed.
+// arm allows the next entry. That entry is complete when more requests have arrived since the last
+// mark or, without a mark, since this call. It returns the requests if they are complete already,
+// and how many waited; false means that the queue is closed.
 func (q *queue) arm(more int) (entry []*pending, waited int, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 )
 
 // Before a write that takes long enters the log, all data members make the value that it will store
-// (fsm/prepared.go tells why). Nothing depends on whether they succeed: who has not done it in time
-// makes the value when the entry is applied.
+// (fsm/prepared.go tells why). Nothing depends on whether they succeed: a member that has not done
+// it in time makes the value when the entry is applied.
 
 const (
 	prepareMethod = "prepare"
@@ -20,7 +20,7 @@ const (
 	prepareTimeout = 30 * time.Second
 	// prepareAttempts is how often a value is made whose keys have changed meanwhile.
 	prepareAttempts = 3
-	// Members that are slower than the leader have this part of its own time more, and slowerTime.
+	// The leader waits for slower members for 1/slowerPart of its own time, plus slowerTime.
 	slowerPart = 2
 	slowerTime = 100 * time.Millisecond
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// How reads are answered, so that none shows less than what was acknowledged before it came:
+// How reads are answered, so that each sees every write that was acknowledged before it arrived:
 //
 //   - On the leader a read runs on the present state; then the leader proves that it still leads
 //     (proved), by its lease or by a round of messages (replica/lease.go).
@@ -19,8 +19,8 @@ import (
 //   - A read that comes after writes in a pipeline runs with their entry, at its place.
 //   - A read that meets a key which has expired by the leader's clock, but not by the time of the
 //     entries applied so far, runs with the next entry (readByTick).
-//   - A replica asks the leader how far the log goes, waits until it has applied that, and then
-//     runs the read (ReadReplica).
+//   - A replica asks the leader for a read index (Raft thesis, section 6.4), waits until it has
+//     applied that, and then runs the read (ReadReplica).
 //   - So clients may know from a replica what the leader has committed, but not applied yet. The
 //     leader applies that before it reads (caughtUp).
 
@@ -34,16 +34,14 @@ const (
 	ReadQuorum
 )
 
-// A leader looks at its state first and proves its leadership afterwards, so that a process that
-// was stopped in between cannot answer with the past. The proof has to be for the term in which it
-// looked: a leader that was deposed without knowing it, and leads again by the time it is asked,
-// has missed what was acknowledged in between. All that is read here goes through proved, but for
-// the reads of a pipeline, which share a proof (Peek, Holds), and those that wait behind writes,
-// for which the entry that they ride with is the proof.
+// With a lease the leader reads first and checks the lease afterwards, so that a process that was
+// paused in between cannot return stale data. The lease must be of the term in which it read: a
+// leader that was deposed and elected again in between has missed writes. Without a lease the order
+// is the reverse: a majority confirms the leader, and then it reads.
 
-// proved calls look, which looks at the state, and returns nil when what it saw last held
-// everything that was acknowledged before the call. look says whether that matters: if not, there
-// is nothing to prove.
+// proved calls look, which reads the state, once or twice. It returns nil if the last call saw
+// every write that was acknowledged before proved began. look returns false if its result needs no
+// proof.
 func (g *Group) proved(ctx context.Context, look func() bool) error {
 	term, ok := g.leadingTerm()
 	if !ok {
@@ -91,8 +89,8 @@ func (g *Group) view(ctx context.Context) func(op *fsm.Op, w *resp.Writer) fsm.V
 	}
 }
 
-// readProcessors are those of a client's reads. Nobody waits for one when ctx has ended, or while a
-// script has been running for too long.
+// readProcessors limits how many reads run at once. A read stops waiting for a processor when ctx
+// has ended, or while a script has been running for too long.
 type readProcessors struct {
 	g   *Group
 	ctx context.Context
@@ -172,8 +170,8 @@ func (g *Group) Holds(term uint64) bool {
 	return ok && now == term
 }
 
-// readByTick serves a read that met a key past its time: the read rides along with
-// an entry, whose time lets the key expire on every member alike.
+// readByTick serves a read that met an expired key: the read runs with the next entry, whose time
+// lets the key expire on every member alike.
 func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
 	if g.keepExpired.Load() { // nobody else deletes it
 		g.proposeTick(ctx, g.Machine().SafeIndex())

@@ -10,11 +10,11 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// How a replica reads. It asks the leader how far the log goes, and waits until it has applied that
-// much, unless the operator is content with what it has (ReadStale). An answer is good for all
-// reads that had come before the question was sent:
+// How a replica reads. It asks the leader for a read index (Raft thesis, section 6.4) and waits
+// until it has applied that entry, unless stale reads are configured (ReadStale). A read index is
+// valid for all reads that arrived before it was requested:
 //
-//   - One question is on its way at a time. Whoever comes meanwhile shares the next one.
+//   - One call is in flight at a time. Reads that arrive meanwhile share the next call.
 //   - Only the first read of a pipeline asks.
 
 // ReadReplica runs one read-only command on a member that need not lead. index covers all that was
@@ -35,8 +35,8 @@ func (g *Group) CatchUp(ctx context.Context) error {
 	return err
 }
 
-// awaitAcknowledged returns when this member has applied up to index; 0: all that was acknowledged
-// before the call, and how far that goes.
+// awaitAcknowledged waits until this member has applied index, and returns it. If index is 0 it
+// asks the leader for a read index first.
 func (g *Group) awaitAcknowledged(ctx context.Context, index uint64) (uint64, error) {
 	if !g.HasState() {
 		return 0, ErrNotOwned
@@ -113,16 +113,16 @@ func (g *Group) viewReplica(
 	return res
 }
 
-// readIndexes are a replica's questions how far the log goes.
+// readIndexes lets concurrent reads on a replica share calls for the read index.
 type readIndexes struct {
 	mu     sync.Mutex
 	next   *readIndex // not sent yet; nil: nobody needs it
 	asking bool       // one is on its way
 }
 
-// readIndex is a question that reads share, and its answer.
+// readIndex is one such call, and its result.
 type readIndex struct {
-	turn     chan struct{} // delivers once: whoever receives sends the question
+	turn     chan struct{} // delivers once: the receiver makes the call
 	answered chan struct{}
 	index    uint64
 	err      error
@@ -147,7 +147,7 @@ func (g *Group) askReadIndex(ctx context.Context) (uint64, error) {
 	return q.index, q.err
 }
 
-// join returns the next question.
+// join returns the next call.
 func (r *readIndexes) join() *readIndex {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,14 +161,14 @@ func (r *readIndexes) join() *readIndex {
 	return r.next
 }
 
-// sent is called when the next question is about to be sent: who comes now is too late for it.
+// sent is called just before the next call is made. Reads that arrive later need another one.
 func (r *readIndexes) sent() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.next = nil
 }
 
-// goOn lets the next question be sent, if there is one.
+// goOn lets the next call be made, if there is one.
 func (r *readIndexes) goOn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

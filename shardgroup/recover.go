@@ -176,8 +176,8 @@ func (g *Group) keepAnsweringLast() {
 	g.dep.Bus.Handle(g.method(endedMethod), answerWith(g.lastPosition()))
 }
 
-// AnswerForWitness is keepAnsweringLast after a restart, for the store of a witness of an older
-// generation.
+// AnswerForWitness lets a restarted node tell others where the log of its witness of an older
+// generation ends, without running that witness: see keepAnsweringLast.
 func AnswerForWitness(
 	b *bus.Bus, id slotmap.GroupID, generation uint64, store *persistence.GroupStore,
 ) error {

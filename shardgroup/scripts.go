@@ -35,13 +35,13 @@ const (
 
 var errScriptsRun = errors.New("scripts are being evaluated")
 
-// stateLock is held by who needs the state to stay as it is: from the evaluation of scripts until
-// their entry is applied. The leader's own entries that change the state need it too. Otherwise,
-// where keys expire all the time, a tick would come in between again and again, and a long script
-// would have to be evaluated anew each time.
+// stateLock keeps the state unchanged from the evaluation of scripts until their entry is applied.
+// The leader's own entries that change the state need it too. Otherwise, where keys expire all the
+// time, a tick would come in between again and again, and a long script would have to be evaluated
+// anew each time.
 type stateLock chan struct{} // capacity 1
 
-// hold waits for its turn, for so long at most.
+// hold takes the lock, and reports whether it got it within limit.
 func (s stateLock) hold(limit time.Duration) bool {
 	select {
 	case s <- struct{}{}:

@@ -210,7 +210,7 @@ func worthCompacting(grown, snapshot uint64) bool {
 	return grown >= max(snapshot/2, compactBytes)
 }
 
-// serveFull takes such a report.
+// serveFull records a member's report that its disk is full.
 func (g *Group) serveFull(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	id := string(body)
 	if nodeServer(id) != from.ServerID() {

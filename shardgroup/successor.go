@@ -14,9 +14,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// A leader that goes, or that is no data member, hands leadership over: it waits until a data
-// member has all there is, and then has it elected. The leadership loop does the last step (see
-// leadTerm), so that nothing is proposed meanwhile.
+// Leadership transfer. A leader that is stopping, is asked to by CLUSTER FAILOVER, or is a witness
+// waits until a data member has caught up, and then has it elected. Transfer runs the last step on
+// the leadership loop (leadTerm), so that no duty begins meanwhile.
 
 const (
 	// successorInterval is how often a witness that leads looks for a data member to take over:
@@ -54,13 +54,13 @@ func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
 		})
 	}
 	for failed := false; ; {
-		// Again: the last one may be gone by now, or who has asked for it.
+		// Choose anew each time: the successor, or the caller, may be gone by now.
 		to := g.awaitSuccessor(ctx, candidates)
 		if to == "" || node != "" && ctx.Err() != nil {
 			return errNoSuccessor
 		}
 		err := g.askTransfer(ctx, to)
-		lost := errors.Is(err, replica.ErrUnknown) // a message, perhaps: one more attempt
+		lost := errors.Is(err, replica.ErrUnknown) // perhaps a lost message: try once more
 		if !errors.Is(err, replica.ErrNotCaughtUp) && (!lost || failed) ||
 			!g.pause(ctx, catchUpPoll) {
 			return err
@@ -69,9 +69,9 @@ func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
 	}
 }
 
-// awaitSuccessor is the best of some data members to take over, once one of them is ready. Those
-// whose nodes answer are waited for; where none does, or when ctx ends, it is whoever may still be
-// alive, "" for none.
+// awaitSuccessor returns the most advanced of the data members that is ready to lead. It waits as
+// long as one of their nodes answers. If none does, or ctx ends, it returns bestSuccessor, which
+// may be "".
 func (g *Group) awaitSuccessor(ctx context.Context, data []string) string {
 	for {
 		waits := false
@@ -89,7 +89,7 @@ func (g *Group) awaitSuccessor(ctx context.Context, data []string) string {
 }
 
 // awaitOthers waits until the others are a majority that has the log, so that their group takes
-// writes without this member. Whose node does not answer is not waited for.
+// writes without this member. It does not wait for nodes that do not answer.
 func (g *Group) awaitOthers(ctx context.Context) {
 	for {
 		enough, waits := g.others(ctx)
@@ -143,7 +143,7 @@ func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
 	return waited
 }
 
-// successors are the other ones of some data members, the most advanced first.
+// successors returns data without this member, the most advanced first.
 func (g *Group) successors(data []string) []string {
 	states := g.peersNow()
 	others := slices.DeleteFunc(slices.Clone(data), func(id string) bool {
@@ -155,8 +155,8 @@ func (g *Group) successors(data []string) []string {
 	return others
 }
 
-// ready asks a data member how far it has come: ready to take over, or at least there, with the
-// member or before its node has started it.
+// ready asks a member for its applied index. ready: it is a voter and has nearly caught up.
+// answers: its node replied, even if it has not started the member yet.
 func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
 	defer cancel()
@@ -244,8 +244,8 @@ func (g *Group) dataMembers() (ids []string) {
 	return ids
 }
 
-// peersNow is what is known of the other members, none of them dead: nobody asks for how long this
-// one has led.
+// peersNow returns the state of the other members, for callers that do not need peerState.dead:
+// that is always false.
 func (g *Group) peersNow() map[string]peerState { return g.peerStates(nil) }
 
 func (g *Group) peerStates(since map[string]time.Time) map[string]peerState {
@@ -294,7 +294,7 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 	}
 }
 
-// errLogTooShort is why a witness begins anew that lacksNeededLog.
+// errLogTooShort makes a witness start again with an empty log: see lacksNeededLog.
 var errLogTooShort = fmt.Errorf("%w: no data member has what comes before this witness's log",
 	replica.ErrRolledBack)
 

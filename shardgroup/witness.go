@@ -172,7 +172,8 @@ func (g *Group) watchLog() {
 	}
 }
 
-// exchangeLog does it, unless the data are too large for that. bytes is what members lack.
+// exchangeLog replaces the log by the leader's snapshot, unless that saves too little. bytes is the
+// size of the log after the safe index.
 func (g *Group) exchangeLog(ctx context.Context, bytes uint64) error {
 	leader, _ := g.replica.Leader()
 	if leader == "" || leader == g.opt.ServerID {
