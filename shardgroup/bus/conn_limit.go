@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// connLimit bounds the number of connections that nobody vouches for: of callers in their
-// handshake, and of strangers after it. When there are too many, the one that has been quiet for
-// the longest time is closed. A peer needs a few round trips only, so somebody who merely holds
-// connections open cannot keep peers out, however many he has.
+// connLimit bounds the number of connections that are not known to be a member's: of callers in
+// their handshake, and of strangers after it. When there are too many, the one that has been quiet
+// for the longest time is closed. A peer needs a few round trips only, so somebody who merely holds
+// connections open cannot keep peers out, however many they are.
 type connLimit struct {
 	max int
 

@@ -1,10 +1,10 @@
 // Package bus is the cluster bus of a node: one port over which every Raft group and every
 // node-to-node call runs.
 //
-// Its job: to say who is speaking to whom before the first byte of a conversation (a preamble with
-// protocol version, cluster id, node and incarnation of both ends, and channel), to refuse with a
-// code what must not be spoken, to prove both ends to each other, and then either to hand the
-// connection to the Raft group it is meant for (a Layer) or to answer calls on it (Handle, Call).
+// Its job: to identify both ends of each connection (a preamble with protocol version, cluster id,
+// node and incarnation of both ends, and channel), to refuse with an error code a connection that
+// is not allowed, to authenticate both ends, and then either to hand the connection to the Raft
+// group it is meant for (a Layer) or to answer calls on it (Handle, Call).
 //
 // Not its job: who the members are (Resolve and Admit decide), what the bytes of a group mean, and
 // retrying a call.

@@ -12,12 +12,12 @@ import (
 // its caller has given up and somebody has done something else. It must not begin then: what it
 // asks for may be a change of the map that undoes a newer one.
 //
-// The callee judges that by its own clock, the time since it accepted the connection. Each pong
-// shows it. The caller takes it for the time at which the pong arrived, which is too early by the
-// pong's way, never too late; so the moment at which it gives up, put into that clock, is not later
-// than the real one. The first pong comes with the connection. A clock seen long ago may have
-// drifted: before a call the caller then asks again, which costs a round trip now and then. It also
-// does so if a pong was slow, and the callee therefore refuses requests that are in time.
+// So a request carries its deadline in the callee's clock, which is the time since the callee
+// accepted the connection. Each pong carries a reading of that clock. The caller treats it as taken
+// when the pong arrived. The converted deadline is therefore early by the pong's travel time, and
+// never late. The first pong comes with the connection. A clock seen long ago may have drifted:
+// before a call the caller then asks again, which costs a round trip now and then. It also does so
+// if a pong was slow, and the callee therefore refuses requests that are in time.
 
 // clockAge is for how long a pong tells the peer's time.
 const clockAge = 10 * time.Second

@@ -11,11 +11,11 @@ import (
 )
 
 // What follows a handshake with a secret is encrypted, with keys that only the two ends of that
-// handshake can compute. Else whoever passes a handshake on from one node to another, as he can at
-// a node's former address, could then speak as the first one.
+// handshake can compute. Otherwise an attacker who relays a handshake between two nodes, for
+// example from a node's former address, could then impersonate the caller.
 //
-// Both directions are rows of records: length (4, of what follows) | ciphertext. The nonce of a
-// record is its number.
+// Both directions are sequences of records: length (4, of what follows) | ciphertext. The nonce of
+// a record is its number.
 
 const (
 	maxRecord   = 64 << 10 // bytes of plain text

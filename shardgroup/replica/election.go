@@ -17,18 +17,18 @@ import (
 //  1. A follower measures for how long its leader has been silent. After an election time, and up
 //     to a quarter more at random, it tells the library, hashicorp/raft, to become a candidate
 //     (watchLeader, checkLeader). A witness waits twice as long.
-//  2. The library asks the others whether they would vote for it, and if a majority would, begins a
-//     new term and asks for their votes. What a voter answers is up to its filter (filter.go):
-//     nothing within ElectionFloor of a leader's request, for leases rest on that; after an
-//     election time of silence it votes by the log alone.
-//  3. A voter whose log is longer than the candidate's becomes a candidate itself at once
+//  2. The library runs a pre-vote (Raft thesis, section 9.6). If a majority agrees, it begins a new
+//     term and asks for votes. Each voter's filter (filter.go) refuses within ElectionFloor of a
+//     leader's request, because leases depend on that. After an election time of silence only term
+//     and log decide.
+//  3. A voter whose log is more up to date than the candidate's becomes a candidate itself at once
 //     (campaign), since it may be the only one that can win.
 //  4. The new leader serves nobody before an entry of its own term is applied. A witness hands over
 //     to a data member instead (shardgroup/successor.go).
 //
 // Leadership tells the code that runs this member when it begins and ceases to lead.
 //
-// A leader that goes on purpose has its successor elected without the silence (Transfer). The
+// A leadership transfer (Transfer; thesis, section 3.10) starts an election without a time-out. The
 // successor must have caught up. The leader's lease ends for the rest of the term before it asks
 // the successor to take over (endLease), and a transfer that neither succeeds nor ends fails the
 // member (watchTransfer). The reasons are in docs/adr/0012 and 0014.
@@ -37,8 +37,8 @@ import (
 // and a random time more, or at once when campaign is called. The library's own timer would fire
 // between one and two time-outs later. On a leader this loop sends the heartbeats (see idle.go).
 //
-// As long as the leader is heard no timer fires: its requests bring this loop to begin a new one.
-// (One that is put off instead would still wake the process at its old time.)
+// While the leader is heard no timer fires: its requests make this loop replace the timer. (A timer
+// that is only reset would still wake the process at its old time.)
 func (r *Replica) watchLeader() {
 	t := time.NewTimer(r.options.leaderTimeout())
 	defer func() { t.Stop() }()
@@ -134,8 +134,8 @@ func (r *Replica) awaitCandidacy() {
 }
 
 // firstElection lets a group of one, this member, elect its leader at once
-// instead of after a time-out: nobody else can lead it. The library takes a
-// request to take over as the reason.
+// instead of after a time-out: nobody else can lead it. It does so by giving the library a
+// TimeoutNow request.
 func (r *Replica) firstElection() {
 	if !r.newcomer.Load() && r.votes() && r.Configuration().Voters() == 1 {
 		r.filter.takeOver(r.ctx.Done())
@@ -183,7 +183,7 @@ func (r *Replica) candidateStatus(id string) candidateStatus {
 	return unknownVoter
 }
 
-// eligible reports whether the candidate's log is as good as ours.
+// eligible reports whether the candidate's log is at least as up to date as ours.
 func (r *Replica) eligible(req *raft.RequestPreVoteRequest) bool {
 	index, term := r.lastEntry()
 	return req.LastLogTerm > term || req.LastLogTerm == term && req.LastLogIndex >= index
@@ -239,8 +239,8 @@ func (r *Replica) followLeadership() {
 	}
 }
 
-// observeLeadership looks how things stand, and tells the evidence. A disk that stalls does not
-// count here: the library gives no signal when that is over.
+// observeLeadership reads the library's role and term, and updates the evidence. A disk that stalls
+// does not count here: the library gives no signal when that is over.
 func (r *Replica) observeLeadership(before LeaderChange) LeaderChange {
 	term, ok := r.electedTerm()
 	if before.Leader && (!ok || term != before.Term) {
@@ -273,8 +273,8 @@ func nextChange(told, now LeaderChange) (next LeaderChange, pending bool) {
 // Transfer hands leadership to a caught-up voter, after the change of the
 // configuration that is under way, if there is one. It returns nil when this
 // member does not lead any more, ErrNotRun when nothing was begun, and
-// otherwise an error after which this member leads on. If it has sent the request to take over it
-// has no lease until the end of the term: nobody knows when one arrives that got no answer.
+// otherwise an error after which this member leads on. If it has sent TimeoutNow it has no lease
+// for the rest of the term: an unanswered request may still arrive.
 func (r *Replica) Transfer(ctx context.Context, id string) error {
 	if !r.poll(ctx, r.changing.TryLock) {
 		return notRun(ErrBusy)
@@ -320,7 +320,7 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 }
 
 // endLease ends the lease of the term in which a transfer was begun, and returns that term. It is
-// called before the first byte of the request to take over.
+// called before the first byte of TimeoutNow is sent.
 func (r *Replica) endLease() (term uint64) {
 	term = r.transferred.Load()
 	for last := r.noLease.Load(); last < term; last = r.noLease.Load() {

@@ -18,8 +18,9 @@ import (
 // that somebody has to wait for the witness, so it gets everything at once as soon as it may be
 // needed:
 //
-//   - The data members that keep up are no majority by themselves (dispensable). So it is where a
-//     replica is down or far behind, and while four members vote because one takes another's place.
+//   - The data members that keep up are no majority by themselves (dispensable). That is the case
+//     when a replica is down or far behind, and while four members vote because one takes another's
+//     place.
 //   - A data member keeps up no longer. The leader looks every lookInterval whether they have what
 //     was there two looks ago. (One look ago is too strict: on a busy machine every replica is that
 //     late now and then, and witnesses that get more messages make it busier.) So a write waits for
@@ -29,10 +30,10 @@ import (
 //   - The leader hands over, or the configuration changes (feedWitnesses).
 //   - The witness is a learner, or has more to catch up on than one request holds.
 //
-// How it is done: the library's goroutine that sends to the witness comes to hold with the first
-// entry, as it comes to awaitEntries when there is none, and stays there. Before it goes on, fill
-// adds to its request what has come meanwhile, and the library counts from there. Heartbeats have a
-// goroutine of their own, so leases and elections do not know of all this.
+// The library's goroutine that sends to the witness blocks in feeder.hold with the first entry.
+// Before the request is sent, fill adds the entries that were appended meanwhile, and the library
+// continues after them. Heartbeats have a goroutine of their own, so leases and elections do not
+// know of all this.
 //
 // Requests to data members are not held back, but filled too: the library does not look at the size
 // of entries, and 64 of the largest would take 4 GB, here and where they go. So it puts only

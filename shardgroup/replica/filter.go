@@ -15,7 +15,7 @@ import (
 
 // The filter stands between the network and the library: every request of a peer passes it, one at
 // a time and in order (run). It decides about votes, answers heartbeats while the library is busy,
-// and limits how much one request commits. Its part in snapshots stands in snapshots.go, and
+// and limits how much one request commits. Its part in snapshots is in snapshots.go, and
 // rollback.go tells how it notices entries that the group has lost.
 //
 // Votes. The filter decides where the library would decide wrongly (vote, preVote):
@@ -27,9 +27,9 @@ import (
 //   - Once the leader has been silent for an election time this member votes as if it knew no
 //     leader. The library refuses every candidate until its own timer has run out, up to twice as
 //     late: a new leader would have to wait for the last member to notice, not for the first.
-//   - That holds for a candidate too. The library stays one when the leader of its term sends it a
-//     snapshot, or anything during a transfer. It knows that leader from then on, and if that one
-//     were lost it would refuse all other candidates for ever.
+//   - The same applies while this member is a candidate. The library remains a candidate when the
+//     leader of its term sends it a snapshot, or anything during a transfer. It knows that leader
+//     from then on, and if that one were lost it would refuse all other candidates for ever.
 //   - A candidate that asks a moment before that time gets its answer a moment later. If it were
 //     refused it would try again only an election time later.
 //   - A candidate that this member's configuration does not list as a voter gets a vote too, as
@@ -39,28 +39,27 @@ import (
 //   - A member without any configuration has no log to compare with, and votes for nobody.
 //
 // Heartbeats. The library stores a leader's entries in the same loop that answers its heartbeats.
-// So if the disks of a majority took half a second for a write, or it was one of some ten
-// megabytes, a leader would hear nothing, and give up: its clients would get INDETERMINATE, for a
-// change of leader that helps nobody.
+// So if a write took half a second on a majority, because of slow disks or a very large entry, the
+// leader would get no answers and step down. Its clients would get INDETERMINATE, and the next
+// leader would do no better.
 //
 // While the library is busy with a request of a leader it cannot vote, nor follow anybody else. So
-// the filter answers that leader's heartbeats in its place (answerHeartbeat). It gives the promise
-// before it looks whom the library follows, and lets no vote pass after that, so leases may rest
-// on the answer. But a request for a vote that waits for the library has passed already. From then
-// on heartbeats wait, too. Where a disk takes longer than DiskStall its leader hears nothing, as
-// with any other fault.
+// the filter answers that leader's heartbeats in its place (answerHeartbeat). It renews the promise
+// not to vote before it checks which leader the library follows, so leases may rely on the answer.
+// The exception is a RequestVote that has passed the filter and waits for the library: from then on
+// heartbeats wait too. Where a disk takes longer than DiskStall its leader hears nothing, as with
+// any other fault.
 //
-// Whoever gets no answer asks again, on a new connection, for as long as the library is busy. A
-// disk can hang for hours, and a request may have some megabytes. So of all that a peer asks the
-// latest request of each kind is kept (answerOrKeep), and those before are answered with an error:
-// the peer has one at a time on its way, and has given them up.
+// A peer that gets no answer retries, on a new connection, for as long as the library is busy. A
+// disk can hang for hours, and a request may have some megabytes. So the filter keeps only a peer's
+// latest request of each kind (answerOrKeep), and fails the earlier ones, for which the peer no
+// longer waits.
 //
 // Commits. The library hands committed entries to the state machine in the loop that answers
 // requests for votes, and waits there while the state machine is behind. As a rule that is not for
-// long: a request says no more than that its own entries are committed. But a member that was
-// started again hears from its leader's first request that all of its log is, a million entries
-// perhaps. If the leader died then, nobody could be elected who needs this member's vote before all
-// were applied.
+// long: a request says no more than that its own entries are committed. But a restarted member
+// learns from the leader's first request that its whole log is committed, perhaps a million
+// entries. If the leader died then, this member could not vote until it had applied them all.
 //
 // So the filter has the library commit commitStep entries of such a request (limitCommit). For the
 // others it makes requests itself, one after the other, and lets what comes meanwhile pass in
@@ -256,7 +255,7 @@ func (f *filter) pass(rpc raft.RPC, stop <-chan struct{}) bool {
 
 func header() raft.RPCHeader { return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax} }
 
-// hear notes a request of a leader, unless it is one of the past.
+// hear notes a request of a leader, unless its term is stale.
 func (f *filter) hear(term uint64) {
 	if term < f.member.Term() {
 		return
@@ -277,7 +276,7 @@ func (f *filter) tellAfter(d time.Duration) {
 	f.tellFrom.Store(int64(time.Since(f.began) + d))
 }
 
-// promise begins the promise anew.
+// promise renews this member's promise not to vote for ElectionFloor.
 func (f *filter) promise() {
 	now := time.Now()
 	f.heard.Store(&now)
@@ -297,8 +296,8 @@ func (f *filter) silence() time.Duration {
 	return time.Since(f.began)
 }
 
-// vote handles a request for a vote. One that comes of a transfer is the
-// library's, promise or not: the leader gave its lease up before.
+// vote handles RequestVote. One that a leadership transfer caused passes despite the promise: the
+// leader has given up its lease.
 func (f *filter) vote(rpc *raft.RPC, req *raft.RequestVoteRequest) (refused bool) {
 	known := f.member.candidateStatus(string(req.ID))
 	if known == noConfiguration || f.promised() && !req.LeadershipTransfer {
@@ -316,7 +315,7 @@ func (f *filter) vote(rpc *raft.RPC, req *raft.RequestVoteRequest) (refused bool
 	return false
 }
 
-// preVote handles a candidate's question whether it would get a vote.
+// preVote handles RequestPreVote.
 func (f *filter) preVote(rpc *raft.RPC, req *raft.RequestPreVoteRequest) (answered bool) {
 	resp := &raft.RequestPreVoteResponse{RPCHeader: header(), Term: f.member.Term()}
 	known := f.member.candidateStatus(string(req.ID))

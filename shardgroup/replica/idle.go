@@ -8,16 +8,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What an idle group costs is how often it wakes processes: each time takes some 50 µs of
-// processor, whatever is done then. Left alone the library does that all the time: a leader sends
-// each follower its commit index every 20 to 40 ms and a heartbeat every 50 to 100, each at a
-// moment of its own. Here (docs/adr/0032):
+// The cost of an idle group is the number of wake-ups: each takes about 50 µs of processor time,
+// however little it does. Left alone the library does that all the time: a leader sends each
+// follower its commit index every 20 to 40 ms and a heartbeat every 50 to 100, each at a moment of
+// its own. Here (docs/adr/0032):
 //
-//   - A leader sends its heartbeats to all followers together, three in the time that it leads on
-//     without answers, and often enough for the read lease. All leaders do so at the same moments,
-//     multiples of the interval by the wall clock. So a process wakes once for all of its groups,
-//     and still each group speaks for itself: one that hangs is not reported alive by its node, and
-//     holds up nobody else's heartbeat.
+//   - A leader sends its heartbeats to all followers together, three within the time after which it
+//     would step down for lack of answers, and often enough for the read lease. All leaders do so
+//     at the same moments, multiples of the interval by the wall clock. So a process wakes once for
+//     all of its groups, and still each group speaks for itself: one that hangs is not reported
+//     alive by its node, and holds up nobody else's heartbeat.
 //   - The library's own time-outs are longTimeoutFactor times as long while this member leads, or
 //     hears its leader: its timers do not fire. If its main loop is held up by a disk, and with it
 //     the heartbeats from here, its own still come before a follower gives up.
@@ -42,9 +42,8 @@ func (o Options) heartbeatInterval() time.Duration {
 	return min(o.leaderLease()/heartbeatsPerLease, maxHeartbeatInterval)
 }
 
-// UntilCommon returns how long a periodic task waits for its next turn, about once in every. The
-// turns of all nodes fall on moments at which leaders send heartbeats, so that idle processes do
-// not wake up more often.
+// UntilCommon returns how long a task with a period of about every should sleep. It then wakes at a
+// moment at which leaders send heartbeats, and costs an idle process no extra wake-up.
 func UntilCommon(every time.Duration) time.Duration {
 	heartbeats := (every + maxHeartbeatInterval - 1) / maxHeartbeatInterval
 	return untilCommon(time.Now(), heartbeats*maxHeartbeatInterval)

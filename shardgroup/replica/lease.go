@@ -19,10 +19,10 @@ import (
 //   - Confirm: that moment comes after the call. This costs a round of heartbeats, and needs no
 //     clock.
 //
-// shardgroup/read.go tells the whole way of a read.
+// shardgroup/read.go describes the whole read path.
 
 // LeaseValid reports whether this member leads and holds a lease, so that it may answer with what
-// it has read. Read first, and ask then. It costs a few loads from memory.
+// it has read. Call it after reading. It costs a few loads from memory.
 //
 // It needs an entry of this term to be applied (Raft's own do not count), for
 // only then does the state machine hold all that earlier leaders committed;
@@ -126,7 +126,7 @@ func (r *Replica) confirmLoop() {
 // AppendEntries was started that the peer answered with success in the
 // leader's term. At that moment or later the peer followed this leader, so it
 // had not voted in a newer term, and it votes in none before ElectionFloor has
-// passed. A majority of such moments is what reads stand on.
+// passed. A majority of such moments proves leadership for reads.
 //
 // A moment is a time, for the lease, and a place in the order in which
 // AppendEntries were started, for Confirm: which needs no clock.

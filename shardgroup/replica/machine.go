@@ -11,7 +11,7 @@ import (
 	"github.com/redoubtdb/redoubt/persistence"
 )
 
-// How committed entries reach the owner's StateMachine. The library calls machine, which gives an
+// How committed entries reach the owner's StateMachine. The library calls machine, which passes an
 // entry on only when it is durable here (stores.go) and the member is not held before it
 // (suspect.go). machine also notes what is applied, since the library's own index runs ahead. After
 // the first error it halts, and the state machine gets nothing more.

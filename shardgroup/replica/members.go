@@ -245,7 +245,7 @@ func needsAnotherVoter(c Configuration, id string) error {
 	return nil
 }
 
-// caughtUp reports whether a member could take part without delaying others.
+// caughtUp returns nil if a member could take part without delaying others.
 func (r *Replica) caughtUp(id string) error {
 	term, ok := r.LeadingTerm()
 	if !ok {
@@ -480,7 +480,7 @@ func (r *Replica) storeLeaderCommits(h leaderCommits) error {
 	return nil
 }
 
-// lookForNewcomer finds out whether this member is one, before the library starts.
+// lookForNewcomer finds out whether this member is a newcomer, before the library starts.
 func (r *Replica) lookForNewcomer(d Deps) error {
 	blank, err := IsBlank(d.Store)
 	if err := errors.Join(err, r.loadLeaderCommits()); err != nil {

@@ -14,7 +14,7 @@ import (
 // How an entry is proposed, and what its proposer learns. Propose hands it to the library without
 // waiting for the disk. Wait returns one of three outcomes: it is applied here (nil), it is in no
 // log and never will be (ErrNotRun), or nobody knows (ErrUnknown); classify decides which.
-// shardgroup/commit_loop.go tells the whole way of a write.
+// shardgroup/commit_loop.go describes the whole write path.
 
 // Proposal is an entry on its way. Its Wait must be called, once.
 type Proposal struct {
@@ -108,12 +108,11 @@ func (w *Waiter) Wait(p *Proposal) error {
 // await waits for a future of the library until it is answered, the context
 // ends or the replica stops.
 //
-// The library does not answer every future: what stands in its queues when it
-// shuts down, or behind a disk that hangs, is never answered, and Error would
-// block for ever. It does however look at the field ShutdownCh, which some of
-// its futures set and others do not; await sets it for all of them. The field
-// is exported but its struct is not, hence reflection. TestAwaitField fails
-// if a new version of the library moves it.
+// The library does not answer every future: what is in its queues when it shuts down, or behind a
+// disk that hangs, is never answered, and Error would block for ever. It does however look at the
+// field ShutdownCh, which some of its futures set and others do not; await sets it for all of them.
+// The field is exported but its struct is not, hence reflection. TestAwaitField fails if a new
+// version of the library moves it.
 func (r *Replica) await(ctx context.Context, f raft.Future) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -1,17 +1,16 @@
 // Package replica is one member of one Raft group, and the only place besides
 // persistence that knows hashicorp/raft.
 //
-// Its job: to start and stop the member, to propose entries and say honestly
-// what became of them, to tell who leads and whether this member may read as
-// leader (lease, quorum), to change the configuration one step at a time, to
-// hand leadership over, to decide when a snapshot is due, and to work around
+// Its job: to start and stop the member, to propose entries and report what became of them, to tell
+// who leads and whether this member may read as leader (lease, quorum), to change the configuration
+// one step at a time, to hand leadership over, to decide when a snapshot is due, and to work around
 // what the library leaves to its user (see DESIGN.md).
 //
 // This file starts and stops a member, from what options.go describes. It wraps each part of the
 // library: the log (stores.go), snapshots (snapshots.go), what is sent to other members
 // (transport.go, entries.go), what comes in from them (filter.go), and the state machine
-// (machine.go). What the owner asks of a member stands in propose.go, lease.go, election.go,
-// members.go and status.go.
+// (machine.go). What the owner asks of a member is in propose.go, lease.go, election.go, members.go
+// and status.go.
 //
 // Not its job: what an entry means, which configuration is desired, group commit,
 // and what a client is told.

@@ -21,16 +21,16 @@ import (
 //     takes another one (snapshotLoop, TakeSnapshot).
 //  2. The state machine freezes its state, which takes constant time, and goes on. The frozen state
 //     is written to disk in short turns (snapshotStore).
-//  3. When it is there the library cuts the log, but for a tail that is less to send than the
-//     snapshot (trailing), for members that are a little behind.
+//  3. When the snapshot is stored the library compacts the log. It keeps a tail for members that
+//     lag a little, as long as that is smaller than the snapshot (trailing).
 //  4. A member that needs entries from before that tail is sent the leader's snapshot, and needs
 //     the log after it next. To store and to load a large one takes minutes, in which the leader
 //     takes more snapshots. If it cut its log after them as usual, that member would need one
 //     snapshot after another and never catch up. So the leader keeps what such members need
 //     (deliveries).
 //  5. The member installs the snapshot unless it has all of it already (install).
-//  6. At a start the newest whole snapshot is loaded, and the log after it applied. One that turns
-//     out to be damaged is replaced by a new one (snapshotDamaged).
+//  6. At a start the newest whole snapshot is loaded, and the log after it applied. A running
+//     member that finds its snapshot damaged takes a new one (snapshotDamaged).
 //
 // What a snapshot holds is committed, so every later leader has the same. The library does not use
 // that: it looks for the entry before those that it is sent in its log only, and, after it has
@@ -521,7 +521,8 @@ func (r *Replica) StoreSnapshot(about []byte, file io.Reader) error {
 	return r.storeSnapshot(about, file, false)
 }
 
-// storeSnapshot does that, in short turns if nobody waits for it.
+// storeSnapshot is StoreSnapshot. With yields it writes in short turns, so as not to delay
+// requests.
 func (r *Replica) storeSnapshot(about []byte, file io.Reader, yields bool) error {
 	var m raft.SnapshotMeta
 	if err := json.Unmarshal(about, &m); err != nil {

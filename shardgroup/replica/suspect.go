@@ -29,7 +29,7 @@ import (
 //   - carefulEntries after a place where a process has died.
 //   - All up to an entry at which the member has promised to hold.
 //
-// There are two ways on, and shardgroup/hold.go finds out which:
+// A hold can end in two ways, and shardgroup/hold.go finds out which:
 //
 //   - Another member has applied the entry. Then its state, as a snapshot, takes the place of this
 //     one's.
@@ -40,11 +40,11 @@ import (
 //
 //   - A hold is a promise not to apply the entry. It outlives restarts. It ends by one of the two
 //     ways, or when it is certain that the entry will never be skipped (WithdrawPromise).
-//   - Who has applied an entry once, and answered clients perhaps, remembers it (markApplied) and
-//     never agrees to skip it, even if its own process dies when it applies the entry again. It
-//     tries anew at each start. A loss of power may take marks back, and then all that is in the
-//     log counts as applied; unless a process has died before, for then the mark of that is
-//     durable, and a later success is made so (noteApplied) before any client hears of it.
+//   - A member that has applied an entry once, and may have answered clients, remembers it
+//     (markApplied) and never agrees to skip it, even if its own process dies when it applies the
+//     entry again. It tries anew at each start. A loss of power may take marks back, and then all
+//     that is in the log counts as applied; unless a process has died before, for then the mark of
+//     that is durable, and a later success is made so (noteApplied) before any client hears of it.
 //   - A server that has lost its disk, or has left the group, cannot say whether it applied the
 //     entry. If it may have received it (Recipients), the entry is never skipped.
 //   - A member by the map whose log is still empty promises to hold there too (PromiseHold). The

@@ -19,7 +19,7 @@ import (
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
 //   - A member does not ask for votes while it has promised not to vote (filter.go).
-//   - A request to take over carries the term whose lease has ended for it (TimeoutNow).
+//   - TimeoutNow carries the term whose lease the leader gave up for it.
 //
 // Below the library's transport lie the connections (streams). All are kept, so that Shutdown can
 // close them, and their deadlines count from the last progress.
@@ -64,9 +64,9 @@ var (
 // Consumer gives the library the requests that the filter lets through.
 func (t *transport) Consumer() <-chan raft.RPC { return t.filter.out }
 
-// SetHeartbeatHandler is not obeyed: with it, heartbeats would be handled on
-// the connection's goroutine, racing with the main loop (hashicorp/raft #695).
-// Without it they take the same way as every request.
+// SetHeartbeatHandler does nothing. With a handler, heartbeats would be handled on the connection's
+// goroutine, racing with the main loop (hashicorp/raft #695). Without it they take the same way as
+// every request.
 func (t *transport) SetHeartbeatHandler(f func(raft.RPC)) {
 	if t.exposed.has(hazardHeartbeats) {
 		t.NetworkTransport.SetHeartbeatHandler(f)
@@ -227,7 +227,7 @@ func (t *transport) RequestVote(
 	return t.retry(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
 }
 
-// RequestPreVote asks for a vote without obligation.
+// RequestPreVote asks whether a peer would vote for this member.
 func (t *transport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest,
 	resp *raft.RequestPreVoteResponse,
