@@ -10,7 +10,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Everything this package writes stands in an envelope:
+// Everything this package writes is wrapped in an envelope:
 //
 //	version  1 byte   what it is, in which version; a number is never reused
 //	crc32c   4 bytes  big endian, over version and body

@@ -12,7 +12,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// How the cluster's level rises. What a level is stands in slotmap/level.go.
+// How the cluster's level rises. slotmap/level.go explains levels.
 //
 // As long as the leader's build knows a higher level than the cluster has, the leader asks all
 // nodes of the map, about once a second, which is the highest one that each of them knows. If every
@@ -21,9 +21,9 @@ import (
 // another node has come meanwhile.
 //
 // A node that does not answer is waited for, also one that has failed: it may come back with any
-// build. One from before there were levels does not know the question, which says enough. What
-// nodes have answered is not kept: each may come back with an older build at any time, until the
-// level has risen.
+// build. A build from before there were levels lacks the method, and so keeps the level where it
+// is. What nodes have answered is not kept: each may come back with an older build at any time,
+// until the level has risen.
 //
 // A node that is restarted with an older build after its answer, and before the change is
 // committed, ends when it meets the change, as it would if it had been restarted a moment later.

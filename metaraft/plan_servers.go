@@ -154,10 +154,9 @@ func (p *planner) dropVoter() bool {
 	return true
 }
 
-// tooMany reports whether the group is better off with less voters: above the number wanted, and
-// without failed ones that nobody can replace, as far as their going lets it survive one failure
-// more: three that live are better than five of which two have failed, but two are not better than
-// three.
+// tooMany reports whether the group should have fewer voters: it has more than are wanted, or it
+// would tolerate one more failure without failed voters that cannot be replaced. Three live voters
+// are better than five of which two have failed, but two are not better than three.
 func (p *planner) tooMany(voters []*slotmap.Node) bool {
 	if len(voters) > p.wanted() {
 		return true

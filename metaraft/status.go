@@ -25,8 +25,8 @@ func (m *Member) Leader() string {
 	return leader
 }
 
-// Pending says what the group still lacks, "" for nothing: if it has three nodes that are well, it
-// can lose one then, and the cluster has every command that all its nodes know.
+// Pending describes what the group is waiting for: a leader, more voters, or a rise of the level.
+// It returns "" if the group is settled.
 func (m *Member) Pending() string {
 	now := m.Map()
 	if now == nil || m.Leader() == "" {

@@ -8,7 +8,7 @@ import (
 )
 
 // DeferringLog is a log whose entries can be stored before they are durable, so that whoever stores
-// them may do something else meanwhile. One append may be not durable at a time: a crash then
+// them may do something else meanwhile. At most one append is unsynced at a time: a crash then
 // leaves a torn end and nothing worse.
 type DeferringLog interface {
 	raft.LogStore

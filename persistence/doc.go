@@ -6,8 +6,8 @@
 // elections and keeps no membership; that is the replica's.
 //
 // Invariants:
-//   - What a method that stores has returned from without error survives a
-//     crash of the process, and, unless NoSync, of the machine.
+//   - A write that has returned nil survives a crash of the process and, unless NoSync is set, of
+//     the machine. StoreUnsynced and Marks are the exceptions: they have a Sync of their own.
 //   - A write that finds the disk full waits for space; it is no failure.
 //   - After a write has failed nothing is written any more through that
 //     GroupStore: a disk that lost a write must not be trusted with the next.

@@ -322,10 +322,9 @@ func (l *guardedLog) store(entries []*raft.Log, write func() error) error {
 	return err
 }
 
-// mustSync reports whether one of some entries is synced even with NoSync. Those that say who is in
-// the group are: the first of all is what makes a group, and members that forget the others do not
-// know whose votes count. With appendfsync everysec it is writes that may be lost, and not the
-// group. SyncEntry names others.
+// mustSync reports whether any of the entries must be synced even with NoSync. Configuration
+// entries must: the first one creates the group, and a member that loses one does not know whose
+// votes count. appendfsync everysec may lose writes, but not the group. SyncEntry can name more.
 func (o *GroupOptions) mustSync(entries []*raft.Log) bool {
 	return slices.ContainsFunc(entries, func(e *raft.Log) bool {
 		return e.Type == raft.LogConfiguration ||

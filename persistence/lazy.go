@@ -110,9 +110,9 @@ func (f lazyFile) Close() error {
 	return f.WritableFile.Close()
 }
 
-// unsyncedName stands in a group's directory while its log may hold entries that no
-// sync has followed. After a crash of the machine the last segment may then have holes
-// anywhere, so that what is written after one proves no damage.
+// unsyncedName is a file that exists in a group's directory while its log may hold entries that no
+// sync has followed. After a crash of the machine the last segment may then have holes anywhere, so
+// that what is written after one proves no damage.
 const unsyncedName = "unsynced"
 
 func isUnsynced(dir string) (bool, error) {

@@ -233,11 +233,10 @@ func rotate(state types.PersistentState, found segmentScan) types.PersistentStat
 		Segments: append(segments, next)}
 }
 
-// closed.json stands in a group's directory while the group is closed after a
-// clean stop. It tells where the log ended: entries at the end that are damaged
-// then cannot pass for those that a crash tore. Of a bolt file it has the
-// checksum: bolt has none, and must not be let near a damaged file, in which it
-// may panic, or loop until memory is full.
+// closed.json exists in a group's directory while the group is closed after a clean stop. It tells
+// where the log ended: entries at the end that are damaged then cannot pass for those that a crash
+// tore. Of a bolt file it has the checksum: bolt has none, and must not be let near a damaged file,
+// in which it may panic, or loop until memory is full.
 const closedName = "closed.json"
 
 // closedInfo is closed.json.

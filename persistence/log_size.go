@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SizedLog is a log that knows what its entries take. Both answers may be some 100 KiB too large.
+// SizedLog is a log that knows the size of its entries. Both answers may be some 100 KiB too large.
 type SizedLog interface {
 	raft.LogStore
 	// Bytes is what all entries take.

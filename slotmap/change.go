@@ -1,6 +1,7 @@
 package slotmap
 
-// Kind says what a Change does. Kinds stand in logs: a name is never reused for another meaning.
+// Kind says what a Change does. Kinds are stored in logs: a name is never reused for another
+// meaning.
 type Kind string
 
 // The kinds of changes. Each is idempotent: see the constructor of the same name.
@@ -164,9 +165,9 @@ func Leave(id NodeID, incarnation string) Change {
 	return Change{Kind: KindLeave, ID: id, Incarnation: incarnation}
 }
 
-// Leave is the function of that name, for a node whose group can do without it as it is by this
-// map. The change may arrive late, when others are back that need the node: with any other version
-// of the map ErrVersion.
+// Leave is like the function Leave, for a node that its group can spare according to this map. The
+// change may arrive late, when the group needs the node again. So from LevelSecond on it fails with
+// ErrVersion on any other version of the map.
 func (m *Map) Leave(id NodeID, incarnation string) Change {
 	c := Leave(id, incarnation)
 	if m.Allows(LevelSecond) {
@@ -179,7 +180,7 @@ func (m *Map) Leave(id NodeID, incarnation string) Change {
 // to, and has no other member that stays.
 func SetLeaving(id NodeID) Change { return Change{Kind: KindSetLeaving, ID: id} }
 
-// SetLeaving is the function of that name, for the node as it is in this map. If it has been
+// SetLeaving is like the function SetLeaving, for the node as it is in this map. If it has been
 // forgotten since, and has come back: ErrIncarnation.
 func (m *Map) SetLeaving(id NodeID) Change {
 	c := SetLeaving(id)
@@ -196,7 +197,7 @@ func DropMember(id NodeID, group GroupID) Change {
 	return Change{Kind: KindDropMember, ID: id, Group: group}
 }
 
-// DropMember is the function of that name, for the node as it is in this map. If it has been
+// DropMember is like the function DropMember, for the node as it is in this map. If it has been
 // forgotten since, and is a member again: ErrIncarnation.
 func (m *Map) DropMember(id NodeID, group GroupID) Change {
 	c := DropMember(id, group)
@@ -212,7 +213,7 @@ func DropFormer(id NodeID, group GroupID) Change {
 	return Change{Kind: KindDropFormer, ID: id, Group: group}
 }
 
-// DropFormer is the function of that name, for the group as it is in this map. The change may
+// DropFormer is like the function DropFormer, for the group as it is in this map. The change may
 // arrive late, when the node has come back to the group and moved away once more: with any other
 // version of the map ErrVersion.
 func (m *Map) DropFormer(id NodeID, group GroupID) Change {

@@ -6,8 +6,8 @@ import "fmt"
 // is upgraded by being restarted with a newer build, one node after another, while the cluster
 // serves. So for a while builds of different ages read the same logs, and one that finds something
 // there that it does not know must stop: it never guesses. Therefore each cluster has a level,
-// which stands in its map. Nothing is written that needs a higher one. The metadata leader raises
-// it as soon as all nodes know more (metaraft/level.go); it never falls.
+// which is stored in its map. Nothing is written that needs a higher one. The metadata leader
+// raises it as soon as all nodes know more (metaraft/level.go); it never falls.
 //
 // # When you add something
 //
@@ -19,7 +19,7 @@ import "fmt"
 //     make the next one, and set NewestLevel.
 //  2. Write the new thing only where Map.Allows says so, or Ctx.Level, or the level of a machine
 //     that is frozen. A command needs no more than the level in its Spec.
-//  3. Read it without asking for the level: what stands in a log or a snapshot was allowed there.
+//  3. Read it without asking for the level: what is in a log or a snapshot was allowed there.
 //  4. What an older level means never changes: entries of it are in somebody's log.
 //
 // Calls between nodes need no level as long as they are JSON: new fields are omitted when they are
@@ -28,7 +28,7 @@ import "fmt"
 // have forgotten.
 type Level uint8
 
-// The levels. A number is never reused; what a level adds stands here.
+// The levels. A number is never reused; what a level adds is listed here.
 const (
 	// LevelFirst is that of all clusters before there were levels.
 	LevelFirst Level = 1

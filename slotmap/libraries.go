@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// Text may have any bytes. JSON has only those that are UTF-8, and replaces all others, so a Text
-// stands there as base64.
+// Text is a string of arbitrary bytes. It is encoded as base64, since JSON replaces invalid UTF-8.
 type Text string
 
 // MarshalText implements encoding.TextMarshaler.
@@ -24,7 +23,7 @@ func (t *Text) UnmarshalText(b []byte) error {
 }
 
 // Library is a library of functions (FUNCTION LOAD). All nodes of the cluster have the same ones,
-// also those that join later. Who makes the change has checked the code.
+// also those that join later. The caller that makes the change has checked the code.
 type Library struct {
 	Name      string     `json:"name"`
 	Code      Text       `json:"code"`

@@ -86,7 +86,7 @@ func (m *Map) ByServerID(serverID string) *Node {
 func (m *Map) Owner(slot uint16) GroupID { return m.slot(slot).owner }
 
 // SlotEpoch returns the fence of the slot's assignment. It grows whenever ownership takes a step.
-// Only a claim of a seized slot goes back, to the claimer's step: a seizure is none (rebuild.go).
+// It decreases only when a group claims a seized slot, to the epoch of that claim (rebuild.go).
 func (m *Map) SlotEpoch(slot uint16) uint64 { return m.slot(slot).epoch }
 
 // OwnedSince returns the fence with which the slot's owner got it, or with which its last owner
@@ -116,7 +116,7 @@ func (m *Map) Count(g GroupID) int { return m.index.counts[g] }
 // Assigned returns the number of slots that have an owner.
 func (m *Map) Assigned() int { return m.index.assigned }
 
-// State reports whether the cluster is complete, in CLUSTER INFO's words.
+// State is cluster_state of CLUSTER INFO.
 type State string
 
 // The two states of a cluster.

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Migration is slots on their way, with their keys, from one group to another. The map says how far
-// it is; shardgroup/migrate.go tells the whole story.
+// Migration is a move of slots, with their keys, from one group to another. The map says how far it
+// is; shardgroup/migrate.go tells the whole story.
 //
 //	copying ──ReleaseMigration──► releasing ──FinishMigration──► done
 //	   ▲ ◄────ReturnMigration────────┘

@@ -26,9 +26,9 @@ import (
 //   - Hand-overs and migrations under way are called off, but the slots keep their epochs: whether
 //     an owner has released them, and who has taken them up since, only the groups' logs can tell.
 //   - A group that serves slots by a step that the map does not know tells it so (ClaimSlots): the
-//     groups' logs are what is true of the slots. The claim has no effect if the map has taken a
-//     step with the slot since. If nobody serves a slot that was on its way, the group that had
-//     it last takes it up (RetakeSlots).
+//     groups' logs are the authority on slots. The claim has no effect if the map has taken a step
+//     with the slot since. If nobody serves a slot that was on its way, the group that had it last
+//     takes it up (RetakeSlots).
 //   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten, or has
 //     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
 //     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
@@ -126,9 +126,9 @@ func (m *Map) LacksVersion(version uint64) bool {
 	})
 }
 
-// ByForgotten reports whether this map has come from one with which only nodes began anew that
-// others had forgotten. now is the map of these others, of the same cluster. A node that is all
-// that is left of them follows all the same.
+// ByForgotten reports whether this map descends from a rebuild made only by nodes that now, another
+// map of the same cluster, has forgotten. The nodes of now must not adopt this map then. It is
+// false if now has a single node.
 func (m *Map) ByForgotten(now *Map) bool {
 	return len(now.nodes) > 1 && slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
 		return r.From < now.Version && now.Version < r.Began && len(r.By) > 0 &&
@@ -150,8 +150,8 @@ func (m *Map) isGone(id NodeID) bool {
 	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool { return slices.Contains(r.Gone, id) })
 }
 
-// Behind reports whether a group's log is right about a slot, and this map is not, if the log's
-// last step with the slot has this epoch. That is never so unless the metadata group was rebuilt.
+// Behind reports whether this map has missed the step with this epoch that a group's log has for
+// the slot. Then the log is right. It happens only after the metadata group was rebuilt.
 func (m *Map) Behind(slot uint16, epoch uint64) bool {
 	s := m.slot(slot)
 	return len(m.rebuilds) > 0 && (epoch > s.lastStep() || s.seizureYieldsTo(epoch))
