@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -281,88 +280,6 @@ func (g *Group) safeIndex() uint64 {
 // hasSafe reports whether a server is known to have all that any leader has called safe.
 func (r *leaderTerm) hasSafe(server string) bool {
 	return r.g.replica.Matched(server) >= max(r.told, r.g.Machine().SafeIndex())
-}
-
-// want returns the membership that m asks for, cached until the map changes. It is empty if m lacks
-// the group.
-func (r *leaderTerm) want(m *slotmap.Map) wanted {
-	if m != r.wantedBy {
-		r.wanted, _ = want(m, r.g.opt.ID)
-		r.wantedBy = m
-	}
-	return r.wanted
-}
-
-// members takes the next step towards the membership that the map asks for.
-func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
-	g := r.g
-	w := r.want(m)
-	if len(w.data) == 0 {
-		return
-	}
-	if now := g.replica.CommittedConfiguration(); now != nil && r.upToDate(m) {
-		if id := removedMember(m, g.opt.ID, *now, g.replica.Configuration()); id != "" {
-			r.change(ctx, m.DropMember(id, g.opt.ID))
-		} else if id := formerMember(m, g.opt.ID, w, *now, g.replica.Configuration()); id != "" {
-			r.change(ctx, m.DropFormer(id, g.opt.ID))
-		}
-	}
-	states := g.peerStates(r.meet(g.replica.Configuration()))
-	s := nextStep(g.opt.ServerID, g.replica.Configuration(), w, states)
-	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
-		return
-	}
-	r.wg.Go(func() {
-		defer r.config.finish()
-		if err := g.takeStep(ctx, s); err != nil {
-			g.log.Warn("a membership change failed", "change", s.kind, "server", s.server, "error",
-				err)
-		}
-	})
-}
-
-// meet records when this leader first saw each server of c, and returns these times. A server that
-// was removed and added again gets a new time.
-func (r *leaderTerm) meet(c replica.Configuration) map[string]time.Time {
-	if r.since == nil {
-		r.since = make(map[string]time.Time)
-	}
-	maps.DeleteFunc(r.since, func(id string, _ time.Time) bool {
-		_, in := c.Find(id)
-		return !in
-	})
-	for _, s := range c.Servers {
-		if _, ok := r.since[s.ID]; !ok {
-			r.since[s.ID] = time.Now()
-		}
-	}
-	return r.since
-}
-
-// tooEarly reports whether a step has to wait.
-func (r *leaderTerm) tooEarly(s step, m *slotmap.Map) bool {
-	switch s.kind {
-	case stepTransfer:
-		return false
-	case stepPromote:
-		return !r.upToDate(m) || !slotmap.IsWitnessID(s.server) && !r.hasSafe(s.server)
-	default:
-		return !r.upToDate(m)
-	}
-}
-
-func (g *Group) takeStep(ctx context.Context, s step) error {
-	g.log.Info("changing the membership", "change", s.kind, "server", s.server)
-	switch s.kind {
-	case stepLearner:
-		return g.replica.AddLearner(s.server)
-	case stepPromote:
-		return g.replica.Promote(ctx, s.server)
-	case stepRemove:
-		return g.replica.Remove(ctx, s.server)
-	default:
-		return g.transfer(ctx, s.server)
-	}
 }
 
 // report tells the metadata group who leads, until the map says so. A leader that is no member any
