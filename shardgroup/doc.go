@@ -13,7 +13,7 @@
 // Begin with group.go, which starts a member. commit_loop.go tells how a write becomes a part of an
 // entry, read.go how a read is answered, and lead.go lists what a leader has to do: members.go (who
 // votes), gates.go (which slots are served), migrate.go (slots that move with their keys),
-// evict.go, compare.go, space.go. member.go applies entries on a data member, witness.go on a
+// evict.go, compare.go, space.go. data_member.go applies entries on a data member, witness.go on a
 // witness.
 //
 // Invariants:

@@ -173,19 +173,6 @@ func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
 	return false, false
 }
 
-// OnlyCopy reports whether this data member has keys, and no other one says that it has them too:
-// it may have lost its disk, and be catching up, or not answer.
-func (g *Group) OnlyCopy(ctx context.Context) bool {
-	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
-	if !ok || !g.MayHaveKeys() {
-		return false
-	}
-	return !slices.ContainsFunc(g.successors(w.data), func(id string) bool {
-		ready, _ := g.ready(ctx, id)
-		return ready
-	})
-}
-
 // askTransfer lets the leadership loop make one attempt. The loop takes none when this member does
 // not lead any more, which may be so for as long as the others are away.
 func (g *Group) askTransfer(ctx context.Context, to string) error {

@@ -1,0 +1,129 @@
+package shardgroup
+
+import (
+	"context"
+	"slices"
+
+	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// A group's part in CLUSTER RESET (cmd/redoubt-server/node/leave.go). Before a node deletes its
+// data it asks each of its members whether acknowledged writes would be lost (OnlyCopy,
+// MayHaveKeys, MayHaveWrites). The last data member of a group also shuts all gates by one entry,
+// which has no effect if a slot has keys (GiveUp). So no write is acknowledged after the check.
+
+// OnlyHolder reports whether this member is the only voter that holds the group's data.
+func (g *Group) OnlyHolder() bool {
+	only := false
+	for _, s := range g.replica.Configuration().Servers {
+		switch {
+		case !s.Voter || slotmap.IsWitnessID(s.ID):
+		case s.ID != g.opt.ServerID:
+			return false
+		default:
+			only = true
+		}
+	}
+	return only
+}
+
+// OnlyCopy reports whether this data member has keys, and no other one says that it has them too:
+// it may have lost its disk, and be catching up, or not answer.
+func (g *Group) OnlyCopy(ctx context.Context) bool {
+	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
+	if !ok || !g.MayHaveKeys() {
+		return false
+	}
+	return !slices.ContainsFunc(g.successors(w.data), func(id string) bool {
+		ready, _ := g.ready(ctx, id)
+		return ready
+	})
+}
+
+// MayHaveKeys reports whether this data member has keys, or is loading them, or has commands in its
+// log that it has not applied: without a leader it does not know what is committed.
+func (g *Group) MayHaveKeys() bool {
+	inside := !g.HasState() || g.Machine().Keys() > 0 || KeysOnTheWay(g.Machine())
+	return inside || !g.Leading() && g.replica.Waits(bringsKeys)
+}
+
+// MayHaveWrites reports whether this witness has writes that some data member may lack: in its log,
+// or in a snapshot of data that it has in place of the log.
+func (g *Group) MayHaveWrites() bool {
+	if g.witness == nil {
+		return false
+	}
+	safe := g.witness.safe.Load()
+	return g.replica.SnapshotIndex() > safe && g.replica.SnapshotBytes() != markerBytes ||
+		g.replica.HasAfter(safe, bringsKeys)
+}
+
+// bringsKeys reports whether an entry may bring keys.
+func bringsKeys(data []byte) bool {
+	h, err := fsm.DecodeHeader(data)
+	return err != nil || h.Kind == fsm.KindCommands || h.Kind == fsm.KindStage
+}
+
+// GiveUp shuts the slots of this member's group for good, as its node is about to be reset:
+// whatever is acknowledged until then is in this log, and nothing is afterwards. If slots have keys
+// none is shut, the group goes on serving, and the error is ErrKeysInside. The member has to lead
+// its group.
+func (g *Group) GiveUp(ctx context.Context) error {
+	done := make(chan error, 1)
+	select {
+	case g.giveUps <- done:
+	case <-ctx.Done():
+		return ErrNotLeading
+	case <-g.stop:
+		return ErrClosed
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-g.stop:
+		return ErrClosed
+	}
+}
+
+// Stay takes GiveUp back, as the node is not reset after all. The gates stay shut: the leader
+// follows the map again, and gives back the slots that are still the group's there, so that
+// somebody can be given them.
+func (g *Group) Stay() { g.gaveUp.Store(false) }
+
+// giveUp is GiveUp on the leadership loop. From then on this leader does not follow the map any
+// more, which may still give slots to the group.
+func (g *Group) giveUp(ctx context.Context) error {
+	machine := g.Machine()
+	g.arrivals.settle <- struct{}{}
+	defer func() { <-g.arrivals.settle }()
+	if KeysOnTheWay(machine) {
+		return ErrKeysInside
+	}
+	changes := planGivingUp(g.dep.Topology.Map(), g.opt.ID, machine)
+	if err := g.proposeGates(ctx, changes); err != nil {
+		return err
+	}
+	for _, c := range changes {
+		if gate, at := machine.Gate(c.From); gate != fsm.GateNone || at < c.Epoch {
+			return ErrKeysInside
+		}
+	}
+	g.gaveUp.Store(true)
+	return nil
+}
+
+// planGivingUp shuts every slot that the group serves, or would by this map. Should the node be
+// started again before it is reset, the leader finds these gates shut with the epoch of their
+// assignment, and gives the slots back to the metadata group.
+func planGivingUp(m *slotmap.Map, id slotmap.GroupID, machine gateView) (changes []fsm.GateChange) {
+	for s := range slotmap.SlotCount {
+		slot := uint16(s)
+		gate, at := machine.Gate(slot)
+		if gate != fsm.GateNone || m.Owner(slot) == id {
+			epoch := max(at, m.SlotEpoch(slot), m.HandoffEpoch(slot))
+			changes = appendChange(changes, slot, fsm.GateChange{Epoch: epoch, IfEmpty: true})
+		}
+	}
+	return changes
+}
