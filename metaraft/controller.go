@@ -151,7 +151,7 @@ func (c *controller) pause() time.Duration {
 	}) {
 		return tick
 	}
-	return replica.UntilCommon(time.Duration(calm) * tick)
+	return replica.UntilAligned(time.Duration(calm) * tick)
 }
 
 // tick is how often a controller looks when a node is silent.

@@ -103,7 +103,7 @@ func (c *controller) raiseLevels(ctx context.Context) {
 		changed := c.m.Changed()
 		if now, _ := c.m.machine.state(); now.Rises(c.m.opt.Newest) {
 			if !c.raiseLevel(ctx, now) {
-				c.wait(ctx, replica.UntilCommon(levelInterval), nil)
+				c.wait(ctx, replica.UntilAligned(levelInterval), nil)
 			}
 			continue
 		}

@@ -39,7 +39,7 @@ func (m *Member) Map() *slotmap.Map { return m.shown.Load() }
 // whose majority is gone, and which does not get any further.
 func (m *Member) Latest() *slotmap.Map {
 	latest, _ := m.machine.state()
-	m.replica.Waits(func(data []byte) bool {
+	m.replica.HasUnapplied(func(data []byte) bool {
 		latest = after(latest, data)
 		return false
 	})

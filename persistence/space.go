@@ -14,7 +14,7 @@ import (
 // A disk that has run full would stop the log at its next segment. So a part of it is
 // a reserve, for what a node has to write whatever its clients do: segments that are
 // begun by elections, expiry and changes of membership, votes, the metadata. Writes of
-// clients are to be refused while only the reserve is left; see SpaceTeller.
+// clients are to be refused while only the reserve is left; see SpaceReporter.
 const (
 	// minSegmentBytes is the size of segments on the smallest disks.
 	minSegmentBytes = 1 << 20
@@ -32,13 +32,13 @@ const (
 	fillRate    = 16 << 30
 )
 
-// SpaceTeller is implemented by a Storage that may run out of space.
-type SpaceTeller interface {
+// SpaceReporter is implemented by a Storage that may run out of space.
+type SpaceReporter interface {
 	// Full reports whether nothing but the reserve would be left after bytes more.
 	Full(bytes int) bool
 }
 
-var _ SpaceTeller = (*Dir)(nil)
+var _ SpaceReporter = (*Dir)(nil)
 
 // diskSpace is what a file system says of itself.
 type diskSpace struct{ total, free int64 }
@@ -87,7 +87,7 @@ func (w *spaceWatch) look(path string) (diskSpace, error) {
 	return w.last, w.err
 }
 
-// Full implements SpaceTeller. A file system that does not tell counts as having room.
+// Full implements SpaceReporter. A file system that does not tell counts as having room.
 func (d *Dir) Full(bytes int) bool {
 	s, err := d.space.look(d.data)
 	if err != nil {

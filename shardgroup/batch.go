@@ -267,7 +267,7 @@ func (g *Group) propose(taken []*pending) *batch {
 func (g *Group) compose(b *batch, taken []*pending) []byte {
 	var left []*pending
 	scripts := slices.ContainsFunc(taken, evaluates)
-	b.locksState = scripts && g.stateLock.hold(stateLockTime)
+	b.locksState = scripts && g.stateLock.acquire(stateLockTime)
 	b.seq, b.proposed = g.seq.Add(1), time.Now()
 	h := g.header(fsm.KindCommands, b.seq)
 	if scripts {

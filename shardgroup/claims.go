@@ -100,7 +100,7 @@ func stranded(m *slotmap.Map, machine gateView, s fsm.StageInfo) []slotmap.Range
 	}
 	var slots []uint16
 	for slot := range slotmap.SlotsOf(s.Slots) {
-		if _, at := machine.Gate(slot); at < s.Handoff && m.Behind(slot, s.Handoff) {
+		if _, at := machine.Gate(slot); at < s.Handoff && m.Missed(slot, s.Handoff) {
 			slots = append(slots, slot)
 		}
 	}
@@ -154,7 +154,7 @@ var ErrMayHaveLeft = errors.New("some of these slots may have been on their way 
 func (g *Group) MayHaveLeft(slots []slotmap.Range) bool {
 	m, machine := g.dep.Topology.Map(), g.Machine()
 	for slot := range slotmap.SlotsOf(slots) {
-		if gate, at := machine.Gate(slot); gate == fsm.GateNone && m.Behind(slot, at) {
+		if gate, at := machine.Gate(slot); gate == fsm.GateNone && m.Missed(slot, at) {
 			return true
 		}
 	}

@@ -20,8 +20,8 @@ var (
 	ErrNotOwned = notRun("the slot is not served by this group")
 	// ErrBusy is returned while a script has been running for too long.
 	ErrBusy = notRun("a script is running")
-	// ErrKeysInside is returned by GiveUp while slots of the group have keys.
-	ErrKeysInside = notRun("slots of the group have keys")
+	// ErrSlotsNotEmpty is returned by GiveUp while slots of the group have keys.
+	ErrSlotsNotEmpty = notRun("slots of the group have keys")
 	// ErrNoQuorum is returned by reads when leadership could not be proved, and for a request that
 	// timed out before it was proposed.
 	ErrNoQuorum = notRun("leadership could not be confirmed")

@@ -71,7 +71,7 @@ func (r *leaderTerm) evict(ctx context.Context) {
 		}
 		h := g.header(fsm.KindCommands, g.seq.Add(1))
 		victims := g.victims(h, 0)
-		if len(victims) == 0 || !g.stateLock.hold(stateLockTime) {
+		if len(victims) == 0 || !g.stateLock.acquire(stateLockTime) {
 			return
 		}
 		var enc fsm.Encoder

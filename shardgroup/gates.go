@@ -115,9 +115,9 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 	shut, mine, epoch := gate == fsm.GateNone, m.Owner(slot) == id, m.SlotEpoch(slot)
 	to, leaving := m.Handoff(slot)
 	switch {
-	case !shut && m.Behind(slot, at):
+	case !shut && m.Missed(slot, at):
 		p.claimed = p.addStep(p.claimed, slot, id, at)
-	case m.Behind(slot, at) && (mine || machine.SlotLen(slot) > 0):
+	case m.Missed(slot, at) && (mine || machine.SlotLen(slot) > 0):
 		p.underWay = p.addStep(p.underWay, slot, id, at)
 	case shut && at <= m.OwnedSince(slot) && machine.SlotLen(slot) > 0:
 		p.change(slot, fsm.GateChange{Epoch: at, Drop: true})
@@ -271,7 +271,7 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) (underWay []hand
 }
 
 func (g *Group) proposeGates(ctx context.Context, changes []fsm.GateChange) error {
-	if !g.stateLock.hold(g.opt.RequestTimeout) {
+	if !g.stateLock.acquire(g.opt.RequestTimeout) {
 		return errScriptsRun
 	}
 	defer g.stateLock.release()

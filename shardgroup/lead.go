@@ -195,7 +195,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 
 // next is when duties are due again: at the next expiry, or with one of the next heartbeats.
 func (r *leaderTerm) next() time.Duration {
-	wait := replica.UntilCommon(dutyInterval)
+	wait := replica.UntilAligned(dutyInterval)
 	if r.unfinished {
 		wait = minTick
 	}
@@ -231,7 +231,7 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 
 // proposeTick deletes the keys that are past their time. It returns false if a script is running.
 func (g *Group) proposeTick(ctx context.Context, safe uint64) bool {
-	if !g.stateLock.hold(stateLockTime) {
+	if !g.stateLock.acquire(stateLockTime) {
 		return false
 	}
 	defer g.stateLock.release()

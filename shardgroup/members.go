@@ -59,7 +59,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 			r.change(ctx, m.DropFormer(id, g.opt.ID))
 		}
 	}
-	states := g.peerStates(r.meet(g.replica.Configuration()))
+	states := g.peerStates(r.firstSeen(g.replica.Configuration()))
 	s := nextStep(g.opt.ServerID, g.replica.Configuration(), w, states)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
@@ -73,9 +73,9 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	})
 }
 
-// meet records when this leader first saw each server of c, and returns these times. A server that
-// was removed and added again gets a new time.
-func (r *leaderTerm) meet(c replica.Configuration) map[string]time.Time {
+// firstSeen records when this leader first saw each server of c, and returns these times. A server
+// that was removed and added again gets a new time.
+func (r *leaderTerm) firstSeen(c replica.Configuration) map[string]time.Time {
 	if r.since == nil {
 		r.since = make(map[string]time.Time)
 	}

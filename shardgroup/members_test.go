@@ -157,8 +157,8 @@ func TestPeerStates(t *testing.T) {
 // A server that was taken out and comes back in the same term is as new as any other.
 func TestMeetAgain(t *testing.T) {
 	r := &leaderTerm{since: map[string]time.Time{"a": {}, "b": {}}}
-	r.meet(servers([]string{"a"}))
-	since := r.meet(servers([]string{"a"}, "b"))
+	r.firstSeen(servers([]string{"a"}))
+	since := r.firstSeen(servers([]string{"a"}, "b"))
 	if !since["a"].IsZero() || since["b"].IsZero() {
 		t.Errorf("the servers are known since %v", since)
 	}

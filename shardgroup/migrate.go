@@ -573,7 +573,7 @@ func (a *arrival) stage(ctx context.Context, c *fsm.StageChange) error {
 }
 
 func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
-	if !g.stateLock.hold(g.opt.RequestTimeout) {
+	if !g.stateLock.acquire(g.opt.RequestTimeout) {
 		return errScriptsRun
 	}
 	defer g.stateLock.release()
@@ -585,9 +585,9 @@ func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
 	return err
 }
 
-// KeysOnTheWay reports whether the machine has a complete stage: all keys of slots that the group
-// owns or is about to own, which it may not serve yet.
-func KeysOnTheWay(m *fsm.Machine) bool {
+// HasCompleteStage reports whether the machine has a complete stage: all keys of slots that the
+// group owns or is about to own, which it may not serve yet.
+func HasCompleteStage(m *fsm.Machine) bool {
 	return slices.ContainsFunc(m.Stages(), func(s fsm.StageInfo) bool { return s.Handoff != 0 })
 }
 

@@ -68,7 +68,7 @@ func (g *Group) proved(ctx context.Context, look func() bool) error {
 // there is nothing to wait for: entries follow one after the other, each with the news that the one
 // before is committed. A disk that stands still can stop the applying of an entry, though.
 func (g *Group) caughtUp(ctx context.Context) bool {
-	index := g.replica.Ahead()
+	index := g.replica.UnappliedCommit()
 	if index == 0 {
 		return true
 	}
@@ -149,7 +149,7 @@ func (g *Group) readBy(
 // Holds reports true afterwards for the same term. False: nothing was written.
 func (g *Group) Peek(op *fsm.Op, w *resp.Writer, now int64) (term uint64, ok bool) {
 	term, ok = g.leadingTerm()
-	if !ok || g.opt.Reads() != ReadLease || g.replica.Ahead() != 0 {
+	if !ok || g.opt.Reads() != ReadLease || g.replica.UnappliedCommit() != 0 {
 		return 0, false
 	}
 	mark := w.Len()

@@ -58,7 +58,7 @@ func planLost(
 		gate, at := machine.Gate(slot)
 		mine, back := m.Owner(slot) == id, at < m.OwnedSince(slot) && m.CameBy(slot) != 0
 		switch {
-		case gate == fsm.GateNone || mine && !back || m.Behind(slot, at): // claims.go
+		case gate == fsm.GateNone || mine && !back || m.Missed(slot, at): // claims.go
 		case mine:
 			changes = appendChange(changes, slot, fsm.GateChange{Epoch: at})
 		default:
@@ -68,9 +68,9 @@ func planLost(
 	return changes
 }
 
-// HoldsMore asks another member, or witness, of the group whether it has something in its log that
-// this member may lack. bus.ErrNoMethod: its node does not run such a member.
-func (g *Group) HoldsMore(ctx context.Context, serverID string) (bool, error) {
+// PeerHasMore asks another member, or witness, of the group whether it has something in its log
+// that this member may lack. bus.ErrNoMethod: its node does not run such a member.
+func (g *Group) PeerHasMore(ctx context.Context, serverID string) (bool, error) {
 	mine := g.lastPosition()
 	theirs, err := g.call(ctx, serverID, "last", nil)
 	return err == nil && string(theirs) > string(mine), err

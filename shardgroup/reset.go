@@ -13,8 +13,8 @@ import (
 // MayHaveKeys, MayHaveWrites). The last data member of a group also shuts all gates by one entry,
 // which has no effect if a slot has keys (GiveUp). So no write is acknowledged after the check.
 
-// OnlyHolder reports whether this member is the only voter that holds the group's data.
-func (g *Group) OnlyHolder() bool {
+// OnlyDataVoter reports whether this member is the only voter that holds the group's data.
+func (g *Group) OnlyDataVoter() bool {
 	only := false
 	for _, s := range g.replica.Configuration().Servers {
 		switch {
@@ -44,8 +44,8 @@ func (g *Group) OnlyCopy(ctx context.Context) bool {
 // MayHaveKeys reports whether this data member has keys, or is loading them, or has commands in its
 // log that it has not applied: without a leader it does not know what is committed.
 func (g *Group) MayHaveKeys() bool {
-	inside := !g.HasState() || g.Machine().Keys() > 0 || KeysOnTheWay(g.Machine())
-	return inside || !g.Leading() && g.replica.Waits(bringsKeys)
+	inside := !g.HasState() || g.Machine().Keys() > 0 || HasCompleteStage(g.Machine())
+	return inside || !g.Leading() && g.replica.HasUnapplied(bringsKeys)
 }
 
 // MayHaveWrites reports whether this witness has writes that some data member may lack: in its log,
@@ -67,8 +67,8 @@ func bringsKeys(data []byte) bool {
 
 // GiveUp shuts the slots of this member's group for good, as its node is about to be reset:
 // whatever is acknowledged until then is in this log, and nothing is afterwards. If slots have keys
-// none is shut, the group goes on serving, and the error is ErrKeysInside. The member has to lead
-// its group.
+// none is shut, the group goes on serving, and the error is ErrSlotsNotEmpty. The member has to
+// lead its group.
 func (g *Group) GiveUp(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
@@ -86,10 +86,10 @@ func (g *Group) GiveUp(ctx context.Context) error {
 	}
 }
 
-// Stay takes GiveUp back, as the node is not reset after all. The gates stay shut: the leader
-// follows the map again, and gives back the slots that are still the group's there, so that
+// CancelGiveUp takes GiveUp back, as the node is not reset after all. The gates stay shut: the
+// leader follows the map again, and gives back the slots that are still the group's there, so that
 // somebody can be given them.
-func (g *Group) Stay() { g.gaveUp.Store(false) }
+func (g *Group) CancelGiveUp() { g.gaveUp.Store(false) }
 
 // giveUp is GiveUp on the leadership loop. From then on this leader does not follow the map any
 // more, which may still give slots to the group.
@@ -97,8 +97,8 @@ func (g *Group) giveUp(ctx context.Context) error {
 	machine := g.Machine()
 	g.arrivals.settle <- struct{}{}
 	defer func() { <-g.arrivals.settle }()
-	if KeysOnTheWay(machine) {
-		return ErrKeysInside
+	if HasCompleteStage(machine) {
+		return ErrSlotsNotEmpty
 	}
 	changes := planGivingUp(g.dep.Topology.Map(), g.opt.ID, machine)
 	if err := g.proposeGates(ctx, changes); err != nil {
@@ -106,7 +106,7 @@ func (g *Group) giveUp(ctx context.Context) error {
 	}
 	for _, c := range changes {
 		if gate, at := machine.Gate(c.From); gate != fsm.GateNone || at < c.Epoch {
-			return ErrKeysInside
+			return ErrSlotsNotEmpty
 		}
 	}
 	g.gaveUp.Store(true)

@@ -92,9 +92,9 @@ func (g *Group) serveApplied(context.Context, bus.Identity, []byte) ([]byte, err
 // Released asks the group's leader whether this member is out of the configuration.
 func (g *Group) Released(ctx context.Context) bool { return g.askLeader(ctx) == "no" }
 
-// Counts reports whether this member's vote is still needed: a leader counts it, or the others
+// VoteNeeded reports whether this member's vote is still needed: a leader counts it, or the others
 // answer and have no leader yet, for which it waits a node time-out at most. False if none answers.
-func (g *Group) Counts(ctx context.Context) bool {
+func (g *Group) VoteNeeded(ctx context.Context) bool {
 	asking, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
 	defer cancel()
 	for {

@@ -41,8 +41,8 @@ var errScriptsRun = errors.New("scripts are being evaluated")
 // anew each time.
 type stateLock chan struct{} // capacity 1
 
-// hold takes the lock, and reports whether it got it within limit.
-func (s stateLock) hold(limit time.Duration) bool {
+// acquire takes the lock, and reports whether it got it within limit.
+func (s stateLock) acquire(limit time.Duration) bool {
 	select {
 	case s <- struct{}{}:
 		return true

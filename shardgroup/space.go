@@ -150,7 +150,7 @@ func (g *Group) watchDisk() {
 	for full := false; ; {
 		select {
 		case <-t.C:
-			t.Reset(replica.UntilCommon(fullReport))
+			t.Reset(replica.UntilAligned(fullReport))
 		case <-g.stop:
 			return
 		}
@@ -182,7 +182,7 @@ func (g *Group) compactForSpace() {
 	for {
 		select {
 		case <-t.C:
-			t.Reset(replica.UntilCommon(fullReport))
+			t.Reset(replica.UntilAligned(fullReport))
 		case <-grown:
 		case <-g.stop:
 			return

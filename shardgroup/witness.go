@@ -161,8 +161,8 @@ const (
 func (g *Group) watchLog() {
 	ctx, cancel := g.untilStop()
 	defer cancel()
-	for g.pause(ctx, replica.UntilCommon(watchLogInterval)) {
-		entries, bytes := g.replica.Behind(g.witness.safe.Load())
+	for g.pause(ctx, replica.UntilAligned(watchLogInterval)) {
+		entries, bytes := g.replica.LogAfter(g.witness.safe.Load())
 		if bytes < exchangeBytes && entries < exchangeSnapshots*g.opt.SnapshotEntries {
 			continue
 		}

@@ -270,7 +270,7 @@ func mustFollow(t *rapid.T, m, next *slotmap.Map, c slotmap.Change) {
 		t.Fatalf("%+v: the joiner was ahead\n%s", c, render(next))
 	}
 	for i := range uint16(slotmap.SlotCount) {
-		undoesSeizure := c.Kind == slotmap.KindClaimSlots && m.Owner(i) == "" && m.Behind(i, c.Epoch)
+		undoesSeizure := c.Kind == slotmap.KindClaimSlots && m.Owner(i) == "" && m.Missed(i, c.Epoch)
 		if m.SlotEpoch(i) > next.SlotEpoch(i) && !undoesSeizure {
 			t.Fatalf("%+v: epoch of slot %d", c, i)
 		}
@@ -304,9 +304,9 @@ func mustBeAllowed(t *rapid.T, m, next *slotmap.Map, c slotmap.Change, slot uint
 		ok = ok && after == "" && slices.Equal(m.Group(before).Members, []slotmap.NodeID{c.Node.ID}) &&
 			m.Group(c.Joiner.Group.ID) == nil
 	case slotmap.KindClaimSlots:
-		ok = after == c.Group && m.Behind(slot, c.Epoch)
+		ok = after == c.Group && m.Missed(slot, c.Epoch)
 	case slotmap.KindRetakeSlots, slotmap.KindSeizeSlots:
-		ok = ok && after == c.Group && m.Behind(slot, c.Epoch)
+		ok = ok && after == c.Group && m.Missed(slot, c.Epoch)
 	default:
 		ok = false
 	}

@@ -150,9 +150,9 @@ func (m *Map) isGone(id NodeID) bool {
 	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool { return slices.Contains(r.Gone, id) })
 }
 
-// Behind reports whether this map has missed the step with this epoch that a group's log has for
+// Missed reports whether this map has missed the step with this epoch that a group's log has for
 // the slot. Then the log is right. It happens only after the metadata group was rebuilt.
-func (m *Map) Behind(slot uint16, epoch uint64) bool {
+func (m *Map) Missed(slot uint16, epoch uint64) bool {
 	s := m.slot(slot)
 	return len(m.rebuilds) > 0 && (epoch > s.lastStep() || s.seizureYieldsTo(epoch))
 }
@@ -218,7 +218,7 @@ func applyClaimSlots(d *draft, c Change) error {
 		return err
 	}
 	for i := range SlotsOf(c.Slots) {
-		if d.Behind(i, c.Epoch) {
+		if d.Missed(i, c.Epoch) {
 			*d.editSlot(i) = ownedSlot(c.Group, c.Epoch)
 		}
 	}
@@ -242,7 +242,7 @@ func applyRetakeSlots(d *draft, c Change) error {
 	}
 	for i := range SlotsOf(c.Slots) {
 		switch {
-		case !d.Behind(i, c.Epoch):
+		case !d.Missed(i, c.Epoch):
 		case c.Staged:
 			*d.editSlot(i) = slot{
 				owner: c.Group, since: d.nextFence(), epoch: d.nextFence(), came: c.Epoch,
@@ -269,7 +269,7 @@ func applySeizeSlots(d *draft, c Change) error {
 		return err
 	}
 	for i := range SlotsOf(c.Slots) {
-		if again := d.slot(i).claimFrom == c.Epoch; !again && d.Behind(i, c.Epoch) {
+		if again := d.slot(i).claimFrom == c.Epoch; !again && d.Missed(i, c.Epoch) {
 			d.seize(i, c.Epoch)
 		}
 	}

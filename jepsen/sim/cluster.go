@@ -74,7 +74,7 @@ type storage struct {
 	host *host
 }
 
-// Full implements persistence.SpaceTeller.
+// Full implements persistence.SpaceReporter.
 func (s storage) Full(int) bool { return s.host.full.Load() }
 
 // New makes a cluster of n hosts; none runs. Log lines of all nodes go to w. The

@@ -293,7 +293,7 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 	if r.sendingStuck(id, term) {
 		return notRun(fmt.Errorf("%s does not answer: %w", id, ErrNotCaughtUp))
 	}
-	r.feedWitnesses()
+	r.feedWitnessesAndWait()
 	nth := r.transfers.Add(1)
 	if r.transferred.Swap(term) == term {
 		r.repeated.Store(true)

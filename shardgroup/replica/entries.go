@@ -312,7 +312,7 @@ func (t *transport) AppendEntriesPipeline(
 func (p *pipeline) AppendEntries(
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	p.transport.feeder.hold(p.peer, req)
+	p.transport.feeder.holdBack(p.peer, req)
 	if err := p.transport.feeder.member.delayEntries(p.peer, req); err != nil {
 		return nil, err
 	}

@@ -27,10 +27,10 @@ import (
 //     three times lookInterval at most, and only the first one: then nothing is held back for
 //     promptTime. The same happens when a connection breaks. If they are late the next time too,
 //     that time is twice as long, and so on (late): some replica always takes longer.
-//   - The leader hands over, or the configuration changes (feedWitnesses).
+//   - The leader hands over, or the configuration changes (feedWitnessesAndWait).
 //   - The witness is a learner, or has more to catch up on than one request holds.
 //
-// The library's goroutine that sends to the witness blocks in feeder.hold with the first entry.
+// The library's goroutine that sends to the witness blocks in feeder.holdBack with the first entry.
 // Before the request is sent, fill adds the entries that were appended meanwhile, and the library
 // continues after them. Heartbeats have a goroutine of their own, so leases and elections do not
 // know of all this.
@@ -66,8 +66,8 @@ type feeder struct {
 	release chan struct{}     // closed when they are to be sent; nil: nobody waits for that
 }
 
-// hold returns when a request is to be sent, and fills it.
-func (f *feeder) hold(peer string, req *raft.AppendEntriesRequest) {
+// holdBack returns when a request is to be sent, and fills it.
+func (f *feeder) holdBack(peer string, req *raft.AppendEntriesRequest) {
 	if len(req.Entries) == 0 {
 		return
 	}
@@ -210,9 +210,9 @@ func (f *feeder) lack(last uint64) (entries uint64) {
 // FeedWitnesses lets witnesses have everything at once for a while.
 func (r *Replica) FeedWitnesses() { r.feeder.hurry() }
 
-// feedWitnesses sends what is held back and waits until it has arrived, for holdLimit at most: a
-// witness may be away.
-func (r *Replica) feedWitnesses() {
+// feedWitnessesAndWait sends what is held back and waits until it has arrived, for holdLimit at
+// most: a witness may be away.
+func (r *Replica) feedWitnessesAndWait() {
 	last := r.raft.LastIndex()
 	if !r.feeder.hurry() {
 		return

@@ -214,7 +214,7 @@ func TestWitnessIsFedBeforeChanges(t *testing.T) {
 		}
 		lacks()
 		began := time.Now()
-		a.feedWitnesses()
+		a.feedWitnessesAndWait()
 		if took := time.Since(began); w.LastIndex() < there || took > time.Millisecond {
 			t.Errorf("after %v the witness has %d entries of %d", took, w.LastIndex(), there)
 		}

@@ -217,11 +217,11 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 		}
 		f.hear(req.Term)
 		f.member.checkNewcomer(req)
-		if !f.settle() {
+		if !f.awaitSync() {
 			rpc.Respond(nil, errFailed)
 			return true
 		}
-		rpc.Command = f.limitCommit(f.beginBehindSnapshot(req), req)
+		rpc.Command = f.limitCommit(f.beginAfterSnapshot(req), req)
 		return false
 	case *raft.RequestVoteRequest:
 		return f.vote(rpc, req)
@@ -427,8 +427,8 @@ func (f *filter) give(rpc raft.RPC, stop <-chan struct{}) (taken bool) {
 	}
 }
 
-// settle waits until the log is durable; false: this member stops.
-func (f *filter) settle() bool {
+// awaitSync waits until the log is durable; false: this member stops.
+func (f *filter) awaitSync() bool {
 	busy := f.syncing()
 	if busy == nil {
 		return true

@@ -42,9 +42,9 @@ func (o Options) heartbeatInterval() time.Duration {
 	return min(o.leaderLease()/heartbeatsPerLease, maxHeartbeatInterval)
 }
 
-// UntilCommon returns how long a task with a period of about every should sleep. It then wakes at a
-// moment at which leaders send heartbeats, and costs an idle process no extra wake-up.
-func UntilCommon(every time.Duration) time.Duration {
+// UntilAligned returns how long a task with a period of about every should sleep. It then wakes at
+// a moment at which leaders send heartbeats, and costs an idle process no extra wake-up.
+func UntilAligned(every time.Duration) time.Duration {
 	heartbeats := (every + maxHeartbeatInterval - 1) / maxHeartbeatInterval
 	return untilCommon(time.Now(), heartbeats*maxHeartbeatInterval)
 }

@@ -289,7 +289,7 @@ func (r *Replica) change(check func(Configuration) error, request func() raft.In
 	if err := check(r.Configuration()); err != nil {
 		return notRun(err)
 	}
-	r.feedWitnesses()
+	r.feedWitnessesAndWait()
 	ctx, cancel := context.WithTimeout(r.ctx, changeFactor*r.options.election())
 	defer cancel()
 	err := r.await(ctx, request())

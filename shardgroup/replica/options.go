@@ -50,9 +50,9 @@ type Options struct {
 	MaxAppend      int           // entries in one AppendEntries
 	DiskStall      time.Duration // a write to the log that takes longer is a stall
 
-	// Holds says that this member applies no entry at which its process has died again and again,
+	// MayHold says that this member applies no entry at which its process has died again and again,
 	// and Skipped which ones are never to be applied.
-	Holds   bool
+	MayHold bool
 	Skipped []Entry
 
 	exposed hazards // of tests
@@ -177,7 +177,7 @@ const (
 	hazardOldCommit                       // reads do not wait for an entry of the leader's own term
 	hazardRestore                         // a restore that fails half-way does not halt the member
 	hazardInstall                         // a snapshot that comes late is installed
-	hazardBegin                           // see beginBehindSnapshot
+	hazardBegin                           // see beginAfterSnapshot
 	hazardRollback                        // what the group has lost stays applied
 	hazardLostAnswers                     // nobody takes the answers after one that is no success
 	hazardReturn                          // requests that failed are left to the library's pauses

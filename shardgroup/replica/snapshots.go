@@ -36,7 +36,7 @@ import (
 // that: it looks for the entry before those that it is sent in its log only, and, after it has
 // installed a snapshot, goes on believing that the log ends where it ended before. So a follower
 // whose log begins after what the leader sends would refuse it for ever, and a snapshot that
-// arrives late would throw acknowledged entries away. The filter mends both (beginBehindSnapshot,
+// arrives late would throw acknowledged entries away. The filter mends both (beginAfterSnapshot,
 // install).
 //
 // A member can also get another one's state without the leader's help: the one opens its newest
@@ -133,8 +133,8 @@ func (r *Replica) TakeSnapshot() error {
 	return err
 }
 
-// TakesSnapshot reports whether a snapshot is under way.
-func (r *Replica) TakesSnapshot() bool { return r.taking.Load() > 0 }
+// Snapshotting reports whether a snapshot is under way.
+func (r *Replica) Snapshotting() bool { return r.taking.Load() > 0 }
 
 // SnapshotFailed reports whether the last snapshot failed.
 func (r *Replica) SnapshotFailed() bool { return r.unsaved.Load() }
@@ -399,11 +399,11 @@ func (r *Replica) awaited() (entries uint64) {
 	return entries
 }
 
-// beginBehindSnapshot makes a request that begins at or before our snapshot begin after it.
+// beginAfterSnapshot makes a request that begins at or before our snapshot begin after it.
 // It also limits the commit index to what the request itself covers: what may
 // follow in our log is not known to be the leader's. A leader that was started again names no
 // commit index before it has committed an entry, so that does not tell a heartbeat.
-func (f *filter) beginBehindSnapshot(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+func (f *filter) beginAfterSnapshot(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if isHeartbeat(req) || f.exposed.has(hazardBegin) {
 		return req
 	}
@@ -483,7 +483,7 @@ func (f *filter) decline(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	if _, ok := waitFor(f, read, stop); !ok {
 		return
 	}
-	if !f.settle() { // what we have may not be durable yet, if we led until now
+	if !f.awaitSync() { // what we have may not be durable yet, if we led until now
 		rpc.Respond(nil, errFailed)
 		return
 	}
@@ -549,8 +549,8 @@ func (r *Replica) storeSnapshot(about []byte, file io.Reader, yields bool) error
 // errHidden is returned when the copy is not the newest snapshot.
 var errHidden = errors.New("replica: there is a newer snapshot")
 
-// Behind returns how many entries the log has after an index, and about how many bytes they take.
-func (r *Replica) Behind(index uint64) (entries, bytes uint64) {
+// LogAfter returns how many entries the log has after an index, and about how many bytes they take.
+func (r *Replica) LogAfter(index uint64) (entries, bytes uint64) {
 	first, err := r.entries.FirstIndex()
 	last := r.raft.LastIndex()
 	if err != nil || first == 0 || last <= max(index, first) {
@@ -606,6 +606,6 @@ func (l *logStore) cut(index uint64) error {
 	if err != nil || first == 0 || first >= index {
 		return err
 	}
-	l.flusher.settle()
+	l.flusher.awaitSync()
 	return l.stores.check("truncate log", l.inner.DeleteRange(first, index-1))
 }

@@ -104,11 +104,11 @@ func TestEntriesDuringASnapshot(t *testing.T) {
 				g.mustPut(a, fmt.Sprint(i))
 				synctest.Wait()
 			}
-			took := a.TakesSnapshot()
+			took := a.Snapshotting()
 			close(until)
 			time.Sleep(time.Minute)
-			if !took || a.TakesSnapshot() {
-				t.Errorf("a snapshot is under way: %v, and later %v", took, a.TakesSnapshot())
+			if !took || a.Snapshotting() {
+				t.Errorf("a snapshot is under way: %v, and later %v", took, a.Snapshotting())
 			}
 			if at := a.SnapshotIndex(); at < 100 || at >= uint64(entries) != another {
 				t.Errorf("after %d entries the newest snapshot ends at %d", entries, at)
@@ -401,7 +401,7 @@ func TestBeginBehindSnapshot(t *testing.T) {
 			req := &raft.AppendEntriesRequest{Term: 5, PrevLogEntry: c.prev, PrevLogTerm: c.prevTerm,
 				Entries: entriesOf(c.from, c.to), LeaderCommitIndex: c.commit}
 			before := *req
-			got := newFilter(b, time.Second).beginBehindSnapshot(req)
+			got := newFilter(b, time.Second).beginAfterSnapshot(req)
 			indexes := []uint64{}
 			for _, e := range got.Entries {
 				indexes = append(indexes, e.Index)

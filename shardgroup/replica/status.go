@@ -133,9 +133,11 @@ func (r *Replica) Last() (term, index uint64) {
 	return p.term, p.index
 }
 
-// Waits reports whether an entry that f accepts is in this member's log and has not reached the
-// state machine. After a start that is so until the group has a leader.
-func (r *Replica) Waits(f func(data []byte) bool) bool { return r.HasAfter(r.AppliedIndex(), f) }
+// HasUnapplied reports whether an entry that f accepts is in this member's log and has not reached
+// the state machine. After a start that is so until the group has a leader.
+func (r *Replica) HasUnapplied(f func(data []byte) bool) bool {
+	return r.HasAfter(r.AppliedIndex(), f)
+}
 
 // HasAfter reports whether an entry that f accepts is in this member's log after an index.
 func (r *Replica) HasAfter(index uint64, f func(data []byte) bool) bool {
@@ -166,10 +168,10 @@ func (r *Replica) Restored() bool {
 	return true
 }
 
-// Ahead returns the last entry of a command that other members may have applied, since this leader
-// has told them that it is committed, and that has not reached its own state machine; 0 if there is
-// none.
-func (r *Replica) Ahead() uint64 {
+// UnappliedCommit returns the last entry of a command that other members may have applied, since
+// this leader has told them that it is committed, and that has not reached its own state machine; 0
+// if there is none.
+func (r *Replica) UnappliedCommit() uint64 {
 	for i := r.flusher.told.Load(); i > r.AppliedIndex(); i-- {
 		var e raft.Log
 		if err := r.entries.GetLog(i, &e); err == nil && e.Type == raft.LogCommand {

@@ -39,7 +39,8 @@ import (
 //     was answered, or read, is on the disks of a majority.
 //   - Followers are told of a commit index only as far as it is durable here (capCommit): else they
 //     would apply an entry that only one disk has.
-//   - One that led before answers a new leader only when what it stored is durable (filter.settle).
+//   - One that led before answers a new leader only when what it stored is durable
+//     (filter.awaitSync).
 //
 // Only one sync is under way at a time, and whatever else writes to the log waits for it. So a
 // crash leaves at most one torn append, at the end.
@@ -261,7 +262,7 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 		return nil
 	}
 	began := time.Now().Add(allowance(entries))
-	l.flusher.settle()
+	l.flusher.awaitSync()
 	l.stores.writing.Store(&began)
 	if l.deferred(entries) {
 		err := l.stores.write("store log", func() error { return l.flusher.store(entries) })
@@ -301,7 +302,7 @@ func allowance(entries []*raft.Log) time.Duration {
 // Otherwise what a snapshot replaces goes, but no further than trailing and retain allow; or a tail
 // that the group never had. A tail that it had fails the member.
 func (l *logStore) DeleteRange(from, to uint64) error {
-	l.flusher.settle()
+	l.flusher.awaitSync()
 	to, err := l.limit(from, to)
 	if err != nil || to < from {
 		return err
@@ -422,8 +423,8 @@ func (f *flusher) underWay() <-chan struct{} {
 	return f.busy
 }
 
-// settle waits for the sync under way, if there is one.
-func (f *flusher) settle() {
+// awaitSync waits for the sync under way, if there is one.
+func (f *flusher) awaitSync() {
 	if busy := f.underWay(); busy != nil {
 		<-busy
 	}

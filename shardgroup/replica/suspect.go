@@ -390,7 +390,7 @@ func (r *Replica) HoldBegun() <-chan struct{} {
 
 // watchDeaths makes the machine's suspects of what the last process left.
 func (r *Replica) watchDeaths(d Deps) error {
-	if !r.options.Holds {
+	if !r.options.MayHold {
 		return nil
 	}
 	last, err := d.Store.Log.LastIndex()

@@ -287,7 +287,7 @@ func (v *addresses) publishAddress() {
 			case <-v.ctx.Done():
 				return
 			case <-changed: // there may be more to tell: the level has risen
-			case <-time.After(replica.UntilCommon(settledInterval)):
+			case <-time.After(replica.UntilAligned(settledInterval)):
 			}
 			pause, looked = joinRetry, false
 			v.checkHost()

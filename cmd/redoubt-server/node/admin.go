@@ -234,7 +234,7 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	}
 	if masterOf(m.GroupOf(ad.topology.Self())) == ad.topology.Self() {
 		if machine := ad.shard.machine(); m.Count(ad.topology.myGroup(m)) > 0 ||
-			machine != nil && (machine.Keys() > 0 || shardgroup.KeysOnTheWay(machine)) {
+			machine != nil && (machine.Keys() > 0 || shardgroup.HasCompleteStage(machine)) {
 			return replyError(cluster.ErrReplicateFull)
 		}
 	}

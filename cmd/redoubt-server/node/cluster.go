@@ -193,7 +193,7 @@ func (gs *groups) wipe(hard bool) error {
 	gs.absent = nil
 	m := singleNodeMap(gs.identity.record(), gs.addresses.self())
 	gs.topology.replace(m)
-	gs.topology.release()
+	gs.topology.allowChanges()
 	return gs.openMeta(m)
 }
 

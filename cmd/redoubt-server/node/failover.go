@@ -280,7 +280,7 @@ func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([
 func (gs *groups) askHolder(ctx context.Context, g *shardgroup.Group, h *holder) {
 	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
 	for _, h.role = range []role{roleData, roleWitness} {
-		more, err := g.HoldsMore(ctx, servers[h.role])
+		more, err := g.PeerHasMore(ctx, servers[h.role])
 		h.passed = err == nil && !more && g.HasPassedHold(ctx, servers[h.role])
 		if errors.Is(err, bus.ErrNoMethod) {
 			h.unopened, err = gs.askStored(ctx, h.Node, memberKey{g.ID(), h.role, g.Generation()})

@@ -146,7 +146,7 @@ func (gs *groups) reconcileLoop() {
 	for {
 		changed := gs.topology.Changed()
 		if gs.reconcile() {
-			timer.Reset(replica.UntilCommon(settledInterval))
+			timer.Reset(replica.UntilAligned(settledInterval))
 		} else {
 			timer.Reset(releaseInterval)
 		}

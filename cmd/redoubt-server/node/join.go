@@ -25,9 +25,10 @@ import (
 //
 //  1. MEET asks the other node who it is (askNodeInfo), and finds out which of the two has to move.
 //     If it is the other one, that is invited to join.
-//  2. The one that moves, the joiner, lets nobody change its own map any more (topology.hold). It
-//     notes in its config file which cluster it joins, and asks the other node to take it in with
-//     its group and its slots (callJoin; portions.go if that is much).
+//  2. The one that moves, the joiner, lets nobody change its own map any more
+//     (topology.blockChanges). It notes in its config file which cluster it joins, and asks the
+//     other node to take it in with its group and its slots (callJoin; portions.go if that is
+//     much).
 //  3. Where both own a slot the joiner gives it up if it is empty, and asks again
 //     (giveUpConflictingSlots). If there are keys in it the join is refused. It is also refused
 //     while a rebuilt metadata group cannot tell whether somebody has the slot
@@ -346,10 +347,10 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	open := pending != "" && !slices.Contains(them.EndedClusters, pending)
 	defer func() {
 		if !open {
-			ms.topology.release()
+			ms.topology.allowChanges()
 		}
 	}()
-	if err := ms.topology.hold(ctx); err != nil {
+	if err := ms.topology.blockChanges(ctx); err != nil {
 		return false, err
 	}
 	if open && pending != them.Cluster {
@@ -471,7 +472,7 @@ func (ms *membership) giveUpJoin(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("ERR %w", err)
 	}
-	ms.topology.release()
+	ms.topology.allowChanges()
 	return nil
 }
 

@@ -107,7 +107,7 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	}
 	if err := ms.leaveInOrder(ctx, m, g); err != nil {
 		if g != nil {
-			g.Stay()
+			g.CancelGiveUp()
 		}
 		return err
 	}
@@ -179,7 +179,7 @@ func (ms *membership) leaveInOrder(
 
 // giveUpSlots ends the service of this node's group if the node is its only data member.
 func (ms *membership) giveUpSlots(ctx context.Context) error {
-	if g := ms.shard.group.Load(); g == nil || !g.OnlyHolder() {
+	if g := ms.shard.group.Load(); g == nil || !g.OnlyDataVoter() {
 		return nil
 	}
 	return ms.shutSlots(ctx)
@@ -224,7 +224,7 @@ func (ms *membership) shutSlots(ctx context.Context) error {
 	}
 	err := g.GiveUp(ctx)
 	switch {
-	case errors.Is(err, shardgroup.ErrKeysInside):
+	case errors.Is(err, shardgroup.ErrSlotsNotEmpty):
 		return errKeysInside
 	case err != nil:
 		return fmt.Errorf("ERR this node's slots could not be given up: %w", err)
@@ -265,7 +265,7 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 // groupsNeedVote reports whether a group that has not removed this node in time needs it.
 func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
-		return g.Counts(ctx) || g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
+		return g.VoteNeeded(ctx) || g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
 	})
 }
 

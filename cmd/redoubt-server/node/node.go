@@ -165,7 +165,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	}
 	sleep, forgotten := newDebugSleep(), &forgotten{log: p.log}
 	n.topology = newTopology(m, n.identity, forgotten.watch)
-	n.topology.held = r.JoinCluster != "" // until it is known where this node belongs
+	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs
 	n.addresses = &addresses{process: p, identity: n.identity, topology: n.topology,
 		forgotten: forgotten}
 	events := &fsm.Events{}

@@ -134,7 +134,7 @@ func (p *process) syncs() bool { return p.config.Load().Storage.AppendFsync == "
 
 // diskFull asks the storage for its space, nil if it never runs out.
 func (p *process) diskFull() func(bytes int) bool {
-	if t, ok := p.dep.Storage.(persistence.SpaceTeller); ok {
+	if t, ok := p.dep.Storage.(persistence.SpaceReporter); ok {
 		return t.Full
 	}
 	return nil

@@ -140,7 +140,7 @@ const leaderlessChecks = 3
 // leader asks those that it does not hear.
 func (ms *membership) newerMapLoop() {
 	leaderless := 0
-	for sleep(ms.ctx, replica.UntilCommon(max(ms.nodeTimeout(), time.Second))) {
+	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
 		ms.exchangeMaps()
 		member := ms.topology.metaMember()
 		if member == nil || len(ms.topology.Map().Nodes()) < 2 ||

@@ -213,9 +213,9 @@ const saveRetry = 5 * time.Second
 // whatever its role is, as Redis does. Other snapshots, by the log's length, count too.
 func (s *saves) pointsLoop() {
 	w := saveWatch{last: time.Now()}
-	for sleep(s.ctx, replica.UntilCommon(time.Second)) {
+	for sleep(s.ctx, replica.UntilAligned(time.Second)) {
 		g := s.shard.group.Load()
-		if g == nil || g.Replica().TakesSnapshot() {
+		if g == nil || g.Replica().Snapshotting() {
 			continue
 		}
 		now := time.Now()

@@ -25,7 +25,7 @@ type topology struct {
 	member  *metaraft.Member
 	changed chan struct{}
 	missed  []slotmap.GroupID // groups of which a rebuilt metadata group has not heard yet
-	held    bool              // no changes now: the node is changing clusters
+	blocked bool              // no changes now: the node is changing clusters
 	// refusesJoins: no node is added, since this one is leaving, and may be its whole cluster.
 	refusesJoins bool
 	joins        int           // changes under way that add a node
@@ -112,11 +112,11 @@ func (t *topology) setMember(member *metaraft.Member) {
 	t.member = member
 }
 
-// hold refuses changes from now on and returns when none is under way any more, so that the map
-// that the node brings into another cluster is complete. release undoes it.
-func (t *topology) hold(ctx context.Context) error {
+// blockChanges refuses changes from now on and returns when none is under way any more, so that the
+// map that the node brings into another cluster is complete. allowChanges undoes it.
+func (t *topology) blockChanges(ctx context.Context) error {
 	t.mu.Lock()
-	t.held = true
+	t.blocked = true
 	idle := make(chan struct{})
 	if t.running == 0 {
 		close(idle)
@@ -132,11 +132,11 @@ func (t *topology) hold(ctx context.Context) error {
 	}
 }
 
-// release lets changes through again.
-func (t *topology) release() {
+// allowChanges lets changes through again.
+func (t *topology) allowChanges() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.held = false
+	t.blocked = false
 }
 
 // refuseJoins has Change refuse to add nodes to the cluster, or add them again.
@@ -161,7 +161,7 @@ func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, 
 	if c.Kind == slotmap.KindAddNode {
 		join = 1
 	}
-	if member == nil || t.held || t.refusesJoins && join > 0 {
+	if member == nil || t.blocked || t.refusesJoins && join > 0 {
 		t.mu.Unlock()
 		return nil, errChanging
 	}
