@@ -12,7 +12,14 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// How the controller acts. maxLag is how many entries a member may lack and still count as caught
+// The controller runs on the metadata leader, for one term. It first commits an entry of that term,
+// so that its map is current (prepare). Then it works in rounds, after each change of the map and
+// at intervals. Each round gives Plan the map, the Raft configuration and each node's silence, and
+// carries out the actions that Plan returns: mark nodes as failed or up, remove forgotten nodes,
+// place witnesses (plan_witness.go), change the voters (plan_servers.go). Another goroutine raises
+// the cluster's level (level.go).
+
+// Limits of the controller. maxLag is how many entries a member may lack and still count as caught
 // up.
 const (
 	actionTimeout  = 5 * time.Second

@@ -79,8 +79,8 @@ func (p *planner) silent(id slotmap.NodeID) bool {
 	return ok && h.Silence > p.Limit
 }
 
-// alive reports whether a node can be given work: neither silent nor marked as failed. Whoever
-// plans is.
+// alive reports whether a node can be given work: neither silent nor marked as failed. The leader
+// itself always is.
 func (p *planner) alive(n *slotmap.Node) bool {
 	return p.isSelf(n) || !n.Failed && !p.silent(n.ID)
 }
@@ -88,8 +88,7 @@ func (p *planner) alive(n *slotmap.Node) bool {
 // isSelf reports whether the node is the one that plans.
 func (p *planner) isSelf(n *slotmap.Node) bool { return n.ServerID() == p.Self }
 
-// planHealth marks nodes. A failed node is up again once it has answered twice as soon as it would
-// have to.
+// planHealth marks nodes. A failed node is up again once its silence is within half the limit.
 func (p *planner) planHealth() {
 	for _, n := range p.Map.Nodes() {
 		h, known := p.Health[n.ID]

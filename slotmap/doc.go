@@ -17,7 +17,8 @@
 //   - the owner of a slot changes only from nobody (AssignSlots, AddNode), by a finished hand-over,
 //     or to nobody; where the metadata group was rebuilt also by a group's claim (rebuild.go);
 //   - there are no users, or the default one is among them;
-//   - a change that is applied again has no further effect and is no error.
+//   - a change that is applied again has no further effect. It is no error either, unless its
+//     constructor says so (DropLibrary).
 //
 // # Three counters
 //

@@ -11,10 +11,10 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
-// How much garbage may pile up between two collections. Go's own rule, as much again as lives,
-// collects a small heap all the time. Here a heap may grow by a fixed amount while it is small.
-// What lives is known after each collection. With maxmemory the heap keeps to a quarter more than
-// that, and the fixed amount, as long as the collector need not run all the time for it.
+// How much garbage may pile up between two collections. Go's default, GOGC=100, collects a small
+// heap all the time. Here a heap may grow by a fixed amount while it is small. The live heap is
+// known after each collection. With maxmemory the heap keeps to a quarter more than that, and the
+// fixed amount, as long as the collector need not run all the time for it.
 //
 // The runtime begins a collection just in time for what was allocated lately. If a command then
 // allocates tens of megabytes, all goroutines have to help until the collection is over, a tenth of
@@ -22,7 +22,7 @@ import (
 // the collection at about 90 %, where Go's rule would (isDue). The rest is for such commands.
 //
 // The replicas of a group allocate alike, and would all collect at the same moment. A write needs
-// only one of them, so each draws the exact point by chance.
+// only one of them, so each draws the exact point at random.
 const (
 	gcRoomBytes    = 64 << 20
 	gcMinPercent   = 100

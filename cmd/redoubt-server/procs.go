@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// On how many processors goroutines run (docs/adr/0020). A request passes a dozen goroutines on its
-// way through a node. On one processor each is the next to run there; with a second one that has
+// How the node sets GOMAXPROCS (docs/adr/0020). A request passes a dozen goroutines on its way
+// through a node. On one processor each is the next to run there; with a second one that has
 // nothing to do the runtime wakes a thread for each, which finds nothing, or takes the goroutine to
-// a processor where all it needs has to follow. So a node runs on one as long as one is enough, and
-// on up to as many as there are when it is not.
+// a processor whose caches are cold. So a node runs on one as long as one is enough, and on up to
+// as many as there are when it is not.
 //
 // The number cannot change while garbage is collected, which takes seconds on a large heap. With
 // one processor the collector would take it from the clients for 20 ms at a time, and a node that

@@ -16,10 +16,10 @@ import (
 // or has lost its disk: it would go on with the copy, which lacks what was acknowledged since, and
 // the first process would have no place any more.
 //
-// So a node that starts, or finds that it is not where the map has it, looks whether another
-// process answers there under its name, before it tells the others of itself. If so it ends. It
-// asks the others first where that is: the node may have moved since the files were copied. A copy
-// from when the node was alone has nobody to ask: it is found out when it is to meet the cluster.
+// So a node that starts, or finds that the map has another address for it, checks whether another
+// process answers there under its name. If so it exits, before it has announced itself. It first
+// asks its peers for that address: the original may have moved since the files were copied. A copy
+// made while the node was alone has no peers to ask, and is detected at CLUSTER MEET.
 
 // copyTimeout bounds each wait for answers: nobody is at the address that a node has left.
 const copyTimeout = 500 * time.Millisecond

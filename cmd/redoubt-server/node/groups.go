@@ -114,7 +114,7 @@ type groups struct {
 	reporting busy                            // to the metadata group: reportDiskFull
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
-	unsynced atomic.Bool // a log was opened that is synced behind its writes (appendfsync)
+	unsynced atomic.Bool // a log was opened that is synced in the background (appendfsync)
 
 	mu            lock // guards what follows, the topology's member, and changes of cluster
 	open          map[memberKey]*shardgroup.Group
@@ -549,7 +549,7 @@ func (gs *groups) nodeLimits() keyspace.NodeLimits {
 	return keyspace.NodeLimitsOf(c.NodeEntries, c.NodeBytes)
 }
 
-// crossSlots reports whether the keys of a command may stand in several slots of one group.
+// crossSlots reports whether the keys of a command may be in several slots of one group.
 func (gs *groups) crossSlots() bool {
 	return gs.config.Load().Cluster.AllowCrossSlot &&
 		gs.topology.Map().Allows(slotmap.LevelSecond)

@@ -25,8 +25,8 @@ const (
 	idBytes         = 20 // node, group and cluster ids
 	incarnationSize = 8
 	maxLeft         = 16 // clusters that a node remembers having left, and names that it had
-	// identityFile stands in the data directory, and is lost with the data. So a node notices that
-	// this is not the directory that belongs to its cluster config file.
+	// identityFile is in the data directory, and is lost with the data. So a node notices that this
+	// is not the directory that belongs to its cluster config file.
 	identityFile = "identity.json"
 )
 

@@ -324,10 +324,10 @@ func (ms *membership) sendLeave(ctx context.Context) error {
 // replica may just have moved to another master, so that Raft still counts two members, and the
 // slots are still served: first the group stops serving them, then they become unassigned. Members
 // that are leaving too go first, as long as they live: if this one went, the map would have to keep
-// them, while their group still counts this one's vote. Behind dead ones the slots stay assigned.
+// them, while their group still counts this one's vote. If they are dead the slots stay assigned.
 //
-// Who is out of the map removes all it has, whatever RESET answers. So a node with keys stays, and
-// one whose vote another group may need: no leader has let it go.
+// A node that is out of the map deletes all its data, whatever RESET answers. So a node with keys
+// stays, and one whose vote another group may need: no leader has let it go.
 func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 	m := ms.topology.Map()
 	g := m.GroupOf(me.Node)
@@ -550,10 +550,10 @@ func (ms *membership) hasLeft(ctx context.Context, node *slotmap.Node) bool {
 	return err == nil && them.hasLeft(node, ms.topology.Map().ClusterID)
 }
 
-// hasLeft reports whether who answers at a node's address does not belong to the cluster any more:
-// it was reset while it could not reach the others, and has lost its data; or it never got the
-// answer to its request to join, and an operator has ended the join: then it keeps its data for
-// itself.
+// hasLeft reports whether the process that answers at a node's address does not belong to the
+// cluster any more: it was reset while it could not reach the others, and has lost its data; or it
+// never got the answer to its request to join, and an operator has ended the join: then it keeps
+// its data for itself.
 func (h *nodeInfo) hasLeft(node *slotmap.Node, cluster string) bool {
 	stayedAlone := h.Node == node.ID && h.Cluster != cluster &&
 		slices.Contains(h.AbandonedJoins, cluster)

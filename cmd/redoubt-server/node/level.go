@@ -9,8 +9,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// What levels mean for a node that starts, and for nodes that meet. What a level is stands in
-// slotmap/level.go, how that of a cluster rises in metaraft/level.go.
+// What levels mean for a node that starts, and for nodes that meet. slotmap/level.go explains
+// levels, and metaraft/level.go how a cluster's level rises.
 //
 // A node's logs are of the level of its cluster, and so is its config file, whose version says so:
 // a build that does not know the level ends at its start, before it has touched anything.

@@ -19,7 +19,7 @@
 //   - inspector: what the frontend shows (inspect.go)
 //   - peers: where published messages go (publish.go)
 //
-// What only simulations ask of a Node stands in simulation.go.
+// What only simulations ask of a Node is in simulation.go.
 //
 // Invariants:
 //   - A node whose disk was lost never speaks under its old incarnation.
@@ -233,7 +233,7 @@ var (
 	_ server.LibraryChanger = administration{}
 )
 
-// startFrontend opens the client port last, when everything behind it stands.
+// startFrontend opens the client port last, when everything that it needs is running.
 func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	s, err := server.New(server.Deps{
 		Config: n.config, Topology: n.topology, Shard: n.shard, Inspect: n.inspector,

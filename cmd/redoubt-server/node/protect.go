@@ -26,11 +26,12 @@ import (
 //
 // Whoever is no member, and wants to meet or to join, proves the password: masterauth, or
 // requirepass where that is not set. Without any password nothing is proved, and protected mode
-// lets only this machine in. Who joins can read and change everything. So where ACL users keep
-// clients without a password from that, no stranger comes in until nodes have a password, not even
-// one of this machine (admitOpenCall). Where certificates do, none of another machine comes in.
-// Members that come back need no password: they have the key. Where bind has several addresses the
-// bus listens on all that the machine has, but strangers come in only by those of bind.
+// lets only this machine in. A node that joins can read and change everything. So if ACL users
+// restrict clients without a password, all strangers are refused until the nodes have a password,
+// even those on this machine (admitOpenCall). If client certificates restrict them, strangers from
+// other machines are refused. Members that come back need no password: they have the key. Where
+// bind has several addresses the bus listens on all that the machine has, but strangers come in
+// only by those of bind.
 //
 // To get the key the joiner sends a fresh X25519 public key with its request. The answer has one of
 // the node that takes it in, and the cluster's key encrypted with what only the two can compute:

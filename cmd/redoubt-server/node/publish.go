@@ -31,7 +31,7 @@ const (
 //
 // A call that has failed may still arrive: what was sent over a link that did not work is on its
 // way until the link does, and newer calls go over another connection. So calls are numbered, and
-// one that comes behind a newer one is dropped (senders).
+// one that arrives after a newer one is dropped (senders).
 type peers struct {
 	*process
 	topology *topology
@@ -259,7 +259,7 @@ func (s *sender) follows(n callNumber) bool {
 }
 
 // appendMessage appends a message: 1 if it is sharded and 0 otherwise, then channel and text, each
-// behind its length.
+// after its length.
 func appendMessage(b []byte, sharded bool, channel, text []byte) []byte {
 	kind := byte(0)
 	if sharded {

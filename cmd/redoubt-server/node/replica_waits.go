@@ -14,9 +14,10 @@ import (
 // WAIT counts the replicas that hold all that was committed before it, and returns when they are
 // enough.
 //
-// Thousands of clients may wait, for a replica that is down above all, and each entry that another
-// one stores is news. So one goroutine looks at the news for all of them (look), and wakes those
-// whose replicas are enough now. Each of these counts once more by itself.
+// Thousands of clients may be waiting, typically for a replica that is down, and they must not all
+// wake whenever another replica stores an entry. So one goroutine watches the replicas' progress
+// (look), and wakes only the clients that now have enough replicas. Each of these counts again
+// itself.
 
 // waitLook is how often that goroutine looks without having been called: the group's member may
 // have been closed and opened anew.
