@@ -86,15 +86,15 @@ func (q *queue) take() []*pending {
 }
 
 // mark is called before the clients of an entry are answered. Requests that they send before arm is
-// called count towards arm's more, so that arm does not wait for these clients a second time.
+// called count as new arrivals, so that arm does not wait for these clients a second time.
 func (q *queue) mark() {
 	q.mu.Lock()
 	q.marked, q.back = true, 0
 	q.mu.Unlock()
 }
 
-// arm allows the next entry. That entry is complete when more requests have arrived since the last
-// mark or, without a mark, since this call. It returns the requests if they are complete already,
+// arm allows the next entry. more is the number of new requests that complete it, counted from the
+// last mark or, without one, from this call. arm returns the requests if they are complete already,
 // and how many waited; false means that the queue is closed.
 func (q *queue) arm(more int) (entry []*pending, waited int, ok bool) {
 	q.mu.Lock()
