@@ -298,3 +298,14 @@ func TestSortMakesFewLongNames(t *testing.T) {
 	r.expect(sort(40), ":40 ")
 	r.expect(sort(10_000), "-"+resp.ErrOutOfRange+" ")
 }
+
+// An entry of a stream may have any number of fields. Each command that answers it counts them.
+func TestWideEntriesCountInTransactions(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("XADD {k}x 1 "+strings.Repeat("f v ", 2000), "XGROUP CREATE {k}x g 0",
+		"XREADGROUP GROUP g c STREAMS {k}x >")
+	r.expectTooMuch("XRANGE {k}x - +", "XREVRANGE {k}x + - COUNT 1", "XREAD STREAMS {k}x 0",
+		"XREADGROUP GROUP g c STREAMS {k}x 0", "XCLAIM {k}x g c 0 1", "XAUTOCLAIM {k}x g c 0 0",
+		"XINFO STREAM {k}x", "XINFO STREAM {k}x FULL")
+}

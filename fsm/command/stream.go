@@ -168,6 +168,7 @@ func writeStreamID(c *Ctx, id keyspace.StreamID) {
 
 // writeStreamEntry replies with an entry: its id, then fields and values.
 func writeStreamEntry(c *Ctx, e *keyspace.StreamEntry) {
+	c.alsoLooks(max(e.Len()-entryFields, 0))
 	c.W.Array(2)
 	writeStreamID(c, e.ID)
 	c.W.Array(2 * e.Len())

@@ -32,6 +32,7 @@ const (
 	stepBytes     = 1 << 10 // bytes that are compared: one element
 	comparedSteps = 16      // elements that are compared and not answered: one element
 	passedSteps   = 2048    // elements of a list whose chunks a change walks over: one element
+	entryFields   = 64      // fields of a stream's entry: one element; each further field is one
 	deliverySteps = 8       // an entry that a consumer gets, with what takes that back: so many
 	sketchSteps   = 64      // a HyperLogLog that is read: so many elements
 	clearSteps    = 4096    // a database that is cleared: so many elements
@@ -73,6 +74,12 @@ const (
 
 // looks notes at how many elements the command looks.
 func (c *Ctx) looks(elements int) { c.Looked = max(c.Looked, c.Before+elements) }
+
+// alsoLooks adds elements to whatever the command has told looks, or will tell it.
+func (c *Ctx) alsoLooks(elements int) {
+	c.Before += elements
+	c.Looked += elements
+}
 
 // longSteps returns how many elements more a value counts as, because its elements are long, for a
 // command that copies, hashes or compares their bytes. It is 0 for most values.

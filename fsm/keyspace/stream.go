@@ -60,6 +60,9 @@ func (s *Stream) Added() uint64 { return s.added }
 
 // Top returns the id of the last entry, 0-0 if there is none.
 func (s *Stream) Top() (id StreamID) {
+	if node := s.nodes.at(s.nodes.last()); node != nil && node.single() {
+		return node.last
+	}
 	s.RangeBack(StreamID{}, LastStreamID(), func(e *StreamEntry) bool {
 		id = e.ID
 		return false
@@ -67,13 +70,10 @@ func (s *Stream) Top() (id StreamID) {
 	return id
 }
 
-// Has reports whether there is an entry with an id. One with very many fields stands alone in its
-// node, and is not looked at.
+// Has reports whether there is an entry with an id.
 func (s *Stream) Has(id StreamID) (found bool) {
-	if node := s.nodes.at(s.nodeOf(id)); node != nil {
-		if live, deleted := node.counts(); live == 1 && deleted == 0 {
-			return node.last == id
-		}
+	if node := s.nodes.at(s.nodeOf(id)); node != nil && node.single() {
+		return node.last == id
 	}
 	s.Range(id, id, func(*StreamEntry) bool {
 		found = true
@@ -108,7 +108,7 @@ func (s *Stream) RangeBack(from, to StreamID, fn func(e *StreamEntry) bool) {
 	e := &StreamEntry{}
 	for p := s.nodeOf(to); ; p = s.nodes.previous(p) {
 		node := s.nodes.at(p)
-		if node == nil {
+		if node == nil || node.first.Compare(to) > 0 || node.last.Compare(from) < 0 {
 			return
 		}
 		for e.enter(node, true); e.previous(); {
@@ -239,6 +239,10 @@ func (s *Stream) removeNode(first StreamID) {
 }
 
 func (s *Stream) findFirst() {
+	if node := s.nodes.at(idPlace{}); node != nil && node.single() {
+		s.first = node.last
+		return
+	}
 	s.first = StreamID{}
 	s.Range(StreamID{}, LastStreamID(), func(e *StreamEntry) bool {
 		s.first = e.ID

@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -87,5 +88,31 @@ func TestManyConsumersComeQuickly(t *testing.T) {
 		if i%1000 == 0 && time.Since(began) > 15*time.Second {
 			t.Fatalf("%d consumers take %v", i, time.Since(began))
 		}
+	}
+}
+
+// What needs only the id of an entry with very many fields does not walk over them. The test cuts
+// them off, so that a walk panics.
+func TestWideEntryIsNotWalked(t *testing.T) {
+	s, wide := NewStream(), slices.Repeat([][]byte{[]byte("f"), []byte("v")}, nodeBytes)
+	first, middle, last := StreamID{Ms: 10}, StreamID{Ms: 20}, StreamID{Ms: 30}
+	s.Add(first, wide, NodeLimits{})
+	s.Add(middle, wide[:2], NodeLimits{})
+	s.Add(last, wide, NodeLimits{})
+	for _, id := range []StreamID{first, last} {
+		node := s.nodes.at(s.nodeOf(id))
+		node.data = slices.Clip(node.data[:packHead+16])
+	}
+	if !s.Delete(middle) || s.First() != first || s.Top() != last || !s.Has(last) {
+		t.Errorf("the entries go from %v to %v", s.First(), s.Top())
+	}
+	if removed, _ := s.Trim(&Trimming{ByID: true, MinID: first}); removed != 0 {
+		t.Errorf("%d entries were trimmed", removed)
+	}
+	for _, gap := range []StreamID{{Ms: 5}, middle, {Ms: 35}} {
+		s.RangeBack(gap, gap, func(e *StreamEntry) bool {
+			t.Errorf("%v is found at %v", e.ID, gap)
+			return true
+		})
 	}
 }

@@ -112,6 +112,13 @@ func (n *streamNode) counts() (live, deleted int64) {
 	return live, deleted
 }
 
+// single reports whether the node has one entry, whose id is last, and no deleted ones. An entry
+// with very many fields stands in such a node, so its id is known without a walk over them.
+func (n *streamNode) single() bool {
+	live, deleted := n.counts()
+	return live == 1 && deleted == 0
+}
+
 // add appends an entry.
 func (n *streamNode) add(id StreamID, pairs [][]byte) {
 	flags := int64(0)

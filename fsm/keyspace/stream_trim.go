@@ -35,12 +35,13 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
 		if node == nil || node.first.Compare(last) > 0 || !t.ByID && uint64(s.n) <= t.MaxLen {
 			return removed, looked
 		}
-		first, live := node.first, node.head().live
+		first := node.first
+		live, _ := node.counts()
 		if t.Limit > 0 && removed+live > t.Limit {
 			return removed, looked
 		}
 		whole, quick := t.whole(node, uint64(s.n), live), t.Refs == KeepReferences
-		if !whole && quick && t.Rough {
+		if !whole && (quick && t.Rough || node.single()) {
 			return removed, looked
 		}
 		marked := int64(0)
@@ -65,6 +66,9 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
 func (t *Trimming) whole(node *streamNode, n uint64, live int64) bool {
 	if !t.ByID {
 		return n-uint64(live) >= t.MaxLen
+	}
+	if node.single() {
+		return node.last.Compare(t.MinID) < 0
 	}
 	var e StreamEntry
 	e.enter(node, true)
