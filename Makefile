@@ -13,8 +13,7 @@
 # The usual faults, for nodes with the race detector, whose reports are alarms in their logs.
 raced = go build -trimpath -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20
 long = go test -v -count=1 -timeout 0
-# Virtual time can wait for a processor, real processes cannot: hence nice.
-simulate = SIM_SEED=$(or $(SIM_SEED),$$(date +%s)) SIM_HOURS=$(or $(HOURS),1) nice $(long)
+simulate = SIM_SEED=$(or $(SIM_SEED),$$(date +%s)) SIM_HOURS=$(or $(HOURS),1) $(long)
 deps: ; ./scripts/deps.sh
 build: ; go build -trimpath -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
