@@ -203,9 +203,9 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	}
 	m.run.lockSlotsOf(op)
 	mark := w.Len()
-	m.run.unasked = r == nil
+	m.run.noClient = r == nil
 	ok, err := m.run.attempt(op, w)
-	m.run.unasked = false
+	m.run.noClient = false
 	m.run.unlockSlots()
 	m.memory.room -= m.run.made
 	if err != nil {

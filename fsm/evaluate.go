@@ -142,10 +142,10 @@ func (e *Evaluation) TellBusy() { e.once.Do(func() { close(e.busy) }) }
 // maxEffectsBytes bounds what the writes of one request take in an entry.
 const maxEffectsBytes = 60 << 20
 
-// keptBytes is how much the values may take that are made while scripts of one entry run: they are
+// maxUndoBytes is how much the values may take that are made while scripts of one entry run: they are
 // kept until all of it is taken back, also those that are deleted again. Then the other scripts
 // wait for the next entry. One request may make twice as much.
-const keptBytes = 512 << 20
+const maxUndoBytes = 512 << 20
 
 const (
 	errEffects = "ERR the script writes more than fits into one entry of the log, which takes 60 MiB"
@@ -213,7 +213,7 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 	m.keys.CountMade(true)
 	defer m.keys.CountMade(false)
 	r.kept = 0
-	for size := 0; n < len(requests) && (n == 0 || r.kept < keptBytes && room(size)); n++ {
+	for size := 0; n < len(requests) && (n == 0 || r.kept < maxUndoBytes && room(size)); n++ {
 		if !e.resume() {
 			break
 		}
@@ -328,7 +328,7 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	r.lookups.misses = r.lookups.misses[:misses] // the write tells of its own when it runs again
 	made := r.m.keys.Made()
 	r.ctx.Made += made
-	if r.kept += made; r.kept > 2*keptBytes {
+	if r.kept += made; r.kept > 2*maxUndoBytes {
 		r.recording.problem = errKept
 	}
 }
@@ -390,11 +390,11 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 	current, panicked := op.base == m.Applied(), false
 	if current {
 		var err error
-		if m.run.unasked = r == nil; r != nil && r.effects != nil {
+		if m.run.noClient = r == nil; r != nil && r.effects != nil {
 			m.run.evaluatedMisses = r.effects.lookups.misses
 		}
 		_, panicked, err = m.run.runUndoable(op, m.muted)
-		m.run.unasked, m.run.evaluatedMisses, m.run.lookups = false, nil, lookups{}
+		m.run.noClient, m.run.evaluatedMisses, m.run.lookups = false, nil, lookups{}
 		m.run.unlockSlots()
 		if err != nil {
 			return err

@@ -42,11 +42,11 @@ type Criterion uint8
 
 // The kinds of worth.
 const (
-	ByNothing   Criterion = iota // nothing is evicted
-	ByChance                     // any key goes
-	ByTime                       // the one that was not used for longest
-	ByFrequency                  // the one that is used least
-	ByExpiry                     // the one that expires first
+	NoEviction   Criterion = iota // nothing is evicted
+	ByRandom                     // any key goes
+	ByLRU                       // the one that was not used for longest
+	ByLFU                  // the one that is used least
+	ByTTL                     // the one that expires first
 )
 
 // MemoryRules are the directives about memory. They may differ between members, and what an applied
@@ -61,11 +61,11 @@ type MemoryRules struct {
 
 // usage returns what has to be kept about the use of keys, nil: nothing.
 func (r *MemoryRules) usage() *keyspace.Usage {
-	if r == nil || r.Policy.By != ByTime && r.Policy.By != ByFrequency {
+	if r == nil || r.Policy.By != ByLRU && r.Policy.By != ByLFU {
 		return nil
 	}
 	return &keyspace.Usage{
-		Frequency: r.Policy.By == ByFrequency, LogFactor: r.LogFactor, Decay: r.Decay,
+		Frequency: r.Policy.By == ByLFU, LogFactor: r.LogFactor, Decay: r.Decay,
 	}
 }
 
@@ -83,8 +83,8 @@ const (
 	sampleVictims = 8
 	// maxSamples bounds MemoryRules.Samples, since clients wait for the choice.
 	maxSamples = 64
-	// fruitless is how many samples in a row may find nothing new before a choice ends.
-	fruitless = 8
+	// maxEmptySamples is how many samples in a row may find nothing new before a choice ends.
+	maxEmptySamples = 8
 	// maxVictimBytes bounds what their names take in an entry.
 	maxVictimBytes = 1 << 20
 )
@@ -133,7 +133,7 @@ func (m *Machine) Full() bool {
 		return false
 	}
 	switch {
-	case r.Policy.By == ByNothing:
+	case r.Policy.By == NoEviction:
 		return true
 	case r.Policy.Expiring:
 		return m.Expires() == 0
@@ -147,7 +147,7 @@ func (m *Machine) HasRoom(bytes int64) bool {
 	if r == nil || r.Max == 0 || m.Bytes()+bytes <= r.Max {
 		return true
 	}
-	return r.Policy.By != ByNothing && !m.Full()
+	return r.Policy.By != NoEviction && !m.Full()
 }
 
 func (m *memory) current() *MemoryRules {
@@ -190,7 +190,7 @@ func (m *Machine) ChooseVictims(
 	excess int64, limit int, now int64, random func(n int) int,
 ) (all []Victim) {
 	r := m.memory.current()
-	if r == nil || r.Policy.By == ByNothing || excess <= 0 || !m.applying.TryRLock() {
+	if r == nil || r.Policy.By == NoEviction || excess <= 0 || !m.applying.TryRLock() {
 		return nil
 	}
 	defer m.applying.RUnlock()
@@ -212,7 +212,7 @@ func (m *Machine) ChooseVictims(
 		}
 	}
 	names := 0
-	for misses := 0; excess > 0 && len(all) < limit && names < maxVictimBytes && misses < fruitless; {
+	for misses := 0; excess > 0 && len(all) < limit && names < maxVictimBytes && misses < maxEmptySamples; {
 		n := c.sampled(excess, m.keys)
 		m.keys.Sample(n*min(max(r.Samples, 1), maxSamples), r.Policy.Expiring, random, offer)
 		if len(c.pool) == 0 {
@@ -221,7 +221,7 @@ func (m *Machine) ChooseVictims(
 		}
 		for ; n > 0 && len(c.pool) > 0 && excess > 0 && len(all) < limit; n-- {
 			worst := c.take()
-			key, _, _ := worst.dict.Random(worst.pos)
+			key, _, _ := worst.dict.KeyAt(worst.pos)
 			all = append(all, Victim{worst.dict.Slot(), worst.dict.Database(), key, worst.rev})
 			excess -= worst.dict.BytesAt(worst.pos)
 			names += len(key)
@@ -278,12 +278,12 @@ func (c *choice) offer(d *keyspace.Dict, pos int) {
 
 func (c *choice) worth(d *keyspace.Dict, pos int) int64 {
 	switch c.rules.Policy.By {
-	case ByTime:
+	case ByLRU:
 		return -d.Idle(pos, c.now)
-	case ByFrequency:
+	case ByLFU:
 		return d.Frequency(pos, c.now)
-	case ByExpiry:
-		_, _, expire := d.Random(pos)
+	case ByTTL:
+		_, _, expire := d.KeyAt(pos)
 		return expire
 	}
 	return int64(c.random(1 << 30))

@@ -42,13 +42,13 @@ func TestPolicies(t *testing.T) {
 		policy  Policy
 		victims string // the first letters of keys that may go, the worst first
 	}{
-		{"allkeys-lru", Policy{By: ByTime}, "old soon late"},
-		{"allkeys-lfu", Policy{By: ByFrequency}, "old soon late"},
-		{"allkeys-random", Policy{By: ByChance}, "new old soon late"},
-		{"volatile-lru", Policy{By: ByTime, Expiring: true}, "soon late"},
-		{"volatile-lfu", Policy{By: ByFrequency, Expiring: true}, "soon late"},
-		{"volatile-random", Policy{By: ByChance, Expiring: true}, "soon late"},
-		{"volatile-ttl", Policy{By: ByExpiry, Expiring: true}, "soon"},
+		{"allkeys-lru", Policy{By: ByLRU}, "old soon late"},
+		{"allkeys-lfu", Policy{By: ByLFU}, "old soon late"},
+		{"allkeys-random", Policy{By: ByRandom}, "new old soon late"},
+		{"volatile-lru", Policy{By: ByLRU, Expiring: true}, "soon late"},
+		{"volatile-lfu", Policy{By: ByLFU, Expiring: true}, "soon late"},
+		{"volatile-random", Policy{By: ByRandom, Expiring: true}, "soon late"},
+		{"volatile-ttl", Policy{By: ByTTL, Expiring: true}, "soon"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := limited(t, &MemoryRules{Max: 1, Policy: tt.policy, Samples: 10, LogFactor: 10})
@@ -90,7 +90,7 @@ func TestPolicies(t *testing.T) {
 
 // A key that has changed since it was chosen stays, on all members; one that has not goes.
 func TestVictimsThatChange(t *testing.T) {
-	r := limited(t, &MemoryRules{Max: 1, Policy: Policy{By: ByChance}, Samples: 5})
+	r := limited(t, &MemoryRules{Max: 1, Policy: Policy{By: ByRandom}, Samples: 5})
 	twin := newRig(t)
 	r.run("SET a 1")
 	r.run("SET b 1")
@@ -128,7 +128,7 @@ func TestVictimsThatChange(t *testing.T) {
 
 // Keys of a slot that was released stay as they are, though they were chosen before.
 func TestReleasedSlotsAreSpared(t *testing.T) {
-	r := limited(t, &MemoryRules{Max: 1, Policy: Policy{By: ByChance}, Samples: 5})
+	r := limited(t, &MemoryRules{Max: 1, Policy: Policy{By: ByRandom}, Samples: 5})
 	r.run("SET a 1")
 	choose := func() []Victim { return r.m.ChooseVictims(1<<20, 10, r.now, rand.IntN) }
 	victims := choose()
@@ -158,9 +158,9 @@ func TestFull(t *testing.T) {
 		policy         Policy
 		full, expiring bool // full without keys that expire, and with one
 	}{
-		{Policy{By: ByNothing}, true, true},
-		{Policy{By: ByTime}, false, false},
-		{Policy{By: ByExpiry, Expiring: true}, true, false},
+		{Policy{By: NoEviction}, true, true},
+		{Policy{By: ByLRU}, false, false},
+		{Policy{By: ByTTL, Expiring: true}, true, false},
 	} {
 		rules.Policy = tt.policy
 		r.run("PERSIST a")
@@ -172,7 +172,7 @@ func TestFull(t *testing.T) {
 			t.Errorf("%v with a key that expires: full is %v", tt.policy, got)
 		}
 	}
-	rules.Max, rules.Policy.By = 1<<40, ByNothing
+	rules.Max, rules.Policy.By = 1<<40, NoEviction
 	if r.m.Full() {
 		t.Error("full without need")
 	}
@@ -201,7 +201,7 @@ func TestScriptsWithoutMemory(t *testing.T) {
 
 // Victims are found fast, however many keys and slots there are.
 func BenchmarkChooseVictims(b *testing.B) {
-	for _, by := range []Criterion{ByTime, ByExpiry} {
+	for _, by := range []Criterion{ByLRU, ByTTL} {
 		b.Run(fmt.Sprint(by), func(b *testing.B) {
 			r := limited(b, &MemoryRules{Max: 1, Policy: Policy{By: by}, Samples: 5})
 			for i := range 500_000 {
@@ -221,7 +221,7 @@ func BenchmarkChooseVictims(b *testing.B) {
 // on.
 func TestChoiceBesideOthers(t *testing.T) {
 	var rules atomic.Pointer[MemoryRules]
-	rules.Store(&MemoryRules{Max: 1, Policy: Policy{By: ByTime}, Samples: 5})
+	rules.Store(&MemoryRules{Max: 1, Policy: Policy{By: ByLRU}, Samples: 5})
 	r := newRig(t)
 	r.m.memory.rules = rules.Load
 	var stop atomic.Bool
@@ -302,7 +302,7 @@ func TestRoomOfAnEntry(t *testing.T) {
 // A member that has loaded a snapshot notes the use of keys at once: in an idle group no entry may
 // come for long.
 func TestUseIsNotedBehindASnapshot(t *testing.T) {
-	rules := &MemoryRules{Policy: Policy{By: ByFrequency}}
+	rules := &MemoryRules{Policy: Policy{By: ByLFU}}
 	r := limited(t, rules)
 	r.run("SET k v")
 	file, _ := snapshot(t, r.m)

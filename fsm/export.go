@@ -22,9 +22,9 @@ type Export struct {
 	dbs   []uint32 // its databases that are still to be read
 	pos   int      // keys of the first of them that are still to be read; -1: all
 	large largeKey
-	vain  int // how often a large key has changed before its last part was sent
+	restarts  int // how often a large key has changed before its last part was sent
 
-	names int64 // namesBytes, or a test's
+	names int64 // maxChangedBytes, or a test's
 
 	rounds int // see Rounds
 	due    int // keys of the present round that are still to be sent
@@ -58,7 +58,7 @@ type largeKey struct {
 func (m *Machine) Export(slots []slotmap.Range) *Export {
 	e := &Export{
 		m: m, slots: slots, changes: keyspace.NewChanges(slots),
-		sums: keyspace.NewSums(revisionSum), slot: -1, names: namesBytes,
+		sums: keyspace.NewSums(revisionSum), slot: -1, names: maxChangedBytes,
 	}
 	for slot := range slotmap.SlotsOf(slots) {
 		e.moves[slot] = true
@@ -85,9 +85,9 @@ func (e *Export) Close() {
 	e.m.keys.Follow(others)
 }
 
-// maxVain is how often a large key may change before its last part is sent. After that it does not
+// maxRestarts is how often a large key may change before its last part is sent. After that it does not
 // count as one that was not read: it will not come to its end before it stops changing.
-const maxVain = 3
+const maxRestarts = 3
 
 // Left returns how many keys have changed since they were read. all is false as long as some were
 // not read at all. Then it also returns about how many elements are to be sent because of that.
@@ -104,7 +104,7 @@ func (e *Export) Left() (changed, elements int, all bool) {
 			elements += v.elements
 		}
 	}
-	changes := e.changes.First(maxAsked)
+	changes := e.changes.First(maxEstimatedKeys)
 	if e.large.rev != 0 {
 		changes = append(changes, e.large.ChangedKey)
 	}
@@ -113,12 +113,12 @@ func (e *Export) Left() (changed, elements int, all bool) {
 			elements += e.elementsOf(k)
 		}
 	}
-	return changed, elements, e.large.rev == 0 || e.vain >= maxVain || e.large.again
+	return changed, elements, e.large.rev == 0 || e.restarts >= maxRestarts || e.large.again
 }
 
 const (
-	// maxAsked is how many of the keys that have changed are asked for their elements.
-	maxAsked = 1000
+	// maxEstimatedKeys is how many of the keys that have changed are asked for their elements.
+	maxEstimatedKeys = 1000
 	// elementBytes of a value that is sent as a whole take about as long as an element.
 	elementBytes = 1 << 10
 )
@@ -149,10 +149,10 @@ func (e *Export) Rounds() int { return e.rounds }
 // Broken reports whether the export cannot go on: a database was deleted as a whole.
 func (e *Export) Broken() bool { return e.changes.Cleared() }
 
-// namesBytes is how much the names of changed keys may take (ChangedBytes) while there are keys
+// maxChangedBytes is how much the names of changed keys may take (ChangedBytes) while there are keys
 // that were not read at all. Where it is more, keys that have changed go first: reading all may
 // take hours, and clients may make and delete any number of keys meanwhile.
-const namesBytes = 32 << 20
+const maxChangedBytes = 32 << 20
 
 // Next returns the next items, about as many bytes as limit; none if there is nothing to send now.
 // They are valid until the next call. A key that never rests is sent once at most: each time a
@@ -375,7 +375,7 @@ func (e *Export) more() {
 	v, _, _ := d.Lookup(key)
 	if rev, _ := d.Rev(key); rev != e.large.rev || e.changes.Has(e.large.ChangedKey) {
 		e.large = largeKey{}
-		e.vain++
+		e.restarts++
 		return
 	}
 	to, last := e.out.part(e.large.Database, key, v, e.large.from, e.large.rev)

@@ -23,8 +23,8 @@ import (
 // tooLong is what view makes of a read that has to run on a copy.
 const tooLong ViewResult = 255
 
-// space is what a runner reads from instead of the machine's keys.
-type space struct {
+// keyCopy is what a runner reads from instead of the machine's keys.
+type keyCopy struct {
 	keys    *keyspace.Keyspace // nil until it is needed
 	frozen  *keyspace.Frozen   // for commands of all slots
 	sources []source           // of which keys has copies
@@ -37,15 +37,15 @@ const maxCopied = 100
 // mayCopy reports whether an op can be run on a copy.
 func mayCopy(op *Op) bool {
 	if op.isExec() {
-		return len(op.Watch) == 0 && len(op.Queue) <= maxCopied && !op.touches(needsTheKeys)
+		return len(op.Watch) == 0 && len(op.Queue) <= maxCopied && !op.touches(needsKeyspace)
 	}
 	return op.Spec != nil && !scripting(op.Spec)
 }
 
-// needsTheKeys reports whether a command in a transaction must not run on copies of single keys. It
+// needsKeyspace reports whether a command in a transaction must not run on copies of single keys. It
 // may look at keys that its arguments do not name, as SORT with BY or GET does, or, as OBJECT
 // IDLETIME, at what a copy does not have.
-func needsTheKeys(s *command.Spec) bool {
+func needsKeyspace(s *command.Spec) bool {
 	return scripting(s) || allSlots(s) || s.KeyPattern != nil || s.Container != ""
 }
 
@@ -63,7 +63,7 @@ func (m *Machine) viewCopy(r *runner, op *Op, w *resp.Writer, now int64) ViewRes
 // useMachineKeys ends the use of a copy: the runner reads the machine's keys again.
 func (r *runner) useMachineKeys() {
 	r.ctx.Keys, r.ctx.Frozen = r.m.keys, nil
-	r.space.release()
+	r.keyCopy.release()
 }
 
 // copyKeys gives the runner copies of an op's keys, as they are at one moment.
@@ -79,16 +79,16 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 		return NotOwned
 	}
 	if op.touches(allSlots) {
-		r.space.frozen = m.keys.Freeze()
-		r.ctx.Frozen = r.space.frozen
+		r.keyCopy.frozen = m.keys.Freeze()
+		r.ctx.Frozen = r.keyCopy.frozen
 		return Served
 	}
-	if r.space.keys == nil {
-		r.space.keys = keyspace.New()
+	if r.keyCopy.keys == nil {
+		r.keyCopy.keys = keyspace.New()
 	}
 	r.eachKey(op, func(q *Op, key []byte) {
 		slot := slotmap.KeySlot(key)
-		if _, _, twice := r.space.keys.Slot(slot).In(q.Database).Lookup(key); twice {
+		if _, _, twice := r.keyCopy.keys.Slot(slot).In(q.Database).Lookup(key); twice {
 			return
 		}
 		s := m.keys.Slot(slot)
@@ -96,15 +96,15 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 		defer s.Unlock()
 		state, expire := stateOf(s.In(q.Database), key)
 		if v := state.value; v != nil {
-			r.space.keys.Slot(slot).Make(q.Database).Put(key, v.Clone(), expire)
+			r.keyCopy.keys.Slot(slot).Make(q.Database).Put(key, v.Clone(), expire)
 		}
-		r.space.sources = append(r.space.sources, source{key, state})
+		r.keyCopy.sources = append(r.keyCopy.sources, source{key, state})
 	})
-	r.ctx.Keys = r.space.keys
+	r.ctx.Keys = r.keyCopy.keys
 	return Served
 }
 
-func (s *space) release() {
+func (s *keyCopy) release() {
 	clear(s.sources)
 	s.sources = s.sources[:0]
 	if s.frozen != nil {

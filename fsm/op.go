@@ -116,7 +116,7 @@ type Watch struct {
 
 // IsWrite reports whether the op must go through the log.
 func (op *Op) IsWrite() bool {
-	writes := op.Spec != nil && logged(op.Spec) && !op.Spec.OnlyShows(op.Args)
+	writes := op.Spec != nil && logged(op.Spec) && !op.Spec.StoresNothing(op.Args)
 	if writes || op.Waits || op.withdraws != nil {
 		return true
 	}
@@ -142,7 +142,7 @@ func logged(s *command.Spec) bool {
 }
 
 // onlyReads reports whether a command with these arguments changes no keys.
-func onlyReads(s *command.Spec, args [][]byte) bool { return !logged(s) || s.OnlyShows(args) }
+func onlyReads(s *command.Spec, args [][]byte) bool { return !logged(s) || s.StoresNothing(args) }
 
 // scripting reports whether a command runs others, which may touch any slot.
 func scripting(s *command.Spec) bool { return s.Runs() && s.Flags.Has(command.Script) }

@@ -110,7 +110,7 @@ func (m *Machine) Prepared() int {
 
 // TakesLong reports whether a write would keep all others waiting, and can be prepared.
 func (m *Machine) TakesLong(op *Op, now int64) bool {
-	if op.Spec == nil || !op.Spec.Flags.Has(command.Builds) || op.Spec.OnlyShows(op.Args) {
+	if op.Spec == nil || !op.Spec.Flags.Has(command.Builds) || op.Spec.StoresNothing(op.Args) {
 		return false
 	}
 	r := m.views.Get().(*runner)
@@ -134,7 +134,7 @@ func (m *Machine) Prepare(op *Op, now int64) (forget func(), current func() bool
 	}
 	defer r.useMachineKeys()
 	p := &prepared{args: CloneArgs(op.Args), database: op.Database}
-	for _, s := range r.space.sources {
+	for _, s := range r.keyCopy.sources {
 		s.key = bytes.Clone(s.key)
 		p.sources = append(p.sources, s)
 	}

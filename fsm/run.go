@@ -13,7 +13,7 @@ type runner struct {
 	m       *Machine
 	applier bool
 	ctx     command.Ctx
-	unasked bool        // the applier runs a write whose client is not here
+	noClient bool        // the applier runs a write whose client is not here
 	lookups lookups     // by the present op
 	cell    *statCell   // where they are counted
 	inner   command.Ctx // of the command a script calls
@@ -21,7 +21,7 @@ type runner struct {
 	seed    uint64
 	item    uint64 // number of the write in its entry
 	keys    []int
-	space   space // see long_read.go
+	keyCopy   keyCopy // see long_read.go
 
 	proposer uint64  // of the entry
 	left     *waiter // by the present op

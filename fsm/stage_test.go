@@ -179,7 +179,7 @@ func TestSlotsMoveUnderWrites(t *testing.T) {
 		}
 		begun := newMove(t, from, to, a, c)
 		begun.index, begun.now = mv.index+1000, mv.now
-		begun.export.names = rapid.SampledFrom([]int64{0, 200, namesBytes}).Draw(t, "names")
+		begun.export.names = rapid.SampledFrom([]int64{0, 200, maxChangedBytes}).Draw(t, "names")
 		for range rapid.IntRange(0, 25).Draw(t, "steps") {
 			switch rapid.IntRange(0, 5).Draw(t, "step") {
 			case 0:

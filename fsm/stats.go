@@ -86,7 +86,7 @@ func (m *Machine) countTick(began int64) {
 		random := command.NewRand(m.Applied())
 		m.keys.Sample(staleSample, true, random.Intn, func(d *keyspace.Dict, pos int) {
 			seen++
-			if _, _, expire := d.Random(pos); expired(expire, m.Now()) {
+			if _, _, expire := d.KeyAt(pos); expired(expire, m.Now()) {
 				stale++
 			}
 		})
@@ -159,7 +159,7 @@ const (
 // missed is command.Ctx.OnMiss.
 func (r *runner) missed(database uint32, key []byte) {
 	l := &r.lookups
-	if r.unasked || !r.m.events.wants(WantMisses) || l.missBytes > maxMissBytes {
+	if r.noClient || !r.m.events.wants(WantMisses) || l.missBytes > maxMissBytes {
 		return
 	}
 	l.missBytes += missOverheadBytes + len(key)

@@ -108,7 +108,7 @@ type twin struct {
 // nosy returns options of a machine whose clients want to hear of everything, and that notes how
 // often keys are used.
 func nosy(table *command.Table) Options {
-	events, rules := &Events{}, &MemoryRules{Policy: Policy{By: ByFrequency}, LogFactor: 10, Decay: 1}
+	events, rules := &Events{}, &MemoryRules{Policy: Policy{By: ByLFU}, LogFactor: 10, Decay: 1}
 	events.Tell(&heard{})
 	events.Want(WantChanges | WantNew | WantMisses)
 	return Options{Table: table, Events: events, Memory: func() *MemoryRules { return rules }}

@@ -110,10 +110,10 @@ func (m *Machine) Prefetch(database uint32, keys [][]byte) { m.keys.Prefetch(dat
 // viewUpTo is view for reads that look at so many elements at most. Others are tooLong.
 func (m *Machine) viewUpTo(most int, r *runner, op *Op, w *resp.Writer, now int64) ViewResult {
 	if mayCopy(op) {
-		r.ctx.Most = most
+		r.ctx.MaxElements = most
 	}
 	result := m.view(r, op, w, now)
-	r.ctx.Most = 0
+	r.ctx.MaxElements = 0
 	return result
 }
 

@@ -55,7 +55,7 @@ func (g *Group) addRoom(h fsm.Header) {
 		return
 	}
 	room := r.Max
-	if r.Policy.By == fsm.ByNothing {
+	if r.Policy.By == fsm.NoEviction {
 		room -= machine.Bytes()
 	}
 	g.enc.AddRoom(max(room, leastRoom))

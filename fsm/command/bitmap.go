@@ -315,7 +315,7 @@ const (
 )
 
 func parseBitop(a *Args) bitOperation {
-	a.NotOften(a.All[3:])
+	a.LimitRepeatedKeys(a.All[3:])
 	switch name := a.All[1]; {
 	case EqualFold(name, "AND"):
 		return bitAnd

@@ -44,9 +44,9 @@ type Ctx struct {
 	// leave the node before a tick has been applied.
 	NeedTick bool
 
-	// Most is how many elements a read may look at, 0: any number. NeedCopy is set if it wants
+	// MaxElements is how many elements a read may look at, 0: any number. NeedCopy is set if it wants
 	// more: it will be run again, on a copy of its keys. See work.go.
-	Most     int
+	MaxElements     int
 	NeedCopy bool
 	// Looked is how many elements the commands of a transaction have looked at, Before how many
 	// those before the present one have. See work.go.
@@ -416,7 +416,7 @@ func build[T keyspace.Value](c *Ctx, elements int, fresh func() T) (v T, ok bool
 // KeyAt returns the key of a rank, 0 to Len()-1, its value and its expire time. The ranks change
 // with every write.
 func (c *Ctx) KeyAt(rank int) (key []byte, v keyspace.Value, expire int64) {
-	return c.Keys.DB(c.Database).RandomKey(rank)
+	return c.Keys.DB(c.Database).KeyAt(rank)
 }
 
 // Clear removes all keys of the database.

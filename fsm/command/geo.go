@@ -453,7 +453,7 @@ func (s *search) find(z *keyspace.ZSet) (all []found) {
 	if z == nil {
 		return nil
 	}
-	s.shape.Fix()
+	s.shape.Precompute()
 	enough := int64(math.MaxInt64)
 	if s.any {
 		enough = s.count

@@ -132,7 +132,7 @@ func runPfadd(c *Ctx) {
 }
 
 func parseSketches(a *Args) (keys [][]byte) {
-	a.NotOften(a.All[1:])
+	a.LimitRepeatedKeys(a.All[1:])
 	return a.All[1:]
 }
 

@@ -692,12 +692,12 @@ type blockingMove struct {
 }
 
 func parseBlmove(a *Args) blockingMove {
-	a.Awaits(a.All[1:2])
+	a.LimitWait(a.All[1:2])
 	return blockingMove{parseMove(a), a.Seconds(a.All[5])}
 }
 
 func parseBrpoplpush(a *Args) blockingMove {
-	a.Awaits(a.All[1:2])
+	a.LimitWait(a.All[1:2])
 	return blockingMove{move{right, left}, a.Seconds(a.All[3])}
 }
 
@@ -717,7 +717,7 @@ type blockingListPop struct {
 
 func parseBlmpop(a *Args) (o blockingListPop) {
 	o.popOptions, o.millis = behindTimeout(a, parseListPop)
-	a.Awaits(o.keys)
+	a.LimitWait(o.keys)
 	return o
 }
 

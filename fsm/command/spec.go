@@ -144,9 +144,9 @@ const (
 // Has reports whether all of g is set.
 func (f Flag) Has(g Flag) bool { return f&g == g }
 
-// OnlyShows reports whether a command that may store its result, such as SORT, is not asked to:
+// StoresNothing reports whether a command that may store its result, such as SORT, is not asked to:
 // then it has no key but the one that it reads, and is no write.
-func (s *Spec) OnlyShows(args [][]byte) bool {
+func (s *Spec) StoresNothing(args [][]byte) bool {
 	if !s.Flags.Has(Builds) || len(args) == 0 {
 		return false
 	}

@@ -790,7 +790,7 @@ func parseRead(a *Args, grouped bool) (o readOptions) {
 	case grouped && o.group == nil:
 		a.Fail(errReadNoGroup)
 	case o.waits:
-		a.Awaits(o.keys)
+		a.LimitWait(o.keys)
 	}
 	return o
 }
@@ -811,7 +811,7 @@ func (o *readOptions) take(a *Args, at int, grouped bool) int {
 			a.Fail(errReadUnbalanced)
 		}
 		o.keys, o.ids = rest[:len(rest)/2], rest[len(rest)/2:]
-		a.NotOften(o.keys)
+		a.LimitRepeatedKeys(o.keys)
 		return len(a.All)
 	case EqualFold(arg, "GROUP") && len(rest) > 1:
 		if !grouped {

@@ -587,7 +587,7 @@ func runXclaim(c *Ctx) {
 	}
 	a := Args{All: c.Args}
 	o, ids := parseClaim(&a, c.Now)
-	a.NotOftenIDs(ids) // it answers each of them, each time
+	a.LimitRepeatedIDs(ids) // it answers each of them, each time
 	if a.Failed() {
 		c.W.Error(a.problem)
 		return

@@ -126,7 +126,7 @@ func waitOrNothing(c *Ctx, kind keyspace.Kind, keys [][]byte, millis int64) {
 // parseBlockingPop reads the time-out behind the keys.
 func parseBlockingPop(a *Args) (millis int64) {
 	last := len(a.All) - 1
-	a.Awaits(a.All[1:last])
+	a.LimitWait(a.All[1:last])
 	return a.Seconds(a.All[last])
 }
 

@@ -96,22 +96,22 @@ func (c *Ctx) TooLong(elements int) bool {
 
 // needsCopy is TooLong for a read that may end early, and says afterwards how far it has looked.
 func (c *Ctx) needsCopy(elements int) bool {
-	if c.Most == 0 || elements <= c.Most {
+	if c.MaxElements == 0 || elements <= c.MaxElements {
 		return false
 	}
 	c.NeedCopy = true
 	return true
 }
 
-// NotOften refuses keys one of which is named more than maxNamed times.
-func (a *Args) NotOften(keys [][]byte) {
-	if often(keys, func(key []byte) string { return string(key) }) {
+// LimitRepeatedKeys refuses keys one of which is named more than maxNamed times.
+func (a *Args) LimitRepeatedKeys(keys [][]byte) {
+	if repeatedTooOften(keys, func(key []byte) string { return string(key) }) {
 		a.Fail(errNamedOften)
 	}
 }
 
-// Awaits refuses more than maxAwaited keys to wait for, and more than maxWaiting bytes in all.
-func (a *Args) Awaits(keys [][]byte) {
+// LimitWait refuses more than maxAwaited keys to wait for, and more than maxWaiting bytes in all.
+func (a *Args) LimitWait(keys [][]byte) {
 	if len(keys) > maxAwaited {
 		a.Fail(errAwaited)
 		return
@@ -126,15 +126,15 @@ func (a *Args) Awaits(keys [][]byte) {
 	}
 }
 
-// NotOftenIDs refuses ids one of which is named more than maxNamed times.
-func (a *Args) NotOftenIDs(ids []keyspace.StreamID) {
-	if often(ids, func(id keyspace.StreamID) keyspace.StreamID { return id }) {
+// LimitRepeatedIDs refuses ids one of which is named more than maxNamed times.
+func (a *Args) LimitRepeatedIDs(ids []keyspace.StreamID) {
+	if repeatedTooOften(ids, func(id keyspace.StreamID) keyspace.StreamID { return id }) {
 		a.Fail(errIDOften)
 	}
 }
 
-// often reports whether one name is that of more than maxNamed things.
-func often[T any, N comparable](all []T, name func(T) N) bool {
+// repeatedTooOften reports whether one name is that of more than maxNamed things.
+func repeatedTooOften[T any, N comparable](all []T, name func(T) N) bool {
 	if len(all) <= maxNamed {
 		return false
 	}

@@ -890,7 +890,7 @@ type blockingRankedPop struct {
 
 func parseBzmpop(a *Args) (o blockingRankedPop) {
 	o.zmpopOptions, o.millis = behindTimeout(a, parseZmpop)
-	a.Awaits(o.keys)
+	a.LimitWait(o.keys)
 	return o
 }
 

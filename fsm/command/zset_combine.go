@@ -95,7 +95,7 @@ func parseCombine(at int, form combineForm) func(a *Args) combineOptions {
 			return o
 		}
 		o.keys, rest = rest[:n], rest[n:]
-		a.NotOften(o.keys)
+		a.LimitRepeatedKeys(o.keys)
 		var options Args
 		for len(rest) > 0 && !options.Failed() {
 			rest = rest[o.option(&options, rest, form):]

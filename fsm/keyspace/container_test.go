@@ -269,7 +269,7 @@ func TestRandomKeyReachesEveryKey(t *testing.T) {
 		want[string(k)] = true
 	}
 	for rank := range db.Len() {
-		k, _, _ := db.DB(0).RandomKey(rank)
+		k, _, _ := db.DB(0).KeyAt(rank)
 		delete(want, string(k))
 	}
 	if len(want) > 0 {

@@ -176,10 +176,10 @@ func (db *DB) Clear() {
 	db.all.expiring.clean()
 }
 
-// RandomKey returns the key of the given rank, 0 <= rank < Len(), in order of slot and position.
-func (db *DB) RandomKey(rank int) (key []byte, v Value, expire int64) {
+// KeyAt returns the key of the given rank, 0 <= rank < Len(), in order of slot and position.
+func (db *DB) KeyAt(rank int) (key []byte, v Value, expire int64) {
 	d, pos := db.dictOf(rank)
-	return d.Random(pos)
+	return d.KeyAt(pos)
 }
 
 // dictOf returns the dictionary that has the key of a rank, and its position there.

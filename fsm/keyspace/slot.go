@@ -136,8 +136,8 @@ func (d *Dict) Each(fn func(key []byte, v Value, expire int64) bool) {
 	}
 }
 
-// Random returns the key at position i, 0 <= i < Len().
-func (d *Dict) Random(i int) (key []byte, v Value, expire int64) {
+// KeyAt returns the key at position i, 0 <= i < Len().
+func (d *Dict) KeyAt(i int) (key []byte, v Value, expire int64) {
 	r := d.dense.At(i)
 	return view(r.key()), r.value(), r.expire
 }

@@ -32,8 +32,8 @@ const (
 	startFrequency = 5 // of a new key, so that it lives for a while
 	msPerMinute    = 60_000
 	minutesMask    = 1<<(32-frequencyBits) - 1
-	luckBits       = 32
-	luckMultiplier = 0x9e3779b97f4a7c15
+	entropyBits       = 32
+	entropyMultiplier = 0x9e3779b97f4a7c15
 )
 
 // Track lets the keyspace keep something else about the use of keys; nil: nothing. What was known
@@ -92,21 +92,21 @@ func (d *Dict) dropUsage(pos, last int) {
 	}
 }
 
-// Use notes that the key is used at a time in ms, if there is one and that is kept. luck is any
+// Use notes that the key is used at a time in ms, if there is one and that is kept. entropy is any
 // number, another one for each use.
-func (d *Dict) Use(key []byte, now int64, luck uint64) {
+func (d *Dict) Use(key []byte, now int64, entropy uint64) {
 	if pos := d.find(key); pos >= 0 && d.usage != nil {
-		d.usage.use(pos, now, luck)
+		d.usage.use(pos, now, entropy)
 	}
 }
 
 // use notes that the key at pos is used.
-func (u *usage) use(pos int, now int64, luck uint64) {
+func (u *usage) use(pos int, now int64, entropy uint64) {
 	at := &u.marks[pos]
 	old := atomic.LoadUint32(at)
 	mark := uint32(now >> tickBits)
 	if u.Frequency {
-		mark = u.frequent(u.frequency(old, now), now, luck+uint64(pos))
+		mark = u.frequent(u.frequency(old, now), now, entropy+uint64(pos))
 	}
 	if mark != old { // a key that is used all the time must not be written to all the time
 		atomic.StoreUint32(at, mark)
@@ -137,10 +137,10 @@ func (u *Usage) frequency(mark uint32, now int64) uint32 {
 
 // frequent returns the mark after one more use. The higher the frequency, the less likely it is
 // that a use counts: so eight bits are enough for millions of uses.
-func (u *Usage) frequent(f uint32, now int64, luck uint64) uint32 {
+func (u *Usage) frequent(f uint32, now int64, entropy uint64) uint32 {
 	above := max(int64(f)-startFrequency, 0)
 	odds := uint64(above)*uint64(u.LogFactor) + 1
-	if draw := luck * luckMultiplier >> luckBits; f < maxFrequency && draw*odds <= math.MaxUint32 {
+	if draw := entropy * entropyMultiplier >> entropyBits; f < maxFrequency && draw*odds <= math.MaxUint32 {
 		f++
 	}
 	return frequencyMark(f, now)

@@ -69,14 +69,14 @@ const (
 const least = 2
 
 const (
-	lookAround = 100 * time.Millisecond // how often somebody who waits asks whether he still has to
+	cancelPoll = 100 * time.Millisecond // how often somebody who waits asks whether he still has to
 	shortJob   = 20 * time.Millisecond  // no short job takes longer, but by mistake
 )
 
 // Take waits for a processor, in the order of the calls, and reports whether it has come. It gives
 // up when ctx ends, or soon after over says so. Nil: nothing else ends the wait.
 func (p *Long) Take(ctx context.Context, over func() bool) bool {
-	_, ok := p.take(ctx, First, lookAround, over)
+	_, ok := p.take(ctx, First, cancelPoll, over)
 	return ok
 }
 

@@ -20,7 +20,7 @@ func TestAtRandom(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i%7)*time.Millisecond)
 				defer cancel()
 				time.Sleep(time.Duration(i%11) * time.Millisecond)
-				taken, ok := all.take(ctx, Class(i%2), lookAround, nil)
+				taken, ok := all.take(ctx, Class(i%2), cancelPoll, nil)
 				if !ok {
 					return
 				}

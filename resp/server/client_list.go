@@ -578,9 +578,9 @@ func (s *Server) evict() {
 	}
 }
 
-// mustGiveBack reports whether a client that was evicted has no more time to take its last replies.
+// mustCloseNow reports whether a client that was evicted has no more time to take its last replies.
 // Evictions do not count what such clients hold, so it needs a bound of its own.
-func (c *Conn) mustGiveBack() bool {
+func (c *Conn) mustCloseNow() bool {
 	return c.shared.evicted.Load() && c.srv.clientMemory.Load()/2 > c.srv.clientMemoryLimit()
 }
 

@@ -73,7 +73,7 @@ type Conn struct {
 
 	readBuffer int         // its size, as far as addMemory knows
 	subscribed int64       // what its subscriptions hold, likewise
-	spares     *time.Timer // wakes it for spareMemory
+	shrinkTimer     *time.Timer // wakes it for shrinkWhenIdle
 }
 
 func newConn(s *Server, nc net.Conn, id int64) *Conn {
@@ -96,8 +96,8 @@ func (c *Conn) serve() { c.end(c.guarded(c.rounds)) }
 func (c *Conn) end(err error) {
 	defer c.srv.forget(c)
 	c.freeProcessor()
-	if c.spares != nil {
-		c.spares.Stop()
+	if c.shrinkTimer != nil {
+		c.shrinkTimer.Stop()
 	}
 	c.shared.changes.Store(false)
 	c.stopMonitor()
@@ -213,7 +213,7 @@ func (c *Conn) fill() error {
 // receive reads once.
 func (c *Conn) receive() error {
 	c.reads.asked, c.mapDue = Asked{}, time.Time{}
-	c.spareMemory()
+	c.shrinkWhenIdle()
 	n, err := c.in.fill(c.nc)
 	if c.tls != nil {
 		c.tls.begun = true
@@ -239,11 +239,11 @@ func (c *Conn) countBuffer() {
 // idleMemoryTime is how long an idle client keeps the memory that its requests have needed.
 const idleMemoryTime = 2 * time.Second
 
-// spareMemory is called when nothing of the last requests is needed any more. What they have made
+// shrinkWhenIdle is called when nothing of the last requests is needed any more. What they have made
 // large is given back when the client has been idle for a while; until then the connection is woken
 // for that. Otherwise a pool of connections that have each sent a large value once would hold, for
 // good, all that clients may hold together.
-func (c *Conn) spareMemory() {
+func (c *Conn) shrinkWhenIdle() {
 	c.forgetArgs()
 	little := minReadBufferBytes // then the request and the parser are small, too
 	if c.loop.socket != nil {
@@ -255,10 +255,10 @@ func (c *Conn) spareMemory() {
 		c.in.shrink()
 		c.pipeline.request, c.reads.peeked = &fsm.Request{}, nil
 		c.countBuffer()
-	case c.spares == nil:
-		c.spares = time.AfterFunc(idleMemoryTime, c.wake)
+	case c.shrinkTimer == nil:
+		c.shrinkTimer = time.AfterFunc(idleMemoryTime, c.wake)
 	default:
-		c.spares.Reset(idleMemoryTime)
+		c.shrinkTimer.Reset(idleMemoryTime)
 	}
 }
 
@@ -342,7 +342,7 @@ func (c *Conn) runAll() error {
 func (c *Conn) dispatchAll() error {
 	commands := int64(0)
 	defer func() { c.srv.stats.Commands.Add(commands) }()
-	for !c.closing && !c.dismissed() && !c.blocking.active && !c.pipeline.follows && !c.leaves() {
+	for !c.closing && !c.dismissed() && !c.blocking.active && !c.pipeline.follows && !c.endsTurn() {
 		args, ok, err := c.in.next(c.limits())
 		if err != nil {
 			c.protocolError(err)

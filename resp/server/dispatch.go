@@ -254,7 +254,7 @@ func passRoute(c *Conn, q *call) string {
 		return ""
 	}
 	pubsub := q.spec.Flags.Has(command.PubSub)
-	ask := question{
+	ask := routeQuery{
 		slot: uint16(q.slot), cross: q.cross && !q.oneGroup(c), write: q.write && !q.mayDemote(c),
 		asker: c.asker(), pubsub: pubsub,
 		asking: q.asking, leaderOnly: q.spec.Flags.Has(command.MasterOnly),
@@ -400,7 +400,7 @@ func (q *call) runStateless(c *Conn) {
 // others. A read behind writes goes with them if it is a quick one: others would hold up everybody
 // who waits for the entry.
 func (q *call) runData(c *Conn) {
-	q.write = q.write && !q.spec.OnlyShows(q.args)
+	q.write = q.write && !q.spec.StoresNothing(q.args)
 	if !q.write && (q.replica || !q.spec.Flags.Has(command.Fast)) {
 		c.pipeline.commit()
 	}

@@ -125,8 +125,8 @@ type loopPart struct {
 // take takes the connection, if it is free, and notes that there is something to do.
 func (p *loopPart) take(why uint32) bool { return p.state.Or(stateTaken|why)&stateTaken == 0 }
 
-// letGo frees the connection; false: there is more to do.
-func (p *loopPart) letGo() bool { return p.state.CompareAndSwap(stateTaken, 0) }
+// tryFree frees the connection; false: there is more to do.
+func (p *loopPart) tryFree() bool { return p.state.CompareAndSwap(stateTaken, 0) }
 
 func newEventLoop(s *Server, kind poll.Kind[*Conn]) *loop {
 	l := &loop{srv: s, kind: kind, works: make(chan struct{}), ended: make(chan struct{})}
@@ -193,7 +193,7 @@ func (l *loop) add(c *Conn) {
 		l.wg.Go(func() { c.end(err) })
 		return
 	}
-	if !c.loop.letGo() {
+	if !c.loop.tryFree() {
 		l.post(c)
 	}
 }
@@ -359,7 +359,7 @@ func (w *worker) turn(c *Conn) (works bool) {
 			[]func(err error){c.loop.answered})
 	case err == nil && !c.over():
 		l.takeBack(c)
-		if !c.loop.letGo() {
+		if !c.loop.tryFree() {
 			l.post(c)
 		}
 	case works: // the end may take a while
@@ -379,9 +379,9 @@ func (c *Conn) yieldLoop() {
 	c.freeProcessor()
 }
 
-// leaves reports whether a turn ends although the client has sent more: others may wait, and the
+// endsTurn reports whether a turn ends although the client has sent more: others may wait, and the
 // next turn goes on with it. A connection with a goroutine gives way here, and goes on.
-func (c *Conn) leaves() bool {
+func (c *Conn) endsTurn() bool {
 	if c.direct < maxDirect {
 		return false
 	}
@@ -543,7 +543,7 @@ func (c *Conn) look() (hasWork bool, err error) {
 }
 
 // maxLentBytes is how long a read buffer may be to go from one connection to the next. Longer ones
-// stay with theirs for a while, as the next request may be as long: see spareMemory.
+// stay with theirs for a while, as the next request may be as long: see shrinkWhenIdle.
 const maxLentBytes = 512 << 10
 
 // scratch is the memory that a connection of the loop needs while it has something to do. An idle
@@ -575,7 +575,7 @@ func (l *loop) takeBack(c *Conn) {
 	if c.loop.scratch == nil {
 		return
 	}
-	c.spareMemory()
+	c.shrinkWhenIdle()
 	if c.in.waiting() > 0 || len(c.in.buf) > maxLentBytes || c.out.Len() > 0 {
 		return
 	}

@@ -241,7 +241,7 @@ func measureCommands() []front {
 
 // ownedSlots returns the slots of this node's shard.
 func (s *Server) ownedSlots() []slotmap.Range {
-	v := s.view()
+	v := s.routes()
 	return v.m.Ranges(v.group)
 }
 

@@ -67,7 +67,7 @@ func TestUseOfKeys(t *testing.T) {
 				t.Errorf("%s: got %q, want %q", command, got, want)
 			}
 		}
-		f.shard.rules.Store(&fsm.MemoryRules{Policy: fsm.Policy{By: fsm.ByTime}})
+		f.shard.rules.Store(&fsm.MemoryRules{Policy: fsm.Policy{By: fsm.ByLRU}})
 		step("SET a 1", "+OK|")
 		step("OBJECT REFCOUNT a", ":1|")
 		for _, s := range []struct{ command, want, idle string }{
@@ -81,7 +81,7 @@ func TestUseOfKeys(t *testing.T) {
 			time.Sleep(10*time.Second + 200*time.Millisecond)
 			step("OBJECT IDLETIME a", s.idle)
 		}
-		f.shard.rules.Store(&fsm.MemoryRules{Policy: fsm.Policy{By: fsm.ByFrequency}, Decay: 1})
+		f.shard.rules.Store(&fsm.MemoryRules{Policy: fsm.Policy{By: fsm.ByLFU}, Decay: 1})
 		step("SET b 1", "+OK|")
 		step("OBJECT FREQ b", ":5|")
 		for range 20 {

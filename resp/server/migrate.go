@@ -217,11 +217,11 @@ func (m *migration) run(ctx context.Context) (found bool, text string) {
 	var t *target
 	defer func() { t.close() }()
 	for keys := m.keys; len(keys) > 0; {
-		parcels, rest, problem := m.read(ctx, keys)
+		dumped, rest, problem := m.read(ctx, keys)
 		if problem != "" {
 			return found, problem
 		}
-		if keys = rest; len(parcels) == 0 {
+		if keys = rest; len(dumped) == 0 {
 			continue
 		}
 		found = true
@@ -233,7 +233,7 @@ func (m *migration) run(ctx context.Context) (found bool, text string) {
 				return found, problem
 			}
 		}
-		problem, broken := m.round(ctx, t, parcels)
+		problem, broken := m.round(ctx, t, dumped)
 		if text == "" {
 			text = problem
 		}
@@ -313,8 +313,8 @@ func (m *migration) moveAll(ctx context.Context, slot uint16, to *slotmap.Node) 
 	}
 }
 
-// parcel is a key on its way.
-type parcel struct {
+// dumpedKey is a key on its way.
+type dumpedKey struct {
 	note    fsm.Watch // its revision when it was read
 	life    int64     // in ms, 0 for ever
 	payload []byte    // as of DUMP
@@ -323,13 +323,13 @@ type parcel struct {
 // round sends some keys, and deletes here what has arrived. After an error of which broken says so,
 // the connection is of no more use.
 func (m *migration) round(
-	ctx context.Context, t *target, parcels []parcel,
+	ctx context.Context, t *target, dumped []dumpedKey,
 ) (text string, broken bool) {
 	replace := m.replace
 	var again [][]byte // keys that have changed since they were read
 	for began := time.Now(); ; replace = true {
 		m.begun = true
-		arrived, refused, problem := t.restore(parcels, replace)
+		arrived, refused, problem := t.restore(dumped, replace)
 		if text == "" {
 			text = refused
 		}
@@ -348,7 +348,7 @@ func (m *migration) round(
 		case time.Since(began) > m.limit:
 			return errMigrateChanging, false
 		}
-		if parcels, again, problem = m.read(ctx, again); problem != "" {
+		if dumped, again, problem = m.read(ctx, again); problem != "" {
 			return problem, true
 		}
 	}
@@ -358,11 +358,11 @@ func (m *migration) round(
 // others. Those that are not there are left out.
 func (m *migration) read(
 	ctx context.Context, keys [][]byte,
-) (parcels []parcel, rest [][]byte, text string) {
+) (dumped []dumpedKey, rest [][]byte, text string) {
 	size := 0
 	for i, key := range keys {
 		if i >= migrateRoundKeys || size >= migrateRoundBytes {
-			return parcels, keys[i:], ""
+			return dumped, keys[i:], ""
 		}
 		watch := m.srv.shard.Watch
 		if m.srv.topology.Map().Allows(slotmap.LevelSecond) {
@@ -376,21 +376,21 @@ func (m *migration) read(
 			continue
 		}
 		note.Key = key
-		p := parcel{note: note}
+		p := dumpedKey{note: note}
 		found, err := m.readOne(ctx, &p)
 		if err != nil {
 			return nil, nil, m.refused(key)
 		}
 		if found {
-			parcels = append(parcels, p)
+			dumped = append(dumped, p)
 			size += len(p.payload)
 		}
 	}
-	return parcels, nil, ""
+	return dumped, nil, ""
 }
 
 // readOne reads a value and how long it has to live, at one moment.
-func (m *migration) readOne(ctx context.Context, p *parcel) (found bool, err error) {
+func (m *migration) readOne(ctx context.Context, p *dumpedKey) (found bool, err error) {
 	var w resp.Writer
 	op := m.transaction(p.note.Key, "pttl", "dump")
 	if err := m.srv.shard.Read(ctx, &op, &w, ReadOptions{}); err != nil {
@@ -431,7 +431,7 @@ func (m *migration) refused(key []byte) string {
 
 // remove deletes the keys that have not changed since they were read, and returns the others. text
 // is the error if none was deleted, or nobody knows.
-func (m *migration) remove(ctx context.Context, arrived []parcel) (changed [][]byte, text string) {
+func (m *migration) remove(ctx context.Context, arrived []dumpedKey) (changed [][]byte, text string) {
 	var w resp.Writer
 	r := &fsm.Request{W: &w, Refuse: func(w *resp.Writer, _ *fsm.Op) { w.Error("moved") }}
 	for i := range arrived {
@@ -566,10 +566,10 @@ func (t *target) nodeID() (id slotmap.NodeID, text string) {
 
 // restore sends keys and returns those that have arrived. refused is the target's first error, text
 // the error after which nothing more is known.
-func (t *target) restore(parcels []parcel, replace bool) (arrived []parcel, refused, text string) {
+func (t *target) restore(dumped []dumpedKey, replace bool) (arrived []dumpedKey, refused, text string) {
 	var w resp.Writer
-	for i := range parcels {
-		p := &parcels[i]
+	for i := range dumped {
+		p := &dumped[i]
 		words := 4
 		if replace {
 			words++
@@ -582,20 +582,20 @@ func (t *target) restore(parcels []parcel, replace bool) (arrived []parcel, refu
 		if replace {
 			w.BulkString("REPLACE")
 		}
-		if last := i == len(parcels)-1; last || w.Len() >= targetPieceBytes {
+		if last := i == len(dumped)-1; last || w.Len() >= targetPieceBytes {
 			if text = t.write(w.Bytes()); text != "" {
 				return nil, "", text
 			}
 			w.Reset()
 		}
 	}
-	for i := range parcels {
+	for i := range dumped {
 		line, text := t.line()
 		switch {
 		case text != "":
 			return arrived, refused, text
 		case string(line) == "+OK":
-			arrived = append(arrived, parcels[i])
+			arrived = append(arrived, dumped[i])
 		case line[0] != '-': // it is no such server
 			return arrived, refused, errMigrateRead
 		case refused == "":

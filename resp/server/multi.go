@@ -338,7 +338,7 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 		return errTooManyWatched
 	}
 	note, err := c.srv.shard.Watch(c.ctx, as.database, key)
-	if errors.Is(err, ErrNotOwned) && c.handover.arrives(int32(slotmap.KeySlot(key))) {
+	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(int32(slotmap.KeySlot(key))) {
 		note, err = c.srv.shard.Watch(c.ctx, as.database, key)
 	}
 	if err != nil {

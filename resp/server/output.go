@@ -330,7 +330,7 @@ func (o *outbox) finish(ctx context.Context, timeout time.Duration) {
 		case <-t.C:
 		}
 		left := timeout - o.owner.shared.idle()
-		if left <= 0 || o.owner.mustGiveBack() {
+		if left <= 0 || o.owner.mustCloseNow() {
 			return
 		}
 		t.Reset(left)

@@ -112,7 +112,7 @@ func subscribeSharded(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		return
 	}
 	subscribeTo(pubsub.Sharded)(s, c, args, w)
-	v := s.view()
+	v := s.routes()
 	lost := func(name []byte) bool { return !v.owns(slotmap.KeySlot(name)) }
 	if slices.ContainsFunc(args[1:], lost) {
 		s.SlotsChanged()
@@ -179,7 +179,7 @@ func writeSubscription(w *resp.Writer, word string, name []byte, count int) {
 // SlotsChanged ends the subscriptions to channels whose slots this node's group has lost. The node
 // calls it when there is another map.
 func (s *Server) SlotsChanged() {
-	v := s.view()
+	v := s.routes()
 	gone := func(name string) bool { return !v.owns(slotmap.KeySlot([]byte(name))) }
 	s.hub.Drop(pubsub.Sharded, gone, func(c *Conn, name string, n int) {
 		c.shared.setFlag(flagUnsubscribed, true)

@@ -182,7 +182,7 @@ func (r *reads) runProved(op *fsm.Op, replica bool) (text string) {
 	c.yieldLoop()
 	mark, options := c.out.Len(), ReadOptions{Replica: replica, Asked: &r.asked}
 	err := c.srv.shard.Read(c.ctx, op, c.out, options)
-	if errors.Is(err, ErrNotOwned) && c.handover.arrives(slotOfOp(op)) {
+	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(slotOfOp(op)) {
 		c.out.Truncate(mark)
 		err = c.srv.shard.Read(c.ctx, op, c.out, options)
 	}

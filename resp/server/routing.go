@@ -37,8 +37,8 @@ type asker struct {
 
 func (c *Conn) asker() asker { return asker{readonly: c.session.readonly, tls: c.tls != nil} }
 
-// question is what routing needs to know of a command with keys.
-type question struct {
+// routeQuery is what routing needs to know of a command with keys.
+type routeQuery struct {
 	asker
 	slot       uint16
 	cross      bool // its keys are in several slots, which it may not use; slot is the first one's
@@ -63,8 +63,8 @@ type leadership interface {
 	Leader() slotmap.NodeID
 }
 
-// view is a map as one node looks at it.
-type view struct {
+// routes is a map as one node looks at it.
+type routes struct {
 	m        *slotmap.Map
 	self     slotmap.NodeID
 	group    slotmap.GroupID // self's; "" none
@@ -81,19 +81,19 @@ type slotBits [slotmap.SlotCount / 64]uint64
 func (b *slotBits) has(slot uint16) bool { return b[slot/64]>>(slot%64)&1 == 1 }
 func (b *slotBits) add(slot uint16)      { b[slot/64] |= 1 << (slot % 64) }
 
-// view returns the present view. It is made anew only when the map has changed.
-func (s *Server) view() *view {
+// routes returns the present view. It is made anew only when the map has changed.
+func (s *Server) routes() *routes {
 	m, self := s.topology.Map(), s.topology.Self()
 	if v := s.seen.Load(); v != nil && v.m == m && v.self == self {
 		return v
 	}
-	v := newView(m, self)
+	v := newRoutes(m, self)
 	s.seen.Store(v)
 	return v
 }
 
-func newView(m *slotmap.Map, self slotmap.NodeID) *view {
-	v := &view{m: m, self: self, complete: m.State() == slotmap.StateOK}
+func newRoutes(m *slotmap.Map, self slotmap.NodeID) *routes {
+	v := &routes{m: m, self: self, complete: m.State() == slotmap.StateOK}
 	n := m.Node(self)
 	if n == nil {
 		return v
@@ -114,15 +114,15 @@ func newView(m *slotmap.Map, self slotmap.NodeID) *view {
 }
 
 // owns reports whether a slot is the group's by the map, also while it is being handed over.
-func (v *view) owns(slot uint16) bool { return v.group != "" && v.m.Owner(slot) == v.group }
+func (v *routes) owns(slot uint16) bool { return v.group != "" && v.m.Owner(slot) == v.group }
 
 // route decides where a command with keys is served; if elsewhere, text is the error that says so.
-func (s *Server) route(q question) (where location, text string) {
-	return s.view().route(q, s.shard, &s.cfg.Load().Cluster)
+func (s *Server) route(q routeQuery) (where location, text string) {
+	return s.routes().route(q, s.shard, &s.cfg.Load().Cluster)
 }
 
-func (v *view) route(
-	q question, own leadership, cfg *config.Cluster,
+func (v *routes) route(
+	q routeQuery, own leadership, cfg *config.Cluster,
 ) (where location, text string) {
 	if v.complete && !q.cross && v.owned.has(q.slot) && own.Leading() {
 		return atLeader, ""
@@ -162,8 +162,8 @@ func (v *view) route(
 
 // routeAway routes a command whose slot is another group's. One that was sent here by ASK is let
 // through: the slot's gate in the state machine decides.
-func (v *view) routeAway(
-	q question, owner slotmap.GroupID, own leadership, cfg *config.Cluster,
+func (v *routes) routeAway(
+	q routeQuery, owner slotmap.GroupID, own leadership, cfg *config.Cluster,
 ) (where location, text string) {
 	if q.asking && own.Leading() {
 		return atLeader, ""
@@ -172,7 +172,7 @@ func (v *view) routeAway(
 }
 
 // moved sends the client to the leader of the slot's group.
-func (v *view) moved(q question, leader slotmap.NodeID, cfg *config.Cluster) string {
+func (v *routes) moved(q routeQuery, leader slotmap.NodeID, cfg *config.Cluster) string {
 	n := v.m.Node(leader)
 	switch {
 	case n == nil:
@@ -194,8 +194,8 @@ func (s *Server) redirect(op *fsm.Op, by asker) string {
 		}
 		return s.notLeading()
 	}
-	where, text := s.route(question{
-		slot: uint16(slot), write: op.IsWrite(), asker: by, cross: apart(s.view().m, op),
+	where, text := s.route(routeQuery{
+		slot: uint16(slot), write: op.IsWrite(), asker: by, cross: apart(s.routes().m, op),
 	})
 	if where != elsewhere {
 		return resp.ErrTryAgain
@@ -252,7 +252,7 @@ func (q *call) oneGroup(c *Conn) bool {
 	if !c.srv.crossSlots() {
 		return false
 	}
-	m := c.srv.view().m
+	m := c.srv.routes().m
 	owner := m.Owner(uint16(q.slot))
 	if q.isExec() {
 		return !slices.ContainsFunc(c.tx.queue, func(q call) bool {
@@ -292,7 +292,7 @@ func (s *Server) notLeading() string {
 
 const (
 	masterLimit = time.Second      // how long a command waits: less than client libraries do
-	masterRest  = 10 * time.Second // after that was in vain, a connection's commands do not wait
+	masterBackoff  = 10 * time.Second // after that was in vain, a connection's commands do not wait
 	masterPoll  = 2 * time.Millisecond
 )
 
@@ -354,7 +354,7 @@ func (s *Server) masterKnown() bool {
 // handoverWait lets the commands of one connection wait.
 type handoverWait struct {
 	c      *Conn
-	inVain time.Time // when one has last waited in vain
+	timedOut time.Time // when one has last waited in vain
 }
 
 // awaitMaster waits until the master of this node's group is known, and reports whether it is.
@@ -372,13 +372,13 @@ func (h *handoverWait) awaitMaster() bool {
 	if s.masters.await(ctx, s.masterKnown) {
 		return true
 	}
-	h.inVain = time.Now()
+	h.timedOut = time.Now()
 	return false
 }
 
 // gaveUp reports whether a command of the connection has waited in vain lately: then the others are
 // refused at once, or a pipeline would take a second for each of them.
-func (h *handoverWait) gaveUp() bool { return time.Since(h.inVain) < masterRest }
+func (h *handoverWait) gaveUp() bool { return time.Since(h.timedOut) < masterBackoff }
 
 // awaitRoute reports whether a command that routing refused with text should be routed once more:
 // its slot is this node's group's, which had no master and has one now, or it has gone to another
@@ -387,36 +387,36 @@ func (h *handoverWait) awaitRoute(slot uint16, text string) bool {
 	if text != resp.ErrTryAgain && text != resp.ErrClusterDown {
 		return false
 	}
-	v := h.c.srv.view()
+	v := h.c.srv.routes()
 	return v.moving.has(slot) && h.awaitSlot(slot) || v.owned.has(slot) && h.awaitMaster()
 }
 
-// onItsWay reports whether a slot is changing hands: it is leaving this node's group, or the group
+// inHandover reports whether a slot is changing hands: it is leaving this node's group, or the group
 // was given it and does not serve it yet.
-func (s *Server) onItsWay(slot uint16) bool {
-	v := s.view()
+func (s *Server) inHandover(slot uint16) bool {
+	v := s.routes()
 	gates, ok := s.shard.(Gates)
 	return v.moving.has(slot) || ok && v.owned.has(slot) && !gates.Opened(slot)
 }
 
 // awaitSlot waits until a slot is not on its way any more, and reports whether that is so.
 func (h *handoverWait) awaitSlot(slot uint16) bool {
-	for began := time.Now(); h.c.srv.onItsWay(slot); {
+	for began := time.Now(); h.c.srv.inHandover(slot); {
 		h.c.yieldLoop()
 		if h.gaveUp() || !sleep(h.c.ctx, masterPoll) {
 			return false
 		}
 		if time.Since(began) >= masterLimit {
-			h.inVain = time.Now()
+			h.timedOut = time.Now()
 			return false
 		}
 	}
 	return true
 }
 
-// arrives waits for a slot that is on its way, if there is one and it is.
-func (h *handoverWait) arrives(slot int32) bool {
-	return slot >= 0 && h.c.srv.onItsWay(uint16(slot)) && h.awaitSlot(uint16(slot))
+// awaitHandover waits for a slot that is on its way, if there is one and it is.
+func (h *handoverWait) awaitHandover(slot int32) bool {
+	return slot >= 0 && h.c.srv.inHandover(uint16(slot)) && h.awaitSlot(uint16(slot))
 }
 
 // awaitOwner returns the error that says where slots are served, one of which has left its group,
@@ -424,11 +424,11 @@ func (h *handoverWait) arrives(slot int32) bool {
 func (h *handoverWait) awaitOwner(slots []uint16) (text string) {
 	c := h.c
 	for began := time.Now(); ; {
-		m := c.srv.view().m
+		m := c.srv.routes().m
 		apart := slices.ContainsFunc(slots, func(s uint16) bool {
 			return m.Owner(s) != m.Owner(slots[0])
 		})
-		where, text := c.srv.route(question{
+		where, text := c.srv.route(routeQuery{
 			asker: c.asker(), slot: slots[0], write: true, cross: apart,
 		})
 		if where == elsewhere && text != resp.ErrTryAgain {
@@ -452,7 +452,7 @@ func (h *handoverWait) awaitKeys() {
 	ctx, cancel := context.WithTimeout(h.c.ctx, masterLimit)
 	defer cancel()
 	if !srv.settling.await(ctx, srv.settled) {
-		h.inVain = time.Now()
+		h.timedOut = time.Now()
 	}
 }
 
@@ -462,7 +462,7 @@ func (h *handoverWait) repeat(err error, run func() error) error {
 	h.c.yieldLoop()
 	for began := time.Now(); errors.Is(err, ErrNotRun) && !h.gaveUp(); err = run() {
 		if time.Since(began) >= masterLimit {
-			h.inVain = time.Now()
+			h.timedOut = time.Now()
 			return err
 		}
 		if !sleep(h.c.ctx, masterPoll) || !h.awaitMaster() || !h.c.srv.shard.Leading() {
@@ -475,7 +475,7 @@ func (h *handoverWait) repeat(err error, run func() error) error {
 // settled reports whether this node's group has the keys of its slots, and no others. Once that is
 // so it stays so until the map changes.
 func (s *Server) settled() bool {
-	v := s.view()
+	v := s.routes()
 	gates, ok := s.shard.(Gates)
 	if !ok || v.settled.Load() {
 		return true
@@ -554,7 +554,7 @@ func (p *pipeline) runRefused(r *refusedOp) {
 func (p *pipeline) prepareScripted() {
 	r := p.request
 	for i := range r.Ops {
-		p.c.handover.arrives(slotOfOp(&r.Ops[i]))
+		p.c.handover.awaitHandover(slotOfOp(&r.Ops[i]))
 	}
 	s, by := p.c.srv, p.c.asker()
 	r.Refuse = func(w *resp.Writer, op *fsm.Op) { w.Error(s.redirect(op, by)) }

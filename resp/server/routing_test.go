@@ -24,7 +24,7 @@ func (l fakeLeadership) Leader() slotmap.NodeID { return l.leader }
 
 // routingMap has this node and its partner with slots 0-99, another group with 100-199, and the
 // rest unassigned unless all is set.
-func routingMap(t *testing.T, all bool, more ...slotmap.Change) *view {
+func routingMap(t *testing.T, all bool, more ...slotmap.Change) *routes {
 	t.Helper()
 	f := &fixture{t: t, topology: newFakeTopology(t, slotmap.Range{Start: 0, End: 99})}
 	f.addPartner()
@@ -34,7 +34,7 @@ func routingMap(t *testing.T, all bool, more ...slotmap.Change) *view {
 	}
 	f.topology.change(t, slotmap.AssignSlots(groupOther, []slotmap.Range{rest}))
 	f.topology.change(t, more...)
-	return &view{m: f.topology.Map(), self: nodeSelf, group: groupSelf}
+	return &routes{m: f.topology.Map(), self: nodeSelf, group: groupSelf}
 }
 
 func TestRoute(t *testing.T) {
@@ -44,7 +44,7 @@ func TestRoute(t *testing.T) {
 	failed := slotmap.SetHealth(nodeOther, true)
 	tests := []struct {
 		name string
-		q    question
+		q    routeQuery
 		own  fakeLeadership
 		cfg  config.Cluster
 		all  bool
@@ -52,66 +52,66 @@ func TestRoute(t *testing.T) {
 		want location
 		text string
 	}{
-		{name: "ours, leading", q: question{slot: 5, write: true}, own: master, all: true,
+		{name: "ours, leading", q: routeQuery{slot: 5, write: true}, own: master, all: true,
 			cfg: full, want: atLeader},
-		{name: "ours, cross", q: question{slot: 5, cross: true}, own: master, all: true, cfg: full,
+		{name: "ours, cross", q: routeQuery{slot: 5, cross: true}, own: master, all: true, cfg: full,
 			text: resp.ErrCrossSlot},
-		{name: "theirs, cross", q: question{slot: 150, cross: true}, own: master, all: true,
+		{name: "theirs, cross", q: routeQuery{slot: 150, cross: true}, own: master, all: true,
 			cfg: full, text: resp.ErrCrossSlot},
-		{name: "unassigned", q: question{slot: 500}, own: master, cfg: full,
+		{name: "unassigned", q: routeQuery{slot: 500}, own: master, cfg: full,
 			text: resp.ErrSlotNotServed},
-		{name: "unassigned, cross", q: question{slot: 500, cross: true}, own: master, cfg: full,
+		{name: "unassigned, cross", q: routeQuery{slot: 500, cross: true}, own: master, cfg: full,
 			text: resp.ErrSlotNotServed},
-		{name: "cluster down", q: question{slot: 5}, own: master, cfg: full,
+		{name: "cluster down", q: routeQuery{slot: 5}, own: master, cfg: full,
 			text: resp.ErrClusterDown},
-		{name: "cluster down, cross first", q: question{slot: 5, cross: true}, own: master,
+		{name: "cluster down, cross first", q: routeQuery{slot: 5, cross: true}, own: master,
 			cfg: full, text: resp.ErrCrossSlot},
-		{name: "cluster down, theirs", q: question{slot: 150}, own: master, cfg: full,
+		{name: "cluster down, theirs", q: routeQuery{slot: 150}, own: master, cfg: full,
 			text: resp.ErrClusterDown},
-		{name: "a master failed", q: question{slot: 5}, own: master, all: true, cfg: full,
+		{name: "a master failed", q: routeQuery{slot: 5}, own: master, all: true, cfg: full,
 			more: []slotmap.Change{failed}, want: atLeader},
-		{name: "a master failed, theirs", q: question{slot: 150}, own: master, all: true,
+		{name: "a master failed, theirs", q: routeQuery{slot: 150}, own: master, all: true,
 			cfg: full, more: []slotmap.Change{failed}, text: "MOVED 150 1.2.3.4:9999"},
-		{name: "no full coverage", q: question{slot: 5}, own: master, want: atLeader},
-		{name: "no full coverage, theirs", q: question{slot: 150}, own: master,
+		{name: "no full coverage", q: routeQuery{slot: 5}, own: master, want: atLeader},
+		{name: "no full coverage, theirs", q: routeQuery{slot: 150}, own: master,
 			text: "MOVED 150 1.2.3.4:9999"},
-		{name: "reads when down", q: question{slot: 5}, own: master,
+		{name: "reads when down", q: routeQuery{slot: 5}, own: master,
 			cfg:  config.Cluster{RequireFullCoverage: true, AllowReadsWhenDown: true},
 			want: atLeader},
-		{name: "writes when down", q: question{slot: 5, write: true}, own: master,
+		{name: "writes when down", q: routeQuery{slot: 5, write: true}, own: master,
 			cfg:  config.Cluster{RequireFullCoverage: true, AllowReadsWhenDown: true},
 			text: resp.ErrClusterDownReads},
-		{name: "theirs", q: question{slot: 150}, own: master, all: true, cfg: full,
+		{name: "theirs", q: routeQuery{slot: 150}, own: master, all: true, cfg: full,
 			text: "MOVED 150 1.2.3.4:9999"},
-		{name: "theirs, readonly", q: question{slot: 150, asker: asker{readonly: true}},
+		{name: "theirs, readonly", q: routeQuery{slot: 150, asker: asker{readonly: true}},
 			own: replica, all: true, cfg: full, text: "MOVED 150 1.2.3.4:9999"},
-		{name: "theirs, asking", q: question{slot: 150, asking: true}, own: master, all: true,
+		{name: "theirs, asking", q: routeQuery{slot: 150, asking: true}, own: master, all: true,
 			cfg: full, want: atLeader},
-		{name: "theirs, asking a replica", q: question{slot: 150, asking: true}, own: replica,
+		{name: "theirs, asking a replica", q: routeQuery{slot: 150, asking: true}, own: replica,
 			all: true, cfg: full, text: "MOVED 150 1.2.3.4:9999"},
-		{name: "replica", q: question{slot: 5}, own: replica, all: true, cfg: full,
+		{name: "replica", q: routeQuery{slot: 5}, own: replica, all: true, cfg: full,
 			text: "MOVED 5 10.0.0.2:7002"},
-		{name: "replica, readonly", q: question{slot: 5, asker: asker{readonly: true}},
+		{name: "replica, readonly", q: routeQuery{slot: 5, asker: asker{readonly: true}},
 			own: replica, all: true, cfg: full, want: atReplica},
 		{name: "replica, readonly write",
-			q: question{slot: 5, asker: asker{readonly: true}, write: true}, own: replica,
+			q: routeQuery{slot: 5, asker: asker{readonly: true}, write: true}, own: replica,
 			all: true, cfg: full, text: "MOVED 5 10.0.0.2:7002"},
 		{name: "replica, readonly WATCH",
-			q: question{slot: 5, asker: asker{readonly: true}, leaderOnly: true}, own: replica,
+			q: routeQuery{slot: 5, asker: asker{readonly: true}, leaderOnly: true}, own: replica,
 			all: true, cfg: full, text: "MOVED 5 10.0.0.2:7002"},
-		{name: "leading, readonly", q: question{slot: 5, asker: asker{readonly: true}},
+		{name: "leading, readonly", q: routeQuery{slot: 5, asker: asker{readonly: true}},
 			own: master, all: true, cfg: full, want: atLeader},
-		{name: "no leader", q: question{slot: 5}, own: leaderless, all: true, cfg: full,
+		{name: "no leader", q: routeQuery{slot: 5}, own: leaderless, all: true, cfg: full,
 			text: resp.ErrClusterDown},
-		{name: "no leader, readonly", q: question{slot: 5, asker: asker{readonly: true}},
+		{name: "no leader, readonly", q: routeQuery{slot: 5, asker: asker{readonly: true}},
 			own: leaderless, all: true, cfg: full, want: atReplica},
-		{name: "elected but not ready", q: question{slot: 5}, own: elected, all: true, cfg: full,
+		{name: "elected but not ready", q: routeQuery{slot: 5}, own: elected, all: true, cfg: full,
 			text: resp.ErrTryAgain},
-		{name: "hostname", q: question{slot: 5}, own: replica, all: true,
+		{name: "hostname", q: routeQuery{slot: 5}, own: replica, all: true,
 			cfg: config.Cluster{EndpointType: "hostname"}, text: "MOVED 5 two.example:7002"},
-		{name: "no hostname", q: question{slot: 150}, own: master, all: true,
+		{name: "no hostname", q: routeQuery{slot: 150}, own: master, all: true,
 			cfg: config.Cluster{EndpointType: "hostname"}, text: "MOVED 150 ?:9999"},
-		{name: "unknown endpoint", q: question{slot: 5}, own: replica, all: true,
+		{name: "unknown endpoint", q: routeQuery{slot: 5}, own: replica, all: true,
 			cfg: config.Cluster{EndpointType: "unknown-endpoint"}, text: "MOVED 5 :7002"},
 	}
 	for _, tt := range tests {
@@ -209,7 +209,7 @@ func TestCommandsWaitOnce(t *testing.T) {
 			}
 		}
 		c.want(down, "INCR n")
-		time.Sleep(masterRest)
+		time.Sleep(masterBackoff)
 		c.want("", "INCR n")
 	})
 }

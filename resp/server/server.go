@@ -116,7 +116,7 @@ type Server struct {
 	updating    sync.Mutex           // one goroutine at a time tells events what is wanted
 	masters     sharedWait           // for the group to have a master that is known
 	settling    sharedWait           // for its keys: see awaitKeys
-	seen        atomic.Pointer[view] // of the newest map
+	seen        atomic.Pointer[routes] // of the newest map
 
 	accounts     accounts // users.go
 	certificates certs.Store

@@ -117,7 +117,7 @@ func (c *client) do(lines ...string) string {
 // wantLater is want for commands that first wait for a master, in vain.
 func (c *client) wantLater(replies string, lines ...string) {
 	c.t.Helper()
-	time.Sleep(masterRest)
+	time.Sleep(masterBackoff)
 	c.send(strings.Join(lines, "\r\n") + "\r\n")
 	time.Sleep(masterLimit + 2*masterPoll)
 	if got := c.take(); got != replies {

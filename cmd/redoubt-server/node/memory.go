@@ -32,13 +32,13 @@ func memoryRules(m *config.Memory) *fsm.MemoryRules {
 	r.Policy.Expiring = which == "volatile"
 	switch by {
 	case "lru":
-		r.Policy.By = fsm.ByTime
+		r.Policy.By = fsm.ByLRU
 	case "lfu":
-		r.Policy.By = fsm.ByFrequency
+		r.Policy.By = fsm.ByLFU
 	case "random":
-		r.Policy.By = fsm.ByChance
+		r.Policy.By = fsm.ByRandom
 	case "ttl":
-		r.Policy.By = fsm.ByExpiry
+		r.Policy.By = fsm.ByTTL
 	}
 	return r
 }

@@ -13,11 +13,11 @@ type Shape struct {
 	Width, Height float64
 	Unit          float64 // in metres
 
-	from                    fixedPoint // the center: see Fix
+	from                    fixedPoint // the center: see Precompute
 	farMetres, farHaversine float64    // what is farther away is not in the circle
 }
 
-// Holds reports whether a place is in the shape, and if so how far it is from the center. Fix must
+// Holds reports whether a place is in the shape, and if so how far it is from the center. Precompute must
 // have been called.
 func (s *Shape) Holds(p Place) (metres float64, ok bool) {
 	switch {
@@ -37,9 +37,9 @@ func (s *Shape) Holds(p Place) (metres float64, ok bool) {
 	return metres, s.Box || metres <= s.Radius*s.Unit
 }
 
-// Fix computes what is the same for all places. Most of those that are looked at are clearly too
+// Precompute computes what is the same for all places. Most of those that are looked at are clearly too
 // far away, which is found out without their exact distance.
-func (s *Shape) Fix() {
+func (s *Shape) Precompute() {
 	const margin = 1 + 1e-6
 	s.from = fixPoint(s.Center)
 	s.farMetres, s.farHaversine = s.Radius*s.Unit*margin, 1
