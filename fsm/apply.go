@@ -12,10 +12,11 @@ import (
 // due.
 const tickMaxKeys = 10_000
 
-// Apply runs one committed entry. batch, on the member that made the entry, is the requests it was
-// made of, in order: each of their writes takes the next item of the entry, decoded from the
-// entry's bytes; a request whose client still waits (Claim) gets its replies, and its reads run in
-// between. An error means that the node must stop.
+// Apply runs one committed entry. An error means that the node must stop.
+//
+// On the member that proposed the entry, batch holds the requests that it was made of, in order.
+// Their writes are decoded from the entry, as on every other member. A request whose client still
+// waits (Claim) gets the replies, and its reads run between the writes.
 func (m *Machine) Apply(index, term uint64, entry []byte, batch []*Request) error {
 	h, body, err := splitEntry(entry)
 	if err != nil {
@@ -75,7 +76,8 @@ func (m *Machine) chain(index, term uint64, entry []byte) {
 	s.hashIndex = index
 }
 
-// publish updates what is readable without a lock; Applied last, since waiters look at it.
+// publish updates the status that is read without a lock. It stores Applied last, since other
+// goroutines wait for that and then read the rest.
 func (m *Machine) publish(index uint64) {
 	s := &m.status
 	s.bytes.Store(m.keyBytes())

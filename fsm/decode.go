@@ -25,7 +25,7 @@ func (d *decoder) err() error {
 	return nil
 }
 
-// end is err for a body that must be over now.
+// end is like err, but also fails if bytes are left over.
 func (d *decoder) end() error {
 	if len(d.rest) > 0 {
 		d.fail()
@@ -197,8 +197,8 @@ func (it *items) release() {
 	it.rest = nil
 }
 
-// reusable returns the memory of a slice without what is in it, unless there is room for more than
-// most: to clear that, too, would take time at each entry from then on.
+// reusable returns the slice emptied, for reuse. It drops one whose capacity exceeds most: clearing
+// that would slow down every later entry.
 func reusable[T any](all []T, most int) []T {
 	if cap(all) > most {
 		return nil

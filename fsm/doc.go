@@ -2,8 +2,9 @@
 // gates of the slots, and time.
 //
 // It is not its job to reach consensus, to know other nodes, to store anything, to listen to
-// clients, or to look at a clock. Entries come in by Apply, reads by View; snapshots go out by
-// Freeze and come back by Load.
+// clients, or to look at a clock. Entries come in by Apply; the goroutine that calls it is the
+// applier. Reads come in by View and do not go through the log; such a read is a view. Snapshots go
+// out by Freeze and come back by Load.
 //
 // Begin with machine.go, and follow an entry through apply.go: commands run in run.go, transactions
 // and scripts too (script.go, evaluate.go). encode.go and decode.go say what an entry looks like,
@@ -27,6 +28,7 @@
 //	Machine.applying   held by the applier for an entry and by Freeze; shared by views of all slots
 //	keyspace.Slot      held by the applier while a command changes the slot; shared by views of it
 //
-// A view holds the lock of one slot, or applying, never both; so the applier may take further slots
-// while it holds some.
+// A view shares either applying or the lock of one slot. So the applier may lock further slots, in
+// any order, while it holds some. Copying keys, for a long read or an export, needs both kinds of
+// lock; it holds applying exclusively, as the applier does.
 package fsm

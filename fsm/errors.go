@@ -11,7 +11,7 @@ var (
 	ErrVersion = errors.New("fsm: unknown version")
 	// ErrUnknownCommand is returned when an entry holds a command this version does not have.
 	ErrUnknownCommand = errors.New("fsm: unknown command in an entry")
-	// ErrRepeated is returned when an entry is not behind the last one applied.
+	// ErrRepeated is returned when an entry's index is not above the last one applied.
 	ErrRepeated = errors.New("fsm: entry applied already")
 	// ErrBatchMismatch is returned when the requests are not those that the entry was made of.
 	ErrBatchMismatch = errors.New("fsm: requests do not fit the entry")

@@ -38,7 +38,8 @@ import (
 // A script that was stopped, or that panicked, has done nothing: its writes are taken back at once.
 // One that ends with an error keeps what it wrote before, as in Redis.
 
-// Evaluation is a run of one or more scripts, for those who wait for its end or want to end it.
+// Evaluation is a handle on one or more running scripts. Other goroutines use it to wait for them
+// or to stop them.
 type Evaluation struct {
 	writes bool // its scripts may write: see Evaluate
 	stop   atomic.Bool
@@ -61,7 +62,7 @@ func (e *Evaluation) Command() (command [][]byte) {
 	return command
 }
 
-// runs notes which command is running, whose memory is its client's.
+// runs records the command that is running. The arguments still belong to the client.
 func (e *Evaluation) runs(command [][]byte) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -83,8 +84,8 @@ func (m *Machine) beginScripts(writes bool) (e *Evaluation, ended func()) {
 	}
 }
 
-// evaluations are those that are going on. Others may have to wait for any of them: who waits for
-// the next entry waits for all scripts that only read.
+// evaluations lists the running evaluations. Any of them can block other clients: even a read-only
+// script holds a lock that the next entry may need.
 type evaluations struct {
 	mu  sync.Mutex
 	all []*Evaluation // the oldest first
@@ -136,15 +137,15 @@ func (e *Evaluation) Done() <-chan struct{} { return e.done }
 // Writes reports whether the scripts may write.
 func (e *Evaluation) Writes() bool { return e.writes }
 
-// TellBusy lets reads that wait for the evaluation, now or later, give up: see Busy.
+// TellBusy makes reads that wait for this evaluation, now or later, return Busy.
 func (e *Evaluation) TellBusy() { e.once.Do(func() { close(e.busy) }) }
 
 // maxEffectsBytes bounds what the writes of one request take in an entry.
 const maxEffectsBytes = 60 << 20
 
-// maxUndoBytes is how much the values may take that are made while scripts of one entry run: they are
-// kept until all of it is taken back, also those that are deleted again. Then the other scripts
-// wait for the next entry. One request may make twice as much.
+// maxUndoBytes bounds the values that the scripts of one entry create. The undo log keeps them all
+// until the evaluation ends, even those that were deleted again. Once the bound is reached, the
+// remaining requests wait for the next entry. At twice the bound the running request fails.
 const maxUndoBytes = 512 << 20
 
 const (
@@ -188,10 +189,10 @@ func (r *Request) Requeue() {
 	r.state.Store(requestWaiting)
 }
 
-// Evaluate runs requests on the present state, records what they write, and takes it back. h is the
-// header of the entry that they will stand in, before all others. It returns how many it has run:
-// one at least, unless End was called. Before each other one it asks whether there is room for
-// more, and tells how many bytes their writes take so far.
+// Evaluate runs requests on the present state, records their writes, and undoes them. h is the
+// header of the entry that will carry the writes, ahead of all other commands. Before each request
+// after the first it calls room with the bytes recorded so far, and stops if that returns false. It
+// returns how many requests it has run: at least one, unless Evaluation.End was called.
 func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) bool) (n int) {
 	e, ended := m.beginScripts(true)
 	defer ended()

@@ -39,7 +39,7 @@ type KeyEvent struct {
 // Wanted is what a Listener wants to hear of keys.
 type Wanted uint32
 
-// All changes; and events that cost something to find out.
+// The kinds of events. The last two are separate because they take extra work to detect.
 const (
 	WantChanges Wanted = 1 << iota // and KeysReplaced
 	WantNew                        // command.EventNew
@@ -53,11 +53,11 @@ type Events struct {
 	listener atomic.Pointer[Listener]
 }
 
-// Tell chooses the listener.
+// Tell sets the listener.
 func (e *Events) Tell(l Listener) { e.listener.Store(&l) }
 
-// Want chooses what the listener is told from now on: of all writes to a slot that begin after a
-// read of it which begins after the call.
+// Want sets which events the listener gets. If a read of a slot begins after Want returns, the new
+// setting holds for all writes to the slot that begin after that read.
 func (e *Events) Want(w Wanted) { e.wanted.Store(uint32(w)) }
 
 func (e *Events) wants(w Wanted) bool { return e != nil && Wanted(e.wanted.Load())&w != 0 }
@@ -89,8 +89,8 @@ func (m *Machine) tell(event command.Event, database uint32, key []byte) {
 	}
 }
 
-// actAs says whose the next events are, 0: nobody's, until the function that it returns is called.
-// A client that does not want to hear of its own changes must hear of these.
+// actAs attributes the following events to a client (0: none) until the returned function is
+// called. So the client whose command is running hears of them even with CLIENT TRACKING NOLOOP.
 func (m *Machine) actAs(client int64) (end func()) {
 	before := m.client
 	m.client = client
@@ -148,8 +148,9 @@ type Message struct {
 	Behind *Place
 }
 
-// Messages returns what the scripts of a request have published, once it is answered: whoever asked
-// sends it, since their effects are committed then. Where nobody waits for the answer, it is lost.
+// Messages returns what the request's scripts have published. The caller sends the messages once
+// the request is answered, since the scripts' writes are committed by then. The messages of an
+// abandoned request are lost.
 func (r *Request) Messages() []Message { return r.messages }
 
 // publish is command.Ctx.Publish.

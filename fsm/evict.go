@@ -11,27 +11,28 @@ import (
 
 // Eviction: how the keys are kept within maxmemory.
 //
-//  1. Every member counts the bytes of its keys (keyspace/account.go), and notes when or how often
-//     they are used, if the policy asks for that (keyspace/usage.go). The latter is no part of the
-//     state: a new leader begins with what it has seen itself.
-//  2. The leader decides. While an entry of commands is made, and the keys would take more than the
-//     limit with it, the leader chooses others (ChooseVictims) and names them behind the commands
-//     (Encoder.AddVictims). So memory does not grow faster than it is given back, and nobody waits
-//     for another entry. If no commands come, the leader makes entries that only evict.
-//  3. All members delete the keys when the entry is applied (applyVictims), but for those that have
-//     changed since they were chosen, in the same entry perhaps: what was just acknowledged stays,
-//     and so does a key that does not expire any more, where only those that do may go. Keys of
-//     slots that were released stay too.
-//  4. If nothing may be evicted, commands that need memory are refused before they come into an
-//     entry (Full): by the frontend, and for what scripts call by Evaluate.
-//  5. Some commands make far more than they are long (SETRANGE, BITOP, COPY), and thousands fit
-//     into one entry. So the leader says in the entry how many bytes its commands may make
-//     (AddRoom). All members count that alike, and refuse those behind it that need memory.
+//  1. Every member counts the bytes of its keys (keyspace/account.go). Under an LRU or LFU policy
+//     it also records their use (keyspace/usage.go). That record is not replicated: a new leader
+//     starts with the uses that it has seen itself.
+//  2. The leader decides. If the entry that it is building would take the keys over the limit, it
+//     chooses keys to evict (ChooseVictims) and lists them after the commands (Encoder.AddVictims).
+//     So memory is freed as fast as it is used, and no client waits for a second entry. If no
+//     commands come, the leader proposes entries that only evict.
+//  3. Every member deletes those keys when it applies the entry (applyVictims). It skips keys that
+//     have changed since they were chosen, perhaps in the same entry. So a write that was just
+//     acknowledged survives, and so does a key that has just lost its TTL under a volatile policy.
+//     It also skips the keys of released slots.
+//  4. If nothing can be evicted (Full), commands that need memory are refused before they enter the
+//     log. The frontend refuses those of clients, Evaluate those of scripts.
+//  5. A short command can create a large value (SETRANGE, BITOP, COPY), and thousands fit into one
+//     entry. So the leader writes into the entry how many bytes its commands may create (AddRoom).
+//     All members count these bytes alike. When they are used up, the entry's remaining commands
+//     are refused if they need memory.
 //
-// As in Redis the choice is a sample: of a few keys taken at random, and the best that former
-// samples have left over, the least worthy goes.
+// As in Redis, victims are found by sampling: a few random keys join a pool of candidates left from
+// earlier samples, and the one that the policy values least is evicted.
 
-// Policy says which keys are evicted.
+// Policy is maxmemory-policy: it says which keys are evicted.
 type Policy struct {
 	By       Criterion
 	Expiring bool // only those that expire
@@ -40,7 +41,7 @@ type Policy struct {
 // Criterion is what keys are compared by.
 type Criterion uint8
 
-// The kinds of worth.
+// The criteria of Redis' policies.
 const (
 	NoEviction   Criterion = iota // nothing is evicted
 	ByRandom                     // any key goes
@@ -83,9 +84,10 @@ const (
 	sampleVictims = 8
 	// maxSamples bounds MemoryRules.Samples, since clients wait for the choice.
 	maxSamples = 64
-	// maxEmptySamples is how many samples in a row may find nothing new before a choice ends.
+	// maxEmptySamples is how many samples in a row may find no candidate before ChooseVictims
+	// stops.
 	maxEmptySamples = 8
-	// maxVictimBytes bounds what their names take in an entry.
+	// maxVictimBytes bounds the total length of the victims' names in an entry.
 	maxVictimBytes = 1 << 20
 )
 
@@ -103,7 +105,7 @@ type memory struct {
 	pooledBy *MemoryRules // that the candidates were chosen by
 }
 
-// candidate is a key that may be evicted. It is void when another revision stands there.
+// candidate is a key that may be evicted. It is stale once the key at pos has another revision.
 type candidate struct {
 	dict  *keyspace.Dict
 	pos   int
@@ -141,7 +143,8 @@ func (m *Machine) Full() bool {
 	return m.Keys() == 0
 }
 
-// HasRoom reports whether keys may take so many bytes more, since there is room for them or can be.
+// HasRoom reports whether the keys may grow by bytes: they would stay within maxmemory, or other
+// keys can be evicted.
 func (m *Machine) HasRoom(bytes int64) bool {
 	r := m.memory.current()
 	if r == nil || r.Max == 0 || m.Bytes()+bytes <= r.Max {
@@ -157,8 +160,8 @@ func (m *memory) current() *MemoryRules {
 	return m.rules()
 }
 
-// FollowMemoryRules begins or ends to note the use of keys, as the policy needs it. Every entry
-// does so too.
+// FollowMemoryRules starts or stops recording the use of keys, as the current policy requires.
+// Applying an entry does so too.
 func (m *Machine) FollowMemoryRules() {
 	m.applying.Lock()
 	defer m.applying.Unlock()
@@ -183,9 +186,9 @@ func (m *Machine) followMemoryRules() {
 	m.run.unlockSlots()
 }
 
-// ChooseVictims returns keys to evict, at most limit, so that the keys take so many bytes less;
-// none if a script is running. now is the leader's clock in ms, random returns a number below its
-// argument.
+// ChooseVictims returns up to limit keys whose eviction frees about excess bytes. It does not wait:
+// it returns none while Machine.applying is held exclusively, as during an evaluation. now is the
+// leader's clock in ms; random returns a number in [0, n).
 func (m *Machine) ChooseVictims(
 	excess int64, limit int, now int64, random func(n int) int,
 ) (all []Victim) {

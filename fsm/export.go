@@ -29,13 +29,12 @@ type Export struct {
 	rounds int // see Rounds
 	due    int // keys of the present round that are still to be sent
 
-	// sent are the large values that were sent, as far as their changes can be told.
+	// sent holds the large values as they were last sent, so that a later round sends only a patch.
 	sent map[keyspace.ChangedKey]sentValue
 }
 
-// sentValue is a clone of a value as it was sent, and how many elements that took: all, or those
-// that had changed since the time before. It takes about as many, or fewer, when the value has
-// changed again.
+// sentValue is a clone of a value as it was last sent, and the number of elements sent then. Left
+// takes that number as its estimate for the next patch.
 type sentValue struct {
 	keyspace.Differ
 	elements int
@@ -85,12 +84,13 @@ func (e *Export) Close() {
 	e.m.keys.Follow(others)
 }
 
-// maxRestarts is how often a large key may change before its last part is sent. After that it does not
-// count as one that was not read: it will not come to its end before it stops changing.
+// maxRestarts is how often the sending of large keys may start over because they changed. After
+// that Left no longer counts such a key as unread: it cannot be finished until writes to it stop.
 const maxRestarts = 3
 
-// Left returns how many keys have changed since they were read. all is false as long as some were
-// not read at all. Then it also returns about how many elements are to be sent because of that.
+// Left returns how many keys have changed since they were read, and about how many elements it
+// takes to send them again. all reports whether every key has been read once. elements is 0 until
+// the first pass over the slots has ended.
 func (e *Export) Left() (changed, elements int, all bool) {
 	changed = e.changes.Len()
 	if e.large.rev != 0 {
@@ -117,7 +117,7 @@ func (e *Export) Left() (changed, elements int, all bool) {
 }
 
 const (
-	// maxEstimatedKeys is how many of the keys that have changed are asked for their elements.
+	// maxEstimatedKeys is how many changed keys Left looks up for its estimate.
 	maxEstimatedKeys = 1000
 	// elementBytes of a value that is sent as a whole take about as long as an element.
 	elementBytes = 1 << 10
@@ -143,20 +143,21 @@ func (e *Export) elementsOf(k keyspace.ChangedKey) int {
 // ChangedBytes returns about how much memory it takes to know which keys have changed.
 func (e *Export) ChangedBytes() int64 { return e.changes.Bytes() }
 
-// Rounds returns how often it has begun to send what has changed, all that there was each time.
+// Rounds returns how many rounds have begun after the first pass. A round sends the keys that had
+// changed when it began.
 func (e *Export) Rounds() int { return e.rounds }
 
 // Broken reports whether the export cannot go on: a database was deleted as a whole.
 func (e *Export) Broken() bool { return e.changes.Cleared() }
 
-// maxChangedBytes is how much the names of changed keys may take (ChangedBytes) while there are keys
-// that were not read at all. Where it is more, keys that have changed go first: reading all may
-// take hours, and clients may make and delete any number of keys meanwhile.
+// maxChangedBytes bounds ChangedBytes during the first pass. Above it, changed keys are sent before
+// unread ones: the pass may take hours, and clients may create and delete any number of keys
+// meanwhile.
 const maxChangedBytes = 32 << 20
 
-// Next returns the next items, about as many bytes as limit; none if there is nothing to send now.
-// They are valid until the next call. A key that never rests is sent once at most: each time a
-// large one is cloned, for which the machine stops.
+// Next returns the next items, about limit bytes of them, or none if there is nothing to send now.
+// They are valid until the next call. A key that changes constantly is sent at most once per call,
+// since cloning a large value blocks the applier.
 func (e *Export) Next(limit int) []byte {
 	e.out.buf, e.limit, e.parts = e.out.buf[:0], limit, 0
 	for changed := e.changes.Len(); !e.full(); {
@@ -191,9 +192,9 @@ func (e *Export) countRound() {
 }
 
 const (
-	// pieceElements is how many elements of large keys a piece has at most, and those of one part
-	// more. The target stands still while it takes them, and now and then one takes much longer than
-	// the others, since an index grows.
+	// pieceElements bounds the elements of large keys in a piece, which may exceed it by one part.
+	// The target applies nothing else while it inserts them, and an insert that grows an index is
+	// slow.
 	pieceElements = 2 * partElements
 	// compareCost is how many elements one step of a comparison counts as, even if it finds nothing.
 	compareCost = partElements / 2
@@ -394,12 +395,13 @@ type ExportTotal struct {
 // maxDueKeys is how many keys may be past their time in the end; ticks delete them.
 const maxDueKeys = 10_000
 
-// Total returns what the slots hold, if the machine has released all of them with this epoch, and
-// every key has been read as it is now. Keys that are past their time by the machine's do not
-// count: somebody may have seen that they are gone. gone are the items that delete them.
+// Total returns the totals of the exported slots. ok is false unless the machine has released all
+// of them with the epoch handoff and every key has been read in its final state. Keys that have
+// expired by the machine's time are not counted, since a client may have seen them gone; gone holds
+// the items that delete them on the target.
 //
-// Clients wait for it, so it looks only at pages of keys that have changed since Count was called,
-// and stops the machine for no longer than a freeze takes.
+// Clients wait while Total runs. So it reads only the pages of keys that have changed since Count,
+// and blocks the applier only for a freeze.
 func (e *Export) Total(handoff uint64) (t ExportTotal, gone []byte, ok bool) {
 	frozen, ok := e.released(handoff, &t)
 	if !ok {
@@ -410,9 +412,10 @@ func (e *Export) Total(handoff uint64) (t ExportTotal, gone []byte, ok bool) {
 	return t, e.out.buf, true
 }
 
-// Count counts the keys as they are now, if all have been read, so that Total has less to do. It
-// belongs behind Next, and does nothing if that had nothing to send. Nor does it while a patch
-// fills the pieces: each freeze would make the next write clone the value.
+// Count adds up the keys in advance, so that Total has less to do. Call it after Next. It does
+// nothing until all keys have been read once, or if it has counted before and Next returned
+// nothing. Nor does it count while a patch fills the pieces: each freeze would make the next write
+// clone the value.
 func (e *Export) Count() {
 	if e.large.patch != nil && e.full() {
 		return
@@ -431,8 +434,8 @@ func (e *Export) add(frozen *keyspace.Frozen) (keys int, sum uint64) {
 	return e.sums.Add(frozen, func(slot uint16) bool { return e.moves[slot] })
 }
 
-// released freezes the keys if they are as Total wants them, and takes those that are past their
-// time out of t. Fields that are have to be deleted first: the next tick does that.
+// released checks the conditions of Total, subtracts the expired keys from t, and freezes the keys.
+// It fails while a hash has expired fields; the next tick deletes those.
 func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Frozen, ok bool) {
 	m := e.m
 	m.applying.Lock()

@@ -5,7 +5,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Gate reports whether commands of a slot may run in this group. The numbers are on disk.
+// Gate says whether commands of a slot may run in this group. The numbers are on disk.
 type Gate uint8
 
 // The gates a slot can have. No build has written another number.
@@ -37,9 +37,9 @@ func (c *GateChange) valid() bool {
 	return c.From <= c.To && c.To < slotmap.SlotCount && c.Gate <= gateLast && drops
 }
 
-// dropMaxKeys bounds the keys that one entry of LevelFirst deletes of slots that were shut. Who
-// wants the others deleted makes more entries. Later entries delete all, in a time that does not
-// depend on their number.
+// dropMaxKeys is how many keys of shut slots one entry deletes at LevelFirst; the rest takes
+// further entries. From LevelSecond on one entry deletes all, in a time that does not depend on
+// their number.
 const dropMaxKeys = 10_000
 
 func (m *Machine) applyGates(body []byte) error {
@@ -86,7 +86,7 @@ func (m *Machine) changeGates(changes []GateChange) {
 	}
 }
 
-// emptyWhereAsked reports whether no slot that is changed only if it is empty has a key.
+// emptyWhereAsked reports whether the slots of all changes with IfEmpty are empty.
 func (m *Machine) emptyWhereAsked(changes []GateChange) bool {
 	for i := range changes {
 		c := &changes[i]
@@ -99,9 +99,9 @@ func (m *Machine) emptyWhereAsked(changes []GateChange) bool {
 	return true
 }
 
-// changeGate applies a change unless it is behind the times. What was released with an
-// epoch can be opened again only with a newer one: whoever still has the older map must
-// not take the slot back. shut: another group may write to the slot from now on.
+// changeGate applies a change unless its epoch is stale, and reports whether it shut an open gate.
+// A slot that was released with an epoch can be opened again only with a newer one: a leader that
+// still has the older map must not take the slot back.
 func (m *Machine) changeGate(slot uint16, c *GateChange) (shut bool) {
 	s, gate, epoch := m.keys.Slot(slot), &m.gates[slot], &m.epochs[slot]
 	s.Lock()

@@ -88,9 +88,9 @@ func DecodeHeader(entry []byte) (Header, error) {
 	return h, err
 }
 
-// MovesSlots reports whether an entry has a part in slots changing hands: it shuts or opens gates,
-// or says that all keys of slots have come. The other group, and the map, go on from there, so no
-// member may forget it: a log that is not synced as a rule is synced behind it.
+// MovesSlots reports whether an entry is a step of a hand-over: it changes gates or completes a
+// stage. The other group and the map act on such an entry, so no member may lose it: the log is
+// synced after it, whatever appendfsync says.
 func MovesSlots(entry []byte) bool {
 	if len(entry) < headerBytes {
 		return false

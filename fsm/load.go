@@ -117,7 +117,7 @@ func (l *loader) headComplete() bool {
 	return true
 }
 
-// Aux takes a field of the state; those of others are none of our business.
+// Aux reads an auxiliary field of the RDB file. It ignores fields that are not ours.
 func (l *loader) Aux(name, value []byte) (err error) {
 	s := &l.state
 	switch string(name) {

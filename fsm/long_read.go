@@ -20,10 +20,10 @@ import (
 // All commands of a transaction that only reads run on one copy of their keys. Transactions that
 // write or watch keys, scripts, and reads behind writes of a pipeline run as they are.
 
-// tooLong is what view makes of a read that has to run on a copy.
+// tooLong is the result of a view that has to run again on a copy.
 const tooLong ViewResult = 255
 
-// keyCopy is what a runner reads from instead of the machine's keys.
+// keyCopy is the copy that a runner reads instead of the machine's keys.
 type keyCopy struct {
 	keys    *keyspace.Keyspace // nil until it is needed
 	frozen  *keyspace.Frozen   // for commands of all slots
@@ -42,9 +42,9 @@ func mayCopy(op *Op) bool {
 	return op.Spec != nil && !scripting(op.Spec)
 }
 
-// needsKeyspace reports whether a command in a transaction must not run on copies of single keys. It
-// may look at keys that its arguments do not name, as SORT with BY or GET does, or, as OBJECT
-// IDLETIME, at what a copy does not have.
+// needsKeyspace reports whether copies of its keys are not enough for a command in a transaction.
+// It may read keys that its arguments do not name (SORT with BY or GET), or data that a copy lacks
+// (OBJECT IDLETIME).
 func needsKeyspace(s *command.Spec) bool {
 	return scripting(s) || allSlots(s) || s.KeyPattern != nil || s.Container != ""
 }

@@ -132,8 +132,8 @@ func New(o Options) *Machine {
 // Applied returns the index of the last entry applied.
 func (m *Machine) Applied() uint64 { return m.status.applied.Load() }
 
-// Shown returns the last entry of which somebody may have read something: an entry that is being
-// applied gives the locks of its slots back one after the other.
+// Shown returns the index of the last entry whose writes a read may have seen. It can be ahead of
+// Applied, since the applier unlocks slots after each op and not at the end of the entry.
 func (m *Machine) Shown() uint64 { return max(m.status.begun.Load(), m.Applied()) }
 
 // Now returns the machine's time, ms since 1970.
@@ -256,9 +256,9 @@ func (m *Machine) SlotKeys(database uint32, slot uint16, n int) [][]byte {
 	return keys
 }
 
-// WatchKey returns what EXEC has to compare for a key that is watched from now on, by the caller's
-// clock in ms: EXEC runs at a later time, at which a key that is gone by now must not seem to have
-// changed.
+// WatchKey returns the state of a key for WATCH, which EXEC compares later. now is the caller's
+// clock in ms. A key that has expired by now counts as missing, so that EXEC does not take its
+// deletion for a change.
 func (m *Machine) WatchKey(database uint32, key []byte, now int64) Watch {
 	s := m.keys.Slot(slotmap.KeySlot(key))
 	s.RLock()

@@ -63,7 +63,7 @@ type Called struct {
 	Reply    []byte
 }
 
-// Notes are what few ops have.
+// Notes are the fields that few ops need: the user of a script, and timings.
 type Notes struct {
 	Caller command.Caller // of a script; nil: somebody who may do everything
 
@@ -128,7 +128,7 @@ func (op *Op) IsWrite() bool {
 	return false
 }
 
-// Grows reports whether the op may need space: it writes, and does not only end a wait.
+// Grows reports whether the op may need space: it is a write other than a Withdraw.
 func (op *Op) Grows() bool { return op.withdraws == nil && op.IsWrite() }
 
 // logged reports whether a command may change keys. A script may, though COMMAND INFO does not list
@@ -170,7 +170,7 @@ func (op *Op) SetPlace(at int) {
 	}
 }
 
-// MovePlaces notes that the replies around them now stand further behind.
+// MovePlaces shifts the op's places, after its replies were moved to a later offset.
 func (op *Op) MovePlaces(by int) {
 	if op.Place != nil && op.Place.At != NoPlace {
 		op.Place.At += by
@@ -203,9 +203,8 @@ func (op *Op) manySlots() bool {
 // Request is what one client waits for: commands to be run in order and the writer of their
 // replies.
 //
-// Its waiter and the applier agree by one atomic word on who may use it: the applier claims it
-// before it touches Ops' memory or W; a waiter that gives up abandons it. Only one of the two
-// succeeds.
+// The submitter and the applier decide by one atomic word who owns it. The applier claims it before
+// it touches Ops' memory or W; a submitter that gives up abandons it. Only one of the two succeeds.
 type Request struct {
 	Ops []Op
 	W   *resp.Writer
@@ -214,7 +213,7 @@ type Request struct {
 	Client int64
 	// Refuse answers an op whose slot may not be served here; nothing of it has run.
 	Refuse func(w *resp.Writer, op *Op)
-	// Waiting is whose last command may wait; nil: it is none that does.
+	// Waiting is set if the last command may wait for a key.
 	Waiting *Waiting
 
 	effects  *effects  // set by Evaluate
@@ -232,9 +231,9 @@ const (
 // Claim is called by the applier: true means that it may write the replies.
 func (r *Request) Claim() bool { return r.state.CompareAndSwap(requestWaiting, requestClaimed) }
 
-// Abandon is called by the waiter: true means that no reply will be written. The applier may still
-// look at the flags of Ops, hence the request must not be used again. False: it is being applied;
-// wait for it.
+// Abandon is called by a submitter that gives up. If it returns true no reply will be written, but
+// the applier may still read the flags of Ops, so the request must not be reused. If it returns
+// false the request is being applied, and the caller has to wait for it.
 func (r *Request) Abandon() bool { return r.state.CompareAndSwap(requestWaiting, requestAbandoned) }
 
 // Claimed reports whether the applier has claimed the request.

@@ -10,18 +10,17 @@ import (
 // What becomes of a command whose handler panics (adr/0026).
 //
 // A committed entry is applied by every member, now and at every restart. If a panic ended the
-// process, one request could end a group for good. So a write runs under the keyspace's undo log: a
-// panic takes back all that the request did, and its client gets one error. A transaction and a
-// script are one request: half of one is what nobody asked for. The locks of slots belong to the
-// runner and not to the handler; they are given back as always.
+// process, one request could end a group for good. So a write runs under the keyspace's undo log:
+// after a panic the whole op is undone, and its client gets one error. A transaction or a script is
+// undone as a whole. The runner, not the handler, holds the locks of slots, and releases them as
+// usual.
 //
-// All members must come to the same state. A handler depends on the entries alone, but for one
-// thing: where the client waits, its replies are written, elsewhere they are dropped. Hence what
-// panics with a writer runs once more without one, as on the other members, and what that does is
-// kept.
+// All members must reach the same state. They run a handler alike, with one difference: the member
+// with the client writes the replies, and the others drop them. So a write that panics while it
+// writes replies runs once more without them, as on the other members, and that result is kept.
 //
-// Only damage ends the member: the index of an array is seeded at random, so that a fault in it is
-// this member's own, and the others have run the command.
+// Only a keyspace.Damage panic stops the member. Hash indexes are seeded at random, so a fault in
+// one is local to this member, and the others have run the command.
 //
 // Reads change nothing; they are answered with an error alike. What
 // cannot be recovered from, a stack or a memory that is exhausted, ends the process: see

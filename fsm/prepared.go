@@ -57,9 +57,9 @@ type prepared struct {
 	value    keyspace.Value
 }
 
-// maxPrepared is how many values wait for their entries. The leader prepares one write at a time
-// and makes its entry at once, so more of them are for nothing: their clients have gone, or this
-// member is slower than the leader. Each may take as much memory as all keys that it was made of.
+// maxPrepared is how many values may wait for their entries. The leader prepares one write at a
+// time and proposes it at once, so values pile up only if their clients have gone or this member
+// lags. Each may take as much memory as all its source keys.
 const maxPrepared = 4
 
 // preparations are values that no entry has asked for yet, the oldest first.

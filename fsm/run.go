@@ -49,8 +49,8 @@ type runner struct {
 	kept      int64     // the same, by all of an evaluation
 }
 
-// readSeed tells the random numbers of reads from those of writes, which every member must draw
-// alike.
+// readSeed gives reads random numbers of their own. Those of writes must be the same on every
+// member, whatever reads ran in between.
 const readSeed = 0x5bd1e995_9e3779b9
 
 func (r *runner) init(m *Machine, applier bool) {
@@ -71,8 +71,8 @@ func (r *runner) init(m *Machine, applier bool) {
 	r.inner = r.ctx
 }
 
-// begin sets the time for the ops that follow, now for the commands, machine that of the state, and
-// the level and seed of their entry.
+// begin sets the time, level and seed for the ops that follow. now is the time that commands see;
+// machine is the time of the state, which for a view may be earlier.
 func (r *runner) begin(now, machine int64, h Header) {
 	r.ctx.Now, r.ctx.MachineNow, r.ctx.NeedTick, r.ctx.NeedCopy = now, machine, false, false
 	r.ctx.Level, r.seed, r.item, r.proposer = h.Level, h.Seed, 0, h.Proposer
@@ -129,10 +129,10 @@ func (r *runner) runOp(op *Op, w *resp.Writer) {
 // members busy for hours, and again whenever they start.
 const maxLooked = 20_000_000
 
-// maxMade is how many bytes of values the commands of a transaction may make before it is
-// discarded, unless the others need no memory. All that they make is kept until EXEC is over, in
-// case that it has to be taken back, also what they delete again. Without a bound a transaction of
-// a kilobyte could take all memory, of all members at once, and again whenever they start.
+// maxMade is how many bytes of values a transaction may create. Beyond it the transaction is
+// discarded, unless its remaining commands need no memory. The undo log keeps all these values
+// until EXEC ends, even those that were deleted again. Without a bound, a transaction of a kilobyte
+// could exhaust the memory of all members at once, and again at each restart.
 const maxMade = 1 << 30
 
 const (

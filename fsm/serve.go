@@ -9,8 +9,8 @@ import (
 
 // What the runner does for waiters; waiters.go tells the whole story.
 
-// mayWait reports whether an op may leave a waiter: not in a transaction, not in a script, and not
-// while it is only tried out.
+// mayWait reports whether an op may leave a waiter: not in a transaction, a script or an
+// evaluation.
 func (r *runner) mayWait(op *Op) bool {
 	return r.ctx.Applying && r.recording == nil && op.Spec.Flags.Has(command.Blocking)
 }
@@ -251,8 +251,9 @@ func (m *Machine) TellClients() {
 	m.over = m.over[:0]
 }
 
-// Abandon tells all waiting clients of this process that the outcome is unknown: this machine gets
-// no more entries, or none for a long time. Their waits are orphans, should it go on.
+// Abandon tells all waiting clients of this process that the outcome is unknown. It is called when
+// the machine will get no more entries, or none for a long time. Their waiters stay in the state as
+// orphans: see Orphaned.
 func (m *Machine) Abandon() {
 	m.applying.Lock()
 	defer m.applying.Unlock()
@@ -267,8 +268,8 @@ func (m *Machine) Abandon() {
 	m.status.clients.Store(0)
 }
 
-// Disown is told of requests of the last entry whose clients were answered INDETERMINATE all the
-// same: their waits are orphans.
+// Disown detaches the waiters of these requests from their clients, which makes them orphans. It is
+// for requests of the last entry that were applied but answered INDETERMINATE.
 func (m *Machine) Disown(requests []*Request) {
 	for _, r := range requests {
 		if r.Waiting != nil && r.Claimed() {
@@ -288,11 +289,11 @@ func (m *Machine) disown(client *Waiting) {
 	}
 }
 
-// Orphaned reports whether there are waits without a client in this process. On the leader their
-// clients were answered INDETERMINATE.
+// Orphaned reports whether there are orphans: waiters without a client in this process. On the
+// leader their clients were answered INDETERMINATE.
 func (m *Machine) Orphaned() bool { return m.status.waiters.Load() != m.status.clients.Load() }
 
-// Orphans returns some of them.
+// Orphans returns some of the waiters without a client in this process.
 func (m *Machine) Orphans(limit int) (ids []WaiterID) {
 	m.applying.RLock()
 	defer m.applying.RUnlock()

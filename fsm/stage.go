@@ -162,7 +162,7 @@ func (m *Machine) applyStage(body []byte) error {
 	i := slices.IndexFunc(m.stages, func(s *stage) bool { return s.Migration == c.Migration })
 	switch {
 	case c.Step == StageBegin && i >= 0 && m.stages[i].Handoff > c.Handoff:
-		// It may have been finished already, which whoever made the entry did not know.
+		// The stage is complete for a later hand-over than the proposer knew of: keep it.
 	case c.Step == StageBegin && (i < 0 || m.stages[i].Copying != c.Copying):
 		if i >= 0 {
 			m.stages = slices.Delete(m.stages, i, i+1)
@@ -234,11 +234,12 @@ func (m *Machine) attach(slot uint16, handoff uint64) {
 	}
 }
 
-// flushStages lets FLUSHALL, or FLUSHDB, delete the keys that are about to be this group's too:
-// their source has released them, and may have been emptied since. To a stage that is not complete
-// nothing is added any more, and the slots are copied anew: what it lacks may have been read before
-// the source was emptied, and would come behind this. Its other keys stay for as long as it does.
-// Where the end of the log is lost they may be all there is (StageSalvage).
+// flushStages applies FLUSHALL or FLUSHDB to the staged keys too: their source may have released
+// them and been flushed since.
+//
+// An incomplete stage accepts no further pieces, and its slots are copied anew. Otherwise a piece
+// that was read before the source was flushed could bring keys back. The stage keeps its keys in
+// other databases, since StageSalvage may need them.
 func (m *Machine) flushStages(all bool, database uint32) {
 	if len(m.stages) == 0 {
 		return

@@ -34,7 +34,7 @@ const (
 	keySticky = 1 // flags of a key
 )
 
-// partBytes and partElements are up to which a key is sent as a whole, and how large its parts are.
+// A key up to partBytes is sent whole. partBytes and partElements bound each part of a larger one.
 const (
 	partBytes    = 64 << 10
 	partElements = 1024

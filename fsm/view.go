@@ -39,19 +39,19 @@ const (
 	Lengths
 )
 
-// Processors are what reads run on: not too many of a length at once.
+// Processors limits how many reads of each Length run at once (see resp/processors).
 type Processors interface {
 	Take(n Length) bool // waits for one; false: the read is not wanted any more
 	Free(n Length)
 }
 
-// unlimited are for reads that do not wait for each other.
+// unlimited is a Processors without a limit.
 type unlimited struct{}
 
 func (unlimited) Take(Length) bool { return true }
 func (unlimited) Free(Length)      {}
 
-// ViewOn is View for a read that needs a processor. One that is not wanted any more is Busy.
+// ViewOn is View that first takes a processor from p. It returns Busy if p.Take fails.
 func (m *Machine) ViewOn(p Processors, op *Op, w *resp.Writer, now int64) ViewResult {
 	if op.IsWrite() {
 		panic("fsm: a view must not write")
@@ -91,7 +91,8 @@ func (m *Machine) lockFor(op *Op) *sync.RWMutex {
 	return &m.keys.Slot(uint16(op.Slot)).RWMutex
 }
 
-// Glance is View for a caller that must not be held up: it serves only reads that are quick.
+// Glance is View for a caller that must not run for long, such as the event loop. It serves only
+// reads of up to command.QuickRead elements. Any result but Served means that nothing was written.
 func (m *Machine) Glance(op *Op, w *resp.Writer, now int64) ViewResult {
 	if !mayCopy(op) { // view would run it to its end, however long that takes
 		return tooLong
@@ -104,10 +105,10 @@ func (m *Machine) Glance(op *Op, w *resp.Writer, now int64) ViewResult {
 // MaxPrefetched is how many keys one Prefetch looks at.
 const MaxPrefetched = keyspace.MaxPrefetched
 
-// Prefetch makes the reads of some keys quicker that follow at once. It never waits.
+// Prefetch loads keys that are about to be read into the processor's cache. It never waits.
 func (m *Machine) Prefetch(database uint32, keys [][]byte) { m.keys.Prefetch(database, keys) }
 
-// viewUpTo is view for reads that look at so many elements at most. Others are tooLong.
+// viewUpTo is view with a limit: a read that wants more than most elements returns tooLong.
 func (m *Machine) viewUpTo(most int, r *runner, op *Op, w *resp.Writer, now int64) ViewResult {
 	if mayCopy(op) {
 		r.ctx.MaxElements = most

@@ -34,8 +34,8 @@ import (
 // Only the member that has proposed the command knows its client (Waiting). It tells the client
 // when the entry that ends the waiter has been applied here, also if another member leads by then.
 //
-// Waiters are part of what an evaluation or a panic takes back (undo.go of keyspace). They keep a
-// log of their own: who came or went since the beginning.
+// An evaluation or a panic undoes changes of waiters as it does changes of keys (keyspace/undo.go).
+// Waiters have their own undo log, of those added and removed (waitersUndo).
 
 // Ending is how a wait ends. The numbers are on disk.
 type Ending uint8
@@ -72,7 +72,7 @@ type Waiting struct {
 	number   int64        // Request.Client
 }
 
-// waiter is a command that waits. But for client it never changes, since snapshots share it.
+// waiter is a command that waits. Snapshots share it, so only its field client ever changes.
 type waiter struct {
 	WaiterID
 	client   *Waiting // nil on the other members

@@ -44,8 +44,8 @@ type Ctx struct {
 	// leave the node before a tick has been applied.
 	NeedTick bool
 
-	// MaxElements is how many elements a read may look at, 0: any number. NeedCopy is set if it wants
-	// more: it will be run again, on a copy of its keys. See work.go.
+	// MaxElements is how many elements a read may look at, 0: any number. NeedCopy is set if it
+	// wants more: it will be run again, on a copy of its keys. See work.go.
 	MaxElements     int
 	NeedCopy bool
 	// Looked is how many elements the commands of a transaction have looked at, Before how many
@@ -54,12 +54,12 @@ type Ctx struct {
 	// Frozen is such a copy of all keys, for commands without keys; nil: Keys has them.
 	Frozen *keyspace.Frozen
 
-	// Prepared returns the value that a write is about to make, if somebody has made it already;
-	// nil: nobody has. Who makes it sets OnBuilt, which takes it. See build.
+	// Prepared, if set, returns the value that a write is about to build, provided it was built in
+	// advance. OnBuilt is set during that advance run and receives the value. See build.
 	Prepared func(c *Ctx) (v keyspace.Value, ok bool)
 	OnBuilt  func(v keyspace.Value)
 
-	// Untouched says that looking up a key is no use of it; see keyspace.Usage.
+	// Untouched says that lookups do not count as uses for LRU and LFU; see keyspace.Usage.
 	Untouched bool
 
 	// Full says that the keys take more memory than they may and nothing can be evicted. Only
@@ -125,7 +125,7 @@ func (c *Ctx) EncodingOf(v keyspace.Value) string {
 // the member where the script runs.
 type Caller interface {
 	May(spec *Spec, args [][]byte) bool
-	Refuse(spec *Spec, args [][]byte) (text string) // the error, "" if he may; it is noted
+	Refuse(spec *Spec, args [][]byte) (text string) // the error, "" if allowed; it is noted
 }
 
 // Lookups is how many keys were found, and how many were not.
@@ -390,10 +390,10 @@ func (c *Ctx) eachKeyOfAll(
 	}
 }
 
-// build returns the new value that a command is about to store, made by fresh from so many
-// elements; 0: fresh is quick, or looks at other keys than those of the command. If ok is false the
-// command returns: somebody only wants to know how long it takes, or makes the value before the
-// command's entry, so that it keeps nobody waiting (fsm/prepared.go).
+// build returns the new value that a command is about to store: the prepared one if there is one,
+// otherwise the result of fresh. The number of elements is how many fresh will read. Pass 0 if
+// fresh is quick, or reads keys that the command does not name. If ok is false the handler must
+// return at once: this run only measures the work, or prepares the value (fsm/prepared.go).
 func build[T keyspace.Value](c *Ctx, elements int, fresh func() T) (v T, ok bool) {
 	c.looks(elements)
 	switch {

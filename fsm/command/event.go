@@ -122,8 +122,9 @@ func (e Event) Class() byte {
 	return 0
 }
 
-// OnReplica is what a replica of Redis' tells instead of an event: the command that its master has
-// sent for it. So whoever listens to all nodes hears once that a key has expired.
+// OnReplica returns the event that a Redis replica reports in place of this one: that of the
+// command which its master propagates. So a client that listens to all nodes hears only once that a
+// key has expired.
 func (e Event) OnReplica() Event {
 	switch e {
 	case EventExpired, EventEvicted:

@@ -8,7 +8,7 @@ import "github.com/redoubtdb/redoubt/fsm/keyspace"
 // before each write would be simpler, and would stop all members for a second after a million
 // fields have expired.
 //
-// A hash without field times is asked for one bit (Timed), and everything is as it was.
+// For a hash without field times all this costs one check (Timed).
 
 // fieldOf returns the value of a field of h, which may be nil.
 func fieldOf(c *Ctx, h *keyspace.Hash, field []byte) (value []byte, ok bool) {

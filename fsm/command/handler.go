@@ -19,7 +19,7 @@ type Handler struct {
 	run   func(c *Ctx)
 }
 
-// Plain is the handler of a command whose arguments need no reading.
+// Plain returns the handler of a command whose arguments need no parsing.
 func Plain(run func(c *Ctx)) Handler { return Handler{run: run} }
 
 // Parsed is the handler of a command with options: parse reads them, run does the work.
@@ -73,11 +73,11 @@ type Args struct {
 	level     slotmap.Level // that what was read needs
 }
 
-// Needs notes that an option came to a command that older builds know without it. Those answer an
-// error, and so does this one as long as the cluster's level allows such builds.
+// Needs records that the request uses an option of a later level than its command. Older builds
+// answer it with an error, and so does this one until the cluster has reached that level.
 func (a *Args) Needs(l slotmap.Level) { a.level = max(a.level, l) }
 
-// Fail notes what is wrong, unless something was before.
+// Fail records an error reply, unless there is one already.
 func (a *Args) Fail(problem string) {
 	if a.problem == "" {
 		a.problem = problem

@@ -7,10 +7,9 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// Rand is a small deterministic generator: xoshiro256** (Blackman and Vigna),
-// its state filled by splitmix64. The same seed gives the same numbers on every
-// member and in every version: changing it needs a new entry version. Not for
-// secrets. The zero value has the seed 0.
+// Rand is a small deterministic generator: xoshiro256** (Blackman and Vigna), its state filled by
+// splitmix64. The same seed gives the same numbers on every member and in every build: changing
+// that needs a new cluster level. Not for secrets. The zero value has the seed 0.
 type Rand struct {
 	s      [4]uint64
 	seed   uint64 // that fills the state when the first number is drawn
@@ -39,7 +38,8 @@ func (r *Rand) fill() {
 	r.filled = true
 }
 
-// Peek returns 64 bits and leaves the sequence as it is. It is for what not all members do alike.
+// Peek returns 64 bits without advancing the sequence. Code that runs on some members only must use
+// it, or their sequences would diverge.
 func (r *Rand) Peek() uint64 {
 	if !r.filled {
 		r.fill()

@@ -144,8 +144,8 @@ const (
 // Has reports whether all of g is set.
 func (f Flag) Has(g Flag) bool { return f&g == g }
 
-// StoresNothing reports whether a command that may store its result, such as SORT, is not asked to:
-// then it has no key but the one that it reads, and is no write.
+// StoresNothing reports whether a command that can store its result, such as SORT, is called
+// without that option. Then it is a read of one key.
 func (s *Spec) StoresNothing(args [][]byte) bool {
 	if !s.Flags.Has(Builds) || len(args) == 0 {
 		return false

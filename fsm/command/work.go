@@ -11,15 +11,14 @@ import (
 // One goroutine applies a group's log, on every member, and again whenever one starts. So a request
 // of a few kilobytes must not ask for hours of work, or for more memory than there is.
 //
-// Work is counted in elements that a command looks at; what else takes time counts as so many
-// elements, about. Handlers say how many they are about to look at: reads by TooLong, writes that
-// make a new value by build, others by looks. A read that looks at more than Ctx.Most runs again on
-// a copy of its keys, where it keeps nobody waiting (fsm/long_read.go). A transaction is discarded
-// when its commands have looked at too many (maxLooked in fsm/run.go); all members come to the same
-// number.
+// Work is counted in the elements that a command looks at; other costs are converted to elements. A
+// handler declares how many it is about to look at: a read calls TooLong, a write that makes a new
+// value calls build, and others call looks. A read of more than Ctx.MaxElements runs again on a
+// copy of its keys, where it blocks nobody (fsm/long_read.go). A transaction is discarded when its
+// commands have looked at too many (maxLooked in fsm/run.go); all members count alike.
 //
-// What no number of elements explains is refused when the request is read, before it is in the log:
-// the same key again and again, or very many keys to wait for.
+// Some requests are expensive whatever their keys hold: they name one key again and again, or wait
+// for very many keys. Parsing refuses them, so they never enter the log.
 
 // How many elements a read may look at.
 const (
@@ -87,8 +86,8 @@ func longSteps(v keyspace.Value) int {
 	return max(int(keyspace.WeightOf(v)/stepBytes)-v.Count(), 0)
 }
 
-// TooLong is asked by a read that is about to look at so many elements. If it says yes the handler
-// returns, and is called again where it keeps nobody waiting.
+// TooLong declares how many elements a read is about to look at, and reports whether they exceed
+// MaxElements. If so the handler must return; it is called again on a copy of its keys.
 func (c *Ctx) TooLong(elements int) bool {
 	c.looks(elements)
 	return c.needsCopy(elements)
@@ -103,14 +102,15 @@ func (c *Ctx) needsCopy(elements int) bool {
 	return true
 }
 
-// LimitRepeatedKeys refuses keys one of which is named more than maxNamed times.
+// LimitRepeatedKeys fails the request if it names a key more than maxNamed times.
 func (a *Args) LimitRepeatedKeys(keys [][]byte) {
 	if repeatedTooOften(keys, func(key []byte) string { return string(key) }) {
 		a.Fail(errNamedOften)
 	}
 }
 
-// LimitWait refuses more than maxAwaited keys to wait for, and more than maxWaiting bytes in all.
+// LimitWait fails the request if it waits for more than maxAwaited keys, or is longer than
+// maxWaiting bytes.
 func (a *Args) LimitWait(keys [][]byte) {
 	if len(keys) > maxAwaited {
 		a.Fail(errAwaited)
@@ -126,14 +126,14 @@ func (a *Args) LimitWait(keys [][]byte) {
 	}
 }
 
-// LimitRepeatedIDs refuses ids one of which is named more than maxNamed times.
+// LimitRepeatedIDs fails the request if it names an id more than maxNamed times.
 func (a *Args) LimitRepeatedIDs(ids []keyspace.StreamID) {
 	if repeatedTooOften(ids, func(id keyspace.StreamID) keyspace.StreamID { return id }) {
 		a.Fail(errIDOften)
 	}
 }
 
-// repeatedTooOften reports whether one name is that of more than maxNamed things.
+// repeatedTooOften reports whether more than maxNamed items have the same name.
 func repeatedTooOften[T any, N comparable](all []T, name func(T) N) bool {
 	if len(all) <= maxNamed {
 		return false

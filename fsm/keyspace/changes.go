@@ -8,8 +8,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Changes notes which keys of some slots change, so that who copies them knows what to copy again.
-// A key may stand there that has not changed, since the command was undone; none is missing.
+// Changes records which keys of some slots change, so that a migration knows what to copy again. It
+// misses no change, but may list a key whose change was undone.
 type Changes struct {
 	slots [slotmap.SlotCount]bool
 
@@ -159,9 +159,9 @@ func (all *Keyspace) tellCleared(slot int) {
 	}
 }
 
-// Sums adds up what the revisions of keys make, again and again. A page that it has seen is never
-// written to, so it remembers those dictionaries and pages, and looks at the keys of others only.
-// It does not ask Changes: the sum is there to show that Changes has missed nothing.
+// Sums computes a checksum over the revisions of keys, for one freeze after another. Frozen pages
+// never change, so it caches the sums of dictionaries and pages, and reads only new ones. It does
+// not use Changes: the checksum is there to show that Changes has missed nothing.
 type Sums struct {
 	of    func(rev uint64) uint64
 	dicts map[uint32][]dictSum // by database, in the order of their slots
@@ -184,7 +184,7 @@ type pageSum struct {
 	sum   uint64
 }
 
-// NewSums returns a Sums to which a key adds what of makes of its revision.
+// NewSums returns a Sums to which each key contributes of(revision).
 func NewSums(of func(rev uint64) uint64) *Sums {
 	return &Sums{of: of, dicts: make(map[uint32][]dictSum)}
 }

@@ -2,9 +2,9 @@ package keyspace
 
 import "math"
 
-// Containers here lay themselves out as they like, and alike on every member. What OBJECT ENCODING
-// says is what Redis would have chosen by its limits, which are those of this node: they are looked
-// at when somebody asks, and nothing else depends on them.
+// The layout of a collection here is independent of Redis' encodings. OBJECT ENCODING reports the
+// encoding that Redis would have chosen under this node's configured limits. These are read only
+// for such a reply; no replicated state depends on them.
 
 // CompactLimits are the sizes up to which Redis keeps containers in a compact encoding.
 type CompactLimits struct {

@@ -188,7 +188,8 @@ func (d *Dict) scan(key []byte) int {
 
 func (d *Dict) hashAt(pos int) uint64 { return d.index.HashString(d.dense.At(pos).key()) }
 
-// LookupToWrite is Lookup for who may write to the key next, and has the slot's lock alone.
+// LookupToWrite is Lookup for a caller that may write the key next. The caller holds the slot's
+// lock exclusively.
 func (d *Dict) LookupToWrite(key []byte) (v Value, expire int64, ok bool) {
 	pos := d.findAgain(key)
 	if pos < 0 {
@@ -212,10 +213,10 @@ func (d *Dict) findAgain(key []byte) int {
 	return pos
 }
 
-// Edit returns the value to change in place, nil if the key is absent. A value that a Frozen still
-// reads, or that stands in one block with its key, is copied first. The caller calls Touch when it
-// really changed something that counts for WATCH. Consumer groups of streams do not, so who copies
-// the key is told here.
+// Edit returns the value to change in place, nil if the key is absent. It first copies a value that
+// a Frozen still reads, or that shares a block with its key. The caller calls Touch after a change
+// that counts for WATCH. Changes of consumer groups do not count, so Edit itself reports the key to
+// Changes.
 func (d *Dict) Edit(key []byte) Value {
 	pos := d.findAgain(key)
 	if pos < 0 {

@@ -119,15 +119,15 @@ func (s *Stream) Take(e Element) bool {
 // foreignNodeBytes is how long a node may be that comes from elsewhere.
 const foreignNodeBytes = 4 * nodeBytes
 
-// mostAdded is how many entries a stream that comes from elsewhere may ever have had. XSETID sets
-// up to two thirds of that. With more the number could come to its end, and be lower than that of
-// the entries. Our own streams go on counting from there, so Take has no such limit.
+// mostAdded bounds the entries-added counter of an imported stream; XSETID allows two thirds of it.
+// A higher counter could overflow and fall below the stream's length. Our own streams go on
+// counting from there, so Take has no such limit.
 const mostAdded = 3 << 62
 
-// TakeForeign is Take for a stream that comes from elsewhere, such as a client. Whoever looks for
-// an entry walks over those before it in its node. So a long node is cut into such as Add makes.
-// Each of these has the names of the fields again, so together they may take far more bytes than
-// the long one. more says how many; it gives up when that is above room.
+// TakeForeign is Take for an imported stream, as from RESTORE. Lookups walk a node from its start,
+// so it splits a long node into nodes of the size that Add makes. Each of these repeats the field
+// names, so together they may be far larger. more is the number of extra bytes; TakeForeign fails
+// if that exceeds room.
 func (s *Stream) TakeForeign(e Element, room int) (more int, ok bool) {
 	part, n, _, ok := layout.ReadPart(e.B)
 	switch {

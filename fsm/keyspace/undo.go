@@ -36,8 +36,8 @@ type undoLog struct {
 	smallSet setMore  // of all small sets
 }
 
-// Damage is what a panic says when a structure in memory contradicts itself. It can be this
-// member's alone, so undoing the command here alone would make the members differ.
+// Damage is the panic value for a structure in memory that contradicts itself. The fault may be on
+// this member only, so undoing the command here would make the members differ.
 type Damage = dense.Damage
 
 // rareNotes are those that few commands need.
@@ -115,10 +115,10 @@ func (all *Keyspace) EndUndo() {
 // CountMade turns the count that Made returns on or off, and sets it to 0.
 func (all *Keyspace) CountMade(on bool) { all.undo.weighs, all.undo.made = on, 0 }
 
-// Made returns how many bytes the values have that were put since it was last called, and by how
-// many strings have grown. All members count the same. Whoever takes back all changes in the end
-// keeps them until then, also those that have been deleted. Elements that were added to a value do
-// not count: they are no longer than the commands that added them.
+// Made returns the bytes of the values that were put, plus the growth of strings, since the last
+// call. All members count the same. The undo log holds on to these bytes even if the values are
+// deleted again. Elements added to a collection do not count: they are no longer than the commands
+// that added them.
 func (all *Keyspace) Made() (bytes int64) {
 	bytes, all.undo.made = all.undo.made, 0
 	return bytes

@@ -36,8 +36,8 @@ const (
 	entropyMultiplier = 0x9e3779b97f4a7c15
 )
 
-// Track lets the keyspace keep something else about the use of keys; nil: nothing. What was known
-// is lost if it was of the other kind. The caller holds all locks.
+// Track sets what is recorded about the use of keys; nil: nothing. A switch between LRU and LFU
+// discards what was recorded. The caller holds all locks.
 func (all *Keyspace) Track(rules *Usage) {
 	before := all.tracked
 	all.tracked = rules
@@ -92,8 +92,8 @@ func (d *Dict) dropUsage(pos, last int) {
 	}
 }
 
-// Use notes that the key is used at a time in ms, if there is one and that is kept. entropy is any
-// number, another one for each use.
+// Use records a use of the key at now (ms), if the key exists and uses are tracked. entropy drives
+// the probabilistic LFU counter, and should differ from call to call.
 func (d *Dict) Use(key []byte, now int64, entropy uint64) {
 	if pos := d.find(key); pos >= 0 && d.usage != nil {
 		d.usage.use(pos, now, entropy)
@@ -167,8 +167,8 @@ func (d *Dict) Frequency(pos int, now int64) int64 {
 // Find returns the position of a key, or -1.
 func (d *Dict) Find(key []byte) int { return d.find(key) }
 
-// SetIdle says that a key was used last at a time in ms, if that is kept. It notes the tick before,
-// so that nobody is told of less than he has said.
+// SetIdle sets the time (ms) of a key's last use, if that is tracked. It rounds to an earlier time,
+// so that OBJECT IDLETIME never reports less than RESTORE has set.
 func (d *Dict) SetIdle(key []byte, since int64) {
 	if pos := d.find(key); pos >= 0 && d.usage != nil && !d.usage.Frequency {
 		atomic.StoreUint32(&d.usage.marks[pos], uint32(since>>tickBits)-1)

@@ -10,18 +10,16 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// watch ends a run that somebody wants to end, or that takes too much memory. gopher-lua takes it
-// for a context and asks Done before every instruction; the loops of library functions ask
-// [state.tick].
+// watch ends a script that was told to stop, or that takes too much memory. It is the
+// context.Context of gopher-lua, which calls Done before every instruction; the loops of library
+// functions call [state.tick].
 //
-// Go does not say who has which memory. So the watch looks at the whole heap now and then. What the
-// collector found alive must not exceed all that was there when the script began by more than a
-// limit. While a script may write, nobody else changes keys, so nearly all of the growth is its
-// own.
+// Go does not account for memory by goroutine, so the watch samples the whole heap. The live heap
+// must not exceed the heap's size at the script's start by more than a limit. No other writes run
+// beside a script that may write, so nearly all of the growth is the script's.
 //
-// What a script leaves behind would be room for the next one. That is bounded by the collector's
-// pace, unless it has found a large script alive and lets the heap grow the more: see
-// [watch.large].
+// The garbage of one script raises the starting size for the next. The collector's pacing bounds
+// that, unless a collection has met a large script and raised the heap goal: see [watch.large].
 type watch struct {
 	context.Context // for what is not asked
 	stopped         *atomic.Bool

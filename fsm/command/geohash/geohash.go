@@ -53,7 +53,7 @@ func (p Place) Text() []byte {
 	return text
 }
 
-// Cell is one of a grid.
+// Cell is one cell of a grid.
 type Cell struct {
 	lon, lat uint32 // column and row, from the south-west
 	step     int

@@ -17,8 +17,8 @@ type Shape struct {
 	farMetres, farHaversine float64    // what is farther away is not in the circle
 }
 
-// Holds reports whether a place is in the shape, and if so how far it is from the center. Precompute must
-// have been called.
+// Holds reports whether a place is in the shape, and if so how far it is from the center.
+// Precompute must have been called.
 func (s *Shape) Holds(p Place) (metres float64, ok bool) {
 	switch {
 	case s.Box:
@@ -37,8 +37,8 @@ func (s *Shape) Holds(p Place) (metres float64, ok bool) {
 	return metres, s.Box || metres <= s.Radius*s.Unit
 }
 
-// Precompute computes what is the same for all places. Most of those that are looked at are clearly too
-// far away, which is found out without their exact distance.
+// Precompute computes what is the same for all places. With that, Holds rejects most places without
+// computing their exact distance.
 func (s *Shape) Precompute() {
 	const margin = 1 + 1e-6
 	s.from = fixPoint(s.Center)

@@ -183,9 +183,9 @@ func (a *Array[T]) Clone() Array[T] {
 	return c
 }
 
-// Detach lets an array go on whose value was copied (c := *a): the copy keeps what there is, and
-// this array copies a page before it next writes to it. gen is higher than at any copy before, and
-// the same again as long as there was none since.
+// Detach is called after the array was copied by value (c := *a). The copy keeps the present
+// content, and a copies each page before it next writes to it. gen must be higher than at any
+// earlier copy; it may be repeated as long as no new copy was made.
 func (a *Array[T]) Detach(gen uint64) {
 	if a.gen != gen {
 		a.copyLists()

@@ -50,7 +50,7 @@ func (x *Index) build(n int, hashAt Hasher) {
 	}
 }
 
-// Enter takes in the newest of n entries. Up to limit entries need no index.
+// Enter adds the last of the array's n entries to the index. Up to limit entries need no index.
 func (x *Index) Enter(n, limit int, hashAt Hasher) {
 	switch {
 	case x.On():

@@ -209,7 +209,7 @@ func (s *Segment) resize(cells int) {
 	}
 }
 
-// Damage is what a panic says when a structure in memory contradicts itself.
+// Damage is the panic value for a structure in memory that contradicts itself.
 type Damage string
 
 func (d Damage) Error() string { return "keyspace: " + string(d) }
