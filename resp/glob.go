@@ -13,9 +13,9 @@ func Glob(pattern, s []byte) bool {
 	return GlobWithin(pattern, s, &budget)
 }
 
-// GlobWithin is Glob where a client has chosen both: if they are long, and much alike, that may
-// take hours. Each byte that is compared in vain is taken from the budget. Once that is below 0
-// GlobWithin has given up, and false says nothing.
+// GlobWithin is Glob with a budget, for a pattern and a string that both come from clients: long
+// and similar ones could take hours. Each byte of a failed attempt is subtracted from the budget.
+// If the budget ends below 0, GlobWithin has given up and its result means nothing.
 func GlobWithin(pattern, s []byte, budget *int) bool {
 	if len(s) == 0 {
 		return len(pattern) == 0 // not even "*", as in Redis

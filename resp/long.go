@@ -5,11 +5,10 @@ import (
 	"runtime"
 )
 
-// While bytes are copied or hashed, however many, the runtime can let nobody else have the
-// processor. An idle node uses one: it was silent towards the others for a tenth of a second when
-// somebody read a value of some hundred megabytes. So whatever may be long, be it a reply or a
-// request, is copied and hashed in pieces. Memory that is touched for the first time takes up to
-// three milliseconds a megabyte, so "long" begins early.
+// The Go runtime cannot preempt a goroutine inside one copy or hash call, and an idle node runs on
+// one processor. Copying a value of some hundred megabytes at once would stop its heartbeats for a
+// tenth of a second. So long replies and requests are copied and hashed in pieces. The pieces are
+// small, since touching fresh memory takes up to three milliseconds a megabyte.
 const (
 	longBytes  = 2 << 20
 	pieceBytes = 512 << 10

@@ -1,22 +1,23 @@
-// Package processors bounds how many jobs run at once: as many as there are processors. The others
-// wait for one.
+// Package processors has semaphores that bound how many jobs run at once: as many as there are
+// processors. To "take a processor" is to acquire such a semaphore.
 //
-// The runtime gives each goroutine up to 10 ms at a time. So a node that has a hundred long jobs at
-// once, from a hundred connections, is silent towards the others for longer than they wait for a
-// leader. Whatever a client can make a node compute takes a processor first, unless it is quick;
-// what waits for something else must not have one.
+// The Go scheduler gives each goroutine up to 10 ms at a time. With a hundred long jobs from a
+// hundred connections, a leader would send no heartbeat for longer than the election time. So all
+// work that a client can cause takes a processor first, unless it is quick. A job must not hold a
+// processor while it waits for something else.
 //
 // Long is for jobs that may take long, such as reads of many elements. They get processors in the
 // order in which they came.
 //
-// Short is for jobs that are short, but come without end: what a connection does between two reads.
-// It differs in two ways. Clients that have much to do wait in a class of their own, so that one
-// with little to do comes behind one of them, and not behind all. And nobody can be sure that a
-// connection never waits for something while it has a processor, such as a lock. If all that have
-// one did, no other client would be served. So whoever waits looks whether any processor has been
-// freed lately. If none has, those who have them are passed over: they do not count any more, and
-// as many others may run. Taken says with whom a job was counted, so that the end of one that was
-// passed over makes no room.
+// Short is for a steady flow of short jobs: what a connection does between two reads. It differs in
+// two ways:
+//
+//   - Busy clients queue in a class of their own, so that a client with little to do waits for one
+//     of them and not for all.
+//   - A job may block, on a lock for example, while it holds a processor. If all holders did, no
+//     other client would be served. So a waiting job checks whether any processor was freed lately.
+//     If none was, the holders no longer count, and as many other jobs may run. Their later calls
+//     of Free, recognized by Taken, free nothing.
 package processors
 
 import (
@@ -50,11 +51,12 @@ type processors struct {
 	seenAt time.Time // when passOver last found that, or passed over those that ran
 }
 
-// Taken is what Short.Free needs of Short.Take. All that are counted together have the same number.
+// Taken is the token that Short.Take returns and Short.Free needs. It tells whether the job still
+// counts as a holder.
 type Taken int
 
-// Class says with whom a short job waits. While jobs of both classes wait they get processors
-// alternately.
+// Class is the queue in which a short job waits. While jobs of both classes wait they get
+// processors alternately.
 type Class uint8
 
 // The classes.
@@ -69,7 +71,7 @@ const (
 const least = 2
 
 const (
-	cancelPoll = 100 * time.Millisecond // how often somebody who waits asks whether he still has to
+	cancelPoll = 100 * time.Millisecond // how often a waiting job checks whether to give up
 	shortJob   = 20 * time.Millisecond  // no short job takes longer, but by mistake
 )
 

@@ -130,8 +130,8 @@ func (s *Server) mayLogStranger() bool {
 	return s.isDue(&s.strangers, strangerLogSeconds*time.Second)
 }
 
-// isDue reports whether something may be done that is done once in a while at most, and notes that
-// it is. last is when it was, in nanoseconds since the server was made; 0: never.
+// isDue rate-limits an action: it reports whether enough time has passed since last, and if so
+// updates last. last is in nanoseconds since the server was made; 0: never.
 func (s *Server) isDue(last *atomic.Int64, pause time.Duration) bool {
 	now, before := max(time.Since(s.started), 1), last.Load()
 	due := before == 0 || now-time.Duration(before) >= pause

@@ -82,7 +82,7 @@ func aclCommands() []front {
 }
 
 func aclWhoAmI(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
-	if c.session.user == nil { // an earlier command of this transaction has deleted him
+	if c.session.user == nil { // an earlier command of this transaction has deleted it
 		w.Null()
 		return
 	}

@@ -375,8 +375,8 @@ type pause struct {
 	timer *time.Timer // notifies those who wait
 }
 
-// begin starts a pause. Of two at once, the longer and the wider holds. over is called when it is
-// over.
+// begin starts a pause. If one is running, the later end holds, and ALL wins over WRITE. over is
+// called when the pause runs out.
 func (p *pause) begin(d time.Duration, all bool, over func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,8 +33,8 @@ const (
 // read.
 const maxRoundReplyBytes = 256 << 10
 
-// Conn is one client connection: what comes in and goes out, and the parts that know the rest, each
-// in the file that tells its story. Its goroutine alone touches its fields, with these exceptions:
+// Conn is one client connection: its buffers, and one part for each mechanism, declared in that
+// mechanism's file. Only the goroutine that serves it touches its fields, with these exceptions:
 // shared, box, pipeline.writing and notified, and what pipeline.noteRefused reads while that
 // goroutine waits for the group.
 type Conn struct {
@@ -239,10 +239,10 @@ func (c *Conn) countBuffer() {
 // idleMemoryTime is how long an idle client keeps the memory that its requests have needed.
 const idleMemoryTime = 2 * time.Second
 
-// shrinkWhenIdle is called when nothing of the last requests is needed any more. What they have made
-// large is given back when the client has been idle for a while; until then the connection is woken
-// for that. Otherwise a pool of connections that have each sent a large value once would hold, for
-// good, all that clients may hold together.
+// shrinkWhenIdle frees buffers that large requests have grown, once the client has been idle for
+// idleMemoryTime; until then it sets a timer. It is called when the last requests are no longer
+// needed. Without it, a pool of connections that each sent one large value would hold all of
+// maxmemory-clients for good.
 func (c *Conn) shrinkWhenIdle() {
 	c.forgetArgs()
 	little := minReadBufferBytes // then the request and the parser are small, too

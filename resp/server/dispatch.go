@@ -164,8 +164,9 @@ func passKnown(c *Conn, q *call) string {
 	return ""
 }
 
-// unknown answers what is no command. Some of it are web browsers that a hostile page sent here,
-// whose requests must not go on to lines that look like commands: they are not even answered.
+// unknown answers an unknown command. If it looks like HTTP, a hostile web page may have sent a
+// browser here. Then the connection is closed without a reply, so that no later line of the request
+// runs as a command.
 func (q *call) unknown(c *Conn, text string) string {
 	name := q.args[0]
 	if command.EqualFold(name, "POST") || command.EqualFold(name, "HOST:") {
@@ -240,8 +241,8 @@ func passKeys(c *Conn, q *call) string {
 	return ""
 }
 
-// passWrites asks scripts whether they write. For that they are compiled, which takes too long for
-// somebody who may not run any.
+// passWrites finds out whether a script writes. That compiles the script, which is expensive, so it
+// comes after the user's permissions are checked.
 func passWrites(c *Conn, q *call) string {
 	if q.write && q.front != nil && q.front.reads != nil {
 		q.write = !q.front.reads(c, q.args)

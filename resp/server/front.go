@@ -11,7 +11,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/describe"
 )
 
-// front is a command the frontend itself runs: its spec has no Run.
+// front is a command that the frontend runs itself: its spec's Do is empty.
 //
 // Each family is a function `func xxxCommands() []front` that stands in the file of its family, its
 // spec line beside the function that runs it; families lists them all. A container (CLIENT,
@@ -55,7 +55,7 @@ type front struct {
 	// transaction: the commands behind it in the queue are prepared by what it does.
 	early bool
 
-	// secret reports whether the i-th argument is one: MONITOR does not show it.
+	// secret reports whether the i-th argument is a secret, which MONITOR does not show.
 	secret func(args [][]byte, i int) bool
 
 	listening bool // a client that listens to channels may send it in RESP2 too

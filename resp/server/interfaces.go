@@ -97,8 +97,8 @@ type ReadOptions struct {
 	Asked *Asked
 }
 
-// Asked is how far a group's log went when a replica asked its master. It is good for all reads
-// that had come by then.
+// Asked is the read index that a replica got from its master. It is valid for all reads that had
+// arrived when the replica asked.
 type Asked struct {
 	// Member is a number of the member that asked, 0: none did. A pointer would keep the keys of a
 	// closed member in memory for as long as the client is idle.

@@ -15,39 +15,36 @@ import (
 
 // The event loop: how plain TCP connections are served without a goroutine for each.
 //
-// Most of what a goroutine for each client costs is not its work but its waiting: for a command,
-// for the group's log, for the scheduler, twice for each write. So one goroutine at a time, the
-// worker, looks after all connections that have something to do.
+// A goroutine for each client costs most in being parked and woken, twice for each write: for the
+// command, and for the group's log. So one goroutine at a time, the worker, serves all connections
+// that have something to do.
 //
-//  1. A connection is free or taken (loopPart.state). The poller tells once of each that has become
-//     readable, others tell of it with Conn.notify and Conn.wake. Whoever takes a free connection
-//     puts it into the queue; if it is taken already, it has another turn behind this one.
-//  2. The worker gives each connection of the queue a turn (Conn.turn): it reads once, and runs and
-//     answers what is complete by Conn.round, as all connections do. A long pipeline takes several
-//     turns (Conn.leaves), and all but the first come behind those of others (loop.later).
-//  3. Where a round ends with writes, nobody waits for them. When all have had their turns, the
-//     worker gives all their requests to the group together (submit), so that they become one
-//     entry. Such a connection stays taken. Whoever knows the outcome puts it into the queue again,
-//     and in its next turn the replies are sent. If a command stands behind them that needs their
-//     outcome, such as WAIT, it stays in the read buffer until then, and that turn goes on with it
-//     (pipeline.follow).
-//  4. Whatever may wait or take long calls Conn.yieldLoop first: reads of very many elements,
-//     scripts that only read, EXEC, most commands of the frontend, a client that takes no replies.
-//     Then another goroutine becomes the worker, and this one goes on with its connection to the
-//     end of the turn. So each command is written once, as if it had a goroutine to itself.
-//  5. Who forgets that, or waits for a lock that somebody holds for long, is found out: a turn that
-//     takes longer than turnLimit loses the work in the same way (check).
+//  1. A connection is free or taken (loopPart.state). The poller reports it once when it becomes
+//     readable; other goroutines report it with Conn.notify and Conn.wake. A free connection is
+//     then taken and queued. One that is taken already gets another turn after the present one.
+//  2. The worker gives each queued connection a turn (Conn.turn): it reads once, then runs and
+//     answers the complete commands (Conn.round). A long pipeline takes several turns
+//     (Conn.endsTurn); after the first it queues behind other connections (loop.later).
+//  3. If a round ends with writes, no goroutine waits for them. After all turns the worker submits
+//     all requests to the group together (submit), so that they become one entry. Their connections
+//     stay taken. The callback with the outcome queues each again, and its next turn sends the
+//     replies. A later command that needs the outcome, such as WAIT, stays in the read buffer until
+//     that turn (pipeline.follow).
+//  4. Code that may block or take long calls Conn.yieldLoop first: long reads, read-only scripts,
+//     EXEC, most commands of the frontend, a write to a client that does not read. Another
+//     goroutine then becomes the worker, and this one finishes the connection's turn. So the code
+//     of a command may block as if the connection had its own goroutine.
+//  5. A timer covers code that fails to yield, or that waits long for a lock: if a turn takes
+//     longer than turnLimit, another goroutine becomes the worker in the same way (check).
 //
-// When there is nothing to do the worker waits for the poller, where others can wake it. While
-// there always is, it asks the poller between two rounds: a client that sends without end, and is
-// served quickly, would keep it from the others.
+// An idle worker waits in the poller, where other goroutines can wake it. A busy worker also polls
+// between two passes over the queue, or a client that never stops sending would starve the others.
 //
-// Connections with TLS, those in memory, and those of systems without a poller have a goroutine.
-// Only as many of these do something at once as there are processors (resp/processors), or
-// thousands of them would keep the node silent towards the others. When such a connection has read
-// something it takes a processor. It gives that back where a worker would hand on the loop, when
-// replies are sent, and in the midst of a long pipeline. Those who have just had much to do come
-// behind others.
+// TLS connections, in-memory connections, and all connections on systems without a poller have
+// their own goroutine. Only as many of these run at once as there are processors (resp/processors),
+// or thousands of them would delay Raft's heartbeats. Such a connection takes a processor after
+// each read. It frees it in yieldLoop, when it sends replies, and at intervals in a long pipeline.
+// Connections that have just run many commands queue in a class of their own.
 
 const (
 	turnLimit = 10 * time.Millisecond // then another goroutine goes on with the work
@@ -58,7 +55,7 @@ const (
 	minSweep  = 50 * time.Millisecond // the pause between looks for idle clients, at least
 )
 
-// What the state of a connection in the loop is made of.
+// The bits of loopPart.state.
 const (
 	stateTaken = 1 << iota // somebody looks after it
 	stateMore              // there is more to do than whoever took it may know
@@ -379,8 +376,9 @@ func (c *Conn) yieldLoop() {
 	c.freeProcessor()
 }
 
-// endsTurn reports whether a turn ends although the client has sent more: others may wait, and the
-// next turn goes on with it. A connection with a goroutine gives way here, and goes on.
+// endsTurn reports whether the connection has run enough commands for one turn; the rest of its
+// pipeline waits for the next. A connection with its own goroutine queues for a processor again
+// instead, and goes on.
 func (c *Conn) endsTurn() bool {
 	if c.direct < maxDirect {
 		return false
@@ -429,8 +427,8 @@ func (w *worker) handOn(c *Conn) {
 	}
 }
 
-// check takes the work from a goroutine that has been at the same turn since the last check. It
-// goes on for a while when there is nothing to do: to begin anew with a turn wakes a thread.
+// check makes another goroutine the worker if the same turn has been running since the last check.
+// Its timer keeps running for a while when the loop is idle, since restarting it wakes a thread.
 func (l *loop) check() {
 	w := &l.worker
 	c, turned := w.turning.Load(), w.turned.Load()

@@ -35,10 +35,10 @@ import (
 //  5. With TLS, Conn.flush encrypts what it sends, and from there on the way is the same: TLS
 //     itself never sees that a write stalled, which would end it (tls.go).
 //
-// What waits for a client, messages and what the drainer has, is bounded by
-// client-output-buffer-limit of its class. A client that exceeds its limit is dropped at once, and
-// what waits for it with it, as in Redis. One that has not authenticated has hardly any limit:
-// errors are longer than what they answer, and strangers would fill the memory with them.
+// The output that waits for a client, in messages and with the drainer, is bounded by the
+// client-output-buffer-limit of its class. A client that exceeds it is dropped at once with that
+// output, as in Redis. A client that has not authenticated has a very low limit (maxStrangerBytes):
+// errors are longer than the requests that cause them, and could fill the memory.
 //
 // Connections of the event loop go the same way. They are written to without waiting first; only if
 // the client does not take all at once, a goroutine waits for it, and may start the drainer.

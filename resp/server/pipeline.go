@@ -146,8 +146,8 @@ func (p *pipeline) begin() bool {
 	return true
 }
 
-// conclude answers the request when the group has done with it. What certainly did not run is tried
-// again while there is hope.
+// conclude answers the request once the group has returned it. A request that certainly did not run
+// is retried first, for a limited time (handoverWait.repeat).
 func (p *pipeline) conclude(err error) {
 	c, before := p.c, p.before
 	p.before = nil
@@ -203,8 +203,8 @@ const (
 	writesNoMore  // it was dismissed
 )
 
-// dismiss drops the client because somebody wants that. Writes that are under way, or have run, are
-// answered first: a client that only loses its connection may send them again.
+// dismiss closes the connection on demand, as for CLIENT KILL. Writes that are under way, or have
+// run, are answered first: a client that only loses its connection may send them again.
 func (c *Conn) dismiss() {
 	if c.pipeline.writing.Swap(writesNoMore) == writesNothing {
 		c.kill()

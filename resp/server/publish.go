@@ -26,10 +26,10 @@ import (
 // each message at most once, and those of one publisher in their order; what is on its way to a
 // node that cannot be reached is lost.
 //
-// A client is subscribed first and gets its confirmation then, so no message is missed behind it.
-// Messages leave with the next round of a connection (takeMessages), so none comes before it. When
-// a client unsubscribes they are taken first. What somebody still gives it afterwards, from a list
-// of subscribers that he had before, is dropped when it would be sent (Conn.hasSubscription).
+// A client is subscribed before its confirmation is written, so it misses no message after the
+// confirmation. Messages leave with the connection's next round (takeMessages), so none comes
+// before it. Unsubscribing first takes the pending messages. A publisher with an outdated list of
+// subscribers may still add one; that is dropped before it is sent (Conn.hasSubscription).
 
 const errDenyBlocked = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"
 

@@ -148,7 +148,7 @@ func (r *reads) glance() bool {
 	return r.c.srv.peeker != nil && r.c.srv.peeker.Glance(&r.one, r.c.out, r.asked)
 }
 
-// prove makes the answers of all peeks good.
+// prove confirms leadership for all peeked reads, or runs them again.
 func (r *reads) prove() {
 	if len(r.peeked) == 0 {
 		return

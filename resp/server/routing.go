@@ -17,17 +17,10 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Where a command with keys runs. The map says whose its slot is (view). The command runs here if
-// this node leads that group, or is a replica of it and the client may read from one; otherwise the
-// client is told where to go (route). An op that the group then refuses is routed again (redirect).
-//
-// While a group changes its master, for some milliseconds nobody serves its slots: the old master
-// takes no writes any more, and the new one is not elected or not ready yet. Client libraries send
-// a command that is refused three or four times, which may be over by then. So a command that meets
-// this moment waits for the master, as in Redis, whose master holds its clients during a failover.
-// It certainly has not run; then it runs here or is redirected.
-//
-// The same holds while a slot is on its way to or from this node's group (awaitSlot).
+// Where a command with keys runs. The map says which group owns its slot (routes). The command runs
+// here if this node leads that group, or is a replica of it and the client may read from one;
+// otherwise the client is told where to go (route). An op that the group then refuses is routed
+// again (redirect). During a failover or a slot's hand-over the command waits first (handover.go).
 
 // asker is what routing needs to know of a client.
 type asker struct {
@@ -63,7 +56,7 @@ type leadership interface {
 	Leader() slotmap.NodeID
 }
 
-// routes is a map as one node looks at it.
+// routes is one version of the map, with what routing on this node derives from it.
 type routes struct {
 	m        *slotmap.Map
 	self     slotmap.NodeID
@@ -81,7 +74,7 @@ type slotBits [slotmap.SlotCount / 64]uint64
 func (b *slotBits) has(slot uint16) bool { return b[slot/64]>>(slot%64)&1 == 1 }
 func (b *slotBits) add(slot uint16)      { b[slot/64] |= 1 << (slot % 64) }
 
-// routes returns the present view. It is made anew only when the map has changed.
+// routes returns the routes of the present map. They are rebuilt only when the map has changed.
 func (s *Server) routes() *routes {
 	m, self := s.topology.Map(), s.topology.Self()
 	if v := s.seen.Load(); v != nil && v.m == m && v.self == self {
@@ -351,7 +344,7 @@ func (s *Server) masterKnown() bool {
 	return s.shard.Leading() || leader != "" && leader != s.topology.Self()
 }
 
-// handoverWait lets the commands of one connection wait.
+// handoverWait lets one connection's commands wait for a master or a slot.
 type handoverWait struct {
 	c      *Conn
 	timedOut time.Time // when one has last waited in vain
@@ -376,7 +369,7 @@ func (h *handoverWait) awaitMaster() bool {
 	return false
 }
 
-// gaveUp reports whether a command of the connection has waited in vain lately: then the others are
+// gaveUp reports whether a wait of this connection has timed out lately. Then further commands are
 // refused at once, or a pipeline would take a second for each of them.
 func (h *handoverWait) gaveUp() bool { return time.Since(h.timedOut) < masterBackoff }
 
@@ -391,7 +384,7 @@ func (h *handoverWait) awaitRoute(slot uint16, text string) bool {
 	return v.moving.has(slot) && h.awaitSlot(slot) || v.owned.has(slot) && h.awaitMaster()
 }
 
-// inHandover reports whether a slot is changing hands: it is leaving this node's group, or the group
+// inHandover reports whether a slot is being handed over from or to this node's group, or the group
 // was given it and does not serve it yet.
 func (s *Server) inHandover(slot uint16) bool {
 	v := s.routes()
@@ -399,7 +392,7 @@ func (s *Server) inHandover(slot uint16) bool {
 	return v.moving.has(slot) || ok && v.owned.has(slot) && !gates.Opened(slot)
 }
 
-// awaitSlot waits until a slot is not on its way any more, and reports whether that is so.
+// awaitSlot waits until a slot's hand-over has ended, and reports whether it has.
 func (h *handoverWait) awaitSlot(slot uint16) bool {
 	for began := time.Now(); h.c.srv.inHandover(slot); {
 		h.c.yieldLoop()
@@ -414,13 +407,14 @@ func (h *handoverWait) awaitSlot(slot uint16) bool {
 	return true
 }
 
-// awaitHandover waits for a slot that is on its way, if there is one and it is.
+// awaitHandover is awaitSlot, but reports false if there is no slot or it is not in a hand-over.
 func (h *handoverWait) awaitHandover(slot int32) bool {
 	return slot >= 0 && h.c.srv.inHandover(uint16(slot)) && h.awaitSlot(uint16(slot))
 }
 
-// awaitOwner returns the error that says where slots are served, one of which has left its group,
-// or that they are apart now. The group that had it stops before the map says who has it next.
+// awaitOwner waits until the map names the new owner of a slot that has left this group, and
+// returns the redirection, or CROSSSLOT if the slots now have different owners. A group releases a
+// slot before the map names the next owner.
 func (h *handoverWait) awaitOwner(slots []uint16) (text string) {
 	c := h.c
 	for began := time.Now(); ; {

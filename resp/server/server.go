@@ -50,7 +50,7 @@ const (
 	lastRepliesSeconds     = 60
 )
 
-// Deps are what a Server is made of. All are required.
+// Deps are what a Server is made of. All but Dial are required.
 type Deps struct {
 	Config   *config.Live
 	Topology Topology
@@ -297,7 +297,8 @@ type registry struct {
 	closing atomic.Bool // closed, for readers without the lock
 }
 
-// close refuses newcomers, stops the accept loops and wakes connections that wait for a command.
+// close refuses new connections, stops the accept loops and wakes connections that wait for a
+// command.
 func (r *registry) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -321,7 +322,7 @@ func (r *registry) enter(wg *sync.WaitGroup) bool {
 	return !r.closed
 }
 
-// wake makes every connection that waits for a command look at the world again.
+// wake makes every connection that waits for a command check for shutdown and a new configuration.
 func (r *registry) wake() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

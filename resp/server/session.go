@@ -232,8 +232,8 @@ func auth(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-// authenticate makes the client a user if the password is his. What it has been before counts no
-// more then; otherwise it stays that.
+// authenticate logs the client in as a user if the password is right. Otherwise the client keeps
+// its present user.
 func (c *Conn) authenticate(name, password []byte) bool {
 	until := deadline(newMapWait)
 	if c.inExec() {
@@ -253,9 +253,9 @@ func (c *Conn) authenticate(name, password []byte) bool {
 	return true
 }
 
-// findUser returns the user with this name and password, nil for none. Another node may have made
-// him a moment ago, or changed his password: a newer map is waited for, and always for the same
-// time, so that nobody learns from it which names there are.
+// findUser returns the user with this name and password, nil for none. Another node may just have
+// created the user or changed the password, so it waits for a newer map before it fails. The wait
+// is always equally long, so that it does not reveal which names exist.
 func (s *Server) findUser(
 	ctx context.Context, until time.Time, name string, password []byte,
 ) (known *knownUsers, u *acl.User) {

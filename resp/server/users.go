@@ -25,15 +25,15 @@ import (
 //
 //   - Until somebody changes users with ACL SETUSER, ACL DELUSER or ACL LOAD the map has none, and
 //     each node has those of its own configuration, as in Redis: the lines "user ..." or the
-//     aclfile, and the default user with requirepass as his password.
+//     aclfile, and the default user with requirepass as its password.
 //   - The first such change puts the users of the node where it is made into the map. From then on
 //     these count on all nodes, on those that join later too, whatever stands in configurations. A
 //     node that joins brings its users along only if the cluster has none; ACL LOAD brings in what
 //     was changed in a file, and CONFIG SET requirepass the password of the default user.
 //   - A node that leaves the cluster keeps its users, in place of those of the configuration, until
 //     it is started again.
-//   - Nobody can lock himself out for ever: on a node that is started with "acl-rescue yes" the
-//     default user may do everything, with requirepass as his password.
+//   - No lock-out is permanent: on a node that is started with "acl-rescue yes" the
+//     default user may do everything, with requirepass as its password.
 //
 // A connection knows its user (session.user). Each command looks whether there is a newer map or
 // configuration, and if so asks what has become of the user (Conn.user). A connection whose user is
@@ -163,7 +163,7 @@ func (s *Server) keepUsers(last *knownUsers) {
 }
 
 // ownUsers are those of this node's configuration. Where that does not describe the default user,
-// and after CONFIG SET requirepass, requirepass is his password.
+// and after CONFIG SET requirepass, requirepass is its password.
 func (s *Server) ownUsers(cfg *config.Config) []*acl.User {
 	all := slices.Clone(s.accounts.configured)
 	i := slices.IndexFunc(all, func(u *acl.User) bool { return u.Name == slotmap.DefaultUser })
@@ -240,7 +240,7 @@ func (s *Server) readUserFile() (content []byte, problem string) {
 	return content, ""
 }
 
-// allChannels reports whether newcomers may use all channels.
+// allChannels reports whether new users may use all channels (acl-pubsub-default).
 func (s *Server) allChannels() bool { return s.cfg.Load().Security.PubSubDefault == "allchannels" }
 
 // userChange is what becomes of users; text is an error instead.
@@ -356,7 +356,7 @@ func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	return nil
 }
 
-// find returns who a connection's user has become, nil if he is gone.
+// find returns the current version of a connection's user, nil if the user was deleted.
 func (k *knownUsers) find(u *acl.User) *acl.User {
 	if u == nil {
 		return nil
@@ -414,7 +414,7 @@ func (s *Server) watchUsers(changed func() <-chan struct{}) {
 	}
 }
 
-// user returns who the client is now, nil if he is gone.
+// user returns the client's user with its current rules, nil if the user was deleted.
 func (c *Conn) user() *acl.User {
 	k := c.session.known
 	if k.m != c.srv.topology.Map() || k.config != c.srv.cfg.Load() {
@@ -424,14 +424,14 @@ func (c *Conn) user() *acl.User {
 	return c.session.user
 }
 
-// become makes the client a user, as he is known now.
+// become sets the client's user.
 func (c *Conn) become(known *knownUsers, u *acl.User) {
 	c.session.known, c.session.user = known, u
 	c.session.free = u != nil && u.Unrestricted()
 	c.shared.user.Store(u)
 }
 
-// beginSession makes the client the one who clients are that have said nothing.
+// beginSession gives the client the default user, as on a new connection.
 func (c *Conn) beginSession() {
 	known := c.srv.users()
 	c.session.init(known.defaultUser.Open())
@@ -498,13 +498,15 @@ func deniedObject(why acl.Denial, at int, spec *command.Spec, args [][]byte) str
 	return string(args[at])
 }
 
-// caller is a client's user as a script of his has him. It is used by whoever runs the script.
+// caller checks the commands of a script against the client's user. It is used on the goroutine
+// that runs the script.
 type caller struct {
 	c    *Conn
 	user *acl.User
 }
 
-// notes are those of an op: its caller, unless he may do everything, and whether its time is taken.
+// notes returns the Notes of an op: its caller, unless the user is unrestricted, and whether it is
+// timed.
 func (q *call) notes(c *Conn) *fsm.Notes {
 	if c.session.free && q.share == 0 {
 		return nil

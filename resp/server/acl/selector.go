@@ -33,7 +33,7 @@ const (
 )
 
 // selector is a set of commands together with the keys and channels that they may use. A user has
-// one of his own, the root, and may have others.
+// one of its own, the root, and may have others.
 type selector struct {
 	commands *Commands
 

@@ -19,7 +19,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// User is somebody and what he may do.
+// User is an ACL user: a name, passwords and permissions.
 type User struct {
 	Name  string
 	Since uint64 // see slotmap.User
@@ -42,7 +42,7 @@ const (
 	sanitizeAlways
 )
 
-// NewUser returns one who may do nothing. allChannels is acl-pubsub-default.
+// NewUser returns a user that may run no command. allChannels is acl-pubsub-default.
 func NewUser(c *Commands, name string, allChannels bool) *User {
 	return &User{Name: name, commands: c, hasPassword: map[string]bool{},
 		selectors: []*selector{newSelector(c, allChannels)}}
@@ -71,7 +71,7 @@ func (u *User) clone() *User {
 	return &c
 }
 
-// WithPassword returns the user with this password alone; "": he needs none.
+// WithPassword returns the user with this password alone; "" means nopass.
 func (u *User) WithPassword(password string) *User {
 	c := u.clone()
 	c.setPasswords(true)
@@ -81,7 +81,7 @@ func (u *User) WithPassword(password string) *User {
 	return c
 }
 
-// HasPassword reports whether this is one of the user's passwords; "": whether he needs none.
+// HasPassword reports whether this is one of the user's passwords; for "", whether it has nopass.
 func (u *User) HasPassword(password string) bool {
 	if password == "" {
 		return u.nopass
@@ -93,7 +93,7 @@ func (u *User) setPassword(password string) {
 	u.setPasswords(false, hashOf([]byte(password)))
 }
 
-// setPasswords gives the user these passwords, and no others. nopass: he needs none.
+// setPasswords gives the user these passwords, and no others. nopass: it needs none.
 func (u *User) setPasswords(nopass bool, hashes ...string) {
 	u.passwords, u.hasPassword, u.nopass = hashes, map[string]bool{}, nopass
 	for _, hash := range hashes {
@@ -236,7 +236,7 @@ func (u *User) Authenticates(password []byte) bool {
 	return fits == 1
 }
 
-// Open reports whether everybody is this user without a word.
+// Open reports whether the user is enabled and needs no password.
 func (u *User) Open() bool { return u.on && u.nopass }
 
 // NeedsNoPassword reports whether any password is right.

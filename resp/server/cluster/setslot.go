@@ -22,7 +22,7 @@ import (
 //
 // In Redis the slot is at two nodes meanwhile, ASK leads from the one to the other, and it is for
 // redis-cli to bring it to an end. Here a slot moves as a whole, with all of its keys, and who has
-// it changes at one moment. The three steps are a face of that:
+// it changes at one moment. The three steps map to that as follows:
 //
 //  1. is noted, in the memory of the node that hears it. CLUSTER NODES shows it until the slot has
 //     another owner. If the node ends before that, nothing is lost but the note.
@@ -309,7 +309,8 @@ func (h *Handler) NodeAt(host, port string) (found *slotmap.Node) {
 	return found
 }
 
-// Announced reports whether SETSLOT has announced a move of a slot, even if that has come true.
+// Announced reports whether SETSLOT has announced a move of a slot, even if the slot has moved
+// since.
 func (h *Handler) Announced(slot uint16) bool {
 	_, ok := h.open.get(slot)
 	return ok

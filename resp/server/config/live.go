@@ -24,8 +24,8 @@ func NewLive(c *Config) *Live {
 // Load returns the configuration as it is now.
 func (l *Live) Load() *Config { return l.current.Load() }
 
-// Changing reports whether a Set is under way. Whoever has seen what its approve did, and is then
-// told no, gets the outcome of that Set from Load.
+// Changing reports whether a Set is under way. If a caller has seen an effect of that Set's
+// approve, and Changing then returns false, Load returns the outcome of that Set.
 func (l *Live) Changing() bool { return l.changing.Load() }
 
 // Subscribe calls f after every change, in the order of changes, on the goroutine that made the

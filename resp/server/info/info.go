@@ -83,7 +83,7 @@ type Channels struct{ Plain, Patterns, Sharded int }
 // Tracking is what the node remembers for clients that cache.
 type Tracking struct{ Clients, Keys, Items, Prefixes int }
 
-// Database is the size of one.
+// Database is the size of one database.
 type Database struct {
 	Number        uint32
 	Keys, Expires int

@@ -26,10 +26,9 @@ const maxWriteBytes = 256 << 10
 // end comes behind the data, and a read stops before urgent data.
 const readOn = unix.EPOLLRDHUP | unix.EPOLLHUP | unix.EPOLLERR | unix.EPOLLPRI
 
-// epoll is the poller of Linux. Its descriptor is polled by Go's own poller like any file, so that
-// no thread waits for it; and like all system calls here, taking what is ready is hidden from Go's
-// scheduler. It is told of system calls because they may block, and wakes a thread that watches
-// them. None of these blocks.
+// epoll is the poller of Linux. Go's own poller watches its descriptor like any file, so no thread
+// blocks on it. It polls, reads and writes by raw system calls, which bypass Go's scheduler: an
+// ordinary call may wake the runtime's monitor thread in case it blocks, and none of these blocks.
 type epoll[O Owner] struct {
 	fd     int
 	file   *os.File
@@ -121,8 +120,7 @@ func (e *epoll[O]) told(ready []O) (all []O) {
 	return ready
 }
 
-// Wake ends Wait as a connection is woken that has a goroutine, by a deadline: that takes no system
-// call.
+// Wake interrupts Wait by setting a deadline, which takes no system call.
 func (e *epoll[O]) Wake() { _ = e.file.SetReadDeadline(time.Unix(1, 0)) }
 
 func (e *epoll[O]) Close() { _ = e.file.Close() }

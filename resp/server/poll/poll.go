@@ -21,9 +21,9 @@ type Socket interface {
 
 // Owner serves a connection, and is told what happens to it.
 type Owner interface {
-	// Readable notes that the connection can be read, and reports whether the caller has to see to
-	// it: somebody who serves it already does so by himself. more says that one read may not take
-	// all that is there, however little it takes.
+	// Readable records that the connection can be read. It reports whether the connection was free,
+	// so that the caller has to serve it. more says that even a short read may leave something
+	// unread.
 	Readable(more bool) (free bool)
 	Wake()
 }

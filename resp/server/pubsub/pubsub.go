@@ -1,6 +1,6 @@
-// Package pubsub knows who listens to which channels. It sends nothing, and does not know what a
-// subscriber is. Nobody holds its lock while he gives a message to thousands of subscribers: he has
-// a list of them, which may be out of date by then (Hub.Has).
+// Package pubsub records who is subscribed to which channels. It sends nothing, and does not know
+// what a subscriber is. A publisher does not hold the lock while it sends to thousands of
+// subscribers: it works from a list, which may be out of date by then (Hub.Has).
 package pubsub
 
 import (
@@ -54,9 +54,8 @@ type audience[S comparable] struct {
 	glob    []byte // of a pattern
 }
 
-// New returns a Hub without subscriptions. listens is told when somebody gets his first
-// subscription, and when he has lost his last one, in the order in which that happens. It must not
-// use the Hub.
+// New returns a Hub without subscriptions. listens is called when a subscriber gets its first
+// subscription and when it loses its last, in the order of these events. It must not use the Hub.
 func New[S comparable](listens func(s S, yes bool)) *Hub[S] {
 	h := &Hub[S]{listens: listens, subscribers: map[S]*subscriptions{}}
 	for k := range h.listeners {
@@ -199,8 +198,8 @@ func (h *Hub[S]) Counts(s S) (channels, patterns, sharded int) {
 	return 0, 0, 0
 }
 
-// Drop takes the subscriptions of all to those names away that gone accepts. It calls left for each
-// of them, in the order of names, with how many the subscriber still has.
+// Drop removes all subscriptions to the names for which gone returns true. It calls left for each,
+// in the order of names, with the number that the subscriber still has.
 func (h *Hub[S]) Drop(k Kind, gone func(name string) bool, left func(s S, name string, n int)) {
 	names := slices.DeleteFunc(h.listened(k), func(name string) bool { return !gone(name) })
 	slices.Sort(names)

@@ -17,8 +17,8 @@ const (
 // SHABytes is the length of a script's name.
 const SHABytes = 2 * sha1.Size
 
-// Cache holds the scripts that EVALSHA may name. It is this node's own: the log holds whole
-// scripts.
+// Cache holds the scripts that EVALSHA may name. It is local to this node: the log carries the
+// writes of scripts and never refers to the cache.
 type Cache struct {
 	compile func(body []byte) error
 
