@@ -1,6 +1,9 @@
 package resp
 
-import "bytes"
+import (
+	"bytes"
+	"math"
+)
 
 // Parser decodes requests from a buffer that fills bit by bit. The zero value
 // is ready. It keeps offsets into the caller's buffer, not bytes, so a request
@@ -242,4 +245,61 @@ func shortHeader(kind byte, buf []byte) (n int, rest []byte) {
 		}
 	}
 	return -1, nil
+}
+
+// parseInt reads a decimal number the way the protocol writes it: an optional
+// '-', digits without a leading zero, nothing else.
+func parseInt(b []byte) (n int64, ok bool) {
+	negative := len(b) > 0 && b[0] == '-'
+	if negative {
+		b = b[1:]
+	}
+	u, ok := parseDigits(b)
+	switch {
+	case !ok:
+		return 0, false
+	case !negative:
+		return int64(u), u <= math.MaxInt64
+	}
+	return -int64(u), 1 <= u && u <= -math.MinInt64
+}
+
+func parseDigits(b []byte) (u uint64, ok bool) {
+	const maxDigits = 19 // of an int64; they fit an uint64 whatever they are
+	if len(b) == 0 || len(b) > maxDigits || (b[0] == '0' && len(b) > 1) {
+		return 0, false
+	}
+	for _, c := range b {
+		if c < '0' || c > '9' {
+			return 0, false
+		}
+		u = u*10 + uint64(c-'0')
+	}
+	return u, true
+}
+
+// ProtocolError is returned when what a client sent cannot be framed. The
+// client is told "ERR " and the text, then the connection is closed: there is
+// no place to go on from.
+type ProtocolError struct {
+	text string
+}
+
+func (e *ProtocolError) Error() string { return "Protocol error: " + e.text }
+
+// Redis' words for each, after "Protocol error: ".
+const (
+	badMultibulk             = "invalid multibulk length"
+	badBulk                  = "invalid bulk length"
+	unauthenticatedMultibulk = "unauthenticated multibulk length"
+	unauthenticatedBulk      = "unauthenticated bulk length"
+	tooBigMultibulkLine      = "too big mbulk count string"
+	tooBigBulkLine           = "too big bulk count string"
+	tooBigInline             = "too big inline request"
+	unbalancedQuotes         = "unbalanced quotes in request"
+)
+
+// notBulk is returned where '$' was expected and c came.
+func notBulk(c byte) error {
+	return &ProtocolError{"expected '$', got '" + string([]byte{c}) + "'"}
 }

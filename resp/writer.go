@@ -2,6 +2,7 @@ package resp
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 )
 
@@ -222,4 +223,131 @@ func (w *Writer) line(kind byte, s string) {
 		}
 	}
 	w.buf = append(w.buf, '\r', '\n')
+}
+
+// doubleDigits is the precision Redis 7.0 prints doubles with ("%.17g").
+const doubleDigits = 17
+
+// Double writes f: in RESP2 a bulk string, in RESP3 a double. The digits are
+// those of Redis 7.0, which prints 17 significant ones (0.1 is
+// 0.10000000000000001), and inf, -inf, nan.
+func (w *Writer) Double(f float64) {
+	if w.full() {
+		return
+	}
+	if w.resp3 {
+		w.buf = append(AppendDouble(append(w.buf, ','), f), '\r', '\n')
+		return
+	}
+	var digits [maxDouble]byte
+	w.Bulk(AppendDouble(digits[:0], f))
+}
+
+// DoubleText is Double for a number that has more digits than a float64, and is text already.
+func (w *Writer) DoubleText(text []byte) {
+	if !w.resp3 {
+		w.Bulk(text)
+		return
+	}
+	if !w.full() {
+		w.buf = append(append(append(w.buf, ','), text...), '\r', '\n')
+	}
+}
+
+// maxDouble is the longest text of a double: -1.2345678901234567e-308.
+const maxDouble = 32
+
+// AppendDouble appends the text Redis 7.0 prints for f in replies.
+func AppendDouble(b []byte, f float64) []byte {
+	switch {
+	case math.IsInf(f, 1):
+		return append(b, "inf"...)
+	case math.IsInf(f, -1):
+		return append(b, "-inf"...)
+	case math.IsNaN(f):
+		return append(b, "nan"...)
+	}
+	return strconv.AppendFloat(b, f, 'g', doubleDigits, 64)
+}
+
+// Verbatim writes text with a three-letter format ("txt", "mkd"): in RESP2 the
+// text alone as a bulk string.
+func (w *Writer) Verbatim(format, s string) {
+	if !w.resp3 {
+		w.BulkString(s)
+		return
+	}
+	if len(format) != 3 {
+		panic("resp: a verbatim string's format has three letters: " + format)
+	}
+	if w.full() {
+		return
+	}
+	w.header('=', int64(len(format)+1+len(s)))
+	w.buf = append(append(append(w.buf, format...), ':'), s...)
+	w.buf = append(w.buf, '\r', '\n')
+}
+
+// BigNumber writes a decimal integer of any size: in RESP2 a bulk string.
+func (w *Writer) BigNumber(s string) {
+	if w.resp3 {
+		w.line('(', s)
+		return
+	}
+	w.BulkString(s)
+}
+
+// Array writes the header of an array of n elements.
+func (w *Writer) Array(n int) { w.header('*', int64(n)) }
+
+// Map writes the header of a map of n pairs: in RESP2 an array of 2n elements.
+func (w *Writer) Map(pairs int) { w.header(w.mapHeader(pairs)) }
+
+// Set writes the header of a set of n members: in RESP2 an array.
+func (w *Writer) Set(n int) { w.header(w.kind('~'), int64(n)) }
+
+// Push writes the header of an out-of-band message of n elements: in RESP2 an
+// array.
+func (w *Writer) Push(n int) { w.header(w.kind('>'), int64(n)) }
+
+// InsertArray puts the header of an array of n elements at offset at, in front
+// of elements already written there. It is for replies whose length is known
+// only at their end: take at := w.Len() before the first element.
+func (w *Writer) InsertArray(at, n int) { w.insert(at, '*', int64(n)) }
+
+// InsertMap is InsertArray for a map of n pairs.
+func (w *Writer) InsertMap(at, pairs int) {
+	kind, n := w.mapHeader(pairs)
+	w.insert(at, kind, n)
+}
+
+// insert writes a header at the end, then moves it to its place.
+func (w *Writer) insert(at int, kind byte, n int64) {
+	if w.full() {
+		return
+	}
+	end := len(w.buf)
+	w.header(kind, n)
+	var head [maxHeader]byte
+	size := copy(head[:], w.buf[end:])
+	shift(w.buf[at:], size)
+	copy(w.buf[at:], head[:size])
+}
+
+// maxHeader is the longest header: type, sign, 19 digits, CR LF.
+const maxHeader = 23
+
+// kind is the type byte of an aggregate that RESP2 sends as an array.
+func (w *Writer) kind(three byte) byte {
+	if w.resp3 {
+		return three
+	}
+	return '*'
+}
+
+func (w *Writer) mapHeader(pairs int) (byte, int64) {
+	if w.resp3 {
+		return '%', int64(pairs)
+	}
+	return '*', 2 * int64(pairs)
 }

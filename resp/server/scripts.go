@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -264,39 +263,6 @@ func (s *Server) changeLibraries(ctx context.Context, change slotmap.Change) err
 		return admin.ChangeLibraries(ctx, change)
 	}
 	return errNoLibraries
-}
-
-// newMapWait is how long FCALL waits for a newer map if the one that is here does not have the
-// function, and AUTH if it does not have the user: another node may just have made them. Followers
-// hear of that within a heartbeat.
-const newMapWait = 500 * time.Millisecond
-
-// mapDeadline returns until when the commands that have been read may wait for a newer map, all
-// together: by then this node has heard of what was changed before they were sent. If each waited
-// by itself, a transaction could run hours after its user's rights were checked.
-func (c *Conn) mapDeadline() time.Time {
-	if c.mapDue.IsZero() {
-		c.mapDue = time.Now().Add(newMapWait)
-	}
-	return c.mapDue
-}
-
-// newerMap is closed when there is a newer map than at the time of the call.
-func (s *Server) newerMap() <-chan struct{} {
-	if t, ok := s.topology.(ChangingTopology); ok {
-		return t.Changed()
-	}
-	return nil
-}
-
-// closesWithin waits until a channel is closed or ctx ends, and reports whether it was closed.
-func closesWithin(ctx context.Context, c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 func prepareFcall(own scriptSpecs) func(*Conn, *call) string {
