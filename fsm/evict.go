@@ -43,11 +43,11 @@ type Criterion uint8
 
 // The criteria of Redis' policies.
 const (
-	NoEviction   Criterion = iota // nothing is evicted
-	ByRandom                     // any key goes
+	NoEviction Criterion = iota // nothing is evicted
+	ByRandom                    // any key goes
 	ByLRU                       // the one that was not used for longest
-	ByLFU                  // the one that is used least
-	ByTTL                     // the one that expires first
+	ByLFU                       // the one that is used least
+	ByTTL                       // the one that expires first
 )
 
 // MemoryRules are the directives about memory. They may differ between members, and what an applied
@@ -215,7 +215,8 @@ func (m *Machine) ChooseVictims(
 		}
 	}
 	names := 0
-	for misses := 0; excess > 0 && len(all) < limit && names < maxVictimBytes && misses < maxEmptySamples; {
+	for misses := 0; excess > 0 && len(all) < limit && names < maxVictimBytes &&
+		misses < maxEmptySamples; {
 		n := c.sampled(excess, m.keys)
 		m.keys.Sample(n*min(max(r.Samples, 1), maxSamples), r.Policy.Expiring, random, offer)
 		if len(c.pool) == 0 {

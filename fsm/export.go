@@ -18,11 +18,11 @@ type Export struct {
 	limit   int // bytes of the present piece
 	parts   int // elements of large keys in it
 
-	slot  int      // the one that is being read, SlotCount: none any more
-	dbs   []uint32 // its databases that are still to be read
-	pos   int      // keys of the first of them that are still to be read; -1: all
-	large largeKey
-	restarts  int // how often a large key has changed before its last part was sent
+	slot     int      // the one that is being read, SlotCount: none any more
+	dbs      []uint32 // its databases that are still to be read
+	pos      int      // keys of the first of them that are still to be read; -1: all
+	large    largeKey
+	restarts int // how often a large key has changed before its last part was sent
 
 	names int64 // maxChangedBytes, or a test's
 

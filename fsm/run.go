@@ -10,18 +10,18 @@ import (
 // runner runs commands one after another in a context it uses again. It has nothing to do with who
 // asked for them. The machine has one for the applier and a pool of them for views.
 type runner struct {
-	m       *Machine
-	applier bool
-	ctx     command.Ctx
+	m        *Machine
+	applier  bool
+	ctx      command.Ctx
 	noClient bool        // the applier runs a write whose client is not here
-	lookups lookups     // by the present op
-	cell    *statCell   // where they are counted
-	inner   command.Ctx // of the command a script calls
-	rand    command.Rand
-	seed    uint64
-	item    uint64 // number of the write in its entry
-	keys    []int
-	keyCopy   keyCopy // see long_read.go
+	lookups  lookups     // by the present op
+	cell     *statCell   // where they are counted
+	inner    command.Ctx // of the command a script calls
+	rand     command.Rand
+	seed     uint64
+	item     uint64 // number of the write in its entry
+	keys     []int
+	keyCopy  keyCopy // see long_read.go
 
 	proposer uint64  // of the entry
 	left     *waiter // by the present op

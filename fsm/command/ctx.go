@@ -46,8 +46,8 @@ type Ctx struct {
 
 	// MaxElements is how many elements a read may look at, 0: any number. NeedCopy is set if it
 	// wants more: it will be run again, on a copy of its keys. See work.go.
-	MaxElements     int
-	NeedCopy bool
+	MaxElements int
+	NeedCopy    bool
 	// Looked is how many elements the commands of a transaction have looked at, Before how many
 	// those before the present one have. See work.go.
 	Looked, Before int

@@ -26,12 +26,12 @@ type usage struct {
 
 // A mark is a time in ticks, or minutes in the upper 24 bits and a frequency in the lower eight.
 const (
-	tickBits       = 7 // a tick has 128 ms
-	frequencyBits  = 8
-	maxFrequency   = 1<<frequencyBits - 1
-	startFrequency = 5 // of a new key, so that it lives for a while
-	msPerMinute    = 60_000
-	minutesMask    = 1<<(32-frequencyBits) - 1
+	tickBits          = 7 // a tick has 128 ms
+	frequencyBits     = 8
+	maxFrequency      = 1<<frequencyBits - 1
+	startFrequency    = 5 // of a new key, so that it lives for a while
+	msPerMinute       = 60_000
+	minutesMask       = 1<<(32-frequencyBits) - 1
 	entropyBits       = 32
 	entropyMultiplier = 0x9e3779b97f4a7c15
 )
@@ -140,7 +140,8 @@ func (u *Usage) frequency(mark uint32, now int64) uint32 {
 func (u *Usage) frequent(f uint32, now int64, entropy uint64) uint32 {
 	above := max(int64(f)-startFrequency, 0)
 	odds := uint64(above)*uint64(u.LogFactor) + 1
-	if draw := entropy * entropyMultiplier >> entropyBits; f < maxFrequency && draw*odds <= math.MaxUint32 {
+	draw := entropy * entropyMultiplier >> entropyBits
+	if f < maxFrequency && draw*odds <= math.MaxUint32 {
 		f++
 	}
 	return frequencyMark(f, now)

@@ -45,7 +45,8 @@ func TestClusterStateIsWhatTheGatesSay(t *testing.T) {
 		if got := d.ask("CLUSTER", "INFO"); !strings.Contains(got, "|cluster_state:"+string(c.want)+"|") {
 			t.Errorf("%s: CLUSTER INFO says %s, want cluster_state %s", c.name, got, c.want)
 		}
-		if _, text := d.server.route(routeQuery{slot: 0}); (text == "") != (c.want == slotmap.StateOK) {
+		_, text := d.server.route(routeQuery{slot: 0})
+		if (text == "") != (c.want == slotmap.StateOK) {
 			t.Errorf("%s: a command of a slot of this node is answered %q", c.name, text)
 		}
 	}

@@ -71,9 +71,9 @@ type Conn struct {
 	notified  atomic.Bool      // others have something for the connection
 	woken     chan struct{}    // from wake to awaitNotice
 
-	readBuffer int         // its size, as far as addMemory knows
-	subscribed int64       // what its subscriptions hold, likewise
-	shrinkTimer     *time.Timer // wakes it for shrinkWhenIdle
+	readBuffer  int         // its size, as far as addMemory knows
+	subscribed  int64       // what its subscriptions hold, likewise
+	shrinkTimer *time.Timer // wakes it for shrinkWhenIdle
 }
 
 func newConn(s *Server, nc net.Conn, id int64) *Conn {

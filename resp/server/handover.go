@@ -24,9 +24,9 @@ import (
 // command that names an unknown user or function waits briefly for a newer map (newMapWait).
 
 const (
-	masterLimit = time.Second      // how long a command waits: less than client libraries do
-	masterBackoff  = 10 * time.Second // after that was in vain, a connection's commands do not wait
-	masterPoll  = 2 * time.Millisecond
+	masterLimit   = time.Second      // how long a command waits: less than client libraries do
+	masterBackoff = 10 * time.Second // after that was in vain, a connection's commands do not wait
+	masterPoll    = 2 * time.Millisecond
 )
 
 // sharedWait lets connections wait for the same thing, such as a master: one of them polls, and
@@ -86,7 +86,7 @@ func (s *Server) masterKnown() bool {
 
 // handoverWait lets one connection's commands wait for a master or a slot.
 type handoverWait struct {
-	c      *Conn
+	c        *Conn
 	timedOut time.Time // when one has last waited in vain
 }
 

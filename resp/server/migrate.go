@@ -431,7 +431,9 @@ func (m *migration) refused(key []byte) string {
 
 // remove deletes the keys that have not changed since they were read, and returns the others. text
 // is the error if none was deleted, or nobody knows.
-func (m *migration) remove(ctx context.Context, arrived []dumpedKey) (changed [][]byte, text string) {
+func (m *migration) remove(
+	ctx context.Context, arrived []dumpedKey,
+) (changed [][]byte, text string) {
 	var w resp.Writer
 	r := &fsm.Request{W: &w, Refuse: func(w *resp.Writer, _ *fsm.Op) { w.Error("moved") }}
 	for i := range arrived {
@@ -566,7 +568,9 @@ func (t *target) nodeID() (id slotmap.NodeID, text string) {
 
 // restore sends keys and returns those that have arrived. refused is the target's first error, text
 // the error after which nothing more is known.
-func (t *target) restore(dumped []dumpedKey, replace bool) (arrived []dumpedKey, refused, text string) {
+func (t *target) restore(
+	dumped []dumpedKey, replace bool,
+) (arrived []dumpedKey, refused, text string) {
 	var w resp.Writer
 	for i := range dumped {
 		p := &dumped[i]

@@ -34,7 +34,7 @@ func (p *fakePeers) want(t *testing.T, what string, want ...string) {
 }
 
 // Channels of a shard are where their slots are, on replicas too. Whoever listens to one whose slot
-// endsTurn is told so.
+// leaves is told so.
 func TestShardedChannels(t *testing.T) {
 	const slotOfA = 15495
 	bubble(t, func(t *testing.T, f *fixture) {

@@ -54,7 +54,8 @@ func TestRoute(t *testing.T) {
 	}{
 		{name: "ours, leading", q: routeQuery{slot: 5, write: true}, own: master, all: true,
 			cfg: full, want: atLeader},
-		{name: "ours, cross", q: routeQuery{slot: 5, cross: true}, own: master, all: true, cfg: full,
+		{name: "ours, cross", q: routeQuery{slot: 5, cross: true}, own: master, all: true,
+			cfg:  full,
 			text: resp.ErrCrossSlot},
 		{name: "theirs, cross", q: routeQuery{slot: 150, cross: true}, own: master, all: true,
 			cfg: full, text: resp.ErrCrossSlot},

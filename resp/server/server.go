@@ -111,11 +111,11 @@ type Server struct {
 	events      *fsm.Events // see events.go
 	undelivered undelivered
 	notified    atomic.Pointer[notified]
-	tracked     tracking.Table       // what clients have cached (tracking.go)
-	trackers    atomic.Int64         // clients that track
-	updating    sync.Mutex           // one goroutine at a time tells events what is wanted
-	masters     sharedWait           // for the group to have a master that is known
-	settling    sharedWait           // for its keys: see awaitKeys
+	tracked     tracking.Table         // what clients have cached (tracking.go)
+	trackers    atomic.Int64           // clients that track
+	updating    sync.Mutex             // one goroutine at a time tells events what is wanted
+	masters     sharedWait             // for the group to have a master that is known
+	settling    sharedWait             // for its keys: see awaitKeys
 	seen        atomic.Pointer[routes] // of the newest map
 
 	accounts     accounts // users.go
