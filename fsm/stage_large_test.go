@@ -229,3 +229,39 @@ func TestStagedHashWithFewTimesLeft(t *testing.T) {
 		from.run(fmt.Sprintf("HDEL {a} f%d", left-1))
 	}
 }
+
+// A piece may end between the pending entries of a group and the consumers that own them. The
+// target can take a snapshot then, and a member that loads it can take the rest.
+func TestSnapshotOfPendingEntriesWithoutOwners(t *testing.T) {
+	t.Run("many entries", func(t *testing.T) { movePending(t, 3*partElements, 1) })
+	t.Run("a long name", func(t *testing.T) { movePending(t, 3, partBytes) })
+}
+
+// movePending moves a large stream whose entries are all pending for one consumer. The target is
+// loaded from its snapshot after each piece.
+func movePending(t *testing.T, pending, nameBytes int) {
+	r, to := newRig(t), New(Options{Table: testTable(t)})
+	for i := range pending {
+		r.run(fmt.Sprintf("XADD {a}s 1-%d f v", i))
+	}
+	r.run("XGROUP CREATE {a}s g 0", "XGROUP CREATE {a}s "+strings.Repeat("h", partBytes)+" 0",
+		"XREADGROUP GROUP g "+strings.Repeat("c", nameBytes)+" STREAMS {a}s >")
+	mv := newMove(t, r.m, to, slotmap.KeySlot([]byte("{a}")))
+	mv.index = max(mv.index, r.index)
+	for mv.piece(1) {
+		f, size := mv.to.Freeze(), 0
+		f.stageFields(func(_ string, field []byte) {
+			if size += len(field); size > 2<<20 {
+				t.Fatal("the snapshot does not end")
+			}
+		})
+		f.Release()
+		loaded := restored(t, mv.to)
+		identical(t, mv.to, loaded)
+		mv.to = loaded
+	}
+	mv.finish()
+	if contents(r.m, 0, mv.slots) != contents(mv.to, 0, mv.slots) {
+		t.Error("the target has another stream")
+	}
+}

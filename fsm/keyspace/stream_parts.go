@@ -13,11 +13,15 @@ import (
 // noOwner is the consumer of a pending entry, until its consumer says so.
 const noOwner = 1<<32 - 1
 
-// Count returns the number of parts.
+// Count returns the number of parts. While a stream is still taking its parts, pending entries may
+// have no consumer yet; a snapshot of a stage writes such a stream.
 func (s *Stream) Count() int {
 	n := 2 + s.nodes.n
 	for _, g := range s.groups {
-		n += 2 + 2*g.pending.n + len(g.consumers)
+		n += 2 + g.pending.n
+		for _, c := range g.consumers {
+			n += 1 + c.pending.n
+		}
 	}
 	return n
 }
