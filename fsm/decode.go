@@ -262,7 +262,7 @@ func (it *items) transaction(op *Op) {
 		op.Queue = append(op.Queue, Op{Slot: NoSlot})
 		switch q := &op.Queue[len(op.Queue)-1]; it.byte() {
 		case itemCommand:
-			it.command(q)
+			it.queued(q)
 		case itemPlaceholder:
 		default:
 			it.fail()
@@ -270,6 +270,19 @@ func (it *items) transaction(op *Op) {
 		if it.bad {
 			return
 		}
+	}
+}
+
+// queued reads a command of a transaction. The oldest build also logs MEMORY STATS and the other
+// subcommands without a key. They change nothing and are the frontend's now, so each becomes a
+// placeholder.
+func (it *items) queued(op *Op) {
+	before := it.err
+	if it.command(op); it.err == nil || len(op.Args) != 2 {
+		return
+	}
+	if s := it.table.Lookup(op.Args[0]); s != nil && s.Flags.Has(command.Memory) {
+		*op, it.err = Op{Slot: NoSlot}, before
 	}
 }
 

@@ -79,3 +79,15 @@ func TestCopyWaitsForLevel(t *testing.T) {
 	r.apply(EncodeNewTerm(Header{Level: slotmap.LevelSecond, Now: r.now}))
 	r.expect(r.run("COPY {k}a {k}b DB 2"), ":1 ")
 }
+
+// The oldest build runs all of MEMORY in the state machine, so it logs these subcommands when they
+// stand in a transaction that writes.
+func TestOldTransactionWithMemory(t *testing.T) {
+	r := newRig(t)
+	for _, sub := range []string{"DOCTOR", "HELP", "MALLOC-STATS", "PURGE", "STATS"} {
+		op := r.exec(nil, "INCR a", "DBSIZE", "INCR a")
+		op.Queue[1].Args = argv("MEMORY " + sub)
+		r.apply(encode(r.header(), request(op)))
+	}
+	r.expect(r.run("GET a"), "$2 10 ")
+}
