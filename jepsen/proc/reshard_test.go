@@ -84,6 +84,7 @@ func reshardToAndFro(t *testing.T, c *Cluster, load *Load) {
 	t.Helper()
 	const reshards = 20
 	from, to := id(t, c, 0), id(t, c, 3)
+	before := slotCount(t, c, 3) // redis-cli's fix has given one slot to a master chosen at random
 	for i := range reshards {
 		cli(t, c, []string{
 			"--cluster", "reshard", c.Addr(1), "--cluster-from", from, "--cluster-to", to,
@@ -93,7 +94,7 @@ func reshardToAndFro(t *testing.T, c *Cluster, load *Load) {
 		t.Logf("reshard %d: %d writes are acknowledged", i+1, load.Acked())
 		from, to = to, from
 	}
-	wantSlots(t, c, 3, 109)
+	wantSlots(t, c, 3, before)
 }
 
 // fixSlots leaves a reshard half-way, and a slot without owner, and has redis-cli repair both.
@@ -129,17 +130,23 @@ func fixSlots(t *testing.T, c *Cluster) {
 
 var slotsOfMaster = regexp.MustCompile(`-> \d+ keys \| (\d+) slots`)
 
-// wantSlots asks redis-cli how many slots node i has.
 func wantSlots(t *testing.T, c *Cluster, i, want int) {
+	t.Helper()
+	if got := slotCount(t, c, i); got != want {
+		t.Errorf("node %d has %d slots, want %d", i, got, want)
+	}
+}
+
+// slotCount asks redis-cli how many slots node i has.
+func slotCount(t *testing.T, c *Cluster, i int) int {
 	t.Helper()
 	out := cli(t, c, []string{"--cluster", "info", c.Addr(0)})
 	for line := range strings.Lines(out) {
 		if m := slotsOfMaster.FindStringSubmatch(line); m != nil && strings.HasPrefix(line, c.Addr(i)) {
-			if m[1] != strconv.Itoa(want) {
-				t.Errorf("node %d has %s slots, want %d", i, m[1], want)
-			}
-			return
+			n, _ := strconv.Atoi(m[1])
+			return n
 		}
 	}
-	t.Errorf("node %d is no master:\n%s", i, out)
+	t.Fatalf("node %d is no master:\n%s", i, out)
+	return 0
 }
