@@ -19,25 +19,25 @@ const (
 	maxRequestBytes = persistence.MaxEntryBytes
 )
 
-// batch is the requests of one entry. Its memory is used again once its outcome is
-// known and nobody looks at it.
+// batch is the requests of one entry. It is reused once its outcome is known and the applier has
+// finished with it.
 type batch struct {
 	seq        uint64
 	pendings   []*pending
 	requests   []*fsm.Request // the same requests, as the machine takes them
 	proposal   *replica.Proposal
 	proposed   time.Time
-	full       bool // more waited than an entry takes
+	full       bool // more requests waited than fit into the entry
 	locksState bool // it holds Group.stateLock
 }
 
-// reset forgets what the batch was made of.
+// reset empties the batch for reuse.
 func (b *batch) reset() {
 	clear(b.requests)
 	*b = batch{requests: b.requests[:0]}
 }
 
-// fail finishes what the applier has not claimed.
+// fail finishes with err the requests that the applier has not claimed.
 func (b *batch) fail(err error) {
 	for _, p := range b.pendings {
 		if p.req.Abandon() {
@@ -65,7 +65,7 @@ type inflight struct {
 
 	mu    sync.Mutex // guards what follows
 	batch *batch
-	done  *batch // it has run, and its requests are not answered yet
+	done  *batch // applied, but its requests are not answered yet
 	ends  bool   // expireAll was called
 }
 
@@ -79,8 +79,8 @@ func (f *inflight) ran(b *batch) {
 	}
 }
 
-// answerable returns the batch that has run, nil if it was given up.
-func (f *inflight) answerable() (b *batch) {
+// takeDone removes and returns the batch that ran has recorded, nil if it has expired since.
+func (f *inflight) takeDone() (b *batch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	b, f.done = f.done, nil
@@ -107,7 +107,7 @@ func (f *inflight) take(seq uint64) *batch {
 		return nil
 	}
 	f.batch = nil
-	f.queue.mark()
+	f.queue.countArrivals()
 	return b
 }
 
@@ -137,7 +137,7 @@ func (f *inflight) expire(before time.Time) {
 	}
 }
 
-// expireAll gives up all requests, and those that are yet to come.
+// expireAll fails the requests in flight, and those of any batch that is applied later.
 func (f *inflight) expireAll() {
 	f.mu.Lock()
 	f.ends = true
@@ -168,22 +168,22 @@ func (g *Group) Do(r *fsm.Request) error {
 	if len(taken) > 0 {
 		g.proposed <- g.propose(taken)
 	} else {
-		g.tellExpire()
+		g.wakeExpire()
 	}
 	err := <-p.done
 	if err == nil {
 		g.noteWait(r)
 	}
-	if err != ErrIndeterminate { // then p stays with the batch
+	if err != ErrIndeterminate { // after ErrIndeterminate the batch still refers to p
 		p.req = nil
 		g.pool.Put(p)
 	}
 	return err
 }
 
-// Submit is Do for several requests at once, for which nobody waits. tell[i] is called once with
-// the outcome of requests[i], from any goroutine, maybe before Submit returns, and must return at
-// once. Neither slice is kept.
+// Submit is Do for several requests at once, and does not wait for them. tell[i] is called once
+// with the outcome of requests[i], from any goroutine, maybe before Submit returns, and must return
+// at once. Neither slice is kept.
 func (g *Group) Submit(requests []*fsm.Request, tell []func(err error)) {
 	if !g.Leading() {
 		tellAll(tell, ErrNotLeading)
@@ -200,8 +200,8 @@ func (g *Group) Submit(requests []*fsm.Request, tell []func(err error)) {
 	case !ok:
 		tellAll(tell, ErrClosed)
 	case len(taken) == 0:
-		g.tellExpire()
-	case slices.ContainsFunc(taken, evaluates): // it takes as long as the scripts run
+		g.wakeExpire()
+	case slices.ContainsFunc(taken, evaluates): // propose runs their scripts, which may take long
 		g.wg.Go(func() { g.proposed <- g.propose(taken) })
 	default:
 		g.proposed <- g.propose(taken)
@@ -223,10 +223,10 @@ func (g *Group) getPending(r *fsm.Request) *pending {
 	return p
 }
 
-// propose makes one entry of the head of taken and hands it to Raft; what does not
-// fit goes back to the queue. It returns nil if nothing is on its way. Whoever took
-// the requests out of the queue calls it: no second entry is made until the commit loop
-// knows the outcome of this one.
+// propose makes one entry of the first requests of taken and hands it to Raft; those that do not
+// fit go back to the queue. It returns nil if it proposed nothing. The goroutine that took the
+// requests out of the queue calls it. No second entry is made until the commit loop knows the
+// outcome of this one.
 func (g *Group) propose(taken []*pending) *batch {
 	if !g.Leading() {
 		finishAll(taken, ErrNotLeading)
@@ -245,7 +245,7 @@ func (g *Group) propose(taken []*pending) *batch {
 	switch {
 	case len(data) > maxRequestBytes:
 		problem = ErrTooLarge
-	case len(data) > 2*maxEntryBytes && g.noRoom(len(data)): // the reserve has room for smaller ones
+	case len(data) > 2*maxEntryBytes && g.noRoom(len(data)): // smaller entries fit into the reserve
 		problem = ErrNoSpace
 	}
 	if problem != nil {
@@ -257,7 +257,7 @@ func (g *Group) propose(taken []*pending) *batch {
 	if g.queue.isClosed() {
 		g.inflight.expireAll()
 	}
-	g.tellExpire()
+	g.wakeExpire()
 	g.proposals.Add(1)
 	b.proposal = g.replica.Propose(data)
 	return b
@@ -267,7 +267,7 @@ func (g *Group) propose(taken []*pending) *batch {
 func (g *Group) compose(b *batch, taken []*pending) []byte {
 	var left []*pending
 	scripts := slices.ContainsFunc(taken, evaluates)
-	b.locksState = scripts && g.stateLock.acquire(stateLockTime)
+	b.locksState = scripts && g.stateLock.lockWithin(stateLockTime)
 	b.seq, b.proposed = g.seq.Add(1), time.Now()
 	h := g.header(fsm.KindCommands, b.seq)
 	if scripts {
@@ -283,11 +283,11 @@ func (g *Group) compose(b *batch, taken []*pending) []byte {
 	return data
 }
 
-// unlockState lets the state change again, if a batch has kept it as it was.
+// unlockState unlocks Group.stateLock if the batch has locked it.
 func (g *Group) unlockState(b *batch) {
 	if b.locksState {
 		b.locksState = false
-		g.stateLock.release()
+		g.stateLock.unlock()
 	}
 }
 
@@ -306,8 +306,8 @@ func (g *Group) encode(b *batch, h fsm.Header, taken []*pending) []byte {
 	return g.enc.Finish()
 }
 
-// conclude ends a batch whose proposal has ended: the applier has answered it, or
-// nobody will.
+// conclude is called with the outcome of a batch's proposal. If the applier has not taken the
+// batch, conclude fails its requests.
 func (g *Group) conclude(b *batch, err error) {
 	g.unlockState(b)
 	left := g.inflight.take(b.seq) != nil

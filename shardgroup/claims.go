@@ -14,33 +14,41 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// What a group does about slots where the metadata group was rebuilt from a map that was not the
-// latest one (slotmap/rebuild.go). The gates in the groups' logs know of steps that the map does
-// not, and they are right.
+// How groups and map agree again on who owns a slot, after the metadata group was rebuilt from a
+// stale map (slotmap/rebuild.go). Such a map may have missed steps of a hand-over (gates.go) that
+// are committed in the groups' logs. Map.Missed recognizes these steps by their epochs.
 //
-// A gate is open by such a step: the slot is this group's, and the map is told so (ClaimSlots).
+// The invariant: a slot belongs to the group whose log has the latest step for it, because that
+// group has the slot's acknowledged writes. So where the map has missed a step, the map is
+// corrected to match the logs. Until then no gate of the slot changes, none of its keys are
+// deleted, and the slot is not given away. Steps are ordered by epoch; the target's complete stage
+// comes after the source's release of the same epoch. The rules below follow from that; the one
+// exception is told at planRetaking.
 //
-// A gate was shut by such a step: the slot was on its way to somebody, or to nobody. The group that
-// serves it claims it; its nodes may have to be entered in the map again first. If none does, the
-// keys are where the last step has left them: with the group that has released the slot, or in the
-// stage of the target, since the source deletes them as soon as the map has finished. So both are
-// kept. After a while the leader of such a group asks those of all groups. If nobody serves the
-// slot, or knows of a later step, its group takes the slot up (RetakeSlots). A stage that is
-// complete counts as later than its release. Until then, and as long as one group does not answer,
-// the slot is not served. If no group has keys, the target may be one that the map has missed too.
-// Then the slot becomes unassigned, and can still be claimed (SeizeSlots).
+// An open gate with a missed epoch: the group has acquired the slot and not released it, so no
+// later step exists. The group goes on serving, and its leader corrects the map (ClaimSlots).
 //
-// It must not be given away either. That would give it a newer epoch, so the map would ignore the
-// claim, and the group that has the keys would delete them. Its owner by the map can tell by its
-// own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed).
+// A shut gate or a complete stage with a missed epoch: the slot was in transit, and another group
+// may have a later step. The source keeps its keys. The target keeps its stage, since the source
+// may have deleted the keys already. The leader first leaves other groups time to claim the slot;
+// their nodes may have to return to the map for that. Then it asks the leaders of all groups
+// (retake), and waits for as long as one of them does not answer:
 //
-// The map may also have missed that the group itself was rebuilt from one member (TAKEOVER). Then
-// the leader of the later generation has the map begin one more, which originates from its own node
-// (claimGeneration): the older one has ended, as it would have if the metadata group had not been
-// rebuilt.
+//   - If another group serves the slot or has a later step, the slot is left to that group.
+//   - Otherwise this group has the latest keys, and takes the slot (RetakeSlots).
+//   - But if it has no keys, and the map knows no target, they may be in a group that the map
+//     lacks. The slot becomes unassigned, and that group can still claim it (SeizeSlots).
+//
+// Giving such a slot away would give it a newer epoch: the map would then ignore the claim, and the
+// group that has the keys would delete them. So the slot's owner according to the map first checks
+// its own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed).
+//
+// The map may also have missed that a group was rebuilt from one member (TAKEOVER). Then the leader
+// of the missed generation has the map begin yet another generation, from the leader's own node
+// (claimGeneration). That ends the generation which the map knows, as the TAKEOVER had done.
 
-// How long a slot waits for somebody to claim it: node time-outs, since who has lost the metadata
-// leader waits for some of them before it asks the others, and a bit more.
+// A leader leaves other groups claimTimeouts node time-outs plus claimTime to claim a slot. A node
+// that has lost the metadata leader waits several node time-outs before it asks other nodes.
 const (
 	claimTimeouts = 5
 	claimTime     = 10 * time.Second
@@ -51,50 +59,55 @@ const servedMethod = "served"
 
 // servedSlots is the answer of a group's leader.
 type servedSlots struct {
-	// slotmap.Map.MetaGroup of its map: by an older one it may still open gates
+	// Meta is Map.MetaGroup of the leader's map. A leader that still follows an older metadata
+	// group may open more gates, so its answer does not count.
 	Meta     uint64          `json:"meta"`
 	Slots    []slotmap.Range `json:"slots,omitempty"`
-	UnderWay []missedStep    `json:"under_way,omitempty"`
+	UnderWay []missedRelease `json:"under_way,omitempty"`
 }
 
-// missedStep is a release of slots that the map does not know, and that a group may take up.
-type missedStep struct {
+// missedRelease is a release of slots that the map has missed, as its source or target knows it.
+type missedRelease struct {
 	Slots  []slotmap.Range `json:"slots"`
 	Epoch  uint64          `json:"epoch"`
-	Staged bool            `json:"staged,omitempty"` // it has all keys in a stage, as the target
-	// The keys are gone, if there were any, and the map knows of no target: it may lack that group.
+	Staged bool            `json:"staged,omitempty"` // the group is the target, with a complete stage
+	// The source has no keys in the slots, and the map knows no target: it may lack that group.
 	gone bool
 }
 
-// after reports whether this step is the later one.
-func (s missedStep) after(other missedStep) bool {
+// after reports whether s is a later step than other.
+func (s missedRelease) after(other missedRelease) bool {
 	return s.Epoch > other.Epoch || s.Epoch == other.Epoch && s.Staged && !other.Staged
 }
 
-// has reports whether the group serves a slot, or knows of a later step with it than this one.
-func (a *servedSlots) has(slot uint16, than missedStep) bool {
-	return slotmap.Contains(a.Slots, slot) || slices.ContainsFunc(a.UnderWay, func(s missedStep) bool {
-		return s.after(than) && slotmap.Contains(s.Slots, slot)
-	})
+// has reports whether the group serves a slot, or has a later step for it than the given one.
+func (a *servedSlots) has(slot uint16, than missedRelease) bool {
+	return slotmap.Contains(a.Slots, slot) ||
+		slices.ContainsFunc(a.UnderWay, func(s missedRelease) bool {
+			return s.after(than) && slotmap.Contains(s.Slots, slot)
+		})
 }
 
-// missedSteps lists what a group has released, and what it has staged, by steps that the map does
-// not know.
-func missedSteps(m *slotmap.Map, machine *fsm.Machine, released []handover) (all []missedStep) {
+// missedReleases lists what a group has released, and what it has staged, by steps that the map
+// does not know.
+func missedReleases(
+	m *slotmap.Map, machine *fsm.Machine, released []handover,
+) (all []missedRelease) {
 	for _, h := range released {
 		gone := slotKeys(machine, h.slots) == 0 && !m.CalledOff(h.slots[0].Start)
-		all = append(all, missedStep{Slots: h.slots, Epoch: h.epoch, gone: gone})
+		all = append(all, missedRelease{Slots: h.slots, Epoch: h.epoch, gone: gone})
 	}
 	for _, s := range machine.Stages() {
-		if slots := stranded(m, machine, s); len(slots) > 0 {
-			all = append(all, missedStep{Slots: slots, Epoch: s.Handoff, Staged: true})
+		if slots := strandedSlots(m, machine, s); len(slots) > 0 {
+			all = append(all, missedRelease{Slots: slots, Epoch: s.Handoff, Staged: true})
 		}
 	}
 	return all
 }
 
-// stranded returns the slots whose keys a stage has for a hand-over that the map does not know.
-func stranded(m *slotmap.Map, machine gateView, s fsm.StageInfo) []slotmap.Range {
+// strandedSlots returns the slots of a complete stage whose hand-over the map has missed, and which
+// the group has not acquired.
+func strandedSlots(m *slotmap.Map, machine gateView, s fsm.StageInfo) []slotmap.Range {
 	if s.Handoff == 0 || m.MetaGroup() == 0 {
 		return nil
 	}
@@ -107,8 +120,8 @@ func stranded(m *slotmap.Map, machine gateView, s fsm.StageInfo) []slotmap.Range
 	return slotmap.RangesOf(slots)
 }
 
-// claimGeneration tells a map that has missed this generation of the group. It reports whether that
-// is so. A node that came to the group later, by changes that the map has missed too, does nothing.
+// claimGeneration reports whether the map has missed this generation of the group, and if so has it
+// begin a newer one. It returns false on a node that the map does not list in the group.
 func (r *leaderTerm) claimGeneration(ctx context.Context, m *slotmap.Map) bool {
 	group := m.Group(r.g.opt.ID)
 	if group == nil || group.Generation >= r.g.opt.Generation ||
@@ -120,7 +133,8 @@ func (r *leaderTerm) claimGeneration(ctx context.Context, m *slotmap.Map) bool {
 	return true
 }
 
-// serveServed answers as the group's leader, which proves that nobody else has opened more gates.
+// serveServed answers with servedSlots. It reads the gates with a proof of leadership, so no newer
+// leader can have opened others.
 func (g *Group) serveServed(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
 	var answer servedSlots
 	err := g.proved(ctx, func() bool {
@@ -130,7 +144,7 @@ func (g *Group) serveServed(ctx context.Context, _ bus.Identity, _ []byte) ([]by
 		for s := range uint16(slotmap.SlotCount) {
 			plan.slot(m, g.opt.ID, machine, s)
 		}
-		answer.UnderWay = missedSteps(m, machine, plan.underWay)
+		answer.UnderWay = missedReleases(m, machine, plan.underWay)
 		for s := range uint16(slotmap.SlotCount) { // last: a gate may be opened meanwhile
 			if gate, _ := machine.Gate(s); gate != fsm.GateNone {
 				answer.Slots = appendSlot(answer.Slots, s)
@@ -161,8 +175,8 @@ func (g *Group) MayHaveLeft(slots []slotmap.Range) bool {
 	return false
 }
 
-// CheckUnclaimed returns an error unless the leaders of all groups say that theirs has none of the
-// slots, be it served or on its way.
+// CheckUnclaimed returns an error unless the leaders of all groups say that their groups neither
+// serve one of the slots nor have it in transit.
 func (g *Group) CheckUnclaimed(ctx context.Context, slots []slotmap.Range) error {
 	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
 	defer cancel()
@@ -173,7 +187,7 @@ func (g *Group) CheckUnclaimed(ctx context.Context, slots []slotmap.Range) error
 	}
 	for slot := range slotmap.SlotsOf(slots) {
 		for _, a := range answers {
-			if a.has(slot, missedStep{}) {
+			if a.has(slot, missedRelease{}) {
 				return fmt.Errorf("another group has slot %d, by steps that the rebuilt metadata "+
 					"group has missed: the map is about to show it", slot)
 			}
@@ -182,9 +196,10 @@ func (g *Group) CheckUnclaimed(ctx context.Context, slots []slotmap.Range) error
 	return nil
 }
 
-// retake takes up slots that were on their way, and whose keys this group had last.
+// retake resolves the releases that the map has missed, once other groups have had time to claim
+// the slots. It asks all groups and changes the map in the background.
 func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []handover) {
-	steps := missedSteps(m, r.g.Machine(), released)
+	steps := missedReleases(m, r.g.Machine(), released)
 	if len(steps) == 0 {
 		r.unclaimed = time.Time{}
 		return
@@ -223,11 +238,13 @@ func (r *leaderTerm) retake(ctx context.Context, m *slotmap.Map, released []hand
 	})
 }
 
-// planRetaking says what becomes of the slots of a group's steps. Their owner by the map may serve
-// them as if it had never released them, since it has lost that with a TAKEOVER. It has been
-// written to since, so it keeps them, and the step ends for all.
+// planRetaking returns the changes of the map that resolve the missed releases of group id.
+//
+// There is one exception to the rule that the latest step wins. The slot's owner according to the
+// map may have lost its release in a TAKEOVER, and serve the slot again. It may have taken writes
+// since, so the slot is claimed for that owner, with the epoch of the release.
 func planRetaking(
-	m *slotmap.Map, id slotmap.GroupID, steps []missedStep,
+	m *slotmap.Map, id slotmap.GroupID, steps []missedRelease,
 	answers map[slotmap.GroupID]*servedSlots,
 ) (changes []slotmap.Change) {
 	for _, step := range steps {
@@ -261,7 +278,7 @@ func planRetaking(
 	return changes
 }
 
-// askAllGroups asks the leaders of all groups, this one too, which slots theirs have.
+// askAllGroups asks the leader of every group, including this one, for its servedSlots.
 func (g *Group) askAllGroups(
 	ctx context.Context, m *slotmap.Map,
 ) (map[slotmap.GroupID]*servedSlots, error) {

@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// While the group's time is ahead of the wall clock it goes slower than time does, by one part in
-// slewParts, until the wall clock has caught up.
+// While the group's time is ahead of the wall clock it runs slow by 1/slewParts, until the wall
+// clock has caught up.
 const slewParts = 10
 
-// clock is the time that this member stamps entries with. It is the wall clock's, as long as that
-// is ahead of all entries there are. Where it is behind, since it was set back or an earlier
-// leader's ran ahead, the entries' time must not go back with it; nor must it stand still, or
-// nothing would expire for as long as the clock was wrong. So it goes on by the monotonic clock, a
-// little slower: relative expiry times are off by a tenth at most, and absolute ones are exact
-// again when the wall clock has caught up.
+// clock gives the time that this member stamps entries with. That is the wall clock's time, unless
+// an earlier entry has a later one, because the clock was set back or an earlier leader's clock ran
+// ahead. The group's time must not go back then. Nor may it stand still, or no key would expire
+// until the wall clock caught up. So it advances by the monotonic clock, a little slower: relative
+// expiry times are off by a tenth at most, and absolute ones are exact again once the wall clock
+// has caught up.
 type clock struct {
 	wall  func() int64 // ms since 1970
 	began time.Time
 
 	mu   sync.Mutex    // guards the rest
-	last int64         // ms: what was told last
-	from int64         // ms: the group's time...
-	at   time.Duration // ...this long after began, as entries or the wall clock told it last
+	last int64         // ms: the latest result of now
+	from int64         // ms: the time that was last adopted from the wall clock or an entry
+	at   time.Duration // when it was adopted, counted from began
 }
 
 // stopwatch returns a function that gives the nanoseconds since this call.
@@ -42,17 +42,17 @@ func newClock(wall func() int64) *clock {
 func (c *clock) now(applied int64) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.tell(c.wall(), time.Since(c.began), applied)
+	return c.advance(c.wall(), time.Since(c.began), applied)
 }
 
-// tell is now, as a function of what both clocks say. The lock is held.
-func (c *clock) tell(wall int64, elapsed time.Duration, applied int64) int64 {
+// advance computes the result of now from readings of both clocks. c.mu is held.
+func (c *clock) advance(wall int64, elapsed time.Duration, applied int64) int64 {
 	floor := max(c.last, applied)
 	switch {
 	case wall >= floor:
 		c.last, c.from, c.at = wall, wall, elapsed
 		return wall
-	case applied > c.last: // by another leader
+	case applied > c.last: // another leader has stamped that entry
 		c.from, c.at = applied, elapsed
 	}
 	passed := elapsed - c.at

@@ -13,17 +13,17 @@ const dayMS = 24 * 60 * 60 * 1000
 // tenths, also for the next leader, until the wall clock is there; and it never goes back.
 func TestClockThatJumps(t *testing.T) {
 	c, noon := newClock(nil), int64(1_700_000_000_000)
-	if got := c.tell(noon, 0, 0); got != noon {
+	if got := c.advance(noon, 0, 0); got != noon {
 		t.Fatal(got)
 	}
-	if got := c.tell(noon+dayMS, time.Second, noon); got != noon+dayMS {
+	if got := c.advance(noon+dayMS, time.Second, noon); got != noon+dayMS {
 		t.Fatalf("forwards: %d", got-noon)
 	}
 	for _, leader := range []*clock{c, newClock(nil)} { // this one, and the one after a failover
 		start, applied := 2*time.Second, noon+dayMS
-		first := leader.tell(noon+2000, start, applied)
+		first := leader.advance(noon+2000, start, applied)
 		for s := range int64(100) {
-			got := leader.tell(noon+2000+s*1000, start+time.Duration(s)*time.Second, applied)
+			got := leader.advance(noon+2000+s*1000, start+time.Duration(s)*time.Second, applied)
 			if want := first + s*900; got < want || got > want+1 {
 				t.Fatalf("after %d s: %d ms, not %d", s, got-applied, want-applied)
 			}
@@ -31,11 +31,11 @@ func TestClockThatJumps(t *testing.T) {
 				applied = max(applied, got)
 			}
 		}
-		later := leader.tell(noon+10*dayMS, start+10*24*time.Hour, applied)
+		later := leader.advance(noon+10*dayMS, start+10*24*time.Hour, applied)
 		if later < noon+10*dayMS || later > noon+10*dayMS+1000 {
 			t.Fatalf("after ten days: %d ms ahead", later-noon-10*dayMS)
 		}
-		got := leader.tell(noon+10*dayMS+5000, start+10*24*time.Hour+5*time.Second, later)
+		got := leader.advance(noon+10*dayMS+5000, start+10*24*time.Hour+5*time.Second, later)
 		if got != noon+10*dayMS+5000 {
 			t.Fatalf("caught up: %d", got)
 		}
@@ -55,12 +55,12 @@ func TestClockProperties(t *testing.T) {
 			if rapid.Bool().Draw(t, "another leader") {
 				applied += rapid.Int64Range(0, dayMS).Draw(t, "entries")
 			}
-			got := c.tell(wall, elapsed, applied)
+			got := c.advance(wall, elapsed, applied)
 			if got < before || got < applied || got < wall {
 				t.Fatalf("%d after %d, with %d applied and %d on the wall", got, before, applied,
 					wall)
 			}
-			again := c.tell(wall-dayMS, elapsed+time.Second, applied)
+			again := c.advance(wall-dayMS, elapsed+time.Second, applied)
 			if again < got+899 || again > got+1000 {
 				t.Fatalf("a second later, with the clock set back: %d after %d", again, got)
 			}

@@ -28,8 +28,7 @@ import (
 // queue, with ErrIndeterminate in flight. Why there is one entry at a time, and what the waiting
 // gains: docs/adr/0016.
 
-// expiryChecks is how often in RequestTimeout requests that wait too long are looked
-// for.
+// expiryChecks is how many times per RequestTimeout expire checks the waiting requests.
 const expiryChecks = 16
 
 // commitLoop waits for the outcome of each entry and lets the next one be made: by
@@ -37,7 +36,7 @@ const expiryChecks = 16
 type commitLoop struct {
 	g     *Group
 	pacer pacer
-	timer *time.Timer   // ends the wait for others
+	timer *time.Timer   // ends the wait for more requests
 	limit time.Duration // of that wait; guarded by the queue's lock while it is armed
 }
 
@@ -45,7 +44,7 @@ type commitLoop struct {
 func (g *Group) commitEntries() {
 	l := &commitLoop{g: g, timer: time.NewTimer(0)}
 	l.timer.Stop()
-	g.queue.waits = func() { l.timer.Reset(l.limit) }
+	g.queue.onWait = func() { l.timer.Reset(l.limit) }
 	outcomes := g.replica.NewWaiter()
 	defer outcomes.Close()
 	for {
@@ -54,7 +53,7 @@ func (g *Group) commitEntries() {
 			return
 		}
 		if b == nil {
-			l.pacer.failed()
+			l.pacer.skipWait()
 			continue
 		}
 		l.follow(outcomes, b)
@@ -65,7 +64,7 @@ func (g *Group) commitEntries() {
 func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 	err := outcomes.Wait(b.proposal)
 	if err != nil || b.full {
-		l.pacer.failed()
+		l.pacer.skipWait()
 	} else {
 		l.pacer.ended(len(b.pendings), time.Since(b.proposed))
 	}
@@ -131,14 +130,16 @@ func (g *Group) expire() {
 	}
 }
 
-// tellExpire is called after a request has begun to wait, in the queue or in an entry on its way.
-func (g *Group) tellExpire() {
+// wakeExpire starts the timer of expire, unless it runs. It is called after a request was queued or
+// proposed.
+func (g *Group) wakeExpire() {
 	if !g.expiring.Load() && g.expiring.CompareAndSwap(false, true) {
 		g.waits <- struct{}{}
 	}
 }
 
-// requestsWait reports whether requests wait. If none do, the next one tells expire.
+// requestsWait reports whether any request is queued or in flight. If not, it clears g.expiring, so
+// that the next request wakes expire.
 func (g *Group) requestsWait() bool {
 	waits := func() bool { return !g.queue.empty() || !g.inflight.empty() }
 	if waits() {
@@ -157,9 +158,9 @@ const (
 	maxWait = 10 * time.Millisecond
 	// An entry does not wait for the last 1/stragglerPart of those clients.
 	stragglerPart = 8
-	// maxSkip is how many entries go out at once after waiting has not paid.
+	// maxSkip bounds how many entries are made without waiting after a wait that was in vain.
 	maxSkip = 63
-	// flightWeight is the weight of the past in the mean time of an entry's flight.
+	// Each entry contributes 1/flightWeight to the moving average pacer.flight.
 	flightWeight = 8
 )
 
@@ -172,9 +173,9 @@ const (
 type pacer struct {
 	flight   time.Duration // mean time from proposal to outcome
 	answered int           // requests of the entry that has just ended; 0: do not wait
-	skip     int           // entries that still go out at once
-	penalty  int           // the skip that the next failure brings
-	expected int           // what the present wait is for, 0: there is none
+	skip     int           // how many more entries are made without waiting
+	penalty  int           // skip after the last wait in vain; doubles with each in a row
+	expected int           // how many requests the present wait is for; 0: no wait
 }
 
 // ended notes that an entry of n requests has been applied.
@@ -186,8 +187,8 @@ func (p *pacer) ended(n int, took time.Duration) {
 	p.flight += (took - p.flight) / flightWeight
 }
 
-// failed lets the next entry go out at once: the last one failed, or was full.
-func (p *pacer) failed() { p.answered = 0 }
+// skipWait lets the next entry be made at once, because the last entry failed or was full.
+func (p *pacer) skipWait() { p.answered = 0 }
 
 // plan returns how many requests the next entry waits for.
 func (p *pacer) plan() (more int) {

@@ -35,7 +35,7 @@ func TestPacerWaitsForTheClientsJustAnswered(t *testing.T) {
 func TestPacerDoesNotWaitAfterAFailure(t *testing.T) {
 	p := pacer{}
 	p.ended(50, time.Millisecond)
-	p.failed()
+	p.skipWait()
 	if more := p.plan(); more != 0 {
 		t.Errorf("waits for %d more, though nobody was answered", more)
 	}

@@ -15,17 +15,17 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The members of a group compare their states all the time: each takes samples at the same
-// entries, and the leader asks for them. A difference means that a machine is broken or that
-// the program does not do the same everywhere; either way acknowledged data are at stake.
+// The members of a group compare their states all the time: each takes samples at the same entries,
+// and the leader asks for them. A difference means that a machine is broken or that the state
+// machine is not deterministic; either way acknowledged data are at stake.
 const (
 	// compareInterval is how often a leader asks the data members for their samples.
 	compareInterval = time.Second
 	// compareTimeout bounds one such question.
 	compareTimeout = 500 * time.Millisecond
-	// idleCompare is how long a group may have been idle when its leader lets time go on, so that
-	// members that have nothing to do are compared too. As long as nothing else happens it waits
-	// twice as long each time, up to maxIdleCompare: each time wakes all members and their disks.
+	// idleCompare is how long a group is idle before its leader proposes a tick, so that its
+	// members take a sample. While the group stays idle the pause doubles, up to maxIdleCompare,
+	// because each tick wakes all members and their disks.
 	idleCompare    = 2 * time.Second
 	maxIdleCompare = 32 * time.Second
 	// repeatAlarm is how often a difference that lasts is logged.
@@ -41,7 +41,7 @@ type Comparisons struct {
 	Mismatches uint64 // comparisons that found a difference, since the member was opened
 }
 
-// comparisons is the same where it is counted.
+// comparisons has the counters that Comparisons reports.
 type comparisons struct {
 	checked    atomic.Uint64
 	mismatches atomic.Uint64
@@ -56,8 +56,8 @@ func (g *Group) Comparisons() Comparisons {
 	return Comparisons{Checked: g.compared.checked.Load(), Mismatches: g.compared.mismatches.Load()}
 }
 
-// compareStates compares the data members in the background, once in a while, if they have taken
-// samples since.
+// compareStates compares the data members in the background, at most once in compareInterval,
+// unless they have already agreed on this leader's newest sample.
 func (r *leaderTerm) compareStates(ctx context.Context, m *slotmap.Map) {
 	w := r.want(m)
 	if len(w.data) < 2 || time.Since(r.compared) < compareInterval ||
@@ -71,14 +71,14 @@ func (r *leaderTerm) compareStates(ctx context.Context, m *slotmap.Map) {
 	})
 }
 
-// idlePace is how long a group has to be idle until its leader lets time go on.
+// idlePace spaces the ticks of an idle group: see idleCompare.
 type idlePace struct {
 	pause time.Duration
-	index uint64 // of the last entry for that reason
+	index uint64 // of the latest such tick
 }
 
-// due reports whether a group that is idle since a time, with the last entry at index, is to be
-// compared.
+// due reports whether a tick is due. since is how long the group has been idle, index its last
+// applied entry.
 func (p *idlePace) due(since time.Duration, index uint64) bool {
 	if index != p.index || p.pause == 0 {
 		p.pause = idleCompare
@@ -86,7 +86,7 @@ func (p *idlePace) due(since time.Duration, index uint64) bool {
 	return since > p.pause
 }
 
-// done is told the entry that let time go on.
+// done records the index of the tick, and doubles the pause.
 func (p *idlePace) done(index uint64) {
 	p.index, p.pause = index, min(2*p.pause, maxIdleCompare)
 }
@@ -111,7 +111,7 @@ func (g *Group) compare(ctx context.Context, data []string) {
 		wg.Go(func() {
 			list, err := g.askSamples(ctx, id, mine)
 			if err != nil {
-				return // it is away, or of an older version
+				return // the member is unreachable, or runs an older build
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -172,7 +172,7 @@ func (g *Group) stopMinority(ctx context.Context, v comparison) {
 	}
 }
 
-// diverged ends this member if its own sample is not the right one.
+// diverged fails this member if its own sample differs from right, the majority's.
 func (g *Group) diverged(right fsm.Sample) {
 	mine, ok := g.member.samples.at(right.Index)
 	if !ok || mine == right {
@@ -204,7 +204,7 @@ func (g *Group) serveSamples(_ context.Context, from bus.Identity, body []byte) 
 	return encodeSamples(mine), nil
 }
 
-// serveDiverged takes a leader's word that this member's state is wrong.
+// serveDiverged receives the majority's sample from a leader that found this member to differ.
 func (g *Group) serveDiverged(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	if g.member == nil || !g.isDataMember(from) {
 		return nil, ErrNotOwned
@@ -226,17 +226,17 @@ func (g *Group) isDataMember(from bus.Identity) bool {
 type comparison struct {
 	// the last entry at which two members at least have a sample, 0: none
 	compared uint64
-	all      bool                  // every data member has one there
+	all      bool                  // every data member has a sample at compared
 	index    uint64                // the first entry at which members differ, 0: they do not
-	samples  map[string]fsm.Sample // there, by server id
-	// there, of a majority of all data members, if wrong names anybody
+	samples  map[string]fsm.Sample // the samples at index, by server id
+	// the majority's sample at index; valid if wrong is not empty
 	right fsm.Sample
-	wrong []string // who differs from it, in the order of the data members
+	wrong []string // the members that differ from right, in the order of the data members
 }
 
-// compareSamples compares what the data members of a group have sampled at the same entries. Who
-// differs from a majority of all of them, those that did not answer included, is wrong; where
-// there is no majority, as among two, nobody can tell.
+// compareSamples compares the samples that data members took at the same entries. A member is wrong
+// if it differs from a majority of all data members, counting those that did not answer. Without
+// such a majority, as between two members, none is called wrong.
 func compareSamples(data []string, seen map[string][]fsm.Sample) comparison {
 	var v comparison
 	for _, index := range indexes(seen) {
@@ -280,7 +280,8 @@ func differ(there map[string]fsm.Sample) bool {
 	return false
 }
 
-// minority finds who differs from a majority.
+// minority returns the majority's sample and the members that differ from it, or zero values if no
+// sample has a majority.
 func minority(data []string, there map[string]fsm.Sample) (right fsm.Sample, wrong []string) {
 	count := make(map[fsm.Sample]int)
 	for _, id := range data {
@@ -304,8 +305,8 @@ func minority(data []string, there map[string]fsm.Sample) (right fsm.Sample, wro
 const (
 	// keptSamples is how many samples a member remembers: some seconds of a busy group.
 	keptSamples = 64
-	// minSampleGap is the shortest time between two samples. A member that catches up applies
-	// many rounds at once, and nobody will ask it about most of them.
+	// minSampleGap is the shortest time between two samples. A member that catches up applies many
+	// rounds at once, and most of those samples would never be compared.
 	minSampleGap = 50 * time.Millisecond
 	// roundEntries is after how many entries a round begins in any case.
 	roundEntries = 4096
@@ -313,7 +314,7 @@ const (
 
 // samples are the latest ones that this member has taken of its state (see fsm.Sample).
 type samples struct {
-	last time.Time // of the applier
+	last time.Time // when the latest sample was taken; only the applier uses it
 
 	mu   sync.Mutex   // guards what follows
 	kept []fsm.Sample // by index, growing
@@ -344,7 +345,7 @@ func (s *samples) keep(sample fsm.Sample) {
 	s.kept = append(s.kept, sample)
 }
 
-// forget is called when the state is replaced by a snapshot: it is another state now.
+// forget drops all samples. It is called when a snapshot replaces the state.
 func (s *samples) forget() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -361,7 +362,7 @@ func (s *samples) newest() uint64 {
 	return s.kept[len(s.kept)-1].Index
 }
 
-// list returns what is remembered.
+// list returns a copy of the kept samples.
 func (s *samples) list() []fsm.Sample {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -25,13 +25,13 @@ type member struct {
 	saved     savedChanges
 	panics    panics
 	options   fsm.Options        // of its machines
-	newest    slotmap.Level      // that this node knows
-	applying  func(entry []byte) // nil, or a test's
+	newest    slotmap.Level      // the highest level that this node knows
+	applying  func(entry []byte) // a hook for tests; may be nil
 	onApplied func(index uint64) // nil, or called after each entry, before its clients are answered
 	machine   atomic.Pointer[fsm.Machine]
-	halted    error         // at the entry that could not be applied; of the applier's goroutine
-	broken    atomic.Bool   // the state is not to be shown any more
-	loading   atomic.Bool   // it is gone, until a snapshot is loaded (Restore) or for good
+	halted    error         // why an entry could not be applied; only the applier uses it
+	broken    atomic.Bool   // the state is wrong, and must not be read
+	loading   atomic.Bool   // the state was dropped, by Restore or by Close
 	termSeen  atomic.Uint64 // term of the latest applied NewTerm entry of this process
 	since     int           // bytes applied since the last signal of grown
 	grown     chan struct{} // signals that the log has grown by compactBytes; capacity 1
@@ -98,7 +98,7 @@ func (m *member) Apply(index, term uint64, data []byte) {
 	if m.onApplied != nil {
 		m.inflight.ran(b)
 		m.onApplied(index)
-		if b = m.inflight.answerable(); b == nil { // its clients hear no more of it
+		if b = m.inflight.takeDone(); b == nil { // any requests have expired meanwhile
 			machine.Disown(requests)
 		}
 	}
@@ -124,8 +124,8 @@ func decodeHeader(entry []byte, newest slotmap.Level) (fsm.Header, error) {
 	return h, err
 }
 
-// halt stops the member at an entry: the next one would be applied to a state that nobody
-// else has, and be answered to clients before the node has ended.
+// halt stops the member at an entry that it cannot apply. Otherwise it would apply the next entries
+// to a wrong state, and answer clients from it until the node has stopped.
 func (m *member) halt(err error) {
 	m.halted = err
 	m.broken.Store(true)
@@ -135,7 +135,8 @@ func (m *member) halt(err error) {
 // Halted makes the replica give this member no entry after the one it halted at.
 func (m *member) Halted() error { return m.halted }
 
-// answer finishes the requests whose replies are complete.
+// answer finishes the requests that the machine has run, and requeues those whose scripts were
+// evaluated on a stale state.
 func (m *member) answer(b *batch) {
 	if b == nil {
 		return
@@ -158,13 +159,12 @@ func (m *member) answer(b *batch) {
 // Snapshot freezes the state in constant time; writing it out happens later.
 func (m *member) Snapshot() (replica.Snapshot, error) {
 	f := m.machine.Load().Freeze()
-	m.saved.begin(snapshotMark{f.Index(), f.Changes()})
+	m.saved.begin(snapshotPoint{f.Index(), f.Changes()})
 	return frozenSnapshot{f}, nil
 }
 
 // Restore replaces the state by a snapshot. There may not be memory for two states, so the old one
-// is dropped first. Until the new one is there, or for good after an error, which ends this member,
-// nothing is shown.
+// is dropped first. Reads are refused until the new state is loaded. An error ends this member.
 func (m *member) Restore(r io.Reader) error {
 	m.drop()
 	machine, err := fsm.Load(r, m.options)
@@ -184,7 +184,7 @@ func (m *member) Restore(r io.Reader) error {
 	return nil
 }
 
-// drop lets the state go.
+// drop replaces the state by an empty one, so that its memory can be collected.
 func (m *member) drop() {
 	m.loading.Store(true)
 	m.machine.Swap(fsm.New(m.options)).Abandon()
@@ -233,14 +233,14 @@ func (s frozenSnapshot) Release() { s.f.Release() }
 type savedChanges struct {
 	mu      sync.Mutex // guards what follows
 	saved   uint64     // changes in the newest snapshot known to be on disk
-	writing snapshotMark
+	writing snapshotPoint
 }
 
-// snapshotMark is a state that is being written, or was.
-type snapshotMark struct{ index, changes uint64 }
+// snapshotPoint is the applied index and the count of changes at which a snapshot was begun.
+type snapshotPoint struct{ index, changes uint64 }
 
 // begin notes that a snapshot is being taken.
-func (s *savedChanges) begin(m snapshotMark) {
+func (s *savedChanges) begin(m snapshotPoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.writing = m
@@ -250,16 +250,16 @@ func (s *savedChanges) begin(m snapshotMark) {
 func (s *savedChanges) restored(changes uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.saved, s.writing = changes, snapshotMark{}
+	s.saved, s.writing = changes, snapshotPoint{}
 }
 
-// since is how many of so many changes are not in the snapshot that ends at an index. What
-// was being written is on disk when a snapshot does not end before it.
+// since returns how many of the machine's changes the newest stored snapshot lacks, which ends at
+// snapshotIndex. The snapshot that was begun last counts as stored once snapshotIndex reaches it.
 func (s *savedChanges) since(changes, snapshotIndex uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.writing.index > 0 && snapshotIndex >= s.writing.index {
-		s.saved, s.writing = s.writing.changes, snapshotMark{}
+		s.saved, s.writing = s.writing.changes, snapshotPoint{}
 	}
 	return changes - min(s.saved, changes)
 }

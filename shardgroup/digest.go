@@ -15,8 +15,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The digests that CLUSTER VERIFY compares: every data member computes that of its state after the
-// same entry, which says so (fsm.KindDigest).
+// The digests that CLUSTER VERIFY compares. The leader proposes an entry of fsm.KindDigest, and
+// every data member computes a digest of its state at that entry.
 
 const (
 	// maxDigests bounds how many results a member remembers.
@@ -35,8 +35,8 @@ var (
 	errDigestMissed = errors.New("a snapshot took the member past that entry")
 )
 
-// digests computes the digest of the state at chosen entries beside the applier and
-// remembers the latest results.
+// digests computes the digest of the state at chosen entries in the background, and remembers the
+// latest results.
 type digests struct {
 	wg sync.WaitGroup
 
@@ -136,7 +136,7 @@ func (g *Group) verifyOnce(ctx context.Context) (results []Digest, missed bool, 
 	return results, missed, nil
 }
 
-// digestOf fetches one member's digest; the error is also in it.
+// digestOf fetches one member's digest. An error is also recorded in Digest.Err.
 func (g *Group) digestOf(ctx context.Context, serverID string, index uint64) (Digest, error) {
 	d := Digest{Node: nodeOf(serverID), Index: index}
 	ask := binary.BigEndian.AppendUint64(nil, index)

@@ -23,6 +23,6 @@
 //   - Gates change only through the group's own log.
 //
 // Lock order: Group.inflight.mu, then Group.queue.mu. Neither is held while calling into the
-// machine or the replica. A request's owner may be told its outcome under the first one: it must
-// return at once, and take neither (pending.tell).
+// machine or the replica. A request's owner may be told its outcome while inflight.mu is held: the
+// callback must return at once, and take neither (pending.tell).
 package shardgroup

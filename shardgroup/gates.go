@@ -13,7 +13,7 @@ import (
 // one counter of the map. A gate keeps the epoch of its last change and ignores changes with an
 // older one. Each leader compares the map with its gates (planGates):
 //
-//  1. The map begins a hand-over, with epoch h, to another group or to nobody.
+//  1. The map begins a hand-over, with epoch h, to another group or to none.
 //  2. The owner commits *release h* in its log. It does so even if it never served the slot: a
 //     member with an older map may be elected at any time, and only an epoch in the log keeps it
 //     from opening the gate. A slot becomes unassigned only if it is empty when that entry is
@@ -39,23 +39,23 @@ import (
 // gatesPlan is what a leader does about its slots.
 type gatesPlan struct {
 	changes     []fsm.GateChange // for the group's own log
-	conditional uint64           // the hand-over that those with IfEmpty belong to, 0 for none
-	released    []handover       // what this log has released: the map may follow
-	givenUp     []slotmap.Range  // what it has given up on its own: the map has to follow
-	// what it serves by steps that a rebuilt map does not know: claims.go
+	conditional uint64           // epoch of the changes with IfEmpty; 0: there are none
+	released    []handover       // released in this log: the map may finish these hand-overs
+	givenUp     []slotmap.Range  // shut by GiveUp: the map has to unassign them
+	// slots that the group has acquired by steps that the map has missed: claims.go
 	claimed []handover
-	// what it has released by such steps, and may have to take up again
+	// slots that it has released by such steps, and may have to retake
 	underWay []handover
-	busy     pageSet // with slots for which something is due
+	busy     pageSet // the pages with a slot for which something is due
 }
 
-// pageSet is pages of slots.
+// pageSet is a set of the map's pages of slots.
 type pageSet [slotmap.SlotPages]bool
 
 // handover is slots that go to a group in one step.
 type handover struct {
 	slots []slotmap.Range
-	to    slotmap.GroupID // "": to nobody
+	to    slotmap.GroupID // "": the slots become unassigned
 	epoch uint64
 }
 
@@ -65,9 +65,9 @@ type gateView interface {
 	SlotLen(slot uint16) int
 }
 
-// gatesSeen is all that a plan depends on, by pages of slots. Gates and map are compared slot by
-// slot, which is too much for every duty of a leader: it looks only at pages that have changed
-// since nothing was due there.
+// gatesSeen records the inputs of a plan for each page of slots. Comparing all gates with the map
+// in every round of duties would cost too much, so a leader skips the pages that are unchanged
+// since it last found nothing to do there.
 type gatesSeen struct {
 	machine *fsm.Machine
 	pages   [slotmap.SlotPages]pageSeen
@@ -75,7 +75,7 @@ type gatesSeen struct {
 
 type pageSeen struct {
 	shown   slotmap.Page
-	version uint64 // of the machine's gates, taken before the look at them
+	version uint64 // of the machine's gates, read before the gates themselves
 	seen    bool
 }
 
@@ -110,31 +110,49 @@ func planGates(
 	return p
 }
 
+// slot adds to the plan what is due for one slot; at is the epoch of its gate. The step numbers are
+// those at the head of this file. The first case that matches wins, and their order matters:
+//
+//   - Missed steps come first: the map is wrong about such a slot, and must not be acted on.
+//   - Stale keys are deleted before any case that opens the gate, or they would be served again.
+//   - Staged keys are acquired before a further hand-over releases the slot, or they would be lost.
+//   - A hand-over comes before the plain acquire, so that a slot that is leaving is not opened.
 func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, slot uint16) {
 	gate, at := machine.Gate(slot)
 	shut, mine, epoch := gate == fsm.GateNone, m.Owner(slot) == id, m.SlotEpoch(slot)
 	to, leaving := m.Handoff(slot)
 	switch {
 	case !shut && m.Missed(slot, at):
-		p.claimed = p.addStep(p.claimed, slot, id, at)
+		// The group has acquired the slot by a step that the map has missed (claims.go).
+		p.claimed = p.addToHandover(p.claimed, slot, id, at)
 	case m.Missed(slot, at) && (mine || machine.SlotLen(slot) > 0):
-		p.underWay = p.addStep(p.underWay, slot, id, at)
+		// The group has released the slot by such a step. It keeps the keys, for retake.
+		p.underWay = p.addToHandover(p.underWay, slot, id, at)
 	case shut && at <= m.OwnedSince(slot) && machine.SlotLen(slot) > 0:
+		// Step 5: the slot has changed owner since the gate was shut, so these keys are stale.
 		p.change(slot, fsm.GateChange{Epoch: at, Drop: true})
 	case mine && at < m.OwnedSince(slot) && m.CameBy(slot) != 0:
+		// Step 4, for a slot that a migration has brought with its keys.
 		p.openWithKeys(m, slot, shut, at)
 	case mine && leaving && m.HandoffEpoch(slot) > at:
+		// Step 2: the release is not in the log yet.
 		p.change(slot, fsm.GateChange{Epoch: m.HandoffEpoch(slot), IfEmpty: to == ""})
-	case mine && leaving && shut && m.MigrationOf(slot) != nil: // its target finishes that
+	case mine && leaving && shut && m.MigrationOf(slot) != nil:
+		// Released for a migration: the target's leader takes step 3, once it has all keys.
 	case mine && leaving && shut:
+		// Step 3: the release is in the log.
 		p.release(slot, to, m.HandoffEpoch(slot))
-	case mine && leaving: // this map is behind
+	case mine && leaving:
+		// The gate was opened after this hand-over began, so m is stale. Wait for a newer map.
 	case mine && epoch > at:
+		// Step 4; also for a newly assigned slot, or one whose hand-over was cancelled.
 		p.change(slot, fsm.GateChange{Gate: fsm.GateOwned, Epoch: epoch})
 	case mine && shut && epoch == at:
+		// Shut with the epoch of its assignment: the group has given the slot up (reset.go).
 		p.busy[slotmap.PageOf(slot)] = true
 		p.givenUp = appendSlot(p.givenUp, slot)
-	case !mine && !shut && epoch > at: // taken by force
+	case !mine && !shut && epoch > at:
+		// The map has taken the slot away without a release in this log.
 		p.change(slot, fsm.GateChange{Epoch: epoch})
 	}
 }
@@ -151,8 +169,8 @@ func (p *gatesPlan) openWithKeys(m *slotmap.Map, slot uint16, shut bool, at uint
 	})
 }
 
-// change adds a change of one slot. Conditional ones are made together or not at all, so an entry
-// has those of one hand-over only, and others wait for the next entry.
+// change adds a change of one slot's gate. An entry makes all of its IfEmpty changes or none, so a
+// plan takes those of one hand-over only; other hand-overs wait for the next plan.
 func (p *gatesPlan) change(slot uint16, c fsm.GateChange) {
 	p.busy[slotmap.PageOf(slot)] = true
 	if c.IfEmpty {
@@ -180,11 +198,11 @@ func appendChange(changes []fsm.GateChange, slot uint16, c fsm.GateChange) []fsm
 }
 
 func (p *gatesPlan) release(slot uint16, to slotmap.GroupID, epoch uint64) {
-	p.released = p.addStep(p.released, slot, to, epoch)
+	p.released = p.addToHandover(p.released, slot, to, epoch)
 }
 
-// addStep adds a slot to the step to the same group with the same epoch, or begins one.
-func (p *gatesPlan) addStep(
+// addToHandover adds a slot to the hand-over with that epoch, which it appends if there is none.
+func (p *gatesPlan) addToHandover(
 	steps []handover, slot uint16, to slotmap.GroupID, epoch uint64,
 ) []handover {
 	p.busy[slotmap.PageOf(slot)] = true
@@ -221,8 +239,9 @@ func (p *gatesPlan) mapChanges(m *slotmap.Map, id slotmap.GroupID) (changes []sl
 	return changes
 }
 
-// cancellations are the changes of the map that cancel a hand-over to nobody. They are due if the
-// entry that was to release its slots is applied and has released none, since some have keys.
+// cancellations are the changes of the map that cancel a hand-over without a target. They are due
+// if the entry that was to release its slots is applied and has released none, since some have
+// keys.
 func (p *gatesPlan) cancellations(machine gateView) []slotmap.Change {
 	var slots []slotmap.Range
 	for _, c := range p.changes {
@@ -271,10 +290,10 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) (underWay []hand
 }
 
 func (g *Group) proposeGates(ctx context.Context, changes []fsm.GateChange) error {
-	if !g.stateLock.acquire(g.opt.RequestTimeout) {
+	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
 		return errScriptsRun
 	}
-	defer g.stateLock.release()
+	defer g.stateLock.unlock()
 	before, after := gateSteps(changes)
 	g.at(before)
 	h := g.header(fsm.KindGates, g.seq.Add(1))

@@ -37,12 +37,12 @@ type Deps struct {
 	Topology Topology
 	Table    *command.Table
 	Stats    *fsm.Stats  // nil: none are collected
-	Events   *fsm.Events // who is told what happens to keys; nil: nobody
+	Events   *fsm.Events // receives what happens to keys; may be nil
 	Logger   *slog.Logger
 	Full     func(bytes int) bool // whether the disk lacks room for so many bytes; nil: never
 	Fail     func(error)          // called when the group can no longer be trusted: the node must stop
-	Applying func(entry []byte)   // nil, or a test's: called before each entry is applied
-	Probe    MigrationProbe       // nil, or a test's
+	Applying func(entry []byte)   // for tests: called before each entry is applied; may be nil
+	Probe    MigrationProbe       // for tests; may be nil
 
 	AwaitGC   func(context.Context) // waits while garbage is collected; nil: no waiting
 	CountLong func(more int)        // 1 before a command that takes long, -1 after it; may be nil
@@ -88,18 +88,18 @@ type Group struct {
 	proposals atomic.Uint64
 	queue     *queue
 	inflight  *inflight
-	proposed  chan *batch // from whoever made an entry to the commit loop; capacity 1
-	enc       fsm.Encoder // of whoever makes an entry
-	spare     *batch      // likewise
+	proposed  chan *batch // passes the result of propose to the commit loop; capacity 1
+	enc       fsm.Encoder // used only within propose, which never runs twice at once
+	spare     *batch      // a finished batch for propose to reuse
 	pool      sync.Pool
-	expiring  atomic.Bool   // expire looks for requests that wait too long
-	waits     chan struct{} // tells it that a request waits; capacity 1
+	expiring  atomic.Bool   // the timer of expire is running
+	waits     chan struct{} // wakes expire; capacity 1
 	waited    chan struct{} // a client has begun to wait for a key; capacity 1
 	transfers chan transferRequest
 	giveUps   chan chan error
 	gaveUp    atomic.Bool // see giveUp, which sets it while it holds arrivals.settle
 	full      fullMembers
-	diskLook  diskLook
+	diskCheck diskCheck
 	compared  comparisons
 	scripts   scripts
 	stateLock stateLock
@@ -111,7 +111,7 @@ type Group struct {
 
 	arrivals   arrivals
 	departures departures
-	follows    atomic.Uint64 // the metadata group by whose map a leader's duties were last begun
+	follows    atomic.Uint64 // Map.MetaGroup of the map in the latest round of duties
 
 	keepExpired atomic.Bool // see SetActiveExpire
 
@@ -308,7 +308,7 @@ func (g *Group) Machine() *fsm.Machine {
 }
 
 // SetActiveExpire sets whether this member, while it leads, has keys deleted when they expire, as
-// it does from the start. Otherwise they are hidden until somebody reads one. For tests: as long as
+// it does from the start. Otherwise they are hidden until a client reads one. For tests: as long as
 // there is such a key the group makes no ticks, so a witness keeps its log.
 func (g *Group) SetActiveExpire(on bool) { g.keepExpired.Store(!on) }
 

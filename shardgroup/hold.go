@@ -32,7 +32,7 @@ import (
 // survives it or the operator ends the hold with TAKEOVER.
 
 const (
-	// holdInterval is how often a held member looks for a way on.
+	// holdInterval is how often a held member tries to end its hold.
 	holdInterval = 250 * time.Millisecond
 	// holdTimeout bounds one question.
 	holdTimeout = time.Second
@@ -46,7 +46,7 @@ const (
 // retry the entry, or it has just promised a hold.
 var ErrHoldOver = errors.New("this member was held, and can go on")
 
-// position is what a data member answers: how far it is, and where it is held, or will be.
+// position is a member's answer to askPosition: how far it has applied, and its promised hold.
 type position struct {
 	Applied uint64        `json:"applied"` // the newest entry in its state
 	Hold    *replica.Hold `json:"hold,omitempty"`
@@ -80,7 +80,8 @@ func (g *Group) Held() uint64 {
 	return h.Index
 }
 
-// servePosition answers a member that is held and says where, or a witness.
+// servePosition answers with this member's position. A held caller names the entry of its hold; if
+// this member's log is empty, it promises to hold there too.
 func (g *Group) servePosition(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
 	p := g.position()
 	var at replica.Entry
@@ -99,7 +100,7 @@ func (g *Group) servePosition(_ context.Context, _ bus.Identity, body []byte) ([
 	return json.Marshal(p)
 }
 
-// watchHold waits for a hold and sees to its end.
+// watchHold waits until this member is held, and then tries to end the hold.
 func (g *Group) watchHold() {
 	select {
 	case <-g.replica.HoldBegun():
@@ -132,8 +133,8 @@ func (g *Group) watchHold() {
 	}
 }
 
-// endHold looks once for a way on. why says what it waits for; with "" and no error the member can
-// go on.
+// endHold makes one attempt to end the hold. why says what the member still waits for; if it is ""
+// and err is nil, the member is to be reopened.
 func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err error) {
 	m := g.dep.Topology.Map()
 	group := m.Group(g.opt.ID)
@@ -147,7 +148,7 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 	plan := planHold(h, g.opt.ServerID, positions)
 	switch {
 	case plan.from != "":
-		if g.replica.IsLeader() { // it can serve, and this member cannot
+		if g.replica.IsLeader() { // plan.from can serve clients, and this member cannot
 			_ = g.askTransfer(ctx, plan.from)
 		}
 		return "", g.copyState(ctx, plan.from, h.Index)
@@ -177,7 +178,7 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 //
 // That is only safe if m is the newest map. In an older one a server that has just joined looks as
 // if it had left, and the entry may be skipped already. To find out, the member proposes a skip
-// that nobody has agreed to. The metadata group checks the map's version first, so ErrNotAgreed
+// that no member has agreed to. The metadata group checks the map's version first, so ErrNotAgreed
 // proves that m is the newest.
 func (g *Group) withdrawPromise(
 	ctx context.Context, m *slotmap.Map, e replica.Entry,
@@ -191,8 +192,8 @@ func (g *Group) withdrawPromise(
 	return "", g.replica.WithdrawPromise(e)
 }
 
-// positions asks everybody who may have applied an entry of the group, or may yet. The position of
-// a server that does not answer is nil.
+// positions asks every server that may have applied an entry of the group, or may yet. The position
+// of a server that does not answer is nil.
 func (g *Group) positions(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, at replica.Entry,
 ) map[string]*position {

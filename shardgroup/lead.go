@@ -15,7 +15,7 @@ import (
 )
 
 // What a leader does besides committing requests. A data member that is elected first proposes an
-// entry of its own term, and serves nobody before that is applied. From then on it does its duties
+// entry of its own term, and serves no client before that is applied. Then it does its duties
 // in turn, until its term ends: it advances the group's time (tick), ends the waits of lost clients
 // (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
 // (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
@@ -31,8 +31,7 @@ const (
 	minTick = 20 * time.Millisecond
 	// A new leader warns if the group's time is more than aheadWarning ahead of its clock.
 	aheadWarning = time.Second
-	// inFlightEntries is how far a voter may seem to be behind that has kept up: entries whose
-	// answer is on its way.
+	// inFlightEntries is how far a voter may seem to lag only because its answers are in flight.
 	inFlightEntries = 64
 	// tickLagEntries is how far the safe index may fall behind before a tick tells it.
 	tickLagEntries = 64
@@ -41,7 +40,7 @@ const (
 // lead is the event loop of this member's leadership: it waits to become leader and
 // then does a leader's duties until it no longer is.
 func (g *Group) lead() {
-	silence := time.NewTimer(0) // of the next leader
+	silence := time.NewTimer(0) // runs from the end of a term until waits are abandoned
 	silence.Stop()
 	for {
 		select {
@@ -91,7 +90,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			return replica.LeaderChange{}
 		case c := <-g.replica.Leadership():
 			g.log.Info("no longer leading", "term", term)
-			g.dep.Events.Replaced() // what others write may be known here late, or never
+			g.dep.Events.Replaced() // this member may learn of the next leader's writes late, or never
 			return c
 		case t := <-g.transfers:
 			t.done <- g.transfer(t.ctx, t.to)
@@ -99,7 +98,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			done <- g.giveUp(ctx)
 		case <-changed:
 			r.duties(ctx)
-		case <-g.waited: // never later: clients may begin to wait all the time
+		case <-g.waited: // only ever shortens the timer, or new waiters could starve the duties
 			if wait := r.next(); wait < time.Until(due) {
 				dutiesIn(wait)
 			}
@@ -125,31 +124,31 @@ type leaderTerm struct {
 	term   uint64
 	since  map[string]time.Time // when it first saw each server in the configuration
 	quiet  gatesSeen            // with these gates and this map there was nothing to do
-	told   uint64               // the highest safe index that a tick of this term may have told
+	told   uint64               // the highest safe index proposed in this term
 	calls  busy                 // metadata calls
 	config busy                 // Raft configuration changes
 	wg     sync.WaitGroup
-	// answered is a version that the map had after the metadata group had heard of this term; 0: none
+	// answered is the map's version after this leader's ReportLeader; 0: not answered yet
 	answered atomic.Uint64
 
 	wanted   wanted       // the membership that a map asks for
 	wantedBy *slotmap.Map // that map; nil: none yet
 
-	unfinished bool // more gates, keys of slots that were shut, or evictions are to follow at once
+	unfinished bool // gate changes or evictions remain, so the next duties are due soon
 
-	stalled   time.Time // since when the disk is seen to stand still; zero: it does not
-	abandoned bool      // the clients that wait have been told of that
+	stalled   time.Time // since when the disk has stalled; zero: it has not
+	abandoned bool      // abandonWaits was called for this stall
 
-	// the disk has been full, or a hand-over because of it was tried; zero: it is not
+	// when the disk became full, or a hand-over was last tried for that reason; zero: not full
 	fullSince   time.Time
-	noSuccessor sync.Once // says in the log that nobody can take over from a full disk
-	comparing   busy      // the members' states
-	compared    time.Time // when that was begun last
+	noSuccessor sync.Once // logs that no member can take over from a full disk
+	comparing   busy      // compareStates is at work
+	compared    time.Time // when the latest comparison began
 	idlePace    idlePace
-	endingWaits busy      // their waits are being ended
-	retaking    busy      // slots that were on their way: claims.go
-	unclaimed   time.Time // since when there are such slots; zero: there are none
-	warned      time.Time // when the log was last told of them; guarded by retaking
+	endingWaits busy      // endLostWaits is at work
+	retaking    busy      // retake is at work
+	unclaimed   time.Time // since when there are missed releases (claims.go); zero: none
+	warned      time.Time // when retake last logged a warning; guarded by retaking
 }
 
 // busy admits one worker at a time.
@@ -212,12 +211,12 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	at, ok := machine.NextExpiry()
 	due := ok && at < g.clock.now(machine.Now()) // a key lives through its last millisecond
 	if due && g.keepExpired.Load() {
-		return // any tick would delete it
+		return // any tick would delete the expired key
 	}
 	idle := !due && r.idle(m)
 	behind := machine.SafeIndex() + tickLagEntries
 	if !due && !idle && (!g.hasWitness() || g.replica.LastIndex() < behind) {
-		return // no log is longer, so the safe index is not higher
+		return // no witness needs the safe index, or it cannot have advanced enough
 	}
 	safe := g.safeIndex()
 	if !due && !idle && safe < behind {
@@ -231,12 +230,12 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 
 // proposeTick deletes the keys that are past their time. It returns false if a script is running.
 func (g *Group) proposeTick(ctx context.Context, safe uint64) bool {
-	if !g.stateLock.acquire(stateLockTime) {
+	if !g.stateLock.lockWithin(stateLockTime) {
 		return false
 	}
-	defer g.stateLock.release()
+	defer g.stateLock.unlock()
 	data := fsm.EncodeTick(g.header(fsm.KindTick, g.seq.Add(1)), fsm.TickBody{SafeIndex: safe})
-	_ = g.proposeAndWait(ctx, data, "tick") // the next one says the same
+	_ = g.proposeAndWait(ctx, data, "tick") // a later tick makes up for a failure
 	return true
 }
 
@@ -251,7 +250,7 @@ func (g *Group) proposeAndWait(ctx context.Context, data []byte, what string) er
 	return err
 }
 
-// hasWitness reports whether somebody keeps the log until a tick releases it.
+// hasWitness reports whether the map gives the group a witness.
 func (g *Group) hasWitness() bool {
 	group := g.dep.Topology.Map().Group(g.opt.ID)
 	return group != nil && group.Witness != ""
@@ -277,7 +276,7 @@ func (g *Group) safeIndex() uint64 {
 	return safe
 }
 
-// hasSafe reports whether a server is known to have all that any leader has called safe.
+// hasSafe reports whether a server's log is known to reach every safe index announced so far.
 func (r *leaderTerm) hasSafe(server string) bool {
 	return r.g.replica.Matched(server) >= max(r.told, r.g.Machine().SafeIndex())
 }
@@ -334,7 +333,7 @@ func (r *leaderTerm) changeOf(
 			case err != nil && !errors.Is(err, context.Canceled):
 				level := slog.LevelWarn
 				if c.Kind == slotmap.KindReportLeader {
-					level = slog.LevelInfo // it only informs, and comes before a leader after a restart
+					level = slog.LevelInfo // harmless, and usual just after a restart
 				}
 				r.g.log.Log(ctx, level, "the metadata group did not take a change", "change", c.Kind,
 					"error", err)

@@ -25,9 +25,9 @@ import (
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
 // from after its election (upToDate).
 //
-// No node has two votes, as the witness and as a data member, or its loss could end a group of
-// four votes. So a witness goes to another node before its own becomes a member (admin.Replicate),
-// and comes to no node that has just left, if there are others.
+// No node has two votes, as the witness and as a data member, or its loss could end a group of four
+// votes. So a witness goes to another node before its node becomes a data member (admin.Replicate),
+// and is not placed on a node that has just left the group, if there is a choice.
 //
 // When a node is out of the configuration the leader tells the metadata group (removedMember,
 // formerMember). Only then may the node forget what it has: its vote may have been needed.
@@ -145,8 +145,8 @@ type wanted struct {
 	witness string   // "" none
 	leaving []string // servers of nodes that are being forgotten
 
-	nodes  map[string]bool // all servers that may come back: names of the map's nodes
-	placed bool            // the witness is named, or there is none to be expected
+	nodes  map[string]bool // both server ids of every node in the map: these may come back
+	placed bool            // the map names a witness, or will not place one
 }
 
 // want reads a group's membership from the map.
@@ -196,11 +196,11 @@ func removedMember(
 		if n == nil || !n.Leaving {
 			continue
 		}
-		holds := func(s replica.Server) bool {
+		ofNode := func(s replica.Server) bool {
 			return nodeOf(s.ID) == member && !slotmap.IsWitnessID(s.ID)
 		}
 		if !slices.ContainsFunc(have, func(c replica.Configuration) bool {
-			return slices.ContainsFunc(c.Servers, holds)
+			return slices.ContainsFunc(c.Servers, ofNode)
 		}) {
 			return member
 		}
@@ -219,11 +219,11 @@ func formerMember(
 		return ""
 	}
 	for _, node := range g.Former {
-		holds := func(s replica.Server) bool {
+		ofNode := func(s replica.Server) bool {
 			return nodeOf(s.ID) == node && s.ID != w.witness && !slices.Contains(w.data, s.ID)
 		}
 		if !slices.ContainsFunc(have, func(c replica.Configuration) bool {
-			return slices.ContainsFunc(c.Servers, holds)
+			return slices.ContainsFunc(c.Servers, ofNode)
 		}) {
 			return node
 		}
@@ -234,8 +234,8 @@ func formerMember(
 // peerState is what the leader knows of one server.
 type peerState struct {
 	lag   uint64
-	alive bool // it answers
-	dead  bool // it has not answered for long, nor since this leader knows it
+	alive bool // it has answered within the node time-out
+	dead  bool // not alive, and known to this leader for a node time-out at least
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying bool
 }
@@ -260,10 +260,10 @@ func peerStates(
 	return states
 }
 
-// nextStep decides the one change that brings the configuration closer to what is
-// wanted. Order: first out are servers that can never vote again, since they only weaken the
-// quorum; then data members come in, then the witness; then whoever else is not wanted goes,
-// where the group can spare the vote.
+// nextStep decides the one change that brings the configuration closer to what is wanted. Order:
+// first out are servers that can never vote again, since they only weaken the quorum; then data
+// members come in, then the witness; then the other unwanted servers go, where the group can spare
+// the vote.
 func nextStep(self string, have replica.Configuration, w wanted, peers map[string]peerState) step {
 	wantedIDs := append(slices.Clone(w.data), w.witness)
 	if w.witness == "" {
@@ -304,8 +304,8 @@ func nextStep(self string, have replica.Configuration, w wanted, peers map[strin
 
 // superseded reports whether the node of a server that is not wanted answers under another
 // incarnation: what the server had on its disk is lost, and its vote with it. If the new
-// incarnation got its vote first, the group would have four for a moment, one of them void,
-// and for good if the new one were lost in that moment.
+// incarnation got its vote first, a group of three would briefly have four voters, one of which can
+// never vote. Losing the new incarnation then would leave it without a majority.
 func superseded(id string, have replica.Configuration, peers map[string]peerState) bool {
 	node, incarnation, _ := slotmap.SplitServerID(id)
 	return slices.ContainsFunc(have.Servers, func(s replica.Server) bool {
@@ -335,7 +335,7 @@ func (w *wanted) complete(
 // cannot vote anyway. Servers that are being forgotten come next, before a witness that is no
 // longer needed: if the witness went first, the two remaining voters would tolerate no failure.
 func (w *wanted) removalOrder(unwanted []string) []string {
-	turn := func(id string) (n int) {
+	rank := func(id string) (n int) {
 		if w.nodes[id] {
 			n = 2
 		}
@@ -344,12 +344,12 @@ func (w *wanted) removalOrder(unwanted []string) []string {
 		}
 		return n
 	}
-	slices.SortStableFunc(unwanted, func(a, b string) int { return turn(a) - turn(b) })
+	slices.SortStableFunc(unwanted, func(a, b string) int { return rank(a) - rank(b) })
 	return unwanted
 }
 
-// canSpare reports whether the voters without one of them have a majority that is not dead. The
-// leader itself is never taken out.
+// canSpare reports whether a majority of the voters other than out is not dead. out is never the
+// leader itself.
 func canSpare(have replica.Configuration, out string, peers map[string]peerState) bool {
 	living := 0
 	for _, s := range have.Servers {
@@ -374,9 +374,7 @@ func nextData(self string, in map[string]bool, data []string, peers map[string]p
 	return step{}
 }
 
-// nextWitness brings the witness in once the voting data members are even in number, since
-// its vote would otherwise weaken the quorum it is there to save. It does not wait for that
-// while one is being forgotten, who may have to wait for that vote.
+// nextWitness adds the witness as a learner, or promotes it once it has caught up and may vote.
 func nextWitness(in map[string]bool, w wanted, peers map[string]peerState) step {
 	if w.witness == "" {
 		return step{}
@@ -392,7 +390,9 @@ func nextWitness(in map[string]bool, w wanted, peers map[string]peerState) step 
 	return step{}
 }
 
-// witnessMayVote reports whether it is time for the witness to vote.
+// witnessMayVote reports whether the voting data members are even in number; otherwise one more
+// vote would only enlarge the quorum. It is also true while a voting data member is being
+// forgotten, since its removal may have to wait for the witness's vote.
 func (w *wanted) witnessMayVote(in map[string]bool) bool {
 	return votes(in, w.data)%2 == 0 || votes(in, w.leavingData()) > 0
 }
@@ -412,8 +412,8 @@ func votes(in map[string]bool, servers []string) (n int) {
 	return n
 }
 
-// catchingUp reports whether a live data member is still on its way to its vote: then
-// servers that are to go stay a little longer, for their votes.
+// catchingUp reports whether a live data member has yet to be promoted. Unwanted servers stay until
+// then, since their votes may be needed.
 func catchingUp(in map[string]bool, data []string, peers map[string]peerState) bool {
 	for _, id := range data {
 		if !in[id] && (peers[id].alive || peers[id].copying) {

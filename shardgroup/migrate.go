@@ -34,7 +34,7 @@ import (
 //     the stage is complete for exactly this h. Clients are sent there.
 //  7. The source deletes its keys (gates.go, step 5 there).
 //
-// Whoever leads one of the groups goes on from what the map and its own log say, after any crash:
+// After any crash the next leader of either group continues from the map and its own log:
 //
 //   - A new leader of the target asks for the piece that is due by its log. Pieces have numbers, so
 //     one that is repeated, delayed or comes out of order has no effect, on either side.
@@ -71,34 +71,32 @@ import (
 // along, since a client may have seen that they are gone.
 
 const (
-	// pieceBytes is about how large a piece is. It is applied as a whole, and holds up other
-	// entries.
+	// pieceBytes is about how large a piece is. It is applied as a whole, and delays other entries.
 	pieceBytes = 256 << 10
-	// fewKeys is how many keys, and elements of large ones, may have changed since they were read
-	// when the slots are released; a KiB of any other key counts as one more. In a round all is sent
-	// that had changed when it began. Each time that this is hardly less than in the round before,
-	// since clients are quick, twice as many may be left; that happens fewKeyTimes at most.
+	// fewKeys is how many changed keys, and elements of large keys, may remain to be sent when the
+	// slots are released; each KiB of any other key counts as one more. A round sends all that had
+	// changed when it began. After each round that shrinks the remainder by less than a quarter the
+	// limit doubles, at most fewKeyTimes times.
 	fewKeys     = 1000
 	fewKeyTimes = 8
 	// releaseLimit is how long the slots may be released. After that they go back to the source.
 	releaseLimit = 5 * time.Second
 	// migrateTimeout bounds one call to the source.
 	migrateTimeout = 3 * time.Second
-	// migratePause is how long a step that has failed waits for the next.
+	// migratePause is the pause before a failed step is retried.
 	migratePause = 50 * time.Millisecond
-	// migrateAttempts is how often the slots are released in vain before the migration is given up,
-	// and migrateRest how long the source serves them at least after the first time. It is twice as
-	// long each time.
+	// migrateAttempts is how often released slots may return to the source before the migration
+	// fails. After the first return the source serves them for at least migrateRest; that time
+	// doubles with each further return.
 	migrateAttempts = 5
 	migrateRest     = time.Second
-	// queuePause is how long a migration of a queue waits before it begins, so that the next one
-	// gets more slots: each costs the same, be it of one slot or of a hundred.
+	// queuePause delays a migration of slotmap.QueueSlots, so that more slots gather for the next
+	// one: the fixed cost of a migration is the same for one slot as for a hundred.
 	queuePause = 100 * time.Millisecond
-	// giveWayLimit is how long the next piece waits at most while other slots change hands, and
-	// giveWayPoll how often it looks.
+	// giveWayLimit bounds the wait in giveWay, and giveWayPoll is its polling interval.
 	giveWayLimit = 200 * time.Millisecond
 	giveWayPoll  = 2 * time.Millisecond
-	// warnPause is how long a migration whose steps fail says nothing more in the log.
+	// warnPause is the shortest time between two warnings about the same lasting problem.
 	warnPause = 10 * time.Second
 	// toleratedAhead is how far the target's time may be ahead without an effect on expiries.
 	toleratedAhead = 100 * time.Millisecond
@@ -109,26 +107,27 @@ type arrivals struct {
 	mu  sync.Mutex // guards all
 	all map[string]*arrival
 
-	// settle is held by whoever completes a stage or gives up all slots (see Group.giveUp): what is
-	// given up must not get keys afterwards. It is held for as long as an entry takes, and a wait for
-	// a mutex would stop virtual time.
+	// settle is a lock that makes arrival.complete and Group.giveUp exclude each other: a group
+	// that has given up its slots must not get keys afterwards. It is a channel because it stays
+	// locked while an entry commits, and waiting for a mutex would stop a simulation's virtual
+	// time.
 	settle chan struct{} // capacity 1
 }
 
 // arrival is one migration to this group.
 type arrival struct {
-	g        *Group
-	id       string
-	round    int       // the latest one: see fewKeys
-	left     int       // how much was left when it began
-	vain     int       // how many rounds have left as much as those before them
-	returns  int       // how often the slots were released in vain, and
-	returned time.Time // when this leader has heard that last
+	g          *Group
+	id         string
+	round      int       // the latest round of the copying: see fewKeys
+	left       int       // keys and elements left when that round began
+	slowRounds int       // rounds that have hardly shrunk the remainder
+	returns    int       // how often the slots have returned to the source
+	returned   time.Time // when this leader learned of the latest return
 
 	mu       sync.Mutex // guards the rest
 	progress Progress
 	meter    meter
-	warned   time.Time // when the log was last told of a step that has failed
+	warned   time.Time // when a failed step was last logged
 }
 
 // Progress is how far the copying of a migration is.
@@ -145,15 +144,15 @@ type Progress struct {
 // meter measures how many bytes come in a second.
 type meter struct {
 	since time.Time
-	bytes int64 // since then
-	rate  int64 // before
+	bytes int64 // counted in the present interval
+	rate  int64 // of the previous interval
 }
 
 // meterTime is for how long a meter counts before it shows another rate.
 const meterTime = 2 * time.Second
 
-// add counts bytes, and returns the rate. The first ones only start the clock: nobody knows how
-// long they took.
+// add counts bytes, and returns the rate. The first call only starts the clock, since it is unknown
+// how long its bytes took.
 func (m *meter) add(bytes int) int64 {
 	if m.since.IsZero() {
 		m.since = time.Now()
@@ -262,8 +261,8 @@ func (a *arrival) run(ctx context.Context) {
 	}
 }
 
-// note keeps why a step has failed, if it has, and tells the log of it now and then: a master that
-// is down may be so for days.
+// note records the outcome of a step in the progress. It logs a failure at most once in warnPause,
+// since the source may be down for days.
 func (a *arrival) note(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -292,7 +291,7 @@ func (g *Group) stage(id string) (s fsm.StageInfo, ok bool) {
 	return all[i], true
 }
 
-// step does what is due by the map and the log.
+// step takes the next step of the migration, as the map and the stage determine it.
 func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migration) error {
 	stage, _ := a.g.stage(a.id)
 	releasing := mig.Phase == slotmap.MigrationReleasing
@@ -357,13 +356,13 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 // nearlyAll reports whether the slots should be released now: clients wait while the rest is sent.
 func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 	if !answer.All {
-		a.round, a.vain = 0, 0
+		a.round, a.slowRounds = 0, 0
 		return false
 	}
 	left := answer.Left + answer.Elements
 	if answer.Rounds != a.round {
 		if a.round > 0 && 4*left > 3*a.left {
-			a.vain++
+			a.slowRounds++
 		}
 		a.round, a.left = answer.Rounds, left
 	}
@@ -373,22 +372,22 @@ func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 	if a.returns > 0 && time.Since(a.returned) < migrateRest<<(a.returns-1) {
 		return false
 	}
-	return left <= fewKeys<<min(a.vain, fewKeyTimes)
+	return left <= fewKeys<<min(a.slowRounds, fewKeyTimes)
 }
 
-// awaitGC waits while this node collects garbage. Pieces are much to allocate, and so are the pages
-// that writes copy after a large key was cloned.
+// awaitGC waits while this node collects garbage. A migration allocates a lot: its pieces, and the
+// pages that writes copy after a large key was cloned.
 func (g *Group) awaitGC(ctx context.Context) {
 	if g.dep.AwaitGC != nil {
 		g.dep.AwaitGC(ctx)
 	}
 }
 
-// giveWay waits while other slots change hands to this group: clients wait for them, and each piece
-// of others makes that longer.
+// giveWay delays the next piece while another migration to this group is in its hand-over. Clients
+// are waiting for those slots, and each piece of this migration would prolong their wait.
 func (a *arrival) giveWay(ctx context.Context) {
 	changing := func() bool {
-		return changeHands(a.g.dep.Topology.Map(), a.g.opt.ID, a.g.Machine(), a.id)
+		return otherHandoverActive(a.g.dep.Topology.Map(), a.g.opt.ID, a.g.Machine(), a.id)
 	}
 	for began := time.Now(); time.Since(began) < giveWayLimit && changing(); {
 		select {
@@ -399,14 +398,16 @@ func (a *arrival) giveWay(ctx context.Context) {
 	}
 }
 
-// changeHands reports whether slots of another migration than this one are released for a group,
-// which does not serve them yet.
-func changeHands(m *slotmap.Map, id slotmap.GroupID, machine gateView, migration string) bool {
+// otherHandoverActive reports whether a migration to group id, other than the given one, has begun
+// its hand-over, and the group does not serve its slots yet.
+func otherHandoverActive(
+	m *slotmap.Map, id slotmap.GroupID, machine gateView, migration string,
+) bool {
 	return slices.ContainsFunc(m.Migrations(), func(o *slotmap.Migration) bool {
 		first := o.Slots[0].Start // the gates of all are opened together
 		return o.To == id && o.ID != migration && (o.Phase == slotmap.MigrationReleasing ||
 			o.Phase == slotmap.MigrationDone &&
-				unattached(m, id, machine, []slotmap.Range{{Start: first, End: first}}))
+				awaitsAcquire(m, id, machine, []slotmap.Range{{Start: first, End: first}}))
 	})
 }
 
@@ -467,20 +468,20 @@ func (a *arrival) ask(
 func (a *arrival) begin(
 	ctx context.Context, m *slotmap.Map, mig *slotmap.Migration, answer *exportAnswer,
 ) error {
-	if answer.Number > 0 { // its pieces went to somebody else
+	if answer.Number > 0 { // this copying has sent pieces that the stage lacks
 		again := exportRequest{Migration: a.id, Instead: answer.Copying}
 		var err error
 		if answer, err = a.ask(ctx, m, mig, &again); err != nil {
 			return err
 		}
 	}
-	later := a.g.now() - answer.Now // a slow answer makes it more, never less
+	later := a.g.now() - answer.Now // a slow answer can only delay expiries
 	if later < toleratedAhead.Milliseconds() {
 		later = 0
 	}
 	bytes := answer.Bytes
 	if _, again := a.g.stage(a.id); again {
-		bytes = 0 // what the stage has takes the room already
+		bytes = 0 // the old stage's keys are counted as used memory already
 	}
 	if !a.g.Machine().HasRoom(bytes) {
 		return a.fail(ctx, noMemory)
@@ -534,8 +535,8 @@ func (a *arrival) complete(
 	case stage.Handoff != mig.Handoff:
 		a.g.log.Error("THE KEYS OF A MIGRATION ARE NOT ALL THERE, or too many: they are copied again",
 			"migration", a.id, "source", answer.Total.Keys, "target", stage.Keys)
-		// Without a stage a new copying begins. This one would go on with what changes, and never
-		// heal.
+		// Dropping the stage forces a new copying. The present one would only send further changes,
+		// which cannot repair the difference.
 		err := a.stage(ctx, &fsm.StageChange{Step: fsm.StageDrop, Copying: answer.Copying})
 		if err != nil {
 			return err
@@ -573,10 +574,10 @@ func (a *arrival) stage(ctx context.Context, c *fsm.StageChange) error {
 }
 
 func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
-	if !g.stateLock.acquire(g.opt.RequestTimeout) {
+	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
 		return errScriptsRun
 	}
-	defer g.stateLock.release()
+	defer g.stateLock.unlock()
 	before, after := stageSteps(c.Step)
 	g.at(before)
 	data := fsm.EncodeStage(g.header(fsm.KindStage, g.seq.Add(1)), c)
@@ -599,7 +600,7 @@ func (r *leaderTerm) salvageStages(ctx context.Context, m *slotmap.Map) (done bo
 	for _, s := range r.g.Machine().Stages() {
 		mig := m.Migration(s.Migration)
 		if s.Handoff != 0 || mig == nil || mig.Phase != slotmap.MigrationDone || mig.To != r.g.opt.ID ||
-			!unattached(m, r.g.opt.ID, r.g.Machine(), s.Slots) {
+			!awaitsAcquire(m, r.g.opt.ID, r.g.Machine(), s.Slots) {
 			continue
 		}
 		r.g.log.Error("KEYS OF SLOTS THAT HAVE JUST COME MAY BE LOST, since the end of the log is: the "+
@@ -614,7 +615,7 @@ func (r *leaderTerm) salvageStages(ctx context.Context, m *slotmap.Map) (done bo
 	return true
 }
 
-// dropStages ends the stages that nobody needs any more.
+// dropStages drops the stages that are no longer needed.
 func (r *leaderTerm) dropStages(ctx context.Context, m *slotmap.Map) {
 	for _, s := range r.g.Machine().Stages() {
 		if stageIsOver(m, r.g.opt.ID, s, r.g.Machine()) {
@@ -625,19 +626,21 @@ func (r *leaderTerm) dropStages(ctx context.Context, m *slotmap.Map) {
 	}
 }
 
-// stageIsOver reports whether a stage's keys are in their places, or will never be.
+// stageIsOver reports whether a stage's keys have moved into their slots, or never will.
 func stageIsOver(m *slotmap.Map, id slotmap.GroupID, s fsm.StageInfo, machine gateView) bool {
 	mig := m.Migration(s.Migration)
 	if m.Version < s.Version || mig != nil && mig.Phase.Active() && mig.To == id {
 		return false
 	}
 	return s.Handoff == 0 ||
-		!unattached(m, id, machine, s.Slots) && len(stranded(m, machine, s)) == 0
+		!awaitsAcquire(m, id, machine, s.Slots) && len(strandedSlots(m, machine, s)) == 0
 }
 
-// unattached reports whether one of the slots is the group's by a migration, and its gate has not
-// taken the keys along yet.
-func unattached(m *slotmap.Map, id slotmap.GroupID, machine gateView, slots []slotmap.Range) bool {
+// awaitsAcquire reports whether a migration has given one of the slots to the group, and the group
+// has yet to acquire it with its staged keys.
+func awaitsAcquire(
+	m *slotmap.Map, id slotmap.GroupID, machine gateView, slots []slotmap.Range,
+) bool {
 	for slot := range slotmap.SlotsOf(slots) {
 		if m.Owner(slot) != id || m.CameBy(slot) == 0 {
 			continue

@@ -32,9 +32,9 @@ const (
 	exportMethod = "export"
 	// exportWait is how long a request waits for something to answer.
 	exportWait = 200 * time.Millisecond
-	// exportPoll is how often it looks meanwhile.
+	// exportPoll is the polling interval of that wait.
 	exportPoll = time.Millisecond
-	// exportIdle is after how long a copying ends that nobody asks for: it costs memory.
+	// exportIdle is how long a copying is kept without requests: it costs memory.
 	exportIdle = 30 * time.Second
 	// spareBytes is how much more the names of changed keys may take than the keys of the slots, if no
 	// piece was sent for exportIdle: the migration is paused, or the target's disk is full.
@@ -48,9 +48,9 @@ type exportRequest struct {
 	Number    uint64 `json:"number,omitempty"`  // of the piece
 	Handoff   uint64 `json:"handoff,omitempty"` // not 0: the slots are being released with this epoch
 	Instead   uint64 `json:"instead,omitempty"` // begin a new copying, if this one is going on
-	Keys      int    `json:"keys,omitempty"`    // that the target has, for people
+	Keys      int    `json:"keys,omitempty"`    // how many the target has, for Progress
 
-	// Not 0: for more of this long answer, from this byte on (fetchAll).
+	// If Portion is not 0, the request is for that long answer from byte From on (fetchAll).
 	Portion uint64 `json:"portion,omitempty"`
 	From    int    `json:"from,omitempty"`
 }
@@ -60,22 +60,23 @@ func (r *exportRequest) encode() []byte {
 	return b
 }
 
-// exportAnswer stands before the keys: its length in four bytes, itself, and they.
+// exportAnswer answers an exportRequest. On the wire: the length of its JSON in four bytes, the
+// JSON, and the keys.
 type exportAnswer struct {
-	Copying uint64 `json:"copying"`          // the one that is going on
+	Copying uint64 `json:"copying"`          // the source's present copying
 	Number  uint64 `json:"number,omitempty"` // of its latest piece, 0: there was none
 	Now     int64  `json:"now"`              // the source's time
 	Keys    int    `json:"keys,omitempty"`   // that the slots have
 	Bytes   int64  `json:"bytes,omitempty"`  // that they take, if a copying is to begin
 	Left    int    `json:"left,omitempty"`   // keys that have changed since they were read
-	// Elements of large ones that are to be sent because of that, about.
+	// Elements estimates how many changed elements of large keys remain to be sent.
 	Elements int              `json:"elements,omitempty"`
 	All      bool             `json:"all,omitempty"`    // all keys were read once
 	Rounds   int              `json:"rounds,omitempty"` // fsm.Export.Rounds
-	Piece    bool             `json:"piece,omitempty"`  // this is piece Number, be it without keys
-	Total    *fsm.ExportTotal `json:"total,omitempty"`  // and the last one
+	Piece    bool             `json:"piece,omitempty"`  // this is piece Number, even if empty
+	Total    *fsm.ExportTotal `json:"total,omitempty"`  // set on the last piece
 
-	// Size is not 0 if this is a portion of an answer that is so long.
+	// If Size is not 0, this is a portion of a long answer of Size bytes.
 	Portion uint64 `json:"portion,omitempty"`
 	From    int    `json:"from,omitempty"`
 	Size    int    `json:"size,omitempty"`
@@ -207,7 +208,7 @@ func (g *Group) awaitDeparture(ctx context.Context, id string) *slotmap.Migratio
 	}
 }
 
-// note keeps how far the copying is, for people.
+// note updates the Progress of a copying.
 func (ds *departures) note(d *departure, r *exportRequest, a *exportAnswer) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -239,7 +240,8 @@ func slotBytes(m *fsm.Machine, slots []slotmap.Range) (n int64) {
 	return n
 }
 
-// errNotYetOurs is returned while the keys of slots that have come themselves are in a stage.
+// errNotYetOurs is returned while the slots' keys are still in the stage of an earlier migration to
+// this group.
 var errNotYetOurs = errors.New("these slots have not arrived here themselves yet")
 
 // get returns the copying of a migration that is going on, or begins one.
@@ -255,7 +257,7 @@ func (ds *departures) get(
 	if d != nil && d.copying != instead && d.machine == machine && !d.export.Broken() {
 		return d, nil
 	}
-	if unattached(g.dep.Topology.Map(), g.opt.ID, machine, mig.Slots) {
+	if awaitsAcquire(g.dep.Topology.Map(), g.opt.ID, machine, mig.Slots) {
 		return nil, errNotYetOurs
 	}
 	if g.MayHaveLeft(mig.Slots) {
@@ -291,7 +293,7 @@ func (d *departure) close() {
 // send it waits a moment for it, without the lock: the leader's duties need that too.
 func (d *departure) answer(ctx context.Context, r *exportRequest) (*exportAnswer, error) {
 	for began := time.Now(); ; {
-		a, more, err := d.look(r)
+		a, more, err := d.tryAnswer(r)
 		if !more || time.Since(began) > exportWait {
 			return a, err
 		}
@@ -303,11 +305,11 @@ func (d *departure) answer(ctx context.Context, r *exportRequest) (*exportAnswer
 	}
 }
 
-// look is answer at this moment. more says that there may soon be something to send.
+// tryAnswer is answer without waiting. more says that there may soon be something to send.
 //
 // A piece that is not due does not keep the copying alive: the target may have lost the end of its
 // log (appendfsync everysec), and would ask for that piece for ever.
-func (d *departure) look(r *exportRequest) (a *exportAnswer, more bool, err error) {
+func (d *departure) tryAnswer(r *exportRequest) (a *exportAnswer, more bool, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	known, latest := r.Copying == d.copying, d.latest.Number
@@ -321,22 +323,22 @@ func (d *departure) look(r *exportRequest) (a *exportAnswer, more bool, err erro
 	case !known:
 		return &exportAnswer{Copying: d.copying, Number: latest}, false, nil
 	case r.Number == latest:
-		return d.again(r), false, nil
+		return d.repeatLatest(r), false, nil
 	}
 	a = d.next(r)
 	return a, !a.Piece && r.Handoff != 0, nil
 }
 
-// again returns the latest piece once more: the target may have it from the first answer, or have
-// it yet to come. So it takes no changes along, which are in the next one. It may be the last piece
-// now, or be that no more, since the source serves the slots again.
-func (d *departure) again(r *exportRequest) *exportAnswer {
+// repeatLatest returns the latest piece once more. The target may stage either copy of the piece,
+// so newer changes are left for the next piece. Whether this is the last piece is decided anew: the
+// slots may have been released since, or returned to the source.
+func (d *departure) repeatLatest(r *exportRequest) *exportAnswer {
 	a := d.latest
 	a.Total = nil
 	if a.Piece && r.Handoff != 0 {
 		d.count(&a, r.Handoff)
 	}
-	d.left(&a)
+	d.setRemainder(&a)
 	return &a
 }
 
@@ -352,15 +354,15 @@ func (d *departure) next(r *exportRequest) *exportAnswer {
 	default:
 		d.export.Count()
 	}
-	d.left(&a)
+	d.setRemainder(&a)
 	if a.Piece = len(a.keys) > 0 || a.Total != nil; a.Piece {
 		d.latest, d.sent = a, time.Now()
 	}
 	return &a
 }
 
-// left says how much is left after a piece.
-func (d *departure) left(a *exportAnswer) {
+// setRemainder records in a how much remains to be sent.
+func (d *departure) setRemainder(a *exportAnswer) {
 	a.Left, a.Elements, a.All = d.export.Left()
 	a.Rounds = d.export.Rounds()
 }
@@ -372,7 +374,7 @@ func (d *departure) count(a *exportAnswer, handoff uint64) {
 	}
 }
 
-// tidy ends the copyings that nobody needs any more.
+// tidy ends the copyings whose migration is over, and those that are idle or outgrown.
 func (ds *departures) tidy(m *slotmap.Map, id slotmap.GroupID) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -397,9 +399,9 @@ func (d *departure) idle() bool {
 	return time.Since(d.used) > exportIdle
 }
 
-// outgrown reports whether the copying stands still, and the names of keys that have changed since
-// take more memory than the keys. Keys that were deleted count, so there would be more and more.
-// When it goes on all keys are copied anew.
+// outgrown reports whether the copying has stalled, and its list of changed keys takes more memory
+// than the slots themselves. The list includes deleted keys, so it could grow without bound. If the
+// migration resumes, all keys are copied anew.
 func (d *departure) outgrown(slots []slotmap.Range) bool {
 	d.mu.Lock()
 	stands := time.Since(d.sent) > exportIdle
@@ -441,7 +443,7 @@ var errPortion = errors.New("shardgroup: this answer is over")
 
 // longAnswer is the latest answer of a copying that takes several calls.
 type longAnswer struct {
-	number uint64 // counts them
+	number uint64 // grows with each long answer
 	body   []byte
 }
 
@@ -478,7 +480,8 @@ func (d *departure) portion(from int) ([]byte, error) {
 	return part.encode()
 }
 
-// fetchAll asks for an answer, and for all that belongs to it. call makes one call.
+// fetchAll sends a request by call and returns the whole answer, fetching all portions of a long
+// one.
 func fetchAll(
 	ctx context.Context, r *exportRequest,
 	call func(context.Context, *exportRequest) (*exportAnswer, error),

@@ -7,7 +7,7 @@ import (
 )
 
 // MigrationStep is a moment in the life of a migration (migrate.go), at which a test may kill, stop
-// or delay somebody. The steps stand in their order; those of copying repeat.
+// or delay a node. The steps stand in their order; those of copying repeat.
 type MigrationStep string
 
 // The steps of a migration, each named for what is just about to happen, or has just happened, on
@@ -75,7 +75,7 @@ func (g *Group) transferKeys(
 	return send(ctx)
 }
 
-// stageSteps are those before and after an entry of a stage.
+// stageSteps returns the probe's steps before and after an entry that changes a stage.
 func stageSteps(s fsm.StageStep) (before, after MigrationStep) {
 	switch s {
 	case fsm.StageBegin:
@@ -90,7 +90,8 @@ func stageSteps(s fsm.StageStep) (before, after MigrationStep) {
 	return StepDrop, StepDropped
 }
 
-// gateSteps are those before and after an entry of gates; "" if it is part of no migration.
+// gateSteps returns the probe's steps before and after an entry that changes gates; "" if a
+// migration makes no such change.
 func gateSteps(changes []fsm.GateChange) (before, after MigrationStep) {
 	for _, c := range changes {
 		switch {

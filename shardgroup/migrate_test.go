@@ -302,10 +302,10 @@ func TestOtherKeysGiveWay(t *testing.T) {
 	gates := gateTable{}
 	check := func(when string, want bool) {
 		t.Helper()
-		if got := changeHands(m, here, gates, "another"); got != want {
+		if got := otherHandoverActive(m, here, gates, "another"); got != want {
 			t.Errorf("%s: others give way: %v", when, got)
 		}
-		if changeHands(m, here, gates, "m") || changeHands(m, there, gates, "another") {
+		if otherHandoverActive(m, here, gates, "m") || otherHandoverActive(m, there, gates, "another") {
 			t.Errorf("%s: the migration itself gives way, or those to its source", when)
 		}
 	}
@@ -387,7 +387,7 @@ func TestSlotsWaitForTheirSalvagedKeys(t *testing.T) {
 			t.Fatalf("FLUSHDB answers %q, %v", got, err)
 		}
 		time.Sleep(l.opt.RequestTimeout + time.Millisecond)
-		l.stateLock.release()
+		l.stateLock.unlock()
 		g.until("the slot is open", func() bool {
 			gate, _ := l.Machine().Gate(0)
 			return gate == fsm.GateOwned

@@ -8,13 +8,14 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 )
 
-// pending is one request on its way through consensus. Its owner waits in Do, or is told
-// (Submit); it is finished exactly once: by whoever takes it out of the queue, by the
-// applier if that has claimed the request, else by whoever abandons the request.
+// pending is one request on its way through consensus. Its owner waits in Do, or gets a callback
+// (Submit). It is finished exactly once. Before it is proposed, that is up to the goroutine that
+// takes it out of the queue. Afterwards it is up to the applier if that claims the request, and
+// otherwise to the goroutine whose Request.Abandon succeeds.
 type pending struct {
 	req   *fsm.Request
 	done  chan error      // capacity 1
-	tell  func(err error) // called instead, if nobody waits; it returns at once
+	tell  func(err error) // Submit's callback, used instead of done; must not block
 	since time.Time
 }
 
@@ -33,21 +34,22 @@ func finishAll(ps []*pending, err error) {
 	}
 }
 
-// queue holds the requests that no entry carries yet, in order of arrival. One entry
-// is made at a time: arm tells how many requests make the next one; whoever adds the
-// last of them gets all and makes it, and nobody gets any until arm is called again.
+// queue holds the requests that no entry carries yet, in order of arrival. One entry is made at a
+// time: arm sets how many requests complete the next entry. The call of add that reaches this
+// number returns them all, and its caller makes the entry. After that add returns none until arm is
+// called again.
 type queue struct {
-	mu     sync.Mutex // guards what follows
-	items  []*pending
-	spare  []*pending // memory for items
-	need   int        // requests that complete an entry; 0: one is being made or in flight
-	marked bool       // mark was called since the last arm
-	back   int        // requests that have come since
-	closed bool
+	mu       sync.Mutex // guards what follows
+	items    []*pending
+	spare    []*pending // memory for items
+	need     int        // requests that complete an entry; 0: one is being made or in flight
+	counting bool       // countArrivals was called since the last arm
+	arrived  int        // requests added since that call
+	closed   bool
 
-	// waits is called, with the lock held, when requests begin to wait for others to make an entry
-	// with them. Nil: nobody asks.
-	waits func()
+	// onWait, if not nil, is called with mu held when an armed queue first has requests, but too
+	// few for an entry.
+	onWait func()
 }
 
 // add appends ps and returns the requests of an entry if they are complete; false
@@ -60,21 +62,21 @@ func (q *queue) add(ps ...*pending) (entry []*pending, ok bool) {
 	}
 	first := len(q.items) == 0
 	q.items = append(q.items, ps...)
-	if q.marked {
-		q.back += len(ps)
+	if q.counting {
+		q.arrived += len(ps)
 	}
 	if q.need == 0 || len(q.items) < q.need {
 		if first && q.need > 0 {
-			q.tellWaits()
+			q.notifyWait()
 		}
 		return nil, true
 	}
 	return q.take(), true
 }
 
-func (q *queue) tellWaits() {
-	if q.waits != nil {
-		q.waits()
+func (q *queue) notifyWait() {
+	if q.onWait != nil {
+		q.onWait()
 	}
 }
 
@@ -85,22 +87,23 @@ func (q *queue) take() []*pending {
 	return entry
 }
 
-// mark is called before the clients of an entry are answered. Requests that they send before arm is
-// called count as new arrivals, so that arm does not wait for these clients a second time.
-func (q *queue) mark() {
+// countArrivals is called before the clients of an entry are answered. Requests that they send
+// before arm is called count as new arrivals, so that arm does not wait for these clients a second
+// time.
+func (q *queue) countArrivals() {
 	q.mu.Lock()
-	q.marked, q.back = true, 0
+	q.counting, q.arrived = true, 0
 	q.mu.Unlock()
 }
 
 // arm allows the next entry. more is the number of new requests that complete it, counted from the
-// last mark or, without one, from this call. arm returns the requests if they are complete already,
-// and how many waited; false means that the queue is closed.
+// last countArrivals or, without one, from this call. arm returns the requests if they are complete
+// already, and how many waited; false means that the queue is closed.
 func (q *queue) arm(more int) (entry []*pending, waited int, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	waited = max(0, len(q.items)-q.back)
-	q.marked, q.back = false, 0
+	waited = max(0, len(q.items)-q.arrived)
+	q.counting, q.arrived = false, 0
 	q.need = max(1, waited+more)
 	if q.closed {
 		return nil, waited, false
@@ -108,13 +111,13 @@ func (q *queue) arm(more int) (entry []*pending, waited int, ok bool) {
 	if len(q.items) >= q.need {
 		entry = q.take()
 	} else if len(q.items) > 0 {
-		q.tellWaits()
+		q.notifyWait()
 	}
 	return entry, waited, true
 }
 
-// takeArmed returns the requests that wait, for the entry that arm has allowed; none, if somebody
-// has made that entry already.
+// takeArmed returns the requests that wait, for the entry that arm has allowed; none, if a caller
+// of add has made that entry already.
 func (q *queue) takeArmed() []*pending {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -142,7 +145,7 @@ func (q *queue) putBack(ps []*pending) bool {
 	first := len(q.items) == 0
 	q.items = slices.Concat(ps, q.items)
 	if first && q.need > 0 {
-		q.tellWaits()
+		q.notifyWait()
 	}
 	return true
 }

@@ -54,7 +54,7 @@ func TestQueueMakesOneEntryAtATime(t *testing.T) {
 func TestQueueMark(t *testing.T) {
 	q, ps := &queue{}, somePendings(5)
 	q.addQuietly(t, ps[0]) // somebody else's, while the entry is on its way
-	q.mark()
+	q.countArrivals()
 	q.addQuietly(t, ps[1:3]...)
 	if entry, waited, _ := q.arm(3); entry != nil || waited != 1 {
 		t.Fatalf("entry of %d, waited %d", len(entry), waited)
@@ -62,7 +62,7 @@ func TestQueueMark(t *testing.T) {
 	if entry, _ := q.add(ps[3]); !slices.Equal(entry, ps[:4]) {
 		t.Fatalf("entry of %d", len(entry))
 	}
-	q.mark()
+	q.countArrivals()
 	q.addQuietly(t, ps[4])
 	if entry, waited, _ := q.arm(1); waited != 0 || !slices.Equal(entry, ps[4:]) {
 		t.Fatalf("the only client was back: entry of %d, waited %d", len(entry), waited)
@@ -92,7 +92,7 @@ func TestQueueHurry(t *testing.T) {
 // The time for which requests wait for others counts from when one of them waits.
 func TestQueueTellsWhenRequestsWait(t *testing.T) {
 	told := 0
-	q, ps := &queue{waits: func() { told++ }}, somePendings(6)
+	q, ps := &queue{onWait: func() { told++ }}, somePendings(6)
 	expect := func(n int, when string) {
 		t.Helper()
 		if told != n {
@@ -170,7 +170,7 @@ func TestQueueLosesNothing(t *testing.T) {
 	made := make(chan []*pending, 1)
 	timer := time.NewTimer(time.Hour) // ends the wait for others, as the commit loop's does
 	timer.Stop()
-	q.waits = func() { timer.Reset(time.Millisecond) }
+	q.onWait = func() { timer.Reset(time.Millisecond) }
 	var wg sync.WaitGroup
 	for range adders {
 		wg.Go(func() {
@@ -219,7 +219,7 @@ func TestExpireAfterPauses(t *testing.T) {
 			if _, ok := g.queue.add(p); !ok {
 				t.Fatal("the queue is closed")
 			}
-			g.tellExpire()
+			g.wakeExpire()
 			if err := <-p.done; !errors.Is(err, ErrNoQuorum) {
 				t.Errorf("after %v: %v", pause, err)
 			}

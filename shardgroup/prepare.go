@@ -49,8 +49,8 @@ func (g *Group) Prepare(ctx context.Context, op *fsm.Op) {
 	}
 }
 
-// prepareEverywhere reports whether there is nothing more to do: the value is right, or there is
-// none.
+// prepareEverywhere has all data members compute the value once. It returns false if the keys have
+// changed meanwhile, so that the value is stale.
 func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
@@ -63,7 +63,7 @@ func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
 	var others sync.WaitGroup
 	for _, id := range w.data {
 		if id != g.opt.ServerID {
-			others.Go(func() { _, _ = g.call(asking, id, prepareMethod, request) }) // see above
+			others.Go(func() { _, _ = g.call(asking, id, prepareMethod, request) }) // may fail
 		}
 	}
 	current := g.prepare(machine, op)
@@ -84,8 +84,8 @@ func (g *Group) prepare(machine *fsm.Machine, op *fsm.Op) (current func() bool) 
 	return current
 }
 
-// servePrepare makes a value for the leader, which had applied the entry with the index that comes
-// first.
+// servePrepare computes a value at the leader's request. The body has the leader's applied index,
+// which this member waits for, and then the write.
 func (g *Group) servePrepare(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	if g.member == nil || !g.isDataMember(from) || len(body) < 8 {
 		return nil, ErrNotOwned
@@ -93,7 +93,7 @@ func (g *Group) servePrepare(ctx context.Context, from bus.Identity, body []byte
 	if !g.member.waitApplied(binary.BigEndian.Uint64(body), ctx.Done()) {
 		return nil, ctx.Err()
 	}
-	select { // a slower member than the leader would make more and more of them at the same time
+	select { // one at a time, or they would pile up on a member that is slower than the leader
 	case g.preparing <- struct{}{}:
 		defer func() { <-g.preparing }()
 	case <-ctx.Done():

@@ -64,9 +64,10 @@ func (g *Group) proved(ctx context.Context, look func() bool) error {
 	return nil
 }
 
-// caughtUp waits until this leader has applied whatever a replica can have shown by now. As a rule
-// there is nothing to wait for: entries follow one after the other, each with the news that the one
-// before is committed. A disk that stands still can stop the applying of an entry, though.
+// caughtUp waits until this leader has applied every entry that it has announced as committed,
+// since a client may have read that entry's writes on a replica. Usually there is no wait: a commit
+// is announced with the next entry, which is made after the previous one is applied. But a stalled
+// disk can delay the applying.
 func (g *Group) caughtUp(ctx context.Context) bool {
 	index := g.replica.UnappliedCommit()
 	if index == 0 {
@@ -119,20 +120,20 @@ func (g *Group) countLong(more int) {
 	}
 }
 
-// readBy is Read with another way to look at the state than view.
+// readBy is Read with the function that runs the command as a parameter.
 func (g *Group) readBy(
 	ctx context.Context, op *fsm.Op, w *resp.Writer,
 	view func(*fsm.Op, *resp.Writer) fsm.ViewResult,
 ) error {
-	mark, seen := w.Len(), fsm.Served
+	start, seen := w.Len(), fsm.Served
 	err := g.proved(ctx, func() bool {
-		w.Truncate(mark)
+		w.Truncate(start)
 		seen = view(op, w)
 		return seen == fsm.Served
 	})
 	switch {
 	case err != nil:
-		w.Truncate(mark)
+		w.Truncate(start)
 		return err
 	case seen == fsm.NotOwned:
 		return ErrNotOwned
@@ -152,9 +153,9 @@ func (g *Group) Peek(op *fsm.Op, w *resp.Writer, now int64) (term uint64, ok boo
 	if !ok || g.opt.Reads() != ReadLease || g.replica.UnappliedCommit() != 0 {
 		return 0, false
 	}
-	mark := w.Len()
+	start := w.Len()
 	if g.member.machine.Load().Glance(op, w, now) != fsm.Served {
-		w.Truncate(mark)
+		w.Truncate(start)
 		return 0, false
 	}
 	return term, true
@@ -173,7 +174,7 @@ func (g *Group) Holds(term uint64) bool {
 // readByTick serves a read that met an expired key: the read runs with the next entry, whose time
 // lets the key expire on every member alike.
 func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
-	if g.keepExpired.Load() { // nobody else deletes it
+	if g.keepExpired.Load() { // the leader's duties propose no tick for the key
 		g.proposeTick(ctx, g.Machine().SafeIndex())
 	}
 	// The applier may still look at the request after Do has given up, when the connection has

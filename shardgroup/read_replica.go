@@ -71,43 +71,43 @@ func (g *Group) ReadStale(ctx context.Context, op *fsm.Op, w *resp.Writer) error
 	}) {
 	case fsm.NotOwned:
 		return ErrNotOwned
-	case fsm.Busy: // it led until now, and a script is still running
+	case fsm.Busy: // this member led until now, and still runs a script
 		return ErrBusy
 	}
 	return nil
 }
 
 // GlanceReplica runs a quick read-only command on what this member has, if it has applied index,
-// for a caller that must not be held up. False: nothing was written.
+// for a caller that must not block. False: nothing was written.
 func (g *Group) GlanceReplica(op *fsm.Op, w *resp.Writer, index uint64) bool {
 	if !g.HasState() {
 		return false
 	}
-	mark := w.Len()
+	start := w.Len()
 	if g.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
 		if m.Applied() < index {
 			return fsm.Busy
 		}
 		return m.Glance(op, w, now)
 	}) != fsm.Served {
-		w.Truncate(mark)
+		w.Truncate(start)
 		return false
 	}
 	return true
 }
 
-// viewReplica looks at the state by the present time, and again by the state's own where a key has
-// expired since: only the leader lets keys expire.
+// viewReplica runs view at the wall clock's time. If that meets an expired key, it runs view again
+// at the time of the last applied entry: only the leader lets keys expire.
 func (g *Group) viewReplica(
 	w *resp.Writer, view func(m *fsm.Machine, now int64) fsm.ViewResult,
 ) fsm.ViewResult {
-	machine, mark := g.member.machine.Load(), w.Len()
+	machine, start := g.member.machine.Load(), w.Len()
 	if machine.Applied() == 0 { // a snapshot is about to be loaded
 		return fsm.NotOwned
 	}
 	res := view(machine, time.Now().UnixMilli())
 	if res == fsm.NeedTick {
-		w.Truncate(mark)
+		w.Truncate(start)
 		res = view(machine, machine.Now())
 	}
 	return res
@@ -116,8 +116,8 @@ func (g *Group) viewReplica(
 // readIndexes lets concurrent reads on a replica share calls for the read index.
 type readIndexes struct {
 	mu     sync.Mutex
-	next   *readIndex // not sent yet; nil: nobody needs it
-	asking bool       // one is on its way
+	next   *readIndex // the call that new reads join; nil: none has yet
+	asking bool       // a call is in flight, or may begin
 }
 
 // readIndex is one such call, and its result.

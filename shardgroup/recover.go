@@ -40,16 +40,16 @@ type lastMember struct {
 	m  *slotmap.Map
 }
 
-// Snapshot implements replica.StateMachine. It comes after all entries.
+// Snapshot implements replica.StateMachine. It is called after all entries are applied.
 func (l *lastMember) Snapshot() (replica.Snapshot, error) {
 	machine := l.machine.Load()
 	machine.ChangeGates(planLost(l.m, l.id, machine))
 	return l.member.Snapshot()
 }
 
-// planLost shuts the slots that have left a group by a map, though its log does not know. Some
-// may have come back since, with keys that are elsewhere in the log, or lost: what the group had
-// there before must not be seen either.
+// planLost shuts the open gates of slots that have left the group according to the map: their
+// release was lost with the end of the log. That includes slots that have migrated back since,
+// because the keys from before they left are stale.
 func planLost(
 	m *slotmap.Map, id slotmap.GroupID, machine gateView,
 ) (changes []fsm.GateChange) {
@@ -165,9 +165,9 @@ func (g *Group) lastOf(
 
 const endedMethod = "ended"
 
-// keepAnsweringLast has the node answer, for as long as it runs, with the lastPosition of a
-// member that is closed since a later generation has begun. Opening the next one may take longer
-// than LongestLog waits.
+// keepAnsweringLast is called when the member closes. If a later generation has begun, it leaves a
+// handler on the bus that answers with this member's lastPosition for as long as the node runs.
+// Opening the next generation's member may take longer than LongestLog waits.
 func (g *Group) keepAnsweringLast() {
 	now := g.dep.Topology.Map().Group(g.opt.ID)
 	if now == nil || now.Generation <= g.opt.Generation {
@@ -193,9 +193,9 @@ func answerWith(body []byte) bus.Handler {
 	return func(context.Context, bus.Identity, []byte) ([]byte, error) { return body, nil }
 }
 
-// lastPosition is where this member's log ends: term and index, eight bytes each, which compare as
-// numbers do. As long as it has nothing, it is where that of an older generation ends which its
-// node still has, and could go on with.
+// lastPosition is where this member's log ends: term and index, eight bytes each, big-endian, so
+// that positions compare as strings. While the log is empty it is the end of the older generation's
+// log that the node still has, and could rebuild the group from.
 func (g *Group) lastPosition() []byte {
 	term, index := g.replica.Last()
 	if index == 0 {

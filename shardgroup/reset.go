@@ -28,8 +28,8 @@ func (g *Group) OnlyDataVoter() bool {
 	return only
 }
 
-// OnlyCopy reports whether this data member has keys, and no other one says that it has them too:
-// it may have lost its disk, and be catching up, or not answer.
+// OnlyCopy reports whether this data member has keys, and no other data member confirms that it has
+// them too: the others may have lost its disk, and be catching up, or not answer.
 func (g *Group) OnlyCopy(ctx context.Context) bool {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok || !g.MayHaveKeys() {
@@ -88,7 +88,7 @@ func (g *Group) GiveUp(ctx context.Context) error {
 
 // CancelGiveUp takes GiveUp back, as the node is not reset after all. The gates stay shut: the
 // leader follows the map again, and gives back the slots that are still the group's there, so that
-// somebody can be given them.
+// they can be assigned again.
 func (g *Group) CancelGiveUp() { g.gaveUp.Store(false) }
 
 // giveUp is GiveUp on the leadership loop. From then on this leader does not follow the map any

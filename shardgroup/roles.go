@@ -12,12 +12,12 @@ import (
 )
 
 // A node can be a data member of a group or its witness, and change from one to the other while
-// Raft's configuration still has it as what it was. So the two are different servers all the way
-// down: they have names, channels of the bus, methods and stores of their own, and one of them can
-// never be taken for the other.
+// Raft's configuration still has it in its former role. So the two are different servers all the
+// way down: they have names, channels of the bus, methods and stores of their own, and one of them
+// can never be taken for the other.
 
 // channelOf is the channel on which a server of a group is reached. Each generation of a group has
-// channels of its own: what a TAKEOVER left behind cannot talk to what it made.
+// channels of its own: members from before a TAKEOVER cannot reach those from after it.
 func channelOf(id slotmap.GroupID, generation uint64, witness bool) bus.Channel {
 	kind := bus.KindGroup
 	if witness {
@@ -65,7 +65,7 @@ func nodeServer(serverID string) string {
 	return slotmap.ServerID(id, incarnation)
 }
 
-// method is the bus method of this member's name.
+// method returns the name on the bus of one of this member's methods.
 func (g *Group) method(name string) string {
 	return methodOf(g.opt.ID, g.opt.Generation, name, g.opt.Witness)
 }

@@ -67,9 +67,9 @@ func (g *Group) RequestTransfer(ctx context.Context, leader string) ([]byte, err
 	return g.call(ctx, leader, "transfer", nil)
 }
 
-// serveMember answers "yes" or "no": whether the caller, who says in which role, is in
-// this leader's configuration, or was until the latest one that is committed. A member that
-// the map no longer lists keeps running until "no".
+// serveMember answers "yes" or "no": whether the caller, whose server id is the body, is in this
+// leader's latest or committed configuration. A member that the map no longer lists keeps running
+// until "no".
 func (g *Group) serveMember(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	if !g.replica.IsLeader() {
 		return nil, ErrNotLeading
@@ -106,7 +106,7 @@ func (g *Group) VoteNeeded(ctx context.Context) bool {
 		}
 	}
 	select {
-	case <-g.stop: // it was let go meanwhile
+	case <-g.stop: // the member was closed meanwhile
 		return false
 	default:
 	}
@@ -119,8 +119,8 @@ func (g *Group) VoteNeeded(ctx context.Context) bool {
 	})
 }
 
-// askLeader is what serveMember answers, "" for nothing. No leader sends anything to a member that
-// was taken out while it was away, so the map says who leads then.
+// askLeader returns the leader's answer from serveMember, "" if there is none. A member that was
+// removed while it was away hears from no leader, so it looks the leader up in the map.
 func (g *Group) askLeader(ctx context.Context) string {
 	leader, _ := g.replica.Leader()
 	if m := g.dep.Topology.Map(); leader == "" && m.Group(g.opt.ID) != nil {

@@ -25,11 +25,12 @@ const (
 	// evaluationTime is how long scripts of one entry may take together: the answer to the first of
 	// them waits for the last.
 	evaluationTime = 10 * time.Millisecond
-	// deposedInterval is how often a script that may write is looked after: a member that no longer
-	// leads ends it, since nothing will come of it, and entries of the new leader wait.
+	// deposedInterval is how often a member checks that it still leads while a script that may
+	// write runs. If not it ends the script, which cannot commit and delays the new leader's
+	// entries.
 	deposedInterval = time.Second
-	// stateLockTime is how long scripts and ticks wait for each other at most. Neither needs the
-	// other to end.
+	// stateLockTime is how long scripts and ticks wait for each other at most. After that a script
+	// runs without the lock, and a tick is left out.
 	stateLockTime = 100 * time.Millisecond
 )
 
@@ -41,8 +42,8 @@ var errScriptsRun = errors.New("scripts are being evaluated")
 // anew each time.
 type stateLock chan struct{} // capacity 1
 
-// acquire takes the lock, and reports whether it got it within limit.
-func (s stateLock) acquire(limit time.Duration) bool {
+// lockWithin takes the lock, and reports whether it got it within limit.
+func (s stateLock) lockWithin(limit time.Duration) bool {
 	select {
 	case s <- struct{}{}:
 		return true
@@ -58,9 +59,9 @@ func (s stateLock) acquire(limit time.Duration) bool {
 	}
 }
 
-func (s stateLock) release() { <-s }
+func (s stateLock) unlock() { <-s }
 
-// scriptBegins is told by the machine of each script, and of its end.
+// scriptBegins is called by the machine when a script begins. The machine calls ended afterwards.
 func (g *Group) scriptBegins(e *fsm.Evaluation) (ended func()) {
 	s := &g.scripts
 	s.mu.Lock()
@@ -109,8 +110,8 @@ func (g *Group) EndScripts() {
 	}
 }
 
-// tellBusyLater tells everybody that the group is busy when the script has taken long enough. The
-// function that it returns ends that.
+// tellBusyLater makes the group answer BUSY once the script has run for Options.BusyAfter, until
+// end is called.
 func (g *Group) tellBusyLater(e *fsm.Evaluation) (end func()) {
 	limit := time.Duration(0)
 	if g.opt.BusyAfter != nil {
@@ -135,7 +136,7 @@ func (g *Group) tellBusyLater(e *fsm.Evaluation) (end func()) {
 	}
 }
 
-// Busy reports whether a script has been running for so long that nobody shall wait for it.
+// Busy reports whether a script has been running for so long that requests are answered BUSY.
 func (g *Group) Busy() bool { return g.scripts.busy.Load() > 0 }
 
 // RunningScript returns the command whose script has been running for longest, and for how long;
@@ -163,8 +164,8 @@ func (g *Group) KillScript() bool {
 }
 
 // evaluate runs scripts among the requests of the next entry, whose header is h: as many as the
-// entry has room for, and as take no longer than a moment together. It returns the requests in the
-// order in which the entry takes them, and those that are left for the next one.
+// entry has room for, and as run within evaluationTime. It returns the requests in the order in
+// which the entry takes them, and those that are left for the next one.
 func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending) {
 	var scripts, others []*pending
 	var requests []*fsm.Request
@@ -179,12 +180,12 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 	n := g.Machine().Evaluate(h, requests, func(bytes int) bool {
 		return bytes < maxEntryBytes && time.Since(began) < evaluationTime
 	})
-	if n == 0 { // scripts have ended for good
+	if n == 0 { // EndScripts was called
 		finishAll(scripts, ErrClosed)
 		return others, nil
 	}
 	now := time.Now()
-	for _, p := range taken { // what waited for a script waits for consensus from now on
+	for _, p := range taken { // the time spent on scripts does not count for RequestTimeout
 		p.since = now
 	}
 	return append(scripts[:n:n], others...), scripts[n:]
@@ -192,7 +193,8 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 
 func evaluates(p *pending) bool { return p.req.Evaluates() }
 
-// requeue puts requests back that were evaluated on another state than their entry met.
+// requeue puts back requests whose scripts have to run again, because the state changed between
+// their evaluation and their entry.
 func (g *Group) requeue(stale []*pending) {
 	for _, p := range stale {
 		p.req.Requeue()

@@ -36,7 +36,7 @@ type copySource struct {
 	about  []byte
 	file   io.ReadCloser
 	offset uint64
-	limit  *time.Timer // for the next call
+	limit  *time.Timer // closes the file if no further call comes
 }
 
 // copySources holds what other members are copying, by server id. A call takes its source out while
@@ -48,7 +48,7 @@ type copySources struct {
 	closed bool
 }
 
-// take answers nil if there is none, or another call works with it.
+// take removes and returns a member's source; nil if there is none, or another call is using it.
 func (c *copySources) take(id string) *copySource {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,7 +179,7 @@ func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*copie
 	return c, nil
 }
 
-// Read reads on.
+// Read implements io.Reader.
 func (c *copier) Read(b []byte) (int, error) {
 	if len(c.part) == 0 && !c.over {
 		if err := c.fill(); err != nil {

@@ -12,15 +12,15 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
-// What a group does about full disks. A log that finds no space stands still, and so
-// does its member (see persistence); that must not happen to a majority as long as it
-// is clients who fill the disks. So a leader refuses their writes while its own disk, or
-// those of too many voters, have nothing left but the reserve, and lets everything else
-// go on: reads, expiry, elections, membership. A leader whose disk is full for a while
-// hands over to a member whose disk is not, if the others can elect that one by themselves.
-// Witnesses are moved by the metadata leader, which goes by slotmap.Node.DiskFull.
+// What a group does about full disks. A write to the log blocks while there is no space, and with
+// it the member (see persistence). Clients must not be able to bring a majority to that point. So a
+// leader refuses their writes while its own disk, or those of too many voters, have nothing left
+// but the reserve, and lets everything else go on: reads, expiry, elections, membership. A leader
+// whose disk is full for a while hands over to a member whose disk is not, if the others can elect
+// that one by themselves. Witnesses are moved by the metadata leader, which goes by
+// slotmap.Node.DiskFull.
 //
-// Before it comes to that, each member makes its log short by a snapshot, as long as there is room
+// Before it comes to that, each member compacts its log with a snapshot, as long as there is room
 // for one, and again as soon as there is. Otherwise a small disk that its log has filled would stay
 // full: without writes no snapshot is ever due.
 
@@ -31,10 +31,10 @@ const (
 	fullMemory = 3 * fullReport
 	// fullMethod is the method that takes reports.
 	fullMethod = "full"
-	// idleLook is how often a member looks at its disk while its log does not grow: asking the system
-	// wakes a thread that goes on looking around for a while, once a second in each idle node.
-	idleLook = 8 * time.Second
-	// compactBytes is how much a log has grown at least before it is made short.
+	// idleDiskCheck is how often a member checks its disk while its log does not grow. The system
+	// call wakes a thread that then spins for a while, too costly for every second on an idle node.
+	idleDiskCheck = 8 * time.Second
+	// compactBytes is how much a log must have grown before it is compacted for space.
 	compactBytes = 2 << 20
 	// compactRetry is when a snapshot that failed is tried again.
 	compactRetry = 10 * time.Second
@@ -56,7 +56,7 @@ func (f *fullMembers) note(serverID string, now time.Time) {
 	f.told[serverID] = now
 }
 
-// now is who has reported lately, nil for nobody.
+// now returns the members that have reported a full disk within fullMemory, nil if none has.
 func (f *fullMembers) now(at time.Time) map[string]bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,8 +77,8 @@ func (f *fullMembers) now(at time.Time) map[string]bool {
 // ownFull reports whether this node's disk would be full after bytes more.
 func (g *Group) ownFull(bytes int) bool { return g.dep.Full != nil && g.dep.Full(bytes) }
 
-// diskLook is what a member has last seen of its disk.
-type diskLook struct {
+// diskCheck caches the result of DiskIsFull.
+type diskCheck struct {
 	mu   sync.Mutex // guards the rest
 	at   time.Time
 	last uint64 // index of the log's last entry then
@@ -86,19 +86,19 @@ type diskLook struct {
 }
 
 // expire makes the next DiskIsFull look at the disk.
-func (l *diskLook) expire() {
+func (l *diskCheck) expire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.at = time.Time{}
 }
 
 // DiskIsFull reports whether this node's disk is full. While the log does not grow, false is
-// cached for idleLook.
+// cached for idleDiskCheck.
 func (g *Group) DiskIsFull() bool {
-	l := &g.diskLook
+	l := &g.diskCheck
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if last := g.replica.LastIndex(); l.full || last != l.last || time.Since(l.at) > idleLook {
+	if last := g.replica.LastIndex(); l.full || last != l.last || time.Since(l.at) > idleDiskCheck {
 		l.full, l.last, l.at = g.ownFull(0), last, time.Now()
 	}
 	return l.full
@@ -107,7 +107,7 @@ func (g *Group) DiskIsFull() bool {
 // noRoom reports whether writes have to be refused.
 func (g *Group) noRoom(bytes int) bool {
 	if g.ownFull(bytes) {
-		g.diskLook.expire() // writes that are refused do not make the log grow
+		g.diskCheck.expire() // writes that are refused do not make the log grow
 		return true
 	}
 	full := g.full.now(time.Now())
@@ -143,7 +143,7 @@ func (g *Group) refuseWrites(taken []*pending) []*pending {
 	})
 }
 
-// watchDisk tells the leader as long as this member's disk is full.
+// watchDisk reports to the leader, every fullReport, while this member's disk is full.
 func (g *Group) watchDisk() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
@@ -170,7 +170,7 @@ func (g *Group) watchDisk() {
 	}
 }
 
-// compactForSpace makes the log short when there may soon be no room for another snapshot.
+// compactForSpace compacts the log when there may soon be no room for another snapshot.
 func (g *Group) compactForSpace() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
@@ -178,7 +178,7 @@ func (g *Group) compactForSpace() {
 	if g.member != nil {
 		grown = g.member.grown
 	}
-	left, failed := uint64(0), time.Time{} // of the log by the last snapshot; the last failure
+	left, failed := uint64(0), time.Time{} // log bytes after the last compaction; last failure
 	for {
 		select {
 		case <-t.C:
@@ -205,7 +205,7 @@ func (g *Group) compactForSpace() {
 }
 
 // worthCompacting reports whether a log has grown by so much that a snapshot, which takes about as
-// much as the last one, gives back a good part of what it writes.
+// much as the last one, frees at least half as much as it writes.
 func worthCompacting(grown, snapshot uint64) bool {
 	return grown >= max(snapshot/2, compactBytes)
 }
@@ -222,8 +222,8 @@ func (g *Group) serveFull(_ context.Context, from bus.Identity, body []byte) ([]
 	return nil, nil
 }
 
-// space hands over to a member whose disk has room, once this leader's has had none for
-// so long that everybody else would have told by now.
+// space hands over to a member whose disk has room. It first waits until this leader's disk has
+// been full for fullMemory: by then every other member with a full disk has reported it.
 func (r *leaderTerm) space(ctx context.Context) {
 	g, now := r.g, time.Now()
 	if !g.DiskIsFull() {
@@ -236,7 +236,7 @@ func (r *leaderTerm) space(ctx context.Context) {
 	if now.Sub(r.fullSince) < fullMemory || !r.config.start() {
 		return
 	}
-	r.fullSince = now // the next attempt takes as long
+	r.fullSince = now // wait as long again before the next attempt
 	r.wg.Go(func() {
 		defer r.config.finish()
 		to := g.successorWithRoom()
@@ -251,8 +251,9 @@ func (r *leaderTerm) space(ctx context.Context) {
 	})
 }
 
-// successorWithRoom is who may take over, "" for nobody. It has to win without this member, whose
-// disk may have no room for a vote: the group would have no leader then, and serve no reads.
+// successorWithRoom returns a data member with disk space that can take over, "" if there is none.
+// It has to win without this member, whose disk may have no room for a vote: the group would have
+// no leader then, and serve no reads.
 func (g *Group) successorWithRoom() string {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {

@@ -19,14 +19,14 @@ import (
 // the leadership loop (leadTerm), so that no duty begins meanwhile.
 
 const (
-	// successorInterval is how often a witness that leads looks for a data member to take over:
-	// nobody is served meanwhile.
+	// successorInterval is how often a witness that leads looks for a data member to take over: no
+	// client is served meanwhile.
 	successorInterval = 10 * time.Millisecond
 	// catchUpPoll is how often a hand-over looks whether its target has caught up.
 	catchUpPoll = 20 * time.Millisecond
 )
 
-// errNoSuccessor is returned when there is nobody to hand leadership to.
+// errNoSuccessor is returned when there is no member to hand leadership to.
 var errNoSuccessor = errors.New("shardgroup: no member is caught up and alive to take over")
 
 // transferRequest asks the leadership loop to hand leadership over.
@@ -36,10 +36,10 @@ type transferRequest struct {
 	done chan error // capacity 1
 }
 
-// Transfer hands leadership to the given node, or to the most advanced data member
-// where node is "", which means that this one is about to go. It waits for a member that
-// is still catching up, or applying what it has, until ctx ends: a leader answers nobody
-// before it has applied everything.
+// Transfer hands leadership to the given node, or to the most advanced data member where node is
+// "", which means that this node is about to stop. It waits for a member that is still catching up,
+// or applying what it has, until ctx ends: a leader answers no client before it has applied
+// everything.
 func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
@@ -173,8 +173,8 @@ func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
 	return false, false
 }
 
-// askTransfer lets the leadership loop make one attempt. The loop takes none when this member does
-// not lead any more, which may be so for as long as the others are away.
+// askTransfer has the leadership loop make one attempt at a transfer. The loop receives requests
+// only while this member leads, so askTransfer gives up when it no longer does.
 func (g *Group) askTransfer(ctx context.Context, to string) error {
 	t := transferRequest{ctx: ctx, to: to, done: make(chan error, 1)}
 	for asked := false; !asked; {
@@ -247,8 +247,8 @@ func (g *Group) transfer(ctx context.Context, to string) error {
 }
 
 // leadAsWitness is a witness's term: it holds no data, so it does nothing but bring a data member
-// up to date and hand leadership to it. That may be one that the map has taken out of the group
-// already and Raft has not: it may be the only one left that has the data.
+// up to date and hand leadership to it. A member that has left the group in the map, but not yet in
+// Raft's configuration, qualifies too: no other may have the data.
 func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 	g.log.Info("elected as a witness; looking for a data member to lead", "term", term)
 	began := time.Now()
@@ -269,12 +269,12 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 			if !ok {
 				continue
 			}
-			to := g.bestSuccessor(append(w.data, g.dataMembers()...)) // of two equals the first
+			to := g.bestSuccessor(append(w.data, g.dataMembers()...)) // a tie goes to the map's members
 			if to == "" {
 				continue
 			}
 			err := g.transfer(context.Background(), to)
-			if err != nil && !errors.Is(err, replica.ErrNotCaughtUp) { // that takes its time
+			if err != nil && !errors.Is(err, replica.ErrNotCaughtUp) { // catching up takes time
 				g.log.Warn("handing leadership to a data member failed", "to", to, "error", err)
 			}
 		}
@@ -285,11 +285,11 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 var errLogTooShort = fmt.Errorf("%w: no data member has what comes before this witness's log",
 	replica.ErrRolledBack)
 
-// lacksNeededLog reports whether this witness, which has led since then, can bring no data member
-// up to date: each of them lacks entries that the witness has deleted. It did so when all data
-// members had them; then they lost them in a power failure, as logs that are not synced can. While
-// it leads, or votes, the data members cannot go on with what is left. Learners do not count: none
-// can take over, whatever it has.
+// lacksNeededLog reports whether this witness, which has led since the given time, can bring no
+// data member up to date: each of them lacks entries that the witness has deleted. It did so when
+// all data members had them; then they lost them in a power failure, as logs that are not synced
+// can. While it leads, or votes, the data members cannot go on with what is left. Learners do not
+// count: none can take over, whatever it has.
 func (g *Group) lacksNeededLog(since time.Time) bool {
 	data := slices.DeleteFunc(g.dataMembers(), func(id string) bool {
 		s, _ := g.replica.Configuration().Find(id)

@@ -19,7 +19,8 @@ import (
 // maxLostWaits is how many waits one request ends.
 const maxLostWaits = 4096
 
-// noteWait lets the leader look anew at when time has to go on, if a client has begun to wait.
+// noteWait wakes the leadership loop if the request has left its client waiting for a key: the
+// wait's time-out may need an earlier tick.
 func (g *Group) noteWait(r *fsm.Request) {
 	if r.Waiting == nil || r.Waiting.ID == (fsm.WaiterID{}) {
 		return
@@ -30,7 +31,8 @@ func (g *Group) noteWait(r *fsm.Request) {
 	}
 }
 
-// alsoNoteWait returns tell for a request that may leave its client waiting: noteWait comes first.
+// alsoNoteWait wraps tell so that it calls noteWait first, if the request may leave its client
+// waiting.
 func (g *Group) alsoNoteWait(r *fsm.Request, tell func(err error)) func(err error) {
 	if r.Waiting == nil {
 		return tell
@@ -57,20 +59,20 @@ func (r *leaderTerm) endLostWaits() {
 			request.Ops = append(request.Ops, fsm.Withdraw(id, fsm.EndGone))
 		}
 		if len(request.Ops) > 0 {
-			_ = g.Do(request) // if it fails the next duties do it
+			_ = g.Do(request) // the next round of duties retries after a failure
 		}
 	})
 }
 
-// abandonWaits tells the clients that wait here, some time after this member has ceased to lead.
+// abandonWaits tells the clients that wait for keys here that the outcome is unknown.
 func (g *Group) abandonWaits() {
 	if g.member != nil {
 		g.wg.Go(g.Machine().Abandon)
 	}
 }
 
-// watchStall treats clients as after the end of the term while the disk stands still, if somebody
-// else can be elected: those that cache forget what they have, and those that wait are told later.
+// watchStall treats a stalled disk like the end of the term, since another voter may be elected
+// unnoticed. Clients' caches are invalidated at once, and waits are abandoned after RequestTimeout.
 func (r *leaderTerm) watchStall() {
 	g := r.g
 	switch {

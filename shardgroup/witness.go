@@ -34,14 +34,14 @@ const markerBytes = uint64(len(witnessMagic) + 8)
 //     and a data member that needs it gets it.
 //   - The witness's own snapshot is a marker without data; all it is good for is that the log can
 //     be cut. Raft sends the newest snapshot there is, so a marker would hide a whole one. The
-//     witness takes one only when the log by itself is enough for everybody (replica's
+//     witness takes one only when the log by itself is enough for every data member (replica's
 //     logStore.suffices).
 //   - A witness that leads sends no snapshot to the witness that replaces it: a marker is of no use
 //     without the log before it.
 type witness struct {
 	fail    func(error)
-	newest  slotmap.Level // that this node knows
-	halted  error         // at the entry that could not be read; of the applier's goroutine
+	newest  slotmap.Level // the highest level that this node knows
+	halted  error         // why an entry could not be decoded; only the applier uses it
 	applied atomic.Uint64
 	safe    atomic.Uint64 // every data member has the log up to here
 }
@@ -69,7 +69,7 @@ func (w *witness) Apply(index, term uint64, data []byte) {
 	w.applied.Store(index)
 }
 
-// halt stops the witness at an entry: what it says must be kept is not known any more.
+// halt stops the witness at an entry that it cannot decode, and whose safe index it cannot know.
 func (w *witness) halt(err error) {
 	w.halted = err
 	w.fail(err)
@@ -125,7 +125,7 @@ func (witnessSnapshot) Release() {}
 // CheckDataSnapshot is the test that a data member's snapshot store makes before it
 // accepts a file: whole, undamaged, and not a witness's marker.
 func CheckDataSnapshot(r io.Reader) error {
-	return fsm.CheckSnapshot(r) // which knows no marker
+	return fsm.CheckSnapshot(r) // it rejects a marker
 }
 
 // CheckWitnessSnapshot accepts a witness's marker and whole snapshots of data.
@@ -149,8 +149,8 @@ func CheckWitnessSnapshot(r io.Reader) error {
 const (
 	// watchLogInterval is how often the witness looks at its log.
 	watchLogInterval = 10 * time.Second
-	// exchangeBytes is what members have to lack before that is worth while, or exchangeSnapshots
-	// times as many entries as there are between two snapshots.
+	// An exchange is considered when the log after the safe index has exchangeBytes, or
+	// exchangeSnapshots times Options.SnapshotEntries entries.
 	exchangeBytes     = 32 << 20
 	exchangeSnapshots = 2
 	// exchangeFactor is how much larger than the data the log has to be.
@@ -177,7 +177,7 @@ func (g *Group) watchLog() {
 func (g *Group) exchangeLog(ctx context.Context, bytes uint64) error {
 	leader, _ := g.replica.Leader()
 	if leader == "" || leader == g.opt.ServerID {
-		return nil // it is needed as it is, or soon may be
+		return nil // no data member leads, so there is none to copy from
 	}
 	p := g.askPosition(ctx, leader, replica.Entry{})
 	if p == nil || p.Witness || p.Hold != nil || bytes < exchangeFactor*p.Bytes {

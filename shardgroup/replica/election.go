@@ -23,8 +23,8 @@ import (
 //     and log decide.
 //  3. A voter whose log is more up to date than the candidate's becomes a candidate itself at once
 //     (campaign), since it may be the only one that can win.
-//  4. The new leader serves nobody before an entry of its own term is applied. A witness hands over
-//     to a data member instead (shardgroup/successor.go).
+//  4. The new leader serves no client before an entry of its own term is applied. A witness hands
+//     over to a data member instead (shardgroup/successor.go).
 //
 // Leadership tells the code that runs this member when it begins and ceases to lead.
 //
@@ -81,7 +81,7 @@ func (r *Replica) checkLeader(now bool) time.Duration {
 		return limit + rand.N(limit/jitterPart) - silence
 	}
 	if follows && r.votes() {
-		r.makeLibraryCheck(r.exceeded(silence))
+		r.makeLibraryCheck(r.exceededTimeout(silence))
 	}
 	r.restoreTimeouts()
 	return limit / 10
@@ -96,9 +96,9 @@ func (r *Replica) candidacyTimeout() time.Duration {
 	return r.options.leaderTimeout()
 }
 
-// exceeded is the time-out that a silence exceeds: this member's, or the shorter one that counts
-// when campaign was called.
-func (r *Replica) exceeded(silence time.Duration) time.Duration {
+// exceededTimeout returns leaderTimeout if the silence has lasted that long, and otherwise the
+// election time, which suffices after a call of campaign.
+func (r *Replica) exceededTimeout(silence time.Duration) time.Duration {
 	if limit := r.options.leaderTimeout(); silence >= limit {
 		return limit
 	}
@@ -120,11 +120,11 @@ func (r *Replica) makeLibraryCheck(within time.Duration) {
 	}
 }
 
-// awaitCandidacy gives the library time for that check.
+// awaitCandidacy waits until the library is no longer a follower, for candidacyWait at most.
 func (r *Replica) awaitCandidacy() {
 	t := time.NewTicker(time.Millisecond)
 	defer t.Stop()
-	for began := time.Now(); time.Since(began) < lookLimit && r.raft.State() == raft.Follower; {
+	for began := time.Now(); time.Since(began) < candidacyWait && r.raft.State() == raft.Follower; {
 		select {
 		case <-t.C:
 		case <-r.ctx.Done():
@@ -133,9 +133,8 @@ func (r *Replica) awaitCandidacy() {
 	}
 }
 
-// firstElection lets a group of one, this member, elect its leader at once
-// instead of after a time-out: nobody else can lead it. It does so by giving the library a
-// TimeoutNow request.
+// firstElection lets a group of one, this member, elect its leader at once instead of after a
+// time-out: no other server can lead it. It does so by giving the library a TimeoutNow request.
 func (r *Replica) firstElection() {
 	if !r.newcomer.Load() && r.votes() && r.Configuration().Voters() == 1 {
 		r.filter.takeOver(r.ctx.Done())
@@ -215,9 +214,8 @@ type LeaderChange struct {
 // it knew before the next one. Proposals may be refused within a term, while the disk stalls.
 func (r *Replica) Leadership() <-chan LeaderChange { return r.leadership }
 
-// followLeadership turns the library's signals, which may be dropped, into
-// that stream. The channel of the library only says that something changed;
-// what, is read from its state.
+// followLeadership feeds the channel of Leadership. The library may drop signals on its LeaderCh,
+// so a signal only prompts this loop to read the library's role and term.
 func (r *Replica) followLeadership() {
 	var told, now LeaderChange
 	for {
@@ -309,7 +307,7 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 		return nil
 	}
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-		r.transfers.Store(nth - 1) // there is an earlier one, which is watched
+		r.transfers.Store(nth - 1) // the earlier transfer remains the one that is watched
 	} else {
 		r.spawn(func() { r.watchTransfer(term, nth, began) })
 	}
@@ -345,7 +343,8 @@ func (r *Replica) sendingStuck(id string, term uint64) bool {
 }
 
 // watchEarlierTransfer is called when a term begins. A transfer that hangs outlasts its own term,
-// which may end before watchTransfer has looked: the library refuses everything in later ones too.
+// which may end before watchTransfer has checked. The library then refuses all proposals in later
+// terms too.
 func (r *Replica) watchEarlierTransfer(term uint64) {
 	if r.repeated.Load() {
 		nth, began := r.transfers.Load(), time.Now()
@@ -358,8 +357,8 @@ func (r *Replica) watchEarlierTransfer(term uint64) {
 // transfer may never end (hashicorp/raft #696). A barrier is refused then; otherwise it does no
 // harm. If another transfer has begun since, that one is watched.
 //
-// A disk that stalls gives no verdict, and the library may begin the transfer only when that is
-// over. So the look is repeated, and the first refusal after a stall does not count.
+// While the disk stalls the barrier proves nothing, and the library may begin the transfer only
+// after the stall. So the check is repeated, and the first refusal after a stall does not count.
 func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
 	limit := transferFactor * r.options.leaderTimeout()
 	t := time.NewTimer(time.Until(began.Add(limit)))

@@ -43,26 +43,26 @@ import (
 const (
 	greeting      = 'E'
 	oldPeerTime   = time.Minute
-	entryBuffer   = 32 << 10  // bytes read at once by who gets entries
-	answerBuffer  = 512       // by who gets answers
+	entryBuffer   = 32 << 10  // bytes of the read buffer for requests
+	answerBuffer  = 512       // bytes of the read buffer for answers
 	keptBuffer    = 256 << 10 // bytes of memory that a connection keeps for what it sends next
-	writeStep     = 256 << 10 // bytes written at once, each with a deadline of its own
-	deadlineSlack = 4         // the part of a limit by which deadlines are set too late or too early
+	writeBytes    = 256 << 10 // bytes written at once, each with a deadline of its own
+	deadlineSlack = 4         // a deadline may be off by 1/deadlineSlack, to be set less often
 )
 
 var errOldPeer = errors.New("the other member's build has no connections for entries")
 
-// entryConn is such a connection at the side that asks. One goroutine sends, one reads.
+// entryConn is the leader's end of a connection for entries. One goroutine sends, one reads.
 type entryConn struct {
-	net.Conn               // below the stream, which has deadlines for the library's requests
-	stream   net.Conn      // which is closed
+	net.Conn               // the raw connection, without the stream's deadlines
+	stream   net.Conn      // wraps Conn; used only to close it
 	limit    time.Duration // for a request, besides what its size needs
 	in       *bufio.Reader
 	out      []byte
 	until    time.Time // the deadline for sending
 }
 
-// entryConns are those that nobody uses, and who has none.
+// entryConns pools idle connections, and remembers the peers whose builds do not accept any.
 type entryConns struct {
 	mu   sync.Mutex // guards what follows
 	idle map[string][]*entryConn
@@ -174,7 +174,7 @@ func (c *entryConn) send(req *raft.AppendEntriesRequest) error {
 				return err
 			}
 		}
-		n, err := c.Write(b[:min(len(b), writeStep)])
+		n, err := c.Write(b[:min(len(b), writeBytes)])
 		if err != nil {
 			return err
 		}
@@ -201,7 +201,7 @@ func (c *entryConn) ask(
 	return readAnswer(c.in, resp)
 }
 
-// exchange makes one request, on a connection that nobody else uses meanwhile.
+// exchange sends one request and waits for the answer, with exclusive use of a pooled connection.
 func (t *transport) exchange(
 	id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
@@ -265,7 +265,7 @@ type pipeline struct {
 	stop      chan struct{} // closed by Close
 	broken    chan struct{} // closed when no answers come any more
 	once      sync.Once
-	told      atomic.Uint64 // up to here the library knows that the peer has, and knows, everything
+	told      atomic.Uint64 // the latest result of covered that the library has processed
 
 	mu    sync.Mutex // guards what follows
 	sent  []*sentEntries
@@ -274,7 +274,7 @@ type pipeline struct {
 	alarm time.Time // the connection's deadline for reading
 }
 
-// sentEntries is one request, and when it has come out of the pipeline its answer.
+// sentEntries is a request in the pipeline and, later, its answer. It is a raft.AppendFuture.
 type sentEntries struct {
 	req     *raft.AppendEntriesRequest
 	resp    *raft.AppendEntriesResponse
@@ -307,12 +307,12 @@ func (t *transport) AppendEntriesPipeline(
 }
 
 // AppendEntries sends entries without waiting for the answer. A request that says nothing new is
-// held back (awaitEntries); if new entries come the library sends them next, and this request goes
-// nowhere. The library looks at the answers only where Consumer delivers them.
+// delayed (awaitEntries); if new entries come the library sends them next, and this request is
+// dropped. The library looks at the answers only where Consumer delivers them.
 func (p *pipeline) AppendEntries(
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	p.transport.feeder.holdBack(p.peer, req)
+	p.transport.feeder.delayAndFill(p.peer, req)
 	if err := p.transport.feeder.member.delayEntries(p.peer, req); err != nil {
 		return nil, err
 	}
@@ -332,7 +332,7 @@ func (p *pipeline) AppendEntries(
 	case <-p.stop:
 		return nil, errPipelineClosed
 	}
-	p.await(&sentEntries{req: req, resp: resp, started: p.transport.evidence.start()})
+	p.expectAnswer(&sentEntries{req: req, resp: resp, started: p.transport.evidence.start()})
 	err := p.conn.send(req)
 	if err != nil {
 		p.transport.feeder.hurry()
@@ -346,9 +346,9 @@ func (p *pipeline) isRedundant(req *raft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && p.told.Load() >= last && req.LeaderCommitIndex >= last
 }
 
-// await notes a request that is about to be sent, and when its answer is due. The connection's
-// deadline is not put off for each: when it has passed, late sees whether it still means anything.
-func (p *pipeline) await(s *sentEntries) {
+// expectAnswer records a request that is about to be sent, and when its answer is due. It does not
+// extend the read deadline for each request: when the deadline passes, overdue checks p.due.
+func (p *pipeline) expectAnswer(s *sentEntries) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sent = append(p.sent, s)
@@ -360,9 +360,9 @@ func (p *pipeline) await(s *sentEntries) {
 	}
 }
 
-// late reports whether an answer is overdue after the connection's deadline has passed, and sets
+// overdue reports whether an answer is overdue after the connection's deadline has passed, and sets
 // the next one if not.
-func (p *pipeline) late() bool {
+func (p *pipeline) overdue() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.sent) > 0 && !time.Now().Before(p.due) {
@@ -391,10 +391,11 @@ func (p *pipeline) answered() *sentEntries {
 	return s
 }
 
-// next waits for the next answer. nil: there will be none, and nobody waits for one.
+// next waits for the next answer and returns its request, with an error if the connection has
+// failed. It returns nil if the connection has ended and no request is outstanding.
 func (p *pipeline) next() *sentEntries {
 	_, err := p.conn.in.Peek(1)
-	for errors.Is(err, os.ErrDeadlineExceeded) && !p.late() {
+	for errors.Is(err, os.ErrDeadlineExceeded) && !p.overdue() {
 		_, err = p.conn.in.Peek(1)
 	}
 	var resp raft.AppendEntriesResponse
@@ -415,7 +416,7 @@ func (p *pipeline) next() *sentEntries {
 	return s
 }
 
-// stopSending lets nobody send any more.
+// stopSending makes AppendEntries fail rather than wait.
 func (p *pipeline) stopSending() {
 	select {
 	case <-p.broken:
@@ -433,19 +434,19 @@ func (p *pipeline) Close() error {
 	return p.conn.Close()
 }
 
-// forward records each answer and passes it on. At the first that is no success the library
-// stops listening, but may go on sending for a while; if nobody took the answers then, its
-// sender would wait for ever, and the peer would never get an entry again.
+// forward records each answer and passes it to the library. After the first failure the library
+// stops receiving answers, but may go on sending for a while. forward keeps reading them: otherwise
+// the sender would block for ever, and the peer would never get an entry again.
 func (p *pipeline) forward() {
-	out := p.out       // nil: nobody listens any more
-	var learned uint64 // by the answer before
+	out := p.out       // nil once the library has stopped receiving
+	var learned uint64 // covered of the previous answer
 	for s := p.next(); s != nil; s = p.next() {
 		p.conclude(s)
 		if out == nil {
 			continue
 		}
 		select {
-		case out <- s: // so the library is done with the one before
+		case out <- s: // so the library has processed the previous answer
 			p.told.Store(learned)
 			learned = covered(s)
 		case <-p.stop:
@@ -465,8 +466,8 @@ func (p *pipeline) conclude(s *sentEntries) {
 	p.transport.conclude(p.peer, s.req, s.resp, s.started)
 }
 
-// covered is up to where a peer that gave this answer has everything and knows that it is
-// committed.
+// covered returns the index up to which the answer proves that the peer has the log and knows it to
+// be committed.
 func covered(s *sentEntries) uint64 {
 	if s.err != nil || !s.resp.Success {
 		return 0
@@ -481,8 +482,8 @@ const (
 	flagError                   // the request was not handled
 	answerFlags     = flagSuccess | flagNoPause | flagError
 	maxHeaderBytes  = 1 << 10 // of an id, an address or an error
-	entriesExpected = 64      // memory is allocated for so many before they have come
-	atOnceBytes     = 4 << 20 // so much is allocated before it has come
+	entriesExpected = 64      // the most entries allocated before they are read
+	atOnceBytes     = 4 << 20 // the most bytes allocated before they are read
 )
 
 var errWire = errors.New("malformed AppendEntries")
@@ -537,7 +538,8 @@ func (r *wireReader) number() uint64 {
 	return n
 }
 
-// part reads bytes of their own memory. What is large takes memory as it comes.
+// part reads a length and that many bytes into a new slice. A large slice grows as its bytes
+// arrive, so that a wrong length cannot exhaust memory.
 func (r *wireReader) part(limit uint64) []byte {
 	n := r.number()
 	if n > limit {

@@ -15,7 +15,7 @@ import (
 )
 
 // longestPause is how long writes may wait until a leader finds out that it needs the witness.
-const longestPause = 3*lookInterval + 2*time.Millisecond
+const longestPause = 3*lagCheckInterval + 2*time.Millisecond
 
 // withWitness runs a test on a, which leads, its replica b, and the witness w.
 func withWitness(t *testing.T, test func(t *testing.T, g *trio, a, b, w *member)) {
@@ -70,14 +70,14 @@ func TestWitnessIsFedInPortions(t *testing.T) {
 			if took := g.burst(a, fmt.Sprint(replica.Load()), writes/10); took > time.Millisecond {
 				t.Errorf("writes waited for %v", took)
 			}
-			if lag := a.LastIndex() - w.LastIndex(); lag > uint64(holdLimit/time.Millisecond)+2 {
+			if lag := a.LastIndex() - w.LastIndex(); lag > uint64(maxDelay/time.Millisecond)+2 {
 				t.Errorf("the witness lacks %d entries", lag)
 			}
 		}
 		if r, n := replica.Load(), witness.Load(); r < writes || n > writes/40 {
 			t.Errorf("%d entries were %d writes for the replica and %d for the witness", writes, r, n)
 		}
-		time.Sleep(holdLimit + time.Millisecond)
+		time.Sleep(maxDelay + time.Millisecond)
 		if w.LastIndex() != a.LastIndex() {
 			t.Errorf("the witness has %d entries of %d", w.LastIndex(), a.LastIndex())
 		}

@@ -21,9 +21,9 @@ import (
 // Votes. The filter decides where the library would decide wrongly (vote, preVote):
 //
 //   - No vote within ElectionFloor of an AppendEntries that this member may have answered with
-//     success, nor of a restart, before which it may have answered one. Leases rest on this
-//     promise. It counts from the moment at which the request came, so it may be kept too long,
-//     never too short.
+//     success, nor of a restart, before which it may have answered one. Leases rest on this rule
+//     (suspendVoting). The time counts from the request's arrival, so it never ends too early for
+//     the leader, which counts from the sending.
 //   - Once the leader has been silent for an election time this member votes as if it knew no
 //     leader. The library refuses every candidate until its own timer has run out, up to twice as
 //     late: a new leader would have to wait for the last member to notice, not for the first.
@@ -36,17 +36,17 @@ import (
 //     Raft wants it: the configuration that made it a voter may not have come here. The library
 //     refuses, and then two of three voters, one of which was away while the third was replaced,
 //     could never elect a leader. Removed members cannot win, since their logs lack entries.
-//   - A member without any configuration has no log to compare with, and votes for nobody.
+//   - A member without any configuration has no log to compare with, and grants no vote.
 //
 // Heartbeats. The library stores a leader's entries in the same loop that answers its heartbeats.
 // So if a write took half a second on a majority, because of slow disks or a very large entry, the
 // leader would get no answers and step down. Its clients would get INDETERMINATE, and the next
 // leader would do no better.
 //
-// While the library is busy with a request of a leader it cannot vote, nor follow anybody else. So
-// the filter answers that leader's heartbeats in its place (answerHeartbeat). It renews the promise
-// not to vote before it checks which leader the library follows, so leases may rely on the answer.
-// The exception is a RequestVote that has passed the filter and waits for the library: from then on
+// While the library is busy with a request of a leader it cannot vote, nor follow another leader.
+// So the filter answers that leader's heartbeats in its place (answerHeartbeat). It suspends voting
+// anew before it checks which leader the library follows, so leases may rely on the answer. The
+// exception is a RequestVote that has passed the filter and waits for the library: from then on
 // heartbeats wait too. Where a disk takes longer than DiskStall its leader hears nothing, as with
 // any other fault.
 //
@@ -61,13 +61,13 @@ import (
 // learns from the leader's first request that its whole log is committed, perhaps a million
 // entries. If the leader died then, this member could not vote until it had applied them all.
 //
-// So the filter has the library commit commitStep entries of such a request (limitCommit). For the
-// others it makes requests itself, one after the other, and lets what comes meanwhile pass in
+// So the filter has the library commit maxCommitAhead entries of such a request (limitCommit). For
+// the others it makes requests itself, one after the other, and lets what comes meanwhile pass in
 // between. As long as there are any this member does not take over, and waits longer before it
-// becomes a candidate: whoever has applied more serves clients sooner.
+// becomes a candidate: a member that has applied more serves clients sooner.
 
-// commitStep is how many entries more than it has applied the library is told to be committed.
-const commitStep = DefaultMaxAppend
+// maxCommitAhead is how far the commit index given to the library may exceed its applied index.
+const maxCommitAhead = DefaultMaxAppend
 
 var (
 	errStaleTransfer = errors.New("transfer of leadership by somebody who does not lead here")
@@ -83,11 +83,11 @@ var errBehind = errors.New("this member has yet to apply what is committed")
 type filter struct {
 	in           <-chan raft.RPC // requests of peers
 	stop         <-chan struct{} // closed when the filter ends
-	entries      chan raft.RPC   // those that do not come through the library: entries.go
-	kept         []raft.RPC      // those that came while the library was busy
+	entries      chan raft.RPC   // AppendEntries from our own connections: entries.go
+	kept         []raft.RPC      // requests that came while the library was busy
 	out          chan raft.RPC
-	leader       []byte // whose request the library took last, if that was a leader's
-	leaderTerm   uint64 // and in which term
+	leader       []byte // sender of the library's latest request, if an AppendEntries
+	leaderTerm   uint64 // the term of that request
 	member       memberView
 	silenceLimit time.Duration             // after which a silent leader does not count any more
 	heard        atomic.Pointer[time.Time] // the latest request of a leader, or a restart
@@ -100,8 +100,8 @@ type filter struct {
 	exposed      hazards
 
 	// What is committed and not yet told to the library: see limitCommit.
-	rest         *raft.AppendEntriesRequest // says what else is committed; nil: nothing
-	always       chan struct{}              // closed
+	rest         *raft.AppendEntriesRequest // a request with the full commit index; nil: none is due
+	always       chan struct{}              // always closed, for restDue
 	leaderCommit atomic.Uint64              // the latest commit index that a leader has told
 }
 
@@ -118,8 +118,7 @@ type memberView interface {
 	eligible(*raft.RequestPreVoteRequest) bool
 	// snapshot is our newest one, zero without any.
 	snapshot() position
-	// appliedByRaft is the index up to which our state, or what is on its way
-	// to it, is complete.
+	// appliedByRaft is the last index that the library has queued for the state machine.
 	appliedByRaft() uint64
 	// installing tells the log that a snapshot is being installed.
 	installing(bool)
@@ -135,7 +134,7 @@ type memberView interface {
 	checkNewcomer(*raft.AppendEntriesRequest)
 	// campaign makes this member a candidate at once, if it follows a leader that is silent.
 	campaign()
-	// mute says why this member must fall silent.
+	// mute returns an error while this member has failed or its disk stalls.
 	mute() error
 }
 
@@ -260,7 +259,7 @@ func (f *filter) hear(term uint64) {
 	if term < f.member.Term() {
 		return
 	}
-	f.promise()
+	f.suspendVoting()
 	if int64(f.heard.Load().Sub(f.began)) < f.tellFrom.Load() {
 		return
 	}
@@ -276,14 +275,14 @@ func (f *filter) tellAfter(d time.Duration) {
 	f.tellFrom.Store(int64(time.Since(f.began) + d))
 }
 
-// promise renews this member's promise not to vote for ElectionFloor.
-func (f *filter) promise() {
+// suspendVoting keeps this member from voting for ElectionFloor, and restarts the count of silence.
+func (f *filter) suspendVoting() {
 	now := time.Now()
 	f.heard.Store(&now)
 }
 
-// promised reports whether the promise forbids to vote.
-func (f *filter) promised() bool {
+// votingSuspended reports whether suspendVoting was called within ElectionFloor.
+func (f *filter) votingSuspended() bool {
 	heard := f.heard.Load()
 	return heard != nil && time.Since(*heard) < ElectionFloor
 }
@@ -296,20 +295,20 @@ func (f *filter) silence() time.Duration {
 	return time.Since(f.began)
 }
 
-// vote handles RequestVote. One that a leadership transfer caused passes despite the promise: the
-// leader has given up its lease.
+// vote handles RequestVote. A request caused by a leadership transfer passes even while voting is
+// suspended: the leader has given up its lease.
 func (f *filter) vote(rpc *raft.RPC, req *raft.RequestVoteRequest) (refused bool) {
 	known := f.member.candidateStatus(string(req.ID))
-	if known == noConfiguration || f.promised() && !req.LeadershipTransfer {
+	if known == noConfiguration || f.votingSuspended() && !req.LeadershipTransfer {
 		rpc.Respond(&raft.RequestVoteResponse{RPCHeader: header(), Term: f.member.Term()}, nil)
 		return true
 	}
 	free := *req
 	if known == unknownVoter {
-		free.ID = nil // the library does not check then whether it is a voter
+		free.ID = nil // without an id the library does not check that the candidate is a voter
 	}
 	if f.leaderSilent() {
-		free.LeadershipTransfer = true // vote although you know a leader
+		free.LeadershipTransfer = true // makes the library vote although it knows a leader
 	}
 	rpc.Command = &free
 	return false
@@ -320,13 +319,13 @@ func (f *filter) preVote(rpc *raft.RPC, req *raft.RequestPreVoteRequest) (answer
 	resp := &raft.RequestPreVoteResponse{RPCHeader: header(), Term: f.member.Term()}
 	known := f.member.candidateStatus(string(req.ID))
 	switch {
-	case known == noConfiguration || f.promised():
+	case known == noConfiguration || f.votingSuspended():
 	case f.leaderSilent() || known == unknownVoter && f.knowsNoLeader():
 		switch {
 		case req.Term < resp.Term:
 		case f.member.eligible(req):
 			resp.Granted, resp.Term = true, req.Term
-		case f.leaderSilent(): // it lacks what we have: nobody else may be able to win
+		case f.leaderSilent(): // our log is more up to date: perhaps only we can win
 			f.member.campaign()
 		}
 	default:
@@ -394,8 +393,8 @@ func (f *filter) fromOwnLeader(req *raft.TimeoutNowRequest) bool {
 		string(req.ID) == leader
 }
 
-// give gives the library a request, unless that is answered while the library is busy. Whatever
-// else comes meanwhile is answered too, or kept for later.
+// give waits until the library takes a request, and reports whether it did. If the library is busy,
+// the filter may answer a heartbeat itself. Requests that arrive meanwhile go to answerOrKeep.
 func (f *filter) give(rpc raft.RPC, stop <-chan struct{}) (taken bool) {
 	select {
 	case f.out <- rpc:
@@ -467,7 +466,7 @@ func (f *filter) answerOrKeep(rpc raft.RPC) {
 	f.kept = append(f.kept, rpc)
 }
 
-// requestKind is who asks for what.
+// requestKind is the sender and the type of a request.
 type requestKind struct {
 	from      string
 	command   reflect.Type
@@ -515,8 +514,8 @@ func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 }
 
-// limitCommit limits how much a request commits, and notes the rest. sent is the request as it
-// came.
+// limitCommit caps a request's commit index at maxCommitAhead past the applied index, and keeps the
+// full one in f.rest. sent is the request as it arrived, before beginAfterSnapshot.
 func (f *filter) limitCommit(req, sent *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	commit := req.LeaderCommitIndex
 	if commit == 0 || req.Term < f.member.Term() {
@@ -534,17 +533,17 @@ func (f *filter) limitCommit(req, sent *raft.AppendEntriesRequest) *raft.AppendE
 		f.rest = &rest
 	}
 	limited := *req
-	limited.LeaderCommitIndex = min(commit, f.member.appliedByRaft()+commitStep)
+	limited.LeaderCommitIndex = min(commit, f.member.appliedByRaft()+maxCommitAhead)
 	return &limited
 }
 
 // behind reports whether much is committed that this member has not applied.
 func (f *filter) behind() bool {
-	return f.leaderCommit.Load() > f.member.appliedByRaft()+commitStep
+	return f.leaderCommit.Load() > f.member.appliedByRaft()+maxCommitAhead
 }
 
-// restDue returns a channel that can be read from if there is a rest. It waits while the leader is
-// silent, since the library takes each request for a sign of life.
+// restDue returns a closed channel if commitMore has work, and otherwise nil. It also returns nil
+// while the leader is silent, since the library would count our request as contact with the leader.
 func (f *filter) restDue() <-chan struct{} {
 	if f.rest == nil || f.silence() >= f.silenceLimit {
 		return nil
@@ -552,16 +551,16 @@ func (f *filter) restDue() <-chan struct{} {
 	return f.always
 }
 
-// commitMore has the library commit more of the rest.
+// commitMore advances the library's commit index towards that of f.rest.
 func (f *filter) commitMore(stop <-chan struct{}) {
 	req := *f.rest
-	req.LeaderCommitIndex = min(req.LeaderCommitIndex, f.member.appliedByRaft()+commitStep)
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, f.member.appliedByRaft()+maxCommitAhead)
 	answer := make(chan raft.RPCResponse, 1)
 	f.pass(raft.RPC{Command: &req, RespChan: answer}, stop)
 	a, _ := waitFor(f, answer, stop)
 	resp, _ := a.Response.(*raft.AppendEntriesResponse)
 	done := req.LeaderCommitIndex == f.rest.LeaderCommitIndex
 	if resp == nil || !resp.Success || f.member.appliedByRaft() < req.LeaderCommitIndex || done {
-		f.rest = nil // unless it is done, a leader has yet to send what comes before, and says it again
+		f.rest = nil // done, or entries are missing: the leader sends its commit index with them
 	}
 }

@@ -109,7 +109,7 @@ func TestFilterKeepsPromise(t *testing.T) {
 			if o := pre(100); o.passed != nil || granted(o) {
 				t.Fatal("the promise was broken by a pre-vote")
 			}
-			if !g.promised() {
+			if !g.votingSuspended() {
 				t.Fatal("and by a candidacy")
 			}
 			time.Sleep(time.Millisecond)

@@ -12,10 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// hclogger is the library's logger over ours. The library warns of what happens in every group:
-// an election, a log that is behind. And it calls an error what happens whenever a peer is away.
-// Both are logged as information here; its other errors are warnings, since what ends a replica is
-// delivered by Failed.
+// hclogger is the library's logger over ours. The library warns of what happens in every group: an
+// election, a log that is behind. It also logs errors whenever a peer is unreachable. Both are
+// logged as information here; its other errors are warnings, since what ends a replica is delivered
+// by Failed.
 type hclogger struct {
 	log  *slog.Logger
 	name string

@@ -9,18 +9,19 @@ import (
 )
 
 // The cost of an idle group is the number of wake-ups: each takes about 50 µs of processor time,
-// however little it does. Left alone the library does that all the time: a leader sends each
-// follower its commit index every 20 to 40 ms and a heartbeat every 50 to 100, each at a moment of
-// its own. Here (docs/adr/0032):
+// however little it does. Left alone the library wakes all the time: a leader sends each follower
+// its commit index every 20 to 40 ms and a heartbeat every 50 to 100, each at a moment of its own.
+// Here (docs/adr/0032):
 //
 //   - A leader sends its heartbeats to all followers together, three within the time after which it
 //     would step down for lack of answers, and often enough for the read lease. All leaders do so
 //     at the same moments, multiples of the interval by the wall clock. So a process wakes once for
 //     all of its groups, and still each group speaks for itself: one that hangs is not reported
-//     alive by its node, and holds up nobody else's heartbeat.
+//     alive by its node, and delays no other group's heartbeat.
 //   - The library's own time-outs are longTimeoutFactor times as long while this member leads, or
-//     hears its leader: its timers do not fire. If its main loop is held up by a disk, and with it
-//     the heartbeats from here, its own still come before a follower gives up.
+//     hears its leader: its timers do not fire. If its main loop is blocked by the disk, and with
+//     it the heartbeats requested here, the library's own heartbeats still come before a follower
+//     gives up.
 //   - A follower puts its timer off whenever it hears its leader (watchLeader).
 //   - Where the library would tell a follower a commit index that it knows, its sender waits until
 //     there is something to say (pipeline.AppendEntries).
@@ -28,10 +29,10 @@ import (
 const (
 	// maxHeartbeatInterval leaves an answer a quarter of the read lease to arrive in.
 	maxHeartbeatInterval = 3 * Lease / 4
-	// heartbeatsPerLease is how many there are in the time that a leader leads on without answers.
+	// heartbeatsPerLease is how many heartbeats are sent within Options.leaderLease.
 	heartbeatsPerLease = 3
-	// longTimeoutFactor makes the library send a heartbeat, if nobody asks it to, after 0.4 to 0.8
-	// of the time that a follower waits.
+	// longTimeoutFactor makes the library send a heartbeat, on its own, after 0.4 to 0.8 of the
+	// time that a follower waits.
 	longTimeoutFactor = 4
 	// quietLimit is how long a connection to a follower may be quiet: it must not look abandoned.
 	quietLimit = entriesIdle / 2
@@ -49,7 +50,8 @@ func UntilAligned(every time.Duration) time.Duration {
 	return untilCommon(time.Now(), heartbeats*maxHeartbeatInterval)
 }
 
-// untilCommon is the time until the next multiple of the interval, but not until one right now.
+// untilCommon is the time until the next multiple of the interval by the wall clock. It skips a
+// multiple that is less than an eighth of the interval away.
 func untilCommon(now time.Time, interval time.Duration) time.Duration {
 	wait := now.Truncate(interval).Add(interval).Sub(now.Round(0))
 	if wait < interval/8 {
@@ -78,8 +80,8 @@ func (r *Replica) tellRoleChange() {
 	}
 }
 
-// lengthenTimeouts makes the library's time-outs long, but for a leader that has tried to hand
-// over: that may take one of the library's time-outs, and everything is refused meanwhile.
+// lengthenTimeouts makes the library's time-outs long, except in a term in which this member has
+// begun a transfer: a transfer may last one such time-out, and proposals are refused meanwhile.
 func (r *Replica) lengthenTimeouts() {
 	r.timeouts.Lock()
 	defer r.timeouts.Unlock()
@@ -99,7 +101,7 @@ func (r *Replica) restoreTimeouts() {
 	r.setTimeouts(r.options.leaderTimeout(), r.options.leaderTimeout())
 }
 
-// setTimeouts changes the library's time-outs. Where the first gets shorter a follower checks at
+// setTimeouts changes the library's time-outs. When heartbeat gets shorter a follower checks at
 // once whether it has heard from its leader within that time.
 func (r *Replica) setTimeouts(heartbeat, election time.Duration) {
 	if r.newcomer.Load() {
@@ -151,10 +153,10 @@ func (n *entrySignal) stored(last uint64) {
 	}
 }
 
-// awaitEntries keeps a request that says nothing new to a peer until something happens. It reports
-// whether the request is to be sent then: if there are no new entries, since the peer may not be
-// connected any more. broken is closed when that is certain: one that was started again knows
-// nothing.
+// awaitEntries delays a request that tells a peer nothing new, until newEntries fires, the
+// connection breaks (broken) or quietLimit has passed. It reports whether to send the request after
+// all. That is so if there are still no new entries: sending detects a dead connection, and a peer
+// that has restarted needs the commit index again.
 func (t *transport) awaitEntries(
 	peer string, req *raft.AppendEntriesRequest, broken <-chan struct{},
 ) (send bool) {

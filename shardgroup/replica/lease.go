@@ -14,8 +14,8 @@ import (
 // (evidence). The latest moment for which a majority has answered is when the leadership was last
 // confirmed.
 //
-//   - LeaseValid: that moment is less than Lease ago. This rests on clocks, and on every member's
-//     promise not to vote within ElectionFloor of a leader's request (filter.go).
+//   - LeaseValid: that moment is less than Lease ago. This rests on clocks, and on the rule that no
+//     member votes within ElectionFloor of a leader's request (filter.go).
 //   - Confirm: that moment comes after the call. This costs a round of heartbeats, and needs no
 //     clock.
 //
@@ -75,7 +75,7 @@ func (r *Replica) Confirm(ctx context.Context) error {
 	case r.confirming <- struct{}{}:
 	default:
 	}
-	if _, ok := r.LeadingTerm(); !ok { // or nobody might ever end the wait
+	if _, ok := r.LeadingTerm(); !ok { // depose may have run before w was registered
 		return notRun(ErrNotLeader)
 	}
 	select {
@@ -91,9 +91,8 @@ func (r *Replica) Confirm(ctx context.Context) error {
 	}
 }
 
-// confirmLoop makes the library send heartbeats as long as somebody waits.
-// VerifyLeader does that; its own verdict is not looked at, for it rests on
-// answers to heartbeats that may have been sent before the question.
+// confirmLoop makes the library send heartbeats, by VerifyLeader, while calls of Confirm wait. It
+// ignores VerifyLeader's result, which may rest on heartbeats that were sent before the call.
 func (r *Replica) confirmLoop() {
 	pause := r.options.election() / 10
 	t := time.NewTimer(pause)
@@ -109,11 +108,11 @@ func (r *Replica) confirmLoop() {
 			if !ok {
 				break
 			}
-			r.evidence.lead(term) // it may have become the only voter, and no answer will come
+			r.evidence.lead(term) // this member may now be the only voter, and get no answer
 			_ = r.raft.VerifyLeader()
 			t.Reset(pause)
 			select {
-			case <-r.confirming: // somebody came later than the heartbeats just sent
+			case <-r.confirming: // a new call needs heartbeats that start after it
 			case <-t.C:
 			case <-r.ctx.Done():
 				return
@@ -141,7 +140,7 @@ type evidence struct {
 	term     uint64
 	peers    map[string]contact
 	waiters  []*waiter
-	advanced chan struct{} // closed when a peer is known to hold more of the log; nil: nobody waits
+	advanced chan struct{} // closed when a peer's match index grows; nil: no waiter
 }
 
 // moment is when an AppendEntries was started.
@@ -181,7 +180,7 @@ func (e *evidence) start() moment {
 	return moment{order: e.order.Add(1), at: time.Now()}
 }
 
-// record takes a peer's success with one request.
+// record notes that a peer has answered an AppendEntries with success.
 func (e *evidence) record(peer string, term uint64, latest contact) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -197,7 +196,7 @@ func (e *evidence) record(peer string, term uint64, latest contact) {
 	e.recompute()
 }
 
-// noteMatched takes what a peer's log is known to hold, without being evidence.
+// noteMatched raises a peer's match index, without counting as proof of leadership.
 func (e *evidence) noteMatched(peer string, term, matched uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -207,7 +206,7 @@ func (e *evidence) noteMatched(peer string, term, matched uint64) {
 	e.match(peer, e.peers[peer], matched)
 }
 
-// match keeps a contact, whose log is known to hold what is matched. The lock is held.
+// match stores a peer's contact, with its match index raised to matched. e.mu is held.
 func (e *evidence) match(peer string, c contact, matched uint64) {
 	if matched > c.matched && e.advanced != nil {
 		close(e.advanced)
@@ -237,7 +236,7 @@ func (e *evidence) lead(term uint64) {
 	}
 }
 
-// depose ends whatever waits in that term or an earlier one.
+// depose fails the waiters of that term and of earlier ones.
 func (e *evidence) depose(term uint64, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -251,7 +250,7 @@ func (e *evidence) depose(term uint64, err error) {
 	})
 }
 
-// enter forgets an older term. The lock is held.
+// enter moves on to term if it is newer, and reports whether it is the present one. e.mu is held.
 func (e *evidence) enter(term uint64) bool {
 	if term > e.term {
 		e.term = term
@@ -260,7 +259,8 @@ func (e *evidence) enter(term uint64) bool {
 	return term == e.term
 }
 
-// recompute finds the latest confirmed moment and releases who waited for it. The lock is held.
+// recompute finds the latest confirmed moment and wakes the waiters that it satisfies. e.mu is
+// held.
 func (e *evidence) recompute() {
 	since, alone, ok := majority(e.config(), e.self, e.peers)
 	if !ok {
@@ -282,7 +282,7 @@ func (e *evidence) wait(term uint64) *waiter {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	w := &waiter{term: term, after: e.order.Load(), done: make(chan struct{})}
-	if term < e.term { // this member leads in a newer one already
+	if term < e.term { // this member already leads in a newer term
 		w.err = ErrNotLeader
 		close(w.done)
 		return w
@@ -302,7 +302,7 @@ func (e *evidence) forget(w *waiter) {
 	e.waiters = slices.DeleteFunc(e.waiters, func(x *waiter) bool { return x == w })
 }
 
-// waiting reports whether anybody waits.
+// waiting reports whether there are waiters.
 func (e *evidence) waiting() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -319,8 +319,8 @@ func (e *evidence) contact(peer string, term uint64) contact {
 	return e.peers[peer]
 }
 
-// majority finds the latest moment for which a majority of the voters answers,
-// counting the leader itself if it is a voter. alone: it needs nobody else.
+// majority finds the latest moment for which a majority of the voters answers, counting the leader
+// itself if it is a voter. alone: the leader is a majority by itself.
 func majority(
 	c Configuration, self string, peers map[string]contact,
 ) (since moment, alone, ok bool) {

@@ -46,12 +46,12 @@ type Snapshot interface {
 	Release()
 }
 
-// machine is the library's view of the state machine. Its methods run on the
-// library's one goroutine for that, except the accessors.
+// machine is the library's view of the state machine. Its methods run on the library's state
+// machine goroutine, except the accessors.
 type machine struct {
 	inner       StateMachine
 	fail        func(error)
-	due         func(index uint64, bytes uint64) // after each entry: what the last snapshot lacks
+	due         func(index uint64, bytes uint64) // checkSnapshotDue, called after each entry
 	started     *atomic.Bool
 	durable     func(index uint64) bool // waits until an entry is durable here; false: it will not be
 	maySnapshot func() bool             // reports whether a new snapshot may replace the last one
@@ -154,7 +154,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, raft.ErrNothingNewToSnapshot
 	}
 	if _, held := m.suspects.held(); held {
-		return nil, ErrHeld // the state is not that of the index the library has in mind
+		return nil, ErrHeld // the library would label the state with an index that it has not reached
 	}
 	s, err := m.inner.Snapshot()
 	if err != nil {

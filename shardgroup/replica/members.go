@@ -31,15 +31,15 @@ import (
 // vote, perhaps the only one, and so does the log of a member that was away all the time. Either of
 // them could lead without what was committed in between.
 //
-// So such a newcomer votes for nobody, itself included, until it has all that was committed when it
-// came: its log reaches the first commit index that it has heard from a leader, and has a committed
-// entry of that leader's own term. The leader promotes it only after that (awaitLearner). The
-// newcomer has on disk what it has heard (leaderCommits): if it is restarted just before it gets
-// its vote, an idle leader may send nothing but heartbeats, which have no commit index.
+// So such a newcomer neither votes nor becomes a candidate until it has all that was committed when
+// it came: its log reaches the first commit index that it has heard from a leader, and has a
+// committed entry of that leader's own term. The leader promotes it only after that (awaitLearner).
+// The newcomer has on disk what it has heard (leaderCommits): if it is restarted just before it
+// gets its vote, an idle leader may send nothing but heartbeats, which have no commit index.
 //
-// Nor does it follow a leader that was deposed before it came (Options.Term). One whose process was
-// stopped for seconds may not know it yet, and take it for the voter that it was: the two would be
-// a majority.
+// Nor does it follow a leader that was deposed before it came (Options.Term). A leader whose
+// process was paused may not know that it is deposed, and count the newcomer as the voter that it
+// once was: the two would be a majority.
 
 // Server is one member of a group.
 type Server struct {
@@ -192,8 +192,8 @@ func (r *Replica) Promote(ctx context.Context, id string) error {
 }
 
 // awaitLearner waits until a learner has what ends its time as a newcomer: a commit index of this
-// leader's term, and the log up to there. It finds that out at the next request (checkNewcomer),
-// and changeVoters waits for the answer to one.
+// leader's term, and the log up to there. The learner notices that at the next request
+// (checkNewcomer), and changeVoters waits until it has answered such a request.
 func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 	term, leads := r.LeadingTerm()
 	if _, in := r.Configuration().Find(id); !in || !leads {
@@ -209,7 +209,7 @@ func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 	if !r.poll(ctx, func() bool { return learner().commit >= commit }) {
 		return fmt.Errorf("%s lacks the commit index %d: %w", id, commit, ErrNotCaughtUp)
 	}
-	commit = learner().commit // it may have heard a later one first, and waits for that entry
+	commit = learner().commit // the first commit index that the learner heard may be higher
 	if !r.poll(ctx, func() bool { return learner().matched >= commit }) {
 		return fmt.Errorf("%s lacks entries up to %d: %w", id, commit, ErrNotCaughtUp)
 	}
@@ -258,8 +258,8 @@ func (r *Replica) caughtUp(id string) error {
 	return nil
 }
 
-// changeVoters makes one change of who votes, once a majority of those who do afterwards answers.
-// It does not stand in the way of other changes, or of a transfer, while it waits for that.
+// changeVoters makes one change of the voters, once a majority of the new voters answers. While it
+// waits for them it blocks neither other changes nor a transfer.
 func (r *Replica) changeVoters(
 	ctx context.Context, votes votersAfter, check func(Configuration) error,
 	request func() raft.IndexFuture,
@@ -340,8 +340,8 @@ func (r *Replica) majority(ctx context.Context, votes votersAfter) error {
 	return ErrNoMajority
 }
 
-// poll waits for a condition, an election time at most; false: that, ctx or this member ended
-// first.
+// poll waits until cond is true. It returns false after an election time, or when ctx ends or this
+// member stops.
 func (r *Replica) poll(ctx context.Context, cond func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.options.election())
 	defer cancel()
@@ -359,8 +359,8 @@ func (r *Replica) poll(ctx context.Context, cond func() bool) bool {
 	return true
 }
 
-// answered reports whether a majority of those who have a vote after a change has answered since,
-// and among them everybody who has none before.
+// answered reports whether a majority of the voters after a change, including every server that
+// gains a vote, has answered a request that was started after since.
 func (r *Replica) answered(votes votersAfter, since time.Time) bool {
 	voters, heard := 0, 0
 	if me, ok := r.Configuration().Find(r.options.ID); ok && votes(me.ID, me.Voter) {
@@ -386,8 +386,9 @@ func (r *Replica) answered(votes votersAfter, since time.Time) bool {
 // the others. They may need that vote, since their configurations may be other ones:
 //
 //   - They lack the entry that takes the peer's vote. So such an entry waits until it is committed.
-//   - One has an entry of an earlier leader that promotes the peer. So a learner gets no entries
-//     until one of this term is committed: then a majority has a better log than that one.
+//   - One of them has an entry of an earlier leader that promotes the peer. So a learner gets no
+//     entries until one of this term is committed: then a majority has a better log than that
+//     member.
 //
 // The wait cannot block the commit, which needs only the voters of the latest configuration.
 // Heartbeats carry no entries, so leases do not wait either.
@@ -419,7 +420,7 @@ func (r *Replica) tooEarlyFor(peer string, req *raft.AppendEntriesRequest) bool 
 
 // hasCommittedIn reports whether this member knows an entry of a term to be committed.
 func (r *Replica) hasCommittedIn(term uint64) bool {
-	if r.machine.term.Load() == term { // as a rule, and the log is not read
+	if r.machine.term.Load() == term { // the usual case, which needs no read of the log
 		return true
 	}
 	latest, _ := r.termOf(r.CommitIndex())
@@ -435,7 +436,7 @@ func keyNewcomer() []byte { return []byte("Newcomer") }
 // leaderCommits is what a newcomer knows of its leader's commit index.
 type leaderCommits struct {
 	Term  uint64 // of that leader; 0: none has told a commit index
-	First uint64 // the first one in that term
+	First uint64 // the first commit index heard in that term
 	Last  uint64 // the highest one; only requests that reach First advance it
 }
 
@@ -486,7 +487,7 @@ func (r *Replica) lookForNewcomer(d Deps) error {
 	if err := errors.Join(err, r.loadLeaderCommits()); err != nil {
 		return err
 	}
-	if blank { // its log may have been emptied: what it heard before says nothing about the next one
+	if blank { // the log may have been emptied, so commit indexes heard earlier no longer count
 		r.newcomer.Store(true)
 		return errors.Join(r.storeLeaderCommits(leaderCommits{}),
 			d.Store.Stable.SetUint64(keyNewcomer(), 1), r.adoptGroupTerm(d))

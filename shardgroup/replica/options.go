@@ -35,7 +35,7 @@ type Options struct {
 	ID          string        // server id
 	NodeTimeout time.Duration // elections take half of it, at least ElectionFloor
 	Witness     bool          // a voter that would rather not lead
-	// IsWitness reports whether a server is one; nil: none is.
+	// IsWitness reports whether a server is a witness; nil: none is.
 	IsWitness func(id string) bool
 	// Term is one in which the group is known to have had a leader: if this member begins without
 	// data it follows no older one.
@@ -79,24 +79,24 @@ const (
 
 // Limits.
 const (
-	maxProposals   = 1024                  // waited for at a time
+	maxProposals   = 1024                  // proposals in flight at a time
 	libraryEntries = 8                     // that the library puts into a request: see feeder
 	enqueueLimit   = time.Second           // until the library takes a request
 	shutdownLimit  = 5 * time.Second       // until the library's goroutines end
 	caughtUpLimit  = 256                   // entries a member may lag and still count as caught up
 	maxPool        = 3                     // idle connections to a peer
-	retryLimit     = 50 * time.Millisecond // a request for a vote that failed later is not repeated
+	retryLimit     = 50 * time.Millisecond // only requests that fail this fast are retried
 	idleLimit      = 10 * time.Second      // without a byte on an incoming connection
 	entriesIdle    = 2 * time.Minute       // the same for a connection of entries: see stream
-	paceStep       = 64 << 10              // bytes written that count as progress
+	progressBytes  = 64 << 10              // bytes written that count as progress
 	ackRate        = 8 << 20               // bytes a second that a peer must be able to store
 	loadRate       = 256 << 10             // bytes of a snapshot that it must be able to load
 	snapshotRetry  = 5 * time.Second       // after a snapshot that failed
 	renewLimit     = time.Minute           // between two snapshots that replace damaged ones
-	neverByLibrary = 24 * time.Hour        // between the library's own looks for a due snapshot
+	neverByLibrary = 24 * time.Hour        // the library's SnapshotInterval, which is unused
 	stallHalves    = 3                     // half election times that a write to the log may take
-	lookLimit      = 50 * time.Millisecond // for the library to see that it has heard from its leader
-	jitterPart     = 4                     // the part of leaderTimeout that is added at random
+	candidacyWait  = 50 * time.Millisecond // for the library to notice its leader's silence
+	jitterPart     = 4                     // up to 1/jitterPart of leaderTimeout is added
 	changeFactor   = 10                    // election times that a configuration change may take
 	transferFactor = 3                     // election times that a transfer may take
 )
@@ -154,9 +154,8 @@ func (o Options) raftConfig() *raft.Config {
 	c.MaxAppendEntries = min(o.MaxAppend, libraryEntries)
 	c.BatchApplyCh = true // so that Propose does not wait for the disk
 	c.ShutdownOnRemove = false
-	c.TrailingLogs = 0 // what stays is logStore's matter
-	// Snapshots are taken when the snapshotter says so, and never by the
-	// library's own count.
+	c.TrailingLogs = 0 // logStore decides how many entries stay
+	// Snapshots are taken when checkSnapshotDue says so, and never by the library's own count.
 	c.SnapshotInterval = neverByLibrary
 	c.SnapshotThreshold = math.MaxUint64
 	c.NoLegacyTelemetry = true
@@ -166,20 +165,19 @@ func (o Options) raftConfig() *raft.Config {
 	return c
 }
 
-// hazards are faults of the library that a member is exposed to, because the wrapper against
-// them is taken out. Tests do that, to show that the fault is real and that the wrapper is
-// what keeps it away; nothing else does.
+// hazards is a set of workarounds for faults of the library that are switched off. Only tests set
+// any, to show that the fault is real and that the workaround prevents it.
 type hazards uint16
 
 const (
-	hazardHeartbeats  hazards = 1 << iota // are handled beside the main loop
-	hazardNotify                          // the library waits for somebody who reads its NotifyCh
+	hazardHeartbeats  hazards = 1 << iota // heartbeats are handled outside the main loop
+	hazardNotify                          // the library blocks on an unread NotifyCh
 	hazardOldCommit                       // reads do not wait for an entry of the leader's own term
 	hazardRestore                         // a restore that fails half-way does not halt the member
 	hazardInstall                         // a snapshot that comes late is installed
 	hazardBegin                           // see beginAfterSnapshot
 	hazardRollback                        // what the group has lost stays applied
-	hazardLostAnswers                     // nobody takes the answers after one that is no success
+	hazardLostAnswers                     // a pipeline's answers are not read after a failure
 	hazardReturn                          // requests that failed are left to the library's pauses
 	hazardOldBuild                        // the library encodes AppendEntries, as in older builds
 )

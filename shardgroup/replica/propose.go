@@ -13,8 +13,8 @@ import (
 
 // How an entry is proposed, and what its proposer learns. Propose hands it to the library without
 // waiting for the disk. Wait returns one of three outcomes: it is applied here (nil), it is in no
-// log and never will be (ErrNotRun), or nobody knows (ErrUnknown); classify decides which.
-// shardgroup/commit_loop.go describes the whole write path.
+// log and never will be (ErrNotRun), or the outcome is unknown (ErrUnknown); classify decides
+// which. shardgroup/commit_loop.go describes the whole write path.
 
 // Proposal is an entry on its way. Its Wait must be called, once.
 type Proposal struct {
@@ -33,7 +33,7 @@ func (r *Replica) Propose(data []byte) *Proposal {
 	return &Proposal{replica: r, future: r.raft.ApplyLog(raft.Log{Data: data}, enqueueLimit)}
 }
 
-// mayPropose refuses what would certainly not run, and counts what may.
+// mayPropose returns why a proposal is refused, or else counts it as in flight.
 func (r *Replica) mayPropose(size int) error {
 	if size > persistence.MaxEntryBytes {
 		return fmt.Errorf("entry of %d bytes: %w", size, persistence.ErrEntryTooLarge)
@@ -58,13 +58,13 @@ func (p *Proposal) Wait(ctx context.Context) error {
 	return p.conclude(p.replica.await(ctx, p.future))
 }
 
-// conclude ends the waiting; err is what the library said.
+// conclude turns the library's result into that of Wait, and stops counting the proposal.
 func (p *Proposal) conclude(err error) error {
 	p.replica.proposals.Add(-1)
 	if err != nil {
 		return classify(err)
 	}
-	if err, ok := p.future.Response().(error); ok { // the state machine halted before it
+	if err, ok := p.future.Response().(error); ok { // the state machine did not apply the entry
 		return classify(err)
 	}
 	p.index = p.future.Index()
@@ -100,7 +100,7 @@ func (w *Waiter) Wait(p *Proposal) error {
 	err := p.future.Error()
 	if p.replica.ctx.Err() != nil &&
 		(errors.Is(err, raft.ErrRaftShutdown) || errors.Is(err, raft.ErrLeadershipLost)) {
-		err = ErrClosed // the library says the one or the other when it is stopped
+		err = ErrClosed // the library returns either error when it is stopped
 	}
 	return p.conclude(err)
 }

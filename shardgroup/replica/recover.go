@@ -16,9 +16,9 @@ import (
 // that names this member alone. Where the old store has nothing it founds an empty group. Terms go
 // on above the given one. fsm must be empty; it is not used afterwards.
 //
-// The old store stays as it is, and the last thing that is written is what makes the fresh one
-// count: after a crash Recover is repeated, and one that has come to its end is not. Only the old
-// store's marks change: an entry at which a member would be held (suspect.go) is skipped.
+// The old store stays as it is, and the fresh one counts as blank until the last write. So Recover
+// can be repeated after a crash, and does nothing once it has completed. Only the old store's marks
+// change: an entry at which a member would be held (suspect.go) is skipped.
 func Recover(
 	old, fresh *persistence.GroupStore, id string, term uint64, fsm StateMachine, log *slog.Logger,
 ) error {
@@ -46,8 +46,8 @@ func Recover(
 	if err != nil {
 		return err
 	}
-	snapshots := moving{newestSnapshot{old.Snapshots}, fresh.Snapshots}
-	err = raft.RecoverCluster(conf, recovering{fsm, suspects, log}, untouched{old.Log}, old.Stable,
+	snapshots := splitSnapshots{newestSnapshot{old.Snapshots}, fresh.Snapshots}
+	err = raft.RecoverCluster(conf, recovering{fsm, suspects, log}, readOnlyLog{old.Log}, old.Stable,
 		snapshots, transport, alone)
 	if err = errors.Join(err, unmarked); err != nil {
 		return fmt.Errorf("rebuilding the group from this member: %w", err)
@@ -72,18 +72,18 @@ func LastOf(store *persistence.GroupStore) (term, index uint64, err error) {
 	return snapshots[0].Term, snapshots[0].Index, nil
 }
 
-// untouched is a log that is only read.
-type untouched struct{ raft.LogStore }
+// readOnlyLog keeps the library from truncating the old log.
+type readOnlyLog struct{ raft.LogStore }
 
-func (untouched) DeleteRange(uint64, uint64) error { return nil }
+func (readOnlyLog) DeleteRange(uint64, uint64) error { return nil }
 
-// moving reads snapshots of one store and writes them to another one.
-type moving struct {
+// splitSnapshots reads snapshots of one store and writes them to another one.
+type splitSnapshots struct {
 	raft.SnapshotStore
 	to raft.SnapshotStore
 }
 
-func (m moving) Create(
+func (m splitSnapshots) Create(
 	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
 	return m.to.Create(v, index, term, c, at, t)
@@ -128,7 +128,7 @@ func (r recovering) halted() error {
 	return nil
 }
 
-// Snapshot comes after all entries, and before anything is written.
+// Snapshot is called after all entries are applied, and before anything is written.
 func (r recovering) Snapshot() (raft.FSMSnapshot, error) {
 	if err := r.halted(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHalted, err)

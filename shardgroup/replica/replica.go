@@ -18,10 +18,9 @@
 // Invariants:
 //   - ErrNotRun means that the entry is in no log and never will be. Whatever
 //     is not certain is ErrUnknown.
-//   - At no moment do two members of a group report LeaseValid. It rests on
-//     the promise every member keeps: no vote, for itself or for another,
-//     within ElectionFloor of an AppendEntries it may have answered with
-//     success, or of its own restart.
+//   - At no moment do two members of a group report LeaseValid. It rests on a rule that every
+//     member keeps: no vote, for itself or for another, within ElectionFloor of an AppendEntries it
+//     may have answered with success, or of its own restart.
 //   - Index and term given to the state machine never decrease, and no entry
 //     is given twice, except after a Restore.
 //   - Once Failed has delivered an error the state machine is given nothing
@@ -55,30 +54,30 @@ type Replica struct {
 	feeder     *feeder
 	snapshots  *snapshotStore
 	entries    raft.LogStore
-	guarded    *logStore            // what entries reads
+	guarded    *logStore            // the store below entries
 	sized      persistence.SizedLog // nil: the log does not know its size
 	transport  *transport
 	evidence   *evidence
 	filter     *filter
 	newEntries entrySignal
-	stable     raft.StableStore // as it was given to us
+	stable     raft.StableStore // without the stableStore wrapper
 
 	ctx      context.Context // ends when Shutdown begins
 	stop     context.CancelFunc
 	spawning sync.Mutex     // makes wg's growth and Shutdown exclude each other
 	wg       sync.WaitGroup // our goroutines
 
-	proposals   atomic.Int64  // waited for
+	proposals   atomic.Int64  // in flight
 	noLease     atomic.Uint64 // the term whose lease a transfer took away
 	transferred atomic.Uint64 // the term in which a transfer was begun last
-	transfers   atomic.Uint64 // how many were begun
-	repeated    atomic.Bool   // two were begun in one term: only then one may hang
-	transferEnd uint64        // the last index when the latest one ended; guarded by changing
+	transfers   atomic.Uint64 // how many transfers were begun
+	repeated    atomic.Bool   // a term had two transfers: only then can one hang
+	transferEnd uint64        // last index after the latest transfer; guarded by changing
 	started     atomic.Bool   // the library runs; until then errors are Start's
 	failed      atomic.Bool
 	failure     chan error        // has room for the one error
 	leadership  chan LeaderChange // to its one reader
-	confirming  chan struct{}     // signals that somebody waits in Confirm
+	confirming  chan struct{}     // signals that a call of Confirm waits
 	timeouts    sync.Mutex        // held while the library's time-outs are changed
 	lengthened  bool              // they are long; guarded by timeouts
 	roleChanged chan struct{}     // signals that this member began or ceased to lead
@@ -87,7 +86,7 @@ type Replica struct {
 	taking      atomic.Int32      // calls of TakeSnapshot that are under way
 	changing    sync.Mutex        // held during a configuration change or a transfer
 	renewed     atomic.Int64      // when a damaged snapshot was last replaced, ns since 1970
-	compacting  atomic.Bool       // the snapshot under way is there to make the log short
+	compacting  atomic.Bool       // Compact is under way
 	unsaved     atomic.Bool       // the last snapshot failed
 	restoring   atomic.Uint64     // what was committed when a leader was first heard: see Restored
 	newcomer    atomic.Bool       // this member does not vote yet: members.go
@@ -131,7 +130,7 @@ func Start(d Deps, o Options) (*Replica, error) {
 	return r, nil
 }
 
-// spawn runs f as a goroutine that Shutdown waits for; after Shutdown it does not.
+// spawn runs f as a goroutine that Shutdown waits for; once Shutdown has begun f is not run.
 func (r *Replica) spawn(f func()) {
 	r.spawning.Lock()
 	defer r.spawning.Unlock()
@@ -180,7 +179,7 @@ func (r *Replica) open(d Deps) (err error) {
 	r.filter.syncing = r.flusher.underWay
 	r.filter.exposed = r.options.exposed
 	if !fresh {
-		r.filter.promise()
+		r.filter.suspendVoting()
 	}
 	r.transport = r.newTransport(d)
 	defer func() {
@@ -279,8 +278,9 @@ func (r *Replica) Fail(err error) { r.fail(err) }
 // call Shutdown.
 func (r *Replica) Failed() <-chan error { return r.failure }
 
-// mute says why this member must not act as leader or candidate. It goes by stores.over, since from
-// then on reads of the log find empty entries: failed is set later, and during Shutdown not at all.
+// mute returns an error if this member must not act as leader or candidate. It goes by stores.over,
+// since from then on reads of the log find empty entries: failed is set later, and during Shutdown
+// not at all.
 func (r *Replica) mute() error {
 	if !r.started.Load() || r.stores.over.Load() || r.Stalled() {
 		return errMuted
@@ -288,11 +288,10 @@ func (r *Replica) mute() error {
 	return nil
 }
 
-// Shutdown stops the member; the storage may be closed when it returns, even
-// with ErrShutdownStuck: what was left behind does not touch it any more, but
-// for a call that is in it already.
+// Shutdown stops the member; the storage may be closed when it returns, even with ErrShutdownStuck:
+// the remaining goroutines begin no further call to the storage.
 //
-// Order: first the goroutines that wait for the library are released, and it gets no more requests;
+// Order: first the goroutines that wait for the library are woken, and it gets no more requests;
 // then it is told to stop, and every connection is closed, so that its goroutines do not wait for
 // peers; then Shutdown waits for them, within a limit, and for those of this package.
 func (r *Replica) Shutdown() error {

@@ -7,19 +7,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What is committed stays, as long as a majority keeps what it acknowledged. With a log
-// that is not synced (appendfsync everysec or no), or a disk that lies, a majority may
-// lose the end of its logs together and elect a leader without it. A member that kept
-// more has then applied entries that the group does not have. The library would cut
-// its log, take the leader's entries, and skip them, as their indexes are applied: for
-// ever after the member's state would be another. So the member fails, with
-// ErrRolledBack, as soon as it sees that: when it is told to cut off what is
+// What is committed stays, as long as a majority keeps what it acknowledged. With a log that is not
+// synced (appendfsync everysec or no), or a disk that lies, a majority may lose the end of its logs
+// together and elect a leader without it. A member that kept more has then applied entries that the
+// group does not have. The library would cut its log, take the leader's entries, and skip them, as
+// their indexes are applied: the member's state would differ from the group's for ever. So the
+// member fails, with ErrRolledBack, as soon as it sees that: when it is told to cut off what is
 // committed (checkRollback), or when a leader has other entries than its snapshot holds
 // (rolledBack, rolledBackBy). What to do about it is its owner's decision: docs/adr/0021.
 //
-// A witness may be the one that has the other entries. It has no data to give for those that this
-// member would discard, and may not even have the log to bring anybody else up to date. So this
-// member keeps what it has, and takes nothing from that leader, until a data member leads.
+// The leader with the other entries may be a witness. It has no data to replace what this member
+// would discard, and may not even have the log to bring another member up to date. So this member
+// keeps what it has, and takes nothing from that leader, until a data member leads.
 
 // leaderLacksCommitted reports whether a leader that has no data lacks entries that this member
 // knows to be committed.
@@ -46,9 +45,9 @@ func (r *Replica) committed() uint64 {
 	return index
 }
 
-// checkRollback fails the member if the end of its log is to be cut off although it is
-// committed. What goes from the first entry on and lies before our snapshot's end is the
-// head, unless a leader contradicts the snapshot, which the filter sees.
+// checkRollback fails the member if deleting from..to would cut committed entries off the end of
+// its log. A range that begins at the log's first entry and within our snapshot is compaction, not
+// a rollback; the filter detects a leader that contradicts the snapshot.
 func (l *logStore) checkRollback(from, to uint64) error {
 	if l.committed == nil || l.stores.installing.Load() {
 		return nil
@@ -89,8 +88,8 @@ func theirEntry(req *raft.AppendEntriesRequest, index uint64) position {
 	return position{req.PrevLogEntry, req.PrevLogTerm}
 }
 
-// rolledBackBy says the same of a leader's snapshot that is not newer than our state: it
-// contradicts our snapshot, or our log.
+// rolledBackBy reports whether a leader's snapshot, which is not newer than our state, contradicts
+// our snapshot or our log. That fails this member, unless the leader is a witness.
 func (f *filter) rolledBackBy(req *raft.InstallSnapshotRequest) bool {
 	if f.exposed.has(hazardRollback) {
 		return false

@@ -39,12 +39,12 @@ import (
 // arrives late would throw acknowledged entries away. The filter mends both (beginAfterSnapshot,
 // install).
 //
-// A member can also get another one's state without the leader's help: the one opens its newest
-// snapshot (OpenSnapshot), the other stores a copy of it among its own (StoreSnapshot), and goes on
-// from there when it is opened anew. Its log, vote and term stay.
+// A member can also get another one's state without the leader's help: the source opens its newest
+// snapshot (OpenSnapshot), the receiver stores a copy of it among its own (StoreSnapshot), and goes
+// on from there when it is opened anew. Its log, vote and term stay.
 //
 // A witness keeps its log as long as a data member is away, and may exchange most of it for such a
-// copy (ExchangeLog): whoever needs what is gone from the log is sent that one. The witness's own
+// copy (ExchangeLog): a member that needs the deleted entries is sent the copy. The witness's own
 // snapshots hold no data and would hide the copy, as the library sends the newest. So none is taken
 // until the log is cut, nor while a leader's is installed; from then on logStore.suffices sees to
 // it.
@@ -64,9 +64,9 @@ func (r *Replica) checkSnapshotDue(index, bytes uint64) {
 	}
 }
 
-// snapshotDamaged is told of a snapshot that cannot be read. The state in memory is not worse for
-// it, so another snapshot of it takes its place: a leader could not bring anybody up to date
-// otherwise.
+// snapshotDamaged is called when a snapshot cannot be read. The state in memory is intact, so it
+// asks for a new snapshot, at most once in renewLimit. Without a readable snapshot a leader could
+// not bring lagging members up to date.
 func (r *Replica) snapshotDamaged(id string, err error) {
 	r.log.Error("a snapshot cannot be read and will be replaced by a new one",
 		"member", r.options.ID, "snapshot", id, "error", err)
@@ -105,8 +105,8 @@ func (r *Replica) snapshotLoop() {
 	}
 }
 
-// checkDueAgain is called after a snapshot. The entries that came while it was written were counted
-// from the one before, so each of them said that another is due.
+// checkDueAgain is called after a snapshot. Entries applied while it was written were counted from
+// the previous snapshot and may have signalled snapshotDue, so it drops the signal and checks anew.
 func (r *Replica) checkDueAgain() {
 	select {
 	case <-r.snapshotDue:
@@ -146,10 +146,10 @@ func (r *Replica) Compact() error {
 	return r.TakeSnapshot()
 }
 
-// trailing is how many entries stay in the log when a snapshot is taken, for members that lag. They
-// are worth their space as long as they are less to send than the snapshot itself. For those that
-// are being brought up to date there may be more than the options say. What a witness waits for
-// stays in any case.
+// trailing is how many entries stay in the log after a snapshot, for members that lag:
+// Options.TrailingEntries, or more for members that were just sent a snapshot (awaited). They never
+// take more bytes than the snapshot, which would be cheaper to send. Entries that the feeder has
+// delayed for a witness stay in any case.
 func (r *Replica) trailing() uint64 {
 	most, lack := r.options.TrailingEntries, uint64(0)
 	if r.started.Load() {
@@ -179,10 +179,11 @@ func (r *Replica) LogBytes() uint64 {
 // SnapshotBytes is the size of the newest snapshot.
 func (r *Replica) SnapshotBytes() uint64 { return r.snapshots.size() }
 
-// snapshotStore knows the newest snapshot, marks what it opens, and tells of what cannot be read.
+// snapshotStore tracks the newest snapshot, wraps those that it opens (openSnapshot), and reports
+// those that cannot be read.
 type snapshotStore struct {
 	raft.SnapshotStore
-	damaged func(id string, err error) // nil: nobody wants to know
+	damaged func(id string, err error) // may be nil
 
 	mu     sync.Mutex // guards newest and bytes
 	newest position
@@ -191,9 +192,9 @@ type snapshotStore struct {
 
 var _ raft.SnapshotStore = (*snapshotStore)(nil)
 
-// newestSnapshot is a store of which the library sees the newest snapshot alone. Where that one
-// cannot be opened for a moment, it would begin with an older one, and a member whose log is empty
-// would have forgotten all that it acknowledged between the two.
+// newestSnapshot is a store of which the library sees the newest snapshot alone. Otherwise, after a
+// passing failure to open that snapshot, the library would start with an older one, and a member
+// whose log is empty would have forgotten all that it acknowledged between the two.
 type newestSnapshot struct{ raft.SnapshotStore }
 
 // List returns the newest snapshot, if there is one.
@@ -202,14 +203,14 @@ func (s newestSnapshot) List() ([]*raft.SnapshotMeta, error) {
 	return list[:min(len(list), 1)], err
 }
 
-// openSnapshot is an opened snapshot that can be recognized.
+// openSnapshot is an opened snapshot with its metadata, which machine.Restore needs (snapshotOf).
 type openSnapshot struct {
 	io.ReadCloser
 	meta  *raft.SnapshotMeta
 	store *snapshotStore
 }
 
-// Read reads on.
+// Read implements io.Reader, and reports errors to the store.
 func (o *openSnapshot) Read(b []byte) (int, error) {
 	n, err := o.ReadCloser.Read(b)
 	if err != nil && err != io.EOF {
@@ -306,10 +307,10 @@ func (s *snapshotSink) Yield() {
 	}
 }
 
-// Close completes the snapshot. While a member writes its own its leader may send it a newer one,
-// and the library would take the one that is complete last for the newest: as a leader it would not
-// find the entry before its log any more, and send snapshots without end to whoever needs the first
-// entry after it. It forgets a snapshot that is not stored.
+// Close completes the snapshot. It returns errOvertaken if the leader has sent a newer one
+// meanwhile, so that the library disregards this one. Otherwise the library would take the snapshot
+// that was completed last for the newest. As a leader it would then not find the entry before its
+// log, and send snapshots without end to a member that needs the log's first entry.
 func (s *snapshotSink) Close() error {
 	err := s.SnapshotSink.Close()
 	if err == nil && !s.store.note(s.at, s.bytes) {
@@ -320,8 +321,8 @@ func (s *snapshotSink) Close() error {
 
 var errOvertaken = errors.New("a newer snapshot has come meanwhile")
 
-// hasTextOf reports whether an error ends with the text of one of ours: the library keeps only
-// that.
+// hasTextOf reports whether err ends with the text of ours. The library passes on only the text of
+// an error, so errors.Is does not work.
 func hasTextOf(err, ours error) bool {
 	return err != nil && strings.HasSuffix(err.Error(), ours.Error())
 }
@@ -357,7 +358,7 @@ func (d *deliveries) end(peer string, taken bool) {
 	d.to[peer] = delivery{d.to[peer].index, time.Now(), taken}
 }
 
-// time is what Peer.Delivery says.
+// time returns the value of Peer.Delivery.
 func (d *deliveries) time(peer string) time.Time {
 	switch sent, ok := d.latest(peer); {
 	case ok && sent.ended.IsZero():
@@ -399,10 +400,10 @@ func (r *Replica) awaited() (entries uint64) {
 	return entries
 }
 
-// beginAfterSnapshot makes a request that begins at or before our snapshot begin after it.
-// It also limits the commit index to what the request itself covers: what may
-// follow in our log is not known to be the leader's. A leader that was started again names no
-// commit index before it has committed an entry, so that does not tell a heartbeat.
+// beginAfterSnapshot makes a request that begins at or before our snapshot begin after it. It also
+// limits the commit index to what the request itself covers: what may follow in our log is not
+// known to be the leader's. A leader that was started again names no commit index before it has
+// committed an entry, so a commit index of 0 alone does not identify a heartbeat.
 func (f *filter) beginAfterSnapshot(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if isHeartbeat(req) || f.exposed.has(hazardBegin) {
 		return req
@@ -427,14 +428,14 @@ func (f *filter) beginAfterSnapshot(req *raft.AppendEntriesRequest) *raft.Append
 	default:
 		out.Entries = nil
 	}
-	out.PrevLogEntry, out.PrevLogTerm = 0, 0 // to the library: nothing to compare
+	out.PrevLogEntry, out.PrevLogTerm = 0, 0 // makes the library skip its consistency check
 	return &out
 }
 
-// install lets the library install a snapshot, unless we have what is in it already. Meanwhile the
-// log knows what its truncation is for.
+// install lets the library install a snapshot, unless we have what is in it already. It sets
+// stores.installing meanwhile, on which logStore.DeleteRange depends.
 func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <-chan struct{}) {
-	if f.has(req) && !f.exposed.has(hazardInstall) {
+	if f.hasContentOf(req) && !f.exposed.has(hazardInstall) {
 		f.decline(rpc, req, stop)
 		return
 	}
@@ -447,20 +448,20 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 		original.Respond(nil, errFailed)
 		return
 	}
-	a, ok := waitFor(f, answer, stop) // if this member fails, too: the library may still be reading
+	a, ok := waitFor(f, answer, stop) // even if this member fails: the library may be reading
 	if !ok {
 		return
 	}
 	if r, ok := a.Response.(*raft.InstallSnapshotResponse); ok && r.Success {
-		f.hear(req.Term) // it took a while
+		f.hear(req.Term) // the time of the installation does not count as silence
 	}
 	original.Respond(a.Response, a.Error)
 }
 
-// has reports whether our state has what is in a snapshot, or our log its last entry, and so all
-// before it. The library would read the members from the snapshot, and never again from the log
-// after it: it looks at entries that it has not had yet.
-func (f *filter) has(req *raft.InstallSnapshotRequest) bool {
+// hasContentOf reports whether a leader's snapshot is redundant: we have applied its last entry, or
+// have that entry in our log. If the library installed it, it would adopt the snapshot's
+// configuration and lose later ones in our log, since it reads them only from new entries.
+func (f *filter) hasContentOf(req *raft.InstallSnapshotRequest) bool {
 	if req.Term < f.member.Term() {
 		return false
 	}
@@ -469,7 +470,7 @@ func (f *filter) has(req *raft.InstallSnapshotRequest) bool {
 		known && ours == req.LastLogTerm && req.Term == f.member.Term()
 }
 
-// decline answers that we have what is in a snapshot.
+// decline discards a redundant snapshot and answers with success, unless it shows a rollback.
 func (f *filter) decline(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <-chan struct{}) {
 	if f.rolledBackBy(req) {
 		rpc.Respond(nil, errFailed)
@@ -561,8 +562,8 @@ func (r *Replica) LogAfter(index uint64) (entries, bytes uint64) {
 }
 
 // ExchangeLog stores a copy of a data member's snapshot, and cuts the log up to its end. open gets
-// it from that member's OpenSnapshot, which may take as long as a snapshot does: one of this member
-// from that time would be the newer one.
+// it from that member's OpenSnapshot, which may take as long as a snapshot does: this member takes
+// none meanwhile, since it would be newer than the copy and hide it.
 func (r *Replica) ExchangeLog(
 	ctx context.Context, open func(index uint64) (about []byte, file io.Reader, err error),
 ) error {
@@ -599,8 +600,8 @@ func (r *Replica) ExchangeLog(
 	return r.guarded.cut(m.Index)
 }
 
-// cut deletes the entries before one that a snapshot ends with. That one stays: AppendEntries names
-// it.
+// cut deletes the entries before index, at which a snapshot ends. The entry at index stays, as
+// PrevLogEntry of the next AppendEntries.
 func (l *logStore) cut(index uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil || first == 0 || first >= index {

@@ -37,8 +37,9 @@ func (r *Replica) staysElected(term uint64) bool {
 	return ok && now == term && r.ctx.Err() == nil && !r.failed.Load()
 }
 
-// Stalled reports whether a write to this member's disk takes too long. The library may stand
-// still in that write, as the leader: then Leadership tells nothing, whoever leads by now.
+// Stalled reports whether a write to this member's disk takes too long. The library may stand still
+// in that write, as the leader: then Leadership reports no change, even if another member has been
+// elected.
 func (r *Replica) Stalled() bool { return r.stores.stalledFor() > r.options.DiskStall }
 
 // leadsPeer reports whether this member leads in that term and the peer is in its group.

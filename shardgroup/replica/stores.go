@@ -39,8 +39,7 @@ import (
 //     was answered, or read, is on the disks of a majority.
 //   - Followers are told of a commit index only as far as it is durable here (capCommit): else they
 //     would apply an entry that only one disk has.
-//   - One that led before answers a new leader only when what it stored is durable
-//     (filter.awaitSync).
+//   - A former leader answers a new leader only when what it stored is durable (filter.awaitSync).
 //
 // Only one sync is under way at a time, and whatever else writes to the log waits for it. So a
 // crash leaves at most one torn append, at the end.
@@ -81,8 +80,8 @@ func (s *stores) check(what string, err error) error {
 	return err
 }
 
-// stalledFor says how long the log, not counting its allowance, or the marks have been in a write
-// by now.
+// stalledFor returns how long the present write to the log (less its allowance) or to the marks has
+// lasted, whichever is longer.
 func (s *stores) stalledFor() time.Duration {
 	stalled := s.marking.elapsed()
 	if since := s.writing.Load(); since != nil {
@@ -91,10 +90,10 @@ func (s *stores) stalledFor() time.Duration {
 	return stalled
 }
 
-// stopwatch says for how long something has been going on that is done for each entry.
+// stopwatch times an operation in progress. It does not allocate, since it runs for each entry.
 type stopwatch struct {
 	born  time.Time
-	since atomic.Int64 // nanoseconds from born on; 0: nothing is going on
+	since atomic.Int64 // the start, in nanoseconds after born; 0: stopped
 }
 
 func (w *stopwatch) start() { w.since.Store(max(1, int64(time.Since(w.born)))) }
@@ -116,14 +115,14 @@ const (
 	recentBytes = 8 << 20
 )
 
-// recentEntries is a log whose latest entries are in memory. The library has the like, which counts
-// entries only: 128 of the largest take 8 GB.
+// recentEntries is a log whose latest entries are in memory. The library's LogCache limits only the
+// number of entries: 128 of the largest take 8 GB.
 type recentEntries struct {
 	raft.LogStore
 
 	mu          sync.RWMutex // guards what follows
 	entries     [recentCount]*raft.Log
-	first, next uint64 // those from first to the one before next are there
+	first, next uint64 // the indexes in [first, next) are cached
 	bytes       int    // of their data
 }
 
@@ -176,7 +175,7 @@ func (r *recentEntries) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// forget drops the entries before one. The lock is held.
+// forget drops the cached entries below an index. r.mu is held.
 func (r *recentEntries) forget(before uint64) {
 	for ; r.first < before; r.first++ {
 		e := &r.entries[r.first%recentCount]
@@ -185,7 +184,7 @@ func (r *recentEntries) forget(before uint64) {
 	}
 }
 
-// DeleteRange deletes entries, and forgets all.
+// DeleteRange deletes entries, and empties the cache.
 func (r *recentEntries) DeleteRange(from, to uint64) error {
 	r.mu.Lock()
 	r.forget(r.next)
@@ -193,14 +192,14 @@ func (r *recentEntries) DeleteRange(from, to uint64) error {
 	return r.LogStore.DeleteRange(from, to)
 }
 
-// logStore guards the log.
+// logStore wraps the log on disk: it handles errors, limits truncation and defers syncs.
 type logStore struct {
 	inner      raft.LogStore
 	stores     *stores
 	snapshots  *snapshotStore
 	retain     func() uint64 // nil: no limit
 	trailing   func() uint64 // entries that stay when a snapshot is taken
-	committed  func() uint64 // the last index that this member takes for committed; nil: nobody asks
+	committed  func() uint64 // this member's commit index; nil: no check for rollbacks
 	flusher    *flusher
 	deferred   func([]*raft.Log) bool // whether entries may be stored before they are durable
 	newEntries *entrySignal           // told of what was stored
@@ -256,7 +255,7 @@ func (l *logStore) GetLog(index uint64, e *raft.Log) error {
 // StoreLog stores one entry.
 func (l *logStore) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs stores entries, with the time at hand for those who watch for stalls.
+// StoreLogs stores entries, and records when the write began, for stalledFor.
 func (l *logStore) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
@@ -294,13 +293,13 @@ func allowance(entries []*raft.Log) time.Duration {
 
 // DeleteRange truncates the log.
 //
-// After it has installed a snapshot the library wants to empty the log, but
-// goes on believing in the last entry it had. If that comes after the snapshot,
-// what comes after the snapshot stays, so that the belief is true; the leader
-// overwrites what is wrong there, as always.
+// After it has installed a snapshot the library asks to empty the log, but keeps its cached last
+// index. So the entries after the snapshot stay, to match that index; the leader overwrites any
+// that conflict, as always.
 //
-// Otherwise what a snapshot replaces goes, but no further than trailing and retain allow; or a tail
-// that the group never had. A tail that it had fails the member.
+// Otherwise the range is either a prefix that a snapshot replaces, which is deleted as far as
+// trailing and retain allow, or a suffix that conflicts with the leader's log. If such a suffix has
+// committed entries, the member fails.
 func (l *logStore) DeleteRange(from, to uint64) error {
 	l.flusher.awaitSync()
 	to, err := l.limit(from, to)
@@ -324,11 +323,11 @@ func (l *logStore) limit(from, to uint64) (uint64, error) {
 		return 0, err
 	}
 	switch {
-	case from > first: // a suffix that was never the group's
+	case from > first: // a suffix that conflicts with the leader's log
 		return to, nil
 	case to >= last && l.stores.installing.Load():
 		return min(to, l.snapshots.position().index), nil
-	case to > l.snapshots.position().index: // all of the log was never the group's
+	case to > l.snapshots.position().index: // the whole log conflicts with the leader's
 		return to, nil
 	}
 	to = min(to, last-min(last, l.trailing()))
@@ -343,9 +342,9 @@ func (l *logStore) limit(from, to uint64) (uint64, error) {
 	return min(to, keep-2), nil
 }
 
-// suffices reports whether the log by itself brings every data member up to date. A member without
-// data takes no snapshot before that: its own holds nothing, and would be sent in place of the
-// whole one that the log begins after.
+// suffices reports whether the log by itself brings every data member up to date. A witness takes
+// no snapshot until then: its own has no data, and would be sent in place of the full snapshot that
+// precedes its log.
 func (l *logStore) suffices() bool {
 	if l.retain == nil {
 		return true
@@ -360,7 +359,7 @@ func (l *logStore) suffices() bool {
 // flusher makes the entries of a leader durable in the background.
 type flusher struct {
 	log     persistence.DeferringLog
-	done    func(err error) // told the outcome of each sync, before anybody waits no more
+	done    func(err error) // called with each sync's outcome, before its waiters wake
 	durable atomic.Uint64   // entries up to this index are durable, or were never stored by a leader
 	told    atomic.Uint64   // the highest commit index that this member has sent to others as leader
 
@@ -416,7 +415,8 @@ func (f *flusher) store(entries []*raft.Log) error {
 	return nil
 }
 
-// underWay returns what is closed when the sync under way has ended, nil if there is none.
+// underWay returns a channel that is closed when the sync under way has ended, nil if there is
+// none.
 func (f *flusher) underWay() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -433,16 +433,16 @@ func (f *flusher) awaitSync() {
 // await waits until an entry that is committed is durable here; false means that it will not be.
 func (f *flusher) await(index uint64) bool {
 	busy := f.underWay()
-	// Looked at in this order, busy is the sync of this entry, and not one after it that hangs.
+	// busy is read before durable, so it is this entry's sync and not a later one, which may hang.
 	if f.durable.Load() < index && busy != nil {
 		<-busy
 	}
 	return f.durable.Load() >= index
 }
 
-// deferred reports whether entries may be stored before they are durable: those of commands, by a
-// leader. The library looks at its own configuration entries as soon as they are committed by its
-// count.
+// deferred reports whether entries may be stored before they are durable. That is so only for a
+// leader's commands. The library acts on its own entries, such as configurations, as soon as it
+// counts them as committed.
 func (r *Replica) deferred(entries []*raft.Log) bool {
 	if !r.started.Load() || r.raft.State() != raft.Leader {
 		return false
@@ -455,7 +455,7 @@ func (r *Replica) deferred(entries []*raft.Log) bool {
 	return true
 }
 
-// flushed ends a sync: the log is in no write any more, and an error fails the member.
+// flushed is called after a sync. It ends the timing of the write; an error fails the member.
 func (r *Replica) flushed(err error) {
 	r.stores.writing.Store(nil)
 	_ = r.stores.check("sync log", err)
@@ -494,7 +494,7 @@ func (s *stableStore) Get(key []byte) ([]byte, error) {
 		return nil, ErrStore
 	}
 	v, err := s.inner.Get(key)
-	return v, s.found(key, err)
+	return v, s.checkRead(key, err)
 }
 
 // GetUint64 reads a number.
@@ -503,11 +503,11 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 		return 0, ErrStore
 	}
 	v, err := s.inner.GetUint64(key)
-	return v, s.found(key, err)
+	return v, s.checkRead(key, err)
 }
 
-// found passes on as it is that there is no such key.
-func (s *stableStore) found(key []byte, err error) error {
+// checkRead is stores.check for a read, except that "not found" is returned unchanged.
+func (s *stableStore) checkRead(key []byte, err error) error {
 	if err == nil || isNotFound(err) {
 		return err
 	}

@@ -19,13 +19,12 @@ import (
 // three times in a row holds there: the state machine gets neither this entry nor any after it,
 // takes no snapshot, and shows nothing, while Raft goes on: the member votes and keeps its log.
 //
-// A mark is a system call, and each entry would need two: that it is about to be applied, and that
-// it was. The second one is needed before a client hears of the entry. The first one is left out in
-// ordinary life, where entries are applied one after the other for the first time: a process that
-// dies then has died at the one after the last that was applied (unnamed), or at none. Both are
-// marked where that would not do, or not be sure enough (marked):
+// Writing a mark is a system call, and each entry would need two: one before it is applied, and one
+// after. The mark after is needed before a client hears of the entry. The mark before is normally
+// left out: entries are applied in order, so a process that dies has died at the entry after
+// markApplied (unnamed), or at none. These entries get both marks (markBeforeUpTo):
 //
-//   - What the log had when the process started: some of it was applied before.
+//   - Those that the log had when the process started: some of them were applied before.
 //   - carefulEntries after a place where a process has died.
 //   - All up to an entry at which the member has promised to hold.
 //
@@ -49,8 +48,8 @@ import (
 //     entry. If it may have received it (Recipients), the entry is never skipped.
 //   - A member by the map whose log is still empty promises to hold there too (PromiseHold). The
 //     others cannot wait until it has the entry: the group may have no majority to add it.
-//   - Whoever becomes a member later knows what is skipped from the map that made it one, and notes
-//     it (markSkipped) before it applies anything: after a restart its map may be older for a
+//   - A node that becomes a member later knows what is skipped from the map that made it one, and
+//     notes it (markSkipped) before it applies anything: after a restart its map may be older for a
 //     while.
 
 // ErrHeld is what an entry is answered with that a member does not apply.
@@ -64,7 +63,7 @@ const (
 	deadlyStarts = 3
 	// carefulEntries is how many entries are marked twice after one at which a process has died.
 	carefulEntries = 1000
-	// unnamed stands for the first entry of the state machine after markApplied.
+	// unnamed, in place of an index, means the state machine's first entry after markApplied.
 	unnamed = math.MaxUint64
 )
 
@@ -75,7 +74,7 @@ const (
 	markApplied             // the highest entry that was ever applied
 	markSuspect             // the entry at which the last process died
 	markSuspectTerm         // and its term
-	markDeaths              // how many processes in a row did
+	markDeaths              // how many processes in a row died there
 	markSkipped             // how many entries are skipped; their indexes and terms follow
 )
 
@@ -90,25 +89,27 @@ type Hold struct {
 
 // suspects decides for each entry whether it may be applied. The state machine's goroutine uses it.
 type suspects struct {
-	marks   *persistence.Marks
-	skipped []Entry
-	died    uint64 // index of an entry at which the last process died, 0 when it was applied
-	marked  uint64 // entries up to this index are marked before they are applied, too
-	fail    func(error)
-	writing *stopwatch    // nil, or runs while the marks are written
-	begun   chan struct{} // signals that a hold has begun
+	marks          *persistence.Marks
+	skipped        []Entry
+	died           uint64 // the entry at which the last process died; 0 once it is applied
+	markBeforeUpTo uint64 // entries up to this index are marked before they are applied, too
+	fail           func(error)
+	writing        *stopwatch    // nil, or runs while the marks are written
+	begun          chan struct{} // signals that a hold has begun
 
-	mu      sync.Mutex // guards hold, and who writes suspect
+	mu      sync.Mutex // guards hold, and writes of suspect
 	hold    Hold       // Index 0: not held
 	suspect Entry      // not to be applied; Index 0: none
 }
 
-// newSuspects looks at what the last process left. last is the end of the log, skipped what the
-// owner knows of. fail is told if the marks cannot be made durable.
+// newSuspects reads the marks that the last process left. last is the log's last index, skipped is
+// Options.Skipped. fail is called if the marks cannot be written.
 func newSuspects(
 	marks *persistence.Marks, last uint64, skipped []Entry, fail func(error),
 ) (*suspects, error) {
-	s := &suspects{marks: marks, marked: math.MaxUint64, fail: fail, begun: make(chan struct{}, 1)}
+	s := &suspects{
+		marks: marks, markBeforeUpTo: math.MaxUint64, fail: fail, begun: make(chan struct{}, 1),
+	}
 	s.learn(skipped)
 	durable := marks.Load(markDeaths) == 0 && len(s.skipped) == 0
 	suspect, deaths := s.deaths(last)
@@ -120,13 +121,13 @@ func newSuspects(
 		s.noteApplied(last)
 	}
 	s.died = suspect.Index
-	s.marked = max(last, marks.Load(markApplied))
+	s.markBeforeUpTo = max(last, marks.Load(markApplied))
 	if deaths > 0 {
-		s.marked += carefulEntries
+		s.markBeforeUpTo += carefulEntries
 	}
 	if deaths >= deadlyStarts && !slices.Contains(s.skipped, suspect) {
 		s.suspect = suspect
-		s.marked = max(s.marked, suspect.Index) // a death at an unnamed entry would end the promise
+		s.markBeforeUpTo = max(s.markBeforeUpTo, suspect.Index) // or an unnamed death ends the promise
 		if suspect.Index <= marks.Load(markApplied) {
 			deaths = 0 // no promise, so the next start may try again
 		}
@@ -142,13 +143,13 @@ func newSuspects(
 }
 
 // deaths returns the entry at which processes have died in a row until now, and how many. An entry
-// that is held stays so, even if the process is killed while it applies what comes before. Where
-// nothing is logged after what was applied, nobody has died at the next entry.
+// that is held stays so, even if the process is killed while it applies what comes before. If the
+// log ends at markApplied, no entry can have caused the death.
 func (s *suspects) deaths(last uint64) (e Entry, deaths uint64) {
 	e, deaths = s.entry(markSuspect), s.marks.Load(markDeaths)
 	now := s.entry(markApplying)
 	switch {
-	case !s.marks.Kept(): // nobody knows when the last process was at that entry
+	case !s.marks.Kept(): // markApplying may be stale, so no new death is counted
 		if deaths > 0 {
 			return e, deaths
 		}
@@ -169,7 +170,7 @@ func (s *suspects) deaths(last uint64) (e Entry, deaths uint64) {
 // entry reads an index and the term after it.
 func (s *suspects) entry(at int) Entry { return Entry{s.marks.Load(at), s.marks.Load(at + 1)} }
 
-// learn notes the skipped entries that the owner knows, and adds those noted before.
+// learn merges the given skipped entries with those in the marks, and stores as many as fit.
 func (s *suspects) learn(known []Entry) {
 	s.skipped = slices.Clone(known)
 	for i := range int(s.marks.Load(markSkipped)) {
@@ -202,17 +203,17 @@ func (s *suspects) decide(e Entry) decision {
 	if s.suspect.Index != 0 && e.Index >= s.suspect.Index && s.holds(e) {
 		return holdEntry
 	}
-	if !s.ordinary() {
-		s.name(e)
+	if !s.marksOnlyAfter() {
+		s.markBefore(e)
 	}
 	return applyEntry
 }
 
-// ordinary reports whether entries are not marked before they are applied.
-func (s *suspects) ordinary() bool { return s.marks.Load(markApplying) == unnamed }
+// marksOnlyAfter reports whether the mark before each entry is being left out.
+func (s *suspects) marksOnlyAfter() bool { return s.marks.Load(markApplying) == unnamed }
 
-// name marks the entry that is about to be applied.
-func (s *suspects) name(e Entry) {
+// markBefore marks the entry that is about to be applied.
+func (s *suspects) markBefore(e Entry) {
 	if s.died == unnamed && e.Index > s.marks.Load(markApplied) { // the last process died here
 		s.died = e.Index
 		s.marks.Store(markSuspect, e.Index)
@@ -223,22 +224,22 @@ func (s *suspects) name(e Entry) {
 	s.write(s.marks.Flush)
 }
 
-// halted marks the entry at which this process ends by itself.
+// halted marks the entry at which the state machine has halted, which counts as a death there.
 func (s *suspects) halted(e Entry) {
 	if s != nil {
-		s.name(e)
+		s.markBefore(e)
 	}
 }
 
-// close notes that the process ends between two entries. It comes after the last one.
+// close marks a clean shutdown, so that the next start counts no death. No entry may follow it.
 func (s *suspects) close() {
-	if s != nil && s.ordinary() {
+	if s != nil && s.marksOnlyAfter() {
 		s.marks.Store(markApplying, 0)
 		s.write(s.marks.Flush)
 	}
 }
 
-// holds begins the hold at the suspect and reports whether there is one.
+// holds reports whether the member is held at or before e. It begins the hold if e is the suspect.
 func (s *suspects) holds(e Entry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,10 +255,10 @@ func (s *suspects) holds(e Entry) bool {
 }
 
 // noteApplied notes that everything up to an index was applied, and that nothing is being applied.
-// It is called before anybody hears of that.
+// It is called before the entry's clients are answered.
 func (s *suspects) noteApplied(index uint64) {
 	next := uint64(0)
-	if index >= s.marked {
+	if index >= s.markBeforeUpTo {
 		next = unnamed
 	}
 	s.marks.Store(markApplying, next)
@@ -319,8 +320,8 @@ func (s *suspects) held() (h Hold, ok bool) {
 	return s.hold, s.hold.Index != 0
 }
 
-// promise returns where this member is held, or will be when it gets there.
-func (s *suspects) promise() (h Hold, ok bool) {
+// promisedHold returns where this member is held, or will be when it gets there.
+func (s *suspects) promisedHold() (h Hold, ok bool) {
 	if s == nil {
 		return Hold{}, false
 	}
@@ -333,7 +334,7 @@ func (s *suspects) promise() (h Hold, ok bool) {
 }
 
 // PromisedHold returns where this member is held, or will be when it gets there.
-func (r *Replica) PromisedHold() (Hold, bool) { return r.machine.suspects.promise() }
+func (r *Replica) PromisedHold() (Hold, bool) { return r.machine.suspects.promisedHold() }
 
 // PromiseHold makes a member without any entry hold at one, as if its own process had died there
 // again and again. It does so from its next opening on, and PromisedHold says so from then on.
@@ -388,7 +389,7 @@ func (r *Replica) HoldBegun() <-chan struct{} {
 	return r.machine.suspects.begun
 }
 
-// watchDeaths makes the machine's suspects of what the last process left.
+// watchDeaths sets up the machine's suspects, if Options.MayHold is set.
 func (r *Replica) watchDeaths(d Deps) error {
 	if !r.options.MayHold {
 		return nil

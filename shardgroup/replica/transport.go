@@ -18,7 +18,7 @@ import (
 //   - An AppendEntries is repeated until it arrives or the leadership ends. Its success is
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
-//   - A member does not ask for votes while it has promised not to vote (filter.go).
+//   - A member does not ask for votes while its own voting is suspended (filter.go).
 //   - TimeoutNow carries the term whose lease the leader gave up for it.
 //
 // Below the library's transport lie the connections (streams). All are kept, so that Shutdown can
@@ -26,9 +26,9 @@ import (
 
 // Errors of requests that this member does not send.
 var (
-	errMuted    = errors.New("this member does not act as leader: its log is stalled or has failed")
-	errPromised = errors.New("this member has promised not to vote yet")
-	errNoData   = errors.New("a witness sends no snapshot to another witness")
+	errMuted     = errors.New("this member does not act as leader: its log is stalled or has failed")
+	errSuspended = errors.New("this member has promised not to vote yet")
+	errNoData    = errors.New("a witness sends no snapshot to another witness")
 )
 
 // transport is the library's network transport, in which this package controls three things:
@@ -114,7 +114,7 @@ func (t *transport) AppendEntries(
 			return err
 		}
 		if pause == minUnreachable {
-			t.newEntries.fire() // a sender with nothing to say finds out that it is not connected any more
+			t.newEntries.fire() // wakes awaitEntries, whose connection may be dead too
 			t.feeder.hurry()
 		}
 		pause = min(2*pause, maxUnreachable)
@@ -150,7 +150,7 @@ func (t *transport) appendOnce(
 	return err
 }
 
-// conclude records a success of our own term.
+// conclude records an answer as evidence if it is a success in the request's term.
 func (t *transport) conclude(
 	peer string, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, started moment,
 ) {
@@ -193,8 +193,9 @@ func (s *sending) stuck(peer string, limit time.Duration) bool {
 
 // InstallSnapshot sends a snapshot; its success tells what the peer holds.
 //
-// A witness sends none to another witness. Its own hold no data, so the other one would have
-// neither data nor log for a member that is away. The data member that leads next sends it one.
+// A witness sends none to another witness. Its own snapshots have no data, so the receiver would
+// have neither data nor log for a member that is away. The data member that leads next sends it
+// one.
 func (t *transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader,
@@ -215,8 +216,8 @@ func (t *transport) InstallSnapshot(
 	return err
 }
 
-// RequestVote asks for a vote, unless a leader may rely on our not doing so. A
-// candidate by transfer may: its leader has given its lease up.
+// RequestVote asks for a vote, unless mayCampaign forbids it: a leader's lease may rely on that. A
+// candidate by transfer always may, since its leader has given up the lease.
 func (t *transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest,
 	resp *raft.RequestVoteResponse,
@@ -238,9 +239,9 @@ func (t *transport) RequestPreVote(
 	return t.retry(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
 }
 
-// retry repeats a request for a vote that failed at once, for every connection
-// that may lie idle since the peer's restart: the library finds out that they
-// are dead one at a time, and each would cost an election.
+// retry repeats a request that failed at once, up to once for each pooled connection. After a
+// peer's restart they are all dead. The library finds that out one connection at a time, and each
+// would cost an election.
 func (t *transport) retry(request func() error) error {
 	began := time.Now()
 	err := request()
@@ -257,8 +258,8 @@ func (t *transport) mayCampaign() error {
 	if err := t.mute(); err != nil {
 		return err
 	}
-	if t.filter.promised() {
-		return errPromised
+	if t.filter.votingSuspended() {
+		return errSuspended
 	}
 	return nil
 }
@@ -296,7 +297,7 @@ type streams struct {
 	closed bool
 	conns  map[*stream]struct{}
 
-	serve func(net.Conn) error // what begins with a greeting; nil: nobody does
+	serve func(net.Conn) error // serves connections that begin with greeting; may be nil
 }
 
 var _ raft.StreamLayer = (*streams)(nil)
@@ -356,13 +357,12 @@ func (s *streams) closeAll() {
 	}
 }
 
-// stream is one connection. The library sets a fixed deadline for each
-// request, which is too long for a heartbeat over a dead link and too short
-// for a large request over a slow one; so a deadline here is the layer's limit,
-// counted from the last progress, plus what the peer needs to store the
+// stream is one connection. The library sets a fixed deadline for each request, which is too long
+// for a heartbeat over a dead link and too short for a large request over a slow one; so a deadline
+// here is the layer's limit, counted from the last progress, plus what the peer needs to store the
 // request's bytes. The answer may take longer, since a snapshot is checked and loaded first. A
-// leader that gave it up would not learn that the peer has the snapshot, and would send its next
-// one, and so on for as long as the group is written to.
+// leader that stopped waiting would not learn that the peer has the snapshot, and would send its
+// next one, and so on for as long as the group is written to.
 //
 // An incoming connection has no requests of its own. There the library would
 // wait for ever, in its main loop, for the rest of a snapshot whose sender has
@@ -372,9 +372,9 @@ type stream struct {
 	net.Conn
 	of       *streams
 	incoming bool
-	begun    bool      // something was read; of the reader
-	entries  bool      // it is for entries only; of the reader
-	until    time.Time // the deadline of an incoming connection; of the reader
+	begun    bool      // something was read; only Read uses this field and the next two
+	entries  bool      // the connection is for entries only
+	until    time.Time // the read deadline of an incoming connection
 
 	mu      sync.Mutex // guards the rest
 	both    bool       // the request's deadline is for its answer too
@@ -416,11 +416,11 @@ func (k *stream) begin(both bool) {
 // due is the deadline as of now.
 func (k *stream) due() time.Time { return k.dueAt(ackRate) }
 
-// dueAt is due for a peer that gets through so many bytes a second.
+// dueAt is the deadline for a peer that processes rate bytes a second.
 func (k *stream) dueAt(rate time.Duration) time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	perByte := time.Second / rate // first, since 9.3 GB times a second overflow
+	perByte := time.Second / rate // divide first: 9.3 GB times time.Second would overflow
 	return time.Now().Add(k.of.limit + time.Duration(k.written)*perByte)
 }
 
@@ -455,7 +455,7 @@ func (k *stream) Write(b []byte) (int, error) {
 	k.written += int64(n)
 	both := k.both
 	k.mu.Unlock()
-	if err == nil && n >= paceStep {
+	if err == nil && n >= progressBytes {
 		_ = k.Conn.SetWriteDeadline(k.due())
 		if both {
 			_ = k.Conn.SetReadDeadline(k.dueAt(loadRate))

@@ -100,8 +100,8 @@ func TestStreamDeadlines(t *testing.T) {
 			_, _ = far.Write([]byte("ok"))
 		}()
 		_ = k.SetDeadline(time.Now())
-		for range size / paceStep {
-			if _, err := k.Write(make([]byte, paceStep)); err != nil {
+		for range size / progressBytes {
+			if _, err := k.Write(make([]byte, progressBytes)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -117,13 +117,13 @@ func TestStreamOfManyGigabytes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			k, far := streamPair(t, memnet.New(), false)
 			go func() {
-				_, _ = io.CopyN(io.Discard, far, 2*paceStep)
+				_, _ = io.CopyN(io.Discard, far, 2*progressBytes)
 				_, _ = far.Write([]byte("ok"))
 			}()
 			_ = k.SetDeadline(time.Now().Add(time.Hour))
 			k.written = written
 			for range 2 {
-				if _, err := k.Write(make([]byte, paceStep)); err != nil {
+				if _, err := k.Write(make([]byte, progressBytes)); err != nil {
 					t.Fatalf("behind %d bytes: %v", written, err)
 				}
 			}
@@ -142,8 +142,8 @@ func TestStreamDeadlinesAreNeeded(t *testing.T) {
 		n.Delay("a", "b", 500*time.Millisecond)
 		go func() { _, _ = io.Copy(io.Discard, far) }()
 		_ = k.Conn.SetDeadline(time.Now().Add(k.of.limit))
-		for range ackRate * 3 / paceStep {
-			if _, err := k.Conn.Write(make([]byte, paceStep)); err != nil {
+		for range ackRate * 3 / progressBytes {
+			if _, err := k.Conn.Write(make([]byte, progressBytes)); err != nil {
 				return
 			}
 		}
