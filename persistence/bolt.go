@@ -16,8 +16,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// boltLockTimeout bounds the wait for a bolt file's own lock, which nobody
-// holds: the data directory is locked.
+// boltLockTimeout bounds the wait for a bolt file's own lock. That lock should be free, since this
+// process has locked the data directory.
 const boltLockTimeout = time.Second
 
 // createBolt makes a bolt file with its buckets and syncs it.
@@ -108,8 +108,8 @@ func openBoltLog(path string, spaceWait *spaceWait, lazy *lazySync) (engineLog, 
 	return readWhole(l, func(error) string { return path })
 }
 
-// waitingBolt is a bolt log that waits for space. A transaction that found none was
-// undone.
+// waitingBolt is a bolt log that waits for disk space. Bolt rolls back a transaction that finds the
+// disk full, so it can be retried.
 type waitingBolt struct {
 	*raftboltdb.BoltStore
 	spaceWait *spaceWait
@@ -143,10 +143,10 @@ func (b waitingBolt) Close() error {
 }
 
 // Bolt does not check its pages: a damaged number can make it loop until memory is full, or panic
-// where nobody can recover. So the tree is walked here first, each page once, and everything in it
-// that bolt would follow is checked. Bolt leaves no gaps in a page, so a gap shows that the number
-// of elements is damaged. What is not found is a number that leads to a whole page of an earlier
-// transaction.
+// in a goroutine where we cannot recover. So the tree is walked here first, each page once, and
+// every reference that bolt would follow is checked. Bolt leaves no gaps in a page, so a gap shows
+// that the element count is damaged. The walk does not detect a damaged page number that points to
+// an intact page of an earlier transaction.
 //
 // The layout, numbers in the machine's order (little endian wherever this runs):
 //
@@ -172,7 +172,7 @@ const (
 
 var errBoltPage = errors.New("damaged page")
 
-// boltMeta is what a bolt file's head says.
+// boltMeta is the content of a bolt file's meta page.
 type boltMeta struct {
 	pageSize        int
 	root, pages, tx uint64
@@ -185,7 +185,7 @@ type boltWalk struct {
 	seen map[uint64]bool
 	top  []string // names of the buckets that the root holds
 
-	within int // buckets that the walk is in
+	within int // how many buckets deep the walk is
 }
 
 // checkBoltPages walks a bolt file.
@@ -212,13 +212,13 @@ func checkBoltPages(path string) error {
 		return err
 	}
 	if !slices.Equal(w.top, []string{"conf", "logs"}) {
-		// missing ones would be made anew, empty
+		// raft-boltdb would silently create a missing bucket again, empty.
 		return fmt.Errorf("buckets %q, should be conf and logs", w.top)
 	}
 	return nil
 }
 
-// readBoltMeta returns the newer of the two heads that is whole.
+// readBoltMeta returns the newest intact one of the file's two meta pages.
 func readBoltMeta(f *os.File) (newest boltMeta, err error) {
 	found := false
 	for _, at := range boltMetaPlaces() {
@@ -236,8 +236,8 @@ func readBoltMeta(f *os.File) (newest boltMeta, err error) {
 	return newest, nil
 }
 
-// boltMetaPlaces are where heads may stand: the second page's place depends on the page
-// size, which the first may not tell any more.
+// boltMetaPlaces returns the possible offsets of meta pages. The offset of the second depends on
+// the page size, which is unknown if the first is damaged.
 func boltMetaPlaces() []int64 {
 	places := []int64{0}
 	for size := int64(minBoltPage); size <= maxBoltPage; size *= 2 {
@@ -266,7 +266,7 @@ func (w *boltWalk) tree(id uint64) error {
 	return w.elements(id, b)
 }
 
-// page reads a page with what it overflows into.
+// page reads a page and its overflow pages.
 func (w *boltWalk) page(id uint64) ([]byte, error) {
 	head := make([]byte, boltHeaderBytes)
 	if id < 2 || id >= w.meta.pages {
@@ -290,8 +290,8 @@ func (w *boltWalk) page(id uint64) ([]byte, error) {
 	return b, err
 }
 
-// elements checks what a page holds and walks on. b is the page, or the rest of the value
-// that it stands in.
+// elements checks the elements of a page and walks their children. b is the page, which may be
+// inline in a bucket's value.
 func (w *boltWalk) elements(id uint64, b []byte) error {
 	bad := fmt.Errorf("%w: %d", errBoltPage, id)
 	if len(b) < boltHeaderBytes {
@@ -317,7 +317,7 @@ func (w *boltWalk) elements(id uint64, b []byte) error {
 	return nil
 }
 
-// below walks what an element leads to.
+// below walks the page or bucket that an element points to.
 func (w *boltWalk) below(id uint64, e boltElement) error {
 	switch {
 	case e.branch:
@@ -330,7 +330,7 @@ func (w *boltWalk) below(id uint64, e boltElement) error {
 	case e.flags == 0 && w.within > 0:
 		return nil
 	}
-	// a value beside the buckets, or a bucket in one of them
+	// A value outside of the buckets, or a nested bucket: the log has neither.
 	return fmt.Errorf("%w: %d", errBoltPage, id)
 }
 
@@ -339,7 +339,7 @@ func (w *boltWalk) below(id uint64, e boltElement) error {
 type boltElement struct {
 	branch     bool
 	flags      uint32 // of a leaf
-	begin      int    // of key and value, in the page
+	begin      int    // offset of the key in the page; the value follows it
 	key, value []byte
 	page       uint64
 }

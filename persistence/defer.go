@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// DeferringLog is a log whose entries can be stored before they are durable, so that whoever stores
-// them may do something else meanwhile. At most one append is unsynced at a time: a crash then
-// leaves a torn end and nothing worse.
+// DeferringLog is a log whose entries can be stored before they are durable, so that the caller can
+// do something else meanwhile. At most one append is unsynced at a time: a crash then leaves a torn
+// end and nothing worse.
 type DeferringLog interface {
 	raft.LogStore
 	// StoreUnsynced stores entries that can be read at once. They are durable when Sync has
@@ -25,7 +25,7 @@ var (
 	_ DeferringLog = (*memoryLog)(nil)
 )
 
-// StoreUnsynced stores entries that follow the last one stored, and leaves them to Sync.
+// StoreUnsynced appends entries without syncing them.
 func (l *guardedLog) StoreUnsynced(entries []*raft.Log) error {
 	return l.store(entries, func() error { return storeUnsynced(l.LogStore, entries) })
 }
@@ -39,7 +39,7 @@ func (l *guardedLog) Sync() error {
 	return l.guard.write("sync log", d.Sync)
 }
 
-// StoreUnsynced stores entries, and leaves them to Sync.
+// StoreUnsynced appends entries without syncing them.
 func (l checkedLog) StoreUnsynced(entries []*raft.Log) error {
 	return l.store(entries, func(wrapped []*raft.Log) error {
 		return storeUnsynced(l.engineLog, wrapped)
@@ -54,7 +54,8 @@ func (l checkedLog) Sync() error {
 	return nil
 }
 
-// storeUnsynced defers the sync if the log can do that: bolt commits a transaction in one piece.
+// storeUnsynced stores entries and defers the sync if the log supports that. Bolt does not: its
+// sync is part of the commit.
 func storeUnsynced(log raft.LogStore, entries []*raft.Log) error {
 	if d, ok := log.(DeferringLog); ok {
 		return d.StoreUnsynced(entries)
@@ -62,7 +63,7 @@ func storeUnsynced(log raft.LogStore, entries []*raft.Log) error {
 	return log.StoreLogs(entries)
 }
 
-// StoreUnsynced stores entries, and leaves them to Sync.
+// StoreUnsynced appends entries without syncing them.
 func (l *walLog) StoreUnsynced(entries []*raft.Log) error {
 	l.late.begin()
 	defer l.late.end()
@@ -78,26 +79,26 @@ func (l *walLog) Close() error {
 	return errors.Join(err, l.WAL.Close())
 }
 
-// lateSync holds back the syncs of a log's segment while entries are stored by StoreUnsynced.
-type lateSync struct {
+// deferredSync holds back the syncs of a log's segment while entries are stored by StoreUnsynced.
+type deferredSync struct {
 	mu       sync.Mutex   // guards the rest
-	deferred bool         // a sync is put off
+	deferred bool         // StoreUnsynced is running
 	pending  *segmentFile // the file whose sync was put off
-	err      error        // the first failure, which stays: a second sync may pretend success
+	err      error        // the first failure; kept, since a second sync may falsely succeed
 }
 
-func (s *lateSync) begin() { s.set(true) }
+func (s *deferredSync) begin() { s.set(true) }
 
-func (s *lateSync) end() { s.set(false) }
+func (s *deferredSync) end() { s.set(false) }
 
-func (s *lateSync) set(deferred bool) {
+func (s *deferredSync) set(deferred bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.deferred = deferred
 }
 
-// putOff notes that a file is to be synced later; false means now.
-func (s *lateSync) putOff(f *segmentFile) bool {
+// deferSync defers the sync of f if StoreUnsynced is running, and reports whether it did.
+func (s *deferredSync) deferSync(f *segmentFile) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.deferred {
@@ -106,8 +107,8 @@ func (s *lateSync) putOff(f *segmentFile) bool {
 	return s.deferred
 }
 
-// sync does what was put off.
-func (s *lateSync) sync() error {
+// sync runs the deferred sync, if there is one.
+func (s *deferredSync) sync() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pending == nil || s.err != nil {

@@ -27,7 +27,7 @@ type Dir struct {
 	log    *slog.Logger
 	lock   *os.File
 	space  spaceWatch
-	groups atomic.Int64 // that are open: Full must not wait for one that is being opened
+	groups atomic.Int64 // len(open), for Full, which must not wait for mu
 
 	mu     sync.Mutex
 	closed bool                   // guarded by mu, as is what follows
@@ -77,7 +77,8 @@ func (d *Dir) start() error {
 	return nil
 }
 
-// syncNames makes durable which files and groups there are, see groupFiles.syncNames.
+// syncNames syncs the directories that hold the node's files and groups; groupFiles.syncNames
+// explains why.
 func (d *Dir) syncNames() error {
 	groups := filepath.Join(d.data, groupsName)
 	return errors.Join(syncDir(filepath.Dir(d.config)), syncDir(d.data), syncDir(groups))
@@ -208,7 +209,7 @@ func (d *Dir) openGroup(name string, o GroupOptions) (*groupFiles, error) {
 
 func (d *Dir) group(name string) string { return filepath.Join(d.data, groupsName, name) }
 
-// dataDirOf is the data directory in which a group's directory stands.
+// dataDirOf returns the data directory that contains a group's directory.
 func dataDirOf(group string) string { return filepath.Dir(filepath.Dir(group)) }
 
 // closeGroup closes a group, once.
@@ -284,8 +285,8 @@ func notPlain(r rune) bool {
 	return true
 }
 
-// lockFile locks path for this opening alone, makes it if need be, and returns
-// the file, whose closing lets go. The kernel lets go too when the process dies.
+// lockFile creates path if necessary, locks it exclusively and returns the open file. The lock is
+// released when the file is closed or the process dies.
 func lockFile(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, dataFileMode)
 	if err != nil {

@@ -12,16 +12,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// checkedLog is a log engine whose entries have checksums. The engines do not
-// check what they read (bolt has no checksums, the WAL looks at those of its last
-// append alone), so they are handed an entry as the data of another.
+// checkedLog adds checksums to the entries of a log engine. The engines do not check what they
+// read: bolt has no checksums, and the WAL verifies only its last append. So each entry is encoded
+// with a checksum and given to the engine as the Data of an outer entry.
 type checkedLog struct {
 	engineLog
 	wrapper *wrapper
 	sizes   *logSizes
 }
 
-// newCheckedLog wraps a log that gives space back in pieces of so many bytes.
+// newCheckedLog wraps a log that frees disk space in units of piece bytes.
 func newCheckedLog(l engineLog, piece int) checkedLog {
 	return checkedLog{l, &wrapper{}, &logSizes{piece: uint64(piece)}}
 }
@@ -34,7 +34,7 @@ func (l checkedLog) StoreLogs(entries []*raft.Log) error {
 	return l.store(entries, l.engineLog.StoreLogs)
 }
 
-// store has wrapped entries stored, and counts them.
+// store wraps entries, passes them to the given function, and records their sizes.
 func (l checkedLog) store(entries []*raft.Log, store func([]*raft.Log) error) error {
 	err := l.wrapper.wrap(entries, store)
 	if err == nil {
@@ -43,12 +43,12 @@ func (l checkedLog) store(entries []*raft.Log, store func([]*raft.Log) error) er
 	return err
 }
 
-// wrapper makes of entries those that the engine is handed.
+// wrapper builds the outer entries that the engine stores.
 type wrapper struct {
-	salt uint64 // stands in each of them: see log_end.go
+	salt uint64 // stored as the Term of each outer entry: see log_end.go
 
 	mu  sync.Mutex
-	buf []byte // guarded by mu; their data, which engines copy
+	buf []byte // guarded by mu; the encoded entries; reused, since engines copy them
 }
 
 // wrapperKeepBytes is how much memory a wrapper keeps between two calls.
@@ -91,8 +91,8 @@ func (l checkedLog) GetLog(index uint64, e *raft.Log) (err error) {
 //
 //	checksum:4 index:8 term:8 type:1 appended:8 data:4+n extensions:4+n
 //
-// The checksum (CRC-32C) covers all that follows. Appended is in Unix
-// nanoseconds, the smallest number for none.
+// The checksum (CRC-32C) covers all that follows. Appended is in Unix nanoseconds, or noTime if it
+// is not set.
 const (
 	entryHeadBytes  = 4 + 8 + 8 + 1 + 8
 	entryFixedBytes = entryHeadBytes + 4 + 4
@@ -143,7 +143,7 @@ func decodeEntry(b []byte, e *raft.Log) error {
 	return nil
 }
 
-// cutPart copies a part off b.
+// cutPart returns a copy of the length-prefixed field at the start of b, and the bytes after it.
 func cutPart(b []byte) (part, rest []byte, ok bool) {
 	if len(b) < 4 {
 		return nil, nil, false
@@ -166,8 +166,8 @@ func updateChecksum(sum uint32, b []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), b)
 }
 
-// readWhole reads a log that was just opened, and closes it where that fails. It asks which file
-// an error is about.
+// readWhole verifies every entry of a log that was just opened, and closes the log if that fails.
+// file maps an error to the path of the damaged file.
 func readWhole(l checkedLog, file func(error) string) (engineLog, error) {
 	if err := l.verify(); err != nil {
 		return nil, errors.Join(damageAt(file(err), err), l.Close())
@@ -211,8 +211,8 @@ type guard struct {
 
 	mu      sync.Mutex     // guards what follows
 	err     error          // the first failure
-	closing bool           // no write begins any more, and onFailure is not told
-	writes  sync.WaitGroup // that are under way
+	closing bool           // new writes are refused, and onFailure is not called
+	writes  sync.WaitGroup // writes in progress
 }
 
 // write runs one write, unless one has failed before.
@@ -226,13 +226,13 @@ func (g *guard) write(what string, f func() error) error {
 		return nil
 	}
 	err = fmt.Errorf("%s: %w", what, err)
-	if !errors.Is(err, ErrClosed) { // its owner has closed it, while a slow disk was writing
+	if !errors.Is(err, ErrClosed) { // the store was closed during the write: no disk failure
 		g.fail(err)
 	}
 	return err
 }
 
-// begin counts a write, or says why there must be none.
+// begin registers a write, or returns an error if the store has failed or is closing.
 func (g *guard) begin() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -246,9 +246,9 @@ func (g *guard) begin() error {
 	return nil
 }
 
-// close ends all writes, and waits for those that are under way: a group whose disk is slow or full
-// is closed without waiting for Raft. Those that wait for space, or behind a segment that does,
-// fail now, which says nothing about the disk.
+// close refuses new writes and waits for those in progress. There may be some, since a group whose
+// disk is slow or full is closed without waiting for Raft. Writes that wait for disk space, or for
+// a new segment that needs space, fail now; onFailure is not called for them.
 func (g *guard) close(space *spaceWait) {
 	g.mu.Lock()
 	g.closing = true
@@ -275,13 +275,13 @@ func (g *guard) fail(err error) {
 	}
 }
 
-// guardedLog is a log store behind a guard. It insists on entries without gaps,
-// as the WAL does, whatever the engine, so that Raft treats all alike.
+// guardedLog is a log store whose writes go through a guard. It refuses gaps between indexes with
+// every engine, as the WAL does, so that Raft treats all engines alike.
 type guardedLog struct {
 	raft.LogStore
 	guard *guard
-	flush func() error // makes all entries durable, in a log that is not synced; nil: it is
-	// syncs reports whether entries call for that.
+	flush func() error // syncs a NoSync log; nil if every append is synced
+	// syncs reports whether flush must be called after storing these entries.
 	syncs func(entries []*raft.Log) bool
 }
 

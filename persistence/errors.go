@@ -18,7 +18,7 @@ var (
 	// ErrBadName is returned when a file's or group's name is not one plain path
 	// element.
 	ErrBadName = errors.New("not a plain name")
-	// ErrUnknownEngine is returned when GroupOptions.Engine names none.
+	// ErrUnknownEngine is returned when GroupOptions.Engine is not a known engine.
 	ErrUnknownEngine = errors.New("unknown log engine")
 )
 
@@ -45,7 +45,7 @@ var (
 // CorruptError is damage found in a file: errors.Is(err, ErrCorrupt).
 type CorruptError struct {
 	Path   string // the file or directory that is damaged
-	Remove string // the data directory: emptied, it lets the node start over
+	Remove string // the data directory, which must be emptied for the node to start over
 	Err    error
 }
 

@@ -13,20 +13,20 @@ import (
 	"time"
 )
 
-// Modes of what is made. The configuration file has the cluster's key, so it is
-// its owner's alone, as the data directory is.
+// Permissions of new files and directories. The configuration file contains the cluster's key, so
+// only its owner may read it, like the data directory.
 const (
 	configFileMode = 0o600
 	dataFileMode   = 0o600
 	dataDirMode    = 0o700
 )
 
-// tempSuffix marks a file that is being written; what a crash leaves of it is
-// overwritten by the next writing.
+// tempSuffix marks a file that is being written. If a crash leaves such a file, the next write
+// overwrites it.
 const tempSuffix = ".tmp"
 
-// replaceFile makes path hold b, or leaves it as it is: temporary file, sync,
-// rename, sync of the directory.
+// replaceFile atomically replaces the contents of path with b: it writes and syncs a temporary
+// file, renames it, and syncs the directory.
 func replaceFile(path string, b []byte, mode fs.FileMode) error {
 	temp := path + tempSuffix
 	if err := writeSynced(temp, b, mode); err != nil {
@@ -39,8 +39,8 @@ func replaceFile(path string, b []byte, mode fs.FileMode) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// ReplaceFile makes path, a file outside of a Storage, hold b, or leaves it as it is; also when the
-// power fails. Two calls for the same path must not be made at once.
+// ReplaceFile replaces the contents of path, a file outside of a Storage, with b. It is atomic even
+// if the power fails. Calls for the same path must not be concurrent.
 func ReplaceFile(path string, b []byte, mode fs.FileMode) error {
 	return replaceFile(path, b, mode)
 }
@@ -58,7 +58,7 @@ func writeSynced(path string, b []byte, mode fs.FileMode) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncDir makes what happened to a directory's entries durable.
+// syncDir makes changes to a directory's entries durable.
 func syncDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {
@@ -79,8 +79,8 @@ func makeDir(path string) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// removeDir deletes a directory at once, as far as a later opening can see: it
-// is renamed first, and the rest removed then.
+// removeDir deletes a directory. It renames the directory first, so that a crash cannot leave a
+// part of it under the old name.
 func removeDir(path string) error {
 	trash, err := hideDir(path)
 	if err == nil {
@@ -125,8 +125,7 @@ func sweep(parent string) error {
 	return nil
 }
 
-// sealed is a small JSON document with its checksum, so that a damaged one is
-// told from a whole one:
+// sealed is a small JSON document with a checksum that detects damage:
 //
 //	{"crc32c":"1c2d3e4f","body":{...}}
 type sealed struct {
@@ -155,17 +154,17 @@ func unseal(b []byte) ([]byte, error) {
 
 func sumText(body []byte) string { return fmt.Sprintf("%08x", checksum(body)) }
 
-// A file system gives the space of a deleted file back in one piece, and may tell the disk about it
-// (discard). For a file of 100 MiB that took a disk 15 ms, in which the log's syncs had to wait,
-// and with them every write of the group. So files go in pieces.
+// A file system frees all space of a deleted file at once, and may send the disk a discard for it.
+// For a file of 100 MiB that took 15 ms, during which the log's syncs, and so every write of the
+// group, had to wait. So large files are truncated piece by piece before they are deleted.
 const (
-	disposeBytes = 8 << 20               // of a piece, at least
-	disposePause = 50 * time.Millisecond // after each
-	disposeParts = 64                    // pieces of a file at most: those of large files are larger
+	disposeBytes = 8 << 20               // the smallest piece
+	disposePause = 50 * time.Millisecond // the pause after each piece
+	disposeParts = 64                    // the most pieces a file is cut into
 )
 
-// disposer deletes files and directories that nobody will look at again, in the background. What it
-// has not come to before a crash is swept away at the next opening. A nil disposer deletes at once.
+// disposer deletes obsolete files and directories in the background. Those left by a crash are
+// removed when the group is next opened. A nil disposer deletes at once.
 type disposer struct {
 	log  *slog.Logger
 	stop chan struct{}
@@ -196,7 +195,7 @@ func (d *disposer) dispose(path string) error {
 	return nil
 }
 
-// run deletes what there is.
+// run deletes the queued paths until none is left.
 func (d *disposer) run() {
 	for path, ok := d.next(false); ok; path, ok = d.next(true) {
 		d.shrink(path)
@@ -207,7 +206,7 @@ func (d *disposer) run() {
 	}
 }
 
-// next returns the first path, without the one that was done.
+// next returns the first queued path. If done is set, it first drops the path just deleted.
 func (d *disposer) next(done bool) (string, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -220,8 +219,8 @@ func (d *disposer) next(done bool) (string, bool) {
 	return d.paths[0], true
 }
 
-// shrink cuts the files at or in path down to a piece each, but for those that somebody else still
-// has. Its errors are those that deleting will meet, too.
+// shrink truncates each file at or under path step by step, until one piece is left. It skips
+// shared files (isShared), and ignores errors: the deletion that follows reports its own.
 func (d *disposer) shrink(path string) {
 	_ = filepath.Walk(path, func(name string, info os.FileInfo, err error) error {
 		if err != nil || !info.Mode().IsRegular() || isShared(name, info) {
@@ -244,7 +243,7 @@ func isShared(path string, info os.FileInfo) bool {
 	return ok && stat.Nlink > 1 || isOpen(path)
 }
 
-// pause waits; false means that the time for pauses is over.
+// pause sleeps for disposePause. It returns false, without waiting, once Close has been called.
 func (d *disposer) pause() bool {
 	t := time.NewTimer(disposePause)
 	defer t.Stop()

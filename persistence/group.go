@@ -25,11 +25,11 @@ import (
 //	log.db            the log, engine boltdb
 //	marks             numbers that outlive the process, see marks.go
 //	closed.json       where the log ended at a clean stop, see log_end.go
-//	unsynced          stands here while the log is not synced at each append, see lazy.go
+//	unsynced          exists while the log is not synced at each append, see lazy.go
 //	snapshots/ID/     one directory a snapshot, see snapshots.go
 //
-// It is made under another name and renamed when all of it is there, so that a
-// file that is missing is always damage and never a crash.
+// The directory is created under a temporary name and renamed when it is complete. So a missing
+// file always means damage, and is never the result of a crash.
 const (
 	groupFileName = "group.json"
 	stableName    = "stable.json"
@@ -42,7 +42,7 @@ const (
 type groupInfo struct {
 	Version int    `json:"version"`
 	Engine  string `json:"engine"`
-	Salt    uint64 `json:"salt,omitempty"` // of the log's entries; 0 in groups that older builds made
+	Salt    uint64 `json:"salt,omitempty"` // see log_end.go; 0 in groups that older builds made
 }
 
 const groupVersion = 1
@@ -59,7 +59,7 @@ type groupFiles struct {
 	disposer  *disposer
 	lazy      *lazySync   // nil: the log is synced at each append
 	closers   []io.Closer // in the order of opening
-	markEnd   bool        // at closing: all was found whole, and is synced
+	markEnd   bool        // the group opened without damage, so close may write closed.json
 }
 
 // engineLog is what a log engine opens.
@@ -164,9 +164,9 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 	return err
 }
 
-// syncNames makes durable which files there are. A process that was killed between a rename and
-// the sync after it leaves a vote, a list of segments or a snapshot that this process sees,
-// and that a loss of power would take away.
+// syncNames syncs the group's directories. The previous process may have been killed between a
+// rename and the directory sync after it. This process would then rely on a vote, a list of
+// segments or a snapshot that a power failure could still undo.
 func (g *groupFiles) syncNames(engine string) error {
 	err := errors.Join(syncDir(g.path), syncDir(filepath.Join(g.path, snapshotsName)))
 	if engine == EngineWAL {
@@ -175,14 +175,14 @@ func (g *groupFiles) syncNames(engine string) error {
 	return err
 }
 
-// newSalt chooses a salt that nobody can guess.
+// newSalt returns an unpredictable salt.
 func newSalt() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// info returns what the group was made with.
+// info reads group.json, and warns if the group's engine is not the configured one.
 func (g *groupFiles) info(wanted string, log *slog.Logger) (info groupInfo, err error) {
 	path := filepath.Join(g.path, groupFileName)
 	b, err := os.ReadFile(path)
@@ -241,7 +241,7 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 	return entries, checkEnd(g.path, end, last)
 }
 
-// stopLazy ends what newLazySync began.
+// stopLazy stops background syncing, if it was started.
 func (g *groupFiles) stopLazy() error {
 	if g.lazy == nil {
 		return nil
@@ -287,7 +287,7 @@ func (g *groupFiles) close() error {
 	return err
 }
 
-// pathError is an error of what a file holds.
+// pathError reports that the contents of a file are damaged.
 type pathError struct {
 	path string
 	err  error
@@ -299,7 +299,7 @@ func (e *pathError) Unwrap() error { return e.err }
 
 func at(path string, err error) error { return &pathError{path, err} }
 
-// damageAt is at, but for errors of the operating system.
+// damageAt marks err as damage of the file at path, unless it is an operating system error.
 func damageAt(path string, err error) error {
 	var system syscall.Errno
 	if errors.As(err, &system) {
@@ -308,9 +308,9 @@ func damageAt(path string, err error) error {
 	return at(path, err)
 }
 
-// damage makes a CorruptError of an error about what files hold, or that one is
-// missing. Others (no permission, too many files, an I/O error) stay: to remove
-// all data is no cure for them.
+// damage turns an error about a damaged or missing file into a CorruptError. Other errors (no
+// permission, too many open files, an I/O error) are returned unchanged: a CorruptError advises
+// removing all data, which would not fix them.
 func (g *groupFiles) damage(err error) error {
 	var held *pathError
 	if errors.As(err, &held) {
@@ -323,14 +323,14 @@ func (g *groupFiles) damage(err error) error {
 	return err
 }
 
-// description is what meta.json says.
+// description is the content of a snapshot's meta.json.
 type description struct {
 	meta raft.SnapshotMeta
 	sum  uint32 // CRC-32C of the dump
 }
 
-// descriptionJSON is its form in the file, apart from Raft's own types so that
-// these may change.
+// descriptionJSON is the format of meta.json. It does not use the library's types, so that they can
+// change without changing the file.
 type descriptionJSON struct {
 	Version            int          `json:"version"`
 	ID                 string       `json:"id"`
@@ -403,14 +403,13 @@ func parseSuffrage(s string) (raft.ServerSuffrage, error) {
 	return 0, fmt.Errorf("unknown suffrage %q", s)
 }
 
-// reconcile makes log and snapshots fit together when a group is opened, where a
-// crash came between two steps of Raft, and refuses what no crash explains.
+// reconcile makes the log and the snapshots consistent when a group is opened. It repairs what a
+// crash between two steps of Raft can leave, and returns an error for missing entries.
 //
-// Raft installs a snapshot by writing it, then emptying the log. If the process
-// dies between the two, the log still holds entries that the snapshot replaces;
-// Raft would go on after the snapshot, and the log would refuse the gap for
-// ever. So a log that ends before the snapshot, or that has another entry at its
-// place, is emptied here.
+// Raft installs a snapshot by writing it, then emptying the log. If the process dies between the
+// two, the log still holds entries that the snapshot replaces; Raft would go on after the snapshot,
+// and the log would refuse the gap for ever. So a log that ends before the snapshot, or that has a
+// different term at the snapshot's index, is emptied here.
 //
 // damaged is the index of the newest snapshot that cannot be read, 0 if none.
 func reconcile(log raft.LogStore, snapshots raft.SnapshotStore, damaged uint64) error {
@@ -448,7 +447,7 @@ func logRange(log raft.LogStore) (first, last uint64, err error) {
 	return first, last, err
 }
 
-// newestSnapshot returns the newest one, or the zero value.
+// newestSnapshot returns the newest snapshot, or the zero value.
 func newestSnapshot(snapshots raft.SnapshotStore) (raft.SnapshotMeta, error) {
 	metas, err := snapshots.List()
 	if err != nil || len(metas) == 0 {
@@ -457,8 +456,8 @@ func newestSnapshot(snapshots raft.SnapshotStore) (raft.SnapshotMeta, error) {
 	return *metas[0], nil
 }
 
-// checkContinuity checks that no entry is missing between the snapshot and the
-// log, and that the log makes up for a damaged newer snapshot.
+// checkContinuity checks that no entry is missing between the snapshot and the log, and that the
+// log covers the entries of a damaged newer snapshot.
 func checkContinuity(first, last, snapshot, damaged uint64) error {
 	if last != 0 && first > snapshot+1 {
 		return fmt.Errorf("%w: the log begins at index %d, but the newest snapshot ends at %d",

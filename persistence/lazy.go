@@ -12,13 +12,13 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// lazySync syncs the log in the background, for GroupOptions.NoSync: every now and then if it is
-// told to, before a segment counts as closed, and at the end. So what a crash of the machine can
-// tear is the segment that was being written.
+// lazySync syncs the log under GroupOptions.NoSync: periodically if SyncEvery is set, before a
+// segment is listed as closed, and at Close. So a crash of the machine can tear only the segment
+// that was being written.
 type lazySync struct {
-	fail func(error) // told when a sync fails: nothing that was written since the last is certain
+	fail func(error) // called when a periodic sync fails: unsynced writes may be lost
 
-	flushing sync.Mutex // held during a flush, so that the next one ends after it; before mu
+	flushing sync.Mutex // serializes flushes; locked before mu
 	mu       sync.Mutex // guards dirty
 	dirty    map[syncer]bool
 
@@ -68,8 +68,8 @@ func (l *lazySync) forget(s syncer) {
 	l.mu.Unlock()
 }
 
-// flush makes durable what was written before it was called. What is closed
-// meanwhile was cut off the log.
+// flush makes all earlier writes durable. It skips files that are closed meanwhile: they are no
+// longer part of the log.
 func (l *lazySync) flush() error {
 	l.flushing.Lock()
 	defer l.flushing.Unlock()
@@ -98,7 +98,7 @@ type lazyFile struct {
 	lazy *lazySync
 }
 
-// Sync leaves it to lazySync.
+// Sync only marks the file, for lazySync to sync later.
 func (f lazyFile) Sync() error {
 	f.lazy.mark(f.WritableFile)
 	return nil
@@ -110,9 +110,9 @@ func (f lazyFile) Close() error {
 	return f.WritableFile.Close()
 }
 
-// unsyncedName is a file that exists in a group's directory while its log may hold entries that no
-// sync has followed. After a crash of the machine the last segment may then have holes anywhere, so
-// that what is written after one proves no damage.
+// unsyncedName is a file that exists in a group's directory while its log may hold unsynced
+// entries. After a crash of the machine the last segment may then have holes anywhere, so an intact
+// entry after a hole does not prove damage.
 const unsyncedName = "unsynced"
 
 func isUnsynced(dir string) (bool, error) {
@@ -120,7 +120,7 @@ func isUnsynced(dir string) (bool, error) {
 	return err == nil, ifExists(err)
 }
 
-// noteUnsynced makes or removes the mark.
+// noteUnsynced creates or removes the file unsyncedName.
 func noteUnsynced(dir string, unsynced bool) error {
 	path := filepath.Join(dir, unsyncedName)
 	switch has, err := isUnsynced(dir); {
@@ -135,9 +135,9 @@ func noteUnsynced(dir string, unsynced bool) error {
 	return syncDir(dir)
 }
 
-// settleFile makes durable what another process has written to a file, and has the kernel forget
-// it, so that it is read from the disk. If that process has failed to sync something, the kernel
-// keeps it in memory as if it were on the disk, and the next sync finds nothing to do.
+// settleFile syncs a file that an earlier process wrote and drops it from the page cache, so that
+// it is read from the disk. Syncing alone is not enough: after a failed sync the kernel keeps the
+// unwritten pages cached and marks them clean, and the next sync skips them.
 func settleFile(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

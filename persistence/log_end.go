@@ -18,27 +18,27 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Before the log engine opens the segment that was being written, the segment is
-// mended here, for three reasons.
+// mendTail checks and repairs the last segment, which was being written, before the log engine
+// opens it.
 //
-// The engine takes whatever ends its walk through the segment for the torn tail
-// of a crash. If damage in the middle ended it, entries that were acknowledged
-// would vanish without a word. An append is written only when the one before it is
-// on disk, so whole entries after a later append's commit prove damage.
+// The engine treats the first unreadable frame as the torn tail of a crash. If that frame is damage
+// in the middle of the segment, acknowledged entries would be dropped silently. An append is
+// written only when the previous one is on disk. So if a commit frame and then an intact entry
+// follow the unreadable bytes, those bytes had been synced, and the segment is damaged.
 //
-// Clients could write values that look like a commit and an entry. So each entry has a number, the
-// salt, that was chosen at random when the group was made, and that only its directory tells.
+// Clients could write values that look like a commit frame and an entry. So each entry carries the
+// salt, a random number that is chosen when the group is created and never leaves its directory.
 //
-// What is cut is overwritten with zeros, so that bytes of one crash cannot pass
-// for proof at the next.
+// A torn tail is overwritten with zeros, so that its bytes are not mistaken for proof of damage
+// after the next crash.
 //
-// In a log that was not synced at each append (see lazy.go) nothing is proof: after a
-// crash of the machine any page of this segment may be missing.
+// In a log that was not synced at each append (see lazy.go) damage cannot be proved this way: after
+// a crash of the machine any page of the segment may be missing.
 //
-// What is left counts from now on: Raft answers for an entry that it finds and does not
-// store it again. A killed process may have written it without a sync, or have ended because
-// the sync failed. So the segment is synced and read from the disk (settleFile), before the list
-// calls it closed.
+// The remaining entries must be durable, because Raft acknowledges an entry that it finds in the
+// log without storing it again. The previous process may have been killed before the sync, or have
+// exited because the sync failed. So the segment is synced and read from the disk (settleFile)
+// before it is used or listed as closed.
 //
 // A crash may also come when a segment is full and closed on disk, and the list
 // of segments does not say so yet. The engine would open the segment and refuse
@@ -48,8 +48,8 @@ import (
 //
 //	header:32 (type:1 0:3 size:4 payload padding)...
 //
-// Entries are followed by a commit, whose size field is instead the CRC-32C of
-// all since the commit before, or since the file's beginning.
+// The entries of an append are followed by a commit frame. Its size field holds the CRC-32C of all
+// bytes since the previous commit frame, or since the start of the file.
 const (
 	segmentHeaderBytes = 32
 	frameHeaderBytes   = 8
@@ -98,9 +98,10 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 	return meta.CommitState(rotate(state, found))
 }
 
-// checkTail compares the segment with what the list says of it. It was laid out before it was
-// listed. Entries that are cut off its beginning were durable before that was noted, and so was
-// at least one after them: without any the segment would have been replaced.
+// checkTail compares the last segment with its record in the list of segments. The file must have
+// its full size, since it was preallocated before it was listed. If a prefix of its entries was
+// deleted, the file must hold that prefix and at least one more entry: they were durable before the
+// deletion was recorded, and a segment with no entries left would have been replaced.
 func checkTail(tail types.SegmentInfo, size int, found segmentScan) error {
 	if size < int(tail.SizeLimit) {
 		return fmt.Errorf("%d bytes are left of the %d that were laid out", size, tail.SizeLimit)
@@ -114,8 +115,8 @@ func checkTail(tail types.SegmentInfo, size int, found segmentScan) error {
 
 // segmentScan is what a segment holds up to its last good commit.
 type segmentScan struct {
-	end        int    // just after that commit
-	entries    int    // before it
+	end        int    // the offset just after that commit
+	entries    int    // the number of entries before end
 	indexStart uint64 // offset of the index that closes the segment; 0: it is open
 }
 
@@ -145,8 +146,7 @@ func scanSegment(b []byte) (good segmentScan) {
 	}
 }
 
-// frame reads the header of the frame at an offset; ok is false where none can
-// be.
+// frame reads the header of the frame at an offset; ok is false if no valid frame starts there.
 func frame(b []byte, at int) (kind byte, size int, ok bool) {
 	if at+frameHeaderBytes > len(b) {
 		return 0, 0, false
@@ -163,9 +163,9 @@ func frame(b []byte, at int) (kind byte, size int, ok bool) {
 	return 0, 0, false
 }
 
-// provesDamage looks, in what comes after the last good commit, for a commit
-// with a whole entry after it. One append may be torn there, but a second one
-// was written only after the first was on disk.
+// provesDamage reports whether b, the bytes after the last good commit, contains a commit frame
+// followed by an intact entry. A crash can tear one append, but a second append is written only
+// after the first is on disk.
 func provesDamage(b []byte, salt uint64) bool {
 	for at := 0; at+frameHeaderBytes <= len(b); at += frameHeaderBytes {
 		if b[at] == frameCommit && wholeEntry(b, at+frameHeaderBytes, salt) {
@@ -175,15 +175,15 @@ func provesDamage(b []byte, salt uint64) bool {
 	return false
 }
 
-// wholeEntry reports whether an entry of the log with that salt, 0 if it has none, stands at an
-// offset.
+// wholeEntry reports whether an intact entry with the given salt starts at an offset. Salt 0
+// matches every entry.
 func wholeEntry(b []byte, at int, salt uint64) (whole bool) {
 	kind, _, ok := frame(b, at)
 	if !ok || kind != frameEntry {
 		return false
 	}
 	defer func() {
-		if recover() != nil { // the engine's decoder, of bytes that are none
+		if recover() != nil { // the engine's decoder may panic on invalid input
 			whole = false
 		}
 	}()
@@ -213,7 +213,7 @@ func clearTail(path string, b []byte, end int, log *slog.Logger) error {
 	return errors.Join(err, f.Close())
 }
 
-// rotate is the list of segments with its last closed and a new one after it.
+// rotate returns the list of segments with the last segment closed and a new one appended.
 func rotate(state types.PersistentState, found segmentScan) types.PersistentState {
 	now := time.Now()
 	segments := append([]types.SegmentInfo(nil), state.Segments...)
@@ -233,19 +233,19 @@ func rotate(state types.PersistentState, found segmentScan) types.PersistentStat
 		Segments: append(segments, next)}
 }
 
-// closed.json exists in a group's directory while the group is closed after a clean stop. It tells
-// where the log ended: entries at the end that are damaged then cannot pass for those that a crash
-// tore. Of a bolt file it has the checksum: bolt has none, and must not be let near a damaged file,
-// in which it may panic, or loop until memory is full.
+// closed.json exists in a group's directory from a clean stop until the next opening. It records
+// the log's last index, so that damage to the last entries is not mistaken for a torn tail. With
+// bolt it also records the checksum of log.db: bolt has no checksums, and on a damaged file it may
+// panic, or loop until memory is full.
 const closedName = "closed.json"
 
 // closedInfo is closed.json.
 type closedInfo struct {
 	Last uint64  `json:"last"`                    // the log's last index
-	Bolt *uint32 `json:"log_db_crc32c,omitempty"` // of log.db
+	Bolt *uint32 `json:"log_db_crc32c,omitempty"` // the checksum of log.db
 }
 
-// markEnd writes the file, after the log was closed.
+// markEnd writes closed.json, after the log was closed.
 func markEnd(dir string, last uint64) error {
 	info := closedInfo{Last: last}
 	sum, err := sumFile(filepath.Join(dir, boltLogName))
@@ -261,9 +261,9 @@ func markEnd(dir string, last uint64) error {
 	return replaceFile(filepath.Join(dir, closedName), seal(body), dataFileMode)
 }
 
-// forgetSum takes the checksum out of the file, before the bolt file is opened: to open it
-// changes it, and if the process ended then, the checksum would speak of a file that is no
-// more. Where the log ended stays true until checkEnd has looked.
+// forgetSum removes the checksum from closed.json before the bolt file is opened. Opening changes
+// the bolt file, so after a crash at that point the old checksum would falsely show damage. The
+// last index stays recorded until checkEnd has verified it.
 func forgetSum(dir string, info *closedInfo) error {
 	if info == nil || info.Bolt == nil {
 		return nil
@@ -275,8 +275,8 @@ func forgetSum(dir string, info *closedInfo) error {
 	return replaceFile(filepath.Join(dir, closedName), seal(body), dataFileMode)
 }
 
-// readEnd reads the file, before the log is opened, and compares what can be
-// compared then. After a crash there is none, and info is nil.
+// readEnd reads closed.json before the log is opened, and verifies the bolt file's checksum if one
+// is recorded. After a crash there is no closed.json, and info is nil.
 func readEnd(dir string) (info *closedInfo, err error) {
 	path := filepath.Join(dir, closedName)
 	b, err := os.ReadFile(path)
@@ -304,7 +304,7 @@ func readEnd(dir string) (info *closedInfo, err error) {
 	return info, err
 }
 
-// checkEnd compares the rest, when the log is open, and removes the file.
+// checkEnd verifies that the opened log reaches the recorded index, and removes closed.json.
 func checkEnd(dir string, info *closedInfo, last uint64) error {
 	if info == nil {
 		return nil
@@ -326,15 +326,15 @@ func sumFile(path string) (sum uint32, err error) {
 		return 0, err
 	}
 	defer f.Close()
-	_, err = io.Copy(summer{&sum}, f)
+	_, err = io.Copy(checksumWriter{&sum}, f)
 	return sum, err
 }
 
-// summer adds what is written to a checksum.
-type summer struct{ sum *uint32 }
+// checksumWriter adds what is written to a checksum.
+type checksumWriter struct{ sum *uint32 }
 
 // Write adds b.
-func (s summer) Write(b []byte) (int, error) {
+func (s checksumWriter) Write(b []byte) (int, error) {
 	*s.sum = updateChecksum(*s.sum, b)
 	return len(b), nil
 }

@@ -306,8 +306,8 @@ func TestClosedWhileTheLogIsCut(t *testing.T) {
 	check(t, g.Log.StoreLogs(entries(1, 10, 1)))
 	files := d.open["g"]
 	meta := files.log.(*guardedLog).LogStore.(checkedLog).engineLog.(*walLog).meta
-	lay, cutting := meta.lay, make(chan struct{})
-	meta.lay = func(dir, name string, size uint64) error {
+	lay, cutting := meta.allocate, make(chan struct{})
+	meta.allocate = func(dir, name string, size uint64) error {
 		close(cutting)
 		<-files.spaceWait.gone // Close has begun
 		return lay(dir, name, size)

@@ -10,10 +10,10 @@ import (
 // SizedLog is a log that knows the size of its entries. Both answers may be some 100 KiB too large.
 type SizedLog interface {
 	raft.LogStore
-	// Bytes is what all entries take.
+	// Bytes returns the total size of the entries.
 	Bytes() uint64
-	// Last counts the entries at the end of the log that take so many bytes together at most. A
-	// log that gives space back in larger pieces counts those of a whole piece.
+	// Last returns how many of the newest entries fit in bytes. If the log frees space in larger
+	// units (segments), the size of one unit is used instead.
 	Last(bytes uint64) (entries uint64)
 }
 
@@ -23,7 +23,7 @@ var (
 	_ SizedLog = (*memoryLog)(nil)
 )
 
-// Bytes is what all entries take, 0 if the log does not know.
+// Bytes implements SizedLog. It returns 0 if the inner log does not know its size.
 func (l *guardedLog) Bytes() uint64 {
 	if s, ok := l.LogStore.(SizedLog); ok {
 		return s.Bytes()
@@ -31,7 +31,7 @@ func (l *guardedLog) Bytes() uint64 {
 	return 0
 }
 
-// Last counts the entries at the end that take so many bytes at most.
+// Last implements SizedLog. It returns 0 if the inner log does not know its size.
 func (l *guardedLog) Last(bytes uint64) uint64 {
 	if s, ok := l.LogStore.(SizedLog); ok {
 		return s.Last(bytes)
@@ -39,29 +39,29 @@ func (l *guardedLog) Last(bytes uint64) uint64 {
 	return 0
 }
 
-// sizeStep is how many bytes of small entries logSizes takes for one.
+// sizeStep is the resolution of logSizes: small entries share a mark until they reach this size.
 const sizeStep = 64 << 10
 
-// logSizes knows where in a log the bytes are: it has a mark for each large entry, and one for
-// each sizeStep of small ones.
+// logSizes maps a log's indexes to approximate byte offsets: it has a mark for each large entry,
+// and one for each sizeStep of small ones.
 type logSizes struct {
-	piece uint64 // in which the log gives space back
+	piece uint64 // the unit in which the log frees space, in bytes
 
 	mu    sync.Mutex // guards what follows
 	marks []sizeMark // in order; the first is at or before the log's first entry
-	end   uint64     // bytes up to the end of the log, counted like those of the marks
+	end   uint64     // offset of the log's end, on the same scale as sizeMark.before
 	next  uint64     // index after the last entry
 }
 
-// sizeMark is an entry, and the bytes of those before it since the log was opened.
+// sizeMark is an entry's index and its byte offset from where the log began when it was opened.
 type sizeMark struct{ index, before uint64 }
 
-// entrySize is what an entry takes in the log.
+// entrySize returns the encoded size of an entry.
 func entrySize(e *raft.Log) uint64 {
 	return uint64(entryFixedBytes + len(e.Data) + len(e.Extensions))
 }
 
-// stored takes entries into account that were appended.
+// stored records that entries were appended.
 func (s *logSizes) stored(entries ...*raft.Log) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,7 +75,7 @@ func (s *logSizes) stored(entries ...*raft.Log) {
 	}
 }
 
-// deleted takes into account that entries are gone from the log's beginning or its end.
+// deleted records that a prefix or a suffix of the log was deleted.
 func (s *logSizes) deleted(from, to uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +106,7 @@ func (s *logSizes) bytes() uint64 {
 	return s.end - s.marks[0].before
 }
 
-// last counts the entries at the end that take so many bytes at most, or a piece.
+// last returns how many of the newest entries fit in max(bytes, s.piece).
 func (s *logSizes) last(bytes uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,10 +118,10 @@ func (s *logSizes) last(bytes uint64) uint64 {
 	return s.next - first
 }
 
-// Bytes is what all entries take.
+// Bytes implements SizedLog.
 func (l checkedLog) Bytes() uint64 { return l.sizes.bytes() }
 
-// Last counts the entries at the end that take so many bytes at most, or a piece.
+// Last implements SizedLog.
 func (l checkedLog) Last(bytes uint64) uint64 { return l.sizes.last(bytes) }
 
 // DeleteRange deletes a prefix or a suffix of the log.
@@ -133,7 +133,7 @@ func (l checkedLog) DeleteRange(from, to uint64) error {
 	return err
 }
 
-// Bytes is what all entries take.
+// Bytes implements SizedLog.
 func (l *memoryLog) Bytes() (bytes uint64) {
 	_ = l.s.read(func(g *memoryGroup) error {
 		for i := range g.entries {
@@ -144,7 +144,7 @@ func (l *memoryLog) Bytes() (bytes uint64) {
 	return bytes
 }
 
-// Last counts the entries at the end that take so many bytes at most, or a segment of a small disk.
+// Last implements SizedLog. By default it assumes the smallest segment size.
 func (l *memoryLog) Last(bytes uint64) (entries uint64) {
 	bytes = max(bytes, uint64(cmp.Or(l.s.options.segmentBytes, minSegmentBytes)))
 	_ = l.s.read(func(g *memoryGroup) error {

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 )
 
-// Marks are a few numbers of a group that outlive the process: whatever ends it, the next one finds
-// them as they were at the last Flush. A loss of power may take back what was changed since Sync.
+// Marks are a few numbers of a group that outlive the process: however it ends, the next process
+// finds them as of the last Flush. A power failure may undo the changes since the last Sync.
 type Marks struct {
 	write func(from int, words []uint64) error
 	sync  func() error
@@ -55,8 +55,8 @@ func (m *Marks) Store(i int, n uint64) {
 	m.from, m.to = min(m.from, i), max(m.to, i+1)
 }
 
-// Flush gives what was changed to the operating system. It is one call of a microsecond, unless the
-// disk stands still.
+// Flush writes the changed numbers without syncing them. That takes about a microsecond, unless the
+// disk is stalled.
 func (m *Marks) Flush() error {
 	m.mu.Lock()
 	from, changed := m.from, []uint64(nil)
@@ -100,11 +100,11 @@ func (m *Marks) close() {
 // The file "marks" of a group's directory is a page of numbers of eight bytes:
 //
 //	0   version
-//	1   which boot of which machine the others are of
-//	2   those of Marks
+//	1   hash of the boot id under which the numbers were written
+//	2   the numbers of Marks, from here on
 //
-// It is written in place. It is not mapped into memory: a store to a page whose disk stands still
-// stops the thread where Go cannot interrupt it, and with it the process.
+// The file is written in place. It is not mapped into memory: if the disk stalls, a store to a
+// mapped page blocks the thread where Go cannot preempt it, which stops the whole process.
 const (
 	marksName    = "marks"
 	marksVersion = 1
@@ -112,8 +112,8 @@ const (
 	marksHead    = 2
 )
 
-// bootFile names the present boot on Linux. Where there is none, a restart of the machine is not
-// noticed.
+// bootFile holds the id of the current boot on Linux. On systems without it, a restart of the
+// machine is not noticed.
 const bootFile = "/proc/sys/kernel/random/boot_id"
 
 // createMarks makes the file. All of it is written, so that no later write needs space on the disk.
@@ -128,7 +128,7 @@ type marksFile struct {
 	*os.File
 	marks     *Marks
 	spaceWait *spaceWait
-	current   atomic.Bool // the file names this boot
+	current   atomic.Bool // the file holds the current boot id
 }
 
 func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
@@ -158,8 +158,9 @@ func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
 	return f, nil
 }
 
-// write writes numbers of Marks. The boot is noted after the first ones, and not at the opening: a
-// process may end before it has made up for what a loss of power took back.
+// write writes numbers of Marks. The boot id is recorded after the first write, not at opening: if
+// the process dies before it has replaced the marks that a power failure left stale, Kept must be
+// false for the next process too.
 func (f *marksFile) write(from int, words []uint64) error {
 	if err := f.put(marksHead+from, words); err != nil || f.current.Swap(true) {
 		return err
@@ -172,7 +173,7 @@ func (f *marksFile) put(from int, words []uint64) error {
 	for _, w := range words {
 		b = binary.NativeEndian.AppendUint64(b, w)
 	}
-	return f.spaceWait.await(func() error { // some file systems write nothing in place
+	return f.spaceWait.await(func() error { // copy-on-write file systems need space even here
 		_, err := f.WriteAt(b, int64(8*from))
 		return err
 	})

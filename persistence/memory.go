@@ -12,14 +12,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Memory is a Storage without files, for tests: it has Dir's semantics, starts
-// no goroutine, and outlives the node that uses it. After Close (a clean stop)
-// it may be used again at once, as a disk is by the next process; after Crash or
-// PowerCut it answers ErrClosed until Reopen, so that what is left of the old node
-// cannot write. What the crash of a process and of a machine may leave behind is
-// in `unfinished`, below; Damage makes bits go wrong.
+// Memory is a Storage without files, for tests: it has Dir's semantics, starts no goroutine, and
+// outlives the node that uses it. After Close (a clean stop) it may be used again at once, as a
+// disk is by the next process; after Crash or PowerCut it answers ErrClosed until Reopen, so that
+// what is left of the old node cannot write. The comment above maxUnsynced describes what survives
+// a crash; Damage flips bits.
 type Memory struct {
-	mu         sync.Mutex // guards what follows, and all that stands in groups
+	mu         sync.Mutex // guards what follows, including the contents of groups
 	down       bool
 	fault      Fault
 	standstill func()
@@ -51,8 +50,8 @@ func (m *Memory) SetFault(f Fault) {
 	m.fault = f
 }
 
-// SetStandstill sets a hook that is called before each write of Marks, or takes it away (nil). The
-// operating system takes these writes at once, as long as the disk does not stand still.
+// SetStandstill sets a hook that is called before each write of Marks, or takes it away (nil).
+// Fault does not see these writes: they are not synced, so only a stalled disk delays them.
 func (m *Memory) SetStandstill(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -108,7 +107,7 @@ func (m *Memory) Close() error {
 
 func (m *Memory) closeGroups() {
 	for _, g := range m.groups {
-		g.keepMarks()
+		g.closeMarks()
 		g.session = nil
 	}
 }
@@ -156,10 +155,11 @@ func (m *Memory) WriteFile(name string, b []byte) error {
 	return m.write("file", name, func() { m.files[name] = append([]byte{}, b...) })
 }
 
-// write asks the hook, then changes something.
+// write calls the Fault hook, then applies change. If the hook fails or the node crashes meanwhile,
+// the change may or may not be applied.
 func (m *Memory) write(what, name string, change func()) error {
 	u := m.beginWrite(nil, allOrNothing(change))
-	err := m.ask(what, name)
+	err := m.callFault(what, name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -173,8 +173,8 @@ func (m *Memory) write(what, name string, change func()) error {
 	return nil
 }
 
-// ask calls the hook, without the lock: it may sleep.
-func (m *Memory) ask(what, name string) error {
+// callFault calls the Fault hook without holding mu, since the hook may sleep.
+func (m *Memory) callFault(what, name string) error {
 	m.mu.Lock()
 	fault := m.fault
 	m.mu.Unlock()
@@ -195,9 +195,9 @@ func (m *Memory) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
 	}
 	what := "group"
 	if m.hasGroup(name) {
-		what = "open" // real files are written to then too
+		what = "open" // Dir also writes when it opens an existing group
 	}
-	if err := m.ask(what, name); err != nil {
+	if err := m.callFault(what, name); err != nil {
 		return nil, fmt.Errorf("open group %s: %w", name, err)
 	}
 	s, err := m.begin(name, o)
@@ -244,7 +244,7 @@ func (m *Memory) begin(name string, o GroupOptions) (*memorySession, error) {
 		return nil, &CorruptError{Path: name, Remove: "the data directory", Err: err}
 	}
 	if !m.trusting {
-		g.unsynced = 0 // as Dir syncs what it finds
+		g.unsynced = 0 // Dir syncs the log when it opens a group
 	}
 	g.session = &memorySession{memory: m, group: g, options: o}
 	return g.session, nil
@@ -281,28 +281,28 @@ func sortedNames(groups map[string]*memoryGroup) []string {
 	return slices.Sorted(maps.Keys(groups))
 }
 
-// A write that was begun and not acknowledged may have reached the disk when the process
-// or the machine dies: not at all, in part, or as a whole. So Memory keeps what is under
-// way apart, and the crash decides. Of entries the first few may be there (Dir cuts the
-// torn one after them when it opens the log); everything else Dir replaces by a rename,
-// so that it is the old or the new one. A write that failed is decided in the same way,
-// a group's when its session ends.
+// When the process or the machine dies, a write in progress may have reached the disk completely,
+// in part, or not at all. So Memory tracks such writes, and at a crash chooses at random what
+// survives. Of an append, a prefix of the entries survives (Dir cuts the torn tail when it opens
+// the log). All other writes are atomic, since Dir does them by rename. The outcome of a failed
+// write is chosen in the same way; for a write to a group, when its session ends.
 //
-// What was acknowledged stays, with one exception: with NoSync the end of the log is only
-// known to the operating system, which outlives a process (Crash) but no loss of power
-// (PowerCut). The same is true of entries that a process had written and not synced when it
-// was killed: the next one finds them, and syncs them when it opens the log.
+// Acknowledged writes survive, with one exception: with NoSync the end of the log is only in the
+// page cache, which survives Crash but not PowerCut. The same is true of entries that a killed
+// process had written and not synced: the next process finds them, and syncs them when it opens the
+// log.
 
-// maxUnsynced bounds how many entries the operating system has not written by itself yet.
+// maxUnsynced is the most entries that PowerCut can lose. The operating system is assumed to have
+// written older ones back.
 const maxUnsynced = 100
 
 // unfinished is a write under way, or one that failed.
 type unfinished struct {
-	session *memorySession       // nil: of no group
-	part    func(rng *rand.Rand) // leaves some or all of it
+	session *memorySession       // nil: the write is not to a group
+	part    func(rng *rand.Rand) // applies none, some or all of the write, at random
 }
 
-// Seed seeds the choice of what is left after a crash. Without it that is the same in each run.
+// Seed seeds the choice of what survives a crash. The default seed is fixed.
 func (m *Memory) Seed(seed uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -327,8 +327,8 @@ func (m *Memory) PowerCut() {
 	}
 }
 
-// Holds reports whether a loss of power at this moment would leave a group's entry of that index:
-// in its log, with the term, or in a snapshot (term 0).
+// Holds reports whether a group's entry at index would survive a power failure now. term is the
+// entry's term if it is in the log, and 0 if only a snapshot covers it.
 func (m *Memory) Holds(group string, index uint64) (term uint64, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -344,7 +344,7 @@ func (m *Memory) Holds(group string, index uint64) (term uint64, ok bool) {
 	})
 }
 
-// MembersChanged is the index of the latest change of the members in a group's log, 0 for none.
+// MembersChanged returns the index of the last configuration entry in a group's log, 0 for none.
 func (m *Memory) MembersChanged(group string) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -366,7 +366,7 @@ func (m *Memory) TrustLeftovers() {
 	m.trusting = true
 }
 
-// beginWrite notes a write before it can have left anything.
+// beginWrite registers a write as unfinished, before it changes anything.
 func (m *Memory) beginWrite(s *memorySession, part func(rng *rand.Rand)) *unfinished {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -377,8 +377,8 @@ func (m *Memory) beginWrite(s *memorySession, part func(rng *rand.Rand)) *unfini
 	return u
 }
 
-// endWrite forgets it; false means that a crash or a close has decided already. The
-// caller holds mu.
+// endWrite unregisters u. It returns false if a crash or a close came first, so that the caller
+// must not apply the write. The caller holds mu.
 func (m *Memory) endWrite(u *unfinished) bool {
 	i := slices.Index(m.unfinished, u)
 	if i < 0 {
@@ -388,8 +388,8 @@ func (m *Memory) endWrite(u *unfinished) bool {
 	return true
 }
 
-// settleWrites decides, after a crash, what is left of the writes of a session, or of all (nil).
-// The caller holds mu.
+// settleWrites chooses what survives of the unfinished writes of s, or of all unfinished writes if
+// s is nil. The caller holds mu.
 func (m *Memory) settleWrites(s *memorySession) {
 	var left []*unfinished
 	for _, u := range m.unfinished {
@@ -402,7 +402,7 @@ func (m *Memory) settleWrites(s *memorySession) {
 	m.unfinished = left
 }
 
-// allOrNothing leaves all of a write, or nothing.
+// allOrNothing returns an unfinished.part that runs the atomic write f half of the time.
 func allOrNothing(f func()) func(*rand.Rand) {
 	return func(rng *rand.Rand) {
 		if rng.IntN(2) == 0 {
@@ -411,8 +411,8 @@ func allOrNothing(f func()) func(*rand.Rand) {
 	}
 }
 
-// Damage makes a bit wrong in each group that has something: in its newest snapshot, or in one
-// entry of its log. Whoever reads that finds out, as with Dir.
+// Damage flips a bit in each group that has data: in its newest snapshot, or in one entry of its
+// log. Reading the damaged data fails, as with Dir.
 func (m *Memory) Damage() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -437,7 +437,7 @@ func (s *memorySnapshot) withWrongBit(rng *rand.Rand) *memorySnapshot {
 	return &memorySnapshot{meta: s.meta, data: data, whole: s.data}
 }
 
-// Repair puts right what is left of Damage, and reports whether anything was.
+// Repair undoes Damage, and reports whether any damaged data was still stored.
 func (m *Memory) Repair() (damaged bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -454,8 +454,8 @@ func (m *Memory) Repair() (damaged bool) {
 	return damaged
 }
 
-// skipDamage does what Dir does with a group that it opens: it refuses a damaged log, and does
-// without damaged snapshots if an older one and the log make up for them.
+// skipDamage treats damage as Dir does when it opens a group: it refuses a damaged log, and skips
+// damaged snapshots if an older snapshot and the log cover their entries.
 func (g *memoryGroup) skipDamage() error {
 	if g.damaged != 0 {
 		return &entryError{g.damaged, errEntryDamaged}

@@ -11,30 +11,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memoryGroup is what would stand on disk. Memory.mu guards it.
+// memoryGroup is the simulated disk state of a group. Memory.mu guards it.
 type memoryGroup struct {
 	name      string
 	first     uint64 // index of entries[0]
 	entries   []raft.Log
 	stable    map[string][]byte
 	snapshots []*memorySnapshot
-	session   *memorySession // who has it open; nil: nobody
-	marks     []uint64       // as the last process left them
-	synced    []uint64       // as they were at the last Sync
-	live      *Marks         // of the session
-	powerCut  bool           // since marks were last written
+	session   *memorySession // nil: the group is not open
+	marks     []uint64       // the marks as of the last Flush
+	synced    []uint64       // the marks as of the last Sync
+	live      *Marks         // the Marks of the open session
+	powerCut  bool           // the power was cut since marks were last written
 	unsynced  int            // how many entries at the end only the operating system has, see PowerCut
 	damaged   uint64         // index of the entry that has a wrong bit, 0 for none; see Damage
 }
 
-// memorySession is one opening of a group: what it handed out dies with it.
+// memorySession is one opening of a group. Its stores return ErrClosed once it has ended.
 type memorySession struct {
 	memory  *Memory
 	group   *memoryGroup
 	options GroupOptions
 }
 
-// marks are those of the group, for as long as the session lasts.
+// marks returns the group's Marks, which are valid until the session ends.
 func (s *memorySession) marks() *Marks {
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()
@@ -70,8 +70,8 @@ func (g *memoryGroup) cutPower(rng *rand.Rand) {
 	}
 }
 
-// keepMarks ends the session's use of the marks. The caller holds the memory's lock.
-func (g *memoryGroup) keepMarks() {
+// closeMarks ends the session's use of the marks. The caller holds the memory's lock.
+func (g *memoryGroup) closeMarks() {
 	if g.live != nil {
 		g.live.close()
 	}
@@ -83,7 +83,7 @@ func (s *memorySession) close() error {
 	defer s.memory.mu.Unlock()
 	if s.group.session == s {
 		s.memory.settleWrites(s)
-		s.group.keepMarks()
+		s.group.closeMarks()
 		s.group.session = nil
 	}
 	return nil
@@ -99,17 +99,17 @@ func (s *memorySession) read(f func(g *memoryGroup) error) error {
 	return f(s.group)
 }
 
-// write is read after the test's hook was asked.
+// write calls the Fault hook, then runs f with the group locked, as an atomic write.
 func (s *memorySession) write(what string, f func(g *memoryGroup) error) error {
 	return s.writePart(what, f, allOrNothing(func() { _ = f(s.group) }))
 }
 
-// writePart is write with what a crash before its end may leave of it.
+// writePart is like write, but if the write fails or is interrupted, part applies what survives.
 func (s *memorySession) writePart(
 	what string, f func(g *memoryGroup) error, part func(rng *rand.Rand),
 ) error {
 	u := s.memory.beginWrite(s, part)
-	if err := s.memory.ask(what, s.group.name); err != nil {
+	if err := s.memory.callFault(what, s.group.name); err != nil {
 		return err
 	}
 	return s.read(func(g *memoryGroup) error {
@@ -169,8 +169,8 @@ func (l *memoryLog) GetLog(index uint64, e *raft.Log) error {
 
 func (l *memoryLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs stores entries; of a call that did not come to its end the first few may be
-// there, as in a file whose torn end is cut.
+// StoreLogs stores entries. If it fails or is interrupted, a prefix of them may survive, as in a
+// file whose torn tail is cut.
 func (l *memoryLog) StoreLogs(entries []*raft.Log) error {
 	return l.s.writePart("log", func(g *memoryGroup) error {
 		return g.store(entries, &l.s.options, l.s.options.NoSync)
@@ -195,7 +195,7 @@ func (l *memoryLog) Sync() error {
 	}, func(*rand.Rand) {})
 }
 
-// store appends entries. A sync after them makes durable what was there before, too.
+// store appends entries. If they are synced, all earlier entries become durable too.
 func (g *memoryGroup) store(entries []*raft.Log, o *GroupOptions, noSync bool) error {
 	if err := checkEntries(entries, g.lastIndex()); err != nil {
 		return err
@@ -282,10 +282,10 @@ func (t *memoryStable) GetUint64(key []byte) (uint64, error) {
 type memorySnapshot struct {
 	meta  raft.SnapshotMeta
 	data  []byte
-	whole []byte // what data was before a bit went wrong; nil if none did
+	whole []byte // data as it was before Damage; nil if it is intact
 }
 
-// open reads the snapshot, and finds a wrong bit when Dir would: at the end.
+// open returns a reader of the snapshot. As with Dir, damage is detected only at the end.
 func (s *memorySnapshot) open() io.ReadCloser {
 	r := io.NopCloser(bytes.NewReader(s.data))
 	if s.whole == nil {
@@ -363,7 +363,7 @@ type memorySink struct {
 	meta raft.SnapshotMeta
 	buf  bytes.Buffer
 	done bool
-	err  error // of Close
+	err  error // the result of Close
 }
 
 func (k *memorySink) ID() string { return k.meta.ID }

@@ -35,7 +35,7 @@ type snapshotDir struct {
 
 	mu      sync.Mutex
 	bad     map[string]bool // ids found damaged; guarded by mu
-	readers map[string]int  // of each dump; guarded by mu
+	readers map[string]int  // the number of open readers, by id; guarded by mu
 }
 
 var _ raft.SnapshotStore = (*snapshotDir)(nil)
@@ -45,8 +45,7 @@ const (
 	dumpFileName = "dump.rdb"
 )
 
-// openSnapshots opens the directory and reads the newest snapshot, and older
-// ones until it finds a whole one.
+// openSnapshots opens the directory and verifies snapshots, newest first, until one is intact.
 func openSnapshots(
 	path string, o GroupOptions, d *disposer, log *slog.Logger,
 ) (*snapshotDir, error) {
@@ -65,7 +64,7 @@ func openSnapshots(
 		if err == nil {
 			break
 		}
-		if !provesDamageOf(err) {
+		if !isSnapshotDamage(err) {
 			return nil, err
 		}
 		s.reject(m.ID, err)
@@ -83,15 +82,15 @@ func (s *snapshotDir) verify(id string) error {
 	return errors.Join(err, r.Close())
 }
 
-// provesDamageOf reports whether a snapshot is damaged that could not be read. Its directory got
-// its name when all of it was there, so a file that is missing is damage. Other errors of the
-// operating system (too many open files, an I/O error, no permission) may be gone the next time.
-func provesDamageOf(err error) bool {
+// isSnapshotDamage reports whether an error from reading a snapshot proves that it is damaged. A
+// missing file does, since the directory got its name only when it was complete. Other operating
+// system errors (too many open files, an I/O error, no permission) may be temporary.
+func isSnapshotDamage(err error) bool {
 	var system syscall.Errno
 	return !errors.As(err, &system) || system == syscall.ENOENT
 }
 
-// reject remembers that a snapshot is damaged, and says so the first time.
+// reject remembers that a snapshot is damaged, and logs that the first time.
 func (s *snapshotDir) reject(id string, err error) {
 	s.mu.Lock()
 	known := s.bad[id]
@@ -119,8 +118,9 @@ func (s *snapshotDir) damaged() (newest uint64) {
 	return newest
 }
 
-// List returns the whole snapshots, newest first. One that cannot be read now and may be whole is
-// left out only if a newer one is listed: an older one must not pass for the newest.
+// List returns the intact snapshots, newest first. A snapshot that is unreadable but not proved
+// damaged is skipped if a newer one is listed. Otherwise List fails, so that an older snapshot is
+// not mistaken for the newest.
 func (s *snapshotDir) List() ([]*raft.SnapshotMeta, error) {
 	ids, err := s.ids()
 	if err != nil {
@@ -132,8 +132,8 @@ func (s *snapshotDir) List() ([]*raft.SnapshotMeta, error) {
 		switch {
 		case err == nil:
 			metas = append(metas, &d.meta)
-		case s.removed(id): // since we looked
-		case provesDamageOf(err):
+		case s.removed(id): // removed since the directory was read
+		case isSnapshotDamage(err):
 			s.reject(id, err)
 		case len(metas) == 0:
 			return nil, fmt.Errorf("list snapshots: %w", err)
@@ -180,8 +180,7 @@ func (s *snapshotDir) describe(id string) (description, error) {
 	return d, nil
 }
 
-// Open opens a snapshot for reading. Damage is an error in place of the dump's
-// last bytes.
+// Open opens a snapshot for reading. If the dump is damaged, the last Read returns an error.
 func (s *snapshotDir) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if _, _, _, ok := parseID(id); !ok {
 		return nil, nil, fmt.Errorf("open snapshot %q: %w", id, ErrNoSnapshot)
@@ -193,18 +192,18 @@ func (s *snapshotDir) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshot %s: %w", id, err)
 	}
-	s.read(id, 1)
+	s.addReaders(id, 1)
 	f, err := os.Open(filepath.Join(s.path, id, dumpFileName))
 	if err != nil {
-		s.read(id, -1)
+		s.addReaders(id, -1)
 		return nil, nil, fmt.Errorf("open snapshot %s: %w", id, err)
 	}
 	return &d.meta, &dumpReader{f: f, name: f.Name(), left: d.meta.Size, want: d.sum,
-		done: func() { s.read(id, -1) }}, nil
+		done: func() { s.addReaders(id, -1) }}, nil
 }
 
-// read counts the readers of a dump.
-func (s *snapshotDir) read(id string, more int) {
+// addReaders adjusts the number of open readers of a dump.
+func (s *snapshotDir) addReaders(id string, more int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.readers[id] += more; s.readers[id] == 0 {
@@ -212,8 +211,8 @@ func (s *snapshotDir) read(id string, more int) {
 	}
 }
 
-// removeOld removes all but the newest snapshots. It goes by their names, so that no failure to
-// read one can remove it.
+// removeOld removes all but the newest snapshots. It decides by name alone, so that a temporary
+// read error cannot cause a snapshot to be removed.
 func (s *snapshotDir) removeOld() error {
 	ids, err := s.ids()
 	if err != nil {
@@ -245,7 +244,8 @@ func (s *snapshotDir) removeAllBut(keep map[string]bool) error {
 	return nil
 }
 
-// remove removes a snapshot. The file of one that is being read stays as it is until it is closed.
+// remove removes a snapshot. A dump that is being read is unlinked without being truncated, so that
+// its readers can finish.
 func (s *snapshotDir) remove(id string) error {
 	s.mu.Lock()
 	isRead := s.readers[id] > 0
@@ -271,10 +271,10 @@ type dumpReader struct {
 	left int64
 	sum  uint32
 	want uint32
-	done func() // when it is closed
+	done func() // called by Close
 }
 
-// Read reads.
+// Read implements io.Reader.
 func (r *dumpReader) Read(b []byte) (int, error) {
 	if r.left == 0 {
 		return 0, io.EOF
@@ -336,22 +336,22 @@ func (s *snapshotDir) exists(id string) bool {
 	return false
 }
 
-// pushBytes is after how much of a snapshot it is pushed out to the disk. Left to the sync at its
-// end all of it would be written at once, and the log's syncs, and with them every write of the
-// group, would wait for that.
+// pushBytes is how many bytes of a snapshot accumulate before they are written out to the disk.
+// Otherwise the final sync would write the whole snapshot at once, and delay the log's syncs and so
+// every write of the group.
 const pushBytes = 1 << 20
 
 // snapshotSink is a snapshot being written.
 type snapshotSink struct {
 	store *snapshotDir
 	meta  raft.SnapshotMeta
-	path  string // of its directory, as long as it is being written
+	path  string // the temporary directory
 	dump  *os.File
 	out   int64 // bytes of the dump that were pushed out
 	sum   uint32
 	done  bool
-	err   error  // of Close
-	turns *turns // nil: somebody waits for the snapshot
+	err   error  // the result of Close
+	turns *turns // nil: write without pauses
 }
 
 var _ raft.SnapshotSink = (*snapshotSink)(nil)
@@ -385,8 +385,8 @@ func (k *snapshotSink) Cancel() error {
 	return errors.Join(k.dump.Close(), os.RemoveAll(k.path))
 }
 
-// Close checks the snapshot, makes it durable, and then one of the store's. If
-// that fails nothing of it is left. To close again gives the same result.
+// Close checks the snapshot, makes it durable, and adds it to the store. If that fails, the
+// snapshot is removed. A second Close returns the same result.
 func (k *snapshotSink) Close() error {
 	if k.done {
 		return k.err
@@ -427,7 +427,7 @@ func (k *snapshotSink) finish() error {
 	return writeSynced(filepath.Join(k.path, metaFileName), b, dataFileMode)
 }
 
-// publish gives the directory its name.
+// publish durably renames the temporary directory to the snapshot's id.
 func (k *snapshotSink) publish() error {
 	if err := syncDir(k.path); err != nil {
 		return err

@@ -18,15 +18,14 @@ import (
 const (
 	// minSegmentBytes is the size of segments on the smallest disks.
 	minSegmentBytes = 1 << 20
-	// disksSegment is the part of a disk that a segment may take at most.
-	disksSegment = 32
-	// maxSmallBytes is the reserve for everything that is no segment.
+	// segmentDiskDivisor limits a segment to this fraction (1/n) of the disk.
+	segmentDiskDivisor = 32
+	// maxSmallBytes is the reserve for files other than segments.
 	maxSmallBytes = 4 << 20
-	// disksSmall is the part of a disk that this may be at most.
-	disksSmall = 16
-	// spaceAge is how old the answer to the question for the free space may be, at least. Where
-	// there is much room it may be older: half the time in which fillRate bytes a second take it
-	// all, and maxSpaceAge at most.
+	// smallDiskDivisor limits the reserve for those files to this fraction (1/n) of the disk.
+	smallDiskDivisor = 16
+	// The free space is cached for half the time that writing fillRate bytes a second would take to
+	// fill the disk, but at least for spaceAge and at most for maxSpaceAge.
 	spaceAge    = 20 * time.Millisecond
 	maxSpaceAge = time.Second
 	fillRate    = 16 << 30
@@ -40,7 +39,7 @@ type SpaceReporter interface {
 
 var _ SpaceReporter = (*Dir)(nil)
 
-// diskSpace is what a file system says of itself.
+// diskSpace is the size and the free space of a file system, in bytes.
 type diskSpace struct{ total, free int64 }
 
 func spaceOf(path string) (diskSpace, error) {
@@ -54,22 +53,22 @@ func spaceOf(path string) (diskSpace, error) {
 
 // segmentSize is the size of a log's segments on such a disk.
 func (d diskSpace) segmentSize() int {
-	return int(min(max(d.total/disksSegment, minSegmentBytes), segmentBytes))
+	return int(min(max(d.total/segmentDiskDivisor, minSegmentBytes), segmentBytes))
 }
 
-// goodFor is how long the answer may be relied on.
+// goodFor returns how long d may be cached.
 func (d diskSpace) goodFor() time.Duration {
 	toFill := time.Duration(float64(d.free) / fillRate * float64(time.Second))
 	return min(max(toFill/2, spaceAge), maxSpaceAge)
 }
 
-// reserve is what groups need besides what they have: a segment each, and one of those
-// that are cut off goes only when the next is there.
+// reserve returns the bytes to keep free: a segment for each group, room for small files, and one
+// more segment, since a truncated segment is deleted only after its successor exists.
 func (d diskSpace) reserve(groups int) int64 {
-	return int64(groups+1)*int64(d.segmentSize()) + min(d.total/disksSmall, maxSmallBytes)
+	return int64(groups+1)*int64(d.segmentSize()) + min(d.total/smallDiskDivisor, maxSmallBytes)
 }
 
-// spaceWatch remembers for a moment what the file system said.
+// spaceWatch caches the result of spaceOf.
 type spaceWatch struct {
 	mu    sync.Mutex // guards what follows
 	asked time.Time
@@ -87,7 +86,7 @@ func (w *spaceWatch) look(path string) (diskSpace, error) {
 	return w.last, w.err
 }
 
-// Full implements SpaceReporter. A file system that does not tell counts as having room.
+// Full implements SpaceReporter. It returns false if the free space cannot be determined.
 func (d *Dir) Full(bytes int) bool {
 	s, err := d.space.look(d.data)
 	if err != nil {
@@ -99,16 +98,16 @@ func (d *Dir) Full(bytes int) bool {
 // spacePoll is how often a write that a full disk refused is tried again.
 const spacePoll = 200 * time.Millisecond
 
-// spaceWait lets writes wait for space. A write that found none has changed nothing: the
-// disk has not lost what it once took, so it need not be mistrusted as after other
-// errors. Only writes that may be repeated as a whole go through it, and no sync ever:
-// that one cannot be repeated. Whoever watches the writer sees it stall.
+// spaceWait retries writes that find the disk full. Unlike other errors, a full disk does not
+// suggest that earlier writes were lost, so the store stays usable. Only writes that can be
+// repeated as a whole go through spaceWait; a failed sync alone must never be retried. To the
+// caller the wait looks like a stalled disk.
 type spaceWait struct {
 	path  string
 	log   *slog.Logger
-	armed atomic.Bool // while the group is being opened nothing waits: the error is told
+	armed atomic.Bool // false while the group is being opened: a full disk is an error then
 	once  sync.Once
-	gone  chan struct{} // closed when nobody needs the write any more
+	gone  chan struct{} // closed by Close
 
 	waiting atomic.Int32 // writes that wait
 }
@@ -123,7 +122,7 @@ func (w *spaceWait) Close() error {
 	return nil
 }
 
-// await runs a write until it finds space.
+// await runs write, and retries it while the disk is full, until Close.
 func (w *spaceWait) await(write func() error) error {
 	err := write()
 	if !IsDiskFull(err) || w == nil || !w.armed.Load() {

@@ -44,29 +44,28 @@ type GroupOptions struct {
 	// engine it was made with.
 	Engine string
 
-	// NoSync leaves it to the operating system when writes of the log reach the
-	// disk, until the group is closed. Snapshots are synced all the same. With
-	// SyncEvery they are synced in the background so often; a failure is told by
-	// OnFailure.
+	// NoSync leaves it to the operating system when writes of the log reach the disk, until the
+	// group is closed. Snapshots are still synced. If SyncEvery is set, the log is synced in the
+	// background at that interval, and a failure is reported to OnFailure.
 	NoSync    bool
 	SyncEvery time.Duration
-	// SyncEntry, if set, reports whether an entry with these data is synced even with NoSync, before
-	// it counts as stored, and all entries before it.
+	// SyncEntry, if set, reports whether an entry with this data must be synced even with NoSync.
+	// The log is then synced up to that entry before the append returns.
 	SyncEntry func(data []byte) bool
 
-	// CheckSnapshot, if set, reads a complete snapshot before it becomes one of
-	// ours; its error refuses the snapshot.
+	// CheckSnapshot, if set, reads a complete snapshot before it is added to the store; its error
+	// refuses the snapshot.
 	CheckSnapshot func(r io.Reader) error
 
 	// RetainSnapshots is how many snapshots are kept; DefaultRetainSnapshots if 0.
 	RetainSnapshots int
 
-	// OnFailure, if set, is called once, with the first write that failed. From
-	// then on the GroupStore refuses to write: the member must be stopped. Writes that fail while
-	// the store is being closed are not told.
+	// OnFailure, if set, is called once, with the first write that failed. From then on the
+	// GroupStore refuses to write: the member must be stopped. Writes that fail while the store is
+	// being closed are not reported.
 	OnFailure func(err error)
 
-	segmentBytes int // of tests; 0: by the size of the disk
+	segmentBytes int // set by tests; 0: derived from the size of the disk
 }
 
 // DefaultRetainSnapshots is how many snapshots are kept where the options do

@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncData makes a file's data durable, and of its metadata what is needed to read
-// them.
+// syncData makes a file's data durable, with only the metadata needed to read it (fdatasync).
 func syncData(f *segmentFile) error {
 	var err error
 	control := f.raw.Control(func(fd uintptr) {
@@ -20,11 +19,12 @@ func syncData(f *segmentFile) error {
 	return errors.Join(control, err)
 }
 
-// How sync_file_range(2) is asked for the range to be on its way, and there, when it returns.
+// syncRangeWrite is WAIT_BEFORE | WRITE | WAIT_AFTER: sync_file_range(2) writes the range and waits
+// for the write to finish.
 const syncRangeWrite = 1 | 2 | 4
 
-// pushOut writes a range of a file to the disk now. It is no sync: what keeps the range findable
-// may still be missing.
+// pushOut writes a range of a file to the disk now. It does not make the range durable: the file's
+// metadata is not written.
 func pushOut(f *os.File, off, n int64) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -35,12 +35,12 @@ func pushOut(f *os.File, off, n int64) error {
 	})
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOSYS) ||
 		errors.Is(err, syscall.ESPIPE) {
-		err = nil // this file system does not do that
+		err = nil // the file system does not support sync_file_range
 	}
 	return errors.Join(control, err)
 }
 
-// dropCached has the kernel forget a file's pages that it takes for written.
+// dropCached drops a file's clean pages from the page cache.
 func dropCached(f *os.File) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -52,13 +52,14 @@ func dropCached(f *os.File) error {
 	return errors.Join(control, err)
 }
 
-// isOpen reports whether some process has a file open: the kernel gives no lease on it then.
+// isOpen reports whether some process has a file open: in that case the kernel refuses a write
+// lease.
 func isOpen(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false
 	}
-	defer f.Close() // that ends the lease
+	defer f.Close() // releases the lease
 	_, err = unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
 	return errors.Is(err, syscall.EAGAIN)
 }

@@ -13,5 +13,5 @@ func pushOut(*os.File, int64, int64) error { return nil }
 // dropCached does nothing: other systems have no such request.
 func dropCached(*os.File) error { return nil }
 
-// isOpen finds nobody: other systems do not tell who has a file open.
+// isOpen returns false: other systems do not report whether a file is open.
 func isOpen(string) bool { return false }

@@ -13,14 +13,14 @@ import (
 // YieldingSink is a sink that can write in short turns, so that a snapshot does not delay requests.
 type YieldingSink interface {
 	raft.SnapshotSink
-	// Yield is called before the first Write of a snapshot that nobody waits for. From then on the
-	// sink pauses at least as long as its writer, or the check at the end, has worked.
+	// Yield is called before the first Write of a background snapshot. From then on the sink pauses
+	// after each turn of writing or of the final check, at least as long as the turn took.
 	Yield()
 }
 
 var _ YieldingSink = (*snapshotSink)(nil)
 
-// Yield makes the sink take turns.
+// Yield implements YieldingSink.
 func (k *snapshotSink) Yield() {
 	k.turns = &turns{
 		pauseFactor: pauseFactorOn(runtime.NumCPU()), awaitGC: collector.NewWatch().Await,
@@ -30,9 +30,9 @@ func (k *snapshotSink) Yield() {
 // minPause is the shortest pause: the runtime's timers are not finer.
 const minPause = time.Millisecond
 
-// pauseFactorOn returns how many times as long as a turn its pause is, on a machine with so many
-// processors. A snapshot takes half of one at most, and a quarter where there are few, since it
-// often shares one with the threads that serve. A container's quota does not make them fewer.
+// pauseFactorOn returns the ratio of pause to work for a machine's number of processors. A snapshot
+// uses at most half a processor, or a quarter on small machines, where it often shares a processor
+// with the threads that serve clients. A container's CPU quota is not considered.
 func pauseFactorOn(processors int) int {
 	if processors < 4 {
 		return 3
@@ -40,12 +40,13 @@ func pauseFactorOn(processors int) int {
 	return 1
 }
 
-// turns splits a long job into pieces with pauses. On a machine without a free processor a job of
-// seconds costs every request a time slice at each of the dozen steps it takes; a job that works in
-// short turns costs it little. It waits while garbage is collected. Nil does not pause.
+// turns splits a long job into short turns with pauses between them. On a machine without a free
+// processor, a job that runs for seconds delays a request by a time slice at each of the request's
+// dozen steps; short turns delay it little. The job also waits during garbage collection. A nil
+// *turns never pauses.
 type turns struct {
-	pauseFactor int                   // a pause is so many times as long as the turn before it
-	since       time.Time             // the present turn began; zero: none has
+	pauseFactor int                   // the ratio of a pause to the turn before it
+	since       time.Time             // start of the current turn; zero between turns
 	awaitGC     func(context.Context) // waits while garbage is collected
 }
 
@@ -74,7 +75,7 @@ type yieldingReader struct {
 	turns *turns
 }
 
-// Read reads.
+// Read implements io.Reader.
 func (r *yieldingReader) Read(b []byte) (int, error) {
 	r.turns.pause()
 	defer r.turns.resume()

@@ -21,8 +21,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// segmentBytes is the size a log segment is laid out with on disk, unless the disk is
-// small. Old entries are given up a segment at a time.
+// segmentBytes is the preallocated size of a log segment, unless the disk is small. The space of
+// old entries is freed a segment at a time.
 const segmentBytes = 16 << 20
 
 // segmentSuffix is how the names of the engine's segments end.
@@ -33,7 +33,7 @@ type walLog struct {
 	*wal.WAL
 	meta *walMeta
 	dir  string
-	late *lateSync
+	late *deferredSync
 }
 
 var _ engineLog = (*walLog)(nil)
@@ -52,8 +52,8 @@ type walOptions struct {
 	salt      uint64     // of the group
 	spaceWait *spaceWait // nil: a full disk is an error like others
 	lazy      *lazySync  // nil: every append is synced
-	unsynced  bool       // the log was last written to by somebody who did not sync
-	clean     bool       // who wrote to it last has synced and closed it
+	unsynced  bool       // the log may hold entries that NoSync left unsynced
+	clean     bool       // the previous process synced and closed the log
 	disposer  *disposer  // nil: segments are deleted at once
 	log       *slog.Logger
 }
@@ -61,10 +61,10 @@ type walOptions struct {
 // openWAL opens the log in dir: mends what a crash left, opens, and reads every
 // entry once.
 func openWAL(dir string, o walOptions) (engineLog, error) {
-	late := &lateSync{}
-	files := &walFS{FS: walfs.New(), late: &lateSync{}, spaceWait: o.spaceWait, lazy: o.lazy,
+	late := &deferredSync{}
+	files := &walFS{FS: walfs.New(), late: &deferredSync{}, spaceWait: o.spaceWait, lazy: o.lazy,
 		disposer: o.disposer}
-	if o.lazy == nil { // who syncs in the background puts nothing off
+	if o.lazy == nil { // with background syncing there is no sync to defer
 		files.late, files.zeros = late, make([]byte, zeroAheadBytes)
 	}
 	meta, err := openMeta(dir, o, late, files)
@@ -90,9 +90,9 @@ func openWAL(dir string, o walOptions) (engineLog, error) {
 	return readWhole(l, func(err error) string { return entryFile(dir, meta.state(), err) })
 }
 
-// removeUnlisted removes segments that a crash left behind before they were listed, or after they
-// no longer were. The engine does so too, but by a list that it makes before it lays out the next
-// segment, which may have the same name.
+// removeUnlisted removes segment files that are not in the list of segments, which a crash can
+// leave. The engine removes such files too, but it collects their names before it creates the next
+// segment, and would delete that segment if it has one of those names.
 func removeUnlisted(dir string, state types.PersistentState) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
@@ -112,8 +112,8 @@ func removeUnlisted(dir string, state types.PersistentState) error {
 	return nil
 }
 
-// GetLog returns an entry. The engine still gives out entries that were cut off
-// the segment's beginning.
+// GetLog returns an entry. It checks the first index itself, since the engine still returns entries
+// that were deleted from the start of a segment.
 func (l *walLog) GetLog(index uint64, e *raft.Log) error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -150,16 +150,16 @@ func entryFile(dir string, state types.PersistentState, err error) string {
 // walFS is the file system the log sees.
 type walFS struct {
 	*walfs.FS
-	late      *lateSync
+	late      *deferredSync
 	spaceWait *spaceWait
 	lazy      *lazySync
 	disposer  *disposer
 	zeros     []byte
 }
 
-// layOut makes the file of a segment, unless it is there, and syncs it and its directory. One
-// that there is no space for leaves nothing behind.
-func (f *walFS) layOut(dir, name string, size uint64) error {
+// preallocate creates the file of a segment, unless it exists, and syncs it and its directory. An
+// attempt that finds the disk full removes the partial file.
+func (f *walFS) preallocate(dir, name string, size uint64) error {
 	if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 		return nil
 	}
@@ -175,7 +175,7 @@ func (f *walFS) layOut(dir, name string, size uint64) error {
 	})
 }
 
-// Create opens a segment that was laid out before it was listed.
+// Create opens a new segment, whose file CommitState has already preallocated.
 func (f *walFS) Create(dir, name string, _ uint64) (types.WritableFile, error) {
 	return f.OpenWriter(dir, name)
 }
@@ -213,16 +213,14 @@ func (f *walFS) wrap(file types.WritableFile, err error) (types.WritableFile, er
 	return wrapped, nil
 }
 
-// A segment's file is laid out when it is made, but a file system notes for each
-// block whether it was written yet, and syncing a block's first bytes means to commit
-// that note to its journal too: twice the time and processor cycles of a sync of data
-// alone. So now and then zeros are written some way ahead of the log's end, and the
-// entries there overwrite them. A reader sees no difference: what was not written
-// reads as zeros.
+// A segment's file is preallocated, but the file system records which blocks are still unwritten.
+// The first sync of a block must therefore commit the journal too, which takes twice the time and
+// CPU of syncing data alone. So zeros are written in chunks ahead of the log's end, and later
+// entries overwrite them. A reader sees no difference: unwritten blocks read as zeros.
 const (
-	// zeroAheadBytes is how far.
+	// zeroAheadBytes is the size of a chunk of zeros.
 	zeroAheadBytes = 256 << 10
-	// zeroForBytes is the largest write that it is done for: larger ones gain little.
+	// zeroForBytes is the largest write that is followed by zeros: larger writes gain little.
 	zeroForBytes = 32 << 10
 )
 
@@ -231,17 +229,17 @@ const (
 type segmentFile struct {
 	types.WritableFile
 	raw       syscall.RawConn
-	late      *lateSync
+	late      *deferredSync
 	spaceWait *spaceWait
-	zeros     []byte // zeroAheadBytes of them
-	size      int64  // that was laid out
+	zeros     []byte // zeroAheadBytes zeros; nil with NoSync
+	size      int64  // the preallocated size
 	filled    int64  // up to where the file was written, with entries or zeros
 	named     bool   // the file's name is durable: Sync is for data alone
 }
 
 // newSegmentFile wraps a file that the log opened.
 func newSegmentFile(
-	file types.WritableFile, zeros []byte, late *lateSync, spaceWait *spaceWait,
+	file types.WritableFile, zeros []byte, late *deferredSync, spaceWait *spaceWait,
 ) (types.WritableFile, error) {
 	f, ok := file.(interface {
 		Stat() (os.FileInfo, error)
@@ -262,8 +260,8 @@ func newSegmentFile(
 		zeros: zeros, size: info.Size()}, nil
 }
 
-// WriteAt writes at the end of the log. What was laid out has its space, as a rule; but
-// not every file system lays out, and an entry may be larger than a segment.
+// WriteAt writes at the end of the log. It may have to wait for disk space: not every file system
+// preallocates, and an entry may be larger than a segment.
 func (f *segmentFile) WriteAt(b []byte, off int64) (n int, err error) {
 	err = f.spaceWait.await(func() error {
 		m, err := f.WritableFile.WriteAt(b[n:], off+int64(n))
@@ -289,16 +287,16 @@ func (f *segmentFile) zeroAhead() error {
 	n, err := f.WritableFile.WriteAt(f.zeros[:ahead], f.filled)
 	f.filled += int64(n)
 	if IsDiskFull(err) {
-		return nil // zeros need not be there
+		return nil // the zeros are only an optimization
 	}
 	return err
 }
 
-// Sync makes what was written durable. The first time it is the inner file's, which
-// syncs the directory of a new file too.
+// Sync makes what was written durable. The first call uses the inner file's Sync, which syncs the
+// directory of a new file too.
 func (f *segmentFile) Sync() error {
 	if f.named {
-		if f.late.putOff(f) {
+		if f.late.deferSync(f) {
 			return nil
 		}
 		return syncData(f)
@@ -312,10 +310,10 @@ func (f *segmentFile) Sync() error {
 // replaced as a whole. The stable store is elsewhere.
 type walMeta struct {
 	path      string
-	late      *lateSync
+	late      *deferredSync
 	spaceWait *spaceWait
 	lazy      *lazySync // nil: segments are synced as they are written
-	lay       func(dir, name string, size uint64) error
+	allocate  func(dir, name string, size uint64) error
 
 	mu   sync.Mutex
 	last types.PersistentState // what the file holds; guarded by mu
@@ -329,13 +327,13 @@ var errNoStable = errors.New("the log keeps no stable values")
 
 // createMeta makes the file of an empty log.
 func createMeta(dir string) error {
-	m := &walMeta{path: filepath.Join(dir, metaName), late: &lateSync{}}
+	m := &walMeta{path: filepath.Join(dir, metaName), late: &deferredSync{}}
 	return m.CommitState(types.PersistentState{})
 }
 
-func openMeta(dir string, o walOptions, late *lateSync, files *walFS) (*walMeta, error) {
+func openMeta(dir string, o walOptions, late *deferredSync, files *walFS) (*walMeta, error) {
 	m := &walMeta{path: filepath.Join(dir, metaName), late: late, spaceWait: o.spaceWait,
-		lazy: o.lazy, lay: files.layOut}
+		lazy: o.lazy, allocate: files.preallocate}
 	b, err := os.ReadFile(m.path)
 	if err != nil {
 		return nil, err
@@ -347,7 +345,7 @@ func openMeta(dir string, o walOptions, late *lateSync, files *walFS) (*walMeta,
 	if err != nil {
 		return nil, at(m.path, err)
 	}
-	_ = os.Remove(m.path + tempSuffix) // of a crash; the next writing would take it over, too
+	_ = os.Remove(m.path + tempSuffix) // left by a crash; harmless if it stays
 	return m, nil
 }
 
@@ -360,8 +358,9 @@ func (m *walMeta) state() types.PersistentState {
 // Load returns the list.
 func (m *walMeta) Load(string) (types.PersistentState, error) { return m.state(), nil }
 
-// CommitState replaces the list. By then a segment that it calls closed is on disk, and the
-// one that comes next is laid out: so one that is missing or too short is always damage.
+// CommitState replaces the list of segments. It first syncs the segments that the list calls
+// closed, and preallocates the last one. So a listed segment that is missing or too short always
+// means damage.
 func (m *walMeta) CommitState(s types.PersistentState) error {
 	if err := m.late.sync(); err != nil {
 		return fmt.Errorf("sync segment: %w", err)
@@ -377,7 +376,7 @@ func (m *walMeta) CommitState(s types.PersistentState) error {
 	}
 	if n := len(s.Segments); n > 0 {
 		tail := s.Segments[n-1]
-		err := m.lay(filepath.Dir(m.path), segment.FileName(tail), uint64(tail.SizeLimit))
+		err := m.allocate(filepath.Dir(m.path), segment.FileName(tail), uint64(tail.SizeLimit))
 		if err != nil {
 			return fmt.Errorf("lay out segment: %w", err)
 		}

@@ -42,7 +42,7 @@ func (a *access) flags(f *flag.FlagSet) {
 	f.BoolVar(&a.insecure, "insecure", false, "do not check the nodes' certificates")
 }
 
-// complete reads what the flags name.
+// complete applies the default password and loads the TLS files that the flags name.
 func (a *access) complete() error {
 	a.password = cmp.Or(a.password, os.Getenv("REDISCLI_AUTH"))
 	if !a.tls {
@@ -69,7 +69,7 @@ func (a *access) complete() error {
 	return nil
 }
 
-// redisCLI is what redis-cli needs to get in, each word with a blank behind it.
+// redisCLI returns the flags that redis-cli needs to connect, each followed by a space.
 func (a *access) redisCLI() (words string) {
 	if a.password != "" {
 		words = "--askpass "
@@ -116,7 +116,7 @@ func (a *access) login(c *client, addr string) error {
 	case a.user != "":
 		_, refused = c.do("AUTH", a.user, a.password)
 	case a.password != "":
-		_, _ = c.do("AUTH", a.password) // refused by a node without a password: PING tells
+		_, _ = c.do("AUTH", a.password) // fails if the node has no password; PING decides
 	}
 	_, err := c.do("PING")
 	var name x509.HostnameError

@@ -38,7 +38,7 @@ func (c *client) do(words ...string) (string, error) {
 	return v.String(), err
 }
 
-// ask is do for replies of several parts.
+// ask is like do, but returns the reply as a resp.Value.
 func (c *client) ask(words ...string) (v resp.Value, err error) {
 	if err := c.nc.SetDeadline(time.Now().Add(callTimeout)); err != nil {
 		return v, err
@@ -61,7 +61,7 @@ func (c *client) ask(words ...string) (v resp.Value, err error) {
 	return v, nil
 }
 
-// call makes one command on a connection of its own.
+// call runs one command on node i, over a new connection.
 func (s *settings) call(i int, words ...string) (string, error) {
 	c, err := s.dial(i)
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *settings) call(i int, words ...string) (string, error) {
 	return c.do(words...)
 }
 
-// callAny makes one command on the first node that answers.
+// callAny runs one command on the first node that answers.
 func (s *settings) callAny(words ...string) (v resp.Value, err error) {
 	for i := range s.count() {
 		c, err := s.dial(i)

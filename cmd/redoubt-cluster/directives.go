@@ -9,9 +9,10 @@ import (
 	"slices"
 )
 
-// What the user gives behind "--" is for each redoubt-server that `up` or `add` starts from then
-// on. It stands in a file beside that of the ports, so that the next `up` starts the same cluster.
-// The password is not in there, only that there is one: without it the nodes would be open.
+// The arguments after "--" are passed to each redoubt-server that `up` or `add` starts from then
+// on. They are saved in a file beside the ports file, so that the next `up` starts the same
+// cluster. The file does not hold the password. It records only that there is one, so that the
+// nodes are not restarted unprotected by mistake.
 
 // directivesPrefix begins the file's name; the first port of `up` follows.
 const directivesPrefix = "directives-"
@@ -25,8 +26,8 @@ func (s *settings) directivesFile() string {
 	return filepath.Join(s.dir, fmt.Sprint(directivesPrefix, s.base))
 }
 
-// findDirectives takes what was given before, unless something is given now.
-func (s *settings) findDirectives(given bool) error {
+// loadDirectives reads the saved directives, and uses them unless new ones are given.
+func (s *settings) loadDirectives(given bool) error {
 	text, err := os.ReadFile(s.directivesFile())
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -44,8 +45,9 @@ func (s *settings) findDirectives(given bool) error {
 	return nil
 }
 
-// keepDirectives is for when the nodes run, of which some may have been started now.
-func (s *settings) keepDirectives(started bool) error {
+// saveDirectives saves the directives once the nodes are running. It updates whether there is a
+// password only if this run has started a node.
+func (s *settings) saveDirectives(started bool) error {
 	now := directives{Arguments: s.extra, Password: s.before.Password}
 	if started {
 		now.Password = s.password != ""
@@ -57,8 +59,8 @@ func (s *settings) keepDirectives(started bool) error {
 	return os.WriteFile(s.directivesFile(), append(text, '\n'), 0o600)
 }
 
-// takePassword takes a password out of the directives: nobody shall see it in the list of
-// processes.
+// takePassword moves --requirepass from the directives to s.password, so that the password does not
+// appear on the servers' command lines.
 func (s *settings) takePassword() {
 	if i := slices.Index(s.extra, "--requirepass"); i >= 0 && i+1 < len(s.extra) {
 		s.password = s.extra[i+1]

@@ -14,7 +14,8 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/form"
 )
 
-// up starts what does not run, forms the cluster where it is not formed yet, and waits.
+// up starts the nodes that are not running, forms the cluster if necessary, and waits until it is
+// ok.
 func up(ctx context.Context, s *settings) error {
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return err
@@ -33,7 +34,7 @@ func up(ctx context.Context, s *settings) error {
 		fmt.Printf("%s ran already: the new directives take effect after `down` and `up`\n",
 			number(ran, "node"))
 	}
-	if err := s.keepDirectives(ran < s.count()); err != nil {
+	if err := s.saveDirectives(ran < s.count()); err != nil {
 		return err
 	}
 	formed, err := isFormed(s)
@@ -43,7 +44,7 @@ func up(ctx context.Context, s *settings) error {
 	if !formed {
 		fmt.Printf("Forming a cluster of %s with %s each\n",
 			number(s.masters, "master"), number(s.replicas, "replica"))
-		if err := s.keepPorts(); err != nil {
+		if err := s.savePorts(); err != nil {
 			return err
 		}
 		if err := formCluster(ctx, s); err != nil {
@@ -67,7 +68,7 @@ func up(ctx context.Context, s *settings) error {
 }
 
 // isFormed reports whether the nodes have been made a cluster. It is an error if only some of them
-// are in one: somebody has taken the others out.
+// are in a cluster.
 func isFormed(s *settings) (bool, error) {
 	var alone, joined []int // ports
 	slots := "0"
@@ -89,7 +90,7 @@ func isFormed(s *settings) (bool, error) {
 	return len(joined) > 0 || len(alone) == 1 && slots != "0", nil
 }
 
-// portList names ports, as a range if they are one.
+// portList formats ports, as a range if they are consecutive.
 func portList(ports []int) string {
 	first, last := ports[0], ports[len(ports)-1]
 	if len(ports) == 1 {
@@ -101,7 +102,7 @@ func portList(ports []int) string {
 	return "ports " + strings.Trim(fmt.Sprint(ports), "[]")
 }
 
-// number is a number of things, of which a plural has an s.
+// number formats a count and a noun: "1 node", "2 nodes".
 func number(n int, thing string) string {
 	if n != 1 {
 		thing += "s"
@@ -109,7 +110,7 @@ func number(n int, thing string) string {
 	return fmt.Sprint(n, " ", thing)
 }
 
-// downCommand is what stops this cluster and no other one.
+// downCommand returns the command line that stops this cluster.
 func (s *settings) downCommand() string {
 	if here, err := filepath.Abs(defaultDir); err == nil && here == s.dir && s.base == defaultPort {
 		if os.Getenv("MAKELEVEL") != "" { // `make up` has called this program
@@ -149,7 +150,7 @@ func waitOK(ctx context.Context, s *settings) error {
 			if err != nil {
 				return err
 			}
-			// this comes first: where the cluster's state is "fail" too, it says why
+			// Check this before cluster_state: if both are bad, raft_pending gives the reason.
 			if pending := infoField(group, "raft_pending"); pending != "" {
 				return fmt.Errorf("the group of the node on port %d is not complete: %s", s.port(i),
 					pending)
@@ -175,8 +176,8 @@ func waitOK(ctx context.Context, s *settings) error {
 	})
 }
 
-// poll repeats f until it succeeds or ctx ends; then its last error tells why. A wrong password
-// does not become right by waiting.
+// poll repeats f until it succeeds or ctx ends, and then returns its last error. It gives up at
+// once on a wrong password.
 func poll(ctx context.Context, f func() error) error {
 	for {
 		err := f()
@@ -211,7 +212,7 @@ func down(ctx context.Context, s *settings) error {
 	return err
 }
 
-// others tells of the nodes in the directory that belong to a cluster on other ports.
+// others returns a hint about other clusters in the same directory, or "".
 func (s *settings) others() (text string) {
 	files, _ := filepath.Glob(filepath.Join(s.dir, portsPrefix+"*"))
 	for _, file := range files {

@@ -48,7 +48,7 @@ func TestPortsAreRemembered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.keepPorts(); err != nil {
+	if err := s.savePorts(); err != nil {
 		t.Fatal(err)
 	}
 	if s, err = parse("down", []string{"-dir", dir}); err != nil || s.count() != 10 {
@@ -74,7 +74,7 @@ func TestDirectivesAreRemembered(t *testing.T) {
 		if got := strings.Join(s.extra, " "); got != wanted {
 			t.Errorf("up %q starts nodes with %q, not %q", args, got, wanted)
 		}
-		if err := s.keepDirectives(true); err != nil {
+		if err := s.saveDirectives(true); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// Which nodes there are: `up` notes their ports in a file when it forms the cluster, `add` and
-// `remove` when they change it. So only `up` has to be told how many there are.
+// A file lists the ports of the cluster's nodes. `up` writes it when it forms the cluster, and
+// `add` and `remove` update it. So only the first `up` has to be told the number of nodes.
 
 // portsPrefix begins the file's name; the first port of `up` follows.
 const portsPrefix = "ports-"
@@ -22,7 +22,7 @@ func (s *settings) portsFile() string {
 	return filepath.Join(s.dir, fmt.Sprint(portsPrefix, s.base))
 }
 
-func (s *settings) findPorts() error {
+func (s *settings) loadPorts() error {
 	text, err := os.ReadFile(s.portsFile())
 	if errors.Is(err, os.ErrNotExist) {
 		for i := range s.masters * (1 + s.replicas) {
@@ -40,7 +40,7 @@ func (s *settings) findPorts() error {
 	return nil
 }
 
-func (s *settings) keepPorts() error {
+func (s *settings) savePorts() error {
 	text := strings.Trim(fmt.Sprint(s.ports), "[]") + "\n"
 	return os.WriteFile(s.portsFile(), []byte(text), 0o644)
 }
@@ -48,7 +48,7 @@ func (s *settings) keepPorts() error {
 // add starts a master with its replicas on the next ports, takes them into the cluster, and gives
 // the master its share of the slots.
 func add(ctx context.Context, s *settings) error {
-	if _, err := s.callAny("PING"); err != nil { // nothing to wait for
+	if _, err := s.callAny("PING"); err != nil { // fail at once if no node is running
 		return err
 	}
 	if err := waitOK(ctx, s); err != nil {
@@ -58,7 +58,7 @@ func add(ctx context.Context, s *settings) error {
 	if next+s.replicas+10000 > 65535 {
 		return fmt.Errorf("there are no ports left above %d", next-1)
 	}
-	err := undisturbed(func() error { return grow(ctx, s, first, next) })
+	err := uninterrupted(func() error { return grow(ctx, s, first, next) })
 	switch {
 	case err == nil:
 		err = rebalance(ctx, s)
@@ -72,7 +72,8 @@ func add(ctx context.Context, s *settings) error {
 	return nil
 }
 
-// grow starts the nodes from first on, on the ports from next on, and takes them into the cluster.
+// grow starts a master and its replicas and joins them to the cluster. Their indexes begin at
+// first, and their ports at next.
 func grow(ctx context.Context, s *settings, first, next int) error {
 	for i := range 1 + s.replicas {
 		s.ports = append(s.ports, next+i)
@@ -85,7 +86,7 @@ func grow(ctx context.Context, s *settings, first, next int) error {
 			return err
 		}
 	}
-	if err := errors.Join(s.keepPorts(), s.keepDirectives(true)); err != nil {
+	if err := errors.Join(s.savePorts(), s.saveDirectives(true)); err != nil {
 		return err
 	}
 	fmt.Printf("Adding a master on port %d with %s\n", next, number(s.replicas, "replica"))
@@ -95,11 +96,12 @@ func grow(ctx context.Context, s *settings, first, next int) error {
 	return nil
 }
 
-// errInterrupted is returned behind a step that the user wanted to end.
+// errInterrupted is returned after a step during which the user pressed Ctrl-C.
 var errInterrupted = errors.New("interrupted")
 
-// undisturbed takes a step of which no half shall be left: an interrupt counts when it is done.
-func undisturbed(step func() error) error {
+// uninterrupted runs a step that must not be left half done. An interrupt is held back until the
+// step has finished, and then reported as errInterrupted.
+func uninterrupted(step func() error) error {
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)
 	defer signal.Stop(interrupts)
@@ -114,7 +116,7 @@ func undisturbed(step func() error) error {
 	}
 }
 
-// join takes the nodes from first on into the cluster, the others as replicas of the first.
+// join adds node first to the cluster as a master, and the nodes after it as its replicas.
 func join(ctx context.Context, s *settings, first int) error {
 	for i := first; i < s.count(); i++ {
 		to := strconv.Itoa(s.port(0))
@@ -157,7 +159,7 @@ func remove(ctx context.Context, s *settings) error {
 			return err
 		}
 		replicas := slices.DeleteFunc(all, func(m member) bool { return m.master != victim.id })
-		out = append(replicas, victim) // whose group is smaller by then
+		out = append(replicas, victim) // the master leaves last
 	}
 	for _, m := range out {
 		i := slices.Index(s.ports, m.port)
@@ -165,14 +167,15 @@ func remove(ctx context.Context, s *settings) error {
 			return fmt.Errorf("the node on port %d is not one of %s", m.port, s.dir)
 		}
 		fmt.Printf("Removing the node on port %d\n", m.port)
-		if err := undisturbed(func() error { return leave(ctx, s, i) }); err != nil {
+		if err := uninterrupted(func() error { return leave(ctx, s, i) }); err != nil {
 			return err
 		}
 	}
 	return replace(ctx, s, victim)
 }
 
-// replace gives a master whose last replica has just left one of those that have several.
+// replace handles the removal of a master's last replica: it moves a replica over from a master
+// that has several.
 func replace(ctx context.Context, s *settings, gone member) error {
 	if gone.master == "" {
 		return nil
@@ -200,8 +203,8 @@ func replace(ctx context.Context, s *settings, gone member) error {
 	return waitOK(ctx, s)
 }
 
-// replacement finds a replica for a master: of the one that has most. There is none if the master
-// has a replica, or no other one can spare any.
+// replacement picks a replica for master from the master that has the most. ok is false if master
+// still has a healthy replica, or no other master has more than one.
 func replacement(all []member, master string) (found member, ok bool) {
 	replicas := make(map[string]int)
 	for _, m := range all {
@@ -221,9 +224,9 @@ func replacement(all []member, master string) (found member, ok bool) {
 	return found, ok
 }
 
-// leave takes node i out of the cluster, ends it, and removes what it has on disk but for its log.
+// leave takes node i out of the cluster, stops it, and deletes its files except for the log file.
 func leave(ctx context.Context, s *settings, i int) error {
-	if err := poll(ctx, func() error { // a master may still be deleting the keys that have left it
+	if err := poll(ctx, func() error { // a master may still be deleting migrated keys
 		_, err := s.call(i, "CLUSTER", "RESET", "HARD")
 		return err
 	}); err != nil {
@@ -238,7 +241,7 @@ func leave(ctx context.Context, s *settings, i int) error {
 		return err
 	}
 	s.ports = slices.Delete(s.ports, i, i+1)
-	if err := s.keepPorts(); err != nil {
+	if err := s.savePorts(); err != nil {
 		return err
 	}
 	return poll(ctx, func() error { return allKnow(s) })
@@ -248,11 +251,11 @@ func leave(ctx context.Context, s *settings, i int) error {
 type member struct {
 	id     string
 	port   int
-	master string // its id; "": the node is one
+	master string // the id of its master; "" if the node is a master
 	failed bool
 }
 
-// members asks the first node that answers.
+// members returns the cluster's nodes, as listed by the first node that answers.
 func members(s *settings) (all []member, err error) {
 	text, err := s.callAny("CLUSTER", "NODES")
 	for line := range strings.Lines(text.String()) {
@@ -269,8 +272,8 @@ func members(s *settings) (all []member, err error) {
 	return all, err
 }
 
-// idLetters is how much of an id names a node at least. Less of it may be a port that was mistyped,
-// and the node of that name may be about to be removed.
+// idLetters is the shortest id prefix that names a node. With shorter prefixes a mistyped port
+// could match an id, and the wrong node be removed.
 const idLetters = 6
 
 // find returns the node with a port, or with an id that begins with name.

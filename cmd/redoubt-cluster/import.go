@@ -23,17 +23,18 @@ import (
 
 // How the keys of an RDB file get into a running cluster.
 //
-// The file is read twice. The first reading writes nothing: it finds damage, what the cluster could
+// The file is read twice. The first pass writes nothing: it finds damage, what the cluster could
 // not take, and keys that the cluster has already. Any of these ends the import there, unless the
 // user has said what to do (--replace, --keep, --salvage).
 //
-// The second reading sends each key with RESTORE, whose argument is the value as it stands in the
+// The second pass sends each key with RESTORE, whose argument is the value as it is encoded in the
 // file. Keys are gathered in pipelines, and several workers send them at a time, each pipeline to
 // the masters of its keys (import_send.go). Values that are too large for one command are built
 // from parts under another name, and then renamed (import_large.go). So a key is there whole, or
 // not at all, whatever ends the import.
 //
-// An import that was ended is repeated with --keep, which loads what is missing, or with --replace.
+// An import that was interrupted is repeated with --keep, which loads what is missing, or with
+// --replace.
 
 const (
 	importWorkers    = 12
@@ -43,10 +44,10 @@ const (
 	// oneCommandBytes is the largest value that is sent with one command. A write that takes longer
 	// holds up the others of its group.
 	oneCommandBytes = 8 << 20
-	// streamBytes is the same for streams: RESTORE knows more of them than other commands can say.
-	// A write command takes 60 MiB.
+	// streamBytes is the same limit for streams. It is higher because only RESTORE preserves all of
+	// a stream's state. The server limits a write command to 60 MiB.
 	streamBytes = 59 << 20
-	// namedKeys is how many of the keys that are in the way are named.
+	// namedKeys is how many already existing keys the error message lists.
 	namedKeys = 10
 	// quietProgress is the time between two lines about progress where there is no terminal.
 	quietProgress = 10 * time.Second
@@ -62,7 +63,7 @@ type importOptions struct {
 	salvage bool
 }
 
-// addresses are those of several flags, or of one with commas between them.
+// addresses is the value of -addr, which may be repeated or hold a comma-separated list.
 type addresses []string
 
 func (a *addresses) String() string { return strings.Join(*a, ",") }
@@ -81,7 +82,7 @@ func parseImport(args []string) (o *importOptions, err error) {
 	f.BoolVar(&o.salvage, "salvage", false, "of a damaged file, load what stands before the damage")
 	o.access.flags(f)
 	var files []string
-	for { // flags may stand before and behind the file
+	for { // flags may come before and after the file
 		if err := parseFlags(f, args); err != nil {
 			return nil, err
 		}
@@ -108,7 +109,7 @@ func parseImport(args []string) (o *importOptions, err error) {
 	return o, o.access.complete()
 }
 
-// runImport is the command.
+// runImport implements the import command.
 func runImport(args []string) error {
 	o, err := parseImport(args)
 	if err != nil {
@@ -146,7 +147,7 @@ func runImport(args []string) error {
 	return im.load(ctx)
 }
 
-// importLimits are how large values may be that are sent with one command.
+// importLimits are the largest sizes, in bytes, that are sent with a single RESTORE.
 type importLimits struct{ value, stream int }
 
 // importer is one import.
@@ -159,19 +160,19 @@ type importer struct {
 	began  time.Time
 
 	functions []string // the codes of the libraries
-	found     int64    // keys that the first reading has found, and that have not expired
-	damage    error    // what the file is broken by, if that is to be salvaged
+	found     int64    // unexpired keys that the first pass found
+	damage    error    // the damage that the first pass found, with --salvage
 
 	loaded, kept, expired atomic.Int64
 }
 
-// check is the first reading.
+// check is the first pass.
 func (im *importer) check(ctx context.Context) error {
 	empty, err := im.target.isEmpty(ctx)
 	if err != nil {
 		return err
 	}
-	c := &checking{importer: im, asks: !im.replace && !im.keep && !empty}
+	c := &checkPass{importer: im, asks: !im.replace && !im.keep && !empty}
 	err = im.pass(ctx, "Checking", c, c.existing)
 	var damaged *rdb.Error
 	if im.salvage && errors.As(err, &damaged) {
@@ -201,27 +202,27 @@ func listed(names []string, n int) string {
 	return text
 }
 
-// checking is told by the first reading what the file holds.
-type checking struct {
+// checkPass is the handler of the first pass.
+type checkPass struct {
 	*importer
 	pipelines *pipelines
-	asks      bool // whether the cluster has the keys
+	asks      bool // send EXISTS for each key
 	lastDB    int
 
 	mu    sync.Mutex // guards what is below
-	busy  int        // keys that the cluster has
-	names []string   // of some of them
+	busy  int        // keys that the cluster has already
+	names []string   // the first namedKeys of those keys
 }
 
-func (c *checking) start(p *pipelines) { c.pipelines = p }
-func (c *checking) end()               {}
+func (c *checkPass) start(p *pipelines) { c.pipelines = p }
+func (c *checkPass) end()               {}
 
-func (c *checking) Function(code []byte) error {
+func (c *checkPass) Function(code []byte) error {
 	c.functions = append(c.functions, string(code))
 	return nil
 }
 
-func (c *checking) Value(v rdb.Value) error {
+func (c *checkPass) Value(v rdb.Value) error {
 	if c.isExpired(v) {
 		return c.pipelines.ctx.Err()
 	}
@@ -238,8 +239,8 @@ func (c *checking) Value(v rdb.Value) error {
 	return c.pipelines.add(newRequest(v.DB, v.Name, "EXISTS", v.Name))
 }
 
-// existing takes the answer to EXISTS.
-func (c *checking) existing(r *request, answer resp.Value) error {
+// existing handles the answer to EXISTS.
+func (c *checkPass) existing(r *request, answer resp.Value) error {
 	if answer.Type() == resp.Error {
 		return fmt.Errorf("asking for key %q: %s", r.key, answer)
 	}
@@ -260,12 +261,12 @@ func (im *importer) isExpired(v rdb.Value) bool {
 	return v.ExpireMs != 0 && v.ExpireMs <= im.began.UnixMilli()
 }
 
-// load is the second reading.
+// load is the second pass.
 func (im *importer) load(ctx context.Context) error {
 	if err := im.loadFunctions(ctx); err != nil {
 		return fmt.Errorf("nothing was loaded: %w", err)
 	}
-	l := &loading{importer: im}
+	l := &loadPass{importer: im}
 	err := im.pass(ctx, "Loading", l, l.restored)
 	if damaged := (*rdb.Error)(nil); im.damage != nil && errors.As(err, &damaged) {
 		fmt.Printf("%s: %v. What stands before that was loaded\n", im.file.Name(), im.damage)
@@ -315,15 +316,15 @@ func (im *importer) loadFunctions(ctx context.Context) error {
 	return nil
 }
 
-// loading is told by the second reading what the file holds.
-type loading struct {
+// loadPass is the handler of the second pass.
+type loadPass struct {
 	*importer
 	pipelines *pipelines
-	large     chan rdb.Value // with their payloads where these are sent whole
-	workers   sync.WaitGroup // of large values
+	large     chan rdb.Value // large values; Payload is set only if one RESTORE is to send it
+	workers   sync.WaitGroup // the goroutines that load large values
 }
 
-func (l *loading) start(p *pipelines) {
+func (l *loadPass) start(p *pipelines) {
 	l.pipelines, l.large = p, make(chan rdb.Value)
 	for range largeWorkers {
 		l.workers.Go(func() {
@@ -338,14 +339,14 @@ func (l *loading) start(p *pipelines) {
 	}
 }
 
-func (l *loading) end() {
+func (l *loadPass) end() {
 	close(l.large)
 	l.workers.Wait()
 }
 
-func (l *loading) Function([]byte) error { return nil }
+func (l *loadPass) Function([]byte) error { return nil }
 
-func (l *loading) Value(v rdb.Value) error {
+func (l *loadPass) Value(v rdb.Value) error {
 	if l.isExpired(v) {
 		l.expired.Add(1)
 		return nil
@@ -366,8 +367,8 @@ func (l *loading) Value(v rdb.Value) error {
 	return l.pipelines.add(l.restore(v))
 }
 
-// restore is the request that makes a key at once.
-func (l *loading) restore(v rdb.Value) *request {
+// restore returns the RESTORE request for a key.
+func (l *loadPass) restore(v rdb.Value) *request {
 	words := []any{"RESTORE", v.Name, v.ExpireMs, v.Payload, "ABSTTL"}
 	if l.replace {
 		words = append(words, "REPLACE")
@@ -381,9 +382,9 @@ func (l *loading) restore(v rdb.Value) *request {
 	return newRequest(v.DB, v.Name, words...)
 }
 
-// restored takes the answer to RESTORE. A request that was sent again may find the key that it has
-// made itself.
-func (l *loading) restored(r *request, answer resp.Value) error {
+// restored handles the answer to RESTORE. BUSYKEY counts as success if an earlier attempt of the
+// same request may have created the key.
+func (l *loadPass) restored(r *request, answer resp.Value) error {
 	switch {
 	case answer.Type() != resp.Error, r.unsure && isBusy(answer):
 		l.loaded.Add(1)
@@ -397,8 +398,10 @@ func (l *loading) restored(r *request, answer resp.Value) error {
 
 func isBusy(answer resp.Value) bool { return strings.HasPrefix(answer.String(), "BUSYKEY") }
 
-// pass reads the file once, while workers send what comes of it.
-func (im *importer) pass(ctx context.Context, doing string, h reading, answered answered) error {
+// pass reads the file once, while workers send the requests that h makes.
+func (im *importer) pass(
+	ctx context.Context, doing string, h passHandler, answered answered,
+) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	p := &pipelines{ctx: ctx, fail: cancel, full: make(chan []*request)}
@@ -430,17 +433,17 @@ func (im *importer) pass(ctx context.Context, doing string, h reading, answered 
 	return errors.Join(err, sent)
 }
 
-// reading is told what the file holds, and makes requests of it.
-type reading interface {
+// passHandler turns the contents of the file into requests.
+type passHandler interface {
 	rdb.RawHandler
 	start(*pipelines)
-	end() // waits for what was begun
+	end() // waits for the handler's own goroutines
 }
 
 // pipelines gathers requests for the workers.
 type pipelines struct {
 	ctx   context.Context
-	fail  context.CancelCauseFunc // ends the reading
+	fail  context.CancelCauseFunc // aborts the pass
 	full  chan []*request
 	next  []*request
 	bytes int

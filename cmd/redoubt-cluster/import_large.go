@@ -15,12 +15,12 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// A value that is too large for one command is built from parts. They gather under another name in
-// the same slot, and in the end the key is renamed. Where anything goes wrong on the way all begins
-// again, since one cannot know which parts are there; and under a new name, since a part may still
-// be on its way to the old one. The names are the same in each import, so that one clears away what
-// another has left. The cluster may evict the parts like any other key, so they are counted before
-// the renaming.
+// A value that is too large for one command is built from parts, in a temporary key of the same
+// slot that is renamed at the end. If a part's outcome is uncertain, the whole value is built
+// again. The new attempt uses a new temporary key, since a delayed part may still reach the old
+// one. Every import uses the same temporary names, so it deletes what an earlier import left under
+// a name it uses. The cluster may evict the temporary key like any other, so its length is checked
+// before the rename.
 
 const (
 	partBytes    = 128 << 10
@@ -28,14 +28,14 @@ const (
 	// sentParts is how many parts are sent before their answers are waited for.
 	sentParts = 1000
 	sentBytes = 4 << 20
-	// largeAttempts is how often a value is begun.
+	// largeAttempts is the most attempts to build one value.
 	largeAttempts = 5
 )
 
-// errAgain is returned when a part has not certainly been added, or not certainly once.
+// errAgain is returned when a part may be missing, so that the value must be built again.
 var errAgain = errors.New("a part of the value was not taken")
 
-func (l *loading) loadLarge(ctx context.Context, s *sender, v rdb.Value) error {
+func (l *loadPass) loadLarge(ctx context.Context, s *sender, v rdb.Value) error {
 	if v.Payload != nil {
 		return s.send(ctx, []*request{l.restore(v)}, l.restored)
 	}
@@ -49,7 +49,7 @@ func (l *loading) loadLarge(ctx context.Context, s *sender, v rdb.Value) error {
 			return nil
 		}
 	}
-	b := &builder{loading: l, sender: s, ctx: ctx, value: v}
+	b := &builder{loadPass: l, sender: s, ctx: ctx, value: v}
 	err := errAgain
 	for attempt := 0; attempt < largeAttempts && errors.Is(err, errAgain); attempt++ {
 		b.name = partsName(v.Name, attempt)
@@ -73,7 +73,7 @@ func isThere(ctx context.Context, s *sender, v rdb.Value) (there bool, err error
 	return there, err
 }
 
-// partsName is where the parts of a key gather. The hash tag makes its slot the key's.
+// partsName returns the name of the temporary key. Its hash tag puts it in the same slot as key.
 func partsName(key []byte, attempt int) []byte {
 	sum := crc64.Checksum(key, crc64.MakeTable(crc64.ECMA))
 	for n := 0; ; n++ {
@@ -86,7 +86,7 @@ func partsName(key []byte, attempt int) []byte {
 
 // builder adds the parts of one value.
 type builder struct {
-	*loading
+	*loadPass
 	ctx    context.Context
 	sender *sender
 	value  rdb.Value
@@ -98,7 +98,7 @@ type builder struct {
 	waiting int        // their bytes
 	length  int        // of the value so far, without fields that expire
 	stream  *streamBuilder
-	renamed bool // the last step was tried: the key may be there
+	renamed bool // an attempt has sent the rename, so the key may exist
 }
 
 var _ rdb.Handler = (*builder)(nil)
@@ -146,7 +146,7 @@ func (b *builder) rename() error {
 	again := b.renamed
 	b.renamed = true
 	answer, err := b.do(command, b.name, b.value.Name)
-	mayExpire := b.value.ExpireMs != 0 || b.length == 0 // the key, or all fields of it
+	mayExpire := b.value.ExpireMs != 0 || b.length == 0 // the key expires, or all its fields do
 	if err != nil && mayExpire && err.Error() == "ERR no such key" {
 		b.expired.Add(1)
 		return nil
@@ -160,7 +160,7 @@ func (b *builder) rename() error {
 	}
 	b.clear()
 	switch {
-	case again: // an earlier attempt has made it
+	case again: // the rename of an earlier attempt succeeded
 		b.loaded.Add(1)
 	case b.keep:
 		b.kept.Add(1)
@@ -170,15 +170,15 @@ func (b *builder) rename() error {
 	return nil
 }
 
-// clear removes the parts, if it can: also when the import was broken off.
+// clear tries to delete the temporary key, even if the import was interrupted.
 func (b *builder) clear() {
 	b.parts = nil
 	remove := newRequest(b.value.DB, b.name, "DEL", b.name)
 	_, _, _ = b.sender.round(context.WithoutCancel(b.ctx), []*request{remove}, succeeded)
 }
 
-// later adds a command to those that are sent together.
-func (b *builder) later(words ...any) error {
+// enqueue queues a command, and sends the queue when it is full.
+func (b *builder) enqueue(words ...any) error {
 	r := newRequest(b.value.DB, b.name, words...)
 	b.parts = append(b.parts, r)
 	if b.waiting += len(r.text); len(b.parts) < sentParts && b.waiting < sentBytes {
@@ -195,13 +195,13 @@ func succeeded(_ *request, answer resp.Value) error {
 	return nil
 }
 
-// do sends a command behind all that wait, and returns its answer.
+// do sends the queued commands and then this one, and returns its answer.
 func (b *builder) do(words ...any) (answer resp.Value, err error) {
 	b.parts = append(b.parts, newRequest(b.value.DB, b.name, words...))
 	return b.send()
 }
 
-// send sends what waits, once, and returns the last answer.
+// send sends the queued commands without retrying, and returns the last answer.
 func (b *builder) send() (answer resp.Value, err error) {
 	parts := b.parts
 	b.parts, b.waiting = nil, 0
@@ -227,7 +227,7 @@ func (b *builder) Element(e rdb.Element) error {
 	if b.value.Kind == rdb.String {
 		b.length = len(e.A)
 		for part := range slices.Chunk(e.A, partBytes) {
-			if err := b.later("APPEND", b.name, part); err != nil {
+			if err := b.enqueue("APPEND", b.name, part); err != nil {
 				return err
 			}
 		}
@@ -255,13 +255,13 @@ func (b *builder) Element(e rdb.Element) error {
 	return b.flush()
 }
 
-// addExpiring ends a part behind a field of a hash, and tells when that expires.
+// addExpiring queues the current HSET, whose last field is e, and then HPEXPIREAT for that field.
 func (b *builder) addExpiring(e rdb.Element) error {
 	field := slices.Clone(e.A)
 	if err := b.flush(); err != nil {
 		return err
 	}
-	return b.later("HPEXPIREAT", b.name, e.Expire, "FIELDS", 1, field)
+	return b.enqueue("HPEXPIREAT", b.name, e.Expire, "FIELDS", 1, field)
 }
 
 func (b *builder) flush() error {
@@ -270,7 +270,7 @@ func (b *builder) flush() error {
 	}
 	words := b.words
 	b.words, b.bytes = nil, 0
-	return b.later(words...)
+	return b.enqueue(words...)
 }
 
 // verb is the command that adds elements.

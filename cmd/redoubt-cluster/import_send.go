@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// patience is how long no request of a pipeline may succeed. A group elects a new master in a
-	// second or two; a cluster that is restarted takes longer.
-	patience   = time.Minute
-	retryPause = 100 * time.Millisecond
+	// retryTimeout is how long a pipeline is retried without any progress. A group elects a new
+	// master in a second or two; a cluster that is restarted takes longer.
+	retryTimeout = time.Minute
+	retryPause   = 100 * time.Millisecond
 )
 
 // request is a command about one key.
@@ -54,17 +54,17 @@ func appendCommand(b []byte, words ...any) []byte {
 	return b
 }
 
-// answered takes an answer that is final. An error ends the import.
+// answered handles the final answer to a request. An error ends the import.
 type answered func(*request, resp.Value) error
 
-// target is the cluster.
+// target is the cluster that keys are imported into.
 type target struct {
 	access *access
 
 	mu     sync.Mutex // guards what is below
 	seeds  []string   // nodes to ask
 	owners [slotmap.SlotCount]string
-	read   time.Time // when they were
+	read   time.Time // when owners was last refreshed
 }
 
 // refresh reads the owners of the slots anew, unless another worker has done so just now.
@@ -124,7 +124,7 @@ func (a *access) slots(ctx context.Context, addr string) (
 				return owners, nil, fmt.Errorf("CLUSTER SLOTS answers %s", reply)
 			}
 			name := at[0].String()
-			if at[0].IsNull() || name == "" || name == "?" { // where the client has asked
+			if at[0].IsNull() || name == "" || name == "?" { // means the host that we asked
 				name = host
 			}
 			node := net.JoinHostPort(name, strconv.Itoa(at[1].Integer()))
@@ -164,7 +164,7 @@ func (t *target) isEmpty(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// once makes a command about no key on the first node that answers.
+// once runs a command without keys on the first node that answers.
 func (t *target) once(ctx context.Context, words ...string) error {
 	t.mu.Lock()
 	seeds := t.seeds
@@ -182,10 +182,10 @@ func (t *target) once(ctx context.Context, words ...string) error {
 	return err
 }
 
-// hasDatabase makes sure that there is a database.
+// hasDatabase returns an error unless the cluster accepts SELECT db.
 func (t *target) hasDatabase(ctx context.Context, db int) error {
 	err := t.once(ctx, "SELECT", strconv.Itoa(db))
-	// it will have it soon
+	// The cluster's level does not allow databases yet: --databases would not help.
 	if err != nil && strings.Contains(err.Error(), "cluster_level_waits_for") {
 		return fmt.Errorf("the file has keys in database %d: %w", db, err)
 	}
@@ -215,11 +215,11 @@ type link struct {
 	*client
 	out     *bufio.Writer
 	db      int
-	highest int // database that the node is known to have
+	highest int // the highest database that the node is known to have
 }
 
-// checkDatabases makes sure that the node has the databases of some requests. Behind a SELECT that
-// fails in a pipeline they would run in another one.
+// checkDatabases verifies that the node has the requests' databases. If a SELECT failed inside the
+// pipeline, the requests after it would run in the wrong database.
 func (l *link) checkDatabases(requests []*request) error {
 	for _, r := range requests {
 		if r.db <= l.highest {
@@ -237,7 +237,7 @@ func (l *link) checkDatabases(requests []*request) error {
 func (s *sender) send(ctx context.Context, requests []*request, answered answered) error {
 	last := time.Now()
 	for {
-		if ctx.Err() != nil { // the import has ended: what is left is not begun
+		if ctx.Err() != nil { // the import has ended: send nothing more
 			return context.Cause(ctx)
 		}
 		left, cause, err := s.round(ctx, requests, answered)
@@ -247,8 +247,8 @@ func (s *sender) send(ctx context.Context, requests []*request, answered answere
 		if len(left) < len(requests) {
 			last = time.Now()
 		}
-		if time.Since(last) > patience {
-			return fmt.Errorf("no success for %v: %w", patience, cause)
+		if time.Since(last) > retryTimeout {
+			return fmt.Errorf("no success for %v: %w", retryTimeout, cause)
 		}
 		requests = left
 		select {
@@ -256,7 +256,7 @@ func (s *sender) send(ctx context.Context, requests []*request, answered answere
 			return context.Cause(ctx)
 		case <-time.After(retryPause):
 		}
-		_ = s.target.refresh(ctx) // if nobody answers, the next round finds that out
+		_ = s.target.refresh(ctx) // if no node answers, the next round fails too
 	}
 }
 
@@ -292,7 +292,7 @@ func (s *sender) round(ctx context.Context, requests []*request, answered answer
 			if repeat {
 				again, cause = append(again, r), errors.New(answer.String())
 			} else if err = answered(r, answer); err != nil {
-				s.close() // there are answers that nobody will read
+				s.close() // the connections still have unread answers
 				return nil, nil, err
 			}
 		}
@@ -315,8 +315,8 @@ func judge(answer resp.Value) (again, unsure bool) {
 	return false, false
 }
 
-// write sends requests to one node. After an error none of them can have run whole, but for those
-// that are marked.
+// write sends requests to one node. If it fails after some may have been sent, it marks all of them
+// unsure.
 func (s *sender) write(ctx context.Context, addr string, requests []*request) error {
 	if addr == "" {
 		return errors.New("a slot has no master")
@@ -334,7 +334,7 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 		s.drop(addr)
 		return err
 	}
-	_ = l.nc.SetDeadline(time.Now().Add(patience))
+	_ = l.nc.SetDeadline(time.Now().Add(retryTimeout))
 	db := l.db
 	for _, r := range requests {
 		if r.db != db {

@@ -8,8 +8,8 @@ import (
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 )
 
-// streamBuilder makes a large stream by commands. What these cannot say is lost: when consumers
-// were last seen, and that an entry is pending which has been deleted.
+// streamBuilder builds a large stream with ordinary commands. These cannot restore the times when
+// consumers were last seen, or pending entries that were deleted from the stream.
 type streamBuilder struct {
 	*builder
 	group    []byte
@@ -32,10 +32,10 @@ func (s *streamBuilder) part(e rdb.Element) error {
 	case layout.StreamNode:
 		return rdb.StreamEntries(e, s.entry)
 	case layout.StreamHead:
-		if n[7] == 0 { // Redis before 7.0 did not count
-			return s.later("XSETID", s.name, id(n[1], n[2]))
+		if n[7] == 0 { // Redis before 7.0 did not record the entries ever added
+			return s.enqueue("XSETID", s.name, id(n[1], n[2]))
 		}
-		return s.later("XSETID", s.name, id(n[1], n[2]),
+		return s.enqueue("XSETID", s.name, id(n[1], n[2]),
 			"ENTRIESADDED", n[7], "MAXDELETEDID", id(n[5], n[6]))
 	case layout.StreamGroup:
 		s.group, s.pending = slices.Clone(e.A), map[[2]uint64]delivery{}
@@ -43,15 +43,15 @@ func (s *streamBuilder) part(e rdb.Element) error {
 		if read := int64(n[2]); read >= 0 {
 			words = append(words, "ENTRIESREAD", read)
 		}
-		return s.later(words...)
+		return s.enqueue(words...)
 	case layout.StreamPending:
 		s.pending[[2]uint64{n[0], n[1]}] = delivery{n[2], n[3]}
 	case layout.StreamConsumer:
 		s.consumer = slices.Clone(e.A)
-		return s.later("XGROUP", "CREATECONSUMER", s.name, s.group, s.consumer)
+		return s.enqueue("XGROUP", "CREATECONSUMER", s.name, s.group, s.consumer)
 	case layout.StreamOwned:
 		d := s.pending[[2]uint64{n[0], n[1]}]
-		return s.later("XCLAIM", s.name, s.group, s.consumer, 0, id(n[0], n[1]),
+		return s.enqueue("XCLAIM", s.name, s.group, s.consumer, 0, id(n[0], n[1]),
 			"TIME", d.at, "RETRYCOUNT", d.times, "FORCE", "JUSTID")
 	}
 	return nil
@@ -63,5 +63,5 @@ func (s *streamBuilder) entry(e rdb.StreamEntry) error {
 	for _, text := range e.Pairs {
 		words = append(words, text)
 	}
-	return s.later(words...)
+	return s.enqueue(words...)
 }

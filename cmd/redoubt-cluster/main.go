@@ -29,13 +29,13 @@ type settings struct {
 	base     int
 	masters  int
 	replicas int
-	sized    bool // the user has said how many masters there are to be
+	sized    bool // -masters was given
 	wait     time.Duration
 	access
 	extra   []string   // further arguments for each node that is started
-	before  directives // with which nodes were started before
+	before  directives // the directives that an earlier run saved
 	ports   []int      // of the nodes
-	node    string     // the one that remove and drain are about: a port, or the beginning of an id
+	node    string     // the argument of remove and drain: a port or an id prefix
 	weights string     // of rebalance
 }
 
@@ -102,7 +102,7 @@ func run(args []string) error {
 	return do(ctx, s)
 }
 
-// commands are those for clusters that this program has started.
+// commands returns the commands that manage a local cluster: all but import.
 func commands() map[string]func(context.Context, *settings) error {
 	return map[string]func(context.Context, *settings) error{
 		"up": up, "down": down, "status": status,
@@ -110,7 +110,7 @@ func commands() map[string]func(context.Context, *settings) error {
 	}
 }
 
-// parseFlags lists the flags if the user asks for that, and only then.
+// parseFlags parses args. It prints the list of flags for -h, but not after an error.
 func parseFlags(f *flag.FlagSet, args []string) error {
 	f.SetOutput(io.Discard)
 	err := f.Parse(args)
@@ -151,9 +151,9 @@ func parse(command string, args []string) (*settings, error) {
 	}
 	var err error
 	if startsNodes(command) {
-		err = s.findDirectives(given)
+		err = s.loadDirectives(given)
 	}
-	return s, errors.Join(err, s.findPorts())
+	return s, errors.Join(err, s.loadPorts())
 }
 
 // parseFlags reads flags, the node that a command is about, and directives.
@@ -181,7 +181,7 @@ func (s *settings) parseFlags(command string, args []string) error {
 	if err != nil {
 		return err
 	}
-	if namesNode(command) { // before the flags, or behind them
+	if namesNode(command) { // NODE may come before or after the flags
 		if s.node = f.Arg(0); s.node == "" {
 			return fmt.Errorf("%s needs a node: its port, or the beginning of its id", command)
 		}
@@ -210,7 +210,7 @@ func (s *settings) check(command string) error {
 	return nil
 }
 
-// findFiles finds the server beside this program, and the directory whatever the working one is.
+// findFiles defaults the server's path to this program's directory, and makes s.dir absolute.
 func (s *settings) findFiles() error {
 	if s.server == "" {
 		self, err := os.Executable()

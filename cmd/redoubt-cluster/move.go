@@ -12,7 +12,7 @@ import (
 	"github.com/tidwall/resp"
 )
 
-// drainNamed is the command.
+// drainNamed implements the drain command.
 func drainNamed(_ context.Context, s *settings) error { return drain(s, s.node) }
 
 // drain moves all slots of a master to the others.
@@ -56,8 +56,8 @@ func rebalance(_ context.Context, s *settings) error {
 	return move(s, options...)
 }
 
-// move runs CLUSTER REBALANCE and waits until the slots are where they belong. If this program ends
-// before, the cluster goes on.
+// move runs CLUSTER REBALANCE and waits until the slots are where they belong. If this program
+// exits earlier, the migrations continue.
 func move(s *settings, options ...string) error {
 	reply, err := s.callAny(append([]string{"CLUSTER", "REBALANCE"}, options...)...)
 	if err != nil {
@@ -100,10 +100,10 @@ func move(s *settings, options ...string) error {
 	}
 }
 
-// stallTime is how long slots may stand still before the user is told why.
+// stallTime is how long migrations may make no progress before the user is told why.
 const stallTime = 10 * time.Second
 
-// whyStalled names the masters that have failed, for which slots wait; "" if there are none.
+// whyStalled returns a message for each failed master, since its migrations wait; "" if none.
 func whyStalled(s *settings) (text string) {
 	all, _ := members(s)
 	for _, m := range all {
@@ -140,13 +140,13 @@ func (m migration) slots() (n int) {
 	return n
 }
 
-// state returns how many slots of the migrations of a plan have arrived; one that is on its way
-// counts by its keys. A node knows only the migrations from and to its own master.
+// state returns how many slots of a plan have moved. A running migration counts in proportion to
+// the keys it has copied. All nodes are asked, since each knows only its own group's migrations.
 func state(s *settings, plan []migration) (arrived int, err error) {
 	now := map[string]migration{}
 	for i := range s.count() {
 		for _, m := range s.migrationsOf(i) {
-			if len(m["message"]) >= len(now[m["name"]]["message"]) { // only some know how far it is
+			if len(m["message"]) >= len(now[m["name"]]["message"]) { // only some report progress
 				now[m["name"]] = m
 			}
 		}

@@ -25,8 +25,8 @@ const (
 	logTail      = 5 // lines of a log that are shown when a node does not come up
 )
 
-// start launches node i unless it answers already, and reports whether it did. Whoever else answers
-// on its port must not become part of the cluster.
+// start launches node i unless it answers already, and reports whether it did. It fails if another
+// process holds the port, so that no unrelated server joins the cluster.
 func start(s *settings, i int) (started bool, err error) {
 	if pid, err := pidOf(s, i); err != nil || !isNode(s, pid) {
 		if err := awaitPort(s.addr(i)); err != nil {
@@ -40,7 +40,7 @@ func start(s *settings, i int) (started bool, err error) {
 		return false, err
 	}
 	args := []string{
-		"-", // standard input, where nobody sees the password
+		"-", // read the password from standard input, which ps does not show
 		"--bind", "127.0.0.1", "--dir", s.dir,
 		"--cluster-enabled", "yes", "--cluster-config-file", fmt.Sprintf("node-%d.conf", s.port(i)),
 		"--logfile", s.file(i, ".log"), "--pidfile", s.file(i, ".pid"),
@@ -66,7 +66,7 @@ func start(s *settings, i int) (started bool, err error) {
 		}
 		select {
 		case err := <-exited:
-			why := bytes.TrimSpace(stderr.Bytes()) // the log says it once more
+			why := bytes.TrimSpace(stderr.Bytes()) // preferred: the log only repeats it
 			if len(why) == 0 {
 				why = tail(s.file(i, ".log"))
 			}
@@ -93,7 +93,7 @@ func (s *settings) portArgs(i int) []string {
 	return append(args, "--tls-ca-cert-file", absolute(s.cacert))
 }
 
-// absolute is a path for a process in another directory.
+// absolute makes a path absolute, since the server runs in another directory.
 func absolute(path string) string {
 	if whole, err := filepath.Abs(path); err == nil {
 		return whole
@@ -115,7 +115,7 @@ func awaitPort(addr string) error {
 	}
 }
 
-// stop ends node i and waits until it is gone; what does not end is killed.
+// stop sends node i SIGTERM and waits for it to exit. If ctx ends first, it kills the node.
 func stop(ctx context.Context, s *settings, i int) error {
 	pid, err := pidOf(s, i)
 	if errors.Is(err, os.ErrNotExist) {

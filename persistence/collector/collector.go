@@ -1,6 +1,7 @@
 // Package collector lets long jobs, such as snapshots and migrations, wait while the runtime
-// collects garbage. A collection takes a part of every processor, and all of those that are idle.
-// Whoever allocates much meanwhile makes everybody help with it, the goroutines of clients too.
+// collects garbage. A collection takes a part of every processor, and all idle processors. A job
+// that allocates heavily meanwhile forces other goroutines to assist the collector, including those
+// that serve clients.
 package collector
 
 import (
@@ -11,25 +12,25 @@ import (
 )
 
 const (
-	poll     = 2 * time.Millisecond
-	patience = time.Second // longest wait for the end of one collection
+	poll    = 2 * time.Millisecond
+	maxWait = time.Second // longest wait for the end of one collection
 )
 
 // Watch watches the garbage collector. Any goroutine may use it.
 type Watch struct {
 	mu    sync.Mutex // guards what follows
 	read  func() counts
-	ended counts    // when the last collection was seen to have ended
-	until time.Time // nobody waits before
+	ended counts    // the counts when the last collection was seen to have ended
+	until time.Time // Await does not wait before this time
 }
 
-// counts are how many collections have ended, and how often they have stopped the world: as each
-// begins, and again as it ends.
+// counts holds the numbers of finished collections and of their stop-the-world pauses. A collection
+// has one pause at its start and one at its end.
 type counts struct{ cycles, stops uint64 }
 
 // NewWatch begins to watch. A collection that is under way already is not noticed.
 func NewWatch() *Watch {
-	// The samples are used again: a new histogram for each look is much garbage.
+	// Reuse the samples: a new histogram for each read would create a lot of garbage.
 	s := []metrics.Sample{
 		{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/sched/pauses/total/gc:seconds"},
 	}
@@ -45,22 +46,23 @@ func readCounts(s []metrics.Sample) counts {
 	return c
 }
 
-// Await waits for the end of the collection that is under way, if there is one. After a wait it
-// returns at once for as long as that took, so that a job ends even if collections never do.
+// Await waits for the end of the collection that is under way, if there is one. After a wait of
+// duration d it does not wait again for d, so that a job finishes even if the collector runs
+// constantly.
 func (w *Watch) Await(ctx context.Context) {
 	began := time.Now()
 	if !w.running() || !w.mayWait(began) {
 		return
 	}
-	for time.Since(began) < patience && ctx.Err() == nil && w.running() {
+	for time.Since(began) < maxWait && ctx.Err() == nil && w.running() {
 		time.Sleep(poll)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.until = time.Now().Add(time.Since(began))
-	if time.Since(began) >= patience {
-		// It takes too long. Or there is none, since the counts were read between the end of the
-		// last one and its last stop of the world.
+	if time.Since(began) >= maxWait {
+		// Treat the collection as ended. Either it is taking too long, or none is running: w.ended
+		// may have been read after a cycle was counted but before its last pause was.
 		w.ended = w.read()
 	}
 }

@@ -47,7 +47,7 @@ func TestCollectorIsWatched(t *testing.T) {
 
 // A job waits until a collection has ended, but neither for ever nor for most of its time.
 func TestAwait(t *testing.T) {
-	const never, job = time.Hour, 3 * patience
+	const never, job = time.Hour, 3 * maxWait
 	for _, c := range []struct {
 		name        string
 		takes, idle time.Duration // a collection, and the time until the next one
@@ -56,7 +56,7 @@ func TestAwait(t *testing.T) {
 	}{
 		{"no collection", 0, never, never, 0, 0},
 		{"one", 300 * time.Millisecond, never, never, 300 * time.Millisecond, 300 * time.Millisecond},
-		{"one that does not end", never, 0, never, patience, patience},
+		{"one that does not end", never, 0, never, maxWait, maxWait},
 		{"the job is given up", never, 0, 5 * poll / 2, 3 * poll, 3 * poll},
 		{"one after the other", 20 * time.Millisecond, poll, never, job / 5, job + 20*time.Millisecond},
 	} {

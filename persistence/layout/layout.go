@@ -5,9 +5,8 @@ package layout
 
 import "encoding/binary"
 
-// LengthBytes returns how many bytes the length takes with which an element of a listpack ends,
-// where the element has n bytes: seven bits each. Redis' limits of all but the first are one lower
-// than they need be.
+// LengthBytes returns the size of the backlen field that ends a listpack element of n bytes. Each
+// byte holds seven bits. As in Redis, all limits but the first are one lower than necessary.
 func LengthBytes(n int) int {
 	switch {
 	case n < 1<<7:
@@ -22,8 +21,8 @@ func LengthBytes(n int) int {
 	return 5
 }
 
-// StreamPart is what an element of a stream is. A stream goes to other places in these parts, in
-// the order in which a dump file has them. A part is text, which may be empty, and numbers:
+// StreamPart is the kind of one part of a serialized stream. The parts come in the same order as in
+// a dump file. Each consists of numbers and a text, which may be empty:
 //
 //	StreamNodes      how many follow
 //	StreamNode       id; text: a listpack of entries
@@ -34,9 +33,9 @@ func LengthBytes(n int) int {
 //	StreamConsumer   when seen, entries pending for it; text: the name
 //	StreamOwned      id of an entry that is pending for it
 //
-// An id is two numbers. Redis before 7.0 did not count: there heads have no first id, no highest
-// deleted id and no entries ever added, which are 0 then, and groups no entries read, which are -2
-// (-1 is unknown).
+// An id is two numbers. Files of Redis before 7.0 lack some fields: a head's first id, highest
+// deleted id and entries ever added are then 0, and a group's entries read is -2 (-1 means
+// unknown).
 type StreamPart byte
 
 // The parts of a stream.
@@ -69,8 +68,8 @@ func AppendPart(b []byte, part StreamPart, numbers ...uint64) []byte {
 	return b
 }
 
-// ReadPart reads what AppendPart has made, with count numbers. ok is false if b is nothing of the
-// kind.
+// ReadPart decodes the output of AppendPart; count is how many numbers it has. ok is false if b is
+// malformed.
 func ReadPart(b []byte) (part StreamPart, numbers [StreamNumbers]uint64, count int, ok bool) {
 	count = (len(b) - 1) / numberBytes
 	if len(b) != 1+count*numberBytes || count > StreamNumbers {

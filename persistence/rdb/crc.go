@@ -2,12 +2,11 @@ package rdb
 
 import "encoding/binary"
 
-// The format's checksum is CRC-64 with Jones' polynomial, reflected. It begins at zero and is not
-// inverted at its end, where hash/crc64 does both, and makes tables anew for each longer text if
-// the polynomial is not one of its own.
+// The format's checksum is CRC-64 with Jones' polynomial, reflected, without initial or final
+// inversion. hash/crc64 is not used: it inverts at both ends, and for a custom polynomial it
+// rebuilds its tables for every large input.
 
-// crcTables hold what eight bytes do to the checksum, by their distance from the last one. They are
-// never written after they are made.
+// crcTables are the lookup tables for slicing-by-8. They are read-only.
 var crcTables = makeCRCTables()
 
 func makeCRCTables() *[8][256]uint64 {

@@ -1,21 +1,19 @@
 // Package rdb writes and reads Redis' dump file format.
 //
-// Writer makes version 10 files that redis-server 7.0 loads and redis-check-rdb
-// accepts, and where fields of hashes expire, which that does not know, files of
-// Valkey 9. It streams, so a large collection is never held twice. Reader reads
-// those, and the files that redis-server up to 8.8 writes, in every encoding of
-// strings, lists, sets, hashes, sorted sets and streams. Values of modules are
-// refused with ErrUnsupported, and so are functions where elements are read.
-// ReadRaw gives whole values, as RESTORE takes them.
+// Writer makes version 10 files that redis-server 7.0 loads and redis-check-rdb accepts. If hash
+// fields expire, which Redis 7.0 does not support, it makes Valkey 9 files. It streams, so a large
+// collection is never held twice. Reader reads those, and the files that redis-server up to 8.8
+// writes, in every encoding of strings, lists, sets, hashes, sorted sets and streams. Values of
+// modules are refused with ErrUnsupported; Read also refuses function libraries. ReadRaw gives
+// whole values, as RESTORE takes them.
 //
-// The package knows nothing of what is done with keys, nor of Raft: what a
-// snapshot needs beyond keys stands in auxiliary fields, which other loaders
-// skip.
+// The package knows nothing of what is done with keys, nor of Raft: what a snapshot needs beyond
+// keys is stored in auxiliary fields, which other loaders skip.
 //
 // Invariants:
 //   - Reader allocates in proportion to the bytes it has read, never by a length
 //     that the file merely announces.
-//   - Damage is an *Error with the offset; it never panics. A checksum stands at
+//   - Damage is an *Error with the offset; it never panics. A checksum is at
 //     the file's end only, so a Handler must throw away all it was given when
 //     Read returns an error.
 //

@@ -23,7 +23,7 @@ const (
 //	entries, deleted ones, number of fields, field ..., 0
 //	then each: flags, ms, seq, [number of fields, field,] value ..., elements
 //
-// where the ids are counted from the node's own.
+// where the ids are relative to the node's id.
 func StreamEntries(node Element, fn func(StreamEntry) error) error {
 	_, id, _, ok := layout.ReadPart(node.B)
 	list, err := newListpack(node.A)
@@ -56,7 +56,7 @@ func StreamEntries(node Element, fn func(StreamEntry) error) error {
 	return r.err
 }
 
-// nodeReader reads a node's elements. After an error, which stays, it reads nothing.
+// nodeReader reads a node's elements. After the first error it reads nothing.
 type nodeReader struct {
 	list *listpack
 	err  error

@@ -6,18 +6,18 @@ const Version = 10
 // newestVersion is the newest version of Redis' files that Reader reads: that of Redis 8.8.
 const newestVersion = 14
 
-// VersionValkey is that of Valkey 9.0, where hashes have fields that expire. Redis and Valkey have
-// each gone their own way since version 11; Valkey's numbers begin here.
+// VersionValkey is the file version of Valkey 9.0, which has expiring hash fields. The formats of
+// Redis and Valkey diverge after version 11; Valkey's numbers begin here.
 const VersionValkey = 80
 
-// A file begins with one of these, and its version in as many digits as nine bytes leave.
+// A file begins with one of these strings and its version, zero-padded to nine bytes in all.
 const (
 	magicRedis  = "REDIS"
 	magicValkey = "VALKEY"
 	headerBytes = 9
 )
 
-// Opcodes stand where a key's type would.
+// Opcodes appear in place of a key's type byte.
 const (
 	opSlotInfo     = 0xF4
 	opFunction2    = 0xF5
@@ -54,16 +54,16 @@ const (
 	typeZSetListpack  = 17
 	typeQuicklist2    = 18
 	typeStream2       = 19
-	typeSetListpack   = 20 // of version 11, as the next one
+	typeSetListpack   = 20 // since version 11, like typeStream3
 	typeStream3       = 21
-	typeHashTimed     = 22 // of Valkey's version 80; Redis 7.4 has another one with this number
-	moduleEnd         = 0  // ends the parts of a module's data, each of which begins with one of these
+	typeHashTimed     = 22 // Valkey's version 80; Redis 7.4 uses 22 for another type
+	moduleEnd         = 0  // ends a module's data; the next five are the tags of its parts
 	moduleSigned      = 1
 	moduleUnsigned    = 2
 	moduleFloat       = 3
 	moduleDouble      = 4
 	moduleString      = 5
-	typeHashMeta      = 24 // of version 12, as the next one: fields expire
+	typeHashMeta      = 24 // since version 12, like typeHashPackMeta: fields expire
 	typeHashPackMeta  = 25
 	typeStream4       = 26 // of version 13
 	typeStream5       = 27 // of version 14
@@ -92,7 +92,7 @@ const (
 	Hash
 	Stream
 
-	// TimedHash is how Writer is told of a hash of which fields expire. Reader calls it a Hash.
+	// TimedHash is a hash with expiring fields, for Writer only. Reader reports it as Hash.
 	TimedHash
 )
 

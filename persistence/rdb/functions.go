@@ -11,11 +11,11 @@ func (w *Writer) Function(code []byte) {
 	w.string(code)
 }
 
-// FunctionAdder passes a file on, and puts libraries of functions into it: those who make files of
-// keys need not know them.
+// FunctionAdder copies a dump file to a writer and inserts function libraries after its header, so
+// that the code that writes the keys need not know about functions.
 type FunctionAdder struct {
 	w         io.Writer
-	functions []byte // as they stand in the file; nil: they have been written
+	functions []byte // the encoded libraries; nil once they are inserted
 	crc       uint64
 	held      []byte // not passed on yet: the end may be the file's checksum
 }
@@ -23,7 +23,7 @@ type FunctionAdder struct {
 // checksumBytes is the length of the checksum at a file's end.
 const checksumBytes = 8
 
-// NewFunctionAdder returns one that writes to w.
+// NewFunctionAdder returns a FunctionAdder that writes to w.
 func NewFunctionAdder(w io.Writer, codes []string) *FunctionAdder {
 	a := &FunctionAdder{w: w, functions: []byte{}}
 	for _, code := range codes {
@@ -61,7 +61,7 @@ func (a *FunctionAdder) pass(n int) error {
 	return err
 }
 
-// Close ends the file, with a checksum of its own.
+// Close writes the new checksum in place of the original one.
 func (a *FunctionAdder) Close() error {
 	_, err := a.w.Write(binary.LittleEndian.AppendUint64(nil, a.crc))
 	return err

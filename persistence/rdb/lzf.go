@@ -2,9 +2,9 @@ package rdb
 
 // decompress appends to dst what the LZF stream in holds, exactly size bytes.
 //
-// The stream is a row of literals (a byte below 32 tells how many follow, less
-// one) and of copies from what was already written: three bits of length, or
-// seven and a byte, and thirteen bits of distance.
+// The stream is a sequence of literal runs and back references. A control byte n below 32 is
+// followed by n+1 literal bytes. A back reference has three bits of length (if they are 7, an extra
+// byte is added to them) and thirteen bits of distance.
 func decompress(dst, in []byte, size int) ([]byte, error) {
 	start := len(dst)
 	for i := 0; i < len(in); {

@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// packed walks the elements of a collection that stands in one string.
+// packed walks the elements of a collection that is encoded as one string.
 type packed interface {
 	// next returns the next element; ok is false at the end. The element
 	// aliases the string, or dst where it is a number.

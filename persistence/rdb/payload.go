@@ -16,8 +16,7 @@ const payloadFooterBytes = 2 + 8
 // payloadBufferBytes is the buffer of a Writer that makes a payload: most are small.
 const payloadBufferBytes = 512
 
-// PayloadRedis is the newest version of Redis' payloads that Restore takes: that of Redis 7.2,
-// whose values are told apart by their types.
+// PayloadRedis is the newest version of Redis' payloads that Restore takes: that of Redis 7.2.
 const PayloadRedis = 11
 
 // ErrPayload is returned for a payload whose version is too new or whose checksum is wrong.
@@ -70,8 +69,8 @@ func RestoreFunctions(payload []byte) (codes []string, err error) {
 	return codes, err
 }
 
-// Restore reads a payload and tells h its value, as a key without a name. newest is PayloadRedis,
-// or VersionValkey where payloads of Valkey 9 are taken too.
+// Restore reads a payload and passes its value to h, as a key without a name. newest is
+// PayloadRedis, or VersionValkey where payloads of Valkey 9 are taken too.
 func Restore(payload []byte, newest uint16, h Handler) error {
 	r, footer, err := openPayload(payload, newest)
 	if err != nil {
@@ -80,7 +79,7 @@ func Restore(payload []byte, newest uint16, h Handler) error {
 	return r.restore(footer, h)
 }
 
-// RestoreUnbounded is Restore of PayloadRedis whose strings may be as long as those of a file.
+// RestoreUnbounded is Restore with PayloadRedis, but allows strings as long as a file may have.
 func RestoreUnbounded(payload []byte, h Handler) error {
 	r, footer, err := openPayload(payload, PayloadRedis)
 	if err != nil {
@@ -90,7 +89,7 @@ func RestoreUnbounded(payload []byte, h Handler) error {
 	return r.restore(footer, h)
 }
 
-// restore tells h the value that ends at the footer.
+// restore passes to h the value that ends at the footer.
 func (r *Reader) restore(footer int, h Handler) error {
 	r.h = h
 	err := r.payload()
@@ -100,7 +99,7 @@ func (r *Reader) restore(footer int, h Handler) error {
 	return r.located(err)
 }
 
-// openPayload checks the footer of a payload, and returns a reader of what stands before it. newest
+// openPayload checks the footer of a payload, and returns a reader of the bytes before it. newest
 // is as in Restore.
 func openPayload(payload []byte, newest uint16) (r *Reader, footer int, err error) {
 	footer = len(payload) - payloadFooterBytes

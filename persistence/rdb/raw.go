@@ -5,16 +5,16 @@ import (
 	"io"
 )
 
-// A program that brings keys from a file to a server needs no elements: the value's bytes in the
-// file are what RESTORE takes, but for a footer. ReadRaw gives them, with the rest of what it takes
-// to make the key. It reads every element all the same, so what it tells is not damaged.
+// A program that loads keys from a file into a server need not decode values: a value's bytes in
+// the file, with its type and a footer, are a RESTORE payload. ReadRaw yields that payload and the
+// key's metadata. It still parses every element, to detect malformed values.
 
-// RawHandler is told what a file holds, in its order. Slices are valid until the method returns. An
-// error ends ReadRaw, which returns it as it is.
+// RawHandler receives the contents of a file, in order. Slices are valid until the method returns.
+// An error ends ReadRaw, which returns it as it is.
 type RawHandler interface {
-	// Function tells the code of a library of functions.
+	// Function receives the code of a library of functions.
 	Function(code []byte) error
-	// Value tells a key.
+	// Value receives a key and its value.
 	Value(v Value) error
 }
 
@@ -22,14 +22,14 @@ type RawHandler interface {
 type Value struct {
 	Key
 	Usage
-	Payload []byte // as DUMP gives it; nil if it is larger than the reader was told to keep
+	Payload []byte // as DUMP gives it; nil if it exceeds the limit of ReadRaw
 
 	Offset int64 // of the value in the file
 	Size   int64 // of the value in the file
 	format valueFormat
 }
 
-// Usage is how a key was used, as far as the file knows: one of them at most.
+// Usage is a key's LRU or LFU information. A file has at most one of the two.
 type Usage struct {
 	Idle      int64 // seconds since it was last used; -1: unknown
 	Frequency int   // Redis' logarithmic counter; -1: unknown
@@ -37,7 +37,7 @@ type Usage struct {
 
 func unknownUsage() Usage { return Usage{Idle: -1, Frequency: -1} }
 
-// valueFormat is what the bytes of a value do not say themselves.
+// valueFormat is the file version and the type byte, which are needed to decode a value.
 type valueFormat struct {
 	version int
 	kind    byte
@@ -50,10 +50,10 @@ type rawReader struct {
 	payload []byte // kept from key to key
 }
 
-// ReadRaw reads the file to its end and tells h the keys. Payloads of values that take more than
-// limit bytes are left out: ReadElements gives their elements.
+// ReadRaw reads the file to its end and passes the keys to h. Payloads of values that take more
+// than limit bytes are left out: ReadElements gives their elements.
 func (r *Reader) ReadRaw(h RawHandler, limit int) error {
-	r.h, r.raw = nothing{}, &rawReader{h: h, limit: limit}
+	r.h, r.raw = nopHandler{}, &rawReader{h: h, limit: limit}
 	return r.read()
 }
 
@@ -64,7 +64,7 @@ func (r *Reader) function() (err error) {
 	if r.a, err = r.string(r.a); err != nil {
 		return err
 	}
-	return told(r.raw.h.Function(r.a))
+	return fromHandler(r.raw.h.Function(r.a))
 }
 
 func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
@@ -80,7 +80,7 @@ func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	if err := r.whole(k, valueType); err != nil {
 		return err
 	}
-	r.h = nothing{}
+	r.h = nopHandler{}
 	v.Size = r.src.offset() - v.Offset
 	payload, whole := r.src.endCopy()
 	switch {
@@ -97,24 +97,23 @@ func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	if cap(payload) <= maxKeptBytes {
 		raw.payload = payload
 	}
-	return told(raw.h.Value(v))
+	return fromHandler(raw.h.Value(v))
 }
 
-// ReadElements tells h the elements of a value that ReadRaw has told; file is the file that it
-// read.
+// ReadElements passes to h the elements of v, which ReadRaw has read from file.
 func ReadElements(file io.ReaderAt, v Value, h Handler) error {
 	r := NewReader(io.NewSectionReader(file, v.Offset, v.Size))
 	r.src.base, r.version, r.h = v.Offset, v.format.version, h
 	return r.located(r.whole(v.Key, v.format.kind))
 }
 
-// collected is the elements of a value in a form that RESTORE does not take.
+// collected gathers the elements of a value whose encoding is too new for RESTORE.
 type collected struct {
-	nothing
+	nopHandler
 	elements []Element
 	timed    bool // some of them expire
-	limit    int  // how many bytes at most
-	over     bool // there were more
+	limit    int  // how many more bytes may be gathered
+	over     bool // the limit was exceeded
 }
 
 func (c *collected) Element(e Element) error {
@@ -129,7 +128,7 @@ func (c *collected) Element(e Element) error {
 	return nil
 }
 
-// dump returns the payload in a form that it takes.
+// dump encodes the elements as a payload that RESTORE accepts.
 func (c *collected) dump(k Kind) []byte {
 	if c.timed {
 		k = TimedHash
@@ -141,11 +140,11 @@ func (c *collected) dump(k Kind) []byte {
 	})
 }
 
-// nothing is a Handler that needs no elements.
-type nothing struct{}
+// nopHandler is a Handler that ignores everything.
+type nopHandler struct{}
 
-func (nothing) Aux(_, _ []byte) error            { return nil }
-func (nothing) ResizeDB(_ int, _, _ int64) error { return nil }
-func (nothing) BeginKey(Key) error               { return nil }
-func (nothing) Element(Element) error            { return nil }
-func (nothing) EndKey() error                    { return nil }
+func (nopHandler) Aux(_, _ []byte) error            { return nil }
+func (nopHandler) ResizeDB(_ int, _, _ int64) error { return nil }
+func (nopHandler) BeginKey(Key) error               { return nil }
+func (nopHandler) Element(Element) error            { return nil }
+func (nopHandler) EndKey() error                    { return nil }

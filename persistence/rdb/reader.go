@@ -7,18 +7,18 @@ import (
 	"strconv"
 )
 
-// Handler is told what a file holds, in its order. Slices are valid until the
-// method returns. An error ends Read, which returns it as it is.
+// Handler receives the contents of a file, in order. Slices are valid until the method returns. An
+// error ends Read, which returns it as it is.
 type Handler interface {
-	// Aux tells an auxiliary field.
+	// Aux receives an auxiliary field.
 	Aux(name, value []byte) error
-	// ResizeDB tells how many keys a database has, and how many expire: hints.
+	// ResizeDB receives how many keys a database has, and how many expire. Both are only hints.
 	ResizeDB(db int, keys, expires int64) error
-	// BeginKey tells a key. Its elements follow, then EndKey.
+	// BeginKey starts a key. Its elements follow, then EndKey.
 	BeginKey(k Key) error
-	// Element tells one element of the key.
+	// Element receives one element of the key.
 	Element(e Element) error
-	// EndKey tells that the key is complete.
+	// EndKey is called when the key is complete.
 	EndKey() error
 }
 
@@ -45,14 +45,14 @@ type Element struct {
 type Reader struct {
 	src *source
 	h   Handler
-	raw *rawReader // nil: elements are told
+	raw *rawReader // set by ReadRaw only
 
 	version  int
 	db       int
 	expireMs int64 // of the next key
 	usage    Usage // of the next key
 	elements int64 // of the key at hand
-	longest  int64 // bytes of a string at most
+	longest  int64 // the longest string allowed, in bytes
 
 	name, a, b, blob, packed []byte // kept from key to key
 	digits                   [2][20]byte
@@ -64,8 +64,8 @@ func NewReader(r io.Reader) *Reader {
 	return &Reader{src: newSource(r), usage: unknownUsage(), longest: maxStringBytes}
 }
 
-// Read reads the file to its end and tells h what it holds. What is wrong with
-// the file is an *Error; then h has seen part of it, perhaps with damage.
+// Read reads the file to its end and passes its contents to h. A problem with the file is returned
+// as an *Error; h has then seen part of the file, possibly including damaged data.
 func (r *Reader) Read(h Handler) error {
 	r.h = h
 	return r.read()
@@ -112,7 +112,7 @@ type handlerError struct{ err error }
 
 func (e *handlerError) Error() string { return e.err.Error() }
 
-func told(err error) error {
+func fromHandler(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -246,7 +246,7 @@ func (r *Reader) resize() error {
 	if err != nil {
 		return err
 	}
-	return told(r.h.ResizeDB(r.db, keys, expires))
+	return fromHandler(r.h.ResizeDB(r.db, keys, expires))
 }
 
 func (r *Reader) aux() (err error) {
@@ -256,5 +256,5 @@ func (r *Reader) aux() (err error) {
 	if r.a, err = r.string(r.a); err != nil {
 		return err
 	}
-	return told(r.h.Aux(r.name, r.a))
+	return fromHandler(r.h.Aux(r.name, r.a))
 }

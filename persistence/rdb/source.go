@@ -10,7 +10,7 @@ import (
 // source reads the file through a buffer and keeps the offset and the checksum
 // of what was taken from it.
 type source struct {
-	r      io.Reader // nil: there is no more than the buffer
+	r      io.Reader // nil: buf holds the whole input
 	buf    []byte
 	pos    int   // next byte to take
 	end    int   // bytes in buf
@@ -20,13 +20,13 @@ type source struct {
 	copied copied
 }
 
-// copied is a copy of what is taken while a Reader of whole values wants one (raw.go).
+// copied records the bytes consumed between beginCopy and endCopy, for ReadRaw.
 type copied struct {
 	wanted bool
 	bytes  []byte
 	from   int  // first byte of the source's buffer that is not copied yet
 	limit  int  // how many bytes at most
-	over   bool // there were more: bytes has the beginning
+	over   bool // the limit was exceeded: bytes holds only a prefix
 }
 
 const readBufferBytes = 64 << 10
@@ -71,7 +71,7 @@ func (s *source) copyTaken() {
 	}
 }
 
-// need makes n bytes stand in the buffer; n is at most its size.
+// need fills the buffer until it has n unread bytes; n is at most the buffer's size.
 func (s *source) need(n int) error {
 	if s.end-s.pos >= n {
 		return nil
@@ -129,8 +129,8 @@ func (s *source) uint64() (uint64, error) {
 	return binary.LittleEndian.Uint64(b), nil
 }
 
-// appendBytes appends the next n bytes to dst, which grows as they come and not
-// by what n says.
+// appendBytes appends the next n bytes to dst. dst grows only as bytes arrive, since n may be
+// corrupt.
 func (s *source) appendBytes(dst []byte, n uint64) ([]byte, error) {
 	for n > 0 {
 		if err := s.need(1); err != nil {
@@ -144,8 +144,7 @@ func (s *source) appendBytes(dst []byte, n uint64) ([]byte, error) {
 	return dst, nil
 }
 
-// length reads a length; encoded tells that n is instead how a string is
-// encoded.
+// length reads a length. If encoded is true, n is a string's encoding instead.
 func (s *source) length() (n uint64, encoded bool, err error) {
 	first, err := s.byte()
 	if err != nil {

@@ -47,7 +47,7 @@ func (w *Writer) id(ms, seq uint64) {
 
 // stream reads a stream.
 func (r *Reader) stream(k Key, valueType byte) error {
-	if err := told(r.h.BeginKey(k)); err != nil {
+	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
 	s := streamReader{Reader: r, valueType: valueType}
@@ -58,7 +58,7 @@ func (r *Reader) stream(k Key, valueType byte) error {
 			head[i] = s.length()
 		}
 	}
-	s.tell(layout.StreamHead, nil, head[:]...)
+	s.emit(layout.StreamHead, nil, head[:]...)
 	s.times(head[layout.StreamNumbers-1], s.group)
 	if valueType >= typeStream4 {
 		s.skipProducers()
@@ -66,10 +66,10 @@ func (r *Reader) stream(k Key, valueType byte) error {
 	return s.err
 }
 
-// skipProducers skips what Redis 8.6 notes to find entries that producers have sent twice.
+// skipProducers skips the state with which Redis 8.6 detects duplicate entries from producers.
 func (s *streamReader) skipProducers() {
-	s.length() // how long it remembers them
-	s.length() // and how many
+	s.length() // how long ids are remembered
+	s.length() // how many ids are remembered
 	s.times(s.length(), func() {
 		s.fail(s.readText())
 		s.times(s.length(), func() {
@@ -78,12 +78,12 @@ func (s *streamReader) skipProducers() {
 			s.length()
 		})
 	})
-	s.length() // entries
-	s.length() // and those that came twice
+	s.length() // entries added
+	s.length() // duplicates detected
 }
 
-// streamReader reads the parts of a stream and tells them. After an error, which stays, it reads
-// zeros.
+// streamReader reads the parts of a stream and passes them to the Handler. After the first error it
+// reads zeros.
 type streamReader struct {
 	*Reader
 	valueType byte
@@ -101,7 +101,7 @@ func (s *streamReader) node() {
 	}
 	ms, seq := binary.BigEndian.Uint64(s.a), binary.BigEndian.Uint64(s.a[8:])
 	s.fail(s.readText())
-	s.tell(layout.StreamNode, s.a, ms, seq)
+	s.emit(layout.StreamNode, s.a, ms, seq)
 }
 
 func (s *streamReader) group() {
@@ -112,10 +112,10 @@ func (s *streamReader) group() {
 		read = s.length()
 	}
 	pending := s.length()
-	s.tell(layout.StreamGroup, s.a, ms, seq, read, pending)
+	s.emit(layout.StreamGroup, s.a, ms, seq, read, pending)
 	s.times(pending, func() {
 		ms, seq := s.id()
-		s.tell(layout.StreamPending, nil, ms, seq, s.fixed(), s.length())
+		s.emit(layout.StreamPending, nil, ms, seq, s.fixed(), s.length())
 	})
 	s.times(s.count(layout.StreamConsumers), func() { pending -= s.consumer() })
 	if s.valueType == typeStream5 && s.length() != 0 && s.err == nil {
@@ -130,13 +130,13 @@ func (s *streamReader) consumer() (owned uint64) {
 	s.fail(s.readText())
 	seen := s.fixed()
 	if s.valueType >= typeStream3 {
-		s.fixed() // when it last got something
+		s.fixed() // the consumer's active time
 	}
 	owned = s.length()
-	s.tell(layout.StreamConsumer, s.a, seen, owned)
+	s.emit(layout.StreamConsumer, s.a, seen, owned)
 	s.times(owned, func() {
 		ms, seq := s.id()
-		s.tell(layout.StreamOwned, nil, ms, seq)
+		s.emit(layout.StreamOwned, nil, ms, seq)
 	})
 	return owned
 }
@@ -154,7 +154,7 @@ func (s *streamReader) fail(err error) {
 	}
 }
 
-// readText reads text into a.
+// readText reads a string into s.a.
 func (s *streamReader) readText() (err error) {
 	if s.err == nil {
 		s.a, err = s.string(s.a)
@@ -162,10 +162,10 @@ func (s *streamReader) readText() (err error) {
 	return err
 }
 
-// count reads how many parts follow and tells it.
+// count reads how many parts follow, and emits that number as a part.
 func (s *streamReader) count(part layout.StreamPart) uint64 {
 	n := s.length()
-	s.tell(part, nil, n)
+	s.emit(part, nil, n)
 	return n
 }
 
@@ -200,11 +200,11 @@ func (s *streamReader) id() (ms, seq uint64) {
 	return binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
 }
 
-// tell tells a part.
-func (s *streamReader) tell(part layout.StreamPart, text []byte, numbers ...uint64) {
+// emit passes a part to the Handler.
+func (s *streamReader) emit(part layout.StreamPart, text []byte, numbers ...uint64) {
 	if s.err != nil {
 		return
 	}
 	b := layout.AppendPart(s.part[:0], part, numbers...)
-	s.err = s.Reader.tell(Element{A: text, B: b})
+	s.err = s.Reader.emit(Element{A: text, B: b})
 }

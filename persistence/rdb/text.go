@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// maxStringBytes is the longest string Redis can have been told to keep.
+// maxStringBytes is the longest string accepted in a file.
 const maxStringBytes = 4 << 30
 
 // maxPayloadString is the longest string in a payload. Clients send these, and a compressed string

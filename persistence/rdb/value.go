@@ -35,7 +35,7 @@ func (r *Reader) whole(k Key, valueType byte) error {
 	if r.elements == 0 {
 		return corrupt("empty %s", k.Kind)
 	}
-	return told(r.h.EndKey())
+	return fromHandler(r.h.EndKey())
 }
 
 // kindOf returns the data type that a value's type is an encoding of.
@@ -107,14 +107,14 @@ func (r *Reader) value(k Key, valueType byte) error {
 		size /= 2
 	}
 	k.Len = int64(size)
-	if err := told(r.h.BeginKey(k)); err != nil {
+	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
 	return r.walk(k.Kind, elements)
 }
 
-// unpack opens a packed collection and tells how many elements its header
-// announces, 0 if it does not.
+// unpack opens a packed collection and returns how many elements its header announces, 0 if it does
+// not.
 func unpack(valueType byte, b []byte) (p packed, size int, err error) {
 	const unknown = math.MaxUint16
 	switch valueType {
@@ -143,21 +143,21 @@ func unpack(valueType byte, b []byte) (p packed, size int, err error) {
 }
 
 func (r *Reader) stringValue(k Key) (err error) {
-	if err := told(r.h.BeginKey(k)); err != nil {
+	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
 	if r.a, err = r.string(r.a); err != nil {
 		return err
 	}
-	return r.tell(Element{A: r.a})
+	return r.emit(Element{A: r.a})
 }
 
-// plain reads a collection whose elements stand one after the other.
+// plain reads a collection whose elements are stored one after the other.
 func (r *Reader) plain(k Key, valueType byte) (err error) {
 	if k.Len, err = r.src.count(); err != nil {
 		return err
 	}
-	if err := told(r.h.BeginKey(k)); err != nil {
+	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
 	for range k.Len {
@@ -183,22 +183,23 @@ func (r *Reader) plain(k Key, valueType byte) (err error) {
 		if err != nil {
 			return err
 		}
-		if err := r.tell(e); err != nil {
+		if err := r.emit(e); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// hashMeta reads a hash of which fields expire, as Redis has it since 7.4. It begins with when the
-// first of them does. The fields of the larger form then tell how much later they expire, plus one,
-// 0 for never; those of a listpack tell the time itself, as a third element.
+// hashMeta reads a hash with expiring fields in the format of Redis 7.4, which begins with the
+// earliest expiry time. In the hash table encoding each field has its offset from that time plus
+// one, or 0 if it does not expire. In a listpack each field has its absolute time as a third
+// element.
 func (r *Reader) hashMeta(k Key, valueType byte) error {
 	first, err := r.src.uint64()
 	if err != nil {
 		return err
 	}
-	if err := told(r.h.BeginKey(k)); err != nil {
+	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
 	if valueType == typeHashPackMeta {
@@ -221,7 +222,7 @@ func (r *Reader) hashMeta(k Key, valueType byte) error {
 			return err
 		}
 		e.A, e.B = r.a, r.b
-		if err := r.tell(e); err != nil {
+		if err := r.emit(e); err != nil {
 			return err
 		}
 	}
@@ -251,7 +252,7 @@ func (r *Reader) packedMeta() (err error) {
 		if err != nil {
 			return err
 		}
-		if err := r.tell(e); err != nil {
+		if err := r.emit(e); err != nil {
 			return err
 		}
 	}
@@ -288,7 +289,7 @@ func (r *Reader) quicklist(k Key, second bool) error {
 	if err != nil {
 		return err
 	}
-	if err := told(r.h.BeginKey(k)); err != nil {
+	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
 	for range nodes {
@@ -317,7 +318,7 @@ func (r *Reader) node(second bool) (err error) {
 		}
 		return r.walk(List, z)
 	case container == nodePlain:
-		return r.tell(Element{A: r.blob})
+		return r.emit(Element{A: r.blob})
 	case container == nodePacked:
 		l, err := newListpack(r.blob)
 		if err != nil {
@@ -328,21 +329,20 @@ func (r *Reader) node(second bool) (err error) {
 	return corrupt("list node of type %d", container)
 }
 
-// walk tells the elements of a packed collection.
+// walk passes the elements of a packed collection to the Handler.
 func (r *Reader) walk(kind Kind, p packed) error {
 	for {
 		e, ok, err := r.packedElement(kind, p)
 		if err != nil || !ok {
 			return err
 		}
-		if err := r.tell(e); err != nil {
+		if err := r.emit(e); err != nil {
 			return err
 		}
 	}
 }
 
-// packedElement reads one element, of which a hash and a sorted set have two
-// parts.
+// packedElement reads one element: two packed entries for a hash or a sorted set, otherwise one.
 func (r *Reader) packedElement(kind Kind, p packed) (e Element, ok bool, err error) {
 	e.A, ok, err = p.next(r.digits[0][:0])
 	if err != nil || !ok || kind == List || kind == Set {
@@ -362,15 +362,15 @@ func (r *Reader) packedElement(kind Kind, p packed) (e Element, ok bool, err err
 	return e, true, err
 }
 
-func (r *Reader) tell(e Element) error {
+func (r *Reader) emit(e Element) error {
 	r.elements++
-	return told(r.h.Element(e))
+	return fromHandler(r.h.Element(e))
 }
 
 // maxKeptBytes is the largest buffer kept from one key to the next.
 const maxKeptBytes = 1 << 20
 
-// shrink gives back what a large key needed.
+// shrink releases buffers that have grown beyond maxKeptBytes.
 func (r *Reader) shrink() {
 	for _, b := range []*[]byte{&r.name, &r.a, &r.b, &r.blob, &r.packed} {
 		if cap(*b) > maxKeptBytes {

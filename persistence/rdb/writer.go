@@ -20,7 +20,7 @@ type Writer struct {
 	crc  uint64
 	n    int64 // bytes handed to w
 	kind Kind  // of the present key
-	left int64 // of its elements that must still follow
+	left int64 // elements of the present key that must still follow
 	err  error
 }
 
@@ -36,7 +36,7 @@ func newWriter(w io.Writer, buffer int) *Writer {
 	return &Writer{w: w, buf: make([]byte, 0, buffer)}
 }
 
-// Header begins the file. One with a TimedHash in it has VersionValkey.
+// Header begins the file. version must be VersionValkey if the file will contain a TimedHash.
 func (w *Writer) Header(version int) {
 	magic := magicRedis
 	if version >= VersionValkey {
@@ -58,7 +58,7 @@ func (w *Writer) SelectDB(n int) {
 	w.length(uint64(n))
 }
 
-// ResizeDB tells how many keys there are, and how many of them expire.
+// ResizeDB writes how many keys there are, and how many of them expire.
 func (w *Writer) ResizeDB(keys, expires int) {
 	w.op(opResizeDB)
 	w.length(uint64(keys))
@@ -102,8 +102,7 @@ func (w *Writer) Footer() error {
 	return w.err
 }
 
-// Err returns the first error so far. One who writes a large file may ask now
-// and then, to stop early.
+// Err returns the first error so far, so that the caller can stop writing a large file early.
 func (w *Writer) Err() error { return w.err }
 
 // Written returns how many bytes the underlying writer was given.
@@ -122,7 +121,7 @@ func (w *Writer) begin(k Kind, key []byte, n int, named bool) {
 	if named {
 		w.string(key)
 	}
-	if k != String && k != Stream { // a stream's parts tell their numbers themselves
+	if k != String && k != Stream { // a stream's parts include their own counts
 		w.length(uint64(n))
 	}
 	w.kind, w.left = k, int64(n)

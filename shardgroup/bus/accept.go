@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// acceptLoop takes connections until the bus closes. Beyond maxHandshakes of
-// them that have not said who they are, the quietest is closed.
+// acceptLoop accepts connections until the bus closes. If more than maxHandshakes are in their
+// handshake, the oldest of them is closed.
 func (b *Bus) acceptLoop() {
 	for {
 		conn, err := b.listener.Accept()
@@ -36,7 +36,7 @@ func (b *Bus) acceptLoop() {
 	}
 }
 
-// pause waits, but not longer than the bus lives.
+// pause waits for d, or until the bus closes.
 func (b *Bus) pause(d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -48,7 +48,7 @@ func (b *Bus) pause(d time.Duration) {
 
 // serve makes the handshake of an incoming connection and passes it on.
 func (b *Bus) serve(conn net.Conn, place *limitedConn) {
-	l, h, self, err := b.meet(conn)
+	l, h, self, err := b.acceptHandshake(conn)
 	if !b.handshakes.remove(place) && err == nil {
 		_ = l.Close()
 		err = errCrowded
@@ -82,16 +82,16 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 	b.mu.Lock()
 	layer := b.layers[h.channel]
 	b.mu.Unlock()
-	// the layer may be a later one, of what this node has become during the handshake
+	// If this node's identity changed during the handshake, the layer may belong to the new one.
 	if layer == nil || b.deps.Self() != self || !layer.deliver(l) {
 		_ = l.Close()
 	}
 }
 
-// errCrowded ends a connection that was closed during its handshake, since others came.
+// errCrowded means that a connection was closed during its handshake to make room for newer ones.
 var errCrowded = errors.New("too many connections that have not said who they are")
 
-// serveStranger answers the calls of a stranger until it ends, or others need its place.
+// serveStranger answers a stranger's calls until the connection ends or strangerConns closes it.
 func (b *Bus) serveStranger(l *link, h *preamble, self Identity) {
 	place := b.strangerConns.add(l)
 	if place == nil {
@@ -104,8 +104,8 @@ func (b *Bus) serveStranger(l *link, h *preamble, self Identity) {
 	c.run()
 }
 
-// meet makes the handshake of an incoming connection.
-func (b *Bus) meet(conn net.Conn) (*link, *preamble, Identity, error) {
+// acceptHandshake runs the handshake of an incoming connection.
+func (b *Bus) acceptHandshake(conn net.Conn) (*link, *preamble, Identity, error) {
 	l, err := b.adopt(conn, Link{Addr: conn.RemoteAddr().String(), Since: time.Now()})
 	if err != nil {
 		return nil, nil, Identity{}, err
@@ -122,7 +122,7 @@ func (b *Bus) meet(conn net.Conn) (*link, *preamble, Identity, error) {
 		return nil, nil, Identity{}, err
 	}
 	_ = conn.SetDeadline(time.Time{})
-	b.introduce(l, h.from, h.channel)
+	b.setPeer(l, h.from, h.channel)
 	return l, h, self, nil
 }
 

@@ -13,7 +13,7 @@ import (
 // Limits of a bus.
 const (
 	maxLinks      = 8192 // connections
-	maxHandshakes = 512  // incoming connections that have not said who they are
+	maxHandshakes = 512  // incoming connections in their handshake
 	maxStrangers  = 128  // connections of strangers after their handshake
 	maxOpenCalls  = 256  // handlers that run for strangers, on all of their connections
 	acceptPause   = 20 * time.Millisecond
@@ -30,7 +30,7 @@ type Bus struct {
 	strangerConns *connLimit     // connections of strangers
 	openRuns      chan struct{}  // a token for each handler that runs for a stranger
 	notices       *notices
-	absences      *notices // of calls for a member that is not here, which come with each heartbeat
+	absences      *notices // logs dials for an absent member; they recur every heartbeat
 	callers       *callers
 
 	mu      sync.Mutex // guards the rest; held for moments only
@@ -46,12 +46,12 @@ type method struct {
 	access  access
 }
 
-// access is who a caller has proved to be, and whom a method serves: it serves
-// those before it in this list too.
+// access is a level of trust, highest first: the level that a caller has proved, or the lowest
+// level that a method accepts.
 type access byte
 
 const (
-	accessMember    access = iota // named us, and Admit knows it
+	accessMember    access = iota // has the key, named this node, and passed Admit
 	accessReturning               // has the cluster's key
 	accessStranger                // has the password
 )
@@ -126,7 +126,7 @@ func (b *Bus) Close() error {
 	return err
 }
 
-// spawn runs f as a goroutine that Close waits for; after Close it does not.
+// spawn runs f in a goroutine that Close waits for. After Close it returns false without running f.
 func (b *Bus) spawn(f func()) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -137,7 +137,8 @@ func (b *Bus) spawn(f func()) bool {
 	return true
 }
 
-// secret is what a caller has to prove, and we to it.
+// secret returns the secret that both ends must prove: the password for strangers, otherwise the
+// cluster's key.
 func (b *Bus) secret(a access) string {
 	secret := b.deps.Key
 	if a == accessStranger {
@@ -164,9 +165,8 @@ func (b *Bus) HandleOpen(name string, h Handler) {
 	b.register(name, method{handler: h, access: accessStranger})
 }
 
-// HandleReturning registers the handler of a method for members and for
-// whoever else has the cluster's key: a member that was away, whose name or
-// address the others do not know yet.
+// HandleReturning registers the handler of a method for members and for any other caller with the
+// cluster's key: a member that was away, whose name or address the others do not know yet.
 func (b *Bus) HandleReturning(name string, h Handler) {
 	b.register(name, method{handler: h, access: accessReturning})
 }

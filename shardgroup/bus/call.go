@@ -20,19 +20,20 @@ type callers struct {
 	bus *Bus
 
 	mu     sync.Mutex // guards routes; not held while dialing
-	routes map[route]*line
+	routes map[route]*routeConn
 }
 
-// line is the place of one connection; whoever holds its turn dials.
-type line struct {
-	turn chan struct{}
+// routeConn holds the current connection of a route. A goroutine must put a token into dialLock
+// before it dials.
+type routeConn struct {
+	dialLock chan struct{}
 
 	mu      sync.Mutex // guards current
 	current *caller
 }
 
 func newCallers(b *Bus) *callers {
-	return &callers{bus: b, routes: make(map[route]*line)}
+	return &callers{bus: b, routes: make(map[route]*routeConn)}
 }
 
 // Call runs a method on a member: exactly that node in that incarnation. If
@@ -49,7 +50,7 @@ func (b *Bus) Call(ctx context.Context, serverID, name string, body []byte) ([]b
 	return c.call(ctx, name, body)
 }
 
-// CallAddr runs an open method on whoever listens at addr.
+// CallAddr runs a method of HandleOpen on the node that listens at addr.
 func (b *Bus) CallAddr(ctx context.Context, addr, name string, body []byte) ([]byte, error) {
 	if len(body) > maxOpenBody {
 		return nil, notSent(ErrTooLarge)
@@ -57,8 +58,8 @@ func (b *Bus) CallAddr(ctx context.Context, addr, name string, body []byte) ([]b
 	return b.callOnce(ctx, addr, flagStranger, name, body)
 }
 
-// CallMember runs a method of HandleReturning on the member of our cluster that
-// listens at addr, whoever it is.
+// CallMember runs a method of HandleReturning on the member of our cluster that listens at addr,
+// whatever its id.
 func (b *Bus) CallMember(ctx context.Context, addr, name string, body []byte) ([]byte, error) {
 	if len(body) > MaxBody {
 		return nil, notSent(ErrTooLarge)
@@ -86,84 +87,84 @@ func (b *Bus) callOnce(
 
 // get returns a live connection for a route, dialing if there is none.
 func (cs *callers) get(ctx context.Context, r route) (*caller, error) {
-	if c := cs.line(r).live(); c != nil {
+	if c := cs.routeConn(r).live(); c != nil {
 		return c, nil
 	}
-	ln, err := cs.claim(ctx, r)
+	rc, err := cs.claim(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { <-ln.turn }()
-	if c := ln.live(); c != nil {
+	defer func() { <-rc.dialLock }()
+	if c := rc.live(); c != nil {
 		return c, nil
 	}
 	self := cs.bus.deps.Self()
 	conn, err := cs.bus.dial(ctx, r.serverID, Channel{Kind: KindRPC})
 	if err != nil {
-		cs.drop(r, ln)
+		cs.drop(r, rc)
 		return nil, err
 	}
 	c, err := newCaller(cs.bus, conn, self)
 	if err != nil {
 		return nil, err
 	}
-	ln.replace(c)
+	rc.replace(c)
 	return c, nil
 }
 
-// claim takes the turn of a route's line. One that was dropped meanwhile is not used any more:
-// nobody would find the connection.
-func (cs *callers) claim(ctx context.Context, r route) (*line, error) {
+// claim returns a route's routeConn with its dialLock held. It starts over if the routeConn was
+// dropped while it waited, since later calls would not find a connection stored there.
+func (cs *callers) claim(ctx context.Context, r route) (*routeConn, error) {
 	for {
-		ln := cs.line(r)
+		rc := cs.routeConn(r)
 		select {
-		case ln.turn <- struct{}{}:
+		case rc.dialLock <- struct{}{}:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		if cs.line(r) == ln {
-			return ln, nil
+		if cs.routeConn(r) == rc {
+			return rc, nil
 		}
-		<-ln.turn
+		<-rc.dialLock
 	}
 }
 
-func (cs *callers) line(r route) *line {
+func (cs *callers) routeConn(r route) *routeConn {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	ln := cs.routes[r]
-	if ln == nil {
-		ln = &line{turn: make(chan struct{}, 1)}
-		cs.routes[r] = ln
+	rc := cs.routes[r]
+	if rc == nil {
+		rc = &routeConn{dialLock: make(chan struct{}, 1)}
+		cs.routes[r] = rc
 	}
-	return ln
+	return rc
 }
 
-// drop forgets a line that could not be connected, so that the names of
-// departed nodes do not gather. The caller has its turn.
-func (cs *callers) drop(r route, ln *line) {
+// drop forgets a route whose dial failed, so that routes to departed nodes do not accumulate. The
+// caller holds the dialLock.
+func (cs *callers) drop(r route, rc *routeConn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.routes[r] == ln {
+	if cs.routes[r] == rc {
 		delete(cs.routes, r)
 	}
 }
 
-func (ln *line) live() *caller {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	if ln.current != nil && ln.current.usable() {
-		return ln.current
+func (rc *routeConn) live() *caller {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if rc.current != nil && rc.current.usable() {
+		return rc.current
 	}
 	return nil
 }
 
-// replace ends the line's old connection: nobody may use it any more.
-func (ln *line) replace(c *caller) {
-	ln.mu.Lock()
-	old := ln.current
-	ln.current = c
-	ln.mu.Unlock()
+// replace makes c the route's connection, and closes the previous one.
+func (rc *routeConn) replace(c *caller) {
+	rc.mu.Lock()
+	old := rc.current
+	rc.current = c
+	rc.mu.Unlock()
 	if old != nil {
 		old.end()
 	}

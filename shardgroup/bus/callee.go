@@ -16,7 +16,7 @@ import (
 const (
 	maxCallsPerLink     = 256             // handlers that run for a member
 	maxOpenCallsPerLink = 4               // handlers that run for a stranger
-	openIdleLimit       = 5 * time.Second // between frames of a stranger, who pings while he waits
+	openIdleLimit       = 5 * time.Second // between a stranger's frames; waiting calls send pings
 )
 
 // callee answers the calls of one incoming connection.
@@ -24,13 +24,13 @@ type callee struct {
 	bus    *Bus
 	conn   *link
 	out    *frameWriter
-	self   Identity // what we were when the connection was accepted
+	self   Identity // this node's identity when the connection was accepted
 	from   Identity
 	access access
 	open   bool // a stranger's connection
-	// accepted is when its clock began.
+	// accepted is the zero point of the clock that pongs report (late.go).
 	accepted time.Time
-	// place is an open connection's place among the strangers.
+	// place is the connection's entry in Bus.strangerConns, if the caller is a stranger.
 	place *limitedConn
 
 	mu      sync.Mutex                    // guards running
@@ -72,7 +72,7 @@ func (c *callee) run() {
 	}
 }
 
-// next reads a frame. A stranger has to be short, and not too slow.
+// next reads a frame. A stranger's frames have a lower size limit and a read deadline.
 func (c *callee) next(in io.Reader) (frame, error) {
 	if !c.open {
 		return readFrame(in, MaxBody)
@@ -137,8 +137,9 @@ func (c *callee) permitted(r *request) (method, error) {
 	return m, nil
 }
 
-// admitOpenCall decides about one call of a stranger, who may have held his connection since before
-// the password was set. That is looked at last: AdmitOpenCall trusts whoever has proved it.
+// admitOpenCall checks one call of a stranger, whose connection may be older than the current
+// password. AdmitOpenCall assumes that the caller has proved the current password. So the password
+// is compared afterwards, which also catches a change while AdmitOpenCall runs.
 func (c *callee) admitOpenCall(method string) (err error) {
 	if c.bus.deps.AdmitOpenCall != nil {
 		err = c.bus.deps.AdmitOpenCall(c.conn.RemoteAddr(), method)
@@ -205,8 +206,8 @@ func (c *callee) finish(id uint64) {
 	}
 }
 
-// cancel tells a handler that nobody waits for it any more. It counts until it
-// has returned, or else requests that are cancelled at once would be unlimited.
+// cancel cancels a handler's context. The handler counts against the limits until it returns;
+// otherwise a caller could start any number of handlers by cancelling each request at once.
 func (c *callee) cancel(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

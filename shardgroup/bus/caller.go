@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A waiting call sends a ping every pingEvery. Whoever waits gives the
-// connection up when the peer has owed one for deadAfter.
+// A waiting call sends a ping every pingEvery. It closes the connection if the peer has sent
+// nothing for deadAfter since a request or a ping.
 const (
 	pingEvery = time.Second
 	deadAfter = 3 * time.Second
@@ -22,8 +22,8 @@ type caller struct {
 	bus   *Bus
 	conn  *link
 	out   *frameWriter
-	self  Identity     // what we were when the connection was made
-	asked atomic.Int64 // when the peer was asked for something, in ns since born; 0: it has answered
+	self  Identity     // this node's identity when the connection was made
+	asked atomic.Int64 // since when a reply is due, in ns after born; 0: none is due
 	born  time.Time
 	ended chan struct{} // closed when the connection is of no more use
 	clock *peerClock
@@ -66,7 +66,7 @@ func (c *caller) read() {
 		delete(c.waiting, f.id)
 		c.mu.Unlock()
 		if ch != nil {
-			ch <- f // has room for it
+			ch <- f // buffered: never blocks
 		}
 	}
 }
@@ -100,8 +100,8 @@ func (c *caller) call(ctx context.Context, name string, body []byte) ([]byte, er
 	}
 }
 
-// once sends a request, and waits for its answer. ErrTooLate though there is time left: what we
-// know of the peer's clock is wrong.
+// once sends a request and waits for its answer. If it returns ErrTooLate before the deadline, our
+// estimate of the peer's clock is wrong.
 func (c *caller) once(ctx context.Context, name string, body []byte) ([]byte, error) {
 	id, answer, err := c.register()
 	if err != nil {
@@ -119,12 +119,12 @@ func (c *caller) once(ctx context.Context, name string, body []byte) ([]byte, er
 		}
 		return nil, notSent(err)
 	}
-	c.ask()
+	c.expectReply()
 	f, err := c.await(ctx, id, answer)
 	if err != nil {
 		return nil, err
 	}
-	c.asked.Store(0) // the answer may have come before ask
+	c.asked.Store(0) // the answer may have come before expectReply
 	return f.result()
 }
 
@@ -156,7 +156,7 @@ func (c *caller) await(ctx context.Context, id uint64, answer chan frame) (frame
 			return f, nil
 		case <-c.ended:
 			select {
-			case f := <-answer: // it came before the end
+			case f := <-answer: // the answer arrived before the connection ended
 				return f, nil
 			default:
 				return frame{}, ErrConnectionLost
@@ -173,32 +173,32 @@ func (c *caller) await(ctx context.Context, id uint64, answer chan frame) (frame
 				c.end()
 				return frame{}, ErrConnectionLost
 			}
-			c.ask()
+			c.expectReply()
 			c.bus.spawn(func() { c.out.try(frame{kind: framePing}) })
 			tick.Reset(pingEvery)
 		}
 	}
 }
 
-// cancel tells the peer that nobody waits for an answer any more, and asks for a sign of life in
-// its place.
+// cancel tells the peer that a call was abandoned. It also sends a ping, so that a live peer
+// replies even if the handler does not return.
 func (c *caller) cancel(id uint64) {
 	if _, err := c.out.write(c.bus.ctx, frame{kind: frameCancel, id: id}); err == nil {
 		c.out.try(frame{kind: framePing})
 	}
 }
 
-// ask notes that the peer has to answer something from now on, if it had not before.
-func (c *caller) ask() { c.asked.CompareAndSwap(0, int64(max(time.Since(c.born), 1))) }
+// expectReply starts measuring the peer's silence, unless a reply is already due.
+func (c *caller) expectReply() { c.asked.CompareAndSwap(0, int64(max(time.Since(c.born), 1))) }
 
-// silent tells whether the peer has owed one for too long. Calls that wait for a shorter time see
-// that together.
+// silent reports whether a reply has been due for deadAfter. The time is kept per connection, so a
+// series of calls with shorter time-outs also detects a dead peer.
 func (c *caller) silent() bool {
 	asked := c.asked.Load()
 	return asked != 0 && time.Since(c.born)-time.Duration(asked) >= deadAfter
 }
 
-// result is what an answer means to the caller.
+// result converts an answer frame to the return values of Call.
 func (f frame) result() ([]byte, error) {
 	if f.kind == frameResponse {
 		return f.payload, nil

@@ -8,8 +8,8 @@ import (
 
 // connLimit bounds the number of connections that are not known to be a member's: of callers in
 // their handshake, and of strangers after it. When there are too many, the one that has been quiet
-// for the longest time is closed. A peer needs a few round trips only, so somebody who merely holds
-// connections open cannot keep peers out, however many they are.
+// for the longest time is closed. A peer needs a few round trips only, so an attacker who merely
+// holds connections open cannot keep peers out, however many it holds.
 type connLimit struct {
 	max int
 
@@ -21,17 +21,17 @@ type connLimit struct {
 // limitedConn is a connection that a connLimit counts.
 type limitedConn struct {
 	conn net.Conn
-	at   *list.Element // in order, nil once the connLimit has closed the connection
+	at   *list.Element // its element of connLimit.order; nil once the connLimit has closed it
 }
 
-// closingFactor is how many times max connections there may be with those that were closed and
-// whose goroutines have yet to end: it bounds goroutines however slowly they end.
+// closingFactor times max bounds all counted connections, including closed ones whose goroutines
+// have not ended yet. So the number of goroutines is bounded however slowly they end.
 const closingFactor = 2
 
 func newConnLimit(most int) *connLimit { return &connLimit{max: most, order: list.New()} }
 
-// add counts a connection, and closes another one if there are too many. nil: too many goroutines
-// of closed ones have not ended yet.
+// add counts a connection, and closes the quietest one if there are too many. It returns nil if the
+// limit of closingFactor is reached.
 func (l *connLimit) add(conn net.Conn) *limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -49,7 +49,7 @@ func (l *connLimit) add(conn net.Conn) *limitedConn {
 	return c
 }
 
-// used notes that a connection is not quiet.
+// used records activity on a connection.
 func (l *connLimit) used(c *limitedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -58,8 +58,7 @@ func (l *connLimit) used(c *limitedConn) {
 	}
 }
 
-// remove ends the counting of a connection. It returns false if the connection had been closed
-// here.
+// remove stops counting a connection. It returns false if add has closed the connection.
 func (l *connLimit) remove(c *limitedConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// dialLimit bounds a dial with its handshake, whatever the caller's patience.
+// dialLimit bounds a dial with its handshake, whatever the caller's deadline.
 const dialLimit = 2 * handshakeLimit
 
 // dial connects to a member for a channel.
@@ -44,7 +44,7 @@ func (b *Bus) connect(ctx context.Context, addr string, h *preamble) (*link, err
 		_ = l.Close()
 		return nil, fmt.Errorf("bus: %s: %w", addr, err)
 	}
-	b.introduce(l, peer, h.channel)
+	b.setPeer(l, peer, h.channel)
 	return l, nil
 }
 

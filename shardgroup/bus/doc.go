@@ -12,7 +12,7 @@
 // Invariants:
 //   - A connection reaches a layer or a handler only if both ends named the same cluster and proved
 //     that they have its key, the caller named exactly this node and this incarnation, and Admit
-//     agreed. There are two exceptions. Whoever has the key and knows no more than an address
+//     agreed. There are two exceptions. A caller that has the key but knows only an address
 //     (CallMember) reaches the methods of HandleReturning too. A stranger (CallAddr) proves the
 //     password instead, and reaches the methods of HandleOpen and nothing else.
 //   - With a secret, be it the key or the password, nothing is answered before the caller has
@@ -24,7 +24,7 @@
 //     that open, unless it is a *RemoteError, which is the handler's own answer.
 //   - A handler does not begin after the deadline of its caller (late.go).
 //   - Everything read from a peer is bounded before it is read.
-//   - What strangers may hold, in their handshake and after it, is bounded, and none of them keeps
-//     a place that somebody else needs (connLimit).
+//   - Connections in their handshake and those of strangers are limited in number, and idle ones
+//     are closed to make room for new ones (connLimit).
 //   - Close returns when no goroutine of the bus is left.
 package bus

@@ -48,13 +48,13 @@ var (
 // AuthError is the ErrAuth of one handshake, with the reason as this end sees it.
 type AuthError struct {
 	Reason   string
-	Password bool // was to be proved, and not the cluster's key
+	Password bool // the secret in question was the password, not the cluster's key
 }
 
 func (e *AuthError) Error() string { return ErrAuth.Error() + ": " + e.Reason }
 func (e *AuthError) Unwrap() error { return ErrAuth }
 
-// authError words a reason: format has a place for what was to be proved.
+// authError returns an AuthError. format has one %s, for the name of the secret.
 func authError(h *preamble, format string) error {
 	return &AuthError{Reason: fmt.Sprintf(format, h.secretName()), Password: h.stranger()}
 }
@@ -99,8 +99,8 @@ func (r *Refusal) Is(target error) bool {
 	return false
 }
 
-// refuse makes the refusal of the sentinel that err is or wraps; what is no
-// sentinel of ours is Admit's own reason.
+// refuse converts err to a Refusal with the code of the sentinel that it wraps. Any other error,
+// such as one from Admit, gets the code "denied".
 func refuse(err error) *Refusal {
 	for _, known := range refusals() {
 		if errors.Is(err, known.err) {

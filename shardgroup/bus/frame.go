@@ -18,19 +18,18 @@ import (
 // 0 = no limit), the method (string) and the body; of an error or refusal the
 // code and the message (strings, the message truncated); of a response the body.
 //
-// The payload of a pong is the callee's clock: the nanoseconds since it accepted
-// the connection (8). Older builds send empty pongs, and know no timed requests.
-// The payload of a timed request is that of a request, after the moment, by the
-// callee's clock, at which the caller gives up (8).
+// The payload of a pong is the callee's clock: the nanoseconds since it accepted the connection
+// (8). Older builds send empty pongs, and know no timed requests. The payload of a timed request is
+// the caller's deadline on the callee's clock (8), followed by the payload of a request.
 const (
 	frameRequest  byte = 1
 	frameResponse byte = 2
-	frameError    byte = 3 // the handler's own
+	frameError    byte = 3 // the handler returned an error
 	frameRefusal  byte = 4 // the handler did not run
 	frameCancel   byte = 5 // the caller does not wait any more
 	framePing     byte = 6
 	framePong     byte = 7
-	frameTimed    byte = 8 // a request that does not begin late
+	frameTimed    byte = 8 // a request with a deadline (late.go)
 )
 
 // Limits of a frame.
@@ -41,8 +40,8 @@ const (
 	frameRoom   = 1024     // bytes around a body: kind, id, method, code, message
 	frameHead   = 4 + 1 + 8
 	readStep    = 64 << 10         // bytes allocated before they have arrived
-	writeLimit  = 10 * time.Second // for one frame
-	writeFloor  = time.Second      // for one frame of a call in a hurry
+	writeLimit  = 10 * time.Second // the longest time allowed for writing a frame
+	writeFloor  = time.Second      // the shortest, even if the call's deadline is nearer
 )
 
 type frame struct {
@@ -58,7 +57,7 @@ type request struct {
 	body    []byte
 }
 
-// encode appends the request to what stands before it in the payload.
+// encode appends the encoded request to head.
 func (r *request) encode(head []byte) []byte {
 	ms := uint32(min(r.timeout.Milliseconds(), 1<<31))
 	if r.timeout > 0 {
@@ -120,12 +119,12 @@ func readFrame(r io.Reader, limit int) (frame, error) {
 // frameWriter writes whole frames of several goroutines to one connection.
 type frameWriter struct {
 	conn *link
-	turn chan struct{} // holds a token while nobody writes
+	lock chan struct{} // the write lock: holds a token while it is free
 }
 
 func newFrameWriter(conn *link) *frameWriter {
-	w := &frameWriter{conn: conn, turn: make(chan struct{}, 1)}
-	w.turn <- struct{}{}
+	w := &frameWriter{conn: conn, lock: make(chan struct{}, 1)}
+	w.lock <- struct{}{}
 	return w
 }
 
@@ -133,7 +132,7 @@ func newFrameWriter(conn *link) *frameWriter {
 // of it; after an error the connection is closed, since it may have got a part.
 func (w *frameWriter) write(ctx context.Context, f frame) (whole bool, err error) {
 	select {
-	case <-w.turn:
+	case <-w.lock:
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
@@ -144,10 +143,10 @@ func (w *frameWriter) write(ctx context.Context, f frame) (whole bool, err error
 	return w.send(f, deadline)
 }
 
-// try sends a small frame unless somebody else is writing.
+// try sends a small frame unless another goroutine is writing.
 func (w *frameWriter) try(f frame) {
 	select {
-	case <-w.turn:
+	case <-w.lock:
 		_, _ = w.send(f, time.Now().Add(writeFloor))
 	default:
 	}
@@ -156,9 +155,9 @@ func (w *frameWriter) try(f frame) {
 // copiedBytes is how much of a payload is copied, so that it is written together with its head.
 const copiedBytes = 4 << 10
 
-// send writes a frame and gives the turn back.
+// send writes a frame and releases the write lock.
 func (w *frameWriter) send(f frame, deadline time.Time) (whole bool, err error) {
-	defer func() { w.turn <- struct{}{} }()
+	defer func() { w.lock <- struct{}{} }()
 	copied := min(len(f.payload), copiedBytes)
 	b := make([]byte, 0, frameHead+copied)
 	b = binary.BigEndian.AppendUint32(b, uint32(frameHead-4+len(f.payload)))

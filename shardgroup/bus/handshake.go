@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// handshakeLimit bounds a handshake on either side, and so the time a silent
-// or half-open connection is kept before it said who it is.
+// handshakeLimit bounds a handshake on either side, and so the time a silent or half-open
+// connection is kept without being identified.
 const handshakeLimit = 3 * time.Second
 
 // maxReason bounds the text of a refusal, in bytes.
 const maxReason = 512
 
-// The two directions prove different things, so that neither proof can be
-// sent back as the other.
+// Caller and callee use different labels in their proofs, so that neither proof can be replayed as
+// the other.
 const (
 	labelCaller = "redoubt bus 3 caller"
 	labelCallee = "redoubt bus 3 callee"
@@ -35,7 +35,7 @@ func mac(secret, label string, parts ...[]byte) []byte {
 	return h.Sum(nil)
 }
 
-// greet is the caller's side: it returns the identity of the callee.
+// greet runs the caller's side of the handshake, and returns the identity of the callee.
 func greet(conn *link, h *preamble, secret string) (Identity, error) {
 	if _, err := rand.Read(h.nonce[:]); err != nil {
 		return Identity{}, err
@@ -82,7 +82,7 @@ func greet(conn *link, h *preamble, secret string) (Identity, error) {
 	return v.self, err
 }
 
-// check turns a refusal into an error, and an acceptance by someone else too.
+// check returns an error if the verdict is a refusal, or if the callee is not the intended one.
 func (v *verdict) check(h *preamble) error {
 	switch {
 	case v.code != "":
@@ -101,11 +101,12 @@ func (v *verdict) check(h *preamble) error {
 	return nil
 }
 
-// errSilent is no fault: health checks, and nodes that look for their own address, only connect.
+// errSilent means that the caller closed the connection without sending a preamble. It is not
+// logged: health checks do that, and so do nodes that look for their own address.
 var errSilent = errors.New("the caller left without a word")
 
-// receive is the callee's side: it reads a preamble, lets judge decide, and
-// answers. It returns nil only if the connection is accepted.
+// receive runs the callee's side of the handshake: it reads a preamble, lets judge decide, and
+// answers. The error is nil only if the connection is accepted.
 func receive(
 	conn *link, self Identity, secretOf func(access) string, judge func(*preamble) error,
 ) (*preamble, error) {

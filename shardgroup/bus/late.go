@@ -8,26 +8,26 @@ import (
 	"time"
 )
 
-// A request can hang in a broken connection, or wait for a process that is stopped, and arrive when
-// its caller has given up and somebody has done something else. It must not begin then: what it
-// asks for may be a change of the map that undoes a newer one.
+// A request can be delayed by a broken connection or a stopped process, and arrive after its caller
+// has given up. Its handler must not start then: the request may be a change of the map that would
+// undo a newer change.
 //
 // So a request carries its deadline in the callee's clock, which is the time since the callee
 // accepted the connection. Each pong carries a reading of that clock. The caller treats it as taken
 // when the pong arrived. The converted deadline is therefore early by the pong's travel time, and
-// never late. The first pong comes with the connection. A clock seen long ago may have drifted:
-// before a call the caller then asks again, which costs a round trip now and then. It also does so
-// if a pong was slow, and the callee therefore refuses requests that are in time.
+// never late. The first pong comes with the connection. Clocks drift, so if the reading is older
+// than clockAge the caller pings before the call, which costs a round trip. It also pings again if
+// the callee refuses a request before its deadline, which happens after a slow pong.
 
-// clockAge is for how long a pong tells the peer's time.
+// clockAge is how long a reading of the peer's clock stays valid.
 const clockAge = 10 * time.Second
 
 // peerClock is the callee's clock as its last pong showed it.
 type peerClock struct {
 	mu    sync.Mutex // guards the rest
 	shown time.Duration
-	at    time.Time  // when it was shown; zero: never
-	none  bool       // the peer is of a build that shows no clock
+	at    time.Time  // when the pong arrived; zero: no valid reading
+	none  bool       // the peer runs an older build, whose pongs are empty
 	next  chan frame // closed when the next pong has come
 }
 
@@ -44,22 +44,21 @@ func (p *peerClock) set(pong []byte) {
 	p.next = make(chan frame)
 }
 
-// forget has the peer asked before the next call.
+// forget invalidates the reading, so that the next call with a deadline pings first.
 func (p *peerClock) forget() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.at = time.Time{}
 }
 
-// old tells whether the peer has to be asked for its clock, and returns what is closed when it
-// answers.
+// old reports whether a new reading is needed, and returns a channel that the next pong closes.
 func (p *peerClock) old() (old bool, next chan frame) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.at.IsZero() || time.Since(p.at) > clockAge, p.next
 }
 
-// when is a moment of ours by the peer's clock, if it has one.
+// when converts a local time to the peer's clock. It returns false if the peer reports no clock.
 func (p *peerClock) when(t time.Time) (time.Duration, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,7 +83,7 @@ func (c *caller) timed(ctx context.Context, id uint64, r *request) (frame, error
 	return frame{kind: frameTimed, id: id, payload: r.encode(moment)}, nil
 }
 
-// askClock asks the peer for its clock, if what is known of it is old, and waits for it.
+// askClock pings the peer and waits for the pong, if the last reading of its clock is too old.
 func (c *caller) askClock(ctx context.Context) error {
 	old, pong := c.clock.old()
 	if !old {
@@ -93,19 +92,18 @@ func (c *caller) askClock(ctx context.Context) error {
 	if _, err := c.out.write(ctx, frame{kind: framePing}); err != nil {
 		return err
 	}
-	c.ask()
+	c.expectReply()
 	_, err := c.await(ctx, 0, pong)
 	return err
 }
 
-// pong shows our clock to the caller, when it connects and when it asks.
+// pong returns a frame with the callee's clock, sent on a new connection and after each ping.
 func (c *callee) pong(id uint64) frame {
 	clock := binary.BigEndian.AppendUint64(nil, uint64(time.Since(c.accepted)))
 	return frame{kind: framePong, id: id, payload: clock}
 }
 
-// timeLeft takes the moment at which its caller gives up off a timed request, and tells how long
-// that is from now.
+// timeLeft strips the deadline from a timed request's payload, and returns the time until then.
 func (c *callee) timeLeft(f *frame) time.Duration {
 	d := decoder{b: f.payload}
 	until := min(d.uint64(), math.MaxInt64)

@@ -44,7 +44,7 @@ func (b *Bus) Layer(ch Channel) (*Layer, error) {
 
 // deliver queues an incoming connection for Accept.
 func (l *Layer) deliver(conn *link) bool {
-	l.bus.mu.Lock() // against Close, which drains the queue under it
+	l.bus.mu.Lock() // Close closes done under this lock, and then drains the queue
 	defer l.bus.mu.Unlock()
 	select {
 	case <-l.done:
@@ -69,8 +69,8 @@ func (l *Layer) Accept() (net.Conn, error) {
 	}
 }
 
-// Close stops accepting: further connections are refused, and those that
-// nobody accepted are closed. Accepted and dialed ones stay their owner's.
+// Close stops accepting: further connections are refused, and those still queued are closed.
+// Accepted and dialed ones stay open.
 func (l *Layer) Close() error {
 	l.once.Do(func() {
 		l.bus.mu.Lock()

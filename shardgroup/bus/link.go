@@ -15,8 +15,8 @@ type link struct {
 	bus            *Bus
 	once           sync.Once
 	sent, received atomic.Uint64
-	seal           *seal  // of what follows the handshake; nil without a secret
-	proved         string // the secret that the caller of an incoming one has proved
+	seal           *seal  // encrypts what follows the handshake; nil without a secret
+	proved         string // incoming links: the secret that the caller proved
 
 	info Link // guarded by bus.mu
 }
@@ -69,8 +69,8 @@ func (b *Bus) adopt(conn net.Conn, info Link) (*link, error) {
 	return l, nil
 }
 
-// introduce records who is at the other end of a link.
-func (b *Bus) introduce(l *link, peer Identity, ch Channel) {
+// setPeer records who is at the other end of a link.
+func (b *Bus) setPeer(l *link, peer Identity, ch Channel) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l.info.Peer, l.info.Channel = peer, ch

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// noticesPerPeriod bounds what a bus writes to the log about connections that
-// came to nothing: anybody can make as many of them as he likes.
+// noticesPerPeriod limits the log lines about failed or refused connections, since anyone who can
+// reach the port can cause any number of them.
 const noticesPerPeriod = 10
 
-// notices writes such lines, and counts those that it leaves out.
+// notices is a rate-limited logger that counts the lines it drops.
 type notices struct {
 	log    *slog.Logger
 	period time.Duration
@@ -22,7 +22,7 @@ type notices struct {
 	skipped int
 }
 
-// note writes a line, unless the period has had its share.
+// note logs a line, unless the limit of the current period is reached.
 func (n *notices) note(level slog.Level, text string, args ...any) {
 	n.mu.Lock()
 	now := time.Now()

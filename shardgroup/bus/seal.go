@@ -18,9 +18,9 @@ import (
 // a record is its number.
 
 const (
-	maxRecord   = 64 << 10 // bytes of plain text
-	recordHead  = 4
-	sealedBegin = 4 << 10 // bytes of a buffer at the beginning
+	maxRecord     = 64 << 10 // bytes of plain text
+	recordHead    = 4
+	minReadBuffer = 4 << 10 // initial size of the read buffer
 )
 
 // seal is the encryption of one connection. in and out have locks of their own.
@@ -69,13 +69,13 @@ func nonceOf(number uint64) []byte {
 	return binary.BigEndian.AppendUint64(make([]byte, 4, 12), number)
 }
 
-// sealer is the way out.
+// sealer encrypts outgoing records.
 type sealer struct {
 	mu     sync.Mutex // held during a Write
 	aead   cipher.AEAD
 	number uint64
 	buf    []byte
-	err    error // of a record that may have left in part: nothing can follow it
+	err    error // sticky: after a partly written record the stream is unusable
 }
 
 func (s *sealer) write(w io.Writer, b []byte) (n int, err error) {
@@ -94,14 +94,14 @@ func (s *sealer) write(w io.Writer, b []byte) (n int, err error) {
 	return n, s.err
 }
 
-// opener is the way in. It keeps what has come of a record when a Read ends early.
+// opener decrypts incoming records. It keeps a partly received record if a Read times out.
 type opener struct {
 	mu         sync.Mutex // held during a Read
 	aead       cipher.AEAD
 	number     uint64
 	buf        []byte
-	start, end int    // of what is in buf and not yet opened
-	plain      []byte // opened and not yet read
+	start, end int    // buf[start:end] is received but not yet decrypted
+	plain      []byte // decrypted but not yet read
 }
 
 func (o *opener) read(r io.Reader, b []byte) (int, error) {
@@ -124,7 +124,7 @@ func (o *opener) read(r io.Reader, b []byte) (int, error) {
 	return n, nil
 }
 
-// open opens the next record, or makes room for what is missing of it.
+// open decrypts the next record if it is complete, and otherwise makes room for the rest of it.
 func (o *opener) open() (done bool, err error) {
 	waiting, need := o.buf[o.start:o.end], recordHead
 	if len(waiting) >= recordHead {
@@ -144,7 +144,7 @@ func (o *opener) open() (done bool, err error) {
 	if len(waiting) == 0 || o.start+need > len(o.buf) {
 		buf := o.buf
 		if need > len(buf) {
-			buf = make([]byte, max(need, sealedBegin))
+			buf = make([]byte, max(need, minReadBuffer))
 		}
 		o.start, o.end, o.buf = 0, copy(buf, waiting), buf
 	}

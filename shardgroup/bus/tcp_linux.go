@@ -9,16 +9,17 @@ import (
 	"unsafe"
 )
 
-// tcpConn reads and writes its socket without telling Go's scheduler. It is told of system calls
-// because they may block, and wakes a thread that watches them. Sockets are polled and never block,
-// and of what an idle node costs that thread was a sixth.
+// tcpConn reads and writes its socket with raw system calls. An ordinary system call notifies Go's
+// scheduler in case it blocks, which wakes the runtime's monitor thread (sysmon). These sockets
+// never block, and that thread accounted for a sixth of an idle node's CPU time.
 type tcpConn struct {
 	*net.TCPConn
 	raw     syscall.RawConn
 	in, out transfer
 }
 
-// transfer is one direction. It is kept, since RawConn would need a new closure for each call.
+// transfer is the state of one direction. It is reused, to avoid allocating a closure for RawConn
+// at each call.
 type transfer struct {
 	mu   sync.Mutex // held during a call
 	trap uintptr    // SYS_READ or SYS_WRITE
@@ -105,7 +106,7 @@ func (c *tcpConn) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-// failed is an error as package net reports it.
+// failed wraps err as package net would.
 func (c *tcpConn) failed(op string, err error) error {
 	return &net.OpError{
 		Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: os.NewSyscallError(op, err),

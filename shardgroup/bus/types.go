@@ -48,14 +48,14 @@ func ListenTCP(addr string) (net.Listener, error) {
 	return net.Listen("tcp6", addr)
 }
 
-// HasAddress reports whether this machine has an address; yes, if the system does not tell.
+// HasAddress reports whether host is an address of this machine. If in doubt it returns true.
 func (TCPNetwork) HasAddress(host string) bool {
 	ip := net.ParseIP(host)
 	if ip == nil {
 		return true
 	}
 	all, err := net.InterfaceAddrs()
-	if err != nil { // the systemd unit of redis-server forbids the kind of socket that lists them
+	if err != nil { // redis-server's systemd unit forbids the netlink socket that this needs
 		return canBind(ip)
 	}
 	return slices.ContainsFunc(all, func(a net.Addr) bool {
@@ -64,7 +64,7 @@ func (TCPNetwork) HasAddress(host string) bool {
 	})
 }
 
-// canBind reports whether a socket may have an address; yes, if the system does not tell.
+// canBind reports whether a socket can be bound to ip. If in doubt it returns true.
 func canBind(ip net.IP) bool {
 	c, err := net.ListenUDP("udp", &net.UDPAddr{IP: ip})
 	if err == nil {
@@ -153,10 +153,10 @@ type Deps struct {
 	// Key is what members of the cluster that we are in prove to each other,
 	// Password what strangers prove. nil or "" means that nothing is proved.
 	Key, Password func() string
-	// PasswordHint tells an operator how passwords become equal.
+	// PasswordHint is logged when passwords differ, and tells the operator how to fix that.
 	PasswordHint string
-	// ErrorCode gives the stable code of an error that a handler returned, ""
-	// if it has none; nil asks only for a method `Code() string`.
+	// ErrorCode gives the stable code of an error that a handler returned, "" if it has none. If
+	// ErrorCode is nil, only the error's own Code method is used.
 	ErrorCode func(error) string
 }
 

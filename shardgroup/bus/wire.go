@@ -31,8 +31,8 @@ const (
 	nonceSize  = 32   // bytes
 
 	flagStranger  byte = 1 << 0 // the caller is no member: open methods only
-	flagReturning byte = 1 << 1 // a member that knows an address and no name
-	flagSecret    byte = 1 << 2 // the caller has the secret that it expects to be asked for
+	flagReturning byte = 1 << 1 // a member that knows the callee's address but not its id
+	flagSecret    byte = 1 << 2 // the caller has a secret and expects a challenge
 )
 
 var errMalformed = errors.New("malformed message")
@@ -58,7 +58,7 @@ func (h *preamble) access() access {
 	return accessMember
 }
 
-// secretName is what the two ends prove to each other.
+// secretName names the secret of this handshake, for error messages.
 func (h *preamble) secretName() string {
 	if h.stranger() {
 		return "password"
@@ -130,7 +130,7 @@ func appendString(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-// decoder reads a body; after the first shortage everything reads as empty.
+// decoder reads a message body. Once it runs out of bytes it sets err and returns zero values.
 type decoder struct {
 	b   []byte
 	err error

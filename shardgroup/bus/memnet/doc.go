@@ -7,8 +7,8 @@
 // was written waits, and arrives after the heal, unless the heal resets them.
 // Dials over a cut link run into their time-out.
 //
-// Not its job: bandwidth, reordering (a connection is a stream), and loss that
-// nobody asked for: memnet itself rolls no dice.
+// Not its job: bandwidth, reordering (a connection is a stream), and faults that the test has not
+// asked for.
 //
 // It uses only channels, mutexes and package time, so it runs in a
 // testing/synctest bubble; a Net belongs to the bubble it was made in.

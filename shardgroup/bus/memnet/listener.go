@@ -30,7 +30,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close closes the listener and the connections that nobody accepted.
+// Close closes the listener and the connections still queued for Accept.
 func (l *listener) Close() error {
 	l.net.mu.Lock()
 	defer l.net.mu.Unlock()

@@ -32,14 +32,14 @@ type path struct {
 	cut   bool
 	cutAt time.Time
 	delay time.Duration
-	loss  float64 // share of the packets
+	loss  float64 // the fraction of packets that are lost
 }
 
 // resendAfter is how long TCP waits before it sends a lost packet again. Each further attempt waits
 // twice as long.
 const resendAfter = 200 * time.Millisecond
 
-// trip draws how long some bytes take.
+// trip returns the travel time of one write: the delay plus random retransmissions.
 func (p *path) trip() time.Duration {
 	d := p.delay
 	for wait := resendAfter; p.loss > 0 && rand.Float64() < p.loss; wait *= 2 {
@@ -65,7 +65,7 @@ type Host struct {
 	name string
 }
 
-// Host returns the host of that name; it needs no announcement.
+// Host returns the host of that name; hosts need not be registered first.
 func (n *Net) Host(name string) *Host { return &Host{net: n, name: name} }
 
 // path returns the state of a direction. The lock must be held.
@@ -78,7 +78,7 @@ func (n *Net) path(from, to string) *path {
 	return p
 }
 
-// wake lets dials and every connection look again. The lock must be held.
+// wake wakes all blocked dials, reads and writes. The lock must be held.
 func (n *Net) wake() {
 	close(n.changed)
 	n.changed = make(chan struct{})
@@ -220,7 +220,7 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 		h.net.nextPort++
 		port = fmt.Sprint(h.net.nextPort)
 	}
-	if host == "" { // all addresses: a host has one
+	if host == "" { // the wildcard address: a host has only one address
 		host = h.name
 	}
 	addr = net.JoinHostPort(host, port)

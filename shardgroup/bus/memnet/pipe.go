@@ -29,18 +29,18 @@ type pipe struct {
 	finished bool      // the other end's close has been read
 }
 
-// side is where the readers of an end wait, or its writers.
+// side is the wait state of a pipe's readers, or of its writers.
 type side struct {
 	by      time.Time  // its deadline
-	changed *sync.Cond // of the network's lock
+	changed *sync.Cond // uses the network's lock
 	alarm   *time.Timer
-	set     time.Time // when the alarm goes off, zero: it does not
+	set     time.Time // when alarm fires; zero: it is not set
 }
 
 // segment is one write of the other end, or its close, or its reset.
 type segment struct {
 	data []byte
-	due  time.Time // when it is here if the link is whole then
+	due  time.Time // when it arrives, unless the link is cut by then
 	fin  bool
 	err  error
 }
@@ -59,7 +59,7 @@ func (p *pipe) arrived(s segment) (bool, time.Time) {
 	return !s.due.After(time.Now()), s.due
 }
 
-// head is arrived for the first waiting segment.
+// head calls arrived on the first segment of the inbox.
 func (p *pipe) head() (here bool, due time.Time) {
 	if len(p.inbox) == 0 {
 		return false, time.Time{}
@@ -67,8 +67,8 @@ func (p *pipe) head() (here bool, due time.Time) {
 	return p.arrived(p.inbox[0])
 }
 
-// reset returns the error of a reset, ours or one that has arrived: it
-// overtakes what was not read yet, as on TCP.
+// reset returns the error of a local reset, or of one that has arrived from the other end. As with
+// TCP, a reset discards unread data.
 func (p *pipe) reset() error {
 	if k := len(p.inbox); p.failed == nil && k > 0 && p.inbox[k-1].err != nil {
 		if here, _ := p.arrived(p.inbox[k-1]); here {
@@ -112,7 +112,7 @@ func (p *pipe) take(b []byte) int {
 	if p.inbox[0].data = p.inbox[0].data[n:]; len(p.inbox[0].data) == 0 {
 		p.inbox = p.inbox[1:]
 	}
-	p.other.writing.changed.Broadcast() // it may have waited for room
+	p.other.writing.changed.Broadcast() // a writer may be waiting for room in the window
 	return n
 }
 
@@ -149,7 +149,7 @@ func (p *pipe) push(s segment) {
 	o := p.other
 	s.due = time.Now().Add(p.out.trip())
 	if k := len(o.inbox); k > 0 && s.due.Before(o.inbox[k-1].due) {
-		s.due = o.inbox[k-1].due // a stream does not overtake itself
+		s.due = o.inbox[k-1].due // segments arrive in order
 	}
 	if p.out.cut && !s.due.After(p.out.cutAt) {
 		s.due = p.out.cutAt.Add(1) // written at the instant of the cut: too late
@@ -178,7 +178,7 @@ func (p *pipe) shut() {
 	p.drop()
 }
 
-// fail is a reset seen by this end.
+// fail resets this end with err.
 func (p *pipe) fail(err error) {
 	if p.failed == nil {
 		p.failed = err
@@ -196,14 +196,14 @@ func (p *pipe) drop() {
 	}
 }
 
-// wake lets whoever waits at this end look again.
+// wake wakes the blocked readers and writers of this end.
 func (p *pipe) wake() {
 	p.reading.changed.Broadcast()
 	p.writing.changed.Broadcast()
 }
 
-// wait gives the lock up until something changes or the time comes; it may return before. A
-// connection waits for each of its bytes, so the alarm is kept.
+// wait releases the lock until the state changes or the given time (zero: no limit); it may return
+// early. The timer is reused, since nearly every read waits.
 func (s *side) wait(until time.Time) {
 	switch {
 	case until.IsZero() || until.Equal(s.set):
