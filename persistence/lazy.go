@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,6 +20,7 @@ type lazySync struct {
 	fail func(error) // called when a periodic sync fails: unsynced writes may be lost
 
 	flushing sync.Mutex // serializes flushes; locked before mu
+	failed   error      // of the first sync that failed; guarded by flushing
 	mu       sync.Mutex // guards dirty
 	dirty    map[syncer]bool
 
@@ -69,7 +71,8 @@ func (l *lazySync) forget(s syncer) {
 }
 
 // flush makes all earlier writes durable. It skips files that are closed meanwhile: they are no
-// longer part of the log.
+// longer part of the log. After a failure it never succeeds again: the writes of that sync may be
+// lost.
 func (l *lazySync) flush() error {
 	l.flushing.Lock()
 	defer l.flushing.Unlock()
@@ -79,10 +82,10 @@ func (l *lazySync) flush() error {
 	l.mu.Unlock()
 	for s := range dirty {
 		if err := s.Sync(); err != nil && !errors.Is(err, os.ErrClosed) {
-			return fmt.Errorf("sync log: %w", err)
+			l.failed = cmp.Or(l.failed, fmt.Errorf("sync log: %w", err))
 		}
 	}
-	return nil
+	return l.failed
 }
 
 // Close ends the flushing, and flushes for the last time.

@@ -82,6 +82,16 @@ func TestFailedLazySync(t *testing.T) {
 	}
 }
 
+// The periodic flush has taken a write and failed. The writer's own flush finds nothing left to
+// sync, and must not report the write as durable.
+func TestFlushAfterAFailedOne(t *testing.T) {
+	l := newLazySync(0, nil)
+	l.mark(failingSync{})
+	if first, second := l.flush(), l.flush(); first == nil || second == nil {
+		t.Errorf("the flushes return %v and %v", first, second)
+	}
+}
+
 // After a crash of the machine the last segment of a log that was not synced has holes. It
 // is cut there. In a log that was synced a hole is damage.
 func TestHolesInUnsyncedLog(t *testing.T) {
