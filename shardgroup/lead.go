@@ -161,6 +161,7 @@ func (b *busy) finish()     { b.on.Store(false) }
 // due.
 func (r *leaderTerm) duties(ctx context.Context) {
 	g := r.g
+	r.unfinished = false
 	r.watchStall()
 	if _, held := g.replica.Held(); held {
 		m := g.dep.Topology.Map()

@@ -103,5 +103,9 @@ func (l *Layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
 func (b *Bus) Dial(ch Channel, serverID string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
-	return b.dial(ctx, serverID, ch)
+	l, err := b.dial(ctx, serverID, ch)
+	if err != nil {
+		return nil, err
+	}
+	return l, nil
 }
