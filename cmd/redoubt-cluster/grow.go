@@ -158,6 +158,10 @@ func remove(ctx context.Context, s *settings) error {
 		if err := drain(s, victim.id); err != nil {
 			return err
 		}
+		// The slots may have taken hours, so -wait counts from here.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), s.wait)
+		defer cancel()
 		replicas := slices.DeleteFunc(all, func(m member) bool { return m.master != victim.id })
 		out = append(replicas, victim) // the master leaves last
 	}

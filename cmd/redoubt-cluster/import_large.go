@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/tidwall/resp"
 
@@ -20,7 +21,8 @@ import (
 // again. The new attempt uses a new temporary key, since a delayed part may still reach the old
 // one. Every import uses the same temporary names, so it deletes what an earlier import left under
 // a name it uses. The cluster may evict the temporary key like any other, so its length is checked
-// before the rename.
+// before the rename. The fields of a hash get their times only after that check, in a second pass:
+// otherwise a missing field could not be told from an expired one.
 
 const (
 	partBytes    = 128 << 10
@@ -30,10 +32,14 @@ const (
 	sentBytes = 4 << 20
 	// largeAttempts is the most attempts to build one value.
 	largeAttempts = 5
+	// clockSkew is how far the cluster's clock may be ahead of this machine's.
+	clockSkew = time.Minute
 )
 
 // errAgain is returned when a part may be missing, so that the value must be built again.
 var errAgain = errors.New("a part of the value was not taken")
+
+var errEvicted = fmt.Errorf("%w: it was evicted or deleted meanwhile", errAgain)
 
 func (l *loadPass) loadLarge(ctx context.Context, s *sender, v rdb.Value) error {
 	if v.Payload != nil {
@@ -96,7 +102,9 @@ type builder struct {
 	bytes   int
 	parts   []*request // not sent yet
 	waiting int        // their bytes
-	length  int        // of the value so far, without fields that expire
+	length  int        // of the value so far
+	timed   int        // how many of its fields expire
+	latest  int64      // when the last of those does, in ms
 	stream  *streamBuilder
 	renamed bool // an attempt has sent the rename, so the key may exist
 }
@@ -104,7 +112,7 @@ type builder struct {
 var _ rdb.Handler = (*builder)(nil)
 
 func (b *builder) build() error {
-	b.words, b.bytes, b.parts, b.length = nil, 0, nil, 0
+	b.words, b.bytes, b.parts, b.length, b.timed = nil, 0, nil, 0, 0
 	remove := newRequest(b.value.DB, b.name, "DEL", b.name)
 	// Unlike round, send waits for a master.
 	if err := b.sender.send(b.ctx, []*request{remove}, succeeded); err != nil {
@@ -116,6 +124,11 @@ func (b *builder) build() error {
 	}
 	if err := b.checkLength(); err != nil {
 		return err
+	}
+	if b.timed > 0 {
+		if err := rdb.ReadElements(b.file, b.value, fieldTimes{b}); err != nil {
+			return err
+		}
 	}
 	if b.value.ExpireMs != 0 {
 		if _, err := b.do("PEXPIREAT", b.name, b.value.ExpireMs); err != nil {
@@ -133,7 +146,7 @@ func (b *builder) checkLength() error {
 	}[b.value.Kind]
 	answer, err := b.do(command, b.name)
 	if err == nil && answer.Integer() < b.length {
-		err = fmt.Errorf("%w: it was evicted or deleted meanwhile", errAgain)
+		err = errEvicted
 	}
 	return err
 }
@@ -146,8 +159,10 @@ func (b *builder) rename() error {
 	again := b.renamed
 	b.renamed = true
 	answer, err := b.do(command, b.name, b.value.Name)
-	mayExpire := b.value.ExpireMs != 0 || b.length == 0 // the key expires, or all its fields do
-	if err != nil && mayExpire && err.Error() == "ERR no such key" {
+	if err != nil && err.Error() == "ERR no such key" {
+		if !b.mayHaveExpired() {
+			return errEvicted
+		}
 		b.expired.Add(1)
 		return nil
 	}
@@ -168,6 +183,13 @@ func (b *builder) rename() error {
 		return errors.New("it has been made by somebody else meanwhile")
 	}
 	return nil
+}
+
+// mayHaveExpired reports whether the time of the key, or of all its fields, may have come.
+func (b *builder) mayHaveExpired() bool {
+	now := time.Now().Add(clockSkew).UnixMilli()
+	return b.value.ExpireMs != 0 && b.value.ExpireMs <= now ||
+		b.timed > 0 && b.timed == b.length && b.latest <= now
 }
 
 // clear tries to delete the temporary key, even if the import was interrupted.
@@ -246,7 +268,7 @@ func (b *builder) Element(e rdb.Element) error {
 		b.words = append(b.words, a)
 	}
 	if e.Expire != 0 {
-		return b.addExpiring(e)
+		b.timed, b.latest = b.timed+1, max(b.latest, e.Expire)
 	}
 	b.length++
 	if b.bytes < partBytes && len(b.words) < partElements {
@@ -255,13 +277,20 @@ func (b *builder) Element(e rdb.Element) error {
 	return b.flush()
 }
 
-// addExpiring queues the current HSET, whose last field is e, and then HPEXPIREAT for that field.
-func (b *builder) addExpiring(e rdb.Element) error {
-	field := slices.Clone(e.A)
-	if err := b.flush(); err != nil {
-		return err
+// fieldTimes is the second pass over a hash.
+type fieldTimes struct{ *builder }
+
+func (f fieldTimes) Element(e rdb.Element) error {
+	if e.Expire == 0 {
+		return nil
 	}
-	return b.enqueue("HPEXPIREAT", b.name, e.Expire, "FIELDS", 1, field)
+	return f.enqueue("HPEXPIREAT", f.name, e.Expire, "FIELDS", 1, slices.Clone(e.A))
+}
+
+// EndKey sends what is queued, so that the rename cannot follow a command that was refused.
+func (f fieldTimes) EndKey() error {
+	_, err := f.send()
+	return err
 }
 
 func (b *builder) flush() error {

@@ -125,9 +125,14 @@ func TestMasterWithoutTheDatabase(t *testing.T) {
 // writeFile returns the path of a new RDB file with some keys.
 func writeFile(t *testing.T, keys func(w *rdb.Writer)) string {
 	t.Helper()
+	return writeVersion(t, rdb.Version, keys)
+}
+
+func writeVersion(t *testing.T, version int, keys func(w *rdb.Writer)) string {
+	t.Helper()
 	var b bytes.Buffer
 	w := rdb.NewWriter(&b)
-	w.Header(rdb.Version)
+	w.Header(version)
 	keys(w)
 	path := filepath.Join(t.TempDir(), "dump.rdb")
 	if err := errors.Join(w.Footer(), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {

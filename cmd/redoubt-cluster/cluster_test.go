@@ -1,0 +1,77 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/persistence/rdb"
+)
+
+// TestWithACluster has what needs real nodes and cannot be set up from the command line.
+func TestWithACluster(t *testing.T) {
+	server, err := proc.Build(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ports, err := proc.New(server, t.TempDir(), 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ports.Close()
+	flags := []string{"-server", server, "-dir", t.TempDir(), "-port", strconv.Itoa(ports.Port(0))}
+	do := func(words ...string) {
+		if err := run(slices.Concat(words, flags)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	defer do("down")
+	do("up", "-masters", "2", "-replicas", "0")
+
+	t.Run("the time of -wait has passed when the slots have moved", func(t *testing.T) {
+		s, err := parse("remove", append(flags, strconv.Itoa(ports.Port(1))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 0)
+		defer cancel()
+		if err := remove(ctx, s); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Run("a large hash whose fields expire", func(t *testing.T) {
+		importTimedHash(t, ports.Addr(0))
+	})
+}
+
+// importTimedHash imports a hash in parts: first with too little memory for it, then with enough.
+func importTimedHash(t *testing.T, addr string) {
+	const fields, fieldBytes = 100, 100_000
+	expires := time.Now().Add(time.Hour).UnixMilli()
+	file := writeVersion(t, rdb.VersionValkey, func(w *rdb.Writer) {
+		w.Begin(rdb.TimedHash, []byte("hash"), fields)
+		for i := range fields {
+			w.Element(rdb.Element{A: fmt.Append(nil, i), B: make([]byte, fieldBytes), Expire: expires})
+		}
+	})
+	target := connect(t, addr)
+	must(t, target, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
+	err := open(t, file, addr).load(t.Context())
+	if n := must(t, target, "HLEN", "hash").Integer(); n != 0 || err == nil {
+		t.Fatalf("the hash has %d of its %d fields: %v", n, fields, err)
+	}
+	must(t, target, "CONFIG", "SET", "maxmemory", "0")
+	if err := open(t, file, addr).load(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for i := range fields {
+		got := must(t, target, "HPEXPIRETIME", "hash", "FIELDS", "1", strconv.Itoa(i)).Array()[0]
+		if int64(got.Integer()) != expires {
+			t.Fatalf("field %d expires at %v, want %d", i, got, expires)
+		}
+	}
+}
