@@ -170,8 +170,8 @@ func (m *Machine) applyRequest(r *Request) error {
 	return nil
 }
 
-// applyWrite runs the next item of the entry. r and its op are nil where nobody waits for the
-// reply.
+// applyWrite runs the next item of the entry. r and asked are the request and the op that the item
+// was made from; both are nil if no client of this member waits for the reply.
 func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	if !m.items.more() {
 		return ErrBatchMismatch
@@ -214,12 +214,12 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 		return err
 	}
 	if l := &m.run.lookups; l.Hits|l.Misses != 0 {
-		if r == nil { // only the member that answers counts them
+		if r == nil { // only the member that replies counts hits and misses
 			*l = lookups{}
 		}
 		m.run.takeLookups()
 	}
-	if w.Len() == mark { // otherwise the client does not wait
+	if w.Len() == mark { // no reply yet: the command may have blocked
 		m.waiters.adopt(m.run.left, r)
 	}
 	if !ok && r != nil {
@@ -246,8 +246,8 @@ func (m *Machine) prefetchWrites() {
 	it.prefetched = max(it.prefetched-1, 0)
 }
 
-// adoptPlaces lets a transaction note the places of its frontend's commands, the times of others,
-// and what they read.
+// adoptPlaces copies the fields that the log does not carry (Place, Notes, Reads) from the commands
+// of the client's transaction to those of the decoded one.
 func adoptPlaces(op, asked *Op) error {
 	if len(op.Queue) != len(asked.Queue) {
 		return ErrBatchMismatch
@@ -262,7 +262,7 @@ func adoptPlaces(op, asked *Op) error {
 	return nil
 }
 
-// applyRead runs a read that waited behind writes of its connection.
+// applyRead runs a read that follows writes in its connection's pipeline.
 func (m *Machine) applyRead(r *Request, op *Op) {
 	m.run.asReader()
 	defer m.run.asWriter()
@@ -274,7 +274,7 @@ func (m *Machine) applyRead(r *Request, op *Op) {
 	m.run.takeLookups()
 }
 
-// refuse answers an op that its gate did not let through.
+// refuse answers an op whose slot this group does not serve.
 func (r *Request) refuse(w *resp.Writer, op *Op) {
 	op.SetPlace(NoPlace)
 	if r.Refuse == nil {

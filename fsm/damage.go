@@ -5,8 +5,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Damage flips a bit of a string key's value, as bad memory would, and reports whether there was
-// one. It is for tests of what notices that.
+// Damage flips a bit of a string key's value, as faulty memory would, and reports whether the key
+// held a non-empty string. Tests use it to check that corruption is detected.
 func (m *Machine) Damage(key []byte) bool {
 	m.applying.Lock()
 	defer m.applying.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// decoder reads an entry's body. The first fault sticks in bad, and everything read after it is
-// zero. What it returns aliases the entry.
+// decoder reads an entry's body. The first error sets bad, and all later reads return zero. The
+// slices that it returns alias the entry.
 type decoder struct {
 	rest []byte
 	bad  bool
@@ -52,7 +52,7 @@ func (d *decoder) longNumber() uint64 {
 	return n
 }
 
-// count reads a number of things that take at least one byte each.
+// count reads the length of a sequence whose elements take at least one byte each.
 func (d *decoder) count() int {
 	n := d.number()
 	if n > uint64(len(d.rest)) {
@@ -81,7 +81,7 @@ func (d *decoder) database() uint32 {
 	return uint32(n)
 }
 
-// slot makes a slot of its number in an entry.
+// slot decodes a number that Encoder.slot has written.
 func (d *decoder) slot(n uint64) int32 {
 	switch {
 	case n == slotmap.SlotCount+1:
@@ -101,7 +101,7 @@ func (d *decoder) bytes() []byte {
 	return b
 }
 
-// strings returns a number of strings.
+// strings reads a count, and then that many strings.
 func (d *decoder) strings() (all [][]byte) {
 	for range d.count() {
 		all = append(all, d.bytes())
@@ -125,8 +125,8 @@ type items struct {
 	table *command.Table
 	op    Op
 	args  [][]byte      // of all commands of op
-	last  *command.Spec // that was found; nil: none
-	err   error         // what is wrong beside the structure
+	last  *command.Spec // the last command resolved, or nil
+	err   error         // an error other than a malformed body
 
 	prefetched int // how many of the next items have had their keys prefetched
 }
@@ -183,8 +183,8 @@ func (it *items) peekKeys(keys [][]byte) [][]byte {
 	return keys
 }
 
-// How many arguments, and how many commands and watched keys of a transaction, there is memory for
-// between two entries.
+// The largest buffers that are kept between entries: for arguments, and for the commands and
+// watched keys of a transaction.
 const (
 	keptArgs = 1 << 10
 	keptOps  = 1 << 6
@@ -197,8 +197,8 @@ func (it *items) release() {
 	it.rest = nil
 }
 
-// reusable returns the slice emptied, for reuse. It drops one whose capacity exceeds most: clearing
-// that would slow down every later entry.
+// reusable returns the slice emptied, for reuse. It returns nil if the capacity exceeds most:
+// clearing a large slice would slow down every later entry.
 func reusable[T any](all []T, most int) []T {
 	if cap(all) > most {
 		return nil
@@ -241,7 +241,7 @@ func (it *items) arguments(op *Op) {
 		it.fail()
 		return
 	}
-	if it.last != nil && it.last.Names(op.Args) { // many clients do the same
+	if it.last != nil && it.last.Names(op.Args) { // consecutive commands are often the same
 		op.Spec = it.last
 		return
 	}

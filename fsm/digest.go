@@ -29,7 +29,7 @@ func (f *Frozen) Digest() uint64 {
 // digest is a running hash; it depends on the order of what goes in.
 type digest struct {
 	sum      uint64
-	elements uint64 // of the present key
+	elements uint64 // number of elements of the current key
 }
 
 func (d *digest) number(n uint64) { d.sum = mix(fold(d.sum^n, hashMulA)) }
@@ -112,8 +112,8 @@ const (
 	hashMulB = 0xd6e8feb86659fd93
 )
 
-// hash64 returns a 64-bit hash of b that depends on seed, eight bytes at a time. It finds
-// accidents, not attacks.
+// hash64 returns a 64-bit hash of b that depends on seed, eight bytes at a time. It detects
+// accidental corruption, and is not cryptographic.
 func hash64(seed uint64, b []byte) uint64 {
 	h := seed ^ uint64(len(b))*hashMulA
 	for len(b) >= 8 {

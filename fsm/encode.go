@@ -15,10 +15,10 @@ import (
 //	placeholder:  3      a frontend's command inside a transaction
 //	effects:      4, index of the entry they build on, number, then each: slot+1, arguments;
 //	              16386 and a database before slot+1 where it is not that of the write before, or 0;
-//	              or 16387 alone, where those who wait for keys are served
+//	              or 16387 alone, where waiters are served
 //	withdrawal:   5, number and proposer of a waiter, ending(1 byte)
-//	victims:      6, number, then each: slot, database, length, key, revision; nothing follows them
-//	room:         7, bytes; nothing stands before it
+//	victims:      6, number, then each: slot, database, length, key, revision; always the last item
+//	room:         7, bytes; always the first item
 //	arguments:    number, then each: length, bytes
 //	watches:      number, then each: length, key, flags(1 byte), database if flagged, revision,
 //	              digest if flagged
@@ -53,7 +53,7 @@ const (
 // Encoder makes KindCommands entries. The zero value is ready.
 type Encoder struct {
 	buf     []byte // kept for the next entry, unless it is large
-	earlier int64  // of staged keys in a snapshot: ms that are added to expiries when they are read
+	earlier int64  // ms that a snapshot's reader adds to the expiries of staged keys
 }
 
 // encoderKeepBytes is how much memory an Encoder keeps between two entries.
@@ -152,7 +152,7 @@ func (e *Encoder) begin(item byte, op *Op) {
 	e.flags(flags, flagDatabase, op.Database)
 }
 
-// flags writes flags and, with a flag that says so, a database that is not 0.
+// flags writes flags. Unless database is 0, it adds the flag other and writes the database too.
 func (e *Encoder) flags(flags, other byte, database uint32) {
 	if database == 0 {
 		e.buf = append(e.buf, flags)
@@ -182,7 +182,7 @@ func EncodeNewTerm(h Header) []byte {
 	return seal(appendHeader(nil, h))
 }
 
-// TickBody is what a tick tells besides the time.
+// TickBody is what a tick carries besides the time.
 type TickBody struct {
 	SafeIndex uint64 // every data member has the log up to here
 }

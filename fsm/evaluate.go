@@ -21,19 +21,19 @@ import (
 //  1. The entry before has been applied, so the leader's state is current. Evaluate runs the
 //     requests one after another on that state, under the locks of their slots, with the time and
 //     the seed that the entry will have. It records each ordinary write that runs, whether a script
-//     has called it or it stood beside one, and keeps the replies.
-//  2. It takes everything back (keyspace.Keyspace.Undo) before it gives the locks back. Nobody has
-//     seen anything.
+//     has called it or it is in the same request, and keeps the replies.
+//  2. It undoes everything (keyspace.Keyspace.Undo) before it releases the locks, so no client has
+//     seen the writes.
 //  3. The entry carries, for each request, the writes it has made: one item, which all members
 //     apply as a whole (Encoder.AddRequest). A write draws the same random numbers then, since both
 //     times it is the same write of its entry (runner.reseed).
 //  4. When the entry is applied on the leader the client gets the reply that was kept, and what the
 //     script has published (Request.Messages).
 //
-// What was recorded holds only for the state that it was recorded on. Ticks and changes of gates
-// are proposed beside the entries with commands and may come in between. So the entry names the
-// last entry that the leader had applied; if that is another one when the entry is applied, all
-// members pass over its effects, and the leader evaluates the requests anew.
+// The recorded writes are valid only for the state that they were recorded on. Ticks and gate
+// changes are proposed independently and may enter the log first. So the entry names the last entry
+// that the leader had applied. If another entry was applied since, all members skip the effects,
+// and the leader evaluates the requests again.
 //
 // A script that was stopped, or that panicked, has done nothing: its writes are taken back at once.
 // One that ends with an error keeps what it wrote before, as in Redis.
@@ -46,13 +46,13 @@ type Evaluation struct {
 	ended  atomic.Bool
 	done   chan struct{} // closed when the locks are free again
 	once   sync.Once
-	busy   chan struct{} // closed when nobody shall wait any longer
+	busy   chan struct{} // closed by TellBusy
 
 	mu      sync.Mutex
-	command [][]byte // that runs the script at hand
+	command [][]byte // the command whose script is running
 }
 
-// Command returns the command whose script is running, nil between two of them.
+// Command returns the command whose script is running, or nil between scripts.
 func (e *Evaluation) Command() (command [][]byte) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -154,22 +154,22 @@ const (
 		"which has to be kept until they have ended"
 )
 
-// effects is what became of a request that was evaluated.
+// effects is the result of evaluating a request.
 type effects struct {
-	base    uint64 // the last entry applied when it was
-	writes  []byte // as in an entry
-	in      uint32 // database of the last of them
+	base    uint64 // the last applied index at the time of the evaluation
+	writes  []byte // encoded as in an entry
+	in      uint32 // database of the last write
 	number  int    // of writes
-	problem string // "": none. Why the request is refused: it makes too many bytes
+	problem string // error text if the request has exceeded a size limit, else ""
 	replies *resp.Writer
-	lookups lookups // counted when the replies are given: it may be evaluated again
+	lookups lookups // counted only on reply, since the request may be evaluated again
 
 	messages []Message
 	spoken   int // bytes of messages
 }
 
-// Evaluates reports whether the request has to be evaluated: there is a script in it. One that only
-// reads is evaluated too: while an entry is applied nothing could end it.
+// Evaluates reports whether the request contains a script, and so has to be evaluated. That
+// includes read-only scripts: a script could not be stopped while an entry is being applied.
 func (r *Request) Evaluates() bool {
 	for i := range r.Ops {
 		if r.Ops[i].touches(scripting) {
@@ -179,8 +179,8 @@ func (r *Request) Evaluates() bool {
 	return false
 }
 
-// Stale reports that the request was passed over, since the state had changed since it was
-// evaluated. Nothing of it has run; it must be reset by Requeue and evaluated anew.
+// Stale reports whether the request was skipped because the state changed after its evaluation.
+// Nothing of it has run; it must be reset by Requeue and evaluated again.
 func (r *Request) Stale() bool { return r.stale }
 
 // Requeue makes a request that certainly did not run, and never will, wait for another entry.
@@ -291,7 +291,7 @@ func (r *runner) undoPoint() undoPoint {
 	}
 }
 
-// undoTo takes back what was done and recorded since then.
+// undoTo undoes the changes made after the given point, and drops them from the recording.
 func (r *runner) undoTo(to undoPoint) {
 	r.m.undoTo(to.stateMark)
 	r.recording.writes, r.recording.in = r.recording.writes[:to.writes], to.in
@@ -299,8 +299,8 @@ func (r *runner) undoTo(to undoPoint) {
 	r.recording.messages, r.recording.spoken = r.recording.messages[:to.messages], to.spoken
 }
 
-// fits reports whether a script may write so much more. One that writes without an end would take
-// all memory otherwise.
+// fits reports whether a write with these arguments keeps the request within maxEffectsBytes.
+// Without the check, a script that writes in an endless loop would exhaust memory.
 func (r *runner) fits(args [][]byte) bool {
 	if r.recording == nil {
 		return true
@@ -315,9 +315,9 @@ func (r *runner) fits(args [][]byte) bool {
 	return r.recording.problem == ""
 }
 
-// evaluateWrite runs a write and records it, unless its arguments are wrong: that depends on what
-// this node knows, and whoever applies the entry could come to another result (see
-// command.Ctx.Databases).
+// evaluateWrite runs a write and records it. A write with invalid arguments is not recorded:
+// validity can depend on this node's configuration (command.Ctx.Databases), so the write might
+// succeed when the entry is applied.
 func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	before := r.undoPoint()
 	r.recordWrite(slot, c.Database, c.Args)
@@ -326,7 +326,7 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	if !s.Try(c) {
 		r.undoTo(before)
 	}
-	r.lookups.misses = r.lookups.misses[:misses] // the write tells of its own when it runs again
+	r.lookups.misses = r.lookups.misses[:misses] // the write reports its misses when it is applied
 	made := r.m.keys.Made()
 	r.ctx.Made += made
 	if r.kept += made; r.kept > 2*maxUndoBytes {
@@ -350,7 +350,7 @@ func (r *runner) recordWrite(slot int32, database uint32, args [][]byte) {
 	r.recording.writes = e.buf
 }
 
-// recordServing notes that those who wait for keys were served here.
+// recordServing records that waiters were served at this point among the writes.
 func (r *runner) recordServing() {
 	r.recording.number++
 	r.recording.writes = binary.AppendUvarint(r.recording.writes, effectsServe)
@@ -385,8 +385,8 @@ func (it *items) effects(op *Op) {
 	}
 }
 
-// applyEffects runs what a request did when it was evaluated. r is nil where nobody waits for the
-// reply.
+// applyEffects applies the writes recorded for an evaluated request. r is nil if no client of this
+// member waits for the reply.
 func (m *Machine) applyEffects(op *Op, r *Request) error {
 	current, panicked := op.base == m.Applied(), false
 	if current {
@@ -405,7 +405,7 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 	case r == nil:
 	case r.effects == nil:
 		return ErrBatchMismatch
-	case panicked: // nothing of the request is done
+	case panicked: // the whole request was undone
 		r.fail(r.W, resp.ErrPanicked)
 	case current:
 		for i := range r.Ops {

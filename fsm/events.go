@@ -13,13 +13,13 @@ import (
 // command runs: for keyspace notifications and client side caching. Several goroutines may call it
 // at once, some of them with locks of slots. So it must not block, and must not call a machine.
 type Listener interface {
-	// KeyEvents says what has happened to keys: all that an entry did, in its order, before anybody
-	// is answered; or what a read has not found. The events are the Listener's.
+	// KeyEvents delivers the events of an entry, in order and before any client is answered, or the
+	// key misses of a read. The Listener may keep the slice.
 	KeyEvents(events []KeyEvent)
 	// KeysReplaced says that any key of the slots first..last may have another value from now on, or
 	// belong to another group, without an event.
 	KeysReplaced(first, last uint16)
-	// Receivers returns how many clients would get a message now that a script publishes.
+	// Receivers returns how many clients would receive a message that a script published now.
 	Receivers(sharded bool, channel []byte) int
 }
 
@@ -28,15 +28,16 @@ type KeyEvent struct {
 	Event    command.Event
 	Database uint32
 	Key      []byte
-	Client   int64 // who did it: see Request.Client
+	Client   int64 // the client that caused the event: see Request.Client
 
-	// Read, if it is set, is the Op.Reads of a command that has read here; the rest is empty.
+	// Read, if set, is the Op.Reads of a read that ran at this point. The other fields are then
+	// empty.
 	Read func()
 
-	flush bool // it stands for KeysReplaced of all slots, and no Listener gets it
+	flush bool // delivered as KeysReplaced of all slots, not as a KeyEvent
 }
 
-// Wanted is what a Listener wants to hear of keys.
+// Wanted is the set of event kinds that a Listener asks for.
 type Wanted uint32
 
 // The kinds of events. The last two are separate because they take extra work to detect.
@@ -46,8 +47,8 @@ const (
 	WantMisses                     // command.EventKeyMiss
 )
 
-// Events connects machines with a Listener. A node has its first machine before its frontend, and
-// gets others later; all of them use the same Events. With nil nobody is told.
+// Events connects machines with a Listener. A node creates its first machine before its frontend,
+// and others later; all of them use the same Events. A nil *Events drops all events.
 type Events struct {
 	wanted   atomic.Uint32
 	listener atomic.Pointer[Listener]
@@ -97,7 +98,8 @@ func (m *Machine) actAs(client int64) (end func()) {
 	return func() { m.client = before }
 }
 
-// noteRead calls Op.Reads, or has the listener do so between what was done before and after.
+// noteRead calls Op.Reads. While an entry is applied, it queues the call among the key events
+// instead, so that the listener sees reads and writes in order.
 func (r *runner) noteRead(op *Op) {
 	if r.applier && r.recording == nil && r.m.events != nil {
 		r.m.told = append(r.m.told, KeyEvent{Read: op.Reads})
@@ -132,7 +134,7 @@ func (m *Machine) tellAll() {
 	m.told = nil
 }
 
-// replaced is Events.replaced for the applier: what was told before comes first.
+// replaced is Events.replaced for the applier: it delivers the queued events first.
 func (m *Machine) replaced(first, last uint16) {
 	m.tellAll()
 	m.events.replaced(first, last)
@@ -143,8 +145,8 @@ type Message struct {
 	Sharded       bool
 	Channel, Text []byte
 
-	// Behind is the last PUBLISH or SPUBLISH before the script in its transaction, nil: there is none.
-	// The frontend runs that later, and has to send its message first.
+	// Behind is the last PUBLISH or SPUBLISH before the script in its transaction, or nil. The
+	// frontend runs that command after the script, but must send its message before this one.
 	Behind *Place
 }
 

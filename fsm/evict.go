@@ -35,7 +35,7 @@ import (
 // Policy is maxmemory-policy: it says which keys are evicted.
 type Policy struct {
 	By       Criterion
-	Expiring bool // only those that expire
+	Expiring bool // only keys with a TTL
 }
 
 // Criterion is what keys are compared by.
@@ -44,23 +44,23 @@ type Criterion uint8
 // The criteria of Redis' policies.
 const (
 	NoEviction Criterion = iota // nothing is evicted
-	ByRandom                    // any key goes
-	ByLRU                       // the one that was not used for longest
-	ByLFU                       // the one that is used least
-	ByTTL                       // the one that expires first
+	ByRandom                    // a random key
+	ByLRU                       // the least recently used key
+	ByLFU                       // the least frequently used key
+	ByTTL                       // the key that expires first
 )
 
 // MemoryRules are the directives about memory. They may differ between members, and what an applied
 // entry does never depends on them.
 type MemoryRules struct {
-	Max     int64 // bytes that the keys may take; 0: any number
+	Max     int64 // bytes that the keys may take; 0: no limit
 	Policy  Policy
-	Samples int // that are compared to find a victim
+	Samples int // keys compared to find one victim
 
 	LogFactor, Decay int // how frequencies are counted; see keyspace.Usage
 }
 
-// usage returns what has to be kept about the use of keys, nil: nothing.
+// usage returns how the use of keys must be tracked, or nil if the policy needs no tracking.
 func (r *MemoryRules) usage() *keyspace.Usage {
 	if r == nil || r.Policy.By != ByLRU && r.Policy.By != ByLFU {
 		return nil
@@ -80,7 +80,7 @@ type Victim struct {
 
 const (
 	poolSize = 16 // candidates that are kept from sample to sample
-	// sampleVictims is how many victims may come from one sample, which is larger then.
+	// sampleVictims is the most victims taken from one sample. The sample grows in proportion.
 	sampleVictims = 8
 	// maxSamples bounds MemoryRules.Samples, since clients wait for the choice.
 	maxSamples = 64
@@ -91,18 +91,18 @@ const (
 	maxVictimBytes = 1 << 20
 )
 
-// memory is what a machine does about maxmemory.
+// memory is a machine's state for enforcing maxmemory.
 type memory struct {
 	rules   func() *MemoryRules // Options.Memory
-	tracked *MemoryRules        // by which uses are noted; applying guards it
+	tracked *MemoryRules        // the rules that usage tracking follows; guarded by applying
 
-	// Applying guards these, too.
-	limited bool  // the entry says how much its commands may make
-	room    int64 // bytes of that which are left; below 0: none
+	// Machine.applying guards these too.
+	limited bool  // the current entry limits the bytes that its commands may create
+	room    int64 // bytes left of that limit; negative once it is exceeded
 
 	choosing sync.Mutex // guards what follows
 	pool     []candidate
-	pooledBy *MemoryRules // that the candidates were chosen by
+	pooledBy *MemoryRules // the rules under which the pool was filled
 }
 
 // candidate is a key that may be evicted. It is stale once the key at pos has another revision.
@@ -110,7 +110,7 @@ type candidate struct {
 	dict  *keyspace.Dict
 	pos   int
 	rev   uint64
-	worth int64 // the least goes first
+	worth int64 // the lowest is evicted first
 }
 
 // StartupBytes is what Bytes returns without any key.
@@ -119,7 +119,7 @@ const StartupBytes = keyspace.BaseBytes
 // Bytes returns about how many bytes the keys take.
 func (m *Machine) Bytes() int64 { return m.status.bytes.Load() }
 
-// keyBytes counts the keys, also those on their way to this group.
+// keyBytes returns the bytes that the keys take, staged keys included.
 func (m *Machine) keyBytes() int64 {
 	n := m.keys.Bytes()
 	for _, s := range m.stages {
@@ -236,23 +236,23 @@ func (m *Machine) ChooseVictims(
 	return all
 }
 
-// choice is one choice of victims.
+// choice is the state of one call of ChooseVictims.
 type choice struct {
 	rules  *MemoryRules
 	now    int64
 	random func(n int) int
-	pool   []candidate // by worth, the least worthy last
+	pool   []candidate // in descending order of worth
 	chosen map[uint64]bool
 }
 
-// sampled returns how many victims one sample is for: finding a place to take it from costs more
-// than a few more keys there.
+// sampled returns how many victims to take from the next sample. One large sample is cheaper than
+// several small ones: finding a random position costs more than reading a few more keys there.
 func (c *choice) sampled(excess int64, keys *keyspace.Keyspace) int {
 	each := keys.Bytes() / int64(max(keys.Len(), 1))
 	return int(min(max(excess/max(each, 1), 1), sampleVictims))
 }
 
-// offer takes a key into the pool, if it is worth less than another one there, or there is room.
+// offer adds a key to the pool if the pool has room, or holds a candidate of higher worth.
 func (c *choice) offer(d *keyspace.Dict, pos int) {
 	rev, _ := d.RevAt(pos)
 	if c.chosen[rev] {
@@ -274,7 +274,7 @@ func (c *choice) offer(d *keyspace.Dict, pos int) {
 		c.pool[at] = n
 		return
 	}
-	if at > 0 { // the worthiest leaves
+	if at > 0 { // drop the candidate of the highest worth
 		copy(c.pool, c.pool[1:at])
 		c.pool[at-1] = n
 	}
@@ -293,7 +293,7 @@ func (c *choice) worth(d *keyspace.Dict, pos int) int64 {
 	return int64(c.random(1 << 30))
 }
 
-// take returns the least worthy candidate.
+// take removes and returns the candidate of the lowest worth.
 func (c *choice) take() candidate {
 	last := len(c.pool) - 1
 	worst := c.pool[last]
@@ -309,7 +309,8 @@ func (e *Encoder) AddRoom(bytes int64) {
 	e.number(uint64(max(bytes, 0)))
 }
 
-// readRoom begins to count what the entry's commands make, if it says how much that may be.
+// readRoom reads the limit written by AddRoom, if the entry has one, and starts counting against
+// it.
 func (m *Machine) readRoom() error {
 	it := &m.items
 	m.memory.limited = len(it.rest) > 0 && it.rest[0] == itemRoom
@@ -321,7 +322,7 @@ func (m *Machine) readRoom() error {
 	return it.decoder.err()
 }
 
-// beginCount begins to count what commands make, until the entry is over: see forgetRoom.
+// beginCount starts counting the bytes that commands create, until forgetRoom ends the entry.
 func (r *runner) beginCount() {
 	if !r.counting {
 		r.counting = true
@@ -329,7 +330,7 @@ func (r *runner) beginCount() {
 	}
 }
 
-// lacksRoom reports whether an op must not run, since those before it have made too much.
+// lacksRoom reports whether an op needs memory after earlier ops have exceeded the entry's limit.
 func (m *Machine) lacksRoom(op *Op) bool {
 	return m.memory.limited && m.memory.room < 0 && op.touches(needsMemory)
 }
@@ -339,7 +340,8 @@ func (m *Machine) forgetRoom() {
 	m.keys.CountMade(false)
 }
 
-// countMade counts what a command has made. One that needs no memory only moves values (RENAME).
+// countMade adds the bytes that a command has created to r.made. Commands without DenyOOM do not
+// count: they only move values (RENAME).
 func (r *runner) countMade(s *command.Spec) {
 	if made := r.m.keys.Made(); needsMemory(s) {
 		r.made += made
@@ -364,10 +366,10 @@ func (e *Encoder) AddVictims(all []Victim) {
 	}
 }
 
-// victims reports whether the keys follow that the entry evicts.
+// victims reports whether the next item is the list of keys to evict.
 func (it *items) victims() bool { return len(it.rest) > 0 && it.rest[0] == itemVictims }
 
-// applyVictims deletes the keys that the entry evicts, if it does.
+// applyVictims deletes the keys that the entry evicts, if any.
 func (m *Machine) applyVictims() error {
 	it := &m.items
 	if !it.victims() {

@@ -15,16 +15,16 @@ type Export struct {
 	changes *keyspace.Changes
 	sums    *keyspace.Sums // see revisionSum
 	out     Encoder
-	limit   int // bytes of the present piece
-	parts   int // elements of large keys in it
+	limit   int // size limit of the current piece, in bytes
+	parts   int // elements of large keys in the current piece
 
-	slot     int      // the one that is being read, SlotCount: none any more
+	slot     int      // the slot being read; SlotCount after the first pass
 	dbs      []uint32 // its databases that are still to be read
-	pos      int      // keys of the first of them that are still to be read; -1: all
+	pos      int      // keys of dbs[0] that are still to be read; -1: all
 	large    largeKey
 	restarts int // how often a large key has changed before its last part was sent
 
-	names int64 // maxChangedBytes, or a test's
+	names int64 // maxChangedBytes, except in tests
 
 	rounds int // see Rounds
 	due    int // keys of the present round that are still to be sent
@@ -43,13 +43,13 @@ type sentValue struct {
 // largeKey is a key that is sent in parts.
 type largeKey struct {
 	keyspace.ChangedKey
-	rev  uint64 // 0: there is none
+	rev  uint64 // 0: no large key is being sent
 	from int    // elements, or bytes of a string, that were sent
 
 	clones bool            // a clone is sent, so that it does not matter when the value changes
 	clone  keyspace.Differ // nil: it is still to be made
 	again  bool            // the key was sent before
-	patch  *patch          // what has changed since; nil: all is sent
+	patch  *patch          // the changes since it was last sent; nil: send the whole value
 }
 
 // Export begins to export slots. The caller has to Close it: until then the machine notes each
@@ -119,12 +119,12 @@ func (e *Export) Left() (changed, elements int, all bool) {
 const (
 	// maxEstimatedKeys is how many changed keys Left looks up for its estimate.
 	maxEstimatedKeys = 1000
-	// elementBytes of a value that is sent as a whole take about as long as an element.
+	// elementBytes is how many bytes of a value take about as long to send as one element.
 	elementBytes = 1 << 10
 )
 
-// elementsOf returns how many elements have to be sent of a key that is sent as a whole: those of a
-// large one that will be cloned, and of others what their bytes make.
+// elementsOf estimates the cost, in elements, of sending a whole key: the element count of a large
+// value that will be cloned, and otherwise the size divided by elementBytes.
 func (e *Export) elementsOf(k keyspace.ChangedKey) int {
 	key := []byte(k.Key)
 	s := e.m.keys.Slot(slotmap.KeySlot(key))
@@ -212,14 +212,14 @@ func (e *Export) nextSlot() {
 	}
 }
 
-// scan reads on in the present slot, from the last key to the first: a key that is moved meanwhile
-// goes to a place that is still to be read, or has been read already.
+// scan continues reading the current slot, from the last key to the first. This order misses no
+// key: a concurrent deletion moves a key only to a lower position.
 func (e *Export) scan() {
 	s := e.m.keys.Slot(uint16(e.slot))
 	s.RLock()
 	defer s.RUnlock()
 	if e.dbs == nil {
-		for d := range s.Dicts() { // another one has only keys that count as changed
+		for d := range s.Dicts() { // the keys of a dictionary created later all count as changed
 			e.dbs = append(e.dbs, d.Database())
 		}
 	}
@@ -274,7 +274,7 @@ func (e *Export) key(database uint32, key []byte, v keyspace.Value, expire int64
 		e.large = largeKey{ChangedKey: name, rev: rev, clones: true}
 		return
 	}
-	delete(e.sent, name) // the target has something else from now on
+	delete(e.sent, name) // the target's value will no longer match the clone
 	if !large {
 		e.out.keyHead(database, key, v, expire, rev)
 		e.out.elements(v, 0, v.Count())
@@ -291,7 +291,7 @@ func (e *Export) key(database uint32, key []byte, v keyspace.Value, expire int64
 func (e *Export) clone() {
 	k := e.large.ChangedKey
 	v, expire, rev := e.takeClone()
-	if v == nil { // it has changed, and comes again
+	if v == nil { // the key was deleted or replaced, and will be sent as a change
 		e.large = largeKey{}
 		return
 	}
@@ -301,7 +301,7 @@ func (e *Export) clone() {
 	}
 	e.large.clone, e.large.rev, e.large.again = v, rev, old.Differ != nil
 	if e.large.patch = newPatch(old.Differ, v, expire); e.large.patch != nil {
-		e.sent[k] = sentValue{v, old.elements} // until the patch knows better
+		e.sent[k] = sentValue{v, old.elements} // keep the old estimate until sendPatch updates it
 		return
 	}
 	e.sent[k] = sentValue{v, v.Count()}
@@ -362,7 +362,8 @@ func (e *Export) sendPatch() (last bool) {
 	return last
 }
 
-// more sends the next part of the large key. If that has changed it is sent again anyway.
+// more sends the next part of the large key. If the key is not cloned and has changed, more gives
+// up: the key will be sent again as a change.
 func (e *Export) more() {
 	if e.large.clones {
 		e.sendClone()
@@ -385,14 +386,15 @@ func (e *Export) more() {
 	}
 }
 
-// ExportTotal is what both sides must agree on in the end.
+// ExportTotal is what source and target compare at the end of a migration.
 type ExportTotal struct {
 	Keys uint64
 	Sum  uint64 // of the revisions of all keys: see revisionSum
 	Rev  uint64 // the latest revision that the source has given to any key
 }
 
-// maxDueKeys is how many keys may be past their time in the end; ticks delete them.
+// maxDueKeys is the most expired keys that Total accepts. With more it fails until ticks have
+// deleted them.
 const maxDueKeys = 10_000
 
 // Total returns the totals of the exported slots. ok is false unless the machine has released all
@@ -440,7 +442,7 @@ func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Froz
 	m := e.m
 	m.applying.Lock()
 	defer m.applying.Unlock()
-	if e.changes.Len() > 0 || e.Broken() { // Left would ask keys for their elements
+	if e.changes.Len() > 0 || e.Broken() { // first, since Left would look up the changed keys
 		return nil, false
 	}
 	if left, _, all := e.Left(); left > 0 || !all {

@@ -26,7 +26,7 @@ type GateChange struct {
 	// Came, if it is not 0, gives the slot the keys that are staged for the hand-over of this epoch.
 	// The gate does not change while the slot has other keys.
 	Came uint64
-	Drop bool // deletes the keys, see dropMaxKeys, of slots that were shut with just this epoch
+	Drop bool // deletes the keys of slots shut with exactly this epoch; see dropMaxKeys
 }
 
 func (c *GateChange) valid() bool {
@@ -79,7 +79,7 @@ func (m *Machine) changeGates(changes []GateChange) {
 	m.endWaits(EndMoved, func(w *waiter) bool {
 		return w.touches(func(slot uint16) bool { return m.gates[slot] == GateNone })
 	})
-	for i := range changes { // after the last of them: see GateVersion
+	for i := range changes { // only after all gates have changed: see GateVersion
 		for page := slotmap.PageOf(changes[i].From); page <= slotmap.PageOf(changes[i].To); page++ {
 			m.status.gates[page].Add(1)
 		}
@@ -91,7 +91,7 @@ func (m *Machine) emptyWhereAsked(changes []GateChange) bool {
 	for i := range changes {
 		c := &changes[i]
 		for slot := int(c.From); slot <= int(c.To) && c.IfEmpty; slot++ {
-			if m.keys.Slot(uint16(slot)).Len() > 0 { // only the applier, which this is, adds keys
+			if m.keys.Slot(uint16(slot)).Len() > 0 { // no lock needed: only the applier adds keys
 				return false
 			}
 		}

@@ -78,7 +78,7 @@ func seal(entry []byte) []byte {
 }
 
 func checksum(entry []byte) uint32 {
-	table := crc32.MakeTable(crc32.Castagnoli) // the library keeps one
+	table := crc32.MakeTable(crc32.Castagnoli) // hash/crc32 caches this table
 	return crc32.Update(crc32.Checksum(entry[:crcOffset], table), table, entry[crcEnd:])
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Load makes a machine of a snapshot. The machine cannot be told from the one that was frozen.
+// Load builds a machine from a snapshot. It is indistinguishable from the machine that was frozen.
 func Load(r io.Reader, o Options) (*Machine, error) {
 	l := loader{m: New(o)}
 	if err := l.read(r); err != nil {
@@ -50,28 +50,28 @@ func (m *Machine) adopt(s *frozenState) {
 	m.stats.loaded.Store(int64(m.keys.Len()))
 }
 
-// loader is told what a snapshot holds. Without a machine it only checks.
+// loader is the rdb.Handler that reads a snapshot. If m is nil it only validates.
 type loader struct {
 	m      *Machine
 	state  frozenState
 	seen   map[string]bool // auxiliary fields
 	digest digest
-	stages uint64 // digest of their fields
-	want   uint64 // digest by the file
+	stages uint64 // digest of the stages' auxiliary fields
+	want   uint64 // the digest stored in the file
 	begun  bool   // database 0 has begun
 
 	database            uint32
 	slot                uint16
-	marks               []uint64 // of the keys to come in the present run
-	dec                 []uint64 // memory of marks
+	marks               []uint64 // revision<<1 | sticky of the remaining keys of the current run
+	dec                 []uint64 // backing array of marks
 	keys, expires       int64    // so far
 	allKeys, allExpires int64    // announced
 
 	key    []byte
 	kind   keyspace.Kind
 	expire int64
-	text   []byte         // of the present key, a string
-	value  keyspace.Value // of another one, nil when only checking
+	text   []byte         // the current key's value, if it is a string
+	value  keyspace.Value // its value otherwise; nil when only checking
 	stream keyspace.StreamCheck
 	first  bool // no element of the present key was seen
 }
@@ -174,7 +174,7 @@ func number(b []byte, n *uint64) (err error) {
 	return err
 }
 
-// run takes the marks of the keys that follow.
+// run reads an auxRun field: the slot and the marks of the keys that follow.
 func (l *loader) run(value []byte) error {
 	d := decoder{rest: value}
 	slot, n := d.number(), d.count()
@@ -245,7 +245,7 @@ func (l *loader) Element(e rdb.Element) error {
 		fresh = l.first
 	case l.value != nil:
 		fresh = l.value.Take(keyspace.Element(e))
-	case l.kind == keyspace.KindStream: // who loads it could not mend it any more
+	case l.kind == keyspace.KindStream: // validate now: at load time it is too late for a repair
 		fresh = l.stream.Take(keyspace.Element(e))
 	}
 	l.first = false
@@ -275,7 +275,7 @@ func (l *loader) EndKey() error {
 	return nil
 }
 
-// restore puts the present key into a dictionary unless it is there.
+// restore adds the current key to a dictionary. It returns false if the key exists already.
 func (l *loader) restore(dict *keyspace.Dict, rev uint64, sticky bool) bool {
 	if l.kind == keyspace.KindString && !sticky {
 		return dict.RestoreString(l.key, l.text, l.expire, rev)

@@ -9,16 +9,17 @@ import (
 
 // Reads that take long.
 //
-// A view holds the lock of its slot, or Machine.applying, while it runs. The applier waits for it,
-// and everybody else for the applier. So a handler that is about to look at very many elements says
-// so (command.Ctx.TooLong) and returns. Then its keys are copied, which takes a moment, since
-// copies share their pages with the values until somebody writes to them; KEYS gets a freeze of all
-// keys. The command runs once more, on the copy, and holds no lock.
+// A view holds the lock of its slot, or Machine.applying, while it runs. That blocks the applier,
+// and with it all other clients. So a handler that is about to look at very many elements says so
+// (command.Ctx.TooLong) and returns. Then its keys are copied, which is quick, since pages are
+// copied on write; KEYS gets a freeze of all keys. The command runs again, on the copy, and holds
+// no lock.
 //
 // Writes that make a new value of very many elements are prepared in a like way: see prepared.go.
 //
-// All commands of a transaction that only reads run on one copy of their keys. Transactions that
-// write or watch keys, scripts, and reads behind writes of a pipeline run as they are.
+// All commands of a read-only transaction run on one copy of their keys. No copy is made for
+// transactions that write or watch keys, for scripts, or for reads that follow writes in a
+// pipeline.
 
 // tooLong is the result of a view that has to run again on a copy.
 const tooLong ViewResult = 255
@@ -27,11 +28,11 @@ const tooLong ViewResult = 255
 type keyCopy struct {
 	keys    *keyspace.Keyspace // nil until it is needed
 	frozen  *keyspace.Frozen   // for commands of all slots
-	sources []source           // of which keys has copies
+	sources []source           // the originals of the copies in keys
 }
 
-// maxCopied is how many commands a transaction may have whose keys are copied: to copy many may
-// take longer than to read one.
+// maxCopied is the most commands that a transaction may have to run on a copy. Copying many keys
+// may take longer than the one long read.
 const maxCopied = 100
 
 // mayCopy reports whether an op can be run on a copy.
@@ -116,7 +117,7 @@ func (s *keyCopy) release() {
 	}
 }
 
-// viewHeader is that of an entry for reads.
+// viewHeader returns the header that a view runs with, since it has no entry.
 func (r *runner) viewHeader() Header {
 	return Header{Level: slotmap.NewestLevel, Seed: r.m.status.views.Add(1)}
 }
@@ -125,7 +126,7 @@ func (r *runner) viewHeader() Header {
 func (r *runner) viewed(w *resp.Writer, mark int) ViewResult {
 	if r.ctx.NeedTick || r.ctx.NeedCopy {
 		w.Truncate(mark)
-		r.lookups = lookups{} // it is read once more
+		r.lookups = lookups{} // the read will run again
 	}
 	switch {
 	case r.ctx.NeedTick:

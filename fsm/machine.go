@@ -15,28 +15,28 @@ import (
 type Options struct {
 	Table  *command.Table // all commands that may stand in entries
 	Stats  *Stats         // nil: one of the machine's own
-	Events *Events        // who is told what happens to keys; nil: nobody
-	// Databases returns how many databases reads and scripts may name; nil: any. What an entry
-	// names exists.
+	Events *Events        // receives key events; may be nil
+	// Databases returns how many databases reads and scripts may use; nil: no limit. The limit does
+	// not apply to committed entries.
 	Databases func() int
 	// Compact returns the limits by which OBJECT ENCODING tells how Redis would keep a value; nil:
 	// the defaults.
 	Compact func() keyspace.CompactLimits
 	// Memory returns the rules for maxmemory, the same pointer until they change; nil: no limit.
 	Memory func() *MemoryRules
-	// Clock returns nanoseconds since some moment. It tells how long commands run, and nothing that
-	// they do depends on it; nil: no time passes.
+	// Clock returns monotonic nanoseconds. It is used only to time commands, and never affects
+	// their results; nil: all durations are 0.
 	Clock func() int64
-	// Panicked is told of a command that panicked, on the stack of the panic. It may be called by
-	// several goroutines at once; nil: nobody is told.
+	// Panicked, if set, is called when a command panics, on the stack of the panic. Several
+	// goroutines may call it at once.
 	Panicked func(command string, value any)
-	// Scripts is told of scripts that begin; they have ended when the function that it returns is
-	// called. Several may run at once; nil: nobody is told.
+	// Scripts, if set, is called when an evaluation begins, and the function that it returns when
+	// the evaluation ends. Several may run at once.
 	Scripts func(e *Evaluation) (ended func())
 }
 
 // Machine is the state of one data group. Apply is called by one goroutine at a time; everything
-// else may be called by anybody at any time.
+// else may be called by any goroutine at any time.
 type Machine struct {
 	table    *command.Table
 	stats    *Stats
@@ -54,19 +54,19 @@ type Machine struct {
 	exports  []*keyspace.Changes // of all Exports
 	items    items
 	waiters  waiters
-	over     []ended      // clients to be told: see TellClients
+	over     []ended      // waits that the last entry ended: see TellClients
 	run      runner       // the applier's
-	muted    *resp.Writer // for commands whose client is not here
-	client   int64        // whose request is applied, 0 where that is not known
-	told     []KeyEvent   // what the entry has done to keys, if somebody wants to know
+	muted    *resp.Writer // discards the replies of commands without a local client
+	client   int64        // Request.Client of the request being applied; 0: unknown
+	told     []KeyEvent   // events of the current entry, queued for the listener
 
-	// Each is guarded by its slot's lock. Every command looks at a gate, and seldom anybody at its
-	// epoch.
+	// Each element is guarded by its slot's lock. The arrays are separate because every command
+	// reads a gate, while epochs are rarely read.
 	gates  [slotmap.SlotCount]Gate
 	epochs [slotmap.SlotCount]uint64 // of each gate's last change
 	views  sync.Pool                 // of *runner
 
-	running  evaluations // that others may have to wait for
+	running  evaluations // running scripts, which may block other clients
 	prepared preparations
 	memory   memory
 
@@ -86,8 +86,8 @@ type status struct {
 	bytes   atomic.Int64 // that the keys take
 	next    atomic.Int64 // when the next key or wait expires, 0: none does
 	waiters atomic.Int64
-	clients atomic.Int64                     // waiters that have one in this process
-	views   atomic.Uint64                    // views so far: each gets other random numbers
+	clients atomic.Int64                     // waiters whose client is in this process
+	views   atomic.Uint64                    // views so far; seeds each view's random numbers
 	gates   [slotmap.SlotPages]atomic.Uint64 // number of changes of gates, by the slots' pages
 
 	stages    atomic.Pointer[[]StageInfo]
@@ -139,8 +139,8 @@ func (m *Machine) Shown() uint64 { return max(m.status.begun.Load(), m.Applied()
 // Now returns the machine's time, ms since 1970.
 func (m *Machine) Now() int64 { return m.status.now.Load() }
 
-// Level returns the highest level that an entry had. Like time it never goes back, and what is
-// written of the machine's state needs no higher one.
+// Level returns the highest level of any applied entry. It never decreases, and a snapshot of the
+// machine needs no higher level.
 func (m *Machine) Level() slotmap.Level { return slotmap.Level(m.status.level.Load()) }
 
 // SafeIndex returns the highest index up to which, by a tick, every data member has the log.
@@ -156,7 +156,7 @@ func (m *Machine) Expires() int { return int(m.status.expires.Load()) }
 type DatabaseSize struct {
 	Database      uint32
 	Keys, Expires int
-	MeanExpiry    int64 // the mean of the times at which they do, ms since 1970; 0: none does
+	MeanExpiry    int64 // mean expiry time, ms since 1970; 0: no key expires
 }
 
 // Databases returns the sizes of the databases that have keys, by number.
@@ -170,8 +170,7 @@ func (m *Machine) Databases() []DatabaseSize {
 	return []DatabaseSize{{Keys: m.Keys(), Expires: m.Expires(), MeanExpiry: m.status.mean.Load()}}
 }
 
-// NextExpiry returns the time after which the next key expires, or the next client has waited for
-// long enough.
+// NextExpiry returns the earliest time after which a key expires or a waiter times out.
 func (m *Machine) NextExpiry() (ms int64, ok bool) {
 	ms = m.status.next.Load()
 	return ms, ms != 0
@@ -193,8 +192,8 @@ func (m *Machine) Gate(slot uint16) (Gate, uint64) {
 	return m.gates[slot], m.epochs[slot]
 }
 
-// GateVersion returns a number that changes with each change of a gate in a page of slots. Whoever
-// reads it before the gates need not read them again until it has changed.
+// GateVersion returns a number that changes with each change of a gate in a page of slots. A caller
+// that reads the version before the gates can cache them until the version changes.
 func (m *Machine) GateVersion(page int) uint64 { return m.status.gates[page].Load() }
 
 // GatesVersion is GateVersion for all pages together.
@@ -288,7 +287,7 @@ func streamDigest(s *keyspace.Slot, database uint32, key []byte) uint64 {
 	return d.sum | 1
 }
 
-// observe returns a key's present state. A key that is past its time does not exist.
+// observe returns a key's current state. An expired key counts as missing.
 func observe(s *keyspace.Slot, database uint32, key []byte, now int64) Watch {
 	w, d := Watch{Key: key, Database: database}, s.In(database)
 	if v, expire, ok := d.Lookup(key); ok && !gone(v, expire, now) {
@@ -300,7 +299,7 @@ func observe(s *keyspace.Slot, database uint32, key []byte, now int64) Watch {
 
 func expired(expire, now int64) bool { return expire != 0 && now > expire }
 
-// gone reports whether a key is past its time, or a hash of which all fields are past theirs.
+// gone reports whether a key has expired, or is a hash whose fields have all expired.
 func gone(v keyspace.Value, expire, now int64) bool {
 	return expired(expire, now) || emptied(v, now)
 }
@@ -310,7 +309,7 @@ func emptied(v keyspace.Value, now int64) bool {
 	return n > 0 && n == v.Count()
 }
 
-// pastFields returns how many fields of a value are past their time.
+// pastFields returns the number of expired fields of a hash, and 0 for other values.
 func pastFields(v keyspace.Value, now int64) (n int) {
 	if h, ok := v.(*keyspace.Hash); ok {
 		n, _ = h.Past(now)

@@ -7,10 +7,10 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// What Op.Slot says where the keys do not stand in one slot.
+// Values of Op.Slot for ops that do not have exactly one slot.
 const (
-	NoSlot    int32 = -1 // there are none
-	ManySlots int32 = -2 // they stand in several slots of the group: see slots.go
+	NoSlot    int32 = -1 // the op has no keys
+	ManySlots int32 = -2 // its keys are in several slots of the group: see slots.go
 )
 
 // Op is one command of a client, or one transaction: then Spec is EXEC's and Queue holds the
@@ -43,11 +43,11 @@ type Op struct {
 	// it only reads.
 	Waits bool
 
-	ran     bool   // a script, at least once
+	ran     bool   // the op's script has run at least once
 	effects bool   // Queue is what an evaluated request has written: see Evaluate
-	base    uint64 // the entry that was applied then
+	base    uint64 // with effects: the last applied index at the time of the evaluation
 
-	serves    bool        // of effects: those who wait are served at this place
+	serves    bool        // in the Queue of effects: serve waiters at this point
 	withdraws *withdrawal // see Withdraw
 
 	// Place marks a command of the frontend. The state machine does not run or log it, but notes
@@ -55,7 +55,7 @@ type Op struct {
 	Place *Place
 }
 
-// Called is a command that a script has called. Args and Reply are valid for a moment only.
+// Called is a command that a script has called. Args and Reply are valid only during Op.Calls.
 type Called struct {
 	Spec     *command.Spec
 	Args     [][]byte
@@ -65,15 +65,15 @@ type Called struct {
 
 // Notes are the fields that few ops need: the user of a script, and timings.
 type Notes struct {
-	Caller command.Caller // of a script; nil: somebody who may do everything
+	Caller command.Caller // the user that runs a script; nil: unrestricted
 
-	// Timed says that the machine shall note how long the command runs, and how long its reply is.
-	// It does so on the member whose client it is.
+	// Timed asks the machine to record the command's duration and the size of its reply. Only the
+	// member that has the client does so.
 	Timed      bool
 	Nanos      int64
 	ReplyBytes int
 
-	// The frontend's own: how many commands the time stands for, and the command as it was sent.
+	// Used only by the frontend: how many commands this timing represents, and the command as sent.
 	Share        int64
 	Spec         *command.Spec
 	Args         [][]byte
@@ -82,7 +82,7 @@ type Notes struct {
 
 func (op *Op) timed() bool { return op.Notes != nil && op.Notes.Timed }
 
-// caller returns who decides what the op's script may do, nil if nobody does.
+// caller returns the user whose permissions apply to the op's script, or nil if it is unrestricted.
 func (op *Op) caller() command.Caller {
 	if op.Notes == nil {
 		return nil
@@ -108,9 +108,9 @@ type Watch struct {
 	Database uint32
 	Exists   bool
 	Rev      uint64
-	// Digest is that of a stream, 0: it is not compared. What is read from a stream's groups, or
-	// acknowledged, changes the value but not the revision, since WATCH must not notice it. Only
-	// LevelSecond allows it in an entry.
+	// Digest is the digest of a stream, or 0 if none is compared. Reading from a consumer group, or
+	// acknowledging, changes the value but not the revision, since WATCH must not notice it. An
+	// entry may carry a digest from LevelSecond on.
 	Digest uint64
 }
 
@@ -155,7 +155,7 @@ func (op *Op) isExec() bool {
 // name returns the name of the command.
 func (op *Op) name() string {
 	if op.Spec == nil {
-		return "exec" // decoded from an entry, or what ends a wait
+		return "exec" // a transaction decoded from an entry, or a withdrawal
 	}
 	return op.Spec.Name
 }
@@ -208,8 +208,7 @@ func (op *Op) manySlots() bool {
 type Request struct {
 	Ops []Op
 	W   *resp.Writer
-	// Client is whoever asks, by a number that only the Listener of Options.Events knows; 0:
-	// nobody.
+	// Client identifies the client to the Listener of Options.Events; 0: no client.
 	Client int64
 	// Refuse answers an op whose slot may not be served here; nothing of it has run.
 	Refuse func(w *resp.Writer, op *Op)

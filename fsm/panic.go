@@ -22,12 +22,11 @@ import (
 // Only a keyspace.Damage panic stops the member. Hash indexes are seeded at random, so a fault in
 // one is local to this member, and the others have run the command.
 //
-// Reads change nothing; they are answered with an error alike. What
-// cannot be recovered from, a stack or a memory that is exhausted, ends the process: see
-// shardgroup/replica/suspect.go.
+// A read that panics has nothing to undo, and gets the same error. Stack overflow and exhausted
+// memory cannot be recovered from and end the process: see shardgroup/replica/suspect.go.
 
-// attempt runs a write that has its locks, if its gate lets it. An error means that the state is
-// damaged.
+// attempt runs a write if its slots are served here (ok). The caller holds their locks. An error
+// means that the state is damaged.
 func (r *runner) attempt(op *Op, w *resp.Writer) (ok bool, err error) {
 	mark := w.Len()
 	ok, panicked, err := r.runUndoable(op, w)
@@ -37,7 +36,7 @@ func (r *runner) attempt(op *Op, w *resp.Writer) (ok bool, err error) {
 	text := resp.ErrPanicked
 	if !w.Muted() {
 		r.repeatSeed()
-		r.lookups = lookups{} // they are made once more
+		r.lookups = lookups{} // the second run counts them again
 		if _, panicked, err = r.runUndoable(op, r.m.muted); !panicked {
 			text = resp.ErrReplyPanicked
 		}
@@ -81,7 +80,7 @@ func (r *runner) undo(p reported) (err error) {
 	return nil
 }
 
-// beginUndo starts to note changes.
+// beginUndo starts the undo logs of keys and waiters.
 func (r *runner) beginUndo() {
 	r.m.keys.BeginUndo()
 	r.made = 0
@@ -89,13 +88,13 @@ func (r *runner) beginUndo() {
 	r.listen()
 }
 
-// endUndo keeps what was done.
+// endUndo keeps the changes made since beginUndo.
 func (r *runner) endUndo() {
 	r.m.keys.EndUndo()
 	r.m.waiters.endUndo()
 }
 
-// undoAll takes back what was done.
+// undoAll undoes the changes made since beginUndo.
 func (r *runner) undoAll() {
 	r.m.keys.Undo()
 	r.m.waiters.undoTo(r.m.waiters.undo.from)
@@ -103,7 +102,7 @@ func (r *runner) undoAll() {
 	r.left = nil
 }
 
-// stateMark is a moment since beginUndo: the keys, and who waits for them.
+// stateMark is a position in the undo logs of keys and waiters.
 type stateMark struct {
 	keys    keyspace.UndoMark
 	waiters waitersMark
@@ -111,13 +110,13 @@ type stateMark struct {
 
 func (m *Machine) mark() stateMark { return stateMark{m.keys.UndoMark(), m.waiters.mark()} }
 
-// undoTo takes back what was done since then.
+// undoTo undoes the changes made after the mark.
 func (m *Machine) undoTo(to stateMark) {
 	m.keys.UndoTo(to.keys)
 	m.waiters.undoTo(to.waiters)
 }
 
-// abandon forgets the command that has panicked.
+// abandon resets the runner's context after a command has panicked.
 func (r *runner) abandon() {
 	r.ctx.Args, r.ctx.W, r.ctx.Applying, r.script = nil, nil, r.applier, nil
 	r.ctx.OnWait, r.ctx.OnlyReads = nil, false
@@ -148,8 +147,8 @@ func (r *runner) tryOp(op *Op, w *resp.Writer) {
 // reported is a panic that Options.Panicked has been told of.
 type reported struct{ value any }
 
-// report passes a panic on where it is recovered first, so that the stack still shows where it
-// began.
+// report calls Options.Panicked once per panic, at the first recover, where the stack still shows
+// the panic's origin.
 func (r *runner) report(command string, p any) reported {
 	if known, ok := p.(reported); ok {
 		return known

@@ -26,10 +26,10 @@ import (
 //  3. When the entry is applied and the sources are still the same, the value that was noted is
 //     stored. Otherwise the command makes it anew, at its place.
 //
-// The value is the same either way, so the state does not depend on who has prepared what. It is
-// all lost work if one of the keys is written to in the meantime.
+// The value is the same either way, so the state does not depend on which members have prepared it.
+// The preparation is wasted if a source key is written in the meantime.
 
-// source is a key that a value was made of, with what it had then.
+// source is a key that a value was computed from, with its state at that time.
 type source struct {
 	key []byte
 	keyState
@@ -40,7 +40,7 @@ type keyState struct {
 	rev   uint64
 }
 
-// stateOf returns what a key has now, and when it expires.
+// stateOf returns a key's current state and its expiry.
 func stateOf(d *keyspace.Dict, key []byte) (s keyState, expire int64) {
 	if v, at, ok := d.Lookup(key); ok {
 		s.value, expire = v, at
@@ -83,7 +83,8 @@ func (ps *preparations) remove(p *prepared) {
 	ps.all = slices.DeleteFunc(ps.all, func(other *prepared) bool { return other == p })
 }
 
-// take removes what was prepared for a command, and returns one that is right, nil if none is.
+// take removes and returns the oldest value prepared for a command that satisfies right, or nil. It
+// also drops the command's values that right has rejected.
 func (ps *preparations) take(
 	args [][]byte, database uint32, right func(p *prepared) bool,
 ) (found *prepared) {
@@ -108,7 +109,7 @@ func (m *Machine) Prepared() int {
 	return len(m.prepared.all)
 }
 
-// TakesLong reports whether a write would keep all others waiting, and can be prepared.
+// TakesLong reports whether a write would block the applier for long, and can be prepared.
 func (m *Machine) TakesLong(op *Op, now int64) bool {
 	if op.Spec == nil || !op.Spec.Flags.Has(command.Builds) || op.Spec.StoresNothing(op.Args) {
 		return false
@@ -116,7 +117,7 @@ func (m *Machine) TakesLong(op *Op, now int64) bool {
 	r := m.views.Get().(*runner)
 	defer m.views.Put(r)
 	alone := Op{Spec: op.Spec, Args: op.Args, Slot: op.Slot, Database: op.Database}
-	r.ctx.Lookups = nil // they are counted when the write is applied
+	r.ctx.Lookups = nil // lookups are counted when the write is applied
 	result := m.viewUpTo(command.LongRead, r, &alone, mutedWriter(), now)
 	r.ctx.Lookups = &r.lookups.Lookups
 	return result == tooLong
@@ -171,7 +172,7 @@ func (m *Machine) unchanged(p *prepared) bool {
 // preparedValue returns the value that a write is about to store, if it was prepared and its
 // sources have not changed. It is the applier's command.Ctx.Prepared.
 func (r *runner) preparedValue(c *command.Ctx) (v keyspace.Value, ok bool) {
-	if r.recording != nil { // it is tried out, and runs again
+	if r.recording != nil { // an evaluation: keep the value for when the entry is applied
 		return nil, false
 	}
 	if p := r.m.prepared.take(c.Args, c.Database, r.m.unchanged); p != nil {

@@ -7,15 +7,15 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// runner runs commands one after another in a context it uses again. It has nothing to do with who
-// asked for them. The machine has one for the applier and a pool of them for views.
+// runner runs commands one after another, reusing one context. It knows nothing of connections. The
+// machine has one runner for the applier and a pool of them for views.
 type runner struct {
 	m        *Machine
 	applier  bool
 	ctx      command.Ctx
-	noClient bool        // the applier runs a write whose client is not here
+	noClient bool        // the current write has no client on this member
 	lookups  lookups     // by the present op
-	cell     *statCell   // where they are counted
+	cell     *statCell   // where lookups are added up
 	inner    command.Ctx // of the command a script calls
 	rand     command.Rand
 	seed     uint64
@@ -24,29 +24,29 @@ type runner struct {
 	keyCopy  keyCopy // see long_read.go
 
 	proposer uint64  // of the entry
-	left     *waiter // by the present op
+	left     *waiter // the waiter that the current op has added, or nil
 	onChange func(database uint32, key []byte)
 	onClear  func(database uint32)
 
 	slot       int32          // that the present op may touch; ManySlots: any, NoSlot: not known yet
 	script     *command.Spec  // the script that is running
-	before     int            // how many writes its request had made before it
+	before     int            // writes that the request had recorded before the script began
 	caller     command.Caller // of the script
 	behind     *Place         // see Message.Behind
-	reads      func()         // Op.Reads of it
-	evaluation *Evaluation    // which it is a part of; nil: none
+	reads      func()         // the script's Op.Reads
+	evaluation *Evaluation    // the evaluation that the script belongs to, or nil
 
 	// Of the script: Op.Calls and Op.Debug.
 	calls func(Called)
 	debug func(args [][]byte, w *resp.Writer)
 
-	evaluatedMisses []miss // by the reads of the request whose effects are applied
+	evaluatedMisses []miss // key misses recorded with the effects that are being applied
 
 	locks     slotLocks // that the applier holds
 	recording *effects  // of the request that is being evaluated, nil otherwise
-	counting  bool      // countMade is called
-	made      int64     // bytes of values, by the present op: see countMade
-	kept      int64     // the same, by all of an evaluation
+	counting  bool      // runCommand calls countMade
+	made      int64     // bytes of values that the current op has created: see countMade
+	kept      int64     // bytes of values that the whole evaluation has created
 }
 
 // readSeed gives reads random numbers of their own. Those of writes must be the same on every
@@ -101,8 +101,8 @@ func (r *runner) asWriter() {
 	}
 }
 
-// runOp runs an op that was admitted. It writes exactly one reply, but for those that the frontend
-// adds to a transaction's.
+// runOp runs an op that was admitted. It writes one reply; in a transaction's reply it leaves out
+// the elements that the frontend adds.
 func (r *runner) runOp(op *Op, w *resp.Writer) {
 	if op.effects {
 		r.runEffects(op)
@@ -174,7 +174,7 @@ func (r *runner) exec(op *Op, w *resp.Writer) {
 	}
 }
 
-// keepsWaiting reports whether others wait for what runs: it does not run on a copy.
+// keepsWaiting reports whether the op blocks other clients, that is, does not run on a copy.
 func (r *runner) keepsWaiting() bool { return r.ctx.Keys == r.m.keys }
 
 // execStart is the moment before the first command of a transaction.
@@ -233,14 +233,14 @@ func (r *runner) unchanged(w *Watch) bool {
 	return now.Exists == w.Exists && now.Rev == w.Rev && !r.losesFields(w)
 }
 
-// losesFields reports whether fields of a watched hash are past their time. They have been seen,
-// perhaps, and the hash has no new revision before they are deleted.
+// losesFields reports whether a watched hash has expired fields. That counts as a change: the
+// client may have read them, and the revision changes only when they are deleted.
 func (r *runner) losesFields(w *Watch) bool {
 	v, _, _ := r.m.keys.Slot(slotmap.KeySlot(w.Key)).In(w.Database).Lookup(w.Key)
 	return pastFields(v, r.ctx.Now) > 0
 }
 
-// visible reports whether this group still knows what becomes of a watched key.
+// visible reports whether this group serves a watched key's slot, and so sees changes of the key.
 func (r *runner) visible(w *Watch) bool { return r.m.serves(slotmap.KeySlot(w.Key)) }
 
 // runCommand runs a single command.
@@ -269,15 +269,14 @@ func (r *runner) place(c *command.Ctx, slot int32, database uint32) {
 	switch {
 	case slot < 0:
 		c.Dict = nil
-	case database == 0: // what most commands need, without a call
+	case database == 0: // fast path for the common case
 		c.Dict = c.Keys.Slot(uint16(slot)).In(0)
 	default:
 		c.Dict = c.DictIn(uint16(slot))
 	}
 }
 
-// runIn runs a command that is no script in a context that is ready for it. slot is that of its
-// keys.
+// runIn runs a command other than a script in a prepared context. slot is the slot of its keys.
 func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
 	switch {
 	case !c.Applying || !logged(s):
@@ -294,11 +293,11 @@ func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
 	}
 }
 
-// expire deletes those keys of a write that are past their time, or have only fields that are, so
-// that no handler meets one.
+// expire deletes a write's expired keys, and its hashes whose fields have all expired, before the
+// handler runs.
 func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 	if at, ok := r.m.keys.NextExpiry(); !ok || !expired(at, c.Now) {
-		return // no key at all is past its time
+		return // no key at all has expired
 	}
 	r.keys, _ = s.AppendKeyPositions(r.keys[:0], c.Args) // the command itself reports what is wrong
 	for _, at := range r.keys {
@@ -310,8 +309,8 @@ func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 	}
 }
 
-// expireKey deletes a key that is past its time, or up to limit fields of it that are past theirs,
-// and the key if it has no others. It returns how many it has deleted.
+// expireKey deletes a key if it or all of its fields have expired, and otherwise up to limit
+// expired fields. It returns the number of deletions, at least 1.
 func (r *runner) expireKey(
 	c *command.Ctx, d *keyspace.Dict, key []byte, now int64, limit int,
 ) (deleted int) {
@@ -320,7 +319,7 @@ func (r *runner) expireKey(
 	switch {
 	case expired(when, now):
 		d.Delete(key)
-		if r.recording == nil { // otherwise it will be deleted once more
+		if r.recording == nil { // an evaluation is undone; count when the entry is applied
 			r.m.stats.expired.Add(1)
 		}
 		c.Notify(command.EventExpired, key)

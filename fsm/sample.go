@@ -21,12 +21,12 @@ const (
 	sampleRound    = 100       // ms
 	sampleSlots    = 4096      // looked at in a round, at most
 	sampleKeys     = 512       // likewise
-	sampleElements = 4096      // likewise, but for a few of each value
+	sampleElements = 4096      // likewise, but see sampleFewElements
 	sampleBytes    = 128 << 10 // likewise
 
 	sampleFewElements = 16 // of each value, at least
 	sampleFewBytes    = 64 // of each element, at least
-	sampleShare       = 4  // a value or element takes this part of what is left of the round
+	sampleShare       = 4  // a value or element gets 1/sampleShare of the remaining budget
 )
 
 // SampleRound is the round that a time (ms) lies in.
@@ -36,7 +36,7 @@ func SampleRound(now int64) int64 { return now / sampleRound }
 type Sample struct {
 	Index uint64 // the last entry applied
 	Log   uint64 // hash of all entries up to it
-	State uint64 // digest of the part of the state that is chosen by it
+	State uint64 // digest of the part of the state sampled at Index
 }
 
 // Sample takes a sample of the present state. It waits for the entry that is being applied.
@@ -74,7 +74,7 @@ func (m *Machine) Sample() Sample {
 	return s
 }
 
-// sampler takes one sample: a digest, and what may still be looked at.
+// sampler takes one sample. It holds the digest and the remaining budgets.
 type sampler struct {
 	digest
 	chance                uint64
@@ -88,7 +88,7 @@ func (p *sampler) pick(n int) int {
 	return int(hi)
 }
 
-// window picks one of the parts of k into which n can be cut.
+// window divides [0, n) into ranges of length k and picks one.
 func (p *sampler) window(n, k int) (from, to int) {
 	if n <= k {
 		return 0, n
@@ -97,7 +97,7 @@ func (p *sampler) window(n, k int) (from, to int) {
 	return from, min(from+k, n)
 }
 
-// dict looks at keys of a slot in one database.
+// dict adds some keys of a dictionary to the digest.
 func (p *sampler) dict(d *keyspace.Dict) {
 	if d.Len() == 0 || p.keys <= 0 {
 		return
@@ -116,7 +116,7 @@ func (p *sampler) dict(d *keyspace.Dict) {
 	}
 }
 
-// value looks at elements of a value.
+// value adds some elements of a value to the digest.
 func (p *sampler) value(v keyspace.Value) {
 	n := v.Count()
 	p.number(uint64(v.Kind())<<56 | uint64(n))
@@ -124,7 +124,7 @@ func (p *sampler) value(v keyspace.Value) {
 	p.elements = max(p.elements-(to-from), 0)
 	v.Elements(from, to, func(e keyspace.Element) bool {
 		p.piece(e.A)
-		if len(e.B) > 0 { // an empty value is nil, or not, by how it came here
+		if len(e.B) > 0 { // an empty B may be nil on one member and non-nil on another
 			p.piece(e.B)
 		}
 		p.number(math.Float64bits(e.Score))
@@ -135,7 +135,7 @@ func (p *sampler) value(v keyspace.Value) {
 	})
 }
 
-// piece looks at a part of b.
+// piece adds a part of b to the digest.
 func (p *sampler) piece(b []byte) {
 	from, to := p.window(len(b), sampleFewBytes+p.bytes/sampleShare)
 	p.bytes = max(p.bytes-(to-from), 0)

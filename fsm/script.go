@@ -8,7 +8,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// What a script's call is answered with when the command must not run; texts as Redis 7.0 has them.
+// Errors for commands that a script must not call, worded as in Redis 7.0.
 const (
 	errScriptUnknown   = "ERR Unknown Redis command called from script"
 	errScriptArity     = "ERR Wrong number of args calling Redis command from script"
@@ -18,7 +18,7 @@ const (
 	errScriptCrossSlot = "ERR Script attempted to access keys that do not hash to the same slot"
 )
 
-// runScript runs a command that runs others. One that was stopped leaves nothing behind.
+// runScript runs a script command, and undoes its writes if the script is aborted.
 func (r *runner) runScript(op *Op) {
 	r.script, r.caller = op.Spec, op.caller()
 	r.reads, r.calls, r.debug = op.Reads, op.Calls, op.Debug
@@ -138,7 +138,7 @@ func (r *runner) denied(spec *command.Spec) bool {
 		r.recording != nil && r.recording.number == r.before
 }
 
-// permits reports whether the script's caller may run a command, and whether there is such a one.
+// permits reports whether the script's caller may run a command, and whether the command exists.
 func (r *runner) permits(args [][]byte) (yes, known bool) {
 	spec := r.named(args)
 	return spec != nil && (r.caller == nil || r.caller.May(spec, args)), spec != nil
@@ -153,8 +153,8 @@ func (r *runner) named(args [][]byte) *command.Spec {
 	return s
 }
 
-// mutates reports whether a read-only script must not call the command: what is published counts as
-// written.
+// mutates reports whether a read-only script must not call the command. Publishing counts as a
+// write.
 func mutates(s *command.Spec) bool {
 	return logged(s) || s.Flags.Has(command.MayReplicate) || s.Flags.Has(command.PubSub)
 }
@@ -195,7 +195,7 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 	return slot, ""
 }
 
-// slotsOf returns the slot of the first key, and whether another key is in another one.
+// slotsOf returns the slot of the first key, and whether the keys span several slots.
 func slotsOf(args [][]byte, keys []int) (first int32, several bool) {
 	first = int32(slotmap.KeySlot(args[keys[0]]))
 	for _, at := range keys[1:] {
@@ -222,8 +222,8 @@ func (r *runner) served(args [][]byte) (slot int32, text string) {
 	return slot, ""
 }
 
-// bindTo binds the script to a slot unless it is bound to another one. Keys of one command in
-// several slots are what Redis calls non local, whatever else is wrong.
+// bindTo binds the script to a slot unless it is bound to another. As in Redis, a command whose own
+// keys span several slots always gets the "non local key" error.
 func (r *runner) bindTo(slot int32, several bool) (text string) {
 	if several {
 		return errScriptNonLocal

@@ -33,15 +33,14 @@ func (r *runner) wait(op *Op, want command.Wait) {
 	if want.Args == nil {
 		w.args = CloneArgs(op.Args)
 	}
-	if until := r.ctx.Now + want.Millis; want.Millis > 0 && until > 0 { // it has not overflowed
+	if until := r.ctx.Now + want.Millis; want.Millis > 0 && until > 0 { // until <= 0: overflow
 		w.until = until
 	}
 	ws.add(w)
 	r.left = w
 }
 
-// CloneArgs copies arguments, for whoever keeps them longer than their owner does. The copies share
-// one piece of memory.
+// CloneArgs returns a deep copy of args. The copied arguments share one allocation.
 func CloneArgs(args [][]byte) [][]byte {
 	size := 0
 	for _, a := range args {
@@ -57,7 +56,7 @@ func CloneArgs(args [][]byte) [][]byte {
 	return out
 }
 
-// adopt makes a request's client known to the waiter that its command has left, if it has.
+// adopt attaches a request's client to the waiter that its command has added, if any.
 func (ws *waiters) adopt(w *waiter, r *Request) {
 	if w != nil && r != nil && r.Waiting != nil {
 		r.Waiting.ID, r.Waiting.template = w.WaiterID, r.W.Fresh()
@@ -67,7 +66,8 @@ func (ws *waiters) adopt(w *waiter, r *Request) {
 	}
 }
 
-// listen lets changes of keys be compared with what clients wait for, if any do.
+// listen installs the hooks that report key changes to the waiters, or removes them if there are no
+// waiters.
 func (r *runner) listen() {
 	r.left = nil
 	switch listens := r.ctx.OnChange != nil; {
@@ -93,8 +93,8 @@ func (r *runner) kindOf(database uint32, key []byte) keyspace.Kind {
 	return v.Kind()
 }
 
-// serveWaiters runs the commands of those who wait for keys that are ready, and reports whether any
-// was. The caller has begun to note changes.
+// serveWaiters runs the commands that wait for ready keys, and reports whether any key was ready.
+// The caller has called beginUndo.
 func (r *runner) serveWaiters() bool {
 	ws := &r.m.waiters
 	if len(ws.ready) == 0 {
@@ -102,9 +102,9 @@ func (r *runner) serveWaiters() bool {
 	}
 	item, recording := r.item, r.recording
 	if recording != nil {
-		r.recording = &effects{} // they will run by themselves again
+		r.recording = &effects{} // discarded: applying the entry serves the waiters again
 	}
-	for i := 0; i < len(ws.ready); i++ { // it may grow
+	for i := 0; i < len(ws.ready); i++ { // serving may append to ws.ready
 		r.serveQueue(ws.ready[i])
 	}
 	clear(ws.ready)
@@ -113,8 +113,8 @@ func (r *runner) serveWaiters() bool {
 	return true
 }
 
-// serveChanged serves those who wait for keys that no command has changed: they were deleted. It
-// belongs behind listen and the deletions.
+// serveChanged serves the waiters of keys that were deleted by expiry or eviction. Call listen
+// before the deletions, and serveChanged after them.
 func (m *Machine) serveChanged() {
 	m.run.beginUndo()
 	m.run.serveWaiters()
@@ -122,7 +122,7 @@ func (m *Machine) serveChanged() {
 	m.run.unlockSlots()
 }
 
-// serveQueue serves those who wait before a key, as long as it has what they want.
+// serveQueue serves the waiters of one queue in order, while the key has the kind they wait for.
 func (r *runner) serveQueue(first *place) {
 	ws, after := &r.m.waiters, uint64(0)
 	first.noted = false
@@ -164,7 +164,8 @@ func (r *runner) serve(w *waiter, key []byte) {
 	}
 }
 
-// tryWaiter is serve without what follows. goesOn: the command has not found what it wants.
+// tryWaiter runs a waiter's command, and undoes it if it panics or blocks again. goesOn reports
+// that it has blocked again.
 func (r *runner) tryWaiter(w *waiter, key []byte, out *resp.Writer) (goesOn, panicked bool) {
 	before, made := r.m.mark(), r.made
 	c := &r.ctx
@@ -189,13 +190,13 @@ func (r *runner) tryWaiter(w *waiter, key []byte, out *resp.Writer) (goesOn, pan
 	c.Ready, c.OnWait = key, func(command.Wait) { goesOn = true }
 	r.reseed()
 	r.runCommand(&op, out)
-	if goesOn { // nothing has happened, and nobody else has to be served because of it
+	if goesOn { // blocked again: the attempt must not make any key ready
 		r.m.undoTo(before)
 	}
 	return goesOn, false
 }
 
-// timeOut ends the waits whose time is over.
+// timeOut ends the waits that have timed out.
 func (r *runner) timeOut() {
 	ws := &r.m.waiters
 	for w := ws.due(r.ctx.Now); w != nil; w = ws.due(r.ctx.Now) {
@@ -203,7 +204,7 @@ func (r *runner) timeOut() {
 	}
 }
 
-// withdrawal is what a request wants that ends a wait.
+// withdrawal names a wait to end, and how it ends.
 type withdrawal struct {
 	id  WaiterID
 	how Ending
@@ -215,7 +216,7 @@ func Withdraw(id WaiterID, how Ending) Op {
 	return Op{Slot: NoSlot, withdraws: &withdrawal{id, how}}
 }
 
-// withdraw runs such an op.
+// withdraw runs an op made by Withdraw.
 func (r *runner) withdraw(d *withdrawal, out *resp.Writer) {
 	ws := &r.m.waiters
 	w, ok := ws.all.Get(&waiter{WaiterID: d.id})
@@ -227,7 +228,7 @@ func (r *runner) withdraw(d *withdrawal, out *resp.Writer) {
 	out.Int(1)
 }
 
-// endWaits ends the waits of all that satisfy is.
+// endWaits ends the wait of every waiter w for which is(w) is true.
 func (m *Machine) endWaits(how Ending, is func(w *waiter) bool) {
 	var over []*waiter
 	m.waiters.all.Ascend(func(w *waiter) bool {

@@ -45,15 +45,15 @@ func (r *runner) admit(op *Op) (ok bool) {
 	return r.m.serves(uint16(op.Slot))
 }
 
-// serves reports whether a slot's gate is open. Nothing changes the keys of one that was released,
-// not even eviction: another group has them, or is about to.
+// serves reports whether a slot's gate is open. The keys of a released slot must not change, not
+// even by eviction: another group has them, or is about to.
 func (m *Machine) serves(slot uint16) bool { return m.gates[slot] == GateOwned }
 
 // slotLocks are the locks of slots that the applier holds.
 type slotLocks struct {
 	all  bool
 	held []int32
-	set  [slotmap.SlotCount / 64]uint64 // the same, a bit each
+	set  [slotmap.SlotCount / 64]uint64 // held as a bit set
 }
 
 func (l *slotLocks) has(slot int32) bool { return l.all || l.set[slot/64]>>(slot%64)&1 == 1 }

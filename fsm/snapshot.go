@@ -22,9 +22,9 @@ import (
 //
 // in unsigned varints; and at the end a digest of all that, which Load compares with what it made.
 const (
-	runKeys = 256 // keys a run at most
+	runKeys = 256 // maximum number of keys in a run
 
-	auxLevel   = "redoubt-format" // the machine's level: it says in which form the rest is
+	auxLevel   = "redoubt-format" // the machine's level, which determines the snapshot's format
 	auxIndex   = "redoubt-index"
 	auxTerm    = "redoubt-term"
 	auxNow     = "redoubt-now"
@@ -47,7 +47,7 @@ func (f *Frozen) WriteAndRelease(w io.Writer) error {
 	return err
 }
 
-// write calls passed with each slot below which it will read nothing any more.
+// write writes the snapshot. It calls passed(slot) once it has finished with all lower slots.
 func (f *Frozen) write(w io.Writer, passed func(slot uint16)) (int64, error) {
 	out := rdb.NewWriter(w)
 	out.Header(f.fileVersion())
@@ -90,7 +90,7 @@ func (f *Frozen) databases() []keyspace.FrozenDB {
 	})
 }
 
-// seal adds to the state's digest what members do not compare by it.
+// seal extends the state's digest by the term and the log's hash, which Frozen.Digest leaves out.
 func (s *frozenState) seal(sum uint64) uint64 {
 	d := digest{sum: sum}
 	d.number(s.term)
@@ -149,11 +149,11 @@ type runBuffer struct {
 	digest digest
 	n      int
 	marks  []byte
-	head   []byte // memory of the field before a run
+	head   []byte // buffer for the auxRun field
 	keys   [runKeys]frozenKey
 
-	// element writes an element and adds it to the digest. It is made once: one for each key would
-	// be garbage enough for a collection.
+	// element writes an element and adds it to the digest. The closure is allocated once: one per
+	// key would make enough garbage to trigger a collection.
 	element func(e keyspace.Element) bool
 }
 
@@ -224,7 +224,7 @@ type frozenState struct {
 	rev         uint64
 	safe        uint64
 	logHash     uint64
-	gates       []GateChange // runs of slots with the same gate and epoch; others have none
+	gates       []GateChange // runs of slots with the same gate and epoch; unset gates are omitted
 	waiters     frozenWaiters
 }
 
@@ -263,7 +263,7 @@ func (m *Machine) gateRuns() []GateChange {
 // Index returns the index of the last entry in the state.
 func (f *Frozen) Index() uint64 { return f.state.index }
 
-// Changes returns what Machine.Changes was.
+// Changes returns the value of Machine.Changes at the freeze.
 func (f *Frozen) Changes() uint64 { return f.state.rev }
 
 // Changes counts the changes of keys since the group began. It waits for the entry that is being

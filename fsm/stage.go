@@ -12,30 +12,30 @@ import (
 // shardgroup/migrate.go. No command sees them and none of them expires. Entries of the kind
 // KindStage fill it:
 //
-//	begin      a copying begins, or begins again: the stage is empty
+//	begin      copying starts or restarts: the stage is empty
 //	piece      the keys that come next
 //	complete   the source has released the slots, and these keys are all there are
 //	drop       the keys are not wanted any more
-//	salvage    the end of the log is lost (TAKEOVER), and the slots are this group's already: what
-//	           has come as a whole is all there will ever be
+//	salvage    the end of the log is lost (TAKEOVER), and the slots are this group's already: the
+//	           keys that have arrived completely are kept, and no others will follow
 //
-// Pieces are numbered, and only the one that is due has an effect: whatever is repeated, delayed or
-// comes out of order changes nothing. The gate of a slot takes the keys along when it is opened
-// (see GateChange.Came).
+// Pieces are numbered, and only the next one in sequence has an effect: repeated, delayed or
+// reordered pieces change nothing. A slot's staged keys become visible when its gate opens (see
+// GateChange.Came).
 type stage struct {
 	StageInfo
 	keys *keyspace.Staged
 	sum  uint64 // see revisionSum
-	rev  uint64 // ExportTotal.Rev, when it is complete
+	rev  uint64 // ExportTotal.Rev, once the stage is complete
 }
 
-// StageInfo says how far a stage is.
+// StageInfo describes the progress of a stage.
 type StageInfo struct {
 	Migration string // its id
-	Copying   uint64 // which run of copying: a number that the source has chosen; 0: a new one is due
-	Next      uint64 // number of the piece that is due
+	Copying   uint64 // id of the copy attempt, chosen by the source; 0: copying must restart
+	Next      uint64 // number of the next piece expected
 	Handoff   uint64 // not 0: all keys are there, for the hand-over with this epoch
-	Version   uint64 // of the map that knew the migration first here
+	Version   uint64 // version of the map in which this group first saw the migration
 	Later     int64  // ms by which keys expire later here, since this group's time is ahead
 	Slots     []slotmap.Range
 	Keys      int
@@ -56,8 +56,8 @@ type StageChange struct {
 	// StagePiece, StageComplete
 	Keys []byte // as Export has written them
 
-	// StageComplete: the present hand-over. StageBegin: the latest, which is over. StageSalvage: the
-	// one by which the slots have come
+	// Handoff is the epoch of a hand-over: for StageComplete the current one, for StageBegin the
+	// last that has ended, for StageSalvage the one that brought the slots here.
 	Handoff uint64
 	Total   ExportTotal // StageComplete
 }
@@ -146,7 +146,7 @@ func (d *decoder) ranges() (ranges []slotmap.Range) {
 	return ranges
 }
 
-// signed writes a number whose sign does not make it long.
+// signed writes a zigzag-encoded varint.
 func (e *Encoder) signed(n int64) { e.number(uint64(n)<<1 ^ uint64(n>>63)) }
 
 func (d *decoder) signed() int64 {
@@ -184,7 +184,8 @@ func (m *Machine) applyStage(body []byte) error {
 	return err
 }
 
-// take adds a piece. With the last one the stage is complete if it has what the source has.
+// take adds a piece. The last piece completes the stage if key count and checksum match the
+// source's.
 func (s *stage) take(c *StageChange) error {
 	d := decoder{rest: c.Keys}
 	for len(d.rest) > 0 {
@@ -199,7 +200,7 @@ func (s *stage) take(c *StageChange) error {
 	return d.err()
 }
 
-// errNotStaged is for pieces that no Export has written.
+// errNotStaged returns the error for an item that Export cannot have written.
 func errNotStaged(key []byte) error {
 	return fmt.Errorf("%w: key %q of a stage", ErrCorrupt, key)
 }
@@ -224,7 +225,7 @@ func (m *Machine) publishStages() {
 	m.status.stages.Store(&infos)
 }
 
-// attach puts the keys of a slot into their place that have come with the hand-over of this epoch.
+// attach moves a slot's keys into the keyspace from the stage of the hand-over with this epoch.
 func (m *Machine) attach(slot uint16, handoff uint64) {
 	for _, s := range m.stages {
 		if s.Handoff == handoff && slotmap.Contains(s.Slots, slot) {

@@ -13,7 +13,7 @@ import (
 // integers are unsigned varints unless said:
 //
 //	key:   1, database, key, type(1 byte), flags(1 byte), expiry, revision, elements
-//	more:  2, database, key, flags(1 byte), revision, elements     behind those that came before
+//	more:  2, database, key, revision, elements     to append
 //	gone:  3, database, key
 //	patch: 4, database, key, flags(1 byte), expiry, revision, names, elements
 //
@@ -21,10 +21,9 @@ import (
 //	elements: number, then each: first part, second part, score (its bits from the last to the
 //	          first), expiry
 //
-// A key takes the place of what the stage has under its name. One that is large comes in parts, and
-// only the last part has its revision: without it the key does not count as having come. When a
-// large value changes that is no string, patches bring up to date what has come: see
-// keyspace.Differ.
+// A key item replaces any staged key of that name. A large key arrives in parts, and only the last
+// part carries its revision: until then the key counts as incomplete. When a large value other than
+// a string changes, patches update the staged copy: see keyspace.Differ.
 const (
 	itemKey   = 1
 	itemMore  = 2
@@ -40,20 +39,20 @@ const (
 	partElements = 1024
 )
 
-// patch is what has changed in a large value. It is found out in parts, as it is sent: all at once
-// would hold the node up.
+// patch holds the changes of a large value. They are computed in parts, as they are sent: computing
+// all at once would stall the node.
 type patch struct {
 	flags    byte
 	expire   int64
 	old, now keyspace.Differ
-	next     int // where the comparison goes on; 0: it is over
+	next     int // where the comparison resumes; 0: it has finished
 	found    int // names and elements so far
 	gone     [][]byte
 	put      []keyspace.Element
 }
 
-// newPatch begins to compare two clones of a value. nil: all of the later one has to be sent, or
-// had better be.
+// newPatch begins to compare two clones of a value. It returns nil if a patch is impossible, or if
+// sending the whole value is cheaper.
 func newPatch(old, now keyspace.Differ, expire int64) *patch {
 	if old == nil || isSticky(old) && !isSticky(now) { // a patch cannot take the flag away
 		return nil
@@ -67,7 +66,7 @@ func newPatch(old, now keyspace.Differ, expire int64) *patch {
 		return nil
 	case p.found >= now.Count(): // the patch is no shorter than the value
 		return nil
-	case p.next != 0 && old.Count() > 2*now.Count(): // nor will it be: more is gone than is left
+	case p.next != 0 && old.Count() > 2*now.Count(): // more elements were deleted than remain
 		return nil
 	}
 	return p
@@ -84,8 +83,8 @@ func (p *patch) compare() (ok bool) {
 // unsent returns how many names and elements were found, and are still to be sent.
 func (p *patch) unsent() int { return len(p.gone) + len(p.put) }
 
-// patch writes as much of a patch as fits into one part, and takes that out. Elements come when no
-// names are left: both may be positions, which are those of a list without what is gone.
+// patch writes as much of p as fits into one part, and removes that from p. All deletions go before
+// any element, because the positions of a list's new elements assume that the deletions are done.
 func (e *Encoder) patch(database uint32, key []byte, p *patch, rev uint64) (last bool) {
 	gone, put, size := 0, 0, 0
 	for ; gone < min(len(p.gone), partElements) && size < partBytes; gone++ {
@@ -140,8 +139,8 @@ func (e *Encoder) expiry(ms int64) int64 {
 	return ms - e.earlier
 }
 
-// part writes the elements of a value that follow the first from ones, or a string's bytes, as far
-// as they fit into one part. The last part has the revision.
+// part writes one part of a value, starting at element from, or at byte from of a string. The last
+// part carries the revision.
 func (e *Encoder) part(
 	database uint32, key []byte, v keyspace.Value, from int, rev uint64,
 ) (to int, last bool) {
@@ -224,7 +223,7 @@ func (s *stage) item(d *decoder) error {
 	return errNotStaged(key)
 }
 
-// whole takes a key.
+// whole applies an itemKey.
 func (s *stage) whole(d *decoder, dict *keyspace.Dict, key []byte) error {
 	kind, flags := keyspace.Kind(d.byte()), d.byte()
 	expire, rev, n := int64(d.number()), d.number(), d.count()
@@ -248,7 +247,7 @@ func (s *stage) whole(d *decoder, dict *keyspace.Dict, key []byte) error {
 	return err
 }
 
-// later returns a time that is so many ms later, or the last one there is.
+// later returns at+ms, saturating at math.MaxInt64.
 func later(at, ms int64) int64 {
 	if ms > 0 && at > math.MaxInt64-ms {
 		return math.MaxInt64
@@ -256,7 +255,7 @@ func later(at, ms int64) int64 {
 	return at + ms
 }
 
-// part takes more of a key that is there.
+// part applies an itemMore: it appends elements to a staged key.
 func (s *stage) part(d *decoder, dict *keyspace.Dict, key []byte) error {
 	rev, n := d.number(), d.count()
 	v := dict.Edit(key)
@@ -269,7 +268,7 @@ func (s *stage) part(d *decoder, dict *keyspace.Dict, key []byte) error {
 	return err
 }
 
-// patch brings a key up to date that is there.
+// patch applies an itemPatch to a staged key.
 func (s *stage) patch(d *decoder, dict *keyspace.Dict, key []byte) error {
 	flags, expire, rev := d.byte(), int64(d.number()), d.number()
 	v, ok := dict.Edit(key).(keyspace.Differ)
@@ -319,7 +318,7 @@ func (s *stage) takeElements(d *decoder, v keyspace.Value, n int) error {
 	return d.err()
 }
 
-// revisionSum is what a key adds to the sum that both sides compare. Each change of a key gives it
-// another revision, so equal sums mean that no change was missed. Revision 0 is that of a key
-// that has not come as a whole.
+// revisionSum is a key's term in the checksum that source and target compare. Each change gives a
+// key a new revision, so equal sums mean that no change was missed. A key that has arrived only in
+// part has revision 0.
 func revisionSum(rev uint64) uint64 { return mix(rev*hashMulA + hashMulB) }

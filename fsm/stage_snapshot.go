@@ -5,13 +5,14 @@ import (
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 )
 
-// A snapshot holds stages in auxiliary fields, since their keys are nobody's yet: for each stage
-// one that says how far it is, and those with its keys, as items of an Export.
+// A snapshot holds stages in auxiliary fields, since their keys are not in the keyspace yet. Each
+// stage has one auxStage field with its progress, then auxStaged fields with its keys as Export
+// items.
 const (
 	auxStage  = "redoubt-stage"
 	auxStaged = "redoubt-staged"
 
-	stagedBytes = 256 << 10 // of keys in a field, about
+	stagedBytes = 256 << 10 // approximate size of an auxStaged field
 )
 
 // frozenStage is a stage as it was at one moment.
@@ -98,7 +99,7 @@ func (w *stageWriter) full() {
 	}
 }
 
-// stage begins a stage of a snapshot.
+// stage reads an auxStage field, which begins a stage.
 func (l *loader) stage(value []byte) error {
 	l.stages = hash64(l.stages, value)
 	if l.m == nil {
@@ -115,7 +116,7 @@ func (l *loader) stage(value []byte) error {
 	return d.end()
 }
 
-// staged takes keys of the latest stage.
+// staged reads an auxStaged field into the latest stage.
 func (l *loader) staged(value []byte) error {
 	l.stages = hash64(l.stages, value)
 	if l.m == nil {

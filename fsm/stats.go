@@ -21,8 +21,8 @@ import (
 // Stats counts what reads of clients found, and the keys that expired or were evicted. Machines
 // that follow one another may share it.
 //
-// Every GET counts, so those of different processors must not write to one cache line: each runner
-// of views has a cell of its own, or shares it with few, and the pool keeps a runner where it ran.
+// Every GET updates a counter, so processors must not share its cache line. Each runner has its own
+// cell, or shares one with few others, and sync.Pool tends to keep a runner on one processor.
 type Stats struct {
 	cells   [statCells]statCell
 	next    atomic.Uint32 // the cell of the next runner
@@ -59,14 +59,14 @@ func (s *Stats) Expired() uint64 { return s.expired.Load() }
 // Evicted returns how many keys were evicted.
 func (s *Stats) Evicted() uint64 { return s.evicted.Load() }
 
-// Loaded returns how many keys the last snapshot had that was loaded.
+// Loaded returns the number of keys in the most recently loaded snapshot.
 func (s *Stats) Loaded() int64 { return s.loaded.Load() }
 
 // Expiry is how ticks keep up with the keys that expire.
 type Expiry struct {
-	Nanos      int64   // that ticks have taken to delete keys
-	FullTicks  uint64  // that have deleted as many as a tick may, and left others
-	StaleShare float64 // of the keys that expire, about how many the last tick left past their time
+	Nanos      int64   // time that ticks have spent deleting keys
+	FullTicks  uint64  // ticks that reached tickMaxKeys with expired keys left
+	StaleShare float64 // estimated share of keys with a TTL left expired by the last tick
 }
 
 // Expiry returns what ticks have done so far.
@@ -77,7 +77,7 @@ func (s *Stats) Expiry() Expiry {
 // staleSample is how many keys Expiry.StaleShare is estimated from.
 const staleSample = 200
 
-// countTick notes a tick that began to delete keys at a time of Options.Clock.
+// countTick updates the expiry statistics after a tick. began is its start by Options.Clock.
 func (m *Machine) countTick(began int64) {
 	m.stats.tickNanos.Add(m.clock() - began)
 	stale, seen := 0, 0
@@ -99,9 +99,9 @@ type excessTime struct {
 	running atomic.Bool
 
 	mu    sync.Mutex   // guards what follows
-	clock func() int64 // of the machine that began the present time; nil: there is none
+	clock func() int64 // clock of the machine that began the current period; nil: no excess
 	began int64
-	past  int64 // nanoseconds of those that have ended
+	past  int64 // total nanoseconds of earlier periods
 }
 
 // ExcessNanos returns for how long the keys have taken more than maxmemory: in all, and since they
@@ -136,21 +136,22 @@ func (m *Machine) timeExcess() {
 
 func (s *Stats) cell() *statCell { return &s.cells[s.next.Add(1)%statCells] }
 
-// lookups is what a runner has looked up, and has not yet counted or told.
+// lookups holds a runner's hits and misses until they are counted and reported.
 type lookups struct {
 	command.Lookups
 	misses    []miss
-	missBytes int // that they take
+	missBytes int // memory that misses takes
 }
 
-// miss is a key that was not found, after so many writes of an evaluated request.
+// miss is a key that was not found. In an evaluated request, writes is the number of earlier
+// writes.
 type miss struct {
 	event  KeyEvent
 	writes int
 }
 
-// maxMissBytes bounds the misses that one command or request tells of: a script can miss keys
-// without an end. Each takes missOverheadBytes besides its key.
+// maxMissBytes bounds the misses that one command or request reports, since a script can miss any
+// number of keys. Each takes missOverheadBytes besides its key.
 const (
 	maxMissBytes      = 64 << 20
 	missOverheadBytes = 80
@@ -174,7 +175,7 @@ func (r *runner) missed(database uint32, key []byte) {
 	}
 }
 
-// takeLookups counts what was looked up, and tells of the keys that a view has not found.
+// takeLookups adds the runner's lookups to Stats, and reports a view's misses to the listener.
 func (r *runner) takeLookups() {
 	l := &r.lookups
 	if l.Hits > 0 {
@@ -193,8 +194,8 @@ func (r *runner) takeLookups() {
 	*l = lookups{}
 }
 
-// tellMisses tells of what an evaluated request has missed before it had made more than so many
-// writes, and returns the other misses.
+// tellMisses queues events for the misses of an evaluated request that happened after at most the
+// given number of writes, and returns the remaining misses.
 func (m *Machine) tellMisses(misses []miss, writes int) (rest []miss) {
 	for len(misses) > 0 && misses[0].writes <= writes {
 		m.told, misses = append(m.told, misses[0].event), misses[1:]

@@ -17,7 +17,7 @@ const (
 	// For the others nothing is written.
 	NotOwned // the slot's gate does not let the command run
 	Busy     // a script has been running for too long
-	NeedTick // a key is past its time, which the members have yet to agree on
+	NeedTick // a key has expired by the caller's clock, but not yet by the group's time
 )
 
 // View runs a read-only op on the present state and appends its reply to w. now is the caller's
@@ -41,7 +41,7 @@ const (
 
 // Processors limits how many reads of each Length run at once (see resp/processors).
 type Processors interface {
-	Take(n Length) bool // waits for one; false: the read is not wanted any more
+	Take(n Length) bool // waits for a processor; false: the read was cancelled
 	Free(n Length)
 }
 
@@ -62,7 +62,7 @@ func (m *Machine) ViewOn(p Processors, op *Op, w *resp.Writer, now int64) ViewRe
 	if op.touches(scripting) {
 		length = ScriptRead
 	}
-	if !m.tryReadLock(lock) { // so that nobody who has a processor waits for the lock
+	if !m.tryReadLock(lock) { // wait for the lock before holding a processor
 		return Busy
 	}
 	lock.RUnlock()
@@ -146,7 +146,7 @@ func (m *Machine) tryReadLock(lock *sync.RWMutex) bool {
 	return m.tryToLock(lock.TryRLock, lock.RLock)
 }
 
-// tryLock is tryReadLock for Machine.applying, and for writing.
+// tryLock locks Machine.applying exclusively. It gives up as tryReadLock does.
 func (m *Machine) tryLock() bool { return m.tryToLock(m.applying.TryLock, m.applying.Lock) }
 
 func (m *Machine) tryToLock(try func() bool, wait func()) bool {

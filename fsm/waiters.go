@@ -15,9 +15,9 @@ import (
 
 // Clients that wait for a key.
 //
-// A command that may wait, such as BLPOP, is a write in the log. If it finds nothing it leaves a
-// waiter in the state: every member has it, and snapshots do. So whatever fills the key serves the
-// waiter in the same entry, on all members alike, and nobody ever sees the element in between.
+// A command that may wait, such as BLPOP, is a write in the log. If it finds nothing it adds a
+// waiter to the replicated state, snapshots included. So the write that fills the key serves the
+// waiter in the same entry, on all members alike, and no other client sees the element in between.
 //
 //  1. The command's handler calls command.Ctx.Wait, and the runner adds a waiter.
 //  2. While there are waiters, each change of a key (command.Ctx.Notify) is compared with the keys
@@ -25,11 +25,11 @@ import (
 //  3. When the command, the transaction or the script is over, serveWaiters looks at the ready
 //     keys. As long as such a key holds what is wanted, the waiters' commands run, the oldest
 //     waiter's first. Their writes may make other keys ready.
-//  4. A waiter ends without an element by an entry too (Ending): time has passed its limit; a
+//  4. A waiter ends without an element by an entry too (Ending): it times out; a
 //     request withdraws it, since its client is gone or was unblocked; its slot is no longer served
 //     here; or another term begins. Either it was served before that entry or it never is. So a
-//     client gets an element or is told that there is none, and a client that is gone takes none
-//     with it from that entry on.
+//     client gets an element or is told that there is none, and a client that has disconnected
+//     consumes no element from that entry on.
 //
 // Only the member that has proposed the command knows its client (Waiting). It tells the client
 // when the entry that ends the waiter has been applied here, also if another member leads by then.
@@ -43,7 +43,7 @@ type Ending uint8
 // The endings.
 const (
 	EndServed    Ending = 0 // the reply is there
-	EndTimeout   Ending = 1 // its time was over, or CLIENT UNBLOCK said so
+	EndTimeout   Ending = 1 // it timed out, or CLIENT UNBLOCK ended it
 	EndUnblocked Ending = 2 // by CLIENT UNBLOCK with an error
 	EndGone      Ending = 3 // the client has disconnected
 	EndMoved     Ending = 4 // the slot is not served here any more
@@ -63,8 +63,8 @@ type Waiting struct {
 	// ID is set when the request is answered, if the client has to wait. Then that command has
 	// written no reply.
 	ID WaiterID
-	// End is told how the wait ended, and the reply if it was served, by some goroutine that must
-	// not be held up. It may be called before the request is answered, and more than once: then the
+	// End receives how the wait ended, and the reply if it was served. It runs on any goroutine and
+	// must not block. It may be called before the request is answered, and more than once: then the
 	// first call counts.
 	End func(how Ending, reply *resp.Writer)
 
@@ -80,19 +80,19 @@ type waiter struct {
 	args     [][]byte
 	database uint32
 	kind     keyspace.Kind // of the value it waits for
-	gone     bool          // it wants to know if there is none any more
+	gone     bool          // also wake it when the key no longer has a value of that kind
 	until    int64         // ms; 0: for ever
 	keys     [][]byte
 }
 
-// place is a waiter's place in the queue before a key.
+// place is a waiter's position in the queue for one key and kind.
 type place struct {
 	database uint32
 	key      []byte
-	kind     keyspace.Kind // 0: for those who want to know that there is no such value any more
+	kind     keyspace.Kind // 0: the queue of waiters with gone set
 	number   uint64
 	w        *waiter
-	noted    bool // the first in the queue has it while the key is in waiters.ready
+	noted    bool // set on the head of a queue while it is in waiters.ready
 }
 
 func (p *place) before(q *place) bool {
@@ -106,15 +106,15 @@ func (p *place) sameQueue(q *place) bool {
 
 // waiters are all waiters of a machine, and what is to be done for them.
 type waiters struct {
-	last    uint64 // number that was given last
-	clients int    // how many of them have one in this process
+	last    uint64 // the last waiter number assigned
+	clients int    // waiters whose client is in this process
 
 	all    *btree.BTreeG[*waiter]
 	queues *btree.BTreeG[*place]
-	limits *btree.BTreeG[*waiter] // those that do not wait for ever
-	pivot  place                  // to search with
+	limits *btree.BTreeG[*waiter] // waiters with a time-out, by deadline
+	pivot  place                  // reusable search key for queues
 
-	ready []*place // first places of the queues before keys that have changed
+	ready []*place // heads of the queues whose keys have changed
 	ended []ended  // clients of this process that are yet to be told
 	undo  waitersUndo
 }
@@ -126,7 +126,7 @@ type ended struct {
 	reply  *resp.Writer
 }
 
-// waitersUndo notes who came and who went.
+// waitersUndo is the undo log of added and removed waiters.
 type waitersUndo struct {
 	on    bool
 	from  waitersMark
@@ -156,7 +156,7 @@ func (ws *waiters) init() {
 
 func (ws *waiters) none() bool { return ws.all.Len() == 0 }
 
-// add lets a waiter wait, or takes back that it was removed.
+// add inserts a waiter, either a new one or to undo its removal.
 func (ws *waiters) add(w *waiter) {
 	ws.all.ReplaceOrInsert(w)
 	if w.until != 0 {
@@ -193,7 +193,7 @@ func (ws *waiters) count(w *waiter, n int) {
 	}
 }
 
-// end removes a waiter and has its client told.
+// end removes a waiter and queues the notification of its client.
 func (ws *waiters) end(w *waiter, how Ending, reply *resp.Writer) {
 	ws.remove(w)
 	if w.client != nil {
@@ -207,7 +207,7 @@ func (ws *waiters) note(w *waiter, came bool) {
 	}
 }
 
-// next returns the first place behind a number in the queue of a kind before a key; nil: none.
+// next returns the first place numbered above after in the queue for a key and kind, or nil.
 func (ws *waiters) next(database uint32, key []byte, kind keyspace.Kind, after uint64) *place {
 	ws.pivot = place{database: database, key: key, kind: kind, number: after + 1}
 	var found *place
@@ -221,7 +221,7 @@ func (ws *waiters) next(database uint32, key []byte, kind keyspace.Kind, after u
 	return found
 }
 
-// changed notes that a key has another value, of a kind, 0 for none.
+// changed marks the queues that a key's change makes ready. kind is its new kind, 0 if deleted.
 func (ws *waiters) changed(database uint32, key []byte, kind keyspace.Kind) {
 	for _, queue := range [...]keyspace.Kind{kind, 0} {
 		p := ws.next(database, key, queue, 0)
@@ -231,7 +231,7 @@ func (ws *waiters) changed(database uint32, key []byte, kind keyspace.Kind) {
 	}
 }
 
-// cleared notes that a database has no keys any more, or none has.
+// cleared marks the queues that the flush of a database, or of command.EveryDatabase, makes ready.
 func (ws *waiters) cleared(database uint32) {
 	var before *place
 	ws.queues.Ascend(func(p *place) bool {
@@ -252,7 +252,7 @@ func (ws *waiters) becomesReady(p *place) {
 	}
 }
 
-// due returns the waiter whose time was over first; nil: there is none.
+// due returns the waiter that timed out first, or nil if none has.
 func (ws *waiters) due(now int64) *waiter {
 	if w, ok := ws.limits.Min(); ok && expired(w.until, now) {
 		return w
@@ -260,7 +260,7 @@ func (ws *waiters) due(now int64) *waiter {
 	return nil
 }
 
-// limit returns when the next waiter's time is over, 0 if there is none.
+// limit returns the earliest deadline of any waiter, 0 if there is none.
 func (ws *waiters) limit() int64 {
 	if w, ok := ws.limits.Min(); ok {
 		return w.until
@@ -314,11 +314,11 @@ func (w *waiter) touches(is func(slot uint16) bool) bool {
 	return false
 }
 
-// frozenWaiters are the waiters of a snapshot. Its field, which only groups have where a client has
-// waited, consists of unsigned varints, but for strings:
+// frozenWaiters are the waiters of a snapshot. Their field, auxWaiters, is written only if the
+// group has ever had a waiter. Its numbers are unsigned varints:
 //
-//	last number, how many waiters there are, then each: number, proposer, end of its time, database,
-//	kind of the value (twice, and 1 if it wants to know that there is none), keys, arguments
+//	last number, how many waiters there are, then each: number, proposer, deadline, database,
+//	kind<<1 | gone, keys, arguments
 //
 // Keys and arguments are as the arguments of an entry.
 type frozenWaiters struct {
@@ -351,7 +351,8 @@ func (f *frozenWaiters) encode() []byte {
 	return e.buf
 }
 
-// decodeWaiters reads the field. table finds the commands; nil: nobody will run them.
+// decodeWaiters reads the auxWaiters field. table resolves the commands; it is nil if the snapshot
+// is only being checked.
 func decodeWaiters(field []byte, table *command.Table) (f frozenWaiters, err error) {
 	d := decoder{rest: field}
 	var ws waiters

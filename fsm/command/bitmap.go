@@ -11,7 +11,7 @@ import (
 )
 
 // The commands of bitmaps, which are strings: first those of single bits and ranges of them, then
-// BITFIELD. Bit 0 is the highest of the first byte, and behind the last one all bits are 0: a write
+// BITFIELD. Bit 0 is the highest of the first byte, and past the last byte all bits are 0: a write
 // there makes the string longer.
 
 func bitmapSpecs() []*Spec {
@@ -47,7 +47,7 @@ func bitmapSpecs() []*Spec {
 	}))
 }
 
-// bitOffset reads the number of a bit, which a string may have.
+// bitOffset parses a bit offset, which must be within the maximum size of a string.
 func bitOffset(a *Args, b []byte) int64 {
 	n, ok := ParseInt(b)
 	return checkedOffset(a, n, ok)
@@ -95,8 +95,7 @@ func runSetbit(c *Ctx, o bitWrite) {
 	c.W.Int(bitOf(was))
 }
 
-// writeBytes overwrites a part of the string at key, which becomes as long as that needs, or makes
-// one.
+// writeBytes overwrites a part of the string at key, extending or creating the string as needed.
 func writeBytes(c *Ctx, key []byte, at int, part []byte) {
 	if s, _ := editString(c, key); s != nil {
 		s.SetRange(at, part)
@@ -108,7 +107,7 @@ func writeBytes(c *Ctx, key []byte, at int, part []byte) {
 	c.Put(key, s, EventSetBit)
 }
 
-// byteAt returns a byte of a string that may be nil, and whether it has so many.
+// byteAt returns a byte of s, which may be nil, and whether at is within s.
 func byteAt(s *keyspace.String, at int) (b byte, there bool) {
 	if s == nil || at >= s.Len() {
 		return 0, false
@@ -182,7 +181,7 @@ func runBitcount(c *Ctx) {
 	c.W.Int(countBits(s.Bytes(), from, to))
 }
 
-// bitSteps returns as how many elements the bits from..to-1 count.
+// bitSteps returns the cost of scanning the bits from..to-1, in elements (see work.go).
 func bitSteps(from, to int64) int { return int(max(to-from, 0) / 8 / stepBytes) }
 
 // parseBitcount reads the range to count in a string of n bytes.
@@ -197,7 +196,7 @@ func parseBitcount(a *Args, args [][]byte, n int64) (from, to int64) {
 	}
 	r := bounds{a.Int(args[0]), a.Int(args[1])}
 	if a.Failed() || r.start < 0 && r.end < 0 && r.start > r.end {
-		return 0, 0 // also where both would be cut to the first bit
+		return 0, 0 // even if both ends would be clamped to the first bit
 	}
 	return r.bitsOf(n, len(args) == 3 && unitIsBit(a, args[2]))
 }
@@ -250,7 +249,7 @@ func runBitpos(c *Ctx, on bool) {
 		c.looks(bitSteps(from, pos))
 	}
 	if pos < 0 && !on && open && from < to {
-		pos = to // the first of those behind the string
+		pos = to // the first bit past the end of the string
 	}
 	c.W.Int(pos)
 }
@@ -400,7 +399,7 @@ func invert(b []byte) {
 
 // BITFIELD reads and writes integers of 1 to 64 bits anywhere in a string.
 
-// bitfieldFlags are those of the key: it may only be read.
+// bitfieldFlags returns the key's flags: read-only unless the request has SET or INCRBY.
 func bitfieldFlags(args [][]byte) string {
 	if anyOf(args, 2, "SET", "INCRBY") {
 		return "RW access update"
@@ -491,7 +490,7 @@ type bitField struct {
 	signed bool
 }
 
-// parseField reads a type such as i16 and an offset, which counts whole fields behind a '#'.
+// parseField reads a type such as i16 and an offset, which counts whole fields after a '#'.
 func parseField(a *Args, kind, offset []byte) (f bitField) {
 	f.signed = len(kind) > 0 && kind[0] == 'i'
 	if !f.signed && (len(kind) == 0 || kind[0] != 'u') {
@@ -515,7 +514,7 @@ func parseField(a *Args, kind, offset []byte) (f bitField) {
 // fieldWindow is how many bytes a field touches at most.
 const fieldWindow = 9
 
-// window returns the bytes that the field may touch, zeros for those behind the end.
+// window returns the bytes that the field may touch, zeros for those past the end.
 func (f bitField) window(b []byte) (w [fieldWindow]byte) {
 	if at := f.offset / 8; at < int64(len(b)) {
 		copy(w[:], b[at:])
@@ -551,7 +550,7 @@ func (f bitField) limits() (least, most int64) {
 	return 0, math.MaxInt64 >> (63 - f.bits)
 }
 
-// wrap returns the number that the lowest bits of n are.
+// wrap truncates n to the field's width, and sign-extends it for a signed field.
 func (f bitField) wrap(n int64) int64 {
 	if f.signed {
 		return n << (64 - f.bits) >> (64 - f.bits)
@@ -559,7 +558,7 @@ func (f bitField) wrap(n int64) int64 {
 	return int64(uint64(n) << (64 - f.bits) >> (64 - f.bits))
 }
 
-// result returns what the field becomes, which was old. false: nothing is stored.
+// result returns the field's new value, given the old one. If ok is false nothing is stored.
 func (op *fieldOp) result(old int64) (n int64, ok bool) {
 	least, most := op.field.limits()
 	var above, below bool
@@ -568,7 +567,7 @@ func (op *fieldOp) result(old int64) (n int64, ok bool) {
 		n = op.number
 		above, below = n > most, n < least
 		if below && (!op.field.signed || most-n < 0) {
-			above = true // Redis takes what is so far below for a huge number
+			above = true // Redis treats this underflow as an overflow
 		}
 	case op.number >= 0:
 		above = n > most || n < old

@@ -12,9 +12,8 @@ import (
 // Ctx is what a handler sees of the world: its arguments, the reply, the keys.
 // One Ctx may serve many commands one after another; it is not for concurrent use.
 //
-// The accessors hide keys that are past their expire time, so that handlers
-// never think of expiry; fields.go does the same for fields of hashes. Those
-// that change something may be called only while Applying; they panic
+// The accessors hide expired keys, so that handlers need not deal with expiry; fields.go does the
+// same for fields of hashes. Accessors that write may be called only while Applying; they panic
 // otherwise, because a view that writes is our bug.
 type Ctx struct {
 	Args [][]byte     // the name included; valid during Run only
@@ -23,8 +22,8 @@ type Ctx struct {
 	Keys     *keyspace.Keyspace
 	Database uint32         // that the command runs in
 	Dict     *keyspace.Dict // of the slot of the command's keys; nil: none, or several slots
-	// Databases is how many databases there are. nil: an entry is applied, and what it names was
-	// checked before.
+	// Databases returns the number of databases. It is nil while an entry is applied: the database
+	// numbers in an entry were checked before it was proposed.
 	Databases func() int
 
 	// Compact returns the limits of Redis' compact encodings, which only OBJECT ENCODING and the
@@ -66,9 +65,9 @@ type Ctx struct {
 	// scripts that are evaluated look at it, and AllowFull lets them go on all the same.
 	Full, AllowFull bool
 
-	// Lookups, if set, counts what a view finds, and what a write finds by Read. OnlyReads has it
-	// count all while Applying too: the command is a read in a transaction or script that may write.
-	// OnMiss, if set, is told of each key that is counted as a miss.
+	// Lookups, if set, counts hits and misses: of all lookups in a view, and of Read in a write.
+	// OnlyReads counts all lookups even while Applying: the command is a read in a transaction or
+	// script that may write. OnMiss, if set, is called for each key that is counted as a miss.
 	Lookups   *Lookups
 	OnlyReads bool
 	OnMiss    func(database uint32, key []byte)
@@ -76,32 +75,32 @@ type Ctx struct {
 	// Call runs another command inside this one and writes its reply to w.
 	Call func(args [][]byte, w *resp.Writer)
 
-	// Permits reports whether whoever runs this script may run a command, and whether the command
-	// is known; nil: it may run any.
+	// Permits reports whether the script's user may run a command, and whether the command is
+	// known; nil: all commands are allowed.
 	Permits func(args [][]byte) (yes, known bool)
 
 	// Again says that this script has run before and was undone: MONITOR has shown its commands
 	// already.
 	Again bool
-	// Stopped, if there is one, tells a script that it has to end; Aborted is set by a script that
-	// ended before its time, so that what it has written is taken back.
+	// Stopped, if not nil, tells a script to stop. A script that is cut short sets Aborted, so that
+	// its writes are undone.
 	Stopped *atomic.Bool
 	Aborted bool
-	// Made is for scripts: how many bytes of values the commands that they call have made. Whoever
-	// reads it sets it to 0.
+	// Made is the bytes of values that a script's commands have created. The script engine resets
+	// it to 0 when it reads it.
 	Made int64
 
-	// OnEvent is told of each change; nil: nobody wants to know. See Event.
+	// OnEvent, if set, is called for each change. See Event.
 	OnEvent func(e Event, database uint32, key []byte)
-	// Wants reports whether anybody wants to know of an event that costs something to find out;
-	// nil: nobody does.
+	// Wants reports whether there is a listener for an event that takes extra work to detect; nil:
+	// there is none.
 	Wants func(e Event) bool
 	// Publish sends a message once what the command at hand does is committed, and returns how many
 	// clients would get it now.
 	Publish func(sharded bool, channel, message []byte) (receivers int)
 
-	// OnChange is told the same as long as clients wait for keys, and OnClear when a database, or
-	// each (EveryDatabase), has no keys any more.
+	// OnChange and OnClear are set while clients wait for keys. OnChange is called for each changed
+	// key, OnClear when a database, or EveryDatabase, is flushed.
 	OnChange func(database uint32, key []byte)
 	OnClear  func(database uint32)
 
@@ -125,7 +124,7 @@ func (c *Ctx) EncodingOf(v keyspace.Value) string {
 // the member where the script runs.
 type Caller interface {
 	May(spec *Spec, args [][]byte) bool
-	Refuse(spec *Spec, args [][]byte) (text string) // the error, "" if allowed; it is noted
+	Refuse(spec *Spec, args [][]byte) (text string) // the error, "" if allowed; logs a denial
 }
 
 // Lookups is how many keys were found, and how many were not.
@@ -174,8 +173,8 @@ func (c *Ctx) Peek(key []byte) (v keyspace.Value, expire int64) {
 	return v, expire
 }
 
-// stored returns the value of key even if that is past its time, nil if there is none. It is no use
-// of the key, and neither a hit nor a miss.
+// stored returns the value of key even if it has expired, nil if there is none. The lookup counts
+// neither as a use of the key nor as a hit or miss.
 func (c *Ctx) stored(key []byte) keyspace.Value {
 	if v, _, ok := c.DictOf(key).Lookup(key); ok {
 		return v
@@ -274,12 +273,12 @@ func (c *Ctx) Touched(key []byte, e Event) {
 	c.Notify(e, key)
 }
 
-// Gone reports whether a key with this value and expire time is past it, or a hash of which all
-// fields are past theirs. Handlers that walk over many keys ask it for each; it sets NeedTick where
-// Get would.
+// Gone reports whether a key with this value and expire time has expired, or is a hash whose fields
+// have all expired. Handlers that iterate over keys call it for each; it sets NeedTick where Get
+// would.
 func (c *Ctx) Gone(v keyspace.Value, expire int64) bool { return c.Expired(expire) || c.emptied(v) }
 
-// Expired reports whether a key or a field with this expire time is past it.
+// Expired reports whether a key or a field with this expire time has expired.
 func (c *Ctx) Expired(expire int64) bool {
 	if expire == 0 || c.Now <= expire {
 		return false
@@ -350,7 +349,7 @@ func (c *Ctx) DictIn(slot uint16) *keyspace.Dict {
 	return s.In(c.Database)
 }
 
-// Len returns the number of keys in the database, those that are past their time included.
+// Len returns the number of keys in the database, expired ones included.
 func (c *Ctx) Len() int { return c.Keys.DB(c.Database).Len() }
 
 // Scan visits keys of the database from a cursor on, about count of them, and returns where to go

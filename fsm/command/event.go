@@ -23,7 +23,7 @@ const (
 	EventExpired Event = "expired"
 	EventEvicted Event = "evicted"
 
-	EventNew     Event = "new"     // comes before the event that says how; see Ctx.Wants
+	EventNew     Event = "new"     // precedes the write's own event; see Ctx.Wants
 	EventKeyMiss Event = "keymiss" // a read has not found the key; see Ctx.OnMiss
 
 	EventSet         Event = "set"
@@ -151,8 +151,8 @@ func (c *Ctx) tell(e Event, key []byte) {
 	}
 }
 
-// notifyNew says that a key comes into being, if it does. Whoever waits for keys does not hear of
-// it: not all members want to know, and all must serve the same clients.
+// notifyNew sends EventNew if the key does not exist yet. Waiters are not notified: only some
+// members may want this event, and all members must serve the same waiters.
 func (c *Ctx) notifyNew(key []byte) {
 	if c.Wants == nil || !c.Wants(EventNew) {
 		return
@@ -162,8 +162,8 @@ func (c *Ctx) notifyNew(key []byte) {
 	}
 }
 
-// notifyAdded says that a key comes into being, if need be in place of another one: RENAME, COPY
-// and RESTORE delete that first.
+// notifyAdded sends EventNew even if the key exists: in Redis, RENAME, COPY and RESTORE delete the
+// old key first.
 func (c *Ctx) notifyAdded(key []byte) {
 	if c.Wants != nil && c.Wants(EventNew) {
 		c.tell(EventNew, key)

@@ -2,10 +2,10 @@ package command
 
 import "github.com/redoubtdb/redoubt/fsm/keyspace"
 
-// Commands do not see the fields of a hash that are past their time, nor a hash that has no others,
-// just as they do not see keys that are (Ctx). The fields are still there: ticks delete them, some
-// thousands at a time (fsm/apply.go). A write deletes those that it names. To delete all of them
-// before each write would be simpler, and would stop all members for a second after a million
+// Commands do not see the expired fields of a hash, nor a hash whose fields have all expired, just
+// as they do not see expired keys (Ctx). The fields are still stored: ticks delete them, some
+// thousands at a time (fsm/apply.go). A write deletes those that it names. Deleting all of them
+// before each write would be simpler, but would stall all members for a second after a million
 // fields have expired.
 //
 // For a hash without field times all this costs one check (Timed).
@@ -21,8 +21,8 @@ func fieldOf(c *Ctx, h *keyspace.Hash, field []byte) (value []byte, ok bool) {
 	return value, true
 }
 
-// storedFields returns how many fields h has, which may be nil, with those that are past their
-// time. Whoever looks for the others looks at all of them.
+// storedFields returns the number of fields in h, which may be nil, including expired ones. It is
+// the cost of iterating over the live fields.
 func storedFields(h *keyspace.Hash) int {
 	if h == nil {
 		return 0
@@ -52,7 +52,7 @@ func eachField(c *Ctx, h *keyspace.Hash, fn func(field, value []byte)) {
 	})
 }
 
-// places are the positions of a hash's fields; nil: all of them.
+// places are the positions of a hash's unexpired fields; nil: no field has expired.
 type places []int
 
 func (p places) at(i int) int {
@@ -75,17 +75,17 @@ func placesOf(c *Ctx, h *keyspace.Hash) (p places) {
 	return p
 }
 
-// pastFields returns how many fields of h are past their time.
+// pastFields returns how many fields of h have expired.
 func pastFields(c *Ctx, h *keyspace.Hash) int {
 	if !h.Timed() {
 		return 0
 	}
 	n, last := h.Past(c.Now)
-	c.Expired(last) // the members may have to agree on it first
+	c.Expired(last) // sets NeedTick if necessary
 	return n
 }
 
-// emptied reports whether v is a hash of which all fields are past their time.
+// emptied reports whether v is a hash whose fields have all expired.
 func (c *Ctx) emptied(v keyspace.Value) bool {
 	h, ok := v.(*keyspace.Hash)
 	return ok && h.Timed() && c.allPast(h)
@@ -96,8 +96,8 @@ func (c *Ctx) allPast(h *keyspace.Hash) bool {
 	return n == h.Len() && c.Expired(last)
 }
 
-// dropPast deletes those of the named fields, one of which stands at every step, that are past
-// their time. h is the hash at key, to be changed in place.
+// dropPast deletes the expired fields among fields[0], fields[step], and so on. h is the hash at
+// key, to be changed in place.
 func dropPast(c *Ctx, key []byte, h *keyspace.Hash, fields [][]byte, step int) {
 	if !h.Timed() {
 		return

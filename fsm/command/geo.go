@@ -122,7 +122,7 @@ func parseUnit(a *Args, arg []byte) float64 {
 	return 0
 }
 
-// parseGeoadd makes ZADD's arguments of GEOADD's.
+// parseGeoadd converts the arguments of GEOADD to those of ZADD.
 func parseGeoadd(a *Args) (o zaddOptions) {
 	places := a.All[2:]
 	for len(places) > 0 && !isAny(places[0], "GT", "LT", "INCR") && o.take(places[0]) {
@@ -143,8 +143,8 @@ func isAny(arg []byte, words ...string) bool {
 	return slices.ContainsFunc(words, func(word string) bool { return EqualFold(arg, word) })
 }
 
-// eachPlace replies with an array of what write makes of each member's place; missing stands for
-// those that are not there.
+// eachPlace replies with an array: it calls write with each named member's place, or missing if the
+// member does not exist.
 func eachPlace(c *Ctx, write func(p geohash.Place), missing func()) {
 	z, ok := getZSet(c, c.Args[1])
 	if !ok {
@@ -256,7 +256,7 @@ func georadiusKeys(args [][]byte) ([]int, error) {
 // searchForm says what the arguments of a command of this kind are.
 type searchForm struct {
 	source  int   // position of the key to search
-	options int   // where they begin
+	options int   // position of the first option
 	around  bool  // GEORADIUS: the circle stands before the options
 	event   Event // of a result that is stored; empty: none is
 }
@@ -278,8 +278,8 @@ type search struct {
 	count            int64 // 0: all
 	any              bool  // COUNT … ANY: those that are found first
 
-	// What is wrong: Redis says so when it has seen the set. A radius around a member that follows
-	// is read only if there is a set.
+	// Deferred errors, which Redis reports only after it has looked up the set. radiusProblem is
+	// for the radius around a member, which Redis parses only if the set exists.
 	problem, radiusProblem string
 }
 
@@ -346,7 +346,7 @@ func (s *search) option(a *Args, rest [][]byte) int {
 	return 1
 }
 
-// where is option for those that say where GEOSEARCH looks.
+// where is like option, for the options that give GEOSEARCH its center and shape.
 func (s *search) where(a *Args, rest [][]byte) int {
 	more := len(rest) - 1
 	switch name := rest[0]; {

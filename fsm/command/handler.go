@@ -42,7 +42,7 @@ func Parsed[O any](parse func(a *Args) O, run func(c *Ctx, o O)) Handler {
 }
 
 // Check returns the error that a request with the right number of arguments is answered with before
-// anything runs, "" if there is none. a is memory to use again.
+// anything runs, "" if there is none. a is reusable scratch space.
 func (s *Spec) Check(args [][]byte, a *Args) (problem string) {
 	if s.Do.check == nil {
 		return ""
@@ -64,13 +64,13 @@ func (s *Spec) Try(c *Ctx) bool {
 	return c.request.problem == ""
 }
 
-// Args is a request that is being read, the command's name included. The first mistake that is
-// found is the one that is answered; what is read after it are zero values.
+// Args is a request that is being parsed, the command's name included. The first error becomes the
+// reply; later reads return zero values.
 type Args struct {
 	All       [][]byte
-	Databases func() int // how many there are; nil: whatever is named exists
+	Databases func() int // number of databases; nil: no limit
 	problem   string
-	level     slotmap.Level // that what was read needs
+	level     slotmap.Level // required by the options parsed so far
 }
 
 // Needs records that the request uses an option of a later level than its command. Older builds
@@ -120,8 +120,8 @@ func (a *Args) Database(b []byte) uint32 {
 	return uint32(n)
 }
 
-// oneDatabase reports whether there is only one, as in a Redis Cluster, whose answers are given
-// then.
+// oneDatabase reports whether only one database is configured. Commands then reply as Redis Cluster
+// does.
 func (a *Args) oneDatabase() bool { return a.Databases != nil && a.Databases() == 1 }
 
 // Keys reads "numkeys key [key ...]" with numkeys at a position.

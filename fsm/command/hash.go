@@ -10,12 +10,11 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The commands of hashes: first those that set and answer fields, then those that let fields
-// expire. All of them see a hash through fields.go, which hides the fields that are past their
-// time.
+// The commands of hashes: first those that set and get fields, then those of field expiry. All of
+// them see a hash through fields.go, which hides expired fields.
 
-// fieldTimesLevel is that of clusters in which fields may expire. Below it no entry has the
-// commands for that, and RESTORE takes no payload with field times.
+// fieldTimesLevel is the level from which fields may expire. Below it the commands of field expiry
+// do not enter the log, and RESTORE rejects payloads with field times.
 const fieldTimesLevel = slotmap.LevelSecond
 
 func hashSpecs() []*Spec {
@@ -315,7 +314,7 @@ func runHincrby(c *Ctx, by int64) {
 	c.W.Int(sum)
 }
 
-// parseHincrbyfloat only looks whether the number is one.
+// parseHincrbyfloat validates the increment, and returns it as text.
 func parseHincrbyfloat(a *Args) []byte {
 	by, ok := cfloat.ParseLong(a.All[3])
 	switch {
@@ -349,8 +348,8 @@ func runHincrbyfloat(c *Ctx, by []byte) {
 	}
 }
 
-// putField stores one field of the hash at key, which is a hash or missing. The field expires when
-// it did before.
+// putField stores one field of the hash at key, which is a hash or missing. The field keeps its
+// expiry.
 func putField(c *Ctx, key, field, value []byte, e Event) {
 	h, created, _ := editOrNew(c, key, keyspace.NewHash)
 	dropPast(c, key, h, [][]byte{field}, 1)
@@ -423,7 +422,7 @@ func runHscan(c *Ctx, s elementScan) {
 	o.write(c, next, found)
 }
 
-// Redis and Valkey have let fields expire since 7.0. The commands have the form of Valkey 9.
+// Redis and Valkey added field expiry after 7.0. The commands have the form of Valkey 9.
 
 const errNumFields = "ERR numfields should be greater than 0 " +
 	"and match the provided number of fields"
@@ -481,8 +480,8 @@ func runHpexpire(c *Ctx, o fieldExpire)   { expireFields(c, "hpexpire", inMillis
 func runHexpireat(c *Ctx, o fieldExpire)  { expireFields(c, "hexpireat", atSeconds, o) }
 func runHpexpireat(c *Ctx, o fieldExpire) { expireFields(c, "hpexpireat", atMillis, o) }
 
-// fieldDeadline returns when fields expire that are given a time in one of its forms, never 0. If
-// it cannot be the error is written.
+// fieldDeadline converts a time given in form f to an absolute expiry, never 0. If the time is out
+// of range it writes the error.
 func fieldDeadline(c *Ctx, name string, f expireForm, n int64) (ms int64, ok bool) {
 	if ms, ok = f.deadline(n, c.Now); !ok || n < 0 || ms > keyspace.MaxFieldExpiry {
 		c.W.Errorf(resp.ErrInvalidExpireF, name)
@@ -530,8 +529,8 @@ func runHpersist(c *Ctx, fields [][]byte) {
 	})
 }
 
-// retime lets a field, which is there, expire at another time, 0 for never. If that has passed the
-// field is deleted.
+// retime sets the expiry of an existing field, 0 for never. If the deadline has passed it deletes
+// the field.
 func retime(c *Ctx, h *keyspace.Hash, field []byte, deadline int64) (result int64) {
 	switch {
 	case deadline == 0 && h.ExpireAt(field) == 0:

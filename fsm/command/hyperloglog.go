@@ -95,7 +95,7 @@ func overwrite(s *keyspace.String, b []byte) {
 	const partBytes = 64
 	for at := 0; at < len(b); at += partBytes {
 		part := b[at:min(at+partBytes, len(b))]
-		if at == 0 || !bytes.HasPrefix(s.Bytes()[at:], part) { // the first makes it "raw" in any case
+		if at == 0 || !bytes.HasPrefix(s.Bytes()[at:], part) { // one write must make it "raw"
 			s.SetRange(at, part)
 		}
 	}

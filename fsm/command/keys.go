@@ -256,8 +256,8 @@ func runCopy(c *Ctx, o copyOptions) {
 	c.W.Int(1)
 }
 
-// firstLevelDatabases is how many databases builds of the first level let COPY name. They copy
-// only if the last one that it names is 0.
+// firstLevelDatabases is the number of databases that COPY's DB option accepts in builds of
+// LevelFirst. Those builds copy only if the last DB option is 0.
 const firstLevelDatabases = 16
 
 func parseCopy(a *Args) (o copyOptions) {
@@ -539,7 +539,7 @@ func runObjectFreq(c *Ctx) {
 	}
 }
 
-// runObjectIdletime replies what this member has seen, 0 where it keeps no times of use.
+// runObjectIdletime replies with the idle time on this member, 0 if it does not track LRU.
 func runObjectIdletime(c *Ctx) {
 	const second = 1000
 	if objectArg(c) == nil {
@@ -552,7 +552,7 @@ func runObjectIdletime(c *Ctx) {
 	c.W.Int(c.idle(c.Args[2]) / second)
 }
 
-// runObjectRefcount shows small integers as shared, as Redis does unless each has a time of use.
+// runObjectRefcount shows small integers as shared, as Redis does unless it tracks the use of keys.
 func runObjectRefcount(c *Ctx) {
 	v := objectArg(c)
 	switch {
@@ -663,8 +663,8 @@ func DumpKind(v keyspace.Value) rdb.Kind {
 	return rdb.Kind(v.Kind())
 }
 
-// restoreOptions are the options of RESTORE. IDLETIME and FREQ have an effect on members that keep
-// the like.
+// restoreOptions are the options of RESTORE. IDLETIME and FREQ have an effect only on members that
+// track LRU and LFU respectively.
 type restoreOptions struct {
 	ttl       int64
 	replace   bool
@@ -743,7 +743,7 @@ func runRestore(c *Ctx, o restoreOptions) {
 	c.W.OK()
 }
 
-// setUsage tells this member how the key was used, as far as that is known.
+// setUsage applies IDLETIME or FREQ, if given, to the key.
 func (o *restoreOptions) setUsage(c *Ctx, key []byte) {
 	const second = 1000
 	if o.idle >= 0 {
@@ -754,11 +754,12 @@ func (o *restoreOptions) setUsage(c *Ctx, key []byte) {
 	}
 }
 
-// boundsLevel is that from which on a restored value is bounded. Builds before it restore any.
+// boundsLevel is the level from which RESTORE limits the size of a value. Older builds have no
+// limit.
 const boundsLevel = slotmap.LevelSecond
 
-// restorer makes a value of what a payload holds. That may be compressed: of each of its bytes come
-// up to 88, or 44 elements, so the value is bounded.
+// restorer builds a value from a payload. It limits the value's size, since one compressed byte can
+// expand to 88 bytes, or 44 elements.
 type restorer struct {
 	level slotmap.Level // of the entry
 	value keyspace.Value

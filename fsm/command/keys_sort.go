@@ -11,11 +11,11 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// SORT orders the elements of a list, set or sorted set by themselves, or by the values of keys
-// whose names a pattern makes of them (BY); it can reply with the values of other such keys (GET).
-// These keys are not among the request's arguments, so all of them must be in the slot of the key
-// that is sorted: the pattern's hash tag has to say so. Redis allows that since 7.4, and nothing
-// before.
+// SORT orders the elements of a list, set or sorted set by their own values, or by the values of
+// keys named by substituting each element into a pattern (BY); it can reply with the values of
+// other such keys (GET). These keys are not among the request's arguments, so the pattern's hash
+// tag must place them in the slot of the sorted key. Redis Cluster has this rule since 7.4; earlier
+// versions refuse such patterns.
 
 func sortSpecs() []*Spec {
 	const (
@@ -160,7 +160,7 @@ func runSort(c *Ctx, o sortOptions) {
 	}
 	c.looks(lookups)
 	size := 0
-	if v != nil && o.by == nil && o.get == nil { // patterns name keys that nobody would copy
+	if v != nil && o.by == nil && o.get == nil { // a copy would lack the keys that patterns name
 		size = v.Count() + longSteps(v)
 	}
 	if o.target != nil {
@@ -186,15 +186,15 @@ func runSort(c *Ctx, o sortOptions) {
 }
 
 const (
-	// usualLookups is what the patterns of a SORT may cost for an element, whatever is sorted.
+	// usualLookups is the pattern cost per element that is allowed for a value of any size.
 	usualLookups = 32
 	// patternBytes of a pattern cost as much as another lookup.
 	patternBytes = 64
 )
 
-// lookups returns how many keys the patterns make SORT look up, more if they are long. If it is not
-// usual, many or very long patterns make a few kilobytes ask for more than a large value explains:
-// gigabytes to store, or minutes.
+// lookups returns how many keys the patterns make SORT look up; long patterns and elements count
+// extra. usual is false if the cost per element exceeds usualLookups. Such a request of a few
+// kilobytes could store gigabytes or run for minutes.
 func (o *sortOptions) lookups(v keyspace.Value) (n int, usual bool) {
 	by, get := 0, 0
 	if o.by != nil {
@@ -203,7 +203,7 @@ func (o *sortOptions) lookups(v keyspace.Value) (n int, usual bool) {
 	for _, pattern := range o.get {
 		get += lookupCost(pattern)
 	}
-	long := 0 // each name has its element in it, and even a single result may be the long one
+	long := 0 // long elements make long key names, even if LIMIT leaves only one result
 	if v != nil {
 		n, long = v.(container).Len(), longSteps(v)
 	}
@@ -218,7 +218,7 @@ func lookupCost(pattern []byte) int { return 1 + len(pattern)/patternBytes }
 
 func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
 	bytes, tooLarge := 0, false // with GET the result may be far larger than what is sorted
-	problem := errSortNumber    // all that can be wrong with a list that was prepared
+	problem := errSortNumber    // the only error that a prepared list can have
 	list, ok := build(c, size, func() *keyspace.List {
 		var elements [][]byte
 		if elements, problem = sortedElements(c, v, o); problem != "" {
@@ -251,8 +251,8 @@ func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
 	c.W.Int(int64(list.Len()))
 }
 
-// eachSorted calls visit for each element, or for what each pattern of GET finds for it; false:
-// nothing.
+// eachSorted calls visit for each element, or for the result of each GET pattern on it. ok is false
+// if a pattern finds nothing.
 func eachSorted(c *Ctx, elements, get [][]byte, visit func(b []byte, ok bool)) {
 	for _, e := range elements {
 		if get == nil {
@@ -277,7 +277,7 @@ func sortedElements(c *Ctx, v keyspace.Value, o sortOptions) (all [][]byte, prob
 	}
 	if _, isSet := v.(*keyspace.Set); o.unsorted && !isSet {
 		return elementsInOrder(v, n, int(from), int(to), o.descending), ""
-	} else if o.unsorted { // a set has no order: this one is the same on all members
+	} else if o.unsorted { // a set has no order: use one that is the same on all members
 		o.alpha, o.by = true, nil
 	}
 	all = elementsInOrder(v, n, 0, n, false)
@@ -320,7 +320,7 @@ func elementsInOrder(v keyspace.Value, n, from, to int, backwards bool) [][]byte
 type weighed struct {
 	element []byte
 	number  float64
-	at      uint32 // where it stood
+	at      uint32 // position before sorting
 	there   bool   // false: BY finds nothing
 }
 
@@ -329,7 +329,7 @@ type weighed struct {
 func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
 	ok, size := true, 0
 	weights := make([]weighed, len(all))
-	texts := all // by where their elements stood
+	texts := all // indexed by weighed.at
 	if o.by != nil {
 		texts = make([][]byte, len(all))
 	}
@@ -355,7 +355,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
 		if o.descending {
 			a, b = b, a
 		}
-		if o.alpha { // what is not there comes first
+		if o.alpha { // missing weights sort first
 			return cmp.Or(cmp.Compare(bitOf(a.there), bitOf(b.there)),
 				bytes.Compare(texts[a.at], texts[b.at]), stable)
 		}

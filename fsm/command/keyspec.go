@@ -62,7 +62,7 @@ func countedKeys(at int, flags string) []KeySpec {
 	return []KeySpec{{Flags: flags, Index: at, KeyNum: true, FirstKey: 1, Step: 1}}
 }
 
-// targetAndCounted declares the key that a result is stored at, and "numkeys key [key ...]" behind
+// targetAndCounted declares the key that a result is stored at, and "numkeys key [key ...]" after
 // it.
 func targetAndCounted(target, sources string) []KeySpec {
 	return append(keysAt(1, 0, target), countedKeys(2, sources)...)
@@ -144,7 +144,7 @@ type KeyUse struct {
 	Read, Write bool
 }
 
-// KeyUses returns the keys of a request and what becomes of them: both, where that cannot be told.
+// KeyUses returns the keys of a request and whether each is read or written; both, if unknown.
 func (s *Spec) KeyUses(args [][]byte) (uses []KeyUse) {
 	least := 1
 	if s.Flags.Has(NoMandatoryKeys) {
@@ -178,7 +178,7 @@ func (s *Spec) KeyUses(args [][]byte) (uses []KeyUse) {
 		left[u.At] = false
 	}
 	read, write := true, true
-	if n := len(s.Keys); n > 0 { // what the others cannot find is the last one's: SORT … STORE
+	if n := len(s.Keys); n > 0 { // the remaining keys use the last spec: SORT … STORE
 		read, write = s.Keys[n-1].use(args)
 	}
 	for _, at := range found {

@@ -207,7 +207,7 @@ func pushExisting(c *Ctx, end listSide) {
 	c.W.Int(int64(l.Len()))
 }
 
-// popCounted is how many elements LPOP and RPOP take, and whether they were told.
+// popCounted is how many elements LPOP and RPOP take, and whether a count was given.
 type popCounted struct {
 	count int64
 	told  bool // the reply is an array
@@ -414,7 +414,7 @@ func (o *posOptions) setRank(a *Args, rank int64) {
 		a.Fail(errPosRank)
 	}
 	o.backward = rank < 0
-	o.skip = max(rank, -rank, 1) - 1 // the most negative one has no opposite
+	o.skip = max(rank, -rank, 1) - 1 // math.MinInt64 cannot be negated
 }
 
 // search returns the positions of the matches, in the order they are found.
@@ -477,7 +477,7 @@ func runLrem(c *Ctx, count int64) {
 	if l != nil {
 		at = matches(c, l, c.Args[3], count)
 	}
-	if len(at) > 1 { // a copy of the list is kept, to take that back
+	if len(at) > 1 { // the undo log clones the list
 		c.looks(l.Len() / comparedSteps)
 	}
 	if len(at) > 0 {
@@ -498,7 +498,7 @@ func matches(c *Ctx, l *keyspace.List, e []byte, count int64) (at []int) {
 			at = append(at, i)
 		}
 		found := int64(len(at))
-		return count == 0 || found != count && found != -count // the most negative one means all
+		return count == 0 || found != count && found != -count // math.MinInt64 means all
 	}
 	if count < 0 {
 		l.RangeBack(visit)
@@ -521,12 +521,12 @@ func runLtrim(c *Ctx, r bounds) {
 			l, _ = editList(c, key)
 			l.Trim(first, last)
 		}
-		finishChange(c, key, l, false, EventLTrim) // also where nothing goes: Redis counts it as a change
+		finishChange(c, key, l, false, EventLTrim) // even if nothing was removed, as in Redis
 	}
 	c.W.OK()
 }
 
-// parseLinsert reports whether the element goes behind the pivot.
+// parseLinsert reports whether the element goes after the pivot.
 func parseLinsert(a *Args) (after bool) {
 	if after = EqualFold(a.All[2], "AFTER"); !after && !EqualFold(a.All[2], "BEFORE") {
 		a.Fail(resp.ErrSyntax)
@@ -610,8 +610,8 @@ func runLmpop(c *Ctx, o popOptions) {
 	}
 }
 
-// popFirstList pops from the first of the keys that has a list. It reports whether it has replied:
-// there may be none.
+// popFirstList pops from the first of the keys that has a list. It reports whether it has replied,
+// which it has not if none of the keys exists.
 func popFirstList(c *Ctx, keys [][]byte, o popOptions) bool {
 	for _, key := range keys {
 		l, ok := getList(c, key)
@@ -636,14 +636,13 @@ func parseListPop(a *Args) (o popOptions) {
 	return popOptions{keys, parseSide(a, rest[0]), popCount(a, rest[1:])}
 }
 
-// popKeys reads the keys of LMPOP and ZMPOP and returns what stands behind them, which is not
-// empty.
+// popKeys reads the keys of LMPOP and ZMPOP and returns the arguments after them, at least one.
 func popKeys(a *Args) (keys, rest [][]byte) {
 	n, ok := ParseInt(a.All[1])
 	switch {
 	case !ok || n < 1:
 		a.Fail(resp.ErrNumKeys)
-	case n >= int64(len(a.All)-2): // at least the end must follow
+	case n >= int64(len(a.All)-2): // the side to pop from must follow
 		a.Fail(resp.ErrSyntax)
 	default:
 		return a.All[2 : 2+n], a.All[2+n:]
@@ -671,7 +670,7 @@ func popCount(a *Args, rest [][]byte) int64 {
 }
 
 // BLPOP and the like wait until a list has elements, and then do what the commands without B do.
-// How they wait stands in wait.go.
+// See wait.go for how they wait.
 
 func runBlpop(c *Ctx, millis int64) { blockingPop(c, left, millis) }
 func runBrpop(c *Ctx, millis int64) { blockingPop(c, right, millis) }

@@ -44,7 +44,7 @@ func ParseInt(b []byte) (int64, bool) {
 	return int64(n), true
 }
 
-// intArg reads an integer argument; if it is none the error is already written.
+// intArg parses an integer argument. On failure it writes the error reply.
 func intArg(c *Ctx, b []byte) (int64, bool) {
 	n, ok := ParseInt(b)
 	if !ok {

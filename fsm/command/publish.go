@@ -7,7 +7,7 @@ func publishSpecs() []*Spec {
 	return []*Spec{plain, sharded}
 }
 
-// PublishSpecs describes PUBLISH and SPUBLISH for whoever runs them.
+// PublishSpecs describes PUBLISH and SPUBLISH, for both the state machine and the frontend.
 func PublishSpecs() (plain, sharded *Spec) {
 	const flags = PubSub | Loading | Stale | Fast
 	specs := inGroup("pubsub", []*Spec{

@@ -23,7 +23,8 @@ func NewRand(seed uint64) *Rand {
 	return r
 }
 
-// Seed starts the sequence that belongs to seed. Each command gets one, and few draw numbers.
+// Seed starts the sequence for seed. The state is filled lazily: every command is seeded, but few
+// draw numbers.
 func (r *Rand) Seed(seed uint64) { r.seed, r.filled = seed, false }
 
 func (r *Rand) fill() {
@@ -81,7 +82,7 @@ func (r *Rand) Intn(n int) int {
 	return int(hi)
 }
 
-// errLongRange is the answer to the one int64 that has no opposite.
+// errLongRange is the reply to math.MinInt64, which cannot be negated.
 const errLongRange = "ERR value is out of range, " +
 	"value must between -9223372036854775807 and 9223372036854775807"
 
@@ -102,7 +103,7 @@ func parseDrawCount(a *Args) int64 {
 	return n
 }
 
-// parseDraw reads the arguments behind the key: none, or a count and perhaps a word that asks for
+// parseDraw reads the arguments after the key: none, or a count and perhaps a word that asks for
 // values, too.
 func parseDraw(a *Args, withValues string) (d draw) {
 	if len(a.All) == 2 {
@@ -149,7 +150,7 @@ func pick(c *Ctx, n int, count int64, width int, write func(i int)) {
 // sample returns the positions of k different elements of n, in random order.
 // Its work follows k when few of many are asked for, else n.
 func sample(r *Rand, n, k int) []int {
-	const sparse = 3 // at least so many elements for each one wanted
+	const sparse = 3 // "few" means at most 1/sparse of the elements
 	if k < n/sparse {
 		return sampleSparse(r, n, k)
 	}

@@ -20,10 +20,10 @@ type scanOptions struct {
 	withoutValues bool // NOVALUES, HSCAN only
 
 	steps int // that were taken so far: see matches
-	vain  int // bytes that were compared in vain, less what the length of the names allows
+	vain  int // bytes spent on backtracking, less vainFactor per byte of the names
 
-	// dropped is how many stars the client's pattern has more than match. They count for steps,
-	// which decide whether a transaction is discarded: all builds must agree on that.
+	// dropped is how many redundant stars were removed from the client's pattern. They still count
+	// for steps, which decide whether a transaction is discarded: all builds must agree on that.
 	dropped int
 }
 
@@ -112,9 +112,8 @@ func parseScanOptions(a *Args, args [][]byte, ofKeys bool) (o scanOptions) {
 	return o
 }
 
-// matches reports whether the element or key passes MATCH. It looks at each byte of a long name
-// again and again, if the pattern is a bad one: then the command has to run where it keeps nobody
-// waiting.
+// matches reports whether the element or key passes MATCH. A pathological pattern rescans a long
+// name many times, so matches declares the worst case to TooLong, which moves the read to a copy.
 func (o *scanOptions) matches(c *Ctx, name []byte) bool {
 	if o.match == nil || isAll(o.match) {
 		return true
@@ -129,8 +128,8 @@ func (o *scanOptions) matches(c *Ctx, name []byte) bool {
 	return fits
 }
 
-// A command may compare so many bytes in vain, and so many more for each byte of the names that it
-// looks at: a bad pattern and some long names could keep it busy for hours.
+// A command may spend vainBytes on backtracking, plus vainFactor for each byte of the names that it
+// matches. Without a limit, a pathological pattern and some long names could take hours.
 const (
 	vainBytes  = 16 << 20
 	vainFactor = 8

@@ -131,7 +131,7 @@ func runMemoryUsage(c *Ctx, _ struct{}) {
 	c.W.Int(c.bytesOf(key))
 }
 
-// parseMemoryUsage accepts SAMPLES without need of it: keys are counted as they change.
+// parseMemoryUsage accepts SAMPLES but ignores it: the sizes of keys are tracked as they change.
 func parseMemoryUsage(a *Args) (o struct{}) {
 	args := a.All[3:]
 	for ; len(args) >= 2 && EqualFold(args[0], "SAMPLES"); args = args[2:] {
@@ -163,7 +163,7 @@ func DebugSpec(args [][]byte) *Spec {
 	return s
 }
 
-// debugObject describes a value, also one that is past its time. Values have no address that would
+// debugObject describes a value, even an expired one. Values have no address that would
 // mean anything.
 func debugObject(c *Ctx) {
 	v := c.stored(c.Args[2])
@@ -258,7 +258,7 @@ func debugDigestValue(c *Ctx) {
 	}
 }
 
-// debugDigest is that of all databases.
+// debugDigest replies with the digest of all databases.
 func debugDigest(c *Ctx) {
 	var all redisDigest
 	c.eachKeyOfAll(all.mixNumber, func(key []byte, v keyspace.Value, expire int64) {

@@ -7,7 +7,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// The commands of sets: those that name members or take them by chance, then those that make one
+// The commands of sets: those that name members or take them at random, then those that make one
 // set of several.
 
 func setSpecs() []*Spec {
@@ -363,8 +363,8 @@ func stepsOver[S any](over walk, sets []S, sizeOf func(s S) setSize) int {
 	return all
 }
 
-// getSets returns the sets at keys, nil for those that are missing. Of many, each stands there once
-// behind the first, however often it is named: no result changes, and a walk of hours is saved.
+// getSets returns the sets at keys, nil for those that are missing. With more than maxNamed keys it
+// drops duplicates among the sets after the first, which changes no result and can save hours.
 func getSets(c *Ctx, keys [][]byte) ([]*keyspace.Set, bool) {
 	sets := make([]*keyspace.Set, len(keys))
 	for i, key := range keys {
@@ -435,9 +435,9 @@ func subtract(_ *Ctx, sets []*keyspace.Set) *keyspace.Set {
 	return out
 }
 
-// inAny returns a function that reports whether one of some sets has a member. It will be asked so
-// many times. If that means more steps than the sets have members, these are gathered first.
-// Long members count as several on both sides.
+// inAny returns a function that reports whether any of the sets has a member. times is the expected
+// number of calls. If probing each set would cost more than building their union, it builds the
+// union first. Long members count as several in both costs.
 func inAny(sets []zsource, times int) func(member []byte) bool {
 	const gathering = 4 // steps that it takes to gather a member
 	members := 0

@@ -31,7 +31,7 @@ type Spec struct {
 	Waits func(args [][]byte) bool
 
 	Do    Handler       // empty: the frontend runs it
-	Level slotmap.Level // of the cluster, from which on the command may stand in an entry; 0: always
+	Level slotmap.Level // cluster level from which the command may be in an entry; 0: any
 	Subs  []*Spec       // subcommands of a container
 
 	Also            []string // ACL categories that follow neither from the flags nor from the group

@@ -14,8 +14,8 @@ import (
 // show and remove entries, and last those that read new ones. Consumer groups are a story of their
 // own: stream_group.go has their commands, and XINFO.
 
-// streamLevel is that of clusters which have streams. Below it no entry has their commands, and
-// RESTORE refuses them.
+// streamLevel is the cluster level that adds streams. Below it their commands do not enter the log,
+// and RESTORE refuses them.
 const streamLevel = slotmap.LevelSecond
 
 func streamSpecs() []*Spec {
@@ -63,7 +63,7 @@ func streamSpecs() []*Spec {
 
 const errStreamID = "ERR Invalid stream ID specified as stream command argument"
 
-// StreamID reads the id of an entry: "ms-seq", or "ms", which gets the missing part.
+// StreamID reads the id of an entry, "ms-seq" or "ms". The argument missing is the default for seq.
 func (a *Args) StreamID(b []byte, missing uint64) keyspace.StreamID {
 	id, _, ok := parseStreamID(b, missing, false)
 	if !ok {
@@ -128,8 +128,8 @@ func parseStreamID(b []byte, missing uint64, open bool) (id keyspace.StreamID, w
 	return id, true, ok
 }
 
-// parseUnsigned reads a number as C's strtoull does, which Redis uses for ids: behind spaces and
-// with a sign and zeros before it, if it is not a plain one.
+// parseUnsigned reads a number as C's strtoull does, which Redis uses for ids: leading spaces, a
+// sign and leading zeros are allowed.
 func parseUnsigned(b []byte) (n uint64, ok bool) {
 	if n, ok := ParseInt(b); ok {
 		return uint64(n), n >= 0
@@ -179,7 +179,7 @@ func writeStreamEntry(c *Ctx, e *keyspace.StreamEntry) {
 }
 
 // writeStreamRange replies with the entries from..to, count of them at most, 0: all, and returns
-// their number. The command has answered others before.
+// their number. before is the number of entries already in the command's reply.
 func writeStreamRange(
 	c *Ctx, s *keyspace.Stream, from, to keyspace.StreamID, count int64, reverse bool, before int64,
 ) (n int64) {
@@ -191,7 +191,7 @@ func writeStreamRange(
 	walk(from, to, func(e *keyspace.StreamEntry) bool {
 		writeStreamEntry(c, e)
 		n++
-		return n != count && !c.TooLong(int(before+n)) // nobody knows before how many there are
+		return n != count && !c.TooLong(int(before+n)) // the total is not known in advance
 	})
 	c.W.InsertArray(start, int(n))
 	return n
@@ -232,8 +232,8 @@ const (
 	errNoIDs       = "ERR IDS option is required"
 )
 
-// If XADD and XTRIM may leave some entries, they remove 100 nodes at most, as far as that is no
-// more than maxTrimmed entries, or usualTrimmed where nodes have any number of them.
+// Without LIMIT, approximate trimming (~) removes at most the entries of trimmedNodes full nodes,
+// capped at maxTrimmed. If nodes have no limit on entries, the bound is usualTrimmed.
 const (
 	trimmedNodes = 100
 	usualTrimmed = 10_000
@@ -249,8 +249,8 @@ type trimOptions struct {
 	refsSaid bool
 }
 
-// take reads the option at a position and returns the position behind it, or the same if it is
-// none.
+// take reads the option at a position and returns the position after it, or at if it is not a
+// trimming option.
 func (o *trimOptions) take(a *Args, at int) (next int) {
 	arg, more := a.All[at], len(a.All)-at-1
 	switch {
@@ -374,7 +374,7 @@ func parseXadd(a *Args) (o xaddOptions) {
 }
 
 // next returns the id for a new entry: the one that was given, or one that follows from the time
-// and never goes back; false if it is not above all that there were.
+// and never goes back; false if it is not above last.
 func (o *xaddOptions) next(last keyspace.StreamID, now int64) (id keyspace.StreamID, ok bool) {
 	switch {
 	case o.given && o.whole:
@@ -541,7 +541,7 @@ const (
 
 // deletion is what XDELEX and XACKDEL are asked for.
 type deletion struct {
-	acknowledge bool // in a group, and leave alone what is not pending there
+	acknowledge bool // XACKDEL: acknowledge first, and skip ids that are not pending
 	refs        keyspace.References
 	ids         []keyspace.StreamID
 }
@@ -616,7 +616,7 @@ func runDeletion(c *Ctx, d deletion) {
 	}
 }
 
-// delete deletes an entry, or not, and returns what to answer.
+// delete deletes an entry if the options allow it, and returns the reply for its id.
 func (d *deletion) delete(s *keyspace.Stream, g *keyspace.StreamGroup, id keyspace.StreamID) int64 {
 	if d.acknowledge && !g.Acknowledge(id) {
 		return entryUnknown
@@ -690,10 +690,10 @@ func runXsetid(c *Ctx, o xsetidOptions) {
 	c.W.OK()
 }
 
-// XREAD and XREADGROUP answer entries that somebody has not seen yet. They run in two steps: the
-// first finds out from which ids on (resolve), the second looks for entries behind them (serve). A
-// client that waits for entries waits with the ids that the first step has found, so "$" stays
-// where it was when the command came. What XREADGROUP does to its group stands in stream_group.go.
+// XREAD and XREADGROUP return entries that the client has not seen yet. They run in two steps:
+// resolve determines the starting ids, and serve looks for entries after them. A blocked client
+// waits with the resolved ids, so "$" keeps the value that it had when the command arrived. For
+// what XREADGROUP does to its group, see stream_group.go.
 
 func keysBehindStreams(from int) []KeySpec {
 	return []KeySpec{{
@@ -719,14 +719,14 @@ const (
 	errReadGroupGone  = "NOGROUP the consumer group this client was blocked on no longer exists"
 )
 
-// readKeysFrom returns a function that finds the positions of the streams, which stand behind
-// STREAMS; that stands at least so far behind the name: GROUP comes first.
+// readKeysFrom returns a function that finds the positions of the keys after STREAMS. least is the
+// lowest valid position of STREAMS, which in XREADGROUP must leave room for GROUP.
 func readKeysFrom(least int) func(args [][]byte) ([]int, error) {
 	return func(args [][]byte) ([]int, error) { return findReadKeys(args, least) }
 }
 
-// findReadKeys finds them. STREAMS may also be the name of a group or a consumer. What else is
-// wrong the command will find out.
+// findReadKeys finds the keys after STREAMS. It skips the values of options, since a group or a
+// consumer may be named STREAMS too. Checking the options is left to the command.
 func findReadKeys(args [][]byte, least int) (keys []int, err error) {
 	at := 1
 	for at < len(args) && !EqualFold(args[at], "STREAMS") {
@@ -768,7 +768,7 @@ func readWaits(args [][]byte) bool {
 type readOptions struct {
 	waits     bool  // BLOCK
 	timeout   int64 // ms, 0: for ever
-	count     int64 // entries a stream at most, 0: all
+	count     int64 // maximum entries per stream, 0: all
 	keys, ids [][]byte
 
 	group    []byte // nil: XREAD
@@ -841,7 +841,7 @@ func runXread(c *Ctx, o readOptions) {
 	c.W.NullArray()
 }
 
-// wait returns what the client waits for when there are no entries behind the ids of resolve.
+// wait returns what the client waits for when there are no entries after the ids of resolve.
 func (o *readOptions) wait(c *Ctx, after []keyspace.StreamID) Wait {
 	args := slices.Clone(c.Args)
 	ids := args[len(args)-len(o.ids):]
@@ -855,8 +855,8 @@ func (o *readOptions) wait(c *Ctx, after []keyspace.StreamID) Wait {
 	}
 }
 
-// only leaves the one stream that a client has waited for and that has changed. If its group is
-// gone the error is written.
+// only restricts the read of a woken client to the stream that has changed. If the consumer group
+// is gone it writes the error.
 func (o *readOptions) only(c *Ctx, key []byte) bool {
 	i := slices.IndexFunc(o.keys, func(k []byte) bool { return bytes.Equal(k, key) })
 	o.keys, o.ids = o.keys[i:i+1], o.ids[i:i+1]
@@ -884,8 +884,8 @@ func (o *readOptions) lookup(c *Ctx, key []byte) keyspace.Value {
 	return c.Read(key)
 }
 
-// resolve returns behind which id entries of each stream are wanted. ">", entries that the group
-// has not read, is the last id there can be. If something is wrong the error is written.
+// resolve returns, for each stream, the id after which to read. It represents ">", the entries that
+// the group has not read, by the highest possible id. On failure it writes the error.
 func (o *readOptions) resolve(c *Ctx) (after []keyspace.StreamID, ok bool) {
 	after = make([]keyspace.StreamID, len(o.keys))
 	for i, key := range o.keys {
@@ -918,7 +918,8 @@ func (o *readOptions) resolve(c *Ctx) (after []keyspace.StreamID, ok bool) {
 	return after, true
 }
 
-// newest returns the last id of a stream, or, so that the last entry is read, the id before that.
+// newest returns the id after which to read: the stream's last id or, if entry is set, the id just
+// before its last entry.
 func newest(s *keyspace.Stream, entry bool) (id keyspace.StreamID) {
 	switch {
 	case s == nil:
@@ -930,7 +931,7 @@ func newest(s *keyspace.Stream, entry bool) (id keyspace.StreamID) {
 	return id
 }
 
-// serve replies with the entries behind the ids that resolve returned, or reports that there are
+// serve replies with the entries after the ids that resolve returned, or reports that there are
 // none and has written nothing.
 func (o *readOptions) serve(c *Ctx, after []keyspace.StreamID) bool {
 	start, n, entries := c.W.Len(), 0, int64(0)

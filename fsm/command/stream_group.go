@@ -128,8 +128,7 @@ const (
 	errClaimUnknownF = "ERR Unrecognized XCLAIM option '%s'"
 )
 
-// consumerOf returns the consumer with a name, which is made if it is new. Either way it has asked
-// for something now.
+// consumerOf returns the named consumer, creating it if needed, and sets its seen time to now.
 func consumerOf(c *Ctx, key []byte, g *keyspace.StreamGroup, name []byte) *keyspace.StreamConsumer {
 	if consumer := g.Consumer(name); consumer != nil {
 		g.See(consumer, c.Now)
@@ -261,8 +260,8 @@ func xgroupOf(c *Ctx) (*keyspace.Stream, *keyspace.StreamGroup) {
 	return s, g
 }
 
-// groupStart reads the id behind which a group begins; "$" is the stream's last one. Of more
-// options than there are Redis says so only here.
+// groupStart reads the id after which a group begins; "$" is the stream's last id. It also rejects
+// surplus arguments, which Redis checks only at this point.
 func groupStart(
 	c *Ctx, s *keyspace.Stream, options int, read func(*Args, []byte, uint64) keyspace.StreamID,
 ) (id keyspace.StreamID, ok bool) {
@@ -521,7 +520,7 @@ type claim struct {
 	given    []keyspace.StreamID
 }
 
-// parseClaim reads the options of XCLAIM, which stand behind the ids.
+// parseClaim reads the options of XCLAIM, which follow the ids.
 func parseClaim(a *Args, now int64) (o claim, ids []keyspace.StreamID) {
 	o = claim{delivered: now, retries: -1}
 	minIdle, ok := ParseInt(a.All[4])
@@ -587,7 +586,7 @@ func runXclaim(c *Ctx) {
 	}
 	a := Args{All: c.Args}
 	o, ids := parseClaim(&a, c.Now)
-	a.LimitRepeatedIDs(ids) // it answers each of them, each time
+	a.LimitRepeatedIDs(ids) // each repetition adds the entry to the reply again
 	if a.Failed() {
 		c.W.Error(a.problem)
 		return
@@ -779,7 +778,7 @@ func writeInfoID(c *Ctx, name string, id keyspace.StreamID) {
 }
 
 // writeGroupProgress writes three pairs: up to where the group has read, how many entries these
-// are, and how many are left, the last two null where nobody knows.
+// are, and how many are left, the last two null if unknown.
 func writeGroupProgress(c *Ctx, g *keyspace.StreamGroup) {
 	writeInfoID(c, "last-delivered-id", g.Last())
 	known := func(name string, n int64, ok bool) {
@@ -799,7 +798,7 @@ func writeGroupProgress(c *Ctx, g *keyspace.StreamGroup) {
 type xinfoStreamOptions struct {
 	full  bool
 	count int64 // of entries, and of pending ones in each list; 0: all
-	seen  int64 // entries that were answered, pending ones, groups and consumers too
+	seen  int64 // items replied so far: entries, pending entries, groups and consumers
 }
 
 func parseXinfoStream(a *Args) xinfoStreamOptions {

@@ -18,7 +18,7 @@ import (
 // Redis and Valkey have added since 7.0, which write only on a condition. LCS compares two strings,
 // which is a story of its own: string_lcs.go.
 
-// stringIfLevel is that of clusters that know the commands and options with conditions: SET with
+// stringIfLevel is the cluster level that adds the commands and options with conditions: SET with
 // IFEQ and the like, DELEX, DELIFEQ, DIGEST, MSETEX and INCREX.
 const stringIfLevel = slotmap.LevelSecond
 
@@ -140,10 +140,10 @@ type setOptions struct {
 	persist          bool
 	form             expireForm // noExpire: there is no expire option
 	expire           []byte
-	number           int64 // that expire holds, see readExpire
+	number           int64 // the parsed value of expire, see readExpire
 }
 
-// setFlags are those of the key of SET: it is only read for GET.
+// setFlags returns the key's flags for SET: the key is read only if the GET option is given.
 func setFlags(args [][]byte) string {
 	if anyOf(args, 3, "GET") {
 		return "RW access update"
@@ -392,7 +392,7 @@ func runGetrange(c *Ctx, r bounds) {
 // end, into a half-open one within n bytes.
 func byteRange(start, end, n int64) (from, to int64) {
 	if start < 0 && end < 0 && start > end {
-		return 0, 0 // also where both would be cut to the first byte
+		return 0, 0 // even if both ends would be clamped to the first byte
 	}
 	if start < 0 {
 		start = max(start+n, 0)
@@ -539,7 +539,7 @@ func parseDecrby(a *Args) int64 {
 
 func runDecrby(c *Ctx, by int64) { addInt(c, -by) }
 
-// addInt adds by to the integer that the key holds, none being zero.
+// addInt adds by to the integer that the key holds. A missing key counts as 0.
 func addInt(c *Ctx, by int64) {
 	s, ok := getString(c, c.Args[1])
 	if !ok {
@@ -586,7 +586,7 @@ func runIncrbyfloat(c *Ctx) {
 }
 
 // SET with IFEQ and the like, DELEX and DELIFEQ change a string only if it is what the client
-// believes it to be. MSETEX asks for all keys or none.
+// believes it to be. MSETEX sets all keys or none.
 
 const (
 	errDigestLength   = "ERR must be exactly 16 hexadecimal characters"
@@ -599,8 +599,8 @@ const (
 // digestLength is that of a digest in hexadecimal.
 const digestLength = 16
 
-// comparison is what a string is asked for before it is changed: IFEQ and IFNE compare it with a
-// value, IFDEQ and IFDNE its digest. The zero one lets everything pass.
+// comparison is a condition that a string must meet to be changed: IFEQ and IFNE compare its value,
+// IFDEQ and IFDNE its digest. The zero value always holds.
 type comparison struct {
 	word  string
 	value []byte
@@ -699,7 +699,7 @@ func runDelifeq(c *Ctx) {
 	deleteIf(c, c.Get(c.Args[1]), &comparison{"IFEQ", c.Args[2]})
 }
 
-// deleteIf deletes the key, whose value is old, if that fits.
+// deleteIf deletes the key, whose value is old, if old meets the comparison.
 func deleteIf(c *Ctx, old keyspace.Value, q *comparison) {
 	switch fits, ok := q.fits(c, old); {
 	case !ok:
@@ -757,8 +757,8 @@ func runMsetex(c *Ctx, o manyOptions) {
 	c.W.Int(1)
 }
 
-// INCREX counts within bounds and lets the counter expire, which takes a script otherwise: a rate
-// limiter is one command. It is of Redis 8.8; NX and XX are of Valkey 9.2.
+// INCREX increments within bounds and sets an expiry, so that a rate limiter needs no script. It
+// comes from Redis 8.8; NX and XX come from Valkey 9.2.
 
 const (
 	errIncrexENX      = "ERR ENX flag requires an expiration"
@@ -775,7 +775,7 @@ const (
 // increment.
 type increxOptions struct {
 	setOptions      // NX, XX, and when it expires
-	onlyFirst  bool // ENX: unless it expires already
+	onlyFirst  bool // ENX: set the expiry only if the key has none
 	saturate   bool
 
 	ints   struct{ by, low, high int64 }

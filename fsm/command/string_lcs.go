@@ -6,11 +6,10 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// LCS finds a longest common subsequence of two strings: for each pair of beginnings it computes
-// how long theirs is, and then walks back from the ends. Redis keeps all of these lengths, and so
-// has a limit on the product of the two sizes. The walk needs to know only which of two neighbours
-// is longer: one bit a pair. The limit is the same nevertheless, so it bounds memory to 16 MiB, and
-// time.
+// LCS finds a longest common subsequence of two strings: it computes the LCS length for each pair
+// of prefixes, and then walks back from the ends. Redis keeps all these lengths, and so limits the
+// product of the two sizes. The walk needs to know only which of two neighbours is longer, so we
+// keep one bit per pair. We apply Redis' limit too, which bounds memory to 16 MiB, and bounds time.
 
 func lcsSpecs() []*Spec {
 	return fromLevel(slotmap.LevelSecond, []*Spec{
@@ -40,7 +39,7 @@ type lcsOptions struct {
 	shortest int64 // MINMATCHLEN of these parts
 	lengths  bool  // WITHMATCHLEN: how long each of them is
 
-	problem string // which Redis finds when it has seen the keys
+	problem string // an error that Redis reports only after it has looked up the keys
 }
 
 func parseLCS(a *Args) (o lcsOptions) {
@@ -67,7 +66,7 @@ func parseLCS(a *Args) (o lcsOptions) {
 	return o
 }
 
-// lcsPairs is how many pairs of bytes are compared in the time for an element of other values.
+// lcsPairs is how many pairs of bytes count as one element of work (see work.go).
 const lcsPairs = 16
 
 func runLCS(c *Ctx, o lcsOptions) {
@@ -104,9 +103,9 @@ func stringOrNothing(c *Ctx, key []byte) ([]byte, bool) {
 // longestCommon returns the length of the longest common subsequence. In up, if there is one, it
 // notes where to go on from a pair of different bytes: to the byte before in a, or in b.
 func longestCommon(a, b []byte, up *pairBits) int {
-	row := make([]uint32, len(b)+1) // for the beginning of a so far, and each beginning of b
+	row := make([]uint32, len(b)+1) // for the current prefix of a, and each prefix of b
 	for i, x := range a {
-		diagonal := uint32(0) // what row[j] was for the beginning before
+		diagonal := uint32(0) // row[j] for the previous prefix of a
 		for j, y := range b {
 			above, left := row[j+1], row[j]
 			switch {

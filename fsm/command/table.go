@@ -50,7 +50,7 @@ func inGroup(group string, specs []*Spec) []*Spec {
 	return specs
 }
 
-// fromLevel lets clusters have commands, and their subcommands, from a level on.
+// fromLevel sets the cluster level that some commands and their subcommands require.
 func fromLevel(l slotmap.Level, specs []*Spec) []*Spec {
 	for _, s := range specs {
 		s.Level = l

@@ -23,7 +23,7 @@ import (
 // runs once more. Then Ctx.Ready is that key, and the handler looks at no other one
 // (Ctx.Candidates). It answers the client, and the wait is over; or it calls Wait again, and the
 // client goes on waiting, in its place and with the same time-out. Clients are served in the order
-// in which they began to wait. When its time is over the client gets a null array.
+// in which they began to wait. On time-out the client gets a null array.
 //
 // What the command needs later must stand in Wait.Args: "$" of XREAD is the last id when the client
 // came, and not when it is served.
@@ -123,7 +123,7 @@ func waitOrNothing(c *Ctx, kind keyspace.Kind, keys [][]byte, millis int64) {
 	}
 }
 
-// parseBlockingPop reads the time-out behind the keys.
+// parseBlockingPop reads the time-out after the keys.
 func parseBlockingPop(a *Args) (millis int64) {
 	last := len(a.All) - 1
 	a.LimitWait(a.All[1:last])
@@ -151,8 +151,8 @@ func takeOrWait[V interface {
 	waitOrNothing(c, kind, keys, millis)
 }
 
-// behindTimeout reads what stands behind the time-out as the command without B does, and then the
-// time-out.
+// behindTimeout parses the arguments after the time-out as the non-blocking command does, and then
+// the time-out.
 func behindTimeout[O any](a *Args, parse func(a *Args) O) (o O, millis int64) {
 	rest := Args{All: a.All[1:]}
 	o = parse(&rest)

@@ -14,7 +14,7 @@ import (
 // Work is counted in the elements that a command looks at; other costs are converted to elements. A
 // handler declares how many it is about to look at: a read calls TooLong, a write that makes a new
 // value calls build, and others call looks. A read of more than Ctx.MaxElements runs again on a
-// copy of its keys, where it blocks nobody (fsm/long_read.go). A transaction is discarded when its
+// copy of its keys, where it holds no lock (fsm/long_read.go). A transaction is discarded when its
 // commands have looked at too many (maxLooked in fsm/run.go); all members count alike.
 //
 // Some requests are expensive whatever their keys hold: they name one key again and again, or wait
@@ -22,19 +22,19 @@ import (
 
 // How many elements a read may look at.
 const (
-	LongRead  = 10_000 // while it keeps those waiting who write: some milliseconds
-	QuickRead = 256    // while it keeps other clients waiting: some microseconds
+	LongRead  = 10_000 // while it blocks writers: some milliseconds
+	QuickRead = 256    // while it blocks other clients: some microseconds
 )
 
-// What takes about as long as an element that is answered, or as so many of them.
+// Conversions of other work into elements. The unit is the time to reply with one element.
 const (
 	stepBytes     = 1 << 10 // bytes that are compared: one element
 	comparedSteps = 16      // elements that are compared and not answered: one element
 	passedSteps   = 2048    // elements of a list whose chunks a change walks over: one element
 	entryFields   = 64      // fields of a stream's entry: one element; each further field is one
-	deliverySteps = 8       // an entry that a consumer gets, with what takes that back: so many
-	sketchSteps   = 64      // a HyperLogLog that is read: so many elements
-	clearSteps    = 4096    // a database that is cleared: so many elements
+	deliverySteps = 8       // elements per entry delivered to a consumer, its undo included
+	sketchSteps   = 64      // elements per HyperLogLog read
+	clearSteps    = 4096    // elements per database flushed
 )
 
 // What a request may ask for, whatever its keys hold.
@@ -44,7 +44,7 @@ const (
 	// maxAwaited is how many keys a client may wait for: each takes some hundred bytes of memory on
 	// every member.
 	maxAwaited = 4096
-	// maxWaiting is how many bytes a command may have that waits: every member keeps it twice.
+	// maxWaiting bounds the bytes of a blocked command: every member keeps it twice.
 	maxWaiting = 1 << 20
 	// maxRepeats is how many elements a negative count may ask for, where Redis would write until its
 	// memory ends, and how many keys SORT may look up for unusual patterns.
@@ -53,14 +53,14 @@ const (
 	maxAsked = 20_000_000
 )
 
-// How large a value may get that can be far larger than its request: that of RESTORE, and of SORT
-// with GET and STORE. All members take that memory at the same moment.
+// Limits on values that can be far larger than their requests: those of RESTORE, and of SORT with
+// GET and STORE. All members allocate that memory at the same moment.
 const (
 	maxValueBytes = 1 << 30
-	// maxElementBytes is how long an element may be, but for a string: as long as a write can make
-	// it. What is longer fits into no entry of the log, and could never move to another master.
+	// maxElementBytes bounds an element of a collection to what a write could create. A longer one
+	// would fit into no log entry, and so could never migrate to another group.
 	maxElementBytes = 60 << 20
-	elementBytes    = 32 // that an element takes besides its own, about
+	elementBytes    = 32 // approximate overhead of an element
 )
 
 const (
@@ -71,10 +71,10 @@ const (
 	errWaiting    = "ERR a command that waits cannot be longer than 1 MiB"
 )
 
-// looks notes at how many elements the command looks.
+// looks records how many elements the command examines.
 func (c *Ctx) looks(elements int) { c.Looked = max(c.Looked, c.Before+elements) }
 
-// alsoLooks adds elements to whatever the command has told looks, or will tell it.
+// alsoLooks adds elements on top of the command's calls of looks, earlier or later.
 func (c *Ctx) alsoLooks(elements int) {
 	c.Before += elements
 	c.Looked += elements
@@ -116,7 +116,7 @@ func (a *Args) LimitWait(keys [][]byte) {
 		a.Fail(errAwaited)
 		return
 	}
-	const id = 2*maxInt64Digits + 1 // which may take the place of "$": see readOptions.wait
+	const id = 2*maxInt64Digits + 1 // the longest id that can replace "$": see readOptions.wait
 	size := 0
 	for _, arg := range a.All {
 		size += max(len(arg), id)

@@ -11,12 +11,12 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The commands of one sorted set: those that name members or take them from the ends or by chance,
+// The commands of one sorted set: those that name members or take them from the ends or at random,
 // those that take ranges, and last those that wait for a member. Making one set of several (ZUNION,
 // ZINTER, ZDIFF) is a story of its own: zset_combine.go.
 
-// zsetLevel is that of clusters which have sorted sets. Below it no entry has their commands, and
-// RESTORE refuses them.
+// zsetLevel is the cluster level that adds sorted sets. Below it their commands do not enter the
+// log, and RESTORE refuses them.
 const zsetLevel = slotmap.LevelSecond
 
 func zsetSpecs() []*Spec {
@@ -188,8 +188,8 @@ func (o *zaddOptions) take(arg []byte) bool {
 	return false
 }
 
-// score returns the score that a member gets, which has one already if there. ok is false if it
-// stays as it is.
+// score returns a member's new score. there says that the member exists, with the score old. ok is
+// false if the member is to be left unchanged.
 func (o *zaddOptions) score(old, given float64, there bool) (score float64, ok bool) {
 	if !there {
 		return given, !o.onlyOld
@@ -575,8 +575,8 @@ type memberRange struct {
 type rangeEnd struct {
 	score float64
 	text  []byte
-	past  int  // 1: behind all texts, -1: before them
-	open  bool // what is equal is not in the range
+	past  int  // 1: after all texts, -1: before them
+	open  bool // the end itself is excluded
 }
 
 // parseEnds reads a range that is given by its two ends alone.
@@ -604,8 +604,8 @@ func (r *memberRange) parse(a *Args, first, last []byte) {
 	}
 }
 
-// parseScoreEnd reads a score, behind a parenthesis if it is not in the range itself. Unlike ZADD
-// it takes what C does: leading spaces, nothing at all, and numbers that are too large.
+// parseScoreEnd reads a score, exclusive if prefixed with "(". Unlike ZADD it accepts what C does:
+// leading spaces, an empty string, and numbers that overflow.
 func parseScoreEnd(a *Args, arg []byte) (e rangeEnd) {
 	arg, e.open = bytes.CutPrefix(arg, []byte("("))
 	if len(arg) == 0 {
@@ -632,7 +632,7 @@ func parseLexEnd(a *Args, arg []byte) (e rangeEnd) {
 	return e
 }
 
-// compare is for ends of bytes. It returns -1 if a member stands before the end, 1 if behind it.
+// compare is for lexicographic ranges. It returns -1 if member sorts before the end, 1 if after it.
 func (e *rangeEnd) compare(member []byte) int {
 	if e.past != 0 {
 		return -e.past
@@ -706,8 +706,8 @@ func parseMembersBy(source int) func(a *Args) zrangeOptions {
 	}
 }
 
-// parse reads the ends of the range and the options behind them. withScores and anyForm:
-// WITHSCORES, or BYSCORE, BYLEX and REV, are among them.
+// parse reads the ends of the range and the options after them. withScores allows WITHSCORES;
+// anyForm allows BYSCORE, BYLEX and REV.
 func (o *zrangeOptions) parse(a *Args, args [][]byte, withScores, anyForm bool) {
 	o.options(a, args[2:], withScores, anyForm)
 	switch {
@@ -857,7 +857,7 @@ func (r *memberRange) removed() Event {
 }
 
 // BZPOPMIN and the like wait until a sorted set has members, and then do what the commands without
-// B do. How they wait stands in wait.go.
+// B do. See wait.go for how they wait.
 
 func runBzpopmin(c *Ctx, millis int64) { blockingPopRanked(c, false, millis) }
 func runBzpopmax(c *Ctx, millis int64) { blockingPopRanked(c, true, millis) }

@@ -56,7 +56,7 @@ func zsetCombineSpecs() []*Spec {
 
 const errNoInputKeyF = "ERR at least 1 input key is needed for '%s' command"
 
-// aggregate says how the scores become one that a member has in several sets.
+// aggregate says how a member's scores in several sets are combined.
 type aggregate uint8
 
 const (
@@ -72,8 +72,8 @@ type combineOptions struct {
 	by      aggregate
 	scores  bool
 	limit   int64 // ZINTERCARD: count no further, 0: no limit
-	// problem is what is wrong with the options: Redis says so when it has seen that the keys hold
-	// sets.
+	// problem is an error in the options. Redis reports it only after it has checked the keys'
+	// types.
 	problem string
 }
 
@@ -213,8 +213,8 @@ func (s *zsource) score(member []byte) (float64, bool) {
 	return scoreOf(s.sorted, member)
 }
 
-// weigh returns a score times the set's weight. The conversion keeps the processor from adding to
-// the product before it is rounded, which only some do.
+// weigh returns a score times the set's weight. The conversion prevents a fused multiply-add, which
+// only some processors would use.
 func (s *zsource) weigh(score float64) float64 { return float64(s.weight * score) }
 
 func (s *zsource) each(fn func(member []byte, score float64) bool) {

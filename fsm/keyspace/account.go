@@ -1,12 +1,11 @@
 package keyspace
 
-// The account says about how many bytes the keys take, for maxmemory. It is kept with each change
-// of a key, and does not wait for the collector: what is deleted is gone from it at once.
+// Memory accounting estimates the bytes that the keys take, for maxmemory. It is updated with each
+// change of a key: a deleted key is subtracted at once, without waiting for the garbage collector.
 //
 // A record is counted when it enters a dictionary, and again whenever it is touched, since its
-// value may have another size by then. What was counted last for a value in a box stands there, and
-// is taken off when the record goes. The sum follows from the state alone, so all members have the
-// same.
+// value may have changed size. A box stores the size that was last counted for it, which is
+// subtracted when the record is removed. The sum can differ slightly between members: see WeightOf.
 const (
 	BaseBytes   = 3 << 20 // what a keyspace without keys takes
 	recordBytes = 24      // of a record
@@ -14,8 +13,8 @@ const (
 	boxBytes    = 32      // of a box
 	expiryBytes = 80      // of a deadline
 
-	// unitBytes is what a key is counted in: memory is given out in blocks of whole units, and so
-	// a dictionary's sum fits beside its slot's number.
+	// unitBytes is the unit in which sizes are counted. It matches the allocator's granularity, and
+	// lets a dictionary's sum fit into a uint32.
 	unitBytes = 16
 )
 
@@ -30,7 +29,7 @@ func (all *Keyspace) Bytes() (n int64) {
 	return n
 }
 
-// counted returns what the record was counted as.
+// counted returns the bytes that are currently accounted to the record.
 func (r *record) counted() int64 {
 	if r.expire != 0 {
 		return r.size() + expiryBytes
@@ -38,7 +37,7 @@ func (r *record) counted() int64 {
 	return r.size()
 }
 
-// size is counted without the deadline.
+// size is like counted, but without expiryBytes.
 func (r *record) size() int64 {
 	if !r.packed() {
 		return int64((*box)(r.ref).units) * unitBytes
@@ -47,7 +46,8 @@ func (r *record) size() int64 {
 	return recordBytes + indexBytes + inUnits(int64(headSize)+int64(s.room&roomMask)+int64(s.length))
 }
 
-// recount counts a record that may have another value or expiry now, and was counted as before.
+// recount updates the accounting after a record's value or expiry has changed. before is its
+// previous count.
 func (d *Dict) recount(r *record, before int64) {
 	if !r.packed() {
 		b := (*box)(r.ref)
@@ -57,14 +57,14 @@ func (d *Dict) recount(r *record, before int64) {
 	d.grow(r.counted() - before)
 }
 
-// grow counts bytes, a multiple of unitBytes, that the dictionary takes more, or less.
+// grow adds bytes, a multiple of unitBytes that may be negative, to the dictionary's size.
 func (d *Dict) grow(bytes int64) {
 	d.db.bytes += bytes
 	d.units += uint32(bytes / unitBytes)
 }
 
-// WeightOf is Size without what differs between members: the times of fields may stand in another
-// form once a snapshot was loaded.
+// WeightOf is Size without a hash's field times. Their size can differ between members, since
+// loading a snapshot may change their representation.
 func WeightOf(v Value) int64 {
 	if h, ok := v.(*Hash); ok {
 		return h.sizeOfFields()

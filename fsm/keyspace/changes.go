@@ -15,8 +15,8 @@ type Changes struct {
 
 	mu      sync.Mutex // guards the rest
 	known   map[ChangedKey]struct{}
-	order   []ChangedKey // as they came; some may not be known any more
-	bytes   int64        // that the known ones take, about
+	order   []ChangedKey // oldest first; may include keys since removed from known
+	bytes   int64        // approximate memory of the keys in known
 	cleared bool
 }
 
@@ -35,11 +35,11 @@ func NewChanges(slots []slotmap.Range) *Changes {
 	return c
 }
 
-// Follow sets who is told of changes from now on. The caller holds all locks.
+// Follow sets the Changes that record changes from now on. The caller holds all locks.
 func (all *Keyspace) Follow(by []*Changes) { all.followers = by }
 
-// changed tells whoever follows that the record's key has changed, or is about to. The slot's lock
-// is held until it has.
+// changed tells the followers that the record's key has changed, or is about to. The caller holds
+// the slot's lock until the change is complete.
 func (d *Dict) changed(r *record) {
 	if len(d.all.followers) > 0 && !d.db.staged {
 		d.tell(r.key())
@@ -60,13 +60,13 @@ func (c *Changes) note(k ChangedKey) {
 	if _, ok := c.known[k]; ok {
 		return
 	}
-	k.Key = strings.Clone(k.Key) // it may stand in one block with a value
+	k.Key = strings.Clone(k.Key) // the key may share its allocation with a value
 	c.known[k] = struct{}{}
 	c.order = append(c.order, k)
 	c.bytes += k.bytes()
 }
 
-// bytes is what a Changes takes for the key, about.
+// bytes returns about how much memory a Changes needs to record the key.
 func (k *ChangedKey) bytes() int64 {
 	const besidesName = 120
 	return besidesName + int64(len(k.Key))
@@ -90,15 +90,15 @@ func (c *Changes) Has(k ChangedKey) bool {
 	return ok
 }
 
-// Forget takes a key out, since whoever has the slot's lock looks at it now.
+// Forget removes a key. The caller holds the slot's lock and reads the key's current state.
 func (c *Changes) Forget(k ChangedKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forget(k)
 }
 
-// Take removes up to n of the keys that changed first and returns them. Whoever looks at them
-// afterwards sees the change, or is told of it again.
+// Take removes up to n of the keys that changed first and returns them. No change is lost: a later
+// read of such a key sees the change, or the key is recorded again.
 func (c *Changes) Take(n int) (taken []ChangedKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,8 +129,8 @@ func (c *Changes) Len() int {
 	return len(c.known)
 }
 
-// Bytes returns about how much memory the keys take that have changed. Those that were deleted
-// count, so it may be any number while nobody calls Take.
+// Bytes returns about how much memory the recorded keys take. They include deleted keys, so the
+// number can grow without bound unless Take is called.
 func (c *Changes) Bytes() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -147,7 +147,7 @@ func (c *Changes) Cleared() bool {
 // anySlot stands for all slots of a database.
 const anySlot = -1
 
-// tellCleared tells whoever follows the slot.
+// tellCleared sets Cleared on the followers of a slot, or on all of them for anySlot.
 func (all *Keyspace) tellCleared(slot int) {
 	for _, c := range all.followers {
 		if slot != anySlot && !c.slots[slot] {
@@ -166,10 +166,10 @@ type Sums struct {
 	of    func(rev uint64) uint64
 	dicts map[uint32][]dictSum // by database, in the order of their slots
 
-	Looked int // at so many keys so far
+	Looked int // number of keys read so far
 }
 
-// dictSum is what the keys of a dictionary make.
+// dictSum is the cached checksum of a dictionary.
 type dictSum struct {
 	slot    uint16
 	version dense.Version[record]
@@ -177,9 +177,9 @@ type dictSum struct {
 	pages   []pageSum
 }
 
-// pageSum is what the keys of a page make.
+// pageSum is the cached checksum of a page.
 type pageSum struct {
-	first *record // which no other page has as long as somebody knows it
+	first *record // identifies the page; holding the pointer prevents reuse of the address
 	n     int
 	sum   uint64
 }
@@ -217,7 +217,7 @@ func (s *Sums) Add(f *Frozen, in func(slot uint16) bool) (keys int, sum uint64) 
 	return keys, sum
 }
 
-// add brings what is known of a dictionary up to date, and returns its sum.
+// add updates a dictionary's cached checksum, and returns it.
 func (s *Sums) add(known *dictSum, d *FrozenDict) (sum uint64) {
 	if known.version == d.dense.Version() {
 		return known.sum

@@ -10,9 +10,8 @@ import (
 
 // Differ is a value that can say which of its elements have changed since it was cloned. A clone
 // shares all pages but those that were written to since, so this costs little more than the change.
-// Whoever has the clone's elements elsewhere brings them up to date after each call of Since: with
-// Drop for each name, and then with Put for each element, in their order. Lists and streams follow
-// at the end.
+// To update a remote copy of the clone after a call of Since, call Drop for each name and then Put
+// for each element, in order. Lists and streams are described further down.
 type Differ interface {
 	Value
 	// Since calls gone with the names of the elements that only old has, and put with those that
@@ -20,8 +19,8 @@ type Differ interface {
 	// call before has returned, and next is 0 after the last part. Neither value may change in
 	// between. ok is false, and nothing was called, if the two cannot be compared.
 	Since(old Value, from int, gone func(name []byte), put func(e Element)) (next int, ok bool)
-	// Drop deletes an element, and Put adds one, or gives it another value. false: that makes no
-	// sense here, so the value is not the one that Since has compared.
+	// Drop deletes an element, and Put adds or updates one. They return false if the change does
+	// not apply, which means that this is not a copy of the value that Since has compared.
 	Drop(name []byte) bool
 	Put(e Element) bool
 }
@@ -34,8 +33,8 @@ var (
 	_ Differ = (*Stream)(nil)
 )
 
-// Since implements Differ. Small hashes are not compared. Behind the positions of the fields come
-// those of their times.
+// Since implements Differ. Small hashes are not compared. The cursor (from, next) covers the fields
+// first, then their expiry times.
 func (h *Hash) Since(old Value, from int, gone func([]byte), put func(Element)) (int, bool) {
 	o, ok := old.(*Hash)
 	if !ok || o.large == nil || h.large == nil {
@@ -49,7 +48,7 @@ func (h *Hash) Since(old Value, from int, gone func([]byte), put func(Element)) 
 		put(Element{A: view(p.field), B: view(p.value), Expire: h.ExpireAt(view(p.field))})
 	}
 	next := dense.Differences(&o.large.dense, &h.large.dense, from, func(was, is *pair) {
-		stays := was != nil && is != nil && was.field == is.field // as a rule: nothing to look up
+		stays := was != nil && is != nil && was.field == is.field // the usual case; saves lookups
 		if was != nil && !stays && h.find(view(was.field)) < 0 {
 			gone(view(was.field))
 		}
@@ -72,8 +71,8 @@ func (h *Hash) Since(old Value, from int, gone func([]byte), put func(Element)) 
 	return fields + next, true
 }
 
-// timesSince calls fn with the fields that expired at another time in old, or in only one of both.
-// from and next are as those of Since.
+// timesSince calls fn with the fields whose expiry was added, removed or changed since old. from
+// and next are as in Since.
 func (h *Hash) timesSince(old *Hash, from int, fn func(field []byte)) (next int) {
 	was, is := old.times(), h.times()
 	if next, ok := is.Since(was, from, fn, func(e Element) { fn(e.A) }); ok {
@@ -177,17 +176,17 @@ func (z *ZSet) Drop(name []byte) bool {
 // Lists and streams as Differ. Their elements have an order, and no names of their own, so Since
 // tells all in one call.
 //
-// Of a list a name is a run of positions: the first, and how many. Runs go from the last to the
-// first, so that no position changes before its turn. Then elements come, from the first to the
+// For a list, a name is a range of positions: start and length. Ranges are reported from last to
+// first, so that dropping one does not shift those still to come. The elements follow from first to
 // last, each with its position in B.
 //
-// Of a stream a name is the id of a node, and elements are what Elements gives: nodes that are new
-// or have changed, and the head. If a group has come or gone, all groups are gone, which the empty
-// name says, and come again. Otherwise what has changed in them is sent. Then a name is an id that
-// is not pending any more, and the group's position; or 0-0, the position, a zero byte, and the
-// name of a consumer that is gone.
+// For a stream, a name is the id of a node, and elements are as Elements gives them: new or changed
+// nodes, and the head. If a consumer group was created or deleted, the empty name drops all groups
+// and they are sent again. Otherwise only their changes are sent, with two more forms of name: an
+// id that is no longer pending, and the group's position; or 0-0, the position, a zero byte, and
+// the name of a deleted consumer.
 
-// run is elements of a list that stand where others stood before.
+// run is a range of a list in which the elements was have been replaced by the elements is.
 type run struct {
 	from, at int // position of the first one in the old list, and in the new one
 	was, is  []string
@@ -212,7 +211,7 @@ func (l *chunks) since(old *chunks) (runs []run) {
 	for i, c := range was {
 		place[c] = i
 	}
-	next, r := 0, run{} // next: the chunk of the old list that is due
+	next, r := 0, run{} // next: the first chunk of the old list not yet handled
 	leave := func(until int) {
 		for ; next < until; next++ {
 			r.was = append(r.was, was[next].items()...)
@@ -319,7 +318,7 @@ func (s *Stream) Since(old Value, _ int, gone func([]byte), put func(Element)) (
 	if !ok {
 		return 0, false
 	}
-	head := 1 + s.nodes.n // where it stands among the elements
+	head := 1 + s.nodes.n // the head's position among the elements
 	end := head + 1
 	if slices.EqualFunc(o.groups, s.groups, (*StreamGroup).sameName) {
 		for i, g := range s.groups {
@@ -346,14 +345,14 @@ func (s *Stream) Since(old Value, _ int, gone func([]byte), put func(Element)) (
 	return 0, true
 }
 
-// kept gives an element of a stream to somebody who keeps it.
+// kept calls put with an element that put may retain. It copies B, which Stream.Elements reuses.
 func kept(put func(e Element), e Element) bool {
 	e.B = slices.Clone(e.B)
 	put(e)
 	return true
 }
 
-// each calls fn for all things in a list.
+// each calls fn for all items in a list.
 func (l *idList[T]) each(fn func(v *T)) {
 	for _, c := range l.chunks {
 		for i := range c.items {
@@ -362,8 +361,8 @@ func (l *idList[T]) each(fn func(v *T)) {
 	}
 }
 
-// Parts of a stream that only Since makes, beside those of package layout. Their text is the
-// position of a group and, but for the first, the name of a consumer.
+// Parts of a stream that only Since makes, in addition to those of package layout. Their text is
+// the position of a group, followed by a consumer's name except in changedGroup.
 const (
 	changedGroup    = layout.StreamOwned + 1 + iota // last id, entries read
 	changedConsumer                                 // when seen
@@ -389,7 +388,7 @@ func (g *StreamGroup) since(old *StreamGroup, at int, gone func([]byte), put fun
 		put(Element{A: place,
 			B: layout.AppendPart(nil, changedGroup, g.last.Ms, g.last.Seq, uint64(g.read))})
 	}
-	owners := make([][]byte, len(g.numbered)) // what their elements begin with
+	owners := make([][]byte, len(g.numbered)) // Element.A for each consumer, by number
 	for _, c := range g.consumers {
 		owners[c.number] = slices.Concat(place, view(c.Name))
 		if was := old.Consumer(view(c.Name)); was == nil || was.seen != c.seen {
@@ -406,7 +405,7 @@ func (g *StreamGroup) since(old *StreamGroup, at int, gone func([]byte), put fun
 	}
 }
 
-// notIn returns what stands in chunks that another list does not share.
+// notIn returns the items of the chunks that l does not share with other.
 func (l *idList[T]) notIn(other *idList[T]) (all []T) {
 	shared := make(map[*idChunk[T]]bool, len(other.chunks))
 	for _, c := range other.chunks {
@@ -429,7 +428,8 @@ func (s *Stream) groupAt(text []byte) (g *StreamGroup, rest []byte) {
 	return s.groups[i], text[positionBytes:]
 }
 
-// dropFromGroup deletes a pending entry, or a consumer if there is more than a position.
+// dropFromGroup deletes a pending entry, or a consumer if text has a name after the group's
+// position.
 func (s *Stream) dropFromGroup(id StreamID, text []byte) bool {
 	g, consumer := s.groupAt(text)
 	switch {
@@ -445,7 +445,7 @@ func (s *Stream) dropFromGroup(id StreamID, text []byte) bool {
 	return c != nil
 }
 
-// putChange takes what has changed in a group.
+// putChange applies a changedGroup, changedConsumer or changedPending part.
 func (s *Stream) putChange(
 	part layout.StreamPart, text []byte, n *[layout.StreamNumbers]uint64,
 ) bool {
@@ -495,8 +495,8 @@ func (s *Stream) Drop(name []byte) bool {
 	return true
 }
 
-// Put implements Differ. A node may stand between others, and the head say less than the last one
-// did.
+// Put implements Differ. A node may be inserted between others, and a head may lower the values
+// that the previous head has set.
 func (s *Stream) Put(e Element) bool {
 	part, n, _, ok := layout.ReadPart(e.B)
 	switch {

@@ -9,7 +9,7 @@
 // (maxmemory), changes.go, differ.go and staged.go (slots that move with their keys).
 //
 // It is not its job to know commands, time, ownership of slots, the log, or locking: the caller
-// passes the present in, decides what has expired, and holds the slot's lock (all slots' locks for
+// passes the time in, decides what has expired, and holds the slot's lock (all slots' locks for
 // methods of DB that touch several slots).
 //
 // Invariants:

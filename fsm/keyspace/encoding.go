@@ -13,8 +13,7 @@ type CompactLimits struct {
 	SetLen             int64 // integers
 }
 
-// DefaultCompactLimits returns Redis' defaults, by which a value knows whether it has outgrown
-// them.
+// DefaultCompactLimits returns Redis' defaults. A value's sticky flag always refers to these.
 func DefaultCompactLimits() CompactLimits {
 	return CompactLimits{
 		HashLen: hashListpackLen, HashValue: hashListpackValue,
@@ -48,7 +47,7 @@ func pick(compact bool, yes, no string) string {
 	return no
 }
 
-// limit is that of one type: how many elements, and how long the longest.
+// limit is the compact limit of one type: the number of elements, and the bytes of the longest.
 type limit struct{ length, value int64 }
 
 // keeps reports whether a value of n elements is compact. It looks at the elements only if usual,
@@ -81,7 +80,7 @@ func (z *ZSet) longest() (n int) {
 	return n
 }
 
-// others returns 0 if all members are integers.
+// others returns 0 if all members are integers, and math.MaxInt otherwise.
 func (s *Set) others() (n int) {
 	s.Each(func(m []byte) bool {
 		if !isInt(m) {

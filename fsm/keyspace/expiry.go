@@ -13,8 +13,8 @@ type deadline struct {
 	key string
 }
 
-// before orders deadlines by (time, key), which no two of a dictionary share: what the index
-// returns does not depend on how it came about.
+// before orders deadlines by (time, key). That is unique in a dictionary, so the tree's order does
+// not depend on the order of insertion.
 func (a deadline) before(b deadline) bool {
 	if a.at != b.at {
 		return a.at < b.at
@@ -22,18 +22,18 @@ func (a deadline) before(b deadline) bool {
 	return a.key < b.key
 }
 
-// expiry holds the deadlines of each key of a dictionary that expires, or is a hash of which a
-// field does, and nothing else. It is a tree because each step must be short, since it stops all
-// members: a heap that leaves void deadlines behind has to clean up now and then, which took
-// seconds with two million keys.
+// expiry holds exactly the current deadlines of a dictionary: those of its keys with a TTL, and of
+// its hashes with expiring fields. It is a tree because every operation blocks the applier and must
+// be short. A heap with lazy deletion needs periodic clean-ups, which took seconds with two million
+// keys.
 type expiry struct {
 	tree  *btree.BTreeG[deadline]
 	next  deadline // the first one, if there is any
 	place int      // in the heap of dictionaries; -1: none of the keys expires now
 
-	keys, hashes int // keys that expire, and hashes of which a field does
+	keys, hashes int // keys with a TTL, and hashes with expiring fields
 
-	times timeSum // at which the keys expire
+	times timeSum // sum of the keys' expiry times
 }
 
 // timeSum is a sum of times in ms, of 128 bits: two times can overflow 64.
@@ -93,7 +93,7 @@ func (r *record) timed() *Hash {
 	return nil
 }
 
-// reschedule lists when the record's key and fields of it expire. Before, it was listed otherwise.
+// reschedule replaces the record's previous deadlines, before, with its current ones.
 func (d *Dict) reschedule(r *record, before deadlines) {
 	now := deadlines{key: r.expire}
 	if h := r.timed(); h != nil {
@@ -105,7 +105,7 @@ func (d *Dict) reschedule(r *record, before deadlines) {
 	}
 }
 
-// unlist forgets that the record's key expires, and fields of it.
+// unlist removes the record's deadlines from the dictionary's expiry.
 func (d *Dict) unlist(r *record) {
 	if before := r.listed(); before != (deadlines{}) {
 		d.relist(r, before, deadlines{})
@@ -159,7 +159,7 @@ func (d *Dict) PastKeys(now int64, fn func(key []byte, rev uint64) bool) {
 	})
 }
 
-// count notes that so many more keys expire, and so many more hashes have fields that do.
+// count adds to the numbers of keys with a TTL and of hashes with expiring fields.
 func (d *Dict) count(keys, hashes int) {
 	d.expiry.keys += keys
 	d.expiry.hashes += hashes
@@ -206,7 +206,7 @@ type expiring struct {
 // move finds the dictionary's place when its next deadline has changed.
 func (x *expiring) move(d *Dict) {
 	switch e := d.expiry; {
-	case d.db.staged: // nothing there expires
+	case d.db.staged: // staged keys do not expire
 	case e.tree.Len() == 0:
 		heap.Remove(x, e.place)
 	case e.place < 0:

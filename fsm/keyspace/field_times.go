@@ -1,19 +1,19 @@
 package keyspace
 
-// Fields of a hash expire as keys do, by a time that others pass in. The keyspace hides nothing: a
-// field is there until somebody deletes it.
+// Fields of a hash expire as keys do, by a time that the caller passes in. The keyspace does not
+// hide an expired field: it stays until the caller deletes it.
 //
-// The times stand beside the fields: a sorted set of the fields that expire, scored by when they
-// do. So the next one is at hand, undo, copies and freezes are those of a sorted set, and a hash
-// has no more than before if none of its fields expires. Its dictionary lists it under the time of
-// its first field (expiry.go), as soon as the change of the hash is reported by Touch or Put.
+// The times are kept in a separate sorted set of the expiring fields, scored by expiry. So the next
+// expiry is quick to find; undo, clones and freezes work as for any sorted set; and a hash without
+// expiring fields pays nothing. The dictionary lists the hash under its earliest field expiry
+// (expiry.go), once Touch or Put has reported the change.
 
 // MaxFieldExpiry is the latest time (ms) at which a field may expire: scores are floats, which are
 // exact up to there. It lies 285,000 years ahead.
 const MaxFieldExpiry = 1 << 53
 
-// hashMore is what only hashes with field times need, and the undo log, which all need: a pointer
-// more in each Hash would take 16 bytes. Those without field times share that of the undo log.
+// hashMore holds a hash's field times and its pointer to the undo log, since a second pointer would
+// add 16 bytes to every Hash. Hashes without field times all share undoLog.plain.
 type hashMore struct {
 	undo   *undoLog
 	times  *ZSet
@@ -62,8 +62,8 @@ func (h *Hash) ExpireAt(field []byte) int64 {
 	return int64(at)
 }
 
-// SetExpire changes when a field, which is there, expires (ms, 0 never). A hash with field times is
-// none that Redis would keep in a listpack.
+// SetExpire sets the expiry of an existing field (ms, 0 never). An expiry makes the hash sticky:
+// its encoding is no longer reported as listpack.
 func (h *Hash) SetExpire(field []byte, ms int64) {
 	switch {
 	case ms != 0:

@@ -26,8 +26,8 @@ type FrozenDB struct {
 	Dicts   []FrozenDict // those with keys, by slot
 }
 
-// FrozenDict is one dictionary of a Frozen. The one it was taken from copies its lists of pages
-// before it next writes.
+// FrozenDict is one dictionary of a Frozen. The live dictionary copies its lists of pages before
+// its next write.
 type FrozenDict struct {
 	Slot  uint16
 	dense dense.Array[record]
@@ -59,8 +59,8 @@ func (db *DB) freeze() FrozenDB {
 // frozen reports whether some Frozen is still read.
 func (all *Keyspace) frozen() bool { return all.live.Load() > 0 }
 
-// slotFrozen reports whether some Frozen may still read a slot. Where there are several, passed
-// says nothing of the others.
+// slotFrozen reports whether some Frozen may still read a slot. With several freezes it ignores
+// Keyspace.passed, which describes only one of them.
 func (all *Keyspace) slotFrozen(slot uint16) bool {
 	live := all.live.Load() // before passed: Release changes them in the other order
 	return live > 1 || live == 1 && uint32(slot) >= all.passed.Load()
@@ -149,18 +149,18 @@ func (d *FrozenDict) Each(fn func(key []byte, v Value, expire int64, rev uint64)
 	})
 }
 
-// ReleaseBelow ends the freeze of the slots below one, in all databases, so that writes to them
+// ReleaseBelow ends the freeze of the slots below slot, in all databases, so that writes to them
 // need no copies. Most of the garbage that a snapshot makes is those copies.
 func (f *Frozen) ReleaseBelow(slot uint16) { f.all.passed.Store(uint32(slot)) }
 
-// keepPages lets the pages stay as they are after Release too.
+// keepPages keeps the frozen pages immutable even after Release, for the cache of Sums.
 func (f *Frozen) keepPages() {
 	for last := f.all.summed.Load(); last < f.epoch; last = f.all.summed.Load() {
 		f.all.summed.CompareAndSwap(last, f.epoch)
 	}
 }
 
-// Release ends the freeze; nobody may read it any more. Calling it again does nothing.
+// Release ends the freeze; f must not be read afterwards. Calling it again does nothing.
 func (f *Frozen) Release() {
 	if f.released.CompareAndSwap(false, true) {
 		f.dbs = nil

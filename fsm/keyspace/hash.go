@@ -9,17 +9,17 @@ const (
 	containerSize     = 96  // bytes of an empty large collection
 	pairSize          = 42  // bytes of a field and a value without their data
 
-	largeFlag = 1 << 63 // in the count of a container's bytes: it outgrew Redis' compact encoding once
-	timedFlag = 1 << 62 // in that of a hash: fields of it may expire
+	largeFlag = 1 << 63 // in Hash.bytes: the hash has outgrown Redis' compact encoding
+	timedFlag = 1 << 62 // in Hash.bytes: fields may expire
 	hashFlags = largeFlag | timedFlag
 )
 
 // Hash maps fields to values, in dense order. Fields may expire: see field_times.go.
 type Hash struct {
-	small stringBlock // each field with its value behind it
+	small stringBlock // fields and values, alternating
 	large *pairs      // then small is empty
 	bytes uint64      // of all fields and values, see blockSize; and flags
-	more  *hashMore   // nil until a slot hands the hash out to be changed
+	more  *hashMore   // nil until Dict.Edit returns the hash or a field gets an expiry
 }
 
 // pairs are the fields of a large hash.
@@ -96,8 +96,8 @@ func (h *Hash) Scan(cursor uint64, count int, fn func(field, value []byte)) (nex
 	return scanDown(cursor, h.Len(), count, func(pos int) { fn(h.At(pos)) })
 }
 
-// Set stores copies of field and value and reports whether the field is new. It expires when it did
-// before.
+// Set stores copies of field and value and reports whether the field is new. An existing field
+// keeps its expiry.
 func (h *Hash) Set(field, value []byte) (added bool) {
 	before := h.bytes
 	if len(field) > hashListpackValue || len(value) > hashListpackValue {
@@ -196,10 +196,10 @@ func (h *Hash) Sticky() bool { return h.bytes&largeFlag != 0 }
 // SetSticky marks the hash as outgrown.
 func (h *Hash) SetSticky() { h.bytes |= largeFlag }
 
-// What follows knows the two forms of a hash.
+// The methods below hide the difference between small and large hashes.
 
-// resize counts fields and bytes that are about to come, and makes a large hash of one that is too
-// large with them.
+// resize accounts for fields and bytes that are about to be added, and converts the hash to the
+// large form if they exceed the small limits.
 func (h *Hash) resize(fields int, bytes uint64) {
 	h.bytes += bytes
 	if h.large != nil || isSmall(h.Len()+fields, h.bytes&^hashFlags) {

@@ -20,7 +20,7 @@ type Keyspace struct {
 	expiring expiring
 	nodes    *btree.FreeListG[deadline]
 	undo     undoLog
-	none     Dict   // without keys for ever; see Slot.In
+	none     Dict   // always empty; see Slot.In
 	tracked  *Usage // see Track
 	now      int64  // see SetNow
 
@@ -33,8 +33,8 @@ type Keyspace struct {
 
 	epoch  uint64        // number of freezes so far
 	live   atomic.Int64  // freezes not yet released
-	passed atomic.Uint32 // one of them needs no slot below this any more: see Frozen.ReleaseBelow
-	summed atomic.Uint64 // the last freeze whose pages are known beyond its release: see Sums
+	passed atomic.Uint32 // one freeze has released the slots below this: see Frozen.ReleaseBelow
+	summed atomic.Uint64 // the last freeze whose pages Sums may have cached
 }
 
 // New returns an empty keyspace.

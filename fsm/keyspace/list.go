@@ -40,10 +40,11 @@ func (l *List) PushFront(b []byte) {
 	l.undo.note(l, changeInserted, 0, 0, "", "")
 }
 
-// PushPopped is PushFront, or PushBack, for an element that a list has handed out. A long one is
-// not copied: the undo log keeps the original, so each move of a transaction would take its size.
+// PushPopped is PushFront, or PushBack, for an element that was popped from a list. A long element
+// is not copied: the undo log keeps the original, so every move in a transaction would add another
+// copy.
 func (l *List) PushPopped(e []byte, front bool) {
-	short := len(e) <= smallBytes || l.staysSmall(1, e) // then it may be a part of a block
+	short := len(e) <= smallBytes || l.staysSmall(1, e) // a short element may point into a block
 	switch {
 	case short && front:
 		l.PushFront(e)
@@ -129,8 +130,8 @@ func (l *List) InsertAfter(i int, b []byte) {
 	l.InsertBefore(i+1, b)
 }
 
-// Remove takes the elements at these positions out, which must be given from the highest to the
-// lowest. It takes time with the number of chunks, however many elements go.
+// Remove deletes the elements at these positions, which must be in descending order. It makes one
+// pass over the chunks, however many elements are deleted.
 func (l *List) Remove(at ...int) {
 	if len(at) != 1 {
 		l.undo.whole(l, func() { l.removeAll(at) })
@@ -178,7 +179,7 @@ func (l *List) RangeBack(fn func(i int, e []byte) bool) {
 
 // Trim keeps the elements from..to, both included.
 func (l *List) Trim(from, to int) {
-	const few = 1024 // notes take less than a copy if one element of so many goes, or fewer
+	const few = 1024 // undo notes are cheaper than a clone if at most 1/few of the list is removed
 	from, to = max(from, 0), min(to, l.Len()-1)
 	if from <= to && l.Len()-(to-from+1) <= max(chunkMax, l.Len()/few) {
 		l.trim(from, to)
@@ -247,8 +248,8 @@ func (l *List) Size() int64 {
 // Encoding is that of every list in Redis 7.0.
 func (l *List) Encoding() string { return "quicklist" }
 
-// staysSmall reports whether the list is small when so many elements come, of which b is one, or b
-// takes the place of another one. If not, the list is large from now on.
+// staysSmall reports whether the list is still small after b is added (more = 1) or replaces an
+// element (more = 0). If not, it converts the list to the large form.
 func (l *List) staysSmall(more int, b []byte) bool {
 	if l.large != nil {
 		return false

@@ -4,8 +4,8 @@ import (
 	"slices"
 )
 
-// chunks are the elements of a large list: a deque of chunks. Both ends take constant time, an
-// index the number of chunks before it.
+// chunks are the elements of a large list: a deque of chunks. Access at either end takes constant
+// time; access by index is linear in the number of chunks.
 type chunks struct {
 	dir   []*chunk // free places, then the chunks, none of them empty
 	head  int      // number of free places
@@ -208,7 +208,7 @@ func (l *chunks) tidy() {
 	l.dir = l.dir[:l.head+kept]
 }
 
-const chunkMax = 128 // elements a chunk of a list
+const chunkMax = 128 // maximum elements per chunk
 
 // chunk is a run of list elements with room at either end:
 //
@@ -280,7 +280,7 @@ func (c *chunk) insert(i int, e string) {
 // many bytes they had. The chunk begins at position start.
 func (c *chunk) remove(at []int, start int) (bytes uint64) {
 	items := c.items()
-	first := len(items) // of those that stay, which move to the end
+	first := len(items) // start of the kept elements, which are moved to the end
 	for i := len(items) - 1; i >= 0; i-- {
 		if len(at) > 0 && at[0] == start+i {
 			bytes += blockSize(items[i])

@@ -60,8 +60,8 @@ func (all *Keyspace) Prefetch(database uint32, keys [][]byte) (sum uint64) {
 	return sum
 }
 
-// readSlot reads the two things of a slot that need no lock: the lock itself, at its start, and the
-// number, near its end. To take the lock would read it too, but for one slot at a time.
+// readSlot reads the two fields of a slot that need no lock: the mutex, at its start, and the
+// number, near its end. Locking would load the slot too, but only one slot at a time.
 func (p *prefetch) readSlot() uint64 {
 	lock := (*uint32)(unsafe.Pointer(&p.slot.RWMutex))
 	return uint64(atomic.LoadUint32(lock)) + uint64(p.slot.first.slot)

@@ -22,15 +22,14 @@ func (a scored) compare(b scored) int {
 	return cmp.Compare(a.member, b.member)
 }
 
-const rankingWidth = 64 // members, or branches, a node at most
+const rankingWidth = 64 // maximum members or branches per node
 
 // ranking holds the members of a sorted set in order. It is a B+ tree whose branches count what is
 // below them, so that both the member of a rank and the rank of a member are found in logarithmic
 // time.
 //
-// A node belongs to the ranking whose generation it has; see dense.Array. How members are spread
-// over nodes depends on the past, and is another one after a snapshot was loaded: nothing that can
-// be observed may follow from it.
+// A node belongs to the ranking whose generation it has; see dense.Array. The tree's shape depends
+// on its history, and changes when a snapshot is loaded, so nothing observable may depend on it.
 type ranking struct {
 	root *rankingNode
 	gen  uint64
@@ -43,8 +42,8 @@ type rankingNode struct {
 	branches []branch
 }
 
-// branch is a node below another one. Its members stand at or behind low, and before low of the
-// next branch. The first branch takes whatever stands before the second, and its low means nothing.
+// branch is a child of a node. Its members are >= low, and < low of the next branch. The first
+// branch has no lower bound, and its low is ignored.
 type branch struct {
 	low  scored
 	n    int // members
@@ -139,8 +138,8 @@ func (r *ranking) insert(m scored) {
 	r.root = &rankingNode{gen: r.gen, branches: []branch{left, right.asBranch()}}
 }
 
-// insertBelow adds a member below a node. If there was no room the upper part of the node comes
-// back as a node of its own. last: nothing stands behind this node.
+// insertBelow adds a member to a subtree. If node has to be split, it returns the new right
+// sibling. last says that node is the rightmost of its level.
 func (r *ranking) insertBelow(node *rankingNode, m scored, last bool) (right *rankingNode) {
 	if node.branches == nil {
 		at, _ := slices.BinarySearchFunc(node.members, m, scored.compare)
@@ -166,9 +165,9 @@ func (r *ranking) insertBelow(node *rankingNode, m scored, last bool) (right *ra
 	return &rankingNode{gen: r.gen, branches: branches}
 }
 
-// insertInto inserts v into the members or branches of a node. If there is no room it cuts off
-// their upper half and returns it; at the end of all members it leaves the lower part full, since
-// many sets grow only there.
+// insertInto inserts v into the members or branches of a node. If the node is full it splits off
+// the upper half and returns it. An insert at the very end of the set leaves the old node full
+// instead, since many sets grow only there.
 func insertInto[T any](all *[]T, at int, v T, last bool) (right []T) {
 	if len(*all) < rankingWidth {
 		*all = slices.Insert(*all, at, v)

@@ -14,8 +14,8 @@ type record struct {
 	mark   uint64         // revision, tag of the key, packedBit and sharedBit
 }
 
-// box is a key and a value that may be edited in place. Records copied with their page share it: it
-// never changes, but for what only the writer looks at.
+// box is a key and a value that may be edited in place. Records copied with their page share the
+// box, so it is immutable except for units, which a Frozen does not read.
 type box struct {
 	name    *byte // the key
 	nameLen uint32
@@ -29,8 +29,7 @@ func newBox(key string, v Value) *box {
 
 func (b *box) key() string { return unsafe.String(b.name, int(b.nameLen)) }
 
-// The tag in a mark tells most keys apart without a look at them, which would be somewhere else in
-// memory.
+// The tag in a mark tells most keys apart without reading them, which would be a cache miss.
 const (
 	sharedBit = 1 << 63 // the value may be shared with a Frozen
 	tagShift  = 56
@@ -78,7 +77,8 @@ func (r *record) value() Value {
 	return (*box)(r.ref).val
 }
 
-// fixed reports whether the value must be replaced by a copy to be edited, whoever knows it.
+// fixed reports whether the value is a packed string, which must be copied before an edit even if
+// it is not shared.
 func (r *record) fixed() bool {
 	if r.packed() {
 		return true
@@ -87,7 +87,7 @@ func (r *record) fixed() bool {
 	return ok && s.packed()
 }
 
-// detach replaces the value by a copy that nobody else knows and that can be edited.
+// detach replaces the value by an unshared copy that can be edited.
 func (r *record) detach() {
 	var v Value
 	if old := r.value(); r.fixed() {

@@ -19,7 +19,7 @@ const (
 // form may differ between the nodes of a group.
 type Set struct {
 	small stringBlock // its flags are those of the set
-	more  *setMore    // nil while a small set has not been handed out to be changed
+	more  *setMore    // nil for a small set until Dict.Edit returns it
 }
 
 // The flags of a set.

@@ -10,16 +10,18 @@ import (
 )
 
 // Slot is one hash slot: its lock, and its dictionary in each database. The caller holds the lock
-// for every call, alone if the call may write.
+// for every call, exclusively if the call may write.
 //
-// The lock, the number of keys in database 0, and where the first of them are, share a cache line:
-// a small slot is read by way of three places in memory, this one, the records, and the key itself.
+// The lock, the number of keys in database 0, and the pointer to their first page share a cache
+// line. So a lookup in a small slot reads three places in memory: the Slot, the records, and the
+// key.
 type Slot struct {
 	sync.RWMutex
 	first Dict // of database 0; those of the others stand in Keyspace.others
 }
 
-// others are a slot's dictionaries in the databases above 0, by number. Its lock guards them.
+// others are a slot's dictionaries in the databases above 0, by number. The slot's lock guards
+// them.
 type others []*Dict
 
 func (s *Slot) others() *others { return &s.first.all.others[s.first.slot] }
@@ -90,7 +92,7 @@ type Dict struct {
 	db     *DB
 	slot   uint16
 	units  uint32 // what the keys take; see account.go
-	usage  *usage // nil: nobody needs to know which keys are used
+	usage  *usage // nil: the use of keys is not tracked
 }
 
 func (d *Dict) compare(database uint32) int { return cmp.Compare(d.db.number, database) }
@@ -199,8 +201,8 @@ func (d *Dict) LookupToWrite(key []byte) (v Value, expire int64, ok bool) {
 	return r.value(), r.expire, true
 }
 
-// findAgain is find for the one who writes. A command looks for the same key several times, so it
-// asks first where the key was last.
+// findAgain is find for the writer. A command looks up the same key several times, so findAgain
+// first tries the position of the last key found.
 func (d *Dict) findAgain(key []byte) int {
 	last := &d.all.recent
 	if last.dict == d && last.pos < d.dense.Len() && d.dense.At(last.pos).key() == string(key) {
@@ -241,7 +243,7 @@ func (d *Dict) PutString(key, value []byte, expire int64) {
 }
 
 // Put inserts or replaces the value and its expiry (ms, 0 never). The value may come from another
-// key that was deleted (RENAME), so that a Frozen may know it.
+// key that was deleted (RENAME), and so may be shared with a Frozen.
 func (d *Dict) Put(key []byte, v Value, expire int64) {
 	if str, ok := v.(*String); ok && str.packed() && str.Len() <= repackMax {
 		d.PutString(key, str.Bytes(), expire)
@@ -302,7 +304,7 @@ func (d *Dict) Touch(key []byte) {
 		d.changed(&before)
 		r.setRev(d.all.nextRev())
 		d.recount(r, r.counted())
-		if r.timed() != nil { // its expiry is the same, those of its fields may be others
+		if r.timed() != nil { // the expiries of its fields may have changed
 			d.reschedule(r, r.listed())
 		}
 		d.all.undo.noteDict(d, changeReplaced, pos, before)
@@ -319,7 +321,7 @@ func (d *Dict) Delete(key []byte) bool {
 	return true
 }
 
-// SetRev gives the key the revision that it had elsewhere, after its value has changed.
+// SetRev gives a staged key its revision from the source group, after its value has changed.
 func (d *Dict) SetRev(key []byte, rev uint64) {
 	if pos := d.find(key); pos >= 0 {
 		r := d.writable(pos)
@@ -329,8 +331,8 @@ func (d *Dict) SetRev(key []byte, rev uint64) {
 	}
 }
 
-// Restore appends a key as a snapshot holds it, with its revision, which it does not count up;
-// false if there is one already.
+// Restore appends a key from a snapshot with its revision, without advancing the revision counter.
+// It returns false if the key exists.
 func (d *Dict) Restore(key []byte, v Value, expire int64, rev uint64) bool {
 	return d.restore(key, boxedRecord(key, v, expire, rev))
 }

@@ -73,7 +73,8 @@ func (s *Staged) KeepWhole() (highest uint64) {
 	return highest
 }
 
-// Freeze takes the present state, for as long as a Frozen is held that the keyspace has just given.
+// Freeze returns the current state. Call it right after Keyspace.Freeze: the result is valid until
+// that Frozen is released.
 func (s *Staged) Freeze() []FrozenDB {
 	frozen := make([]FrozenDB, len(s.dbs))
 	for i, db := range s.dbs {
@@ -98,7 +99,7 @@ func (s *Staged) Attach(slot uint16) {
 	}
 }
 
-// adopt makes the keys of another dictionary this one's, which has none.
+// adopt moves the keys of from into d, which must be empty.
 func (d *Dict) adopt(from *Dict) {
 	d.dense, d.index, d.expiry = from.dense, from.index, from.expiry
 	d.db.grew(d.slot, d.Len())

@@ -16,11 +16,11 @@ import (
 // shares. So a stream of millions of entries is copied at once, and one more entry touches its last
 // node only. Consumer groups read the stream: stream_group.go.
 //
-// Each new id is above those of all nodes. Last can fall, but not below an entry, and nodes without
-// entries that would be above it go.
+// Each new id is above the ids of all nodes. SetLast can lower Last, but not below a live entry; it
+// removes the empty nodes that begin above the new value.
 //
-// How each change is taken back is noted as a function (undoLog.step), which finds things by their
-// ids again, since it is called when everything is as it was after the change.
+// Each change records its undo as a closure (undoLog.step). The closure runs in the state right
+// after the change, and looks nodes up by id because pointers may be stale by then.
 type Stream struct {
 	streamHead
 	nodes  idList[streamNode]
@@ -33,7 +33,7 @@ type streamHead struct {
 	n          int
 	bytes      int64 // of the nodes' data
 	first      StreamID
-	last       StreamID // the highest that there was: the next one is above it
+	last       StreamID // the next entry's id must be above this
 	maxDeleted StreamID
 	added      uint64 // entries that were ever there
 }
@@ -130,7 +130,7 @@ func (s *Stream) nodeOf(id StreamID) idPlace {
 	return p
 }
 
-// Add appends an entry with an id above Last. pairs are its fields, each with its value behind it.
+// Add appends an entry with an id above Last. pairs are its fields, each followed by its value.
 func (s *Stream) Add(id StreamID, pairs [][]byte, limits NodeLimits) {
 	size := 0
 	for _, b := range pairs {
@@ -197,7 +197,7 @@ func (s *Stream) Delete(id StreamID) (deleted bool) {
 		return false
 	})
 	if deleted {
-		s.maxDeleted = maxID(s.maxDeleted, id) // what it was has been noted
+		s.maxDeleted = maxID(s.maxDeleted, id) // the undo step above restores the old value
 	}
 	return deleted
 }
@@ -209,15 +209,15 @@ func maxID(a, b StreamID) StreamID {
 	return b
 }
 
-// mark marks an entry as deleted. One can go on from it, since it is the same entry of the node
-// that there is now. The caller sees to the first id.
+// mark marks an entry as deleted, and updates e so that iteration can continue from it. The caller
+// updates s.first.
 func (s *Stream) mark(e *StreamEntry) {
 	was := s.streamHead
 	p, _ := s.nodes.seek(e.node.first)
 	node := s.ownNode(p)
 	size := len(node.data)
 	first, now := node.first, node.mark(e.flagsAt, true)
-	grown := len(node.data) - size // the numbers in its head
+	grown := len(node.data) - size // the counts in the node's head may have changed length
 	e.node, e.head, e.end = node, node.head(), e.end+grown
 	s.n, s.bytes = s.n-1, s.bytes+int64(grown)
 	s.undo.step(s, func() {
@@ -250,10 +250,10 @@ func (s *Stream) findFirst() {
 	})
 }
 
-// SetLast sets what no entry tells: the last id, which must not be below an entry's, how many
-// entries there ever were, and the highest deleted id.
+// SetLast sets the metadata that the entries do not determine: the last id, which must not be below
+// an entry's, the number of entries ever added, and the highest deleted id.
 func (s *Stream) SetLast(last StreamID, added uint64, maxDeleted StreamID) {
-	for s.nodes.n > 0 { // the next entry must not come into a node that begins behind it
+	for s.nodes.n > 0 { // the next entry must not go into a node that begins at a higher id
 		top := s.nodes.at(s.nodes.last()).first
 		if top.Compare(last) <= 0 {
 			break
@@ -309,8 +309,8 @@ func (s *Stream) TreeSize() (keys, nodes int) {
 
 const idBytes = 16
 
-// radixNodes returns how many nodes of a radix tree hold what follows the first bytes of some ids,
-// which stand in order and have these in common. Bytes that only one way goes through are one node.
+// radixNodes counts the radix tree nodes for sorted ids whose first from bytes are equal, leaving
+// out that prefix. A run of bytes without a fork is one node.
 func radixNodes(ids [][idBytes]byte, from int) (nodes int) {
 	fork, last := from, len(ids)-1
 	for fork < idBytes && ids[0][fork] == ids[last][fork] {
@@ -344,7 +344,7 @@ func (id StreamID) Compare(other StreamID) int {
 	return cmp.Compare(id.Seq, other.Seq)
 }
 
-// Next returns the id behind this one; false if there is none.
+// Next returns the id after this one; false if there is none.
 func (id StreamID) Next() (StreamID, bool) {
 	if id == LastStreamID() {
 		return StreamID{}, false

@@ -41,7 +41,7 @@ type Pending struct {
 
 func (p Pending) id() StreamID { return p.ID }
 
-// ReadUnknown is what Read returns where nobody knows.
+// ReadUnknown is what Read returns when the count is unknown.
 const ReadUnknown = -1
 
 // Groups returns the consumer groups by name. Only Stream's methods change the slice.
@@ -94,9 +94,8 @@ func (s *Stream) Needed(id StreamID) bool {
 	})
 }
 
-// neededInOrder returns a function that is Needed for ids each of which is above the one before, as
-// long as the groups do not change. It goes through the lists of pending entries once, and adds its
-// steps to looked.
+// neededInOrder returns a faster Needed for ascending ids, valid while the groups do not change. It
+// goes through the lists of pending entries once, and adds its steps to looked.
 func (s *Stream) neededInOrder(looked *int) func(id StreamID) bool {
 	next := make([]idPlace, len(s.groups)) // in each list
 	return func(id StreamID) bool {
@@ -173,7 +172,7 @@ func (g *StreamGroup) AddConsumer(name []byte, seen int64) *StreamConsumer {
 		return nil
 	}
 	free := len(g.numbered)
-	if len(g.consumers) < free { // otherwise there is none to look for, as while a snapshot is loaded
+	if len(g.consumers) < free { // search only if some number is free; none is during a load
 		free = slices.Index(g.numbered, nil)
 	} else {
 		g.numbered = append(g.numbered, nil)
@@ -258,7 +257,7 @@ func (g *StreamGroup) LastPending() (id StreamID) {
 // Owner returns the consumer that an entry is pending for.
 func (g *StreamGroup) Owner(p Pending) *StreamConsumer { return g.numbered[p.consumer] }
 
-// Deliver makes an entry pending for a consumer, whoever had it before.
+// Deliver makes an entry pending for a consumer, and takes it from any previous owner.
 func (g *StreamGroup) Deliver(c *StreamConsumer, p Pending) {
 	p.consumer = c.number
 	g.place(p)

@@ -7,12 +7,11 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
 )
 
-// idList holds things that have ids, in order of these: the nodes of a stream, or the entries that
-// wait to be acknowledged. It is cut into chunks, which a copy of the list shares until one of the
-// two writes: a chunk belongs to the list whose generation it has; see dense.Array.
+// idList holds items in order of their ids: the nodes of a stream, or pending entries. It is cut
+// into chunks, which are copied on write: a chunk belongs to the list whose generation it has; see
+// dense.Array.
 //
-// How things are spread over chunks depends on the past, and nothing that can be observed follows
-// from it.
+// The chunk boundaries depend on the list's history, so nothing observable may depend on them.
 type idList[T identified] struct {
 	chunks []*idChunk[T] // none of them empty
 	n      int
@@ -26,12 +25,12 @@ type idChunk[T identified] struct {
 	gen   uint64
 }
 
-const idChunkLen = 64 // things a chunk at most
+const idChunkLen = 64 // maximum items per chunk
 
-// idPlace is where a thing stands in a list. It is valid until the list changes.
+// idPlace is an item's position in a list. It is valid until the list changes.
 type idPlace struct{ chunk, at int }
 
-// seek returns the place of an id, or of the first thing behind it; exact: the id is there.
+// seek returns the place of an id, or of the first item after it; exact: the id is there.
 func (l *idList[T]) seek(id StreamID) (p idPlace, exact bool) {
 	p.chunk = sort.Search(len(l.chunks), func(i int) bool {
 		items := l.chunks[i].items
@@ -45,7 +44,7 @@ func (l *idList[T]) seek(id StreamID) (p idPlace, exact bool) {
 	return p, items[p.at].id() == id
 }
 
-// skip returns the place of number i, 0 <= i.
+// skip returns the place of item i, 0 <= i.
 func (l *idList[T]) skip(i int) (p idPlace) {
 	for p.chunk < len(l.chunks) && i >= len(l.chunks[p.chunk].items) {
 		i -= len(l.chunks[p.chunk].items)
@@ -55,8 +54,7 @@ func (l *idList[T]) skip(i int) (p idPlace) {
 	return p
 }
 
-// at returns what stands at a place, to be read only; nil behind the last thing, or before the
-// first.
+// at returns the item at a place for reading, or nil if the place is outside the list.
 func (l *idList[T]) at(p idPlace) *T {
 	if p.chunk < 0 || p.chunk >= len(l.chunks) {
 		return nil
@@ -81,10 +79,10 @@ func (l *idList[T]) previous(p idPlace) idPlace {
 	return p
 }
 
-// last returns the place of the last thing.
+// last returns the place of the last item.
 func (l *idList[T]) last() idPlace { return l.previous(idPlace{len(l.chunks), 0}) }
 
-// get returns what has an id, nil if nothing does.
+// get returns the item with an id, or nil.
 func (l *idList[T]) get(id StreamID) *T {
 	if p, ok := l.seek(id); ok {
 		return l.at(p)
@@ -92,7 +90,7 @@ func (l *idList[T]) get(id StreamID) *T {
 	return nil
 }
 
-// own returns what stands at a place, to be written to.
+// own returns the item at a place for writing.
 func (l *idList[T]) own(p idPlace) *T { return &l.ownChunk(p.chunk).items[p.at] }
 
 func (l *idList[T]) ownChunk(i int) *idChunk[T] {
@@ -104,7 +102,7 @@ func (l *idList[T]) ownChunk(i int) *idChunk[T] {
 	return c
 }
 
-// put adds v, or replaces what has its id, which it returns.
+// put adds v, or replaces the item with the same id and returns that item.
 func (l *idList[T]) put(v T) (old T, replaced bool) {
 	p, exact := l.seek(v.id())
 	if exact {
@@ -122,9 +120,10 @@ func (l *idList[T]) put(v T) (old T, replaced bool) {
 	return old, false
 }
 
-// makeRoom returns a place in a chunk that is not full for what shall stand at p.
+// makeRoom prepares an insert at p, adding or splitting a chunk if needed, and returns where to
+// insert.
 func (l *idList[T]) makeRoom(p idPlace) idPlace {
-	if p.chunk == len(l.chunks) { // behind all others
+	if p.chunk == len(l.chunks) { // after the last item
 		if p.chunk == 0 || len(l.chunks[p.chunk-1].items) == idChunkLen {
 			l.chunks = append(l.chunks, &idChunk[T]{gen: l.gen})
 			return p
@@ -146,7 +145,7 @@ func (l *idList[T]) makeRoom(p idPlace) idPlace {
 	return p
 }
 
-// remove takes out what has an id and returns it.
+// remove deletes the item with an id and returns it.
 func (l *idList[T]) remove(id StreamID) (old T, removed bool) {
 	p, exact := l.seek(id)
 	if !exact {
@@ -159,7 +158,7 @@ func (l *idList[T]) remove(id StreamID) (old T, removed bool) {
 	switch {
 	case len(c.items) > 0:
 		l.unite(p.chunk)
-	case p.chunk == 0: // as with a queue: the others stay where they are
+	case p.chunk == 0: // common for queues: avoid shifting the other chunks
 		l.chunks[0] = nil
 		l.chunks = l.chunks[1:]
 	default:

@@ -15,9 +15,9 @@ import (
 //	flags, ms, seq, value ..., elements                     if it has the same fields
 //	flags, ms, seq, number of fields, field, value ..., elements
 //
-// with ms and seq as differences from the node's own id, and the number of elements before the last
-// one for those who walk backwards. An entry that is deleted stays, with a flag, as long as the
-// node has another one.
+// with ms and seq as differences from the node's own id. The final element counts the entry's other
+// elements, for backward iteration. A deleted entry is only flagged, and stays until the node is
+// removed.
 type streamNode struct {
 	first StreamID
 	last  StreamID // no entry has a higher id
@@ -27,14 +27,15 @@ type streamNode struct {
 
 // NodeLimits say when a stream begins its next node. The zero value stands for Redis' defaults.
 type NodeLimits struct {
-	Entries uint32 // a node at most, deleted ones included
-	Bytes   uint32 // a node that would get as long is full
+	Entries uint32 // maximum per node, deleted entries included
+	Bytes   uint32 // a node that would reach this size is full
 }
 
 // MaxNodeBytes is the highest limit: a node is copied before its first change after a snapshot.
 const MaxNodeBytes = 1 << 20
 
-// NodeLimitsOf returns the limits that two directives of Redis set, in which 0 is none.
+// NodeLimitsOf converts stream-node-max-entries and stream-node-max-bytes, in which 0 means no
+// limit.
 func NodeLimitsOf(entries, bytes int64) NodeLimits {
 	if entries <= 0 || entries > math.MaxUint32 {
 		entries = math.MaxUint32
@@ -96,7 +97,7 @@ func (n *streamNode) head() (h nodeHead) {
 	return h
 }
 
-// full reports whether an entry with so many bytes of fields and values needs another node.
+// full reports whether an entry with size bytes of fields and values needs another node.
 func (n *streamNode) full(size int, l NodeLimits) bool {
 	if l == (NodeLimits{}) {
 		l = NodeLimits{nodeEntries, nodeBytes}
@@ -125,7 +126,7 @@ func (n *streamNode) add(id StreamID, pairs [][]byte) {
 	if n.sameFields(pairs) {
 		flags = entrySameFields
 	}
-	n.count(packHead, 1) // it may move all that stands behind it
+	n.count(packHead, 1) // may shift all later bytes
 	p := appendNumber(packTail(n.data), flags)
 	p = appendNumber(p, int64(id.Ms-n.first.Ms))
 	p = appendNumber(p, int64(id.Seq-n.first.Seq))
@@ -193,8 +194,7 @@ func (n *streamNode) set(at int, number int64) {
 
 const numberDigits = 20 // of an int64, with its sign
 
-// StreamEntry is an entry that is being looked at. It is valid until the function returns that was
-// given it.
+// StreamEntry is the current entry of an iteration. It is valid only during the callback.
 type StreamEntry struct {
 	ID StreamID
 
@@ -204,7 +204,7 @@ type StreamEntry struct {
 	flagsAt  int // where it begins
 	fields   int
 	valuesAt int // offset of the first value, or of the field before it
-	end      int // offset behind it; walking backwards, of the entry before: its own beginning
+	end      int // offset after the entry; when iterating backwards, of its start
 	digits   [2][numberDigits]byte
 }
 
@@ -228,7 +228,7 @@ func (e *StreamEntry) Each(fn func(field, value []byte)) {
 
 func (e *StreamEntry) deleted() bool { return e.flags&entryDeleted != 0 }
 
-// enter goes to a node: before its first entry, or behind its last one.
+// enter goes to a node: before its first entry, or after its last one.
 func (e *StreamEntry) enter(n *streamNode, atEnd bool) {
 	e.node, e.head = n, n.head()
 	if e.end = e.head.entriesAt; atEnd {
@@ -269,7 +269,7 @@ func (e *StreamEntry) previous() bool {
 	return true
 }
 
-// read takes in what stands before the fields of the entry at an offset.
+// read decodes the flags, id and field count of the entry at an offset.
 func (e *StreamEntry) read(at int) {
 	data := e.node.data
 	e.flagsAt = at

@@ -8,17 +8,17 @@ import (
 	"github.com/redoubtdb/redoubt/persistence/layout"
 )
 
-// A listpack is how Redis keeps small things together, here the entries of a stream. In memory it
-// is the same as in a dump file, where package rdb says more of it:
+// A listpack is Redis' compact encoding of a sequence, here of a stream's entries. Its layout in
+// memory is the same as in an RDB file (see package rdb):
 //
 //	size(4 bytes) elements(2 bytes) element ... 0xFF
 //
-// An element is a number or text, and ends with its own length, for those who walk backwards. The
+// An element is a number or text, and ends with its own length, for backward iteration. The
 // functions here append elements and read those that are known to be sound; see soundPack.
 const (
 	packHead     = 4 + 2
 	packEnd      = 0xFF
-	packElements = math.MaxUint16 // so many elements, or more: nobody knows
+	packElements = math.MaxUint16 // as an element count: this many or more
 )
 
 // newPack returns an empty listpack.
@@ -157,7 +157,7 @@ func textAt(p []byte, at int, digits []byte) (text []byte, next int) {
 	return p[at+head : at+size : at+size], at + size + layout.LengthBytes(size)
 }
 
-// soundPack reports whether p is a listpack in which the other functions find their way.
+// soundPack reports whether p is a well-formed listpack, which the other functions can safely read.
 func soundPack(p []byte) bool {
 	if len(p) <= packHead || int(binary.LittleEndian.Uint32(p)) != len(p) {
 		return false

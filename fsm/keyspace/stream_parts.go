@@ -10,7 +10,7 @@ import (
 // The elements of a stream are its parts, as package layout lists them: B has the part and its
 // numbers, A is the text.
 
-// noOwner is the consumer of a pending entry, until its consumer says so.
+// noOwner is the consumer of a loaded pending entry until a StreamOwned part assigns it.
 const noOwner = 1<<32 - 1
 
 // Count returns the number of parts. While a stream is still taking its parts, pending entries may
@@ -26,7 +26,7 @@ func (s *Stream) Count() int {
 	return n
 }
 
-// Elements calls fn for the parts from..to-1. What it is given is valid until it returns.
+// Elements calls fn for the parts from..to-1. Each element is valid only during the call.
 func (s *Stream) Elements(from, to int, fn func(e Element) bool) {
 	w := &partWriter{skip: from, left: to - from, fn: fn}
 	w.put(layout.StreamNodes, nil, uint64(s.nodes.n))
@@ -73,7 +73,7 @@ func (w *partWriter) put(part layout.StreamPart, text []byte, numbers ...uint64)
 	}
 }
 
-// putAll puts a part for each thing in a list, and goes quickly over those that are skipped.
+// putAll puts a part for each item in a list, and goes quickly over those that are skipped.
 func putAll[T identified](w *partWriter, l *idList[T], put func(v *T)) {
 	if w.skip >= l.n {
 		w.skip -= l.n
@@ -85,7 +85,7 @@ func putAll[T identified](w *partWriter, l *idList[T], put func(v *T)) {
 	}
 }
 
-// Take adds a part behind those that the stream has. false: it makes no sense there, or is damaged.
+// Take appends a part. It returns false if the part is out of place or corrupt.
 func (s *Stream) Take(e Element) bool {
 	part, n, _, ok := layout.ReadPart(e.B)
 	if !ok {
@@ -120,7 +120,7 @@ func (s *Stream) Take(e Element) bool {
 	return false
 }
 
-// foreignNodeBytes is how long a node may be that comes from elsewhere.
+// foreignNodeBytes is the longest imported node that TakeForeign does not split.
 const foreignNodeBytes = 4 * nodeBytes
 
 // mostAdded bounds the entries-added counter of an imported stream; XSETID allows two thirds of it.
@@ -181,7 +181,8 @@ func (c *StreamCheck) Take(e Element) bool {
 	return ok
 }
 
-// soundHead reports whether a stream's head can be that of so many entries up to an id.
+// soundHead reports whether a stream's head is consistent with its number of entries and highest
+// id.
 func soundHead(n *[layout.StreamNumbers]uint64, entries uint64, top StreamID) bool {
 	last := StreamID{n[1], n[2]}
 	return n[0] == entries && last.Compare(top) >= 0
@@ -197,9 +198,9 @@ func (s *Stream) takeNode(first StreamID, data []byte) bool {
 	return true
 }
 
-// putWhole adds a node with so many entries that are not deleted, up to top, and counts it. Until
-// the head comes, the stream's says what its nodes do, so that it is the same when it is written,
-// and read again, before that. A node may have no entries that are not deleted.
+// putWhole adds a node that has live undeleted entries, possibly none, with ids up to top. It also
+// updates the stream's head from the node, so that a stream whose head part has not arrived yet is
+// unchanged by writing and loading a snapshot.
 func (s *Stream) putWhole(first StreamID, data []byte, live int, top StreamID) {
 	last := maxID(first, top)
 	s.nodes.put(streamNode{first, last, dense.Resized(data, len(data)), s.nodes.gen})
@@ -246,8 +247,8 @@ func (g *StreamGroup) takeOwned(id StreamID) bool {
 	return true
 }
 
-// soundNode reports whether a node is as streamNode says, with its entries above an id and in
-// order, how many of them are not deleted, and which is the last one of these.
+// soundNode reports whether a node has the layout described at streamNode, with ascending ids
+// greater than above. It returns the number of undeleted entries and the highest of their ids.
 func soundNode(first StreamID, data []byte, above StreamID) (live int, top StreamID, ok bool) {
 	if !soundPack(data) {
 		return 0, top, false
@@ -279,7 +280,7 @@ func soundNode(first StreamID, data []byte, above StreamID) (live int, top Strea
 	return live, top, !r.bad && deleted == 0 && int64(live) == entries
 }
 
-// packReader reads elements of a listpack that is sound, but may have others than one expects.
+// packReader reads a well-formed listpack whose elements may not have the expected types or count.
 type packReader struct {
 	data []byte
 	at   int

@@ -1,13 +1,13 @@
 package keyspace
 
-// Trimming says which entries of a stream's beginning go: as many as there are above MaxLen, or
-// those with lower ids than MinID.
+// Trimming says which of a stream's oldest entries to remove: those in excess of MaxLen, or those
+// with ids below MinID.
 type Trimming struct {
 	ByID   bool
 	MaxLen uint64
 	MinID  StreamID
-	Rough  bool  // only whole nodes go
-	Limit  int64 // entries that go at most, 0: all
+	Rough  bool  // remove only whole nodes
+	Limit  int64 // maximum entries to remove; 0: no limit
 	Refs   References
 }
 
@@ -26,7 +26,7 @@ const (
 // a group has yet to read: there may be millions while consumers are down, and each XADD may trim.
 // looked counts the groups and pending entries that OnlyUnneeded has examined.
 func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
-	last, needed := LastStreamID(), func(StreamID) bool { return false } // behind last nothing goes
+	last, needed := LastStreamID(), func(StreamID) bool { return false } // trimming stops at last
 	if t.Refs == OnlyUnneeded {
 		last, needed = s.readByAll(), s.neededInOrder(&looked)
 	}
@@ -50,19 +50,19 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
 			removed += marked
 		}
 		switch {
-		case !whole: // what is behind it stays too
+		case !whole: // all later nodes stay too
 			return removed, looked
 		case quick || marked == live:
 			removed += live - marked
 			s.removeNode(first)
-			at, _ = s.nodes.seek(first) // what stood behind it may stand elsewhere now
+			at, _ = s.nodes.seek(first) // the removal has invalidated at
 		default:
 			at = s.nodes.next(at)
 		}
 	}
 }
 
-// whole reports whether all entries of a node go, when the stream has n.
+// whole reports whether all entries of a node are to be trimmed from a stream of n entries.
 func (t *Trimming) whole(node *streamNode, n uint64, live int64) bool {
 	if !t.ByID {
 		return n-uint64(live) >= t.MaxLen
@@ -75,7 +75,7 @@ func (t *Trimming) whole(node *streamNode, n uint64, live int64) bool {
 	return e.previous() && e.ID.Compare(t.MinID) < 0
 }
 
-// done reports whether an entry stays, and with it all behind it, when the stream has n.
+// done reports whether trimming stops at e, in a stream of n entries.
 func (t *Trimming) done(e *StreamEntry, n uint64) bool {
 	if t.ByID {
 		return e.ID.Compare(t.MinID) >= 0
@@ -83,8 +83,8 @@ func (t *Trimming) done(e *StreamEntry, n uint64) bool {
 	return n <= t.MaxLen
 }
 
-// trimNode marks the first entries of a node as deleted, but for those that are needed. It stays
-// even if it has no others: its last one, which was deleted, does not go.
+// trimNode marks the first entries of a node as deleted, except those that are needed. It does not
+// remove the node, even if no live entry is left.
 func (s *Stream) trimNode(
 	at idPlace, t *Trimming, needed func(id StreamID) bool,
 ) (removed int64) {

@@ -27,14 +27,14 @@ const (
 type String struct {
 	_      noCopy
 	length uint32
-	room   uint32 // flags, and the capacity, or the length of the key
-	data   *byte  // not of a packed string
+	room   uint32 // flags, plus the capacity or, if packed, the key's length
+	data   *byte  // absent in a packed string
 	undoable
 }
 
 const headSize = unsafe.Offsetof(String{}.data) // bytes of a block before the key
 
-// noCopy makes go vet report what copies its owner.
+// noCopy makes go vet report copies of the struct that contains it.
 type noCopy struct{}
 
 func (*noCopy) Lock()   {}

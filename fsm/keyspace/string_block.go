@@ -10,26 +10,26 @@ import (
 //
 //	length (1 or 2 bytes, the lower seven bits first) string ...
 //
-// Whatever is looked for is found by a walk from the beginning. Strings that are handed out never
-// change, so a string is added behind the others in place, and every other change makes a new
-// piece. Copies of a block share it: only one of them has the room behind the strings.
+// Lookups scan from the beginning. Strings that were returned to callers must never change, so only
+// an append writes in place; other changes reslice or allocate a new piece. Copies of a block share
+// its piece, and only one of them may use the spare capacity.
 //
-// What a collection takes, and whether it is a block, follows from its elements, but for one that
-// has outgrown the limits: it stays large when it shrinks. Nobody can tell from outside, and a
-// snapshot that is loaded has small ones again.
+// A collection's reported size follows from its elements alone. Its form does not: one that has
+// outgrown the limits stays large when it shrinks, until it is loaded from a snapshot. Clients
+// cannot observe the form.
 type stringBlock struct{ piece }
 
 const (
 	smallLen   = 32      // elements of a small collection at most
 	smallBytes = 1 << 10 // and bytes, since most changes copy them
 
-	shortString = 0x80 // the length of a string with one byte for it is less
+	shortString = 0x80 // lengths below this are encoded in one byte
 
 	smallSize = 48 // bytes of a small collection without its block, at most
 	largeSize = 80 // bytes that a large one takes besides; see containerSize
 )
 
-// isSmall reports whether a collection of n elements, which take so many bytes in a block, is one.
+// isSmall reports whether n elements of the given total blockSize fit the small form.
 func isSmall(n int, bytes uint64) bool { return n <= smallLen && bytes <= smallBytes }
 
 // blockSize returns how many bytes a string takes in a block.
@@ -90,7 +90,7 @@ func (b *stringBlock) rangeOver(from, to int, fn func(s []byte) bool) {
 	}
 }
 
-// find returns the number of a string among those that stand at every step, or -1.
+// find returns the index of s, or -1. It compares only the strings at multiples of step.
 func (b *stringBlock) find(s []byte, step int) int {
 	data := b.bytes()
 	for i, at := 0, 0; at < len(data); i += step {
@@ -106,7 +106,7 @@ func (b *stringBlock) find(s []byte, step int) int {
 	return -1
 }
 
-// add puts strings behind the others.
+// add appends strings.
 func (b *stringBlock) add(all ...[]byte) {
 	data, size := b.bytes(), int(b.len)
 	for _, s := range all {
@@ -121,8 +121,8 @@ func (b *stringBlock) add(all ...[]byte) {
 	b.set(data, b.count()+len(all))
 }
 
-// newPiece returns memory for so many bytes. There are many small collections: they get no more
-// room than they need, in the units in which memory is given out.
+// newPiece returns an empty buffer for size bytes. Small collections are numerous, so the capacity
+// is only rounded up to the allocation unit.
 func newPiece(size int) []byte { return make([]byte, 0, inUnits(int64(size))) }
 
 // put puts other strings in the place of those from..to-1.
@@ -153,7 +153,7 @@ func (b *stringBlock) skip() {
 }
 
 // removeDense takes out step strings from i on and moves the last ones into their place, as
-// removeDense does with a large collection.
+// dense.Remove does with a large collection.
 func (b *stringBlock) removeDense(i, step int) {
 	last := b.count() - step
 	if i == last {

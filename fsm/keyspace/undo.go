@@ -2,8 +2,8 @@ package keyspace
 
 import "github.com/redoubtdb/redoubt/fsm/keyspace/dense"
 
-// The undo log holds what takes back the changes since BeginUndo. A handler that panics, and
-// whoever runs a command only to see what it would do, leave nothing behind that way.
+// The undo log records how to revert the changes since BeginUndo. It is used after a handler
+// panics, and after the leader has evaluated a script.
 //
 // Every method that changes a dictionary or a value in it notes, as its last step, what was there
 // before: one record, one element, the head of a string. So the cost follows the size of the change
@@ -11,13 +11,13 @@ import "github.com/redoubtdb/redoubt/fsm/keyspace/dense"
 // walks backwards through the notes and makes the opposite change for each, by the same methods;
 // positions are then what they were when the note was taken.
 //
-// Two rules for whoever adds a type of value:
+// Two rules for a new type of value:
 //
-//   - A method looks at its arguments before it changes anything, so that a panic about them finds
-//     nothing half done.
-//   - It notes what it did when it is done (see valueChange) and takes that back in takeBack. What
-//     changes so many elements that noting a copy of the whole value is cheaper does that (see
-//     undoLog.whole): copies share their pages.
+//   - A method checks its arguments before it changes anything, so that a panic over a bad
+//     argument leaves no partial change.
+//   - It notes each change once it is complete (see valueChange), and reverts it in takeBack. A
+//     method that changes very many elements notes a clone of the value instead (undoLog.whole),
+//     which is cheap because clones share their pages.
 //
 // Dictionaries and values keep separate lists, since neither looks into the other: a dictionary
 // finds keys by its records alone. What cannot be observed (spare capacity, generations, how an
@@ -29,7 +29,7 @@ type undoLog struct {
 	values []valueChange
 	rare   rareNotes
 
-	weighs bool  // made is counted
+	weighs bool  // whether to count made
 	made   int64 // bytes, see Keyspace.Made
 
 	plain    hashMore // of all hashes without field times
@@ -55,13 +55,13 @@ const undoKept = 1 << 10 // notes whose memory is kept for the next command
 type changeKind uint8
 
 const (
-	changeReplaced changeKind = iota // the entry at pos was another one
-	changeInserted                   // the entry at pos was not there
-	changeRemoved                    // the entry at pos was there
-	changeCleared                    // a database lost all its keys; cleared number pos
-	changeGrown                      // the string had another length, or stood in another block
-	changeWhole                      // the value was as copy number pos
-	changeStep                       // function number pos takes it back
+	changeReplaced changeKind = iota // the entry at pos was replaced
+	changeInserted                   // an entry was inserted at pos
+	changeRemoved                    // the entry at pos was removed
+	changeCleared                    // a database was flushed: see rare.cleared[pos]
+	changeGrown                      // a string changed its length or buffer
+	changeWhole                      // the old value is rare.copies[pos]
+	changeStep                       // rare.steps[pos] undoes the change
 )
 
 // dictChange is a note about a dictionary.
@@ -223,7 +223,7 @@ func (u *undoLog) noteDict(d *Dict, kind changeKind, pos int, old record) {
 
 // removedUnshared reports whether the last change has removed a key with this value, and no Frozen
 // needs the value. Then it need not be copied under its new key either. The log keeps all copies,
-// so a transaction that renames and edits by turns would take the value's size each time.
+// so a transaction that alternates renames and edits would otherwise hold one copy per rename.
 func (u *undoLog) removedUnshared(v Value) bool {
 	if len(u.dicts) == 0 {
 		return false
@@ -250,7 +250,7 @@ func (u *undoLog) noteClear(db *DB) {
 
 // undoable is embedded in every value but Hash and Set: see hashMore and setMore.
 type undoable struct {
-	undo *undoLog // nil until a slot hands the value out to be changed
+	undo *undoLog // nil until Dict.Edit returns the value
 }
 
 func (u *undoable) noteIn(log *undoLog) {
@@ -279,8 +279,8 @@ func (u *undoLog) whole(v Value, change func()) {
 	u.on = true
 }
 
-// step notes a change of a value by the function that takes it back. That finds the value as it was
-// after the change; pointers into it may have changed.
+// step notes a change of a value as a function that undoes it. back sees the value as it was after
+// the change, but pointers into the value may be stale by then.
 func (u *undoLog) step(v Value, back func()) {
 	if u != nil && u.on {
 		u.note(v, changeStep, len(u.rare.steps), 0, "", "")

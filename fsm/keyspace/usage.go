@@ -5,20 +5,19 @@ import (
 	"sync/atomic"
 )
 
-// Usage says what a member keeps about the use of its keys, for eviction: when each was used last,
-// or how often. It is this member's own knowledge, and no part of the state: reads are not in the
-// log, so that others know something else. Nothing but the choice of keys to evict, and what
-// OBJECT shows, may depend on it.
+// Usage says what a member tracks about the use of its keys, for eviction: when each was used last,
+// or how often. Reads are not in the log, so this data differs between members and is not part of
+// the replicated state. Only the choice of keys to evict, and OBJECT's replies, may depend on it.
 //
-// Four bytes a key stand beside the records, by position. Who reads holds the slot's lock together
-// with others, hence the marks are written atomically; of two at the same moment one may be lost.
+// Each key has a four-byte mark, in an array parallel to the records. Readers share the slot's
+// lock, so marks are written atomically; one of two concurrent updates may be lost.
 type Usage struct {
-	Frequency bool // how often; otherwise: when last
+	Frequency bool // LFU; otherwise LRU
 	LogFactor int  // the higher, the more uses a step of the frequency takes
-	Decay     int  // minutes without use after which it falls by one; 0: never
+	Decay     int  // idle minutes after which the frequency falls by one; 0: never
 }
 
-// usage is what is known of a dictionary's keys.
+// usage holds the marks of a dictionary's keys.
 type usage struct {
 	*Usage
 	marks []uint32 // by position
@@ -29,7 +28,7 @@ const (
 	tickBits          = 7 // a tick has 128 ms
 	frequencyBits     = 8
 	maxFrequency      = 1<<frequencyBits - 1
-	startFrequency    = 5 // of a new key, so that it lives for a while
+	startFrequency    = 5 // of a new key, so that it is not evicted at once
 	msPerMinute       = 60_000
 	minutesMask       = 1<<(32-frequencyBits) - 1
 	entropyBits       = 32
@@ -59,10 +58,10 @@ func (all *Keyspace) Track(rules *Usage) {
 // Tracked returns what is kept about the use of keys, nil: nothing.
 func (all *Keyspace) Tracked() *Usage { return all.tracked }
 
-// SetNow sets the time (ms since 1970) at which the next changes use their keys.
+// SetNow sets the time (ms since 1970) that the following writes record as their keys' last use.
 func (all *Keyspace) SetNow(ms int64) { all.now = ms }
 
-// startUsage takes all keys for just used.
+// startUsage gives every key the mark of a new key.
 func (d *Dict) startUsage() {
 	if d.all.tracked == nil || d.dense.Len() == 0 {
 		return
@@ -73,7 +72,7 @@ func (d *Dict) startUsage() {
 	}
 }
 
-// addUsage follows a record that was added at the end.
+// addUsage adds the mark for a record that was appended.
 func (d *Dict) addUsage() {
 	switch {
 	case d.all.tracked == nil || d.db.staged: // see Dict.adopt
@@ -84,7 +83,7 @@ func (d *Dict) addUsage() {
 	}
 }
 
-// dropUsage follows the last record, which takes the place of the one at pos.
+// dropUsage mirrors the removal of a record: the last mark moves to pos.
 func (d *Dict) dropUsage(pos, last int) {
 	if u := d.usage; u != nil {
 		u.marks[pos] = u.marks[last]
@@ -108,7 +107,7 @@ func (u *usage) use(pos int, now int64, entropy uint64) {
 	if u.Frequency {
 		mark = u.frequent(u.frequency(old, now), now, entropy+uint64(pos))
 	}
-	if mark != old { // a key that is used all the time must not be written to all the time
+	if mark != old { // avoid a write on every read of a hot key
 		atomic.StoreUint32(at, mark)
 	}
 }
@@ -125,7 +124,7 @@ func frequencyMark(frequency uint32, now int64) uint32 {
 	return uint32(now/msPerMinute&minutesMask)<<frequencyBits | frequency
 }
 
-// frequency returns what is left of a frequency by now.
+// frequency returns a mark's frequency after its decay until now.
 func (u *Usage) frequency(mark uint32, now int64) uint32 {
 	f := mark & maxFrequency
 	if u.Decay <= 0 {
@@ -183,22 +182,21 @@ func (d *Dict) SetFrequency(key []byte, frequency uint8, now int64) {
 	}
 }
 
-// Which keys may be evicted: a few, taken at random.
+// Limits for sampling eviction candidates.
 
 const (
-	// probeSteps is how many records are looked at behind a position for one that expires.
+	// probeSteps is how many consecutive records are searched for a key with a TTL.
 	probeSteps = 16
 	// sampledDicts is how many dictionaries are looked at for one sample.
 	sampledDicts = 64
-	// sparseExpiries is the part of all keys that has to expire at least for those that do to be
-	// found among all.
+	// If fewer than 1/sparseExpiries of all keys have a TTL, Sample looks for them only in the
+	// dictionaries that have deadlines.
 	sparseExpiries = 8
 )
 
-// Sample calls visit for about n keys that are taken at random, with their dictionaries and
-// positions there; expiring: of those that expire. It may meet a key twice, and find fewer, or
-// none. random returns a number below the one it is given. The caller holds all locks, at least
-// for reading.
+// Sample calls visit with the dictionaries and positions of about n random keys; if expiring is
+// set, only keys with a TTL. It may visit a key twice, and may find fewer keys or none. random
+// returns a number in [0, n). The caller holds all locks, at least for reading.
 func (all *Keyspace) Sample(
 	n int, expiring bool, random func(n int) int, visit func(d *Dict, pos int),
 ) {

@@ -38,7 +38,7 @@ func (k Kind) String() string {
 
 // Value is what a key holds.
 //
-// Whoever adds a type keeps these duties, and those of undoLog: Clone returns a value that later
+// Every type must follow these rules, and those of undoLog: Clone returns a value that later
 // changes of the original cannot reach (elements, being immutable, may be shared); Size and
 // Encoding depend on the content and on flags that a snapshot carries, never on spare capacity;
 // elements are copied in.
@@ -53,19 +53,18 @@ type Value interface {
 	takeBack(c *valueChange) // undoes a change that the value noted
 }
 
-// Sticky is implemented by values whose encoding depends on their past: once a hash outgrew the
-// compact form Redis never takes it back. The mark is part of the state and of snapshots. Whoever
-// makes a value of another one's elements sets the mark before the first of them: the order of
-// elements may depend on it.
+// Sticky is implemented by values whose encoding depends on their history: once a hash has outgrown
+// the compact form, Redis never converts it back. The flag is part of the state and of snapshots.
+// When rebuilding a value from elements, set the flag first: their order may depend on it.
 type Sticky interface {
 	Sticky() bool
 	SetSticky()
 }
 
-// view lends the bytes of an immutable string. The caller must not write to them.
+// view returns a string's bytes without copying. The caller must not write to them.
 func view(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 
-// lend reads b as a string for the length of one call, without copying it.
+// lend returns b as a string without copying. b must not change while the string is in use.
 func lend(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 // isInt reports whether b is the canonical decimal form of an int64.
@@ -100,8 +99,8 @@ func fitsInt64(digits []byte, negative bool) bool {
 
 // A value goes to other places as a sequence of elements: into snapshots and the payload of DUMP,
 // into the digest by which members compare their states, and in pieces to another group. This is
-// the one way of looking into a value whatever its type; whoever adds a type of value writes these
-// methods for it and a case in NewValue, and nothing elsewhere.
+// the one way of looking into a value whatever its type; a new type of value needs these
+// methods and a case in NewValue, and nothing elsewhere.
 
 // Element is a part of a value: a string's content, a list's element, a set's member, a hash's
 // field, its value and when it expires (ms, 0 never), a sorted set's member and its score, a part
@@ -119,8 +118,8 @@ type elements interface {
 	// Elements calls fn for the elements from to to-1, in the order that is part of the state,
 	// until it returns false. What they hold must not be written to.
 	Elements(from, to int, fn func(e Element) bool)
-	// Take adds a copy of an element behind the others, as Elements gave it. false: it is there
-	// already, or makes no sense.
+	// Take appends a copy of an element, as Elements gave it. It returns false for a duplicate or
+	// invalid element.
 	Take(e Element) bool
 }
 

@@ -125,15 +125,14 @@ func (z *ZSet) Scan(cursor uint64, count int, fn func(member []byte, score float
 	})
 }
 
-// Search returns the first rank from which on, to the end, reached is true; Len() if it is true of
-// no member. It looks at the members of some ranks only, which depend on nothing but Len(): so the
-// answer is the same everywhere even if reached is true of members here and there.
+// Search is a binary search for the first rank at which reached is true; it returns Len() if there
+// is none. The ranks that it probes do not depend on the set's form, so all nodes get the same
+// result even if reached is not monotonic.
 func (z *ZSet) Search(reached func(member []byte, score float64) bool) (rank int) {
 	return sort.Search(z.Len(), func(rank int) bool { return reached(z.At(rank)) })
 }
 
-// RankOf returns the first rank whose member has a score, or a higher one; above: only a higher
-// one.
+// RankOf returns the first rank with a score >= score, or > score if above is set.
 func (z *ZSet) RankOf(score float64, above bool) (rank int) {
 	if z.large != nil {
 		return z.large.ranking.rankOf(score, above)
@@ -148,8 +147,8 @@ func (z *ZSet) RankOf(score float64, above bool) (rank int) {
 	return rank
 }
 
-// Set gives a member a score, and stores a copy of it if it is new, which is reported. Zero has no
-// sign here.
+// Set sets a member's score and reports whether the member is new; a new one is copied. A score of
+// -0 is stored as 0.
 func (z *ZSet) Set(member []byte, score float64) (added bool) {
 	if score == 0 {
 		score = 0 // it may have been -0
@@ -192,7 +191,7 @@ func (z *ZSet) RemoveRange(from, to int) {
 			z.Remove(view(z.ranked(from).member))
 		}
 	}
-	const few = 8 // notes take less than a copy if one member of so many goes, or fewer
+	const few = 8 // undo notes are cheaper than a clone if at most 1/few of the set is removed
 	if to-from > max(chunkMax, z.Len()/few) {
 		z.undo.whole(z, remove)
 	} else {
@@ -200,8 +199,8 @@ func (z *ZSet) RemoveRange(from, to int) {
 	}
 }
 
-// What follows finds members by position: in the dense array of a large set, in a small one by
-// rank. Notes for undo say it the same way; their size is the bits of the member's former score.
+// The methods below address members by position: the index in the dense array of a large set, or
+// the rank in a small one. Undo notes do too; their size field holds the bits of the former score.
 
 func (z *ZSet) position(member []byte) (pos int) {
 	if z.large != nil {

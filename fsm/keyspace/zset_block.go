@@ -12,14 +12,13 @@ import (
 //	length(1 byte) score(4 or 8 bytes, little-endian) member ...
 //
 // A score that is a whole number, as most are, takes four bytes, and the length has a flag then.
-// Whatever is looked for is found by a walk from the beginning, as in Redis' listpack, which has
-// the same limits.
+// Lookups scan from the beginning, as in Redis' listpack, which has the same limits.
 type memberBlock struct{ piece }
 
 const (
 	blockMembers = 128    // at most
 	blockMember  = 64     // bytes of a member at most
-	blockKept    = 256    // bytes that stay, whether they are used or not
+	blockKept    = 256    // a block up to this capacity is never shrunk
 	wholeScore   = 1 << 7 // flag in the length
 	longestHead  = 1 + 8  // bytes before a member
 )
@@ -48,8 +47,8 @@ func readMember(data []byte, at int) (m scored, next int) {
 // appendHead appends what stands before a member.
 func appendHead(data []byte, m scored) []byte {
 	size := byte(len(m.member))
-	// Where a score has no int32 processors differ in what they make of it, but none makes it
-	// equal.
+	// Converting a score outside the int32 range gives a processor-dependent result, but the
+	// comparison then fails on every processor.
 	if whole := int32(m.score); float64(whole) == m.score {
 		return binary.LittleEndian.AppendUint32(append(data, size|wholeScore), uint32(whole))
 	}
@@ -71,7 +70,7 @@ func (b *memberBlock) at(rank int) scored {
 	return m
 }
 
-// find returns the rank of a member and what is known of it, -1 if it is not there.
+// find returns the rank of a member and its score, -1 if it is not there.
 func (b *memberBlock) find(member []byte) (rank int, m scored) {
 	data := b.bytes()
 	for at := 0; at < len(data); rank++ {

@@ -50,7 +50,8 @@ func (s *state) baseError(L *glua.LState) int {
 	return 0
 }
 
-// shownMemory is the number of kilobytes that scripts are told they use; nobody counts it.
+// shownMemory is the memory use, in kilobytes, that is reported to scripts. Real use is not
+// counted.
 const shownMemory = 64
 
 func (s *state) baseCollect(L *glua.LState) int {
@@ -87,7 +88,7 @@ func (s *state) baseSetMetatable(L *glua.LState) int {
 	if L.Get(1).Type() != glua.LTTable {
 		s.typeError(L, 1, "table")
 	}
-	mt := L.Get(2) // never what a locked table stands for: getmetatable would hand that out
+	mt := L.Get(2) // keep a locked table's proxy: getmetatable would expose the real table
 	if mt.Type() != glua.LTTable && (mt != glua.LNil || L.GetTop() < 2) {
 		s.argError(L, 2, "nil or table expected")
 	}
@@ -145,7 +146,7 @@ func plainError(v glua.LValue) glua.LValue {
 	return v
 }
 
-// endIfStopped raises again what no script may catch.
+// endIfStopped raises the error again if the run must end, so that no script can catch it.
 func (s *state) endIfStopped(L *glua.LState) {
 	if s.watch.why != "" {
 		s.stop(L)

@@ -6,8 +6,8 @@
 //
 //   - It can be stopped at any moment ([watch]): gopher-lua asks before each instruction, and the
 //     loops of our library functions ask too.
-//   - It ends when it takes too much memory ([watch]), and nothing that one instruction or call
-//     makes can be of any size: package syntax gives what could to the functions in guards.go.
+//   - It ends when it takes too much memory ([watch]). No single instruction or call can allocate
+//     without bound: package syntax turns such operations into calls of guards.go.
 //   - It cannot change what the next script sees: the globals are locked, and what a script may
 //     change (KEYS, ARGV, the tables it makes) is made for each run.
 //
@@ -66,7 +66,7 @@ const (
 )
 
 // NewEngine returns an Engine. libraries returns those that the cluster has; nil: there are none.
-// log takes what scripts log, on any goroutine; nil: nobody does.
+// log, if not nil, receives what scripts log, on any goroutine.
 func NewEngine(
 	libraries func() []slotmap.Library, log func(level int, text string),
 ) *Engine {
@@ -135,7 +135,7 @@ func (e *Engine) compile(script []byte) (*chunk, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if len(e.scripts) >= maxScripts || e.bytes > maxScriptBytes {
-		clear(e.scripts) // those in use are soon there again
+		clear(e.scripts) // scripts in use are soon compiled again
 		e.bytes = 0
 	}
 	e.scripts[body] = c
@@ -199,10 +199,10 @@ func digest(text string) string {
 // registered with.
 type flags struct{ declared, noWrites, noCluster, allowOOM bool }
 
-// shebang begins a first line that says such things.
+// shebang begins the optional first line that declares flags.
 const shebang = "#!"
 
-// set sets a flag by its name, and reports whether there is one.
+// set sets a flag by its name, and reports whether the name is known.
 func (f *flags) set(name string) bool {
 	f.noWrites = f.noWrites || name == "no-writes"
 	f.noCluster = f.noCluster || name == "no-cluster"
@@ -215,8 +215,8 @@ func flagNames() []string {
 	return []string{"no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"}
 }
 
-// readFlags returns the script without the text of that line. Its end stays, so that lines keep
-// their numbers.
+// readFlags parses the shebang line and returns the script without it. The newline stays, so that
+// lines keep their numbers.
 func readFlags(script string) (f flags, source string, err error) {
 	if !strings.HasPrefix(script, shebang) {
 		return f, script, nil
@@ -308,7 +308,7 @@ type program struct {
 	call     call
 }
 
-// name is how errors call it.
+// name returns the program's name for error messages.
 func (p *program) name() string {
 	if p.function != "" {
 		return p.function
@@ -346,7 +346,7 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 	}
 }
 
-// borrow returns a state that nobody else uses.
+// borrow returns a state for the caller's exclusive use.
 func (e *Engine) borrow() *state {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -358,7 +358,7 @@ func (e *Engine) borrow() *state {
 	return newState(e)
 }
 
-// giveBack takes a state that ended its run in order.
+// giveBack returns a state to the pool after a run that has left it intact.
 func (e *Engine) giveBack(s *state) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

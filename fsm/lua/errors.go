@@ -29,8 +29,7 @@ func (s *state) raise(L *glua.LState) {
 			break
 		}
 	}
-	// A stack trace, if there is none, would be made with work that grows with the square of the
-	// depth.
+	// Without a StackTrace gopher-lua would build one, in time quadratic in the depth.
 	panic(&glua.ApiError{Type: glua.ApiErrorRun, Object: value, StackTrace: "-"})
 }
 
@@ -111,9 +110,8 @@ func (s *state) translate(text string) string {
 	return c.at(site) + translated(message, site)
 }
 
-// translated returns Lua's text of an error of gopher-lua's virtual machine. What values other than
-// tables are misused for is caught by metatables of ours, so these are about tables, comparisons
-// and limits.
+// translated returns Lua's text for an error of gopher-lua's virtual machine. Our metatables catch
+// the misuse of values other than tables, so these errors concern tables, comparisons and limits.
 func translated(text string, site syntax.Site) string {
 	types := strings.Fields(text)
 	left, right := "", ""
@@ -218,7 +216,7 @@ func (s *state) optPosition(L *glua.LState, i, missing int) int {
 	return s.checkPosition(L, i)
 }
 
-// checkTable returns a table to read from: what a locked one stands for.
+// checkTable returns a table to read from; for a locked proxy, the real table.
 func (s *state) checkTable(L *glua.LState, i int) *glua.LTable {
 	t, ok := L.Get(i).(*glua.LTable)
 	if !ok {

@@ -38,7 +38,7 @@ const (
 	errNotLoading  = "redis.register_function can only be called on FUNCTION LOAD command"
 )
 
-// library is one that was read.
+// library is a compiled library of functions.
 type library struct {
 	slotmap.Library
 	chunk *chunk
@@ -185,7 +185,7 @@ func (s *state) register(L *glua.LState) *registration {
 func (s *state) callFunction(L *glua.LState, name string, o call) int {
 	reg := s.register(L)
 	i := slices.IndexFunc(reg.functions, func(f slotmap.Function) bool { return f.Name == name })
-	if i < 0 { // it is registered only sometimes
+	if i < 0 { // the library's code did not register it this time
 		return s.raiseError(L, resp.ErrNoFunction)
 	}
 	return push(L, invoke(L, reg.callbacks[i], s.strings(o.keys), s.strings(o.args)))
@@ -199,7 +199,7 @@ func (s *state) openFunctions() {
 			api.RawSetString(c.name, c.value)
 		}
 	}
-	api.Metatable = s.globals.Metatable // what is missing is an error
+	api.Metatable = s.globals.Metatable // reading a missing field is an error
 	s.libraryAPI = s.L.CreateTable(0, 1)
 	s.libraryAPI.RawSetString("redis", s.locked(api))
 	s.libraryAPI.Metatable = s.globals.Metatable

@@ -15,7 +15,7 @@ import (
 // the guards that package syntax puts into programs, and metatables for the types that have none in
 // Lua.
 
-// guardNumber returns its first argument as a number, for what a loop takes it.
+// guardNumber converts a bound or step of a for loop to a number. Argument 2 names it in the error.
 func (s *state) guardNumber(L *glua.LState) int {
 	n, ok := toNumber(L.Get(1))
 	if !ok {
@@ -24,7 +24,7 @@ func (s *state) guardNumber(L *glua.LState) int {
 	return push(L, glua.LNumber(n))
 }
 
-// guardStore does t[k] = v with all that metatables say.
+// guardStore does t[k] = v, honouring metatables.
 func (s *state) guardStore(L *glua.LState) int {
 	t, k, v := L.Get(1), L.Get(2), L.Get(3)
 	for range glua.MaxTableGetLoop {
@@ -123,8 +123,8 @@ func fields(t *glua.LTable) iter.Seq2[glua.LValue, glua.LValue] {
 	}
 }
 
-// next returns the field behind k. gopher-lua would pass over the first one behind the array if k
-// was the last item of that and has been removed meanwhile, see [state.rawSet].
+// next returns the field after k. gopher-lua would skip the first field after the array part if k
+// was the array's last item and has been removed meanwhile, see [state.rawSet].
 func next(t *glua.LTable, k glua.LValue) (key, value glua.LValue) {
 	if i, ok := arrayIndex(k); ok && t.RawGetInt(i) == glua.LNil && i > t.Len() {
 		if k = glua.LNumber(t.Len()); t.Len() == 0 {
@@ -134,7 +134,8 @@ func next(t *glua.LTable, k glua.LValue) (key, value glua.LValue) {
 	return t.Next(k)
 }
 
-// guardTable stores fields in a new table. Items of the array are stored last in Lua: they stay.
+// guardTable stores a constructor's computed keys in the new table. It does not overwrite array
+// items, since Lua stores those last.
 func (s *state) guardTable(L *glua.LState) int {
 	t := L.Get(1).(*glua.LTable)
 	items := t.Len()

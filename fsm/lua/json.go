@@ -36,7 +36,7 @@ const (
 	invalidNull
 )
 
-// maxJSONDepth bounds nested tables, whatever a script sets: Redis' stack has room for so many.
+// maxJSONDepth bounds nested tables, whatever a script sets: Redis' stack holds no more.
 const maxJSONDepth = 4000
 
 func newJSONConfig() jsonConfig {
@@ -291,7 +291,7 @@ func (s *state) jsonDecode(L *glua.LState, c *jsonConfig) int {
 	return push(L, v)
 }
 
-// Kinds of tokens, as errors name them. That of an invalid one is what is wrong with it.
+// Kinds of tokens, as errors name them. The kind of an invalid token is its error text.
 const (
 	jsonObjectBegin = "T_OBJ_BEGIN"
 	jsonObjectEnd   = "T_OBJ_END"

@@ -92,7 +92,7 @@ func (s *state) tabInsert(L *glua.LState) int {
 		t.Insert(pos, value)
 		return 0
 	}
-	for i := end; i > pos; i-- { // below the array, maybe very far
+	for i := end; i > pos; i-- { // pos is below 1, possibly very far
 		s.tick(L)
 		s.rawSet(L, t, glua.LNumber(i), t.RawGet(glua.LNumber(i-1)))
 	}

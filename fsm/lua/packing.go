@@ -178,7 +178,7 @@ func (s *state) unpackTable(
 		read = msgp.ReadMapHeaderBytes
 	}
 	n, rest, err := read(in)
-	size := int(min(n, 64)) // the data may say anything
+	size := int(min(n, 64)) // n comes from untrusted data
 	t := L.CreateTable(size, 0)
 	if isMap {
 		t = L.CreateTable(0, size)
@@ -225,8 +225,8 @@ func (s *state) structFormat(L *glua.LState) *structFormat {
 	return &structFormat{s: s, L: L, text: s.checkString(L, 1), align: 1}
 }
 
-// next reads the next conversion that stands for bytes, which total others precede; false at the
-// end.
+// next reads the next conversion that takes bytes, or returns false at the end. total is the number
+// of bytes before it, for alignment.
 func (f *structFormat) next(total int) (item structItem, ok bool) {
 	for f.text != "" {
 		f.s.tick(f.L)

@@ -7,7 +7,7 @@ import (
 )
 
 // matcher matches one subject against one of Lua's patterns, by backtracking. That can take
-// exponential time, which gopher-lua's own cannot be stopped in.
+// exponential time, and gopher-lua's own matcher cannot be interrupted.
 type matcher struct {
 	s                *state
 	L                *glua.LState
@@ -140,7 +140,7 @@ func (m *matcher) lazy(at, p, end int) int {
 	}
 }
 
-// special matches %b, %f or a back reference; p is behind the percent sign. It returns where the
+// special matches %b, %f or a back reference; p is after the percent sign. It returns where the
 // subject and the pattern go on.
 func (m *matcher) special(at, p int) (next, nextP int) {
 	switch c := m.pattern[p]; c {
@@ -173,7 +173,7 @@ func (m *matcher) special(at, p int) (next, nextP int) {
 	}
 }
 
-// char returns a character of the subject, 0 before and behind it.
+// char returns a character of the subject, 0 outside of it.
 func (m *matcher) char(at int) byte {
 	if at < 0 || at >= len(m.subject) {
 		return 0

@@ -76,7 +76,7 @@ func (s *state) redisCall(L *glua.LState, raise bool) int {
 	return push(L, reply)
 }
 
-// maxReply is from how many bytes on nothing is added to a command's reply to a script.
+// maxReply is the size in bytes at which a command's reply to a script is cut off.
 const maxReply = 128 << 20
 
 // runCommand runs a command. A panic there is the machine's bug, not the script's: it must not
@@ -143,8 +143,8 @@ func (s *state) textReply(L *glua.LState, name string) int {
 // maxLoggedBytes bounds a line of the log.
 const maxLoggedBytes = 64 << 10
 
-// redisLog writes strings and numbers into the node's log. A script that has to run again does so
-// in silence, and so does a library that registers its functions once more.
+// redisLog writes strings and numbers into the node's log. It logs nothing when a script runs a
+// second time, or when a library registers its functions again.
 func (s *state) redisLog(L *glua.LState) int {
 	if L.GetTop() < 2 {
 		return s.raiseError(L, "ERR redis.log() requires two arguments or more.")

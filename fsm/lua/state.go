@@ -7,13 +7,13 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// Limits on what nests in a run: the end of Go's stack ends the process.
+// Limits on nesting in a run, since a Go stack overflow would end the process.
 const (
 	maxCallFrames  = 8000      // nested calls
 	maxRegisters   = 256 << 10 // values on a thread's stack
 	maxThreadCalls = 400       // nested calls of a coroutine, or below many calls of pcall
 	maxProtected   = 190       // nested calls of pcall
-	largeProtected = 8         // of which so many may nest maxCallFrames calls
+	largeProtected = 8         // the outermost pcalls, which may each nest maxCallFrames calls
 	maxResults     = 8000      // arguments and results of a library function
 )
 
@@ -41,7 +41,7 @@ type state struct {
 	// Metatables that scripts may see: of the globals, and of all strings.
 	globalsMeta, textsMeta *glua.LTable
 
-	reals map[*glua.LTable]*glua.LTable // what a locked table stands for
+	reals map[*glua.LTable]*glua.LTable // the real table of each locked proxy
 
 	// What libraries of functions see: see function.go.
 	libraryGlobals, libraryAPI *glua.LTable

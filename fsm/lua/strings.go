@@ -72,8 +72,8 @@ func (s *state) strChar(L *glua.LState) int {
 	return push(L, glua.LString(out))
 }
 
-// strDump returns what Lua's compiled functions begin with. Nothing can read it: loadstring refuses
-// them, as in Redis.
+// strDump returns only the header of a compiled Lua function. That is enough, since loadstring
+// refuses compiled functions, as in Redis.
 func (s *state) strDump(L *glua.LState) int {
 	if s.checkFunction(L, 1).IsG {
 		s.fail(L, "unable to dump given function")
@@ -143,7 +143,7 @@ type directive struct {
 	verb      byte
 }
 
-// directive reads a conversion behind its percent sign.
+// directive reads a conversion after its percent sign.
 func (s *state) directive(L *glua.LState, text string) (d directive, rest string) {
 	rest = strings.TrimLeft(text, "-+ #0")
 	if d.flags = text[:len(text)-len(rest)]; len(d.flags) > 5 {

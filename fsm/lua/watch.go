@@ -21,28 +21,28 @@ import (
 // The garbage of one script raises the starting size for the next. The collector's pacing bounds
 // that, unless a collection has met a large script and raised the heap goal: see [watch.large].
 type watch struct {
-	context.Context // for what is not asked
+	context.Context // supplies the methods that watch does not override
 	stopped         *atomic.Bool
 	why             string        // why the run must end; empty while it may go on
-	ended           chan struct{} // closed
+	ended           chan struct{} // always closed; Done returns it to end the run
 
 	limit  uint64    // bytes
-	heap   uint64    // when the run began; 0: not known yet
-	alive  uint64    // of which the collector knew
-	turn   int       // steps since the last look
-	asks   int       // at which of them it next asks whether a look is due
-	looked time.Time // when the last look was
+	heap   uint64    // heap size at the run's first check; 0: no check yet
+	alive  uint64    // live heap at that check
+	turn   int       // steps since the last check of the heap
+	asks   int       // value of turn at which to call lookIfDue next
+	looked time.Time // time of the last check
 	read   []metrics.Sample
 }
 
 const (
-	// stepsPerLook is after how many instructions the watch looks at the heap, and others get the
-	// processor: the leader's signs of life must not wait for a script.
+	// stepsPerLook is the number of instructions between checks of the heap. Each check also yields
+	// the processor: the leader's heartbeats must not wait for a script.
 	stepsPerLook = 16384
-	// bytesPerStep is how many bytes bring the next look one instruction nearer.
+	// bytesPerStep is how many allocated bytes count as one instruction.
 	bytesPerStep = 256
-	// lookTime brings the look earlier where instructions are slow: one that passes on "..." may
-	// take megabytes, and tells nobody. The clock is read once in stepsPerClock instructions.
+	// lookTime bounds the time between checks when instructions are slow: one that passes on "..."
+	// may allocate megabytes unreported. The clock is read once in stepsPerClock instructions.
 	lookTime      = 5 * time.Millisecond
 	stepsPerClock = 256
 )
@@ -106,10 +106,10 @@ func (w *watch) look() {
 	runtime.Gosched()
 }
 
-// took tells the watch of memory that was taken at once.
+// took reports an allocation, which brings the next check forward.
 func (w *watch) took(bytes int) { w.turn += bytes / bytesPerStep }
 
-// large reports whether the collector has found much alive that was not there before.
+// large reports whether the live heap has grown by more than a quarter of the limit during the run.
 func (w *watch) large() bool {
 	if w.heap == 0 {
 		return false // the run was short
@@ -136,9 +136,9 @@ func (s *state) tick(L *glua.LState) {
 // stop ends the run for good.
 func (s *state) stop(L *glua.LState) { s.throw(L, glua.LString(s.watch.why)) }
 
-// fits ends the run if nothing may be as long as n bytes, before it is made.
+// fits ends the run if n bytes exceed the memory limit. Call it before allocating them.
 func (s *state) fits(L *glua.LState, n int) {
-	if uint64(n) > s.watch.limit { // one below zero, too
+	if uint64(n) > s.watch.limit { // also catches a negative n
 		s.watch.why = errMemory
 		s.stop(L)
 	}

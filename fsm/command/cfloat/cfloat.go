@@ -170,7 +170,7 @@ func parseShortDouble(b []byte) (float64, bool) {
 	if len(digits) == 0 || len(digits) > exactDigits || digits[len(digits)-1] == '.' {
 		return 0, false
 	}
-	n, power := int64(0), int64(0) // power: of ten, behind the point
+	n, power := int64(0), int64(0) // power: of ten, after the point
 	for _, c := range digits {
 		switch {
 		case '0' <= c && c <= '9':

@@ -2,7 +2,7 @@
 // is the number of a cell. It knows no commands and no keys; shape.go finds the cells of a search.
 //
 // The earth, but for what is near its poles, is a grid of 2^step columns and as many rows. The bits
-// of a cell's column and row take turns in its number, so that a cell of a coarser grid is a range
+// of a cell's column and row interleave in its number, so that a cell of a coarser grid is a range
 // of scores. Scores are of the grid with 2^26 columns and have 52 bits, which a float64 holds.
 //
 // What is computed here is stored (GEOADD, STORE, STOREDIST), and must be the same on all
@@ -73,7 +73,7 @@ func cellOf(p Place, step int) Cell { return cellAt(p, Place{maxLon, maxLat}, st
 // number returns the number of the cell in its grid.
 func (c Cell) number() uint64 { return spread(c.lat) | spread(c.lon)<<1 }
 
-// Scores returns the lowest score in the cell, and the lowest behind it.
+// Scores returns the lowest score in the cell, and the lowest above it.
 func (c Cell) Scores() (from, to float64) {
 	n, shift := c.number(), scoreBits-2*c.step
 	return float64(n << shift), float64((n + 1) << shift)
@@ -110,7 +110,7 @@ func (c Cell) corners() (low, high Place) {
 	return low, high
 }
 
-// neighbour returns the cell so many columns and rows away. Behind the edge the map begins anew.
+// neighbour returns the cell lon columns and lat rows away. The grid wraps around at its edges.
 func (c Cell) neighbour(lon, lat int32) Cell {
 	mask := uint32(1)<<c.step - 1
 	if lon != 0 {
@@ -221,7 +221,7 @@ func cosine(x float64) float64 {
 func quartered(x float64) (rest float64, quarter int) {
 	const (
 		size    = math.Pi / 2
-		missing = 6.123233995736766e-17 // from the float64 that size is to a half of pi
+		missing = 6.123233995736766e-17 // pi/2 minus float64(size)
 		few     = 1 << 10
 	)
 	n := math.Floor(x/size + 0.5)

@@ -68,8 +68,7 @@ func (k Sketch) WellFormed() bool {
 // Dense reports whether the sketch has the dense encoding.
 func (k Sketch) Dense() bool { return k[encodingAt] == encodingDense }
 
-// KnownEstimate returns the estimate that the sketch holds, which is 0 for none at all; false if it
-// has to be made.
+// KnownEstimate returns the cached estimate, 0 for a nil sketch. ok is false if the cache is stale.
 func (k Sketch) KnownEstimate() (n int64, ok bool) {
 	if k == nil {
 		return 0, true
@@ -81,7 +80,7 @@ func (k Sketch) KnownEstimate() (n int64, ok bool) {
 // ForgetEstimate notes in the sketch that its estimate does not hold any more.
 func (k Sketch) ForgetEstimate() { k[sketchHeader-1] |= estimateStale }
 
-// Observe returns the register that an element belongs to, and what that must be at least.
+// Observe returns the register that an element belongs to, and the value to raise it to.
 func Observe(element []byte) (register int, n byte) {
 	hash := murmur64A(element)
 	rest := hash>>indexBits | 1<<hashBits
@@ -156,7 +155,7 @@ func (k Sketch) setDenseRegister(i int, n byte) {
 	}
 }
 
-// run is one of a sparse sketch.
+// run is a run of equal registers in a sparse sketch.
 type run struct {
 	value  byte
 	length int // in registers
@@ -191,8 +190,8 @@ func appendRun(b []byte, value byte, length int) []byte {
 	return append(b, 0x40|byte(length>>8), byte(length))
 }
 
-// findRun returns where the run with a register stands, len(k) if there is none, where the one
-// before it does, and the first register of the run.
+// findRun finds the run that contains register i. It returns the offset of the previous run, the
+// run's own offset (len(k) if there is none), and its first register.
 func (k Sketch) findRun(i int) (before, at, first int) {
 	before, at = sketchHeader, sketchHeader
 	for at < len(k) {

@@ -1,7 +1,7 @@
 // Package dense has the arrays in which dictionaries, hashes, sets and sorted sets keep their
 // entries, and the hash indexes that find them there. It knows nothing of keys and values.
 //
-// An Array has no holes: whoever removes an entry puts the last one into its place (Remove). So the
+// An Array has no holes: Remove moves the last entry into the place of the removed one. So the
 // order of entries follows from the changes that were made, and is the same on every member. An
 // Index finds the position of an entry by its hash. Its seed is random, so nothing may depend on
 // its order.
@@ -19,9 +19,9 @@ const (
 	pageBits = 4
 	pageMask = PageLen - 1
 
-	tablePages = 32                   // pages a table
-	tableLen   = tablePages * PageLen // entries a table
-	nearLen    = 8 * tableLen         // entries whose pages stand in no table
+	tablePages = 32                   // pages per table
+	tableLen   = tablePages * PageLen // entries per table
+	nearLen    = 8 * tableLen         // entries whose pages are not in a table
 
 	// comparedPages is how many pages one call of Differences looks into, in about a millisecond.
 	comparedPages = 512
@@ -33,25 +33,25 @@ type page[T any] struct {
 	gen   uint64
 }
 
-// table is a run of pages. It has a generation as they have.
+// table is a run of pages. Like a page, it is writable only by the array of its generation.
 type table[T any] struct {
 	pages *[tablePages]page[T]
 	gen   uint64
 }
 
 // Array is a growing array in pages that are copied on write. All pages but the last are full. The
-// first stands in the array itself, since most arrays have no other. Those of a long array stand in
-// tables, which are copied on write too: a list of all pages would be megabytes to copy for each
-// clone, while the array's owner stands still.
+// first is embedded, since most arrays have no other. The pages of a long array are grouped in
+// tables, which are copied on write too: with a flat list of pages, each clone would block the
+// array's owner while megabytes are copied.
 //
-// The lists near and far are the array's own. A page or table whose generation is the array's own
-// is reachable from this array alone. Whoever shares them (Clone, Detach) raises the generation of
+// The lists near and far are the array's own. A page or table of the array's generation is
+// reachable from this array alone. Clone and Detach, which share pages, raise the generation of
 // each array that may still write.
 type Array[T any] struct {
 	first page[T]
 	n     int
 	gen   uint64
-	near  []page[T]   // behind the first, up to position nearLen
+	near  []page[T]   // the pages after the first, up to position nearLen
 	far   *[]table[T] // from there on; nil: there are none
 }
 
@@ -101,8 +101,8 @@ func (a *Array[T]) Own(i int) (entry *T, copied []T) {
 	return &p.items[i&pageMask], copied
 }
 
-// Reclaim spares Own the copy of the page of position i, if that is of generation since or a later
-// one. The caller knows that nobody looks any more at the copies of the array that were made since.
+// Reclaim makes the page of position i writable without a copy, if its generation is at least
+// since. The caller guarantees that no copy of the array from those generations is still read.
 func (a *Array[T]) Reclaim(i int, since uint64) {
 	if p := a.pageToChange(i); p.gen >= since {
 		p.gen = a.gen
@@ -162,7 +162,7 @@ func (a *Array[T]) Pop() {
 	}
 }
 
-// dropPage gives up the place of the page behind the last entry.
+// dropPage removes the page that Pop has just emptied.
 func (a *Array[T]) dropPage() {
 	switch {
 	case a.n == 0:
@@ -267,7 +267,7 @@ func (a *Array[T]) sharesTable(other *Array[T], i int) bool {
 	return i >= nearLen && i < min(a.n, other.n) && a.table(i).pages == other.table(i).pages
 }
 
-// itemsFrom returns the entries of the page that begins at position i, none behind the end.
+// itemsFrom returns the entries of the page that begins at position i, or nil past the end.
 func (a *Array[T]) itemsFrom(i int) []T {
 	if i >= a.n {
 		return nil

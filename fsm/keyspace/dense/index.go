@@ -16,12 +16,12 @@ type Hasher func(pos int) uint64
 // index but to rebuild it.
 type Index struct {
 	seed maphash.Seed
-	root Segment    // everything, as long as one segment is enough
-	dir  *directory // then this
+	root Segment    // the only segment, until it is first split
+	dir  *directory // the segments after that; nil while root is used
 }
 
-// directory finds the segment of a hash by as many of its bits as all segments need at most. A
-// Segment that needs fewer, by its depth, stands in several places.
+// directory maps hash bits to segments. It uses as many bits as the deepest segment needs; a
+// segment of lower depth appears several times.
 type directory struct {
 	segs []*Segment // 2^bits of them
 	gen  uint32     // segments of another generation are copied before they are written to
@@ -85,7 +85,7 @@ func (x *Index) Leave(pos, last int, hashAt Hasher) (h uint64) {
 	return h
 }
 
-// Settle gives memory back after Leave, whose result h is, when the array has changed to n entries.
+// Settle shrinks the index after a removal. h is the result of Leave, and n the array's new length.
 func (x *Index) Settle(h uint64, n, limit int, hashAt Hasher) {
 	switch {
 	case !x.On():
@@ -121,13 +121,13 @@ func (x *Index) add(pos int, hashAt Hasher) {
 	seg.add(h, pos)
 }
 
-// move changes the position of the entry at from, which is still there for hashAt.
+// move changes an entry's position. hashAt must still find the entry at from.
 func (x *Index) move(from, to int, hashAt Hasher) {
 	h := hashAt(from)
 	x.writable(h).move(h, from, to)
 }
 
-// Exchange swaps the positions of two entries, which are still at the old ones for hashAt.
+// Exchange swaps the positions of two entries. Call it before swapping them in the array.
 func (x *Index) Exchange(a, b int, hashAt Hasher) {
 	if !x.On() {
 		return
@@ -138,7 +138,7 @@ func (x *Index) Exchange(a, b int, hashAt Hasher) {
 	x.writable(hb).move(hb, b, a)
 }
 
-// remove takes position pos out, which is still there for hashAt, and returns its hash.
+// remove deletes position pos and returns its hash. hashAt must still find the entry there.
 func (x *Index) remove(pos int, hashAt Hasher) (h uint64) {
 	h = hashAt(pos)
 	x.writable(h).remove(h, pos, hashAt)
@@ -248,5 +248,5 @@ func (d *directory) shrink() {
 	}
 }
 
-// IndexBytes returns about how many bytes the index of n entries takes, whatever its past.
+// IndexBytes estimates the size of an index from its number of entries alone.
 func IndexBytes(n int) int64 { return int64(n) * 7 }

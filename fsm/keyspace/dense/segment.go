@@ -18,12 +18,12 @@ const (
 //
 //	cell: | bits of the hash | position+1, posBits |
 //
-// The bits of the hash make that a probe seldom looks at a wrong entry. The table is at most three
-// quarters full.
+// The hash bits let a probe skip most wrong entries without reading them. The table is at most
+// three quarters full.
 //
 // Most indexes have a single segment, of depth 0. Its positions are small, so its cells have room
 // for the bits that give the home cell too. It grows, shrinks and closes gaps without a look at the
-// entries, each of which would be a wait for memory.
+// entries, each of which would be a cache miss.
 type Segment struct {
 	cells   []uint32
 	gen     uint32 // of the index that may write to it; see Array
@@ -82,7 +82,7 @@ func (s *Segment) First(h uint64) (pos int, cell uint32) { return s.probe(h, s.h
 // Home returns what stands in the cell where the search for a hash begins.
 func (s *Segment) Home(h uint64) uint32 { return s.cells[s.home(h)] }
 
-// Next continues a search behind cell.
+// Next continues a search after cell.
 func (s *Segment) Next(h uint64, cell uint32) (pos int, at uint32) {
 	return s.probe(h, (cell+1)&s.wrap())
 }
@@ -145,7 +145,7 @@ func (s *Segment) move(h uint64, from, to int) {
 	s.cells[s.find(h, from)] = s.tag(h) | uint32(to+1)
 }
 
-// remove frees the cell of pos and closes the gap behind it.
+// remove frees the cell of pos and closes the gap after it.
 func (s *Segment) remove(h uint64, pos int, hashAt Hasher) {
 	hole := s.find(h, pos)
 	for cell := (hole + 1) & s.wrap(); s.cells[cell] != freeCell; cell = (cell + 1) & s.wrap() {

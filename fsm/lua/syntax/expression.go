@@ -125,8 +125,8 @@ func fold(op string, a, b float64) float64 {
 	return 0
 }
 
-// folded counts an operation on what was read last and sum others: at each of them gopher-lua's
-// compiler looks for constants in all that is below.
+// folded charges the cost of an operation whose operands contain p.sum and sum operations. At each
+// operation gopher-lua's compiler searches the whole subtree for constants.
 func (p *parser) folded(sum int) {
 	const steps = 8 // each takes longer than a look at a variable
 	p.sum += sum + 1
@@ -149,8 +149,8 @@ func value(n *ast.NumberExpr) float64 {
 func (p *parser) opaque(n *ast.NumberExpr) ast.Expr { return p.guard(GuardNumber, n.Line(), n) }
 
 // boolean makes sure that a negation has a value of its own where it is part of and, or: gopher-lua
-// jumps by the operand instead, and takes that for the result. Of not x and y, with a true x, it
-// makes x.
+// jumps by the operand instead, and takes that for the result. With a true x, "not x and y"
+// would yield x.
 func boolean(e ast.Expr, site int) ast.Expr {
 	if _, not := e.(*ast.UnaryNotOpExpr); !not {
 		return e
@@ -308,7 +308,7 @@ func (p *parser) method(object ast.Expr, name string) ast.Expr {
 	return at(&ast.FuncCallExpr{Receiver: object, Method: name, Args: p.arguments()}, site)
 }
 
-// arguments reads what stands behind a function: a list in parentheses, a string or a constructor.
+// arguments reads the arguments of a call: a list in parentheses, a string or a constructor.
 func (p *parser) arguments() []ast.Expr {
 	line, last := p.tok.line, p.last
 	switch p.tok.kind {
@@ -370,8 +370,8 @@ func (p *parser) parameters(params *ast.ParList) {
 	p.expect(")")
 }
 
-// constructor reads {...}. A key that could be any index, for which gopher-lua would fill the array
-// up to there, is left to the sandbox, which stores its field once the table is there.
+// constructor reads {...}. A computed key could be a huge index, up to which gopher-lua would fill
+// the array. So GuardTable stores such fields after the table is created.
 func (p *parser) constructor() ast.Expr {
 	line, items := p.tok.line, 0
 	p.expect("{")
@@ -401,7 +401,7 @@ func (p *parser) constructor() ast.Expr {
 	return p.guard(GuardTable, t.Line(), append([]ast.Expr{t}, computed...)...)
 }
 
-// harmless reports whether a key is none, a name, or a number that is no high index.
+// harmless reports whether a key is absent, a name, or a number that is not a high array index.
 func harmless(key ast.Expr) bool {
 	const arrayEnds = 1 << 26 // from here on gopher-lua keeps a number out of the array
 	switch k := key.(type) {
@@ -413,8 +413,8 @@ func harmless(key ast.Expr) bool {
 	return false
 }
 
-// field reads one field of a constructor. Only an item may stand for many values; gopher-lua would
-// take a named one for such, too.
+// field reads one field of a constructor. Only a positional item may expand to several values;
+// gopher-lua would expand a named field too.
 func (p *parser) field() *ast.Field {
 	var key ast.Expr
 	switch {

@@ -10,7 +10,7 @@
 // What gopher-lua's compiler gets wrong never reaches it: a, b = b, a between locals; x = f(x.y)
 // into a parameter; a constructor whose last field is named and a call; local f = function() f()
 // end, where f is the outer one; for x in f, g() with fewer names than values; constructors beyond
-// 25,550 items; -0 as a constant; not x in and, or; x = ... into a local that others stand behind.
+// 25,550 items; -0 as a constant; not x in and, or; x = ... into a local that is not the last one.
 // The random programs of fsm/lua's tests found most of these, and watch for more.
 //
 // Nothing can stop the compiler. So the nesting of what it gets is bounded, and so is the work that
@@ -76,7 +76,7 @@ const (
 	GuardStore  = "@store"   // (t, k, v) instead of t[k] = v, unless k is a name
 	GuardTable  = "@table"   // (t, k, v, ...) instead of {[k] = v, ...}; returns t
 	GuardNumber = "@number"  // (v, what) around the numbers of a for; returns a number
-	Globals     = "@globals" // the table of the globals, which an assignment to one fails to change
+	Globals     = "@globals" // the table of the globals; assignments to it fail
 )
 
 // Guards lists the guards in the order of Chunk.Main's parameters.

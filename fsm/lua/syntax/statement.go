@@ -266,9 +266,9 @@ func (p *parser) assignment(targets, values []ast.Expr, line int) ast.Stmt {
 	return p.manyStores(targets, values, line)
 }
 
-// unsafeToLocal reports whether a value must not go straight to a local variable: into the place of
-// a call's result gopher-lua may put the function before it reads the arguments, and behind that of
-// "..." it forgets what is there.
+// unsafeToLocal reports whether a value must not be assigned directly to a local variable. For a
+// call, gopher-lua may put the function into the target's register before it reads the arguments.
+// For "...", it clobbers the registers after the target's.
 func (p *parser) unsafeToLocal(target, value ast.Expr) bool {
 	name, ok := target.(*ast.IdentExpr)
 	if !ok || !p.isLocal(name.Value) {
@@ -277,7 +277,7 @@ func (p *parser) unsafeToLocal(target, value ast.Expr) bool {
 	return mayBeMany(value)
 }
 
-// mayBeMany reports whether a call or "..." may be all of a value.
+// mayBeMany reports whether e is a call or "...", or has one as an operand of and, or.
 func mayBeMany(e ast.Expr) bool {
 	switch e := e.(type) {
 	case *ast.FuncCallExpr, *ast.Comma3Expr:
