@@ -1,7 +1,7 @@
-// Package resp is the wire codec of the Redis protocol, RESP2 and RESP3: it
-// encodes replies (Writer), decodes requests (Parser), and holds the texts of
-// the errors that clients see. Two more things stand here since all read them
-// alike: how a line is cut into words (SplitWords), and patterns (Glob).
+// Package resp is the wire codec of the Redis protocol, RESP2 and RESP3: it encodes replies
+// (Writer), decodes requests (Parser), and holds the texts of the errors that clients see. It also
+// holds two syntaxes that several packages share: how a line is cut into words (SplitWords), and
+// patterns (Glob).
 //
 // It does not read or write sockets, and knows no command: framing only.
 // Decoding replies is not its job either; tools and tests use a client library.

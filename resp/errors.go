@@ -126,8 +126,8 @@ const (
 	ErrInternal = "ERR internal error; see the node's log" // of a command of the frontend
 )
 
-// ErrorText returns what a client is told of an error: its text, behind ERR unless it starts with
-// an error code already.
+// ErrorText returns what a client is told of an error: its text, prefixed with ERR unless it starts
+// with an error code already.
 func ErrorText(err error) string {
 	text := err.Error()
 	if startsWithCode(text) {

@@ -72,7 +72,7 @@ func globOne(pattern []byte, c byte) (rest []byte, ok bool) {
 	return pattern[1:], pattern[0] == c
 }
 
-// globClass matches c with a class whose '[' is already gone.
+// globClass matches c with a class whose '[' is already consumed.
 func globClass(class []byte, c byte) (rest []byte, ok bool) {
 	not := len(class) > 0 && class[0] == '^'
 	if not {
@@ -121,18 +121,18 @@ func Lower[T string | []byte](s T) []byte {
 	return b
 }
 
-// shortClass is how many bytes a class, or a row of stars, may have that ShortGlob leaves as it is.
+// shortClass is the longest class or run of stars, in bytes, that ShortGlob leaves unchanged.
 const shortClass = 32
 
-// ShortGlob returns a pattern that fits the same strings, and whose classes are a few hundred bytes
-// long at most, as are its rows of stars. Whoever compares many strings with a client's pattern
-// does it with this one: each comparison with a class or a row takes as long as that is.
+// ShortGlob returns an equivalent pattern whose classes and runs of stars are at most a few hundred
+// bytes long. Use it before matching many strings against a client's pattern: each match takes time
+// proportional to the length of those classes and runs.
 func ShortGlob(pattern []byte) []byte {
 	short, _ := ShortGlobStars(pattern)
 	return short
 }
 
-// ShortGlobStars is ShortGlob, and also returns how many stars it has dropped from rows.
+// ShortGlobStars is ShortGlob, and also returns how many stars it has dropped from runs.
 func ShortGlobStars(pattern []byte) (short []byte, dropped int) {
 	const keptStars = 2 // a lone star would fit the empty name in KEYS and SCAN
 
@@ -166,19 +166,19 @@ func ShortGlobStars(pattern []byte) (short []byte, dropped int) {
 	return append(short, pattern[copied:]...), dropped
 }
 
-// byteClass is a class that was read.
+// byteClass is a parsed character class.
 type byteClass struct {
 	not   bool
-	bytes [256]bool // that are named
+	bytes [256]bool // the bytes that the class lists
 }
 
-// readClass reads a class whose '[' is already gone.
+// readClass reads a class whose '[' is already consumed.
 func readClass(text []byte) (class byteClass, rest []byte) {
 	class.not = len(text) > 0 && text[0] == '^'
 	if class.not {
 		text = text[1:]
 	}
-	var begin, end [256]int // ranges that begin, and end, with a byte
+	var begin, end [256]int // how many ranges begin and end at each byte
 	for len(text) > 0 && text[0] != ']' {
 		var low, high byte
 		low, high, text = classRange(text)
@@ -194,7 +194,7 @@ func readClass(text []byte) (class byteClass, rest []byte) {
 	return class, text[min(1, len(text)):]
 }
 
-// text writes the class as short as may be.
+// text encodes the class compactly, as merged ranges.
 func (class *byteClass) text() []byte {
 	b := []byte{'['}
 	if class.not {
@@ -203,7 +203,7 @@ func (class *byteClass) text() []byte {
 	for low := 0; low < len(class.bytes); low++ {
 		switch {
 		case !class.bytes[low]:
-		case low == '\\' || low == ']' || low == '^': // they mean something else there
+		case low == '\\' || low == ']' || low == '^': // special inside a class, so escaped
 			b = append(b, '\\', byte(low))
 		default:
 			high := low

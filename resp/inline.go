@@ -17,7 +17,7 @@ func (p *Parser) inline(buf []byte, lim Limits) (args [][]byte, n int, err error
 	if end > lim.MaxInline {
 		return nil, 0, &ProtocolError{tooBigInline}
 	}
-	if len(p.arena) >= maxArenaKept { // it is left to those who hold its arguments, as in alloc
+	if len(p.arena) >= maxArenaKept { // start a new arena; earlier arguments keep the old one
 		p.arena = nil
 	}
 	start := len(p.arena)

@@ -17,7 +17,7 @@ const (
 	doubledBytes = 64 << 20
 )
 
-// AppendLong is append for bytes of which there may be very many.
+// AppendLong is append for potentially huge slices: it copies in pieces.
 func AppendLong(to, b []byte) []byte {
 	if len(to)+len(b) < longBytes {
 		return append(to, b...)
@@ -25,7 +25,7 @@ func AppendLong(to, b []byte) []byte {
 	return appendPieces(makeRoom(to, len(b)), b)
 }
 
-// WriteLong writes bytes of which there may be very many into a hash.
+// WriteLong writes a potentially huge slice into a hash, in pieces.
 func WriteLong(h io.Writer, b []byte) {
 	for ; len(b) > pieceBytes; b = b[pieceBytes:] {
 		_, _ = h.Write(b[:pieceBytes]) // a hash never fails
@@ -53,7 +53,7 @@ func shift(b []byte, n int) {
 	copy(b[n:], b)
 }
 
-// appendPieces is append, and lets others have their turn between two pieces.
+// appendPieces appends b in pieces, and yields to other goroutines between them.
 func appendPieces(to, b []byte) []byte {
 	for ; len(b) > pieceBytes; b = b[pieceBytes:] {
 		to = append(to, b[:pieceBytes]...)

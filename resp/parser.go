@@ -12,7 +12,7 @@ import (
 //	for {
 //		args, n, err := p.Next(buf, limits)
 //		...                  // err: answer it, close
-//		if n == 0 { break }  // read more behind buf, call again with all of it
+//		if n == 0 { break }  // append more to buf, call again with all of it
 //		buf = buf[n:]        // args stay valid: they alias the bytes passed over
 //	}
 //	p.Recycle()              // when no args of this round are needed any more
@@ -36,14 +36,12 @@ const (
 	minArena     = 32
 )
 
-// Next returns the first request in buf and the number of bytes it took. When
-// the request is not complete, n is 0 and err nil: the caller calls again with
-// the same bytes from the same start and more behind them; the buffer may have
-// moved. A request of no arguments (n > 0, args empty) is to be skipped, as
-// Redis does. Args alias buf (but those of an inline request with quotes) and
-// the Parser's arena, and stay valid until Recycle, or until the caller
-// overwrites buf. After an error, which is a *ProtocolError, the Parser is of
-// no more use.
+// Next returns the first request in buf and the number of bytes it took. When the request is not
+// complete, n is 0 and err nil: the caller calls again with the same bytes from the same start and
+// more after them; the buffer may have moved. A request of no arguments (n > 0, args empty) is to
+// be skipped, as Redis does. Args alias buf (but those of an inline request with quotes) and the
+// Parser's arena, and stay valid until Recycle, or until the caller overwrites buf. After an error,
+// which is a *ProtocolError, the Parser is of no more use.
 //
 // As in Redis, the two bytes that end an argument are passed over, not looked at.
 func (p *Parser) Next(buf []byte, lim Limits) (args [][]byte, n int, err error) {
@@ -144,8 +142,8 @@ func (p *Parser) bulk(buf []byte, lim Limits) (ok bool, err error) {
 	return true, nil
 }
 
-// line returns the bytes up to the next CR and steps over it and the byte
-// behind it, once both are there.
+// line returns the bytes up to the next CR and steps over it and the byte after it, once both are
+// there.
 func (p *Parser) line(buf []byte, limit int, tooBig string) (line []byte, ok bool, err error) {
 	i := bytes.IndexByte(buf[p.scan:], '\r')
 	if i < 0 {
@@ -188,8 +186,8 @@ func (p *Parser) reset() {
 	}
 }
 
-// alloc takes n slots from the arena. An arena that is full is left to those
-// who hold its arguments, and a new one begins.
+// alloc takes n slots from the arena. A full arena is replaced by a new one; arguments returned
+// earlier stay valid.
 func (p *Parser) alloc(n int) [][]byte {
 	if cap(p.arena)-len(p.arena) < n {
 		p.arena = make([][]byte, 0, max(n, min(2*cap(p.arena), maxArenaKept), minArena))
@@ -205,9 +203,10 @@ const (
 	maxShortDigits = 3 // of the size of an argument
 )
 
-// FirstArguments appends the first argument, behind the name, of the requests at the start of buf
-// to args, until that is full. For most commands it is the key. It stops at the first request that
-// has none, or is not a short and complete array. It checks less than a Parser.
+// FirstArguments appends to args, up to its capacity, the first argument after the command name of
+// each request at the start of buf. For most commands this is the key. It stops at the first
+// request that has no such argument, or is not a short and complete array. It checks less than a
+// Parser.
 func FirstArguments(args [][]byte, buf []byte) [][]byte {
 	for len(args) < cap(args) {
 		var count, size int
@@ -229,7 +228,8 @@ func FirstArguments(args [][]byte, buf []byte) [][]byte {
 	return args
 }
 
-// shortHeader reads a line of a kind and a small number; -1 if buf begins with none.
+// shortHeader parses a header line with the type byte kind and a small number. It returns -1 if buf
+// does not begin with one.
 func shortHeader(kind byte, buf []byte) (n int, rest []byte) {
 	if len(buf) == 0 || buf[0] != kind {
 		return -1, nil
@@ -278,9 +278,8 @@ func parseDigits(b []byte) (u uint64, ok bool) {
 	return u, true
 }
 
-// ProtocolError is returned when what a client sent cannot be framed. The
-// client is told "ERR " and the text, then the connection is closed: there is
-// no place to go on from.
+// ProtocolError is returned when what a client sent cannot be framed. The client is told "ERR " and
+// the text, then the connection is closed: the start of the next request cannot be found.
 type ProtocolError struct {
 	text string
 }

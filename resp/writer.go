@@ -49,7 +49,7 @@ func (w *Writer) SetLimit(n int) { w.limit = n }
 // Overflowed reports whether something was dropped because of the limit.
 func (w *Writer) Overflowed() bool { return w.over }
 
-// full reports whether nothing may be appended. limit-1 of no limit is larger than any length.
+// full reports whether nothing may be appended. With limit 0, uint(limit-1) exceeds any length.
 func (w *Writer) full() bool {
 	return w.mute || uint(len(w.buf)) > uint(w.limit-1) && w.overflow()
 }
@@ -73,9 +73,9 @@ func (w *Writer) Truncate(n int) { w.buf = w.buf[:n] }
 // Reset drops everything written and keeps the buffer and the protocol.
 func (w *Writer) Reset() { w.buf = w.buf[:0] }
 
-// Detach hands the buffer over to the caller and leaves the Writer empty, for
-// the one who must send it while new replies are being written. A buffer that
-// is no longer needed may be given back as the argument.
+// Detach hands the buffer over to the caller and leaves the Writer empty, so that the buffer can be
+// sent while new replies are being written. A buffer that is no longer needed may be given back as
+// the argument.
 func (w *Writer) Detach(next []byte) []byte {
 	b := w.buf
 	w.buf = next[:0]
@@ -92,7 +92,7 @@ func (w *Writer) Raw(b []byte) {
 // Fresh returns an empty Writer with the same protocol version and limit.
 func (w *Writer) Fresh() *Writer { return &Writer{resp3: w.resp3, limit: w.limit} }
 
-// Append appends all that another Writer has. What is missing there is missing here, too.
+// Append appends the content of o. If o has overflowed, w overflows too.
 func (w *Writer) Append(o *Writer) {
 	w.errors += o.errors
 	if w.Raw(o.buf); o.over {
@@ -200,7 +200,7 @@ func (w *Writer) header(kind byte, n int64) {
 	}
 }
 
-// appendHeader is header where there is room for certain.
+// appendHeader is header without the check for mute and the limit.
 func (w *Writer) appendHeader(kind byte, n int64) {
 	if 0 <= n && n <= 9 {
 		w.buf = append(w.buf, kind, byte('0'+n), '\r', '\n')

@@ -31,24 +31,24 @@ import (
 // Long are the processors of one kind of long jobs. The zero value is ready.
 type Long struct{ processors }
 
-// HalfLong is Long with half as many: the others are left to everything else.
+// HalfLong returns a Long that uses only half of the processors, leaving the rest to other work.
 func HalfLong() *Long { return &Long{processors{half: true}} }
 
 // Short are the processors of one kind of short jobs. The zero value is ready.
 type Short struct{ processors }
 
-// processors are those of one kind of jobs: as many as there are, and two in any case.
+// processors is the semaphore for one kind of job. Its capacity is GOMAXPROCS, at least two.
 type processors struct {
-	half bool // only half as many
+	half bool // halves the capacity
 
 	mu      sync.Mutex            // guards what follows
-	running int                   // jobs that count
-	present Taken                 // theirs
-	waiting [classes][]chan Taken // by which processors come. Nobody waits while one is free
-	latest  Class                 // of whoever had to wait and got one last
+	running int                   // jobs that hold a processor
+	present Taken                 // their token; passOver changes it
+	waiting [classes][]chan Taken // queued jobs; empty while a processor is free
+	latest  Class                 // the class of the last job that left a queue
 
-	ended  bool      // a job has, since passOver looked
-	seenAt time.Time // when passOver last found that, or passed over those that ran
+	ended  bool      // a job has ended since the last call of passOver
+	seenAt time.Time // when passOver last saw ended set, or reset running
 }
 
 // Taken is the token that Short.Take returns and Short.Free needs. It tells whether the job still
@@ -62,7 +62,7 @@ type Class uint8
 // The classes.
 const (
 	First Class = iota // for clients that have little to do
-	Later              // for those that have much
+	Later              // for busy clients
 
 	classes
 )
@@ -72,11 +72,11 @@ const least = 2
 
 const (
 	cancelPoll = 100 * time.Millisecond // how often a waiting job checks whether to give up
-	shortJob   = 20 * time.Millisecond  // no short job takes longer, but by mistake
+	shortJob   = 20 * time.Millisecond  // a short job that takes longer is assumed to be blocked
 )
 
-// Take waits for a processor, in the order of the calls, and reports whether it has come. It gives
-// up when ctx ends, or soon after over says so. Nil: nothing else ends the wait.
+// Take waits for a processor, in FIFO order, and reports whether it got one. It gives up when ctx
+// ends, or soon after over returns true. over may be nil.
 func (p *Long) Take(ctx context.Context, over func() bool) bool {
 	_, ok := p.take(ctx, First, cancelPoll, over)
 	return ok
@@ -85,7 +85,7 @@ func (p *Long) Take(ctx context.Context, over func() bool) bool {
 // Free gives a processor back.
 func (p *Long) Free() { p.free(0) }
 
-// Take waits for a processor, and reports whether it has come. Only the end of ctx ends the wait.
+// Take waits for a processor, and reports whether it got one. Only the end of ctx ends the wait.
 func (p *Short) Take(ctx context.Context, c Class) (taken Taken, ok bool) {
 	return p.take(ctx, c, shortJob, func() bool { p.passOver(); return false })
 }
@@ -99,7 +99,7 @@ func (p *processors) free(taken Taken) {
 	p.freeLocked(taken)
 }
 
-// freeLocked is free for who holds p.mu.
+// freeLocked is free for a caller that holds p.mu.
 func (p *processors) freeLocked(taken Taken) {
 	if taken == p.present {
 		p.running--
@@ -108,7 +108,7 @@ func (p *processors) freeLocked(taken Taken) {
 	}
 }
 
-// take waits for a processor. As long as it does it calls over each time that every has passed.
+// take waits for a processor. While it waits it polls over at the interval every.
 func (p *processors) take(
 	ctx context.Context, c Class, every time.Duration, over func() bool,
 ) (taken Taken, ok bool) {
@@ -121,8 +121,8 @@ func (p *processors) take(
 	for {
 		select {
 		case taken = <-comes:
-			// The runtime lets a goroutine that was just woken run before all that are ready. These
-			// would wait for as long as one job follows the other.
+			// The runtime runs a newly woken goroutine ahead of the other runnable ones. Without
+			// yielding, a chain of jobs that wake each other would starve them.
 			runtime.Gosched()
 			return taken, true
 		case <-ctx.Done():
@@ -137,7 +137,8 @@ func (p *processors) take(
 	}
 }
 
-// passOver lets others run if no job has ended for shortJob.
+// passOver stops counting the running jobs if none has ended for shortJob, so that waiting jobs can
+// start.
 func (p *processors) passOver() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,7 +154,7 @@ func (p *processors) passOver() {
 	}
 }
 
-// ask takes a processor if one is there, or else returns the channel by which it comes.
+// ask takes a free processor, or queues the job and returns the channel that will grant it one.
 func (p *processors) ask(c Class) (taken Taken, comes chan Taken) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -175,7 +176,7 @@ func (p *processors) any() bool {
 	return p.running < most
 }
 
-// withdraw is called by who does not wait any more.
+// withdraw removes a job that has given up from its queue.
 func (p *processors) withdraw(comes chan Taken) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -185,10 +186,10 @@ func (p *processors) withdraw(comes chan Taken) {
 			return
 		}
 	}
-	p.freeLocked(<-comes) // it has come meanwhile
+	p.freeLocked(<-comes) // the job was granted a processor meanwhile
 }
 
-// next gives the processors that are free to those who wait. p.mu is held.
+// next grants the free processors to waiting jobs. p.mu is held.
 func (p *processors) next() {
 	for p.any() {
 		c := classes - 1 - p.latest // the other class

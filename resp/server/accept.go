@@ -16,15 +16,14 @@ import (
 // its own. On a port for TLS the encryption is put between the client and the connection first
 // (tls.go); the handshake is a part of the first read.
 
-// Accepting fails for want of file descriptors above all. Whoever is connected is served on, and
-// new clients wait in the listener's queue until some are closed.
+// Accept usually fails for lack of file descriptors. Existing connections are still served, and new
+// clients wait in the listener's backlog until descriptors are freed.
 const (
 	acceptRetryMilli = 50 // the pause after a failure
-	acceptLogSeconds = 10 // the pause between two lines in the log about it
+	acceptLogSeconds = 10 // the minimum interval between logged failures
 )
 
-// strangerLogSeconds is the pause between two lines in the log about what anybody can do without a
-// password.
+// strangerLogSeconds is the minimum interval between log lines that unauthenticated clients cause.
 const strangerLogSeconds = 60
 
 // refusalWriteMilli is how long a client that is turned away may take to read why.
@@ -76,7 +75,8 @@ func (s *Server) accept(ln net.Listener, encrypted *tls.Config) error {
 	}
 }
 
-// addListener reports whether the server is still open; the caller then owes s.wg.Done.
+// addListener registers ln and reports whether the server is still open. If so, the caller must
+// call s.wg.Done.
 func (s *Server) addListener(ln net.Listener) bool {
 	r := &s.clients
 	r.mu.Lock()
@@ -124,8 +124,8 @@ func (s *Server) admitClient(nc net.Conn, encrypted *tls.Config) {
 	}
 }
 
-// mayLogStranger reports whether the log may have a line about somebody without a password now.
-// Without a limit such lines could fill the disk.
+// mayLogStranger rate-limits log lines about unauthenticated clients, which could otherwise fill
+// the disk. It reports whether one may be written now.
 func (s *Server) mayLogStranger() bool {
 	return s.isDue(&s.strangers, strangerLogSeconds*time.Second)
 }
@@ -148,8 +148,8 @@ func (s *Server) turnAway(nc net.Conn, text string) {
 	_ = nc.Close()
 }
 
-// register makes the connection of nc known; nil if the server is closed. The connection owes
-// s.wg.Done.
+// register creates and registers a Conn for nc, or returns nil if the server is closed. The
+// connection is counted in s.wg until forget.
 func (s *Server) register(nc net.Conn, encrypted *tls.Config) *Conn {
 	r := &s.clients
 	r.mu.Lock()

@@ -16,7 +16,7 @@ import (
 const (
 	maxPasswordBits     = 4096
 	defaultPasswordBits = 256
-	defaultACLEntries   = 10 // that ACL LOG shows
+	defaultACLEntries   = 10 // how many entries ACL LOG shows by default
 
 	errPasswordBits = "ERR ACL GENPASS argument must be the number of bits for the output " +
 		"password, a positive number up to 4096"
@@ -82,7 +82,7 @@ func aclCommands() []front {
 }
 
 func aclWhoAmI(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
-	if c.session.user == nil { // an earlier command of this transaction has deleted it
+	if c.session.user == nil { // an earlier command of this transaction deleted the user
 		w.Null()
 		return
 	}
@@ -183,7 +183,7 @@ func aclDelUser(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.Int(int64(deleted))
 }
 
-// aclLoad makes the users of the file those of the cluster. All others are deleted.
+// aclLoad replaces the cluster's users with those in the ACL file.
 func aclLoad(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	file := s.cfg.Load().Security.ACLFile
 	if file == "" {
@@ -269,7 +269,7 @@ func aclCat(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	}
 }
 
-// commandsOf returns the commands of a category, subcommands behind their container.
+// commandsOf returns the commands of a category, subcommands after their container.
 func (s *Server) commandsOf(category string) (names []string) {
 	for _, spec := range s.table.All() {
 		for _, spec := range append([]*command.Spec{spec}, spec.Subs...) {

@@ -99,7 +99,7 @@ func clientSetName(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-// describeAs notes something that the client says of itself, and that it holds so much more.
+// describeAs sets the client's name, library name or library version, and accounts for its memory.
 func (c *Conn) describeAs(as *atomic.Pointer[string], text string) {
 	before := as.Swap(&text)
 	c.addMemory(int64(len(text) - len(*before)))
@@ -115,7 +115,8 @@ func validClientName(name []byte) bool {
 	return true
 }
 
-// clientSetInfo is of Redis 7.2, but client libraries send it whatever the server says it is.
+// clientSetInfo is CLIENT SETINFO. It is new in Redis 7.2, but client libraries send it regardless
+// of the server's version.
 func clientSetInfo(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	to := &c.shared.libName
 	switch {
@@ -136,10 +137,10 @@ func clientSetInfo(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 
 // replyMode is what CLIENT REPLY has chosen.
 type replyMode struct {
-	off      bool // everything in the output is dropped but for its first bytes, which are messages
-	kept     int  // so many bytes
+	off      bool // all output after the first kept bytes is dropped
+	kept     int  // length of the output that is sent despite off: earlier replies, messages
 	skipNext bool // the reply to the next command is dropped
-	skipping bool // the reply to this one is
+	skipping bool // the reply to the current command is dropped
 }
 
 // drop drops the replies in w that the client does not want.
@@ -149,7 +150,7 @@ func (m *replyMode) drop(w *resp.Writer) {
 	}
 }
 
-// keep lets the client have all that is in w.
+// keep protects the current content of w from drop.
 func (m *replyMode) keep(w *resp.Writer) {
 	if m.off {
 		m.kept = w.Len()
@@ -200,10 +201,10 @@ func (s *shared) switchFlag(flag uint32, value []byte, w *resp.Writer) {
 }
 
 // capaRedirect is the letter of the one capability that Valkey knows: the client understands
-// REDIRECT, which servers send that are in no cluster.
+// REDIRECT, which only standalone servers send.
 const capaRedirect = "r"
 
-// clientCapa notes what the client can do, and passes over what it does not know, as Valkey does.
+// clientCapa records the client's capabilities. Like Valkey, it ignores unknown ones.
 func clientCapa(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	for _, capa := range args[2:] {
 		if command.EqualFold(capa, "redirect") {
@@ -220,7 +221,7 @@ func (s *shared) capaLetters() string {
 	return ""
 }
 
-// clientUnblock ends a command that waits, as if its time were over or with an error.
+// clientUnblock ends a blocked command, either as if it had timed out or with an error.
 func clientUnblock(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	switch id, ok := command.ParseInt(args[2]); {
 	case len(args) > 4:
@@ -244,7 +245,7 @@ func clientUnblock(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	}
 }
 
-// unblockClient ends the wait of a client. An error says that it may yet be ended.
+// unblockClient ends the wait of a client. After an error the unblocking may still take effect.
 func (s *Server) unblockClient(ctx context.Context, id int64, fail bool) (ended bool, err error) {
 	c := s.client(id)
 	if c == nil {
@@ -341,12 +342,12 @@ func clientHelp() front {
 	)
 }
 
-// awaitChanges waits for the writes that had passed the check (passPause) before a pause began, but
-// no longer than the pause. Whoever reads or copies keys once CLIENT PAUSE is answered would miss
-// them. Each connection notes that it has a write before it looks whether there is a pause, and
-// forgets it when it sends the replies.
+// awaitChanges waits, for at most limit, for the writes that passed passPause before the pause
+// began. Otherwise a client that reads or copies keys after the reply to CLIENT PAUSE could miss
+// them. Each connection sets shared.changes before it checks for a pause, and clears it when it
+// sends the replies.
 func (s *Server) awaitChanges(c *Conn, limit time.Duration) {
-	c.shared.changes.Store(false) // its own are answered, and others may wait for them
+	c.shared.changes.Store(false) // c's writes are done; another CLIENT PAUSE may wait for them
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
 	for _, other := range s.allClients() {
@@ -367,12 +368,12 @@ func (s *shared) changing() bool {
 // pause is CLIENT PAUSE: until it is over, commands are postponed at their check, all of them or
 // those that write.
 type pause struct {
-	active atomic.Bool // false: nobody waits; read on the hot path
+	active atomic.Bool // false: no pause; read on the hot path
 
 	mu    sync.Mutex // guards all below
 	until time.Time
 	all   bool
-	timer *time.Timer // notifies those who wait
+	timer *time.Timer // notifies postponed clients when the pause expires
 }
 
 // begin starts a pause. If one is running, the later end holds, and ALL wins over WRITE. over is
@@ -395,7 +396,7 @@ func (p *pause) begin(d time.Duration, all bool, over func()) {
 	p.active.Store(true)
 }
 
-// end ends the pause; the caller notifies those who wait.
+// end ends the pause; the caller notifies the postponed clients.
 func (p *pause) end() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

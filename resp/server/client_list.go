@@ -17,18 +17,18 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// How clients are listed and closed by others. Each connection keeps what others may see of it in
-// atomic fields (shared), so nobody has to stop it to look. CLIENT LIST prints them and CLIENT KILL
-// closes clients; both choose by the same options (clientFilter).
+// How clients are listed and closed. Each connection publishes its visible state in atomic fields
+// (shared), so other goroutines can read it without a lock. CLIENT LIST prints that state and
+// CLIENT KILL closes clients; both select clients by the same options (clientFilter).
 //
-// The server closes clients too, when all together hold more memory than maxmemory-clients (evict).
-// Where that sets no limit there is one all the same, for a few clients that never read, or send
-// requests without end, would otherwise end the process.
+// The server also closes clients when their total memory exceeds maxmemory-clients (evict). If that
+// is unset a built-in limit applies: a few clients that never read, or send endless requests, could
+// otherwise exhaust the process's memory.
 //
-// What a client holds is its read buffer, the commands it has queued in MULTI, the keys it watches,
-// its subscriptions and prefixes, its names, and what waits for it. Each connection keeps its sum
-// (shared.memory), the Server the sum of all. When that is exceeded, the client that holds most is
-// closed, as in Redis, but for those that asked for CLIENT NO-EVICT.
+// A client's memory is its read buffer, the commands queued in MULTI, its watched keys, its
+// subscriptions and prefixes, its names, and its pending output. Each connection keeps its own sum
+// (shared.memory), and the Server keeps the total. Above the limit the largest client is closed, as
+// in Redis; clients with CLIENT NO-EVICT are exempt.
 
 const (
 	errClientTypeF = "ERR Unknown client type '%s'"
@@ -44,20 +44,20 @@ type shared struct {
 	libName atomic.Pointer[string]
 	libVer  atomic.Pointer[string]
 	queued  atomic.Int32 // commands queued in MULTI, -1 outside
-	watched atomic.Int32 // keys
+	watched atomic.Int32 // number of watched keys
 	proto   atomic.Int32
 	flags   atomic.Uint32
 	parked  atomic.Pointer[parked] // the command that waits, if one does
-	memory  atomic.Int64           // bytes that it holds (addMemory)
-	evicted atomic.Bool            // closed because of them
+	memory  atomic.Int64           // bytes that the client holds (addMemory)
+	evicted atomic.Bool            // closed because of maxmemory-clients
 	changes atomic.Bool            // a command that may write is under way (awaitChanges)
 
 	tracking atomic.Pointer[trackingMode] // nil: off
-	database atomic.Uint32                // that the client has selected
+	database atomic.Uint32                // the selected database
 	user     atomic.Pointer[acl.User]
 }
 
-// What CLIENT LIST shows as a client's flags, apart from what it sees by itself.
+// Bits of shared.flags. CLIENT LIST derives further flags from other fields (flagLetters).
 const (
 	flagReadonly = 1 << iota
 	flagClosing
@@ -68,7 +68,7 @@ const (
 	flagNoTouch        // reads do not count as use of their keys
 	flagRedirect       // CLIENT CAPA redirect
 	flagBrokenRedirect // the client that gets the invalidations is gone
-	flagUnsubscribed   // it has lost a subscription at some time
+	flagUnsubscribed   // a subscription of the client may have ended (hasSubscription)
 )
 
 func (s *shared) init() {
@@ -160,8 +160,8 @@ func (s *Server) client(id int64) *Conn {
 	return s.clients.conns[id]
 }
 
-// waitingClients returns the number of clients with a command that waits, and the most bytes that
-// wait for one client.
+// waitingClients returns the number of blocked clients, and the largest pending output of any
+// client in bytes.
 func (s *Server) waitingClients() (blocked int, unsent int64) {
 	for _, c := range s.allClients() {
 		if c.shared.has(flagBlocked) {
@@ -207,7 +207,8 @@ func (s *Server) selectClients(self *Conn, options [][]byte) (clients []*Conn, t
 	}), ""
 }
 
-// clientsByID returns each client once: a line about it is a hundred times as long as its id.
+// clientsByID returns the clients with the given ids. It drops duplicates, which would let a small
+// request produce a huge reply.
 func (s *Server) clientsByID(ids [][]byte) (clients []*Conn, text string) {
 	shown := map[*Conn]bool{nil: true}
 	for _, b := range ids {
@@ -223,8 +224,8 @@ func (s *Server) clientsByID(ids [][]byte) (clients []*Conn, text string) {
 	return clients, ""
 }
 
-// line describes the connection as CLIENT LIST does for self. Sizes that this server does not keep,
-// or that only the connection itself knows, are zero.
+// line returns the CLIENT LIST line of c; self is the client that asks. Sizes that this server does
+// not track are zero, and so are those of the read buffer unless c is self.
 func (c *Conn) line(self *Conn) string {
 	h := &c.shared
 	request, free := 0, 0
@@ -309,7 +310,7 @@ type clientFilter struct {
 	spareSelf  bool
 }
 
-// clientCondition is one option. One that is given twice counts as it was given last.
+// clientCondition is one filter option. If an option is repeated, the last value wins.
 type clientCondition struct {
 	option string
 	fits   func(c *Conn) bool
@@ -347,7 +348,7 @@ func (f *clientFilter) skipMe(value []byte) (text string) {
 	return ""
 }
 
-// ids reads numbers as long as there are some.
+// ids parses the run of client ids after ID or NOT-ID. used includes the option's name.
 func (f *clientFilter) ids(name string, args [][]byte) (used int, text string) {
 	var ids []int64
 	for _, arg := range args {
@@ -364,7 +365,7 @@ func (f *clientFilter) ids(name string, args [][]byte) (used int, text string) {
 	return 1 + len(ids), ""
 }
 
-// add notes a condition; NOT- before its name turns it round.
+// add adds a condition, negated if its name begins with NOT-.
 func (f *clientFilter) add(name string, fits func(c *Conn) bool) {
 	if strings.HasPrefix(name, "NOT-") {
 		is := fits
@@ -431,7 +432,7 @@ func (f *clientFilter) option(s *Server, name string, value []byte) (text string
 	return ""
 }
 
-// duration reads the options that ask for some seconds at least.
+// duration parses MAXAGE and IDLE, which both give a minimum number of seconds.
 func (f *clientFilter) duration(name string, value []byte) (text string) {
 	n, ok := command.ParseInt(value)
 	word := strings.ToLower(name)
@@ -495,7 +496,7 @@ func clientKill(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.Int(int64(s.killClients(&f, c)))
 }
 
-// killClients closes those that fit. self is closed once it is answered.
+// killClients closes the clients that match f. self is closed after its reply.
 func (s *Server) killClients(f *clientFilter, self *Conn) (killed int) {
 	var others []*Conn
 	for _, c := range s.allClients() {
@@ -514,9 +515,8 @@ func (s *Server) killClients(f *clientFilter, self *Conn) (killed int) {
 	return killed
 }
 
-// dismissAll drops clients. Those that wait for keys do so no longer when it returns: what is
-// pushed from then on is for others. Should that fail, the connections themselves go on trying
-// (endGoneWait).
+// dismissAll closes clients and withdraws their waiters before it returns, so that later pushes go
+// to other clients. If a withdrawal fails, the connection retries it (endGoneWait).
 func (s *Server) dismissAll(ctx context.Context, clients []*Conn) {
 	var withdrawals []fsm.Op
 	for _, c := range clients {
@@ -534,7 +534,7 @@ func (s *Server) dismissAll(ctx context.Context, clients []*Conn) {
 
 const (
 	maxClientMemoryBytes = 4 << 30   // where the configuration sets no limit
-	minClientMemoryBytes = 128 << 10 // a lower limit is taken for this one, as in Redis
+	minClientMemoryBytes = 128 << 10 // a lower limit is raised to this value, as in Redis
 )
 
 // clientMemoryLimit is what all clients together may hold.
@@ -550,7 +550,7 @@ func (s *Server) clientMemoryLimit() int64 {
 	return int64(max(limit, minClientMemoryBytes))
 }
 
-// addMemory notes that the client holds n bytes more, or less.
+// addMemory adds n bytes, possibly negative, to the client's memory, and evicts clients if needed.
 func (c *Conn) addMemory(n int64) {
 	c.shared.memory.Add(n)
 	if all := c.srv.clientMemory.Add(n); n > 0 && all > c.srv.clientMemoryLimit() {
@@ -558,10 +558,10 @@ func (c *Conn) addMemory(n int64) {
 	}
 }
 
-// evict closes those who hold most until what the others hold is within the limit.
+// evict closes the largest clients until the remaining ones are within the memory limit.
 func (s *Server) evict() {
 	if !s.evicting.TryLock() {
-		return // somebody is at it
+		return // another goroutine is evicting
 	}
 	defer s.evicting.Unlock()
 	for {
@@ -579,13 +579,13 @@ func (s *Server) evict() {
 }
 
 // mustCloseNow reports whether a client that was evicted has no more time to take its last replies.
-// Evictions do not count what such clients hold, so it needs a bound of its own.
+// evict ignores the memory of such clients, so that memory needs a bound of its own.
 func (c *Conn) mustCloseNow() bool {
 	return c.shared.evicted.Load() && c.srv.clientMemory.Load()/2 > c.srv.clientMemoryLimit()
 }
 
-// largestClient returns the client that holds most of those that may be closed, and what all hold;
-// those that are on their way out do not count.
+// largestClient returns the evictable client with the most memory, and the total memory of all
+// clients. It ignores clients that are already evicted.
 func (s *Server) largestClient() (victim *Conn, all int64) {
 	s.clients.mu.Lock()
 	defer s.clients.mu.Unlock()

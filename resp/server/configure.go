@@ -116,8 +116,8 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 
 func setsPassword(pair [2]string) bool { return strings.EqualFold(pair[0], "requirepass") }
 
-// aboutTLS returns a directive of TLS among those that are set, "" if there is none. Its files are
-// read anew then, also if it gets the value that it has: that is how a certificate is renewed.
+// aboutTLS returns the first TLS directive in pairs, or "". Setting one reloads the TLS files even
+// if its value is unchanged: that is how a certificate is renewed.
 func aboutTLS(pairs [][2]string) string {
 	for _, p := range pairs {
 		if strings.HasPrefix(strings.ToLower(p[0]), "tls-") {
@@ -179,7 +179,7 @@ func (s *Server) rewriteConfig() string {
 	}
 	old, err := file.ReadConfigFile()
 	if err == nil {
-		// A line about the default user counts instead of requirepass, which may have been changed.
+		// A "user default" line overrides requirepass, which may have changed, so update it too.
 		u := s.users().named[slotmap.DefaultUser]
 		err = file.WriteConfigFile(cfg.Rewrite(config.RewriteUser(old, u.Name, u.Rules())))
 	}

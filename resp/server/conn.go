@@ -23,7 +23,7 @@ import (
 // (flush, output.go). A goroutine of its own drives the rounds (serve), or the event loop does
 // (loop.go).
 
-// While messages come all the time the client is read all the same, but for a moment only.
+// A connection that sends messages continuously must still poll its client for input now and then.
 const (
 	maxUnreadRounds = 16 // rounds in a row that only send messages
 	readLookMicro   = 100
@@ -47,33 +47,33 @@ type Conn struct {
 
 	in   input
 	out  *resp.Writer // replies not yet sent; the group writes into it too
-	box  outbox       // what others have for the client, and what it has not taken yet
+	box  outbox       // messages for the client, and output that it has not read yet
 	loop loopPart     // used if the event loop serves the connection
 
 	session  session      // who the client is, and what it wants
 	replies  replyMode    // whether it wants replies
 	tx       transaction  // since MULTI or WATCH
-	call     call         // the command at hand
+	call     call         // the current command
 	reader   command.Args // reads its arguments
 	pipeline pipeline     // the request that the group gets next
-	reads    reads        // what is answered without a request
+	reads    reads        // reads that bypass the log
 	blocking blocking     // a command that waits
-	handover handoverWait // for a master
-	tally    tally        // of commands
+	handover handoverWait // waits for a master or a slot
+	tally    tally        // counts commands
 	shared   shared       // what other connections see
 
 	processor processors.Taken // see takeProcessor
-	computes  bool             // it has that processor now
-	direct    int              // commands answered at once since the last read, or since it gave way
+	computes  bool             // the connection holds a processor
+	direct    int              // commands answered directly since the last read or endsTurn
 	closing   bool             // no further command is read; what is answered is still sent
 	unread    int              // rounds in a row that only sent messages
-	mapDue    time.Time        // see mapDeadline; zero: none has asked since the last read
-	notified  atomic.Bool      // others have something for the connection
+	mapDue    time.Time        // see mapDeadline; zero: not needed since the last read
+	notified  atomic.Bool      // set by notify: a message or a reply may be pending
 	woken     chan struct{}    // from wake to awaitNotice
 
-	readBuffer  int         // its size, as far as addMemory knows
-	subscribed  int64       // what its subscriptions hold, likewise
-	shrinkTimer *time.Timer // wakes it for shrinkWhenIdle
+	readBuffer  int         // the read buffer's size as last reported to addMemory
+	subscribed  int64       // the subscriptions' size as last reported to addMemory
+	shrinkTimer *time.Timer // wakes the connection for shrinkWhenIdle
 }
 
 func newConn(s *Server, nc net.Conn, id int64) *Conn {
@@ -92,7 +92,7 @@ func newConn(s *Server, nc net.Conn, id int64) *Conn {
 // serve is the connection's goroutine, if it has one.
 func (c *Conn) serve() { c.end(c.guarded(c.rounds)) }
 
-// end is the end of the connection, for whatever reason.
+// end closes the connection and releases its resources. err is why it ends.
 func (c *Conn) end(err error) {
 	defer c.srv.forget(c)
 	c.freeProcessor()
@@ -122,8 +122,8 @@ func (c *Conn) end(err error) {
 	c.srv.log.Debug("client connection ended", "id", c.id, "addr", c.nc.RemoteAddr(), "error", err)
 }
 
-// lastRepliesTimeout is how long a client may take nothing of its last replies before they are
-// dropped. One that has said QUIT may have sent a long pipeline before it, and reads only now.
+// lastRepliesTimeout is how long a closing client may go without reading before its last replies
+// are dropped. A client that sent QUIT after a long pipeline may only now begin to read.
 func (c *Conn) lastRepliesTimeout() time.Duration {
 	if c.closing && !c.dismissed() && !c.srv.clients.closing.Load() {
 		return lastRepliesSeconds * time.Second
@@ -137,7 +137,8 @@ func quiet(err error) bool {
 		errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe)
 }
 
-// guarded calls run. A panic there ends this connection, and not the node with all others.
+// guarded calls run and recovers from a panic by closing this connection. It does not recover
+// inside pipeline.propose.
 func (c *Conn) guarded(run func() error) (err error) {
 	defer func() {
 		if c.pipeline.proposes {
@@ -206,7 +207,7 @@ func (c *Conn) fill() error {
 			c.shared.touch()
 			return err
 		}
-		c.in.limited = true // a deadline is set: by the loop before, or by wake
+		c.in.limited = true // a deadline is set: by limitRead, mustRead or wake
 	}
 }
 
@@ -228,7 +229,7 @@ func (c *Conn) receive() error {
 	return err
 }
 
-// countBuffer notes what the read buffer holds by now.
+// countBuffer updates the client's memory for the current size of the read buffer.
 func (c *Conn) countBuffer() {
 	if grown := c.in.memory() - c.readBuffer; grown != 0 {
 		c.readBuffer += grown
@@ -247,7 +248,7 @@ func (c *Conn) shrinkWhenIdle() {
 	c.forgetArgs()
 	little := minReadBufferBytes // then the request and the parser are small, too
 	if c.loop.socket != nil {
-		little = maxLentBytes // takeBack sees to all others
+		little = maxLentBytes // takeBack returns smaller buffers to the pool
 	}
 	switch {
 	case len(c.in.buf) <= little || c.in.waiting() > 0:
@@ -262,15 +263,16 @@ func (c *Conn) shrinkWhenIdle() {
 	}
 }
 
-// forgetArgs forgets what points into the read buffer. Short arguments take many times their bytes,
-// which nobody counts: a client must not keep them by leaving its next request unfinished.
+// forgetArgs drops the references into the read buffer. The slice headers of short arguments take
+// many times their bytes and are not counted as client memory, so a client must not be able to pin
+// them by leaving its next request unfinished.
 func (c *Conn) forgetArgs() {
 	c.in.parser.Recycle()
 	c.reads.one, c.call.args, c.call.sentArgs = fsm.Op{}, nil, nil
 }
 
-// mustRead reports whether the connection has looked after nothing but messages for long, and lets
-// the next read look whether the client has sent something.
+// mustRead reports whether maxUnreadRounds rounds in a row have only sent messages. If so it sets a
+// short deadline, so that the next read polls the client.
 func (c *Conn) mustRead() bool {
 	if c.unread++; c.unread < maxUnreadRounds {
 		return false
@@ -280,8 +282,8 @@ func (c *Conn) mustRead() bool {
 	return true
 }
 
-// limitRead sets how long the next read may take, 0 for ever, and then looks whether wake came
-// before: whether the server is closing or has another configuration.
+// limitRead sets the time-out of the next read, 0 for none. This may overwrite a deadline set by
+// wake, so it then checks whether the server is closing or the configuration has changed.
 func (c *Conn) limitRead(cfg *config.Config, d time.Duration) (changed bool, err error) {
 	if d == 0 && !c.in.limited {
 		return false, nil
@@ -294,7 +296,7 @@ func (c *Conn) limitRead(cfg *config.Config, d time.Duration) (changed bool, err
 	return c.srv.cfg.Load() != cfg, nil
 }
 
-// deadline is that of something that may take d; 0: for ever.
+// deadline returns the time d from now, or no deadline if d is not positive.
 func deadline(d time.Duration) time.Time {
 	if d <= 0 {
 		return time.Time{}
@@ -309,7 +311,7 @@ func (c *Conn) round() error {
 	if notified {
 		c.notified.Store(false)
 	}
-	if c.blocking.active { // its reply comes before the news of what it has changed
+	if c.blocking.active { // a blocked command's reply precedes messages about its changes
 		c.blocking.resume()
 	}
 	if notified {
@@ -318,8 +320,8 @@ func (c *Conn) round() error {
 	return c.runAll()
 }
 
-// runAll runs the complete commands that are there. The event loop may leave in the midst, and go
-// on here when the request is answered.
+// runAll runs the complete commands in the read buffer. In the event loop it returns early when a
+// request is ready to submit, and Conn.turn continues once the request is answered.
 func (c *Conn) runAll() error {
 	for p := &c.pipeline; ; {
 		p.follows = false
@@ -338,7 +340,7 @@ func (c *Conn) runAll() error {
 	}
 }
 
-// dispatchAll takes commands to whoever runs them, until one has to wait.
+// dispatchAll dispatches the buffered commands until one has to wait or the turn ends.
 func (c *Conn) dispatchAll() error {
 	commands := int64(0)
 	defer func() { c.srv.stats.Commands.Add(commands) }()
@@ -364,13 +366,13 @@ func (c *Conn) dispatchAll() error {
 			if err := c.flush(); err != nil {
 				return err
 			}
-			c.direct = maxDirect // such replies are as much work: the turn ends
+			c.direct = maxDirect // large replies count as a full turn
 		}
 	}
 	return nil
 }
 
-// limits are those of a request of this client.
+// limits returns the parser's limits for this client.
 func (c *Conn) limits() resp.Limits {
 	lim := resp.DefaultLimits()
 	lim.MaxBulk = int(c.srv.cfg.Load().Clients.BulkLimit)
@@ -384,7 +386,7 @@ func (c *Conn) replyLimit() int {
 	return int(hardLimit(c.box.limit().Hard))
 }
 
-// newWriter makes one for replies to this client.
+// newWriter returns a reply writer with this client's protocol version and output limit.
 func (c *Conn) newWriter() *resp.Writer {
 	w := &resp.Writer{}
 	w.SetProto(c.session.proto)
@@ -392,8 +394,8 @@ func (c *Conn) newWriter() *resp.Writer {
 	return w
 }
 
-// protocolError answers what cannot be framed and ends the connection: there is no place to go on
-// from.
+// protocolError reports a framing error and closes the connection, since the start of the next
+// request cannot be found.
 func (c *Conn) protocolError(err error) {
 	c.pipeline.commit()
 	if !c.replies.skipNext {
@@ -408,7 +410,7 @@ func (c *Conn) flush() error {
 	switch w := &c.pipeline.writing; {
 	case w.Load() == writesNothing:
 		return err
-	case c.blocking.waitsForKey(): // a push may serve it at any moment
+	case c.blocking.waitsForKey(): // a push may serve the waiter at any moment
 		if !c.dismissed() {
 			return err
 		}
@@ -452,8 +454,7 @@ func (c *Conn) send() error {
 	return c.box.send(sealed)
 }
 
-// tooSlow notes that the client is dropped because of its output buffer limit, and logs it if
-// that is asked for.
+// tooSlow counts a client dropped for its output buffer limit, and logs it if logged is set.
 func (c *Conn) tooSlow(logged bool) {
 	c.srv.stats.OutputClosed.Add(1)
 	if !logged {
@@ -478,8 +479,8 @@ func (c *Conn) kill() {
 const (
 	minReadBufferBytes = 4 << 10
 	maxBurstBytes      = 256 << 10 // what is read at once, unless a single request is longer
-	maxIdleBufferBytes = 64 << 10  // a buffer that grew beyond is given back when it is little used
-	maxSparseRounds    = 64        // after so many rounds of little use
+	maxIdleBufferBytes = 64 << 10  // a larger buffer shrinks to this size when it is little used
+	maxSparseRounds    = 64        // rounds of little use before the buffer shrinks
 )
 
 // input is the read buffer of a connection and the parser on top of it. Arguments alias the buffer,
@@ -500,30 +501,29 @@ func (in *input) init() { in.parser = &resp.Parser{} }
 // waiting is the number of bytes that are not yet part of a complete request.
 func (in *input) waiting() int { return in.end - in.start }
 
-// full reports whether the latest fill may have left something behind.
+// full reports whether the latest fill filled the buffer, so that the socket may have more data.
 func (in *input) full() bool { return in.end == len(in.buf) }
 
-// memory is how much it takes.
+// memory returns the bytes allocated for the buffer and the parser.
 func (in *input) memory() int { return len(in.buf) + in.parser.Memory() }
 
-// sizes returns the bytes of the latest request and of what waits behind it, and those that are
-// free.
+// sizes returns the bytes used by the latest request and the input after it, and the free bytes.
 func (in *input) sizes() (used, free int) { return in.last + in.waiting(), len(in.buf) - in.end }
 
-// fill reads what the client sent behind the bytes that wait. Arguments handed out before are gone.
+// fill appends data from the client to the buffer. It invalidates all arguments returned earlier.
 func (in *input) fill(nc net.Conn) (int, error) {
 	in.parser.Recycle()
 	in.makeRoom()
 	n, err := nc.Read(in.buf[in.end:])
 	in.end += n
 	if n > 0 {
-		return n, nil // an error comes again with the next read
+		return n, nil // the next read returns any error again
 	}
 	return n, err
 }
 
-// makeRoom moves the waiting bytes to the front, and sees to it that there is room behind them. The
-// buffer doubles only when it was full, so it follows what was really sent.
+// makeRoom moves the waiting bytes to the front, and ensures free space after them. The buffer
+// doubles only when it was full, so it follows what was really sent.
 func (in *input) makeRoom() {
 	used := in.end
 	in.end = copy(in.buf, in.buf[in.start:in.end])
@@ -540,7 +540,7 @@ func (in *input) makeRoom() {
 	in.sparse = 0
 }
 
-// shrink begins anew with little memory. Nothing waits in the buffer.
+// shrink resets the buffer to its minimum size. The buffer must hold no waiting bytes.
 func (in *input) shrink() {
 	in.start, in.end, in.sparse = 0, 0, 0
 	in.resize(minReadBufferBytes)
@@ -568,8 +568,8 @@ func (in *input) unread() {
 	in.last = 0
 }
 
-// abandon leaves the buffer, and all arguments handed out, to whoever still looks at them, and goes
-// on with fresh memory.
+// abandon switches to a new buffer and parser, because a request with unknown outcome may still
+// refer to arguments in the old ones.
 func (in *input) abandon() {
 	waiting := in.buf[in.start:in.end]
 	in.buf = make([]byte, max(2*len(waiting), minReadBufferBytes))

@@ -13,9 +13,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// DEBUG, for tests: enable-debug-command guards it, the checks see to that. There are those
-// subcommands that Redis' own tests use of a server which they have not started, and that mean
-// something here.
+// DEBUG is for tests; passProtected enforces enable-debug-command. It has the subcommands that
+// Redis' test suite uses against an external server, as far as they make sense here.
 
 const (
 	maxSleepSeconds = math.MaxInt32 // of DEBUG SLEEP
@@ -103,7 +102,7 @@ func debugInScript(args [][]byte, w *resp.Writer) {
 		sub, arg = strings.ToUpper(string(args[1])), strings.ToLower(string(args[2]))
 	}
 	switch {
-	case sub == "PROTOCOL" && arg != "push": // which is no reply
+	case sub == "PROTOCOL" && arg != "push": // a push is not a reply
 		debugProtocol(w, arg)
 	case sub == "SLEEP":
 		time.Sleep(parseSleep(args[2]))
@@ -113,7 +112,7 @@ func debugInScript(args [][]byte, w *resp.Writer) {
 	}
 }
 
-// debugNode runs what reaches into the node.
+// debugNode runs the subcommands that need the node's Debugger.
 func debugNode(s *Server, c *Conn, sub string, args [][]byte, w *resp.Writer) {
 	node, ok := s.admin.(Debugger)
 	switch {
@@ -128,7 +127,7 @@ func debugNode(s *Server, c *Conn, sub string, args [][]byte, w *resp.Writer) {
 	}
 }
 
-// debugKeys has the state machine answer.
+// debugKeys runs a subcommand that inspects keys, as a read of the state machine.
 func debugKeys(s *Server, c *Conn, spec *command.Spec, args [][]byte, w *resp.Writer) {
 	op := fsm.Op{Spec: spec, Args: args, Slot: fsm.NoSlot, Database: c.session.database}
 	err := s.shard.Read(c.Context(), &op, w, ReadOptions{Replica: !s.shard.Leading()})
@@ -137,7 +136,7 @@ func debugKeys(s *Server, c *Conn, spec *command.Spec, args [][]byte, w *resp.Wr
 	}
 }
 
-// parseSleep reads seconds; what is no number is none, as in Redis.
+// parseSleep parses seconds. An invalid number means zero, as in Redis.
 func parseSleep(arg []byte) time.Duration {
 	f, err := strconv.ParseFloat(string(arg), 64)
 	if err != nil || !(f > 0) {
@@ -235,7 +234,7 @@ func debugPopulate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-// populator gathers writes of new keys for one entry after another.
+// populator batches the writes of DEBUG POPULATE into requests.
 type populator struct {
 	s       *Server
 	c       *Conn

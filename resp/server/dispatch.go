@@ -19,7 +19,7 @@ import (
 //     becomes an op for the state machine (runData), which is read at once (reads.go) or joins the
 //     connection's request to the group (pipeline.go).
 
-// maxKeptKeys is how long a list of key positions is kept for the next command.
+// maxKeptKeys is the largest capacity of call.keys that is reused for the next command.
 const maxKeptKeys = 1024
 
 // call is one command on its way through the checks. A connection has one and uses it again.
@@ -34,14 +34,14 @@ type call struct {
 	write    bool
 	asking   bool
 	replica  bool          // to be served by this node as a replica
-	demoted  bool          // a script that could write, and may not: this is a replica
+	demoted  bool          // a script that may write, run read-only because this node is a replica
 	sent     *command.Spec // spec and args as the client sent them; prepare changes them
 	sentArgs [][]byte
 	bytes    int    // of the request
-	share    int64  // how many commands its time stands for; 0: it is not taken (measure.go)
-	failed   bool   // answered with an error, maybe not yet
-	routed   bool   // routing refused the command, and not the command itself was wrong
-	wrong    string // the error for arguments that do not tell the keys
+	share    int64  // the weight of its timing sample; 0: not timed (measure.go)
+	failed   bool   // the reply, possibly still pending, is an error
+	routed   bool   // the error comes from routing, not from the command itself
+	wrong    string // the error for invalid arguments, from Spec.Check
 }
 
 // reset prepares for the next command.
@@ -53,7 +53,7 @@ func (q *call) reset(args [][]byte) {
 	*q = call{args: args, keys: keys, slot: fsm.NoSlot}
 }
 
-// dispatch takes one command to whoever runs it, or answers why nobody does.
+// dispatch passes one command through the checks, then runs, queues, postpones or rejects it.
 func (c *Conn) dispatch(args [][]byte) {
 	if c.replies.skipNext {
 		c.dispatchMute(args)
@@ -77,11 +77,11 @@ func (c *Conn) dispatch(args [][]byte) {
 		q.runCounted(c)
 	}
 	if q.asking && !c.tx.open {
-		c.session.asking = false // it holds for one command, or for one transaction
+		c.session.asking = false // ASKING applies to one command or one transaction
 	}
 	if c.session.caching && !c.tx.open {
 		f := c.srv.fronts[q.spec]
-		c.session.caching = f != nil && f.keepsCaching // likewise
+		c.session.caching = f != nil && f.keepsCaching // so does CLIENT CACHING
 	}
 }
 
@@ -94,14 +94,15 @@ func (q *call) passChecks(c *Conn) (text string) {
 	return ""
 }
 
-// emptyRequest is called for one: no command and no reply, yet it is what CLIENT REPLY SKIP and
-// ASKING hold for.
+// emptyRequest handles a request without arguments. It gets no reply, but uses up a pending CLIENT
+// REPLY SKIP or ASKING.
 func (c *Conn) emptyRequest() {
 	c.replies.skipNext = false
 	c.session.asking = c.session.asking && c.tx.open
 }
 
-// dispatchMute drops the reply of one command, unless that turns replies on.
+// dispatchMute dispatches the command after CLIENT REPLY SKIP and drops its reply, unless the
+// command turns replies on.
 func (c *Conn) dispatchMute(args [][]byte) {
 	c.replies.skipNext, c.replies.skipping = false, true
 	c.pipeline.commit()
@@ -134,7 +135,7 @@ func checks() []check {
 		{"outside MULTI", passNoMulti}, // SAVE and the like
 		{"keys", passKeys},             // finds keys and their slot; EXEC: those of the queue
 		{"permitted", passPermitted},   // what the client's user may do
-		{"writes", passWrites},         // finds out whether a script does
+		{"writes", passWrites},         // finds out whether a script writes
 		{"route", passRoute},           // MOVED, CROSSSLOT, CLUSTERDOWN
 		{"level", passLevel},           // commands that some nodes do not know yet
 		{"keyless", passKeyless},       // commands on the whole group
@@ -180,7 +181,7 @@ func (q *call) unknown(c *Conn, text string) string {
 	return text
 }
 
-// implemented guards against containers without a subcommand and specs nobody runs.
+// implemented guards against containers without a subcommand and specs without a handler.
 func (q *call) implemented(c *Conn) string {
 	f := q.front
 	if f == nil || f.run == nil && f.inline == nil && f.prepare == nil {
@@ -200,7 +201,7 @@ func passProtected(c *Conn, q *call) string {
 func passAuthenticated(c *Conn, q *call) string {
 	if c.user() == nil {
 		c.closing = true
-		return resp.ErrNoAuth // which nobody sees
+		return resp.ErrNoAuth // never sent: the connection is closing
 	}
 	if q.spec.Flags.Has(command.NoAuth) || c.authenticated() {
 		return ""
@@ -273,8 +274,8 @@ func passRoute(c *Conn, q *call) string {
 	return text
 }
 
-// mayDemote reports whether a command that could write is served by a replica as one that cannot:
-// scripts.
+// mayDemote reports whether the command is a script that may write, sent to a replica by a READONLY
+// client. The replica runs it read-only.
 func (q *call) mayDemote(c *Conn) bool {
 	script := q.front != nil && q.front.prepare != nil && !q.spec.Flags.Has(command.Write)
 	return script && c.session.readonly && !c.srv.shard.Leading()
@@ -294,8 +295,8 @@ func passLevel(c *Conn, q *call) string {
 	return ""
 }
 
-// passKeyless decides about commands of the state machine that have no keys: they are this node's
-// own group's, and reads are served whatever role the node has in it.
+// passKeyless routes the state machine's commands without keys. They apply to this node's own
+// group: writes need the leader, and reads are served in any role.
 func passKeyless(c *Conn, q *call) string {
 	script := q.front != nil && q.front.prepare != nil
 	if q.slot != fsm.NoSlot || q.front != nil && !script {
@@ -314,8 +315,8 @@ func passKeyless(c *Conn, q *call) string {
 	return ""
 }
 
-// passMemory refuses commands that need memory when there is none left, and whatever would be kept
-// for EXEC. Scripts are asked for what they call: see fsm/evict.go.
+// passMemory refuses denyoom commands, and any command that MULTI would queue, when maxmemory is
+// reached. Scripts are checked for each command that they call: see fsm/evict.go.
 func passMemory(c *Conn, q *call) string {
 	needs := q.spec.Flags.Has(command.DenyOOM) || q.queues(c) || c.tx.needsMemory && q.isExec()
 	if !needs {
@@ -340,7 +341,7 @@ func passPause(c *Conn, q *call) string {
 	p := &c.srv.pause
 	changes := q.write || q.spec.Flags.Has(command.MayReplicate) || q.front != nil && q.front.sends
 	if changes && !c.shared.changes.Load() {
-		c.shared.changes.Store(true) // before the look at the pause: see awaitChanges
+		c.shared.changes.Store(true) // before checking for a pause: see awaitChanges
 	}
 	if !p.active.Load() {
 		return ""
@@ -348,13 +349,13 @@ func passPause(c *Conn, q *call) string {
 	if p.holds(changes) {
 		c.blocking.postpone()
 		if !p.holds(changes) {
-			c.notify() // it ended before it could see that this connection waits
+			c.notify() // the pause ended before this connection was marked as blocked
 		}
 	}
 	return ""
 }
 
-// run chooses who runs a command that has passed all checks.
+// run queues or runs a command that has passed all checks.
 func (q *call) run(c *Conn) {
 	f := q.front
 	switch {
@@ -387,7 +388,7 @@ func (q *call) stateless() bool {
 	return q.slot == fsm.NoSlot && !q.write && !q.spec.Flags.Has(command.AllSlots) && !q.spec.HasKeys()
 }
 
-// runStateless runs such a command here, whatever the group is able to do.
+// runStateless runs a stateless command locally, even if the group is unavailable.
 func (q *call) runStateless(c *Conn) {
 	spec, args, now := q.spec, q.args, time.Now().UnixMilli()
 	c.pipeline.answer(func(w *resp.Writer) {
@@ -397,9 +398,9 @@ func (q *call) runStateless(c *Conn) {
 	})
 }
 
-// runData hands a command of the state machine to the group: a read at once, a write together with
-// others. A read behind writes goes with them if it is a quick one: others would hold up everybody
-// who waits for the entry.
+// runData hands a command of the state machine to the group. A read runs at once; a write joins the
+// pending request. A read that follows writes joins their request only if it is fast, since a slow
+// one would delay all clients of the entry.
 func (q *call) runData(c *Conn) {
 	q.write = q.write && !q.spec.StoresNothing(q.args)
 	if !q.write && (q.replica || !q.spec.Flags.Has(command.Fast)) {
@@ -428,8 +429,8 @@ func (q *call) runData(c *Conn) {
 	c.pipeline.add(q.op(c), size)
 }
 
-// prepareLong returns when a write will not keep others waiting, as far as that is possible, and
-// reports whether that took something.
+// prepareLong does the expensive part of a long write in advance (Preparer), so that applying it
+// does not delay other clients. It reports whether the write needed this.
 func (c *Conn) prepareLong(op *fsm.Op) bool {
 	prepares := c.srv.prepares
 	if prepares == nil || !op.Spec.Flags.Has(command.Builds) || !prepares.TakesLong(op) {
@@ -447,8 +448,8 @@ func (q *call) op(c *Conn) (op fsm.Op) {
 	return op
 }
 
-// fillOp makes the op where it is needed, since an op is large to copy. others says whether writes
-// may run before it in the same entry.
+// fillOp builds the op in place, since an op is large to copy. others says whether writes may run
+// before it in the same entry.
 func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 	*op = fsm.Op{}
 	op.Spec, op.Args, op.Slot, op.Database = q.spec, q.args, q.opSlot(c), c.session.database
@@ -464,10 +465,10 @@ func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 	}
 }
 
-// argOverheadBytes is what an argument takes in an entry besides its bytes, at most.
+// argOverheadBytes is the maximum encoding overhead of one argument in an entry.
 const argOverheadBytes = 5
 
-// sizeOf is what arguments take in an entry, at most.
+// sizeOf returns an upper bound on the encoded size of args in an entry.
 func sizeOf(args [][]byte) int {
 	n := argOverheadBytes * len(args)
 	for _, a := range args {
@@ -478,7 +479,7 @@ func sizeOf(args [][]byte) int {
 
 // runPrepared runs a command of the state machine that the frontend has to rewrite first.
 func (q *call) runPrepared(c *Conn) {
-	if !q.write { // it runs at once, for as long as it likes
+	if !q.write { // a read-only script runs on this goroutine and may take long
 		c.yieldLoop()
 	}
 	if text := q.front.prepare(c, q); text != "" {
@@ -502,8 +503,8 @@ func (q *call) runFront(c *Conn) {
 	q.front.serve(c.srv, c, q.args, c.out)
 }
 
-// mustFollow reports whether a command has to wait until those before it are answered, and the
-// event loop goes on with it then.
+// mustFollow reports whether a frontend command must stay in the read buffer until the pending
+// request is answered. The event loop then dispatches it again.
 func (q *call) mustFollow(c *Conn) bool {
 	f := q.front
 	return f != nil && !c.pipeline.empty() && !f.pure && f.inline == nil && f.prepare == nil &&
@@ -531,7 +532,7 @@ func (q *call) reject(c *Conn, text string) {
 	c.fail(text)
 }
 
-// fail answers the command at hand with an error, in its place.
+// fail answers the current command with an error, in pipeline order.
 func (c *Conn) fail(text string) {
 	c.srv.history.Failed(text)
 	c.call.failed = true

@@ -11,16 +11,16 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The Server is the fsm.Listener of this node's state machine. What it hears becomes keyspace
-// notifications, which are messages to those who listen on this node, and invalidations for clients
-// that cache (tracking.go). Each member of a group hears the same events, so a replica tells its
-// own clients, in the words of Redis' replicas. The state machine is told what is wanted, so it
-// costs nothing where nothing is; where something is, it only leaves it in a queue (deliverLater).
-// So clients hear of writes in their order, but perhaps after the writer has had its reply.
+// The Server is the fsm.Listener of this node's state machine. It turns key events into keyspace
+// notifications for this node's subscribers, and into invalidations for tracking clients
+// (tracking.go). Every member of a group sees the same events, so a replica notifies its own
+// clients, with the event names that Redis replicas use. The state machine produces only the kinds
+// of events that are needed, and only queues them (deliverLater). So notifications arrive in the
+// order of the writes, but possibly after the writer's reply.
 
 var _ fsm.Listener = (*Server)(nil)
 
-// notified is what notify-keyspace-events says.
+// notified is the parsed value of notify-keyspace-events.
 type notified struct {
 	keyspace, keyevent bool   // K and E: the two channels
 	classes            string // see command.Event.Class
@@ -40,14 +40,14 @@ func (n *notified) wants(class byte) bool {
 	return (n.keyspace || n.keyevent) && strings.IndexByte(n.classes, class) >= 0
 }
 
-// updateWanted tells the state machine what somebody wants to hear by now.
+// updateWanted tells the state machine which events notifications and tracking currently need.
 func (s *Server) updateWanted() {
 	s.updating.Lock()
 	defer s.updating.Unlock()
 	n, wanted := parseNotified(s.cfg.Load().Clients.KeyspaceEvents), fsm.Wanted(0)
 	s.notified.Store(n)
 	if s.trackers.Load() == 0 {
-		s.tracked.Clear() // whoever tracks next waits for updating before it reads
+		s.tracked.Clear() // safe: a new tracking client locks s.updating before its first read
 	}
 	notifies := func(class rune) bool { return n.wants(byte(class)) }
 	if s.trackers.Load() > 0 || strings.ContainsFunc(eventClasses, notifies) {
@@ -121,24 +121,24 @@ func (s *Server) Receivers(sharded bool, channel []byte) (n int) {
 	return n
 }
 
-// Limits of what the state machine has told and waits to be passed on.
+// Limits of the queue of undelivered events.
 const (
-	maxUndeliveredBytes = 64 << 20 // but for one piece, which may be larger
-	pieceBytes          = 200      // what a piece takes besides keys and messages
+	maxUndeliveredBytes = 64 << 20 // a single queued item may be larger
+	pieceBytes          = 200      // the overhead of an item or event, besides its key
 )
 
-// undelivered is what the state machine has told and the clients do not know yet. While there is
-// some, a goroutine delivers it.
+// undelivered queues events of the state machine for delivery to clients. A delivery goroutine runs
+// while the queue is not empty.
 type undelivered struct {
 	mu      sync.Mutex // guards what follows
 	queue   []func()
 	bytes   int
 	running bool
-	lost    int // for want of room
+	lost    int // items dropped because the queue was full
 }
 
-// deliverLater runs f, which holds so many bytes, after all that was passed on before. It does not
-// wait: thousands may listen, and whoever tells of a change holds up everybody who wants to write.
+// deliverLater queues f, which retains the given number of bytes, or drops it if the queue is full.
+// It never blocks: delivering to thousands of subscribers on the applier would delay all writes.
 func (s *Server) deliverLater(bytes int, f func()) {
 	p := &s.undelivered
 	p.mu.Lock()
@@ -149,7 +149,7 @@ func (s *Server) deliverLater(bytes int, f func()) {
 		return
 	}
 	if !p.running && !s.clients.enter(&s.wg) {
-		return // nobody is left to hear of it
+		return // the server is closed
 	}
 	p.queue = append(p.queue, f)
 	if !p.running {
@@ -158,7 +158,7 @@ func (s *Server) deliverLater(bytes int, f func()) {
 	}
 }
 
-// deliverQueued ends when there is nothing more, or the Server closes.
+// deliverQueued runs queued deliveries until the queue is empty or the Server closes.
 func (s *Server) deliverQueued() {
 	defer s.wg.Done()
 	for {
@@ -176,8 +176,8 @@ func (s *Server) deliverQueued() {
 	}
 }
 
-// take returns what waits. If that is nothing, or shall not be passed on any more, the goroutine
-// has ended.
+// take empties the queue and returns its items, or none if closing is set. When it returns none,
+// the delivery goroutine must exit.
 func (p *undelivered) take(closing bool) (all []func(), lost int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -23,55 +23,55 @@ type front struct {
 	// run is called on the connection's own goroutine, after every earlier command of the
 	// connection is answered, with all checks passed: the arity is right, the client is
 	// authenticated. It writes exactly one reply into w. args and what they alias are gone when it
-	// returns. It may block; c.Context() ends when the client or the server goes. What may wait for
-	// long writes no reply but calls c.blocking.await. Inside MULTI run is called right after EXEC,
-	// its reply in its place.
+	// returns. It may block; c.Context() ends when the client or the server goes. A command that
+	// may wait long writes no reply but calls c.blocking.await. Inside MULTI run is called right
+	// after EXEC, its reply in its place.
 	run runner
 
-	// pure says that run is short, never blocks and touches nothing: it may be called when writes
-	// behind it in the pipeline have run.
+	// pure says that run is short, never blocks and touches nothing: it may be called after later
+	// writes of the pipeline have run.
 	pure bool
 
-	// quick says that run is short and never blocks, so that the event loop need not go on without
-	// this connection.
+	// quick says that run is short and never blocks, so it needs no yieldLoop.
 	quick bool
 
-	// computes says that run may have much to do, and waits for nothing else: only so many of these
-	// run at once (resp/processors).
+	// computes says that run may use much CPU time and never blocks. It takes a processor first
+	// (resp/processors).
 	computes bool
 
 	// wait, if it is set, is called before run, and before the command has a processor.
 	wait func(s *Server, c *Conn)
 
-	// inline takes run's place, but for inside MULTI, for what must not wait for the writes before
-	// it: it acts while the pipeline is being read, and answers through c.answer.
+	// inline replaces run for a command that must not wait for earlier writes. It acts while the
+	// pipeline is being read, and replies through pipeline.answer. If MULTI has queued the command,
+	// run is used.
 	inline func(c *Conn, q *call)
 
-	// prepare takes run's place for what becomes a command of the state machine: it rewrites the
+	// prepare replaces run for a command that is passed on to the state machine: it rewrites the
 	// call, or returns the text of the error to answer.
 	prepare func(c *Conn, q *call) string
 
-	// early says that inside MULTI run is called when EXEC begins, whatever becomes of the
-	// transaction: the commands behind it in the queue are prepared by what it does.
+	// early says that inside MULTI run is called when EXEC begins, even if the transaction then
+	// aborts: preparing the later queued commands depends on its effect.
 	early bool
 
 	// secret reports whether the i-th argument is a secret, which MONITOR does not show.
 	secret func(args [][]byte, i int) bool
 
-	listening bool // a client that listens to channels may send it in RESP2 too
-	sends     bool // a message: CLIENT PAUSE holds it together with writes
-	selects   bool // SELECT: the commands behind it in a transaction are in another database
+	listening bool // allowed for a subscribed RESP2 client
+	sends     bool // publishes a message: CLIENT PAUSE treats it as a write
+	selects   bool // SELECT: changes the database of later commands in a transaction
 	unqueued  bool // runs inside MULTI instead of being queued
-	function  bool // what runs is a function and no script
+	function  bool // runs a function rather than a script
 
-	// keepsCaching says that the command for which CLIENT CACHING holds is still to come.
+	// keepsCaching says that the command does not use up a pending CLIENT CACHING.
 	keepsCaching bool
 
-	stays bool // it is not sent after a slot that SETSLOT had announced to leave this node
-	write bool // prepare makes a write of it: it is routed to the leader
+	stays bool // not redirected once a slot announced by SETSLOT has left this node
+	write bool // may write, so it is routed to the leader
 
-	// reads reports whether that script or function says of itself that it does not write. It is
-	// run as a read then. Nil: none does.
+	// reads, if set, reports whether the script or function in args declares no-writes. It then
+	// runs as a read.
 	reads func(c *Conn, args [][]byte) bool
 }
 
@@ -138,8 +138,8 @@ func families(own ownScripts) [][]front {
 	}
 }
 
-// computing marks commands that compute and wait for nothing else. Those that are short anyway must
-// not wait for the others.
+// computing sets computes on all fronts except the pure ones, which are short and must not queue
+// for a processor.
 func computing(fronts []front) []front {
 	for i := range fronts {
 		fronts[i].computes = !fronts[i].pure
@@ -205,7 +205,7 @@ func subSyntax(w *resp.Writer, container string, args [][]byte) {
 	w.Errorf(resp.ErrSyntaxHelpF, string(args[1]), container)
 }
 
-// answerAdmin answers the outcome of what the node was asked to do.
+// answerAdmin replies to an administrative command with err, or with OK.
 func answerAdmin(w *resp.Writer, err error) {
 	if err != nil {
 		w.Error(resp.ErrorText(err))
@@ -225,7 +225,7 @@ func clusterCommands() []front {
 		run := func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 			sub.Run(s.cluster.For(c.session.database, c.tls != nil), c.Context(), args, w)
 		}
-		looks := !sub.Pure && !sub.Spec.Flags.Has(command.Admin) // at the whole map, or at many keys
+		looks := !sub.Pure && !sub.Spec.Flags.Has(command.Admin) // may scan the map or many keys
 		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks}
 		if sub.Wait != nil {
 			f.wait = func(s *Server, c *Conn) { sub.Wait(s.cluster, c.Context()) }
@@ -237,8 +237,8 @@ func clusterCommands() []front {
 		helpFront("cluster", "5.0.0", summary, cluster.Help()...))...)
 }
 
-// commandCommands is COMMAND, likewise. Alone it lists all commands, so the container itself runs
-// too.
+// commandCommands is COMMAND, which package describe answers. Without a subcommand it lists all
+// commands, so the container has a run function too.
 func commandCommands() []front {
 	runs := func(run func(*command.Table, [][]byte, *resp.Writer)) runner {
 		return func(s *Server, _ *Conn, args [][]byte, w *resp.Writer) { run(s.table, args, w) }

@@ -14,7 +14,7 @@ import (
 
 // How a command waits out a failover or a slot's hand-over.
 //
-// While a group changes its master, for some milliseconds nobody serves its slots: the old master
+// While a group changes its master, for some milliseconds no node serves its slots: the old master
 // takes no writes any more, and the new one is not elected or not ready yet. Client libraries retry
 // a refused command three or four times, and may use up all attempts in that gap. So the command
 // waits for the master (awaitMaster), as in Redis, whose master holds its clients during a
@@ -24,8 +24,8 @@ import (
 // command that names an unknown user or function waits briefly for a newer map (newMapWait).
 
 const (
-	masterLimit   = time.Second      // how long a command waits: less than client libraries do
-	masterBackoff = 10 * time.Second // after that was in vain, a connection's commands do not wait
+	masterLimit   = time.Second      // the longest wait; below client libraries' time-outs
+	masterBackoff = 10 * time.Second // how long a connection skips waiting after a time-out
 	masterPoll    = 2 * time.Millisecond
 )
 
@@ -33,7 +33,7 @@ const (
 // wakes the others.
 type sharedWait struct {
 	mu   sync.Mutex
-	over chan struct{} // closed when the one who looks has finished; nil: nobody looks
+	over chan struct{} // closed when the polling connection finishes; nil: none is polling
 }
 
 // await returns when known reports true, or ctx ends.
@@ -66,7 +66,7 @@ func (m *sharedWait) await(ctx context.Context, known func() bool) bool {
 	return true
 }
 
-// sleep waits, and reports whether ctx goes on.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -87,7 +87,7 @@ func (s *Server) masterKnown() bool {
 // handoverWait lets one connection's commands wait for a master or a slot.
 type handoverWait struct {
 	c        *Conn
-	timedOut time.Time // when one has last waited in vain
+	timedOut time.Time // when a wait last timed out
 }
 
 // awaitMaster waits until the master of this node's group is known, and reports whether it is.
@@ -175,8 +175,9 @@ func (h *handoverWait) awaitOwner(slots []uint16) (text string) {
 	}
 }
 
-// awaitKeys waits until no slot is on its way, and what has left this group is deleted. DBSIZE,
-// KEYS and SCAN would show keys that the new master shows too, or that neither does.
+// awaitKeys waits until the group has no slot in a hand-over and has deleted the keys of its former
+// slots. Otherwise DBSIZE, KEYS and SCAN would show keys that the new master shows too, or that
+// neither does.
 func (h *handoverWait) awaitKeys() {
 	srv := h.c.srv
 	if srv.settled() || h.gaveUp() {
@@ -190,8 +191,9 @@ func (h *handoverWait) awaitKeys() {
 	}
 }
 
-// repeat runs again what certainly did not run, while this node leads: a master that hands over
-// refuses everything until it is a replica. err is why it did not run.
+// repeat retries run while it fails with ErrNotRun and this node leads, for up to masterLimit: a
+// master that hands over refuses everything until it is a replica. err is the first attempt's
+// error.
 func (h *handoverWait) repeat(err error, run func() error) error {
 	h.c.yieldLoop()
 	for began := time.Now(); errors.Is(err, ErrNotRun) && !h.gaveUp(); err = run() {
@@ -224,15 +226,15 @@ func (s *Server) settled() bool {
 	return true
 }
 
-// refusedOp is an op of a request that was refused since its slot was on its way, and waits for it.
+// refusedOp is an op that was refused during its slot's hand-over, and is retried afterwards.
 type refusedOp struct {
-	from, to int // where the refusal stands
+	from, to int // the offsets of the error reply in the output
 	slot     uint16
 	op       fsm.Op
 	waiting  *fsm.Waiting // of a command that may wait for a key, nil for others
 }
 
-// answerRefused answers an op when its slot has arrived: it runs here, or the client is sent away.
+// answerRefused waits for the end of the hand-over, then runs the op here or redirects the client.
 func (p *pipeline) answerRefused(r *refusedOp) {
 	c := p.c
 	text := resp.ErrTryAgain
@@ -249,7 +251,7 @@ func (p *pipeline) answerRefused(r *refusedOp) {
 	}
 }
 
-// runRefused runs a write by itself.
+// runRefused retries a refused write as a request of its own.
 func (p *pipeline) runRefused(r *refusedOp) {
 	c := p.c
 	w := c.newWriter()
@@ -277,14 +279,14 @@ func (p *pipeline) runRefused(r *refusedOp) {
 		c.out.Error(resp.ErrIndeterminate)
 		c.in.abandon() // Do may still look at the arguments
 		if r.waiting != nil {
-			p.abandon() // which tells blocking.run
+			p.abandon() // blocking.run then sees that the outcome is unknown
 		}
 	}
 }
 
-// prepareScripted waits for the slots of a request that has a script in it, if they are on their
-// way. What is refused then is not run later: such a request is answered before its entry is made,
-// and perhaps when this connection has given it up, so that refusing must not touch the connection.
+// prepareScripted waits for hand-overs of the slots of a request that contains a script. Ops that
+// are still refused are not retried. The replies to such a request are written before its entry is
+// made, possibly after the connection has abandoned it, so Refuse must not touch the connection.
 func (p *pipeline) prepareScripted() {
 	r := p.request
 	for i := range r.Ops {
@@ -294,14 +296,13 @@ func (p *pipeline) prepareScripted() {
 	r.Refuse = func(w *resp.Writer, op *fsm.Op) { w.Error(s.redirect(op, by)) }
 }
 
-// newMapWait is how long FCALL waits for a newer map if the one that is here does not have the
-// function, and AUTH if it does not have the user: another node may just have made them. Followers
-// hear of that within a heartbeat.
+// newMapWait is how long FCALL and AUTH wait for a newer map if the local one lacks the function or
+// user, which another node may just have created. Followers learn of a change within a heartbeat.
 const newMapWait = 500 * time.Millisecond
 
-// mapDeadline returns until when the commands that have been read may wait for a newer map, all
-// together: by then this node has heard of what was changed before they were sent. If each waited
-// by itself, a transaction could run hours after its user's rights were checked.
+// mapDeadline returns the deadline for waits for a newer map, shared by all commands read so far.
+// By then this node has learned of changes made before they were sent. With a deadline for each
+// command, a transaction could run hours after its user's permissions were checked.
 func (c *Conn) mapDeadline() time.Time {
 	if c.mapDue.IsZero() {
 		c.mapDue = time.Now().Add(newMapWait)
@@ -309,7 +310,7 @@ func (c *Conn) mapDeadline() time.Time {
 	return c.mapDue
 }
 
-// newerMap is closed when there is a newer map than at the time of the call.
+// newerMap returns a channel that is closed when there is a newer map than at the time of the call.
 func (s *Server) newerMap() <-chan struct{} {
 	if t, ok := s.topology.(ChangingTopology); ok {
 		return t.Changed()

@@ -26,8 +26,7 @@ func infoCommands() []front {
 	}
 }
 
-// lolwut answers the version that clients take this server for. The art of some versions of Redis
-// is left to them.
+// lolwut replies with the Redis version that this server reports. It draws no art.
 func lolwut(_ *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	if len(args) >= 3 && command.EqualFold(args[1], "VERSION") {
 		if _, ok := command.ParseInt(args[2]); !ok {
@@ -70,13 +69,13 @@ type Stats struct {
 	BytesIn      atomic.Int64
 	BytesOut     atomic.Int64
 	Requests     atomic.Int64 // handed to the group's log
-	NotRun       atomic.Int64 // of those, refused
-	Unknown      atomic.Int64 // of those, with unknown outcome
-	Evicted      atomic.Int64 // clients closed because all together held too much
+	NotRun       atomic.Int64 // requests that certainly did not run
+	Unknown      atomic.Int64 // requests with unknown outcome
+	Evicted      atomic.Int64 // clients closed because of maxmemory-clients
 	OutputClosed atomic.Int64 // clients dropped because of the output buffer limit
 }
 
-// counters returns what is counted now.
+// counters returns the current values of the counters.
 func (s *Server) counters() info.Counters {
 	stats, keys, saves := s.stats, s.inspect.Data().Stats(), s.inspect.Persistence()
 	return info.Counters{
@@ -92,8 +91,8 @@ func (s *Server) counters() info.Counters {
 	}
 }
 
-// memoryCommands are MEMORY. own is the state machine's, which knows what a key takes; nil: it has
-// none.
+// memoryCommands are MEMORY. own is the state machine's MEMORY, which provides USAGE. If it is nil,
+// the command does not exist.
 func memoryCommands(own *command.Spec) []front {
 	if own == nil {
 		return nil
@@ -154,11 +153,11 @@ func mallocStats(_ *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 	w.BulkString("Stats not supported for the current allocator")
 }
 
-// purgePause is for how long after MEMORY PURGE another one has nothing to do. It looks at the
-// whole heap, which takes seconds of all processors, and anybody may ask for it.
+// purgePause is the minimum interval between effective calls of MEMORY PURGE. A purge scans the
+// whole heap, which can occupy all processors for seconds, and it is not an admin command.
 const purgePause = 30 * time.Second
 
-// memoryPurge collects what is free and gives it back, which the node does by itself later.
+// memoryPurge collects garbage and returns free memory to the operating system at once.
 func memoryPurge(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 	if s.isDue(&s.purged, purgePause) {
 		debug.FreeOSMemory()

@@ -19,13 +19,13 @@ import (
 
 // Shard is this node's own data group.
 type Shard interface {
-	// Do runs the request's writes through the group's log, and what stands behind them, in order. It
+	// Do runs the request's writes through the group's log, and the ops after them, in order. It
 	// blocks.
 	//   nil                every op is answered into r.W
 	//   ErrNotRun          wrapped: certainly nothing of it ran, r.W is as it was
 	//   ErrBusy            wrapped: the same, because of a script
 	//   ErrNoSpace         wrapped: the same, for want of space on the disks
-	//   ErrIndeterminate   wrapped: nobody knows; r, r.W and all memory its ops point at belong to Do
+	//   ErrIndeterminate   wrapped: outcome unknown; r, r.W and all memory of its ops belong to Do
 	//                      for ever
 	// Any other error counts as ErrIndeterminate.
 	Do(ctx context.Context, r *fsm.Request) error
@@ -34,7 +34,7 @@ type Shard interface {
 	Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o ReadOptions) error
 	// Watch says what WATCH has to compare at EXEC. Errors as Read.
 	Watch(ctx context.Context, database uint32, key []byte) (fsm.Watch, error)
-	// WatchWhole also notices changes that WATCH passes over. It needs LevelSecond.
+	// WatchWhole also notices changes that WATCH ignores. It needs LevelSecond.
 	WatchWhole(ctx context.Context, database uint32, key []byte) (fsm.Watch, error)
 	// Leading reports whether this node leads its group: it serves the group's slots.
 	Leading() bool
@@ -42,7 +42,7 @@ type Shard interface {
 	Leader() slotmap.NodeID
 }
 
-// Submitter is implemented by a Shard that takes requests without making anybody wait.
+// Submitter is implemented by a Shard that accepts requests asynchronously.
 type Submitter interface {
 	// Submit is Do for several requests at once, which become one entry if they can. tell[i] is
 	// called once with what became of requests[i], from any goroutine, maybe before Submit returns.
@@ -63,7 +63,7 @@ type Preparer interface {
 // Scripts is implemented by a Shard that reports which script it runs, and can end it.
 type Scripts interface {
 	Busy() bool       // a script has been running for longer than busy-reply-threshold
-	KillScript() bool // reports whether there was one; it has done nothing then
+	KillScript() bool // reports whether a script was running; a killed script has no effect
 	// RunningScript returns the command whose script is running, and for how long; nil: none.
 	RunningScript() (command [][]byte, since time.Duration)
 }
@@ -93,14 +93,14 @@ type ReadOptions struct {
 	// Replica: by this node, although it does not lead. The client has sent READONLY, or the
 	// command has no key.
 	Replica bool
-	// Asked is what a replica has asked its master for reads that had come before, nil: nothing.
+	// Asked caches the read index that a replica obtained for earlier reads. It may be nil.
 	Asked *Asked
 }
 
 // Asked is the read index that a replica got from its master. It is valid for all reads that had
 // arrived when the replica asked.
 type Asked struct {
-	// Member is a number of the member that asked, 0: none did. A pointer would keep the keys of a
+	// Member identifies the member that asked, 0: none did. A pointer would keep the keys of a
 	// closed member in memory for as long as the client is idle.
 	Member uint64
 	Index  uint64 // of the log
@@ -164,10 +164,10 @@ type DataInspector interface {
 
 // KeyStats counts keys since the process was started.
 type KeyStats struct {
-	Hits, Misses uint64 // that reads of clients have found, and have not
+	Hits, Misses uint64 // key lookups by clients' reads
 	Expired      uint64
 	Evicted      uint64
-	Bytes        int64 // that the keys take now
+	Bytes        int64 // current memory use of the keys
 	Loaded       int64 // from the last snapshot that was loaded
 	Expiry       fsm.Expiry
 

@@ -47,19 +47,19 @@ import (
 // Connections that have just run many commands queue in a class of their own.
 
 const (
-	turnLimit = 10 * time.Millisecond // then another goroutine goes on with the work
-	maxSpare  = 64                    // goroutines that wait until they can be the worker again
-	maxDirect = 200                   // commands that a turn answers at once
-	maxFirst  = 20                    // with so many it takes its next processor as processors.Later
-	maxChecks = 10                    // for that, in a row, while there are no turns
-	minSweep  = 50 * time.Millisecond // the pause between looks for idle clients, at least
+	turnLimit = 10 * time.Millisecond // after a longer turn the worker is replaced
+	maxSpare  = 64                    // idle goroutines kept as future workers
+	maxDirect = 200                   // commands answered directly in one turn
+	maxFirst  = 20                    // from this Conn.direct on, queue as processors.Later
+	maxChecks = 10                    // calls of check without a turn before its timer stops
+	minSweep  = 50 * time.Millisecond // the minimum interval between sweeps for idle clients
 )
 
 // The bits of loopPart.state.
 const (
-	stateTaken = 1 << iota // somebody looks after it
-	stateMore              // there is more to do than whoever took it may know
-	stateRest              // one read may not take all that is there, however little it takes
+	stateTaken = 1 << iota // the connection is queued, in its turn, or awaits its request
+	stateMore              // there is new work: it needs another turn
+	stateRest              // read again even after a short read
 )
 
 // loop is the event loop of a Server.
@@ -73,36 +73,38 @@ type loop struct {
 
 	mu      sync.Mutex // guards what follows
 	queue   []*Conn    // taken, and waiting for a turn
-	later   []*Conn    // likewise, in the midst of a long pipeline
+	later   []*Conn    // like queue, for connections partway through a long pipeline
 	working bool       // the worker will look at both queues before it waits
 
 	worker worker
-	ready  []*Conn // what the poller has told the worker
+	ready  []*Conn // connections that the poller reported as readable
 
-	scratches sync.Pool // that no connection needs
+	scratches sync.Pool // unused *scratch values
 
-	spare atomic.Int32  // goroutines that have been the worker, and wait
-	works chan struct{} // makes one of them the worker
-	ended chan struct{} // closed: they are not needed any more
+	spare atomic.Int32  // former workers that wait in rest
+	works chan struct{} // a send makes a spare goroutine the worker
+	ended chan struct{} // closed to end the spare goroutines
 
-	quiet   int         // checks since there was a turn
-	guarded atomic.Bool // check will be called
+	quiet   int         // calls of check since the last turn
+	guarded atomic.Bool // the guard timer is set to call check
 	guard   *time.Timer
 	idle    *time.Timer // calls sweep
-	started atomic.Bool // idle is there
+	started atomic.Bool // the idle timer exists
 }
 
-// worker gives turns. All but the last fields are of its goroutine alone.
+// worker gives connections their turns. The fields before turning belong to the goroutine that is
+// currently the worker.
 type worker struct {
 	loop     *loop
-	turns    []*Conn // what was taken out of the queue
-	next     int     // of them
+	turns    []*Conn // the connections of the current pass
+	next     int     // index into turns
 	requests []*fsm.Request
 	answered []func(err error)
 
-	// turning is the connection that has its turn. Whoever removes it is the worker from then on.
+	// turning is the connection that has its turn. The goroutine that swaps it to nil stays the
+	// worker, or appoints the next one (handOn).
 	turning atomic.Pointer[Conn]
-	group   *Conn         // stands there while the worker submits
+	group   *Conn         // a placeholder for turning while the worker submits
 	turned  atomic.Uint64 // turns so far
 	checked uint64        // turned at the last check
 }
@@ -111,15 +113,15 @@ type worker struct {
 type loopPart struct {
 	socket    poll.Socket     // nil: the connection has a goroutine
 	state     atomic.Uint32   // see the constants
-	worker    *worker         // that has given it its latest turn; nil: none has
+	worker    *worker         // set by its first turn; nil before
 	left      bool            // there may be complete commands in the read buffer
-	submitted bool            // its request is with the group, and nobody waits for it
-	outcome   error           // what became of it
-	answered  func(err error) // notes that, and makes the loop go on
-	scratch   *scratch        // nil: it needs none
+	submitted bool            // its request is pending, and no goroutine waits for it
+	outcome   error           // the result of that request
+	answered  func(err error) // stores outcome and queues the connection
+	scratch   *scratch        // nil while the connection is idle
 }
 
-// take takes the connection, if it is free, and notes that there is something to do.
+// take sets stateTaken and the bits of why, and reports whether the connection was free.
 func (p *loopPart) take(why uint32) bool { return p.state.Or(stateTaken|why)&stateTaken == 0 }
 
 // tryFree frees the connection; false: there is more to do.
@@ -139,9 +141,9 @@ func (l *loop) start() {
 		return
 	}
 	l.poller = p
-	l.guard = time.AfterFunc(time.Hour, l.check) // begin sets it
+	l.guard = time.AfterFunc(time.Hour, l.check) // worker.begin resets the timer
 	l.idle = time.AfterFunc(time.Hour, l.sweep)
-	l.started.Store(true) // sweep looks at it
+	l.started.Store(true) // before the timer fires: sweep checks started
 	l.idle.Reset(minSweep)
 	l.working = true
 	l.wg.Go(l.run)
@@ -170,7 +172,7 @@ func (l *loop) serves(nc net.Conn) bool {
 	return l.poller != nil
 }
 
-// join makes the connection one of the loop, before anybody else knows it.
+// join attaches a connection to the loop. No other goroutine may have access to c yet.
 func (l *loop) join(c *Conn) {
 	s, err := l.poller.Socket(c.nc, c)
 	if err != nil {
@@ -229,15 +231,16 @@ func (l *loop) post(c *Conn) {
 	}
 }
 
-// run is the worker whenever no other goroutine is, until the poller is closed. A new goroutine
-// each time would have to grow its stack first, which takes longer than a read.
+// run alternates between being the worker and being a spare, until the poller is closed. Goroutines
+// are reused because a new one must first grow its stack, which takes longer than a read.
 func (l *loop) run() {
 	for l.serve(); l.rest(); {
 		l.serve()
 	}
 }
 
-// rest waits until the work is handed on to this goroutine; false: it is not needed.
+// rest waits as a spare until this goroutine becomes the worker. It returns false if the goroutine
+// should exit.
 func (l *loop) rest() bool {
 	defer l.spare.Add(-1)
 	if l.spare.Add(1) > maxSpare {
@@ -251,7 +254,7 @@ func (l *loop) rest() bool {
 	}
 }
 
-// serve is the worker, until another goroutine is or the poller is closed.
+// serve acts as the worker until another goroutine takes over or the poller is closed.
 func (l *loop) serve() {
 	for open := true; open && l.work(); {
 		l.ready, open = l.poller.Wait(l.ready[:0])
@@ -273,8 +276,8 @@ func (l *loop) work() (done bool) {
 	return false
 }
 
-// work gives the turns that there are, and submits what has come of them. False: another goroutine
-// is the worker now.
+// work gives the remaining turns of the pass, and submits the resulting requests. False: another
+// goroutine is the worker now.
 func (w *worker) work() (works bool) {
 	for w.next < len(w.turns) {
 		c := w.turns[w.next]
@@ -287,9 +290,9 @@ func (w *worker) work() (works bool) {
 	return w.submit()
 }
 
-// refill takes what is in the queue, and what has become readable meanwhile. Behind these as many
-// long pipelines go on, and one in any case. If there is nothing to do the worker has to be woken
-// from now on.
+// refill prepares the next pass: the queued and the newly readable connections, then up to the same
+// number (at least one) from l.later. If both queues are empty it clears l.working, so that post
+// wakes the worker.
 func (l *loop) refill() (more bool) {
 	w := &l.worker
 	l.mu.Lock()
@@ -312,8 +315,9 @@ func (l *loop) refill() (more bool) {
 	return more
 }
 
-// submit gives the group the requests of all who have had their turns. That does not wait either,
-// but a disk that hangs may hold up the group. False: another goroutine is the worker now.
+// submit gives the group the requests of this pass. Submit does not wait for the commit, but a
+// hanging disk can block it, so it is timed like a turn. False: another goroutine is the worker
+// now.
 func (w *worker) submit() (works bool) {
 	if len(w.requests) == 0 {
 		return true
@@ -331,7 +335,7 @@ func (w *worker) submit() (works bool) {
 	return true
 }
 
-// begin notes whose turn it is.
+// begin records the start of c's turn and starts the guard timer if needed.
 func (w *worker) begin(c *Conn) {
 	w.turned.Add(1)
 	w.turning.Store(c)
@@ -340,7 +344,7 @@ func (w *worker) begin(c *Conn) {
 	}
 }
 
-// turn looks after one connection. False: another goroutine is the worker now.
+// turn serves one connection. False: another goroutine is the worker now.
 func (w *worker) turn(c *Conn) (works bool) {
 	l := w.loop
 	c.loop.worker = w
@@ -359,7 +363,7 @@ func (w *worker) turn(c *Conn) (works bool) {
 		if !c.loop.tryFree() {
 			l.post(c)
 		}
-	case works: // the end may take a while
+	case works: // Conn.end may block, so the worker must not run it
 		l.wg.Go(func() { c.end(err) })
 	default:
 		c.end(err)
@@ -384,7 +388,7 @@ func (c *Conn) endsTurn() bool {
 		return false
 	}
 	if c.loop.socket == nil {
-		c.direct = maxFirst // it waits with those who have much to do
+		c.direct = maxFirst // queue as processors.Later
 		c.freeProcessor()
 		c.takeProcessor()
 		return false
@@ -450,7 +454,7 @@ func (l *loop) check() {
 	l.guard.Reset(turnLimit)
 }
 
-// sweep gives a turn to all whose clients have been idle for too long, which ends them.
+// sweep queues the connections that have exceeded the idle time-out. Their turn closes them.
 func (l *loop) sweep() {
 	limit := l.srv.cfg.Load().Network.IdleTimeout
 	if limit == 0 || !l.started.Load() || l.srv.clients.closing.Load() {
@@ -503,8 +507,8 @@ func (c *Conn) hasTurn() bool {
 	return w != nil && c.srv.submits != nil && w.turning.Load() == c
 }
 
-// look reads once, and reports whether there is anything to do. It keeps to the limits that fill
-// keeps to.
+// look reads once, and reports whether there is anything to do. It enforces the same limits as
+// fill.
 func (c *Conn) look() (hasWork bool, err error) {
 	why := c.loop.state.And(^uint32(stateMore | stateRest))
 	cfg := c.srv.cfg.Load()
@@ -515,7 +519,7 @@ func (c *Conn) look() (hasWork bool, err error) {
 	if c.blocking.active && !notified && c.in.waiting() >= maxAheadBytes {
 		c.yieldLoop()
 		if notified, err = c.awaitNotice(); notified || err != nil {
-			c.loop.state.Or(why | stateMore) // it has not been read
+			c.loop.state.Or(why | stateMore) // the socket has not been read yet
 			return true, err
 		}
 	}
@@ -527,7 +531,7 @@ func (c *Conn) look() (hasWork bool, err error) {
 			return false, errIdle
 		}
 		return notified, nil
-	case err != nil && notified: // the error comes again
+	case err != nil && notified: // the next read returns the error again
 		c.loop.state.Or(why | stateMore)
 		return true, nil
 	case err != nil:
@@ -540,8 +544,8 @@ func (c *Conn) look() (hasWork bool, err error) {
 	return true, nil
 }
 
-// maxLentBytes is how long a read buffer may be to go from one connection to the next. Longer ones
-// stay with theirs for a while, as the next request may be as long: see shrinkWhenIdle.
+// maxLentBytes is the largest read buffer that returns to the pool. A larger one stays with its
+// connection for a while, since the next request may be as large: see shrinkWhenIdle.
 const maxLentBytes = 512 << 10
 
 // scratch is the memory that a connection of the loop needs while it has something to do. An idle
@@ -568,7 +572,7 @@ func (l *loop) lend(c *Conn) {
 	c.out.Detach(d.out)
 }
 
-// takeBack takes the memory back, if there is nothing in it.
+// takeBack returns a connection's scratch memory to the pool, unless input or output is pending.
 func (l *loop) takeBack(c *Conn) {
 	if c.loop.scratch == nil {
 		return
@@ -583,7 +587,7 @@ func (l *loop) takeBack(c *Conn) {
 	d.out = c.out.Detach(nil)
 	c.in.buf, c.in.start, c.in.end = nil, 0, 0
 	c.in.parser, c.pipeline.request, c.reads.peeked = nil, nil, nil
-	// the connection itself takes about as much
+	// An idle connection is counted as minReadBufferBytes, roughly its own size.
 	if more := minReadBufferBytes - c.readBuffer; more != 0 {
 		c.addMemory(int64(more))
 		c.readBuffer = minReadBufferBytes

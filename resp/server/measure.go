@@ -15,16 +15,16 @@ import (
 
 // How long commands take.
 //
-// The time of a command is that for which it runs. It does not include how long a write waits for
-// the group's log: the latency monitor has that, as the event "commit". The state machine takes the
-// time of its commands (fsm.Notes), the frontend that of its own.
+// A command's time is its execution time. It excludes a write's wait for the group's log, which the
+// latency monitor records as the event "commit". The state machine times its commands (fsm.Notes),
+// and the frontend times its own.
 //
-// Looking at the clock twice would cost quick commands some percent. So only one of 64 is timed,
-// and counts for all of them. Always timed are commands that may be slow, the first calls of each,
-// and all if the slow log wants times below a millisecond.
+// Reading the clock twice would slow quick commands by a few percent. So only one in 64 is timed,
+// with a weight of 64. Commands that may be slow and the first calls of each command are always
+// timed. All commands are timed if the slow log's threshold is below a millisecond.
 //
-// CLUSTER SLOT-STATS, if cluster-slot-stats-enabled says so, and HOTKEYS START want the time of
-// every command, and how long it and its reply are.
+// CLUSTER SLOT-STATS (with cluster-slot-stats-enabled) and HOTKEYS START need the time, request
+// size and reply size of every command.
 
 // timedShare is how many quick commands there are for each that is timed.
 const timedShare = 64
@@ -41,7 +41,7 @@ func (q *call) runCounted(c *Conn) {
 		q.logCommand(c, measure.LogRequest, int64(c.in.last))
 	}
 	if q.front != nil {
-		c.reads.prove() // before the look at the output, in which it may move everything
+		c.reads.prove() // before taking mark: prove may rewrite the output
 	}
 	spec, mark, direct := q.spec, c.out.Len(), c.pipeline.empty()
 	q.bytes = c.in.last
@@ -60,9 +60,9 @@ func (q *call) runCounted(c *Conn) {
 		q.run(c)
 		shown.took(c, int64(time.Since(start)), c.out.Len()-mark)
 	}
-	stat := c.srv.history.Stat(&c.tally.last, spec) // another one after CONFIG RESETSTAT
+	stat := c.srv.history.Stat(&c.tally.last, spec) // CONFIG RESETSTAT may have replaced it
 	stat.Calls.Add(1)
-	own := q.front != nil || q.stateless() // others have looked: reads.run, noteReplies
+	own := q.front != nil || q.stateless() // else reads.run or noteReplies counts the error
 	if q.failed || own && direct && c.failedSince(mark) {
 		stat.Failed.Add(1)
 	}
@@ -78,8 +78,8 @@ func (q *call) chooseTiming(c *Conn, stat *measure.CommandStat, database uint32)
 	}
 }
 
-// shareOf returns how many commands the time of this one stands for, 0 if it is not taken.
-// searched says that HOTKEYS START wants it.
+// shareOf returns the weight of this command's timing sample, 0 if it is not timed. searched says
+// that HOTKEYS START needs the time.
 func (q *call) shareOf(c *Conn, stat *measure.CommandStat, searched bool) int64 {
 	c.tally.commands++
 	cfg := c.srv.cfg.Load()
@@ -131,7 +131,7 @@ func (q *call) serveQueued(c *Conn, w *resp.Writer) {
 	}
 }
 
-// noteTime takes over what the state machine has noted of an op.
+// noteTime records the times that the state machine measured for an op and its queued commands.
 func (c *Conn) noteTime(op *fsm.Op) {
 	if n := op.Notes; n != nil && n.Timed {
 		q := call{spec: n.Spec, args: n.Args, share: n.Share, slot: op.Slot, bytes: n.RequestBytes}
@@ -142,8 +142,8 @@ func (c *Conn) noteTime(op *fsm.Op) {
 	}
 }
 
-// noteReplies does so for all ops of the request, and counts the errors among its replies, which
-// begin at from. errors is how many the writer had before.
+// noteReplies calls noteTime for the ops of the request and counts its error replies. The replies
+// begin at offset from; errors is the writer's error count before the request.
 func (p *pipeline) noteReplies(from, errors int) {
 	c, ops := p.c, p.request.Ops
 	for i := range ops {
@@ -176,7 +176,7 @@ const (
 	maxLoggedArgBytes = 128
 )
 
-// logCommand notes a command in one of the logs if its value is great enough.
+// logCommand notes a command in one of the logs if its value reaches that log's threshold.
 func (q *call) logCommand(c *Conn, log int, value int64) {
 	cfg := c.srv.cfg.Load().Process.CommandLogs[log]
 	if cfg.From < 0 || cfg.Max == 0 || value < cfg.From || q.spec.Flags.Has(command.SkipSlowlog) {

@@ -34,17 +34,17 @@ import (
 // a key travels both have it; where something fails in between, both keep it, and the client is
 // told so by an error that begins with IOERR, as in Redis.
 //
-// Redis stands still while it migrates. Here only the connection waits. The keys of a round are in
-// memory until the target has taken them, and it may take its time. So there are only some such
-// migrations at once, and others wait for them.
+// Redis blocks the whole server during MIGRATE; here only the connection waits. The keys of a round
+// stay in memory until the target, which may be slow, has accepted them. So at most maxMigrations
+// run at once, and further ones wait.
 //
-// To a node of this cluster no key goes alone: its whole slot moves, if SETSLOT has announced that
-// (cluster/setslot.go).
+// Within this cluster keys do not move individually: the whole slot moves, if SETSLOT has announced
+// that (cluster/setslot.go).
 
 const (
 	maxMigrations       = 8 // to other servers, at once
 	migrateRoundKeys    = 128
-	migrateRoundBytes   = 32 << 20    // of values: the one that exceeds it is the round's last
+	migrateRoundBytes   = 32 << 20    // a round ends with the value that reaches this total
 	defaultMigrateLimit = time.Second // where the request has no time-out
 )
 
@@ -92,7 +92,7 @@ func migrateCommands() []front {
 	}
 }
 
-// prepareRestoreAsking makes a RESTORE of RESTORE-ASKING.
+// prepareRestoreAsking rewrites RESTORE-ASKING as RESTORE.
 func prepareRestoreAsking(c *Conn, q *call) string {
 	q.args = slices.Clone(q.args)
 	q.args[0] = []byte("restore")
@@ -261,8 +261,8 @@ func (m *migration) targetNode(ctx context.Context) *slotmap.Node {
 	return m.srv.topology.Map().Node(id)
 }
 
-// refuseSelf returns an error if the target is this node under another name: what it has read would
-// replace newer writes.
+// refuseSelf returns an error if the target is this node under another name: restoring the dumped
+// values would overwrite newer writes.
 func (m *migration) refuseSelf(t *target) (text string) {
 	cfg := m.srv.cfg.Load()
 	if m.port != strconv.Itoa(cfg.Network.Port) && m.port != strconv.Itoa(cfg.TLS.Port) {
@@ -313,15 +313,15 @@ func (m *migration) moveAll(ctx context.Context, slot uint16, to *slotmap.Node) 
 	}
 }
 
-// dumpedKey is a key on its way.
+// dumpedKey is a key serialized for the target.
 type dumpedKey struct {
 	note    fsm.Watch // its revision when it was read
-	life    int64     // in ms, 0 for ever
-	payload []byte    // as of DUMP
+	life    int64     // TTL in ms, 0 for none
+	payload []byte    // in the format of DUMP
 }
 
-// round sends some keys, and deletes here what has arrived. After an error of which broken says so,
-// the connection is of no more use.
+// round sends the dumped keys and, without COPY, deletes those that the target accepted. broken
+// reports an error after which the migration cannot continue.
 func (m *migration) round(
 	ctx context.Context, t *target, dumped []dumpedKey,
 ) (text string, broken bool) {
@@ -408,7 +408,7 @@ func (m *migration) readOne(ctx context.Context, p *dumpedKey) (found bool, err 
 	return true, nil
 }
 
-// transaction makes one of commands that take nothing but a key.
+// transaction builds a transaction of the named commands, each with key as its only argument.
 func (m *migration) transaction(key []byte, names ...string) fsm.Op {
 	table, slot := m.srv.table, int32(slotmap.KeySlot(key))
 	op := fsm.Op{Spec: table.Lookup([]byte("exec")), Slot: slot, Database: m.from}
@@ -430,7 +430,7 @@ func (m *migration) refused(key []byte) string {
 }
 
 // remove deletes the keys that have not changed since they were read, and returns the others. text
-// is the error if none was deleted, or nobody knows.
+// is the error if none was deleted, or if the outcome is unknown.
 func (m *migration) remove(
 	ctx context.Context, arrived []dumpedKey,
 ) (changed [][]byte, text string) {
@@ -451,7 +451,7 @@ func (m *migration) remove(
 	for i := range arrived {
 		reply, rest, _ := bytes.Cut(replies, []byte("\r\n"))
 		switch string(reply) {
-		case "*1": // of one command, whose reply stands behind it
+		case "*1": // the transaction ran; skip the reply of DEL
 			_, rest, _ = bytes.Cut(rest, []byte("\r\n"))
 		case "*-1":
 			changed = append(changed, arrived[i].note.Key)
@@ -482,26 +482,26 @@ func (m *migration) writePreamble(w *resp.Writer) (commands int) {
 	return commands
 }
 
-// targetError words an error reply of the target, which begins with a minus.
+// targetError wraps an error reply of the target for the client. line includes the leading "-".
 func targetError(line []byte) string { return fmt.Sprintf(errMigrateTargetF, line[1:]) }
 
 const (
 	maxTargetLineBytes = 64 << 10 // of a reply of a target
-	targetPieceBytes   = 64 << 10 // that it is sent at once
+	targetPieceBytes   = 64 << 10 // the size of one write to the target
 )
 
-// dialTCP is the Dialer of a server that has no other.
+// dialTCP is the default Dialer.
 func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// target is a connection to the server that MIGRATE sends keys to. Its methods do nothing on nil.
+// target is a connection to the server that MIGRATE sends keys to. close accepts a nil target.
 type target struct {
 	nc    net.Conn
 	in    *bufio.Reader
 	limit time.Duration // of each read and write
-	stop  func() bool   // lets the end of the migration's context be
+	stop  func() bool   // unregisters the callback that closes nc when the context ends
 }
 
 // dial connects to the target of a migration, and gives it the password and the database.
@@ -510,7 +510,7 @@ func (m *migration) dial(ctx context.Context) (t *target, text string) {
 	defer cancel()
 	nc, err := m.srv.dialer(dialing, net.JoinHostPort(m.host, m.port))
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED): // Redis finds out when it writes
+	case errors.Is(err, syscall.ECONNREFUSED): // Redis reports this as a write error
 		return nil, errMigrateWrite
 	case err != nil:
 		return nil, errMigrateConnect
@@ -550,7 +550,7 @@ func (t *target) close() {
 	}
 }
 
-// nodeID asks the target for its node id; "" if it tells none. text is why it has not answered.
+// nodeID asks the target for its node id; "" if it gives none. text reports an I/O error.
 func (t *target) nodeID() (id slotmap.NodeID, text string) {
 	var w resp.Writer
 	w.Array(2)
@@ -567,7 +567,7 @@ func (t *target) nodeID() (id slotmap.NodeID, text string) {
 }
 
 // restore sends keys and returns those that have arrived. refused is the target's first error, text
-// the error after which nothing more is known.
+// an I/O error, which leaves the outcome for the remaining keys unknown.
 func (t *target) restore(
 	dumped []dumpedKey, replace bool,
 ) (arrived []dumpedKey, refused, text string) {
@@ -600,7 +600,7 @@ func (t *target) restore(
 			return arrived, refused, text
 		case string(line) == "+OK":
 			arrived = append(arrived, dumped[i])
-		case line[0] != '-': // it is no such server
+		case line[0] != '-': // not a valid reply to RESTORE
 			return arrived, refused, errMigrateRead
 		case refused == "":
 			refused = targetError(line)

@@ -14,16 +14,16 @@ import (
 
 const (
 	errMonitorInMulti = "ERR MONITOR isn't allowed for DENY BLOCKING client"
-	errMonitorKeys    = "ERR Replica can't interact with the keyspace" // as which Redis sees them
+	errMonitorKeys    = "ERR Replica can't interact with the keyspace" // monitors count as replicas
 	redacted          = "(redacted)"
 )
 
-// monitors are the clients that have sent MONITOR. They get a line for each command that this
-// node's clients run, and that their scripts call, but for administrative ones. The line of a write
-// comes when it is on its way to the group's log: it may still be refused, or run behind another
-// one whose line comes later. Commands of a transaction come when that has run.
+// monitors are the clients that have sent MONITOR. They get a line for each non-administrative
+// command that this node's clients run or their scripts call. A write is shown before it is
+// committed: it may still be refused, or run after a write that is shown later. The commands of a
+// transaction are shown after it has run.
 type monitors struct {
-	active atomic.Bool // somebody listens; read on the hot path
+	active atomic.Bool // clients is not empty; read on the hot path
 
 	mu      sync.Mutex // guards clients
 	clients []*Conn
@@ -48,7 +48,7 @@ func startMonitor(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	}
 }
 
-// stopMonitor takes MONITOR back.
+// stopMonitor takes the client out of MONITOR mode.
 func (c *Conn) stopMonitor() {
 	if c.shared.has(flagMonitor) {
 		c.srv.monitors.remove(c)
@@ -70,8 +70,8 @@ func (m *monitors) remove(c *Conn) {
 	m.active.Store(len(m.clients) > 0)
 }
 
-// runShown runs a command that has passed its checks, and shows it to those who listen. Clients
-// that listen themselves touch no keys.
+// runShown runs a command that has passed its checks, and shows it to the monitors. A client that
+// is itself a monitor may not access keys.
 func (q *call) runShown(c *Conn) {
 	const keys = command.Write | command.ReadOnly | command.MayReplicate
 	switch {
@@ -81,7 +81,7 @@ func (q *call) runShown(c *Conn) {
 		q.runCounted(c)
 	case q.isExec():
 		q.execShown(c)
-	// a script: what it calls comes between it and the next
+	// A script is shown first and run at once, so that its calls appear before the next command.
 	case q.spec.Flags.Has(command.SkipMonitor):
 		c.srv.monitors.show(c, q, c.session.database)
 		q.runCounted(c)
@@ -114,7 +114,7 @@ func (q *call) execShown(c *Conn) {
 	c.srv.monitors.show(c, q, c.session.database)
 }
 
-// show sends the line of a client's command to all who listen.
+// show sends the line of a client's command to all monitors.
 func (m *monitors) show(c *Conn, q *call, database uint32) {
 	var secret func(args [][]byte, i int) bool
 	if q.front != nil {

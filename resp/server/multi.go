@@ -24,7 +24,7 @@ const (
 	errTooManyWatched = "ERR too many watched keys"
 )
 
-// transaction is what stands between MULTI and EXEC, and what WATCH has noted before.
+// transaction holds the commands queued since MULTI, and the watched keys.
 type transaction struct {
 	c       *Conn
 	open    bool
@@ -41,7 +41,7 @@ type transaction struct {
 	needsMemory bool // some queued command has the flag denyoom
 
 	watch   []fsm.Watch
-	watched map[watchedKey]struct{} // the same, to find one
+	watched map[watchedKey]struct{} // the keys of watch, for lookup
 }
 
 // watchedKey is a key of a database.
@@ -50,14 +50,14 @@ type watchedKey struct {
 	key      string
 }
 
-// What a queued command, an argument of it, and a watched key take besides their bytes, about.
+// Approximate memory overhead of a queued command, an argument, and a watched key.
 const (
 	queuedBytes   = 250
 	argumentBytes = 24
 	watchedBytes  = 200
 )
 
-// addMemory notes what the transaction takes more, or less (client_list.go).
+// addMemory adds n bytes, possibly negative, to the transaction's and the client's memory.
 func (tx *transaction) addMemory(n int64) {
 	tx.memory += n
 	tx.c.addMemory(n)
@@ -185,7 +185,7 @@ func execMulti(c *Conn, q *call) {
 	op.Queue = tx.ops()
 	several := func(op fsm.Op) bool { return op.Slot == fsm.ManySlots }
 	if tx.cross || slices.ContainsFunc(op.Queue, several) {
-		// Only the gates of the ops' keys are asked, and tx.slot may be that of none of them.
+		// ManySlots checks only the gates of the ops' keys, which may not include tx.slot.
 		op.Slot, op.WatchGates = fsm.ManySlots, len(op.Watch) > 0
 	}
 	own := places(op.Queue)
@@ -198,7 +198,7 @@ func execMulti(c *Conn, q *call) {
 }
 
 // watchesElsewhere reports whether a watched key is in another slot than the queued commands' keys:
-// the check that these have to pass says nothing about it.
+// the gate of its slot must then be checked separately.
 func (tx *transaction) watchesElsewhere() bool {
 	return slices.ContainsFunc(tx.watch, func(w fsm.Watch) bool {
 		return int32(slotmap.KeySlot(w.Key)) != tx.slot
@@ -212,7 +212,7 @@ func execWrite(c *Conn, op fsm.Op, own []*fsm.Place) {
 		c.fail(errTransactionTooLarge)
 		return
 	}
-	for i := range op.Queue { // one, since what is prepared takes memory until the entry comes
+	for i := range op.Queue { // prepare at most one: the result holds memory until it is applied
 		if q := &op.Queue[i]; q.Spec != nil && c.prepareLong(q) {
 			break
 		}
@@ -220,11 +220,11 @@ func execWrite(c *Conn, op fsm.Op, own []*fsm.Place) {
 	c.pipeline.own = append(c.pipeline.own, own...)
 	c.pipeline.add(op, size)
 	if len(own) > 0 {
-		c.pipeline.commit() // what they do to the connection counts for the commands behind
+		c.pipeline.commit() // frontend commands may change the session for later commands
 	}
 }
 
-// transactionSize is what a transaction takes in an entry, at most.
+// transactionSize returns an upper bound on the encoded size of a transaction in an entry.
 func transactionSize(op *fsm.Op) int {
 	const perKey, perCommand = 25, 15 // revision, flags, database; slot, flags, database, count
 	size := 0
@@ -250,12 +250,12 @@ func execRead(c *Conn, op fsm.Op, own []*fsm.Place, replica bool) {
 	c.reads.run(replica)
 	c.noteTime(&c.reads.one)
 	if len(own) > 0 {
-		c.reads.prove() // before anything moves in the output
+		c.reads.prove() // before insert shifts the replies in the output
 		c.pipeline.insert(own)
 	}
 }
 
-// places returns those of the frontend's commands.
+// places returns the reply positions of the frontend's commands among ops.
 func places(ops []fsm.Op) (own []*fsm.Place) {
 	for i := range ops {
 		if p := ops[i].Place; p != nil {
@@ -265,8 +265,8 @@ func places(ops []fsm.Op) (own []*fsm.Place) {
 	return own
 }
 
-// ops turns queued commands into ops. The frontend's run when the transaction is over: they could
-// block or change the connection.
+// ops turns queued commands into ops. Frontend commands run after the transaction: they could block
+// or change the connection.
 func (tx *transaction) ops() []fsm.Op {
 	c := tx.c
 	ops, database := make([]fsm.Op, len(tx.queue)), c.session.database
@@ -354,7 +354,7 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 	return ""
 }
 
-// forgetWatched forgets all watched keys but the first ones.
+// forgetWatched truncates the list of watched keys to the length kept.
 func (tx *transaction) forgetWatched(kept int) {
 	for _, note := range tx.watch[kept:] {
 		delete(tx.watched, watchedKey{note.Database, string(note.Key)})

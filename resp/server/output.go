@@ -14,19 +14,18 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/poll"
 )
 
-// How anything gets to a client.
+// How replies and messages reach a client.
 //
-// One goroutine at a time writes to a connection, so that nothing ever stands inside something
-// else.
+// One goroutine at a time writes to a connection, so that output is never interleaved.
 //
 //  1. Replies are gathered in Conn.out by the goroutine that serves the connection, or by the
-//     applier while that one waits for its request. When the client has sent nothing more that is
-//     complete, the connection's goroutine writes them all at once (Conn.flush).
-//  2. Others have messages for the client: a line of MONITOR, what was published, and which keys
-//     a client has to forget. They leave them in the outbox (Conn.push), from any goroutine,
-//     and never wait. The connection is notified (Conn.notify), and puts the messages before the
-//     replies to what it reads next (Conn.takeMessages). So a message that was left before a
-//     command was sent is there before its reply.
+//     applier while that goroutine waits for its request. When the client has sent nothing more
+//     that is complete, the connection's goroutine writes them all at once (Conn.flush).
+//  2. Other goroutines have messages for the client: a line of MONITOR, what was published, and
+//     which keys a client has to forget. They leave them in the outbox (Conn.push), from any
+//     goroutine, and never wait. The connection is notified (Conn.notify), and puts the messages
+//     before the replies to what it reads next (Conn.takeMessages). So a message that was left
+//     before a command was sent is there before its reply.
 //  3. A command that waits gives its reply later, through the same two steps (waiting.go).
 //  4. A client may send a whole pipeline before it reads the first reply; then neither side could
 //     go on. So a write that stalls leaves the rest to a drainer, and the connection goes on
@@ -43,31 +42,31 @@ import (
 // Connections of the event loop go the same way. They are written to without waiting first; only if
 // the client does not take all at once, a goroutine waits for it, and may start the drainer.
 
-// Limits of the way out.
+// Limits of the output path.
 const (
-	maxKeptReplyBytes = 64 << 10 // a reply buffer that grew beyond is given back
+	maxKeptReplyBytes = 64 << 10 // a larger reply buffer is freed after use
 	maxUnsentBytes    = 1 << 30  // where the configuration sets no limit
-	maxStrangerBytes  = 16 << 10 // whatever it sets, for a client that has not authenticated
-	minStallMilli     = 100      // a client that takes nothing for so long counts as stalled,
-	maxStallMilli     = 200      // and at the latest after so long
-	maxPieceBytes     = 64 << 10 // what the drainer writes at once, so that it knows what was taken
+	maxStrangerBytes  = 16 << 10 // the fixed limit for an unauthenticated client
+	minStallMilli     = 100      // a blocked write counts as stalled after at least this time
+	maxStallMilli     = 200      // and after at most this time
+	maxPieceBytes     = 64 << 10 // the size of one write of the drainer, so that it sees progress
 	softGraceMilli    = 1        // the soft limit must be exceeded for longer than its seconds
 )
 
-// message is something that a client has not asked for just now. All who get it share it.
+// message is out-of-band output, such as a published message. All recipients share one value.
 type message struct {
-	resp2, resp3 []byte // whole elements of either protocol; nil: not for clients that speak it
-	muted        bool   // as a reply, it is not for a client that has turned replies off
-	listening    bool   // for clients that speak RESP2 only while they listen to channels
+	resp2, resp3 []byte // its encoding in each protocol; nil: not sent in that protocol
+	muted        bool   // suppressed by CLIENT REPLY OFF and SKIP, like a reply
+	listening    bool   // sent to a RESP2 client only while it is subscribed
 
-	to *subscription // only for those who have it; nil: they need none
+	to *subscription // the subscription that a recipient must still have; nil: none
 }
 
 func (m *message) size() int64 { return int64(max(len(m.resp2), len(m.resp3))) }
 
-// outbox is what waits to be written to a client, and whoever writes it.
+// outbox holds a client's pending output and the state of its drainer.
 type outbox struct {
-	nc      net.Conn // what takes the bytes; below TLS, if there is any
+	nc      net.Conn // the raw connection, below TLS if there is any
 	owner   *Conn
 	expiry  time.Time // the deadline that direct writes have
 	counted int64     // bytes of messages in owner.out, which are part of unsent
@@ -102,8 +101,8 @@ func (c *Conn) push(m *message) {
 	c.notify()
 }
 
-// takeMessages puts the messages that have come behind the replies that are there. It must not be
-// called inside one.
+// takeMessages appends the pending messages to c.out. It must not be called in the middle of a
+// reply.
 func (c *Conn) takeMessages() {
 	o := &c.box
 	o.mu.Lock()
@@ -118,7 +117,7 @@ func (c *Conn) takeMessages() {
 	c.replies.keep(c.out)
 }
 
-// formOf returns what the client gets of a message, nil if nothing.
+// formOf returns the encoding of m for this client, or nil if the client should not get it.
 func (c *Conn) formOf(m *message) []byte {
 	switch {
 	case m.muted && (c.replies.off || c.replies.skipNext), m.to != nil &&
@@ -132,12 +131,12 @@ func (c *Conn) formOf(m *message) []byte {
 	return m.resp2
 }
 
-// send takes everything out of w. An error means that the connection is of no more use.
+// send writes or queues the content of w, and empties w. After an error the connection is unusable.
 func (o *outbox) send(w *resp.Writer) error {
 	if queued, err := o.toDrainer(w); queued || err != nil {
 		return err
 	}
-	rest, err := o.write(w.Bytes()) // without the lock: nobody else starts a drainer
+	rest, err := o.write(w.Bytes()) // without the lock: only this goroutine starts a drainer
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		sent := w.Detach(nil)
 		return o.drain(sent[len(sent)-rest:])
@@ -150,7 +149,7 @@ func (o *outbox) send(w *resp.Writer) error {
 	return err
 }
 
-// settle notes that no message is left in owner.out.
+// settle subtracts the messages in owner.out from unsent, once they have been sent or dropped.
 func (o *outbox) settle() {
 	if o.counted != 0 {
 		o.taken(o.counted)
@@ -216,7 +215,8 @@ func (o *outbox) enqueue(b []byte) error {
 	return err
 }
 
-// grow notes that more waits, and returns an error if it is too much. o.mu is held.
+// grow adds n bytes to the pending output. It returns an error at the hard limit, and starts the
+// timer at the soft limit. o.mu is held.
 func (o *outbox) grow(n int64) error {
 	o.unsent += n
 	o.owner.addMemory(n)
@@ -231,7 +231,7 @@ func (o *outbox) grow(n int64) error {
 	return nil
 }
 
-// limit is that of the client's class.
+// limit returns the client-output-buffer-limit of the client's class.
 func (o *outbox) limit() *config.OutputLimit {
 	return &o.owner.srv.cfg.Load().Clients.Output[o.owner.shared.class()]
 }
@@ -310,8 +310,8 @@ func (o *outbox) fail(err error) {
 	_ = o.nc.Close()
 }
 
-// finish gives what is unsent a last chance before the connection is closed, as long as the client
-// takes some of it within timeout, and the memory can be spared.
+// finish waits until the drainer has written all pending output. It gives up when ctx ends, when
+// the client reads nothing for timeout, or when mustCloseNow says so.
 func (o *outbox) finish(ctx context.Context, timeout time.Duration) {
 	o.mu.Lock()
 	done, draining := o.done, o.draining && o.err == nil
@@ -337,7 +337,7 @@ func (o *outbox) finish(ctx context.Context, timeout time.Duration) {
 	}
 }
 
-// end takes nothing more and waits for the drainer's end, once the connection is closed.
+// end refuses further output and waits for the drainer to exit. The connection is already closed.
 func (o *outbox) end() {
 	o.mu.Lock()
 	done := o.done
@@ -362,7 +362,7 @@ func (o *outbox) stalled() bool {
 	return o.draining
 }
 
-// waiting returns what waits for the client, for CLIENT LIST and INFO.
+// waiting returns the size of the pending output, for CLIENT LIST and INFO.
 func (o *outbox) waiting() (pieces int, bytes int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -16,22 +16,22 @@ import (
 // Limits of one request to the group.
 const (
 	maxRequestOps   = 4096
-	maxRequestLong  = 256       // ops whose time depends on how large keys are: others wait for all
+	maxRequestLong  = 256       // ops that are not quick; they delay all clients of the entry
 	maxRequestBytes = 512 << 10 // of arguments; a single command may be larger
 	maxWriteBytes   = 60 << 20  // of a command or transaction; the log takes no entry much longer
-	maxKeptOps      = 1024      // a list that grew beyond is given back
+	maxKeptOps      = 1024      // a larger slice of ops is not reused
 )
 
 const errWriteTooLarge = "ERR command is too large: a write must fit into one entry of the log, " +
 	"which takes 60 MiB"
 
-// pipeline gathers the writes that a client has sent and what stands behind them, so that all of it
-// becomes one request to the group and is answered in order.
+// pipeline gathers the writes that a client has sent and the commands that follow them, so that all
+// of it becomes one request to the group and is answered in order.
 //
 // Commands are added while they are read (add, answer). The request is run when the client has sent
 // no more, when it is full, or when a command needs what the ones before it do: begin prepares it,
-// propose gives it to the group and waits, conclude answers it. The event loop does what is in the
-// middle for many connections at once (loop.go).
+// propose gives it to the group and waits, conclude answers it. The event loop does not call
+// propose, but submits the requests of many connections at once (loop.go).
 //
 // Commands of the frontend that stand between those of the state machine, be it in the pipeline or
 // in a transaction, run when the request is answered: the state machine has noted where each of
@@ -39,20 +39,21 @@ const errWriteTooLarge = "ERR command is too large: a write must fit into one en
 type pipeline struct {
 	c       *Conn
 	request *fsm.Request
-	bytes   int  // of arguments in it
-	long    int  // ops in it that are not quick
-	clears  bool // an op in it looks at all slots: FLUSHALL
+	bytes   int  // size of the request's arguments
+	long    int  // number of its ops that are not quick
+	clears  bool // one of its ops covers all slots, as FLUSHALL does
 	refuse  func(w *resp.Writer, op *fsm.Op)
 	own     []*fsm.Place // of the frontend's commands, in order
 
-	// Since begin, for conclude.
-	before []byte    // what was in the writer
-	errors int       // how many of it were errors
-	since  time.Time // zero: nobody asks how long it takes
+	// Set by begin for conclude.
+	before []byte    // the output before the request
+	errors int       // the writer's error count before the request
+	since  time.Time // the start time; zero if the latency monitor is off
 
-	refused []refusedOp // they are run, or sent away, when their slots have arrived
+	refused []refusedOp // retried or redirected after their slots' hand-overs
 
-	// then is called when the request is answered; known: with its outcome. See blocking.run.
+	// then is called after the request is answered; known is false if its outcome is unknown. See
+	// blocking.run.
 	then func(known bool)
 
 	proposes bool          // the request is with the group, which may use this goroutine
@@ -68,7 +69,7 @@ func (p *pipeline) init(c *Conn) {
 
 func (p *pipeline) empty() bool { return len(p.request.Ops) == 0 }
 
-// recycle makes room for the next request.
+// recycle resets the request for reuse.
 func (p *pipeline) recycle() {
 	p.request.Reset()
 	if cap(p.request.Ops) > maxKeptOps {
@@ -78,14 +79,14 @@ func (p *pipeline) recycle() {
 	p.own, p.refused = nil, nil
 }
 
-// abandon leaves the request to whoever still looks at it.
+// abandon allocates a new request, because the group may still use the old one.
 func (p *pipeline) abandon() {
 	p.request = &fsm.Request{}
 	p.bytes, p.long, p.clears = 0, 0, false
 	p.own, p.refused = nil, nil
 }
 
-// add puts an op at the end of the request. One that is full is committed.
+// add appends an op to the request, and commits the request if it is full.
 func (p *pipeline) add(op fsm.Op, bytes int) {
 	p.request.Ops = append(p.request.Ops, op)
 	p.bytes += bytes
@@ -130,7 +131,7 @@ func (p *pipeline) begin() bool {
 	}
 	if !p.writing.CompareAndSwap(writesNothing, writesNow) && c.dismissed() {
 		c.closing = true
-		c.out.SetMute(true) // a later reply would be taken for one to these commands
+		c.out.SetMute(true) // the client would match later replies to the dropped commands
 		p.recycle()
 		return false
 	}
@@ -178,8 +179,8 @@ func (p *pipeline) conclude(err error) {
 	}
 }
 
-// propose hands a request to the group and waits. What others wait for may be made on this
-// goroutine: serve must not go on if that panics.
+// propose hands a request to the group and waits. The group may build an entry for many clients on
+// this goroutine, so Conn.guarded must not recover from a panic here.
 func (p *pipeline) propose(r *fsm.Request) error {
 	c := p.c
 	c.yieldLoop()
@@ -189,18 +190,18 @@ func (p *pipeline) propose(r *fsm.Request) error {
 	return err
 }
 
-// follow puts the command at hand back until the request is answered.
+// follow puts the current command back into the read buffer until the request is answered.
 func (p *pipeline) follow() {
 	p.c.in.unread()
 	p.follows = true
 	p.c.srv.stats.Commands.Add(-1)
 }
 
-// What a connection is doing with writes, and whether it may go on.
+// Values of pipeline.writing.
 const (
 	writesNothing = iota
 	writesNow     // a request is under way or waits for a key, or its replies have not been sent
-	writesNoMore  // it was dismissed
+	writesNoMore  // the connection was dismissed
 )
 
 // dismiss closes the connection on demand, as for CLIENT KILL. Writes that are under way, or have
@@ -209,14 +210,14 @@ func (c *Conn) dismiss() {
 	if c.pipeline.writing.Swap(writesNoMore) == writesNothing {
 		c.kill()
 	} else {
-		c.notify() // it may wait for a key: it ends that wait, and then itself
+		c.notify() // a connection that waits for a key withdraws its waiter, then closes
 	}
 }
 
 func (c *Conn) dismissed() bool { return c.pipeline.writing.Load() == writesNoMore }
 
-// answerAll answers what the group has not, by what became of the request. before is what was in
-// the writer before.
+// answerAll writes the replies that the group has not written, according to the request's outcome
+// err. before is the output that preceded the request.
 func (p *pipeline) answerAll(before []byte, err error) {
 	c, s := p.c, p.c.srv
 	switch {
@@ -238,7 +239,7 @@ func (p *pipeline) answerAll(before []byte, err error) {
 }
 
 // answerNotRun answers a request of which certainly nothing ran. from is where its replies begin,
-// answer that to an op of the state machine.
+// and answer writes the reply to an op of the state machine.
 func (p *pipeline) answerNotRun(from int, answer func(op *fsm.Op)) {
 	c := p.c
 	c.srv.stats.NotRun.Add(1)
@@ -253,7 +254,7 @@ func (p *pipeline) answerNotRun(from int, answer func(op *fsm.Op)) {
 	p.recycle()
 }
 
-// answerNoSpace refuses a write for which the disk has no room. The reads behind it go on.
+// answerNoSpace refuses a write for which the disk has no room. Reads in the request still run.
 func (p *pipeline) answerNoSpace(op *fsm.Op) {
 	if op.IsWrite() {
 		p.c.out.Error(resp.ErrDiskFull)
@@ -262,9 +263,9 @@ func (p *pipeline) answerNoSpace(op *fsm.Op) {
 	p.c.reads.runOrFail(op)
 }
 
-// answerUnknown answers a request of which nobody knows whether it ran, or will. The request, the
-// writer and the memory that the ops point at are left behind; before is what was in the writer
-// before the request was.
+// answerUnknown answers a request whose outcome is unknown. The group may still use the request,
+// the writer and the read buffer, so all three are replaced. before is the output that preceded the
+// request.
 func (p *pipeline) answerUnknown(before []byte) {
 	c := p.c
 	w := c.newWriter()
@@ -297,9 +298,9 @@ func (p *pipeline) noteRefused(w *resp.Writer, op *fsm.Op) {
 	p.refused = append(p.refused, again)
 }
 
-// mayRunLater reports whether an op of the request may run behind those that were let through. If
-// it is not the last, they may have the same keys: where it has some in slots that are still here,
-// and where one of them is for all slots.
+// mayRunLater reports whether a refused op may be retried after the rest of its request has run.
+// Unless the op is the last, this could reorder accesses to a key in two cases: the op spans
+// several slots, or some op of the request covers all slots.
 func (p *pipeline) mayRunLater(op *fsm.Op) bool {
 	last := op == &p.request.Ops[len(p.request.Ops)-1]
 	return last || op.Slot != fsm.ManySlots && !p.clears
@@ -311,8 +312,8 @@ type piece struct {
 	write    func()
 }
 
-// insert runs commands of the frontend and puts their replies where they belong; those to ops that
-// were refused, and run now, take the place of the refusals.
+// insert runs commands of the frontend and puts their replies where they belong. It also retries
+// the refused ops, and replaces their error replies with the results.
 func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 	c := p.c
 	if len(own)+len(refused) == 0 {
@@ -344,8 +345,8 @@ func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 		func(i int) { pieces[i].write() })
 }
 
-// rewrite replaces n pieces of the replies that wait to be sent. piece tells where the i-th stands,
-// and write appends what shall stand there; it may call rewrite for what it has appended.
+// rewrite replaces n ranges of the unsent replies. piece returns the offsets of the i-th range, and
+// write appends its replacement; write may call rewrite on what it has appended.
 func (p *pipeline) rewrite(n int, piece func(i int) (from, to int), write func(i int)) {
 	c := p.c
 	if n == 0 || c.out.Overflowed() {

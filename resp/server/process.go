@@ -57,8 +57,8 @@ func backgroundSave(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	answerSave(w, s.admin.BackgroundSave(c.Context(), len(args) == 2), "Background saving")
 }
 
-// backgroundRewrite is BGREWRITEAOF: the log that takes the append only file's place becomes short
-// by a snapshot.
+// backgroundRewrite is BGREWRITEAOF. The Raft log stands in for the append only file, and a
+// snapshot compacts it.
 func backgroundRewrite(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	answerSave(w, s.admin.BackgroundRewrite(c.Context()), "Background append only file rewriting")
 }
@@ -127,7 +127,7 @@ const errModuleDisabled = "ERR MODULE command not allowed. If the enable-module-
 	"option in the configuration file, and then restart the server."
 
 // moduleCommands is MODULE. There are no modules: it answers as a server does that has none, so
-// that tools which ask go on.
+// that tools that list modules keep working.
 func moduleCommands() []front {
 	container := &command.Spec{
 		Name: "module", Arity: -2, Since: "4.0.0", Group: "server",

@@ -13,18 +13,18 @@ import (
 
 // Publish and subscribe.
 //
-// Who listens to what on this node stands in Server.hub. A message takes this way:
+// Server.hub holds this node's subscriptions. A message takes this path:
 //
-//  1. PUBLISH gives it to those who listen here (deliver), and to the Peers, which bring it to all
-//     other nodes; SPUBLISH to the members of the slot's group only. The reply is how many clients
-//     of this node got it, as in Redis Cluster.
+//  1. PUBLISH gives it to this node's subscribers (deliver), and to the Peers, which bring it to
+//     all other nodes; SPUBLISH to the members of the slot's group only. The reply is how many
+//     clients of this node got it, as in Redis Cluster.
 //  2. The other nodes deliver it to their own clients (Deliver).
-//  3. To a client it goes through the outbox, as all that it has not asked for just now
-//     (output.go). Who does not read is dropped at client-output-buffer-limit of the class pubsub.
+//  3. It reaches a client through the outbox, like all out-of-band output (output.go). A client
+//     that does not read is dropped at the client-output-buffer-limit of the class pubsub.
 //
-// Nobody waits for a subscriber or another node, and nothing is sent twice. So a subscriber gets
-// each message at most once, and those of one publisher in their order; what is on its way to a
-// node that cannot be reached is lost.
+// A publisher never waits for a subscriber or another node, and nothing is sent twice. So a
+// subscriber gets each message at most once, and those of one publisher in their order; what is on
+// its way to a node that cannot be reached is lost.
 //
 // A client is subscribed before its confirmation is written, so it misses no message after the
 // confirmation. Messages leave with the connection's next round (takeMessages), so none comes
@@ -33,8 +33,8 @@ import (
 
 const errDenyBlocked = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"
 
-// maxNames is how many channels, patterns or prefixes one command may name. What it subscribes to
-// takes ten times the memory of the command, and counts as held by the client only when it is done.
+// maxNames is how many channels, patterns or prefixes one command may name. The subscriptions take
+// ten times the memory of the command, and count as client memory only after it has run.
 const maxNames = 1_000_000
 
 const errTooManyNames = "ERR too many names in one command"
@@ -74,15 +74,15 @@ func pubsubCommands() []front {
 	return append(fronts, pubsubFamily()...)
 }
 
-// subscriptionWords are what clients are told of their subscriptions, by kind.
+// subscriptionWords returns the words that confirm the start and end of a subscription of kind k.
 func subscriptionWords(k pubsub.Kind) (began, ended string) {
 	words := [...][2]string{{"subscribe", "unsubscribe"}, {"psubscribe", "punsubscribe"},
 		{"ssubscribe", "sunsubscribe"}}
 	return words[k][0], words[k][1]
 }
 
-// subscribeTo looks at the client's user once more when the client is subscribed: whoever takes a
-// channel away from the user may have looked for subscriptions too early.
+// subscribeTo returns the handler that subscribes to kind k. It checks the user again afterwards: a
+// concurrent ACL change may have scanned the subscriptions before the new ones were added.
 func subscribeTo(k pubsub.Kind) runner {
 	began, _ := subscriptionWords(k)
 	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
@@ -104,8 +104,8 @@ func subscribeTo(k pubsub.Kind) runner {
 	}
 }
 
-// subscribeSharded looks at the map once more when the client is subscribed: whoever changes the
-// map first and then looks for subscriptions may have been too early.
+// subscribeSharded is SSUBSCRIBE. It checks the map again afterwards: a concurrent SlotsChanged may
+// have scanned the subscriptions before the new ones were added.
 func subscribeSharded(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	if c.inExec() {
 		w.Error(errDenyBlocked)
@@ -119,7 +119,7 @@ func subscribeSharded(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	}
 }
 
-// unsubscribeFrom takes the subscriptions that a client names, or all of one kind.
+// unsubscribeFrom ends the subscriptions that a client names, or all of one kind.
 func unsubscribeFrom(k pubsub.Kind) runner {
 	_, ended := subscriptionWords(k)
 	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
@@ -145,14 +145,14 @@ func unsubscribeFrom(k pubsub.Kind) runner {
 	}
 }
 
-// countSubscriptions notes what the client's subscriptions hold (client_list.go).
+// countSubscriptions updates the client's memory for its subscriptions (client_list.go).
 func (c *Conn) countSubscriptions() {
 	now := int64(c.srv.hub.Weight(c))
 	c.addMemory(now - c.subscribed)
 	c.subscribed = now
 }
 
-// pushing writes what the client gets although it may have turned replies off.
+// pushing calls write for output that is sent despite CLIENT REPLY OFF or SKIP.
 func (c *Conn) pushing(w *resp.Writer, write func()) {
 	if !c.replies.off || c.inExec() {
 		c.replies.skipping = false
@@ -164,7 +164,8 @@ func (c *Conn) pushing(w *resp.Writer, write func()) {
 	c.replies.keep(w)
 }
 
-// writeSubscription says what has become of a subscription. No name: there was none.
+// writeSubscription writes a confirmation of subscribing or unsubscribing. name is nil if there was
+// no subscription to end.
 func writeSubscription(w *resp.Writer, word string, name []byte, count int) {
 	w.Push(3)
 	w.BulkString(word)
@@ -208,10 +209,11 @@ func publish(sharded bool) runner {
 	}
 }
 
-// fewListeners is how many may listen to a message that takes no processor of publishing.
+// fewListeners is the largest audience that a message is sent to without taking a processor.
 const fewListeners = 100
 
-// publish sends a message to all, and returns how many clients of this node get it.
+// publish sends a message to subscribers on all nodes, and returns how many clients of this node
+// get it.
 func (s *Server) publish(sharded bool, channel, text []byte) (receivers int) {
 	s.withProcessor(sharded, channel, func() {
 		receivers = s.deliver(sharded, channel, text)
@@ -220,13 +222,13 @@ func (s *Server) publish(sharded bool, channel, text []byte) (receivers int) {
 	return receivers
 }
 
-// Deliver gives a message that another node has sent to all who listen on this node.
+// Deliver gives a message that another node has sent to this node's subscribers.
 func (s *Server) Deliver(sharded bool, channel, text []byte) {
 	s.withProcessor(sharded, channel, func() { s.deliver(sharded, channel, text) })
 }
 
-// withProcessor calls send, which sends a message to all who listen here. Thousands may listen, and
-// thousands publish, here and on all other nodes: that must leave processors for everything else.
+// withProcessor calls send, holding a processor if the channel's audience is large. Otherwise many
+// publishers with thousands of subscribers would starve the node's other work.
 func (s *Server) withProcessor(sharded bool, channel []byte, send func()) {
 	if s.audience(sharded, channel) > fewListeners && s.publishing.Take(s.ctx, nil) {
 		defer s.publishing.Free()
@@ -244,7 +246,7 @@ func (s *Server) audience(sharded bool, channel []byte) int {
 }
 
 // publishAll sends what the scripts of a request have published. A PUBLISH in a transaction has not
-// run yet: the messages of scripts behind it are sent when it has.
+// run yet: the messages of scripts that follow it are sent after it runs.
 func (c *Conn) publishAll(r *fsm.Request) {
 	for rest := r.Messages(); len(rest) > 0; {
 		place, n := rest[0].Behind, 1
@@ -271,7 +273,7 @@ func (c *Conn) publishEach(messages []fsm.Message) {
 	}
 }
 
-// deliver gives a message to all who listen on this node, and returns how often.
+// deliver sends a message to this node's subscribers, and returns the number of deliveries.
 func (s *Server) deliver(sharded bool, channel, text []byte) (receivers int) {
 	kind, word := pubsub.Channel, "message"
 	if sharded {
@@ -297,7 +299,7 @@ type subscription struct {
 	name string
 }
 
-// sendTo sends a message to all who have a subscription, and returns how many they are.
+// sendTo sends a message to the clients that have the given subscription, and returns their number.
 func (s *Server) sendTo(to subscription, write func(w *resp.Writer)) (receivers int) {
 	listeners := s.hub.Listeners(to.kind, []byte(to.name))
 	if len(listeners) == 0 {
@@ -317,7 +319,7 @@ func (c *Conn) hasSubscription(to *subscription) bool {
 	return !c.shared.has(flagUnsubscribed) || c.srv.hub.Has(c, to.kind, to.name)
 }
 
-// writeMessage writes a message. first is what stands before it: what it is, and the pattern.
+// writeMessage writes a published message. first holds its type and, for pmessage, the pattern.
 func writeMessage(w *resp.Writer, channel, text []byte, first ...string) {
 	w.Push(len(first) + 2)
 	for _, word := range first {
@@ -327,8 +329,8 @@ func writeMessage(w *resp.Writer, channel, text []byte, first ...string) {
 	w.Bulk(text)
 }
 
-// passListening lets a client that listens send only what belongs to that, unless it speaks RESP3:
-// in RESP2 it could not tell replies from messages.
+// passListening restricts a subscribed RESP2 client to the commands of subscriber mode, because it
+// could not tell other replies from messages.
 func passListening(c *Conn, q *call) string {
 	if !c.shared.has(flagPubSub) || c.session.proto == 3 ||
 		q.front != nil && q.front.listening {

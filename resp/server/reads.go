@@ -29,8 +29,8 @@ type Peeker interface {
 
 // Proof reports whether this node still leads, for reads that have run already.
 type Proof interface {
-	// Holds reports whether this node led in the term when the call began, and nobody else can have
-	// led since it did.
+	// Holds reports whether this node led in the term when the call began, and no other node can
+	// have led since it did.
 	Holds(term uint64) bool
 }
 
@@ -43,17 +43,17 @@ const minPrefetched = 3
 // reads are the direct reads of a connection, and those of them that wait for a proof.
 type reads struct {
 	c   *Conn
-	one fsm.Op // the read at hand
+	one fsm.Op // the current read
 
 	proof  Proof
 	term   uint64
-	now    int64 // when the first of those that wait was read, for all
+	now    int64 // the time of the first peeked read in ms, used for all of them
 	peeked []peeked
 
-	asked Asked // for what the client has sent until now
+	asked Asked // the read index that covers the input received so far
 
 	ahead      [][]byte // scratch memory of prefetch
-	prefetched int      // reads to come that it has told of
+	prefetched int      // upcoming reads that prefetch has already covered
 }
 
 // peeked is a read and where its answer stands in the output.
@@ -81,8 +81,8 @@ func (r *reads) run(replica bool) {
 	c.countFailure(mark)
 }
 
-// prefetch tells the shard of the keys of the next requests in the read buffer, since those behind
-// a read are mostly reads too. It is a guess: one that is wrong costs only time.
+// prefetch tells the shard of the keys of the next requests in the read buffer, since requests
+// after a read are mostly reads too. It is a guess: one that is wrong costs only time.
 func (r *reads) prefetch() {
 	c := r.c
 	if r.prefetched > 0 {
@@ -102,8 +102,8 @@ func (r *reads) prefetch() {
 	clear(keys)
 }
 
-// runIfAny answers a command that could wait for a key and only reads, if there is something for
-// it. Then it need not go through the log.
+// runIfAny tries a blocking read-only command as a plain read, which avoids the log. If the reply
+// is null it discards the reply and returns false.
 func (r *reads) runIfAny(op fsm.Op) (answered bool) {
 	c := r.c
 	mark := c.out.Len()
@@ -143,7 +143,7 @@ func (r *reads) peek() bool {
 	return true
 }
 
-// glance answers r.one as a replica that need not ask its master, or has for this pipeline.
+// glance answers r.one on a replica, if no read index is needed or this pipeline already has one.
 func (r *reads) glance() bool {
 	return r.c.srv.peeker != nil && r.c.srv.peeker.Glance(&r.one, r.c.out, r.asked)
 }
@@ -160,15 +160,15 @@ func (r *reads) prove() {
 	r.peeked, r.proof = r.peeked[:0], nil
 }
 
-// runAgain replaces the answers of peeks by those of proper reads. What stands between them stays.
+// runAgain repeats the peeked reads, each with its own proof, and replaces their replies in place.
 func (r *reads) runAgain(all []peeked) {
 	r.c.pipeline.rewrite(len(all),
 		func(i int) (from, to int) { return all[i].from, all[i].to },
 		func(i int) { r.runOrFail(&all[i].op) })
 }
 
-// runOrFail appends the answer to a read, or the error why there is none, whatever waits in the
-// pipeline.
+// runOrFail runs a read and appends its reply or error directly to the output, even if a request is
+// pending.
 func (r *reads) runOrFail(op *fsm.Op) {
 	if text := r.runProved(op, false); text != "" {
 		r.c.srv.history.Failed(text)

@@ -98,8 +98,8 @@ func role(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 	r.Write(w)
 }
 
-// wait answers how many replicas hold all that was written before. What a client was told is
-// written is on a majority already; WAIT is for those who want it on more nodes.
+// wait answers how many replicas hold all that was written before. An acknowledged write is already
+// on a majority; WAIT is for clients that want it on more nodes.
 func wait(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	if !s.cluster.Master() {
 		w.Error(errWaitReplica)
@@ -199,9 +199,9 @@ func parseWait(args [][]byte) (n int64, limit time.Duration, text string) {
 // the file, since nodes replicate over the cluster bus. A redis-server that wants to be a replica
 // begins with PSYNC; that ends the connection, or it would fetch all data each second.
 //
-// Each file keeps the data of its moment in memory until it is sent, and takes as much work as all
-// keys are. So there are only some at a time, the other clients wait, and what makes them takes a
-// processor for each piece.
+// Each transfer keeps a frozen state in memory until it is sent, and its work is proportional to
+// the data. So at most maxSyncs run at once, further clients wait, and encoding takes a processor
+// for each piece.
 
 const (
 	errNoReplication = "ERR redis-server cannot be a replica of this node"
@@ -209,7 +209,7 @@ const (
 
 	maxSyncs         = 8 // files that are sent at once
 	syncPieceBytes   = 256 << 10
-	syncTimeout      = 60 * time.Second // how long the client may take nothing, as repl-timeout
+	syncTimeout      = 60 * time.Second // how long the client may stall, like repl-timeout
 	syncEndMarkBytes = 40
 )
 
@@ -239,7 +239,7 @@ func refuseReplica(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	c.closing = true
 }
 
-// replicaOptions is REPLCONF. Only what the file shall hold has an effect.
+// replicaOptions is REPLCONF. Only rdb-filter-only has an effect.
 func replicaOptions(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	if len(args)%2 == 0 {
 		w.Error(resp.ErrSyntax)
@@ -260,10 +260,10 @@ func replicaOptions(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-// permits bound how many clients have something large done at once.
+// permits is a semaphore that bounds concurrent SYNC or MIGRATE commands.
 type permits chan struct{}
 
-// take waits for one, and reports whether it has come before ctx ended.
+// take waits for a permit, and reports whether it got one before ctx ended.
 func (p permits) take(ctx context.Context) bool {
 	select {
 	case p <- struct{}{}:
@@ -301,7 +301,7 @@ func (s *Server) writeFile(c *Conn, node DataWriter, w io.Writer) error {
 	return adder.Close()
 }
 
-// sendData is SYNC. How long the file gets is known only at its end, which a mark shows.
+// sendData is SYNC. The file's length is not known in advance, so an EOF mark ends it.
 func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	node, ok := s.admin.(DataWriter)
 	if !ok {
@@ -334,12 +334,12 @@ func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	}
 }
 
-// stream sends what is written to it, no faster than the client takes it. Whoever writes to it has
-// a processor from one piece to the next.
+// stream sends what is written to it, no faster than the client takes it. The writing goroutine
+// holds a processor between calls of Write.
 type stream struct {
 	c        *Conn
 	head     string // to be sent first
-	computes bool   // it has a processor
+	computes bool   // a processor of Server.computing is held
 }
 
 func (s *stream) freeProcessor() {
@@ -359,7 +359,7 @@ func (s *stream) Write(b []byte) (int, error) {
 		return 0, err
 	}
 	s.c.box.finish(s.c.Context(), syncTimeout)
-	if s.c.box.stalled() { // messages that wait are no reason to break off
+	if s.c.box.stalled() { // pending messages alone do not count as a stall
 		return 0, errOutputLimit
 	}
 	return len(b), nil

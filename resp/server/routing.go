@@ -21,7 +21,7 @@ import (
 // asker is what routing needs to know of a client.
 type asker struct {
 	readonly bool // it has sent READONLY
-	tls      bool // it speaks TLS, and is sent to ports where others do
+	tls      bool // it uses TLS, so redirections name TLS ports
 }
 
 func (c *Conn) asker() asker { return asker{readonly: c.session.readonly, tls: c.tls != nil} }
@@ -37,13 +37,13 @@ type routeQuery struct {
 	leaderOnly bool // not to be served by a replica, though it is no write
 }
 
-// location is who serves a command.
+// location says where a command is served.
 type location uint8
 
 const (
 	elsewhere location = iota
 	atLeader           // this node, which leads the group
-	atReplica          // this node, although it does not
+	atReplica          // this node, as a replica
 )
 
 // leadership is who leads this node's own group.
@@ -56,7 +56,7 @@ type leadership interface {
 type routes struct {
 	m        *slotmap.Map
 	self     slotmap.NodeID
-	group    slotmap.GroupID // self's; "" none
+	group    slotmap.GroupID // this node's group; "" none
 	complete bool            // every slot has an owner
 	owned    slotBits        // the slots of group that stay with it
 	moving   slotBits        // those that are being handed over from or to group
@@ -135,7 +135,7 @@ func (v *routes) route(
 		}
 	}
 	if v.moving.has(q.slot) && own.Leading() {
-		return elsewhere, resp.ErrTryAgain // soon it is certain where the client has to go
+		return elsewhere, resp.ErrTryAgain // the owner is known once the hand-over ends
 	}
 	if owner != v.group {
 		return v.routeAway(q, owner, own, cfg)

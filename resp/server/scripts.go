@@ -18,8 +18,7 @@ import (
 // How scripts and functions are prepared for the state machine, which runs them. Package scripts
 // has what is kept of them.
 
-// scriptSpecs are a command of the state machine that runs scripts or functions, and the one that
-// only lets them read.
+// scriptSpecs are the state machine's EVAL or FCALL, and its read-only variant.
 type scriptSpecs struct{ run, read *command.Spec }
 
 func (p *scriptSpecs) add(s *command.Spec) {
@@ -30,7 +29,8 @@ func (p *scriptSpecs) add(s *command.Spec) {
 	}
 }
 
-// ownScripts are all such commands, and MEMORY, of which the frontend runs most subcommands.
+// ownScripts are the state machine's script commands, and MEMORY, of which the frontend runs most
+// subcommands.
 type ownScripts struct {
 	eval, fcall scriptSpecs
 	memory      *command.Spec
@@ -38,7 +38,7 @@ type ownScripts struct {
 
 var errNoScripts = errors.New("EVAL, FCALL and their _RO are missing")
 
-// findScripts picks them from the state machine's commands, by what these declare.
+// findScripts picks the ownScripts from the state machine's commands by their Program and flags.
 func findScripts(data []*command.Spec) (own ownScripts, err error) {
 	for _, s := range data {
 		switch {
@@ -117,14 +117,14 @@ func fcallCommands(own scriptSpecs) []front {
 	}
 }
 
-// scriptCalls returns what is told of each command that one script calls: it is counted, and shown
-// to those who listen.
+// scriptCalls returns the callback for the commands that one script calls. It counts each command
+// and shows it to the monitors.
 func (s *Server) scriptCalls() func(fsm.Called) {
 	var last, known *command.Spec
 	var count measure.Latest
 	return func(c fsm.Called) {
 		if last != c.Spec {
-			last, known = c.Spec, s.table.Find([]byte(c.Spec.Name)) // as clients know it
+			last, known = c.Spec, s.table.Find([]byte(c.Spec.Name)) // the frontend's spec
 		}
 		s.stats.Commands.Add(1)
 		if known != nil {
@@ -162,7 +162,7 @@ func (e compiler) Load(code []byte) (slotmap.Library, error) {
 	return e.Engine.Load(code)
 }
 
-// shebang is what a script begins with that says something of itself.
+// shebang begins a script that declares flags.
 const shebang = "#!"
 
 func readsEval(c *Conn, args [][]byte) bool {
@@ -195,8 +195,8 @@ func (q *call) become(own scriptSpecs) (problem string) {
 	return q.spec.Check(q.args, &command.Args{})
 }
 
-// prepareEval keeps the script for EVALSHA. One that does not compile is let through: its error is
-// the state machine's to answer.
+// prepareEval caches the script for EVALSHA. A script that does not compile is passed on, and the
+// state machine reports the error.
 func prepareEval(own scriptSpecs) func(*Conn, *call) string {
 	return func(c *Conn, q *call) string {
 		problem := q.become(own)
@@ -250,7 +250,7 @@ func (s *Server) running() (r scripts.Running) {
 	return r
 }
 
-// busyText is what others are told while a script runs for too long.
+// busyText returns the BUSY error for the running script or function.
 func (s *Server) busyText() string {
 	running := s.running()
 	return running.BusyText()
@@ -274,8 +274,8 @@ func prepareFcall(own scriptSpecs) func(*Conn, *call) string {
 	}
 }
 
-// awaitFunction reports whether there is a function of this name, or soon is. A node that is alone
-// has the newest map.
+// awaitFunction reports whether the function exists, waiting briefly for a newer map if needed. A
+// single node always has the newest map and does not wait.
 func awaitFunction(c *Conn, name string) bool {
 	m := c.srv.topology.Map()
 	if found := scripts.Find(m, name) != nil; found || len(m.Nodes()) < 2 {
@@ -300,9 +300,9 @@ func readsFcall(c *Conn, args [][]byte) bool {
 	return f != nil && slices.Contains(f.Flags, "no-writes")
 }
 
-// refuseScriptWrites answers READONLY, as Redis does, where a script on a replica was to write. It
-// runs there as one that only reads, and has the error of these; but this one tells client
-// libraries to look for the master. The reply begins at mark.
+// refuseScriptWrites rewrites the reply at mark if a script on a replica tried to write. The script
+// ran read-only and got the error of EVAL_RO. Redis answers READONLY, which makes client libraries
+// look for the master.
 func refuseScriptWrites(w *resp.Writer, mark int) {
 	reply := string(w.Bytes()[mark:])
 	switch {

@@ -14,7 +14,7 @@
 //
 // The way of a command: conn.go reads and parses, dispatch.go passes it through the checks and
 // chooses who runs it, routing.go says whether it runs on this node, pipeline.go gathers writes and
-// what stands behind them into one request, reads.go answers what is only read. output.go tells how
+// the commands after them into one request, reads.go answers what is only read. output.go tells how
 // replies and all else get to the client, waiting.go what becomes of commands that wait.
 package server
 
@@ -77,7 +77,7 @@ type Server struct {
 	cfg      *config.Live
 	topology Topology
 	shard    Shard
-	peeker   Peeker    // the shard, if it is one
+	peeker   Peeker    // shard, if it implements the interface
 	prepares Preparer  // likewise
 	submits  Submitter // likewise
 	loop     *loop     // serves connections that need no goroutine
@@ -98,8 +98,8 @@ type Server struct {
 	pause        pause
 	computing    processors.Long  // for commands that compute
 	compiling    processors.Long  // for scripts
-	publishing   processors.Long  // for messages to many
-	rounds       processors.Short // for those of connections that have a goroutine (loop.go)
+	publishing   processors.Long  // for messages with many subscribers
+	rounds       processors.Short // for connections with their own goroutine (loop.go)
 	handshakes   *processors.Long // for TLS (tls.go)
 	syncs        permits          // for files of SYNC (replication.go)
 	migrations   permits          // for MIGRATE to other servers
@@ -113,9 +113,9 @@ type Server struct {
 	notified    atomic.Pointer[notified]
 	tracked     tracking.Table         // what clients have cached (tracking.go)
 	trackers    atomic.Int64           // clients that track
-	updating    sync.Mutex             // one goroutine at a time tells events what is wanted
+	updating    sync.Mutex             // serializes updateWanted
 	masters     sharedWait             // for the group to have a master that is known
-	settling    sharedWait             // for its keys: see awaitKeys
+	settling    sharedWait             // for hand-overs to finish: see awaitKeys
 	seen        atomic.Pointer[routes] // of the newest map
 
 	accounts     accounts // users.go
@@ -133,11 +133,11 @@ type Server struct {
 	crossSlots func() bool // see Deps
 
 	// See isDue.
-	strangers atomic.Int64 // when the log last had a line about one
+	strangers atomic.Int64 // when an unauthenticated client was last logged
 	purged    atomic.Int64 // when MEMORY PURGE last did something
 
 	clientMemory atomic.Int64 // bytes that all clients hold (client_list.go)
-	evicting     sync.Mutex   // one goroutine at a time chooses whom to close
+	evicting     sync.Mutex   // held by the goroutine that runs evict
 }
 
 // New makes a Server. It serves nobody until Serve is called.
@@ -191,8 +191,8 @@ func New(d Deps) (*Server, error) {
 	return s, nil
 }
 
-// configChanged makes a new timeout count for clients that are idle now, gives up keys beyond a new
-// limit, and lets the state machine know which events are wanted, and HOTKEYS its directives.
+// configChanged applies changes of the idle time-out, the size of the tracking table,
+// notify-keyspace-events and the HOTKEYS directives.
 func (s *Server) configChanged(before, now *config.Config) {
 	if before.Network.IdleTimeout != now.Network.IdleTimeout {
 		s.clients.wake()
@@ -209,9 +209,8 @@ func (s *Server) configChanged(before, now *config.Config) {
 	}
 }
 
-// buildTable gathers the commands of the frontend, and those of the state machine that the frontend
-// has none of the same name for: TIME, which scripts may call, and EVAL and EVAL_RO, which the
-// frontend prepares.
+// buildTable merges the commands of the frontend and of the state machine. Where both have a name,
+// such as EVAL, the frontend's command wins.
 func (s *Server) buildTable(data []*command.Spec) error {
 	scripts, err := findScripts(data)
 	if err != nil {

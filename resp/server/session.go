@@ -17,15 +17,15 @@ import (
 // owns it.
 type session struct {
 	authenticated bool
-	user          *acl.User   // who the client is; nil: somebody who is gone
-	known         *knownUsers // among whom user was found
+	user          *acl.User   // nil: the user was deleted
+	known         *knownUsers // the version of the users that user comes from
 	free          bool        // user may do everything
 	readonly      bool        // READONLY: reads may be served by this node as a replica
 	caching       bool        // CLIENT CACHING: the next command is an exception to OPTIN or OPTOUT
 	asking        bool        // ASKING: the gate decides on the next command, and not the map
 	proto         int         // of the replies, 2 or 3
 	database      uint32
-	noTouch       bool // CLIENT NO-TOUCH: reads are no use of their keys
+	noTouch       bool // CLIENT NO-TOUCH: reads do not count as key accesses
 
 	// What REPLCONF rdb-filter-only leaves out of the file that SYNC sends.
 	noKeys, noFunctions bool
@@ -86,7 +86,7 @@ func connectionCommands() []front {
 	}
 }
 
-// ping answers as a message to a client that gets only those: one that listens, in RESP2.
+// ping is PING. A subscribed RESP2 client gets the reply in the form of a message.
 func ping(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	if len(args) > 2 || c.session.proto == 3 || !c.shared.has(flagPubSub) {
 		command.Ping(args, w)
@@ -99,7 +99,7 @@ func ping(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 
 func echo(_ *Server, _ *Conn, args [][]byte, w *resp.Writer) { w.Bulk(args[1]) }
 
-// selectDB acts while the pipeline is being read: the commands behind it run in the new database.
+// selectDB acts while the pipeline is being read: the commands after it run in the new database.
 func selectDB(c *Conn, q *call) {
 	n, text := c.srv.parseSelect(q.args)
 	if text != "" {
@@ -110,8 +110,8 @@ func selectDB(c *Conn, q *call) {
 	c.pipeline.answer((*resp.Writer).OK)
 }
 
-// selectInExec is SELECT inside a transaction, where the commands behind it know it already: see
-// transaction.ops. What is left is the connection's own database, if the transaction has run.
+// selectInExec is SELECT inside a transaction. transaction.ops has already applied it to the later
+// queued commands; this sets the connection's database once the transaction has run.
 func selectInExec(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	n, text := s.parseSelect(args)
 	if text != "" {
@@ -151,7 +151,7 @@ func reset(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	c.replies.turnOn(c.out)
 	c.stopMonitor()
 	c.track(nil)
-	c.takeMessages() // what was meant for the client as it was comes before the reply
+	c.takeMessages() // messages from before the reset precede its reply
 	c.shared.setFlag(flagUnsubscribed, true)
 	s.hub.Leave(c)
 	c.countSubscriptions()
@@ -178,7 +178,7 @@ func readwrite(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 
 func asking(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	c.session.asking = true
-	c.call.asking = false // what dispatch clears afterwards is an ASKING before this one
+	c.call.asking = false // so that dispatch does not clear the flag after two ASKINGs in a row
 	w.OK()
 }
 
@@ -310,13 +310,13 @@ func hello(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	s.describe(c, w)
 }
 
-// helloSecret reports whether the i-th argument is a name or password behind AUTH.
+// helloSecret reports whether the i-th argument is a name or password after AUTH.
 func helloSecret(args [][]byte, i int) bool {
 	return i > 1 && command.EqualFold(args[i-1], "AUTH") ||
 		i > 2 && command.EqualFold(args[i-2], "AUTH")
 }
 
-// helloProto returns the version that is asked for; 0: as it is.
+// helloProto returns the version that is asked for; 0 if none is given.
 func helloProto(args [][]byte) (proto int, text string) {
 	if len(args) < 2 {
 		return 0, ""

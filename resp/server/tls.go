@@ -16,10 +16,10 @@ type encryption struct {
 	tls      *tls.Conn
 	sealed   *resp.Writer // not yet sent
 	begun    bool         // the handshake is over. Read cannot call inHandshake: TLS holds a lock
-	computes bool         // it has a processor of Server.handshakes
+	computes bool         // a processor of Server.handshakes is held
 }
 
-// encrypt puts TLS between the client and the connection, which has not begun.
+// encrypt wraps the connection in TLS. It must be called before the connection is served.
 func (c *Conn) encrypt(cfg *tls.Config) {
 	e := &encryption{Conn: c.nc, owner: c, sealed: &resp.Writer{}}
 	e.tls = tls.Server(e, cfg)
@@ -45,12 +45,12 @@ func (e *encryption) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Read is called by TLS. What it has written before, its part of the handshake, must go first.
+// Read is called by TLS. It first sends any pending TLS output, such as handshake messages.
 //
-// Anybody may begin a handshake, and it takes a thousand times as long as a command. So it needs
-// one of a few processors, from one read to the next; the others are left to everything else. It
-// also needs one of those that all connections share: a crowd that connects makes the others wait a
-// little, and does not come on top of what they make the node compute.
+// A handshake needs no authentication and costs a thousand times as much as a command. So between
+// two reads it holds a processor of Server.handshakes, which has only half of them. It also holds
+// one of Server.rounds, so that a burst of new connections shares CPU time with the existing ones
+// instead of adding to their load.
 func (e *encryption) Read(b []byte) (int, error) {
 	e.endHandshake()
 	if e.sealed.Len() > 0 {
@@ -81,7 +81,8 @@ func (e *encryption) endHandshake() {
 	}
 }
 
-// SetWriteDeadline is called by TLS, too, when it ends: what waits then must still get through.
+// SetWriteDeadline does nothing. TLS sets a deadline when it closes, which would cut off pending
+// output.
 func (*encryption) SetWriteDeadline(time.Time) error { return nil }
 
 // end tells the client that nothing more comes, or what was wrong with its handshake. err is why

@@ -17,25 +17,25 @@ import (
 //
 // Server.tracked remembers which clients have read which keys. A change of a key removes it and
 // sends its clients an invalidation; with BCAST clients hear of all keys with a prefix, and nothing
-// is remembered. For each value that a client has got there is an invalidation behind it, if the
-// value changes:
+// is remembered. If a value that a client has read changes, an invalidation always follows the
+// value:
 //
-//  1. The key is remembered before it is read (Conn.trackReads), and the state machine tells of a
-//     change when it has been made (fsm.Listener). So whatever changes behind the read finds the
-//     key there. A read behind writes of its own client, in one entry, is told among the changes,
-//     and remembered in their order.
-//  2. A change may also come between the two: then the client gets the new value, and nobody
-//     remembers that. But the invalidation goes through the outbox, from which nothing is taken
-//     before the replies of the present round have been written (output.go). It comes behind the
-//     value, and the client drops that: once too often, never once too rarely.
-//  3. With REDIRECT another connection gets it, perhaps before the value. Clients that use it have
-//     to note that they are reading before they ask, as with Redis.
+//  1. The key is tracked before it is read (Conn.trackReads), and the state machine reports a
+//     change after making it (fsm.Listener). So any change after the read finds the key tracked. A
+//     read that follows its client's writes in one entry is reported among the changes, and tracked
+//     in that order.
+//  2. A change may also come between tracking and reading: then the client gets the new value, and
+//     the key is no longer tracked. But the invalidation goes through the outbox, which is not
+//     emptied before the replies of the current round are written (output.go). It arrives after the
+//     value, so the client drops the value: needlessly, but safely.
+//  3. With REDIRECT another connection gets the invalidation, perhaps before the value. Clients
+//     that use it have to note that they are reading before they ask, as with Redis.
 //
-// Some changes have no event of their own (fsm.Listener.KeysReplaced): after FLUSHALL, a snapshot
-// that took the state's place, or another group, clients are told to drop everything; if a slot is
-// released, whatever they know of it. So a client hears of all changes that this node hears of. A
-// master that leads no longer may hear of them late, so its clients are told to drop everything
-// too, and go to the next one.
+// Some changes have no key events (fsm.Listener.KeysReplaced). After FLUSHALL, an installed
+// snapshot, or a move to another group, clients are told to drop everything; after a slot is
+// released, the keys of that slot. So a client learns of every change that this node sees. A
+// deposed master may see changes late, so its clients are also told to drop everything, and read
+// from the new master.
 
 const (
 	errCaching = "ERR CLIENT CACHING can be called only when the client is in tracking mode with " +
@@ -55,22 +55,21 @@ const (
 		"must not overlap."
 )
 
-// invalidateChannel is where clients get invalidations that speak RESP2.
+// invalidateChannel is the channel on which RESP2 clients get invalidations.
 const invalidateChannel = "__redis__:invalidate"
 
 // trackingMode is what CLIENT TRACKING ON has asked for. It never changes.
 type trackingMode struct {
 	bcast, optin, optout, noloop bool
 
-	bytes    int      // that the prefixes take, about
+	bytes    int      // approximate memory of the prefixes
 	redirect int64    // the client that gets the invalidations, 0: this one
 	prefixes []string // with bcast; sorted
 }
 
-// trackReads sees to it that the keys which an op is going to read for the client are remembered.
-// Those of a script are its declared ones, if it reads anything at all. Behind writes of the same
-// entry the state machine says when it reads: what the client has changed itself before is not
-// news.
+// trackReads arranges for the keys that op reads to be tracked. For a script these are its declared
+// keys, if it reads anything. If writes may precede op in its entry (others), tracking is deferred
+// to op.Reads, so that the client's own earlier writes do not invalidate the read.
 func (c *Conn) trackReads(op *fsm.Op, others bool) {
 	m := c.shared.tracking.Load()
 	switch spec, args := op.Spec, op.Args; {
@@ -95,7 +94,7 @@ func (c *Conn) trackKeys(spec *command.Spec, args [][]byte) {
 	}
 }
 
-// invalidateForgotten invalidates keys that are remembered no longer.
+// invalidateForgotten invalidates keys that were removed from the tracking table.
 func (s *Server) invalidateForgotten(forgotten []tracking.Forgotten) {
 	for _, f := range forgotten {
 		s.invalidate([]string{f.Key}, f.Clients)
@@ -114,7 +113,7 @@ func (s *Server) invalidateChanged(events []fsm.KeyEvent) {
 		if e.Event == command.EventNew || e.Event == command.EventKeyMiss {
 			continue
 		}
-		own := int64(0) // who does not want to hear of it
+		own := int64(0) // the writer, if it has set NOLOOP
 		if m := s.trackingOf(e.Client); m != nil && m.noloop && !m.bcast {
 			own = e.Client
 		}
@@ -168,13 +167,13 @@ func (s *Server) invalidateSlots(first, last uint16) {
 	s.dropAll(func(m *trackingMode) bool { return m.bcast })
 }
 
-// invalidateEverything invalidates everything.
+// invalidateEverything tells all tracking clients to drop their caches.
 func (s *Server) invalidateEverything() {
-	s.tracked.Clear() // first: what is remembered from now on is read from now on
+	s.tracked.Clear() // first, so that keys read after the invalidation stay tracked
 	s.dropAll(func(*trackingMode) bool { return true })
 }
 
-// dropAll tells clients in some modes to drop all keys that they know.
+// dropAll tells the clients whose mode satisfies fits to drop their caches.
 func (s *Server) dropAll(fits func(m *trackingMode) bool) {
 	var clients []int64
 	for _, c := range s.allClients() {
@@ -198,7 +197,7 @@ func (s *Server) invalidate(keys []string, clients []int64) {
 	})
 }
 
-// sendInvalidations tells clients to drop what.
+// sendInvalidations sends an invalidation to clients. The function what writes its list of keys.
 func (s *Server) sendInvalidations(clients []int64, what func(w *resp.Writer)) {
 	inBand := newMessage(func(w *resp.Writer) {
 		w.Push(2)
@@ -218,8 +217,8 @@ func (s *Server) sendInvalidations(clients []int64, what func(w *resp.Writer)) {
 	}
 }
 
-// sendInvalidation sends it to a client, or to the one that it has redirected to: in RESP2 only
-// that one can get it, if it listens to channels.
+// sendInvalidation sends an invalidation to a client or to its REDIRECT target. In RESP2 only a
+// target that is subscribed can receive it.
 func (s *Server) sendInvalidation(id int64, inBand, published *message) {
 	c := s.client(id)
 	if c == nil {
@@ -277,7 +276,7 @@ func (c *Conn) track(m *trackingMode) {
 	}
 }
 
-// weight is what the mode holds of memory.
+// weight returns the mode's approximate memory in bytes.
 func (m *trackingMode) weight() int {
 	if m == nil {
 		return 0
@@ -347,8 +346,8 @@ func (m *trackingMode) redirectTo(s *Server, id []byte) (text string) {
 	return ""
 }
 
-// follow checks whether the client may go on in this mode, and adds the prefixes that it has
-// already. before is nil if it does not track yet.
+// follow validates m and the switch to it from before, and merges in the existing prefixes. before
+// is nil if the client does not track yet.
 func (m *trackingMode) follow(before *trackingMode) (text string) {
 	switch {
 	case len(m.prefixes) > maxNames:
@@ -385,12 +384,12 @@ func (m *trackingMode) follow(before *trackingMode) (text string) {
 	return ""
 }
 
-// prefixBytes is what a prefix takes besides its text, about.
+// prefixBytes is the approximate memory overhead of a prefix.
 const prefixBytes = 300
 
-// overlap looks for two prefixes that fit the same keys. As Redis does, it names the first given
-// one that overlaps, and with it a known one if there is any. Known ones may overlap each other:
-// BCAST without PREFIX adds the empty one, whatever is there.
+// overlap returns an error if a given prefix overlaps another prefix. Like Redis, it names the
+// first such prefix, paired with a known one if possible. Known prefixes may overlap each other:
+// BCAST without PREFIX adds the empty prefix unchecked.
 func overlap(given, known []string) (text string) {
 	overlapping := overlappingPrefixes(slices.Concat(given, known))
 	at := slices.IndexFunc(given, func(prefix string) bool { return overlapping[prefix] })
@@ -408,8 +407,8 @@ func overlap(given, known []string) (text string) {
 		later[slices.IndexFunc(later, overlaps)])
 }
 
-// overlappingPrefixes returns those that overlap another one. It sorts all: then the prefixes that
-// begin with another one stand right behind that.
+// overlappingPrefixes returns the prefixes that overlap another. It sorts all in place, so that
+// each prefix is directly followed by its extensions.
 func overlappingPrefixes(all []string) map[string]bool {
 	slices.Sort(all)
 	overlapping := map[string]bool{}
@@ -447,7 +446,7 @@ func clientGetRedir(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	w.Int(c.shared.redirection())
 }
 
-// redirection is the client that gets the invalidations, 0: this one, -1: there are none.
+// redirection is the client that gets the invalidations, 0: this one, -1: tracking is off.
 func (s *shared) redirection() int64 {
 	if m := s.tracking.Load(); m != nil {
 		return m.redirect

@@ -20,10 +20,10 @@ import (
 
 // Users.
 //
-// The users of ACL are the whole cluster's: they stand in its map, with passwords only as SHA-256.
-// What each may do is worked out from there by every node for itself (package acl).
+// ACL users are cluster-wide: they are stored in the map, with passwords only as SHA-256. Each node
+// derives their permissions from the stored rules (package acl).
 //
-//   - Until somebody changes users with ACL SETUSER, ACL DELUSER or ACL LOAD the map has none, and
+//   - Until a client changes users with ACL SETUSER, ACL DELUSER or ACL LOAD the map has none, and
 //     each node has those of its own configuration, as in Redis: the lines "user ..." or the
 //     aclfile, and the default user with requirepass as its password.
 //   - The first such change puts the users of the node where it is made into the map. From then on
@@ -40,13 +40,13 @@ import (
 // gone, or who may no longer use a channel that it has subscribed to, is closed: by the next
 // command, or by watchUsers.
 
-// accounts are what a node keeps for them.
+// accounts is a node's ACL state.
 type accounts struct {
-	commands      *acl.Commands // that rules may name
+	commands      *acl.Commands // the commands that rules may name
 	known         atomic.Pointer[knownUsers]
-	renewing      sync.Mutex  // held while others wait for what one works out
+	renewing      sync.Mutex  // serializes renewUsers
 	configured    []*acl.User // of the configuration's lines, the aclfile, or keepUsers
-	firstPassword string      // requirepass when these were read or changed
+	firstPassword string      // requirepass when configured was last set
 	log           acl.Log
 }
 
@@ -62,7 +62,7 @@ type userList struct {
 	stored      []*slotmap.User // what it was made from, if the map has users
 	all         []*acl.User     // sorted by name
 	named       map[string]*acl.User
-	defaultUser *acl.User // who clients are before they say a name, and who is meant by "default"
+	defaultUser *acl.User // the user of new connections, and of AUTH default
 }
 
 const (
@@ -91,8 +91,8 @@ func (s *Server) TrustsAnybody() bool {
 	return u.Open() && why == acl.Allowed
 }
 
-// renewUsers makes the present users, from the last ones as far as it can. After a change all
-// connections come here at once: one of them works out what users with many rules may do.
+// renewUsers rebuilds the users for the current map and configuration, reusing unchanged ones.
+// After a change all connections call it at once; the lock lets only one of them parse the rules.
 func (s *Server) renewUsers() *knownUsers {
 	s.accounts.renewing.Lock()
 	defer s.accounts.renewing.Unlock()
@@ -131,7 +131,7 @@ func newUserList(all []*acl.User) *userList {
 	return l
 }
 
-// storedUsers are those of the map. Who has not changed is taken over.
+// storedUsers parses the users of the map. Unchanged users are reused from before.
 func (s *Server) storedUsers(before *knownUsers, stored []*slotmap.User) *userList {
 	made := map[*slotmap.User]*acl.User{}
 	if before != nil {
@@ -151,8 +151,8 @@ func (s *Server) storedUsers(before *knownUsers, stored []*slotmap.User) *userLi
 	return l
 }
 
-// keepUsers makes the users of the cluster that this node has left its own. Its configuration may
-// have no password at all, and would let everybody in.
+// keepUsers keeps the cluster's users as local users after this node has left the cluster. The
+// node's configuration may have no password, and would admit any client.
 func (s *Server) keepUsers(last *knownUsers) {
 	s.accounts.configured, s.accounts.firstPassword = nil, last.config.Security.RequirePass
 	for _, u := range last.all {
@@ -172,7 +172,7 @@ func (s *Server) ownUsers(cfg *config.Config) []*acl.User {
 		all = append(all, acl.NewDefault(s.accounts.commands, password))
 	case password != s.accounts.firstPassword:
 		all[i] = all[i].WithPassword(password)
-		// For good: the first requirepass must not bring back what a line has said, such as nopass.
+		// Store the change: going back to the first requirepass must not restore, say, nopass.
 		s.accounts.configured, s.accounts.firstPassword = slices.Clone(all), password
 	}
 	return all
@@ -213,7 +213,7 @@ func (s *Server) loadUsers() (err error) {
 	return nil
 }
 
-// warnOfUsers says in the log that the users of the configuration do not count.
+// warnOfUsers logs a warning if the cluster's users override those of the configuration.
 func (s *Server) warnOfUsers() {
 	known, password := s.users(), []byte(s.accounts.firstPassword)
 	if len(known.stored) == 0 || known.config.Security.Rescue {
@@ -243,14 +243,14 @@ func (s *Server) readUserFile() (content []byte, problem string) {
 // allChannels reports whether new users may use all channels (acl-pubsub-default).
 func (s *Server) allChannels() bool { return s.cfg.Load().Security.PubSubDefault == "allchannels" }
 
-// userChange is what becomes of users; text is an error instead.
+// userChange lists users to set and to delete, or holds an error reply in text.
 type userChange struct {
 	set  []*acl.User
 	gone []string
 	text string
 }
 
-// changeUsers changes the users of the cluster. decide may be called again, if somebody else has
+// changeUsers changes the users of the cluster. decide may be called again, if another client has
 // changed them meanwhile. A client that deletes itself gets its reply before the connection closes.
 func (s *Server) changeUsers(
 	c *Conn, decide func(now *knownUsers) userChange,
@@ -259,7 +259,7 @@ func (s *Server) changeUsers(
 	if !ok {
 		return errNotPossible
 	}
-	c.shared.user.Store(nil) // closeGone leaves it alone
+	c.shared.user.Store(nil) // so that closeGone skips this connection
 	defer func() {
 		if u := c.user(); u == nil || !s.mayListen(c, u) {
 			c.shared.user.Store(nil)
@@ -276,7 +276,7 @@ func (s *Server) changeUsers(
 		switch {
 		case change.text != "":
 			return change.text
-		case none && !caughtUp: // by a map that may be behind
+		case none && !caughtUp: // the local map may be stale
 			if err := s.catchUp(c.ctx); err != nil {
 				return resp.ErrorText(err)
 			}
@@ -297,8 +297,8 @@ func (s *Server) changeUsers(
 	}
 }
 
-// mayDiffer reports whether other nodes may have other users, and could be given these. Then a
-// command that changes nothing here still has something to do.
+// mayDiffer reports whether the nodes still use their own configured users although the map could
+// store them. Then a command that changes nothing locally must still write the users to the map.
 func (k *knownUsers) mayDiffer() bool {
 	return len(k.stored) == 0 && len(k.m.Nodes()) > 1 && k.m.Allows(slotmap.LevelSecond)
 }
@@ -313,7 +313,7 @@ func (s *Server) catchUp(ctx context.Context) error {
 	return admin.ChangeUsers(ctx, slotmap.ChangeUsers(nil, nil, 0))
 }
 
-// toStored makes a change of the map. The first one brings all users.
+// toStored converts change to a change of the map. If the map has no users yet, it includes all.
 func (k *knownUsers) toStored(change userChange) slotmap.Change {
 	users := change.set
 	if len(k.stored) == 0 {
@@ -331,14 +331,14 @@ func (k *knownUsers) toStored(change userChange) slotmap.Change {
 	return slotmap.ChangeUsers(stored, change.gone, k.m.Version)
 }
 
-// changePassword is CONFIG SET requirepass where the cluster has users. That the configuration has
-// the password already says nothing about them.
+// changePassword applies CONFIG SET requirepass to the default user in the map, if the map has
+// users. That user may need the change even if requirepass already has this value.
 func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	password := next.Security.RequirePass
-	if len(s.users().stored) == 0 { // another node may have made the first one a moment ago
+	if len(s.users().stored) == 0 { // another node may just have stored the first users
 		ctx, cancel := context.WithTimeout(c.ctx, newMapWait)
 		defer cancel()
-		_ = s.catchUp(ctx) // a node that is cut off can get a password too
+		_ = s.catchUp(ctx) // ignored: a partitioned node must still accept a password
 	}
 	if len(s.users().stored) == 0 || next.Security.Rescue {
 		return nil
@@ -370,7 +370,7 @@ func (k *knownUsers) find(u *acl.User) *acl.User {
 	return nil
 }
 
-// closeGone closes the connections whose users are gone, or may no longer listen to what they do.
+// closeGone closes the connections whose user was deleted or has lost a subscribed channel.
 func (s *Server) closeGone() {
 	known, gone := s.users(), []*Conn(nil)
 	for _, c := range s.allClients() {
@@ -397,8 +397,8 @@ func (s *Server) mayListen(c *Conn, u *acl.User) bool {
 	return true
 }
 
-// watchUsers closes the connections of users whom another node has deleted, also those that only
-// listen.
+// watchUsers calls closeGone whenever a new map changes the users. This covers changes made on
+// other nodes, and connections that send no commands.
 func (s *Server) watchUsers(changed func() <-chan struct{}) {
 	for last := s.users().userList; ; {
 		newer := changed()
@@ -438,10 +438,9 @@ func (c *Conn) beginSession() {
 	c.become(known, known.defaultUser)
 }
 
-// What users may do is asked before anything else happens to a command: by passPermitted when it
-// comes, once more when EXEC runs what was queued, and for each command that a script calls
-// (caller). The script runs on the leader alone, so it is the leader that decides, with the map
-// that it has then.
+// Permissions are checked before a command runs: by passPermitted when it arrives, once more when
+// EXEC runs what was queued, and for each command that a script calls (caller). The script runs on
+// the leader alone, so it is the leader that decides, with the map that it has then.
 
 const errNoPermAtExec = "NOPERM ACLs rules changed between the moment the transaction was " +
 	"accumulated and the EXEC call. " +
@@ -456,7 +455,7 @@ func passPermitted(c *Conn, q *call) string {
 	if why == acl.Allowed {
 		return ""
 	}
-	c.shared.last.Store(q.spec) // which the log shows
+	c.shared.last.Store(q.spec) // ACL LOG shows the client's last command
 	context := "toplevel"
 	if c.tx.open {
 		context = "multi"
@@ -550,10 +549,10 @@ func (s *Server) noteDenied(c *Conn, why acl.Denial, context, object, user strin
 	s.accounts.log.Add(event, head(c.line(nil)), int(s.cfg.Load().Security.ACLLogMax))
 }
 
-// maxNotedBytes is how much logs keep of what clients call their keys, and themselves.
+// maxNotedBytes limits the length of client-supplied keys and names in logs and CLIENT LIST.
 const maxNotedBytes = 4 << 10
 
-// head returns the beginning of a text, and keeps nothing of the rest.
+// head truncates s to maxNotedBytes. It copies the prefix, so that a long string can be freed.
 func head(s string) string {
 	if len(s) <= maxNotedBytes {
 		return s

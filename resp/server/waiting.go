@@ -14,30 +14,31 @@ import (
 
 // Commands that wait: for replicas, for the end of CLIENT PAUSE, for a key (see below).
 //
-// None of them holds the goroutine of its connection. That one goes on reading: it sees the client
-// go, and sends the messages that come for it. It runs no further command, so that the order stays;
-// what the client sends waits in the read buffer.
+// None of them blocks the goroutine of its connection. That goroutine keeps reading, so it notices
+// a disconnect, and keeps sending messages. To preserve order it runs no further command; new input
+// waits in the read buffer.
 //
 //   - A command that has begun is parked (blocking.park), and some goroutine gives its reply later
-//     (parked.answer). The first one does: a reply, a time-out and CLIENT UNBLOCK may come at once.
+//     (parked.answer). The first answer wins: a reply, a time-out and CLIENT UNBLOCK may come at
+//     once.
 //   - A command that must not begin yet is postponed (blocking.postpone): it stays in the read
 //     buffer, and is tried again whenever the client sends more or the connection is notified.
 //
 // Nothing waits in a transaction, as in Redis.
 
-// maxAheadBytes is how much is read each second behind a command that waits. It is never nothing:
-// that a client is gone is seen only behind all that it has sent.
+// maxAheadBytes is how much input is read per second while a command is blocked. Reading never
+// stops entirely, because a disconnect is seen only after all the data that precedes it.
 const maxAheadBytes = 64 << 10
 
 // parked is a command that waits for its reply.
 type parked struct {
 	c *Conn
 	// ctx ends when there is nothing to wait for any more: the client is gone, or CLIENT UNBLOCK
-	// wants the command to answer as if its time were over.
+	// wants the command to answer as if it had timed out.
 	ctx    context.Context
 	cancel context.CancelFunc
-	mute   bool         // CLIENT REPLY SKIP stands before the command; of the connection's goroutine
-	works  bool         // it does something, and does not only wait
+	mute   bool         // CLIENT REPLY SKIP applies; used by the connection's goroutine only
+	works  bool         // the command has effects (see blocking.work)
 	waiter fsm.WaiterID // in the state machine; the zero value: it waits for no key
 
 	notes *fsm.Notes // of a command whose time is taken, nil otherwise
@@ -62,8 +63,8 @@ func (p *parked) answer(reply func(w *resp.Writer)) bool {
 	return true
 }
 
-// blocking lets the commands of one connection wait. The one that is parked stands in Conn.shared,
-// where others find it.
+// blocking lets the commands of one connection wait. The parked command is kept in Conn.shared,
+// where other goroutines find it.
 type blocking struct {
 	c      *Conn
 	active bool // a command waits, so that no further one is run
@@ -87,7 +88,8 @@ func (b *blocking) block() {
 	b.c.shared.setFlag(flagBlocked, true)
 }
 
-// background is what a command does on another goroutine. It returns what writes the reply.
+// background is what a command does on another goroutine. It returns a function that writes the
+// reply.
 type background func(ctx context.Context) (reply func(w *resp.Writer))
 
 // await parks the command at hand and runs f on another goroutine. limit 0 is none.
@@ -123,7 +125,7 @@ func (b *blocking) runInBackground(p *parked, f background) {
 	})
 }
 
-// postpone puts the command at hand back.
+// postpone puts the current command back into the read buffer and blocks the connection.
 func (b *blocking) postpone() {
 	b.c.in.unread()
 	b.block()
@@ -138,7 +140,8 @@ func (b *blocking) waitsForKey() bool {
 	return p != nil && p.waiter != fsm.WaiterID{}
 }
 
-// resume goes on behind a command that waited, if it need not wait any longer.
+// resume unblocks the connection, unless a parked command still waits, and writes that command's
+// reply.
 func (b *blocking) resume() {
 	c := b.c
 	p := c.shared.parked.Load()
@@ -148,7 +151,7 @@ func (b *blocking) resume() {
 	b.active = false
 	c.shared.setFlag(flagBlocked, false)
 	if p == nil {
-		return // it was postponed, and is read again
+		return // the command was postponed, and is parsed again
 	}
 	c.shared.parked.Store(nil)
 	p.cancel()
@@ -190,15 +193,15 @@ func (b *blocking) end() {
 	}
 }
 
-// notify makes the connection look at what others have for it: messages, the reply to a command
-// that waits, the end of a pause. Any goroutine may call it.
+// notify makes the connection check for messages, the reply to a command that waits, the end of a
+// pause. Any goroutine may call it.
 func (c *Conn) notify() {
 	if !c.notified.Swap(true) {
 		c.wake()
 	}
 }
 
-// wake ends the wait of a connection for its client, so that it looks at what else there is to do.
+// wake interrupts the connection's wait for input, so that it checks for other work.
 func (c *Conn) wake() {
 	if c.loop.socket == nil {
 		_ = c.box.nc.SetReadDeadline(time.Unix(1, 0))
@@ -212,7 +215,8 @@ func (c *Conn) wake() {
 	}
 }
 
-// awaitNotice waits without reading, for as long as what is read ahead may take, or until notified.
+// awaitNotice throttles the reads of a blocked client. It waits one second for each maxAheadBytes
+// that are buffered, or until the connection is woken.
 func (c *Conn) awaitNotice() (notified bool, err error) {
 	limit := time.Duration(c.in.waiting()/maxAheadBytes) * time.Second
 	t := time.NewTimer(limit - c.shared.idle())
@@ -230,23 +234,23 @@ func (c *Conn) awaitNotice() (notified bool, err error) {
 // Commands that wait for a key, such as BLPOP.
 //
 // They wait in the state machine; fsm/waiters.go tells the whole story. Here each of them is the
-// last command of a request: who pushes and then waits needs one entry for both. If the request is
-// answered, and the command has left a waiter instead of a reply, it is parked. The
-// state machine tells when the wait has ended, and how. A client that goes, and CLIENT UNBLOCK, end
-// it by another request: what the log says first holds.
+// last command of a request, so a client that pushes and then blocks needs one entry for both. If
+// the command leaves a waiter instead of a reply, it is parked. The state machine reports when and
+// how the wait ends. A disconnect and CLIENT UNBLOCK end it by another request; if that races with
+// a push, the order in the log decides.
 
-// goneWaitPause is between two attempts to end the wait of a client that is gone.
+// goneWaitPause is the pause between two attempts to end the wait of a client that is gone.
 const goneWaitPause = 100 * time.Millisecond
 
-// run runs a command that may have to wait for a key. Nothing runs behind it before it is
-// known whether it does.
+// run runs a command that may have to wait for a key. No later command runs until it is known
+// whether this one blocks.
 func (b *blocking) run(op fsm.Op, size int) {
 	c := b.c
 	reads := !op.IsWrite()
 	if reads {
 		c.yieldLoop()
 	}
-	if reads || c.pipeline.request.Evaluates() { // nothing waits while scripts are tried out
+	if reads || c.pipeline.request.Evaluates() { // a request with scripts cannot block
 		c.pipeline.commit()
 	}
 	if reads && c.reads.runIfAny(op) {
@@ -269,7 +273,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 			b.didNotWait(p, &op, known)
 			return
 		}
-		if n := op.Notes; n != nil && n.Timed { // it is noted when it has got something
+		if n := op.Notes; n != nil && n.Timed { // the time is recorded when the waiter is served
 			n.Args = fsm.CloneArgs(n.Args)
 			p.notes = n
 		}
@@ -279,7 +283,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 	}
 	c.pipeline.add(op, size)
 	switch {
-	case c.pipeline.then == nil: // the request was full
+	case c.pipeline.then == nil: // the request was full, so add has committed it
 	case c.hasTurn():
 		b.active = true
 	default:
@@ -287,8 +291,8 @@ func (b *blocking) run(op fsm.Op, size int) {
 	}
 }
 
-// didNotWait goes on behind a command that has not had to wait. If its outcome is not known the
-// group may still write to all of it.
+// didNotWait resumes the connection after a blocking command that was not parked. If the outcome is
+// unknown, op must not be read: the group may still write to it.
 func (b *blocking) didNotWait(p *parked, op *fsm.Op, known bool) {
 	p.cancel()
 	if known {
@@ -308,7 +312,7 @@ func (b *blocking) answerEnd(w *resp.Writer, slots []uint16, how fsm.Ending, rep
 		w.NullArray()
 	case fsm.EndUnblocked:
 		w.Error(resp.ErrUnblockedByClient)
-	case fsm.EndGone: // nobody expects a reply
+	case fsm.EndGone: // the client is gone
 	case fsm.EndMoved:
 		w.Error(b.c.handover.awaitOwner(slots))
 	case fsm.EndNewTerm:
@@ -360,8 +364,8 @@ func (s *Server) endDismissedWait(p *parked) {
 	}
 }
 
-// endGoneWait ends the wait of a client that is gone, so that it takes nothing with it. If this
-// fails for good another member leads, whose first entry ends all waits.
+// endGoneWait withdraws the waiter of a disconnected client, so that it consumes no element. It
+// retries until the wait has ended; if another member now leads, its first entry ends all waits.
 func (s *Server) endGoneWait(p *parked) {
 	for !p.ended.Load() {
 		if _, err := s.endWaiter(s.ctx, p, fsm.EndGone); err == nil || !sleep(s.ctx, goneWaitPause) {

@@ -110,9 +110,9 @@ func (c *Commands) inCategory(bit uint32, f func(id int)) {
 	}
 }
 
-// describe returns rules that make a set, as Redis words them: from nothing or from everything on,
-// first by the categories that fit best, one after another, then by single commands. whole says
-// that commands of later versions are in.
+// describe returns rules that produce the set want, as Redis prints them: -@all or +@all, then the
+// best-fitting categories, then single commands. whole selects +@all, which includes commands of
+// later versions.
 func (c *Commands) describe(want commandSet, whole bool, firstArgs map[int]words) string {
 	sign, word := "+", "-@all"
 	if whole {
@@ -149,8 +149,8 @@ func (c *Commands) describe(want commandSet, whole bool, firstArgs map[int]words
 	return strings.Join(rules, " ")
 }
 
-// bestCategory returns the category that has most in common with what is left to describe, or -1 if
-// none has more in common than not.
+// bestCategory returns the unused category that best matches the commands still to be described, or
+// -1 if no category has more matches than mismatches.
 func (c *Commands) bestCategory(left commandSet, whole bool, applied uint32) (best int) {
 	best = -1
 	fewest, most := len(c.all)+1, 0

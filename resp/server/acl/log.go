@@ -8,8 +8,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// Log is what ACL LOG shows: what was refused by this node. What happens again within a minute is
-// counted.
+// Log holds this node's denials for ACL LOG. A repeat within a minute raises an entry's count.
 type Log struct {
 	mu      sync.Mutex
 	entries []logEntry // the newest first
@@ -22,7 +21,7 @@ type logEntry struct {
 	client string
 }
 
-// Event is something that was refused. What is the same in all of this is one entry of the log.
+// Event is one denial. Equal events share an entry of the log.
 type Event struct {
 	Why     Denial
 	Context string // toplevel, multi or lua
@@ -30,13 +29,13 @@ type Event struct {
 	User    string
 }
 
-// How events are put together.
+// Limits on merging equal events.
 const (
 	logSameMinutes = 1
 	logLooksBack   = 10 // entries
 )
 
-// Add notes an event. client describes who it was, most is how many entries there may be.
+// Add records an event. client describes the connection; most is the log's maximum length.
 func (l *Log) Add(event Event, client string, most int) {
 	now := time.Now()
 	e := logEntry{what: event, at: now, client: client}

@@ -39,11 +39,11 @@ type selector struct {
 
 	allowed   commandSet
 	all       bool          // every command, and nothing has been taken away since
-	future    bool          // those of later versions too
+	future    bool          // commands of later versions are allowed too
 	firstArgs map[int]words // of commands that are not allowed otherwise
 	// rules about commands, by the command or category; those that others have overruled are gone
 	rules map[string]words
-	given int // how many words came so far
+	given int // counter for word.number
 
 	allKeys     bool
 	keys        []keyPattern
@@ -62,7 +62,7 @@ type word struct {
 	number int    // in the order in which the selector got them
 }
 
-// inOrder returns words as and in the order in which they were given.
+// inOrder returns the original texts of the words, in the order in which they were given.
 func inOrder(all ...words) (texts []string) {
 	var sorted []word
 	for _, some := range all {
@@ -207,8 +207,8 @@ func (s *selector) addCommand(rule string) error {
 	return nil
 }
 
-// noteRule notes a rule about commands and forgets those that it overrules: one about the same, and
-// if it is about a whole command all about its subcommands and first arguments.
+// noteRule records a command rule and drops the rules that it overrides: an earlier rule for the
+// same name and, for a whole command, all rules for its subcommands and first arguments.
 func (s *selector) noteRule(rule string) {
 	about := string(resp.Lower(rule[1:]))
 	whole, _, part := strings.Cut(about, "|")
@@ -284,7 +284,7 @@ func (s *selector) setAllChannels(in bool) {
 	clear(s.hasChannel)
 }
 
-// checkPattern refuses what would not survive in a line of text.
+// checkPattern refuses patterns that cannot be stored in a line of rules.
 func checkPattern(pattern string) error {
 	switch {
 	case HasSpaces(pattern):
@@ -350,8 +350,8 @@ func (s *selector) text(keys, commands string) string {
 	return strings.Join(append(words, commands), " ")
 }
 
-// keysText is describeKeys in a form that can be read again. "~*" would be read as allkeys, behind
-// which no pattern may stand.
+// keysText is describeKeys in a form that can be read again. "~*" would be read as allkeys, after
+// which no pattern is allowed.
 func (s *selector) keysText() string {
 	words := strings.Split(s.describeKeys(), " ")
 	if i := slices.Index(words, "~*"); i >= 0 && !s.allKeys {
@@ -360,7 +360,7 @@ func (s *selector) keysText() string {
 	return strings.Join(words, " ")
 }
 
-// rulesText is what the selector was told about commands.
+// rulesText returns the selector's command rules as they were given.
 func (s *selector) rulesText() string {
 	from := "-@all"
 	if s.future {
@@ -428,7 +428,8 @@ func (s *selector) allowsKey(key []byte, use command.KeyUse) bool {
 	})
 }
 
-// allowsChannel takes the name of a channel, or a pattern, which must be one of the selector's own.
+// allowsChannel reports whether a channel is allowed. A PSUBSCRIBE pattern must equal one of the
+// selector's patterns.
 func (s *selector) allowsChannel(name []byte, pattern bool) bool {
 	return s.allChannels || slices.ContainsFunc(s.channels, func(p string) bool {
 		return pattern && p == string(name) || !pattern && resp.Glob([]byte(p), name)

@@ -29,11 +29,11 @@ type User struct {
 	nopass      bool
 	sanitize    sanitizing
 	passwords   []string        // SHA-256 in hex
-	hasPassword map[string]bool // the same, to find one
+	hasPassword map[string]bool // passwords as a set
 	selectors   []*selector     // the first is the root; what one of them allows is allowed
 }
 
-// sanitizing is a flag that users have for Redis' sake.
+// sanitizing is the sanitize-payload flag. It is kept only for compatibility with Redis.
 type sanitizing uint8
 
 const (
@@ -113,8 +113,8 @@ func (u *User) Change(rules []string, allChannels bool) (changed *User, wrong st
 	return c, "", nil
 }
 
-// Parse reads the rules of a user that are kept. Another build has written them: commands that this
-// one does not know are passed over.
+// Parse builds a user from stored rules. Another build may have written them, so rules that this
+// build does not understand are ignored.
 func Parse(c *Commands, name, rules string) *User {
 	u := NewUser(c, name, false)
 	words, _ := Join(strings.Split(rules, " "))
@@ -181,7 +181,7 @@ func (u *User) applyOther(rule string, allChannels bool) error {
 	case rule[0] == '(' && strings.HasSuffix(rule, ")"):
 		s := newSelector(u.commands, allChannels)
 		for _, inner := range strings.Fields(rule[1 : len(rule)-1]) {
-			if strings.HasSuffix(inner, ")") { // kept in a line, it would end the selector
+			if strings.HasSuffix(inner, ")") { // in the stored line it would end the selector
 				return errSyntax
 			}
 			if err := s.apply(inner); err != nil {
@@ -224,7 +224,7 @@ func hashOf(password []byte) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Authenticates reports whether somebody with this password may log in as the user.
+// Authenticates reports whether a client with this password may log in as the user.
 func (u *User) Authenticates(password []byte) bool {
 	if !u.on || u.nopass {
 		return u.on
@@ -266,8 +266,8 @@ func (u *User) flags() []string {
 	return flags
 }
 
-// Rules returns what makes the user again, in a form that does not depend on which commands this
-// build has: what is known of commands is kept as it was said.
+// Rules returns rules that recreate the user. Command rules are kept as they were given, so the
+// result does not depend on which commands this build has.
 func (u *User) Rules() string { return u.text((*selector).keysText, (*selector).rulesText) }
 
 // String describes the user as ACL LIST does.
@@ -401,8 +401,8 @@ const (
 type query struct {
 	spec *command.Spec
 	args [][]byte
-	keys []command.KeyUse // once known
-	read bool             // they are
+	keys []command.KeyUse // cached by keyUses
+	read bool             // keys is valid
 }
 
 func (q *query) keyUses() []command.KeyUse {

@@ -132,7 +132,7 @@ func checkSigned(chain []*x509.Certificate, authorities *x509.CertPool) error {
 	return err
 }
 
-// readKeyPair reads a certificate, with those between it and the authority, and its key.
+// readKeyPair reads a certificate, its intermediate certificates, and its key.
 func readKeyPair(certFile, keyFile, password string) (pair tls.Certificate, err error) {
 	cert, err := os.ReadFile(certFile)
 	if err != nil {
@@ -152,7 +152,7 @@ func readKeyPair(certFile, keyFile, password string) (pair tls.Certificate, err 
 	return pair, nil
 }
 
-// readAuthorities reads those whose certificates others' are checked against; nil: none are named.
+// readAuthorities reads the CA certificates. It returns nil if none are configured.
 func readAuthorities(d *config.TLS) (*x509.CertPool, error) {
 	var files []string
 	if d.CACertDir != "" {
@@ -166,7 +166,7 @@ func readAuthorities(d *config.TLS) (*x509.CertPool, error) {
 	}
 	pool, found := x509.NewCertPool(), false
 	for _, name := range files {
-		text, err := os.ReadFile(name) // a directory, or whatever else stands there, has none
+		text, err := os.ReadFile(name) // subdirectories and unreadable files are skipped
 		found = err == nil && pool.AppendCertsFromPEM(text) || found
 	}
 	if d.CACertFile != "" {

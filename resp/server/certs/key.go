@@ -30,7 +30,7 @@ func decryptKey(text []byte, password string) ([]byte, error) {
 	for rest := text; ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
-			return text, nil // whoever uses it says what is missing
+			return text, nil // not encrypted; tls.X509KeyPair reports a missing key
 		}
 		older := block.Headers["DEK-Info"] != ""
 		if !older && block.Type != "ENCRYPTED PRIVATE KEY" {
@@ -144,7 +144,7 @@ func cipherOf(
 	return nil, 0, fmt.Errorf("it is encrypted with a cipher that is not known here (%s)", oid)
 }
 
-// openCBC decrypts data and takes off what fills its last block. That is wrong if the password is.
+// openCBC decrypts data and removes the padding. Invalid padding or ASN.1 means a wrong password.
 func openCBC(block cipher.Block, iv, data []byte) ([]byte, error) {
 	size := block.BlockSize()
 	if len(iv) != size || len(data) == 0 || len(data)%size != 0 {

@@ -18,7 +18,7 @@ type Handler struct {
 	open     *openSlots
 	sending  *sending
 	database uint32 // of the client
-	tls      bool   // it speaks TLS
+	tls      bool   // the client uses TLS
 }
 
 // New makes a Handler.
@@ -42,8 +42,8 @@ func (h *Handler) For(database uint32, tls bool) *Handler {
 type Command struct {
 	Spec *command.Spec // its name without "cluster|"
 
-	// Run writes exactly one reply. args are the whole command, and right in number. That of an
-	// administrative command may block until ctx ends; only a few of the others run at once.
+	// Run writes exactly one reply. args are the whole command, with valid arity. An administrative
+	// command may block until ctx ends; the others hold a processor, unless they are Pure.
 	Run func(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer)
 
 	// Wait, if it is set, is called before Run, and may block until ctx ends.

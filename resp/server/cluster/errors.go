@@ -77,7 +77,7 @@ func errorText(err error) string {
 	return resp.ErrorText(err)
 }
 
-// refusal is an error whose text is what clients of Redis know.
+// refusal is an error whose text is sent to the client unchanged, in Redis' wording.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }

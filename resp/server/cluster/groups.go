@@ -106,12 +106,12 @@ func yesNo(yes bool) string {
 	return "no"
 }
 
-// state is the local member's part in the group, in small letters.
+// state is the local member's Raft state, in lower case.
 func (g *GroupStatus) state() string { return strings.ToLower(g.State) }
 
 func (g *GroupStatus) leading() bool { return g.state() == "leader" }
 
-// Role is a member's part in its group, whoever leads it.
+// Role returns witness, voter or learner, regardless of which member leads.
 func (m *MemberStatus) Role() string {
 	switch {
 	case m.Witness:
@@ -140,7 +140,7 @@ func (h *Handler) groups(_ context.Context, _ [][]byte, w *resp.Writer) {
 
 // Verdicts of CLUSTER VERIFY.
 const (
-	verdictSame = "same" // all members have answered, and alike
+	verdictSame = "same" // all members answered, with equal digests
 	// two members of a group differ at the same entry: the worst there is
 	verdictDifferent = "different"
 	// no difference was found, but not every member could be compared

@@ -82,7 +82,7 @@ func (v *view) counts() counts {
 	return c
 }
 
-// myEpoch is that of this node's group.
+// myEpoch is the config epoch of this node's group.
 func (v *view) myEpoch() uint64 {
 	if me := v.Node(v.self); me != nil {
 		return v.epoch(me)

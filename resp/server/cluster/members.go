@@ -63,8 +63,8 @@ func (h *Handler) meet(ctx context.Context, args [][]byte, w *resp.Writer) {
 	answer(w, h.node.Admin.Meet(ctx, host, port, busPort))
 }
 
-// parseMeet reads the address of MEET; text is the error if it is none. Like Redis it takes numeric
-// addresses only.
+// parseMeet reads the address of MEET; text is the error if it is invalid. Like Redis it takes
+// numeric addresses only.
 func parseMeet(args [][]byte) (host string, port, busPort int, text string) {
 	host = string(args[2])
 	p, ok := command.ParseInt(args[3])
@@ -86,8 +86,8 @@ func parseMeet(args [][]byte) (host string, port, busPort int, text string) {
 
 func isPort(n int64) bool { return n > 0 && n < 1<<16 }
 
-// forget leaves a node it does not know to the node's Admin, which remembers those it forgot
-// a short while ago: redis-cli sends FORGET to every node, and here the first one is enough.
+// forget passes even an unknown id to Admin, which remembers recently forgotten nodes. redis-cli
+// sends FORGET to every node, but here the first call already removes the node for all.
 func (h *Handler) forget(ctx context.Context, args [][]byte, w *resp.Writer) {
 	v := h.view()
 	id := slotmap.NodeID(args[2])
@@ -179,9 +179,9 @@ func (v *view) refuseFailover(mode FailoverMode) string {
 	me := v.Node(v.self)
 	switch {
 	case mode == FailoverTakeover && me != nil && v.ledBefore(me):
-		return "" // it may be a master that has lost the majority of its group: the node knows
+		return "" // possibly a master that has lost its majority: Admin decides
 	case mode == FailoverTakeover && me != nil && me.Group == "":
-		return "" // it is being forgotten, and may have all that is left of a former group
+		return "" // this node is being forgotten, and may hold a former group's last copy
 	case me == nil || v.isMaster(me):
 		return ErrFailoverMaster
 	}

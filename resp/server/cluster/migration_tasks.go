@@ -9,9 +9,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// CLUSTER MIGRATION, as Redis 8.4 has it: the node that is to have the slots is asked for them.
-// What it calls a task is a migration of the map, whoever began it. PAUSE and RESUME are ours, and
-// so is what STATUS tells of the progress.
+// CLUSTER MIGRATION, as in Redis 8.4, is sent to the node that is to receive the slots. A task is
+// any migration in the map, regardless of the command that started it. PAUSE, RESUME and the
+// progress fields of STATUS are our extensions.
 
 // Texts of its errors.
 const (
@@ -92,8 +92,8 @@ func (v *view) planImport(ranges []slotmap.Range) (g slotmap.Migration, text str
 		text
 }
 
-// eachTask reads ID id or ALL, and calls f with the migrations from and to this node's shard that
-// are meant.
+// eachTask parses "ID id" or "ALL", and calls f with the matching migrations from and to this
+// node's shard.
 func (h *Handler) eachTask(
 	args [][]byte, w *resp.Writer, f func(tasks []*slotmap.Migration),
 ) {
@@ -116,7 +116,8 @@ func (h *Handler) eachTask(
 	f(tasks)
 }
 
-// changeTasks changes those of the migrations that are under way, and answers how many they are.
+// changeTasks applies change to the selected migrations that are active, and replies with their
+// number.
 func (h *Handler) changeTasks(args [][]byte, w *resp.Writer, change func(ids []string) error) {
 	h.eachTask(args, w, func(tasks []*slotmap.Migration) {
 		var ids []string

@@ -11,7 +11,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Texts of errors of MIGRATESLOTS and its sisters, as Valkey 9 has them.
+// Texts of errors of MIGRATESLOTS and related commands, as Valkey 9 has them.
 const (
 	errMigrateReplica  = "ERR Slot migration can only be used on primary nodes."
 	errMigrateOthers   = "ERR Slots are not served by this node."
@@ -58,7 +58,7 @@ func (h *Handler) migrateSlots(ctx context.Context, args [][]byte, w *resp.Write
 	answer(w, err)
 }
 
-// parseMigrations reads SLOTSRANGE a b [a b ...] NODE id, again and again.
+// parseMigrations reads SLOTSRANGE a b [a b ...] NODE id, one or more times.
 func (v *view) parseMigrations(args [][]byte) (list []slotmap.Migration, text string) {
 	me := v.Node(v.self)
 	if me == nil || !v.isMaster(me) {

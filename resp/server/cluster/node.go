@@ -22,7 +22,7 @@ type Deps struct {
 	// SlotCost returns what the commands of a slot have cost on this node.
 	SlotCost func(slot uint16) SlotCost
 
-	// Background runs a function beside the clients, until it returns or the server has ended.
+	// Background runs a function on a goroutine that the server owns. ctx ends with the server.
 	Background func(run func(ctx context.Context))
 }
 
@@ -115,7 +115,7 @@ type MigrationProgress struct {
 	Left  int    // keys that have changed since they were sent, and are to be sent again
 	Rate  int64  // bytes in a second, lately
 
-	Problem string // why the latest step has failed, "" if it has not; the target knows it
+	Problem string // the latest step's error, or ""; known only at the target
 }
 
 // bytesLeft estimates how many bytes are still to be sent.
@@ -126,7 +126,7 @@ func (p MigrationProgress) bytesLeft() int64 {
 	return int64(float64(p.Bytes) / float64(p.Keys) * float64(max(p.Total-p.Keys, 0)+p.Left))
 }
 
-// secondsLeft estimates how long that takes, -1 if nobody can tell.
+// secondsLeft estimates the remaining time, or returns -1 if it is unknown.
 func (p MigrationProgress) secondsLeft() int64 {
 	if p.Rate == 0 || p.Keys == 0 {
 		return -1
@@ -155,9 +155,9 @@ type Inspector interface {
 type Data interface {
 	Keys() (keys, expires int)
 	CountKeysInSlot(database uint32, slot uint16) int
-	BytesInSlot(slot uint16) int64 // what its keys take in all databases, about
+	BytesInSlot(slot uint16) int64 // approximate memory of its keys in all databases
 	KeysInSlot(database uint32, slot uint16, n int) [][]byte
-	HasRoom(bytes int64) bool // whether so many more fit into maxmemory, or keys can be evicted
+	HasRoom(bytes int64) bool // whether the bytes fit into maxmemory, or keys can be evicted
 	Replication() ReplicationStatus
 }
 
@@ -213,7 +213,7 @@ type ReplicationStatus struct {
 	Leading  bool
 	Leader   slotmap.NodeID
 	LinkUp   bool          // replica: it hears the leader, and has applied again what it had stored
-	LastIO   time.Duration // replica: since then
+	LastIO   time.Duration // replica: time since it last heard from the leader
 	Syncing  bool          // replica: receiving a snapshot
 	Replicas []ReplicaStatus
 	ReplID   string // 40 hex digits

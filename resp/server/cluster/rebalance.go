@@ -15,7 +15,7 @@ import (
 // CLUSTER REBALANCE spreads the slots over the masters, evenly or by weight. It plans as few moves
 // as possible (slotmap/balance.go), begins a migration for each pair of masters, and answers with
 // the plan. The migrations go on by themselves. A master with weight 0 is emptied; one without
-// slots takes part only with USE-EMPTY-MASTERS. Both is as in redis-cli --cluster rebalance.
+// slots takes part only with USE-EMPTY-MASTERS. Both rules are as in redis-cli --cluster rebalance.
 
 // Errors of REBALANCE.
 const (

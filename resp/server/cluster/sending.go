@@ -12,10 +12,10 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// sending is the slots that this node was told to send to another group, until the map says that
-// they are on their way. Whoever tells it does not wait for that: redis-cli asks for one slot after
-// another, and each would take a round of the metadata group. So slots go into the map together,
-// some times a second.
+// sending holds the slots that SETSLOT or MIGRATE has told this node to move, until the map has a
+// migration for them. The client does not wait for that: redis-cli moves slots one at a time, and
+// each would cost a commit of the metadata group. Instead slots are added to the map in batches, a
+// few times a second.
 //
 // A node that dies meanwhile forgets them. Then the slots stay where they are, with their keys,
 // unless another node was told the same. If the map refuses a slot, the next SETSLOT or MIGRATE is
@@ -23,35 +23,36 @@ import (
 type sending struct {
 	mu    sync.Mutex // guards the rest
 	slots map[uint16]*sentSlot
-	busy  bool   // somebody puts them into the map
-	err   error  // why a slot stays where it is, until somebody was told
-	told  string // the migration of which somebody was told last that it has failed
+	busy  bool   // a goroutine is running deliver
+	err   error  // why the map refused a slot; cleared when reported to a client
+	told  string // the id of the last failed migration reported to a client
 }
 
-// sentSlot is one of them.
+// sentSlot is a slot that waits to be added to a migration in the map.
 type sentSlot struct {
 	to    slotmap.GroupID
-	since uint64 // Map.OwnedSince then: a slot that has changed hands is not sent any more
+	since uint64 // Map.OwnedSince when added; a change of owner cancels the move
 	began time.Time
-	due   time.Time // when this node puts it into the map, unless others have done so
-	alone bool      // it was refused together with others
+	due   time.Time // when this node adds it to the map, unless another node has
+	alone bool      // its batch was refused, so it is retried alone
 }
 
 const (
-	// gatherTime is how long a slot waits for others.
+	// gatherTime is how long a slot waits for more slots to join its batch.
 	gatherTime = 100 * time.Millisecond
-	// informedLimit is how long a node that hears of a slot's new owner waits for others to put
-	// that into the map.
+	// informedLimit is how long a node that SETSLOT NODE tells of another owner waits for the
+	// source or target to update the map.
 	informedLimit = 5 * gatherTime
 	// behindLimit is how long a node tries again while its map is older than the metadata leader's.
 	behindLimit = 2 * time.Second
 	sendingPoll = 10 * time.Millisecond
-	// failureNews is for how long a failed migration is told to who sends other slots.
+	// failureNews is how long after a migration fails its error is returned for moves of other
+	// slots.
 	failureNews = 10 * time.Second
 )
 
-// failure says why the latest migration of SETSLOT from a group has failed, once: redis-cli does
-// not wait for the slots that it moves, and has to stop. nil if it has not, or that is long ago.
+// failure returns the error of the latest failed SETSLOT migration from a group, or nil if it is
+// old or already reported. redis-cli does not wait for its moves, so this is how it learns to stop.
 func (s *sending) failure(m *slotmap.Map, from slotmap.GroupID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,14 +69,14 @@ func (s *sending) failure(m *slotmap.Map, from slotmap.GroupID) error {
 	return nil
 }
 
-// tell notes that somebody is told that a migration has failed, so that nobody else is.
+// tell marks a migration's failure as reported, so that failure does not return it again.
 func (s *sending) tell(migration string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.told = migration
 }
 
-// takeRefusal says why the map has refused a slot, once.
+// takeRefusal returns and clears the reason why the map refused a slot.
 func (s *sending) takeRefusal() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,7 +89,8 @@ func (s *sending) takeRefusalLocked() (err error) {
 	return err
 }
 
-// add notes a slot. ok: it is noted. Otherwise there are too many, or it is being sent elsewhere.
+// add queues a slot. ok is false if the queue is full or the slot is queued for another group. If
+// first is true the caller must start deliver. err is an earlier, unreported refusal.
 func (s *sending) add(slot uint16, sent *sentSlot) (ok, first bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,8 +123,8 @@ func (s *sending) empty() bool {
 	return len(s.slots) == 0
 }
 
-// next returns slots, of one group and to one group, if one of them is due. left is false if there
-// are no slots any more.
+// next returns a batch of slots with the same source and target, if one of them is due. left is
+// false if there are no slots any more.
 func (s *sending) next(m *slotmap.Map) (slots []uint16, to slotmap.GroupID, left bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,7 +151,7 @@ func (s *sending) next(m *slotmap.Map) (slots []uint16, to slotmap.GroupID, left
 	return slots, first.to, true
 }
 
-// done notes what has become of slots that were put into the map.
+// done records the result of putIntoMap for slots: each is removed or kept for a retry.
 func (s *sending) done(slots []uint16, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,8 +172,9 @@ func (s *sending) done(slots []uint16, err error) {
 	}
 }
 
-// send has a slot sent to a group with its keys. Others may put it into the map before patience is
-// over. If somebody else moves the slot there already, it waits for that.
+// send queues a slot to be moved to a group with its keys. This node adds it to the map after
+// patience, unless another node does so first. If a migration not started by SETSLOT is already
+// moving the slot there, send waits for it.
 func (h *Handler) send(
 	ctx context.Context, slot uint16, to slotmap.GroupID, patience time.Duration,
 ) error {
@@ -194,7 +197,7 @@ func (h *Handler) send(
 			return fmt.Errorf(errMasterFailedF, m.Group(to).Leader)
 		case m.Group(from) != nil && failed(m, from):
 			return fmt.Errorf(errMasterFailedF, m.Group(from).Leader)
-		case !m.Allows(slotmap.LevelSecond): // the error says what to do
+		case !m.Allows(slotmap.LevelSecond): // fails with an error that explains the level
 			return h.putIntoMap(ctx, []uint16{slot}, to)
 		case g != nil && g.To == to:
 			return h.awaitArrival(ctx, slot, g.ID)
@@ -252,7 +255,7 @@ func (h *Handler) settle(ctx context.Context) {
 	}
 }
 
-// failed reports whether a group's master is marked so. Its slots wait until there is another one.
+// failed reports whether a group is gone or its master is marked as failed.
 func failed(m *slotmap.Map, id slotmap.GroupID) bool {
 	g := m.Group(id)
 	if g == nil {
@@ -262,7 +265,7 @@ func failed(m *slotmap.Map, id slotmap.GroupID) bool {
 	return n != nil && n.Failed
 }
 
-// pause waits until it is time to look again, and reports whether ctx goes on.
+// pause waits for d. It returns false if ctx ends first.
 func pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -42,16 +42,16 @@ import (
 //
 // Any of these may be repeated, or come in another order.
 
-// forSetSlot is who wants the migrations that begin here: see slotmap.Migration.
+// forSetSlot is the slotmap.Migration.For of migrations started by SETSLOT and MIGRATE.
 const forSetSlot = "SETSLOT"
 
 const (
 	mapPoll = time.Millisecond
 	// settleLimit is how long CLUSTER NODES, or SETSLOT NODE, waits for slots on their way.
 	settleLimit = 5 * time.Second
-	// maxQueuedSlots is how many slots wait for others to arrive. SETSLOT and MIGRATE of more wait.
+	// maxQueuedSlots limits the slots queued for migration. Beyond it SETSLOT and MIGRATE block.
 	maxQueuedSlots = 1024
-	// scarceShare is the part of maxmemory that a target must have left, or SETSLOT NODE waits.
+	// SETSLOT NODE waits for the slot if the target has less than 1/scarceShare of maxmemory free.
 	scarceShare = 10
 )
 
@@ -61,11 +61,11 @@ type openSlots struct {
 	slots map[uint16]openSlot
 }
 
-// openSlot is one of them.
+// openSlot is a slot marked IMPORTING or MIGRATING.
 type openSlot struct {
 	slot  uint16
 	node  slotmap.NodeID // at the other end
-	since uint64         // Map.OwnedSince then: a slot that has changed hands is not open any more
+	since uint64         // Map.OwnedSince when marked; a change of owner ends the mark
 }
 
 func newOpenSlots() *openSlots { return &openSlots{slots: map[uint16]openSlot{}} }
@@ -82,7 +82,7 @@ func (o *openSlots) remove(slot uint16) {
 	delete(o.slots, slot)
 }
 
-// get returns what was announced for a slot, even if that has come true.
+// get returns what was announced for a slot, even if the slot has moved since.
 func (o *openSlots) get(slot uint16) (s openSlot, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -133,7 +133,7 @@ func (h *Handler) setSlot(ctx context.Context, args [][]byte, w *resp.Writer) {
 	var err error
 	switch {
 	case command.EqualFold(args[3], "STABLE"):
-		h.open.remove(slot) // one that is on its way arrives
+		h.open.remove(slot) // a migration under way is not cancelled
 	case command.EqualFold(args[3], "NODE"):
 		err = h.assignSlot(ctx, slot, v.Node(slotmap.NodeID(args[4])))
 	default:
@@ -218,8 +218,8 @@ func (h *Handler) memoryIsScarce() bool {
 	return !h.node.Data().HasRoom(spare)
 }
 
-// awaitSent waits until a slot that was sent to a group has arrived, or says why it stays. One that
-// is still on its way after settleLimit is treated like those that nobody waits for.
+// awaitSent waits until a slot that was sent to a group has arrived, or says why it stays. After
+// settleLimit it returns nil, and the migration continues.
 func (h *Handler) awaitSent(ctx context.Context, slot uint16, to slotmap.GroupID) error {
 	for began := time.Now(); h.sending.has(slot) || h.node.Topology.Map().MigrationOf(slot) != nil; {
 		if time.Since(began) > settleLimit {
@@ -262,7 +262,7 @@ func goesTo(m *slotmap.Map, slot uint16, to slotmap.GroupID) bool {
 }
 
 // awaitOwner waits a moment for the map to give a slot to a group, and reports whether it does:
-// whoever sends SETSLOT NODE has told the new owner first.
+// redis-cli sends SETSLOT NODE to the new owner first.
 func (h *Handler) awaitOwner(ctx context.Context, slot uint16, owner slotmap.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, informedLimit)
 	defer cancel()
@@ -335,7 +335,7 @@ func (h *Handler) Migrate(ctx context.Context, slot uint16, to *slotmap.Node) er
 	}
 	announced, open := h.open.get(slot)
 	if other := v.Node(announced.node); !open || other == nil || other.Group != to.Group {
-		// as the target would answer in Redis, had nobody told it that the slot comes
+		// In Redis a target that is not IMPORTING the slot answers MOVED.
 		owner := v.Node(v.self)
 		return fmt.Errorf("ERR Target instance replied with error: "+resp.ErrMovedF,
 			slot, Endpoint(owner, v.endpoints), v.port(owner))

@@ -32,7 +32,7 @@ func (h *Handler) slotMetrics() []string {
 	return names
 }
 
-// slotStat is what it tells about a slot, in the order of the names.
+// slotStat holds a slot's metrics, in the order of slotMetrics.
 type slotStat struct {
 	slot   uint16
 	values [5]int64
@@ -70,7 +70,7 @@ func (h *Handler) slotStats(_ context.Context, args [][]byte, w *resp.Writer) {
 	}
 }
 
-// statsOf returns those of the slots in a range that this node's shard owns.
+// statsOf returns the metrics of the slots in a range that this node's shard owns.
 func (h *Handler) statsOf(r slotmap.Range) (stats []slotStat) {
 	m := h.node.Topology.Map()
 	me := m.Node(h.node.Topology.Self())
@@ -89,7 +89,7 @@ func (h *Handler) statsOf(r slotmap.Range) (stats []slotStat) {
 	return stats
 }
 
-// orderedStats reads "<metric> [LIMIT n] [ASC|DESC]". Slots that are alike come by their numbers.
+// orderedStats reads "<metric> [LIMIT n] [ASC|DESC]". Ties are ordered by slot number.
 func (h *Handler) orderedStats(args [][]byte) (stats []slotStat, text string) {
 	metric := slices.IndexFunc(h.slotMetrics(), func(name string) bool {
 		return command.EqualFold(args[0], name)

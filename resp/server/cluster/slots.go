@@ -92,7 +92,8 @@ func (h *Handler) add(ctx context.Context, ranges []slotmap.Range, text string, 
 }
 
 // refuseAdd says why this node's shard cannot be given a slot. Whether another shard still has it
-// is for the metadata group to say: this node may not have heard yet that it has given the slot up.
+// is for the metadata group to say: this node may not have heard yet that the other shard has given
+// the slot up.
 func (v *view) refuseAdd(slot uint16) string {
 	if own := v.GroupOf(v.self); own != nil && v.Owner(slot) == own.ID {
 		return fmt.Sprintf(ErrSlotBusyF, slot)
@@ -213,8 +214,7 @@ func (h *Handler) countKeys(_ context.Context, args [][]byte, w *resp.Writer) {
 	}
 }
 
-// keysInSlot is the number of keys that stay here. Those of a slot that SETSLOT has sent away do
-// not.
+// keysInSlot counts a slot's keys, but returns 0 once SETSLOT or MIGRATE has begun to move it.
 func (h *Handler) keysInSlot(slot uint16) int {
 	if h.sent(slot) {
 		return 0

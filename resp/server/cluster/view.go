@@ -9,18 +9,18 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// view is the cluster as the commands of one node tell it: the map, and what the node knows better
-// itself. All that is made of it is a pure function of it.
+// view is the cluster as this node reports it: the map, plus local state that may be newer. Replies
+// are pure functions of a view.
 type view struct {
 	*slotmap.Map
 	self   slotmap.NodeID
 	leader slotmap.NodeID // of self's own group as its Raft knows it; "" unknown
-	// nobody leads that group, or this node, elected just now, does not serve yet
+	// self's group has no known leader, or this node was just elected and does not serve yet
 	unready   bool
 	refuses   bool   // this node serves nothing, as some slot has no owner
 	endpoints string // cluster-preferred-endpoint-type
-	zone      string // of self, which a node that is alone may not tell the map
-	plainPort int    // of self, likewise, if there is a port for TLS
+	zone      string // from self's config: the map of a single node may lack it
+	plainPort int    // from self's config; set only if there is a TLS port
 	tlsPort   int    // of self, 0: there is none
 	tls       bool   // the client speaks TLS
 	now       time.Time
@@ -30,7 +30,7 @@ type view struct {
 	open    []openSlot                // what SETSLOT has announced to self
 }
 
-// glance gathers what commands need that only ask who is who. It takes less time than view.
+// glance returns a partial view that suffices for roles and owners. It is cheaper than view.
 func (h *Handler) glance() *view {
 	return &view{
 		Map: h.node.Topology.Map(), self: h.node.Topology.Self(), leader: h.node.Group.Leader(),
@@ -63,9 +63,8 @@ func (h *Handler) view() *view {
 	return v
 }
 
-// state is cluster_state, which says whether commands sent to this node are served or redirected:
-// fail, if it refuses all of them, knows no slot that anybody owns, or knows of nobody who serves
-// the slots of its own shard.
+// state returns cluster_state. It is fail if this node refuses all commands with keys, if no slot
+// is assigned, or if its own shard has slots but no leader that serves them.
 func (v *view) state() slotmap.State {
 	me := v.Node(v.self)
 	if v.refuses || v.Assigned() == 0 || v.unready && me != nil && v.Count(me.Group) > 0 {
@@ -74,8 +73,8 @@ func (v *view) state() slotmap.State {
 	return slotmap.StateOK
 }
 
-// master returns the master of a group: the leader by its own Raft's word or by report, or for want
-// of one its first member.
+// master returns the master of a group: the local Raft leader for this node's own group, else the
+// leader in the map, else the first member.
 func (v *view) master(g *slotmap.Group) slotmap.NodeID {
 	if me := v.Node(v.self); me != nil && me.Group == g.ID && slices.Contains(g.Members, v.leader) {
 		return v.leader
@@ -95,7 +94,7 @@ func (v *view) masterOf(n *slotmap.Node) slotmap.NodeID {
 	return v.master(g)
 }
 
-// ledBefore reports whether the map has seen a node's group led, by whomever.
+// ledBefore reports whether the map has ever recorded a leader for a node's group.
 func (v *view) ledBefore(n *slotmap.Node) bool {
 	g := v.Group(n.Group)
 	return g != nil && g.Term > 0
@@ -114,8 +113,8 @@ func (v *view) port(n *slotmap.Node) int {
 	return n.ClientPortFor(v.tls)
 }
 
-// ports are those that clients are told, without TLS and with it, 0: there is none. Where a node
-// has not said which it has, it has the one by which the others know it.
+// ports returns a node's plain and TLS client ports, 0 for none. If the map has neither, the node's
+// ClientPort counts as the plain port.
 func (v *view) ports(n *slotmap.Node) (plain, tls int) {
 	switch {
 	case n.ID == v.self && v.tlsPort != 0:

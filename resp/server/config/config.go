@@ -21,7 +21,7 @@ type Config struct {
 	Extras   []Extra // user and rename-command lines, in order
 
 	reg   *registry
-	text  []string // value of each directive of reg, as CONFIG GET prints it, but see directive.show
+	text  []string // value of each directive of reg, as CONFIG GET prints it (see directive.show)
 	given []bool   // named by a file, the command line or CONFIG SET
 	files uint64   // how many files the process may have open, 0 unknown
 }
@@ -38,7 +38,7 @@ func (e Extra) Fault(reason string) error {
 	return &FileError{Line: e.Line, Text: e.Text, Reason: reason}
 }
 
-// Default returns the configuration of a node that was told nothing.
+// Default returns the configuration with all directives at their defaults.
 func Default() *Config {
 	c := &Config{reg: newRegistry()}
 	c.text = make([]string, len(c.reg.list))

@@ -177,8 +177,8 @@ func (c *Config) ClientPorts(a Announce) (plain, tls int) {
 	return plain, tls
 }
 
-// clientPort is the port by which the other nodes know this one, and from which the bus port is
-// counted: that for TLS with tls-cluster, or if there is no other.
+// clientPort is the port by which other nodes know this node, and the base of the default bus port.
+// It is tls-port if tls-cluster is set or there is no plain port.
 func (c *Config) clientPort() int {
 	if port := c.int("port"); port != 0 && !c.bool("tls-cluster") {
 		return port
@@ -226,7 +226,7 @@ func (c *Config) mode(name string) fs.FileMode {
 func toInt(s string) int64   { n, _ := strconv.ParseInt(s, 10, 64); return n }
 func toUint(s string) uint64 { n, _ := strconv.ParseUint(s, 10, 64); return n }
 
-// toSpan reads a number of units; one that does not fit is the longest span there is.
+// toSpan parses a number of units, saturating at the largest Duration.
 func toSpan(s string, unit time.Duration) time.Duration {
 	const longest = time.Duration(maxInt64)
 	n := toInt(s)

@@ -37,13 +37,13 @@ type directive struct {
 	flags       flags
 	check       func(value string) error                            // further check of a string
 	parse       func(before string, words []string) (string, error) // of a special directive
-	// what CONFIG GET prints of a value, nil: all
+	// formats a value for CONFIG GET; nil: unchanged
 	show func(value string) string
 	// what differs from Redis, "" nothing
 	note string
-	// the value at which the note is not worth saying,
+	// the value at which the note is suppressed
 	quiet    string
-	hasQuiet bool // if there is one
+	hasQuiet bool // quiet is set
 }
 
 func boolean(name, def string) directive {

@@ -7,8 +7,8 @@ import "fmt"
 // that could not open the next file of its log would end.
 const reservedFiles = 1024
 
-// LimitFiles returns the configuration of a process that may have so many files open, and whether
-// that lowers maxclients. CONFIG SET will not raise it beyond either.
+// LimitFiles returns the configuration for the given limit of open files, and whether the limit
+// lowers maxclients. CONFIG SET cannot raise maxclients beyond the limit either.
 func (c *Config) LimitFiles(files uint64) (limited *Config, lowered bool) {
 	next := c.clone()
 	next.files = files

@@ -31,7 +31,7 @@ func Parse(args []string, readFile func(name string) ([]byte, error)) (*Config, 
 	return l.config, l.config.Notices(), nil
 }
 
-// loader fills a Config that nobody else has seen yet.
+// loader fills a Config that is not shared yet.
 type loader struct {
 	config   *Config
 	readFile func(name string) ([]byte, error)
@@ -106,7 +106,7 @@ func (l *loader) load(text string) error {
 	return nil
 }
 
-// asFileError puts the place to a reason; an error of an included file has its own.
+// asFileError adds the line to an error, unless the error comes from an included file.
 func asFileError(err error, number int, line string) error {
 	var file *FileError
 	var open *OpenError
@@ -183,7 +183,7 @@ func (l *loader) include(name string) error {
 	defer func() { l.depth-- }()
 	pattern := strings.ContainsAny(name, "*?[")
 	if dir := l.config.str("dir"); dir != "." && !filepath.IsAbs(name) {
-		if pattern { // dir is none, whatever is in its name
+		if pattern { // escape glob characters in dir
 			dir = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
 		}
 		name = filepath.Join(dir, name)

@@ -7,14 +7,14 @@ import "strings"
 type Notice struct {
 	Names []string // the directives, as they are called now
 	Text  string   // "has no effect: ..." or "is ..."
-	Usual bool     // they have Redis' defaults, as in a file that nobody has changed
+	Usual bool     // they have Redis' defaults, as in a stock redis.conf
 }
 
 const noteUsual = "has no effect here; it has its usual value"
 
 // Notices returns what differs from Redis among the directives that were given, those with the same
 // text together, in the order of the tables. Those that have no effect at their defaults come last,
-// all together: a redis.conf as it is delivered has dozens of them, and nobody has chosen them.
+// all together: a stock redis.conf has dozens of them.
 func (c *Config) Notices() []Notice {
 	var out []Notice
 	usual := Notice{Text: noteUsual, Usual: true}
@@ -67,9 +67,9 @@ func (c *Config) noteOn(i int) string {
 const noteNoAOF = "has no effect beside appendonly no: every write is on disk when it is " +
 	"acknowledged"
 
-// withoutAOF reports whether the configuration says appendonly no. Then its appendfsync says
-// nothing, in Redis too. Most redis.conf have these two lines, and nobody who starts a node with
-// such a file wants to lose acknowledged writes.
+// withoutAOF reports whether the configuration says appendonly no. Then appendfsync is ignored, as
+// in Redis. Most redis.conf files combine it with appendfsync everysec, which must not be taken as
+// consent to lose acknowledged writes.
 func (c *Config) withoutAOF() bool {
 	i, _ := c.reg.find("appendonly")
 	return c.given[i] && c.text[i] == "no"

@@ -81,7 +81,7 @@ func (r *rewriter) place(line string) string {
 	return rewriteUnknown + line
 }
 
-// directive writes a directive's lines over those it had; lines too many become empty.
+// directive overwrites a directive's existing lines, and blanks any that are left over.
 func (r *rewriter) directive(i int) {
 	had := r.places[i]
 	for _, line := range r.config.linesOf(i, len(had) > 0) {
@@ -124,8 +124,8 @@ type fileLine struct {
 	needed bool
 }
 
-// linesOf writes directive i as lines of a file. named: the file has such lines, so that lines of a
-// directive that adds them up are all needed.
+// linesOf formats directive i as lines of a file. named says that the file already has the
+// directive; then all save lines are needed, since they replace the default together.
 func (c *Config) linesOf(i int, named bool) []fileLine {
 	d := &c.reg.list[i]
 	value, changed := c.text[i], c.text[i] != d.def

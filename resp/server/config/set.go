@@ -2,7 +2,7 @@ package config
 
 import "strings"
 
-// SetOptions says who sets.
+// SetOptions describes the client that sends CONFIG SET.
 type SetOptions struct {
 	// the client is connected over loopback or a unix socket, for enable-protected-configs local
 	Local bool
@@ -82,7 +82,7 @@ func setWords(d *directive, value string) []string {
 	return strings.Split(value, " ")
 }
 
-// before is what a directive's words are added to.
+// before returns the previous value that parsing directive i builds on.
 func (c *Config) before(i int, sameSource bool) string {
 	if c.reg.list[i].flags&appends != 0 && !sameSource {
 		return ""

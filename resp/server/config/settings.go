@@ -24,7 +24,7 @@ type Settings struct {
 // Network is where clients connect.
 type Network struct {
 	Bind           []string // addresses; a leading "-" means that it may be unavailable
-	BindSource     string   // that other nodes are dialed from; "": the system chooses
+	BindSource     string   // source address for dialing other nodes; "": any
 	Port           int      // 0: none
 	UnixSocket     string
 	UnixSocketPerm fs.FileMode
@@ -44,7 +44,7 @@ type TLS struct {
 	ClientKeyPass                 string
 	CACertFile, CACertDir         string
 	Protocols                     string
-	Sessions                      bool // clients may resume them
+	Sessions                      bool // clients may resume TLS sessions
 }
 
 // Process is the log and the way the process ends.
@@ -69,7 +69,7 @@ type HotKeys struct {
 
 // CommandLog is what a log of COMMANDLOG notes.
 type CommandLog struct {
-	From int64 // microseconds, or bytes, from which on a command is noted; negative: none is
+	From int64 // threshold in microseconds or bytes; negative: log nothing
 	Max  int64 // entries
 }
 
@@ -138,7 +138,7 @@ type Storage struct {
 	StopWritesOnError bool
 }
 
-// SavePoint asks for a snapshot when so many changes happened within so much time.
+// SavePoint asks for a snapshot once After has passed with at least Changes changes.
 type SavePoint struct {
 	After   time.Duration
 	Changes int64
@@ -175,5 +175,5 @@ type Raft struct {
 	LogEngine              string // wal, boltdb
 	SnapshotEntries        int64
 	TrailingEntries        int64
-	MigrationBytes         int64 // that come to this node's group in a second, 0: no limit
+	MigrationBytes         int64 // bytes per second migrated into this node's group, 0: no limit
 }

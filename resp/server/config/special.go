@@ -16,7 +16,7 @@ const (
 	oomScoreClasses   = 3
 	maxOomScore       = 2000
 	maxHostnameBytes  = 255
-	maxShownBytes     = 1024 // of other things that all nodes know of this one
+	maxShownBytes     = 1024 // of cluster-announce-ip and availability-zone
 	maxPercentileRank = 100.0
 )
 
@@ -169,8 +169,8 @@ func parseEvents(_ string, words []string) (string, error) {
 // showEvents leaves out an n beside A, as Redis' CONFIG GET does. It is in force all the same.
 func showEvents(value string) string { return strings.Replace(value, "An", "A", 1) }
 
-// formatEvents prints the classes given, each once. Unlike the others of its kind, n stands right
-// behind the classes of A.
+// formatEvents prints the classes given, each once. The order is the classes of A, then n, K, E and
+// m.
 func formatEvents(given string) string {
 	var out strings.Builder
 	each := func(classes string) {
@@ -205,7 +205,7 @@ func checkHostname(value string) error {
 	return nil
 }
 
-// checkShown checks what all nodes have of this one in their map, and show in lines of text.
+// checkShown validates a value that is stored in the map and printed in CLUSTER replies.
 func checkShown(value string) error {
 	if len(value) > maxShownBytes {
 		return refusal("it must not have more than 1024 bytes")

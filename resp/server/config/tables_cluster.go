@@ -80,9 +80,9 @@ func replicationDirectives() []directive {
 	}
 }
 
-// Bounds of cluster-node-timeout. No election begins before a leader has been silent for 300 ms;
-// who marks nodes as failed sooner marks healthy ones on a busy machine. Half of the greatest is
-// how long a group that comes up again waits for its first master.
+// Bounds of cluster-node-timeout. No election begins before a leader has been silent for 300 ms,
+// and a shorter time-out would mark healthy nodes as failed on a busy machine. The upper bound
+// exists because a restarted group waits half the time-out for its first master.
 const (
 	minNodeTimeoutMilli = 300
 	maxNodeTimeoutMilli = 600_000

@@ -7,17 +7,17 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// COMMAND DOCS describes the arguments of each command. They stand below as one would write down
-// how to use it, a command a line; lines that begin with a space go on:
+// COMMAND DOCS describes the arguments of each command. argumentNotes lists them in a usage
+// notation, one command per line; a line that begins with a space is a continuation:
 //
-//	name          a string            name=TOKEN      behind that word
+//	name          a string            name=TOKEN      after that word
 //	name:integer  another type        TOKEN           that word alone; name==TOKEN: called otherwise
 //	name#0        a key, that of the first key specification; name:pattern#1: what names keys
 //	[name]        may be left out     +name, *name    may be repeated, the word in front too
 //	name(a b)     all of these        name(a|b)       one of these
 //	name@6.2.0    since that version; name@6.2.0-7.0.0: until that one
 
-// argument is one of a command's, or a group of them.
+// argument is one argument of a command, or a group of arguments.
 type argument struct {
 	name, kind, token string
 	hasToken          bool

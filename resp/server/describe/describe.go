@@ -18,7 +18,7 @@ const (
 type Command struct {
 	Spec *command.Spec // its name without "command|"
 
-	// Run writes exactly one reply. args are the whole command, and right in number.
+	// Run writes exactly one reply. args are the whole command, with valid arity.
 	Run func(t *command.Table, args [][]byte, w *resp.Writer)
 }
 
@@ -287,7 +287,7 @@ func docs(t *command.Table, args [][]byte, w *resp.Writer) {
 	w.Map(len(specs))
 	written := map[*command.Spec][2]int{}
 	for _, spec := range specs {
-		if at, again := written[spec]; again { // a client may name one a million times
+		if at, again := written[spec]; again { // a client may repeat a name a million times
 			w.Raw(w.Bytes()[at[0]:at[1]])
 			continue
 		}
@@ -403,9 +403,8 @@ func keysOf(
 	return keys, spec, ""
 }
 
-// keyFlags returns what tells of a position what a command does with the key there: the flags of
-// the key specification that covers it. The arguments, of which there may be a million, are looked
-// through once.
+// keyFlags returns a function that maps a key's position to the flags of the key specification that
+// covers it. It scans the arguments only once, since there may be a million.
 func keyFlags(spec *command.Spec, args [][]byte) func(at int) []string {
 	begins, flags := make([]int, len(spec.Keys)), make([][]string, len(spec.Keys))
 	for i, ks := range spec.Keys {
@@ -420,7 +419,7 @@ func keyFlags(spec *command.Spec, args [][]byte) func(at int) []string {
 				return flags[i]
 			}
 		}
-		if n := len(flags); n > 0 { // what the others cannot find is the last one's: SORT … STORE
+		if n := len(flags); n > 0 { // fall back to the last specification, as for SORT … STORE
 			return flags[n-1]
 		}
 		return nil

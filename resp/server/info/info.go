@@ -1,7 +1,7 @@
 // Package info prints INFO from data: the frontend gathers them (Data), Text prints the sections
 // that a client asks for.
 //
-// It asks nobody but the operating system and keeps nothing.
+// It queries only the operating system and keeps no state.
 package info
 
 import (
@@ -49,7 +49,7 @@ type Data struct {
 	HotWindow   HotWindow
 
 	LoadedKeys         int64   // of the last snapshot that was loaded
-	StaleShare         float64 // of the keys that expire, about how many are past their time
+	StaleShare         float64 // estimated share of keys with a TTL that have expired
 	CurrentExcessNanos int64   // since the keys last took less than maxmemory; 0: they do now
 
 	Databases   []Database // that have keys, by number
@@ -97,7 +97,7 @@ type Counters struct {
 	BytesIn, BytesOut     int64
 	Requests              int64 // handed to the group's log
 	NotRun, Unknown       int64 // of those: refused, and with unknown outcome
-	// clients closed because of what all together held, or of their own output
+	// clients closed because of maxmemory-clients, and of client-output-buffer-limit
 	Evicted, OutputClosed  int64
 	Hits, Misses           int64 // keys that reads of clients have found, and have not
 	Expired, EvictedKeys   int64
@@ -143,7 +143,7 @@ type Persistence struct {
 
 	RewriteScheduled bool      // it begins when the save has ended
 	LastSave         time.Time // zero: there was none
-	LastSaveFailed   bool      // whoever wanted it
+	LastSaveFailed   bool      // regardless of what triggered the snapshot
 	LastSaveTook     time.Duration
 	ChangesSince     uint64 // changes of keys since the last snapshot
 	LogBytes         int64

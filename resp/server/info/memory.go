@@ -11,7 +11,7 @@ import (
 // Memory is what the process holds, in bytes.
 type Memory struct {
 	Used     uint64 // for the keys: what maxmemory limits
-	Startup  uint64 // of that, without any key
+	Startup  uint64 // the part of Used without any keys
 	Peak     uint64 // the most that was ever used for the keys
 	Clients  uint64 // by clients: read buffers, queued commands, replies that wait
 	heap     uint64 // by live and not yet collected objects
@@ -22,8 +22,7 @@ type Memory struct {
 // dataset is what the keys take by themselves.
 func (m *Memory) dataset() uint64 { return m.Used - min(m.Startup, m.Used) }
 
-// ReadMemory returns what the process holds now. What stands in its exported fields is for the
-// caller to add.
+// ReadMemory returns what the process holds now. The caller fills in the exported fields.
 func ReadMemory() Memory {
 	samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"},
 		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
@@ -100,7 +99,7 @@ type Stat struct {
 	Value any // int64 or float64
 }
 
-// Stats returns what MEMORY STATS answers, for so many keys.
+// Stats returns what MEMORY STATS answers, for the given number of keys.
 func (m *Memory) Stats(keys int) []Stat {
 	each := uint64(0)
 	if keys > 0 {
@@ -130,10 +129,10 @@ func (m *Memory) Stats(keys int) []Stat {
 }
 
 const (
-	littleMemory = 64 << 20 // of a process about which there is nothing to say
+	littleMemory = 64 << 20 // below this size Doctor ignores the ratios farResident and farPeak
 	nearlyFull   = 0.9      // of maxmemory
-	farResident  = 3.0      // times what the keys use
-	farPeak      = 1.5      // times what they use now
+	farResident  = 3.0      // resident memory to Used
+	farPeak      = 1.5      // Peak to Used
 )
 
 // Doctor returns what MEMORY DOCTOR answers; limit is maxmemory.
@@ -171,7 +170,7 @@ func (b *text) bytes(name string, n uint64) {
 	b.put(name+"_human", humanBytes(n))
 }
 
-// humanBytes writes a number of bytes with two digits behind the point and a unit of 1024.
+// humanBytes writes a number of bytes with two decimals and a unit of 1024.
 func humanBytes(n uint64) string {
 	const step = 1024
 	if n < step {

@@ -48,7 +48,7 @@ func writeServer(d *Data, b *text) {
 	}
 }
 
-// lruClock is the seconds of the day's clock in the 24 bits that Redis keeps of it.
+// lruClock is the Unix time in seconds, truncated to 24 bits as in Redis.
 func lruClock(now time.Time) int64 {
 	const bits = 24
 	return now.Unix() & (1<<bits - 1)
@@ -102,7 +102,7 @@ func writePersistence(d *Data, b *text) {
 	b.put("rdb_current_bgsave_time_sec", -1)
 	b.put("rdb_saves", d.Counters.Saves)
 	b.put("rdb_last_cow_size", 0)
-	b.put("rdb_last_load_keys_expired", 0) // a load keeps them all: ticks delete them
+	b.put("rdb_last_load_keys_expired", 0) // expired keys are loaded; ticks delete them later
 	b.put("rdb_last_load_keys_loaded", d.LoadedKeys)
 	b.put("aof_enabled", 0)
 	b.flag("aof_rewrite_in_progress", p.Rewriting)
@@ -177,7 +177,7 @@ func writeStats(d *Data, b *text) {
 	b.put("expire_cycle_cpu_milliseconds", time.Duration(c.ExpiryNanos).Milliseconds())
 	b.put("evicted_keys", c.EvictedKeys)
 	b.put("total_eviction_exceeded_time", time.Duration(c.ExcessNanos).Milliseconds())
-	// CONFIG RESETSTAT cuts the present time short, too.
+	// CONFIG RESETSTAT also restarts the current period above maxmemory.
 	b.put("current_eviction_exceeded_time",
 		time.Duration(min(d.CurrentExcessNanos, c.ExcessNanos)).Milliseconds())
 	b.put("keyspace_hits", c.Hits)

@@ -16,7 +16,7 @@ const (
 	maxTimeBits = 31 // of nanoseconds: longer times count as two seconds
 )
 
-// Add counts a time for as many commands as it stands for.
+// Add records a time with the weight share.
 func (h *Histogram) Add(nanos, share int64) {
 	h.counts[partOf(min(max(nanos, 1), 1<<maxTimeBits-1))].Add(share)
 }

@@ -22,7 +22,7 @@ import (
 type Command struct {
 	Spec *command.Spec // its name without the container's
 
-	// Run writes exactly one reply. args are the whole command, and right in number.
+	// Run writes exactly one reply. args are the whole command, with valid arity.
 	Run func(s *Source, args [][]byte, w *resp.Writer)
 }
 
@@ -40,7 +40,7 @@ type Source struct {
 // Limits of what INFO keeps.
 const (
 	runIDBytes        = 20
-	rateWindowSeconds = 1  // rates are over at least so long
+	rateWindowSeconds = 1  // the minimum interval over which rates are computed
 	MaxErrorCodes     = 64 // different codes that errorstats counts; the rest counts as one
 	MaxErrorCodeBytes = 64 // what is longer is cut
 )
@@ -68,7 +68,7 @@ type History struct {
 	errors map[string]int64
 }
 
-// sample is the counters some time ago, to tell rates from.
+// sample is an earlier reading of the counters, from which rates are computed.
 type sample struct {
 	at time.Time
 	info.Counters
@@ -150,14 +150,14 @@ type CommandStat struct {
 	times atomic.Pointer[Histogram] // nil: there are none yet
 }
 
-// Latest is where a connection's latest command is counted: most send the same one over and over.
+// Latest caches the CommandStat of a connection's last command, which most clients repeat.
 type Latest struct {
 	spec   *command.Spec
 	stat   *CommandStat
 	resets uint32
 }
 
-// Stat returns where a command is counted. c, if not nil, remembers it.
+// Stat returns the counters of a command. c, if not nil, caches the result.
 func (h *History) Stat(c *Latest, spec *command.Spec) *CommandStat {
 	resets := h.resets.Load()
 	if c != nil && c.spec == spec && c.resets == resets {

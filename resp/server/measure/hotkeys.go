@@ -50,7 +50,7 @@ type search struct {
 
 	metrics []string // hotTime, hotTraffic
 	count   int      // how many keys are shown
-	sample  int64    // one of so many commands counts for its keys
+	sample  int64    // the SAMPLE ratio: 1 in sample commands is counted
 	slots   []uint16 // sorted; nil: all
 	began   time.Time
 	system  time.Duration // processor time of the process when it began
@@ -81,7 +81,7 @@ const (
 const (
 	maxHotKeysShown = 64
 	maxHotSeconds   = 1_000_000
-	maxAccounts     = 20_000 // when there are so many, the cheaper half goes
+	maxAccounts     = 20_000 // at this size the cheaper half is dropped
 	maxAccountBytes = 16 << 20
 )
 
@@ -112,7 +112,7 @@ func (a *accounts) costliest() []string {
 	})
 }
 
-// stop ends the search, and reports whether it went on until then.
+// stop ends the search, and reports whether it was still running.
 func (h *search) stop() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -262,7 +262,7 @@ func hotKeysStart(s *Source, args [][]byte, w *resp.Writer) {
 	if limit > 0 {
 		h.timer = time.AfterFunc(limit, func() { h.stop() })
 	}
-	if !s.Hot.last.CompareAndSwap(old, h) { // by another client, or by the directive
+	if !s.Hot.last.CompareAndSwap(old, h) { // another client or hotkeys-top-k started one first
 		h.stop()
 		w.Error(errHotActive)
 		return
@@ -270,7 +270,7 @@ func hotKeysStart(s *Source, args [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-// parseHotKeys reads "METRICS number [CPU] [NET]" and the options behind it.
+// parseHotKeys reads "METRICS number [CPU] [NET]" and the options after it.
 func (s *Source) parseHotKeys(args [][]byte) (h *search, limit time.Duration, text string) {
 	h = &search{count: 10, sample: 1}
 	if len(args) < 2 || !command.EqualFold(args[0], "METRICS") {
@@ -311,7 +311,7 @@ func (s *Source) parseHotKeys(args [][]byte) (h *search, limit time.Duration, te
 	return h, limit, text
 }
 
-// hotNumber reads a number between two others; text is what is said of any other.
+// hotNumber parses an integer from low to high. On failure it sets *text to wrong.
 func hotNumber(arg []byte, low, high int64, wrong string, text *string) int64 {
 	n, ok := command.ParseInt(arg)
 	if !ok || n < low || n > high {
@@ -415,7 +415,7 @@ func (h *search) writeResult(s *Source, w *resp.Writer) {
 	}
 }
 
-// hotField is one of HOTKEYS GET.
+// hotField is a field of the reply to HOTKEYS GET.
 type hotField struct {
 	name  string
 	shown bool

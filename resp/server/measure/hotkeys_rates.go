@@ -15,7 +15,7 @@ import (
 // and takes the place of a search (hotkeys.go) then: so a command looks at one pointer to learn
 // that neither is on. Some of the commands count for their keys when they are sent; none has to be
 // timed. Time is cut into windows of equal length, and GET shows the last one that is complete.
-// There is no timer: whoever comes first after the end of a window closes it.
+// There is no timer: the first access after the end of a window closes it.
 
 // HotOptions are the directives of Valkey's form.
 type HotOptions struct {
@@ -28,7 +28,7 @@ type HotOptions struct {
 type rates struct {
 	mu         sync.Mutex // guards all below
 	cfg        HotOptions
-	began      time.Time // when the open window did
+	began      time.Time // the start of the open window
 	open, last window
 }
 
@@ -43,7 +43,7 @@ type window struct {
 // databaseBytes is how many bytes of an account's name are the number of the database.
 const databaseBytes = 4
 
-// Configure follows the directives. Turning Valkey's form on forgets a search. Calls must not
+// Configure applies the directives. Turning Valkey's form on forgets a search. Calls must not
 // overlap.
 func (h *HotKeys) Configure(cfg HotOptions) {
 	switch r := h.rates(); {
@@ -116,13 +116,13 @@ func (r *rates) begin(at time.Time) {
 	}
 }
 
-// advance closes the open window if its time is over. r.mu is held.
+// advance closes the open window if it has ended. r.mu is held.
 func (r *rates) advance() {
 	passed := time.Since(r.began) / r.cfg.Window
 	if passed == 0 {
 		return
 	}
-	if r.last = r.open; passed > 1 { // nothing was counted in the last one
+	if r.last = r.open; passed > 1 { // the last complete window was empty
 		r.last = window{length: r.cfg.Window}
 	}
 	r.begin(r.began.Add(passed * r.cfg.Window))

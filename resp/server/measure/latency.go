@@ -22,7 +22,7 @@ const (
 	EventCommit  = "commit"
 )
 
-// maxSamples is how many an event keeps.
+// maxSamples is how many samples an event keeps.
 const maxSamples = 160
 
 // Latency is the latency monitor: what took at least latency-monitor-threshold.

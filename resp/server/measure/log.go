@@ -17,7 +17,7 @@ const (
 	ErrLogType  = "ERR type should be one of the following: slow, large-request, large-reply"
 )
 
-const defaultLogEntries = 10 // that GET shows
+const defaultLogEntries = 10 // how many entries SLOWLOG GET shows by default
 
 // The logs, in the order of config.Process.CommandLogs.
 const (
@@ -29,7 +29,7 @@ const (
 // Log is one of the logs.
 type Log struct {
 	mu      sync.Mutex // guards what follows
-	last    int64      // id
+	last    int64      // the id of the next entry
 	entries []Entry
 }
 
@@ -51,7 +51,7 @@ func (l *Log) Add(e Entry, limit int) {
 	l.entries = append(l.entries, e)
 	if more := len(l.entries) - limit; more > 0 {
 		clear(l.entries[:more])
-		l.entries = l.entries[more:] // the others are not moved: there may be very many
+		l.entries = l.entries[more:] // reslice rather than copy: the log may be long
 	}
 }
 
@@ -145,8 +145,8 @@ func logNamed(args [][]byte) int {
 		})
 }
 
-// logCommands are GET, LEN and RESET. They have named further arguments, by which find chooses the
-// log.
+// logCommands returns GET, LEN and RESET. named is the number of extra arguments that name the log;
+// find selects the log from them.
 func logCommands(name, since string, named int, find func(args [][]byte) int) []Command {
 	on := func(f func(l *Log, args [][]byte, w *resp.Writer)) run {
 		return func(s *Source, args [][]byte, w *resp.Writer) {

@@ -7,14 +7,14 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// SlotCosts is what the commands of each slot have cost, as far as anybody has counted it.
+// SlotCosts is what the commands of each slot have cost, while cluster-slot-stats-enabled was set.
 type SlotCosts struct {
 	all atomic.Pointer[[slotmap.SlotCount]slotCost]
 }
 
 type slotCost struct{ nanos, in, out atomic.Int64 }
 
-// SlotCost is that of one slot: time, and bytes of requests and replies.
+// SlotCost is the cost of one slot: time, and bytes of requests and replies.
 type SlotCost struct{ Micros, BytesIn, BytesOut int64 }
 
 // Add counts a command.

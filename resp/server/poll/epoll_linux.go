@@ -22,8 +22,8 @@ const maxPolled = 512
 // maxWriteBytes is how much is written in one system call.
 const maxWriteBytes = 256 << 10
 
-// readOn is the events after which a read that took less than it could may not have taken all: the
-// end comes behind the data, and a read stops before urgent data.
+// readOn are the events after which a short read does not mean that the socket is drained: EOF or
+// an error follows the data, and a read stops before urgent data.
 const readOn = unix.EPOLLRDHUP | unix.EPOLLHUP | unix.EPOLLERR | unix.EPOLLPRI
 
 // epoll is the poller of Linux. Go's own poller watches its descriptor like any file, so no thread
@@ -34,12 +34,12 @@ type epoll[O Owner] struct {
 	file   *os.File
 	raw    syscall.RawConn
 	events [maxPolled]unix.EpollEvent
-	polled int                // events
+	polled int                // the number of valid entries in events
 	poll   func(uintptr) bool // kept, since RawConn would need a new closure for each call
 
 	mu    sync.Mutex      // guards all below
-	socks []*tcpSocket[O] // an event names a place in it; nil: free
-	free  []int32         // places
+	socks []*tcpSocket[O] // indexed by EpollEvent.Fd; nil: free
+	free  []int32         // free indexes of socks
 }
 
 // System is epoll.
@@ -59,7 +59,7 @@ func openEpoll[O Owner]() (Poller[O], error) {
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
 	e := &epoll[O]{fd: fd, file: os.NewFile(uintptr(fd), "epoll")}
-	if err = e.file.SetReadDeadline(time.Time{}); err == nil { // which tells whether Go polls it
+	if err = e.file.SetReadDeadline(time.Time{}); err == nil { // fails unless Go polls the file
 		e.raw, err = e.file.SyscallConn()
 	}
 	if err != nil {
@@ -70,7 +70,7 @@ func openEpoll[O Owner]() (Poller[O], error) {
 	return e, nil
 }
 
-// take takes events that are there; false: none are.
+// take fetches pending events without blocking, and reports whether there were any.
 func (e *epoll[O]) take(uintptr) bool {
 	at := unsafe.Pointer(&e.events[0])
 	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(e.fd), uintptr(at), maxPolled,
@@ -100,7 +100,8 @@ func (e *epoll[O]) Look(ready []O) (all []O) {
 	return e.told(ready)
 }
 
-// told appends the connections that the events are about, but for those that are taken.
+// told handles the fetched events. It wakes blocked writers, and appends the owners of readable
+// connections that were free.
 func (e *epoll[O]) told(ready []O) (all []O) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -152,8 +153,8 @@ func (e *epoll[O]) Add(added Socket) error {
 	return nil
 }
 
-// Remove frees the connection's place. An event that was under way may give the next one there a
-// turn for nothing.
+// Remove frees the connection's index. A stale event may give the next connection at that index a
+// spurious turn.
 func (e *epoll[O]) Remove(s Socket) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -186,12 +187,12 @@ type tcpSocket[O Owner] struct {
 	net.Conn // closed; for its addresses
 	owner    O
 	place    int32         // in epoll.socks
-	full     atomic.Bool   // somebody waits for room
-	room     chan struct{} // there may be some; capacity 1
+	full     atomic.Bool   // Write may be waiting for the socket to become writable
+	room     chan struct{} // signals that the socket may be writable; capacity 1
 	gone     chan struct{} // closed with the socket
 	deadline time.Time     // of Write
 
-	mu     sync.RWMutex // held for reading while fd is used, so that nobody gets another's
+	mu     sync.RWMutex // read-locked while fd is used, so that fd cannot be closed and reused
 	fd     int
 	closed bool
 }

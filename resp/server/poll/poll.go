@@ -30,8 +30,8 @@ type Owner interface {
 
 // Poller knows which connections can be read.
 type Poller[O Owner] interface {
-	Socket(nc net.Conn, owner O) (Socket, error) // takes over one that it serves
-	Add(s Socket) error                          // from now on Wait tells of it
+	Socket(nc net.Conn, owner O) (Socket, error) // takes over a connection; see Kind.Serves
+	Add(s Socket) error                          // makes Wait report the socket
 	Remove(s Socket)
 	// Wait appends the owners of connections that have become readable, and are free, to ready. It
 	// returns when there is one, or after Wake; false: the poller is closed.

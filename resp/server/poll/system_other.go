@@ -4,7 +4,7 @@ package poll
 
 import "net"
 
-// System serves nobody: each connection has a goroutine.
+// System supports no connections on this platform, so each has its own goroutine.
 func System[O Owner]() Kind[O] {
 	return Kind[O]{Serves: func(net.Conn) bool { return false }}
 }

@@ -30,15 +30,15 @@ type Hub[S comparable] struct {
 	mu          sync.RWMutex // guards what follows
 	listeners   [kinds]map[string]*audience[S]
 	subscribers map[S]*subscriptions
-	patterns    []pattern // by name, nil since they have changed; it is never written to
+	patterns    []pattern // cache, sorted by name; nil after a change; never modified in place
 }
 
 type set[T comparable] map[T]struct{}
 
-// pattern is one that somebody listens to.
+// pattern is a pattern that has subscribers.
 type pattern struct {
 	name string
-	glob []byte // which fits the same channels: see resp.ShortGlob
+	glob []byte // an equivalent pattern: see resp.ShortGlob
 }
 
 // subscriptions are those of one subscriber.
@@ -47,10 +47,10 @@ type subscriptions struct {
 	bytes int // see Weight
 }
 
-// audience is who listens to one name.
+// audience holds the subscribers of one channel or pattern.
 type audience[S comparable] struct {
 	members set[S]
-	list    []S    // of them, nil since they have changed; it is never written to
+	list    []S    // cache of members; nil after a change; never modified in place
 	glob    []byte // of a pattern
 }
 
@@ -122,8 +122,8 @@ func (h *Hub[S]) unsubscribe(s S, k Kind, name string) (left int) {
 	return count(own, k)
 }
 
-// count is what replies to subscribers say: channels and patterns count together, and those of
-// shards apart.
+// count returns the subscription count for a confirmation. Channels and patterns count together,
+// shard channels separately.
 func count(own *subscriptions, k Kind) int {
 	if k == Sharded {
 		return len(own.names[Sharded])
@@ -131,7 +131,7 @@ func count(own *subscriptions, k Kind) int {
 	return len(own.names[Channel]) + len(own.names[Pattern])
 }
 
-// maxAtOnce is how many names somebody loses before others, who may be publishing, have a turn.
+// maxAtOnce is how many names are removed before the lock is released to let publishers run.
 const maxAtOnce = 1000
 
 // Leave takes all subscriptions of a subscriber away.
@@ -151,7 +151,7 @@ func (h *Hub[S]) unsubscribeAll(s S, k Kind, names []string) {
 	}
 }
 
-// Names returns what somebody is subscribed to, sorted.
+// Names returns what s is subscribed to, sorted.
 func (h *Hub[S]) Names(s S, k Kind) []string {
 	names := h.names(s, k)
 	slices.Sort(names)
@@ -167,7 +167,7 @@ func (h *Hub[S]) names(s S, k Kind) []string {
 	return nil
 }
 
-// subscriptionBytes is what a subscription takes besides its name, about.
+// subscriptionBytes is the approximate memory overhead of a subscription.
 const subscriptionBytes = 200
 
 func weight(k Kind, name string) int {
@@ -177,7 +177,7 @@ func weight(k Kind, name string) int {
 	return subscriptionBytes + len(name)
 }
 
-// Weight is how many bytes somebody's subscriptions take, about.
+// Weight returns the approximate memory of the subscriptions of s, in bytes.
 func (h *Hub[S]) Weight(s S) (bytes int) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -188,7 +188,7 @@ func (h *Hub[S]) Weight(s S) (bytes int) {
 	return own.bytes
 }
 
-// Counts returns how many subscriptions of each kind somebody has.
+// Counts returns how many subscriptions of each kind s has.
 func (h *Hub[S]) Counts(s S) (channels, patterns, sharded int) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -220,7 +220,7 @@ func (h *Hub[S]) drop(k Kind, names []string, left func(s S, name string, n int)
 	}
 }
 
-// Has reports whether somebody is subscribed to a name.
+// Has reports whether s is subscribed to a name.
 func (h *Hub[S]) Has(s S, k Kind, name string) bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -232,7 +232,7 @@ func (h *Hub[S]) Has(s S, k Kind, name string) bool {
 	return has
 }
 
-// Listeners returns who listens to a channel by its name. Nobody may change the list.
+// Listeners returns the subscribers of a name. The caller must not modify the list.
 func (h *Hub[S]) Listeners(k Kind, channel []byte) []S {
 	h.mu.RLock()
 	all := h.listeners[k][string(channel)]
@@ -246,7 +246,7 @@ func (h *Hub[S]) Listeners(k Kind, channel []byte) []S {
 	return h.listeners[k][string(channel)].listed()
 }
 
-// listed returns the list, and makes it first if need be: then the Hub is locked for that.
+// listed returns the cached list, building it if needed. Building requires the Hub's write lock.
 func (a *audience[S]) listed() []S {
 	if a == nil {
 		return nil
@@ -257,8 +257,8 @@ func (a *audience[S]) listed() []S {
 	return a.list
 }
 
-// Matching returns the patterns that fit a channel, sorted. Long ones may take long to compare, so
-// nobody waits for that.
+// Matching returns the patterns that fit a channel, sorted. Matching can be slow, so it runs
+// without the lock.
 func (h *Hub[S]) Matching(channel []byte) (patterns []string) {
 	for _, p := range h.allPatterns() {
 		if fits(p.glob, channel) {
@@ -268,8 +268,8 @@ func (h *Hub[S]) Matching(channel []byte) (patterns []string) {
 	return patterns
 }
 
-// So many bytes may be compared in vain, and so many more for each byte of the channel's name: that
-// takes about a millisecond. It is enough for all patterns of up to 512 bytes.
+// The budget for failed match attempts is vainBytes, plus vainFactor for each byte of the channel's
+// name. That takes about a millisecond.
 const (
 	vainBytes  = 64 << 10
 	vainFactor = 8
@@ -281,7 +281,8 @@ func fits(pattern, channel []byte) bool {
 	return resp.GlobWithin(pattern, channel, &budget)
 }
 
-// forgetPatterns is called when somebody begins or nobody goes on to listen to a name of a kind.
+// forgetPatterns invalidates the pattern cache. It is called when a name of kind k gains its first
+// subscriber or loses its last.
 func (h *Hub[S]) forgetPatterns(k Kind) {
 	if k == Pattern {
 		h.patterns = nil
@@ -315,15 +316,15 @@ func (h *Hub[S]) Count(k Kind, name string) int {
 	return 0
 }
 
-// Sizes returns how many different channels, patterns and channels of shards somebody listens to.
+// Sizes returns how many different channels, patterns and shard channels have subscribers.
 func (h *Hub[S]) Sizes() (channels, patterns, sharded int) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return len(h.listeners[Channel]), len(h.listeners[Pattern]), len(h.listeners[Sharded])
 }
 
-// Active returns the channels that somebody listens to and that a pattern fits, sorted; nil fits
-// all. Nobody waits while they are compared.
+// Active returns the sorted channels that have subscribers and match pattern; nil matches all.
+// Matching runs without the lock.
 func (h *Hub[S]) Active(k Kind, pattern []byte) []string {
 	names := h.listened(k)
 	if pattern != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// Limits of the script cache. What is pushed out is answered with NOSCRIPT, as after a restart.
+// Limits of the script cache. An evicted script is answered with NOSCRIPT, as after a restart.
 const (
 	maxCachedScripts     = 10_000
 	maxCachedScriptBytes = 64 << 20
@@ -28,7 +28,7 @@ type Cache struct {
 	bytes  int
 }
 
-// NewCache returns an empty cache, which takes what compiles.
+// NewCache returns an empty cache, which accepts only scripts that compile.
 func NewCache(compile func([]byte) error) *Cache {
 	return &Cache{compile: compile, bodies: map[string][]byte{}}
 }
@@ -78,7 +78,7 @@ func (s *Cache) Add(body []byte) (sha string, err error) {
 	if s.bodies[sha] != nil {
 		return sha, nil
 	}
-	s.bodies[sha] = append([]byte{}, body...) // not nil, should it be empty
+	s.bodies[sha] = append([]byte{}, body...) // non-nil even for an empty script
 	s.order = append(s.order, sha)
 	s.bytes += len(body)
 	for len(s.order) > maxCachedScripts || s.bytes > maxCachedScriptBytes && len(s.order) > 1 {

@@ -170,7 +170,7 @@ func functionRestore(h *Handler, ctx context.Context, args [][]byte, w *resp.Wri
 		}
 		libraries = append(libraries, l)
 	}
-	if len(libraries) == 0 && policy != "FLUSH" { // redis-cli copies them to each node that it adds
+	if len(libraries) == 0 && policy != "FLUSH" { // redis-cli sends this to each node that it adds
 		w.OK()
 		return
 	}
@@ -179,7 +179,7 @@ func functionRestore(h *Handler, ctx context.Context, args [][]byte, w *resp.Wri
 		change = slotmap.SetLibraries(libraries)
 	}
 	if err := h.Change(ctx, change); err != nil {
-		// names stand in quotes for LOAD only
+		// Only the errors of FUNCTION LOAD quote names.
 		w.Error(strings.ReplaceAll(resp.ErrorText(err), "'", ""))
 		return
 	}

@@ -14,7 +14,7 @@ import (
 // Engine checks what the state machine will run. The text of an error is what the client sees.
 type Engine interface {
 	Compile(script []byte) error
-	// ReadOnly reports whether a script says of itself that it does not write.
+	// ReadOnly reports whether a script declares the flag no-writes.
 	ReadOnly(script []byte) bool
 	Load(code []byte) (slotmap.Library, error)
 }
@@ -26,7 +26,7 @@ type Running struct {
 	Since    time.Duration
 }
 
-// BusyText is what others are told while it runs for too long.
+// BusyText returns the BUSY error that other clients get while r runs too long.
 func (r *Running) BusyText() string {
 	if r.Function {
 		return resp.ErrBusyFunction
@@ -40,7 +40,7 @@ type Handler struct {
 	Engine  Engine
 	Map     func() *slotmap.Map
 	Running func() Running
-	Kill    func() bool // ends what runs, and reports whether there was anything
+	Kill    func() bool // ends the running script, and reports whether there was one
 	// Change changes the libraries of the cluster. It returns once the map has the change.
 	Change func(ctx context.Context, c slotmap.Change) error
 }
@@ -49,18 +49,18 @@ type Handler struct {
 type Command struct {
 	Spec *command.Spec // its name without the container's
 
-	// Run writes exactly one reply. args are the whole command, and right in number. It may block
+	// Run writes exactly one reply. args are the whole command, with valid arity. It may block
 	// until ctx ends.
 	Run func(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer)
 
 	// Early says that inside MULTI it runs before the commands that are queued.
 	Early bool
 
-	// Computes says that Run may have much to do, and waits for nothing.
+	// Computes says that Run may use much CPU time, and never blocks.
 	Computes bool
 }
 
-// kill ends what is running, if it is what the command is for: a function or a script.
+// kill serves SCRIPT KILL and FUNCTION KILL. Each can end only its own kind of program.
 func (h *Handler) kill(w *resp.Writer, function bool) {
 	switch running := h.Running(); {
 	case running.Command != nil && running.Function != function:

@@ -22,12 +22,12 @@ type Table struct {
 	bytes    int                           // of their names
 	items    int                           // pairs of key and client
 	swept    int                           // items that the last sweep has left
-	prefixes map[string]map[int64]struct{} // who listens to each
+	prefixes map[string]map[int64]struct{} // the BCAST clients of each prefix
 	lengths  []prefixLength                // of prefixes, in ascending order
 }
 
-// prefixLength is how many prefixes have a length. One client may have hundreds of thousands of
-// them, and everybody who tracks waits for the Table.
+// prefixLength counts the prefixes of one length. Prefixes looks up each length rather than
+// scanning all prefixes under the lock: one client may have hundreds of thousands.
 type prefixLength struct{ bytes, prefixes int }
 
 // Forgotten is a key with the clients that had read it.
@@ -40,8 +40,9 @@ type Forgotten struct {
 // may read keys that do not exist, with names of megabytes.
 const maxNameBytes = 256 << 20
 
-// Track notes that a client may have the value of a key. If that makes more keys than limit (0:
-// any number), or too much of their names, others are forgotten: their clients have to be told.
+// Track notes that a client may have the value of a key. If that makes more keys than limit (0: any
+// number), or their names exceed maxNameBytes, it evicts and returns other keys, which the caller
+// must invalidate.
 func (t *Table) Track(client int64, key []byte, limit int64) (forgotten []Forgotten) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -141,7 +142,7 @@ func (t *Table) ForgetSlots(first, last uint16) (forgotten []Forgotten) {
 	return forgotten
 }
 
-// minSweptItems is how many pairs of key and client are let alone, whoever is gone.
+// minSweptItems is the number of pairs of key and client below which Sweep does nothing.
 const minSweptItems = 100_000
 
 // Sweep takes out clients that are gone, if there are twice as many pairs of key and client as
@@ -170,7 +171,7 @@ func (t *Table) Sweep(gone func(client int64) bool) {
 			if keys[key] = left; len(left) == 0 {
 				t.forget(slot, key)
 			} else if len(left) < before {
-				keys[key] = slices.Clone(left) // the rest of the list is given back
+				keys[key] = slices.Clone(left) // frees the unused capacity
 			}
 		}
 	}
@@ -198,7 +199,7 @@ func (t *Table) Listen(client int64, prefix string) {
 	t.prefixes[prefix][client] = struct{}{}
 }
 
-// Unlisten takes Listen back.
+// Unlisten undoes Listen.
 func (t *Table) Unlisten(client int64, prefix string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -209,7 +210,7 @@ func (t *Table) Unlisten(client int64, prefix string) {
 	}
 }
 
-// countLength notes that there are more prefixes of a length, or less.
+// countLength adds more, possibly negative, to the number of prefixes of a length.
 func (t *Table) countLength(bytes, more int) {
 	at, found := slices.BinarySearchFunc(t.lengths, bytes, func(l prefixLength, bytes int) int {
 		return cmp.Compare(l.bytes, bytes)
@@ -222,7 +223,7 @@ func (t *Table) countLength(bytes, more int) {
 	}
 }
 
-// Prefixes returns those of a key that somebody listens to, the shortest first.
+// Prefixes returns the registered prefixes that match key, the shortest first.
 func (t *Table) Prefixes(key []byte) (prefixes []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
