@@ -11,19 +11,18 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// How long a change may take if the caller does not say, and how a change that was certainly not
-// run is tried again until then.
+// The default time limit of a change, and the back-off between attempts that certainly did not run.
 const (
 	defaultChangeTimeout = 10 * time.Second
 	minRetry             = 10 * time.Millisecond
 	maxRetry             = 200 * time.Millisecond
 )
 
-// Change applies a change to the cluster's map, wherever the leader is, and returns the map of this
-// node when it is committed and applied here. The error says what became of it: one of slotmap's
-// means that the change was refused, ErrNotRun that it never ran, ErrUnknownOutcome that nobody can
-// tell, ErrNotVisible that it is committed but this node lags behind. Changes are idempotent: one
-// whose outcome is unknown may be sent again.
+// Change applies a change to the cluster's map, wherever the leader is, and returns this node's map
+// once the change is committed and applied here. An error of slotmap means that the change was
+// refused, ErrNotRun that it never ran, ErrUnknownOutcome that it may or may not take effect,
+// ErrNotVisible that it is committed but this node lags behind. Changes are idempotent: one whose
+// outcome is unknown may be sent again.
 func (m *Member) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	if !c.Kind.Known() {
 		return nil, fmt.Errorf("%w: %q", slotmap.ErrUnknownKind, c.Kind)
@@ -37,7 +36,7 @@ func (m *Member) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, er
 	return m.awaitApplied(ctx, index)
 }
 
-// bound gives a context a deadline if it has none, and ends it with the member.
+// bound gives a context a deadline if it has none, and cancels it when the member is closed.
 func (m *Member) bound(ctx context.Context) (context.Context, context.CancelFunc) {
 	cancelTimeout := func() {}
 	if _, ok := ctx.Deadline(); !ok {
@@ -48,7 +47,7 @@ func (m *Member) bound(ctx context.Context) (context.Context, context.CancelFunc
 	return ctx, func() { stop(); cancel(); cancelTimeout() }
 }
 
-// submit brings a change to the leader, again and again as long as it certainly was not run.
+// submit sends a change to the leader, and retries as long as it certainly did not run.
 func (m *Member) submit(ctx context.Context, c slotmap.Change) (index uint64, err error) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -97,7 +96,7 @@ func (m *Member) propose(
 	err = m.replica.Propose(data).Wait(ctx)
 	select {
 	case r := <-result: // applied here, whatever Wait says
-		if errors.Is(r.err, ErrNoMap) { // it overtook the first map: it had no effect
+		if errors.Is(r.err, ErrNoMap) { // applied before the genesis entry, without effect
 			return 0, fmt.Errorf("%w: %w", ErrNotRun, r.err)
 		}
 		return r.index, r.err
@@ -122,7 +121,7 @@ func (m *Member) forward(
 	}
 	answer, err := m.deps.Bus.Call(ctx, leader, methodChange+m.suffix(), body)
 	if err != nil {
-		return 0, forwarded(err)
+		return 0, forwardError(err)
 	}
 	var a changeAnswer
 	if err := unseal(envelopeAnswer, answer, &a); err != nil {
@@ -131,8 +130,8 @@ func (m *Member) forward(
 	return a.Index, nil
 }
 
-// forwarded says what an error of a call means for the change that was in it.
-func forwarded(err error) error {
+// forwardError translates the error of a forwarding call into the errors that Change returns.
+func forwardError(err error) error {
 	var remote *bus.RemoteError
 	switch {
 	case errors.Is(err, bus.ErrNotSent):

@@ -27,8 +27,8 @@ const (
 	maxLag         = 100                   // entries
 )
 
-// calmTime is how long the map stays the same before a witness that works is moved. It must not go
-// to a machine that comes and goes, nor back to a node that has just given it away for REPLICATE.
+// calmTime is how long the map must be unchanged before a working witness is moved. This keeps a
+// witness off a flapping machine, and off a node that has just given it up for REPLICATE.
 const calmTime = 5 * time.Second
 
 // supervise runs a controller while this member leads.
@@ -72,12 +72,12 @@ func (m *Member) startController(term uint64) (stop func()) {
 // controller is the metadata leader's activity during one term.
 type controller struct {
 	m            *Member
-	since        map[string]time.Time // since when the leader has listened to a server
+	since        map[string]time.Time // when this leader began to monitor each server
 	reachability *reachability
-	wg           sync.WaitGroup // of what goes on beside the rounds
+	wg           sync.WaitGroup // the controller's background goroutines
 
-	seen   *slotmap.Map // in the latest round
-	seenAt time.Time    // for the first time
+	seen   *slotmap.Map // the map of the latest round
+	seenAt time.Time    // when a round first saw that map
 }
 
 // run brings the map up to date, then looks after the cluster until its context ends.
@@ -110,7 +110,7 @@ func (c *controller) prepare(ctx context.Context) bool {
 	if now, _ := c.m.machine.state(); now != nil {
 		return true
 	}
-	first := c.m.opt.Known // only who founds a group leads it before it has a map
+	first := c.m.opt.Known // only the founder can lead a group that has no map yet
 	if first == nil {
 		c.m.log.Error("leading the metadata group without a map")
 		return false
@@ -139,10 +139,10 @@ func (c *controller) wait(ctx context.Context, d time.Duration, changed <-chan s
 	return true
 }
 
-// pause is how long a controller waits if nothing happens. As long as all nodes answer it looks
-// again after controllerCalmTicks, together with a heartbeat. While votes are missing it looks more
-// often, and at once for a server that has just come: until that one can vote, the group may depend
-// on a single node.
+// pause returns the time until the next round if the map does not change. While all nodes answer it
+// is controllerCalmTicks ticks, aligned with the heartbeats. It is one tick while a node is silent
+// or voters are missing, and minimal if voters are missing and a server has just been added: until
+// that server votes, the group may depend on a single node.
 func (c *controller) pause() time.Duration {
 	tick, calm := c.tick(), controllerCalmTicks
 	if now, _ := c.m.machine.state(); missingVoters(now, c.m.replica.Configuration()) > 0 {
@@ -161,7 +161,7 @@ func (c *controller) pause() time.Duration {
 	return replica.UntilAligned(time.Duration(calm) * tick)
 }
 
-// tick is how often a controller looks when a node is silent.
+// tick is the interval between rounds while a node is silent.
 func (c *controller) tick() time.Duration {
 	return min(max(c.m.opt.NodeTimeout/controllerTicksPerLimit, minControllerTick), maxControllerTick)
 }
@@ -183,8 +183,8 @@ func (c *controller) round(ctx context.Context) (worked bool) {
 	return worked
 }
 
-// act does one thing. A change that the map refuses is no error: the map has moved on since the
-// plan.
+// act carries out one action. A change that the map refuses is no error: the map has changed since
+// the plan was made.
 func (c *controller) act(ctx context.Context, a Action) error {
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
@@ -243,8 +243,8 @@ func (c *controller) view(ctx context.Context, now time.Time) View {
 	return v
 }
 
-// health judges a server. Silence counts from the moment this leader began to listen to it: nobody
-// is called failed for what happened before.
+// health returns a server's Health. Silence counts at the earliest from when this leader began to
+// monitor the server, so a new leader waits a full time-out before it marks a node as failed.
 func (c *controller) health(now time.Time, serverID string, lastContact time.Time) Health {
 	since, known := c.since[serverID]
 	if !known {

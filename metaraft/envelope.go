@@ -21,8 +21,8 @@ const (
 	envelopeRequest  byte = 3 // of meta.change
 	envelopeAnswer   byte = 4 // to meta.change
 	envelopeHeader        = 5 // bytes
-	// maxEntry bounds an encoded change, in bytes. One that takes a node in has all libraries and
-	// users that it brings.
+	// maxEntry bounds an encoded change, in bytes. It allows for an AddNode, which carries all
+	// libraries and users of the joiner.
 	maxEntry = 12 << 20
 )
 
@@ -64,7 +64,7 @@ func unseal(version byte, b []byte, into any) error {
 		return fmt.Errorf("%w: checksum %08x, want %08x", ErrCorrupt, got, want)
 	}
 	dec := json.NewDecoder(bytes.NewReader(body))
-	if version != envelopeAnswer { // all others are, or become, a part of the log: nobody guesses
+	if version != envelopeAnswer { // the others end up in the state, so no field may be ignored
 		dec.DisallowUnknownFields()
 	}
 	if err := dec.Decode(into); err != nil {

@@ -25,18 +25,17 @@ import (
 // is. What nodes have answered is not kept: each may come back with an older build at any time,
 // until the level has risen.
 //
-// A node that is restarted with an older build after its answer, and before the change is
-// committed, ends when it meets the change, as it would if it had been restarted a moment later.
-// Nothing is lost: the newer build goes on.
+// If a node is restarted with an older build between its answer and the commit, it exits when it
+// applies the change, as it would if it had been restarted a moment later. No data is lost: it can
+// be started again with the newer build.
 //
-// With each question the leader tells whom it waits for, so that all nodes can show it
+// Each question lists the nodes that the leader is waiting for, so that all nodes can show them
 // (Member.Behind).
 
 const (
 	methodLevel   = "meta.level" // a levelQuestion; the answer is a levelAnswer
 	levelInterval = time.Second  // between two rounds of questions, while a node is behind
-	// levelMemory, and a node time-out more, is for how long a node shows whom the leader waits for
-	// if the leader does not ask again.
+	// levelMemory plus a node time-out is how long Member.Behind uses the leader's latest list.
 	levelMemory = 3 * time.Second
 )
 
@@ -48,7 +47,7 @@ type Behind struct {
 
 // levelQuestion asks which levels a node knows.
 type levelQuestion struct {
-	Behind []Behind `json:"behind,omitempty"` // by the round before
+	Behind []Behind `json:"behind,omitempty"` // as found by the previous round
 }
 
 // levelAnswer is a node's answer.
@@ -56,7 +55,7 @@ type levelAnswer struct {
 	Knows slotmap.Level `json:"knows"`
 }
 
-// behind is whom the leader waits for, as it has told this node.
+// behind is the leader's latest list of the nodes that keep the level from rising.
 type behind struct {
 	mu    sync.Mutex // guards what follows
 	nodes []Behind
@@ -114,8 +113,8 @@ func (c *controller) raiseLevels(ctx context.Context) {
 	}
 }
 
-// raiseLevel asks all nodes and commits what they say. It returns false if there is somebody to
-// wait for.
+// raiseLevel asks all nodes and commits the highest level that all of them know. It returns false
+// if the caller should wait before it tries again: a node is behind, or the proposal failed.
 func (c *controller) raiseLevel(ctx context.Context, now *slotmap.Map) bool {
 	level, behind := lowestLevel(c.m.askLevels(ctx, now), c.m.opt.Newest)
 	c.m.behind.store(behind)
@@ -136,8 +135,8 @@ func (c *controller) raiseLevel(ctx context.Context, now *slotmap.Map) bool {
 	return true
 }
 
-// lowestLevel is the highest level that all nodes know, 0 if one has not answered, and those that
-// do not know the newest one.
+// lowestLevel returns the highest level that all nodes know, 0 if a node has not answered, and the
+// nodes that do not know newest.
 func lowestLevel(answers []Behind, newest slotmap.Level) (lowest slotmap.Level, behind []Behind) {
 	lowest = newest
 	for _, a := range answers {
@@ -153,7 +152,7 @@ func lowestLevel(answers []Behind, newest slotmap.Level) (lowest slotmap.Level, 
 func (m *Member) askLevels(ctx context.Context, now *slotmap.Map) []Behind {
 	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout/2)
 	defer cancel()
-	// nobody answers what cannot be read
+	// Marshal cannot fail for this type.
 	question, _ := json.Marshal(levelQuestion{Behind: m.Behind()})
 	answers := make([]Behind, len(now.Nodes()))
 	var wg sync.WaitGroup

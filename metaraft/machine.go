@@ -9,10 +9,11 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// machine is the replicated state machine: it applies changes to the map and tells those who wait.
+// machine is the replicated state machine: it applies changes to the map, and delivers each result
+// to its proposer if that is this member.
 type machine struct {
 	publish func(m *slotmap.Map, applied uint64) // called in order, must not block
-	newest  slotmap.Level                        // that this node knows
+	newest  slotmap.Level                        // the highest level that this node knows
 
 	mu      sync.Mutex
 	current *slotmap.Map // nil before the genesis entry
@@ -21,13 +22,14 @@ type machine struct {
 	waiting map[ticket]chan<- outcome
 }
 
-// outcome is what became of an entry: where it stands, and the error of its change.
+// outcome is the result of an entry: its log index, and the error of its change.
 type outcome struct {
 	index uint64
 	err   error
 }
 
-// ticket names a proposal of a member: an entry that carries it has its result awaited there.
+// ticket identifies a proposal, so that the proposing member recognizes the entry when it is
+// applied.
 type ticket struct {
 	proposer string
 	seq      uint64
@@ -43,8 +45,8 @@ func newMachine(publish func(*slotmap.Map, uint64)) *machine {
 		waiting: map[ticket]chan<- outcome{}}
 }
 
-// await returns a channel on which the result of the entry with this ticket will stand once it is
-// applied here. forget must follow.
+// await returns a channel that receives the outcome of the entry with this ticket once it is
+// applied here. The caller must call forget afterwards.
 func (m *machine) await(t ticket) <-chan outcome {
 	result := make(chan outcome, 1)
 	m.mu.Lock()

@@ -219,7 +219,7 @@ func TestForwarded(t *testing.T) {
 		{remote(slotmap.ErrNoNode), slotmap.ErrNoNode},
 		{remote(conflict), slotmap.ErrSlotBusy},
 	} {
-		got := forwarded(row.err)
+		got := forwardError(row.err)
 		for _, sentinel := range []error{ErrNotRun, ErrUnknownOutcome, slotmap.ErrNoNode,
 			slotmap.ErrSlotBusy} {
 			if errors.Is(got, sentinel) != (sentinel == row.want) {
@@ -228,7 +228,7 @@ func TestForwarded(t *testing.T) {
 		}
 	}
 	var busy *slotmap.SlotBusyError
-	if !errors.As(forwarded(remote(conflict)), &busy) || busy.Slot != 5 {
+	if !errors.As(forwardError(remote(conflict)), &busy) || busy.Slot != 5 {
 		t.Error("the slot is lost on the way")
 	}
 }

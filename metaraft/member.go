@@ -46,12 +46,11 @@ type Options struct {
 	Self        string        // server id
 	NodeTimeout time.Duration // a node silent for longer has failed; elections take half of it
 
-	// Genesis founds a cluster: it is the map of a lone node, and becomes the first entry of a log
-	// that is empty. It has no effect on a log that is not. A node that joins has none: the cluster's
-	// leader sends it the log, once that has added it.
+	// Genesis founds a cluster: it is the map of a lone node, and becomes the first entry if the
+	// log is empty. It is nil for a joining node, which gets the log from the cluster's leader.
 	Genesis *slotmap.Map
-	// Known is the newest map this node has seen: what Map returns until the log has brought it, or
-	// a newer one. It says which metadata group this is: one that was rebuilt has another name.
+	// Known is the newest map that this node has seen. Map returns it until the log yields a newer
+	// one. It also selects the metadata group (slotmap.Map.MetaGroup).
 	Known *slotmap.Map
 
 	// Newest is the highest level that this node knows; 0: all that the build knows.
@@ -70,7 +69,8 @@ const (
 	minControllerTick       = 20 * time.Millisecond
 	maxControllerTick       = time.Second
 	controllerTicksPerLimit = 10
-	// controllerCalmTicks leaves time to look often at a node before its silence is too long.
+	// controllerCalmTicks is the interval between rounds while all nodes answer. It is short enough
+	// to notice a silent node well before its time-out.
 	controllerCalmTicks = 4
 )
 
@@ -107,10 +107,10 @@ type Member struct {
 	store   *persistence.GroupStore
 
 	group   uint64        // slotmap.Map.MetaGroup
-	run     string        // names this life of the process in the tickets of its proposals
+	run     string        // random; tells this member's tickets from those before a restart
 	seq     atomic.Uint64 // of the latest ticket
 	shown   atomic.Pointer[slotmap.Map]
-	changed broadcast // a new map is shown
+	changed broadcast // fires when shown changes
 	applied broadcast // an entry was applied
 	behind  behind
 
@@ -137,7 +137,7 @@ func Open(d Deps, o Options) (*Member, error) {
 	}
 	m.machine = newMachine(m.publish)
 	m.machine.newest = o.Newest
-	m.behind.store(nil) // nobody is shown before the leader has had time to ask
+	m.behind.store(nil) // Behind lists no node until the leader has had time to ask
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	if err := m.start(); err != nil {
 		m.cancel()
@@ -220,7 +220,8 @@ func (m *Member) startReplica() error {
 // Group is the name of the metadata group that this is a member of: slotmap.Map.MetaGroup.
 func (m *Member) Group() uint64 { return m.group }
 
-// suffix makes names that only members of this metadata group have in common.
+// suffix is appended to the names of bus channels and methods, to keep a rebuilt metadata group
+// apart from the old one.
 func (m *Member) suffix() string {
 	if m.group == 0 {
 		return ""
@@ -244,7 +245,8 @@ func (m *Member) Close() error {
 // Failed delivers the error that ended this member, once: the node must stop.
 func (m *Member) Failed() <-chan error { return m.replica.Failed() }
 
-// publish shows a new map. It is called under the machine's lock.
+// publish makes next the result of Map if it is newer, and wakes the goroutines that wait for a map
+// or an entry. It is called under the machine's lock.
 func (m *Member) publish(next *slotmap.Map, _ uint64) {
 	shown := m.shown.Load()
 	if next != nil && (shown == nil || next.Version > shown.Version) {

@@ -41,7 +41,7 @@ const (
 	ActTransfer ActionKind = "transfer"
 )
 
-// Action is one thing for the controller to do: a change of the map, or a step of the metadata
+// Action is one thing for the controller to do: a change of the map, or a change of the metadata
 // group's configuration.
 type Action struct {
 	Kind   ActionKind
@@ -49,8 +49,8 @@ type Action struct {
 	Server string         // all others
 }
 
-// Plan decides what is to be done next. It is a pure function. The actions are in order; the last
-// one at most is a step of the configuration, after which the controller must look again.
+// Plan decides what is to be done next. It is a pure function. The actions are in order; only the
+// last may change the Raft configuration or the leader, after which the controller must plan again.
 func Plan(v View) []Action {
 	p := planner{View: v}
 	p.planHealth()
@@ -69,7 +69,7 @@ func (p *planner) change(c slotmap.Change) {
 	p.actions = append(p.actions, Action{Kind: ActChange, Change: c})
 }
 
-func (p *planner) step(kind ActionKind, serverID string) {
+func (p *planner) serverAction(kind ActionKind, serverID string) {
 	p.actions = append(p.actions, Action{Kind: kind, Server: serverID})
 }
 
@@ -125,8 +125,8 @@ func (p *planner) mayGo(n *slotmap.Node) bool {
 	return n.Leaving && !p.isSelf(n) && !p.needed(n) && (g == nil || p.abandoned(g))
 }
 
-// needed reports whether a node votes in the metadata group, or its disk counts in another group
-// until the leader there has let it go.
+// needed reports whether a node votes in the metadata group, or may still be in the Raft
+// configuration of a data group that is not abandoned, as its witness or a former member.
 func (p *planner) needed(n *slotmap.Node) bool {
 	if s, _ := p.Config.Find(n.ServerID()); s.Voter {
 		return true
@@ -136,8 +136,8 @@ func (p *planner) needed(n *slotmap.Node) bool {
 	})
 }
 
-// abandoned reports whether a group has no slots, and gets none, since all its members are being
-// forgotten. They have nobody to leave it to.
+// abandoned reports whether a group owns no slots and all its members are being forgotten. Such a
+// group cannot be given slots, so its members are removed without waiting for its leader.
 func (p *planner) abandoned(g *slotmap.Group) bool {
 	return p.staying(g) == 0 && p.Map.Count(g.ID) == 0
 }

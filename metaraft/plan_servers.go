@@ -7,9 +7,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// planServers decides the next step of the metadata group's configuration. In order of urgency:
-// take out servers that are no node's any more, let nodes learn, bring the voters to what they
-// should be, and at last give up leadership if this node is to go.
+// planServers plans the next change of the metadata group's configuration. In order of urgency:
+// remove servers that the map does not list, add new nodes as learners, adjust the voters, and
+// transfer leadership if this node is leaving.
 func (p *planner) planServers() {
 	for _, try := range []func() bool{
 		p.removeUnlisted, p.addLearner, p.addVoter, p.dropVoter, p.swapVoter, p.handOver,
@@ -24,16 +24,16 @@ func (p *planner) planServers() {
 func (p *planner) removeUnlisted() bool {
 	for _, s := range p.Config.Servers {
 		if s.ID != p.Self && p.Map.ByServerID(s.ID) == nil && p.majorityWithout(s) {
-			p.step(ActRemove, s.ID)
+			p.serverAction(ActRemove, s.ID)
 			return true
 		}
 	}
 	return false
 }
 
-// majorityWithout reports whether, without that server's vote, the voters that are alive are a
-// majority. Those who have left the map count as long as they answer: they wait to be let go, and
-// where most of the voters leave at the same time, none could go without the votes of the others.
+// majorityWithout reports whether the live voters are still a majority once gone has lost its vote.
+// Servers that have left the map count as live while they answer: they keep running until they are
+// removed, and if most voters leave at once, no removal could commit without them.
 func (p *planner) majorityWithout(gone replica.Server) bool {
 	alive, voters := 0, 0
 	for _, s := range p.Config.Servers {
@@ -49,12 +49,13 @@ func (p *planner) majorityWithout(gone replica.Server) bool {
 	return !gone.Voter || 2*alive > voters
 }
 
-// addLearner adds a node that is not in the group. That may be one that is leaving, if the group
-// was rebuilt meanwhile: otherwise nobody would notice that it is dead, or tell it when it may go.
+// addLearner adds a node that is not in the Raft configuration. After a rebuild this includes
+// leaving nodes: otherwise the leader could not detect their failure, and they would not learn of
+// their removal.
 func (p *planner) addLearner() bool {
 	for _, n := range p.Map.Nodes() {
 		if _, in := p.Config.Find(n.ServerID()); !in && !p.mayGo(n) {
-			p.step(ActLearn, n.ServerID())
+			p.serverAction(ActLearn, n.ServerID())
 			return true
 		}
 	}
@@ -94,11 +95,11 @@ func (p *planner) wanted() int {
 	return votersAmong(staying)
 }
 
-// votersAmong is how many voters so many nodes allow.
+// votersAmong returns the number of voters for a cluster of this many nodes.
 func votersAmong(nodes int) int { return min(MaxVoters, nodes-(nodes+1)%2) }
 
-// missingVoters is how many more of the nodes that are well should vote. Until they do, there may
-// be a node that the group cannot do without.
+// missingVoters returns how many more of the nodes that are neither failed nor leaving should vote.
+// Until they do, the group may have a single point of failure.
 func missingVoters(m *slotmap.Map, c replica.Configuration) int {
 	well, voting := 0, 0
 	for _, n := range m.Nodes() {
@@ -127,7 +128,7 @@ func (p *planner) addVoter() bool {
 	if best == nil {
 		return false
 	}
-	p.step(ActPromote, best.ServerID())
+	p.serverAction(ActPromote, best.ServerID())
 	return true
 }
 
@@ -136,7 +137,7 @@ func (p *planner) dropVoter() bool {
 	for _, s := range p.Config.Servers {
 		if n := p.Map.ByServerID(s.ID); s.Voter && s.ID != p.Self && n != nil && n.Leaving &&
 			p.majorityWithout(s) {
-			p.step(ActDemote, s.ID)
+			p.serverAction(ActDemote, s.ID)
 			return true
 		}
 	}
@@ -150,7 +151,7 @@ func (p *planner) dropVoter() bool {
 	if worst == nil {
 		return false
 	}
-	p.step(ActDemote, worst.ServerID())
+	p.serverAction(ActDemote, worst.ServerID())
 	return true
 }
 
@@ -172,9 +173,9 @@ func (p *planner) demotable(voters []*slotmap.Node) []*slotmap.Node {
 	})
 }
 
-// swapVoter promotes a candidate if the voters would be better off with it in the place of one of
-// them; that one is demoted as one too many afterwards. With fewer voters than wanted only a failed
-// one is worth it: for the sake of spread there will be room anyway.
+// swapVoter promotes a candidate if replacing a voter by it lowers the cost; dropVoter demotes the
+// surplus voter in a later round. Unless the group has exactly the wanted number of voters, only a
+// failed voter is replaced: addVoter and dropVoter will improve the spread anyway.
 func (p *planner) swapVoter() bool {
 	voters := p.electorate()
 	best := p.best(p.candidates(), func(n *slotmap.Node) cost { return p.costInstead(voters, n) })
@@ -185,11 +186,11 @@ func (p *planner) swapVoter() bool {
 	if then.failed >= now.failed && (then.compare(now) >= 0 || len(voters) != p.wanted()) {
 		return false
 	}
-	p.step(ActPromote, best.ServerID())
+	p.serverAction(ActPromote, best.ServerID())
 	return true
 }
 
-// costInstead is the cost of the voters with n in the place of the best one to give up.
+// costInstead returns the lowest cost that replacing one of the voters by n can reach.
 func (p *planner) costInstead(voters []*slotmap.Node, n *slotmap.Node) cost {
 	all := append(slices.Clone(voters), n)
 	out := p.best(p.demotable(voters), func(v *slotmap.Node) cost { return p.cost(without(all, v)) })
@@ -211,27 +212,27 @@ func (p *planner) handOver() bool {
 	if len(successors) == 0 {
 		return false
 	}
-	p.step(ActTransfer, successors[0].ServerID())
+	p.serverAction(ActTransfer, successors[0].ServerID())
 	return true
 }
 
 // cost says how bad a set of voters is; smaller is better, the first difference decides.
 type cost struct {
-	failed int // voters that do not answer
-	groups int // crowding in data groups: the sum of squares, so that an even spread is the least
-	zones  int // the same for availability zones
-	shown  int // for hosts, by the addresses that nodes announce: see neighbours
-	hosts  int // and by their own
+	failed    int // voters that do not answer
+	groups    int // crowding in data groups: a sum of squares, least for an even spread
+	zones     int // the same for availability zones
+	announced int // the same for announced hosts: see planner.risks
+	hosts     int // the same for the hosts that nodes listen on
 }
 
 func (c cost) compare(o cost) int {
-	return slices.Compare([]int{c.failed, c.groups, c.zones, c.shown, c.hosts},
-		[]int{o.failed, o.groups, o.zones, o.shown, o.hosts})
+	return slices.Compare([]int{c.failed, c.groups, c.zones, c.announced, c.hosts},
+		[]int{o.failed, o.groups, o.zones, o.announced, o.hosts})
 }
 
 func (p *planner) cost(voters []*slotmap.Node) (c cost) {
 	groups := map[slotmap.GroupID]int{}
-	zones, shown, hosts := map[string]int{}, map[string]int{}, map[string]int{}
+	zones, announced, hosts := map[string]int{}, map[string]int{}, map[string]int{}
 	for _, n := range voters {
 		if !p.alive(n) {
 			c.failed++
@@ -239,11 +240,11 @@ func (p *planner) cost(voters []*slotmap.Node) (c cost) {
 		// (k+1)² - k² = 2k+1: adding up in this way needs no walk over the maps.
 		c.groups += 2*groups[n.Group] + 1
 		c.zones += 2*zones[n.Zone] + 1
-		c.shown += 2*shown[n.ClientHost()] + 1
+		c.announced += 2*announced[n.ClientHost()] + 1
 		c.hosts += 2*hosts[n.Host] + 1
 		groups[n.Group]++
 		zones[n.Zone]++
-		shown[n.ClientHost()]++
+		announced[n.ClientHost()]++
 		hosts[n.Host]++
 	}
 	return c

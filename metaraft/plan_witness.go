@@ -39,8 +39,8 @@ func witnessLoad(m *slotmap.Map) map[slotmap.NodeID]int {
 	return load
 }
 
-// OtherWitness returns the best node for a group's witness but the one that it is on; "" if there
-// is no other.
+// OtherWitness returns the best node for a group's witness other than its present one; "" if there
+// is none.
 func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 	p := planner{View: View{Map: m}}
 	return p.witnessHost(g, witnessLoad(m), g.Witness)
@@ -52,13 +52,13 @@ func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
 	return p.saferHost(g, nil) != ""
 }
 
-// saferHost returns a node with lower risks than a group's witness has; "" if there is none, or the
-// group has a failed member or one that has yet to go. While a machine is restarted a witness may
-// have to stand beside a member, where one failure takes two votes. The log that a witness keeps
-// for a failed member may be what has filled its disk, and would fill the next one.
+// saferHost returns a node with lower risks than the node of the group's witness, or "". For
+// example, while a machine restarts a witness may have been placed on a member's host, where one
+// failure costs two votes. The witness does not move while the group has a failed member: the log
+// kept for that member may be what filled its disk, and would fill the next one.
 //
-// A witness with a full disk does not wait for those that have yet to go: they may be waiting for
-// its vote. It does not move to one of them, which would have two votes.
+// Nor does it move while Group.Former is not empty, unless its disk is full: the removal of those
+// nodes may need a witness's vote. It never moves to one of them, which would have two votes.
 func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	present := p.Map.Node(g.Witness)
 	failed := func(id slotmap.NodeID) bool { return !p.alive(p.Map.Node(id)) }
@@ -78,10 +78,10 @@ func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotm
 	return best.ID
 }
 
-// witness returns where a group's witness should be; "" nowhere. Members that are leaving count
-// until they have left: a dead one may not be the only other voter when the witness goes. If those
-// that stay will be even in number, the witness comes before the others go, so that the group can
-// always lose one.
+// witness returns the node that should be a group's witness, "" for none. Leaving members count
+// until they have left: if one of them is dead, removing the witness first could cost the group its
+// majority. If the staying members are even in number, the witness is placed before the others
+// leave, so that the group can always lose one voter.
 func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	if staying := p.staying(g); len(g.Members)%2 != 0 && (staying == 0 || staying%2 != 0) {
 		return ""
@@ -112,9 +112,9 @@ func (p *planner) staying(g *slotmap.Group) (count int) {
 	return count
 }
 
-// witnessHost returns the best living node of another group, but not the given one: with the lowest
-// risks, not one that has just left the group, with the fewest witnesses, with the lowest id. Who
-// has just left has a vote there still, and the group could not lose a node with two.
+// witnessHost returns the best live node of another group, excluding but. The criteria are, in
+// order: lowest risks, not in Group.Former, fewest witnesses, lowest id. A node in Group.Former may
+// still vote in the group, which could not survive the loss of a node with two votes.
 func (p *planner) witnessHost(
 	g *slotmap.Group, load map[slotmap.NodeID]int, but slotmap.NodeID,
 ) slotmap.NodeID {
@@ -139,11 +139,11 @@ func (p *planner) witnessHost(
 	return best.ID
 }
 
-// risks counts what speaks against a node as a group's witness, the gravest first. With a full disk
-// it is of no help whichever member fails. Then come the members that may fail together with it:
-// those in its zone, those that announce its address, and those that have its own. What is
-// announced tells more: containers have addresses of their own, the same on each machine, and
-// announce their machine's.
+// risks rates a node as a group's witness, the most serious risk first. A full disk makes the
+// witness useless. The other three count the members that may fail together with the node: those
+// with the same zone, the same announced host, and the same own host. The announced host ranks
+// higher because containers announce their machine's address, while their own may repeat across
+// machines.
 func (p *planner) risks(n *slotmap.Node, g *slotmap.Group) []int {
 	var full, zone, announced, own int
 	if n.DiskFull {

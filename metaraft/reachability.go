@@ -10,19 +10,19 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
-// A node that the leader does not hear may be well: one link between the two is broken, and clients
-// and the node's own group reach it. So before the leader marks it as failed it asks others to call
-// the node. If one of them reaches it, that counts like an answer of the node itself.
+// A node that the leader does not hear may be healthy: only the link between the two is broken, and
+// clients and the node's own group still reach it. So before the leader marks the node as failed it
+// asks other nodes to ping it. A successful ping counts as an answer to the leader.
 
 // maxAsked is how many nodes are asked about a silent one at a time.
 const maxAsked = 3
 
-// reachability keeps what others said of nodes that the leader does not hear.
+// reachability records the indirect pings of the servers that the leader does not hear.
 type reachability struct {
 	mu     sync.Mutex
-	heard  map[string]time.Time // by server id: when a question was asked that was answered by yes
+	heard  map[string]time.Time // by server id: when the latest successful ping was requested
 	asking map[string]bool
-	asked  map[string]time.Time // when the latest question was asked
+	asked  map[string]time.Time // when the latest ping was requested
 }
 
 func newReachability() *reachability {
@@ -30,14 +30,15 @@ func newReachability() *reachability {
 		asked: map[string]time.Time{}}
 }
 
-// last is when the server was last known to be well; zero for never.
+// last returns when another node last reached the server; zero for never.
 func (v *reachability) last(serverID string) time.Time {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.heard[serverID]
 }
 
-// begin admits one question about a server at a time, and not too often.
+// begin reports whether an indirect ping of a server may start: one at a time, and at least pause
+// apart. If so, the caller must call end.
 func (v *reachability) begin(serverID string, now time.Time, pause time.Duration) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -58,7 +59,7 @@ func (v *reachability) end(serverID string, began time.Time, well bool) {
 	}
 }
 
-// askOthers asks others about every server that has been silent for half the limit.
+// askOthers starts an indirect ping of every server that has been silent for half a node time-out.
 func (c *controller) askOthers(ctx context.Context, now time.Time, peers map[string]replica.Peer) {
 	limit := c.m.opt.NodeTimeout
 	var near []string // servers that were just heard

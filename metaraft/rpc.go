@@ -12,9 +12,9 @@ import (
 // The calls a member answers.
 const (
 	methodChange = "meta.change" // with suffix: a sealed change; the answer is a changeAnswer
-	methodMap    = "meta.map"    // nothing; the answer is the encoded map that this node knows
+	methodMap    = "meta.map"    // no body; the answer is the encoded map that this node knows
 	methodReach  = "meta.reach"  // a server id; the answer is "yes" if this node reaches it
-	methodPing   = "meta.ping"   // nothing, and nothing is answered
+	methodPing   = "meta.ping"   // no body, and an empty answer
 )
 
 // changeAnswer is the leader's answer to a change that is committed.

@@ -6,14 +6,14 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// broadcast wakes everybody who waits. The zero value is ready.
+// broadcast wakes all goroutines that wait for an event. The zero value is ready.
 type broadcast struct {
 	mu sync.Mutex
 	ch chan struct{}
 }
 
-// next returns a channel that is closed by the next fire. Take it before looking at what it
-// announces.
+// next returns a channel that is closed by the next fire. Call it before reading the state, so that
+// no event is missed.
 func (b *broadcast) next() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -35,19 +35,20 @@ func (b *broadcast) fire() {
 // Map returns the newest map this node knows; nil only for a joiner that was given none.
 func (m *Member) Map() *slotmap.Map { return m.shown.Load() }
 
-// Latest returns the map after all that this member's log has, committed or not. It is for a group
-// whose majority is gone, and which does not get any further.
+// Latest returns the map that results from this member's whole log, including uncommitted entries.
+// It is for rebuilding a group that has lost its majority.
 func (m *Member) Latest() *slotmap.Map {
 	latest, _ := m.machine.state()
 	m.replica.HasUnapplied(func(data []byte) bool {
-		latest = after(latest, data)
+		latest = mapAfter(latest, data)
 		return false
 	})
 	return latest
 }
 
-// after is the map after an entry, or the same one if that has no effect.
-func after(now *slotmap.Map, data []byte) *slotmap.Map {
+// mapAfter returns the map that results from applying an entry to now; now itself if the entry is
+// unreadable or refused.
+func mapAfter(now *slotmap.Map, data []byte) *slotmap.Map {
 	var e entry
 	if unseal(envelopeEntry, data, &e) != nil {
 		return now

@@ -129,7 +129,7 @@ type draft struct {
 	from      *Map
 	dirty     bool
 	slotDirty bool
-	fenced    bool // this change took a fence
+	fenced    bool // this change has advanced the fence
 	copied    [pageCount]bool
 }
 
@@ -207,7 +207,8 @@ func (d *draft) insertGroup(g *Group) {
 	d.dirty = true
 }
 
-// nextFence is the fence of this change's step of slot ownership; a change takes one at most.
+// nextFence returns the epoch for the slots that this change touches. Only the first call advances
+// the fence, so all slots of one change get the same epoch.
 func (d *draft) nextFence() uint64 {
 	if !d.fenced {
 		d.fenced = true

@@ -76,14 +76,15 @@ func (d *draft) dropFormer(group GroupID, id NodeID) {
 	}
 }
 
-// needs reports whether a node's group has, or will have, slots and nobody else to lead or hold
-// them.
+// needs reports whether a node's group cannot spare it: the group owns slots or is about to, and
+// the node is its leader or no other member is staying.
 func (d *draft) needs(n *Node) bool {
 	return d.ownsOrAwaits(n.Group) &&
 		(d.Group(n.Group).Leader == n.ID || d.staying(n.Group, n.ID) == 0)
 }
 
-// enterGroup makes a node a member; a witness of that group on the same node gives way.
+// enterGroup makes a node a data member of a group. If the node was the group's witness, it ceases
+// to be.
 func (d *draft) enterGroup(id NodeID, group GroupID) {
 	d.editNode(id).Group = group
 	g := d.editGroup(group)
@@ -168,7 +169,7 @@ func applySetConfigEpoch(d *draft, c Change) error {
 	case g.Epoch != 0:
 		return ErrEpochSet
 	case c.Epoch == 0:
-		return nil // it has none already
+		return nil // the config epoch is 0 already
 	}
 	d.editGroup(g.ID).Epoch = c.Epoch
 	d.Epoch = max(d.Epoch, c.Epoch)

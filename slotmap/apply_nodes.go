@@ -25,7 +25,7 @@ func applyAddNode(d *draft, c Change) error {
 		return ErrGroupExists
 	}
 	if taken := d.taken(c.Joiner.Slots); len(taken) > 0 {
-		return &SlotConflictError{Slots: named(taken)}
+		return &SlotConflictError{Slots: truncateRanges(taken)}
 	}
 	if err := d.checkSeized(c, c.Joiner.Slots); err != nil {
 		return err
@@ -37,14 +37,14 @@ func applyAddNode(d *draft, c Change) error {
 	return d.addLibraries(c.Joiner.Libraries, false)
 }
 
-// maxNamed is how many bytes the ranges may take that a *SlotConflictError names: other nodes'
-// errors are cut after 512, and a part of a number is another slot. Once the joiner has given these
-// up it hears of the next ones.
-const maxNamed = 450
+// maxConflictBytes bounds the text of the ranges in a *SlotConflictError. The bus truncates error
+// texts at 512 bytes, and a truncated number would name the wrong slot. The joiner learns of
+// further conflicts when it has given up these slots and tries again.
+const maxConflictBytes = 450
 
-// named returns the first of some ranges, as many as an error can name.
-func named(ranges []Range) []Range {
-	room := maxNamed
+// truncateRanges returns the longest prefix of ranges whose text fits in maxConflictBytes.
+func truncateRanges(ranges []Range) []Range {
+	room := maxConflictBytes
 	for i, r := range ranges {
 		if room -= len(r.String()) + 1; room < 0 {
 			return ranges[:i]
@@ -74,7 +74,7 @@ func (d *draft) admit(n Node, j Joiner) {
 	}
 }
 
-// admitGroup adds a group with the member that brings it: its only one, or the first that comes.
+// admitGroup adds the joiner's group, with member as its only member and its leader.
 func (d *draft) admitGroup(member NodeID, j Joiner) {
 	g := Group{
 		ID: j.Group.ID, Members: []NodeID{member}, Leader: member, Term: j.Group.Term,
@@ -188,8 +188,9 @@ func (d *draft) leaveGroup(n *Node) {
 	d.editNode(n.ID).Group = ""
 }
 
-// keepLastMembers lets the leaving members of a group stay if it owns slots and no other member is
-// left, as only Leave and Rebuilt can bring about.
+// keepLastMembers cancels the FORGET of a group's members if all of them are leaving although the
+// group owns slots or is about to. SetLeaving refuses to bring that about, but Leave and a rebuild
+// can.
 func (d *draft) keepLastMembers(g *Group) {
 	if !d.ownsOrAwaits(g.ID) || d.staying(g.ID, "") > 0 {
 		return
@@ -200,7 +201,7 @@ func (d *draft) keepLastMembers(g *Group) {
 }
 
 func (d *draft) dropGroup(id GroupID) {
-	d.releaseAll(id)
+	d.unassignAll(id)
 	i, _ := findGroup(d.groups, id)
 	d.groups = slices.Delete(d.groups, i, i+1)
 }
@@ -228,7 +229,7 @@ func (d *draft) ownsOrAwaits(g GroupID) bool {
 	return d.index.counts[g] > 0 || d.index.incoming[g] > 0
 }
 
-// staying counts a group's members that are not leaving, without one of them.
+// staying counts a group's members that are not leaving, except the node named by without.
 func (d *draft) staying(id GroupID, without NodeID) int {
 	n := 0
 	for _, member := range d.Group(id).Members {

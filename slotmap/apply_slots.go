@@ -61,15 +61,15 @@ func applyUnassignSlots(d *draft, c Change) error {
 	return nil
 }
 
-// cancel leaves a slot with its owner under a new epoch, with which it may be taken up again.
+// cancel ends a slot's hand-over. The owner keeps the slot under a new epoch, with which it can
+// acquire the slot again if it has released it already.
 func (d *draft) cancel(i uint16) {
 	s := d.slot(i)
 	*d.editSlot(i) = slot{owner: s.owner, since: s.since, epoch: d.nextFence(), came: s.came}
 }
 
-// releaseAll ends all that a group has to do with slots: those it owns become unassigned, and
-// hand-overs to it are cancelled.
-func (d *draft) releaseAll(g GroupID) {
+// unassignAll makes all slots of a group unassigned, and cancels the hand-overs to the group.
+func (d *draft) unassignAll(g GroupID) {
 	for i := range SlotsOf(d.index.ranges[g]) {
 		d.seize(i, d.slot(i).epoch) // the group may return with a member that a rebuilt map lacks
 	}
@@ -138,7 +138,8 @@ func applyFinishHandoff(d *draft, c Change) error {
 	return nil
 }
 
-// isSettled reports whether a slot is a group's ("": nobody's) and is not being handed over.
+// isSettled reports whether a slot is owned by g (unassigned if g is "") and is not being handed
+// over.
 func (s slot) isSettled(g GroupID) bool { return s.owner == g && s.handoff == 0 }
 
 func applyCancelHandoff(d *draft, c Change) error {

@@ -53,7 +53,7 @@ type balance struct {
 	group   GroupID
 	surplus int
 	left    []Range // its slots that no migration of the plan takes
-	exact   float64 // its share
+	exact   float64 // the fractional part of its exact share
 }
 
 func (m *Map) balances(shares []Share) []balance {
@@ -68,12 +68,13 @@ func (m *Map) balances(shares []Share) []balance {
 	out, rest := make([]balance, len(shares)), total
 	for i, s := range shares {
 		exact := float64(total) * s.Weight / weights
-		whole := int(math.Floor(exact + 1e-6)) // an exact number of slots may have been rounded
+		whole := int(math.Floor(exact + 1e-6)) // allows for floating-point error
 		rest -= whole
 		out[i] = balance{s.Group, m.Count(s.Group) - whole, m.Ranges(s.Group), exact - float64(whole)}
 	}
-	// What is left over is less than a slot for each: it goes to those who have it already, then to
-	// those who lack most.
+	// Rounding down leaves less than one slot per group. Among the groups whose share has a
+	// fraction, those with a surplus get one first, which saves a move, then those with the largest
+	// fraction.
 	slices.SortFunc(out, func(a, b balance) int {
 		keeps := func(x balance) int { return min(max(x.surplus, 0), 1) }
 		owed := func(x balance) int {
@@ -91,13 +92,13 @@ func (m *Map) balances(shares []Share) []balance {
 	return out
 }
 
-// choose takes n slots from a group: first what touches the other group's slots, then small ranges,
-// as a whole where they fit.
+// choose takes n slots from a group. It prefers ranges adjacent to the target's slots, then small
+// ranges, and splits only the last range that it takes.
 func (m *Map) choose(from *balance, to GroupID, n int) (slots []Range) {
 	before := func(r Range) bool { return r.Start > 0 && m.Owner(r.Start-1) == to }
-	behind := func(r Range) bool { return r.End < SlotCount-1 && m.Owner(r.End+1) == to }
+	after := func(r Range) bool { return r.End < SlotCount-1 && m.Owner(r.End+1) == to }
 	rank := func(r Range) int {
-		if before(r) || behind(r) {
+		if before(r) || after(r) {
 			return r.Len()
 		}
 		return r.Len() + SlotCount

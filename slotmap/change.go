@@ -84,10 +84,10 @@ type Change struct {
 	Level Level `json:"level,omitempty"`
 
 	Migrations []Migration `json:"migrations,omitempty"` // BeginMigrations, QueueSlots
-	Migration  string      `json:"migration,omitempty"`  // the id of the one that changes
+	Migration  string      `json:"migration,omitempty"`  // the id of the migration to change
 	Why        string      `json:"why,omitempty"`        // EndMigration
 	Paused     bool        `json:"paused,omitempty"`     // PauseMigration
-	At         int64       `json:"at,omitempty"`         // when a migration changed, for people
+	At         int64       `json:"at,omitempty"`         // when the migration changed
 	Libraries  []Library   `json:"libraries,omitempty"`  // AddLibraries, SetLibraries
 	Name       string      `json:"name,omitempty"`       // DropLibrary
 
@@ -95,19 +95,19 @@ type Change struct {
 	Joiner *Joiner `json:"joiner,omitempty"` // AddNode, ReturnNode
 }
 
-// MadeBy says that the leader of a group makes the change. It has no effect if the group has
-// another generation by then: what the leader knows is not true of that one.
+// MadeBy records that the leader of this generation of a group proposes the change. The change has
+// no effect if the group has another generation when it is applied.
 func (c Change) MadeBy(group GroupID, generation uint64) Change {
 	c.By, c.Generation = group, generation
 	return c
 }
 
-// Joiner is what a node brings from the cluster that it was, alone, until now.
+// Joiner is the state that a joining node brings from its single-node cluster.
 type Joiner struct {
 	Group Group   `json:"group"`
 	Slots []Range `json:"slots,omitempty"`
 	Epoch uint64  `json:"epoch"` // its cluster's epoch
-	Fence uint64  `json:"fence"` // its cluster's fence: its gates know no higher one
+	Fence uint64  `json:"fence"` // its cluster's fence: no gate of its group has a higher epoch
 
 	Libraries []Library `json:"libraries,omitempty"`
 	Users     []*User   `json:"users,omitempty"`
@@ -135,9 +135,9 @@ func (m *Map) Join() (Change, error) {
 	return c, nil
 }
 
-// Admitted reports whether the map has a joiner as this change, made by Join, describes it. It has
-// not if it lists the node because of an earlier join that the node has given up: its slots and
-// epochs have changed in the meantime.
+// Admitted reports whether the map contains the joiner as c, made by Join, describes it. It is
+// false if the map lists the node from an earlier, abandoned join, and the node's slots or epochs
+// have changed since.
 func (m *Map) Admitted(c Change) bool {
 	id := c.Joiner.Group.ID
 	for s := range SlotsOf(c.Joiner.Slots) {
@@ -153,9 +153,10 @@ func (m *Map) Admitted(c Change) bool {
 	return m.Fence >= c.Joiner.Fence
 }
 
-// RemoveNode takes a node out of the map that is in no group any more, or whose group has no other
-// member and no slots; the group goes with it. ErrInGroup, also while a former group has not let it
-// go; ErrLastHolder. Absent: no effect.
+// RemoveNode removes a node that is in no group any more, or whose group has no other member and no
+// slots; that group is removed too. It fails with ErrInGroup if the group has other members or some
+// Group.Former lists the node, and with ErrLastHolder if the group owns slots. It has no effect if
+// the node is absent.
 func RemoveNode(id NodeID) Change { return Change{Kind: KindRemoveNode, ID: id} }
 
 // Leave takes out a node that gives up everything (RESET), or that is forgotten with all others of
@@ -208,7 +209,7 @@ func (m *Map) DropMember(id NodeID, group GroupID) Change {
 }
 
 // DropFormer says that a node that moved away from a group, or was its witness, is out of the
-// group's Raft configuration. No effect if the group does not wait for that.
+// group's Raft configuration. No effect if Group.Former does not list the node.
 func DropFormer(id NodeID, group GroupID) Change {
 	return Change{Kind: KindDropFormer, ID: id, Group: group}
 }
@@ -226,14 +227,14 @@ func (m *Map) DropFormer(id NodeID, group GroupID) Change {
 
 // MoveNode makes a node a member of another group (REPLICATE). Its old group is dropped if that
 // leaves it empty. ErrNotEmpty if the old group owns slots, or is about to, and the node leads it
-// or is its last member that stays: a master with slots does not become a replica. A witness on the
-// node gives way.
+// or is its last member that stays: a master with slots does not become a replica. If the node was
+// the new group's witness, it ceases to be.
 func MoveNode(id NodeID, group GroupID) Change {
 	return Change{Kind: KindMoveNode, ID: id, Group: group}
 }
 
-// MoveBack is MoveNode to a group that the node has left, and that has not let it go. It also calls
-// off a FORGET of the node, which waits for that group: the node may have all that is left of it.
+// MoveBack is MoveNode to a group that still lists the node in Group.Former. It also cancels a
+// pending FORGET of the node, which may have the last copy of that group's data.
 func (m *Map) MoveBack(id NodeID, group GroupID) Change {
 	c := MoveNode(id, group)
 	c.Force = m.Allows(LevelSecond)
@@ -246,15 +247,16 @@ func AssignSlots(group GroupID, slots []Range) Change {
 	return Change{Kind: KindAssignSlots, Group: group, Slots: slots}
 }
 
-// UnassignSlots takes slots from a group whose hand-over to nobody is under way, or, by force, from
-// any state: only for a group that is gone for good. Slots that it does not own are left alone.
+// UnassignSlots makes slots of a group unassigned. A hand-over without a target must be under way
+// for them, unless force is set, which is only for a group that is gone for good. Slots that the
+// group does not own are left alone.
 func UnassignSlots(group GroupID, slots []Range, force bool) Change {
 	return Change{Kind: KindUnassignSlots, Group: group, Slots: slots, Force: force}
 }
 
-// Abandon takes all slots that a group has by this map from it, by force: the group's log has shut
-// them, or is gone for good. If the change arrives late, slots with which the map has taken another
-// step since are left alone: the group may serve them again.
+// Abandon unassigns, by force, all slots that a group owns in this map: the group's log has shut
+// their gates, or is gone for good. If the change arrives late, slots that have got a newer epoch
+// in the meantime are left alone: the group may serve them again.
 func (m *Map) Abandon(group GroupID) Change {
 	c := UnassignSlots(group, m.Ranges(group), true)
 	if m.Allows(LevelSecond) {
@@ -263,15 +265,15 @@ func (m *Map) Abandon(group GroupID) Change {
 	return c
 }
 
-// BeginHandoff tells the owners of slots to release them, for the group to or, with "", for nobody.
-// Slots that to owns, or that are on their way to it, are left alone. ErrHandoffActive,
-// ErrUnassigned.
+// BeginHandoff tells the owners of slots to release them for the target group to; with "" the slots
+// will become unassigned. Slots that the target owns, or that are being handed over to it, are left
+// alone. Errors: ErrHandoffActive, ErrUnassigned, ErrMigrating.
 func BeginHandoff(slots []Range, to GroupID) Change {
 	return Change{Kind: KindBeginHandoff, Slots: slots, To: to}
 }
 
-// GiveBack tells a group to release slots for nobody, as BeginHandoff does. This map, by which they
-// are its own, may be an old one: slots that the group does not own any more are left alone.
+// GiveBack is BeginHandoff without a target, limited to one group's slots. The caller's map may be
+// stale, so slots that the group no longer owns are left alone.
 func (m *Map) GiveBack(group GroupID, slots []Range) Change {
 	c := BeginHandoff(slots, "")
 	if m.Allows(LevelSecond) {
@@ -280,16 +282,16 @@ func (m *Map) GiveBack(group GroupID, slots []Range) Change {
 	return c
 }
 
-// FinishHandoff says that the owner has released the slots in its own log with this epoch, the one
-// of Map.HandoffEpoch: they are to's now. Slots that to owns already are left alone; any other
-// epoch: ErrStaleHandoff.
+// FinishHandoff gives slots to the target group to, after their owner has released them in its own
+// log. epoch must be Map.HandoffEpoch, or else ErrStaleHandoff. Slots that the target owns already
+// are left alone.
 func FinishHandoff(slots []Range, to GroupID, epoch uint64) Change {
 	return Change{Kind: KindFinishHandoff, Slots: slots, To: to, Epoch: epoch}
 }
 
-// CancelHandoff leaves the slots with their owners, which take them up again with a new epoch in
-// case they had released them. Slots without hand-over are left alone, and those with another epoch
-// than this one, unless it is 0.
+// CancelHandoff cancels the hand-overs of these slots that have the given epoch, or any epoch if it
+// is 0. The owners keep the slots under a new epoch, with which they acquire them again if they had
+// released them.
 func CancelHandoff(slots []Range, epoch uint64) Change {
 	return Change{Kind: KindCancelHandoff, Slots: slots, Epoch: epoch}
 }
@@ -304,8 +306,8 @@ func SetDiskFull(id NodeID, full bool) Change {
 	return Change{Kind: KindSetDiskFull, ID: id, DiskFull: full}
 }
 
-// ReportLeader says who leads a group. Older terms are left alone, and leaders that are no members
-// any more. A new leader gets a new config epoch.
+// ReportLeader records a group's leader. A report from an older term, or about a node that is no
+// longer a member, has no effect. A new leader gets a new config epoch.
 func ReportLeader(group GroupID, node NodeID, term uint64) Change {
 	return Change{Kind: KindReportLeader, Group: group, ID: node, Term: term}
 }
@@ -346,11 +348,11 @@ func Takeover(group GroupID, id NodeID, generation uint64, lost ...NodeID) Chang
 
 // SkipEntry says that no member of the group ever applies an entry of its log: processes die at it.
 //
-// agreed are the servers that have promised so, asked after the map had the given version. All data
-// members have to be among them, and who was one and may still be in Raft's configuration:
-// ErrNotAgreed. With any other version than the map's: ErrVersion. So nobody can have come and gone
-// meanwhile who has applied the entry. Whoever comes later knows this map. An entry that is skipped
-// already: no effect.
+// agreed lists the servers that agreed not to apply the entry, asked after the map had reached the
+// given version. It must include all data members and all nodes of Group.Former (ErrNotAgreed). The
+// map must still have that version (ErrVersion), so no member can have joined, applied the entry
+// and left in between; members that join later find the skip in the map. No effect if the entry is
+// skipped already.
 func SkipEntry(group GroupID, e LogEntry, agreed []string, version uint64) Change {
 	return Change{Kind: KindSkipEntry, Group: group, Entry: &e, Agreed: agreed, Version: version}
 }

@@ -8,9 +8,9 @@ import (
 	"io"
 )
 
-// encodedMap is a Map on disk and on the wire. Slots stand in it as runs that are alike.
+// encodedMap is a Map on disk and on the wire. Consecutive slots in the same state form one run.
 type encodedMap struct {
-	Level     Level     `json:"v"` // it says in which form the rest is, too
+	Level     Level     `json:"v"` // also the version of the format
 	ClusterID string    `json:"cluster"`
 	Version   uint64    `json:"version"`
 	Epoch     uint64    `json:"epoch"`
@@ -48,7 +48,7 @@ func (m *Map) MarshalJSON() ([]byte, error) {
 	})
 }
 
-// runs returns all slots that are not blank, in runs that are alike.
+// runs returns the runs of equal slots, omitting slots that have the zero value.
 func (m *Map) runs() []slotRun {
 	var out []slotRun
 	for s, r := range m.slotRuns() {
@@ -96,8 +96,8 @@ func Decode(b []byte) (*Map, error) {
 	return d.decoded()
 }
 
-// tooNew gives a map that could not be read its reason: its level, if that is above those that this
-// build knows, or else err.
+// tooNew returns the error for a map that could not be decoded: ErrLevel if the map's level is
+// above those that this build knows, otherwise err.
 func tooNew(b []byte, err error) error {
 	var head struct {
 		Level Level `json:"v"`

@@ -14,8 +14,9 @@
 //     group;
 //   - Version, Epoch, Fence and Level never decrease; no two groups have the same nonzero config
 //     epoch;
-//   - the owner of a slot changes only from nobody (AssignSlots, AddNode), by a finished hand-over,
-//     or to nobody; where the metadata group was rebuilt also by a group's claim (rebuild.go);
+//   - a slot's owner changes only when an unassigned slot is assigned (AssignSlots, AddNode), a
+//     hand-over finishes, or the slot becomes unassigned; after a rebuild of the metadata group
+//     also by a group's claim (rebuild.go);
 //   - there are no users, or the default one is among them;
 //   - a change that is applied again has no further effect. It is no error either, unless its
 //     constructor says so (DropLibrary).
@@ -26,6 +27,7 @@
 // by one at each leader change and each slot assignment, except that a map with a single node
 // assigns slots without touching them: redis-cli --cluster create adds slots to lone nodes first
 // and sets their config epochs afterwards, which Redis allows only while the config epoch is zero.
-// Fence is ours: it grows with every step of a slot's ownership, and the gates in the groups' logs
-// are ordered by it.
+// Fence has no counterpart in Redis. Each step of a slot's ownership (assigning or unassigning it;
+// beginning, finishing or cancelling a hand-over) advances the fence, and the new value is the
+// epoch of that step. These epochs order the changes of the gates in the groups' logs.
 package slotmap

@@ -78,8 +78,8 @@ var (
 	ErrBadChange = errors.New("malformed change")
 	// ErrBadRange is returned when a slot range is reversed or outside the slot space.
 	ErrBadRange = errors.New("invalid slot range")
-	// ErrUnknownKind is returned when a change is of a kind this build does not know. Who finds one
-	// in the log must stop: if it were skipped, this node's map would differ from all others.
+	// ErrUnknownKind is returned when a change is of a kind this build does not know. A node that
+	// finds such a change in the log must stop: skipping it would make its map diverge.
 	ErrUnknownKind = errors.New("unknown kind of change")
 	// ErrCodec is returned when encoded bytes are no map or no change of a version this build
 	// knows.
@@ -143,13 +143,13 @@ func ErrorCode(err error) string {
 func ErrorFromCode(code, msg string) error {
 	for _, c := range codes() {
 		if c.code == code {
-			return rebuild(c.err, msg)
+			return restoreError(c.err, msg)
 		}
 	}
 	return nil
 }
 
-func rebuild(sentinel error, msg string) error {
+func restoreError(sentinel error, msg string) error {
 	slots, err := parseRanges(strings.TrimPrefix(msg, sentinel.Error()+": "))
 	switch {
 	case msg == sentinel.Error():
@@ -162,7 +162,7 @@ func rebuild(sentinel error, msg string) error {
 	return &remoteError{sentinel: sentinel, msg: msg}
 }
 
-// remoteError is a sentinel with the words that stood around it on the other side.
+// remoteError wraps a sentinel in the full error text that the remote node sent.
 type remoteError struct {
 	sentinel error
 	msg      string

@@ -20,12 +20,12 @@ import "fmt"
 //  2. Write the new thing only where Map.Allows says so, or Ctx.Level, or the level of a machine
 //     that is frozen. A command needs no more than the level in its Spec.
 //  3. Read it without asking for the level: what is in a log or a snapshot was allowed there.
-//  4. What an older level means never changes: entries of it are in somebody's log.
+//  4. Never change the meaning of an older level: existing logs contain its entries.
 //
 // Calls between nodes need no level as long as they are JSON: new fields are omitted when they are
-// empty, a receiver passes over fields that it does not know, and whoever calls a new method copes
-// with bus.ErrNoMethod. docs/adr/0033 has the reasons; TestUpgrade (jepsen/proc) finds what you
-// have forgotten.
+// empty, a receiver ignores fields that it does not know, and the caller of a new method handles
+// bus.ErrNoMethod. docs/adr/0033 has the reasons; TestUpgrade (jepsen/proc) finds what you have
+// forgotten.
 type Level uint8
 
 // The levels. A number is never reused; what a level adds is listed here.
@@ -48,10 +48,9 @@ const (
 // to yes, and never back.
 func (m *Map) Allows(l Level) bool { return l <= m.Level }
 
-// Rises reports whether the cluster goes to a higher level as soon as all of its nodes know one, of
-// which newest is the highest. A node that is alone and does not own all slots stays where it is:
-// it may be on its way into a cluster of a lower level, and could not join that with a log of a
-// higher one.
+// Rises reports whether the cluster's level is below newest and should rise once all nodes know a
+// higher one. A lone node that does not own all slots keeps its level: it may be about to join a
+// cluster of a lower level, which it could not do with higher-level entries in its log.
 func (m *Map) Rises(newest Level) bool {
 	return m.Level < newest && (len(m.nodes) > 1 || m.index.assigned == SlotCount)
 }

@@ -38,11 +38,11 @@ type Function struct {
 }
 
 // MaxLibraryBytes bounds the code of all libraries together, with the functions that it registers:
-// each node keeps the whole map in its config file, and sends it to whoever joins.
+// each node keeps the whole map in its config file, and sends it to joining nodes.
 const MaxLibraryBytes = 4 << 20
 
-// size is what a function counts for. A short loop can register thousands, so what stands around
-// them in JSON counts too.
+// size is how many bytes a function counts towards MaxLibraryBytes. It includes the JSON overhead,
+// since a short loop can register thousands of functions.
 func (f *Function) size() int {
 	n := len(`{"name":"","description":"","flags":[]},`) + len(f.Name) + len(f.Description)
 	for _, flag := range f.Flags {
@@ -54,9 +54,9 @@ func (f *Function) size() int {
 // Libraries returns all libraries sorted by name.
 func (m *Map) Libraries() []Library { return m.libraries }
 
-// AddLibraries adds libraries. One that is there with the same code stays. One with another code,
-// or with a function that another library has: ErrLibrary, unless replace is set and the library of
-// the same name gives way. All or none.
+// AddLibraries adds all of the libraries or none. A library that exists with the same code is left
+// alone. It fails with ErrLibrary if a library exists with different code and replace is not set,
+// or if two libraries would have a function of the same name.
 func AddLibraries(libraries []Library, replace bool) Change {
 	return Change{Kind: KindAddLibraries, Libraries: libraries, Force: replace}
 }
@@ -90,8 +90,8 @@ func applyDropLibrary(d *draft, c Change) error {
 	return nil
 }
 
-// addLibraries adds libraries to those that are there. A node that is alone has them whatever its
-// level is, which rises to theirs: nobody else needs to know them yet.
+// addLibraries implements AddLibraries. Libraries need LevelSecond; a single-node cluster is raised
+// to that level at once, since it has no other builds to wait for.
 func (d *draft) addLibraries(libraries []Library, replace bool) error {
 	changed := false
 	for _, l := range libraries {
@@ -135,7 +135,7 @@ func checkLibraries(m *Map) error {
 		size += len(l.Code)
 		for _, f := range l.Functions {
 			size += f.size()
-			name := strings.ToLower(f.Name) // clients may write it as they like
+			name := strings.ToLower(f.Name) // function names are case-insensitive
 			if functions[name] {
 				return fmt.Errorf("%w: Function %s already exists", ErrLibrary, f.Name)
 			}

@@ -85,8 +85,9 @@ func (m *Map) ByServerID(serverID string) *Node {
 // Owner returns the group that a slot is assigned to, or "".
 func (m *Map) Owner(slot uint16) GroupID { return m.slot(slot).owner }
 
-// SlotEpoch returns the fence of the slot's assignment. It grows whenever ownership takes a step.
-// It decreases only when a group claims a seized slot, to the epoch of that claim (rebuild.go).
+// SlotEpoch returns the epoch of the slot's assignment. It grows when the owner changes or a
+// hand-over is cancelled. It decreases only when a group claims a seized slot, to the epoch of that
+// claim (rebuild.go).
 func (m *Map) SlotEpoch(slot uint16) uint64 { return m.slot(slot).epoch }
 
 // OwnedSince returns the fence with which the slot's owner got it, or with which its last owner
@@ -94,8 +95,8 @@ func (m *Map) SlotEpoch(slot uint16) uint64 { return m.slot(slot).epoch }
 // deleted.
 func (m *Map) OwnedSince(slot uint16) uint64 { return m.slot(slot).since }
 
-// Handoff reports whether a slot's owner must release it, and to whom it is assigned then (""
-// nobody).
+// Handoff reports whether a slot's owner must release it, and which group gets it then; "" means
+// that it becomes unassigned.
 func (m *Map) Handoff(slot uint16) (to GroupID, active bool) {
 	s := m.slot(slot)
 	return s.to, s.handoff != 0

@@ -18,22 +18,22 @@ import (
 // it is copying as soon as the first is over. If another change of the map takes a migration's
 // slots or groups away, that change ends it as failed.
 type Migration struct {
-	ID    string         `json:"id"` // chosen by whoever asks for it, and never used again
+	ID    string         `json:"id"` // chosen by the requester, and never reused
 	Slots []Range        `json:"slots"`
 	From  GroupID        `json:"from"`
 	To    GroupID        `json:"to"`
 	Phase MigrationPhase `json:"phase"`
-	For   string         `json:"for,omitempty"`   // who wants it: the name of a command
-	Why   string         `json:"why,omitempty"`   // it failed
+	For   string         `json:"for,omitempty"`   // the name of the command that requested it
+	Why   string         `json:"why,omitempty"`   // the reason, if it failed
 	Queue bool           `json:"queue,omitempty"` // made by QueueSlots: others may follow soon
-	// Paused: no keys are sent, and the slots are not released, until somebody lets it go on.
+	// Paused: no keys are sent, and the slots are not released, until the migration is resumed.
 	Paused bool `json:"paused,omitempty"`
 
 	// Handoff is the fence of its latest hand-over, 0 if there was none yet.
 	Handoff uint64 `json:"handoff,omitempty"`
 
-	// When it began and when its phase last changed, in ms since 1970, by the clocks of those who
-	// made the changes. For people only.
+	// When the migration began and when its phase last changed, in Unix milliseconds by the
+	// proposers' clocks. For display only.
 	Began    int64 `json:"began,omitempty"`
 	Changed  int64 `json:"changed,omitempty"`
 	Released int64 `json:"released,omitempty"` // when its latest hand-over began
@@ -96,19 +96,19 @@ func (m *Map) MigrationOf(slot uint16) *Migration {
 // staged for just this hand-over.
 func (m *Map) CameBy(slot uint16) uint64 { return m.slot(slot).came }
 
-// BeginMigrations begins all of these migrations or none. ID, Slots, From, To, For and Began count.
-// Errors: ErrNotOwner, ErrMigrating, ErrHandoffActive, ErrNoGroup, ErrLeaving, and ErrLevel while a
-// node of the cluster does not know migrations: the caller has to ask Map.Allows(LevelSecond)
-// first. One that the map knows already is left alone.
+// BeginMigrations begins all of these migrations or none. It uses the fields ID, Slots, From, To,
+// For and Began, and skips a migration whose ID the map has already. Errors: ErrNotOwner,
+// ErrMigrating, ErrHandoffActive, ErrNoGroup, ErrLeaving, and ErrLevel below LevelSecond. The
+// caller must check Map.Allows(LevelSecond) first: older builds do not know this change.
 func BeginMigrations(list ...Migration) Change {
 	return Change{Kind: KindBeginMigrations, Migrations: list}
 }
 
-// QueueSlots has slots moved together with others that are asked for one after another. They become
-// a migration like that of BeginMigrations, if no other of QueueSlots is under way between the same
-// groups. Otherwise they wait for its end, in one migration with all others that come meanwhile;
-// then ID counts only for the first. Slots that are there already, or on their way: no effect.
-// Errors as of BeginMigrations.
+// QueueSlots combines consecutive requests to move slots. If no migration of QueueSlots is under
+// way between the same groups, it begins one, as BeginMigrations does. Otherwise the slots are
+// added to a single queued migration, which has the ID of its first request and begins when the
+// running one ends. Slots that the target owns, or that are migrating to it, are ignored. Errors
+// are those of BeginMigrations.
 func QueueSlots(g Migration) Change {
 	return Change{Kind: KindQueueSlots, Migrations: []Migration{g}}
 }
@@ -133,15 +133,14 @@ func FinishMigration(id string, epoch uint64, now int64) Change {
 	return Change{Kind: KindFinishMigration, Migration: id, Epoch: epoch, At: now}
 }
 
-// EndMigration gives a migration up; the source keeps the slots, and their keys. why is "" if
-// somebody has cancelled it. One that is over, or unknown: no effect.
+// EndMigration aborts a migration; the source keeps the slots and their keys. why is the reason for
+// a failure, or "" for a cancellation. No effect if the migration is over or unknown.
 func EndMigration(id, why string, now int64) Change {
 	return Change{Kind: KindEndMigration, Migration: id, Why: why, At: now}
 }
 
-// PauseMigration stops the copying of a migration for a while, or lets it go on. If the slots are
-// being released, that comes to its end first. A migration that is over, or that is paused or not
-// already: no effect.
+// PauseMigration pauses or resumes the copying of a migration. A hand-over that has begun is not
+// interrupted. No effect if the migration is over, or is in the requested state already.
 func PauseMigration(id string, paused bool, now int64) Change {
 	return Change{Kind: KindPauseMigration, Migration: id, Paused: paused, At: now}
 }
@@ -183,7 +182,7 @@ func applyQueueSlots(d *draft, c Change) error {
 	}
 	g := c.Migrations[0]
 	if checkRanges(g.Slots) == nil && len(g.Slots) > 0 {
-		if g.Slots = d.notYet(g.Slots, g.To); len(g.Slots) == 0 {
+		if g.Slots = d.slotsToMove(g.Slots, g.To); len(g.Slots) == 0 {
 			return nil
 		}
 	}
@@ -211,9 +210,9 @@ func applyQueueSlots(d *draft, c Change) error {
 	return nil
 }
 
-// notYet returns those of the slots that a group does not have, and that are not on their way to
-// it.
-func (m *Map) notYet(ranges []Range, to GroupID) []Range {
+// slotsToMove returns those of the slots that will not belong to the group to once the migrations
+// under way have finished.
+func (m *Map) slotsToMove(ranges []Range, to GroupID) []Range {
 	var slots []uint16
 	for i := range SlotsOf(ranges) {
 		owner := m.Owner(i)
@@ -238,7 +237,7 @@ func (m *Map) QueueOf(from, to GroupID, phases ...MigrationPhase) *Migration {
 	return nil
 }
 
-// startQueued begins the migration that has waited for the end of this one.
+// startQueued begins the queued migration, if any, that was waiting for ended.
 func (d *draft) startQueued(ended *Migration) {
 	if !ended.Queue {
 		return
@@ -275,7 +274,7 @@ func (d *draft) refuseMigration(g *Migration) error {
 	return nil
 }
 
-// forgetMigrations drops the oldest of those that are over.
+// forgetMigrations drops all but the newest endedMigrations of the migrations that are over.
 func (d *draft) forgetMigrations() {
 	ended := 0
 	for i := len(d.migrations) - 1; i >= 0; i-- {

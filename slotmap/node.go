@@ -30,16 +30,16 @@ type Node struct {
 	AnnounceBusPort int    `json:"announce_bus_port,omitempty"`
 	Hostname        string `json:"hostname,omitempty"`
 
-	// PlainPort and TLSPort are the ports that clients are told who do not speak TLS, and who do;
-	// 0: there is none. Both are 0 if the node has only Port, or has not said. They need
+	// PlainPort and TLSPort are the ports announced to clients without and with TLS; 0 if the node
+	// has no such port. Both are 0 if the node has only Port, or has not reported them. They need
 	// LevelSecond.
 	PlainPort int `json:"plain_port,omitempty"`
 	TLSPort   int `json:"tls_port,omitempty"`
 
-	// Zone is the node's availability zone, "" if it tells none. It needs LevelSecond.
+	// Zone is the node's availability zone, "" if none is configured. It needs LevelSecond.
 	Zone string `json:"zone,omitempty"`
 
-	// Moved counts the node's addresses: of two of them, the one with the greater number is newer.
+	// Moved grows with each change of the node's addresses: the greater number is the newer record.
 	Moved uint64 `json:"moved,omitempty"`
 
 	Group   GroupID `json:"group,omitempty"`   // "" only between leaving its group and leaving the map
@@ -56,8 +56,8 @@ func (n *Node) ServerID() string { return ServerID(n.ID, n.Incarnation) }
 // ServerID joins a node id and an incarnation to the name that Raft groups use.
 func ServerID(id NodeID, incarnation string) string { return string(id) + ":" + incarnation }
 
-// witnessMark ends the name of a witness.
-const witnessMark = "~w"
+// witnessSuffix ends the name of a witness.
+const witnessSuffix = "~w"
 
 // WitnessID is the node's name in a group that it is a witness of. It is not ServerID: a node may
 // be witness of a group first and hold its data later, or the other way round, and the two are
@@ -67,16 +67,16 @@ func (n *Node) WitnessID() string { return WitnessID(n.ID, n.Incarnation) }
 
 // WitnessID is ServerID for a witness.
 func WitnessID(id NodeID, incarnation string) string {
-	return ServerID(id, incarnation) + witnessMark
+	return ServerID(id, incarnation) + witnessSuffix
 }
 
 // IsWitnessID reports whether a server id is that of a witness.
-func IsWitnessID(serverID string) bool { return strings.HasSuffix(serverID, witnessMark) }
+func IsWitnessID(serverID string) bool { return strings.HasSuffix(serverID, witnessSuffix) }
 
 // SplitServerID is the inverse of ServerID and of WitnessID; ok is false if there is no incarnation
 // in it.
 func SplitServerID(serverID string) (id NodeID, incarnation string, ok bool) {
-	serverID = strings.TrimSuffix(serverID, witnessMark)
+	serverID = strings.TrimSuffix(serverID, witnessSuffix)
 	for i := len(serverID) - 1; i >= 0; i-- {
 		if serverID[i] == ':' {
 			return NodeID(serverID[:i]), serverID[i+1:], i > 0 && i < len(serverID)-1
@@ -110,8 +110,8 @@ func (n *Node) ClientPort() int {
 	return n.Port
 }
 
-// ClientPortFor is ClientPort for a client that speaks TLS, or does not. Where the node has one
-// port only it is that.
+// ClientPortFor returns the port announced to a client with or without TLS. It is ClientPort if the
+// node has only one port.
 func (n *Node) ClientPortFor(tls bool) int {
 	if tls {
 		return cmp.Or(n.TLSPort, n.ClientPort())
@@ -145,9 +145,9 @@ type Group struct {
 	Term    uint64   `json:"term"`              // of that report
 	Epoch   uint64   `json:"epoch"`             // the master's config epoch
 
-	// Former are the nodes, sorted, that moved away or are no witness any more, and of whom the
-	// leader has not said yet that they are out of Raft's configuration. Until then the group may
-	// need their votes and disks.
+	// Former lists, sorted, the former members and witnesses whose removal from the Raft
+	// configuration the group's leader has not reported yet. Until it does, the group may need
+	// their votes and logs.
 	Former []NodeID `json:"former,omitempty"`
 
 	// Generation grows when the group is rebuilt from one member (FAILOVER TAKEOVER), the origin:

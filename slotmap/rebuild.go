@@ -7,54 +7,75 @@ import (
 
 // What becomes of the map when the metadata group is rebuilt.
 //
-// If the majority of the metadata group is gone for good, an operator lets one node begin the group
-// anew with the newest map that anybody has left (CLUSTER REBUILD-METADATA). The lost majority may
-// have made changes that nobody has heard of, or it may not be lost at all but only out of reach,
-// and go on by itself. So there may be maps of which the rebuilt group is unaware, and nodes and
-// groups that have acted by them.
+// If the majority of the metadata group is gone for good, an operator has one node restart the
+// group from the newest map that the surviving nodes have (CLUSTER REBUILD-METADATA). The lost
+// majority may have committed changes that no survivor has seen, or may only be cut off and still
+// be committing. So nodes and data groups may have acted on changes that the rebuilt map has
+// missed.
 //
-//   - The new map's version, and its fence, are far above those of any such map. So it is newer for
-//     everybody, and what it says of a slot from then on counts in every group. Both have the same
-//     random part: the group may be rebuilt on both sides of a partition, and then no step with a
-//     slot may have the same epoch on both.
-//   - A data group that is rebuilt from one member after that has a generation which no other map
-//     gives (firstGeneration), for the same reason.
-//   - The new map has all that is in the latest log, committed or not, except for steps with slots.
-//     These count only if they are known to be committed: the old group may have given the same
-//     epoch to another step, and no claim could correct that. If such a step was committed after
-//     all, it is one that the map has missed. restoreSlots has one exception.
-//   - Hand-overs and migrations under way are called off, but the slots keep their epochs: whether
-//     an owner has released them, and who has taken them up since, only the groups' logs can tell.
-//   - A group that serves slots by a step that the map does not know tells it so (ClaimSlots): the
-//     groups' logs are the authority on slots. The claim has no effect if the map has taken a step
-//     with the slot since. If nobody serves a slot that was on its way, the group that had it last
-//     takes it up (RetakeSlots).
-//   - A slot is seized if it becomes unassigned by force: its owner is reset or forgotten, or has
-//     released it and has no keys (SeizeSlots). That owner may have given it away long ago, so this
-//     is no step that overrules a claim. Assigning the slot is one, and so all groups are asked
-//     first, also if a new node brings it (AllowSeized). If the owner's group ends, it can claim
-//     the slot too: it may have members of which the map has not heard. Slots that are unassigned
-//     in the first map are seized too: the old group may have assigned them.
-//   - A node that was in such a map, and is not in the new one, was not forgotten: it has itself
-//     entered again, with its group (ReturnNode), unless it has been forgotten since. Likewise one
-//     that was in another group there: it may have nothing left of the one that it is listed in.
-//   - Nodes that were forgotten while they were away may not know it: machines that were put away,
-//     say, and are started again a year later where they see nobody else. So the first map says who
-//     began the group anew (Rebuild.By), and a cluster that has forgotten all of them does not
-//     follow it (ByForgotten): they stay two clusters.
+// A step is a change of a slot's ownership: an assignment, or the beginning or end of a hand-over.
+// Each step has an epoch. A data group obeys the step with the highest epoch, and deletes its keys
+// of a slot that has gone to another group. Hence the invariant:
+//
+// The rebuilt map must not overrule a step that it has missed, since a group could then delete the
+// only copy of a slot's keys. The groups' logs are the authority on such steps, and the map stays
+// open to correction (Missed) until it takes a step of its own with the slot. That step is final,
+// so its proposer first makes sure that no other group has the slot (shardgroup/claims.go).
+//
+// The map's own steps outrank all missed ones:
+//
+//   - The first map's version and fence are far above any that the old group can reach. The gap has
+//     a random part, so that rebuilds on both sides of a partition do not use the same epochs.
+//   - For the same reason, a later TAKEOVER gets a generation that no other metadata group gives
+//     out (firstGeneration).
+//
+// The rebuild itself overrules no step:
+//
+//   - The first map has all changes of the newest log, committed or not, but only the steps that
+//     are known to be committed (restoreSlots has one exception). The old group may have reused the
+//     epoch of an uncommitted step, which no claim could correct, whereas a committed step that is
+//     left out is just another missed step.
+//   - Hand-overs and migrations under way are dropped, but their slots keep their epochs: only the
+//     groups' logs show how far they got.
+//
+// The groups correct the map:
+//
+//   - A group that serves a slot by a missed step claims it (ClaimSlots).
+//   - If a slot was released and no group serves it, the last group to have its keys takes it
+//     (RetakeSlots). If no group has them, the slot becomes unassigned (SeizeSlots).
+//
+// Unassigning a slot without a hand-over overrules no step either. Such a slot is seized: it has no
+// owner, but can still be claimed.
+//
+//   - Besides those of SeizeSlots, this applies to slots that are unassigned in the first map,
+//     which the old group may have assigned, and to those of an owner that is reset or forgotten,
+//     which may have given them away long ago. If the owner's group is removed from the map, it can
+//     claim them too: it may return with a member that the map has missed.
+//   - Assigning a seized slot, also to a joining node, does overrule claims, so all groups are
+//     asked first (AllowSeized).
+//
+// Nodes follow the same principle: a node that the map has missed returns, a forgotten one does
+// not.
+//
+//   - A node that joined, or changed its group, by a missed change has itself entered again with
+//     that group (ReturnNode), unless it has been forgotten since (Rebuild.Gone).
+//   - Nodes that were forgotten while they were down may be started much later, reach no peer, and
+//     be used for a rebuild. So the first map names the participants (Rebuild.By), and a cluster
+//     that has forgotten all of them does not adopt it (ByForgotten).
 
 // Rebuild is one time that the metadata group was rebuilt.
 type Rebuild struct {
 	From  uint64 `json:"from"`  // the version of the newest map that was known to be committed
 	Began uint64 `json:"began"` // the version of the first map after that
 
-	By []NodeID `json:"by,omitempty"` // who began it, and who had answered that node
+	By []NodeID `json:"by,omitempty"` // the node that rebuilt the group, and those that answered it
 
 	Gone []NodeID `json:"gone,omitempty"` // nodes that have left since, in the order in which they did
 }
 
-// unseenSteps is more steps than a cluster takes while others do not hear of them.
-const unseenSteps = 1 << 32
+// rebuildGap is the least amount by which a rebuild advances the version and the fence. It is more
+// changes than the old metadata group can commit.
+const rebuildGap = 1 << 32
 
 // Rebuilt returns the map with which the metadata group begins anew after this one. committed is
 // the newest map that is known to be committed; the old group may have given later versions to
@@ -62,7 +83,7 @@ const unseenSteps = 1 << 32
 // wins. by are the nodes that take part.
 func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
 	d := newDraft(m)
-	ahead := unseenSteps + uint64(random)
+	ahead := rebuildGap + uint64(random)
 	began := m.Version + ahead
 	d.rebuilds = append(slices.Clone(m.rebuilds),
 		Rebuild{From: committed.Version, Began: began, By: by})
@@ -78,10 +99,11 @@ func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
 }
 
 // restoreSlots gives each slot the owner and the epoch that it has in the committed map, without
-// any hand-over. An owner that was being forgotten stays.
+// any hand-over. If all members of a restored owner are leaving, their FORGET is cancelled.
 //
-// If the log has both the release and the end of a migration, the committed map is an old one that
-// a restarted node had saved. That migration stands: its source may have deleted the keys long ago.
+// The exception is a migration that was both released and finished after the committed map. That
+// map is then an old one that a restarted node had saved. The target keeps the slots, since the
+// source may have deleted the keys long ago.
 func (d *draft) restoreSlots(committed *Map) {
 	for i := range uint16(SlotCount) {
 		s := committed.slot(i)
@@ -92,7 +114,7 @@ func (d *draft) restoreSlots(committed *Map) {
 		case s.owner == "" && !s.seized():
 			d.seize(i, s.epoch+1) // only a later step can claim it
 		case s.owner != "" && d.Group(s.owner) == nil:
-			d.seize(i, s.epoch) // so can its owner, should it return
+			d.seize(i, s.epoch) // the owner can claim it too, should it return
 		default:
 			s.to, s.handoff = "", 0
 			*d.editSlot(i) = s
@@ -106,8 +128,8 @@ func (d *draft) restoreSlots(committed *Map) {
 
 const whyRebuilt = "the metadata group was rebuilt"
 
-// MetaGroup names the metadata group: it is the version with which that was rebuilt last, 0 if it
-// never was.
+// MetaGroup identifies the metadata group: it is the version of the first map after the latest
+// rebuild, 0 if there was none.
 func (m *Map) MetaGroup() uint64 {
 	if len(m.rebuilds) == 0 {
 		return 0
@@ -118,8 +140,8 @@ func (m *Map) MetaGroup() uint64 {
 // firstGeneration is the lowest generation that TAKEOVER begins in this metadata group.
 func (m *Map) firstGeneration() uint64 { return m.MetaGroup() }
 
-// LacksVersion reports whether this map has not come from the one with that version: the metadata
-// group was rebuilt from an earlier one.
+// LacksVersion reports whether a rebuild has skipped this version, so that m may have missed
+// changes of the map that had it.
 func (m *Map) LacksVersion(version uint64) bool {
 	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
 		return r.From < version && version < r.Began
@@ -136,7 +158,7 @@ func (m *Map) ByForgotten(now *Map) bool {
 	})
 }
 
-// noteGone notes that a node has left, if it may know a map of which this one is unaware.
+// noteGone records that a node was removed after a rebuild, so that ReturnNode refuses it.
 func (d *draft) noteGone(id NodeID) {
 	if n := len(d.rebuilds); n > 0 {
 		d.rebuilds = slices.Clone(d.rebuilds)
@@ -160,8 +182,8 @@ func (m *Map) Missed(slot uint16, epoch uint64) bool {
 // lastStep is the epoch of the map's last step with the slot.
 func (s slot) lastStep() uint64 { return max(s.epoch, s.handoff) }
 
-// seizureYieldsTo reports whether the slot is seized, and a step of this epoch overrules that,
-// although it is older than the seizure.
+// seizureYieldsTo reports whether the slot is seized, and a step of this epoch can claim it
+// although the step is older than the seizure.
 func (s slot) seizureYieldsTo(epoch uint64) bool {
 	return s.seized() && s.claimFrom <= epoch && epoch < s.epoch
 }
@@ -178,14 +200,14 @@ func (d *draft) seize(i uint16, claimFrom uint64) {
 	*d.editSlot(i) = s
 }
 
-// AllowSeized lets an AssignSlots or an AddNode take slots that were seized: the leaders of all
-// groups have said that theirs do not have them.
+// AllowSeized lets an AssignSlots or an AddNode take seized slots. The caller must have confirmed
+// with the leaders of all groups that no group has them.
 func (c Change) AllowSeized() Change {
 	c.Force = true
 	return c
 }
 
-// checkSeized returns ErrSeized if a change would take seized slots although nobody was asked.
+// checkSeized returns ErrSeized if a change would take seized slots without AllowSeized.
 func (d *draft) checkSeized(c Change, slots []Range) error {
 	for i := range SlotsOf(slots) {
 		if d.slot(i).seized() && !c.Force {
@@ -195,14 +217,14 @@ func (d *draft) checkSeized(c Change, slots []Range) error {
 	return nil
 }
 
-// ClaimSlots says that a group serves slots by a step of this epoch, which the map may not know:
-// then they are the group's. Slots with which the map has taken a later step are left alone.
+// ClaimSlots gives a group the slots that it serves by a step of this epoch, if the map has missed
+// that step. Slots with which the map has taken a later step are left alone.
 func ClaimSlots(group GroupID, slots []Range, epoch uint64) Change {
 	return Change{Kind: KindClaimSlots, Group: group, Slots: slots, Epoch: epoch}
 }
 
-// checkStep refuses the epoch of a step that only a later map can have taken: it would count as
-// later than whatever this map does about it.
+// checkStep refuses an epoch above the fence. It can only come from a newer map, and would outrank
+// the next steps of this one.
 func (d *draft) checkStep(epoch uint64) error {
 	if epoch > d.Fence {
 		return fmt.Errorf("%w: epoch %d is above all others", ErrBadChange, epoch)
@@ -249,7 +271,7 @@ func applyRetakeSlots(d *draft, c Change) error {
 			}
 		case d.slot(i).owner == c.Group:
 			d.cancel(i)
-		default: // it had the slot before it released it, so its keys are not outdated
+		default: // the group owned the slot until the release, so its keys are not outdated
 			*d.editSlot(i) = slot{owner: c.Group, since: c.Epoch - 1, epoch: d.nextFence()}
 		}
 	}
@@ -283,14 +305,15 @@ func (m *Map) CalledOff(slot uint16) bool {
 	})
 }
 
-// ReturnNode enters a node again, with its group as it is in this map, the node's own, into that of
-// the rebuilt metadata group, which lacks it. If that one lists the node with another incarnation,
-// this is replaced; if in another group, the node moves, unless that group needs it and the map has
-// both. ErrNoNode if the rebuilt map has come from the node's, or has forgotten it.
+// ReturnNode makes the change that enters a node into the rebuilt map as m, the node's own map, has
+// it. If the rebuilt map lists another incarnation, that is replaced. If it lists the node in
+// another group, the node moves (see moveBack for the exceptions). The change fails with ErrNoNode
+// if the node is missing because it was forgotten: the rebuilt map descends from m, or has removed
+// the node since the rebuild.
 //
-// The change may arrive late, when the node has returned, and has become a replica of somebody else
-// since, or lost its disk. So it says how the rebuilt map lists the node. Once that has changed: no
-// effect, or ErrVersion if the node has another incarnation by now.
+// The change may arrive late, after the node has returned and then changed its group or lost its
+// disk. So it records the node's group and incarnation in the rebuilt map. If either has changed it
+// has no effect, and fails with ErrVersion if the incarnation is not that of m.
 func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
 	c := Change{
 		Kind: KindReturnNode, Node: m.Node(id), Version: m.Version,
@@ -333,8 +356,8 @@ func applyReturnNode(d *draft, c Change) error {
 	return nil
 }
 
-// returnTo enters a node into the group that it was in. If the map does not have that yet, the node
-// brings it. Who leads the group, and whom it was rebuilt from, may come later, or never.
+// returnTo enters a node into the group j.Group, which is added if the map lacks it. In an added
+// group Leader and Origin stay empty unless they name this node: other members may never return.
 func (d *draft) returnTo(id NodeID, j Joiner) {
 	if d.Group(j.Group.ID) != nil {
 		d.enterGroup(id, j.Group.ID)
@@ -351,8 +374,9 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 	}
 }
 
-// moveBack moves a node to the group that it was in. If the map does not have that yet, the node
-// moves even if its group by the map needs it: nobody else may be left to bring the other one.
+// moveBack moves a node to the group j.Group, unless the node is leaving, all members of j.Group
+// are, or the node's present group needs it. If the map lacks j.Group, a needed node moves all the
+// same: it may be the last node that can bring that group back.
 func (d *draft) moveBack(n *Node, j Joiner) {
 	former, group := n.Group, j.Group.ID
 	if former == group || n.Leaving ||

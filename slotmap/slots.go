@@ -4,7 +4,7 @@ import "iter"
 
 // Slots are kept in pages, so that a change of a few slots copies a few pages:
 //
-//	Map.pages [64]*page ──► page [256]slot     nil page: 256 slots nobody ever owned
+//	Map.pages [64]*page ──► page [256]slot     nil page: 256 slots that never had an owner
 const (
 	pageSlots = 256
 	pageCount = SlotCount / pageSlots
@@ -12,7 +12,7 @@ const (
 
 type page [pageSlots]slot
 
-// slot is what the map knows of one slot. A hand-over is under way if its epoch is not zero.
+// slot is what the map knows of one slot. A hand-over is under way if handoff is not zero.
 type slot struct {
 	owner   GroupID // "" unassigned
 	since   uint64  // fence of the latest change of owner
@@ -33,8 +33,8 @@ func ownedSlot(owner GroupID, fence uint64) slot {
 // SlotPages is how many pages of slots a map has, all of the same size.
 const SlotPages = pageCount
 
-// Page is a page of a map's slots, to be compared: two that are equal have the same owners, epochs
-// and hand-overs. Maps that come from each other by changes of other slots have equal ones.
+// Page is a comparable handle of a page of slots. Equal handles mean equal owners, epochs and
+// hand-overs. A change of the map preserves the handles of the pages that it does not touch.
 type Page struct{ slots *page }
 
 // Page returns page i.
@@ -55,7 +55,7 @@ func (m *Map) slot(i uint16) slot {
 	return m.pages[i/pageSlots][i%pageSlots]
 }
 
-// slotIndex is what can be said about all slots at once; it is made anew when a slot changes.
+// slotIndex summarizes all slots; it is recomputed whenever a slot changes.
 type slotIndex struct {
 	ranges   map[GroupID][]Range
 	counts   map[GroupID]int

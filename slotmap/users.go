@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// User is one of the cluster's ACL users. What its rules mean is the frontend's to know.
+// User is one of the cluster's ACL users. Only the frontend interprets its rules.
 type User struct {
 	Name  string `json:"name"`
 	Rules string `json:"rules"` // as after the name in a line of an ACL file; passwords as SHA-256
-	// Since is the version of the map that brought somebody of this name: who was deleted and made
-	// anew is another user. It is 0 for those that the cluster began with.
+	// Since is the version of the map that created the user. It distinguishes the user from a
+	// deleted one of the same name, and is 0 for the cluster's initial users.
 	Since uint64 `json:"since,omitempty"`
 }
 
@@ -34,9 +34,9 @@ func (m *Map) User(name string) *User {
 	return nil
 }
 
-// ChangeUsers gives users new rules, makes those that are missing, and deletes the gone ones. The
-// caller has looked at the users of the map with the given version; if they have changed since:
-// ErrVersion. What is so already: no effect.
+// ChangeUsers creates or updates users, and deletes those named in gone. version is that of the map
+// which the caller has read; ErrVersion if the users have changed since, unless this change would
+// have no effect.
 func ChangeUsers(users []*User, gone []string, version uint64) Change {
 	return Change{Kind: KindChangeUsers, Users: users, Gone: gone, Version: version}
 }
@@ -60,8 +60,8 @@ func applyChangeUsers(d *draft, c Change) error {
 	return d.setUsers(next)
 }
 
-// setUsers gives the cluster users. As with libraries, a node that is alone has them whatever its
-// level is, which rises to theirs.
+// setUsers replaces the cluster's users. As in addLibraries, a single-node cluster is raised to
+// LevelSecond at once.
 func (d *draft) setUsers(users []*User) error {
 	switch {
 	case len(d.nodes) == 1:
@@ -76,7 +76,7 @@ func (d *draft) setUsers(users []*User) error {
 	return nil
 }
 
-// adoptUsers takes over the users of a node that joins, if nobody has changed users here yet.
+// adoptUsers takes over the users of a joining node, if the map has no users yet.
 func (d *draft) adoptUsers(users []*User) error {
 	if d.usersAt != 0 || len(users) == 0 {
 		return nil
@@ -91,7 +91,7 @@ func (d *draft) adoptUsers(users []*User) error {
 	return d.setUsers(adopted)
 }
 
-// withUser puts a user into its place among others.
+// withUser inserts u into the sorted users, or updates the rules of the user with that name.
 func (d *draft) withUser(users []*User, u User) []*User {
 	i, known := findUser(users, u.Name)
 	switch {
@@ -131,7 +131,7 @@ func jsonBytes(s string) (n int) {
 		case c < ' ', strings.IndexByte(`"\<>&`, c) >= 0:
 			n += escaped
 		case c >= 0x80:
-			n += 2 // some of three bytes are escaped
+			n += 2 // some three-byte characters are escaped to six bytes
 		default:
 			n++
 		}

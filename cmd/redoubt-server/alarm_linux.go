@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// workAlarm tells when this process has worked for a while. The system watches that, so that a
-// process that has nothing to do is not woken to find it out.
+// workAlarm fires when this process has used a given amount of CPU time. It is a kernel timer, so
+// an idle process need not wake up to poll.
 type workAlarm struct{ in chan os.Signal }
 
 func newWorkAlarm() *workAlarm {
@@ -24,8 +24,7 @@ func (a *workAlarm) close() {
 	signal.Stop(a.in)
 }
 
-// wait returns when this process has used so much processor time from now on, outside of the
-// kernel, or at stop.
+// wait returns when this process has spent another used of user-mode CPU time, or at stop.
 func (a *workAlarm) wait(used time.Duration, stop <-chan struct{}) {
 	after := unix.Itimerval{Value: unix.NsecToTimeval(int64(used))}
 	if _, err := unix.Setitimer(unix.ItimerVirtual, after); err != nil {

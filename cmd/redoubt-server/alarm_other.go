@@ -4,7 +4,7 @@ package main
 
 import "time"
 
-// workAlarm is known on Linux only: elsewhere nobody waits for it.
+// workAlarm is implemented on Linux only: elsewhere wait returns at once.
 type workAlarm struct{}
 
 func newWorkAlarm() *workAlarm { return &workAlarm{} }

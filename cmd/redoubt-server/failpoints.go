@@ -25,7 +25,8 @@ func withFailpoints(deps node.Deps, port int) node.Deps {
 	return deps
 }
 
-// failpoints is a shardgroup.MigrationProbe that lets a test in another process hold each step.
+// failpoints is a shardgroup.MigrationProbe that lets a test in another process pause a migration
+// at each step.
 type failpoints struct {
 	test string // its address
 	port int    // of this node

@@ -11,15 +11,16 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
-// How much garbage may pile up between two collections. Go's default, GOGC=100, collects a small
-// heap all the time. Here a heap may grow by a fixed amount while it is small. The live heap is
-// known after each collection. With maxmemory the heap keeps to a quarter more than that, and the
-// fixed amount, as long as the collector need not run all the time for it.
+// How much garbage may accumulate between two collections. Go's default, GOGC=100, collects a small
+// heap all the time, so here a small heap may grow by a fixed amount (gcRoomBytes). The setting is
+// recomputed from the live heap after each collection. With maxmemory the heap is kept within 1.25
+// times maxmemory plus gcRoomBytes, but may always grow by gcLowPercent.
 //
-// The runtime begins a collection just in time for what was allocated lately. If a command then
-// allocates tens of megabytes, all goroutines have to help until the collection is over, a tenth of
-// a second and more on a large heap. So a large heap may grow by 150 %, and the node itself begins
-// the collection at about 90 %, where Go's rule would (isDue). The rest is for such commands.
+// The runtime begins a collection just in time for the recent rate of allocation. If a command then
+// allocates tens of megabytes, all goroutines have to assist until the collection is over, a tenth
+// of a second and more on a large heap. So a large heap may grow by 150 %, and the node itself
+// begins the collection at about 90 % growth, as Go's default would (isDue). The rest is a reserve
+// for such commands.
 //
 // The replicas of a group allocate alike, and would all collect at the same moment. A write needs
 // only one of them, so each draws the exact point at random.
@@ -27,14 +28,13 @@ const (
 	gcRoomBytes    = 64 << 20
 	gcMinPercent   = 100
 	gcLargePercent = 150 // of a heap of largeHeapBytes or more
-	gcDuePercent   = 90  // of what lives: after so much the node begins to collect such a heap
-	gcDueSpread    = 10  // or so much more or less
+	gcDuePercent   = 90  // growth of such a heap at which the node begins a collection
+	gcDueSpread    = 10  // random deviation from gcDuePercent, in either direction
 	gcMaxPercent   = 800
 	gcLowPercent   = 25 // near maxmemory
 )
 
-// gcPercent is the collector's setting for a heap of which so much lives; maxmemory 0: there is no
-// limit.
+// gcPercent returns the GOGC value for a live heap of this size. A maxmemory of 0 means no limit.
 func gcPercent(liveBytes, maxmemory uint64) int {
 	if liveBytes == 0 {
 		return gcMaxPercent
@@ -55,7 +55,7 @@ type gcPace struct {
 
 	// Only forecast uses these.
 	collected heap   // soon after the last collection
-	percent   uint64 // by which it grows until the next one is due
+	percent   uint64 // growth of the heap at which the next collection is due
 }
 
 func newGCPace() *gcPace { return &gcPace{off: os.Getenv("GOGC") != "", percent: drawDuePercent()} }
@@ -72,11 +72,11 @@ func (g *gcPace) forecast() (soon, due bool) {
 	return h.collectsSoon(), !g.off && h.isDue(g.collected, g.percent)
 }
 
-// collect runs a collection that is due, to its end. The caller takes the processors for it first:
-// their number cannot change meanwhile.
+// collect runs a collection and waits for its end. The caller raises GOMAXPROCS first, since that
+// cannot change during a collection.
 func (*gcPace) collect() { runtime.GC() }
 
-// run keeps the collector's setting fit for the heap and for maxmemory until stop.
+// run adjusts GOGC to the live heap and to maxmemory until stop.
 func (g *gcPace) run(cfg *config.Live, stop <-chan struct{}) {
 	if g.off {
 		return
@@ -112,24 +112,26 @@ func (g *gcPace) run(cfg *config.Live, stop <-chan struct{}) {
 	}
 }
 
-// What a burst of writes leaves behind stays until the next collection, which a node that is idle
-// then may not have for minutes. So it gives the memory back when it has been calm for a moment,
-// once after a collection: an idle node does not wake for it. A node with many keys that serves a
-// few thousand writes a second is not calm: it would collect its garbage twice as often.
+// The garbage of a burst of writes stays until the next collection, which may be minutes away if
+// the node then goes idle. So once allocation has been calm for calmTime, the node returns wasted
+// memory to the system. It checks only after a collection, so an idle node does not keep waking.
+// calmBytes is low enough that a few thousand writes a second are not calm: a node with many keys
+// would otherwise collect twice as often.
 const (
 	calmTime   = time.Second
 	calmBytes  = 512 << 10 // a heap that grows by less in calmTime is calm
-	wasteShare = 4         // of what lives: less waste is worth no collection
-	wasteBytes = 16 << 20  // nor is less than this
+	wasteShare = 4         // waste up to the live heap divided by this is not worth a collection
+	wasteBytes = 16 << 20  // nor is waste up to this size
 )
 
-// heap is what the runtime knows of its memory, in bytes. held does not count the gaps between
-// objects: no collection gives them back, and one after another would be made in vain for them.
+// heap is the runtime's memory statistics, in bytes. retained is objects plus the free memory not
+// yet returned to the system. It excludes the gaps between objects: no collection frees those, so
+// counting them would trigger one useless collection after another.
 type heap struct {
 	live      uint64 // after the last collection
 	goal      uint64 // the size at which the next collection should end
 	objects   uint64 // now, garbage included
-	held      uint64
+	retained  uint64
 	allocated uint64 // since the start
 	cycles    uint64 // collections that have ended
 }
@@ -143,15 +145,16 @@ func readHeap() heap {
 	metrics.Read(s)
 	at := func(i int) uint64 { return s[i].Value.Uint64() }
 	return heap{
-		live: at(0), goal: at(1), allocated: at(2), objects: at(3), held: at(3) + at(4), cycles: at(5),
+		live: at(0), goal: at(1), allocated: at(2), objects: at(3),
+		retained: at(3) + at(4), cycles: at(5),
 	}
 }
 
-// largeHeapBytes is how much has to live for a collection to delay clients.
+// largeHeapBytes is the size of the live heap from which a collection delays clients.
 const largeHeapBytes = 64 << 20
 
-// gcSoonPercent is a point on the way from what lives to the heap's goal, a little before the seven
-// tenths from where on the runtime may begin a collection.
+// gcSoonPercent is a percentage of the distance from the live heap to the heap's goal. It is just
+// below the 70 % from which the runtime may begin a collection.
 const gcSoonPercent = 68
 
 // collectsSoon reports whether the heap is large, and has reached gcSoonPercent.
@@ -172,13 +175,13 @@ func (h heap) isCalm(before heap) bool {
 	return h.allocated-before.allocated <= calmBytes
 }
 
-// wastes reports whether the heap holds much more than lives.
+// wastes reports whether much more memory is retained than is live.
 func (h heap) wastes() bool {
-	return h.held > h.live+max(h.live/wasteShare, wasteBytes)
+	return h.retained > h.live+max(h.live/wasteShare, wasteBytes)
 }
 
-// notifyCollection signals each garbage collection until stop: it leaves something behind that the
-// next one finds.
+// notifyCollection signals each garbage collection until stop. It attaches a cleanup to an
+// unreachable object, and the cleanup does the same again.
 func notifyCollection(collected chan<- struct{}, stop <-chan struct{}) {
 	runtime.AddCleanup(&garbage{}, func(struct{}) {
 		select {
@@ -194,7 +197,8 @@ func notifyCollection(collected chan<- struct{}, stop <-chan struct{}) {
 	}, struct{}{})
 }
 
-// garbage is too large, and has a pointer, so that it shares its memory with nothing else.
+// garbage has a pointer and is large enough that the runtime does not combine it with other tiny
+// objects, which could keep it alive.
 type garbage struct {
 	_ *garbage
 	_ [32]byte

@@ -86,21 +86,22 @@ func TestLiveHeapIsKnown(t *testing.T) {
 // A heap gives memory back when it is calm and holds much that does not live.
 func TestCalmHeapGivesBack(t *testing.T) {
 	const mib = 1 << 20
-	before := heap{live: 100 * mib, held: 200 * mib, allocated: 1000 * mib}
-	if now := (heap{live: 100 * mib, held: 200 * mib, allocated: 1001 * mib}); now.isCalm(before) {
+	before := heap{live: 100 * mib, retained: 200 * mib, allocated: 1000 * mib}
+	busy := heap{live: 100 * mib, retained: 200 * mib, allocated: 1001 * mib}
+	if busy.isCalm(before) {
 		t.Error("a heap that is written to is calm")
 	}
-	now := heap{live: 100 * mib, held: 200 * mib, allocated: 1000*mib + mib/4}
+	now := heap{live: 100 * mib, retained: 200 * mib, allocated: 1000*mib + mib/4}
 	if !now.isCalm(before) || !now.wastes() {
 		t.Error("a heap that is half empty keeps it")
 	}
-	if now := (heap{live: 100 * mib, held: 120 * mib}); now.wastes() {
+	if now := (heap{live: 100 * mib, retained: 120 * mib}); now.wastes() {
 		t.Error("a fifth is worth a collection")
 	}
-	if now := (heap{live: mib, held: 10 * mib}); now.wastes() {
+	if now := (heap{live: mib, retained: 10 * mib}); now.wastes() {
 		t.Error("ten MiB are worth a collection")
 	}
-	if now := readHeap(); now.live == 0 && now.held == 0 || now.allocated == 0 {
+	if now := readHeap(); now.live == 0 && now.retained == 0 || now.allocated == 0 {
 		t.Errorf("the runtime tells nothing: %+v", now)
 	}
 }
@@ -118,7 +119,7 @@ func TestGapsAreNoWaste(t *testing.T) {
 			all[i] = nil
 		}
 	}
-	if now := readHeap(); now.held < objects*size {
+	if now := readHeap(); now.retained < objects*size {
 		t.Fatalf("the heap does not show its objects: %+v", now)
 	}
 	debug.FreeOSMemory()

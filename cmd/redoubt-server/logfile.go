@@ -8,9 +8,9 @@ import (
 	"sync"
 )
 
-// logFile writes to the file that has a name now. redis-server opens its log for each line, so
-// logrotate renames that and tells nobody. Here the file stays open between lines: a node that has
-// run out of descriptors must be able to say so.
+// logFile is a log file that is reopened when it has been rotated. redis-server opens its log for
+// each line, so logrotate is usually set up to rename the file without a signal. Here the file
+// stays open between lines: a node that has run out of descriptors must be able to log that.
 type logFile struct {
 	name string
 
@@ -48,7 +48,7 @@ func (l *logFile) Write(line []byte) (int, error) {
 	return l.f.Write(line)
 }
 
-// rotated reports whether the open file has lost its name.
+// rotated reports whether the open file has been renamed or removed.
 func (l *logFile) rotated() bool {
 	open, err := l.f.Stat()
 	if err != nil {

@@ -32,7 +32,7 @@ func main() {
 
 // run is the life of the process; its error is printed and makes the exit status 1.
 func run(args []string) error {
-	if done, err := answer(args); done {
+	if done, err := printVersionOrHelp(args); done {
 		return err
 	}
 	cfg, notices, err := config.Parse(args, readFile)
@@ -67,14 +67,15 @@ func run(args []string) error {
 		return err
 	}
 	err = advise(serve(cfg, log, level), cfg.Storage.Dir)
-	// Standard error has it too, which a reader of the log file does not see.
+	// main prints the error to standard error, which a reader of the log file does not see.
 	if err != nil && cfg.Process.LogFile != "" {
 		log.Error("this node has ended", "error", err)
 	}
 	return err
 }
 
-// advise says what to do about a file that this process may not use. Its name is mostly relative.
+// advise adds advice to an error about permissions or a read-only file system. It names dir, since
+// the path in the error is usually relative.
 func advise(err error, dir string) error {
 	var file *fs.PathError
 	if !errors.As(err, &file) || !os.IsPermission(file) && !errors.Is(file, syscall.EROFS) {
@@ -170,7 +171,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	return err
 }
 
-// start runs f beside; the function it returns ends it.
+// start runs f in a goroutine. The function that it returns stops f and waits for it.
 func start(f func(stop <-chan struct{})) (end func()) {
 	stop := make(chan struct{})
 	var running sync.WaitGroup
@@ -181,8 +182,8 @@ func start(f func(stop <-chan struct{})) (end func()) {
 	}
 }
 
-// answer serves the options that only print something.
-func answer(args []string) (bool, error) {
+// printVersionOrHelp handles --version and --help, and reports whether args were one of them.
+func printVersionOrHelp(args []string) (bool, error) {
 	if len(args) != 1 {
 		return false, nil
 	}
@@ -205,7 +206,7 @@ The directives are those of redis.conf. Examples:
        redoubt-server --version
 `
 
-// refuse stops a start that would not be what was asked for.
+// refuse returns an error for a configuration that this server cannot honour.
 func refuse(cfg *config.Config) error {
 	if v, ok := cfg.Value("cluster-enabled"); ok && v == "no" {
 		return errors.New("redoubt-server is always a cluster node: " +
@@ -215,7 +216,7 @@ func refuse(cfg *config.Config) error {
 	if cfg.Network.Port == 0 && cfg.TLS.Port == 0 {
 		return errors.New("redoubt-server needs a client port: with port 0 set tls-port")
 	}
-	if len(cfg.Network.Bind) == 0 { // in Redis that is no address; it must not become all
+	if len(cfg.Network.Bind) == 0 { // Redis then listens nowhere; do not listen everywhere
 		return errors.New("bind names no address, and there are no unix sockets: name one")
 	}
 	for _, e := range cfg.Extras {

@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// What systemd wants to hear from a service of Type=notify, which the unit of redis-server is in
-// most distributions: it would end one that never says that it is ready.
+// States that a service of Type=notify reports to systemd. The redis-server unit of most
+// distributions has that type, and systemd kills such a service if it never reports readiness.
 const (
 	stateReady    = "READY=1"
 	stateStopping = "STOPPING=1"

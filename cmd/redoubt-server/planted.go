@@ -9,7 +9,7 @@ import (
 )
 
 // plantedVariable names an environment variable of tests: where DEBUG is allowed, the process
-// overflows its stack whenever it applies an entry that holds the variable's text.
+// overflows its stack whenever it applies an entry that contains the variable's text.
 const plantedVariable = "REDOUBT_TEST_DEADLY_ENTRY"
 
 // planted returns what is called before each entry, nil outside of such tests.
@@ -23,7 +23,7 @@ func planted(cfg *config.Config) func(entry []byte) {
 			debug.SetMaxStack(1 << 20)
 			var deeper func(n int) int
 			deeper = func(n int) int { return deeper(n+1) + n }
-			os.Exit(deeper(0)) // it never gets there
+			os.Exit(deeper(0)) // deeper never returns
 		}
 	}
 }

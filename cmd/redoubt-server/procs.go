@@ -11,28 +11,28 @@ import (
 	"time"
 )
 
-// How the node sets GOMAXPROCS (docs/adr/0020). A request passes a dozen goroutines on its way
-// through a node. On one processor each is the next to run there; with a second one that has
-// nothing to do the runtime wakes a thread for each, which finds nothing, or takes the goroutine to
-// a processor whose caches are cold. So a node runs on one as long as one is enough, and on up to
-// as many as there are when it is not.
+// How the node sets GOMAXPROCS (docs/adr/0020). A request passes through a dozen goroutines. On one
+// processor they simply run one after another. With a second, idle processor the runtime wakes a
+// thread for each goroutine, and that thread either finds no work or runs the goroutine with cold
+// caches. So a node uses one processor as long as that is enough, and more, up to all, under load.
 //
-// The number cannot change while garbage is collected, which takes seconds on a large heap. With
-// one processor the collector would take it from the clients for 20 ms at a time, and a node that
-// falls behind could not get another. So a node takes more before a collection begins.
-// A command that takes long would do the same, so there are two while one runs (longCommands).
+// GOMAXPROCS cannot change during a garbage collection, which takes seconds on a large heap. The
+// collector would occupy a single processor for 20 ms at a time, and a node that falls behind could
+// not add another. So a node adds processors before a collection begins. A long command would also
+// delay other clients, so there are at least two while one runs (longCommands).
 const (
 	procsEvery = 50 * time.Millisecond
-	// procsCalm is how long fewer must have been enough before there are fewer.
+	// procsCalm is how long the load must fit on fewer processors before one is given up.
 	procsCalm = 2 * time.Second
-	// idleUse is how little of a processor an idle node uses. It does not look at itself then until
-	// it has worked for idleAlarm.
+	// idleUse is the share of a processor below which a node is idle. An idle node stops sampling
+	// its load, and wakes only after each idleAlarm of CPU time.
 	idleUse   = 0.05
 	idleAlarm = 10 * time.Millisecond
-	// longWait is how long no goroutine waits to run but for one that does not let go: the runtime
-	// interrupts those after 10 ms.
+	// longWait is a scheduling delay which shows that some goroutine does not yield: the runtime
+	// preempts such a goroutine after 10 ms.
 	longWait = 8 * time.Millisecond
-	// collectProcs is how many there are during a collection: of four it gets a whole one.
+	// collectProcs is GOMAXPROCS during a collection: the collector takes a quarter, so one whole
+	// processor.
 	collectProcs = 4
 )
 
@@ -45,7 +45,7 @@ type procsPace struct {
 // procsSample is what a node did in an interval.
 type procsSample struct {
 	used         float64 // processors it used
-	idle         float64 // processors of the machine that nobody used
+	idle         float64 // idle processors of the whole machine
 	waited       bool    // a goroutine waited for longWait
 	collectsSoon bool    // a long collection of garbage may begin soon
 	due          bool    // the node is to begin it
@@ -65,7 +65,7 @@ func (p *procsPace) next(s procsSample, interval time.Duration) int {
 		p.procs = needed
 		return p.procs
 	}
-	// where others need the machine, one more only means more switching
+	// On a busy machine an extra processor only adds context switches, so give it up sooner.
 	if s.used < 0.75*fewer || s.idle < 0.1 && s.used < 1.2*fewer {
 		p.calm += interval
 	} else {
@@ -98,20 +98,20 @@ type longCommands struct {
 
 func newLongCommands() *longCommands { return &longCommands{began: make(chan struct{}, 1)} }
 
-// count is told 1 before such a command, and -1 after it.
+// count is called with 1 before a long command, and with -1 after it.
 func (l *longCommands) count(more int) {
 	if l.running.Add(int32(more)); more < 0 || runtime.GOMAXPROCS(0) > 1 {
 		return
 	}
 	select {
 	case l.began <- struct{}{}:
-		runtime.Gosched() // so that paceProcs hears of it first, unless it waits in awaitWork
+		runtime.Gosched() // lets paceProcs run before the command, unless it is in awaitWork
 	default:
 	}
 }
 
-// paceProcs keeps the number of processors fit for the load until stop. It lets gc collect when it
-// has taken the processors for that. Whoever sets GOMAXPROCS has the last word.
+// paceProcs adjusts GOMAXPROCS to the load until stop, and runs the collections that are due once
+// it has added processors for them. If the environment sets GOMAXPROCS, that value is kept.
 func paceProcs(long *longCommands, gc *gcPace, stop <-chan struct{}) {
 	p := procsPace{least: 1, limit: runtime.GOMAXPROCS(0)}
 	if os.Getenv("GOMAXPROCS") != "" {
@@ -152,8 +152,8 @@ func paceProcs(long *longCommands, gc *gcPace, stop <-chan struct{}) {
 	}
 }
 
-// awaitWork returns when an idle node has something to do. wait returns whenever the node has
-// worked for idleAlarm; an idle one takes its time for that.
+// awaitWork returns when an idle node becomes busy. wait returns after each idleAlarm of CPU time;
+// the node is still idle if that was less than idleUse of the elapsed time.
 func awaitWork(wait func(), stop <-chan struct{}) {
 	for idle := true; idle; {
 		began := time.Now()
@@ -167,14 +167,14 @@ func awaitWork(wait func(), stop <-chan struct{}) {
 	}
 }
 
-// procsMeter measures intervals.
+// procsMeter measures the load between two calls of sample.
 type procsMeter struct {
 	at          time.Time
 	used, idle  time.Duration
 	waits       uint64
 	gc          *gcPace
 	latency     []metrics.Sample
-	stat        *os.File // nil: not known here
+	stat        *os.File // /proc/stat; nil if it cannot be opened
 	statContent [512]byte
 }
 
@@ -185,9 +185,9 @@ func newProcsMeter(gc *gcPace) *procsMeter {
 	return m
 }
 
-func (m *procsMeter) close() { _ = m.stat.Close() } // of nil too
+func (m *procsMeter) close() { _ = m.stat.Close() } // safe on a nil file
 
-// sample is what happened since the last one.
+// sample returns the load since the previous call, and the time that has passed.
 func (m *procsMeter) sample() (s procsSample, interval time.Duration) {
 	now, used, idle, waits := time.Now(), processorTime(), m.idleTime(), m.longWaits()
 	interval = now.Sub(m.at)
@@ -238,7 +238,7 @@ func (m *procsMeter) idleTime() time.Duration {
 		return 0
 	}
 	ticks := 0
-	for _, f := range fields[4:6] { // idle, and idle while a disk works
+	for _, f := range fields[4:6] { // idle and iowait
 		t, _ := strconv.Atoi(string(f))
 		ticks += t
 	}

@@ -10,9 +10,9 @@ import (
 
 // signals are SIGTERM and SIGINT, which mean something else at each stage of a process's life.
 //
-// While it starts, one of them ends it at once, as a crash would: nothing has been promised to
-// anybody, and to start may take long. Later the first one lets it hand over and stop, and the
-// second one lets it stop without handing over. The third is left to the system, which kills.
+// During start-up, which may take long, a signal ends the process at once, as a crash would: it has
+// not served any client yet. Later the first signal makes it hand over leadership and stop, and the
+// second makes it stop without handing over. The third gets the default action, which kills it.
 type signals struct {
 	log    *slog.Logger
 	in     chan os.Signal
@@ -40,7 +40,7 @@ func (s *signals) whileStarting() {
 	}
 }
 
-// started ends the first stage and returns the channel of the second one.
+// started ends the start-up stage, and returns the channel that delivers the first signal after it.
 func (s *signals) started() <-chan os.Signal {
 	close(s.ready)
 	s.wg.Wait()

@@ -21,31 +21,31 @@ import (
 
 // How the others find a node that comes back under a new address.
 //
-// The map has everybody's address, but the metadata leader, who would have to commit the new one,
-// calls the node at the old one. So the node tells its peers directly: it and each of them exchange
-// all addresses that they know (swapAddresses), which takes the cluster's key and no place in the
-// map. From then on they call it there, the leader too, and then the node has the map changed as
-// usual (putInMap). It goes on telling until the map shows the new address, and also while it hears
-// of no metadata leader; so nodes that have moved at the same time find each other through one that
-// has not. Where all have, they are looked for by their cluster-announce-hostname; without one an
-// operator introduces them with CLUSTER MEET.
+// The map has every node's address, so the metadata leader, which would have to commit the new one,
+// calls the node at the old one. Therefore the node tells its peers directly: it exchanges all
+// known addresses with each of them (swapAddresses), a call that needs only the cluster's key. From
+// then on the peers, including the leader, use the new address, and the node has the map changed as
+// usual (putInMap). It repeats the exchange until the map shows the new address, and also while it
+// knows no metadata leader; so nodes that have moved at the same time find each other through a
+// node that has not. If all have moved they look each other up by cluster-announce-hostname;
+// without hostnames an operator introduces them with CLUSTER MEET.
 //
 // A machine may also get another address while the node runs. The node looks for that as long as it
 // runs (checkHost), and then does the same.
 //
-// Where bind does not tell, a node's address is the local end of a connection to a peer
+// If bind does not determine a node's address, it is the local end of a connection to a peer
 // (learnHost). With a peer on the same machine that may be a loopback address, which other machines
-// cannot call. So it holds only until the node calls a peer at a real address, and a node that has
-// peers on other machines does that (leaveLoopback). A node whose configuration allows no other
-// address than a loopback one does not join them (checkReachable).
+// cannot call. So a node with peers on other machines dials one of them to learn a better address
+// (leaveLoopback). A node whose configuration allows only a loopback address does not join such
+// peers (checkReachable).
 //
 // Of two addresses of a node the one with the greater number (Node.Moved) is newer. Only the node
-// itself gives numbers: one more than the greatest that it has given or that anybody has told it.
+// itself assigns numbers: one more than the greatest that it has assigned or heard from a peer.
 
-// methodAddresses exchanges lists of nodes for the sake of their addresses.
+// methodAddresses exchanges lists of nodes, of which only the addresses are used.
 const methodAddresses = "node.addresses"
 
-// addresses are those of this node, and those of others that are newer than what the map shows.
+// addresses tracks this node's address, and the addresses of peers that are newer than the map's.
 type addresses struct {
 	*process
 	identity  *identity
@@ -93,8 +93,8 @@ func (v *addresses) self() slotmap.Node {
 	return n
 }
 
-// ownHost is the address that bind tells or, where it does not, the one that this process has in
-// connections to its peers; "" before there was any.
+// ownHost returns the address that bind determines, or else the local address of connections to
+// peers; "" if there has been no connection yet.
 func (v *addresses) ownHost() string {
 	if host := boundHost(v.config.Load(), v.dep.Bus); host != "" {
 		return host
@@ -137,9 +137,9 @@ func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) {
 	v.nodes = kept
 }
 
-// present is this node with the addresses that it has now; known is what the map shows. A new
-// address is noted before anybody is told: those who have heard its number may be out of reach when
-// this node has the next one.
+// present returns this node with its current addresses; known is its entry in the map. A new
+// address and its number are saved before any peer is told, so that the number is not reused: those
+// peers may be unreachable when the address changes again.
 func (v *addresses) present(known *slotmap.Node) *slotmap.Node {
 	me := v.self()
 	if me.Host == "" {
@@ -163,8 +163,9 @@ func (v *addresses) present(known *slotmap.Node) *slotmap.Node {
 	return &me
 }
 
-// keptHost is this node's address until a peer is reached: the one that the map shows. A node that
-// is alone reaches none. If its machine has lost that address it tells none, as a new node does.
+// keptHost returns the address to use until a peer is reached: the one in the map. A lone node
+// never reaches a peer, so if its machine has lost that address the result is "", as for a new
+// node.
 func (v *addresses) keptHost(known *slotmap.Node) string {
 	if len(v.topology.Map().Nodes()) == 1 && lacks(v.dep.Bus, known.Host) {
 		return ""
@@ -172,7 +173,7 @@ func (v *addresses) keptHost(known *slotmap.Node) string {
 	return known.Host
 }
 
-// lastTold is this node with the newest address that anybody can have heard of.
+// lastTold returns this node with the newest address that a peer may have been told.
 func (v *addresses) lastTold(known *slotmap.Node, r *record) *slotmap.Node {
 	last := v.newest(known)
 	if r.Announced != nil && r.Announced.Moved > last.Moved {
@@ -257,7 +258,7 @@ func namedAddr(n *slotmap.Node) string {
 	return net.JoinHostPort(n.Hostname, strconv.Itoa(n.ClientBusPort()))
 }
 
-// tellPeers exchanges addresses with everybody who can be found.
+// tellPeers exchanges addresses with all reachable peers.
 func (v *addresses) tellPeers() {
 	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr) })
 }
@@ -271,7 +272,7 @@ func (v *addresses) callPeers(call func(addr string)) {
 	wg.Wait()
 }
 
-// publishAddress sees to it that the map shows where this process listens, as long as it runs.
+// publishAddress keeps this node's address in the map up to date until the node stops.
 func (v *addresses) publishAddress() {
 	if v.endIfCopy() { // also where the map shows this address: the map may be an old one
 		return
@@ -279,14 +280,14 @@ func (v *addresses) publishAddress() {
 	if err := v.checkReachable(v.peerAddrs()...); err != nil {
 		v.log.Warn("the cluster has nodes that cannot call this one", "error", err)
 	}
-	looked := true // for a copy, since the map last showed this address
+	looked := true // endIfCopy has run since the map last showed this address
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
 			select {
 			case <-v.ctx.Done():
 				return
-			case <-changed: // there may be more to tell: the level has risen
+			case <-changed: // a higher level may allow more fields, such as the zone
 			case <-time.After(replica.UntilAligned(settledInterval)):
 			}
 			pause, looked = joinRetry, false
@@ -306,13 +307,13 @@ func (v *addresses) publishAddress() {
 	}
 }
 
-// shown reports whether the map shows this node's address, and nobody can have heard of a newer
+// shown reports whether the map shows this node's address, and no peer can have been told a newer
 // one.
 func (v *addresses) shown() bool {
 	m := v.topology.Map()
 	known := m.Node(v.topology.Self())
 	if known == nil {
-		return true // it has been forgotten, and will see that
+		return true // this node has been forgotten; reconcile handles that
 	}
 	if v.config.Changing() {
 		return true // CONFIG SET changes the map first, so it is the configuration that may be old
@@ -325,7 +326,7 @@ func (v *addresses) shown() bool {
 }
 
 // Announce implements server.Announcer. The peers are told first, as the address that they know may
-// lead nowhere any more. If the map does not take the new one, publishAddress takes it back.
+// no longer work. If the change of the map fails, publishAddress announces the old address again.
 func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
 	v.proposed.Store(&a)
 	defer v.proposed.Store(nil)
@@ -347,8 +348,8 @@ func (v *addresses) putInMap(ctx context.Context) error {
 	return clientError(err)
 }
 
-// learnHost finds out the address of this machine when bind does not tell: it is the local end of
-// the first connection to a peer, unless bind leaves that out.
+// learnHost finds this machine's address if bind does not determine it: the local end of a
+// connection to the peer at addr, provided that bind covers that address (listenedHost).
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	peer, _, _ := net.SplitHostPort(addr)
 	if v.ownHost() != "" && (!v.learnedLoopback() || isLoopbackHost(peer)) {
@@ -367,7 +368,8 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	former := v.formerHost()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	// Such a connection may not be in the network in which the nodes have met: names are for clients.
+	// Prefer a known address to one learned over loopback or by a hostname: hostnames are meant for
+	// clients, and may lead into another network than the one in which the nodes met.
 	if isLoopbackHost(host) || net.ParseIP(peer) == nil {
 		host = cmp.Or(v.host, former, host)
 	}
@@ -392,8 +394,8 @@ func (v *addresses) formerHost() string {
 	return known.Host
 }
 
-// checkHost forgets the address that learnHost has found when the machine does not have it any
-// more. Until the next connection to a peer shows another one the map keeps it.
+// checkHost forgets the address that learnHost found if the machine no longer has it. The map keeps
+// that address until the next connection to a peer yields a new one.
 func (v *addresses) checkHost() {
 	network, ok := v.dep.Bus.(addressChecker)
 	if !ok {
@@ -430,8 +432,8 @@ func (v *addresses) isElsewhere(addr string) bool {
 	return !isLoopbackHost(host) && (!ok || !network.HasAddress(host))
 }
 
-// checkReachable returns an error if this node's configuration gives it a loopback address, and one
-// of the peers is on another machine. That one would call itself.
+// checkReachable returns an error if this node's configuration gives it a loopback address, and a
+// peer is on another machine. With that address the peer would call its own machine.
 func (v *addresses) checkReachable(peers ...string) error {
 	own := cmp.Or(v.announced().Host, boundHost(v.config.Load(), v.dep.Bus))
 	if !isLoopbackHost(own) || !slices.ContainsFunc(peers, v.isElsewhere) {
@@ -444,7 +446,8 @@ func (v *addresses) checkReachable(peers ...string) error {
 // errNotInMap is returned while a node has been forgotten and does not have a map of its own yet.
 var errNotInMap = errors.New("this node is leaving its cluster")
 
-// showHost has the map of a node that is about to join the one at addr show its address.
+// showHost commits this node's address to its map before it joins or invites the node at addr. It
+// works even while changes are blocked.
 func (v *addresses) showHost(ctx context.Context, addr string) error {
 	if err := v.learnHost(ctx, addr); err != nil {
 		return err

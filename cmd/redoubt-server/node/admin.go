@@ -67,8 +67,8 @@ func (ad *admin) change(ctx context.Context, c slotmap.Change) (*slotmap.Map, er
 	return m, clientError(err)
 }
 
-// clientError makes an error of the map a reply. Those that Redis words in its own way the frontend
-// does, too.
+// clientError turns the error of a change of the map into a reply. The frontend rewords the errors
+// for which Redis has a text of its own.
 func clientError(err error) error {
 	switch {
 	case err == nil, errors.Is(err, errChanging):
@@ -256,10 +256,9 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	return nil
 }
 
-// passWitness has the witness of a group go to another node, if it is on this one, which is about
-// to become a member. Otherwise this node would have two votes of four for a while, and if it were
-// lost then the group would stand still for good. If there is no other node, or the group cannot
-// change now, it stays.
+// passWitness moves a group's witness away from this node, which is about to become a data member.
+// Otherwise this node would have two of four votes for a while, and losing it would stop the group
+// for good. The witness stays if there is no other node for it, or the group cannot change now.
 func (ad *admin) passWitness(ctx context.Context, id slotmap.GroupID) {
 	m, self := ad.topology.Map(), ad.topology.Self()
 	if g := m.Group(id); g != nil && g.Witness == self {
@@ -411,7 +410,7 @@ func (ad *admin) WriteConfigFile(content []byte) error {
 	}
 	ad.rewriting.Lock()
 	defer ad.rewriting.Unlock()
-	// there are passwords in it
+	// Keep the permissions: the file contains passwords.
 	if err := persistence.ReplaceFile(path, content, old.Mode().Perm()); err != nil {
 		return fmt.Errorf("rewriting the config file: %w", err)
 	}

@@ -26,7 +26,8 @@ const (
 	leaveTimeout = 3 * time.Second
 )
 
-// initialMap is what a node knows before its metadata group has spoken.
+// initialMap returns the map to use until the metadata group delivers one: the map in the config
+// file, or else that of a lone node.
 func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 	if len(r.Map) > 0 {
 		m, err := slotmap.Decode(r.Map)
@@ -56,9 +57,9 @@ func metaStore(m *slotmap.Map) string {
 	return name
 }
 
-// isStrayMeta reports whether a store is that of a metadata group which this node has left for the
-// one of its map. A later group of the same cluster is not: the map may be an old one, which
-// somebody has put back with the config file.
+// isStrayMeta reports whether a store belongs to a metadata group that this node has left, going by
+// m. The store of a later rebuild of the same cluster is not stray: m may come from an old config
+// file that an operator has restored.
 func isStrayMeta(name string, m *slotmap.Map) bool {
 	own := metaPrefix + m.ClusterID
 	if later, ok := strings.CutPrefix(name, own+"."); ok {
@@ -83,8 +84,8 @@ func (gs *groups) openMetaStore(
 	return store, nil
 }
 
-// openMeta starts this node's member of the metadata group. m is shown until the
-// group's own log has caught up with it. The caller holds mu, or runs before anybody else.
+// openMeta starts this node's member of the metadata group. m stays the current map until the
+// group's log has caught up with it. The caller holds mu, except during Start.
 func (gs *groups) openMeta(m *slotmap.Map) error {
 	me := gs.identity.record()
 	if me.Replaces != "" {
@@ -148,7 +149,7 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 		if gs.identity.record().Replaces != "" {
 			gs.failUnlessFull(err) // a node that rejoins has no members yet, and asks again
 		} else {
-			gs.fail(err) // neither here nor there: a restart finds the old config file
+			gs.fail(err) // the member is closed; a restart goes by the config file
 		}
 		return err
 	}
@@ -181,9 +182,9 @@ func (gs *groups) beginAnew(hard bool) error {
 // wipe does the work of beginAnew. The caller holds mu.
 func (gs *groups) wipe(hard bool) error {
 	for s := range gs.open {
-		gs.stopGroup(s, false) // this is the old node until the config file is written
+		gs.stopGroup(s, false) // keep the data until the config file has the new identity
 	}
-	last := gs.topology.Map() // others may not have been let go in time
+	last := gs.topology.Map() // may list only this node while the others are still voters
 	ended := gs.lastVoter() || len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
 	gs.closeMeta()
 	if err := gs.identity.beginAnew(hard, ended); err != nil {
@@ -197,14 +198,14 @@ func (gs *groups) wipe(hard bool) error {
 	return gs.openMeta(m)
 }
 
-// saveMapLoop keeps the map in the config file up to date: it is where a node that
-// lost its data, or that starts while its cluster is down, finds its peers. Who the
-// peers are is written at once: a node that knows of none takes itself for a cluster of its own. So
-// are the users: a node that starts lets clients in by these, and they stay.
+// saveMapLoop keeps the map in the config file up to date: a node that lost its data, or starts
+// while its cluster is down, finds its peers there. Changes of the peers are written at once, since
+// a node that knows no peer acts as a cluster of its own. So are changes of the users: a starting
+// node authenticates clients by the saved users, and those clients stay logged in.
 func (gs *groups) saveMapLoop() {
 	for {
 		saved := gs.topology.Map()
-		if !gs.trySaveMap() { // as on a full disk: tried again, news or not
+		if !gs.trySaveMap() { // a full disk, say: retry even if the map does not change
 			if !sleep(gs.ctx, saveMapInterval) {
 				return
 			}
@@ -237,7 +238,7 @@ func (gs *groups) awaitMapChange(saved *slotmap.Map) bool {
 	}
 }
 
-// samePeers reports whether two maps lead to the same nodes, and need the same build.
+// samePeers reports whether two maps have the same server ids, addresses and level.
 func samePeers(a, b *slotmap.Map) bool {
 	return a.Level == b.Level && slices.EqualFunc(a.Nodes(), b.Nodes(), func(x, y *slotmap.Node) bool {
 		return x.ServerID() == y.ServerID() && x.SameAddress(y)
@@ -253,7 +254,7 @@ func (gs *groups) trySaveMap() bool {
 	return err == nil
 }
 
-// saveMap is saveMapLocked for those who do not hold mu.
+// saveMap takes mu and calls saveMapLocked.
 func (gs *groups) saveMap() error {
 	gs.mu.lock()
 	defer gs.mu.unlock()
@@ -276,8 +277,8 @@ func (gs *groups) saveMapLocked() error {
 	return gs.identity.amend(func(r *record) { r.Map = raw })
 }
 
-// lastVoter reports whether this node's cluster ends with it: nobody else has a vote in the
-// metadata group. Whoever was just taken in has not.
+// lastVoter reports whether this node is the only voter of the metadata group, so that its cluster
+// ends with it. Nodes that have just joined are learners, and do not count.
 func (gs *groups) lastVoter() bool {
 	member := gs.topology.metaMember()
 	if member == nil {

@@ -11,17 +11,18 @@ import (
 
 // Two processes that are the same node.
 //
-// Somebody copies the files of a node, or its cluster-config-file alone, to make another node of
-// them, or starts a copy of a whole machine. To the cluster that looks like a node that has moved,
-// or has lost its disk: it would go on with the copy, which lacks what was acknowledged since, and
-// the first process would have no place any more.
+// An operator may copy a node's files, or just its cluster-config-file, to make another node, or
+// start a clone of a whole machine. To the cluster that looks like a node that has moved or lost
+// its disk. It would shut out the original and go on with the copy, which lacks the writes
+// acknowledged since.
 //
 // So a node that starts, or finds that the map has another address for it, checks whether another
 // process answers there under its name. If so it exits, before it has announced itself. It first
 // asks its peers for that address: the original may have moved since the files were copied. A copy
 // made while the node was alone has no peers to ask, and is detected at CLUSTER MEET.
 
-// copyTimeout bounds each wait for answers: nobody is at the address that a node has left.
+// copyTimeout bounds each call that looks for a copy. It is short because normally no process
+// answers at an address that a node has left.
 const copyTimeout = 500 * time.Millisecond
 
 // errCopies refuses to let two copies meet.
@@ -32,12 +33,12 @@ var errCopies = replyError("ERR that node has the id of this one, as its files w
 var errLoneCopy = replyError("ERR the node that is alone has the id of one that runs in the " +
 	"cluster, as its files were copied: send it CLUSTER RESET HARD first")
 
-// isCopy reports whether who answers is the node of this id, and not the process that asks.
+// isCopy reports whether h describes the node id, but another process than run.
 func (h *nodeInfo) isCopy(id slotmap.NodeID, run string) bool {
 	return h.Node == id && h.Run != "" && h.Run != run
 }
 
-// endIfCopy ends this node if another process is the same one.
+// endIfCopy ends this process, and returns true, if another process runs as the same node.
 func (v *addresses) endIfCopy() bool {
 	m, self := v.topology.Map(), v.topology.Self()
 	known := m.Node(self)
@@ -59,8 +60,8 @@ func (v *addresses) endIfCopy() bool {
 	return true
 }
 
-// meetsLoneCopy reports whether this node or the other one is alone, and another process runs as
-// that node where the cluster has it.
+// meetsLoneCopy reports whether one side of a MEET is a lone node whose id the other side's cluster
+// lists, at an address where a different process answers under that id.
 func (ms *membership) meetsLoneCopy(ctx context.Context, them *nodeInfo) bool {
 	lone, addr := ms.nodeInfo(), them.ListedAt
 	if known := ms.topology.Map().Node(them.Node); known != nil && them.Known == 1 {

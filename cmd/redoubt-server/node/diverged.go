@@ -10,9 +10,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// divergedFile exists in the data directory of a node whose state was found to differ from that of
-// a majority, or to hold what the majority has lost although logs are synced. Its snapshots and its
-// log may be what was wrong, or all that is left of it, so it does not start with them again.
+// divergedFile exists in the data directory of a node whose state differed from a majority's, or
+// contained entries that the majority lost although logs are synced. The node refuses to start with
+// these data: its snapshots and log may be corrupt, or may be the only copy of the lost entries.
 // Removing the data directory removes the file too.
 const divergedFile = "diverged.json"
 
@@ -26,7 +26,7 @@ type divergence struct {
 	Reason      string          `json:"reason"`
 }
 
-// noteDiverged is called by a member's own goroutine, before the node ends.
+// noteDiverged writes divergedFile. A member's own goroutine calls it, before the node ends.
 func (gs *groups) noteDiverged(s memberKey, reason error) {
 	b, err := json.Marshal(divergence{divergedVersion, gs.identity.record().Incarnation, s.group,
 		reason.Error()})

@@ -12,7 +12,8 @@ type replyError string
 
 func (e replyError) Error() string { return string(e) }
 
-// codedError lets a slot map's error cross the bus as itself.
+// codedError adds its code to an error of slotmap, so that decodeError can restore the error at the
+// other end of the bus.
 type codedError struct{ err error }
 
 func (e codedError) Error() string { return e.err.Error() }

@@ -38,8 +38,8 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 	if err == nil || mode == cluster.FailoverGraceful {
 		return err
 	}
-	// FORCE: the master does not answer. The members elect a leader on their own; as
-	// soon as there is one it is asked in turn, unless it is this node already.
+	// FORCE: the master does not answer, so the members will elect a leader on their own. Unless
+	// they elect this node, ask the new leader to hand over.
 	ad.background(func() {
 		ctx, cancel := context.WithTimeout(ad.ctx, adminTimeout)
 		defer cancel()
@@ -51,8 +51,8 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 // errNotElected is returned when the master has given way, and this node has not taken its place.
 var errNotElected = replyError("ERR the master has stepped down, but this node was not elected")
 
-// requestTransfer asks the group's leader to hand over to this node, and again if that one is
-// elected once more in its place.
+// requestTransfer asks the group's leader to hand over to this node, and asks again if the same
+// leader is re-elected instead.
 func (ad *admin) requestTransfer(ctx context.Context, g *shardgroup.Group) error {
 	leader, term := g.Replica().Leader()
 	if leader == "" {
@@ -105,15 +105,16 @@ func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader 
 //     should the origin be lost before that, TAKEOVER can begin one more generation with such a
 //     store.
 //
-// The change may be committed late, when the group has its majority back, and a master: then the
-// origin does not begin, and leaves the group to whoever has more (keepsOlder). If that one does
-// not answer in time it counts as lost, as the operator has said, unless the witness shows that it
-// has more. A node that is still loading its keys is waited for.
+// The change may be committed late, when the group has regained its majority and has a master. Then
+// the origin does not begin the generation, and leaves the group to the member with the longest log
+// (keepsOlder). A member that does not answer in time counts as lost, as the operator has declared,
+// unless the witness's log shows that the origin lacks entries. A node that is still loading its
+// keys is waited for.
 //
-// Members of two generations have stores, and channels of the bus, of their own, so that nothing
-// old has a vote in the new one. Those of the older one may go on acknowledging writes, which are
-// lost, if a majority of them comes back and does not hear of the new map. That is why the command
-// is refused while anybody lives who may have more than this member.
+// Each generation has its own stores and bus channels, so old members have no vote in the new
+// generation. If a majority of the old members comes back and does not hear of the new map, it may
+// go on acknowledging writes, which are lost. That is why the command is refused while any live
+// node may have more of the log than this member.
 
 // Refusals of TAKEOVER.
 var (
@@ -155,10 +156,11 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	return nil
 }
 
-// refuseTakeover names the way to a former group that may need a TAKEOVER, if there is one.
+// refuseTakeover returns ErrMovedAway, with the node to REPLICATE, if a former group of this node
+// may need a TAKEOVER. If not, it returns otherwise.
 func (ad *admin) refuseTakeover(otherwise error) error {
 	if former := ad.leaderlessFormer(ad.topology.Map()); former != nil {
-		return replyError(ErrMovedAway.Error() + string(wayInto(former)))
+		return replyError(ErrMovedAway.Error() + string(replicateTarget(former)))
 	}
 	return otherwise
 }
@@ -176,12 +178,12 @@ func (ad *admin) leaderlessFormer(m *slotmap.Map) *slotmap.Group {
 	return nil
 }
 
-// wayInto is the node that REPLICATE has to name to lead into a group.
-func wayInto(g *slotmap.Group) slotmap.NodeID { return cmp.Or(masterOf(g), g.Members[0]) }
+// replicateTarget returns the node to name in CLUSTER REPLICATE in order to join a group.
+func replicateTarget(g *slotmap.Group) slotmap.NodeID { return cmp.Or(masterOf(g), g.Members[0]) }
 
-// holdsMoreError refuses a TAKEOVER because another node may have more of the log, and says what to
-// do. marked: there is a metadata leader, which marks nodes as failed.
-func holdsMoreError(group *slotmap.Group, h *holder, marked bool) error {
+// hasMoreError refuses a TAKEOVER because another node may have more of the log, and says what to
+// do. hasMetaLeader says whether there is a metadata leader, which can mark nodes as failed.
+func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 	advice := "send it CLUSTER FAILOVER TAKEOVER instead, or, if it is dead, " +
 		"wait until it is marked as failed"
 	switch {
@@ -194,12 +196,12 @@ func holdsMoreError(group *slotmap.Group, h *holder, marked bool) error {
 	case slices.Contains(group.Members, h.ID):
 	case h.answers && h.role == roleData:
 		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
-			string(wayInto(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
+			string(replicateTarget(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
 	default:
 		advice = "it is or was the group's witness, without keys; if nobody who has them will come " +
 			"back, stop it, and repeat this when it is marked as failed"
 	}
-	if !marked {
+	if !hasMetaLeader {
 		advice += ". Nobody marks it now, since the metadata group has no leader: start its nodes, " +
 			"or, if most of them are gone for good, send CLUSTER REBUILD-METADATA"
 	}
@@ -207,20 +209,20 @@ func holdsMoreError(group *slotmap.Group, h *holder, marked bool) error {
 		"lacks: %s", h.ID, net.JoinHostPort(h.ClientHost(), strconv.Itoa(h.ClientPort())), advice))
 }
 
-// rebuild begins a new generation of a group, if nobody lives who may have more than this member,
-// and there is a metadata group that can record it.
+// rebuild begins a new generation of a group, provided that no live node may have more of the log
+// than this member, and that the metadata group has a leader.
 func (ad *admin) rebuild(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) error {
-	lost, err := ad.lostHolders(ctx, m, group, g)
+	lost, err := ad.lostLogPeers(ctx, m, group, g)
 	if err != nil {
 		return err
 	}
 	if !ad.untilTimeout(ctx, func() bool { return ad.topology.MetaLeader() != "" }) {
 		return errMetaLost
 	}
-	// If this node has just been started its map may be an old one, without those who have come to
-	// the group since. A change that has no effect brings the present map.
+	// A node that has just started may have a stale map, which lacks the group's newer members.
+	// Committing a change without effect yields the current map.
 	now, err := ad.topology.Change(ctx, slotmap.SetHealth(ad.topology.Self(), false))
 	if err != nil {
 		return clientError(err)
@@ -229,25 +231,25 @@ func (ad *admin) rebuild(
 		return errNoData
 	}
 	if now.Version != m.Version {
-		if lost, err = ad.lostHolders(ctx, now, group, g); err != nil {
+		if lost, err = ad.lostLogPeers(ctx, now, group, g); err != nil {
 			return err
 		}
 	}
 	return ad.beginGeneration(ctx, group, g, lost)
 }
 
-// holderTimeout bounds the wait for the answer of a node that may be lost. However long
-// cluster-node-timeout is, the command has to come to an end.
-const holderTimeout = time.Second
+// lostNodeTimeout bounds the wait for the answer of a node that may be lost. It is independent of
+// cluster-node-timeout, which may be longer than the command may take.
+const lostNodeTimeout = time.Second
 
-// holder is another node that may have some of a group's log.
-type holder struct {
+// logPeer is another node that may have part of a group's log, with what askLogPeer found out.
+type logPeer struct {
 	*slotmap.Node
 	more     bool // it may have what this member lacks; also if it does not answer
 	answers  bool
 	role     role // in which it has more
-	unopened bool // it has a store that is not open, so nobody knows how much is in there
-	passed   bool // it has applied the entry at which this member is held, and would give up
+	unopened bool // its store is not open yet, so the length of its log is unknown
+	passed   bool // it has applied the entry before which this member is held
 }
 
 // methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
@@ -259,8 +261,9 @@ func (gs *groups) askStored(ctx context.Context, n *slotmap.Node, key memberKey)
 	return string(answer) == "yes", err
 }
 
-// serveStored does not take mu, which is held for as long as a member loads its keys. For a data
-// member the store of an older generation counts too: the node may be loading that one.
+// serveStored answers methodStored. It does not take mu, which is held for as long as a member
+// loads its keys. For a data member the store of an older generation counts too: the node may be
+// loading it.
 func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([]byte, error) {
 	asked, _ := memberOfStore(string(name))
 	member := asked.role == roleData && gs.topology.myGroup(gs.topology.Map()) == asked.group
@@ -274,10 +277,10 @@ func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([
 	return []byte("no"), err
 }
 
-// askHolder asks a node what it has, as a data member and as a witness. A member that does not run
-// there may still be on its disk: the node loads its keys, which can take minutes, or waits for
-// space.
-func (gs *groups) askHolder(ctx context.Context, g *shardgroup.Group, h *holder) {
+// askLogPeer asks a node whether it has more of the log than g, as a data member or as a witness,
+// and fills in h. A member that does not run there may still have a store: the node may be loading
+// its keys, which can take minutes, or waiting for disk space.
+func (gs *groups) askLogPeer(ctx context.Context, g *shardgroup.Group, h *logPeer) {
 	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
 	for _, h.role = range []role{roleData, roleWitness} {
 		more, err := g.PeerHasMore(ctx, servers[h.role])
@@ -292,36 +295,37 @@ func (gs *groups) askHolder(ctx context.Context, g *shardgroup.Group, h *holder)
 	}
 }
 
-// askHolders asks them all at once what they have. Who is marked as failed may be back.
-func (gs *groups) askHolders(
+// askLogPeers calls askLogPeer concurrently for all other nodes that may have part of the group's
+// log. That includes nodes marked as failed, which may be back.
+func (gs *groups) askLogPeers(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
-) (others []*holder) {
-	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
+) (others []*logPeer) {
+	ctx, cancel := context.WithTimeout(ctx, lostNodeTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
-	for _, node := range holders(m, group, g) {
+	for _, node := range nodesWithLog(m, group, g) {
 		if node.ID == gs.topology.Self() {
 			continue
 		}
-		h := &holder{Node: node}
+		h := &logPeer{Node: node}
 		others = append(others, h)
-		wg.Go(func() { gs.askHolder(ctx, g, h) })
+		wg.Go(func() { gs.askLogPeer(ctx, g, h) })
 	}
 	wg.Wait()
 	return others
 }
 
-// lostHolders asks all who may have some of the group's log. It returns those that are dead, and an
-// error if one lives that may have more than this member.
-func (ad *admin) lostHolders(
+// lostLogPeers returns the log peers that are marked as failed and do not answer. It returns an
+// error if any other may have more of the log than this member.
+func (ad *admin) lostLogPeers(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) (lost []slotmap.NodeID, err error) {
-	for _, h := range ad.groups.askHolders(ctx, m, group, g) {
+	for _, h := range ad.groups.askLogPeers(ctx, m, group, g) {
 		switch {
 		case h.Failed && !h.answers:
 			lost = append(lost, h.ID)
 		case h.more:
-			return nil, holdsMoreError(group, h, ad.topology.MetaLeader() != "")
+			return nil, hasMoreError(group, h, ad.topology.MetaLeader() != "")
 		}
 	}
 	return lost, nil
@@ -344,9 +348,11 @@ func (ad *admin) beginGeneration(
 	return nil
 }
 
-// holders lists the nodes that may have some of a group's log: those that belong to the group, or
-// did, by the map or by Raft's configuration.
-func holders(m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group) (nodes []*slotmap.Node) {
+// nodesWithLog lists the nodes that may have part of a group's log: its present and former members
+// and witnesses, by the map or by Raft's configuration.
+func nodesWithLog(
+	m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
+) (nodes []*slotmap.Node) {
 	ids := slices.Concat(group.Members, group.Former, []slotmap.NodeID{group.Witness})
 	for _, s := range g.Replica().Configuration().Servers {
 		id, _, _ := slotmap.SplitServerID(s.ID)
@@ -369,12 +375,12 @@ func (gs *groups) originatesFrom(m *slotmap.Map, s memberKey) bool {
 		s.generation < g.Generation
 }
 
-// keepsOlder reports whether the older member s, from which a group is to be rebuilt, has to go on.
-// The change of the map may come late: the metadata group lost its majority before it was
-// committed, and the data group has its own back since, and a master, whose writes this member may
-// lack. The master may even have heard of the change before, and have closed its member. So this
-// node asks the others once more. If one has a longer log, the TAKEOVER is taken back: the group
-// begins one more generation, which originates from there. The caller holds mu.
+// keepsOlder reports whether the older member s, from which a group is to be rebuilt, must keep
+// running. The TAKEOVER may have been committed late: meanwhile the data group has regained its
+// majority and elected a master, whose writes this member may lack. That master may even have seen
+// the change first and closed its member. So this node asks the other members once more. If one has
+// a longer log, the group begins yet another generation, with that member as the origin. The caller
+// holds mu.
 func (gs *groups) keepsOlder(m *slotmap.Map, s memberKey, g *shardgroup.Group) bool {
 	if !gs.originatesFrom(m, s) || g.Held() != 0 || g.Leader() == gs.identity.record().Node {
 		return false
@@ -393,21 +399,23 @@ func (gs *groups) keepsOlder(m *slotmap.Map, s memberKey, g *shardgroup.Group) b
 	return true
 }
 
-// hasToAsk reports whether a group is to be rebuilt from the stored member s, and the process has
-// ended before that began: then s is started once more, for keepsOlder. The caller holds mu.
-func (gs *groups) hasToAsk(m *slotmap.Map, s memberKey, stored []memberKey) bool {
+// takeoverPending reports whether a group is to be rebuilt from the stored member s, and the
+// process ended before the rebuild began. Then s is started once more, for keepsOlder. The caller
+// holds mu.
+func (gs *groups) takeoverPending(m *slotmap.Map, s memberKey, stored []memberKey) bool {
 	later := func(o memberKey) bool {
 		return o.group == s.group && o.role == roleData && o.generation > s.generation
 	}
 	return gs.originatesFrom(m, s) && !gs.older[s] && !slices.ContainsFunc(stored, later)
 }
 
-// askBeforeBeginning lets a group's new generation begin here if no other member has more than this
-// node's older one, and begins one more generation with that member otherwise.
+// askBeforeBeginning lets a group's new generation begin on this node, unless another member of the
+// older generation leads it or has a longer log. In that case it commits a further generation, with
+// that member as the origin.
 func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Group) {
 	from := older.Leader()
 	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
-		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
+		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
 		longest, notRunning := older.LongestLog(ctx, group)
 		cancel()
 		if from = longest; from == "" && gs.anyUnopened(older, notRunning) {
@@ -415,7 +423,7 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		}
 	}
 	if gs.ctx.Err() != nil {
-		return // the node stops, so nobody could answer
+		return // this node is stopping, so the lack of answers proves nothing
 	}
 	if from == "" {
 		gs.mu.lock()
@@ -436,7 +444,7 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 // generation, has a store of it. Such a node is loading its keys, or waiting for disk space.
 func (gs *groups) anyUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bool {
 	return slices.ContainsFunc(nodes, func(n *slotmap.Node) bool {
-		ctx, cancel := context.WithTimeout(gs.ctx, holderTimeout)
+		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
 		defer cancel()
 		if stored, _ := gs.askStored(ctx, n, memberKeyOf(older)); !stored {
 			return false
@@ -491,8 +499,8 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 	return nil
 }
 
-// latestStore opens the store of the latest of some generations that has anything in it, or of the
-// first one. The caller holds mu.
+// latestStore opens the store of the newest of these generations that is not blank, or of the
+// oldest if all are. The caller holds mu.
 func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, error) {
 	slices.SortFunc(older, func(a, b memberKey) int { return cmp.Compare(b.generation, a.generation) })
 	for i, s := range older {
@@ -511,8 +519,8 @@ func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, error
 	return nil, errNoData
 }
 
-// olderPosition is where the log of the latest older generation ends that this node still has of a
-// data member's group, zeros for none. The caller holds mu.
+// olderPosition returns the term and index of the last entry in this node's newest store of an
+// older generation of s's group; zeros if there is none, or s is a witness. The caller holds mu.
 func (gs *groups) olderPosition(s memberKey) (term, index uint64, err error) {
 	var older []memberKey
 	for o := range gs.older {
@@ -531,8 +539,8 @@ func (gs *groups) olderPosition(s memberKey) (term, index uint64, err error) {
 	return term, index, errors.Join(err, store.Close())
 }
 
-// foundOlder notes a store of an older generation that was there at the start. The origin may yet
-// ask where a witness's log ends. The caller holds mu.
+// foundOlder records a store of an older generation that was found at start-up. For a witness it
+// also serves the last log position, which the origin may still ask for. The caller holds mu.
 func (gs *groups) foundOlder(s memberKey) {
 	if s.role == roleWitness && !gs.older[s] {
 		err := gs.withStore(s, func(store *persistence.GroupStore) error {
@@ -545,7 +553,7 @@ func (gs *groups) foundOlder(s memberKey) {
 	gs.older[s] = true
 }
 
-// dropOlder removes the stores of older generations that nobody needs any more. It reports whether
+// dropOlder removes the stores of older generations that are no longer needed. It reports whether
 // none is left. The caller holds mu.
 func (gs *groups) dropOlder(m *slotmap.Map) bool {
 	for s := range gs.older {

@@ -14,8 +14,8 @@ func TestWhatStopsTakeover(t *testing.T) {
 		"w": "stop it, and repeat this", "former": "stop it, and repeat this",
 		"r": "send it CLUSTER FAILOVER TAKEOVER instead",
 	} {
-		h := &holder{Node: &slotmap.Node{ID: id, Host: "192.0.2.7", Port: 7000}}
-		err := holdsMoreError(group, h, true)
+		h := &logPeer{Node: &slotmap.Node{ID: id, Host: "192.0.2.7", Port: 7000}}
+		err := hasMoreError(group, h, true)
 		if !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "192.0.2.7:7000") {
 			t.Errorf("%s: %v", id, err)
 		}

@@ -21,19 +21,18 @@ import (
 )
 
 // Which members of groups run here. The map says of which group this node is a data member, and of
-// which ones a witness; reconcile starts what is missing. What the map does not list any more runs
-// on until the group's leader has taken it out of Raft's configuration, since its vote may be
-// needed for that. Then it is stopped, and its store is removed.
+// which groups a witness; reconcile starts the missing members. A member that the map no longer
+// lists keeps running until the group's leader has removed it from Raft's configuration, which may
+// need its vote. Then it is stopped, and its store is deleted.
 
 const (
 	groupPrefix   = "group-"   // store names of data members
 	witnessPrefix = "witness-" // store names of witnesses
 	metaPrefix    = "meta-"    // store names of metadata groups, by cluster
-	// releaseInterval is how often a member that the map no longer lists asks its
-	// group's leader whether Raft's configuration let it go.
-	releaseInterval = 300 * time.Millisecond
-	// settledInterval is about how often a node whose members are all listed compares them with the
-	// map all the same.
+	// unsettledInterval is how often reconcile runs while it has work left, for example while a
+	// member that the map no longer lists waits for its removal from Raft's configuration.
+	unsettledInterval = 300 * time.Millisecond
+	// settledInterval is about how often reconcile runs otherwise, if the map does not change.
 	settledInterval = time.Second
 )
 
@@ -110,16 +109,16 @@ type groups struct {
 	events    *fsm.Events // likewise
 
 	changing  busy                            // one change of cluster at a time
-	asking    busy                            // who has the longest log: keepsOlder
-	reporting busy                            // to the metadata group: reportDiskFull
+	asking    busy                            // keepsOlder is asking for the longest log
+	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
 	unsynced atomic.Bool // a log was opened that is synced in the background (appendfsync)
 
 	mu            lock // guards what follows, the topology's member, and changes of cluster
 	open          map[memberKey]*shardgroup.Group
-	older         map[memberKey]bool // have a store that a later generation may yet need: failover.go
-	formerStarted bool               // all former members were, but for absent ones
+	older         map[memberKey]bool // stores of older generations still kept: failover.go
+	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
 	closing       bool
@@ -140,7 +139,7 @@ func (gs *groups) close() {
 // reconcileLoop keeps the groups that run here equal to those the map wants here, and reports a
 // full disk to the metadata group.
 func (gs *groups) reconcileLoop() {
-	timer := time.NewTimer(releaseInterval)
+	timer := time.NewTimer(unsettledInterval)
 	defer timer.Stop()
 	var space spaceHistory
 	for {
@@ -148,7 +147,7 @@ func (gs *groups) reconcileLoop() {
 		if gs.reconcile() {
 			timer.Reset(replica.UntilAligned(settledInterval))
 		} else {
-			timer.Reset(releaseInterval)
+			timer.Reset(unsettledInterval)
 		}
 		gs.reportDiskFull(&space)
 		select {
@@ -163,7 +162,7 @@ func (gs *groups) reconcileLoop() {
 // reconcile starts and stops members of groups once. It reports whether those that run are those of
 // the map.
 func (gs *groups) reconcile() (settled bool) {
-	released := gs.releasedGroups()
+	removals := gs.checkRemovals()
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	m, me := gs.topology.Map(), gs.identity.record()
@@ -208,7 +207,7 @@ func (gs *groups) reconcile() (settled bool) {
 		case s.generation < generationOf(m, s.group):
 			gs.stopGroup(s, false)
 			gs.older[s] = true
-		case released[g].holds(g) && !gs.isListed(m, g):
+		case removals[g].stillValid(g) && !gs.isListed(m, g):
 			gs.stopGroup(s, true)
 		}
 	}
@@ -224,9 +223,9 @@ func (gs *groups) reconcile() (settled bool) {
 		lacksSpace = lacksSpace || waits
 	}
 	gs.lacksSpace = lacksSpace
-	gs.formerStarted = !lacksSpace // a member that waits may be a former one by the next time
+	gs.formerStarted = !lacksSpace // a member waiting for space may become a former member
 	gs.useOwnGroup(m)
-	return gs.dropOlder(m) && len(released)+len(kept) == 0 && !lacksSpace
+	return gs.dropOlder(m) && len(removals)+len(kept) == 0 && !lacksSpace
 }
 
 // missing lists the members that a map wants here and that do not run, witnesses first: their
@@ -289,9 +288,10 @@ func generationOf(m *slotmap.Map, id slotmap.GroupID) uint64 {
 	return 0
 }
 
-// latestGeneration is a group's generation, or the later one that runs here if a rebuilt metadata
-// group has not heard of that: the group's leader tells it (shardgroup/claims.go). This node may
-// have dropped its store of the one on the map, with its votes. The caller holds mu.
+// latestGeneration returns a group's generation in the map, or a later one that runs here. A
+// rebuilt metadata group may have missed a TAKEOVER until the group's leader reports it
+// (shardgroup/claims.go). The map's generation must not be restarted then: this node may have
+// deleted that store, and with it the record of its votes. The caller holds mu.
 func (gs *groups) latestGeneration(m *slotmap.Map, id slotmap.GroupID) uint64 {
 	latest := generationOf(m, id)
 	for s := range gs.open {
@@ -302,10 +302,10 @@ func (gs *groups) latestGeneration(m *slotmap.Map, id slotmap.GroupID) uint64 {
 	return latest
 }
 
-// startFormerMembers starts, once after a start of the process, the members that the map does not
-// list any more but whose groups have not removed them yet: a group may need their votes for that.
-// They are looked for again where members wait for space, and where the map did not have the group:
-// a rebuilt metadata group may hear of it later. The caller holds mu.
+// startFormerMembers starts the stored members that the map no longer lists: their groups may need
+// their votes to remove them. It scans the stores once after start-up, and again while members wait
+// for disk space. Members whose group is not in the map are retried on each call, since a rebuilt
+// metadata group may learn of the group later. The caller holds mu.
 func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error) {
 	members := gs.absent
 	if !gs.formerStarted {
@@ -315,7 +315,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 	}
 	gs.absent = nil
 	slices.SortFunc(members, func(a, b memberKey) int {
-		return cmp.Compare(a.generation, b.generation) // one that is started knows the older ones
+		return cmp.Compare(a.generation, b.generation) // oldest first: startGroup reads gs.older
 	})
 	for _, s := range members {
 		why := "a former member is not released yet"
@@ -325,7 +325,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		case m.Group(s.group) == nil:
 			gs.absent = append(gs.absent, s)
 			continue
-		case gs.hasToAsk(m, s, members): // it is started like a former member, for keepsOlder
+		case gs.takeoverPending(m, s, members): // started like a former member, for keepsOlder
 			why = "TAKEOVER has not begun yet: the member of the older generation runs once more"
 		case s.generation < generationOf(m, s.group):
 			gs.foundOlder(s)
@@ -350,37 +350,37 @@ func (gs *groups) isListed(m *slotmap.Map, g *shardgroup.Group) bool {
 	return roleOf(m, gs.identity.record().Node, g.ID()) == memberKeyOf(g).role
 }
 
-// release says whether a member may go.
-type release struct {
-	granted   bool
-	lastIndex uint64 // of its log before the leader was asked
+// removal is the result of asking whether a member's group has removed it.
+type removal struct {
+	confirmed bool
+	lastIndex uint64 // of the member's log before the leader was asked
 }
 
-// holds reports whether g may still go. If it has got entries since it asked, it may have been
-// taken in again, and have a vote, before this node's map shows that.
-func (r release) holds(g *shardgroup.Group) bool {
-	return r.granted && r.lastIndex == g.Replica().LastIndex()
+// stillValid reports whether g's removal was confirmed and g has received no entries since. New
+// entries mean that it may have been added again, with a vote, before this node's map shows that.
+func (r removal) stillValid(g *shardgroup.Group) bool {
+	return r.confirmed && r.lastIndex == g.Replica().LastIndex()
 }
 
-// releasedGroups finds the members that may go: the map does not list them any more,
-// and their group is gone, or its leader has taken them out of Raft's configuration.
-func (gs *groups) releasedGroups() map[*shardgroup.Group]release {
-	released := make(map[*shardgroup.Group]release)
+// checkRemovals returns a removal for each running member that the map no longer lists. It is
+// confirmed if the group is gone, or its leader has taken the member out of Raft's configuration.
+func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
+	removals := make(map[*shardgroup.Group]removal)
 	m := gs.topology.Map()
 	if m.Node(gs.topology.Self()) == nil {
-		return released
+		return removals
 	}
 	for _, g := range gs.running(nil) {
 		if gs.isListed(m, g) || g.Generation() < generationOf(m, g.ID()) {
 			continue
 		}
 		last := g.Replica().LastIndex()
-		released[g] = release{gs.topology.hasEnded(g.ID()) || gs.isReleased(gs.ctx, g), last}
+		removals[g] = removal{gs.topology.hasEnded(g.ID()) || gs.isRemoved(gs.ctx, g), last}
 	}
-	return released
+	return removals
 }
 
-func (gs *groups) isReleased(ctx context.Context, g *shardgroup.Group) bool {
+func (gs *groups) isRemoved(ctx context.Context, g *shardgroup.Group) bool {
 	ctx, cancel := context.WithTimeout(ctx, gs.nodeTimeout())
 	defer cancel()
 	return g.Released(ctx)
@@ -493,8 +493,9 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 	}
 	gs.log.Info("this node is no longer a member of the group; removing its copy", "group", s.group,
 		"witness", g.Witness())
-	// With an older map it would begin here again after a restart, and might follow a leader that was
-	// deposed since (replica's newcomers). A full disk must not keep what takes its room, though.
+	// Save the map first: with an older map a restart would start this member again, empty, and it
+	// might follow a deposed leader (see newcomers in package replica). If saving fails, remove the
+	// store all the same: the disk may be full.
 	if err := gs.saveMapLocked(); err != nil {
 		gs.log.Warn("the cluster config file cannot be written", "error", err)
 	}
@@ -529,8 +530,8 @@ func (gs *groups) useOwnGroup(m *slotmap.Map) {
 	}
 }
 
-// databases returns how many databases clients may use: as many as are configured, or one as long
-// as some node of the cluster does not know the others.
+// databases returns how many databases clients may use: as many as are configured, or only one
+// below LevelSecond.
 func (gs *groups) databases() int {
 	if !gs.topology.Map().Allows(slotmap.LevelSecond) {
 		return 1

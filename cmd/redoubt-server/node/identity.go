@@ -24,7 +24,7 @@ const (
 	recordVersion   = 2  // of a record of the first level; it grows with the cluster's level
 	idBytes         = 20 // node, group and cluster ids
 	incarnationSize = 8
-	maxLeft         = 16 // clusters that a node remembers having left, and names that it had
+	maxRemembered   = 16 // bounds the record's lists of former clusters and ids
 	// identityFile is in the data directory, and is lost with the data. So a node notices that this
 	// is not the directory that belongs to its cluster config file.
 	identityFile = "identity.json"
@@ -35,9 +35,9 @@ type identity struct {
 	storage persistence.Storage
 	current atomic.Pointer[record] // is replaced, and never changed
 
-	mu       lock    // held while either of the two is written; guards what follows
-	next     *record // who this node will be when a reset is finished
-	resetErr error   // why it is not
+	mu       lock    // held while the config file or identityFile is written; guards what follows
+	next     *record // the record that an unfinished reset will install
+	resetErr error   // why that reset has failed so far
 }
 
 func newIdentity(s persistence.Storage, r *record) *identity {
@@ -55,11 +55,11 @@ func (i *identity) onBus() bus.Identity {
 	return bus.Identity{Cluster: r.Cluster, Node: string(r.Node), Incarnation: r.Incarnation}
 }
 
-// key is that of the node's cluster.
+// key returns the cluster's key.
 func (i *identity) key() string { return i.record().Key }
 
-// amend changes the record and writes it. What could not be written does not hold, or else it would
-// not be tried again.
+// amend changes the record and writes it. If the write fails the record in memory stays as it was,
+// so that callers see the difference and try again.
 func (i *identity) amend(change func(r *record)) error {
 	i.mu.lock()
 	defer i.mu.unlock()
@@ -89,9 +89,8 @@ func (i *identity) checkWritable() error {
 	return saveDiskIdentity(i.storage, disk)
 }
 
-// noteJoin notes in the config file that this node may belong to another cluster
-// already, so that neither a lost answer nor a crash can leave it between two clusters.
-// An empty one: it certainly does not.
+// noteJoin notes in the config file that another cluster may have added this node already, so that
+// neither a lost answer nor a crash can leave it between two clusters. An empty j clears the note.
 func (i *identity) noteJoin(j openJoin) error {
 	if reflect.DeepEqual(i.record().openJoin, j) {
 		return nil
@@ -116,8 +115,9 @@ func (i *identity) move(cluster, key string, m json.RawMessage) error {
 // beginAnew removes all data and makes this node a cluster of its own, under a new incarnation and
 // with hard under a new id. ended: the cluster that it leaves ends with it.
 //
-// A write that fails may have had its effect. So the next call goes on with the same new name, and
-// nothing else is written until it succeeds: a start knows what to do with these two names only.
+// A write that fails may still have reached the disk. So the next call retries with the same new
+// identity, and amend is refused until it succeeds: loadRecord can finish a reset only between
+// these two identities.
 func (i *identity) beginAnew(hard, ended bool) error {
 	i.mu.lock()
 	defer i.mu.unlock()
@@ -160,8 +160,7 @@ func finishReset(s persistence.Storage, r *record) error {
 	return saveDiskIdentity(s, &diskIdentity{Node: r.Node, Incarnation: r.Incarnation})
 }
 
-// noteStore adds a group's store to the list in the data directory, or takes it off, while the node
-// runs: others may be changing the list.
+// noteStore calls the function noteStore under mu, for use while the node runs.
 func (i *identity) noteStore(name string, present bool) error {
 	i.mu.lock()
 	defer i.mu.unlock()
@@ -245,16 +244,18 @@ func freshRecord(id slotmap.NodeID) *record {
 	}
 }
 
-// successor is a new node that begins where this one has lost all it had, and can say so: a cluster
-// may list this one, which asked to join it, as the owner of slots.
+// successor returns the record of a new lone node that replaces r after its data are gone. It
+// remembers r's server ids, so that a cluster that still lists r, perhaps as an owner of slots, can
+// learn that r has left.
 func (r *record) successor(id slotmap.NodeID) *record {
 	next := freshRecord(id)
 	next.EndedClusters, next.FormerIDs = r.EndedClusters, appendBounded(r.FormerIDs, r.serverIDs()...)
 	return next
 }
 
-// afterReset is the record once a reset is finished. The next write of the config file says so:
-// data of the former node that are there later were put back by somebody.
+// afterReset returns the record without ResetFrom, for a finished reset. Once that is saved, data
+// of the former identity can only have been restored by an operator, and loadRecord does not delete
+// them.
 func (r *record) afterReset() *record {
 	if r.ResetFrom == "" {
 		return r
@@ -267,14 +268,14 @@ func (r *record) afterReset() *record {
 // serverID is this node's name in Raft groups.
 func (r *record) serverID() string { return slotmap.ServerID(r.Node, r.Incarnation) }
 
-// noteClusterEnded notes that the record's cluster has ended: this node was all of it, and is so no
-// more.
+// noteClusterEnded notes that the record's cluster has ended, because this node, its only voter,
+// has left it.
 func (r *record) noteClusterEnded() { r.EndedClusters = appendBounded(r.EndedClusters, r.Cluster) }
 
-// appendBounded adds ids to others, of which the oldest are forgotten.
+// appendBounded appends to a copy of ids, and keeps the newest maxRemembered.
 func appendBounded(ids []string, more ...string) []string {
 	ids = append(slices.Clone(ids), more...)
-	return ids[max(0, len(ids)-maxLeft):]
+	return ids[max(0, len(ids)-maxRemembered):]
 }
 
 // serverIDs lists the server ids by which a cluster may know this node.
@@ -335,7 +336,7 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 		return nil, err
 	}
 	b, err := s.LoadConfig()
-	empty := err == nil && len(bytes.TrimSpace(b)) == 0 // as scripts make it for redis-server
+	empty := err == nil && len(bytes.TrimSpace(b)) == 0 // scripts create an empty file
 	switch {
 	case (errors.Is(err, fs.ErrNotExist) || empty) && disk == nil:
 		r := freshRecord("")
@@ -401,8 +402,8 @@ func damagedIdentity(s persistence.Storage, err error) error {
 }
 
 // checkStores refuses a data directory in which a group's directory is missing: a member that has
-// forgotten its log and its votes must not act under its old name, and what is left of the others
-// may be all that there is of them. Only the operator knows, so the node removes nothing itself.
+// lost its log and its votes must not act under its old server id. The remaining stores may be the
+// last copies of their groups, so the node leaves it to the operator to remove them.
 func checkStores(s persistence.Storage, disk *diskIdentity) error {
 	names, err := s.GroupNames()
 	if err != nil {

@@ -59,7 +59,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			status.Compared, status.Mismatches = p.Checked, p.Mismatches
 			status.Panics, status.Held = g.Panics(), g.Held()
 			out = append(out, status)
-		case !g.Witness(): // it has moved to another group and is not released yet
+		case !g.Witness(): // a former group that has not removed this member yet
 			witnesses = append(witnesses, statusOf(g.Replica(), cluster.GroupData, g.ID(), m))
 		default:
 			witnesses = append(witnesses, statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
@@ -200,7 +200,8 @@ func (d dataInspector) Databases() (sizes []info.Database) {
 	return sizes
 }
 
-// What a former owner has yet to delete of a slot is nobody's any more, and does not count.
+// CountKeysInSlot, like BytesInSlot and KeysInSlot, ignores the keys that the group has yet to
+// delete from a slot that it no longer serves.
 
 func (d dataInspector) CountKeysInSlot(database uint32, slot uint16) int {
 	if m := d.shard.machine(); m != nil && serves(m, slot) {
@@ -243,7 +244,8 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	r := g.Replica()
 	s.ReplID, s.Leading, s.Leader = string(g.ID()), g.Leading(), g.Leader()
 	s.Offset = r.AppliedIndex()
-	// A new member gets its vote when it has the data. Scripts wait for that by these fields.
+	// A new member gets its vote when it has the data. Operators' scripts poll these fields to wait
+	// for that.
 	own, _ := r.Configuration().Find(d.groups.identity.record().serverID())
 	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter)
 	s.LinkUp = s.Leader != "" && r.Restored() && !s.Syncing
@@ -305,7 +307,8 @@ func (in *inspector) groupPending() string {
 		return fmt.Sprintf("the group has %d members, %d with a vote; the map lists %d",
 			len(c.Servers), c.Voters(), want)
 	}
-	// a new member reads the group's log from the beginning, with the members of that time
+	// A new member replays the log from the start, so c may be a configuration from before it
+	// joined.
 	if own, _ := c.Find(me.ServerID()); !own.Voter {
 		return "this node has yet to copy the group's data"
 	}

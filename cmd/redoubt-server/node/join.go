@@ -23,15 +23,14 @@ import (
 // alone moves into the cluster of the other. Of two that are alone the one with the higher id
 // moves, unless their levels differ (level.go).
 //
-//  1. MEET asks the other node who it is (askNodeInfo), and finds out which of the two has to move.
-//     If it is the other one, that is invited to join.
-//  2. The one that moves, the joiner, lets nobody change its own map any more
-//     (topology.blockChanges). It notes in its config file which cluster it joins, and asks the
-//     other node to take it in with its group and its slots (callJoin; portions.go if that is
-//     much).
-//  3. Where both own a slot the joiner gives it up if it is empty, and asks again
+//  1. MEET asks the other node to describe itself (askNodeInfo), and decides which of the two has
+//     to move. If that is the other node, it is invited to join.
+//  2. The node that moves, the joiner, blocks changes of its own map (topology.blockChanges). It
+//     notes in its config file which cluster it joins, and asks the other node to add it with its
+//     group and its slots (callJoin; portions.go for a large request).
+//  3. If both own a slot the joiner gives it up if it is empty, and asks again
 //     (giveUpConflictingSlots). If there are keys in it the join is refused. It is also refused
-//     while a rebuilt metadata group cannot tell whether somebody has the slot
+//     while a rebuilt metadata group cannot tell whether some group has the slot
 //     (slotmap/rebuild.go).
 //  4. The answer has the new map and the cluster's key. The joiner writes both to its config file;
 //     from then on it belongs to the new cluster, whatever happens (moveTo).
@@ -56,7 +55,7 @@ const (
 	joinCallTimeout = 5 * time.Second
 )
 
-// Methods of those who are not in the map, or not as they are now.
+// Methods for callers that are not in the map, or not under their present incarnation.
 const (
 	methodNodeInfo = "node.hello" // older builds know it by this name
 	methodWho      = "node.who"
@@ -65,21 +64,21 @@ const (
 	methodRejoin   = "node.rejoin"
 )
 
-// nodeInfo is what a node says of itself to anybody.
+// nodeInfo is a node's description of itself, which strangers may ask for too.
 type nodeInfo struct {
 	Cluster        string         `json:"cluster"`
 	Node           slotmap.NodeID `json:"node"`
 	Known          int            `json:"known"`            // nodes in its cluster, itself included
 	Peers          []string       `json:"peers,omitempty"`  // bus addresses of some of the others
-	Names          []string       `json:"names,omitempty"`  // of some nodes, by their hostnames
-	Listed         bool           `json:"listed,omitempty"` // its map has the one who asks
+	Names          []string       `json:"names,omitempty"`  // some bus addresses by hostname
+	Listed         bool           `json:"listed,omitempty"` // its map lists the caller
 	ListedAt       string         `json:"at,omitempty"`     // with this bus address
 	EndedClusters  []string       `json:"left,omitempty"`   // clusters that ended when it left them
 	FormerIDs      []string       `json:"was,omitempty"`    // server ids from before it was reset
 	AbandonedJoins []string       `json:"gaveup,omitempty"` // clusters that it has given up joining
 	Level          slotmap.Level  `json:"level,omitempty"`  // of its cluster
-	Newest         slotmap.Level  `json:"newest,omitempty"` // that its build knows
-	Open           bool           `json:"open,omitempty"`   // its cluster's users let everybody in
+	Newest         slotmap.Level  `json:"newest,omitempty"` // highest level that its build knows
+	Open           bool           `json:"open,omitempty"`   // its default user needs no password
 	Run            string         `json:"run,omitempty"`    // names the process
 }
 
@@ -90,7 +89,7 @@ type invitation struct {
 
 // joinRequest asks a cluster to take a node in.
 type joinRequest struct {
-	Cluster string         `json:"cluster"` // the one the joiner was told of
+	Cluster string         `json:"cluster"` // the id of the cluster that the joiner expects
 	Change  slotmap.Change `json:"change"`
 	Public  []byte         `json:"public"` // for the cluster's key in the answer: protect.go
 }
@@ -120,7 +119,7 @@ type membership struct {
 	joining   busy        // while finishJoining runs
 	returning busy        // while this node asks to be entered again: adopt
 	portions  portions    // of another node's request to join
-	excluded  atomic.Bool // the log says that the cluster has forgotten this node: sendMap
+	excluded  atomic.Bool // sendMap has logged that the cluster has forgotten this node
 
 	frontend atomic.Pointer[server.Server] // knows the users; nil while the node starts
 }
@@ -135,9 +134,9 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleOpen(methodWhole, ms.serveWhole)
 	ms.bus.HandleReturning(methodRejoin, ms.serveRejoin)
 	ms.bus.HandleReturning(methodAddresses, ms.addresses.serveAddresses)
-	ms.bus.Handle(methodReleased, ms.serveReleased)
+	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
-	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // who was forgotten may not know it
+	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // forgotten nodes may ask too
 	ms.bus.HandleReturning(methodNewer, ms.serveNewer)
 	ms.bus.HandleReturning(methodReturn, ms.serveReturn)
 }
@@ -169,10 +168,10 @@ func (ms *membership) nodeInfo() nodeInfo {
 	}
 }
 
-// Meet implements CLUSTER MEET: OK as soon as the meeting is under way. What cannot succeed before
-// somebody changes something, as where the passwords differ, is an error. An address where nobody
-// answers is tried for the handshake time-out and then given up, as in Redis. With a node of our
-// own cluster, which may have moved, addresses are exchanged.
+// Meet implements CLUSTER MEET: it answers OK as soon as the meeting is under way. It returns an
+// error if the meeting cannot succeed without an operator, for example because the passwords
+// differ. An address that does not answer is tried for the handshake time-out and then given up, as
+// in Redis. With a node of the same cluster, which may have moved, addresses are exchanged.
 func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) error {
 	if busPort == 0 {
 		busPort = port + busPortOffset
@@ -246,7 +245,8 @@ type busAddr string
 func (busAddr) Network() string  { return "tcp" }
 func (a busAddr) String() string { return string(a) }
 
-// meet brings this node and the one at addr together, whoever has to move. RESET ends that.
+// meet retries meetOnce until this node and the node at addr are in one cluster. A refusal, the
+// handshake time-out or a RESET ends it.
 func (ms *membership) meet(addr string) {
 	ctx, cancel := context.WithTimeout(ms.ctx, max(minHandshake, 5*ms.nodeTimeout()))
 	defer cancel()
@@ -262,8 +262,8 @@ func (ms *membership) meet(addr string) {
 	}
 }
 
-// meetOnce makes one attempt for this node under a server id; done means that nothing is left to
-// do.
+// meetOnce makes one attempt to meet the node at addr, unless this node no longer has serverID.
+// done means that nothing is left to do.
 func (ms *membership) meetOnce(
 	ctx context.Context, addr, serverID string,
 ) (done bool, err error) {
@@ -336,14 +336,15 @@ func (ms *membership) meetOnceAsJoiner(ctx context.Context, addr string) (bool, 
 	return ms.joinOnce(ctx, addr, them)
 }
 
-// joinOnce asks the cluster of them to take this node in, and moves into it.
+// joinOnce asks the node at addr, which them describes, to add this node to its cluster, and moves
+// into that cluster.
 func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) (bool, error) {
 	if !ms.groups.changing.start() {
 		return false, errBusy
 	}
 	defer ms.groups.changing.finish()
 	pending := ms.identity.record().openJoin.JoinCluster
-	// open: a cluster may have added this node already. One that has ended has not.
+	// open: an earlier attempt may have added this node to a cluster that still exists.
 	open := pending != "" && !slices.Contains(them.EndedClusters, pending)
 	defer func() {
 		if !open {
@@ -449,10 +450,10 @@ func (ms *membership) finishJoining() {
 	}
 }
 
-// giveUpJoin ends a join of unknown outcome because the operator says so, by forgetting the node
-// that was asked. This node stays what it was, alone. The other cluster may list it: joining it
-// again would bring back slots as they were then. It is refused, also if the node that is asked
-// next has an old map, which does not list this one (slotmap's Admitted).
+// giveUpJoin ends a join of unknown outcome when the operator sends FORGET for the node that was
+// asked. This node stays alone. The other cluster may list it with the slots that it had then, so a
+// new join is refused while that cluster lists it. Map.Admitted catches the case that the contacted
+// node has a stale map without this node.
 func (ms *membership) giveUpJoin(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
@@ -556,8 +557,9 @@ func (ms *membership) askNodeInfo(ctx context.Context, addr string) (nodeInfo, e
 	return ms.askInfo(ctx, addr, methodNodeInfo)
 }
 
-// askWho asks the node at addr only who it is and was. It says so even if it meets no strangers: a
-// node that was reset has no key in common with its former cluster, which has to know that it left.
+// askWho asks the node at addr only for its present and former identities. That node answers even
+// if it otherwise refuses strangers: after a reset it lacks the key of its former cluster, which
+// still has to learn that it has left.
 func (ms *membership) askWho(ctx context.Context, addr string) (nodeInfo, error) {
 	them, err := ms.askInfo(ctx, addr, methodWho)
 	if errors.Is(err, bus.ErrNoMethod) { // an older build

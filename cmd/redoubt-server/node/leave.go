@@ -50,12 +50,12 @@ var errForgetLast = replyError("ERR all other nodes with the data of the node to
 var errForgetWaits = replyError("ERR the node is not forgotten yet, and the work goes on: one of " +
 	"its groups copies data, or has no leader. CLUSTER GROUPS on their other members shows which")
 
-// errNotOpen refuses RESET while nobody can tell whether this node has the only copy of keys.
+// errNotOpen refuses RESET while a store cannot be opened: it may have the only copy of keys.
 var errNotOpen = replyError("ERR the disk is full, and what this node has on it cannot be " +
 	"opened: make room first. To discard everything, stop this node and remove its files")
 
-// methodReleased asks the metadata leader whether a server is out of its configuration.
-const methodReleased = "node.released"
+// methodRemoved asks the metadata leader whether a server is out of its configuration.
+const methodRemoved = "node.released"
 
 // leaveAnswerTimeout bounds the wait for one answer while a node leaves.
 const leaveAnswerTimeout = time.Second
@@ -74,8 +74,9 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if mine && g != nil && g.MayHaveKeys() {
 		return errKeysInside
 	}
-	// This member may be behind, and RESET cannot wait for a leader. Then the slots are seized, and
-	// the group that has them can still claim them (slotmap/rebuild.go).
+	// This member may not have applied the release yet, and RESET cannot wait for a leader. If the
+	// check misses it, the slots are seized, and the group that has them can still claim them
+	// (slotmap/rebuild.go).
 	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
 		return errMayHaveLeft
 	}
@@ -86,7 +87,7 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if ms.groups.hasUnopened() {
 		return errNotOpen
 	}
-	if err := ms.identity.checkWritable(); err != nil { // then it could not begin anew
+	if err := ms.identity.checkWritable(); err != nil { // beginAnew would fail after leaving
 		return fmt.Errorf("ERR %w", err)
 	}
 	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy() {
@@ -123,13 +124,13 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 func (ms *membership) hasFormerKeys(ctx context.Context) bool {
 	own := ms.shard.group.Load()
 	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
-		return g != own && !g.Witness() && !ms.groups.isReleased(ctx, g) && g.OnlyCopy(ctx)
+		return g != own && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx)
 	})
 }
 
-// checkMovedAway refuses RESET to the last member of a group with slots, g, if it has lost its data
-// and a node that has moved away still has them, or does not say. The group would end, and that
-// node remove them.
+// checkMovedAway refuses RESET if g is the last member of a group with slots and has lost its data,
+// while a former member still has the data or does not answer. RESET would end the group, and the
+// former member would then delete the only copy.
 func (ms *membership) checkMovedAway(ctx context.Context, g *shardgroup.Group) error {
 	m, self := ms.topology.Map(), ms.topology.Self()
 	group := m.GroupOf(self)
@@ -138,9 +139,9 @@ func (ms *membership) checkMovedAway(ctx context.Context, g *shardgroup.Group) e
 		m.Count(group.ID) == 0 || slices.ContainsFunc(group.Members, stays) {
 		return nil
 	}
-	for _, h := range ms.groups.askHolders(ctx, m, group, g) {
+	for _, h := range ms.groups.askLogPeers(ctx, m, group, g) {
 		if h.answers && h.more && h.role == roleData && h.Group != group.ID {
-			return holdsMoreError(group, h, true)
+			return hasMoreError(group, h, true)
 		}
 		if !h.answers && slices.Contains(group.Former, h.ID) && !ms.hasLeft(ctx, h.Node) {
 			return fmt.Errorf("ERR node %s has left this one's group, may have the only copy of its "+
@@ -151,8 +152,8 @@ func (ms *membership) checkMovedAway(ctx context.Context, g *shardgroup.Group) e
 	return nil
 }
 
-// leaveInOrder leaves the cluster with this node's member g, nil for none. An error means that
-// others may need what the node has.
+// leaveInOrder leaves the cluster gracefully; g is this node's data member, nil for none. An error
+// means that other nodes may still need this node's data or vote.
 func (ms *membership) leaveInOrder(
 	ctx context.Context, m *slotmap.Map, g *shardgroup.Group,
 ) error {
@@ -164,11 +165,11 @@ func (ms *membership) leaveInOrder(
 		if err := ms.leave(ctx, m); err != nil {
 			return err
 		}
-		if err := ms.leaveSlotsToNobody(ctx); err != nil {
+		if err := ms.abandonSlotsIfOthersFailed(ctx); err != nil {
 			return err
 		}
 	}
-	if g != nil && !g.Witness() && !ms.groups.isReleased(ctx, g) && g.OnlyCopy(ctx) {
+	if g != nil && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx) {
 		return ErrOnlyCopy
 	}
 	if ms.groupsNeedVote(ctx) {
@@ -185,10 +186,10 @@ func (ms *membership) giveUpSlots(ctx context.Context) error {
 	return ms.shutSlots(ctx)
 }
 
-// leaveSlotsToNobody is giveUpSlots for a master whose group has other data members, of which none
-// that stays is up. The slots would stay with the dead ones, and if these never come back nobody
-// could be given them.
-func (ms *membership) leaveSlotsToNobody(ctx context.Context) error {
+// abandonSlotsIfOthersFailed calls abandonSlots if this node leads a group whose other staying
+// members have all failed. Otherwise the slots would remain with those members, and could not be
+// reassigned if they never come back.
+func (ms *membership) abandonSlotsIfOthersFailed(ctx context.Context) error {
 	self := ms.topology.Self()
 	m, own := ms.topology.Map(), ms.shard.group.Load()
 	g := m.GroupOf(self)
@@ -198,11 +199,11 @@ func (ms *membership) leaveSlotsToNobody(ctx context.Context) error {
 	return ms.abandonSlots(ctx, g.ID)
 }
 
-// abandonSlots lets the log of this node's group shut its slots, if they are empty, and then has
-// them taken from the group. If it has been given others meanwhile, these follow.
+// abandonSlots shuts the slots of this node's group in its log, if they are empty, and then
+// unassigns them in the map. It repeats this if the group was given more slots in the meantime.
 func (ms *membership) abandonSlots(ctx context.Context, id slotmap.GroupID) error {
 	for {
-		m := ms.topology.Map() // what the group has by it, or by a later one, is shut
+		m := ms.topology.Map() // read first, so that shutSlots covers all slots of m
 		if err := ms.shutSlots(ctx); err != nil {
 			return err
 		}
@@ -213,8 +214,8 @@ func (ms *membership) abandonSlots(ctx context.Context, id slotmap.GroupID) erro
 	}
 }
 
-// shutSlots lets the log of this node's group shut its slots, if they are empty. A group without a
-// leader acknowledges nothing, so there is nothing to be ended.
+// shutSlots commits an entry that shuts the gates of all slots of this node's group, if they are
+// empty. It does nothing if the group has no leader, since such a group acknowledges no writes.
 func (ms *membership) shutSlots(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
@@ -240,22 +241,22 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	ms.groups.handOver(ctx)
-	for released := false; !released && ctx.Err() == nil; {
+	for removed := false; !removed && ctx.Err() == nil; {
 		now := ms.topology.Map()
 		me := now.Node(ms.topology.Self())
 		if me != nil && len(now.Nodes()) == 1 {
 			return nil // all others have gone
 		}
-		if me != nil && !me.Leaving { // or not any more: another one went first
+		if me != nil && !me.Leaving { // Leaving is cleared if the last staying member goes first
 			if err := ms.sendLeave(ctx); err != nil {
 				return err
 			}
 		}
-		released = ms.askReleased(ctx, m) || !sleep(ctx, leavePollInterval)
+		removed = ms.askRemoved(ctx, m) || !sleep(ctx, leavePollInterval)
 	}
 	shared := func(g *shardgroup.Group) bool { return len(g.Replica().Configuration().Servers) > 1 }
 	for _, g := range ms.groups.running(shared) {
-		for !ms.groups.isReleased(ctx, g) && sleep(ctx, leavePollInterval) {
+		for !ms.groups.isRemoved(ctx, g) && sleep(ctx, leavePollInterval) {
 			continue
 		}
 	}
@@ -273,7 +274,7 @@ func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 // it may need writes that only this witness has.
 func (ms *membership) dataMemberAbsent(ctx context.Context, g *shardgroup.Group) bool {
 	m := ms.topology.Map()
-	if m.Group(g.ID()) == nil || ms.groups.isReleased(ctx, g) {
+	if m.Group(g.ID()) == nil || ms.groups.isRemoved(ctx, g) {
 		return false
 	}
 	return slices.ContainsFunc(g.Replica().Configuration().Servers, func(s replica.Server) bool {
@@ -294,7 +295,7 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 		}
 		added := ms.topology.first.Load().ByServerID(peer.ServerID()) == nil
 		if added && member.Replica().Matched(peer.ServerID()) == 0 {
-			continue // it has no entry yet, so it does not know that it was added
+			continue // the peer has no entry yet, so it does not know that it was added
 		}
 		them, err := ms.askWho(ctx, ms.addresses.newest(peer).BusAddr())
 		if err == nil && them.Node == peer.ID && them.Cluster == m.ClusterID {
@@ -305,9 +306,9 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 	return need
 }
 
-// sendLeave commits the change that marks this node as leaving. As with FORGET it stays in the map
-// until its groups have removed it. It waits for the answer for a short time only: the leader may
-// remove this node before that has seen the change.
+// sendLeave commits the change that marks this node as leaving. As with FORGET the node stays in
+// the map until its groups have removed it. The wait for the result is short: the metadata leader
+// may remove this node before the node has applied the change.
 func (ms *membership) sendLeave(ctx context.Context) error {
 	me := ms.identity.record()
 	err := ms.changeBriefly(ctx, slotmap.SetLeaving(me.Node))
@@ -320,14 +321,14 @@ func (ms *membership) sendLeave(ctx context.Context) error {
 	return nil
 }
 
-// leaveAsLastMember is sendLeave where no member stays in the group to serve its slots. The group's
-// replica may just have moved to another master, so that Raft still counts two members, and the
-// slots are still served: first the group stops serving them, then they become unassigned. Members
-// that are leaving too go first, as long as they live: if this one went, the map would have to keep
-// them, while their group still counts this one's vote. If they are dead the slots stay assigned.
+// leaveAsLastMember is sendLeave for a node whose group has no other staying member to serve its
+// slots. The group's replica may just have moved to another master, so that Raft still counts two
+// members and the slots are still served: they are shut first, and then unassigned. Live members
+// that are leaving too must go before this node; otherwise the map would have to keep them, in a
+// group that still counts this node's vote. If they are all dead, the slots stay assigned.
 //
-// A node that is out of the map deletes all its data, whatever RESET answers. So a node with keys
-// stays, and one whose vote another group may need: no leader has let it go.
+// A node that is out of the map deletes all its data, whatever RESET answers. So the node stays in
+// the map if it has the only copy of keys, or if another group may still need its vote.
 func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 	m := ms.topology.Map()
 	g := m.GroupOf(me.Node)
@@ -348,15 +349,15 @@ func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 			return ErrOnlyCopy
 		}
 		if own != nil && own.Leading() || needsWitness(m, me.Node) {
-			return nil // who leads takes the others out first
+			return nil // a leader removes the other members first
 		}
 		_ = ms.changeBriefly(ctx, m.Leave(me.Node, me.Incarnation))
 	} // otherwise the caller tries again: this map is old, or the others have not left yet
 	return nil
 }
 
-// hasLostGroup reports whether this node is all that is left of its group and has lost its data: as
-// nobody else votes there, nobody serves the slots, nor ever will.
+// hasLostGroup reports whether this node is all that is left of its group and has lost its data.
+// The group has no voter then, and can never serve its slots again.
 func (ms *membership) hasLostGroup(g *slotmap.Group) bool {
 	own := ms.shard.group.Load()
 	return own != nil && own.ID() == g.ID && len(g.Members) == 1 && g.Witness == "" &&
@@ -378,9 +379,9 @@ func (ms *membership) changeBriefly(ctx context.Context, c slotmap.Change) error
 	return err
 }
 
-// askReleased asks all nodes, of which the leader of the metadata group answers, whether this node
-// is out of that group. As long as this node has the only vote it leads itself, and nobody answers.
-func (ms *membership) askReleased(ctx context.Context, m *slotmap.Map) bool {
+// askRemoved reports whether the metadata leader has removed this node from its Raft configuration.
+// It asks all other nodes, of which only the leader answers, so it is false while this node leads.
+func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) bool {
 	ctx, cancel := context.WithTimeout(ctx, leaveAnswerTimeout)
 	defer cancel()
 	answers := make(chan string, len(m.Nodes()))
@@ -390,8 +391,8 @@ func (ms *membership) askReleased(ctx context.Context, m *slotmap.Map) bool {
 			continue
 		}
 		ms.background(func() {
-			// an error unless it leads
-			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodReleased, nil)
+			// A peer that does not lead returns an error, and so an empty answer.
+			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodRemoved, nil)
 			answers <- string(answer)
 		})
 	}
@@ -408,9 +409,9 @@ func (ms *membership) askReleased(ctx context.Context, m *slotmap.Map) bool {
 	return false
 }
 
-// serveReleased answers as the metadata leader: "yes" if the caller is out of the
+// serveRemoved answers as the metadata leader: "yes" if the caller is out of the
 // configuration.
-func (ms *membership) serveReleased(
+func (ms *membership) serveRemoved(
 	_ context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
 	member := ms.topology.metaMember()
@@ -424,9 +425,9 @@ func (ms *membership) serveReleased(
 	return []byte("yes"), nil
 }
 
-// handOver transfers leadership before a stop, so that nobody waits for an election. It returns
-// when the successors lead: they may need this node's votes, where another member has just been
-// started or is down.
+// handOver transfers leadership before a stop, so that no group has to wait for an election
+// time-out. It returns when the successors lead: they may need this node's votes, if another member
+// has just been started or is down.
 func (gs *groups) handOver(ctx context.Context) {
 	leading := func(g *shardgroup.Group) bool {
 		return g.Replica().IsLeader() && len(g.Replica().Configuration().Servers) > 1
@@ -454,8 +455,8 @@ func (gs *groups) handOverMeta(ctx context.Context, member *metaraft.Member) {
 	gs.awaitSuccessor(ctx, member.Replica())
 }
 
-// awaitSuccessor waits, for a node time-out at most, until somebody leads the group of a member
-// that has handed over.
+// awaitSuccessor waits, for a node time-out at most, until a member that has handed over knows the
+// new leader.
 func (gs *groups) awaitSuccessor(ctx context.Context, r *replica.Replica) {
 	gs.untilTimeout(ctx, func() bool {
 		leader, _ := r.Leader()
@@ -492,7 +493,8 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	}
 	gone := func() bool { return ms.topology.Map().Node(id) == nil }
 	if !ms.untilTimeout(ctx, gone) && ms.hasLeft(ctx, m.Node(id)) {
-		// A group that has no leader any more cannot let it go, and need not: its vote is void.
+		// The node has left already, but a group without a leader cannot remove it. It will never
+		// vote again, so take it out of the map directly.
 		_, _ = ms.topology.Change(ctx, slotmap.Leave(id, m.Node(id).Incarnation))
 	}
 	if !ms.until(ctx, gone) {
@@ -501,8 +503,8 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	return nil
 }
 
-// setLeaving marks a node of the map m as leaving. If that map is an old one, and the node has come
-// back without its disk since, it does so again by a newer one.
+// setLeaving marks a node of the map m as leaving. If m is stale and the node has a new
+// incarnation, it retries with a newer map.
 func (ms *membership) setLeaving(ctx context.Context, m *slotmap.Map, id slotmap.NodeID) error {
 	for {
 		_, err := ms.topology.Change(ctx, m.SetLeaving(id))
@@ -521,15 +523,15 @@ func isLastLiveMember(m *slotmap.Map, n *slotmap.Node) bool {
 	return g != nil && !n.Failed && !n.Leaving && m.Count(g.ID) > 0 && othersFailed(m, g, n.ID)
 }
 
-// isLastFormerMember is the same of a node that has moved away from a group, which still needs it.
+// isLastFormerMember is isLastLiveMember for the groups that list the node in Group.Former.
 func isLastFormerMember(m *slotmap.Map, n *slotmap.Node) bool {
 	return !n.Failed && !n.Leaving && slices.ContainsFunc(m.Groups(), func(g *slotmap.Group) bool {
 		return slices.Contains(g.Former, n.ID) && m.Count(g.ID) > 0 && othersFailed(m, g, n.ID)
 	})
 }
 
-// othersFailed reports whether a group has other members that stay than this one, and all of them
-// have failed.
+// othersFailed reports whether a group has staying members other than id, and all of them have
+// failed.
 func othersFailed(m *slotmap.Map, g *slotmap.Group, id slotmap.NodeID) bool {
 	failed := 0
 	for _, member := range g.Members {
@@ -578,7 +580,8 @@ type formerNode struct {
 	at time.Time
 }
 
-// watch notes who leaves the map, for repeated FORGETs on any node.
+// watch records the nodes that leave the map, so that FORGET can be repeated on any node. It also
+// warns when the cluster becomes a single group of two.
 func (f *forgotten) watch(before, now *slotmap.Map) {
 	if twoNodesOneGroup(now) && !twoNodesOneGroup(before) {
 		f.log.Warn("a group of two has no third node for a witness: its writes wait for both members, " +

@@ -35,12 +35,12 @@ func levelWillRise(m *slotmap.Map, newest slotmap.Level) bool {
 	return len(m.Nodes()) == 1 && m.Rises(newest)
 }
 
-// level is that of the record's cluster.
+// level returns the level of the map in the record.
 func (r *record) level() slotmap.Level {
 	var m struct {
 		Level slotmap.Level `json:"v"`
 	}
-	_ = json.Unmarshal(r.Map, &m) // there is none before the node has met others
+	_ = json.Unmarshal(r.Map, &m) // without a saved map the level is the first
 	return max(m.Level, slotmap.LevelFirst)
 }
 
@@ -75,8 +75,8 @@ func checkJoinLevels(joiner, other nodeInfo) error {
 	return slotmap.CheckLevel(other.Level, joiner.Newest)
 }
 
-// checkMeetLevels says which of the two nodes is too old for the other one. Where the cluster's
-// level may be about to rise it says nothing.
+// checkMeetLevels is checkJoinLevels for whichever of the two nodes has to join. It returns nil if
+// the cluster's level is too low now but may be about to rise far enough.
 func checkMeetLevels(me, them nodeInfo) error {
 	joiner, other := me, them
 	if !me.mustJoin(them) {

@@ -59,11 +59,12 @@ type Deps struct {
 	Logger  *slog.Logger
 	Clock   func() int64 // the wall clock in ms since 1970, nil: the machine's
 
-	// AwaitGC waits while the process collects garbage; migrations call it between their pieces. Nil:
-	// they do not wait, as in virtual time, of which a collection may take any amount.
+	// AwaitGC waits while the process collects garbage; migrations call it between their pieces. If
+	// it is nil they do not wait, which suits simulations: a collection may take any amount of
+	// virtual time.
 	AwaitGC func(context.Context)
 
-	// CountLong, if set, is told 1 before a command that takes long, and -1 after it.
+	// CountLong, if set, is called with 1 before a long command, and with -1 after it.
 	CountLong func(more int)
 
 	// Newest is for tests: the highest level that this node knows, as if its build were older; 0:
@@ -196,7 +197,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 }
 
 // startCluster brings up the bus and the metadata group. Peers may call before bus.Open has even
-// returned: what admits and answers them stands already.
+// returned, so the callbacks in bus.Deps must be usable already.
 func (n *Node) startCluster() error {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
@@ -253,7 +254,7 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 		close(usersKnown)
 	}
 	if len(n.topology.Map().Nodes()) < 2 {
-		learnUsers() // there is nobody to ask
+		learnUsers() // there is no peer to wait for
 	} else {
 		n.wg.Go(learnUsers)
 	}

@@ -14,9 +14,9 @@ import (
 )
 
 // A stranger may send 64 KiB in a call. A request to join is larger if the joiner brings libraries
-// of functions, many users, or slots in thousands of pieces. Then it is sent in portions, and the
-// last call names them. The node that is asked keeps those of one joiner at a time; another one may
-// take its place after as long as an attempt to join takes.
+// of functions, many users, or thousands of slot ranges. Then it is sent in portions, and a last
+// call refers to them by a token. The receiver buffers the portions of one joiner at a time;
+// another joiner may displace them after joinCallTimeout.
 
 const (
 	methodPortion = "node.portion" // a portion; nothing is answered
@@ -24,7 +24,7 @@ const (
 
 	portionBytes    = 32 << 10 // the JSON around it makes it longer by a third
 	maxPortions     = 512
-	portionsAtATime = 8 // on their way
+	portionsAtATime = 8 // calls in flight
 	tokenBytes      = 16
 )
 
@@ -41,7 +41,7 @@ type wholeRequest struct {
 	Count int    `json:"count"`
 }
 
-// portions are those of one request that have come.
+// portions buffers the received portions of one request.
 type portions struct {
 	mu    sync.Mutex // guards what follows
 	token []byte
@@ -53,7 +53,7 @@ type portions struct {
 func (p *portions) put(one *portion, now time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(one.Token) == 0 { // it would be taken for that of no request
+	if len(one.Token) == 0 { // an empty token would match the empty buffer
 		return errors.New("a portion without a token")
 	}
 	if !bytes.Equal(p.token, one.Token) {
@@ -109,7 +109,7 @@ func (ms *membership) joinInPortions(
 	}
 	sending.Wait()
 	for range w.Count {
-		if err := <-errs; err != nil { // nobody has asked to join yet
+		if err := <-errs; err != nil { // without methodWhole the join has certainly not run
 			return nil, fmt.Errorf("%w: sending the request: %w", bus.ErrNotSent, err)
 		}
 	}

@@ -68,8 +68,8 @@ func (a listenAddr) host() string {
 	return host
 }
 
-// clientListenAddrs is where clients connect to a port, none if that is 0, by bind. "*" stands for
-// every address of both families, so that "::*" beside it adds nothing.
+// clientListenAddrs returns the addresses of bind with a port, none if the port is 0. "*" stands
+// for every address of both families, so that "::*" beside it adds nothing.
 func clientListenAddrs(c *config.Config, number int) (out []listenAddr) {
 	if number == 0 {
 		return nil
@@ -115,7 +115,7 @@ func isBound(ctx context.Context, c *config.Config, host string) bool {
 		return a.IP.Equal(called) || a.IP.IsUnspecified() && (a.IP.To4() == nil) == (called.To4() == nil)
 	}
 	return slices.ContainsFunc(addrs, func(a listenAddr) bool {
-		all, _ := net.DefaultResolver.LookupIPAddr(ctx, a.host()) // asks nobody about a number
+		all, _ := net.DefaultResolver.LookupIPAddr(ctx, a.host()) // no DNS query for a literal
 		return slices.ContainsFunc(all, fits)
 	})
 }
@@ -129,9 +129,9 @@ func isLoopbackHost(host string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// boundHost is the address that bind tells to others: the first one, skipping optional ones that
-// the machine lacks. It is "" for a wildcard, and for a loopback address beside others, since the
-// peers may be on this machine or on another one.
+// boundHost returns this node's address as bind determines it: the first one, skipping optional
+// ones that the machine lacks. It is "" for a wildcard, and for a loopback address beside others,
+// since the peers may be on this machine or on another one.
 func boundHost(c *config.Config, network bus.Network) string {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
 	for len(addrs) > 1 && addrs[0].optional && lacks(network, addrs[0].host()) {

@@ -18,13 +18,13 @@ import (
 // pollInterval is how often a command looks whether what it asked for has happened.
 const pollInterval = 10 * time.Millisecond
 
-// process is what all parts of a node share: what it was given, its goroutines, and its end.
+// process is what all parts of a node share: dependencies, configuration, goroutines and shutdown.
 type process struct {
 	dep    Deps
 	log    *slog.Logger
 	config *config.Live
-	newest slotmap.Level // that this node knows
-	run    string        // names this process: another one may have copies of its node's files
+	newest slotmap.Level // the highest level that this node knows
+	run    string        // random id of this process, to detect copies of the node: copied.go
 	bus    *bus.Bus      // set while the node starts
 
 	ctx      context.Context // ends with Stop
@@ -62,7 +62,7 @@ func (p *process) Err() error {
 	}
 }
 
-// fail ends the node because of a fault that it must not live with.
+// fail ends the node because of a fatal error.
 func (p *process) fail(err error) {
 	p.log.Error("this node cannot go on", "error", err)
 	select {
@@ -129,10 +129,10 @@ func (p *process) staleReplicaReads() bool {
 	return p.config.Load().Raft.ReplicaReadConsistency == "stale"
 }
 
-// syncs reports whether what data groups acknowledge is on disks.
+// syncs reports whether data groups sync their logs before they acknowledge.
 func (p *process) syncs() bool { return p.config.Load().Storage.AppendFsync == "always" }
 
-// diskFull asks the storage for its space, nil if it never runs out.
+// diskFull returns the storage's test for a full disk, nil if the storage has none.
 func (p *process) diskFull() func(bytes int) bool {
 	if t, ok := p.dep.Storage.(persistence.SpaceReporter); ok {
 		return t.Full
@@ -146,8 +146,8 @@ type busy struct{ on atomic.Bool }
 func (b *busy) start() bool { return b.on.CompareAndSwap(false, true) }
 func (b *busy) finish()     { b.on.Store(false) }
 
-// lock is a mutex that may be held while waiting for a network or a disk: those who
-// wait for it wait on a channel, which virtual time understands.
+// lock is a mutex that may be held while waiting for a network or a disk. It is a channel because
+// virtual time (testing/synctest) does not advance while a goroutine waits for a sync.Mutex.
 type lock chan struct{}
 
 func newLock() lock { return make(lock, 1) }

@@ -21,22 +21,22 @@ import (
 // Who may speak on the cluster bus.
 //
 // Members of one cluster prove to each other that they have its key: 32 random bytes, made with the
-// cluster, kept in the cluster-config-file, and handed to whoever joins. No person ever sees it, so
-// that the members still trust each other when passwords are changed.
+// cluster, kept in the cluster-config-file, and given to each joining node. The key is independent
+// of passwords, so the members still trust each other when passwords are changed.
 //
-// Whoever is no member, and wants to meet or to join, proves the password: masterauth, or
-// requirepass where that is not set. Without any password nothing is proved, and protected mode
-// lets only this machine in. A node that joins can read and change everything. So if ACL users
-// restrict clients without a password, all strangers are refused until the nodes have a password,
-// even those on this machine (admitOpenCall). If client certificates restrict them, strangers from
-// other machines are refused. Members that come back need no password: they have the key. Where
-// bind has several addresses the bus listens on all that the machine has, but strangers come in
-// only by those of bind.
+// A stranger that wants to meet or to join proves that it knows the password: masterauth, or
+// requirepass if that is not set. Without any password nothing is proved, and protected mode lets
+// only this machine in. A node that joins can read and change everything. So if ACL users restrict
+// clients without a password, all strangers are refused until the nodes have a password, even those
+// on this machine (admitOpenCall). If client certificates restrict clients, strangers from other
+// machines are refused. Members that come back need no password: they have the key. If bind has
+// several addresses the bus listens on all addresses of the machine, but admits strangers only on
+// those of bind.
 //
-// To get the key the joiner sends a fresh X25519 public key with its request. The answer has one of
-// the node that takes it in, and the cluster's key encrypted with what only the two can compute:
-// the Diffie-Hellman secret, mixed with the password. An eavesdropper lacks the secret; a man in
-// the middle, who replaces the public keys, lacks the password.
+// To get the key the joiner sends a fresh X25519 public key with its request. The answer has a
+// public key of the contacted node, and the cluster's key encrypted with their Diffie-Hellman
+// secret, mixed with the password. An eavesdropper lacks the secret; a man in the middle, who
+// replaces the public keys, lacks the password.
 
 // hintPassword says what to do about nodes that refuse each other.
 const hintPassword = "set the same requirepass on all nodes " +
@@ -80,7 +80,8 @@ func isLoopback(a net.Addr) bool {
 var errNoNodePassword = errors.New("it has no password for nodes, so it meets no new ones: " +
 	"set the same masterauth on all nodes")
 
-// admitOpenCall keeps strangers from getting by the bus what the client port would refuse them.
+// admitOpenCall refuses a stranger's call if it would give access, over the bus, that the client
+// port would deny.
 func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 	switch frontend := ms.frontend.Load(); {
 	case method == methodWho:
@@ -97,19 +98,19 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 	return nil
 }
 
-// usersTimeout is how long a node that starts waits for the others before it lets clients in by the
-// users that it knows.
+// usersTimeout is how long a starting node waits for its peers' maps before it authenticates
+// clients by its saved users.
 const usersTimeout = 500 * time.Millisecond
 
-// fetchUsers takes the map of another node if that is newer, and has other users. They may have
-// been changed while this node was down, and a client that gets in by the old ones stays logged in.
-// All nodes are asked, since any of them may be down, or behind.
+// fetchUsers adopts another node's map if it is newer and has different users. The users may have
+// changed while this node was down, and a client that logs in with old credentials stays logged in.
+// All nodes are asked, since any of them may be down or have a stale map.
 func (ms *membership) fetchUsers() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()
 	same := func(a, b *slotmap.User) bool { return *a == *b }
 	ms.askOthers(ms.topology.Map(), func(n *slotmap.Node) {
-		// This node may have lost its data, and be none that the other one's map has.
+		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
 		m, err := ms.mapAtAddress(ctx, n)
 		if err == nil && !slices.EqualFunc(m.Users(), ms.topology.Map().Users(), same) {
 			_ = ms.adopt(m)
@@ -122,7 +123,8 @@ func needsCertificates(c *config.Config) bool {
 	return c.Network.Port == 0 && c.TLS.AuthClients == "yes"
 }
 
-// asksForPassword reports whether this node's clients have to log in; yes, until that is known.
+// asksForPassword reports whether this node's clients have to log in. It is true while the users
+// are not known yet.
 func (ms *membership) asksForPassword() bool {
 	frontend := ms.frontend.Load()
 	return frontend == nil || frontend.AsksForPassword()
@@ -131,9 +133,8 @@ func (ms *membership) asksForPassword() bool {
 var errOpenJoiner = errors.New("the joining node has users of its own, among them a default user " +
 	"without a password, and this cluster asks for one: give him a password there")
 
-// wouldOpenCluster reports whether a cluster that asks for a password would let everybody in, were
-// these users of a joining node its own. They become so if the cluster has only the users of config
-// files.
+// wouldOpenCluster reports whether adopting these users of a joining node would let clients in
+// without the password that they need now. A cluster adopts a joiner's users if its map has none.
 func (ms *membership) wouldOpenCluster(users []*slotmap.User) bool {
 	return ms.asksForPassword() && needNoPassword(users)
 }
@@ -162,8 +163,8 @@ func (ms *membership) checkOpenCluster(them nodeInfo) error {
 	return nil
 }
 
-// refusedMeeting returns the reply where two nodes cannot meet until an operator changes something,
-// nil if err may pass by itself.
+// refusedMeeting returns the reply to MEET if err lasts until an operator changes something, nil if
+// it may be transient.
 func refusedMeeting(err error) error {
 	var refusal *bus.Refusal
 	var auth *bus.AuthError
@@ -202,8 +203,8 @@ const (
 	keyPurpose = "redoubt cluster key 1"
 )
 
-// errNoKey is returned when an answer to a request to join has no key for us in it: the
-// passwords differ by now, or somebody between the nodes has changed it.
+// errNoKey is returned when the key in the answer to a request to join cannot be decrypted: the
+// passwords differ by now, or the answer was tampered with.
 var errNoKey = errors.New("the cluster's key cannot be read: " + hintPassword)
 
 // joinAnswer is the answer to a request to join: the map that has the joiner in it, and the key.

@@ -17,21 +17,21 @@ import (
 // subscribers. A node that does not know it has no subscribers.
 const methodPublish = "publish"
 
-// Limits of what waits for one node.
+// Limits of the queue for one node.
 const (
 	maxQueuedBytes  = 32 << 20
 	maxCarriedBytes = 1 << 20 // in one call, unless it carries a single message
 	unreachedPause  = 100 * time.Millisecond
 )
 
-// peers brings what is published here to the other nodes. For each of them there is a queue, and
-// while that is not empty a goroutine, which has one call under way at a time: so messages stay in
-// their order, and a node that is slow or dead delays nobody but itself. What does not fit into its
-// queue, or is in a call that fails, is lost to its subscribers.
+// peers forwards the messages published here to the other nodes. Each node has a queue and, while
+// the queue is not empty, a goroutine that makes one call at a time. So messages stay in order, and
+// a slow or dead node delays no other. Messages that do not fit into the queue, or whose call
+// fails, are lost to that node's subscribers.
 //
-// A call that has failed may still arrive: what was sent over a link that did not work is on its
-// way until the link does, and newer calls go over another connection. So calls are numbered, and
-// one that arrives after a newer one is dropped (senders).
+// A failed call may still arrive when a broken link recovers, after newer calls have gone over
+// another connection. So calls are numbered, and the receiver drops a call that arrives after a
+// newer one (senders).
 type peers struct {
 	*process
 	topology *topology
@@ -44,11 +44,11 @@ type peers struct {
 
 var _ server.Peers = (*peers)(nil)
 
-// queue is what waits for a node, as appendMessage writes it.
+// queue has the messages that wait to be sent to one node, encoded by appendMessage.
 type queue struct {
 	messages [][]byte
 	bytes    int
-	sending  bool // a goroutine is at it
+	sending  bool // a goroutine runs send for this queue
 	lost     int  // messages since the node was last reached
 }
 
@@ -116,8 +116,9 @@ func (p *peers) send(serverID string, q *queue) {
 	}
 }
 
-// take returns the next messages of a queue as the body of a call. If there are none, the goroutine
-// that sends has ended. numbered: all nodes know calls with numbers.
+// take removes the next messages from a queue and returns them as the body of a call. If count is 0
+// it has cleared q.sending, and the caller must end. numbered says that all nodes understand call
+// numbers.
 func (p *peers) take(q *queue, numbered bool) (body []byte, count int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,10 +177,10 @@ func (p *peers) handle(s *server.Server) {
 		})
 }
 
-// callNumber is the place of a call among those of a process.
+// callNumber identifies a call by the sending process and a sequence number.
 type callNumber struct{ process, call uint64 }
 
-// numberKind begins a call that has a number, where otherwise the first message would.
+// numberKind is the first byte of a numbered call. A message begins with 0 or 1.
 const (
 	numberKind     = 2
 	maxNumberBytes = 1 + 2*binary.MaxVarintLen64

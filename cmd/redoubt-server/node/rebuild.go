@@ -20,31 +20,30 @@ import (
 // gone for good: then nothing in the map can change any more, although the data groups go on. For
 // the data groups themselves there is TAKEOVER (failover.go), which needs a metadata group.
 //
-// The node that is asked looks among all nodes that answer for the log that Raft would let lead: it
-// has all that was committed, as far as anybody has it. The map after its last entry, committed or
-// not, is the one with which the group begins anew, with the only vote; but its slots come from the
-// newest map that is known to be committed. The version of a map says nothing here: a former leader
-// may have many changes in its log that never counted. The first map is newer than any that the old
-// group can make (slotmap/rebuild.go).
+// The node that gets the command picks, among all nodes that answer, the most up-to-date log by
+// Raft's election rule: it has every committed entry that has survived. The new group starts with
+// this node as its only voter, and with the map after that log's last entry, committed or not; only
+// the slots come from the newest map known to be committed. Versions of maps cannot rank the logs,
+// since a former leader may have many changes that were never committed. The first map is newer
+// than any that the old group can make (slotmap/rebuild.go).
 //
-// The rebuilt group has a store and a channel of its own, named after that map, so that nothing of
-// the old one counts in it. A node that sees the map leaves the old group and waits until the new
-// leader, which calls all nodes of the map, takes it in (followRebuild). The leader sends the map
-// to whoever is silent (exchangeMaps): a lost node that comes back, or one that still is in the old
-// group, perhaps with a majority. What that group has decided meanwhile has no effect, except for
-// the slots and nodes of which the new one had not heard. Lost nodes that were forgotten are in no
-// map of the new group. If a majority of them comes back, the leader that they elect fetches the
-// map from the nodes that it does not hear.
+// The rebuilt group has its own store and channel, named after that map's version, so the old
+// group's entries and votes do not count in it. A node that sees the map leaves the old group and
+// waits until the new leader adds it (followRebuild). The leader sends the map to silent nodes
+// (exchangeMaps): lost nodes that come back, or nodes still in the old group, perhaps with a
+// majority. The old group's changes since the rebuild are discarded, except that groups can claim
+// slots and nodes can return. Lost nodes that were forgotten are not sent the map. If a majority of
+// them comes back, the leader that they elect fetches it from the nodes that it does not hear.
 //
-// Only an operator can know that a majority is gone and not just out of reach. The command is
-// refused while the others say that there is a leader, or while a majority answers. Where a script
-// sends it to all nodes of a healthy cluster, one that is cut off would be the only one to accept
-// it: a node that hears none of several others asks for FORCE. If it turns out that there is a
-// cluster that has forgotten all who took part, that one does not follow them (adopt).
+// Only an operator can know that a majority is gone and not just unreachable. The command is
+// refused while any node reports a leader, or a majority answers. If a script sent it to all nodes
+// of a healthy cluster, only a node that is cut off would accept it; so a node that reaches none of
+// several peers requires FORCE. A cluster that has forgotten all participants of a rebuild does not
+// adopt their map (adopt).
 
 const (
 	methodMetaState = "meta.latest" // the answer is a metaState
-	methodNewer     = "node.newer"  // a map, for somebody who may not have heard of it
+	methodNewer     = "node.newer"  // carries a map that the receiver may not have seen
 	methodReturn    = "node.return" // a change of KindReturnNode; the answer is the map
 )
 
@@ -53,7 +52,7 @@ type metaState struct {
 	Self   string `json:"self,omitempty"`   // its own server id
 	Leader string `json:"leader,omitempty"` // server id
 
-	// Where its log ends, who votes by that, and the map after it.
+	// The position of its last log entry, and the voters and the map as of that entry.
 	Group  uint64          `json:"group"` // slotmap.Map.MetaGroup
 	Term   uint64          `json:"term"`
 	Index  uint64          `json:"index"`
@@ -147,19 +146,19 @@ func newestMaps(answers map[string]*metaState) (m, committed *slotmap.Map, err e
 	if err := errors.Join(err, err2); err != nil {
 		return nil, nil, fmt.Errorf("ERR the newest map: %w", err)
 	}
-	if m.Version < committed.Version { // nobody who is left has it in a log
+	if m.Version < committed.Version { // no surviving log reaches the committed map
 		m = committed
 	}
 	return m, committed, nil
 }
 
-// metaLeaderTime is how long a node waits for word of a metadata leader before it rebuilds the
-// group. If it has just been started it may know none of those who are in the cluster now, whose
-// leader knows it.
+// metaLeaderTime is how long a node waits to hear from a metadata leader before it rebuilds the
+// group. A node that has just started may know none of the cluster's present nodes, but their
+// leader knows it and will call.
 const metaLeaderTime = time.Second
 
-// RebuildMetadata implements CLUSTER REBUILD-METADATA. force: also if none of several others
-// answers.
+// RebuildMetadata implements CLUSTER REBUILD-METADATA. With force it proceeds even if none of
+// several peers answers.
 func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	if !ms.groups.changing.start() {
 		return errBusy
@@ -219,7 +218,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 func (ms *membership) askMetaStates(
 	ctx context.Context, m *slotmap.Map,
 ) (answers map[string]*metaState, emptied int) {
-	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lostNodeTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards answers and emptied
 	answers = make(map[string]*metaState)
@@ -251,8 +250,8 @@ func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 // errEmptied is returned for a node that has come back without its data, and so has no map.
 var errEmptied = errors.New("the node has lost its data")
 
-// askMetaState asks one node. It may have lost its data, and be a member again under a name of
-// which this one has not heard: then there may well be a leader.
+// askMetaState asks one node for its metaState. If the node has another incarnation it is asked by
+// address: it may have rejoined after losing its data, and know a leader.
 func (ms *membership) askMetaState(ctx context.Context, n *slotmap.Node) (*metaState, error) {
 	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, nil)
 	if errors.Is(err, bus.ErrWrongIncarnation) {
@@ -269,8 +268,8 @@ func (ms *membership) askMetaState(ctx context.Context, n *slotmap.Node) (*metaS
 	return decodeMetaState(n, body)
 }
 
-// metaStateAtAddress asks whichever member of the cluster has the address of a node. Neither of the
-// two needs to know the other's name.
+// metaStateAtAddress asks whichever member of the cluster listens at a node's address. Neither side
+// needs to know the other's incarnation.
 func (ms *membership) metaStateAtAddress(ctx context.Context, n *slotmap.Node) (*metaState, error) {
 	body, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
 	if err != nil {
@@ -284,7 +283,7 @@ func decodeMetaState(n *slotmap.Node, body []byte) (*metaState, error) {
 	return a, json.Unmarshal(body, a)
 }
 
-// nodesOf lists those who have answered, in order.
+// nodesOf returns the sorted ids of the nodes that have answered.
 func nodesOf(answers map[string]*metaState) (ids []slotmap.NodeID) {
 	for server := range answers {
 		id, _, _ := slotmap.SplitServerID(server)
@@ -392,9 +391,9 @@ func (ms *membership) serveNewer(_ context.Context, _ bus.Identity, body []byte)
 	return nil, encodeError(ms.adopt(m))
 }
 
-// adopt takes another node's map as the newest one, unless it is that of nodes that the cluster had
-// forgotten. If the metadata group was rebuilt from an older map, which lacks this node or has it
-// in another group, the node asks to be entered again first.
+// adopt makes another node's map the current one if it is newer, unless it comes from a rebuild by
+// forgotten nodes. If the metadata group was rebuilt from an older map, which lacks this node or
+// has it in another group, the node asks to be entered again first.
 func (ms *membership) adopt(m *slotmap.Map) error {
 	now := ms.topology.Map()
 	if now.ClusterID == m.ClusterID && m.ByForgotten(now) {
@@ -416,7 +415,7 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 		}
 		for _, node := range m.Nodes() {
 			switch next, err := ms.askReturn(node.BusAddr(), body); {
-			case err == nil && next.Version < m.Version: // that one is still in the old group
+			case err == nil && next.Version < m.Version: // the peer is still in the old group
 			case err == nil:
 				ms.log.Warn("the metadata group was rebuilt from an older map; " +
 					"this node has returned to its place")

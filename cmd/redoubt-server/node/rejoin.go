@@ -13,8 +13,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// rejoinRequest asks the cluster to know a node under a new incarnation. Whoever asks has the
-// cluster's key, which stands beside the old name in the cluster-config-file.
+// rejoinRequest asks the cluster to replace a node's incarnation. The caller authenticates with the
+// cluster's key, which has survived with the old incarnation in its cluster-config-file.
 type rejoinRequest struct {
 	Node        slotmap.NodeID `json:"node"`
 	Old         string         `json:"old"`
@@ -29,7 +29,7 @@ func (ms *membership) rejoin() {
 		return
 	}
 	for ms.ctx.Err() == nil && ms.identity.record().Replaces != "" {
-		ms.addresses.tellPeers() // and hear from them who has moved
+		ms.addresses.tellPeers() // also learns the peers' new addresses
 		for _, addr := range ms.addresses.peerAddrs() {
 			err := ms.rejoinAt(addr)
 			if err == nil {
@@ -42,7 +42,8 @@ func (ms *membership) rejoin() {
 	ms.addresses.publishAddress()
 }
 
-// rejoinAt asks one node, and does what its answer means.
+// rejoinAt asks the node at addr to renew this node's incarnation. This node then moves into the
+// cluster or, if it has been forgotten, begins anew alone.
 func (ms *membership) rejoinAt(addr string) error {
 	if ms.identity.resetting() {
 		return nil // RESET has ended this incarnation, which must not take the place of another
@@ -57,7 +58,7 @@ func (ms *membership) rejoinAt(addr string) error {
 	}
 	defer ms.groups.changing.finish()
 	if ms.identity.record().serverID() != me.serverID() {
-		return nil // RESET was faster: the answer is not for the node that this one is now
+		return nil // a RESET came first: the answer is for the former identity
 	}
 	if err != nil {
 		ms.log.Warn("the cluster has forgotten this node: it begins anew, alone")
@@ -66,9 +67,9 @@ func (ms *membership) rejoinAt(addr string) error {
 	return ms.groups.moveTo(m, me.Key)
 }
 
-// askForAll asks one node, for each of the incarnations by which the cluster may know this one:
-// where the disk was lost again before an answer came, nobody here knows which of the earlier
-// requests has arrived, and a metadata group that was rebuilt may have missed the latest.
+// askForAll sends a rejoinRequest for each incarnation by which the cluster may know this node,
+// until one matches. If the disk was lost again before an answer came, it is unknown which earlier
+// request took effect; and a rebuilt metadata group may have missed the latest one.
 func (ms *membership) askForAll(addr string, me *record) (m *slotmap.Map, err error) {
 	r := rejoinRequest{Node: me.Node, Incarnation: me.Incarnation}
 	for _, r.Old = range append([]string{me.Replaces}, me.LostToo...) {
@@ -134,10 +135,10 @@ func (ms *membership) resume() {
 // own group, make a node ask the others for their maps.
 const leaderlessChecks = 3
 
-// newerMapLoop asks other nodes for their map while this node hears of no metadata leader. A node
-// that was forgotten while it was away is in nobody's configuration any more: no leader will ever
-// tell it so. And where the disk is full no log tells a former master who leads now. A metadata
-// leader asks those that it does not hear.
+// newerMapLoop asks other nodes for their map while this node knows no leader of the metadata group
+// or of its own group. A node that was forgotten while it was down is in no Raft configuration, so
+// no leader will tell it. A former master with a full disk cannot learn of its successor from a log
+// either. On the metadata leader the loop also exchanges maps with silent nodes.
 func (ms *membership) newerMapLoop() {
 	leaderless := 0
 	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
@@ -154,17 +155,17 @@ func (ms *membership) newerMapLoop() {
 	}
 }
 
-// findNewerMap shows the first newer map of this cluster that another node has; the metadata leader
-// has the newest, if there is one. Any map is committed, so whoever it does not have is out of the
-// cluster.
+// findNewerMap adopts the first newer map of this cluster that another node has. If a metadata
+// leader is known, only that node is asked. Nodes serve only committed maps, so such a map can be
+// trusted even if it says that this node was removed.
 func (ms *membership) findNewerMap(member *metaraft.Member) {
 	if leader := ms.topology.Map().Node(ms.topology.MetaLeader()); leader != nil {
 		if m := ms.fetchMap(member, leader); m != nil {
-			_ = ms.adopt(m) // it may have gone over to a rebuilt metadata group
+			_ = ms.adopt(m) // the leader may have moved to a rebuilt metadata group
 		}
 		return
 	}
-	// perhaps the leader is there, and does not find us, or has moved itself
+	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	for _, peer := range ms.topology.Map().Nodes() {
 		if peer.ID == ms.topology.Self() {
@@ -179,10 +180,10 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	}
 }
 
-// fetchMap is the map of another node, nil if it is not newer. That node may have lost its data,
-// and be a member again under a name of which this one has not heard. Or it has not heard of this
-// one's name, since the metadata group was rebuilt from an older map. If this node has a new
-// address too, nobody finds it to tell it so.
+// fetchMap returns a peer's map, nil if it is not newer. It falls back to a call by address if
+// either node does not know the other's incarnation: the peer may have rejoined after losing its
+// data, or a rebuilt metadata group may have missed this node's rejoin. In that case this node has
+// to ask, since the others cannot find it if its address has changed too.
 func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
 	ctx, cancel := context.WithTimeout(ms.ctx, contactTimeout)
 	defer cancel()

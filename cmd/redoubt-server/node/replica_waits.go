@@ -11,42 +11,42 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// WAIT counts the replicas that hold all that was committed before it, and returns when they are
-// enough.
+// WAIT counts the replicas that have stored all entries committed before it, and returns when there
+// are enough.
 //
 // Thousands of clients may be waiting, typically for a replica that is down, and they must not all
 // wake whenever another replica stores an entry. So one goroutine watches the replicas' progress
-// (look), and wakes only the clients that now have enough replicas. Each of these counts again
-// itself.
+// (watchReplicas), and wakes only the clients that now have enough replicas. Each of these clients
+// then counts again.
 
-// waitLook is how often that goroutine looks without having been called: the group's member may
-// have been closed and opened anew.
-const waitLook = 100 * time.Millisecond
+// waitPollInterval is how often watchReplicas checks without being signalled: the group's member
+// may have been closed and reopened.
+const waitPollInterval = 100 * time.Millisecond
 
-// replicaWaits are the commands that wait.
+// replicaWaits are the WAIT commands that are blocked.
 type replicaWaits struct {
-	mu     sync.Mutex // guards what follows
-	all    map[*replicaWait]struct{}
-	looked bool // a goroutine looks after them
+	mu      sync.Mutex // guards what follows
+	all     map[*replicaWait]struct{}
+	watched bool // watchReplicas is running
 }
 
-// replicaWait is one of them. It is woken once.
+// replicaWait is one blocked WAIT. It is woken once.
 type replicaWait struct {
-	index uint64 // of the last entry that replicas have to hold
+	index uint64 // of the last entry that replicas must have stored
 	want  int    // replicas
 	woken chan struct{}
 }
 
-// begin adds a wait, and reports whether the caller has to see to it that somebody looks after all.
-func (ws *replicaWaits) begin(w *replicaWait) (look bool) {
+// begin adds a wait, and reports whether the caller must start watchReplicas.
+func (ws *replicaWaits) begin(w *replicaWait) (start bool) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.all == nil {
 		ws.all = make(map[*replicaWait]struct{})
 	}
 	ws.all[w] = struct{}{}
-	look, ws.looked = !ws.looked, true
-	return look
+	start, ws.watched = !ws.watched, true
+	return start
 }
 
 func (ws *replicaWaits) end(w *replicaWait) {
@@ -55,75 +55,78 @@ func (ws *replicaWaits) end(w *replicaWait) {
 	delete(ws.all, w)
 }
 
-// wake wakes those who have waited long enough: all if this node is no master any more. held is
-// what each replica holds. If nobody is left, nobody looks any longer.
-func (ws *replicaWaits) wake(held []uint64, master bool) (left bool) {
-	slices.Sort(held)
+// wake ends the waits that have enough replicas, or all waits if this node is no longer the master.
+// matched has each replica's match index. It reports whether waits are left; if not, watchReplicas
+// must end.
+func (ws *replicaWaits) wake(matched []uint64, master bool) (left bool) {
+	slices.Sort(matched)
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	for w := range ws.all {
-		if !master || w.want <= len(held) && held[len(held)-w.want] >= w.index {
+		if !master || w.want <= len(matched) && matched[len(matched)-w.want] >= w.index {
 			delete(ws.all, w)
 			close(w.woken)
 		}
 	}
-	ws.looked = len(ws.all) > 0
-	return ws.looked
+	ws.watched = len(ws.all) > 0
+	return ws.watched
 }
 
-// WaitReplicas counts the replicas that hold everything committed before the call, and waits until
-// there are so many. Once another node leads, nobody here hears what they hold.
+// WaitReplicas waits until want replicas have stored everything committed before the call, and
+// returns how many have. It fails if another node leads, since only the leader knows their
+// progress.
 func (d dataInspector) WaitReplicas(ctx context.Context, want int) (int, error) {
 	g := d.shard.group.Load()
 	if g == nil {
 		return 0, nil
 	}
 	index := g.Replica().CommitIndex()
-	have, err := d.holders(index, want)
+	have, err := d.countReplicas(index, want)
 	for have < want && err == nil && ctx.Err() == nil && d.ctx.Err() == nil {
 		w := &replicaWait{index: index, want: want, woken: make(chan struct{})}
 		if d.waits.begin(w) {
-			d.background(d.lookAfterWaits)
+			d.background(d.watchReplicas)
 		}
-		if have, err = d.holders(index, want); have < want && err == nil { // there may have been news
+		// Count again: a replica may have advanced before the wait was registered.
+		if have, err = d.countReplicas(index, want); have < want && err == nil {
 			select {
 			case <-w.woken:
 			case <-ctx.Done():
 			case <-d.ctx.Done():
 			}
-			have, err = d.holders(index, want)
+			have, err = d.countReplicas(index, want)
 		}
 		d.waits.end(w)
 	}
 	return have, err
 }
 
-// lookAfterWaits wakes those who wait for replicas, until nobody does.
-func (d dataInspector) lookAfterWaits() {
-	look := time.NewTicker(waitLook)
-	defer look.Stop()
+// watchReplicas wakes waits as the replicas advance, until no wait is left.
+func (d dataInspector) watchReplicas() {
+	poll := time.NewTicker(waitPollInterval)
+	defer poll.Stop()
 	for {
 		g, advanced := d.shard.group.Load(), (<-chan struct{})(nil)
 		if g != nil {
-			advanced = g.Replica().Advanced() // before the look, or news would be missed
+			advanced = g.Replica().Advanced() // before reading the progress, so as to miss none
 		}
-		if !d.waits.wake(heldByReplicas(g), !d.deposed()) {
+		if !d.waits.wake(matchIndexes(g), !d.deposed()) {
 			return
 		}
 		select {
 		case <-advanced:
-		case <-look.C:
+		case <-poll.C:
 		case <-d.ctx.Done():
 			return
 		}
 	}
 }
 
-// holders counts the replicas that are known to have the log up to an index. ErrNotMaster: they are
-// fewer than wanted, and another node leads.
-func (d dataInspector) holders(index uint64, want int) (n int, err error) {
-	for _, held := range heldByReplicas(d.shard.group.Load()) {
-		if held >= index {
+// countReplicas counts the replicas that are known to have the log up to an index. It returns
+// ErrNotMaster if they are fewer than want and another node leads.
+func (d dataInspector) countReplicas(index uint64, want int) (n int, err error) {
+	for _, matched := range matchIndexes(d.shard.group.Load()) {
+		if matched >= index {
 			n++
 		}
 	}
@@ -139,16 +142,16 @@ func (d dataInspector) deposed() bool {
 	return leader != "" && leader != d.topology.Self()
 }
 
-// heldByReplicas returns up to which entry each replica is known to have the log, nothing if this
-// node does not lead. g is nil while the node changes groups.
-func heldByReplicas(g *shardgroup.Group) (held []uint64) {
+// matchIndexes returns the match index of each replica, nil if this node does not lead. g is nil
+// while the node changes groups.
+func matchIndexes(g *shardgroup.Group) (matched []uint64) {
 	if g == nil || !g.Leading() {
 		return nil
 	}
 	for _, p := range g.Replica().Progress() {
 		if !slotmap.IsWitnessID(p.ID) {
-			held = append(held, p.Matched)
+			matched = append(matched, p.Matched)
 		}
 	}
-	return held
+	return matched
 }

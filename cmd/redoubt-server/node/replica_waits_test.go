@@ -24,14 +24,14 @@ func TestNewsWakesFewWaits(t *testing.T) {
 		}
 	}
 	for _, step := range []struct {
-		held            []uint64
+		matched         []uint64
 		master          bool
 		one, two, later bool
 	}{
 		{nil, true, false, false, false}, {[]uint64{7, 4}, true, true, false, false},
 		{[]uint64{7, 5}, true, true, true, false}, {nil, false, true, true, true},
 	} {
-		left := ws.wake(step.held, step.master)
+		left := ws.wake(step.matched, step.master)
 		if woken(one) != step.one || woken(two) != step.two || woken(later) != step.later ||
 			left == step.later || woken(gone) {
 			t.Errorf("%+v: %t %t %t, others left: %t", step, woken(one), woken(two), woken(later), left)
@@ -42,7 +42,7 @@ func TestNewsWakesFewWaits(t *testing.T) {
 
 // A node that changes groups has none for a moment, and clients may wait then.
 func TestNobodyHoldsAnythingWithoutAGroup(t *testing.T) {
-	if held := heldByReplicas(nil); held != nil {
-		t.Errorf("replicas hold %v", held)
+	if matched := matchIndexes(nil); matched != nil {
+		t.Errorf("replicas hold %v", matched)
 	}
 }

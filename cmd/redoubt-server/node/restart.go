@@ -15,9 +15,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// groupFailed acts on the failure of a member. It is called by the member's own goroutines,
-// for which its restart waits. What is not mended here is a fault of the disk or of the
-// state: the node has to end.
+// groupFailed acts on the failure of a member. It runs on one of the member's goroutines, for which
+// closing the member waits, so a restart happens in the background. Errors that a restart cannot
+// cure are faults of the disk or of the state, and end the node.
 func (gs *groups) groupFailed(s memberKey, err error) {
 	switch {
 	case errors.Is(err, shardgroup.ErrHoldOver):
@@ -50,9 +50,9 @@ func (gs *groups) reopenMember(s memberKey, between func(*persistence.GroupStore
 	})
 }
 
-// reopen closes a member, calls between with its store, if that is not nil, and opens it again. It
-// returns errChanging if somebody else has closed the member. Any other error ends the node, but
-// for a full disk: then the member is opened as soon as there is space.
+// reopen closes a member, calls between (if not nil) with its store, and opens it again. It returns
+// errChanging if the member was closed already. Any other error ends the node, except a full disk:
+// then reconcile opens the member as soon as there is space.
 func (gs *groups) reopen(g *shardgroup.Group, between func(*persistence.GroupStore) error) error {
 	gs.mu.lock()
 	defer gs.mu.unlock()
@@ -67,7 +67,7 @@ func (gs *groups) reopen(g *shardgroup.Group, between func(*persistence.GroupSto
 	}
 	if err != nil {
 		gs.failUnlessFull(err)
-		gs.formerStarted = false // reconcile looks for it among these too
+		gs.formerStarted = false // so that reconcile also retries a former member
 		return err
 	}
 	gs.useOwnGroup(gs.topology.Map())
@@ -114,16 +114,16 @@ func (gs *groups) configChanged(before, now *config.Config) {
 	}
 }
 
-// Where a directive is changed on all nodes at once their members are restarted one node after
-// another, this long apart, or closer in a large cluster: so each group keeps its majority. A
-// member with many keys is away for longer, and is waited for.
+// If a directive is changed on all nodes at once, the nodes restart their members one after
+// another, so that each group keeps its majority: restartInterval apart, or closer in a large
+// cluster. A member with many keys takes longer to restart, and the other nodes wait for it.
 const (
 	restartInterval = time.Second
 	restartSpan     = 30 * time.Second // for all nodes
 	restartLimit    = 30 * time.Minute // for members that are away
 )
 
-// restartDelay is how long this node waits for those before it.
+// restartDelay returns how long this node delays its restart, by its position in the map.
 func (gs *groups) restartDelay() time.Duration {
 	nodes := gs.topology.Map().Nodes()
 	before := slices.IndexFunc(nodes, func(n *slotmap.Node) bool { return n.ID == gs.topology.Self() })
@@ -135,7 +135,7 @@ func (gs *groups) restartDelay() time.Duration {
 func (gs *groups) restartMembers() {
 	waiting, cancel := context.WithTimeout(gs.ctx, restartLimit)
 	defer cancel()
-	for waited := true; waited; { // others may have waited for the same, so there is an order again
+	for waited := true; waited; { // stagger again: other nodes may have waited for the same member
 		if !sleep(gs.ctx, gs.restartDelay()) {
 			return
 		}

@@ -25,7 +25,8 @@ var (
 
 var errNoGroup = replyError("ERR this node has no data group at the moment")
 
-// saves takes the snapshots that somebody asked for: SAVE and the like, and the points of save.
+// saves takes the snapshots for SAVE, BGSAVE, BGREWRITEAOF and the save points of the
+// configuration.
 type saves struct {
 	*process
 	shard *shard
@@ -51,7 +52,8 @@ const (
 	rewrites          // BGREWRITEAOF: the log becomes as short as it can be
 )
 
-// begin admits one save at a time, and returns what runs if that is not it.
+// begin registers a save as running and returns noSave, or returns the kind of the save that is
+// running already.
 func (s *saves) begin(kind saveKind) (other saveKind) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +102,7 @@ func (s *saves) failed() bool {
 	return !s.ok && s.took != 0
 }
 
-// noteSnapshot takes a snapshot into account that nobody asked for by name.
+// noteSnapshot counts a snapshot as the last save, also if the member took it on its own.
 func (s *saves) noteSnapshot(at time.Time, index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

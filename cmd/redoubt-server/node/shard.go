@@ -131,7 +131,7 @@ func (s *shard) Peek(op *fsm.Op, w *resp.Writer, now int64) (server.Proof, uint6
 	return g, term
 }
 
-// askedBy returns the index of the log that a member has asked for, 0 if it has not.
+// askedBy returns the read index in a if the member g obtained it, otherwise 0.
 func askedBy(g *shardgroup.Group, a *server.Asked) uint64 {
 	if a == nil || a.Member != g.Proposer() {
 		return 0
@@ -256,7 +256,7 @@ func (s *shard) leaderUnknown() bool {
 const redirectTime = 300 * time.Millisecond
 
 // redirect leaves the frontend time to send clients to the new master, if there is one. Client
-// libraries that only find a closed port try it again for up to half a second.
+// libraries that find the port closed keep retrying it for up to half a second.
 func (s *shard) redirect(ctx context.Context) {
 	if s.Leading() || s.Leader() == "" {
 		return
@@ -291,7 +291,7 @@ type gateComparison struct {
 	machine    weak.Pointer[fsm.Machine] // which may have been replaced since
 	version    uint64                    // of the machine's gates
 	shown      *slotmap.Map
-	all        bool // the gates of all slots are open that the map gives to the group
+	all        bool // all slots that the map gives to the group have current gates
 	formerKeys bool // there are keys of slots that have gone to another group
 }
 

@@ -12,7 +12,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// What only simulations and tests ask of a whole node. Clients ask its parts.
+// Methods of Node that only simulations and tests use. The frontend calls the node's parts
+// directly.
 
 // Map is the newest map that this node knows.
 func (n *Node) Map() *slotmap.Map { return n.topology.Map() }
@@ -58,8 +59,8 @@ func (n *Node) Serves(slot uint16) bool {
 	return gate == fsm.GateOwned
 }
 
-// HoldsLease reports whether this node would answer a read of the slot right now without
-// asking anybody, and in which term of its group.
+// HoldsLease reports whether this node would answer a read of the slot right now without contacting
+// a peer, and in which term of its group.
 func (n *Node) HoldsLease(slot uint16) (term uint64, ok bool) {
 	g := n.shard.group.Load()
 	if g == nil || !n.Serves(slot) {
@@ -115,7 +116,7 @@ func (n *Node) Leaderships() (out []Leadership) {
 type Applied struct {
 	Index  uint64   // the newest entry
 	Store  string   // the name under which the leader keeps it
-	Voters []string // the server ids of those who vote in the group
+	Voters []string // the server ids of the group's voters
 }
 
 // Applied returns what this node has applied as a leader; ok is false if it has ceased to lead.
@@ -156,7 +157,7 @@ func (n *Node) ChangesMembers(meta bool, group slotmap.GroupID) bool {
 	return committed != nil && !slices.Equal(committed.Servers, r.Configuration().Servers)
 }
 
-// ServerID is the name under which this node votes, which an emptied disk does not keep.
+// ServerID is the name under which this node votes. It changes when the node loses its data.
 func (n *Node) ServerID() string { return n.identity.record().serverID() }
 
 // MetaVoters lists the nodes that vote in the metadata group.

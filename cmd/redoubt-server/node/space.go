@@ -15,8 +15,8 @@ import (
 // metadata leader then moves its witnesses elsewhere. What a running member does on a full disk is
 // in shardgroup/space.go.
 
-// startIfSpace is startGroup for a member that can wait for space on the disk: the node's others go
-// on, and this one is to be started later. The caller holds mu.
+// startIfSpace is startGroup, except that a full disk is no error: waits is true then, and
+// reconcile tries again later. The caller holds mu.
 func (gs *groups) startIfSpace(s memberKey) (waits bool, err error) {
 	err = gs.startGroup(s)
 	switch {
@@ -31,8 +31,8 @@ func (gs *groups) startIfSpace(s memberKey) (waits bool, err error) {
 	return false, nil
 }
 
-// failUnlessFull ends the node since something could not be written or opened. Where only the disk
-// is full reconcile tries it again. The caller holds mu.
+// failUnlessFull ends the node because of err, unless err is a full disk: then reconcile tries
+// again. The caller holds mu.
 func (gs *groups) failUnlessFull(err error) {
 	if !persistence.IsDiskFull(err) {
 		gs.fail(err)
@@ -50,16 +50,17 @@ const (
 	maxRoomTime = time.Hour
 )
 
-// spaceHistory is how often a disk has been full. A witness may be what makes a disk full. Then
-// there is room as soon as it has moved away, and it would come back at once. So each time that the
-// disk runs full again, it has to have room for twice as long.
+// spaceHistory delays the report that a full disk has room again. If a witness fills the disk,
+// there is room as soon as the witness has moved away, and it would be moved back at once. So the
+// delay doubles each time the disk runs full again.
 type spaceHistory struct {
-	full     bool // the last answer
+	full     bool // the latest result of countsAsFull
 	lastFull time.Time
 	roomTime time.Duration
 }
 
-// countsAsFull notes a look at the disk, and reports whether the map should show it as full.
+// countsAsFull records whether the disk is full now, and reports whether the map should show it as
+// full.
 func (h *spaceHistory) countsAsFull(full bool, now time.Time) bool {
 	switch {
 	case now.Sub(h.lastFull) > 2*maxRoomTime:
@@ -86,7 +87,7 @@ func (gs *groups) reportDiskFull(space *spaceHistory) {
 	full := gs.lacksSpace
 	gs.mu.unlock()
 	if look := gs.diskFull(); space.full && look != nil {
-		full = full || look(0) // the member's last look may be from before the disk ran full
+		full = full || look(0) // the member's last check may be from before the disk ran full
 	}
 	full = space.countsAsFull(full || own != nil && own.DiskIsFull(), time.Now())
 	if full == me.DiskFull || !gs.reporting.start() {

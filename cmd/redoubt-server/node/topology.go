@@ -18,7 +18,7 @@ var errChanging = replyError("ERR this node is joining or leaving a cluster, try
 type topology struct {
 	identity *identity
 	current  atomic.Pointer[slotmap.Map]
-	first    atomic.Pointer[slotmap.Map]    // of this cluster that this process has shown
+	first    atomic.Pointer[slotmap.Map]    // this process's first map of the present cluster
 	onNewer  func(before, now *slotmap.Map) // called for each newer map of the same cluster
 
 	mu      sync.Mutex // guards what follows
@@ -30,7 +30,7 @@ type topology struct {
 	refusesJoins bool
 	joins        int           // changes under way that add a node
 	running      int           // changes under way
-	idle         chan struct{} // closed when running falls to zero; nil while nobody waits
+	idle         chan struct{} // closed when running falls to zero; nil unless blockChanges waits
 }
 
 func newTopology(m *slotmap.Map, i *identity, seen func(before, now *slotmap.Map)) *topology {
@@ -70,17 +70,17 @@ func (t *topology) show(m *slotmap.Map) {
 	t.changed = make(chan struct{})
 }
 
-// hasEnded reports whether there is no such group any more. One of which a rebuilt metadata group
-// has not heard comes back with the first of its members that returns, and needs the others' votes.
+// hasEnded reports whether a group no longer exists. A group that a rebuilt metadata group has only
+// missed has not ended: it is added again when its first member returns, and then needs the other
+// members' votes.
 func (t *topology) hasEnded(id slotmap.GroupID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.current.Load().Group(id) == nil && !slices.Contains(t.missed, id)
 }
 
-// lacksThisNode reports whether a map of a rebuilt metadata group lacks this node, in its present
-// incarnation, or has it in another group, only because the group was rebuilt from an older map
-// than now, which is this node's.
+// lacksThisNode reports whether m comes from a rebuild that has missed now, this node's map, and
+// therefore lacks this node's present incarnation or lists it in another group.
 func (t *topology) lacksThisNode(now, m *slotmap.Map) bool {
 	me := t.identity.record()
 	if now.ClusterID != m.ClusterID || now.Version >= m.Version || !m.LacksVersion(now.Version) {
@@ -139,7 +139,7 @@ func (t *topology) allowChanges() {
 	t.blocked = false
 }
 
-// refuseJoins has Change refuse to add nodes to the cluster, or add them again.
+// refuseJoins sets whether Change refuses to add nodes to the cluster.
 func (t *topology) refuseJoins(refuse bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -183,8 +183,8 @@ func (t *topology) finished(join int) {
 	}
 }
 
-// commit is Change without the hold, for the change of cluster itself. member is nil while it is
-// being restarted.
+// commit is Change without the check of blockChanges, for the changes that a join itself makes.
+// member is nil while it is being restarted.
 func (t *topology) commit(
 	ctx context.Context, member *metaraft.Member, c slotmap.Change,
 ) (*slotmap.Map, error) {
