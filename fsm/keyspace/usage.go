@@ -131,6 +131,9 @@ func (u *Usage) frequency(mark uint32, now int64) uint32 {
 		return f
 	}
 	idle := (uint32(now/msPerMinute) - mark>>frequencyBits) & minutesMask
+	if idle > minutesMask/2 { // a read has marked the key after the time of this entry
+		return f
+	}
 	return f - min(f, idle/uint32(u.Decay))
 }
 

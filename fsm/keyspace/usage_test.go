@@ -18,3 +18,17 @@ func TestIdleTimeThatWasSet(t *testing.T) {
 		}
 	}
 }
+
+// A read goes by the clock, a write by the time of its entry, which may be in the minute before.
+func TestFrequencyWhenTimeGoesBack(t *testing.T) {
+	const minute = 30_000_000 * msPerMinute
+	k, key := New(), []byte("k")
+	k.Track(&Usage{Frequency: true, LogFactor: 10, Decay: 1})
+	d := k.Slot(0).In(0)
+	d.Put(key, NewSet(), 0)
+	d.SetFrequency(key, 100, minute)
+	d.Use(key, minute-1, 1)
+	if got := d.Frequency(d.Find(key), minute); got < 99 {
+		t.Errorf("the frequency has fallen from 100 to %d", got)
+	}
+}
