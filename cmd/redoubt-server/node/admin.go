@@ -200,7 +200,12 @@ func (ad *admin) BumpEpoch(ctx context.Context) (uint64, bool, error) {
 	if err != nil {
 		return 0, false, err
 	}
-	return m.Group(ad.topology.myGroup(m)).Epoch, m.Version > before.Version, nil
+	g := m.Group(ad.topology.myGroup(m))
+	if g == nil {
+		return 0, false, errNotInMap
+	}
+	was := before.Group(g.ID)
+	return g.Epoch, was == nil || g.Epoch > was.Epoch, nil
 }
 
 // SetConfigEpoch implements CLUSTER SET-CONFIG-EPOCH.

@@ -49,6 +49,7 @@ type queue struct {
 	messages [][]byte
 	bytes    int
 	sending  bool // a goroutine runs send for this queue
+	failing  bool // the last call failed
 	lost     int  // messages since the node was last reached
 }
 
@@ -150,13 +151,14 @@ func (p *peers) take(q *queue, numbered bool) (body []byte, count int) {
 // one when they arrive again.
 func (p *peers) noteOutcome(serverID string, q *queue, count int, err error) {
 	p.mu.Lock()
-	before := q.lost
+	before, failing := q.lost, q.failing
+	q.failing = err != nil
 	if q.lost = 0; err != nil {
 		q.lost = before + count
 	}
 	p.mu.Unlock()
 	switch {
-	case err != nil && before == 0 && p.ctx.Err() == nil:
+	case err != nil && !failing && p.ctx.Err() == nil:
 		p.log.Warn("published messages do not reach a node", "server", serverID, "error", err)
 	case err == nil && before > 0:
 		p.log.Info("published messages reach a node again", "server", serverID, "lost", before)

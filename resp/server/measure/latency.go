@@ -286,11 +286,14 @@ func latencyHistogram(s *Source, args [][]byte, w *resp.Writer) {
 			specs = append(append(specs, spec), spec.Subs...)
 		}
 	}
-	specs = slices.DeleteFunc(specs,
-		func(spec *command.Spec) bool { return s.times(spec) == nil })
+	times := make(map[*command.Spec]*Histogram) // read once: CONFIG RESETSTAT may drop them
+	specs = slices.DeleteFunc(specs, func(spec *command.Spec) bool {
+		times[spec] = s.times(spec)
+		return times[spec] == nil
+	})
 	w.Map(len(specs))
 	for _, spec := range specs {
-		h := s.times(spec)
+		h := times[spec]
 		pairs := h.Cumulative()
 		w.BulkString(spec.Name)
 		w.Map(2)
