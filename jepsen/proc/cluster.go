@@ -75,9 +75,9 @@ func build(program, dir string, flags ...string) (string, error) {
 	return path, nil
 }
 
-// New prepares n nodes on free ports; none runs. Further arguments go to each node.
+// New prepares n nodes on a row of free ports; none runs. Further arguments go to each node.
 func New(server, dir string, n int, args ...string) (*Cluster, error) {
-	p, err := claimPorts(n)
+	p, err := claimRow(n)
 	if err != nil {
 		return nil, err
 	}
