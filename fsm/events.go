@@ -145,9 +145,9 @@ type Message struct {
 	Sharded       bool
 	Channel, Text []byte
 
-	// Behind is the last PUBLISH or SPUBLISH before the script in its transaction, or nil. The
+	// After is the last PUBLISH or SPUBLISH before the script in its transaction, or nil. The
 	// frontend runs that command after the script, but must send its message before this one.
-	Behind *Place
+	After *Place
 }
 
 // Messages returns what the request's scripts have published. The caller sends the messages once

@@ -458,7 +458,7 @@ func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Froz
 			if d.FieldDue(m.Now()) {
 				return nil, false
 			}
-			d.PastKeys(m.Now(), func(key []byte, rev uint64) bool {
+			d.ExpiredKeys(m.Now(), func(key []byte, rev uint64) bool {
 				e.gone(d.Database(), key)
 				t.Keys--
 				t.Sum -= revisionSum(rev)

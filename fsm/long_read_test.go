@@ -81,7 +81,7 @@ func TestLongReadsHoldNoLock(t *testing.T) {
 		}
 	}
 	for _, line := range []string{"SRANDMEMBER {k}s -300", "ZRANDMEMBER {k}z 300"} {
-		if op := r.op(line); r.m.Glance(&op, &resp.Writer{}, r.now) != tooLong {
+		if op := r.op(line); r.m.QuickView(&op, &resp.Writer{}, r.now) != tooLong {
 			t.Errorf("%s counts as a quick read", line)
 		}
 	}

@@ -78,7 +78,7 @@ type status struct {
 	now     atomic.Int64
 	level   atomic.Uint32
 	applied atomic.Uint64
-	begun   atomic.Uint64 // see Shown
+	begun   atomic.Uint64 // see VisibleIndex
 	safe    atomic.Uint64
 	keys    atomic.Int64
 	expires atomic.Int64
@@ -132,9 +132,9 @@ func New(o Options) *Machine {
 // Applied returns the index of the last entry applied.
 func (m *Machine) Applied() uint64 { return m.status.applied.Load() }
 
-// Shown returns the index of the last entry whose writes a read may have seen. It can be ahead of
-// Applied, since the applier unlocks slots after each op and not at the end of the entry.
-func (m *Machine) Shown() uint64 { return max(m.status.begun.Load(), m.Applied()) }
+// VisibleIndex returns the index of the last entry whose writes a read may have seen. It can be
+// ahead of Applied, since the applier unlocks slots after each op and not at the end of the entry.
+func (m *Machine) VisibleIndex() uint64 { return max(m.status.begun.Load(), m.Applied()) }
 
 // Now returns the machine's time, ms since 1970.
 func (m *Machine) Now() int64 { return m.status.now.Load() }
@@ -312,7 +312,7 @@ func emptied(v keyspace.Value, now int64) bool {
 // pastFields returns the number of expired fields of a hash, and 0 for other values.
 func pastFields(v keyspace.Value, now int64) (n int) {
 	if h, ok := v.(*keyspace.Hash); ok {
-		n, _ = h.Past(now)
+		n, _ = h.Expired(now)
 	}
 	return n
 }

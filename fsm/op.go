@@ -95,7 +95,7 @@ type Place struct {
 	At    int                  // offset in the writer, or NoPlace
 	Reply func(w *resp.Writer) // writes it; only the frontend calls it, when the request is answered
 
-	Publishes bool // the command sends a message: see Message.Behind
+	Publishes bool // the command sends a message: see Message.After
 }
 
 // NoPlace is the place of a reply that is not sent: the transaction ended before, or has one error

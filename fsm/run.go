@@ -32,7 +32,7 @@ type runner struct {
 	script     *command.Spec  // the script that is running
 	before     int            // writes that the request had recorded before the script began
 	caller     command.Caller // of the script
-	behind     *Place         // see Message.Behind
+	behind     *Place         // see Message.After
 	reads      func()         // the script's Op.Reads
 	evaluation *Evaluation    // the evaluation that the script belongs to, or nil
 
@@ -328,7 +328,7 @@ func (r *runner) expireKey(
 		c.Notify(command.EventHExpired, key)
 		c.Notify(command.EventDel, key)
 	default:
-		deleted = d.Edit(key).(*keyspace.Hash).DeletePast(now, limit)
+		deleted = d.Edit(key).(*keyspace.Hash).DeleteExpired(now, limit)
 		d.Touch(key)
 		c.Notify(command.EventHExpired, key)
 	}

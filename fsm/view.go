@@ -91,9 +91,9 @@ func (m *Machine) lockFor(op *Op) *sync.RWMutex {
 	return &m.keys.Slot(uint16(op.Slot)).RWMutex
 }
 
-// Glance is View for a caller that must not run for long, such as the event loop. It serves only
+// QuickView is View for a caller that must not run for long, such as the event loop. It serves only
 // reads of up to command.QuickRead elements. Any result but Served means that nothing was written.
-func (m *Machine) Glance(op *Op, w *resp.Writer, now int64) ViewResult {
+func (m *Machine) QuickView(op *Op, w *resp.Writer, now int64) ViewResult {
 	if !mayCopy(op) { // view would run it to its end, however long that takes
 		return tooLong
 	}

@@ -15,7 +15,7 @@ import (
 //
 //   - On the leader a read runs on the present state; then the leader proves that it still leads
 //     (proved), by its lease or by a round of messages (replica/lease.go).
-//   - The reads of a pipeline run first and share one proof (Peek, Holds).
+//   - The reads of a pipeline run first and share one proof (Peek, LeaseValid).
 //   - A read that comes after writes in a pipeline runs with their entry, at its place.
 //   - A read that meets a key which has expired by the leader's clock, but not by the time of the
 //     entries applied so far, runs with the next entry (readByTick).
@@ -50,7 +50,7 @@ func (g *Group) proved(ctx context.Context, look func() bool) error {
 	if !g.caughtUp(ctx) {
 		return ErrNoQuorum
 	}
-	if g.opt.Reads() == ReadLease && (!look() || g.Holds(term)) {
+	if g.opt.Reads() == ReadLease && (!look() || g.LeaseValid(term)) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
@@ -147,23 +147,23 @@ func (g *Group) readBy(
 
 // Peek runs one read-only command on the present state, at the time now (ms since 1970), if this
 // node leads and reads by lease, and the command is quick. The caller may send the answer only if
-// Holds reports true afterwards for the same term. False: nothing was written.
+// LeaseValid reports true afterwards for the same term. False: nothing was written.
 func (g *Group) Peek(op *fsm.Op, w *resp.Writer, now int64) (term uint64, ok bool) {
 	term, ok = g.leadingTerm()
 	if !ok || g.opt.Reads() != ReadLease || g.replica.UnappliedCommit() != 0 {
 		return 0, false
 	}
 	start := w.Len()
-	if g.member.machine.Load().Glance(op, w, now) != fsm.Served {
+	if g.member.machine.Load().QuickView(op, w, now) != fsm.Served {
 		w.Truncate(start)
 		return 0, false
 	}
 	return term, true
 }
 
-// Holds reports whether this node leads in the term and its lease is good: then what it has read
-// since it began to lead in that term was, at that time, all that had been acknowledged.
-func (g *Group) Holds(term uint64) bool {
+// LeaseValid reports whether this node leads in the term and its lease is good: then what it has
+// read since it began to lead in that term was, at that time, all that had been acknowledged.
+func (g *Group) LeaseValid(term uint64) bool {
 	if !g.replica.LeaseValid() {
 		return false
 	}

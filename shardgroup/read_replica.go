@@ -88,7 +88,7 @@ func (g *Group) GlanceReplica(op *fsm.Op, w *resp.Writer, index uint64) bool {
 		if m.Applied() < index {
 			return fsm.Busy
 		}
-		return m.Glance(op, w, now)
+		return m.QuickView(op, w, now)
 	}) != fsm.Served {
 		w.Truncate(start)
 		return false
@@ -207,7 +207,7 @@ func (g *Group) askLeadersIndex(ctx context.Context) (uint64, error) {
 // may have read some of it here, and must not find less on a replica.
 func (g *Group) readIndex(ctx context.Context) (index uint64, err error) {
 	err = g.proved(ctx, func() bool {
-		index = g.member.machine.Load().Shown()
+		index = g.member.machine.Load().VisibleIndex()
 		return true
 	})
 	return index, err

@@ -89,8 +89,8 @@ func (g *Group) serveApplied(context.Context, bus.Identity, []byte) ([]byte, err
 	return binary.BigEndian.AppendUint64(nil, g.replica.AppliedIndex()), nil
 }
 
-// Released asks the group's leader whether this member is out of the configuration.
-func (g *Group) Released(ctx context.Context) bool { return g.askLeader(ctx) == "no" }
+// Removed asks the group's leader whether this member is out of the configuration.
+func (g *Group) Removed(ctx context.Context) bool { return g.askLeader(ctx) == "no" }
 
 // VoteNeeded reports whether this member's vote is still needed: a leader counts it, or the others
 // answer and have no leader yet, for which it waits a node time-out at most. False if none answers.

@@ -80,7 +80,7 @@ func pastFields(c *Ctx, h *keyspace.Hash) int {
 	if !h.Timed() {
 		return 0
 	}
-	n, last := h.Past(c.Now)
+	n, last := h.Expired(c.Now)
 	c.Expired(last) // sets NeedTick if necessary
 	return n
 }
@@ -92,7 +92,7 @@ func (c *Ctx) emptied(v keyspace.Value) bool {
 }
 
 func (c *Ctx) allPast(h *keyspace.Hash) bool {
-	n, last := h.Past(c.Now)
+	n, last := h.Expired(c.Now)
 	return n == h.Len() && c.Expired(last)
 }
 

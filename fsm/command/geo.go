@@ -466,7 +466,7 @@ func (s *search) find(z *keyspace.ZSet) (all []found) {
 				return false
 			}
 			place := geohash.PlaceOf(score)
-			if metres, ok := s.shape.Holds(place); ok {
+			if metres, ok := s.shape.Contains(place); ok {
 				all = append(all, found{member: member, score: score, place: place, distance: metres})
 			}
 			return true

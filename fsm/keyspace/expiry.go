@@ -144,9 +144,9 @@ func (d *Dict) FieldDue(now int64) (due bool) {
 	return due
 }
 
-// PastKeys calls fn with the keys that expired before now, and their revisions, until it returns
+// ExpiredKeys calls fn with the keys that expired before now, and their revisions, until it returns
 // false.
-func (d *Dict) PastKeys(now int64, fn func(key []byte, rev uint64) bool) {
+func (d *Dict) ExpiredKeys(now int64, fn func(key []byte, rev uint64) bool) {
 	if d.expiry == nil || d.expiry.keys == 0 {
 		return
 	}

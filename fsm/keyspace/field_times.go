@@ -102,8 +102,8 @@ func (h *Hash) NextExpiry() int64 {
 	return int64(at)
 }
 
-// Past returns how many fields expired before now, and when the last of them did.
-func (h *Hash) Past(now int64) (n int, last int64) {
+// Expired returns how many fields expired before now, and when the last of them did.
+func (h *Hash) Expired(now int64) (n int, last int64) {
 	if next := h.NextExpiry(); next == 0 || next >= now {
 		return 0, 0
 	}
@@ -112,9 +112,9 @@ func (h *Hash) Past(now int64) (n int, last int64) {
 	return n, int64(at)
 }
 
-// DeletePast deletes the fields that expired before now, the first of them first, up to limit. It
-// returns how many it has deleted.
-func (h *Hash) DeletePast(now int64, limit int) (n int) {
+// DeleteExpired deletes the fields that expired before now, the first of them first, up to limit.
+// It returns how many it has deleted.
+func (h *Hash) DeleteExpired(now int64, limit int) (n int) {
 	for ; n < limit; n++ {
 		if next := h.NextExpiry(); next == 0 || next >= now {
 			break

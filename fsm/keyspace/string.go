@@ -140,7 +140,7 @@ func (s *String) takeBack(c *valueChange) {
 
 func (s *String) mustBeEditable() {
 	if s.packed() {
-		panic("keyspace: a string that is read was edited; see Slot.Edit")
+		panic("keyspace: a string that is read was edited; see Dict.Edit")
 	}
 }
 

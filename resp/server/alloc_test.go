@@ -143,11 +143,11 @@ func (p surePeeker) Peek(op *fsm.Op, w *resp.Writer, _ int64) (Proof, uint64) {
 	return p, 1
 }
 
-func (surePeeker) Holds(uint64) bool { return true }
+func (surePeeker) LeaseValid(uint64) bool { return true }
 
 func (surePeeker) Prefetch(uint32, [][]byte) {}
 
-func (surePeeker) Glance(*fsm.Op, *resp.Writer, Asked) bool { return false }
+func (surePeeker) PeekReplica(*fsm.Op, *resp.Writer, ReadIndex) bool { return false }
 
 // oneTurn lets the event loop serve a connection whose client has sent something.
 func oneTurn(c *Conn) {

@@ -213,7 +213,7 @@ func (c *Conn) fill() error {
 
 // receive reads once.
 func (c *Conn) receive() error {
-	c.reads.asked, c.mapDue = Asked{}, time.Time{}
+	c.reads.readIndex, c.mapDue = ReadIndex{}, time.Time{}
 	c.shrinkWhenIdle()
 	n, err := c.in.fill(c.nc)
 	if c.tls != nil {

@@ -93,13 +93,13 @@ type ReadOptions struct {
 	// Replica: by this node, although it does not lead. The client has sent READONLY, or the
 	// command has no key.
 	Replica bool
-	// Asked caches the read index that a replica obtained for earlier reads. It may be nil.
-	Asked *Asked
+	// ReadIndex caches the read index that a replica obtained for earlier reads. It may be nil.
+	ReadIndex *ReadIndex
 }
 
-// Asked is the read index that a replica got from its master. It is valid for all reads that had
-// arrived when the replica asked.
-type Asked struct {
+// ReadIndex is the read index that a replica got from its master. It is valid for all reads that
+// had arrived when the replica asked.
+type ReadIndex struct {
 	// Member identifies the member that asked, 0: none did. A pointer would keep the keys of a
 	// closed member in memory for as long as the client is idle.
 	Member uint64

@@ -249,8 +249,8 @@ func (s *Server) audience(sharded bool, channel []byte) int {
 // run yet: the messages of scripts that follow it are sent after it runs.
 func (c *Conn) publishAll(r *fsm.Request) {
 	for rest := r.Messages(); len(rest) > 0; {
-		place, n := rest[0].Behind, 1
-		for n < len(rest) && rest[n].Behind == place {
+		place, n := rest[0].After, 1
+		for n < len(rest) && rest[n].After == place {
 			n++
 		}
 		messages := rest[:n]

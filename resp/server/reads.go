@@ -20,18 +20,18 @@ type Peeker interface {
 	// 1970). The answer must not leave this node unless the proof holds for the term. A nil proof:
 	// nothing was written, and Read has to be used.
 	Peek(op *fsm.Op, w *resp.Writer, now int64) (p Proof, term uint64)
-	// Glance answers a quick read into w as a replica that need not ask its master, or has done so.
-	// False: nothing was written, and Read has to be used.
-	Glance(op *fsm.Op, w *resp.Writer, asked Asked) bool
+	// PeekReplica answers a quick read into w as a replica that need not ask its master, or has done
+	// so. False: nothing was written, and Read has to be used.
+	PeekReplica(op *fsm.Op, w *resp.Writer, readIndex ReadIndex) bool
 	// Prefetch tells of keys that will probably be read next. It never waits.
 	Prefetch(database uint32, keys [][]byte)
 }
 
 // Proof reports whether this node still leads, for reads that have run already.
 type Proof interface {
-	// Holds reports whether this node led in the term when the call began, and no other node can
+	// LeaseValid reports whether this node led in the term when the call began, and no other node can
 	// have led since it did.
-	Holds(term uint64) bool
+	LeaseValid(term uint64) bool
 }
 
 // maxPeeked is how many reads wait for one proof.
@@ -50,7 +50,7 @@ type reads struct {
 	now    int64 // the time of the first peeked read in ms, used for all of them
 	peeked []peeked
 
-	asked Asked // the read index that covers the input received so far
+	readIndex ReadIndex // the read index that covers the input received so far
 
 	ahead      [][]byte // scratch memory of prefetch
 	prefetched int      // upcoming reads that prefetch has already covered
@@ -145,7 +145,7 @@ func (r *reads) peek() bool {
 
 // glance answers r.one on a replica, if no read index is needed or this pipeline already has one.
 func (r *reads) glance() bool {
-	return r.c.srv.peeker != nil && r.c.srv.peeker.Glance(&r.one, r.c.out, r.asked)
+	return r.c.srv.peeker != nil && r.c.srv.peeker.PeekReplica(&r.one, r.c.out, r.readIndex)
 }
 
 // prove confirms leadership for all peeked reads, or runs them again.
@@ -153,7 +153,7 @@ func (r *reads) prove() {
 	if len(r.peeked) == 0 {
 		return
 	}
-	if !r.proof.Holds(r.term) {
+	if !r.proof.LeaseValid(r.term) {
 		r.runAgain(r.peeked)
 	}
 	clear(r.peeked)
@@ -180,7 +180,7 @@ func (r *reads) runOrFail(op *fsm.Op) {
 func (r *reads) runProved(op *fsm.Op, replica bool) (text string) {
 	c := r.c
 	c.yieldLoop()
-	mark, options := c.out.Len(), ReadOptions{Replica: replica, Asked: &r.asked}
+	mark, options := c.out.Len(), ReadOptions{Replica: replica, ReadIndex: &r.readIndex}
 	err := c.srv.shard.Read(c.ctx, op, c.out, options)
 	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(slotOfOp(op)) {
 		c.out.Truncate(mark)

@@ -18,7 +18,7 @@ type lender struct {
 	mu    sync.Mutex
 	term  uint64
 	asked []uint64 // terms that proofs were asked for
-	holds func()   // called by Holds, which then fails; nil: it holds
+	holds func()   // called by LeaseValid, which then fails; nil: it holds
 	ahead []string // the keys of each Prefetch
 	peeks int
 	most  int // no more peeks are served; 0: all are
@@ -42,7 +42,7 @@ func (l *lender) Peek(op *fsm.Op, w *resp.Writer, now int64) (Proof, uint64) {
 	return l, l.term
 }
 
-func (*lender) Glance(*fsm.Op, *resp.Writer, Asked) bool { return false }
+func (*lender) PeekReplica(*fsm.Op, *resp.Writer, ReadIndex) bool { return false }
 
 func (l *lender) Prefetch(_ uint32, keys [][]byte) {
 	l.mu.Lock()
@@ -50,7 +50,7 @@ func (l *lender) Prefetch(_ uint32, keys [][]byte) {
 	l.ahead = append(l.ahead, string(bytes.Join(keys, []byte(" "))))
 }
 
-func (l *lender) Holds(term uint64) bool {
+func (l *lender) LeaseValid(term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.asked = append(l.asked, term)

@@ -383,7 +383,7 @@ func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 func (gs *groups) isRemoved(ctx context.Context, g *shardgroup.Group) bool {
 	ctx, cancel := context.WithTimeout(ctx, gs.nodeTimeout())
 	defer cancel()
-	return g.Released(ctx)
+	return g.Removed(ctx)
 }
 
 // running lists the groups that run here and that keep accepts (nil: all), by id.

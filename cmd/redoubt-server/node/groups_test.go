@@ -47,7 +47,7 @@ func TestWitnessIsTakenBackAsItGoes(t *testing.T) {
 		change(slotmap.MoveNode(replica.Self(), group), 10*time.Second)
 		change(slotmap.SetWitness(group, witness.Self()), 10*time.Second)
 		before := member(witness)
-		before.Released(t.Context()) // opens the connection for the question
+		before.Removed(t.Context()) // opens the connection for the question
 
 		network.Cut(hosts[witness], hosts[master])
 		change(slotmap.SetWitness(group, other.Self()), 1200*time.Millisecond)

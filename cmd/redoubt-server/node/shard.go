@@ -108,9 +108,9 @@ func (s *shard) Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o server.R
 		if s.stale() {
 			return translate(g.ReadStale(ctx, op, w))
 		}
-		index, err := g.ReadReplica(ctx, op, w, askedBy(g, o.Asked))
-		if o.Asked != nil {
-			*o.Asked = server.Asked{Member: g.Proposer(), Index: index}
+		index, err := g.ReadReplica(ctx, op, w, readIndexOf(g, o.ReadIndex))
+		if o.ReadIndex != nil {
+			*o.ReadIndex = server.ReadIndex{Member: g.Proposer(), Index: index}
 		}
 		return translate(err)
 	}
@@ -131,22 +131,22 @@ func (s *shard) Peek(op *fsm.Op, w *resp.Writer, now int64) (server.Proof, uint6
 	return g, term
 }
 
-// askedBy returns the read index in a if the member g obtained it, otherwise 0.
-func askedBy(g *shardgroup.Group, a *server.Asked) uint64 {
+// readIndexOf returns the read index in a if the member g obtained it, otherwise 0.
+func readIndexOf(g *shardgroup.Group, a *server.ReadIndex) uint64 {
 	if a == nil || a.Member != g.Proposer() {
 		return 0
 	}
 	return a.Index
 }
 
-// Glance implements server.Peeker.
-func (s *shard) Glance(op *fsm.Op, w *resp.Writer, a server.Asked) bool {
+// PeekReplica implements server.Peeker.
+func (s *shard) PeekReplica(op *fsm.Op, w *resp.Writer, a server.ReadIndex) bool {
 	s.sleep.awaitEnd()
 	g := s.group.Load()
 	if g == nil || g.Leading() {
 		return false
 	}
-	index := askedBy(g, &a)
+	index := readIndexOf(g, &a)
 	return (index > 0 || s.stale()) && g.GlanceReplica(op, w, index)
 }
 

@@ -67,7 +67,7 @@ func (n *Node) HoldsLease(slot uint16) (term uint64, ok bool) {
 		return 0, false
 	}
 	term, ok = g.Replica().LeadingTerm()
-	return term, ok && g.Holds(term) && n.Serves(slot)
+	return term, ok && g.LeaseValid(term) && n.Serves(slot)
 }
 
 // Leaderless reports whether this node knows no leader of its group.

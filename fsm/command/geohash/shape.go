@@ -17,9 +17,9 @@ type Shape struct {
 	farMetres, farHaversine float64    // what is farther away is not in the circle
 }
 
-// Holds reports whether a place is in the shape, and if so how far it is from the center.
+// Contains reports whether a place is in the shape, and if so how far it is from the center.
 // Precompute must have been called.
-func (s *Shape) Holds(p Place) (metres float64, ok bool) {
+func (s *Shape) Contains(p Place) (metres float64, ok bool) {
 	switch {
 	case s.Box:
 		if latDistance(p.Lat, s.Center.Lat) > s.Height*s.Unit/2 ||
@@ -37,8 +37,8 @@ func (s *Shape) Holds(p Place) (metres float64, ok bool) {
 	return metres, s.Box || metres <= s.Radius*s.Unit
 }
 
-// Precompute computes what is the same for all places. With that, Holds rejects most places without
-// computing their exact distance.
+// Precompute computes what is the same for all places. With that, Contains rejects most places
+// without computing their exact distance.
 func (s *Shape) Precompute() {
 	const margin = 1 + 1e-6
 	s.from = fixPoint(s.Center)
