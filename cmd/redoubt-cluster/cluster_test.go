@@ -50,7 +50,7 @@ func TestWithACluster(t *testing.T) {
 
 // importTimedHash imports a hash in parts: first with too little memory for it, then with enough.
 func importTimedHash(t *testing.T, addr string) {
-	const fields, fieldBytes = 100, 100_000
+	const fields, fieldBytes = 200, 100_000 // more than maxmemory and the parts in flight together
 	expires := time.Now().Add(time.Hour).UnixMilli()
 	file := writeVersion(t, rdb.VersionValkey, func(w *rdb.Writer) {
 		w.Begin(rdb.TimedHash, []byte("hash"), fields)
