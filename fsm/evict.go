@@ -21,7 +21,8 @@ import (
 //  3. Every member deletes those keys when it applies the entry (applyVictims). It skips keys that
 //     have changed since they were chosen, perhaps in the same entry. So a write that was just
 //     acknowledged survives, and so does a key that has just lost its TTL under a volatile policy.
-//     It also skips the keys of released slots.
+//     It also skips the keys of released slots. A key that every entry writes to would grow without
+//     end, so the leader puts an entry that only evicts in between when the limit is far exceeded.
 //  4. If nothing can be evicted (Full), commands that need memory are refused before they enter the
 //     log. The frontend refuses those of clients, Evaluate those of scripts.
 //  5. A short command can create a large value (SETRANGE, BITOP, COPY), and thousands fit into one

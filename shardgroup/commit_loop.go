@@ -38,6 +38,7 @@ type commitLoop struct {
 	pacer pacer
 	timer *time.Timer   // ends the wait for more requests
 	limit time.Duration // of that wait; guarded by the queue's lock while it is armed
+	used  int64         // bytes of the keys after the last entry: see evictBusyKeys
 }
 
 // commitEntries is the goroutine of the commit loop.
@@ -69,6 +70,9 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 		l.pacer.ended(len(b.pendings), time.Since(b.proposed))
 	}
 	l.g.conclude(b, err)
+	if err == nil {
+		l.evictBusyKeys()
+	}
 }
 
 // next returns the next batch that was proposed, nil if proposing failed. open is false once the

@@ -23,25 +23,39 @@ const (
 	// leastRoom is how many bytes the commands of an entry may allocate at least: with less, those
 	// that replace values would be refused when there is little memory left.
 	leastRoom = 16 << 20
+	// Clients wait for eviction only when maxmemory is exceeded by more than 1/overshootPart.
+	overshootPart = 16
 	// evictTime is how long a leader evicts at a stretch when no commands come.
 	evictTime = 50 * time.Millisecond
 )
 
 // victims chooses the keys that an entry of the given size evicts.
 func (g *Group) victims(h fsm.Header, bytes int) []fsm.Victim {
-	if g.dep.Memory == nil || h.Level < slotmap.LevelSecond || bytes > 2*maxEntryBytes {
+	if bytes > 2*maxEntryBytes {
 		return nil // a very large entry leaves eviction to the following entries
 	}
-	r, machine := g.dep.Memory(), g.Machine()
-	if r == nil || r.Max == 0 {
+	return g.victimsFor(h, int64(bytes), int64(bytes)*evictFactor)
+}
+
+// victimsFor chooses keys whose eviction makes room for needed bytes more. They free about
+// most+minEvictBytes at most.
+func (g *Group) victimsFor(h fsm.Header, needed, most int64) []fsm.Victim {
+	limit, machine := g.maxmemory(), g.Machine()
+	if limit == 0 || h.Level < slotmap.LevelSecond {
 		return nil
 	}
-	excess := machine.Bytes() + int64(bytes) - r.Max
-	if excess <= 0 {
-		return nil
-	}
-	excess = min(excess, int64(bytes)*evictFactor+minEvictBytes)
+	excess := min(machine.Bytes()+needed-limit, most+minEvictBytes)
 	return machine.ChooseVictims(excess, maxVictims, h.Now, rand.IntN)
+}
+
+// maxmemory returns how many bytes the keys may take; 0: there is no limit.
+func (g *Group) maxmemory() int64 {
+	if g.dep.Memory != nil {
+		if r := g.dep.Memory(); r != nil {
+			return r.Max
+		}
+	}
+	return 0
 }
 
 // addRoom writes into the entry being encoded how many bytes its commands may allocate: what is
@@ -69,21 +83,40 @@ func (r *leaderTerm) evict(ctx context.Context) {
 		if !g.inflight.empty() {
 			return // the entry in flight evicts
 		}
-		h := g.header(fsm.KindCommands, g.seq.Add(1))
-		victims := g.victims(h, 0)
-		if len(victims) == 0 || !g.stateLock.lockWithin(stateLockTime) {
-			return
-		}
-		var enc fsm.Encoder
-		enc.Begin(h)
-		enc.AddVictims(victims)
-		err := g.proposeAndWait(ctx, enc.Finish(), "eviction")
-		g.stateLock.unlock()
-		if err != nil {
+		if !g.proposeEviction(ctx, 0) {
 			return
 		}
 	}
 	r.unfinished = true
+}
+
+// evictBusyKeys is called between two entries of commands. If the keys are well over maxmemory and
+// still grow, it proposes an entry that only evicts. No command changes the victims meanwhile, so
+// it also takes keys that every entry writes to.
+func (l *commitLoop) evictBusyKeys() {
+	g := l.g
+	limit, used := g.maxmemory(), g.Machine().Bytes()
+	if limit != 0 && used-limit > limit/overshootPart && used > l.used {
+		ctx, cancel := g.untilStop()
+		defer cancel()
+		g.proposeEviction(ctx, used-l.used)
+	}
+	l.used = g.Machine().Bytes()
+}
+
+// proposeEviction proposes an entry that only evicts, and reports whether one was applied. most is
+// as for victimsFor.
+func (g *Group) proposeEviction(ctx context.Context, most int64) bool {
+	h := g.header(fsm.KindCommands, g.seq.Add(1))
+	victims := g.victimsFor(h, 0, most)
+	if len(victims) == 0 || !g.stateLock.lockWithin(stateLockTime) {
+		return false
+	}
+	defer g.stateLock.unlock()
+	var enc fsm.Encoder
+	enc.Begin(h)
+	enc.AddVictims(victims)
+	return g.proposeAndWait(ctx, enc.Finish(), "eviction") == nil
 }
 
 // MemoryChanged is called when the rules for maxmemory have changed.

@@ -67,6 +67,27 @@ func TestEviction(t *testing.T) {
 	}, "--maxmemory", strconv.Itoa(limit), "--maxmemory-policy", "allkeys-lru")
 }
 
+// A list to which each entry of the log adds is evicted all the same, as Redis evicts it. The list
+// is a queue whose consumer has stopped.
+func TestBusyKeyIsEvicted(t *testing.T) {
+	const limit, elementBytes = 6 << 20, 100 << 10
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		master, element := c.Master(0), strings.Repeat("x", elementBytes)
+		conn, err := client.Open(t.Context(), c.Dial, c.Addr(master), requestTimeout)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		for range 3 * limit / elementBytes {
+			r := conn.Pipeline([]string{"RPUSH", "queue", element})[0]
+			if r.Err != nil || r.Value.Integer()*elementBytes > limit {
+				t.Fatalf("the list has %d elements: %v", r.Value.Integer(), r.Err)
+			}
+		}
+		verify(t, c)
+	}, "--maxmemory", strconv.Itoa(limit), "--maxmemory-policy", "allkeys-lru")
+}
+
 // Where nothing may be evicted, writes are refused until there is room again.
 func TestNoEviction(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
