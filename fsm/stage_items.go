@@ -156,12 +156,12 @@ func (e *Encoder) part(
 		e.element(keyspace.Element{A: all[from:to]})
 		return to, last
 	}
-	to, size := from, 0
-	v.Elements(from, min(from+partElements, v.Count()), func(el keyspace.Element) bool {
+	to, size, count := from, 0, v.Count()
+	v.Elements(from, min(from+partElements, count), func(el keyspace.Element) bool {
 		to, size = to+1, size+len(el.A)+len(el.B)
 		return size < partBytes
 	})
-	last = to == v.Count()
+	last = to == count
 	e.lastRev(last, rev)
 	e.elements(v, from, to)
 	return to, last

@@ -77,9 +77,9 @@ func (g *Group) ReadStale(ctx context.Context, op *fsm.Op, w *resp.Writer) error
 	return nil
 }
 
-// GlanceReplica runs a quick read-only command on what this member has, if it has applied index,
+// PeekReplica runs a quick read-only command on what this member has, if it has applied index,
 // for a caller that must not block. False: nothing was written.
-func (g *Group) GlanceReplica(op *fsm.Op, w *resp.Writer, index uint64) bool {
+func (g *Group) PeekReplica(op *fsm.Op, w *resp.Writer, index uint64) bool {
 	if !g.HasState() {
 		return false
 	}

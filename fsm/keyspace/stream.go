@@ -136,6 +136,7 @@ func (s *Stream) Add(id StreamID, pairs [][]byte, limits NodeLimits) {
 	for _, b := range pairs {
 		size += len(b)
 	}
+	size = max(size, len(pairs)/2) // very many empty fields need a node of their own too
 	was, at := s.streamHead, s.nodes.last()
 	if last := s.nodes.at(at); last == nil || last.full(size, limits) {
 		if last != nil {

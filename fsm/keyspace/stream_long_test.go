@@ -98,7 +98,7 @@ func TestWideEntryIsNotWalked(t *testing.T) {
 	first, middle, last := StreamID{Ms: 10}, StreamID{Ms: 20}, StreamID{Ms: 30}
 	s.Add(first, wide, NodeLimits{})
 	s.Add(middle, wide[:2], NodeLimits{})
-	s.Add(last, wide, NodeLimits{})
+	s.Add(last, make([][]byte, len(wide)), NodeLimits{}) // empty fields
 	for _, id := range []StreamID{first, last} {
 		node := s.nodes.at(s.nodeOf(id))
 		node.data = slices.Clip(node.data[:packHead+16])

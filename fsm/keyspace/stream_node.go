@@ -114,7 +114,8 @@ func (n *streamNode) counts() (live, deleted int64) {
 }
 
 // single reports whether the node has one entry, whose id is last, and no deleted ones. An entry
-// with very many fields stands in such a node, so its id is known without a walk over them.
+// that exceeds NodeLimits.Bytes stands in such a node, so its id is known without a walk over its
+// fields.
 func (n *streamNode) single() bool {
 	live, deleted := n.counts()
 	return live == 1 && deleted == 0

@@ -147,7 +147,7 @@ func (s *shard) PeekReplica(op *fsm.Op, w *resp.Writer, a server.ReadIndex) bool
 		return false
 	}
 	index := readIndexOf(g, &a)
-	return (index > 0 || s.stale()) && g.GlanceReplica(op, w, index)
+	return (index > 0 || s.stale()) && g.PeekReplica(op, w, index)
 }
 
 // Prefetch implements server.Peeker.

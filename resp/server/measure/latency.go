@@ -288,7 +288,9 @@ func latencyHistogram(s *Source, args [][]byte, w *resp.Writer) {
 	}
 	times := make(map[*command.Spec]*Histogram) // read once: CONFIG RESETSTAT may drop them
 	specs = slices.DeleteFunc(specs, func(spec *command.Spec) bool {
-		times[spec] = s.times(spec)
+		if times[spec] == nil {
+			times[spec] = s.times(spec)
+		}
 		return times[spec] == nil
 	})
 	w.Map(len(specs))
