@@ -1,6 +1,6 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005; make down stops it, its data stay.
 # make test: installs what the tests need (redis-server, redis-tools, tcl, nodejs and python3-redis, as root on Debian) and runs them all.
-# make soak HOURS=8: three parts, one after the other; make -j3 soak runs them side by side.
+# make soak HOURS=8: three parts, one after the other; make -j3 soak runs them side by side, for which two cores are too few.
 #   soak-steps: everybody dies at each step of a migration, redis-cli reshards twenty times under load, a minute with the race detector.
 #   soak-sim: random schedules of faults, with new seeds, for so many hours. SIM_SEED, SIM_LOG and more: jepsen/sim/campaign_test.go.
 #   soak-real: faults by chance for real processes, for as long.
