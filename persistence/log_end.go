@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -82,11 +83,7 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 	if err := checkTail(tail, len(b), found); err != nil {
 		return at(path, err)
 	}
-	if !o.unsynced && provesDamage(b[found.end:], o.salt) {
-		return at(path,
-			fmt.Errorf("bytes after %d are damaged, and entries follow that were stored later", found.end))
-	}
-	if err := clearTail(path, b, found.end, o.log); err != nil {
+	if err := cutTornAppend(path, b, found.end, o); err != nil {
 		return err
 	}
 	if err := syncFile(path); err != nil {
@@ -96,6 +93,18 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 		return nil
 	}
 	return meta.CommitState(rotate(state, found))
+}
+
+// cutTornAppend clears what follows the last good commit, at end, unless it proves damage.
+func cutTornAppend(path string, b []byte, end int, o walOptions) error {
+	if bytes.Count(b[end:], []byte{0}) == len(b)-end {
+		return nil // the usual case: megabytes of zeros, which the loops below are slow to pass
+	}
+	if !o.unsynced && provesDamage(b[end:], o.salt) {
+		return at(path,
+			fmt.Errorf("bytes after %d are damaged, and entries follow that were stored later", end))
+	}
+	return clearTail(path, b, end, o.log)
 }
 
 // checkTail compares the last segment with its record in the list of segments. The file must have
