@@ -75,12 +75,12 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 			return err
 		}
 	}
-	b, err := os.ReadFile(path)
+	b, size, err := readWritten(path)
 	if err != nil {
 		return err
 	}
 	found := scanSegment(b)
-	if err := checkTail(tail, len(b), found); err != nil {
+	if err := checkTail(tail, size, found); err != nil {
 		return at(path, err)
 	}
 	if err := cutTornAppend(path, b, found.end, o); err != nil {
@@ -95,11 +95,40 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 	return meta.CommitState(rotate(state, found))
 }
 
+// zeroBlockBytes is the size of the blocks that readWritten leaves out: a multiple of eight.
+const zeroBlockBytes = 64 << 10
+
+// readWritten returns the bytes of a segment without the blocks of zeros at its end, and the size
+// of its file. Most of a last segment is unused, and a node has one for each of its groups. No
+// append is cut short: it ends with a commit frame, eight aligned bytes that are not all zero.
+func readWritten(path string) (b []byte, size int64, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer f.Close()
+	if size, err = f.Seek(0, io.SeekEnd); err != nil {
+		return nil, 0, err
+	}
+	end, buf := size, make([]byte, zeroBlockBytes)
+	for end > 0 {
+		start := (end - 1) / zeroBlockBytes * zeroBlockBytes
+		block := buf[:end-start]
+		if _, err := f.ReadAt(block, start); err != nil {
+			return nil, 0, err
+		}
+		if bytes.Count(block, []byte{0}) < len(block) {
+			break
+		}
+		end = start
+	}
+	b = make([]byte, end)
+	_, err = f.ReadAt(b, 0)
+	return b, size, err
+}
+
 // cutTornAppend clears what follows the last good commit, at end, unless it proves damage.
 func cutTornAppend(path string, b []byte, end int, o walOptions) error {
-	if bytes.Count(b[end:], []byte{0}) == len(b)-end {
-		return nil // the usual case: megabytes of zeros, which the loops below are slow to pass
-	}
 	if !o.unsynced && provesDamage(b[end:], o.salt) {
 		return at(path,
 			fmt.Errorf("bytes after %d are damaged, and entries follow that were stored later", end))
@@ -111,8 +140,8 @@ func cutTornAppend(path string, b []byte, end int, o walOptions) error {
 // its full size, since it was preallocated before it was listed. If a prefix of its entries was
 // deleted, the file must hold that prefix and at least one more entry: they were durable before the
 // deletion was recorded, and a segment with no entries left would have been replaced.
-func checkTail(tail types.SegmentInfo, size int, found segmentScan) error {
-	if size < int(tail.SizeLimit) {
+func checkTail(tail types.SegmentInfo, size int64, found segmentScan) error {
+	if size < int64(tail.SizeLimit) {
 		return fmt.Errorf("%d bytes are left of the %d that were laid out", size, tail.SizeLimit)
 	}
 	if least := tail.MinIndex - min(tail.BaseIndex, tail.MinIndex); least > 0 &&

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -336,4 +337,50 @@ func TestOddNamesOfDirectories(t *testing.T) {
 	open("node[1]")
 	onlySegment(t, filepath.Join(groupDir(filepath.Join(work, "node1")), walName))
 	open("node[")
+}
+
+// TestUnusedPartOfASegmentTakesNoMemory opens a nearly empty log of the usual size. Fresh memory
+// is what made the start of a node slow when all nodes of a machine started together.
+func TestUnusedPartOfASegmentTakesNoMemory(t *testing.T) {
+	dir, o := crashedWithLargeSegment(t, entries(1, 3, 1))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	l, err := openWAL(dir, o)
+	runtime.ReadMemStats(&after)
+	check(t, err)
+	defer l.Close()
+	checkLog(t, l, 1, 3)
+	if n := after.TotalAlloc - before.TotalAlloc; n > segmentBytes/4 {
+		t.Errorf("opening allocated %d bytes", n)
+	}
+}
+
+// TestZerosInTheMiddleAreNotTheEnd has whole blocks of a segment read as zeros, as after a lost
+// write, with entries behind them.
+func TestZerosInTheMiddleAreNotTheEnd(t *testing.T) {
+	logs := entries(1, 3, 1)
+	logs[1].Data = []byte(strings.Repeat("x", 4*zeroBlockBytes))
+	dir, o := crashedWithLargeSegment(t, logs)
+	path, b := onlySegment(t, dir)
+	clear(b[zeroBlockBytes : 3*zeroBlockBytes])
+	check(t, os.WriteFile(path, b, 0o600))
+	var damage *pathError
+	if _, err := openWAL(dir, o); !errors.As(err, &damage) || damage.path != path {
+		t.Errorf("opening: %v", err)
+	}
+}
+
+// crashedWithLargeSegment returns what a crash leaves of a log with one append for each entry.
+func crashedWithLargeSegment(t *testing.T, logs []*raft.Log) (dir string, o walOptions) {
+	t.Helper()
+	dir = filepath.Join(t.TempDir(), "wal")
+	o = walOptions{size: segmentBytes, log: slog.New(slog.DiscardHandler)}
+	check(t, createWAL(dir))
+	l, err := openWAL(dir, o)
+	check(t, err)
+	defer l.Close()
+	for _, e := range logs {
+		check(t, l.StoreLog(e))
+	}
+	return crash(t, dir), o
 }
