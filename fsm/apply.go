@@ -115,6 +115,7 @@ func (s *status) publishDatabases(dbs []*keyspace.DB) {
 func (m *Machine) applyCommands(body []byte, batch []*Request) error {
 	it := &m.items
 	it.reset(body)
+	m.undone = false
 	defer it.release()
 	defer m.forgetRoom()
 	if err := m.readRoom(); err != nil {

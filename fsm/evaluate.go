@@ -33,7 +33,8 @@ import (
 // The recorded writes are valid only for the state that they were recorded on. Ticks and gate
 // changes are proposed independently and may enter the log first. So the entry names the last entry
 // that the leader had applied. If another entry was applied since, all members skip the effects,
-// and the leader evaluates the requests again.
+// and the leader evaluates the requests again. The same holds for the later requests of an entry if
+// the effects of one panic and are undone.
 //
 // A script that was stopped, or that panicked, has done nothing: its writes are taken back at once.
 // One that ends with an error keeps what it wrote before, as in Redis.
@@ -388,13 +389,14 @@ func (it *items) effects(op *Op) {
 // applyEffects applies the writes recorded for an evaluated request. r is nil if no client of this
 // member waits for the reply.
 func (m *Machine) applyEffects(op *Op, r *Request) error {
-	current, panicked := op.base == m.Applied(), false
+	current, panicked := op.base == m.Applied() && !m.undone, false
 	if current {
 		var err error
 		if m.run.noClient = r == nil; r != nil && r.effects != nil {
 			m.run.evaluatedMisses = r.effects.lookups.misses
 		}
 		_, panicked, err = m.run.runUndoable(op, m.muted)
+		m.undone = panicked
 		m.run.noClient, m.run.evaluatedMisses, m.run.lookups = false, nil, lookups{}
 		m.run.unlockSlots()
 		if err != nil {

@@ -382,7 +382,7 @@ func TestEvaluationCountsOnce(t *testing.T) {
 }
 
 // TestEffectsThatPanic: if what a script did cannot be done again, nothing of it is done, and its
-// client is told so.
+// client is told so. A later script of the entry has seen those writes, and is evaluated again.
 func TestEffectsThatPanic(t *testing.T) {
 	table, err := command.NewTable(command.Specs(), []*command.Spec{
 		{Name: "eval", Arity: -3, Flags: writingScript, Do: command.Plain(toyEval)},
@@ -402,10 +402,19 @@ func TestEffectsThatPanic(t *testing.T) {
 	r.apply(allGates(r.header(), GateOwned, 1))
 	req := request(r.op("EVAL x 0"), r.op("SET b 1"))
 	req.Ops[0].Args[1] = []byte("SET a 1;EVIL")
-	entry, batch := evaluated(r.m, r.header(), []*Request{req})
+	later := request(r.op("EVAL x 0"))
+	later.Ops[0].Args[1] = []byte("INCR a")
+	entry, batch := evaluated(r.m, r.header(), []*Request{req, later})
 	r.apply(entry, batch...)
 	r.expect(reply(req), "-"+resp.ErrPanicked+" -"+resp.ErrPanicked+" ")
+	if !later.Stale() {
+		t.Fatalf("the later script has answered %q", reply(later))
+	}
 	r.expect(r.run("EXISTS a", "EXISTS b"), ":0 :0 ")
+	later.Requeue()
+	entry, batch = evaluated(r.m, r.header(), []*Request{later})
+	r.apply(entry, batch...)
+	r.expect(reply(later), "*1 :1 ")
 }
 
 // TestEvaluationThatKeepsTooMuch: what stands beside a script is taken back with it, and kept until
