@@ -52,18 +52,27 @@ type search struct {
 	count   int      // how many keys are shown
 	sample  int64    // the SAMPLE ratio: 1 in sample commands is counted
 	slots   []uint16 // sorted; nil: all
-	began   time.Time
-	system  time.Duration // processor time of the process when it began
-	user    time.Duration
+	began   clocks
 
 	over    atomic.Bool
 	mu      sync.Mutex // guards what follows
-	ended   time.Time  // if it is over
+	ended   clocks     // if it is over
 	keys    map[string]*accounts
 	all     cost // of all commands that have keys
 	chosen  cost // of those in slots
 	sampled cost // of those that counted for their keys
 	timer   *time.Timer
+}
+
+// clocks are the time, and the processor time that the process has used until then.
+type clocks struct {
+	wall         time.Time
+	system, user time.Duration
+}
+
+func readClocks() clocks {
+	system, user := info.ProcessorTimes()
+	return clocks{time.Now(), system, user}
 }
 
 // cost is nanoseconds and bytes.
@@ -119,7 +128,7 @@ func (h *search) stop() bool {
 	if h.over.Swap(true) {
 		return false
 	}
-	h.ended = time.Now()
+	h.ended = readClocks()
 	if h.timer != nil {
 		h.timer.Stop()
 	}
@@ -253,8 +262,7 @@ func hotKeysStart(s *Source, args [][]byte, w *resp.Writer) {
 		w.Error(text)
 		return
 	}
-	h.began = time.Now()
-	h.system, h.user = info.ProcessorTimes()
+	h.began = readClocks()
 	h.keys = map[string]*accounts{}
 	for _, metric := range h.metrics {
 		h.keys[metric] = &accounts{costs: map[string]int64{}}
@@ -380,13 +388,12 @@ func hotKeysGet(s *Source, _ [][]byte, w *resp.Writer) {
 func (h *search) writeResult(s *Source, w *resp.Writer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	active, until := int64(1), time.Now()
+	active, until := int64(1), readClocks()
 	if h.over.Load() {
 		active, until = 0, h.ended
 	}
 	some, part := h.slots != nil, h.slots != nil && h.sample > 1
 	by := func(metric string) bool { return h.keys[metric] != nil }
-	system, user := info.ProcessorTimes()
 	micros := func(nanos int64) func() { return func() { w.Int(nanos / int64(time.Microsecond)) } }
 	number := func(n int64) func() { return func() { w.Int(n) } }
 	fields := slices.DeleteFunc([]hotField{
@@ -399,10 +406,10 @@ func (h *search) writeResult(s *Source, w *resp.Writer) {
 		{"net-bytes-sampled-commands-selected-slots", part, number(h.sampled.bytes)},
 		{"net-bytes-all-commands-selected-slots", some, number(h.chosen.bytes)},
 		{"net-bytes-all-commands-all-slots", true, number(h.all.bytes)},
-		{"collection-start-time-unix-ms", true, number(h.began.UnixMilli())},
-		{"collection-duration-ms", true, number(until.Sub(h.began).Milliseconds())},
-		{"total-cpu-time-user-ms", by(hotTime), number((user - h.user).Milliseconds())},
-		{"total-cpu-time-sys-ms", by(hotTime), number((system - h.system).Milliseconds())},
+		{"collection-start-time-unix-ms", true, number(h.began.wall.UnixMilli())},
+		{"collection-duration-ms", true, number(until.wall.Sub(h.began.wall).Milliseconds())},
+		{"total-cpu-time-user-ms", by(hotTime), number((until.user - h.began.user).Milliseconds())},
+		{"total-cpu-time-sys-ms", by(hotTime), number((until.system - h.began.system).Milliseconds())},
 		{"total-net-bytes", by(hotTraffic), number(h.sampled.bytes * h.sample)},
 		{"by-cpu-time-us", by(hotTime), func() { h.write(w, hotTime, int64(time.Microsecond)) }},
 		{"by-net-bytes", by(hotTraffic), func() { h.write(w, hotTraffic, 1) }},

@@ -43,6 +43,21 @@ func TestHotKeysOptions(t *testing.T) {
 	}
 }
 
+func TestHotKeysResultStaysAfterStop(t *testing.T) {
+	source := &Source{History: &History{}, Owned: func() []slotmap.Range { return nil }}
+	var replies, first, second resp.Writer
+	hotKeysStart(source, bytes.Fields([]byte("HOTKEYS START METRICS 1 CPU")), &replies)
+	hotKeysStop(source, nil, &replies)
+	hotKeysGet(source, nil, &first)
+	for began := readClocks(); readClocks().user-began.user < 2*time.Millisecond; {
+		continue // takes processor time
+	}
+	hotKeysGet(source, nil, &second)
+	if string(replies.Bytes()) != "+OK\r\n+OK\r\n" || !bytes.Equal(first.Bytes(), second.Bytes()) {
+		t.Errorf("%q, then\n%q and\n%q", replies.Bytes(), first.Bytes(), second.Bytes())
+	}
+}
+
 // Where there are very many keys the costliest stay.
 func TestHotKeysOfVeryMany(t *testing.T) {
 	a := &accounts{costs: map[string]int64{}}
