@@ -22,19 +22,6 @@ type ports struct {
 	claims  []net.PacketConn
 }
 
-// claimPorts finds n of them.
-func claimPorts(n int) (*ports, error) {
-	p := &ports{}
-	for i := 0; i < portRange && len(p.numbers) < n; i++ {
-		p.claim(firstPort + (os.Getpid()+i)%portRange)
-	}
-	if len(p.numbers) < n {
-		p.release()
-		return nil, errNoPorts
-	}
-	return p, nil
-}
-
 // claimRow finds n of them side by side.
 func claimRow(n int) (*ports, error) {
 	p := &ports{}

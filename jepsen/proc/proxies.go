@@ -56,7 +56,7 @@ func tryProxies() error {
 
 // newProxies begins to serve for n nodes.
 func newProxies(n int, seed uint64) (Network, error) {
-	claimed, err := claimPorts(2 * n)
+	claimed, err := claimRow(2 * n)
 	if err = errors.Join(err, tryProxies()); err != nil {
 		return nil, err
 	}
