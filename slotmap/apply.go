@@ -146,11 +146,11 @@ func (d *draft) finish() *Map {
 		return d.from
 	}
 	d.endBroken()
+	if d.slotDirty {
+		d.reindex()
+	}
 	next := d.Map
 	next.Version++
-	if d.slotDirty {
-		next.index = next.makeIndex()
-	}
 	return &next
 }
 
@@ -192,7 +192,8 @@ func (d *draft) editSlot(i uint16) *slot {
 		d.copied[p] = true
 	}
 	d.dirty, d.slotDirty = true, true
-	return &d.pages[p][i%pageSlots]
+	d.pages[p].uniform = false
+	return &d.pages[p].slots[i%pageSlots]
 }
 
 func (d *draft) insertNode(n *Node) {

@@ -109,8 +109,8 @@ func tooNew(b []byte, err error) error {
 }
 
 func (d *draft) decoded() (*Map, error) {
+	d.reindex()
 	m := d.Map
-	m.index = m.makeIndex()
 	if err := m.Check(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCodec, err)
 	}

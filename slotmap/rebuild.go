@@ -120,7 +120,7 @@ func (d *draft) restoreSlots(committed *Map) {
 			*d.editSlot(i) = s
 		}
 	}
-	d.index = d.makeIndex()
+	d.reindex()
 	for _, g := range d.groups {
 		d.keepLastMembers(g)
 	}

@@ -1,6 +1,9 @@
 package slotmap
 
-import "iter"
+import (
+	"iter"
+	"slices"
+)
 
 // Slots are kept in pages, so that a change of a few slots copies a few pages:
 //
@@ -10,7 +13,10 @@ const (
 	pageCount = SlotCount / pageSlots
 )
 
-type page [pageSlots]slot
+type page struct {
+	slots   [pageSlots]slot
+	uniform bool // all slots are known to be equal, so that slotRuns need not compare them
+}
 
 // slot is what the map knows of one slot. A hand-over is under way if handoff is not zero.
 type slot struct {
@@ -52,7 +58,7 @@ func (m *Map) slot(i uint16) slot {
 	if i >= SlotCount || m.pages[i/pageSlots] == nil {
 		return slot{}
 	}
-	return m.pages[i/pageSlots][i%pageSlots]
+	return m.pages[i/pageSlots].slots[i%pageSlots]
 }
 
 // slotIndex summarizes all slots; it is recomputed whenever a slot changes.
@@ -70,6 +76,16 @@ type Handoff struct {
 	From  GroupID
 	To    GroupID // "" means that the slots become unassigned
 	Epoch uint64  // the step's fence: the owner releases with it, and FinishHandoff must quote it
+}
+
+// reindex brings up to date what is derived from the slots, after some have changed.
+func (d *draft) reindex() {
+	for i, p := range d.pages {
+		if d.copied[i] {
+			p.uniform = !slices.ContainsFunc(p.slots[:], func(s slot) bool { return s != p.slots[0] })
+		}
+	}
+	d.index = d.makeIndex()
 }
 
 func (m *Map) makeIndex() *slotIndex {
@@ -107,18 +123,15 @@ func (m *Map) slotRuns() iter.Seq2[slot, Range] {
 	return func(yield func(slot, Range) bool) {
 		run, start := m.slot(0), 0
 		for here := 1; here < SlotCount; here++ {
-			p := m.pages[here/pageSlots]
-			if p == nil && run == (slot{}) {
+			if s := m.slot(uint16(here)); s != run {
+				if !yield(run, Range{Start: uint16(start), End: uint16(here - 1)}) {
+					return
+				}
+				run, start = s, here
+			}
+			if p := m.pages[here/pageSlots]; p == nil || p.uniform {
 				here |= pageSlots - 1 // nothing new on this page
-				continue
 			}
-			if p != nil && p[here%pageSlots] == run {
-				continue
-			}
-			if !yield(run, Range{Start: uint16(start), End: uint16(here - 1)}) {
-				return
-			}
-			run, start = m.slot(uint16(here)), here
 		}
 		yield(run, Range{Start: uint16(start), End: SlotCount - 1})
 	}

@@ -3,6 +3,8 @@ package slotmap_test
 import (
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -32,4 +34,28 @@ func TestSlotsAreCompared(t *testing.T) {
 	if !apply(slotmap.UnassignSlots("g", []slotmap.Range{slotmap.PageRange(1)}, true)) {
 		t.Error("other slots after some of another page were taken away")
 	}
+}
+
+// The ranges of a group agree with the owners of the slots, as pages begin and cease to be uniform.
+func TestRangesAtTheEdgesOfPages(t *testing.T) {
+	edges := rapid.SampledFrom([]uint16{0, 1, 100, 255, 256, 257, 511, 512, slotmap.SlotCount - 1})
+	rapid.Check(t, func(t *rapid.T) {
+		m := slotmap.NewMap("c", newNode("a"), slotmap.Group{ID: "g"})
+		for range 8 {
+			a, b := edges.Draw(t, "a"), edges.Draw(t, "b")
+			some := []slotmap.Range{{Start: min(a, b), End: max(a, b)}}
+			change := slotmap.AssignSlots("g", some)
+			if m.Owner(a) != "" {
+				change = slotmap.UnassignSlots("g", some, true)
+			}
+			if next, err := m.Apply(change); err == nil { // refused if the slots are of both kinds
+				m = next
+			}
+			for i := range uint16(slotmap.SlotCount) {
+				if slotmap.Contains(m.Ranges("g"), i) != (m.Owner(i) == "g") {
+					t.Fatalf("slot %d of %q, ranges %v", i, m.Owner(i), m.Ranges("g"))
+				}
+			}
+		}
+	})
 }

@@ -88,14 +88,15 @@ func newRoutes(m *slotmap.Map, self slotmap.NodeID) *routes {
 		return v
 	}
 	v.group = n.Group
-	for slot := range uint16(slotmap.SlotCount) {
-		owner := m.Owner(slot)
-		to, _ := m.Handoff(slot)
-		switch {
-		case v.group == "":
-		case to != "" && (owner == v.group || to == v.group):
-			v.moving.add(slot)
-		case owner == v.group:
+	for _, h := range m.Handoffs() {
+		if h.To != "" && (h.From == v.group || h.To == v.group) {
+			for slot := range slotmap.SlotsOf([]slotmap.Range{h.Range}) {
+				v.moving.add(slot)
+			}
+		}
+	}
+	for slot := range slotmap.SlotsOf(m.Ranges(v.group)) {
+		if !v.moving.has(slot) {
 			v.owned.add(slot)
 		}
 	}

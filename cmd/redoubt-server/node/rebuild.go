@@ -86,16 +86,28 @@ var (
 		"if most of them are gone for good, send CLUSTER REBUILD-METADATA first")
 )
 
-// serveMetaState answers a node that is about to rebuild the metadata group.
-func (ms *membership) serveMetaState(context.Context, bus.Identity, []byte) ([]byte, error) {
-	latest, err := ms.metaState()
+// stateScope is the request of methodMetaState. Older builds ignore it, and answer everything.
+type stateScope string
+
+const (
+	wholeLog stateScope = ""
+	// committedOnly leaves out metaState.Map, which takes a replay of the unapplied log. When all
+	// nodes start together nothing is applied yet, and each of them asks all others.
+	committedOnly stateScope = "committed"
+)
+
+// serveMetaState answers a node that is about to rebuild the metadata group, or looks for a map.
+func (ms *membership) serveMetaState(
+	_ context.Context, _ bus.Identity, body []byte,
+) ([]byte, error) {
+	latest, err := ms.metaState(stateScope(body))
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(latest)
 }
 
-func (ms *membership) metaState() (*metaState, error) {
+func (ms *membership) metaState(scope stateScope) (*metaState, error) {
 	member, committed := ms.topology.metaMember(), ms.topology.Map()
 	if member == nil {
 		return nil, errNoMeta
@@ -108,14 +120,12 @@ func (ms *membership) metaState() (*metaState, error) {
 			l.Voters = append(l.Voters, s.ID)
 		}
 	}
-	after := member.Latest()
-	if after == nil {
-		after = committed
+	var err error
+	if l.Committed, err = json.Marshal(committed); err != nil || scope == committedOnly {
+		return l, err
 	}
-	var err, err2 error
-	l.Map, err = json.Marshal(after)
-	l.Committed, err2 = json.Marshal(committed)
-	return l, errors.Join(err, err2)
+	l.Map, err = json.Marshal(cmp.Or(member.Latest(), committed))
+	return l, err
 }
 
 // newestMaps returns the map after the latest log, and the newest that is known to be committed.
@@ -174,7 +184,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	defer stop()
 	ms.until(hearing, func() bool { return ms.topology.MetaLeader() != "" })
 	m := ms.topology.Map()
-	own, err := ms.metaState()
+	own, err := ms.metaState(wholeLog)
 	if err != nil {
 		return err
 	}
@@ -253,9 +263,9 @@ var errEmptied = errors.New("the node has lost its data")
 // askMetaState asks one node for its metaState. If the node has another incarnation it is asked by
 // address: it may have rejoined after losing its data, and know a leader.
 func (ms *membership) askMetaState(ctx context.Context, n *slotmap.Node) (*metaState, error) {
-	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, nil)
+	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, []byte(wholeLog))
 	if errors.Is(err, bus.ErrWrongIncarnation) {
-		a, err := ms.metaStateAtAddress(ctx, n)
+		a, err := ms.metaStateAtAddress(ctx, n, wholeLog)
 		var refusal *bus.RemoteError
 		if errors.As(err, &refusal) {
 			return nil, errEmptied
@@ -270,8 +280,11 @@ func (ms *membership) askMetaState(ctx context.Context, n *slotmap.Node) (*metaS
 
 // metaStateAtAddress asks whichever member of the cluster listens at a node's address. Neither side
 // needs to know the other's incarnation.
-func (ms *membership) metaStateAtAddress(ctx context.Context, n *slotmap.Node) (*metaState, error) {
-	body, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodMetaState, nil)
+func (ms *membership) metaStateAtAddress(
+	ctx context.Context, n *slotmap.Node, scope stateScope,
+) (*metaState, error) {
+	addr := ms.addresses.newest(n).BusAddr()
+	body, err := ms.bus.CallMember(ctx, addr, methodMetaState, []byte(scope))
 	if err != nil {
 		return nil, err
 	}

@@ -202,7 +202,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 
 // mapAtAddress is the committed map of whichever member of the cluster has the address of a node.
 func (ms *membership) mapAtAddress(ctx context.Context, n *slotmap.Node) (*slotmap.Map, error) {
-	state, err := ms.metaStateAtAddress(ctx, n)
+	state, err := ms.metaStateAtAddress(ctx, n, committedOnly)
 	if err != nil {
 		return nil, err
 	}
