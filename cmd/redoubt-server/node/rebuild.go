@@ -57,7 +57,7 @@ type metaState struct {
 	Term   uint64          `json:"term"`
 	Index  uint64          `json:"index"`
 	Voters []string        `json:"voters"`
-	Map    json.RawMessage `json:"map"`
+	Map    json.RawMessage `json:"map,omitempty"`
 
 	Version   uint64          `json:"version"` // of the newest map that it knows to be committed
 	Committed json.RawMessage `json:"committed"`

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
@@ -77,4 +78,22 @@ func TestPeerCallsDuringStart(t *testing.T) {
 		}
 		n.Kill()
 	}
+}
+
+// A starting node asks all others for their maps. Only a rebuild needs the map after the whole log.
+func TestAskingForAMapReplaysNoLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		a := startWithLoopback(t, network, "10.0.0.1", "7000")
+		defer a.Kill()
+		b := startWithLoopback(t, network, "10.0.0.2", "7000")
+		defer b.Kill()
+		mustMeet(t, b, "10.0.0.1")
+		for scope, replays := range map[stateScope]bool{committedOnly: false, wholeLog: true} {
+			state, err := b.membership.metaStateAtAddress(t.Context(), b.Map().Node(a.Self()), scope)
+			if err != nil || state.Committed == nil || (state.Map != nil) != replays {
+				t.Errorf("scope %q: %+v, %v", scope, state, err)
+			}
+		}
+	})
 }
