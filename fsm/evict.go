@@ -23,6 +23,7 @@ import (
 //     acknowledged survives, and so does a key that has just lost its TTL under a volatile policy.
 //     It also skips the keys of released slots. A key that every entry writes to would grow without
 //     end, so the leader puts an entry that only evicts in between when the limit is far exceeded.
+//     Clients do wait for that one, and it may take a key that was just written.
 //  4. If nothing can be evicted (Full), commands that need memory are refused before they enter the
 //     log. The frontend refuses those of clients, Evaluate those of scripts.
 //  5. A short command can create a large value (SETRANGE, BITOP, COPY), and thousands fit into one

@@ -23,6 +23,8 @@ import (
 //  6. The commit loop learns the outcome from Raft (conclude). Requests that the applier has not
 //     answered are answered by an error: ErrNotLeading where the entry certainly is in no log,
 //     ErrIndeterminate otherwise.
+//  7. If the keys have grown far beyond maxmemory, the loop commits an entry that only evicts
+//     before it arms the queue again (evictOvershoot).
 //
 // Requests that wait for longer than Options.RequestTimeout fail (expire): with ErrNoQuorum in the
 // queue, with ErrIndeterminate in flight. Why there is one entry at a time, and what the waiting
@@ -38,7 +40,7 @@ type commitLoop struct {
 	pacer pacer
 	timer *time.Timer   // ends the wait for more requests
 	limit time.Duration // of that wait; guarded by the queue's lock while it is armed
-	used  int64         // bytes of the keys after the last entry: see evictBusyKeys
+	used  int64         // bytes of the keys after the last entry: see evictOvershoot
 }
 
 // commitEntries is the goroutine of the commit loop.
@@ -71,7 +73,7 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 	}
 	l.g.conclude(b, err)
 	if err == nil {
-		l.evictBusyKeys()
+		l.evictOvershoot()
 	}
 }
 

@@ -34,17 +34,17 @@ func (g *Group) victims(h fsm.Header, bytes int) []fsm.Victim {
 	if bytes > 2*maxEntryBytes {
 		return nil // a very large entry leaves eviction to the following entries
 	}
-	return g.victimsFor(h, int64(bytes), int64(bytes)*evictFactor)
+	return g.victimsFor(h, int64(bytes), minEvictBytes+int64(bytes)*evictFactor)
 }
 
 // victimsFor chooses keys whose eviction makes room for needed bytes more. They free about
-// most+minEvictBytes at most.
-func (g *Group) victimsFor(h fsm.Header, needed, most int64) []fsm.Victim {
+// budget bytes at most.
+func (g *Group) victimsFor(h fsm.Header, needed, budget int64) []fsm.Victim {
 	limit, machine := g.maxmemory(), g.Machine()
 	if limit == 0 || h.Level < slotmap.LevelSecond {
 		return nil
 	}
-	excess := min(machine.Bytes()+needed-limit, most+minEvictBytes)
+	excess := min(machine.Bytes()+needed-limit, budget)
 	return machine.ChooseVictims(excess, maxVictims, h.Now, rand.IntN)
 }
 
@@ -83,36 +83,42 @@ func (r *leaderTerm) evict(ctx context.Context) {
 		if !g.inflight.empty() {
 			return // the entry in flight evicts
 		}
-		if !g.proposeEviction(ctx, 0) {
+		if !g.proposeEviction(ctx, minEvictBytes) {
 			return
 		}
 	}
 	r.unfinished = true
 }
 
-// evictBusyKeys is called between two entries of commands. If the keys are well over maxmemory and
+// evictOvershoot is called between two entries of commands. If the keys are well over maxmemory and
 // still grow, it proposes an entry that only evicts. No command changes the victims meanwhile, so
 // it also takes keys that every entry writes to.
-func (l *commitLoop) evictBusyKeys() {
+func (l *commitLoop) evictOvershoot() {
 	g := l.g
 	limit, used := g.maxmemory(), g.Machine().Bytes()
 	if limit != 0 && used-limit > limit/overshootPart && used > l.used {
 		ctx, cancel := g.untilStop()
 		defer cancel()
-		g.proposeEviction(ctx, used-l.used)
+		g.proposeEviction(ctx, minEvictBytes+used-l.used)
 	}
 	l.used = g.Machine().Bytes()
 }
 
-// proposeEviction proposes an entry that only evicts, and reports whether one was applied. most is
-// as for victimsFor.
-func (g *Group) proposeEviction(ctx context.Context, most int64) bool {
-	h := g.header(fsm.KindCommands, g.seq.Add(1))
-	victims := g.victimsFor(h, 0, most)
-	if len(victims) == 0 || !g.stateLock.lockWithin(stateLockTime) {
+// proposeEviction proposes an entry that only evicts about budget bytes at most, and reports
+// whether one was applied. It chooses under the lock, or the duty and the commit loop could each
+// evict the same excess.
+func (g *Group) proposeEviction(ctx context.Context, budget int64) bool {
+	limit := g.maxmemory()
+	if limit == 0 || g.Machine().Bytes() <= limit || g.Full() ||
+		!g.stateLock.lockWithin(stateLockTime) {
 		return false
 	}
 	defer g.stateLock.unlock()
+	h := g.header(fsm.KindCommands, g.seq.Add(1))
+	victims := g.victimsFor(h, 0, budget)
+	if len(victims) == 0 {
+		return false
+	}
 	var enc fsm.Encoder
 	enc.Begin(h)
 	enc.AddVictims(victims)

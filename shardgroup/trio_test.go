@@ -35,6 +35,7 @@ type trio struct {
 	full    atomic.Pointer[func(s *testMember, bytes int) bool] // nil: disks have room
 
 	applying atomic.Pointer[func(s *testMember)] // nil, or called before each entry
+	memory   atomic.Pointer[fsm.MemoryRules]     // nil: no maxmemory
 
 	cutOff atomic.Bool                 // the metadata group takes no changes
 	old    atomic.Pointer[slotmap.Map] // nil, or the map that all members still have
@@ -180,7 +181,7 @@ func (g *trio) open(name string, founds bool) {
 		}
 	}
 	s.Group, err = Open(Deps{
-		Store: store, Bus: s.bus, Topology: g, Table: g.table, Fail: fail,
+		Store: store, Bus: s.bus, Topology: g, Table: g.table, Fail: fail, Memory: g.memory.Load,
 		Logger: slog.New(slog.NewTextHandler(&g.log, nil)).With("node", name),
 		Full: func(bytes int) bool {
 			full := g.full.Load()
