@@ -10,6 +10,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Scripts run once, on the leader, before their entry is made; the log carries what they did.
@@ -396,7 +397,7 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 			m.run.evaluatedMisses = r.effects.lookups.misses
 		}
 		_, panicked, err = m.run.runUndoable(op, m.muted)
-		m.undone = panicked
+		m.undone = panicked && m.run.ctx.Level >= slotmap.LevelSecond
 		m.run.noClient, m.run.evaluatedMisses, m.run.lookups = false, nil, lookups{}
 		m.run.unlockSlots()
 		if err != nil {

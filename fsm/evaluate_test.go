@@ -404,7 +404,9 @@ func TestEffectsThatPanic(t *testing.T) {
 	req.Ops[0].Args[1] = []byte("SET a 1;EVIL")
 	later := request(r.op("EVAL x 0"))
 	later.Ops[0].Args[1] = []byte("INCR a")
-	entry, batch := evaluated(r.m, r.header(), []*Request{req, later})
+	h := r.header()
+	h.Level = slotmap.LevelSecond
+	entry, batch := evaluated(r.m, h, []*Request{req, later})
 	r.apply(entry, batch...)
 	r.expect(reply(req), "-"+resp.ErrPanicked+" -"+resp.ErrPanicked+" ")
 	if !later.Stale() {
