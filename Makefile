@@ -1,5 +1,6 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005; make down stops it, its data stay.
 # make test: installs what the tests need (redis-server, redis-tools, tcl, nodejs and python3-redis, as root on Debian) and runs them all.
+#   With micromamba it also installs Valkey 9 and Redis 8, to compare the newer commands with.
 # make soak HOURS=8: three parts, one after the other; make -j3 soak runs them side by side, for which two cores are too few.
 #   soak-steps: everybody dies at each step of a migration, redis-cli reshards twenty times under load, a minute with the race detector.
 #   soak-sim: random schedules of faults, with new seeds, for so many hours. SIM_SEED, SIM_LOG and more: jepsen/sim/campaign_test.go.
@@ -19,7 +20,7 @@ build: ; go build -trimpath -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
 # The random schedules come last and alone: they take all processors, and other tests measure real time.
-test: build deps ; ./scripts/apps.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
+test: build deps ; ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
 lint: ; ./scripts/lint.sh
 race: build ; go test -race -timeout 30m ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/... && $(raced)
 sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...

@@ -100,7 +100,7 @@ const zeroBlockBytes = 64 << 10
 
 // readWritten returns the bytes of a segment without the blocks of zeros at its end, and the size
 // of its file. Most of a last segment is unused, and a node has one for each of its groups. No
-// append is cut short: it ends with a commit frame, eight aligned bytes that are not all zero.
+// complete append loses bytes by this: its commit frame is eight aligned bytes, not all zero.
 func readWritten(path string) (b []byte, size int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -42,9 +42,17 @@ func FuzzRestore(f *testing.F) {
 	for _, payload := range streamPayloads() {
 		f.Add([]byte(payload))
 	}
+	for _, first := range []string{"\x00", "\x80"} { // Redis 8's field times, also a negative one
+		f.Add([]byte("\x18\x00\x00\x00\x00\x00\x04\x00" + first + "\x01\x01\x01f\x01v"))
+	}
 	f.Fuzz(func(t *testing.T, value []byte) {
+		const redis8 = 14
+		foreign := sealedAs(redis8, value)
+		if len(value) > 0 && value[0] < 0x18 { // a type that Valkey has
+			foreign = sealed(value)
+		}
 		r := restorer{level: slotmap.NewestLevel}
-		if rdb.Restore(sealed(value), rdb.VersionValkey, &r) != nil {
+		if rdb.Restore(foreign, &r) != nil {
 			return
 		}
 		if s, ok := r.value.(*keyspace.Stream); ok {
@@ -52,7 +60,7 @@ func FuzzRestore(f *testing.F) {
 		}
 		payload := dumped(r.value)
 		again := restorer{level: slotmap.NewestLevel}
-		if err := rdb.Restore(payload, rdb.VersionValkey, &again); err != nil {
+		if err := rdb.Restore(payload, &again); err != nil {
 			t.Fatal(err)
 		}
 		if string(dumped(again.value)) != string(payload) {
@@ -88,7 +96,7 @@ func TestRestoreStreams(t *testing.T) {
 	var want string
 	for _, payload := range streamPayloads() {
 		r := restorer{level: slotmap.NewestLevel}
-		if err := rdb.Restore(sealed([]byte(payload)), rdb.VersionValkey, &r); err != nil {
+		if err := rdb.Restore(sealed([]byte(payload)), &r); err != nil {
 			t.Fatalf("type %d: %v", payload[0], err)
 		}
 		got := string(dumped(r.value))
@@ -174,7 +182,7 @@ func TestRestoreAsksTheLevel(t *testing.T) {
 func TestRestoreIsBounded(t *testing.T) {
 	payload := sealed(appendZeros([]byte{0}, maxStringBytes+1)) // a string
 	r := restorer{level: slotmap.NewestLevel}
-	if err := rdb.Restore(payload, rdb.VersionValkey, &r); err == nil {
+	if err := rdb.Restore(payload, &r); err == nil {
 		t.Errorf("%d bytes become a string of %d", len(payload), r.value.Size())
 	}
 	r = restorer{level: boundsLevel, value: keyspace.NewList(), bytes: maxValueBytes - 100}

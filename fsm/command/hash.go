@@ -116,8 +116,8 @@ func hashSpecs() []*Spec {
 			Level: fieldTimesLevel, Complexity: "O(N) for N fields",
 			Summary: "Answers at which Unix times in milliseconds fields of a hash expire"},
 		{Name: "hgetex", Arity: -5, Flags: Write | Fast, Do: Parsed(parseHgetex, runHgetex),
-			Keys: oneKey("RW access update"), Since: "8.0.0",
-			Level: fieldTimesLevel, Complexity: "O(N) for N fields",
+			Keys:  []KeySpec{{Flags: "RW access update", Index: 1, Step: 1, Notes: noteChangesTTL}},
+			Since: "8.0.0", Level: fieldTimesLevel, Complexity: "O(N) for N fields",
 			Summary: "Answers fields of a hash and changes when they expire"},
 		{Name: "hsetex", Arity: -6, Flags: Write | DenyOOM | Fast, Do: Parsed(parseHsetex, runHsetex),
 			Keys: oneKey("RW update"), Since: "8.0.0",
@@ -594,9 +594,9 @@ func writeFieldTimes(c *Ctx, fields [][]byte, since int64, seconds bool) {
 // fieldOptions are those of HGETEX and HSETEX.
 type fieldOptions struct {
 	form    expireForm
-	number  int64
-	persist bool // HGETEX
-	keep    bool // HSETEX: KEEPTTL
+	expire  []byte // not parsed yet: Valkey looks at the key first
+	persist bool   // HGETEX
+	keep    bool   // HSETEX: KEEPTTL
 
 	onlyNewKey, onlyOldKey       bool // HSETEX: NX and XX
 	onlyNewFields, onlyOldFields bool // HSETEX: FNX and FXX
@@ -612,8 +612,9 @@ func parseFieldOptions(a *Args, width int) (o fieldOptions) {
 	options, at := optionsBefore(a, 2)
 	for len(options) > 0 && !a.Failed() {
 		used := 1
-		if f := parseExpireForm(options[0]); f != noExpire && o.form == noExpire && len(options) > 1 {
-			o.form, o.number = f, a.Int(options[1])
+		f := parseExpireForm(options[0])
+		if f != noExpire && (o.form == noExpire || o.form == f) && len(options) > 1 {
+			o.form, o.expire = f, options[1]
 			used = 2
 		} else if !o.flag(options[0], width == 2) {
 			a.Fail(resp.ErrSyntax)
@@ -655,13 +656,28 @@ func (o *fieldOptions) contradicts() bool {
 		o.onlyNewKey && o.onlyOldKey || o.onlyNewFields && o.onlyOldFields
 }
 
+// deadline is fieldDeadline for the expire option; 0 if there is none.
+func (o *fieldOptions) deadline(c *Ctx, name string) (ms int64, ok bool) {
+	if o.form == noExpire {
+		return 0, true
+	}
+	n, ok := intArg(c, o.expire)
+	if !ok {
+		return 0, false
+	}
+	return fieldDeadline(c, name, o.form, n)
+}
+
 func runHgetex(c *Ctx, o fieldOptions) {
-	deadline, e := int64(0), EventHPersist
-	if o.form != noExpire {
-		var ok bool
-		if deadline, ok = fieldDeadline(c, "hgetex", o.form, o.number); !ok {
-			return
-		}
+	if _, ok := read[*keyspace.Hash](c, c.Args[1]); !ok {
+		return
+	}
+	deadline, ok := o.deadline(c, "hgetex")
+	if !ok {
+		return
+	}
+	e := EventHPersist
+	if deadline != 0 {
 		e = EventHExpire
 	}
 	changeFields(c, o.fields, e, func(h *keyspace.Hash, field []byte) int64 {
@@ -702,21 +718,15 @@ func runHsetex(c *Ctx, o fieldOptions) {
 		c.W.Int(0)
 		return
 	}
-	deadline := int64(0)
-	if o.form != noExpire {
-		if deadline, ok = fieldDeadline(c, "hsetex", o.form, o.number); !ok {
-			return
-		}
-	}
+	deadline, ok := o.deadline(c, "hsetex")
 	switch {
+	case !ok:
+		return
 	case !o.allows(c, h):
 		c.W.Int(0)
 		return
-	case o.form != noExpire && deadline <= c.Now:
-		o.expireNow(c, h)
-	default:
-		o.set(c, deadline)
 	}
+	o.set(c, deadline)
 	c.W.Int(1)
 }
 
@@ -730,14 +740,15 @@ func (o *fieldOptions) allows(c *Ctx, h *keyspace.Hash) bool {
 	return true
 }
 
-// set stores the fields, which expire at a time, 0 for never.
+// set stores the fields, which expire at a time, 0 for never. If that time has passed they are
+// deleted again: listeners hear of both, as in Valkey.
 func (o *fieldOptions) set(c *Ctx, deadline int64) {
-	key := c.Args[1]
+	key, passed := c.Args[1], deadline != 0 && deadline <= c.Now
 	h, created, _ := editOrNew(c, key, keyspace.NewHash)
 	dropPast(c, key, h, o.fields, 2)
 	for i := 0; i < len(o.fields); i += 2 {
 		h.Set(o.fields[i], o.fields[i+1])
-		if !o.keep {
+		if !o.keep && !passed {
 			h.SetExpire(o.fields[i], deadline)
 		}
 	}
@@ -745,19 +756,11 @@ func (o *fieldOptions) set(c *Ctx, deadline int64) {
 	if deadline != 0 {
 		c.Notify(EventHExpire, key)
 	}
-}
-
-// expireNow deletes the fields, since the time to expire that they are given has passed.
-func (o *fieldOptions) expireNow(c *Ctx, h *keyspace.Hash) {
-	if h == nil {
-		return
-	}
-	key, changed := c.Args[1], false
-	h, _ = editHash(c, key)
-	for i := 0; i < len(o.fields); i += 2 {
-		changed = h.Delete(o.fields[i]) || changed
-	}
-	if changed {
+	if passed {
+		h, _ = editHash(c, key)
+		for i := 0; i < len(o.fields); i += 2 {
+			h.Delete(o.fields[i])
+		}
 		finishChange(c, key, h, false, EventHExpired)
 	}
 }

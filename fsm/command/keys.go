@@ -781,7 +781,7 @@ func (r *restorer) read(payload []byte) error {
 	if r.level < boundsLevel { // fields of hashes do not expire there either
 		return rdb.RestoreUnbounded(payload, r)
 	}
-	return rdb.Restore(payload, rdb.VersionValkey, r)
+	return rdb.Restore(payload, r)
 }
 
 func (*restorer) Aux(_, _ []byte) error            { return nil }

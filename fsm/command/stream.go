@@ -44,7 +44,7 @@ func streamSpecs() []*Spec {
 		{Name: "xdel", Arity: -3, Flags: Write | Fast, Do: Plain(runXdel),
 			Keys: oneKey("RW delete"), Since: "5.0.0", Complexity: "O(1) an entry",
 			Summary: "Removes entries from a stream"},
-		{Name: "xdelex", Arity: -5, Flags: Write | Fast, Do: Parsed(parseXdelex, runDeletion),
+		{Name: "xdelex", Arity: -5, Flags: Write | Fast, Do: Plain(runXdelex),
 			Keys: oneKey("RW delete"), Since: "8.2.0", Complexity: "O(G) an entry with G consumer groups",
 			Summary: "Removes entries from a stream, and looks at who still needs them"},
 		{Name: "xsetid", Arity: -3, Flags: Write | DenyOOM | Fast, Do: Parsed(parseXsetid, runXsetid),
@@ -541,17 +541,8 @@ const (
 
 // deletion is what XDELEX and XACKDEL are asked for.
 type deletion struct {
-	acknowledge bool // XACKDEL: acknowledge first, and skip ids that are not pending
-	refs        keyspace.References
-	ids         []keyspace.StreamID
-}
-
-func parseXdelex(a *Args) deletion { return parseDeletion(a, a.All[2:]) }
-
-func parseXackdel(a *Args) deletion {
-	d := parseDeletion(a, a.All[3:])
-	d.acknowledge = true
-	return d
+	refs keyspace.References
+	ids  [][]byte // not parsed yet: Redis does that only if there is a stream
 }
 
 // parseDeletion reads "[KEEPREF|DELREF|ACKED] IDS number id ...", in any order.
@@ -568,7 +559,7 @@ func parseDeletion(a *Args, args [][]byte) (d deletion) {
 			} else if n > int64(len(args)) {
 				a.Fail(errNumIDsMatch)
 			} else {
-				d.ids, args = streamIDs(a, args[:n]), args[n:]
+				d.ids, args = args[:n], args[n:]
 			}
 		default:
 			a.Fail(resp.ErrSyntax)
@@ -580,45 +571,69 @@ func parseDeletion(a *Args, args [][]byte) (d deletion) {
 	return d
 }
 
-// runDeletion serves XDELEX and XACKDEL.
-func runDeletion(c *Ctx, d deletion) {
-	key := c.Args[1]
-	s, ok := editStream(c, key)
-	if !ok {
-		return
-	}
-	var g *keyspace.StreamGroup
-	if s != nil && d.acknowledge {
-		g = s.Group(c.Args[2])
-	}
-	before := 0
-	if s != nil {
-		before = s.Len()
-		if d.refs != keyspace.KeepReferences {
-			asked := len(d.ids) * len(s.Groups())
-			if asked > maxAsked && c.Level >= slotmap.LevelSecond {
-				c.W.Error(errAsked)
-				return
-			}
-			c.looks(asked)
-		}
-	}
-	c.W.Array(len(d.ids))
-	for _, id := range d.ids {
-		if s == nil || d.acknowledge && g == nil {
-			c.W.Int(entryUnknown)
-		} else {
-			c.W.Int(d.delete(s, g, id))
-		}
-	}
-	if s != nil && s.Len() < before {
-		c.Touched(key, EventXDel)
+func runXdelex(c *Ctx) {
+	if s, ok := editStream(c, c.Args[1]); ok {
+		runDeletion(c, s, nil, c.Args[2:])
 	}
 }
 
-// delete deletes an entry if the options allow it, and returns the reply for its id.
+func runXackdel(c *Ctx) {
+	switch s, ok := readToEdit[*keyspace.Stream](c, c.Args[1]); {
+	case !ok:
+	case s == nil || s.Group(c.Args[2]) == nil:
+		runDeletion(c, nil, nil, c.Args[3:])
+	default:
+		runDeletion(c, s, s.Group(c.Args[2]), c.Args[3:])
+	}
+}
+
+// runDeletion serves XDELEX, and with a group XACKDEL. s is nil if there is nothing to delete from.
+// The options are parsed only now, since Redis looks at the key first.
+func runDeletion(c *Ctx, s *keyspace.Stream, g *keyspace.StreamGroup, options [][]byte) {
+	var a Args
+	var ids []keyspace.StreamID
+	d := parseDeletion(&a, options)
+	if s != nil {
+		ids = streamIDs(&a, d.ids)
+	}
+	switch {
+	case a.Failed():
+		c.W.Error(a.problem)
+	case s == nil:
+		c.W.Array(len(d.ids))
+		for range d.ids {
+			c.W.Int(entryUnknown)
+		}
+	default:
+		d.deleteAll(c, s, g, ids)
+	}
+}
+
+func (d *deletion) deleteAll(
+	c *Ctx, s *keyspace.Stream, g *keyspace.StreamGroup, ids []keyspace.StreamID,
+) {
+	if d.refs != keyspace.KeepReferences {
+		asked := len(ids) * len(s.Groups())
+		if asked > maxAsked && c.Level >= slotmap.LevelSecond {
+			c.W.Error(errAsked)
+			return
+		}
+		c.looks(asked)
+	}
+	before := s.Len()
+	c.W.Array(len(ids))
+	for _, id := range ids {
+		c.W.Int(d.delete(s, g, id))
+	}
+	if s.Len() < before {
+		c.Touched(c.Args[1], EventXDel)
+	}
+}
+
+// delete deletes an entry if the options allow it, and returns the reply for its id. With a group
+// it acknowledges the entry first, and skips one that is not pending.
 func (d *deletion) delete(s *keyspace.Stream, g *keyspace.StreamGroup, id keyspace.StreamID) int64 {
-	if d.acknowledge && !g.Acknowledge(id) {
+	if g != nil && !g.Acknowledge(id) {
 		return entryUnknown
 	}
 	switch d.refs {
@@ -629,7 +644,7 @@ func (d *deletion) delete(s *keyspace.Stream, g *keyspace.StreamGroup, id keyspa
 	case keyspace.DropReferences:
 		s.Forget(id)
 	}
-	if s.Delete(id) || d.acknowledge {
+	if s.Delete(id) || g != nil {
 		return entryDeleted
 	}
 	return entryUnknown

@@ -18,7 +18,7 @@ func streamGroupSpecs() []*Spec {
 			Keys: oneKey("RW update"), Since: "5.0.0",
 			Complexity: "O(log(N)) an entry, with N pending",
 			Summary:    "Acknowledges entries that a group has pending"},
-		{Name: "xackdel", Arity: -6, Flags: Write | Fast, Do: Parsed(parseXackdel, runDeletion),
+		{Name: "xackdel", Arity: -6, Flags: Write | Fast, Do: Plain(runXackdel),
 			Keys: oneKey("RW update delete"), Since: "8.2.0",
 			Complexity: "O(G) an entry with G consumer groups",
 			Summary:    "Acknowledges entries and removes them from the stream"},

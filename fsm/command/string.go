@@ -22,6 +22,9 @@ import (
 // IFEQ and the like, DELEX, DELIFEQ, DIGEST, MSETEX and INCREX.
 const stringIfLevel = slotmap.LevelSecond
 
+// noteChangesTTL is what COMMAND INFO says of the key of GETEX and HGETEX.
+const noteChangesTTL = "RW and UPDATE because it changes the TTL"
+
 func stringSpecs() []*Spec {
 	return inGroup("string", []*Spec{
 		{Name: "set", Arity: -3, Flags: Write | DenyOOM, Do: Parsed(parseSet, runSet),
@@ -49,8 +52,7 @@ func stringSpecs() []*Spec {
 			Keys: oneKey("RW access delete"), Since: "6.2.0", Complexity: "O(1)",
 			Summary: "Answers a string and deletes its key"},
 		{Name: "getex", Arity: -2, Flags: Write | Fast, Do: Parsed(parseGetex, runGetex),
-			Keys: []KeySpec{{Flags: "RW access update", Index: 1, Step: 1,
-				Notes: "RW and UPDATE because it changes the TTL"}},
+			Keys:  []KeySpec{{Flags: "RW access update", Index: 1, Step: 1, Notes: noteChangesTTL}},
 			Since: "6.2.0", Complexity: "O(1)",
 			Summary: "Answers a string and changes when it expires"},
 		{Name: "get", Arity: 2, Flags: ReadOnly | Fast, Do: Plain(runGet),
@@ -592,8 +594,7 @@ const (
 	errDigestLength   = "ERR must be exactly 16 hexadecimal characters"
 	errDelexCondition = "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"
 	errDelexType      = "ERR Key should be of string type if conditions are specified"
-	errMsetexKeys     = "ERR invalid numkeys value"
-	errMsetexPairs    = "ERR wrong number of key-value pairs"
+	errMsetexKeys     = "ERR invalid numkeys value or out of range"
 )
 
 // digestLength is that of a digest in hexadecimal.
@@ -681,7 +682,11 @@ func parseDelex(a *Args) (q comparison) {
 }
 
 func runDelex(c *Ctx, q comparison) {
-	old := c.Get(c.Args[1])
+	lookup := c.Get
+	if q.given() {
+		lookup = c.Read
+	}
+	old := lookup(c.Args[1])
 	if _, isString := old.(*keyspace.String); old != nil && q.given() {
 		switch {
 		case !isString:
@@ -719,11 +724,11 @@ type manyOptions struct {
 func parseMsetex(a *Args) (o manyOptions) {
 	n, ok := ParseInt(a.All[1])
 	switch {
-	case !ok || n < 1:
+	case !ok || n < 1 || n > math.MaxInt32:
 		a.Fail(errMsetexKeys)
 		return o
 	case n > int64(len(a.All)-2)/2:
-		a.Fail(errMsetexPairs)
+		a.Fail(resp.ErrSyntax)
 		return o
 	}
 	end := 2 + 2*int(n)
@@ -782,100 +787,99 @@ type increxOptions struct {
 	floats struct{ by, low, high *big.Float } // by is nil for integers
 }
 
+// parseIncrex takes each option once, and finds what is wrong in Redis' order.
 func parseIncrex(a *Args) (o increxOptions) {
 	var by, low, high []byte
-	isFloat := false
+	o.ints.by = 1
 	for rest := a.All[2:]; len(rest) > 0 && !a.Failed(); {
 		used := 2
 		switch word := rest[0]; {
-		case EqualFold(word, "SATURATE"):
-			o.saturate, used = true, 1
-		case EqualFold(word, "NX") && !o.onlyOld:
-			o.onlyNew, used = true, 1
-		case EqualFold(word, "XX") && !o.onlyNew:
-			o.onlyOld, used = true, 1
-		case EqualFold(word, "ENX") && !o.persist:
-			o.onlyFirst, used = true, 1
-		case EqualFold(word, "PERSIST") && o.form == noExpire && !o.onlyFirst:
-			o.persist, used = true, 1
+		case o.flag(word):
+			used = 1
 		case len(rest) == 1:
 			a.Fail(resp.ErrSyntax)
-		case EqualFold(word, "BYINT") && !isFloat:
-			by = rest[1]
-		case EqualFold(word, "BYFLOAT") && (by == nil || isFloat):
-			by, isFloat = rest[1], true
-		case EqualFold(word, "LBOUND"):
+		case EqualFold(word, "BYINT") && by == nil:
+			by, o.ints.by = rest[1], increxInt(a, rest[1], "Increment", 0)
+		case EqualFold(word, "BYFLOAT") && by == nil:
+			by, o.floats.by = rest[1], increxFloat(a, rest[1], "Increment", new(big.Float))
+			if o.floats.by.IsInf() {
+				a.Fail(errIncrexByInf)
+			}
+		case EqualFold(word, "LBOUND") && low == nil:
 			low = rest[1]
-		case EqualFold(word, "UBOUND"):
+		case EqualFold(word, "UBOUND") && high == nil:
 			high = rest[1]
+		case parseExpireForm(word) != noExpire && o.form == noExpire && !o.persist:
+			o.form, o.expire = parseExpireForm(word), rest[1]
 		default:
-			o.expireOption(a, word, rest[1])
+			a.Fail(resp.ErrSyntax)
 		}
 		rest = rest[min(used, len(rest)):]
+	}
+	if !o.readBounds(a, low, high) {
+		a.Fail(errIncrexBounds)
 	}
 	if o.onlyFirst && o.form == noExpire {
 		a.Fail(errIncrexENX)
 	}
 	o.readExpire(a, "increx")
-	if isFloat {
-		o.readFloats(a, by, low, high)
-	} else {
-		o.readInts(a, by, low, high)
-	}
 	return o
 }
 
-// expireOption takes EX and the like.
-func (o *increxOptions) expireOption(a *Args, word, value []byte) {
-	f := parseExpireForm(word)
-	if f == noExpire || o.persist || o.form != noExpire && o.form != f {
-		a.Fail(resp.ErrSyntax)
-		return
+// flag takes an option without a value, and reports whether it is one that may come now.
+func (o *increxOptions) flag(word []byte) bool {
+	switch {
+	case EqualFold(word, "SATURATE") && !o.saturate:
+		o.saturate = true
+	case EqualFold(word, "NX") && !o.onlyOld:
+		o.onlyNew = true
+	case EqualFold(word, "XX") && !o.onlyNew:
+		o.onlyOld = true
+	case EqualFold(word, "ENX") && !o.persist && !o.onlyFirst:
+		o.onlyFirst = true
+	case EqualFold(word, "PERSIST") && !o.persist && !o.onlyFirst && o.form == noExpire:
+		o.persist = true
+	default:
+		return false
 	}
-	o.form, o.expire = f, value
+	return true
 }
 
-func (o *increxOptions) readInts(a *Args, by, low, high []byte) {
-	read := func(b []byte, name string, without int64) int64 {
-		if b == nil {
-			return without
-		}
-		n, ok := ParseInt(b)
-		if !ok {
-			a.Fail("ERR " + name + errIncrexInt)
-		}
-		return n
-	}
-	o.ints.by = read(by, "Increment", 1)
-	o.ints.low = read(low, "LBOUND", math.MinInt64)
-	o.ints.high = read(high, "UBOUND", math.MaxInt64)
-	if o.ints.low > o.ints.high {
-		a.Fail(errIncrexBounds)
-	}
-}
-
-func (o *increxOptions) readFloats(a *Args, by, low, high []byte) {
-	read := func(b []byte, name string, without *big.Float) *big.Float {
-		if b == nil {
-			return without
-		}
-		x, ok := cfloat.ParseLong(b)
-		if !ok {
-			a.Fail("ERR " + name + errIncrexFloat)
-			return without
-		}
-		return x
+// readBounds reads LBOUND and UBOUND, each nil if it is not given, and reports whether they are in
+// order.
+func (o *increxOptions) readBounds(a *Args, low, high []byte) bool {
+	if o.floats.by == nil {
+		o.ints.low = increxInt(a, low, "LBOUND", math.MinInt64)
+		o.ints.high = increxInt(a, high, "UBOUND", math.MaxInt64)
+		return o.ints.low <= o.ints.high
 	}
 	largest := cfloat.LargestLong()
-	o.floats.by = read(by, "Increment", new(big.Float))
-	if o.floats.by.IsInf() {
-		a.Fail(errIncrexByInf)
+	o.floats.low = increxFloat(a, low, "LBOUND", new(big.Float).Neg(largest))
+	o.floats.high = increxFloat(a, high, "UBOUND", largest)
+	return o.floats.low.Cmp(o.floats.high) <= 0
+}
+
+func increxInt(a *Args, b []byte, name string, without int64) int64 {
+	if b == nil {
+		return without
 	}
-	o.floats.low = read(low, "LBOUND", new(big.Float).Neg(largest))
-	o.floats.high = read(high, "UBOUND", largest)
-	if o.floats.low.Cmp(o.floats.high) > 0 {
-		a.Fail(errIncrexBounds)
+	n, ok := ParseInt(b)
+	if !ok {
+		a.Fail("ERR " + name + errIncrexInt)
 	}
+	return n
+}
+
+func increxFloat(a *Args, b []byte, name string, without *big.Float) *big.Float {
+	if b == nil {
+		return without
+	}
+	x, ok := cfloat.ParseLong(b)
+	if !ok {
+		a.Fail("ERR " + name + errIncrexFloat)
+		return without
+	}
+	return x
 }
 
 func runIncrex(c *Ctx, o increxOptions) {

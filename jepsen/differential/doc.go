@@ -10,6 +10,8 @@
 // of redis-server is sent, or has a reason in notCompared. Not its job: clusters of several
 // nodes, and faults.
 //
+// What was added since Redis 7.0 is compared with Valkey 9 and Redis 8 (newer_test.go).
+//
 // A reply may differ only where a comparison or a declared difference says so, with its
 // reason beside it and a row in docs/divergence.md.
 package differential

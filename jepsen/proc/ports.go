@@ -22,7 +22,7 @@ type ports struct {
 	claims  []net.PacketConn
 }
 
-// claimRow finds n of them side by side.
+// claimRow finds n adjacent ports.
 func claimRow(n int) (*ports, error) {
 	p := &ports{}
 	for i := 0; i < portRange; i++ {

@@ -19,20 +19,7 @@ const clientTimeout = 8 * time.Second
 // cluster forms a cluster of n real processes, with redis-cli, in a directory of its own.
 func cluster(t *testing.T, n, replicas int, args ...string) *Cluster {
 	t.Helper()
-	return clusterOf(t, server(t), n, replicas, args...)
-}
-
-// server is the program that is tested.
-func server(t *testing.T) string {
-	t.Helper()
-	if path := os.Getenv("REDOUBT_SERVER"); path != "" { // for example one built with -race
-		return path
-	}
-	path, err := Build(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
+	return clusterOf(t, serverBinary(t), n, replicas, args...)
 }
 
 // clusterOf is cluster with a given program.

@@ -25,7 +25,7 @@ import (
 // If this test fails, something new is written that older builds do not know: slotmap/level.go says
 // what to do.
 func TestUpgrade(t *testing.T) {
-	older, newer := oldBuild(t), server(t)
+	older, newer := oldBuild(t), serverBinary(t)
 	// Short logs: members that were away are sent snapshots, by builds of either age.
 	c := clusterOf(t, older, 6, 1, "--raft-snapshot-entries", "200",
 		"--raft-trailing-entries", "50")
@@ -197,7 +197,7 @@ func oldBuild(t *testing.T) string {
 // A node of the present build joins a cluster of an older one. The other way round it does so only
 // until the cluster's level has risen; then it is refused, and stays what it was.
 func TestBuildsMeet(t *testing.T) {
-	older, newer := oldBuild(t), server(t)
+	older, newer := oldBuild(t), serverBinary(t)
 	c, err := New(newer, t.TempDir(), 4)
 	if err != nil {
 		t.Fatal(err)

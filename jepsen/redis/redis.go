@@ -40,7 +40,12 @@ type Server struct {
 // Only its directory and port are added, before the options. It ends with the test.
 func Start(t testing.TB, args ...string) *Server {
 	t.Helper()
-	s, printed := Try(t, args...)
+	return start(t, installed(t), args)
+}
+
+func start(t testing.TB, program string, args []string) *Server {
+	t.Helper()
+	s, printed := try(t, program, args)
 	if s == nil {
 		t.Fatalf("redis-server %q refuses to start:\n%s", args, printed)
 	}
@@ -58,11 +63,16 @@ func StartAlone(t testing.TB, args ...string) *Server {
 // log is off, since what is slow depends on the machine.
 func StartCluster(t testing.TB, args ...string) *Server {
 	t.Helper()
-	s := Start(t, append([]string{
+	return startCluster(t, installed(t), args)
+}
+
+func startCluster(t testing.TB, program string, args []string) *Server {
+	t.Helper()
+	s := start(t, program, append([]string{
 		"--bind", "127.0.0.1", "--save", "", "--cluster-enabled", "yes", "--enable-debug-command",
 		"yes",
 		"--slowlog-log-slower-than", "-1", "--databases", "1",
-	}, args...)...)
+	}, args...))
 	conn, err := client.Open(context.Background(), dial, s.Addr, startTimeout)
 	if err != nil {
 		t.Fatal(err)
@@ -84,12 +94,24 @@ func dial(ctx context.Context, addr string) (net.Conn, error) {
 // Try is Start that returns nil and what was printed if the server refuses to start.
 func Try(t testing.TB, args ...string) (s *Server, printed string) {
 	t.Helper()
-	out, err := exec.Command("redis-server", "--version").Output()
+	return try(t, installed(t), args)
+}
+
+// installed returns the name of the program, once it is known to be of Version.
+func installed(t testing.TB) string {
+	t.Helper()
+	const program = "redis-server"
+	out, err := exec.Command(program, "--version").Output()
 	if err != nil || !strings.Contains(string(out), "v="+Version+" ") {
 		t.Fatalf("redis-server %s is needed: %q, %v", Version, out, err)
 	}
+	return program
+}
+
+func try(t testing.TB, program string, args []string) (s *Server, printed string) {
+	t.Helper()
 	for range portAttempts {
-		s, printed = launch(t, args)
+		s, printed = launch(t, program, args)
 		if s != nil || !strings.Contains(printed, "Address already in use") {
 			break
 		}
@@ -97,12 +119,12 @@ func Try(t testing.TB, args ...string) (s *Server, printed string) {
 	return s, printed
 }
 
-func launch(t testing.TB, args []string) (s *Server, printed string) {
+func launch(t testing.TB, program string, args []string) (s *Server, printed string) {
 	t.Helper()
 	dir := t.TempDir()
 	s = &Server{Port: FreePort(t), done: make(chan struct{})}
 	s.Addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(s.Port))
-	s.cmd = exec.Command("redis-server", Place(args, dir, s.Port)...)
+	s.cmd = exec.Command(program, Place(args, dir, s.Port)...)
 	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = dir, &s.out, &s.out
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)

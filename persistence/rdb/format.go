@@ -4,6 +4,7 @@ package rdb
 const Version = 10
 
 // newestVersion is the newest version of Redis' files that Reader reads: that of Redis 8.8.
+// RESTORE takes the same, so a higher one needs a new level (slotmap/level.go).
 const newestVersion = 14
 
 // VersionValkey is the file version of Valkey 9.0, which has expiring hash fields. The formats of

@@ -16,7 +16,7 @@ const payloadFooterBytes = 2 + 8
 // payloadBufferBytes is the buffer of a Writer that makes a payload: most are small.
 const payloadBufferBytes = 512
 
-// PayloadRedis is the newest version of Redis' payloads that Restore takes: that of Redis 7.2.
+// PayloadRedis is the newest version that Redis and Valkey have in common: that of Redis 7.2.
 const PayloadRedis = 11
 
 // ErrPayload is returned for a payload whose version is too new or whose checksum is wrong.
@@ -53,9 +53,9 @@ func DumpFunctions(codes []string) []byte {
 	return seal(out.Bytes(), Version)
 }
 
-// RestoreFunctions reads what DumpFunctions has made.
+// RestoreFunctions reads what DumpFunctions, Redis or Valkey have made.
 func RestoreFunctions(payload []byte) (codes []string, err error) {
-	r, footer, err := openPayload(payload, PayloadRedis)
+	r, footer, err := openPayload(payload, VersionValkey)
 	for err == nil && r.src.offset() < int64(footer) {
 		var op byte
 		if op, err = r.src.byte(); err == nil && op != opFunction2 {
@@ -69,17 +69,17 @@ func RestoreFunctions(payload []byte) (codes []string, err error) {
 	return codes, err
 }
 
-// Restore reads a payload and passes its value to h, as a key without a name. newest is
-// PayloadRedis, or VersionValkey where payloads of Valkey 9 are taken too.
-func Restore(payload []byte, newest uint16, h Handler) error {
-	r, footer, err := openPayload(payload, newest)
+// Restore reads a payload and passes its value to h, as a key without a name. It takes all
+// versions that Reader does.
+func Restore(payload []byte, h Handler) error {
+	r, footer, err := openPayload(payload, VersionValkey)
 	if err != nil {
 		return err
 	}
 	return r.restore(footer, h)
 }
 
-// RestoreUnbounded is Restore with PayloadRedis, but allows strings as long as a file may have.
+// RestoreUnbounded is Restore up to PayloadRedis, but allows strings as long as a file may have.
 func RestoreUnbounded(payload []byte, h Handler) error {
 	r, footer, err := openPayload(payload, PayloadRedis)
 	if err != nil {
@@ -99,8 +99,8 @@ func (r *Reader) restore(footer int, h Handler) error {
 	return r.located(err)
 }
 
-// openPayload checks the footer of a payload, and returns a reader of the bytes before it. newest
-// is as in Restore.
+// openPayload checks the footer of a payload, and returns a reader of the bytes before it. It
+// refuses versions above newest.
 func openPayload(payload []byte, newest uint16) (r *Reader, footer int, err error) {
 	footer = len(payload) - payloadFooterBytes
 	if footer < 0 {
@@ -108,8 +108,8 @@ func openPayload(payload []byte, newest uint16) (r *Reader, footer int, err erro
 	}
 	version := binary.LittleEndian.Uint16(payload[footer:])
 	sum := binary.LittleEndian.Uint64(payload[footer+2:])
-	foreign := version > PayloadRedis && version < VersionValkey
-	if version > newest || foreign || sum != updateCRC(0, payload[:footer+2]) {
+	unknown := version > newestVersion && version < VersionValkey
+	if version > newest || unknown || sum != updateCRC(0, payload[:footer+2]) {
 		return nil, 0, ErrPayload
 	}
 	src := newBytesSource(payload[:footer])

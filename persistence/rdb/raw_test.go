@@ -33,7 +33,7 @@ func (r *rawModel) Value(v rdb.Value) error {
 		err = rdb.ReadElements(bytes.NewReader(r.file), v, m)
 	} else {
 		r.payloads++
-		err = rdb.Restore(v.Payload, rdb.VersionValkey, m)
+		err = rdb.Restore(v.Payload, m)
 	}
 	if err != nil {
 		r.t.Errorf("%q: %v", v.Name, err)

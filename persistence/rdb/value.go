@@ -363,6 +363,9 @@ func (r *Reader) packedElement(kind Kind, p packed) (e Element, ok bool, err err
 }
 
 func (r *Reader) emit(e Element) error {
+	if e.Expire < 0 {
+		return corrupt("a field expires at %d", e.Expire)
+	}
 	r.elements++
 	return fromHandler(r.h.Element(e))
 }

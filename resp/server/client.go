@@ -41,7 +41,11 @@ func clientCommands() []front {
 		clientSetInfo)
 	setInfo.spec.Tips = []string{"request_policy:all_nodes", "response_policy:all_succeeded"}
 	capa := sub("capa", -3, "8.0.0", "Notes what the client can do", clientCapa)
-	capa.spec.Flags |= command.AllowBusy
+	noTouch := sub("no-touch", 3, "7.2.0",
+		"Keeps this connection's commands from counting as use of keys", clientNoTouch)
+	for _, spec := range []*command.Spec{setInfo.spec, capa.spec, noTouch.spec} {
+		spec.Flags |= command.AllowBusy
+	}
 	caching := sub("caching", 3, "6.0.0", "Chooses whether the next command's keys are tracked",
 		clientCaching)
 	caching.early = true
@@ -62,8 +66,7 @@ func clientCommands() []front {
 		clientHelp(),
 		sub("getname", 2, "2.6.9", "Answers this connection's name", clientGetName),
 		admin("kill", -3, "2.4.0", "Closes connections", everybody, clientKill),
-		sub("no-touch", 3, "7.2.0", "Keeps this connection's commands from counting as use of keys",
-			clientNoTouch),
+		noTouch,
 		capa,
 		admin("no-evict", 3, "7.0.0", "Protects this connection when clients use too much memory",
 			"O(1)", clientNoEvict),

@@ -300,7 +300,7 @@ const (
 	errNotIntF        = "ERR %s is not an integer or out of range"
 	errNotPositiveF   = "ERR %s should be greater than 0"
 	errDBFilterF      = "ERR %s number should be between 0 and %d"
-	errUnknownLetterF = "ERR Unknown %s found in the provided filter: %s"
+	errUnknownLetterF = "ERR Unknown %s found in the %s filter: %s"
 )
 
 // clientFilter selects connections for CLIENT LIST and CLIENT KILL, by the options that Valkey 9
@@ -376,6 +376,15 @@ func (f *clientFilter) add(name string, fits func(c *Conn) bool) {
 	f.conditions = append(f.conditions, clientCondition{name, fits})
 }
 
+// unknownLetters is the error for the value of FLAGS or CAPA.
+func unknownLetters(option, value string) string {
+	what, negated := strings.CutPrefix(option, "NOT-")
+	if !negated {
+		option = "provided"
+	}
+	return fmt.Sprintf(errUnknownLetterF, strings.ToLower(what), option, value)
+}
+
 func (f *clientFilter) option(s *Server, name string, value []byte) (text string) {
 	var fits func(c *Conn) bool
 	want := string(value)
@@ -417,12 +426,12 @@ func (f *clientFilter) option(s *Server, name string, value []byte) (text string
 		fits = func(c *Conn) bool { return int64(c.shared.database.Load()) == n }
 	case "FLAGS":
 		if strings.Trim(want, clientFlagLetters) != "" {
-			return fmt.Sprintf(errUnknownLetterF, "flags", value)
+			return unknownLetters(name, want)
 		}
 		fits = func(c *Conn) bool { return hasLetters(c.shared.flagLetters(), want) }
 	case "CAPA":
 		if strings.Trim(want, capaRedirect) != "" {
-			return fmt.Sprintf(errUnknownLetterF, "capa", value)
+			return unknownLetters(name, want)
 		}
 		fits = func(c *Conn) bool { return hasLetters(c.shared.capaLetters(), want) }
 	default:

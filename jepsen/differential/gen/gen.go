@@ -198,9 +198,11 @@ func (g *Gen) Value() string {
 
 // Word returns one of a few short strings, so that equal ones meet.
 func (g *Gen) Word() string {
-	words := []string{"a", "b", "c", "d", "foo", "bar", "Foo", "hello world"}
-	return words[g.IntN(cmp.Or(g.variety, len(words)))]
+	all := words()
+	return all[g.IntN(cmp.Or(g.variety, len(all)))]
 }
+
+func words() []string { return []string{"a", "b", "c", "d", "foo", "bar", "Foo", "hello world"} }
 
 // Small returns a small integer, now and then a negative one.
 func (g *Gen) Small() string { return strconv.Itoa(g.IntN(14) - 4) }

@@ -48,6 +48,16 @@ func Near(slack int64) Compare {
 	}
 }
 
+// Each compares the elements of two lists one by one.
+func Each(equal Compare) Compare {
+	return func(want, got Value) bool {
+		if len(want.Elems) == 0 {
+			return Exact(want, got)
+		}
+		return want.Kind == got.Kind && slices.EqualFunc(want.Elems, got.Elems, equal)
+	}
+}
+
 // NearNumbers wants the same but for the last digit of numbers with decimals, which depends on the
 // library that calculated them.
 func NearNumbers(want, got Value) bool {

@@ -257,7 +257,7 @@ func TestSlotStats(t *testing.T) {
 		"*1|"+all(b, "key|:2|mem|:160|cpu|:3|in|:80|out|:5|"))
 	d.want(ask+"ORDERBY MEMORY-BYTES LIMIT 1", "*1|"+all(a+2, "key|:1|mem|:320|cpu|:0|in|:0|out|:0|"))
 	for args, text := range map[string]string{
-		"SLOTSRANGE 2 1":     fmt.Sprintf(errSlotOrderF, 2, 1),
+		"SLOTSRANGE 2 1":     "ERR Start slot number 2 is greater than end slot number 1",
 		"SLOTSRANGE 0 16384": errSlotRange,
 		"SLOTSRANGE 0": "ERR unknown subcommand or wrong number of arguments for " +
 			"'SLOT-STATS'. Try CLUSTER HELP.",

@@ -74,6 +74,9 @@ func (v *view) planImport(ranges []slotmap.Range) (g slotmap.Migration, text str
 	if me == nil || !v.isMaster(me) {
 		return g, errTaskReplica
 	}
+	if text = checkSlots(ranges, func(uint16) string { return "" }); text != "" {
+		return g, text // Redis looks for slots that are named twice first
+	}
 	from := v.Owner(ranges[0].Start)
 	text = checkSlots(ranges, func(slot uint16) string {
 		switch owner, moving := v.Owner(slot), v.MigrationOf(slot); {

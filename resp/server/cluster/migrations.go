@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -18,6 +19,10 @@ const (
 	errMigrateFreeF    = "ERR Slot %d has no node served"
 	errMigrateMovingF  = "ERR I am already migrating slot %d."
 	errMigrateOverlap  = "ERR Slot ranges in migrations overlap"
+	errMigrateOrderF   = "ERR Start slot number %d is greater than end slot number %d."
+	errMigrateTwiceF   = "ERR Slot range %d-%d overlaps with previous range %d-%d."
+	errMigrateNoEnd    = "ERR No end slot for final slot range"
+	errMigrateNoRange  = "ERR No slot ranges specified"
 	errMigrateNameF    = "ERR Invalid node name: %s"
 	errMigrateUnknownF = "ERR Unknown node name: %s"
 	errMigrateSelf     = "ERR Target node can not be this node."
@@ -29,7 +34,7 @@ const (
 func migrationCommands() []Command {
 	return []Command{
 		{Run: (*Handler).migrateSlots, Spec: &command.Spec{
-			Name: "migrateslots", Arity: -7, Flags: flagsChange, Since: "9.0.0",
+			Name: "migrateslots", Arity: -4, Flags: flagsChange, Since: "9.0.0",
 			Summary:    "Moves slots with their keys to other nodes",
 			Complexity: "O(N) where N is the number of slots",
 		}},
@@ -66,11 +71,15 @@ func (v *view) parseMigrations(args [][]byte) (list []slotmap.Migration, text st
 	}
 	var taken [slotmap.SlotCount]bool
 	for len(args) > 0 {
-		at := slices.IndexFunc(args, func(a []byte) bool { return command.EqualFold(a, "NODE") })
-		if !command.EqualFold(args[0], "SLOTSRANGE") || at < 3 || at+1 >= len(args) {
+		// valkey-cli 9.1.0 sends a zero byte behind the word, which Valkey overlooks.
+		if !command.EqualFold(bytes.TrimSuffix(args[0], []byte{0}), "SLOTSRANGE") {
 			return nil, resp.ErrSyntax
 		}
-		ranges, text := parseSlotRanges("migrateslots", args[1:at])
+		ranges, text := leadingRanges(args[1:])
+		at := 1 + 2*len(ranges)
+		if text == "" && (at+1 >= len(args) || !command.EqualFold(args[at], "NODE")) {
+			text = resp.ErrSyntax
+		}
 		if text == "" {
 			text = checkSlots(ranges, func(slot uint16) string {
 				return v.refuseMove(me, &taken, slot)
@@ -88,6 +97,36 @@ func (v *view) parseMigrations(args [][]byte) (list []slotmap.Migration, text st
 		args = args[at+2:]
 	}
 	return list, ""
+}
+
+// leadingRanges reads ranges of slots up to the first word that is no number.
+func leadingRanges(args [][]byte) (ranges []slotmap.Range, text string) {
+	for ; len(args) > 0; args = args[2:] {
+		if _, ok := command.ParseInt(args[0]); !ok {
+			break
+		}
+		if len(args) == 1 {
+			return nil, errMigrateNoEnd
+		}
+		start, ok1 := parseSlot(args[0])
+		end, ok2 := parseSlot(args[1])
+		switch {
+		case !ok1 || !ok2:
+			return nil, errSlotRange
+		case start > end:
+			return nil, fmt.Sprintf(errMigrateOrderF, start, end)
+		}
+		for _, r := range ranges {
+			if start <= r.End && r.Start <= end {
+				return nil, fmt.Sprintf(errMigrateTwiceF, start, end, r.Start, r.End)
+			}
+		}
+		ranges = append(ranges, slotmap.Range{Start: start, End: end})
+	}
+	if len(ranges) == 0 {
+		return nil, errMigrateNoRange
+	}
+	return ranges, ""
 }
 
 // refuseMove says why a slot cannot be moved away from this node's shard.

@@ -33,12 +33,11 @@ func TestMigrateSlots(t *testing.T) {
 			"Slot ranges in migrations overlap",
 		"SLOTSRANGE 0 9 NODE " + other + " SLOTSRANGE 9 10": "syntax error",
 		"SLOTS 0 9 NODE " + other:                           "syntax error",
-		"SLOTSRANGE 0 NODE " + other + " x":                 "syntax error",
-		"SLOTSRANGE 9 0 NODE " + other: "start slot number 9 " +
-			"is greater than end slot number 0",
+		"SLOTSRANGE 0 NODE " + other + " x":                 "Invalid or out of range slot",
+		"SLOTSRANGE 9 0 NODE " + other: "Start slot number 9 " +
+			"is greater than end slot number 0.",
 		"SLOTSRANGE 0 16384 NODE " + other: "Invalid or out of range slot",
-		"SLOTSRANGE 0 1 2 NODE " + other: "wrong number of arguments for " +
-			"'cluster|migrateslots' command",
+		"SLOTSRANGE 0 1 2 NODE " + other:   "Invalid or out of range slot",
 	} {
 		d.want("CLUSTER MIGRATESLOTS "+line, "-ERR "+text+"|")
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
@@ -48,6 +49,7 @@ func (h *Handler) slotStats(_ context.Context, args [][]byte, w *resp.Writer) {
 		if ranges, text = parseSlotRanges("slot-stats", args[3:]); text == "" {
 			stats = h.statsOf(ranges[0])
 		}
+		text = strings.Replace(text, "ERR start", "ERR Start", 1) // as Valkey has it here
 	case command.EqualFold(args[2], "ORDERBY"):
 		stats, text = h.orderedStats(args[3:])
 	default:

@@ -174,7 +174,7 @@ const (
 	errHotTwiceF   = "ERR METRICS %s defined more than once!"
 	errHotNone     = "ERR METRICS no valid metrics passed. Supported: CPU|NET"
 	errHotCount    = "ERR COUNT must be between 1 and 64"
-	errHotDuration = "ERR DURATION must be between 0 and 1000000"
+	errHotDuration = "ERR DURATION must be between 1 and 1000000"
 	errHotSample   = "ERR SAMPLE ratio must be positive"
 	errHotSlots    = "ERR SLOTS count must be between 1 and 16384"
 	errHotSlotsTwo = "ERR SLOTS parameter already specified"
@@ -302,7 +302,7 @@ func (s *Source) parseHotKeys(args [][]byte) (h *search, limit time.Duration, te
 		case command.EqualFold(name, "COUNT"):
 			h.count = int(hotNumber(rest[1], 1, maxHotKeysShown, errHotCount, &text))
 		case command.EqualFold(name, "DURATION"):
-			seconds := hotNumber(rest[1], 0, maxHotSeconds, errHotDuration, &text)
+			seconds := hotNumber(rest[1], 1, maxHotSeconds, errHotDuration, &text)
 			limit = time.Duration(seconds) * time.Second
 		case command.EqualFold(name, "SAMPLE"):
 			h.sample = hotNumber(rest[1], 1, math.MaxInt32, errHotSample, &text)

@@ -1,0 +1,47 @@
+package redis
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Newer names a server from which Redoubt takes commands that Version lacks. scripts/newer.sh
+// installs it in a directory of that name.
+type Newer string
+
+// The two successors of Version.
+const (
+	Valkey9 Newer = "valkey-server-9.1.0"
+	Redis8  Newer = "redis-server-8.8.0"
+)
+
+// StartCluster is the function StartCluster for this server.
+func (n Newer) StartCluster(t testing.TB, args ...string) *Server {
+	t.Helper()
+	return startCluster(t, n.Path(t, "redis-server"), args)
+}
+
+// Start is the function Start for this server.
+func (n Newer) Start(t testing.TB, args ...string) *Server {
+	t.Helper()
+	return start(t, n.Path(t, "redis-server"), args)
+}
+
+// Path returns the path of one of its programs, which Valkey has under Redis' names too. It skips
+// the test if they are not installed: Debian 12 has neither.
+func (n Newer) Path(t testing.TB, program string) string {
+	t.Helper()
+	module, err := exec.Command("go", "env", "GOMOD").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	root := filepath.Dir(strings.TrimSpace(string(module)))
+	path := filepath.Join(root, "bin", string(n), "bin", program)
+	if _, err := os.Stat(path); err != nil {
+		t.Skipf("%s is not installed: scripts/newer.sh does that, with micromamba", n)
+	}
+	return path
+}
