@@ -1,6 +1,10 @@
 // Package form makes one cluster of nodes that are alone, by the commands that redis-cli --cluster
 // create sends. It serves for redis-server's nodes too, and for one or two masters, which redis-cli
 // refuses.
+//
+// Tools and test fixtures form their clusters with it, with two exceptions. proc.Cluster.Form runs
+// the real redis-cli, to prove that redis-cli works. The tests of package node call the nodes'
+// methods, without RESP. Tests of joining itself send their own commands.
 package form
 
 import (
@@ -21,11 +25,17 @@ type Plan struct {
 	Nodes, Masters int
 	Empty          int // so many masters, the last ones, get no slots
 
+	// Share, if set, divides the slots in place of the function Share.
+	Share func(master, masters int) (first, end int)
+	// NoEpochs leaves out SET-CONFIG-EPOCH, which Redoubt's nodes do not need.
+	NoEpochs bool
+
 	Call Call
 	// Address returns where other nodes find a node: ip, port, and the port of its bus unless that
 	// is 10000 above.
 	Address func(node int) []string
-	// Await repeats f, which is about a node, until it succeeds or there is no hope.
+	// Await repeats f until it succeeds, or gives up. node is 0 while the nodes meet, and then each
+	// node that is to become a replica.
 	Await func(node int, f func() error) error
 }
 
@@ -38,8 +48,12 @@ func Share(master, masters int) (first, end int) {
 // Make gives the masters their slots, lets everybody meet the first node, and makes the rest
 // replicas. The cluster may take a moment longer to serve.
 func (p *Plan) Make() error {
+	share := p.Share
+	if share == nil {
+		share = Share
+	}
 	for i := range p.Masters - p.Empty {
-		first, end := Share(i, p.Masters-p.Empty)
+		first, end := share(i, p.Masters-p.Empty)
 		_, err := p.Call(i, "CLUSTER", "ADDSLOTSRANGE", strconv.Itoa(first), strconv.Itoa(end-1))
 		if err != nil {
 			return err
@@ -67,7 +81,7 @@ func (p *Plan) Make() error {
 // meet introduces every node to the first and waits until all know all. Each has a config epoch of
 // its own before: redis-server has no other way to part two that claim the same.
 func (p *Plan) meet() error {
-	for i := range p.Nodes {
+	for i := 0; i < p.Nodes && !p.NoEpochs; i++ {
 		if _, err := p.Call(i, "CLUSTER", "SET-CONFIG-EPOCH", strconv.Itoa(i+1)); err != nil {
 			return err
 		}
@@ -78,12 +92,14 @@ func (p *Plan) meet() error {
 			return err
 		}
 	}
-	for i := range p.Nodes {
-		if err := p.Await(i, func() error { return Knows(p.Call, i, p.Nodes) }); err != nil {
-			return err
+	return p.Await(0, func() error {
+		for i := range p.Nodes {
+			if err := Knows(p.Call, i, p.Nodes); err != nil {
+				return err
+			}
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // Knows returns an error unless a node knows so many nodes, itself included.

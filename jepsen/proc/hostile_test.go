@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/cmd/form"
 )
 
 // long chooses the long form of the hostile conditions: REDOUBT_HOSTILE=1 in the environment.
@@ -43,13 +45,20 @@ func oneGroup(t *testing.T, server string, n int, args ...string) *Cluster {
 func formOneGroup(t *testing.T, c *Cluster) {
 	t.Helper()
 	startAll(t, c)
-	cli(t, c, at(c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383"), "OK")
-	for i := 1; i < c.Len(); i++ {
-		cli(t, c, at(c, i, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Port(0))), "OK")
-		eventually(t, "they have met", func() bool { return known(c, i) == strconv.Itoa(i+1) })
+	plan := form.Plan{
+		Nodes: c.Len(), Masters: 1, NoEpochs: true,
+		Call: func(i int, words ...string) (string, error) {
+			r := c.Call(i, words...)
+			return r.Value.String(), r.Err
+		},
+		Address: func(i int) []string { return []string{"127.0.0.1", strconv.Itoa(c.Port(i))} },
+		Await: func(_ int, f func() error) (err error) {
+			Until(20*time.Second, func() bool { err = f(); return err == nil })
+			return err
+		},
 	}
-	for i := 1; i < c.Len(); i++ {
-		cli(t, c, at(c, i, "CLUSTER", "REPLICATE", id(t, c, 0)), "OK")
+	if err := plan.Make(); err != nil {
+		t.Fatalf("forming the group: %v", err)
 	}
 	settle(t, c)
 }

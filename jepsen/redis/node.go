@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/cmd/form"
 )
 
 const (
@@ -107,7 +109,17 @@ func (n *Node) Bulk(args ...string) string {
 	return strings.TrimSuffix(content, "|")
 }
 
-// Shards are two masters with all slots, and a replica of the first.
+// call returns the content of a bulk reply, "" for a status, and an error for an error reply.
+func (n *Node) call(args []string) (string, error) {
+	head, content, _ := strings.Cut(n.Ask(args...), "|")
+	if head[0] == '-' {
+		return "", fmt.Errorf("redis-server: %q: %s", args, head)
+	}
+	return strings.ReplaceAll(strings.TrimSuffix(content, "|"), "|", "\r\n"), nil
+}
+
+// Shards are two masters with all slots, and a replica of the first. One, Two and Replica began
+// with the config epochs 1, 2 and 3.
 type Shards struct{ One, Replica, Two *Node }
 
 // StartShards starts three nodes, and returns once all of them agree and the replica is in step.
@@ -117,24 +129,20 @@ func StartShards(t *testing.T) Shards {
 		t.Skip("a real cluster takes ten seconds to agree")
 	}
 	c := Shards{StartNode(t), StartNode(t), StartNode(t)}
-	must := func(n *Node, args ...string) {
-		t.Helper()
-		if got := n.Ask(args...); got != "+OK|" {
-			t.Fatalf("redis-server: %q: %s", args, got)
-		}
+	all := []*Node{c.One, c.Two, c.Replica}
+	plan := form.Plan{
+		Nodes: len(all), Masters: 2,
+		Call:    func(i int, words ...string) (string, error) { return all[i].call(words) },
+		Address: func(i int) []string { return []string{"127.0.0.1", strconv.Itoa(all[i].Port)} },
+		Await: func(i int, f func() error) error {
+			all[i].until(agreeTimeout, "the nodes know each other", func() bool { return f() == nil })
+			return nil
+		},
 	}
-	must(c.One, "CLUSTER", "ADDSLOTSRANGE", "0", "8191")
-	must(c.Two, "CLUSTER", "ADDSLOTSRANGE", "8192", "16382")
-	must(c.Two, "CLUSTER", "ADDSLOTS", "16383")
-	must(c.One, "CLUSTER", "SET-CONFIG-EPOCH", "1")
-	must(c.Two, "CLUSTER", "SET-CONFIG-EPOCH", "2")
-	must(c.One, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Two.Port))
-	must(c.One, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Replica.Port))
-	c.Replica.until(agreeTimeout, "the replica knows its master to be", func() bool {
-		return strings.Contains(c.Replica.Bulk("CLUSTER", "NODES"), c.One.ID) &&
-			c.Replica.Ask("CLUSTER", "REPLICATE", c.One.ID) == "+OK|"
-	})
-	for _, n := range []*Node{c.One, c.Two, c.Replica} {
+	if err := plan.Make(); err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range all {
 		n.until(agreeTimeout, "all nodes agree", func() bool {
 			nodes := n.Bulk("CLUSTER", "NODES")
 			return strings.Contains(nodes, "slave "+c.One.ID) &&

@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/form"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/persistence"
@@ -373,37 +374,33 @@ func (c *Cluster) Form(masters int) error {
 			return fmt.Errorf("starting host %d: %w", i, err)
 		}
 	}
-	for i := range masters {
-		first, last := slotCount*i/masters, slotCount*(i+1)/masters-1
-		r := c.Call(i, "CLUSTER", "ADDSLOTSRANGE", strconv.Itoa(first), strconv.Itoa(last))
-		if r.Err != nil {
-			return fmt.Errorf("giving slots to host %d: %w", i, r.Err)
-		}
+	// Tests and their pinned seeds rely on this division of the slots, and on these very commands.
+	plan := form.Plan{
+		Nodes: len(c.hosts), Masters: masters, NoEpochs: true, Call: c.callForText,
+		Share:   func(i, n int) (int, int) { return slotCount * i / n, slotCount * (i + 1) / n },
+		Address: func(i int) []string { return []string{c.IP(i), strconv.Itoa(clientPort)} },
+		Await: func(i int, f func() error) (err error) {
+			limit := 30 * time.Second // for all nodes to meet
+			if i >= masters {
+				limit = 5 * time.Second // for a replica to finish joining
+			}
+			Until(limit, func() bool { err = f(); return err == nil })
+			return err
+		},
 	}
-	for i := 1; i < len(c.hosts); i++ {
-		if r := c.Call(i, "CLUSTER", "MEET", c.IP(0), strconv.Itoa(clientPort)); r.Err != nil {
-			return fmt.Errorf("host %d meeting: %w", i, r.Err)
-		}
-	}
-	want := strconv.Itoa(len(c.hosts))
-	if !Until(30*time.Second, func() bool {
-		return c.all(func(i int) bool {
-			return c.Info(i, "cluster_known_nodes", "CLUSTER", "INFO") == want
-		})
-	}) {
-		return errors.New("sim: the nodes did not come together")
-	}
-	for i := masters; i < len(c.hosts); i++ {
-		master := c.Call((i-masters)%masters, "CLUSTER", "MYID").Value.String()
-		var r client.Reply
-		if !Until(5*time.Second, func() bool { // it may still be on its way into the cluster
-			r = c.Call(i, "CLUSTER", "REPLICATE", master)
-			return r.Err == nil
-		}) {
-			return fmt.Errorf("host %d replicating: %w", i, r.Err)
-		}
+	if err := plan.Make(); err != nil {
+		return fmt.Errorf("sim: forming the cluster: %w", err)
 	}
 	return c.Settle(time.Minute)
+}
+
+// callForText is Call as a form.Call.
+func (c *Cluster) callForText(i int, words ...string) (string, error) {
+	r := c.Call(i, words...)
+	if r.Err != nil {
+		return "", fmt.Errorf("%q on host %d: %w", words, i, r.Err)
+	}
+	return r.Value.String(), nil
 }
 
 // Settle waits until every running node sees the cluster ok, with the map that its metadata leader

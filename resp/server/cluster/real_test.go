@@ -73,7 +73,7 @@ func viewOf(t *testing.T, c redis.Shards) *view {
 		slotmap.AssignSlots(g1, []slotmap.Range{{Start: 0, End: 8191}}),
 		slotmap.AddNode(node(c.Two), slotmap.Group{ID: g2, Epoch: 2},
 			[]slotmap.Range{{Start: 8192, End: slotmap.SlotCount - 1}}, 2, 5),
-		slotmap.AddNode(node(c.Replica), slotmap.Group{ID: "3"}, nil, 2, 0),
+		slotmap.AddNode(node(c.Replica), slotmap.Group{ID: "3", Epoch: 3}, nil, 3, 0),
 		slotmap.MoveNode(slotmap.NodeID(c.Replica.ID), g1),
 	} {
 		next, err := m.Apply(change)
