@@ -56,7 +56,7 @@ type Change struct {
 	To          GroupID `json:"to,omitempty"`
 	Slots       []Range `json:"slots,omitempty"`
 	Term        uint64  `json:"term,omitempty"`
-	Epoch       uint64  `json:"epoch,omitempty"` // a config epoch, or the fence of a step
+	Epoch       uint64  `json:"epoch,omitempty"` // a config epoch, or the epoch of a step
 	Failed      bool    `json:"failed,omitempty"`
 	DiskFull    bool    `json:"disk_full,omitempty"`
 	Force       bool    `json:"force,omitempty"`

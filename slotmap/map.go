@@ -90,7 +90,7 @@ func (m *Map) Owner(slot uint16) GroupID { return m.slot(slot).owner }
 // claim (rebuild.go).
 func (m *Map) SlotEpoch(slot uint16) uint64 { return m.slot(slot).epoch }
 
-// OwnedSince returns the fence with which the slot's owner got it, or with which its last owner
+// OwnedSince returns the epoch with which the slot's owner got it, or with which its last owner
 // lost it. Keys that a group has in the slot from before that step are outdated, and must be
 // deleted.
 func (m *Map) OwnedSince(slot uint16) uint64 { return m.slot(slot).since }
@@ -102,7 +102,7 @@ func (m *Map) Handoff(slot uint16) (to GroupID, active bool) {
 	return s.to, s.handoff != 0
 }
 
-// HandoffEpoch returns the fence of the slot's hand-over, 0 if there is none.
+// HandoffEpoch returns the epoch of the slot's hand-over, 0 if there is none.
 func (m *Map) HandoffEpoch(slot uint16) uint64 { return m.slot(slot).handoff }
 
 // Handoffs returns all hand-overs under way, by slot.

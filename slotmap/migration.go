@@ -29,7 +29,7 @@ type Migration struct {
 	// Paused: no keys are sent, and the slots are not released, until the migration is resumed.
 	Paused bool `json:"paused,omitempty"`
 
-	// Handoff is the fence of its latest hand-over, 0 if there was none yet.
+	// Handoff is the epoch of its latest hand-over, 0 if there was none yet.
 	Handoff uint64 `json:"handoff,omitempty"`
 
 	// When the migration began and when its phase last changed, in Unix milliseconds by the
@@ -91,7 +91,7 @@ func (m *Map) MigrationOf(slot uint16) *Migration {
 	return nil
 }
 
-// CameBy returns the fence of the hand-over with which the slot's owner was given the slot's keys
+// CameBy returns the epoch of the hand-over with which the slot's owner was given the slot's keys
 // too, 0 if it was given the slot without keys. The keys are those that the owner's own log has
 // staged for just this hand-over.
 func (m *Map) CameBy(slot uint16) uint64 { return m.slot(slot).came }

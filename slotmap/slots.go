@@ -21,10 +21,10 @@ type page struct {
 // slot is what the map knows of one slot. A hand-over is under way if handoff is not zero.
 type slot struct {
 	owner   GroupID // "" unassigned
-	since   uint64  // fence of the latest change of owner
-	epoch   uint64  // the same, or the fence of a cancelled hand-over after it
+	since   uint64  // epoch of the latest change of owner
+	epoch   uint64  // the same, or the epoch of a cancelled hand-over after it
 	to      GroupID // the hand-over's target; "" means that the slot becomes unassigned
-	handoff uint64  // fence of the hand-over under way, 0 none
+	handoff uint64  // epoch of the hand-over under way, 0 none
 	came    uint64  // see Map.CameBy
 
 	// claimFrom is not 0 if the slot is seized: the lowest epoch of a step that can claim it.
@@ -75,7 +75,7 @@ type Handoff struct {
 	Range Range
 	From  GroupID
 	To    GroupID // "" means that the slots become unassigned
-	Epoch uint64  // the step's fence: the owner releases with it, and FinishHandoff must quote it
+	Epoch uint64  // of the step: the owner releases with it, and FinishHandoff must quote it
 }
 
 // reindex brings up to date what is derived from the slots, after some have changed.

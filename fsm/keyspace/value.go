@@ -99,8 +99,9 @@ func fitsInt64(digits []byte, negative bool) bool {
 
 // A value goes to other places as a sequence of elements: into snapshots and the payload of DUMP,
 // into the digest by which members compare their states, and in pieces to another group. This is
-// the one way of looking into a value whatever its type; a new type of value needs these
-// methods and a case in NewValue, and nothing elsewhere.
+// the one way of looking into a value whatever its type. A new type needs these methods and a case
+// in NewValue. It also needs cases wherever Redis has a format for each type, such as in
+// persistence/rdb, DEBUG DIGEST and redoubt-cluster's import: search for ZSet to find them.
 
 // Element is a part of a value: a string's content, a list's element, a set's member, a hash's
 // field, its value and when it expires (ms, 0 never), a sorted set's member and its score, a part
