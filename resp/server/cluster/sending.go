@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -14,7 +15,7 @@ import (
 
 // sending holds the slots that SETSLOT or MIGRATE has told this node to move, until the map has a
 // migration for them. The client does not wait for that: redis-cli moves slots one at a time, and
-// each would cost a commit of the metadata group. Instead slots are added to the map in batches, a
+// each would cost a commit of the metadata group. Instead slots are added to the map together, a
 // few times a second.
 //
 // A node that dies meanwhile forgets them. Then the slots stay where they are, with their keys,
@@ -34,11 +35,13 @@ type sentSlot struct {
 	since uint64 // Map.OwnedSince when added; a change of owner cancels the move
 	began time.Time
 	due   time.Time // when this node adds it to the map, unless another node has
-	alone bool      // its batch was refused, so it is retried alone
+	alone bool      // it was refused together with others, so it is retried alone
+
+	removed chan struct{} // closed when it leaves sending.slots
 }
 
 const (
-	// gatherTime is how long a slot waits for more slots to join its batch.
+	// gatherTime is how long a slot waits for more slots to go with it.
 	gatherTime = 100 * time.Millisecond
 	// informedLimit is how long a node that SETSLOT NODE tells of another owner waits for the
 	// source or target to update the map.
@@ -106,6 +109,7 @@ func (s *sending) add(slot uint16, sent *sentSlot) (ok, first bool, err error) {
 	if len(s.slots) >= maxQueuedSlots {
 		return false, false, nil
 	}
+	sent.removed = make(chan struct{})
 	s.slots[slot] = sent
 	first, s.busy = !s.busy, true
 	return true, first, nil
@@ -117,13 +121,26 @@ func (s *sending) has(slot uint16) bool {
 	return s.slots[slot] != nil
 }
 
-func (s *sending) empty() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.slots) == 0
+func (s *sending) removeLocked(slot uint16) {
+	close(s.slots[slot].removed)
+	delete(s.slots, slot)
 }
 
-// next returns a batch of slots with the same source and target, if one of them is due. left is
+// await waits until the slots that are queued now have left the queue, or ctx ends.
+func (s *sending) await(ctx context.Context) {
+	s.mu.Lock()
+	queued := slices.Collect(maps.Values(s.slots))
+	s.mu.Unlock()
+	for _, sent := range queued {
+		select {
+		case <-sent.removed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// next returns the queued slots with the same source and target, if one of them is due. left is
 // false if there are no slots any more.
 func (s *sending) next(m *slotmap.Map) (slots []uint16, to slotmap.GroupID, left bool) {
 	s.mu.Lock()
@@ -133,7 +150,7 @@ func (s *sending) next(m *slotmap.Map) (slots []uint16, to slotmap.GroupID, left
 	for slot, sent := range s.slots {
 		switch {
 		case m.OwnedSince(slot) != sent.since || goesTo(m, slot, sent.to):
-			delete(s.slots, slot)
+			s.removeLocked(slot)
 		case first == nil || sent.due.Before(first.due):
 			first, from, slots = sent, m.Owner(slot), []uint16{slot}
 		}
@@ -160,13 +177,13 @@ func (s *sending) done(slots []uint16, err error) {
 		sent := s.slots[slot]
 		switch {
 		case err == nil:
-			delete(s.slots, slot)
+			s.removeLocked(slot)
 		case len(slots) > 1 && behind:
 			sent.alone = true
 		case behind && time.Since(sent.began) < behindLimit:
 			sent.due = time.Now().Add(sendingPoll)
 		default:
-			delete(s.slots, slot)
+			s.removeLocked(slot)
 			s.err = fmt.Errorf(errSlotStaysF, slot, strings.TrimPrefix(errorText(err), "ERR "))
 		}
 	}
@@ -245,8 +262,7 @@ func (h *Handler) putIntoMap(ctx context.Context, slots []uint16, to slotmap.Gro
 func (h *Handler) settle(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, settleLimit)
 	defer cancel()
-	for !h.sending.empty() && pause(ctx, mapPoll) {
-	}
+	h.sending.await(ctx)
 	m := h.node.Topology.Map()
 	for _, g := range m.Migrations() {
 		if g.For == forSetSlot && g.Phase.Active() && !failed(m, g.From) && !failed(m, g.To) {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -212,4 +214,28 @@ func TestMigrateToTheSameGroup(t *testing.T) {
 		}
 	}
 	d.wantCalls()
+}
+
+// CLUSTER NODES waits for all slots that were sent before it, and for no later one.
+func TestNodesWaitsForEarlierSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDesk(t)
+		d.populate()
+		s := d.handler.sending
+		add := func(slot uint16) { _, _, _ = s.add(slot, &sentSlot{to: groupOther}) }
+		add(1)
+		add(2)
+		go func() {
+			for slot := range uint16(2) {
+				time.Sleep(gatherTime) // virtual
+				add(slot + 3)
+				s.done([]uint16{slot + 1}, nil)
+			}
+		}()
+		began := time.Now()
+		d.handler.settle(t.Context())
+		if took := time.Since(began); took != 2*gatherTime {
+			t.Errorf("it has waited for %v", took)
+		}
+	})
 }
