@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime"
@@ -9,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // EVALSHA becomes EVAL with the script in it, so the log depends on no node's cache.
@@ -190,5 +193,45 @@ func TestFunctionOfLoneNode(t *testing.T) {
 		if waited := time.Since(start); waited >= newMapWait {
 			t.Errorf("answered after %v", waited)
 		}
+	})
+}
+
+// libraryLog counts the libraries in changes. missed are changes that the node hears of only with
+// its own next one.
+type libraryLog struct {
+	mapAdmin
+	logged int
+	missed []slotmap.Change
+}
+
+func (a *libraryLog) ChangeLibraries(ctx context.Context, c slotmap.Change) error {
+	a.f.topology.change(a.f.t, a.missed...)
+	a.logged, a.missed = a.logged+len(c.Libraries), nil
+	return a.mapAdmin.ChangeLibraries(ctx, c)
+}
+
+// The code of a library is logged only if the cluster lacks it, whatever this node's map says.
+func TestUnchangedLibraryIsNotLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newScriptFixture(t)
+		defer f.close()
+		admin := &libraryLog{mapAdmin: mapAdmin{f: f}}
+		synctest.Wait() // until nobody looks at it
+		f.server.admin = admin
+		load := func(result, logged int) {
+			t.Helper()
+			code := fmt.Sprintf("#!lua name=l\nredis.register_function('f', function() return %d end)",
+				result)
+			f.dial().want(fmt.Sprintf("$1|l|:%d|", result),
+				fmt.Sprintf("FUNCTION LOAD REPLACE %q", code), "FCALL f 0")
+			if admin.logged != logged {
+				t.Fatalf("the library was logged %d times, want %d", admin.logged, logged)
+			}
+		}
+		load(1, 1)
+		load(1, 1)
+		load(2, 2)
+		admin.missed = []slotmap.Change{slotmap.DropLibrary("l")}
+		load(2, 3)
 	})
 }

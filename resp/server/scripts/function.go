@@ -110,13 +110,27 @@ func functionLoad(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer
 	}
 	l, err := h.Engine.Load(code)
 	if err == nil {
-		err = h.Change(ctx, slotmap.AddLibraries([]slotmap.Library{l}, replace))
+		err = h.addLibrary(ctx, l, replace)
 	}
 	if err != nil {
 		w.Error(resp.ErrorText(err))
 		return
 	}
 	w.BulkString(l.Name)
+}
+
+// addLibrary keeps the code out of the metadata log if the cluster has it already: applications
+// load their libraries at each start, on all masters.
+func (h *Handler) addLibrary(ctx context.Context, l slotmap.Library, replace bool) error {
+	same := func(o slotmap.Library) bool { return o.Name == l.Name && o.Code == l.Code }
+	if slices.ContainsFunc(h.Map().Libraries(), same) {
+		// The local map may be stale. An empty change brings the newest one.
+		err := h.Change(ctx, slotmap.AddLibraries(nil, false))
+		if err != nil || slices.ContainsFunc(h.Map().Libraries(), same) {
+			return err
+		}
+	}
+	return h.Change(ctx, slotmap.AddLibraries([]slotmap.Library{l}, replace))
 }
 
 func functionDelete(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer) {
