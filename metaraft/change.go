@@ -27,6 +27,9 @@ func (m *Member) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, er
 	if !c.Kind.Known() {
 		return nil, fmt.Errorf("%w: %q", slotmap.ErrUnknownKind, c.Kind)
 	}
+	if err := c.CheckJoiner(); err != nil {
+		return nil, err
+	}
 	ctx, cancel := m.bound(ctx)
 	defer cancel()
 	index, err := m.submit(ctx, c)

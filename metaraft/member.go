@@ -65,6 +65,7 @@ type Options struct {
 const (
 	defaultSnapshotEntries  = 1024
 	defaultTrailingEntries  = 512
+	snapshotBytes           = 16 << 20 // of entries: libraries and users make large ones
 	defaultNodeTimeout      = time.Second
 	minControllerTick       = 20 * time.Millisecond
 	maxControllerTick       = time.Second
@@ -208,7 +209,7 @@ func (m *Member) startReplica() error {
 	m.replica, err = replica.Start(
 		replica.Deps{Store: m.store, Layer: layer, FSM: m.machine, Logger: m.log},
 		replica.Options{
-			ID: m.opt.Self, NodeTimeout: m.opt.NodeTimeout,
+			ID: m.opt.Self, NodeTimeout: m.opt.NodeTimeout, SnapshotBytes: snapshotBytes,
 			SnapshotEntries: m.opt.SnapshotEntries, TrailingEntries: m.opt.TrailingEntries,
 		})
 	if err != nil {

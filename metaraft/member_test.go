@@ -3,6 +3,9 @@ package metaraft_test
 import (
 	"context"
 	"errors"
+	"math"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -236,5 +239,41 @@ func TestLeaderLeaves(t *testing.T) {
 		}
 		c.change("n3", slotmap.BumpEpoch("n3"))
 		c.eventuallySame()
+	})
+}
+
+// A joiner that would make the map undecodable, now or some changes later, is refused.
+func TestUnsoundJoinerIsRefused(t *testing.T) {
+	for name, spoil := range map[string]func(j *slotmap.Joiner){
+		"foreign origin": func(j *slotmap.Joiner) { j.Group.Origin, j.Group.Generation = "x", 1 },
+		"no generation":  func(j *slotmap.Joiner) { j.Group.Origin = "new" },
+		"fence":          func(j *slotmap.Joiner) { j.Fence = math.MaxUint64 - 1 },
+		"epoch":          func(j *slotmap.Joiner) { j.Epoch = math.MaxUint64 },
+		"group's epoch":  func(j *slotmap.Joiner) { j.Group.Epoch = math.MaxUint64 },
+		"generation":     func(j *slotmap.Joiner) { j.Group.Generation = math.MaxUint64 },
+		"repeated slots": func(j *slotmap.Joiner) { j.Slots = slices.Repeat(j.Slots, 2) },
+	} {
+		inBubble(t, 1, func(t *testing.T, c *cluster) {
+			join := slotmap.AddNode(slotmap.Node{ID: "new", Incarnation: "1"},
+				slotmap.Group{ID: "g-new"}, slotRange(0, 9999), 0, 0)
+			spoil(join.Joiner)
+			member := c.nodes["n1"].member
+			if _, err := member.Change(t.Context(), join); !errors.Is(err, slotmap.ErrBadChange) {
+				t.Errorf("%s: %v; the map: %v", name, err, member.Map().Check())
+			}
+		})
+	}
+}
+
+// A few large entries are enough for a snapshot, and the log is cut after it.
+func TestLogIsBoundedByBytes(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *cluster) {
+		l := slotmap.Library{Name: "l", Code: slotmap.Text(strings.Repeat("x", 1<<20))}
+		for range 19 { // 25 MiB in base64
+			c.change("n1", slotmap.AddLibraries([]slotmap.Library{l}, true))
+		}
+		c.eventually("the log is cut", func() bool {
+			return c.nodes["n1"].member.Replica().LogBytes() < 16<<20
+		})
 	})
 }

@@ -46,6 +46,9 @@ func (m *Member) serveChange(ctx context.Context, _ bus.Identity, body []byte) (
 		return nil, withCode(fmt.Errorf("%w: %w", slotmap.ErrBadChange, err))
 	}
 	c, err := slotmap.DecodeChange(raw)
+	if err == nil {
+		err = c.CheckJoiner() // an older build forwards it unchecked
+	}
 	if err != nil {
 		return nil, withCode(err)
 	}

@@ -130,3 +130,35 @@ func checkSlots(m *Map) error {
 	}
 	return nil
 }
+
+// maxJoinerCounter bounds the epochs, the fence and the generation that a joiner brings. It is far
+// above what SET-CONFIG-EPOCH takes, and far below an overflow.
+const maxJoinerCounter = 3 << 62
+
+// CheckJoiner returns an error if the change has a Joiner that no sound node sends. Apply would
+// make a map of it that Decode refuses, or use memory without bound. Apply cannot refuse it, since
+// older builds do not and all must agree; so this is checked before the change is proposed.
+func (c Change) CheckJoiner() error {
+	j := c.Joiner
+	if j == nil || c.Node == nil {
+		return nil
+	}
+	if err := checkRanges(j.Slots); err != nil {
+		return err
+	}
+	slots := 0
+	for _, r := range j.Slots {
+		if slots += r.Len(); slots > SlotCount {
+			return fmt.Errorf("%w: the joiner repeats slots", ErrBadChange)
+		}
+	}
+	g := j.Group
+	if max(j.Fence, j.Epoch, g.Epoch, g.Generation) > maxJoinerCounter {
+		return fmt.Errorf("%w: an epoch or the generation of the joiner is too high", ErrBadChange)
+	}
+	// The group of a node that returns may have other members.
+	if g.Origin != "" && (g.Generation == 0 || c.Kind == KindAddNode && g.Origin != c.Node.ID) {
+		return fmt.Errorf("%w: the joiner's group has a wrong origin", ErrBadChange)
+	}
+	return nil
+}
