@@ -122,7 +122,12 @@ func (q *call) took(c *Conn, nanos int64, replyBytes int) {
 // serveQueued runs a command of the frontend that was queued.
 func (q *call) serveQueued(c *Conn, w *resp.Writer) {
 	start, from := time.Now(), w.Len()
-	q.front.serve(c.srv, c, q.args, w)
+	if text := q.forbiddenByNow(c); text != "" {
+		w.Error(text)
+		c.srv.history.Failed(text)
+	} else {
+		q.front.serve(c.srv, c, q.args, w)
+	}
 	if failed(w, from) {
 		c.srv.history.Stat(nil, q.spec).Failed.Add(1)
 	}

@@ -198,8 +198,10 @@ func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 			}
 		}
 	}
-	if c.inExec() { // nothing waits in a transaction
-		run(c.Context())(w)
+	if c.inExec() { // nothing is parked in a transaction
+		ctx, cancel := c.untilDismissed()
+		defer cancel()
+		run(ctx)(w)
 		return
 	}
 	c.blocking.work(run)

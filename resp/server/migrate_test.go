@@ -437,3 +437,33 @@ func TestMigrateLargeValues(t *testing.T) {
 		t.Errorf("%d values were still here while the last one travelled", here)
 	}
 }
+
+// A transaction that waits in MIGRATE ends with its client, and changes nothing afterwards.
+func TestMigrateInTransactionEndsWithItsClient(t *testing.T) {
+	for _, end := range []string{"ACL DELUSER u", "CLIENT KILL USER u"} {
+		for _, first := range []string{"PING", "SET k new"} {
+			bubble(t, func(t *testing.T, f *fixture) {
+				f.server.dialer = func(context.Context, string) (net.Conn, error) {
+					silent, _ := net.Pipe()
+					return silent, nil
+				}
+				const migrate = "MIGRATE 10.9.9.9 1 k 0 3600000"
+				owner, c := f.dial(), f.dial()
+				owner.want("+OK|+OK|", "SET k old", "ACL SETUSER u on nopass +@all ~*")
+				c.do("AUTH u x", "MULTI", first, migrate, migrate, "ACL SETUSER back", "EXEC")
+				if len(f.server.migrations) != 1 {
+					t.Fatal("MIGRATE does not wait")
+				}
+				owner.want(":1|", end)
+				got := c.take()
+				if !strings.HasSuffix(got, "<closed>") || len(f.server.migrations) > 0 {
+					t.Errorf("%s, %s: MIGRATE goes on; the client has got %q", first, end, got)
+				}
+				if first != "PING" && !strings.Contains(got, "*4|+OK|-IOERR") {
+					t.Errorf("%s: the write is answered with %q", end, got)
+				}
+				owner.want("$-1|", "ACL GETUSER back")
+			})
+		}
+	}
+}

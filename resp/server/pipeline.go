@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -59,6 +60,8 @@ type pipeline struct {
 	proposes bool          // the request is with the group, which may use this goroutine
 	follows  bool          // the next command is run when the request is answered
 	writing  atomic.Uint32 // see dismiss
+
+	interrupt atomic.Pointer[context.CancelFunc] // see untilDismissed
 }
 
 func (p *pipeline) init(c *Conn) {
@@ -212,6 +215,21 @@ func (c *Conn) dismiss() {
 	} else {
 		c.notify() // a connection that waits for a key withdraws its waiter, then closes
 	}
+	if cancel := c.pipeline.interrupt.Load(); cancel != nil {
+		(*cancel)()
+	}
+}
+
+// untilDismissed returns a context for a command that may hold the connection's goroutine for long.
+// Unlike c.ctx it ends with dismiss even if writes are unanswered. It has ended already if the
+// client is closing, say because it has deleted its own user: closeGone skips such a client.
+func (c *Conn) untilDismissed() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	c.pipeline.interrupt.Store(&cancel)
+	if c.dismissed() || c.closing {
+		cancel()
+	}
+	return ctx, cancel
 }
 
 func (c *Conn) dismissed() bool { return c.pipeline.writing.Load() == writesNoMore }

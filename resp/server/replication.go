@@ -260,7 +260,7 @@ func replicaOptions(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-// permits is a semaphore that bounds concurrent SYNC or MIGRATE commands.
+// permits is a semaphore that bounds concurrent commands, such as SYNC or MIGRATE.
 type permits chan struct{}
 
 // take waits for a permit, and reports whether it got one before ctx ended.

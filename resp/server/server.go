@@ -175,7 +175,7 @@ func New(d Deps) (*Server, error) {
 	if err := s.buildTable(d.Specs); err != nil {
 		return nil, fmt.Errorf("server: command table: %w", err)
 	}
-	s.accounts.commands = acl.NewCommands(s.table)
+	s.accounts.commands, s.accounts.changing = acl.NewCommands(s.table), make(permits, 1)
 	if err := s.loadUsers(); err != nil {
 		return nil, fmt.Errorf("server: users: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -45,6 +46,7 @@ type accounts struct {
 	commands      *acl.Commands // the commands that rules may name
 	known         atomic.Pointer[knownUsers]
 	renewing      sync.Mutex  // serializes renewUsers
+	changing      permits     // serializes commitUsers
 	configured    []*acl.User // of the configuration's lines, the aclfile, or keepUsers
 	firstPassword string      // requirepass when configured was last set
 	log           acl.Log
@@ -69,7 +71,13 @@ const (
 	errNoUserFile = "ERR This Redis instance is not configured to use an ACL file. You may want " +
 		"to specify users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you " +
 		"have a Redis configuration file set) in order to store users in the Redis configuration."
+	errUserDeleted = "NOPERM the user of this connection has been deleted"
+	errKilled      = "ERR the command was not run: this connection is being closed"
+	errUsersBusy   = "ERR users were not changed: earlier changes still wait for the metadata group"
 )
+
+// earlierChangesWait is how long a change of users waits for those before it on this node.
+const earlierChangesWait = 10 * time.Second
 
 // users returns the present users.
 func (s *Server) users() *knownUsers {
@@ -259,8 +267,14 @@ func (s *Server) changeUsers(
 	if !ok {
 		return errNotPossible
 	}
-	c.shared.user.Store(nil) // so that closeGone skips this connection
+	// One at a time: of all changes made from the same map, the log takes all and applies only one.
+	waiting, cancel := context.WithTimeout(c.ctx, earlierChangesWait)
+	defer cancel()
+	if !s.accounts.changing.take(waiting) {
+		return errUsersBusy
+	}
 	defer func() {
+		s.accounts.changing.free()
 		if u := c.user(); u == nil || !s.mayListen(c, u) {
 			c.shared.user.Store(nil)
 			c.closing = true
@@ -269,8 +283,20 @@ func (s *Server) changeUsers(
 		}
 		s.closeGone()
 	}()
+	return s.commitUsers(c, admin, decide)
+}
+
+// commitUsers proposes what decide returns, until it has decided on the newest users.
+func (s *Server) commitUsers(
+	c *Conn, admin UserChanger, decide func(now *knownUsers) userChange,
+) (text string) {
 	for caughtUp := false; ; {
+		newer := s.newerMap()
 		now := s.users()
+		if c.deletedByOther() {
+			return errUserDeleted
+		}
+		c.shared.user.Store(nil) // so that closeGone skips this connection
 		change := decide(now)
 		none := len(change.set)+len(change.gone) == 0
 		switch {
@@ -290,10 +316,16 @@ func (s *Server) changeUsers(
 		err := admin.ChangeUsers(c.ctx, now.toStored(change))
 		switch {
 		case err == nil:
+			if u := c.session.user; u != nil && slices.Contains(change.gone, u.Name) {
+				c.session.deletedSelf = true
+			}
 			return ""
 		case !errors.Is(err, slotmap.ErrVersion):
 			return resp.ErrorText(err)
 		}
+		waiting, cancel := context.WithTimeout(c.ctx, newMapWait)
+		closesWithin(waiting, newer) // a change from the same map would be refused again
+		cancel()
 	}
 }
 
@@ -439,8 +471,9 @@ func (c *Conn) beginSession() {
 }
 
 // Permissions are checked before a command runs: by passPermitted when it arrives, once more when
-// EXEC runs what was queued, and for each command that a script calls (caller). The script runs on
-// the leader alone, so it is the leader that decides, with the map that it has then.
+// EXEC begins, again before each queued command of the frontend, and for each command that a script
+// calls (caller). The script runs on the leader alone, so it is the leader that decides, with the
+// map that it has then.
 
 const errNoPermAtExec = "NOPERM ACLs rules changed between the moment the transaction was " +
 	"accumulated and the EXEC call. " +
@@ -488,6 +521,25 @@ func (q *call) forbiddenAtExec(c *Conn) string {
 	c.srv.noteDenied(c, why, "multi", deniedObject(why, at, q.spec, q.args), c.session.user.Name)
 	return errNoPermAtExec + reason
 }
+
+// forbiddenByNow is forbiddenAtExec at the moment when a command of the frontend runs, which may be
+// long after EXEC began. A client that was killed meanwhile changes nothing more, but still
+// publishes what goes with its committed writes.
+func (q *call) forbiddenByNow(c *Conn) string {
+	switch {
+	case c.deletedByOther():
+		c.closing = true
+		return errUserDeleted
+	case c.dismissed() && (q.spec.Flags.Has(command.Admin) || q.spec.Flags.Has(command.Write)):
+		return errKilled
+	case c.session.deletedSelf: // as in Redis the transaction goes on; it may make the user anew
+		return ""
+	}
+	return q.forbiddenAtExec(c)
+}
+
+// deletedByOther reports whether another client has deleted this client's user.
+func (c *Conn) deletedByOther() bool { return c.user() == nil && !c.session.deletedSelf }
 
 // deniedObject is what the log names as refused.
 func deniedObject(why acl.Denial, at int, spec *command.Spec, args [][]byte) string {

@@ -1,12 +1,14 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -216,6 +218,34 @@ func TestChannelTakenAway(t *testing.T) {
 	})
 }
 
+// A transaction does not subscribe to a channel that was taken away while it ran.
+func TestChannelTakenAwayDuringExec(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.addPartner()
+		f.raiseLevel()
+		owner, c := f.dial(), f.dial()
+		owner.want("+OK|", "ACL SETUSER u on nopass +@all &ok &secret")
+		c.do("AUTH u x", "MULTI", "UNSUBSCRIBE", "AUTH nobody x", "SUBSCRIBE ok",
+			"SUBSCRIBE secret", "EXEC")
+		owner.want("+OK|", "ACL SETUSER u resetchannels &ok")
+		time.Sleep(2 * newMapWait) // virtual: AUTH gives up
+		owner.want("*4|$2|ok|:1|$6|secret|:0|", "PUBSUB NUMSUB ok secret")
+	})
+}
+
+// As in Redis, a transaction is bound by the rules that it has given its own user, and can delete
+// that user and make it anew.
+func TestTransactionChangesItsUser(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		const queued = "+OK|+QUEUED|+QUEUED|*2|"
+		c := f.dial()
+		c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all", "AUTH me x")
+		c.want(queued+"+OK|-"+errNoPermAtExec+"no permission to execute the command or subcommand|",
+			"MULTI", "ACL SETUSER me -acl|users", "ACL USERS", "EXEC")
+		c.want(queued+":1|+OK|<closed>", "MULTI", "ACL DELUSER me", "ACL SETUSER me", "EXEC")
+	})
+}
+
 // Who deletes himself is answered first.
 func TestUserDeletesHimself(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
@@ -242,6 +272,46 @@ func TestUsersChangedAtOnce(t *testing.T) {
 		c.want("+OK|", "ACL SETUSER a +set")
 		if u := f.topology.Map().User("a"); u.Rules != "on resetchannels -@all +get +set" {
 			t.Errorf("got %q", u.Rules)
+		}
+	})
+}
+
+// slowUsers counts changes of users. Each takes a millisecond, and is refused while the map is
+// stale.
+type slowUsers struct {
+	mapAdmin
+	stale   *slotmap.Map
+	mu      sync.Mutex // orders the changes
+	entries atomic.Int64
+}
+
+func (a *slowUsers) ChangeUsers(ctx context.Context, c slotmap.Change) error {
+	a.entries.Add(1)
+	time.Sleep(time.Millisecond) // virtual
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.f.topology.Map() == a.stale {
+		return slotmap.ErrVersion
+	}
+	return a.mapAdmin.ChangeUsers(ctx, c)
+}
+
+// Changes that come at once take one entry of the metadata log each. A stale map costs one more.
+func TestEntriesForConcurrentChangesOfUsers(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		const clients = 20
+		admin := &slowUsers{mapAdmin: mapAdmin{f: f}, stale: f.topology.Map()}
+		synctest.Wait() // until nobody looks at it
+		f.server.admin = admin
+		for i := range clients {
+			f.dial().want("", fmt.Sprint("ACL SETUSER u", i))
+		}
+		time.Sleep(newMapWait / 4) // virtual
+		f.raiseLevel()
+		time.Sleep(newMapWait / 4)
+		made := len(f.topology.Map().Users()) - 1
+		if n := admin.entries.Load(); made != clients || n != clients+1 {
+			t.Errorf("%d entries have made %d users", n, made)
 		}
 	})
 }
