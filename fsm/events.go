@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -52,6 +53,18 @@ const (
 type Events struct {
 	wanted   atomic.Uint32
 	listener atomic.Pointer[Listener]
+	absent   keyspace.AbsentKeys
+}
+
+// AbsentWatch is a client's watch of a key that does not exist.
+type AbsentWatch = keyspace.AbsentWatch
+
+// Absent returns the missing keys that the node's clients watch.
+func (e *Events) Absent() *keyspace.AbsentKeys {
+	if e == nil {
+		return nil
+	}
+	return &e.absent
 }
 
 // Tell sets the listener.
@@ -73,7 +86,10 @@ func (e *Events) wantsEvent(event command.Event) bool {
 
 // Replaced says that the keys of all slots have changed, or may change soon, without events: a
 // snapshot was loaded, the node has gone to another group, or it leads its group no longer.
-func (e *Events) Replaced() { e.replaced(0, slotmap.SlotCount-1) }
+func (e *Events) Replaced() {
+	e.Absent().LoseSight(0, slotmap.SlotCount-1)
+	e.replaced(0, slotmap.SlotCount-1)
+}
 
 func (e *Events) replaced(first, last uint16) {
 	if e.wants(WantChanges) {
@@ -121,7 +137,7 @@ func (m *Machine) tellAll() {
 	for len(m.told) > 0 {
 		n := slices.IndexFunc(m.told, func(e KeyEvent) bool { return e.flush })
 		if n == 0 {
-			m.events.Replaced()
+			m.events.replaced(0, slotmap.SlotCount-1)
 			m.told = m.told[1:]
 			continue
 		}
@@ -137,6 +153,7 @@ func (m *Machine) tellAll() {
 // replaced is Events.replaced for the applier: it delivers the queued events first.
 func (m *Machine) replaced(first, last uint16) {
 	m.tellAll()
+	m.events.Absent().LoseSight(first, last)
 	m.events.replaced(first, last)
 }
 

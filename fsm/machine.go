@@ -112,6 +112,7 @@ func New(o Options) *Machine {
 	if m.stats == nil {
 		m.stats = &Stats{}
 	}
+	m.keys.ReportTo(o.Events.Absent())
 	m.memory.rules = o.Memory
 	m.status.bytes.Store(m.keys.Bytes())
 	m.status.level.Store(uint32(slotmap.LevelFirst))

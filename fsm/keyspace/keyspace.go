@@ -24,7 +24,8 @@ type Keyspace struct {
 	tracked  *Usage // see Track
 	now      int64  // see SetNow
 
-	followers []*Changes // see Follow
+	followers []*Changes  // see Follow
+	absent    *AbsentKeys // see ReportTo
 
 	recent struct { // the key that the writer looked for last: see findAgain
 		dict *Dict

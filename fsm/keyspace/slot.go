@@ -257,6 +257,9 @@ func (d *Dict) Put(key []byte, v Value, expire int64) {
 }
 
 func (d *Dict) put(key []byte, r record) {
+	if d.all.absent.Watched() {
+		d.all.absent.notePut(ChangedKey{d.db.number, r.key()})
+	}
 	if u := &d.all.undo; u.weighs {
 		u.made += WeightOf(r.value())
 	}

@@ -29,7 +29,6 @@ type client struct {
 	multi    bool
 	inside   bool // the last request came behind MULTI
 	watching bool
-	absent   []string       // watched keys that did not exist
 	answer   reply.Value    // the last one of Redis
 	seen     map[string]int // replies, by command and type
 }

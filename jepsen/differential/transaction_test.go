@@ -25,7 +25,7 @@ func compareTransactions(t *testing.T, s *servers) {
 			observer := s.client(t, g, &history{}, "observer", proto)
 			clients[0].say(t, gen.Step{Args: []string{"FLUSHALL"}})
 			for len(log.lines) < steps(t, transactionSteps) {
-				clients[g.IntN(len(clients))].turn(t, all, observer)
+				clients[g.IntN(len(clients))].turn(t, all)
 			}
 			for _, c := range clients {
 				c.say(t, gen.Step{Args: []string{"RESET"}})
@@ -40,15 +40,14 @@ func compareTransactions(t *testing.T, s *servers) {
 	}
 }
 
-// turn is one pipeline of one client. WATCH and EXEC stand alone, so that the observer can
-// look at the keys at that moment.
-func (c *client) turn(t *testing.T, all gen.Family, observer *client) {
+// turn is one pipeline of one client.
+func (c *client) turn(t *testing.T, all gen.Family) {
 	t.Helper()
 	switch g := c.g; {
 	case !c.multi && g.Often(20):
-		c.watch(t, observer)
+		c.watch(t)
 	case c.multi && g.Often(30), g.Often(2):
-		c.exec(t, observer)
+		c.exec(t)
 	case !c.multi && g.Often(30):
 		c.say(t, gen.Step{Args: []string{"MULTI"}})
 	default:
@@ -85,63 +84,37 @@ func transactionStep(g *gen.Gen, all gen.Family) gen.Step {
 	))}
 }
 
-// watch watches some keys and notes which of them do not exist.
-func (c *client) watch(t *testing.T, observer *client) {
+// watch watches some keys.
+func (c *client) watch(t *testing.T) {
 	t.Helper()
 	keys := c.g.Keys(1, 2)
 	watching := !c.multi
 	c.say(t, gen.Step{Args: append([]string{"WATCH"}, keys...)})
 	if watching {
 		c.watching = true
-		c.absent = append(c.absent, observer.missing(t, keys)...)
 	}
 }
 
-// exec ends the transaction. Three differences are deliberate.
-//
-// Redoubt compares states: a watched key that did not exist and does not exist now is as
-// it was, though it may have been created and deleted meanwhile; Redis gives up. Then both
-// start afresh, since only one of them has run the queue.
+// exec ends the transaction. Two differences are deliberate.
 //
 // Redis stops queueing once a watched key was touched, so that it does not notice that the
 // rest of the queue crosses slots. Redoubt compares when EXEC comes, and notices first.
 //
 // Redoubt caches the scripts of a queue before it knows whether that will run.
-func (c *client) exec(t *testing.T, observer *client) {
+func (c *client) exec(t *testing.T) {
 	t.Helper()
-	lenient := len(c.absent) > 0 && len(observer.missing(t, c.absent)) == len(c.absent)
 	watching := c.watching
 	if c.multi {
-		c.absent, c.watching = nil, false
+		c.watching = false
 	}
-	apart, gaveUp := false, false
+	gaveUp := false
 	c.say(t, gen.Step{Args: []string{"EXEC"}, Compare: func(want, got reply.Value) bool {
 		gaveUp = want.Null
-		apart = lenient && want.Null && got.Kind == '*' && !got.Null
 		crosses := watching && (want.Null || strings.HasPrefix(want.Text, "EXECABORT ")) &&
 			strings.HasPrefix(got.Text, "CROSSSLOT ")
-		return apart || crosses || reply.Exact(want, got)
+		return crosses || reply.Exact(want, got)
 	}})
-	if apart {
-		c.say(t, gen.Step{Args: []string{"FLUSHALL"}})
-	}
 	if gaveUp {
 		c.say(t, gen.Step{Args: []string{"SCRIPT", "FLUSH"}})
 	}
-}
-
-// missing returns those of the keys that do not exist.
-func (c *client) missing(t *testing.T, keys []string) (missing []string) {
-	t.Helper()
-	for _, key := range keys {
-		exists := false
-		c.say(t, gen.Step{Args: []string{"EXISTS", key}, Compare: func(want, got reply.Value) bool {
-			exists = want.Text == "1"
-			return reply.Exact(want, got)
-		}})
-		if !exists {
-			missing = append(missing, key)
-		}
-	}
-	return missing
 }

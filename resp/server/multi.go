@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -41,7 +42,7 @@ type transaction struct {
 	needsMemory bool // some queued command has the flag denyoom
 
 	watch   []fsm.Watch
-	watched map[watchedKey]struct{} // the keys of watch, for lookup
+	watched map[watchedKey]*fsm.AbsentWatch // the keys of watch; nil for one that existed
 }
 
 // watchedKey is a key of a database.
@@ -54,7 +55,7 @@ type watchedKey struct {
 const (
 	queuedBytes   = 250
 	argumentBytes = 24
-	watchedBytes  = 200
+	watchedBytes  = 300
 )
 
 // addMemory adds n bytes, possibly negative, to the transaction's and the client's memory.
@@ -110,10 +111,34 @@ func discardMulti(c *Conn, _ *call) {
 // end forgets the queue and all watched keys.
 func (tx *transaction) end() {
 	c := tx.c
+	tx.endWatches()
 	c.addMemory(-tx.memory)
 	*tx = transaction{c: c}
 	c.shared.queued.Store(-1)
 	c.shared.watched.Store(0)
+}
+
+// endWatches ends the watches of missing keys.
+func (tx *transaction) endWatches() {
+	for _, absent := range tx.watched {
+		absent.End()
+	}
+	tx.watched = nil
+}
+
+// failAppeared makes the comparison of a watched key fail if the key was missing and has existed
+// since: see keyspace/absent.go.
+func (tx *transaction) failAppeared() {
+	if !slices.ContainsFunc(tx.watch, func(w fsm.Watch) bool { return !w.Exists }) {
+		return
+	}
+	tx.c.pipeline.commit() // the client's own writes count too
+	for i := range tx.watch {
+		w := &tx.watch[i]
+		if !w.Exists && tx.watched[watchedKey{w.Database, string(w.Key)}].Appeared() {
+			w.Exists, w.Rev = true, math.MaxUint64
+		}
+	}
 }
 
 // inExec reports whether what runs now is part of a transaction.
@@ -179,6 +204,7 @@ func execMulti(c *Conn, q *call) {
 		c.fail(resp.ErrExecAbort)
 		return
 	}
+	tx.failAppeared()
 	c.tx.end()
 	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
@@ -337,9 +363,9 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 	if len(tx.watch) >= maxWatchedKeys {
 		return errTooManyWatched
 	}
-	note, err := c.srv.shard.Watch(c.ctx, as.database, key)
+	note, absent, err := tx.observe(key)
 	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(int32(slotmap.KeySlot(key))) {
-		note, err = c.srv.shard.Watch(c.ctx, as.database, key)
+		note, absent, err = tx.observe(key)
 	}
 	if err != nil {
 		return c.srv.redirect(&fsm.Op{Spec: c.call.spec, Slot: c.call.slot},
@@ -347,18 +373,32 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 	}
 	note.Key = slices.Clone(key)
 	if tx.watched == nil {
-		tx.watched = map[watchedKey]struct{}{}
+		tx.watched = map[watchedKey]*fsm.AbsentWatch{}
 	}
-	tx.watch, tx.watched[as] = append(tx.watch, note), struct{}{}
-	tx.addMemory(watchedBytes + 2*int64(len(key)))
+	tx.watch, tx.watched[as] = append(tx.watch, note), absent
+	tx.addMemory(watchedBytes + 3*int64(len(key)))
 	return ""
+}
+
+// observe returns the state of a key, and a watch of it if it is missing.
+func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) {
+	c := tx.c
+	absent := c.srv.events.Absent().Watch(c.session.database, key)
+	note, err := c.srv.shard.Watch(c.ctx, c.session.database, key)
+	if err != nil || note.Exists {
+		absent.End()
+		return note, nil, err
+	}
+	return note, absent, nil
 }
 
 // forgetWatched truncates the list of watched keys to the length kept.
 func (tx *transaction) forgetWatched(kept int) {
 	for _, note := range tx.watch[kept:] {
-		delete(tx.watched, watchedKey{note.Database, string(note.Key)})
-		tx.addMemory(-watchedBytes - 2*int64(len(note.Key)))
+		as := watchedKey{note.Database, string(note.Key)}
+		tx.watched[as].End()
+		delete(tx.watched, as)
+		tx.addMemory(-watchedBytes - 3*int64(len(note.Key)))
 	}
 	clear(tx.watch[kept:])
 	tx.watch = tx.watch[:kept]
