@@ -57,6 +57,7 @@ func Plan(v View) []Action {
 	p.planRemovals()
 	p.planWitnesses()
 	p.planServers()
+	p.planSpread()
 	return p.actions
 }
 

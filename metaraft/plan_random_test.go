@@ -2,6 +2,7 @@ package metaraft
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -180,4 +181,52 @@ func (s *planScenario) settledServers() error {
 		return fmt.Errorf("%d voters with a candidate", voters)
 	}
 	return nil
+}
+
+// TestWitnessesSpread draws calm clusters with witnesses anywhere. They come to rest, none at a
+// greater risk, and none where an equally safe node has two fewer.
+func TestWitnessesSpread(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		s := drawWitnesses(t, rt)
+		first := s.view.Map
+		for rounds := 0; len(Plan(s.view)) > 0; rounds++ {
+			if rounds == maxSteps {
+				rt.Fatalf("the witnesses do not come to rest: %s", s.result())
+			}
+			s.settle(t)
+			for _, g := range s.view.Map.Groups() {
+				for _, id := range g.Former {
+					s.change(t, slotmap.DropFormer(id, g.ID))
+				}
+			}
+		}
+		p, load := planner{View: s.view}, witnessLoad(s.view.Map)
+		for _, g := range p.Map.Groups() {
+			risks := func(id slotmap.NodeID) []int { return p.risks(p.Map.Node(id), g) }
+			better := func(n *slotmap.Node) bool {
+				return n.Group != g.ID && load[n.ID]+2 <= load[g.Witness] &&
+					slices.Equal(risks(n.ID), risks(g.Witness))
+			}
+			if slices.ContainsFunc(p.Map.Nodes(), better) || WitnessWillMove(p.Map, g) ||
+				slices.Compare(risks(g.Witness), risks(first.Group(g.ID).Witness)) > 0 {
+				rt.Fatalf("the witness of %s is misplaced: %s", g.ID, s.result())
+			}
+		}
+	})
+}
+
+func drawWitnesses(t *testing.T, rt *rapid.T) *planScenario {
+	s, nodes := &planScenario{}, ""
+	for i := range 2 * rapid.IntRange(2, 10).Draw(rt, "groups") {
+		host := rapid.IntRange(0, 3).Draw(rt, "host")
+		nodes += fmt.Sprintf("n%02d group=g%d host=h%d voter\n", i, i/2, host)
+	}
+	s.build(t, nodes)
+	for _, g := range s.view.Map.Groups() {
+		others := slices.DeleteFunc(slices.Clone(s.view.Map.Nodes()),
+			func(n *slotmap.Node) bool { return n.Group == g.ID })
+		s.change(t, slotmap.SetWitness(g.ID, rapid.SampledFrom(others).Draw(rt, "witness").ID))
+	}
+	s.view.Calm = true
+	return s
 }

@@ -28,6 +28,41 @@ func (p *planner) planWitnesses() {
 	}
 }
 
+// planSpread moves one witness to a node with fewer, if the map is calm and nothing else is to do.
+// When a zone comes back, witnesses gather on its first nodes, whose disks are not sized for that.
+func (p *planner) planSpread() {
+	if !p.Calm || len(p.actions) > 0 {
+		return
+	}
+	if g, to := p.nextSpread(); g != "" {
+		p.change(slotmap.SetWitness(g, to))
+	}
+}
+
+// nextSpread returns a group whose witness can go to an equally safe node with at least two
+// witnesses fewer, and that node; "" if there is none. Each such move lowers the sum of the squared
+// loads and raises no risk, so the moves come to an end. A move copies the group's data, so it
+// waits until all nodes are well and the last move is complete.
+func (p *planner) nextSpread() (slotmap.GroupID, slotmap.NodeID) {
+	unwell := func(n *slotmap.Node) bool { return !p.alive(n) || n.Leaving || n.DiskFull }
+	changing := func(g *slotmap.Group) bool { return len(g.Former) > 0 }
+	if slices.ContainsFunc(p.Map.Nodes(), unwell) || slices.ContainsFunc(p.Map.Groups(), changing) {
+		return "", ""
+	}
+	load := witnessLoad(p.Map)
+	for _, g := range p.Map.Groups() {
+		if load[g.Witness] < 2 {
+			continue
+		}
+		best := p.Map.Node(p.witnessHost(g, load, g.Witness))
+		if best != nil && load[best.ID]+2 <= load[g.Witness] &&
+			slices.Equal(p.risks(best, g), p.risks(p.Map.Node(g.Witness), g)) {
+			return g.ID, best.ID
+		}
+	}
+	return "", ""
+}
+
 // witnessLoad counts the witnesses of each node.
 func witnessLoad(m *slotmap.Map) map[slotmap.NodeID]int {
 	load := map[slotmap.NodeID]int{}
@@ -46,10 +81,12 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 	return p.witnessHost(g, witnessLoad(m), g.Witness)
 }
 
-// WitnessWillMove reports whether a group's witness is about to go to a safer node.
+// WitnessWillMove reports whether a group's witness is about to go to a safer node, or is the next
+// to go to one with fewer witnesses. A leader of LevelFirst may never make the latter move.
 func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
 	p := planner{View: View{Map: m}}
-	return p.saferHost(g, nil) != ""
+	next, _ := p.nextSpread()
+	return p.saferHost(g, nil) != "" || next == g.ID && m.Allows(slotmap.LevelSecond)
 }
 
 // saferHost returns a node with lower risks than the node of the group's witness, or "". For

@@ -335,7 +335,7 @@ func witnessPending(m *slotmap.Map, g *slotmap.Group, c replica.Configuration) s
 		return "the group's witness has no vote yet"
 	}
 	if metaraft.WitnessWillMove(m, g) {
-		return "the group's witness has a full disk or stands beside a member, and is about to move"
+		return "the group's witness is about to move to a safer node, or to one with fewer witnesses"
 	}
 	return ""
 }
