@@ -83,12 +83,16 @@ func TestEveryNodeTakesChanges(t *testing.T) {
 				t.Errorf("%s: %v", n.name, err)
 			}
 		}
-		m, err := c.nodes["n4"].member.FetchMap(context.Background(), "n2:i1")
+		m, err := c.nodes["n4"].member.FetchMap(context.Background(), "n2:i1", 0)
 		if err != nil || m.ClusterID != "c" || len(m.Nodes()) != 4 {
 			t.Error("fetch:", err)
 		}
 		if got := c.eventuallySame(); got.Assigned() != 40 {
 			t.Error("assigned", got.Assigned())
+		}
+		m, err = c.nodes["n4"].member.FetchMap(t.Context(), "n2:i1", c.eventuallySame().Version)
+		if m != nil || err != nil {
+			t.Error("a map that is not newer was sent:", err)
 		}
 	})
 }

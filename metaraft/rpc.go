@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -12,7 +13,7 @@ import (
 // The calls a member answers.
 const (
 	methodChange = "meta.change" // with suffix: a sealed change; the answer is a changeAnswer
-	methodMap    = "meta.map"    // no body; the answer is the encoded map that this node knows
+	methodMap    = "meta.map"    // a version; the answer is this node's map, empty unless newer
 	methodReach  = "meta.reach"  // a server id; the answer is "yes" if this node reaches it
 	methodPing   = "meta.ping"   // no body, and an empty answer
 )
@@ -64,22 +65,31 @@ func (m *Member) serveChange(ctx context.Context, _ bus.Identity, body []byte) (
 	return seal(envelopeAnswer, changeAnswer{Index: index})
 }
 
-// serveMap hands out this node's map.
-func (m *Member) serveMap(context.Context, bus.Identity, []byte) ([]byte, error) {
+// serveMap hands out this node's map if it is newer than the asker's. Older builds name no version.
+func (m *Member) serveMap(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
 	now := m.Map()
 	if now == nil {
 		return nil, withCode(ErrNoMap)
 	}
+	if version, err := strconv.ParseUint(string(body), 10, 64); err == nil && now.Version <= version {
+		return nil, nil
+	}
 	return now.MarshalJSON()
 }
 
-// FetchMap asks a node for its map. It may be older than this node's.
-func (m *Member) FetchMap(ctx context.Context, serverID string) (*slotmap.Map, error) {
+// FetchMap asks a node for a map that is newer than version, and returns nil if it has none. An
+// older build sends its map in any case.
+func (m *Member) FetchMap(
+	ctx context.Context, serverID string, version uint64,
+) (*slotmap.Map, error) {
 	ctx, cancel := m.bound(ctx)
 	defer cancel()
-	b, err := m.deps.Bus.Call(ctx, serverID, methodMap, nil)
+	b, err := m.deps.Bus.Call(ctx, serverID, methodMap, strconv.AppendUint(nil, version, 10))
 	if err != nil {
 		return nil, fmt.Errorf("fetch map from %s: %w", serverID, err)
+	}
+	if len(b) == 0 {
+		return nil, nil
 	}
 	return slotmap.Decode(b)
 }

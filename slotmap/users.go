@@ -26,6 +26,9 @@ const maxUsersBytes = 4 << 20
 // until then each node has those of its own configuration.
 func (m *Map) Users() []*User { return m.users }
 
+// UsersAt returns the version in which the users changed last, 0 if they never have.
+func (m *Map) UsersAt() uint64 { return m.usersAt }
+
 // User returns a user, or nil.
 func (m *Map) User(name string) *User {
 	if i, ok := findUser(m.users, name); ok {

@@ -11,6 +11,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -104,18 +105,32 @@ const usersTimeout = 500 * time.Millisecond
 
 // fetchUsers adopts another node's map if it is newer and has different users. The users may have
 // changed while this node was down, and a client that logs in with old credentials stays logged in.
-// All nodes are asked, since any of them may be down or have a stale map.
+// All nodes are asked, since any of them may be down or have a stale map. All that have newer
+// users send their maps: there would be no time to ask a second one if the first were slow.
 func (ms *membership) fetchUsers() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()
-	same := func(a, b *slotmap.User) bool { return *a == *b }
-	ms.askOthers(ms.topology.Map(), func(n *slotmap.Node) {
+	saved := ms.topology.Map()
+	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
+	ms.askOthers(saved, func(n *slotmap.Node) {
 		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
-		m, err := ms.mapAtAddress(ctx, n)
-		if err == nil && !slices.EqualFunc(m.Users(), ms.topology.Map().Users(), same) {
+		a, err := ms.metaStateAtAddress(ctx, n, stateRequest{Scope: newerUsers, Version: saved.Version})
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil || a.Committed == nil || a.Version <= ms.topology.Map().Version {
+			return
+		}
+		if m, err := slotmap.Decode(a.Committed); err == nil && !sameUsers(m, ms.topology.Map()) {
 			_ = ms.adopt(m)
 		}
 	})
+}
+
+// sameUsers reports whether two maps have the same users, from the same change. Users that were
+// changed and changed back differ, or else a map from in between could be adopted afterwards.
+func sameUsers(a, b *slotmap.Map) bool {
+	same := func(a, b *slotmap.User) bool { return *a == *b }
+	return a.UsersAt() == b.UsersAt() && slices.EqualFunc(a.Users(), b.Users(), same)
 }
 
 // needsCertificates reports whether no client gets in without a certificate.

@@ -27,6 +27,10 @@ import (
 // since a former leader may have many changes that were never committed. The first map is newer
 // than any that the old group can make (slotmap/rebuild.go).
 //
+// A node that does not answer within a second counts as lost, so all are asked only for their
+// positions. The two maps may take a replay of the log, and have megabytes. They are fetched
+// afterwards, one a call, and the command fails without them.
+//
 // The rebuilt group has its own store and channel, named after that map's version, so the old
 // group's entries and votes do not count in it. A node that sees the map leaves the old group and
 // waits until the new leader adds it (followRebuild). The leader sends the map to silent nodes
@@ -42,7 +46,7 @@ import (
 // adopt their map (adopt).
 
 const (
-	methodMetaState = "meta.latest" // the answer is a metaState
+	methodMetaState = "meta.latest" // a stateRequest; the answer is a metaState
 	methodNewer     = "node.newer"  // carries a map that the receiver may not have seen
 	methodReturn    = "node.return" // a change of KindReturnNode; the answer is the map
 )
@@ -60,7 +64,9 @@ type metaState struct {
 	Map    json.RawMessage `json:"map,omitempty"`
 
 	Version   uint64          `json:"version"` // of the newest map that it knows to be committed
-	Committed json.RawMessage `json:"committed"`
+	Committed json.RawMessage `json:"committed,omitempty"`
+
+	asked *slotmap.Node // the node that was called; nil in this node's own state
 }
 
 // compare says which of two logs is ahead, as Raft does.
@@ -79,39 +85,74 @@ var (
 		"If all others are gone for good, add FORCE")
 	errNoMeta = replyError("ERR this node has lost its data and is no member of the metadata group: " +
 		"send the command to another one")
-	errMetaLevel = replyError("ERR the cluster's level does not allow that: " +
+	errMetaChanged = replyError("ERR the metadata log of a node has changed meanwhile: try again")
+	errMetaLevel   = replyError("ERR the cluster's level does not allow that: " +
 		"some node has an older build")
 	errMetaLost = replyError("ERR the metadata group has no leader, " +
 		"and without one no group can be rebuilt. Start its nodes, or, " +
 		"if most of them are gone for good, send CLUSTER REBUILD-METADATA first")
 )
 
-// stateScope is the request of methodMetaState. Older builds ignore it, and answer everything.
+// stateRequest says which maps a metaState is to have. Older builds send none and ignore it: they
+// expect both maps, and answer with both.
+type stateRequest struct {
+	Scope   stateScope `json:"scope"`
+	Version uint64     `json:"version,omitempty"` // of the asker's map, for newerMap and newerUsers
+}
+
 type stateScope string
 
 const (
-	wholeLog stateScope = ""
-	// committedOnly leaves out metaState.Map, which takes a replay of the unapplied log. When all
-	// nodes start together nothing is applied yet, and each of them asks all others.
-	committedOnly stateScope = "committed"
+	// These replay no log. When all nodes start together nothing is applied yet, and each of them
+	// asks all others.
+	positionOnly stateScope = "position" // no map
+	newerMap     stateScope = "newer"    // Committed, if it is newer than the asker's map
+	newerUsers   stateScope = "users"    // Committed, if its users may be newer than the asker's
+
+	// These are for a rebuild.
+	bothMaps      stateScope = ""
+	latestOnly    stateScope = "latest"    // Map
+	committedOnly stateScope = "committed" // Committed
 )
+
+func (r stateRequest) encode() []byte {
+	body, _ := json.Marshal(r) // a string and a number cannot fail
+	return body
+}
+
+// wantsCommitted reports whether the committed map m is of use to the asker.
+func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
+	switch r.Scope {
+	case newerMap:
+		return m.Version > r.Version
+	case newerUsers: // a rebuild may have taken a change of the users back
+		return max(m.UsersAt(), m.MetaGroup()) > r.Version
+	}
+	return r.Scope == bothMaps || r.Scope == committedOnly
+}
 
 // serveMetaState answers a node that is about to rebuild the metadata group, or looks for a map.
 func (ms *membership) serveMetaState(
 	_ context.Context, _ bus.Identity, body []byte,
 ) ([]byte, error) {
-	latest, err := ms.metaState(stateScope(body))
+	var r stateRequest
+	if json.Unmarshal(body, &r) != nil {
+		r.Scope = bothMaps
+	}
+	latest, err := ms.metaState(r)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(latest)
 }
 
-func (ms *membership) metaState(scope stateScope) (*metaState, error) {
-	member, committed := ms.topology.metaMember(), ms.topology.Map()
+func (ms *membership) metaState(r stateRequest) (*metaState, error) {
+	member := ms.topology.metaMember()
 	if member == nil {
 		return nil, errNoMeta
 	}
+	latest, committed := ms.mapsFor(r.Scope, member)
+	// The position is read after the maps, so that it shows if the log has changed under them.
 	l := &metaState{Self: ms.identity.record().serverID(), Leader: member.Leader(),
 		Group: member.Group(), Version: committed.Version}
 	l.Term, l.Index = member.Replica().Last()
@@ -120,25 +161,39 @@ func (ms *membership) metaState(scope stateScope) (*metaState, error) {
 			l.Voters = append(l.Voters, s.ID)
 		}
 	}
-	var err error
-	if l.Committed, err = json.Marshal(committed); err != nil || scope == committedOnly {
-		return l, err
+	var err, err2 error
+	if latest != nil {
+		l.Map, err = latest.MarshalJSON()
 	}
-	l.Map, err = json.Marshal(cmp.Or(member.Latest(), committed))
-	return l, err
+	if r.wantsCommitted(committed) {
+		l.Committed, err2 = committed.MarshalJSON()
+	}
+	return l, errors.Join(err, err2)
 }
 
-// newestMaps returns the map after the latest log, and the newest that is known to be committed.
-func newestMaps(answers map[string]*metaState) (m, committed *slotmap.Map, err error) {
-	last, newest := &metaState{}, &metaState{}
+// mapsFor returns the map after this node's whole log, nil if the scope does not ask for it, and
+// the newest map that it knows to be committed.
+func (ms *membership) mapsFor(
+	scope stateScope, member *metaraft.Member,
+) (latest, committed *slotmap.Map) {
+	committed = ms.topology.Map()
+	if scope == bothMaps || scope == latestOnly {
+		latest = cmp.Or(member.Latest(), committed)
+	}
+	return latest, committed
+}
+
+// bestAnswers returns the answer with the latest log, and the one with the newest committed map. It
+// fails if the group needs no rebuild.
+func bestAnswers(answers map[string]*metaState) (last, newest *metaState, err error) {
 	for _, a := range answers {
 		if a.Leader != "" {
 			return nil, nil, ErrMetaHasLeader
 		}
-		if last.Map == nil || a.compare(last) > 0 {
+		if last == nil || a.compare(last) > 0 {
 			last = a
 		}
-		if a.Version > newest.Version {
+		if newest == nil || a.Version > newest.Version {
 			newest = a
 		}
 	}
@@ -151,6 +206,26 @@ func newestMaps(answers map[string]*metaState) (m, committed *slotmap.Map, err e
 	if 2*alive > len(last.Voters) {
 		return nil, nil, errMetaHasMajority
 	}
+	return last, newest, nil
+}
+
+// newestMaps fetches the map after the latest log, and the newest that is known to be committed.
+func (ms *membership) newestMaps(
+	ctx context.Context, answers map[string]*metaState,
+) (m, committed *slotmap.Map, err error) {
+	last, newest, err := bestAnswers(answers)
+	if err != nil {
+		return nil, nil, err
+	}
+	if last, err = ms.askAgain(ctx, last, latestOnly); err != nil {
+		return nil, nil, err
+	}
+	if last.Version >= newest.Version { // it may know more than in its first answer
+		newest = last
+	}
+	if newest, err = ms.askAgain(ctx, newest, committedOnly); err != nil {
+		return nil, nil, err
+	}
 	m, err = slotmap.Decode(last.Map)
 	committed, err2 := slotmap.Decode(newest.Committed)
 	if err := errors.Join(err, err2); err != nil {
@@ -160,6 +235,27 @@ func newestMaps(answers map[string]*metaState) (m, committed *slotmap.Map, err e
 		m = committed
 	}
 	return m, committed, nil
+}
+
+// askAgain asks the node that gave an answer for a map. It fails if that answer holds no longer.
+func (ms *membership) askAgain(
+	ctx context.Context, before *metaState, scope stateScope,
+) (now *metaState, err error) {
+	if r := (stateRequest{Scope: scope}); before.asked == nil {
+		now, err = ms.metaState(r)
+	} else {
+		now, err = ms.askMetaState(ctx, before.asked, r)
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("ERR node %s has the newest map, but has not sent it (%v): try again",
+			before.Self, err)
+	case now.Leader != "":
+		return nil, ErrMetaHasLeader
+	case now.Self != before.Self || now.compare(before) != 0 || now.Version < before.Version:
+		return nil, errMetaChanged
+	}
+	return now, nil
 }
 
 // metaLeaderTime is how long a node waits to hear from a metadata leader before it rebuilds the
@@ -184,7 +280,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	defer stop()
 	ms.until(hearing, func() bool { return ms.topology.MetaLeader() != "" })
 	m := ms.topology.Map()
-	own, err := ms.metaState(wholeLog)
+	own, err := ms.metaState(stateRequest{Scope: positionOnly})
 	if err != nil {
 		return err
 	}
@@ -196,7 +292,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		return ErrCutOff
 	}
 	answers[ms.identity.record().serverID()] = own
-	latest, committed, err := newestMaps(answers)
+	latest, committed, err := ms.newestMaps(ctx, answers)
 	if err != nil {
 		return err
 	}
@@ -223,8 +319,8 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	return nil
 }
 
-// askMetaStates asks all other nodes at once what they know. emptied counts those that have come
-// back without their data, and know nothing.
+// askMetaStates asks all other nodes at once for their positions. emptied counts those that have
+// come back without their data, and know nothing.
 func (ms *membership) askMetaStates(
 	ctx context.Context, m *slotmap.Map,
 ) (answers map[string]*metaState, emptied int) {
@@ -233,7 +329,7 @@ func (ms *membership) askMetaStates(
 	var mu sync.Mutex // guards answers and emptied
 	answers = make(map[string]*metaState)
 	ms.askOthers(m, func(n *slotmap.Node) {
-		a, err := ms.askMetaState(ctx, n)
+		a, err := ms.askMetaState(ctx, n, stateRequest{Scope: positionOnly})
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -262,10 +358,12 @@ var errEmptied = errors.New("the node has lost its data")
 
 // askMetaState asks one node for its metaState. If the node has another incarnation it is asked by
 // address: it may have rejoined after losing its data, and know a leader.
-func (ms *membership) askMetaState(ctx context.Context, n *slotmap.Node) (*metaState, error) {
-	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, []byte(wholeLog))
+func (ms *membership) askMetaState(
+	ctx context.Context, n *slotmap.Node, r stateRequest,
+) (*metaState, error) {
+	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, r.encode())
 	if errors.Is(err, bus.ErrWrongIncarnation) {
-		a, err := ms.metaStateAtAddress(ctx, n, wholeLog)
+		a, err := ms.metaStateAtAddress(ctx, n, r)
 		var refusal *bus.RemoteError
 		if errors.As(err, &refusal) {
 			return nil, errEmptied
@@ -281,10 +379,10 @@ func (ms *membership) askMetaState(ctx context.Context, n *slotmap.Node) (*metaS
 // metaStateAtAddress asks whichever member of the cluster listens at a node's address. Neither side
 // needs to know the other's incarnation.
 func (ms *membership) metaStateAtAddress(
-	ctx context.Context, n *slotmap.Node, scope stateScope,
+	ctx context.Context, n *slotmap.Node, r stateRequest,
 ) (*metaState, error) {
 	addr := ms.addresses.newest(n).BusAddr()
-	body, err := ms.bus.CallMember(ctx, addr, methodMetaState, []byte(scope))
+	body, err := ms.bus.CallMember(ctx, addr, methodMetaState, r.encode())
 	if err != nil {
 		return nil, err
 	}
@@ -292,7 +390,7 @@ func (ms *membership) metaStateAtAddress(
 }
 
 func decodeMetaState(n *slotmap.Node, body []byte) (*metaState, error) {
-	a := &metaState{Self: n.ServerID()}
+	a := &metaState{Self: n.ServerID(), asked: n}
 	return a, json.Unmarshal(body, a)
 }
 
@@ -373,8 +471,11 @@ func (ms *membership) exchangeMaps() {
 
 // sendMap sends a map to other nodes. Those that do not answer in time may learn of it later.
 func (ms *membership) sendMap(m *slotmap.Map, nodes []*slotmap.Node) {
+	if len(nodes) == 0 {
+		return
+	}
 	body, err := json.Marshal(m)
-	if err != nil || len(nodes) == 0 {
+	if err != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ms.ctx, contactTimeout)

@@ -187,23 +187,27 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
 	ctx, cancel := context.WithTimeout(ms.ctx, contactTimeout)
 	defer cancel()
-	m, err := member.FetchMap(ctx, peer.ServerID())
+	version := ms.topology.Map().Version
+	m, err := member.FetchMap(ctx, peer.ServerID(), version)
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
-		m, err = ms.mapAtAddress(ctx, peer)
+		m, err = ms.mapAtAddress(ctx, peer, version)
 	}
 	now := ms.topology.Map()
-	if err != nil || m.ClusterID != now.ClusterID || m.Version <= now.Version ||
+	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version ||
 		denied && !ms.topology.lacksThisNode(now, m) {
 		return nil
 	}
 	return m
 }
 
-// mapAtAddress is the committed map of whichever member of the cluster has the address of a node.
-func (ms *membership) mapAtAddress(ctx context.Context, n *slotmap.Node) (*slotmap.Map, error) {
-	state, err := ms.metaStateAtAddress(ctx, n, committedOnly)
-	if err != nil {
+// mapAtAddress is the committed map of whichever member of the cluster has the address of a node,
+// nil if it is not newer than version.
+func (ms *membership) mapAtAddress(
+	ctx context.Context, n *slotmap.Node, version uint64,
+) (*slotmap.Map, error) {
+	state, err := ms.metaStateAtAddress(ctx, n, stateRequest{Scope: newerMap, Version: version})
+	if err != nil || state.Committed == nil {
 		return nil, err
 	}
 	return slotmap.Decode(state.Committed)

@@ -1,9 +1,12 @@
 package node
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +15,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // eager is a network on which a peer calls the moment the bus listens.
@@ -89,11 +93,93 @@ func TestAskingForAMapReplaysNoLog(t *testing.T) {
 		b := startWithLoopback(t, network, "10.0.0.2", "7000")
 		defer b.Kill()
 		mustMeet(t, b, "10.0.0.1")
-		for scope, replays := range map[stateScope]bool{committedOnly: false, wholeLog: true} {
-			state, err := b.membership.metaStateAtAddress(t.Context(), b.Map().Node(a.Self()), scope)
+		for scope, replays := range map[stateScope]bool{newerMap: false, bothMaps: true} {
+			r := stateRequest{Scope: scope}
+			state, err := b.membership.metaStateAtAddress(t.Context(), b.Map().Node(a.Self()), r)
 			if err != nil || state.Committed == nil || (state.Map != nil) != replays {
 				t.Errorf("scope %q: %+v, %v", scope, state, err)
 			}
 		}
 	})
+}
+
+// onMapSent has a node pass each of its metaStates that has a map through f.
+func onMapSent(n *Node, f func(answer []byte) ([]byte, error)) {
+	serve := func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
+		answer, err := n.membership.serveMetaState(ctx, from, body)
+		if mapsIn(answer) > 0 {
+			return f(answer)
+		}
+		return answer, err
+	}
+	n.membership.bus.Unhandle(methodMetaState)
+	n.membership.bus.HandleReturning(methodMetaState, serve)
+}
+
+func mapsIn(answer []byte) int { return bytes.Count(answer, []byte(`"nodes":[{`)) }
+
+// addUserAndCrash adds the user "new" while node 5 is down, and then ends all but node 0.
+func (c *machines) addUserAndCrash() {
+	c.t.Helper()
+	c.nodes[5].Kill()
+	users := []*slotmap.User{{Name: slotmap.DefaultUser, Rules: "on nopass ~* &* +@all"},
+		{Name: "new", Rules: "off"}}
+	change := slotmap.ChangeUsers(users, nil, c.nodes[0].Map().Version)
+	if _, err := c.nodes[0].topology.Change(c.t.Context(), change); err != nil {
+		c.t.Fatal(err)
+	}
+	for _, n := range c.nodes[1:5] {
+		n.Kill()
+	}
+	time.Sleep(10 * time.Second) // until node 0 knows no leader
+}
+
+// Only a map with newer users is of use to a starting node.
+func TestStartFetchesOnlyNewUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := formMachines(t)
+		var sent atomic.Int32
+		onMapSent(c.nodes[0], func(b []byte) ([]byte, error) { sent.Add(1); return b, nil })
+		c.nodes[5].Kill()
+		time.Sleep(10 * time.Second) // it is marked as failed, so the others' map is newer
+		c.start(5)
+		c.settle()
+		if sent.Load() != 0 {
+			t.Error("a map with the same users was sent")
+		}
+		c.addUserAndCrash()
+		c.start(5)
+		time.Sleep(usersTimeout)
+		if c.nodes[5].Map().User("new") == nil {
+			t.Error("the new user is unknown")
+		}
+	})
+}
+
+// A living node with the best log is never taken for lost because of what happens to its maps.
+func TestRebuildNeedsTheBestLog(t *testing.T) {
+	for name, send := range map[string]func([]byte) ([]byte, error){
+		"slow": func(b []byte) ([]byte, error) {
+			if time.Sleep(2 * lostNodeTimeout); mapsIn(b) > 1 {
+				return nil, bus.ErrTooLarge
+			}
+			return b, nil
+		},
+		"failing": func([]byte) ([]byte, error) { return nil, errors.New("no map") },
+		"grown": func(b []byte) ([]byte, error) {
+			return bytes.Replace(b, []byte(`"index":`), []byte(`"index":1`), 1), nil
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := formMachines(t)
+			c.addUserAndCrash()
+			onMapSent(c.nodes[0], send)
+			c.start(5)
+			err := c.nodes[5].membership.RebuildMetadata(t.Context(), true)
+			m, want := c.nodes[5].Map(), name == "slow"
+			if (err == nil) != want || (m.MetaGroup() != 0) != want || want && m.User("new") == nil {
+				t.Errorf("%s: %v, group %d, user %v", name, err, m.MetaGroup(), m.User("new"))
+			}
+		})
+	}
 }
