@@ -219,3 +219,30 @@ func TestLongWritesArePrepared(t *testing.T) {
 		}
 	})
 }
+
+// The watcher may have read the key while it was there.
+func TestWatchedKeyComesAndGoes(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c, other := f.dial(), f.dial()
+		const aborted, ran = "+OK|+QUEUED|*-1|", "+OK|+QUEUED|*1|+OK|"
+		c.want("+OK|", "WATCH k")
+		other.want("+OK|", "SET k 1")
+		c.want("$1|1|", "GET k")
+		other.want(":1|+OK|", "DEL k", "WATCH k")
+		c.want(aborted, "MULTI", "SET k 2", "EXEC")
+		other.want(ran, "MULTI", "SET {k}other 2", "EXEC") // its watch began later
+		c.want("+OK|:1|:1|"+aborted, "WATCH k", "SADD k a", "SREM k a", "MULTI", "SET k 2", "EXEC")
+		c.want("+OK|+OK|"+ran, "WATCH k", "FLUSHALL", "MULTI", "SET {k}other 2", "EXEC")
+
+		c.want("+OK|", "WATCH k") // it may come and go in another group
+		f.shard.gates(t, fsm.GateNone, 2)
+		f.shard.gates(t, fsm.GateOwned, 3)
+		c.want(aborted, "MULTI", "SET k 2", "EXEC")
+
+		c.want("+OK|+OK|", "WATCH k", "UNWATCH")
+		other.do("WATCH k", "QUIT")
+		if f.shard.events.Absent().Watched() {
+			t.Error("a watch has not ended")
+		}
+	})
+}
