@@ -168,6 +168,7 @@ func (m *Member) start() (err error) {
 	}
 	m.handle()
 	m.wg.Go(m.supervise)
+	m.wg.Go(m.markApplied)
 	if m.deps.OnMap != nil {
 		m.wg.Go(func() { m.follow(m.deps.OnMap) })
 	}

@@ -35,37 +35,6 @@ func (b *broadcast) fire() {
 // Map returns the newest map this node knows; nil only for a joiner that was given none.
 func (m *Member) Map() *slotmap.Map { return m.shown.Load() }
 
-// Latest returns the map that results from this member's whole log, including uncommitted entries.
-// It is for rebuilding a group that has lost its majority.
-func (m *Member) Latest() *slotmap.Map {
-	latest, _ := m.machine.state()
-	m.replica.HasUnapplied(func(data []byte) bool {
-		latest = mapAfter(latest, data)
-		return false
-	})
-	return latest
-}
-
-// mapAfter returns the map that results from applying an entry to now; now itself if the entry is
-// unreadable or refused.
-func mapAfter(now *slotmap.Map, data []byte) *slotmap.Map {
-	var e entry
-	if unseal(envelopeEntry, data, &e) != nil {
-		return now
-	}
-	if now == nil {
-		return e.Genesis
-	}
-	c, err := slotmap.DecodeChange(e.Change)
-	if err != nil {
-		return now
-	}
-	if next, err := now.Apply(c); err == nil {
-		return next
-	}
-	return now
-}
-
 // Changed returns a channel that is closed when there is a newer map than now. Take it before Map.
 func (m *Member) Changed() <-chan struct{} { return m.changed.next() }
 

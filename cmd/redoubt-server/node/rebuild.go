@@ -155,6 +155,9 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 	// The position is read after the maps, so that it shows if the log has changed under them.
 	l := &metaState{Self: ms.identity.record().serverID(), Leader: member.Leader(),
 		Group: member.Group(), Version: committed.Version}
+	if r.Scope == positionOnly {
+		l.Version = max(l.Version, member.EverApplied()) // what a replay would find
+	}
 	l.Term, l.Index = member.Replica().Last()
 	for _, s := range member.Replica().Configuration().Servers {
 		if s.Voter {
@@ -177,10 +180,17 @@ func (ms *membership) mapsFor(
 	scope stateScope, member *metaraft.Member,
 ) (latest, committed *slotmap.Map) {
 	committed = ms.topology.Map()
-	if scope == bothMaps || scope == latestOnly {
-		latest = cmp.Or(member.Latest(), committed)
+	if scope != bothMaps && scope != latestOnly && scope != committedOnly {
+		return nil, committed
 	}
-	return latest, committed
+	latest, applied := member.Latest()
+	if applied != nil && applied.Version > committed.Version {
+		committed = applied
+	}
+	if scope == committedOnly {
+		return nil, committed
+	}
+	return cmp.Or(latest, committed), committed
 }
 
 // bestAnswers returns the answer with the latest log, and the one with the newest committed map. It
