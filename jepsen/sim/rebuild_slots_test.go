@@ -48,12 +48,21 @@ func (m *missedMove) within(what string, done func() bool) {
 // moveTo moves the slots to a host, which dies at a step of that; "": at none.
 func (m *missedMove) moveTo(host int, dies shardgroup.MigrationStep) {
 	m.t.Helper()
+	m.moveStepwise(host, dies, func(shardgroup.MigrationStep) {})
+}
+
+// moveStepwise is moveTo that calls before at each step.
+func (m *missedMove) moveStepwise(
+	host int, dies shardgroup.MigrationStep, before func(shardgroup.MigrationStep),
+) {
+	m.t.Helper()
 	m.within("a map with the owner", func() bool {
 		h := m.c.Master(m.slots.Start)
 		return h >= 0 && m.c.Node(host).Map().Owner(m.slots.Start) == groupOf(m.c, h)
 	})
 	var dead atomic.Bool
 	at := func(s shardgroup.MigrationStep) {
+		before(s)
 		if s == dies && dead.CompareAndSwap(false, true) {
 			m.c.Isolate(host) // or it would connect anew before it is killed
 			m.c.crash(host)
@@ -474,37 +483,51 @@ func TestWaitingSlotsDoNotFillTheLog(t *testing.T) {
 }
 
 // The node that rebuilds has a whole migration in its log, but was restarted with a saved map from
-// before. The keys are only in the target's stage. The source comes back, with its disk or without.
-// With a map from the middle of the hand-over the latter loses the keys (docs/testing.md).
+// before it, or from the middle of its hand-over. The keys are only in the target's stage. The
+// source comes back, with its disk or without.
 func TestRebuildWithAnOldSavedMap(t *testing.T) {
-	for name, wiped := range map[string]bool{"restart": false, "takeover": true} {
+	for name, s := range map[string]struct{ wiped, midway bool }{
+		"restart": {}, "takeover": {wiped: true}, "takeover, midway": {wiped: true, midway: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
-				slots := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0]
-				m := &missedMove{t, c, slots, keyOf(slots.Start)}
-				do(t, c, moveSource, "SET", m.key, "acknowledged")
-				time.Sleep(3 * time.Second) // all have saved the map
-				putBack := c.backUpConfig(t, 0)
-				m.moveTo(moveTarget, shardgroup.StepOpen)
-				m.within("the deletion", m.hasNoKeys(moveSource))
-				time.Sleep(time.Second) // host 0 has the whole log
-				c.Kill(0)
-				c.Kill(moveSource)
-				putBack()
-				c.Net.HealAll()
-				m.start(0)
-				c.rebuildMeta(t, 0)
-				if wiped {
-					c.Wipe(moveSource, false)
-				}
-				m.start(moveSource)
-				if wiped {
-					takeOver(t, c, moveSource)
-				}
-				m.start(moveTarget)
-				time.Sleep(30 * time.Second) // longer than a slot waits for a claim
-				m.servedBy(moveTarget, "acknowledged")
+				rebuildWithOldMap(t, c, s.wiped, s.midway)
 			}, "--cluster-require-full-coverage", "no")
 		})
 	}
+}
+
+func rebuildWithOldMap(t *testing.T, c *Cluster, wiped, midway bool) {
+	slots := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0]
+	m := &missedMove{t, c, slots, keyOf(slots.Start)}
+	do(t, c, moveSource, "SET", m.key, "acknowledged")
+	time.Sleep(3 * time.Second) // all have saved the map
+	putBack := c.backUpConfig(t, 0)
+	m.moveStepwise(moveTarget, shardgroup.StepOpen, func(s shardgroup.MigrationStep) {
+		if midway && s == shardgroup.StepFinish {
+			if !Until(time.Second, func() bool { return len(c.Node(0).Map().Handoffs()) > 0 }) ||
+				c.Call(0, "CLUSTER", "SAVECONFIG").Err != nil {
+				t.Error("the map of the hand-over was not saved")
+			}
+			putBack = c.backUpConfig(t, 0)
+		}
+	})
+	m.within("the deletion", m.hasNoKeys(moveSource))
+	time.Sleep(time.Second) // host 0 has the whole log
+	c.Kill(0)
+	c.Kill(moveSource)
+	putBack()
+	c.Net.HealAll()
+	m.start(0)
+	c.rebuildMeta(t, 0)
+	if wiped {
+		c.Wipe(moveSource, false)
+	}
+	m.start(moveSource)
+	if wiped {
+		takeOver(t, c, moveSource)
+	}
+	m.start(moveTarget)
+	time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+	m.servedBy(moveTarget, "acknowledged")
 }
