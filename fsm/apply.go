@@ -135,6 +135,7 @@ func (m *Machine) applyCommands(body []byte, batch []*Request) error {
 		if err := m.applyRequest(r); err != nil {
 			return err
 		}
+		m.orderMessages(r)
 	}
 	if it.more() && !it.victims() {
 		return ErrBatchMismatch

@@ -172,6 +172,37 @@ type Message struct {
 // abandoned request are lost.
 func (r *Request) Messages() []Message { return r.messages }
 
+// PublishOrder chains the requests whose scripts or transactions publish, in the order of the log.
+// Each connection sends its own messages, and those of one entry are answered at the same time.
+// Without the chain a subscriber could hear of a key's new value before it hears of the old one.
+type PublishOrder struct {
+	After <-chan struct{} // closed when the request before has sent its messages; nil: none is
+	Done  chan<- struct{} // to be closed when this one has; nil: it publishes nothing
+}
+
+// PublishOrder returns the place of an answered request in that chain.
+func (r *Request) PublishOrder() PublishOrder { return r.order }
+
+// orderMessages appends a request that was just applied to the chain, if it publishes.
+func (m *Machine) orderMessages(r *Request) {
+	if r.Claimed() && !r.stale && r.publishes() {
+		done := make(chan struct{})
+		r.order, m.published = PublishOrder{m.published, done}, done
+	}
+}
+
+// publishes ignores transactions that only read: they have no place in the log, and their
+// connection may never see this request.
+func (r *Request) publishes() bool {
+	sends := func(q Op) bool { return q.Place != nil && q.Place.Publishes }
+	for i := range r.Ops {
+		if op := &r.Ops[i]; slices.ContainsFunc(op.Queue, sends) && op.IsWrite() {
+			return true
+		}
+	}
+	return len(r.messages) > 0
+}
+
 // publish is command.Ctx.Publish.
 func (r *runner) publish(sharded bool, channel, message []byte) (receivers int) {
 	if r.recording == nil || r.m.events == nil {

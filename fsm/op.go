@@ -218,6 +218,7 @@ type Request struct {
 	effects  *effects  // set by Evaluate
 	stale    bool      // see Stale
 	messages []Message // see Messages
+	order    PublishOrder
 	state    atomic.Uint32
 }
 
@@ -241,6 +242,7 @@ func (r *Request) Claimed() bool { return r.state.Load() == requestClaimed }
 // Reset makes a request that was answered ready for another use. W, Client and Refuse stay.
 func (r *Request) Reset() {
 	r.effects, r.stale, r.messages, r.Waiting = nil, false, nil, nil
+	r.order = PublishOrder{}
 	clear(r.Ops)
 	r.Ops = r.Ops[:0]
 	r.state.Store(requestWaiting)

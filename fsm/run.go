@@ -47,6 +47,8 @@ type runner struct {
 	counting  bool      // runCommand calls countMade
 	made      int64     // bytes of values that the current op has created: see countMade
 	kept      int64     // bytes of values that the whole evaluation has created
+
+	scriptTime int64 // µs since 1970: see micros
 }
 
 // readSeed gives reads random numbers of their own. Those of writes must be the same on every
@@ -59,6 +61,7 @@ func (r *runner) init(m *Machine, applier bool) {
 	r.ctx = command.Ctx{Keys: m.keys, Rand: &r.rand, Applying: applier, OnEvent: r.ctx.OnEvent,
 		Lookups: &r.lookups.Lookups, Compact: m.compact}
 	r.ctx.Call, r.ctx.Permits, r.ctx.Publish = r.call, r.permits, r.publish
+	r.ctx.Micros = r.micros
 	r.onChange, r.onClear = r.changed, m.waiters.cleared
 	if m.events != nil {
 		r.ctx.Wants, r.ctx.OnMiss = m.events.wantsEvent, r.missed

@@ -35,6 +35,7 @@ func (r *runner) runScript(op *Op) {
 	if r.recording != nil {
 		mark = r.undoPoint()
 		r.before = mark.number
+		r.scriptTime = max(r.scriptTime+1, r.ctx.Now*1000)
 	}
 	if op.Spec.Run(&r.ctx); !r.ctx.Aborted {
 		return
@@ -238,4 +239,14 @@ func (r *runner) bindTo(slot int32, several bool) (text string) {
 		return errScriptCrossSlot
 	}
 	return ""
+}
+
+// micros is command.Ctx.Micros. An entry has one time, in milliseconds, but each script that is
+// evaluated gets a microsecond of its own: scripts make names of TIME, such as the members of a
+// rate limiter's window. Only their effects are logged, so no other member needs to know it.
+func (r *runner) micros() int64 {
+	if r.recording != nil && r.script != nil {
+		return r.scriptTime
+	}
+	return r.ctx.Now * 1000
 }

@@ -64,3 +64,15 @@ func (c *clock) advance(wall int64, elapsed time.Duration, applied int64) int64 
 func (c *clock) ahead(applied int64) time.Duration {
 	return max(0, time.Duration(applied-c.wall())*time.Millisecond)
 }
+
+// warnIfAhead logs once that the group's time is well ahead, until the clock has caught up.
+func (r *leaderTerm) warnIfAhead() {
+	switch ahead := r.g.clock.ahead(r.g.Machine().Now()); {
+	case ahead == 0:
+		r.warnedAhead = false
+	case ahead > aheadWarning && !r.warnedAhead:
+		r.warnedAhead = true
+		r.g.log.Warn("the group's time is ahead of this machine's clock: some leader's clock was "+
+			"wrong, or this one is", "ahead", ahead)
+	}
+}

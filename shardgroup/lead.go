@@ -29,7 +29,7 @@ const (
 	dutyTimeout = 3 * time.Second
 	// minTick is the shortest time between two entries that only advance time.
 	minTick = 20 * time.Millisecond
-	// A new leader warns if the group's time is more than aheadWarning ahead of its clock.
+	// A leader warns if the group's time is more than aheadWarning ahead of its clock.
 	aheadWarning = time.Second
 	// inFlightEntries is how far a voter may seem to lag only because its answers are in flight.
 	inFlightEntries = 64
@@ -63,10 +63,6 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 		return g.leadAsWitness(term)
 	}
 	g.log.Info("leading", "term", term)
-	if ahead := g.clock.ahead(g.Machine().Now()); ahead > aheadWarning {
-		g.log.Warn("the group's time is ahead of this machine's clock: some leader's clock was "+
-			"wrong, or this one is", "ahead", ahead)
-	}
 	r := &leaderTerm{g: g, term: term}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -134,7 +130,8 @@ type leaderTerm struct {
 	wanted   wanted       // the membership that a map asks for
 	wantedBy *slotmap.Map // that map; nil: none yet
 
-	unfinished bool // gate changes or evictions remain, so the next duties are due soon
+	unfinished  bool // gate changes or evictions remain, so the next duties are due soon
+	warnedAhead bool // see warnIfAhead
 
 	stalled   time.Time // since when the disk has stalled; zero: it has not
 	abandoned bool      // abandonWaits was called for this stall
@@ -163,6 +160,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	g := r.g
 	r.unfinished = false
 	r.watchStall()
+	r.warnIfAhead()
 	if _, held := g.replica.Held(); held {
 		m := g.dep.Topology.Map()
 		r.members(ctx, m) // a change of the members may let the group go on

@@ -36,6 +36,9 @@ type Ctx struct {
 	Nodes      keyspace.NodeLimits // of streams, as the entry says
 	Level      slotmap.Level       // of the entry: what a level means never changes
 
+	// Micros, if set, returns Now with microseconds, for TIME.
+	Micros func() int64
+
 	// Applying tells a committed command from a read-only view.
 	Applying bool
 	// NeedTick is set when a key or field was hidden because it expired by Now, while the

@@ -114,12 +114,15 @@ func Ping(args [][]byte, w *resp.Writer) {
 	}
 }
 
-// runTime replies with the context's time, which has milliseconds only, in seconds and
-// microseconds.
+// runTime replies with the context's time, in seconds and microseconds.
 func runTime(c *Ctx) {
+	micros := c.Now * 1000
+	if c.Micros != nil {
+		micros = c.Micros()
+	}
 	c.W.Array(2)
-	c.W.BulkString(strconv.FormatInt(c.Now/1000, 10))
-	c.W.BulkString(strconv.FormatInt(c.Now%1000*1000, 10))
+	c.W.BulkString(strconv.FormatInt(micros/1e6, 10))
+	c.W.BulkString(strconv.FormatInt(micros%1e6, 10))
 }
 
 func runMemoryUsage(c *Ctx, _ struct{}) {

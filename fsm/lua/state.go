@@ -98,7 +98,8 @@ func newState(e *Engine) *state {
 func (s *state) runProgram(c *command.Ctx, p program) (intact bool) {
 	s.watch.begin(c.Stopped)
 	s.run = run{
-		ctx: c, program: p, proto: 2, random: newRandom(c.Rand.Uint64()), json: newJSONConfig(),
+		ctx: c, program: p, proto: 2, json: newJSONConfig(),
+		random: random{state: c.Rand.Uint64() >> 16}, // all 48 bits: scripts make ids of it
 	}
 	s.L.G.CurrentThread = s.L
 	s.L.Push(s.start)

@@ -237,6 +237,7 @@ type refusedOp struct {
 // answerRefused waits for the end of the hand-over, then runs the op here or redirects the client.
 func (p *pipeline) answerRefused(r *refusedOp) {
 	c := p.c
+	c.endPublishing()
 	text := resp.ErrTryAgain
 	if c.handover.awaitSlot(r.slot) {
 		text = c.srv.redirect(&r.op, c.asker())
@@ -268,6 +269,7 @@ func (p *pipeline) runRefused(r *refusedOp) {
 		r.op.MovePlaces(c.out.Len())
 		c.out.Append(w)
 		p.insert(places(r.op.Queue))
+		c.endPublishing()
 	case errors.Is(err, ErrNotRun):
 		c.out.Error(c.srv.redirect(&r.op, c.asker()))
 	case errors.Is(err, ErrBusy):

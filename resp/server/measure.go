@@ -121,6 +121,9 @@ func (q *call) took(c *Conn, nanos int64, replyBytes int) {
 
 // serveQueued runs a command of the frontend that was queued.
 func (q *call) serveQueued(c *Conn, w *resp.Writer) {
+	if !q.front.sends && !q.front.pure {
+		c.endPublishing()
+	}
 	start, from := time.Now(), w.Len()
 	if text := q.forbiddenByNow(c); text != "" {
 		w.Error(text)

@@ -61,7 +61,8 @@ type pipeline struct {
 	follows  bool          // the next command is run when the request is answered
 	writing  atomic.Uint32 // see dismiss
 
-	interrupt atomic.Pointer[context.CancelFunc] // see untilDismissed
+	interrupt  atomic.Pointer[context.CancelFunc] // see untilDismissed
+	publishing chan<- struct{}                    // see awaitPublishers
 }
 
 func (p *pipeline) init(c *Conn) {
@@ -244,6 +245,7 @@ func (p *pipeline) answerAll(before []byte, err error) {
 		c.publishAll(p.request)
 		p.recycle()
 		p.insert(own, refused...)
+		c.endPublishing()
 	case errors.Is(err, ErrNotRun):
 		p.answerNotRun(len(before), func(op *fsm.Op) { c.out.Error(s.redirect(op, c.asker())) })
 	case errors.Is(err, ErrBusy):

@@ -1,8 +1,10 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -24,7 +26,8 @@ import (
 //
 // A publisher never waits for a subscriber or another node, and nothing is sent twice. So a
 // subscriber gets each message at most once, and those of one publisher in their order; what is on
-// its way to a node that cannot be reached is lost.
+// its way to a node that cannot be reached is lost. What scripts and transactions publish leaves
+// in the order of their writes (fsm.PublishOrder).
 //
 // A client is subscribed before its confirmation is written, so it misses no message after the
 // confirmation. Messages leave with the connection's next round (takeMessages), so none comes
@@ -245,9 +248,40 @@ func (s *Server) audience(sharded bool, channel []byte) int {
 	return patterns + s.hub.Count(pubsub.Channel, string(channel))
 }
 
+// maxPublishWait is how long a request waits for the messages of earlier ones (fsm.PublishOrder).
+const maxPublishWait = time.Second
+
+// awaitPublishers waits until the requests before this one in the log have sent their messages.
+// Later ones wait for this connection from now until endPublishing.
+func (c *Conn) awaitPublishers(o fsm.PublishOrder) {
+	c.pipeline.publishing = o.Done
+	if o.After == nil {
+		return
+	}
+	select {
+	case <-o.After:
+	default:
+		c.yieldLoop()
+		ctx, cancel := context.WithTimeout(c.srv.ctx, maxPublishWait)
+		defer cancel()
+		closesWithin(ctx, o.After)
+	}
+}
+
+// endPublishing lets the next request send its messages. It is also called before anything that may
+// wait, so that no client can hold the others up.
+func (c *Conn) endPublishing() {
+	if done := c.pipeline.publishing; done != nil {
+		c.pipeline.publishing = nil
+		close(done)
+	}
+}
+
 // publishAll sends what the scripts of a request have published. A PUBLISH in a transaction has not
-// run yet: the messages of scripts that follow it are sent after it runs.
+// run yet: the messages of scripts that follow it are sent after it runs. The caller calls
+// endPublishing then.
 func (c *Conn) publishAll(r *fsm.Request) {
+	c.awaitPublishers(r.PublishOrder())
 	for rest := r.Messages(); len(rest) > 0; {
 		place, n := rest[0].After, 1
 		for n < len(rest) && rest[n].After == place {

@@ -3,6 +3,7 @@ package scripts
 import (
 	"crypto/sha1"
 	"encoding/hex"
+	"slices"
 	"sync"
 
 	"github.com/redoubtdb/redoubt/resp"
@@ -25,12 +26,13 @@ type Cache struct {
 	mu     sync.RWMutex      // guards all below
 	bodies map[string][]byte // by SHA1, lower-case hex
 	order  []string          // oldest first
+	loaded map[string]bool   // by SCRIPT LOAD
 	bytes  int
 }
 
 // NewCache returns an empty cache, which accepts only scripts that compile.
 func NewCache(compile func([]byte) error) *Cache {
-	return &Cache{compile: compile, bodies: map[string][]byte{}}
+	return &Cache{compile: compile, bodies: map[string][]byte{}, loaded: map[string]bool{}}
 }
 
 // Size returns how many scripts there are, and their bytes.
@@ -82,15 +84,37 @@ func (s *Cache) Add(body []byte) (sha string, err error) {
 	s.order = append(s.order, sha)
 	s.bytes += len(body)
 	for len(s.order) > maxCachedScripts || s.bytes > maxCachedScriptBytes && len(s.order) > 1 {
-		s.bytes -= len(s.bodies[s.order[0]])
-		delete(s.bodies, s.order[0])
-		s.order = s.order[1:]
+		s.evictLocked()
 	}
 	return sha, nil
+}
+
+// load is Add for SCRIPT LOAD. Its client may never send the script again, so others go first.
+func (s *Cache) load(body []byte) (sha string, err error) {
+	sha, err = s.Add(body)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.bodies[sha] != nil {
+		s.loaded[sha] = true
+	}
+	return sha, err
+}
+
+// evictLocked drops the oldest script that came by EVAL, or else the oldest, but never the newest.
+func (s *Cache) evictLocked() {
+	older := s.order[:len(s.order)-1]
+	i := max(0, slices.IndexFunc(older, func(sha string) bool { return !s.loaded[sha] }))
+	sha := s.order[i]
+	s.bytes -= len(s.bodies[sha])
+	delete(s.bodies, sha)
+	delete(s.loaded, sha)
+	copy(s.order[1:], s.order[:i])
+	s.order = s.order[1:]
 }
 
 func (s *Cache) flush() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.bodies, s.order, s.bytes = map[string][]byte{}, nil, 0
+	clear(s.loaded)
 }

@@ -41,6 +41,7 @@ func TestScriptCache(t *testing.T) {
 
 func TestScriptCacheIsBounded(t *testing.T) {
 	cache := NewCache(compileFake)
+	loaded, _ := cache.load([]byte("loaded"))
 	first, _ := cache.Add([]byte("first"))
 	for i := range maxCachedScripts {
 		if _, err := cache.Add(fmt.Append(nil, i)); err != nil {
@@ -50,6 +51,9 @@ func TestScriptCacheIsBounded(t *testing.T) {
 	if len(cache.bodies) != maxCachedScripts || cache.Find([]byte(first)) != nil {
 		t.Errorf("%d scripts, the oldest still there: %t", len(cache.bodies),
 			cache.Find([]byte(first)) != nil)
+	}
+	if cache.Find([]byte(loaded)) == nil {
+		t.Error("scripts of EVAL have pushed out one of SCRIPT LOAD")
 	}
 	big := make([]byte, maxCachedScriptBytes)
 	sha, err := cache.Add(big)

@@ -134,7 +134,7 @@ func ScriptHelp() []string {
 }
 
 func scriptLoad(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) {
-	sha, err := h.Cache.Add(args[2])
+	sha, err := h.Cache.load(args[2])
 	if err != nil {
 		w.Error(err.Error())
 		return

@@ -1,0 +1,74 @@
+package sim
+
+import (
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/redoubtdb/redoubt/jepsen/client"
+)
+
+// Patterns of applications that count on Redis running one command after another, whereas many
+// share an entry here.
+
+func connectToMaster(t *testing.T, c *Cluster) *client.Conn {
+	t.Helper()
+	conn, err := client.Open(t.Context(), c.Dial, c.Addr(c.Master(0)), requestTimeout)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	return conn
+}
+
+func TestRateLimiterByTime(t *testing.T) {
+	const limiter = `if redis.call('ZCARD', KEYS[1]) >= 10 then return 0 end
+		local now = redis.call('TIME')
+		redis.call('ZADD', KEYS[1], now[1], now[1] .. '.' .. now[2])
+		return 1`
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		burst, allowed := slices.Repeat([][]string{{"EVAL", limiter, "1", "window"}}, 200), 0
+		for _, r := range connectToMaster(t, c).Pipeline(burst...) {
+			allowed += r.Value.Integer()
+		}
+		if allowed != 10 {
+			t.Errorf("%d requests were allowed", allowed)
+		}
+	})
+}
+
+// Each client appends a value to a list and publishes it, in a script or in a transaction.
+func TestMessagesKeepTheOrderOfWrites(t *testing.T) {
+	const clients, rounds = 12, 20
+	const script = `redis.call('RPUSH', KEYS[1], ARGV[1]) redis.call('PUBLISH', 'news', ARGV[1])`
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		subscriber := connectToMaster(t, c)
+		subscriber.Do("SUBSCRIBE", "news")
+		var wg sync.WaitGroup
+		for i := range clients {
+			conn := connectToMaster(t, c)
+			wg.Go(func() {
+				for round := range rounds {
+					if v := strconv.Itoa(round*clients + i); i%2 == 0 {
+						conn.Do("EVAL", script, "1", "list", v)
+					} else {
+						conn.Pipeline([]string{"MULTI"}, []string{"RPUSH", "list", v},
+							[]string{"PUBLISH", "news", v}, []string{"EXEC"})
+					}
+				}
+			})
+		}
+		wg.Wait()
+		written := c.Call(c.Master(0), "LRANGE", "list", "0", "-1").Value.Array()
+		if len(written) != clients*rounds {
+			t.Fatalf("%d values were written", len(written))
+		}
+		for i, want := range written {
+			got := subscriber.Next(requestTimeout)
+			if got.Err != nil || got.Value.Array()[2].String() != want.String() {
+				t.Fatalf("message %d is %v (%v), and write %[1]d was %[4]v", i, got.Value, got.Err, want)
+			}
+		}
+	})
+}
