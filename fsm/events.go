@@ -59,7 +59,7 @@ type Events struct {
 // AbsentWatch is a client's watch of a key that does not exist.
 type AbsentWatch = keyspace.AbsentWatch
 
-// Absent returns the missing keys that the node's clients watch.
+// Absent returns the absent keys that the node's clients watch.
 func (e *Events) Absent() *keyspace.AbsentKeys {
 	if e == nil {
 		return nil
@@ -87,7 +87,7 @@ func (e *Events) wantsEvent(event command.Event) bool {
 // Replaced says that the keys of all slots have changed, or may change soon, without events: a
 // snapshot was loaded, the node has gone to another group, or it leads its group no longer.
 func (e *Events) Replaced() {
-	e.Absent().LoseSight(0, slotmap.SlotCount-1)
+	e.Absent().AssumeAppeared(0, slotmap.SlotCount-1)
 	e.replaced(0, slotmap.SlotCount-1)
 }
 
@@ -153,7 +153,7 @@ func (m *Machine) tellAll() {
 // replaced is Events.replaced for the applier: it delivers the queued events first.
 func (m *Machine) replaced(first, last uint16) {
 	m.tellAll()
-	m.events.Absent().LoseSight(first, last)
+	m.events.Absent().AssumeAppeared(first, last)
 	m.events.replaced(first, last)
 }
 

@@ -257,9 +257,7 @@ func (d *Dict) Put(key []byte, v Value, expire int64) {
 }
 
 func (d *Dict) put(key []byte, r record) {
-	if d.all.absent.Watched() {
-		d.all.absent.notePut(ChangedKey{d.db.number, r.key()})
-	}
+	d.appears(&r)
 	if u := &d.all.undo; u.weighs {
 		u.made += WeightOf(r.value())
 	}
@@ -292,6 +290,7 @@ func (d *Dict) SetExpire(key []byte, ms int64) bool {
 	before, listed, counted := *r, r.listed(), r.counted()
 	d.changed(&before)
 	r.setRev(d.all.nextRev())
+	d.appears(r)
 	r.expire = ms
 	d.recount(r, counted)
 	d.reschedule(r, listed)
@@ -306,6 +305,7 @@ func (d *Dict) Touch(key []byte) {
 		before := *r
 		d.changed(&before)
 		r.setRev(d.all.nextRev())
+		d.appears(r)
 		d.recount(r, r.counted())
 		if r.timed() != nil { // the expiries of its fields may have changed
 			d.reschedule(r, r.listed())

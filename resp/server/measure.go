@@ -129,7 +129,9 @@ func (q *call) serveQueued(c *Conn, w *resp.Writer) {
 		w.Error(text)
 		c.srv.history.Failed(text)
 	} else {
+		c.tx.running = q
 		q.front.serve(c.srv, c, q.args, w)
+		c.tx.running = nil
 	}
 	if failed(w, from) {
 		c.srv.history.Stat(nil, q.spec).Failed.Add(1)

@@ -41,6 +41,8 @@ type transaction struct {
 
 	needsMemory bool // some queued command has the flag denyoom
 
+	running *call // the queued command of the frontend that EXEC runs now, or nil
+
 	watch   []fsm.Watch
 	watched map[watchedKey]*fsm.AbsentWatch // the keys of watch; nil for one that existed
 }
@@ -118,7 +120,7 @@ func (tx *transaction) end() {
 	c.shared.watched.Store(0)
 }
 
-// endWatches ends the watches of missing keys.
+// endWatches ends the watches of absent keys.
 func (tx *transaction) endWatches() {
 	for _, absent := range tx.watched {
 		absent.End()
@@ -126,9 +128,10 @@ func (tx *transaction) endWatches() {
 	tx.watched = nil
 }
 
-// failAppeared makes the comparison of a watched key fail if the key was missing and has existed
+// failAppeared makes the comparison of a watched key fail if the key was absent and has existed
 // since: see keyspace/absent.go.
 func (tx *transaction) failAppeared() {
+	const impossibleRev = math.MaxUint64
 	if !slices.ContainsFunc(tx.watch, func(w fsm.Watch) bool { return !w.Exists }) {
 		return
 	}
@@ -136,7 +139,7 @@ func (tx *transaction) failAppeared() {
 	for i := range tx.watch {
 		w := &tx.watch[i]
 		if !w.Exists && tx.watched[watchedKey{w.Database, string(w.Key)}].Appeared() {
-			w.Exists, w.Rev = true, math.MaxUint64
+			w.Exists, w.Rev = true, impossibleRev
 		}
 	}
 }
@@ -380,7 +383,7 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 	return ""
 }
 
-// observe returns the state of a key, and a watch of it if it is missing.
+// observe returns the state of a key, and a watch of it if it is absent.
 func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) {
 	c := tx.c
 	absent := c.srv.events.Absent().Watch(c.session.database, key)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -293,8 +294,8 @@ func (s *Server) commitUsers(
 	for caughtUp := false; ; {
 		newer := s.newerMap()
 		now := s.users()
-		if c.deletedByOther() {
-			return errUserDeleted
+		if text := c.lostPermission(); text != "" {
+			return text
 		}
 		c.shared.user.Store(nil) // so that closeGone skips this connection
 		change := decide(now)
@@ -524,7 +525,7 @@ func (q *call) forbiddenAtExec(c *Conn) string {
 
 // forbiddenByNow is forbiddenAtExec at the moment when a command of the frontend runs, which may be
 // long after EXEC began. A client that was killed meanwhile changes nothing more, but still
-// publishes what goes with its committed writes.
+// publishes what goes with its committed writes. One whose user is gone is closed afterwards.
 func (q *call) forbiddenByNow(c *Conn) string {
 	switch {
 	case c.deletedByOther():
@@ -536,6 +537,18 @@ func (q *call) forbiddenByNow(c *Conn) string {
 		return ""
 	}
 	return q.forbiddenAtExec(c)
+}
+
+// lostPermission returns an error if the command that runs is no longer allowed. Otherwise a change
+// of users that had to wait could give back what an earlier one has just taken away.
+func (c *Conn) lostPermission() (text string) {
+	switch {
+	case c.deletedByOther():
+		return errUserDeleted
+	case c.session.deletedSelf:
+		return ""
+	}
+	return passPermitted(c, cmp.Or(c.tx.running, &c.call))
 }
 
 // deletedByOther reports whether another client has deleted this client's user.

@@ -316,6 +316,23 @@ func TestEntriesForConcurrentChangesOfUsers(t *testing.T) {
 	})
 }
 
+func TestDemotedUserDoesNotPromoteHimself(t *testing.T) {
+	const promotion = "ACL SETUSER me +@all"
+	for _, commands := range [][]string{{promotion}, {"MULTI", promotion, "EXEC"}} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			owner, c := f.dial(), f.dial()
+			c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all", "AUTH me x")
+			f.server.admin = &slowUsers{mapAdmin: mapAdmin{f: f}}
+			owner.want("", "ACL SETUSER me -acl")
+			c.do(commands...)
+			time.Sleep(time.Second) // virtual
+			if got := c.take(); !strings.Contains(got, "-NOPERM") {
+				t.Errorf("%q: %q", commands, got)
+			}
+		})
+	}
+}
+
 // An ACL file is read when ACL LOAD says so, then for the whole cluster, and written by ACL SAVE.
 func TestUserFileIsLoadedAndSaved(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
