@@ -91,6 +91,17 @@ func streamPayloads() []string {
 	}
 }
 
+// What Redis 8.6 remembers of producers is dropped, and not decompressed first: the second id is no
+// LZF at all.
+func TestRestoreSkipsProducers(t *testing.T) {
+	const producers = "\x01\x01\x01" + "\x01p\x02" + "\xc0\x07\x05\x01" +
+		"\xc3\x02\x3f\xff\xff\x05\x01" + "\x02\x00"
+	payload := sealedAs(13, []byte("\x1a"+streamPayloads()[2][1:]+producers))
+	if err := rdb.Restore(payload, &restorer{level: slotmap.NewestLevel}); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestRestoreStreams: streams of all versions of Redis become the same.
 func TestRestoreStreams(t *testing.T) {
 	var want string

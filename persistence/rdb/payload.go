@@ -16,8 +16,8 @@ const payloadFooterBytes = 2 + 8
 // payloadBufferBytes is the buffer of a Writer that makes a payload: most are small.
 const payloadBufferBytes = 512
 
-// PayloadRedis is the newest version that Redis and Valkey have in common: that of Redis 7.2.
-const PayloadRedis = 11
+// versionCommon is the newest version that Redis and Valkey have in common: that of Redis 7.2.
+const versionCommon = 11
 
 // ErrPayload is returned for a payload whose version is too new or whose checksum is wrong.
 var ErrPayload = errors.New("rdb: version or checksum of a payload are wrong")
@@ -79,9 +79,9 @@ func Restore(payload []byte, h Handler) error {
 	return r.restore(footer, h)
 }
 
-// RestoreUnbounded is Restore up to PayloadRedis, but allows strings as long as a file may have.
+// RestoreUnbounded is Restore up to versionCommon, but allows strings as long as a file may have.
 func RestoreUnbounded(payload []byte, h Handler) error {
-	r, footer, err := openPayload(payload, PayloadRedis)
+	r, footer, err := openPayload(payload, versionCommon)
 	if err != nil {
 		return err
 	}

@@ -87,7 +87,7 @@ func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	case newer && !all.over:
 		v.Payload = all.dump(k.Kind)
 	case whole && !newer:
-		version := uint16(min(r.version, PayloadRedis))
+		version := uint16(min(r.version, versionCommon))
 		if valueType == typeHashTimed {
 			version = VersionValkey
 		}

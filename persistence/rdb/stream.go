@@ -71,9 +71,9 @@ func (s *streamReader) skipProducers() {
 	s.length() // how long ids are remembered
 	s.length() // how many ids are remembered
 	s.times(s.length(), func() {
-		s.fail(s.readText())
+		s.fail(s.skipString())
 		s.times(s.length(), func() {
-			s.fail(s.readText())
+			s.fail(s.skipString())
 			s.length()
 			s.length()
 		})

@@ -29,6 +29,32 @@ func (r *Reader) string(dst []byte) ([]byte, error) {
 	return r.integer(dst, n)
 }
 
+// skipString passes a string without decompressing it: no Handler could bound that work.
+func (r *Reader) skipString() error {
+	n, encoded, err := r.src.length()
+	switch {
+	case err != nil:
+		return err
+	case encoded && n != encodedCompressed:
+		_, err = r.integer(nil, n)
+		return err
+	case encoded:
+		packed, err := r.src.count()
+		if err == nil {
+			_, err = r.src.count() // the size when decompressed
+		}
+		if err != nil {
+			return err
+		}
+		n = uint64(packed)
+	}
+	if n > uint64(r.longest) {
+		return corrupt("string of %d bytes", n)
+	}
+	r.packed, err = r.src.appendBytes(r.packed[:0], n)
+	return err
+}
+
 // integer reads a string that is a number, of 1, 2 or 4 bytes.
 func (r *Reader) integer(dst []byte, encoding uint64) ([]byte, error) {
 	if encoding > encodedInt32 {

@@ -40,7 +40,7 @@ func (r *Reader) whole(k Key, valueType byte) error {
 
 // kindOf returns the data type that a value's type is an encoding of.
 func (r *Reader) kindOf(valueType byte) (Kind, error) {
-	newer := r.version > PayloadRedis && r.version < VersionValkey
+	newer := r.version > versionCommon && r.version < VersionValkey
 	switch valueType {
 	case typeHashTimed:
 		if newer {
