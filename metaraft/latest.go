@@ -7,18 +7,18 @@ import "github.com/redoubtdb/redoubt/slotmap"
 // A restarted member applies nothing before a leader says how much is committed, and the map that
 // its node has saved may be old: it is written a second late, and not at all on a full disk. A
 // rebuild from that map would leave out steps on which groups have long acted. So the member keeps
-// the version of the newest map that it has applied in its store's marks, which need no space.
-// Committed entries are never replaced, so its log leads to that same map again.
+// the version of the newest map that it has applied in its store's marks, which are written in
+// place. Committed entries are never replaced, so its log leads to that same map again.
 
-// markVersion is the place of that version in persistence.Marks, which only package replica uses
-// besides, for members that may hold.
+// markVersion is the place of that version in persistence.Marks. Package replica uses the marks
+// only with Options.MayHold, which this group does not set.
 const markVersion = 0
 
 // markApplied keeps the mark up to date, until Close.
 func (m *Member) markApplied() {
 	for {
 		progress := m.applied.next()
-		if now, _ := m.machine.state(); now != nil && now.Version > m.EverApplied() {
+		if now, _ := m.machine.state(); now != nil && now.Version > m.MaxAppliedVersion() {
 			m.store.Marks.Store(markVersion, now.Version)
 			if err := m.store.Marks.Sync(); err != nil {
 				m.log.Warn("the version of the applied map cannot be stored", "error", err)
@@ -32,14 +32,14 @@ func (m *Member) markApplied() {
 	}
 }
 
-// EverApplied returns the newest version that this member is known to have applied, in any of its
-// processes.
-func (m *Member) EverApplied() uint64 { return m.store.Marks.Load(markVersion) }
+// MaxAppliedVersion returns the newest version that this member is known to have applied, in any of
+// its processes.
+func (m *Member) MaxAppliedVersion() uint64 { return m.store.Marks.Load(markVersion) }
 
 // Latest returns the map that results from this member's whole log, including uncommitted entries,
 // and the newest one on the way that it knows to be committed. Either is nil if there is none.
 func (m *Member) Latest() (latest, committed *slotmap.Map) {
-	version := m.EverApplied()
+	version := m.MaxAppliedVersion()
 	committed, index := m.machine.state()
 	latest = committed
 	m.replica.HasAfter(index, func(data []byte) bool {

@@ -118,6 +118,7 @@ type Member struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
+	marker sync.WaitGroup // markApplied, which may wait for space until the store is closed
 	once   sync.Once
 	closed error
 }
@@ -168,7 +169,7 @@ func (m *Member) start() (err error) {
 	}
 	m.handle()
 	m.wg.Go(m.supervise)
-	m.wg.Go(m.markApplied)
+	m.marker.Go(m.markApplied)
 	if m.deps.OnMap != nil {
 		m.wg.Go(func() { m.follow(m.deps.OnMap) })
 	}
@@ -240,6 +241,7 @@ func (m *Member) Close() error {
 		err := m.replica.Shutdown()
 		m.wg.Wait()
 		m.closed = errors.Join(err, m.store.Close())
+		m.marker.Wait()
 	})
 	return m.closed
 }

@@ -32,7 +32,7 @@ import (
 // The rebuild itself overrules no step:
 //
 //   - The first map has all changes of the newest log, committed or not, but only the steps that
-//     are known to be committed (restoreSlots has one exception). The old group may have reused the
+//     are known to be committed (see also metaraft/latest.go). The old group may have reused the
 //     epoch of an uncommitted step, which no claim could correct, whereas a committed step that is
 //     left out is just another missed step.
 //   - Hand-overs and migrations under way are dropped, but their slots keep their epochs: only the
@@ -100,16 +100,9 @@ func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
 
 // restoreSlots gives each slot the owner and the epoch that it has in the committed map, without
 // any hand-over. If all members of a restored owner are leaving, their FORGET is cancelled.
-//
-// The exception is a migration that was both released and finished after the committed map. That
-// map is then an old one that a restarted node had saved. The target keeps the slots, since the
-// source may have deleted the keys long ago.
 func (d *draft) restoreSlots(committed *Map) {
 	for i := range uint16(SlotCount) {
 		s := committed.slot(i)
-		if s.handoff == 0 && d.slot(i).came > s.epoch {
-			s = d.slot(i)
-		}
 		switch {
 		case s.owner == "" && !s.seized():
 			d.seize(i, s.epoch+1) // only a later step can claim it

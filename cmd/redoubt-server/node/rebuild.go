@@ -156,7 +156,7 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 	l := &metaState{Self: ms.identity.record().serverID(), Leader: member.Leader(),
 		Group: member.Group(), Version: committed.Version}
 	if r.Scope == positionOnly {
-		l.Version = max(l.Version, member.EverApplied()) // what a replay would find
+		l.Version = max(l.Version, member.MaxAppliedVersion()) // what a replay would find
 	}
 	l.Term, l.Index = member.Replica().Last()
 	for _, s := range member.Replica().Configuration().Servers {
@@ -262,8 +262,11 @@ func (ms *membership) askAgain(
 			before.Self, err)
 	case now.Leader != "":
 		return nil, ErrMetaHasLeader
-	case now.Self != before.Self || now.compare(before) != 0 || now.Version < before.Version:
+	case now.Self != before.Self || now.compare(before) != 0:
 		return nil, errMetaChanged
+	case now.Version < before.Version:
+		return nil, fmt.Errorf("ERR node %s has lost a map that it had: try again, and if this "+
+			"stays so, stop that node first", before.Self)
 	}
 	return now, nil
 }
