@@ -27,8 +27,9 @@ const (
 	maxLag         = 100                   // entries
 )
 
-// calmTime is how long the map must be unchanged before a working witness is moved. This keeps a
-// witness off a flapping machine, and off a node that has just given it up for REPLICATE.
+// calmTime is how long nodes and their roles must be unchanged before a working witness is moved.
+// This keeps a witness off a flapping machine, and off a node that has just given it up for
+// REPLICATE. Slots do not count: they may be moving for hours.
 const calmTime = 5 * time.Second
 
 // supervise runs a controller while this member leads.
@@ -76,7 +77,7 @@ type controller struct {
 	reachability *reachability
 	wg           sync.WaitGroup // the controller's background goroutines
 
-	seen   *slotmap.Map // the map of the latest round
+	seen   *slotmap.Map // the first map with the present nodes and roles
 	seenAt time.Time    // when a round first saw that map
 }
 
@@ -213,7 +214,7 @@ func (c *controller) act(ctx context.Context, a Action) error {
 // view is what this leader sees now.
 func (c *controller) view(ctx context.Context, now time.Time) View {
 	current, _ := c.m.machine.state()
-	if current != c.seen {
+	if c.seen == nil || !sameMembership(c.seen, current) {
 		c.seen, c.seenAt = current, now
 	}
 	v := View{
@@ -259,4 +260,13 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 		since = lastContact
 	}
 	return Health{Silence: now.Sub(since), Heard: heard}
+}
+
+// sameMembership reports whether two maps have the same nodes, in the same roles.
+func sameMembership(a, b *slotmap.Map) bool {
+	return slices.Equal(a.Nodes(), b.Nodes()) && // a change copies the nodes that it touches
+		slices.EqualFunc(a.Groups(), b.Groups(), func(x, y *slotmap.Group) bool {
+			return x.ID == y.ID && x.Generation == y.Generation && x.Term == y.Term &&
+				x.Witness == y.Witness && slices.Equal(x.Former, y.Former)
+		})
 }

@@ -19,7 +19,7 @@ type View struct {
 	Health map[slotmap.NodeID]Health  // of every node of the map that is in Config
 	Ready  func(serverID string) bool // it answers and has caught up: it may vote, or lead
 	Limit  time.Duration              // a node silent for longer has failed
-	Calm   bool                       // the map has not changed for calmTime
+	Calm   bool                       // nodes and roles have not changed for calmTime
 }
 
 // Health is what the leader knows of a node.

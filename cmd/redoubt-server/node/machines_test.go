@@ -97,3 +97,27 @@ func TestMachinesAreRestartedInTurn(t *testing.T) {
 		}
 	})
 }
+
+// The map changes every second, as in a long reshard.
+func TestWitnessMovesWhileSlotsDo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := formMachines(t)
+		c.lose(0)
+		c.start(0)
+		c.start(3)
+		n := c.nodes[1]
+		for slot := uint16(100); slot < 130; slot++ {
+			one := []slotmap.Range{{Start: slot, End: slot}}
+			change := slotmap.AssignSlots(n.Map().Owner(0), one)
+			if _, err := n.topology.Change(t.Context(), change); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		for i, n := range c.nodes {
+			if why := n.Unsettled(); why != "" {
+				t.Errorf("node %d: %s", i, why)
+			}
+		}
+	})
+}
