@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -54,6 +55,8 @@ type Events struct {
 	wanted   atomic.Uint32
 	listener atomic.Pointer[Listener]
 	absent   keyspace.AbsentKeys
+
+	lastPublisher atomic.Pointer[Publisher]
 }
 
 // AbsentWatch is a client's watch of a key that does not exist.
@@ -173,21 +176,39 @@ type Message struct {
 func (r *Request) Messages() []Message { return r.messages }
 
 // PublishOrder chains the requests whose scripts or transactions publish, in the order of the log.
-// Each connection sends its own messages, and those of one entry are answered at the same time.
-// Without the chain a subscriber could hear of a key's new value before it hears of the old one.
+// The requests of an entry are answered at the same time, and each connection sends its own
+// messages. Without the chain a subscriber could hear of a key's new value before the old one.
 type PublishOrder struct {
-	After <-chan struct{} // closed when the request before has sent its messages; nil: none is
-	Done  chan<- struct{} // to be closed when this one has; nil: it publishes nothing
+	After *Publisher // the request before, or nil
+	Own   *Publisher // nil: this request publishes nothing
 }
 
-// PublishOrder returns the place of an answered request in that chain.
+// Publisher is a request in that chain.
+type Publisher struct {
+	Sent <-chan struct{} // closed by End
+	end  func()
+}
+
+// End says that the request has sent its messages, or that nobody is to wait for them any longer.
+// It may be called more than once, and on nil.
+func (p *Publisher) End() {
+	if p != nil {
+		p.end()
+	}
+}
+
+// PublishOrder returns the place of an answered request in the chain.
 func (r *Request) PublishOrder() PublishOrder { return r.order }
+
+// LastPublisher returns the end of the chain, or nil.
+func (e *Events) LastPublisher() *Publisher { return e.lastPublisher.Load() }
 
 // orderMessages appends a request that was just applied to the chain, if it publishes.
 func (m *Machine) orderMessages(r *Request) {
-	if r.Claimed() && !r.stale && r.publishes() {
-		done := make(chan struct{})
-		r.order, m.published = PublishOrder{m.published, done}, done
+	if m.events != nil && r.Claimed() && !r.stale && r.publishes() {
+		sent := make(chan struct{})
+		own := &Publisher{sent, sync.OnceFunc(func() { close(sent) })}
+		r.order = PublishOrder{m.events.lastPublisher.Swap(own), own}
 	}
 }
 

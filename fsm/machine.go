@@ -47,20 +47,19 @@ type Machine struct {
 	events   *Events
 	clock    func() int64
 
-	applying  sync.RWMutex // see the package comment; guards what follows
-	keys      *keyspace.Keyspace
-	term      uint64
-	stages    []*stage            // in the order in which they have begun
-	exports   []*keyspace.Changes // of all Exports
-	items     items
-	waiters   waiters
-	over      []ended       // waits that the last entry ended: see TellClients
-	run       runner        // the applier's
-	muted     *resp.Writer  // discards the replies of commands without a local client
-	client    int64         // Request.Client of the request being applied; 0: unknown
-	told      []KeyEvent    // events of the current entry, queued for the listener
-	published chan struct{} // PublishOrder.Done of the last request that publishes
-	undone    bool          // effects of the current entry were undone: see evaluate.go
+	applying sync.RWMutex // see the package comment; guards what follows
+	keys     *keyspace.Keyspace
+	term     uint64
+	stages   []*stage            // in the order in which they have begun
+	exports  []*keyspace.Changes // of all Exports
+	items    items
+	waiters  waiters
+	over     []ended      // waits that the last entry ended: see TellClients
+	run      runner       // the applier's
+	muted    *resp.Writer // discards the replies of commands without a local client
+	client   int64        // Request.Client of the request being applied; 0: unknown
+	told     []KeyEvent   // events of the current entry, queued for the listener
+	undone   bool         // effects of the current entry were undone: see evaluate.go
 
 	// Each element is guarded by its slot's lock. The arrays are separate because every command
 	// reads a gate, while epochs are rarely read.

@@ -36,6 +36,7 @@ func (r *runner) runScript(op *Op) {
 		mark = r.undoPoint()
 		r.before = mark.number
 		r.scriptTime = max(r.scriptTime+1, r.ctx.Now*1000)
+		r.rand.Seed(mix(r.seed ^ mix(uint64(r.scriptTime)))) // each write is seeded anew
 	}
 	if op.Spec.Run(&r.ctx); !r.ctx.Aborted {
 		return

@@ -270,9 +270,11 @@ func (m *Machine) Abandon() {
 }
 
 // Disown detaches the waiters of these requests from their clients, which makes them orphans. It is
-// for requests of the last entry that were applied but answered INDETERMINATE.
+// for requests of the last entry that were applied but answered INDETERMINATE. Their messages are
+// never sent.
 func (m *Machine) Disown(requests []*Request) {
 	for _, r := range requests {
+		r.order.Own.End()
 		if r.Waiting != nil && r.Claimed() {
 			m.disown(r.Waiting)
 		}

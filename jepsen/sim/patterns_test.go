@@ -38,6 +38,21 @@ func TestRateLimiterByTime(t *testing.T) {
 	})
 }
 
+func TestScriptsDrawTheirOwnNumbers(t *testing.T) {
+	const scripts = 50
+	draw := []string{"EVAL", "return math.random() .. math.random()", "1", "k"}
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		drawn := map[string]bool{}
+		burst := slices.Repeat([][]string{draw, {"GET", "k"}}, scripts)
+		for pair := range slices.Chunk(connectToMaster(t, c).Pipeline(burst...), 2) {
+			drawn[pair[0].Value.String()] = true
+		}
+		if len(drawn) != scripts {
+			t.Errorf("%d different numbers", len(drawn))
+		}
+	})
+}
+
 // Each client appends a value to a list and publishes it, in a script or in a transaction.
 func TestMessagesKeepTheOrderOfWrites(t *testing.T) {
 	const clients, rounds = 12, 20

@@ -100,6 +100,7 @@ func (c *Conn) end(err error) {
 		c.shrinkTimer.Stop()
 	}
 	c.shared.changes.Store(false)
+	c.endPublishing()
 	c.tx.endWatches()
 	c.stopMonitor()
 	c.srv.hub.Leave(c)

@@ -393,7 +393,8 @@ func (q *call) runStateless(c *Conn) {
 	spec, args, now := q.spec, q.args, time.Now().UnixMilli()
 	c.pipeline.answer(func(w *resp.Writer) {
 		c.srv.guard(spec, w, func() {
-			spec.Run(&command.Ctx{Args: args, W: w, Now: now, MachineNow: now, Rand: &command.Rand{}})
+			spec.Run(&command.Ctx{Args: args, W: w, Now: now, MachineNow: now, Rand: &command.Rand{},
+				Micros: func() int64 { return time.Now().UnixMicro() }})
 		})
 	})
 }

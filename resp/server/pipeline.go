@@ -61,8 +61,8 @@ type pipeline struct {
 	follows  bool          // the next command is run when the request is answered
 	writing  atomic.Uint32 // see dismiss
 
-	interrupt  atomic.Pointer[context.CancelFunc] // see untilDismissed
-	publishing chan<- struct{}                    // see awaitPublishers
+	interrupt atomic.Pointer[context.CancelFunc] // see untilDismissed
+	publisher *fsm.Publisher                     // from publishAll until endPublishing
 }
 
 func (p *pipeline) init(c *Conn) {

@@ -203,10 +203,13 @@ func newMessage(write func(w *resp.Writer)) *message {
 }
 
 func publish(sharded bool) runner {
-	return func(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
+	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		if text := command.CheckMessage(args[1], args[2]); text != "" {
 			w.Error(text)
 			return
+		}
+		if c.pipeline.publisher == nil { // the client may have seen the writes of those in the chain
+			c.awaitPublisher(s.events.LastPublisher())
 		}
 		w.Int(int64(s.publish(sharded, args[1], args[2])))
 	}
@@ -248,40 +251,39 @@ func (s *Server) audience(sharded bool, channel []byte) int {
 	return patterns + s.hub.Count(pubsub.Channel, string(channel))
 }
 
-// maxPublishWait is how long a request waits for the messages of earlier ones (fsm.PublishOrder).
+// maxPublishWait is how long a message waits for earlier ones at most (fsm.PublishOrder).
 const maxPublishWait = time.Second
 
-// awaitPublishers waits until the requests before this one in the log have sent their messages.
-// Later ones wait for this connection from now until endPublishing.
-func (c *Conn) awaitPublishers(o fsm.PublishOrder) {
-	c.pipeline.publishing = o.Done
-	if o.After == nil {
+// awaitPublisher waits until an earlier request, which may be nil, has sent its messages.
+func (c *Conn) awaitPublisher(p *fsm.Publisher) {
+	if p == nil {
 		return
 	}
 	select {
-	case <-o.After:
+	case <-p.Sent:
 	default:
 		c.yieldLoop()
 		ctx, cancel := context.WithTimeout(c.srv.ctx, maxPublishWait)
 		defer cancel()
-		closesWithin(ctx, o.After)
+		if !closesWithin(ctx, p.Sent) {
+			p.End()
+		}
 	}
 }
 
 // endPublishing lets the next request send its messages. It is also called before anything that may
-// wait, so that no client can hold the others up.
+// block.
 func (c *Conn) endPublishing() {
-	if done := c.pipeline.publishing; done != nil {
-		c.pipeline.publishing = nil
-		close(done)
-	}
+	c.pipeline.publisher.End()
+	c.pipeline.publisher = nil
 }
 
 // publishAll sends what the scripts of a request have published. A PUBLISH in a transaction has not
 // run yet: the messages of scripts that follow it are sent after it runs. The caller calls
 // endPublishing then.
 func (c *Conn) publishAll(r *fsm.Request) {
-	c.awaitPublishers(r.PublishOrder())
+	c.pipeline.publisher = r.PublishOrder().Own
+	c.awaitPublisher(r.PublishOrder().After)
 	for rest := r.Messages(); len(rest) > 0; {
 		place, n := rest[0].After, 1
 		for n < len(rest) && rest[n].After == place {

@@ -100,9 +100,9 @@ func (s *Cache) load(body []byte) (sha string, err error) {
 	return sha, err
 }
 
-// evictLocked drops the oldest script that came by EVAL, or else the oldest, but never the newest.
+// evictLocked drops the oldest script that came by EVAL, or else the oldest. The newer half stays.
 func (s *Cache) evictLocked() {
-	older := s.order[:len(s.order)-1]
+	older := s.order[:len(s.order)/2]
 	i := max(0, slices.IndexFunc(older, func(sha string) bool { return !s.loaded[sha] }))
 	sha := s.order[i]
 	s.bytes -= len(s.bodies[sha])
