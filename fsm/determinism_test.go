@@ -24,6 +24,8 @@ func allowed() map[string]string {
 		"export.go:range over a map": "a sum, for the leader of a slot that moves",
 		"view.go:select":             "reads wait for a script; nothing is applied there",
 
+		"keyspace/absent.go:range over a map": "counts that are not replicated; no order matters",
+
 		"keyspace/dense/index.go:import hash/maphash": "seeds are random, and no index is ever iterated",
 	}
 }
