@@ -172,7 +172,7 @@ func (ms *membership) leaveInOrder(
 	if g != nil && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx) {
 		return ErrOnlyCopy
 	}
-	if ms.groupsNeedVote(ctx) {
+	if ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx) {
 		return ErrVoteNeeded
 	}
 	return nil
@@ -267,6 +267,25 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
 		return g.VoteNeeded(ctx) || g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
+	})
+}
+
+// metaNeedsVote reports whether the metadata group has begun to remove this node, and may be unable
+// to finish without it. To that end its leader may have taken the vote of a failed node first, by
+// an entry that this node need not have. Of three voters two are left then, and both are needed.
+func (ms *membership) metaNeedsVote(ctx context.Context) bool {
+	m, member := ms.topology.Map(), ms.topology.metaMember()
+	me := m.Node(ms.topology.Self())
+	if member == nil || me == nil || !me.Leaving {
+		return false
+	}
+	c := member.Replica().Configuration()
+	if own, _ := c.Find(me.ServerID()); !own.Voter || c.Voters() > 3 || ms.askRemoved(ctx, m) {
+		return false
+	}
+	return slices.ContainsFunc(c.Servers, func(s replica.Server) bool {
+		other := m.ByServerID(s.ID)
+		return s.Voter && other != nil && !other.Leaving && !ms.hasLeft(ctx, other)
 	})
 }
 

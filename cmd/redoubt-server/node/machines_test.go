@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"testing"
@@ -118,6 +119,41 @@ func TestWitnessMovesWhileSlotsDo(t *testing.T) {
 			if why := n.Unsettled(); why != "" {
 				t.Errorf("node %d: %s", i, why)
 			}
+		}
+	})
+}
+
+// One of three voters of the metadata group is down, and another one is reset. The leader takes the
+// vote of the first, and dies before it has taken that of the second.
+func TestResetWhileTwoVotersAreLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &machines{t: t, network: memnet.New()}
+		for i := range 3 {
+			c.disks[i] = persistence.NewMemory()
+			c.start(i)
+			mustMeet(t, c.nodes[i], machineOf(0))
+		}
+		leads := func(n *Node) bool { return n.topology.metaMember().IsLeader() }
+		leader := slices.IndexFunc(c.nodes[:3], leads)
+		leaves := c.nodes[(leader+1)%3]
+		c.nodes[(leader+2)%3].Kill()
+		time.Sleep(5 * time.Second)
+		c.network.Delay(machineOf(leader+1), machineOf(leader), 50*time.Millisecond)
+		member, answer := leaves.topology.metaMember(), make(chan error, 1)
+		go func() { answer <- leaves.membership.Reset(t.Context(), false) }()
+		for ; member.Replica().Configuration().Voters() != 2; time.Sleep(time.Millisecond) {
+			if len(answer) > 0 {
+				t.Fatal("there were never two voters: the test shows nothing")
+			}
+		}
+		c.nodes[leader].Kill()
+		if err := <-answer; !errors.Is(err, ErrVoteNeeded) {
+			t.Errorf("RESET: %v", err)
+		}
+		c.start(leader)
+		time.Sleep(30 * time.Second)
+		if known := len(leaves.Map().Nodes()); !leads(c.nodes[leader]) || known != 1 {
+			t.Errorf("a leader: %t; the node that was reset knows %d", leads(c.nodes[leader]), known)
 		}
 	})
 }
