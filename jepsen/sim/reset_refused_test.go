@@ -61,7 +61,7 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 			do(t, c, master, "WAIT", "1", "5000")
 			group := c.Node(replica).Map().GroupOf(c.Node(replica).Self())
 			witness := c.hostOf(group.Witness)
-			other := 1 - min(witness, 1)
+			other := 1 - witness%3 // the master of the group that loses no data member
 			to := string(c.Node(other).Map().GroupOf(c.Node(other).Self()).Leader)
 			c.Kill(witness)
 			c.Kill(master)
