@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -148,6 +149,31 @@ func TestReplicaIsUpWhenItHasTheData(t *testing.T) {
 			return up && online
 		}) {
 			t.Error("the replica is never up")
+		}
+	})
+}
+
+// A failover changes the map, and the old master hangs in writing it to its config file. Clients
+// still ask that node who the new master is.
+func TestNodeWhoseDiskHangsShowsTheCluster(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		free := make(chan struct{})
+		defer close(free)
+		var hangs atomic.Bool
+		c.hosts[0].disk.SetFault(func(what, _ string) error {
+			if what == "config" {
+				hangs.Store(true)
+				<-free
+			}
+			return nil
+		})
+		do(t, c, 1, "CLUSTER", "FAILOVER")
+		if !Until(time.Minute, hangs.Load) {
+			t.Fatal("the config file is not written")
+		}
+		do(t, c, 0, "INFO")
+		for _, what := range []string{"INFO", "SLOTS", "SHARDS", "NODES", "GROUPS"} {
+			do(t, c, 0, "CLUSTER", what)
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -114,6 +115,9 @@ type groups struct {
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
 	unsynced atomic.Bool // a log was opened that is synced in the background (appendfsync)
+
+	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
+	sorted atomic.Pointer[[]*shardgroup.Group]
 
 	mu            lock // guards what follows, the topology's member, and changes of cluster
 	open          map[memberKey]*shardgroup.Group
@@ -386,20 +390,35 @@ func (gs *groups) isRemoved(ctx context.Context, g *shardgroup.Group) bool {
 	return g.Removed(ctx)
 }
 
-// running lists the groups that run here and that keep accepts (nil: all), by id.
+// running lists the groups that run here and that keep accepts (nil: all), by id. It waits for a
+// member that is being started or stopped.
 func (gs *groups) running(keep func(*shardgroup.Group) bool) []*shardgroup.Group {
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	var out []*shardgroup.Group
-	for _, g := range gs.open {
+	for _, g := range gs.runningNow() {
 		if keep == nil || keep(g) {
 			out = append(out, g)
 		}
 	}
-	slices.SortFunc(out, func(a, b *shardgroup.Group) int {
-		return strings.Compare(string(a.ID()), string(b.ID()))
-	})
 	return out
+}
+
+// runningNow lists the groups that run here, by id, without waiting. Clients' questions about the
+// cluster use it, since mu is held while a disk hangs or a member loads its keys.
+func (gs *groups) runningNow() []*shardgroup.Group {
+	if sorted := gs.sorted.Load(); sorted != nil {
+		return *sorted
+	}
+	return nil
+}
+
+// openChanged brings sorted up to date. The caller holds mu.
+func (gs *groups) openChanged() {
+	sorted := slices.SortedFunc(maps.Values(gs.open), func(a, b *shardgroup.Group) int {
+		return cmp.Compare(a.ID(), b.ID())
+	})
+	gs.sorted.Store(&sorted)
 }
 
 // openStore opens the log and the snapshots of a group. The caller holds mu.
@@ -464,6 +483,7 @@ func (gs *groups) startGroup(s memberKey) error {
 		return errors.Join(err, store.Close())
 	}
 	gs.open[s] = g
+	gs.openChanged()
 	return nil
 }
 
@@ -484,6 +504,7 @@ func (gs *groups) bootstrapOwn(s memberKey, store *persistence.GroupStore) error
 func (gs *groups) stopGroup(s memberKey, wipe bool) {
 	g := gs.open[s]
 	delete(gs.open, s)
+	gs.openChanged()
 	gs.shard.drop(g)
 	if err := g.Close(); err != nil {
 		gs.log.Warn("closing a group", "group", s.group, "error", err)

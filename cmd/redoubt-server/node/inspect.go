@@ -39,7 +39,7 @@ func (in *inspector) Persistence() info.Persistence {
 }
 
 // Groups implements server.Inspector: the metadata group first, then this node's data
-// group, then the groups it is a witness of.
+// group, then the groups that it is a witness of or has moved away from.
 func (in *inspector) Groups() []cluster.GroupStatus {
 	var out []cluster.GroupStatus
 	m := in.topology.Map()
@@ -49,8 +49,8 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 		out = append(out, status)
 	}
 	own := in.topology.myGroup(m)
-	var witnesses []cluster.GroupStatus
-	for _, g := range in.groups.running(nil) {
+	var others []cluster.GroupStatus
+	for _, g := range in.groups.runningNow() {
 		switch {
 		case g.ID() == own && !g.Witness():
 			status := statusOf(g.Replica(), cluster.GroupData, own, m)
@@ -59,13 +59,15 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			status.Compared, status.Mismatches = p.Checked, p.Mismatches
 			status.Panics, status.Held = g.Panics(), g.Held()
 			out = append(out, status)
-		case !g.Witness(): // a former group that has not removed this member yet
-			witnesses = append(witnesses, statusOf(g.Replica(), cluster.GroupData, g.ID(), m))
+		case !g.Witness():
+			status := statusOf(g.Replica(), cluster.GroupData, g.ID(), m)
+			status.Pending = "this node has moved away, and its former group has not removed it yet"
+			others = append(others, status)
 		default:
-			witnesses = append(witnesses, statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
+			others = append(others, statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
 		}
 	}
-	return append(out, witnesses...)
+	return append(out, others...)
 }
 
 // statusOf reads the Raft side of a member.

@@ -145,3 +145,17 @@ func TestHumanBytes(t *testing.T) {
 		}
 	}
 }
+
+// After REPLICATE a node is a data member of two groups for a while.
+func TestFormerGroupHidesNothingPending(t *testing.T) {
+	t.Parallel()
+	groups := []cluster.GroupStatus{
+		{Kind: cluster.GroupMeta},
+		{Kind: cluster.GroupData, ID: "own", Pending: "no vote yet"},
+		{Kind: cluster.GroupData, ID: "former"},
+	}
+	d := &Data{Config: defaults(t), Groups: func() []cluster.GroupStatus { return groups }}
+	if got, _ := fieldsOf(d, "raft"); got["raft_group"] != "own" || got["raft_pending"] == "" {
+		t.Errorf("INFO raft has %v", got)
+	}
+}

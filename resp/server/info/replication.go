@@ -74,15 +74,17 @@ func writeReplica(r *cluster.Role, b *text) {
 func writeRaft(d *Data, b *text) {
 	cfg := d.Config.Raft
 	b.put("raft_meta_leader", d.MetaLeader)
-	witnessed := 0
+	witnessed, shown := 0, false
 	own, meta := "this node's group does not run", "its member of the metadata group does not run"
 	for _, g := range d.Groups() {
 		switch g.Kind {
 		case cluster.GroupMeta:
 			meta = g.Pending
 		case cluster.GroupData:
-			writeGroup(&g, b)
-			own = g.Pending
+			if !shown { // any further one is a group that the node has moved away from
+				writeGroup(&g, b)
+				own, shown = g.Pending, true
+			}
 		case cluster.GroupWitness:
 			witnessed++
 		}
