@@ -38,6 +38,8 @@ func stalledDisk(t *testing.T, server string) {
 	if r := c.Call(m, "GET", "counter:0"); r.Outcome == client.Done {
 		t.Errorf("the stalled node answers a read: %v", r.Value)
 	}
+	must(t, c, m, "INFO")
+	must(t, c, m, "CLUSTER", "SLOTS")
 	disks[m].thaw(t)
 	eventually(t, "the old leader follows", func() bool {
 		role := c.Call(m, "INFO", "replication").Value.String()
