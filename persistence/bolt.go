@@ -22,17 +22,16 @@ const boltLockTimeout = time.Second
 
 // createBolt makes a bolt file with its buckets and syncs it.
 func createBolt(path string) error {
-	s, err := newBolt(path, false)
+	s, err := newBolt(path)
 	if err != nil {
 		return err
 	}
 	return errors.Join(s.Sync(), s.Close())
 }
 
-func newBolt(path string, noSync bool) (*raftboltdb.BoltStore, error) {
+func newBolt(path string) (*raftboltdb.BoltStore, error) {
 	return raftboltdb.New(raftboltdb.Options{
-		Path:   path,
-		NoSync: noSync,
+		Path: path,
 		BoltOptions: &bbolt.Options{
 			Timeout:        boltLockTimeout,
 			NoFreelistSync: true,
@@ -43,7 +42,7 @@ func newBolt(path string, noSync bool) (*raftboltdb.BoltStore, error) {
 
 // openBolt opens an existing bolt file. Bolt panics on damage, in goroutines of
 // its own too, so the file is walked first where a panic can be caught.
-func openBolt(path string, noSync bool) (s *raftboltdb.BoltStore, err error) {
+func openBolt(path string) (s *raftboltdb.BoltStore, err error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
@@ -58,7 +57,7 @@ func openBolt(path string, noSync bool) (s *raftboltdb.BoltStore, err error) {
 			s, err = nil, at(path, fmt.Errorf("open: %v", r))
 		}
 	}()
-	s, err = newBolt(path, noSync)
+	s, err = newBolt(path)
 	if err != nil {
 		return nil, damageAt(path, err)
 	}
@@ -99,12 +98,12 @@ func walkBolt(path string) (err error) {
 }
 
 // openBoltLog opens the log engine boltdb and reads every entry once.
-func openBoltLog(path string, spaceWait *spaceWait, lazy *lazySync) (engineLog, error) {
-	b, err := openBolt(path, lazy != nil)
+func openBoltLog(path string, spaceWait *spaceWait) (engineLog, error) {
+	b, err := openBolt(path)
 	if err != nil {
 		return nil, err
 	}
-	l := newCheckedLog(waitingBolt{b, spaceWait, lazy}, 0)
+	l := newCheckedLog(waitingBolt{b, spaceWait}, 0)
 	return readWhole(l, func(error) string { return path })
 }
 
@@ -113,33 +112,16 @@ func openBoltLog(path string, spaceWait *spaceWait, lazy *lazySync) (engineLog, 
 type waitingBolt struct {
 	*raftboltdb.BoltStore
 	spaceWait *spaceWait
-	lazy      *lazySync // nil: every transaction is synced
 }
 
 // StoreLogs stores entries.
 func (b waitingBolt) StoreLogs(entries []*raft.Log) error {
-	return b.write(func() error { return b.BoltStore.StoreLogs(entries) })
+	return b.spaceWait.await(func() error { return b.BoltStore.StoreLogs(entries) })
 }
 
 // DeleteRange deletes entries.
 func (b waitingBolt) DeleteRange(from, to uint64) error {
-	return b.write(func() error { return b.BoltStore.DeleteRange(from, to) })
-}
-
-func (b waitingBolt) write(f func() error) error {
-	err := b.spaceWait.await(f)
-	if b.lazy != nil {
-		b.lazy.mark(b.BoltStore)
-	}
-	return err
-}
-
-// Close closes the file.
-func (b waitingBolt) Close() error {
-	if b.lazy != nil {
-		b.lazy.forget(b.BoltStore)
-	}
-	return b.BoltStore.Close()
+	return b.spaceWait.await(func() error { return b.BoltStore.DeleteRange(from, to) })
 }
 
 // Bolt does not check its pages: a damaged number can make it loop until memory is full, or panic

@@ -215,6 +215,10 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 	if err != nil {
 		return nil, err
 	}
+	if o.NoSync && info.Engine == EngineBolt {
+		log.Warn("appendfsync has no effect on a log of the engine boltdb: every write is synced")
+		o.NoSync = false
+	}
 	if err := noteUnsynced(g.path, unsynced || o.NoSync); err != nil {
 		return nil, err
 	}
@@ -257,7 +261,7 @@ func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error)
 				return nil, err
 			}
 		}
-		return openBoltLog(path, g.spaceWait, g.lazy)
+		return openBoltLog(path, g.spaceWait)
 	}
 	space, err := spaceOf(g.path)
 	if err != nil {

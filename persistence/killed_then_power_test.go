@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"golang.org/x/sys/unix"
 )
 
@@ -68,7 +69,9 @@ func writeWithoutSync(t *testing.T, d *Dir, g *GroupStore, engine string) {
 		bolt := d.open["g"].log.(*guardedLog).LogStore.(checkedLog).engineLog.(waitingBolt)
 		check(t, bolt.Close())
 		path := filepath.Join(d.group("g"), boltLogName)
-		unsynced, err := openBoltLog(path, nil, newLazySync(0, nil))
+		store, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true})
+		check(t, err)
+		unsynced, err := readWhole(newCheckedLog(store, 0), func(error) string { return path })
 		check(t, err)
 		check(t, unsynced.StoreLogs(entries(4, 6, 1)))
 		check(t, unsynced.Close())

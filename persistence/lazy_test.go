@@ -57,6 +57,21 @@ func TestMembersAreSynced(t *testing.T) {
 	}
 }
 
+// A bolt log has all its entries after a loss of power, whatever the options say.
+func TestBoltIsAlwaysSynced(t *testing.T) {
+	o := GroupOptions{Engine: EngineBolt, NoSync: true}
+	image, dir := imageDisk(t, 32)
+	g, err := openTestDir(t, dir).OpenGroup("g", o)
+	check(t, err)
+	defer g.Close()
+	check(t, g.Log.StoreLogs(entries(1, 100, 1)))
+	w := &powerWriter{store: g, told: ledger{first: 1, last: 100}}
+	copied, told := w.cutPower(t, image)
+	if what := lostIn(t, copied, o, told); what != "" {
+		t.Error(what)
+	}
+}
+
 type failingSync struct{}
 
 func (failingSync) Sync() error { return errors.New("input/output error") }

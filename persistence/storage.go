@@ -47,6 +47,9 @@ type GroupOptions struct {
 	// NoSync leaves it to the operating system when writes of the log reach the disk, until the
 	// group is closed. Snapshots are still synced. If SyncEvery is set, the log is synced in the
 	// background at that interval, and a failure is reported to OnFailure.
+	//
+	// EngineBolt ignores it: without the order that syncs give to its pages, a loss of power could
+	// destroy the whole log and not just its end.
 	NoSync    bool
 	SyncEvery time.Duration
 	// SyncEntry, if set, reports whether an entry with this data must be synced even with NoSync.
