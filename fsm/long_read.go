@@ -74,7 +74,7 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 	}
 	defer m.applying.Unlock()
 	machine := m.Now()
-	r.begin(max(now, machine), machine, r.viewHeader())
+	r.begin(max(now, machine), machine, r.viewHeader(now))
 	r.reseed()
 	if !r.admit(op) {
 		return NotOwned
@@ -117,9 +117,10 @@ func (s *keyCopy) release() {
 	}
 }
 
-// viewHeader returns the header that a view runs with, since it has no entry.
-func (r *runner) viewHeader() Header {
-	return Header{Level: slotmap.NewestLevel, Seed: r.m.status.views.Add(1)}
+// viewHeader returns the header that a view runs with, since it has no entry. The time is part
+// of the seed, or every process would draw the same numbers from its start on.
+func (r *runner) viewHeader(now int64) Header {
+	return Header{Level: slotmap.NewestLevel, Seed: mix(uint64(now)) + r.m.status.views.Add(1)}
 }
 
 // viewed ends a view whose reply begins at mark.

@@ -124,7 +124,7 @@ func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult 
 		return Busy
 	}
 	defer lock.RUnlock()
-	r.begin(max(now, machine), machine, r.viewHeader())
+	r.begin(max(now, machine), machine, r.viewHeader(now))
 	r.reseed()
 	if !r.admit(op) {
 		return NotOwned

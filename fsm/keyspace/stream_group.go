@@ -19,6 +19,7 @@ type StreamGroup struct {
 	pending   idList[Pending]
 	consumers []*StreamConsumer // by name
 	numbered  []*StreamConsumer // by number; nil: free
+	nameBytes int               // of all consumers
 }
 
 // StreamConsumer is a consumer of a group.
@@ -195,11 +196,13 @@ func (g *StreamGroup) RemoveConsumer(c *StreamConsumer) {
 
 // insertConsumer puts a consumer whose number is free at a place in the order of names.
 func (g *StreamGroup) insertConsumer(i int, c *StreamConsumer) {
+	g.nameBytes += len(c.Name)
 	g.numbered[c.number] = c
 	g.consumers = slices.Insert(g.consumers, i, c)
 }
 
 func (g *StreamGroup) deleteConsumer(i int) {
+	g.nameBytes -= len(g.consumers[i].Name)
 	g.numbered[g.consumers[i].number] = nil
 	g.consumers = slices.Delete(g.consumers, i, i+1)
 }
@@ -292,7 +295,7 @@ func (g *StreamGroup) Acknowledge(id StreamID) bool {
 
 // clone returns a copy for a copy of the stream. Lists are shared until one of the two writes.
 func (g *StreamGroup) clone(s *Stream) *StreamGroup {
-	c := &StreamGroup{Name: g.Name, stream: s, last: g.last, read: g.read}
+	c := &StreamGroup{Name: g.Name, stream: s, last: g.last, read: g.read, nameBytes: g.nameBytes}
 	c.pending = g.pending.clone()
 	c.numbered = make([]*StreamConsumer, len(g.numbered))
 	for _, from := range g.consumers {
@@ -304,8 +307,9 @@ func (g *StreamGroup) clone(s *Stream) *StreamGroup {
 }
 
 func (g *StreamGroup) size() int64 {
-	const group, consumer, pending = 152, 96 + 24, 40 + 16 // a consumer with its name
-	return group + int64(len(g.Name)) + int64(g.pending.n)*pending + int64(len(g.consumers))*consumer
+	const group, consumer, pending = 160, 96 + 8, 40 + 16
+	names := int64(len(g.Name) + g.nameBytes)
+	return group + names + int64(g.pending.n)*pending + int64(len(g.consumers))*consumer
 }
 
 // A group counts how many entries it has read, so that one can tell how far it is behind without a

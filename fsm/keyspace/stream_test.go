@@ -216,3 +216,16 @@ func TestLongForeignNodesAreCut(t *testing.T) {
 		t.Errorf("%d nodes were cut into %d", from.nodes.n, to.nodes.n)
 	}
 }
+
+func TestNamesOfConsumersCount(t *testing.T) {
+	s, name := NewStream(), make([]byte, 1<<20)
+	s.AddGroup([]byte("g"), StreamID{}, 0)
+	g, before := s.Group([]byte("g")), s.Size()
+	c := g.AddConsumer(name, 0)
+	if size := s.Size(); size < int64(len(name)) || s.Clone().Size() != size {
+		t.Errorf("%d bytes, its copy %d", size, s.Clone().Size())
+	}
+	if g.RemoveConsumer(c); s.Size() != before {
+		t.Errorf("%d bytes without the consumer, %d before", s.Size(), before)
+	}
+}

@@ -1,10 +1,12 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
 )
@@ -49,6 +51,22 @@ func TestScriptsDrawTheirOwnNumbers(t *testing.T) {
 		}
 		if len(drawn) != scripts {
 			t.Errorf("%d different numbers", len(drawn))
+		}
+	})
+}
+
+func TestReadsDrawOtherNumbersAfterARestart(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		draw := func() string {
+			c.Kill(0)
+			if err := errors.Join(c.Start(0), c.Settle(time.Minute)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second) // in virtual time a restart may take none
+			return do(t, c, 0, "EVAL_RO", "return tostring(math.random())", "1", "k")
+		}
+		if first, second := draw(), draw(); first == second {
+			t.Errorf("both processes draw %s", first)
 		}
 	})
 }
