@@ -92,13 +92,14 @@ func (g *Group) serveApplied(context.Context, bus.Identity, []byte) ([]byte, err
 // Removed asks the group's leader whether this member is out of the configuration.
 func (g *Group) Removed(ctx context.Context) bool { return g.askLeader(ctx) == "no" }
 
-// VoteNeeded reports whether this member's vote is still needed: a leader counts it, or the others
-// answer and have no leader yet, for which it waits a node time-out at most. False if none answers.
+// VoteNeeded reports whether this member's vote is still needed: a leader counts it; or the others
+// answer and have no leader yet, for which it waits a node time-out at most; or this member leads,
+// and has yet to hand over to a data voter that answers. False if none answers.
 func (g *Group) VoteNeeded(ctx context.Context) bool {
 	asking, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
 	defer cancel()
-	for {
-		if answer := g.askLeader(asking); answer != "" || g.replica.IsLeader() {
+	for !g.replica.IsLeader() {
+		if answer := g.askLeader(asking); answer != "" {
 			return answer == "yes"
 		}
 		if !g.pause(asking, catchUpPoll) {
@@ -110,8 +111,9 @@ func (g *Group) VoteNeeded(ctx context.Context) bool {
 		return false
 	default:
 	}
+	leads := g.replica.IsLeader()
 	return slices.ContainsFunc(g.replica.Configuration().Servers, func(s replica.Server) bool {
-		if s.ID == g.opt.ServerID {
+		if s.ID == g.opt.ServerID || leads && (!s.Voter || slotmap.IsWitnessID(s.ID)) {
 			return false
 		}
 		_, answers := g.ready(ctx, s.ID)

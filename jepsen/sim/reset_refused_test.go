@@ -276,3 +276,33 @@ func TestRefusedResetTakesNoSlotsLater(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A master dies for good, and one of its two replicas is elected while it is being reset.
+func TestResetOfWhoIsElectedMeanwhile(t *testing.T) {
+	simulate(t, 6, 2, func(t *testing.T, c *Cluster) {
+		const master, reset, stays = 0, 2, 4
+		n := NewNemesis(c, &Schedule{})
+		n.delay(n.hosts(), n.hosts(), 20*time.Millisecond)
+		c.Net.CutBoth(c.Name(master), c.Name(stays)) // with the shorter log it cannot win
+		do(t, c, master, "SET", "b", "1")            // slot 3300
+		c.Kill(master)
+		refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
+		if !Until(time.Minute, func() bool { return c.Call(stays, "GET", "b").Value.String() == "1" }) {
+			t.Error("the key is not served")
+		}
+	}, "--cluster-node-timeout", "15000")
+}
+
+// The client of a RESET that would be refused is killed, so that all calls to other nodes fail.
+func TestResetThatIsCancelled(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const master, reset, down = 0, 1, 2
+		c.Kill(down)
+		time.Sleep(3 * time.Second)
+		go c.Call(reset, "CLUSTER", "RESET")
+		time.Sleep(time.Second)
+		do(t, c, reset, "CLIENT", "KILL", "TYPE", "normal")
+		time.Sleep(10 * time.Second)
+		do(t, c, master, "SET", "b", "1")
+	})
+}

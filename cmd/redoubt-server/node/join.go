@@ -121,6 +121,10 @@ type membership struct {
 	portions  portions    // of another node's request to join
 	excluded  atomic.Bool // sendMap has logged that the cluster has forgotten this node
 
+	// mayBeLeaving is this node's server id once RESET may have had it marked as leaving, which its
+	// map need not show. Guarded by groups.changing.
+	mayBeLeaving string
+
 	frontend atomic.Pointer[server.Server] // knows the users; nil while the node starts
 }
 

@@ -33,8 +33,8 @@ var ErrOnlyCopy = replyError("ERR no other node is known to have all of this one
 // ErrVoteNeeded refuses RESET while a group needs this node's vote for its majority, since other
 // members are down, or a witness in its place has yet to copy the data.
 var ErrVoteNeeded = replyError("ERR a group cannot go on without this node's vote " +
-	"as long as another member is down or copies the data: it leaves the cluster as soon as it can. " +
-	"If the others are gone for good, stop this node and remove its files")
+	"as long as another member is down or copies the data: it leaves the cluster as soon as it can, " +
+	"or when RESET is sent again. If the others are gone for good, stop this node and remove its files")
 
 // errFormerKeys refuses RESET, and REPLICATE, where a group may still need what this node had as
 // its member.
@@ -53,6 +53,9 @@ var errForgetWaits = replyError("ERR the node is not forgotten yet, and the work
 // errNotOpen refuses RESET while a store cannot be opened: it may have the only copy of keys.
 var errNotOpen = replyError("ERR the disk is full, and what this node has on it cannot be " +
 	"opened: make room first. To discard everything, stop this node and remove its files")
+
+// errResetCancelled ends a RESET whose client was killed, or whose node stops.
+var errResetCancelled = replyError("ERR the reset was cancelled; the node may still leave by itself")
 
 // methodRemoved asks the metadata leader whether a server is out of its configuration.
 const methodRemoved = "node.released"
@@ -175,6 +178,9 @@ func (ms *membership) leaveInOrder(
 	if ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx) {
 		return ErrVoteNeeded
 	}
+	if ctx.Err() != nil { // no question was sent, so the others' silence proves nothing
+		return errResetCancelled
+	}
 	return nil
 }
 
@@ -252,7 +258,10 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 				return err
 			}
 		}
-		removed = ms.askRemoved(ctx, m) || !sleep(ctx, leavePollInterval)
+		removed = ms.askRemoved(ctx, m) == "yes" || !sleep(ctx, leavePollInterval)
+	}
+	if ctx.Err() != nil {
+		ms.log.Warn("the metadata group has not removed this node in time")
 	}
 	shared := func(g *shardgroup.Group) bool { return len(g.Replica().Configuration().Servers) > 1 }
 	for _, g := range ms.groups.running(shared) {
@@ -270,22 +279,22 @@ func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 	})
 }
 
-// metaNeedsVote reports whether the metadata group has begun to remove this node, and may be unable
-// to finish without it. To that end its leader may have taken the vote of a failed node first, by
-// an entry that this node need not have. Of three voters two are left then, and both are needed.
+// metaNeedsVote reports whether the metadata group may have begun to remove this voter, and has not
+// finished, while some node stays. How many votes it can spare then cannot be told here: others may
+// be leaving too, and the leader may have taken the vote of a failed node first, by an entry that
+// this node need not have.
 func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 	m, member := ms.topology.Map(), ms.topology.metaMember()
 	me := m.Node(ms.topology.Self())
-	if member == nil || me == nil || !me.Leaving {
+	if member == nil || me == nil || !me.Leaving && ms.mayBeLeaving != me.ServerID() {
 		return false
 	}
-	c := member.Replica().Configuration()
-	if own, _ := c.Find(me.ServerID()); !own.Voter || c.Voters() > 3 || ms.askRemoved(ctx, m) {
+	own, _ := member.Replica().Configuration().Find(me.ServerID())
+	if !own.Voter || ms.askRemoved(ctx, m) == "yes" {
 		return false
 	}
-	return slices.ContainsFunc(c.Servers, func(s replica.Server) bool {
-		other := m.ByServerID(s.ID)
-		return s.Voter && other != nil && !other.Leaving && !ms.hasLeft(ctx, other)
+	return slices.ContainsFunc(m.Nodes(), func(other *slotmap.Node) bool {
+		return other != me && !other.Leaving && !ms.hasLeft(ctx, other)
 	})
 }
 
@@ -330,14 +339,30 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 // may remove this node before the node has applied the change.
 func (ms *membership) sendLeave(ctx context.Context) error {
 	me := ms.identity.record()
-	err := ms.changeBriefly(ctx, slotmap.SetLeaving(me.Node))
+	err := ms.markLeaving(ctx, me)
 	if errors.Is(err, slotmap.ErrLastHolder) {
 		return ms.leaveAsLastMember(ctx, me)
 	}
-	if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, metaraft.ErrNoLeader) {
 		ms.log.Warn("leaving without the cluster's consent", "error", err)
 	}
 	return nil
+}
+
+// markLeaving sends the change, and notes for metaNeedsVote whether it may take effect. A node that
+// is cut off does not send it, and so remains free to go.
+func (ms *membership) markLeaving(ctx context.Context, me *record) error {
+	if ms.topology.MetaLeader() != me.Node && ms.askRemoved(ctx, ms.topology.Map()) == "" {
+		return metaraft.ErrNoLeader
+	}
+	err := ms.changeBriefly(ctx, slotmap.SetLeaving(me.Node))
+	switch {
+	case err == nil, errors.Is(err, metaraft.ErrUnknownOutcome), errors.Is(err, metaraft.ErrNotVisible):
+		ms.mayBeLeaving = me.serverID()
+	case errors.Is(err, slotmap.ErrLastHolder):
+		ms.mayBeLeaving = ""
+	}
+	return err
 }
 
 // leaveAsLastMember is sendLeave for a node whose group has no other staying member to serve its
@@ -359,7 +384,7 @@ func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 		} else if err := ms.abandonSlots(ctx, g.ID); err != nil {
 			return err
 		}
-		_ = ms.changeBriefly(ctx, slotmap.SetLeaving(me.Node))
+		_ = ms.markLeaving(ctx, me)
 	case !slices.ContainsFunc(g.Members, func(id slotmap.NodeID) bool {
 		return id != me.Node && !(m.Node(id).Leaving && m.Node(id).Failed)
 	}):
@@ -398,9 +423,9 @@ func (ms *membership) changeBriefly(ctx context.Context, c slotmap.Change) error
 	return err
 }
 
-// askRemoved reports whether the metadata leader has removed this node from its Raft configuration.
-// It asks all other nodes, of which only the leader answers, so it is false while this node leads.
-func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) bool {
+// askRemoved returns the metadata leader's answer from serveRemoved, "" if there is none. It asks
+// all other nodes, of which only the leader answers, so there is none while this node leads.
+func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) string {
 	ctx, cancel := context.WithTimeout(ctx, leaveAnswerTimeout)
 	defer cancel()
 	answers := make(chan string, len(m.Nodes()))
@@ -419,13 +444,13 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) bool {
 		select {
 		case answer := <-answers:
 			if answer != "" {
-				return answer == "yes"
+				return answer
 			}
 		case <-ctx.Done():
-			return false
+			return ""
 		}
 	}
-	return false
+	return ""
 }
 
 // serveRemoved answers as the metadata leader: "yes" if the caller is out of the

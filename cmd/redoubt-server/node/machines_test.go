@@ -123,37 +123,91 @@ func TestWitnessMovesWhileSlotsDo(t *testing.T) {
 	})
 }
 
+// meetMachines starts a cluster of n nodes without slots, and returns its metadata leader too.
+func meetMachines(t *testing.T, n int) (c *machines, leader int) {
+	c = &machines{t: t, network: memnet.New()}
+	for i := range n {
+		c.disks[i] = persistence.NewMemory()
+		c.start(i)
+		mustMeet(t, c.nodes[i], machineOf(0))
+	}
+	return c, slices.IndexFunc(c.nodes[:n], leadsMetadata)
+}
+
+func leadsMetadata(n *Node) bool { return n.topology.metaMember().IsLeader() }
+
+// refusesReset resets a node, calls strike as soon as due reports true, and wants RESET refused.
+func (c *machines) refusesReset(n *Node, due func() bool, strike func()) {
+	c.t.Helper()
+	answer := make(chan error, 1)
+	go func() { answer <- n.membership.Reset(c.t.Context(), false) }()
+	for ; !due(); time.Sleep(time.Millisecond) {
+		if len(answer) > 0 {
+			c.t.Fatal("RESET has ended too early: the test shows nothing")
+		}
+	}
+	strike()
+	if err := <-answer; !errors.Is(err, ErrVoteNeeded) {
+		c.t.Errorf("RESET: %v", err)
+	}
+}
+
+// parts checks that a node leaves by itself, and that another one leads the metadata group then.
+func (c *machines) parts(leaves, stays *Node) {
+	c.t.Helper()
+	time.Sleep(30 * time.Second)
+	if known := len(leaves.Map().Nodes()); !leadsMetadata(stays) || known != 1 {
+		c.t.Errorf("a leader: %t; the node that was reset knows %d", leadsMetadata(stays), known)
+	}
+}
+
 // One of three voters of the metadata group is down, and another one is reset. The leader takes the
 // vote of the first, and dies before it has taken that of the second.
 func TestResetWhileTwoVotersAreLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &machines{t: t, network: memnet.New()}
-		for i := range 3 {
-			c.disks[i] = persistence.NewMemory()
-			c.start(i)
-			mustMeet(t, c.nodes[i], machineOf(0))
-		}
-		leads := func(n *Node) bool { return n.topology.metaMember().IsLeader() }
-		leader := slices.IndexFunc(c.nodes[:3], leads)
+		c, leader := meetMachines(t, 3)
 		leaves := c.nodes[(leader+1)%3]
 		c.nodes[(leader+2)%3].Kill()
 		time.Sleep(5 * time.Second)
 		c.network.Delay(machineOf(leader+1), machineOf(leader), 50*time.Millisecond)
-		member, answer := leaves.topology.metaMember(), make(chan error, 1)
-		go func() { answer <- leaves.membership.Reset(t.Context(), false) }()
-		for ; member.Replica().Configuration().Voters() != 2; time.Sleep(time.Millisecond) {
-			if len(answer) > 0 {
-				t.Fatal("there were never two voters: the test shows nothing")
-			}
+		member := leaves.topology.metaMember().Replica()
+		c.refusesReset(leaves, func() bool { return member.Configuration().Voters() == 2 },
+			c.nodes[leader].Kill)
+		c.start(leader)
+		c.parts(leaves, c.nodes[leader])
+	})
+}
+
+// The same, but the node is cut off before it hears that its leaving is committed.
+func TestResetThatDoesNotHearOfItsLeaving(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := meetMachines(t, 3)
+		leaves := c.nodes[(leader+1)%3]
+		c.nodes[(leader+2)%3].Kill()
+		time.Sleep(5 * time.Second)
+		c.network.Delay(machineOf(leader+1), machineOf(leader), 50*time.Millisecond)
+		member := leaves.topology.metaMember().Replica()
+		last := member.LastIndex()
+		c.refusesReset(leaves, func() bool { return member.LastIndex() > last },
+			func() { c.network.Cut(machineOf(leader), machineOf(leader+1)) })
+		if err := leaves.membership.Reset(t.Context(), false); !errors.Is(err, ErrVoteNeeded) {
+			t.Errorf("RESET once more: %v", err)
 		}
-		c.nodes[leader].Kill()
-		if err := <-answer; !errors.Is(err, ErrVoteNeeded) {
+		c.network.HealAll()
+		c.parts(leaves, c.nodes[leader])
+	})
+}
+
+// Of two nodes the one with the vote is reset. The other one answers, but its disk hangs.
+func TestResetWhileNobodyCanTakeTheVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := meetMachines(t, 2)
+		free := make(chan struct{})
+		c.disks[1-leader].(*persistence.Memory).SetFault(func(_, _ string) error { <-free; return nil })
+		if err := c.nodes[leader].membership.Reset(t.Context(), false); !errors.Is(err, ErrVoteNeeded) {
 			t.Errorf("RESET: %v", err)
 		}
-		c.start(leader)
-		time.Sleep(30 * time.Second)
-		if known := len(leaves.Map().Nodes()); !leads(c.nodes[leader]) || known != 1 {
-			t.Errorf("a leader: %t; the node that was reset knows %d", leads(c.nodes[leader]), known)
-		}
+		close(free)
+		c.parts(c.nodes[leader], c.nodes[1-leader])
 	})
 }
