@@ -305,15 +305,23 @@ func (im *importer) loadFunctions(ctx context.Context) error {
 	}
 	if !im.keep {
 		payload := string(rdb.DumpFunctions(im.functions))
-		return im.target.once(ctx, "FUNCTION", "RESTORE", payload, policy)
+		err := im.target.once(ctx, "FUNCTION", "RESTORE", payload, policy)
+		if !im.replace && existsAlready(err) {
+			return fmt.Errorf("%w: --replace overwrites it on all nodes, --keep leaves it as it is", err)
+		}
+		return err
 	}
 	for _, code := range im.functions {
 		err := im.target.once(ctx, "FUNCTION", "LOAD", code)
-		if err != nil && !strings.Contains(err.Error(), "already exists") {
+		if err != nil && !existsAlready(err) {
 			return err
 		}
 	}
 	return nil
+}
+
+func existsAlready(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "already exists")
 }
 
 // loadPass is the handler of the second pass.
