@@ -415,3 +415,67 @@ func TestElectedWhileTheDiskStalls(t *testing.T) {
 		}
 	})
 }
+
+// tornVotes is a stable store that fails the second write of the second vote.
+type tornVotes struct {
+	raft.StableStore
+	writes int
+}
+
+func (s *tornVotes) fails(key []byte) bool {
+	if string(key) == "LastVoteTerm" || string(key) == "LastVoteCand" {
+		s.writes++
+	}
+	return s.writes == 4
+}
+
+func (s *tornVotes) Set(key, value []byte) error {
+	if s.fails(key) {
+		return errRotten
+	}
+	return s.StableStore.Set(key, value)
+}
+
+func (s *tornVotes) SetUint64(key []byte, n uint64) error {
+	if s.fails(key) {
+		return errRotten
+	}
+	return s.StableStore.SetUint64(key, n)
+}
+
+// A member that dies between the two writes of a vote has given no vote by that: neither to the
+// previous candidate in the new term, nor to the new candidate in the previous term.
+func TestTornVote(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		for _, m := range g.members {
+			m.shutdown()
+		}
+		voter := g.member("a")
+		voter.open()
+		voter.store.Stable = &tornVotes{StableStore: voter.store.Stable}
+		voter.start()
+		ask := func(candidate string, term, last uint64) bool {
+			g.eventually("it may vote", func() bool { return !voter.filter.votingSuspended() })
+			answer := make(chan raft.RPCResponse, 1)
+			voter.filter.entries <- raft.RPC{RespChan: answer, Command: &raft.RequestVoteRequest{
+				RPCHeader: g.member(candidate).header(), Term: term,
+				LastLogIndex: last, LastLogTerm: last,
+			}}
+			return (<-answer).Response.(*raft.RequestVoteResponse).Granted
+		}
+		if !ask("b", 5, 4) || ask("c", 6, 4) || voter.failedWithin(time.Second) == nil {
+			t.Fatal("no vote is torn: the test shows nothing")
+		}
+		voter.crash()
+		voter.restart()
+		if ask("b", 6, 0) {
+			t.Error("the previous candidate gets a vote with an empty log")
+		}
+		if ask("c", 5, 4) {
+			t.Error("a second candidate gets a vote in the previous term")
+		}
+		if !ask("c", 6, 4) {
+			t.Error("the vote cannot be repeated")
+		}
+	})
+}

@@ -470,21 +470,42 @@ func (f *flusher) capCommit(req *raft.AppendEntriesRequest) {
 	}
 }
 
+// Where the library keeps its latest vote.
+const (
+	keyVoteTerm      = "LastVoteTerm"
+	keyVoteCandidate = "LastVoteCand"
+)
+
 // stableStore guards term and vote.
+//
+// The library stores a vote in two writes: the term, then the candidate. A crash between them would
+// leave a vote in the new term for the previous candidate, which the library would grant "again"
+// without comparing logs. So the order is reversed here. The new candidate beside the previous term
+// is harmless: the current term is stored before the vote, and requests of older terms are refused.
 type stableStore struct {
-	inner  raft.StableStore
-	stores *stores
+	inner    raft.StableStore
+	stores   *stores
+	voteTerm uint64 // of the vote that is being stored; only the library's main goroutine uses it
 }
 
 var _ raft.StableStore = (*stableStore)(nil)
 
-// Set stores a value.
+// Set stores a value, and after the candidate of a vote its term.
 func (s *stableStore) Set(key, value []byte) error {
-	return s.stores.write("store "+string(key), func() error { return s.inner.Set(key, value) })
+	return s.stores.write("store "+string(key), func() error {
+		if err := s.inner.Set(key, value); err != nil || string(key) != keyVoteCandidate {
+			return err
+		}
+		return s.inner.SetUint64([]byte(keyVoteTerm), s.voteTerm)
+	})
 }
 
-// SetUint64 stores a number.
+// SetUint64 stores a number. It leaves the term of a vote to Set.
 func (s *stableStore) SetUint64(key []byte, n uint64) error {
+	if string(key) == keyVoteTerm {
+		s.voteTerm = n
+		return nil
+	}
 	return s.stores.write("store "+string(key), func() error { return s.inner.SetUint64(key, n) })
 }
 
