@@ -158,3 +158,72 @@ func TestDamagedLogEndsItsFollower(t *testing.T) {
 		g.converge()
 	})
 }
+
+// hookedSnapshots calls a function before the first snapshot is opened.
+type hookedSnapshots struct {
+	raft.SnapshotStore
+	first  func() error
+	opened atomic.Bool
+}
+
+func (s *hookedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if !s.opened.Swap(true) {
+		if err := s.first(); err != nil {
+			return nil, nil, err
+		}
+	}
+	return s.SnapshotStore.Open(id)
+}
+
+// restartHooked starts a member with hookedSnapshots.
+func (m *member) restartHooked(first func() error) *hookedSnapshots {
+	m.open()
+	s := &hookedSnapshots{SnapshotStore: m.store.Snapshots, first: first}
+	m.store.Snapshots = s
+	m.start()
+	return s
+}
+
+// A member that has stored its leader's snapshot and cannot open it stops, and loads it at its next
+// start. It does not apply the wrong entries that its log has in the snapshot's place.
+func TestSnapshotThatIsStoredAndNotLoaded(t *testing.T) {
+	for name, wrong := range map[string]int{"short log": 0, "wrong tail": 50} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "a b c", func(t *testing.T, g *trio) { testUnloadedSnapshot(t, g, wrong) })
+		})
+	}
+}
+
+func testUnloadedSnapshot(t *testing.T, g *trio, wrong int) {
+	victim := g.leader()
+	g.isolate(victim)
+	for range wrong {
+		victim.Propose([]byte("lost"))
+	}
+	l := g.leader(victim)
+	victim.crash()
+	for i := range 30 {
+		g.mustPut(l, fmt.Sprint(i))
+	}
+	g.converge()
+	for _, m := range g.others(victim) {
+		if err := m.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.shutdown() // it is repeating a request that would cut the wrong entries off
+	l.restart()
+	g.mustPut(g.leader(), "after")
+	g.net.HealAll()
+	victim.restartHooked(func() error { return errRotten })
+	err := victim.failedWithin(20 * time.Second)
+	if !errors.Is(err, ErrStore) || !hasTextOf(err, errRotten) {
+		t.Errorf("its failure: %v", err)
+	}
+	if victim.fsm.has("lost") {
+		t.Error("it has applied entries that were never committed")
+	}
+	victim.shutdown()
+	victim.restart()
+	g.converge()
+}

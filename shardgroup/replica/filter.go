@@ -124,6 +124,8 @@ type memberView interface {
 	installing(bool)
 	// termOf is the term of one of our entries, if we still know it.
 	termOf(index uint64) (term uint64, ok bool)
+	// fail ends this member's part.
+	fail(error)
 	// rollback fails this member: a leader has another entry there than we have committed.
 	rollback(index uint64)
 	// witness reports whether that server holds no data.

@@ -45,6 +45,7 @@ func (s *standIn) campaign()                                { s.campaigns++ }
 func (s *standIn) checkNewcomer(*raft.AppendEntriesRequest) {}
 func (s *standIn) witness(string) bool                      { return s.noData }
 func (s *standIn) committed() uint64                        { return s.applied }
+func (s *standIn) fail(error)                               {}
 func (s *standIn) mute() error                              { return nil }
 func (s *standIn) installing(yes bool)                      { s.install = append(s.install, yes) }
 

@@ -455,7 +455,19 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	if r, ok := a.Response.(*raft.InstallSnapshotResponse); ok && r.Success {
 		f.hear(req.Term) // the time of the installation does not count as silence
 	}
+	if a.Error != nil && !f.exposed.has(hazardRestore) {
+		f.failIfNotLoaded(req.LastLogIndex, a.Error)
+	}
 	original.Respond(a.Response, a.Error)
+}
+
+// failIfNotLoaded fails this member if an installation has ended after the snapshot was stored. The
+// filter and the log take a stored snapshot for a part of the state, so the member would accept the
+// entries after it without having those before. The next start loads the snapshot.
+func (f *filter) failIfNotLoaded(index uint64, err error) {
+	if f.member.snapshot().index == index && f.member.appliedByRaft() < index {
+		f.member.fail(fmt.Errorf("%w: load the leader's snapshot: %w", ErrStore, err))
+	}
 }
 
 // hasContentOf reports whether a leader's snapshot is redundant: we have applied its last entry, or
