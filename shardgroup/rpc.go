@@ -67,9 +67,8 @@ func (g *Group) RequestTransfer(ctx context.Context, leader string) ([]byte, err
 	return g.call(ctx, leader, "transfer", nil)
 }
 
-// serveMember answers "yes" or "no": whether the caller, whose server id is the body, is in this
-// leader's latest or committed configuration. A member that the map no longer lists keeps running
-// until "no".
+// serveMember answers "yes" or "no": whether the caller, whose server id is the body, may still be
+// a member (Replica.HasLeft). A member that the map no longer lists keeps running until "no".
 func (g *Group) serveMember(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	if !g.replica.IsLeader() {
 		return nil, ErrNotLeading

@@ -95,9 +95,29 @@ func (r *Replica) Configuration() Configuration {
 func (r *Replica) CommittedConfiguration() *Configuration { return r.machine.config.Load() }
 
 // HasLeft reports whether a server is out of the group for good. If it threw its log away earlier,
-// the group might still need it.
+// the group might still need it. Only a leader reports true.
+//
+// CommittedConfiguration is the state machine's, and may be from before the server came. So the
+// configuration in use has to be committed too.
 func (r *Replica) HasLeft(id string) bool {
-	return hasLeft(id, r.CommittedConfiguration(), r.Configuration())
+	term, ok := r.electedTerm()
+	return ok && hasLeft(id, r.CommittedConfiguration(), r.Configuration()) &&
+		r.changesCommitted(term)
+}
+
+// changesCommitted reports whether this member still leads in a term, and knows every configuration
+// in its log to be committed.
+func (r *Replica) changesCommitted(term uint64) bool {
+	if !r.hasCommittedIn(term) { // the loop might read the whole log
+		return false
+	}
+	for i, last := r.CommitIndex()+1, r.LastIndex(); i <= last; i++ {
+		var e raft.Log
+		if err := r.entries.GetLog(i, &e); err != nil || e.Type == raft.LogConfiguration {
+			return false
+		}
+	}
+	return r.staysElected(term)
 }
 
 // hasLeft reports whether neither the committed configuration nor the one in use has a server.

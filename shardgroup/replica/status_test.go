@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"strconv"
 	"testing"
 	"time"
@@ -65,4 +66,55 @@ func TestRestoredNewcomer(t *testing.T) {
 			return c.Restored()
 		})
 	})
+}
+
+// A leader whose state machine knows only the members from before a server came does not let that
+// server go while its removal is not committed.
+func TestHasLeftAfterARestart(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		l := g.leader()
+		other := g.others(l)[0]
+		if err := errors.Join(l.TakeSnapshot(), l.AddLearner("x:1")); err != nil {
+			t.Fatal(err)
+		}
+		other.crash()
+		if l.raft.RemoveServer("x:1", 0, 0).Error() == nil {
+			t.Fatal("the removal is committed")
+		}
+		l.crash()
+		l.deaf = true // it proposes nothing, like a witness
+		l.restart()
+		other.restart()
+		other.slowLog(100 * time.Millisecond)
+		g.expectLeftAt(l, "x:1", l.LastIndex())
+	})
+}
+
+// The same holds for a leader that has committed in its term, and applies slowly.
+func TestHasLeftWhileApplying(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		l := g.leader()
+		release := make(chan struct{})
+		defer close(release)
+		l.fsm.mu.Lock()
+		l.fsm.onApply = func(uint64, string) { <-release }
+		l.fsm.mu.Unlock()
+		last := l.LastIndex()
+		l.Propose([]byte("slow"))
+		g.eventually("the entry", func() bool { return l.CommitIndex() == last+1 })
+		l.raft.AddNonvoter("x:1", "x:1", 0, 0)
+		g.eventually("the learner", func() bool { return l.CommitIndex() == last+2 })
+		g.others(l)[0].slowLog(100 * time.Millisecond)
+		l.raft.RemoveServer("x:1", 0, 0)
+		g.expectLeftAt(l, "x:1", last+3)
+	})
+}
+
+// expectLeftAt checks that a leader lets a server go, and not before an index is committed.
+func (g *trio) expectLeftAt(l *member, id string, removal uint64) {
+	g.t.Helper()
+	g.eventually("it has left", func() bool { return l.IsLeader() && l.HasLeft(id) })
+	if commit := l.CommitIndex(); commit < removal {
+		g.t.Errorf("let go at commit index %d, removed by entry %d", commit, removal)
+	}
 }
