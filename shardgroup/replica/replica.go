@@ -224,6 +224,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		mute:       r.mute,
 		witness:    r.witness,
 		endLease:   r.endLease,
+		elected:    r.staysElected,
 		leads:      r.leadsPeer,
 		done:       r.ctx.Done(),
 		exposed:    r.options.exposed,

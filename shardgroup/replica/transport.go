@@ -44,6 +44,7 @@ type transport struct {
 	mute       func() error
 	witness    func(id string) bool
 	endLease   func() (term uint64)
+	elected    func(term uint64) bool              // Replica.staysElected
 	leads      func(term uint64, peer string) bool // in that term, and the peer is in the group
 	done       <-chan struct{}                     // closed when the member stops
 	streams    *streams
@@ -133,13 +134,18 @@ func (t *transport) pause(d time.Duration) bool {
 	}
 }
 
-// appendOnce makes one attempt.
+// appendOnce makes one attempt, unless the leadership has ended. The library sends a peer
+// heartbeats until its goroutine for that peer ends, which may be busy with a snapshot, or pause,
+// for long after that. They would keep the peer from voting.
 func (t *transport) appendOnce(
 	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) error {
 	if err := t.mute(); err != nil {
 		return err
+	}
+	if !t.elected(req.Term) {
+		return ErrNotLeader
 	}
 	t.flusher.capCommit(req)
 	started := t.evidence.start()

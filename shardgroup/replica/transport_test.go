@@ -162,3 +162,33 @@ func TestIncomingStreamGivesUp(t *testing.T) {
 		}
 	})
 }
+
+// A leader that steps down while it is busy with a snapshot for a peer sends that peer no more
+// heartbeats. They would keep it from voting.
+func TestFormerLeaderSendsNoHeartbeats(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		release := make(chan struct{})
+		defer close(release)
+		l, third, late := g.member("a"), g.member("b"), g.member("c")
+		late.shutdown()
+		l.shutdown()
+		snapshots := l.restartHooked(func() error { <-release; return errRotten })
+		g.eventually("it leads", func() bool {
+			now := g.leader()
+			return now == l || now.Transfer(t.Context(), l.options.ID) == nil && g.leader() == l
+		})
+		for i := range 100 {
+			g.mustPut(l, fmt.Sprint(i))
+		}
+		if err := l.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		late.restart()
+		g.eventually("it opens the snapshot", snapshots.opened.Load)
+		third.shutdown()
+		g.isolate(l)
+		g.eventually("it steps down", func() bool { return !l.IsLeader() })
+		g.net.HealAll()
+		g.mustPut(g.leader(), "after")
+	})
+}
