@@ -56,11 +56,15 @@ func (g *Group) proved(ctx context.Context, look func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
 	defer cancel()
 	// This proof comes first: a majority has followed this leader since the call began, and it had
-	// applied all that earlier leaders acknowledged. Its state never goes back.
+	// applied all that earlier leaders acknowledged. Its state goes back only if it is deposed and
+	// drops the machine to load a snapshot.
+	machine := g.Machine()
 	if err := g.replica.Confirm(ctx); err != nil || !g.Leading() {
 		return ErrNoQuorum
 	}
-	look()
+	if look() && g.Machine() != machine {
+		return ErrNoQuorum
+	}
 	return nil
 }
 

@@ -280,3 +280,30 @@ func TestReadThatIsGivenUpKeepsItsArguments(t *testing.T) {
 		}
 	})
 }
+
+// A leader may be deposed after a majority has confirmed it, and drop its state to load a snapshot.
+// What it reads then is not proved.
+func TestLookAtADroppedStateIsNotProved(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, acked, rejoin := g.deposed()
+		looks, index := 0, uint64(0)
+		var state *fsm.Machine
+		err := l.proved(t.Context(), func() bool {
+			if looks++; looks == 1 {
+				rejoin() // the lease is of another term, so a majority is asked
+			} else {
+				synctest.Wait()
+				state = l.member.machine.Swap(fsm.New(l.member.options))
+			}
+			index = l.Machine().VisibleIndex()
+			return true
+		})
+		if state == nil {
+			t.Fatalf("no second look: %v", err)
+		}
+		l.member.machine.Store(state)
+		if err == nil {
+			t.Errorf("a replica would read at entry %d, not %d", index, acked)
+		}
+	})
+}
