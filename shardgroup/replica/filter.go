@@ -64,7 +64,8 @@ import (
 // So the filter has the library commit maxCommitAhead entries of such a request (limitCommit). For
 // the others it makes requests itself, one after the other, and lets what comes meanwhile pass in
 // between. As long as there are any this member does not take over, and waits longer before it
-// becomes a candidate: a member that has applied more serves clients sooner.
+// becomes a candidate: a member that has applied more serves clients sooner. It does take over from
+// a leader that has told it no commit index, since it applies nothing under that leader.
 
 // maxCommitAhead is how far the commit index given to the library may exceed its applied index.
 const maxCommitAhead = DefaultMaxAppend
@@ -103,6 +104,7 @@ type filter struct {
 	rest         *raft.AppendEntriesRequest // a request with the full commit index; nil: none is due
 	always       chan struct{}              // always closed, for restDue
 	leaderCommit atomic.Uint64              // the latest commit index that a leader has told
+	commitTerm   uint64                     // the term of that leader
 }
 
 // memberView is what the filter asks of the rest of the member.
@@ -231,7 +233,7 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 	case *raft.TimeoutNowRequest:
 		refusal := errStaleTransfer
 		if f.fromOwnLeader(req) {
-			if !f.behind() {
+			if !f.behind() || f.commitTerm < f.member.Term() {
 				return false
 			}
 			refusal = errBehind
@@ -524,6 +526,7 @@ func (f *filter) limitCommit(req, sent *raft.AppendEntriesRequest) *raft.AppendE
 		return req
 	}
 	f.leaderCommit.Store(commit)
+	f.commitTerm = req.Term
 	if !f.behind() {
 		return req
 	}

@@ -513,3 +513,26 @@ func TestVoteWhileApplying(t *testing.T) {
 		g.converge()
 	})
 }
+
+// A member that is behind takes over from a leader that has told it no commit index.
+func TestFilterTransferWithoutCommitIndex(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &standIn{term: 5, leader: "w:1", follows: true}
+		g := newFilter(b, time.Second)
+		transfer := func(commit uint64) outcome {
+			req := &raft.AppendEntriesRequest{Term: b.term, LeaderCommitIndex: commit}
+			g.limitCommit(req, req)
+			g.rest = nil // as when the library has refused it
+			return ask(g, &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+				ID: []byte(b.leader), Addr: binary.BigEndian.AppendUint64(nil, b.term),
+			}}, "")
+		}
+		if o := transfer(10 * maxCommitAhead); !errors.Is(o.refused, errBehind) {
+			t.Errorf("behind its own leader: %+v", o)
+		}
+		b.term++
+		if o := transfer(0); o.passed == nil {
+			t.Errorf("behind a former leader: %+v", o)
+		}
+	})
+}
