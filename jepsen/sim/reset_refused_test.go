@@ -287,7 +287,8 @@ func TestResetOfWhoIsElectedMeanwhile(t *testing.T) {
 		do(t, c, master, "SET", "b", "1")            // slot 3300
 		c.Kill(master)
 		refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
-		if !Until(time.Minute, func() bool { return c.Call(stays, "GET", "b").Value.String() == "1" }) {
+		time.Sleep(time.Minute) // the node may leave by itself
+		if m := c.Master(3300); m < 0 || do(t, c, m, "GET", "b") != "1" {
 			t.Error("the key is not served")
 		}
 	}, "--cluster-node-timeout", "15000")
