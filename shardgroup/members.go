@@ -52,13 +52,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	if len(w.data) == 0 {
 		return
 	}
-	if now := g.replica.CommittedConfiguration(); now != nil && r.upToDate(m) {
-		if id := removedMember(m, g.opt.ID, *now, g.replica.Configuration()); id != "" {
-			r.change(ctx, m.DropMember(id, g.opt.ID))
-		} else if id := formerMember(m, g.opt.ID, w, *now, g.replica.Configuration()); id != "" {
-			r.change(ctx, m.DropFormer(id, g.opt.ID))
-		}
-	}
+	r.reportRemoved(ctx, m, w)
 	states := g.peerStates(r.firstSeen(g.replica.Configuration()))
 	s := nextStep(g.opt.ServerID, g.replica.Configuration(), w, states)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
@@ -71,6 +65,24 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 				err)
 		}
 	})
+}
+
+// reportRemoved tells the metadata group of a node that is out of this group for good, by the rule
+// of Replica.HasLeft.
+func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted) {
+	id, member := r.g.opt.ID, r.g.replica
+	applied, latest := member.CommittedConfiguration(), member.Configuration()
+	if applied == nil || !r.upToDate(m) {
+		return
+	}
+	removed, former := removedMember(m, id, *applied, latest), formerMember(m, id, w, *applied, latest)
+	switch {
+	case removed == "" && former == "" || !member.ChangesCommitted(r.term):
+	case removed != "":
+		r.change(ctx, m.DropMember(removed, id))
+	default:
+		r.change(ctx, m.DropFormer(former, id))
+	}
 }
 
 // firstSeen records when this leader first saw each server of c, and returns these times. A server

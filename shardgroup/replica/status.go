@@ -102,12 +102,12 @@ func (r *Replica) CommittedConfiguration() *Configuration { return r.machine.con
 func (r *Replica) HasLeft(id string) bool {
 	term, ok := r.electedTerm()
 	return ok && hasLeft(id, r.CommittedConfiguration(), r.Configuration()) &&
-		r.changesCommitted(term)
+		r.ChangesCommitted(term)
 }
 
-// changesCommitted reports whether this member still leads in a term, and knows every configuration
+// ChangesCommitted reports whether this member still leads in a term, and knows every configuration
 // in its log to be committed.
-func (r *Replica) changesCommitted(term uint64) bool {
+func (r *Replica) ChangesCommitted(term uint64) bool {
 	if !r.hasCommittedIn(term) { // the loop might read the whole log
 		return false
 	}
