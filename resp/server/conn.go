@@ -35,8 +35,8 @@ const maxRoundReplyBytes = 256 << 10
 
 // Conn is one client connection: its buffers, and one part for each mechanism, declared in that
 // mechanism's file. Only the goroutine that serves it touches its fields, with these exceptions:
-// shared, box, pipeline.writing, pipeline.interrupt and notified, and what pipeline.noteRefused
-// reads while that goroutine waits for the group.
+// shared, box, pipeline.writing, pipeline.wrote, pipeline.interrupt and notified, and what
+// pipeline.noteRefused reads while that goroutine waits for the group.
 type Conn struct {
 	id     int64
 	srv    *Server
@@ -111,6 +111,7 @@ func (c *Conn) end(err error) {
 	}
 	if !errors.Is(err, errOutputLimit) {
 		c.box.finish(c.srv.ctx, c.lastRepliesTimeout())
+		c.linger()
 	}
 	_ = c.box.nc.Close()
 	c.box.end()

@@ -1,8 +1,10 @@
 package server
 
 import (
+	"crypto/tls"
 	"io"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,4 +47,89 @@ func sendUrgent(t *testing.T, nc *net.TCPConn, first, rest string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// Replies to writes that are still in the kernel's send queue outlive the end of the connection,
+// even if the client sends more. A client that never reads them is closed all the same.
+func TestKillAnswersWritesThatHaveRunOverTCP(t *testing.T) {
+	for _, kind := range []string{"loop", "goroutine", "tls"} {
+		for _, how := range []string{"kill", "stop", "unread"} {
+			t.Run(kind+"/"+how, func(t *testing.T) {
+				t.Parallel()
+				f := newFixture(t)
+				t.Cleanup(f.close)
+				nc := f.dialTCP(kind)
+				c := f.leaveRepliesUnread(nc)
+				if how == "stop" {
+					f.server.clients.close()
+				} else {
+					c.dismiss()
+				}
+				if how == "unread" {
+					f.pollUntil(func() bool { return f.server.clientCount() == 0 })
+					return
+				}
+				f.pollUntil(func() bool { return !established(c.box.nc) })
+				_, _ = io.WriteString(nc, "PING\r\n")
+				if got, err := io.ReadAll(nc); !strings.HasSuffix(string(got), ":1\r\n") {
+					t.Errorf("no reply to INCR in %d bytes: %v", len(got), err)
+				}
+			})
+		}
+	}
+}
+
+// dialTCP returns a connection that is served by the "loop", by a "goroutine", or with "tls".
+func (f *fixture) dialTCP(kind string) net.Conn {
+	if kind == "goroutine" {
+		f.server.loop.kind.Serves = func(net.Conn) bool { return false }
+	}
+	if kind != "tls" {
+		return dialReal(f.t, f.listen())
+	}
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.server.certificates.Use(certificate(f.t), nil)
+	go func() { _ = f.server.ServeTLS(ln) }()
+	return tls.Client(dialReal(f.t, ln.Addr().String()), &tls.Config{InsecureSkipVerify: true})
+}
+
+// leaveRepliesUnread has INCR answered behind more than the client's kernel takes. It returns the
+// server's side of nc.
+func (f *fixture) leaveRepliesUnread(nc net.Conn) *Conn {
+	const replyBytes = len(":400000\r\n$400000\r\n\r\n:1\r\n") + 400_000
+	_ = nc.SetDeadline(time.Now().Add(replyTimeout))
+	_, _ = io.WriteString(nc, "SETRANGE big 399999 x\r\nGET big\r\nINCR n\r\n")
+	f.pollUntil(func() bool { return f.server.stats.BytesOut.Load() == int64(replyBytes) })
+	c := f.server.client(1)
+	f.pollUntil(func() bool { return c.pipeline.writing.Load() == writesNothing })
+	if c.box.stalled() {
+		f.t.Skip("the kernel's send buffer is too small")
+	}
+	return c
+}
+
+func (f *fixture) pollUntil(done func() bool) {
+	f.t.Helper()
+	for end := time.Now().Add(replyTimeout); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			f.t.Fatal("timed out")
+		}
+	}
+}
+
+// established reports whether a socket of the server is neither closed nor shut down.
+func established(nc net.Conn) (is bool) {
+	look := func(fd int) {
+		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		is = err == nil && info.State == unix.BPF_TCP_ESTABLISHED
+	}
+	if s, ok := nc.(controlled); ok {
+		_ = s.Control(look)
+	} else if raw, err := nc.(*net.TCPConn).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { look(int(fd)) })
+	}
+	return is
 }

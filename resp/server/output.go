@@ -51,6 +51,7 @@ const (
 	maxStallMilli     = 200      // and after at most this time
 	maxPieceBytes     = 64 << 10 // the size of one write of the drainer, so that it sees progress
 	softGraceMilli    = 1        // the soft limit must be exceeded for longer than its seconds
+	lingerPollMilli   = 10       // how often linger looks at the socket
 )
 
 // message is out-of-band output, such as a published message. All recipients share one value.
@@ -334,6 +335,21 @@ func (o *outbox) finish(ctx context.Context, timeout time.Duration) {
 			return
 		}
 		t.Reset(left)
+	}
+}
+
+// owesReplies reports whether replies to writes may still be on their way to the client.
+func (c *Conn) owesReplies() bool { return c.pipeline.wrote.Load() && poll.Undelivered(c.box.nc) }
+
+// linger keeps the socket open for a short while if it owes replies: input for a closed socket
+// makes the kernel reset the connection and drop its send queue. Meanwhile the connection still
+// counts for maxclients.
+func (c *Conn) linger() {
+	end := deadline(writeOnCloseGraceMilli * time.Millisecond)
+	for c.owesReplies() && poll.Linger(c.box.nc) && time.Now().Before(end) {
+		if c.mustCloseNow() || !sleep(c.srv.ctx, lingerPollMilli*time.Millisecond) {
+			return
+		}
 	}
 }
 

@@ -60,6 +60,7 @@ type pipeline struct {
 	proposes bool          // the request is with the group, which may use this goroutine
 	follows  bool          // the next command is run when the request is answered
 	writing  atomic.Uint32 // see dismiss
+	wrote    atomic.Bool   // there has been a request; see owesReplies
 
 	interrupt atomic.Pointer[context.CancelFunc] // see untilDismissed
 	publisher *fsm.Publisher                     // from publishAll until endPublishing
@@ -139,6 +140,9 @@ func (p *pipeline) begin() bool {
 		p.recycle()
 		return false
 	}
+	if !p.wrote.Load() {
+		p.wrote.Store(true)
+	}
 	c.srv.stats.Requests.Add(1)
 	p.before, p.errors, p.since = c.out.Bytes(), c.out.Errors(), time.Time{}
 	if c.srv.cfg.Load().Process.LatencyThreshold > 0 {
@@ -211,7 +215,7 @@ const (
 // dismiss closes the connection on demand, as for CLIENT KILL. Writes that are under way, or have
 // run, are answered first: a client that only loses its connection may send them again.
 func (c *Conn) dismiss() {
-	if c.pipeline.writing.Swap(writesNoMore) == writesNothing {
+	if c.pipeline.writing.Swap(writesNoMore) == writesNothing && !c.owesReplies() {
 		c.kill()
 	} else {
 		c.notify() // a connection that waits for a key withdraws its waiter, then closes

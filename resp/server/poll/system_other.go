@@ -8,3 +8,9 @@ import "net"
 func System[O Owner]() Kind[O] {
 	return Kind[O]{Serves: func(net.Conn) bool { return false }}
 }
+
+// Undelivered reports false: the send queue is not known on this platform.
+func Undelivered(net.Conn) bool { return false }
+
+// Linger does nothing on this platform.
+func Linger(net.Conn) (more bool) { return false }
