@@ -15,6 +15,7 @@ import (
 const (
 	errNoConfigFile = "ERR The server is running without a config file"
 	errRewritingF   = "ERR Rewriting config file: %s"
+	errRescueIsOn   = "ERR CONFIG REWRITE is refused while acl-rescue is on: it would stay on"
 	errNotPossible  = "ERR this node can't do that"
 )
 
@@ -87,6 +88,9 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	}
 	o := config.SetOptions{Local: isLocal(c.nc.RemoteAddr())}
 	err := s.cfg.Set(pairs, o, func(before, next *config.Config) error {
+		if err := checkRescue(next); err != nil {
+			return &config.SetError{Name: "requirepass", Reason: err}
+		}
 		about := aboutTLS(pairs)
 		if about != "" {
 			if err := certs.Check(&next.TLS); err != nil {
@@ -170,6 +174,9 @@ func configRewrite(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 
 func (s *Server) rewriteConfig() string {
 	cfg := s.cfg.Load()
+	if cfg.Security.Rescue {
+		return errRescueIsOn
+	}
 	if cfg.File == "" {
 		return errNoConfigFile
 	}

@@ -191,9 +191,8 @@ func (s *Server) ownUsers(cfg *config.Config) []*acl.User {
 func (s *Server) loadUsers() (err error) {
 	cfg := s.cfg.Load()
 	s.accounts.firstPassword = cfg.Security.RequirePass
-	if cfg.Security.Rescue && cfg.Security.RequirePass == "" {
-		return errors.New("acl-rescue needs requirepass: " +
-			"it becomes the password of the default user")
+	if err := checkRescue(cfg); err != nil {
+		return err
 	}
 	var lines []string
 	for _, e := range cfg.Extras {
@@ -222,10 +221,24 @@ func (s *Server) loadUsers() (err error) {
 	return nil
 }
 
-// warnOfUsers logs a warning if the cluster's users override those of the configuration.
+// checkRescue refuses a configuration in which acl-rescue would let anybody do everything.
+func checkRescue(cfg *config.Config) error {
+	if cfg.Security.Rescue && cfg.Security.RequirePass == "" {
+		return errors.New("acl-rescue needs requirepass: " +
+			"it becomes the password of the default user")
+	}
+	return nil
+}
+
+// warnOfUsers logs a warning if acl-rescue or the cluster's users override the configured users.
 func (s *Server) warnOfUsers() {
 	known, password := s.users(), []byte(s.accounts.firstPassword)
-	if len(known.stored) == 0 || known.config.Security.Rescue {
+	if known.config.Security.Rescue {
+		s.log.Warn("acl-rescue is on: the default user may do everything on this node; " +
+			"restart without it when the users are mended")
+		return
+	}
+	if len(known.stored) == 0 {
 		return
 	}
 	if len(s.accounts.configured) > 0 ||

@@ -152,6 +152,20 @@ func TestRescue(t *testing.T) {
 	}, "--requirepass", "key", "--acl-rescue", "yes")
 }
 
+// The rescue neither opens the node nor gets into its configuration file.
+func TestRescueRefusesConfigChanges(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c := f.dial()
+		c.want("+OK|+OK|", "AUTH key", "CONFIG SET requirepass other")
+		for _, line := range []string{`CONFIG SET requirepass ""`, "CONFIG REWRITE"} {
+			if got := c.do(line); !strings.HasPrefix(got, "-ERR") || !strings.Contains(got, "rescue") {
+				t.Errorf("%s: %q", line, got)
+			}
+		}
+		f.dial().want("-NOAUTH Authentication required.|+OK|", "PING", "AUTH other")
+	}, "--requirepass", "key", "--acl-rescue", "yes")
+}
+
 func TestRescueNeedsAPassword(t *testing.T) {
 	cfg, _, err := config.Parse([]string{"--acl-rescue", "yes"}, nil)
 	if err != nil {
