@@ -55,6 +55,7 @@ type shared struct {
 	tracking atomic.Pointer[trackingMode] // nil: off
 	database atomic.Uint32                // the selected database
 	user     atomic.Pointer[acl.User]
+	spared   atomic.Bool // by closeGone: the client changes users, and closes itself if need be
 }
 
 // Bits of shared.flags. CLIENT LIST derives further flags from other fields (flagLetters).

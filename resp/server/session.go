@@ -19,7 +19,7 @@ type session struct {
 	authenticated bool
 	user          *acl.User   // nil: the user was deleted
 	known         *knownUsers // the version of the users that user comes from
-	deletedSelf   bool        // user is nil because of a command of this client
+	deletedSelf   string      // the user's name, if user is nil because this client deleted it
 	free          bool        // user may do everything
 	readonly      bool        // READONLY: reads may be served by this node as a replica
 	caching       bool        // CLIENT CACHING: the next command is an exception to OPTIN or OPTOUT
@@ -249,7 +249,7 @@ func (c *Conn) authenticate(name, password []byte) bool {
 		c.srv.noteDenied(c, acl.DeniedLogin, context, string(c.call.args[0]), string(name))
 		return false
 	}
-	c.session.authenticated, c.session.deletedSelf = true, false
+	c.session.authenticated, c.session.deletedSelf = true, ""
 	c.become(known, u)
 	return true
 }

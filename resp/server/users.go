@@ -290,11 +290,9 @@ func (s *Server) changeUsers(
 	defer func() {
 		s.accounts.changing.free()
 		if u := c.user(); u == nil || !s.mayListen(c, u) {
-			c.shared.user.Store(nil)
 			c.closing = true
-		} else {
-			c.shared.user.Store(u)
 		}
+		c.shared.spared.Store(c.closing)
 		s.closeGone()
 	}()
 	return s.commitUsers(c, admin, decide)
@@ -310,7 +308,7 @@ func (s *Server) commitUsers(
 		if text := c.lostPermission(); text != "" {
 			return text
 		}
-		c.shared.user.Store(nil) // so that closeGone skips this connection
+		c.shared.spared.Store(true)
 		change := decide(now)
 		none := len(change.set)+len(change.gone) == 0
 		switch {
@@ -330,9 +328,7 @@ func (s *Server) commitUsers(
 		err := admin.ChangeUsers(c.ctx, now.toStored(change))
 		switch {
 		case err == nil:
-			if u := c.session.user; u != nil && slices.Contains(change.gone, u.Name) {
-				c.session.deletedSelf = true
-			}
+			c.noteOwnChange(change)
 			return ""
 		case !errors.Is(err, slotmap.ErrVersion):
 			return resp.ErrorText(err)
@@ -340,6 +336,19 @@ func (s *Server) commitUsers(
 		waiting, cancel := context.WithTimeout(c.ctx, newMapWait)
 		closesWithin(waiting, newer) // a change from the same map would be refused again
 		cancel()
+	}
+}
+
+// noteOwnChange notes that the client has deleted its own user, or has made it anew. It then is the
+// new user, so that others can take its rights away again.
+func (c *Conn) noteOwnChange(change userChange) {
+	name := c.session.deletedSelf
+	if u := c.session.user; u != nil && slices.Contains(change.gone, u.Name) {
+		c.session.deletedSelf = u.Name
+	} else if slices.ContainsFunc(change.set, func(u *acl.User) bool { return u.Name == name }) {
+		known := c.srv.users()
+		c.session.deletedSelf = ""
+		c.become(known, known.named[name])
 	}
 }
 
@@ -421,7 +430,7 @@ func (s *Server) closeGone() {
 	known, gone := s.users(), []*Conn(nil)
 	for _, c := range s.allClients() {
 		before := c.shared.user.Load()
-		if before == nil {
+		if before == nil || c.shared.spared.Load() {
 			continue
 		}
 		if now := known.find(before); now == nil || !s.mayListen(c, now) {
@@ -537,17 +546,10 @@ func (q *call) forbiddenAtExec(c *Conn) string {
 }
 
 // forbiddenByNow is forbiddenAtExec at the moment when a command of the frontend runs, which may be
-// long after EXEC began. A client that was killed meanwhile changes nothing more, but still
-// publishes what goes with its committed writes. One whose user is gone is closed afterwards.
+// long after EXEC began.
 func (q *call) forbiddenByNow(c *Conn) string {
-	switch {
-	case c.deletedByOther():
-		c.closing = true
-		return errUserDeleted
-	case c.dismissed() && (q.spec.Flags.Has(command.Admin) || q.spec.Flags.Has(command.Write)):
-		return errKilled
-	case c.session.deletedSelf: // as in Redis the transaction goes on; it may make the user anew
-		return ""
+	if text, decided := q.decideWithoutRules(c); decided {
+		return text
 	}
 	return q.forbiddenAtExec(c)
 }
@@ -555,17 +557,27 @@ func (q *call) forbiddenByNow(c *Conn) string {
 // lostPermission returns an error if the command that runs is no longer allowed. Otherwise a change
 // of users that had to wait could give back what an earlier one has just taken away.
 func (c *Conn) lostPermission() (text string) {
-	switch {
-	case c.deletedByOther():
-		return errUserDeleted
-	case c.session.deletedSelf:
-		return ""
+	q := cmp.Or(c.tx.running, &c.call)
+	if text, decided := q.decideWithoutRules(c); decided {
+		return text
 	}
-	return passPermitted(c, cmp.Or(c.tx.running, &c.call))
+	return passPermitted(c, q)
 }
 
-// deletedByOther reports whether another client has deleted this client's user.
-func (c *Conn) deletedByOther() bool { return c.user() == nil && !c.session.deletedSelf }
+// decideWithoutRules handles a client that was killed, or lost its user, while q waited. One that
+// was killed changes nothing more, but still publishes what goes with its committed writes. One
+// that has deleted its own user goes on with its transaction, as in Redis.
+func (q *call) decideWithoutRules(c *Conn) (text string, decided bool) {
+	deletedSelf := c.session.deletedSelf != ""
+	switch {
+	case c.user() == nil && !deletedSelf:
+		c.closing = true
+		return errUserDeleted, true
+	case c.dismissed() && (q.spec.Flags.Has(command.Admin) || q.spec.Flags.Has(command.Write)):
+		return errKilled, true
+	}
+	return "", deletedSelf
+}
 
 // deniedObject is what the log names as refused.
 func deniedObject(why acl.Denial, at int, spec *command.Spec, args [][]byte) string {

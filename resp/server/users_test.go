@@ -347,6 +347,26 @@ func TestDemotedUserDoesNotPromoteHimself(t *testing.T) {
 	}
 }
 
+// A transaction that has deleted its user and made it anew can be stopped like any other.
+func TestTransactionOfARecreatedUserIsStopped(t *testing.T) {
+	const create = "ACL SETUSER me on nopass +@all"
+	for _, stop := range []string{"ACL DELUSER me", "CLIENT KILL USER me"} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			owner, c := f.dial(), f.dial()
+			c.want("+OK|+OK|", create, "AUTH me x")
+			f.server.admin = &slowUsers{mapAdmin: mapAdmin{f: f}}
+			c.do("MULTI", "ACL DELUSER me", create, "ACL SETUSER pad", create+" ~late", "EXEC")
+			time.Sleep(2500 * time.Microsecond) // virtual: the third change is under way
+			got := owner.do(stop)
+			time.Sleep(time.Second)
+			if got += owner.do("ACL LIST"); !strings.HasPrefix(got, ":1|") ||
+				strings.Contains(got, "~late") {
+				t.Errorf("%s: %q", stop, got)
+			}
+		})
+	}
+}
+
 // An ACL file is read when ACL LOAD says so, then for the whole cluster, and written by ACL SAVE.
 func TestUserFileIsLoadedAndSaved(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
