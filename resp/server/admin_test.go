@@ -329,7 +329,8 @@ func TestConfigRewrite(t *testing.T) {
 func TestConfigRewriteKeepsANewPassword(t *testing.T) {
 	t.Parallel()
 	for _, rules := range []string{"nopass", ">old"} {
-		file := []byte("user default on " + rules + ` "~it's" +@all (+get ~b)` + "\nuser bob on\n")
+		file := []byte("user default on " + rules + ` "~it's" +@all (+get ~b)` + "\nuser bob on\n" +
+			`user al on ">my secret" +@all "(+get ~a)"` + "\n")
 		start := func() *desk {
 			cfg, _, err := config.Parse([]string{"/redis.conf"},
 				func(string) ([]byte, error) { return file, nil })
@@ -351,6 +352,9 @@ func TestConfigRewriteKeepsANewPassword(t *testing.T) {
 		file = d.admin.file
 		if got := fmt.Sprint(start().server.users().all); got != want {
 			t.Errorf("after a start the users are\n%s, and were\n%s", got, want)
+		}
+		if !start().server.users().named["al"].Authenticates([]byte("my secret")) {
+			t.Error("a password with a space is lost")
 		}
 	}
 }

@@ -194,31 +194,34 @@ func (s *Server) loadUsers() (err error) {
 	if err := checkRescue(cfg); err != nil {
 		return err
 	}
-	var lines []string
-	for _, e := range cfg.Extras {
-		if e.Words[0] == "user" {
-			lines = append(lines, strings.Join(e.Words, " "))
-		}
-	}
-	name, content := "configuration", []byte(strings.Join(lines, "\n"))
-	if cfg.Security.ACLFile != "" {
-		if len(lines) > 0 {
-			return errors.New("users are either in the aclfile or in the configuration, " +
-				"not in both")
-		}
-		name = cfg.Security.ACLFile
-		var problem string
-		if content, problem = s.readUserFile(); problem != "" {
-			return errors.New(problem)
-		}
-	}
-	users, problems := acl.ParseFile(s.accounts.commands, name, content, s.allChannels())
+	users, problems := s.parseUsers(cfg)
 	if problems != "" {
 		return errors.New(problems)
 	}
 	s.accounts.configured = users
 	s.warnOfUsers()
 	return nil
+}
+
+// parseUsers returns the users of the lines "user ..." or of the aclfile.
+func (s *Server) parseUsers(cfg *config.Config) (users []*acl.User, problems string) {
+	var lines [][]string
+	for _, e := range cfg.Extras {
+		if e.Words[0] == "user" {
+			lines = append(lines, e.Words)
+		}
+	}
+	switch {
+	case cfg.Security.ACLFile == "":
+		return acl.ParseLines(s.accounts.commands, "configuration", lines, s.allChannels())
+	case len(lines) > 0:
+		return nil, "users are either in the aclfile or in the configuration, not in both"
+	}
+	content, problem := s.readUserFile()
+	if problem != "" {
+		return nil, problem
+	}
+	return acl.ParseFile(s.accounts.commands, cfg.Security.ACLFile, content, s.allChannels())
 }
 
 // checkRescue refuses a configuration in which acl-rescue would let anybody do everything.

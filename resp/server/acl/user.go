@@ -328,13 +328,25 @@ func (s *selector) write(w *resp.Writer) {
 func ParseFile(
 	c *Commands, name string, content []byte, allChannels bool,
 ) (users []*User, problems string) {
+	texts := strings.Split(string(content), "\n")
+	lines := make([][]string, len(texts))
+	for i, text := range texts {
+		if text = strings.Trim(text, " \t\r\n"); text != "" {
+			lines[i] = strings.Split(text, " ")
+		}
+	}
+	return ParseLines(c, name, lines, allChannels)
+}
+
+// ParseLines is ParseFile for lines that are split into words already. A word may contain spaces.
+func ParseLines(
+	c *Commands, name string, lines [][]string, allChannels bool,
+) (users []*User, problems string) {
 	var wrong strings.Builder
-	for i, line := range strings.Split(string(content), "\n") {
-		line = strings.Trim(line, " \t\r\n")
-		if line == "" {
+	for i, words := range lines {
+		if len(words) == 0 {
 			continue
 		}
-		words := strings.Split(line, " ")
 		u, text := parseLine(c, words, allChannels)
 		switch {
 		case text != "":
