@@ -293,3 +293,24 @@ func TestPublishingIsLimited(t *testing.T) {
 		}
 	})
 }
+
+// A client that has seen a write publishes after the messages that go with that write.
+func TestPublishWaitsForMessagesOfCommittedWrites(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		answer := make(chan struct{})
+		f.shard.do = func(_ context.Context, r *fsm.Request) error {
+			err := f.shard.apply(r)
+			<-answer
+			return err
+		}
+		listener, writer, c := f.dial(), f.dial(), f.dial()
+		listener.do("SUBSCRIBE a")
+		writer.do("MULTI", "SET k v", "PUBLISH a 1", "EXEC")
+		c.want("$1|v|", "GET k")
+		c.do("PUBLISH a 2")
+		close(answer)
+		if got := listener.take(); got != "*3|$7|message|$1|a|$1|1|*3|$7|message|$1|a|$1|2|" {
+			t.Errorf("got %q", got)
+		}
+	})
+}
