@@ -34,7 +34,8 @@ var ErrOnlyCopy = replyError("ERR no other node is known to have all of this one
 // members are down, or a witness in its place has yet to copy the data.
 var ErrVoteNeeded = replyError("ERR a group cannot go on without this node's vote " +
 	"as long as another member is down or copies the data: it leaves the cluster as soon as it can, " +
-	"or when RESET is sent again. If the others are gone for good, stop this node and remove its files")
+	"or when RESET is sent again. " +
+	"If the others are gone for good, stop this node and remove its files")
 
 // errFormerKeys refuses RESET, and REPLICATE, where a group may still need what this node had as
 // its member.
@@ -55,7 +56,7 @@ var errNotOpen = replyError("ERR the disk is full, and what this node has on it 
 	"opened: make room first. To discard everything, stop this node and remove its files")
 
 // errResetCancelled ends a RESET whose client was killed, or whose node stops.
-var errResetCancelled = replyError("ERR the reset was cancelled; the node may still leave by itself")
+var errResetCancelled = replyError("ERR the reset was cancelled; the node may still leave")
 
 // methodRemoved asks the metadata leader whether a server is out of its configuration.
 const methodRemoved = "node.released"
@@ -357,7 +358,8 @@ func (ms *membership) markLeaving(ctx context.Context, me *record) error {
 	}
 	err := ms.changeBriefly(ctx, slotmap.SetLeaving(me.Node))
 	switch {
-	case err == nil, errors.Is(err, metaraft.ErrUnknownOutcome), errors.Is(err, metaraft.ErrNotVisible):
+	case err == nil, errors.Is(err, metaraft.ErrUnknownOutcome),
+		errors.Is(err, metaraft.ErrNotVisible):
 		ms.mayBeLeaving = me.serverID()
 	case errors.Is(err, slotmap.ErrLastHolder):
 		ms.mayBeLeaving = ""
