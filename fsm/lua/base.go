@@ -243,7 +243,7 @@ func (s *state) baseToNumber(L *glua.LState) int {
 		s.argError(L, 2, "base out of range")
 	}
 	digits := strings.TrimPrefix(strings.TrimPrefix(text, "-"), "+")
-	if base == 16 && len(digits) > 1 && digits[1]|0x20 == 'x' {
+	if base == 16 && len(digits) > 1 && digits[0] == '0' && digits[1]|0x20 == 'x' {
 		digits = digits[2:]
 	}
 	n, err := strconv.ParseUint(digits, base, 64)
@@ -324,14 +324,14 @@ func (s *state) openCoroutines() coroutines {
 	}
 }
 
-func (s *state) coroutineLibrary() []entry {
-	return []entry{
+func (s *state) coroutineLibrary() *glua.LTable {
+	t := s.library([]entry{
 		{"create", func(L *glua.LState) int { return push(L, s.newThread(L)) }},
 		{"resume", func(L *glua.LState) int {
 			s.checkThread(L, 1)
 			return s.resume(L)
 		}},
-		{"yield", s.coYield}, {"wrap", s.coWrap},
+		{"wrap", s.coWrap},
 		{"status", func(L *glua.LState) int {
 			return push(L, glua.LString(s.status(s.checkThread(L, 1))))
 		}},
@@ -341,8 +341,20 @@ func (s *state) coroutineLibrary() []entry {
 			}
 			return push(L, s.run.active[len(s.run.active)-1])
 		}},
+	})
+	wrap, err := s.L.LoadString(yieldWrapper)
+	if err != nil {
+		panic(err)
 	}
+	t.RawSetString("yield", invoke(s.L, wrap, s.L.NewFunction(s.coYield)))
+	return t
 }
+
+// yieldWrapper makes coroutine.yield of coYield. gopher-lua does not adjust the values of a resume
+// to the number that the caller of yield expects, and cannot yield in a tail call.
+const yieldWrapper = `local yield = ...
+local function same(...) return ... end
+return function(...) return same(yield(...)) end`
 
 // newThread returns a coroutine for the function that is the first argument.
 func (s *state) newThread(L *glua.LState) *glua.LState {

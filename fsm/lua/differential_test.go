@@ -77,10 +77,11 @@ func compareEval(t *testing.T, addr string) {
 func comparePrograms(t *testing.T, addr string, seed uint64) {
 	c, h := dial(t, addr), newHost(t)
 	for i := range uint64(programs) {
-		program := newProgram(seed + i).text()
-		want, got := c.do(t, "EVAL", program, "0"), h.eval(program)
-		if got != want && steady(t, c, program, want) {
-			t.Fatalf("seed %d\n%s\nredis %q\n ours %q", seed+i, program, want, got)
+		for _, program := range []string{newProgram(seed + i).text(), newFlow(seed + i)} {
+			want, got := c.do(t, "EVAL", program, "0"), h.eval(program)
+			if got != want && steady(t, c, program, want) {
+				t.Fatalf("seed %d\n%s\nredis %q\n ours %q", seed+i, program, want, got)
+			}
 		}
 	}
 }

@@ -134,15 +134,23 @@ func next(t *glua.LTable, k glua.LValue) (key, value glua.LValue) {
 	return t.Next(k)
 }
 
-// guardTable stores a constructor's computed keys in the new table. It does not overwrite array
-// items, since Lua stores those last.
-func (s *state) guardTable(L *glua.LState) int {
-	t := L.Get(1).(*glua.LTable)
-	items := t.Len()
-	for i := 2; i < L.GetTop(); i += 2 {
-		if at, ok := arrayIndex(L.Get(i)); !ok || at > items {
-			s.rawSet(L, t, L.Get(i), L.Get(i+1))
-		}
+// guardKey checks a computed key of a constructor, as rawSet would for an empty table.
+func (s *state) guardKey(L *glua.LState) int {
+	k := L.Get(1)
+	if i, ok := arrayIndex(k); ok {
+		s.fits(L, i*bytesPerItem)
+		s.watch.took(i * bytesPerItem)
+	} else if text := badKey(k); text != "" {
+		s.fail(L, text)
+	}
+	return push(L, k)
+}
+
+// guardItems stores the last items of a constructor, from the index in argument 2 on.
+func (s *state) guardItems(L *glua.LState) int {
+	t, first := L.Get(1).(*glua.LTable), L.ToInt(2)
+	for i := range L.GetTop() - 2 {
+		s.rawSet(L, t, glua.LNumber(first+i), L.Get(3+i))
 	}
 	return push(L, t)
 }
@@ -250,15 +258,12 @@ func calculations() map[string]func(a, b float64) float64 {
 		"__mul": func(a, b float64) float64 { return a * b },
 		"__div": func(a, b float64) float64 { return a / b },
 		"__pow": math.Pow,
-		"__mod": func(a, b float64) float64 { // the result has the sign of b
-			m := math.Mod(a, b)
-			if b > 0 && m < 0 || b < 0 && m > 0 {
-				m += b
-			}
-			return m
-		},
 	}
 }
+
+// modulo is a % b as Lua 5.1 defines it, rounding errors included; gopher-lua's is exact. The
+// conversion keeps the compiler from fusing the product with the difference.
+func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 
 // arithmetic returns the function of an event for values that are not both numbers.
 func (s *state) arithmetic(event string, f func(a, b float64) float64) glua.LGFunction {

@@ -78,7 +78,6 @@ func newState(e *Engine) *state {
 		RegistrySize: startRegisters, RegistryGrowStep: growRegisters,
 		RegistryMaxSize: maxRegisters,
 	})
-	s.L.SetContext(s.watch)
 	s.globals = s.L.G.Global
 	s.shield = s.L.NewFunction(s.shielded)
 	s.start = s.L.NewFunction(s.begin)
@@ -88,9 +87,11 @@ func newState(e *Engine) *state {
 	s.openFunctions()
 	s.guards = []glua.LValue{ // as syntax.Guards lists them
 		s.L.NewFunction(s.guardConcat), s.L.NewFunction(s.guardStore),
-		s.L.NewFunction(s.guardTable),
-		s.L.NewFunction(s.guardNumber), s.globals.RawGetString("_G"),
+		s.L.NewFunction(s.guardKey), s.L.NewFunction(s.guardItems),
+		s.L.NewFunction(s.guardNumber), s.L.NewFunction(s.arithmetic("__mod", modulo)),
+		s.globals.RawGetString("_G"),
 	}
+	s.L.SetContext(s.watch) // last: it works only during a run
 	return s
 }
 
@@ -258,7 +259,7 @@ func (s *state) openLibraries() {
 		t    *glua.LTable
 	}{
 		{"string", s.texts}, {"table", s.tableLibrary()}, {"math", s.mathLibrary()},
-		{"coroutine", s.library(s.coroutineLibrary())}, {"bit", s.bitLibrary()},
+		{"coroutine", s.coroutineLibrary()}, {"bit", s.bitLibrary()},
 		{"cjson", s.jsonLibrary()},
 		{"cmsgpack", s.msgpackLibrary()}, {"struct", s.structLibrary()},
 		{"redis", s.redisLibrary()}, {"_G", g},

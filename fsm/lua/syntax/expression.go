@@ -94,10 +94,15 @@ func (p *parser) combine(op string, left, right ast.Expr, sum int) ast.Expr {
 	switch op {
 	case "and", "or":
 		left, right = boolean(left, site), boolean(right, site)
+		if isConstant(left) { // a loop's condition would begin with a jump: see withoutLeadingJump
+			left = p.index(&ast.TableExpr{Fields: []*ast.Field{{Value: left}}}, p.number(1, site))
+		}
 		return at(&ast.LogicalOpExpr{Operator: op, Lhs: left, Rhs: right}, site)
 	case "..":
 		return p.concat(left, right)
-	case "+", "-", "*", "/", "%", "^":
+	case "%":
+		return p.guard(GuardModulo, site, single(left), single(right))
+	case "+", "-", "*", "/", "^":
 		l, constant := left.(*ast.NumberExpr)
 		if r, ok := right.(*ast.NumberExpr); ok && constant {
 			if n := fold(op, value(l), value(r)); n != 0 && !math.IsNaN(n) {
@@ -145,6 +150,11 @@ func value(n *ast.NumberExpr) float64 {
 	return f
 }
 
+func isConstant(e ast.Expr) bool {
+	_, ok := e.(ast.ConstExpr)
+	return ok
+}
+
 // opaque hides a constant from gopher-lua's folding.
 func (p *parser) opaque(n *ast.NumberExpr) ast.Expr { return p.guard(GuardNumber, n.Line(), n) }
 
@@ -183,6 +193,17 @@ func single(e ast.Expr) ast.Expr {
 		e.AdjustRet = true
 	}
 	return e
+}
+
+// expands reports whether an expression gives any number of values where it stands last in a list.
+func expands(e ast.Expr) bool {
+	switch e := e.(type) {
+	case *ast.FuncCallExpr:
+		return !e.AdjustRet
+	case *ast.Comma3Expr:
+		return !e.AdjustRet
+	}
+	return false
 }
 
 // describe names an operand as Lua's errors do; empty if it has no name.
@@ -334,9 +355,7 @@ func (p *parser) arguments() []ast.Expr {
 func (p *parser) function(line int, method bool) *ast.FunctionExpr {
 	outer := p.fn
 	p.fn = &function{parent: outer, line: line}
-	if p.functions++; p.functions > maxFunctions {
-		p.failPlain(TooComplex)
-	}
+	p.countFunction()
 	params := &ast.ParList{Names: []string{}}
 	if method {
 		params.Names = append(params.Names, "self")
@@ -350,6 +369,12 @@ func (p *parser) function(line int, method bool) *ast.FunctionExpr {
 	p.expectMatch("end", "function", line)
 	p.fn = outer
 	return at(&ast.FunctionExpr{ParList: params, Stmts: body}, p.site(line))
+}
+
+func (p *parser) countFunction() {
+	if p.functions++; p.functions > maxFunctions {
+		p.failPlain(TooComplex)
+	}
 }
 
 func (p *parser) parameters(params *ast.ParList) {
@@ -370,42 +395,62 @@ func (p *parser) parameters(params *ast.ParList) {
 	p.expect(")")
 }
 
-// constructor reads {...}. A computed key could be a huge index, up to which gopher-lua would fill
-// the array. So GuardTable stores such fields after the table is created.
+// constructor reads {...}.
 func (p *parser) constructor() ast.Expr {
 	line, items := p.tok.line, 0
 	p.expect("{")
 	t := at(&ast.TableExpr{}, p.site(line))
-	var computed []ast.Expr
 	for p.tok.kind != "}" {
 		f := p.field()
 		if f.Key == nil {
 			items++
 		}
-		if harmless(f.Key) {
-			t.Fields = append(t.Fields, f)
-		} else {
-			computed = append(computed, single(f.Key), f.Value)
-		}
+		t.Fields = append(t.Fields, f)
 		if !p.accept(",") && !p.accept(";") {
 			break
 		}
 	}
 	p.expectMatch("}", "{", line)
 	p.limit(p.fn, items, maxArrayItems, "items in a constructor")
-	p.limit(p.fn, len(computed)/2, maxComputedKeys, "computed keys in a constructor")
 	p.sum = 0
-	if len(computed) == 0 {
-		return t
-	}
-	return p.guard(GuardTable, t.Line(), append([]ast.Expr{t}, computed...)...)
+	return p.avoidFullBatch(t)
 }
 
-// harmless reports whether a key is absent, a name, or a number that is not a high array index.
+// itemsPerBatch is how many items of a constructor gopher-lua stores at a time.
+const itemsPerBatch = 50
+
+// avoidFullBatch rewrites a constructor in which a full batch is followed by a field with a key, or
+// by an item that expands: gopher-lua would overwrite the batch. The batch's last item and those
+// after it get their indexes as keys, and GuardItems stores the one that expands.
+func (p *parser) avoidFullBatch(t *ast.TableExpr) ast.Expr {
+	last, items, numbered := len(t.Fields)-1, 0, false
+	expandsAt := func(i int) bool { return i == last && expands(t.Fields[i].Value) }
+	for i, f := range t.Fields {
+		if f.Key != nil {
+			continue
+		}
+		if items++; items%itemsPerBatch == 0 && i < last {
+			numbered = numbered || t.Fields[i+1].Key != nil || expandsAt(i+1)
+		}
+		if !numbered {
+			continue
+		}
+		index := p.number(float64(items), t.Line())
+		if expandsAt(i) {
+			t.Fields = t.Fields[:last]
+			return p.guard(GuardItems, t.Line(), t, index, f.Value)
+		}
+		f.Key, f.Value = index, single(f.Value)
+	}
+	return t
+}
+
+// harmless reports whether a key is a name, or a number that is not a high array index: gopher-lua
+// would fill the array up to that.
 func harmless(key ast.Expr) bool {
 	const arrayEnds = 1 << 26 // from here on gopher-lua keeps a number out of the array
 	switch k := key.(type) {
-	case nil, *ast.StringExpr:
+	case *ast.StringExpr:
 		return true
 	case *ast.NumberExpr:
 		return value(k) <= maxArrayItems || value(k) >= arrayEnds
@@ -421,7 +466,9 @@ func (p *parser) field() *ast.Field {
 	case p.tok.kind == kindName && p.following().kind == "=":
 		key = p.fieldName()
 	case p.accept("["):
-		key = p.expression()
+		if key = p.expression(); !harmless(key) {
+			key = p.guard(GuardKey, p.site(p.last), single(key))
+		}
 		p.expect("]")
 	default:
 		return &ast.Field{Value: p.expression()}

@@ -7,11 +7,17 @@
 // [Site]), and puts calls of the sandbox where one instruction could take any memory (see
 // [Guards]).
 //
-// What gopher-lua's compiler gets wrong never reaches it: a, b = b, a between locals; x = f(x.y)
-// into a parameter; a constructor whose last field is named and a call; local f = function() f()
-// end, where f is the outer one; for x in f, g() with fewer names than values; constructors beyond
-// 25,550 items; -0 as a constant; not x in and, or; x = ... into a local that is not the last one.
-// The random programs of fsm/lua's tests found most of these, and watch for more.
+// What gopher-lua's compiler is known to get wrong never reaches it:
+//
+//   - assignments: a, b = b, a between locals; a call, "...", and, or into a local;
+//     local f = function() f() end, where f is the outer one; a field of a constant;
+//   - expressions: -0 as a constant; not x in and, or;
+//   - constructors: a last field that is named and a call; what follows a multiple of 50 items;
+//     more than 25,550 items;
+//   - loops: for ... in with anything but one call; a jump as the first instruction; a break out of
+//     a block whose variables are captured.
+//
+// The random programs of fsm/lua's tests watch for more.
 //
 // Nothing can stop the compiler. So the nesting of what it gets is bounded, and so is the work that
 // it will have ([parser.spend]): a short source could keep it busy for minutes.
@@ -35,16 +41,15 @@ const (
 // Limits of our own: gopher-lua's compiler takes quadratic time in the constants and in sums, and
 // miscompiles very large constructors.
 const (
-	maxConstants    = 16384 // of a function
-	maxArrayItems   = 25_000
-	maxComputedKeys = 40 // of a constructor; they are the arguments of a call, as the next two are
-	maxTargets      = 50 // of an assignment
-	maxConcat       = 50 // operands of one concatenation
-	maxChain        = 500
-	maxBranches     = 1000
-	maxFunctions    = 10_000  // each takes 17 KB while it is compiled
-	MaxSource       = 1 << 20 // bytes
-	maxWork         = 200_000_000
+	maxConstants  = 16384 // of a function
+	maxArrayItems = 25_000
+	maxTargets    = 50 // of an assignment
+	maxConcat     = 50 // operands of one concatenation
+	maxChain      = 500
+	maxBranches   = 1000
+	maxFunctions  = 10_000  // each takes 17 KB while it is compiled
+	MaxSource     = 1 << 20 // bytes
+	maxWork       = 200_000_000
 )
 
 // TooComplex is the text of the error where a compiler gives up.
@@ -74,14 +79,16 @@ type Site struct {
 const (
 	GuardConcat = "@concat"  // (a, b, ...) instead of a .. b
 	GuardStore  = "@store"   // (t, k, v) instead of t[k] = v, unless k is a name
-	GuardTable  = "@table"   // (t, k, v, ...) instead of {[k] = v, ...}; returns t
+	GuardKey    = "@key"     // (k) around the key in {[k] = v}; returns k
+	GuardItems  = "@items"   // (t, i, ...) stores values from index i on; returns t
 	GuardNumber = "@number"  // (v, what) around the numbers of a for; returns a number
+	GuardModulo = "@modulo"  // (a, b) instead of a % b
 	Globals     = "@globals" // the table of the globals; assignments to it fail
 )
 
 // Guards lists the guards in the order of Chunk.Main's parameters.
 func Guards() []string {
-	return []string{GuardConcat, GuardStore, GuardTable, GuardNumber, Globals}
+	return []string{GuardConcat, GuardStore, GuardKey, GuardItems, GuardNumber, GuardModulo, Globals}
 }
 
 // Error is returned when the source is not Lua. It reads as Lua's own message.
@@ -129,6 +136,7 @@ type parser struct {
 	sum       int // operations that gopher-lua folds together in the expression that was read last
 	work      int // see spend
 	functions int // so far
+	breaks    int // likewise
 }
 
 // function is what the parser knows of a function it is in.

@@ -52,7 +52,7 @@ func (p *parser) statement() ast.Stmt {
 	case p.accept("while"):
 		s := at(&ast.WhileStmt{}, p.site(line))
 		s.Condition = p.expression()
-		s.Stmts = p.loopBody("while", line)
+		s.Stmts = withoutLeadingJump(p.loopBody("while", line))
 		return s
 	case p.accept("do"):
 		body := p.block()
@@ -76,6 +76,7 @@ func (p *parser) statement() ast.Stmt {
 		if p.fn.loops == 0 {
 			p.failNear("no loop to break")
 		}
+		p.breaks++
 		return at(&ast.BreakStmt{}, p.site(line))
 	}
 	return p.expressionStatement(line)
@@ -108,20 +109,43 @@ func (p *parser) ifStatement(line int) ast.Stmt {
 // loopBody reads "do ... end".
 func (p *parser) loopBody(opener string, line int) []ast.Stmt {
 	p.expect("do")
-	p.fn.loops++
-	body := p.block()
-	p.fn.loops--
+	body := p.inLoop(p.block)
 	p.expectMatch("end", opener, line)
 	return body
+}
+
+// inLoop reads the statements of a loop. At a break gopher-lua closes the variables that functions
+// have captured only if one of them belongs to the loop's outermost block. So a loop with a break
+// and a function begins with "local @ if false then return function() return @ end end".
+func (p *parser) inLoop(read func() []ast.Stmt) []ast.Stmt {
+	breaks, functions := p.breaks, p.functions
+	p.fn.loops++
+	body := read()
+	p.fn.loops--
+	if p.breaks == breaks || p.functions == functions {
+		return body
+	}
+	p.countFunction()
+	returns := func(e ast.Expr) []ast.Stmt { return []ast.Stmt{&ast.ReturnStmt{Exprs: []ast.Expr{e}}} }
+	captures := &ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: returns(ident("@", 0))}
+	return append([]ast.Stmt{
+		&ast.LocalAssignStmt{Names: []string{"@"}},
+		&ast.IfStmt{Condition: &ast.FalseExpr{}, Then: returns(captures)},
+	}, body...)
+}
+
+// withoutLeadingJump puts "do local @ end" before the body of a loop. Where a jump leads back to
+// another jump, as that of a break or of "if false", gopher-lua sends it to an arbitrary place.
+func withoutLeadingJump(body []ast.Stmt) []ast.Stmt {
+	unused := &ast.LocalAssignStmt{Names: []string{"@"}}
+	return append([]ast.Stmt{&ast.DoBlockStmt{Stmts: []ast.Stmt{unused}}}, body...)
 }
 
 // repeatStatement reads a loop whose condition sees the variables of its body.
 func (p *parser) repeatStatement(line int) ast.Stmt {
 	visible := p.openScope()
 	s := at(&ast.RepeatStmt{}, p.site(line))
-	p.fn.loops++
-	s.Stmts = p.statements()
-	p.fn.loops--
+	s.Stmts = withoutLeadingJump(p.inLoop(p.statements))
 	p.expectMatch("until", "repeat", line)
 	s.Condition = p.expression()
 	p.closeScope(visible)
@@ -143,8 +167,8 @@ func (p *parser) forStatement(line int) ast.Stmt {
 	values := p.expressions()
 	site := p.site(line, "")
 	loop := at(&ast.GenericForStmt{Names: names, Exprs: values}, site)
-	loop.Stmts = p.forBody(names, line)
-	if len(values) == 1 {
+	loop.Stmts = withoutLeadingJump(p.forBody(names, line))
+	if len(values) == 1 && expands(values[0]) {
 		return loop
 	}
 	// gopher-lua would adjust the values to the number of names.
@@ -221,7 +245,10 @@ func (p *parser) functionStatement(line int) ast.Stmt {
 		p.expected(kindName)
 	}
 	target, method := p.prefix(), false
-	for !method && (p.tok.kind == "." || p.tok.kind == ":") {
+	for links := 0; !method && (p.tok.kind == "." || p.tok.kind == ":"); links++ {
+		if links > maxChain {
+			p.failPlain(TooComplex)
+		}
 		method = p.tok.kind == ":"
 		p.advance()
 		target = p.index(target, p.fieldName())
@@ -268,22 +295,16 @@ func (p *parser) assignment(targets, values []ast.Expr, line int) ast.Stmt {
 
 // unsafeToLocal reports whether a value must not be assigned directly to a local variable. For a
 // call, gopher-lua may put the function into the target's register before it reads the arguments.
-// For "...", it clobbers the registers after the target's.
+// For "...", it clobbers the registers after the target's. For and, or it may write the target too
+// early, or not at all.
 func (p *parser) unsafeToLocal(target, value ast.Expr) bool {
 	name, ok := target.(*ast.IdentExpr)
 	if !ok || !p.isLocal(name.Value) {
 		return false
 	}
-	return mayBeMany(value)
-}
-
-// mayBeMany reports whether e is a call or "...", or has one as an operand of and, or.
-func mayBeMany(e ast.Expr) bool {
-	switch e := e.(type) {
-	case *ast.FuncCallExpr, *ast.Comma3Expr:
+	switch value.(type) {
+	case *ast.FuncCallExpr, *ast.Comma3Expr, *ast.LogicalOpExpr:
 		return true
-	case *ast.LogicalOpExpr:
-		return mayBeMany(e.Lhs) || mayBeMany(e.Rhs)
 	}
 	return false
 }
@@ -298,7 +319,8 @@ func (p *parser) store(target, value ast.Expr) ast.Stmt {
 		plain = !p.isGlobal(t.Value)
 		table, key = ident(Globals, site), at(&ast.StringExpr{Value: t.Value}, site)
 	case *ast.AttrGetExpr:
-		_, plain = t.Key.(*ast.StringExpr)
+		_, named := t.Key.(*ast.StringExpr)
+		plain = named && !isConstant(t.Object) // gopher-lua would take a constant for a register
 		table, key = single(t.Object), single(t.Key)
 	}
 	if plain {

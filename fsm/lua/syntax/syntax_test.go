@@ -56,7 +56,7 @@ func TestLimits(t *testing.T) {
 		"return f" + many(10_000, "()"),
 		"if x then" + many(5000, " elseif x then") + " end",
 		"return {" + many(30_000, "1,") + "}",
-		"return {" + many(100, "[x]=1,") + "}",
+		"function a" + many(2000, ".a") + "() end",
 		many(201, "local a = 1 "),
 		many(100, "a,") + "a = 1",
 	} {
