@@ -123,7 +123,7 @@ func (p *planner) planRemovals() {
 // mayGo reports whether a node is forgotten and no group needs it.
 func (p *planner) mayGo(n *slotmap.Node) bool {
 	g := p.Map.Group(n.Group)
-	return n.Leaving && !p.isSelf(n) && !p.needed(n) && (g == nil || p.abandoned(g))
+	return n.Leaving && !p.isSelf(n) && !p.needed(n) && (g == nil || p.Map.Abandoned(g))
 }
 
 // needed reports whether a node votes in the metadata group, or may still be in the Raft
@@ -133,12 +133,7 @@ func (p *planner) needed(n *slotmap.Node) bool {
 		return true
 	}
 	return slices.ContainsFunc(p.Map.Groups(), func(g *slotmap.Group) bool {
-		return !p.abandoned(g) && (g.Witness == n.ID || slices.Contains(g.Former, n.ID))
+		return !p.Map.Abandoned(g) && (g.Witness == n.ID || slices.Contains(g.Former, n.ID))
 	})
 }
 
-// abandoned reports whether a group owns no slots and all its members are being forgotten. Such a
-// group cannot be given slots, so its members are removed without waiting for its leader.
-func (p *planner) abandoned(g *slotmap.Group) bool {
-	return p.staying(g) == 0 && p.Map.Count(g.ID) == 0
-}

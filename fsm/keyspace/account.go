@@ -65,6 +65,9 @@ func (d *Dict) grow(bytes int64) {
 
 // WeightOf is Size without a hash's field times. Their size can differ between members, since
 // loading a snapshot may change their representation.
+//
+// Whether a command lacks room when its entry is applied depends on weights, so changing one needs
+// a new level.
 func WeightOf(v Value) int64 {
 	if h, ok := v.(*Hash); ok {
 		return h.sizeOfFields()

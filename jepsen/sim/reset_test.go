@@ -496,3 +496,24 @@ func TestResetMasterAndReplica(t *testing.T) {
 		})
 	}
 }
+
+// A master without slots and its replica are reset at the same moment. Their group ends without
+// removing either, and needs no vote for that.
+func TestResetWholeGroupAtOnce(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		for _, r := range c.Node(1).Map().Ranges(groupOf(c, 1)) {
+			do(t, c, 1, "CLUSTER", "DELSLOTSRANGE", strconv.Itoa(int(r.Start)), strconv.Itoa(int(r.End)))
+		}
+		n := NewNemesis(c, &Schedule{})
+		n.delay([]int{0, 2, 3, 5}, n.hosts(), 20*time.Millisecond)
+		var operator sync.WaitGroup
+		for _, i := range []int{1, 4} {
+			operator.Go(func() {
+				if err := c.Call(i, "CLUSTER", "RESET", "HARD").Err; err != nil {
+					t.Errorf("host %d: %v", i, err)
+				}
+			})
+		}
+		operator.Wait()
+	})
+}

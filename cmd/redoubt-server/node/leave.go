@@ -23,7 +23,8 @@ var errKeysInside = replyError(cluster.ErrResetKeys)
 // errOthersNeedVote refuses RESET where the others could never change the map again, nor elect a
 // master.
 var errOthersNeedVote = replyError("ERR the other nodes cannot go on without this one's vote, " +
-	"and none of them answers: start one, or FORGET them, first")
+	"and none of them answers: start one, or FORGET them, first. " +
+	"To end the whole cluster, stop this node and remove its files")
 
 // ErrOnlyCopy refuses to remove keys that no other node is known to have: the others have lost
 // their data and are still being sent them, or do not answer.
@@ -266,7 +267,7 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 	}
 	shared := func(g *shardgroup.Group) bool { return len(g.Replica().Configuration().Servers) > 1 }
 	for _, g := range ms.groups.running(shared) {
-		for !ms.groups.isRemoved(ctx, g) && sleep(ctx, leavePollInterval) {
+		for ms.goesOn(g) && !ms.groups.isRemoved(ctx, g) && sleep(ctx, leavePollInterval) {
 			continue
 		}
 	}
@@ -276,8 +277,16 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 // groupsNeedVote reports whether a group that has not removed this node in time needs it.
 func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
-		return g.VoteNeeded(ctx) || g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
+		return ms.goesOn(g) && g.VoteNeeded(ctx) || g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
 	})
+}
+
+// goesOn reports whether a group has a future. One that has none does not remove its members.
+func (ms *membership) goesOn(g *shardgroup.Group) bool {
+	if m := ms.topology.Map(); m.Group(g.ID()) != nil {
+		return !m.Abandoned(m.Group(g.ID()))
+	}
+	return !ms.topology.hasEnded(g.ID())
 }
 
 // metaNeedsVote reports whether the metadata group may have begun to remove this voter, and has not
