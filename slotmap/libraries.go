@@ -41,6 +41,22 @@ type Function struct {
 // each node keeps the whole map in its config file, and sends it to joining nodes.
 const MaxLibraryBytes = 4 << 20
 
+// MaxLibraries is more than the number of libraries that fit in MaxLibraryBytes: the first line of
+// a library and the one function that it must register take over 64 bytes.
+const MaxLibraries = MaxLibraryBytes / 64
+
+// LibrariesTooLargeF is what clients are told about MaxLibraryBytes.
+const LibrariesTooLargeF = "all libraries together may take %d bytes"
+
+// Size is how many bytes a library counts towards MaxLibraryBytes.
+func (l *Library) Size() int {
+	n := len(l.Code)
+	for _, f := range l.Functions {
+		n += f.size()
+	}
+	return n
+}
+
 // size is how many bytes a function counts towards MaxLibraryBytes. It includes the JSON overhead,
 // since a short loop can register thousands of functions.
 func (f *Function) size() int {
@@ -132,9 +148,8 @@ func checkLibraries(m *Map) error {
 	}
 	size, functions := 0, map[string]bool{}
 	for _, l := range m.libraries {
-		size += len(l.Code)
+		size += l.Size()
 		for _, f := range l.Functions {
-			size += f.size()
 			name := strings.ToLower(f.Name) // function names are case-insensitive
 			if functions[name] {
 				return fmt.Errorf("%w: Function %s already exists", ErrLibrary, f.Name)
@@ -143,7 +158,7 @@ func checkLibraries(m *Map) error {
 		}
 	}
 	if size > MaxLibraryBytes {
-		return fmt.Errorf("%w: all libraries together may take %d bytes", ErrLibrary, MaxLibraryBytes)
+		return fmt.Errorf("%w: "+LibrariesTooLargeF, ErrLibrary, MaxLibraryBytes)
 	}
 	return nil
 }

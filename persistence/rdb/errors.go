@@ -29,9 +29,14 @@ func (e *Error) Error() string { return fmt.Sprintf("rdb: at byte %d: %v", e.Off
 // Unwrap returns what is wrong.
 func (e *Error) Unwrap() error { return e.Err }
 
+// ErrTooLarge is returned when a string, or the libraries of a payload, exceed their limit.
+var ErrTooLarge = errors.New("too large")
+
 func corrupt(format string, a ...any) error {
 	return fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, a...))
 }
+
+func tooLarge(err error) error { return fmt.Errorf("%w (%w)", err, ErrTooLarge) }
 
 func unsupported(format string, a ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, a...), ErrUnsupported)

@@ -53,20 +53,31 @@ func DumpFunctions(codes []string) []byte {
 	return seal(out.Bytes(), Version)
 }
 
-// RestoreFunctions reads what DumpFunctions, Redis or Valkey have made.
-func RestoreFunctions(payload []byte) (codes []string, err error) {
+// RestoreFunctions reads what DumpFunctions, Redis or Valkey have made. It returns ErrTooLarge for
+// more than maxCodes libraries, or more than maxBytes of decompressed code in all.
+func RestoreFunctions(payload []byte, maxCodes, maxBytes int) (codes []string, err error) {
 	r, footer, err := openPayload(payload, VersionValkey)
-	for err == nil && r.src.offset() < int64(footer) {
-		var op byte
-		if op, err = r.src.byte(); err == nil && op != opFunction2 {
-			err = corrupt("a function library begins with %d", op)
-		}
-		if err == nil {
-			r.a, err = r.string(r.a)
-			codes = append(codes, string(r.a))
-		}
+	if err != nil {
+		return nil, err
 	}
-	return codes, err
+	r.longest = int64(maxBytes)
+	for size := 0; r.src.offset() < int64(footer); {
+		op, err := r.src.byte()
+		if err != nil {
+			return nil, err
+		}
+		if op != opFunction2 {
+			return nil, corrupt("a function library begins with %d", op)
+		}
+		if r.a, err = r.string(r.a); err != nil {
+			return nil, err
+		}
+		if size += len(r.a); size > maxBytes || len(codes) == maxCodes {
+			return nil, ErrTooLarge
+		}
+		codes = append(codes, string(r.a))
+	}
+	return codes, nil
 }
 
 // Restore reads a payload and passes its value to h, as a key without a name. It takes all

@@ -20,7 +20,7 @@ func (r *Reader) string(dst []byte) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case !encoded && n > uint64(r.longest):
-		return nil, corrupt("string of %d bytes", n)
+		return nil, tooLarge(corrupt("string of %d bytes", n))
 	case !encoded:
 		return r.src.appendBytes(dst[:0], n)
 	case n == encodedCompressed:
@@ -78,7 +78,7 @@ func (r *Reader) compressed(dst []byte) ([]byte, error) {
 		return nil, err
 	}
 	if packed > r.longest || size > r.longest {
-		return nil, corrupt("compressed string of %d and %d bytes", packed, size)
+		return nil, tooLarge(corrupt("compressed string of %d and %d bytes", packed, size))
 	}
 	if r.packed, err = r.src.appendBytes(r.packed[:0], uint64(packed)); err != nil {
 		return nil, err

@@ -2,6 +2,8 @@ package scripts
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -170,19 +172,10 @@ func functionRestore(h *Handler, ctx context.Context, args [][]byte, w *resp.Wri
 		w.Error(errFunctionPolicy)
 		return
 	}
-	codes, err := rdb.RestoreFunctions(args[2])
-	if err != nil {
-		w.Error(resp.ErrPayload)
+	libraries, problem := h.loadPayload(args[2])
+	if problem != "" {
+		w.Error(problem)
 		return
-	}
-	libraries := make([]slotmap.Library, 0, len(codes))
-	for _, code := range codes {
-		l, err := h.Engine.Load([]byte(code))
-		if err != nil {
-			w.Error(resp.ErrorText(err))
-			return
-		}
-		libraries = append(libraries, l)
 	}
 	if len(libraries) == 0 && policy != "FLUSH" { // redis-cli sends this to each node that it adds
 		w.OK()
@@ -198,6 +191,31 @@ func functionRestore(h *Handler, ctx context.Context, args [][]byte, w *resp.Wri
 		return
 	}
 	w.OK()
+}
+
+// loadPayload returns the libraries of a payload, or the error to answer. It stops as soon as they
+// cannot fit in the map: a short payload may hold long codes, and a short code long descriptions.
+func (h *Handler) loadPayload(payload []byte) (libraries []slotmap.Library, problem string) {
+	tooLarge := fmt.Sprintf("ERR "+slotmap.LibrariesTooLargeF, slotmap.MaxLibraryBytes)
+	codes, err := rdb.RestoreFunctions(payload, slotmap.MaxLibraries, slotmap.MaxLibraryBytes)
+	switch {
+	case errors.Is(err, rdb.ErrTooLarge):
+		return nil, tooLarge
+	case err != nil:
+		return nil, resp.ErrPayload
+	}
+	size := 0
+	for _, code := range codes {
+		l, err := h.Engine.Load([]byte(code))
+		if err != nil {
+			return nil, resp.ErrorText(err)
+		}
+		if size += l.Size(); size > slotmap.MaxLibraryBytes {
+			return nil, tooLarge
+		}
+		libraries = append(libraries, l)
+	}
+	return libraries, ""
 }
 
 func functionList(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) {
