@@ -41,11 +41,12 @@ type Engine struct {
 	libraries func() []slotmap.Library // those that the cluster has now
 	log       func(level int, text string)
 
-	mu      sync.Mutex // guards what follows
-	free    []*state
-	scripts map[string]*chunk   // by their text
-	bytes   int                 // of all texts
-	known   map[string]*library // by their code
+	mu         sync.Mutex // guards what follows
+	free       []*state
+	scripts    map[string]*chunk   // by their text
+	bytes      int                 // of all texts
+	known      map[string]*library // by their code
+	knownBytes int                 // the sum of their sizes
 }
 
 // Limits on what an Engine keeps between runs.
@@ -336,12 +337,18 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 		c.Applying = false // Ctx.Call refuses writes in a view
 	}
 	s := e.borrow()
-	intact, large := s.runProgram(c, p), s.watch.large()
+	intact := s.runProgram(c, p)
 	c.Applying, c.Aborted, c.AllowFull = applying, s.watch.why != "", false
+	e.release(s, intact)
+}
+
+// release ends the use of a borrowed state. Only an intact one is used again.
+func (e *Engine) release(s *state, intact bool) {
+	large := s.watch.large()
 	if intact {
 		e.giveBack(s)
 	}
-	if s = nil; large {
+	if large {
 		runtime.GC() // see watch
 	}
 }

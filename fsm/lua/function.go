@@ -1,6 +1,7 @@
 package lua
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -67,10 +68,12 @@ func (e *Engine) library(code string) (*library, error) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if len(e.known) >= maxLibraries {
+	if len(e.known) >= maxLibraries || e.knownBytes > maxScriptBytes {
 		clear(e.known)
+		e.knownBytes = 0
 	}
 	e.known[code] = l
+	e.knownBytes += l.Size()
 	return l, nil
 }
 
@@ -86,12 +89,18 @@ func (e *Engine) read(code string) (l *library, err error) {
 	}
 	s, problem := e.borrow(), ""
 	l.Functions, problem = s.read(l.chunk)
-	e.giveBack(s)
+	e.release(s, s.end())
 	switch {
 	case problem != "":
 		return nil, replyError("ERR Error registering functions: " + problem)
 	case len(l.Functions) == 0:
 		return nil, replyError("ERR No functions registered")
+	case l.Size() > slotmap.MaxLibraryBytes:
+		return nil, fmt.Errorf("ERR "+slotmap.LibrariesTooLargeF, slotmap.MaxLibraryBytes)
+	}
+	for i, f := range l.Functions { // a result of string.sub keeps the whole string alive
+		l.Functions[i].Name = strings.Clone(f.Name)
+		l.Functions[i].Description = slotmap.Text(strings.Clone(string(f.Description)))
 	}
 	return l, nil
 }
@@ -146,7 +155,8 @@ type registration struct {
 	callbacks []*glua.LFunction
 }
 
-// read lets a library register its functions, and returns them, or why it failed.
+// read lets a library register its functions, and returns them, or why it failed. The caller ends
+// the run.
 func (s *state) read(c *chunk) (functions []slotmap.Function, problem string) {
 	late := new(atomic.Bool)
 	defer time.AfterFunc(loadTime, func() { late.Store(true) }).Stop()
@@ -158,7 +168,6 @@ func (s *state) read(c *chunk) (functions []slotmap.Function, problem string) {
 		return 0
 	}))
 	err := s.protect(s.L, 0)
-	s.end()
 	switch {
 	case late.Load():
 		return nil, errLoadTimeout

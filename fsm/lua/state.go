@@ -113,9 +113,7 @@ func (s *state) runProgram(c *command.Ctx, p program) (intact bool) {
 	} else {
 		s.replyError(err)
 	}
-	intact = !s.run.broken && s.watch.why == ""
-	s.end()
-	return intact
+	return s.end()
 }
 
 // begin runs the program's code.
@@ -139,8 +137,9 @@ func (s *state) strings(list [][]byte) *glua.LTable {
 	return t
 }
 
-// end drops what the run has left in the state.
-func (s *state) end() {
+// end drops what the run has left in the state, and reports whether the state is as before.
+func (s *state) end() (intact bool) {
+	intact = !s.run.broken && s.watch.why == ""
 	s.run = run{}
 	s.L.SetTop(0)
 	s.globals.RawSetString("KEYS", glua.LNil)
@@ -149,6 +148,7 @@ func (s *state) end() {
 	if cap(s.inner.Bytes()) > keep {
 		s.inner = resp.Writer{}
 	}
+	return intact
 }
 
 // instantiate returns the program of a chunk as a function that sees these globals.

@@ -1,0 +1,48 @@
+package lua
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+)
+
+func liveBytes() int {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int(m.HeapAlloc)
+}
+
+// A short library may register long texts, or short parts of long ones.
+func TestCacheOfLibrariesIsBounded(t *testing.T) {
+	for text, refused := range map[string]bool{
+		"('x'):rep(2e6)": false, "('x'):rep(4e6):sub(1, 1)": false, "('x'):rep(3e6)": true,
+	} {
+		e, before := NewEngine(nil, nil), liveBytes()
+		for i := range 17 {
+			_, err := e.Load(fmt.Appendf(nil, "#!lua name=l%d\nlocal s = %s redis.register_function"+
+				"{function_name = s, description = s, callback = function() end}", i, text))
+			if (err != nil) != refused {
+				t.Errorf("%s: %v", text, err)
+				break
+			}
+		}
+		if kept := liveBytes() - before; kept > maxScriptBytes {
+			t.Errorf("%s: %d MB are kept", text, kept>>20)
+		}
+		if cached := len(e.known) > 0; cached == refused {
+			t.Errorf("%s: %d libraries are cached", text, len(e.known))
+		}
+	}
+}
+
+func TestStateOfAStoppedLibraryIsDropped(t *testing.T) {
+	for code, free := range map[string]int{
+		"while true do end": 0, "local s = ('x'):rep(1e9)": 0, "missing()": 1,
+	} {
+		e := NewEngine(nil, nil)
+		if _, err := e.Load([]byte("#!lua name=l\n" + code)); err == nil || len(e.free) != free {
+			t.Errorf("%s: %d free states after %v", code, len(e.free), err)
+		}
+	}
+}
