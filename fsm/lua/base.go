@@ -281,6 +281,7 @@ func (s *state) baseLoad(L *glua.LState) int {
 	reader, name := s.checkFunction(L, 1), s.optString(L, 2, "=(load)")
 	var source strings.Builder
 	for {
+		s.tick(L)
 		piece := invoke(L, reader)
 		if piece != glua.LNil && !isStringLike(piece) {
 			return push(L, glua.LNil, glua.LString("reader function must return a string"))

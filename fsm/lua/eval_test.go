@@ -84,3 +84,17 @@ func TestEval(t *testing.T) {
 		}
 	}
 }
+
+// Scripts count digits with math.floor(math.log10(n)).
+func TestLog10OfPowersOfTen(t *testing.T) {
+	got := newHost(t).eval(`local wrong = {}
+for n = -308, 308 do
+  if math.log10('1e' .. n) ~= n then wrong[#wrong + 1] = n end
+end
+assert(math.log10(1e14 - 1) < 14 and math.log10(1e15 + 1) == 15)
+assert(math.log10(0) == -math.huge and math.log10(math.huge) == math.huge)
+return table.concat(wrong, ' ')`)
+	if got != bulk("") {
+		t.Errorf("wrong: %q", got)
+	}
+}

@@ -113,6 +113,7 @@ func TestStop(t *testing.T) {
 local dead, holes, list = {}, {}, {} for i = 1, 2e4 do dead['k' .. i] = 1 holes[i] = 1 end
 for i = 1, 2e4 - 1 do dead['k' .. i] = nil holes[i] = nil end for i = 1, 7000 do list[i] = i end
 local function f() end local function many(...) return unpack(list) end
+local texts = {} for i = 1, ARGV[1] do texts[i] = s end
 local x = ('x'):rep(1e5) redis.call('BEGUN') `
 	for _, work := range []string{
 		"", "local x = 1", "repeat until false", "for i = 1, 1e18 do end",
@@ -154,6 +155,9 @@ local x = ('x'):rep(1e5) redis.call('BEGUN') `
 		"local function r(n) if n == 0 then return many(1) end return 1, r(n - 1) end r(3000)",
 		"local function r(n) if n == 0 then return many(1) end return select(1, r(n - 1)) end " +
 			"r(3000)",
+		// These call library functions, so no instruction runs meanwhile.
+		"table.foreach(texts, string.find)", "table.foreachi(texts, string.find)",
+		"s:gsub('', setmetatable(list, {__index = table.maxn}))", "load(math.random)",
 		// These leave garbage.
 		"local _ = x .. 'y'", "pcall(error, x .. 'y')", "pcall(function() return _G[x] end)",
 		"local t = {} t.a = t",
@@ -162,7 +166,11 @@ local x = ('x'):rep(1e5) redis.call('BEGUN') `
 			h := newHost(t)
 			h.stop, h.begun = new(atomic.Bool), make(chan struct{})
 			reply := make(chan string, 1)
-			go func() { reply <- h.eval(prologue + "while true do " + work + " end") }()
+			texts := "0" // making them is slow
+			if strings.Contains(work, "texts") {
+				texts = "1e5"
+			}
+			go func() { reply <- h.eval(prologue+"while true do "+work+" end", texts) }()
 			<-h.begun
 			select {
 			case got := <-reply:
@@ -263,6 +271,26 @@ func TestSizesAreNotBelieved(t *testing.T) {
 		used := (after.TotalAlloc - before.TotalAlloc) >> 20
 		if !strings.Contains(got, "Missing bytes") || used > 10 {
 			t.Errorf("%s: %d MB for %.100q", head, used, got)
+		}
+	}
+}
+
+// TestLongArgumentsAreNotCopied: neither for a result that cannot fit, nor to read a few bytes.
+func TestLongArgumentsAreNotCopied(t *testing.T) {
+	for work, want := range map[string]string{
+		"return ('%q'):format(s)":                                 "budget of memory",
+		"for i = 1, 50 do cmsgpack.unpack_one(s, i) end return 1": ":1\r\n",
+	} {
+		const budget = 4 << 20
+		h := newHostWith(t, lua.NewSmallEngine(budget))
+		h.eval("return 1")
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		got := h.eval(`local s = ('\0'):rep(2e6) ` + work)
+		runtime.ReadMemStats(&after)
+		used := after.TotalAlloc - before.TotalAlloc
+		if !strings.Contains(got, want) || used > budget {
+			t.Errorf("%s: %d MB for %.100q", work, used>>20, got)
 		}
 	}
 }

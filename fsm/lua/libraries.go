@@ -50,6 +50,7 @@ func (s *state) tabConcat(L *glua.LState) int {
 func (s *state) tabForeach(L *glua.LState) int {
 	t, fn := s.checkTable(L, 1), s.checkFunction(L, 2)
 	for k, v := range fields(t) {
+		s.tick(L) // fn may be a library function, which runs no instruction
 		if result := invoke(L, fn, k, v); result != glua.LNil {
 			return push(L, result)
 		}
@@ -60,6 +61,7 @@ func (s *state) tabForeach(L *glua.LState) int {
 func (s *state) tabForeachi(L *glua.LState) int {
 	t, fn := s.checkTable(L, 1), s.checkFunction(L, 2)
 	for i, n := 1, t.Len(); i <= n; i++ {
+		s.tick(L)
 		if result := invoke(L, fn, glua.LNumber(i), t.RawGetInt(i)); result != glua.LNil {
 			return push(L, result)
 		}
@@ -168,7 +170,7 @@ func (s *state) mathLibrary() *glua.LTable {
 		{"ceil", math.Ceil},
 		{"cos", math.Cos}, {"cosh", math.Cosh}, {"exp", math.Exp}, {"floor", math.Floor},
 		{"log", math.Log},
-		{"log10", math.Log10}, {"sin", math.Sin}, {"sinh", math.Sinh}, {"sqrt", math.Sqrt},
+		{"log10", log10}, {"sin", math.Sin}, {"sinh", math.Sinh}, {"sqrt", math.Sqrt},
 		{"tan", math.Tan},
 		{"tanh", math.Tanh}, {"deg", func(x float64) float64 { return x / (math.Pi / 180) }},
 		{"rad", func(x float64) float64 { return x * (math.Pi / 180) }},
@@ -194,6 +196,20 @@ func (s *state) mathLibrary() *glua.LTable {
 	t.RawSetString("pi", glua.LNumber(math.Pi))
 	t.RawSetString("huge", glua.LNumber(math.Inf(1)))
 	return t
+}
+
+// log10 is exact for powers of ten, as in C. math.Log10 is not, so a number close to such a power
+// is measured from that power.
+func log10(x float64) float64 {
+	if 0 < x && x < 0x1p-1022 { // subnormal: math.Log10 may be far off
+		return log10(x*1e22) - 22
+	}
+	rough := math.Log10(x)
+	if n := math.Round(rough); math.Abs(rough-n) < 1e-12 {
+		power := math.Pow10(int(n))
+		return n + math.Log1p((x-power)/power)/math.Ln10
+	}
+	return rough
 }
 
 // extreme returns math.max or math.min.

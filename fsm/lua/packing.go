@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unsafe"
 
 	"github.com/tinylib/msgp/msgp"
 	glua "github.com/yuin/gopher-lua"
@@ -101,7 +102,8 @@ func (s *state) packTable(L *glua.LState, out []byte, t *glua.LTable, depth int)
 // msgpackUnpack unpacks up to limit values from an offset on. The offset of the rest comes first,
 // -1 if nothing is left. If both are 0 it unpacks all values, and returns no offset.
 func (s *state) msgpackUnpack(L *glua.LState, limit, offset int) int {
-	data := []byte(s.checkString(L, 1))
+	text := s.checkString(L, 1)
+	data := unsafe.Slice(unsafe.StringData(text), len(text)) // only read; a call may need few bytes
 	switch {
 	case offset < 0 || limit < 0:
 		s.fail(L, fmt.Sprintf("Invalid request to unpack with offset of %d and limit of %d.",

@@ -426,6 +426,7 @@ func (s *state) strGsub(L *glua.LState) int {
 	var out strings.Builder
 	at, n := 0, 0
 	for n < limit && at <= len(subject) {
+		s.tick(L) // matching an empty pattern does not
 		start, end := m.first(at)
 		if end == noMatch {
 			break

@@ -197,9 +197,7 @@ func (s *state) formatted(L *glua.LState, d directive, arg int) string {
 	case 'e', 'E', 'f', 'g', 'G':
 		return d.float(s.checkNumber(L, arg))
 	case 'q':
-		escapes := strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00",
-			`\000`)
-		return `"` + escapes.Replace(s.checkString(L, arg)) + `"`
+		return s.quoted(L, s.checkString(L, arg))
 	case 's':
 		text := s.checkString(L, arg)
 		if d.precision >= 0 {
@@ -209,6 +207,28 @@ func (s *state) formatted(L *glua.LState, d directive, arg int) string {
 	}
 	s.fail(L, "invalid option '%"+strings.Trim(string([]byte{d.verb}), "\x00")+"' to 'format'")
 	return ""
+}
+
+// quoted is the conversion %q, whose result may be four times as long as the text.
+func (s *state) quoted(L *glua.LState, text string) string {
+	escapes := [256]string{'"': `\"`, '\\': `\\`, '\n': "\\\n", '\r': `\r`, 0: `\000`}
+	size := len(`""`)
+	for i := range len(text) {
+		size += max(len(escapes[text[i]]), 1)
+	}
+	s.fits(L, size)
+	var out strings.Builder
+	out.Grow(size)
+	out.WriteByte('"')
+	for i := range len(text) {
+		if escape := escapes[text[i]]; escape != "" {
+			out.WriteString(escape)
+		} else {
+			out.WriteByte(text[i])
+		}
+	}
+	out.WriteByte('"')
+	return out.String()
 }
 
 // pad brings text to the width with spaces.
