@@ -20,8 +20,9 @@ func TestCacheOfLibrariesIsBounded(t *testing.T) {
 	} {
 		e, before := NewEngine(nil, nil), liveBytes()
 		for i := range 17 {
-			_, err := e.Load(fmt.Appendf(nil, "#!lua name=l%d\nlocal s = %s redis.register_function"+
-				"{function_name = s, description = s, callback = function() end}", i, text))
+			_, err := e.Load(fmt.Appendf(nil, "#!lua name=l%d\nlocal s = %s "+
+				"redis.register_function{function_name = s, description = s, "+
+				"callback = function() end}", i, text))
 			if (err != nil) != refused {
 				t.Errorf("%s: %v", text, err)
 				break
