@@ -434,6 +434,8 @@ func (s *state) coWrap(L *glua.LState) int {
 	}))
 }
 
+const errYield = glua.LString("attempt to yield across metamethod/C-call boundary")
+
 // coYield refuses to yield where a library function would be left half done.
 func (s *state) coYield(L *glua.LState) int {
 	for level := 1; ; level++ {
@@ -443,7 +445,7 @@ func (s *state) coYield(L *glua.LState) int {
 		}
 		fn, err := L.GetInfo("f", debug, glua.LNil)
 		if f, isFn := fn.(*glua.LFunction); err == nil && isFn && f.IsG {
-			s.throw(L, glua.LString("attempt to yield across metamethod/C-call boundary"))
+			s.throw(L, errYield)
 		}
 	}
 }

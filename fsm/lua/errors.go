@@ -23,7 +23,11 @@ func (s *state) raise(L *glua.LState) {
 		value = s.newString(s.translate(string(text)))
 	}
 	s.run.raised = position{source: "=[C]", line: -1}
-	for level := range 2 { // the function that raises, or its caller if that is one of ours
+	levels := 2 // the function that raises, or its caller if that is one of ours
+	if value == errYield {
+		levels++ // yieldWrapper stands between them
+	}
+	for level := range levels {
 		if c, site, ok := s.frame(L, level); ok {
 			s.run.raised = position{source: c.name, line: site.Line}
 			break
