@@ -304,7 +304,8 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 		return false
 	}
 	return slices.ContainsFunc(m.Nodes(), func(other *slotmap.Node) bool {
-		return other != me && !other.Leaving && !ms.hasLeft(ctx, other)
+		unaware := ms.groups.lastVoter() && ms.hasNoEntry(member, other)
+		return other != me && !other.Leaving && !unaware && !ms.hasLeft(ctx, other)
 	})
 }
 
@@ -328,12 +329,8 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 	member, last := ms.topology.metaMember(), ms.groups.lastVoter()
 	ms.groups.mu.unlock()
 	for _, peer := range m.Nodes() {
-		if !last || peer.ID == ms.topology.Self() {
+		if !last || peer.ID == ms.topology.Self() || ms.hasNoEntry(member, peer) {
 			continue
-		}
-		added := ms.topology.first.Load().ByServerID(peer.ServerID()) == nil
-		if added && member.Replica().Matched(peer.ServerID()) == 0 {
-			continue // the peer has no entry yet, so it does not know that it was added
 		}
 		them, err := ms.askWho(ctx, ms.addresses.newest(peer).BusAddr())
 		if err == nil && them.Node == peer.ID && them.Cluster == m.ClusterID {
@@ -342,6 +339,13 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 		need = need || err != nil || !them.hasLeft(peer, m.ClusterID)
 	}
 	return need
+}
+
+// hasNoEntry reports whether a peer has got nothing of the metadata log, and so does not know that
+// it was added. Only the group's sole voter can tell.
+func (ms *membership) hasNoEntry(member *metaraft.Member, peer *slotmap.Node) bool {
+	added := ms.topology.first.Load().ByServerID(peer.ServerID()) == nil
+	return added && member.Replica().Matched(peer.ServerID()) == 0
 }
 
 // sendLeave commits the change that marks this node as leaving. As with FORGET the node stays in
