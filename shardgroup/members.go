@@ -67,8 +67,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	})
 }
 
-// reportRemoved tells the metadata group of a node that is out of this group for good, by the rule
-// of Replica.HasLeft.
+// reportRemoved tells the metadata group of a node that is out of this group for good.
 func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted) {
 	id, member := r.g.opt.ID, r.g.replica
 	applied, latest := member.CommittedConfiguration(), member.Configuration()

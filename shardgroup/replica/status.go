@@ -97,27 +97,34 @@ func (r *Replica) CommittedConfiguration() *Configuration { return r.machine.con
 // HasLeft reports whether a server is out of the group for good. If it threw its log away earlier,
 // the group might still need it. Only a leader reports true.
 //
-// CommittedConfiguration is the state machine's, and may be from before the server came. So the
-// configuration in use has to be committed too.
+// CommittedConfiguration is the state machine's, and may be from before the server came. So either
+// the configuration in use has to be committed, or the machine has to have all those that are.
 func (r *Replica) HasLeft(id string) bool {
-	term, ok := r.electedTerm()
-	return ok && hasLeft(id, r.CommittedConfiguration(), r.Configuration()) &&
-		r.ChangesCommitted(term)
+	term, elected := r.electedTerm()
+	applied := r.AppliedIndex() // read first, so that the machine's configuration is no older
+	if !elected || !hasLeft(id, r.CommittedConfiguration(), r.Configuration()) {
+		return false
+	}
+	return r.ChangesCommitted(term) ||
+		r.hasCommittedIn(term) && r.sameMembers(applied, r.CommitIndex()) && r.staysElected(term)
 }
 
 // ChangesCommitted reports whether this member still leads in a term, and knows every configuration
 // in its log to be committed.
 func (r *Replica) ChangesCommitted(term uint64) bool {
-	if !r.hasCommittedIn(term) { // the loop might read the whole log
-		return false
-	}
-	for i, last := r.CommitIndex()+1, r.LastIndex(); i <= last; i++ {
+	return r.hasCommittedIn(term) && r.sameMembers(r.CommitIndex(), r.LastIndex()) &&
+		r.staysElected(term)
+}
+
+// sameMembers reports whether the log has no configuration after one index, up to another.
+func (r *Replica) sameMembers(after, last uint64) bool {
+	for i := after + 1; i <= last; i++ {
 		var e raft.Log
 		if err := r.entries.GetLog(i, &e); err != nil || e.Type == raft.LogConfiguration {
 			return false
 		}
 	}
-	return r.staysElected(term)
+	return true
 }
 
 // hasLeft reports whether neither the committed configuration nor the one in use has a server.

@@ -110,6 +110,23 @@ func TestHasLeftWhileApplying(t *testing.T) {
 	})
 }
 
+// RESET asks more than once, so the answer must not change while another server comes or goes.
+func TestHasLeftDuringTheNextChange(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		l := g.leader()
+		if err := errors.Join(l.AddLearner("x:1"), l.Remove(t.Context(), "x:1")); err != nil {
+			t.Fatal(err)
+		}
+		g.others(l)[0].slowLog(100 * time.Millisecond)
+		last := l.LastIndex()
+		l.raft.AddNonvoter("y:1", "y:1", 0, 0)
+		g.eventually("the next change", func() bool { return l.LastIndex() > last })
+		if left := l.HasLeft("x:1"); !left || l.CommitIndex() > last {
+			t.Errorf("left: %t, at commit index %d of %d", left, l.CommitIndex(), l.LastIndex())
+		}
+	})
+}
+
 // expectLeftAt checks that a leader lets a server go, and not before an index is committed.
 func (g *trio) expectLeftAt(l *member, id string, removal uint64) {
 	g.t.Helper()
