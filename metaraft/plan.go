@@ -136,4 +136,3 @@ func (p *planner) needed(n *slotmap.Node) bool {
 		return !p.Map.Abandoned(g) && (g.Witness == n.ID || slices.Contains(g.Former, n.ID))
 	})
 }
-
