@@ -123,7 +123,7 @@ func (p *planner) planRemovals() {
 // mayGo reports whether a node is forgotten and no group needs it.
 func (p *planner) mayGo(n *slotmap.Node) bool {
 	g := p.Map.Group(n.Group)
-	return n.Leaving && !p.isSelf(n) && !p.needed(n) && (g == nil || p.Map.Abandoned(g))
+	return n.Leaving && !p.isSelf(n) && !p.needed(n) && (g == nil || p.Map.IsEnding(g))
 }
 
 // needed reports whether a node votes in the metadata group, or may still be in the Raft
@@ -133,6 +133,6 @@ func (p *planner) needed(n *slotmap.Node) bool {
 		return true
 	}
 	return slices.ContainsFunc(p.Map.Groups(), func(g *slotmap.Group) bool {
-		return !p.Map.Abandoned(g) && (g.Witness == n.ID || slices.Contains(g.Former, n.ID))
+		return !p.Map.IsEnding(g) && (g.Witness == n.ID || slices.Contains(g.Former, n.ID))
 	})
 }

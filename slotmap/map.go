@@ -114,9 +114,9 @@ func (m *Map) Ranges(g GroupID) []Range { return m.index.ranges[g] }
 // Count returns the number of slots of a group.
 func (m *Map) Count(g GroupID) int { return m.index.counts[g] }
 
-// Abandoned reports whether a group owns no slots and all its members are being forgotten. Such a
+// IsEnding reports whether a group owns no slots and all its members are being forgotten. Such a
 // group cannot be given slots, so its members are removed without waiting for its leader.
-func (m *Map) Abandoned(g *Group) bool {
+func (m *Map) IsEnding(g *Group) bool {
 	stays := func(id NodeID) bool { return !m.Node(id).Leaving }
 	return m.Count(g.ID) == 0 && !slices.ContainsFunc(g.Members, stays)
 }

@@ -146,6 +146,13 @@ func (s *state) guardKey(L *glua.LState) int {
 	return push(L, k)
 }
 
+// guardValue is called right before a constructor stores a value by a computed key. That may fill
+// an array, and nested constructors store one after the other, long after their guardKey.
+func (s *state) guardValue(*glua.LState) int {
+	s.watch.mayTake()
+	return 1
+}
+
 // guardItems stores the last items of a constructor, from the index in argument 2 on.
 func (s *state) guardItems(L *glua.LState) int {
 	t, first := L.Get(1).(*glua.LTable), L.ToInt(2)
@@ -265,7 +272,7 @@ func calculations() map[string]func(a, b float64) float64 {
 // conversion keeps the compiler from fusing the product with the difference.
 func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 
-// arithmetic returns the function of an event for values that are not both numbers.
+// arithmetic returns the function of an event, which takes numbers, strings and metamethods.
 func (s *state) arithmetic(event string, f func(a, b float64) float64) glua.LGFunction {
 	return func(L *glua.LState) int {
 		left, right := L.Get(1), L.Get(2)

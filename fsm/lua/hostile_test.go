@@ -207,6 +207,7 @@ func TestMemory(t *testing.T) {
 		"local t = {} while true do t[#t + 1] = ('x'):rep(1e7) end",
 		"while true do kept[#kept + 1] = {unpack(keys)} end",
 		"local t = {} t[60000000] = 1", "local t = {[60000000] = 1}",
+		"local function f(n) return n > 0 and {[1000000] = f(n - 1)} end f(40)",
 		"local t = {} table.insert(t, 60000000, 1)",
 		"local t = {} rawset(t, 60000000, 1)",
 		"local f while true do local g = f f = function() return g end end",

@@ -87,7 +87,7 @@ func newState(e *Engine) *state {
 	s.openFunctions()
 	s.guards = []glua.LValue{ // as syntax.Guards lists them
 		s.L.NewFunction(s.guardConcat), s.L.NewFunction(s.guardStore),
-		s.L.NewFunction(s.guardKey), s.L.NewFunction(s.guardItems),
+		s.L.NewFunction(s.guardKey), s.L.NewFunction(s.guardValue), s.L.NewFunction(s.guardItems),
 		s.L.NewFunction(s.guardNumber), s.L.NewFunction(s.arithmetic("__mod", modulo)),
 		s.globals.RawGetString("_G"),
 	}

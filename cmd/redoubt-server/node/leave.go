@@ -281,10 +281,10 @@ func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 	})
 }
 
-// goesOn reports whether a group has a future. One that has none does not remove its members.
+// goesOn reports whether a group has neither ended nor is about to: only then it removes members.
 func (ms *membership) goesOn(g *shardgroup.Group) bool {
 	if m := ms.topology.Map(); m.Group(g.ID()) != nil {
-		return !m.Abandoned(m.Group(g.ID()))
+		return !m.IsEnding(m.Group(g.ID()))
 	}
 	return !ms.topology.hasEnded(g.ID())
 }
@@ -299,12 +299,13 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 	if member == nil || me == nil || !me.Leaving && ms.mayBeLeaving != me.ServerID() {
 		return false
 	}
-	own, _ := member.Replica().Configuration().Find(me.ServerID())
+	c := member.Replica().Configuration()
+	own, _ := c.Find(me.ServerID())
 	if !own.Voter || ms.askRemoved(ctx, m) == "yes" {
 		return false
 	}
 	return slices.ContainsFunc(m.Nodes(), func(other *slotmap.Node) bool {
-		unaware := ms.groups.lastVoter() && ms.hasNoEntry(member, other)
+		unaware := c.Voters() == 1 && ms.hasNoEntry(member, other)
 		return other != me && !other.Leaving && !unaware && !ms.hasLeft(ctx, other)
 	})
 }

@@ -466,13 +466,16 @@ func (p *parser) field() *ast.Field {
 	case p.tok.kind == kindName && p.following().kind == "=":
 		key = p.fieldName()
 	case p.accept("["):
-		if key = p.expression(); !harmless(key) {
-			key = p.guard(GuardKey, p.site(p.last), single(key))
-		}
+		key = p.expression()
 		p.expect("]")
 	default:
 		return &ast.Field{Value: p.expression()}
 	}
 	p.expect("=")
-	return &ast.Field{Key: key, Value: single(p.expression())}
+	value := single(p.expression())
+	if !harmless(key) {
+		site := p.site(p.last)
+		key, value = p.guard(GuardKey, site, single(key)), p.guard(GuardValue, site, value)
+	}
+	return &ast.Field{Key: key, Value: value}
 }

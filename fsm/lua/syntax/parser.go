@@ -80,6 +80,7 @@ const (
 	GuardConcat = "@concat"  // (a, b, ...) instead of a .. b
 	GuardStore  = "@store"   // (t, k, v) instead of t[k] = v, unless k is a name
 	GuardKey    = "@key"     // (k) around the key in {[k] = v}; returns k
+	GuardValue  = "@value"   // (v) around its value; returns v
 	GuardItems  = "@items"   // (t, i, ...) stores values from index i on; returns t
 	GuardNumber = "@number"  // (v, what) around the numbers of a for; returns a number
 	GuardModulo = "@modulo"  // (a, b) instead of a % b
@@ -88,7 +89,9 @@ const (
 
 // Guards lists the guards in the order of Chunk.Main's parameters.
 func Guards() []string {
-	return []string{GuardConcat, GuardStore, GuardKey, GuardItems, GuardNumber, GuardModulo, Globals}
+	return []string{
+		GuardConcat, GuardStore, GuardKey, GuardValue, GuardItems, GuardNumber, GuardModulo, Globals,
+	}
 }
 
 // Error is returned when the source is not Lua. It reads as Lua's own message.
@@ -195,6 +198,7 @@ func at[N ast.PositionHolder](node N, site int) N {
 
 // guard makes a call of one of the sandbox's functions.
 func (p *parser) guard(name string, site int, args ...ast.Expr) *ast.FuncCallExpr {
+	p.resolve(name) // the compiler will search all variables for it
 	return at(&ast.FuncCallExpr{Func: ident(name, site), Args: args, AdjustRet: true}, site)
 }
 
