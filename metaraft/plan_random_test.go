@@ -125,7 +125,7 @@ func (s *planScenario) settled() error {
 	}
 	for _, g := range s.view.Map.Groups() {
 		needed := len(g.Members)%2 == 0
-		if staying := (&planner{View: s.view}).staying(g); staying > 0 && staying%2 == 0 {
+		if staying := s.view.Map.Staying(g.ID, ""); staying > 0 && staying%2 == 0 {
 			needed = true // those that are leaving will have left
 		}
 		if w := s.view.Map.Node(g.Witness); w != nil && (!needed || w.Leaving) {

@@ -120,7 +120,8 @@ func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotm
 // majority. If the staying members are even in number, the witness is placed before the others
 // leave, so that the group can always lose one voter.
 func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
-	if staying := p.staying(g); len(g.Members)%2 != 0 && (staying == 0 || staying%2 != 0) {
+	staying := p.Map.Staying(g.ID, "")
+	if len(g.Members)%2 != 0 && (staying == 0 || staying%2 != 0) {
 		return ""
 	}
 	present := p.Map.Node(g.Witness)
@@ -137,16 +138,6 @@ func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap
 		return g.Witness
 	}
 	return ""
-}
-
-// staying counts the members that are not leaving.
-func (p *planner) staying(g *slotmap.Group) (count int) {
-	for _, id := range g.Members {
-		if n := p.Map.Node(id); n != nil && !n.Leaving {
-			count++
-		}
-	}
-	return count
 }
 
 // witnessHost returns the best live node of another group, excluding but. The criteria are, in

@@ -30,7 +30,7 @@ func applyMoveNode(d *draft, c Change) error {
 		return ErrNoGroup
 	case n.Group == g.ID:
 		return nil
-	case n.Leaving && !(c.Force && slices.Contains(g.Former, n.ID)), d.staying(g.ID, "") == 0:
+	case n.Leaving && !(c.Force && slices.Contains(g.Former, n.ID)), d.Staying(g.ID, "") == 0:
 		return ErrLeaving
 	case n.Group != "" && d.needs(n):
 		return ErrNotEmpty
@@ -80,7 +80,7 @@ func (d *draft) dropFormer(group GroupID, id NodeID) {
 // the node is its leader or no other member is staying.
 func (d *draft) needs(n *Node) bool {
 	return d.ownsOrAwaits(n.Group) &&
-		(d.Group(n.Group).Leader == n.ID || d.staying(n.Group, n.ID) == 0)
+		(d.Group(n.Group).Leader == n.ID || d.Staying(n.Group, n.ID) == 0)
 }
 
 // enterGroup makes a node a data member of a group. If the node was the group's witness, it ceases

@@ -192,7 +192,7 @@ func (d *draft) leaveGroup(n *Node) {
 // group owns slots or is about to. SetLeaving refuses to bring that about, but Leave and a rebuild
 // can.
 func (d *draft) keepLastMembers(g *Group) {
-	if !d.ownsOrAwaits(g.ID) || d.staying(g.ID, "") > 0 {
+	if !d.ownsOrAwaits(g.ID) || d.Staying(g.ID, "") > 0 {
 		return
 	}
 	for _, id := range g.Members {
@@ -215,7 +215,7 @@ func applySetLeaving(d *draft, c Change) error {
 		return ErrIncarnation
 	case n.Leaving:
 		return nil
-	case n.Group != "" && d.ownsOrAwaits(n.Group) && d.staying(n.Group, n.ID) == 0:
+	case n.Group != "" && d.ownsOrAwaits(n.Group) && d.Staying(n.Group, n.ID) == 0:
 		return ErrLastHolder
 	case d.othersStay(n.ID) == 0:
 		return errLastNode()
@@ -227,17 +227,6 @@ func applySetLeaving(d *draft, c Change) error {
 // ownsOrAwaits reports whether a group owns slots or is about to.
 func (d *draft) ownsOrAwaits(g GroupID) bool {
 	return d.index.counts[g] > 0 || d.index.incoming[g] > 0
-}
-
-// staying counts a group's members that are not leaving, except the node named by without.
-func (d *draft) staying(id GroupID, without NodeID) int {
-	n := 0
-	for _, member := range d.Group(id).Members {
-		if member != without && !d.Node(member).Leaving {
-			n++
-		}
-	}
-	return n
 }
 
 func applySetHealth(d *draft, c Change) error {

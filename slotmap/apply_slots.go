@@ -23,7 +23,7 @@ func applyAssignSlots(d *draft, c Change) error {
 	if err := d.checkSeized(c, c.Slots); err != nil {
 		return err
 	}
-	if d.staying(g.ID, "") == 0 {
+	if d.Staying(g.ID, "") == 0 {
 		return ErrLeaving
 	}
 	for i := range SlotsOf(c.Slots) {
@@ -103,7 +103,7 @@ func applyBeginHandoff(d *draft, c Change) error {
 			return ErrHandoffActive
 		}
 	}
-	if fresh && c.To != "" && d.staying(c.To, "") == 0 {
+	if fresh && c.To != "" && d.Staying(c.To, "") == 0 {
 		return ErrLeaving
 	}
 	for i := range SlotsOf(c.Slots) {

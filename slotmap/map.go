@@ -116,9 +116,16 @@ func (m *Map) Count(g GroupID) int { return m.index.counts[g] }
 
 // IsEnding reports whether a group owns no slots and all its members are being forgotten. Such a
 // group cannot be given slots, so its members are removed without waiting for its leader.
-func (m *Map) IsEnding(g *Group) bool {
-	stays := func(id NodeID) bool { return !m.Node(id).Leaving }
-	return m.Count(g.ID) == 0 && !slices.ContainsFunc(g.Members, stays)
+func (m *Map) IsEnding(g *Group) bool { return m.Count(g.ID) == 0 && m.Staying(g.ID, "") == 0 }
+
+// Staying counts a group's members that are not leaving, except the node named by without.
+func (m *Map) Staying(id GroupID, without NodeID) (n int) {
+	for _, member := range m.Group(id).Members {
+		if member != without && !m.Node(member).Leaving {
+			n++
+		}
+	}
+	return n
 }
 
 // Assigned returns the number of slots that have an owner.

@@ -253,7 +253,7 @@ func (d *draft) refuseMigration(g *Migration) error {
 		return ErrBadChange
 	case d.Group(g.From) == nil || d.Group(g.To) == nil:
 		return ErrNoGroup
-	case d.staying(g.To, "") == 0:
+	case d.Staying(g.To, "") == 0:
 		return ErrLeaving
 	}
 	if err := checkRanges(g.Slots); err != nil {
@@ -302,7 +302,7 @@ func applyReleaseMigration(d *draft, c Change) error {
 		return nil
 	case g == nil || g.Phase != MigrationCopying || g.Handoff != c.Epoch || g.Paused:
 		return ErrStaleHandoff
-	case d.staying(g.To, "") == 0:
+	case d.Staying(g.To, "") == 0:
 		return ErrLeaving
 	}
 	g := d.editMigration(c.Migration, MigrationReleasing, c.At)

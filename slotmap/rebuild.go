@@ -95,6 +95,7 @@ func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
 		}
 	}
 	d.restoreSlots(committed)
+	d.keepEndingGroups(committed)
 	return d.finish()
 }
 
@@ -116,6 +117,21 @@ func (d *draft) restoreSlots(committed *Map) {
 	d.reindex()
 	for _, g := range d.groups {
 		d.keepLastMembers(g)
+	}
+}
+
+// keepEndingGroups cancels each FORGET that would end a group and is not known to be committed.
+// The old metadata group may have given that group slots instead.
+func (d *draft) keepEndingGroups(committed *Map) {
+	for _, g := range d.groups {
+		if !d.IsEnding(g) {
+			continue
+		}
+		for _, id := range g.Members {
+			if known := committed.Node(id); known == nil || !known.Leaving {
+				d.editNode(id).Leaving = false
+			}
+		}
 	}
 }
 
@@ -373,7 +389,7 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 func (d *draft) moveBack(n *Node, j Joiner) {
 	former, group := n.Group, j.Group.ID
 	if former == group || n.Leaving ||
-		d.Group(group) != nil && (former != "" && d.needs(n) || d.staying(group, "") == 0) {
+		d.Group(group) != nil && (former != "" && d.needs(n) || d.Staying(group, "") == 0) {
 		return
 	}
 	d.leaveGroup(n)

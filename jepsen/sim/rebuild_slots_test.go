@@ -348,6 +348,34 @@ func TestRebuildFromAnAddSlotsThatNeverCounted(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The same with FORGET of a master without slots, to which the others then give one.
+func TestRebuildFromAForgetThatNeverCounted(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		former := metaLeader(c)
+		owner := (former + 1) % 7
+		m, number := freeSlot(t, c, owner)
+		do(t, c, owner, "CLUSTER", "FLUSHSLOTS")
+		m.within("a master without slots", func() bool {
+			return c.Node(former).Map().Count(groupOf(c, owner)) == 0
+		})
+		c.Isolate(former)
+		if c.Call(former, "CLUSTER", "FORGET", string(c.Node(owner).Self())).Err == nil {
+			t.Fatal("FORGET has counted: the test shows nothing")
+		}
+		m.within("ADDSLOTS", func() bool {
+			return c.Call(owner, "CLUSTER", "ADDSLOTS", number).Err == nil
+		})
+		do(t, c, owner, "SET", m.key, "acknowledged")
+		c.rebuildMeta(t, former)
+		time.Sleep(30 * time.Second) // time enough to carry the FORGET out
+		c.Net.HealAll()
+		m.within("the rebuilt map", func() bool {
+			return c.Node(former).Map().Owner(m.slots.Start) == groupOf(c, owner)
+		})
+		m.servedBy(owner, "acknowledged")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // The target leads the metadata group, and is cut off just as it finishes the migration: only its
 // own log has that. The others give the slots back to the source, with the same epoch, and it is
 // written to. Then the target rebuilds the metadata group from its log.
