@@ -45,6 +45,7 @@ func TestLargeValuesStayCheap(t *testing.T) {
 		"LRANGE {k}l 100000 100009", "XREVRANGE {k}x + - COUNT 10", "ZRANGE {k}z 100000 100009",
 		"ZRANK {k}z m150000",
 		"SUNIONSTORE {k}u {k}s {k}t", "ZUNIONSTORE {k}u 2 {k}z {k}s", "SORT {k}l STORE {k}u",
+		"ZREMRANGEBYRANK {k}y 0 -1",
 		"DEL {k}z", "DEL {k}h", "UNLINK {k}l", "DEL {k}x", "FLUSHALL",
 	} {
 		op := r.op(line)

@@ -184,19 +184,50 @@ func (z *ZSet) Remove(member []byte) bool {
 	return pos >= 0
 }
 
-// RemoveRange takes out the members of the ranks from..to-1.
+// RemoveRange takes out the members of the ranks from..to-1. If they are many it copies the others
+// instead. That leaves these in another order, so the threshold can change only with a level.
 func (z *ZSet) RemoveRange(from, to int) {
 	remove := func() {
 		for range to - from {
 			z.Remove(view(z.ranked(from).member))
 		}
 	}
-	const few = 8 // undo notes are cheaper than a clone if at most 1/few of the set is removed
-	if to-from > max(chunkMax, z.Len()/few) {
-		z.undo.whole(z, remove)
-	} else {
+	const (
+		few  = 8 // undo notes are cheaper than a clone if at most 1/few of the set is removed
+		many = 3 // to copy the others is cheaper if more than 1/many is
+	)
+	switch n := to - from; {
+	case z.large == nil || n <= max(chunkMax, z.Len()/few):
 		remove()
+	case n <= z.Len()/many:
+		z.undo.whole(z, remove)
+	default:
+		z.undo.whole(z, func() { z.large = z.without(from, to) })
 	}
+}
+
+// without returns a large set's members but those of the ranks from..to-1. None moves up in the
+// array, so a scan that is under way misses none.
+func (z *ZSet) without(from, to int) *largeZSet {
+	rest := &largeZSet{ranking: newRanking()}
+	first, last := z.ranked(from), z.ranked(to-1)
+	left := z.Len() - (to - from)
+	z.large.dense.Pages(func(members []scored) bool {
+		for _, m := range members {
+			if m.compare(first) < 0 || m.compare(last) > 0 {
+				dense.Append(&rest.dense, &rest.index, m, rest.hashAt)
+				rest.bytes += int64(len(m.member))
+			}
+		}
+		return rest.dense.Len() < left
+	})
+	rank := func(member []byte, score float64) bool {
+		rest.ranking.insert(scored{lend(member), score}) // a large set's members never change
+		return true
+	}
+	z.Range(0, from, rank)
+	z.Range(to, z.Len(), rank)
+	return rest
 }
 
 // The methods below address members by position: the index in the dense array of a large set, or

@@ -231,6 +231,27 @@ func TestRemovalOfSomeCopiesNothing(t *testing.T) {
 	}
 }
 
+// A scan sees all members that stay, though most are removed in the middle of it.
+func TestScanAcrossRemoveRange(t *testing.T) {
+	const members, kept = 5000, 300
+	z := NewZSet()
+	for i := range members {
+		z.Set(fmt.Append(nil, i), float64(i*7919%100))
+	}
+	seen := map[string]bool{}
+	see := func(member []byte, _ float64) { seen[string(member)] = true }
+	cursor := z.Scan(0, members-kept, see)
+	z.RemoveRange(kept+1, members-kept+1)
+	for cursor != 0 {
+		cursor = z.Scan(cursor, 10, see)
+	}
+	for rank := range 2 * kept {
+		if member, _ := z.At(rank); !seen[string(member)] {
+			t.Fatalf("the scan has missed %s", member)
+		}
+	}
+}
+
 // BenchmarkZSet changes scores in a set of a million members.
 func BenchmarkZSet(b *testing.B) {
 	const members = 1_000_000
