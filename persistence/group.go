@@ -153,6 +153,7 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 	guarded := &guardedLog{LogStore: entries, guard: g.guard}
 	if g.lazy != nil {
 		guarded.flush, guarded.syncs = g.lazy.flush, o.mustSync
+		g.snapshots.syncLog = func() error { return g.guard.write("sync log", g.lazy.flush) }
 	}
 	g.log, g.stable = guarded, &guardedStable{stable, g.guard}
 	err = reconcile(g.log, g.snapshots, g.snapshots.damaged())

@@ -14,8 +14,8 @@ import (
 )
 
 // lazySync syncs the log under GroupOptions.NoSync: periodically if SyncEvery is set, before a
-// segment is listed as closed, and at Close. So a crash of the machine can tear only the segment
-// that was being written.
+// segment is listed as closed or a snapshot is added, and at Close. So a crash of the machine can
+// tear only the segment that was being written.
 type lazySync struct {
 	fail func(error) // called when a periodic sync fails: unsynced writes may be lost
 

@@ -36,40 +36,45 @@ func TestSyncEvery(t *testing.T) {
 	}
 }
 
-// Who is in the group is on disk at once, and what comes before it, even if nothing else is synced.
-func TestMembersAreSynced(t *testing.T) {
-	for _, engine := range []string{EngineWAL, EngineBolt} {
-		t.Run(engine, func(t *testing.T) {
-			o := GroupOptions{Engine: engine, NoSync: true}
-			image, dir := imageDisk(t, 32)
-			g, err := openTestDir(t, dir).OpenGroup("g", o)
-			check(t, err)
-			defer g.Close()
-			members := entries(1, 4, 1)
-			members[3].Type = raft.LogConfiguration
-			check(t, g.Log.StoreLogs(members))
-			w := &powerWriter{store: g, told: ledger{first: 1, last: 4}}
-			copied, told := w.cutPower(t, image)
-			if what := lostIn(t, copied, o, told); what != "" {
-				t.Error(what)
-			}
-		})
-	}
-}
-
-// A bolt log has all its entries after a loss of power, whatever the options say.
-func TestBoltIsAlwaysSynced(t *testing.T) {
-	o := GroupOptions{Engine: EngineBolt, NoSync: true}
+// survivesPowerCut lets write store the entries 1 to 100 with NoSync, and cuts the power.
+func survivesPowerCut(t *testing.T, engine string, write func(*GroupStore, []*raft.Log)) {
+	t.Helper()
+	o := GroupOptions{Engine: engine, NoSync: true}
 	image, dir := imageDisk(t, 32)
 	g, err := openTestDir(t, dir).OpenGroup("g", o)
 	check(t, err)
 	defer g.Close()
-	check(t, g.Log.StoreLogs(entries(1, 100, 1)))
+	write(g, entries(1, 100, 1))
 	w := &powerWriter{store: g, told: ledger{first: 1, last: 100}}
 	copied, told := w.cutPower(t, image)
 	if what := lostIn(t, copied, o, told); what != "" {
-		t.Error(what)
+		t.Errorf("%s: %s", engine, what)
 	}
+}
+
+// Who is in the group is on disk at once, and what comes before it, even if nothing else is synced.
+func TestMembersAreSynced(t *testing.T) {
+	for _, engine := range []string{EngineWAL, EngineBolt} {
+		survivesPowerCut(t, engine, func(g *GroupStore, all []*raft.Log) {
+			all[len(all)-1].Type = raft.LogConfiguration
+			check(t, g.Log.StoreLogs(all))
+		})
+	}
+}
+
+// A log that ended before its snapshot would be emptied, and a witness has nothing but its log.
+func TestSnapshotSyncsTheLog(t *testing.T) {
+	survivesPowerCut(t, EngineWAL, func(g *GroupStore, all []*raft.Log) {
+		check(t, g.Log.StoreLogs(all))
+		addSnapshot(t, g.Snapshots, uint64(len(all)), 1, "marker")
+	})
+}
+
+// A bolt log has all its entries after a loss of power, whatever the options say.
+func TestBoltIsAlwaysSynced(t *testing.T) {
+	survivesPowerCut(t, EngineBolt, func(g *GroupStore, all []*raft.Log) {
+		check(t, g.Log.StoreLogs(all))
+	})
 }
 
 type failingSync struct{}

@@ -397,6 +397,9 @@ func (k *memorySink) commit() error {
 	}
 	k.meta.Size = int64(len(data))
 	return k.s.write("snapshot", func(g *memoryGroup) error {
+		if k.s.options.NoSync {
+			g.unsynced = 0 // see snapshotSink.publish
+		}
 		g.snapshots = append(g.snapshots, &memorySnapshot{meta: k.meta, data: data})
 		slices.SortFunc(g.snapshots, func(a, b *memorySnapshot) int {
 			return compareIDs(a.meta.ID, b.meta.ID)

@@ -30,6 +30,7 @@ type snapshotDir struct {
 	path     string
 	retain   int
 	check    func(io.Reader) error
+	syncLog  func() error // nil: every append is synced
 	disposer *disposer
 	log      *slog.Logger
 
@@ -427,8 +428,14 @@ func (k *snapshotSink) finish() error {
 	return writeSynced(filepath.Join(k.path, metaFileName), b, dataFileMode)
 }
 
-// publish durably renames the temporary directory to the snapshot's id.
+// publish durably renames the temporary directory to the snapshot's id. It syncs the log first:
+// reconcile would empty a log that ends before the snapshot, and a witness's snapshot has no data.
 func (k *snapshotSink) publish() error {
+	if k.store.syncLog != nil {
+		if err := k.store.syncLog(); err != nil {
+			return err
+		}
+	}
 	if err := syncDir(k.path); err != nil {
 		return err
 	}
