@@ -75,7 +75,7 @@ func (s *state) baseGetMetatable(L *glua.LState) int {
 	switch {
 	case ok && s.real(t) == s.globals:
 		return push(L, s.globalsMeta)
-	case !ok || s.real(t) != t:
+	case !ok || s.real(t) != t || t.Metatable == s.sparse:
 		return push(L, glua.LNil)
 	}
 	if field := L.GetMetaField(t, "__metatable"); field != glua.LNil {
@@ -96,7 +96,7 @@ func (s *state) baseSetMetatable(L *glua.LState) int {
 	if L.GetMetaField(t, "__metatable") != glua.LNil {
 		s.fail(L, "cannot change a protected metatable")
 	}
-	t.Metatable = mt
+	s.setMetatable(L, t, mt)
 	return push(L, t)
 }
 
@@ -109,12 +109,12 @@ func (s *state) iterator(next *glua.LFunction, first glua.LValue) glua.LGFunctio
 }
 
 func (s *state) ipairsNext(L *glua.LState) int {
-	i := s.checkInt(L, 2) + 1
-	v := s.checkTable(L, 1).RawGetInt(i)
+	var k glua.LValue = glua.LNumber(s.checkInt(L, 2) + 1)
+	v := rawGet(s.checkTable(L, 1), k)
 	if v == glua.LNil {
 		return push(L, v)
 	}
-	return push(L, glua.LNumber(i), v)
+	return push(L, k, v)
 }
 
 func (s *state) baseNext(L *glua.LState) int {
@@ -177,7 +177,7 @@ func (s *state) baseRawEqual(L *glua.LState) int {
 }
 
 func (s *state) baseRawGet(L *glua.LState) int {
-	return push(L, s.checkTable(L, 1).RawGet(s.checkAny(L, 2)))
+	return push(L, rawGet(s.checkTable(L, 1), s.checkAny(L, 2)))
 }
 
 func (s *state) baseRawSet(L *glua.LState) int {
@@ -266,7 +266,7 @@ func (s *state) baseUnpack(L *glua.LState) int {
 	}
 	s.watch.took(n * bytesPerItem)
 	for i := range n {
-		L.Push(t.RawGet(glua.LNumber(from + i)))
+		L.Push(rawGet(t, glua.LNumber(from+i)))
 	}
 	return n
 }

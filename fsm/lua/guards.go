@@ -1,7 +1,6 @@
 package lua
 
 import (
-	"iter"
 	"math"
 	"strconv"
 	"strings"
@@ -32,7 +31,7 @@ func (s *state) guardStore(L *glua.LState) int {
 		if !ok {
 			s.badOperand(L, "index", 0, t)
 		}
-		if tb.Metatable == glua.LNil || tb.RawGet(k) != glua.LNil {
+		if tb.Metatable == glua.LNil || tb.Metatable == s.sparse || tb.RawGet(k) != glua.LNil {
 			s.rawSet(L, tb, k, v)
 			return 0
 		}
@@ -64,92 +63,28 @@ func invoke(L *glua.LState, fn glua.LValue, args ...glua.LValue) glua.LValue {
 	return result
 }
 
-// rawSet stores a value. gopher-lua fills an array with nils up to a high index, and finds its
-// length by going back from the end; so there must be memory for them, and nils at the end are cut
-// off.
-func (s *state) rawSet(L *glua.LState, t *glua.LTable, k, v glua.LValue) {
-	i, ok := arrayIndex(k)
-	switch {
-	case ok && v == glua.LNil && i >= t.Len():
-		if i == t.Len() {
-			t.RawSetInt(i, v)
-			for nils := i - t.Len(); nils > 0; nils-- {
-				t.Remove(-1)
-			}
-		}
-	case ok:
-		if more := (i - t.Len()) * bytesPerItem; more > bytesPerItem {
-			s.fits(L, more)
-			s.watch.took(more)
-		}
-		t.RawSetInt(i, v)
-	case badKey(k) != "":
-		s.fail(L, badKey(k))
-	default:
-		t.RawSet(k, v)
-	}
-}
-
-// badKey says why a value cannot be a key; empty if it can.
-func badKey(k glua.LValue) string {
-	n, ok := k.(glua.LNumber)
-	switch {
-	case k == glua.LNil:
-		return "table index is nil"
-	case ok && math.IsNaN(float64(n)):
-		return "table index is NaN"
-	}
-	return ""
-}
-
-const bytesPerItem = 16
-
-// arrayIndex returns the key as an index of the array.
-func arrayIndex(k glua.LValue) (int, bool) {
-	n, ok := k.(glua.LNumber)
-	if !ok || !(1 <= n && n < glua.LNumber(glua.MaxArrayIndex)) || n != glua.LNumber(int(n)) {
-		return 0, false
-	}
-	return int(n), true
-}
-
-// fields walks over a table.
-func fields(t *glua.LTable) iter.Seq2[glua.LValue, glua.LValue] {
-	return func(yield func(k, v glua.LValue) bool) {
-		k, v := t.Next(glua.LNil)
-		for k != glua.LNil && yield(k, v) {
-			k, v = next(t, k)
-		}
-	}
-}
-
-// next returns the field after k. gopher-lua would skip the first field after the array part if k
-// was the array's last item and has been removed meanwhile, see [state.rawSet].
-func next(t *glua.LTable, k glua.LValue) (key, value glua.LValue) {
-	if i, ok := arrayIndex(k); ok && t.RawGetInt(i) == glua.LNil && i > t.Len() {
-		if k = glua.LNumber(t.Len()); t.Len() == 0 {
-			k = glua.LNil
-		}
-	}
-	return t.Next(k)
-}
-
-// guardKey checks a computed key of a constructor, as rawSet would for an empty table.
+// guardKey checks a computed key of a constructor, and returns what to store the value by.
 func (s *state) guardKey(L *glua.LState) int {
 	k := L.Get(1)
-	if i, ok := arrayIndex(k); ok {
-		s.fits(L, i*bytesPerItem)
-		s.watch.took(i * bytesPerItem)
-	} else if text := badKey(k); text != "" {
+	if text := badKey(k); text != "" {
 		s.fail(L, text)
 	}
+	i, ok := arrayIndex(k)
+	if ok && i > syntax.MaxArrayItems {
+		return push(L, farKey(i))
+	}
+	s.watch.took(i * bytesPerItem)
 	return push(L, k)
 }
 
-// guardValue is called right before a constructor stores a value by a computed key. That may fill
-// an array, and nested constructors store one after the other, long after their guardKey.
-func (s *state) guardValue(*glua.LState) int {
-	s.watch.mayTake()
+// guardTable makes the result of a constructor sparse, if guardKey has given it a far key.
+func (s *state) guardTable(L *glua.LState) int {
+	t := L.Get(1).(*glua.LTable)
+	for range farKeys(t) {
+		t.Metatable = s.sparse
+		s.takeFarKeys(t, syntax.MaxArrayItems)
+		break
+	}
 	return 1
 }
 
@@ -213,6 +148,9 @@ func (s *state) openMetatables() {
 	L.SetMetatable(s.start, plain) // all functions
 	L.SetMetatable(L, plain)       // all coroutines
 	s.null.Metatable = plain
+
+	s.sparse = L.CreateTable(0, 1)
+	s.sparse.RawSetString("__index", L.NewFunction(s.baseRawGet))
 
 	number := s.misuse()
 	for event := range calculations() {

@@ -228,7 +228,7 @@ func (e *jsonEncoder) table(t *glua.LTable, depth int) {
 	}
 	for i := 1; i <= n; i++ {
 		e.out.WriteByte("[,"[min(i-1, 1)])
-		e.value(t.RawGet(glua.LNumber(i)), depth)
+		e.value(rawGet(t, glua.LNumber(i)), depth)
 	}
 	e.out.WriteByte(']')
 }

@@ -32,7 +32,7 @@ func (s *state) tabConcat(L *glua.LState) int {
 	var out strings.Builder
 	for i := from; i <= to; i++ {
 		s.tick(L)
-		v := t.RawGet(glua.LNumber(i))
+		v := rawGet(t, glua.LNumber(i))
 		if !isStringLike(v) {
 			s.fail(L, fmt.Sprintf("invalid value (%s) at index %d in table for 'concat'", v.Type(),
 				i))
@@ -92,11 +92,12 @@ func (s *state) tabInsert(L *glua.LState) int {
 	}
 	if 1 <= pos && pos < end {
 		t.Insert(pos, value)
+		s.takeFarKeys(t, end-1)
 		return 0
 	}
 	for i := end; i > pos; i-- { // pos is below 1, possibly very far
 		s.tick(L)
-		s.rawSet(L, t, glua.LNumber(i), t.RawGet(glua.LNumber(i-1)))
+		s.rawSet(L, t, glua.LNumber(i), rawGet(t, glua.LNumber(i-1)))
 	}
 	s.rawSet(L, t, glua.LNumber(pos), value)
 	return 0

@@ -37,6 +37,7 @@ type state struct {
 	co      coroutines
 	null    *glua.LUserData // cjson.null
 	texts   *glua.LTable    // the table string, not locked
+	sparse  *glua.LTable    // the metatable of tables with far keys, see table.go
 
 	// Metatables that scripts may see: of the globals, and of all strings.
 	globalsMeta, textsMeta *glua.LTable
@@ -87,7 +88,7 @@ func newState(e *Engine) *state {
 	s.openFunctions()
 	s.guards = []glua.LValue{ // as syntax.Guards lists them
 		s.L.NewFunction(s.guardConcat), s.L.NewFunction(s.guardStore),
-		s.L.NewFunction(s.guardKey), s.L.NewFunction(s.guardValue), s.L.NewFunction(s.guardItems),
+		s.L.NewFunction(s.guardKey), s.L.NewFunction(s.guardTable), s.L.NewFunction(s.guardItems),
 		s.L.NewFunction(s.guardNumber), s.L.NewFunction(s.arithmetic("__mod", modulo)),
 		s.globals.RawGetString("_G"),
 	}

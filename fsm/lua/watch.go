@@ -109,9 +109,6 @@ func (w *watch) look() {
 // took reports an allocation, which brings the next check forward.
 func (w *watch) took(bytes int) { w.turn += bytes / bytesPerStep }
 
-// mayTake says that the next instruction may allocate much. The clock is read right after it.
-func (w *watch) mayTake() { w.asks = w.turn + 2 }
-
 // large reports whether the live heap has grown by more than a quarter of the limit during the run.
 func (w *watch) large() bool {
 	if w.heap == 0 {

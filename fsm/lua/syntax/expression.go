@@ -397,13 +397,15 @@ func (p *parser) parameters(params *ast.ParList) {
 
 // constructor reads {...}.
 func (p *parser) constructor() ast.Expr {
-	line, items := p.tok.line, 0
+	line, items, guarded := p.tok.line, 0, false
 	p.expect("{")
 	t := at(&ast.TableExpr{}, p.site(line))
 	for p.tok.kind != "}" {
 		f := p.field()
 		if f.Key == nil {
 			items++
+		} else if !harmless(f.Key) {
+			f.Key, guarded = p.guard(GuardKey, p.site(p.last), single(f.Key)), true
 		}
 		t.Fields = append(t.Fields, f)
 		if !p.accept(",") && !p.accept(";") {
@@ -411,25 +413,28 @@ func (p *parser) constructor() ast.Expr {
 		}
 	}
 	p.expectMatch("}", "{", line)
-	p.limit(p.fn, items, maxArrayItems, "items in a constructor")
+	p.limit(p.fn, items, MaxArrayItems, "items in a constructor")
 	p.sum = 0
-	return p.avoidFullBatch(t)
+	if guarded {
+		return p.guard(GuardTable, t.Line(), p.avoidFullRun(t))
+	}
+	return p.avoidFullRun(t)
 }
 
-// itemsPerBatch is how many items of a constructor gopher-lua stores at a time.
-const itemsPerBatch = 50
+// itemsPerRun is how many items of a constructor gopher-lua stores at a time.
+const itemsPerRun = 50
 
-// avoidFullBatch rewrites a constructor in which a full batch is followed by a field with a key, or
-// by an item that expands: gopher-lua would overwrite the batch. The batch's last item and those
+// avoidFullRun rewrites a constructor in which a full run is followed by a field with a key, or
+// by an item that expands: gopher-lua would overwrite the run. The run's last item and those
 // after it get their indexes as keys, and GuardItems stores the one that expands.
-func (p *parser) avoidFullBatch(t *ast.TableExpr) ast.Expr {
+func (p *parser) avoidFullRun(t *ast.TableExpr) ast.Expr {
 	last, items, numbered := len(t.Fields)-1, 0, false
 	expandsAt := func(i int) bool { return i == last && expands(t.Fields[i].Value) }
 	for i, f := range t.Fields {
 		if f.Key != nil {
 			continue
 		}
-		if items++; items%itemsPerBatch == 0 && i < last {
+		if items++; items%itemsPerRun == 0 && i < last {
 			numbered = numbered || t.Fields[i+1].Key != nil || expandsAt(i+1)
 		}
 		if !numbered {
@@ -453,7 +458,7 @@ func harmless(key ast.Expr) bool {
 	case *ast.StringExpr:
 		return true
 	case *ast.NumberExpr:
-		return value(k) <= maxArrayItems || value(k) >= arrayEnds
+		return value(k) <= MaxArrayItems || value(k) >= arrayEnds
 	}
 	return false
 }
@@ -472,10 +477,5 @@ func (p *parser) field() *ast.Field {
 		return &ast.Field{Value: p.expression()}
 	}
 	p.expect("=")
-	value := single(p.expression())
-	if !harmless(key) {
-		site := p.site(p.last)
-		key, value = p.guard(GuardKey, site, single(key)), p.guard(GuardValue, site, value)
-	}
-	return &ast.Field{Key: key, Value: value}
+	return &ast.Field{Key: key, Value: single(p.expression())}
 }
