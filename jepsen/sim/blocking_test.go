@@ -54,7 +54,11 @@ func TestClientsWaitForKeys(t *testing.T) {
 
 		conn, _ := blocked(t, c, master, "BLPOP", key, "0")
 		conn.Close()
-		time.Sleep(100 * time.Millisecond)
+		if !Until(time.Second, func() bool {
+			return c.Info(master, "blocked_clients", "INFO", "clients") == "0"
+		}) {
+			t.Fatal("the master does not notice that the client has gone")
+		}
 		do(t, c, master, "RPUSH", key, "b")
 		if got := do(t, c, master, "LPOP", key); got != "b" {
 			t.Errorf("somebody who had gone has taken b: %q", got)

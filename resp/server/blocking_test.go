@@ -172,6 +172,32 @@ func TestBlockedClientGoes(t *testing.T) {
 	}
 }
 
+// A client that has gone is shown until its wait is withdrawn, however long that takes. So it takes
+// nothing from somebody who has seen it go.
+func TestClientThatIsNotShownTakesNothing(t *testing.T) {
+	for ask, shown := range map[string]string{
+		"CLIENT LIST": " flags=b ", "INFO clients": "|blocked_clients:1|",
+	} {
+		waiters(t, func(f *fixture, c, other *client) {
+			c.want("", "BLPOP k 0")
+			f.shard.do = func(_ context.Context, r *fsm.Request) error {
+				if r.Ops[0].Spec == nil { // the withdrawal
+					time.Sleep(time.Second)
+				}
+				return f.shard.apply(r)
+			}
+			_ = c.nc.Close()
+			for began := time.Now(); strings.Contains(other.do(ask), shown); {
+				if time.Since(began) > 2*time.Second {
+					t.Fatalf("%s still shows the client", ask)
+				}
+				time.Sleep(10 * time.Millisecond)
+			}
+			other.want(":1|$1|v|", "RPUSH k v", "LPOP k")
+		})
+	}
+}
+
 // What a waiting command keeps in the state counts as held by its client.
 func TestWaitingCommandIsHeld(t *testing.T) {
 	waiters(t, func(f *fixture, c, other *client) {

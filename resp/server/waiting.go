@@ -181,11 +181,8 @@ func (b *blocking) end() {
 	case !waits || p.ready.Load():
 	case s.clients.closing.Load():
 		s.release(p)
-	case c.closing:
-		s.endDismissedWait(p)
 	default:
-		s.wg.Go(func() { s.endGoneWait(p) })
-		return
+		s.endWaitBeforeClose(p)
 	}
 	if p.ready.Load() {
 		b.resume()
@@ -354,10 +351,11 @@ func (s *Server) release(p *parked) {
 	}
 }
 
-// endDismissedWait ends the wait of a client that was dismissed. Its connection is still open: what
-// was pushed meanwhile goes there, and is not lost. If the wait cannot be ended now, for whatever
-// reason, a push may still serve it.
-func (s *Server) endDismissedWait(p *parked) {
+// endWaitBeforeClose ends the wait of a client that has disconnected or was dismissed. CLIENT LIST
+// and INFO still show it, so whoever sees it go pushes behind the withdrawal. Its connection is
+// still open on this side: what was pushed meanwhile goes there. If the wait cannot be ended now,
+// for whatever reason, a push may still serve it.
+func (s *Server) endWaitBeforeClose(p *parked) {
 	if _, err := s.endWaiter(s.ctx, p, fsm.EndGone); err != nil {
 		p.answer(func(w *resp.Writer) { w.Error(resp.ErrIndeterminate) })
 		s.wg.Go(func() { s.endGoneWait(p) })
