@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"hash/crc64"
@@ -116,6 +117,44 @@ func TestRestoreStreams(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("type %d: %q\nwant %q", payload[0], got, want)
+		}
+	}
+}
+
+// RESTORE takes payloads of the versions 6 to 11, with the encodings that servers wrote then.
+func TestRestoreVersions(t *testing.T) {
+	const ( // both hold a and 1
+		ziplist  = "\x10\x10\x00\x00\x00\x0d\x00\x00\x00\x02\x00" + "\x00\x01a\x03\xf2\xff"
+		listpack = "\x0c\x0c\x00\x00\x00\x02\x00" + "\x81a\x02\x01\x01\xff"
+	)
+	table := newTestTable(t)
+	for _, tt := range []struct {
+		version           uint16
+		value, read, want string
+	}{
+		{6, "\x00\x01a", "get k", "$1 a"},
+		{6, "\x03\x01\x01a\x032.5", "zscore k a", "$3 2.5"},
+		{6, "\x0a" + ziplist, "lrange k 0 -1", "*2 $1 a $1 1"},
+		{6, "\x0b\x0a\x02\x00\x00\x00\x01\x00\x00\x00\x07\x00", "smembers k", "*1 $1 7"},
+		{6, "\x0c" + ziplist, "zscore k a", "$1 1"},
+		{6, "\x0d" + ziplist, "hgetall k", "*2 $1 a $1 1"},
+		{7, "\x0e\x01" + ziplist, "lrange k 0 -1", "*2 $1 a $1 1"},
+		{8, "\x05\x01\x01a\x00\x00\x00\x00\x00\x00\x04\x40", "zscore k a", "$3 2.5"},
+		{9, streamPayloads()[0], "xrange k - +", "*1 *2 $3 5-1 *2 $1 f $1 v"},
+		{10, "\x10" + listpack, "hgetall k", "*2 $1 a $1 1"},
+		{11, "\x14" + listpack, "smismember k a 1 b", "*3 :1 :1 :0"},
+		{11, streamPayloads()[2], "xrange k - +", "*1 *2 $3 5-1 *2 $1 f $1 v"},
+	} {
+		db, w := keyspace.New(), &resp.Writer{}
+		for _, args := range [][][]byte{
+			{[]byte("restore"), []byte("k"), []byte("0"), sealedAs(tt.version, []byte(tt.value))},
+			bytes.Fields([]byte(tt.read)),
+		} {
+			table.Lookup(args[0]).Run(&Ctx{W: w, Keys: db, Dict: db.Slot(0).In(0), Args: args,
+				Level: slotmap.NewestLevel, Applying: true})
+		}
+		if got := strings.Join(strings.Fields(string(w.Bytes())), " "); got != "+OK "+tt.want {
+			t.Errorf("version %d, type %d: %s, want +OK %s", tt.version, tt.value[0], got, tt.want)
 		}
 	}
 }
