@@ -39,6 +39,34 @@ func TestAgainstNewerServers(t *testing.T) {
 	}
 }
 
+// Redoubt has each command and subcommand that both newer servers list.
+func TestCommandsOfBothNewerServers(t *testing.T) {
+	exceptions := map[string]string{
+		"cluster|syncslots": "internal: their nodes move slots with it, ours over the bus",
+	}
+	lacking := map[string]int{} // by name: how many of the two have it
+	for _, server := range []redis.Newer{redis.Valkey9, redis.Redis8} {
+		s := startServers(t, server.StartCluster(t))
+		c := s.client(t, gen.New(s.seed), &history{}, "client", 2)
+		theirs, ours := c.ask(t, "COMMAND", "LIST")
+		for _, name := range theirs.Strings() {
+			if !slices.Contains(ours.Strings(), name) {
+				lacking[name]++
+			}
+		}
+	}
+	for name, servers := range lacking {
+		if servers == 2 && exceptions[name] == "" {
+			t.Errorf("both have %s, and Redoubt does not", name)
+		}
+	}
+	for name := range exceptions {
+		if lacking[name] != 2 {
+			t.Errorf("%s needs no exception", name)
+		}
+	}
+}
+
 func compareNewerFamily(t *testing.T, s *servers, f gen.Family) {
 	listener := s.client(t, gen.New(s.seed), &history{}, "listener", 2)
 	listener.say(t, step("PSUBSCRIBE", "*"))

@@ -1,6 +1,7 @@
 package proc
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -46,4 +47,56 @@ func TestDeadlyEntry(t *testing.T) {
 		t.Errorf("CLUSTER INFO says that %q entries were skipped", got)
 	}
 	t.Logf("%d restarts", restarts)
+}
+
+// A script or a function writes, and then never ends. Others get BUSY until it is killed. Then no
+// member has its writes, and the same master goes on.
+func TestRunawayScript(t *testing.T) {
+	const body = "redis.call('SET', '{k}new', 1) redis.call('INCR', '{k}old') while true do end"
+	c := oneGroup(t, serverBinary(t), 3, "--busy-reply-threshold", "100",
+		"--enable-debug-command", "yes")
+	master := c.master(-1)
+	runs, other := dialRaw(t, c.Addr(master)), dialRaw(t, c.Addr(master))
+	other.want("$l", "FUNCTION", "LOAD",
+		"#!lua name=l\nredis.register_function('f', function() "+body+" end)")
+	other.want("+OK", "SET", "{k}old", "7")
+	for _, tt := range []struct{ kind, call string }{
+		{"SCRIPT", request("EVAL", body, "2", "{k}new", "{k}old")},
+		{"FUNCTION", request("FCALL", "f", "2", "{k}new", "{k}old")},
+	} {
+		runs.send(tt.call)
+		if !Until(time.Minute, func() bool { return c.Call(master, "PING").Err != nil }) {
+			t.Fatalf("%s: the master is not busy", tt.kind)
+		}
+		busy := "-BUSY Redis is busy running a script. You can only call " + tt.kind +
+			" KILL or SHUTDOWN NOSAVE."
+		other.want(busy, "GET", "{k}new")
+		other.want(busy, "SET", "refused", "1")
+		other.want("+OK", tt.kind, "KILL")
+		if got, err := runs.reply(); !strings.HasPrefix(got, "-ERR Script killed by user") {
+			t.Fatalf("%s: its client gets %q, %v", tt.kind, got, err)
+		}
+		other.want("$-1", "GET", "{k}new")
+		other.want("$-1", "GET", "refused")
+		other.want("$7", "GET", "{k}old")
+		runs.want("+OK", "SET", "later", tt.kind) // a replica that lags has another digest
+		awaitSameDigests(t, c)
+	}
+}
+
+// awaitSameDigests waits until all nodes have the same keys.
+func awaitSameDigests(t *testing.T, c *Cluster) {
+	t.Helper()
+	digests := make([]string, c.Len())
+	if !Until(time.Minute, func() bool {
+		same := true
+		for i := range digests {
+			r := c.Call(i, "DEBUG", "DIGEST")
+			digests[i] = r.Value.String()
+			same = same && r.Err == nil && digests[i] == digests[0]
+		}
+		return same
+	}) {
+		t.Fatalf("the digests are %q", digests)
+	}
 }

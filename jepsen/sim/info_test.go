@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -176,4 +177,30 @@ func TestNodeWhoseDiskHangsShowsTheCluster(t *testing.T) {
 			do(t, c, 0, "CLUSTER", what)
 		}
 	})
+}
+
+// INFO latencystats and LATENCY HISTOGRAM show how long commands took: 98 of them a millisecond,
+// one 10 ms and one 100 ms.
+func TestLatencyOfKnownCommands(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		for range 98 {
+			do(t, c, 0, "DEBUG", "SLEEP", "0.001")
+		}
+		do(t, c, 0, "DEBUG", "SLEEP", "0.01")
+		do(t, c, 0, "DEBUG", "SLEEP", "0.1")
+
+		line := c.Info(0, "latency_percentiles_usec_debug", "INFO", "latencystats")
+		var got [3]float64
+		_, err := fmt.Sscanf(line, "p50=%f,p99=%f,p99.9=%f", &got[0], &got[1], &got[2])
+		for i, want := range []float64{1000, 10_000, 100_000} {
+			if err != nil || got[i] < want || got[i] > want*1.01 {
+				t.Errorf("%q (%v): want %v in place %d", line, err, want, i+1)
+			}
+		}
+		// The bounds are 2^20, 2^24 and 2^27 ns, and a 128th more.
+		const want = "[debug [calls 100 histogram_usec [1056 98 16908 99 135266 100]]]"
+		if got := do(t, c, 0, "LATENCY", "HISTOGRAM", "debug"); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}, "--enable-debug-command", "yes")
 }

@@ -19,6 +19,7 @@ func TestEviction(t *testing.T) {
 		limit  = 6 << 20
 		excess = 64 << 10 // for what came last
 		hot    = "hot"
+		keys   = 400 // of each round, besides the hot one
 	)
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		used := func(i int) int {
@@ -36,7 +37,7 @@ func TestEviction(t *testing.T) {
 		value := strings.Repeat("x", 20<<10)
 		fill := func(round int) {
 			t.Helper()
-			for i := range 400 {
+			for i := range keys {
 				master := c.Master(0)
 				// A new master has not seen the reads of the old one, so this comes first.
 				if i%10 == 0 && do(t, c, master, "GET", hot) != "1" {
@@ -51,8 +52,9 @@ func TestEviction(t *testing.T) {
 		fill(1)
 		first := c.Master(0)
 		evicted := c.Info(first, "evicted_keys", "INFO", "stats")
-		if n, _ := strconv.Atoi(evicted); n < 100 {
-			t.Errorf("%d keys were evicted", n)
+		left, _ := strconv.Atoi(do(t, c, first, "DBSIZE"))
+		if n, _ := strconv.Atoi(evicted); n < 100 || n != 1+keys-left {
+			t.Errorf("%d of %d keys were evicted, and %d are left", n, 1+keys, left)
 		}
 		do(t, c, (first+1)%3, "CLUSTER", "FAILOVER")
 		if !Until(10*time.Second, func() bool { return c.Master(0) != first && c.Master(0) >= 0 }) {

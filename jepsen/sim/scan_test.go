@@ -2,31 +2,35 @@ package sim
 
 import (
 	"fmt"
-	"slices"
+	"strings"
 	"testing"
 	"time"
 )
 
-// A cursor of SCAN or HSCAN goes on at the next master: what was there all the time is returned,
-// while other keys and fields come and go. The master changes twice, by CLUSTER FAILOVER and
+// A cursor of the SCAN family goes on at the next master: what was there all the time is returned,
+// while other keys or elements come and go. The master changes twice, by CLUSTER FAILOVER and
 // because it is killed.
 func TestScanAcrossFailover(t *testing.T) {
 	for _, kind := range []scanned{
-		{scan: []string{"SCAN"}, add: []string{"SET"}, remove: []string{"DEL"}},
-		{scan: []string{"HSCAN", "h"}, add: []string{"HSET", "h"}, remove: []string{"HDEL", "h"}},
+		{scan: "SCAN %s", add: "SET %s 1", remove: "DEL %s"},
+		{scan: "HSCAN h %s", add: "HSET h %s 1", remove: "HDEL h %s"},
+		{scan: "SSCAN s %s", add: "SADD s %s", remove: "SREM s %s"},
+		{scan: "ZSCAN z %s", add: "ZADD z 1 %s", remove: "ZREM z %s"},
 	} {
-		t.Run(kind.scan[0], func(t *testing.T) { simulate(t, 3, 1, kind.acrossFailover) })
+		name, _, _ := strings.Cut(kind.scan, " ")
+		t.Run(name, func(t *testing.T) { simulate(t, 3, 1, kind.acrossFailover) })
 	}
 }
 
-// scanned is how the commands begin that scan, add and remove keys, or fields.
-type scanned struct{ scan, add, remove []string }
+// scanned has the formats of the commands that scan, add and remove keys, or elements.
+type scanned struct{ scan, add, remove string }
 
 func (s scanned) acrossFailover(t *testing.T, c *Cluster) {
 	const staying, failoverStep, killStep = 400, 5, 15
 	master := c.Master(0)
 	name := func(kind string, i int) string { return fmt.Sprintf("{%d}%s%d", i%3, kind, i) }
-	add := func(name string) { do(t, c, master, append(slices.Clone(s.add), name, "1")...) }
+	words := func(format, arg string) []string { return strings.Fields(fmt.Sprintf(format, arg)) }
+	add := func(name string) { do(t, c, master, words(s.add, name)...) }
 	awaitNext := func() {
 		if !Until(time.Minute, func() bool { return c.Master(0) >= 0 && c.Master(0) != master }) {
 			t.Fatalf("nobody follows host %d as master", master)
@@ -51,7 +55,7 @@ func (s scanned) acrossFailover(t *testing.T, c *Cluster) {
 		case staying:
 			t.Fatal("the scan does not end")
 		}
-		r := c.Call(master, append(slices.Clone(s.scan), cursor, "COUNT", "20")...)
+		r := c.Call(master, append(words(s.scan, cursor), "COUNT", "20")...)
 		if r.Err != nil {
 			t.Fatalf("step %d: %v", step, r.Err)
 		}
@@ -60,7 +64,7 @@ func (s scanned) acrossFailover(t *testing.T, c *Cluster) {
 			delete(missing, found.String())
 		}
 		for i := step * 8; i < (step+1)*8; i++ {
-			do(t, c, master, append(slices.Clone(s.remove), name("goes", i*7%staying))...)
+			do(t, c, master, words(s.remove, name("goes", i*7%staying))...)
 			if i%2 == 0 {
 				add(name("comes", i))
 			}
