@@ -70,7 +70,7 @@ func (s *state) guardKey(L *glua.LState) int {
 		s.fail(L, text)
 	}
 	i, ok := arrayIndex(k)
-	if ok && i > syntax.MaxArrayItems {
+	if ok && i > L.ToInt(2)+maxGap {
 		return push(L, farKey(i))
 	}
 	s.watch.took(i * bytesPerItem)
@@ -82,10 +82,10 @@ func (s *state) guardTable(L *glua.LState) int {
 	t := L.Get(1).(*glua.LTable)
 	for range farKeys(t) {
 		t.Metatable = s.sparse
-		s.takeFarKeys(t, syntax.MaxArrayItems)
+		s.takeFarKeys(t, L.ToInt(2))
 		break
 	}
-	return 1
+	return push(L, t)
 }
 
 // guardItems stores the last items of a constructor, from the index in argument 2 on.

@@ -86,7 +86,7 @@ func (s *state) setIndex(L *glua.LState, t *glua.LTable, i int, v glua.LValue) {
 // growArray stores a value past the end of the array.
 func (s *state) growArray(L *glua.LState, t *glua.LTable, end, i int, v glua.LValue) {
 	if more := (i - end) * bytesPerItem; more > bytesPerItem {
-		s.fits(L, more)
+		s.fits(L, i*bytesPerItem)
 		s.watch.took(more)
 	}
 	t.RawSetInt(i, v)
@@ -118,6 +118,7 @@ func (s *state) setMetatable(L *glua.LState, t *glua.LTable, mt glua.LValue) {
 	}
 	t.Metatable = mt
 	for k := range farKeys(t) {
+		s.tick(L)
 		s.setIndex(L, t, int(k), farValue(t, int(k)))
 		t.RawSetH(k, glua.LNil)
 	}

@@ -397,7 +397,8 @@ func (p *parser) parameters(params *ast.ParList) {
 
 // constructor reads {...}.
 func (p *parser) constructor() ast.Expr {
-	line, items, guarded := p.tok.line, 0, false
+	line, items := p.tok.line, 0
+	var guarded []*ast.FuncCallExpr
 	p.expect("{")
 	t := at(&ast.TableExpr{}, p.site(line))
 	for p.tok.kind != "}" {
@@ -405,7 +406,8 @@ func (p *parser) constructor() ast.Expr {
 		if f.Key == nil {
 			items++
 		} else if !harmless(f.Key) {
-			f.Key, guarded = p.guard(GuardKey, p.site(p.last), single(f.Key)), true
+			key := p.guard(GuardKey, p.site(p.last), single(f.Key))
+			f.Key, guarded = key, append(guarded, key)
 		}
 		t.Fields = append(t.Fields, f)
 		if !p.accept(",") && !p.accept(";") {
@@ -413,12 +415,26 @@ func (p *parser) constructor() ast.Expr {
 		}
 	}
 	p.expectMatch("}", "{", line)
-	p.limit(p.fn, items, MaxArrayItems, "items in a constructor")
+	p.limit(p.fn, items, maxArrayItems, "items in a constructor")
 	p.sum = 0
-	if guarded {
-		return p.guard(GuardTable, t.Line(), p.avoidFullRun(t))
+	if guarded == nil {
+		return p.avoidFullRun(t)
 	}
-	return p.avoidFullRun(t)
+	end := p.number(max(float64(items), highestHarmless(t)), t.Line())
+	for _, key := range guarded {
+		key.Args = append(key.Args, end)
+	}
+	return p.guard(GuardTable, t.Line(), p.avoidFullRun(t), end)
+}
+
+// highestHarmless returns the highest array index that a constructor has as a key without a guard.
+func highestHarmless(t *ast.TableExpr) (highest float64) {
+	for _, f := range t.Fields {
+		if k, ok := f.Key.(*ast.NumberExpr); ok && value(k) <= maxArrayItems {
+			highest = max(highest, value(k))
+		}
+	}
+	return highest
 }
 
 // itemsPerRun is how many items of a constructor gopher-lua stores at a time.
@@ -458,7 +474,7 @@ func harmless(key ast.Expr) bool {
 	case *ast.StringExpr:
 		return true
 	case *ast.NumberExpr:
-		return value(k) <= MaxArrayItems || value(k) >= arrayEnds
+		return value(k) <= maxArrayItems || value(k) >= arrayEnds
 	}
 	return false
 }

@@ -41,10 +41,10 @@ const (
 // Limits of our own: gopher-lua's compiler takes quadratic time in the constants and in sums, and
 // miscompiles very large constructors.
 const (
-	maxConstants  = 16384  // of a function
-	MaxArrayItems = 25_000 // of a constructor
-	maxTargets    = 50     // of an assignment
-	maxConcat     = 50     // operands of one concatenation
+	maxConstants  = 16384 // of a function
+	maxArrayItems = 25_000
+	maxTargets    = 50 // of an assignment
+	maxConcat     = 50 // operands of one concatenation
 	maxChain      = 500
 	maxBranches   = 1000
 	maxFunctions  = 10_000  // each takes 17 KB while it is compiled
@@ -79,8 +79,8 @@ type Site struct {
 const (
 	GuardConcat = "@concat"  // (a, b, ...) instead of a .. b
 	GuardStore  = "@store"   // (t, k, v) instead of t[k] = v, unless k is a name
-	GuardKey    = "@key"     // (k) around the key in {[k] = v}; returns what stands for k
-	GuardTable  = "@table"   // (t) around a constructor with such a key; returns t
+	GuardKey    = "@key"     // (k, n) in {[k] = v}, whose other indexes end at n; returns a key
+	GuardTable  = "@table"   // (t, n) around a constructor with such a key; returns t
 	GuardItems  = "@items"   // (t, i, ...) stores values from index i on; returns t
 	GuardNumber = "@number"  // (v, what) around the numbers of a for; returns a number
 	GuardModulo = "@modulo"  // (a, b) instead of a % b
