@@ -26,7 +26,9 @@ func (p *Parser) inline(buf []byte, lim Limits) (args [][]byte, n int, err error
 		return nil, 0, &ProtocolError{unbalancedQuotes}
 	}
 	p.reset()
-	p.arena = words
+	if p.arena = words; len(words) > maxArenaKept { // later requests must not keep these alive
+		p.arena = nil
+	}
 	return words[start:len(words):len(words)], end + 1, nil
 }
 

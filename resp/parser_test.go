@@ -241,3 +241,15 @@ func TestWordsOfInlinePipeline(t *testing.T) {
 		buf = buf[n:]
 	}
 }
+
+// No limit counts the words of an inline request, so the requests behind it must not keep them.
+func TestLongInlineRequestIsNotKept(t *testing.T) {
+	var p Parser
+	line := "GET" + strings.Repeat(" a", 28_000) + "\n"
+	if args, _, err := p.inline([]byte(line), DefaultLimits()); err != nil || len(args) != 28_001 {
+		t.Fatal(len(args), err)
+	}
+	if cap(p.arena) > maxArenaKept {
+		t.Errorf("the parser keeps room for %d words", cap(p.arena))
+	}
+}

@@ -328,6 +328,9 @@ const maxReplyDepth = 1000
 // than limit: tables that hold another twice can make a reply of any size.
 func (s *state) encode(v glua.LValue, depth, limit int) bool {
 	w := s.run.ctx.W
+	if w.Overflowed() { // it grows no more, and so would never reach the limit
+		return true
+	}
 	if w.Len() > limit {
 		s.watch.why = errMemory
 	}

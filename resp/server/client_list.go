@@ -568,6 +568,42 @@ func (c *Conn) addMemory(n int64) {
 	}
 }
 
+// drafts counts a client's long replies until they are sent or left to its outbox. The group makes
+// all replies of an entry before any is sent, and to evict a client then would free nothing. So
+// drafts have a count of their own, and a client that finds it at the limit is closed.
+type drafts struct {
+	c      *Conn
+	bytes  atomic.Int64
+	closed atomic.Bool
+}
+
+// Take implements resp.Budget. A client's own drafts are bounded by its output limit.
+func (d *drafts) Take(n int) bool {
+	s := d.c.srv
+	others := s.draftMemory.Load() - d.bytes.Load()
+	if others > s.clientMemoryLimit() && !d.c.shared.has(flagNoEvict) {
+		return false
+	}
+	d.bytes.Add(int64(n))
+	s.draftMemory.Add(int64(n))
+	if d.closed.Load() { // the group is answering a request that was abandoned
+		d.release()
+		return false
+	}
+	return true
+}
+
+func (d *drafts) release() {
+	if d.bytes.Load() != 0 {
+		d.c.srv.draftMemory.Add(-d.bytes.Swap(0))
+	}
+}
+
+func (d *drafts) close() {
+	d.closed.Store(true)
+	d.release()
+}
+
 // evict closes the largest clients until the remaining ones are within the memory limit.
 func (s *Server) evict() {
 	if !s.evicting.TryLock() {

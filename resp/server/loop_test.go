@@ -145,14 +145,54 @@ func TestWaitBehindWrites(t *testing.T) {
 // submissions applies requests at once, in order.
 type submissions struct {
 	*machineShard
-	sizes []int
+	sizes      []int
+	replyBytes int
 }
 
 func (s *submissions) Submit(_ context.Context, requests []*fsm.Request, tell []func(err error)) {
 	s.sizes = append(s.sizes, len(requests))
 	for i, r := range requests {
-		tell[i](s.apply(r))
+		err := s.apply(r)
+		s.replyBytes += r.W.Len()
+		tell[i](err)
 	}
+}
+
+// The replies of one entry are all made before any is sent. Together they keep to
+// maxmemory-clients, and a client with a short reply does not suffer for the others.
+func TestRepliesOfOneEntryAreBounded(t *testing.T) {
+	const valueBytes, copies, limit, clients = 100_000, 20, 4 << 20, 20
+	looped(t, func(t *testing.T, f *fixture) {
+		s := &submissions{machineShard: f.shard}
+		f.server.submits = s
+		busy, modest := f.dial(), f.dial()
+		busy.want(fmt.Sprintf(":%d|", valueBytes), fmt.Sprintf("SETRANGE big %d x", valueBytes-1))
+		modest.want("+PONG|", "PING")
+		f.set("maxmemory-clients", fmt.Sprint(limit))
+		var greedy []*client
+		for i := range clients {
+			greedy = append(greedy, f.dial())
+			greedy[i].want("+PONG|", "PING")
+		}
+		f.lend().holds = func() { time.Sleep(turnLimit / 2) } // meanwhile nobody has a turn
+		busy.send("GET k\r\n")
+		synctest.Wait()
+		for _, c := range greedy {
+			c.send("INCR n\r\nMGET" + strings.Repeat(" big", copies) + "\r\n")
+			synctest.Wait()
+		}
+		modest.send("INCR n\r\n")
+		time.Sleep(time.Second)
+		if got := modest.take(); got != fmt.Sprintf(":%d|", clients+1) {
+			t.Errorf("the modest client gets %q", got)
+		}
+		if s.replyBytes < limit || s.replyBytes > 3*limit {
+			t.Errorf("%d bytes of replies in groups of %v", s.replyBytes, s.sizes)
+		}
+		if left := f.server.draftMemory.Load(); left != 0 {
+			t.Errorf("%d bytes are still counted", left)
+		}
+	})
 }
 
 // An idle connection holds none of the memory that it needed while it was busy.

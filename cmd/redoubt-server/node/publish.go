@@ -174,8 +174,8 @@ func (p *peers) handle(s *server.Server) {
 		})
 	}
 	p.bus.Handle(methodPublish,
-		func(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
-			return nil, known.take(from.ServerID(), body, deliver)
+		func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
+			return nil, known.take(ctx, from.ServerID(), body, deliver)
 		})
 }
 
@@ -213,7 +213,7 @@ type senders struct {
 }
 
 type sender struct {
-	mu     sync.Mutex // guards the rest, and is held while messages are delivered
+	turn   chan struct{} // a lock: guards the rest, and is held while messages are delivered
 	last   callNumber
 	former []uint64 // processes that ran on the node before, the latest last
 }
@@ -221,8 +221,11 @@ type sender struct {
 // maxFormer is how many processes of a node are remembered.
 const maxFormer = 8
 
-// take delivers the messages of a call unless a newer one has come from the same node.
-func (s *senders) take(from string, body []byte, deliver func(messages []byte) error) error {
+// take delivers the messages of a call unless a newer one has come from the same node. A call that
+// its sender has given up waits no longer, or such calls would pile up behind a slow delivery.
+func (s *senders) take(
+	ctx context.Context, from string, body []byte, deliver func(messages []byte) error,
+) error {
 	n, messages, ok := cutNumber(body)
 	if !ok {
 		return deliver(body)
@@ -232,12 +235,16 @@ func (s *senders) take(from string, body []byte, deliver func(messages []byte) e
 		s.all = make(map[string]*sender)
 	}
 	if s.all[from] == nil {
-		s.all[from] = &sender{last: callNumber{process: n.process}}
+		s.all[from] = &sender{turn: make(chan struct{}, 1), last: callNumber{process: n.process}}
 	}
 	one := s.all[from]
 	s.mu.Unlock()
-	one.mu.Lock()
-	defer one.mu.Unlock()
+	select {
+	case one.turn <- struct{}{}:
+		defer func() { <-one.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	if !one.follows(n) {
 		return nil
 	}

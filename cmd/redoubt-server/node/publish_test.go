@@ -1,9 +1,12 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func TestMessagesOnTheBus(t *testing.T) {
@@ -46,7 +49,8 @@ func TestLateMessages(t *testing.T) {
 		{7, 1, "a"}, {7, 3, "b"}, {7, 2, "late"}, {7, 3, "twice"},
 		{9, 1, "c"}, {7, 4, "late"}, {9, 2, "d"},
 	} {
-		err := known.take("node", callNumber{c.process, c.call}.append(nil), func([]byte) error {
+		body := callNumber{c.process, c.call}.append(nil)
+		err := known.take(t.Context(), "node", body, func([]byte) error {
 			got = append(got, c.text)
 			return nil
 		})
@@ -58,7 +62,7 @@ func TestLateMessages(t *testing.T) {
 		t.Errorf("delivered %q, want %q", got, want)
 	}
 	body := appendMessage(callNumber{1 << 60, 5}.append(nil), false, []byte("x"), []byte("text"))
-	err := known.take("other", body, func(messages []byte) error {
+	err := known.take(t.Context(), "other", body, func(messages []byte) error {
 		return eachMessage(messages, func(_ bool, channel, text []byte) {
 			if string(channel)+string(text) != "xtext" {
 				t.Errorf("%q and %q came through", channel, text)
@@ -68,4 +72,19 @@ func TestLateMessages(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+}
+
+// A call that its sender has given up does not wait behind a slow delivery.
+func TestLateMessagesDoNotPileUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var known senders
+		slow := func([]byte) error { <-t.Context().Done(); return nil }
+		go func() { _ = known.take(t.Context(), "node", callNumber{1, 1}.append(nil), slow) }()
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if known.take(ctx, "node", callNumber{1, 2}.append(nil), slow) == nil {
+			t.Error("it was delivered")
+		}
+	})
 }
