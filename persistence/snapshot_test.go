@@ -9,6 +9,8 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -169,4 +171,25 @@ func TestSnapshotOfUnknownVersion(t *testing.T) {
 			t.Error("no error")
 		}
 	})
+}
+
+// A member finishes a snapshot of its own, and removes old ones, just as the leader's arrives.
+func TestNewSnapshotIsNotTakenForOld(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	g, err := d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	defer g.Close()
+	var done atomic.Bool
+	var removing sync.WaitGroup
+	defer removing.Wait()
+	defer done.Store(true)
+	removing.Go(func() {
+		for !done.Load() {
+			_ = d.open["g"].snapshots.removeOld() // it may find a snapshot gone already
+		}
+	})
+	for index := uint64(2); index < 100; index++ {
+		_, _, err := readSnapshot(g.Snapshots, addSnapshot(t, g.Snapshots, index, 1, "data"))
+		check(t, err)
+	}
 }

@@ -219,23 +219,20 @@ func (s *snapshotDir) removeOld() error {
 	if err != nil {
 		return err
 	}
-	keep := map[string]bool{}
-	for _, id := range ids[:min(len(ids), s.retain)] {
-		keep[id] = true
-	}
-	return s.removeAllBut(keep)
+	old := ids[min(len(ids), s.retain):] // another sink may add a newer one meanwhile
+	return s.removeIf(func(id string) bool { return slices.Contains(old, id) || s.rejected(id) })
 }
 
-func (s *snapshotDir) removeAll() error { return s.removeAllBut(nil) }
+func (s *snapshotDir) removeAll() error { return s.removeIf(func(string) bool { return true }) }
 
-// removeAllBut removes the snapshots, damaged ones too, whose ids are not to be kept.
-func (s *snapshotDir) removeAllBut(keep map[string]bool) error {
+// removeIf removes the snapshots, intact or damaged, that are obsolete.
+func (s *snapshotDir) removeIf(obsolete func(id string) bool) error {
 	entries, err := os.ReadDir(s.path)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		if _, _, _, ok := parseID(e.Name()); !ok || keep[e.Name()] {
+		if _, _, _, ok := parseID(e.Name()); !ok || !obsolete(e.Name()) {
 			continue
 		}
 		if err := s.remove(e.Name()); err != nil {

@@ -300,7 +300,7 @@ func (r *packReader) number() (n int64) {
 	}
 	n, r.at = numberAt(r.data, from)
 	var buf [16]byte
-	r.bad = len(appendNumber(buf[:0], n)) != r.at-from
+	r.bad = string(appendNumber(buf[:0], n)) != string(r.data[from:r.at])
 	return n
 }
 

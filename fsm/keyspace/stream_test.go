@@ -229,3 +229,13 @@ func TestNamesOfConsumersCount(t *testing.T) {
 		t.Errorf("%d bytes without the consumer, %d before", s.Size(), before)
 	}
 }
+
+// A count with another spelling of its length could not be changed back to the same bytes.
+func TestCountsHaveOneForm(t *testing.T) {
+	for length, bad := range map[byte]bool{0x01: false, 0x80: true} {
+		r := packReader{data: sealPack(append(packTail(newPack(0)), 0, length), 1), at: packHead}
+		if r.number(); r.bad != bad {
+			t.Errorf("a length of %#x: refused is %v", length, r.bad)
+		}
+	}
+}
