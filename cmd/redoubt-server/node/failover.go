@@ -203,7 +203,8 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 	}
 	if !hasMetaLeader {
 		advice += ". Nobody marks it now, since the metadata group has no leader: start its nodes, " +
-			"or, if most of them are gone for good, send CLUSTER REBUILD-METADATA"
+			"or, if half or more are gone for good or have lost their data, " +
+			"send CLUSTER REBUILD-METADATA"
 	}
 	return replyError(fmt.Sprintf("ERR node %s (%s) may hold acknowledged writes that this node "+
 		"lacks: %s", h.ID, net.JoinHostPort(h.ClientHost(), strconv.Itoa(h.ClientPort())), advice))
