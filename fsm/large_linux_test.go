@@ -105,6 +105,31 @@ func TestTrimmingBesideSlowGroups(t *testing.T) {
 	}
 }
 
+// Commands that change nothing can be repeated without end, so they must be quick.
+func TestIdleArithmeticIsCheap(t *testing.T) {
+	r := newRig(t)
+	runs := "HYLL\x01" + strings.Repeat("\x00", 11) + strings.Repeat("\xfc", 1<<14) // of one register
+	r.run("SET {k}p "+runs, "SET {k}damaged "+runs+"\xfc")
+	elements := strings.Repeat(" a b c d", 5000)
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	for _, c := range []struct {
+		line, reply string
+		times       int
+	}{
+		{"PFMERGE {k}p", "+OK ", 3}, {"INCRBYFLOAT {k}f 1e-4940", "$1 0 ", 100},
+		{"PFADD {k}p" + elements, ":0 ", 1}, {"PFADD {k}damaged" + elements, ":0 ", 1},
+	} {
+		begin := threadTime(t)
+		for range c.times {
+			r.expect(r.run(c.line), c.reply)
+		}
+		if took := threadTime(t) - begin; took > 100*time.Millisecond {
+			t.Errorf("%d times %.24s took %v", c.times, c.line, took)
+		}
+	}
+}
+
 // threadTime returns the processor time of this thread.
 func threadTime(t *testing.T) time.Duration {
 	const rusageThread = 1

@@ -111,8 +111,16 @@ func runPfadd(c *Ctx) {
 	if changed {
 		k = hll.New()
 	}
+	known := knownRegisters(k, len(c.Args))
 	for _, element := range c.Args[2:] {
 		register, n := hll.Observe(element)
+		if known != nil {
+			if known[register] >= n {
+				continue
+			}
+			known[register] = n
+		}
+		countWalk(c, k)
 		old, ok := k.Register(register)
 		if ok && old < n {
 			if !changed {
@@ -129,6 +137,27 @@ func runPfadd(c *Ctx) {
 		putSketch(c, key, k)
 	}
 	c.W.Int(bitOf(changed))
+}
+
+// knownRegisters returns the registers of a sparse sketch, if that costs less than to walk over it
+// for each of so many elements, and nil otherwise. Those of a damaged sketch are all 0.
+func knownRegisters(k hll.Sketch, elements int) *hll.Registers {
+	const few = 16
+	if elements <= few || k.Dense() {
+		return nil
+	}
+	all := new(hll.Registers)
+	if !k.MergeInto(all) {
+		clear(all[:])
+	}
+	return all
+}
+
+// countWalk counts the work of finding a register: a sparse sketch is walked from its start.
+func countWalk(c *Ctx, k hll.Sketch) {
+	if !k.Dense() {
+		c.alsoLooks(len(k) / sparseBytes)
+	}
 }
 
 func parseSketches(a *Args) (keys [][]byte) {
@@ -196,8 +225,10 @@ func runPfmerge(c *Ctx, keys [][]byte) {
 	if dense {
 		k, _ = k.ToDense()
 	}
+	known := knownRegisters(k, len(all))
 	for register, n := range all {
-		if n > 0 {
+		if n > 0 && (known == nil || known[register] < n) {
+			countWalk(c, k)
 			k, _ = k.Raise(register, n)
 		}
 	}

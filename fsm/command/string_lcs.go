@@ -9,7 +9,7 @@ import (
 // LCS finds a longest common subsequence of two strings: it computes the LCS length for each pair
 // of prefixes, and then walks back from the ends. Redis keeps all these lengths, and so limits the
 // product of the two sizes. The walk needs to know only which of two neighbours is longer, so we
-// keep one bit per pair. We apply Redis' limit too, which bounds memory to 16 MiB, and bounds time.
+// keep one bit per pair. We apply Redis' limit too, which bounds these to 16 MiB, and bounds time.
 
 func lcsSpecs() []*Spec {
 	return fromLevel(slotmap.LevelSecond, []*Spec{

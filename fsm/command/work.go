@@ -34,6 +34,7 @@ const (
 	entryFields   = 64      // fields of a stream's entry: one element; each further field is one
 	deliverySteps = 8       // elements per entry delivered to a consumer, its undo included
 	sketchSteps   = 64      // elements per HyperLogLog read
+	sparseBytes   = 256     // bytes of a sparse one that are walked over: one element
 	clearSteps    = 4096    // elements per database flushed
 )
 

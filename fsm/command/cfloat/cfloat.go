@@ -42,6 +42,10 @@ func TooLarge(x *big.Float) bool { return x.IsInf() || x.MantExp(nil) > longDoub
 
 // FormatLong prints x with 17 decimals and drops the zeros at the end.
 func FormatLong(x *big.Float) []byte {
+	const zeroExp = -60 // below 2^-60 all decimals are 0; Append would compute thousands of digits
+	if x.MantExp(nil) <= zeroExp {
+		return []byte("0")
+	}
 	text := x.Append(nil, 'f', LongDecimals)
 	text = bytes.TrimSuffix(bytes.TrimRight(text, "0"), []byte("."))
 	if string(text) == "-0" {
