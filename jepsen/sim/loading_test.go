@@ -82,3 +82,27 @@ func TestWitnessVotesWhileItsNodeLoads(t *testing.T) {
 		}
 	})
 }
+
+// A replica has the only copy of a key, and gets RESET while it opens its member anew.
+func TestResetWhileTheMemberIsReopened(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		do(t, c, master, "SET", "a", "1")
+		do(t, c, master, "WAIT", "1", "5000")
+		witness := c.witnessOf(master, groupOf(c, master))
+		opened := c.hasManyKeys(replica)
+		do(t, c, replica, "CONFIG", "SET", "cluster-node-timeout", "2000")
+		if !Until(time.Minute, func() bool { return opened.Load() > 0 }) {
+			t.Fatal("the member is not opened anew")
+		}
+		c.hosts[replica].disk.SetFault(nil)
+		c.Kill(master)
+		c.Kill(witness)
+		time.Sleep(loadingTime - time.Second) // it is still loading
+		refused(t, c, replica, "keys", "CLUSTER", "RESET")
+		takeOver(t, c, replica)
+		if got := do(t, c, replica, "GET", "a"); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}

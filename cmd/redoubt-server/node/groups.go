@@ -551,6 +551,14 @@ func (gs *groups) useOwnGroup(m *slotmap.Map) {
 	}
 }
 
+// ownMember returns this node's data member, nil if there is none. It waits for a member that is
+// being opened: shard.group is nil while the keys are loaded.
+func (gs *groups) ownMember() *shardgroup.Group {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	return gs.shard.group.Load()
+}
+
 // databases returns how many databases clients may use: as many as are configured, or only one
 // below LevelSecond.
 func (gs *groups) databases() int {

@@ -73,7 +73,7 @@ const leavePollInterval = 50 * time.Millisecond
 // up, an entry of the group's log ends the service of the slots, provided that they are empty:
 // clients may be writing all the time.
 func (ms *membership) Reset(ctx context.Context, hard bool) error {
-	g, self := ms.shard.group.Load(), ms.topology.Self()
+	g, self := ms.groups.ownMember(), ms.topology.Self()
 	group := ms.topology.Map().GroupOf(self)
 	mine := masterOf(group) == self || group != nil && len(group.Members) == 1
 	if mine && g != nil && g.MayHaveKeys() {
@@ -98,7 +98,7 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy() {
 		return errFormerKeys
 	}
-	if err := ms.checkMovedAway(ctx, g); err != nil {
+	if err := ms.checkMovedAway(ctx, ms.groups.ownMember()); err != nil {
 		return err
 	}
 	ms.topology.refuseJoins(true)
@@ -112,8 +112,8 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 		return err
 	}
 	if err := ms.leaveInOrder(ctx, m, g); err != nil {
-		if g != nil {
-			g.CancelGiveUp()
+		for _, member := range ms.groups.running(nil) { // g may have been opened anew
+			member.CancelGiveUp()
 		}
 		return err
 	}
@@ -127,10 +127,15 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 // hasFormerKeys reports whether this node has moved away from a group, and has the only copy of its
 // keys: those who stayed there have failed, or lost their disks.
 func (ms *membership) hasFormerKeys(ctx context.Context) bool {
-	own := ms.shard.group.Load()
+	own := ms.groups.ownMember()
 	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
-		return g != own && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx)
+		return g != own && ms.isOnlyCopy(ctx, g)
 	})
+}
+
+// isOnlyCopy reports whether g, which may be nil, has keys that its group may have nowhere else.
+func (ms *membership) isOnlyCopy(ctx context.Context, g *shardgroup.Group) bool {
+	return g != nil && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx)
 }
 
 // checkMovedAway refuses RESET if g is the last member of a group with slots and has lost its data,
@@ -174,7 +179,8 @@ func (ms *membership) leaveInOrder(
 			return err
 		}
 	}
-	if g != nil && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx) {
+	now := ms.groups.ownMember() // it may have been opened anew meanwhile
+	if ms.isOnlyCopy(ctx, now) || g != now && ms.isOnlyCopy(ctx, g) {
 		return ErrOnlyCopy
 	}
 	if ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx) {
@@ -188,7 +194,7 @@ func (ms *membership) leaveInOrder(
 
 // giveUpSlots ends the service of this node's group if the node is its only data member.
 func (ms *membership) giveUpSlots(ctx context.Context) error {
-	if g := ms.shard.group.Load(); g == nil || !g.OnlyDataVoter() {
+	if g := ms.groups.ownMember(); g == nil || !g.OnlyDataVoter() {
 		return nil
 	}
 	return ms.shutSlots(ctx)
@@ -199,7 +205,7 @@ func (ms *membership) giveUpSlots(ctx context.Context) error {
 // reassigned if they never come back.
 func (ms *membership) abandonSlotsIfOthersFailed(ctx context.Context) error {
 	self := ms.topology.Self()
-	m, own := ms.topology.Map(), ms.shard.group.Load()
+	m, own := ms.topology.Map(), ms.groups.ownMember()
 	g := m.GroupOf(self)
 	if own == nil || !own.Leading() || g == nil || !othersFailed(m, g, self) {
 		return nil
@@ -225,9 +231,9 @@ func (ms *membership) abandonSlots(ctx context.Context, id slotmap.GroupID) erro
 // shutSlots commits an entry that shuts the gates of all slots of this node's group, if they are
 // empty. It does nothing if the group has no leader, since such a group acknowledges no writes.
 func (ms *membership) shutSlots(ctx context.Context) error {
+	g := ms.groups.ownMember()
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
-	g := ms.shard.group.Load()
 	if g == nil || !ms.until(ctx, g.Leading) && g.Leader() == "" {
 		return nil
 	}
@@ -404,7 +410,7 @@ func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 	case !slices.ContainsFunc(g.Members, func(id slotmap.NodeID) bool {
 		return id != me.Node && !(m.Node(id).Leaving && m.Node(id).Failed)
 	}):
-		own := ms.shard.group.Load()
+		own := ms.groups.ownMember()
 		if own != nil && own.OnlyCopy(ctx) {
 			return ErrOnlyCopy
 		}
@@ -419,7 +425,7 @@ func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 // hasLostGroup reports whether this node is all that is left of its group and has lost its data.
 // The group has no voter then, and can never serve its slots again.
 func (ms *membership) hasLostGroup(g *slotmap.Group) bool {
-	own := ms.shard.group.Load()
+	own := ms.groups.ownMember()
 	return own != nil && own.ID() == g.ID && len(g.Members) == 1 && g.Witness == "" &&
 		len(g.Former) == 0 && len(own.Replica().Configuration().Servers) == 0
 }
