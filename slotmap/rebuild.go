@@ -31,12 +31,18 @@ import (
 //
 // The rebuild itself overrules no step:
 //
-//   - The first map has all changes of the newest log, committed or not, but only the steps that
+//   - The first map has the changes of the newest log, committed or not, but only the steps that
 //     are known to be committed (see also metaraft/latest.go). The old group may have reused the
 //     epoch of an uncommitted step, which no claim could correct, whereas a committed step that is
 //     left out is just another missed step.
 //   - Hand-overs and migrations under way are dropped, but their slots keep their epochs: only the
 //     groups' logs show how far they got.
+//   - A member's FORGET is cancelled unless it is known to be committed, and so is any FORGET that
+//     would end a group which is not ending in the committed map. The old group may have given
+//     that group slots instead.
+//   - A TAKEOVER is taken back unless it is known to be committed. The old group may have begun the
+//     same generation from another member, and the two would share a channel. If it did count, its
+//     leader reports it like any other that the map has missed (shardgroup/claims.go).
 //
 // The groups correct the map:
 //
@@ -95,7 +101,14 @@ func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
 		}
 	}
 	d.restoreSlots(committed)
-	d.keepEndingGroups(committed)
+	for _, g := range m.groups {
+		d.keepMembers(g, committed)
+	}
+	for _, g := range m.groups {
+		if known := committed.Group(g.ID); known != nil && known.Generation < g.Generation {
+			d.restoreGeneration(known)
+		}
+	}
 	return d.finish()
 }
 
@@ -120,17 +133,41 @@ func (d *draft) restoreSlots(committed *Map) {
 	}
 }
 
-// keepEndingGroups cancels each FORGET that would end a group and is not known to be committed.
-// The old metadata group may have given that group slots instead.
-func (d *draft) keepEndingGroups(committed *Map) {
-	for _, g := range d.groups {
-		if !d.IsEnding(g) {
-			continue
+// keepMembers cancels the FORGET of a group's members if it is not known to be committed, or if it
+// ends the group only because of changes that are not.
+func (d *draft) keepMembers(g *Group, committed *Map) {
+	for _, id := range g.Members {
+		if known := committed.Node(id); known == nil || !known.Leaving {
+			d.editNode(id).Leaving = false
 		}
-		for _, id := range g.Members {
-			if known := committed.Node(id); known == nil || !known.Leaving {
-				d.editNode(id).Leaving = false
-			}
+	}
+	if known := committed.Group(g.ID); !d.IsEnding(g) || known != nil && committed.IsEnding(known) {
+		return
+	}
+	for _, id := range g.Members {
+		d.editNode(id).Leaving = false
+	}
+}
+
+// restoreGeneration takes back a TAKEOVER that came after known, the group in the committed map.
+// Nodes that may have the older generation's log and have lost their place become former members.
+func (d *draft) restoreGeneration(known *Group) {
+	g := d.editGroup(known.ID)
+	g.Generation, g.Term, g.Origin, g.Leader = known.Generation, known.Term, "", ""
+	if slices.Contains(g.Members, known.Origin) {
+		g.Origin = known.Origin
+	}
+	if slices.Contains(g.Members, known.Leader) {
+		g.Leader = known.Leader
+	}
+	if g.Witness == "" && d.mayWitness(known.Witness, g) == nil {
+		g.Witness = known.Witness
+	}
+	for _, n := range d.nodes {
+		moved := slices.Contains(known.Members, n.ID) && n.Group != g.ID
+		replaced := n.ID == known.Witness && n.ID != g.Witness
+		if moved || replaced || slices.Contains(known.Former, n.ID) {
+			d.addFormer(g.ID, n.ID)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package slotmap_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -170,5 +171,61 @@ func TestOwnerOfARestoredSlotStays(t *testing.T) {
 	latest := applyAll(t, committed, committed.Abandon("gn1"), slotmap.SetLeaving("n1"))
 	if m := latest.Rebuilt(committed, 1); m.Owner(7) != "gn1" || m.Node("n1").Leaving {
 		t.Error(render(m))
+	}
+}
+
+// pairMap has the group gn1 of n1 and n2, without slots, and n3 and n4 in groups of their own.
+func pairMap(t *testing.T) *slotmap.Map {
+	t.Helper()
+	return applyAll(t, startMap(), addNode("n1"), addNode("n2"), addNode("n3"), addNode("n4"),
+		slotmap.MoveNode("n2", "gn1"))
+}
+
+// A FORGET that may never have counted does not end a group when its other member is forgotten
+// later. One that is known to be committed goes on.
+func TestForgetThatMayNeverHaveCounted(t *testing.T) {
+	committed := applyAll(t, pairMap(t), slotmap.SetLeaving("n3"))
+	latest := applyAll(t, committed, slotmap.SetLeaving("n2"))
+	m := applyAll(t, latest.Rebuilt(committed, 1), slotmap.SetLeaving("n1"))
+	if m.IsEnding(m.Group("gn1")) || !m.IsEnding(m.Group("gn3")) {
+		t.Error(render(m))
+	}
+	m = applyAll(t, latest, slotmap.SetLeaving("n1")).Rebuilt(latest, 1)
+	if m.Node("n1").Leaving || !m.Node("n2").Leaving {
+		t.Error(render(m))
+	}
+}
+
+// The last staying member has left its group by a REPLICATE that never counted, and the old
+// metadata group has given that group a slot. The member returns to it.
+func TestMoveThatNeverCountedEndsNoGroup(t *testing.T) {
+	committed := applyAll(t, pairMap(t), slotmap.SetLeaving("n1"))
+	lost := applyAll(t, committed, slotmap.AssignSlots("gn1", []slotmap.Range{{Start: 7, End: 7}}))
+	m := applyAll(t, committed, slotmap.MoveNode("n2", "gn3")).Rebuilt(committed, 1)
+	if m = applyAll(t, m, lost.ReturnNode("n2", m)); m.Node("n2").Group != "gn1" {
+		t.Error(render(m))
+	}
+}
+
+// The old metadata group may have given the generation of an uncommitted TAKEOVER to another
+// member. The rebuilt map has the group as it was, and names all nodes that may have its log.
+func TestTakeoverThatMayNeverHaveCounted(t *testing.T) {
+	committed := applyAll(t, pairMap(t), slotmap.Takeover("gn1", "n1", 1),
+		slotmap.ReportLeader("gn1", "n1", 5),
+		slotmap.SetWitness("gn1", "n4"), slotmap.SetWitness("gn1", "n3"))
+	takeover := slotmap.Takeover("gn1", "n2", 2)
+	for want, logged := range map[string][]slotmap.Change{
+		`"n1" "n1" "n3" [n4]`:    {takeover, slotmap.ReportLeader("gn1", "n2", 9)},
+		`"" "" "n3" [n1 n4]`:     {slotmap.MoveNode("n1", "gn4"), takeover},
+		`"n1" "n1" "" [n3 n4]`:   {takeover, slotmap.MoveNode("n3", "gn1")},
+		`"n1" "n1" "n4" [n3 n4]`: {takeover, slotmap.SetWitness("gn1", "n4")},
+		`"n1" "n1" "" []`:        {takeover, slotmap.Leave("n3", ""), slotmap.Leave("n4", "")},
+	} {
+		m := applyAll(t, committed, logged...).Rebuilt(committed, 1)
+		g := m.Group("gn1")
+		got := fmt.Sprintf("%q %q %q %v", g.Origin, g.Leader, g.Witness, g.Former)
+		if err := m.Check(); err != nil || got != want || g.Generation != 1 || g.Term != 5 {
+			t.Errorf("%+v, %v; wanted origin, leader, witness and former %s", g, err, want)
+		}
 	}
 }
