@@ -154,6 +154,65 @@ func TestResetOfAMasterWhoseKeysAreOutOfReach(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// resetBeforeRejoining lets a host lose its disk, and resets it before it has found its cluster.
+func resetBeforeRejoining(t *testing.T, c *Cluster, host int) {
+	t.Helper()
+	c.Kill(host)
+	c.Wipe(host, false)
+	c.Isolate(host)
+	if err := c.Start(host); err != nil {
+		t.Fatal(err)
+	}
+	do(t, c, host, "CLUSTER", "RESET")
+	c.Net.HealAll()
+	time.Sleep(10 * time.Second) // the metadata group does without it
+}
+
+// The empty master is reset while it cannot know where the keys are. It is not forgotten until the
+// node that has them has taken the group over.
+func TestForgetOfAMasterWhoseKeysMovedAway(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group, other := movedAway(t, c, master, replica)
+		resetBeforeRejoining(t, c, master)
+		id := string(group.Leader)
+		for _, h := range []int{other, replica} {
+			refused(t, c, h, "CLUSTER REPLICATE "+id, "CLUSTER", "FORGET", id)
+		}
+		comeBack(t, c, replica, group)
+		do(t, c, other, "CLUSTER", "FORGET", id)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The same, but the node with the keys is down. The master is forgotten when that node has been
+// given up, or has come back without them.
+func TestForgetOfAMasterWhoseKeysAreLost(t *testing.T) {
+	for _, returns := range []bool{false, true} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			const master, replica = 2, 5
+			group, other := movedAway(t, c, master, replica)
+			resetBeforeRejoining(t, c, master)
+			holder := string(c.Node(replica).Self())
+			c.Kill(replica)
+			time.Sleep(10 * time.Second) // it is marked as failed
+			refused(t, c, other, holder, "CLUSTER", "FORGET", string(group.Leader))
+			if returns {
+				c.Wipe(replica, false)
+				if err := c.Start(replica); err != nil {
+					t.Fatal(err)
+				}
+			} else {
+				c.Call(other, "CLUSTER", "FORGET", holder) // cannot finish before the group has ended
+			}
+			if !Until(time.Minute, func() bool {
+				return c.Call(other, "CLUSTER", "FORGET", string(group.Leader)).Err == nil
+			}) {
+				t.Error("the master is not forgotten")
+			}
+		}, "--cluster-require-full-coverage", "no")
+	}
+}
+
 // The node that has taken a group over loses its disk before anybody has copied it. The old master
 // comes back, and loads the keys of the older generation: the empty node must not take over again.
 func TestTakeoverWhileAnOlderGenerationLoads(t *testing.T) {

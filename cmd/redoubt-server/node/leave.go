@@ -552,21 +552,76 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	defer cancel()
 	err := ms.setLeaving(ctx, m, id)
 	if node := m.Node(id); errors.Is(err, slotmap.ErrLastHolder) && ms.hasLeft(ctx, node) {
-		_, err = ms.topology.Change(ctx, slotmap.Leave(id, node.Incarnation))
-	}
-	if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
+		if err := ms.removeDirectly(ctx, node); err != nil {
+			return err
+		}
+	} else if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
 		return clientError(err)
 	}
 	gone := func() bool { return ms.topology.Map().Node(id) == nil }
 	if !ms.untilTimeout(ctx, gone) && ms.hasLeft(ctx, m.Node(id)) {
 		// The node has left already, but a group without a leader cannot remove it. It will never
 		// vote again, so take it out of the map directly.
-		_, _ = ms.topology.Change(ctx, slotmap.Leave(id, m.Node(id).Incarnation))
+		_ = ms.removeDirectly(ctx, m.Node(id))
 	}
 	if !ms.until(ctx, gone) {
 		return errForgetWaits
 	}
 	return nil
+}
+
+// removeDirectly takes a node that has left out of the map, without waiting for its groups. Its
+// errors are for the client.
+func (ms *membership) removeDirectly(ctx context.Context, n *slotmap.Node) error {
+	for {
+		m := ms.topology.Map()
+		if err := ms.checkFormerCopies(ctx, m, n.ID); err != nil {
+			return err
+		}
+		_, err := ms.topology.Change(ctx, m.Leave(n.ID, n.Incarnation))
+		newer := func() bool { return ms.topology.Map() != m }
+		if !errors.Is(err, slotmap.ErrVersion) {
+			return clientError(err)
+		}
+		if !ms.until(ctx, newer) {
+			return errTimedOut
+		}
+	}
+}
+
+// checkFormerCopies refuses FORGET of the last member of a group with slots while a former member
+// may have the keys, which it would delete when the group ends.
+func (ms *membership) checkFormerCopies(
+	ctx context.Context, m *slotmap.Map, id slotmap.NodeID,
+) error {
+	g := m.GroupOf(id)
+	if g == nil || len(g.Members) > 1 || m.Count(g.ID) == 0 {
+		return nil
+	}
+	for _, former := range g.Former {
+		if former != id && ms.mayHaveCopy(ctx, m.Node(former), g) {
+			return fmt.Errorf("ERR node %s has left the group of the node to be forgotten, and may "+
+				"have the only copy of its keys: send it CLUSTER REPLICATE %s, and then "+
+				"CLUSTER FAILOVER TAKEOVER, or, if it is gone for good, FORGET it first", former, id)
+		}
+	}
+	return nil
+}
+
+// mayHaveCopy reports whether a node may have a data member's store of a group. One that does not
+// answer may, unless it has left the cluster, or has failed and is being forgotten.
+func (ms *membership) mayHaveCopy(ctx context.Context, n *slotmap.Node, g *slotmap.Group) bool {
+	key := memberKey{g.ID, roleData, g.Generation}
+	if n.ID == ms.topology.Self() {
+		members, err := ms.groups.storedMembers()
+		return err != nil || slices.Contains(members, key)
+	}
+	asking, cancel := context.WithTimeout(ctx, lostNodeTimeout)
+	defer cancel()
+	if stored, err := ms.groups.askStored(asking, n, key); err == nil {
+		return stored
+	}
+	return !(n.Failed && n.Leaving) && !ms.hasLeft(ctx, n)
 }
 
 // setLeaving marks a node of the map m as leaving. If m is stale and the node has a new
