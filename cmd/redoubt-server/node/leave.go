@@ -266,7 +266,9 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 				return err
 			}
 		}
-		removed = ms.askRemoved(ctx, m) == "yes" || !sleep(ctx, leavePollInterval)
+		if removed, _ = ms.askRemoved(ctx, m); !removed {
+			sleep(ctx, leavePollInterval)
+		}
 	}
 	if ctx.Err() != nil {
 		ms.log.Warn("the metadata group has not removed this node in time")
@@ -306,8 +308,10 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 		return false
 	}
 	c := member.Replica().Configuration()
-	own, _ := c.Find(me.ServerID())
-	if !own.Voter || ms.askRemoved(ctx, m) == "yes" {
+	if own, _ := c.Find(me.ServerID()); !own.Voter {
+		return false
+	}
+	if removed, _ := ms.askRemoved(ctx, m); removed {
 		return false
 	}
 	return slices.ContainsFunc(m.Nodes(), func(other *slotmap.Node) bool {
@@ -373,8 +377,10 @@ func (ms *membership) sendLeave(ctx context.Context) error {
 // markLeaving sends the change, and notes for metaNeedsVote whether it may take effect. A node that
 // is cut off does not send it, and so remains free to go.
 func (ms *membership) markLeaving(ctx context.Context, me *record) error {
-	if ms.topology.MetaLeader() != me.Node && ms.askRemoved(ctx, ms.topology.Map()) == "" {
-		return metaraft.ErrNoLeader
+	if ms.topology.MetaLeader() != me.Node {
+		if _, answered := ms.askRemoved(ctx, ms.topology.Map()); !answered {
+			return metaraft.ErrNoLeader
+		}
 	}
 	err := ms.changeBriefly(ctx, slotmap.SetLeaving(me.Node))
 	switch {
@@ -445,9 +451,9 @@ func (ms *membership) changeBriefly(ctx context.Context, c slotmap.Change) error
 	return err
 }
 
-// askRemoved returns the metadata leader's answer from serveRemoved, "" if there is none. It asks
-// all other nodes, of which only the leader answers, so there is none while this node leads.
-func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) string {
+// askRemoved asks whether the metadata group has removed this node (serveRemoved). It asks all
+// other nodes, of which only the leader answers, so there is no answer while this node leads.
+func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, leaveAnswerTimeout)
 	defer cancel()
 	answers := make(chan string, len(m.Nodes()))
@@ -466,13 +472,13 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) string {
 		select {
 		case answer := <-answers:
 			if answer != "" {
-				return answer
+				return answer == "yes", true
 			}
 		case <-ctx.Done():
-			return ""
+			return false, false
 		}
 	}
-	return ""
+	return false, false
 }
 
 // serveRemoved answers as the metadata leader: "yes" if the caller is out of the
