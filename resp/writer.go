@@ -20,36 +20,8 @@ type Writer struct {
 
 	errors int
 
-	budget Budget // nil: none
-	taken  int    // bytes of buf that were taken from it
-}
-
-// A Budget bounds what several Writers hold together. They take from it as bulk strings make them
-// long; its owner knows when to give back. Any goroutine may call it.
-type Budget interface {
-	// Take reports whether there is room for n more bytes.
-	Take(n int) bool
-}
-
-// budgetStep is how much a Writer may grow without asking its Budget.
-const budgetStep = 256 << 10
-
-// SetBudget makes the Writer overflow, as at its limit, when b has no room.
-func (w *Writer) SetBudget(b Budget) { w.budget = b }
-
-// overBudget reports whether there is no room for a string of n bytes.
-func (w *Writer) overBudget(n int) bool {
-	return len(w.buf)+n > w.taken+budgetStep && !w.take(n)
-}
-
-func (w *Writer) take(n int) (ok bool) {
-	more := len(w.buf) + n - w.taken
-	if w.budget != nil && !w.budget.Take(more) {
-		w.overflow()
-		return false
-	}
-	w.taken += more
-	return true
+	budget   Budget // nil: none
+	reserved int    // bytes of buf that it knows of
 }
 
 // SetProto chooses the protocol version of what is written from now on: 3 is
@@ -77,7 +49,7 @@ func (w *Writer) Muted() bool { return w.mute }
 // limit.
 func (w *Writer) SetLimit(n int) { w.limit = n }
 
-// Overflowed reports whether something was dropped because of the limit.
+// Overflowed reports whether something was dropped because of the limit or the budget.
 func (w *Writer) Overflowed() bool { return w.over }
 
 // full reports whether nothing may be appended. With limit 0, uint(limit-1) exceeds any length.
@@ -87,6 +59,34 @@ func (w *Writer) full() bool {
 
 func (w *Writer) overflow() bool {
 	w.mute, w.over = true, true
+	return true
+}
+
+// A Budget bounds what several Writers hold together. They reserve from it as bulk strings make
+// them long; its owner knows when to give back. Any goroutine may call it.
+type Budget interface {
+	// Reserve counts n more bytes, or returns false if there is no room for them.
+	Reserve(n int) bool
+}
+
+// budgetStep is how much a Writer may grow without asking its Budget.
+const budgetStep = 256 << 10
+
+// SetBudget makes the Writer overflow, as at its limit, when b has no room.
+func (w *Writer) SetBudget(b Budget) { w.budget = b }
+
+// reserve gets room for a string of n bytes, or overflows and returns false.
+func (w *Writer) reserve(n int) bool {
+	more := len(w.buf) + n - w.reserved
+	return more <= budgetStep || w.askBudget(more)
+}
+
+func (w *Writer) askBudget(more int) bool {
+	if w.budget != nil && !w.budget.Reserve(more) {
+		w.overflow()
+		return false
+	}
+	w.reserved += more
 	return true
 }
 
@@ -102,14 +102,14 @@ func (w *Writer) Len() int { return len(w.buf) }
 func (w *Writer) Truncate(n int) { w.buf = w.buf[:n] }
 
 // Reset drops everything written and keeps the buffer and the protocol.
-func (w *Writer) Reset() { w.buf, w.taken = w.buf[:0], 0 }
+func (w *Writer) Reset() { w.buf, w.reserved = w.buf[:0], 0 }
 
 // Detach hands the buffer over to the caller and leaves the Writer empty, so that the buffer can be
 // sent while new replies are being written. A buffer that is no longer needed may be given back as
 // the argument.
 func (w *Writer) Detach(next []byte) []byte {
 	b := w.buf
-	w.buf, w.taken = next[:0], 0
+	w.buf, w.reserved = next[:0], 0
 	return b
 }
 
@@ -121,7 +121,9 @@ func (w *Writer) Raw(b []byte) {
 }
 
 // Fresh returns an empty Writer with the same protocol version, limit and budget.
-func (w *Writer) Fresh() *Writer { return &Writer{resp3: w.resp3, limit: w.limit, budget: w.budget} }
+func (w *Writer) Fresh() *Writer {
+	return &Writer{resp3: w.resp3, limit: w.limit, budget: w.budget}
+}
 
 // Append appends the content of o. If o has overflowed, w overflows too.
 func (w *Writer) Append(o *Writer) {
@@ -159,7 +161,7 @@ func (w *Writer) Int(n int64) { w.header(':', n) }
 
 // Bulk writes b as a bulk string; nil is the empty string, not null.
 func (w *Writer) Bulk(b []byte) {
-	if w.full() || w.overBudget(len(b)) {
+	if w.full() || !w.reserve(len(b)) {
 		return
 	}
 	long := len(w.buf)+len(b) >= longBytes
@@ -175,7 +177,7 @@ func (w *Writer) Bulk(b []byte) {
 
 // BulkString writes s as a bulk string.
 func (w *Writer) BulkString(s string) {
-	if w.full() || w.overBudget(len(s)) {
+	if w.full() || !w.reserve(len(s)) {
 		return
 	}
 	w.appendHeader('$', int64(len(s)))

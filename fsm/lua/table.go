@@ -19,8 +19,10 @@ import (
 // Far keys move into the array when it reaches them, so all are above the table's length plus one.
 // Whoever counts from 1 up to the first nil, or to the length, need not know of them.
 //
-// A table has room for one metatable. With one of the script's it has no far keys, and is filled.
+// A table has room for one metatable. If the script sets one, the table has no far keys, and its
+// array is padded with nils.
 
+// maxGap is how far past the end an index still goes into the array.
 const maxGap = 128
 
 // farKey is an index that is stored outside the array.
@@ -29,7 +31,7 @@ type farKey int
 func (k farKey) String() string      { return strconv.Itoa(int(k)) }
 func (farKey) Type() glua.LValueType { return glua.LTUserData }
 
-// removed is the value of a far key that was set to nil. By it next knows where a walk stands.
+// removed is the tombstone of a far key that was set to nil, so that a walk can go on from it.
 const removed = farKey(0)
 
 // farValue returns the value of a far key, nil if the index is none.

@@ -178,7 +178,7 @@ func (s *Server) forget(c *Conn) {
 	delete(s.clients.conns, c.id)
 	s.clients.mu.Unlock()
 	s.clientMemory.Add(-c.shared.memory.Load())
-	c.drafts.close()
+	c.budget.close()
 	s.wg.Done()
 }
 

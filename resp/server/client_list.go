@@ -568,42 +568,6 @@ func (c *Conn) addMemory(n int64) {
 	}
 }
 
-// drafts counts a client's long replies until they are sent or left to its outbox. The group makes
-// all replies of an entry before any is sent, and to evict a client then would free nothing. So
-// drafts have a count of their own, and a client that finds it at the limit is closed.
-type drafts struct {
-	c      *Conn
-	bytes  atomic.Int64
-	closed atomic.Bool
-}
-
-// Take implements resp.Budget. A client's own drafts are bounded by its output limit.
-func (d *drafts) Take(n int) bool {
-	s := d.c.srv
-	others := s.draftMemory.Load() - d.bytes.Load()
-	if others > s.clientMemoryLimit() && !d.c.shared.has(flagNoEvict) {
-		return false
-	}
-	d.bytes.Add(int64(n))
-	s.draftMemory.Add(int64(n))
-	if d.closed.Load() { // the group is answering a request that was abandoned
-		d.release()
-		return false
-	}
-	return true
-}
-
-func (d *drafts) release() {
-	if d.bytes.Load() != 0 {
-		d.c.srv.draftMemory.Add(-d.bytes.Swap(0))
-	}
-}
-
-func (d *drafts) close() {
-	d.closed.Store(true)
-	d.release()
-}
-
 // evict closes the largest clients until the remaining ones are within the memory limit.
 func (s *Server) evict() {
 	if !s.evicting.TryLock() {
@@ -647,4 +611,52 @@ func (s *Server) largestClient() (victim *Conn, all int64) {
 		}
 	}
 	return victim, all
+}
+
+// replyBudget counts a client's long replies until they are sent or left to its outbox. The group
+// makes all replies of an entry before any is sent, and to evict a client then would free nothing.
+// So they have a count of their own, Server.replyMemory.
+//
+// A client that is refused is closed, and loses the replies to its writes too. So this is a last
+// resort: the limit is at least one client's output limit, and modest clients are refused last.
+type replyBudget struct {
+	c      *Conn
+	bytes  atomic.Int64
+	closed atomic.Bool
+}
+
+// modestShare is the part of the limit up to which a client is refused only at twice the limit.
+const modestShare = 64
+
+// Reserve implements resp.Budget.
+func (b *replyBudget) Reserve(n int) bool {
+	s, own := b.c.srv, b.bytes.Load()
+	limit := max(s.clientMemoryLimit(), int64(hardLimit(s.cfg.Load().Clients.Output[0].Hard)))
+	others := s.replyMemory.Load() - own
+	if own+int64(n) <= limit/modestShare {
+		others /= 2
+	}
+	if others > limit && !b.c.shared.has(flagNoEvict) {
+		s.log.Warn("no room for a long reply: those of other clients exceed maxmemory-clients",
+			"id", b.c.id)
+		return false
+	}
+	b.bytes.Add(int64(n))
+	s.replyMemory.Add(int64(n))
+	if b.closed.Load() { // the group is answering a request that was abandoned
+		b.release()
+		return false
+	}
+	return true
+}
+
+func (b *replyBudget) release() {
+	if b.bytes.Load() != 0 {
+		b.c.srv.replyMemory.Add(-b.bytes.Swap(0))
+	}
+}
+
+func (b *replyBudget) close() {
+	b.closed.Store(true)
+	b.release()
 }

@@ -35,7 +35,7 @@ const maxRoundReplyBytes = 256 << 10
 
 // Conn is one client connection: its buffers, and one part for each mechanism, declared in that
 // mechanism's file. Only the goroutine that serves it touches its fields, with these exceptions:
-// shared, box, drafts, pipeline.writing, pipeline.wrote, pipeline.interrupt and notified, and what
+// shared, box, budget, pipeline.writing, pipeline.wrote, pipeline.interrupt and notified, and what
 // pipeline.noteRefused reads while that goroutine waits for the group.
 type Conn struct {
 	id     int64
@@ -48,7 +48,7 @@ type Conn struct {
 	in     input
 	out    *resp.Writer // replies not yet sent; the group writes into it too
 	box    outbox       // messages for the client, and output that it has not read yet
-	drafts drafts       // the budget of out
+	budget replyBudget  // of out
 	loop   loopPart     // used if the event loop serves the connection
 
 	session  session      // who the client is, and what it wants
@@ -82,8 +82,8 @@ func newConn(s *Server, nc net.Conn, id int64) *Conn {
 	c.ctx, c.cancel = context.WithCancel(s.ctx)
 	c.in.init()
 	c.box.nc, c.box.owner = nc, c
-	c.drafts.c = c
-	c.out.SetBudget(&c.drafts)
+	c.budget.c = c
+	c.out.SetBudget(&c.budget)
 	c.reader.Databases = s.databases
 	c.pipeline.init(c)
 	c.reads.c, c.blocking.c, c.handover.c, c.tx.c = c, c, c, c
@@ -397,7 +397,7 @@ func (c *Conn) newWriter() *resp.Writer {
 	w := &resp.Writer{}
 	w.SetProto(c.session.proto)
 	w.SetLimit(c.replyLimit())
-	w.SetBudget(&c.drafts)
+	w.SetBudget(&c.budget)
 	return w
 }
 
@@ -429,7 +429,7 @@ func (c *Conn) flush() error {
 }
 
 func (c *Conn) sendReplies() error {
-	defer c.drafts.release()
+	defer c.budget.release()
 	if c.shared.changes.Load() {
 		c.shared.changes.Store(false)
 	}

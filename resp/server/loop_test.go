@@ -169,6 +169,7 @@ func TestRepliesOfOneEntryAreBounded(t *testing.T) {
 		busy.want(fmt.Sprintf(":%d|", valueBytes), fmt.Sprintf("SETRANGE big %d x", valueBytes-1))
 		modest.want("+PONG|", "PING")
 		f.set("maxmemory-clients", fmt.Sprint(limit))
+		f.set("client-output-buffer-limit", fmt.Sprintf("normal %d 0 0", limit))
 		var greedy []*client
 		for i := range clients {
 			greedy = append(greedy, f.dial())
@@ -189,9 +190,23 @@ func TestRepliesOfOneEntryAreBounded(t *testing.T) {
 		if s.replyBytes < limit || s.replyBytes > 3*limit {
 			t.Errorf("%d bytes of replies in groups of %v", s.replyBytes, s.sizes)
 		}
-		if left := f.server.draftMemory.Load(); left != 0 {
+		if left := f.server.replyMemory.Load(); left != 0 {
 			t.Errorf("%d bytes are still counted", left)
 		}
+	})
+}
+
+// Nothing more is written for a client that has lost a reply: it could not be answered.
+func TestNoWriteBehindADroppedReply(t *testing.T) {
+	looped(t, func(t *testing.T, f *fixture) {
+		f.server.submits = &submissions{machineShard: f.shard}
+		f.raiseLevel()
+		c, other := f.dial(), f.dial()
+		other.want(":300001|", "SETRANGE big 300000 x")
+		f.server.replyMemory.Add(3 * maxClientMemoryBytes)
+		c.send("RPUSH a v\r\nGET big\r\nBLPOP a 0\r\nINCR n\r\n")
+		synctest.Wait()
+		other.want(":0|", "EXISTS n")
 	})
 }
 

@@ -134,7 +134,7 @@ func (p *pipeline) begin() bool {
 	if p.empty() {
 		return false
 	}
-	if !p.writing.CompareAndSwap(writesNothing, writesNow) && c.dismissed() {
+	if c.out.Overflowed() || !p.writing.CompareAndSwap(writesNothing, writesNow) && c.dismissed() {
 		c.closing = true
 		c.out.SetMute(true) // the client would match later replies to the dropped commands
 		p.recycle()

@@ -137,7 +137,7 @@ type Server struct {
 	purged    atomic.Int64 // when MEMORY PURGE last did something
 
 	clientMemory atomic.Int64 // bytes that all clients hold (client_list.go)
-	draftMemory  atomic.Int64 // bytes of long replies that are still being made (drafts)
+	replyMemory  atomic.Int64 // bytes of long replies that are still being made (replyBudget)
 	evicting     sync.Mutex   // held by the goroutine that runs evict
 }
 

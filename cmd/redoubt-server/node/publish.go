@@ -213,7 +213,7 @@ type senders struct {
 }
 
 type sender struct {
-	turn   chan struct{} // a lock: guards the rest, and is held while messages are delivered
+	lock   chan struct{} // guards the rest, and is held while messages are delivered
 	last   callNumber
 	former []uint64 // processes that ran on the node before, the latest last
 }
@@ -235,13 +235,13 @@ func (s *senders) take(
 		s.all = make(map[string]*sender)
 	}
 	if s.all[from] == nil {
-		s.all[from] = &sender{turn: make(chan struct{}, 1), last: callNumber{process: n.process}}
+		s.all[from] = &sender{lock: make(chan struct{}, 1), last: callNumber{process: n.process}}
 	}
 	one := s.all[from]
 	s.mu.Unlock()
 	select {
-	case one.turn <- struct{}{}:
-		defer func() { <-one.turn }()
+	case one.lock <- struct{}{}:
+		defer func() { <-one.lock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

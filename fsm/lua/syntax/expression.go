@@ -418,13 +418,13 @@ func (p *parser) constructor() ast.Expr {
 	p.limit(p.fn, items, maxArrayItems, "items in a constructor")
 	p.sum = 0
 	if guarded == nil {
-		return p.avoidFullRun(t)
+		return p.avoidFullFlush(t)
 	}
 	end := p.number(max(float64(items), highestHarmless(t)), t.Line())
 	for _, key := range guarded {
 		key.Args = append(key.Args, end)
 	}
-	return p.guard(GuardTable, t.Line(), p.avoidFullRun(t), end)
+	return p.guard(GuardTable, t.Line(), p.avoidFullFlush(t), end)
 }
 
 // highestHarmless returns the highest array index that a constructor has as a key without a guard.
@@ -437,20 +437,20 @@ func highestHarmless(t *ast.TableExpr) (highest float64) {
 	return highest
 }
 
-// itemsPerRun is how many items of a constructor gopher-lua stores at a time.
-const itemsPerRun = 50
+// itemsPerFlush is how many items of a constructor gopher-lua stores at a time.
+const itemsPerFlush = 50
 
-// avoidFullRun rewrites a constructor in which a full run is followed by a field with a key, or
-// by an item that expands: gopher-lua would overwrite the run. The run's last item and those
+// avoidFullFlush rewrites a constructor in which a full flush is followed by a field with a key, or
+// by an item that expands: gopher-lua would overwrite the flush. The flush's last item and those
 // after it get their indexes as keys, and GuardItems stores the one that expands.
-func (p *parser) avoidFullRun(t *ast.TableExpr) ast.Expr {
+func (p *parser) avoidFullFlush(t *ast.TableExpr) ast.Expr {
 	last, items, numbered := len(t.Fields)-1, 0, false
 	expandsAt := func(i int) bool { return i == last && expands(t.Fields[i].Value) }
 	for i, f := range t.Fields {
 		if f.Key != nil {
 			continue
 		}
-		if items++; items%itemsPerRun == 0 && i < last {
+		if items++; items%itemsPerFlush == 0 && i < last {
 			numbered = numbered || t.Fields[i+1].Key != nil || expandsAt(i+1)
 		}
 		if !numbered {
