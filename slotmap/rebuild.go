@@ -40,9 +40,6 @@ import (
 //   - A member's FORGET is cancelled unless it is known to be committed, and so is any FORGET that
 //     would end a group which is not ending in the committed map. The old group may have given
 //     that group slots instead.
-//   - A TAKEOVER is taken back unless it is known to be committed. The old group may have begun the
-//     same generation from another member, and the two would share a channel. If it did count, its
-//     leader reports it like any other that the map has missed (shardgroup/claims.go).
 //
 // The groups correct the map:
 //
@@ -104,11 +101,6 @@ func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
 	for _, g := range m.groups {
 		d.keepMembers(g, committed)
 	}
-	for _, g := range m.groups {
-		if known := committed.Group(g.ID); known != nil && known.Generation < g.Generation {
-			d.restoreGeneration(known)
-		}
-	}
 	return d.finish()
 }
 
@@ -146,29 +138,6 @@ func (d *draft) keepMembers(g *Group, committed *Map) {
 	}
 	for _, id := range g.Members {
 		d.editNode(id).Leaving = false
-	}
-}
-
-// restoreGeneration takes back a TAKEOVER that came after known, the group in the committed map.
-// Nodes that may have the older generation's log and have lost their place become former members.
-func (d *draft) restoreGeneration(known *Group) {
-	g := d.editGroup(known.ID)
-	g.Generation, g.Term, g.Origin, g.Leader = known.Generation, known.Term, "", ""
-	if slices.Contains(g.Members, known.Origin) {
-		g.Origin = known.Origin
-	}
-	if slices.Contains(g.Members, known.Leader) {
-		g.Leader = known.Leader
-	}
-	if g.Witness == "" && d.mayWitness(known.Witness, g) == nil {
-		g.Witness = known.Witness
-	}
-	for _, n := range d.nodes {
-		moved := slices.Contains(known.Members, n.ID) && n.Group != g.ID
-		replaced := n.ID == known.Witness && n.ID != g.Witness
-		if moved || replaced || slices.Contains(known.Former, n.ID) {
-			d.addFormer(g.ID, n.ID)
-		}
 	}
 }
 

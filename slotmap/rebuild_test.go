@@ -2,7 +2,6 @@ package slotmap_test
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -204,28 +203,5 @@ func TestMoveThatNeverCountedEndsNoGroup(t *testing.T) {
 	m := applyAll(t, committed, slotmap.MoveNode("n2", "gn3")).Rebuilt(committed, 1)
 	if m = applyAll(t, m, lost.ReturnNode("n2", m)); m.Node("n2").Group != "gn1" {
 		t.Error(render(m))
-	}
-}
-
-// The old metadata group may have given the generation of an uncommitted TAKEOVER to another
-// member. The rebuilt map has the group as it was, and names all nodes that may have its log.
-func TestTakeoverThatMayNeverHaveCounted(t *testing.T) {
-	committed := applyAll(t, pairMap(t), slotmap.Takeover("gn1", "n1", 1),
-		slotmap.ReportLeader("gn1", "n1", 5),
-		slotmap.SetWitness("gn1", "n4"), slotmap.SetWitness("gn1", "n3"))
-	takeover := slotmap.Takeover("gn1", "n2", 2)
-	for want, logged := range map[string][]slotmap.Change{
-		`"n1" "n1" "n3" [n4]`:    {takeover, slotmap.ReportLeader("gn1", "n2", 9)},
-		`"" "" "n3" [n1 n4]`:     {slotmap.MoveNode("n1", "gn4"), takeover},
-		`"n1" "n1" "" [n3 n4]`:   {takeover, slotmap.MoveNode("n3", "gn1")},
-		`"n1" "n1" "n4" [n3 n4]`: {takeover, slotmap.SetWitness("gn1", "n4")},
-		`"n1" "n1" "" []`:        {takeover, slotmap.Leave("n3", ""), slotmap.Leave("n4", "")},
-	} {
-		m := applyAll(t, committed, logged...).Rebuilt(committed, 1)
-		g := m.Group("gn1")
-		got := fmt.Sprintf("%q %q %q %v", g.Origin, g.Leader, g.Witness, g.Former)
-		if err := m.Check(); err != nil || got != want || g.Generation != 1 || g.Term != 5 {
-			t.Errorf("%+v, %v; wanted origin, leader, witness and former %s", g, err, want)
-		}
 	}
 }

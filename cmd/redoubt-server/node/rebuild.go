@@ -23,7 +23,7 @@ import (
 // The node that gets the command picks, among all nodes that answer, the most up-to-date log by
 // Raft's election rule: it has every committed entry that has survived. The new group starts with
 // this node as its only voter, and with the map after that log's last entry, committed or not; but
-// slots, FORGET and TAKEOVER follow the newest map known to be committed. Versions of maps cannot
+// the slots and FORGET follow the newest map known to be committed. Versions of maps cannot
 // rank the logs, since a former leader may have many changes that were never committed. The first
 // map is newer than any that the old group can make (slotmap/rebuild.go).
 //
