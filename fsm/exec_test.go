@@ -272,6 +272,18 @@ func (r *rig) expectTooMuch(lines ...string) {
 	}
 }
 
+// TestUnseenWorkCountsInTransactions: commands that answer little, or keep nothing, of what they
+// have worked on.
+func TestUnseenWorkCountsInTransactions(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("RPUSH {k}l"+strings.Repeat(" 1", 2000), "RPUSH {k}names t", "SETRANGE {k}t 2000000 x",
+		"PFADD {k}p")
+	r.run(slices.Repeat([]string{"XADD {k}x * f v"}, 300)...)
+	r.expectTooMuch("SORT {k}l LIMIT 0 1 GET #", "SORT {k}names BY nosort GET {k}* STORE {k}to",
+		"PFDEBUG GETREG {k}p", "XTRIM {k}x MAXLEN 0 DELREF", "XTRIM {k}x MAXLEN 0 ACKED")
+}
+
 // TestLongElementsCountInTransactions: short commands that copy, hash or compare a few elements of
 // many megabytes.
 func TestLongElementsCountInTransactions(t *testing.T) {

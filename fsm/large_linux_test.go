@@ -110,6 +110,7 @@ func TestIdleArithmeticIsCheap(t *testing.T) {
 	r := newRig(t)
 	runs := "HYLL\x01" + strings.Repeat("\x00", 11) + strings.Repeat("\xfc", 1<<14) // of one register
 	r.run("SET {k}p "+runs, "SET {k}damaged "+runs+"\xfc")
+	r.run("SETRANGE {k}zeros 20000000 x")
 	elements := strings.Repeat(" a b c d", 5000)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -119,6 +120,7 @@ func TestIdleArithmeticIsCheap(t *testing.T) {
 	}{
 		{"PFMERGE {k}p", "+OK ", 3}, {"INCRBYFLOAT {k}f 1e-4940", "$1 0 ", 100},
 		{"PFADD {k}p" + elements, ":0 ", 1}, {"PFADD {k}damaged" + elements, ":0 ", 1},
+		{"BITPOS {k}zeros 1 0 1", ":-1 ", 300},
 	} {
 		begin := threadTime(t)
 		for range c.times {

@@ -281,7 +281,7 @@ func findBit(b []byte, on bool, from, to int64) int64 {
 		other = ^other
 	}
 	for at := from / 8; at*8 < to; at++ {
-		for at*8 > from && int64(len(b))-at >= 8 && binary.LittleEndian.Uint64(b[at:]) == other {
+		for at*8 > from && to/8-at >= 8 && binary.LittleEndian.Uint64(b[at:]) == other {
 			at += 8
 		}
 		if at*8 >= to {

@@ -246,6 +246,7 @@ func runPfdebug(c *Ctx) {
 	if !ok {
 		return
 	}
+	c.looks(len(hll.Registers{}))
 	switch {
 	case EqualFold(what, "GETREG"):
 		writeRegisters(c, k)

@@ -717,7 +717,9 @@ func runRestore(c *Ctx, o restoreOptions) {
 		return
 	}
 	r := restorer{level: c.Level}
-	if err := r.read(c.Args[3]); err != nil {
+	err := r.read(c.Args[3])
+	c.looks(int(r.bytes / stepBytes)) // a short payload may expand, and store nothing
+	if err != nil {
 		switch {
 		case errors.Is(err, rdb.ErrPayload):
 			c.W.Error(resp.ErrPayload)

@@ -160,8 +160,12 @@ func runSort(c *Ctx, o sortOptions) {
 	}
 	c.looks(lookups)
 	size := 0
-	if v != nil && o.by == nil && o.get == nil { // a copy would lack the keys that patterns name
+	if v != nil && o.by == nil {
 		size = v.Count() + longSteps(v)
+	}
+	if o.get != nil { // it cannot run on a copy, which would lack the keys that patterns name
+		c.looks(size)
+		size = 0
 	}
 	if o.target != nil {
 		storeSorted(c, v, o, size)
@@ -234,6 +238,9 @@ func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
 		})
 		return list
 	})
+	if o.get != nil { // such a list is never prepared, so all members have counted its bytes
+		c.alsoLooks(min(bytes, maxValueBytes) / stepBytes)
+	}
 	switch {
 	case !ok:
 		return

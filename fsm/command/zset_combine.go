@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 	"slices"
@@ -302,7 +303,7 @@ func (o *combineOptions) combined(f zcombine, sources []zsource) []zmember {
 		if a.score != b.score {
 			return cmp.Compare(a.score, b.score)
 		}
-		return slices.Compare(a.name, b.name)
+		return bytes.Compare(a.name, b.name)
 	})
 	return all
 }

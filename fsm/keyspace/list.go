@@ -216,9 +216,9 @@ func (l *List) takeBack(c *valueChange) {
 	case c.kind == changeInserted:
 		l.Remove(pos)
 	case pos == l.Len():
-		l.PushBack(view(c.a))
+		l.PushPopped(view(c.a), false)
 	case pos == 0:
-		l.PushFront(view(c.a))
+		l.PushPopped(view(c.a), true)
 	default:
 		l.InsertBefore(pos, view(c.a))
 	}
