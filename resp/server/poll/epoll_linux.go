@@ -19,6 +19,10 @@ import (
 // maxPolled is how many readable connections the poller takes at once.
 const maxPolled = 512
 
+// busyEvents is how many events the loop takes without sleeping before it counts as busy. The two
+// system calls of setMuted are cheap beside that many turns.
+const busyEvents = 32
+
 // maxWriteBytes is how much is written in one system call.
 const maxWriteBytes = 256 << 10
 
@@ -29,9 +33,16 @@ const readOn = unix.EPOLLRDHUP | unix.EPOLLHUP | unix.EPOLLERR | unix.EPOLLPRI
 // epoll is the poller of Linux. Go's own poller watches its descriptor like any file, so no thread
 // blocks on it. It polls, reads and writes by raw system calls, which bypass Go's scheduler: an
 // ordinary call may wake the runtime's monitor thread in case it blocks, and none of these blocks.
+//
+// Go's poller wakes an idle thread for every packet, also while the loop is busy and will find the
+// packet itself. It cannot be told to pause. So it watches an outer epoll descriptor, which holds
+// only the inner one, and there a busy loop turns the events off until it is about to sleep.
 type epoll[O Owner] struct {
-	fd     int
-	file   *os.File
+	fd     int      // the inner descriptor, which holds the sockets
+	outer  int      // holds fd
+	file   *os.File // owns outer
+	muted  bool     // outer reports nothing
+	streak int      // events taken since the loop last slept
 	raw    syscall.RawConn
 	events [maxPolled]unix.EpollEvent
 	polled int                // the number of valid entries in events
@@ -52,32 +63,69 @@ func System[O Owner]() Kind[O] {
 
 func openEpoll[O Owner]() (Poller[O], error) {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
-	if err == nil {
-		err = unix.SetNonblock(fd, true)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
-	e := &epoll[O]{fd: fd, file: os.NewFile(uintptr(fd), "epoll")}
-	if err = e.file.SetReadDeadline(time.Time{}); err == nil { // fails unless Go polls the file
-		e.raw, err = e.file.SyscallConn()
-	}
-	if err != nil {
-		_ = e.file.Close()
+	e := &epoll[O]{fd: fd}
+	if err := e.openOuter(); err != nil {
+		e.Close()
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
-	e.poll = e.take
+	e.poll = e.takeBeforeSleep
 	return e, nil
 }
 
+// openOuter creates the outer descriptor and gives it to Go's poller.
+func (e *epoll[O]) openOuter() (err error) {
+	if e.outer, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+		return err
+	}
+	err = cmp.Or(unix.SetNonblock(e.outer, true),
+		unix.EpollCtl(e.outer, unix.EPOLL_CTL_ADD, e.fd, &unix.EpollEvent{Events: unix.EPOLLIN}))
+	e.file = os.NewFile(uintptr(e.outer), "epoll")
+	polled := e.file.SetReadDeadline(time.Time{}) // fails unless Go polls the file
+	if err = cmp.Or(err, polled); err == nil {
+		e.raw, err = e.file.SyscallConn()
+	}
+	return err
+}
+
+// setMuted turns the events of the outer descriptor off or on. When they are turned on, the kernel
+// reports those that are pending.
+func (e *epoll[O]) setMuted(muted bool) {
+	if e.muted == muted {
+		return
+	}
+	var event unix.EpollEvent
+	if !muted {
+		event.Events = unix.EPOLLIN
+	}
+	if unix.EpollCtl(e.outer, unix.EPOLL_CTL_MOD, e.fd, &event) == nil {
+		e.muted = muted
+	}
+}
+
+// takeBeforeSleep is take for Wait, which sleeps if it returns false.
+func (e *epoll[O]) takeBeforeSleep(uintptr) bool {
+	if e.take() {
+		return true
+	}
+	e.streak = 0
+	e.setMuted(false)
+	return e.muted // nothing would end the sleep
+}
+
 // take fetches pending events without blocking, and reports whether there were any.
-func (e *epoll[O]) take(uintptr) bool {
+func (e *epoll[O]) take() bool {
 	at := unsafe.Pointer(&e.events[0])
 	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(e.fd), uintptr(at), maxPolled,
 		0, 0, 0)
 	e.polled = 0
 	if errno == 0 {
 		e.polled = int(n)
+	}
+	if e.streak += e.polled; e.streak >= busyEvents {
+		e.setMuted(true)
 	}
 	return e.polled > 0
 }
@@ -94,7 +142,7 @@ func (e *epoll[O]) Wait(ready []O) (all []O, open bool) {
 }
 
 func (e *epoll[O]) Look(ready []O) (all []O) {
-	if !e.take(0) {
+	if !e.take() {
 		return ready
 	}
 	return e.told(ready)
@@ -124,7 +172,10 @@ func (e *epoll[O]) told(ready []O) (all []O) {
 // Wake interrupts Wait by setting a deadline, which takes no system call.
 func (e *epoll[O]) Wake() { _ = e.file.SetReadDeadline(time.Unix(1, 0)) }
 
-func (e *epoll[O]) Close() { _ = e.file.Close() }
+func (e *epoll[O]) Close() {
+	_ = e.file.Close() // first: it returns when Wait has stopped using fd
+	_ = unix.Close(e.fd)
+}
 
 // Add may be called once for a connection. Its socket leaves the poller when it is closed.
 func (e *epoll[O]) Add(added Socket) error {
@@ -208,13 +259,13 @@ func (s *tcpSocket[O]) Control(f func(fd int)) error {
 	return nil
 }
 
-// call makes one system call.
+// call makes one system call: recvfrom or sendto, which skip the file layer of read and write.
 func (s *tcpSocket[O]) call(trap uintptr, b []byte) (int, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for !s.closed {
 		at, size := unsafe.Pointer(unsafe.SliceData(b)), uintptr(len(b))
-		n, _, errno := syscall.RawSyscall(trap, uintptr(s.fd), uintptr(at), size)
+		n, _, errno := syscall.RawSyscall6(trap, uintptr(s.fd), uintptr(at), size, 0, 0, 0)
 		switch errno {
 		case 0:
 			return int(n), nil
@@ -229,7 +280,7 @@ func (s *tcpSocket[O]) call(trap uintptr, b []byte) (int, error) {
 }
 
 func (s *tcpSocket[O]) Read(b []byte) (int, error) {
-	n, err := s.call(unix.SYS_READ, b)
+	n, err := s.call(unix.SYS_RECVFROM, b)
 	if n == 0 && err == nil && len(b) > 0 {
 		return 0, io.EOF
 	}
@@ -239,7 +290,7 @@ func (s *tcpSocket[O]) Read(b []byte) (int, error) {
 func (s *tcpSocket[O]) TryWrite(b []byte) (sent int, err error) {
 	for sent < len(b) && err == nil {
 		n := 0
-		n, err = s.call(unix.SYS_WRITE, b[sent:min(len(b), sent+maxWriteBytes)])
+		n, err = s.call(unix.SYS_SENDTO, b[sent:min(len(b), sent+maxWriteBytes)])
 		sent += n
 	}
 	return sent, err
