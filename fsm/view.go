@@ -143,7 +143,7 @@ func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult 
 // tryReadLock takes a lock for reading. It gives up when a script that has the lock has been
 // running for too long.
 func (m *Machine) tryReadLock(lock *sync.RWMutex) bool {
-	return m.tryToLock(lock.TryRLock, lock.RLock)
+	return lock.TryRLock() || m.tryToLock(lock.TryRLock, lock.RLock)
 }
 
 // tryLock locks Machine.applying exclusively. It gives up as tryReadLock does.

@@ -52,6 +52,9 @@ func (p *Parser) Next(buf []byte, lim Limits) (args [][]byte, n int, err error) 
 		if buf[0] != '*' {
 			return p.inline(buf, lim)
 		}
+		if args, n := p.short(buf, lim); n > 0 {
+			return args, n, nil
+		}
 		if ok, err := p.begin(buf, lim); !ok || err != nil {
 			return nil, 0, err
 		}
@@ -83,6 +86,29 @@ func (p *Parser) Memory() int {
 		return 0
 	}
 	return cap(p.spans) * (spanBytes + argumentBytes)
+}
+
+// short takes a request in one pass if it is short, complete and valid, as most are. Otherwise n is
+// 0, and the Parser is where it was.
+func (p *Parser) short(buf []byte, lim Limits) (args [][]byte, n int) {
+	count, rest := shortHeader('*', buf)
+	if count < 1 || count > min(maxShortArgs, lim.MaxArgs) || lim.Unauthenticated ||
+		lim.MaxInline <= maxShortDigits {
+		return nil, 0
+	}
+	args = p.alloc(count)
+	for i := range args {
+		var size int
+		size, rest = shortHeader('$', rest)
+		if size < 0 || size > lim.MaxBulk || len(rest) < size+len("\r\n") {
+			clear(args)
+			p.arena = p.arena[:len(p.arena)-count]
+			return nil, 0
+		}
+		args[i], rest = rest[:size:size], rest[size+len("\r\n"):]
+	}
+	p.scan = 0 // an earlier call may have seen a part of the first line
+	return args, len(buf) - len(rest)
 }
 
 // begin reads "*<count>".
@@ -197,7 +223,7 @@ func (p *Parser) alloc(n int) [][]byte {
 	return p.arena[start : start+n : start+n]
 }
 
-// Bounds of the requests that FirstArguments looks at, so that it is quick whatever a client sends.
+// Bounds of a short request. With them FirstArguments and short are quick whatever a client sends.
 const (
 	maxShortArgs   = 9
 	maxShortDigits = 3 // of the size of an argument
@@ -236,7 +262,7 @@ func shortHeader(kind byte, buf []byte) (n int, rest []byte) {
 	}
 	for at := 1; at <= 1+maxShortDigits && at+1 < len(buf); at++ {
 		switch c := buf[at]; {
-		case '0' <= c && c <= '9':
+		case '0' <= c && c <= '9' && (n > 0 || at == 1): // no leading zero
 			n = 10*n + int(c-'0')
 		case c == '\r' && at > 1:
 			return n, buf[at+len("\r\n"):]

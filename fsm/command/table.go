@@ -156,6 +156,13 @@ func (t *Table) Named(args [][]byte) *Spec {
 	return spec
 }
 
+// Matches reports whether Resolve would find s for a request. It is cheaper than Resolve, and says
+// false for all containers and subcommands.
+func (s *Spec) Matches(args [][]byte) bool {
+	return EqualFold(args[0], s.Name) && len(s.Subs) == 0 && s.Container == "" &&
+		s.arityFits(len(args))
+}
+
 // Resolve finds the spec of a request, the subcommand's if the command is a
 // container, and checks the number of arguments. If that fails the second result
 // is the text of the error reply, and the spec is nil. args must not be empty.

@@ -105,6 +105,12 @@ func TestResolve(t *testing.T) {
 	}
 	for _, tt := range tests {
 		s, problem := table.Resolve(words(tt.request))
+		for _, known := range []string{"get", "mget", "object", "object|encoding"} {
+			k := table.Find([]byte(known))
+			if got := k.Matches(words(tt.request)); got != (k == s && k.Container == "") {
+				t.Errorf("%s matches %q: %v", known, tt.request, got)
+			}
+		}
 		name := ""
 		if s != nil {
 			name = s.Name

@@ -151,7 +151,10 @@ const errProtected = "ERR DEBUG command not allowed. If the enable-debug-command
 	"in the configuration file, and then restart the server."
 
 func passKnown(c *Conn, q *call) string {
-	spec, text := c.srv.table.Resolve(q.args)
+	spec, text := c.shared.last.Load(), ""
+	if spec == nil || !spec.Matches(q.args) { // clients mostly repeat their last command
+		spec, text = c.srv.table.Resolve(q.args)
+	}
 	if spec == nil {
 		return q.unknown(c, text)
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -81,22 +82,22 @@ func (r *reads) run(replica bool) {
 	c.countFailure(mark)
 }
 
-// prefetch tells the shard of the keys of the next requests in the read buffer, since requests
-// after a read are mostly reads too. It is a guess: one that is wrong costs only time.
+// prefetch tells the shard of the keys of this read and of the next requests in the read buffer,
+// which are mostly reads too. It is a guess: one that is wrong costs only time.
 func (r *reads) prefetch() {
 	c := r.c
 	if r.prefetched > 0 {
 		r.prefetched--
 		return
 	}
-	if c.in.waiting() == 0 || c.srv.peeker == nil {
+	if c.in.waiting() == 0 || c.srv.peeker == nil || len(r.one.Args) < 2 {
 		return
 	}
 	if r.ahead == nil {
 		r.ahead = make([][]byte, 0, fsm.MaxPrefetched)
 	}
-	keys := resp.FirstArguments(r.ahead, c.in.buf[c.in.start:c.in.end])
-	if r.prefetched = len(keys); len(keys) >= minPrefetched {
+	keys := resp.FirstArguments(append(r.ahead, r.one.Args[1]), c.in.buf[c.in.start:c.in.end])
+	if r.prefetched = len(keys) - 1; len(keys) >= minPrefetched {
 		c.srv.peeker.Prefetch(c.session.database, keys)
 	}
 	clear(keys)
@@ -136,7 +137,10 @@ func (r *reads) peek() bool {
 		return false
 	}
 	r.proof, r.term = proof, term
-	r.peeked = append(r.peeked, peeked{r.one, from, c.out.Len()})
+	n := len(r.peeked)
+	r.peeked = slices.Grow(r.peeked, 1)[:n+1] // append would copy the op twice
+	r.peeked[n].op = r.one
+	r.peeked[n].from, r.peeked[n].to = from, c.out.Len()
 	if len(r.peeked) >= maxPeeked {
 		r.prove()
 	}

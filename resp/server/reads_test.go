@@ -110,7 +110,7 @@ func TestKeysOfAPipelineArePrefetched(t *testing.T) {
 			}
 			c.want(strings.Repeat(":0|", len(keys)), requests...)
 		}
-		if want := []string{"b c d e"}; !reflect.DeepEqual(l.ahead, want) {
+		if want := []string{"a b c d e"}; !reflect.DeepEqual(l.ahead, want) {
 			t.Errorf("prefetched %q, want %q", l.ahead, want)
 		}
 	})
