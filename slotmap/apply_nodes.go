@@ -192,9 +192,13 @@ func (d *draft) leaveGroup(n *Node) {
 // group owns slots or is about to. SetLeaving refuses to bring that about, but Leave and a rebuild
 // can.
 func (d *draft) keepLastMembers(g *Group) {
-	if !d.ownsOrAwaits(g.ID) || d.Staying(g.ID, "") > 0 {
-		return
+	if d.ownsOrAwaits(g.ID) && d.Staying(g.ID, "") == 0 {
+		d.keepAll(g)
 	}
+}
+
+// keepAll cancels the FORGET of all members of a group.
+func (d *draft) keepAll(g *Group) {
 	for _, id := range g.Members {
 		d.editNode(id).Leaving = false
 	}

@@ -136,9 +136,7 @@ func (d *draft) keepMembers(g *Group, committed *Map) {
 	if known := committed.Group(g.ID); !d.IsEnding(g) || known != nil && committed.IsEnding(known) {
 		return
 	}
-	for _, id := range g.Members {
-		d.editNode(id).Leaving = false
-	}
+	d.keepAll(g)
 }
 
 const whyRebuilt = "the metadata group was rebuilt"

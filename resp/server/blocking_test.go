@@ -182,7 +182,7 @@ func TestClientThatIsNotShownTakesNothing(t *testing.T) {
 			c.want("", "BLPOP k 0")
 			f.shard.do = func(_ context.Context, r *fsm.Request) error {
 				if r.Ops[0].Spec == nil { // the withdrawal
-					time.Sleep(time.Second)
+					time.Sleep(time.Second) // a slow commit
 				}
 				return f.shard.apply(r)
 			}

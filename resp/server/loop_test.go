@@ -183,7 +183,7 @@ func TestRepliesOfOneEntryAreBounded(t *testing.T) {
 			synctest.Wait()
 		}
 		modest.send("INCR n\r\n")
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // virtual: until the busy client's turn has ended
 		if got := modest.take(); got != fmt.Sprintf(":%d|", clients+1) {
 			t.Errorf("the modest client gets %q", got)
 		}

@@ -144,9 +144,8 @@ func (ms *membership) isOnlyCopy(ctx context.Context, g *shardgroup.Group) bool 
 func (ms *membership) checkMovedAway(ctx context.Context, g *shardgroup.Group) error {
 	m, self := ms.topology.Map(), ms.topology.Self()
 	group := m.GroupOf(self)
-	stays := func(id slotmap.NodeID) bool { return id != self && !m.Node(id).Leaving }
 	if g == nil || group == nil || group.ID != g.ID() || g.Replica().LastIndex() > 0 ||
-		m.Count(group.ID) == 0 || slices.ContainsFunc(group.Members, stays) {
+		m.Count(group.ID) == 0 || m.Staying(group.ID, self) > 0 {
 		return nil
 	}
 	for _, h := range ms.groups.askLogPeers(ctx, m, group, g) {

@@ -239,16 +239,29 @@ func (s *senders) take(
 	}
 	one := s.all[from]
 	s.mu.Unlock()
-	select {
-	case one.lock <- struct{}{}:
-		defer func() { <-one.lock }()
-	case <-ctx.Done():
+	if !one.acquire(ctx) {
 		return ctx.Err()
 	}
+	defer func() { <-one.lock }()
 	if !one.follows(n) {
 		return nil
 	}
 	return deliver(messages)
+}
+
+// acquire takes the lock if it is free, or becomes free before ctx ends.
+func (s *sender) acquire(ctx context.Context) bool {
+	select {
+	case s.lock <- struct{}{}:
+		return true
+	default:
+	}
+	select {
+	case s.lock <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // follows notes a call, and reports whether it is newer than all before.

@@ -86,5 +86,11 @@ func TestLateMessagesDoNotPileUp(t *testing.T) {
 		if known.take(ctx, "node", callNumber{1, 2}.append(nil), slow) == nil {
 			t.Error("it was delivered")
 		}
+		for call := range uint64(30) {
+			body := callNumber{1, 1 + call}.append(nil)
+			if known.take(ctx, "other", body, func([]byte) error { return nil }) != nil {
+				t.Fatal("a call that need not wait was dropped")
+			}
+		}
 	})
 }

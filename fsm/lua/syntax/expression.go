@@ -437,7 +437,8 @@ func highestHarmless(t *ast.TableExpr) (highest float64) {
 	return highest
 }
 
-// itemsPerFlush is how many items of a constructor gopher-lua stores at a time.
+// itemsPerFlush is how many items of a constructor gopher-lua stores at a time. It calls such a
+// batch a flush; a full one has exactly this many items.
 const itemsPerFlush = 50
 
 // avoidFullFlush rewrites a constructor in which a full flush is followed by a field with a key, or
