@@ -241,7 +241,7 @@ func (it *items) arguments(op *Op) {
 		it.fail()
 		return
 	}
-	if it.last != nil && it.last.Names(op.Args) { // consecutive commands are often the same
+	if it.last != nil && it.last.Matches(op.Args) { // a command is often repeated
 		op.Spec = it.last
 		return
 	}

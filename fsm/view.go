@@ -141,7 +141,7 @@ func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult 
 }
 
 // tryReadLock takes a lock for reading. It gives up when a script that has the lock has been
-// running for too long.
+// running for too long. The first try is a direct call, since every read comes through here.
 func (m *Machine) tryReadLock(lock *sync.RWMutex) bool {
 	return lock.TryRLock() || m.tryToLock(lock.TryRLock, lock.RLock)
 }

@@ -52,7 +52,7 @@ func (p *Parser) Next(buf []byte, lim Limits) (args [][]byte, n int, err error) 
 		if buf[0] != '*' {
 			return p.inline(buf, lim)
 		}
-		if args, n := p.short(buf, lim); n > 0 {
+		if args, n := p.parseShort(buf, lim); n > 0 {
 			return args, n, nil
 		}
 		if ok, err := p.begin(buf, lim); !ok || err != nil {
@@ -88,9 +88,9 @@ func (p *Parser) Memory() int {
 	return cap(p.spans) * (spanBytes + argumentBytes)
 }
 
-// short takes a request in one pass if it is short, complete and valid, as most are. Otherwise n is
-// 0, and the Parser is where it was.
-func (p *Parser) short(buf []byte, lim Limits) (args [][]byte, n int) {
+// parseShort takes a request in one pass if it is short, complete and valid, as most are. Otherwise
+// n is 0, and the Parser is where it was.
+func (p *Parser) parseShort(buf []byte, lim Limits) (args [][]byte, n int) {
 	count, rest := shortHeader('*', buf)
 	if count < 1 || count > min(maxShortArgs, lim.MaxArgs) || lim.Unauthenticated ||
 		lim.MaxInline <= maxShortDigits {
@@ -223,7 +223,7 @@ func (p *Parser) alloc(n int) [][]byte {
 	return p.arena[start : start+n : start+n]
 }
 
-// Bounds of a short request. With them FirstArguments and short are quick whatever a client sends.
+// Bounds of a short request, which keep FirstArguments and parseShort quick on any input.
 const (
 	maxShortArgs   = 9
 	maxShortDigits = 3 // of the size of an argument

@@ -156,8 +156,8 @@ func (t *Table) Named(args [][]byte) *Spec {
 	return spec
 }
 
-// Matches reports whether Resolve would find s for a request. It is cheaper than Resolve, and says
-// false for all containers and subcommands.
+// Matches reports whether Resolve would find s for a request, in a table that has s. It is cheaper,
+// and returns false for all containers and subcommands.
 func (s *Spec) Matches(args [][]byte) bool {
 	return EqualFold(args[0], s.Name) && len(s.Subs) == 0 && s.Container == "" &&
 		s.arityFits(len(args))
@@ -182,24 +182,6 @@ func (t *Table) Resolve(args [][]byte) (*Spec, string) {
 		return nil, fmt.Sprintf(resp.ErrWrongArityF, s.Name)
 	}
 	return s, ""
-}
-
-// Names reports whether a request asks for just this command, with the right number of arguments,
-// so that Resolve would return it. It is quicker, and says no for subcommands.
-func (s *Spec) Names(args [][]byte) bool {
-	name := args[0]
-	if len(name) != len(s.Name) || s.Container != "" || len(s.Subs) > 0 || !s.arityFits(len(args)) {
-		return false
-	}
-	for i, c := range name {
-		if c >= 'A' && c <= 'Z' {
-			c += 'a' - 'A'
-		}
-		if c != s.Name[i] {
-			return false
-		}
-	}
-	return true
 }
 
 // unknownCommand quotes the name and the arguments up to about 128 bytes each.

@@ -20,7 +20,7 @@ import (
 const maxPolled = 512
 
 // busyEvents is how many events the loop takes without sleeping before it counts as busy. The two
-// system calls of setMuted are cheap beside that many turns.
+// system calls of setHidden are cheap beside that many turns.
 const busyEvents = 32
 
 // maxWriteBytes is how much is written in one system call.
@@ -30,18 +30,18 @@ const maxWriteBytes = 256 << 10
 // an error follows the data, and a read stops before urgent data.
 const readOn = unix.EPOLLRDHUP | unix.EPOLLHUP | unix.EPOLLERR | unix.EPOLLPRI
 
-// epoll is the poller of Linux. Go's own poller watches its descriptor like any file, so no thread
-// blocks on it. It polls, reads and writes by raw system calls, which bypass Go's scheduler: an
-// ordinary call may wake the runtime's monitor thread in case it blocks, and none of these blocks.
+// epoll is the poller of Linux. Go's own poller watches it like any file, so no thread blocks on
+// it. It polls, reads and writes by raw system calls, which bypass Go's scheduler: an ordinary call
+// may wake the runtime's monitor thread in case it blocks, and none of these blocks.
 //
-// Go's poller wakes an idle thread for every packet, also while the loop is busy and will find the
+// Go's poller wakes an idle thread for every packet, even while the loop is busy and will find the
 // packet itself. It cannot be told to pause. So it watches an outer epoll descriptor, which holds
 // only the inner one, and there a busy loop turns the events off until it is about to sleep.
 type epoll[O Owner] struct {
-	fd     int      // the inner descriptor, which holds the sockets
-	outer  int      // holds fd
+	inner  int      // holds the sockets
+	outer  int      // holds inner
 	file   *os.File // owns outer
-	muted  bool     // outer reports nothing
+	hidden bool     // outer reports nothing
 	streak int      // events taken since the loop last slept
 	raw    syscall.RawConn
 	events [maxPolled]unix.EpollEvent
@@ -66,7 +66,7 @@ func openEpoll[O Owner]() (Poller[O], error) {
 	if err != nil {
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
-	e := &epoll[O]{fd: fd}
+	e := &epoll[O]{inner: fd}
 	if err := e.openOuter(); err != nil {
 		e.Close()
 		return nil, fmt.Errorf("epoll: %w", err)
@@ -81,27 +81,27 @@ func (e *epoll[O]) openOuter() (err error) {
 		return err
 	}
 	err = cmp.Or(unix.SetNonblock(e.outer, true),
-		unix.EpollCtl(e.outer, unix.EPOLL_CTL_ADD, e.fd, &unix.EpollEvent{Events: unix.EPOLLIN}))
+		unix.EpollCtl(e.outer, unix.EPOLL_CTL_ADD, e.inner, &unix.EpollEvent{Events: unix.EPOLLIN}))
 	e.file = os.NewFile(uintptr(e.outer), "epoll")
-	polled := e.file.SetReadDeadline(time.Time{}) // fails unless Go polls the file
-	if err = cmp.Or(err, polled); err == nil {
+	pollErr := e.file.SetReadDeadline(time.Time{}) // fails unless Go polls the file
+	if err = cmp.Or(err, pollErr); err == nil {
 		e.raw, err = e.file.SyscallConn()
 	}
 	return err
 }
 
-// setMuted turns the events of the outer descriptor off or on. When they are turned on, the kernel
-// reports those that are pending.
-func (e *epoll[O]) setMuted(muted bool) {
-	if e.muted == muted {
+// setHidden turns the events of the outer descriptor off or on. The kernel may wake nobody for
+// those that came while they were off.
+func (e *epoll[O]) setHidden(hidden bool) {
+	if e.hidden == hidden {
 		return
 	}
 	var event unix.EpollEvent
-	if !muted {
+	if !hidden {
 		event.Events = unix.EPOLLIN
 	}
-	if unix.EpollCtl(e.outer, unix.EPOLL_CTL_MOD, e.fd, &event) == nil {
-		e.muted = muted
+	if unix.EpollCtl(e.outer, unix.EPOLL_CTL_MOD, e.inner, &event) == nil {
+		e.hidden = hidden
 	}
 }
 
@@ -111,21 +111,24 @@ func (e *epoll[O]) takeBeforeSleep(uintptr) bool {
 		return true
 	}
 	e.streak = 0
-	e.setMuted(false)
-	return e.muted // nothing would end the sleep
+	if !e.hidden {
+		return false
+	}
+	e.setHidden(false)
+	return true // look once more: a packet that has come just now would not end the sleep
 }
 
 // take fetches pending events without blocking, and reports whether there were any.
 func (e *epoll[O]) take() bool {
 	at := unsafe.Pointer(&e.events[0])
-	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(e.fd), uintptr(at), maxPolled,
+	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(e.inner), uintptr(at), maxPolled,
 		0, 0, 0)
 	e.polled = 0
 	if errno == 0 {
 		e.polled = int(n)
 	}
 	if e.streak += e.polled; e.streak >= busyEvents {
-		e.setMuted(true)
+		e.setHidden(true)
 	}
 	return e.polled > 0
 }
@@ -173,8 +176,8 @@ func (e *epoll[O]) told(ready []O) (all []O) {
 func (e *epoll[O]) Wake() { _ = e.file.SetReadDeadline(time.Unix(1, 0)) }
 
 func (e *epoll[O]) Close() {
-	_ = e.file.Close() // first: it returns when Wait has stopped using fd
-	_ = unix.Close(e.fd)
+	_ = e.file.Close() // first: it returns when Wait has stopped using inner
+	_ = unix.Close(e.inner)
 }
 
 // Add may be called once for a connection. Its socket leaves the poller when it is closed.
@@ -195,7 +198,7 @@ func (e *epoll[O]) Add(added Socket) error {
 	s.mu.RLock()
 	err := net.ErrClosed
 	if !s.closed {
-		err = unix.EpollCtl(e.fd, unix.EPOLL_CTL_ADD, s.fd, &event)
+		err = unix.EpollCtl(e.inner, unix.EPOLL_CTL_ADD, s.fd, &event)
 	}
 	s.mu.RUnlock()
 	if err != nil {

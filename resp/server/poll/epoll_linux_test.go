@@ -43,7 +43,7 @@ func connect(t *testing.T) (e *epoll[alwaysFree], send func()) {
 	return e, func() {
 		_, err := client.Write([]byte("x"))
 		must(t, err)
-		if !readable(e.fd, 10*time.Second) {
+		if !readable(e.inner, 10*time.Second) {
 			t.Fatal("the byte does not arrive")
 		}
 	}
@@ -70,6 +70,9 @@ func TestBusyLoopWakesNoThread(t *testing.T) {
 	}
 	if ready, _ := e.Wait(nil); len(ready) != 1 {
 		t.Errorf("the busy loop finds %d connections", len(ready))
+	}
+	if !e.takeBeforeSleep(0) {
+		t.Fatal("the loop sleeps without a look after it has turned the events on")
 	}
 	if e.takeBeforeSleep(0) {
 		t.Fatal("the loop does not go to sleep")

@@ -34,11 +34,11 @@ type Poller[O Owner] interface {
 	Add(s Socket) error                          // makes Wait report the socket
 	Remove(s Socket)
 	// Wait appends the owners of connections that have become readable, and are free, to ready. It
-	// returns when there is one, or after Wake; false: the poller is closed.
+	// returns when there is one, after Wake, or sooner; false: the poller is closed.
 	Wait(ready []O) (all []O, open bool)
 	Look(ready []O) (all []O) // does not wait
 	Wake()                    // ends the present call of Wait, or the next one
-	Close()
+	Close()                   // once, when no Look is under way or to come
 }
 
 // Kind is a way to poll: which connections it can take, and how it begins.
