@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -51,7 +52,7 @@ type Snapshot interface {
 type machine struct {
 	inner       StateMachine
 	fail        func(error)
-	due         func(index uint64, bytes uint64) // checkSnapshotDue, called after each entry
+	due         func() // checkSnapshotDue, called after each entry
 	started     *atomic.Bool
 	durable     func(index uint64) bool // waits until an entry is durable here; false: it will not be
 	maySnapshot func() bool             // reports whether a new snapshot may replace the last one
@@ -60,6 +61,7 @@ type machine struct {
 	applied     atomic.Uint64                 // index of what the state machine got last
 	term        atomic.Uint64                 // term of the last entry
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
+	work        atomic.Int64                  // nanoseconds that applying them took
 	config      atomic.Pointer[Configuration] // the latest that is committed
 	recipients  atomic.Pointer[Configuration] // config; during a hold, all servers since its entry
 	exposed     hazards
@@ -91,7 +93,9 @@ func (m *machine) Apply(l *raft.Log) any {
 		m.term.Store(l.Term)
 		return ErrSkipped
 	}
+	began := time.Now()
 	m.inner.Apply(l.Index, l.Term, l.Data)
+	m.work.Add(int64(time.Since(began)))
 	if h, ok := m.inner.(Halter); ok {
 		if err := h.Halted(); err != nil {
 			m.suspects.halted(Entry{l.Index, l.Term})
@@ -103,8 +107,9 @@ func (m *machine) Apply(l *raft.Log) any {
 	}
 	m.applied.Store(l.Index)
 	m.term.Store(l.Term)
-	if bytes := m.bytes.Add(uint64(len(l.Data))); m.maySnapshot() {
-		m.due(l.Index, bytes)
+	m.bytes.Add(uint64(len(l.Data)))
+	if m.maySnapshot() {
+		m.due()
 	}
 	return nil
 }
@@ -161,6 +166,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, err
 	}
 	m.bytes.Store(0)
+	m.work.Store(0)
 	return &machineSnapshot{s}, nil
 }
 
@@ -188,6 +194,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	m.applied.Store(meta.Index)
 	m.term.Store(meta.Term)
 	m.bytes.Store(0)
+	m.work.Store(0)
 	return nil
 }
 

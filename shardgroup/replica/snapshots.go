@@ -17,8 +17,8 @@ import (
 
 // How snapshots take the place of the log.
 //
-//  1. When enough entries or bytes come after the newest snapshot (checkSnapshotDue) the member
-//     takes another one (snapshotLoop, TakeSnapshot).
+//  1. When enough entries or bytes come after the newest snapshot, or they would take long to apply
+//     again (checkSnapshotDue), the member takes another one (snapshotLoop, TakeSnapshot).
 //  2. The state machine freezes its state, which takes constant time, and goes on. The frozen state
 //     is written to disk in short turns (snapshotStore).
 //  3. When the snapshot is stored the library compacts the log. It keeps a tail for members that
@@ -51,11 +51,13 @@ import (
 
 // checkSnapshotDue is called after each entry, on the state machine's
 // goroutine: it compares what comes after the newest snapshot with the limits.
-func (r *Replica) checkSnapshotDue(index, bytes uint64) {
-	spread := r.options.spread()
+func (r *Replica) checkSnapshotDue() {
+	m, spread := r.machine, r.options.spread()
+	index := m.applied.Load()
 	entries := index - min(index, r.SnapshotIndex())
 	if float64(entries) < float64(r.options.SnapshotEntries)*spread &&
-		float64(bytes) < float64(r.options.SnapshotBytes)*spread {
+		float64(m.bytes.Load()) < float64(r.options.SnapshotBytes)*spread &&
+		float64(m.work.Load()) < float64(replayLimit)*spread {
 		return
 	}
 	select {
@@ -110,8 +112,8 @@ func (r *Replica) snapshotLoop() {
 func (r *Replica) checkDueAgain() {
 	select {
 	case <-r.snapshotDue:
-		if m := r.machine; m.maySnapshot() {
-			r.checkSnapshotDue(m.applied.Load(), m.bytes.Load())
+		if r.machine.maySnapshot() {
+			r.checkSnapshotDue()
 		}
 	default:
 	}

@@ -53,6 +53,25 @@ func TestSnapshotCatchUp(t *testing.T) {
 	})
 }
 
+// A few short entries can take long to apply. A restart must not have to repeat hours of that.
+func TestSnapshotAfterLongWork(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const entries = 200 // take replayLimit
+		a := g.leader()
+		a.shutdown()
+		a.options.SnapshotEntries, a.options.SnapshotBytes = 1<<30, 1<<30
+		a.restart()
+		g.leader()
+		a.fsm.pace = replayLimit / entries
+		for range 2*entries - 1 {
+			g.mustPut(a, "slow")
+		}
+		if at := a.SnapshotIndex(); at < entries || at > entries*3/2 {
+			t.Errorf("the newest snapshot is at entry %d", at)
+		}
+	})
+}
+
 // Snapshots are taken by entries and by bytes, and a restart begins with one.
 func TestSnapshotsByEntriesAndBytes(t *testing.T) {
 	for name, o := range map[string]Options{
