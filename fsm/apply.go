@@ -6,6 +6,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // tickMaxKeys bounds the keys and fields that one tick deletes; NextExpiry tells whether more are
@@ -200,9 +201,9 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 		}
 	}
 	m.run.reseed()
-	if m.lacksRoom(op) {
+	if text := m.refusal(op); text != "" {
 		op.SetPlace(NoPlace)
-		w.Error(resp.ErrOOM)
+		w.Error(text)
 		return nil
 	}
 	m.run.lockSlotsOf(op)
@@ -212,6 +213,7 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	m.run.noClient = false
 	m.run.unlockSlots()
 	m.memory.room -= m.run.made
+	m.run.looked += m.run.ctx.Looked
 	if err != nil {
 		return err
 	}
@@ -228,6 +230,19 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 		r.refuse(w, asked)
 	}
 	return nil
+}
+
+// refusal returns the error for a write if those before it have used up the memory or the work that
+// the entry may take, else "". All members refuse alike.
+func (m *Machine) refusal(op *Op) string {
+	switch {
+	case m.lacksRoom(op):
+		return resp.ErrOOM
+	case m.run.looked > maxEntryLooked && op.withdraws == nil &&
+		m.run.ctx.Level >= slotmap.LevelSecond:
+		return errEntryLooked
+	}
+	return ""
 }
 
 // minKeysToPrefetch is about how many keys no longer fit into the cache of a processor.

@@ -154,6 +154,7 @@ const (
 	errEffects = "ERR the script writes more than fits into one entry of the log, which takes 60 MiB"
 	errKept    = "ERR the scripts and commands of this request make more than 1 GiB of values, " +
 		"which has to be kept until they have ended"
+	errRequestLooked = "ERR the writes of this request and its scripts look at too many elements"
 )
 
 // effects is the result of evaluating a request.
@@ -216,7 +217,7 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 	m.keys.CountMade(true)
 	defer m.keys.CountMade(false)
 	r.kept = 0
-	for size := 0; n < len(requests) && (n == 0 || r.kept < maxUndoBytes && room(size)); n++ {
+	for size := 0; n < len(requests) && (n == 0 || r.takesMore() && room(size)); n++ {
 		if !e.resume() {
 			break
 		}
@@ -227,6 +228,9 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 	r.unlockSlots()
 	return n
 }
+
+// takesMore reports whether the evaluation is far enough from its bounds for another request.
+func (r *runner) takesMore() bool { return r.kept < maxUndoBytes && r.looked < maxLooked }
 
 // evaluate runs one request.
 func (m *Machine) evaluate(request *Request) *effects {
@@ -325,8 +329,13 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	r.recordWrite(slot, c.Database, c.Args)
 	r.expire(s, c)
 	misses := len(r.lookups.misses)
+	looked := c.Looked
+	c.Before = looked
 	if !s.Try(c) {
 		r.undoTo(before)
+	}
+	if r.looked += c.Looked - looked; r.looked > maxEntryLooked {
+		r.recording.problem = errRequestLooked
 	}
 	r.lookups.misses = r.lookups.misses[:misses] // the write reports its misses when it is applied
 	made := r.m.keys.Made()

@@ -57,6 +57,51 @@ func TestTransactionThatLooksAtTooMuch(t *testing.T) {
 	}
 }
 
+// Nor can pipelined writes keep the members busy for hours, with or without a script among them.
+func TestEntryThatLooksAtTooMuch(t *testing.T) {
+	const fit = 4
+	table, err := command.NewTable(command.Specs(), []*command.Spec{
+		{Name: "eval", Arity: -3, Flags: writingScript, Do: command.Plain(toyEval)},
+		{Name: "toil", Arity: 1, Flags: command.Write, Do: command.Plain(func(c *command.Ctx) {
+			c.TooLong(maxEntryLooked / fit)
+			c.W.OK()
+		})},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newRigWith(t, table)
+	after := func(n int, last ...string) string {
+		all := r.run(append(slices.Repeat([]string{"TOIL"}, n), last...)...)
+		return strings.TrimPrefix(all, strings.Repeat("+OK ", n))
+	}
+	r.expect(after(fit+1, "INCR n"), ":1 ") // as members of older builds do
+	h := r.header()
+	h.Level = slotmap.LevelSecond
+	r.apply(encode(h, request(r.op("DEL n"))))
+	r.expect(after(fit, "INCR n"), ":1 ")
+	r.expect(after(fit+1, "INCR n", "GET n"), "-"+errEntryLooked+" $1 1 ")
+	r.expect(r.run("INCR n"), ":2 ")
+
+	beside := func(script string) string {
+		req := request(r.op("TOIL"), r.op("TOIL"), r.op("INCR n"), r.op("eval "+script+" 0"))
+		entry, batch := evaluated(r.m, r.header(), []*Request{req})
+		r.apply(entry, batch...)
+		return reply(req)
+	}
+	r.expect(beside("TOIL;TOIL"), "+OK +OK :3 *2 +OK +OK ")
+	r.expect(beside("TOIL;TOIL;TOIL"), strings.Repeat("-"+errRequestLooked+" ", 4))
+	r.expect(r.run("GET n"), "$1 3 ")
+
+	other := New(Options{Table: r.table})
+	for i, entry := range r.log {
+		if err := other.Apply(uint64(i+1), 1, entry, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	identical(t, r.m, other)
+}
+
 // TestTransactionThatKeepsTooMuch: what a transaction makes is kept until it is over, however often
 // it is deleted. One of a kilobyte took all memory of all members, and again at each start.
 func TestTransactionThatKeepsTooMuch(t *testing.T) {

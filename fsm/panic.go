@@ -57,6 +57,7 @@ func (r *runner) runUndoable(op *Op, w *resp.Writer) (ok, panicked bool, err err
 		}
 	}()
 	r.beginUndo()
+	r.ctx.Looked, r.ctx.Before = 0, 0
 	if ok = r.admit(op); ok {
 		r.runOp(op, w)
 		r.serveWaiters()

@@ -47,6 +47,7 @@ type runner struct {
 	counting  bool      // runCommand calls countMade
 	made      int64     // bytes of values that the current op has created: see countMade
 	kept      int64     // bytes of values that the whole evaluation has created
+	looked    int       // elements that the writes of the entry or evaluation have looked at
 
 	scriptTime int64 // µs since 1970: see micros
 }
@@ -79,7 +80,7 @@ func (r *runner) init(m *Machine, applier bool) {
 func (r *runner) begin(now, machine int64, h Header) {
 	r.ctx.Now, r.ctx.MachineNow, r.ctx.NeedTick, r.ctx.NeedCopy = now, machine, false, false
 	r.ctx.Level, r.seed, r.item, r.proposer = h.Level, h.Seed, 0, h.Proposer
-	r.ctx.Nodes = h.Nodes
+	r.ctx.Nodes, r.looked = h.Nodes, 0
 }
 
 // reseed gives the next write of an entry its own random numbers, whatever other ops have drawn.
@@ -132,6 +133,10 @@ func (r *runner) runOp(op *Op, w *resp.Writer) {
 // members busy for hours, and again whenever they start.
 const maxLooked = 20_000_000
 
+// maxEntryLooked is the same bound for the writes of one entry, and for those that one request with
+// scripts records. Nothing can stop an entry that is in the log, not even the end of its clients.
+const maxEntryLooked = 10 * maxLooked
+
 // maxMade is how many bytes of values a transaction may create. Beyond it the transaction is
 // discarded, unless its remaining commands need no memory. The undo log keeps all these values
 // until EXEC ends, even those that were deleted again. Without a bound, a transaction of a kilobyte
@@ -139,8 +144,9 @@ const maxLooked = 20_000_000
 const maxMade = 1 << 30
 
 const (
-	errLooked = "EXECABORT Transaction discarded because it looks at too many elements."
-	errMade   = "EXECABORT Transaction discarded because it makes more than 1 GiB of values, " +
+	errLooked      = "EXECABORT Transaction discarded because it looks at too many elements."
+	errEntryLooked = "TRYAGAIN The writes before this one have looked at too many elements."
+	errMade        = "EXECABORT Transaction discarded because it makes more than 1 GiB of values, " +
 		"which has to be kept until it has ended."
 )
 

@@ -166,6 +166,11 @@ func TestTwins(t *testing.T) {
 				}
 			}
 			applyToAll(t, twins, index, entry, ops)
+			for i, other := range twins {
+				if got, want := other.m.run.looked, twins[0].m.run.looked; got != want {
+					t.Fatalf("twin %d has looked at %d elements, the first at %d", i, got, want)
+				}
+			}
 			if rapid.IntRange(0, 11).Draw(t, "save") == 0 {
 				twins[2].m = restored(t, twins[2].m)
 			}

@@ -50,8 +50,8 @@ type Ctx struct {
 	// wants more: it will be run again, on a copy of its keys. See work.go.
 	MaxElements int
 	NeedCopy    bool
-	// Looked is how many elements the commands of a transaction have looked at, Before how many
-	// those before the present one have. See work.go.
+	// Looked is how many elements a write or a transaction has looked at, Before how many the
+	// commands before the present one have. See work.go.
 	Looked, Before int
 	// Frozen is such a copy of all keys, for commands without keys; nil: Keys has them.
 	Frozen *keyspace.Frozen

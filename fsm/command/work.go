@@ -15,7 +15,8 @@ import (
 // handler declares how many it is about to look at: a read calls TooLong, a write that makes a new
 // value calls build, and others call looks. A read of more than Ctx.MaxElements runs again on a
 // copy of its keys, where it holds no lock (fsm/long_read.go). A transaction is discarded when its
-// commands have looked at too many (maxLooked in fsm/run.go); all members count alike.
+// commands have looked at too many (maxLooked in fsm/run.go), and the rest of an entry is refused
+// when its writes have (maxEntryLooked); all members count alike.
 //
 // Some requests are expensive whatever their keys hold: they name one key again and again, or wait
 // for very many keys. Parsing refuses them, so they never enter the log.
