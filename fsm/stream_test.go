@@ -64,6 +64,32 @@ func TestLongNodesKeepTheirFields(t *testing.T) {
 	}
 }
 
+// A lookup walks over its node, which stream-node-max-bytes may let grow to a megabyte.
+func TestLargeNodesCountInTransactions(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	for i, fields := range []int{100_000, 1, 1} {
+		h := r.header()
+		h.Level, h.Nodes = slotmap.NewestLevel, keyspace.NodeLimitsOf(0, 0)
+		req := request(r.op(fmt.Sprint("XADD {k}x ", i+1, strings.Repeat(" f v", fields))))
+		r.apply(encode(h, req), req)
+	}
+	r.run("XGROUP CREATE {k}x g 2", "XREADGROUP GROUP g c STREAMS {k}x >")
+	r.expectTooMuch("XRANGE {k}x 3 3", "XREVRANGE {k}x + - COUNT 1", "XREAD STREAMS {k}x 3",
+		"XREADGROUP GROUP g c STREAMS {k}x 0", "XCLAIM {k}x g c 0 3 JUSTID", "XSETID {k}x 3",
+		"XAUTOCLAIM {k}x g c 0 0 JUSTID", "XDEL {k}x 2-1", "XDELEX {k}x IDS 1 2-1", "XTRIM {k}x MINID 1")
+}
+
+// Trimming with ACKED asks all groups how far they have read, even if it then has nothing to do.
+func TestIdleTrimmingCountsGroups(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	for i := range 1100 {
+		r.run(fmt.Sprintf("XGROUP CREATE {k}x %d 0 MKSTREAM", i))
+	}
+	r.expectTooMuch("XTRIM {k}x MAXLEN 0 ACKED")
+}
+
 func streamCommands() []string {
 	return strings.Split(strings.TrimSpace(`
 XADD K I f v

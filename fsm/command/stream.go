@@ -188,22 +188,22 @@ func writeStreamRange(
 		walk = s.RangeBack
 	}
 	start := c.W.Len()
-	walk(from, to, func(e *keyspace.StreamEntry) bool {
+	c.walks(walk(from, to, func(e *keyspace.StreamEntry) bool {
 		writeStreamEntry(c, e)
 		n++
 		return n != count && !c.TooLong(int(before+n)) // the total is not known in advance
-	})
+	}))
 	c.W.InsertArray(start, int(n))
 	return n
 }
 
 // writeOneEntry replies with an entry, or reports that it is not there.
 func writeOneEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) (found bool) {
-	s.Range(id, id, func(e *keyspace.StreamEntry) bool {
+	c.walks(s.Range(id, id, func(e *keyspace.StreamEntry) bool {
 		writeStreamEntry(c, e)
 		found = true
 		return false
-	})
+	}))
 	return found
 }
 
@@ -313,7 +313,8 @@ func (o *trimOptions) trim(c *Ctx, s *keyspace.Stream) (removed int64) {
 			t.Limit = min(trimmedNodes*int64(n), maxTrimmed)
 		}
 	}
-	removed, looked := s.Trim(&t)
+	removed, looked, walked := s.Trim(&t)
+	c.walks(walked)
 	if t.Refs == keyspace.DropReferences {
 		looked += int(removed) * len(s.Groups())
 	}
@@ -525,7 +526,7 @@ func runXdel(c *Ctx) {
 	}
 	deleted := 0
 	for _, id := range ids {
-		if s.Delete(id) {
+		if deleteEntry(c, s, id) {
 			deleted++
 		}
 	}
@@ -626,7 +627,7 @@ func (d *deletion) deleteAll(
 	before := s.Len()
 	c.W.Array(len(ids))
 	for _, id := range ids {
-		c.W.Int(d.delete(s, g, id))
+		c.W.Int(d.delete(c, s, g, id))
 	}
 	if s.Len() < before {
 		c.Touched(c.Args[1], EventXDel)
@@ -635,7 +636,9 @@ func (d *deletion) deleteAll(
 
 // delete deletes an entry if the options allow it, and returns the reply for its id. With a group
 // it acknowledges the entry first, and skips one that is not pending.
-func (d *deletion) delete(s *keyspace.Stream, g *keyspace.StreamGroup, id keyspace.StreamID) int64 {
+func (d *deletion) delete(
+	c *Ctx, s *keyspace.Stream, g *keyspace.StreamGroup, id keyspace.StreamID,
+) int64 {
 	if g != nil && !g.Acknowledge(id) {
 		return entryUnknown
 	}
@@ -647,7 +650,7 @@ func (d *deletion) delete(s *keyspace.Stream, g *keyspace.StreamGroup, id keyspa
 	case keyspace.DropReferences:
 		s.Forget(id)
 	}
-	if s.Delete(id) || g != nil {
+	if deleteEntry(c, s, id) || g != nil {
 		return entryDeleted
 	}
 	return entryUnknown
@@ -689,7 +692,7 @@ func runXsetid(c *Ctx, o xsetidOptions) {
 	case s == nil:
 		c.W.Error(resp.ErrNoSuchKey)
 		return
-	case s.Len() > 0 && o.last.Compare(s.Top()) < 0:
+	case s.Len() > 0 && o.last.Compare(topOf(c, s)) < 0:
 		c.W.Error(errSetIDLow)
 		return
 	case s.Len() > 0 && o.added >= 0 && int64(s.Len()) > o.added:
@@ -922,7 +925,7 @@ func (o *readOptions) resolve(c *Ctx) (after []keyspace.StreamID, ok bool) {
 		case id == ">" && o.group == nil:
 			a.Fail(errReadNew)
 		case id == "$", id == "+" && o.group == nil:
-			after[i] = newest(s, id == "+")
+			after[i] = newest(c, s, id == "+")
 		case id == ">":
 			after[i] = keyspace.LastStreamID()
 		default:
@@ -938,11 +941,11 @@ func (o *readOptions) resolve(c *Ctx) (after []keyspace.StreamID, ok bool) {
 
 // newest returns the id after which to read: the stream's last id or, if entry is set, the id just
 // before its last entry.
-func newest(s *keyspace.Stream, entry bool) (id keyspace.StreamID) {
+func newest(c *Ctx, s *keyspace.Stream, entry bool) (id keyspace.StreamID) {
 	switch {
 	case s == nil:
 	case entry && s.Len() > 0:
-		id, _ = s.Top().Previous()
+		id, _ = topOf(c, s).Previous()
 	default:
 		id = s.Last()
 	}
@@ -968,7 +971,7 @@ func (o *readOptions) serve(c *Ctx, after []keyspace.StreamID) bool {
 				from = g.Last()
 			}
 		}
-		if !history && s.Top().Compare(from) <= 0 {
+		if !history && topOf(c, s).Compare(from) <= 0 {
 			continue
 		}
 		n++

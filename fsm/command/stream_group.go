@@ -135,6 +135,7 @@ func consumerOf(c *Ctx, key []byte, g *keyspace.StreamGroup, name []byte) *keysp
 		return consumer
 	}
 	c.Notify(EventXGroupCreateConsumer, key)
+	c.alsoLooks(len(g.Consumers()) / movedSteps)
 	return g.AddConsumer(name, c.Now)
 }
 
@@ -151,7 +152,7 @@ func (o *readOptions) readerOf(
 func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
 	s, g, consumer := o.readerOf(c, key)
 	start, n := c.W.Len(), int64(0)
-	s.Range(from, keyspace.LastStreamID(), func(e *keyspace.StreamEntry) bool {
+	c.walks(s.Range(from, keyspace.LastStreamID(), func(e *keyspace.StreamEntry) bool {
 		g.Advance(e.ID)
 		writeStreamEntry(c, e)
 		if !o.noAck {
@@ -159,7 +160,7 @@ func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
 		}
 		n++
 		return n != o.count
-	})
+	}))
 	o.delivered(c, start, n)
 }
 
@@ -300,6 +301,7 @@ func runXgroupCreate(c *Ctx, o xgroupOptions) {
 	case created:
 		c.Put(key, s, EventXGroupCreate)
 	default:
+		c.alsoLooks(len(s.Groups()) / movedSteps)
 		c.Notify(EventXGroupCreate, key)
 	}
 	c.W.OK()
@@ -326,6 +328,7 @@ func runXgroupDestroy(c *Ctx) {
 		c.W.Int(0)
 		return
 	}
+	c.alsoLooks(len(s.Groups()) / movedSteps)
 	c.Notify(EventXGroupDestroy, c.Args[2])
 	c.W.Int(1)
 }
@@ -337,6 +340,7 @@ func runXgroupCreateConsumer(c *Ctx) {
 	case g.AddConsumer(c.Args[4], c.Now) == nil:
 		c.W.Int(0)
 	default:
+		c.alsoLooks(len(g.Consumers()) / movedSteps)
 		c.Notify(EventXGroupCreateConsumer, c.Args[2])
 		c.W.Int(1)
 	}
@@ -353,6 +357,7 @@ func runXgroupDelConsumer(c *Ctx) {
 		return
 	}
 	c.W.Int(int64(consumer.Len()))
+	c.alsoLooks(len(g.Consumers()) / movedSteps)
 	g.RemoveConsumer(consumer)
 	c.Notify(EventXGroupDelConsumer, c.Args[2])
 }
@@ -597,7 +602,7 @@ func runXclaim(c *Ctx) {
 	for _, id := range ids {
 		p, pending := g.Pending(id)
 		switch {
-		case !s.Has(id):
+		case !hasEntry(c, s, id):
 			g.Acknowledge(id)
 		case pending && o.minIdle > 0 && c.Now-p.Delivered < o.minIdle:
 		case pending:
@@ -684,7 +689,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 		}
 		next, more = p.ID.Next()
 		switch {
-		case !s.Has(p.ID):
+		case !hasEntry(c, s, p.ID):
 			g.Acknowledge(p.ID)
 			deleted = append(deleted, p.ID)
 			left--
@@ -845,7 +850,7 @@ func runXinfoStream(c *Ctx) {
 	if !o.full {
 		writeInfo(c, "groups", int64(len(s.Groups())))
 		writeEdge(c, s, "first-entry", s.First())
-		writeEdge(c, s, "last-entry", s.Top())
+		writeEdge(c, s, "last-entry", topOf(c, s))
 		return
 	}
 	c.W.BulkString("entries")

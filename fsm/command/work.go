@@ -104,6 +104,37 @@ func (c *Ctx) needsCopy(elements int) bool {
 	return true
 }
 
+// Conversions of the work on streams into elements.
+const (
+	usualWalk   = 2048 // listpack elements of a node of the default size: a walk over them is free
+	walkedSteps = 64   // further ones: one element
+	movedSteps  = 1024 // groups or consumers among which one is inserted or removed: one element
+)
+
+// walks counts a walk over the nodes of a stream: see keyspace.Stream.
+func (c *Ctx) walks(walked int) { c.alsoLooks(max(walked-usualWalk, 0) / walkedSteps) }
+
+// topOf is Stream.Top, and counts the work.
+func topOf(c *Ctx, s *keyspace.Stream) keyspace.StreamID {
+	id, walked := s.Top()
+	c.walks(walked)
+	return id
+}
+
+// hasEntry is Stream.Has, and counts the work.
+func hasEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) bool {
+	found, walked := s.Has(id)
+	c.walks(walked)
+	return found
+}
+
+// deleteEntry is Stream.Delete, and counts the work.
+func deleteEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) bool {
+	deleted, walked := s.Delete(id)
+	c.walks(walked)
+	return deleted
+}
+
 // LimitRepeatedKeys fails the request if it names a key more than maxNamed times.
 func (a *Args) LimitRepeatedKeys(keys [][]byte) {
 	if repeatedTooOften(keys, func(key []byte) string { return string(key) }) {

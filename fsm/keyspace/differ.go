@@ -388,7 +388,7 @@ func (g *StreamGroup) since(old *StreamGroup, at int, gone func([]byte), put fun
 		put(Element{A: place,
 			B: layout.AppendPart(nil, changedGroup, g.last.Ms, g.last.Seq, uint64(g.read))})
 	}
-	owners := make([][]byte, len(g.numbered)) // Element.A for each consumer, by number
+	owners := make(map[uint64][]byte, len(g.consumers)) // Element.A for each consumer, by number
 	for _, c := range g.consumers {
 		owners[c.number] = slices.Concat(place, view(c.Name))
 		if was := old.Consumer(view(c.Name)); was == nil || was.seen != c.seen {

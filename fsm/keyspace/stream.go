@@ -19,12 +19,17 @@ import (
 // Each new id is above the ids of all nodes. SetLast can lower Last, but not below a live entry; it
 // removes the empty nodes that begin above the new value.
 //
+// A lookup walks over a node from one of its ends, which takes long if the node is large. Methods
+// that do so return walked, about how many listpack elements they have passed. It decides whether a
+// transaction is discarded, so it must depend only on what a snapshot keeps.
+//
 // Each change records its undo as a closure (undoLog.step). The closure runs in the state right
 // after the change, and looks nodes up by id because pointers may be stale by then.
 type Stream struct {
 	streamHead
-	nodes  idList[streamNode]
-	groups []*StreamGroup // by name
+	nodes      idList[streamNode]
+	groups     []*StreamGroup // by name
+	groupsSize int64          // the sum of their sizes
 	undoable
 }
 
@@ -58,64 +63,79 @@ func (s *Stream) MaxDeleted() StreamID { return s.maxDeleted }
 // Added returns how many entries the stream ever had.
 func (s *Stream) Added() uint64 { return s.added }
 
+// nodeWalk is what coming to a node adds to walked.
+const nodeWalk = 16
+
 // Top returns the id of the last entry, 0-0 if there is none.
-func (s *Stream) Top() (id StreamID) {
-	if node := s.nodes.at(s.nodes.last()); node != nil && node.single() {
-		return node.last
+func (s *Stream) Top() (id StreamID, walked int) {
+	p := s.nodes.last()
+	for ; s.nodes.at(p) != nil && s.nodes.at(p).empty(); p = s.nodes.previous(p) {
+		walked += nodeWalk
 	}
-	s.RangeBack(StreamID{}, LastStreamID(), func(e *StreamEntry) bool {
-		id = e.ID
-		return false
-	})
-	return id
+	node := s.nodes.at(p)
+	switch {
+	case node == nil:
+		return id, walked
+	case node.single():
+		return node.last, walked
+	}
+	var e StreamEntry
+	for e.enter(node, true); e.previous() && e.deleted(); {
+	}
+	return e.ID, walked + e.walked
 }
 
 // Has reports whether there is an entry with an id.
-func (s *Stream) Has(id StreamID) (found bool) {
+func (s *Stream) Has(id StreamID) (found bool, walked int) {
 	if node := s.nodes.at(s.nodeOf(id)); node != nil && node.single() {
-		return node.last == id
+		return node.last == id, 0
 	}
-	s.Range(id, id, func(*StreamEntry) bool {
+	walked = s.Range(id, id, func(*StreamEntry) bool {
 		found = true
 		return false
 	})
-	return found
+	return found, walked
 }
 
 // Range calls fn for the entries from..to, both included, until it returns false.
-func (s *Stream) Range(from, to StreamID, fn func(e *StreamEntry) bool) {
+func (s *Stream) Range(from, to StreamID, fn func(e *StreamEntry) bool) (walked int) {
 	e := &StreamEntry{}
 	for p := s.nodeOf(from); ; p = s.nodes.next(p) {
 		node := s.nodes.at(p)
+		e.walked += nodeWalk
 		switch {
 		case node == nil || node.first.Compare(to) > 0:
-			return
-		case node.last.Compare(from) < 0:
+			return e.walked
+		case node.last.Compare(from) < 0 || node.empty():
 			continue
 		}
 		for e.enter(node, false); e.next(); {
 			switch {
 			case e.deleted() || e.ID.Compare(from) < 0:
 			case e.ID.Compare(to) > 0 || !fn(e):
-				return
+				return e.walked
 			}
 		}
 	}
 }
 
 // RangeBack is Range from the last entry to the first.
-func (s *Stream) RangeBack(from, to StreamID, fn func(e *StreamEntry) bool) {
+func (s *Stream) RangeBack(from, to StreamID, fn func(e *StreamEntry) bool) (walked int) {
 	e := &StreamEntry{}
 	for p := s.nodeOf(to); ; p = s.nodes.previous(p) {
 		node := s.nodes.at(p)
-		if node == nil || node.first.Compare(to) > 0 || node.last.Compare(from) < 0 {
-			return
+		e.walked += nodeWalk
+		switch {
+		case node == nil || node.first.Compare(to) > 0 || node.last.Compare(from) < 0:
+			return e.walked
+		case node.empty():
+			continue
 		}
 		for e.enter(node, true); e.previous(); {
 			switch {
 			case e.deleted() || e.ID.Compare(to) > 0:
 			case e.ID.Compare(from) < 0 || !fn(e):
-				return
+				return e.walked
 			}
 		}
 	}
@@ -148,7 +168,7 @@ func (s *Stream) Add(id StreamID, pairs [][]byte, limits NodeLimits) {
 	node := s.ownNode(at)
 	header, length, first, last := [packHead]byte(node.data), len(node.data), node.first, node.last
 	node.add(id, pairs)
-	node.last = id
+	node.last = maxID(last, id)
 	s.n, s.last, s.added = s.n+1, id, s.added+1
 	if s.n == 1 {
 		s.first = id
@@ -187,20 +207,19 @@ func (s *Stream) compact(p idPlace) {
 }
 
 // Delete removes an entry and reports whether it was there.
-func (s *Stream) Delete(id StreamID) (deleted bool) {
-	s.Range(id, id, func(e *StreamEntry) bool {
+func (s *Stream) Delete(id StreamID) (deleted bool, walked int) {
+	walked = s.Range(id, id, func(e *StreamEntry) bool {
 		if deleted = true; e.head.live == 1 {
 			s.removeNode(e.node.first)
-		} else {
-			s.mark(e)
-			s.findFirst()
+		} else if s.mark(e); id == s.first {
+			s.findFirst(id)
 		}
 		return false
 	})
 	if deleted {
 		s.maxDeleted = maxID(s.maxDeleted, id) // the undo step above restores the old value
 	}
-	return deleted
+	return deleted, walked
 }
 
 func maxID(a, b StreamID) StreamID {
@@ -219,7 +238,7 @@ func (s *Stream) mark(e *StreamEntry) {
 	size := len(node.data)
 	first, now := node.first, node.mark(e.flagsAt, true)
 	grown := len(node.data) - size // the counts in the node's head may have changed length
-	e.node, e.head, e.end = node, node.head(), e.end+grown
+	e.node, e.head, e.entriesAt, e.end = node, node.head(), e.entriesAt+grown, e.end+grown
 	s.n, s.bytes = s.n-1, s.bytes+int64(grown)
 	s.undo.step(s, func() {
 		s.streamHead = was
@@ -232,23 +251,32 @@ func (s *Stream) removeNode(first StreamID) {
 	was := s.streamHead
 	node, _ := s.nodes.remove(first)
 	s.n, s.bytes = s.n-int(node.head().live), s.bytes-int64(len(node.data))
-	s.findFirst()
+	if !node.empty() && first.Compare(s.first) <= 0 {
+		s.findFirst(first)
+	}
 	s.undo.step(s, func() {
 		s.streamHead = was
 		s.nodes.put(node)
 	})
 }
 
-func (s *Stream) findFirst() {
-	if node := s.nodes.at(idPlace{}); node != nil && node.single() {
-		s.first = node.last
-		return
+// findFirst sets s.first. No live entry has an id below from.
+func (s *Stream) findFirst(from StreamID) {
+	p := s.nodeOf(from)
+	for s.nodes.at(p) != nil && s.nodes.at(p).empty() {
+		p = s.nodes.next(p)
 	}
-	s.first = StreamID{}
-	s.Range(StreamID{}, LastStreamID(), func(e *StreamEntry) bool {
+	switch node := s.nodes.at(p); {
+	case node == nil:
+		s.first = StreamID{}
+	case node.single():
+		s.first = node.last
+	default:
+		var e StreamEntry
+		for e.enter(node, false); e.next() && e.deleted(); {
+		}
 		s.first = e.ID
-		return false
-	})
+	}
 }
 
 // SetLast sets the metadata that the entries do not determine: the last id, which must not be below
@@ -272,7 +300,7 @@ func (s *Stream) Kind() Kind { return KindStream }
 
 // Clone shares all entries with the original until one of the two writes.
 func (s *Stream) Clone() Value {
-	c := &Stream{streamHead: s.streamHead, nodes: s.nodes.clone()}
+	c := &Stream{streamHead: s.streamHead, nodes: s.nodes.clone(), groupsSize: s.groupsSize}
 	for _, g := range s.groups {
 		c.groups = append(c.groups, g.clone(c))
 	}
@@ -281,11 +309,7 @@ func (s *Stream) Clone() Value {
 
 func (s *Stream) Size() int64 {
 	const header, node = 400, 64
-	size := header + s.bytes + int64(s.nodes.n)*node
-	for _, g := range s.groups {
-		size += g.size()
-	}
-	return size
+	return header + s.bytes + int64(s.nodes.n)*node + s.groupsSize
 }
 
 func (s *Stream) Encoding() string { return "stream" }

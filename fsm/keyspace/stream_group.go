@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -18,7 +19,7 @@ type StreamGroup struct {
 	read      int64
 	pending   idList[Pending]
 	consumers []*StreamConsumer // by name
-	numbered  []*StreamConsumer // by number; nil: free
+	numbered  []*StreamConsumer // the same by number
 	nameBytes int               // of all consumers
 }
 
@@ -27,7 +28,7 @@ type StreamConsumer struct {
 	Name string
 
 	seen    int64 // ms since 1970
-	number  uint32
+	number  uint64
 	pending idList[StreamID]
 }
 
@@ -37,7 +38,7 @@ type Pending struct {
 	ID        StreamID
 	Delivered int64  // ms since 1970
 	Count     uint64 // deliveries
-	consumer  uint32
+	consumer  uint64
 }
 
 func (p Pending) id() StreamID { return p.ID }
@@ -68,13 +69,19 @@ func (s *Stream) AddGroup(name []byte, last StreamID, read int64) bool {
 	if !exists {
 		g := &StreamGroup{Name: string(name), stream: s, last: last, read: max(read, ReadUnknown)}
 		s.insertGroup(i, g)
+		s.undo.step(s, func() { s.deleteGroup(i) })
 	}
 	return !exists
 }
 
 func (s *Stream) insertGroup(i int, g *StreamGroup) {
 	s.groups = slices.Insert(s.groups, i, g)
-	s.undo.step(s, func() { s.groups = slices.Delete(s.groups, i, i+1) })
+	s.groupsSize += g.size()
+}
+
+func (s *Stream) deleteGroup(i int) {
+	s.groupsSize -= s.groups[i].size()
+	s.groups = slices.Delete(s.groups, i, i+1)
 }
 
 // RemoveGroup removes a consumer group and reports whether there was one.
@@ -82,8 +89,8 @@ func (s *Stream) RemoveGroup(name []byte) bool {
 	i, exists := s.findGroup(name)
 	if exists {
 		g := s.groups[i]
-		s.groups = slices.Delete(s.groups, i, i+1)
-		s.undo.step(s, func() { s.groups = slices.Insert(s.groups, i, g) })
+		s.deleteGroup(i)
+		s.undo.step(s, func() { s.insertGroup(i, g) })
 	}
 	return exists
 }
@@ -166,19 +173,27 @@ func (g *StreamGroup) findConsumer(name []byte) (int, bool) {
 	})
 }
 
+// findNumber returns the place in numbered where a number stands, or would stand.
+func (g *StreamGroup) findNumber(number uint64) int {
+	if number < uint64(len(g.numbered)) && g.numbered[number].number == number {
+		return int(number) // no consumer before it was removed
+	}
+	i, _ := slices.BinarySearchFunc(g.numbered, number, func(c *StreamConsumer, n uint64) int {
+		return cmp.Compare(c.number, n)
+	})
+	return i
+}
+
 // AddConsumer makes a consumer; nil if there is one with this name.
 func (g *StreamGroup) AddConsumer(name []byte, seen int64) *StreamConsumer {
 	i, exists := g.findConsumer(name)
 	if exists {
 		return nil
 	}
-	free := len(g.numbered)
-	if len(g.consumers) < free { // search only if some number is free; none is during a load
-		free = slices.Index(g.numbered, nil)
-	} else {
-		g.numbered = append(g.numbered, nil)
+	c := &StreamConsumer{Name: string(name), seen: seen}
+	if n := len(g.numbered); n > 0 {
+		c.number = g.numbered[n-1].number + 1
 	}
-	c := &StreamConsumer{Name: string(name), seen: seen, number: uint32(free)}
 	g.insertConsumer(i, c)
 	g.stream.undo.step(g.stream, func() { g.deleteConsumer(i) })
 	return c
@@ -197,13 +212,17 @@ func (g *StreamGroup) RemoveConsumer(c *StreamConsumer) {
 // insertConsumer puts a consumer whose number is free at a place in the order of names.
 func (g *StreamGroup) insertConsumer(i int, c *StreamConsumer) {
 	g.nameBytes += len(c.Name)
-	g.numbered[c.number] = c
+	g.stream.groupsSize += consumerBytes + int64(len(c.Name))
+	g.numbered = slices.Insert(g.numbered, g.findNumber(c.number), c)
 	g.consumers = slices.Insert(g.consumers, i, c)
 }
 
 func (g *StreamGroup) deleteConsumer(i int) {
-	g.nameBytes -= len(g.consumers[i].Name)
-	g.numbered[g.consumers[i].number] = nil
+	c := g.consumers[i]
+	g.nameBytes -= len(c.Name)
+	g.stream.groupsSize -= consumerBytes + int64(len(c.Name))
+	at := g.findNumber(c.number)
+	g.numbered = slices.Delete(g.numbered, at, at+1)
 	g.consumers = slices.Delete(g.consumers, i, i+1)
 }
 
@@ -258,29 +277,35 @@ func (g *StreamGroup) LastPending() (id StreamID) {
 }
 
 // Owner returns the consumer that an entry is pending for.
-func (g *StreamGroup) Owner(p Pending) *StreamConsumer { return g.numbered[p.consumer] }
+func (g *StreamGroup) Owner(p Pending) *StreamConsumer {
+	return g.numbered[g.findNumber(p.consumer)]
+}
 
 // Deliver makes an entry pending for a consumer, and takes it from any previous owner.
 func (g *StreamGroup) Deliver(c *StreamConsumer, p Pending) {
 	p.consumer = c.number
-	g.place(p)
-}
-
-func (g *StreamGroup) place(p Pending) {
-	old, had := g.pending.put(p)
+	old, had := g.putPending(p)
 	if !had || old.consumer != p.consumer {
 		if had {
 			g.Owner(old).pending.remove(p.ID)
 		}
-		g.Owner(p).pending.put(p.ID)
+		c.pending.put(p.ID)
 	}
 	g.stream.undo.step(g.stream, func() {
 		if had {
-			g.place(old)
+			g.Deliver(g.Owner(old), old)
 		} else {
 			g.Acknowledge(p.ID)
 		}
 	})
+}
+
+// putPending adds an entry to the group's list, or replaces one and returns it.
+func (g *StreamGroup) putPending(p Pending) (old Pending, had bool) {
+	if old, had = g.pending.put(p); !had {
+		g.stream.groupsSize += pendingBytes
+	}
+	return old, had
 }
 
 // Acknowledge removes a pending entry and reports whether there was one.
@@ -288,7 +313,8 @@ func (g *StreamGroup) Acknowledge(id StreamID) bool {
 	p, had := g.pending.remove(id)
 	if had {
 		g.Owner(p).pending.remove(id)
-		g.stream.undo.step(g.stream, func() { g.place(p) })
+		g.stream.groupsSize -= pendingBytes
+		g.stream.undo.step(g.stream, func() { g.Deliver(g.Owner(p), p) })
 	}
 	return had
 }
@@ -300,16 +326,22 @@ func (g *StreamGroup) clone(s *Stream) *StreamGroup {
 	c.numbered = make([]*StreamConsumer, len(g.numbered))
 	for _, from := range g.consumers {
 		to := &StreamConsumer{from.Name, from.seen, from.number, from.pending.clone()}
-		c.numbered[to.number] = to
+		c.numbered[g.findNumber(to.number)] = to
 		c.consumers = append(c.consumers, to)
 	}
 	return c
 }
 
+// About how much memory the parts of a group take, without their names.
+const (
+	groupBytes    = 160
+	consumerBytes = 96 + 8
+	pendingBytes  = 40 + 16
+)
+
 func (g *StreamGroup) size() int64 {
-	const group, consumer, pending = 160, 96 + 8, 40 + 16
 	names := int64(len(g.Name) + g.nameBytes)
-	return group + names + int64(g.pending.n)*pending + int64(len(g.consumers))*consumer
+	return groupBytes + names + int64(g.pending.n)*pendingBytes + int64(len(g.consumers))*consumerBytes
 }
 
 // A group counts how many entries it has read, so that one can tell how far it is behind without a

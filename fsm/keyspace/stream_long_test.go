@@ -103,11 +103,18 @@ func TestWideEntryIsNotWalked(t *testing.T) {
 		node := s.nodes.at(s.nodeOf(id))
 		node.data = slices.Clip(node.data[:packHead+16])
 	}
-	if !s.Delete(middle) || s.First() != first || s.Top() != last || !s.Has(last) {
-		t.Errorf("the entries go from %v to %v", s.First(), s.Top())
+	deleted, _ := s.Delete(middle)
+	if !deleted || s.First() != first || topOf(s) != last || !hasEntry(s, last) {
+		t.Errorf("the entries go from %v to %v", s.First(), topOf(s))
 	}
-	if removed, _ := s.Trim(&Trimming{ByID: true, MinID: first}); removed != 0 {
+	if removed, _, _ := s.Trim(&Trimming{ByID: true, MinID: first}); removed != 0 {
 		t.Errorf("%d entries were trimmed", removed)
+	}
+	s.AddGroup([]byte("g"), first, 0)
+	g := s.Groups()[0]
+	g.Deliver(g.AddConsumer([]byte("c"), 0), Pending{ID: first})
+	if removed, _, _ := s.Trim(&Trimming{Refs: OnlyUnneeded}); removed != 0 {
+		t.Errorf("%d needed entries were trimmed", removed)
 	}
 	for _, gap := range []StreamID{{Ms: 5}, middle, {Ms: 35}} {
 		s.RangeBack(gap, gap, func(e *StreamEntry) bool {

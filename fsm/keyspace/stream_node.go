@@ -20,7 +20,7 @@ import (
 // removed.
 type streamNode struct {
 	first StreamID
-	last  StreamID // no entry has a higher id
+	last  StreamID // the highest of first and the ids of all entries, deleted ones included
 	data  []byte
 	gen   uint64 // of the list that may write to the data
 }
@@ -82,7 +82,6 @@ type nodeHead struct {
 	deletedAt     int   // offset of the number of deleted ones
 	fields        int
 	fieldsAt      int // offset of the first field
-	entriesAt     int // offset of the first entry
 }
 
 func (n *streamNode) head() (h nodeHead) {
@@ -90,10 +89,6 @@ func (n *streamNode) head() (h nodeHead) {
 	deleted, at := numberAt(n.data, h.deletedAt)
 	fields, at := numberAt(n.data, at)
 	h.deleted, h.fields, h.fieldsAt = deleted, int(fields), at
-	for range h.fields {
-		at = behind(n.data, at)
-	}
-	h.entriesAt = behind(n.data, at)
 	return h
 }
 
@@ -119,6 +114,22 @@ func (n *streamNode) counts() (live, deleted int64) {
 func (n *streamNode) single() bool {
 	live, deleted := n.counts()
 	return live == 1 && deleted == 0
+}
+
+// empty reports whether all entries of the node are deleted.
+func (n *streamNode) empty() bool {
+	live, _ := numberAt(n.data, packHead)
+	return live == 0
+}
+
+// highest computes last from the entries.
+func (n *streamNode) highest() StreamID {
+	var e StreamEntry
+	id := n.first
+	for e.enter(n, false); e.next(); {
+		id = maxID(id, e.ID)
+	}
+	return id
 }
 
 // add appends an entry.
@@ -207,6 +218,9 @@ type StreamEntry struct {
 	valuesAt int // offset of the first value, or of the field before it
 	end      int // offset after the entry; when iterating backwards, of its start
 	digits   [2][numberDigits]byte
+
+	entriesAt int // offset of the node's first entry
+	walked    int // listpack elements that the iteration has passed: see Stream
 }
 
 // Len returns the number of fields.
@@ -232,7 +246,12 @@ func (e *StreamEntry) deleted() bool { return e.flags&entryDeleted != 0 }
 // enter goes to a node: before its first entry, or after its last one.
 func (e *StreamEntry) enter(n *streamNode, atEnd bool) {
 	e.node, e.head = n, n.head()
-	if e.end = e.head.entriesAt; atEnd {
+	at := e.head.fieldsAt
+	for range e.head.fields + 1 {
+		at = behind(n.data, at)
+	}
+	e.walked += e.head.fields
+	if e.entriesAt, e.end = at, at; atEnd {
 		e.end = len(n.data) - 1
 	}
 }
@@ -247,6 +266,7 @@ func (e *StreamEntry) next() bool {
 	if e.flags&entrySameFields == 0 {
 		elements *= 2
 	}
+	e.walked += entryHeadParts + elements
 	at := e.valuesAt
 	for range elements + 1 {
 		at = behind(e.node.data, at)
@@ -257,11 +277,12 @@ func (e *StreamEntry) next() bool {
 
 // previous goes to the entry before; false if there is none.
 func (e *StreamEntry) previous() bool {
-	if e.end == e.head.entriesAt {
+	if e.end == e.entriesAt {
 		return false
 	}
 	at := before(e.node.data, e.end)
 	elements, _ := numberAt(e.node.data, at)
+	e.walked += int(elements)
 	for range elements {
 		at = before(e.node.data, at)
 	}

@@ -11,7 +11,7 @@ import (
 // numbers, A is the text.
 
 // noOwner is the consumer of a loaded pending entry until a StreamOwned part assigns it.
-const noOwner = 1<<32 - 1
+const noOwner = 1<<64 - 1
 
 // Count returns the number of parts. While a stream is still taking its parts, pending entries may
 // have no consumer yet; a snapshot of a stage writes such a stream.
@@ -108,7 +108,7 @@ func (s *Stream) Take(e Element) bool {
 	g := s.groups[len(s.groups)-1]
 	switch part {
 	case layout.StreamPending:
-		_, twice := g.pending.put(Pending{id, int64(n[2]), n[3], noOwner})
+		_, twice := g.putPending(Pending{id, int64(n[2]), n[3], noOwner})
 		return !twice
 	case layout.StreamConsumers:
 		return len(g.consumers) == 0
@@ -123,6 +123,10 @@ func (s *Stream) Take(e Element) bool {
 // foreignNodeBytes is the longest imported node that TakeForeign does not split.
 const foreignNodeBytes = 4 * nodeBytes
 
+// foreignEmptyNodes is how many of an imported stream's first nodes are kept even if they have no
+// live entry. Trimming may leave such a node at the beginning, and XINFO and DUMP show it.
+const foreignEmptyNodes = 64
+
 // mostAdded bounds the entries-added counter of an imported stream; XSETID allows two thirds of it.
 // A higher counter could overflow and fall below the stream's length. Our own streams go on
 // counting from there, so Take has no such limit.
@@ -131,14 +135,16 @@ const mostAdded = 3 << 62
 // TakeForeign is Take for an imported stream, as from RESTORE. Lookups walk a node from its start,
 // so it splits a long node into nodes of the size that Add makes. Each of these repeats the field
 // names, so together they may be far larger. more is the number of extra bytes; TakeForeign fails
-// if that exceeds room.
+// if that exceeds room. It drops nodes without live entries, but see foreignEmptyNodes.
 func (s *Stream) TakeForeign(e Element, room int) (more int, ok bool) {
 	part, n, _, ok := layout.ReadPart(e.B)
 	switch {
 	case part == layout.StreamHead && n[7] > mostAdded:
 		return 0, false
-	case !ok || part != layout.StreamNode || len(e.A) <= foreignNodeBytes:
+	case !ok || part != layout.StreamNode:
 		return 0, s.Take(e)
+	case len(e.A) <= foreignNodeBytes:
+		return 0, s.takeForeignNode(StreamID{n[0], n[1]}, e.A)
 	}
 	node := streamNode{first: StreamID{n[0], n[1]}, data: e.A}
 	if _, _, ok := soundNode(node.first, node.data, s.last); !ok {
@@ -158,6 +164,14 @@ func (s *Stream) TakeForeign(e Element, room int) (more int, ok bool) {
 		more = int(max(s.bytes-uncut, 0))
 	}
 	return more, more <= room
+}
+
+func (s *Stream) takeForeignNode(first StreamID, data []byte) bool {
+	ok := s.takeNode(first, data)
+	if ok && s.nodes.n > foreignEmptyNodes && s.nodes.get(first).empty() {
+		s.removeNode(first)
+	}
+	return ok
 }
 
 // StreamCheck finds what is wrong with a stream's entries, as Take would, and keeps none of them.
@@ -203,19 +217,23 @@ func (s *Stream) takeNode(first StreamID, data []byte) bool {
 // unchanged by writing and loading a snapshot.
 func (s *Stream) putWhole(first StreamID, data []byte, live int, top StreamID) {
 	last := maxID(first, top)
-	s.nodes.put(streamNode{first, last, dense.Resized(data, len(data)), s.nodes.gen})
+	node := streamNode{first, last, dense.Resized(data, len(data)), s.nodes.gen}
+	if _, deleted := node.counts(); deleted > 0 {
+		node.last = node.highest()
+	}
+	s.nodes.put(node)
 	s.n, s.bytes = s.n+live, s.bytes+int64(len(data))
 	s.last, s.added = maxID(s.last, last), max(s.added, uint64(s.n))
 	if live > 0 && (s.n == live || first.Compare(s.first) < 0) {
-		s.findFirst()
+		s.findFirst(StreamID{})
 	}
 }
 
 func (s *Stream) takeHead(n *[layout.StreamNumbers]uint64) bool {
-	if !soundHead(n, uint64(s.n), s.Top()) {
+	if top, _ := s.Top(); !soundHead(n, uint64(s.n), top) {
 		return false
 	}
-	s.findFirst()
+	s.findFirst(StreamID{})
 	s.SetLast(StreamID{n[1], n[2]}, max(n[0], n[7]), StreamID{n[5], n[6]})
 	return true
 }

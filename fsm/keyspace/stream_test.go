@@ -8,6 +8,16 @@ import (
 	"pgregory.net/rapid"
 )
 
+func topOf(s *Stream) StreamID {
+	id, _ := s.Top()
+	return id
+}
+
+func hasEntry(s *Stream, id StreamID) bool {
+	found, _ := s.Has(id)
+	return found
+}
+
 // mutateStream changes a stream somehow: n says what, grow whether entries come.
 func mutateStream(s *Stream, b []byte, grow bool) {
 	n := numberOf(b)
@@ -35,7 +45,7 @@ func mutateStream(s *Stream, b []byte, grow bool) {
 		s.Trim(&Trimming{ByID: true, MinID: nth(), Rough: n%2 == 0})
 	case n%7 == 2:
 		back := StreamID{Ms: s.last.Ms - min(s.last.Ms, 1)}
-		s.SetLast(maxID(s.Top(), back), uint64(s.n), s.maxDeleted)
+		s.SetLast(maxID(topOf(s), back), uint64(s.n), s.maxDeleted)
 	case n%7 == 3:
 		s.Trim(&Trimming{MaxLen: uint64(s.n / 2), Refs: References(n%2 + 1)})
 	case n%7 < 6:
@@ -138,7 +148,7 @@ func checkStream(t interface{ Fatalf(string, ...any) }, s *Stream) {
 			len(up), len(down), s.n, size, s.bytes)
 	}
 	for i, id := range up {
-		if down[len(down)-1-i] != id || i > 0 && id.Compare(up[i-1]) <= 0 || !s.Has(id) {
+		if down[len(down)-1-i] != id || i > 0 && id.Compare(up[i-1]) <= 0 || !hasEntry(s, id) {
 			t.Fatalf("entry %v is out of order", id)
 		}
 	}
@@ -146,9 +156,26 @@ func checkStream(t interface{ Fatalf(string, ...any) }, s *Stream) {
 	if s.n > 0 {
 		first, top = up[0], up[s.n-1]
 	}
-	if s.first != first || s.Top() != top || s.last.Compare(top) < 0 {
-		t.Fatalf("first %v, top %v, last %v of %v", s.first, s.Top(), s.last, up)
+	if s.first != first || topOf(s) != top || s.last.Compare(top) < 0 {
+		t.Fatalf("first %v, top %v, last %v of %v", s.first, topOf(s), s.last, up)
 	}
+	checkCounts(t, s)
+}
+
+// checkCounts checks that a member which has loaded the stream counts the same size and work.
+func checkCounts(t interface{ Fatalf(string, ...any) }, s *Stream) {
+	loaded, groups := copyByParts(t, s, s.Count()), int64(0)
+	for _, g := range s.groups {
+		groups += g.size()
+	}
+	if s.groupsSize != groups || loaded.Size() != s.Size() {
+		t.Fatalf("groups of %d bytes count as %d, loaded as %d", groups, s.groupsSize, loaded.groupsSize)
+	}
+	s.nodes.each(func(n *streamNode) {
+		if last := loaded.nodes.get(n.first).last; last != n.last { // decides which nodes are walked
+			t.Fatalf("a node ends at %v, loaded at %v", n.last, last)
+		}
+	})
 }
 
 // TestStreamStates changes streams at random: whatever comes of it agrees with itself, can be
@@ -214,6 +241,46 @@ func TestLongForeignNodesAreCut(t *testing.T) {
 	}
 	if from.nodes.n != 2 || to.nodes.n < 40 {
 		t.Errorf("%d nodes were cut into %d", from.nodes.n, to.nodes.n)
+	}
+}
+
+func TestEmptyForeignNodesAreDropped(t *testing.T) {
+	from, to := NewStream(), NewStream()
+	for ms := range uint64(1000) {
+		from.Add(StreamID{Ms: ms + 1}, [][]byte{{'f'}, {'v'}}, NodeLimits{1, 1000})
+	}
+	from.Range(StreamID{}, StreamID{Ms: 999}, func(e *StreamEntry) bool { from.mark(e); return true })
+	from.Elements(0, from.Count(), func(e Element) bool {
+		_, ok := to.TakeForeign(e, 0)
+		return ok
+	})
+	if checkStream(t, to); to.Len() != 1 || to.Added() != 1000 || to.nodes.n != foreignEmptyNodes+1 {
+		t.Errorf("%d nodes: %+v", to.nodes.n, to.streamHead)
+	}
+}
+
+func TestRemovedConsumersAreNotCopied(t *testing.T) {
+	s := NewStream()
+	s.AddGroup([]byte("g"), StreamID{}, 0)
+	g := s.Groups()[0]
+	for i := range uint64(1000) {
+		g.Deliver(g.AddConsumer(fmt.Append(nil, i), 0), Pending{ID: StreamID{Ms: i}})
+	}
+	for i := range 998 {
+		g.RemoveConsumer(g.Consumer(fmt.Append(nil, i)))
+	}
+	g = s.Clone().(*Stream).Groups()[0]
+	if p, _ := g.Pending(StreamID{Ms: 999}); cap(g.numbered) != 2 || g.Owner(p).Name != "999" {
+		t.Errorf("room for %d consumers; the owner is %s", cap(g.numbered), g.Owner(p).Name)
+	}
+}
+
+// Each write asks for the size. The test takes the group away, so that a look at it panics.
+func TestSizeLooksAtNoGroup(t *testing.T) {
+	s := longStream(3)
+	want := s.Size()
+	if s.groups[0] = nil; s.Size() != want {
+		t.Errorf("%d bytes, want %d", s.Size(), want)
 	}
 }
 

@@ -25,33 +25,36 @@ const (
 // groups are to be asked or told about each entry. With OnlyUnneeded it does not look at those that
 // a group has yet to read: there may be millions while consumers are down, and each XADD may trim.
 // looked counts the groups and pending entries that OnlyUnneeded has examined.
-func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
+func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
 	last, needed := LastStreamID(), func(StreamID) bool { return false } // trimming stops at last
 	if t.Refs == OnlyUnneeded {
 		last, needed = s.readByAll(), s.neededInOrder(&looked)
+		looked = len(s.groups)
 	}
+	var e StreamEntry
 	for at := (idPlace{}); ; {
 		node := s.nodes.at(at)
 		if node == nil || node.first.Compare(last) > 0 || !t.ByID && uint64(s.n) <= t.MaxLen {
-			return removed, looked
+			return removed, looked, e.walked
 		}
 		first := node.first
 		live, _ := node.counts()
 		if t.Limit > 0 && removed+live > t.Limit {
-			return removed, looked
+			return removed, looked, e.walked
 		}
-		whole, quick := t.whole(node, uint64(s.n), live), t.Refs == KeepReferences
+		whole, quick := t.whole(&e, node, uint64(s.n), live), t.Refs == KeepReferences
 		if !whole && (quick && t.Rough || node.single()) {
-			return removed, looked
+			return removed, looked, e.walked
 		}
 		marked := int64(0)
-		if !whole || !quick {
-			marked = s.trimNode(at, t, needed)
+		if (!whole || !quick) && !(node.single() && needed(node.last)) {
+			e.enter(node, false)
+			marked = s.trimNode(&e, t, needed)
 			removed += marked
 		}
 		switch {
 		case !whole: // all later nodes stay too
-			return removed, looked
+			return removed, looked, e.walked
 		case quick || marked == live:
 			removed += live - marked
 			s.removeNode(first)
@@ -62,15 +65,15 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked int) {
 	}
 }
 
-// whole reports whether all entries of a node are to be trimmed from a stream of n entries.
-func (t *Trimming) whole(node *streamNode, n uint64, live int64) bool {
+// whole reports whether all entries of a node are to be trimmed from a stream of n entries. It may
+// move e.
+func (t *Trimming) whole(e *StreamEntry, node *streamNode, n uint64, live int64) bool {
 	if !t.ByID {
 		return n-uint64(live) >= t.MaxLen
 	}
 	if node.single() {
 		return node.last.Compare(t.MinID) < 0
 	}
-	var e StreamEntry
 	e.enter(node, true)
 	return e.previous() && e.ID.Compare(t.MinID) < 0
 }
@@ -83,22 +86,23 @@ func (t *Trimming) done(e *StreamEntry, n uint64) bool {
 	return n <= t.MaxLen
 }
 
-// trimNode marks the first entries of a node as deleted, except those that are needed. It does not
-// remove the node, even if no live entry is left.
+// trimNode marks the first entries of e's node as deleted, except those that are needed. It does
+// not remove the node, even if no live entry is left.
 func (s *Stream) trimNode(
-	at idPlace, t *Trimming, needed func(id StreamID) bool,
+	e *StreamEntry, t *Trimming, needed func(id StreamID) bool,
 ) (removed int64) {
-	var e StreamEntry
-	for e.enter(s.nodes.at(at), false); e.next() && !t.done(&e, uint64(s.n)); {
+	for e.next() && !t.done(e, uint64(s.n)) {
 		if e.deleted() || needed(e.ID) {
 			continue
 		}
 		if t.Refs == DropReferences {
 			s.Forget(e.ID)
 		}
-		s.mark(&e)
+		s.mark(e)
 		removed++
 	}
-	s.findFirst()
+	if removed > 0 && e.node.first.Compare(s.first) <= 0 {
+		s.findFirst(s.first)
+	}
 	return removed
 }
