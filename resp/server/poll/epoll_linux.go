@@ -106,31 +106,35 @@ func (e *epoll[O]) setHidden(hidden bool) {
 }
 
 // takeBeforeSleep is take for Wait, which sleeps if it returns false.
-func (e *epoll[O]) takeBeforeSleep(uintptr) bool {
-	if e.take() {
-		return true
-	}
+func (e *epoll[O]) takeBeforeSleep(uintptr) bool { return e.take() || !e.prepareSleep() }
+
+// prepareSleep turns the events on, and reports whether the loop may sleep. It polls the outer
+// descriptor last, for two reasons: to find a packet that came just before, and because gVisor
+// reports nothing more of a descriptor until a poll has found it empty.
+func (e *epoll[O]) prepareSleep() bool {
 	e.streak = 0
-	if !e.hidden {
-		return false
-	}
 	e.setHidden(false)
-	return true // look once more: a packet that has come just now would not end the sleep
+	var one [1]unix.EpollEvent
+	return !e.hidden && pending(e.outer, one[:]) == 0
 }
 
 // take fetches pending events without blocking, and reports whether there were any.
 func (e *epoll[O]) take() bool {
-	at := unsafe.Pointer(&e.events[0])
-	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(e.inner), uintptr(at), maxPolled,
-		0, 0, 0)
-	e.polled = 0
-	if errno == 0 {
-		e.polled = int(n)
-	}
+	e.polled = pending(e.inner, e.events[:])
 	if e.streak += e.polled; e.streak >= busyEvents {
 		e.setHidden(true)
 	}
 	return e.polled > 0
+}
+
+// pending fetches the events of an epoll descriptor without blocking, and returns their number.
+func pending(fd int, events []unix.EpollEvent) int {
+	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(fd),
+		uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)), 0, 0, 0)
+	if errno != 0 {
+		return 0
+	}
+	return int(n)
 }
 
 func (e *epoll[O]) Wait(ready []O) (all []O, open bool) {

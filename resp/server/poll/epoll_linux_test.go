@@ -71,10 +71,10 @@ func TestBusyLoopWakesNoThread(t *testing.T) {
 	if ready, _ := e.Wait(nil); len(ready) != 1 {
 		t.Errorf("the busy loop finds %d connections", len(ready))
 	}
-	if !e.takeBeforeSleep(0) {
-		t.Fatal("the loop sleeps without a look after it has turned the events on")
+	if send(); e.prepareSleep() {
+		t.Fatal("the loop sleeps over a packet that came while it was busy")
 	}
-	if e.takeBeforeSleep(0) {
+	if e.Look(nil); !e.prepareSleep() {
 		t.Fatal("the loop does not go to sleep")
 	}
 	if send(); !readable(e.outer, 10*time.Second) {
