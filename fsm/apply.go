@@ -201,7 +201,7 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 		}
 	}
 	m.run.reseed()
-	if text := m.refusal(op); text != "" {
+	if text := m.overLimit(op); text != "" {
 		op.SetPlace(NoPlace)
 		w.Error(text)
 		return nil
@@ -232,9 +232,10 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	return nil
 }
 
-// refusal returns the error for a write if those before it have used up the memory or the work that
-// the entry may take, else "". All members refuse alike.
-func (m *Machine) refusal(op *Op) string {
+// overLimit returns the error for a write if those before it have used up the memory or the work
+// that the entry may take, else "". All members decide alike. A withdrawal always runs, or its
+// waiter would take an element for a client that has gone.
+func (m *Machine) overLimit(op *Op) string {
 	switch {
 	case m.lacksRoom(op):
 		return resp.ErrOOM

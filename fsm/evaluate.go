@@ -163,7 +163,7 @@ type effects struct {
 	writes  []byte // encoded as in an entry
 	in      uint32 // database of the last write
 	number  int    // of writes
-	problem string // error text if the request has exceeded a size limit, else ""
+	problem string // error text if the request has exceeded a limit, else ""
 	replies *resp.Writer
 	lookups lookups // counted only on reply, since the request may be evaluated again
 

@@ -57,7 +57,17 @@ func TestTransactionThatLooksAtTooMuch(t *testing.T) {
 	}
 }
 
-// Nor can pipelined writes keep the members busy for hours, with or without a script among them.
+// A page of a long list is no work, so that pipelines of them are not refused.
+func TestUnsortedPageCountsItsResults(t *testing.T) {
+	r := newRig(t)
+	r.run("RPUSH {k}" + strings.Repeat(" 1", 1000))
+	r.expect(r.run("SORT {k} BY nosort LIMIT 0 10 STORE {k}page"), ":10 ")
+	if n := r.m.run.looked; n != 10 {
+		t.Errorf("it counts as %d elements", n)
+	}
+}
+
+// Pipelined writes cannot keep the members busy for hours, with or without a script among them.
 func TestEntryThatLooksAtTooMuch(t *testing.T) {
 	const fit = 4
 	table, err := command.NewTable(command.Specs(), []*command.Spec{

@@ -133,8 +133,8 @@ func (r *runner) runOp(op *Op, w *resp.Writer) {
 // members busy for hours, and again whenever they start.
 const maxLooked = 20_000_000
 
-// maxEntryLooked is the same bound for the writes of one entry, and for those that one request with
-// scripts records. Nothing can stop an entry that is in the log, not even the end of its clients.
+// maxEntryLooked bounds the work of an entry's plain writes and, apart from that, of the writes
+// that its scripts record. Nothing stops an entry that is in the log, even if its clients are gone.
 const maxEntryLooked = 10 * maxLooked
 
 // maxMade is how many bytes of values a transaction may create. Beyond it the transaction is

@@ -167,8 +167,9 @@ func (r *runner) serve(w *waiter, key []byte) {
 // tryWaiter runs a waiter's command, and undoes it if it panics or blocks again. goesOn reports
 // that it has blocked again.
 func (r *runner) tryWaiter(w *waiter, key []byte, out *resp.Writer) (goesOn, panicked bool) {
-	before, made := r.m.mark(), r.made
+	before, made, looked := r.m.mark(), r.made, r.ctx.Looked
 	c := &r.ctx
+	c.Before = looked // the work of all waiters adds up
 	defer func() {
 		c.Ready, c.OnWait = nil, nil
 		p := recover()
@@ -182,7 +183,7 @@ func (r *runner) tryWaiter(w *waiter, key []byte, out *resp.Writer) (goesOn, pan
 		r.abandon()
 		r.m.undoTo(before)
 		r.m.keys.Made()
-		r.made = made
+		r.made, c.Looked = made, looked
 		goesOn, panicked = false, true
 	}()
 	op := Op{Spec: w.spec, Args: w.args, Slot: ManySlots, Database: w.database}

@@ -70,6 +70,22 @@ func (r *waitRig) tells(want ...string) {
 	r.told = nil
 }
 
+// The work of a write includes that of each waiter that it serves.
+func TestWorkOfWaitersAddsUp(t *testing.T) {
+	looked := func(waiters int) int {
+		r := newWaitRig(t)
+		for i := range waiters {
+			r.run(fmt.Sprintf("XGROUP CREATE s %d 0 MKSTREAM", i))
+			r.waits("a", fmt.Sprintf("XREADGROUP GROUP %d c BLOCK 0 STREAMS s >", i))
+		}
+		r.run("XADD s * f v")
+		return r.m.run.looked
+	}
+	if one, five := looked(1), looked(5); one == 0 || five != 5*one {
+		t.Errorf("one waiter counts as %d elements, five as %d", one, five)
+	}
+}
+
 func TestWaitersAreServedInOrder(t *testing.T) {
 	r := newWaitRig(t)
 	r.waits("a", "BLPOP x y 0")

@@ -215,6 +215,9 @@ func (o *sortOptions) lookups(v keyspace.Value) (n int, usual bool) {
 	if o.count >= 0 {
 		results = int(min(int64(n), o.count))
 	}
+	if _, isSet := v.(*keyspace.Set); o.unsorted && !isSet { // only the results are read
+		n = results
+	}
 	return (n+long)*by + (results+long)*get, max(by, get) <= usualLookups
 }
 

@@ -106,8 +106,8 @@ func (c *Ctx) needsCopy(elements int) bool {
 
 // Conversions of the work on streams into elements.
 const (
-	usualWalk   = 2048 // listpack elements of a node of the default size: a walk over them is free
-	walkedSteps = 64   // further ones: one element
+	usualWalk   = 2048 // listpack items in a node of the default size: a walk over them is free
+	walkedSteps = 64   // listpack items beyond those: one element
 	movedSteps  = 1024 // groups or consumers among which one is inserted or removed: one element
 )
 

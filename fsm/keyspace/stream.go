@@ -63,7 +63,7 @@ func (s *Stream) MaxDeleted() StreamID { return s.maxDeleted }
 // Added returns how many entries the stream ever had.
 func (s *Stream) Added() uint64 { return s.added }
 
-// nodeWalk is what coming to a node adds to walked.
+// nodeWalk is the cost of visiting a node, in listpack elements.
 const nodeWalk = 16
 
 // Top returns the id of the last entry, 0-0 if there is none.
@@ -209,9 +209,13 @@ func (s *Stream) compact(p idPlace) {
 // Delete removes an entry and reports whether it was there.
 func (s *Stream) Delete(id StreamID) (deleted bool, walked int) {
 	walked = s.Range(id, id, func(e *StreamEntry) bool {
-		if deleted = true; e.head.live == 1 {
+		deleted = true
+		if e.head.live == 1 {
 			s.removeNode(e.node.first)
-		} else if s.mark(e); id == s.first {
+			return false
+		}
+		s.mark(e)
+		if id == s.first {
 			s.findFirst(id)
 		}
 		return false

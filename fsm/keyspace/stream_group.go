@@ -19,7 +19,7 @@ type StreamGroup struct {
 	read      int64
 	pending   idList[Pending]
 	consumers []*StreamConsumer // by name
-	numbered  []*StreamConsumer // the same by number
+	numbered  []*StreamConsumer // the consumers, sorted by number
 	nameBytes int               // of all consumers
 }
 

@@ -123,9 +123,9 @@ func (s *Stream) Take(e Element) bool {
 // foreignNodeBytes is the longest imported node that TakeForeign does not split.
 const foreignNodeBytes = 4 * nodeBytes
 
-// foreignEmptyNodes is how many of an imported stream's first nodes are kept even if they have no
+// keptLeadingNodes is how many of an imported stream's first nodes are kept even if they have no
 // live entry. Trimming may leave such a node at the beginning, and XINFO and DUMP show it.
-const foreignEmptyNodes = 64
+const keptLeadingNodes = 64
 
 // mostAdded bounds the entries-added counter of an imported stream; XSETID allows two thirds of it.
 // A higher counter could overflow and fall below the stream's length. Our own streams go on
@@ -135,7 +135,7 @@ const mostAdded = 3 << 62
 // TakeForeign is Take for an imported stream, as from RESTORE. Lookups walk a node from its start,
 // so it splits a long node into nodes of the size that Add makes. Each of these repeats the field
 // names, so together they may be far larger. more is the number of extra bytes; TakeForeign fails
-// if that exceeds room. It drops nodes without live entries, but see foreignEmptyNodes.
+// if that exceeds room. It drops nodes without live entries, but see keptLeadingNodes.
 func (s *Stream) TakeForeign(e Element, room int) (more int, ok bool) {
 	part, n, _, ok := layout.ReadPart(e.B)
 	switch {
@@ -168,7 +168,7 @@ func (s *Stream) TakeForeign(e Element, room int) (more int, ok bool) {
 
 func (s *Stream) takeForeignNode(first StreamID, data []byte) bool {
 	ok := s.takeNode(first, data)
-	if ok && s.nodes.n > foreignEmptyNodes && s.nodes.get(first).empty() {
+	if ok && s.nodes.n > keptLeadingNodes && s.nodes.get(first).empty() {
 		s.removeNode(first)
 	}
 	return ok

@@ -254,7 +254,7 @@ func TestEmptyForeignNodesAreDropped(t *testing.T) {
 		_, ok := to.TakeForeign(e, 0)
 		return ok
 	})
-	if checkStream(t, to); to.Len() != 1 || to.Added() != 1000 || to.nodes.n != foreignEmptyNodes+1 {
+	if checkStream(t, to); to.Len() != 1 || to.Added() != 1000 || to.nodes.n != keptLeadingNodes+1 {
 		t.Errorf("%d nodes: %+v", to.nodes.n, to.streamHead)
 	}
 }

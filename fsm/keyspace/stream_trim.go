@@ -24,7 +24,7 @@ const (
 // Trim removes entries from the beginning and returns how many. Whole nodes go at once, unless the
 // groups are to be asked or told about each entry. With OnlyUnneeded it does not look at those that
 // a group has yet to read: there may be millions while consumers are down, and each XADD may trim.
-// looked counts the groups and pending entries that OnlyUnneeded has examined.
+// looked counts the groups and pending entries that OnlyUnneeded has examined; walked: see Stream.
 func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
 	last, needed := LastStreamID(), func(StreamID) bool { return false } // trimming stops at last
 	if t.Refs == OnlyUnneeded {
@@ -47,7 +47,8 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
 			return removed, looked, e.walked
 		}
 		marked := int64(0)
-		if (!whole || !quick) && !(node.single() && needed(node.last)) {
+		stays := node.single() && needed(node.last) // known without a walk over a wide entry
+		if (!whole || !quick) && !stays {
 			e.enter(node, false)
 			marked = s.trimNode(&e, t, needed)
 			removed += marked
@@ -87,7 +88,7 @@ func (t *Trimming) done(e *StreamEntry, n uint64) bool {
 }
 
 // trimNode marks the first entries of e's node as deleted, except those that are needed. It does
-// not remove the node, even if no live entry is left.
+// not remove the node, even if no live entry is left. e must have just entered the node.
 func (s *Stream) trimNode(
 	e *StreamEntry, t *Trimming, needed func(id StreamID) bool,
 ) (removed int64) {

@@ -61,7 +61,7 @@ type machine struct {
 	applied     atomic.Uint64                 // index of what the state machine got last
 	term        atomic.Uint64                 // term of the last entry
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
-	work        atomic.Int64                  // nanoseconds that applying them took
+	applyNanos  atomic.Int64                  // that those entries took
 	config      atomic.Pointer[Configuration] // the latest that is committed
 	recipients  atomic.Pointer[Configuration] // config; during a hold, all servers since its entry
 	exposed     hazards
@@ -95,7 +95,7 @@ func (m *machine) Apply(l *raft.Log) any {
 	}
 	began := time.Now()
 	m.inner.Apply(l.Index, l.Term, l.Data)
-	m.work.Add(int64(time.Since(began)))
+	m.applyNanos.Add(int64(time.Since(began)))
 	if h, ok := m.inner.(Halter); ok {
 		if err := h.Halted(); err != nil {
 			m.suspects.halted(Entry{l.Index, l.Term})
@@ -166,7 +166,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, err
 	}
 	m.bytes.Store(0)
-	m.work.Store(0)
+	m.applyNanos.Store(0)
 	return &machineSnapshot{s}, nil
 }
 
@@ -194,7 +194,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	m.applied.Store(meta.Index)
 	m.term.Store(meta.Term)
 	m.bytes.Store(0)
-	m.work.Store(0)
+	m.applyNanos.Store(0)
 	return nil
 }
 

@@ -57,7 +57,7 @@ func (r *Replica) checkSnapshotDue() {
 	entries := index - min(index, r.SnapshotIndex())
 	if float64(entries) < float64(r.options.SnapshotEntries)*spread &&
 		float64(m.bytes.Load()) < float64(r.options.SnapshotBytes)*spread &&
-		float64(m.work.Load()) < float64(replayLimit)*spread {
+		float64(m.applyNanos.Load()) < float64(replayLimit)*spread {
 		return
 	}
 	select {
