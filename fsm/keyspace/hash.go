@@ -245,7 +245,7 @@ func (h *Hash) remove(pos int) {
 		h.small.removeDense(pos*pairLen, pairLen)
 		return
 	}
-	dense.Remove(&h.large.dense, &h.large.index, pos, h.large.hashAt)
+	dense.Remove(&h.large.dense, &h.large.index, pos, h.large.nameAt)
 }
 
 func (h *Hash) reinsert(pos int, field, value []byte) {
@@ -253,18 +253,18 @@ func (h *Hash) reinsert(pos int, field, value []byte) {
 		h.small.reinsertDense(pos*pairLen, field, value)
 		return
 	}
-	dense.Reinsert(&h.large.dense, &h.large.index, pos, joint(field, value), h.large.hashAt)
+	dense.Reinsert(&h.large.dense, &h.large.index, pos, joint(field, value), h.large.nameAt)
 }
 
 func (l *pairs) append(field, value []byte) {
-	dense.Append(&l.dense, &l.index, joint(field, value), l.hashAt)
+	dense.Append(&l.dense, &l.index, joint(field, value), l.nameAt)
 }
 
 func (l *pairs) find(field []byte) int {
 	return dense.Find(&l.dense, &l.index, field, func(e *pair) string { return e.field })
 }
 
-func (l *pairs) hashAt(pos int) uint64 { return l.index.HashString(l.dense.At(pos).field) }
+func (l *pairs) nameAt(pos int) string { return l.dense.At(pos).field }
 
 // joint copies field and value, in one piece when the value is small.
 func joint(field, value []byte) pair {

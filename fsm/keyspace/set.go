@@ -219,7 +219,7 @@ func (s *Set) takeBack(c *valueChange) {
 	case l == nil:
 		s.small.reinsertDense(pos, s.stored(buf[:0], view(c.a)))
 	default:
-		dense.Reinsert(&l.dense, &l.index, pos, c.a, l.hashAt)
+		dense.Reinsert(&l.dense, &l.index, pos, c.a, l.nameAt)
 		l.bytes += blockSize(c.a)
 	}
 	if c.size&setSticky == 0 && s.Sticky() {
@@ -284,7 +284,7 @@ func (s *Set) remove(pos int) {
 		return
 	}
 	l.bytes -= blockSize(*l.dense.At(pos))
-	dense.Remove(&l.dense, &l.index, pos, l.hashAt)
+	dense.Remove(&l.dense, &l.index, pos, l.nameAt)
 }
 
 // outgrow makes a large set of a small one.
@@ -395,7 +395,7 @@ func decimalLen(n int64) int {
 }
 
 func (l *members) append(m string) {
-	dense.Append(&l.dense, &l.index, m, l.hashAt)
+	dense.Append(&l.dense, &l.index, m, l.nameAt)
 	l.bytes += blockSize(m)
 }
 
@@ -403,4 +403,4 @@ func (l *members) find(m []byte) int {
 	return dense.Find(&l.dense, &l.index, m, func(e *string) string { return *e })
 }
 
-func (l *members) hashAt(pos int) uint64 { return l.index.HashString(*l.dense.At(pos)) }
+func (l *members) nameAt(pos int) string { return *l.dense.At(pos) }

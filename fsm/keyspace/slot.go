@@ -188,7 +188,7 @@ func (d *Dict) scan(key []byte) int {
 	return -1
 }
 
-func (d *Dict) hashAt(pos int) uint64 { return d.index.HashString(d.dense.At(pos).key()) }
+func (d *Dict) nameAt(pos int) string { return d.dense.At(pos).key() }
 
 // LookupToWrite is Lookup for a caller that may write the key next. The caller holds the slot's
 // lock exclusively.
@@ -370,7 +370,7 @@ func (d *Dict) insert(r record) {
 	d.db.grew(d.slot, 1)
 	d.recount(&r, 0)
 	d.addUsage()
-	d.index.Enter(d.dense.Len(), scanLimit, d.hashAt)
+	d.index.Enter(d.dense.Len(), scanLimit, d.nameAt)
 	if r.expires() {
 		d.reschedule(&r, deadlines{})
 	}
@@ -385,14 +385,14 @@ func (d *Dict) remove(pos int) {
 	d.grow(-old.counted())
 	d.dropUsage(pos, last)
 	d.unlist(r)
-	h := d.index.Leave(pos, last, d.hashAt)
+	h := d.index.Leave(pos, last, d.nameAt)
 	if pos != last {
 		*r = *d.writable(last)
 	}
 	d.writable(last)
 	d.dense.Pop()
 	d.db.grew(d.slot, -1)
-	d.index.Settle(h, d.dense.Len(), scanLimit, d.hashAt)
+	d.index.Settle(h, d.dense.Len(), scanLimit, d.nameAt)
 	d.all.undo.noteDict(d, changeRemoved, pos, old)
 }
 

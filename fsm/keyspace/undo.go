@@ -190,7 +190,7 @@ func (all *Keyspace) takeBack(c *dictChange) {
 func (d *Dict) reinsert(pos int, r record) {
 	d.insert(r)
 	if last := d.dense.Len() - 1; pos != last {
-		d.index.Exchange(pos, last, d.hashAt)
+		d.index.Exchange(pos, last, d.nameAt)
 		a, b := d.writable(pos), d.writable(last)
 		*a, *b = *b, *a
 		if u := d.usage; u != nil {

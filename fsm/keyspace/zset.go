@@ -215,7 +215,7 @@ func (z *ZSet) without(from, to int) *largeZSet {
 	z.large.dense.Pages(func(members []scored) bool {
 		for _, m := range members {
 			if m.compare(first) < 0 || m.compare(last) > 0 {
-				dense.Append(&rest.dense, &rest.index, m, rest.hashAt)
+				dense.Append(&rest.dense, &rest.index, m, rest.nameAt)
 				rest.bytes += int64(len(m.member))
 			}
 		}
@@ -350,14 +350,14 @@ func (l *largeZSet) find(member []byte) int {
 // insert adds a member that is not there yet.
 func (l *largeZSet) insert(member string, score float64) {
 	m := scored{member, score}
-	dense.Append(&l.dense, &l.index, m, l.hashAt)
+	dense.Append(&l.dense, &l.index, m, l.nameAt)
 	l.ranking.insert(m)
 	l.bytes += int64(len(member))
 }
 
 func (l *largeZSet) remove(pos int) scored {
 	m := *l.dense.At(pos)
-	dense.Remove(&l.dense, &l.index, pos, l.hashAt)
+	dense.Remove(&l.dense, &l.index, pos, l.nameAt)
 	l.ranking.remove(m)
 	l.bytes -= int64(len(m.member))
 	return m
@@ -365,7 +365,7 @@ func (l *largeZSet) remove(pos int) scored {
 
 // reinsert puts a member back to the position from which remove took it.
 func (l *largeZSet) reinsert(pos int, m scored) {
-	dense.Reinsert(&l.dense, &l.index, pos, m, l.hashAt)
+	dense.Reinsert(&l.dense, &l.index, pos, m, l.nameAt)
 	l.ranking.insert(m)
 	l.bytes += int64(len(m.member))
 }
@@ -379,4 +379,4 @@ func (l *largeZSet) rescore(pos int, score float64) (old float64) {
 	return old
 }
 
-func (l *largeZSet) hashAt(pos int) uint64 { return l.index.HashString(l.dense.At(pos).member) }
+func (l *largeZSet) nameAt(pos int) string { return l.dense.At(pos).member }

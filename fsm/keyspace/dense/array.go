@@ -295,18 +295,18 @@ func Resized[T any](items []T, capacity int) []T {
 const maxUnindexed = 16
 
 // Append adds v to an array and its index.
-func Append[T any](a *Array[T], x *Index, v T, hashAt Hasher) {
+func Append[T any](a *Array[T], x *Index, v T, nameAt Namer) {
 	if !a.BeginsPage() {
 		a.Own(a.n - 1)
 	}
 	a.Push(v)
-	x.Enter(a.n, maxUnindexed, hashAt)
+	x.Enter(a.n, maxUnindexed, nameAt)
 }
 
 // Find returns the position of the entry with a name, -1 if there is none. nameOf returns the name
 // of an entry.
 func Find[T any](a *Array[T], x *Index, name []byte, nameOf func(*T) string) (pos int) {
-	if !x.On() {
+	if !x.On() || a.n <= maxUnindexed/2 { // so few have an index only for their long names
 		for pos := range a.Len() {
 			if nameOf(a.At(pos)) == string(name) {
 				return pos
@@ -324,26 +324,26 @@ func Find[T any](a *Array[T], x *Index, name []byte, nameOf func(*T) string) (po
 }
 
 // Remove removes the entry at pos and moves the last one into its place.
-func Remove[T any](a *Array[T], x *Index, pos int, hashAt Hasher) {
+func Remove[T any](a *Array[T], x *Index, pos int, nameAt Namer) {
 	last := a.n - 1
-	h := x.Leave(pos, last, hashAt)
+	h := x.Leave(pos, last, nameAt)
 	from, _ := a.Own(last)
 	if pos != last {
 		to, _ := a.Own(pos)
 		*to = *from
 	}
 	a.Pop()
-	x.Settle(h, a.n, maxUnindexed, hashAt)
+	x.Settle(h, a.n, maxUnindexed, nameAt)
 }
 
 // Reinsert puts v back to the position from which Remove took it.
-func Reinsert[T any](a *Array[T], x *Index, pos int, v T, hashAt Hasher) {
-	Append(a, x, v, hashAt)
+func Reinsert[T any](a *Array[T], x *Index, pos int, v T, nameAt Namer) {
+	Append(a, x, v, nameAt)
 	last := a.n - 1
 	if pos == last {
 		return
 	}
-	x.Exchange(pos, last, hashAt)
+	x.Exchange(pos, last, nameAt)
 	p, _ := a.Own(pos)
 	q, _ := a.Own(last)
 	*p, *q = *q, *p

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
@@ -17,7 +18,7 @@ type table struct {
 	index dense.Index
 }
 
-func (t *table) hashAt(pos int) uint64 { return t.index.HashString(*t.dense.At(pos)) }
+func (t *table) nameAt(pos int) string { return *t.dense.At(pos) }
 
 func (t *table) find(name string) int {
 	return dense.Find(&t.dense, &t.index, []byte(name), func(e *string) string { return *e })
@@ -53,19 +54,19 @@ func TestAgainstSlices(t *testing.T) {
 			continue
 		case n == 0 || grows && rnd.IntN(4) > 0:
 			name := fmt.Sprint(step)
-			dense.Append(&d.dense, &d.index, name, d.hashAt)
+			dense.Append(&d.dense, &d.index, name, d.nameAt)
 			model = append(model, name)
 		default: // some are removed, and perhaps come back
 			var undo []removed
 			for range min(n, 1+rnd.IntN(8)) {
 				pos, last := rnd.IntN(len(model)), len(model)-1
 				undo = append(undo, removed{pos, model[pos]})
-				dense.Remove(&d.dense, &d.index, pos, d.hashAt)
+				dense.Remove(&d.dense, &d.index, pos, d.nameAt)
 				model[pos] = model[last]
 				model = model[:last]
 			}
 			for _, r := range slices.Backward(undo[:rnd.IntN(2)*len(undo)]) {
-				dense.Reinsert(&d.dense, &d.index, r.pos, r.name, d.hashAt)
+				dense.Reinsert(&d.dense, &d.index, r.pos, r.name, d.nameAt)
 				model = append(model, r.name)
 				last := len(model) - 1
 				model[r.pos], model[last] = model[last], model[r.pos]
@@ -75,6 +76,50 @@ func TestAgainstSlices(t *testing.T) {
 		if step%5000 == 0 {
 			for i := range tables {
 				compare(t, tables[i], models[i])
+			}
+		}
+	}
+}
+
+// Long names are found while an index grows to many segments, shrinks to none, and is copied. They
+// are hashed only when they enter: later the index is given a wrong name for each.
+func TestLongNamesAreHashedOnce(t *testing.T) {
+	long := strings.Repeat("x", 8<<10)
+	for _, oneIn := range []int{1, 5, 500} {
+		rnd := rand.New(rand.NewPCG(5, 6))
+		d, entering := &table{}, ""
+		nameAt := func(pos int) string {
+			if name := d.nameAt(pos); len(name) < len(long) || name == entering {
+				return name
+			}
+			return long
+		}
+		var clones []*table
+		for round, size := range []int{10, 20, 2, 20, 2500, 100, 3, 1000, 0, 20} {
+			for d.dense.Len() < size {
+				if entering = fmt.Sprint(round, d.dense.Len()); rnd.IntN(oneIn) == 0 {
+					entering += long
+				}
+				dense.Append(&d.dense, &d.index, entering, nameAt)
+			}
+			for d.dense.Len() > size {
+				pos := rnd.IntN(d.dense.Len())
+				name := d.nameAt(pos)
+				if dense.Remove(&d.dense, &d.index, pos, nameAt); rnd.IntN(3) == 0 {
+					entering = name
+					dense.Reinsert(&d.dense, &d.index, pos, name, nameAt)
+				}
+			}
+			clones = append(clones, d.clone())
+		}
+		for _, d = range clones {
+			for ; d.dense.Len() > 0; dense.Remove(&d.dense, &d.index, 0, nameAt) {
+				if pos := d.dense.Len() - 1; d.find(d.nameAt(pos)) != pos {
+					t.Fatalf("one in %d is long: the entry at %d is not found", oneIn, pos)
+				}
+			}
+			if d.index.On() {
+				t.Error("an empty array has an index")
 			}
 		}
 	}
@@ -197,12 +242,12 @@ func TestClonesAreCheap(t *testing.T) {
 func TestIndexGrowsEvenly(t *testing.T) {
 	const n, window = 1_000_000, 16_000
 	d, hashed, most := &table{}, 0, 0
-	hashAt := func(pos int) uint64 {
+	nameAt := func(pos int) string {
 		hashed++
-		return d.hashAt(pos)
+		return d.nameAt(pos)
 	}
 	for i := range n {
-		dense.Append(&d.dense, &d.index, strconv.Itoa(i), hashAt)
+		dense.Append(&d.dense, &d.index, strconv.Itoa(i), nameAt)
 		if i%window == 0 {
 			most, hashed = max(most, hashed), 0
 		}

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Hasher returns the hash of the entry at a position of a dense array.
-type Hasher func(pos int) uint64
+// Namer returns the name of the entry at a position of a dense array.
+type Namer func(pos int) string
 
 // Index finds positions of a dense array by hash. What it costs to grow is spread out: it consists
 // of segments of bounded size, each of which is split alone when it is full (extendible hashing),
@@ -16,7 +16,7 @@ type Hasher func(pos int) uint64
 // index but to rebuild it.
 type Index struct {
 	seed maphash.Seed
-	root Segment    // the only segment, until it is first split
+	root Segment    // the only segment, until it is first split or a long name enters
 	dir  *directory // the segments after that; nil while root is used
 }
 
@@ -25,13 +25,27 @@ type Index struct {
 type directory struct {
 	segs []*Segment // 2^bits of them
 	gen  uint32     // segments of another generation are copied before they are written to
+	long longHashes
 }
 
 // On reports whether the index exists; without one the owner scans its few entries.
 func (x *Index) On() bool { return x.root.cells != nil || x.dir != nil }
 
-func (x *Index) Hash(key []byte) uint64     { return maphash.Bytes(x.seed, key) }
-func (x *Index) HashString(k string) uint64 { return maphash.String(x.seed, k) }
+func (x *Index) Hash(key []byte) uint64 { return maphash.Bytes(x.seed, key) }
+
+// hashAt returns the hash of an entry that is in the index.
+func (x *Index) hashAt(pos int, nameAt Namer) uint64 {
+	if name := nameAt(pos); len(name) < longNameBytes {
+		return maphash.String(x.seed, name)
+	}
+	return x.dir.long.at(pos)
+}
+
+func (x *Index) hasher(nameAt Namer) hasher {
+	return func(pos int) uint64 { return x.hashAt(pos, nameAt) }
+}
+
+func (x *Index) hasLongNames() bool { return x.dir != nil && x.dir.long.tree != nil }
 
 // Segment returns the segment to search for a hash.
 func (x *Index) Segment(h uint64) *Segment {
@@ -42,21 +56,22 @@ func (x *Index) Segment(h uint64) *Segment {
 }
 
 // build makes the index for the first n entries.
-func (x *Index) build(n int, hashAt Hasher) {
+func (x *Index) build(n int, nameAt Namer) {
 	x.seed = maphash.MakeSeed()
 	x.root = makeSegment(minCells, n, 0, 0)
 	for pos := range n {
-		x.add(pos, hashAt)
+		x.add(pos, nameAt)
 	}
 }
 
-// Enter adds the last of the array's n entries to the index. Up to limit entries need no index.
-func (x *Index) Enter(n, limit int, hashAt Hasher) {
+// Enter adds the last of the array's n entries to the index. Up to limit entries need no index,
+// unless one has a long name.
+func (x *Index) Enter(n, limit int, nameAt Namer) {
 	switch {
 	case x.On():
-		x.add(n-1, hashAt)
-	case n > limit:
-		x.build(n, hashAt)
+		x.add(n-1, nameAt)
+	case n > limit || len(nameAt(n-1)) >= longNameBytes:
+		x.build(n, nameAt)
 	}
 }
 
@@ -74,25 +89,29 @@ func (x *Index) Reserve(n int) {
 
 // Leave takes out the entry at pos and gives its place to the last one. The array has not changed
 // yet.
-func (x *Index) Leave(pos, last int, hashAt Hasher) (h uint64) {
+func (x *Index) Leave(pos, last int, nameAt Namer) (h uint64) {
 	if !x.On() {
 		return 0
 	}
-	h = x.remove(pos, hashAt)
+	h = x.remove(pos, nameAt)
 	if pos != last {
-		x.move(last, pos, hashAt)
+		x.move(last, pos, nameAt)
+	}
+	if x.hasLongNames() {
+		x.dir.long.exchange(pos, last)
+		x.dir.long.remove(last)
 	}
 	return h
 }
 
 // Settle shrinks the index after a removal. h is the result of Leave, and n the array's new length.
-func (x *Index) Settle(h uint64, n, limit int, hashAt Hasher) {
+func (x *Index) Settle(h uint64, n, limit int, nameAt Namer) {
 	switch {
 	case !x.On():
-	case n <= limit/2:
+	case n <= limit/2 && !x.hasLongNames():
 		x.Drop()
 	default:
-		x.tidy(h, hashAt)
+		x.tidy(h, nameAt)
 	}
 }
 
@@ -105,53 +124,60 @@ func (x *Index) Clone() Index {
 	c.root.cells = slices.Clone(x.root.cells)
 	if x.dir != nil {
 		x.dir.gen++
-		c.dir = &directory{segs: slices.Clone(x.dir.segs), gen: x.dir.gen}
+		c.dir = &directory{segs: slices.Clone(x.dir.segs), gen: x.dir.gen, long: x.dir.long.clone()}
 	}
 	return c
 }
 
 // add enters position pos, which must not be there yet.
-func (x *Index) add(pos int, hashAt Hasher) {
-	h := hashAt(pos)
+func (x *Index) add(pos int, nameAt Namer) {
+	name := nameAt(pos)
+	h := maphash.String(x.seed, name)
+	if len(name) >= longNameBytes {
+		x.needDirectory().long.add(pos, h)
+	}
 	seg := x.writable(h)
 	for !seg.takes(h, pos) {
-		x.enlarge(seg, pos, h, hashAt)
+		x.enlarge(seg, pos, h, nameAt)
 		seg = x.writable(h)
 	}
 	seg.add(h, pos)
 }
 
-// move changes an entry's position. hashAt must still find the entry at from.
-func (x *Index) move(from, to int, hashAt Hasher) {
-	h := hashAt(from)
+// move changes an entry's position. nameAt must still find the entry at from.
+func (x *Index) move(from, to int, nameAt Namer) {
+	h := x.hashAt(from, nameAt)
 	x.writable(h).move(h, from, to)
 }
 
 // Exchange swaps the positions of two entries. Call it before swapping them in the array.
-func (x *Index) Exchange(a, b int, hashAt Hasher) {
+func (x *Index) Exchange(a, b int, nameAt Namer) {
 	if !x.On() {
 		return
 	}
-	ha, hb := hashAt(a), hashAt(b)
+	ha, hb := x.hashAt(a, nameAt), x.hashAt(b, nameAt)
 	x.writable(ha).move(ha, a, b)
 	// It may find the cell of the other entry if both have the same tag. Then the two swap cells.
 	x.writable(hb).move(hb, b, a)
+	if x.hasLongNames() {
+		x.dir.long.exchange(a, b)
+	}
 }
 
-// remove deletes position pos and returns its hash. hashAt must still find the entry there.
-func (x *Index) remove(pos int, hashAt Hasher) (h uint64) {
-	h = hashAt(pos)
-	x.writable(h).remove(h, pos, hashAt)
+// remove deletes position pos and returns its hash. nameAt must still find the entry there.
+func (x *Index) remove(pos int, nameAt Namer) (h uint64) {
+	h = x.hashAt(pos, nameAt)
+	x.writable(h).remove(h, pos, x.hasher(nameAt))
 	return h
 }
 
 // tidy gives memory back after remove, whose result h is. Positions must be up to date again.
-func (x *Index) tidy(h uint64, hashAt Hasher) {
+func (x *Index) tidy(h uint64, nameAt Namer) {
 	seg := x.Segment(h)
 	switch {
 	case !seg.sparse():
-	case x.dir != nil:
-		x.merge(h, hashAt)
+	case seg.depth > 0:
+		x.merge(h, nameAt)
 	case len(seg.cells) > minCells:
 		seg.resize(len(seg.cells) / 2)
 	}
@@ -159,14 +185,14 @@ func (x *Index) tidy(h uint64, hashAt Hasher) {
 
 // enlarge makes room in seg, the segment of hash h, for an entry at pos, the highest position of
 // all.
-func (x *Index) enlarge(seg *Segment, pos int, h uint64, hashAt Hasher) {
+func (x *Index) enlarge(seg *Segment, pos int, h uint64, nameAt Namer) {
 	switch {
 	case !seg.full(h):
 		seg.widen(pos)
 	case len(seg.cells) < segmentCells:
 		seg.resize(2 * len(seg.cells))
 	default:
-		x.split(h, pos, hashAt)
+		x.split(h, pos, nameAt)
 	}
 }
 
@@ -182,13 +208,18 @@ func (x *Index) writable(h uint64) *Segment {
 	return &c
 }
 
-// split divides the full segment of hash h by one more bit.
-func (x *Index) split(h uint64, pos int, hashAt Hasher) {
+// needDirectory returns the directory. If there is none it makes one, of the root segment.
+func (x *Index) needDirectory() *directory {
 	if x.dir == nil {
 		root := x.root
-		x.root, x.dir = Segment{}, &directory{segs: []*Segment{&root}}
+		x.root, x.dir = Segment{}, &directory{segs: []*Segment{&root}, gen: root.gen}
 	}
-	d := x.dir
+	return x.dir
+}
+
+// split divides the full segment of hash h by one more bit.
+func (x *Index) split(h uint64, pos int, nameAt Namer) {
+	d := x.needDirectory()
 	old := d.segs[d.place(h)]
 	if d.deepest(old) {
 		d.segs = slices.Concat(d.segs, d.segs)
@@ -198,13 +229,13 @@ func (x *Index) split(h uint64, pos int, hashAt Hasher) {
 		makeSegment(segmentCells, pos, old.depth+1, d.gen),
 	}
 	bit := segmentBits + old.depth
-	old.copyTo(hashAt, func(h uint64) *Segment { return &halves[h>>bit&1] })
+	old.copyTo(x.hasher(nameAt), func(h uint64) *Segment { return &halves[h>>bit&1] })
 	d.put(h&^(1<<bit), &halves[0])
 	d.put(h|1<<bit, &halves[1])
 }
 
 // merge joins the segment of hash h with the one it was split from, if both are nearly empty.
-func (x *Index) merge(h uint64, hashAt Hasher) {
+func (x *Index) merge(h uint64, nameAt Namer) {
 	d := x.dir
 	seg := d.segs[d.place(h)]
 	buddy := d.segs[d.place(h^1<<(segmentBits+seg.depth-1))]
@@ -214,9 +245,9 @@ func (x *Index) merge(h uint64, hashAt Hasher) {
 	deepest := d.deepest(seg)
 	both := makeSegment(segmentCells, max(seg.highest(), buddy.highest()), seg.depth-1, d.gen)
 	into := func(uint64) *Segment { return &both }
-	seg.copyTo(hashAt, into)
-	buddy.copyTo(hashAt, into)
-	if both.depth == 0 {
+	seg.copyTo(x.hasher(nameAt), into)
+	buddy.copyTo(x.hasher(nameAt), into)
+	if both.depth == 0 && !x.hasLongNames() {
 		x.root, x.dir = both, nil
 		return
 	}

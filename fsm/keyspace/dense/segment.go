@@ -32,6 +32,9 @@ type Segment struct {
 	depth   uint8 // number of hash bits that all its entries have in common; see directory
 }
 
+// hasher returns the hash of the entry at a position.
+type hasher func(pos int) uint64
+
 // makeSegment returns an empty segment for positions up to pos.
 func makeSegment(cells, pos int, depth uint8, gen uint32) Segment {
 	s := Segment{cells: make([]uint32, cells), gen: gen, posBits: segmentBits, depth: depth}
@@ -69,7 +72,7 @@ func (s *Segment) tag(h uint64) uint32 {
 }
 
 // hashIn returns as much of the hash of a cell's entry as home and tag look at.
-func (s *Segment) hashIn(cell uint32, hashAt Hasher) uint64 {
+func (s *Segment) hashIn(cell uint32, hashAt hasher) uint64 {
 	if s.depth == 0 {
 		return uint64(s.cells[cell] >> segmentBits)
 	}
@@ -146,7 +149,7 @@ func (s *Segment) move(h uint64, from, to int) {
 }
 
 // remove frees the cell of pos and closes the gap after it.
-func (s *Segment) remove(h uint64, pos int, hashAt Hasher) {
+func (s *Segment) remove(h uint64, pos int, hashAt hasher) {
 	hole := s.find(h, pos)
 	for cell := (hole + 1) & s.wrap(); s.cells[cell] != freeCell; cell = (cell + 1) & s.wrap() {
 		home := s.home(s.hashIn(cell, hashAt))
@@ -167,7 +170,7 @@ func (s *Segment) pos(cell uint32) int { return int(s.cells[cell]&s.posMask()) -
 //
 // Entries stand anywhere in memory. In a loop that does nothing but hash them the processor fetches
 // several at once.
-func (s *Segment) copyTo(hashAt Hasher, into func(h uint64) *Segment) {
+func (s *Segment) copyTo(hashAt hasher, into func(h uint64) *Segment) {
 	var positions [copiedAtOnce]int
 	var hashes [copiedAtOnce]uint64
 	for cells := range slices.Chunk(s.cells, copiedAtOnce) {
