@@ -151,9 +151,10 @@ func ShortGlobStars(pattern []byte) (short []byte, dropped int) {
 		case pattern[at] != '[':
 			at++
 		default:
-			class, rest := readClass(pattern[at+1:])
+			rest, _ := globClass(pattern[at+1:], 0)
 			end := len(pattern) - len(rest)
 			if end-at > shortClass {
+				class := readClass(pattern[at+1:])
 				short = append(append(short, pattern[copied:at]...), class.text()...)
 				copied = end
 			}
@@ -173,7 +174,7 @@ type byteClass struct {
 }
 
 // readClass reads a class whose '[' is already consumed.
-func readClass(text []byte) (class byteClass, rest []byte) {
+func readClass(text []byte) (class byteClass) {
 	class.not = len(text) > 0 && text[0] == '^'
 	if class.not {
 		text = text[1:]
@@ -191,7 +192,7 @@ func readClass(text []byte) (class byteClass, rest []byte) {
 		class.bytes[c] = inside > 0
 		inside -= end[c]
 	}
-	return class, text[min(1, len(text)):]
+	return class
 }
 
 // text encodes the class compactly, as merged ranges.
