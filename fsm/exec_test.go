@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -322,7 +323,7 @@ func (r *rig) expectTooMuch(lines ...string) {
 	}
 	for _, line := range lines {
 		if got := behind(line); got != "-"+errLooked+" " {
-			r.t.Errorf("%s: %.40q", line, got)
+			r.t.Errorf("%.60q: %.40q", line, got)
 		}
 	}
 }
@@ -352,6 +353,152 @@ func TestLongElementsCountInTransactions(t *testing.T) {
 		"ZINTERCARD 2 {k}z {k}s", "ZUNION 1 {k}z", "ZDIFF 2 {k}z {k}s",
 		"SORT {k}l", "SORT {k}l BY {k}*", "SORT {k}l BY nosort GET {k}*", "SORT {k}names BY {k}*",
 		"LCS {k}t {k}none", "LCS {k}none {k}t")
+}
+
+// numbered returns format n times, with the numbers from 0 on.
+func numbered(format string, n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, format, i)
+	}
+	return b.String()
+}
+
+// Copies cost almost nothing, so one command can name billions of elements.
+func TestCombiningManyCopies(t *testing.T) {
+	const copies, refused = 5000, "-ERR the command looks at too many elements "
+	r := newRig(t)
+	r.run("SADD {k}s"+numbered(" a%d", 50_000), "SADD {k}other"+numbered(" b%d", 50_000))
+	r.run(strings.Split(numbered(",COPY {k}s {k}%d", copies), ",")[1:]...)
+	keys := " {k}other" + numbered(" {k}%d", copies)
+	counted := fmt.Sprint(" ", 1+copies, keys)
+	r.expect(r.run("SINTERSTORE {k}to"+keys), ":0 ") // at the first level, as older builds do
+
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("SET {k}to before", "SET {k}t "+strings.Repeat("x", 8<<20))
+	r.run(strings.Split(numbered(",COPY {k}t {k}t%d", 2000), ",")[1:]...)
+	for _, line := range []string{
+		"SINTERSTORE {k}to" + keys, "SUNIONSTORE {k}to" + keys, "SDIFFSTORE {k}to" + keys,
+		"ZUNIONSTORE {k}to" + counted, "SUNION" + keys, "SINTERCARD" + counted, "ZDIFF" + counted,
+		"ZINTERCARD" + counted, "BITOP OR {k}to" + strings.Repeat(numbered(" {k}t%d", 2000), 16),
+	} {
+		r.expect(r.do(r.exec(nil, "SET {k}a 1", line)), "*2 +OK "+refused)
+		if op := r.op(line); r.m.TakesLong(&op, r.now) {
+			t.Errorf("%.20s would be prepared", line)
+		}
+	}
+	r.expect(r.run("SUNIONSTORE {k}to"+keys, "GET {k}to"), refused+"$6 before ")
+	got, _ := r.view("SINTERCARD"+counted, r.now)
+	r.expect(got, ":0 ")
+}
+
+// What has expired is stored until a tick deletes it, and commands have to pass over it.
+func TestExpiredCountsInTransactions(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run(strings.Split(numbered(",SET {e}%d v PX 1", 20_000), ",")[1:]...)
+	r.now += 10
+	draws := append(slices.Repeat([]string{"RANDOMKEY"}, maxLooked/20_000+1), "DEL {k}a")
+	if got := r.do(r.exec(nil, draws...)); got != "-"+errLooked+" " {
+		t.Errorf("RANDOMKEY: %.40q", got)
+	}
+	long := strings.Repeat("x", 2<<20)
+	r.run("HSET {k}h f v "+long+" v", "HPEXPIRE {k}h 1 FIELDS 1 "+long)
+	r.now += 10
+	r.expect(r.run("RANDOMKEY"), "$4 {k}h ")
+	r.expectTooMuch("HVALS {k}h", "HGETALL {k}h", "HRANDFIELD {k}h", "HSCAN {k}h 0")
+}
+
+// Some counts depend on random numbers and on the order of keys. A member that has loaded a
+// snapshot, and has no client, must arrive at the same.
+func TestMembersCountAlike(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	long := strings.Repeat("x", 9000)
+	r.run(strings.Split(numbered(",SET %[1]d v PX 1,SET {k}%[1]d v PX 1", 200), ",")[1:]...)
+	r.run("SADD {k}s"+numbered(" %[1]d %[1]d"+long, 30), "DEL {k}7", "HSET {k}h f v "+long+" v",
+		"HPEXPIRE {k}h 1 FIELDS 1 "+long)
+	r.now += 10
+	r.run("SPOP {k}s")
+	other := restored(t, r.m)
+	r.do(r.exec(nil, slices.Repeat([]string{"RANDOMKEY", "SPOP {k}s", "HRANDFIELD {k}h"}, 30)...))
+	if err := other.Apply(r.index, 1, r.log[len(r.log)-1], nil); err != nil {
+		t.Fatal(err)
+	}
+	if a, b := r.m.run.ctx.Looked, other.run.ctx.Looked; a != b || a == 0 {
+		t.Errorf("one has counted %d, the other %d", a, b)
+	}
+	identical(t, r.m, other)
+}
+
+// No client has to send the elements that are removed from a copy.
+func TestRemovalsCountInTransactions(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("RPUSH {k}l"+numbered(" %d", 20_000), "SADD {k}s"+numbered(" %d", 5000),
+		"SADD {k}long "+strings.Repeat("x", 3<<20))
+	r.expectTooMuch("LPOP {k}l 1500", "LMPOP 1 {k}l RIGHT COUNT 1500", "LTRIM {k}l 1500 -1",
+		"SPOP {k}s 500", "SPOP {k}s 5000", "SPOP {k}long")
+}
+
+// Some arguments make each comparison, or the arithmetic, far slower than usual.
+func TestSlowArgumentsCountInTransactions(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	prefix := strings.Repeat("x", 64<<10)
+	r.run("RPUSH {k}l"+strings.Repeat(" "+prefix+"a", 20), "SADD {k}s"+numbered(" m%030d", 300),
+		"INCRBYFLOAT {k}huge 1e4900")
+	var class []byte
+	for c := 128; c < 256; c += 2 {
+		class = append(class, byte(c))
+	}
+	r.expectTooMuch("LPOS {k}l "+prefix+"b", "LREM {k}l 0 "+prefix+"b",
+		"LINSERT {k}l BEFORE "+prefix+"b c", "SSCAN {k}s 0 COUNT 300 MATCH *["+string(class)+"]",
+		"INCRBYFLOAT {k}huge 0", "INCRBYFLOAT {k}f 1e20000", "HINCRBYFLOAT {k}h f 0x1p16000",
+		"INCREX {k}huge BYFLOAT 0", "INCREX {k}f BYFLOAT 1e-4900", "BLPOP {k}none 1e-4900")
+	r.expect(r.run("LPOS {k}l "+prefix+"a", "LPOS {k}l "+prefix+"b", "LPOS {k}l y"+prefix[1:]+"a"),
+		":0 $-1 $-1 ")
+}
+
+// RESTORE counts what it has decoded, even if the key has expired and nothing is stored.
+func TestRestoreCountsInTransactions(t *testing.T) {
+	const members = 2000
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("SADD {k}s" + numbered(" %d", members))
+	all := slices.Repeat([]string{"SINTERCARD 1 {k}s LIMIT 1"}, maxLooked/members-1)
+	restore := func(size int) string {
+		op := r.exec(nil, append(all, "RESTORE {k}to 1 payload ABSTTL", "SET {k}a 1")...)
+		op.Queue[len(all)].Args[3] = rdb.Dump(rdb.List, 1, func(put func(rdb.Element)) {
+			put(rdb.Element{A: make([]byte, size)})
+		})
+		return r.do(op)
+	}
+	if got := restore(1 << 20); !strings.HasSuffix(got, "+OK +OK ") {
+		t.Errorf("within the limit: %.40q", got)
+	}
+	if got := restore(3 << 20); got != "-"+errLooked+" " {
+		t.Errorf("beyond it: %.40q", got)
+	}
+}
+
+// To take LMOVE back does not copy a long element.
+func TestUndoOfLongMoves(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	long := strings.Repeat("x", 1<<20)
+	r.run("RPUSH {k}l " + long + " a")
+	moves := []string{"LMOVE {k}l {k}l LEFT RIGHT", "LMOVE {k}l {k}l RIGHT LEFT"}
+	entry := encode(r.header(), request(r.exec(nil, slices.Concat(
+		slices.Repeat(moves, 100), moves[:1], slices.Repeat([]string{"FLUSHDB"}, 5000))...)))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	r.apply(entry)
+	runtime.ReadMemStats(&after)
+	if took := after.TotalAlloc - before.TotalAlloc; took > 30<<20 {
+		t.Errorf("it took %d bytes", took)
+	}
+	r.expect(r.run("LLEN {k}l", "LPOS {k}l "+long), ":2 :0 ")
 }
 
 // One SORT must not make very many names of keys from a long element.

@@ -132,6 +132,47 @@ func TestIdleArithmeticIsCheap(t *testing.T) {
 	}
 }
 
+// TestUnusualValuesAreCheap compares the time of commands with that of similar ones on usual
+// values.
+func TestUnusualValuesAreCheap(t *testing.T) {
+	r := newRig(t)
+	few, prefix := numbered(" %d", 16), strings.Repeat("x", 32<<10)
+	r.run("SADD {k}long "+strings.Repeat("x", 8<<20), "SADD {k}short "+prefix[:4096],
+		"RPUSH {k}tiny"+strings.Repeat(" 5e-324", 5000),
+		"RPUSH {k}small"+strings.Repeat(" 5e-300", 5000), "SETRANGE {k}bits 4000000 x")
+	for i := range 256 {
+		r.run(fmt.Sprintf("ZADD {k}z %d %s%03d", i, prefix, i*101%256))
+	}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	for _, c := range []struct {
+		lines, unusual, usual string
+		times, factor         int
+	}{
+		{"SADD @" + few + ",SREM @" + few, "{k}long", "{k}short", 1000, 5},
+		{"COPY @ {k}to REPLACE,SADD {k}to" + few, "{k}long", "{k}short", 1000, 5},
+		{"SORT @ LIMIT 0 1", "{k}tiny", "{k}small", 10, 20},
+		{"ZUNION 1 {k}z WEIGHTS @", "0", "1", 5, 3}, // ties are sorted by their bytes
+		{"BITOP @ {k}to {k}bits" + numbered(" {k}%d", 2000), "AND", "OR", 10, 5},
+		{"KEYS " + strings.Repeat("@", 100_000), "[a]", "abc", 20, 10},
+	} {
+		measure := func(arg string) time.Duration {
+			lines := strings.Split(strings.ReplaceAll(c.lines, "@", arg), ",")
+			runtime.GC()
+			begin := threadTime(t)
+			for range c.times {
+				r.run(lines...)
+			}
+			return threadTime(t) - begin
+		}
+		usual, unusual := measure(c.usual), measure(c.unusual)
+		t.Logf("%.24s: %v, usually %v", c.lines, unusual, usual)
+		if unusual > usual*time.Duration(c.factor) {
+			t.Errorf("%.24s is slow with %s", c.lines, c.unusual)
+		}
+	}
+}
+
 // threadTime returns the processor time of this thread.
 func threadTime(t *testing.T) time.Duration {
 	const rusageThread = 1

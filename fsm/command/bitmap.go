@@ -334,7 +334,7 @@ func parseBitop(a *Args) bitOperation {
 
 func runBitop(c *Ctx, op bitOperation) {
 	target, keys := c.Args[2], c.Args[3:]
-	sources, longest := make([][]byte, len(keys)), 0
+	sources, longest, steps := make([][]byte, len(keys)), 0, 0
 	for i, key := range keys {
 		s, ok := read[*keyspace.String](c, key)
 		if !ok {
@@ -342,8 +342,11 @@ func runBitop(c *Ctx, op bitOperation) {
 		}
 		if s != nil {
 			sources[i] = s.Bytes()
-			longest = max(longest, s.Len())
+			longest, steps = max(longest, s.Len()), steps+s.Len()/stepBytes
 		}
+	}
+	if c.refuses(steps) {
+		return
 	}
 	if longest == 0 {
 		c.Del(target, EventDel)
@@ -355,20 +358,27 @@ func runBitop(c *Ctx, op bitOperation) {
 	if copy(result, sources[0]); op == bitNot {
 		invert(result)
 	}
-	for _, source := range sources[1:] {
-		op.apply(result, source)
-	}
+	op.applyAll(result, sources[1:])
 	s := keyspace.NewString(result)
 	s.SetSticky() // it is "raw" in Redis, however short
 	c.Put(target, s, EventSet)
 	c.W.Int(int64(longest))
 }
 
-// apply changes dst to what the operation makes of it and src, which is at most as long.
-func (op bitOperation) apply(dst, src []byte) {
-	if op == bitAnd {
-		clear(dst[len(src):])
+// applyAll changes dst to what the operation makes of it and sources that are at most as long.
+func (op bitOperation) applyAll(dst []byte, sources [][]byte) {
+	shortest := len(dst)
+	for _, src := range sources {
+		op.apply(dst, src)
+		shortest = min(shortest, len(src))
 	}
+	if op == bitAnd {
+		clear(dst[shortest:])
+	}
+}
+
+// apply combines the first len(src) bytes of dst with src.
+func (op bitOperation) apply(dst, src []byte) {
 	for ; len(src) >= 8; dst, src = dst[8:], src[8:] {
 		a, b := binary.LittleEndian.Uint64(dst), binary.LittleEndian.Uint64(src)
 		binary.LittleEndian.PutUint64(dst, op.combine(a, b))

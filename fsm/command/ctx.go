@@ -395,8 +395,12 @@ func (c *Ctx) eachKeyOfAll(
 // build returns the new value that a command is about to store: the prepared one if there is one,
 // otherwise the result of fresh. The number of elements is how many fresh will read. Pass 0 if
 // fresh is quick, or reads keys that the command does not name. If ok is false the handler must
-// return at once: this run only measures the work, or prepares the value (fsm/prepared.go).
+// return at once: the command is refused, or this run only measures the work or prepares the value
+// (fsm/prepared.go).
 func build[T keyspace.Value](c *Ctx, elements int, fresh func() T) (v T, ok bool) {
+	if c.refuses(elements) {
+		return v, false
+	}
 	c.looks(elements)
 	switch {
 	case c.OnBuilt != nil:
@@ -419,6 +423,18 @@ func build[T keyspace.Value](c *Ctx, elements int, fresh func() T) (v T, ok bool
 // with every write.
 func (c *Ctx) KeyAt(rank int) (key []byte, v keyspace.Value, expire int64) {
 	return c.Keys.DB(c.Database).KeyAt(rank)
+}
+
+// firstKey returns the key of the lowest rank that is not Gone; false if there is none.
+func (c *Ctx) firstKey() (first []byte, found bool) {
+	c.Keys.DB(c.Database).Each(func(key []byte, v keyspace.Value, expire int64) bool {
+		c.alsoLooks(1)
+		if !c.Gone(v, expire) {
+			first, found = key, true
+		}
+		return !found
+	})
+	return first, found
 }
 
 // Clear removes all keys of the database.

@@ -45,11 +45,17 @@ func eachField(c *Ctx, h *keyspace.Hash, fn func(field, value []byte)) {
 	}
 	past := pastFields(c, h) > 0
 	h.Each(func(field, value []byte) bool {
-		if !past || !c.Expired(h.ExpireAt(field)) {
+		if !past || !isPast(c, h, field) {
 			fn(field, value)
 		}
 		return true
 	})
+}
+
+// isPast reports whether a field that a walk over h has met has expired. That hashes its name.
+func isPast(c *Ctx, h *keyspace.Hash, field []byte) bool {
+	c.alsoLooks(len(field) / stepBytes)
+	return c.Expired(h.ExpireAt(field))
 }
 
 // places are the positions of a hash's unexpired fields; nil: no field has expired.
@@ -68,7 +74,7 @@ func placesOf(c *Ctx, h *keyspace.Hash) (p places) {
 		return nil
 	}
 	for i := range h.Len() {
-		if field, _ := h.At(i); !c.Expired(h.ExpireAt(field)) {
+		if field, _ := h.At(i); !isPast(c, h, field) {
 			p = append(p, i)
 		}
 	}

@@ -29,6 +29,7 @@ func Parsed[O any](parse func(a *Args) O, run func(c *Ctx, o O)) Handler {
 		run: func(c *Ctx) {
 			c.request = Args{All: c.Args, Databases: c.Databases}
 			o := parse(&c.request)
+			c.alsoLooks(c.request.steps)
 			if c.request.level > c.Level {
 				c.request.Fail(resp.ErrLevel)
 			}
@@ -71,6 +72,7 @@ type Args struct {
 	Databases func() int // number of databases; nil: no limit
 	problem   string
 	level     slotmap.Level // required by the options parsed so far
+	steps     int           // how many elements parsing counts as: see work.go
 }
 
 // Needs records that the request uses an option of a later level than its command. Older builds

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -316,7 +315,7 @@ func runHincrby(c *Ctx, by int64) {
 
 // parseHincrbyfloat validates the increment, and returns it as text.
 func parseHincrbyfloat(a *Args) []byte {
-	by, ok := cfloat.ParseLong(a.All[3])
+	by, ok := a.longDouble(a.All[3])
 	switch {
 	case !ok:
 		a.Fail(resp.ErrNotFloat)
@@ -336,7 +335,7 @@ func runHincrbyfloat(c *Ctx, by []byte) {
 	if !there {
 		old = []byte("0")
 	}
-	sum, problem := addLongDouble(old, by)
+	sum, problem := addLongDouble(c, old, by)
 	switch problem {
 	case "":
 		putField(c, key, field, sum, EventHIncrByFloat)
@@ -412,7 +411,7 @@ func runHscan(c *Ctx, s elementScan) {
 	past := pastFields(c, h) > 0
 	next := h.Scan(cursor, o.count, func(field, value []byte) {
 		switch {
-		case !o.matches(c, field) || past && c.Expired(h.ExpireAt(field)):
+		case !o.matches(c, field) || past && isPast(c, h, field):
 		case o.withoutValues:
 			found = append(found, field)
 		default:

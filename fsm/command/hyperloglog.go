@@ -170,7 +170,8 @@ func runPfcount(c *Ctx, keys [][]byte) {
 		return
 	}
 	if len(keys) > 1 {
-		if all, _, ok := mergeSketches(c, keys); ok {
+		all := new(hll.Registers)
+		if _, ok := mergeSketches(c, keys, all); ok {
 			c.W.Int(all.Estimate())
 		}
 		return
@@ -191,30 +192,34 @@ func runPfcount(c *Ctx, keys [][]byte) {
 	c.W.Int(n)
 }
 
-// mergeSketches returns the highest of the registers of several HyperLogLogs, and whether one of
+// mergeSketches raises all to the registers of several HyperLogLogs, and reports whether one of
 // them is dense. If ok is false the error is written.
-func mergeSketches(c *Ctx, keys [][]byte) (all *hll.Registers, dense, ok bool) {
-	all = new(hll.Registers)
+func mergeSketches(c *Ctx, keys [][]byte, all *hll.Registers) (dense, ok bool) {
 	for _, key := range keys {
 		k, ok := asSketch(c, c.Read(key))
 		if !ok {
-			return nil, false, false
+			return false, false
 		}
 		if k == nil {
 			continue
 		}
 		if dense = dense || k.Dense(); !k.MergeInto(all) {
 			c.W.Error(errDamagedSketch)
-			return nil, false, false
+			return false, false
 		}
 	}
-	return all, dense, true
+	return dense, true
 }
 
 func runPfmerge(c *Ctx, keys [][]byte) {
 	c.looks(len(keys) * sketchSteps)
 	key := keys[0]
-	all, dense, ok := mergeSketches(c, keys)
+	var known hll.Registers // of the target
+	if _, ok := mergeSketches(c, keys[:1], &known); !ok {
+		return
+	}
+	all := new(hll.Registers)
+	dense, ok := mergeSketches(c, keys[1:], all)
 	if !ok {
 		return
 	}
@@ -225,9 +230,8 @@ func runPfmerge(c *Ctx, keys [][]byte) {
 	if dense {
 		k, _ = k.ToDense()
 	}
-	known := knownRegisters(k, len(all))
 	for register, n := range all {
-		if n > 0 && (known == nil || known[register] < n) {
+		if known[register] < n {
 			countWalk(c, k)
 			k, _ = k.Raise(register, n)
 		}

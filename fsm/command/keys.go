@@ -438,7 +438,7 @@ func runKeys(c *Ctx) {
 		return
 	}
 	var o scanOptions
-	o.match, o.dropped = resp.ShortGlobStars(c.Args[1])
+	o.setPattern(c.Args[1])
 	at, n := c.W.Len(), 0
 	c.EachKey(func(key []byte, v keyspace.Value, expire int64) {
 		if o.matches(c, key) && !c.Gone(v, expire) {
@@ -505,13 +505,9 @@ func randomKey(c *Ctx) ([]byte, bool) {
 		if key, v, expire := c.KeyAt(c.Rand.Intn(c.Len())); !c.Gone(v, expire) {
 			return key, true
 		}
+		c.alsoLooks(rankSteps)
 	}
-	for rank := range c.Len() {
-		if key, v, expire := c.KeyAt(rank); !c.Gone(v, expire) {
-			return key, true
-		}
-	}
-	return nil, false
+	return c.firstKey()
 }
 
 func runObjectEncoding(c *Ctx) {

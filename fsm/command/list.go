@@ -254,6 +254,7 @@ func popMany(c *Ctx, key []byte, end listSide, count int64) {
 	}
 	l, _ := editList(c, key)
 	n := int(min(count, int64(l.Len())))
+	c.looks(n)
 	c.W.Array(n)
 	end.cut(l, n, c.W.Bulk)
 	finishChange(c, key, l, false, end.popped())
@@ -421,7 +422,7 @@ func (o *posOptions) setRank(a *Args, rank int64) {
 func (o *posOptions) search(c *Ctx, l *keyspace.List, want []byte) (found []int) {
 	skip, seen := o.skip, int64(0)
 	visit := func(i int, e []byte) bool {
-		if string(e) == string(want) {
+		if c.equal(e, want) {
 			if skip > 0 {
 				skip--
 			} else {
@@ -494,7 +495,7 @@ func matches(c *Ctx, l *keyspace.List, e []byte, count int64) (at []int) {
 	seen := 0
 	visit := func(i int, x []byte) bool {
 		seen++
-		if string(x) == string(e) {
+		if c.equal(x, e) {
 			at = append(at, i)
 		}
 		found := int64(len(at))
@@ -518,6 +519,9 @@ func runLtrim(c *Ctx, r bounds) {
 	}
 	if l != nil {
 		if first, last := r.within(l.Len()); last-first+1 < l.Len() {
+			if first <= last { // otherwise all elements are dropped at once
+				c.looks(l.Len() - (last - first + 1))
+			}
 			l, _ = editList(c, key)
 			l.Trim(first, last)
 		}

@@ -2,6 +2,7 @@ package command
 
 import (
 	"math"
+	"math/big"
 
 	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/resp"
@@ -53,9 +54,16 @@ func intArg(c *Ctx, b []byte) (int64, bool) {
 	return n, ok
 }
 
+// longDouble reads a long double, and counts the work.
+func (a *Args) longDouble(b []byte) (*big.Float, bool) {
+	a.steps += floatSteps(b)
+	return cfloat.ParseLong(b)
+}
+
 // addLongDouble adds two numbers given as text and returns the sum's text. If
 // that cannot be done the second result is the text of the error reply.
-func addLongDouble(a, b []byte) (sum []byte, problem string) {
+func addLongDouble(c *Ctx, a, b []byte) (sum []byte, problem string) {
+	c.alsoLooks(floatSteps(a) + floatSteps(b))
 	x, ok := cfloat.ParseLong(a)
 	if !ok {
 		return nil, resp.ErrNotFloat

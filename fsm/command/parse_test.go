@@ -94,7 +94,7 @@ func TestAddLongDouble(t *testing.T) {
 		{"1e-30", "0", "0"}, {"-1e-30", "0", "0"},
 	}
 	for _, tt := range tests {
-		if sum, problem := addLongDouble([]byte(tt.a), []byte(tt.b)); problem != "" ||
+		if sum, problem := addLongDouble(new(Ctx), []byte(tt.a), []byte(tt.b)); problem != "" ||
 			string(sum) != tt.sum {
 			t.Errorf("%s + %s: got %s %s, want %s", tt.a, tt.b, sum, problem, tt.sum)
 		}

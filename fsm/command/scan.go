@@ -25,6 +25,7 @@ type scanOptions struct {
 	// dropped is how many redundant stars were removed from the client's pattern. They still count
 	// for steps, which decide whether a transaction is discarded: all builds must agree on that.
 	dropped int
+	classes bool // match may have a class
 }
 
 const (
@@ -101,7 +102,7 @@ func parseScanOptions(a *Args, args [][]byte, ofKeys bool) (o scanOptions) {
 			}
 			o.count = int(n)
 		case EqualFold(args[0], "MATCH"):
-			o.match, o.dropped = resp.ShortGlobStars(args[1])
+			o.setPattern(args[1])
 		case EqualFold(args[0], "TYPE") && ofKeys:
 			o.kind = args[1]
 		default:
@@ -112,13 +113,28 @@ func parseScanOptions(a *Args, args [][]byte, ofKeys bool) (o scanOptions) {
 	return o
 }
 
+func (o *scanOptions) setPattern(pattern []byte) {
+	o.match, o.dropped = resp.ShortGlobStars(pattern)
+	o.classes = bytes.IndexByte(o.match, '[') >= 0
+}
+
+// attemptBytes returns about how much of the pattern one attempt to match a name reads at most.
+func (o *scanOptions) attemptBytes(name []byte) int {
+	const classBytes = 400 // that resp.ShortGlob may leave of a class
+	reach := len(name)
+	if o.classes {
+		reach *= classBytes
+	}
+	return min(reach, len(o.match)+o.dropped)
+}
+
 // matches reports whether the element or key passes MATCH. A pathological pattern rescans a long
 // name many times, so matches declares the worst case to TooLong, which moves the read to a copy.
 func (o *scanOptions) matches(c *Ctx, name []byte) bool {
 	if o.match == nil || isAll(o.match) {
 		return true
 	}
-	o.steps += 1 + len(name)*min(len(name), len(o.match)+o.dropped)/stepBytes
+	o.steps += 1 + len(name)*o.attemptBytes(name)/stepBytes
 	if o.gaveUp() || c.TooLong(o.steps) {
 		return false
 	}

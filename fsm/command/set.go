@@ -254,11 +254,18 @@ func runSpop(c *Ctx, d draw) {
 	case s == nil:
 		c.W.Null()
 	default:
-		m := s.At(c.Rand.Intn(s.Len()))
-		s.Remove(m)
+		m := popMember(c, s)
 		finishChange(c, key, s, false, EventSPop)
 		c.W.Bulk(m)
 	}
+}
+
+// popMember removes a random member and returns it.
+func popMember(c *Ctx, s *keyspace.Set) []byte {
+	m := s.At(c.Rand.Intn(s.Len()))
+	c.alsoLooks(popSteps + len(m)/stepBytes)
+	s.Remove(m)
+	return m
 }
 
 func spopMany(c *Ctx, key []byte, count int64) {
@@ -271,6 +278,7 @@ func spopMany(c *Ctx, key []byte, count int64) {
 		return
 	case count >= int64(s.Len()):
 		c.Read(key) // Redis counts a hit when all members go
+		c.looks(s.Len())
 		writeMembers(c, s)
 		c.Notify(EventSPop, key)
 		c.Del(key, EventDel)
@@ -279,9 +287,7 @@ func spopMany(c *Ctx, key []byte, count int64) {
 	s, _ = editSet(c, key)
 	c.W.Set(int(count))
 	for range count {
-		m := s.At(c.Rand.Intn(s.Len()))
-		s.Remove(m)
-		c.W.Bulk(m)
+		c.W.Bulk(popMember(c, s))
 	}
 	c.Touched(key, EventSPop)
 }
@@ -298,7 +304,8 @@ func runSunionstore(c *Ctx) { storeCombined(c, unite, overAll, EventSUnionStore)
 func runSdiffstore(c *Ctx)  { storeCombined(c, subtract, overFirst, EventSDiffStore) }
 
 func replyCombined(c *Ctx, f combine, over walk) {
-	if sets, ok := getSets(c, c.Args[1:]); ok && !c.TooLong(stepsOver(over, sets, sizeOfSet)) {
+	sets, ok := getSets(c, c.Args[1:])
+	if ok && !c.tooLongToCombine(stepsOver(over, sets, sizeOfSet)) {
 		writeMembers(c, f(c, sets))
 	}
 }
@@ -488,7 +495,7 @@ func parseIntercard(a *Args) (o intercard) {
 
 func runSintercard(c *Ctx, o intercard) {
 	sets, ok := getSets(c, o.keys)
-	if !ok || c.TooLong(stepsOver(overSmallest, sets, sizeOfSet)) {
+	if !ok || c.tooLongToCombine(stepsOver(overSmallest, sets, sizeOfSet)) {
 		return
 	}
 	n := int64(0)

@@ -578,7 +578,7 @@ func runIncrbyfloat(c *Ctx) {
 	if s != nil {
 		text = s.Bytes()
 	}
-	sum, problem := addLongDouble(text, c.Args[2])
+	sum, problem := addLongDouble(c, text, c.Args[2])
 	if problem != "" {
 		c.W.Error(problem)
 		return
@@ -874,7 +874,7 @@ func increxFloat(a *Args, b []byte, name string, without *big.Float) *big.Float 
 	if b == nil {
 		return without
 	}
-	x, ok := cfloat.ParseLong(b)
+	x, ok := a.longDouble(b)
 	if !ok {
 		a.Fail("ERR " + name + errIncrexFloat)
 		return without
@@ -942,6 +942,7 @@ func (o *increxOptions) addInt(c *Ctx, text []byte, declined bool) []byte {
 
 // addFloat is addInt for C's long doubles (package cfloat).
 func (o *increxOptions) addFloat(c *Ctx, text []byte, declined bool) []byte {
+	c.alsoLooks(floatSteps(text))
 	old, ok := cfloat.ParseLong(text)
 	switch {
 	case !ok:

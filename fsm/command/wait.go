@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"math/big"
 
-	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -64,7 +63,7 @@ func (a *Args) Seconds(b []byte) (millis int64) {
 	if millis, ok := plainSeconds(b); ok {
 		return millis
 	}
-	x, ok := cfloat.ParseLong(b)
+	x, ok := a.longDouble(b)
 	if !ok {
 		a.Fail(resp.ErrTimeoutNotFloat)
 		return 0

@@ -3,7 +3,9 @@ package command
 import (
 	"slices"
 
+	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // How much work and memory a request may ask for.
@@ -36,6 +38,9 @@ const (
 	deliverySteps = 8       // elements per entry delivered to a consumer, its undo included
 	sketchSteps   = 64      // elements per HyperLogLog read
 	sparseBytes   = 256     // bytes of a sparse one that are walked over: one element
+	popSteps      = 4       // elements per member popped from a set, its undo included
+	rankSteps     = 8       // elements per key that is found by its rank
+	floatDigits   = 4       // digits of a huge or tiny long double: one element
 	clearSteps    = 4096    // elements per database flushed
 )
 
@@ -55,6 +60,10 @@ const (
 	maxAsked = 20_000_000
 )
 
+// maxCombined is how many elements one command may combine, or make a value of. So many take more
+// than 6 GB, unless they are in copies: COPY makes thousands of those at almost no cost.
+const maxCombined = 200_000_000
+
 // Limits on values that can be far larger than their requests: those of RESTORE, and of SORT with
 // GET and STORE. All members allocate that memory at the same moment.
 const (
@@ -69,6 +78,7 @@ const (
 	errNamedOften = "ERR a key is named too often"
 	errIDOften    = "ERR an ID is named too often"
 	errAsked      = "ERR too many IDs for a stream with so many consumer groups"
+	errCombined   = "ERR the command looks at too many elements"
 	errAwaited    = "ERR a client cannot wait for so many keys"
 	errWaiting    = "ERR a command that waits cannot be longer than 1 MiB"
 )
@@ -133,6 +143,38 @@ func deleteEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) bool {
 	deleted, walked := s.Delete(id)
 	c.walks(walked)
 	return deleted
+}
+
+// refuses reports whether the elements exceed maxCombined. If so the error is written.
+func (c *Ctx) refuses(elements int) bool {
+	if elements <= maxCombined || c.Level < slotmap.LevelSecond {
+		return false
+	}
+	c.W.Error(errCombined)
+	return true
+}
+
+// tooLongToCombine is TooLong for a read of several sets. Among writes it may be refused, since all
+// members may have to run it.
+func (c *Ctx) tooLongToCombine(elements int) bool {
+	return c.Applying && c.refuses(elements) || c.TooLong(elements)
+}
+
+// equal reports whether two elements are equal, and counts the work if they have a long prefix in
+// common.
+func (c *Ctx) equal(a, b []byte) bool {
+	for len(a) == len(b) && len(a) > stepBytes && string(a[:stepBytes]) == string(b[:stepBytes]) {
+		a, b = a[stepBytes:], b[stepBytes:]
+		c.alsoLooks(1)
+	}
+	return string(a) == string(b)
+}
+
+// floatSteps returns how many elements it counts as to read a long double, and to print one of its
+// size. It is 0 for most numbers.
+func floatSteps(text []byte) int {
+	const usualDigits = 64
+	return max(cfloat.LongDigits(text)-usualDigits, 0) / floatDigits
 }
 
 // LimitRepeatedKeys fails the request if it names a key more than maxNamed times.

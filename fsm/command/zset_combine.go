@@ -291,7 +291,7 @@ func zsubtract(_ *combineOptions, sources []zsource) (all []zmember) {
 
 func runZintercard(c *Ctx, o combineOptions) {
 	sources, ok := o.sources(c)
-	if ok && !c.TooLong(stepsOver(overSmallest, sources, zsource.size)) {
+	if ok && !c.tooLongToCombine(stepsOver(overSmallest, sources, zsource.size)) {
 		c.W.Int(int64(len(zintersect(&o, sources))))
 	}
 }
@@ -313,7 +313,7 @@ func replyZcombined(f zcombine, over walk, form combineForm) Handler {
 	form.scores = true
 	return Parsed(parseCombine(1, form), func(c *Ctx, o combineOptions) {
 		sources, ok := o.sources(c)
-		if !ok || c.TooLong(stepsOver(over, sources, zsource.size)) {
+		if !ok || c.tooLongToCombine(stepsOver(over, sources, zsource.size)) {
 			return
 		}
 		all, r := o.combined(f, sources), replyOf(c, o.scores)

@@ -183,6 +183,21 @@ func (db *DB) KeyAt(rank int) (key []byte, v Value, expire int64) {
 	return d.KeyAt(pos)
 }
 
+// Each calls fn for every key in order of rank until it returns false.
+func (db *DB) Each(fn func(key []byte, v Value, expire int64) bool) {
+	if db.Len() == 0 {
+		return
+	}
+	for slot := db.nextUsed(0); slot >= 0; slot = db.nextUsed(slot + 1) {
+		d := db.dict(slot)
+		for pos := range d.Len() {
+			if !fn(d.KeyAt(pos)) {
+				return
+			}
+		}
+	}
+}
+
 // dictOf returns the dictionary that has the key of a rank, and its position there.
 func (db *DB) dictOf(rank int) (d *Dict, pos int) {
 	block := 0
