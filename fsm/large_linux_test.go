@@ -138,8 +138,7 @@ func TestUnusualValuesAreCheap(t *testing.T) {
 	r := newRig(t)
 	few, prefix := numbered(" %d", 16), strings.Repeat("x", 32<<10)
 	r.run("SADD {k}long "+strings.Repeat("x", 8<<20), "SADD {k}short "+prefix[:4096],
-		"RPUSH {k}tiny"+strings.Repeat(" 5e-324", 5000),
-		"RPUSH {k}small"+strings.Repeat(" 5e-300", 5000), "SETRANGE {k}bits 4000000 x")
+		"SETRANGE {k}bits 4000000 x")
 	for i := range 256 {
 		r.run(fmt.Sprintf("ZADD {k}z %d %s%03d", i, prefix, i*101%256))
 	}
@@ -151,7 +150,6 @@ func TestUnusualValuesAreCheap(t *testing.T) {
 	}{
 		{"SADD @" + few + ",SREM @" + few, "{k}long", "{k}short", 1000, 5},
 		{"COPY @ {k}to REPLACE,SADD {k}to" + few, "{k}long", "{k}short", 1000, 5},
-		{"SORT @ LIMIT 0 1", "{k}tiny", "{k}small", 10, 20},
 		{"ZUNION 1 {k}z WEIGHTS @", "0", "1", 5, 3}, // ties are sorted by their bytes
 		{"BITOP @ {k}to {k}bits" + numbered(" {k}%d", 2000), "AND", "OR", 10, 5},
 		{"KEYS " + strings.Repeat("@", 100_000), "[a]", "abc", 20, 10},

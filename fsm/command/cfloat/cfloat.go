@@ -118,7 +118,7 @@ func parseMagnitude(s string) (*big.Float, bool) {
 	if exp < -decimalExpMax || exp > decimalExpMax {
 		return nil, false
 	}
-	x := scale(NewLong(), mantissa, base, exp, len(decimals))
+	x := scale(mantissa, base, exp, len(decimals))
 	if TooLarge(x) || x.MantExp(nil) < longDoubleMinExp {
 		return nil, false
 	}
@@ -155,9 +155,10 @@ func parseDigits(s string, base int) (*big.Int, bool) {
 	return new(big.Int).SetString(s, base)
 }
 
-// scale sets x to mantissa * base^-decimals * b^exp rounded once, where b is 10 for
+// scale returns mantissa * base^-decimals * b^exp rounded once, where b is 10 for
 // decimal numbers and 2 for hexadecimal ones.
-func scale(x *big.Float, mantissa *big.Int, base, exp, decimals int) *big.Float {
+func scale(mantissa *big.Int, base, exp, decimals int) *big.Float {
+	x := NewLong()
 	if base == 16 {
 		x.SetInt(mantissa)
 		return x.SetMantExp(x, exp-4*decimals)
@@ -212,9 +213,6 @@ func Strtod(b []byte) (f float64, exact, ok bool) {
 		return f, true, true
 	}
 	text, hexadecimal := string(bytes.ToLower(b)), false
-	if f, ok := parseHardDouble(text); ok {
-		return f, f != 0 && !math.IsInf(f, 0), true
-	}
 	if unsigned, _ := cutSign(text); len(unsigned) > 2 && unsigned[:2] == "0x" {
 		hexadecimal = true
 		if bytes.IndexByte(b, 'p') < 0 && bytes.IndexByte(b, 'P') < 0 {
@@ -226,57 +224,6 @@ func Strtod(b []byte) (f float64, exact, ok bool) {
 		return 0, false, false
 	}
 	return f, err == nil && (f != 0 || isZero(text, hexadecimal)), true
-}
-
-// parseHardDouble reads the decimal numbers for which ParseFloat may take tens of microseconds:
-// subnormal ones, and very large or small ones of many digits. It returns false for other texts.
-func parseHardDouble(text string) (float64, bool) {
-	const (
-		usual       = 30   // digits before the point, or zeros after it
-		quickDigits = 19   // fit into 64 bits
-		subnormal   = -307 // magnitude
-		outOfRange  = 330  // magnitude, of either sign
-	)
-	if len(text) <= usual && !strings.Contains(text, "e") {
-		return 0, false
-	}
-	text, negative := cutSign(text)
-	text, exp, ok := cutExponent(text, "e")
-	if !ok || max(exp, -exp) > decimalExpMax {
-		return 0, false
-	}
-	whole, decimals, _ := strings.Cut(text, ".")
-	digits := strings.TrimLeft(whole+decimals, "0")
-	magnitude := exp + len(digits) - len(decimals) // the number is 0.digits * 10^magnitude
-	digits = strings.TrimRight(digits, "0")
-	if far := max(magnitude, -magnitude); far <= usual || far > outOfRange ||
-		len(digits) <= quickDigits && magnitude > subnormal ||
-		digits == "" || strings.Trim(digits, "0123456789") != "" {
-		return 0, false
-	}
-	f := nearestDouble(digits, magnitude)
-	if negative {
-		f = -f
-	}
-	return f, true
-}
-
-// nearestDouble rounds 0.digits * 10^magnitude. The last digit is not 0. Where digits or bits are
-// cut off a 1 takes their place, so that what is left is not taken for a tie.
-func nearestDouble(digits string, magnitude int) float64 {
-	const tieDigits = 768 // no number halfway between two doubles has more
-	if len(digits) > tieDigits {
-		digits = digits[:tieDigits] + "1"
-	}
-	mantissa, _ := new(big.Int).SetString(digits, 10)
-	x := scale(NewLong().SetMode(big.ToZero), mantissa, 10, magnitude, len(digits))
-	if x.Acc() != big.Exact {
-		bit := big.NewFloat(1)
-		bit.SetMantExp(bit, x.MantExp(nil)-longDoubleBits-1)
-		x.SetPrec(longDoubleBits+1).Add(x, bit)
-	}
-	f, _ := x.Float64()
-	return f
 }
 
 // isZero reports whether the digits of a number, exponent aside, are all zero.

@@ -2,10 +2,7 @@ package cfloat
 
 import (
 	"math"
-	"math/big"
-	"math/rand/v2"
 	"strconv"
-	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -43,28 +40,4 @@ func TestParseShortDouble(t *testing.T) {
 			t.Fatalf("%q: %v, want %v, %v", text, got, want, err)
 		}
 	})
-}
-
-// TestParseHardDouble: numbers at, below and above the middle between two doubles are rounded as
-// ParseFloat rounds them.
-func TestParseHardDouble(t *testing.T) {
-	rnd := rand.New(rand.NewPCG(1, 2))
-	texts := []string{"2e-324", "3e-324", "0e-320", "1.797693134862315807937e308",
-		"1.797693134862315807938e308", "1.2.3e-320", "1fe-320", "--1e-320", ".e-320", "0x1e-320"}
-	for range 1000 {
-		low := math.Float64frombits(rnd.Uint64N(0x7fe<<52) >> (rnd.IntN(2) * rnd.IntN(64)))
-		tie := big.NewFloat(low).SetPrec(64)
-		tie.Add(tie, big.NewFloat(math.Nextafter(low, math.Inf(1)))).SetMantExp(tie, -1)
-		exact := tie.Text('e', 780)
-		texts = append(texts, exact, strings.Replace(exact, "e", "1e", 1),
-			"-"+tie.Text('e', rnd.IntN(40)), tie.Text('f', 400))
-	}
-	for _, text := range texts {
-		want, err := strconv.ParseFloat(text, 64)
-		got, ok := ParseDouble([]byte(text))
-		if math.Float64bits(got) != math.Float64bits(want) ||
-			ok != (err == nil && (want != 0 || isZero(text, false))) {
-			t.Fatalf("%s: %v, %v, want %v, %v", text, got, ok, want, err)
-		}
-	}
 }
