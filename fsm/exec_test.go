@@ -436,7 +436,9 @@ func TestRemovalsCountInTransactions(t *testing.T) {
 	r := newRig(t)
 	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
 	r.run("RPUSH {k}l"+numbered(" %d", 20_000), "SADD {k}s"+numbered(" %d", 5000),
-		"SADD {k}long "+strings.Repeat("x", 3<<20))
+		"SADD {k}long "+strings.Repeat("x", 3<<20), "ZUNIONSTORE {k}z 1 {k}s",
+		"ZUNIONSTORE {k}zlong 1 {k}long")
+	r.expectTooMuch("ZPOPMIN {k}z 1500", "ZREMRANGEBYRANK {k}z 0 1500", "ZPOPMAX {k}zlong")
 	r.expectTooMuch("LPOP {k}l 1500", "LMPOP 1 {k}l RIGHT COUNT 1500", "LTRIM {k}l 1500 -1",
 		"SPOP {k}s 500", "SPOP {k}s 5000", "SPOP {k}long")
 }

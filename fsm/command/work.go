@@ -18,7 +18,8 @@ import (
 // value calls build, and others call looks. A read of more than Ctx.MaxElements runs again on a
 // copy of its keys, where it holds no lock (fsm/long_read.go). A transaction is discarded when its
 // commands have looked at too many (maxLooked in fsm/run.go), and the rest of an entry is refused
-// when its writes have (maxEntryLooked); all members count alike.
+// when its writes have (maxEntryLooked); all members count alike. One command that would combine
+// too many is refused (maxCombined).
 //
 // Some requests are expensive whatever their keys hold: they name one key again and again, or wait
 // for very many keys. Parsing refuses them, so they never enter the log.
@@ -143,6 +144,15 @@ func deleteEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) bool {
 	deleted, walked := s.Delete(id)
 	c.walks(walked)
 	return deleted
+}
+
+// removeRanks is ZSet.RemoveRange, and counts the work.
+func removeRanks(c *Ctx, z *keyspace.ZSet, from, to int) {
+	hashed := keyspace.WeightOf(z)
+	if rebuilt := z.RemoveRange(from, to); !rebuilt {
+		hashed -= keyspace.WeightOf(z)
+	}
+	c.alsoLooks(to - from + int(hashed/stepBytes))
 }
 
 // refuses reports whether the elements exceed maxCombined. If so the error is written.

@@ -402,7 +402,7 @@ func takeRanked(c *Ctx, key []byte, z *keyspace.ZSet, count int64, highest bool,
 		from, event = z.Len()-n, EventZPopMax
 	}
 	r.ranks(c, z, from, from+n, highest)
-	z.RemoveRange(from, from+n)
+	removeRanks(c, z, from, from+n)
 	finishChange(c, key, z, false, event)
 }
 
@@ -840,7 +840,7 @@ func runZremrange(c *Ctx, r memberRange) {
 	}
 	if from < to {
 		z, _ = editZSet(c, key)
-		z.RemoveRange(from, to)
+		removeRanks(c, z, from, to)
 		finishChange(c, key, z, false, r.removed())
 	}
 	c.W.Int(int64(to - from))
@@ -879,7 +879,7 @@ func takeRankedOne(c *Ctx, key []byte, z *keyspace.ZSet, highest bool) {
 	c.W.Bulk(key)
 	c.W.Bulk(member)
 	c.W.Double(score)
-	z.RemoveRange(at, at+1)
+	removeRanks(c, z, at, at+1)
 	finishChange(c, key, z, false, event)
 }
 

@@ -185,8 +185,9 @@ func (z *ZSet) Remove(member []byte) bool {
 }
 
 // RemoveRange takes out the members of the ranks from..to-1. If they are many it copies the others
-// instead. That leaves these in another order, so the threshold can change only with a level.
-func (z *ZSet) RemoveRange(from, to int) {
+// instead, and reports that. It leaves them in another order, so the threshold can change only with
+// a level.
+func (z *ZSet) RemoveRange(from, to int) (rebuilt bool) {
 	remove := func() {
 		for range to - from {
 			z.Remove(view(z.ranked(from).member))
@@ -203,7 +204,9 @@ func (z *ZSet) RemoveRange(from, to int) {
 		z.undo.whole(z, remove)
 	default:
 		z.undo.whole(z, func() { z.large = z.without(from, to) })
+		return true
 	}
+	return false
 }
 
 // without returns a large set's members but those of the ranks from..to-1. None moves up in the
