@@ -58,13 +58,34 @@ func TestTransactionThatLooksAtTooMuch(t *testing.T) {
 	}
 }
 
-// A page of a long list is no work, so that pipelines of them are not refused.
-func TestUnsortedPageCountsItsResults(t *testing.T) {
+// A command counts as about the work that it does. Too little would let a hostile client through;
+// too much would refuse an honest one.
+func TestCountsFollowTheWork(t *testing.T) {
 	r := newRig(t)
-	r.run("RPUSH {k}" + strings.Repeat(" 1", 1000))
-	r.expect(r.run("SORT {k} BY nosort LIMIT 0 10 STORE {k}page"), ":10 ")
-	if n := r.m.run.looked; n != 10 {
-		t.Errorf("it counts as %d elements", n)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.run("RPUSH {k}l"+strings.Repeat(" 1", 50_000), "SETRANGE {k}bits 102400 x",
+		"GEOADD {k}long 1 1 "+strings.Repeat("x", 101<<10), "SADD {k}s"+numbered(" m%030d", 1600),
+		"ZUNIONSTORE {k}z 1 {k}s")
+	for _, c := range []struct {
+		line  string
+		about int
+	}{
+		{"SORT {k}l BY nosort LIMIT 0 10", 10},
+		{"SORT {k}l BY nosort LIMIT 25000 1", 12},
+		{"LINDEX {k}l 25000", 12},
+		{"LRANGE {k}l 25000 25000", 12},
+		{"LSET {k}l 25000 2", 12},
+		{"LSET {k}l -1 2", 0},
+		{"ZRANGESTORE {k}to {k}long 0 0", 100},
+		{"GEOSEARCHSTORE {k}to {k}long FROMLONLAT 1 1 BYRADIUS 1 km", 100},
+		{"BITOP AND {k}to {k}bits" + numbered(" {k}%d", 40), 200},
+		{"SSCAN {k}s 0 COUNT 2000 MATCH m" + strings.Repeat("[0-9a-f]", 30), 1600},
+		{"ZREMRANGEBYRANK {k}z 0 -1", 100},
+	} {
+		r.do(r.exec(nil, c.line, "SET {k}a 1"))
+		if n := r.m.run.looked; n < c.about || n > 2*c.about {
+			t.Errorf("%.60s counts as %d elements, want about %d", c.line, n, c.about)
+		}
 	}
 }
 

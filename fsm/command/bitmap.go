@@ -353,7 +353,7 @@ func runBitop(c *Ctx, op bitOperation) {
 		c.W.Int(0)
 		return
 	}
-	c.looks(longest / stepBytes * (1 + len(keys)))
+	c.looks(steps + longest/stepBytes)
 	result := make([]byte, longest)
 	if copy(result, sources[0]); op == bitNot {
 		invert(result)

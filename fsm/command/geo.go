@@ -414,6 +414,7 @@ func runSearch(c *Ctx, s search) {
 		return stored
 	})
 	if ok {
+		c.alsoLooks(longSteps(stored))
 		storeZSetAt(c, s.target, stored, s.form.event)
 	}
 }

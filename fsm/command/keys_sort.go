@@ -159,6 +159,9 @@ func runSort(c *Ctx, o sortOptions) {
 		return
 	}
 	c.looks(lookups)
+	if l, ok := v.(*keyspace.List); ok && o.unsorted {
+		c.seeks(l, int(o.from))
+	}
 	size := 0
 	if v != nil && o.by == nil {
 		size = v.Count() + longSteps(v)

@@ -285,6 +285,7 @@ func runLindex(c *Ctx) {
 		return
 	}
 	if i, ok := elementAt(n, l.Len()); ok {
+		c.seeks(l, i)
 		c.W.Bulk(l.Index(i))
 	} else {
 		c.W.Null()
@@ -313,6 +314,7 @@ func runLrange(c *Ctx, r bounds) {
 	if c.TooLong(last - first + 1) {
 		return
 	}
+	c.seeks(l, first)
 	c.W.Array(last - first + 1)
 	l.Range(first, last, func(_ int, e []byte) bool {
 		c.W.Bulk(e)
@@ -461,6 +463,7 @@ func runLset(c *Ctx) {
 		return
 	}
 	l, _ = editList(c, key)
+	c.seeks(l, i)
 	l.Set(i, c.Args[3])
 	c.Touched(key, EventLSet)
 	c.W.OK()

@@ -25,7 +25,7 @@ type scanOptions struct {
 	// dropped is how many redundant stars were removed from the client's pattern. They still count
 	// for steps, which decide whether a transaction is discarded: all builds must agree on that.
 	dropped int
-	classes bool // match may have a class
+	classes bool // match may have a class behind a star, where it is read again and again
 }
 
 const (
@@ -115,7 +115,8 @@ func parseScanOptions(a *Args, args [][]byte, ofKeys bool) (o scanOptions) {
 
 func (o *scanOptions) setPattern(pattern []byte) {
 	o.match, o.dropped = resp.ShortGlobStars(pattern)
-	o.classes = bytes.IndexByte(o.match, '[') >= 0
+	star := bytes.IndexByte(o.match, '*')
+	o.classes = star >= 0 && bytes.IndexByte(o.match[star:], '[') >= 0
 }
 
 // attemptBytes returns about how much of the pattern one attempt to match a name reads at most.

@@ -34,7 +34,7 @@ const (
 const (
 	stepBytes     = 1 << 10 // bytes that are compared: one element
 	comparedSteps = 16      // elements that are compared and not answered: one element
-	passedSteps   = 2048    // elements of a list whose chunks a change walks over: one element
+	passedSteps   = 2048    // elements of a list whose chunks are walked over: one element
 	entryFields   = 64      // fields of a stream's entry: one element; each further field is one
 	deliverySteps = 8       // elements per entry delivered to a consumer, its undo included
 	sketchSteps   = 64      // elements per HyperLogLog read
@@ -148,11 +148,17 @@ func deleteEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) bool {
 
 // removeRanks is ZSet.RemoveRange, and counts the work.
 func removeRanks(c *Ctx, z *keyspace.ZSet, from, to int) {
-	hashed := keyspace.WeightOf(z)
-	if rebuilt := z.RemoveRange(from, to); !rebuilt {
-		hashed -= keyspace.WeightOf(z)
+	before := keyspace.WeightOf(z)
+	if rebuilt := z.RemoveRange(from, to); rebuilt {
+		c.alsoLooks((to-from)/comparedSteps + z.Len() + longSteps(z))
+		return
 	}
-	c.alsoLooks(to - from + int(hashed/stepBytes))
+	c.alsoLooks(to - from + int((before-keyspace.WeightOf(z))/stepBytes))
+}
+
+// seeks counts the walk to a position of a list, from the nearer end.
+func (c *Ctx) seeks(l *keyspace.List, at int) {
+	c.alsoLooks(max(min(at, l.Len()-at), 0) / passedSteps)
 }
 
 // refuses reports whether the elements exceed maxCombined. If so the error is written.

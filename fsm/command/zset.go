@@ -401,6 +401,7 @@ func takeRanked(c *Ctx, key []byte, z *keyspace.ZSet, count int64, highest bool,
 	if highest {
 		from, event = z.Len()-n, EventZPopMax
 	}
+	c.looks(n)
 	r.ranks(c, z, from, from+n, highest)
 	removeRanks(c, z, from, from+n)
 	finishChange(c, key, z, false, event)
@@ -798,6 +799,7 @@ func runZrangestore(c *Ctx, o zrangeOptions) {
 		return stored
 	})
 	if ok {
+		c.alsoLooks(longSteps(stored))
 		storeZSet(c, stored, EventZRangeStore)
 	}
 }

@@ -179,7 +179,7 @@ func (x *Index) tidy(h uint64, nameAt Namer) {
 	case seg.depth > 0:
 		x.merge(h, nameAt)
 	case len(seg.cells) > minCells:
-		seg.resize(len(seg.cells) / 2)
+		seg.resize(len(seg.cells) / 2) // remove has made it writable
 	}
 }
 
