@@ -38,8 +38,9 @@ const (
 // shared is what other connections see of a client, in CLIENT LIST above all.
 type shared struct {
 	created time.Time
-	active  atomic.Int64                 // ns since created, when something last came from the client or went to it
-	last    atomic.Pointer[command.Spec] // always one of Server.table: passKnown reuses it
+	active  atomic.Int64 // ns since created, when something last came from the client or went to it
+	// last is always a spec of Server.table, since passKnown reuses it.
+	last    atomic.Pointer[command.Spec]
 	name    atomic.Pointer[string]
 	libName atomic.Pointer[string]
 	libVer  atomic.Pointer[string]
