@@ -60,7 +60,7 @@ type admin struct {
 func (ad *admin) change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	m, err := ad.topology.Change(ctx, c)
+	m, err := ad.membership.changeForClient(ctx, c)
 	if errors.Is(err, errChanging) {
 		return nil, ad.membership.joiningError()
 	}

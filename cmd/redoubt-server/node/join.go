@@ -35,6 +35,9 @@ import (
 //  4. The answer has the new map and the cluster's key. The joiner writes both to its config file;
 //     from then on it belongs to the new cluster, whatever happens (moveTo).
 //
+// MEET answers after step 1, as in Redis, where a script may go on with ADDSLOTS at once. So
+// commands that change the map wait for the other steps (changeForClient).
+//
 // If the answer is lost the cluster may have the joiner in its map or not. It keeps asking until it
 // knows (finishJoining), and refuses to do anything else with its map until then, unless an
 // operator ends the join (giveUpJoin).
@@ -479,6 +482,29 @@ func (ms *membership) giveUpJoin(ctx context.Context) error {
 	}
 	ms.topology.allowChanges()
 	return nil
+}
+
+// untilJoined is until, for as long as one attempt to join may take.
+func (ms *membership) untilJoined(ctx context.Context, cond func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, joinCallTimeout)
+	defer cancel()
+	return ms.until(ctx, cond)
+}
+
+// changeForClient is topology.Change, but waits while this node joins a cluster or restarts its
+// member of the metadata group. A change of users is not carried into another cluster, since it
+// was made from the users of this one: ErrVersion has the caller decide anew.
+func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
+	cluster := ms.topology.Map().ClusterID
+	for {
+		m, err := ms.topology.Change(ctx, c)
+		if !errors.Is(err, errChanging) || !ms.untilJoined(ctx, ms.topology.takesChanges) {
+			return m, err
+		}
+		if c.Kind == slotmap.KindChangeUsers && ms.topology.Map().ClusterID != cluster {
+			return nil, slotmap.ErrVersion
+		}
+	}
 }
 
 // joiningError says what an operator can do about a join that does not come to an end.

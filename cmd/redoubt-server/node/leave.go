@@ -73,6 +73,10 @@ const leavePollInterval = 50 * time.Millisecond
 // up, an entry of the group's log ends the service of the slots, provided that they are empty:
 // clients may be writing all the time.
 func (ms *membership) Reset(ctx context.Context, hard bool) error {
+	if !ms.untilJoined(ctx, ms.groups.changing.start) {
+		return errBusy
+	}
+	defer ms.groups.changing.finish()
 	g, self := ms.groups.ownMember(), ms.topology.Self()
 	group := ms.topology.Map().GroupOf(self)
 	mine := masterOf(group) == self || group != nil && len(group.Members) == 1
@@ -85,10 +89,6 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
 		return errMayHaveLeft
 	}
-	if !ms.groups.changing.start() {
-		return errBusy
-	}
-	defer ms.groups.changing.finish()
 	if ms.groups.hasUnopened() {
 		return errNotOpen
 	}
@@ -633,7 +633,7 @@ func (ms *membership) mayHaveCopy(ctx context.Context, n *slotmap.Node, g *slotm
 // incarnation, it retries with a newer map.
 func (ms *membership) setLeaving(ctx context.Context, m *slotmap.Map, id slotmap.NodeID) error {
 	for {
-		_, err := ms.topology.Change(ctx, m.SetLeaving(id))
+		_, err := ms.changeForClient(ctx, m.SetLeaving(id))
 		newer := func() bool { return ms.topology.Map() != m }
 		if !errors.Is(err, slotmap.ErrIncarnation) || !ms.until(ctx, newer) {
 			return err

@@ -139,6 +139,13 @@ func (t *topology) allowChanges() {
 	t.blocked = false
 }
 
+// takesChanges reports whether Change would pass a change on now.
+func (t *topology) takesChanges() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.member != nil && !t.blocked
+}
+
 // refuseJoins sets whether Change refuses to add nodes to the cluster.
 func (t *topology) refuseJoins(refuse bool) {
 	t.mu.Lock()

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+const slowStep = 100 * time.Millisecond
+
+// slowOpening is a disk on which it takes slowStep to open a group's store.
+type slowOpening struct{ persistence.Storage }
+
+func (d slowOpening) OpenGroup(
+	name string, o persistence.GroupOptions,
+) (*persistence.GroupStore, error) {
+	time.Sleep(slowStep) // virtual
+	return d.Storage.OpenGroup(name, o)
+}
+
+// meetUntil lets two nodes meet, and returns as soon as the one that joins has reached a step.
+func meetUntil(t *testing.T, reached func(*Node) bool) (joiner, other *Node) {
+	network := memnet.New()
+	network.Delay(machineOf(0), machineOf(1), slowStep/4)
+	start := func(i int) *Node {
+		host := network.Host(machineOf(i))
+		n := startOn(t, host, host, slowOpening{persistence.NewMemory()}, "--port", "7000")
+		t.Cleanup(n.Kill)
+		return n
+	}
+	a, b := start(0), start(1)
+	if err := a.membership.Meet(t.Context(), machineOf(1), 7000, 0); err != nil {
+		t.Fatal(err)
+	}
+	joiner, other = a, b
+	if a.Self() < b.Self() {
+		joiner, other = b, a
+	}
+	for began := time.Now(); !reached(joiner); time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("the join does not get that far")
+		}
+	}
+	return joiner, other
+}
+
+func asksToJoin(n *Node) bool { return n.identity.record().openJoin.JoinCluster != "" }
+func showsBoth(n *Node) bool  { return len(n.Map().Nodes()) == 2 }
+
+// MEET answers before the join is over, and scripts written for Redis go on at once, or as soon as
+// CLUSTER INFO counts both nodes.
+func TestCommandsDuringAJoin(t *testing.T) {
+	addSlots := func(t *testing.T, joiner, _ *Node) error {
+		return joiner.admin.AddSlots(t.Context(), []slotmap.Range{{Start: 0, End: 9}})
+	}
+	reset := func(t *testing.T, joiner, _ *Node) error {
+		return joiner.membership.Reset(t.Context(), false)
+	}
+	for _, tc := range []struct {
+		name    string
+		reached func(*Node) bool
+		command func(t *testing.T, joiner, other *Node) error
+		want    error
+	}{
+		{"ADDSLOTS early", asksToJoin, addSlots, nil},
+		{"ADDSLOTS late", showsBoth, addSlots, nil},
+		{"RESET", asksToJoin, reset, nil},
+		{"REPLICATE", showsBoth, func(t *testing.T, joiner, other *Node) error {
+			return joiner.admin.Replicate(t.Context(), other.Self())
+		}, nil},
+		{"FORGET", showsBoth, func(t *testing.T, joiner, other *Node) error {
+			return joiner.membership.Forget(t.Context(), other.Self())
+		}, nil},
+		{"users are decided anew", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
+			users := []*slotmap.User{{Name: "default", Rules: "on nopass ~* &* +@all"}}
+			return joiner.admin.ChangeUsers(t.Context(),
+				slotmap.ChangeUsers(users, nil, joiner.Map().Version))
+		}, slotmap.ErrVersion},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				joiner, other := meetUntil(t, tc.reached)
+				if err := tc.command(t, joiner, other); !errors.Is(err, tc.want) {
+					t.Errorf("got %v, want %v", err, tc.want)
+				}
+			})
+		})
+	}
+}
