@@ -11,8 +11,10 @@
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; make test has a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
 .PHONY: up down build deps test lint race sim soak soak-steps soak-sim soak-real bench suite apps demo proof jepsen mutants
+# Without cgo, writes take less processor time: cmd/redoubt-server/monitor_linux.go.
+export CGO_ENABLED ?= 0
 # The usual faults, for nodes with the race detector, whose reports are alarms in their logs.
-raced = go build -trimpath -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20
+raced = CGO_ENABLED=1 go build -trimpath -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20
 long = go test -v -count=1 -timeout 0
 simulate = SIM_SEED=$(or $(SIM_SEED),$$(date +%s)) SIM_HOURS=$(or $(HOURS),1) $(long)
 deps: ; ./scripts/deps.sh
@@ -22,7 +24,7 @@ down: build ; ./bin/redoubt-cluster down
 # The random schedules come last and alone: they take all processors, and other tests measure real time.
 test: build deps ; ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
 lint: ; ./scripts/lint.sh
-race: build ; go test -race -timeout 30m ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/... && $(raced)
+race: build ; CGO_ENABLED=1 go test -race -timeout 30m ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/... && $(raced)
 sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...
 soak: soak-steps soak-sim soak-real
 soak-steps: build deps
