@@ -11,7 +11,7 @@
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; make test has a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
 .PHONY: up down build deps test lint race sim soak soak-steps soak-sim soak-real bench suite apps demo proof jepsen mutants
-# Without cgo, writes take less processor time: cmd/redoubt-server/monitor_linux.go.
+# Without cgo, writes take less processor time: cmd/redoubt-server/sysmon_linux.go.
 export CGO_ENABLED ?= 0
 # The usual faults, for nodes with the race detector, whose reports are alarms in their logs.
 raced = CGO_ENABLED=1 go build -trimpath -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20

@@ -153,8 +153,8 @@ func settleFile(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncFile makes what was written to a file durable.
-func syncFile(path string) error {
+// syncPath makes what was written to a file durable.
+func syncPath(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err

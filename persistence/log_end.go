@@ -86,7 +86,7 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 	if err := cutTornAppend(path, b, found.end, o); err != nil {
 		return err
 	}
-	if err := syncFile(path); err != nil {
+	if err := syncPath(path); err != nil {
 		return err
 	}
 	if found.indexStart == 0 {

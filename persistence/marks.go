@@ -154,7 +154,8 @@ func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
 	f := &marksFile{File: file, spaceWait: spaceWait}
 	kept := words[1] == thisBoot()
 	f.current.Store(kept)
-	f.marks = &Marks{words: words[marksHead:], kept: kept, sync: file.Sync, write: f.write}
+	f.marks = &Marks{words: words[marksHead:], kept: kept, write: f.write,
+		sync: func() error { return syncFile(file) }}
 	return f, nil
 }
 

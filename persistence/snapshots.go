@@ -407,7 +407,7 @@ func (k *snapshotSink) Close() error {
 
 // finish checks the dump, syncs it, and writes meta.json beside it.
 func (k *snapshotSink) finish() error {
-	if err := k.dump.Sync(); err != nil {
+	if err := syncFile(k.dump); err != nil {
 		return err
 	}
 	if k.store.check != nil {

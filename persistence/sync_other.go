@@ -7,6 +7,9 @@ import "os"
 // syncData makes a file's data durable.
 func syncData(f *segmentFile) error { return f.WritableFile.Sync() }
 
+// syncFile makes a file durable.
+func syncFile(f *os.File) error { return f.Sync() }
+
 // pushOut does nothing: the sync at the end writes everything.
 func pushOut(*os.File, int64, int64) error { return nil }
 
