@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"unsafe"
 
+	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -12,6 +13,9 @@ import (
 // come back, so one lookup cannot be made faster. But the processor can wait for many places at
 // once. Prefetch takes each of these steps for several keys together, and the lookups that follow
 // find everything in the cache.
+//
+// The processor looks ahead only some hundred instructions. So each step is a short loop of its
+// own: if one loop both computed addresses and read them, few reads would overlap.
 
 // MaxPrefetched is how many keys one Prefetch looks at.
 const MaxPrefetched = 16
@@ -19,8 +23,7 @@ const MaxPrefetched = 16
 // prefetch is how far Prefetch has come with one key.
 type prefetch struct {
 	slot   *Slot
-	dict   *Dict // nil: the slot is being written to, and is left alone
-	hash   uint64
+	dict   *Dict   // nil: the slot is being written to, and is left alone
 	record *record // probably the key's; nil: there is none
 }
 
@@ -41,12 +44,7 @@ func (all *Keyspace) Prefetch(database uint32, keys [][]byte) (sum uint64) {
 			p.dict = p.slot.In(database)
 		}
 	}
-	for i := range found {
-		sum += found[i].readIndex(keys[i])
-	}
-	for i := range found {
-		sum += found[i].readRecord(keys[i])
-	}
+	sum += findIndexed(found, keys) + findScanned(found, keys)
 	for i := range found {
 		if r := found[i].record; r != nil {
 			sum += uint64(*(*byte)(r.ref))
@@ -67,41 +65,64 @@ func (p *prefetch) readSlot() uint64 {
 	return uint64(atomic.LoadUint32(lock)) + uint64(p.slot.first.slot)
 }
 
-// readIndex reads where the search for a key begins.
-func (p *prefetch) readIndex(key []byte) (sum uint64) {
-	d := p.dict
-	switch {
-	case d == nil:
-	case d.Len() > scanLimit:
-		p.hash = d.index.Hash(key)
-		sum = uint64(d.index.Segment(p.hash).Home(p.hash))
-	default:
-		items := d.dense.First()
-		for i := range items {
-			sum += items[i].mark
+// findIndexed finds the records in dictionaries that have an index.
+func findIndexed(found []prefetch, keys [][]byte) (sum uint64) {
+	type search struct {
+		*prefetch
+		hash    uint64
+		segment *dense.Segment
+		pos     int
+	}
+	var room [MaxPrefetched]search
+	n := 0
+	for i := range found {
+		if d := found[i].dict; d != nil && d.Len() > scanLimit {
+			room[n] = search{prefetch: &found[i], hash: d.index.Hash(keys[i])}
+			n++
+		}
+	}
+	all := room[:n]
+	for i := range all {
+		all[i].segment = all[i].dict.index.Segment(all[i].hash)
+	}
+	for i := range all {
+		sum += uint64(all[i].segment.Home(all[i].hash))
+	}
+	for i := range all {
+		all[i].pos, _ = all[i].segment.First(all[i].hash)
+	}
+	for i := range all {
+		if s := &all[i]; s.pos >= 0 {
+			s.record = s.dict.dense.At(s.pos)
 		}
 	}
 	return sum
 }
 
-// readRecord finds the first record that may be the key's, and reads it.
-func (p *prefetch) readRecord(key []byte) uint64 {
-	d := p.dict
-	switch {
-	case d == nil:
-	case d.Len() > scanLimit:
-		if pos, _ := d.index.Segment(p.hash).First(p.hash); pos >= 0 {
-			p.record = d.dense.At(pos)
-			return p.record.mark
+// findScanned finds the records in dictionaries that are too small for an index.
+func findScanned(found []prefetch, keys [][]byte) (sum uint64) {
+	var records [MaxPrefetched][]record
+	for i := range found {
+		if d := found[i].dict; d != nil && d.Len() <= scanLimit {
+			records[i] = d.dense.First()
 		}
-	default:
-		tag, items := tagOf(key), d.dense.First()
-		for i := range items {
-			if items[i].mark&tagMask == tag {
-				p.record = &items[i]
+	}
+	for _, items := range records[:len(found)] {
+		if n := len(items); n > 0 { // unlike a loop over all, this has no branch to mispredict
+			sum += items[0].mark + items[n/2].mark + items[n-1].mark
+		}
+	}
+	for i, items := range records[:len(found)] {
+		if len(items) == 0 {
+			continue
+		}
+		tag := tagOf(keys[i])
+		for j := range items {
+			if items[j].mark&tagMask == tag {
+				found[i].record = &items[j]
 				break
 			}
 		}
 	}
-	return 0
+	return sum
 }
