@@ -64,16 +64,24 @@ func NewCipher(secret, salt []byte, purpose string) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// nonceOf is the nonce of a record.
-func nonceOf(number uint64) []byte {
-	return binary.BigEndian.AppendUint64(make([]byte, 4, 12), number)
+// nonces numbers the records of one direction.
+type nonces struct {
+	number uint64
+	buf    [12]byte
+}
+
+// next returns the nonce of the next record, which is valid until the next call.
+func (n *nonces) next() []byte {
+	binary.BigEndian.PutUint64(n.buf[4:], n.number)
+	n.number++
+	return n.buf[:]
 }
 
 // sealer encrypts outgoing records.
 type sealer struct {
 	mu     sync.Mutex // held during a Write
 	aead   cipher.AEAD
-	number uint64
+	nonces nonces
 	buf    []byte
 	err    error // sticky: after a partly written record the stream is unusable
 }
@@ -85,8 +93,7 @@ func (s *sealer) write(w io.Writer, b []byte) (n int, err error) {
 		part := b[n:min(len(b), n+maxRecord)]
 		size := len(part) + s.aead.Overhead()
 		s.buf = binary.BigEndian.AppendUint32(s.buf[:0], uint32(size))
-		s.buf = s.aead.Seal(s.buf, nonceOf(s.number), part, nil)
-		s.number++
+		s.buf = s.aead.Seal(s.buf, s.nonces.next(), part, nil)
 		if _, s.err = w.Write(s.buf); s.err == nil {
 			n += len(part)
 		}
@@ -98,7 +105,7 @@ func (s *sealer) write(w io.Writer, b []byte) (n int, err error) {
 type opener struct {
 	mu         sync.Mutex // held during a Read
 	aead       cipher.AEAD
-	number     uint64
+	nonces     nonces
 	buf        []byte
 	start, end int    // buf[start:end] is received but not yet decrypted
 	plain      []byte // decrypted but not yet read
@@ -136,8 +143,7 @@ func (o *opener) open() (done bool, err error) {
 	}
 	if need > recordHead && len(waiting) >= need {
 		record := waiting[recordHead:need]
-		o.plain, err = o.aead.Open(record[:0], nonceOf(o.number), record, nil)
-		o.number++
+		o.plain, err = o.aead.Open(record[:0], o.nonces.next(), record, nil)
 		o.start += need
 		return err == nil, err
 	}

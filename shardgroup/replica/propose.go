@@ -80,12 +80,13 @@ func (p *Proposal) Index() uint64 { return p.index }
 type Waiter struct {
 	quit   chan struct{}
 	forget func() bool
+	field  quitField
 }
 
 // NewWaiter returns a Waiter for proposals of this replica.
 func (r *Replica) NewWaiter() *Waiter {
 	quit := make(chan struct{})
-	return &Waiter{quit, context.AfterFunc(r.ctx, func() { close(quit) })}
+	return &Waiter{quit: quit, forget: context.AfterFunc(r.ctx, func() { close(quit) })}
 }
 
 // Close ends its use.
@@ -96,7 +97,7 @@ func (w *Waiter) Wait(p *Proposal) error {
 	if p.refused != nil {
 		return p.refused
 	}
-	setQuit(p.future, w.quit)
+	w.field.set(p.future, w.quit)
 	err := p.future.Error()
 	if p.replica.ctx.Err() != nil &&
 		(errors.Is(err, raft.ErrRaftShutdown) || errors.Is(err, raft.ErrLeadershipLost)) {
@@ -120,7 +121,7 @@ func (r *Replica) await(ctx context.Context, f raft.Future) error {
 	quit := make(chan struct{})
 	defer context.AfterFunc(ctx, func() { close(quit) })()
 
-	setQuit(f, quit)
+	new(quitField).set(f, quit)
 	err := f.Error()
 	if errors.Is(err, raft.ErrRaftShutdown) && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -128,18 +129,28 @@ func (r *Replica) await(ctx context.Context, f raft.Future) error {
 	return err
 }
 
-// setQuit sets the future's ShutdownCh. Futures that are answered from the
-// start have none.
-func setQuit(f raft.Future, quit chan struct{}) bool {
+// quitField remembers where one type of future has its ShutdownCh, since the search is slow.
+type quitField struct {
+	future reflect.Type
+	index  []int // nil: it has none, like the futures that are answered from the start
+}
+
+// set sets the future's ShutdownCh, and reports whether it has one.
+func (q *quitField) set(f raft.Future, quit chan struct{}) bool {
 	v := reflect.ValueOf(f)
 	if v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
 		return false
 	}
-	field := v.Elem().FieldByName("ShutdownCh")
-	if !field.IsValid() || !field.CanSet() || field.Type() != reflect.TypeOf(quit) {
+	if t := v.Elem().Type(); t != q.future {
+		*q = quitField{future: t}
+		if field, ok := t.FieldByName("ShutdownCh"); ok && field.Type == reflect.TypeOf(quit) {
+			q.index = field.Index
+		}
+	}
+	if q.index == nil {
 		return false
 	}
-	field.Set(reflect.ValueOf(quit))
+	v.Elem().FieldByIndex(q.index).Set(reflect.ValueOf(quit))
 	return true
 }
 

@@ -24,11 +24,11 @@ func TestAwaitField(t *testing.T) {
 			"transfer": l.raft.LeadershipTransferToServer("y:1", "y:1"),
 			"snapshot": l.raft.Snapshot(),
 		} {
-			if !setQuit(f, make(chan struct{})) {
+			if !new(quitField).set(f, make(chan struct{})) {
 				t.Errorf("%s: %T has no field ShutdownCh that can be set", name, f)
 			}
 		}
-		if setQuit(answered{}, nil) { // as the library answers from the start
+		if new(quitField).set(answered{}, nil) { // as the library answers from the start
 			t.Error("an error future has a field")
 		}
 		_ = l.Remove(t.Context(), "z:1")
