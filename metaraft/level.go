@@ -35,6 +35,9 @@ import (
 const (
 	methodLevel   = "meta.level" // a levelQuestion; the answer is a levelAnswer
 	levelInterval = time.Second  // between two rounds of questions, while a node is behind
+	// firstLevelPause doubles up to levelInterval. The first round in a new cluster comes a moment
+	// too early: the second node is in the map, but has not finished joining.
+	firstLevelPause = 10 * time.Millisecond
 	// levelMemory plus a node time-out is how long Member.Behind uses the leader's latest list.
 	levelMemory = 3 * time.Second
 )
@@ -98,10 +101,16 @@ func (m *Member) serveLevel(_ context.Context, _ bus.Identity, body []byte) ([]b
 
 // raiseLevels raises the cluster's level whenever that is possible, until the term ends.
 func (c *controller) raiseLevels(ctx context.Context) {
+	pause := firstLevelPause
 	for ctx.Err() == nil {
 		changed := c.m.Changed()
 		if now, _ := c.m.machine.state(); now.Rises(c.m.opt.Newest) {
-			if !c.raiseLevel(ctx, now) {
+			switch {
+			case c.raiseLevel(ctx, now):
+			case pause < levelInterval:
+				c.wait(ctx, pause, nil)
+				pause *= 2
+			default:
 				c.wait(ctx, replica.UntilAligned(levelInterval), nil)
 			}
 			continue

@@ -71,9 +71,12 @@ func together(t *testing.T, c *Cluster, n int, hosts ...int) {
 	}
 }
 
+// meet returns while the join is still under way, so that the test can disturb it.
 func meet(t *testing.T, c *Cluster, i, j int) {
 	t.Helper()
-	do(t, c, i, "CLUSTER", "MEET", c.IP(j), "7000")
+	if err := c.Node(i).Meet(t.Context(), c.IP(j), clientPort, 0); err != nil {
+		t.Fatalf("host %d meets host %d: %v", i, j, err)
+	}
 }
 
 // Nodes that meet each other at once end up together: in pairs, and in a star with one

@@ -26,7 +26,8 @@ const (
 	adminTimeout = 10 * time.Second
 	// failoverTimeout is how long a manual failover may take, as in Redis.
 	failoverTimeout = 5 * time.Second
-	// settleTimeout is how long ADDSLOTS waits until the slots are served.
+	// settleTimeout is how long a command waits for what usually follows within milliseconds:
+	// ADDSLOTS, for example, until the slots are served.
 	settleTimeout = 2 * time.Second
 	// witnessTimeout is how long REPLICATE waits until another node has taken over as the witness.
 	witnessTimeout = 3 * time.Second
@@ -225,6 +226,7 @@ func (ad *admin) SaveConfig(context.Context) error {
 // Replicate implements CLUSTER REPLICATE: this node, which holds nothing that would be
 // lost, becomes a member of the master's group.
 func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
+	ad.membership.awaitMasterInMap(ctx)
 	m := ad.topology.Map()
 	target := m.Node(master)
 	switch {

@@ -89,6 +89,18 @@ func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader 
 	return leader
 }
 
+// awaitMasterInMap waits a moment until the map names the present master of this node's group. ROLE
+// shows a failover before the map does, and commands that depend on roles go by the map.
+func (ms *membership) awaitMasterInMap(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	ms.until(ctx, func() bool {
+		leader, group := ms.shard.Leader(), ms.topology.Map().GroupOf(ms.topology.Self())
+		return group == nil || !slices.Contains(group.Members, leader) || group.Leader == leader ||
+			ms.topology.MetaLeader() == ""
+	})
+}
+
 // CLUSTER FAILOVER TAKEOVER is the operator's last resort when the majority of a group is gone for
 // good: the group is rebuilt from what one member has. Acknowledged writes that only the lost ones
 // had are lost.

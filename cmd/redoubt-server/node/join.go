@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,8 +36,9 @@ import (
 //  4. The answer has the new map and the cluster's key. The joiner writes both to its config file;
 //     from then on it belongs to the new cluster, whatever happens (moveTo).
 //
-// MEET answers after step 1, as in Redis, where a script may go on with ADDSLOTS at once. So
-// commands that change the map wait for the other steps (changeForClient).
+// MEET waits for all this, which takes some milliseconds. If it answered at once, as in Redis, a
+// script that introduces each node to the one before would make several clusters of two. Other
+// clients' commands that change the map wait too (changeForClient).
 //
 // If the answer is lost the cluster may have the joiner in its map or not. It keeps asking until it
 // knows (finishJoining), and refuses to do anything else with its map until then, unless an
@@ -175,29 +177,58 @@ func (ms *membership) nodeInfo() nodeInfo {
 	}
 }
 
-// Meet implements CLUSTER MEET: it answers OK as soon as the meeting is under way. It returns an
-// error if the meeting cannot succeed without an operator, for example because the passwords
-// differ. An address that does not answer is tried for the handshake time-out and then given up, as
-// in Redis. With a node of the same cluster, which may have moved, addresses are exchanged.
+// Meet implements CLUSTER MEET. It returns an error if the meeting cannot succeed without an
+// operator, for example because the passwords differ. Otherwise it answers OK when the nodes are
+// together, or after settleTimeout; the meeting then goes on.
 func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) error {
-	if busPort == 0 {
-		busPort = port + busPortOffset
+	addr := meetAddr(host, port, busPort)
+	other, err := ms.beginMeeting(ctx, addr)
+	if other != "" {
+		ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+		defer cancel()
+		ms.until(ctx, func() bool { return ms.hasMet(ctx, addr, other) })
 	}
-	addr := net.JoinHostPort(host, strconv.Itoa(busPort))
+	return err
+}
+
+// meetAddr is the bus address that the arguments of MEET name.
+func meetAddr(host string, port, busPort int) string {
+	return net.JoinHostPort(host, strconv.Itoa(cmp.Or(busPort, port+busPortOffset)))
+}
+
+// hasMet reports whether this node and the one at addr both know that they are in one cluster. If
+// the two have just founded it, both must also have the level to which it rises at once.
+func (ms *membership) hasMet(ctx context.Context, addr string, other slotmap.NodeID) bool {
+	m := ms.topology.Map()
+	if m.Node(other) == nil {
+		return false
+	}
+	them, err := ms.askNodeInfo(ctx, addr)
+	if err != nil || them.Cluster != m.ClusterID {
+		return false
+	}
+	return len(m.Nodes()) != 2 || min(m.Level, them.Level) >= min(ms.newest, them.Newest)
+}
+
+// beginMeeting starts a meeting in the background, and returns the other node's id if that has
+// answered and a join is to follow. An address that does not answer is tried for the handshake
+// time-out and then given up, as in Redis. With a node of the same cluster, which may have moved,
+// addresses are exchanged.
+func (ms *membership) beginMeeting(ctx context.Context, addr string) (slotmap.NodeID, error) {
 	them, err := ms.askNodeInfo(ctx, addr)
 	refusal := refusedMeeting(err)
 	if err == nil {
 		refusal = ms.checkMeet(addr, them)
 	}
 	if err == nil && them.isCopy(ms.topology.Self(), ms.run) {
-		return errCopies
+		return "", errCopies
 	}
 	if err == nil && ms.meetsLoneCopy(ctx, &them) {
-		return errLoneCopy
+		return "", errLoneCopy
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
 		if ms.addresses.swapAddresses(ctx, addr) == nil {
-			return nil
+			return "", nil
 		}
 	}
 	if refusal != nil {
@@ -205,10 +236,10 @@ func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) 
 		if errors.Is(refusal, errNoNodePassword) {
 			ms.tellRefusal(ctx, addr)
 		}
-		return refusal
+		return "", refusal
 	}
 	ms.background(func() { ms.meet(addr) })
-	return nil
+	return them.Node, nil
 }
 
 // checkMeet returns why this node and the other one can never meet as they are, nil if they can. If
@@ -492,8 +523,8 @@ func (ms *membership) untilJoined(ctx context.Context, cond func() bool) bool {
 }
 
 // changeForClient is topology.Change, but waits while this node joins a cluster or restarts its
-// member of the metadata group. A change of users is not carried into another cluster, since it
-// was made from the users of this one: ErrVersion has the caller decide anew.
+// member of the metadata group. Changes of users and functions are not carried into another
+// cluster: it has its own, and the client may have other rights there.
 func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	cluster := ms.topology.Map().ClusterID
 	for {
@@ -501,8 +532,14 @@ func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*s
 		if !errors.Is(err, errChanging) || !ms.untilJoined(ctx, ms.topology.takesChanges) {
 			return m, err
 		}
-		if c.Kind == slotmap.KindChangeUsers && ms.topology.Map().ClusterID != cluster {
-			return nil, slotmap.ErrVersion
+		if ms.topology.Map().ClusterID == cluster {
+			continue
+		}
+		switch c.Kind {
+		case slotmap.KindChangeUsers:
+			return nil, slotmap.ErrVersion // the caller decides anew
+		case slotmap.KindAddLibraries, slotmap.KindSetLibraries, slotmap.KindDropLibrary:
+			return nil, errChanging
 		}
 	}
 }

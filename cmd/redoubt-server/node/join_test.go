@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -34,7 +35,7 @@ func meetUntil(t *testing.T, reached func(*Node) bool) (joiner, other *Node) {
 		return n
 	}
 	a, b := start(0), start(1)
-	if err := a.membership.Meet(t.Context(), machineOf(1), 7000, 0); err != nil {
+	if err := a.Meet(t.Context(), machineOf(1), 7000, 0); err != nil {
 		t.Fatal(err)
 	}
 	joiner, other = a, b
@@ -52,14 +53,20 @@ func meetUntil(t *testing.T, reached func(*Node) bool) (joiner, other *Node) {
 func asksToJoin(n *Node) bool { return n.identity.record().openJoin.JoinCluster != "" }
 func showsBoth(n *Node) bool  { return len(n.Map().Nodes()) == 2 }
 
-// MEET answers before the join is over, and scripts written for Redis go on at once, or as soon as
-// CLUSTER INFO counts both nodes.
+// Redis takes these commands at any moment of a meeting.
 func TestCommandsDuringAJoin(t *testing.T) {
 	addSlots := func(t *testing.T, joiner, _ *Node) error {
 		return joiner.admin.AddSlots(t.Context(), []slotmap.Range{{Start: 0, End: 9}})
 	}
 	reset := func(t *testing.T, joiner, _ *Node) error {
 		return joiner.membership.Reset(t.Context(), false)
+	}
+	forget := func(t *testing.T, joiner, other *Node) error {
+		err := joiner.membership.Forget(t.Context(), other.Self())
+		if showsBoth(joiner) {
+			t.Error("the node is still known")
+		}
+		return err
 	}
 	for _, tc := range []struct {
 		name    string
@@ -73,9 +80,11 @@ func TestCommandsDuringAJoin(t *testing.T) {
 		{"REPLICATE", showsBoth, func(t *testing.T, joiner, other *Node) error {
 			return joiner.admin.Replicate(t.Context(), other.Self())
 		}, nil},
-		{"FORGET", showsBoth, func(t *testing.T, joiner, other *Node) error {
-			return joiner.membership.Forget(t.Context(), other.Self())
-		}, nil},
+		{"FORGET early", asksToJoin, forget, nil},
+		{"FORGET late", showsBoth, forget, nil},
+		{"FUNCTION FLUSH spares the cluster", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
+			return joiner.admin.ChangeLibraries(t.Context(), slotmap.SetLibraries(nil))
+		}, errChanging},
 		{"users are decided anew", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
 			users := []*slotmap.User{{Name: "default", Rules: "on nopass ~* &* +@all"}}
 			return joiner.admin.ChangeUsers(t.Context(),
@@ -89,6 +98,33 @@ func TestCommandsDuringAJoin(t *testing.T) {
 					t.Errorf("got %v, want %v", err, tc.want)
 				}
 			})
+		})
+	}
+}
+
+// Each node is introduced to the one before, from either side, without a pause.
+func TestChainOfMeetings(t *testing.T) {
+	for side := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			var nodes [6]*Node
+			for i := range nodes {
+				host := network.Host(machineOf(i))
+				nodes[i] = startOn(t, host, host, slowOpening{persistence.NewMemory()},
+					"--port", strconv.Itoa(7000+i))
+				t.Cleanup(nodes[i].Kill)
+			}
+			for i := range len(nodes) - 1 {
+				from, to := i+side, i+1-side
+				if err := nodes[from].membership.Meet(t.Context(), machineOf(to), 7000+to, 0); err != nil {
+					t.Fatal(err)
+				}
+				for _, n := range nodes[i : i+2] {
+					if m := n.Map(); len(m.Nodes()) != i+2 || m.Level != slotmap.NewestLevel {
+						t.Fatalf("after MEET %d: %d nodes, level %d", i+1, len(m.Nodes()), m.Level)
+					}
+				}
+			}
 		})
 	}
 }

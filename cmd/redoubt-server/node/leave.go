@@ -73,6 +73,7 @@ const leavePollInterval = 50 * time.Millisecond
 // up, an entry of the group's log ends the service of the slots, provided that they are empty:
 // clients may be writing all the time.
 func (ms *membership) Reset(ctx context.Context, hard bool) error {
+	ms.awaitMasterInMap(ctx)
 	if !ms.untilJoined(ctx, ms.groups.changing.start) {
 		return errBusy
 	}
@@ -538,12 +539,17 @@ func (gs *groups) awaitSuccessor(ctx context.Context, r *replica.Replica) {
 // Forget implements CLUSTER FORGET: the node is removed from its group, then from the map, for the
 // whole cluster at once.
 func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
+	if id != "" && id == ms.identity.record().openJoin.JoinNode {
+		// If the map has the node afterwards, the join has succeeded after all.
+		if err := ms.giveUpJoin(ctx); err != nil || ms.topology.Map().Node(id) == nil {
+			return err
+		}
+	}
+	ms.awaitMasterInMap(ctx)
 	m := ms.topology.Map()
 	switch {
 	case id == ms.topology.Self():
 		return replyError(cluster.ErrForgetSelf)
-	case id != "" && id == ms.identity.record().openJoin.JoinNode:
-		return ms.giveUpJoin(ctx)
 	case m.Node(id) == nil && ms.forgotten.node(id) != nil:
 		return nil
 	case m.Node(id) == nil:

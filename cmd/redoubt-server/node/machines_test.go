@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -210,4 +211,30 @@ func TestResetWhileNobodyCanTakeTheVote(t *testing.T) {
 		close(free)
 		c.parts(c.nodes[leader], c.nodes[1-leader])
 	})
+}
+
+// A script goes on as soon as ROLE shows the failover, which the map does a little later.
+func TestCommandsRightAfterAFailover(t *testing.T) {
+	for _, command := range []string{"FORGET", "REPLICATE"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := formMachines(t)
+			for i := range 3 {
+				c.network.Delay(machineOf(i), machineOf(i+1), 20*time.Millisecond)
+			}
+			old, heir := c.nodes[0], c.nodes[4]
+			if err := heir.admin.Failover(t.Context(), cluster.FailoverGraceful); err != nil {
+				t.Fatal(err)
+			}
+			old.untilTimeout(t.Context(), func() bool { return old.shard.Leader() == heir.Self() })
+			var err error
+			if command == "FORGET" {
+				err = heir.membership.Forget(t.Context(), old.Self())
+			} else {
+				err = old.admin.Replicate(t.Context(), c.nodes[1].Self())
+			}
+			if err != nil {
+				t.Errorf("%s: %v", command, err)
+			}
+		})
+	}
 }
