@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"log/slog"
+	"sync"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -187,6 +188,29 @@ func AnswerForWitness(
 	}
 	b.Handle(methodOf(id, generation, endedMethod, true), answerWith(encodePosition(term, index)))
 	return nil
+}
+
+// LongestWitness asks nodes where the logs of their closed witnesses of an older generation end. It
+// returns the node with the longest one, nil if none goes beyond this term and index.
+func LongestWitness(
+	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
+	generation, term, index uint64,
+) (longest *slotmap.Node) {
+	ends := make([][]byte, len(nodes))
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		wg.Go(func() { // most nodes have had no such witness, and lack the method
+			ends[i], _ = b.Call(ctx, n.ServerID(), methodOf(id, generation, endedMethod, true), nil)
+		})
+	}
+	wg.Wait()
+	last := encodePosition(term, index)
+	for i, end := range ends {
+		if string(end) > string(last) {
+			longest, last = nodes[i], end
+		}
+	}
+	return longest
 }
 
 func answerWith(body []byte) bus.Handler {

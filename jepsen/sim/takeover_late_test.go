@@ -2,7 +2,6 @@ package sim
 
 import (
 	"errors"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -119,14 +118,17 @@ func restartWithMapOf(t *testing.T, c *Cluster, replica, witness int) {
 }
 
 // The same, and the master's disk is lost while the TAKEOVER is taken back to it. Nobody leads
-// then. The replica has kept its keys, and a second TAKEOVER goes on from them.
+// then. The replica has kept its keys, and a second TAKEOVER goes on from them and from the
+// witness's log.
 func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
-	if os.Getenv("SIM_OPEN") == "" {
-		t.Skip("5 of 60 runs lose the last writes, which is open (docs/testing.md); SIM_OPEN=1 plays it")
-	}
+	t.Run("the replica keeps up", func(t *testing.T) { testTakenBackToALostDisk(t, false) })
+	t.Run("the replica lags", func(t *testing.T) { testTakenBackToALostDisk(t, true) })
+}
+
+func testTakenBackToALostDisk(t *testing.T, lags bool) {
 	var lost int
 	delay := func(c *Cluster, group *slotmap.Group, by time.Duration) {
-		for h, host := range c.hosts { // the replica keeps up: what it lacked would be lost
+		for h, host := range c.hosts {
 			if host.node == nil || !slices.Contains(group.Members, host.node.Self()) {
 				c.Net.Delay(c.Name(h), c.Name(lost), by)
 			}
@@ -135,12 +137,21 @@ func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
 		lost = master
 		delay(c, group, 200*time.Millisecond) // the master hears of the change after the replica
+		if lags {
+			replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+			c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
+			time.Sleep(3 * time.Second) // master and witness acknowledge writes
+		}
 	}, func(t *testing.T, c *Cluster, replica int) {
 		id := c.Node(lost).Self()
 		group := func() *slotmap.Group { return c.Node(replica).Map().GroupOf(id) }
 		synctest.Wait() // the replica has all that was sent to it
 		c.Kill(lost)
 		c.Wipe(lost, false)
+		if lags {
+			c.Net.Reset(c.Name(lost), c.Name(replica)) // what was on its way is lost
+			c.Net.Delay(c.Name(lost), c.Name(replica), 0)
+		}
 		if !Until(20*time.Second, func() bool { return group().Origin == id }) {
 			t.Fatal("it is not taken back: the test shows nothing")
 		}

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -28,7 +30,11 @@ func Recover(
 	if own, err := old.Stable.GetUint64(keyTerm()); err == nil {
 		term = max(term, own)
 	}
-	if err := fresh.Stable.SetUint64(keyTerm(), max(term, 1)); err != nil {
+	logged, _, err := LastOf(old) // above the member's own term, after Extend
+	if err != nil {
+		return err
+	}
+	if err := fresh.Stable.SetUint64(keyTerm(), max(term, logged, 1)); err != nil {
 		return fmt.Errorf("storing the term: %w", err)
 	}
 	alone := toRaft(Configuration{Servers: []Server{{ID: id, Voter: true}}})
@@ -70,6 +76,53 @@ func LastOf(store *persistence.GroupStore) (term, index uint64, err error) {
 		return 0, 0, err
 	}
 	return snapshots[0].Term, snapshots[0].Index, nil
+}
+
+var errOtherLog = errors.New("one log does not continue the other")
+
+// EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow the entry
+// with this term and index. It fails if the log does not have that entry.
+func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, error) {
+	var previous raft.Log
+	if err := store.Log.GetLog(index, &previous); err != nil {
+		return nil, err
+	}
+	if previous.Term != term {
+		return nil, errOtherLog
+	}
+	last, err := store.Log.LastIndex()
+	if err != nil {
+		return nil, err
+	}
+	req := raft.AppendEntriesRequest{PrevLogEntry: index, PrevLogTerm: term}
+	for i, size := index+1, 0; i <= last; i++ {
+		e := new(raft.Log)
+		if err := store.Log.GetLog(i, e); err != nil {
+			return nil, err
+		}
+		if size += len(e.Data); size > fillBytes && len(req.Entries) > 0 {
+			break
+		}
+		req.Entries = append(req.Entries, e)
+	}
+	return appendRequest(nil, &req), nil
+}
+
+// Extend appends the result of another member's EntriesAfter to the log of a member that will never
+// run again. As in Raft, two logs that have one entry in common agree on all before it.
+func Extend(store *persistence.GroupStore, entries []byte) error {
+	req, err := readRequest(bufio.NewReader(bytes.NewReader(entries)))
+	if err != nil {
+		return err
+	}
+	term, index, err := LastOf(store)
+	if err != nil {
+		return err
+	}
+	if req.PrevLogTerm != term || req.PrevLogEntry != index || len(req.Entries) == 0 {
+		return errOtherLog
+	}
+	return store.Log.StoreLogs(req.Entries)
 }
 
 // readOnlyLog keeps the library from truncating the old log.

@@ -121,7 +121,7 @@ type groups struct {
 
 	mu            lock // guards what follows, the topology's member, and changes of cluster
 	open          map[memberKey]*shardgroup.Group
-	older         map[memberKey]bool // stores of older generations still kept: failover.go
+	older         map[memberKey]bool // stores of older generations still kept: takeover.go
 	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer

@@ -145,6 +145,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleReturning(methodAddresses, ms.addresses.serveAddresses)
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
+	ms.bus.Handle(methodEntries, ms.groups.serveEntries)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // forgotten nodes may ask too
 	ms.bus.HandleReturning(methodNewer, ms.serveNewer)
 	ms.bus.HandleReturning(methodReturn, ms.serveReturn)

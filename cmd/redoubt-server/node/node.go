@@ -15,7 +15,8 @@
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, leave.go,
 //     rejoin.go), and who may speak to it (protect.go)
-//   - admin: what the other commands change (admin.go, failover.go, migrate.go, rebuild.go)
+//   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
+//     rebuild.go)
 //   - inspector: what the frontend shows (inspect.go)
 //   - peers: where published messages go (publish.go)
 //

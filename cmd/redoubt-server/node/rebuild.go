@@ -18,7 +18,7 @@ import (
 
 // CLUSTER REBUILD-METADATA is the operator's last resort when the majority of the metadata group is
 // gone for good: then nothing in the map can change any more, although the data groups go on. For
-// the data groups themselves there is TAKEOVER (failover.go), which needs a metadata group.
+// the data groups themselves there is TAKEOVER (takeover.go), which needs a metadata group.
 //
 // The node that gets the command picks, among all nodes that answer, the most up-to-date log by
 // Raft's election rule: it has every committed entry that has survived. The new group starts with

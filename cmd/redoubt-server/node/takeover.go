@@ -1,0 +1,615 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// CLUSTER FAILOVER TAKEOVER is the operator's last resort when the majority of a group is gone for
+// good: the group is rebuilt from what one member has. Acknowledged writes that only the lost ones
+// had are lost.
+//
+// All that the command does is to commit one change of the map, with which the group begins a new
+// generation that originates from this member. What follows is the work of each node's reconcile,
+// so that it goes on after a crash:
+//
+//   - The origin closes its member, makes the first snapshot of the new generation from all that
+//     the old store has, and leads alone. The old store is removed after that.
+//   - Every other member, and witness, of the older generation is closed as soon as its node sees
+//     the map. The nodes stay in the group; in the new generation they begin without data, as
+//     learners. They keep their old stores until they have copied the new one's data (dropOlder):
+//     should the origin be lost before that, TAKEOVER can begin one more generation with such a
+//     store.
+//
+// The change may be committed late, when the group has regained its majority and has a master. Then
+// the origin does not begin the generation, and leaves the group to the member with the longest log
+// (keepsOlder). A member that does not answer in time counts as lost, as the operator has declared,
+// unless the witness's log shows that the origin lacks entries. A node that is still loading its
+// keys is waited for. If the member with the longest log is lost after all, only the closed witness
+// may have its last writes, and the next origin copies them from there (copyFromWitness).
+//
+// Each generation has its own stores and bus channels, so old members have no vote in the new
+// generation. If a majority of the old members comes back and does not hear of the new map, it may
+// go on acknowledging writes, which are lost. That is why the command is refused while any live
+// node may have more of the log than this member.
+
+// Refusals of TAKEOVER.
+var (
+	errHasLeader = replyError("ERR the group has a leader: use CLUSTER FAILOVER; " +
+		"TAKEOVER is for a group whose majority is gone for good")
+	errNoData   = replyError("ERR this node holds no data of a group")
+	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet")
+
+	// ErrMovedAway is followed by the id of a node.
+	ErrMovedAway = replyError("ERR the group that this node was in before has no leader. " +
+		"To take that one over, go back to it first: CLUSTER REPLICATE ")
+)
+
+// takeover implements CLUSTER FAILOVER TAKEOVER. It answers when this node leads. A group whose
+// members are held before an entry at which processes die may have a leader, which serves nothing.
+func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	m := ad.topology.Map()
+	if g.Leader() != "" && g.Held() == 0 {
+		return ad.refuseTakeover(errHasLeader)
+	}
+	group := m.GroupOf(ad.topology.Self())
+	if group == nil || group.ID != g.ID() || g.Witness() {
+		return errNoData
+	}
+	if group.Generation <= g.Generation() { // otherwise it is under way
+		if err := ad.rebuild(ctx, m, group, g); err != nil {
+			return err
+		}
+	}
+	leads := func() bool {
+		now := ad.shard.group.Load()
+		return now != nil && now.Generation() > g.Generation() && now.Leading()
+	}
+	if !ad.until(ctx, leads) {
+		return errRebuilds
+	}
+	return nil
+}
+
+// refuseTakeover returns ErrMovedAway, with the node to REPLICATE, if a former group of this node
+// may need a TAKEOVER. If not, it returns otherwise.
+func (ad *admin) refuseTakeover(otherwise error) error {
+	if former := ad.leaderlessFormer(ad.topology.Map()); former != nil {
+		return replyError(ErrMovedAway.Error() + string(replicateTarget(former)))
+	}
+	return otherwise
+}
+
+// leaderlessFormer looks for a group without a leader that this node has moved away from, and whose
+// data it still has; nil if there is none. REPLICATE cannot prevent that case: the others may die
+// while it is carried out.
+func (ad *admin) leaderlessFormer(m *slotmap.Map) *slotmap.Group {
+	for _, g := range ad.groups.running(nil) {
+		group := m.Group(g.ID())
+		if group != nil && group.ID != ad.topology.myGroup(m) && !g.Witness() && g.Leader() == "" {
+			return group
+		}
+	}
+	return nil
+}
+
+// replicateTarget returns the node to name in CLUSTER REPLICATE in order to join a group.
+func replicateTarget(g *slotmap.Group) slotmap.NodeID { return cmp.Or(masterOf(g), g.Members[0]) }
+
+// hasMoreError refuses a TAKEOVER because another node may have more of the log, and says what to
+// do. hasMetaLeader says whether there is a metadata leader, which can mark nodes as failed.
+func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
+	advice := "send it CLUSTER FAILOVER TAKEOVER instead, or, if it is dead, " +
+		"wait until it is marked as failed"
+	switch {
+	case h.unopened:
+		advice = "it has not opened them yet: wait until it has loaded them, " +
+			"or make room on its disk if that is full"
+	case h.passed && slices.Contains(group.Members, h.ID):
+		advice = "it has applied the entry before which this node is held: wait until its state is " +
+			"copied, or, if it is held too, send it CLUSTER FAILOVER TAKEOVER instead"
+	case slices.Contains(group.Members, h.ID):
+	case h.answers && h.role == roleData:
+		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
+			string(replicateTarget(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
+	default:
+		advice = "it is or was the group's witness, without keys; if nobody who has them will come " +
+			"back, stop it, and repeat this when it is marked as failed"
+	}
+	if !hasMetaLeader {
+		advice += ". Nobody marks it now, since the metadata group has no leader: start its nodes, " +
+			"or, if half or more are gone for good or have lost their data, " +
+			"send CLUSTER REBUILD-METADATA"
+	}
+	return replyError(fmt.Sprintf("ERR node %s (%s) may hold acknowledged writes that this node "+
+		"lacks: %s", h.ID, net.JoinHostPort(h.ClientHost(), strconv.Itoa(h.ClientPort())), advice))
+}
+
+// rebuild begins a new generation of a group, provided that no live node may have more of the log
+// than this member, and that the metadata group has a leader.
+func (ad *admin) rebuild(
+	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
+) error {
+	lost, err := ad.lostLogPeers(ctx, m, group, g)
+	if err != nil {
+		return err
+	}
+	if !ad.untilTimeout(ctx, func() bool { return ad.topology.MetaLeader() != "" }) {
+		return errMetaLost
+	}
+	// A node that has just started may have a stale map, which lacks the group's newer members.
+	// Committing a change without effect yields the current map.
+	now, err := ad.topology.Change(ctx, slotmap.SetHealth(ad.topology.Self(), false))
+	if err != nil {
+		return clientError(err)
+	}
+	if group = now.Group(group.ID); group == nil {
+		return errNoData
+	}
+	if now.Version != m.Version {
+		if lost, err = ad.lostLogPeers(ctx, now, group, g); err != nil {
+			return err
+		}
+	}
+	return ad.beginGeneration(ctx, group, g, lost)
+}
+
+// lostNodeTimeout bounds the wait for the answer of a node that may be lost. It is independent of
+// cluster-node-timeout, which may be longer than the command may take.
+const lostNodeTimeout = time.Second
+
+// logPeer is another node that may have part of a group's log, with what askLogPeer found out.
+type logPeer struct {
+	*slotmap.Node
+	more     bool // it may have what this member lacks; also if it does not answer
+	answers  bool
+	role     role // in which it has more
+	unopened bool // its store is not open yet, so the length of its log is unknown
+	passed   bool // it has applied the entry before which this member is held
+}
+
+// methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
+const methodStored = "node.stored"
+
+// askStored asks a node whether it has the store of a member.
+func (gs *groups) askStored(ctx context.Context, n *slotmap.Node, key memberKey) (bool, error) {
+	answer, err := gs.bus.Call(ctx, n.ServerID(), methodStored, []byte(key.store()))
+	return string(answer) == "yes", err
+}
+
+// serveStored answers methodStored. It does not take mu, which is held for as long as a member
+// loads its keys. For a data member the store of an older generation counts too: the node may be
+// loading it.
+func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([]byte, error) {
+	asked, _ := memberOfStore(string(name))
+	member := asked.role == roleData && gs.topology.myGroup(gs.topology.Map()) == asked.group
+	stored, err := gs.storedMembers()
+	if slices.ContainsFunc(stored, func(s memberKey) bool {
+		older := s.group == asked.group && s.role == roleData && s.generation < asked.generation
+		return s == asked || member && older
+	}) {
+		return []byte("yes"), nil
+	}
+	return []byte("no"), err
+}
+
+// askLogPeer asks a node whether it has more of the log than g, as a data member or as a witness,
+// and fills in h. A member that does not run there may still have a store: the node may be loading
+// its keys, which can take minutes, or waiting for disk space.
+func (gs *groups) askLogPeer(ctx context.Context, g *shardgroup.Group, h *logPeer) {
+	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
+	for _, h.role = range []role{roleData, roleWitness} {
+		more, err := g.PeerHasMore(ctx, servers[h.role])
+		h.passed = err == nil && !more && g.HasPassedHold(ctx, servers[h.role])
+		if errors.Is(err, bus.ErrNoMethod) {
+			h.unopened, err = gs.askStored(ctx, h.Node, memberKey{g.ID(), h.role, g.Generation()})
+		}
+		h.answers = err == nil || errors.Is(err, bus.ErrNoMethod) // an older build cannot tell
+		if h.more = more || h.passed || h.unopened || !h.answers; h.more {
+			return
+		}
+	}
+}
+
+// askLogPeers calls askLogPeer concurrently for all other nodes that may have part of the group's
+// log. That includes nodes marked as failed, which may be back.
+func (gs *groups) askLogPeers(
+	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
+) (others []*logPeer) {
+	ctx, cancel := context.WithTimeout(ctx, lostNodeTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, node := range nodesWithLog(m, group, g) {
+		if node.ID == gs.topology.Self() {
+			continue
+		}
+		h := &logPeer{Node: node}
+		others = append(others, h)
+		wg.Go(func() { gs.askLogPeer(ctx, g, h) })
+	}
+	wg.Wait()
+	return others
+}
+
+// lostLogPeers returns the log peers that are marked as failed and do not answer. It returns an
+// error if any other may have more of the log than this member.
+func (ad *admin) lostLogPeers(
+	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
+) (lost []slotmap.NodeID, err error) {
+	for _, h := range ad.groups.askLogPeers(ctx, m, group, g) {
+		switch {
+		case h.Failed && !h.answers:
+			lost = append(lost, h.ID)
+		case h.more:
+			return nil, hasMoreError(group, h, ad.topology.MetaLeader() != "")
+		}
+	}
+	return lost, nil
+}
+
+// beginGeneration commits the change of the map. All of the lost nodes must be marked as failed.
+func (ad *admin) beginGeneration(
+	ctx context.Context, group *slotmap.Group, g *shardgroup.Group, lost []slotmap.NodeID,
+) error {
+	_, err := ad.topology.Change(ctx,
+		slotmap.Takeover(group.ID, ad.topology.Self(), g.Generation()+1, lost...))
+	if errors.Is(err, slotmap.ErrNotFailed) {
+		return fmt.Errorf("ERR %w: it may still hold acknowledged writes", err)
+	}
+	if err != nil {
+		return clientError(err)
+	}
+	ad.log.Error("TAKEOVER: the group is rebuilt from this member alone; "+
+		"ACKNOWLEDGED WRITES MAY BE LOST", "group", g.ID())
+	return nil
+}
+
+// nodesWithLog lists the nodes that may have part of a group's log: its present and former members
+// and witnesses, by the map or by Raft's configuration.
+func nodesWithLog(
+	m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
+) (nodes []*slotmap.Node) {
+	ids := slices.Concat(group.Members, group.Former, []slotmap.NodeID{group.Witness})
+	for _, s := range g.Replica().Configuration().Servers {
+		id, _, _ := slotmap.SplitServerID(s.ID)
+		ids = append(ids, id)
+	}
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		if node := m.Node(id); node != nil {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// originatesFrom reports whether the present generation of a group was rebuilt from this older
+// member.
+func (gs *groups) originatesFrom(m *slotmap.Map, s memberKey) bool {
+	g := m.Group(s.group)
+	return g != nil && g.Origin == gs.identity.record().Node && s.role == roleData &&
+		s.generation < g.Generation
+}
+
+// keepsOlder reports whether the older member s, from which a group is to be rebuilt, must keep
+// running. The TAKEOVER may have been committed late: meanwhile the data group has regained its
+// majority and elected a master, whose writes this member may lack. That master may even have seen
+// the change first and closed its member. So this node asks the other members once more. If one has
+// a longer log, the group begins yet another generation, with that member as the origin. The caller
+// holds mu.
+func (gs *groups) keepsOlder(m *slotmap.Map, s memberKey, g *shardgroup.Group) bool {
+	if !gs.originatesFrom(m, s) || g.Held() != 0 || g.Leader() == gs.identity.record().Node {
+		return false
+	}
+	group := m.Group(s.group)
+	if begins := (memberKey{s.group, roleData, group.Generation}); gs.mayBegin == begins {
+		return false
+	}
+	if !gs.asking.start() {
+		return true
+	}
+	gs.background(func() {
+		defer gs.asking.finish()
+		gs.askBeforeBeginning(group, g)
+	})
+	return true
+}
+
+// takeoverPending reports whether a group is to be rebuilt from the stored member s, and the
+// process ended before the rebuild began. Then s is started once more, for keepsOlder. The caller
+// holds mu.
+func (gs *groups) takeoverPending(m *slotmap.Map, s memberKey, stored []memberKey) bool {
+	later := func(o memberKey) bool {
+		return o.group == s.group && o.role == roleData && o.generation > s.generation
+	}
+	return gs.originatesFrom(m, s) && !gs.older[s] && !slices.ContainsFunc(stored, later)
+}
+
+// askBeforeBeginning lets a group's new generation begin on this node, unless another member of the
+// older generation leads it or has a longer log. In that case it commits a further generation, with
+// that member as the origin.
+func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Group) {
+	from := older.Leader()
+	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
+		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+		longest, notRunning := older.LongestLog(ctx, group)
+		cancel()
+		if from = longest; from == "" && gs.anyUnopened(older, notRunning) {
+			return // the next reconcile asks again
+		}
+	}
+	if gs.ctx.Err() != nil {
+		return // this node is stopping, so the lack of answers proves nothing
+	}
+	if from == "" {
+		gs.mu.lock()
+		gs.mayBegin = memberKey{group.ID, roleData, group.Generation}
+		gs.mu.unlock()
+		gs.reconcile()
+		return
+	}
+	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
+	defer cancel()
+	_, err := gs.topology.Change(ctx,
+		slotmap.Takeover(group.ID, from, group.Generation+1).MadeBy(group.ID, group.Generation))
+	gs.log.Warn("TAKEOVER comes late, as another node has more of the group's log: it is taken back",
+		"group", group.ID, "node", from, "error", err)
+}
+
+// anyUnopened reports whether one of the nodes, none of which runs a member of the older
+// generation, has a store of it. Such a node is loading its keys, or waiting for disk space.
+func (gs *groups) anyUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bool {
+	return slices.ContainsFunc(nodes, func(n *slotmap.Node) bool {
+		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+		defer cancel()
+		if stored, _ := gs.askStored(ctx, n, memberKeyOf(older)); !stored {
+			return false
+		}
+		gs.log.Warn("TAKEOVER waits for a node that has not opened its keys yet",
+			"group", older.ID(), "node", n.ID)
+		return true
+	})
+}
+
+// saveNewGeneration writes the map to the config file before a later generation of a group gets
+// its first store: with a map from before the TAKEOVER this node would start again with what is
+// left of the older one. The caller holds mu.
+func (gs *groups) saveNewGeneration(s memberKey) error {
+	if s.generation == 0 {
+		return nil
+	}
+	return gs.saveMapLocked()
+}
+
+// fillNewGeneration copies the state of the older generation into the store of one that is rebuilt
+// from this node, and removes the older stores. The caller holds mu.
+func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) error {
+	m := gs.topology.Map()
+	if generationOf(m, s.group) != s.generation {
+		return nil // a later one has begun meanwhile, which may originate from this very member
+	}
+	members, err := gs.storedMembers()
+	if err != nil {
+		return err
+	}
+	older := slices.DeleteFunc(members, func(o memberKey) bool {
+		return o.group != s.group || !gs.originatesFrom(m, o)
+	})
+	if len(older) == 0 {
+		return nil
+	}
+	old, from, err := gs.latestStore(older)
+	if err != nil {
+		return err
+	}
+	if err = gs.copyFromWitness(m, from, old); err == nil {
+		err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
+	}
+	if err := errors.Join(err, old.Close()); err != nil {
+		return err
+	}
+	for _, o := range older {
+		if err := gs.identity.dropStore(o.store()); err != nil {
+			return err
+		}
+		delete(gs.older, o)
+	}
+	return nil
+}
+
+// methodEntries asks for the next entries of a closed witness's log, by an entriesRequest.
+const methodEntries = "node.entries"
+
+// entriesRequest names a store, and the last entry that the caller has.
+type entriesRequest struct {
+	Store string `json:"store"`
+	Term  uint64 `json:"term"`
+	Index uint64 `json:"index"`
+}
+
+// copyFromWitness appends to the log of the closed member s what a witness of its generation has
+// beyond it. The witness's errors are only logged: the operator has accepted a loss, and the
+// TAKEOVER must not depend on another node. The caller holds mu.
+func (gs *groups) copyFromWitness(m *slotmap.Map, s memberKey, old *persistence.GroupStore) error {
+	others := slices.DeleteFunc(slices.Clone(m.Nodes()), func(n *slotmap.Node) bool {
+		return n.ID == gs.topology.Self()
+	})
+	for {
+		term, index, err := replica.LastOf(old)
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+		witness := shardgroup.LongestWitness(ctx, gs.bus, others, s.group, s.generation, term, index)
+		cancel()
+		if witness == nil {
+			return gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
+		}
+		others = []*slotmap.Node{witness}
+		name := memberKey{s.group, roleWitness, s.generation}.store()
+		entries, err := gs.askEntries(witness, entriesRequest{name, term, index})
+		if err != nil {
+			gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
+				"node", witness.ID, "after", index, "error", err)
+			return gs.ctx.Err()
+		}
+		if err := replica.Extend(old, entries); err != nil {
+			return fmt.Errorf("appending the witness's entries: %w", err)
+		}
+	}
+}
+
+func (gs *groups) askEntries(n *slotmap.Node, r entriesRequest) ([]byte, error) {
+	body, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
+	defer cancel()
+	return gs.bus.Call(ctx, n.ServerID(), methodEntries, body)
+}
+
+// serveEntries answers methodEntries.
+func (gs *groups) serveEntries(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	var r entriesRequest
+	if err := json.Unmarshal(body, &r); err != nil {
+		return nil, fmt.Errorf("malformed request for entries: %w", err)
+	}
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	s, _ := memberOfStore(r.Store)
+	if gs.closing || !gs.older[s] {
+		return nil, errNoData
+	}
+	var entries []byte
+	err := gs.withStore(s, func(store *persistence.GroupStore) (err error) {
+		entries, err = replica.EntriesAfter(store, r.Term, r.Index)
+		return err
+	})
+	return entries, err
+}
+
+// latestStore opens the store of the newest of these generations that is not blank, or of the
+// oldest if all are. The caller holds mu.
+func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, memberKey, error) {
+	slices.SortFunc(older, func(a, b memberKey) int { return cmp.Compare(b.generation, a.generation) })
+	for i, s := range older {
+		store, err := gs.openStore(s)
+		if err != nil {
+			return nil, s, err
+		}
+		blank, err := replica.IsBlank(store)
+		if err == nil && (!blank || i == len(older)-1) {
+			return store, s, nil
+		}
+		if err := errors.Join(err, store.Close()); err != nil {
+			return nil, s, err
+		}
+	}
+	return nil, memberKey{}, errNoData
+}
+
+// olderPosition returns the term and index of the last entry in this node's newest store of an
+// older generation of s's group; zeros if there is none, or s is a witness. The caller holds mu.
+func (gs *groups) olderPosition(s memberKey) (term, index uint64, err error) {
+	var older []memberKey
+	for o := range gs.older {
+		if o.group == s.group && o.role == roleData && s.role == roleData {
+			older = append(older, o)
+		}
+	}
+	if len(older) == 0 {
+		return 0, 0, nil
+	}
+	store, _, err := gs.latestStore(older)
+	if err != nil {
+		return 0, 0, err
+	}
+	term, index, err = replica.LastOf(store)
+	return term, index, errors.Join(err, store.Close())
+}
+
+// foundOlder records a store of an older generation that was found at start-up. For a witness it
+// also serves the last log position, which the origin may still ask for. The caller holds mu.
+func (gs *groups) foundOlder(s memberKey) {
+	if s.role == roleWitness && !gs.older[s] {
+		err := gs.withStore(s, func(store *persistence.GroupStore) error {
+			return shardgroup.AnswerForWitness(gs.bus, s.group, s.generation, store)
+		})
+		if err != nil {
+			gs.log.Warn("the log of a former witness cannot be read", "group", s.group, "error", err)
+		}
+	}
+	gs.older[s] = true
+}
+
+// dropOlder removes the stores of older generations that are no longer needed. It reports whether
+// none is left. The caller holds mu.
+func (gs *groups) dropOlder(m *slotmap.Map) bool {
+	for s := range gs.older {
+		if !gs.replaced(m, s) {
+			continue
+		}
+		gs.log.Info("removing what is left of an older generation of the group", "group", s.group)
+		if err := gs.identity.dropStore(s.store()); err != nil {
+			gs.log.Error("removing a group's data", "group", s.group, "error", err)
+			continue
+		}
+		delete(gs.older, s)
+	}
+	return len(gs.older) == 0
+}
+
+// hasOlderCopy reports whether this node still has the data of an older generation of its group, as
+// it has not copied the present one's yet.
+func (gs *groups) hasOlderCopy() bool {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	m := gs.topology.Map()
+	for s := range gs.older {
+		if s.role == roleData && !gs.replaced(m, s) {
+			return true
+		}
+	}
+	return false
+}
+
+// replaced reports whether an older generation's store is not needed any more: in the present one
+// this node has a vote, and so all data, or it is not a member and the group has a leader. A
+// witness's store is needed until the group has a leader: the origin asks where its log ends.
+func (gs *groups) replaced(m *slotmap.Map, s memberKey) bool {
+	group := m.Group(s.group)
+	if group == nil {
+		return true
+	}
+	now := memberKey{s.group, roleOf(m, gs.identity.record().Node, s.group), group.Generation}
+	if now.role == roleNone || s.role == roleWitness {
+		return group.Leader != ""
+	}
+	g := gs.open[now]
+	if g == nil {
+		return false
+	}
+	c := g.Replica().CommittedConfiguration()
+	if c == nil {
+		return false
+	}
+	me, _ := c.Find(gs.serverID(now))
+	return me.Voter
+}
