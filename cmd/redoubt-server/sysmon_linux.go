@@ -3,6 +3,7 @@ package main
 import (
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -33,7 +34,8 @@ const (
 // It must be called before the node uses its disk, since it stops the world until every thread has
 // taken a signal.
 func slowSysmon() error {
-	usual, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	usual, err := timerSlack()
 	if err != nil {
 		return err
 	}
@@ -42,19 +44,41 @@ func slowSysmon() error {
 	if errno != 0 {
 		return errno
 	}
-	onEachThread(func() {
-		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(usual), 0, 0, 0) // the same call succeeded above
-	})
+	var slow atomic.Int64
+	slow.Store(int64(threads()))
+	restore := func() {
+		if slack, _ := timerSlack(); slack == sysmonSlack {
+			_, _, _ = syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0)
+			slow.Add(-1)
+		}
+	}
+	restore()
+	onThreads(threads()+spareThreads, restore)
+	// On a busy machine a thread may still have been on its way to becoming idle.
+	for pause := time.Millisecond; slow.Load() > 1 && pause < time.Second; pause *= 4 {
+		time.Sleep(pause)
+		onThreads(threads(), restore)
+	}
 	return nil
 }
 
-// onEachThread calls f on every idle thread that can run goroutines, and on spareThreads new ones.
-// It occupies one after the other: with GOMAXPROCS at 1, the runtime makes a new thread only when
-// no idle one is left.
-func onEachThread(f func()) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+// timerSlack is that of the calling thread. The call is raw, so the goroutine stays on the thread.
+func timerSlack() (time.Duration, error) {
+	ns, _, errno := syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_GET_TIMERSLACK, 0, 0)
+	if errno != 0 {
+		return 0, errno
+	}
+	return time.Duration(ns), nil
+}
+
+func threads() int {
 	n, _ := runtime.ThreadCreateProfile(nil)
-	n += spareThreads
+	return n
+}
+
+// onThreads calls f on n different threads, which it occupies one after the other. With GOMAXPROCS
+// at 1, the runtime makes a new thread only when no idle one is left.
+func onThreads(n int, f func()) {
 	var called, ended sync.WaitGroup
 	called.Add(n)
 	for range n {

@@ -51,3 +51,14 @@ func TestPrefetchBesideAWriter(t *testing.T) {
 		slot.Unlock()
 	}
 }
+
+func TestPrefetchAllocatesNothing(t *testing.T) {
+	all := New()
+	keys, slot := keysOfOneSlot(all)
+	for _, key := range keys {
+		slot.Make(0).PutString(key, nil, 0)
+	}
+	if n := testing.AllocsPerRun(10, func() { all.Prefetch(0, keys) }); n > 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
