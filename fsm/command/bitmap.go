@@ -345,7 +345,7 @@ func runBitop(c *Ctx, op bitOperation) {
 			longest, steps = max(longest, s.Len()), steps+s.Len()/stepBytes
 		}
 	}
-	if c.refuses(steps) {
+	if c.tooManyToCombine(steps) {
 		return
 	}
 	if longest == 0 {

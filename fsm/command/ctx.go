@@ -398,7 +398,7 @@ func (c *Ctx) eachKeyOfAll(
 // return at once: the command is refused, or this run only measures the work or prepares the value
 // (fsm/prepared.go).
 func build[T keyspace.Value](c *Ctx, elements int, fresh func() T) (v T, ok bool) {
-	if c.refuses(elements) {
+	if c.tooManyToCombine(elements) {
 		return v, false
 	}
 	c.looks(elements)

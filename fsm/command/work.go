@@ -161,8 +161,8 @@ func (c *Ctx) seeks(l *keyspace.List, at int) {
 	c.alsoLooks(max(min(at, l.Len()-at), 0) / passedSteps)
 }
 
-// refuses reports whether the elements exceed maxCombined. If so the error is written.
-func (c *Ctx) refuses(elements int) bool {
+// tooManyToCombine reports whether the elements exceed maxCombined. If so the error is written.
+func (c *Ctx) tooManyToCombine(elements int) bool {
 	if elements <= maxCombined || c.Level < slotmap.LevelSecond {
 		return false
 	}
@@ -173,7 +173,7 @@ func (c *Ctx) refuses(elements int) bool {
 // tooLongToCombine is TooLong for a read of several sets. Among writes it may be refused, since all
 // members may have to run it.
 func (c *Ctx) tooLongToCombine(elements int) bool {
-	return c.Applying && c.refuses(elements) || c.TooLong(elements)
+	return c.Applying && c.tooManyToCombine(elements) || c.TooLong(elements)
 }
 
 // equal reports whether two elements are equal, and counts the work if they have a long prefix in

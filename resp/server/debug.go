@@ -265,6 +265,11 @@ func (p *populator) commit() {
 	}
 	switch err := p.s.shard.Do(p.c.Context(), r); {
 	case err == nil:
+		for line := range strings.Lines(string(r.W.Bytes())) { // each is a number or an error
+			if line[0] == '-' {
+				p.problem = strings.TrimSpace(line[1:])
+			}
+		}
 	case errors.Is(err, ErrNotRun):
 		p.problem = p.s.redirect(&p.ops[0], asker{})
 	case errors.Is(err, ErrBusy):
