@@ -190,7 +190,7 @@ func AnswerForWitness(
 	return nil
 }
 
-// LongestWitness asks nodes where the logs of their closed witnesses of an older generation end. It
+// LongestWitness asks nodes where the logs of their witnesses of an older generation end. It
 // returns the node with the longest one, nil if none goes beyond this term and index.
 func LongestWitness(
 	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
@@ -199,8 +199,13 @@ func LongestWitness(
 	ends := make([][]byte, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		wg.Go(func() { // most nodes have had no such witness, and lack the method
-			ends[i], _ = b.Call(ctx, n.ServerID(), methodOf(id, generation, endedMethod, true), nil)
+		wg.Go(func() {
+			// The witness may still run, or be closed. Most nodes have had none, and lack both methods.
+			for _, name := range []string{"last", endedMethod} {
+				if ends[i] == nil {
+					ends[i], _ = b.Call(ctx, n.ServerID(), methodOf(id, generation, name, true), nil)
+				}
+			}
 		})
 	}
 	wg.Wait()

@@ -74,7 +74,7 @@ func together(t *testing.T, c *Cluster, n int, hosts ...int) {
 // meet returns while the join is still under way, so that the test can disturb it.
 func meet(t *testing.T, c *Cluster, i, j int) {
 	t.Helper()
-	if err := c.Node(i).Meet(t.Context(), c.IP(j), clientPort, 0); err != nil {
+	if err := c.Node(i).BeginMeeting(t.Context(), c.IP(j), clientPort, 0); err != nil {
 		t.Fatalf("host %d meets host %d: %v", i, j, err)
 	}
 }

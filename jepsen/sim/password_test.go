@@ -192,7 +192,7 @@ func TestProtectedMode(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 2 { // not by a client, whom protected mode would refuse too
-			err := c.Node(i).Meet(t.Context(), c.IP(1-i), clientPort, 0)
+			err := c.Node(i).BeginMeeting(t.Context(), c.IP(1-i), clientPort, 0)
 			if err == nil || !strings.Contains(err.Error(), "protected-mode is on") {
 				t.Errorf("host %d met the other one: %v", i, err)
 			}
@@ -360,7 +360,7 @@ func TestNobodyOpensANodeWithUsers(t *testing.T) {
 				}
 				do(t, c, 0, "ACL", "SETUSER", "bob", "on", ">pw", "+get")
 				time.Sleep(2 * time.Second)
-				_ = c.Node(round%2).Meet(t.Context(), c.IP(1-round%2), clientPort, 0)
+				_ = c.Node(round%2).BeginMeeting(t.Context(), c.IP(1-round%2), clientPort, 0)
 				time.Sleep(20 * time.Second) // a join would be over
 				if r := c.Call(1, "GET", "a"); r.Err == nil ||
 					!strings.HasPrefix(r.Err.Error(), "NOAUTH") {
@@ -386,7 +386,7 @@ func TestCertificatesKeepStrangersOut(t *testing.T) {
 		restart(0, "--port", "0", "--tls-port", "7000", "--tls-cert-file", file,
 			"--tls-key-file", file, "--tls-ca-cert-file", file)
 		for i := range 2 {
-			err := c.Node(i).Meet(t.Context(), c.IP(1-i), clientPort, 0)
+			err := c.Node(i).BeginMeeting(t.Context(), c.IP(1-i), clientPort, 0)
 			if err == nil || !strings.Contains(err.Error(), "masterauth") {
 				t.Errorf("host %d met the other one: %v", i, err)
 			}

@@ -121,12 +121,13 @@ func restartWithMapOf(t *testing.T, c *Cluster, replica, witness int) {
 // then. The replica has kept its keys, and a second TAKEOVER goes on from them and from the
 // witness's log.
 func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
-	t.Run("the replica keeps up", func(t *testing.T) { testTakenBackToALostDisk(t, false) })
-	t.Run("the replica lags", func(t *testing.T) { testTakenBackToALostDisk(t, true) })
+	t.Run("the replica keeps up", func(t *testing.T) { testTakenBackToALostDisk(t, false, false) })
+	t.Run("the replica lags", func(t *testing.T) { testTakenBackToALostDisk(t, true, false) })
+	t.Run("the witness's node loads", func(t *testing.T) { testTakenBackToALostDisk(t, true, true) })
 }
 
-func testTakenBackToALostDisk(t *testing.T, lags bool) {
-	var lost int
+func testTakenBackToALostDisk(t *testing.T, lags, loads bool) {
+	var lost, witness int
 	delay := func(c *Cluster, group *slotmap.Group, by time.Duration) {
 		for h, host := range c.hosts {
 			if host.node == nil || !slices.Contains(group.Members, host.node.Self()) {
@@ -134,8 +135,8 @@ func testTakenBackToALostDisk(t *testing.T, lags bool) {
 			}
 		}
 	}
-	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, _ int) {
-		lost = master
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, w int) {
+		lost, witness = master, w
 		delay(c, group, 200*time.Millisecond) // the master hears of the change after the replica
 		if lags {
 			replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
@@ -162,6 +163,19 @@ func testTakenBackToALostDisk(t *testing.T, lags bool) {
 		time.Sleep(10 * time.Second) // virtual: the node rejoins, and nobody may be elected meanwhile
 		if !c.Node(replica).Leaderless() {
 			t.Fatal("the group goes on, though the one that it was to begin with has nothing")
+		}
+		if loads { // the witness's node has been restarted, and is busy with its own keys
+			c.Kill(witness)
+			opened := c.hasManyKeys(witness)
+			started := make(chan error, 1)
+			go func() { started <- c.Start(witness) }()
+			Until(time.Minute, func() bool { return opened.Load() > 0 })
+			defer func() {
+				c.hosts[witness].disk.SetFault(nil)
+				if err := <-started; err != nil {
+					t.Error(err)
+				}
+			}()
 		}
 		do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
 	})

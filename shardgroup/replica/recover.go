@@ -30,11 +30,11 @@ func Recover(
 	if own, err := old.Stable.GetUint64(keyTerm()); err == nil {
 		term = max(term, own)
 	}
-	logged, _, err := LastOf(old) // above the member's own term, after Extend
+	lastTerm, _, err := LastOf(old) // Extend may have added entries of a later term
 	if err != nil {
 		return err
 	}
-	if err := fresh.Stable.SetUint64(keyTerm(), max(term, logged, 1)); err != nil {
+	if err := fresh.Stable.SetUint64(keyTerm(), max(term, lastTerm, 1)); err != nil {
 		return fmt.Errorf("storing the term: %w", err)
 	}
 	alone := toRaft(Configuration{Servers: []Server{{ID: id, Voter: true}}})
@@ -78,7 +78,8 @@ func LastOf(store *persistence.GroupStore) (term, index uint64, err error) {
 	return snapshots[0].Term, snapshots[0].Index, nil
 }
 
-var errOtherLog = errors.New("one log does not continue the other")
+// errLogMismatch is returned when entries do not follow the last one that a member has.
+var errLogMismatch = errors.New("one log does not continue the other")
 
 // EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow the entry
 // with this term and index. It fails if the log does not have that entry.
@@ -88,7 +89,7 @@ func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, er
 		return nil, err
 	}
 	if previous.Term != term {
-		return nil, errOtherLog
+		return nil, errLogMismatch
 	}
 	last, err := store.Log.LastIndex()
 	if err != nil {
@@ -109,20 +110,21 @@ func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, er
 }
 
 // Extend appends the result of another member's EntriesAfter to the log of a member that will never
-// run again. As in Raft, two logs that have one entry in common agree on all before it.
-func Extend(store *persistence.GroupStore, entries []byte) error {
+// run again, and reports whether there were any entries. As in Raft, two logs that have one entry
+// in common agree on all before it.
+func Extend(store *persistence.GroupStore, entries []byte) (extended bool, err error) {
 	req, err := readRequest(bufio.NewReader(bytes.NewReader(entries)))
-	if err != nil {
-		return err
+	if err != nil || len(req.Entries) == 0 {
+		return false, err
 	}
 	term, index, err := LastOf(store)
 	if err != nil {
-		return err
+		return false, err
 	}
-	if req.PrevLogTerm != term || req.PrevLogEntry != index || len(req.Entries) == 0 {
-		return errOtherLog
+	if req.PrevLogTerm != term || req.PrevLogEntry != index {
+		return false, errLogMismatch
 	}
-	return store.Log.StoreLogs(req.Entries)
+	return true, store.Log.StoreLogs(req.Entries)
 }
 
 // readOnlyLog keeps the library from truncating the old log.

@@ -60,7 +60,7 @@ func startWithLoopback(t *testing.T, network *memnet.Net, host, port string, arg
 // mustMeet has a node meet the one on port 7000 of a host.
 func mustMeet(t *testing.T, n *Node, host string) {
 	t.Helper()
-	if err := n.Meet(t.Context(), host, 7000, 0); err != nil {
+	if err := n.BeginMeeting(t.Context(), host, 7000, 0); err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(10 * time.Second)
@@ -92,7 +92,7 @@ func TestLoopbackIsUnlearned(t *testing.T) {
 		for _, host := range []string{"10.0.0.1", "10.0.0.2"} {
 			n := startWithLoopback(t, network, host, "7000")
 			defer n.Kill()
-			if err := n.Meet(t.Context(), "127.0.0.1", 7000, 0); err != nil {
+			if err := n.BeginMeeting(t.Context(), "127.0.0.1", 7000, 0); err != nil {
 				t.Fatal(err)
 			}
 			nodes[host] = n
@@ -172,7 +172,7 @@ func TestAddedByLoopback(t *testing.T) {
 		added := startWithLoopback(t, network, "10.0.0.1", "7001")
 		defer added.Kill()
 		mustMeet(t, far, "10.0.0.1")
-		if err := added.Meet(t.Context(), "127.0.0.1", 7000, 0); err != nil {
+		if err := added.BeginMeeting(t.Context(), "127.0.0.1", 7000, 0); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(20 * time.Second)
@@ -195,12 +195,12 @@ func TestBoundToLoopbackStaysOut(t *testing.T) {
 			added := startWithLoopback(t, network, "10.0.0.1", "7001", directive, "127.0.0.1")
 			defer added.Kill()
 			mustMeet(t, far, "10.0.0.1")
-			err := added.Meet(t.Context(), "127.0.0.1", 7000, 0)
+			err := added.BeginMeeting(t.Context(), "127.0.0.1", 7000, 0)
 			if err == nil || !strings.Contains(err.Error(), "set bind or cluster-announce-ip") {
 				t.Errorf("%s: MEET answers %v", directive, err)
 			}
-			_ = near.Meet(t.Context(), "127.0.0.1", 7001, 0)
-			_ = far.Meet(t.Context(), "10.0.0.1", 7001, 0)
+			_ = near.BeginMeeting(t.Context(), "127.0.0.1", 7001, 0)
+			_ = far.BeginMeeting(t.Context(), "10.0.0.1", 7001, 0)
 			time.Sleep(20 * time.Second)
 			if known := far.Map().Node(added.Self()); known != nil {
 				t.Errorf("%s: it has joined as %s", directive, known.BusAddr())

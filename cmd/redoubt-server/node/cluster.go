@@ -184,6 +184,7 @@ func (gs *groups) wipe(hard bool) error {
 	for s := range gs.open {
 		gs.stopGroup(s, false) // keep the data until the config file has the new identity
 	}
+	gs.witnesses.removeAll()
 	last := gs.topology.Map() // may list only this node while the others are still voters
 	ended := gs.lastVoter() || len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
 	gs.closeMeta()

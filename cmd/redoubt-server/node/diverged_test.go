@@ -105,7 +105,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, name := range []string{"b", "c"} {
-			if err := nodes[i+1].Meet(t.Context(), "a", 7000, 17000); err != nil {
+			if err := nodes[i+1].BeginMeeting(t.Context(), "a", 7000, 17000); err != nil {
 				t.Fatal(name, err)
 			}
 			c.until("they know each other", func() bool { return len(master.Map().Nodes()) == i+2 })

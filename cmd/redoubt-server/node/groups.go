@@ -116,6 +116,8 @@ type groups struct {
 
 	unsynced atomic.Bool // a log was opened that is synced in the background (appendfsync)
 
+	witnesses closedWitnesses // those of older, for the origin of a TAKEOVER
+
 	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
 	sorted atomic.Pointer[[]*shardgroup.Group]
 
@@ -134,6 +136,7 @@ func (gs *groups) close() {
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	gs.closing = true
+	gs.witnesses.removeAll()
 	for s := range gs.open {
 		gs.stopGroup(s, false)
 	}
@@ -211,6 +214,7 @@ func (gs *groups) reconcile() (settled bool) {
 		case s.generation < generationOf(m, s.group):
 			gs.stopGroup(s, false)
 			gs.older[s] = true
+			gs.witnesses.add(s)
 		case removals[g].stillValid(g) && !gs.isListed(m, g):
 			gs.stopGroup(s, true)
 		}
@@ -421,7 +425,7 @@ func (gs *groups) openChanged() {
 	gs.sorted.Store(&sorted)
 }
 
-// openStore opens the log and the snapshots of a group. The caller holds mu.
+// openStore opens the log and the snapshots of a group. The caller holds mu, or witnesses.mu.
 func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	cfg := gs.config.Load()
 	check := shardgroup.CheckDataSnapshot
@@ -449,6 +453,7 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 
 // startGroup opens this node's member of a group. The caller holds mu.
 func (gs *groups) startGroup(s memberKey) error {
+	gs.witnesses.remove(s)
 	if err := gs.saveNewGeneration(s); err != nil {
 		return err
 	}

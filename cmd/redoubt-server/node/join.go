@@ -178,9 +178,9 @@ func (ms *membership) nodeInfo() nodeInfo {
 	}
 }
 
-// Meet implements CLUSTER MEET. It returns an error if the meeting cannot succeed without an
-// operator, for example because the passwords differ. Otherwise it answers OK when the nodes are
-// together, or after settleTimeout; the meeting then goes on.
+// Meet implements CLUSTER MEET. It returns an error if the first contact shows that the meeting
+// cannot succeed, for example because the passwords differ. Otherwise it answers OK when the nodes
+// are together, or after settleTimeout. Later refusals are only logged.
 func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) error {
 	addr := meetAddr(host, port, busPort)
 	other, err := ms.beginMeeting(ctx, addr)

@@ -35,7 +35,7 @@ func meetUntil(t *testing.T, reached func(*Node) bool) (joiner, other *Node) {
 		return n
 	}
 	a, b := start(0), start(1)
-	if err := a.Meet(t.Context(), machineOf(1), 7000, 0); err != nil {
+	if err := a.BeginMeeting(t.Context(), machineOf(1), 7000, 0); err != nil {
 		t.Fatal(err)
 	}
 	joiner, other = a, b

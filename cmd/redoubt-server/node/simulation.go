@@ -24,8 +24,8 @@ func (n *Node) Self() slotmap.NodeID { return n.topology.Self() }
 // MetaLeader is the leader of the metadata group, "" unknown.
 func (n *Node) MetaLeader() slotmap.NodeID { return n.topology.MetaLeader() }
 
-// Meet is CLUSTER MEET, but does not wait for the join.
-func (n *Node) Meet(ctx context.Context, host string, port, busPort int) error {
+// BeginMeeting is CLUSTER MEET, but does not wait for the join.
+func (n *Node) BeginMeeting(ctx context.Context, host string, port, busPort int) error {
 	_, err := n.membership.beginMeeting(ctx, meetAddr(host, port, busPort))
 	return err
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -40,7 +39,7 @@ import (
 // (keepsOlder). A member that does not answer in time counts as lost, as the operator has declared,
 // unless the witness's log shows that the origin lacks entries. A node that is still loading its
 // keys is waited for. If the member with the longest log is lost after all, only the closed witness
-// may have its last writes, and the next origin copies them from there (copyFromWitness).
+// may have its last writes, and the next origin copies them from there (takeover_witness.go).
 //
 // Each generation has its own stores and bus channels, so old members have no vote in the new
 // generation. If a majority of the old members comes back and does not hear of the new map, it may
@@ -433,78 +432,6 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 	return nil
 }
 
-// methodEntries asks for the next entries of a closed witness's log, by an entriesRequest.
-const methodEntries = "node.entries"
-
-// entriesRequest names a store, and the last entry that the caller has.
-type entriesRequest struct {
-	Store string `json:"store"`
-	Term  uint64 `json:"term"`
-	Index uint64 `json:"index"`
-}
-
-// copyFromWitness appends to the log of the closed member s what a witness of its generation has
-// beyond it. The witness's errors are only logged: the operator has accepted a loss, and the
-// TAKEOVER must not depend on another node. The caller holds mu.
-func (gs *groups) copyFromWitness(m *slotmap.Map, s memberKey, old *persistence.GroupStore) error {
-	others := slices.DeleteFunc(slices.Clone(m.Nodes()), func(n *slotmap.Node) bool {
-		return n.ID == gs.topology.Self()
-	})
-	for {
-		term, index, err := replica.LastOf(old)
-		if err != nil {
-			return err
-		}
-		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
-		witness := shardgroup.LongestWitness(ctx, gs.bus, others, s.group, s.generation, term, index)
-		cancel()
-		if witness == nil {
-			return gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
-		}
-		others = []*slotmap.Node{witness}
-		name := memberKey{s.group, roleWitness, s.generation}.store()
-		entries, err := gs.askEntries(witness, entriesRequest{name, term, index})
-		if err != nil {
-			gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
-				"node", witness.ID, "after", index, "error", err)
-			return gs.ctx.Err()
-		}
-		if err := replica.Extend(old, entries); err != nil {
-			return fmt.Errorf("appending the witness's entries: %w", err)
-		}
-	}
-}
-
-func (gs *groups) askEntries(n *slotmap.Node, r entriesRequest) ([]byte, error) {
-	body, err := json.Marshal(r)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
-	defer cancel()
-	return gs.bus.Call(ctx, n.ServerID(), methodEntries, body)
-}
-
-// serveEntries answers methodEntries.
-func (gs *groups) serveEntries(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	var r entriesRequest
-	if err := json.Unmarshal(body, &r); err != nil {
-		return nil, fmt.Errorf("malformed request for entries: %w", err)
-	}
-	gs.mu.lock()
-	defer gs.mu.unlock()
-	s, _ := memberOfStore(r.Store)
-	if gs.closing || !gs.older[s] {
-		return nil, errNoData
-	}
-	var entries []byte
-	err := gs.withStore(s, func(store *persistence.GroupStore) (err error) {
-		entries, err = replica.EntriesAfter(store, r.Term, r.Index)
-		return err
-	})
-	return entries, err
-}
-
 // latestStore opens the store of the newest of these generations that is not blank, or of the
 // oldest if all are. The caller holds mu.
 func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, memberKey, error) {
@@ -557,6 +484,7 @@ func (gs *groups) foundOlder(s memberKey) {
 		}
 	}
 	gs.older[s] = true
+	gs.witnesses.add(s)
 }
 
 // dropOlder removes the stores of older generations that are no longer needed. It reports whether
@@ -567,6 +495,7 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 			continue
 		}
 		gs.log.Info("removing what is left of an older generation of the group", "group", s.group)
+		gs.witnesses.remove(s)
 		if err := gs.identity.dropStore(s.store()); err != nil {
 			gs.log.Error("removing a group's data", "group", s.group, "error", err)
 			continue
@@ -592,7 +521,7 @@ func (gs *groups) hasOlderCopy() bool {
 
 // replaced reports whether an older generation's store is not needed any more: in the present one
 // this node has a vote, and so all data, or it is not a member and the group has a leader. A
-// witness's store is needed until the group has a leader: the origin asks where its log ends.
+// witness's store is needed until the group has a leader: the origin may copy from its log.
 func (gs *groups) replaced(m *slotmap.Map, s memberKey) bool {
 	group := m.Group(s.group)
 	if group == nil {
