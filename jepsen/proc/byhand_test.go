@@ -64,6 +64,25 @@ func formByHand(t *testing.T, server string) {
 	}
 }
 
+// restartInTurn relies on what restart scripts do: when redis-cli returns from SHUTDOWN, the node
+// has let go of its ports.
+func restartInTurn(t *testing.T, server string) {
+	c := nodes(t, server, 3)
+	c.nodes[1].args = append(c.nodes[1].args, "--event-loop", "no")
+	startAll(t, c)
+	if err := c.Form(0); err != nil {
+		t.Fatal(err)
+	}
+	for i := range c.Len() {
+		cli(t, c, at(c, i, "SHUTDOWN"))
+		contains(t, "the log, when SHUTDOWN has returned", c.LogTail(i), "msg=stopped")
+		eventually(t, "the process is gone", func() bool { return !c.Running(i) })
+		if err := c.Start(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // passwords guards clients and the bus: nodes that have another secret, or none, are refused, and
 // whoever sends CLUSTER MEET is told.
 func passwords(t *testing.T, server string) {

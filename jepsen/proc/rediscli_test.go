@@ -24,6 +24,7 @@ func TestRedisCLI(t *testing.T) {
 		{"a life", manageCluster},
 		{"three masters", createThree},
 		{"by hand, with files", formByHand},
+		{"SHUTDOWN and start", restartInTurn},
 		{"passwords", passwords},
 		{"announced addresses", announced},
 		{"announced later", announcedLater},

@@ -345,6 +345,10 @@ func (c *Conn) owesReplies() bool { return c.pipeline.wrote.Load() && poll.Undel
 // makes the kernel reset the connection and drop its send queue. Meanwhile the connection still
 // counts for maxclients.
 func (c *Conn) linger() {
+	if c.shutsDown {
+		poll.HoldOpen(c.box.nc)
+		return
+	}
 	end := deadline(writeOnCloseGraceMilli * time.Millisecond)
 	for c.owesReplies() && poll.Linger(c.box.nc) && time.Now().Before(end) {
 		if c.mustCloseNow() || !sleep(c.srv.ctx, lingerPollMilli*time.Millisecond) {

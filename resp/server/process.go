@@ -82,7 +82,8 @@ func lastSave(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 	w.Int(p.Saved(s.started).Unix())
 }
 
-// shutdown has no reply when it works: the connection closes with the process. ABORT is answered.
+// shutdown has no reply when it works: the connection closes with the process, and no sooner, since
+// scripts start the next process at that moment. ABORT is answered.
 func shutdown(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	o, ok := parseShutdown(args[1:])
 	if !ok {
@@ -96,7 +97,7 @@ func shutdown(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	case o.Abort:
 		w.OK()
 	default:
-		c.closing = true
+		c.closing, c.shutsDown = true, true
 	}
 }
 

@@ -34,15 +34,3 @@ func Linger(nc net.Conn) (more bool) {
 	})
 	return more
 }
-
-// control calls f with the descriptor of nc, if that is an open TCP connection.
-func control(nc net.Conn, f func(fd int)) {
-	switch s := nc.(type) {
-	case interface{ Control(func(fd int)) error }:
-		_ = s.Control(f)
-	case *net.TCPConn:
-		if raw, err := s.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) { f(int(fd)) })
-		}
-	}
-}

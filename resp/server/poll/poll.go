@@ -7,6 +7,7 @@ package poll
 import (
 	"errors"
 	"net"
+	"syscall"
 )
 
 // ErrNotReady is returned by a Socket that would have to wait.
@@ -45,4 +46,22 @@ type Poller[O Owner] interface {
 type Kind[O Owner] struct {
 	Serves func(nc net.Conn) bool
 	Open   func() (Poller[O], error)
+}
+
+// HoldOpen keeps the peer of a TCP connection from seeing its end until this process has ended,
+// even if nc is closed. It does so by a second descriptor, which is never closed.
+func HoldOpen(nc net.Conn) {
+	control(nc, func(fd int) { _, _ = syscall.Dup(fd) })
+}
+
+// control calls f with the descriptor of nc, if that is an open TCP connection.
+func control(nc net.Conn, f func(fd int)) {
+	switch s := nc.(type) {
+	case interface{ Control(func(fd int)) error }:
+		_ = s.Control(f)
+	case *net.TCPConn:
+		if raw, err := s.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { f(int(fd)) })
+		}
+	}
 }
