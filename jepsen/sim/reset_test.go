@@ -517,3 +517,27 @@ func TestResetWholeGroupAtOnce(t *testing.T) {
 		operator.Wait()
 	})
 }
+
+// The fixtures of client libraries empty a cluster, and reset all of its nodes at the same time.
+func TestResetAllAtOnceAfterFlush(t *testing.T) {
+	for round := range 12 {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			n := NewNemesis(c, &Schedule{})
+			n.delay(n.hosts(), n.hosts(), time.Duration(round%4)*time.Millisecond)
+			for i, key := range []string{"b", "c", "a"} {
+				do(t, c, i, "SET", key, "1")
+				do(t, c, i, "FLUSHALL")
+			}
+			var fixture sync.WaitGroup
+			for i := range 6 {
+				n.setDisk(i, time.Duration(1+round/4)*time.Millisecond)
+				fixture.Go(func() {
+					if err := c.Call(i, "CLUSTER", "RESET").Err; err != nil {
+						t.Errorf("round %d, host %d: %v", round, i, err)
+					}
+				})
+			}
+			fixture.Wait()
+		})
+	}
+}

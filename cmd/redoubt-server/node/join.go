@@ -178,18 +178,31 @@ func (ms *membership) nodeInfo() nodeInfo {
 	}
 }
 
-// Meet implements CLUSTER MEET. It returns an error if the first contact shows that the meeting
-// cannot succeed, for example because the passwords differ. Otherwise it answers OK when the nodes
-// are together, or after settleTimeout. Later refusals are only logged.
+// meeting is a MEET that goes on in the background.
+type meeting struct {
+	addr    string
+	other   slotmap.NodeID // "": the address has not answered
+	refusal chan error     // capacity 1; gets the error if the meeting is refused for good
+}
+
+// Meet implements CLUSTER MEET. It returns an error if it finds that the meeting cannot succeed,
+// for example because the passwords differ. Otherwise it answers OK when the nodes are together, or
+// after settleTimeout; the meeting then goes on, and a refusal is only logged.
 func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) error {
-	addr := meetAddr(host, port, busPort)
-	other, err := ms.beginMeeting(ctx, addr)
-	if other != "" {
-		ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-		defer cancel()
-		ms.until(ctx, func() bool { return ms.hasMet(ctx, addr, other) })
+	mt, err := ms.beginMeeting(ctx, meetAddr(host, port, busPort))
+	if mt == nil || mt.other == "" {
+		return err
 	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	ms.until(ctx, func() bool { return len(mt.refusal) > 0 || ms.hasMet(ctx, mt) })
+	if len(mt.refusal) == 0 {
+		return nil
+	}
+	if err = <-mt.refusal; errors.Is(err, errTwoClusters) {
+		return errTwoClusters
+	}
+	return fmt.Errorf("ERR %w", err)
 }
 
 // meetAddr is the bus address that the arguments of MEET name.
@@ -197,39 +210,38 @@ func meetAddr(host string, port, busPort int) string {
 	return net.JoinHostPort(host, strconv.Itoa(cmp.Or(busPort, port+busPortOffset)))
 }
 
-// hasMet reports whether this node and the one at addr both know that they are in one cluster. If
+// hasMet reports whether this node and the other one both know that they are in one cluster. If
 // the two have just founded it, both must also have the level to which it rises at once.
-func (ms *membership) hasMet(ctx context.Context, addr string, other slotmap.NodeID) bool {
+func (ms *membership) hasMet(ctx context.Context, mt *meeting) bool {
 	m := ms.topology.Map()
-	if m.Node(other) == nil {
+	if m.Node(mt.other) == nil {
 		return false
 	}
-	them, err := ms.askNodeInfo(ctx, addr)
+	them, err := ms.askNodeInfo(ctx, mt.addr)
 	if err != nil || them.Cluster != m.ClusterID {
 		return false
 	}
 	return len(m.Nodes()) != 2 || min(m.Level, them.Level) >= min(ms.newest, them.Newest)
 }
 
-// beginMeeting starts a meeting in the background, and returns the other node's id if that has
-// answered and a join is to follow. An address that does not answer is tried for the handshake
+// beginMeeting starts a meeting. An address that does not answer is tried for the handshake
 // time-out and then given up, as in Redis. With a node of the same cluster, which may have moved,
-// addresses are exchanged.
-func (ms *membership) beginMeeting(ctx context.Context, addr string) (slotmap.NodeID, error) {
+// only addresses are exchanged, and the result is nil.
+func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, error) {
 	them, err := ms.askNodeInfo(ctx, addr)
 	refusal := refusedMeeting(err)
 	if err == nil {
 		refusal = ms.checkMeet(addr, them)
 	}
 	if err == nil && them.isCopy(ms.topology.Self(), ms.run) {
-		return "", errCopies
+		return nil, errCopies
 	}
 	if err == nil && ms.meetsLoneCopy(ctx, &them) {
-		return "", errLoneCopy
+		return nil, errLoneCopy
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
 		if ms.addresses.swapAddresses(ctx, addr) == nil {
-			return "", nil
+			return nil, nil
 		}
 	}
 	if refusal != nil {
@@ -237,10 +249,11 @@ func (ms *membership) beginMeeting(ctx context.Context, addr string) (slotmap.No
 		if errors.Is(refusal, errNoNodePassword) {
 			ms.tellRefusal(ctx, addr)
 		}
-		return "", refusal
+		return nil, refusal
 	}
-	ms.background(func() { ms.meet(addr) })
-	return them.Node, nil
+	mt := &meeting{addr: addr, other: them.Node, refusal: make(chan error, 1)}
+	ms.background(func() { ms.meet(mt) })
+	return mt, nil
 }
 
 // checkMeet returns why this node and the other one can never meet as they are, nil if they can. If
@@ -284,20 +297,23 @@ type busAddr string
 func (busAddr) Network() string  { return "tcp" }
 func (a busAddr) String() string { return string(a) }
 
-// meet retries meetOnce until this node and the node at addr are in one cluster. A refusal, the
+// meet retries meetOnce until this node and the other one are in one cluster. A refusal, the
 // handshake time-out or a RESET ends it.
-func (ms *membership) meet(addr string) {
+func (ms *membership) meet(mt *meeting) {
 	ctx, cancel := context.WithTimeout(ms.ctx, max(minHandshake, 5*ms.nodeTimeout()))
 	defer cancel()
 	for me := ms.identity.record().serverID(); me == ms.identity.record().serverID(); {
-		done, err := ms.meetOnce(ctx, addr, me)
+		done, err := ms.meetOnce(ctx, mt.addr, me)
 		if done {
 			return
 		}
-		if errors.Is(err, errRefused) || !sleep(ctx, joinRetry) {
-			ms.log.Warn("meeting failed", "address", addr, "error", err)
-			return
+		if errors.Is(err, errRefused) {
+			mt.refusal <- err
+		} else if sleep(ctx, joinRetry) {
+			continue
 		}
+		ms.log.Warn("meeting failed", "address", mt.addr, "error", err)
+		return
 	}
 }
 

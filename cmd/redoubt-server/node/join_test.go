@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -102,18 +103,24 @@ func TestCommandsDuringAJoin(t *testing.T) {
 	}
 }
 
+// loneNodes starts node i on port 7000+i of machineOf(i).
+func loneNodes(t *testing.T) [6]*Node {
+	network := memnet.New()
+	var nodes [6]*Node
+	for i := range nodes {
+		host := network.Host(machineOf(i))
+		nodes[i] = startOn(t, host, host, slowOpening{persistence.NewMemory()},
+			"--port", strconv.Itoa(7000+i))
+		t.Cleanup(nodes[i].Kill)
+	}
+	return nodes
+}
+
 // Each node is introduced to the one before, from either side, without a pause.
 func TestChainOfMeetings(t *testing.T) {
 	for side := range 2 {
 		synctest.Test(t, func(t *testing.T) {
-			network := memnet.New()
-			var nodes [6]*Node
-			for i := range nodes {
-				host := network.Host(machineOf(i))
-				nodes[i] = startOn(t, host, host, slowOpening{persistence.NewMemory()},
-					"--port", strconv.Itoa(7000+i))
-				t.Cleanup(nodes[i].Kill)
-			}
+			nodes := loneNodes(t)
 			for i := range len(nodes) - 1 {
 				from, to := i+side, i+1-side
 				if err := nodes[from].membership.Meet(t.Context(), machineOf(to), 7000+to, 0); err != nil {
@@ -124,6 +131,27 @@ func TestChainOfMeetings(t *testing.T) {
 						t.Fatalf("after MEET %d: %d nodes, level %d", i+1, len(m.Nodes()), m.Level)
 					}
 				}
+			}
+		})
+	}
+}
+
+// Each node is introduced to the next, all at once. If that makes several clusters, MEET says so.
+func TestRingOfMeetings(t *testing.T) {
+	for range 5 {
+		synctest.Test(t, func(t *testing.T) {
+			nodes := loneNodes(t)
+			var errs [len(nodes)]error
+			var script sync.WaitGroup
+			for i, n := range nodes {
+				next := (i + 1) % len(nodes)
+				script.Go(func() { errs[i] = n.membership.Meet(t.Context(), machineOf(next), 7000+next, 0) })
+			}
+			script.Wait()
+			time.Sleep(time.Minute) // virtual: all meetings are over
+			known, err := len(nodes[0].Map().Nodes()), errors.Join(errs[:]...)
+			if (known < len(nodes)) != errors.Is(err, errTwoClusters) {
+				t.Errorf("%d nodes are together, and the answers were: %v", known, err)
 			}
 		})
 	}

@@ -134,9 +134,22 @@ func (ms *membership) hasFormerKeys(ctx context.Context) bool {
 	})
 }
 
-// isOnlyCopy reports whether g, which may be nil, has keys that its group may have nowhere else.
+// isOnlyCopy reports whether g, which may be nil, has keys that its group may have nowhere else. A
+// closed member cannot tell whether it had keys, so it counts until its store has been deleted.
 func (ms *membership) isOnlyCopy(ctx context.Context, g *shardgroup.Group) bool {
-	return g != nil && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx)
+	return g != nil && !g.Witness() && !ms.groups.isRemoved(ctx, g) && g.OnlyCopy(ctx) &&
+		ms.groups.mayStoreData(g.ID())
+}
+
+// mayStoreData reports whether this node may have a data member's store of a group, of any
+// generation.
+func (gs *groups) mayStoreData(id slotmap.GroupID) bool {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	stored, err := gs.storedMembers()
+	return err != nil || slices.ContainsFunc(stored, func(s memberKey) bool {
+		return s.group == id && s.role == roleData
+	})
 }
 
 // checkMovedAway refuses RESET if g is the last member of a group with slots and has lost its data,
@@ -183,7 +196,9 @@ func (ms *membership) leaveInOrder(
 	if ms.isOnlyCopy(ctx, now) || g != now && ms.isOnlyCopy(ctx, g) {
 		return ErrOnlyCopy
 	}
-	if ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx) {
+	// A node that is out of the map by now begins anew in any case, so a refusal would be untrue.
+	needed := ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx)
+	if needed && ms.topology.Map().Node(ms.topology.Self()) != nil {
 		return ErrVoteNeeded
 	}
 	if ctx.Err() != nil { // no question was sent, so the others' silence proves nothing
@@ -285,7 +300,12 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 // groupsNeedVote reports whether a group that has not removed this node in time needs it.
 func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
-		return ms.goesOn(g) && g.VoteNeeded(ctx) || g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
+		if ms.goesOn(g) && g.VoteNeeded(ctx) {
+			return true
+		}
+		// A group that ends needs no writes, unless a rebuilt map has missed that it has slots.
+		mayServe := ms.goesOn(g) || ms.topology.Map().MetaGroup() != 0
+		return mayServe && g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
 	})
 }
 
