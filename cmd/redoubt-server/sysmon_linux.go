@@ -21,8 +21,8 @@ import (
 // goroutines. So slowSysmon sets the slack of all threads, and all others then set theirs back.
 
 const (
-	// sysmonSlack is how late sysmon wakes. It needs two rounds to notice a call that blocks
-	// without notice, so that call may hold up other goroutines for twice as much longer.
+	// sysmonSlack is how late sysmon wakes. It needs two rounds to notice an ordinary call that
+	// blocks, so other goroutines may wait for such a call 4 ms longer.
 	sysmonSlack = 2 * time.Millisecond
 	// spareThreads are made in advance. A thread that sysmon had to make would inherit its slack,
 	// and run timers that much later.

@@ -343,7 +343,7 @@ func (c *Conn) owesReplies() bool { return c.pipeline.wrote.Load() && poll.Undel
 
 // linger keeps the socket open for a short while if it owes replies: input for a closed socket
 // makes the kernel reset the connection and drop its send queue. Meanwhile the connection still
-// counts for maxclients.
+// counts for maxclients. After SHUTDOWN the socket stays open for good.
 func (c *Conn) linger() {
 	if c.shutsDown {
 		poll.HoldOpen(c.box.nc)

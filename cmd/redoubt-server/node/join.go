@@ -183,6 +183,7 @@ type meeting struct {
 	addr    string
 	other   slotmap.NodeID // "": the address has not answered
 	refusal chan error     // capacity 1; gets the error if the meeting is refused for good
+	over    atomic.Bool    // MEET has seen its end: no further attempt may undo a RESET that follows
 }
 
 // Meet implements CLUSTER MEET. It returns an error if it finds that the meeting cannot succeed,
@@ -195,7 +196,7 @@ func (ms *membership) Meet(ctx context.Context, host string, port, busPort int) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	ms.until(ctx, func() bool { return len(mt.refusal) > 0 || ms.hasMet(ctx, mt) })
+	mt.over.Store(ms.until(ctx, func() bool { return len(mt.refusal) > 0 || ms.hasMet(ctx, mt) }))
 	if len(mt.refusal) == 0 {
 		return nil
 	}
@@ -302,7 +303,8 @@ func (a busAddr) String() string { return string(a) }
 func (ms *membership) meet(mt *meeting) {
 	ctx, cancel := context.WithTimeout(ms.ctx, max(minHandshake, 5*ms.nodeTimeout()))
 	defer cancel()
-	for me := ms.identity.record().serverID(); me == ms.identity.record().serverID(); {
+	me := ms.identity.record().serverID()
+	for me == ms.identity.record().serverID() && !mt.over.Load() {
 		done, err := ms.meetOnce(ctx, mt.addr, me)
 		if done {
 			return

@@ -156,3 +156,21 @@ func TestRingOfMeetings(t *testing.T) {
 		})
 	}
 }
+
+// A meeting ends with MEET's answer: a node that is reset right after it is not invited again.
+func TestResetRightAfterAMeeting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := formMachines(t)
+		host := c.network.Host("10.0.0.9")
+		guest := startOn(t, host, host, persistence.NewMemory(), "--port", "7000")
+		t.Cleanup(guest.Kill)
+		if err := errors.Join(c.nodes[0].membership.Meet(t.Context(), "10.0.0.9", 7000, 0),
+			guest.membership.Reset(t.Context(), true)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute) // virtual: another join would be over
+		if n := len(guest.Map().Nodes()); n != 1 {
+			t.Errorf("it knows %d nodes", n)
+		}
+	})
+}
