@@ -12,14 +12,13 @@ import (
 // A view holds the lock of its slot, or Machine.applying, while it runs. That blocks the applier,
 // and with it all other clients. So a handler that is about to look at very many elements says so
 // (command.Ctx.TooLong) and returns. Then its keys are copied, which is quick, since pages are
-// copied on write; KEYS gets a freeze of all keys. The command runs again, on the copy, and holds
-// no lock.
+// copied on write; KEYS, and SORT with patterns, get a freeze of all keys. The command runs again,
+// on the copy, and holds no lock.
 //
 // Writes that make a new value of very many elements are prepared in a like way: see prepared.go.
 //
 // All commands of a read-only transaction run on one copy of their keys. No copy is made for
-// transactions that write or watch keys, for scripts, or for reads that follow writes in a
-// pipeline.
+// transactions that write or watch keys, or for scripts.
 
 // tooLong is the result of a view that has to run again on a copy.
 const tooLong ViewResult = 255
@@ -27,8 +26,9 @@ const tooLong ViewResult = 255
 // keyCopy is the copy that a runner reads instead of the machine's keys.
 type keyCopy struct {
 	keys    *keyspace.Keyspace // nil until it is needed
-	frozen  *keyspace.Frozen   // for commands of all slots
+	frozen  *keyspace.Frozen   // for commands that read keys which they do not name
 	sources []source           // the originals of the copies in keys
+	slot    *slotSource        // likewise, if keys has a whole slot
 }
 
 // maxCopied is the most commands that a transaction may have to run on a copy. Copying many keys
@@ -87,6 +87,13 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 	if r.keyCopy.keys == nil {
 		r.keyCopy.keys = keyspace.New()
 	}
+	r.ctx.Keys = r.keyCopy.keys
+	if !op.isExec() {
+		if slot, ok := op.Spec.PatternSlot(op.Args); ok {
+			r.keyCopy.copySlot(m.keys, slot, op.Database)
+			return Served
+		}
+	}
 	r.eachKey(op, func(q *Op, key []byte) {
 		slot := slotmap.KeySlot(key)
 		if _, _, twice := r.keyCopy.keys.Slot(slot).In(q.Database).Lookup(key); twice {
@@ -101,13 +108,22 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 		}
 		r.keyCopy.sources = append(r.keyCopy.sources, source{key, state})
 	})
-	r.ctx.Keys = r.keyCopy.keys
 	return Served
+}
+
+// copySlot copies all keys of a slot: those that the patterns of SORT name are among them.
+func (s *keyCopy) copySlot(all *keyspace.Keyspace, slot uint16, database uint32) {
+	s.frozen = all.Freeze()
+	from := all.Slot(slot)
+	from.Lock()
+	defer from.Unlock()
+	version := s.frozen.CopyDict(s.keys.Slot(slot).Make(database), from.In(database))
+	s.slot = &slotSource{slot, version}
 }
 
 func (s *keyCopy) release() {
 	clear(s.sources)
-	s.sources = s.sources[:0]
+	s.sources, s.slot = s.sources[:0], nil
 	if s.frozen != nil {
 		s.frozen.Release()
 		s.frozen = nil

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"math"
 	"slices"
 	"sync"
 
@@ -13,21 +14,22 @@ import (
 
 // Long writes.
 //
-// SUNIONSTORE, SORT with STORE and the like make a new value of all elements that they read. A
-// million of them take every member a second, and until they have done it no other write is
-// applied. So the value is made before the entry:
+// SUNIONSTORE, SORT with STORE, RESTORE, ZREMRANGEBYSCORE and the like make a value of very many
+// elements. A million of them take every member a second, and until they have done it no other
+// write is applied. So the value is made before the entry:
 //
 //  1. TakesLong tells whether a write is one of these. The handler says from how many elements it
-//     will make the value (build in command/ctx.go), and stops there.
+//     will make the value (prepared in command/ctx.go), and stops there.
 //  2. Prepare copies the keys, as a long read does (long_read.go), and runs the command on the copy
 //     without any lock. Its value is noted, with the sources: the objects and revisions of the keys
 //     that it was made of. The leader asks all data members to do that, and then writes the entry
 //     (shardgroup/prepare.go).
-//  3. When the entry is applied and the sources are still the same, the value that was noted is
-//     stored. Otherwise the command makes it anew, at its place.
+//  3. If sources were written to meanwhile, the leader's frontend lets further writes to them wait
+//     (resp/server/long_write.go), and the value is made again.
+//  4. When the entry is applied, and the sources have neither changed nor expired, the value that
+//     was noted is stored. Otherwise the command makes it anew, at its place.
 //
 // The value is the same either way, so the state does not depend on which members have prepared it.
-// The preparation is wasted if a source key is written in the meantime.
 
 // source is a key that a value was computed from, with its state at that time.
 type source struct {
@@ -49,12 +51,21 @@ func stateOf(d *keyspace.Dict, key []byte) (s keyState, expire int64) {
 	return s, expire
 }
 
+// slotSource is a source that stands for all keys of a slot.
+type slotSource struct {
+	slot    uint16
+	version keyspace.DictVersion
+}
+
 // prepared is the value that a write will store.
 type prepared struct {
 	args     [][]byte
 	database uint32
 	sources  []source
-	value    keyspace.Value
+	slot     *slotSource   // nil: the command names all keys that it reads
+	level    slotmap.Level // at which it was made
+	until    int64         // ms: then the first key or field that was read expires
+	value    any           // of the type that the handler expects
 }
 
 // maxPrepared is how many values may wait for their entries. The leader prepares one write at a
@@ -116,8 +127,8 @@ func (m *Machine) TakesLong(op *Op, now int64) bool {
 	}
 	r := m.views.Get().(*runner)
 	defer m.views.Put(r)
-	alone := Op{Spec: op.Spec, Args: op.Args, Slot: op.Slot, Database: op.Database}
-	r.ctx.Lookups = nil // lookups are counted when the write is applied
+	alone := Op{Spec: op.Spec, Args: op.Args, Slot: op.Slot, Database: op.Database, NoTouch: true}
+	r.ctx.Lookups = nil // lookups and uses are counted when the write is applied
 	result := m.viewUpTo(command.LongRead, r, &alone, mutedWriter(), now)
 	r.ctx.Lookups = &r.lookups.Lookups
 	return result == tooLong
@@ -129,21 +140,20 @@ func (m *Machine) TakesLong(op *Op, now int64) bool {
 func (m *Machine) Prepare(op *Op, now int64) (forget func(), current func() bool) {
 	r := m.views.Get().(*runner)
 	defer m.views.Put(r)
-	alone := Op{Spec: op.Spec, Args: op.Args, Slot: op.Slot, Database: op.Database}
+	alone := Op{Spec: op.Spec, Args: CloneArgs(op.Args), Slot: op.Slot, Database: op.Database}
 	if m.copyKeys(r, &alone, now) != Served {
 		return nil, nil
 	}
 	defer r.useMachineKeys()
-	p := &prepared{args: CloneArgs(op.Args), database: op.Database}
-	for _, s := range r.keyCopy.sources {
-		s.key = bytes.Clone(s.key)
-		p.sources = append(p.sources, s)
+	p := &prepared{
+		args: alone.Args, database: op.Database, level: m.Level(),
+		sources: slices.Clone(r.keyCopy.sources), slot: r.keyCopy.slot,
 	}
-	built := false
-	r.ctx.OnBuilt = func(v keyspace.Value) { p.value, built = v, true }
+	r.ctx.Level, r.ctx.ValidUntil, r.ctx.Lookups = p.level, math.MaxInt64, nil
+	r.ctx.OnBuilt = func(v any) { p.value, p.until = v, r.ctx.ValidUntil }
 	r.tryOp(&alone, mutedWriter())
-	r.ctx.OnBuilt, r.lookups = nil, lookups{}
-	if !built || r.ctx.NeedTick {
+	r.ctx.OnBuilt, r.ctx.Lookups = nil, &r.lookups.Lookups
+	if p.value == nil || r.ctx.NeedTick {
 		return nil, nil
 	}
 	m.prepared.add(p)
@@ -163,6 +173,9 @@ func mutedWriter() *resp.Writer {
 // unchanged reports whether the sources of a value are what they were. The caller holds
 // Machine.applying, or applies an entry.
 func (m *Machine) unchanged(p *prepared) bool {
+	if p.slot != nil {
+		return m.keys.Slot(p.slot.slot).In(p.database).Version() == p.slot.version
+	}
 	return !slices.ContainsFunc(p.sources, func(s source) bool {
 		now, _ := stateOf(m.keys.Slot(slotmap.KeySlot(s.key)).In(p.database), s.key)
 		return now != s.keyState
@@ -171,11 +184,14 @@ func (m *Machine) unchanged(p *prepared) bool {
 
 // preparedValue returns the value that a write is about to store, if it was prepared and its
 // sources have not changed. It is the applier's command.Ctx.Prepared.
-func (r *runner) preparedValue(c *command.Ctx) (v keyspace.Value, ok bool) {
+func (r *runner) preparedValue(c *command.Ctx) (v any, ok bool) {
 	if r.recording != nil { // an evaluation: keep the value for when the entry is applied
 		return nil, false
 	}
-	if p := r.m.prepared.take(c.Args, c.Database, r.m.unchanged); p != nil {
+	right := func(p *prepared) bool {
+		return c.Level == p.level && c.Now <= p.until && r.m.unchanged(p)
+	}
+	if p := r.m.prepared.take(c.Args, c.Database, right); p != nil {
 		return p.value, true
 	}
 	return nil, false

@@ -2,9 +2,12 @@ package fsm
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -22,10 +25,10 @@ func TestPreparedWrites(t *testing.T) {
 	}
 	for first := 0; first < many; first += 1000 {
 		lines := []string{
-			"SADD {k}s", "SADD {k}t", "ZADD {k}z", "RPUSH {k}l", "GEOADD {k}g", "RPUSH {k}words",
+			"SADD {k}s", "SADD {k}t", "ZADD {k}z", "RPUSH {k}l", "GEOADD {k}g",
 		}
 		for i := first; i < first+1000; i++ {
-			for at, what := range []string{" %d", " x%d", " %[1]d m%[1]d", " %d", " 1 2 p%d", " w%d"} {
+			for at, what := range []string{" %d", " x%d", " %[1]d m%[1]d", " %d", " 1 2 p%d"} {
 				lines[at] += fmt.Sprintf(what, i)
 			}
 		}
@@ -39,7 +42,7 @@ func TestPreparedWrites(t *testing.T) {
 	for _, line := range []string{
 		"SUNIONSTORE {k}to {k}s {k}t", "SDIFFSTORE {k}to {k}s {k}t", "SINTERSTORE {k}to {k}t {k}t",
 		"ZUNIONSTORE {k}to 2 {k}z {k}s WEIGHTS 2 3", "ZINTERSTORE {k}to 2 {k}z {k}z",
-		"ZDIFFSTORE {k}to 2 {k}z {k}s", "ZRANGESTORE {k}to {k}z 0 -1", "SORT {k}l DESC STORE {k}to",
+		"ZDIFFSTORE {k}to 2 {k}z {k}s", "ZRANGESTORE {k}to {k}z 0 -1",
 		"GEOSEARCHSTORE {k}to {k}g FROMLONLAT 1 2 BYRADIUS 5 km",
 	} {
 		op := a.op(line)
@@ -82,10 +85,6 @@ func TestPreparedWrites(t *testing.T) {
 			t.Errorf("%s takes long", line)
 		}
 	}
-	if op := a.op("SORT {k}words STORE {k}to"); true {
-		a.m.Prepare(&op, a.now)
-		both("SORT {k}words STORE {k}to") // they are no numbers
-	}
 	const store = "SUNIONSTORE {k}to {k}s {k}t"
 	for _, before := range []string{"SET {k}x 1", "SADD {k}s another"} {
 		a.m.Prepare(new(a.op(store)), a.now)
@@ -105,6 +104,83 @@ func TestPreparedWrites(t *testing.T) {
 		t.Error("what is forgotten is still there")
 	}
 	identical(t, a.m, b.m)
+}
+
+// A write uses what was prepared only if all that it has read still holds. Its reply, the state and
+// the count of its work are those of a member that has prepared nothing.
+func TestPreparedOrNot(t *testing.T) {
+	const (
+		sortBy  = "SORT {k}l BY {k}w* GET {k}h*->f GET {k}long* STORE {k}to"
+		restore = "RESTORE {k}to 5000 payload"
+		half    = "ZREMRANGEBYRANK {k}z 5 20000"
+	)
+	for _, c := range []struct {
+		line, change string
+		later        int64 // ms
+		used         bool
+	}{
+		{line: "SORT {k}l DESC STORE {k}to", change: "SET {k}w1 7", used: true},
+		{line: "SORT {k}l DESC STORE {k}to", change: "RPUSH {k}l 7"},
+		{line: "SORT {k}z STORE {k}to", used: true}, // they are no numbers
+		{line: sortBy, change: "SET elsewhere 1", later: 1000, used: true},
+		{line: sortBy, change: "SET {k}w1 -7"},
+		{line: sortBy, change: "SET {k}w99 7"},
+		{line: sortBy, change: "DEL {k}w1"},
+		{line: sortBy, change: "HSET {k}h1 f other"},
+		{line: sortBy, later: 1001}, // a field has expired
+		{line: "SORT {k}l BY {k}w* STORE {k}to", later: 2000, used: true},
+		{line: "SORT {k}l BY {k}w* STORE {k}to", later: 2001}, // a weight has
+		{line: half, used: true},
+		{line: half, change: "ZADD {k}z 7 new"},
+		{line: "ZREMRANGEBYSCORE {k}z 100 11000", used: true},
+		{line: restore, later: 10, used: true},
+		{line: restore, change: "SET {k}to 1"},
+	} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			a, b := newRig(t), newRig(t)
+			fillToPrepare(a)
+			fillToPrepare(b)
+			op, used := a.op(c.line), false
+			if c.line == restore {
+				w := &resp.Writer{}
+				a.m.View(new(a.op("DUMP {k}s")), w, a.now)
+				_, payload, _ := strings.Cut(string(w.Bytes()), "\r\n")
+				op.Args[3] = []byte(strings.TrimSuffix(payload, "\r\n"))
+			}
+			if _, current := a.m.Prepare(&op, a.now); current == nil || !a.m.TakesLong(&op, a.now) {
+				t.Fatal("it would keep others waiting")
+			}
+			identical(t, a.m, b.m)
+			a.m.run.ctx.Prepared = func(c *command.Ctx) (v any, ok bool) {
+				v, used = a.m.run.preparedValue(c)
+				return v, used
+			}
+			outcome := func(r *rig) string {
+				if r.now += c.later; c.change != "" {
+					r.run(c.change)
+				}
+				reply := r.do(op)
+				return fmt.Sprintf("%q, %d elements, %d bytes", reply, r.m.run.looked, r.m.Bytes())
+			}
+			if x, y := outcome(a), outcome(b); x != y || used != c.used {
+				t.Errorf("%s, and %s where nothing was prepared; used: %v", x, y, used)
+			}
+			identical(t, a.m, b.m)
+		})
+	}
+}
+
+func fillToPrepare(r *rig) {
+	var list, zset strings.Builder
+	for i := range 11_000 {
+		fmt.Fprintf(&list, " %d", i)
+	}
+	for i := range 35_000 {
+		fmt.Fprintf(&zset, " %d m%[1]d", i)
+	}
+	r.run("RPUSH {k}l"+list.String(), "ZADD {k}z"+zset.String(), "EXPIRE {k}z 100",
+		"SADD {k}s"+zset.String(), "MSET {k}w1 5 {k}w3 4 {k}w4 3 {k}w5 2 {k}w6 1", "SET {k}w2 9 PX 2000",
+		"HSET {k}h1 f v g v", "HPEXPIRE {k}h1 1000 FIELDS 1 f", "SETRANGE {k}long1 100000 x")
 }
 
 // What goes to the other members is the same write.

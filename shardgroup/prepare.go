@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
@@ -18,8 +19,9 @@ const (
 	prepareMethod = "prepare"
 	// prepareTimeout bounds the making of one value, and how long it waits for its entry.
 	prepareTimeout = 30 * time.Second
-	// prepareAttempts is how often a value is made whose keys have changed meanwhile.
-	prepareAttempts = 3
+	// prepareRetries is how often a value is made again whose keys have changed. Once may not be
+	// enough: a connection may have accepted a write before the keys were reserved.
+	prepareRetries = 2
 	// The leader waits for slower members for 1/slowerPart of its own time, plus slowerTime.
 	slowerPart = 2
 	slowerTime = 100 * time.Millisecond
@@ -30,8 +32,10 @@ func (g *Group) TakesLong(op *fsm.Op) bool {
 	return g.Leading() && g.Machine().TakesLong(op, time.Now().UnixMilli())
 }
 
-// Prepare does most of a write's work on all data members. One write at a time is prepared.
-func (g *Group) Prepare(ctx context.Context, op *fsm.Op) {
+// Prepare does most of a write's work on all data members. One write at a time is prepared. If its
+// keys are written to meanwhile, Prepare calls reserve, once, which is to keep further writes to
+// them from the group, and begins again.
+func (g *Group) Prepare(ctx context.Context, op *fsm.Op, reserve func()) {
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
 	select {
@@ -42,12 +46,19 @@ func (g *Group) Prepare(ctx context.Context, op *fsm.Op) {
 	case <-g.stop:
 		return
 	}
-	for range prepareAttempts {
-		if g.prepareEverywhere(ctx, op) || ctx.Err() != nil {
+	if g.prepareEverywhere(ctx, op) {
+		return
+	}
+	reserve()
+	for range prepareRetries {
+		if ctx.Err() != nil || g.awaitQueued() != nil || g.prepareEverywhere(ctx, op) {
 			return
 		}
 	}
 }
+
+// awaitQueued returns when the writes that the group has been given so far are applied.
+func (g *Group) awaitQueued() error { return g.Do(&fsm.Request{W: &resp.Writer{}}) }
 
 // prepareEverywhere has all data members compute the value once. It returns false if the keys have
 // changed meanwhile, so that the value is stale.

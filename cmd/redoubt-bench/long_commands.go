@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -24,25 +25,36 @@ type longCommand struct {
 	title   string
 	repeats int
 	words   func() []string
+	beside  []string // a write, without its member, that one more client repeats meanwhile
 }
 
 // longCommands are in an order in which none needs what one before it has deleted.
 func longCommands(n int) []longCommand {
 	fixed := func(title string, repeats int, words ...string) longCommand {
-		return longCommand{title, repeats, func() []string { return words }}
+		return longCommand{title, repeats, func() []string { return words }, nil}
+	}
+	busy := func(c longCommand, beside ...string) longCommand {
+		c.beside = beside
+		return c
 	}
 	return []longCommand{
 		{"ZADD into a sorted set", longRepeats, func() []string {
 			return []string{"ZADD", "{l}zset", strconv.Itoa(rand.IntN(n)), strconv.Itoa(rand.Int())}
-		}},
+		}, nil},
 		fixed("LRANGE of 10 in the middle", longRepeats,
 			"LRANGE", "{l}list", strconv.Itoa(n/2), strconv.Itoa(n/2+9)),
 		fixed("XRANGE of the last 10", longRepeats, "XRANGE", "{l}stream", strconv.Itoa(n-9), "+"),
 		fixed("KEYS *", 1, "KEYS", "*"),
 		fixed("SORT of a list", 1, "SORT", "{l}list"),
+		fixed("SORT, BY nosort", 1, "SORT", "{l}set", "BY", "nosort"),
 		fixed("SUNION of two sets", 1, "SUNION", "{l}set", "{l}other"),
 		fixed("SUNIONSTORE of them", 1, "SUNIONSTORE", "{l}both", "{l}set", "{l}other"),
 		fixed("DEL of that union", 1, "DEL", "{l}both"),
+		busy(fixed("SUNIONSTORE beside SADDs", 1, "SUNIONSTORE", "{l}both", "{l}set", "{l}other"),
+			"SADD", "{l}set"),
+		busy(fixed("ZREMRANGEBYRANK of half beside ZADDs", 1,
+			"ZREMRANGEBYRANK", "{l}zset", "0", strconv.Itoa(n/2)), "ZADD", "{l}zset", "1"),
+		fixed("LTRIM to half", 1, "LTRIM", "{l}list", "0", strconv.Itoa(n/2)),
 		fixed("FLUSHALL", 1, "FLUSHALL"),
 	}
 }
@@ -61,7 +73,7 @@ func (b *bench) long(ctx context.Context) error {
 		for _, c := range longCommands(n) {
 			var each time.Duration
 			others, err := v.otherWriters().during(ctx, func(ctx context.Context) (err error) {
-				each, err = c.run(ctx, v.Addr(0))
+				each, err = c.runBeside(ctx, v)
 				return cmp.Or(err, pause(ctx, b.lasting(longAfter)))
 			})
 			if err := cmp.Or(err, others.reason); err != nil {
@@ -81,6 +93,19 @@ func (b *bench) long(ctx context.Context) error {
 		return err
 	}
 	return b.printTable(transposed(columns))
+}
+
+// runBeside is run while c.beside is written. Its waits do not count: it needs the command's key.
+func (c longCommand) runBeside(ctx context.Context, v *servers) (each time.Duration, err error) {
+	if c.beside == nil {
+		return c.run(ctx, v.Addr(0))
+	}
+	write := func() []string { return append(slices.Clip(c.beside), strconv.Itoa(rand.Int())) }
+	seen, err := v.writers(1, otherRate, write).during(ctx, func(ctx context.Context) (err error) {
+		each, err = c.run(ctx, v.Addr(0))
+		return err
+	})
+	return each, cmp.Or(err, seen.reason)
 }
 
 // run returns the mean of how long the command takes.

@@ -58,8 +58,10 @@ type Ctx struct {
 
 	// Prepared, if set, returns the value that a write is about to build, provided it was built in
 	// advance. OnBuilt is set during that advance run and receives the value. See build.
-	Prepared func(c *Ctx) (v keyspace.Value, ok bool)
-	OnBuilt  func(v keyspace.Value)
+	Prepared func(c *Ctx) (v any, ok bool)
+	OnBuilt  func(v any)
+	// ValidUntil is lowered to the expire time of each key and field that is found alive.
+	ValidUntil int64
 
 	// Untouched says that lookups do not count as uses for LRU and LFU; see keyspace.Usage.
 	Untouched bool
@@ -283,7 +285,11 @@ func (c *Ctx) Gone(v keyspace.Value, expire int64) bool { return c.Expired(expir
 
 // Expired reports whether a key or a field with this expire time has expired.
 func (c *Ctx) Expired(expire int64) bool {
-	if expire == 0 || c.Now <= expire {
+	if expire == 0 {
+		return false
+	}
+	if c.Now <= expire {
+		c.ValidUntil = min(c.ValidUntil, expire)
 		return false
 	}
 	if c.MachineNow <= expire {
@@ -393,30 +399,37 @@ func (c *Ctx) eachKeyOfAll(
 }
 
 // build returns the new value that a command is about to store: the prepared one if there is one,
-// otherwise the result of fresh. The number of elements is how many fresh will read. Pass 0 if
-// fresh is quick, or reads keys that the command does not name. If ok is false the handler must
-// return at once: the command is refused, or this run only measures the work or prepares the value
-// (fsm/prepared.go).
-func build[T keyspace.Value](c *Ctx, elements int, fresh func() T) (v T, ok bool) {
+// otherwise the result of fresh. The number of elements is how many fresh will read. If ok is false
+// the handler must return at once: the command is refused, or see prepared.
+func build[T any](c *Ctx, elements int, fresh func() T) (v T, ok bool) {
 	if c.tooManyToCombine(elements) {
 		return v, false
 	}
 	c.looks(elements)
+	v, found := prepared(c, elements, fresh)
+	if c.Applying && !found {
+		v = fresh()
+	}
+	return v, c.Applying
+}
+
+// prepared returns the result of fresh, if this member has computed it before the entry
+// (fsm/prepared.go). Other members may not have, so fresh must have no effect but its result: it
+// must not even count work. Unless c.Applying, the handler must return at once: that run only
+// measures the work, or computes the result.
+func prepared[T any](c *Ctx, elements int, fresh func() T) (v T, found bool) {
 	switch {
+	case elements <= LongRead:
 	case c.OnBuilt != nil:
-		if elements > 0 {
-			c.OnBuilt(fresh())
-		}
-		return v, false
+		c.OnBuilt(fresh())
 	case !c.Applying:
-		c.TooLong(elements)
-		return v, false
+		c.needsCopy(elements)
 	case c.Prepared != nil:
 		if made, ok := c.Prepared(c); ok {
 			return made.(T), true
 		}
 	}
-	return fresh(), true
+	return v, false
 }
 
 // KeyAt returns the key of a rank, 0 to Len()-1, its value and its expire time. The ranks change

@@ -140,7 +140,8 @@ func keysSpecs() []*Spec {
 			Keys: oneKey("RO access"), Since: "2.6.0", Complexity: "O(N) where N is the size of the value",
 			Summary: "Serializes the value of a key",
 			Tips:    []string{"nondeterministic_output"}},
-		{Name: "restore", Arity: -4, Flags: Write | DenyOOM, Do: Parsed(parseRestore, runRestore),
+		{Name: "restore", Arity: -4, Flags: Write | DenyOOM | Builds,
+			Do:   Parsed(parseRestore, runRestore),
 			Keys: oneKey("OW update"), Also: []string{"dangerous"}, Since: "2.6.0",
 			Complexity: "O(N) where N is the size of the value",
 			Summary:    "Makes a key of what DUMP has serialized"},
@@ -712,10 +713,20 @@ func runRestore(c *Ctx, o restoreOptions) {
 		c.W.Error(a.problem)
 		return
 	}
-	r := restorer{level: c.Level}
-	err := r.read(c.Args[3])
-	c.looks(int(r.bytes / stepBytes)) // a short payload may expand, and store nothing
-	if err != nil {
+	restore := func() *restorer {
+		r := &restorer{level: c.Level}
+		r.err = r.read(c.Args[3])
+		return r
+	}
+	r, found := prepared(c, payloadSteps(c.Args[3]), restore)
+	if !c.Applying {
+		return
+	}
+	if !found {
+		r = restore()
+	}
+	c.looks(r.bytes / stepBytes) // a short payload may expand, and store nothing
+	if err := r.err; err != nil {
 		switch {
 		case errors.Is(err, rdb.ErrPayload):
 			c.W.Error(resp.ErrPayload)
@@ -761,7 +772,8 @@ const boundsLevel = slotmap.LevelSecond
 type restorer struct {
 	level slotmap.Level // of the entry
 	value keyspace.Value
-	bytes int // of its elements
+	bytes int   // of its elements
+	err   error // of read
 }
 
 var _ rdb.Handler = (*restorer)(nil)
@@ -780,6 +792,15 @@ func (r *restorer) read(payload []byte) error {
 		return rdb.RestoreUnbounded(payload, r)
 	}
 	return rdb.Restore(payload, r)
+}
+
+// payloadSteps guesses how many elements a payload has. Its first byte is the type.
+func payloadSteps(payload []byte) int {
+	const stringType, bytesEach = 0, 16
+	if len(payload) == 0 || payload[0] == stringType {
+		return 0
+	}
+	return len(payload) / bytesEach
 }
 
 func (*restorer) Aux(_, _ []byte) error            { return nil }

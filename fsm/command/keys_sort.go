@@ -162,13 +162,9 @@ func runSort(c *Ctx, o sortOptions) {
 	if l, ok := v.(*keyspace.List); ok && o.unsorted {
 		c.seeks(l, int(o.from))
 	}
-	size := 0
+	size := lookups
 	if v != nil && o.by == nil {
-		size = v.Count() + longSteps(v)
-	}
-	if o.get != nil { // it cannot run on a copy, which would lack the keys that patterns name
-		c.looks(size)
-		size = 0
+		size = max(size, v.Count()+longSteps(v))
 	}
 	if o.target != nil {
 		storeSorted(c, v, o, size)
@@ -177,8 +173,8 @@ func runSort(c *Ctx, o sortOptions) {
 	if c.TooLong(size) {
 		return
 	}
-	elements, problem := sortedElements(c, v, o)
-	if problem != "" {
+	elements, weightBytes, problem := sortedElements(c, v, o)
+	if c.looks(weightBytes / stepBytes); problem != "" {
 		c.W.Error(problem)
 		return
 	}
@@ -227,41 +223,48 @@ func (o *sortOptions) lookups(v keyspace.Value) (n int, usual bool) {
 func lookupCost(pattern []byte) int { return 1 + len(pattern)/patternBytes }
 
 func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
-	bytes, tooLarge := 0, false // with GET the result may be far larger than what is sorted
-	problem := errSortNumber    // the only error that a prepared list can have
-	list, ok := build(c, size, func() *keyspace.List {
-		var elements [][]byte
-		if elements, problem = sortedElements(c, v, o); problem != "" {
-			return nil
-		}
-		list := keyspace.NewList()
-		eachSorted(c, elements, o.get, func(b []byte, _ bool) {
-			bytes += len(b) + elementBytes
-			tooLarge = tooLarge || o.get != nil && (bytes > maxValueBytes || len(b) > maxElementBytes)
-			if !tooLarge {
-				list.PushBack(b)
-			}
-		})
-		return list
-	})
-	if o.get != nil { // such a list is never prepared, so all members have counted its bytes
-		c.alsoLooks(min(bytes, maxValueBytes) / stepBytes)
+	s, ok := build(c, size, func() sortedList { return sortIntoList(c, v, o) })
+	if !ok {
+		return
 	}
+	c.looks(s.weightBytes / stepBytes)
+	c.alsoLooks(min(s.gotBytes, maxValueBytes) / stepBytes)
 	switch {
-	case !ok:
+	case s.problem != "":
+		c.W.Error(s.problem)
 		return
-	case tooLarge:
-		c.W.Error(errValueLarge)
-		return
-	case list == nil:
-		c.W.Error(problem)
-		return
-	case list.Len() == 0:
+	case s.list.Len() == 0:
 		c.Del(o.target, EventDel)
 	default:
-		c.Put(o.target, list, EventSortStore)
+		c.Put(o.target, s.list, EventSortStore)
 	}
-	c.W.Int(int64(list.Len()))
+	c.W.Int(int64(s.list.Len()))
+}
+
+// sortedList is what SORT stores, or what is wrong.
+type sortedList struct {
+	list        *keyspace.List
+	problem     string
+	weightBytes int // read for BY
+	gotBytes    int // read for GET; they may be far more than what is sorted
+}
+
+func sortIntoList(c *Ctx, v keyspace.Value, o sortOptions) (s sortedList) {
+	var elements [][]byte
+	elements, s.weightBytes, s.problem = sortedElements(c, v, o)
+	s.list = keyspace.NewList()
+	eachSorted(c, elements, o.get, func(b []byte, _ bool) {
+		if o.get != nil {
+			s.gotBytes += len(b) + elementBytes
+			if s.gotBytes > maxValueBytes || len(b) > maxElementBytes {
+				s.problem = errValueLarge
+			}
+		}
+		if s.problem == "" {
+			s.list.PushBack(b)
+		}
+	})
+	return s
 }
 
 // eachSorted calls visit for each element, or for the result of each GET pattern on it. ok is false
@@ -278,7 +281,9 @@ func eachSorted(c *Ctx, elements, get [][]byte, visit func(b []byte, ok bool)) {
 }
 
 // sortedElements returns the elements that are asked for, in order, or what is wrong.
-func sortedElements(c *Ctx, v keyspace.Value, o sortOptions) (all [][]byte, problem string) {
+func sortedElements(
+	c *Ctx, v keyspace.Value, o sortOptions,
+) (all [][]byte, weightBytes int, problem string) {
 	n := 0
 	if holder, ok := v.(container); ok {
 		n = holder.Len()
@@ -289,15 +294,15 @@ func sortedElements(c *Ctx, v keyspace.Value, o sortOptions) (all [][]byte, prob
 		to = from + min(o.count, to-from)
 	}
 	if _, isSet := v.(*keyspace.Set); o.unsorted && !isSet {
-		return elementsInOrder(v, n, int(from), int(to), o.descending), ""
+		return elementsInOrder(v, n, int(from), int(to), o.descending), 0, ""
 	} else if o.unsorted { // a set has no order: use one that is the same on all members
 		o.alpha, o.by = true, nil
 	}
 	all = elementsInOrder(v, n, 0, n, false)
-	if problem = sortElements(c, all, o); problem != "" {
-		return nil, problem
+	if weightBytes, problem = sortElements(c, all, o); problem != "" {
+		return nil, weightBytes, problem
 	}
-	return all[from:to], ""
+	return all[from:to], weightBytes, ""
 }
 
 // elementsInOrder returns the elements at some positions of n, which are counted from the end if
@@ -339,8 +344,8 @@ type weighed struct {
 
 // sortElements sorts, or returns what is wrong. Without ALPHA all weights must be numbers. Those of
 // BY are bounded together: a million elements may all name one value of many megabytes.
-func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
-	ok, size := true, 0
+func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem string) {
+	ok := true
 	weights := make([]weighed, len(all))
 	texts := all // indexed by weighed.at
 	if o.by != nil {
@@ -350,9 +355,8 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
 		w := weighed{element: e, at: uint32(i), there: true}
 		if o.by != nil {
 			texts[i], w.there = lookupPattern(c, o.by, e)
-			size += len(texts[i])
-			if c.looks(size / stepBytes); size > maxValueBytes {
-				return errSortWeights
+			if weightBytes += len(texts[i]); weightBytes > maxValueBytes {
+				return weightBytes, errSortWeights
 			}
 		}
 		if ok && w.there && !o.alpha {
@@ -361,7 +365,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
 		weights[i] = w
 	}
 	if !ok {
-		return errSortNumber
+		return weightBytes, errSortNumber
 	}
 	slices.SortFunc(weights, func(a, b weighed) int {
 		stable := cmp.Compare(a.at, b.at)
@@ -380,7 +384,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (problem string) {
 	for i := range weights {
 		all[i] = weights[i].element
 	}
-	return ""
+	return weightBytes, ""
 }
 
 // sortNumber reads a number as C does: spaces before it are skipped, a zero byte ends the text, and

@@ -109,7 +109,7 @@ const (
 	Exec
 	// MasterOnly marks a command that no replica serves, though it writes nothing.
 	MasterOnly
-	// Builds marks a command that may store a new value of the elements of others: see build.
+	// Builds marks a write that may make a value of very many elements: see build and prepared.
 	Builds
 	// Debug marks the command that Op.Debug answers when a script calls it.
 	Debug
@@ -147,11 +147,20 @@ func (f Flag) Has(g Flag) bool { return f&g == g }
 // StoresNothing reports whether a command that can store its result, such as SORT, is called
 // without that option. Then it is a read of one key.
 func (s *Spec) StoresNothing(args [][]byte) bool {
-	if !s.Flags.Has(Builds) || len(args) == 0 {
+	if !s.Flags.Has(Builds) || len(s.Keys) < 2 || len(args) == 0 {
 		return false
 	}
 	keys, err := s.KeyPositions(args)
 	return err == nil && len(keys) < 2
+}
+
+// PatternSlot returns the slot in which a command reads keys that its patterns name, as SORT's BY
+// and GET do; false if it has no such pattern.
+func (s *Spec) PatternSlot(args [][]byte) (slot uint16, ok bool) {
+	if s.KeyPattern == nil || s.KeyPattern(args) == 0 {
+		return 0, false
+	}
+	return slotmap.KeySlot(args[1]), true
 }
 
 // Names lists the flags as COMMAND INFO names them, in its order. It does not show MayReplicate.

@@ -146,14 +146,29 @@ func deleteEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) bool {
 	return deleted
 }
 
-// removeRanks is ZSet.RemoveRange, and counts the work.
-func removeRanks(c *Ctx, z *keyspace.ZSet, from, to int) {
-	before := keyspace.WeightOf(z)
-	if rebuilt := z.RemoveRange(from, to); rebuilt {
-		c.alsoLooks((to-from)/comparedSteps + z.Len() + longSteps(z))
-		return
+// removeRanks is ZSet.RemoveRange, and counts the work. rest is its result if that is prepared, or
+// nil; the count is the same.
+func removeRanks(c *Ctx, z *keyspace.ZSet, from, to int, rest *keyspace.ZSet) {
+	c.alsoLooks(removalSteps(z, to-from))
+	before, rebuilds := keyspace.WeightOf(z), z.RebuildsToRemove(to-from)
+	if rest != nil {
+		z.Become(rest)
+	} else {
+		z.RemoveRange(from, to)
 	}
-	c.alsoLooks(to - from + int((before-keyspace.WeightOf(z))/stepBytes))
+	if rebuilds {
+		c.alsoLooks(longSteps(z))
+	} else {
+		c.alsoLooks(int((before - keyspace.WeightOf(z)) / stepBytes))
+	}
+}
+
+// removalSteps returns how many elements it counts as to remove a range of n short members.
+func removalSteps(z *keyspace.ZSet, n int) int {
+	if z.RebuildsToRemove(n) {
+		return n/comparedSteps + z.Len() - n
+	}
+	return n
 }
 
 // seeks counts the walk to a position of a list, from the nearer end.

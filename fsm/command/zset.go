@@ -103,13 +103,16 @@ func zsetSpecs() []*Spec {
 		{Name: "zlexcount", Arity: 4, Flags: ReadOnly | Fast, Do: Parsed(parseEnds(byLex), runZcount),
 			Keys: oneKey("RO access"), Since: "2.8.9", Complexity: "O(log(N)) in a set of N",
 			Summary: "Counts the members between two texts, where all scores are equal"},
-		{Name: "zremrangebyrank", Arity: 4, Flags: Write, Do: Parsed(parseEnds(byRank), runZremrange),
+		{Name: "zremrangebyrank", Arity: 4, Flags: Write | Builds,
+			Do:   Parsed(parseEnds(byRank), runZremrange),
 			Keys: oneKey("RW delete"), Since: "2.0.0", Complexity: "O(M*log(N)) for M members of N",
 			Summary: "Removes the members between two ranks"},
-		{Name: "zremrangebyscore", Arity: 4, Flags: Write, Do: Parsed(parseEnds(byScore), runZremrange),
+		{Name: "zremrangebyscore", Arity: 4, Flags: Write | Builds,
+			Do:   Parsed(parseEnds(byScore), runZremrange),
 			Keys: oneKey("RW delete"), Since: "1.2.0", Complexity: "O(M*log(N)) for M members of N",
 			Summary: "Removes the members between two scores"},
-		{Name: "zremrangebylex", Arity: 4, Flags: Write, Do: Parsed(parseEnds(byLex), runZremrange),
+		{Name: "zremrangebylex", Arity: 4, Flags: Write | Builds,
+			Do:   Parsed(parseEnds(byLex), runZremrange),
 			Keys: oneKey("RW delete"), Since: "2.8.9", Complexity: "O(M*log(N)) for M members of N",
 			Summary: "Removes the members between two texts, where all scores are equal"},
 		{Name: "bzpopmin", Arity: -3, Flags: Write | Blocking | NoScript | Fast,
@@ -403,7 +406,7 @@ func takeRanked(c *Ctx, key []byte, z *keyspace.ZSet, count int64, highest bool,
 	}
 	c.looks(n)
 	r.ranks(c, z, from, from+n, highest)
-	removeRanks(c, z, from, from+n)
+	removeRanks(c, z, from, from+n, nil)
 	finishChange(c, key, z, false, event)
 }
 
@@ -841,8 +844,15 @@ func runZremrange(c *Ctx, r memberRange) {
 		from, to = r.ranks(z)
 	}
 	if from < to {
+		rest, _ := prepared(c, removalSteps(z, to-from), func() *keyspace.ZSet {
+			z.RemoveRange(from, to) // z is a copy
+			return z
+		})
+		if !c.Applying {
+			return
+		}
 		z, _ = editZSet(c, key)
-		removeRanks(c, z, from, to)
+		removeRanks(c, z, from, to, rest)
 		finishChange(c, key, z, false, r.removed())
 	}
 	c.W.Int(int64(to - from))
@@ -881,7 +891,7 @@ func takeRankedOne(c *Ctx, key []byte, z *keyspace.ZSet, highest bool) {
 	c.W.Bulk(key)
 	c.W.Bulk(member)
 	c.W.Double(score)
-	removeRanks(c, z, at, at+1)
+	removeRanks(c, z, at, at+1, nil)
 	finishChange(c, key, z, false, event)
 }
 

@@ -149,6 +149,20 @@ func (d *FrozenDict) Each(fn func(key []byte, v Value, expire int64, rev uint64)
 	})
 }
 
+// CopyDict makes the empty dictionary to, of another keyspace, a copy of from in which keys can be
+// looked up until Release. It must not be written to. The caller has held all locks since Freeze.
+func (*Frozen) CopyDict(to, from *Dict) DictVersion {
+	to.dense, to.index = from.dense, from.index.Clone()
+	to.db.grew(to.slot, to.Len())
+	return from.Version()
+}
+
+// DictVersion tells the states of a dictionary apart.
+type DictVersion = dense.Version[record]
+
+// Version is that which CopyDict has returned only if no key has changed since.
+func (d *Dict) Version() DictVersion { return d.dense.Version() }
+
 // ReleaseBelow ends the freeze of the slots below slot, in all databases, so that writes to them
 // need no copies. Most of the garbage that a snapshot makes is those copies.
 func (f *Frozen) ReleaseBelow(slot uint16) { f.all.passed.Store(uint32(slot)) }

@@ -184,29 +184,34 @@ func (z *ZSet) Remove(member []byte) bool {
 	return pos >= 0
 }
 
-// RemoveRange takes out the members of the ranks from..to-1. If they are many it copies the others
-// instead, and reports that. It leaves them in another order, so the threshold can change only with
-// a level.
-func (z *ZSet) RemoveRange(from, to int) (rebuilt bool) {
+// RemoveRange takes out the members of the ranks from..to-1.
+func (z *ZSet) RemoveRange(from, to int) {
 	remove := func() {
 		for range to - from {
 			z.Remove(view(z.ranked(from).member))
 		}
 	}
-	const (
-		few  = 8 // undo notes are cheaper than a clone if at most 1/few of the set is removed
-		many = 3 // to copy the others is cheaper if more than 1/many is
-	)
+	const few = 8 // undo notes are cheaper than a clone if at most 1/few of the set is removed
 	switch n := to - from; {
+	case z.RebuildsToRemove(n):
+		z.undo.whole(z, func() { z.large = z.without(from, to) })
 	case z.large == nil || n <= max(chunkMax, z.Len()/few):
 		remove()
-	case n <= z.Len()/many:
-		z.undo.whole(z, remove)
 	default:
-		z.undo.whole(z, func() { z.large = z.without(from, to) })
-		return true
+		z.undo.whole(z, remove)
 	}
-	return false
+}
+
+// RebuildsToRemove reports whether RemoveRange of n members copies the others instead. That leaves
+// them in another order, so the threshold can change only with a level.
+func (z *ZSet) RebuildsToRemove(n int) bool {
+	const many = 3 // to copy the others is cheaper if more than 1/many is removed
+	return z.large != nil && n > max(chunkMax, z.Len()/many)
+}
+
+// Become gives the set the members of another one, which must not be used afterwards.
+func (z *ZSet) Become(other *ZSet) {
+	z.undo.whole(z, func() { z.small, z.large = other.small, other.large })
 }
 
 // without returns a large set's members but those of the ranks from..to-1. None moves up in the

@@ -426,24 +426,13 @@ func (q *call) runData(c *Conn) {
 		return
 	}
 	if q.spec.Flags.Has(command.Builds) {
-		c.prepareLong(&fsm.Op{
-			Spec: q.spec, Args: q.args, Slot: q.opSlot(c), Database: c.session.database,
-		})
+		op := &fsm.Op{Spec: q.spec, Args: q.args, Slot: q.opSlot(c), Database: c.session.database}
+		if c.takesLong(op) {
+			c.runLong(op, func() { c.pipeline.add(q.op(c), size) })
+			return
+		}
 	}
 	c.pipeline.add(q.op(c), size)
-}
-
-// prepareLong does the expensive part of a long write in advance (Preparer), so that applying it
-// does not delay other clients. It reports whether the write needed this.
-func (c *Conn) prepareLong(op *fsm.Op) bool {
-	prepares := c.srv.prepares
-	if prepares == nil || !op.Spec.Flags.Has(command.Builds) || !prepares.TakesLong(op) {
-		return false
-	}
-	c.yieldLoop()
-	c.pipeline.commit()
-	prepares.Prepare(c.ctx, op)
-	return true
 }
 
 // op makes an op of a command of the state machine.

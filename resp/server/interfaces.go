@@ -57,7 +57,8 @@ type Preparer interface {
 	// TakesLong reports whether a write would keep others waiting, unless it is prepared.
 	TakesLong(op *fsm.Op) bool
 	// Prepare returns when the write will be quick, or cannot be made so. It keeps nothing of op.
-	Prepare(ctx context.Context, op *fsm.Op)
+	// It calls reserve, once at most, if other writes to its keys have to wait for that.
+	Prepare(ctx context.Context, op *fsm.Op, reserve func())
 }
 
 // Scripts is implemented by a Shard that reports which script it runs, and can end it.

@@ -241,13 +241,17 @@ func execWrite(c *Conn, op fsm.Op, own []*fsm.Place) {
 		c.fail(errTransactionTooLarge)
 		return
 	}
+	add := func() {
+		c.pipeline.own = append(c.pipeline.own, own...)
+		c.pipeline.add(op, size)
+	}
 	for i := range op.Queue { // prepare at most one: the result holds memory until it is applied
-		if q := &op.Queue[i]; q.Spec != nil && c.prepareLong(q) {
-			break
+		if q := &op.Queue[i]; q.Spec != nil && c.takesLong(q) {
+			c.runLong(q, add)
+			return
 		}
 	}
-	c.pipeline.own = append(c.pipeline.own, own...)
-	c.pipeline.add(op, size)
+	add()
 	if len(own) > 0 {
 		c.pipeline.commit() // frontend commands may change the session for later commands
 	}

@@ -200,7 +200,7 @@ type preparer struct{ lines []string }
 
 func (p *preparer) TakesLong(op *fsm.Op) bool { return len(op.Args) > 3 }
 
-func (p *preparer) Prepare(_ context.Context, op *fsm.Op) {
+func (p *preparer) Prepare(_ context.Context, op *fsm.Op, _ func()) {
 	p.lines = append(p.lines, string(bytes.Join(op.Args, []byte(" "))))
 }
 

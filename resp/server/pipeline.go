@@ -93,6 +93,9 @@ func (p *pipeline) abandon() {
 
 // add appends an op to the request, and commits the request if it is full.
 func (p *pipeline) add(op fsm.Op, bytes int) {
+	if r := p.c.srv.reserved.Load(); r != nil {
+		r.await(p.c, op)
+	}
 	p.request.Ops = append(p.request.Ops, op)
 	p.bytes += bytes
 	if op.Spec != nil && !op.Spec.Quick() {

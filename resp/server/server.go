@@ -96,13 +96,14 @@ type Server struct {
 	scripts      *scripts.Handler
 	scriptsDebug atomic.Bool // see DEBUG SET-DISABLE-DENY-SCRIPTS
 	pause        pause
-	computing    processors.Long  // for commands that compute
-	compiling    processors.Long  // for scripts
-	publishing   processors.Long  // for messages with many subscribers
-	rounds       processors.Short // for connections with their own goroutine (loop.go)
-	handshakes   *processors.Long // for TLS (tls.go)
-	syncs        permits          // for files of SYNC (replication.go)
-	migrations   permits          // for MIGRATE to other servers
+	reserved     atomic.Pointer[reservation] // nil: no long write keeps others from its keys
+	computing    processors.Long             // for commands that compute
+	compiling    processors.Long             // for scripts
+	publishing   processors.Long             // for messages with many subscribers
+	rounds       processors.Short            // for connections with their own goroutine (loop.go)
+	handshakes   *processors.Long            // for TLS (tls.go)
+	syncs        permits                     // for files of SYNC (replication.go)
+	migrations   permits                     // for MIGRATE to other servers
 	monitors     monitors
 	hub          *pubsub.Hub[*Conn] // who listens to which channels (publish.go)
 	peers        Peers

@@ -264,8 +264,8 @@ func TestWaitingClientSendsMore(t *testing.T) {
 // slowPreparer prepares each write until hold is closed.
 type slowPreparer struct{ hold chan struct{} }
 
-func (slowPreparer) TakesLong(*fsm.Op) bool             { return true }
-func (p slowPreparer) Prepare(context.Context, *fsm.Op) { <-p.hold }
+func (slowPreparer) TakesLong(*fsm.Op) bool                     { return true }
+func (p slowPreparer) Prepare(context.Context, *fsm.Op, func()) { <-p.hold }
 
 // CLIENT PAUSE is answered when the writes are over that were under way, or the pause is: who then
 // reads or copies keys would miss them.

@@ -91,9 +91,9 @@ func (s *shard) TakesLong(op *fsm.Op) bool {
 }
 
 // Prepare implements server.Preparer.
-func (s *shard) Prepare(ctx context.Context, op *fsm.Op) {
+func (s *shard) Prepare(ctx context.Context, op *fsm.Op, reserve func()) {
 	if g := s.group.Load(); g != nil {
-		g.Prepare(ctx, op)
+		g.Prepare(ctx, op, reserve)
 	}
 }
 
