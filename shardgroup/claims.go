@@ -41,7 +41,8 @@ import (
 //
 // Giving such a slot away would give it a newer epoch: the map would then ignore the claim, and the
 // group that has the keys would delete them. So the slot's owner according to the map first checks
-// its own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed).
+// its own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed). Ending
+// the group would delete the keys too, so FORGET of its last member asks it first (HasSlots).
 //
 // The map may also have missed that a group was rebuilt from one member (TAKEOVER). Then the leader
 // of the missed generation has the map begin yet another generation, from the leader's own node
@@ -194,6 +195,14 @@ func (g *Group) CheckUnclaimed(ctx context.Context, slots []slotmap.Range) error
 		}
 	}
 	return nil
+}
+
+// HasSlots asks the leader of a group of m whether its log has slots, served or in transit.
+func (g *Group) HasSlots(ctx context.Context, m *slotmap.Map, group *slotmap.Group) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
+	defer cancel()
+	answer, err := g.askServed(ctx, m, group)
+	return err == nil && len(answer.Slots)+len(answer.UnderWay) > 0, err
 }
 
 // retake resolves the releases that the map has missed, once other groups have had time to claim

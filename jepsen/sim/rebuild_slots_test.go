@@ -131,23 +131,61 @@ func TestRebuildMissesTheEndOfAMigration(t *testing.T) {
 	})
 }
 
-// The same with a new master, which looks empty until it has the slots: it has no others.
+// stageAtNewMaster leaves the key only in the stage of a master without slots, which just starts.
+func (m *missedMove) stageAtNewMaster() {
+	m.rebuild()
+	m.within("DELSLOTS", func() bool {
+		return m.c.Call(moveTarget, "CLUSTER", "FLUSHSLOTS").Err == nil
+	})
+	time.Sleep(time.Second) // all hear of it
+	m.cutOff()
+	m.moveTo(moveTarget, shardgroup.StepOpen)
+	m.within("the deletion", m.hasNoKeys(moveSource))
+	m.rebuild()
+	m.start(moveTarget)
+}
+
+// A new master with such a stage looks empty until it has the slots: it has no others.
 func TestStagedKeysKeepAMasterFromReplicating(t *testing.T) {
 	missMove(t, func(m *missedMove) {
-		m.rebuild()
-		m.within("DELSLOTS", func() bool {
-			return m.c.Call(moveTarget, "CLUSTER", "FLUSHSLOTS").Err == nil
-		})
-		time.Sleep(time.Second) // all hear of it
-		m.cutOff()
-		m.moveTo(moveTarget, shardgroup.StepOpen)
-		m.within("the deletion", m.hasNoKeys(moveSource))
-		m.rebuild()
-		m.start(moveTarget)
+		m.stageAtNewMaster()
 		time.Sleep(5 * time.Second) // it becomes a member of the new metadata group
 		refused(m.t, m.c, moveTarget, "must be empty", "CLUSTER", "REPLICATE",
 			string(m.c.Node(moveThird).Self()))
 		m.servedBy(moveTarget, "acknowledged")
+	})
+}
+
+// Nor is it forgotten, whether it still counts as failed or has the new map.
+func TestStagedKeysKeepAMasterFromBeingForgotten(t *testing.T) {
+	for _, running := range []time.Duration{0, 5 * time.Second} {
+		missMove(t, func(m *missedMove) {
+			m.stageAtNewMaster()
+			time.Sleep(running) // virtual
+			refused(m.t, m.c, moveThird, "was rebuilt", "CLUSTER", "FORGET",
+				string(m.c.Node(moveTarget).Self()))
+			m.servedBy(moveTarget, "acknowledged")
+		})
+	}
+}
+
+// A master that really is empty can be forgotten after a rebuild, running or dead.
+func TestForgetEmptyMastersAfterARebuild(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		m.rebuild()
+		for _, h := range []int{moveTarget, moveThird} {
+			id := m.c.Node(h).Self()
+			m.within("DELSLOTS", func() bool { return m.c.Call(h, "CLUSTER", "FLUSHSLOTS").Err == nil })
+			if h == moveThird {
+				m.c.Kill(h)
+				m.within("the failure", func() bool { return m.c.Node(0).Map().Node(id).Failed })
+			}
+			m.within("the map", func() bool {
+				now := m.c.Node(0).Map()
+				return now.Count(now.Node(id).Group) == 0
+			})
+			do(m.t, m.c, 0, "CLUSTER", "FORGET", string(id))
+		}
 	})
 }
 

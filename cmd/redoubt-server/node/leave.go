@@ -48,6 +48,15 @@ var errFormerKeys = replyError("ERR this node may have the only copy of keys, of
 var errForgetLast = replyError("ERR all other nodes with the data of the node to be forgotten " +
 	"have failed: start one of them, or FORGET them, first")
 
+// Errors of FORGET for the last member of a group that has no slots according to a rebuilt map.
+var (
+	errForgetClaims = replyError("ERR the metadata group was rebuilt, and has missed that the node " +
+		"to be forgotten has slots: the map will show them when all groups have a master")
+	errForgetUnasked = replyError("ERR the metadata group was rebuilt, and the node to be " +
+		"forgotten may have slots that the map has missed: try again when its group has a master " +
+		"that answers, or when the node is stopped and marked as failed")
+)
+
 // errForgetWaits is errTimedOut for FORGET.
 var errForgetWaits = replyError("ERR the node is not forgotten yet, and the work goes on: one of " +
 	"its groups copies data, or has no leader. CLUSTER GROUPS on their other members shows which")
@@ -581,6 +590,9 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
+	if err := ms.awaitNoMissedSlots(ctx, id); err != nil {
+		return err
+	}
 	err := ms.setLeaving(ctx, m, id)
 	if node := m.Node(id); errors.Is(err, slotmap.ErrLastHolder) && ms.hasLeft(ctx, node) {
 		if err := ms.removeDirectly(ctx, node); err != nil {
@@ -599,6 +611,43 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 		return errForgetWaits
 	}
 	return nil
+}
+
+// awaitNoMissedSlots repeats checkMissedSlots while the group does not answer: it may be electing a
+// leader, or the node may have just died.
+func (ms *membership) awaitNoMissedSlots(ctx context.Context, id slotmap.NodeID) error {
+	for {
+		err := ms.checkMissedSlots(ctx, ms.topology.Map(), id)
+		if !errors.Is(err, errForgetUnasked) || !sleep(ctx, leavePollInterval) {
+			return err
+		}
+	}
+}
+
+// checkMissedSlots refuses a FORGET that would end a group whose slots a rebuilt map has missed
+// (shardgroup/claims.go). It goes without the group's answer only if the node is dead or has left.
+func (ms *membership) checkMissedSlots(
+	ctx context.Context, m *slotmap.Map, id slotmap.NodeID,
+) error {
+	n, g := m.Node(id), m.GroupOf(id)
+	if m.MetaGroup() == 0 || g == nil || n.Leaving || m.Count(g.ID) > 0 || m.Staying(g.ID, n.ID) > 0 {
+		return nil
+	}
+	if own := ms.groups.ownMember(); own != nil {
+		switch has, err := own.HasSlots(ctx, m, g); {
+		case has:
+			return errForgetClaims
+		case err == nil:
+			return nil
+		}
+	}
+	// A node that was just started is still marked as failed.
+	them, err := ms.askWho(ctx, ms.addresses.newest(n).BusAddr())
+	runs := err == nil && them.Node == n.ID && them.Cluster == m.ClusterID
+	if n.Failed && !runs && ctx.Err() == nil || err == nil && them.hasLeft(n, m.ClusterID) {
+		return nil
+	}
+	return errForgetUnasked
 }
 
 // removeDirectly takes a node that has left out of the map, without waiting for its groups. Its
