@@ -115,7 +115,7 @@ func (p *planner) planRemovals() {
 		case n.Group == "":
 			p.change(slotmap.RemoveNode(n.ID))
 		default:
-			p.change(slotmap.Leave(n.ID, n.Incarnation))
+			p.change(p.Map.Leave(n.ID, n.Incarnation))
 		}
 	}
 }
