@@ -257,7 +257,17 @@ func applyClaimSlots(d *draft, c Change) error {
 			*d.editSlot(i) = ownedSlot(c.Group, c.Epoch)
 		}
 	}
+	d.keepOwner(c.Group)
 	return nil
+}
+
+// keepOwner cancels the FORGET of all members of a group if that would end it although it has just
+// got slots. Refusing the slots instead would lose their keys.
+func (d *draft) keepOwner(id GroupID) {
+	if d.slotDirty {
+		d.reindex()
+		d.keepLastMembers(d.Group(id))
+	}
 }
 
 // RetakeSlots says that slots were released by a step of this epoch, which the map may not know,
@@ -288,6 +298,7 @@ func applyRetakeSlots(d *draft, c Change) error {
 			*d.editSlot(i) = slot{owner: c.Group, since: c.Epoch - 1, epoch: d.nextFence()}
 		}
 	}
+	d.keepOwner(c.Group)
 	return nil
 }
 

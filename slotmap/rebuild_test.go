@@ -163,6 +163,21 @@ func TestStepsThatMayNeverHaveCounted(t *testing.T) {
 	}
 }
 
+// A master is being forgotten when it turns out to have a slot. It stays.
+func TestOwnerOfAClaimedSlotStays(t *testing.T) {
+	slots := []slotmap.Range{{Start: 7, End: 7}}
+	old := applyAll(t, startMap(), addNode("n1"))
+	for _, c := range []slotmap.Change{
+		slotmap.ClaimSlots("gn1", slots, old.Fence+5),
+		slotmap.RetakeSlots("gn1", slots, old.Fence+5, true),
+	} {
+		m := applyAll(t, old.Rebuilt(old, 1), slotmap.SetLeaving("n1"), c)
+		if m.Owner(7) != "gn1" || m.Node("n1").Leaving {
+			t.Error(c.Kind, render(m))
+		}
+	}
+}
+
 // A master was being forgotten, after a DELSLOTS that the rebuilt map takes back. It stays.
 func TestOwnerOfARestoredSlotStays(t *testing.T) {
 	slots := []slotmap.Range{{Start: 7, End: 7}}
