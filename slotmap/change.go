@@ -51,6 +51,10 @@ const (
 type Change struct {
 	Kind Kind `json:"kind"`
 
+	// Cluster, if set, is the id of the only cluster in which the change may be proposed. The
+	// proposing node checks it: it may have joined another cluster since the change was made.
+	Cluster string `json:"-"`
+
 	ID          NodeID  `json:"id,omitempty"`
 	Group       GroupID `json:"group,omitempty"`
 	To          GroupID `json:"to,omitempty"`

@@ -104,6 +104,9 @@ type mapAdmin struct {
 }
 
 func (a mapAdmin) ChangeUsers(_ context.Context, c slotmap.Change) error {
+	if len(c.Users)+len(c.Gone) > 0 && c.Cluster != a.f.topology.Map().ClusterID {
+		a.f.t.Errorf("a change of users for the cluster %q", c.Cluster)
+	}
 	if a.f.beforeChange != nil {
 		a.f.beforeChange()
 	}

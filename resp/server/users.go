@@ -386,7 +386,9 @@ func (k *knownUsers) toStored(change userChange) slotmap.Change {
 	for i, u := range users {
 		stored[i] = &slotmap.User{Name: u.Name, Rules: u.Rules()}
 	}
-	return slotmap.ChangeUsers(stored, change.gone, k.m.Version)
+	c := slotmap.ChangeUsers(stored, change.gone, k.m.Version)
+	c.Cluster = k.m.ClusterID
+	return c
 }
 
 // changePassword applies CONFIG SET requirepass to the default user in the map, if the map has

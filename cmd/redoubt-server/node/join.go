@@ -545,21 +545,23 @@ func (ms *membership) untilJoined(ctx context.Context, cond func() bool) bool {
 // member of the metadata group. Changes of users and functions are not carried into another
 // cluster: it has its own, and the client may have other rights there.
 func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
-	cluster := ms.topology.Map().ClusterID
+	switch c.Kind {
+	case slotmap.KindChangeUsers,
+		slotmap.KindAddLibraries, slotmap.KindSetLibraries, slotmap.KindDropLibrary:
+		c.Cluster = cmp.Or(c.Cluster, ms.topology.Map().ClusterID)
+	}
 	for {
 		m, err := ms.topology.Change(ctx, c)
 		if !errors.Is(err, errChanging) || !ms.untilJoined(ctx, ms.topology.takesChanges) {
 			return m, err
 		}
-		if ms.topology.Map().ClusterID == cluster {
+		if c.Cluster == "" || c.Cluster == ms.topology.Map().ClusterID {
 			continue
 		}
-		switch c.Kind {
-		case slotmap.KindChangeUsers:
+		if c.Kind == slotmap.KindChangeUsers {
 			return nil, slotmap.ErrVersion // the caller decides anew
-		case slotmap.KindAddLibraries, slotmap.KindSetLibraries, slotmap.KindDropLibrary:
-			return nil, errChanging
 		}
+		return nil, errChanging
 	}
 }
 
@@ -618,6 +620,7 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 	if ms.topology.Map().Level == slotmap.LevelFirst {
 		r.Change.Level = 0 // the leader may not know the field
 	}
+	r.Change.Cluster = r.Cluster
 	m, err := ms.topology.Change(ctx, r.Change)
 	if g := ms.shard.group.Load(); errors.Is(err, slotmap.ErrSeized) && g != nil {
 		if err := g.CheckUnclaimed(ctx, r.Change.Joiner.Slots); err != nil {

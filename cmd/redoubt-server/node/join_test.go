@@ -86,6 +86,13 @@ func TestCommandsDuringAJoin(t *testing.T) {
 		{"FUNCTION FLUSH spares the cluster", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
 			return joiner.admin.ChangeLibraries(t.Context(), slotmap.SetLibraries(nil))
 		}, errChanging},
+		{"users of the former cluster", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
+			users := []*slotmap.User{{Name: "default", Rules: "on nopass ~* &* +@all"}}
+			change := slotmap.ChangeUsers(users, nil, joiner.Map().Version)
+			change.Cluster = joiner.Map().ClusterID
+			joiner.membership.untilJoined(t.Context(), func() bool { return showsBoth(joiner) })
+			return joiner.admin.ChangeUsers(t.Context(), change)
+		}, slotmap.ErrVersion},
 		{"users are decided anew", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
 			users := []*slotmap.User{{Name: "default", Rules: "on nopass ~* &* +@all"}}
 			return joiner.admin.ChangeUsers(t.Context(),

@@ -168,7 +168,8 @@ func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, 
 	if c.Kind == slotmap.KindAddNode {
 		join = 1
 	}
-	if member == nil || t.blocked || t.refusesJoins && join > 0 {
+	moved := c.Cluster != "" && c.Cluster != t.Map().ClusterID
+	if member == nil || moved || t.blocked || t.refusesJoins && join > 0 {
 		t.mu.Unlock()
 		return nil, errChanging
 	}
