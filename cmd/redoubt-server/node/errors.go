@@ -2,6 +2,8 @@ package node
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -36,10 +38,22 @@ type notJoinedError struct{ err error }
 func (e notJoinedError) Error() string { return e.err.Error() }
 func (notJoinedError) Code() string    { return codeNotJoined }
 
-// decodeError turns what came over the bus back into the slot map's error.
+// codeRefused is the code of errRefused, and of all errors that wrap it.
+const codeRefused = "join-refused"
+
+// refusedError is the type of errRefused.
+type refusedError struct{}
+
+func (refusedError) Error() string { return "the other side refuses" }
+func (refusedError) Code() string  { return codeRefused }
+
+// decodeError turns what came over the bus back into errRefused or the slot map's error.
 func decodeError(err error) error {
 	var remote *bus.RemoteError
 	if errors.As(err, &remote) {
+		if remote.Code == codeRefused {
+			return fmt.Errorf("%w%s", errRefused, strings.TrimPrefix(remote.Msg, errRefused.Error()))
+		}
 		if e := slotmap.ErrorFromCode(remote.Code, remote.Msg); e != nil {
 			return e
 		}

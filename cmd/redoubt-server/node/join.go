@@ -97,10 +97,14 @@ type joinRequest struct {
 	Cluster string         `json:"cluster"` // the id of the cluster that the joiner expects
 	Change  slotmap.Change `json:"change"`
 	Public  []byte         `json:"public"` // for the cluster's key in the answer: protect.go
+
+	// MayRefuse allows errRefused as the answer. Older builds would take it for an unknown outcome,
+	// and a joiner whose earlier request may still be committed has to go on asking.
+	MayRefuse bool `json:"may_refuse,omitempty"`
 }
 
 // errRefused ends an attempt to join for good; the text says why.
-var errRefused = errors.New("the other side refuses")
+var errRefused error = refusedError{}
 
 // Errors of CLUSTER MEET.
 var (
@@ -305,7 +309,7 @@ func (ms *membership) meet(mt *meeting) {
 	defer cancel()
 	me := ms.identity.record().serverID()
 	for me == ms.identity.record().serverID() && !mt.over.Load() {
-		done, err := ms.meetOnce(ctx, mt.addr, me)
+		done, err := ms.meetOnce(ctx, mt, me)
 		if done {
 			return
 		}
@@ -319,17 +323,17 @@ func (ms *membership) meet(mt *meeting) {
 	}
 }
 
-// meetOnce makes one attempt to meet the node at addr, unless this node no longer has serverID.
-// done means that nothing is left to do.
+// meetOnce makes one attempt to meet, unless the meeting is over or this node no longer has
+// serverID. done means that nothing is left to do.
 func (ms *membership) meetOnce(
-	ctx context.Context, addr, serverID string,
+	ctx context.Context, mt *meeting, serverID string,
 ) (done bool, err error) {
-	them, err := ms.askNodeInfo(ctx, addr)
+	them, err := ms.askNodeInfo(ctx, mt.addr)
 	if err != nil {
 		return false, err
 	}
-	if ms.identity.record().serverID() != serverID { // it was reset while the other one was asked
-		return true, nil
+	if ms.identity.record().serverID() != serverID || mt.over.Load() {
+		return true, nil // either node may have been reset while the other one was asked
 	}
 	me := ms.nodeInfo()
 	switch {
@@ -338,9 +342,9 @@ func (ms *membership) meetOnce(
 	case me.Known > 1 && them.Known > 1:
 		return false, fmt.Errorf("%w: %w", errRefused, errTwoClusters)
 	case me.mustJoin(them):
-		return ms.joinOnce(ctx, addr, them)
+		return ms.joinOnce(ctx, mt.addr, them)
 	}
-	return false, ms.invite(ctx, addr)
+	return false, ms.invite(ctx, mt.addr)
 }
 
 // invite tells the node at addr to join this one's cluster. The next attempt to meet shows whether
@@ -354,7 +358,11 @@ func (ms *membership) invite(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := ms.bus.CallAddr(ctx, addr, methodInvite, body); err != nil {
+	_, err = ms.bus.CallAddr(ctx, addr, methodInvite, body)
+	switch err = decodeError(err); {
+	case errors.Is(err, errRefused):
+		return fmt.Errorf("the node at %s cannot join, and says: %w", addr, err)
+	case err != nil:
 		return fmt.Errorf("inviting: %w", err)
 	}
 	return fmt.Errorf("invited to call this node at %s, but it has not joined", contact)
@@ -367,6 +375,9 @@ func (ms *membership) serveInvite(
 	var inv invitation
 	if err := json.Unmarshal(body, &inv); err != nil {
 		return nil, fmt.Errorf("malformed invitation: %w", err)
+	}
+	if ms.frontend.Load() == nil { // checkOpenCluster could refuse wrongly
+		return nil, errors.New("the node is still starting")
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinCallTimeout)
 	defer cancel()
@@ -444,7 +455,8 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if err := ms.identity.noteJoin(openJoin{addr, them.Cluster, them.Node, others}); err != nil {
 		return false, err
 	}
-	m, key, err := ms.callJoin(ctx, addr, joinRequest{Cluster: them.Cluster, Change: change})
+	m, key, err := ms.callJoin(ctx, addr,
+		joinRequest{Cluster: them.Cluster, Change: change, MayRefuse: !open})
 	var conflict *slotmap.SlotConflictError
 	switch {
 	case err == nil && !m.Admitted(change):
@@ -470,7 +482,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 func notAdmitted(err error) bool {
 	var remote *bus.RemoteError
 	return errors.Is(err, bus.ErrNotSent) || slotmap.ErrorCode(err) != "" ||
-		errors.As(err, &remote) && remote.Code == codeNotJoined
+		errors.Is(err, errRefused) || errors.As(err, &remote) && remote.Code == codeNotJoined
 }
 
 // finishJoining repeats the request to join until it is known whether this node is a member of the
@@ -612,6 +624,9 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 	}
 	if j := r.Change.Joiner; j != nil && len(ms.topology.Map().Users()) == 0 &&
 		ms.wouldOpenCluster(j.Users) {
+		if r.MayRefuse && ms.frontend.Load() != nil { // a node that starts does not know its users
+			return nil, fmt.Errorf("%w: %w", errRefused, errOpenJoiner)
+		}
 		return nil, notJoinedError{errOpenJoiner}
 	}
 	if err := ms.addresses.showHostTo(ctx, r.Change.Node); err != nil {
@@ -632,6 +647,9 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 		errors.Is(err, slotmap.ErrLevel) {
 		return nil, notJoinedError{err}
 	}
+	if refusal := ms.lastingRefusal(r.Change.Node.ID, err); refusal != nil && r.MayRefuse {
+		return nil, refusal
+	}
 	if err != nil {
 		return nil, encodeError(err)
 	}
@@ -640,6 +658,18 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 		return nil, errChanging // this node has moved to another cluster meanwhile
 	}
 	return sealJoinAnswer(m, me.Key, r.Public, ms.password())
+}
+
+// lastingRefusal returns errRefused if the map's error for a joiner lasts until an operator changes
+// something, and otherwise nil. A former incarnation that is leaving goes by itself.
+func (ms *membership) lastingRefusal(joiner slotmap.NodeID, err error) error {
+	switch former := ms.topology.Map().Node(joiner); {
+	case errors.Is(err, slotmap.ErrLibrary):
+		return fmt.Errorf("%w: %w", errRefused, err)
+	case errors.Is(err, slotmap.ErrIncarnation) && former != nil && !former.Leaving:
+		return fmt.Errorf("%w: %w: send the cluster FORGET %s first", errRefused, err, joiner)
+	}
+	return nil
 }
 
 func (ms *membership) askNodeInfo(ctx context.Context, addr string) (nodeInfo, error) {
