@@ -174,6 +174,7 @@ func aclDelUser(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 			}
 		}
 		deleted = len(change.gone)
+		change.partial = deleted < len(names)
 		return change
 	})
 	if text != "" {
@@ -210,6 +211,7 @@ func aclLoad(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 
 // replacedBy returns the change after which there are these users and no others.
 func (k *knownUsers) replacedBy(users []*acl.User) (change userChange) {
+	change.partial = true
 	wanted := map[string]bool{}
 	for _, u := range users {
 		wanted[u.Name] = true

@@ -273,6 +273,10 @@ type userChange struct {
 	set  []*acl.User
 	gone []string
 	text string
+
+	// partial: users are left out that seem to need no change. On a stale map that may be wrong, and
+	// the log does not notice it if the rest has no effect.
+	partial bool
 }
 
 // changeUsers changes the users of the cluster. decide may be called again, if another client has
@@ -315,14 +319,14 @@ func (s *Server) commitUsers(
 		change := decide(now)
 		none := len(change.set)+len(change.gone) == 0
 		switch {
-		case change.text != "":
-			return change.text
-		case none && !caughtUp: // the local map may be stale
+		case (none || change.partial) && !caughtUp: // the local map may be stale
 			if err := s.catchUp(c.ctx); err != nil {
 				return resp.ErrorText(err)
 			}
 			caughtUp = true
 			continue
+		case change.text != "":
+			return change.text
 		case none && !now.mayDiffer():
 			return ""
 		case !now.m.Allows(slotmap.LevelSecond) && len(now.m.Nodes()) > 1:

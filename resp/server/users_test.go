@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -288,6 +289,38 @@ func TestUsersChangedAtOnce(t *testing.T) {
 			t.Errorf("got %q", u.Rules)
 		}
 	})
+}
+
+// Another node has deleted a, made b and given u a password, and this one has not heard of it.
+func TestUsersChangedOnAStaleMap(t *testing.T) {
+	hash := fmt.Sprintf("#%x", sha256.Sum256([]byte("p")))
+	for _, tc := range []struct {
+		command, reply string
+		users          int
+	}{{"ACL DELUSER a b", ":1|", 2}, {"ACL LOAD", "+OK|", 2}, {"ACL SETUSER u <p", "+OK|", 3}} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			other := slotmap.Node{ID: nodeOther, Incarnation: "3"}
+			f.topology.change(t, slotmap.AddNode(other, slotmap.Group{ID: groupOther}, nil, 0, 0))
+			f.raiseLevel()
+			cfg, _, err := config.Parse([]string{"--aclfile", "users.acl"}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait() // until nobody looks at it
+			*f.config = *config.NewLive(cfg)
+			c := f.dial()
+			c.want("+OK|+OK|+OK|", "ACL SETUSER u", "ACL SAVE", "ACL SETUSER a")
+			f.beforeChange = func() {
+				f.beforeChange = nil
+				users := []*slotmap.User{{Name: "b", Rules: "on"}, {Name: "u", Rules: hash}}
+				f.topology.change(t, slotmap.ChangeUsers(users, []string{"a"}, f.topology.Map().Version))
+			}
+			c.want(tc.reply, tc.command)
+			if n := len(f.topology.Map().Users()); n != tc.users {
+				t.Errorf("%s leaves %d users", tc.command, n)
+			}
+		})
+	}
 }
 
 // slowUsers counts changes of users. Each takes a millisecond, and is refused while the map is
