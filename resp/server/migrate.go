@@ -508,6 +508,10 @@ type target struct {
 
 // dial connects to the target of a migration, and gives it the password and the database.
 func (m *migration) dial(ctx context.Context) (t *target, text string) {
+	encrypted, err := m.srv.certificates.Client()
+	if err != nil {
+		return nil, "ERR " + err.Error()
+	}
 	dialing, cancel := context.WithTimeout(ctx, m.limit)
 	defer cancel()
 	nc, err := m.srv.dialer(dialing, net.JoinHostPort(m.host, m.port))
@@ -517,7 +521,7 @@ func (m *migration) dial(ctx context.Context) (t *target, text string) {
 	case err != nil:
 		return nil, errMigrateConnect
 	}
-	if encrypted := m.srv.certificates.Client(); encrypted != nil {
+	if encrypted != nil {
 		nc = tls.Client(nc, encrypted)
 	}
 	t = &target{nc: nc, in: bufio.NewReaderSize(nc, maxTargetLineBytes), limit: m.limit}

@@ -246,6 +246,21 @@ func TestMigrateTakesNothingBack(t *testing.T) {
 	}
 }
 
+// Without authorities of its own a node trusts no target, whoever has signed its certificate.
+func TestMigrateWithTLSNeedsAuthorities(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "--tls-cluster", "yes")
+		defer f.close()
+		f.server.dialer = func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }
+		c := f.dial()
+		c.want("+OK|", "SET k v")
+		if got := c.do("MIGRATE 192.0.2.1 1 k 0 1000"); !strings.Contains(got, "tls-ca-cert-file") {
+			t.Errorf("got %q", got)
+		}
+		c.want("$1|v|", "GET k")
+	})
+}
+
 // The target is told the password, and the user if there is one, before it gets a key.
 func TestMigrateAuthenticates(t *testing.T) {
 	t.Parallel()

@@ -26,6 +26,8 @@ var (
 	errNoCertificate = errors.New("tls-port needs tls-cert-file and tls-key-file")
 	errNoAuthorities = errors.New("tls-ca-cert-file or tls-ca-cert-dir must say who signs " +
 		"clients' certificates, unless tls-auth-clients is no")
+	errNoTargetAuthorities = errors.New("with tls-cluster, tls-ca-cert-file or tls-ca-cert-dir " +
+		"must say who signs the target's certificate")
 	errProtocolGap = errors.New("tls-protocols leaves out a version between two others")
 )
 
@@ -70,8 +72,15 @@ func (s *Store) Server() *tls.Config {
 	}}
 }
 
-// Client is how other servers are spoken to, nil without TLS.
-func (s *Store) Client() *tls.Config { return s.client.Load() }
+// Client is how other servers are spoken to, nil without TLS. It fails without authorities: names
+// are not checked, so the system's authorities would let anybody pass as the other server.
+func (s *Store) Client() (*tls.Config, error) {
+	cfg := s.client.Load()
+	if cfg != nil && cfg.RootCAs == nil {
+		return nil, errNoTargetAuthorities
+	}
+	return cfg, nil
+}
 
 func serverTLS(d *config.TLS) (*tls.Config, error) {
 	if d.CertFile == "" || d.KeyFile == "" {
@@ -107,7 +116,7 @@ func clientTLS(d *config.TLS) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := &tls.Config{InsecureSkipVerify: true}
+	cfg := &tls.Config{InsecureSkipVerify: true, RootCAs: authorities}
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
 		return checkSigned(s.PeerCertificates, authorities)
 	}
