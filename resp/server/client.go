@@ -345,6 +345,12 @@ func clientHelp() front {
 	)
 }
 
+// changes reports whether CLIENT PAUSE WRITE holds the command.
+func (q *call) changes() bool {
+	return q.write || q.spec.Flags.Has(command.MayReplicate) ||
+		q.front != nil && (q.front.sends || q.spec.Flags.Has(command.Write))
+}
+
 // awaitChanges waits, for at most limit, for the writes that passed passPause before the pause
 // began. Otherwise a client that reads or copies keys after the reply to CLIENT PAUSE could miss
 // them. Each connection sets shared.changes before it checks for a pause, and clears it when it

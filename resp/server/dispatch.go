@@ -342,7 +342,7 @@ func passScript(c *Conn, q *call) string {
 // passPause postpones a command that CLIENT PAUSE holds.
 func passPause(c *Conn, q *call) string {
 	p := &c.srv.pause
-	changes := q.write || q.spec.Flags.Has(command.MayReplicate) || q.front != nil && q.front.sends
+	changes := q.changes() || c.tx.changes && q.isExec()
 	if changes && !c.shared.changes.Load() {
 		c.shared.changes.Store(true) // before checking for a pause: see awaitChanges
 	}

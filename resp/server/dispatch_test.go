@@ -255,6 +255,9 @@ func TestPause(t *testing.T) {
 		{"WRITE", "PING", false}, {"WRITE", "GET a", false}, {"WRITE", "SET a 1", true},
 		{"WRITE", "EVAL x 1 a", true},
 		{"WRITE", "FLUSHALL", true},
+		{"WRITE", "FUNCTION LOAD x", true}, {"WRITE", "FUNCTION DELETE x", true},
+		{"WRITE", "FUNCTION FLUSH", true}, {"WRITE", "FUNCTION RESTORE x", true},
+		{"WRITE", "FUNCTION LIST", false}, {"WRITE", "SCRIPT FLUSH", false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.mode+" "+tt.command, func(t *testing.T) {
@@ -272,6 +275,26 @@ func TestPause(t *testing.T) {
 				}
 				c.want("+PONG|", "PING")
 			})
+		})
+	}
+}
+
+// EXEC waits if a command would that was queued before the pause.
+func TestPauseHoldsExec(t *testing.T) {
+	for queued, waits := range map[string]bool{
+		"PUBLISH a b": true, "FUNCTION FLUSH": true, "PFCOUNT a": true, "GET a": false,
+	} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			f.raiseLevel()
+			admin, c := f.dial(), f.dial()
+			c.want("+OK|+QUEUED|+OK|", "MULTI", "PUBLISH a b", "DISCARD")
+			c.want("+OK|+QUEUED|", "MULTI", queued)
+			admin.want("+OK|", "CLIENT PAUSE 1000 WRITE")
+			during := c.do("EXEC")
+			admin.want("+OK|", "CLIENT UNPAUSE")
+			if after := c.take(); (during == "") != waits || !strings.HasPrefix(during+after, "*1|") {
+				t.Errorf("%s: %q in the pause, %q after it", queued, during, after)
+			}
 		})
 	}
 }

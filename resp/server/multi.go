@@ -40,6 +40,7 @@ type transaction struct {
 	write bool
 
 	needsMemory bool // some queued command has the flag denyoom
+	changes     bool // CLIENT PAUSE WRITE holds some queued command
 
 	running *call // the queued command of the frontend that EXEC runs now, or nil
 
@@ -181,6 +182,7 @@ func (tx *transaction) enqueue(q *call) {
 	kept.args, kept.keys = fsm.CloneArgs(q.args), nil
 	tx.queue = append(tx.queue, kept)
 	tx.write = tx.write || q.write
+	tx.changes = tx.changes || q.changes()
 	tx.needsMemory = tx.needsMemory || q.spec.Flags.Has(command.DenyOOM)
 	if q.slot != fsm.NoSlot {
 		tx.cross = tx.cross || q.cross || tx.slot != fsm.NoSlot && tx.slot != q.slot
