@@ -179,6 +179,7 @@ func (d *Dir) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
 		Stable:    g.stable,
 		Snapshots: g.snapshots,
 		Marks:     g.marks,
+		SyncLog:   g.snapshots.syncLog,
 		Close:     func() error { return d.closeGroup(name, g) },
 	}, nil
 }

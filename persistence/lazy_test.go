@@ -70,6 +70,13 @@ func TestSnapshotSyncsTheLog(t *testing.T) {
 	})
 }
 
+func TestSyncLog(t *testing.T) {
+	survivesPowerCut(t, EngineWAL, func(g *GroupStore, all []*raft.Log) {
+		check(t, g.Log.StoreLogs(all))
+		check(t, g.SyncLog())
+	})
+}
+
 // A bolt log has all its entries after a loss of power, whatever the options say.
 func TestBoltIsAlwaysSynced(t *testing.T) {
 	survivesPowerCut(t, EngineBolt, func(g *GroupStore, all []*raft.Log) {

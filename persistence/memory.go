@@ -212,6 +212,9 @@ func (m *Memory) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
 		Marks:     s.marks(),
 		Close:     s.close,
 	}
+	if o.NoSync {
+		store.SyncLog = s.syncLog
+	}
 	if err := reconcile(store.Log, store.Snapshots, 0); err != nil {
 		s.close()
 		return nil, fmt.Errorf("open group %s: %w", name, err)

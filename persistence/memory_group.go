@@ -89,6 +89,10 @@ func (s *memorySession) close() error {
 	return nil
 }
 
+func (s *memorySession) syncLog() error {
+	return s.read(func(g *memoryGroup) error { g.unsynced = 0; return nil })
+}
+
 // read runs f with the group locked, if the session is still open.
 func (s *memorySession) read(f func(g *memoryGroup) error) error {
 	s.memory.mu.Lock()

@@ -88,6 +88,9 @@ type GroupStore struct {
 	Snapshots raft.SnapshotStore
 	Marks     *Marks
 	Close     func() error
+	// SyncLog makes the entries that were stored with NoSync durable. It may be called while others
+	// are stored. It is nil if every append is synced.
+	SyncLog func() error
 }
 
 // withDefaults fills in what is not set and checks the rest.

@@ -100,6 +100,7 @@ type Group struct {
 	gaveUp    atomic.Bool // see giveUp, which sets it while it holds arrivals.settle
 	full      fullMembers
 	diskCheck diskCheck
+	syncedAt  atomic.Pointer[time.Time] // when durableIndex last synced the log
 	compared  comparisons
 	scripts   scripts
 	stateLock stateLock

@@ -120,7 +120,7 @@ type leaderTerm struct {
 	term   uint64
 	since  map[string]time.Time // when it first saw each server in the configuration
 	quiet  gatesSeen            // with these gates and this map there was nothing to do
-	told   uint64               // the highest safe index proposed in this term
+	safe   safeIndex            // see safe.go
 	calls  busy                 // metadata calls
 	config busy                 // Raft configuration changes
 	wg     sync.WaitGroup
@@ -176,6 +176,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	m := g.dep.Topology.Map()
 	g.follows.Store(m.MetaGroup())
 	r.tick(ctx, m)
+	r.advanceSafe(ctx)
 	if r.claimGeneration(ctx, m) {
 		return
 	}
@@ -204,7 +205,7 @@ func (r *leaderTerm) next() time.Duration {
 }
 
 // tick advances the machine's time when a key is due to expire or the group has been idle, and
-// tells the witness how much of its log is no longer needed.
+// tells the witness how much of its log is no longer needed (safe.go).
 func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
 	at, ok := machine.NextExpiry()
@@ -213,15 +214,10 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 		return // any tick would delete the expired key
 	}
 	idle := !due && r.idle(m)
-	behind := machine.SafeIndex() + tickLagEntries
-	if !due && !idle && (!g.hasWitness() || g.replica.LastIndex() < behind) {
-		return // no witness needs the safe index, or it cannot have advanced enough
-	}
-	safe := g.safeIndex()
-	if !due && !idle && safe < behind {
+	safe := max(r.safe.index.Load(), machine.SafeIndex())
+	if !due && !idle && safe < machine.SafeIndex()+tickLagEntries {
 		return
 	}
-	r.told = max(r.told, safe)
 	if g.proposeTick(ctx, safe) && idle {
 		r.idlePace.done(g.Machine().Applied())
 	}
@@ -247,37 +243,6 @@ func (g *Group) proposeAndWait(ctx context.Context, data []byte, what string) er
 		g.log.Info("an entry of the leader failed", "entry", what, "error", err)
 	}
 	return err
-}
-
-// hasWitness reports whether the map gives the group a witness.
-func (g *Group) hasWitness() bool {
-	group := g.dep.Topology.Map().Group(g.opt.ID)
-	return group != nil && group.Witness != ""
-}
-
-// safeIndex is the lowest index that every data member is known to have. A learner counts: once it
-// votes, it and a witness that has dropped what is safe may be all that is left. A learner that was
-// added later must reach the safe index before it is promoted (hasSafe).
-func (g *Group) safeIndex() uint64 {
-	safe := g.replica.LastIndex()
-	if g.dep.Topology.Map().Group(g.opt.ID) == nil {
-		return 0
-	}
-	matched := make(map[string]uint64)
-	for _, p := range g.replica.Progress() {
-		matched[p.ID] = p.Matched
-	}
-	for _, s := range g.replica.Configuration().Servers {
-		if s.ID != g.opt.ServerID && !slotmap.IsWitnessID(s.ID) {
-			safe = min(safe, matched[s.ID])
-		}
-	}
-	return safe
-}
-
-// hasSafe reports whether a server's log is known to reach every safe index announced so far.
-func (r *leaderTerm) hasSafe(server string) bool {
-	return r.g.replica.Matched(server) >= max(r.told, r.g.Machine().SafeIndex())
 }
 
 // report tells the metadata group who leads, until the map says so. A leader that is no member any

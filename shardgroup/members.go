@@ -53,8 +53,11 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 		return
 	}
 	r.reportRemoved(ctx, m, w)
-	states := g.peerStates(r.firstSeen(g.replica.Configuration()))
-	s := nextStep(g.opt.ServerID, g.replica.Configuration(), w, states)
+	c := g.replica.Configuration()
+	if slices.ContainsFunc(c.Servers, func(s replica.Server) bool { return r.since[s.ID].IsZero() }) {
+		r.safe.joined = g.replica.LastIndex()
+	}
+	s := nextStep(g.opt.ServerID, c, w, g.peerStates(r.firstSeen(c)))
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
 	}

@@ -27,6 +27,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 		"position":  g.servePosition,
 		"copy":      g.serveCopy,
 
+		durableMethod: g.serveDurable,
 		exportMethod:  g.serveExport,
 		servedMethod:  g.serveServed,
 		prepareMethod: g.servePrepare,

@@ -287,9 +287,9 @@ var errLogTooShort = fmt.Errorf("%w: no data member has what comes before this w
 
 // lacksNeededLog reports whether this witness, which has led since the given time, can bring no
 // data member up to date: each of them lacks entries that the witness has deleted. It did so when
-// all data members had them; then they lost them in a power failure, as logs that are not synced
-// can. While it leads, or votes, the data members cannot go on with what is left. Learners do not
-// count: none can take over, whatever it has.
+// all data members had them; then they lost them in a power failure, as disks that lie and the
+// unsynced logs of older builds can. While it leads, or votes, the data members cannot go on with
+// what is left. Learners do not count: none can take over, whatever it has.
 func (g *Group) lacksNeededLog(since time.Time) bool {
 	data := slices.DeleteFunc(g.dataMembers(), func(id string) bool {
 		s, _ := g.replica.Configuration().Find(id)

@@ -27,8 +27,8 @@ const markerBytes = uint64(len(witnessMagic) + 8)
 // A witness and one data member may be all that is left of a group, so a witness must at any time
 // be able to bring every voting data member up to date:
 //
-//   - The leader's ticks carry the safe index, up to which all of them have the log. What lies
-//     after it stays in the witness's log (retain).
+//   - The leader's ticks carry the safe index, up to which all of them have the log on disk
+//     (safe.go). What lies after it stays in the witness's log (retain).
 //   - A witness that was away, or is new, may get a whole snapshot of data from the leader, in
 //     place of entries that the leader's log does not have any more. It stays on disk as it came,
 //     and a data member that needs it gets it.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -56,6 +57,63 @@ func TestWitnessOfALongAbsence(t *testing.T) {
 		}
 		verify(t, c)
 	})
+}
+
+// One data member loses power, and with it entries that it has acknowledged. The other goes on with
+// the witness, which cuts its log, and then dies. The witness still has all that the first lacks.
+func TestWitnessKeepsWhatIsNotSynced(t *testing.T) {
+	t.Run("on the replica", func(t *testing.T) { testWitnessKeepsWhatIsNotSynced(t, false) })
+	t.Run("on the master", func(t *testing.T) { testWitnessKeepsWhatIsNotSynced(t, true) })
+}
+
+func testWitnessKeepsWhatIsNotSynced(t *testing.T, leads bool) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const synced, unsynced, writes = 0, 3, 200
+		group := c.Node(synced).Map().GroupOf(c.Node(synced).Self()).ID
+		c.Stop(unsynced)
+		c.hosts[unsynced].args = slices.Concat(c.hosts[unsynced].args, // a snapshot would sync its log
+			[]string{"--appendfsync", "everysec", "--raft-snapshot-entries", "9999"})
+		start(t, c, unsynced)
+		awaitMaster := func(h int) {
+			t.Helper()
+			if !Until(20*time.Second, func() bool { return c.Master(3300) == h }) {
+				t.Fatalf("host %d and the witness have no master", h)
+			}
+		}
+		master := synced
+		if leads {
+			master = unsynced
+		}
+		for round := range 4 { // how much is lost is random
+			if c.Master(3300) != master {
+				do(t, c, master, "CLUSTER", "FAILOVER")
+				awaitMaster(master)
+			}
+			// With so much data the witness does not exchange its log for a snapshot.
+			do(t, c, master, "SET", "{b}large", strings.Repeat("x", 1<<20))
+			from, witness := 2*writes*round, c.Node(c.witnessOf(master, group))
+			set(t, c, master, "b", from, from+writes)
+			time.Sleep(3 * time.Second) // virtual: the witness hears what all have
+			c.hosts[unsynced].disk.PowerCut()
+			c.Kill(unsynced)
+			awaitMaster(synced)
+			set(t, c, synced, "b", from+writes, from+2*writes)
+			time.Sleep(2 * time.Second) // virtual: it takes a marker
+			if witness.WitnessLog(group) >= 1<<20 {
+				t.Fatal("the witness has not cut its log")
+			}
+			c.Kill(synced)
+			if err := c.Start(unsynced); err != nil {
+				t.Fatal(err)
+			}
+			awaitMaster(unsynced)
+			if got := do(t, c, unsynced, "DBSIZE"); got != strconv.Itoa(from+2*writes+1) {
+				t.Fatalf("round %d: %s keys", round, got)
+			}
+			start(t, c, synced)
+		}
+		verify(t, c)
+	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
 }
 
 // The witness gets rid of its log also if the master takes longer for a snapshot than the group for

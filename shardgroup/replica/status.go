@@ -148,6 +148,11 @@ func (r *Replica) CommitIndex() uint64 { return max(r.raft.CommitIndex(), r.Snap
 // LastIndex is the last index in this member's log or snapshot.
 func (r *Replica) LastIndex() uint64 { return r.raft.LastIndex() }
 
+// StoredIndex is LastIndex without the entries whose sync is under way.
+func (r *Replica) StoredIndex() uint64 {
+	return min(r.LastIndex(), max(r.flusher.durable.Load(), r.SnapshotIndex()))
+}
+
 // Last returns where this member's log, or else its newest snapshot, ends: zeros if it has nothing.
 // Of two members the one with the higher term, or in the same term the higher index, has every
 // committed entry that the other one has.

@@ -1,0 +1,139 @@
+package shardgroup
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// The safe index: up to there every data member has the log on its disk, so a witness may delete it
+// (witness.go). Raft's acknowledgements do not prove that. With appendfsync everysec or no, a
+// member acknowledges entries that a power failure may take from it. Each has its own setting.
+//
+//  1. When all data members have acknowledged tickLagEntries more, the leader asks them in the
+//     background, itself too, how much they have on disk. A group without a witness asks nothing.
+//  2. A member whose log is always synced answers at once. Any other syncs its log first, at most
+//     once in syncPause. Appends go on meanwhile.
+//  3. If all answer, the next tick carries the lowest answer.
+//
+// A learner counts: once it votes, it and the witness may be all that is left. It was not asked
+// before it was added, so it gets no vote until it has that part of the log on disk (hasSafe).
+
+const (
+	// durableMethod asks a data member for durableIndex. The answer has eight bytes.
+	durableMethod = "durable"
+	// syncPause is the shortest time between two syncs for the safe index.
+	syncPause = time.Second
+	// durableTimeout is how long a leader waits for the answers. A member may have much to sync.
+	durableTimeout = 10 * time.Second
+)
+
+// safeIndex is what a leader knows of the safe index in its term.
+type safeIndex struct {
+	index  atomic.Uint64
+	asking busy
+	asked  uint64 // acknowledgedByAll when the members were last asked
+	joined uint64 // the log's last index when the leader last saw a server for the first time
+}
+
+// advanceSafe asks the data members how much they have on disk, if that is due.
+func (r *leaderTerm) advanceSafe(ctx context.Context) {
+	g, s := r.g, &r.safe
+	due := max(s.asked, g.Machine().SafeIndex()) + tickLagEntries
+	if g.replica.LastIndex() < due || !g.hasWitness() {
+		return
+	}
+	data, acknowledged := g.acknowledgedByAll()
+	if acknowledged < due || !s.asking.start() {
+		return
+	}
+	s.asked = acknowledged
+	r.wg.Go(func() {
+		defer s.asking.finish()
+		// Beyond what it has acknowledged, a member may have entries of another leader.
+		s.index.Store(max(s.index.Load(), min(acknowledged, g.durableOnAll(ctx, data))))
+	})
+}
+
+// hasWitness reports whether the map gives the group a witness.
+func (g *Group) hasWitness() bool {
+	group := g.dep.Topology.Map().Group(g.opt.ID)
+	return group != nil && group.Witness != ""
+}
+
+// acknowledgedByAll returns the other data members, and the last index that all have acknowledged.
+func (g *Group) acknowledgedByAll() (others []string, index uint64) {
+	index = g.replica.LastIndex() // read first: a member that is added later lies beyond it
+	for _, s := range g.replica.Configuration().Servers {
+		if s.ID != g.opt.ServerID && !slotmap.IsWitnessID(s.ID) {
+			others, index = append(others, s.ID), min(index, g.replica.Matched(s.ID))
+		}
+	}
+	return others, index
+}
+
+// durableOnAll returns the lowest durableIndex of this member and the others, 0 if one is unknown.
+func (g *Group) durableOnAll(ctx context.Context, others []string) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, durableTimeout)
+	defer cancel()
+	answers := make([]uint64, len(others))
+	var wg sync.WaitGroup
+	for i, id := range others {
+		wg.Go(func() { answers[i] = g.askDurable(ctx, id) })
+	}
+	lowest := g.durableIndex(ctx)
+	wg.Wait()
+	for _, index := range answers {
+		lowest = min(lowest, index)
+	}
+	return lowest
+}
+
+// askDurable returns another member's durableIndex, 0 if it does not answer. An older build cannot
+// tell, so what it has applied counts. A node that has not opened its member yet, as after a power
+// failure, has neither method.
+func (g *Group) askDurable(ctx context.Context, id string) uint64 {
+	answer, err := g.call(ctx, id, durableMethod, nil)
+	if errors.Is(err, bus.ErrNoMethod) {
+		answer, err = g.call(ctx, id, "applied", nil)
+	}
+	if err != nil || len(answer) != 8 {
+		return 0
+	}
+	return binary.BigEndian.Uint64(answer)
+}
+
+// serveDurable answers durableMethod.
+func (g *Group) serveDurable(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
+	return binary.BigEndian.AppendUint64(nil, g.durableIndex(ctx)), nil
+}
+
+// durableIndex syncs this member's log if need be, and returns the index up to which it survives a
+// power failure; 0 if that is unknown.
+func (g *Group) durableIndex(ctx context.Context) uint64 {
+	syncLog := g.dep.Store.SyncLog
+	if syncLog == nil {
+		return g.replica.StoredIndex()
+	}
+	if last := g.syncedAt.Load(); last != nil && !g.pause(ctx, syncPause-time.Since(*last)) {
+		return 0
+	}
+	now, index := time.Now(), g.replica.StoredIndex()
+	g.syncedAt.Store(&now)
+	if syncLog() != nil { // the store reports its failure to the node
+		return 0
+	}
+	return index
+}
+
+// hasSafe reports whether a learner has on disk every safe index for which it was not asked. None
+// of those is beyond the entry that added it, and such an entry is synced with any appendfsync.
+func (r *leaderTerm) hasSafe(server string) bool {
+	return r.g.replica.Matched(server) >= r.safe.joined
+}
