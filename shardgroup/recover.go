@@ -129,16 +129,23 @@ func (g *Group) LongestLog(
 // lastOfWitnesses is the highest lastPosition of the witnesses of this generation that answer.
 func (g *Group) lastOfWitnesses(ctx context.Context) (last string) {
 	for _, s := range g.replica.Configuration().Servers {
-		if !slotmap.IsWitnessID(s.ID) {
-			continue
+		if slotmap.IsWitnessID(s.ID) {
+			last = max(last, lastOfWitness(ctx, g.dep.Bus, nodeServer(s.ID), g.opt.ID, g.opt.Generation))
 		}
-		theirs, err := g.call(ctx, s.ID, "last", nil)
-		if errors.Is(err, bus.ErrNoMethod) {
-			theirs, _ = g.call(ctx, s.ID, endedMethod, nil)
-		}
-		last = max(last, string(theirs))
 	}
 	return last
+}
+
+// lastOfWitness asks a node for the lastPosition of its witness, which may run or be closed. It
+// returns "" if the node has had none, or does not answer.
+func lastOfWitness(
+	ctx context.Context, b *bus.Bus, node string, id slotmap.GroupID, generation uint64,
+) string {
+	last, err := b.Call(ctx, node, methodOf(id, generation, "last", true), nil)
+	if err != nil {
+		last, _ = b.Call(ctx, node, methodOf(id, generation, endedMethod, true), nil)
+	}
+	return string(last)
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
@@ -196,22 +203,15 @@ func LongestWitness(
 	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
 	generation, term, index uint64,
 ) (longest *slotmap.Node) {
-	ends := make([][]byte, len(nodes))
+	ends := make([]string, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		wg.Go(func() {
-			// The witness may still run, or be closed. Most nodes have had none, and lack both methods.
-			for _, name := range []string{"last", endedMethod} {
-				if ends[i] == nil {
-					ends[i], _ = b.Call(ctx, n.ServerID(), methodOf(id, generation, name, true), nil)
-				}
-			}
-		})
+		wg.Go(func() { ends[i] = lastOfWitness(ctx, b, n.ServerID(), id, generation) })
 	}
 	wg.Wait()
-	last := encodePosition(term, index)
+	last := string(encodePosition(term, index))
 	for i, end := range ends {
-		if string(end) > string(last) {
+		if end > last {
 			longest, last = nodes[i], end
 		}
 	}

@@ -121,12 +121,19 @@ func restartWithMapOf(t *testing.T, c *Cluster, replica, witness int) {
 // then. The replica has kept its keys, and a second TAKEOVER goes on from them and from the
 // witness's log.
 func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
-	t.Run("the replica keeps up", func(t *testing.T) { testTakenBackToALostDisk(t, false, false) })
-	t.Run("the replica lags", func(t *testing.T) { testTakenBackToALostDisk(t, true, false) })
-	t.Run("the witness's node loads", func(t *testing.T) { testTakenBackToALostDisk(t, true, true) })
+	for name, story := range map[string]lostDiskStory{
+		"the replica keeps up":           {},
+		"the replica lags":               {lags: true},
+		"the witness's node loads":       {lags: true, loads: true},
+		"the witness's log opens slowly": {lags: true, opensSlowly: true},
+	} {
+		t.Run(name, func(t *testing.T) { testTakenBackToALostDisk(t, story) })
+	}
 }
 
-func testTakenBackToALostDisk(t *testing.T, lags, loads bool) {
+type lostDiskStory struct{ lags, loads, opensSlowly bool }
+
+func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 	var lost, witness int
 	delay := func(c *Cluster, group *slotmap.Group, by time.Duration) {
 		for h, host := range c.hosts {
@@ -138,7 +145,7 @@ func testTakenBackToALostDisk(t *testing.T, lags, loads bool) {
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, w int) {
 		lost, witness = master, w
 		delay(c, group, 200*time.Millisecond) // the master hears of the change after the replica
-		if lags {
+		if story.lags {
 			replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
 			c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
 			time.Sleep(3 * time.Second) // master and witness acknowledge writes
@@ -149,7 +156,7 @@ func testTakenBackToALostDisk(t *testing.T, lags, loads bool) {
 		synctest.Wait() // the replica has all that was sent to it
 		c.Kill(lost)
 		c.Wipe(lost, false)
-		if lags {
+		if story.lags {
 			c.Net.Reset(c.Name(lost), c.Name(replica)) // what was on its way is lost
 			c.Net.Delay(c.Name(lost), c.Name(replica), 0)
 		}
@@ -164,7 +171,25 @@ func testTakenBackToALostDisk(t *testing.T, lags, loads bool) {
 		if !c.Node(replica).Leaderless() {
 			t.Fatal("the group goes on, though the one that it was to begin with has nothing")
 		}
-		if loads { // the witness's node has been restarted, and is busy with its own keys
+		if story.opensSlowly {
+			var opened atomic.Int32
+			store := "witness-" + string(group().ID)
+			c.hosts[witness].disk.SetFault(func(what, name string) error {
+				if what == "open" && name == store {
+					if opened.Add(1) > 1 {
+						t.Error("the witness's store is opened again")
+					}
+					time.Sleep(15 * time.Second) // longer than the origin waits for a silent node
+				}
+				return nil
+			})
+			err := c.Call(replica, "CLUSTER", "FAILOVER", "TAKEOVER").Err
+			if err == nil || !strings.Contains(err.Error(), "has no master yet") {
+				t.Errorf("TAKEOVER while the store is opened: %v", err)
+			}
+			return
+		}
+		if story.loads { // the witness's node has been restarted, and is busy with its own keys
 			c.Kill(witness)
 			opened := c.hasManyKeys(witness)
 			started := make(chan error, 1)

@@ -425,7 +425,7 @@ func (gs *groups) openChanged() {
 	gs.sorted.Store(&sorted)
 }
 
-// openStore opens the log and the snapshots of a group. The caller holds mu, or witnesses.mu.
+// openStore opens the log and the snapshots of a group. The caller holds mu, or is a witnessStore.
 func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	cfg := gs.config.Load()
 	check := shardgroup.CheckDataSnapshot

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"syscall"
@@ -35,6 +36,15 @@ const (
 	// closed yet.
 	entriesTimeout = 10 * time.Second
 	entriesRetry   = 200 * time.Millisecond
+	// openingTimeout is how long it waits for a node that says that it is opening the store, which
+	// reads the whole log. That node's disk may hang.
+	openingTimeout = 10 * time.Minute
+)
+
+// Codes of the errors of methodEntries.
+const (
+	codeOpening   = "opening"   // ask again
+	codeNoEntries = "noentries" // the log does not continue the caller's, or cannot be read
 )
 
 // entriesRequest names a store, and the last entry that the caller has.
@@ -87,17 +97,27 @@ func (gs *groups) copyPortion(
 	return replica.Extend(old, entries)
 }
 
+// askEntries asks until it gets a portion or a final refusal, or its time is over.
 func (gs *groups) askEntries(n *slotmap.Node, r entriesRequest) ([]byte, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(gs.ctx, entriesTimeout)
-	defer cancel()
+	began := time.Now()
+	deadline := began.Add(entriesTimeout)
 	for {
+		ctx, cancel := context.WithDeadline(gs.ctx, deadline)
 		entries, err := gs.bus.Call(ctx, n.ServerID(), methodEntries, body)
-		if err == nil || !sleep(ctx, entriesRetry) {
+		cancel()
+		var remote *bus.RemoteError
+		switch answered := errors.As(err, &remote); {
+		case err == nil, answered && remote.Code == codeNoEntries:
 			return entries, err
+		case answered && remote.Code == codeOpening && time.Since(began) < openingTimeout:
+			deadline = time.Now().Add(entriesTimeout)
+		}
+		if !sleep(gs.ctx, entriesRetry) || !time.Now().Before(deadline) {
+			return nil, err
 		}
 	}
 }
@@ -111,34 +131,79 @@ func (gs *groups) serveEntries(_ context.Context, _ bus.Identity, body []byte) (
 	s, _ := memberOfStore(r.Store)
 	gs.witnesses.mu.lock()
 	defer gs.witnesses.mu.unlock()
-	if !gs.witnesses.stores[s] {
+	w := gs.witnesses.stores[s]
+	if w == nil {
 		return nil, fmt.Errorf("no closed witness has the store %q", r.Store)
 	}
-	var entries []byte
-	err := gs.withStore(s, func(store *persistence.GroupStore) (err error) {
-		entries, err = replica.EntriesAfter(store, r.Term, r.Index)
-		return err
-	})
-	return entries, err
+	store, err := w.get(func() (*persistence.GroupStore, error) { return gs.openStore(s) })
+	if err != nil {
+		return nil, err
+	}
+	entries, err := replica.EntriesAfter(store, r.Term, r.Index)
+	if err != nil {
+		return nil, &bus.RemoteError{Code: codeNoEntries, Msg: err.Error()}
+	}
+	return entries, nil
+}
+
+// witnessStore is the store of a closed witness. The first request opens it, and it stays open.
+type witnessStore struct {
+	opened chan struct{} // closed when store and err are set; nil: nobody has asked
+	store  *persistence.GroupStore
+	err    error
+}
+
+// get returns the store, or an error with codeOpening while open runs in the background.
+func (w *witnessStore) get(
+	open func() (*persistence.GroupStore, error),
+) (*persistence.GroupStore, error) {
+	if w.opened == nil {
+		w.opened = make(chan struct{})
+		go func() {
+			defer close(w.opened)
+			w.store, w.err = open()
+		}()
+	}
+	select {
+	case <-w.opened:
+	case <-time.After(entriesRetry):
+		return nil, &bus.RemoteError{Code: codeOpening, Msg: "the witness's log is being opened"}
+	}
+	if w.err != nil {
+		w.opened = nil // the next request tries again
+		return nil, &bus.RemoteError{Code: codeNoEntries, Msg: w.err.Error()}
+	}
+	return w.store, nil
+}
+
+// close waits for an opening that is under way, and closes the store.
+func (w *witnessStore) close() {
+	if w.opened == nil {
+		return
+	}
+	<-w.opened
+	if w.err == nil {
+		_ = w.store.Close() // it was only read
+	}
 }
 
 // closedWitnesses lists the stores that serveEntries may open. It has a lock of its own, because a
 // node holds groups.mu for minutes while it loads its keys, or is the origin of another TAKEOVER.
 type closedWitnesses struct {
-	mu     lock // guards stores, and is held while one of them is open
-	stores map[memberKey]bool
+	mu     lock // guards stores, and is held while one of them is used
+	stores map[memberKey]*witnessStore
 }
 
 func newClosedWitnesses() closedWitnesses {
-	return closedWitnesses{mu: newLock(), stores: make(map[memberKey]bool)}
+	return closedWitnesses{mu: newLock(), stores: make(map[memberKey]*witnessStore)}
 }
 
 // add lists the store of a member that has been closed, if that is a witness.
 func (w closedWitnesses) add(s memberKey) {
 	w.mu.lock()
 	defer w.mu.unlock()
-	if s.role == roleWitness {
-		w.stores[s] = true
+	if s.role == roleWitness && w.stores[s] == nil {
+		w.stores[s] = new(witnessStore)
 	}
 }
 
@@ -146,11 +211,17 @@ func (w closedWitnesses) add(s memberKey) {
 func (w closedWitnesses) remove(s memberKey) {
 	w.mu.lock()
 	defer w.mu.unlock()
+	if store := w.stores[s]; store != nil {
+		store.close()
+	}
 	delete(w.stores, s)
 }
 
 func (w closedWitnesses) removeAll() {
 	w.mu.lock()
 	defer w.mu.unlock()
+	for _, store := range w.stores {
+		store.close()
+	}
 	clear(w.stores)
 }
