@@ -424,10 +424,21 @@ func (k *stream) due() time.Time { return k.dueAt(ackRate) }
 
 // dueAt is the deadline for a peer that processes rate bytes a second.
 func (k *stream) dueAt(rate time.Duration) time.Time {
+	return time.Now().Add(k.of.limit + k.needs(rate))
+}
+
+// writeDue is the deadline for the next part of a request. A peer stores a snapshot as it comes, so
+// it is never behind by all that was sent; and while a write waits, that peer gets no entries.
+func (k *stream) writeDue() time.Time {
+	return time.Now().Add(k.of.limit + min(k.needs(ackRate), writeLimit))
+}
+
+// needs is how long the request's bytes so far take at rate bytes a second.
+func (k *stream) needs(rate time.Duration) time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	perByte := time.Second / rate // divide first: 9.3 GB times time.Second would overflow
-	return time.Now().Add(k.of.limit + time.Duration(k.written)*perByte)
+	return time.Duration(k.written) * perByte
 }
 
 // Read waits for the next bytes.
@@ -462,7 +473,7 @@ func (k *stream) Write(b []byte) (int, error) {
 	both := k.both
 	k.mu.Unlock()
 	if err == nil && n >= progressBytes {
-		_ = k.Conn.SetWriteDeadline(k.due())
+		_ = k.Conn.SetWriteDeadline(k.writeDue())
 		if both {
 			_ = k.Conn.SetReadDeadline(k.dueAt(loadRate))
 		}

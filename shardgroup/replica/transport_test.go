@@ -112,12 +112,14 @@ func TestStreamDeadlines(t *testing.T) {
 }
 
 // A snapshot of any size is sent to its end: a number of bytes times a second soon overflows.
+// The peer has long to load it, but one that takes no more bytes is soon given up.
 func TestStreamOfManyGigabytes(t *testing.T) {
 	for _, written := range []int64{9_300_000_000, 1 << 40} {
 		synctest.Test(t, func(t *testing.T) {
 			k, far := streamPair(t, memnet.New(), false)
 			go func() {
 				_, _ = io.CopyN(io.Discard, far, 2*progressBytes)
+				time.Sleep(time.Hour) // virtual: it loads
 				_, _ = far.Write([]byte("ok"))
 			}()
 			_ = k.SetDeadline(time.Now().Add(time.Hour))
@@ -129,6 +131,16 @@ func TestStreamOfManyGigabytes(t *testing.T) {
 			}
 			if _, err := k.Read(make([]byte, 2)); err != nil {
 				t.Errorf("the answer to %d bytes: %v", written, err)
+			}
+			_ = k.SetDeadline(time.Now().Add(time.Hour))
+			k.written = written
+			began := time.Now()
+			var err error
+			for err == nil {
+				_, err = k.Write(make([]byte, progressBytes))
+			}
+			if took := time.Since(began); took < idleLimit || took > time.Minute {
+				t.Errorf("behind %d bytes, which nobody reads: %v after %v", written, err, took)
 			}
 		})
 	}
