@@ -5,8 +5,8 @@ func storageDirectives() []directive {
 		filename = "has no effect: snapshots stand in the data directory beside cluster-config-file"
 		save     = "sets points at which a snapshot is taken, besides those by the log's length " +
 			"(raft-snapshot-entries); no acknowledged write depends on them"
-		fsync = "is the sync policy of the Raft log, from the next start on: when a majority loses " +
-			"power at once, everysec may lose the acknowledged writes of the last second, and no " +
+		fsync = "is the sync policy of the Raft log, from the next start on: when a node loses " +
+			"power, everysec may lose the acknowledged writes of the last second, and no " +
 			"may lose more"
 		saveError = "has no effect: a write counts when it is in the log, whatever becomes of a " +
 			"snapshot"
