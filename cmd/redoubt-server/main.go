@@ -118,7 +118,7 @@ func limitFiles(cfg *config.Config, log *slog.Logger) (*config.Config, error) {
 
 // serve runs the node until a signal, SHUTDOWN or a fault ends it.
 func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
-	if cfg.Raft.LogEngine == "wal" { // bolt's syncs need a quick sysmon
+	if cfg.Raft.LogEngine == persistence.EngineWAL { // bolt's syncs need a quick sysmon
 		if err := slowSysmon(); err != nil {
 			log.Info("writes take more processor time than they need: "+
 				"build with CGO_ENABLED=0, and allow prctl", "error", err)
