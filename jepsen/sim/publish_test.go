@@ -116,6 +116,43 @@ func TestPublishAcrossNodes(t *testing.T) {
 	})
 }
 
+// What a script publishes is heard once on every node, although all members of its group apply its
+// entry, and apply it again when they restart.
+func TestScriptPublishesOnce(t *testing.T) {
+	const hosts, master, replica = 6, 0, 2
+	const script = "redis.call('PUBLISH', 'news', redis.call('INCR', KEYS[1]))"
+	simulate(t, hosts, 2, func(t *testing.T, c *Cluster) {
+		var subscribers [hosts]*subscriber
+		for i := range subscribers {
+			subscribers[i] = subscribe(t, c, i, "SUBSCRIBE news")
+		}
+		sent := 0
+		publish := func(when string) {
+			do(t, c, c.Master(0), "EVAL", script, "1", keyOf(0))
+			sent++
+			for i, s := range subscribers {
+				s.want(t, fmt.Sprintf("%s, host %d", when, i), fmt.Sprint("message news ", sent))
+			}
+		}
+		publish("at first")
+		for _, i := range []int{replica, master} {
+			c.Kill(i)
+			if err := c.Start(i); err != nil {
+				t.Fatal(err)
+			}
+			subscribers[i] = subscribe(t, c, i, "SUBSCRIBE news")
+			if err := c.Settle(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			publish(fmt.Sprint("after the restart of host ", i))
+		}
+		heard := func(s *subscriber) bool { return len(s.take()) > 0 }
+		if Until(5*time.Second, func() bool { return slices.ContainsFunc(subscribers[:], heard) }) {
+			t.Error("a message has come again")
+		}
+	})
+}
+
 // Channels of a shard reach the members of its group only, and end when their slot leaves. A
 // replica notifies its own clients of what happens to keys.
 func TestShardChannelsAndNotifications(t *testing.T) {
