@@ -77,6 +77,36 @@ func importFile(t *testing.T, server string) {
 	load("Loaded "+keys+" of "+keys, file, "--replace")
 	same("after replacing all")
 	backToRedis(t, c, want)
+	snapshotsToRedis(t, c, want)
+}
+
+// snapshotsToRedis starts a redis-server on a copy of each group's own snapshot file.
+func snapshotsToRedis(t *testing.T, c *Cluster, want []string) {
+	t.Helper()
+	var got []string
+	for i := range c.Len() {
+		must(t, c, i, "SAVE")
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, os.DirFS(lastSnapshotDir(t, c, i))); err != nil {
+			t.Fatal(err)
+		}
+		s := redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb")
+		awaitFile(t, s)
+		got = append(got, fingerprints(t, s.Addr)...)
+	}
+	compareKeys(t, "from snapshots in redis-server", got, want)
+}
+
+// lastSnapshotDir returns the directory of node i's newest snapshot. Its name ends in the time.
+func lastSnapshotDir(t *testing.T, c *Cluster, i int) string {
+	t.Helper()
+	dirs, err := filepath.Glob(filepath.Join(c.DataDir(i), "groups/group-*/snapshots/[0-9]*"))
+	if len(dirs) == 0 {
+		t.Fatalf("node %d has no snapshot: %v", i, err)
+	}
+	return slices.MaxFunc(dirs, func(a, b string) int {
+		return strings.Compare(a[strings.LastIndex(a, "-"):], b[strings.LastIndex(b, "-"):])
+	})
 }
 
 // backToRedis fetches the data of both nodes with redis-cli --rdb, and starts a redis-server on
