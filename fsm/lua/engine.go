@@ -111,6 +111,15 @@ func (e *Engine) ReadOnly(script []byte) bool {
 	return err == nil && c.flags.noWrites
 }
 
+// CrossesSlots reports whether a script has the flag allow-cross-slot-keys. It compiles nothing.
+func (e *Engine) CrossesSlots(script []byte) bool {
+	if !bytes.HasPrefix(script, []byte(shebang)) {
+		return false
+	}
+	f, _, err := readFlags(string(script[:bytes.IndexByte(script, '\n')+1]))
+	return err == nil && f.crossSlots
+}
+
 // replyError is an error whose text a client is meant to see.
 type replyError string
 
@@ -198,7 +207,7 @@ func digest(text string) string {
 
 // flags is what the first line of a script says, "#!lua flags=a,b", or what a function was
 // registered with.
-type flags struct{ declared, noWrites, noCluster, allowOOM bool }
+type flags struct{ declared, noWrites, noCluster, allowOOM, crossSlots bool }
 
 // shebang begins the optional first line that declares flags.
 const shebang = "#!"
@@ -208,6 +217,7 @@ func (f *flags) set(name string) bool {
 	f.noWrites = f.noWrites || name == "no-writes"
 	f.noCluster = f.noCluster || name == "no-cluster"
 	f.allowOOM = f.allowOOM || name == "allow-oom"
+	f.crossSlots = f.crossSlots || name == "allow-cross-slot-keys"
 	return slices.Contains(flagNames(), name)
 }
 

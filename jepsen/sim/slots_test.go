@@ -84,3 +84,47 @@ func inDatabase(t *testing.T, c *Cluster, host int) *client.Conn {
 	}
 	return conn
 }
+
+// A script or function with the flag allow-cross-slot-keys may use all slots of its master. The
+// keys that it declares must still be in one slot.
+func TestScriptAllowsCrossSlotKeys(t *testing.T) {
+	const (
+		body    = "redis.call('INCR', KEYS[1]) return redis.call('INCR', ARGV[1])"
+		flagged = "#!lua flags=allow-cross-slot-keys\n" + body
+		reading = "#!lua flags=no-writes,allow-cross-slot-keys\nreturn redis.call('GET', ARGV[1])"
+		library = "#!lua name=l\nlocal function f(KEYS, ARGV) " + body + ` end
+			redis.register_function('plain', f)
+			redis.register_function{function_name='f', callback=f, flags={'allow-cross-slot-keys'}}`
+		oneSlot = "keys that do not hash to the same slot"
+	)
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.NewestLevel)
+		a, b, foreign := keyOf(0), keyOf(1), keyOf(slotCount-1)
+		do(t, c, 0, "FUNCTION", "LOAD", library)
+		sha := do(t, c, 0, "SCRIPT", "LOAD", flagged)
+		for _, call := range [][2]string{{"EVAL", flagged}, {"EVALSHA", sha}, {"FCALL", "f"}} {
+			do(t, c, 0, call[0], call[1], "1", a, b)
+			refused(t, c, 0, "non local key", call[0], call[1], "1", a, foreign)
+			refused(t, c, 0, "CROSSSLOT", call[0], call[1], "2", a, b)
+		}
+		refused(t, c, 0, oneSlot, "EVAL", "#!lua\n"+body, "1", a, b)
+		refused(t, c, 0, oneSlot, "FCALL", "plain", "1", a, b)
+
+		conn, err := client.Open(t.Context(), c.Dial, c.Addr(0), time.Minute)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		conn.Do("MULTI")
+		conn.Do("EVALSHA", sha, "1", a, b)
+		conn.Do("FCALL", "plain", "1", a, b) // unlike in Redis: see docs/divergence.md
+		if got := conn.Do("EXEC").Value.String(); got != "[4 5]" {
+			t.Errorf("with and without the flag in one transaction: %v", got)
+		}
+		failOverTo(t, c, 2)
+		if got := do(t, c, 2, "EVAL_RO", reading, "1", a, b); got != "5" {
+			t.Errorf("the former replica has %q", got)
+		}
+		verify(t, c)
+	})
+}

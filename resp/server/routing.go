@@ -260,10 +260,9 @@ func ownsAll(m *slotmap.Map, owner slotmap.GroupID, args [][]byte, keys []int) b
 	})
 }
 
-// opSlot returns the slot of a call's op. Where keys may be in several slots, scripts may use all
-// that are served here.
+// opSlot returns the slot of a call's op.
 func (q *call) opSlot(c *Conn) int32 {
-	if q.cross || q.spec.Flags.Has(command.Script) && c.srv.crossSlots() {
+	if q.cross || q.spec.Flags.Has(command.Script) && q.crossesSlots(c.srv) {
 		return fsm.ManySlots
 	}
 	return q.slot

@@ -300,6 +300,21 @@ func readsFcall(c *Conn, args [][]byte) bool {
 	return f != nil && slices.Contains(f.Flags, "no-writes")
 }
 
+// crossesSlots reports whether a prepared script or function may use all slots that are served
+// here, by the configuration or by its own flag.
+func (q *call) crossesSlots(s *Server) bool {
+	switch m := s.topology.Map(); {
+	case s.crossSlots():
+		return true
+	case !m.Allows(slotmap.LevelSecond):
+		return false
+	case q.spec.Program == command.FunctionName:
+		f := scripts.Find(m, string(q.args[1]))
+		return f != nil && slices.Contains(f.Flags, "allow-cross-slot-keys")
+	}
+	return s.scripts.Engine.CrossesSlots(q.args[1])
+}
+
 // refuseScriptWrites rewrites the reply at mark if a script on a replica tried to write. The script
 // ran read-only and got the error of EVAL_RO. Redis answers READONLY, which makes client libraries
 // look for the master.
