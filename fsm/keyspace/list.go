@@ -185,7 +185,13 @@ func (l *List) Trim(from, to int) {
 		l.trim(from, to)
 		return
 	}
-	l.undo.whole(l, func() { l.trim(from, to) })
+	l.undo.whole(l, func() {
+		dropped := 0
+		if l.large != nil && from <= to {
+			dropped = l.large.dropOutside(from, to)
+		}
+		l.trim(from-dropped, to-dropped)
+	})
 }
 
 func (l *List) trim(from, to int) {

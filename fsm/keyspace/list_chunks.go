@@ -83,6 +83,24 @@ func (l *chunks) removeAll(at []int) {
 	l.tidy()
 }
 
+// dropOutside removes the chunks that have none of the elements from..to, and returns how many
+// elements it has removed at the front.
+func (l *chunks) dropOutside(from, to int) (front int) {
+	first, at := l.locate(from)
+	last, _ := l.locate(to)
+	for _, outside := range [][]*chunk{l.all()[:first], l.all()[last+1:]} {
+		for _, c := range outside {
+			l.n -= c.len()
+			for _, e := range c.items() {
+				l.bytes -= blockSize(e)
+			}
+		}
+		clear(outside)
+	}
+	l.dir, l.head = l.dir[:l.head+last+1], l.head+first
+	return from - at
+}
+
 func (l *chunks) rangeOver(from, to int, fn func(i int, e []byte) bool) {
 	c, at := l.locate(from)
 	all := l.all()

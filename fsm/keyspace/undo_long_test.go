@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -58,5 +59,48 @@ func TestUndoOfPopsIsShort(t *testing.T) {
 	db.Undo()
 	if n := s.Edit(key).(*List).Len(); n != length {
 		t.Errorf("%d elements are back", n)
+	}
+}
+
+// A trim of many elements copies no chunk that it removes, wherever the range begins and ends.
+func TestTrimDropsWholeChunks(t *testing.T) {
+	const length = 100 * chunkMax
+	numbers := func(from, to int) *List {
+		l := NewList()
+		for i := from; i <= to; i++ {
+			l.PushBack(fmt.Append(nil, i))
+		}
+		return l
+	}
+	db := New()
+	d, key := db.Slot(0).In(0), []byte("l")
+	d.Put(key, numbers(0, length-1), 0)
+	l := d.Edit(key).(*List)
+	has := func(from, to int) bool {
+		want := numbers(from, to)
+		same := l.Len() == want.Len() && l.Size() == want.Size()
+		l.RangeBack(func(i int, e []byte) bool {
+			same = same && string(e) == string(want.Index(i))
+			return same
+		})
+		return same
+	}
+	ends := []int{0, 1, 2*chunkMax - 1, 2 * chunkMax, 2*chunkMax + 1, length / 2, length - 1}
+	for i, from := range ends {
+		for _, to := range ends[i:] {
+			right := true
+			trim := func(check bool) {
+				db.BeginUndo()
+				l.Trim(from, to)
+				right = right && (!check || has(from, to))
+				db.Undo()
+			}
+			if trim(true); !right || !has(0, length-1) {
+				t.Fatalf("%d..%d: wrong after the undo, or before it: %v", from, to, !right)
+			}
+			if n := testing.AllocsPerRun(1, func() { trim(false) }); n > 20 {
+				t.Fatalf("%d..%d: %v allocations", from, to, n)
+			}
+		}
 	}
 }
