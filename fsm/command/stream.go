@@ -318,7 +318,7 @@ func (o *trimOptions) trim(c *Ctx, s *keyspace.Stream) (removed int64) {
 	if t.Refs == keyspace.DropReferences {
 		looked += int(removed) * len(s.Groups())
 	}
-	if t.Refs != keyspace.KeepReferences { // entries go one by one, each with its undo
+	if t.Refs != keyspace.KeepReferences { // entries may go one by one, each with its undo
 		looked += int(removed) * deliverySteps
 	}
 	c.looks(looked)

@@ -201,12 +201,26 @@ func (g *StreamGroup) AddConsumer(name []byte, seen int64) *StreamConsumer {
 
 // RemoveConsumer removes a consumer and what is pending for it.
 func (g *StreamGroup) RemoveConsumer(c *StreamConsumer) {
+	const few = 16 // up to 1/few of the group's entries go faster one by one
+	if c.pending.n > max(idChunkLen, g.pending.n/few) {
+		g.acknowledgeAll(c)
+	}
 	for c.pending.n > 0 {
 		g.Acknowledge(*c.pending.at(c.pending.last()))
 	}
 	i, _ := g.findConsumer([]byte(c.Name))
 	g.deleteConsumer(i)
 	g.stream.undo.step(g.stream, func() { g.insertConsumer(i, c) })
+}
+
+// acknowledgeAll removes a consumer's pending entries in one pass over those of the group.
+func (g *StreamGroup) acknowledgeAll(c *StreamConsumer) {
+	s := g.stream
+	all, own, size := g.pending, c.pending, s.groupsSize
+	g.pending = all.without(func(p *Pending) bool { return p.consumer == c.number })
+	c.pending = idList[StreamID]{}
+	s.groupsSize -= int64(own.n) * pendingBytes
+	s.undo.step(s, func() { g.pending, c.pending, s.groupsSize = all, own, size })
 }
 
 // insertConsumer puts a consumer whose number is free at a place in the order of names.

@@ -177,6 +177,25 @@ func (l *idList[T]) unite(i int) {
 	l.chunks = slices.Delete(l.chunks, i, i+1)
 }
 
+// without returns a list of the items for which drop is false. It shares nothing with l.
+func (l *idList[T]) without(drop func(*T) bool) (rest idList[T]) {
+	var to *idChunk[T]
+	for _, c := range l.chunks {
+		for i := range c.items {
+			if drop(&c.items[i]) {
+				continue
+			}
+			if rest.n%idChunkLen == 0 {
+				to = &idChunk[T]{items: make([]T, 0, idChunkLen)}
+				rest.chunks = append(rest.chunks, to)
+			}
+			to.items = append(to.items, c.items[i])
+			rest.n++
+		}
+	}
+	return rest
+}
+
 // clone returns a list with the same content. Both copy a chunk before they next write to it.
 func (l *idList[T]) clone() idList[T] {
 	l.gen++

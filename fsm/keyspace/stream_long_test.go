@@ -123,3 +123,75 @@ func TestWideEntryIsNotWalked(t *testing.T) {
 		})
 	}
 }
+
+// changesAtOnce checks that change does to a stream what oneByOne does, that it needs far fewer
+// undo notes than the stream has entries, and that it can be undone. A copy must not see it.
+func changesAtOnce(t *testing.T, s *Stream, change, oneByOne func(*Stream)) {
+	t.Helper()
+	db, key := New(), []byte("s")
+	d := db.Slot(0).In(0)
+	d.Put(key, s, 0)
+	s = d.Edit(key).(*Stream)
+	state := func(s *Stream) string { return fmt.Sprint(s.Size(), renderStream(s)) }
+	before, copied, want := state(s), s.Clone().(*Stream), s.Clone().(*Stream)
+	oneByOne(want)
+	db.BeginUndo()
+	if change(s); state(s) != state(want) {
+		t.Error("the result differs")
+	}
+	if notes := len(db.undo.values); notes > copied.Len()/4 {
+		t.Errorf("%d undo notes for %d entries", notes, copied.Len())
+	}
+	checkStream(t, s)
+	s.Forget(s.groups[0].LastPending())
+	if db.Undo(); state(s) != before {
+		t.Error("the change is not undone")
+	}
+	if oneByOne(s); state(copied) != before {
+		t.Error("the copy has changed")
+	}
+}
+
+func TestConsumerWithManyEntriesGoesAtOnce(t *testing.T) {
+	s := longStream(1000)
+	g := s.groups[0]
+	other := g.AddConsumer([]byte("other"), 0)
+	for ms := uint64(1); ms < 1000; ms += 3 {
+		g.Deliver(other, Pending{ID: StreamID{Ms: ms}, Count: ms})
+	}
+	remove := func(s *Stream) { s.groups[0].RemoveConsumer(s.groups[0].consumers[0]) }
+	changesAtOnce(t, s, remove, func(s *Stream) {
+		for c := s.groups[0].consumers[0]; c.Len() > 0; {
+			s.Forget(*c.pending.at(idPlace{}))
+		}
+		remove(s)
+	})
+}
+
+// Nodes have 100 entries here. The first of one is pending, and the last of another; the group has
+// read to the middle of a third.
+func TestTrimDropsNodesThatNoGroupNeeds(t *testing.T) {
+	const entries, read, kept = 3000, 2750, 50
+	for _, refs := range []References{DropReferences, OnlyUnneeded} {
+		s := NewStream()
+		for ms := range uint64(entries) {
+			s.Add(StreamID{Ms: ms + 1}, [][]byte{{'f'}, {'v'}}, NodeLimits{})
+		}
+		s.AddGroup([]byte("ahead"), s.last, entries)
+		s.AddGroup([]byte("g"), StreamID{Ms: read}, read)
+		g := s.Group([]byte("g"))
+		c := g.AddConsumer([]byte("c"), 0)
+		g.Deliver(c, Pending{ID: StreamID{Ms: 301}})
+		g.Deliver(c, Pending{ID: StreamID{Ms: 900}})
+		trim := func(s *Stream) { s.Trim(&Trimming{MaxLen: kept, Refs: refs}) }
+		changesAtOnce(t, s, trim, func(s *Stream) {
+			for id := s.first; id.Ms <= entries-kept; id.Ms++ {
+				if refs == DropReferences || !s.Needed(id) {
+					s.Forget(id)
+					s.Delete(id)
+				}
+			}
+			s.maxDeleted = StreamID{} // trimming does not set it
+		})
+	}
+}

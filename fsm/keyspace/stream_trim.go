@@ -21,10 +21,10 @@ const (
 	OnlyUnneeded                     // the entry stays as long as a group has not acknowledged it
 )
 
-// Trim removes entries from the beginning and returns how many. Whole nodes go at once, unless the
-// groups are to be asked or told about each entry. With OnlyUnneeded it does not look at those that
-// a group has yet to read: there may be millions while consumers are down, and each XADD may trim.
-// looked counts the groups and pending entries that OnlyUnneeded has examined; walked: see Stream.
+// Trim removes entries from the beginning and returns how many. Whole nodes go at once, unless
+// pending entries matter. With OnlyUnneeded it does not look at the entries that a group has yet to
+// read: there may be millions while consumers are down, and each XADD may trim.
+// looked counts the groups and pending entries that it has examined; walked: see Stream.
 func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
 	last, needed := LastStreamID(), func(StreamID) bool { return false } // trimming stops at last
 	if t.Refs == OnlyUnneeded {
@@ -46,6 +46,7 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
 		if !whole && (quick && t.Rough || node.single()) {
 			return removed, looked, e.walked
 		}
+		quick = quick || whole && live > 1 && s.unreferenced(at, last, &looked)
 		marked := int64(0)
 		stays := node.single() && needed(node.last) // known without a walk over a wide entry
 		if (!whole || !quick) && !stays {
@@ -64,6 +65,23 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
 			at = s.nodes.next(at)
 		}
 	}
+}
+
+// unreferenced reports whether the node at a place ends before last and has no pending entry. It
+// takes the start of the next node for its end, which is the same on all members, and so is false
+// for the last node. It adds the groups that it has asked to looked.
+func (s *Stream) unreferenced(at idPlace, last StreamID, looked *int) bool {
+	first, next := s.nodes.at(at).first, s.nodes.at(s.nodes.next(at))
+	if next == nil || next.first.Compare(last) > 0 {
+		return false
+	}
+	for _, g := range s.groups {
+		*looked++
+		if p, ok := g.PendingFrom(first); ok && p.ID.Compare(next.first) < 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // whole reports whether all entries of a node are to be trimmed from a stream of n entries. It may
