@@ -7,7 +7,9 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -173,4 +175,23 @@ func digestOf(v keyspace.Value) uint64 {
 	var d digest
 	d.whole(nil, v, 0, 0)
 	return d.sum
+}
+
+// DUMP of a stream is a long read if it has many entries, however few nodes hold them.
+func TestDumpOfALongStreamRunsOnACopy(t *testing.T) {
+	r := newRig(t)
+	for range command.LongRead + 1 {
+		r.run("XADD s * f v")
+	}
+	free := false
+	r.m.clock = func() int64 {
+		free = r.isFree(slotmap.KeySlot([]byte("s")))
+		return 0
+	}
+	op, w := r.op("DUMP s"), &resp.Writer{}
+	op.Notes = &Notes{Timed: true}
+	if got := r.m.View(&op, w, r.now); got != Served || !free {
+		t.Errorf("result %d; without a lock: %v", got, free)
+	}
+	r.expect(answered(w, op), r.run("DUMP s"))
 }

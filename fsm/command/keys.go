@@ -636,6 +636,9 @@ func runDump(c *Ctx) {
 		return
 	}
 	c.looks(v.Count() + longSteps(v))
+	if s, ok := v.(*keyspace.Stream); ok && c.needsCopy(s.Len()) { // Count has only its nodes
+		return
+	}
 	if !c.TooLong(v.Count()) {
 		c.W.Bulk(dump(v))
 	}
