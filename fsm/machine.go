@@ -241,17 +241,19 @@ func (m *Machine) CountKeys(database uint32, slot uint16) int {
 	return s.In(database).Len()
 }
 
-// SlotKeys returns up to n keys of a slot of a database.
+// SlotKeys returns up to n keys of a slot of a database. They are not copied, since the bytes of a
+// key never change; the caller must not write to them.
 func (m *Machine) SlotKeys(database uint32, slot uint16, n int) [][]byte {
+	const spare = 1024 // for keys that are added before the lock is taken
+	keys := make([][]byte, 0, min(n, m.CountKeys(database, slot)+spare))
 	s := m.keys.Slot(slot)
 	s.RLock()
 	defer s.RUnlock()
-	var keys [][]byte
 	s.In(database).Each(func(key []byte, _ keyspace.Value, _ int64) bool {
 		if len(keys) >= n {
 			return false
 		}
-		keys = append(keys, bytes.Clone(key))
+		keys = append(keys, key)
 		return true
 	})
 	return keys

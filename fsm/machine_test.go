@@ -396,3 +396,16 @@ func TestWatchAsksTheGateOfItsKey(t *testing.T) {
 	old := r.exec([]Watch{there}, "SET c 1") // as in logs that were written before
 	r.expect(r.do(old), "*1 +OK ")
 }
+
+// SlotKeys holds the slot's lock, so it copies no key. What it returns outlasts later writes.
+func TestSlotKeysAreNotCopied(t *testing.T) {
+	r := newRig(t)
+	r.run("SET {x}a 1", "SET {x}b 1", "SADD {x}c 1")
+	slot := slotmap.KeySlot([]byte("x"))
+	var keys [][]byte
+	if n := testing.AllocsPerRun(10, func() { keys = r.m.SlotKeys(0, slot, 1<<20) }); n > 1 {
+		t.Errorf("%v allocations", n)
+	}
+	r.run("INCR {x}a", "RENAME {x}b {x}d", "DEL {x}c", "SET {x}e 1")
+	r.expect(fmt.Sprintf("%s", keys), "[{x}a {x}b {x}c]")
+}
