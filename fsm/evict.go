@@ -217,15 +217,15 @@ func (m *Machine) ChooseVictims(
 		}
 	}
 	names := 0
-	for misses := 0; excess > 0 && len(all) < limit && names < maxVictimBytes &&
-		misses < maxEmptySamples; {
+	more := func() bool { return excess > 0 && len(all) < limit && names < maxVictimBytes }
+	for misses := 0; more() && misses < maxEmptySamples; {
 		n := c.sampled(excess, m.keys)
 		m.keys.Sample(n*min(max(r.Samples, 1), maxSamples), r.Policy.Expiring, random, offer)
 		if len(c.pool) == 0 {
 			misses++
 			continue
 		}
-		for ; n > 0 && len(c.pool) > 0 && excess > 0 && len(all) < limit; n-- {
+		for ; n > 0 && len(c.pool) > 0 && more(); n-- {
 			worst := c.take()
 			key, _, _ := worst.dict.KeyAt(worst.pos)
 			all = append(all, Victim{worst.dict.Slot(), worst.dict.Database(), key, worst.rev})

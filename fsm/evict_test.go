@@ -318,3 +318,14 @@ func TestUseIsNotedBehindASnapshot(t *testing.T) {
 		r.view("GET k", r.now)
 	}
 }
+
+// Long names of victims must not make an entry too large for the commands that it carries.
+func TestVictimsWithLongNames(t *testing.T) {
+	r := limited(t, &MemoryRules{Max: 1, Policy: Policy{By: ByRandom}, Samples: 10})
+	for i := range sampleVictims {
+		r.run(fmt.Sprint("SET ", strings.Repeat("k", maxVictimBytes), i, " v"))
+	}
+	if n := r.evict(r.m.Bytes(), rand.New(rand.NewPCG(1, 2))); n != 1 {
+		t.Errorf("%d victims in one entry", n)
+	}
+}
