@@ -334,12 +334,12 @@ func elementsInOrder(v keyspace.Value, n, from, to int, backwards bool) [][]byte
 	return all
 }
 
-// weighed is an element and what it is sorted by.
+// weighed is what an element is sorted by. It has no pointer: the runtime cannot interrupt a loop
+// that stores pointers into fresh memory, and a collection that begins then stops all clients.
 type weighed struct {
-	element []byte
-	number  float64
-	at      uint32 // position before sorting
-	there   bool   // false: BY finds nothing
+	number float64
+	at     uint32 // position before sorting
+	there  bool   // false: BY finds nothing
 }
 
 // sortElements sorts, or returns what is wrong. Without ALPHA all weights must be numbers. Those of
@@ -352,7 +352,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem
 		texts = make([][]byte, len(all))
 	}
 	for i, e := range all {
-		w := weighed{element: e, at: uint32(i), there: true}
+		w := weighed{at: uint32(i), there: true}
 		if o.by != nil {
 			texts[i], w.there = lookupPattern(c, o.by, e)
 			if weightBytes += len(texts[i]); weightBytes > maxValueBytes {
@@ -379,12 +379,23 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem
 		if order := cmp.Compare(a.number, b.number); order != 0 {
 			return order // without a look at the elements
 		}
-		return cmp.Or(bytes.Compare(a.element, b.element), stable)
+		return cmp.Or(bytes.Compare(all[a.at], all[b.at]), stable)
 	})
-	for i := range weights {
-		all[i] = weights[i].element
-	}
+	arrange(all, weights)
 	return weightBytes, ""
+}
+
+// arrange puts the elements into the order of their weights, in place: it follows each cycle of
+// that permutation. A weight whose element has arrived gets its own position.
+func arrange(all [][]byte, weights []weighed) {
+	for start := range uint32(len(all)) {
+		first, to := all[start], start
+		for from := weights[to].at; from != start; from = weights[to].at {
+			all[to], weights[to].at = all[from], to
+			to = from
+		}
+		all[to], weights[to].at = first, to
+	}
 }
 
 // sortNumber reads a number as C does: spaces before it are skipped, a zero byte ends the text, and
