@@ -59,6 +59,7 @@ type slotSource struct {
 
 // prepared is the value that a write will store.
 type prepared struct {
+	number   uint64 // see preparations.add
 	args     [][]byte
 	database uint32
 	sources  []source
@@ -75,23 +76,27 @@ const maxPrepared = 4
 
 // preparations are values that no entry has asked for yet, the oldest first.
 type preparations struct {
-	mu  sync.Mutex
-	all []*prepared
+	mu    sync.Mutex
+	all   []*prepared
+	added uint64
 }
 
-func (ps *preparations) add(p *prepared) {
+// add returns a function that removes p. That may be kept long after take, so it holds only a
+// number, and not the value.
+func (ps *preparations) add(p *prepared) (remove func()) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if len(ps.all) >= maxPrepared {
 		ps.all = slices.Delete(ps.all, 0, len(ps.all)-maxPrepared+1)
 	}
-	ps.all = append(ps.all, p)
-}
-
-func (ps *preparations) remove(p *prepared) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	ps.all = slices.DeleteFunc(ps.all, func(other *prepared) bool { return other == p })
+	ps.added++
+	number := ps.added
+	p.number, ps.all = number, append(ps.all, p)
+	return func() {
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		ps.all = slices.DeleteFunc(ps.all, func(p *prepared) bool { return p.number == number })
+	}
 }
 
 // take removes and returns the oldest value prepared for a command that satisfies right, or nil. It
@@ -156,8 +161,7 @@ func (m *Machine) Prepare(op *Op, now int64) (forget func(), current func() bool
 	if p.value == nil || r.ctx.NeedTick {
 		return nil, nil
 	}
-	m.prepared.add(p)
-	return func() { m.prepared.remove(p) }, func() bool {
+	return m.prepared.add(p), func() bool {
 		m.applying.RLock()
 		defer m.applying.RUnlock()
 		return m.unchanged(p)

@@ -2,8 +2,10 @@ package fsm
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
+	"weak"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
@@ -224,5 +226,19 @@ func TestFewValuesWait(t *testing.T) {
 	r.run("SUNIONSTORE " + key + " {k}s")
 	if v, _, _ := r.m.keys.Slot(slotmap.KeySlot([]byte(key))).In(0).Lookup([]byte(key)); v != latest {
 		t.Error("the latest is not used")
+	}
+}
+
+// The timer that would forget a value does not keep it, or its request, in memory once it is used.
+func TestUsedValueIsNotKept(t *testing.T) {
+	const line = "SORT {k}l STORE {k}to"
+	r := newRig(t)
+	fillToPrepare(r)
+	forget, _ := r.m.Prepare(new(r.op(line)), r.now)
+	defer forget()
+	made := weak.Make(r.m.prepared.all[0])
+	r.run(line)
+	if runtime.GC(); made.Value() != nil {
+		t.Error("it is still in memory")
 	}
 }

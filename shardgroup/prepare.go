@@ -13,7 +13,8 @@ import (
 
 // Before a write that takes long enters the log, all data members make the value that it will store
 // (fsm/prepared.go tells why). Nothing depends on whether they succeed: a member that has not done
-// it in time makes the value when the entry is applied.
+// it in time makes the value when the entry is applied. So do all but the leader if the write is
+// too large for a call over the bus.
 
 const (
 	prepareMethod = "prepare"

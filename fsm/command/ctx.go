@@ -414,9 +414,9 @@ func build[T any](c *Ctx, elements int, fresh func() T) (v T, ok bool) {
 }
 
 // prepared returns the result of fresh, if this member has computed it before the entry
-// (fsm/prepared.go). Other members may not have, so fresh must have no effect but its result: it
-// must not even count work. Unless c.Applying, the handler must return at once: that run only
-// measures the work, or computes the result.
+// (fsm/prepared.go). Other members may not have, so fresh must leave all that members agree on to
+// its caller, even the count of work. Unless c.Applying, the handler must return at once: that run
+// only measures the work, or computes the result on copies of the keys.
 func prepared[T any](c *Ctx, elements int, fresh func() T) (v T, found bool) {
 	switch {
 	case elements <= LongRead:

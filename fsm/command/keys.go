@@ -797,9 +797,10 @@ func (r *restorer) read(payload []byte) error {
 	return rdb.Restore(payload, r)
 }
 
-// payloadSteps guesses how many elements a payload has. Its first byte is the type.
+// payloadSteps is a low guess of a payload's elements: one that is prepared crosses the network
+// twice. Its first byte is the type.
 func payloadSteps(payload []byte) int {
-	const stringType, bytesEach = 0, 16
+	const stringType, bytesEach = 0, 32
 	if len(payload) == 0 || payload[0] == stringType {
 		return 0
 	}

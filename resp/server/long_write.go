@@ -82,5 +82,6 @@ func (r *reservation) await(c *Conn, op fsm.Op) {
 	select {
 	case <-r.ended:
 	case <-c.ctx.Done():
+	case <-c.srv.ended:
 	}
 }
