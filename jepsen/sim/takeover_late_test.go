@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -176,7 +177,9 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 			store := "witness-" + string(group().ID)
 			c.hosts[witness].disk.SetFault(func(what, name string) error {
 				if what == "open" && name == store {
-					if opened.Add(1) > 1 {
+					if opened.Add(1) == 1 {
+						return syscall.EMFILE
+					} else if opened.Load() > 2 {
 						t.Error("the witness's store is opened again")
 					}
 					time.Sleep(15 * time.Second) // longer than the origin waits for a silent node

@@ -633,7 +633,7 @@ func (ms *membership) checkMissedSlots(
 	if m.MetaGroup() == 0 || g == nil || n.Leaving || m.Count(g.ID) > 0 || m.Staying(g.ID, n.ID) > 0 {
 		return nil
 	}
-	if own := ms.groups.ownMember(); own != nil {
+	if own := ms.shard.group.Load(); own != nil {
 		switch has, err := own.HasSlots(ctx, m, g); {
 		case has:
 			return errForgetClaims

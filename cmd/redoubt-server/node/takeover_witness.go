@@ -39,6 +39,8 @@ const (
 	// openingTimeout is how long it waits for a node that says that it is opening the store, which
 	// reads the whole log. That node's disk may hang.
 	openingTimeout = 10 * time.Minute
+	// openAttempts is how often that node tries: it may be out of file descriptors for a moment.
+	openAttempts = int(entriesTimeout / entriesRetry)
 )
 
 // Codes of the errors of methodEntries.
@@ -151,6 +153,8 @@ type witnessStore struct {
 	opened chan struct{} // closed when store and err are set; nil: nobody has asked
 	store  *persistence.GroupStore
 	err    error
+
+	failures int // of opening, in a row
 }
 
 // get returns the store, or an error with codeOpening while open runs in the background.
@@ -171,6 +175,10 @@ func (w *witnessStore) get(
 	}
 	if w.err != nil {
 		w.opened = nil // the next request tries again
+		if w.failures++; w.failures < openAttempts {
+			return nil, &bus.RemoteError{Code: codeOpening, Msg: w.err.Error()}
+		}
+		w.failures = 0
 		return nil, &bus.RemoteError{Code: codeNoEntries, Msg: w.err.Error()}
 	}
 	return w.store, nil
