@@ -54,7 +54,7 @@ func (r *leaderTerm) advanceSafe(ctx context.Context) {
 		return
 	}
 	s.asked = acknowledged
-	r.wg.Go(func() {
+	g.wg.Go(func() { // the end of the term must not wait for a sync
 		defer s.asking.finish()
 		// Beyond what it has acknowledged, a member may have entries of another leader.
 		s.index.Store(max(s.index.Load(), min(acknowledged, g.durableOnAll(ctx, data))))

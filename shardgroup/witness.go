@@ -161,9 +161,13 @@ const (
 func (g *Group) watchLog() {
 	ctx, cancel := g.untilStop()
 	defer cancel()
+	var before uint64 // the log's end at the last look
 	for g.pause(ctx, replica.UntilAligned(watchLogInterval)) {
-		entries, bytes := g.replica.LogAfter(g.witness.safe.Load())
-		if bytes < exchangeBytes && entries < exchangeSnapshots*g.opt.SnapshotEntries {
+		safe := g.witness.safe.Load()
+		keepsUp := safe > before // it trails by seconds where logs are not synced
+		before = g.replica.LastIndex()
+		entries, bytes := g.replica.LogAfter(safe)
+		if keepsUp || bytes < exchangeBytes && entries < exchangeSnapshots*g.opt.SnapshotEntries {
 			continue
 		}
 		if err := g.exchangeLog(ctx, bytes); err != nil {
