@@ -19,7 +19,7 @@ import (
 // GOMAXPROCS cannot change during a garbage collection, which takes seconds on a large heap. The
 // collector would occupy a single processor for 20 ms at a time, and a node that falls behind could
 // not add another. So a node adds processors before a collection begins. A long command would also
-// delay other clients, so there are at least two while one runs (longCommands).
+// delay other clients, so processors are added while one runs (longCommands).
 const (
 	procsEvery = 50 * time.Millisecond
 	// procsCalm is how long the load must fit on fewer processors before one is given up.
@@ -34,6 +34,10 @@ const (
 	// collectProcs is GOMAXPROCS during a collection: the collector takes a quarter, so one whole
 	// processor.
 	collectProcs = 4
+	// longProcs is the least GOMAXPROCS during a long command: one for it, one for the collection
+	// that it may cause, and one for the other clients. That may be more than the machine has, since
+	// the kernel shares a processor in shorter turns than the runtime does.
+	longProcs = 3
 )
 
 // procsPace decides on the number of processors.
@@ -54,6 +58,7 @@ type procsSample struct {
 
 // next is the number of processors after an interval.
 func (p *procsPace) next(s procsSample, interval time.Duration) int {
+	p.procs = min(p.procs, p.limit) // needed says whether it stays beyond
 	n, fewer := float64(p.procs), float64(p.procs-1)
 	if s.waited || s.used > 0.9*n && s.idle > 0.25 {
 		p.calm = 0
@@ -81,13 +86,13 @@ func (p *procsPace) next(s procsSample, interval time.Duration) int {
 // needed is how many processors there should be at least, whatever the load.
 func (p *procsPace) needed(s procsSample) int {
 	n := 1
-	switch {
-	case s.due || s.collectsSoon && s.used >= idleUse:
-		n = collectProcs
-	case s.long:
-		n = 2
+	if s.due || s.collectsSoon && s.used >= idleUse {
+		n = min(collectProcs, p.limit)
 	}
-	return max(min(n, p.limit), p.least)
+	if s.long && p.least < p.limit {
+		n = max(n, longProcs)
+	}
+	return max(n, p.least)
 }
 
 // longCommands counts the commands that take long.
@@ -100,7 +105,7 @@ func newLongCommands() *longCommands { return &longCommands{began: make(chan str
 
 // count is called with 1 before a long command, and with -1 after it.
 func (l *longCommands) count(more int) {
-	if l.running.Add(int32(more)); more < 0 || runtime.GOMAXPROCS(0) > 1 {
+	if l.running.Add(int32(more)); more < 0 || runtime.GOMAXPROCS(0) >= longProcs {
 		return
 	}
 	select {

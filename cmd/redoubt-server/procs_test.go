@@ -36,8 +36,8 @@ func TestProcsPace(t *testing.T) {
 		{"of a busy node too", 1, procsSample{used: 0.5, waited: true, due: true}, 1, 4},
 		{"until it is over", 4, procsSample{used: 0.3, idle: 1, collectsSoon: true}, 1000, 4},
 		{"an idle node collects nothing", 4, procsSample{idle: 2, collectsSoon: true}, 3 * calm, 1},
-		{"a long command begins", 1, procsSample{long: true}, 1, 2},
-		{"and goes on, on a full machine", 2, procsSample{used: 0.7, long: true}, 1000, 2},
+		{"a long command begins", 1, procsSample{long: true}, 1, 3},
+		{"and goes on, on a full machine", 2, procsSample{used: 0.7, long: true}, 1000, 3},
 		{"never none", 1, procsSample{}, 1000, 1},
 	} {
 		p := procsPace{limit: 4, procs: c.from}
@@ -48,6 +48,22 @@ func TestProcsPace(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: from %d to %d, want %d", c.name, c.from, got, c.want)
 		}
+	}
+}
+
+// Only a long command takes a node beyond the machine's processors, and not if their number is set.
+func TestProcsOfASmallMachine(t *testing.T) {
+	p := procsPace{least: 1, limit: 2, procs: 1}
+	got := [3]int{
+		p.next(procsSample{due: true}, procsEvery), p.next(procsSample{long: true}, procsEvery),
+		p.next(procsSample{used: 2}, procsEvery),
+	}
+	if got != [3]int{2, longProcs, 2} {
+		t.Errorf("before, during and after a long command: %v", got)
+	}
+	set := procsPace{least: 2, limit: 2, procs: 2}
+	if n := set.next(procsSample{long: true}, procsEvery); n != 2 {
+		t.Errorf("%d processors with GOMAXPROCS=2", n)
 	}
 }
 
