@@ -40,6 +40,9 @@ func (b *bench) latency(ctx context.Context) error {
 // latencyOf finds a command's peak rate with so many requests, and loads the master at half of it:
 // without snapshots, and with them.
 func (b *bench) latencyOf(ctx context.Context, v *servers, name string, text []byte, n int) error {
+	if !b.wants(strings.ToLower(name)) {
+		return nil
+	}
 	// The last snapshot of the measurement before may still be going on.
 	saved := func() error { return v.expect(0, "rdb_bgsave_in_progress", "0", "INFO", "persistence") }
 	if err := v.await(ctx, 0, saved); err != nil {

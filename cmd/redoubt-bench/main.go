@@ -77,7 +77,7 @@ func modes() []mode {
 			summary: "requests a second and CPU time, from one to eight groups"},
 		{name: "families", run: (*bench).families, choices: ids(familyWorkloads()), rounds: true,
 			summary: "requests a second of one test for each family of commands"},
-		{name: "latency", run: (*bench).latency,
+		{name: "latency", run: (*bench).latency, choices: []string{"set", "get"},
 			summary: "latency at half of the peak rate, without and with a snapshot going on"},
 		{name: "reads", run: (*bench).reads,
 			summary: "throughput and latency of GET with each kind of consistency"},
