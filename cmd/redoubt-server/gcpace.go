@@ -23,7 +23,9 @@ import (
 // for such commands.
 //
 // The replicas of a group allocate alike, and would all collect at the same moment. A write needs
-// only one of them, so each draws the exact point at random.
+// only one of them, so each draws the exact point at random. The runtime also collects two minutes
+// after the last collection, which would keep replicas in step once they are. So a node that is not
+// idle collects before that, at a random age.
 const (
 	gcRoomBytes    = 64 << 20
 	gcMinPercent   = 100
@@ -32,6 +34,9 @@ const (
 	gcDueSpread    = 10  // random deviation from gcDuePercent, in either direction
 	gcMaxPercent   = 800
 	gcLowPercent   = 25 // near maxmemory
+
+	gcMinAge = 80 * time.Second
+	gcMaxAge = 115 * time.Second
 )
 
 // gcPercent returns the GOGC value for a live heap of this size. A maxmemory of 0 means no limit.
@@ -54,11 +59,22 @@ type gcPace struct {
 	off bool // GOGC is set: the runtime alone decides
 
 	// Only forecast uses these.
-	collected heap   // soon after the last collection
-	percent   uint64 // growth of the heap at which the next collection is due
+	collected heap      // soon after the last collection
+	percent   uint64    // growth of the heap at which the next collection is due
+	latest    time.Time // when it is due without that growth
 }
 
-func newGCPace() *gcPace { return &gcPace{off: os.Getenv("GOGC") != "", percent: drawDuePercent()} }
+func newGCPace() *gcPace {
+	g := &gcPace{off: os.Getenv("GOGC") != ""}
+	g.plan(heap{}, time.Now())
+	return g
+}
+
+// plan draws when the next collection is due. collected is the heap soon after the last one.
+func (g *gcPace) plan(collected heap, now time.Time) {
+	g.collected, g.percent = collected, drawDuePercent()
+	g.latest = now.Add(gcMinAge + rand.N(gcMaxAge-gcMinAge))
+}
 
 func drawDuePercent() uint64 { return gcDuePercent - gcDueSpread + rand.Uint64N(2*gcDueSpread+1) }
 
@@ -66,10 +82,17 @@ func drawDuePercent() uint64 { return gcDuePercent - gcDueSpread + rand.Uint64N(
 // begin one itself. One goroutine calls it, many times a second.
 func (g *gcPace) forecast() (soon, due bool) {
 	h := readHeap()
+	return h.collectsSoon(), !g.off && g.isDue(h, time.Now())
+}
+
+func (g *gcPace) isDue(h heap, now time.Time) bool {
 	if h.cycles != g.collected.cycles {
-		g.collected, g.percent = h, drawDuePercent()
+		g.plan(h, now)
 	}
-	return h.collectsSoon(), !g.off && h.isDue(g.collected, g.percent)
+	if now.After(g.latest) {
+		return h.isDue(g.collected, 0)
+	}
+	return h.isDue(g.collected, g.percent)
 }
 
 // collect runs a collection and waits for its end. The caller raises GOMAXPROCS first, since that

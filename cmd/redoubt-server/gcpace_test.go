@@ -143,3 +143,25 @@ func TestCollectionsAreNoticed(t *testing.T) {
 		}
 	}
 }
+
+// Replicas that have collected at the same moment do not again when the runtime's period is over.
+func TestCollectionsByAge(t *testing.T) {
+	const runtimePeriod = 2 * time.Minute
+	ageOf := func(live uint64) (age time.Duration) {
+		g, now, h := newGCPace(), time.Now(), heap{live: live, objects: live, goal: 2 * live, cycles: 1}
+		for age < runtimePeriod && !g.isDue(h, now.Add(age)) {
+			age += time.Second
+		}
+		return age
+	}
+	ages := map[time.Duration]bool{}
+	for range 200 {
+		ages[ageOf(largeHeapBytes)] = true
+	}
+	if len(ages) < 20 || ages[0] || ages[runtimePeriod] {
+		t.Errorf("large heaps are collected after %v", ages)
+	}
+	if age := ageOf(largeHeapBytes / 2); age != runtimePeriod {
+		t.Errorf("a small heap is collected after %v", age)
+	}
+}
