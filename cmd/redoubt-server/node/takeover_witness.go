@@ -39,8 +39,6 @@ const (
 	// openingTimeout is how long it waits for a node that says that it is opening the store, which
 	// reads the whole log. That node's disk may hang.
 	openingTimeout = 10 * time.Minute
-	// openAttempts is how often that node tries: it may be out of file descriptors for a moment.
-	openAttempts = int(entriesTimeout / entriesRetry)
 )
 
 // Codes of the errors of methodEntries.
@@ -154,10 +152,11 @@ type witnessStore struct {
 	store  *persistence.GroupStore
 	err    error
 
-	failures int // of opening, in a row
+	failedAt time.Time // when opening first failed; zero again when it is given up
 }
 
-// get returns the store, or an error with codeOpening while open runs in the background.
+// get returns the store, or an error with codeOpening while open runs in the background. An open
+// that fails is repeated for entriesTimeout: the node may be out of file descriptors for a moment.
 func (w *witnessStore) get(
 	open func() (*persistence.GroupStore, error),
 ) (*persistence.GroupStore, error) {
@@ -175,10 +174,13 @@ func (w *witnessStore) get(
 	}
 	if w.err != nil {
 		w.opened = nil // the next request tries again
-		if w.failures++; w.failures < openAttempts {
+		if w.failedAt.IsZero() {
+			w.failedAt = time.Now()
+		}
+		if time.Since(w.failedAt) < entriesTimeout {
 			return nil, &bus.RemoteError{Code: codeOpening, Msg: w.err.Error()}
 		}
-		w.failures = 0
+		w.failedAt = time.Time{}
 		return nil, &bus.RemoteError{Code: codeNoEntries, Msg: w.err.Error()}
 	}
 	return w.store, nil
