@@ -24,8 +24,8 @@ import (
 //
 // The replicas of a group allocate alike, and would all collect at the same moment. A write needs
 // only one of them, so each draws the exact point at random. The runtime also collects two minutes
-// after the last collection, which would keep replicas in step once they are. So a node that is not
-// idle collects before that, at a random age.
+// after the last collection, which would keep replicas in step once they are. So a busy node
+// collects a large heap before that, at a random age.
 const (
 	gcRoomBytes    = 64 << 20
 	gcMinPercent   = 100
@@ -61,7 +61,7 @@ type gcPace struct {
 	// Only forecast uses these.
 	collected heap      // soon after the last collection
 	percent   uint64    // growth of the heap at which the next collection is due
-	latest    time.Time // when it is due without that growth
+	deadline  time.Time // when it is due without that growth
 }
 
 func newGCPace() *gcPace {
@@ -73,7 +73,7 @@ func newGCPace() *gcPace {
 // plan draws when the next collection is due. collected is the heap soon after the last one.
 func (g *gcPace) plan(collected heap, now time.Time) {
 	g.collected, g.percent = collected, drawDuePercent()
-	g.latest = now.Add(gcMinAge + rand.N(gcMaxAge-gcMinAge))
+	g.deadline = now.Add(gcMinAge + rand.N(gcMaxAge-gcMinAge))
 }
 
 func drawDuePercent() uint64 { return gcDuePercent - gcDueSpread + rand.Uint64N(2*gcDueSpread+1) }
@@ -89,7 +89,7 @@ func (g *gcPace) isDue(h heap, now time.Time) bool {
 	if h.cycles != g.collected.cycles {
 		g.plan(h, now)
 	}
-	if now.After(g.latest) {
+	if now.After(g.deadline) {
 		return h.isDue(g.collected, 0)
 	}
 	return h.isDue(g.collected, g.percent)

@@ -58,11 +58,10 @@ type procsSample struct {
 
 // next is the number of processors after an interval.
 func (p *procsPace) next(s procsSample, interval time.Duration) int {
-	p.procs = min(p.procs, p.limit) // needed says whether it stays beyond
 	n, fewer := float64(p.procs), float64(p.procs-1)
 	if s.waited || s.used > 0.9*n && s.idle > 0.25 {
 		p.calm = 0
-		p.procs = max(min(2*p.procs, p.limit), p.needed(s))
+		p.procs = max(p.procs, min(2*p.procs, p.limit), p.needed(s))
 		return p.procs
 	}
 	if needed := p.needed(s); needed > 1 && p.procs <= needed {
@@ -89,7 +88,7 @@ func (p *procsPace) needed(s procsSample) int {
 	if s.due || s.collectsSoon && s.used >= idleUse {
 		n = min(collectProcs, p.limit)
 	}
-	if s.long && p.least < p.limit {
+	if s.long && p.least < p.limit { // not on a single core, nor if GOMAXPROCS is set
 		n = max(n, longProcs)
 	}
 	return max(n, p.least)

@@ -56,7 +56,7 @@ func TestProcsOfASmallMachine(t *testing.T) {
 	p := procsPace{least: 1, limit: 2, procs: 1}
 	got := [3]int{
 		p.next(procsSample{due: true}, procsEvery), p.next(procsSample{long: true}, procsEvery),
-		p.next(procsSample{used: 2}, procsEvery),
+		p.next(procsSample{used: 2}, procsCalm),
 	}
 	if got != [3]int{2, longProcs, 2} {
 		t.Errorf("before, during and after a long command: %v", got)

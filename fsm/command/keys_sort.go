@@ -386,7 +386,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem
 }
 
 // arrange puts the elements into the order of their weights, in place: it follows each cycle of
-// that permutation. A weight whose element has arrived gets its own position.
+// that permutation. It overwrites at to mark the positions that are done.
 func arrange(all [][]byte, weights []weighed) {
 	for start := range uint32(len(all)) {
 		first, to := all[start], start
