@@ -29,6 +29,9 @@ type Op struct {
 	WatchGates bool
 	// NoTouch says that a read does not count as a use of its keys, for eviction: CLIENT NO-TOUCH.
 	NoTouch bool
+	// SingleSlotCalls says that each command that the op's script calls must have its keys in one
+	// slot, even if Slot is ManySlots. It is not logged: such a script is always evaluated.
+	SingleSlotCalls bool
 
 	// Reads, if it is set, is called before a script reads something, or before any other read runs.
 	// The listener is told of writes when their entry is applied, and by Reads of reads, in the same

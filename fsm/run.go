@@ -36,9 +36,10 @@ type runner struct {
 	reads      func()         // the script's Op.Reads
 	evaluation *Evaluation    // the evaluation that the script belongs to, or nil
 
-	// Of the script: Op.Calls and Op.Debug.
-	calls func(Called)
-	debug func(args [][]byte, w *resp.Writer)
+	// Of the script: Op.SingleSlotCalls, Op.Calls and Op.Debug.
+	singleSlotCalls bool
+	calls           func(Called)
+	debug           func(args [][]byte, w *resp.Writer)
 
 	evaluatedMisses []miss // key misses recorded with the effects that are being applied
 

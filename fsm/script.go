@@ -20,7 +20,7 @@ const (
 
 // runScript runs a script command, and undoes its writes if the script is aborted.
 func (r *runner) runScript(op *Op) {
-	r.script, r.caller = op.Spec, op.caller()
+	r.script, r.caller, r.singleSlotCalls = op.Spec, op.caller(), op.SingleSlotCalls
 	r.reads, r.calls, r.debug = op.Reads, op.Calls, op.Debug
 	defer func() {
 		r.script, r.caller = nil, nil
@@ -218,7 +218,10 @@ func (r *runner) served(args [][]byte) (slot int32, text string) {
 		return NoSlot, ""
 	}
 	slot, several := slotsOf(args, r.keys)
-	if several {
+	switch {
+	case several && r.singleSlotCalls:
+		return NoSlot, errScriptNonLocal
+	case several:
 		return ManySlots, ""
 	}
 	return slot, ""
