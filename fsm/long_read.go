@@ -18,7 +18,7 @@ import (
 // Writes that make a new value of very many elements are prepared in a like way: see prepared.go.
 //
 // All commands of a read-only transaction run on one copy of their keys. No copy is made for
-// transactions that write or watch keys, or for scripts.
+// scripts, or for transactions that write or that mayCopy rejects.
 
 // tooLong is the result of a view that has to run again on a copy.
 const tooLong ViewResult = 255

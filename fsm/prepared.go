@@ -19,7 +19,7 @@ import (
 // write is applied. So the value is made before the entry:
 //
 //  1. TakesLong tells whether a write is one of these. The handler says from how many elements it
-//     will make the value (prepared in command/ctx.go), and stops there.
+//     will make the value (inAdvance in command/ctx.go), and stops there.
 //  2. Prepare copies the keys, as a long read does (long_read.go), and runs the command on the copy
 //     without any lock. Its value is noted, with the sources: the objects and revisions of the keys
 //     that it was made of. The leader asks all data members to do that, and then writes the entry

@@ -54,9 +54,6 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	}
 	r.reportRemoved(ctx, m, w)
 	c := g.replica.Configuration()
-	if slices.ContainsFunc(c.Servers, func(s replica.Server) bool { return r.since[s.ID].IsZero() }) {
-		r.safe.joined = g.replica.LastIndex()
-	}
 	s := nextStep(g.opt.ServerID, c, w, g.peerStates(r.firstSeen(c)))
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
@@ -100,6 +97,7 @@ func (r *leaderTerm) firstSeen(c replica.Configuration) map[string]time.Time {
 	for _, s := range c.Servers {
 		if _, ok := r.since[s.ID]; !ok {
 			r.since[s.ID] = time.Now()
+			r.safe.required = r.g.replica.LastIndex() // see hasSafe
 		}
 	}
 	return r.since

@@ -36,10 +36,10 @@ const (
 
 // safeIndex is what a leader knows of the safe index in its term.
 type safeIndex struct {
-	index  atomic.Uint64
-	asking busy
-	asked  uint64 // acknowledgedByAll when the members were last asked
-	joined uint64 // the log's last index when the leader last saw a server for the first time
+	index    atomic.Uint64
+	asking   busy
+	asked    uint64 // acknowledgedByAll when the members were last asked
+	required uint64 // the log's last index when the leader last saw a server for the first time
 }
 
 // advanceSafe asks the data members how much they have on disk, if that is due.
@@ -135,5 +135,5 @@ func (g *Group) durableIndex(ctx context.Context) uint64 {
 // hasSafe reports whether a learner has on disk every safe index for which it was not asked. None
 // of those is beyond the entry that added it, and such an entry is synced with any appendfsync.
 func (r *leaderTerm) hasSafe(server string) bool {
-	return r.g.replica.Matched(server) >= r.safe.joined
+	return r.g.replica.Matched(server) >= r.safe.required
 }

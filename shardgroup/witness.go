@@ -43,7 +43,7 @@ type witness struct {
 	newest  slotmap.Level // the highest level that this node knows
 	halted  error         // why an entry could not be decoded; only the applier uses it
 	applied atomic.Uint64
-	safe    atomic.Uint64 // every data member has the log up to here
+	safe    atomic.Uint64 // every data member has the log on disk up to here
 }
 
 var (

@@ -400,24 +400,24 @@ func (c *Ctx) eachKeyOfAll(
 
 // build returns the new value that a command is about to store: the prepared one if there is one,
 // otherwise the result of fresh. The number of elements is how many fresh will read. If ok is false
-// the handler must return at once: the command is refused, or see prepared.
+// the handler must return at once: the command is refused, or is not being applied.
 func build[T any](c *Ctx, elements int, fresh func() T) (v T, ok bool) {
 	if c.tooManyToCombine(elements) {
 		return v, false
 	}
 	c.looks(elements)
-	v, found := prepared(c, elements, fresh)
+	v, found := inAdvance(c, elements, fresh)
 	if c.Applying && !found {
 		v = fresh()
 	}
 	return v, c.Applying
 }
 
-// prepared returns the result of fresh, if this member has computed it before the entry
-// (fsm/prepared.go). Other members may not have, so fresh must leave all that members agree on to
-// its caller, even the count of work. Unless c.Applying, the handler must return at once: that run
-// only measures the work, or computes the result on copies of the keys.
-func prepared[T any](c *Ctx, elements int, fresh func() T) (v T, found bool) {
+// inAdvance returns the result of fresh, if this member has computed it before the entry
+// (fsm/prepared.go). fresh must not count work, reply or notify: on such a member it does not run
+// when the entry is applied. Unless c.Applying, the handler must return at once: that run only
+// measures the work, or computes the result on copies of the keys.
+func inAdvance[T any](c *Ctx, elements int, fresh func() T) (v T, found bool) {
 	switch {
 	case elements <= LongRead:
 	case c.OnBuilt != nil:

@@ -721,7 +721,7 @@ func runRestore(c *Ctx, o restoreOptions) {
 		r.err = r.read(c.Args[3])
 		return r
 	}
-	r, found := prepared(c, payloadSteps(c.Args[3]), restore)
+	r, found := inAdvance(c, payloadSteps(c.Args[3]), restore)
 	if !c.Applying {
 		return
 	}
@@ -797,8 +797,8 @@ func (r *restorer) read(payload []byte) error {
 	return rdb.Restore(payload, r)
 }
 
-// payloadSteps is a low guess of a payload's elements: one that is prepared crosses the network
-// twice. Its first byte is the type.
+// payloadSteps estimates a payload's elements. It errs low, because preparing sends the payload to
+// each member a second time. The first byte is the type.
 func payloadSteps(payload []byte) int {
 	const stringType, bytesEach = 0, 32
 	if len(payload) == 0 || payload[0] == stringType {

@@ -174,7 +174,8 @@ func runSort(c *Ctx, o sortOptions) {
 		return
 	}
 	elements, weightBytes, problem := sortedElements(c, v, o)
-	if c.looks(weightBytes / stepBytes); problem != "" {
+	c.looks(weightBytes / stepBytes)
+	if problem != "" {
 		c.W.Error(problem)
 		return
 	}
@@ -334,9 +335,9 @@ func elementsInOrder(v keyspace.Value, n, from, to int, backwards bool) [][]byte
 	return all
 }
 
-// weighed is what an element is sorted by. It has no pointer: the runtime cannot interrupt a loop
+// sortWeight is what an element is sorted by. It has no pointer: the runtime cannot interrupt a loop
 // that stores pointers into fresh memory, and a collection that begins then stops all clients.
-type weighed struct {
+type sortWeight struct {
 	number float64
 	at     uint32 // position before sorting
 	there  bool   // false: BY finds nothing
@@ -346,13 +347,13 @@ type weighed struct {
 // BY are bounded together: a million elements may all name one value of many megabytes.
 func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem string) {
 	ok := true
-	weights := make([]weighed, len(all))
-	texts := all // indexed by weighed.at
+	weights := make([]sortWeight, len(all))
+	texts := all // indexed by sortWeight.at
 	if o.by != nil {
 		texts = make([][]byte, len(all))
 	}
 	for i, e := range all {
-		w := weighed{at: uint32(i), there: true}
+		w := sortWeight{at: uint32(i), there: true}
 		if o.by != nil {
 			texts[i], w.there = lookupPattern(c, o.by, e)
 			if weightBytes += len(texts[i]); weightBytes > maxValueBytes {
@@ -367,7 +368,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem
 	if !ok {
 		return weightBytes, errSortNumber
 	}
-	slices.SortFunc(weights, func(a, b weighed) int {
+	slices.SortFunc(weights, func(a, b sortWeight) int {
 		stable := cmp.Compare(a.at, b.at)
 		if o.descending {
 			a, b = b, a
@@ -387,7 +388,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem
 
 // arrange puts the elements into the order of their weights, in place: it follows each cycle of
 // that permutation. It overwrites at to mark the positions that are done.
-func arrange(all [][]byte, weights []weighed) {
+func arrange(all [][]byte, weights []sortWeight) {
 	for start := range uint32(len(all)) {
 		first, to := all[start], start
 		for from := weights[to].at; from != start; from = weights[to].at {

@@ -152,7 +152,7 @@ func removeRanks(c *Ctx, z *keyspace.ZSet, from, to int, rest *keyspace.ZSet) {
 	c.alsoLooks(removalSteps(z, to-from))
 	before, rebuilds := keyspace.WeightOf(z), z.RebuildsToRemove(to-from)
 	if rest != nil {
-		z.Become(rest)
+		z.ReplaceWith(rest)
 	} else {
 		z.RemoveRange(from, to)
 	}

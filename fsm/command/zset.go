@@ -844,7 +844,7 @@ func runZremrange(c *Ctx, r memberRange) {
 		from, to = r.ranks(z)
 	}
 	if from < to {
-		rest, _ := prepared(c, removalSteps(z, to-from), func() *keyspace.ZSet {
+		rest, _ := inAdvance(c, removalSteps(z, to-from), func() *keyspace.ZSet {
 			z.RemoveRange(from, to) // z is a copy
 			return z
 		})

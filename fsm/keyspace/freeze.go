@@ -160,7 +160,8 @@ func (*Frozen) CopyDict(to, from *Dict) DictVersion {
 // DictVersion tells the states of a dictionary apart.
 type DictVersion = dense.Version[record]
 
-// Version is that which CopyDict has returned only if no key has changed since.
+// Version identifies the dictionary's state. One that is taken right after Freeze differs from any
+// that is taken after a later write.
 func (d *Dict) Version() DictVersion { return d.dense.Version() }
 
 // ReleaseBelow ends the freeze of the slots below slot, in all databases, so that writes to them

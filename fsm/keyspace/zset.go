@@ -209,8 +209,8 @@ func (z *ZSet) RebuildsToRemove(n int) bool {
 	return z.large != nil && n > max(chunkMax, z.Len()/many)
 }
 
-// Become gives the set the members of another one, which must not be used afterwards.
-func (z *ZSet) Become(other *ZSet) {
+// ReplaceWith gives the set the members of another one, which must not be used afterwards.
+func (z *ZSet) ReplaceWith(other *ZSet) {
 	z.undo.whole(z, func() { z.small, z.large = other.small, other.large })
 }
 

@@ -111,8 +111,8 @@ func (e *Engine) ReadOnly(script []byte) bool {
 	return err == nil && c.flags.noWrites
 }
 
-// CrossesSlots reports whether a script has the flag allow-cross-slot-keys. It compiles nothing.
-func (e *Engine) CrossesSlots(script []byte) bool {
+// AllowsCrossSlotKeys reports whether a script has the flag of that name. It compiles nothing.
+func (e *Engine) AllowsCrossSlotKeys(script []byte) bool {
 	if !bytes.HasPrefix(script, []byte(shebang)) {
 		return false
 	}

@@ -220,7 +220,7 @@ func fakeScript(name string, program command.Program, flags command.Flag) *comma
 type fakeEngine struct{}
 
 func (fakeEngine) Compile(body []byte) error                       { return compileFake(body) }
-func (fakeEngine) CrossesSlots([]byte) bool                        { return false }
+func (fakeEngine) AllowsCrossSlotKeys([]byte) bool                 { return false }
 func (fakeEngine) ReadOnly([]byte) bool                            { return false }
 func (fakeEngine) Load(code []byte) (l slotmap.Library, err error) { return l, compileFake(code) }
 

@@ -17,8 +17,8 @@ import (
 // clients need not. Only speed depends on that. A write that slips past a reservation, such as that
 // of a script to a key that it has not declared, is applied like any other.
 
-// maxReservation bounds how long writers wait for another client's long write.
-const maxReservation = 30 * time.Second
+// longWriteTimeout bounds the preparation of a long write, and so how long other writers wait.
+const longWriteTimeout = 30 * time.Second
 
 // takesLong reports whether a write would delay other clients unless runLong runs it.
 func (c *Conn) takesLong(op *fsm.Op) bool {
@@ -30,7 +30,7 @@ func (c *Conn) takesLong(op *fsm.Op) bool {
 func (c *Conn) runLong(op *fsm.Op, add func()) {
 	c.yieldLoop()
 	c.pipeline.commit()
-	ctx, cancel := context.WithTimeout(c.ctx, maxReservation)
+	ctx, cancel := context.WithTimeout(c.ctx, longWriteTimeout)
 	defer cancel()
 	r := newReservation(c, op, ctx.Done())
 	defer c.srv.reserved.CompareAndSwap(r, nil)

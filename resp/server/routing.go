@@ -262,7 +262,7 @@ func ownsAll(m *slotmap.Map, owner slotmap.GroupID, args [][]byte, keys []int) b
 
 // opSlot returns the slot of a call's op.
 func (q *call) opSlot(c *Conn) int32 {
-	if q.cross || q.spec.Flags.Has(command.Script) && q.crossesSlots(c.srv) {
+	if q.cross || q.spec.Flags.Has(command.Script) && q.mayUseAllSlots(c.srv) {
 		return fsm.ManySlots
 	}
 	return q.slot

@@ -300,9 +300,9 @@ func readsFcall(c *Conn, args [][]byte) bool {
 	return f != nil && slices.Contains(f.Flags, "no-writes")
 }
 
-// crossesSlots reports whether a prepared script or function may use all slots that are served
-// here, by the configuration or by its own flag.
-func (q *call) crossesSlots(s *Server) bool {
+// mayUseAllSlots reports whether a script or function may use all slots that are served here,
+// by the configuration or by its own flag.
+func (q *call) mayUseAllSlots(s *Server) bool {
 	switch m := s.topology.Map(); {
 	case s.crossSlots():
 		return true
@@ -312,7 +312,7 @@ func (q *call) crossesSlots(s *Server) bool {
 		f := scripts.Find(m, string(q.args[1]))
 		return f != nil && slices.Contains(f.Flags, "allow-cross-slot-keys")
 	}
-	return s.scripts.Engine.CrossesSlots(q.args[1])
+	return s.scripts.Engine.AllowsCrossSlotKeys(q.args[1])
 }
 
 // refuseScriptWrites rewrites the reply at mark if a script on a replica tried to write. The script

@@ -424,17 +424,17 @@ func (k *stream) due() time.Time { return k.dueAt(ackRate) }
 
 // dueAt is the deadline for a peer that processes rate bytes a second.
 func (k *stream) dueAt(rate time.Duration) time.Time {
-	return time.Now().Add(k.of.limit + k.needs(rate))
+	return time.Now().Add(k.of.limit + k.transferTime(rate))
 }
 
 // writeDue is the deadline for the next part of a request. A peer stores a snapshot as it comes, so
 // it is never behind by all that was sent; and while a write waits, that peer gets no entries.
 func (k *stream) writeDue() time.Time {
-	return time.Now().Add(k.of.limit + min(k.needs(ackRate), writeLimit))
+	return time.Now().Add(k.of.limit + min(k.transferTime(ackRate), maxWriteExtension))
 }
 
-// needs is how long the request's bytes so far take at rate bytes a second.
-func (k *stream) needs(rate time.Duration) time.Duration {
+// transferTime is how long the request's bytes so far take at rate bytes a second.
+func (k *stream) transferTime(rate time.Duration) time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	perByte := time.Second / rate // divide first: 9.3 GB times time.Second would overflow

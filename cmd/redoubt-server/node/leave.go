@@ -644,7 +644,9 @@ func (ms *membership) checkMissedSlots(
 	// A node that was just started is still marked as failed.
 	them, err := ms.askWho(ctx, ms.addresses.newest(n).BusAddr())
 	runs := err == nil && them.Node == n.ID && them.Cluster == m.ClusterID
-	if n.Failed && !runs && ctx.Err() == nil || err == nil && them.hasLeft(n, m.ClusterID) {
+	dead := n.Failed && !runs && ctx.Err() == nil // a call that was cut short proves nothing
+	left := err == nil && them.hasLeft(n, m.ClusterID)
+	if dead || left {
 		return nil
 	}
 	return errForgetUnasked
