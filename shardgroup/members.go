@@ -54,7 +54,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	}
 	r.reportRemoved(ctx, m, w)
 	c := g.replica.Configuration()
-	s := nextStep(g.opt.ServerID, c, w, g.peerStates(r.firstSeen(c)))
+	s := nextStep(g.opt.ServerID, c, w, g.peerStates(r.firstSeen(c, g.replica.LastIndex())))
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
 	}
@@ -86,7 +86,7 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 
 // firstSeen records when this leader first saw each server of c, and returns these times. A server
 // that was removed and added again gets a new time.
-func (r *leaderTerm) firstSeen(c replica.Configuration) map[string]time.Time {
+func (r *leaderTerm) firstSeen(c replica.Configuration, lastIndex uint64) map[string]time.Time {
 	if r.since == nil {
 		r.since = make(map[string]time.Time)
 	}
@@ -97,7 +97,7 @@ func (r *leaderTerm) firstSeen(c replica.Configuration) map[string]time.Time {
 	for _, s := range c.Servers {
 		if _, ok := r.since[s.ID]; !ok {
 			r.since[s.ID] = time.Now()
-			r.safe.required = r.g.replica.LastIndex() // see hasSafe
+			r.safe.required = lastIndex // see hasSafe
 		}
 	}
 	return r.since

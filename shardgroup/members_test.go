@@ -157,8 +157,11 @@ func TestPeerStates(t *testing.T) {
 // A server that was taken out and comes back in the same term is as new as any other.
 func TestMeetAgain(t *testing.T) {
 	r := &leaderTerm{since: map[string]time.Time{"a": {}, "b": {}}}
-	r.firstSeen(servers([]string{"a"}))
-	since := r.firstSeen(servers([]string{"a"}, "b"))
+	r.firstSeen(servers([]string{"a"}), 5)
+	since := r.firstSeen(servers([]string{"a"}, "b"), 6)
+	if r.firstSeen(servers([]string{"a"}, "b"), 7); r.safe.required != 6 {
+		t.Errorf("a learner needs entry %d", r.safe.required)
+	}
 	if !since["a"].IsZero() || since["b"].IsZero() {
 		t.Errorf("the servers are known since %v", since)
 	}
