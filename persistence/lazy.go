@@ -148,7 +148,7 @@ func settleFile(path string) error {
 	}
 	err = syncFile(f)
 	if err == nil {
-		err = dropCached(f)
+		err = dropCached(f, 0)
 	}
 	return errors.Join(err, f.Close())
 }

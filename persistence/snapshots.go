@@ -336,7 +336,8 @@ func (s *snapshotDir) exists(id string) bool {
 
 // pushBytes is how many bytes of a snapshot accumulate before they are written out to the disk.
 // Otherwise the final sync would write the whole snapshot at once, and delay the log's syncs and so
-// every write of the group.
+// every write of the group. Each piece then leaves the page cache: a snapshot is rarely read, and
+// freeing all of it at its deletion stalls a virtual machine that returns memory to its host.
 const pushBytes = 1 << 20
 
 // snapshotSink is a snapshot being written.
@@ -370,6 +371,7 @@ func (k *snapshotSink) Write(b []byte) (int, error) {
 	if err == nil && k.meta.Size-k.out >= pushBytes {
 		err = pushOut(k.dump, k.out, k.meta.Size-k.out)
 		k.out = k.meta.Size
+		_ = dropCached(k.dump, k.out) // a failure only costs memory
 	}
 	return n, err
 }
@@ -411,10 +413,7 @@ func (k *snapshotSink) finish() error {
 		return err
 	}
 	if k.store.check != nil {
-		if _, err := k.dump.Seek(0, 0); err != nil {
-			return err
-		}
-		if err := k.store.check(&yieldingReader{k.dump, k.turns}); err != nil {
+		if err := k.store.check(&yieldingReader{&uncachedReader{f: k.dump}, k.turns}); err != nil {
 			return fmt.Errorf("%w: %w", ErrSnapshotRefused, err)
 		}
 	}
@@ -423,6 +422,22 @@ func (k *snapshotSink) finish() error {
 		return err
 	}
 	return writeSynced(filepath.Join(k.path, metaFileName), b, dataFileMode)
+}
+
+// uncachedReader reads a file from its start, and drops what it has read from the page cache.
+type uncachedReader struct {
+	f             *os.File
+	read, dropped int64
+}
+
+// Read implements io.Reader.
+func (r *uncachedReader) Read(b []byte) (int, error) {
+	n, err := r.f.ReadAt(b, r.read)
+	if r.read += int64(n); r.read-r.dropped >= pushBytes {
+		r.dropped = r.read
+		_ = dropCached(r.f, r.dropped) // a failure only costs memory
+	}
+	return n, err
 }
 
 // publish durably renames the temporary directory to the snapshot's id. It syncs the log first:

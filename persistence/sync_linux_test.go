@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"runtime"
@@ -9,6 +10,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"unsafe"
+
+	"github.com/hashicorp/raft"
 )
 
 // A disk that stands still holds the goroutine that writes to it, and nothing else: not the one
@@ -82,4 +86,43 @@ func TestAwaitDisk(t *testing.T) {
 	if err := syncFile(waiter); !errors.Is(err, os.ErrClosed) {
 		t.Errorf("a closed file: %v", err)
 	}
+}
+
+// Neither writing nor checking a snapshot leaves it in the page cache.
+func TestSnapshotIsNotCached(t *testing.T) {
+	const pieces = 32
+	_, work := imageDisk(t, 128) // the directory for tests may be in memory
+	read := func(r io.Reader) error {
+		_, err := io.CopyN(io.Discard, r, pieces*pushBytes)
+		return err
+	}
+	g, err := openTestDir(t, work).OpenGroup("g", GroupOptions{CheckSnapshot: read})
+	check(t, err)
+	sink, err := g.Snapshots.Create(1, 1, 1, raft.Configuration{}, 1, nil)
+	check(t, err)
+	for range pieces {
+		_, err := sink.Write(make([]byte, pushBytes))
+		check(t, err)
+	}
+	fd := int(sink.(*snapshotSink).dump.Fd())
+	dump, err := syscall.Mmap(fd, 0, pieces*pushBytes, syscall.PROT_READ, syscall.MAP_SHARED)
+	check(t, err)
+	defer func() { check(t, syscall.Munmap(dump)) }()
+	written := cachedBytes(t, dump)
+	check(t, sink.Close())
+	if checked := cachedBytes(t, dump); max(written, checked) > len(dump)/4 {
+		t.Errorf("%d bytes are cached after writing, %d after checking", written, checked)
+	}
+}
+
+func cachedBytes(t *testing.T, mapped []byte) (n int) {
+	pages := make([]byte, len(mapped)/os.Getpagesize())
+	if _, _, errno := syscall.Syscall(syscall.SYS_MINCORE, uintptr(unsafe.Pointer(&mapped[0])),
+		uintptr(len(mapped)), uintptr(unsafe.Pointer(&pages[0]))); errno != 0 {
+		t.Fatal(errno)
+	}
+	for _, p := range pages {
+		n += int(p&1) * os.Getpagesize()
+	}
+	return n
 }

@@ -14,7 +14,7 @@ func syncFile(f *os.File) error { return f.Sync() }
 func pushOut(*os.File, int64, int64) error { return nil }
 
 // dropCached does nothing: other systems have no such request.
-func dropCached(*os.File) error { return nil }
+func dropCached(*os.File, int64) error { return nil }
 
 // isOpen returns false: other systems do not report whether a file is open.
 func isOpen(string) bool { return false }
