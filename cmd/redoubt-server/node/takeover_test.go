@@ -1,9 +1,15 @@
 package node
 
 import (
+	"errors"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -20,4 +26,19 @@ func TestWhatStopsTakeover(t *testing.T) {
 			t.Errorf("%s: %v", id, err)
 		}
 	}
+}
+
+// An origin that asks again after a restart gets as many attempts as it did the first time.
+func TestOldFailureToOpenIsForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w witnessStore
+		for range 2 {
+			_, err := w.get(func() (*persistence.GroupStore, error) { return nil, syscall.EMFILE })
+			var remote *bus.RemoteError
+			if !errors.As(err, &remote) || remote.Code != codeOpening {
+				t.Fatalf("the store is given up: %v", err)
+			}
+			time.Sleep(time.Minute) // virtual
+		}
+	})
 }

@@ -152,7 +152,8 @@ type witnessStore struct {
 	store  *persistence.GroupStore
 	err    error
 
-	failedAt time.Time // when opening first failed; zero again when it is given up
+	askedAt  time.Time
+	failedAt time.Time // when opening first failed; zero again when either side has given up
 }
 
 // get returns the store, or an error with codeOpening while open runs in the background. An open
@@ -160,6 +161,10 @@ type witnessStore struct {
 func (w *witnessStore) get(
 	open func() (*persistence.GroupStore, error),
 ) (*persistence.GroupStore, error) {
+	if time.Since(w.askedAt) > entriesTimeout {
+		w.failedAt = time.Time{}
+	}
+	w.askedAt = time.Now()
 	if w.opened == nil {
 		w.opened = make(chan struct{})
 		go func() {
