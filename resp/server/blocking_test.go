@@ -147,7 +147,7 @@ func TestWaitsEndBeforeTheServer(t *testing.T) {
 	})
 }
 
-// A client that has gone takes nothing, even if its wait cannot be ended at once.
+// The wait of a client that has gone is ended, even if that fails at first.
 func TestBlockedClientGoes(t *testing.T) {
 	for _, leave := range []func(c, other *client){
 		func(c, _ *client) { _ = c.nc.Close() },

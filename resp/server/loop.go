@@ -363,12 +363,22 @@ func (w *worker) turn(c *Conn) (works bool) {
 		if !c.loop.tryFree() {
 			l.post(c)
 		}
-	case works: // Conn.end may block, so the worker must not run it
-		l.wg.Go(func() { c.end(err) })
+	case works:
+		w.withdraw(c)
+		l.wg.Go(func() { c.end(err) }) // it may block
 	default:
 		c.end(err)
 	}
 	return works
+}
+
+// withdraw ends the wait for a key of a client that has gone, ahead of all pushes that the loop
+// reads later. Conn.end would come too late for those of this pass; it covers a failure here.
+func (w *worker) withdraw(c *Conn) {
+	if c.blocking.waitsForKey() && c.srv.submits != nil && !c.srv.clients.closing.Load() {
+		w.requests = append(w.requests, c.shared.parked.Load().withdrawal(fsm.EndGone))
+		w.answered = append(w.answered, func(error) {})
+	}
 }
 
 // yieldLoop is called by the goroutine that serves the connection, before it waits for something or

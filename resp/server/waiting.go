@@ -329,10 +329,15 @@ func slotsOf(op *fsm.Op) (slots []uint16) {
 	return slots
 }
 
+// withdrawal returns a request that ends the command's wait for a key.
+func (p *parked) withdrawal(how fsm.Ending) *fsm.Request {
+	return &fsm.Request{Ops: []fsm.Op{fsm.Withdraw(p.waiter, how)}, W: &resp.Writer{}}
+}
+
 // endWaiter ends the wait of a command in the log, and reports whether it did: it may have ended by
 // itself before.
 func (s *Server) endWaiter(ctx context.Context, p *parked, how fsm.Ending) (ended bool, err error) {
-	r := &fsm.Request{Ops: []fsm.Op{fsm.Withdraw(p.waiter, how)}, W: &resp.Writer{}}
+	r := p.withdrawal(how)
 	if err := s.shard.Do(ctx, r); err != nil {
 		return false, err
 	}
