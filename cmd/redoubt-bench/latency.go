@@ -34,7 +34,8 @@ func (b *bench) latency(ctx context.Context) error {
 		return b.latencyOf(ctx, v, "GET", get(), 200_000)
 	})
 	titles := latencyTitles("latency at half of the peak, "+thousands(n)+" keys", "peak/s")
-	return b.print(err, append(titles, "sent late, p99.9, ms", "snapshots")...)
+	return b.print(err, append(titles,
+		"sent late, p99.9, ms", "stalls of the host", "p99.9 between them, ms", "snapshots")...)
 }
 
 // latencyOf finds a command's peak rate with so many requests, and loads the master at half of it:
@@ -56,7 +57,8 @@ func (b *bench) latencyOf(ctx context.Context, v *servers, name string, text []b
 	t := traffic{addr: v.Addr(0), request: numbered(text), keys: v.keys}
 	add := func(title string, seen latencies, snapshots string) {
 		b.add(append(seen.row(v.name+", "+title, thousands(peak.rate)),
-			milliseconds(percentile(seen.late, 0.999)), snapshots)...)
+			milliseconds(percentile(seen.late, 0.999)), strconv.Itoa(len(seen.stalls)),
+			milliseconds(percentile(seen.between, 0.999)), snapshots)...)
 	}
 	seen, err := openLoad(ctx, t, peak.rate/2, b.lasting(quietTime))
 	if err != nil {

@@ -24,10 +24,15 @@ const loadConns = 50
 // latencies are what a load, or one of its connections, has seen.
 type latencies struct {
 	all     []time.Duration // sorted when the load has ended
-	late    []time.Duration // of an open load: how long after its time each request was sent
 	refused int             // requests that are not among all
 	reason  error           // of one of them
 	took    time.Duration
+
+	// Only of an open load.
+	due     []time.Duration // of one connection: when each of all was due, after the start
+	late    []time.Duration // how long after its time each request was sent
+	stalls  []stall
+	between []time.Duration // see betweenStalls
 }
 
 // note records how a request has ended. It returns an error that is no refusal.
@@ -212,6 +217,8 @@ func openLoad(
 		}
 	}
 	start := time.Now()
+	stalls := make(chan []stall, 1)
+	go func() { stalls <- watchStalls(ctx, start) }()
 	err = together(ctx, len(lines)+1, func(ctx context.Context, i int) (err error) {
 		if i == len(lines) {
 			seen.late, err = t.send(ctx, lines, start, rate, max(1, int(rate*lasting.Seconds())))
@@ -222,9 +229,15 @@ func openLoad(
 			if err := parts[i].note(start.Add(due), lines[i].skip()); err != nil {
 				return fmt.Errorf("reading a reply: %w", err)
 			}
+			if p := &parts[i]; len(p.due) < len(p.all) { // it was not refused
+				p.due = append(p.due, due)
+			}
 		}
 		return nil
 	})
+	cancel()
+	seen.stalls = <-stalls
+	seen.between = betweenStalls(parts, seen.stalls)
 	if seen.gather(parts); err == nil && len(seen.all) == 0 {
 		err = fmt.Errorf("no request was answered: %w", seen.reason)
 	}

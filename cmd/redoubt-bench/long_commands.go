@@ -55,6 +55,8 @@ func longCommands(n int) []longCommand {
 		busy(fixed("ZREMRANGEBYRANK of half beside ZADDs", 1,
 			"ZREMRANGEBYRANK", "{l}zset", "0", strconv.Itoa(n/2)), "ZADD", "{l}zset", "1"),
 		fixed("LTRIM to half", 1, "LTRIM", "{l}list", "0", strconv.Itoa(n/2)),
+		fixed("ZPOPMIN of the other half", 1, "ZPOPMIN", "{l}zset", strconv.Itoa(n/2)),
+		fixed("SPOP of half", 1, "SPOP", "{l}other", strconv.Itoa(n/2)),
 		fixed("FLUSHALL", 1, "FLUSHALL"),
 	}
 }
