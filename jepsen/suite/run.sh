@@ -5,7 +5,7 @@
 #   run.sh [UNIT...]     such as unit/type/list; all by default
 #
 # What counts is what redis-server passes. Of that each case has to pass here too, unless a line of
-# expected.txt names it (its unit, a colon, its name) below the comment that says why. Prints the
+# expected.txt names it (its unit, a colon, its name) before a comment that says why. Prints the
 # cases that failed without being named there, and those that are named and pass. Fails if there are any.
 # A case behind the word "skip" is not played at all.
 #
@@ -47,6 +47,8 @@ pace() {
   sed -i "s/^        if {!.deferred} {$/        $pause\n&/" "$client"
 }
 
+expected() { sed -E '/^(#|$)/d; s/  # .*//' "$here/expected.txt"; }
+
 free_port() {
   local p
   for p in $(seq "$first_port" 50 $((first_port + 7000))); do
@@ -60,7 +62,7 @@ play() {
   local name=$1 unit; shift
   rm -rf "${dir:?}/$name"; mkdir -p "$dir/$name"; : >"$dir/$name.cases"
   for unit in "${units[@]}"; do
-    sed -n "s|^skip $unit: ||p" "$here/expected.txt" >"$dir/skip"
+    expected | sed -n "s|^skip $unit: ||p" >"$dir/skip"
     if [ "$own" ]; then play_own "$name" "$unit" "$@"; else play_unit "$name" "$unit" "$@"; fi
   done
 }
@@ -116,7 +118,7 @@ play redoubt "$PWD/bin/redoubt-server"
 
 passed redis >"$dir/redis.passed"
 passed redoubt >"$dir/redoubt.passed"
-grep -v -E '^(#|skip |$)' "$here/expected.txt" | sort -u >"$dir/expected"
+expected | grep -v '^skip ' | sort -u >"$dir/expected"
 missing=$(comm -23 "$dir/redis.passed" "$dir/redoubt.passed")
 surprises=$(comm -23 <(echo "$missing") "$dir/expected" | sed '/^$/d')
 mended=$(comm -12 "$dir/redoubt.passed" "$dir/expected")
