@@ -193,6 +193,9 @@ func (o *setOptions) met(c *Ctx) bool {
 	} else {
 		old = c.Get(c.Args[1])
 	}
+	if o.compare.given() {
+		o.countComparison(c, old)
+	}
 	fits, ok := o.compare.fits(c, old)
 	if !ok || o.get && !writeOld(c, old) {
 		return false
@@ -204,6 +207,17 @@ func (o *setOptions) met(c *Ctx) bool {
 		return false
 	}
 	return true
+}
+
+// countComparison counts a hit for the value that SET compares, as Redis 8 does unless the GET
+// option has failed first. IFEQ follows Valkey, which counts none.
+func (o *setOptions) countComparison(c *Ctx, old keyspace.Value) {
+	if old == nil || o.compare.word == "IFEQ" || c.Lookups == nil {
+		return
+	}
+	if _, isString := old.(*keyspace.String); isString || !o.get {
+		c.Lookups.Hits++
+	}
 }
 
 func runSetnx(c *Ctx) {

@@ -126,10 +126,15 @@ func compareNewerPayloads(t *testing.T, s *servers) {
 	c.say(t, step("FUNCTION", "RESTORE", payload.Text, "FLUSH"), step("FCALL", "f", "0"))
 }
 
-// tryWithEffects is try that also compares the notifications of the request, and its keys.
+// tryWithEffects is try that also compares the request's hits, misses, notifications and keys.
 func (c *client) tryWithEffects(t *testing.T, listener *client, s gen.Step) (difference string) {
 	t.Helper()
+	c.say(t, step("CONFIG", "RESETSTAT"))
 	difference = c.try(t, s)
+	want, got := c.lookups(t)
+	if difference == "" && !slices.Equal(want[:2], got[:2]) && !c.countsUnlikeValkey(t, s) {
+		difference = fmt.Sprintf("hits and misses\nredis %d\nours  %d", want[:2], got[:2])
+	}
 	if want, got := c.events(t, listener); difference == "" && !slices.Equal(want, got) {
 		difference = fmt.Sprintf("notifications\nredis %q\nours  %q", want, got)
 	}
@@ -140,6 +145,16 @@ func (c *client) tryWithEffects(t *testing.T, listener *client, s gen.Step) (dif
 	}
 	c.events(t, listener) // the misses of these reads
 	return difference
+}
+
+// countsUnlikeValkey reports whether the request is a SET with IFEQ and the other server is Redis,
+// which counts a hit for it. Valkey and Redoubt count none.
+func (c *client) countsUnlikeValkey(t *testing.T, s gen.Step) bool {
+	t.Helper()
+	theirs, _ := c.ask(t, "INFO", "server")
+	isIfeq := func(arg string) bool { return strings.EqualFold(arg, "IFEQ") }
+	return s.Args[0] == "SET" && slices.ContainsFunc(s.Args, isIfeq) &&
+		!strings.Contains(theirs.Text, "valkey_version:")
 }
 
 // events returns what the listener has got from each server since the last call.
