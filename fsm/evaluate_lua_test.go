@@ -79,7 +79,7 @@ func TestScriptsAreWatchedOnce(t *testing.T) {
 	req := request(script("EVAL",
 		"redis.log(redis.LOG_WARNING, 'x', 1); redis.pcall('GET'); return redis.call('INCR', KEYS[1])"))
 	entry, batch := evaluated(r.m, r.header(), []*Request{req})
-	expect("3 x 1", "[0] INCR a: :1")
+	expect("3 x 1", "[0] GET: -"+errScriptArity, "[0] INCR a: :1")
 	r.run("SET a 5") // comes in between
 	r.apply(entry, batch...)
 	req.Requeue()

@@ -64,6 +64,7 @@ type Called struct {
 	Args     [][]byte
 	Database uint32
 	Reply    []byte
+	Refused  bool // it did not run; Spec is nil if there is no such command
 }
 
 // Notes are the fields that few ops need: the user of a script, and timings.
@@ -81,7 +82,13 @@ type Notes struct {
 	Spec         *command.Spec
 	Args         [][]byte
 	RequestBytes int
+
+	errorCounted bool
 }
+
+// ErrorCounted reports whether the op is a script that has answered with an error of which Calls
+// was told. It needs Notes, which the frontend gives to every script for its timing.
+func (op *Op) ErrorCounted() bool { return op.Notes != nil && op.Notes.errorCounted }
 
 func (op *Op) timed() bool { return op.Notes != nil && op.Notes.Timed }
 

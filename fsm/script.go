@@ -38,7 +38,12 @@ func (r *runner) runScript(op *Op) {
 		r.scriptTime = max(r.scriptTime+1, r.ctx.Now*1000)
 		r.rand.Seed(mix(r.seed ^ mix(uint64(r.scriptTime)))) // each write is seeded anew
 	}
-	if op.Spec.Run(&r.ctx); !r.ctx.Aborted {
+	r.ctx.ErrorCounted = false
+	op.Spec.Run(&r.ctx)
+	if n := op.Notes; n != nil { // Op.Calls is told only of the first run
+		n.errorCounted = r.ctx.ErrorCounted && (!r.ctx.Again || n.errorCounted)
+	}
+	if !r.ctx.Aborted {
 		return
 	}
 	r.ctx.Aborted = false
@@ -57,7 +62,7 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 		r.debug(args, w)
 		return
 	}
-	slot := NoSlot
+	slot, mark := NoSlot, w.Len()
 	spec, text := r.callable(args)
 	if text == "" {
 		slot, text = r.bind(spec, args)
@@ -71,6 +76,9 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 	}
 	if text != "" {
 		w.Error(text)
+		if len(args) > 0 {
+			r.tellCall(Called{r.named(args), args, r.ctx.Database, w.Bytes()[mark:], true})
+		}
 		return
 	}
 	if r.reads != nil && spec.Flags.Has(command.ReadOnly) {
@@ -85,13 +93,17 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 	*c = r.ctx
 	c.Args, c.W, c.OnlyReads = args, w, onlyReads(spec, args)
 	r.place(c, slot, r.ctx.Database)
-	mark := w.Len()
 	r.runIn(c, spec, slot)
-	if r.calls != nil && !r.ctx.Again {
-		r.calls(Called{spec, args, c.Database, w.Bytes()[mark:]})
-	}
+	r.tellCall(Called{spec, args, c.Database, w.Bytes()[mark:], false})
 	r.ctx.NeedTick = r.ctx.NeedTick || c.NeedTick
 	r.ctx.Database = c.Database // SELECT holds for the rest of the script
+}
+
+// tellCall calls Op.Calls, unless the script has run before.
+func (r *runner) tellCall(c Called) {
+	if r.calls != nil && !r.ctx.Again {
+		r.calls(c)
+	}
 }
 
 // asksDebug reports whether a script calls the command that Op.Debug answers.

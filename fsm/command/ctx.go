@@ -91,6 +91,8 @@ type Ctx struct {
 	// its writes are undone.
 	Stopped *atomic.Bool
 	Aborted bool
+	// ErrorCounted is set by a script whose reply is the error of a command that it has called.
+	ErrorCounted bool
 	// Made is the bytes of values that a script's commands have created. The script engine resets
 	// it to 0 when it reads it.
 	Made int64

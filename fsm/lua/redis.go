@@ -116,6 +116,16 @@ func fieldTable(L *glua.LState, name, text string) *glua.LTable {
 	return wrapped(L, name, glua.LString(text))
 }
 
+// countedField marks the error of a command, which INFO has counted when the script called it.
+// Scripts see the field, as they do in Redis.
+const countedField = "ignore_error_stats_update"
+
+// isCounted reports whether v is an error with that mark.
+func isCounted(v glua.LValue) bool {
+	t, ok := v.(*glua.LTable)
+	return ok && t.RawGetString(countedField) == glua.LTrue
+}
+
 // raiseError raises an error reply.
 func (s *state) raiseError(L *glua.LState, text string) int {
 	s.throw(L, fieldTable(L, "err", text))
@@ -256,7 +266,9 @@ func (d *decoder) value() glua.LValue {
 	case '+':
 		return fieldTable(d.L, "ok", text)
 	case '-':
-		return fieldTable(d.L, "err", text)
+		t := fieldTable(d.L, "err", text)
+		t.RawSetString(countedField, glua.LTrue)
+		return t
 	case '_':
 		return glua.LNil
 	case '#':
@@ -311,6 +323,7 @@ func (s *state) reply(v glua.LValue) {
 	w := s.run.ctx.W
 	at := w.Len()
 	if s.encode(v, 0, at+s.engine.memory) {
+		s.run.ctx.ErrorCounted = isCounted(v)
 		return
 	}
 	w.Truncate(at)
@@ -434,6 +447,7 @@ func (s *state) replyError(err *glua.ApiError) {
 		text += fmt.Sprintf(" script: %s, on %s:%d.", s.run.name(), at.source, at.line)
 	}
 	s.run.ctx.W.Error(text)
+	s.run.ctx.ErrorCounted = isCounted(err.Object)
 }
 
 // errorText returns an error as clients see it.

@@ -2,6 +2,8 @@ package differential
 
 import (
 	"bytes"
+	"cmp"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -124,4 +126,40 @@ func infoNumber(t *testing.T, info, name string) int {
 		t.Fatalf("%s: %v", name, err)
 	}
 	return n
+}
+
+// compareScriptErrors compares how INFO counts the errors of scripts and of what they call.
+func compareScriptErrors(t *testing.T, s *servers) {
+	c := s.client(t, gen.New(s.seed), &history{}, "client", 2)
+	c.say(t, step("SET", "k", "text"))
+	counts := regexp.MustCompile(`total_error_replies:\d+|errorstat_\S+|` +
+		`(cmdstat_(?:eval|llen)\w*:calls=\d+)\S+(,rejected_calls\S+)`)
+	counted := func(info string) (lines []string) {
+		for _, m := range counts.FindAllStringSubmatch(info, -1) {
+			lines = append(lines, cmp.Or(m[1]+m[2], m[0]))
+		}
+		slices.Sort(lines)
+		return lines
+	}
+	for _, script := range []string{
+		"redis.call('LLEN', 'k')", "return redis.pcall('LLEN', 'k')",
+		"error(redis.pcall('LLEN', 'k'))",
+		"local e = redis.pcall('LLEN', 'k') redis.pcall('INCR', 'k') return e",
+		"return {err = redis.pcall('LLEN', 'k').err}", "redis.pcall('LLEN', 'k') error('own')",
+		"local _, e = pcall(redis.call, 'LLEN', 'k') error(e)",
+		"return redis.error_reply('OWN text')", "redis.call('INCR', 'k')",
+		"redis.call('LLEN')", "redis.pcall('LLEN')", "redis.call('NONE')", "redis.call()",
+		"redis.pcall()", "return redis.pcall('LLEN', 'k').ignore_error_stats_update",
+	} {
+		for _, name := range []string{"EVAL", "EVAL_RO"} {
+			c.say(t, step("CONFIG", "RESETSTAT"))
+			if difference := c.try(t, step(name, script, "1", "k")); difference != "" {
+				t.Error(difference)
+			}
+			redis, ours := c.ask(t, "INFO", "all")
+			if want, got := counted(redis.Text), counted(ours.Text); !slices.Equal(want, got) {
+				t.Errorf("%s %s\nredis %q\nours  %q", name, script, want, got)
+			}
+		}
+	}
 }

@@ -99,6 +99,7 @@ func TestAgainstRedis(t *testing.T) {
 		{"expiry", compareExpiry},
 		{"lookups", compareLookups},
 		{"random lookups", compareRandomLookups},
+		{"script errors", compareScriptErrors},
 		{"transactions", compareTransactions},
 		{"pubsub", comparePubSub},
 		{"tracking", compareTracking},

@@ -451,7 +451,7 @@ func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 		c.trackReads(op, others)
 	}
 	if q.spec.Flags.Has(command.Script) {
-		op.Calls, op.SingleSlotCalls = c.srv.scriptCalls(), !c.srv.crossSlots()
+		op.Calls, op.SingleSlotCalls = c.srv.scriptCalls(q.demoted), !c.srv.crossSlots()
 		if c.srv.scriptsDebug.Load() {
 			op.Debug = debugInScript
 		}

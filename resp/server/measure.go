@@ -171,7 +171,9 @@ func (p *pipeline) noteReplies(from, errors int) {
 		}
 		n := resp.Skip(replies)
 		if replies[0] == '-' {
-			c.srv.history.Failed(string(replies[1:n]))
+			if !ops[i].ErrorCounted() {
+				c.srv.history.Failed(string(replies[1:n]))
+			}
 			if spec := c.srv.table.Find([]byte(ops[i].Spec.Name)); spec != nil {
 				c.srv.history.Stat(nil, spec).Failed.Add(1)
 			}

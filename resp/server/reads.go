@@ -79,7 +79,12 @@ func (r *reads) run(replica bool) {
 	if c.call.demoted {
 		refuseScriptWrites(c.out, mark)
 	}
-	c.countFailure(mark)
+	if c.failedSince(mark) {
+		c.call.failed = true
+		if !r.one.ErrorCounted() {
+			c.countFailure(mark)
+		}
+	}
 }
 
 // prefetch tells the shard of the keys of this read and of the next requests in the read buffer,

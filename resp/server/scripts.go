@@ -118,11 +118,15 @@ func fcallCommands(own scriptSpecs) []front {
 }
 
 // scriptCalls returns the callback for the commands that one script calls. It counts each command
-// and shows it to the monitors.
-func (s *Server) scriptCalls() func(fsm.Called) {
+// and shows it to the monitors. demoted is call.demoted.
+func (s *Server) scriptCalls(demoted bool) func(fsm.Called) {
 	var last, known *command.Spec
 	var count measure.Latest
 	return func(c fsm.Called) {
+		if c.Refused {
+			s.countRefused(c, demoted)
+			return
+		}
 		if last != c.Spec {
 			last, known = c.Spec, s.table.Find([]byte(c.Spec.Name)) // the frontend's spec
 		}
@@ -138,6 +142,21 @@ func (s *Server) scriptCalls() func(fsm.Called) {
 		if s.monitors.active.Load() {
 			s.monitors.showCalled(c)
 		}
+	}
+}
+
+// countRefused counts a command that a script was not allowed to call.
+func (s *Server) countRefused(c fsm.Called, demoted bool) {
+	text := strings.TrimPrefix(string(c.Reply), "-")
+	if demoted && strings.HasPrefix(text, errScriptWrites) {
+		text = resp.ErrReadOnlyReplica // see refuseScriptWrites
+	}
+	s.history.Failed(text)
+	if c.Spec == nil {
+		return
+	}
+	if known := s.table.Find([]byte(c.Spec.Name)); known != nil {
+		s.history.Stat(nil, known).Rejected.Add(1)
 	}
 }
 
@@ -324,11 +343,14 @@ func refuseScriptWrites(w *resp.Writer, mark int) {
 	case strings.HasPrefix(reply, "-ERR Can not execute a script with write flag"):
 		w.Truncate(mark)
 		w.Error(errScriptAtReplica)
-	case strings.HasPrefix(reply, "-ERR Write commands are not allowed from read-only scripts."):
+	case strings.HasPrefix(reply, "-"+errScriptWrites):
 		_, where, _ := strings.Cut(strings.TrimSpace(reply), ".")
 		w.Truncate(mark)
 		w.Error(resp.ErrReadOnlyReplica + where)
 	}
 }
 
-const errScriptAtReplica = "READONLY Can not run script with write flag on readonly replica."
+const (
+	errScriptAtReplica = "READONLY Can not run script with write flag on readonly replica."
+	errScriptWrites    = "ERR Write commands are not allowed from read-only scripts."
+)
