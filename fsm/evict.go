@@ -406,7 +406,9 @@ func (m *Machine) evict(slot uint16, database uint32, key []byte, rev uint64) {
 		return
 	}
 	d.Delete(key)
-	m.stats.evicted.Add(1)
+	if m.appliesOwnEntry() {
+		m.stats.evicted.Add(1)
+	}
 	m.run.ctx.Database = database
 	m.run.ctx.Notify(command.EventEvicted, key)
 }

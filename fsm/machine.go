@@ -16,6 +16,9 @@ type Options struct {
 	Table  *command.Table // all commands that may stand in entries
 	Stats  *Stats         // nil: one of the machine's own
 	Events *Events        // receives key events; may be nil
+	// Proposer is Header.Proposer of this member's own entries. Stats counts only the keys that
+	// expire or are evicted in those; 0: in all entries.
+	Proposer uint64
 	// Databases returns how many databases reads and scripts may use; nil: no limit. The limit does
 	// not apply to committed entries.
 	Databases func() int
@@ -40,6 +43,7 @@ type Options struct {
 type Machine struct {
 	table    *command.Table
 	stats    *Stats
+	proposer uint64
 	panicked func(command string, value any)
 	scripts  func(e *Evaluation) (ended func())
 	limit    func() int // Options.Databases
@@ -104,7 +108,7 @@ func New(o Options) *Machine {
 	m := &Machine{
 		table: o.Table, stats: o.Stats, panicked: o.Panicked, scripts: o.Scripts,
 		limit: o.Databases, compact: o.Compact, clock: o.Clock, events: o.Events, keys: keyspace.New(),
-		muted: &resp.Writer{},
+		muted: &resp.Writer{}, proposer: o.Proposer,
 	}
 	if m.clock == nil {
 		m.clock = func() int64 { return 0 }

@@ -329,7 +329,8 @@ func (r *runner) expireKey(
 	switch {
 	case expired(when, now):
 		d.Delete(key)
-		if r.recording == nil { // an evaluation is undone; count when the entry is applied
+		// An evaluation is undone; count when the entry is applied.
+		if r.recording == nil && r.m.appliesOwnEntry() {
 			r.m.stats.expired.Add(1)
 		}
 		c.Notify(command.EventExpired, key)

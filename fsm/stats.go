@@ -59,6 +59,10 @@ func (s *Stats) Expired() uint64 { return s.expired.Load() }
 // Evicted returns how many keys were evicted.
 func (s *Stats) Evicted() uint64 { return s.evicted.Load() }
 
+// appliesOwnEntry reports whether this member has proposed the current entry since it was started.
+// Only then it counts expired and evicted keys, so that a sum over all nodes has each key once.
+func (m *Machine) appliesOwnEntry() bool { return m.proposer == 0 || m.run.proposer == m.proposer }
+
 // Loaded returns the number of keys in the most recently loaded snapshot.
 func (s *Stats) Loaded() int64 { return s.loaded.Load() }
 

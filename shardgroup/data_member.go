@@ -51,7 +51,7 @@ func newMember(proposer uint64, f *inflight, o fsm.Options, fail func(error)) *m
 		proposer: proposer, inflight: f, options: o, fail: fail, newest: slotmap.NewestLevel,
 		waiters: make(map[chan struct{}]uint64), grown: make(chan struct{}, 1),
 	}
-	m.options.Panicked = m.panics.report
+	m.options.Panicked, m.options.Proposer = m.panics.report, proposer
 	m.machine.Store(fsm.New(m.options))
 	return m
 }
