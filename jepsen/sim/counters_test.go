@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 )
@@ -44,4 +45,35 @@ func TestRemovedKeysCountOnce(t *testing.T) {
 		awaitKeys(2)
 		expect(master, "0")
 	}, "--maxmemory-policy", "volatile-random")
+}
+
+// A replica that is cut off counts the seconds since it has heard its master.
+func TestSecondsOfMasterLink(t *testing.T) {
+	const lastIO, downSince = "master_last_io_seconds_ago", "master_link_down_since_seconds"
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		replica := (c.Master(0) + 1) % 3
+		await := func(field string, seconds int) {
+			t.Helper()
+			got := func() string { return c.Info(replica, field, "INFO", "replication") }
+			if !Until(time.Minute, func() bool { return got() == strconv.Itoa(seconds) }) {
+				t.Fatalf("%s is %q, want %d", field, got(), seconds)
+			}
+		}
+		await(lastIO, 0)
+		c.Isolate(replica)
+		cut := time.Now()
+		await(downSince, 30)
+		if took := time.Since(cut); (took - 30*time.Second).Abs() > time.Second {
+			t.Errorf("the link is down for 30 seconds after %v", took)
+		}
+		await(lastIO, -1)
+
+		c.Kill(replica)
+		if err := c.Start(replica); err != nil {
+			t.Fatal(err)
+		}
+		await(downSince, -1) // it was never up
+		c.Net.HealAll()
+		await(lastIO, 0)
+	})
 }

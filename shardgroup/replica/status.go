@@ -78,6 +78,12 @@ func (r *Replica) Leader() (serverID string, term uint64) {
 	return string(id), r.raft.CurrentTerm()
 }
 
+// LeaderSilence is for how long this member has not heard from a leader. The filter sees the
+// heartbeats; the library knows when this member has last stopped leading, or has voted.
+func (r *Replica) LeaderSilence() time.Duration {
+	return min(r.filter.silence(), time.Since(r.raft.LastContact()))
+}
+
 // Term is this member's current term.
 func (r *Replica) Term() uint64 { return r.raft.CurrentTerm() }
 

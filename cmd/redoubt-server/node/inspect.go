@@ -250,8 +250,10 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	// for that.
 	own, _ := r.Configuration().Find(d.groups.identity.record().serverID())
 	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter)
-	s.LinkUp = s.Leader != "" && r.Restored() && !s.Syncing
+	wasUp := r.Restored() && !s.Syncing
+	s.LinkUp = s.Leader != "" && wasUp
 	if !s.Leading {
+		s.LastIO, s.NeverUp = r.LeaderSilence(), !wasUp
 		return s
 	}
 	group := m.Group(g.ID())

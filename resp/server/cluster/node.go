@@ -213,6 +213,7 @@ type ReplicationStatus struct {
 	Leading  bool
 	Leader   slotmap.NodeID
 	LinkUp   bool          // replica: it hears the leader, and has applied again what it had stored
+	NeverUp  bool          // replica: the link has not been up yet
 	LastIO   time.Duration // replica: time since it last heard from the leader
 	Syncing  bool          // replica: receiving a snapshot
 	Replicas []ReplicaStatus

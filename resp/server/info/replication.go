@@ -49,20 +49,24 @@ func replicaLine(r cluster.Replica) string {
 }
 
 func writeReplica(r *cluster.Role, b *text) {
-	status := "down"
-	if r.Status.LinkUp {
-		status = "up"
+	silent := int64(r.Status.LastIO.Seconds())
+	status, lastIO, downSince := "down", int64(-1), silent
+	switch {
+	case r.Status.LinkUp:
+		status, lastIO = "up", silent
+	case r.Status.NeverUp:
+		downSince = -1
 	}
 	b.put("role", "slave")
 	b.put("master_host", r.MasterHost)
 	b.put("master_port", r.MasterPort)
 	b.put("master_link_status", status)
-	b.put("master_last_io_seconds_ago", int64(r.Status.LastIO.Seconds()))
+	b.put("master_last_io_seconds_ago", lastIO)
 	b.flag("master_sync_in_progress", r.Status.Syncing)
 	b.put("slave_read_repl_offset", r.Status.Offset)
 	b.put("slave_repl_offset", r.Status.Offset)
 	if !r.Status.LinkUp {
-		b.put("master_link_down_since_seconds", int64(r.Status.LastIO.Seconds()))
+		b.put("master_link_down_since_seconds", downSince)
 	}
 	b.put("slave_priority", 100)
 	b.put("slave_read_only", 1)
