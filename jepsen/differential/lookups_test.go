@@ -132,15 +132,6 @@ func infoNumber(t *testing.T, info, name string) int {
 func compareScriptErrors(t *testing.T, s *servers) {
 	c := s.client(t, gen.New(s.seed), &history{}, "client", 2)
 	c.say(t, step("SET", "k", "text"))
-	counts := regexp.MustCompile(`total_error_replies:\d+|errorstat_\S+|` +
-		`(cmdstat_(?:eval|llen)\w*:calls=\d+)\S+(,rejected_calls\S+)`)
-	counted := func(info string) (lines []string) {
-		for _, m := range counts.FindAllStringSubmatch(info, -1) {
-			lines = append(lines, cmp.Or(m[1]+m[2], m[0]))
-		}
-		slices.Sort(lines)
-		return lines
-	}
 	for _, script := range []string{
 		"redis.call('LLEN', 'k')", "return redis.pcall('LLEN', 'k')",
 		"error(redis.pcall('LLEN', 'k'))",
@@ -156,10 +147,41 @@ func compareScriptErrors(t *testing.T, s *servers) {
 			if difference := c.try(t, step(name, script, "1", "k")); difference != "" {
 				t.Error(difference)
 			}
-			redis, ours := c.ask(t, "INFO", "all")
-			if want, got := counted(redis.Text), counted(ours.Text); !slices.Equal(want, got) {
-				t.Errorf("%s %s\nredis %q\nours  %q", name, script, want, got)
-			}
+			c.compareErrorCounts(t, name+" "+script)
 		}
+	}
+}
+
+// compareQueuedErrors compares how INFO counts the errors inside the reply to EXEC.
+func compareQueuedErrors(t *testing.T, s *servers) {
+	c := s.client(t, gen.New(s.seed), &history{}, "client", 2)
+	c.say(t, step("SET", "k", "text"))
+	for _, queue := range []string{
+		"LLEN k", "GET k; SELECT 0; LLEN k; LLEN k", "SELECT 0; INCR k; LLEN k", "SET k v EX 0",
+		"CLIENT NO-EVICT maybe", "EVAL redis.call('LLEN','k') 1 k; INCR k",
+	} {
+		c.say(t, step("CONFIG", "RESETSTAT"), step("MULTI"))
+		for command := range strings.SplitSeq(queue+"; EXEC", ";") {
+			c.say(t, step(strings.Fields(command)...))
+		}
+		c.compareErrorCounts(t, queue)
+	}
+}
+
+var errorCounts = regexp.MustCompile(`total_error_replies:\d+|errorstat_\S+|` +
+	`(cmdstat_(?:eval|llen|set)\w*:calls=\d+)\S+(,rejected_calls\S+)`)
+
+func (c *client) compareErrorCounts(t *testing.T, after string) {
+	t.Helper()
+	counted := func(info string) (lines []string) {
+		for _, m := range errorCounts.FindAllStringSubmatch(info, -1) {
+			lines = append(lines, cmp.Or(m[1]+m[2], m[0]))
+		}
+		slices.Sort(lines)
+		return lines
+	}
+	redis, ours := c.ask(t, "INFO", "all")
+	if want, got := counted(redis.Text), counted(ours.Text); !slices.Equal(want, got) {
+		t.Errorf("%s\nredis %q\nours  %q", after, want, got)
 	}
 }

@@ -100,6 +100,7 @@ func TestAgainstRedis(t *testing.T) {
 		{"lookups", compareLookups},
 		{"random lookups", compareRandomLookups},
 		{"script errors", compareScriptErrors},
+		{"queued errors", compareQueuedErrors},
 		{"transactions", compareTransactions},
 		{"pubsub", comparePubSub},
 		{"tracking", compareTracking},

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"time"
@@ -141,6 +142,13 @@ func (q *call) serveQueued(c *Conn, w *resp.Writer) {
 	}
 }
 
+// refuseQueued answers a command of a transaction that does not run.
+func (q *call) refuseQueued(c *Conn, w *resp.Writer, text string) {
+	w.Error(text)
+	c.srv.history.Failed(text)
+	c.srv.history.Stat(nil, q.spec).Failed.Add(1)
+}
+
 // noteTime records the times that the state machine measured for an op and its queued commands.
 func (c *Conn) noteTime(op *fsm.Op) {
 	if n := op.Notes; n != nil && n.Timed {
@@ -161,13 +169,21 @@ func (p *pipeline) noteReplies(from, errors int) {
 			c.noteTime(&ops[i])
 		}
 	}
-	if c.out.Errors() == errors || c.out.Overflowed() {
-		return
+	if c.out.Errors() != errors && !c.out.Overflowed() {
+		c.countErrors(ops, c.out.Bytes()[from:])
 	}
-	replies := c.out.Bytes()[from:]
+}
+
+// countErrors counts the errors among the replies to ops, also inside those of transactions. It
+// returns what follows these replies.
+func (c *Conn) countErrors(ops []fsm.Op, replies []byte) (rest []byte) {
 	for i := range ops {
 		if ops[i].Place != nil || len(replies) == 0 {
 			continue // its reply is not there yet
+		}
+		if ops[i].Queue != nil && replies[0] == '*' && replies[1] != '-' { // the transaction has run
+			replies = c.countErrors(ops[i].Queue, replies[bytes.IndexByte(replies, '\n')+1:])
+			continue
 		}
 		n := resp.Skip(replies)
 		if replies[0] == '-' {
@@ -180,6 +196,7 @@ func (p *pipeline) noteReplies(from, errors int) {
 		}
 		replies = replies[n:]
 	}
+	return replies
 }
 
 // Limits of what the logs show of a command, as Redis has them.

@@ -317,7 +317,7 @@ func (tx *transaction) ops() []fsm.Op {
 		ops[i] = fsm.Op{Slot: fsm.NoSlot}
 		switch {
 		case text != "":
-			ops[i].Place = &fsm.Place{Reply: func(w *resp.Writer) { w.Error(text) }}
+			ops[i].Place = &fsm.Place{Reply: func(w *resp.Writer) { q.refuseQueued(c, w, text) }}
 		case q.front != nil && q.front.early:
 			ops[i].Place = &fsm.Place{Reply: q.runEarly(c)}
 		case q.front != nil && q.front.prepare == nil:

@@ -67,7 +67,7 @@ type peeked struct {
 func (r *reads) run(replica bool) {
 	c := r.c
 	r.prefetch()
-	mark := c.out.Len()
+	mark, errorsBefore := c.out.Len(), c.out.Errors()
 	if replica && !r.glance() || !replica && !r.peek() {
 		r.prove()
 		mark = c.out.Len()
@@ -79,11 +79,14 @@ func (r *reads) run(replica bool) {
 	if c.call.demoted {
 		refuseScriptWrites(c.out, mark)
 	}
-	if c.failedSince(mark) {
+	switch {
+	case c.failedSince(mark):
 		c.call.failed = true
 		if !r.one.ErrorCounted() {
 			c.countFailure(mark)
 		}
+	case r.one.Queue != nil && c.out.Errors() != errorsBefore && !c.out.Overflowed():
+		c.countErrors([]fsm.Op{r.one}, c.out.Bytes()[mark:])
 	}
 }
 
