@@ -87,15 +87,33 @@ func play(t *testing.T, c *proc.Cluster, a application) {
 		getsOn(t, w, a.parts)
 		began := time.Now()
 		w.say("%s a master %s", began.Format("05.000"), l.way.name)
-		if err := l.way.change(c, masterOf(t, c, l.key)); err != nil {
+		master := masterOf(t, c, l.key)
+		if err := l.way.change(c, master); err != nil {
 			t.Fatal(err)
 		}
 		if a.waits {
+			awaitPromotion(t, c, l.key, master)
 			restore(t, c)
 		}
 		getsOn(t, w, a.parts)
 		w.say("%v later all parts have got on", time.Since(began).Round(time.Millisecond))
 		restore(t, c)
+	}
+}
+
+// awaitPromotion waits until another node than its former master serves a key. A master that is
+// restarted before that may be elected again, and the application would see no failover.
+func awaitPromotion(t *testing.T, c *proc.Cluster, key string, former int) {
+	t.Helper()
+	if !proc.Until(patience, func() bool {
+		for i := range c.Len() {
+			if i != former && c.Call(i, "EXISTS", key).Err == nil {
+				return true
+			}
+		}
+		return false
+	}) {
+		t.Fatalf("no node has taken over %s from node %d", key, former)
 	}
 }
 
