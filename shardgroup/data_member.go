@@ -33,6 +33,7 @@ type member struct {
 	broken    atomic.Bool   // the state is wrong, and must not be read
 	loading   atomic.Bool   // the state was dropped, by Restore or by Close
 	termSeen  atomic.Uint64 // term of the latest applied NewTerm entry of this process
+	restores  atomic.Uint64 // how many snapshots were loaded
 	since     int           // bytes applied since the last signal of grown
 	grown     chan struct{} // signals that the log has grown by compactBytes; capacity 1
 
@@ -174,6 +175,7 @@ func (m *member) Restore(r io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("loading the snapshot: %w", err)
 	}
+	m.restores.Add(1)
 	m.machine.Store(machine)
 	m.loading.Store(false)
 	m.options.Events.Replaced()

@@ -101,6 +101,7 @@ type Group struct {
 	full      fullMembers
 	diskCheck diskCheck
 	syncedAt  atomic.Pointer[time.Time] // when durableIndex last synced the log
+	syncs     syncs
 	compared  comparisons
 	scripts   scripts
 	stateLock stateLock
@@ -224,6 +225,7 @@ func lastTerm(m *slotmap.Map, id slotmap.GroupID) uint64 {
 func (g *Group) Close() error {
 	finishAll(g.queue.close(), ErrClosed)
 	close(g.stop)
+	g.syncs.close()
 	g.EndScripts()
 	g.keepAnsweringLast()
 	g.unhandle()

@@ -28,6 +28,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 		"copy":      g.serveCopy,
 
 		durableMethod: g.serveDurable,
+		syncMethod:    g.serveSync,
 		exportMethod:  g.serveExport,
 		servedMethod:  g.serveServed,
 		prepareMethod: g.servePrepare,

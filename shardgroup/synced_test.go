@@ -1,0 +1,43 @@
+package shardgroup
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+// A member of an older build cannot tell what it has synced, so it does not count.
+func TestSyncedWithAnOlderBuild(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, older := g.leader(), g.followers()[0]
+		older.bus.Unhandle(older.method(syncMethod))
+		g.applied()
+		index := l.replica.CommitIndex()
+		l.RequestSync(index)
+		g.until("the newer build counts", func() bool {
+			_, others := l.Synced()
+			return slices.Max(others) >= index
+		})
+		synctest.Wait()
+		if _, others := l.Synced(); slices.Min(others) != 0 {
+			t.Errorf("synced: %v", others)
+		}
+	})
+}
+
+// A member that follows a later leader confirms nothing to the former, however long its log is.
+func TestSyncedInAnotherTerm(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		former, next, third := g.leader(), g.followers()[0], g.followers()[1]
+		term := former.replica.Term()
+		if err := former.Transfer(t.Context(), next.node); err != nil {
+			t.Fatal(err)
+		}
+		g.until("the new leader is answered", func() bool {
+			return next.Leading() && third.syncInTerm(next.replica.Term()) > 0
+		})
+		if index := third.syncInTerm(term); index != 0 {
+			t.Errorf("the former leader is told %d", index)
+		}
+	})
+}
