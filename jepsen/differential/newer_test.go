@@ -35,6 +35,7 @@ func TestAgainstNewerServers(t *testing.T) {
 			}
 			t.Run("payloads", func(t *testing.T) { compareNewerPayloads(t, s) })
 			t.Run("texts", func(t *testing.T) { compareNewerTexts(t, s, server) })
+			t.Run("waitaof", func(t *testing.T) { compareWaitAOF(t, server) })
 		})
 	}
 }
@@ -87,6 +88,22 @@ func compareNewerFamily(t *testing.T, s *servers, f gen.Family) {
 		}
 		c.restoreTheirs(t, g.Key())
 		c.events(t, listener)
+	}
+}
+
+// compareWaitAOF compares WAITAOF on servers that sync in the background.
+func compareWaitAOF(t *testing.T, server redis.Newer) {
+	everysec := []string{"--appendonly", "yes", "--appendfsync", "everysec"}
+	s := startServers(t, server.StartCluster(t, everysec...), everysec...)
+	c := s.client(t, gen.New(s.seed), &history{}, "client", 2)
+	c.say(t, step("SET", "k", "v"), step("WAITAOF", "1", "0", "0"), step("GET", "k"))
+	c.say(t, step("WAITAOF", "1", "1", "100"))
+	theirs, ours := c.ask(t, "COMMAND", "INFO", "waitaof")
+	// They allow it in scripts.
+	want := strings.Replace(string(theirs.Raw),
+		"*1\r\n+blocking", "*2\r\n+noscript\r\n+blocking", 1)
+	if string(ours.Raw) != want {
+		t.Errorf("COMMAND INFO is %q, want %q", ours.Raw, want)
 	}
 }
 

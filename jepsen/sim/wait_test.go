@@ -2,7 +2,11 @@ package sim
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -52,4 +56,132 @@ func TestWaitEndsWithTheMaster(t *testing.T) {
 			t.Errorf("WAIT answered %q, %v", r.Value, r.Err)
 		}
 	})
+}
+
+// connectTo opens a connection that lasts as long as the test.
+func connectTo(t *testing.T, c *Cluster, host int) *client.Conn {
+	t.Helper()
+	conn, err := client.Open(context.Background(), c.Dial, c.Addr(host), time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// waitAOF returns the two numbers that WAITAOF answers, or its error.
+func waitAOF(conn *client.Conn, args string) string {
+	r := conn.Do(strings.Fields("WAITAOF " + args)...)
+	if r.Err != nil {
+		return r.Err.Error()
+	}
+	return fmt.Sprint(r.Value.Array()[0].Integer(), r.Value.Array()[1].Integer())
+}
+
+// The power fails everywhere right after WAITAOF has answered. Each of the two disks that it has
+// counted has the writes: the group goes on with only one of them, and the witness.
+func TestWaitAOFThenPowerFails(t *testing.T) {
+	for _, policies := range [][]string{{"no", "no"}, {"everysec", "everysec"}, {"always", "no"}} {
+		t.Run(strings.Join(policies, " and "), func(t *testing.T) {
+			simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
+				c.Stop(0) // host 2 is its replica, host 1 the witness
+				c.hosts[0].args = slices.Concat(c.hosts[0].args,
+					[]string{"--appendfsync", policies[0]})
+				start(t, c, 0)
+				for round := range 8 {
+					waitAOFThenPowerFails(t, c, round/2%2*2)
+				}
+			}, "--appendfsync", policies[1])
+		})
+	}
+}
+
+func waitAOFThenPowerFails(t *testing.T, c *Cluster, survivor int) {
+	conn, want := connectTo(t, c, c.Master(0)), ""
+	for range 20 {
+		want = conn.Do("INCR", keyOf(0)).Value.String()
+	}
+	began := time.Now()
+	if got := waitAOF(conn, "1 1 0"); got != "1 1" || time.Since(began) > 50*time.Millisecond {
+		t.Fatalf("WAITAOF answers %s after %v", got, time.Since(began))
+	}
+	c.PowerCut()
+	if err := errors.Join(c.Start(1), c.Start(survivor)); err != nil {
+		t.Fatal(err)
+	}
+	var got client.Reply
+	Until(time.Minute, func() bool {
+		got = c.Call(survivor, "GET", keyOf(0))
+		return got.Err == nil
+	})
+	if got.Value.String() != want {
+		t.Fatalf("host %d has %q (%v), want %s", survivor, got.Value, got.Err, want)
+	}
+	start(t, c, 2-survivor)
+}
+
+// WAITAOF counts neither a witness nor a replica that is down, and ends with the master.
+func TestWaitAOFForAReplica(t *testing.T) {
+	simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 2
+		conn := connectTo(t, c, master)
+		want := func(args, reply string) {
+			t.Helper()
+			if got := waitAOF(conn, args); !strings.Contains(got, reply) {
+				t.Fatalf("WAITAOF %s: %s, want %s", args, got, reply)
+			}
+		}
+		c.Kill(replica)
+		conn.Do("SET", keyOf(0), "x")
+		want("1 0 10", "1 0")
+		want("1 1 3000", "1 0")
+		var later sync.WaitGroup
+		defer later.Wait()
+		later.Go(func() {
+			time.Sleep(15 * time.Second) // the master's first request has timed out by then
+			start(t, c, replica)
+		})
+		want("1 1 0", "1 1")
+		later.Wait()
+		time.AfterFunc(time.Second, func() { do(t, c, replica, "CLUSTER", "FAILOVER") })
+		want("1 2 0", "UNBLOCKED")
+	}, "--appendfsync", "no")
+}
+
+// A majority loses writes, and their master later leads again. It must not confirm them.
+func TestWaitAOFAfterALoss(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		conn := connectTo(t, c, 0)
+		for range 50 {
+			conn.Do("INCR", "k")
+		}
+		c.Isolate(0)
+		for _, h := range []int{1, 2} {
+			c.hosts[h].disk.PowerCut()
+			c.Kill(h)
+		}
+		if err := errors.Join(c.Start(1), c.Start(2)); err != nil {
+			t.Fatal(err)
+		}
+		serves := func(h int) bool { return c.Call(h, "GET", "k").Err == nil }
+		if !Until(time.Minute, func() bool { return serves(1) || serves(2) }) {
+			t.Fatal("no new master")
+		}
+		c.Net.HealAll()
+		if !Until(time.Minute, func() bool {
+			c.Call(0, "CLUSTER", "FAILOVER")
+			return serves(0)
+		}) {
+			t.Fatal("the first master does not lead again")
+		}
+		if c.Call(0, "GET", "k").Value.String() == "50" {
+			t.Fatal("nothing was lost")
+		}
+		if got := waitAOF(conn, "1 2 0"); !strings.Contains(got, "UNBLOCKED") {
+			t.Errorf("WAITAOF for lost writes: %s", got)
+		}
+		if got := waitAOF(connectTo(t, c, 0), "1 2 0"); got != "1 2" {
+			t.Errorf("WAITAOF of another client: %s", got)
+		}
+	}, "--appendfsync", "no")
 }

@@ -121,6 +121,12 @@ func (f *fakeInspector) WaitReplicas(_ context.Context, n int) (int, error) {
 	return f.held, f.waitErr
 }
 
+func (*fakeInspector) StateID() uint64 { return 1 }
+
+func (*fakeInspector) WaitSynced(context.Context, uint64, Copies) (Copies, error) {
+	return Copies{Local: 1}, nil
+}
+
 // desk is a server whose frontend commands are called directly, without a connection.
 type desk struct {
 	t        *testing.T

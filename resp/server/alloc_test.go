@@ -61,7 +61,7 @@ func newLoop(t testing.TB, in string) *Conn {
 	s, err := New(Deps{Config: config.NewLive(config.Default()), Topology: topology,
 		Shard: &nilShard{}, Specs: dataSpecs(),
 		Scripts: fakeEngine{}, Databases: sixteen, CrossSlots: never, Admin: struct{ Admin }{},
-		Inspect: struct{ Inspector }{}, Peers: &fakePeers{}, Events: &fsm.Events{},
+		Inspect: &fakeInspector{}, Peers: &fakePeers{}, Events: &fsm.Events{},
 		Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

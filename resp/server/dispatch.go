@@ -63,6 +63,9 @@ func (c *Conn) dispatch(args [][]byte) {
 	q.reset(args)
 	q.asking = c.session.asking
 	text := q.passChecks(c)
+	if q.write && c.wroteTo == 0 && text == "" {
+		c.wroteTo = c.srv.inspect.Data().StateID()
+	}
 	switch {
 	case c.blocking.postponed():
 		return

@@ -45,7 +45,7 @@ type fixture struct {
 	shard    *machineShard
 	topology *fakeTopology
 	config   *config.Live
-	inspect  *struct{ Inspector } // empty
+	inspect  *struct{ Inspector } // tests may replace it
 	peers    *fakePeers
 	listener *pipeListener
 	served   chan error
@@ -81,6 +81,7 @@ func newFixtureOf(
 	f := &fixture{t: t, config: config.NewLive(cfg), inspect: &struct{ Inspector }{},
 		topology: newFakeTopology(t, slotmap.Range{Start: 0, End: slotmap.SlotCount - 1})}
 	f.shard, f.peers = newMachineShard(t, specs), &fakePeers{}
+	f.inspect.Inspector = &fakeInspector{}
 	f.server, err = New(Deps{
 		Config: f.config, Topology: f.topology, Shard: f.shard, Specs: specs, Scripts: engine,
 		Databases:  func() int { return cfg.Clients.Databases },

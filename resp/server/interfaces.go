@@ -156,11 +156,29 @@ type Inspector interface {
 // without a quorum.
 type DataInspector interface {
 	cluster.Data
+	SyncWaiter
 	Databases() []info.Database // those that have keys, by number
 	Stats() KeyStats
 	// WaitReplicas returns how many replicas hold everything committed before the call, once they
 	// are n or ctx is over. ErrNotMaster: another node leads by now.
 	WaitReplicas(ctx context.Context, n int) (int, error)
+}
+
+// SyncWaiter is what WAITAOF needs.
+type SyncWaiter interface {
+	// StateID changes whenever this node's keys are replaced, which may drop acknowledged writes.
+	StateID() uint64
+	// WaitSynced returns how many disks hold everything committed before the call, once they cover
+	// want or ctx is over. ErrNotMaster: another node leads by now, or state is not the StateID.
+	WaitSynced(ctx context.Context, state uint64, want Copies) (Copies, error)
+}
+
+// Copies counts the nodes that have a write: this one (0 or 1), and its replicas.
+type Copies struct{ Local, Replicas int }
+
+// Covers reports whether both numbers are as high as those wanted.
+func (c Copies) Covers(want Copies) bool {
+	return c.Local >= want.Local && c.Replicas >= want.Replicas
 }
 
 // KeyStats counts keys since the process was started.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	crand "crypto/rand"
 	"encoding/hex"
@@ -30,8 +31,6 @@ const (
 const (
 	errWaitAOFReplica = "ERR WAITAOF cannot be used with replica instances. Please also note " +
 		"that writes to replicas are just local and are not propagated."
-	errWaitAOFSync = "ERR WAITAOF needs a log that is synced: this node runs with appendfsync " +
-		"everysec or no"
 	errWaitAOFLocal = "ERR value is out of range, value must between 0 and 1"
 )
 
@@ -57,7 +56,8 @@ func roleCommands() []front {
 			Tips:       []string{"request_policy:all_shards", "response_policy:agg_min"},
 		}},
 		{run: waitAOF, quick: true, spec: &command.Spec{
-			Name: "waitaof", Arity: 4, Flags: command.NoScript, Since: "7.2.0", Group: "generic",
+			Name: "waitaof", Arity: 4, Since: "7.2.0", Group: "generic",
+			Flags:      command.NoScript | command.Blocking,
 			Also:       []string{"connection"},
 			Summary:    "Waits until what this connection has written is on the disks of replicas",
 			Complexity: "O(1)",
@@ -110,12 +110,18 @@ func wait(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		w.Error(text)
 		return
 	}
-	s.awaitReplicas(c, n, limit, w, func(w *resp.Writer, held int) { w.Int(int64(held)) })
+	want := Copies{Replicas: replicaCount(n)}
+	count := func(ctx context.Context) (Copies, error) {
+		held, err := s.inspect.Data().WaitReplicas(ctx, want.Replicas)
+		return Copies{Replicas: held}, err
+	}
+	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {
+		w.Int(int64(held.Replicas))
+	})
 }
 
-// waitAOF is WAIT for disks. A member says that it holds an entry when the entry is on its disk,
-// and nothing is answered that is not on the master's: so there is nothing more to wait for, unless
-// logs are synced later (appendfsync).
+// waitAOF is WAIT for disks. It fails if this node's keys were replaced since the connection first
+// wrote: another master may have led without those writes meanwhile.
 func waitAOF(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	local, ok := command.ParseInt(args[1])
 	n, limit, text := parseWait(args[1:])
@@ -128,42 +134,42 @@ func waitAOF(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		text = resp.ErrNotPositive
 	case text == "" && !s.cluster.Master():
 		text = errWaitAOFReplica
-	case text == "" && s.inspect.Persistence().LogUnsynced:
-		text = errWaitAOFSync
 	}
 	if text != "" {
 		w.Error(text)
 		return
 	}
-	s.awaitReplicas(c, n, limit, w, func(w *resp.Writer, held int) {
+	data, want := s.inspect.Data(), Copies{Local: int(local), Replicas: replicaCount(n)}
+	state := cmp.Or(c.wroteTo, data.StateID())
+	count := func(ctx context.Context) (Copies, error) { return data.WaitSynced(ctx, state, want) }
+	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {
 		w.Array(2)
-		w.Int(1)
-		w.Int(int64(held))
+		w.Int(int64(held.Local))
+		w.Int(int64(held.Replicas))
 	})
 }
 
-// awaitReplicas waits until n replicas hold all that was written before, and replies with how many
-// do.
-func (s *Server) awaitReplicas(
-	c *Conn, n int64, limit time.Duration, w *resp.Writer, reply func(w *resp.Writer, held int),
+// awaitCopies replies with the result of count, which waits for want until its context ends.
+func awaitCopies(
+	c *Conn, want Copies, limit time.Duration, w *resp.Writer,
+	count func(context.Context) (Copies, error), reply func(w *resp.Writer, held Copies),
 ) {
-	wanted := int(max(0, min(n, math.MaxInt32)))
 	now, cancel := context.WithTimeout(c.Context(), 0)
 	defer cancel()
-	held, err := s.inspect.Data().WaitReplicas(now, wanted)
-	if held >= wanted || err != nil || c.inExec() { // as in Redis, nothing in a transaction waits
+	held, err := count(now)
+	if held.Covers(want) || err != nil || c.inExec() { // as in Redis, a transaction never waits
 		answerWait(c, w, held, err, reply)
 		return
 	}
 	c.blocking.await(limit, func(ctx context.Context) func(w *resp.Writer) {
-		held, err := s.inspect.Data().WaitReplicas(ctx, wanted)
+		held, err := count(ctx)
 		return func(w *resp.Writer) { answerWait(c, w, held, err, reply) }
 	})
 }
 
 // answerWait answers WAIT and WAITAOF when the wait has ended.
 func answerWait(
-	c *Conn, w *resp.Writer, held int, err error, reply func(w *resp.Writer, held int),
+	c *Conn, w *resp.Writer, held Copies, err error, reply func(w *resp.Writer, held Copies),
 ) {
 	switch {
 	case errors.Is(err, ErrNotMaster) && !c.inExec():
@@ -176,6 +182,9 @@ func answerWait(
 		reply(w, held)
 	}
 }
+
+// replicaCount fits a client's number of replicas into an int.
+func replicaCount(n int64) int { return int(max(0, min(n, math.MaxInt32))) }
 
 // parseWait reads the number of replicas and the time-out, 0 for none.
 func parseWait(args [][]byte) (n int64, limit time.Duration, text string) {

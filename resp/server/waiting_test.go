@@ -53,6 +53,11 @@ func (r *replicas) WaitReplicas(ctx context.Context, n int) (int, error) {
 	}
 }
 
+func (r *replicas) WaitSynced(ctx context.Context, _ uint64, want Copies) (Copies, error) {
+	have, err := r.WaitReplicas(ctx, want.Replicas)
+	return Copies{Local: 1, Replicas: have}, err
+}
+
 // withReplicas gives the fixture's node a replica that holds nothing yet.
 func (f *fixture) withReplicas() *replicas {
 	r := &replicas{changed: make(chan struct{})}
@@ -105,7 +110,7 @@ func TestWaitIsParked(t *testing.T) {
 	})
 }
 
-// WAITAOF waits as WAIT does, and says that the master has it: unless logs are synced later.
+// WAITAOF waits as WAIT does.
 func TestWaitAOF(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		r := f.withReplicas()
@@ -121,9 +126,7 @@ func TestWaitAOF(t *testing.T) {
 		if got := c.take(); got != "*2|:1|:1|" {
 			t.Errorf("when a replica has it: %q", got)
 		}
-		r.persistence.LogUnsynced = true
 		for command, text := range map[string]string{
-			"WAITAOF 1 0 0":  errWaitAOFSync,
 			"WAITAOF 2 0 0":  errWaitAOFLocal,
 			"WAITAOF x 0 0":  resp.ErrNotInteger,
 			"WAITAOF 1 x 0":  resp.ErrNotInteger,

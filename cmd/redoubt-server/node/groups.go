@@ -114,8 +114,6 @@ type groups struct {
 	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
-	unsynced atomic.Bool // a log was opened that is synced in the background (appendfsync)
-
 	witnesses closedWitnesses // those of older, for the origin of a TAKEOVER
 
 	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
@@ -436,7 +434,6 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	if !gs.syncs() {
 		o.NoSync, o.OnFailure = true, func(err error) { gs.groupFailed(s, err) }
 		o.SyncEntry = fsm.MovesSlots
-		gs.unsynced.Store(true)
 	}
 	if cfg.Storage.AppendFsync == "everysec" {
 		o.SyncEvery = time.Second

@@ -23,7 +23,7 @@ type inspector struct {
 	shard    *shard
 	groups   *groups
 	saves    *saves
-	waits    replicaWaits
+	waits    [measures]replicaWaits
 }
 
 var _ server.Inspector = (*inspector)(nil)
@@ -31,7 +31,6 @@ var _ server.Inspector = (*inspector)(nil)
 // Persistence implements server.Inspector.
 func (in *inspector) Persistence() info.Persistence {
 	p := in.saves.status()
-	p.LogUnsynced = in.groups.unsynced.Load()
 	if full := in.groups.diskFull(); full != nil {
 		p.DiskFull = full(0)
 	}

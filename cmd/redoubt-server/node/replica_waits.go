@@ -18,6 +18,43 @@ import (
 // wake whenever another replica stores an entry. So one goroutine watches the replicas' progress
 // (watchReplicas), and wakes only the clients that now have enough replicas. Each of these clients
 // then counts again.
+//
+// WAITAOF waits in the same way, first for the disks of the replicas and then for this node's
+// (shardgroup/synced.go).
+
+// measure is what a wait counts.
+type measure int
+
+const (
+	storedByReplicas measure = iota
+	syncedByReplicas
+	syncedByMaster
+	measures
+)
+
+// indexes returns how far each member that counts has got. g is nil while the node changes groups.
+func (m measure) indexes(g *shardgroup.Group) []uint64 {
+	if g == nil || m == storedByReplicas {
+		return matchIndexes(g)
+	}
+	own, others := g.Synced()
+	if m == syncedByMaster {
+		return []uint64{own}
+	}
+	return others
+}
+
+// advanced returns a channel that is closed when one of the indexes grows.
+func (m measure) advanced(g *shardgroup.Group) <-chan struct{} {
+	if m == storedByReplicas {
+		return g.Replica().Advanced()
+	}
+	return g.SyncAdvanced()
+}
+
+// syncRetryInterval is how often a blocked WAITAOF repeats its request: a member may have come
+// back, or the term may have changed.
+const syncRetryInterval = time.Second
 
 // waitPollInterval is how often watchReplicas checks without being signalled: the group's member
 // may have been closed and reopened.
@@ -80,37 +117,85 @@ func (d dataInspector) WaitReplicas(ctx context.Context, want int) (int, error) 
 	if g == nil {
 		return 0, nil
 	}
+	return d.awaitIndex(ctx, storedByReplicas, g.Replica().CommitIndex(), want)
+}
+
+// StateID implements server.SyncWaiter.
+func (d dataInspector) StateID() uint64 {
+	if g := d.shard.group.Load(); g != nil {
+		return g.StateID()
+	}
+	return 0
+}
+
+// WaitSynced implements server.SyncWaiter.
+func (d dataInspector) WaitSynced(
+	ctx context.Context, state uint64, want server.Copies,
+) (have server.Copies, err error) {
+	g := d.shard.group.Load()
+	if g == nil || g.StateID() != state {
+		return have, server.ErrNotMaster
+	}
 	index := g.Replica().CommitIndex()
-	have, err := d.countReplicas(index, want)
+	for {
+		g.RequestSync(index)
+		have, err = d.awaitSyncs(ctx, index, want)
+		if d.StateID() != state {
+			return server.Copies{}, server.ErrNotMaster
+		}
+		if have.Covers(want) || err != nil || ctx.Err() != nil || d.ctx.Err() != nil {
+			return have, err
+		}
+	}
+}
+
+// awaitSyncs waits for disks to have the log up to an index, for syncRetryInterval at most.
+func (d dataInspector) awaitSyncs(
+	ctx context.Context, index uint64, want server.Copies,
+) (have server.Copies, err error) {
+	ctx, cancel := context.WithTimeout(ctx, syncRetryInterval)
+	defer cancel()
+	have.Replicas, err = d.awaitIndex(ctx, syncedByReplicas, index, want.Replicas)
+	if err == nil {
+		have.Local, err = d.awaitIndex(ctx, syncedByMaster, index, want.Local)
+	}
+	return have, err
+}
+
+// awaitIndex waits until want members have reached an index, and returns how many have.
+func (d dataInspector) awaitIndex(
+	ctx context.Context, m measure, index uint64, want int,
+) (int, error) {
+	have, err := d.countReplicas(m, index, want)
 	for have < want && err == nil && ctx.Err() == nil && d.ctx.Err() == nil {
 		w := &replicaWait{index: index, want: want, woken: make(chan struct{})}
-		if d.waits.begin(w) {
-			d.background(d.watchReplicas)
+		if d.waits[m].begin(w) {
+			d.background(func() { d.watchReplicas(m) })
 		}
 		// Count again: a replica may have advanced before the wait was registered.
-		if have, err = d.countReplicas(index, want); have < want && err == nil {
+		if have, err = d.countReplicas(m, index, want); have < want && err == nil {
 			select {
 			case <-w.woken:
 			case <-ctx.Done():
 			case <-d.ctx.Done():
 			}
-			have, err = d.countReplicas(index, want)
+			have, err = d.countReplicas(m, index, want)
 		}
-		d.waits.end(w)
+		d.waits[m].end(w)
 	}
 	return have, err
 }
 
 // watchReplicas wakes waits as the replicas advance, until no wait is left.
-func (d dataInspector) watchReplicas() {
+func (d dataInspector) watchReplicas(m measure) {
 	poll := time.NewTicker(waitPollInterval)
 	defer poll.Stop()
 	for {
 		g, advanced := d.shard.group.Load(), (<-chan struct{})(nil)
 		if g != nil {
-			advanced = g.Replica().Advanced() // before reading the progress, so as to miss none
+			advanced = m.advanced(g) // before reading the progress, so as to miss none
 		}
-		if !d.waits.wake(matchIndexes(g), !d.deposed()) {
+		if !d.waits[m].wake(m.indexes(g), !d.deposed()) {
 			return
 		}
 		select {
@@ -124,8 +209,8 @@ func (d dataInspector) watchReplicas() {
 
 // countReplicas counts the replicas that are known to have the log up to an index. It returns
 // ErrNotMaster if they are fewer than want and another node leads.
-func (d dataInspector) countReplicas(index uint64, want int) (n int, err error) {
-	for _, matched := range matchIndexes(d.shard.group.Load()) {
+func (d dataInspector) countReplicas(m measure, index uint64, want int) (n int, err error) {
+	for _, matched := range m.indexes(d.shard.group.Load()) {
 		if matched >= index {
 			n++
 		}

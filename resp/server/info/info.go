@@ -148,7 +148,6 @@ type Persistence struct {
 	ChangesSince     uint64 // changes of keys since the last snapshot
 	LogBytes         int64
 	DiskFull         bool // only the reserve is left
-	LogUnsynced      bool // writes may be answered before the log is on the disk
 }
 
 // Saved is when the last snapshot was taken; before the first one, when the server started, as
