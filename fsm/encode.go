@@ -78,6 +78,9 @@ func (e *Encoder) AddRequest(r *Request) {
 // AddOp appends a write.
 func (e *Encoder) AddOp(op *Op) {
 	if d := op.withdraws; d != nil {
+		if d.client != nil && d.client.waits.Load() {
+			d.id = d.client.ID // the proposer applies the op, and must do what the entry says
+		}
 		e.buf = append(e.buf, itemWithdrawal)
 		e.number(d.id.Number)
 		e.number(d.id.Proposer)

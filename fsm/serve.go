@@ -61,6 +61,7 @@ func (ws *waiters) adopt(w *waiter, r *Request) {
 	if w != nil && r != nil && r.Waiting != nil {
 		r.Waiting.ID, r.Waiting.template = w.WaiterID, r.W.Fresh()
 		r.Waiting.number = r.Client
+		r.Waiting.waits.Store(true)
 		w.client = r.Waiting
 		ws.clients++
 	}
@@ -207,14 +208,29 @@ func (r *runner) timeOut() {
 
 // withdrawal names a wait to end, and how it ends.
 type withdrawal struct {
-	id  WaiterID
-	how Ending
+	id     WaiterID
+	how    Ending
+	client *Waiting // if it is set, id is taken from it when the op is encoded
 }
 
 // Withdraw returns an op that ends a wait unless it has ended already. It answers 1 if it did, 0 if
 // not.
 func Withdraw(id WaiterID, how Ending) Op {
-	return Op{Slot: NoSlot, withdraws: &withdrawal{id, how}}
+	return Op{Slot: NoSlot, withdraws: &withdrawal{id: id, how: how}}
+}
+
+// Withdraw is the function of that name for a client whose command may still be on its way. The op
+// ends the wait only if it stands in a later entry than the command.
+func (client *Waiting) Withdraw(how Ending) Op {
+	return Op{Slot: NoSlot, withdraws: &withdrawal{client: client, how: how}}
+}
+
+// Withdraws reports whether an op ends a wait, and whose if Waiting.Withdraw has made it.
+func (op *Op) Withdraws() (client *Waiting, yes bool) {
+	if op.withdraws == nil {
+		return nil, false
+	}
+	return op.withdraws.client, true
 }
 
 // withdraw runs an op made by Withdraw.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/google/btree"
 
@@ -70,6 +71,7 @@ type Waiting struct {
 
 	template *resp.Writer // empty; it has the client's protocol version and output limit
 	number   int64        // Request.Client
+	waits    atomic.Bool  // ID is set
 }
 
 // waiter is a command that waits. Snapshots share it, so only its field client ever changes.

@@ -1,9 +1,11 @@
 package shardgroup
 
 import (
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 )
 
@@ -43,6 +45,53 @@ func (g *Group) alsoNoteWait(r *fsm.Request, tell func(err error)) func(err erro
 		}
 		tell(err)
 	}
+}
+
+// splitAtWithdrawals returns the requests that the next entry may take, at least one, and those
+// that must wait so that no push overtakes a withdrawal:
+//
+//   - An entry has its scripts first, so a script behind a withdrawal waits.
+//   - A wait has no id before its command is applied. If that command is among the requests, its
+//     withdrawal waits, and so does what follows. Other such commands go ahead unless they may
+//     push, or each would cost an entry.
+func splitAtWithdrawals(taken []*pending) (now, later []*pending) {
+	if !slices.ContainsFunc(taken, withdraws) {
+		return taken, nil
+	}
+	commands := make(map[*fsm.Waiting]*pending)
+	withdrawn, end := make(map[*pending]bool), len(taken)
+	for i, p := range taken {
+		if p.req.Waiting != nil {
+			commands[p.req.Waiting] = p
+		}
+		for j := range p.req.Ops {
+			if client, _ := p.req.Ops[j].Withdraws(); commands[client] != nil {
+				withdrawn[commands[client]], end = true, min(end, i)
+			}
+		}
+	}
+	first := slices.IndexFunc(taken, withdraws)
+	for i, p := range taken {
+		if i >= end && (!withdrawn[p] || mayPush(p.req)) || i > first && evaluates(p) {
+			later = append(later, p)
+		} else {
+			now = append(now, p)
+		}
+	}
+	return now, later
+}
+
+// mayPush reports whether a request that ends with a blocking command may add elements to a key.
+func mayPush(r *fsm.Request) bool {
+	return len(r.Ops) > 1 || r.Ops[0].Spec.Flags.Has(command.DenyOOM)
+}
+
+// withdraws reports whether a request consists of withdrawals. None mixes them with commands.
+func withdraws(p *pending) (yes bool) {
+	if len(p.req.Ops) > 0 {
+		_, yes = p.req.Ops[0].Withdraws()
+	}
+	return yes
 }
 
 // endLostWaits ends the waits of clients that were answered INDETERMINATE. Otherwise elements would

@@ -2,10 +2,12 @@ package shardgroup
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -91,4 +93,36 @@ func TestDutiesWhileClientsBeginToWait(t *testing.T) {
 		}
 		t.Error("a replica that is being forgotten is still a member after ten seconds")
 	})
+}
+
+// In the names of requests, a and b block, A and B withdraw them, p is a push and s a script.
+// m is b with a push before it.
+func TestSplitAtWithdrawals(t *testing.T) {
+	a, b := &fsm.Waiting{}, &fsm.Waiting{}
+	push := []fsm.Op{{Spec: &command.Spec{Flags: command.Write}}}
+	script := &command.Spec{Flags: command.Script, Do: command.Plain(func(*command.Ctx) {})}
+	requests := map[rune]*pending{
+		'p': {req: &fsm.Request{Ops: push}},
+		's': {req: &fsm.Request{Ops: []fsm.Op{{Spec: script}}}},
+		'a': {req: &fsm.Request{Ops: push, Waiting: a}},
+		'b': {req: &fsm.Request{Ops: push, Waiting: b}},
+		'm': {req: &fsm.Request{Ops: slices.Concat(push, push), Waiting: b}},
+		'A': {req: &fsm.Request{Ops: []fsm.Op{a.Withdraw(fsm.EndGone)}}},
+		'B': {req: &fsm.Request{Ops: []fsm.Op{b.Withdraw(fsm.EndGone)}}},
+	}
+	named := func(names string) (all []*pending) {
+		for _, name := range names {
+			all = append(all, requests[name])
+		}
+		return all
+	}
+	for _, c := range []struct{ taken, now, later string }{
+		{"aps", "aps", ""}, {"sAp", "sAp", ""}, {"Asp", "Ap", "s"}, {"Aa", "Aa", ""},
+		{"paAbs", "pa", "Abs"}, {"aApbB", "ab", "ApB"}, {"aAmB", "a", "AmB"},
+	} {
+		now, later := splitAtWithdrawals(named(c.taken))
+		if !slices.Equal(now, named(c.now)) || !slices.Equal(later, named(c.later)) {
+			t.Errorf("%s is not split into %s and %s", c.taken, c.now, c.later)
+		}
+	}
 }

@@ -335,7 +335,7 @@ func elementsInOrder(v keyspace.Value, n, from, to int, backwards bool) [][]byte
 	return all
 }
 
-// sortWeight is what an element is sorted by. It has no pointer: the runtime cannot interrupt a loop
+// sortWeight is the sort key of an element. It has no pointer: the runtime cannot interrupt a loop
 // that stores pointers into fresh memory, and a collection that begins then stops all clients.
 type sortWeight struct {
 	number float64

@@ -274,28 +274,18 @@ func TestKilledWhileTheWaitCannotBeEnded(t *testing.T) {
 	}
 }
 
-// A client may be killed while its BLPOP is on its way to the log. What is pushed right behind
-// CLIENT KILL reaches it then, and what comes later is for others.
+// A client may be killed while its BLPOP is on its way to the log. It takes nothing even then.
 func TestKilledAsItBeginsToWait(t *testing.T) {
-	for _, pushed := range []string{"", "RPUSH k v\r\n"} {
-		waiters(t, func(f *fixture, c, other *client) {
-			f.slowEntries()
-			c.send("BLPOP k 0\r\n")
-			synctest.Wait()
-			other.want(":1|", "CLIENT KILL ID 1")
-			other.send(pushed)
-			time.Sleep(time.Second)
-			got, want := other.take()+c.take(), "<closed>"
-			if pushed != "" {
-				want = ":1|*2|$1|k|$1|v|<closed>"
-			}
-			if got != want {
-				t.Errorf("got %q, want %q", got, want)
-			}
-			f.shard.do = nil
-			other.want(":1|$1|w|", "RPUSH k w", "LPOP k")
-		})
-	}
+	waiters(t, func(f *fixture, c, other *client) {
+		f.slowEntries()
+		c.send("BLPOP k 0\r\n")
+		synctest.Wait()
+		other.send("CLIENT KILL ID 1\r\nRPUSH k v\r\nLPOP k\r\n")
+		time.Sleep(time.Second)
+		if got := other.take() + c.take(); got != ":1|:1|$1|v|<closed>" {
+			t.Errorf("got %q", got)
+		}
+	})
 }
 
 // Who pushes, and then waits, needs one entry for both.

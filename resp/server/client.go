@@ -254,14 +254,16 @@ func (s *Server) unblockClient(ctx context.Context, id int64, fail bool) (ended 
 	if c == nil {
 		return false, nil
 	}
-	p := c.shared.parked.Load()
+	p, waiter := c.shared.parked.Load(), c.shared.waiting.Load()
 	switch {
-	case p == nil || p.works || p.answered.Load():
+	case p != nil && (p.works || p.answered.Load()):
 		return false, nil
-	case p.waiter != fsm.WaiterID{} && fail:
-		return s.endWaiter(ctx, p, fsm.EndUnblocked)
-	case p.waiter != fsm.WaiterID{}:
-		return s.endWaiter(ctx, p, fsm.EndTimeout)
+	case waiter != nil && fail:
+		return s.endWaiter(ctx, waiter, fsm.EndUnblocked)
+	case waiter != nil:
+		return s.endWaiter(ctx, waiter, fsm.EndTimeout)
+	case p == nil || p.waiter != nil:
+		return false, nil
 	case fail && !p.answer(func(w *resp.Writer) { w.Error(resp.ErrUnblockedByClient) }):
 		return false, nil
 	}

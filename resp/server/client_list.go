@@ -48,10 +48,11 @@ type shared struct {
 	watched atomic.Int32 // number of watched keys
 	proto   atomic.Int32
 	flags   atomic.Uint32
-	parked  atomic.Pointer[parked] // the command that waits, if one does
-	memory  atomic.Int64           // bytes that the client holds (addMemory)
-	evicted atomic.Bool            // closed because of maxmemory-clients
-	changes atomic.Bool            // a command that may write is under way (awaitChanges)
+	parked  atomic.Pointer[parked]      // the command that waits, if one does
+	waiting atomic.Pointer[fsm.Waiting] // of a command that may wait for a key, parked or not
+	memory  atomic.Int64                // bytes that the client holds (addMemory)
+	evicted atomic.Bool                 // closed because of maxmemory-clients
+	changes atomic.Bool                 // a command that may write is under way (awaitChanges)
 
 	tracking atomic.Pointer[trackingMode] // nil: off
 	database atomic.Uint32                // the selected database
@@ -532,8 +533,8 @@ func (s *Server) dismissAll(ctx context.Context, clients []*Conn) {
 	var withdrawals []fsm.Op
 	for _, c := range clients {
 		c.dismiss()
-		if p := c.shared.parked.Load(); p != nil && p.waiter != (fsm.WaiterID{}) {
-			withdrawals = append(withdrawals, fsm.Withdraw(p.waiter, fsm.EndGone))
+		if waiter := c.shared.waiting.Load(); waiter != nil {
+			withdrawals = append(withdrawals, waiter.Withdraw(fsm.EndGone))
 		}
 	}
 	for ops := range slices.Chunk(withdrawals, maxRequestOps) {

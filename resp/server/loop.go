@@ -100,6 +100,7 @@ type worker struct {
 	next     int     // index into turns
 	requests []*fsm.Request
 	answered []func(err error)
+	urgent   bool // submit before the next turn, which may propose by itself (hangups.go)
 
 	// turning is the connection that has its turn. The goroutine that swaps it to nil stays the
 	// worker, or appoints the next one (handOn).
@@ -115,6 +116,7 @@ type loopPart struct {
 	state     atomic.Uint32   // see the constants
 	worker    *worker         // set by its first turn; nil before
 	left      bool            // there may be complete commands in the read buffer
+	hungUp    bool            // the client has closed its side; only the worker uses it
 	submitted bool            // its request is pending, and no goroutine waits for it
 	outcome   error           // the result of that request
 	answered  func(err error) // stores outcome and queues the connection
@@ -280,6 +282,9 @@ func (l *loop) work() (done bool) {
 // goroutine is the worker now.
 func (w *worker) work() (works bool) {
 	for w.next < len(w.turns) {
+		if w.urgent && !w.submit() {
+			return false
+		}
 		c := w.turns[w.next]
 		w.turns[w.next] = nil
 		w.next++
@@ -323,7 +328,7 @@ func (w *worker) submit() (works bool) {
 		return true
 	}
 	requests, answered := w.requests, w.answered
-	w.requests, w.answered = nil, nil
+	w.requests, w.answered, w.urgent = nil, nil, false
 	w.begin(w.group)
 	w.loop.srv.submits.Submit(w.loop.srv.ctx, requests, answered)
 	if !w.turning.CompareAndSwap(w.group, nil) {
@@ -355,6 +360,9 @@ func (w *worker) turn(c *Conn) (works bool) {
 	case err == nil && c.loop.submitted && works:
 		w.requests = append(w.requests, c.pipeline.request)
 		w.answered = append(w.answered, c.loop.answered)
+		if c.loop.hungUp {
+			w.withdraw(c)
+		}
 	case err == nil && c.loop.submitted:
 		l.srv.submits.Submit(l.srv.ctx, []*fsm.Request{c.pipeline.request},
 			[]func(err error){c.loop.answered})
@@ -363,22 +371,12 @@ func (w *worker) turn(c *Conn) (works bool) {
 		if !c.loop.tryFree() {
 			l.post(c)
 		}
-	case works:
-		w.withdraw(c)
-		l.wg.Go(func() { c.end(err) }) // it may block
+	case works: // Conn.end may block, so the worker must not run it
+		l.wg.Go(func() { c.end(err) })
 	default:
 		c.end(err)
 	}
 	return works
-}
-
-// withdraw ends the wait for a key of a client that has gone, ahead of all pushes that the loop
-// reads later. Conn.end would come too late for those of this pass; it covers a failure here.
-func (w *worker) withdraw(c *Conn) {
-	if c.blocking.waitsForKey() && c.srv.submits != nil && !c.srv.clients.closing.Load() {
-		w.requests = append(w.requests, c.shared.parked.Load().withdrawal(fsm.EndGone))
-		w.answered = append(w.answered, func(error) {})
-	}
 }
 
 // yieldLoop is called by the goroutine that serves the connection, before it waits for something or

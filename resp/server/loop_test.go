@@ -158,31 +158,6 @@ func (s *submissions) Submit(_ context.Context, requests []*fsm.Request, tell []
 	}
 }
 
-// A client that has gone takes no element of a push that the loop reads in the same pass.
-func TestWithdrawalPrecedesThePush(t *testing.T) {
-	looped(t, func(t *testing.T, f *fixture) {
-		f.topology.change(t, slotmap.RaiseLevel(slotmap.NewestLevel, f.topology.Map().Version))
-		f.server.submits = &submissions{machineShard: f.shard}
-		f.shard.do = func(_ context.Context, r *fsm.Request) error {
-			time.Sleep(time.Millisecond) // any other goroutine comes later than the worker
-			return f.shard.apply(r)
-		}
-		busy, gone, pusher := f.dial(), f.dial(), f.dial()
-		gone.want("", "BLPOP list 0")
-		pusher.want("+PONG|", "PING")
-		f.lend().holds = func() { time.Sleep(turnLimit / 2) } // meanwhile nobody has a turn
-		busy.send("GET k\r\n")
-		synctest.Wait()
-		_ = gone.nc.Close()
-		synctest.Wait()
-		pusher.send("RPUSH list v\r\nLPOP list\r\n")
-		time.Sleep(turnLimit)
-		if got := pusher.take(); got != ":1|$1|v|" {
-			t.Errorf("got %q", got)
-		}
-	})
-}
-
 // The replies of one entry are all made before any is sent. Together they keep to
 // maxmemory-clients, and a client with a short reply does not suffer for the others.
 func TestRepliesOfOneEntryAreBounded(t *testing.T) {

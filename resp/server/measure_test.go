@@ -19,7 +19,7 @@ func TestCallsAreCounted(t *testing.T) {
 			"EXEC", "MULTI", "SET a 1", "DISCARD",
 			"EVAL x 0", "EVALSHA nosuch 0", "DISCARD", "SET a 1 2")
 		want := map[string]info.CommandStats{
-			"set": {Calls: 2, Failed: 1}, "incr": {Calls: 2, Failed: 1}, "get": {Calls: 2, Rejected: 1},
+			"set": {Calls: 2, Failed: 1}, "incr": {Calls: 2, Failed: 2}, "get": {Calls: 2, Rejected: 1},
 			"llen":  {Calls: 1, Failed: 1},
 			"multi": {Calls: 2}, "exec": {Calls: 1}, "discard": {Calls: 2, Failed: 1},
 			"eval": {Calls: 1}, "evalsha": {Calls: 1, Failed: 1},
@@ -34,7 +34,7 @@ func TestCallsAreCounted(t *testing.T) {
 			t.Errorf("got %v", got)
 		}
 		if errors := f.server.history.ErrorStats(); errors["WRONGTYPE"] != 1 ||
-			errors["NOSCRIPT"] != 1 || errors["ERR"] != 4 {
+			errors["NOSCRIPT"] != 1 || errors["ERR"] != 5 {
 			t.Errorf("errors: %v", errors)
 		}
 	})

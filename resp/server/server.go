@@ -81,7 +81,8 @@ type Server struct {
 	prepares Preparer  // likewise
 	submits  Submitter // likewise
 	loop     *loop     // serves connections that need no goroutine
-	memory   Memory    // nil: there is no limit
+	hangups  hangups
+	memory   Memory // nil: there is no limit
 	admin    Admin
 	inspect  Inspector
 	cluster  *cluster.Handler // of CLUSTER
@@ -284,6 +285,7 @@ func (s *Server) Close() {
 		<-done
 	}
 	s.loop.close()
+	s.hangups.close()
 	s.cancel()
 }
 

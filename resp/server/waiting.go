@@ -39,7 +39,7 @@ type parked struct {
 	cancel context.CancelFunc
 	mute   bool         // CLIENT REPLY SKIP applies; used by the connection's goroutine only
 	works  bool         // the command has effects (see blocking.work)
-	waiter fsm.WaiterID // in the state machine; the zero value: it waits for no key
+	waiter *fsm.Waiting // nil: it waits for no key
 
 	notes *fsm.Notes // of a command whose time is taken, nil otherwise
 
@@ -66,8 +66,9 @@ func (p *parked) answer(reply func(w *resp.Writer)) bool {
 // blocking lets the commands of one connection wait. The parked command is kept in Conn.shared,
 // where other goroutines find it.
 type blocking struct {
-	c      *Conn
-	active bool // a command waits, so that no further one is run
+	c       *Conn
+	active  bool // a command waits, so that no further one is run
+	watched bool // by hangups
 }
 
 // newParked prepares the command at hand to wait.
@@ -137,7 +138,7 @@ func (b *blocking) postponed() bool { return b.active && b.c.shared.parked.Load(
 // waitsForKey reports whether the command that is parked has left a waiter in the state machine.
 func (b *blocking) waitsForKey() bool {
 	p := b.c.shared.parked.Load()
-	return p != nil && p.waiter != fsm.WaiterID{}
+	return p != nil && p.waiter != nil
 }
 
 // resume unblocks the connection, unless a parked command still waits, and writes that command's
@@ -154,6 +155,7 @@ func (b *blocking) resume() {
 		return // the command was postponed, and is parsed again
 	}
 	c.shared.parked.Store(nil)
+	c.shared.waiting.Store(nil)
 	p.cancel()
 	c.addMemory(-p.memory)
 	mark := c.out.Len()
@@ -176,9 +178,8 @@ func (b *blocking) end() {
 		return
 	}
 	p.cancel()
-	waits := p.waiter != fsm.WaiterID{}
 	switch {
-	case !waits || p.ready.Load():
+	case p.waiter == nil || p.ready.Load():
 	case s.clients.closing.Load():
 		s.release(p)
 	default:
@@ -234,7 +235,8 @@ func (c *Conn) awaitNotice() (notified bool, err error) {
 // last command of a request, so a client that pushes and then blocks needs one entry for both. If
 // the command leaves a waiter instead of a reply, it is parked. The state machine reports when and
 // how the wait ends. A disconnect and CLIENT UNBLOCK end it by another request; if that races with
-// a push, the order in the log decides.
+// a push, the order in the log decides. That request may follow the command at once, before it is
+// known whether the command waits.
 
 // goneWaitPause is the pause between two attempts to end the wait of a client that is gone.
 const goneWaitPause = 100 * time.Millisecond
@@ -265,6 +267,8 @@ func (b *blocking) run(op fsm.Op, size int) {
 		})
 	}}
 	c.pipeline.request.Waiting = left
+	c.shared.waiting.Store(left)
+	c.srv.hangups.watch(c)
 	c.pipeline.then = func(known bool) {
 		if !known || left.ID == (fsm.WaiterID{}) {
 			b.didNotWait(p, &op, known)
@@ -274,7 +278,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 			n.Args = fsm.CloneArgs(n.Args)
 			p.notes = n
 		}
-		p.waiter, p.memory = left.ID, int64(size)
+		p.waiter, p.memory = left, int64(size)
 		c.addMemory(p.memory)
 		b.park(p)
 	}
@@ -292,6 +296,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 // unknown, op must not be read: the group may still write to it.
 func (b *blocking) didNotWait(p *parked, op *fsm.Op, known bool) {
 	p.cancel()
+	b.c.shared.waiting.Store(nil)
 	if known {
 		b.c.noteTime(op)
 	}
@@ -309,7 +314,8 @@ func (b *blocking) answerEnd(w *resp.Writer, slots []uint16, how fsm.Ending, rep
 		w.NullArray()
 	case fsm.EndUnblocked:
 		w.Error(resp.ErrUnblockedByClient)
-	case fsm.EndGone: // the client is gone
+	case fsm.EndGone:
+		b.c.closing = true // it gets no reply, so nothing behind it may run
 	case fsm.EndMoved:
 		w.Error(b.c.handover.awaitOwner(slots))
 	case fsm.EndNewTerm:
@@ -329,15 +335,15 @@ func slotsOf(op *fsm.Op) (slots []uint16) {
 	return slots
 }
 
-// withdrawal returns a request that ends the command's wait for a key.
-func (p *parked) withdrawal(how fsm.Ending) *fsm.Request {
-	return &fsm.Request{Ops: []fsm.Op{fsm.Withdraw(p.waiter, how)}, W: &resp.Writer{}}
+// withdrawal returns a request that ends a client's wait for a key.
+func withdrawal(client *fsm.Waiting, how fsm.Ending) *fsm.Request {
+	return &fsm.Request{Ops: []fsm.Op{client.Withdraw(how)}, W: &resp.Writer{}}
 }
 
 // endWaiter ends the wait of a command in the log, and reports whether it did: it may have ended by
 // itself before.
-func (s *Server) endWaiter(ctx context.Context, p *parked, how fsm.Ending) (ended bool, err error) {
-	r := p.withdrawal(how)
+func (s *Server) endWaiter(ctx context.Context, client *fsm.Waiting, how fsm.Ending) (bool, error) {
+	r := withdrawal(client, how)
 	if err := s.shard.Do(ctx, r); err != nil {
 		return false, err
 	}
@@ -350,7 +356,7 @@ func (s *Server) release(p *parked) {
 	if p.ready.Load() {
 		return
 	}
-	_, err := s.endWaiter(s.ctx, p, fsm.EndNewTerm)
+	_, err := s.endWaiter(s.ctx, p.waiter, fsm.EndNewTerm)
 	if err != nil && !errors.Is(err, ErrNotRun) {
 		p.answer(func(w *resp.Writer) { w.Error(resp.ErrIndeterminate) })
 	}
@@ -361,7 +367,7 @@ func (s *Server) release(p *parked) {
 // still open on this side: what was pushed meanwhile goes there. If the wait cannot be ended now,
 // for whatever reason, a push may still serve it.
 func (s *Server) endWaitBeforeClose(p *parked) {
-	if _, err := s.endWaiter(s.ctx, p, fsm.EndGone); err != nil {
+	if _, err := s.endWaiter(s.ctx, p.waiter, fsm.EndGone); err != nil {
 		p.answer(func(w *resp.Writer) { w.Error(resp.ErrIndeterminate) })
 		s.wg.Go(func() { s.endGoneWait(p) })
 	}
@@ -371,7 +377,8 @@ func (s *Server) endWaitBeforeClose(p *parked) {
 // retries until the wait has ended; if another member now leads, its first entry ends all waits.
 func (s *Server) endGoneWait(p *parked) {
 	for !p.ended.Load() {
-		if _, err := s.endWaiter(s.ctx, p, fsm.EndGone); err == nil || !sleep(s.ctx, goneWaitPause) {
+		_, err := s.endWaiter(s.ctx, p.waiter, fsm.EndGone)
+		if err == nil || !sleep(s.ctx, goneWaitPause) {
 			return
 		}
 	}

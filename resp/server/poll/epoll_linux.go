@@ -28,7 +28,9 @@ const maxWriteBytes = 256 << 10
 
 // readOn are the events after which a short read does not mean that the socket is drained: EOF or
 // an error follows the data, and a read stops before urgent data.
-const readOn = unix.EPOLLRDHUP | unix.EPOLLHUP | unix.EPOLLERR | unix.EPOLLPRI
+const readOn = hungUp | unix.EPOLLPRI
+
+const hungUp = unix.EPOLLRDHUP | unix.EPOLLHUP | unix.EPOLLERR
 
 // epoll is the poller of Linux. Go's own poller watches it like any file, so no thread blocks on
 // it. It polls, reads and writes by raw system calls, which bypass Go's scheduler: an ordinary call
@@ -168,6 +170,9 @@ func (e *epoll[O]) told(ready []O) (all []O) {
 		}
 		if event.Events&unix.EPOLLOUT != 0 && s.full.Load() {
 			s.tellRoom()
+		}
+		if event.Events&hungUp != 0 {
+			s.owner.HungUp()
 		}
 		if event.Events != unix.EPOLLOUT && s.owner.Readable(event.Events&readOn != 0) {
 			ready = append(ready, s.owner)

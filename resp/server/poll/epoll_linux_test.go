@@ -12,6 +12,7 @@ import (
 type alwaysFree struct{}
 
 func (alwaysFree) Readable(bool) bool { return true }
+func (alwaysFree) HungUp()            {}
 func (alwaysFree) Wake()              {}
 
 func must(t *testing.T, err error) {

@@ -26,6 +26,8 @@ type Owner interface {
 	// so that the caller has to serve it. more says that even a short read may leave something
 	// unread.
 	Readable(more bool) (free bool)
+	// HungUp is called before Readable when the peer has closed its side.
+	HungUp()
 	Wake()
 }
 

@@ -14,3 +14,15 @@ func Undelivered(net.Conn) bool { return false }
 
 // Linger does nothing on this platform.
 func Linger(net.Conn) (more bool) { return false }
+
+// Hangups can watch no connection on this platform.
+type Hangups struct{}
+
+// Watch reports false.
+func (*Hangups) Watch(net.Conn, int64) (watched bool) { return false }
+
+// Take returns nothing.
+func (*Hangups) Take() (ids []int64) { return nil }
+
+// Close does nothing.
+func (*Hangups) Close() {}
