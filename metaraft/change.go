@@ -79,9 +79,25 @@ func (m *Member) attempt(ctx context.Context, c slotmap.Change) (index uint64, e
 	case leader == "":
 		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
 	case leader == m.opt.Self:
-		return m.propose(ctx, entry{}, &c)
+		return m.proposeChange(ctx, c)
 	}
 	return m.forward(ctx, leader, c)
+}
+
+// emptyEntryWait is how long the answer to a committed change waits for the empty entry behind it.
+const emptyEntryWait = 20 * time.Millisecond
+
+// proposeChange commits a change. Followers learn of a commit with the next entry, or else after
+// the commit interval. A client that changes users or libraries waits for all followers, so an
+// empty entry follows such a change at once.
+func (m *Member) proposeChange(ctx context.Context, c slotmap.Change) (index uint64, err error) {
+	index, err = m.propose(ctx, entry{}, &c)
+	if err == nil && c.Kind.OfUsersOrLibraries() && len(m.Map().Nodes()) > 1 {
+		ctx, cancel := context.WithTimeout(ctx, emptyEntryWait)
+		defer cancel()
+		_, _ = m.propose(ctx, entry{}, nil) // the change is committed in any case
+	}
+	return index, err
 }
 
 // propose puts an entry into the log and waits for its result. It returns the entry's index.

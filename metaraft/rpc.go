@@ -58,7 +58,7 @@ func (m *Member) serveChange(ctx context.Context, _ bus.Identity, body []byte) (
 	if leader, _ := m.replica.Leader(); leader != m.opt.Self {
 		return nil, withCode(fmt.Errorf("%w: not the leader", ErrNotRun))
 	}
-	index, err := m.propose(ctx, entry{}, &c)
+	index, err := m.proposeChange(ctx, c)
 	if err != nil {
 		return nil, withCode(err)
 	}

@@ -109,6 +109,12 @@ func applier(k Kind) func(*draft, Change) error {
 	return nil
 }
 
+// OfUsersOrLibraries reports whether the kind changes users or libraries of functions.
+func (k Kind) OfUsersOrLibraries() bool {
+	return k == KindChangeUsers ||
+		k == KindAddLibraries || k == KindSetLibraries || k == KindDropLibrary
+}
+
 // Known reports whether this build can apply changes of a kind.
 func (k Kind) Known() bool { return applier(k) != nil }
 

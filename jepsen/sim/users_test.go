@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -195,4 +196,37 @@ func TestPasswordIsSetWhileANodeIsDown(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A change of users or functions holds on all nodes when it is answered, and does not wait for the
+// leader's commit interval. A silent node delays a series of changes once, and fails none.
+func TestChangesHoldEverywhereWhenAnswered(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond)
+		count := 0
+		series := func(hosts int, limit time.Duration) {
+			began := time.Now()
+			for range 12 {
+				count++
+				at, name := count%hosts, "n"+strconv.Itoa(count)
+				do(t, c, at, "ACL", "SETUSER", name)
+				if !c.all(func(i int) bool { return i >= hosts || c.Node(i).Map().User(name) != nil }) {
+					t.Fatalf("a node lacks the user %s", name)
+				}
+				do(t, c, at, "FUNCTION", "LOAD",
+					"#!lua name="+name+"\nredis.register_function('"+name+"', function() end)")
+				if !c.all(func(i int) bool {
+					return i >= hosts || len(c.Node(i).Map().Libraries()) == count
+				}) {
+					t.Fatalf("a node lacks the library %s", name)
+				}
+			}
+			if took := time.Since(began); took > limit {
+				t.Errorf("24 changes on %d hosts took %v", hosts, took)
+			}
+		}
+		series(4, 300*time.Millisecond)
+		c.Isolate(3)
+		series(1, 900*time.Millisecond)
+	})
 }

@@ -54,6 +54,7 @@ type admin struct {
 	saves      *saves
 	membership *membership
 	sleep      *debugSleep
+	late       lateNodes
 	rewriting  sync.Mutex // held while the config file is replaced
 }
 
@@ -303,8 +304,7 @@ func masterOf(g *slotmap.Group) slotmap.NodeID {
 
 // ChangeLibraries implements FUNCTION LOAD, DELETE, FLUSH and RESTORE.
 func (ad *admin) ChangeLibraries(ctx context.Context, c slotmap.Change) error {
-	_, err := ad.change(ctx, c)
-	return err
+	return ad.changeEverywhere(ctx, c)
 }
 
 // Shutdown implements SHUTDOWN: the process is told to end; Stop hands over first.
@@ -365,8 +365,7 @@ func (ad *admin) Reload(context.Context) error {
 
 // ChangeUsers implements server.UserChanger.
 func (ad *admin) ChangeUsers(ctx context.Context, c slotmap.Change) error {
-	_, err := ad.change(ctx, c)
-	return err
+	return ad.changeEverywhere(ctx, c)
 }
 
 // userFile is the path of the aclfile; a relative one begins at dir.

@@ -150,6 +150,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
 	ms.bus.Handle(methodEntries, ms.groups.serveEntries)
+	ms.bus.Handle(methodAwaitMap, ms.topology.serveAwaitMap)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // forgotten nodes may ask too
 	ms.bus.HandleReturning(methodNewer, ms.serveNewer)
 	ms.bus.HandleReturning(methodReturn, ms.serveReturn)
@@ -557,9 +558,7 @@ func (ms *membership) untilJoined(ctx context.Context, cond func() bool) bool {
 // member of the metadata group. Changes of users and functions are not carried into another
 // cluster: it has its own, and the client may have other rights there.
 func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
-	switch c.Kind {
-	case slotmap.KindChangeUsers,
-		slotmap.KindAddLibraries, slotmap.KindSetLibraries, slotmap.KindDropLibrary:
+	if c.Kind.OfUsersOrLibraries() {
 		c.Cluster = cmp.Or(c.Cluster, ms.topology.Map().ClusterID)
 	}
 	for {

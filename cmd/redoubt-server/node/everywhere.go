@@ -1,0 +1,96 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// A change of users or functions is answered when the other nodes have it too, since the client's
+// next command may go to any of them. The change is committed before that wait begins, so the wait
+// is short and never fails the command.
+
+// methodAwaitMap takes a version. The empty answer comes when the node's map is at least that new.
+const methodAwaitMap = "node.await-map"
+
+const (
+	// everywhereTimeout is how long a change waits for the other nodes.
+	everywhereTimeout = 500 * time.Millisecond
+	// lateNodePause is for how long no change waits for a node that has missed that time-out.
+	// Otherwise one silent node would delay every command of a series.
+	lateNodePause = time.Second
+)
+
+// changeEverywhere commits a change, and waits for the nodes that are not marked as failed. It does
+// not wait for a node that refuses the call, as one does that is down or runs an older build.
+func (ad *admin) changeEverywhere(ctx context.Context, c slotmap.Change) error {
+	m, err := ad.change(ctx, c)
+	if err != nil {
+		return err
+	}
+	deadline := time.Now().Add(everywhereTimeout)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	version := strconv.AppendUint(nil, m.Version, 10)
+	var calls sync.WaitGroup
+	for _, n := range m.Nodes() {
+		if n.ID == ad.topology.Self() || n.Failed || ad.late.has(n.ID) {
+			continue
+		}
+		calls.Go(func() {
+			_, err := ad.membership.bus.Call(ctx, n.ServerID(), methodAwaitMap, version)
+			if err != nil && !time.Now().Before(deadline) {
+				ad.late.add(n.ID)
+			}
+		})
+	}
+	calls.Wait()
+	return nil
+}
+
+// serveAwaitMap answers methodAwaitMap.
+func (t *topology) serveAwaitMap(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	version, err := strconv.ParseUint(string(body), 10, 64)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, everywhereTimeout)
+	defer cancel()
+	for changed := t.Changed(); t.Map().Version < version; changed = t.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return nil, nil
+}
+
+// lateNodes are the nodes that have missed everywhereTimeout within the last lateNodePause.
+type lateNodes struct {
+	mu sync.Mutex // guards at
+	at map[slotmap.NodeID]time.Time
+}
+
+func (l *lateNodes) add(id slotmap.NodeID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.at == nil {
+		l.at = map[slotmap.NodeID]time.Time{}
+	}
+	maps.DeleteFunc(l.at, func(_ slotmap.NodeID, at time.Time) bool {
+		return time.Since(at) >= lateNodePause
+	})
+	l.at[id] = time.Now()
+}
+
+func (l *lateNodes) has(id slotmap.NodeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return time.Since(l.at[id]) < lateNodePause
+}
