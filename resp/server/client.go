@@ -274,7 +274,7 @@ func (s *Server) unblockClient(ctx context.Context, id int64, fail bool) (ended 
 const (
 	errPauseMode     = "ERR CLIENT PAUSE mode must be WRITE or ALL"
 	maxPauseDuration = 1000 * 24 * time.Hour
-	changesPoll      = 2 * time.Millisecond // how often CLIENT PAUSE looks for writes under way
+	changesPoll      = 2 * time.Millisecond // how often awaitChanges looks for writes under way
 )
 
 func clientPause(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
@@ -299,7 +299,7 @@ func clientPause(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	default:
 		limit := time.Duration(ms) * time.Millisecond
 		s.pause.begin(limit, all, s.clients.notifyBlocked)
-		s.awaitChanges(c, limit)
+		c.awaitChanges(s.allClients(), limit)
 		w.OK()
 	}
 }
@@ -353,15 +353,15 @@ func (q *call) changes() bool {
 		q.front != nil && (q.front.sends || q.spec.Flags.Has(command.Write))
 }
 
-// awaitChanges waits, for at most limit, for the writes that passed passPause before the pause
-// began. Otherwise a client that reads or copies keys after the reply to CLIENT PAUSE could miss
-// them. Each connection sets shared.changes before it checks for a pause, and clears it when it
-// sends the replies.
-func (s *Server) awaitChanges(c *Conn, limit time.Duration) {
-	c.shared.changes.Store(false) // c's writes are done; another CLIENT PAUSE may wait for them
+// awaitChanges waits, for at most limit, for the writes that others began before they were paused
+// or killed. Otherwise a client that reads or copies keys after the reply to CLIENT PAUSE or CLIENT
+// KILL could miss them. Each connection sets shared.changes before it checks for a pause or begins
+// a request, and clears it when it sends the replies.
+func (c *Conn) awaitChanges(others []*Conn, limit time.Duration) {
+	c.shared.changes.Store(false) // c's writes are done; one of the others may wait for them
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
-	for _, other := range s.allClients() {
+	for _, other := range others {
 		for other.shared.changing() && sleep(ctx, changesPoll) {
 		}
 	}

@@ -508,7 +508,11 @@ func clientKill(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.Int(int64(s.killClients(&f, c)))
 }
 
-// killClients closes the clients that match f. self is closed after its reply.
+// killedWritesWait is how long CLIENT KILL waits for the writes of the clients that it closes.
+const killedWritesWait = 5 * time.Second
+
+// killClients closes the clients that match f, and waits for their writes that are under way. self
+// is closed after its reply.
 func (s *Server) killClients(f *clientFilter, self *Conn) (killed int) {
 	var others []*Conn
 	for _, c := range s.allClients() {
@@ -524,6 +528,7 @@ func (s *Server) killClients(f *clientFilter, self *Conn) (killed int) {
 		c.shared.setFlag(flagClosing, true)
 	}
 	s.dismissAll(self.ctx, others)
+	self.awaitChanges(others, killedWritesWait)
 	return killed
 }
 

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -191,9 +192,12 @@ func TestKillAnswersWrites(t *testing.T) {
 					f.set("maxmemory-clients", "128kb")
 					f.server.client(1).addMemory(256 << 10)
 				} else {
-					other.want(":1|", "CLIENT KILL ID 1")
+					other.want("", "CLIENT KILL ID 1")
 				}
 				time.Sleep(time.Minute)
+				if got := other.take(); !evict && got != ":1|" {
+					t.Errorf("CLIENT KILL: %q", got)
+				}
 				if got := c.take(); got != tt.reply+"<closed>" {
 					t.Errorf("evicted %t: %q, want %q", evict, got, tt.reply)
 				}
@@ -218,8 +222,11 @@ func TestKillAnswersWritesThatHaveRun(t *testing.T) {
 			f.addPartner()
 			c, other := f.dial(), f.dial()
 			c.want("", tt.lines...)
-			other.want(":1|", "CLIENT KILL ID 1")
+			other.want("", "CLIENT KILL ID 1")
 			time.Sleep(2 * newMapWait) // AUTH and FCALL_RO wait for a map with what they name
+			if got := other.take(); got != ":1|" {
+				t.Errorf("CLIENT KILL: %q", got)
+			}
 			if got := c.take(); got != tt.replies+"<closed>" {
 				t.Errorf("%q: %q, want %q", tt.lines, got, tt.replies)
 			}
@@ -236,6 +243,57 @@ func TestClientListWithoutTheKilled(t *testing.T) {
 		f.server.client(2).pipeline.writing.Store(writesNoMore)
 		if got := idsIn(c.do("CLIENT LIST")); got != "1" {
 			t.Errorf("ids %q", got)
+		}
+	})
+}
+
+// CLIENT KILL is a fence: it is answered after the writes of the killed client.
+func TestKillWaitsForWrites(t *testing.T) {
+	const kill1, kill2 = "CLIENT KILL ID 1\r\n", "CLIENT KILL ID 2\r\n"
+	multi := func(lines string) string { return "MULTI\r\n" + lines + "EXEC\r\n" }
+	for _, tt := range []struct{ victim, killer, want string }{
+		{"INCR n\r\n", kill1 + "GET n\r\n", ":1|$1|1|"},
+		{multi("INCR n\r\n"), multi(kill1) + "GET n\r\n", "+OK|+QUEUED|*1|:1|$1|1|"},
+		{"INCR n\r\n", "CLIENT KILL TYPE normal SKIPME no\r\n", ":2|<closed>"},
+		{"INCR n\r\n" + kill2, "INCR m\r\n" + kill1, ":1|:1|"},
+		{multi("INCR n\r\n" + kill2), multi("INCR m\r\n" + kill1), "+OK|+QUEUED|+QUEUED|*2|:1|:1|"},
+	} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			f.shard.do = func(_ context.Context, r *fsm.Request) error {
+				if r.Client == 1 {
+					time.Sleep(time.Second)
+				}
+				return f.shard.apply(r)
+			}
+			victim, killer := f.dial(), f.dial()
+			victim.send(tt.victim)
+			synctest.Wait()
+			killer.send(tt.killer)
+			time.Sleep(900 * time.Millisecond)
+			early := killer.take()
+			time.Sleep(200 * time.Millisecond)
+			if got := killer.take(); early != "" || !strings.HasPrefix(got, tt.want) {
+				t.Errorf("%q: %q before the write and %q after it", tt.killer, early, got)
+			}
+		})
+	}
+}
+
+// A write that gets no outcome delays CLIENT KILL only for a limited time.
+func TestKillOfAStuckWrite(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		hold := make(chan struct{})
+		defer close(hold)
+		f.shard.do = func(context.Context, *fsm.Request) error {
+			<-hold
+			return ErrIndeterminate
+		}
+		victim, killer := f.dial(), f.dial()
+		victim.want("", "INCR n")
+		killer.want("", "CLIENT KILL ID 1")
+		time.Sleep(6 * time.Second)
+		if got := killer.take(); got != ":1|" {
+			t.Errorf("got %q", got)
 		}
 	})
 }

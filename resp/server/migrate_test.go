@@ -469,7 +469,11 @@ func TestMigrateInTransactionEndsWithItsClient(t *testing.T) {
 				if len(f.server.migrations) != 1 {
 					t.Fatal("MIGRATE does not wait")
 				}
-				owner.want(":1|", end)
+				answer := owner.do(end)
+				time.Sleep(2 * changesPoll) // CLIENT KILL waits for the transaction
+				if answer += owner.take(); answer != ":1|" {
+					t.Errorf("%s: got %q", end, answer)
+				}
 				got := c.take()
 				if !strings.HasSuffix(got, "<closed>") || len(f.server.migrations) > 0 {
 					t.Errorf("%s, %s: MIGRATE goes on; the client has got %q", first, end, got)
