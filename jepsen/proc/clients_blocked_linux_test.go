@@ -40,7 +40,9 @@ func pushAfterClose(t *testing.T, c *Cluster, early bool) {
 			}
 			gone, _ := beginToBlock(t, c, observer, shown)
 			gone.Close()
-			pusher.Pipeline(push...)
+			if err := pusher.Pipeline(push...)[len(push)-1].Err; err != nil {
+				t.Fatal(err)
+			}
 			if r := observer.Do("LPOP", "k"); r.Value.String() != "v" {
 				t.Fatalf("%q, after %s: LPOP answers %q, %v", push, shown, r.Value, r.Err)
 			}
@@ -65,7 +67,11 @@ func TestUnblockAtOnce(t *testing.T) {
 
 // loneWithBlocking starts a node, and waits until its level allows BLPOP.
 func loneWithBlocking(t *testing.T, args ...string) *Cluster {
-	c := lone(t, "", args...)
+	server := builtServer(t)
+	// With more, a thread that the kernel sets aside for 10 ms loses its turn to another, and what
+	// it has read is overtaken.
+	t.Setenv("GOMAXPROCS", "1")
+	c := lone(t, server, args...)
 	eventually(t, "BLPOP works", func() bool { return c.Call(0, "BLPOP", "k", "0.01").Err == nil })
 	return c
 }

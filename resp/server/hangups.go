@@ -10,15 +10,16 @@ import (
 
 // A client that has hung up must not get an element that is pushed afterwards: nobody would receive
 // it. Conn.end withdraws its wait, but a push that follows the close at once would be in the log
-// sooner. So whoever is about to submit writes first submits a withdrawal for each hang-up that the
-// kernel knows of:
+// sooner. So whoever is about to submit writes first submits a withdrawal for each hang-up that is
+// known:
 //
 //   - The event loop learns of them from its poller, before the turns of a pass (Conn.HungUp).
 //   - A connection with a goroutine is watched from its first blocking command on. Each request
 //     asks for the hang-ups among these (hangups.withdraw).
 //
 // The group keeps that order (splitAtWithdrawals in shardgroup). Nobody waits for the outcome:
-// Conn.end repeats a withdrawal until it has succeeded.
+// Conn.end repeats a withdrawal until it has succeeded. That also covers a command which reaches
+// the group only after its withdrawal.
 
 // HungUp implements poll.Owner. It runs on the worker, also while the connection is taken.
 func (c *Conn) HungUp() {
@@ -51,7 +52,7 @@ func (h *hangups) watch(c *Conn) {
 	if c.loop.socket != nil || c.blocking.watched || c.srv.submits == nil {
 		return
 	}
-	h.mu.Lock()
+	h.lock(c)
 	defer h.mu.Unlock()
 	if h.sockets.Watch(c.box.nc, c.id) {
 		c.blocking.watched = true
@@ -59,22 +60,34 @@ func (h *hangups) watch(c *Conn) {
 	}
 }
 
-// withdraw submits the withdrawals of the watched clients that have hung up.
-func (h *hangups) withdraw(s *Server) {
+// withdraw submits the withdrawals of the watched clients that have hung up. c calls it before
+// each of its requests.
+func (h *hangups) withdraw(c *Conn) {
 	if !h.inUse.Load() {
 		return
 	}
-	h.mu.Lock()
+	h.lock(c)
 	defer h.mu.Unlock()
 	for _, id := range h.sockets.Take() {
-		c := s.client(id)
-		if c == nil {
+		gone := c.srv.client(id)
+		if gone == nil {
 			continue
 		}
-		if client := c.shared.waiting.Load(); client != nil {
-			s.submits.Submit(s.ctx, []*fsm.Request{withdrawal(client, fsm.EndGone)},
+		if client := gone.shared.waiting.Load(); client != nil {
+			c.yieldLoop()
+			c.pipeline.proposes = true // as in pipeline.propose
+			c.srv.submits.Submit(c.srv.ctx, []*fsm.Request{withdrawal(client, fsm.EndGone)},
 				[]func(err error){ignoreOutcome})
+			c.pipeline.proposes = false
 		}
+	}
+}
+
+// lock lets other clients be served while c waits: a disk that hangs can block the holder.
+func (h *hangups) lock(c *Conn) {
+	if !h.mu.TryLock() {
+		c.yieldLoop()
+		h.mu.Lock()
 	}
 }
 

@@ -146,7 +146,7 @@ func (p *pipeline) begin() bool {
 	if !p.wrote.Load() {
 		p.wrote.Store(true)
 	}
-	c.srv.hangups.withdraw(c.srv)
+	c.srv.hangups.withdraw(c)
 	c.srv.stats.Requests.Add(1)
 	p.before, p.errors, p.since = c.out.Bytes(), c.out.Errors(), time.Time{}
 	if c.srv.cfg.Load().Process.LatencyThreshold > 0 {
