@@ -123,7 +123,7 @@ func (b *bench) inRounds(
 			for _, v := range started {
 				got, err := b.sample(ctx, v, w)
 				if err != nil {
-					return r, fmt.Errorf("%v: %w", v, err)
+					return r, fmt.Errorf("%v: %w; the first node's log ends with:\n%s", v, err, v.LogTail(0))
 				}
 				r.rate.add(v.name, w.title, got.rate)
 				r.p99.add(v.name, w.title, got.p99)
