@@ -23,9 +23,10 @@ const (
 	// prepareRetries is how often a value is made again whose keys have changed. Once may not be
 	// enough: a connection may have accepted a write before the keys were reserved.
 	prepareRetries = 2
-	// The leader waits for slower members for 1/slowerPart of its own time, plus slowerTime.
-	slowerPart = 2
-	slowerTime = 100 * time.Millisecond
+	// The leader waits for slower members for slowerFactor times its own time, plus slowerTime. One
+	// that shares its processor takes twice as long, and then would begin again at the entry.
+	slowerFactor = 2
+	slowerTime   = 100 * time.Millisecond
 )
 
 // TakesLong reports whether a write is one that Prepare is for.
@@ -79,7 +80,7 @@ func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
 		}
 	}
 	current := g.prepare(machine, op)
-	late := time.AfterFunc(time.Since(began)/slowerPart+slowerTime, cancel)
+	late := time.AfterFunc(slowerFactor*time.Since(began)+slowerTime, cancel)
 	others.Wait()
 	late.Stop()
 	return current == nil || current()
