@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -85,11 +86,12 @@ type loop struct {
 	works chan struct{} // a send makes a spare goroutine the worker
 	ended chan struct{} // closed to end the spare goroutines
 
-	quiet   int         // calls of check since the last turn
-	guarded atomic.Bool // the guard timer is set to call check
-	guard   *time.Timer
-	idle    *time.Timer // calls sweep
-	started atomic.Bool // the idle timer exists
+	quiet     int         // calls of check since the last turn
+	guarded   atomic.Bool // the guard timer is set to call check
+	guard     *time.Timer
+	othersDue atomic.Bool // see letOthersRun
+	idle      *time.Timer // calls sweep
+	started   atomic.Bool // the idle timer exists
 }
 
 // worker gives connections their turns. The fields before turning belong to the goroutine that is
@@ -271,11 +273,22 @@ func (l *loop) serve() {
 // work gives turns until there is nothing to do. False: another goroutine is the worker now.
 func (l *loop) work() (done bool) {
 	for l.worker.work() {
+		l.letOthersRun()
 		if !l.refill() {
 			return true
 		}
 	}
 	return false
+}
+
+// letOthersRun puts the worker behind all runnable goroutines, once after each check. The runtime
+// prefers a goroutine that was woken by the running one, as each worker is by the one before. On
+// one processor such a chain can keep the answers to Raft's heartbeats unread for most of a second.
+func (l *loop) letOthersRun() {
+	if l.othersDue.Load() {
+		l.othersDue.Store(false)
+		runtime.Gosched()
+	}
 }
 
 // work gives the remaining turns of the pass, and submits the resulting requests. False: another
@@ -444,6 +457,7 @@ func (w *worker) handOn(c *Conn) {
 func (l *loop) check() {
 	w := &l.worker
 	c, turned := w.turning.Load(), w.turned.Load()
+	l.othersDue.Store(true)
 	l.quiet++
 	if turned != w.checked {
 		l.quiet = 0
