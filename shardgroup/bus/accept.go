@@ -25,10 +25,6 @@ func (b *Bus) acceptLoop() {
 			continue
 		}
 		place := b.handshakes.add(conn)
-		if place == nil {
-			_ = conn.Close()
-			continue
-		}
 		if !b.spawn(func() { b.serve(conn, place) }) {
 			_ = conn.Close()
 			return
@@ -48,35 +44,33 @@ func (b *Bus) pause(d time.Duration) {
 
 // serve makes the handshake of an incoming connection and passes it on.
 func (b *Bus) serve(conn net.Conn, place *limitedConn) {
-	l, h, self, err := b.acceptHandshake(conn)
+	self := b.deps.Self()
+	var strangerPlace *limitedConn
+	l, h, err := b.acceptHandshake(conn, self, func(h *preamble) error {
+		err := b.judge(h, self, conn)
+		if err == nil && h.stranger() {
+			// Before the verdict is sent, or strangers who came earlier could be counted later, and
+			// push this one out.
+			strangerPlace = b.strangerConns.add(conn)
+		}
+		return err
+	})
+	if strangerPlace != nil {
+		defer b.strangerConns.remove(strangerPlace)
+	}
 	if !b.handshakes.remove(place) && err == nil {
 		_ = l.Close()
 		err = errCrowded
 	}
-	if errors.Is(err, errSilent) {
-		_ = conn.Close()
-		return
-	}
 	if err != nil {
-		args := []any{"remote", conn.RemoteAddr().String(), "error", err}
-		if auth := (*AuthError)(nil); errors.As(err, &auth) && auth.Password {
-			args = append(args, "hint", b.deps.PasswordHint)
-		}
-		notices := b.notices
-		if errors.Is(err, ErrNoChannel) || errors.Is(err, ErrWrongNode) ||
-			errors.Is(err, ErrWrongIncarnation) {
-			notices = b.absences
-		}
-		notices.note(slog.LevelInfo, "bus: connection refused", args...)
+		b.noteRefusal(conn, err)
 		_ = conn.Close()
-		return
-	}
-	if h.stranger() {
-		b.serveStranger(l, h, self)
 		return
 	}
 	if h.channel.Kind == KindRPC {
-		newCallee(b, l, h, self).run()
+		c := newCallee(b, l, h, self)
+		c.place = strangerPlace
+		c.run()
 		return
 	}
 	b.mu.Lock()
@@ -91,39 +85,43 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 // errCrowded means that a connection was closed during its handshake to make room for newer ones.
 var errCrowded = errors.New("too many connections that have not said who they are")
 
-// serveStranger answers a stranger's calls until the connection ends or strangerConns closes it.
-func (b *Bus) serveStranger(l *link, h *preamble, self Identity) {
-	place := b.strangerConns.add(l)
-	if place == nil {
-		_ = l.Close()
+// noteRefusal logs why a handshake failed, unless the caller said nothing at all.
+func (b *Bus) noteRefusal(conn net.Conn, err error) {
+	if errors.Is(err, errSilent) {
 		return
 	}
-	defer b.strangerConns.remove(place)
-	c := newCallee(b, l, h, self)
-	c.place = place
-	c.run()
+	args := []any{"remote", conn.RemoteAddr().String(), "error", err}
+	if auth := (*AuthError)(nil); errors.As(err, &auth) && auth.Password {
+		args = append(args, "hint", b.deps.PasswordHint)
+	}
+	notices := b.notices
+	if errors.Is(err, ErrNoChannel) || errors.Is(err, ErrWrongNode) ||
+		errors.Is(err, ErrWrongIncarnation) {
+		notices = b.absences
+	}
+	notices.note(slog.LevelInfo, "bus: connection refused", args...)
 }
 
 // acceptHandshake runs the handshake of an incoming connection.
-func (b *Bus) acceptHandshake(conn net.Conn) (*link, *preamble, Identity, error) {
+func (b *Bus) acceptHandshake(
+	conn net.Conn, self Identity, judge func(*preamble) error,
+) (*link, *preamble, error) {
 	l, err := b.adopt(conn, Link{Addr: conn.RemoteAddr().String(), Since: time.Now()})
 	if err != nil {
-		return nil, nil, Identity{}, err
+		return nil, nil, err
 	}
-	self := b.deps.Self()
 	_ = conn.SetDeadline(time.Now().Add(handshakeLimit))
-	judge := func(h *preamble) error { return b.judge(h, self, conn) }
 	h, err := receive(l, self, b.secret, judge)
 	if err != nil {
 		_ = l.Close()
 		if h != nil {
 			err = fmt.Errorf("node %.40s: %w", h.from.Node, err)
 		}
-		return nil, nil, Identity{}, err
+		return nil, nil, err
 	}
 	_ = conn.SetDeadline(time.Time{})
 	b.setPeer(l, h.from, h.channel)
-	return l, h, self, nil
+	return l, h, nil
 }
 
 // judge decides whether a preamble is accepted.

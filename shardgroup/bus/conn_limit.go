@@ -13,9 +13,10 @@ import (
 type connLimit struct {
 	max int
 
-	mu    sync.Mutex // guards the rest
-	order *list.List // of *limitedConn that are not closed, the one that has been quiet longest first
-	open  int        // all that were added and not removed yet, closed ones included
+	mu      sync.Mutex // guards the rest
+	order   *list.List // of *limitedConn that are not closed, the one quiet for longest first
+	open    int        // all that were added and not removed yet, closed ones included
+	removed sync.Cond  // signals that open has shrunk
 }
 
 // limitedConn is a connection that a connLimit counts.
@@ -28,15 +29,19 @@ type limitedConn struct {
 // have not ended yet. So the number of goroutines is bounded however slowly they end.
 const closingFactor = 2
 
-func newConnLimit(most int) *connLimit { return &connLimit{max: most, order: list.New()} }
+func newConnLimit(most int) *connLimit {
+	l := &connLimit{max: most, order: list.New()}
+	l.removed.L = &l.mu
+	return l
+}
 
-// add counts a connection, and closes the quietest one if there are too many. It returns nil if the
-// limit of closingFactor is reached.
+// add counts a connection, and closes the quietest one if there are too many. At the limit of
+// closingFactor it waits: to refuse the new connection would let a flood keep peers out.
 func (l *connLimit) add(conn net.Conn) *limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.open >= closingFactor*l.max {
-		return nil
+	for l.open >= closingFactor*l.max {
+		l.removed.Wait()
 	}
 	if l.order.Len() >= l.max {
 		quietest := l.order.Remove(l.order.Front()).(*limitedConn)
@@ -63,6 +68,7 @@ func (l *connLimit) remove(c *limitedConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.open--
+	l.removed.Signal()
 	if c.at == nil {
 		return false
 	}

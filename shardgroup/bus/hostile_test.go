@@ -137,6 +137,28 @@ func TestStrangersMakeRoom(t *testing.T) {
 	})
 }
 
+// The goroutines of connections that were pushed out may be slow to end. A peer that comes
+// meanwhile waits for them, and is not turned away.
+func TestCrowdThatIsSlowToLeave(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("c", "a", ""), f.open("c", "b", "")
+		b.Handle("echo", echo)
+		_ = layer(t, b)
+		b.admit = func(from bus.Identity, _ bus.Channel) error {
+			if from.Node == "a" {
+				return nil
+			}
+			time.Sleep(10 * time.Millisecond)
+			return bus.ErrDenied
+		}
+		for range 2 * lobbySize {
+			_, _ = f.rawDial("b").Write(opening(0, 'r', "c", "x", "1", "b", "1"))
+			synctest.Wait()
+		}
+		peersGetIn(t, a)
+	})
+}
+
 // A stranger who has connected while there was no password, and holds his connection, has not
 // proved the one that is set later.
 func TestStrangerFromBeforeThePassword(t *testing.T) {
