@@ -135,3 +135,29 @@ func sortedLines(s string) string {
 	slices.Sort(lines)
 	return strings.Join(lines, "\r\n")
 }
+
+// A slot is emptied just before two reads copy it. Their runners share no memory afterwards.
+func TestCopiesOfAnEmptiedSlot(t *testing.T) {
+	r := newRig(t)
+	fill := func(prefix string) (keys string) {
+		for i := range 20 {
+			key := fmt.Sprint(" {k}", prefix, i)
+			r.run("SADD" + key + key)
+			keys += key
+		}
+		return keys
+	}
+	r.run("DEL" + fill("a"))
+	one, other := r.m.views.Get().(*runner), r.m.views.Get().(*runner)
+	for _, reader := range []*runner{one, other} {
+		r.m.viewCopy(reader, new(r.op("SORT_RO {k}a0 BY {k}w*")), &resp.Writer{}, r.now)
+	}
+	first, second := r.op("SUNION"+fill("b")), r.op("SUNION"+fill("c"))
+	r.m.copyKeys(one, &first, r.now)
+	r.m.copyKeys(other, &second, r.now)
+	var w resp.Writer
+	one.tryOp(&first, &w)
+	if got := string(w.Bytes()); !strings.HasPrefix(got, "*20\r\n") {
+		t.Errorf("the union of 20 disjoint sets is %q", got)
+	}
+}

@@ -152,6 +152,9 @@ func (d *FrozenDict) Each(fn func(key []byte, v Value, expire int64, rev uint64)
 // CopyDict makes the empty dictionary to, of another keyspace, a copy of from in which keys can be
 // looked up until Release. It must not be written to. The caller has held all locks since Freeze.
 func (*Frozen) CopyDict(to, from *Dict) DictVersion {
+	if from.Len() == 0 { // Clear skips an empty database, which would keep sharing the memory
+		return from.Version()
+	}
 	to.dense, to.index = from.dense, from.index.Clone()
 	to.db.grew(to.slot, to.Len())
 	return from.Version()
