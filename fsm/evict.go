@@ -146,13 +146,13 @@ func (m *Machine) Full() bool {
 }
 
 // HasRoom reports whether the keys may grow by bytes: they would stay within maxmemory, or other
-// keys can be evicted.
+// keys can be evicted and so many bytes fit without them.
 func (m *Machine) HasRoom(bytes int64) bool {
 	r := m.memory.current()
 	if r == nil || r.Max == 0 || m.Bytes()+bytes <= r.Max {
 		return true
 	}
-	return r.Policy.By != NoEviction && !m.Full()
+	return r.Policy.By != NoEviction && !m.Full() && StartupBytes+bytes <= r.Max
 }
 
 func (m *memory) current() *MemoryRules {

@@ -329,3 +329,12 @@ func TestVictimsWithLongNames(t *testing.T) {
 		t.Errorf("%d victims in one entry", n)
 	}
 }
+
+// A migration asks before it begins. It must not evict all keys for slots that cannot fit.
+func TestNoRoomForMoreThanMaxmemory(t *testing.T) {
+	r := limited(t, &MemoryRules{Max: StartupBytes + 1<<20, Policy: Policy{By: ByLRU}})
+	r.run("SETRANGE k 500000 x")
+	if !r.m.HasRoom(1<<20) || r.m.HasRoom(2<<20) {
+		t.Errorf("room for 1 MiB: %v, for 2 MiB: %v", r.m.HasRoom(1<<20), r.m.HasRoom(2<<20))
+	}
+}
