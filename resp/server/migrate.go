@@ -34,15 +34,14 @@ import (
 // a key travels both have it; where something fails in between, both keep it, and the client is
 // told so by an error that begins with IOERR, as in Redis.
 //
-// Redis blocks the whole server during MIGRATE; here only the connection waits. The keys of a round
-// stay in memory until the target, which may be slow, has accepted them. So at most maxMigrations
-// run at once, and further ones wait.
+// Redis blocks the whole server during MIGRATE; here only the connection waits, and other MIGRATEs.
+// Were two to send the same key, the older value could arrive last, when the newer one has been
+// deleted here.
 //
 // Within this cluster keys do not move individually: the whole slot moves, if SETSLOT has announced
 // that (cluster/setslot.go).
 
 const (
-	maxMigrations       = 8 // to other servers, at once
 	migrateRoundKeys    = 128
 	migrateRoundBytes   = 32 << 20    // a round ends with the value that reaches this total
 	defaultMigrateLimit = time.Second // where the request has no time-out
@@ -264,10 +263,12 @@ func (m *migration) targetNode(ctx context.Context) *slotmap.Node {
 }
 
 // refuseSelf returns an error if the target is this node under another name: restoring the dumped
-// values would overwrite newer writes.
+// values would overwrite newer writes. Any port may be forwarded to this node, so with REPLACE the
+// target is always asked.
 func (m *migration) refuseSelf(t *target) (text string) {
 	cfg := m.srv.cfg.Load()
-	if m.port != strconv.Itoa(cfg.Network.Port) && m.port != strconv.Itoa(cfg.TLS.Port) {
+	ownPort := m.port == strconv.Itoa(cfg.Network.Port) || m.port == strconv.Itoa(cfg.TLS.Port)
+	if !ownPort && !m.replace {
 		return ""
 	}
 	id, text := t.nodeID()

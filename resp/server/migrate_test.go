@@ -366,8 +366,8 @@ func TestMigrateKeepsWhatHasNotArrived(t *testing.T) {
 	}
 }
 
-// Many clients may send MIGRATE at once, to servers that take their time. Only some have values in
-// memory then, and all get an answer.
+// Many clients may send MIGRATE at once, to servers that take their time. One runs at a time, so
+// that no older value overtakes a newer one, and all get an answer.
 func TestMigrationsAreLimited(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		var connecting count
@@ -377,7 +377,7 @@ func TestMigrationsAreLimited(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		clients := make([]*client, 2*maxMigrations)
+		clients := make([]*client, 8)
 		for i := range clients {
 			clients[i] = f.dial()
 			clients[i].want("+OK|", "SET k v")
@@ -389,7 +389,7 @@ func TestMigrationsAreLimited(t *testing.T) {
 				t.Errorf("got %q", got)
 			}
 		}
-		if connecting.most != maxMigrations {
+		if connecting.most != 1 {
 			t.Errorf("%d migrations were under way at once", connecting.most)
 		}
 	})
@@ -485,4 +485,25 @@ func TestMigrateInTransactionEndsWithItsClient(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestMigrateToItselfThroughAnotherPort(t *testing.T) {
+	t.Parallel()
+	f, sent, reply := migrateTo(t, func(f *fixture, _ []string) string {
+		id := f.server.topology.Self()
+		return fmt.Sprintf("$%d\r\n%s", len(id), id)
+	}, "REPLACE KEYS {k}1")
+	if len(sent) != 1 || reply != "true "+errMigrateSelf {
+		t.Errorf("%s; the target got %q", reply, sent)
+	}
+	f.wantValues(t, "old", "old")
+}
+
+func TestNoWriteAfterMigrateInTransaction(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c := f.dial()
+		c.want("+OK|+OK|+QUEUED|", "SET k v", "MULTI", "MIGRATE 10.9.9.9 1 k 0 1000 COPY")
+		c.want("-"+errWriteAfterMigrate+"|", "DEL k")
+		c.want("-"+resp.ErrExecAbort+"|$1|v|", "EXEC", "GET k")
+	})
 }

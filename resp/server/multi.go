@@ -23,6 +23,8 @@ const (
 	errTransactionTooLarge = "ERR transaction is too large: it must fit into one entry of the " +
 		"log, which takes 60 MiB"
 	errTooManyWatched = "ERR too many watched keys"
+	// MIGRATE runs when the transaction's entry is applied. A DEL behind it would come first.
+	errWriteAfterMigrate = "ERR a transaction cannot write after MIGRATE: send the write after EXEC"
 )
 
 // transaction holds the commands queued since MULTI, and the watched keys.
@@ -41,6 +43,7 @@ type transaction struct {
 
 	needsMemory bool // some queued command has the flag denyoom
 	changes     bool // CLIENT PAUSE WRITE holds some queued command
+	migrates    bool // some queued command is MIGRATE
 
 	running *call // the queued command of the frontend that EXEC runs now, or nil
 
@@ -176,6 +179,13 @@ func (tx *transaction) enqueue(q *call) {
 	if len(tx.queue) >= maxQueuedCommands || tx.bytes > maxWriteBytes {
 		tx.spoiled, tx.queue = true, nil
 		c.fail(errTransactionTooLarge)
+		return
+	}
+	if q.spec.Name == "migrate" {
+		tx.migrates = true
+	} else if tx.migrates && q.write {
+		tx.spoiled, tx.queue = true, nil
+		c.fail(errWriteAfterMigrate)
 		return
 	}
 	kept := *q
