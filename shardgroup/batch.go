@@ -219,7 +219,7 @@ func (g *Group) getPending(r *fsm.Request) *pending {
 	if p == nil {
 		p = &pending{done: make(chan error, 1)}
 	}
-	p.req, p.since = r, time.Now()
+	p.req, p.since, p.overtaken = r, time.Now(), false
 	return p
 }
 
@@ -266,6 +266,7 @@ func (g *Group) propose(taken []*pending) *batch {
 // compose makes the entry of a batch. What does not fit goes back to the queue.
 func (g *Group) compose(b *batch, taken []*pending) []byte {
 	var left []*pending
+	taken, last := splitBehindOvertaken(taken)
 	taken, later := splitAtWithdrawals(taken)
 	scripts := slices.ContainsFunc(taken, evaluates)
 	b.locksState = scripts && g.stateLock.lockWithin(stateLockTime)
@@ -276,7 +277,7 @@ func (g *Group) compose(b *batch, taken []*pending) []byte {
 	}
 	data := g.encode(b, h, taken)
 	n := len(b.requests)
-	left = slices.Concat(taken[n:], left, later)
+	left = slices.Concat(taken[n:], left, later, last)
 	b.pendings, b.full = taken[:n], len(left) > 0
 	if b.full && !g.queue.putBack(left) {
 		finishAll(left, ErrClosed)

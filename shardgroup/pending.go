@@ -17,6 +17,8 @@ type pending struct {
 	done  chan error      // capacity 1
 	tell  func(err error) // Submit's callback, used instead of done; must not block
 	since time.Time
+
+	overtaken bool // see splitBehindOvertaken
 }
 
 // finish hands the outcome to the owner. After it p must not be touched.

@@ -173,7 +173,7 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 		if evaluates(p) {
 			scripts, requests = append(scripts, p), append(requests, p.req)
 		} else {
-			others = append(others, p)
+			others, p.overtaken = append(others, p), true
 		}
 	}
 	began := time.Now()
@@ -189,6 +189,20 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 		p.since = now
 	}
 	return append(scripts[:n:n], others...), scripts[n:]
+}
+
+// splitBehindOvertaken returns the requests that the next entry may take, and those that wait.
+// Scripts stand first in an entry, and may fill it. A request that they have pushed out once goes
+// before further ones, or scripts that write much would keep it waiting for ever.
+func splitBehindOvertaken(taken []*pending) (now, later []*pending) {
+	behind := false
+	for i, p := range taken {
+		if behind && evaluates(p) {
+			return taken[:i], taken[i:]
+		}
+		behind = behind || p.overtaken
+	}
+	return taken, nil
 }
 
 func evaluates(p *pending) bool { return p.req.Evaluates() }

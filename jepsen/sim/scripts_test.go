@@ -1,0 +1,35 @@
+package sim
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// Scripts that each fill an entry do not keep a plain write waiting until they are all done.
+func TestLargeScriptsStarveNobody(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		const entryTime = 10 * time.Millisecond
+		c.slowDisk(0, entryTime)
+		value := strings.Repeat("x", 1<<20)
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		for range 4 {
+			clients.Go(func() {
+				for range 10 {
+					r := c.Call(0, "EVAL", "redis.call('SET', KEYS[1], ARGV[1])", "1", "a", value)
+					if r.Err != nil {
+						t.Error(r.Err)
+					}
+				}
+			})
+		}
+		time.Sleep(3 * entryTime)
+		began := time.Now()
+		do(t, c, 0, "INCR", "b")
+		if took := time.Since(began); took > 10*entryTime {
+			t.Errorf("INCR took %v", took)
+		}
+	})
+}
