@@ -116,6 +116,7 @@ type Group struct {
 	follows    atomic.Uint64 // Map.MetaGroup of the map in the latest round of duties
 
 	keepExpired atomic.Bool // see SetActiveExpire
+	superseded  atomic.Bool // see FenceBy
 
 	clock *clock
 	stamp sync.Mutex // guards rng
@@ -287,9 +288,16 @@ func (g *Group) Leading() bool {
 	return ok
 }
 
+// FenceBy keeps this member from serving as a master if a map has a later generation of its group.
+// It does not block, whereas it may take long until the node gets to closing the member.
+func (g *Group) FenceBy(m *slotmap.Map) {
+	group := m.Group(g.opt.ID)
+	g.superseded.Store(group != nil && group.Generation > g.opt.Generation)
+}
+
 // leadingTerm is the term in which this node leads, if it does.
 func (g *Group) leadingTerm() (term uint64, ok bool) {
-	if g.member == nil {
+	if g.member == nil || g.superseded.Load() {
 		return 0, false
 	}
 	term, ok = g.replica.LeadingTerm()

@@ -40,9 +40,7 @@ func (m *missedMove) cutOff() {
 
 func (m *missedMove) within(what string, done func() bool) {
 	m.t.Helper()
-	if !Until(time.Minute, done) {
-		m.t.Fatalf("%s: not within a minute", what)
-	}
+	await(m.t, what, done)
 }
 
 // moveTo moves the slots to a host, which dies at a step of that; "": at none.

@@ -39,14 +39,18 @@ func takeOver(t *testing.T, c *Cluster, host int) {
 	}
 }
 
+// await waits up to a minute for something to happen.
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	if !Until(time.Minute, done) {
+		t.Fatalf("%s: not within a minute", what)
+	}
+}
+
 // start brings hosts up and waits until all is well.
 func start(t *testing.T, c *Cluster, hosts ...int) {
 	t.Helper()
-	for _, h := range hosts {
-		if err := c.Start(h); err != nil {
-			t.Fatal(err)
-		}
-	}
+	back(t, c, hosts...)
 	if err := c.Settle(time.Minute); err != nil {
 		t.Fatal(err)
 	}
@@ -592,4 +596,41 @@ func TestTakeoverIsLostToo(t *testing.T) {
 		}
 		start(t, c, 4)
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// The old master comes back with its witness, and leads. It stops serving as soon as it has the
+// map, although that map also gives it a reason to ask distant nodes: its own witness has moved.
+func TestOldMasterStopsWhenItKnows(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		m := c.Node(0).Map()
+		other := m.GroupOf(c.Node(0).Self())
+		old := c.hostOf(other.Witness)
+		group := m.GroupOf(other.Witness)
+		slot, witness := m.Ranges(group.ID)[0].Start, c.hostOf(group.Witness)
+		origin := (old + 3) % 6
+		c.Kill(old)
+		await(t, "the witness moves", func() bool {
+			now := c.witnessOf(origin, other.ID)
+			return now >= 0 && c.votes(0, now)
+		})
+		c.Kill(witness)
+		takeOver(t, c, origin)
+		c.Isolate(old)
+		c.Isolate(witness)
+		back(t, c, old, witness)
+		c.Net.HealBoth(c.Name(old), c.Name(witness))
+		await(t, "the old group serves", func() bool { return c.Node(old).Serves(slot) })
+		for host := range 6 {
+			if host != witness && host != old {
+				c.Net.Delay(c.Name(old), c.Name(host), 150*time.Millisecond)
+				c.Net.HealBoth(c.Name(old), c.Name(host))
+			}
+		}
+		await(t, "the map comes", func() bool {
+			return c.Node(old).Map().Group(group.ID).Generation > 0
+		})
+		if c.Node(old).Serves(slot) {
+			t.Error("the old master serves on")
+		}
+	})
 }

@@ -166,7 +166,12 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		return nil, err
 	}
 	sleep, forgotten := newDebugSleep(), &forgotten{log: p.log}
-	n.topology = newTopology(m, n.identity, forgotten.watch)
+	n.topology = newTopology(m, n.identity, func(before, now *slotmap.Map) {
+		forgotten.watch(before, now)
+		for _, g := range n.groups.runningNow() {
+			g.FenceBy(now)
+		}
+	})
 	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs
 	n.addresses = &addresses{process: p, identity: n.identity, topology: n.topology,
 		forgotten: forgotten}

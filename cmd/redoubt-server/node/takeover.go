@@ -28,11 +28,11 @@ import (
 //
 //   - The origin closes its member, makes the first snapshot of the new generation from all that
 //     the old store has, and leads alone. The old store is removed after that.
-//   - Every other member, and witness, of the older generation is closed as soon as its node sees
-//     the map. The nodes stay in the group; in the new generation they begin without data, as
-//     learners. They keep their old stores until they have copied the new one's data (dropOlder):
-//     should the origin be lost before that, TAKEOVER can begin one more generation with such a
-//     store.
+//   - Every other member, and witness, of the older generation stops serving as soon as its node
+//     sees the map (Group.FenceBy), and is closed. The nodes stay in the group; in the new
+//     generation they begin without data, as learners. They keep their old stores until they have
+//     copied the new one's data (dropOlder): should the origin be lost before that, TAKEOVER can
+//     begin one more generation with such a store.
 //
 // The change may be committed late, when the group has regained its majority and has a master. Then
 // the origin does not begin the generation, and leaves the group to the member with the longest log
