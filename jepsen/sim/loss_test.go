@@ -223,3 +223,68 @@ func TestPowerFailsDuringMigrations(t *testing.T) {
 		verify(t, c)
 	}, "--appendfsync", "everysec")
 }
+
+// cutPower lets hosts lose what they have not synced.
+func (c *Cluster) cutPower(hosts ...int) {
+	for _, h := range hosts {
+		c.hosts[h].disk.PowerCut()
+		c.Kill(h)
+	}
+}
+
+// Hosts 0 and 2 lose entries that their witness has. That is no reason to end its node, which syncs
+// its logs and has the only copy of the other shard.
+func TestLossSparesTheNodeOfTheWitness(t *testing.T) {
+	simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
+		c.Stop(1)
+		c.hosts[1].args = slices.Concat(c.hosts[1].args, []string{"--appendfsync", "always"})
+		start(t, c, 1)
+		for range 30 {
+			do(t, c, 0, "INCR", keyOf(0))
+		}
+		time.Sleep(200 * time.Millisecond) // the witness gets its portion
+		c.Isolate(1)
+		c.cutPower(0, 2)
+		back(t, c, 0, 2)
+		await(t, "the group has a master", func() bool { return c.Master(0) >= 0 })
+		c.Net.HealAll()
+		time.Sleep(10 * time.Second)
+		runsOn(t, c, 1)
+		start(t, c)
+	}, "--appendfsync", "no")
+}
+
+// Host 0 discards its log, with writes that WAITAOF has confirmed, and fetches it anew. When it
+// votes again they are on its disk again.
+func TestConfirmedWritesOutlastADiscardedLog(t *testing.T) {
+	for seed := range uint64(8) {
+		simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
+			key, conn := keyOf(0), connectTo(t, c, 0)
+			set(t, c, 0, key, 0, 300)
+			time.Sleep(3 * time.Second)
+			c.Kill(1)        // the witness
+			for range seed { // each draws from the random numbers of its disk
+				c.hosts[1].disk.PowerCut()
+			}
+			for range 30 {
+				conn.Do("INCR", key)
+			}
+			if got := waitAOF(conn, "1 1 0"); got != "1 1" {
+				t.Fatalf("WAITAOF answers %s", got)
+			}
+			set(t, c, 0, key, 0, 10)
+			c.Isolate(0)
+			c.cutPower(2)
+			back(t, c, 1, 2)
+			await(t, "host 2 serves", func() bool { return c.Node(2).Serves(0) })
+			c.Net.HealAll()
+			time.Sleep(10 * time.Second)
+			c.PowerCut()
+			back(t, c, 0, 1)
+			await(t, "host 0 serves", func() bool { return c.Node(0).Serves(0) })
+			if got := do(t, c, 0, "GET", key); got != "30" {
+				t.Errorf("seed %d: the counter is %q", seed, got)
+			}
+		}, "--appendfsync", "no")
+	}
+}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -122,7 +123,7 @@ func (r *run) play(t *testing.T) {
 	r.n.work.Stop()
 	r.n.checkClaims()
 	r.checkAccounts(t, c)
-	r.checkPanics(t)
+	r.checkLogs(t)
 }
 
 // tick shows virtual time to the real one.
@@ -223,13 +224,14 @@ func (r *run) checkAccounts(t *testing.T, c *Cluster) {
 		refused: a.Attempted - a.Acked - a.Unknown + failed})
 }
 
-// checkPanics finds a panic that a node has survived. Its client got an error or lost its
-// connection, which no other check minds.
-func (r *run) checkPanics(t *testing.T) {
+// checkLogs finds what nodes survive, and no other check minds: a panic, whose client got an error
+// or lost its connection, and a witness that had committed entries which its group lacks.
+func (r *run) checkLogs(t *testing.T) {
 	t.Helper()
 	for line := range bytes.Lines(r.logs.all()) {
-		if bytes.Contains(line, []byte(" panic=")) {
-			r.wrong(t, "a node has panicked: %s", line)
+		if bytes.Contains(line, []byte(" panic=")) ||
+			bytes.Contains(line, []byte(replica.ErrRolledBack.Error())) {
+			r.wrong(t, "a node has logged: %s", line)
 			return
 		}
 	}

@@ -533,9 +533,17 @@ func (r *Replica) newcomerLeaderSilent() bool {
 	return r.newcomer.Load() && r.filter.silence() > 2*r.options.leaderTimeout()
 }
 
+// endNewcomer lets this member vote. Its log is synced first, with any appendfsync: a voter whose
+// store was reset may have reported those entries as durable before.
 func (r *Replica) endNewcomer() {
 	if r.stores.over.Load() {
 		return
+	}
+	if r.syncLog != nil {
+		if err := r.syncLog(); err != nil {
+			r.fail(fmt.Errorf("%w: sync the log: %w", ErrStore, err))
+			return
+		}
 	}
 	if err := r.stable.SetUint64(keyNewcomer(), 0); err != nil {
 		r.fail(fmt.Errorf("%w: store %s: %w", ErrStore, keyNewcomer(), err))

@@ -61,6 +61,7 @@ type Replica struct {
 	filter     *filter
 	newEntries entrySignal
 	stable     raft.StableStore // without the stableStore wrapper
+	syncLog    func() error     // see persistence.GroupStore.SyncLog
 
 	ctx      context.Context // ends when Shutdown begins
 	stop     context.CancelFunc
@@ -142,6 +143,7 @@ func (r *Replica) spawn(f func()) {
 // open builds what the library needs, and the library on top of it.
 func (r *Replica) open(d Deps) (err error) {
 	r.stores, r.stable = &stores{fail: r.fail, started: &r.started}, d.Store.Stable
+	r.syncLog = d.Store.SyncLog
 	r.stores.marking.born = time.Now()
 	newest := newestSnapshot{d.Store.Snapshots}
 	r.snapshots = &snapshotStore{SnapshotStore: newest, damaged: r.snapshotDamaged}

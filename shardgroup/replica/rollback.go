@@ -1,10 +1,13 @@
 package replica
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/redoubtdb/redoubt/persistence"
 )
 
 // What is committed stays, as long as a majority keeps what it acknowledged. With a log that is not
@@ -137,4 +140,17 @@ func (r *Replica) termOf(index uint64) (term uint64, ok bool) {
 
 func (r *Replica) rollback(index uint64) {
 	r.fail(fmt.Errorf("%w: the leader has another one at index %d", ErrRolledBack, index))
+}
+
+// Discard removes the log and the snapshots of a closed member that was rolled back. It makes the
+// member a newcomer first, so that a crash halfway leaves no voter that has forgotten entries.
+func Discard(store *persistence.GroupStore) error {
+	none := make([]byte, binary.Size(leaderCommits{}))
+	if err := store.Stable.Set(keyLeaderCommits(), none); err != nil {
+		return err
+	}
+	if err := store.Stable.SetUint64(keyNewcomer(), 1); err != nil {
+		return err
+	}
+	return store.Reset()
 }

@@ -97,7 +97,7 @@ func (c *loss) lose(t *testing.T, h hazards) (failure error, same bool) {
 		select {
 		case failure = <-survivor.Failed():
 			survivor.shutdown()
-			survivor.edit((*persistence.GroupStore).Reset)
+			survivor.edit(Discard)
 			survivor.restart()
 			g.mustPut(l, "end")
 			g.converge()
@@ -217,4 +217,31 @@ func TestCheckRollback(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A member whose log was discarded, but not yet its snapshot, votes for nobody.
+func TestDiscardThatEndsHalfway(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		g.mustPut(l, "in the snapshot")
+		if err := l.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		g.mustPut(l, "in the log")
+		for _, m := range g.members {
+			m.crash()
+		}
+		l.edit(func(s *persistence.GroupStore) error {
+			halfway := *s
+			halfway.Snapshots = nil
+			if Discard(&halfway) == nil {
+				return errors.New("the snapshots were removed")
+			}
+			return nil
+		})
+		l.restart()
+		if !l.newcomer.Load() {
+			t.Error("the member would vote")
+		}
+	})
 }

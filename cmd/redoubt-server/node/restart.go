@@ -26,11 +26,12 @@ func (gs *groups) groupFailed(s memberKey, err error) {
 	case errors.Is(err, replica.ErrTransferStuck):
 		gs.log.Error("a member failed and is restarted", "error", err)
 		gs.reopenMember(s, nil)
-	case errors.Is(err, replica.ErrRolledBack) && !gs.syncs():
+	case errors.Is(err, replica.ErrRolledBack) && (!gs.syncs() || s.role == roleWitness):
+		// A witness does not know the appendfsync of the members that have lost the entries.
 		gs.log.Error("A MAJORITY OF A GROUP HAS LOST ACKNOWLEDGED WRITES, "+
-			"as can happen with this appendfsync; "+
+			"as can happen without appendfsync always; "+
 			"this member discards its copy and fetches the leader's", "error", err)
-		gs.reopenMember(s, (*persistence.GroupStore).Reset)
+		gs.reopenMember(s, replica.Discard)
 	case errors.Is(err, shardgroup.ErrDiverged), errors.Is(err, replica.ErrRolledBack):
 		gs.noteDiverged(s, err)
 		gs.fail(err)
