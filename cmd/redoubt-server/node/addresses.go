@@ -351,6 +351,7 @@ func (v *addresses) putInMap(ctx context.Context) error {
 // learnHost finds this machine's address if bind does not determine it: the local end of a
 // connection to the peer at addr, provided that bind covers that address (listenedHost).
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
+	v.forgetLostHost() // a MEET may come before the next checkHost
 	peer, _, _ := net.SplitHostPort(addr)
 	if v.ownHost() != "" && (!v.learnedLoopback() || isLoopbackHost(peer)) {
 		return nil
@@ -394,17 +395,20 @@ func (v *addresses) formerHost() string {
 	return known.Host
 }
 
-// checkHost forgets the address that learnHost found if the machine no longer has it. The map keeps
-// that address until the next connection to a peer yields a new one.
+// checkHost gives up the address that learnHost found if peers cannot call it.
 func (v *addresses) checkHost() {
-	network, ok := v.dep.Bus.(addressChecker)
-	if !ok {
-		return
+	if _, ok := v.dep.Bus.(addressChecker); ok {
+		v.leaveLoopback()
+		v.forgetLostHost()
 	}
-	v.leaveLoopback()
+}
+
+// forgetLostHost forgets the address that learnHost found if the machine no longer has it. The map
+// keeps that address until the next connection to a peer yields a new one.
+func (v *addresses) forgetLostHost() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.host != "" && !network.HasAddress(v.host) {
+	if v.host != "" && lacks(v.dep.Bus, v.host) {
 		v.log.Info("this machine has lost the address by which the others know it", "address", v.host)
 		v.host = ""
 	}

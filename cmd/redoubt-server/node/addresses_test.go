@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -414,6 +415,62 @@ func TestLoneNodeTellsItsNewDirectives(t *testing.T) {
 				t.Errorf("with %s the node tells clients %s", step.args, told)
 			}
 			n.Kill()
+		}
+	})
+}
+
+// renumbered is the network of a host whose address changes from 10.0.0.x to 10.1.0.x when before
+// ends. Its connections break then.
+type renumbered struct {
+	bus.Network
+	x      string
+	before context.Context
+}
+
+func (n renumbered) prefix() string {
+	if n.before.Err() == nil {
+		return "10.0.0."
+	}
+	return "10.1.0."
+}
+
+func (n renumbered) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	rest, ok := strings.CutPrefix(addr, n.prefix())
+	if !ok {
+		return nil, syscall.EHOSTUNREACH
+	}
+	c, err := n.Network.Dial(ctx, "10.0.0."+rest)
+	if err != nil {
+		return nil, err
+	}
+	if n.before.Err() == nil {
+		context.AfterFunc(n.before, func() { _ = c.Close() })
+	}
+	return connFrom{c, n.prefix() + n.x}, nil
+}
+
+func (n renumbered) HasAddress(host string) bool { return host == n.prefix()+n.x }
+
+// All machines get new addresses while their nodes run, and MEET comes before a node has noticed.
+func TestMeetRightAfterAllHaveMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		before, move := context.WithCancel(t.Context())
+		defer move()
+		network, nodes := memnet.New(), map[string]*Node{}
+		for _, x := range []string{"1", "2"} {
+			host := network.Host("10.0.0." + x)
+			nodes[x] = startOn(t, host, renumbered{host, x, before}, persistence.NewMemory(),
+				"--port", "7000")
+			defer nodes[x].Kill()
+		}
+		mustMeet(t, nodes["1"], "10.0.0.2")
+		synctest.Wait() // the nodes have just checked their addresses
+		move()
+		mustMeet(t, nodes["1"], "10.1.0.2")
+		for x, n := range nodes {
+			if known := nodes["1"].Map().Node(n.Self()); known == nil || known.Host != "10.1.0."+x {
+				t.Errorf("node %s is known as %+v", x, known)
+			}
 		}
 	})
 }
