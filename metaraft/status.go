@@ -25,9 +25,12 @@ func (m *Member) Leader() string {
 	return leader
 }
 
-// Pending describes what the group is waiting for: a leader, more voters, or a rise of the level.
-// It returns "" if the group is settled.
+// Pending describes what the group is waiting for: this node's disk, a leader, more voters, or a
+// rise of the level. It returns "" if the group is settled.
 func (m *Member) Pending() string {
+	if m.replica.Stalled() {
+		return "the metadata log waits for this node's disk"
+	}
 	now := m.Map()
 	if now == nil || m.Leader() == "" {
 		return "the metadata group has no leader"

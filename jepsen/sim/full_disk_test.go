@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -277,4 +278,69 @@ func TestWitnessMovesOnFromAFullDisk(t *testing.T) {
 			t.Errorf("the dead witness is not replaced: %s", c.Node(0).Unsettled())
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// hang makes all writes to a host's disk wait until resume is called. That is also what a log does
+// on a disk that is full to the last byte.
+func (c *Cluster) hang(host int) (resume func()) {
+	over := make(chan struct{})
+	c.hosts[host].disk.SetFault(func(string, string) error { <-over; return nil })
+	return sync.OnceFunc(func() { close(over) })
+}
+
+// A replica's metadata log waits for the disk, with an entry or with a new term. The node still
+// hears that a user is deleted, and answers a command that changes users.
+func TestUsersChangeWhileTheLogWaits(t *testing.T) {
+	for name, election := range map[string]bool{"entry": false, "term": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				untilLevel(t, c, slotmap.LevelSecond)
+				leader := metaLeader(c)
+				h, by := 3+(leader+1)%3, (leader+2)%3
+				sees(t, c, by, "bob", h)
+				defer c.hang(h)()
+				if election {
+					c.Kill(leader)
+				}
+				sees(t, c, by, "alice", by)
+				do(t, c, by, "ACL", "DELUSER", "bob")
+				if !Until(5*time.Second, func() bool { return c.Call(h, "AUTH", "bob", "x").Err != nil }) {
+					t.Error("the deleted user still logs in")
+				}
+				if got := do(t, c, h, "CLUSTER", "GROUPS"); !strings.Contains(got, "this node's disk") {
+					t.Errorf("CLUSTER GROUPS does not name the disk:\n%s", got)
+				}
+				refused(t, c, h, "metadata change", "ACL", "SETUSER", "carol")
+			})
+		})
+	}
+}
+
+// The logs of a master that leads the metadata group wait for the disk, so Raft never tells it of
+// its successors. It redirects clients all the same.
+func TestMetadataLeaderWhoseLogWaits(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond)
+		h := metaLeader(c)
+		if c.Master(0) != h {
+			do(t, c, h, "CLUSTER", "FAILOVER")
+		}
+		if err := c.Settle(time.Minute); err != nil || c.Master(0) != h || !c.leadsMeta(h) {
+			t.Fatalf("host %d does not lead both groups: %v", h, err)
+		}
+		var writes sync.WaitGroup
+		defer writes.Wait()
+		defer c.hang(h)()
+		for i := range 3 { // Raft stands still in the first write that it has to wait for
+			writes.Go(func() { c.Call(h, "SET", "a", "1") })
+			writes.Go(func() { c.Call(i, "ACL", "SETUSER", "bob") })
+		}
+		var err error
+		if !Until(20*time.Second, func() bool {
+			err = c.Call(h, "GET", "b").Err
+			return err != nil && strings.HasPrefix(err.Error(), "MOVED")
+		}) {
+			t.Errorf("the former master answers %v", err)
+		}
+	})
 }

@@ -54,6 +54,7 @@ type stores struct {
 	installing atomic.Bool
 	writing    atomic.Pointer[time.Time] // start of the present write to the log, plus its allowance
 	marking    stopwatch                 // runs while marks are written (suspect.go)
+	voting     stopwatch                 // runs while the term or a vote is written
 }
 
 // write runs a write of the main goroutine.
@@ -80,10 +81,10 @@ func (s *stores) check(what string, err error) error {
 	return err
 }
 
-// stalledFor returns how long the present write to the log (less its allowance) or to the marks has
-// lasted, whichever is longer.
+// stalledFor returns how long the present write to the log (less its allowance), the marks or the
+// stable store has lasted, whichever is longest.
 func (s *stores) stalledFor() time.Duration {
-	stalled := s.marking.elapsed()
+	stalled := max(s.marking.elapsed(), s.voting.elapsed())
 	if since := s.writing.Load(); since != nil {
 		stalled = max(stalled, time.Since(*since))
 	}
@@ -492,10 +493,11 @@ var _ raft.StableStore = (*stableStore)(nil)
 
 // Set stores a value, and after the candidate of a vote its term.
 func (s *stableStore) Set(key, value []byte) error {
-	return s.stores.write("store "+string(key), func() error {
+	return s.write(key, func() error {
 		if err := s.inner.Set(key, value); err != nil || string(key) != keyVoteCandidate {
 			return err
 		}
+		s.stores.voting.start() // each write is timed by itself
 		return s.inner.SetUint64([]byte(keyVoteTerm), s.voteTerm)
 	})
 }
@@ -506,7 +508,14 @@ func (s *stableStore) SetUint64(key []byte, n uint64) error {
 		s.voteTerm = n
 		return nil
 	}
-	return s.stores.write("store "+string(key), func() error { return s.inner.SetUint64(key, n) })
+	return s.write(key, func() error { return s.inner.SetUint64(key, n) })
+}
+
+// write runs the write of a key, and times it for stalledFor.
+func (s *stableStore) write(key []byte, f func() error) error {
+	s.stores.voting.start()
+	defer s.stores.voting.stop()
+	return s.stores.write("store "+string(key), f)
 }
 
 // Get reads a value.

@@ -139,11 +139,19 @@ const leaderlessChecks = 3
 // or of its own group. A node that was forgotten while it was down is in no Raft configuration, so
 // no leader will tell it. A former master with a full disk cannot learn of its successor from a log
 // either. On the metadata leader the loop also exchanges maps with silent nodes.
+//
+// It also asks while the metadata log waits for a disk that is full or hangs, since the node would
+// otherwise go on with old users and masters. Raft stands still then, so the leader that it names
+// may be a former one, even this node. Adopting a map needs no disk.
 func (ms *membership) newerMapLoop() {
 	leaderless := 0
 	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
 		ms.exchangeMaps()
 		member := ms.topology.metaMember()
+		if member != nil && member.Replica().Stalled() {
+			ms.askPeersForMap(member)
+			continue
+		}
 		if member == nil || len(ms.topology.Map().Nodes()) < 2 ||
 			member.Leader() != "" && !ms.shard.leaderUnknown() {
 			leaderless = 0
@@ -167,6 +175,11 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	}
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
+	ms.askPeersForMap(member)
+}
+
+// askPeersForMap asks one node after the other, until it has adopted a newer map.
+func (ms *membership) askPeersForMap(member *metaraft.Member) {
 	for _, peer := range ms.topology.Map().Nodes() {
 		if peer.ID == ms.topology.Self() {
 			continue
