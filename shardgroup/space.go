@@ -74,6 +74,9 @@ func (f *fullMembers) now(at time.Time) map[string]bool {
 	return full
 }
 
+// WaitsForSpace reports whether a write of this member is stalled on a full disk.
+func (g *Group) WaitsForSpace() bool { return g.replica.Stalled() && g.ownFull(0) }
+
 // ownFull reports whether this node's disk would be full after bytes more.
 func (g *Group) ownFull(bytes int) bool { return g.dep.Full != nil && g.dep.Full(bytes) }
 

@@ -344,3 +344,36 @@ func TestMetadataLeaderWhoseLogWaits(t *testing.T) {
 		}
 	})
 }
+
+// A former master waits for space to store its successor's term. SAVE fails, whether it comes at
+// the start of that wait or later, and works again when there is room.
+func TestSaveWhileTheLogWaitsForSpace(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		status := func() string { return c.Info(0, "rdb_last_bgsave_status", "INFO", "persistence") }
+		do(t, c, 0, "SET", "a", "1")
+		c.hosts[0].full.Store(true)
+		var waits atomic.Bool
+		c.hosts[0].disk.SetFault(func(what, name string) error {
+			if what == "stable" && strings.HasPrefix(name, "group-") {
+				waits.Store(true)
+				Until(time.Hour, func() bool { return !c.hosts[0].full.Load() })
+			}
+			return nil
+		})
+		refused(t, c, 0, "MISCONF", "SET", "a", "2")
+		if !Until(10*time.Second, waits.Load) {
+			t.Error("the master has not handed over")
+		}
+		for range 2 {
+			refused(t, c, 0, "no space left", "SAVE")
+			if got := status(); got != "err" {
+				t.Errorf("rdb_last_bgsave_status is %q", got)
+			}
+		}
+		c.hosts[0].full.Store(false)
+		do(t, c, 0, "SAVE")
+		if got := status(); got != "ok" {
+			t.Errorf("with room rdb_last_bgsave_status is %q", got)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -25,6 +26,9 @@ var (
 
 var errNoGroup = replyError("ERR this node has no data group at the moment")
 
+// errLogWaits is returned when a save is given up because the group's log waits for space.
+var errLogWaits = errors.New("no space left on device")
+
 // saves takes the snapshots for SAVE, BGSAVE, BGREWRITEAOF and the save points of the
 // configuration.
 type saves struct {
@@ -37,6 +41,7 @@ type saves struct {
 	last    time.Time
 	took    time.Duration
 	ok      bool
+	gaveUp  bool // the last save ended with errLogWaits, and no snapshot has been taken since
 	index   uint64
 
 	begun          [rewrites + 1]int64 // by kind
@@ -86,6 +91,7 @@ func (s *saves) end(began time.Time, index uint64, err error) {
 		s.failedRewrites++
 	}
 	s.running, s.next, s.took, s.ok = s.next, noSave, time.Since(began), err == nil
+	s.gaveUp = errors.Is(err, errLogWaits)
 	if err == nil {
 		s.last, s.index = time.Now(), index
 	}
@@ -107,7 +113,7 @@ func (s *saves) noteSnapshot(at time.Time, index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if index > s.index {
-		s.last, s.index = at, index
+		s.last, s.index, s.gaveUp = at, index, false
 	}
 }
 
@@ -180,15 +186,40 @@ func (s *saves) save(kind saveKind) (err error) {
 	if g == nil {
 		return errNoGroup
 	}
-	snapshot := (*shardgroup.Group).TakeSnapshot
-	if kind == rewrites {
-		snapshot = (*shardgroup.Group).Compact
-	}
-	if err := snapshot(g); err != nil {
+	if err := s.snapshot(g, kind); err != nil {
 		return fmt.Errorf("ERR the snapshot failed: %w", err)
 	}
 	index = g.Replica().SnapshotIndex()
 	return nil
+}
+
+// saveCheck is how often a running save checks whether the log waits for space.
+const saveCheck = 200 * time.Millisecond
+
+// snapshot takes a snapshot and waits for it. Raft begins none while its log waits for space, so
+// the wait ends then. A disk that is only slow fails no save.
+func (s *saves) snapshot(g *shardgroup.Group, kind saveKind) error {
+	if g.WaitsForSpace() {
+		return errLogWaits // without leaving one more goroutine behind
+	}
+	take := g.TakeSnapshot
+	if kind == rewrites {
+		take = g.Compact
+	}
+	done := make(chan error, 1)
+	s.background(func() { done <- take() })
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-s.ctx.Done():
+			return replica.ErrClosed
+		case <-time.After(saveCheck):
+		}
+		if g.WaitsForSpace() {
+			return errLogWaits
+		}
+	}
 }
 
 // status is what INFO persistence shows.
@@ -198,11 +229,12 @@ func (s *saves) status() info.Persistence {
 		Saving: s.running == savesAll, Rewriting: s.running == rewrites,
 		RewriteScheduled: s.next == rewrites, LastSave: s.last, LastSaveTook: s.took,
 		Saves: s.begun[savesAll], Rewrites: s.begun[rewrites], FailedRewrites: s.failedRewrites,
+		LastSaveFailed: s.gaveUp,
 	}
 	s.mu.Unlock()
 	if g := s.shard.group.Load(); g != nil {
 		p.ChangesSince = g.ChangesSinceSnapshot()
-		p.LastSaveFailed = g.Replica().SnapshotFailed()
+		p.LastSaveFailed = p.LastSaveFailed || g.Replica().SnapshotFailed()
 		p.LogBytes = int64(g.Replica().LogBytes())
 	}
 	return p
