@@ -132,9 +132,9 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 			"back, stop it, and repeat this when it is marked as failed"
 	}
 	if !hasMetaLeader {
-		advice += ". Nobody marks it now, since the metadata group has no leader: start its nodes, " +
+		advice = "first the metadata group needs a leader. Start its nodes, " +
 			"or, if half or more are gone for good or have lost their data, " +
-			"send CLUSTER REBUILD-METADATA"
+			"send CLUSTER REBUILD-METADATA here and try again. If that node is still named then: " + advice
 	}
 	return replyError(fmt.Sprintf("ERR node %s (%s) may hold acknowledged writes that this node "+
 		"lacks: %s", h.ID, net.JoinHostPort(h.ClientHost(), strconv.Itoa(h.ClientPort())), advice))
