@@ -303,6 +303,8 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 		err := a.change(ctx, slotmap.FinishMigration(a.id, mig.Handoff, time.Now().UnixMilli()))
 		a.g.at(StepFinished)
 		return err
+	case leavesToFailed(m, mig.To, nodeOf(a.g.opt.ServerID)):
+		return a.fail(ctx, "the target is leaving its group, whose other members have failed")
 	}
 	ask := exportRequest{
 		Migration: a.id, Copying: stage.Copying, Number: stage.Next, Keys: stage.Keys,
@@ -351,6 +353,14 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 		return a.fail(ctx, "the target is leaving the cluster")
 	}
 	return err
+}
+
+// leavesToFailed reports whether a group's leader has moved away or is being forgotten, while all
+// members that stay have failed. It goes on leading, but the group must not get slots: no node that
+// stays could serve them.
+func leavesToFailed(m *slotmap.Map, id slotmap.GroupID, leader slotmap.NodeID) bool {
+	n := m.Node(leader)
+	return (n == nil || n.Group != id || n.Leaving) && m.OthersFailed(m.Group(id), leader)
 }
 
 // nearlyAll reports whether the slots should be released now: clients wait while the rest is sent.

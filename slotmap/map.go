@@ -128,6 +128,22 @@ func (m *Map) Staying(id GroupID, without NodeID) (n int) {
 	return n
 }
 
+// OthersFailed reports whether a group has staying members other than id, and all of them have
+// failed.
+func (m *Map) OthersFailed(g *Group, id NodeID) bool {
+	failed := 0
+	for _, member := range g.Members {
+		switch other := m.Node(member); {
+		case member == id || other.Leaving:
+		case other.Failed:
+			failed++
+		default:
+			return false
+		}
+	}
+	return failed > 0
+}
+
 // Assigned returns the number of slots that have an owner.
 func (m *Map) Assigned() int { return m.index.assigned }
 

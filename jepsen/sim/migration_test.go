@@ -324,3 +324,77 @@ func taskField(c *Cluster, host int, field string) int {
 	}
 	return -1
 }
+
+// The target of a migration has no slots yet and a dead replica, and is told to leave its group.
+// The slots must not end up with the dead replica alone. If the death is known the target has to
+// stay; otherwise the migration fails.
+func TestTargetLeavesItsDeadReplica(t *testing.T) {
+	for _, how := range []string{"REPLICATE", "FORGET"} {
+		for _, known := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s,known=%v", how, known), func(t *testing.T) {
+				bare(t, 4, func(t *testing.T, c *Cluster) { leaveDeadReplica(t, c, how, known) })
+			})
+		}
+	}
+}
+
+func leaveDeadReplica(t *testing.T, c *Cluster, how string, known bool) {
+	const source, keys = 0, 300
+	masterAndSpares(t, c)
+	others := slices.DeleteFunc([]int{1, 2, 3}, c.leadsMeta)
+	target, replica := others[0], others[1]
+	targetID, replicaID := string(c.Node(target).Self()), c.Node(replica).Self()
+	do(t, c, replica, "CLUSTER", "REPLICATE", targetID)
+	settled(t, c)
+	for i := range keys { // enough for several pieces
+		do(t, c, source, "SET", fmt.Sprint("{b}", i), strings.Repeat("x", 4000))
+	}
+	do(t, c, target, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "1")
+	do(t, c, source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "3300", "3300", "NODE", targetID)
+	if !Until(10*time.Second, func() bool { return taskField(c, target, "keys") > 0 }) {
+		t.Fatal("the migration does not begin")
+	}
+	host, leave := target, []string{"CLUSTER", how, string(c.Node(source).Self())}
+	if how == "FORGET" {
+		host, leave[2] = source, targetID
+	}
+	c.Kill(replica)
+	want, owner := slotmap.MigrationFailed, source
+	if known {
+		want, owner = slotmap.MigrationDone, target
+		awaitFailed(t, c, replicaID)
+		refused(t, c, host, "have failed", leave...)
+	} else {
+		c.Call(host, leave...) // FORGET times out, and goes on
+		awaitFailed(t, c, replicaID)
+	}
+	do(t, c, target, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "0")
+	if g := awaitMigration(t, c, nil); g.Phase != want {
+		t.Fatalf("the migration ended as %s, want %s", g.Phase, want)
+	}
+	if !Until(10*time.Second, func() bool { return c.Master(3300) == owner }) {
+		t.Fatalf("host %d does not serve the slot", owner)
+	}
+	if got := do(t, c, owner, "DBSIZE"); got != strconv.Itoa(keys) {
+		t.Errorf("%s keys are left of %d", got, keys)
+	}
+}
+
+// masterAndSpares makes a cluster of all hosts, in which host 0 has all slots.
+func masterAndSpares(t *testing.T, c *Cluster) {
+	t.Helper()
+	do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	for i := 1; i < len(c.hosts); i++ {
+		meet(t, c, i, 0)
+	}
+	settled(t, c)
+}
+
+// awaitFailed waits until all running hosts know that a node has failed.
+func awaitFailed(t *testing.T, c *Cluster, id slotmap.NodeID) {
+	t.Helper()
+	knows := func(i int) bool { return c.Node(i).Map().Node(id).Failed }
+	if !Until(time.Minute, func() bool { return c.all(knows) }) {
+		t.Fatalf("node %s is not marked as failed", id)
+	}
+}

@@ -231,7 +231,7 @@ func (ms *membership) abandonSlotsIfOthersFailed(ctx context.Context) error {
 	self := ms.topology.Self()
 	m, own := ms.topology.Map(), ms.groups.ownMember()
 	g := m.GroupOf(self)
-	if own == nil || !own.Leading() || g == nil || !othersFailed(m, g, self) {
+	if own == nil || !own.Leading() || g == nil || !m.OthersFailed(g, self) {
 		return nil
 	}
 	return ms.abandonSlots(ctx, g.ID)
@@ -719,34 +719,25 @@ func (ms *membership) setLeaving(ctx context.Context, m *slotmap.Map, id slotmap
 	}
 }
 
-// isLastLiveMember reports whether a node is up and has slots, while all other members of its group
-// that stay have failed. It could not leave until one of them is back.
+// isLastLiveMember reports whether a node is up and has or gets slots, while all other members of
+// its group that stay have failed. It could not leave until one of them is back.
 func isLastLiveMember(m *slotmap.Map, n *slotmap.Node) bool {
 	g := m.Group(n.Group)
-	return g != nil && !n.Failed && !n.Leaving && m.Count(g.ID) > 0 && othersFailed(m, g, n.ID)
+	return g != nil && !n.Failed && !n.Leaving && hasOrGetsSlots(m, g.ID) && m.OthersFailed(g, n.ID)
 }
 
 // isLastFormerMember is isLastLiveMember for the groups that list the node in Group.Former.
 func isLastFormerMember(m *slotmap.Map, n *slotmap.Node) bool {
 	return !n.Failed && !n.Leaving && slices.ContainsFunc(m.Groups(), func(g *slotmap.Group) bool {
-		return slices.Contains(g.Former, n.ID) && m.Count(g.ID) > 0 && othersFailed(m, g, n.ID)
+		return slices.Contains(g.Former, n.ID) && m.Count(g.ID) > 0 && m.OthersFailed(g, n.ID)
 	})
 }
 
-// othersFailed reports whether a group has staying members other than id, and all of them have
-// failed.
-func othersFailed(m *slotmap.Map, g *slotmap.Group, id slotmap.NodeID) bool {
-	failed := 0
-	for _, member := range g.Members {
-		switch other := m.Node(member); {
-		case member == id || other.Leaving:
-		case other.Failed:
-			failed++
-		default:
-			return false
-		}
-	}
-	return failed > 0
+// hasOrGetsSlots reports whether a group has slots, or is the target of a migration under way.
+func hasOrGetsSlots(m *slotmap.Map, id slotmap.GroupID) bool {
+	return m.Count(id) > 0 || slices.ContainsFunc(m.Migrations(), func(mig *slotmap.Migration) bool {
+		return mig.To == id && mig.Phase.Active()
+	})
 }
 
 // hasLeft asks a node of the map whether it still belongs to this cluster.
