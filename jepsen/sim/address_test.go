@@ -258,3 +258,43 @@ func TestAnnouncementIsNotTakenBack(t *testing.T) {
 		}
 	})
 }
+
+// A node has lost its data, and all the peers that it remembers are gone. MEET brings it back,
+// whichever side is sent it.
+func TestWipedNodeMeetsNewPeers(t *testing.T) {
+	const wiped, newer = 2, 3
+	for _, sides := range [][2]int{{wiped, newer}, {newer, wiped}} {
+		bare(t, 6, func(t *testing.T, c *Cluster) {
+			meet(t, c, 1, 0)
+			meet(t, c, wiped, 0)
+			id := c.Node(wiped).Self()
+			if !Until(time.Minute, func() bool { return c.Node(wiped).Unsettled() == "" }) {
+				t.Fatal(c.Node(wiped).Unsettled())
+			}
+			c.Kill(wiped)
+			c.Wipe(wiped, false)
+			for i := newer; i < 6; i++ {
+				meet(t, c, i, 0)
+			}
+			for old := range wiped {
+				do(t, c, newer, "CLUSTER", "FORGET", string(c.Node(old).Self()))
+				c.Kill(old)
+			}
+			if err := c.Start(wiped); err != nil {
+				t.Fatal(err)
+			}
+			awaitBack := func() bool {
+				return Until(30*time.Second, func() bool {
+					return len(c.Node(wiped).Map().Nodes()) == 4 && !c.Node(newer).Map().Node(id).Failed
+				})
+			}
+			if awaitBack() {
+				t.Fatal("the node is back without MEET: this shows nothing")
+			}
+			meet(t, c, sides[0], sides[1])
+			if !awaitBack() {
+				t.Errorf("the node is not back after MEET on host %d", sides[0])
+			}
+		})
+	}
+}

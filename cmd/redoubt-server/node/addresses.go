@@ -56,6 +56,7 @@ type addresses struct {
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
 	host  string                   // this machine's address in connections to peers, "" unknown
+	heard []string                 // see noteContacts
 }
 
 // describe is a node for the map; host is where its process is reached.
@@ -235,7 +236,32 @@ func (v *addresses) learnAddresses(body []byte) error {
 		return errors.New("malformed list of addresses")
 	}
 	v.learn(v.topology.Map(), told)
+	v.noteContacts(told)
 	return nil
+}
+
+// noteContacts keeps the bus addresses of live members that the map lacks, while this node has to
+// rejoin. It gets no newer map until then, and all peers in its own may be gone.
+func (v *addresses) noteContacts(told []*slotmap.Node) {
+	m, me := v.topology.Map(), v.identity.record()
+	if me.Replaces == "" {
+		return
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, n := range told {
+		unknown := n.ID != me.Node && m.ByServerID(n.ServerID()) == nil
+		if unknown && !n.Failed && !slices.Contains(v.heard, n.BusAddr()) {
+			v.heard = appendBounded(v.heard, n.BusAddr())
+		}
+	}
+}
+
+// contacts returns what noteContacts has kept.
+func (v *addresses) contacts() []string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Clone(v.heard)
 }
 
 // peerAddrs is where the other nodes of the cluster may be found.

@@ -22,15 +22,19 @@ type rejoinRequest struct {
 }
 
 // rejoin brings a node that lost its data back into its cluster, as a learner under a
-// new incarnation. It tries every node it ever knew until one takes it in, or RESET has made it
-// another node.
+// new incarnation. It tries every node it ever knew, or has heard of since, as by MEET, until one
+// takes it in, or RESET has made it another node.
 func (ms *membership) rejoin() {
 	if ms.addresses.endIfCopy() {
 		return
 	}
 	for ms.ctx.Err() == nil && ms.identity.record().Replaces != "" {
 		ms.addresses.tellPeers() // also learns the peers' new addresses
-		for _, addr := range ms.addresses.peerAddrs() {
+		contacts := ms.addresses.contacts()
+		if len(contacts) > 0 && ms.addresses.endIfCopy() { // they may know where the original is
+			return
+		}
+		for _, addr := range append(contacts, ms.addresses.peerAddrs()...) {
 			err := ms.rejoinAt(addr)
 			if err == nil {
 				break
