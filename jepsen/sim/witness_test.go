@@ -363,3 +363,40 @@ func TestMasterDiesAsItsReplicaMoves(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A second replica dies before it gets its vote, and then the witness, which the map no longer asks
+// for and does not replace. The master names the replica. Once that is forgotten the group gets a
+// new witness, and survives the loss of its master.
+func TestReplicaDiesBeforeItVotes(t *testing.T) {
+	bare(t, 7, func(t *testing.T, c *Cluster) {
+		masterAndSpares(t, c)
+		master := c.Node(0).Self()
+		do(t, c, 1, "CLUSTER", "REPLICATE", string(master))
+		settled(t, c)
+		do(t, c, 0, "SET", "key", "value")
+		witness := c.witnessOf(0, c.Node(0).Map().GroupOf(master).ID)
+		late := slices.DeleteFunc([]int{2, 3, 4}, func(i int) bool {
+			return i == witness || c.leadsMeta(i)
+		})[0]
+		lateID, witnessID := c.Node(late).Self(), c.Node(witness).Self()
+		c.Net.Delay(c.Name(late), c.Name(0), 100*time.Millisecond) // or it would get its vote at once
+		do(t, c, late, "CLUSTER", "REPLICATE", string(master))
+		c.Kill(late)
+		awaitFailed(t, c, lateID)
+		c.Kill(witness)
+		awaitFailed(t, c, witnessID)
+		pending := c.Info(0, "raft_pending", "INFO", "raft")
+		if !strings.Contains(pending, string(lateID)) || !strings.Contains(pending, "FORGET") {
+			t.Errorf("raft_pending is %q", pending)
+		}
+		do(t, c, 0, "CLUSTER", "FORGET", string(lateID))
+		settled(t, c)
+		c.Kill(0)
+		if !Until(10*time.Second, func() bool { return c.Master(0) == 1 }) {
+			t.Fatal("the replica does not take over")
+		}
+		if got := do(t, c, 1, "GET", "key"); got != "value" {
+			t.Errorf("the key is %q", got)
+		}
+	})
+}

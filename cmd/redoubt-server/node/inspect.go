@@ -306,6 +306,9 @@ func (in *inspector) groupPending() string {
 		return "the group has no witness yet"
 	}
 	c := g.Replica().Configuration()
+	if id := failedLearner(m, group, c); id != "" && g.Leading() { // a follower's c may be old
+		return fmt.Sprintf("replica %s has failed before it got a vote: start it, or FORGET it", id)
+	}
 	if len(c.Servers) != want || c.Voters() != want {
 		return fmt.Sprintf("the group has %d members, %d with a vote; the map lists %d",
 			len(c.Servers), c.Voters(), want)
@@ -324,6 +327,18 @@ func (in *inspector) groupPending() string {
 	if g.Leading() &&
 		(in.shard.compareGates(m, me.Group).formerKeys || len(g.Machine().Stages()) > 0) {
 		return "keys of slots are on their way"
+	}
+	return ""
+}
+
+// failedLearner returns a staying member that has failed and has no vote, "" if there is none. The
+// metadata leader counts it as a voter, so it may not replace a witness that the group still needs.
+func failedLearner(m *slotmap.Map, g *slotmap.Group, c replica.Configuration) slotmap.NodeID {
+	for _, id := range g.Members {
+		n := m.Node(id)
+		if s, _ := c.Find(n.ServerID()); n.Failed && !n.Leaving && !s.Voter {
+			return id
+		}
 	}
 	return ""
 }
