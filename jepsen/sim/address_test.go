@@ -265,8 +265,10 @@ func TestWipedNodeMeetsNewPeers(t *testing.T) {
 	const wiped, newer = 2, 3
 	for _, sides := range [][2]int{{wiped, newer}, {newer, wiped}} {
 		bare(t, 6, func(t *testing.T, c *Cluster) {
-			meet(t, c, 1, 0)
-			meet(t, c, wiped, 0)
+			for i := 1; i <= wiped; i++ {
+				meet(t, c, i, 0)
+				together(t, c, i+1, 0, i)
+			}
 			id := c.Node(wiped).Self()
 			if !Until(time.Minute, func() bool { return c.Node(wiped).Unsettled() == "" }) {
 				t.Fatal(c.Node(wiped).Unsettled())
@@ -275,6 +277,7 @@ func TestWipedNodeMeetsNewPeers(t *testing.T) {
 			c.Wipe(wiped, false)
 			for i := newer; i < 6; i++ {
 				meet(t, c, i, 0)
+				together(t, c, i+1, 0, i)
 			}
 			for old := range wiped {
 				do(t, c, newer, "CLUSTER", "FORGET", string(c.Node(old).Self()))

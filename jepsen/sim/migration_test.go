@@ -386,6 +386,7 @@ func masterAndSpares(t *testing.T, c *Cluster) {
 	do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 	for i := 1; i < len(c.hosts); i++ {
 		meet(t, c, i, 0)
+		together(t, c, i+1, 0, i)
 	}
 	settled(t, c)
 }
