@@ -214,7 +214,7 @@ func (s *state) baseToString(L *glua.LState) int {
 	v := s.checkAny(L, 1)
 	if t, ok := v.(*glua.LTable); ok {
 		if fn := L.GetMetaField(t, "__tostring"); fn != glua.LNil {
-			return push(L, invoke(L, fn, v))
+			return push(L, s.invoke(L, fn, v))
 		}
 	}
 	return push(L, glua.LString(display(v)))
@@ -282,7 +282,7 @@ func (s *state) baseLoad(L *glua.LState) int {
 	var source strings.Builder
 	for {
 		s.tick(L)
-		piece := invoke(L, reader)
+		piece := s.invoke(L, reader)
 		if piece != glua.LNil && !isStringLike(piece) {
 			return push(L, glua.LNil, glua.LString("reader function must return a string"))
 		}
@@ -316,7 +316,7 @@ type coroutines struct {
 }
 
 func (s *state) openCoroutines() coroutines {
-	lib := invoke(s.L, s.L.NewFunction(glua.OpenCoroutine)).(*glua.LTable)
+	lib := s.invoke(s.L, s.L.NewFunction(glua.OpenCoroutine)).(*glua.LTable)
 	s.globals.RawSetString(glua.CoroutineLibName, glua.LNil)
 	get := func(name string) *glua.LFunction { return lib.RawGetString(name).(*glua.LFunction) }
 	return coroutines{
@@ -347,7 +347,7 @@ func (s *state) coroutineLibrary() *glua.LTable {
 	if err != nil {
 		panic(err)
 	}
-	t.RawSetString("yield", invoke(s.L, wrap, s.L.NewFunction(s.coYield)))
+	t.RawSetString("yield", s.invoke(s.L, wrap, s.L.NewFunction(s.coYield)))
 	return t
 }
 
@@ -386,14 +386,15 @@ func (s *state) resume(L *glua.LState) int {
 	if status := s.status(thread); status != "suspended" {
 		return push(L, glua.LFalse, glua.LString("cannot resume "+status+" coroutine"))
 	}
-	if len(s.run.active) == maxProtected {
-		return push(L, glua.LFalse, glua.LString("C stack overflow"))
+	if s.run.nested == maxNested {
+		return push(L, glua.LFalse, errNested)
 	}
-	running := L.G.CurrentThread
+	running, nested := L.G.CurrentThread, s.run.nested
+	s.run.nested++
 	s.run.active = append(s.run.active, thread)
 	n := s.co.resume.GFunction(L)
 	s.run.active = s.run.active[:len(s.run.active)-1]
-	L.G.CurrentThread = running
+	L.G.CurrentThread, s.run.nested = running, nested
 	s.endIfStopped(L)
 	if n > 1 && L.Get(-n) == glua.LFalse {
 		if text, ok := L.Get(-n + 1).(glua.LString); ok {

@@ -197,7 +197,7 @@ func (s *state) callFunction(L *glua.LState, name string, o call) int {
 	if i < 0 { // the library's code did not register it this time
 		return s.raiseError(L, resp.ErrNoFunction)
 	}
-	return push(L, invoke(L, reg.callbacks[i], s.strings(o.keys), s.strings(o.args)))
+	return push(L, s.invoke(L, reg.callbacks[i], s.strings(o.keys), s.strings(o.args)))
 }
 
 // openFunctions makes the globals of libraries.

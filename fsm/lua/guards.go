@@ -43,7 +43,7 @@ func (s *state) guardStore(L *glua.LState) int {
 			s.rawSet(L, tb, k, v)
 			return 0
 		case *glua.LFunction:
-			invoke(L, next, t, k, v)
+			s.invoke(L, next, t, k, v)
 			return 0
 		default:
 			t = next
@@ -54,10 +54,12 @@ func (s *state) guardStore(L *glua.LState) int {
 }
 
 // invoke calls a function and returns its first result.
-func invoke(L *glua.LState, fn glua.LValue, args ...glua.LValue) glua.LValue {
+func (s *state) invoke(L *glua.LState, fn glua.LValue, args ...glua.LValue) glua.LValue {
 	L.Push(fn)
 	push(L, args...)
+	s.enter(L)
 	L.Call(len(args), 1)
+	s.leave()
 	result := L.Get(-1)
 	L.Pop(1)
 	return result
@@ -127,7 +129,7 @@ func (s *state) guardConcat(L *glua.LState) int {
 func (s *state) metaConcat(L *glua.LState, left, right glua.LValue, at int) glua.LValue {
 	for _, v := range []glua.LValue{left, right} {
 		if fn, ok := L.GetMetaField(v, "__concat").(*glua.LFunction); ok {
-			return invoke(L, fn, left, right)
+			return s.invoke(L, fn, left, right)
 		}
 	}
 	if isStringLike(left) {
@@ -222,7 +224,7 @@ func (s *state) arithmetic(event string, f func(a, b float64) float64) glua.LGFu
 		for _, v := range []glua.LValue{left, right} {
 			if t, ok := v.(*glua.LTable); ok {
 				if fn, ok := L.GetMetaField(t, event).(*glua.LFunction); ok {
-					return push(L, invoke(L, fn, left, right))
+					return push(L, s.invoke(L, fn, left, right))
 				}
 			}
 		}

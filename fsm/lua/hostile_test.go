@@ -56,11 +56,13 @@ func TestEscapes(t *testing.T) {
 	}
 }
 
+// stackBytes is half of the largest stack: Go doubles a stack, and refuses to go above 10^9 bytes.
+const stackBytes = 256 << 20
+
 // Nothing that a script nests, however deep, may reach the end of Go's stack, which no program
 // survives.
 func TestStackIsBounded(t *testing.T) {
-	const limit = 256 << 20 // a quarter of what processes have
-	defer debug.SetMaxStack(debug.SetMaxStack(limit))
+	defer debug.SetMaxStack(debug.SetMaxStack(stackBytes))
 	for _, tc := range []struct{ script, want string }{
 		{"cjson.encode_max_depth(2147483647) local t = {} t[1] = t return cjson.encode(t)",
 			"excessive nesting (4001)"},
@@ -96,6 +98,45 @@ func TestStackIsBounded(t *testing.T) {
 		if got := newHost(t).eval(tc.script); !strings.Contains(got, tc.want) {
 			t.Errorf("%s\n got %.300q\nwant %q", tc.script, got, tc.want)
 		}
+	}
+}
+
+// The threads of pcall and of coroutines share one Go stack, so what they nest adds up.
+func TestStackIsBoundedAcrossThreads(t *testing.T) {
+	defer debug.SetMaxStack(debug.SetMaxStack(stackBytes))
+	const script = `local thread, left, F = 0, 0
+local o = setmetatable({}, {}) local mt = getmetatable(o)
+local function begin() thread = thread + 1 left = (thread <= 8 and 7980 or 390) / %d F() end
+F = function()
+  left = left - 1
+  if left > 0 then %s
+  elseif thread < 100 then assert(pcall(begin))
+  elseif thread < tonumber(ARGV[1]) then coroutine.wrap(begin)()
+  else
+    loadstring('return ' .. ('('):rep(197) .. 'x' .. (('.a'):rep(500) .. ('<x'):rep(500) .. ')')
+      :rep(197))
+    error('bottom')
+  end
+end
+mt.__index, mt.__lt = F, F
+begin()`
+	for _, tc := range []struct {
+		frames                   int // of Lua, for each call of F
+		statement, threads, want string
+	}{
+		{2, "table.sort({1, 2}, F)", "200", "C stack overflow"},
+		{2, "string.gsub('x', 'x', F)", "200", "C stack overflow"},
+		{2, "string.gsub('x', 'x', o)", "200", "C stack overflow"},
+		{1, "local _ = o.x", "200", "bottom"},
+		{1, "local _ = o <= o", "200", "bottom"},
+		{1, "F()", "201", "C stack overflow"},
+	} {
+		t.Run(tc.statement, func(t *testing.T) {
+			got := newHost(t).eval(fmt.Sprintf(script, tc.frames, tc.statement), tc.threads)
+			if !strings.Contains(got, tc.want) {
+				t.Errorf("got %q, want %q", got[max(len(got)-200, 0):], tc.want)
+			}
+		})
 	}
 }
 
@@ -226,7 +267,7 @@ func TestMemory(t *testing.T) {
 		"for i = 1, 1e9 do kept['a' .. i] = i end",
 		"for i = 1, 1e9 do kept = {a = kept} kept.b = 1 kept.c = 2 end",
 		"for i = 1, 1e9 do local t = {kept} kept = t " + strings.Join(fields, " ") + " end",
-		"local function f(n) return (x .. n):gsub('.$', function() return f(n + 1) end) end f(1)",
+		"local function f(n) return x:rep(8):gsub('.$', function() return f(n + 1) end) end f(1)",
 		"x = x:rep(10) while true do kept[#kept + 1] = redis.error_reply(x) end",
 		"x = x:rep(200) while true do local co = coroutine.create(function() error(x) end) " +
 			"kept[#kept + 1] = {coroutine.resume(co)} end",

@@ -51,7 +51,7 @@ func (s *state) tabForeach(L *glua.LState) int {
 	t, fn := s.checkTable(L, 1), s.checkFunction(L, 2)
 	for k, v := range fields(t) {
 		s.tick(L) // fn may be a library function, which runs no instruction
-		if result := invoke(L, fn, k, v); result != glua.LNil {
+		if result := s.invoke(L, fn, k, v); result != glua.LNil {
 			return push(L, result)
 		}
 	}
@@ -62,7 +62,7 @@ func (s *state) tabForeachi(L *glua.LState) int {
 	t, fn := s.checkTable(L, 1), s.checkFunction(L, 2)
 	for i, n := 1, t.Len(); i <= n; i++ {
 		s.tick(L)
-		if result := invoke(L, fn, glua.LNumber(i), t.RawGetInt(i)); result != glua.LNil {
+		if result := s.invoke(L, fn, glua.LNumber(i), t.RawGetInt(i)); result != glua.LNil {
 			return push(L, result)
 		}
 	}
@@ -118,7 +118,7 @@ func (s *state) tabSort(L *glua.LState) int {
 	less := func(a, b glua.LValue) bool { return s.less(L, a, b) }
 	if L.GetTop() >= 2 && L.Get(2) != glua.LNil {
 		fn := s.checkFunction(L, 2)
-		less = func(a, b glua.LValue) bool { return glua.LVAsBool(invoke(L, fn, a, b)) }
+		less = func(a, b glua.LValue) bool { return glua.LVAsBool(s.invoke(L, fn, a, b)) }
 	}
 	items := make([]glua.LValue, t.Len()) // the function may change the table
 	for i := range items {
@@ -146,7 +146,7 @@ func (s *state) less(L *glua.LState, a, b glua.LValue) bool {
 		return a.(glua.LString) < b.(glua.LString)
 	case kind == glua.LTTable:
 		if fn := L.GetMetaField(a, "__lt"); fn != glua.LNil && fn == L.GetMetaField(b, "__lt") {
-			return glua.LVAsBool(invoke(L, fn, a, b))
+			return glua.LVAsBool(s.invoke(L, fn, a, b))
 		}
 	}
 	s.throw(L, glua.LString(fmt.Sprintf("attempt to compare two %s values", kind)))

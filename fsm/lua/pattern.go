@@ -456,10 +456,14 @@ func (m *matcher) replacement(by glua.LValue, start, end int) string {
 	var value glua.LValue
 	switch by := by.(type) {
 	case *glua.LTable:
+		m.s.enter(m.L) // __index may be a function
 		value = m.L.GetTable(by, m.captured(0, start, end))
+		m.s.leave()
 	case *glua.LFunction:
 		m.L.Push(by)
+		m.s.enter(m.L)
 		m.L.Call(m.pushCaptures(start, end), 1)
+		m.s.leave()
 		value = m.L.Get(-1)
 		m.L.Pop(1)
 	default:

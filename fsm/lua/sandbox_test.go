@@ -19,6 +19,9 @@ func TestDepth(t *testing.T) {
 		{"local function r(n) if n == 0 then return 0 end return 1 + r(n - 1) end return r(7000)",
 			":7000\r\n"},
 		{"local function r(n) return pcall(r, n + 1) end return r(0)", ":1\r\n"},
+		{"local function f() table.sort({1, 2}, error) end for i = 1, 300 do pcall(f) " +
+			"coroutine.resume(coroutine.create(f)) ;('x'):gsub('x', type):gsub('s', {}) " +
+			"table.foreach({1}, type) end return pcall(type, 1)", ":1\r\n"},
 		{"local t = {} t[1] = t return t", "-ERR reached lua stack limit\r\n"},
 		{"local t = setmetatable({}, {}) getmetatable(t).__index = t return pcall(function() " +
 			"return t.x end)", "$-1\r\n"},

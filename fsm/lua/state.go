@@ -7,12 +7,14 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// Limits on nesting in a run, since a Go stack overflow would end the process.
+// Limits on nesting in a run, since a Go stack overflow would end the process. All threads of a run
+// share one Go stack. Metamethods and iterators that gopher-lua calls by itself use it too: only
+// the number of threads and the calls of each limit those.
 const (
 	maxCallFrames  = 8000      // nested calls
 	maxRegisters   = 256 << 10 // values on a thread's stack
 	maxThreadCalls = 400       // nested calls of a coroutine, or below many calls of pcall
-	maxProtected   = 190       // nested calls of pcall
+	maxNested      = 200       // nested calls from Go into Lua: pcall, resume, callbacks
 	largeProtected = 8         // the outermost pcalls, which may each nest maxCallFrames calls
 	maxResults     = 8000      // arguments and results of a library function
 )
@@ -62,6 +64,7 @@ type run struct {
 	broken bool              // the state must not be used again
 	bug    any               // what a command panicked with
 	depth  int               // calls of protect that are going on
+	nested int               // calls from Go into Lua that are going on, on all threads
 	active []*glua.LState    // coroutines that are going on, outermost first
 	json   jsonConfig
 
@@ -166,6 +169,19 @@ func (s *state) instantiate(L *glua.LState, c *chunk, globals *glua.LTable) glua
 	return fn
 }
 
+const errNested = glua.LString("C stack overflow")
+
+// enter counts a call from Go into Lua, until leave. An error skips leave, so protect and resume,
+// which catch errors, restore the count.
+func (s *state) enter(L *glua.LState) {
+	if s.run.nested == maxNested {
+		s.throw(L, errNested)
+	}
+	s.run.nested++
+}
+
+func (s *state) leave() { s.run.nested-- }
+
 // protect calls the function below the nargs values on top of the stack, and leaves its results
 // there, or returns the error.
 //
@@ -173,17 +189,18 @@ func (s *state) instantiate(L *glua.LState, c *chunk, globals *glua.LTable) glua
 // closures share with any function on the thread's stack; on the caller's own stack that would cut
 // off variables which live on after the error was caught.
 func (s *state) protect(L *glua.LState, nargs int) *glua.ApiError {
-	if s.run.depth == maxProtected {
+	if s.run.nested == maxNested {
 		L.Pop(nargs + 1)
-		return &glua.ApiError{Object: glua.LString("C stack overflow")}
+		return &glua.ApiError{Object: errNested}
 	}
 	thread := s.shieldThread(s.run.depth)
 	thread.Push(s.shield)
 	L.XMoveTo(thread, nargs+1)
 	s.run.depth++
-	running := L.G.CurrentThread
+	running, nested := L.G.CurrentThread, s.run.nested
+	s.run.nested++
 	err := thread.PCall(nargs+1, glua.MultRet, nil)
-	L.G.CurrentThread = running
+	L.G.CurrentThread, s.run.nested = running, nested
 	s.run.depth--
 	if err == nil {
 		thread.XMoveTo(L, thread.GetTop())
