@@ -41,12 +41,16 @@ const (
 	largeWorkers     = 3
 	pipelineBytes    = 256 << 10
 	pipelineRequests = 256
-	// oneCommandBytes is the largest value that is sent with one command. A write that takes longer
-	// holds up the others of its group.
+	// oneCommandBytes is the largest value that is sent with one command, in the file or expanded.
+	// A write that takes longer holds up the others of its group.
 	oneCommandBytes = 8 << 20
-	// streamBytes is the same limit for streams. It is higher because only RESTORE preserves all of
-	// a stream's state. The server limits a write command to 60 MiB.
+	// streamBytes limits the payload of a stream. It is higher because only RESTORE preserves all
+	// of a stream's state. The server limits a write command to 60 MiB.
 	streamBytes = 59 << 20
+	// expandedStreamBytes is what the server lets the payload of a RESTORE expand to. It counts
+	// elementBytes for each element, besides its content.
+	expandedStreamBytes = 1 << 30
+	elementBytes        = 32
 	// namedKeys is how many already existing keys the error message lists.
 	namedKeys = 10
 	// quietProgress is the time between two lines about progress where there is no terminal.
@@ -130,7 +134,7 @@ func runImport(args []string) error {
 		return fmt.Errorf("%s is no regular file: it has to be read twice", o.file)
 	}
 	im := &importer{
-		importOptions: o, limits: importLimits{oneCommandBytes, streamBytes},
+		importOptions: o, limits: importLimits{oneCommandBytes, streamBytes, expandedStreamBytes},
 		file: file, size: info.Size(), began: time.Now(),
 		target: &target{access: &o.access, seeds: o.addrs},
 	}
@@ -148,7 +152,7 @@ func runImport(args []string) error {
 }
 
 // importLimits are the largest sizes, in bytes, that are sent with a single RESTORE.
-type importLimits struct{ value, stream int }
+type importLimits struct{ value, stream, expandedStream int }
 
 // importer is one import.
 type importer struct {
@@ -359,8 +363,10 @@ func (l *loadPass) Value(v rdb.Value) error {
 		l.expired.Add(1)
 		return nil
 	}
-	if v.Payload == nil || v.Size > int64(l.limits.value) {
-		if v.Name = bytes.Clone(v.Name); v.Kind == rdb.Stream {
+	expanded := v.Expanded + v.Elements*elementBytes
+	if v.Payload == nil || max(v.Size, expanded) > int64(l.limits.value) {
+		v.Name = bytes.Clone(v.Name)
+		if v.Kind == rdb.Stream && expanded <= int64(l.limits.expandedStream) {
 			v.Payload = bytes.Clone(v.Payload)
 		} else {
 			v.Payload = nil

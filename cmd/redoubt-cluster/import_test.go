@@ -66,6 +66,29 @@ func TestValuesInParts(t *testing.T) {
 	}
 }
 
+// The server limits what a payload expands to, so that size decides whether RESTORE is used.
+func TestCompressedValueIsSentInParts(t *testing.T) {
+	dir := t.TempDir()
+	source := connect(t, redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb").Addr)
+	must(t, source, strings.Fields("RPUSH list"+strings.Repeat(" 0", 1000))...)
+	must(t, source, "XADD", "large", "1-1", "f", strings.Repeat("0", 50_000))
+	must(t, source, "XADD", "small", "1-1", "f", strings.Repeat("0", 5000))
+	must(t, source, "SET", "text", "v")
+	must(t, source, "SAVE")
+	to := redis.StartCluster(t)
+	im := open(t, filepath.Join(dir, "dump.rdb"), to.Addr)
+	im.limits = importLimits{value: 2000, stream: 2000, expandedStream: 20_000}
+	if err := im.load(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	stats := must(t, connect(t, to.Addr), "INFO", "commandstats").String()
+	for _, want := range []string{"restore:calls=2,", "rpush:calls=1,", "xadd:calls=1,"} {
+		if !strings.Contains(stats, want) {
+			t.Errorf("no %q in\n%s", want, stats)
+		}
+	}
+}
+
 // The parts of a large value are a key like others, which a cluster at its maxmemory may evict. The
 // parts that follow must not pass for the value.
 func TestPartsAreEvicted(t *testing.T) {

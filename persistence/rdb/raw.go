@@ -24,6 +24,9 @@ type Value struct {
 	Usage
 	Payload []byte // as DUMP gives it; nil if it exceeds the limit of ReadRaw
 
+	Elements int64 // how many a Handler would receive
+	Expanded int64 // their bytes, without compression
+
 	Offset int64 // of the value in the file
 	Size   int64 // of the value in the file
 	format valueFormat
@@ -82,6 +85,7 @@ func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	}
 	r.h = nopHandler{}
 	v.Size = r.src.offset() - v.Offset
+	v.Elements, v.Expanded = r.elements, r.expanded
 	payload, whole := r.src.endCopy()
 	switch {
 	case newer && !all.over:

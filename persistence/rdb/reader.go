@@ -52,6 +52,7 @@ type Reader struct {
 	expireMs int64 // of the next key
 	usage    Usage // of the next key
 	elements int64 // of the key at hand
+	expanded int64 // bytes of those elements
 	longest  int64 // the longest string allowed, in bytes
 
 	name, a, b, blob, packed []byte // kept from key to key

@@ -28,7 +28,7 @@ func (r *Reader) key(valueType byte) (err error) {
 
 // whole reads the value of a key to its end.
 func (r *Reader) whole(k Key, valueType byte) error {
-	r.elements = 0
+	r.elements, r.expanded = 0, 0
 	if err := r.value(k, valueType); err != nil {
 		return err
 	}
@@ -367,6 +367,7 @@ func (r *Reader) emit(e Element) error {
 		return corrupt("a field expires at %d", e.Expire)
 	}
 	r.elements++
+	r.expanded += int64(len(e.A) + len(e.B))
 	return fromHandler(r.h.Element(e))
 }
 
