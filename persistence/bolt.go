@@ -200,32 +200,31 @@ func checkBoltPages(path string) error {
 	return nil
 }
 
-// readBoltMeta returns the newest intact one of the file's two meta pages.
-func readBoltMeta(f *os.File) (newest boltMeta, err error) {
-	found := false
-	for _, at := range boltMetaPlaces() {
-		b := make([]byte, boltHeaderBytes+boltMetaBytes)
-		if _, err := f.ReadAt(b, at); err != nil {
-			continue
+// readBoltMeta returns the newest intact one of the file's two meta pages. It looks no further than
+// it must, since a client's value in a later page may look like one.
+func readBoltMeta(f *os.File) (boltMeta, error) {
+	if first, ok := boltMetaAt(f, 0); ok {
+		if second, ok := boltMetaAt(f, first.pageSize); ok && second.tx > first.tx {
+			return second, nil
 		}
-		if m, ok := parseBoltMeta(b[boltHeaderBytes:]); ok && (!found || m.tx > newest.tx) {
-			newest, found = m, true
+		return first, nil
+	}
+	for size := minBoltPage; size <= maxBoltPage; size *= 2 { // the page size is unknown
+		if second, ok := boltMetaAt(f, size); ok {
+			return second, nil
 		}
 	}
-	if !found {
-		return newest, errors.New("neither head is whole")
-	}
-	return newest, nil
+	return boltMeta{}, errors.New("neither head is whole")
 }
 
-// boltMetaPlaces returns the possible offsets of meta pages. The offset of the second depends on
-// the page size, which is unknown if the first is damaged.
-func boltMetaPlaces() []int64 {
-	places := []int64{0}
-	for size := int64(minBoltPage); size <= maxBoltPage; size *= 2 {
-		places = append(places, size)
+// boltMetaAt reads a meta page, and reports whether it is intact and belongs at that offset.
+func boltMetaAt(f *os.File, offset int) (boltMeta, bool) {
+	b := make([]byte, boltHeaderBytes+boltMetaBytes)
+	if _, err := f.ReadAt(b, int64(offset)); err != nil {
+		return boltMeta{}, false
 	}
-	return places
+	m, ok := parseBoltMeta(b[boltHeaderBytes:])
+	return m, ok && (offset == 0 || offset == m.pageSize)
 }
 
 func parseBoltMeta(b []byte) (m boltMeta, ok bool) {

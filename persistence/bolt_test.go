@@ -1,0 +1,41 @@
+package persistence
+
+import (
+	"encoding/binary"
+	"hash/fnv"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// A client's value may look like a meta page, and lie where the second one would with larger pages.
+func TestValueIsNoBoltMeta(t *testing.T) {
+	const pageSize = 4096
+	for name, firstWhole := range map[string]bool{"whole": true, "first damaged": false} {
+		file := make([]byte, 2*maxBoltPage)
+		if firstWhole {
+			putBoltMeta(file, pageSize, 1)
+		}
+		putBoltMeta(file[pageSize:], pageSize, 2)
+		putBoltMeta(file[maxBoltPage/2:], pageSize, 3)
+		putBoltMeta(file[maxBoltPage:], maxBoltPage, 4)
+		path := filepath.Join(t.TempDir(), boltLogName)
+		check(t, os.WriteFile(path, file, dataFileMode))
+		f, err := os.Open(path)
+		check(t, err)
+		if m, err := readBoltMeta(f); err != nil || m.tx != 2 {
+			t.Errorf("%s: transaction %d, want 2 (%v)", name, m.tx, err)
+		}
+		check(t, f.Close())
+	}
+}
+
+func putBoltMeta(page []byte, pageSize uint32, tx uint64) {
+	le, b, sum := binary.LittleEndian, page[boltHeaderBytes:], fnv.New64a()
+	le.PutUint32(b, boltMagic)
+	le.PutUint32(b[4:], boltVersion)
+	le.PutUint32(b[8:], pageSize)
+	le.PutUint64(b[48:], tx)
+	_, _ = sum.Write(b[:boltSumAt])
+	le.PutUint64(b[boltSumAt:], sum.Sum64())
+}
