@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"log/slog"
+	"maps"
 	"os"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -98,30 +101,125 @@ func walkBolt(path string) (err error) {
 }
 
 // openBoltLog opens the log engine boltdb and reads every entry once.
-func openBoltLog(path string, spaceWait *spaceWait) (engineLog, error) {
+func openBoltLog(path string, spaceWait *spaceWait, log *slog.Logger) (engineLog, error) {
 	b, err := openBolt(path)
 	if err != nil {
 		return nil, err
 	}
-	l := newCheckedLog(waitingBolt{b, spaceWait}, 0)
-	return readWhole(l, func(error) string { return path })
+	w := &waitingBolt{BoltStore: b, path: path, spaceWait: spaceWait, log: log}
+	l, err := readWhole(newCheckedLog(w, 0), func(error) string { return path })
+	if err == nil {
+		w.releaseSpace()
+	}
+	return l, err
 }
 
 // waitingBolt is a bolt log that waits for disk space. Bolt rolls back a transaction that finds the
 // disk full, so it can be retried.
 type waitingBolt struct {
 	*raftboltdb.BoltStore
+	path      string
 	spaceWait *spaceWait
+	log       *slog.Logger
+
+	// pages is shared by all transactions, and locked by releaseSpace: a write takes free pages,
+	// and a read may still look at pages that were freed after it began.
+	pages sync.RWMutex
+}
+
+// FirstIndex returns the index of the first entry.
+func (b *waitingBolt) FirstIndex() (uint64, error) {
+	b.pages.RLock()
+	defer b.pages.RUnlock()
+	return b.BoltStore.FirstIndex()
+}
+
+// LastIndex returns the index of the last entry.
+func (b *waitingBolt) LastIndex() (uint64, error) {
+	b.pages.RLock()
+	defer b.pages.RUnlock()
+	return b.BoltStore.LastIndex()
+}
+
+// GetLog reads an entry.
+func (b *waitingBolt) GetLog(index uint64, e *raft.Log) error {
+	b.pages.RLock()
+	defer b.pages.RUnlock()
+	return b.BoltStore.GetLog(index, e)
 }
 
 // StoreLogs stores entries.
-func (b waitingBolt) StoreLogs(entries []*raft.Log) error {
-	return b.spaceWait.await(func() error { return b.BoltStore.StoreLogs(entries) })
+func (b *waitingBolt) StoreLogs(entries []*raft.Log) error {
+	return b.write(func() error { return b.BoltStore.StoreLogs(entries) })
 }
 
 // DeleteRange deletes entries.
-func (b waitingBolt) DeleteRange(from, to uint64) error {
-	return b.spaceWait.await(func() error { return b.BoltStore.DeleteRange(from, to) })
+func (b *waitingBolt) DeleteRange(from, to uint64) error {
+	err := b.write(func() error { return b.BoltStore.DeleteRange(from, to) })
+	if err == nil {
+		b.releaseSpace()
+	}
+	return err
+}
+
+func (b *waitingBolt) write(transaction func() error) error {
+	return b.spaceWait.await(func() error {
+		b.pages.RLock()
+		defer b.pages.RUnlock()
+		return transaction()
+	})
+}
+
+// boltFreeDivisor says when a bolt log keeps its free pages: while the file is smaller than this
+// fraction (1/n) of the disk's free space, or than the smallest segment.
+const boltFreeDivisor = 8
+
+// releaseSpace gives the free pages back to the file system if the disk is short of space. Bolt
+// never shrinks its file, so one burst of writes could otherwise leave the disk full for good.
+func (b *waitingBolt) releaseSpace() {
+	info, err := os.Stat(b.path)
+	if err != nil || info.Size() < minSegmentBytes {
+		return
+	}
+	if space, err := spaceOf(b.path); err != nil || info.Size() < space.free/boltFreeDivisor {
+		return
+	}
+	b.pages.Lock()
+	defer b.pages.Unlock()
+	if err := punchFreePages(b.path); err != nil {
+		b.log.Warn("the log cannot give its free space back", "path", b.path, "error", err)
+	}
+}
+
+// punchFreePages turns the pages that the newest transaction does not use into holes. Bolt itself
+// may overwrite those at any time, so a crash in the middle does no harm. No page holds a list of
+// free pages (NoFreelistSync).
+func punchFreePages(path string) error {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	w, err := walkBoltPages(f)
+	if err != nil {
+		return err
+	}
+	size := int64(w.meta.pageSize)
+	for page := range 2 { // after a read error the walk may have followed the older meta page
+		if m, ok := boltMetaAt(f, page*w.meta.pageSize); !ok || m.tx > w.meta.tx {
+			return fmt.Errorf("%w: %d", errBoltPage, page)
+		}
+	}
+	from := uint64(2) // after the meta pages
+	for _, used := range append(slices.Sorted(maps.Keys(w.seen)), w.meta.pages) {
+		if used > from {
+			if err := punchHole(f, int64(from)*size, int64(used-from)*size); err != nil {
+				return err
+			}
+		}
+		from = used + 1
+	}
+	return nil
 }
 
 // Bolt does not check its pages: a damaged number can make it loop until memory is full, or panic
@@ -177,27 +275,33 @@ func checkBoltPages(path string) error {
 		return err
 	}
 	defer f.Close()
+	_, err = walkBoltPages(f)
+	return err
+}
+
+// walkBoltPages returns a finished walk, which has seen all pages in use.
+func walkBoltPages(f *os.File) (*boltWalk, error) {
 	info, err := f.Stat()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	meta, err := readBoltMeta(f)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if int64(meta.pages) > info.Size()/int64(meta.pageSize) {
-		return fmt.Errorf("file of %d bytes, should be %d pages of %d",
+		return nil, fmt.Errorf("file of %d bytes, should be %d pages of %d",
 			info.Size(), meta.pages, meta.pageSize)
 	}
 	w := &boltWalk{file: f, meta: meta, seen: map[uint64]bool{}}
 	if err := w.tree(meta.root); err != nil {
-		return err
+		return nil, err
 	}
 	if !slices.Equal(w.top, []string{"conf", "logs"}) {
 		// raft-boltdb would silently create a missing bucket again, empty.
-		return fmt.Errorf("buckets %q, should be conf and logs", w.top)
+		return nil, fmt.Errorf("buckets %q, should be conf and logs", w.top)
 	}
-	return nil
+	return w, nil
 }
 
 // readBoltMeta returns the newest intact one of the file's two meta pages. It looks no further than

@@ -262,7 +262,7 @@ func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error)
 				return nil, err
 			}
 		}
-		return openBoltLog(path, g.spaceWait)
+		return openBoltLog(path, g.spaceWait, o.log)
 	}
 	space, err := spaceOf(g.path)
 	if err != nil {

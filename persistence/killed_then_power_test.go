@@ -66,7 +66,7 @@ func TestPowerCutAfterAKill(t *testing.T) {
 func writeWithoutSync(t *testing.T, d *Dir, g *GroupStore, engine string) {
 	t.Helper()
 	if engine == EngineBolt {
-		bolt := d.open["g"].log.(*guardedLog).LogStore.(checkedLog).engineLog.(waitingBolt)
+		bolt := d.open["g"].log.(*guardedLog).LogStore.(checkedLog).engineLog.(*waitingBolt)
 		check(t, bolt.Close())
 		path := filepath.Join(d.group("g"), boltLogName)
 		store, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true})

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -104,6 +105,61 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// The space of entries that were deleted from a bolt log returns to a disk that is short of it.
+func TestBoltGivesSpaceBack(t *testing.T) {
+	for name, crash := range map[string]bool{"at once": false, "when opened": true} {
+		t.Run(name, func(t *testing.T) {
+			d := openTestDir(t, smallDisk(t, 12))
+			g, err := d.OpenGroup("g", GroupOptions{Engine: EngineBolt})
+			check(t, err)
+			const first, last = 50, 90 // there is no room for a copy of these
+			for i := uint64(1); i <= last; i++ {
+				check(t, g.Log.StoreLog(largeEntry(i)))
+			}
+			eventually(t, "the disk is full", func() bool { return d.Full(0) })
+			addSnapshot(t, g.Snapshots, first, 1, "keys")
+			reopen := func() { // which verifies every entry
+				check(t, g.Close())
+				g, err = d.OpenGroup("g", GroupOptions{})
+				check(t, err)
+			}
+			if crash { // right after bolt's commit
+				bolt := g.Log.(*guardedLog).LogStore.(checkedLog).engineLog.(*waitingBolt)
+				check(t, bolt.BoltStore.DeleteRange(1, first-1))
+				reopen()
+			} else {
+				check(t, g.Log.DeleteRange(1, first-1))
+			}
+			eventuallyRoom(t, d)
+			check(t, g.Log.StoreLog(largeEntry(last+1)))
+			reopen()
+			if from, to, err := logRange(g.Log); err != nil || from != first || to != last+1 {
+				t.Errorf("the log is from %d to %d (%v)", from, to, err)
+			}
+			check(t, g.Close())
+		})
+	}
+}
+
+// Giving space back does not harm the entries that are written and read meanwhile.
+func TestBoltGivesSpaceBackWhileInUse(t *testing.T) {
+	g, err := openTestDir(t, smallDisk(t, 12)).OpenGroup("g", GroupOptions{Engine: EngineBolt})
+	check(t, err)
+	defer g.Close()
+	const kept = 20
+	for i := uint64(1); i < 300; i++ {
+		var wg sync.WaitGroup
+		var errs [3]error
+		if i > kept {
+			wg.Go(func() { errs[0] = g.Log.DeleteRange(i-kept, i-kept) })
+			wg.Go(func() { errs[1] = g.Log.GetLog(i-1, new(raft.Log)) })
+		}
+		errs[2] = g.Log.StoreLog(largeEntry(i))
+		wg.Wait()
+		check(t, errors.Join(errs[:]...))
 	}
 }
 

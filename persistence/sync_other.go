@@ -2,7 +2,10 @@
 
 package persistence
 
-import "os"
+import (
+	"errors"
+	"os"
+)
 
 // syncData makes a file's data durable.
 func syncData(f *segmentFile) error { return f.WritableFile.Sync() }
@@ -18,3 +21,6 @@ func dropCached(*os.File, int64) error { return nil }
 
 // isOpen returns false: other systems do not report whether a file is open.
 func isOpen(string) bool { return false }
+
+// punchHole is implemented on Linux only.
+func punchHole(*os.File, int64, int64) error { return errors.ErrUnsupported }
