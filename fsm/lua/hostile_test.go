@@ -267,7 +267,8 @@ func TestMemory(t *testing.T) {
 		"for i = 1, 1e9 do kept['a' .. i] = i end",
 		"for i = 1, 1e9 do kept = {a = kept} kept.b = 1 kept.c = 2 end",
 		"for i = 1, 1e9 do local t = {kept} kept = t " + strings.Join(fields, " ") + " end",
-		"local function f(n) return x:rep(8):gsub('.$', function() return f(n + 1) end) end f(1)",
+		"x = x:rep(8) local function f(n) " +
+			"return (x .. n):gsub('.$', function() return f(n + 1) end) end f(1)",
 		"x = x:rep(10) while true do kept[#kept + 1] = redis.error_reply(x) end",
 		"x = x:rep(200) while true do local co = coroutine.create(function() error(x) end) " +
 			"kept[#kept + 1] = {coroutine.resume(co)} end",
