@@ -51,7 +51,7 @@ func TestWaitEndsWithTheMaster(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		time.AfterFunc(time.Second, func() { do(t, c, replica, "CLUSTER", "FAILOVER") })
+		defer failOverSoon(t, c, replica).Wait()
 		if r := conn.Do("WAIT", "2", "0"); !strings.HasPrefix(r.Value.String(), "UNBLOCKED ") {
 			t.Errorf("WAIT answered %q, %v", r.Value, r.Err)
 		}
@@ -143,7 +143,7 @@ func TestWaitAOFForAReplica(t *testing.T) {
 		})
 		want("1 1 0", "1 1")
 		later.Wait()
-		time.AfterFunc(time.Second, func() { do(t, c, replica, "CLUSTER", "FAILOVER") })
+		defer failOverSoon(t, c, replica).Wait()
 		want("1 2 0", "UNBLOCKED")
 	}, "--appendfsync", "no")
 }
@@ -184,4 +184,14 @@ func TestWaitAOFAfterALoss(t *testing.T) {
 			t.Errorf("WAITAOF of another client: %s", got)
 		}
 	}, "--appendfsync", "no")
+}
+
+// failOverSoon sends CLUSTER FAILOVER in a second. A test must wait for the answer before it ends.
+func failOverSoon(t *testing.T, c *Cluster, replica int) (answer *sync.WaitGroup) {
+	answer = &sync.WaitGroup{}
+	answer.Go(func() {
+		time.Sleep(time.Second)
+		do(t, c, replica, "CLUSTER", "FAILOVER")
+	})
+	return answer
 }
