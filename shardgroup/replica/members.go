@@ -328,6 +328,9 @@ func (r *Replica) majority(ctx context.Context, votes votersAfter) error {
 	_ = r.raft.VerifyLeader() // sends heartbeats
 	var deposed error
 	decided := r.poll(ctx, func() bool {
+		if r.Configuration().Voters() == 1 { // then VerifyLeader sends nothing
+			r.newEntries.fire()
+		}
 		deposed = r.leadingErr()
 		return deposed != nil || r.answered(votes, began)
 	})
