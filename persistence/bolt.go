@@ -122,29 +122,29 @@ type waitingBolt struct {
 	spaceWait *spaceWait
 	log       *slog.Logger
 
-	// pages is shared by all transactions, and locked by releaseSpace: a write takes free pages,
+	// pagesMu is shared by all transactions, and locked by releaseSpace: a write takes free pages,
 	// and a read may still look at pages that were freed after it began.
-	pages sync.RWMutex
+	pagesMu sync.RWMutex
 }
 
 // FirstIndex returns the index of the first entry.
 func (b *waitingBolt) FirstIndex() (uint64, error) {
-	b.pages.RLock()
-	defer b.pages.RUnlock()
+	b.pagesMu.RLock()
+	defer b.pagesMu.RUnlock()
 	return b.BoltStore.FirstIndex()
 }
 
 // LastIndex returns the index of the last entry.
 func (b *waitingBolt) LastIndex() (uint64, error) {
-	b.pages.RLock()
-	defer b.pages.RUnlock()
+	b.pagesMu.RLock()
+	defer b.pagesMu.RUnlock()
 	return b.BoltStore.LastIndex()
 }
 
 // GetLog reads an entry.
 func (b *waitingBolt) GetLog(index uint64, e *raft.Log) error {
-	b.pages.RLock()
-	defer b.pages.RUnlock()
+	b.pagesMu.RLock()
+	defer b.pagesMu.RUnlock()
 	return b.BoltStore.GetLog(index, e)
 }
 
@@ -164,8 +164,8 @@ func (b *waitingBolt) DeleteRange(from, to uint64) error {
 
 func (b *waitingBolt) write(transaction func() error) error {
 	return b.spaceWait.await(func() error {
-		b.pages.RLock()
-		defer b.pages.RUnlock()
+		b.pagesMu.RLock()
+		defer b.pagesMu.RUnlock()
 		return transaction()
 	})
 }
@@ -184,8 +184,8 @@ func (b *waitingBolt) releaseSpace() {
 	if space, err := spaceOf(b.path); err != nil || info.Size() < space.free/boltFreeDivisor {
 		return
 	}
-	b.pages.Lock()
-	defer b.pages.Unlock()
+	b.pagesMu.Lock()
+	defer b.pagesMu.Unlock()
 	if err := punchFreePages(b.path); err != nil {
 		b.log.Warn("the log cannot give its free space back", "path", b.path, "error", err)
 	}

@@ -266,7 +266,7 @@ func (g *Group) propose(taken []*pending) *batch {
 // compose makes the entry of a batch. What does not fit goes back to the queue.
 func (g *Group) compose(b *batch, taken []*pending) []byte {
 	var left []*pending
-	taken, last := splitBehindOvertaken(taken)
+	taken, behindOvertaken := splitBehindOvertaken(taken)
 	taken, later := splitAtWithdrawals(taken)
 	scripts := slices.ContainsFunc(taken, evaluates)
 	b.locksState = scripts && g.stateLock.lockWithin(stateLockTime)
@@ -277,7 +277,7 @@ func (g *Group) compose(b *batch, taken []*pending) []byte {
 	}
 	data := g.encode(b, h, taken)
 	n := len(b.requests)
-	left = slices.Concat(taken[n:], left, later, last)
+	left = slices.Concat(taken[n:], left, later, behindOvertaken)
 	b.pendings, b.full = taken[:n], len(left) > 0
 	if b.full && !g.queue.putBack(left) {
 		finishAll(left, ErrClosed)

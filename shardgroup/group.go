@@ -116,7 +116,7 @@ type Group struct {
 	follows    atomic.Uint64 // Map.MetaGroup of the map in the latest round of duties
 
 	keepExpired atomic.Bool // see SetActiveExpire
-	superseded  atomic.Bool // see FenceBy
+	superseded  atomic.Bool // see NoteGeneration
 
 	clock *clock
 	stamp sync.Mutex // guards rng
@@ -288,9 +288,9 @@ func (g *Group) Leading() bool {
 	return ok
 }
 
-// FenceBy keeps this member from serving as a master if a map has a later generation of its group.
-// It does not block, whereas it may take long until the node gets to closing the member.
-func (g *Group) FenceBy(m *slotmap.Map) {
+// NoteGeneration makes Leading false if a map has a later generation of the group. It does not
+// block, whereas it may take long until the node gets to closing the member.
+func (g *Group) NoteGeneration(m *slotmap.Map) {
 	group := m.Group(g.opt.ID)
 	g.superseded.Store(group != nil && group.Generation > g.opt.Generation)
 }

@@ -303,7 +303,7 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 		err := a.change(ctx, slotmap.FinishMigration(a.id, mig.Handoff, time.Now().UnixMilli()))
 		a.g.at(StepFinished)
 		return err
-	case leavesToFailed(m, mig.To, nodeOf(a.g.opt.ServerID)):
+	case onlyFailedStay(m, mig.To, nodeOf(a.g.opt.ServerID)):
 		return a.fail(ctx, "the target is leaving its group, whose other members have failed")
 	}
 	ask := exportRequest{
@@ -355,10 +355,10 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	return err
 }
 
-// leavesToFailed reports whether a group's leader has moved away or is being forgotten, while all
+// onlyFailedStay reports whether a group's leader has moved away or is being forgotten, while all
 // members that stay have failed. It goes on leading, but the group must not get slots: no node that
 // stays could serve them.
-func leavesToFailed(m *slotmap.Map, id slotmap.GroupID, leader slotmap.NodeID) bool {
+func onlyFailedStay(m *slotmap.Map, id slotmap.GroupID, leader slotmap.NodeID) bool {
 	n := m.Node(leader)
 	return (n == nil || n.Group != id || n.Leaving) && m.OthersFailed(m.Group(id), leader)
 }

@@ -173,7 +173,8 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 		if evaluates(p) {
 			scripts, requests = append(scripts, p), append(requests, p.req)
 		} else {
-			others, p.overtaken = append(others, p), true
+			p.overtaken = true
+			others = append(others, p)
 		}
 	}
 	began := time.Now()

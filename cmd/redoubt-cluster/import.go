@@ -48,7 +48,7 @@ const (
 	// of a stream's state. The server limits a write command to 60 MiB.
 	streamBytes = 59 << 20
 	// expandedStreamBytes is what the server lets the payload of a RESTORE expand to. It counts
-	// elementBytes for each element, besides its content.
+	// elementBytes for each element, besides its content (fsm/command/work.go).
 	expandedStreamBytes = 1 << 30
 	elementBytes        = 32
 	// namedKeys is how many already existing keys the error message lists.

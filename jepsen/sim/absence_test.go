@@ -94,8 +94,7 @@ func testWitnessKeepsWhatIsNotSynced(t *testing.T, leads bool) {
 			from, witness := 2*writes*round, c.Node(c.witnessOf(master, group))
 			set(t, c, master, "b", from, from+writes)
 			time.Sleep(3 * time.Second) // virtual: the witness hears what all have
-			c.hosts[unsynced].disk.PowerCut()
-			c.Kill(unsynced)
+			c.cutPower(unsynced)
 			awaitMaster(synced)
 			set(t, c, synced, "b", from+writes, from+2*writes)
 			time.Sleep(2 * time.Second) // virtual: it takes a marker

@@ -156,13 +156,8 @@ func TestWaitAOFAfterALoss(t *testing.T) {
 			conn.Do("INCR", "k")
 		}
 		c.Isolate(0)
-		for _, h := range []int{1, 2} {
-			c.hosts[h].disk.PowerCut()
-			c.Kill(h)
-		}
-		if err := errors.Join(c.Start(1), c.Start(2)); err != nil {
-			t.Fatal(err)
-		}
+		c.cutPower(1, 2)
+		back(t, c, 1, 2)
 		serves := func(h int) bool { return c.Call(h, "GET", "k").Err == nil }
 		if !Until(time.Minute, func() bool { return serves(1) || serves(2) }) {
 			t.Fatal("no new master")

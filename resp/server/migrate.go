@@ -35,8 +35,8 @@ import (
 // told so by an error that begins with IOERR, as in Redis.
 //
 // Redis blocks the whole server during MIGRATE; here only the connection waits, and other MIGRATEs.
-// Were two to send the same key, the older value could arrive last, when the newer one has been
-// deleted here.
+// One runs at a time: if two sent the same key, the older value could arrive last. That also bounds
+// the values that are held in memory.
 //
 // Within this cluster keys do not move individually: the whole slot moves, if SETSLOT has announced
 // that (cluster/setslot.go).

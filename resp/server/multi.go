@@ -23,7 +23,7 @@ const (
 	errTransactionTooLarge = "ERR transaction is too large: it must fit into one entry of the " +
 		"log, which takes 60 MiB"
 	errTooManyWatched = "ERR too many watched keys"
-	// MIGRATE runs when the transaction's entry is applied. A DEL behind it would come first.
+	// MIGRATE runs after the transaction's entry is applied, so a DEL behind it would run first.
 	errWriteAfterMigrate = "ERR a transaction cannot write after MIGRATE: send the write after EXEC"
 )
 

@@ -144,7 +144,7 @@ func (r *Replica) spawn(f func()) {
 func (r *Replica) open(d Deps) (err error) {
 	r.stores, r.stable = &stores{fail: r.fail, started: &r.started}, d.Store.Stable
 	r.syncLog = d.Store.SyncLog
-	r.stores.marking.born, r.stores.voting.born = time.Now(), time.Now()
+	r.stores.marking.born, r.stores.stableWrite.born = time.Now(), time.Now()
 	newest := newestSnapshot{d.Store.Snapshots}
 	r.snapshots = &snapshotStore{SnapshotStore: newest, damaged: r.snapshotDamaged}
 	fresh, err := r.inspect(d)

@@ -51,10 +51,10 @@ type stores struct {
 	started *atomic.Bool
 	over    atomic.Bool // failed, or shut down
 	// installing: the library installs a snapshot.
-	installing atomic.Bool
-	writing    atomic.Pointer[time.Time] // start of the present write to the log, plus its allowance
-	marking    stopwatch                 // runs while marks are written (suspect.go)
-	voting     stopwatch                 // runs while the term or a vote is written
+	installing  atomic.Bool
+	writing     atomic.Pointer[time.Time] // start of the present write to the log, plus its allowance
+	marking     stopwatch                 // runs while marks are written (suspect.go)
+	stableWrite stopwatch                 // runs while the term or a vote is written
 }
 
 // write runs a write of the main goroutine.
@@ -84,7 +84,7 @@ func (s *stores) check(what string, err error) error {
 // stalledFor returns how long the present write to the log (less its allowance), the marks or the
 // stable store has lasted, whichever is longest.
 func (s *stores) stalledFor() time.Duration {
-	stalled := max(s.marking.elapsed(), s.voting.elapsed())
+	stalled := max(s.marking.elapsed(), s.stableWrite.elapsed())
 	if since := s.writing.Load(); since != nil {
 		stalled = max(stalled, time.Since(*since))
 	}
@@ -497,7 +497,7 @@ func (s *stableStore) Set(key, value []byte) error {
 		if err := s.inner.Set(key, value); err != nil || string(key) != keyVoteCandidate {
 			return err
 		}
-		s.stores.voting.start() // each write is timed by itself
+		s.stores.stableWrite.start() // each write is timed by itself
 		return s.inner.SetUint64([]byte(keyVoteTerm), s.voteTerm)
 	})
 }
@@ -513,8 +513,8 @@ func (s *stableStore) SetUint64(key []byte, n uint64) error {
 
 // write runs the write of a key, and times it for stalledFor.
 func (s *stableStore) write(key []byte, f func() error) error {
-	s.stores.voting.start()
-	defer s.stores.voting.stop()
+	s.stores.stableWrite.start()
+	defer s.stores.stableWrite.stop()
 	return s.stores.write("store "+string(key), f)
 }
 

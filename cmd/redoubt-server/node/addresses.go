@@ -56,7 +56,8 @@ type addresses struct {
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
 	host  string                   // this machine's address in connections to peers, "" unknown
-	heard []string                 // see noteContacts
+
+	contactAddrs []string // see noteContacts
 }
 
 // describe is a node for the map; host is where its process is reached.
@@ -251,8 +252,8 @@ func (v *addresses) noteContacts(told []*slotmap.Node) {
 	defer v.mu.Unlock()
 	for _, n := range told {
 		unknown := n.ID != me.Node && m.ByServerID(n.ServerID()) == nil
-		if unknown && !n.Failed && !slices.Contains(v.heard, n.BusAddr()) {
-			v.heard = appendBounded(v.heard, n.BusAddr())
+		if unknown && !n.Failed && !slices.Contains(v.contactAddrs, n.BusAddr()) {
+			v.contactAddrs = appendBounded(v.contactAddrs, n.BusAddr())
 		}
 	}
 }
@@ -261,7 +262,7 @@ func (v *addresses) noteContacts(told []*slotmap.Node) {
 func (v *addresses) contacts() []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Clone(v.heard)
+	return slices.Clone(v.contactAddrs)
 }
 
 // peerAddrs is where the other nodes of the cluster may be found.
@@ -421,7 +422,7 @@ func (v *addresses) formerHost() string {
 	return known.Host
 }
 
-// checkHost gives up the address that learnHost found if peers cannot call it.
+// checkHost replaces a learned loopback address, and forgets one that the machine has lost.
 func (v *addresses) checkHost() {
 	if _, ok := v.dep.Bus.(addressChecker); ok {
 		v.leaveLoopback()

@@ -169,7 +169,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	n.topology = newTopology(m, n.identity, func(before, now *slotmap.Map) {
 		forgotten.watch(before, now)
 		for _, g := range n.groups.runningNow() {
-			g.FenceBy(now)
+			g.NoteGeneration(now)
 		}
 	})
 	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs

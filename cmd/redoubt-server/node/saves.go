@@ -26,8 +26,8 @@ var (
 
 var errNoGroup = replyError("ERR this node has no data group at the moment")
 
-// errLogWaits is returned when a save is given up because the group's log waits for space.
-var errLogWaits = errors.New("no space left on device")
+// errNoLogSpace is returned when a save is given up because the group's log waits for space.
+var errNoLogSpace = errors.New("no space left on device")
 
 // saves takes the snapshots for SAVE, BGSAVE, BGREWRITEAOF and the save points of the
 // configuration.
@@ -41,7 +41,7 @@ type saves struct {
 	last    time.Time
 	took    time.Duration
 	ok      bool
-	gaveUp  bool // the last save ended with errLogWaits, and no snapshot has been taken since
+	gaveUp  bool // the last save ended with errNoLogSpace, and no snapshot has been taken since
 	index   uint64
 
 	begun          [rewrites + 1]int64 // by kind
@@ -91,7 +91,7 @@ func (s *saves) end(began time.Time, index uint64, err error) {
 		s.failedRewrites++
 	}
 	s.running, s.next, s.took, s.ok = s.next, noSave, time.Since(began), err == nil
-	s.gaveUp = errors.Is(err, errLogWaits)
+	s.gaveUp = errors.Is(err, errNoLogSpace)
 	if err == nil {
 		s.last, s.index = time.Now(), index
 	}
@@ -193,14 +193,14 @@ func (s *saves) save(kind saveKind) (err error) {
 	return nil
 }
 
-// saveCheck is how often a running save checks whether the log waits for space.
-const saveCheck = 200 * time.Millisecond
+// spaceCheckInterval is how often a running save checks whether the log waits for space.
+const spaceCheckInterval = 200 * time.Millisecond
 
 // snapshot takes a snapshot and waits for it. Raft begins none while its log waits for space, so
 // the wait ends then. A disk that is only slow fails no save.
 func (s *saves) snapshot(g *shardgroup.Group, kind saveKind) error {
 	if g.WaitsForSpace() {
-		return errLogWaits // without leaving one more goroutine behind
+		return errNoLogSpace // without leaving one more goroutine behind
 	}
 	take := g.TakeSnapshot
 	if kind == rewrites {
@@ -214,10 +214,10 @@ func (s *saves) snapshot(g *shardgroup.Group, kind saveKind) error {
 			return err
 		case <-s.ctx.Done():
 			return replica.ErrClosed
-		case <-time.After(saveCheck):
+		case <-time.After(spaceCheckInterval):
 		}
 		if g.WaitsForSpace() {
-			return errLogWaits
+			return errNoLogSpace
 		}
 	}
 }

@@ -29,7 +29,7 @@ import (
 //   - The origin closes its member, makes the first snapshot of the new generation from all that
 //     the old store has, and leads alone. The old store is removed after that.
 //   - Every other member, and witness, of the older generation stops serving as soon as its node
-//     sees the map (Group.FenceBy), and is closed. The nodes stay in the group; in the new
+//     sees the map (Group.NoteGeneration), and is closed. The nodes stay in the group; in the new
 //     generation they begin without data, as learners. They keep their old stores until they have
 //     copied the new one's data (dropOlder): should the origin be lost before that, TAKEOVER can
 //     begin one more generation with such a store.

@@ -18,8 +18,9 @@ var errChanging = replyError("ERR this node is joining or leaving a cluster, try
 type topology struct {
 	identity *identity
 	current  atomic.Pointer[slotmap.Map]
-	first    atomic.Pointer[slotmap.Map]    // this process's first map of the present cluster
-	onNewer  func(before, now *slotmap.Map) // called for each newer map of the same cluster
+	first    atomic.Pointer[slotmap.Map] // this process's first map of the present cluster
+	// onNewer is called with mu held, before a newer map of the same cluster is shown.
+	onNewer func(before, now *slotmap.Map)
 
 	mu      sync.Mutex // guards what follows
 	member  *metaraft.Member

@@ -157,7 +157,7 @@ type Data interface {
 	CountKeysInSlot(database uint32, slot uint16) int
 	BytesInSlot(slot uint16) int64 // approximate memory of its keys in all databases
 	KeysInSlot(database uint32, slot uint16, n int) [][]byte
-	HasRoom(bytes int64) bool // whether the bytes fit into maxmemory, or keys can be evicted
+	HasRoom(bytes int64) bool // whether the bytes fit into maxmemory, after eviction if need be
 	Replication() ReplicationStatus
 }
 
