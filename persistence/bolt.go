@@ -170,18 +170,15 @@ func (b *waitingBolt) write(transaction func() error) error {
 	})
 }
 
-// boltFreeDivisor says when a bolt log keeps its free pages: while the file is smaller than this
-// fraction (1/n) of the disk's free space, or than the smallest segment.
-const boltFreeDivisor = 8
-
-// releaseSpace gives the free pages back to the file system if the disk is short of space. Bolt
-// never shrinks its file, so one burst of writes could otherwise leave the disk full for good.
+// releaseSpace gives the free pages back to the file system. Bolt never shrinks its file, so one
+// burst of writes could otherwise leave the disk full for good. The log stands still meanwhile, for
+// a second or two per gigabyte, so this waits until less is free than the file's length.
 func (b *waitingBolt) releaseSpace() {
 	info, err := os.Stat(b.path)
 	if err != nil || info.Size() < minSegmentBytes {
 		return
 	}
-	if space, err := spaceOf(b.path); err != nil || info.Size() < space.free/boltFreeDivisor {
+	if space, err := spaceOf(b.path); err != nil || info.Size() < space.free {
 		return
 	}
 	b.pagesMu.Lock()
