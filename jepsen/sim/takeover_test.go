@@ -598,23 +598,34 @@ func TestTakeoverIsLostToo(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// The old master comes back with its witness, and leads. It stops serving as soon as it has the
-// map, although that map also gives it a reason to ask distant nodes: its own witness has moved.
+// takeOverFromBusyNode lets a group be taken over while its master and its witness are down. The
+// master's node was a witness too, and has been replaced as that: when it gets the map, it is busy
+// with leaving that other group.
+func takeOverFromBusyNode(t *testing.T, c *Cluster) (old, witness int, slot uint16) {
+	m := c.Node(0).Map()
+	other := m.GroupOf(c.Node(0).Self())
+	group := m.GroupOf(other.Witness)
+	old, witness = c.hostOf(other.Witness), c.hostOf(group.Witness)
+	origin := (old + 3) % 6
+	c.Kill(old)
+	await(t, "the witness moves", func() bool {
+		now := c.witnessOf(origin, other.ID)
+		return now >= 0 && c.votes(0, now)
+	})
+	c.Kill(witness)
+	takeOver(t, c, origin)
+	return old, witness, m.Ranges(group.ID)[0].Start
+}
+
+// knowsOfTakeover reports whether a host's map has a later generation of its group than the first.
+func (c *Cluster) knowsOfTakeover(host int) bool {
+	return c.Node(host).Map().GroupOf(c.Node(host).Self()).Generation > 0
+}
+
+// The old master comes back with its witness, and leads. It stops as soon as it has the map.
 func TestOldMasterStopsWhenItKnows(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		m := c.Node(0).Map()
-		other := m.GroupOf(c.Node(0).Self())
-		old := c.hostOf(other.Witness)
-		group := m.GroupOf(other.Witness)
-		slot, witness := m.Ranges(group.ID)[0].Start, c.hostOf(group.Witness)
-		origin := (old + 3) % 6
-		c.Kill(old)
-		await(t, "the witness moves", func() bool {
-			now := c.witnessOf(origin, other.ID)
-			return now >= 0 && c.votes(0, now)
-		})
-		c.Kill(witness)
-		takeOver(t, c, origin)
+		old, witness, slot := takeOverFromBusyNode(t, c)
 		c.Isolate(old)
 		c.Isolate(witness)
 		back(t, c, old, witness)
@@ -626,11 +637,37 @@ func TestOldMasterStopsWhenItKnows(t *testing.T) {
 				c.Net.HealBoth(c.Name(old), c.Name(host))
 			}
 		}
-		await(t, "the map comes", func() bool {
-			return c.Node(old).Map().Group(group.ID).Generation > 0
-		})
+		await(t, "the map comes", func() bool { return c.knowsOfTakeover(old) })
 		if c.Node(old).Serves(slot) {
 			t.Error("the old master serves on")
+		}
+	})
+}
+
+// The same if the map comes while the old master loads its keys.
+func TestOldMasterLearnsWhileItLoads(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		old, witness, slot := takeOverFromBusyNode(t, c)
+		c.Isolate(old)
+		c.Isolate(witness)
+		var loaded atomic.Bool
+		c.hosts[old].disk.SetFault(func(_, name string) error {
+			if strings.HasPrefix(name, "group-") && !loaded.Swap(true) {
+				for host := range 6 {
+					if host != witness {
+						c.Net.HealBoth(c.Name(old), c.Name(host))
+					}
+				}
+				time.Sleep(20 * time.Second)
+				c.Isolate(old)
+				c.Net.HealBoth(c.Name(old), c.Name(witness))
+			}
+			return nil
+		})
+		back(t, c, witness, old)
+		await(t, "the map comes", func() bool { return c.knowsOfTakeover(old) })
+		if Until(10*time.Second, func() bool { return c.Node(old).Serves(slot) }) {
+			t.Error("the old master serves again")
 		}
 	})
 }

@@ -486,6 +486,7 @@ func (gs *groups) startGroup(s memberKey) error {
 	}
 	gs.open[s] = g
 	gs.openChanged()
+	gs.topology.withMap(g.NoteGeneration) // maps may have come while it loaded its keys
 	return nil
 }
 

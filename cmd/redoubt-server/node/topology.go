@@ -71,6 +71,13 @@ func (t *topology) show(m *slotmap.Map) {
 	t.changed = make(chan struct{})
 }
 
+// withMap calls f with the current map, in order with the calls of onNewer.
+func (t *topology) withMap(f func(*slotmap.Map)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f(t.current.Load())
+}
+
 // hasEnded reports whether a group no longer exists. A group that a rebuilt metadata group has only
 // missed has not ended: it is added again when its first member returns, and then needs the other
 // members' votes.
