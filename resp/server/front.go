@@ -61,6 +61,7 @@ type front struct {
 	listening bool // allowed for a subscribed RESP2 client
 	sends     bool // publishes a message: CLIENT PAUSE treats it as a write
 	selects   bool // SELECT: changes the database of later commands in a transaction
+	migrates  bool // MIGRATE: a transaction cannot write after it
 	unqueued  bool // runs inside MULTI instead of being queued
 	function  bool // runs a function rather than a script
 

@@ -68,18 +68,21 @@ const (
 func migrateCommands() []front {
 	const access = "RW access delete"
 	return []front{
-		{run: migrate, secret: migrateSecret, write: true, stays: true, spec: &command.Spec{
-			Name: "migrate", Arity: -6, Flags: command.Write, FindKeys: migratedKeys,
-			Keys: []command.KeySpec{
-				{Flags: access, Index: 3, Step: 1},
-				{Flags: access + " incomplete", Keyword: "KEYS", StartFrom: -2, Last: -1, Step: 1},
+		{
+			run: migrate, secret: migrateSecret, write: true, stays: true, migrates: true,
+			spec: &command.Spec{
+				Name: "migrate", Arity: -6, Flags: command.Write, FindKeys: migratedKeys,
+				Keys: []command.KeySpec{
+					{Flags: access, Index: 3, Step: 1},
+					{Flags: access + " incomplete", Keyword: "KEYS", StartFrom: -2, Last: -1, Step: 1},
+				},
+				Also: []string{"dangerous"}, Since: "2.6.0", Group: "generic",
+				Tips:    []string{"nondeterministic_output"},
+				Summary: "Atomically transfer a key from a Redis instance to another one.",
+				Complexity: "This command actually executes a DUMP+DEL in the source instance, " +
+					"and a RESTORE in the target instance.",
 			},
-			Also: []string{"dangerous"}, Since: "2.6.0", Group: "generic",
-			Tips:    []string{"nondeterministic_output"},
-			Summary: "Atomically transfer a key from a Redis instance to another one.",
-			Complexity: "This command actually executes a DUMP+DEL in the source instance, and a " +
-				"RESTORE in the target instance.",
-		}},
+		},
 		{prepare: prepareRestoreAsking, write: true, spec: &command.Spec{
 			Name: "restore-asking", Arity: -4, Internal: true,
 			Flags: command.Write | command.DenyOOM | command.Asking,

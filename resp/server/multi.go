@@ -181,7 +181,7 @@ func (tx *transaction) enqueue(q *call) {
 		c.fail(errTransactionTooLarge)
 		return
 	}
-	if q.spec.Name == "migrate" {
+	if q.front != nil && q.front.migrates {
 		tx.migrates = true
 	} else if tx.migrates && q.write {
 		tx.spoiled, tx.queue = true, nil
