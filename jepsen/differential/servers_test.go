@@ -34,7 +34,7 @@ func startServers(t *testing.T, real *redis.Server, directives ...string) *serve
 			t.Fatal(err)
 		}
 	}
-	directives = append(directives, "--slowlog-log-slower-than", "-1")
+	directives = append(directives, "--slowlog-log-slower-than", "-1", "--save", "")
 	ours, err := proc.New(binary, t.TempDir(), 1, directives...)
 	if err != nil {
 		t.Fatal(err)
