@@ -263,15 +263,15 @@ func Specs(e *Engine) []*command.Spec {
 		Flags: command.NoScript | command.Stale | command.SkipMonitor | command.MayReplicate |
 			command.NoMandatoryKeys | command.Script,
 		Keys:       keySpecs("RW access update", "RW and UPDATE"),
-		Summary:    "Execute a Lua script server side",
-		Complexity: "Depends on the script that is executed.",
+		Summary:    "Runs a script",
+		Complexity: "That of the script",
 		Do:         command.Parsed(parseCall, func(c *command.Ctx, o call) { e.eval(c, o, false) }),
 	}
 	readOnly := *eval
 	readOnly.Name, readOnly.Since = "eval_ro", "7.0.0"
 	readOnly.Flags ^= command.MayReplicate | command.ReadOnly
 	readOnly.Keys = keySpecs("RO access", "RO and ACCESS")
-	readOnly.Summary = "Execute a read-only Lua script server side"
+	readOnly.Summary = "Runs a script that does not write"
 	readOnly.Do = command.Parsed(parseCall, func(c *command.Ctx, o call) { e.eval(c, o, true) })
 	return append([]*command.Spec{eval, &readOnly}, functionSpecs(e, *eval, readOnly)...)
 }

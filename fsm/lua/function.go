@@ -329,7 +329,7 @@ func (s *state) functionFlags(v glua.LValue, f *slotmap.Function) (problem strin
 // functionSpecs are the commands that call functions in the machine, made of EVAL and EVAL_RO.
 func functionSpecs(e *Engine, fcall, readOnly command.Spec) []*command.Spec {
 	fcall.Name, fcall.Since, fcall.Summary = "fcall", "7.0.0", "Calls a function"
-	fcall.Complexity = "Depends on the function that is executed."
+	fcall.Complexity = "That of the function"
 	fcall.Do = command.Parsed(parseFcall, func(c *command.Ctx, o call) { e.fcall(c, o, false) })
 	readOnly.Name, readOnly.Summary = "fcall_ro", "Calls a read-only function"
 	readOnly.Complexity = fcall.Complexity

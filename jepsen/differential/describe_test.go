@@ -131,6 +131,22 @@ func newerArity() map[string]string {
 		"zrevrank": "WITHSCORE, of Redis 7.2"}
 }
 
+// compareWording checks that a command has a summary and a complexity wherever Redis has one,
+// but not Redis' sentence. Only a bare formula may be the same.
+func (c *client) compareWording(t *testing.T, name string) {
+	t.Helper()
+	redis, ours := c.ask(t, "COMMAND", "DOCS", name)
+	for _, field := range []string{"summary", "complexity"} {
+		theirs, text := redis.Pairs()[name].Pairs()[field].Text, ours.Pairs()[name].Pairs()[field].Text
+		switch {
+		case text == "" && theirs != "":
+			t.Errorf("%s has no %s", name, field)
+		case text == theirs && strings.Count(text, " ") > 1:
+			t.Errorf("the %s of %s is Redis': %q", field, name, text)
+		}
+	}
+}
+
 // compareCommands compares COMMAND INFO of each of our commands, and COMMAND LIST's
 // filters. COMMAND DOCS has our own words for what is not a fact.
 func (c *client) compareCommands(t *testing.T) {
@@ -140,6 +156,7 @@ func (c *client) compareCommands(t *testing.T) {
 		if c.isOurs(t, name) {
 			continue
 		}
+		c.compareWording(t, name)
 		redis, ours := c.ask(t, "COMMAND", "INFO", name)
 		if len(redis.Elems) != 1 || len(redis.Elems[0].Elems) < 10 {
 			t.Errorf("%s: redis answers %q", name, redis.Raw)

@@ -27,7 +27,7 @@ const (
 
 // aclCommands is ACL.
 func aclCommands() []front {
-	const all = "O(N). Where N is the number of configured users."
+	const all = "O(N) for N users"
 	sub := func(name string, arity int, flags command.Flag, since, summary, complexity string,
 		run runner) front {
 		return front{run: run, spec: &command.Spec{
@@ -38,33 +38,33 @@ func aclCommands() []front {
 	}
 	container := &command.Spec{
 		Name: "acl", Arity: -2, Since: "6.0.0", Group: "server",
-		Summary: "Commands about users", Complexity: "Depends on subcommand.",
+		Summary: "Commands about users", Complexity: "That of the subcommand",
 	}
 	setUser := sub("setuser", -3, command.Admin, "6.0.0", "Makes or changes a user",
-		"O(N). Where N is the number of rules provided.", aclSetUser)
+		"O(N) for N rules", aclSetUser)
 	setUser.secret = func(_ [][]byte, i int) bool { return i >= 2 }
 	return family(container,
 		sub("cat", -2, 0, "6.0.0", "Lists the categories of commands, or the commands of one",
-			"O(1) since the categories and commands are a fixed set.", aclCat),
+			"O(1)", aclCat),
 		sub("deluser", -3, command.Admin, "6.0.0", "Deletes users and closes their connections",
-			"O(1) amortized time considering the typical user.", aclDelUser),
+			"O(N) for N users", aclDelUser),
 		sub("dryrun", -4, command.Admin, "7.0.0", "Tells whether a user may run a command", "O(1).",
 			aclDryRun),
 		sub("genpass", -2, 0, "6.0.0", "Makes a random password", "O(1)", aclGenPass),
 		sub("getuser", 3, command.Admin, "6.0.0", "Describes a user",
-			"O(N). Where N is the number of password, command and pattern rules that the user has.",
+			"O(N) for N rules",
 			aclGetUser),
 		sub("list", 2, command.Admin, "6.0.0", "Describes all users, each in a line", all, aclList),
 		sub("load", 2, command.Admin, "6.0.0",
 			"Makes the users of the ACL file those of the cluster",
 			all, aclLoad),
 		sub("log", -2, command.Admin, "6.0.0", "Shows what was refused",
-			"O(N) with N being the number of entries shown.", aclLogCommand),
+			"O(N) for N entries", aclLogCommand),
 		sub("save", 2, command.Admin, "6.0.0", "Writes the users into the ACL file", all, aclSave),
 		setUser,
 		sub("users", 2, command.Admin, "6.0.0", "Lists the names of all users", all, aclUsers),
 		sub("whoami", 2, 0, "6.0.0", "Tells which user this connection is", "O(1)", aclWhoAmI),
-		helpFront("acl", "6.0.0", "Lists the subcommands",
+		helpFront("acl", "6.0.0",
 			"CAT [<category>]", " The categories of commands, or the commands of one.",
 			"DELUSER <username> [<username> ...]", " Delete users.",
 			"DRYRUN <username> <command> [<arg> ...]", " Whether a user may run a command.",

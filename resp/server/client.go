@@ -19,7 +19,7 @@ const (
 )
 
 func clientCommands() []front {
-	const everybody = "O(N) where N is the number of client connections"
+	const everybody = "O(N) for N clients"
 	sub := func(name string, arity int, since, summary string, run runner) front {
 		return front{run: run, spec: &command.Spec{
 			Name: name, Arity: arity, Flags: command.NoScript | command.Loading | command.Stale,
@@ -51,7 +51,7 @@ func clientCommands() []front {
 	caching.early = true
 	container := &command.Spec{
 		Name: "client", Arity: -2, Group: "connection", Since: "2.4.0",
-		Summary: "Commands about client connections", Complexity: "Depends on subcommand.",
+		Summary: "Commands about client connections", Complexity: "That of the subcommand",
 	}
 	all := family(container,
 		sub("trackinginfo", 2, "6.2.0", "Tells about client side caching", clientTrackingInfo),
@@ -59,7 +59,7 @@ func clientCommands() []front {
 		admin("pause", -3, "2.9.50", "Makes clients wait for a while", "O(1)", clientPause),
 		sub("tracking", -3, "6.0.0", "Turns client side caching on and off", clientTracking),
 		admin("unblock", -3, "5.0.0", "Wakes a client that is blocked",
-			"O(log N) where N is the number of client connections", clientUnblock),
+			"O(N) at most, for N clients", clientUnblock),
 		sub("setname", 3, "2.6.9", "Names this connection", clientSetName),
 		setInfo,
 		sub("id", 2, "5.0.0", "Answers this connection's id", clientID),
@@ -72,7 +72,7 @@ func clientCommands() []front {
 			"O(1)", clientNoEvict),
 		sub("getredir", 2, "6.0.0", "Answers where invalidations go", clientGetRedir),
 		admin("unpause", 2, "6.2.0", "Ends CLIENT PAUSE",
-			"O(N) Where N is the number of paused clients", clientUnpause),
+			"O(N) for N paused clients", clientUnpause),
 		list,
 		caching,
 		info,
@@ -311,7 +311,7 @@ func clientUnpause(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 }
 
 func clientHelp() front {
-	return helpFront("client", "5.0.0", "Lists the subcommands",
+	return helpFront("client", "5.0.0",
 		"CACHING (YES|NO)", " Whether the keys of the next command are tracked.",
 		"GETREDIR", " Which connection gets the invalidations.",
 		"GETNAME", " The name of this connection.",

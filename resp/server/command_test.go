@@ -126,22 +126,8 @@ func newer(name, info string) string {
 	return info
 }
 
-// ownSpecs are the specs whose descriptions this file answers for.
-func ownSpecs() []*command.Spec {
-	var out []*command.Spec
-	for _, fronts := range [][]front{
-		clusterCommands(), infoCommands(), configCommands(), commandCommands(), roleCommands(),
-		saveCommands(), debugCommands(), measureCommands(), moduleCommands(),
-	} {
-		for _, f := range fronts {
-			out = append(out, f.spec)
-		}
-	}
-	return out
-}
-
 // TestSpecsAreRedis compares what COMMAND INFO and COMMAND DOCS say of all commands with a real
-// server. Arguments and history have tests of their own.
+// server. Arguments and history have tests of their own; summaries and complexities are our words.
 func TestSpecsAreRedis(t *testing.T) {
 	t.Parallel()
 	real := redis.StartNode(t)
@@ -157,10 +143,7 @@ func TestSpecsAreRedis(t *testing.T) {
 		if fmt.Sprint(withoutSubs(got)) != newer(name, fmt.Sprint(withoutSubs(want))) {
 			t.Errorf("COMMAND INFO %s:\n%v\nRedis:\n%v", name, got, want)
 		}
-		skip := []string{"arguments", "history", "subcommands"}
-		if !slices.ContainsFunc(ownSpecs(), func(s *command.Spec) bool { return s.Name == name }) {
-			skip = append(skip, "summary", "complexity") // in words of our own
-		}
+		skip := []string{"arguments", "history", "subcommands", "summary", "complexity"}
 		got = parseRaw(d.ask("COMMAND", "DOCS", name), skip...)
 		want = parseRaw(real.Ask("COMMAND", "DOCS", name), skip...)
 		if fmt.Sprint(got) != fmt.Sprint(want) {

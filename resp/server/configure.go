@@ -23,31 +23,31 @@ const (
 func configCommands() []front {
 	container := &command.Spec{
 		Name: "config", Arity: -2, Since: "2.0.0", Group: "server",
-		Summary:    "A container for server configuration commands",
-		Complexity: "Depends on subcommand.",
+		Summary:    "Commands about directives",
+		Complexity: "That of the subcommand",
 	}
 	return family(container,
 		front{run: configGet, spec: &command.Spec{
 			Name: "get", Arity: -3, Flags: flagsServer, Since: "2.0.0",
-			Summary:    "Get the values of configuration parameters",
-			Complexity: "O(N) when N is the number of configuration parameters provided",
+			Summary:    "Answers the directives that match patterns",
+			Complexity: "O(N) for N arguments",
 		}},
 		front{run: configSet, secret: secretValue, spec: &command.Spec{
 			Name: "set", Arity: -4, Flags: flagsServer, Since: "2.0.0",
-			Summary:    "Set configuration parameters to the given values",
-			Complexity: "O(N) when N is the number of configuration parameters provided",
+			Summary:    "Changes directives of this node",
+			Complexity: "O(N) for N arguments",
 			Tips:       []string{"request_policy:all_nodes", "response_policy:all_succeeded"},
 		}},
 		front{run: configResetStat, spec: &command.Spec{
 			Name: "resetstat", Arity: 2, Flags: flagsServer, Since: "2.0.0",
-			Summary: "Reset the stats returned by INFO", Complexity: "O(1)",
+			Summary: "Sets the counters of INFO to zero", Complexity: "O(1)",
 		}},
 		front{run: configRewrite, spec: &command.Spec{
 			Name: "rewrite", Arity: 2, Flags: flagsServer, Since: "2.8.0",
-			Summary:    "Rewrite the configuration file with the in memory configuration",
+			Summary:    "Writes the present directives into the config file",
 			Complexity: "O(1)",
 		}},
-		helpFront("config", "5.0.0", "Show helpful text about the different subcommands",
+		helpFront("config", "5.0.0",
 			"GET <pattern> [<pattern> ...]",
 			" Show the directives that match glob-style patterns, and their values.",
 			"SET <directive> <value> [<directive> <value> ...]",

@@ -30,7 +30,7 @@ func debugCommands() []front {
 	return []front{{run: runDebug, spec: &command.Spec{
 		Name: "debug", Arity: -2, Flags: flagsServer | command.Protected | command.Debug,
 		Since: "1.0.0", Group: "server",
-		Summary: "A container for debugging commands", Complexity: "Depends on subcommand.",
+		Summary: "Commands for tests and diagnosis", Complexity: "That of the subcommand",
 	}}}
 }
 

@@ -176,10 +176,10 @@ func family(container *command.Spec, subs ...front) []front {
 }
 
 // helpFront is a container's HELP. A line that starts with a blank explains the line before it.
-func helpFront(container, since, summary string, lines ...string) front {
+func helpFront(container, since string, lines ...string) front {
 	return front{
 		spec: &command.Spec{Name: "help", Arity: 2, Flags: flagsHelp, Since: since,
-			Summary: summary, Complexity: "O(1)"},
+			Summary: "Lists the subcommands", Complexity: "O(1)"},
 		run: func(_ *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 			writeHelp(w, container, lines)
 		},
@@ -219,7 +219,7 @@ func answerAdmin(w *resp.Writer, err error) {
 func clusterCommands() []front {
 	container := &command.Spec{
 		Name: "cluster", Arity: -2, Since: "3.0.0", Group: "cluster",
-		Summary: "A container for cluster commands", Complexity: "Depends on subcommand.",
+		Summary: "Commands about nodes, groups and slots", Complexity: "That of the subcommand",
 	}
 	var subs []front
 	for _, sub := range cluster.Commands() {
@@ -233,9 +233,8 @@ func clusterCommands() []front {
 		}
 		subs = append(subs, f)
 	}
-	const summary = "Show helpful text about the different subcommands"
 	return family(container, append(subs,
-		helpFront("cluster", "5.0.0", summary, cluster.Help()...))...)
+		helpFront("cluster", "5.0.0", cluster.Help()...))...)
 }
 
 // commandCommands is COMMAND, which package describe answers. Without a subcommand it lists all
@@ -248,9 +247,8 @@ func commandCommands() []front {
 	for _, sub := range describe.Commands() {
 		subs = append(subs, front{spec: sub.Spec, run: runs(sub.Run)})
 	}
-	const summary = "Show helpful text about the different subcommands"
 	all := family(describe.Container(), append(subs,
-		helpFront("command", "5.0.0", summary, describe.Help()...))...)
+		helpFront("command", "5.0.0", describe.Help()...))...)
 	all[0].run = runs(describe.Info)
 	return all
 }

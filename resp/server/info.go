@@ -21,7 +21,7 @@ func infoCommands() []front {
 		}},
 		{run: lolwut, pure: true, spec: &command.Spec{
 			Name: "lolwut", Arity: -1, Flags: command.ReadOnly | command.Fast, Since: "5.0.0",
-			Group: "server", Summary: "Display some computer art and the Redis version",
+			Group: "server", Summary: "Answers the version",
 		}},
 	}
 }
@@ -110,7 +110,7 @@ func memoryCommands(own *command.Spec) []front {
 	purge.spec.Tips = []string{"request_policy:all_shards", "response_policy:all_succeeded"}
 	return family(&container,
 		sub("doctor", "Answers what is wrong with memory", memoryDoctor),
-		helpFront("memory", "4.0.0", "Lists the subcommands",
+		helpFront("memory", "4.0.0",
 			"DOCTOR", " Return what is wrong with memory.",
 			"MALLOC-STATS", " Return what the allocator knows.",
 			"PURGE", " Give memory that is free back to the system.",

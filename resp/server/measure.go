@@ -242,7 +242,6 @@ func loggedArgs(q *call) []string {
 
 // measureCommands are LATENCY, SLOWLOG, COMMANDLOG and HOTKEYS, which package measure answers.
 func measureCommands() []front {
-	const summary = "Show helpful text about the different subcommands"
 	runs := func(subs []measure.Command) (all []front) {
 		for _, sub := range subs {
 			all = append(all, front{spec: sub.Spec, run: func(
@@ -258,13 +257,13 @@ func measureCommands() []front {
 	}
 	return slices.Concat(
 		family(measure.SlowlogContainer(), append(runs(measure.SlowlogCommands()),
-			helpFront("slowlog", "6.2.0", summary, measure.SlowlogHelp()...))...),
+			helpFront("slowlog", "6.2.0", measure.SlowlogHelp()...))...),
 		family(measure.CommandlogContainer(), append(runs(measure.CommandlogCommands()),
-			helpFront("commandlog", "8.1.0", summary, measure.CommandlogHelp()...))...),
+			helpFront("commandlog", "8.1.0", measure.CommandlogHelp()...))...),
 		family(measure.LatencyContainer(), append(runs(measure.LatencyCommands()),
-			helpFront("latency", "2.8.13", summary+".", measure.LatencyHelp()...))...),
+			helpFront("latency", "2.8.13", measure.LatencyHelp()...))...),
 		family(measure.HotKeysContainer(), append(runs(measure.HotKeysCommands()),
-			helpFront("hotkeys", "8.6.0", "Lists the subcommands", measure.HotKeysHelp()...))...),
+			helpFront("hotkeys", "8.6.0", measure.HotKeysHelp()...))...),
 	)
 }
 

@@ -77,10 +77,9 @@ func migrateCommands() []front {
 					{Flags: access + " incomplete", Keyword: "KEYS", StartFrom: -2, Last: -1, Step: 1},
 				},
 				Also: []string{"dangerous"}, Since: "2.6.0", Group: "generic",
-				Tips:    []string{"nondeterministic_output"},
-				Summary: "Atomically transfer a key from a Redis instance to another one.",
-				Complexity: "This command actually executes a DUMP+DEL in the source instance, " +
-					"and a RESTORE in the target instance.",
+				Tips:       []string{"nondeterministic_output"},
+				Summary:    "Sends keys to another server",
+				Complexity: "O(N) for values of N bytes",
 			},
 		},
 		{prepare: prepareRestoreAsking, write: true, spec: &command.Spec{
@@ -88,7 +87,7 @@ func migrateCommands() []front {
 			Flags: command.Write | command.DenyOOM | command.Asking,
 			Keys:  []command.KeySpec{{Flags: "OW update", Index: 1, Step: 1}},
 			Also:  []string{"keyspace", "dangerous"}, Since: "3.0.0", Group: "server",
-			Summary:    "An internal command for migrating keys in a cluster",
+			Summary:    "Stores a key that MIGRATE has sent",
 			Complexity: "O(N) where N is the size of the value",
 		}},
 	}

@@ -33,7 +33,7 @@ func monitorCommands() []front {
 	return []front{{run: startMonitor, spec: &command.Spec{
 		Name: "monitor", Arity: 1, Since: "1.0.0", Group: "server",
 		Flags:   command.Admin | command.NoScript | command.Loading | command.Stale,
-		Summary: "Listen for all requests received by the server in real time",
+		Summary: "Shows each command that this node runs from now on",
 	}}}
 }
 

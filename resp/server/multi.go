@@ -78,17 +78,17 @@ func transactionCommands() []front {
 			Summary: summary, Complexity: complexity}
 	}
 	watch := spec("watch", -2, command.Fast|command.AllowBusy|command.MasterOnly, "2.2.0",
-		"Makes EXEC depend on the keys staying as they are", "O(1) for every key.")
+		"Makes EXEC depend on the keys staying as they are", "O(N) for N keys")
 	watch.Keys = []command.KeySpec{{Flags: "RO", Index: 1, Last: -1, Step: 1}}
 	exec := spec("exec", 1, command.SkipSlowlog|command.Exec, "1.2.0",
-		"Runs the commands queued since MULTI", "Depends on commands in the transaction")
+		"Runs the commands queued since MULTI", "That of the queued commands")
 	return []front{
 		{spec: spec("multi", 1, command.Fast|command.AllowBusy, "1.2.0", "Begins a transaction",
 			"O(1)"), inline: beginMulti, unqueued: true},
 		{spec: exec, inline: execMulti, unqueued: true},
 		{spec: spec("discard", 1, command.Fast|command.AllowBusy, "2.0.0",
 			"Drops the commands queued since MULTI",
-			"O(N), when N is the number of queued commands"), inline: discardMulti, unqueued: true},
+			"O(N) for N queued commands"), inline: discardMulti, unqueued: true},
 		{spec: watch, run: watchKeys, unqueued: true},
 		{spec: spec("unwatch", 1, command.Fast|command.AllowBusy, "2.2.0",
 			"Forgets all watched keys", "O(1)"), run: unwatch},

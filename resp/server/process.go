@@ -10,35 +10,34 @@ import (
 // saveCommands are those about snapshots and the end of the process.
 func saveCommands() []front {
 	const (
-		all    = "O(N) where N is the total number of keys in all databases"
+		all    = "O(N) for N keys"
 		flags  = command.Admin | command.NoScript | command.NoAsyncLoading
-		ending = "O(N) when saving, where N is the total number of keys in all databases when " +
-			"saving data, otherwise O(1)"
+		ending = "O(1), or O(N) for N keys with a snapshot"
 	)
 	return []front{
 		{run: save, spec: &command.Spec{
 			Name: "save", Arity: 1, Flags: flags | command.NoMulti, Since: "1.0.0", Group: "server",
-			Summary: "Synchronously save the dataset to disk", Complexity: all,
+			Summary: "Takes a snapshot and waits for it", Complexity: all,
 		}},
 		{run: backgroundSave, spec: &command.Spec{
 			Name: "bgsave", Arity: -1, Flags: flags, Since: "1.0.0", Group: "server",
-			Summary: "Asynchronously save the dataset to disk", Complexity: "O(1)",
+			Summary: "Starts a snapshot and does not wait for it", Complexity: "O(1)",
 		}},
 		{run: backgroundRewrite, spec: &command.Spec{
 			Name: "bgrewriteaof", Arity: 1, Flags: flags, Since: "1.0.0", Group: "server",
-			Summary: "Asynchronously rewrite the append-only file", Complexity: "O(1)",
+			Summary: "Starts a snapshot, which shortens the log", Complexity: "O(1)",
 		}},
 		{run: lastSave, spec: &command.Spec{
 			Name: "lastsave", Arity: 1, Flags: command.Loading | command.Stale | command.Fast,
 			Since: "1.0.0", Group: "server",
 			Also: []string{"admin", "dangerous"}, Tips: []string{"nondeterministic_output"},
-			Summary:    "Get the UNIX time stamp of the last successful save to disk",
+			Summary:    "Answers when the last snapshot was stored",
 			Complexity: "O(1)",
 		}},
 		{run: shutdown, spec: &command.Spec{
 			Name: "shutdown", Arity: -1, Flags: flagsServer | command.NoMulti | command.AllowBusy,
 			Since: "1.0.0", Group: "server",
-			Summary:    "Synchronously save the dataset to disk and then shut down the server",
+			Summary:    "Stops this node",
 			Complexity: ending,
 		}},
 	}
@@ -132,7 +131,7 @@ const errModuleDisabled = "ERR MODULE command not allowed. If the enable-module-
 func moduleCommands() []front {
 	container := &command.Spec{
 		Name: "module", Arity: -2, Since: "4.0.0", Group: "server",
-		Summary: "A container for module commands", Complexity: "Depends on subcommand.",
+		Summary: "Commands about modules, which are not supported", Complexity: "That of the subcommand",
 	}
 	none := func(_ *Server, _ *Conn, _ [][]byte, w *resp.Writer) { w.Array(0) }
 	refuse := func(_ *Server, _ *Conn, _ [][]byte, w *resp.Writer) { w.Error(errModuleDisabled) }
@@ -141,20 +140,20 @@ func moduleCommands() []front {
 		front{run: none, pure: true, spec: &command.Spec{
 			Name: "list", Arity: 2, Flags: flags, Since: "4.0.0",
 			Tips:       []string{"nondeterministic_output_order"},
-			Summary:    "List all modules loaded by the server",
-			Complexity: "O(N) where N is the number of loaded modules.",
+			Summary:    "Answers an empty list",
+			Complexity: "O(1)",
 		}},
 		front{run: refuse, spec: &command.Spec{Name: "load", Arity: -3,
-			Flags: flags | command.NoAsyncLoading, Since: "4.0.0", Summary: "Load a module",
+			Flags: flags | command.NoAsyncLoading, Since: "4.0.0", Summary: "Is refused: there are no modules",
 			Complexity: "O(1)"}},
 		front{run: refuse, spec: &command.Spec{
 			Name: "loadex", Arity: -3, Flags: flags | command.NoAsyncLoading, Since: "7.0.0",
-			Summary: "Load a module with extended parameters", Complexity: "O(1)",
+			Summary: "Is refused: there are no modules", Complexity: "O(1)",
 		}},
 		front{run: refuse, spec: &command.Spec{Name: "unload", Arity: 3,
-			Flags: flags | command.NoAsyncLoading, Since: "4.0.0", Summary: "Unload a module",
+			Flags: flags | command.NoAsyncLoading, Since: "4.0.0", Summary: "Is refused: there are no modules",
 			Complexity: "O(1)"}},
-		helpFront("module", "5.0.0", "Show helpful text about the different subcommands",
+		helpFront("module", "5.0.0",
 			"LIST", " List the modules: none, this server has no module interface.",
 			"LOAD <path> [<arg> ...]", " Refused.",
 			"LOADEX <path> [CONFIG <name> <value> ...] [ARGS <arg> ...]", " Refused.",

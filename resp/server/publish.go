@@ -379,7 +379,7 @@ func passListening(c *Conn, q *call) string {
 func pubsubFamily() []front {
 	container := &command.Spec{
 		Name: "pubsub", Arity: -2, Since: "2.8.0", Group: "pubsub",
-		Summary: "Commands about channels", Complexity: "Depends on subcommand.",
+		Summary: "Commands about channels", Complexity: "That of the subcommand",
 	}
 	sub := func(name, since, summary string, arity int, run runner) front {
 		return front{run: run, spec: &command.Spec{
@@ -397,7 +397,7 @@ func pubsubFamily() []front {
 			activeChannels(pubsub.Sharded)),
 		sub("shardnumsub", "7.0.0", "Counts who listens to channels of shards", -2,
 			countListeners(pubsub.Sharded)),
-		helpFront("pubsub", "6.2.0", "Lists the subcommands",
+		helpFront("pubsub", "6.2.0",
 			"CHANNELS [<pattern>]", " The channels that somebody listens to on this node.",
 			"NUMSUB [<channel> ...]", " How many listen to each channel, patterns aside.",
 			"NUMPAT", " How many different patterns somebody listens to.",

@@ -44,14 +44,13 @@ func roleCommands() []front {
 			Name: "role", Arity: 1, Since: "2.8.12", Group: "server",
 			Flags:      command.NoScript | command.Loading | command.Stale | command.Fast,
 			Also:       []string{"admin", "dangerous"},
-			Summary:    "Return the role of the instance in the context of replication",
+			Summary:    "Answers whether this node is a master or a replica",
 			Complexity: "O(1)",
 		}},
 		{run: wait, quick: true, spec: &command.Spec{
 			Name: "wait", Arity: 3, Flags: command.NoScript, Since: "3.0.0", Group: "generic",
-			Also: []string{"connection"},
-			Summary: "Wait for the synchronous replication of all the write commands sent in " +
-				"the context of the current connection",
+			Also:       []string{"connection"},
+			Summary:    "Waits until replicas have what this connection has written",
 			Complexity: "O(1)",
 			Tips:       []string{"request_policy:all_shards", "response_policy:agg_min"},
 		}},
@@ -66,28 +65,26 @@ func roleCommands() []front {
 		{run: refuse(errSwapDB), spec: &command.Spec{
 			Name: "swapdb", Arity: 3, Flags: command.Write | command.Fast, Since: "4.0.0",
 			Group: "server", Also: []string{"keyspace", "dangerous"},
-			Summary: "Swaps two Redis databases",
-			Complexity: "O(N) where N is the count of clients watching or blocking on keys from " +
-				"both databases.",
+			Summary:    "Is refused in a cluster",
+			Complexity: "O(1)",
 		}},
 		{run: refuse(errReplicaOf), spec: &command.Spec{
 			Name: "replicaof", Arity: 3, Flags: flagsChange | command.NoScript, Since: "5.0.0",
 			Group:      "server",
-			Summary:    "Make the server a replica of another instance, or promote it as master.",
+			Summary:    "Is refused in a cluster: see CLUSTER REPLICATE",
 			Complexity: "O(1)",
 		}},
 		{run: refuse(errReplicaOf), spec: &command.Spec{
 			Name: "slaveof", Arity: 3, Flags: flagsChange | command.NoScript, Since: "1.0.0",
-			Group: "server",
-			Summary: "Make the server a replica of another instance, or promote it as " +
-				"master.",
+			Group:           "server",
+			Summary:         "Is refused in a cluster: see CLUSTER REPLICATE",
 			Complexity:      "O(1)",
 			DeprecatedSince: "5.0.0", ReplacedBy: "`REPLICAOF`",
 		}},
 		{run: refuse(errFailover), spec: &command.Spec{
 			Name: "failover", Arity: -1, Flags: flagsAdmin | command.NoScript, Since: "6.2.0",
 			Group:      "server",
-			Summary:    "Start a coordinated failover between this server and one of its replicas.",
+			Summary:    "Is refused in a cluster: see CLUSTER FAILOVER",
 			Complexity: "O(1)",
 		}},
 	}
@@ -227,17 +224,17 @@ func syncCommands() []front {
 	return []front{
 		{run: sendData, spec: &command.Spec{
 			Name: "sync", Arity: 1, Flags: flags, Since: "1.0.0", Group: "server",
-			Summary: "Internal command used for replication",
+			Summary: "Sends the group's keys as an RDB file",
 		}},
 		{run: refuseReplica, spec: &command.Spec{
 			Name: "psync", Arity: -3, Flags: flags, Since: "2.8.0", Group: "server",
-			Summary: "Internal command used for replication",
+			Summary: "Is refused: redis-server cannot be a replica",
 		}},
 		{run: replicaOptions, spec: &command.Spec{
 			Name: "replconf", Arity: -1, Since: "3.0.0", Group: "server", Internal: true,
 			Flags: command.Admin | command.NoScript | command.Loading | command.Stale |
 				command.AllowBusy,
-			Summary:    "An internal command for configuring the replication stream",
+			Summary:    "Takes the options that a client sends before SYNC",
 			Complexity: "O(1)",
 		}},
 	}

@@ -67,7 +67,6 @@ func shownSpec(own *command.Spec, name string) *command.Spec {
 // scriptCommands are SCRIPT and FUNCTION, which package scripts answers, and all that runs scripts
 // and functions.
 func scriptCommands(own ownScripts) []front {
-	const summary = "Lists the subcommands"
 	runs := func(subs []scripts.Command) (all []front) {
 		for _, sub := range subs {
 			all = append(all, front{spec: sub.Spec, early: sub.Early, computes: sub.Computes, run: func(
@@ -80,9 +79,9 @@ func scriptCommands(own ownScripts) []front {
 	}
 	return slices.Concat(
 		family(scripts.ScriptContainer(), append(runs(scripts.ScriptCommands()),
-			helpFront("script", "5.0.0", summary, scripts.ScriptHelp()...))...),
+			helpFront("script", "5.0.0", scripts.ScriptHelp()...))...),
 		family(scripts.FunctionContainer(), append(runs(scripts.FunctionCommands()),
-			helpFront("function", "7.0.0", summary, scripts.FunctionHelp()...))...),
+			helpFront("function", "7.0.0", scripts.FunctionHelp()...))...),
 		evalCommands(own.eval), fcallCommands(own.fcall))
 }
 

@@ -204,7 +204,7 @@ func helloCommands() []front {
 		{
 			run: auth, secret: func(_ [][]byte, i int) bool { return i > 0 },
 			spec: spec("auth", -2, "1.0.0", "Authenticates the connection",
-				"O(N) where N is the number of passwords defined for the user"),
+				"O(N) for a user with N passwords"),
 		},
 		{
 			run: hello, secret: helloSecret,

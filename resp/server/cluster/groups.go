@@ -17,8 +17,8 @@ func groupCommands() []Command {
 	return []Command{
 		{Run: (*Handler).links, Spec: &command.Spec{
 			Name: "links", Arity: 2, Flags: command.Stale, Since: "7.0.0", Tips: []string{vague},
-			Summary:    "Returns a list of all TCP links to and from peer nodes in cluster",
-			Complexity: "O(N) where N is the total number of Cluster nodes",
+			Summary:    "Lists this node's connections on the bus",
+			Complexity: "O(N) for N nodes",
 		}},
 		{Run: (*Handler).groups, Spec: &command.Spec{
 			Name: "groups", Arity: 2, Flags: flagsAdmin, Since: "7.0.0", Tips: []string{vague},

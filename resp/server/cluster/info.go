@@ -15,11 +15,11 @@ func infoCommands() []Command {
 	return []Command{
 		{Run: (*Handler).info, Spec: &command.Spec{
 			Name: "info", Arity: 2, Flags: command.Stale, Since: "3.0.0", Tips: []string{vague},
-			Summary: "Provides info about Redis Cluster node state", Complexity: "O(1)",
+			Summary: "Answers how the cluster is doing", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).myID, Pure: true, Spec: &command.Spec{
 			Name: "myid", Arity: 2, Flags: command.Stale, Since: "3.0.0",
-			Summary: "Return the node id", Complexity: "O(1)",
+			Summary: "Answers which node this is", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).myShardID, Pure: true, Spec: &command.Spec{
 			Name: "myshardid", Arity: 2, Flags: command.Loading | command.Stale, Since: "7.2.0",

@@ -19,20 +19,20 @@ func memberCommands() []Command {
 	return []Command{
 		{Run: (*Handler).meet, Spec: &command.Spec{
 			Name: "meet", Arity: -4, Flags: flagsChange, Since: "3.0.0",
-			Summary: "Force a node cluster to handshake with another node", Complexity: "O(1)",
+			Summary: "Brings this node and another into one cluster", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).forget, Spec: &command.Spec{
 			Name: "forget", Arity: 3, Flags: flagsChange, Since: "3.0.0",
-			Summary: "Remove a node from the nodes table", Complexity: "O(1)",
+			Summary: "Takes a node out of the cluster", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).replicate, Spec: &command.Spec{
 			Name: "replicate", Arity: 3, Flags: flagsChange, Since: "3.0.0",
-			Summary:    "Reconfigure a node as a replica of the specified master node",
+			Summary:    "Moves this node into a master's group",
 			Complexity: "O(1)",
 		}},
 		{Run: (*Handler).failover, Spec: &command.Spec{
 			Name: "failover", Arity: -2, Flags: flagsChange, Since: "3.0.0",
-			Summary:    "Forces a replica to perform a manual failover of its master.",
+			Summary:    "Makes this replica the master of its group",
 			Complexity: "O(1)",
 		}},
 		{Run: (*Handler).rebuildMetadata, Spec: &command.Spec{
@@ -42,10 +42,9 @@ func memberCommands() []Command {
 		}},
 		{Run: (*Handler).reset, Spec: &command.Spec{
 			Name: "reset", Arity: -2, Flags: command.Admin | command.NoScript | command.Stale,
-			Since:   "3.0.0",
-			Summary: "Reset a Redis Cluster node",
-			Complexity: "O(N) where N is the number of known nodes. The command may execute a " +
-				"FLUSHALL as a side effect.",
+			Since:      "3.0.0",
+			Summary:    "Lets this node leave its cluster and start anew",
+			Complexity: "O(N) for N nodes, and a replica's keys are deleted",
 		}},
 	}
 }
@@ -235,15 +234,15 @@ func epochCommands() []Command {
 	return []Command{
 		{Run: (*Handler).bumpEpoch, Spec: &command.Spec{
 			Name: "bumpepoch", Arity: 2, Flags: flagsChange, Since: "3.0.0", Tips: []string{vague},
-			Summary: "Advance the cluster config epoch", Complexity: "O(1)",
+			Summary: "Makes this master's epoch the highest", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).setEpoch, Spec: &command.Spec{
 			Name: "set-config-epoch", Arity: 3, Flags: flagsChange, Since: "3.0.0",
-			Summary: "Set the configuration epoch in a new node", Complexity: "O(1)",
+			Summary: "Gives a lone node its first epoch", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).saveConfig, Spec: &command.Spec{
 			Name: "saveconfig", Arity: 2, Flags: flagsChange, Since: "3.0.0",
-			Summary: "Forces the node to save cluster state on disk", Complexity: "O(1)",
+			Summary: "Writes the cluster-config-file now", Complexity: "O(1)",
 		}},
 	}
 }

@@ -13,36 +13,36 @@ import (
 
 // nodeCommands show the nodes and which slots they serve.
 func nodeCommands() []Command {
-	const perNode = "O(N) where N is the total number of Cluster nodes"
+	const perNode = "O(N) for N nodes"
 	return []Command{
 		{Run: (*Handler).nodes, Wait: (*Handler).settle, Spec: &command.Spec{
 			Name: "nodes", Arity: 2, Flags: command.Stale, Since: "3.0.0", Tips: []string{vague},
-			Summary: "Get Cluster config for the node", Complexity: perNode,
+			Summary: "Lists the nodes with their roles and slots", Complexity: perNode,
 		}},
 		{Run: (*Handler).slots, Spec: &command.Spec{
 			Name: "slots", Arity: 2, Flags: command.Stale, Since: "3.0.0", Tips: []string{vague},
-			Summary: "Get array of Cluster slot to node mappings", Complexity: perNode,
+			Summary: "Lists the ranges of slots and who serves them", Complexity: perNode,
 			DeprecatedSince: "7.0.0", ReplacedBy: "`CLUSTER SHARDS`",
 		}},
 		{Run: (*Handler).shards, Spec: &command.Spec{
 			Name: "shards", Arity: 2, Flags: command.Stale, Since: "7.0.0", Tips: []string{vague},
-			Summary:    "Get array of cluster slots to node mappings",
-			Complexity: "O(N) where N is the total number of cluster nodes",
+			Summary:    "Lists the groups with their slots and nodes",
+			Complexity: perNode,
 		}},
 		{Run: (*Handler).replicas, Spec: &command.Spec{
 			Name: "replicas", Arity: 3, Flags: flagsAdmin, Since: "5.0.0", Tips: []string{vague},
-			Summary: "List replica nodes of the specified master node", Complexity: "O(1)",
+			Summary: "Lists a master's replicas", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).replicas, Spec: &command.Spec{
 			Name: "slaves", Arity: 3, Flags: flagsAdmin, Since: "3.0.0", Tips: []string{vague},
-			Summary: "List replica nodes of the specified master node", Complexity: "O(1)",
+			Summary: "Lists a master's replicas", Complexity: "O(1)",
 			DeprecatedSince: "5.0.0", ReplacedBy: "`CLUSTER REPLICAS`",
 		}},
 		{Run: (*Handler).failureReports, Spec: &command.Spec{
 			Name: "count-failure-reports", Arity: 3, Flags: flagsAdmin, Since: "3.0.0",
 			Tips:       []string{vague},
-			Summary:    "Return the number of failure reports active for a given node",
-			Complexity: "O(N) where N is the number of failure reports",
+			Summary:    "Answers 1 if a node is marked as failed, else 0",
+			Complexity: perNode,
 		}},
 	}
 }

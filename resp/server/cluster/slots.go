@@ -12,11 +12,9 @@ import (
 // slotCommands give slots to this node's shard and take them away, and look into them.
 func slotCommands() []Command {
 	const (
-		perSlot  = "O(N) where N is the total number of hash slot arguments"
-		perRange = "O(N) where N is the total number of the slots between the start slot and end " +
-			"slot arguments."
-		give = "Assign new hash slots to receiving node"
-		take = "Set hash slots as unbound in receiving node"
+		perSlot = "O(N) for N slots"
+		give    = "Gives free slots to this node's group"
+		take    = "Leaves slots without an owner"
 	)
 	return []Command{
 		{Run: (*Handler).addSlots, Spec: &command.Spec{
@@ -25,7 +23,7 @@ func slotCommands() []Command {
 		}},
 		{Run: (*Handler).addRange, Spec: &command.Spec{
 			Name: "addslotsrange", Arity: -4, Flags: flagsChange, Since: "7.0.0", Summary: give,
-			Complexity: perRange,
+			Complexity: perSlot,
 		}},
 		{Run: (*Handler).delSlots, Spec: &command.Spec{
 			Name: "delslots", Arity: -3, Flags: flagsChange, Since: "3.0.0", Summary: take,
@@ -33,31 +31,31 @@ func slotCommands() []Command {
 		}},
 		{Run: (*Handler).delRange, Spec: &command.Spec{
 			Name: "delslotsrange", Arity: -4, Flags: flagsChange, Since: "7.0.0", Summary: take,
-			Complexity: perRange,
+			Complexity: perSlot,
 		}},
 		{Run: (*Handler).flushSlots, Spec: &command.Spec{
 			Name: "flushslots", Arity: 2, Flags: flagsChange, Since: "3.0.0",
-			Summary: "Delete a node's own slots information", Complexity: "O(1)",
+			Summary: "Gives up all slots of this node's group", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).setSlot, Spec: &command.Spec{
 			Name: "setslot", Arity: -4, Flags: flagsChange, Since: "3.0.0",
-			Summary: "Bind a hash slot to a specific node", Complexity: "O(1)",
+			Summary: "Announces, ends or calls off the move of a slot", Complexity: "O(1)",
 		}},
 		{Run: (*Handler).keySlot, Pure: true, Spec: &command.Spec{
 			Name: "keyslot", Arity: 3, Flags: command.Stale, Since: "3.0.0",
-			Summary:    "Returns the hash slot of the specified key",
-			Complexity: "O(N) where N is the number of bytes in the key",
+			Summary:    "Answers which slot a key belongs to",
+			Complexity: "O(N) for a name of N bytes",
 		}},
 		{Run: (*Handler).countKeys, Spec: &command.Spec{
 			Name: "countkeysinslot", Arity: 3, Flags: command.Stale, Since: "3.0.0",
-			Summary:    "Return the number of local keys in the specified hash slot",
+			Summary:    "Counts this node's keys of a slot",
 			Complexity: "O(1)",
 		}},
 		{Run: (*Handler).getKeys, Spec: &command.Spec{
 			Name: "getkeysinslot", Arity: 4, Flags: command.Stale, Since: "3.0.0",
 			Tips:       []string{vague},
-			Summary:    "Return local key names in the specified hash slot",
-			Complexity: "O(log(N)) where N is the number of requested keys",
+			Summary:    "Lists this node's keys of a slot",
+			Complexity: "O(N) for N keys answered",
 		}},
 		{Run: (*Handler).slotStats, Spec: &command.Spec{
 			Name: "slot-stats", Arity: -4, Flags: command.Stale | command.Loading, Since: "8.0.0",

@@ -27,8 +27,8 @@ func Container() *command.Spec {
 	return &command.Spec{
 		Name: "command", Arity: -1, Flags: flags, Since: "2.8.13", Group: "server",
 		Also: []string{"connection"}, Tips: unordered(),
-		Summary:    "Get array of Redis command details",
-		Complexity: "O(N) where N is the total number of Redis commands",
+		Summary:    "Describes all commands",
+		Complexity: "O(N) for N commands",
 	}
 }
 
@@ -39,37 +39,36 @@ func unordered() []string { return []string{"nondeterministic_output_order"} }
 
 // Commands returns the subcommands but for HELP, whose lines Help has.
 func Commands() []Command {
-	const perCommand = "O(N) where N is the number of commands to look up"
+	const perCommand = "O(N) for N commands"
 	return []Command{
 		{Run: count, Spec: &command.Spec{
 			Name: "count", Arity: 2, Flags: flags, Since: "2.8.13",
-			Summary: "Get total number of Redis commands", Complexity: "O(1)",
+			Summary: "Counts the commands", Complexity: "O(1)",
 		}},
 		{Run: docs, Spec: &command.Spec{
 			Name: "docs", Arity: -2, Flags: flags, Since: "7.0.0", Tips: unordered(),
-			Summary:    "Get array of specific Redis command documentation",
+			Summary:    "Answers what commands do and which arguments they take",
 			Complexity: perCommand,
 		}},
 		{Run: Info, Spec: &command.Spec{
 			Name: "info", Arity: -2, Flags: flags, Since: "2.8.13", Tips: unordered(),
-			Summary: "Get array of specific Redis command details, or all when no argument " +
-				"is given.",
+			Summary:    "Answers the arity, flags and key positions of commands",
 			Complexity: perCommand,
 		}},
 		{Run: list, Spec: &command.Spec{
 			Name: "list", Arity: -2, Flags: flags, Since: "7.0.0", Tips: unordered(),
-			Summary:    "Get an array of Redis command names",
-			Complexity: "O(N) where N is the total number of Redis commands",
+			Summary:    "Lists the commands by name",
+			Complexity: "O(N) for N commands",
 		}},
 		{Run: getKeys, Spec: &command.Spec{
 			Name: "getkeys", Arity: -4, Flags: flags, Since: "2.8.13",
-			Summary:    "Extract keys given a full Redis command",
-			Complexity: "O(N) where N is the number of arguments to the command",
+			Summary:    "Answers which arguments of a request are keys",
+			Complexity: "O(N) for N arguments",
 		}},
 		{Run: getKeysAndFlags, Spec: &command.Spec{
 			Name: "getkeysandflags", Arity: -4, Flags: flags, Since: "7.0.0",
-			Summary:    "Extract keys and access flags given a full Redis command",
-			Complexity: "O(N) where N is the number of arguments to the command",
+			Summary:    "Answers which keys a request uses, and how",
+			Complexity: "O(N) for N arguments",
 		}},
 	}
 }

@@ -20,7 +20,7 @@ func Spec() *command.Spec {
 	return &command.Spec{
 		Name: "info", Arity: -1, Flags: command.Loading | command.Stale, Since: "1.0.0",
 		Group: "server", Also: []string{"dangerous"},
-		Summary: "Get information and statistics about the server", Complexity: "O(1)",
+		Summary: "Answers this node's state and counters", Complexity: "O(1)",
 		Tips: []string{"nondeterministic_output", "request_policy:all_shards",
 			"response_policy:special"},
 	}

@@ -188,7 +188,7 @@ const (
 func HotKeysContainer() *command.Spec {
 	return &command.Spec{
 		Name: "hotkeys", Arity: -2, Since: "8.6.0", Group: "server",
-		Summary: "A container for commands that find hot keys", Complexity: "Depends on subcommand.",
+		Summary: "Commands that find hot keys", Complexity: "That of the subcommand",
 	}
 }
 

@@ -98,8 +98,8 @@ func (m *Latency) reset(names []string) (n int) {
 func LatencyContainer() *command.Spec {
 	return &command.Spec{
 		Name: "latency", Arity: -2, Since: "2.8.13", Group: "server",
-		Summary:    "A container for latency diagnostics commands",
-		Complexity: "Depends on subcommand.",
+		Summary:    "Commands about delays",
+		Complexity: "That of the subcommand",
 	}
 }
 
@@ -115,20 +115,18 @@ func LatencyCommands() []Command {
 			Since: since, Tips: tips, Summary: summary, Complexity: "O(1)"}}
 	}
 	histogram := sub("histogram", -2, "7.0.0",
-		"Return the cumulative distribution of latencies of "+
-			"a subset of commands or all.", latencyHistogram)
-	histogram.Spec.Complexity = "O(N) where N is the number of commands with latency information " +
-		"being retrieved."
-	reset := sub("reset", -2, "2.8.13", "Reset latency data for one or more events.", latencyReset)
+		"Answers how long commands have taken", latencyHistogram)
+	histogram.Spec.Complexity = "O(N) for N commands"
+	reset := sub("reset", -2, "2.8.13", "Forgets recorded delays", latencyReset)
 	reset.Spec.Tips = []string{"request_policy:all_nodes", "response_policy:all_succeeded"}
 	return []Command{
-		sub("doctor", 2, "2.8.13", "Return a human readable latency analysis report.",
+		sub("doctor", 2, "2.8.13", "Sums up the recorded delays in words",
 			latencyDoctor),
-		sub("graph", 3, "2.8.13", "Return a latency graph for the event.", latencyGraph),
+		sub("graph", 3, "2.8.13", "Draws the delays of one kind", latencyGraph),
 		histogram,
-		sub("history", 3, "2.8.13", "Return timestamp-latency samples for the event.",
+		sub("history", 3, "2.8.13", "Lists the delays of one kind",
 			latencyHistory),
-		sub("latest", 2, "2.8.13", "Return the latest latency samples for all events.",
+		sub("latest", 2, "2.8.13", "Answers the last and the longest delay of each kind",
 			latencyLatest),
 		reset,
 	}

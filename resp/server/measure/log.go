@@ -2,7 +2,6 @@ package measure
 
 import (
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -95,13 +94,13 @@ func (l *Log) reset() {
 func SlowlogContainer() *command.Spec {
 	return &command.Spec{
 		Name: "slowlog", Arity: -2, Since: "2.2.12", Group: "server",
-		Summary: "A container for slow log commands", Complexity: "Depends on subcommand.",
+		Summary: "Commands about slow requests", Complexity: "That of the subcommand",
 	}
 }
 
 // SlowlogCommands are the subcommands of SLOWLOG but for HELP.
 func SlowlogCommands() []Command {
-	return logCommands("slow log", "2.2.12", 0, func([][]byte) int { return LogSlow })
+	return logCommands("SLOWLOG", "2.2.12", 0, func([][]byte) int { return LogSlow })
 }
 
 // SlowlogHelp returns what SLOWLOG HELP says of each subcommand.
@@ -118,12 +117,12 @@ func SlowlogHelp() []string {
 func CommandlogContainer() *command.Spec {
 	return &command.Spec{
 		Name: "commandlog", Arity: -2, Since: "8.1.0", Group: "server",
-		Summary: "A container for command log commands", Complexity: "Depends on subcommand.",
+		Summary: "Commands about slow and large requests", Complexity: "That of the subcommand",
 	}
 }
 
 // CommandlogCommands are the subcommands of COMMANDLOG but for HELP.
-func CommandlogCommands() []Command { return logCommands("log", "8.1.0", 1, logNamed) }
+func CommandlogCommands() []Command { return logCommands("COMMANDLOG", "8.1.0", 1, logNamed) }
 
 // CommandlogHelp returns what COMMANDLOG HELP says of each subcommand.
 func CommandlogHelp() []string {
@@ -147,7 +146,7 @@ func logNamed(args [][]byte) int {
 
 // logCommands returns GET, LEN and RESET. named is the number of extra arguments that name the log;
 // find selects the log from them.
-func logCommands(name, since string, named int, find func(args [][]byte) int) []Command {
+func logCommands(container, since string, named int, find func(args [][]byte) int) []Command {
 	on := func(f func(l *Log, args [][]byte, w *resp.Writer)) run {
 		return func(s *Source, args [][]byte, w *resp.Writer) {
 			if log := find(args); log >= 0 {
@@ -162,10 +161,9 @@ func logCommands(name, since string, named int, find func(args [][]byte) int) []
 	if named > 0 {
 		getArity = 4
 	}
-	container := strings.ReplaceAll(name, " ", "")
 	get := func(l *Log, args [][]byte, w *resp.Writer) {
 		if len(args) > 3+named {
-			w.Errorf(resp.ErrSyntaxHelpF, string(args[1]), strings.ToUpper(container))
+			w.Errorf(resp.ErrSyntaxHelpF, string(args[1]), container)
 			return
 		}
 		logGet(l, args, w)
@@ -174,21 +172,21 @@ func logCommands(name, since string, named int, find func(args [][]byte) int) []
 		{Run: on(get), Spec: &command.Spec{
 			Name: "get", Arity: getArity, Flags: flags, Since: since,
 			Tips:       []string{"request_policy:all_nodes", "nondeterministic_output"},
-			Summary:    "Get the " + name + "'s entries",
-			Complexity: "O(N) where N is the number of entries returned",
+			Summary:    "Lists the latest recorded requests",
+			Complexity: "O(N) for N entries",
 		}},
 		{Run: on(func(l *Log, _ [][]byte, w *resp.Writer) { w.Int(l.len()) }), Spec: &command.Spec{
 			Name: "len", Arity: 2 + named, Flags: flags, Since: since,
 			Tips: []string{"request_policy:all_nodes", "response_policy:agg_sum",
 				"nondeterministic_output"},
-			Summary: "Get the " + name + "'s length", Complexity: "O(1)",
+			Summary: "Counts the recorded requests", Complexity: "O(1)",
 		}},
 		{Run: on(func(l *Log, _ [][]byte, w *resp.Writer) { l.reset(); w.OK() }),
 			Spec: &command.Spec{
 				Name: "reset", Arity: 2 + named, Flags: flags, Since: since,
 				Tips:       []string{"request_policy:all_nodes", "response_policy:all_succeeded"},
-				Summary:    "Clear all entries from the " + name,
-				Complexity: "O(N) where N is the number of entries in the " + container,
+				Summary:    "Forgets the recorded requests",
+				Complexity: "O(N) for N entries",
 			}},
 	}
 }

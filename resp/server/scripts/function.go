@@ -27,7 +27,7 @@ const (
 func FunctionContainer() *command.Spec {
 	return &command.Spec{
 		Name: "function", Arity: -2, Group: "scripting", Since: "7.0.0",
-		Summary: "Commands about functions", Complexity: "Depends on subcommand.",
+		Summary: "Commands about functions", Complexity: "That of the subcommand",
 	}
 }
 

@@ -87,7 +87,7 @@ const (
 func ScriptContainer() *command.Spec {
 	return &command.Spec{
 		Name: "script", Arity: -2, Group: "scripting", Since: "2.6.0",
-		Summary: "Commands about scripts", Complexity: "Depends on subcommand.",
+		Summary: "Commands about scripts", Complexity: "That of the subcommand",
 	}
 }
 
@@ -99,7 +99,7 @@ func ScriptCommands() []Command {
 			Name: "load", Arity: 3, Flags: command.NoScript | command.Stale, Since: "2.6.0",
 			Tips:       allNodes,
 			Summary:    "Puts a script into the cache",
-			Complexity: "O(N) with N being the length in bytes of the script body.",
+			Complexity: "O(N) for a script of N bytes",
 		}},
 		{Run: scriptDebug, Spec: &command.Spec{
 			Name: "debug", Arity: 3, Flags: command.NoScript, Since: "3.2.0",
@@ -114,7 +114,7 @@ func ScriptCommands() []Command {
 		{Run: scriptFlush, Early: true, Spec: &command.Spec{
 			Name: "flush", Arity: -2, Flags: command.NoScript, Since: "2.6.0", Tips: allNodes,
 			Summary:    "Empties the cache",
-			Complexity: "O(N) with N being the number of scripts in cache",
+			Complexity: "O(N) for N scripts",
 		}},
 		{Run: scriptKill, Spec: &command.Spec{
 			Name: "kill", Arity: 2, Flags: command.NoScript | command.AllowBusy, Since: "2.6.0",
