@@ -212,11 +212,11 @@ func notifyCollection(collected chan<- struct{}, stop <-chan struct{}) {
 			return
 		default:
 		}
+		notifyCollection(collected, stop) // first: the signal may cause the next collection
 		select {
 		case collected <- struct{}{}:
 		default:
 		}
-		notifyCollection(collected, stop)
 	}, struct{}{})
 }
 
