@@ -122,7 +122,17 @@ func (l *walLog) GetLog(index uint64, e *raft.Log) error {
 	if index < first {
 		return raft.ErrLogNotFound
 	}
-	return l.WAL.GetLog(index, e)
+	if err = l.WAL.GetLog(index, e); err != nil && l.deleted(index) {
+		return raft.ErrLogNotFound // DeleteRange may close a segment under its reader
+	}
+	return err
+}
+
+// deleted reports whether index is known to lie outside the log.
+func (l *walLog) deleted(index uint64) bool {
+	first, errFirst := l.FirstIndex()
+	last, errLast := l.LastIndex()
+	return errFirst == nil && errLast == nil && (index < first || index > last)
 }
 
 // walDamage marks an error of opening the log as damage, unless it is the

@@ -9,6 +9,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
+	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 )
@@ -160,5 +163,49 @@ func TestListBeingWrittenIsRemoved(t *testing.T) {
 	}
 	if _, err := os.Stat(left); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("it is still there: %v", err)
+	}
+}
+
+// interruptedFS calls beforeRead once, before the next read of a segment.
+type interruptedFS struct {
+	types.VFS
+	beforeRead func()
+}
+
+type interruptedFile struct {
+	types.WritableFile
+	of *interruptedFS
+}
+
+func (i *interruptedFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
+	f, err := i.VFS.Create(dir, name, size)
+	return interruptedFile{f, i}, err
+}
+
+func (f interruptedFile) ReadAt(b []byte, at int64) (int, error) {
+	if before := f.of.beforeRead; before != nil {
+		f.of.beforeRead = nil
+		before()
+	}
+	return f.WritableFile.ReadAt(b, at)
+}
+
+// While an entry is read the log gets a new segment, and loses the entry's. That is no fault of the
+// disk, which would end the node.
+func TestEntryIsDeletedWhileItIsRead(t *testing.T) {
+	const size = 64 << 10
+	dir, files := t.TempDir(), &interruptedFS{VFS: walfs.New()}
+	w, err := wal.Open(dir, wal.WithSegmentSize(size),
+		wal.WithSegmentFiler(segment.NewFiler(dir, files)))
+	check(t, err)
+	defer w.Close()
+	check(t, w.StoreLog(&raft.Log{Index: 1}))
+	files.beforeRead = func() {
+		check(t, w.StoreLog(&raft.Log{Index: 2, Data: make([]byte, size)}))
+		check(t, w.StoreLog(&raft.Log{Index: 3}))
+		check(t, w.DeleteRange(1, 2))
+	}
+	if err := (&walLog{WAL: w}).GetLog(1, &raft.Log{}); !errors.Is(err, raft.ErrLogNotFound) {
+		t.Errorf("the read ends with %v", err)
 	}
 }
