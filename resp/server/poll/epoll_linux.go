@@ -53,6 +53,7 @@ type epoll[O Owner] struct {
 	mu    sync.Mutex      // guards all below
 	socks []*tcpSocket[O] // indexed by EpollEvent.Fd; nil: free
 	free  []int32         // free indexes of socks
+	added int32           // counts calls of Add; it may wrap
 }
 
 // System is epoll.
@@ -165,7 +166,7 @@ func (e *epoll[O]) told(ready []O) (all []O) {
 	for i := range e.events[:e.polled] {
 		event := &e.events[i]
 		s := e.socks[event.Fd]
-		if s == nil {
+		if s == nil || s.serial != event.Pad {
 			continue
 		}
 		if event.Events&unix.EPOLLOUT != 0 && s.full.Load() {
@@ -198,12 +199,13 @@ func (e *epoll[O]) Add(added Socket) error {
 		e.socks = append(e.socks, nil)
 	}
 	last := len(e.free) - 1
-	s.place = e.free[last]
+	e.added++
+	s.place, s.serial = e.free[last], e.added
 	e.free = e.free[:last]
 	e.socks[s.place] = s
 	e.mu.Unlock()
 	event := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLOUT | readOn | unix.EPOLLET,
-		Fd: s.place}
+		Fd: s.place, Pad: s.serial}
 	s.mu.RLock()
 	err := net.ErrClosed
 	if !s.closed {
@@ -216,8 +218,8 @@ func (e *epoll[O]) Add(added Socket) error {
 	return nil
 }
 
-// Remove frees the connection's index. A stale event may give the next connection at that index a
-// spurious turn.
+// Remove frees the connection's index. An event that was fetched before does not reach the next
+// connection at that index, whose serial differs.
 func (e *epoll[O]) Remove(s Socket) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -250,6 +252,7 @@ type tcpSocket[O Owner] struct {
 	net.Conn // closed; for its addresses
 	owner    O
 	place    int32         // in epoll.socks
+	serial   int32         // in EpollEvent.Pad, the second half of the user data
 	full     atomic.Bool   // Write may be waiting for the socket to become writable
 	room     chan struct{} // signals that the socket may be writable; capacity 1
 	gone     chan struct{} // closed with the socket

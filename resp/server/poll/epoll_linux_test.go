@@ -27,6 +27,20 @@ func connect(t *testing.T) (e *epoll[alwaysFree], send func()) {
 	p, err := openEpoll[alwaysFree]()
 	must(t, err)
 	t.Cleanup(p.Close)
+	e = p.(*epoll[alwaysFree])
+	client := addClient(t, p)
+	p.Look(nil) // a new socket is writable
+	return e, func() {
+		_, err := client.Write([]byte("x"))
+		must(t, err)
+		if !readable(e.inner, 10*time.Second) {
+			t.Fatal("the byte does not arrive")
+		}
+	}
+}
+
+// addClient adds a connection to the poller, and returns the client's end.
+func addClient(t *testing.T, p Poller[alwaysFree]) net.Conn {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()
@@ -39,15 +53,7 @@ func connect(t *testing.T) (e *epoll[alwaysFree], send func()) {
 	must(t, err)
 	t.Cleanup(func() { _ = s.Close() })
 	must(t, p.Add(s))
-	p.Look(nil) // a new socket is writable
-	e = p.(*epoll[alwaysFree])
-	return e, func() {
-		_, err := client.Write([]byte("x"))
-		must(t, err)
-		if !readable(e.inner, 10*time.Second) {
-			t.Fatal("the byte does not arrive")
-		}
-	}
+	return client
 }
 
 func readable(fd int, within time.Duration) bool {
@@ -80,5 +86,19 @@ func TestBusyLoopWakesNoThread(t *testing.T) {
 	}
 	if send(); !readable(e.outer, 10*time.Second) {
 		t.Error("Go's poller hears of no packet while the loop sleeps")
+	}
+}
+
+// A connection ends, and another gets its index, after its last event was fetched. If that event is
+// a hang-up, the new connection must not be taken for closed.
+func TestStaleEventReachesNobody(t *testing.T) {
+	e, send := connect(t)
+	if send(); !e.take() {
+		t.Fatal("no event")
+	}
+	e.Remove(e.socks[0])
+	addClient(t, e)
+	if len(e.told(nil)) > 0 {
+		t.Error("the new connection hears of the old one's event")
 	}
 }
