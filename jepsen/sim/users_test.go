@@ -230,3 +230,25 @@ func TestChangesHoldEverywhereWhenAnswered(t *testing.T) {
 		series(1, 900*time.Millisecond)
 	})
 }
+
+// A node joins a cluster that has a user with the name of one of its own. Clients stay logged in
+// only if the password is the same.
+func TestLoginDoesNotPassToANamesake(t *testing.T) {
+	for password, stays := range map[string]bool{"secret": true, "other": false} {
+		simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+			untilLevel(t, c, slotmap.LevelSecond)
+			do(t, c, 0, "ACL", "SETUSER", "ops", "on", ">secret", "+@all")
+			c.addHost(2, nil)
+			if err := c.Start(2); err != nil {
+				t.Fatal(err)
+			}
+			do(t, c, 2, "ACL", "SETUSER", "ops", "on", ">"+password, "+ping")
+			conn := asUser(t, c, 2, "ops", password)
+			defer conn.Close()
+			do(t, c, 2, "CLUSTER", "MEET", c.IP(0), strconv.Itoa(clientPort))
+			if r := conn.Do("ACL", "USERS"); (r.Err == nil) != stays {
+				t.Errorf("logged in with %q: %v, %v", password, r.Value, r.Err)
+			}
+		})
+	}
+}

@@ -111,15 +111,15 @@ func (s *Server) renewUsers() *knownUsers {
 	case before != nil && before.m == m && before.config == cfg:
 		return before
 	case before != nil && before.config.Security == cfg.Security &&
-		slices.Equal(before.stored, m.Users()):
+		before.m.ClusterID == m.ClusterID && slices.Equal(before.stored, m.Users()):
 		k.userList = before.userList
 	case len(m.Users()) > 0:
-		k.userList = s.storedUsers(before, m.Users())
+		k.userList = s.storedUsers(before, m)
 	default:
 		if before != nil && len(before.stored) > 0 {
 			s.keepUsers(before)
 		}
-		k.userList = newUserList(s.ownUsers(cfg))
+		k.userList = newUserList(s.ownUsers(cfg), m.ClusterID)
 	}
 	if cfg.Security.Rescue {
 		list := *k.userList
@@ -130,19 +130,23 @@ func (s *Server) renewUsers() *knownUsers {
 	return k
 }
 
-func newUserList(all []*acl.User) *userList {
+func newUserList(all []*acl.User, cluster string) *userList {
 	l := &userList{all: all, named: make(map[string]*acl.User, len(all))}
 	slices.SortFunc(l.all, func(a, b *acl.User) int { return strings.Compare(a.Name, b.Name) })
-	for _, u := range all {
-		l.named[u.Name] = u
+	for i, u := range all {
+		if u.Cluster != cluster {
+			here := *u
+			here.Cluster, all[i] = cluster, &here
+		}
+		l.named[u.Name] = all[i]
 	}
 	l.defaultUser = l.named[slotmap.DefaultUser]
 	return l
 }
 
 // storedUsers parses the users of the map. Unchanged users are reused from before.
-func (s *Server) storedUsers(before *knownUsers, stored []*slotmap.User) *userList {
-	made := map[*slotmap.User]*acl.User{}
+func (s *Server) storedUsers(before *knownUsers, m *slotmap.Map) *userList {
+	stored, made := m.Users(), map[*slotmap.User]*acl.User{}
 	if before != nil {
 		for i, u := range before.stored {
 			made[u] = before.all[i]
@@ -155,7 +159,7 @@ func (s *Server) storedUsers(before *knownUsers, stored []*slotmap.User) *userLi
 			all[i].Since = u.Since
 		}
 	}
-	l := newUserList(all)
+	l := newUserList(all, m.ClusterID)
 	l.stored = stored
 	return l
 }
@@ -420,7 +424,8 @@ func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	return nil
 }
 
-// find returns the current version of a connection's user, nil if the user was deleted.
+// find returns the current version of a connection's user, nil if the user was deleted. In a cluster
+// that this node has joined since, a user of that name with other passwords is somebody else.
 func (k *knownUsers) find(u *acl.User) *acl.User {
 	if u == nil {
 		return nil
@@ -428,7 +433,8 @@ func (k *knownUsers) find(u *acl.User) *acl.User {
 	if u.Name == slotmap.DefaultUser {
 		return k.defaultUser
 	}
-	if now := k.named[u.Name]; now != nil && now.Since == u.Since {
+	if now := k.named[u.Name]; now != nil && now.Since == u.Since &&
+		(now.Cluster == u.Cluster || now.AcceptsPasswordsOf(u)) {
 		return now
 	}
 	return nil

@@ -21,8 +21,9 @@ import (
 
 // User is an ACL user: a name, passwords and permissions.
 type User struct {
-	Name  string
-	Since uint64 // see slotmap.User
+	Name    string
+	Since   uint64 // see slotmap.User
+	Cluster string // id of the cluster in which this node knows the user
 
 	commands    *Commands
 	on          bool
@@ -79,6 +80,13 @@ func (u *User) WithPassword(password string) *User {
 		c.setPassword(password)
 	}
 	return c
+}
+
+// AcceptsPasswordsOf reports whether whoever has logged in as other could do so as this user.
+func (u *User) AcceptsPasswordsOf(other *User) bool {
+	unknown := func(hash string) bool { return !u.hasPassword[hash] }
+	return u.on &&
+		(u.nopass || len(other.passwords) > 0 && !slices.ContainsFunc(other.passwords, unknown))
 }
 
 // HasPassword reports whether this is one of the user's passwords; for "", whether it has nopass.
