@@ -52,6 +52,13 @@ func needsKeyspace(s *command.Spec) bool {
 
 // viewCopy is View for a read that takes long.
 func (m *Machine) viewCopy(r *runner, op *Op, w *resp.Writer, now int64) ViewResult {
+	// Keys are tracked before they are copied, or a write in between would invalidate nothing. The
+	// first attempt may have ended before it reached all commands.
+	for i := range op.Queue {
+		if reads := op.Queue[i].Reads; reads != nil {
+			reads()
+		}
+	}
 	if result := m.copyKeys(r, op, now); result != Served {
 		return result
 	}

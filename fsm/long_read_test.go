@@ -161,3 +161,30 @@ func TestCopiesOfAnEmptiedSlot(t *testing.T) {
 		t.Errorf("the union of 20 disjoint sets is %q", got)
 	}
 }
+
+// A transaction looks at so much that its first attempt ends before the last command. That command
+// still sees every write that came before its key was tracked.
+func TestLongTransactionTracksBeforeItCopies(t *testing.T) {
+	const counts = maxCopied - 10
+	r := newRig(t)
+	for first := 0; first <= maxLooked/counts; first += 1000 {
+		line := []byte("SADD {k}s")
+		for i := range 1000 {
+			line = fmt.Appendf(line, " %d", first+i)
+		}
+		r.run(string(line))
+	}
+	r.run("SET k old")
+	lines := append(slices.Repeat([]string{"SINTERCARD 1 {k}s LIMIT 1"}, counts), "GET k")
+	op, w := r.exec(nil, lines...), &resp.Writer{}
+	op.Queue[counts].Reads = func() {
+		if !r.isFree(slotmap.KeySlot([]byte("k"))) {
+			t.Fatal("the first attempt got here: the test shows nothing")
+		}
+		r.run("SET k new")
+	}
+	r.m.View(&op, w, r.now)
+	if got := string(w.Bytes()); !strings.HasSuffix(got, "new\r\n") {
+		t.Errorf("the replies are %q", got)
+	}
+}
