@@ -114,7 +114,21 @@ func (g *Group) noRoom(bytes int) bool {
 		return true
 	}
 	full := g.full.now(time.Now())
-	return full != nil && tooManyFull(g.replica.Configuration(), full)
+	if full == nil {
+		return false
+	}
+	c := g.replica.Configuration()
+	return tooManyFull(c, g.unableToStore(c, full))
+}
+
+// unableToStore tells which of the other servers are full or silent. The room on a silent one is of
+// no use: writes would go on until a full one has used up its reserve, and then reads end too.
+func (g *Group) unableToStore(c replica.Configuration, full map[string]bool) map[string]bool {
+	peers, unable := g.peersNow(), make(map[string]bool, len(c.Servers))
+	for _, s := range c.Servers {
+		unable[s.ID] = s.ID != g.opt.ServerID && (full[s.ID] || !peers[s.ID].alive)
+	}
+	return unable
 }
 
 // tooManyFull reports whether the voters whose disks have room are no majority.
@@ -262,12 +276,9 @@ func (g *Group) successorWithRoom() string {
 	if !ok {
 		return ""
 	}
-	c, peers := g.replica.Configuration(), g.peersNow()
-	full := g.full.now(time.Now())
-	unable := make(map[string]bool, len(c.Servers))
-	for _, s := range c.Servers {
-		unable[s.ID] = s.ID == g.opt.ServerID || full[s.ID] || !peers[s.ID].alive
-	}
+	c := g.replica.Configuration()
+	unable := g.unableToStore(c, g.full.now(time.Now()))
+	unable[g.opt.ServerID] = true
 	if tooManyFull(c, unable) {
 		return ""
 	}

@@ -377,3 +377,24 @@ func TestSaveWhileTheLogWaitsForSpace(t *testing.T) {
 		}
 	})
 }
+
+// The replica is dead, and the witness's disk fills with the log that it keeps for it. Writes are
+// refused before they use up the witness's reserve, which reads and FORGET need.
+func TestFullWitnessBesideADeadReplica(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		witness, replica := c.witnessOf(0, groupOf(c, 0)), c.Node(3).Self()
+		writes := func() bool { return c.Call(0, "SET", "b", "v").Err == nil }
+		c.Kill(3)
+		awaitFailed(t, c, replica)
+		c.hosts[witness].full.Store(true)
+		if !Until(30*time.Second, func() bool { return !writes() }) {
+			t.Fatal("writes go on")
+		}
+		refused(t, c, 0, "MISCONF", "SET", "b", "v")
+		do(t, c, 0, "GET", "b")
+		do(t, c, 0, "CLUSTER", "FORGET", string(replica))
+		if !Until(30*time.Second, writes) {
+			t.Error("writes do not come back")
+		}
+	})
+}
