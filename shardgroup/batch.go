@@ -269,7 +269,7 @@ func (g *Group) compose(b *batch, taken []*pending) []byte {
 	taken, behindOvertaken := splitBehindOvertaken(taken)
 	taken, later := splitAtWithdrawals(taken)
 	scripts := slices.ContainsFunc(taken, evaluates)
-	b.locksState = scripts && g.stateLock.lockWithin(stateLockTime)
+	b.locksState = scripts && g.stateLock.lockWithin(g.opt.RequestTimeout)
 	b.seq, b.proposed = g.seq.Add(1), time.Now()
 	h := g.header(fsm.KindCommands, b.seq)
 	if scripts {

@@ -29,8 +29,8 @@ const (
 	// write runs. If not it ends the script, which cannot commit and delays the new leader's
 	// entries.
 	deposedInterval = time.Second
-	// stateLockTime is how long scripts and ticks wait for each other at most. After that a script
-	// runs without the lock, and a tick is left out.
+	// stateLockTime is how long a tick waits for scripts before it is left out. Scripts wait longer:
+	// where commits are slow they would otherwise run behind a tick each time, and never count.
 	stateLockTime = 100 * time.Millisecond
 )
 

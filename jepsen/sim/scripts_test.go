@@ -33,3 +33,20 @@ func TestLargeScriptsStarveNobody(t *testing.T) {
 		}
 	})
 }
+
+// Keys expire all the time and commits are slow, so a tick is always on its way. A script gets its
+// turn between two of them.
+func TestScriptsBetweenSlowTicks(t *testing.T) {
+	simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "EVAL", "for i=1,600 do redis.call('set','{b}'..i,1,'px',i*50) end", "1", "b")
+		c.slowDisk(0, 150*time.Millisecond)
+		for i := range 10 {
+			time.Sleep(time.Duration(i) * 17 * time.Millisecond) // to each phase of a tick
+			began := time.Now()
+			do(t, c, 0, "EVAL", "return redis.call('incr',KEYS[1])", "1", "b")
+			if took := time.Since(began); took > 2*time.Second {
+				t.Fatalf("a script takes %v", took)
+			}
+		}
+	})
+}
