@@ -118,3 +118,22 @@ func TestNewReplicaIsPendingUntilItVotes(t *testing.T) {
 		}
 	})
 }
+
+// The disks are slow, but do not count as stalled. A vote then takes longer than an election time.
+func TestFailoverWithSlowDisks(t *testing.T) {
+	const ms = time.Millisecond
+	for _, write := range []struct{ witness, replica time.Duration }{
+		{350 * ms, 0}, {600 * ms, 0}, {0, 400 * ms}, {300 * ms, 300 * ms},
+	} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			set(t, c, 0, "b", 0, 5)
+			c.slowDisk(c.witnessOf(0, groupOf(c, 0)), write.witness)
+			c.slowDisk(3, write.replica)
+			c.Kill(0)
+			if !Until(time.Minute, func() bool { return c.Call(3, "SET", "b", "v").Err == nil }) {
+				t.Errorf("no master if a write takes %v on the witness, %v on the replica",
+					write.witness, write.replica)
+			}
+		})
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +26,8 @@ import (
 //     (campaign), since it may be the only one that can win.
 //  4. The new leader serves no client before an entry of its own term is applied. A witness hands
 //     over to a data member instead (shardgroup/successor.go).
+//
+// If votes come too late several times in a row, the candidate waits longer for them (candidacies).
 //
 // Leadership tells the code that runs this member when it begins and ceases to lead.
 //
@@ -55,6 +58,7 @@ func (r *Replica) watchLeader() {
 		}
 		t.Stop()
 		if r.raft.State() == raft.Leader {
+			r.candidacies.reset()
 			t = time.NewTimer(r.heartbeat())
 			continue
 		}
@@ -73,6 +77,7 @@ func (r *Replica) checkLeader(now bool) time.Duration {
 	follows = follows && leader != ""
 	if silence < limit && !(now && silence >= r.options.election()) {
 		if follows {
+			r.candidacies.reset()
 			r.lengthenTimeouts()
 			if d := limit - silence - r.options.heartbeatInterval()/2; d > 0 {
 				return d
@@ -103,6 +108,53 @@ func (r *Replica) exceededTimeout(silence time.Duration) time.Duration {
 		return limit
 	}
 	return r.options.election()
+}
+
+// candidacies counts the terms in which this member has asked for votes since it last knew a leader.
+// A vote takes three writes in a row. On a slow disk that is longer than a candidate waits, in each
+// term anew, so a majority that is up would never elect anybody. Failed pre-votes do not count: a
+// member that was cut off must not be slow when it is back.
+type candidacies struct {
+	mu    sync.Mutex // guards the rest
+	count int
+	term  uint64    // of the latest
+	began time.Time // of the latest
+}
+
+const (
+	// quickCandidacies is how many elections in a row get the usual time.
+	quickCandidacies = 3
+	// patienceFactor is how many election times the later ones get. The library adds up to as much
+	// at random, which covers three writes of DiskStall.
+	patienceFactor = 4
+)
+
+// note counts a request for a vote in that term.
+func (c *candidacies) note(term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if term > c.term {
+		c.count, c.term, c.began = c.count+1, term, time.Now()
+	}
+}
+
+func (c *candidacies) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.count = 0
+}
+
+// patience returns how long an election has to last at least; 0 if the usual time will do. That is
+// so again when two long rounds have passed without a new term: then no majority answers at all.
+func (r *Replica) patience() time.Duration {
+	c := &r.candidacies
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	long := patienceFactor * r.options.election()
+	if longestRound := 2 * long; c.count < quickCandidacies || time.Since(c.began) > 2*longestRound {
+		return 0
+	}
+	return long
 }
 
 // votes reports whether this member is a voter.
@@ -358,7 +410,8 @@ func (r *Replica) watchEarlierTransfer(term uint64) {
 // harm. If another transfer has begun since, that one is watched.
 //
 // While the disk stalls the barrier proves nothing, and the library may begin the transfer only
-// after the stall. So the check is repeated, and the first refusal after a stall does not count.
+// after the stall. So the check is repeated, and the first refusal after a stall does not count. It
+// is also repeated while TimeoutNow waits for its answer, which has a deadline of its own.
 func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
 	limit := transferFactor * r.options.leaderTimeout()
 	t := time.NewTimer(time.Until(began.Add(limit)))
@@ -372,6 +425,9 @@ func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
 		}
 		if !watched() {
 			return
+		}
+		if r.transport.handingOver.Load() {
+			continue
 		}
 		err := r.barrier()
 		if err == nil {

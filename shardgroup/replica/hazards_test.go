@@ -335,6 +335,28 @@ func TestSlowTransferOfAWitness(t *testing.T) {
 	})
 }
 
+// The link to the successor is slow, and breaks during the transfer. To catch up, to dial and to
+// wait for an answer may then take over three election times: that is no transfer that hangs.
+func TestTransferOverASlowLinkThatBreaks(t *testing.T) {
+	const delay = 150 * time.Millisecond
+	for cut := 2 * delay; cut <= 8*delay; cut += delay {
+		inBubble(t, "a b c", func(t *testing.T, g *trio) {
+			l := g.leader()
+			target := g.others(l)[0]
+			g.mustPut(l, "x")
+			g.converge()
+			g.net.Delay(l.name, target.name, delay)
+			g.net.Delay(target.name, l.name, delay)
+			l.transport.CloseStreams() // so that TimeoutNow has to dial
+			time.AfterFunc(cut, func() { g.isolate(target) })
+			_ = l.Transfer(t.Context(), target.options.ID)
+			if err := l.failedWithin(4 * transferFactor * l.Replica.options.election()); err != nil {
+				t.Errorf("cut after %v: %v", cut, err)
+			}
+		})
+	}
+}
+
 // A leader whose disk stalls just when its transfer fails does not say that it has handed over.
 func TestFailedTransferWhileTheDiskStalls(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {

@@ -93,12 +93,14 @@ func (r *Replica) lengthenTimeouts() {
 	r.lengthened = true
 }
 
-// restoreTimeouts makes the library's time-outs those of the options.
+// restoreTimeouts makes the library's time-outs those of the options, unless elections have to
+// last longer (candidacies).
 func (r *Replica) restoreTimeouts() {
 	r.timeouts.Lock()
 	defer r.timeouts.Unlock()
 	r.lengthened = false
-	r.setTimeouts(r.options.leaderTimeout(), r.options.leaderTimeout())
+	limit := r.options.leaderTimeout()
+	r.setTimeouts(limit, max(limit, r.patience()))
 }
 
 // setTimeouts changes the library's time-outs. When heartbeat gets shorter a follower checks at

@@ -83,6 +83,7 @@ type Replica struct {
 	lengthened  bool              // they are long; guarded by timeouts
 	roleChanged chan struct{}     // signals that this member began or ceased to lead
 	campaignNow chan struct{}     // signals that watchLeader is not to wait any longer: see campaign
+	candidacies candidacies       // since a leader was last known
 	snapshotDue chan struct{}     // signals that a snapshot is due
 	taking      atomic.Int32      // calls of TakeSnapshot that are under way
 	changing    sync.Mutex        // held during a configuration change or a transfer
@@ -216,6 +217,7 @@ func (r *Replica) inspect(d Deps) (fresh bool, err error) {
 
 func (r *Replica) newTransport(d Deps) *transport {
 	s := newStreams(d.Layer, r.options.ID, r.options.rpcLimit())
+	s.patience = r.patience
 	t := &transport{
 		evidence:   r.evidence,
 		filter:     r.filter,
@@ -226,6 +228,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		mute:       r.mute,
 		witness:    r.witness,
 		endLease:   r.endLease,
+		campaigns:  r.candidacies.note,
 		elected:    r.staysElected,
 		leads:      r.leadsPeer,
 		done:       r.ctx.Done(),

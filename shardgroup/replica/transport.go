@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -44,6 +46,7 @@ type transport struct {
 	mute       func() error
 	witness    func(id string) bool
 	endLease   func() (term uint64)
+	campaigns  func(term uint64)                   // candidacies.note
 	elected    func(term uint64) bool              // Replica.staysElected
 	leads      func(term uint64, peer string) bool // in that term, and the peer is in the group
 	done       <-chan struct{}                     // closed when the member stops
@@ -54,6 +57,8 @@ type transport struct {
 	deliveries deliveries
 	pipes      sync.WaitGroup // forwarders of pipelines
 	exposed    hazards
+
+	handingOver atomic.Bool // TimeoutNow waits for its answer
 }
 
 var (
@@ -231,6 +236,7 @@ func (t *transport) RequestVote(
 	if err := t.mayCampaign(); err != nil && !req.LeadershipTransfer {
 		return err
 	}
+	t.campaigns(req.Term)
 	return t.retry(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
 }
 
@@ -278,6 +284,8 @@ func (t *transport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest,
 	resp *raft.TimeoutNowResponse,
 ) error {
+	t.handingOver.Store(true)
+	defer t.handingOver.Store(false)
 	stamped := *req
 	stamped.Addr = binary.BigEndian.AppendUint64(nil, t.endLease())
 	return t.retry(func() error { return t.NetworkTransport.TimeoutNow(id, target, &stamped, resp) })
@@ -304,6 +312,8 @@ type streams struct {
 	conns  map[*stream]struct{}
 
 	serve func(net.Conn) error // serves connections that begin with greeting; may be nil
+
+	patience func() time.Duration // how much longer an answer may take now; may be nil
 }
 
 var _ raft.StreamLayer = (*streams)(nil)
@@ -393,7 +403,11 @@ func (k *stream) SetDeadline(t time.Time) error {
 		return k.Conn.SetDeadline(t)
 	}
 	k.begin(true)
-	return k.Conn.SetDeadline(k.due())
+	due := k.due()
+	if k.of.patience != nil {
+		due = due.Add(k.of.patience())
+	}
+	return k.Conn.SetDeadline(due)
 }
 
 // SetWriteDeadline begins a request of a pipeline.
@@ -455,6 +469,9 @@ func (k *stream) Read(b []byte) (int, error) {
 		_ = k.Conn.SetReadDeadline(k.until)
 	}
 	n, err := k.Conn.Read(b)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		_ = k.Close() // the library reads once more, to skip the rest of a snapshot
+	}
 	first := !k.begun
 	k.begun = true
 	if first && n == 1 && b[0] == greeting && k.of.serve != nil {

@@ -172,6 +172,9 @@ func TestIncomingStreamGivesUp(t *testing.T) {
 		if !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != idleLimit {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
+		if _, err = k.Read(make([]byte, 1)); err == nil || time.Since(began) != idleLimit {
+			t.Errorf("a second read: %v after %v", err, time.Since(began))
+		}
 	})
 }
 
