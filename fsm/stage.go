@@ -27,6 +27,7 @@ type stage struct {
 	keys *keyspace.Staged
 	sum  uint64 // see revisionSum
 	rev  uint64 // ExportTotal.Rev, once the stage is complete
+	now  int64  // time of the piece that is being applied; 0 while a snapshot is loaded
 }
 
 // StageInfo describes the progress of a stage.
@@ -178,7 +179,7 @@ func (m *Machine) applyStage(body []byte) error {
 		m.stages[i].Handoff, m.stages[i].rev = c.Handoff, m.stages[i].keys.KeepWhole()
 	case c.Step == StageSalvage:
 	case c.Number == m.stages[i].Next && m.stages[i].Handoff == 0:
-		err = m.stages[i].take(&c)
+		err = m.stages[i].take(&c, m.Now())
 	}
 	m.publishStages()
 	return err
@@ -186,7 +187,8 @@ func (m *Machine) applyStage(body []byte) error {
 
 // take adds a piece. The last piece completes the stage if key count and checksum match the
 // source's.
-func (s *stage) take(c *StageChange) error {
+func (s *stage) take(c *StageChange, now int64) error {
+	s.now = now
 	d := decoder{rest: c.Keys}
 	for len(d.rest) > 0 {
 		if err := s.item(&d); err != nil {

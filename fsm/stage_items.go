@@ -283,7 +283,7 @@ func (s *stage) patch(d *decoder, dict *keyspace.Dict, key []byte) error {
 		fits = v.Drop(d.bytes()) && fits
 	}
 	for range d.count() {
-		fits = v.Put(s.element(d)) && fits
+		fits = v.Put(s.element(d, v)) && fits
 	}
 	if !fits {
 		rev = 0 // the sums will differ, and all keys be copied again
@@ -297,10 +297,18 @@ func (s *stage) patch(d *decoder, dict *keyspace.Dict, key []byte) error {
 	return d.err()
 }
 
-func (s *stage) element(d *decoder) keyspace.Element {
+// element reads an element of v, and converts its times to this group's. A stream's times are in
+// the past, so they are limited to the time of the piece. That cannot be reversed: unlike expiries,
+// a snapshot holds them converted.
+func (s *stage) element(d *decoder, v keyspace.Value) keyspace.Element {
 	e := d.element()
 	if e.Expire != 0 {
 		e.Expire = min(e.Expire+s.Later, keyspace.MaxFieldExpiry)
+	}
+	if s.now != 0 && v.Kind() == keyspace.KindStream {
+		e = keyspace.ConvertStreamTime(e, func(at int64) int64 {
+			return min(later(at, s.Later), s.now)
+		})
 	}
 	return e
 }
@@ -308,7 +316,7 @@ func (s *stage) element(d *decoder) keyspace.Element {
 func (s *stage) takeElements(d *decoder, v keyspace.Value, n int) error {
 	text, isText := v.(*keyspace.String)
 	for range n {
-		e := s.element(d)
+		e := s.element(d, v)
 		if isText {
 			text.Extend(e.A)
 		} else if !d.bad && !v.Take(e) {

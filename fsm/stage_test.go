@@ -21,6 +21,7 @@ type move struct {
 	slots    []slotmap.Range
 	index    uint64 // of both logs
 	now      int64
+	ahead    int64       // least difference of the target's time from the source's, at each piece
 	last     StageChange // the latest piece
 }
 
@@ -63,6 +64,7 @@ func (mv *move) piece(limit int) bool {
 	if len(keys) == 0 {
 		return false
 	}
+	mv.now = max(mv.now, mv.from.Now()+mv.ahead)
 	mv.last = StageChange{Step: StagePiece, Number: mv.info().Next, Keys: slices.Clone(keys)}
 	mv.stage(mv.last)
 	return true
@@ -475,6 +477,57 @@ func TestFarExpiriesMove(t *testing.T) {
 		t.Errorf("%d keys of 2 are left", n)
 	}
 	identical(t, to, restored(t, to))
+}
+
+// Pending entries and consumers stay as idle as they were where time is ahead. Where it is far
+// behind, they are idle from their arrival on.
+func TestIdleTimesMove(t *testing.T) {
+	const hour, start = 3_600_000, 36_000_000
+	for _, c := range []struct {
+		name          string
+		entries       int // many come in parts, and their changes as a patch
+		ahead         int64
+		first, second int // how long the two consumers and their entries are idle in the end
+	}{
+		{"same time", 2, 0, 700, 300},
+		{"ahead", 2, hour, 700, 300},
+		{"ahead, large", manyElements, hour, 700, 300},
+		{"behind", 2, -hour, 200, 200},
+		{"behind, large", manyElements, -hour, 600, 200},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newRig(t)
+			r.now = start
+			for i := range c.entries {
+				r.run(fmt.Sprintf("XADD s %d f %s", i+1, strings.Repeat("v", 100)))
+			}
+			r.run("XGROUP CREATE s g 0", "XREADGROUP GROUP g a COUNT 1 STREAMS s >")
+			mv := newMove(t, r.m, New(Options{Table: r.table}), slotmap.KeySlot([]byte("s")))
+			mv.stage(StageChange{Step: StageDrop})
+			mv.stage(StageChange{Step: StageBegin, Slots: mv.slots, Later: max(c.ahead, 0)})
+			mv.ahead = c.ahead + 100
+			copyAll := func() {
+				for mv.piece(1 << 10) {
+					loaded := restored(t, mv.to)
+					identical(t, mv.to, loaded)
+					mv.to = loaded
+				}
+			}
+			copyAll()
+			r.now += 400
+			r.run("XREADGROUP GROUP g b COUNT 1 STREAMS s >")
+			copyAll()
+			mv.index = max(mv.index, r.index)
+			mv.finish()
+
+			r.m, r.index, r.now = mv.to, mv.index, mv.now+200
+			r.expect(r.run("XPENDING s g - + 2"), fmt.Sprintf(
+				"*2 *4 $3 1-0 $1 a :%d :1 *4 $3 2-0 $1 b :%d :1 ", c.first, c.second))
+			const consumer = "*6 $4 name $1 %s $7 pending :1 $4 idle :%d "
+			r.expect(r.run("XINFO CONSUMERS s g"),
+				fmt.Sprintf("*2 "+consumer+consumer, "a", c.first, "b", c.second))
+		})
+	}
 }
 
 // TestStageKeepsOut shows what must have no effect on a stage, and on the slots.

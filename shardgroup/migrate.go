@@ -69,6 +69,10 @@ import (
 // source's, they expire as much later there: nothing shall live shorter because its slot was moved.
 // Staged keys do not expire. Keys that are past their time by the source's machine do not come
 // along, since a client may have seen that they are gone.
+//
+// The times at which a stream's pending entries were delivered, and its consumers were seen, move
+// like expiries. One that would lie in the target's future becomes the time of its arrival. So an
+// entry can be claimed no earlier than at the source, and at worst its idle time begins anew.
 
 const (
 	// pieceBytes is about how large a piece is. It is applied as a whole, and delays other entries.

@@ -120,6 +120,22 @@ func (s *Stream) Take(e Element) bool {
 	return false
 }
 
+// ConvertStreamTime returns a part of a stream with convert applied to its time: when a pending
+// entry was delivered, or a consumer was seen. Other parts have no time. It does not write to e.B.
+func ConvertStreamTime(e Element, convert func(ms int64) int64) Element {
+	part, n, count, _ := layout.ReadPart(e.B)
+	switch part {
+	case layout.StreamPending, changedPending:
+		n[2] = uint64(convert(int64(n[2])))
+	case layout.StreamConsumer, changedConsumer:
+		n[0] = uint64(convert(int64(n[0])))
+	default:
+		return e
+	}
+	e.B = layout.AppendPart(make([]byte, 0, len(e.B)), part, n[:count]...)
+	return e
+}
+
 // foreignNodeBytes is the longest imported node that TakeForeign does not split.
 const foreignNodeBytes = 4 * nodeBytes
 
