@@ -70,6 +70,10 @@ import (
 // Staged keys do not expire. Keys that are past their time by the source's machine do not come
 // along, since a client may have seen that they are gone.
 //
+// If the source's time is ahead, expiries stay, and keys live longer. Subtracting the difference
+// would delete keys early: it is measured when the copying begins, and shrinks from then on
+// (clock.go). A lock of 30 seconds, taken five minutes later, would be free on arrival.
+//
 // The times at which a stream's pending entries were delivered, and its consumers were seen, move
 // like expiries. One that would lie in the target's future becomes the time of its arrival. So an
 // entry can be claimed no earlier than at the source, and at worst its idle time begins anew.
@@ -489,10 +493,7 @@ func (a *arrival) begin(
 			return err
 		}
 	}
-	later := a.g.now() - answer.Now // a slow answer can only delay expiries
-	if later < toleratedAhead.Milliseconds() {
-		later = 0
-	}
+	later := a.timeAhead(ctx, m, mig, answer)
 	bytes := answer.Bytes
 	if _, again := a.g.stage(a.id); again {
 		bytes = 0 // the old stage's keys are counted as used memory already
@@ -504,6 +505,24 @@ func (a *arrival) begin(
 		Step: fsm.StageBegin, Copying: answer.Copying, Version: m.Version, Later: later,
 		Handoff: mig.Handoff, Slots: mig.Slots,
 	})
+}
+
+// timeAhead returns by how many ms this group's time is ahead of the source's, or 0 if that is less
+// than toleratedAhead. A slow answer makes the difference seem larger, never smaller. So timeAhead
+// checks a difference by a second request, and takes the smaller one.
+func (a *arrival) timeAhead(
+	ctx context.Context, m *slotmap.Map, mig *slotmap.Migration, answer *exportAnswer,
+) int64 {
+	ahead := a.g.now() - answer.Now
+	if ahead >= toleratedAhead.Milliseconds() {
+		if second, err := a.ask(ctx, m, mig, &exportRequest{Migration: a.id}); err == nil {
+			ahead = min(ahead, a.g.now()-second.Now)
+		}
+	}
+	if ahead < toleratedAhead.Milliseconds() {
+		return 0
+	}
+	return ahead
 }
 
 func (a *arrival) piece(ctx context.Context, answer *exportAnswer) error {

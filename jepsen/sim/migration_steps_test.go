@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math/rand/v2"
 	"os"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -192,6 +193,50 @@ func TestKeysLiveAsLongWhereTimeIsAhead(t *testing.T) {
 		if early > tolerated || early < -ahead {
 			t.Errorf("the key expires %v early", early)
 		}
+	})
+}
+
+// expectSameExpiry moves slot 0, and checks that a key keeps the point in time at which it expires.
+func expectSameExpiry(t *testing.T, c *Cluster) {
+	t.Helper()
+	const key = "06S" // in slot 0
+	to, at := otherMaster(c), time.Now().Add(24*time.Hour).UnixMilli()
+	do(t, c, c.Master(0), "SET", key, "x", "PXAT", strconv.FormatInt(at, 10))
+	awaitMigration(t, c, migrate(t, c))
+	if !Until(10*time.Second, func() bool { return c.Master(0) == to }) {
+		t.Fatal("the target does not serve the slot")
+	}
+	if got := int64(c.Call(to, "PEXPIRETIME", key).Value.Integer()); got != at {
+		t.Errorf("the expiry has moved by %d ms", got-at)
+	}
+}
+
+// The source's time is an hour ahead, and will be right again before the key expires. The key must
+// not expire an hour early at the target.
+func TestExpiriesStayWhereTimeIsBehind(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		from := c.Master(0)
+		c.SetClock(from, time.Hour)
+		do(t, c, from, "SET", "06S", "x")
+		c.SetClock(from, 0)
+		expectSameExpiry(t, c)
+	})
+}
+
+// One slow answer of the source is not taken for a difference between the groups' times.
+func TestSlowAnswerMovesNoExpiry(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		const slow = 500 * time.Millisecond
+		var delayed atomic.Bool
+		send := transfer(func(ctx context.Context, send sender) ([]byte, error) {
+			answer, err := send(ctx)
+			if err == nil && !delayed.Swap(true) {
+				time.Sleep(slow)
+			}
+			return answer, err
+		})
+		c.probe.transfer.Store(&send)
+		expectSameExpiry(t, c)
 	})
 }
 
