@@ -269,6 +269,7 @@ func (g *Group) compose(b *batch, taken []*pending) []byte {
 	taken, behindOvertaken := splitBehindOvertaken(taken)
 	taken, later := splitAtWithdrawals(taken)
 	scripts := slices.ContainsFunc(taken, evaluates)
+	// Wait even for a slow tick: a script that runs before it is applied has to run again.
 	b.locksState = scripts && g.stateLock.lockWithin(g.opt.RequestTimeout)
 	b.seq, b.proposed = g.seq.Add(1), time.Now()
 	h := g.header(fsm.KindCommands, b.seq)

@@ -29,8 +29,7 @@ const (
 	// write runs. If not it ends the script, which cannot commit and delays the new leader's
 	// entries.
 	deposedInterval = time.Second
-	// stateLockTime is how long a tick waits for scripts before it is left out. Scripts wait longer:
-	// where commits are slow they would otherwise run behind a tick each time, and never count.
+	// stateLockTime is how long a tick or an eviction waits for scripts before it is left out.
 	stateLockTime = 100 * time.Millisecond
 )
 

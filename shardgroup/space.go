@@ -18,7 +18,7 @@ import (
 // but the reserve, and lets everything else go on: reads, expiry, elections, membership. A leader
 // whose disk is full for a while hands over to a member whose disk is not, if the others can elect
 // that one by themselves. Witnesses are moved by the metadata leader, which goes by
-// slotmap.Node.DiskFull.
+// slotmap.Node.DiskFull. Once any member is full, silent ones count as full too.
 //
 // Before it comes to that, each member compacts its log with a snapshot, as long as there is room
 // for one, and again as soon as there is. Otherwise a small disk that its log has filled would stay
@@ -118,7 +118,7 @@ func (g *Group) noRoom(bytes int) bool {
 		return false
 	}
 	c := g.replica.Configuration()
-	return tooManyFull(c, g.unableToStore(c, full))
+	return lacksMajority(c, g.unableToStore(c, full))
 }
 
 // unableToStore tells which of the other servers are full or silent. The room on a silent one is of
@@ -131,13 +131,13 @@ func (g *Group) unableToStore(c replica.Configuration, full map[string]bool) map
 	return unable
 }
 
-// tooManyFull reports whether the voters whose disks have room are no majority.
-func tooManyFull(c replica.Configuration, full map[string]bool) bool {
+// lacksMajority reports whether the voters that are not in unable are no majority.
+func lacksMajority(c replica.Configuration, unable map[string]bool) bool {
 	voters, room := 0, 0
 	for _, s := range c.Servers {
 		if s.Voter {
 			voters++
-			if !full[s.ID] {
+			if !unable[s.ID] {
 				room++
 			}
 		}
@@ -279,7 +279,7 @@ func (g *Group) successorWithRoom() string {
 	c := g.replica.Configuration()
 	unable := g.unableToStore(c, g.full.now(time.Now()))
 	unable[g.opt.ServerID] = true
-	if tooManyFull(c, unable) {
+	if lacksMajority(c, unable) {
 		return ""
 	}
 	return g.bestSuccessor(slices.DeleteFunc(w.data, func(id string) bool { return unable[id] }))

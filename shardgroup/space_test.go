@@ -27,7 +27,7 @@ func TestMostFull(t *testing.T) {
 		for _, id := range c.full {
 			full[id] = true
 		}
-		if got := tooManyFull(c.members, full); got != c.want {
+		if got := lacksMajority(c.members, full); got != c.want {
 			t.Errorf("%v of %d: %v", c.full, len(c.members.Servers), got)
 		}
 	}

@@ -424,8 +424,8 @@ func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	return nil
 }
 
-// find returns the current version of a connection's user, nil if the user was deleted. In a cluster
-// that this node has joined since, a user of that name with other passwords is somebody else.
+// find returns the current version of a connection's user, nil if the user was deleted. In a
+// cluster that this node has joined since, a namesake with other passwords is somebody else.
 func (k *knownUsers) find(u *acl.User) *acl.User {
 	if u == nil {
 		return nil

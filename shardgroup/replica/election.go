@@ -110,7 +110,7 @@ func (r *Replica) exceededTimeout(silence time.Duration) time.Duration {
 	return r.options.election()
 }
 
-// candidacies counts the terms in which this member has asked for votes since it last knew a leader.
+// candidacies counts the terms in which this member has asked for votes since it knew a leader.
 // A vote takes three writes in a row. On a slow disk that is longer than a candidate waits, in each
 // term anew, so a majority that is up would never elect anybody. Failed pre-votes do not count: a
 // member that was cut off must not be slow when it is back.
@@ -124,9 +124,9 @@ type candidacies struct {
 const (
 	// quickCandidacies is how many elections in a row get the usual time.
 	quickCandidacies = 3
-	// patienceFactor is how many election times the later ones get. The library adds up to as much
-	// at random, which covers three writes of DiskStall.
-	patienceFactor = 4
+	// longElectionFactor is how many election times the later ones get; the library adds up to as
+	// much at random. The candidate's own three writes count towards that time.
+	longElectionFactor = 4
 )
 
 // note counts a request for a vote in that term.
@@ -144,13 +144,13 @@ func (c *candidacies) reset() {
 	c.count = 0
 }
 
-// patience returns how long an election has to last at least; 0 if the usual time will do. That is
-// so again when two long rounds have passed without a new term: then no majority answers at all.
-func (r *Replica) patience() time.Duration {
+// minElectionTime returns how long an election has to last; 0 if the usual time will do. That is so
+// again when two long rounds have passed without a new term: then no majority answers at all.
+func (r *Replica) minElectionTime() time.Duration {
 	c := &r.candidacies
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	long := patienceFactor * r.options.election()
+	long := longElectionFactor * r.options.election()
 	if longestRound := 2 * long; c.count < quickCandidacies || time.Since(c.began) > 2*longestRound {
 		return 0
 	}
@@ -426,7 +426,7 @@ func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
 		if !watched() {
 			return
 		}
-		if r.transport.handingOver.Load() {
+		if r.transport.timeoutNowPending.Load() {
 			continue
 		}
 		err := r.barrier()

@@ -100,7 +100,7 @@ func (r *Replica) restoreTimeouts() {
 	defer r.timeouts.Unlock()
 	r.lengthened = false
 	limit := r.options.leaderTimeout()
-	r.setTimeouts(limit, max(limit, r.patience()))
+	r.setTimeouts(limit, max(limit, r.minElectionTime()))
 }
 
 // setTimeouts changes the library's time-outs. When heartbeat gets shorter a follower checks at

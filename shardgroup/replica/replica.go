@@ -217,22 +217,22 @@ func (r *Replica) inspect(d Deps) (fresh bool, err error) {
 
 func (r *Replica) newTransport(d Deps) *transport {
 	s := newStreams(d.Layer, r.options.ID, r.options.rpcLimit())
-	s.patience = r.patience
+	s.extraAnswerTime = r.minElectionTime
 	t := &transport{
-		evidence:   r.evidence,
-		filter:     r.filter,
-		flusher:    r.flusher,
-		feeder:     r.feeder,
-		streams:    s,
-		newEntries: &r.newEntries,
-		mute:       r.mute,
-		witness:    r.witness,
-		endLease:   r.endLease,
-		campaigns:  r.candidacies.note,
-		elected:    r.staysElected,
-		leads:      r.leadsPeer,
-		done:       r.ctx.Done(),
-		exposed:    r.options.exposed,
+		evidence:      r.evidence,
+		filter:        r.filter,
+		flusher:       r.flusher,
+		feeder:        r.feeder,
+		streams:       s,
+		newEntries:    &r.newEntries,
+		mute:          r.mute,
+		witness:       r.witness,
+		endLease:      r.endLease,
+		noteCandidacy: r.candidacies.note,
+		elected:       r.staysElected,
+		leads:         r.leadsPeer,
+		done:          r.ctx.Done(),
+		exposed:       r.options.exposed,
 	}
 	if !t.exposed.has(hazardOldBuild | hazardHeartbeats) {
 		s.serve = t.serveEntries

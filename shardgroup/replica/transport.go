@@ -39,26 +39,26 @@ var (
 // all (mute).
 type transport struct {
 	*raft.NetworkTransport
-	evidence   *evidence
-	filter     *filter
-	flusher    *flusher
-	feeder     *feeder
-	mute       func() error
-	witness    func(id string) bool
-	endLease   func() (term uint64)
-	campaigns  func(term uint64)                   // candidacies.note
-	elected    func(term uint64) bool              // Replica.staysElected
-	leads      func(term uint64, peer string) bool // in that term, and the peer is in the group
-	done       <-chan struct{}                     // closed when the member stops
-	streams    *streams
-	entryConns entryConns
-	newEntries *entrySignal
-	sending    sending
-	deliveries deliveries
-	pipes      sync.WaitGroup // forwarders of pipelines
-	exposed    hazards
+	evidence      *evidence
+	filter        *filter
+	flusher       *flusher
+	feeder        *feeder
+	mute          func() error
+	witness       func(id string) bool
+	endLease      func() (term uint64)
+	noteCandidacy func(term uint64)                   // candidacies.note
+	elected       func(term uint64) bool              // Replica.staysElected
+	leads         func(term uint64, peer string) bool // in that term, and the peer is in the group
+	done          <-chan struct{}                     // closed when the member stops
+	streams       *streams
+	entryConns    entryConns
+	newEntries    *entrySignal
+	sending       sending
+	deliveries    deliveries
+	pipes         sync.WaitGroup // forwarders of pipelines
+	exposed       hazards
 
-	handingOver atomic.Bool // TimeoutNow waits for its answer
+	timeoutNowPending atomic.Bool // TimeoutNow waits for its answer
 }
 
 var (
@@ -236,7 +236,7 @@ func (t *transport) RequestVote(
 	if err := t.mayCampaign(); err != nil && !req.LeadershipTransfer {
 		return err
 	}
-	t.campaigns(req.Term)
+	t.noteCandidacy(req.Term)
 	return t.retry(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
 }
 
@@ -284,8 +284,8 @@ func (t *transport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest,
 	resp *raft.TimeoutNowResponse,
 ) error {
-	t.handingOver.Store(true)
-	defer t.handingOver.Store(false)
+	t.timeoutNowPending.Store(true)
+	defer t.timeoutNowPending.Store(false)
 	stamped := *req
 	stamped.Addr = binary.BigEndian.AppendUint64(nil, t.endLease())
 	return t.retry(func() error { return t.NetworkTransport.TimeoutNow(id, target, &stamped, resp) })
@@ -313,7 +313,7 @@ type streams struct {
 
 	serve func(net.Conn) error // serves connections that begin with greeting; may be nil
 
-	patience func() time.Duration // how much longer an answer may take now; may be nil
+	extraAnswerTime func() time.Duration // added to limit, for slow votes; may be nil
 }
 
 var _ raft.StreamLayer = (*streams)(nil)
@@ -404,8 +404,8 @@ func (k *stream) SetDeadline(t time.Time) error {
 	}
 	k.begin(true)
 	due := k.due()
-	if k.of.patience != nil {
-		due = due.Add(k.of.patience())
+	if k.of.extraAnswerTime != nil {
+		due = due.Add(k.of.extraAnswerTime())
 	}
 	return k.Conn.SetDeadline(due)
 }

@@ -82,7 +82,7 @@ func (u *User) WithPassword(password string) *User {
 	return c
 }
 
-// AcceptsPasswordsOf reports whether whoever has logged in as other could do so as this user.
+// AcceptsPasswordsOf reports whether all present passwords of other log in as this user too.
 func (u *User) AcceptsPasswordsOf(other *User) bool {
 	unknown := func(hash string) bool { return !u.hasPassword[hash] }
 	return u.on &&
