@@ -435,3 +435,13 @@ func TestPasswordOutlivesARestart(t *testing.T) {
 		refused(t, c, 0, "NOAUTH", "ACL", "WHOAMI")
 	})
 }
+
+// Proving the password takes several round trips. A node time-out that suits the link allows them.
+func TestPasswordOverASlowLink(t *testing.T) {
+	bare(t, 2, func(t *testing.T, c *Cluster) {
+		c.Net.Delay(c.Name(0), c.Name(1), 150*time.Millisecond)
+		c.Net.Delay(c.Name(1), c.Name(0), 150*time.Millisecond)
+		meet(t, c, 1, 0)
+		together(t, c, 2, 0, 1)
+	}, "--requirepass", "secret", "--cluster-node-timeout", "5000")
+}

@@ -199,7 +199,7 @@ func (v *addresses) list() (list []*slotmap.Node) {
 // swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
 // knows.
 func (v *addresses) swapAddresses(ctx context.Context, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
 	defer cancel()
 	if err := v.learnHost(ctx, addr); err != nil {
 		return err
@@ -449,7 +449,7 @@ func (v *addresses) leaveLoopback() {
 	}
 	for _, addr := range v.peerAddrs() {
 		if v.isElsewhere(addr) {
-			ctx, cancel := context.WithTimeout(v.ctx, contactTimeout)
+			ctx, cancel := context.WithTimeout(v.ctx, v.contactTimeout())
 			_ = v.learnHost(ctx, addr) // tried again with the next checkHost
 			cancel()
 		}
@@ -498,7 +498,7 @@ func (v *addresses) showHost(ctx context.Context, addr string) error {
 // showHostTo has the map show this node's address before the joiner is in it. A node that was alone
 // may not know its address yet, and without it the others could not call this node.
 func (v *addresses) showHostTo(ctx context.Context, joiner *slotmap.Node) error {
-	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
 	defer cancel()
 	if err := v.learnHost(ctx, joiner.BusAddr()); err != nil {
 		return fmt.Errorf("the joining node cannot be called back: %w", err)

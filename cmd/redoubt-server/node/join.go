@@ -45,8 +45,6 @@ import (
 // operator ends the join (giveUpJoin).
 
 const (
-	// contactTimeout bounds the first contact with a stranger.
-	contactTimeout = time.Second
 	// joinRetry is the pause between two attempts to join.
 	joinRetry = 200 * time.Millisecond
 	// minHandshake is the shortest time that MEET goes on trying in the background.
@@ -292,7 +290,7 @@ func (ms *membership) checkMeet(addr string, them nodeInfo) error {
 
 // tellRefusal invites a node that is going to be refused, so that its log too says what to set.
 func (ms *membership) tellRefusal(ctx context.Context, addr string) {
-	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
 	defer cancel()
 	_ = ms.invite(ctx, addr)
 }
@@ -695,7 +693,7 @@ func (ms *membership) serveWho(context.Context, bus.Identity, []byte) ([]byte, e
 }
 
 func (ms *membership) askInfo(ctx context.Context, addr, method string) (nodeInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
 	defer cancel()
 	var h nodeInfo
 	body, err := ms.bus.CallAddr(ctx, addr, method, nil)

@@ -114,6 +114,12 @@ func (p *process) nodeTimeout() time.Duration { return p.config.Load().Cluster.N
 // counts as unknown: some elections long.
 func (p *process) requestTimeout() time.Duration { return max(5*p.nodeTimeout(), 5*time.Second) }
 
+// contactTimeout bounds a call on a new connection, which takes four round trips with a password.
+// It stays short, since some callers try one dead address after the other.
+func (p *process) contactTimeout() time.Duration {
+	return min(max(p.nodeTimeout()/2, time.Second), 3*time.Second)
+}
+
 func (p *process) busyAfter() time.Duration { return p.config.Load().Clients.BusyAfter }
 
 func (p *process) migrationBytes() int64 { return p.config.Load().Raft.MigrationBytes }

@@ -491,7 +491,7 @@ func (ms *membership) sendMap(m *slotmap.Map, nodes []*slotmap.Node) {
 	if err != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ms.ctx, contactTimeout)
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -202,7 +202,7 @@ func (ms *membership) askPeersForMap(member *metaraft.Member) {
 // data, or a rebuilt metadata group may have missed this node's rejoin. In that case this node has
 // to ask, since the others cannot find it if its address has changed too.
 func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
-	ctx, cancel := context.WithTimeout(ms.ctx, contactTimeout)
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
 	defer cancel()
 	version := ms.topology.Map().Version
 	m, err := member.FetchMap(ctx, peer.ServerID(), version)
