@@ -137,3 +137,18 @@ func TestFailoverWithSlowDisks(t *testing.T) {
 		})
 	}
 }
+
+// A new replica has a slow disk, and the master is written to all the time. Without the replica's
+// vote the group would not survive its master.
+func TestSlowReplicaGetsItsVoteUnderLoad(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		c.slowDisk(4, 300*time.Millisecond)
+		do(t, c, 4, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		if !Until(time.Minute, func() bool {
+			do(t, c, 0, "INCR", "b")
+			return c.votes(0, 4)
+		}) {
+			t.Error("the replica gets no vote")
+		}
+	})
+}

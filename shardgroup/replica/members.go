@@ -194,23 +194,34 @@ func (r *Replica) Promote(ctx context.Context, id string) error {
 // awaitLearner waits until a learner has what ends its time as a newcomer: a commit index of this
 // leader's term, and the log up to there. The learner notices that at the next request
 // (checkNewcomer), and changeVoters waits until it has answered such a request.
+//
+// A slow learner gets more than an election time as long as it answers. Under steady writes each
+// attempt has a new commit index to wait for, so short attempts would all fail.
 func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 	term, leads := r.LeadingTerm()
 	if _, in := r.Configuration().Find(id); !in || !leads {
 		return nil // changeVoters says why it refuses
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.options.election())
+	ctx, cancel := context.WithTimeout(ctx, changeFactor*r.options.election())
 	defer cancel()
 	learner := func() contact { return r.evidence.contact(id, term) }
+	await := func(cond func() bool) bool {
+		for !r.poll(ctx, cond) {
+			if ctx.Err() != nil || r.ctx.Err() != nil || r.caughtUp(id) != nil {
+				return false
+			}
+		}
+		return true
+	}
 	if !r.poll(ctx, func() bool { return r.hasCommittedIn(term) }) {
 		return fmt.Errorf("nothing is committed in term %d: %w", term, ErrNotReady)
 	}
 	commit := r.CommitIndex()
-	if !r.poll(ctx, func() bool { return learner().commit >= commit }) {
+	if !await(func() bool { return learner().commit >= commit }) {
 		return fmt.Errorf("%s lacks the commit index %d: %w", id, commit, ErrNotCaughtUp)
 	}
 	commit = learner().commit // the first commit index that the learner heard may be higher
-	if !r.poll(ctx, func() bool { return learner().matched >= commit }) {
+	if !await(func() bool { return learner().matched >= commit }) {
 		return fmt.Errorf("%s lacks entries up to %d: %w", id, commit, ErrNotCaughtUp)
 	}
 	return nil
