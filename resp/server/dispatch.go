@@ -146,6 +146,7 @@ func checks() []check {
 		{"listening", passListening},   // clients that are subscribed
 		{"script", passScript},         // BUSY
 		{"pause", passPause},           // CLIENT PAUSE; waits
+		{"reserved", passReserved},     // BLPOP and the like during a long write; waits
 	}
 }
 

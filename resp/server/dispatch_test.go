@@ -159,7 +159,7 @@ func TestCheckOrder(t *testing.T) {
 		})
 	}
 	want := []string{"known", "protected", "authenticated", "outside MULTI", "keys", "permitted",
-		"writes", "route", "level", "keyless", "memory", "listening", "script", "pause"}
+		"writes", "route", "level", "keyless", "memory", "listening", "script", "pause", "reserved"}
 	for i, g := range checks() {
 		if g.name != want[i] {
 			t.Errorf("check %d is %q, want %q", i, g.name, want[i])

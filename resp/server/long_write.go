@@ -34,7 +34,10 @@ func (c *Conn) runLong(op *fsm.Op, add func()) {
 	defer cancel()
 	r := newReservation(c, op, ctx.Done())
 	defer c.srv.reserved.CompareAndSwap(r, nil)
-	c.srv.prepares.Prepare(ctx, op, func() { c.srv.reserved.Store(r) })
+	c.srv.prepares.Prepare(ctx, op, func() {
+		c.srv.reserved.Store(r)
+		context.AfterFunc(ctx, c.srv.clients.notifyBlocked)
+	})
 	add()
 	c.pipeline.commit()
 }
@@ -83,5 +86,29 @@ func (r *reservation) await(c *Conn, op fsm.Op) {
 	case <-r.ended:
 	case <-c.ctx.Done():
 	case <-c.srv.ended:
+	}
+}
+
+// passReserved postpones a command that may wait for a reserved key. In await its connection would
+// not be read: if the client hung up, the command would still run and take an element.
+func passReserved(c *Conn, q *call) string {
+	r := c.srv.reserved.Load()
+	if r == nil || r.over() || c.blocking.active || c.tx.open || !q.spec.MayWait(q.args) ||
+		!r.covers(fsm.Op{Spec: q.spec, Args: q.args}) {
+		return ""
+	}
+	c.blocking.postpone()
+	if r.over() {
+		c.notify() // it ended before this connection was marked as blocked
+	}
+	return ""
+}
+
+func (r *reservation) over() bool {
+	select {
+	case <-r.ended:
+		return true
+	default:
+		return false
 	}
 }

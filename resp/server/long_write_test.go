@@ -44,3 +44,22 @@ func TestReservation(t *testing.T) {
 		})
 	}
 }
+
+// Two clients want to wait for a reserved key, and the first hangs up. It takes nothing.
+func TestHangUpDuringAReservation(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		hold := make(chan struct{})
+		f.server.prepares = reservingPreparer{slowPreparer{hold}}
+		long, gone, stays := f.dial(), f.dial(), f.dial()
+		long.want(":2|", "RPUSH {k}s 1 2")
+		long.want("", "SORT {k}s STORE {k}to")
+		gone.want("", "BLPOP {k}to 0")
+		stays.want("", "BLPOP {k}to 0")
+		_ = gone.nc.Close()
+		synctest.Wait()
+		close(hold)
+		stays.want("*2|$5|{k}to|$1|1|")
+		long.want(":2|:1|", "LLEN {k}to")
+	})
+}

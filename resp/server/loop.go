@@ -102,12 +102,12 @@ type worker struct {
 	next     int     // index into turns
 	requests []*fsm.Request
 	answered []func(err error)
-	urgent   bool // submit before the next turn, which may propose by itself (hangups.go)
+	urgent   bool  // submit before the next turn, which may propose by itself (hangups.go)
+	standIn  *Conn // for turning while the worker submits; nil: submit makes one
 
 	// turning is the connection that has its turn. The goroutine that swaps it to nil stays the
 	// worker, or appoints the next one (handOn).
 	turning atomic.Pointer[Conn]
-	group   *Conn         // a placeholder for turning while the worker submits
 	turned  atomic.Uint64 // turns so far
 	checked uint64        // turned at the last check
 }
@@ -133,7 +133,7 @@ func (p *loopPart) tryFree() bool { return p.state.CompareAndSwap(stateTaken, 0)
 
 func newEventLoop(s *Server, kind poll.Kind[*Conn]) *loop {
 	l := &loop{srv: s, kind: kind, works: make(chan struct{}), ended: make(chan struct{})}
-	l.worker = worker{loop: l, group: &Conn{}}
+	l.worker = worker{loop: l}
 	return l
 }
 
@@ -340,16 +340,21 @@ func (w *worker) submit() (works bool) {
 	if len(w.requests) == 0 {
 		return true
 	}
-	requests, answered := w.requests, w.answered
-	w.requests, w.answered, w.urgent = nil, nil, false
-	w.begin(w.group)
+	// A worker that is replaced meanwhile keeps these. If its successor used the same stand-in, the
+	// swap below could succeed in the successor's place.
+	requests, answered, standIn := w.requests, w.answered, w.standIn
+	w.requests, w.answered, w.standIn, w.urgent = nil, nil, nil, false
+	if standIn == nil {
+		standIn = new(Conn)
+	}
+	w.begin(standIn)
 	w.loop.srv.submits.Submit(w.loop.srv.ctx, requests, answered)
-	if !w.turning.CompareAndSwap(w.group, nil) {
+	if !w.turning.CompareAndSwap(standIn, nil) {
 		return false
 	}
 	clear(requests)
 	clear(answered)
-	w.requests, w.answered = requests[:0], answered[:0]
+	w.requests, w.answered, w.standIn = requests[:0], answered[:0], standIn
 	return true
 }
 

@@ -476,3 +476,49 @@ func TestMovedWaitersHoldNobodyUp(t *testing.T) {
 		}
 	})
 }
+
+// gatedShard lets each Submit wait until the test closes the gate that it sends.
+type gatedShard struct {
+	*machineShard
+	gates chan chan struct{}
+}
+
+func (s gatedShard) Submit(ctx context.Context, r []*fsm.Request, tell []func(error)) {
+	gate := make(chan struct{})
+	s.gates <- gate
+	<-gate
+	s.machineShard.Submit(ctx, r, tell)
+}
+
+// A worker is replaced while it submits a withdrawal in the middle of a pass, and returns while its
+// successor submits. It must not go on with the pass, which is over.
+func TestReplacedWorkerReturnsDuringASubmit(t *testing.T) {
+	looped(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		gone, writer := f.dial(), f.dial()
+		gone.want("", "BLPOP q 0")
+		s := gatedShard{f.shard, make(chan chan struct{})}
+		f.server.submits = s
+		readers, reads := []*client{f.dial(), f.dial(), f.dial()}, 0
+		f.lend().holds = func() {
+			switch reads++; reads {
+			case 1:
+				time.Sleep(turnLimit / 2) // so the other two are in one pass
+			case 2:
+				f.server.client(1).HungUp()
+			}
+		}
+		for _, c := range readers {
+			c.send("GET k\r\n")
+			synctest.Wait()
+		}
+		withdrawal := <-s.gates
+		time.Sleep(3 * turnLimit)
+		writer.send("SET k v\r\n")
+		write := <-s.gates
+		close(withdrawal)
+		synctest.Wait()
+		close(write)
+		writer.want("+OK|")
+	})
+}

@@ -59,6 +59,7 @@ type toyNode struct {
 // toyWorld is all nodes of a test.
 type toyWorld struct {
 	t     *testing.T
+	mu    sync.Mutex // held while nodes grows, and while another goroutine than the test's reads it
 	nodes []*toyNode
 }
 
@@ -87,8 +88,10 @@ func (w *toyWorld) start() *toyNode {
 	specs := append(command.Specs(), lua.Specs(engine)...)
 	n := &toyNode{fakeInspector: &fakeInspector{}, machineShard: newMachineShard(w.t, specs),
 		world: w, port: port}
-	w.nodes = append(w.nodes, n)
 	n.reset(true)
+	w.mu.Lock()
+	w.nodes = append(w.nodes, n)
+	w.mu.Unlock()
 	cfg, _, err := config.Parse([]string{"/toy.conf", "--port", strconv.Itoa(port)},
 		func(string) ([]byte, error) { return nil, nil })
 	if err != nil {
@@ -177,7 +180,10 @@ func (n *toyNode) known() error {
 }
 
 func (n *toyNode) Meet(_ context.Context, _ string, port, _ int) error {
-	for _, other := range n.world.nodes {
+	n.world.mu.Lock()
+	nodes := n.world.nodes
+	n.world.mu.Unlock()
+	for _, other := range nodes {
 		if other.port != port || other == n || n.Map() == other.Map() {
 			continue
 		}
