@@ -73,7 +73,7 @@ func (b *Bus) callOnce(
 ) ([]byte, error) {
 	self := b.deps.Self()
 	h := &preamble{flags: flags, from: self, channel: Channel{Kind: KindRPC}}
-	conn, err := b.connect(ctx, addr, h)
+	conn, err := b.connect(ctx, ctx, addr, h)
 	if err != nil {
 		return nil, notSent(err)
 	}
@@ -94,12 +94,34 @@ func (cs *callers) get(ctx context.Context, r route) (*caller, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { <-rc.dialLock }()
+	var c *caller
+	dialed := make(chan error, 1)
+	if !cs.bus.spawn(func() {
+		defer func() { <-rc.dialLock }()
+		var err error
+		c, err = cs.dial(ctx, r, rc)
+		dialed <- err
+	}) {
+		<-rc.dialLock
+		return nil, ErrClosed
+	}
+	select {
+	case err := <-dialed:
+		return c, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// dial gives a route a live connection. The handshake goes on when ctx has ended, for later calls:
+// a call whose time is enough for one round trip, but not for three, would otherwise fail for ever.
+// The caller holds the dialLock.
+func (cs *callers) dial(ctx context.Context, r route, rc *routeConn) (*caller, error) {
 	if c := rc.live(); c != nil {
 		return c, nil
 	}
 	self := cs.bus.deps.Self()
-	conn, err := cs.bus.dial(ctx, r.serverID, Channel{Kind: KindRPC})
+	conn, err := cs.bus.dial(ctx, cs.bus.ctx, r.serverID, Channel{Kind: KindRPC})
 	if err != nil {
 		cs.drop(r, rc)
 		return nil, err

@@ -236,3 +236,23 @@ func TestTooManyCalls(t *testing.T) {
 		}
 	})
 }
+
+// Each call has time for one round trip, and not for a new connection. Some later one gets through.
+func TestShortCallsOverALongLink(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		const way = 100 * time.Millisecond
+		a := f.open("c", "a", "secret")
+		f.open("c", "b", "secret").Handle("echo", echo)
+		f.net.Delay("a", "b", way)
+		f.net.Delay("b", "a", way)
+		var err error
+		for range 5 {
+			ctx, cancel := context.WithTimeout(t.Context(), 3*way)
+			_, err = a.Call(ctx, "b:1", "echo", nil)
+			cancel()
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}

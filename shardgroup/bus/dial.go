@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// dialLimit bounds a dial with its handshake, whatever the caller's deadline.
+// dialLimit bounds a dial, whatever the caller's deadline.
 const dialLimit = 2 * handshakeLimit
 
-// dial connects to a member for a channel.
-func (b *Bus) dial(ctx context.Context, serverID string, ch Channel) (*link, error) {
+// dial connects to a member for a channel. See connect for the two contexts.
+func (b *Bus) dial(ctx, handshake context.Context, serverID string, ch Channel) (*link, error) {
 	to, ok := splitServerID(serverID)
 	if !ok {
 		return nil, fmt.Errorf("bus: %q is no server id", serverID)
@@ -19,11 +19,11 @@ func (b *Bus) dial(ctx context.Context, serverID string, ch Channel) (*link, err
 	if err != nil {
 		return nil, fmt.Errorf("bus: resolve %s: %w", serverID, err)
 	}
-	return b.connect(ctx, addr, &preamble{to: to, channel: ch, from: b.deps.Self()})
+	return b.connect(ctx, handshake, addr, &preamble{to: to, channel: ch, from: b.deps.Self()})
 }
 
-// connect dials an address and makes the handshake.
-func (b *Bus) connect(ctx context.Context, addr string, h *preamble) (*link, error) {
+// connect dials an address within one context, and makes the handshake within the other.
+func (b *Bus) connect(ctx, handshake context.Context, addr string, h *preamble) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialLimit)
 	defer cancel()
 	defer context.AfterFunc(b.ctx, cancel)()
@@ -39,7 +39,7 @@ func (b *Bus) connect(ctx context.Context, addr string, h *preamble) (*link, err
 		_ = conn.Close()
 		return nil, err
 	}
-	peer, err := b.greetWithin(ctx, l, h)
+	peer, err := b.greetWithin(handshake, l, h)
 	if err != nil {
 		_ = l.Close()
 		return nil, fmt.Errorf("bus: %s: %w", addr, err)

@@ -103,7 +103,7 @@ func (l *Layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
 func (b *Bus) Dial(ch Channel, serverID string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
-	l, err := b.dial(ctx, serverID, ch)
+	l, err := b.dial(ctx, ctx, serverID, ch)
 	if err != nil {
 		return nil, err
 	}
