@@ -338,3 +338,24 @@ func TestNoRoomForMoreThanMaxmemory(t *testing.T) {
 		t.Errorf("room for 1 MiB: %v, for 2 MiB: %v", r.m.HasRoom(1<<20), r.m.HasRoom(2<<20))
 	}
 }
+
+// What consumer groups take is counted as it changes, though that gives the key no new revision.
+func TestConsumerGroupsAreCounted(t *testing.T) {
+	r := newRig(t)
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	for i := range 9 {
+		r.run(fmt.Sprintf("XADD s %d f v", i+1))
+	}
+	for _, line := range []string{
+		"XGROUP CREATE s g 0", "XGROUP CREATE s other 0", "XGROUP CREATECONSUMER s g a",
+		"XREADGROUP GROUP g a STREAMS s >", "XREADGROUP GROUP g b STREAMS s 0", "XACK s g 1 2",
+		"XCLAIM s g c 0 3", "XAUTOCLAIM s g d 0 4", "XACKDEL s g ACKED IDS 1 5",
+		"XGROUP DELCONSUMER s g d", "XGROUP DESTROY s g",
+	} {
+		before := r.m.keys.Bytes()
+		r.run(line)
+		if got, want := r.m.keys.Bytes(), restored(t, r.m).keys.Bytes(); got != want || got == before {
+			t.Errorf("%s: %d bytes after %d, and %d when loaded from a snapshot", line, got, before, want)
+		}
+	}
+}

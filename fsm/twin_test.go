@@ -130,8 +130,8 @@ func drawVictims(t *rapid.T, m *Machine) (all []Victim) {
 }
 
 // TestTwins applies a random log to three machines: one that answers the clients, one replica,
-// whose own clients want to know more and which prepares writes, and one that is saved and loaded
-// again and again. They must not differ in anything.
+// whose own clients want to know more, and one that is saved and loaded again and again. They must
+// not differ in anything. Their values are too small to be prepared: see TestPreparedOrNot.
 func TestTwins(t *testing.T) {
 	table := testTable(t)
 	templates := append(twinCommands(), restoreCommands(t)...)
@@ -159,11 +159,6 @@ func TestTwins(t *testing.T) {
 				e.AddRequest(&Request{Ops: ops})
 				e.AddVictims(drawVictims(t, twins[0].m))
 				entry = e.Finish()
-			}
-			for i := range ops { // which the others do not
-				if ops[i].Spec != nil && ops[i].Spec.Flags.Has(command.Builds) {
-					twins[1].m.Prepare(&ops[i], now)
-				}
 			}
 			applyToAll(t, twins, index, entry, ops)
 			for i, other := range twins {

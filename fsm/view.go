@@ -119,11 +119,12 @@ func (m *Machine) viewUpTo(most int, r *runner, op *Op, w *resp.Writer, now int6
 }
 
 func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult {
-	machine, lock := m.Now(), m.lockFor(op)
+	lock := m.lockFor(op)
 	if !m.tryReadLock(lock) {
 		return Busy
 	}
 	defer lock.RUnlock()
+	machine := m.Now() // under the lock, so that it is not older than the keys
 	r.begin(max(now, machine), machine, r.viewHeader(now))
 	r.reseed()
 	if !r.admit(op) {

@@ -273,6 +273,9 @@ func (c *Ctx) Persist(key []byte) bool {
 	return true
 }
 
+// recount takes the place of Touched after a change of consumer groups, which WATCH does not see.
+func (c *Ctx) recount(key []byte) { c.DictOf(key).Recount(key) }
+
 // Touched marks key as changed after its value was changed in place.
 func (c *Ctx) Touched(key []byte, e Event) {
 	c.mustApply()

@@ -631,6 +631,8 @@ func (d *deletion) deleteAll(
 	}
 	if s.Len() < before {
 		c.Touched(c.Args[1], EventXDel)
+	} else {
+		c.recount(c.Args[1])
 	}
 }
 

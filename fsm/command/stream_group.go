@@ -151,6 +151,7 @@ func (o *readOptions) readerOf(
 // deliver gives the consumer the entries that the group has not read.
 func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
 	s, g, consumer := o.readerOf(c, key)
+	defer c.recount(key)
 	start, n := c.W.Len(), int64(0)
 	c.walks(s.Range(from, keyspace.LastStreamID(), func(e *keyspace.StreamEntry) bool {
 		g.Advance(e.ID)
@@ -174,6 +175,7 @@ func (o *readOptions) delivered(c *Ctx, start int, n int64) {
 // repeat answers what is pending for the consumer.
 func (o *readOptions) repeat(c *Ctx, key []byte, from keyspace.StreamID) {
 	s, g, consumer := o.readerOf(c, key)
+	defer c.recount(key)
 	start, n, limit := c.W.Len(), int64(0), o.count
 	if limit == 0 {
 		limit = math.MaxInt64
@@ -302,6 +304,7 @@ func runXgroupCreate(c *Ctx, o xgroupOptions) {
 		c.Put(key, s, EventXGroupCreate)
 	default:
 		c.alsoLooks(len(s.Groups()) / movedSteps)
+		c.recount(key)
 		c.Notify(EventXGroupCreate, key)
 	}
 	c.W.OK()
@@ -329,6 +332,7 @@ func runXgroupDestroy(c *Ctx) {
 		return
 	}
 	c.alsoLooks(len(s.Groups()) / movedSteps)
+	c.recount(c.Args[2])
 	c.Notify(EventXGroupDestroy, c.Args[2])
 	c.W.Int(1)
 }
@@ -341,6 +345,7 @@ func runXgroupCreateConsumer(c *Ctx) {
 		c.W.Int(0)
 	default:
 		c.alsoLooks(len(g.Consumers()) / movedSteps)
+		c.recount(c.Args[2])
 		c.Notify(EventXGroupCreateConsumer, c.Args[2])
 		c.W.Int(1)
 	}
@@ -359,6 +364,7 @@ func runXgroupDelConsumer(c *Ctx) {
 	c.W.Int(int64(consumer.Len()))
 	c.alsoLooks(len(g.Consumers()) / movedSteps)
 	g.RemoveConsumer(consumer)
+	c.recount(c.Args[2])
 	c.Notify(EventXGroupDelConsumer, c.Args[2])
 }
 
@@ -402,6 +408,7 @@ func runXack(c *Ctx) {
 			acknowledged++
 		}
 	}
+	c.recount(c.Args[1])
 	c.W.Int(int64(acknowledged))
 }
 
@@ -596,6 +603,7 @@ func runXclaim(c *Ctx) {
 		c.W.Error(a.problem)
 		return
 	}
+	defer c.recount(key)
 	if o.last.Compare(g.Last()) > 0 {
 		g.SetLast(o.last, g.Read())
 	}
@@ -679,6 +687,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 	if g == nil {
 		return
 	}
+	defer c.recount(c.Args[1])
 	claims := claim{delivered: c.Now, retries: -1, justID: o.justID}
 	var deleted []keyspace.StreamID
 	next, more, looked := o.from, true, int64(0)

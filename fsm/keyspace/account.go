@@ -57,6 +57,15 @@ func (d *Dict) recount(r *record, before int64) {
 	d.grow(r.counted() - before)
 }
 
+// Recount counts a key anew whose value was edited without Touch.
+func (d *Dict) Recount(key []byte) {
+	if pos := d.findAgain(key); pos >= 0 {
+		r := d.writable(pos)
+		d.recount(r, r.counted())
+		d.all.undo.noteDict(d, changeReplaced, pos, *r) // so an undo counts it once more
+	}
+}
+
 // grow adds bytes, a multiple of unitBytes that may be negative, to the dictionary's size.
 func (d *Dict) grow(bytes int64) {
 	d.db.bytes += bytes
