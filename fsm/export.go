@@ -26,6 +26,9 @@ type Export struct {
 
 	names int64 // maxChangedBytes, except in tests
 
+	handoff    uint64 // the latest epoch with which the slots were seen released
+	releasedBy int64  // the machine's time then; no client has seen the keys at a later one
+
 	rounds int // see Rounds
 	due    int // keys of the present round that are still to be sent
 
@@ -399,8 +402,8 @@ const maxDueKeys = 10_000
 
 // Total returns the totals of the exported slots. ok is false unless the machine has released all
 // of them with the epoch handoff and every key has been read in its final state. Keys that have
-// expired by the machine's time are not counted, since a client may have seen them gone; gone holds
-// the items that delete them on the target.
+// expired by the release are not counted, since a client may have seen them gone; gone holds the
+// items that delete them on the target.
 //
 // Clients wait while Total runs. So it reads only the pages of keys that have changed since Count,
 // and blocks the applier only for a freeze.
@@ -437,7 +440,6 @@ func (e *Export) add(frozen *keyspace.Frozen) (keys int, sum uint64) {
 }
 
 // released checks the conditions of Total, subtracts the expired keys from t, and freezes the keys.
-// It fails while a hash has expired fields; the next tick deletes those.
 func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Frozen, ok bool) {
 	m := e.m
 	m.applying.Lock()
@@ -445,30 +447,52 @@ func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Froz
 	if e.changes.Len() > 0 || e.Broken() { // first, since Left would look up the changed keys
 		return nil, false
 	}
-	if left, _, all := e.Left(); left > 0 || !all {
+	if left, _, all := e.Left(); left > 0 || !all || !e.needsNoTick(handoff) {
 		return nil, false
 	}
 	e.out.buf = e.out.buf[:0]
-	due := 0
 	for slot := range slotmap.SlotsOf(e.slots) {
-		if m.gates[slot] != GateNone || m.epochs[slot] != handoff {
-			return nil, false
-		}
 		for d := range m.keys.Slot(slot).Dicts() {
-			if d.FieldDue(m.Now()) {
-				return nil, false
-			}
-			d.ExpiredKeys(m.Now(), func(key []byte, rev uint64) bool {
+			d.ExpiredKeys(e.releasedBy, func(key []byte, rev uint64) bool {
 				e.gone(d.Database(), key)
 				t.Keys--
 				t.Sum -= revisionSum(rev)
-				due++
-				return due <= maxDueKeys
+				return true
 			})
 		}
 	}
-	if due > maxDueKeys {
-		return nil, false
-	}
 	return m.keys.Freeze(), true
+}
+
+// NeedsNoTick reports whether the slots are released with the epoch handoff, and ticks have deleted
+// what had expired by then: all such fields, and all but maxDueKeys of the keys.
+func (e *Export) NeedsNoTick(handoff uint64) bool {
+	e.m.applying.Lock()
+	defer e.m.applying.Unlock()
+	return e.needsNoTick(handoff)
+}
+
+func (e *Export) needsNoTick(handoff uint64) bool {
+	m := e.m
+	for slot := range slotmap.SlotsOf(e.slots) {
+		if m.gates[slot] != GateNone || m.epochs[slot] != handoff {
+			return false
+		}
+	}
+	if e.handoff != handoff {
+		e.handoff, e.releasedBy = handoff, m.Now()
+	}
+	due := 0
+	for slot := range slotmap.SlotsOf(e.slots) {
+		for d := range m.keys.Slot(slot).Dicts() {
+			d.ExpiredKeys(e.releasedBy, func([]byte, uint64) bool {
+				due++
+				return due <= maxDueKeys
+			})
+			if due > maxDueKeys || d.FieldDue(e.releasedBy) {
+				return false
+			}
+		}
+	}
+	return true
 }

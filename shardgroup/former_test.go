@@ -53,7 +53,7 @@ func TestOldMapTakesNobodyIn(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		g.cutOff.Store(true)
 		old, heir := g.leader(), g.followers()[0]
-		if err := old.transfer(t.Context(), slotmap.ServerID(heir.node, "1")); err != nil {
+		if err := old.replica.Transfer(t.Context(), slotmap.ServerID(heir.node, "1")); err != nil {
 			t.Fatal(err)
 		}
 		g.until("another leader", func() bool { return g.leader() == heir })
@@ -79,7 +79,7 @@ func TestOldMapLetsNobodyGo(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		heir, moves := g.followers()[0], g.followers()[1]
 		g.cutOff.Store(true)
-		if err := g.leader().transfer(t.Context(), slotmap.ServerID(heir.node, "1")); err != nil {
+		if err := g.leader().replica.Transfer(t.Context(), slotmap.ServerID(heir.node, "1")); err != nil {
 			t.Fatal(err)
 		}
 		g.until("another leader", func() bool { return g.leader() == heir })

@@ -89,7 +89,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			g.dep.Events.Replaced() // this member may learn of the next leader's writes late, or never
 			return c
 		case t := <-g.transfers:
-			t.done <- g.transfer(t.ctx, t.to)
+			t.done <- g.replica.Transfer(t.ctx, t.to)
 		case done := <-g.giveUps:
 			done <- g.giveUp(ctx)
 		case <-changed:
@@ -210,7 +210,7 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
 	at, ok := machine.NextExpiry()
 	due := ok && at < g.clock.now(machine.Now()) // a key lives through its last millisecond
-	if due && g.keepExpired.Load() {
+	if due && (g.keepExpired.Load() || g.departures.holdTicks()) {
 		return // any tick would delete the expired key
 	}
 	idle := !due && r.idle(m)

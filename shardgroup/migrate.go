@@ -24,7 +24,8 @@ import (
 //     either side collects garbage.
 //  2. The target's leader has the map begin the hand-over (ReleaseMigration), with epoch h.
 //  3. The source's leader commits *release h* in its log, like at every hand-over (gates.go).
-//     After that entry nothing changes the slots any more. Clients wait from here on.
+//     After that entry only ticks change the slots, and soon they wait too (holdTicks). Clients
+//     wait from here on.
 //  4. The target fetches what is left, and last the source's count of keys and the sum of their
 //     revisions. An entry of the target compares them with the stage. If they are equal, the stage
 //     is complete for h.
@@ -348,7 +349,9 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 		return nil
 	}
 	if !a.nearlyAll(mig, answer) {
-		a.slowDown(ctx, len(answer.keys))
+		a.slowDown(ctx, len(answer.keys), func() {
+			_, _ = a.ask(ctx, m, mig, &exportRequest{Migration: a.id, Keys: ask.Keys})
+		})
 		return nil
 	}
 	if mig.Returns >= migrateAttempts {
@@ -430,8 +433,11 @@ func otherHandoverActive(
 }
 
 // slowDown waits for as long as a piece should have taken by the limit of bandwidth, which may
-// change meanwhile, or a moment if there was nothing to send.
-func (a *arrival) slowDown(ctx context.Context, bytes int) {
+// change meanwhile, or a moment if there was nothing to send. In a long wait it calls remind, or
+// the source would take the copying for abandoned.
+func (a *arrival) slowDown(ctx context.Context, bytes int, remind func()) {
+	reminders := time.NewTicker(exportIdle / 3)
+	defer reminders.Stop()
 	for began := time.Now(); ctx.Err() == nil; {
 		wait := migratePause
 		if bytes > 0 {
@@ -443,6 +449,8 @@ func (a *arrival) slowDown(ctx context.Context, bytes int) {
 		}
 		select {
 		case <-time.After(min(wait, migratePause)):
+		case <-reminders.C:
+			remind()
 		case <-ctx.Done():
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -36,6 +37,8 @@ const (
 	exportPoll = time.Millisecond
 	// exportIdle is how long a copying is kept without requests: it costs memory.
 	exportIdle = 30 * time.Second
+	// tickHoldLimit is how long ticks wait for the target to ask for the next piece.
+	tickHoldLimit = 500 * time.Millisecond
 	// spareBytes is how much more the names of changed keys may take than the keys of the slots, if no
 	// piece was sent for exportIdle: the migration is paused, or the target's disk is full.
 	spareBytes = 16 << 20
@@ -128,8 +131,9 @@ type releasedAt struct {
 
 // departure is one copying.
 type departure struct {
-	copying uint64
-	machine *fsm.Machine
+	copying   uint64
+	machine   *fsm.Machine
+	ticksHeld atomic.Pointer[time.Time] // since when; see holdTicks
 
 	mu     sync.Mutex // guards the rest
 	export *fsm.Export
@@ -354,6 +358,7 @@ func (d *departure) next(r *exportRequest) *exportAnswer {
 	default:
 		d.export.Count()
 	}
+	d.holdTicks(r.Handoff != 0 && a.Total == nil && d.export.NeedsNoTick(r.Handoff))
 	d.setRemainder(&a)
 	if a.Piece = len(a.keys) > 0 || a.Total != nil; a.Piece {
 		d.latest, d.sent = a, time.Now()
@@ -365,6 +370,30 @@ func (d *departure) next(r *exportRequest) *exportAnswer {
 func (d *departure) setRemainder(a *exportAnswer) {
 	a.Left, a.Elements, a.All = d.export.Left()
 	a.Rounds = d.export.Rounds()
+}
+
+// holdTicks keeps the leader from proposing ticks until the next piece is read, or lets it. Ticks
+// delete expired fields in released slots too. Each such hash would have to be sent again, and the
+// last piece might never come.
+func (d *departure) holdTicks(hold bool) {
+	if !hold {
+		d.ticksHeld.Store(nil)
+		return
+	}
+	now := time.Now()
+	d.ticksHeld.Store(&now)
+}
+
+// holdTicks reports whether any copying does.
+func (ds *departures) holdTicks() bool {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	for _, d := range ds.all {
+		if since := d.ticksHeld.Load(); since != nil && time.Since(*since) < tickHoldLimit {
+			return true
+		}
+	}
+	return false
 }
 
 // count makes a piece the last one if nothing is left after it.
@@ -380,7 +409,7 @@ func (ds *departures) tidy(m *slotmap.Map, id slotmap.GroupID) {
 	defer ds.mu.Unlock()
 	for name, d := range ds.all {
 		mig := m.Migration(name)
-		if mig == nil || mig.From != id || !mig.Phase.Active() || d.idle() && !mig.Paused ||
+		if mig == nil || mig.From != id || !mig.Phase.Active() || d.idle(mig.Paused) ||
 			d.outgrown(mig.Slots) {
 			d.close()
 			delete(ds.all, name)
@@ -393,9 +422,13 @@ func (ds *departures) tidy(m *slotmap.Map, id slotmap.GroupID) {
 	}
 }
 
-func (d *departure) idle() bool {
+// idle reports whether no request has come for exportIdle. A pause does not count.
+func (d *departure) idle(paused bool) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if paused {
+		d.used = time.Now()
+	}
 	return time.Since(d.used) > exportIdle
 }
 

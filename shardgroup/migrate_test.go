@@ -435,6 +435,19 @@ func TestPausedMigrationForgetsChanges(t *testing.T) {
 	}
 }
 
+// The source sees RESUME before the target's next request comes.
+func TestLongPauseKeepsTheCopying(t *testing.T) {
+	t.Parallel()
+	m, from := movesAll(t)
+	c := newCopied(t)
+	ds := departures{all: map[string]*departure{"m": c.departure}}
+	c.used = time.Now().Add(-2 * exportIdle)
+	ds.tidy(mustApply(t, m, slotmap.PauseMigration("m", true, 0)), from)
+	if ds.tidy(m, from); ds.all["m"] == nil {
+		t.Error("the copying has ended")
+	}
+}
+
 // Slots with many keys are copied slowly, while clients make and delete others there. The source
 // does not remember the names of all of them until it has read every key.
 func TestSlowCopyingForgetsChanges(t *testing.T) {

@@ -262,7 +262,7 @@ func (r *leaderTerm) space(ctx context.Context) {
 			return
 		}
 		g.log.Warn("the disk is full: handing over", "to", to)
-		if err := g.transfer(ctx, to); err != nil {
+		if err := g.replica.Transfer(ctx, to); err != nil {
 			g.log.Warn("handing over because of a full disk failed", "to", to, "error", err)
 		}
 	})

@@ -60,7 +60,8 @@ func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
 			return errNoSuccessor
 		}
 		err := g.askTransfer(ctx, to)
-		lost := errors.Is(err, replica.ErrUnknown) // perhaps a lost message: try once more
+		// Perhaps a message was lost: then try once more.
+		lost := errors.Is(err, replica.ErrUnknown) || errors.Is(err, replica.ErrUnreachable)
 		if !errors.Is(err, replica.ErrNotCaughtUp) && (!lost || failed) ||
 			!g.pause(ctx, catchUpPoll) {
 			return err
@@ -240,12 +241,6 @@ func (g *Group) peerStates(since map[string]time.Time) map[string]peerState {
 	return peerStates(g.replica.Progress(), last, since, time.Now(), g.opt.NodeTimeout)
 }
 
-func (g *Group) transfer(ctx context.Context, to string) error {
-	ctx, cancel := context.WithTimeout(ctx, max(g.opt.NodeTimeout, time.Second))
-	defer cancel()
-	return g.replica.Transfer(ctx, to)
-}
-
 // leadAsWitness is a witness's term: it holds no data, so it does nothing but bring a data member
 // up to date and hand leadership to it. A member that has left the group in the map, but not yet in
 // Raft's configuration, qualifies too: no other may have the data.
@@ -273,7 +268,7 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 			if to == "" {
 				continue
 			}
-			err := g.transfer(context.Background(), to)
+			err := g.replica.Transfer(context.Background(), to)
 			if err != nil && !errors.Is(err, replica.ErrNotCaughtUp) { // catching up takes time
 				g.log.Warn("handing leadership to a data member failed", "to", to, "error", err)
 			}

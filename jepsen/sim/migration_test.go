@@ -399,3 +399,35 @@ func awaitFailed(t *testing.T, c *Cluster, id slotmap.NodeID) {
 		t.Fatalf("node %s is not marked as failed", id)
 	}
 }
+
+// By the limit of bandwidth one piece takes longer than the source waits for a request.
+func TestVerySlowMigrationEnds(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		for i := range 200 {
+			do(t, c, 0, "SET", fmt.Sprint("{b}", i), strings.Repeat("x", 4000))
+		}
+		do(t, c, 1, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "8kb")
+		do(t, c, 1, "CLUSTER", "MIGRATION", "IMPORT", "3300", "3300")
+		if !Until(3*time.Minute, func() bool { return c.Master(3300) == 1 }) {
+			t.Error("the slot stays")
+		}
+	})
+}
+
+// Fields expire faster than their hashes can be sent again. The first release is enough.
+func TestMigrationWhileFieldsExpire(t *testing.T) {
+	const fill = `for i = 1, 100 do
+		redis.call('HSETEX', KEYS[1], 'PX', ARGV[1] + 300*i, 'FIELDS', 1, i, string.rep('v', 400))
+	end`
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		for i := range 100 {
+			do(t, c, 0, "EVAL", fill, "1", fmt.Sprint("{b}", i), strconv.Itoa(3*i))
+		}
+		c.slowDisk(1, 80*time.Millisecond)
+		do(t, c, 1, "CLUSTER", "MIGRATION", "IMPORT", "3300", "3300")
+		moved := Until(time.Minute, func() bool { return c.Master(3300) == 1 })
+		if returns := latest(c, 1, nil).Returns; !moved || returns > 0 {
+			t.Errorf("moved: %v, after %d releases in vain", moved, returns)
+		}
+	})
+}

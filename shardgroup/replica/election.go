@@ -1,9 +1,6 @@
 package replica
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"math"
 	"math/rand/v2"
 	"strconv"
@@ -13,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// How a member becomes the leader, and how it hands leadership over.
+// How a member becomes the leader.
 //
 //  1. A follower measures for how long its leader has been silent. After an election time, and up
 //     to a quarter more at random, it tells the library, hashicorp/raft, to become a candidate
@@ -21,7 +18,8 @@ import (
 //  2. The library runs a pre-vote (Raft thesis, section 9.6). If a majority agrees, it begins a new
 //     term and asks for votes. Each voter's filter (filter.go) refuses within ElectionFloor of a
 //     leader's request, because leases depend on that. After an election time of silence only term
-//     and log decide.
+//     and log decide. Meanwhile the candidate opens the connections that a leader needs
+//     (dialAhead).
 //  3. A voter whose log is more up to date than the candidate's becomes a candidate itself at once
 //     (campaign), since it may be the only one that can win.
 //  4. The new leader serves no client before an entry of its own term is applied. A witness hands
@@ -31,10 +29,8 @@ import (
 //
 // Leadership tells the code that runs this member when it begins and ceases to lead.
 //
-// A leadership transfer (Transfer; thesis, section 3.10) starts an election without a time-out. The
-// successor must have caught up. The leader's lease ends for the rest of the term before it asks
-// the successor to take over (endLease), and a transfer that neither succeeds nor ends fails the
-// member (watchTransfer). The reasons are in docs/adr/0012 and 0014.
+// A leader can also hand over, without a time-out (transfer.go). The reasons are in docs/adr/0012
+// and 0014.
 
 // watchLeader makes this member a candidate when its leader has been silent for candidacyTimeout
 // and a random time more, or at once when campaign is called. The library's own timer would fire
@@ -318,136 +314,4 @@ func nextChange(told, now LeaderChange) (next LeaderChange, pending bool) {
 		return now, true
 	}
 	return told, false
-}
-
-// Transfer hands leadership to a caught-up voter, after the change of the
-// configuration that is under way, if there is one. It returns nil when this
-// member does not lead any more, ErrNotRun when nothing was begun, and
-// otherwise an error after which this member leads on. If it has sent TimeoutNow it has no lease
-// for the rest of the term: an unanswered request may still arrive.
-func (r *Replica) Transfer(ctx context.Context, id string) error {
-	if !r.poll(ctx, r.changing.TryLock) {
-		return notRun(ErrBusy)
-	}
-	defer r.changing.Unlock()
-	term, ok := r.LeadingTerm()
-	if !ok {
-		return notRun(ErrNotLeader)
-	}
-	if s, ok := r.Configuration().Find(id); !ok || !s.Voter || id == r.options.ID {
-		return notRun(fmt.Errorf("%s: %w", id, ErrNoMember))
-	}
-	if err := r.caughtUp(id); err != nil {
-		return notRun(err)
-	}
-	if r.sendingStuck(id, term) {
-		return notRun(fmt.Errorf("%s does not answer: %w", id, ErrNotCaughtUp))
-	}
-	r.feedWitnessesAndWait()
-	nth := r.transfers.Add(1)
-	if r.transferred.Swap(term) == term {
-		r.repeated.Store(true)
-	}
-	r.restoreTimeouts()
-	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, transferFactor*r.options.election())
-	defer cancel()
-	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(id),
-		raft.ServerAddress(id)))
-	r.transferEnd = r.raft.LastIndex()
-	if !r.staysElected(term) {
-		return nil
-	}
-	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-		r.transfers.Store(nth - 1) // the earlier transfer remains the one that is watched
-	} else {
-		r.spawn(func() { r.watchTransfer(term, nth, began) })
-	}
-	if hasTextOf(err, errBehind) {
-		err = ErrNotCaughtUp
-	}
-	return fmt.Errorf("transfer to %s: %w", id, errors.Join(err, ErrUnknown))
-}
-
-// endLease ends the lease of the term in which a transfer was begun, and returns that term. It is
-// called before the first byte of TimeoutNow is sent.
-func (r *Replica) endLease() (term uint64) {
-	term = r.transferred.Load()
-	for last := r.noLease.Load(); last < term; last = r.noLease.Load() {
-		r.noLease.CompareAndSwap(last, term)
-	}
-	return term
-}
-
-// sendingStuck reports whether entries do not get to a peer. Before it hands over the library has
-// its goroutine for the peer send once more, and refuses all writes until then. If that goroutine
-// is stuck, the second such transfer of a term never ends: the request of the first one still
-// blocks it. The goroutine may also pause after failures, or send a snapshot, which no request for
-// entries shows. So the peer must have what the log had at the end of the transfer before.
-func (r *Replica) sendingStuck(id string, term uint64) bool {
-	const limitAfterTransfer = 10 * time.Millisecond
-	limit := r.options.election() / 4
-	if r.transferred.Load() != term {
-		return r.transport.sending.stuck(id, limit)
-	}
-	return r.evidence.contact(id, term).matched < r.transferEnd ||
-		r.transport.sending.stuck(id, min(limit, limitAfterTransfer))
-}
-
-// watchEarlierTransfer is called when a term begins. A transfer that hangs outlasts its own term,
-// which may end before watchTransfer has checked. The library then refuses all proposals in later
-// terms too.
-func (r *Replica) watchEarlierTransfer(term uint64) {
-	if r.repeated.Load() {
-		nth, began := r.transfers.Load(), time.Now()
-		r.spawn(func() { r.watchTransfer(term, nth, began) })
-	}
-}
-
-// watchTransfer fails this member if, three of the library's time-outs after a transfer began (on a
-// witness they are twice as long), the library still refuses everything because of it: such a
-// transfer may never end (hashicorp/raft #696). A barrier is refused then; otherwise it does no
-// harm. If another transfer has begun since, that one is watched.
-//
-// While the disk stalls the barrier proves nothing, and the library may begin the transfer only
-// after the stall. So the check is repeated, and the first refusal after a stall does not count. It
-// is also repeated while TimeoutNow waits for its answer, which has a deadline of its own.
-func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
-	limit := transferFactor * r.options.leaderTimeout()
-	t := time.NewTimer(time.Until(began.Add(limit)))
-	defer t.Stop()
-	watched := func() bool { return r.staysElected(term) && r.transfers.Load() == nth }
-	for stalled := r.mute() != nil; ; t.Reset(limit) {
-		select {
-		case <-t.C:
-		case <-r.ctx.Done():
-			return
-		}
-		if !watched() {
-			return
-		}
-		if r.transport.timeoutNowPending.Load() {
-			continue
-		}
-		err := r.barrier()
-		if err == nil {
-			return
-		}
-		refused := errors.Is(err, raft.ErrLeadershipTransferInProgress)
-		if refused && !stalled && watched() {
-			r.fail(ErrTransferStuck)
-			return
-		}
-		stalled = !refused
-	}
-}
-
-// barrier has the library commit an entry without content, and waits an election time at most.
-func (r *Replica) barrier() error {
-	if err := r.mute(); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(r.ctx, r.options.election())
-	defer cancel()
-	return r.await(ctx, r.raft.Barrier(enqueueLimit))
 }

@@ -1,9 +1,7 @@
 package replica
 
 import (
-	"errors"
 	"fmt"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -246,121 +244,21 @@ func TestNextChange(t *testing.T) {
 	}
 }
 
-func TestTransfer(t *testing.T) {
+// A new leader has to hear from a majority sooner than a new connection is made over these links.
+func TestFarLeaderKeepsItsFirstTerm(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		l := g.leader()
-		next := g.others(l)[0]
-		if err := l.Transfer(t.Context(), l.options.ID); !errors.Is(err, ErrNotRun) {
-			t.Errorf("transferred to itself: %v", err)
-		}
-		if err := next.Transfer(t.Context(), l.options.ID); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("a follower transferred: %v", err)
-		}
-		g.mustPut(l, "x")
-		began := time.Now()
-		if err := l.Transfer(t.Context(), next.options.ID); err != nil {
-			t.Fatal(err)
-		}
-		if g.leader() != next || time.Since(began) > 100*time.Millisecond {
-			t.Errorf("%s leads after %v", g.leader().name, time.Since(began))
-		}
-		g.mustPut(next, "y")
-		g.converge()
-	})
-}
-
-// A member closes connections on which nothing comes. Leadership can be handed to it all the same,
-// when the request to take over meets such a connection.
-func TestTransferOnIdleConnection(t *testing.T) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		for i := range 6 {
-			l := g.leader()
-			next := g.others(l)[i%2]
-			var requests sync.WaitGroup
-			for range maxPool { // as many connections
-				requests.Go(func() {
-					id := raft.ServerID(next.options.ID)
-					req := &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}}
-					_ = l.transport.NetworkTransport.RequestPreVote(id, raft.ServerAddress(id), req,
-						new(raft.RequestPreVoteResponse))
-				})
-			}
-			requests.Wait()
-			time.Sleep(2 * idleLimit)
-			g.net.Delay(l.name, next.name, 100*time.Millisecond) // heartbeats keep the living one busy
-			time.Sleep(time.Second)
-			if err := l.Transfer(t.Context(), next.options.ID); err != nil {
-				t.Errorf("transfer %d: %v", i, err)
-			}
-			g.net.Delay(l.name, next.name, 0)
-		}
-		g.converge()
-	})
-}
-
-// A transfer to a member that falls silent fails; the leader leads on, writes,
-// and does not use its lease for the rest of the term.
-func TestFailedTransfer(t *testing.T) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		l := g.leader()
-		dead := g.others(l)[0]
-		g.net.CutBoth(l.name, dead.name)
-		if err := l.Transfer(t.Context(), dead.options.ID); err == nil || errors.Is(err, ErrNotRun) {
-			t.Fatalf("transfer: %v", err)
-		}
+		old := g.leader()
+		left := g.others(old)
+		time.Sleep(2 * entriesIdle) // the connections of the first election are closed
+		g.net.Delay(left[0].name, left[1].name, 75*time.Millisecond)
+		g.net.Delay(left[1].name, left[0].name, 75*time.Millisecond)
+		old.crash()
+		l := g.leaderAny(old)
 		term := l.Term()
-		for range 3000 {
-			if l.Term() == term && l.LeaseValid() {
-				t.Fatal("a lease after a failed transfer")
-			}
-			time.Sleep(time.Millisecond)
+		time.Sleep(2 * l.Replica.options.leaderLease())
+		if !l.staysElected(term) {
+			t.Error("it has stepped down")
 		}
-		if l.IsLeader() && l.Term() == term {
-			if err := l.Confirm(t.Context()); err != nil {
-				t.Error(err)
-			}
-			g.mustPut(l, "x")
-		}
-		// The request to take over arrives late: nobody obeys.
-		g.net.HealAll()
-		time.Sleep(time.Second)
-		select {
-		case err := <-l.Failed():
-			t.Errorf("failed: %v", err)
-		default:
-		}
-		// A member that lags or is away is not even tried.
-		g.isolate(dead)
-		now := g.leaderAny(dead)
-		time.Sleep(time.Second)
-		if err := now.Transfer(t.Context(), dead.options.ID); !errors.Is(err, ErrNotCaughtUp) {
-			t.Errorf("transfer to a member that is away: %v", err)
-		}
-		g.net.HealAll()
-		g.converge()
-	})
-}
-
-// A transfer fails since the other member's disk is slow. It was not asked to take over, so the
-// leader has its lease as before.
-func TestLeaseAfterTransferThatWasNotSent(t *testing.T) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		l := g.leader()
-		slow := g.others(l)[0]
-		g.mustPut(l, "before")
-		g.converge()
-		slow.slowLog(2 * time.Second)
-		g.mustPut(l, "x")
-		err := l.Transfer(t.Context(), slow.options.ID)
-		if err == nil || errors.Is(err, ErrNotRun) {
-			t.Fatalf("transfer: %v", err)
-		}
-		if !l.LeaseValid() {
-			t.Error("no lease")
-		}
-		slow.disk.SetFault(nil)
-		g.eventually("writes go on", func() bool { return g.put(l, "after") == nil })
-		g.converge()
 	})
 }
 

@@ -59,6 +59,7 @@ type entryConn struct {
 	limit    time.Duration // for a request, besides what its size needs
 	in       *bufio.Reader
 	out      []byte
+	dialed   time.Time
 	until    time.Time // the deadline for sending
 }
 
@@ -89,6 +90,22 @@ func (t *transport) entryConn(peer string) (*entryConn, error) {
 	return c, err
 }
 
+// dialAhead puts into the pool the connections that a leader needs for a peer: one for heartbeats,
+// one for entries. A leader that began to dial when it is elected would hear from nobody for five
+// round trips, and over long links step down before that. If a dial fails the leader repeats it.
+func (t *transport) dialAhead(peer string) {
+	const needed = 2
+	var dials sync.WaitGroup
+	for range needed - t.entryConns.fresh(peer) {
+		dials.Go(func() {
+			if c, err := t.dialEntries(peer); err == nil {
+				t.entryConns.put(peer, c)
+			}
+		})
+	}
+	dials.Wait()
+}
+
 // dialEntries makes a new connection. io.EOF: the peer has closed it at the greeting.
 func (t *transport) dialEntries(peer string) (*entryConn, error) {
 	limit := t.streams.limit
@@ -103,6 +120,7 @@ func (t *transport) dialEntries(peer string) (*entryConn, error) {
 	}
 	return &entryConn{
 		Conn: conn, stream: dialed, limit: limit, in: bufio.NewReaderSize(conn, answerBuffer),
+		dialed: time.Now(),
 	}, nil
 }
 
@@ -146,10 +164,33 @@ func (e *entryConns) put(peer string, c *entryConn) {
 		e.idle = make(map[string][]*entryConn)
 	}
 	if len(e.idle[peer]) >= maxPool {
-		_ = c.Close()
-		return
+		_ = e.idle[peer][0].Close()
+		e.idle[peer] = slices.Delete(e.idle[peer], 0, 1)
 	}
 	e.idle[peer] = append(e.idle[peer], c)
+}
+
+// fresh counts the idle connections to a peer that were dialed lately. Older ones may be dead.
+func (e *entryConns) fresh(peer string) (n int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, c := range e.idle[peer] {
+		if time.Since(c.dialed) < idleLimit {
+			n++
+		}
+	}
+	return n
+}
+
+// discard closes the idle connections to a peer. When one has failed the others are likely dead
+// too, and each might take a time-out to show it.
+func (e *entryConns) discard(peer string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, c := range e.idle[peer] {
+		_ = c.Close()
+	}
+	delete(e.idle, peer)
 }
 
 func (e *entryConns) noteOld(peer string) {
@@ -216,6 +257,7 @@ func (t *transport) exchange(
 	refused, err := c.ask(req, resp)
 	if err != nil {
 		_ = c.Close()
+		t.entryConns.discard(string(target))
 		return err
 	}
 	t.entryConns.put(string(target), c)
@@ -323,8 +365,6 @@ func (p *pipeline) AppendEntries(
 	if p.isRedundant(req) && !p.transport.awaitEntries(p.peer, req, p.broken) {
 		return nil, nil
 	}
-	p.transport.sending.begin(p.peer)
-	defer p.transport.sending.end(p.peer)
 	select {
 	case p.underWay <- struct{}{}:
 	case <-p.broken:

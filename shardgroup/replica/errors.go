@@ -18,6 +18,8 @@ var (
 	// ErrNotReady is returned when this member leads, but no entry of its
 	// own term is applied yet.
 	ErrNotReady = errors.New("no entry of this term is applied yet")
+	// ErrUnreachable is returned when a request to a member has failed.
+	ErrUnreachable = errors.New("the member cannot be reached")
 	// ErrTransferring is returned while leadership is being handed over.
 	ErrTransferring = errors.New("leadership is being transferred")
 	// ErrBusy is returned when a limit is reached.

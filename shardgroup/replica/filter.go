@@ -2,7 +2,6 @@ package replica
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"math"
 	"reflect"
@@ -15,8 +14,8 @@ import (
 
 // The filter stands between the network and the library: every request of a peer passes it, one at
 // a time and in order (run). It decides about votes, answers heartbeats while the library is busy,
-// and limits how much one request commits. Its part in snapshots is in snapshots.go, and
-// rollback.go tells how it notices entries that the group has lost.
+// and limits how much one request commits. Its part in snapshots is in snapshots.go, that in
+// transfers in transfer.go, and rollback.go tells how it notices entries that the group has lost.
 //
 // Votes. The filter decides where the library would decide wrongly (vote, preVote):
 //
@@ -138,6 +137,8 @@ type memberView interface {
 	checkNewcomer(*raft.AppendEntriesRequest)
 	// campaign makes this member a candidate at once, if it follows a leader that is silent.
 	campaign()
+	// prepareCandidacy connects to the other voters, and calls prepared then. It does not wait.
+	prepareCandidacy(prepared func())
 	// mute returns an error while this member has failed or its disk stalls.
 	mute() error
 }
@@ -231,15 +232,7 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 	case *raft.RequestPreVoteRequest:
 		return f.preVote(rpc, req)
 	case *raft.TimeoutNowRequest:
-		refusal := errStaleTransfer
-		if f.fromOwnLeader(req) {
-			if !f.behind() || f.commitTerm < f.member.Term() {
-				return false
-			}
-			refusal = errBehind
-		}
-		rpc.Respond(&raft.TimeoutNowResponse{RPCHeader: header()}, refusal)
-		return true
+		return f.timeoutNow(*rpc, req)
 	}
 	rpc.Respond(nil, errUnknownRPC)
 	return true
@@ -385,16 +378,6 @@ func (f *filter) takeOver(stop <-chan struct{}) {
 	case f.out <- raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: header()}, RespChan: answer}:
 	case <-stop:
 	}
-}
-
-// fromOwnLeader reports whether a transfer comes from the leader of our own term,
-// who gave up its lease for the rest of it. The library may be busy with the request of a newer
-// leader, and not show that term yet.
-func (f *filter) fromOwnLeader(req *raft.TimeoutNowRequest) bool {
-	leader, ok := f.member.following()
-	term := max(f.member.Term(), f.leaderTerm)
-	return ok && len(req.Addr) == 8 && binary.BigEndian.Uint64(req.Addr) == term &&
-		string(req.ID) == leader
 }
 
 // give waits until the library takes a request, and reports whether it did. If the library is busy,

@@ -41,6 +41,7 @@ func (s *standIn) termOf(index uint64) (uint64, bool) {
 	return s.snap.term, index == s.snap.index && index > 0
 }
 func (s *standIn) isCandidate() bool                        { return s.candidate }
+func (s *standIn) prepareCandidacy(prepared func())         { prepared() }
 func (s *standIn) campaign()                                { s.campaigns++ }
 func (s *standIn) checkNewcomer(*raft.AppendEntriesRequest) {}
 func (s *standIn) witness(string) bool                      { return s.noData }
@@ -282,6 +283,20 @@ func TestFilterTransfers(t *testing.T) {
 				&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ID: []byte(c.from), Addr: c.addr}}, "")
 			if (o.passed != nil) != c.passes || (o.refused == nil) != c.passes {
 				t.Errorf("%s: %+v", c.name, o)
+			}
+		}
+	})
+}
+
+// An announcement never starts an election: the leader still has its lease.
+func TestFilterAnswersAnnouncements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFilter(&standIn{term: 5, leader: "a:1", follows: true}, time.Second)
+		for from, want := range map[string]error{"a:1": nil, "b:1": errStaleTransfer} {
+			h := raft.RPCHeader{ID: []byte(from), Addr: binary.BigEndian.AppendUint64(nil, noTerm)}
+			o := ask(g, &raft.TimeoutNowRequest{RPCHeader: h}, "")
+			if o.passed != nil || !errors.Is(o.refused, want) {
+				t.Errorf("from %s: %+v", from, o)
 			}
 		}
 	})

@@ -138,7 +138,10 @@ func (g *trio) stuckTransfer() (l, silent *member, release func()) {
 	})
 	l.raft.LeadershipTransferToServer(to, raft.ServerAddress(to))
 	time.Sleep(2 * l.options.election())
-	queue := replicationQueue(l.raft, to)
+	synctest.Wait()
+	field := replicationQueue(l.raft, to)
+	queue := reflect.ValueOf(field.Interface())
+	field.SetZero()               // or the sender might take the request when the term ends
 	_ = l.raft.Barrier(0).Error() // is refused; it orders our look before the end of the term
 	return l, silent, func() {
 		for range 2 {
@@ -220,7 +223,7 @@ func (g *trio) pausedSender() (l, back *member) {
 func TestSecondTransferWhileNothingIsSent(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l, back := g.pausedSender()
-		if err := l.Transfer(t.Context(), back.options.ID); !errors.Is(err, ErrUnknown) {
+		if err := g.elect(l, back); !errors.Is(err, ErrUnknown) {
 			t.Fatalf("the first transfer: %v: the test shows nothing", err)
 		}
 		time.Sleep(20 * time.Millisecond)
@@ -244,7 +247,7 @@ func TestTransferIsWatched(t *testing.T) {
 		_ = l.raft.LeadershipTransferToServer(to, raft.ServerAddress(to)).Error()
 		g.eventually("the first one is over", func() bool { return l.barrier() == nil })
 		defer replicationQueue(l.raft, to).TryRecv() // lets the goroutine of the second one go
-		if err := l.Transfer(t.Context(), back.options.ID); !errors.Is(err, ErrUnknown) {
+		if err := g.elect(l, back); !errors.Is(err, ErrUnknown) {
 			t.Fatalf("the second transfer: %v: the test shows nothing", err)
 		}
 		if err := l.failedWithin(2 * transferFactor * election); !errors.Is(err, ErrTransferStuck) {
@@ -326,7 +329,7 @@ func TestSlowTransferOfAWitness(t *testing.T) {
 		})
 		g.net.Delay(b.name, w.name, 3*election/2)
 		term := w.Term()
-		_ = w.Transfer(t.Context(), b.options.ID)
+		_ = g.elect(w, b)
 		if err := w.failedWithin(4 * transferFactor * election); err != nil || w.Term() != term {
 			t.Errorf("%v in term %d, after %d", err, w.Term(), term)
 		}
@@ -349,7 +352,7 @@ func TestTransferOverASlowLinkThatBreaks(t *testing.T) {
 			g.net.Delay(target.name, l.name, delay)
 			l.transport.CloseStreams() // so that TimeoutNow has to dial
 			time.AfterFunc(cut, func() { g.isolate(target) })
-			_ = l.Transfer(t.Context(), target.options.ID)
+			_ = g.elect(l, target)
 			if err := l.failedWithin(4 * transferFactor * l.Replica.options.election()); err != nil {
 				t.Errorf("cut after %v: %v", cut, err)
 			}
@@ -365,7 +368,7 @@ func TestFailedTransferWhileTheDiskStalls(t *testing.T) {
 		time.Sleep(2 * l.Replica.options.DiskStall) // so that a write from the start is a stall
 		g.net.CutBoth(l.name, target.name)
 		l.stallAround(l.Replica.options.election())
-		err := l.Transfer(t.Context(), target.options.ID)
+		err := g.elect(l, target)
 		if l.mute() == nil {
 			t.Fatal("its disk does not stall: the test shows nothing")
 		}

@@ -152,8 +152,9 @@ type moment struct {
 // contact is the evidence from one peer.
 type contact struct {
 	moment
-	matched uint64 // its log matches ours up to here
-	commit  uint64 // the highest commit index in a request that it has answered
+	answered time.Time // when its latest answer came
+	matched  uint64    // its log matches ours up to here
+	commit   uint64    // the highest commit index in a request that it has answered
 }
 
 // confirmed is the latest moment at which a majority is known to have followed this leader.
@@ -191,7 +192,7 @@ func (e *evidence) record(peer string, term uint64, latest contact) {
 	if latest.order > c.order {
 		c.moment = latest.moment
 	}
-	c.commit = max(c.commit, latest.commit)
+	c.answered, c.commit = time.Now(), max(c.commit, latest.commit)
 	e.match(peer, c, latest.matched)
 	e.recompute()
 }

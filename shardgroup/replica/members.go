@@ -202,18 +202,12 @@ func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 	if _, in := r.Configuration().Find(id); !in || !leads {
 		return nil // changeVoters says why it refuses
 	}
-	ctx, cancel := context.WithTimeout(ctx, changeFactor*r.options.election())
-	defer cancel()
 	learner := func() contact { return r.evidence.contact(id, term) }
 	await := func(cond func() bool) bool {
-		for !r.poll(ctx, cond) {
-			if ctx.Err() != nil || r.ctx.Err() != nil || r.caughtUp(id) != nil {
-				return false
-			}
-		}
-		return true
+		r.poll(ctx, r.options.slowPeerLimit(), func() bool { return cond() || r.caughtUp(id) != nil })
+		return cond()
 	}
-	if !r.poll(ctx, func() bool { return r.hasCommittedIn(term) }) {
+	if !r.poll(ctx, r.options.election(), func() bool { return r.hasCommittedIn(term) }) {
 		return fmt.Errorf("nothing is committed in term %d: %w", term, ErrNotReady)
 	}
 	commit := r.CommitIndex()
@@ -263,7 +257,7 @@ func (r *Replica) caughtUp(id string) error {
 		return ErrNotLeader
 	}
 	c, last := r.evidence.contact(id, term), r.raft.LastIndex()
-	if c.matched+caughtUpLimit < last || time.Since(c.at) > r.options.election() {
+	if c.matched+caughtUpLimit < last || time.Since(c.answered) > r.options.election() {
 		return fmt.Errorf("%s has %d of %d: %w", id, c.matched, last, ErrNotCaughtUp)
 	}
 	return nil
@@ -328,7 +322,8 @@ func without(id string) votersAfter {
 }
 
 // majority returns nil once a majority of those who have a vote after a change, this leader among
-// them, has answered something that was sent after the call. It waits an election time at most.
+// them, has answered something that was sent after the call. It waits for two of the longest round
+// trips that a leader tolerates: a heartbeat is not sent before the previous one is answered.
 //
 // Every change of the voters asks this first, since a configuration counts from the moment it is in
 // the log. A group that takes out one of three voters while another one is down has no majority,
@@ -338,7 +333,7 @@ func (r *Replica) majority(ctx context.Context, votes votersAfter) error {
 	began := time.Now()
 	_ = r.raft.VerifyLeader() // sends heartbeats
 	var deposed error
-	decided := r.poll(ctx, func() bool {
+	decided := r.poll(ctx, 2*r.options.leaderLease(), func() bool {
 		if r.Configuration().Voters() == 1 { // then VerifyLeader sends nothing
 			r.newEntries.fire()
 		}
@@ -354,10 +349,10 @@ func (r *Replica) majority(ctx context.Context, votes votersAfter) error {
 	return ErrNoMajority
 }
 
-// poll waits until cond is true. It returns false after an election time, or when ctx ends or this
-// member stops.
-func (r *Replica) poll(ctx context.Context, cond func() bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, r.options.election())
+// poll waits until cond is true. It returns false after limit, or when ctx ends or this member
+// stops.
+func (r *Replica) poll(ctx context.Context, limit time.Duration, cond func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	t := time.NewTicker(pollInterval)
 	defer t.Stop()

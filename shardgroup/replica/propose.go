@@ -41,6 +41,9 @@ func (r *Replica) mayPropose(size int) error {
 	if err := r.leadingErr(); err != nil {
 		return err
 	}
+	if r.transferring.Load() {
+		return ErrTransferring
+	}
 	if r.proposals.Add(1) > maxProposals {
 		r.proposals.Add(-1)
 		return ErrBusy

@@ -597,7 +597,7 @@ func (r *Replica) ExchangeLog(
 	if m.Index <= r.SnapshotIndex() {
 		return errHidden
 	}
-	if !r.poll(ctx, func() bool { return r.raft.AppliedIndex() >= m.Index }) {
+	if !r.poll(ctx, r.options.election(), func() bool { return r.raft.AppliedIndex() >= m.Index }) {
 		return fmt.Errorf("this member has not applied entry %d yet: %w", m.Index, ErrNotCaughtUp)
 	}
 	if err := r.storeSnapshot(about, file, true); err != nil {

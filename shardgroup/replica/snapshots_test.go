@@ -593,6 +593,8 @@ func TestEntriesFromBelowWithoutCommitIndex(t *testing.T) {
 func TestWitnessTakesNoSnapshotWhileItInstalls(t *testing.T) {
 	withWitness(t, func(t *testing.T, g *trio, a, b, w *member) {
 		w.shutdown()
+		g.mustPut(a, "first")
+		time.Sleep(time.Second) // the request that is repeated from now on has none of the others
 		for i := range 50 {
 			g.mustPut(a, fmt.Sprint("lacking ", i))
 		}
@@ -612,7 +614,11 @@ func TestWitnessTakesNoSnapshotWhileItInstalls(t *testing.T) {
 		}
 		w.fsm.mu.Unlock()
 		g.net.HealAll()
-		<-loading
+		select {
+		case <-loading:
+		case <-time.After(time.Minute):
+			t.Fatal("it is sent no snapshot")
+		}
 		sent, _ := w.store.Snapshots.List()
 		if err := w.TakeSnapshot(); err != nil {
 			t.Fatal(err)

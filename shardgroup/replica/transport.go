@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"encoding/binary"
 	"errors"
 	"io"
 	"net"
@@ -21,7 +20,7 @@ import (
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
 //   - A member does not ask for votes while its own voting is suspended (filter.go).
-//   - TimeoutNow carries the term whose lease the leader gave up for it.
+//   - TimeoutNow carries the term whose lease the leader gave up for it (transfer.go).
 //
 // Below the library's transport lie the connections (streams). All are kept, so that Shutdown can
 // close them, and their deadlines count from the last progress.
@@ -46,6 +45,8 @@ type transport struct {
 	mute          func() error
 	witness       func(id string) bool
 	endLease      func() (term uint64)
+	yields        func() bool
+	spawn         func(func())
 	noteCandidacy func(term uint64)                   // candidacies.note
 	elected       func(term uint64) bool              // Replica.staysElected
 	leads         func(term uint64, peer string) bool // in that term, and the peer is in the group
@@ -53,12 +54,12 @@ type transport struct {
 	streams       *streams
 	entryConns    entryConns
 	newEntries    *entrySignal
-	sending       sending
 	deliveries    deliveries
 	pipes         sync.WaitGroup // forwarders of pipelines
 	exposed       hazards
 
-	timeoutNowPending atomic.Bool // TimeoutNow waits for its answer
+	timeoutNowPending  atomic.Bool               // TimeoutNow waits for its answer
+	timeoutNowAccepted atomic.Pointer[time.Time] // when the latest one was sent that a peer accepted
 }
 
 var (
@@ -107,10 +108,6 @@ func (t *transport) AppendEntries(
 	}
 	if err := t.feeder.member.delayEntries(string(id), req); err != nil {
 		return err
-	}
-	if !isHeartbeat(req) {
-		t.sending.begin(string(id))
-		defer t.sending.end(string(id))
 	}
 	pause := minUnreachable
 	for {
@@ -173,35 +170,6 @@ func (t *transport) conclude(
 	}
 }
 
-// sending knows since when the library's goroutine for a peer has been busy with one request.
-type sending struct {
-	mu    sync.Mutex // guards since
-	since map[string]time.Time
-}
-
-func (s *sending) begin(peer string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.since == nil {
-		s.since = make(map[string]time.Time)
-	}
-	s.since[peer] = time.Now()
-}
-
-func (s *sending) end(peer string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.since, peer)
-}
-
-// stuck reports whether the present request has taken longer than a limit.
-func (s *sending) stuck(peer string, limit time.Duration) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	since, ok := s.since[peer]
-	return ok && time.Since(since) > limit
-}
-
 // InstallSnapshot sends a snapshot; its success tells what the peer holds.
 //
 // A witness sends none to another witness. Its own snapshots have no data, so the receiver would
@@ -248,6 +216,7 @@ func (t *transport) RequestPreVote(
 	if err := t.mayCampaign(); err != nil {
 		return err
 	}
+	t.spawn(func() { t.dialAhead(string(id)) })
 	return t.retry(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
 }
 
@@ -270,25 +239,10 @@ func (t *transport) mayCampaign() error {
 	if err := t.mute(); err != nil {
 		return err
 	}
-	if t.filter.votingSuspended() {
+	if t.filter.votingSuspended() || t.yields() {
 		return errSuspended
 	}
 	return nil
-}
-
-// TimeoutNow asks a member to take over. The request has no term of its own;
-// one that is delivered late could depose, despite its lease, a leader that
-// never agreed to be replaced. So the term whose lease has ended for it goes
-// where the sender's address would stand, and the receiver's filter compares it.
-func (t *transport) TimeoutNow(
-	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest,
-	resp *raft.TimeoutNowResponse,
-) error {
-	t.timeoutNowPending.Store(true)
-	defer t.timeoutNowPending.Store(false)
-	stamped := *req
-	stamped.Addr = binary.BigEndian.AppendUint64(nil, t.endLease())
-	return t.retry(func() error { return t.NetworkTransport.TimeoutNow(id, target, &stamped, resp) })
 }
 
 // StreamLayer carries the group's connections. *bus.Layer is one.

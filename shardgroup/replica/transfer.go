@@ -1,0 +1,334 @@
+package replica
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// How a leader hands over (Raft thesis, section 3.10). Writes stop for a part of that, so whatever
+// can be done beforehand is:
+//
+//  1. The leader announces the transfer (announceTransfer). The successor connects to the other
+//     voters (prepareCandidacy): a new connection takes up to four round trips.
+//  2. The successor has to get the entries that the log has by then. So one to which no entries
+//     get through never stops the writes.
+//  3. The leader refuses proposals from here on, and waits until the successor has the whole log.
+//  4. The leader's lease ends for the rest of the term (endLease), and the library sends
+//     TimeoutNow. The successor begins an election at once.
+//  5. The successor has three writes to make before it can lead. Meanwhile the old leader neither
+//     takes proposals nor asks for votes (yields): either would cost the successor the election.
+//
+// Each wait ends after slowPeerLimit, and the first three also when the successor falls silent.
+//
+// The library would do step 3 itself, but allows one election time for it, and may hang there if it
+// has to wait. That is still possible for a proposal that has slipped in. Then the member fails
+// (watchTransfer).
+
+// Transfer hands leadership to a caught-up voter, after the change of the configuration that is
+// under way, if there is one. It returns nil when this member does not lead any more, ErrNotRun
+// when the voter was not asked to take over, and otherwise an error after which this member leads
+// on. If it has sent TimeoutNow it has no lease for the rest of the term: an unanswered request may
+// still arrive.
+func (r *Replica) Transfer(ctx context.Context, id string) error {
+	term, ok := r.LeadingTerm()
+	if !ok {
+		return notRun(ErrNotLeader)
+	}
+	s := successor{leader: r, id: id, term: term}
+	if err := s.announce(ctx); err != nil {
+		return notRun(err)
+	}
+	if err := s.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
+		return notRun(err)
+	}
+	if !r.poll(ctx, r.options.election(), r.changing.TryLock) {
+		return notRun(ErrBusy)
+	}
+	defer r.changing.Unlock()
+	r.feedWitnessesAndWait()
+	r.transferring.Store(true)
+	defer r.transferring.Store(false)
+	if err := s.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
+		return notRun(err)
+	}
+	return s.elect(ctx)
+}
+
+// successor is the member to which the leader of a term hands over.
+type successor struct {
+	leader *Replica
+	id     string
+	term   uint64
+}
+
+// check returns why the transfer cannot go on, or nil.
+func (s successor) check() error {
+	r := s.leader
+	switch {
+	case !r.staysElected(s.term):
+		return ErrNotLeader
+	case s.id == r.options.ID || !r.Configuration().votes(s.id):
+		return fmt.Errorf("%s: %w", s.id, ErrNoMember)
+	}
+	return r.caughtUp(s.id)
+}
+
+// await waits until a channel is closed. It fails if check does, or ctx ends.
+func (s successor) await(ctx context.Context, done <-chan struct{}) error {
+	t := time.NewTicker(pollInterval)
+	defer t.Stop()
+	for {
+		if err := s.check(); err != nil {
+			return err
+		}
+		select {
+		case <-done:
+			return nil
+		case <-t.C:
+		case <-ctx.Done():
+			return fmt.Errorf("%s takes too long: %w", s.id, ErrNotCaughtUp)
+		}
+	}
+}
+
+// announce tells the successor of the transfer, and waits until it is prepared.
+func (s successor) announce(ctx context.Context) error {
+	if err := s.check(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.leader.options.slowPeerLimit())
+	defer cancel()
+	var answer error
+	answered := make(chan struct{})
+	s.leader.spawn(func() {
+		defer close(answered)
+		answer = s.leader.transport.announceTransfer(s.id)
+	})
+	switch err := s.await(ctx, answered); {
+	case err != nil:
+		return err
+	case hasTextOf(answer, errBehind):
+		return fmt.Errorf("%s: %w", s.id, ErrNotCaughtUp)
+	case answer != nil:
+		return fmt.Errorf("%s: %w: %w", s.id, ErrUnreachable, answer)
+	}
+	return nil
+}
+
+// awaitEntry waits until the successor has the log up to an index.
+func (s successor) awaitEntry(ctx context.Context, index uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, s.leader.options.slowPeerLimit())
+	defer cancel()
+	for {
+		advanced := s.leader.Advanced()
+		if s.leader.Matched(s.id) >= index {
+			return s.check()
+		}
+		if err := s.await(ctx, advanced); err != nil {
+			return err
+		}
+	}
+}
+
+// elect has the library send TimeoutNow, and waits until the term is over.
+func (s successor) elect(ctx context.Context) error {
+	r := s.leader
+	nth := r.transfers.Add(1)
+	if r.transferred.Swap(s.term) == s.term {
+		r.repeated.Store(true)
+	}
+	r.restoreTimeouts()
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, transferFactor*r.options.slowPeerLimit())
+	defer cancel()
+	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(s.id),
+		raft.ServerAddress(s.id)))
+	r.poll(ctx, r.options.slowPeerLimit(), func() bool {
+		return !r.staysElected(s.term) || !r.yields()
+	})
+	if !r.staysElected(s.term) {
+		return nil
+	}
+	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+		r.transfers.Store(nth - 1) // the earlier transfer remains the one that is watched
+	} else {
+		r.spawn(func() { r.watchTransfer(s.term, nth, began) })
+	}
+	if hasTextOf(err, errBehind) {
+		err = ErrNotCaughtUp
+	}
+	return fmt.Errorf("transfer to %s: %w", s.id, errors.Join(err, ErrUnknown))
+}
+
+// yields reports whether a successor has accepted TimeoutNow within slowPeerLimit, and no leader
+// has been heard since that was sent.
+func (r *Replica) yields() bool {
+	sent := r.transport.timeoutNowAccepted.Load()
+	return sent != nil && time.Since(*sent) < min(r.options.slowPeerLimit(), r.filter.silence())
+}
+
+// noTerm in a TimeoutNow makes it the announcement of a transfer. No leader has that term, so a
+// build that knows no announcements refuses the request.
+const noTerm = 0
+
+// TimeoutNow asks a member to take over.
+func (t *transport) TimeoutNow(
+	id raft.ServerID, _ raft.ServerAddress, _ *raft.TimeoutNowRequest, _ *raft.TimeoutNowResponse,
+) error {
+	t.timeoutNowPending.Store(true)
+	defer t.timeoutNowPending.Store(false)
+	sent := time.Now()
+	if err := t.sendTimeoutNow(string(id), t.endLease()); err != nil {
+		return err
+	}
+	t.timeoutNowAccepted.Store(&sent)
+	return nil
+}
+
+// announceTransfer has a follower of this member prepare its candidacy. Any other peer does
+// nothing. Either way the library has a connection to the peer afterwards.
+func (t *transport) announceTransfer(peer string) error {
+	if err := t.sendTimeoutNow(peer, noTerm); !hasTextOf(err, errStaleTransfer) {
+		return err
+	}
+	return nil
+}
+
+// sendTimeoutNow sends the request. It has no term of its own; one that is delivered late could
+// depose, despite its lease, a leader that never agreed to be replaced. So the term whose lease has
+// ended for it goes where the sender's address would stand, and the receiver's filter compares it.
+func (t *transport) sendTimeoutNow(peer string, term uint64) error {
+	req := &raft.TimeoutNowRequest{RPCHeader: header()}
+	req.ID, req.Addr = []byte(t.streams.self), binary.BigEndian.AppendUint64(nil, term)
+	return t.retry(func() error {
+		return t.NetworkTransport.TimeoutNow(raft.ServerID(peer), raft.ServerAddress(peer), req,
+			new(raft.TimeoutNowResponse))
+	})
+}
+
+// timeoutNow handles TimeoutNow. It passes only if it comes from the leader of our own term, who
+// gave up its lease for the rest of it. The library may be busy with the request of a newer leader,
+// and not show that term yet.
+func (f *filter) timeoutNow(rpc raft.RPC, req *raft.TimeoutNowRequest) (answered bool) {
+	answer := func(err error) { rpc.Respond(&raft.TimeoutNowResponse{RPCHeader: header()}, err) }
+	leader, follows := f.member.following()
+	if !follows || string(req.ID) != leader || len(req.Addr) != 8 {
+		answer(errStaleTransfer)
+		return true
+	}
+	switch term := binary.BigEndian.Uint64(req.Addr); {
+	case term != noTerm && term != max(f.member.Term(), f.leaderTerm):
+		answer(errStaleTransfer)
+	case f.behind() && f.commitTerm >= f.member.Term():
+		answer(errBehind)
+	case term == noTerm:
+		f.member.prepareCandidacy(func() { answer(nil) })
+	default:
+		return false
+	}
+	return true
+}
+
+// prepareCandidacy opens, in the background, the connections for an election and for the term after
+// it. It calls prepared when they reach a majority, or after an election time.
+func (r *Replica) prepareCandidacy(prepared func()) {
+	c := r.Configuration()
+	reached := make(chan struct{}, len(c.Servers))
+	for _, s := range c.Servers {
+		if s.Voter && s.ID != r.options.ID {
+			r.spawn(func() {
+				var dials sync.WaitGroup
+				dials.Go(func() { r.transport.dialAhead(s.ID) })
+				err := r.transport.announceTransfer(s.ID)
+				if dials.Wait(); err == nil {
+					reached <- struct{}{}
+				}
+			})
+		}
+	}
+	r.spawn(func() {
+		ctx, cancel := context.WithTimeout(r.ctx, r.options.election())
+		defer cancel()
+		for range c.Voters() / 2 {
+			select {
+			case <-reached:
+			case <-ctx.Done():
+			}
+		}
+		prepared()
+	})
+}
+
+// endLease ends the lease of the term in which a transfer was begun, and returns that term. It is
+// called before the first byte of TimeoutNow is sent.
+func (r *Replica) endLease() (term uint64) {
+	term = r.transferred.Load()
+	for last := r.noLease.Load(); last < term; last = r.noLease.Load() {
+		r.noLease.CompareAndSwap(last, term)
+	}
+	return term
+}
+
+// watchEarlierTransfer is called when a term begins. A transfer that hangs outlasts its own term,
+// which may end before watchTransfer has checked. The library then refuses all proposals in later
+// terms too.
+func (r *Replica) watchEarlierTransfer(term uint64) {
+	if r.repeated.Load() {
+		nth, began := r.transfers.Load(), time.Now()
+		r.spawn(func() { r.watchTransfer(term, nth, began) })
+	}
+}
+
+// watchTransfer fails this member if, three of the library's time-outs after a transfer began (on a
+// witness they are twice as long), the library still refuses everything because of it: such a
+// transfer may never end (hashicorp/raft #696). A barrier is refused then; otherwise it does no
+// harm. If another transfer has begun since, that one is watched.
+//
+// While the disk stalls the barrier proves nothing, and the library may begin the transfer only
+// after the stall. So the check is repeated, and the first refusal after a stall does not count. It
+// is also repeated while TimeoutNow waits for its answer, which has a deadline of its own.
+func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
+	limit := transferFactor * r.options.leaderTimeout()
+	t := time.NewTimer(time.Until(began.Add(limit)))
+	defer t.Stop()
+	watched := func() bool { return r.staysElected(term) && r.transfers.Load() == nth }
+	for stalled := r.mute() != nil; ; t.Reset(limit) {
+		select {
+		case <-t.C:
+		case <-r.ctx.Done():
+			return
+		}
+		if !watched() {
+			return
+		}
+		if r.transport.timeoutNowPending.Load() {
+			continue
+		}
+		err := r.barrier()
+		if err == nil {
+			return
+		}
+		refused := errors.Is(err, raft.ErrLeadershipTransferInProgress)
+		if refused && !stalled && watched() {
+			r.fail(ErrTransferStuck)
+			return
+		}
+		stalled = !refused
+	}
+}
+
+// barrier has the library commit an entry without content, and waits an election time at most.
+func (r *Replica) barrier() error {
+	if err := r.mute(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, r.options.election())
+	defer cancel()
+	return r.await(ctx, r.raft.Barrier(enqueueLimit))
+}
