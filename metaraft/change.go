@@ -76,12 +76,14 @@ func (m *Member) attempt(ctx context.Context, c slotmap.Change) (index uint64, e
 		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrClosed)
 	case ctx.Err() != nil:
 		return 0, fmt.Errorf("%w: %w", ErrNotRun, ctx.Err())
+	case leader == "" && m.needsRelay(c):
+		return m.relay(ctx, c)
 	case leader == "":
 		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
 	case leader == m.opt.Self:
 		return m.proposeChange(ctx, c)
 	}
-	return m.forward(ctx, leader, c)
+	return m.forward(ctx, leader, methodChange, c)
 }
 
 // emptyEntryWait is how long the answer to a committed change waits for the empty entry behind it.
@@ -130,15 +132,15 @@ func (m *Member) propose(
 	return 0, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 }
 
-// forward sends a change to the leader.
+// forward sends a change to the leader, or to a node that relays it.
 func (m *Member) forward(
-	ctx context.Context, leader string, c slotmap.Change,
+	ctx context.Context, to, method string, c slotmap.Change,
 ) (index uint64, err error) {
 	body, err := seal(envelopeRequest, c)
 	if err != nil {
 		return 0, err
 	}
-	answer, err := m.deps.Bus.Call(ctx, leader, methodChange+m.suffix(), body)
+	answer, err := m.deps.Bus.Call(ctx, to, method+m.suffix(), body)
 	if err != nil {
 		return 0, forwardError(err)
 	}

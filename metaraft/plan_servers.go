@@ -219,15 +219,15 @@ func (p *planner) handOver() bool {
 // cost says how bad a set of voters is; smaller is better, the first difference decides.
 type cost struct {
 	failed    int // voters that do not answer
-	groups    int // crowding in data groups: a sum of squares, least for an even spread
-	zones     int // the same for availability zones
+	zones     int // crowding in availability zones: a sum of squares, least for an even spread
 	announced int // the same for announced hosts: see planner.risks
 	hosts     int // the same for the hosts that nodes listen on
+	groups    int // the same for data groups
 }
 
 func (c cost) compare(o cost) int {
-	return slices.Compare([]int{c.failed, c.groups, c.zones, c.announced, c.hosts},
-		[]int{o.failed, o.groups, o.zones, o.announced, o.hosts})
+	return slices.Compare([]int{c.failed, c.zones, c.announced, c.hosts, c.groups},
+		[]int{o.failed, o.zones, o.announced, o.hosts, o.groups})
 }
 
 func (p *planner) cost(voters []*slotmap.Node) (c cost) {

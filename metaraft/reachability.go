@@ -2,17 +2,24 @@ package metaraft
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // A node that the leader does not hear may be healthy: only the link between the two is broken, and
 // clients and the node's own group still reach it. So before the leader marks the node as failed it
 // asks other nodes to ping it. A successful ping counts as an answer to the leader.
+//
+// Such a node may be elected master. Unless the map says so the other nodes redirect to the former
+// one, so it sends that report through a third node (relay). Its other changes of the map wait.
 
 // maxAsked is how many nodes are asked about a silent one at a time.
 const maxAsked = 3
@@ -110,7 +117,43 @@ func (m *Member) serveReach(ctx context.Context, _ bus.Identity, body []byte) ([
 	return []byte("yes"), nil
 }
 
-// servePing shows that this node is there.
+// servePing shows that this node is there, unless its disk hangs: then it cannot vote, and has to
+// be replaced like a node that is down.
 func (m *Member) servePing(context.Context, bus.Identity, []byte) ([]byte, error) {
+	if m.replica.Stalled() {
+		return nil, errors.New("the disk hangs")
+	}
 	return nil, nil
+}
+
+// needsRelay reports whether a change has to go through another node: no leader was heard for
+// longer than an election takes.
+func (m *Member) needsRelay(c slotmap.Change) bool {
+	return c.Kind == slotmap.KindReportLeader && m.replica.LeaderSilence() > 2*m.opt.NodeTimeout
+}
+
+// relay has a random other node send a change to the leader.
+func (m *Member) relay(ctx context.Context, c slotmap.Change) (index uint64, err error) {
+	others := slices.DeleteFunc(m.replica.Configuration().Servers, func(s replica.Server) bool {
+		return s.ID == m.opt.Self
+	})
+	if len(others) == 0 {
+		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
+	}
+	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout)
+	defer cancel()
+	return m.forward(ctx, others[rand.N(len(others))].ID, methodRelay, c)
+}
+
+// serveRelay passes a change on to the leader, and the leader's answer back.
+func (m *Member) serveRelay(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	leader, _ := m.replica.Leader()
+	if leader == "" || leader == m.opt.Self {
+		return m.serveChange(ctx, bus.Identity{}, body)
+	}
+	answer, err := m.deps.Bus.Call(ctx, leader, methodChange+m.suffix(), body)
+	if err != nil {
+		return nil, withCode(forwardError(err))
+	}
+	return answer, nil
 }

@@ -13,6 +13,7 @@ import (
 // The calls a member answers.
 const (
 	methodChange = "meta.change" // with suffix: a sealed change; the answer is a changeAnswer
+	methodRelay  = "meta.relay"  // the same, for a node that passes it on to the leader
 	methodMap    = "meta.map"    // a version; the answer is this node's map, empty unless newer
 	methodReach  = "meta.reach"  // a server id; the answer is "yes" if this node reaches it
 	methodPing   = "meta.ping"   // no body, and an empty answer
@@ -25,6 +26,7 @@ type changeAnswer struct {
 
 func (m *Member) handle() {
 	m.deps.Bus.Handle(methodChange+m.suffix(), m.serveChange)
+	m.deps.Bus.Handle(methodRelay+m.suffix(), m.serveRelay)
 	m.deps.Bus.Handle(methodMap, m.serveMap)
 	m.deps.Bus.Handle(methodReach, m.serveReach)
 	m.deps.Bus.Handle(methodPing, m.servePing)
@@ -33,6 +35,7 @@ func (m *Member) handle() {
 
 func (m *Member) unhandle() {
 	m.deps.Bus.Unhandle(methodChange + m.suffix())
+	m.deps.Bus.Unhandle(methodRelay + m.suffix())
 	m.deps.Bus.Unhandle(methodMap)
 	m.deps.Bus.Unhandle(methodReach)
 	m.deps.Bus.Unhandle(methodPing)

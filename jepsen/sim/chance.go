@@ -58,6 +58,7 @@ const (
 	streamWrongBits   = 23
 	streamZones       = 24
 	streamLostPackets = 25
+	streamSlowness    = 26
 )
 
 // drawFrom begins one of the seed's streams.
@@ -73,6 +74,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.Trip = []time.Duration{0, 200 * time.Microsecond, 2 * time.Millisecond,
 		10 * time.Millisecond}[c.IntN(4)]
 	c.Disk = []time.Duration{0, time.Millisecond, 5 * time.Millisecond}[c.IntN(3)]
+	c.slowness()
 	if own := shortest + time.Duration(c.Int64N(int64(longest-shortest))); length == 0 {
 		length = own.Round(time.Second)
 	}
@@ -102,6 +104,19 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.losePower()
 	c.dropUndecidable()
 	return &c.Schedule
+}
+
+// slowness gives one schedule in six links as between regions, or overloaded disks. That is no
+// fault: it lasts until the cluster has settled.
+func (c *chance) slowness() {
+	defer func(faults *rand.Rand) { c.Rand = faults }(c.Rand)
+	c.drawFrom(streamSlowness)
+	switch c.IntN(12) {
+	case 0:
+		c.Trip = c.between(25, 75)
+	case 1:
+		c.Disk = c.between(20, 60)
+	}
 }
 
 // zones spreads the hosts of one schedule in four over three zones. Then witnesses that work are

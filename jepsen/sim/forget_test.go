@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -397,5 +398,20 @@ func TestForgetSaysWhatToDo(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second) // the one that is left knows no metadata leader any more
 		refused(t, c, 1, "start the nodes that are down", "ACL", "SETUSER", "a")
+	})
+}
+
+// A master is forgotten just when its replica has died. FORGET of the replica must not advise to
+// give up the keys, which the master has.
+func TestForgetOfALeavingMastersReplica(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s, by := shardWithoutMetaLeader(t, c), metaLeader(c)
+		replica := c.Node(s.replica).Self()
+		c.Kill(s.replica)
+		c.Call(by, "CLUSTER", "FORGET", string(c.Node(s.master).Self()))
+		r := c.Call(by, "CLUSTER", "FORGET", string(replica))
+		if r.Err == nil || !strings.Contains(r.Err.Error(), "give it one first") {
+			t.Error(r.Err)
+		}
 	})
 }

@@ -110,14 +110,16 @@ func (n *Nemesis) passUntilAmbush(until time.Time) []Step {
 	return nil
 }
 
-// Heal ends every fault and brings every node up.
+// Heal ends every fault and brings every node up. Disks, and links between hosts, stay as slow as
+// the schedule has them.
 func (n *Nemesis) Heal() {
 	n.c.Net.HealAll()
 	all := n.hosts()
 	n.delay(append(all, theClient), append(all, theClient), 0)
+	n.delay(all, all, n.schedule.Trip)
 	n.lose(all, all, 0)
 	for _, h := range all {
-		n.setDisk(h, 0)
+		n.setDisk(h, n.schedule.Disk)
 		n.c.SetClock(h, 0)
 		n.repair(h)
 	}
@@ -130,6 +132,14 @@ func (n *Nemesis) Heal() {
 	n.addMemory()
 	n.healed.Store(true)
 	n.note("healed")
+}
+
+// speedUp lets links and disks take no time, so that thousands of keys are read back quickly.
+func (n *Nemesis) speedUp() {
+	n.delay(n.hosts(), n.hosts(), 0)
+	for _, h := range n.hosts() {
+		n.setDisk(h, 0)
+	}
 }
 
 // awaitPlanted goes on restarting what dies at planted entries, until that is over.

@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // One link is cut, that between the metadata leader and the master of some slots. Every
@@ -35,4 +37,60 @@ func TestOneLinkCut(t *testing.T) {
 		}
 		finish(t, c, l)
 	})
+}
+
+// shard is the hosts of a master, its one replica and their witness.
+type shard struct {
+	id                       slotmap.GroupID
+	slot                     uint16 // one of its slots
+	master, replica, witness int
+}
+
+// shardWithoutMetaLeader returns a shard in which the metadata leader has no part.
+func shardWithoutMetaLeader(t *testing.T, c *Cluster) shard {
+	t.Helper()
+	for master, slot := range []uint16{0, 6000, 12000} {
+		g := c.Node(0).Map().GroupOf(c.Node(master).Self())
+		s := shard{g.ID, slot, master, master + 3, c.hostOf(g.Witness)}
+		if !c.leadsMeta(s.master) && !c.leadsMeta(s.replica) && !c.leadsMeta(s.witness) {
+			return s
+		}
+	}
+	t.Fatal("the metadata leader has a part in all shards")
+	return shard{}
+}
+
+// A replica that cannot reach the metadata leader becomes the master. All nodes redirect to it.
+func TestFailoverBehindACutLink(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
+		c.Net.CutBoth(c.Name(leader), c.Name(s.replica))
+		defer c.Net.HealAll()
+		c.Kill(s.master)
+		if !Until(20*time.Second, func() bool {
+			return c.Node(leader).Map().Group(s.id).Leader == c.Node(s.replica).Self()
+		}) {
+			t.Error("the map shows the dead master")
+		}
+	})
+}
+
+// A witness is of no use to its master, though other nodes reach it. It is replaced, so the group
+// survives its replica.
+func TestSilentWitnessIsReplaced(t *testing.T) {
+	for _, hangs := range []bool{false, true} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			s := shardWithoutMetaLeader(t, c)
+			if hangs {
+				defer c.hang(s.witness)()
+			} else {
+				c.Net.CutBoth(c.Name(s.master), c.Name(s.witness))
+				defer c.Net.HealAll()
+			}
+			do(t, c, s.master, "INCR", keyOf(s.slot))
+			time.Sleep(time.Minute)
+			c.Kill(s.replica)
+			do(t, c, s.master, "INCR", keyOf(s.slot))
+		})
+	}
 }

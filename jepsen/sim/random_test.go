@@ -118,6 +118,7 @@ func (r *run) play(t *testing.T) {
 	if !Until(settleLimit, func() bool { return c.level() == slotmap.NewestLevel }) {
 		r.wrong(t, "the cluster stays at level %d", c.level())
 	}
+	r.n.speedUp()
 	r.load.Stop()
 	r.traffic.Stop()
 	r.n.work.Stop()

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -119,36 +120,32 @@ func TestNewReplicaIsPendingUntilItVotes(t *testing.T) {
 	})
 }
 
-// The disks are slow, but do not count as stalled. A vote then takes longer than an election time.
-func TestFailoverWithSlowDisks(t *testing.T) {
-	const ms = time.Millisecond
-	for _, write := range []struct{ witness, replica time.Duration }{
-		{350 * ms, 0}, {600 * ms, 0}, {0, 400 * ms}, {300 * ms, 300 * ms},
-	} {
-		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-			set(t, c, 0, "b", 0, 5)
-			c.slowDisk(c.witnessOf(0, groupOf(c, 0)), write.witness)
-			c.slowDisk(3, write.replica)
-			c.Kill(0)
-			if !Until(time.Minute, func() bool { return c.Call(3, "SET", "b", "v").Err == nil }) {
-				t.Errorf("no master if a write takes %v on the witness, %v on the replica",
-					write.witness, write.replica)
-			}
-		})
-	}
+// The disks of two voters of the metadata group hang, and later a third voter dies. Learners have
+// taken the votes of the two by then.
+func TestVotersWithHangingDisksAreReplaced(t *testing.T) {
+	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
+		leader, voters := metaLeader(c), slices.DeleteFunc(c.metaVoters(), c.leadsMeta)
+		defer c.hang(voters[0])()
+		defer c.hang(voters[1])()
+		do(t, c, leader, "ACL", "SETUSER", "before")
+		time.Sleep(10 * time.Second)
+		c.Kill(voters[2])
+		do(t, c, leader, "ACL", "SETUSER", "after")
+	})
 }
 
-// A new replica has a slow disk, and the master is written to all the time. Without the replica's
-// vote the group would not survive its master.
-func TestSlowReplicaGetsItsVoteUnderLoad(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		c.slowDisk(4, 300*time.Millisecond)
-		do(t, c, 4, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
-		if !Until(time.Minute, func() bool {
-			do(t, c, 0, "INCR", "b")
-			return c.votes(0, 4)
-		}) {
-			t.Error("the replica gets no vote")
+// A new node is alone in its data group, and in the zone of the metadata leader. It gets no vote
+// that another zone had.
+func TestVotersStayInThreeZones(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		newNode(t, c)
+		for host, zone := range []int{0, 1, 2, leader} {
+			do(t, c, host, "CONFIG", "SET", "availability-zone", fmt.Sprint("z", zone))
+		}
+		time.Sleep(10 * time.Second)
+		if voters := c.metaVoters(); slices.Contains(voters, 3) {
+			t.Errorf("hosts %v vote; %d and 3 are in one zone", voters, leader)
 		}
 	})
 }

@@ -142,11 +142,12 @@ func (gs *groups) close() {
 }
 
 // reconcileLoop keeps the groups that run here equal to those the map wants here, and reports a
-// full disk to the metadata group.
+// full disk or a silent witness to the metadata group.
 func (gs *groups) reconcileLoop() {
 	timer := time.NewTimer(unsettledInterval)
 	defer timer.Stop()
 	var space spaceHistory
+	var silence witnessSilence
 	for {
 		changed := gs.topology.Changed()
 		if gs.reconcile() {
@@ -155,6 +156,7 @@ func (gs *groups) reconcileLoop() {
 			timer.Reset(unsettledInterval)
 		}
 		gs.reportDiskFull(&space)
+		gs.replaceSilentWitness(&silence)
 		select {
 		case <-gs.ctx.Done():
 			return

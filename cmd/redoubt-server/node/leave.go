@@ -48,6 +48,10 @@ var errFormerKeys = replyError("ERR this node may have the only copy of keys, of
 var errForgetLast = replyError("ERR all other nodes with the data of the node to be forgotten " +
 	"have failed: start one of them, or FORGET them, first")
 
+// errForgetSuccessor refuses FORGET of the node that a leaving master waits for.
+var errForgetSuccessor = replyError("ERR the master of the node to be forgotten is being " +
+	"forgotten too, and has no other replica to hand its keys to: give it one first")
+
 // Errors of FORGET for the last member of a group that has no slots according to a rebuilt map.
 var (
 	errForgetClaims = replyError("ERR the metadata group was rebuilt, and has missed that the node " +
@@ -598,6 +602,8 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 		if err := ms.removeDirectly(ctx, node); err != nil {
 			return err
 		}
+	} else if errors.Is(err, slotmap.ErrLastHolder) && waitsToHandOver(m, node) {
+		return errForgetSuccessor
 	} else if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
 		return clientError(err)
 	}
@@ -724,6 +730,12 @@ func (ms *membership) setLeaving(ctx context.Context, m *slotmap.Map, id slotmap
 func isLastLiveMember(m *slotmap.Map, n *slotmap.Node) bool {
 	g := m.Group(n.Group)
 	return g != nil && !n.Failed && !n.Leaving && hasOrGetsSlots(m, g.ID) && m.OthersFailed(g, n.ID)
+}
+
+// waitsToHandOver reports whether the master of a node's group is up, and is being forgotten.
+func waitsToHandOver(m *slotmap.Map, n *slotmap.Node) bool {
+	master := m.Node(masterOf(m.Group(n.Group)))
+	return master != nil && master.Leaving && !master.Failed
 }
 
 // isLastFormerMember is isLastLiveMember for the groups that list the node in Group.Former.

@@ -1,0 +1,137 @@
+package sim
+
+import (
+	"sync"
+	"testing"
+	"time"
+)
+
+// Disks and links that are slow all the time, and do not count as failed. Host 0 is the master of
+// the key "b", and host 3 its replica.
+
+// moveAway gives all links of some hosts a round trip.
+func (c *Cluster) moveAway(roundTrip time.Duration, hosts ...int) {
+	for _, i := range hosts {
+		for j := range c.hosts {
+			if i != j {
+				c.Net.Delay(c.Name(i), c.Name(j), roundTrip/2)
+				c.Net.Delay(c.Name(j), c.Name(i), roundTrip/2)
+			}
+		}
+	}
+}
+
+// keepWriting has clients write to "b" until stop is called.
+func (c *Cluster) keepWriting() (stop func()) {
+	var clients sync.WaitGroup
+	done := make(chan struct{})
+	for i := range 4 {
+		clients.Go(func() {
+			for {
+				select {
+				case <-done:
+					return
+				case <-time.After(time.Duration(70+13*i) * time.Millisecond):
+				}
+				if c.Call(0, "INCR", "b").Err != nil {
+					c.Call(3, "INCR", "b")
+				}
+			}
+		})
+	}
+	return func() { close(done); clients.Wait() }
+}
+
+// whileSlow runs a test under load, once for each kind of slowness.
+func whileSlow(t *testing.T, test func(*testing.T, *Cluster)) {
+	const ms = time.Millisecond
+	for name, slow := range map[string]func(*Cluster){
+		"slow replica":      func(c *Cluster) { c.slowDisk(3, 200*ms) },
+		"very slow replica": func(c *Cluster) { c.slowDisk(3, 400*ms) },
+		"far replica":       func(c *Cluster) { c.moveAway(250*ms, 3) },
+		"all far":           func(c *Cluster) { c.moveAway(200*ms, 0, 1, 2, 3, 4, 5) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				slow(c)
+				defer c.keepWriting()()
+				time.Sleep(12 * time.Second) // the connections of the last election are closed
+				test(t, c)
+			})
+		})
+	}
+}
+
+// termOf is the term in which the map says that a host leads its group; 0 if it does not.
+func (c *Cluster) termOf(host int) uint64 {
+	n := c.Node(host)
+	if g := n.Map().GroupOf(n.Self()); g.Leader == n.Self() {
+		return g.Term
+	}
+	return 0
+}
+
+func TestFailoverTakesOneElectionWhileSlow(t *testing.T) {
+	whileSlow(t, func(t *testing.T, c *Cluster) {
+		before := c.termOf(0)
+		do(t, c, 3, "CLUSTER", "FAILOVER")
+		if !Until(10*time.Second, func() bool { return c.termOf(3) == before+1 }) {
+			t.Errorf("the replica leads in term %d, after %d", c.termOf(3), before)
+		}
+	})
+}
+
+func TestMasterIsForgottenWhileSlow(t *testing.T) {
+	whileSlow(t, func(t *testing.T, c *Cluster) {
+		master := c.Node(0).Self()
+		c.Call(1, "CLUSTER", "FORGET", string(master)) // may answer that the work goes on
+		if !Until(20*time.Second, func() bool { return c.Node(1).Map().Node(master) == nil }) {
+			t.Error("the master stays")
+		}
+	})
+}
+
+func TestFarReplicaGetsItsVoteUnderLoad(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		c.moveAway(300*time.Millisecond, 4)
+		defer c.keepWriting()()
+		do(t, c, 4, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		if !Until(10*time.Second, func() bool { return c.votes(0, 4) }) {
+			t.Error("the replica gets no vote")
+		}
+	})
+}
+
+// The disks are slow, but do not count as stalled. A vote then takes longer than an election time.
+func TestFailoverWithSlowDisks(t *testing.T) {
+	const ms = time.Millisecond
+	for _, write := range []struct{ witness, replica time.Duration }{
+		{350 * ms, 0}, {600 * ms, 0}, {0, 400 * ms}, {300 * ms, 300 * ms},
+	} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			set(t, c, 0, "b", 0, 5)
+			c.slowDisk(c.witnessOf(0, groupOf(c, 0)), write.witness)
+			c.slowDisk(3, write.replica)
+			c.Kill(0)
+			if !Until(time.Minute, func() bool { return c.Call(3, "SET", "b", "v").Err == nil }) {
+				t.Errorf("no master if a write takes %v on the witness, %v on the replica",
+					write.witness, write.replica)
+			}
+		})
+	}
+}
+
+// A new replica has a slow disk, and the master is written to all the time. Without the replica's
+// vote the group would not survive its master.
+func TestSlowReplicaGetsItsVoteUnderLoad(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		c.slowDisk(4, 300*time.Millisecond)
+		do(t, c, 4, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		if !Until(time.Minute, func() bool {
+			do(t, c, 0, "INCR", "b")
+			return c.votes(0, 4)
+		}) {
+			t.Error("the replica gets no vote")
+		}
+	})
+}
