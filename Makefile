@@ -30,6 +30,7 @@ soak: soak-steps soak-sim soak-real
 soak-steps: build deps
 	REDOUBT_MIGRATIONS=full $(long) -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc
 	$(simulate) -run DuringMigrations ./jepsen/sim
+	SIM_LASTING=all $(long) -run TestDeathBesideALastingFault ./jepsen/sim
 	$(raced)
 soak-sim: ; $(simulate) -run TestRandomSchedules ./jepsen/sim
 soak-real: build deps ; ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)

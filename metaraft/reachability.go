@@ -19,7 +19,8 @@ import (
 // asks other nodes to ping it. A successful ping counts as an answer to the leader.
 //
 // Such a node may be elected master. Unless the map says so the other nodes redirect to the former
-// one, so it sends that report through a third node (relay). Its other changes of the map wait.
+// one, so it sends that report through a third node (relay). The same goes for a master that needs
+// another witness. Other changes of the map wait.
 
 // maxAsked is how many nodes are asked about a silent one at a time.
 const maxAsked = 3
@@ -129,7 +130,8 @@ func (m *Member) servePing(context.Context, bus.Identity, []byte) ([]byte, error
 // needsRelay reports whether a change has to go through another node: no leader was heard for
 // longer than an election takes.
 func (m *Member) needsRelay(c slotmap.Change) bool {
-	return c.Kind == slotmap.KindReportLeader && m.replica.LeaderSilence() > 2*m.opt.NodeTimeout
+	urgent := c.Kind == slotmap.KindReportLeader || c.Kind == slotmap.KindSetWitness && c.By != ""
+	return urgent && m.replica.LeaderSilence() > 2*m.opt.NodeTimeout
 }
 
 // relay has a random other node send a change to the leader.

@@ -1,0 +1,100 @@
+package sim
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// lastingFault is a cut link between two hosts, or, if they are the same, a disk that hangs.
+type lastingFault struct{ a, b int }
+
+// parts reports whether two hosts cannot commit anything together.
+func (f lastingFault) parts(x, y int) bool {
+	return slices.Contains([]int{x, y}, f.a) && slices.Contains([]int{x, y}, f.b)
+}
+
+// The faults of the random schedules are over before service is checked. Here one never ends, and
+// when the cluster has had time to get around it a node dies. Each group that still has a majority
+// must be served, wherever a client asks. SIM_LASTING=all plays all cases, not every eleventh.
+func TestDeathBesideALastingFault(t *testing.T) {
+	const hosts = 6
+	nth := 0
+	for a := range hosts {
+		for b := a; b < hosts; b++ {
+			for dead := range hosts {
+				if nth++; a == b && a == dead || nth%11 != 0 && os.Getenv("SIM_LASTING") != "all" {
+					continue
+				}
+				t.Run(fmt.Sprintf("%d-%d,%d", a, b, dead), func(t *testing.T) {
+					simulate(t, hosts, 3, func(t *testing.T, c *Cluster) {
+						lastingFault{a, b}.play(t, c, dead)
+					})
+				})
+			}
+		}
+	}
+}
+
+func (f lastingFault) play(t *testing.T, c *Cluster, dead int) {
+	if f.a == f.b {
+		defer c.hang(f.a)()
+	} else {
+		c.Net.CutBoth(c.Name(f.a), c.Name(f.b))
+		defer c.Net.HealAll()
+	}
+	slots := []uint16{0, 6000, 12000}
+	for _, slot := range slots {
+		f.wantServed(t, c, slot)
+	}
+	time.Sleep(30 * time.Second)
+	m := c.newestMap(c.Node(0).Map().ClusterID)
+	slots = slices.DeleteFunc(slots, func(slot uint16) bool {
+		g := m.Group(m.Owner(slot))
+		if master, witness := c.hostOf(g.Leader), c.hostOf(g.Witness); f.parts(master, witness) {
+			t.Errorf("master %d still has its witness on %d", master, witness)
+		}
+		return !f.leavesMajority(c, g, dead)
+	})
+	c.Kill(dead)
+	for _, slot := range slots {
+		f.wantServed(t, c, slot)
+	}
+}
+
+// leavesMajority reports whether two of a group's three voters can commit without a host.
+func (f lastingFault) leavesMajority(c *Cluster, g *slotmap.Group, dead int) bool {
+	left := []int{c.hostOf(g.Members[0]), c.hostOf(g.Members[1]), c.hostOf(g.Witness)}
+	left = slices.DeleteFunc(left, func(h int) bool { return h == dead })
+	return len(left) == 3 || !f.parts(left[0], left[1])
+}
+
+// wantServed has a client write to a slot from each running node, following only redirections.
+// A replica that is cut off from its master is left out: it cannot tell that there is one.
+func (f lastingFault) wantServed(t *testing.T, c *Cluster, slot uint16) {
+	t.Helper()
+	for first := range c.hosts {
+		n := c.Node(first)
+		if n == nil || f.b == f.a+3 && n.Map().Owner(slot) == n.Map().Node(n.Self()).Group &&
+			(first == f.a || first == f.b) && first != c.Master(slot) {
+			continue
+		}
+		var r client.Reply
+		if !Until(2*serviceLimit, func() bool {
+			r = c.Call(first, "INCR", keyOf(slot))
+			for h := range c.hosts {
+				if to, _ := client.Moved(r); to == c.Addr(h) {
+					r = c.Call(h, "INCR", keyOf(slot))
+				}
+			}
+			return r.Err == nil
+		}) {
+			t.Errorf("slot %d from host %d: %v", slot, first, r.Err)
+		}
+	}
+}
