@@ -26,8 +26,8 @@ type Export struct {
 
 	names int64 // maxChangedBytes, except in tests
 
-	handoff    uint64 // the latest epoch with which the slots were seen released
-	releasedBy int64  // the machine's time then; no client has seen the keys at a later one
+	handoff     uint64 // the latest epoch with which the slots were seen released
+	releaseTime int64  // the machine's time then; no client has seen the keys at a later one
 
 	rounds int // see Rounds
 	due    int // keys of the present round that are still to be sent
@@ -447,13 +447,13 @@ func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Froz
 	if e.changes.Len() > 0 || e.Broken() { // first, since Left would look up the changed keys
 		return nil, false
 	}
-	if left, _, all := e.Left(); left > 0 || !all || !e.needsNoTick(handoff) {
+	if left, _, all := e.Left(); left > 0 || !all || !e.noteRelease(handoff) || !e.expiryDone() {
 		return nil, false
 	}
 	e.out.buf = e.out.buf[:0]
 	for slot := range slotmap.SlotsOf(e.slots) {
 		for d := range m.keys.Slot(slot).Dicts() {
-			d.ExpiredKeys(e.releasedBy, func(key []byte, rev uint64) bool {
+			d.ExpiredKeys(e.releaseTime, func(key []byte, rev uint64) bool {
 				e.gone(d.Database(), key)
 				t.Keys--
 				t.Sum -= revisionSum(rev)
@@ -464,35 +464,51 @@ func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Froz
 	return m.keys.Freeze(), true
 }
 
-// NeedsNoTick reports whether the slots are released with the epoch handoff, and ticks have deleted
-// what had expired by then: all such fields, and all but maxDueKeys of the keys.
-func (e *Export) NeedsNoTick(handoff uint64) bool {
+// TicksHinder reports whether ticks can only delay Total: the slots are released with the epoch
+// handoff, what had expired by then is deleted, and further fields expire before a time, in ms.
+// Their hashes would have to be sent again.
+func (e *Export) TicksHinder(handoff uint64, until int64) bool {
 	e.m.applying.Lock()
 	defer e.m.applying.Unlock()
-	return e.needsNoTick(handoff)
+	return e.noteRelease(handoff) && e.fieldDue(until) && e.expiryDone()
 }
 
-func (e *Export) needsNoTick(handoff uint64) bool {
-	m := e.m
+// noteRelease sets releaseTime. It returns false unless all slots are released with that epoch.
+func (e *Export) noteRelease(handoff uint64) bool {
 	for slot := range slotmap.SlotsOf(e.slots) {
-		if m.gates[slot] != GateNone || m.epochs[slot] != handoff {
+		if e.m.gates[slot] != GateNone || e.m.epochs[slot] != handoff {
 			return false
 		}
 	}
 	if e.handoff != handoff {
-		e.handoff, e.releasedBy = handoff, m.Now()
+		e.handoff, e.releaseTime = handoff, e.m.Now()
 	}
+	return true
+}
+
+// expiryDone reports whether ticks have deleted what had expired by releaseTime: all such fields,
+// and all but maxDueKeys of the keys.
+func (e *Export) expiryDone() bool {
 	due := 0
 	for slot := range slotmap.SlotsOf(e.slots) {
-		for d := range m.keys.Slot(slot).Dicts() {
-			d.ExpiredKeys(e.releasedBy, func([]byte, uint64) bool {
+		for d := range e.m.keys.Slot(slot).Dicts() {
+			d.ExpiredKeys(e.releaseTime, func([]byte, uint64) bool {
 				due++
 				return due <= maxDueKeys
 			})
-			if due > maxDueKeys || d.FieldDue(e.releasedBy) {
-				return false
+		}
+	}
+	return due <= maxDueKeys && !e.fieldDue(e.releaseTime)
+}
+
+// fieldDue reports whether a field in the slots expires before a time.
+func (e *Export) fieldDue(at int64) bool {
+	for slot := range slotmap.SlotsOf(e.slots) {
+		for d := range e.m.keys.Slot(slot).Dicts() {
+			if d.FieldDue(at) {
+				return true
 			}
 		}
 	}
-	return true
+	return false
 }

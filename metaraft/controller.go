@@ -252,14 +252,17 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 		since = now
 		c.since[serverID] = now
 	}
-	if reached := c.reachability.last(serverID); reached.After(lastContact) {
-		lastContact = reached
+	reached := c.reachability.last(serverID)
+	unheard := min(now.Sub(since), now.Sub(lastContact))
+	hangs := reached.stalled && unheard > LastingSilence*c.m.opt.NodeTimeout
+	if reached.at.After(lastContact) {
+		lastContact = reached.at
 	}
 	heard := !lastContact.IsZero()
 	if heard && lastContact.After(since) {
 		since = lastContact
 	}
-	return Health{Silence: now.Sub(since), Heard: heard}
+	return Health{Silence: now.Sub(since), Heard: heard, Hangs: hangs}
 }
 
 // sameMembership reports whether two maps have the same nodes, in the same roles.

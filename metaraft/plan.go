@@ -26,6 +26,7 @@ type View struct {
 type Health struct {
 	Silence time.Duration // since it was last heard or, if later, since the leader began to listen
 	Heard   bool          // the leader has heard it at all
+	Hangs   bool          // its disk has hung for LastingSilence
 }
 
 // ActionKind says what an Action does.
@@ -80,10 +81,10 @@ func (p *planner) silent(id slotmap.NodeID) bool {
 	return ok && h.Silence > p.Limit
 }
 
-// alive reports whether a node can be given work: neither silent nor marked as failed. The leader
-// itself always is.
+// alive reports whether a node can be given work: it is neither silent nor marked as failed, and
+// its disk does not hang. The leader itself always is.
 func (p *planner) alive(n *slotmap.Node) bool {
-	return p.isSelf(n) || !n.Failed && !p.silent(n.ID)
+	return p.isSelf(n) || !n.Failed && !p.silent(n.ID) && !p.Health[n.ID].Hangs
 }
 
 // isSelf reports whether the node is the one that plans.

@@ -10,7 +10,7 @@ import (
 // planWitnesses gives every group with an even number of members a witness on a node of another
 // group, and takes it from the others. A witness whose node has failed or has a full disk moves, if
 // there is a better place. So does one that shares a zone or a host with a member, when the map is
-// calm.
+// calm. A master may also have its witness moved: see otherWitnesses.
 func (p *planner) planWitnesses() {
 	load := witnessLoad(p.Map)
 	for _, g := range p.Map.Groups() {
@@ -81,6 +81,23 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 	return p.witnessHost(g, witnessLoad(m), g.Witness)
 }
 
+// otherWitnesses returns the nodes that may replace a witness which its master does not hear, the
+// best first. None is more likely to fail together with the master: the silent witness can still
+// elect the replica.
+func otherWitnesses(m *slotmap.Map, g *slotmap.Group, master slotmap.NodeID) (all []*slotmap.Node) {
+	p, alone := planner{View: View{Map: m}}, &slotmap.Group{Members: []slotmap.NodeID{master}}
+	now, load := p.risks(m.Node(g.Witness), alone), witnessLoad(m)
+	for seen := []slotmap.NodeID{g.Witness}; ; {
+		n := m.Node(p.witnessHost(g, load, seen...))
+		if n == nil {
+			return all
+		}
+		if seen = append(seen, n.ID); slices.Compare(p.risks(n, alone), now) <= 0 {
+			all = append(all, n)
+		}
+	}
+}
+
 // WitnessWillMove reports whether a group's witness is about to go to a safer node, or is the next
 // to go to one with fewer witnesses. A leader of LevelFirst may never make the latter move.
 func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
@@ -131,7 +148,7 @@ func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap
 		}
 		return g.Witness
 	}
-	if best := p.witnessHost(g, load, ""); best != "" {
+	if best := p.witnessHost(g, load); best != "" {
 		return best
 	}
 	if present != nil && !present.Leaving {
@@ -144,12 +161,12 @@ func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap
 // order: lowest risks, not in Group.Former, fewest witnesses, lowest id. A node in Group.Former may
 // still vote in the group, which could not survive the loss of a node with two votes.
 func (p *planner) witnessHost(
-	g *slotmap.Group, load map[slotmap.NodeID]int, but slotmap.NodeID,
+	g *slotmap.Group, load map[slotmap.NodeID]int, but ...slotmap.NodeID,
 ) slotmap.NodeID {
 	var best *slotmap.Node
 	var bestCost []int
 	for _, n := range p.Map.Nodes() {
-		if n.Group == g.ID || n.Group == "" || n.ID == but || n.Leaving || !p.alive(n) {
+		if n.Group == g.ID || n.Group == "" || slices.Contains(but, n.ID) || n.Leaving || !p.alive(n) {
 			continue
 		}
 		former := 0

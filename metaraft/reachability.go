@@ -2,7 +2,6 @@ package metaraft
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -18,9 +17,31 @@ import (
 // clients and the node's own group still reach it. So before the leader marks the node as failed it
 // asks other nodes to ping it. A successful ping counts as an answer to the leader.
 //
-// Such a node may be elected master. Unless the map says so the other nodes redirect to the former
-// one, so it sends that report through a third node (relay). The same goes for a master that needs
-// another witness. Other changes of the map wait.
+// A node whose disk hangs is silent too, and says so when it is pinged. It is not marked, since it
+// may still serve reads. But if that lasts, other nodes get its vote and its witnesses.
+//
+// A node behind a broken link may be elected master. Unless the map says so the other nodes
+// redirect to the former one, so it sends that report through a third node (relay). The same goes
+// for a master that needs another witness. Other changes of the map wait.
+
+// LastingSilence is after how many node time-outs a silent voter or witness is replaced although
+// its node has not failed.
+const LastingSilence = 15
+
+// pingResult is what a ping has shown, and the answer to methodReach.
+type pingResult string
+
+const (
+	pingFailed  pingResult = "no"
+	pingOK      pingResult = "yes"
+	pingStalled pingResult = "stalled" // the node answers, but its disk hangs
+)
+
+// reached is the latest successful ping of a server.
+type reached struct {
+	at      time.Time // when it was requested
+	stalled bool
+}
 
 // maxAsked is how many nodes are asked about a silent one at a time.
 const maxAsked = 3
@@ -28,18 +49,18 @@ const maxAsked = 3
 // reachability records the indirect pings of the servers that the leader does not hear.
 type reachability struct {
 	mu     sync.Mutex
-	heard  map[string]time.Time // by server id: when the latest successful ping was requested
+	heard  map[string]reached // by server id
 	asking map[string]bool
 	asked  map[string]time.Time // when the latest ping was requested
 }
 
 func newReachability() *reachability {
-	return &reachability{heard: map[string]time.Time{}, asking: map[string]bool{},
+	return &reachability{heard: map[string]reached{}, asking: map[string]bool{},
 		asked: map[string]time.Time{}}
 }
 
 // last returns when another node last reached the server; zero for never.
-func (v *reachability) last(serverID string) time.Time {
+func (v *reachability) last(serverID string) reached {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.heard[serverID]
@@ -58,12 +79,12 @@ func (v *reachability) begin(serverID string, now time.Time, pause time.Duration
 }
 
 // end notes the answer.
-func (v *reachability) end(serverID string, began time.Time, well bool) {
+func (v *reachability) end(serverID string, began time.Time, result pingResult) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	delete(v.asking, serverID)
-	if well {
-		v.heard[serverID] = began
+	if result != pingFailed {
+		v.heard[serverID] = reached{began, result == pingStalled}
 	}
 }
 
@@ -87,44 +108,69 @@ func (c *controller) askOthers(ctx context.Context, now time.Time, peers map[str
 }
 
 // reachedByAny asks several nodes at once whether they reach a server; one of them is enough.
-func (m *Member) reachedByAny(ctx context.Context, serverID string, others []string) bool {
+func (m *Member) reachedByAny(ctx context.Context, serverID string, others []string) pingResult {
 	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout/2)
 	defer cancel()
-	answers := make(chan bool, len(others))
+	answers := make(chan pingResult, len(others))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel() // before the wait
 	for _, other := range others {
 		wg.Go(func() {
 			answer, err := m.deps.Bus.Call(ctx, other, methodReach, []byte(serverID))
-			answers <- err == nil && string(answer) == "yes"
+			if err != nil {
+				answer = []byte(pingFailed)
+			}
+			answers <- pingResult(answer)
 		})
 	}
 	for range others {
-		if <-answers {
-			return true
+		if result := <-answers; result != pingFailed {
+			return result
 		}
 	}
-	return false
+	return pingFailed
 }
 
 // serveReach tries to reach a server for the leader.
 func (m *Member) serveReach(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout/2)
 	defer cancel()
-	if _, err := m.deps.Bus.Call(ctx, string(body), methodPing, nil); err != nil {
-		return []byte("no"), nil
-	}
-	return []byte("yes"), nil
+	return []byte(m.ping(ctx, string(body))), nil
 }
 
-// servePing shows that this node is there, unless its disk hangs: then it cannot vote, and has to
-// be replaced like a node that is down.
+func (m *Member) ping(ctx context.Context, serverID string) pingResult {
+	switch answer, err := m.deps.Bus.Call(ctx, serverID, methodPing, nil); {
+	case err != nil:
+		return pingFailed
+	case pingResult(answer) == pingStalled:
+		return pingStalled
+	}
+	return pingOK
+}
+
+// servePing shows that this node is there.
 func (m *Member) servePing(context.Context, bus.Identity, []byte) ([]byte, error) {
 	if m.replica.Stalled() {
-		return nil, errors.New("the disk hangs")
+		return []byte(pingStalled), nil
 	}
 	return nil, nil
+}
+
+// ReachableWitness returns the best node that this master reaches, to replace the witness of its
+// group; "" if there is none.
+func (m *Member) ReachableWitness(
+	ctx context.Context, now *slotmap.Map, g *slotmap.Group, master slotmap.NodeID,
+) slotmap.NodeID {
+	for _, n := range otherWitnesses(now, g, master) {
+		ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout)
+		result := m.ping(ctx, n.ServerID())
+		cancel()
+		if result == pingOK {
+			return n.ID
+		}
+	}
+	return ""
 }
 
 // needsRelay reports whether a change has to go through another node: no leader was heard for

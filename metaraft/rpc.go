@@ -15,8 +15,8 @@ const (
 	methodChange = "meta.change" // with suffix: a sealed change; the answer is a changeAnswer
 	methodRelay  = "meta.relay"  // the same, for a node that passes it on to the leader
 	methodMap    = "meta.map"    // a version; the answer is this node's map, empty unless newer
-	methodReach  = "meta.reach"  // a server id; the answer is "yes" if this node reaches it
-	methodPing   = "meta.ping"   // no body, and an empty answer
+	methodReach  = "meta.reach"  // a server id; the answer is a pingResult
+	methodPing   = "meta.ping"   // no body; the answer is empty, or pingStalled
 )
 
 // changeAnswer is the leader's answer to a change that is committed.

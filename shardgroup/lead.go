@@ -210,7 +210,7 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
 	at, ok := machine.NextExpiry()
 	due := ok && at < g.clock.now(machine.Now()) // a key lives through its last millisecond
-	if due && (g.keepExpired.Load() || g.departures.holdTicks()) {
+	if due && (g.keepExpired.Load() || g.departures.ticksSuspended()) {
 		return // any tick would delete the expired key
 	}
 	idle := !due && r.idle(m)

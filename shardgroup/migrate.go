@@ -24,8 +24,7 @@ import (
 //     either side collects garbage.
 //  2. The target's leader has the map begin the hand-over (ReleaseMigration), with epoch h.
 //  3. The source's leader commits *release h* in its log, like at every hand-over (gates.go).
-//     After that entry only ticks change the slots, and soon they wait too (holdTicks). Clients
-//     wait from here on.
+//     After that entry only ticks change the slots (see suspendTicks). Clients wait from here on.
 //  4. The target fetches what is left, and last the source's count of keys and the sum of their
 //     revisions. An entry of the target compares them with the stage. If they are equal, the stage
 //     is complete for h.

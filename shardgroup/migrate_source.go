@@ -37,8 +37,8 @@ const (
 	exportPoll = time.Millisecond
 	// exportIdle is how long a copying is kept without requests: it costs memory.
 	exportIdle = 30 * time.Second
-	// tickHoldLimit is how long ticks wait for the target to ask for the next piece.
-	tickHoldLimit = 500 * time.Millisecond
+	// tickWaitLimit is how long ticks wait for the target to ask for the next piece.
+	tickWaitLimit = 500 * time.Millisecond
 	// spareBytes is how much more the names of changed keys may take than the keys of the slots, if no
 	// piece was sent for exportIdle: the migration is paused, or the target's disk is full.
 	spareBytes = 16 << 20
@@ -133,7 +133,7 @@ type releasedAt struct {
 type departure struct {
 	copying   uint64
 	machine   *fsm.Machine
-	ticksHeld atomic.Pointer[time.Time] // since when; see holdTicks
+	suspended atomic.Pointer[time.Time] // since when; see suspendTicks
 
 	mu     sync.Mutex // guards the rest
 	export *fsm.Export
@@ -358,7 +358,8 @@ func (d *departure) next(r *exportRequest) *exportAnswer {
 	default:
 		d.export.Count()
 	}
-	d.holdTicks(r.Handoff != 0 && a.Total == nil && d.export.NeedsNoTick(r.Handoff))
+	d.suspendTicks(r.Handoff != 0 && a.Total == nil &&
+		d.export.TicksHinder(r.Handoff, d.machine.Now()+tickWaitLimit.Milliseconds()))
 	d.setRemainder(&a)
 	if a.Piece = len(a.keys) > 0 || a.Total != nil; a.Piece {
 		d.latest, d.sent = a, time.Now()
@@ -372,24 +373,23 @@ func (d *departure) setRemainder(a *exportAnswer) {
 	a.Rounds = d.export.Rounds()
 }
 
-// holdTicks keeps the leader from proposing ticks until the next piece is read, or lets it. Ticks
-// delete expired fields in released slots too. Each such hash would have to be sent again, and the
-// last piece might never come.
-func (d *departure) holdTicks(hold bool) {
-	if !hold {
-		d.ticksHeld.Store(nil)
+// suspendTicks keeps the leader from proposing ticks until the next piece is read, or lets it.
+// Ticks delete expired fields in released slots too, so the last piece might never come.
+func (d *departure) suspendTicks(yes bool) {
+	if !yes {
+		d.suspended.Store(nil)
 		return
 	}
 	now := time.Now()
-	d.ticksHeld.Store(&now)
+	d.suspended.Store(&now)
 }
 
-// holdTicks reports whether any copying does.
-func (ds *departures) holdTicks() bool {
+// ticksSuspended reports whether some copying has suspended the ticks.
+func (ds *departures) ticksSuspended() bool {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	for _, d := range ds.all {
-		if since := d.ticksHeld.Load(); since != nil && time.Since(*since) < tickHoldLimit {
+		if since := d.suspended.Load(); since != nil && time.Since(*since) < tickWaitLimit {
 			return true
 		}
 	}
@@ -409,8 +409,10 @@ func (ds *departures) tidy(m *slotmap.Map, id slotmap.GroupID) {
 	defer ds.mu.Unlock()
 	for name, d := range ds.all {
 		mig := m.Migration(name)
-		if mig == nil || mig.From != id || !mig.Phase.Active() || d.idle(mig.Paused) ||
-			d.outgrown(mig.Slots) {
+		if mig != nil && mig.Paused {
+			d.keepAlive()
+		}
+		if mig == nil || mig.From != id || !mig.Phase.Active() || d.idle() || d.outgrown(mig.Slots) {
 			d.close()
 			delete(ds.all, name)
 		}
@@ -422,13 +424,15 @@ func (ds *departures) tidy(m *slotmap.Map, id slotmap.GroupID) {
 	}
 }
 
-// idle reports whether no request has come for exportIdle. A pause does not count.
-func (d *departure) idle(paused bool) bool {
+func (d *departure) keepAlive() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if paused {
-		d.used = time.Now()
-	}
+	d.used = time.Now()
+}
+
+func (d *departure) idle() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	return time.Since(d.used) > exportIdle
 }
 

@@ -273,8 +273,8 @@ func (c *Ctx) Persist(key []byte) bool {
 	return true
 }
 
-// recount takes the place of Touched after a change of consumer groups, which WATCH does not see.
-func (c *Ctx) recount(key []byte) { c.DictOf(key).Recount(key) }
+// groupsChanged is Touched for a change of consumer groups, which WATCH does not see.
+func (c *Ctx) groupsChanged(key []byte) { c.DictOf(key).UpdateSize(key) }
 
 // Touched marks key as changed after its value was changed in place.
 func (c *Ctx) Touched(key []byte, e Event) {

@@ -632,7 +632,7 @@ func (d *deletion) deleteAll(
 	if s.Len() < before {
 		c.Touched(c.Args[1], EventXDel)
 	} else {
-		c.recount(c.Args[1])
+		c.groupsChanged(c.Args[1])
 	}
 }
 

@@ -151,7 +151,7 @@ func (o *readOptions) readerOf(
 // deliver gives the consumer the entries that the group has not read.
 func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
 	s, g, consumer := o.readerOf(c, key)
-	defer c.recount(key)
+	defer c.groupsChanged(key)
 	start, n := c.W.Len(), int64(0)
 	c.walks(s.Range(from, keyspace.LastStreamID(), func(e *keyspace.StreamEntry) bool {
 		g.Advance(e.ID)
@@ -175,7 +175,7 @@ func (o *readOptions) delivered(c *Ctx, start int, n int64) {
 // repeat answers what is pending for the consumer.
 func (o *readOptions) repeat(c *Ctx, key []byte, from keyspace.StreamID) {
 	s, g, consumer := o.readerOf(c, key)
-	defer c.recount(key)
+	defer c.groupsChanged(key)
 	start, n, limit := c.W.Len(), int64(0), o.count
 	if limit == 0 {
 		limit = math.MaxInt64
@@ -304,7 +304,7 @@ func runXgroupCreate(c *Ctx, o xgroupOptions) {
 		c.Put(key, s, EventXGroupCreate)
 	default:
 		c.alsoLooks(len(s.Groups()) / movedSteps)
-		c.recount(key)
+		c.groupsChanged(key)
 		c.Notify(EventXGroupCreate, key)
 	}
 	c.W.OK()
@@ -332,7 +332,7 @@ func runXgroupDestroy(c *Ctx) {
 		return
 	}
 	c.alsoLooks(len(s.Groups()) / movedSteps)
-	c.recount(c.Args[2])
+	c.groupsChanged(c.Args[2])
 	c.Notify(EventXGroupDestroy, c.Args[2])
 	c.W.Int(1)
 }
@@ -345,7 +345,7 @@ func runXgroupCreateConsumer(c *Ctx) {
 		c.W.Int(0)
 	default:
 		c.alsoLooks(len(g.Consumers()) / movedSteps)
-		c.recount(c.Args[2])
+		c.groupsChanged(c.Args[2])
 		c.Notify(EventXGroupCreateConsumer, c.Args[2])
 		c.W.Int(1)
 	}
@@ -364,7 +364,7 @@ func runXgroupDelConsumer(c *Ctx) {
 	c.W.Int(int64(consumer.Len()))
 	c.alsoLooks(len(g.Consumers()) / movedSteps)
 	g.RemoveConsumer(consumer)
-	c.recount(c.Args[2])
+	c.groupsChanged(c.Args[2])
 	c.Notify(EventXGroupDelConsumer, c.Args[2])
 }
 
@@ -408,7 +408,7 @@ func runXack(c *Ctx) {
 			acknowledged++
 		}
 	}
-	c.recount(c.Args[1])
+	c.groupsChanged(c.Args[1])
 	c.W.Int(int64(acknowledged))
 }
 
@@ -603,7 +603,7 @@ func runXclaim(c *Ctx) {
 		c.W.Error(a.problem)
 		return
 	}
-	defer c.recount(key)
+	defer c.groupsChanged(key)
 	if o.last.Compare(g.Last()) > 0 {
 		g.SetLast(o.last, g.Read())
 	}
@@ -687,7 +687,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 	if g == nil {
 		return
 	}
-	defer c.recount(c.Args[1])
+	defer c.groupsChanged(c.Args[1])
 	claims := claim{delivered: c.Now, retries: -1, justID: o.justID}
 	var deleted []keyspace.StreamID
 	next, more, looked := o.from, true, int64(0)

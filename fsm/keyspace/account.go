@@ -57,8 +57,8 @@ func (d *Dict) recount(r *record, before int64) {
 	d.grow(r.counted() - before)
 }
 
-// Recount counts a key anew whose value was edited without Touch.
-func (d *Dict) Recount(key []byte) {
+// UpdateSize counts a key anew whose value was edited without Touch.
+func (d *Dict) UpdateSize(key []byte) {
 	if pos := d.findAgain(key); pos >= 0 {
 		r := d.writable(pos)
 		d.recount(r, r.counted())

@@ -217,7 +217,7 @@ func (d *Dict) findAgain(key []byte) int {
 
 // Edit returns the value to change in place, nil if the key is absent. It first copies a value that
 // a Frozen still reads, or that shares a block with its key. The caller calls Touch after a change
-// that counts for WATCH, and otherwise Recount. Changes of consumer groups do not count, so Edit
+// that counts for WATCH, and otherwise UpdateSize. Changes of consumer groups do not count, so Edit
 // itself reports the key to Changes.
 func (d *Dict) Edit(key []byte) Value {
 	pos := d.findAgain(key)

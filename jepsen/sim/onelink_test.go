@@ -94,3 +94,41 @@ func TestSilentWitnessIsReplaced(t *testing.T) {
 		})
 	}
 }
+
+// The master reaches only one of the nodes that could be its witness.
+func TestWitnessMovesWithinReach(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		for h := range c.hosts {
+			if h != s.master && h != s.replica && !c.leadsMeta(h) {
+				c.Net.CutBoth(c.Name(s.master), c.Name(h))
+			}
+		}
+		defer c.Net.HealAll()
+		time.Sleep(time.Minute)
+		c.Kill(s.replica)
+		do(t, c, s.master, "INCR", keyOf(s.slot))
+	})
+}
+
+// All other nodes are in the master's zone. The silent witness stays: it can elect the replica.
+func TestSilentWitnessStaysInItsZone(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		zones := map[int]string{s.replica: "b", s.witness: "c"}
+		for h := range c.hosts {
+			do(t, c, h, "CONFIG", "SET", "availability-zone", "zone"+zones[h])
+		}
+		c.Net.CutBoth(c.Name(s.master), c.Name(s.witness))
+		defer c.Net.HealAll()
+		time.Sleep(time.Minute)
+		for h := range c.hosts {
+			if zones[h] == "" {
+				c.Kill(h)
+			}
+		}
+		if !Until(serviceLimit, func() bool { return c.Master(s.slot) == s.replica }) {
+			t.Error("the replica is not elected")
+		}
+	})
+}

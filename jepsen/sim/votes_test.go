@@ -128,7 +128,10 @@ func TestVotersWithHangingDisksAreReplaced(t *testing.T) {
 		defer c.hang(voters[0])()
 		defer c.hang(voters[1])()
 		do(t, c, leader, "ACL", "SETUSER", "before")
-		time.Sleep(10 * time.Second)
+		time.Sleep(20 * time.Second)
+		if c.Node(leader).Map().Node(c.Node(voters[0]).Self()).Failed {
+			t.Error("a node that may still serve reads is marked as failed")
+		}
 		c.Kill(voters[2])
 		do(t, c, leader, "ACL", "SETUSER", "after")
 	})

@@ -103,7 +103,7 @@ type worker struct {
 	requests []*fsm.Request
 	answered []func(err error)
 	urgent   bool  // submit before the next turn, which may propose by itself (hangups.go)
-	standIn  *Conn // for turning while the worker submits; nil: submit makes one
+	standIn  *Conn // the value of turning during a submit; nil: submit makes one
 
 	// turning is the connection that has its turn. The goroutine that swaps it to nil stays the
 	// worker, or appoints the next one (handOn).

@@ -12,7 +12,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Commands that wait: for replicas, for the end of CLIENT PAUSE, for a key (see below).
+// Commands that wait: for replicas, for the end of CLIENT PAUSE or of a long write (passReserved),
+// for a key (see below).
 //
 // None of them blocks the goroutine of its connection. That goroutine keeps reading, so it notices
 // a disconnect, and keeps sending messages. To preserve order it runs no further command; new input

@@ -73,7 +73,10 @@ func (b *Bus) callOnce(
 ) ([]byte, error) {
 	self := b.deps.Self()
 	h := &preamble{flags: flags, from: self, channel: Channel{Kind: KindRPC}}
-	conn, err := b.connect(ctx, ctx, addr, h)
+	conn, err := b.dial(ctx, addr)
+	if err == nil {
+		err = b.handshake(ctx, conn, h)
+	}
 	if err != nil {
 		return nil, notSent(err)
 	}
@@ -120,13 +123,15 @@ func (cs *callers) dial(ctx context.Context, r route, rc *routeConn) (*caller, e
 	if c := rc.live(); c != nil {
 		return c, nil
 	}
-	self := cs.bus.deps.Self()
-	conn, err := cs.bus.dial(ctx, cs.bus.ctx, r.serverID, Channel{Kind: KindRPC})
+	conn, h, err := cs.bus.dialMember(ctx, r.serverID, Channel{Kind: KindRPC})
+	if err == nil {
+		err = cs.bus.handshake(cs.bus.ctx, conn, h)
+	}
 	if err != nil {
 		cs.drop(r, rc)
 		return nil, err
 	}
-	c, err := newCaller(cs.bus, conn, self)
+	c, err := newCaller(cs.bus, conn, h.from)
 	if err != nil {
 		return nil, err
 	}

@@ -9,21 +9,25 @@ import (
 // dialLimit bounds a dial, whatever the caller's deadline.
 const dialLimit = 2 * handshakeLimit
 
-// dial connects to a member for a channel. See connect for the two contexts.
-func (b *Bus) dial(ctx, handshake context.Context, serverID string, ch Channel) (*link, error) {
+// dialMember opens a connection to a member, and returns it with the preamble for a channel.
+func (b *Bus) dialMember(
+	ctx context.Context, serverID string, ch Channel,
+) (*link, *preamble, error) {
 	to, ok := splitServerID(serverID)
 	if !ok {
-		return nil, fmt.Errorf("bus: %q is no server id", serverID)
+		return nil, nil, fmt.Errorf("bus: %q is no server id", serverID)
 	}
 	addr, err := b.deps.Resolve(serverID)
 	if err != nil {
-		return nil, fmt.Errorf("bus: resolve %s: %w", serverID, err)
+		return nil, nil, fmt.Errorf("bus: resolve %s: %w", serverID, err)
 	}
-	return b.connect(ctx, handshake, addr, &preamble{to: to, channel: ch, from: b.deps.Self()})
+	h := &preamble{to: to, channel: ch, from: b.deps.Self()}
+	l, err := b.dial(ctx, addr)
+	return l, h, err
 }
 
-// connect dials an address within one context, and makes the handshake within the other.
-func (b *Bus) connect(ctx, handshake context.Context, addr string, h *preamble) (*link, error) {
+// dial opens a connection. It is of no use before its handshake.
+func (b *Bus) dial(ctx context.Context, addr string) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialLimit)
 	defer cancel()
 	defer context.AfterFunc(b.ctx, cancel)()
@@ -39,13 +43,18 @@ func (b *Bus) connect(ctx, handshake context.Context, addr string, h *preamble) 
 		_ = conn.Close()
 		return nil, err
 	}
-	peer, err := b.greetWithin(handshake, l, h)
+	return l, nil
+}
+
+// handshake makes the handshake of a connection that was dialed, and closes it if that fails.
+func (b *Bus) handshake(ctx context.Context, l *link, h *preamble) error {
+	peer, err := b.greetWithin(ctx, l, h)
 	if err != nil {
 		_ = l.Close()
-		return nil, fmt.Errorf("bus: %s: %w", addr, err)
+		return fmt.Errorf("bus: %s: %w", l.RemoteAddr(), err)
 	}
 	b.setPeer(l, peer, h.channel)
-	return l, nil
+	return nil
 }
 
 // greetWithin makes the handshake within the context and the handshake limit.

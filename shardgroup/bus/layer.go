@@ -103,7 +103,10 @@ func (l *Layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
 func (b *Bus) Dial(ch Channel, serverID string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
-	l, err := b.dial(ctx, ctx, serverID, ch)
+	l, h, err := b.dialMember(ctx, serverID, ch)
+	if err == nil {
+		err = b.handshake(ctx, l, h)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -134,7 +134,7 @@ func (g *trio) chaos(rnd *rand.Rand) {
 		}
 	}
 	for _, m := range g.members {
-		if term, leads := m.LeadingTerm(); leads && m.noLease.Load() == term {
+		if term, leads := m.LeadingTerm(); leads && m.transfer.noLease.Load() == term {
 			g.isolate(m) // after a transfer that failed it has no lease for the rest of the term
 			g.leader(m)
 			g.net.HealAll()

@@ -137,8 +137,8 @@ type memberView interface {
 	checkNewcomer(*raft.AppendEntriesRequest)
 	// campaign makes this member a candidate at once, if it follows a leader that is silent.
 	campaign()
-	// prepareCandidacy connects to the other voters, and calls prepared then. It does not wait.
-	prepareCandidacy(prepared func())
+	// connectToVoters connects to the other voters, and calls done then. It does not wait.
+	connectToVoters(done func())
 	// mute returns an error while this member has failed or its disk stalls.
 	mute() error
 }

@@ -41,7 +41,7 @@ func (s *standIn) termOf(index uint64) (uint64, bool) {
 	return s.snap.term, index == s.snap.index && index > 0
 }
 func (s *standIn) isCandidate() bool                        { return s.candidate }
-func (s *standIn) prepareCandidacy(prepared func())         { prepared() }
+func (s *standIn) connectToVoters(done func())              { done() }
 func (s *standIn) campaign()                                { s.campaigns++ }
 func (s *standIn) checkNewcomer(*raft.AppendEntriesRequest) {}
 func (s *standIn) witness(string) bool                      { return s.noData }
@@ -441,7 +441,7 @@ func (g *trio) slowRound(l *member, rnd *rand.Rand) {
 	for _, m := range g.others(l) {
 		g.net.Delay(m.name, l.name, 0)
 	}
-	if l.noLease.Load() == l.Term() { // it has none for the rest of the term
+	if l.transfer.noLease.Load() == l.Term() { // it has none for the rest of the term
 		g.isolate(l)
 		g.leader(l)
 	}

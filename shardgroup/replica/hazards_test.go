@@ -262,7 +262,7 @@ func TestTransferThatHangsBeyondItsTerm(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l, _, release := g.stuckTransfer()
 		defer release()
-		l.repeated.Store(true) // as Transfer would have noted
+		l.transfer.repeated.Store(true) // as Transfer would have noted
 		g.electAgain(l)
 		err := l.failedWithin(2 * transferFactor * l.Replica.options.election())
 		if !errors.Is(err, ErrTransferStuck) {

@@ -85,7 +85,7 @@ func (r *Replica) tellRoleChange() {
 func (r *Replica) lengthenTimeouts() {
 	r.timeouts.Lock()
 	defer r.timeouts.Unlock()
-	if r.lengthened || r.transferred.Load() == r.raft.CurrentTerm() {
+	if r.lengthened || r.transfer.lastTerm.Load() == r.raft.CurrentTerm() {
 		return
 	}
 	long := longTimeoutFactor * r.options.leaderTimeout()

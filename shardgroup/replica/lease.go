@@ -30,7 +30,7 @@ import (
 func (r *Replica) LeaseValid() bool {
 	now := time.Now()
 	term, err := r.readingTerm()
-	if err != nil || r.noLease.Load() == term {
+	if err != nil || r.transfer.noLease.Load() == term {
 		return false
 	}
 	s := r.evidence.confirmed.Load()

@@ -41,7 +41,7 @@ func (r *Replica) mayPropose(size int) error {
 	if err := r.leadingErr(); err != nil {
 		return err
 	}
-	if r.transferring.Load() {
+	if r.transfer.refusing.Load() {
 		return ErrTransferring
 	}
 	if r.proposals.Add(1) > maxProposals {

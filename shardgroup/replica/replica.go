@@ -60,6 +60,7 @@ type Replica struct {
 	evidence   *evidence
 	filter     *filter
 	newEntries entrySignal
+	transfer   transferState
 	stable     raft.StableStore // without the stableStore wrapper
 	syncLog    func() error     // see persistence.GroupStore.SyncLog
 
@@ -68,31 +69,26 @@ type Replica struct {
 	spawning sync.Mutex     // makes wg's growth and Shutdown exclude each other
 	wg       sync.WaitGroup // our goroutines
 
-	proposals    atomic.Int64  // in flight
-	noLease      atomic.Uint64 // the term whose lease a transfer took away
-	transferred  atomic.Uint64 // the term in which a transfer was begun last
-	transfers    atomic.Uint64 // how many transfers were begun
-	repeated     atomic.Bool   // a term had two transfers: only then can one hang
-	transferring atomic.Bool   // proposals are refused: transfer.go
-	started      atomic.Bool   // the library runs; until then errors are Start's
-	failed       atomic.Bool
-	failure      chan error        // has room for the one error
-	leadership   chan LeaderChange // to its one reader
-	confirming   chan struct{}     // signals that a call of Confirm waits
-	timeouts     sync.Mutex        // held while the library's time-outs are changed
-	lengthened   bool              // they are long; guarded by timeouts
-	roleChanged  chan struct{}     // signals that this member began or ceased to lead
-	campaignNow  chan struct{}     // signals that watchLeader is not to wait any longer: see campaign
-	candidacies  candidacies       // since a leader was last known
-	snapshotDue  chan struct{}     // signals that a snapshot is due
-	taking       atomic.Int32      // calls of TakeSnapshot that are under way
-	changing     sync.Mutex        // held during a configuration change or a transfer
-	renewed      atomic.Int64      // when a damaged snapshot was last replaced, ns since 1970
-	compacting   atomic.Bool       // Compact is under way
-	unsaved      atomic.Bool       // the last snapshot failed
-	restoring    atomic.Uint64     // what was committed when a leader was first heard: see Restored
-	newcomer     atomic.Bool       // this member does not vote yet: members.go
-	commits      leaderCommits     // that a newcomer has heard; the filter's goroutine uses it
+	proposals   atomic.Int64 // in flight
+	started     atomic.Bool  // the library runs; until then errors are Start's
+	failed      atomic.Bool
+	failure     chan error        // has room for the one error
+	leadership  chan LeaderChange // to its one reader
+	confirming  chan struct{}     // signals that a call of Confirm waits
+	timeouts    sync.Mutex        // held while the library's time-outs are changed
+	lengthened  bool              // they are long; guarded by timeouts
+	roleChanged chan struct{}     // signals that this member began or ceased to lead
+	campaignNow chan struct{}     // signals that watchLeader is not to wait any longer: see campaign
+	candidacies candidacies       // since a leader was last known
+	snapshotDue chan struct{}     // signals that a snapshot is due
+	taking      atomic.Int32      // calls of TakeSnapshot that are under way
+	changing    sync.Mutex        // held during a configuration change or a transfer
+	renewed     atomic.Int64      // when a damaged snapshot was last replaced, ns since 1970
+	compacting  atomic.Bool       // Compact is under way
+	unsaved     atomic.Bool       // the last snapshot failed
+	restoring   atomic.Uint64     // what was committed when a leader was first heard: see Restored
+	newcomer    atomic.Bool       // this member does not vote yet: members.go
+	commits     leaderCommits     // that a newcomer has heard; the filter's goroutine uses it
 }
 
 // Start opens the member and lets it take part.
@@ -219,22 +215,22 @@ func (r *Replica) newTransport(d Deps) *transport {
 	s := newStreams(d.Layer, r.options.ID, r.options.rpcLimit())
 	s.extraAnswerTime = r.minElectionTime
 	t := &transport{
-		evidence:      r.evidence,
-		filter:        r.filter,
-		flusher:       r.flusher,
-		feeder:        r.feeder,
-		streams:       s,
-		newEntries:    &r.newEntries,
-		mute:          r.mute,
-		witness:       r.witness,
-		endLease:      r.endLease,
-		yields:        r.yields,
-		spawn:         r.spawn,
-		noteCandidacy: r.candidacies.note,
-		elected:       r.staysElected,
-		leads:         r.leadsPeer,
-		done:          r.ctx.Done(),
-		exposed:       r.options.exposed,
+		evidence:        r.evidence,
+		filter:          r.filter,
+		flusher:         r.flusher,
+		feeder:          r.feeder,
+		streams:         s,
+		newEntries:      &r.newEntries,
+		mute:            r.mute,
+		witness:         r.witness,
+		transfer:        &r.transfer,
+		awaitsSuccessor: r.awaitsSuccessor,
+		spawn:           r.spawn,
+		noteCandidacy:   r.candidacies.note,
+		elected:         r.staysElected,
+		leads:           r.leadsPeer,
+		done:            r.ctx.Done(),
+		exposed:         r.options.exposed,
 	}
 	if !t.exposed.has(hazardOldBuild | hazardHeartbeats) {
 		s.serve = t.serveEntries

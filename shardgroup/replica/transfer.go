@@ -6,29 +6,41 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// How a leader hands over (Raft thesis, section 3.10). Writes stop for a part of that, so whatever
-// can be done beforehand is:
+// How a leader hands over (Raft thesis, section 3.10). Writes go on during the first two steps.
 //
 //  1. The leader announces the transfer (announceTransfer). The successor connects to the other
-//     voters (prepareCandidacy): a new connection takes up to four round trips.
+//     voters (connectToVoters): a new connection takes up to four round trips.
 //  2. The successor has to get the entries that the log has by then. So one to which no entries
 //     get through never stops the writes.
 //  3. The leader refuses proposals from here on, and waits until the successor has the whole log.
 //  4. The leader's lease ends for the rest of the term (endLease), and the library sends
 //     TimeoutNow. The successor begins an election at once.
 //  5. The successor has three writes to make before it can lead. Meanwhile the old leader neither
-//     takes proposals nor asks for votes (yields): either would cost the successor the election.
+//     takes proposals nor asks for votes (awaitsSuccessor): either would cost the successor the
+//     election.
 //
 // Each wait ends after slowPeerLimit, and the first three also when the successor falls silent.
 //
 // The library would do step 3 itself, but allows one election time for it, and may hang there if it
 // has to wait. That is still possible for a proposal that has slipped in. Then the member fails
 // (watchTransfer).
+
+// transferState is what a member keeps of the transfers that it has begun.
+type transferState struct {
+	refusing atomic.Bool               // proposals are refused
+	count    atomic.Uint64             // how many transfers the library was asked for
+	lastTerm atomic.Uint64             // the term of the latest one
+	repeated atomic.Bool               // a term had two: only then can one hang
+	noLease  atomic.Uint64             // the term whose lease a transfer took away
+	pending  atomic.Bool               // TimeoutNow waits for its answer
+	accepted atomic.Pointer[time.Time] // when the latest TimeoutNow was sent that a peer accepted
+}
 
 // Transfer hands leadership to a caught-up voter, after the change of the configuration that is
 // under way, if there is one. It returns nil when this member does not lead any more, ErrNotRun
@@ -52,8 +64,8 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 	}
 	defer r.changing.Unlock()
 	r.feedWitnessesAndWait()
-	r.transferring.Store(true)
-	defer r.transferring.Store(false)
+	r.transfer.refusing.Store(true)
+	defer r.transfer.refusing.Store(false)
 	if err := s.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
 		return notRun(err)
 	}
@@ -97,7 +109,7 @@ func (s successor) await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// announce tells the successor of the transfer, and waits until it is prepared.
+// announce tells the successor of the transfer, and waits until it has its connections.
 func (s successor) announce(ctx context.Context) error {
 	if err := s.check(); err != nil {
 		return err
@@ -139,9 +151,9 @@ func (s successor) awaitEntry(ctx context.Context, index uint64) error {
 // elect has the library send TimeoutNow, and waits until the term is over.
 func (s successor) elect(ctx context.Context) error {
 	r := s.leader
-	nth := r.transfers.Add(1)
-	if r.transferred.Swap(s.term) == s.term {
-		r.repeated.Store(true)
+	nth := r.transfer.count.Add(1)
+	if r.transfer.lastTerm.Swap(s.term) == s.term {
+		r.transfer.repeated.Store(true)
 	}
 	r.restoreTimeouts()
 	began := time.Now()
@@ -150,13 +162,13 @@ func (s successor) elect(ctx context.Context) error {
 	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(s.id),
 		raft.ServerAddress(s.id)))
 	r.poll(ctx, r.options.slowPeerLimit(), func() bool {
-		return !r.staysElected(s.term) || !r.yields()
+		return !r.staysElected(s.term) || !r.awaitsSuccessor()
 	})
 	if !r.staysElected(s.term) {
 		return nil
 	}
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-		r.transfers.Store(nth - 1) // the earlier transfer remains the one that is watched
+		r.transfer.count.Store(nth - 1) // the earlier transfer remains the one that is watched
 	} else {
 		r.spawn(func() { r.watchTransfer(s.term, nth, began) })
 	}
@@ -166,10 +178,10 @@ func (s successor) elect(ctx context.Context) error {
 	return fmt.Errorf("transfer to %s: %w", s.id, errors.Join(err, ErrUnknown))
 }
 
-// yields reports whether a successor has accepted TimeoutNow within slowPeerLimit, and no leader
-// has been heard since that was sent.
-func (r *Replica) yields() bool {
-	sent := r.transport.timeoutNowAccepted.Load()
+// awaitsSuccessor reports whether a successor has accepted TimeoutNow within slowPeerLimit, and no
+// leader has been heard since that was sent.
+func (r *Replica) awaitsSuccessor() bool {
+	sent := r.transfer.accepted.Load()
 	return sent != nil && time.Since(*sent) < min(r.options.slowPeerLimit(), r.filter.silence())
 }
 
@@ -181,17 +193,17 @@ const noTerm = 0
 func (t *transport) TimeoutNow(
 	id raft.ServerID, _ raft.ServerAddress, _ *raft.TimeoutNowRequest, _ *raft.TimeoutNowResponse,
 ) error {
-	t.timeoutNowPending.Store(true)
-	defer t.timeoutNowPending.Store(false)
+	t.transfer.pending.Store(true)
+	defer t.transfer.pending.Store(false)
 	sent := time.Now()
-	if err := t.sendTimeoutNow(string(id), t.endLease()); err != nil {
+	if err := t.sendTimeoutNow(string(id), t.transfer.endLease()); err != nil {
 		return err
 	}
-	t.timeoutNowAccepted.Store(&sent)
+	t.transfer.accepted.Store(&sent)
 	return nil
 }
 
-// announceTransfer has a follower of this member prepare its candidacy. Any other peer does
+// announceTransfer has a follower of this member connect to the voters. Any other peer does
 // nothing. Either way the library has a connection to the peer afterwards.
 func (t *transport) announceTransfer(peer string) error {
 	if err := t.sendTimeoutNow(peer, noTerm); !hasTextOf(err, errStaleTransfer) {
@@ -228,16 +240,16 @@ func (f *filter) timeoutNow(rpc raft.RPC, req *raft.TimeoutNowRequest) (answered
 	case f.behind() && f.commitTerm >= f.member.Term():
 		answer(errBehind)
 	case term == noTerm:
-		f.member.prepareCandidacy(func() { answer(nil) })
+		f.member.connectToVoters(func() { answer(nil) })
 	default:
 		return false
 	}
 	return true
 }
 
-// prepareCandidacy opens, in the background, the connections for an election and for the term after
-// it. It calls prepared when they reach a majority, or after an election time.
-func (r *Replica) prepareCandidacy(prepared func()) {
+// connectToVoters opens, in the background, the connections for an election and for the term after
+// it. It calls done when they reach a majority, or after an election time.
+func (r *Replica) connectToVoters(done func()) {
 	c := r.Configuration()
 	reached := make(chan struct{}, len(c.Servers))
 	for _, s := range c.Servers {
@@ -245,7 +257,7 @@ func (r *Replica) prepareCandidacy(prepared func()) {
 			r.spawn(func() {
 				var dials sync.WaitGroup
 				dials.Go(func() { r.transport.dialAhead(s.ID) })
-				err := r.transport.announceTransfer(s.ID)
+				err := r.transport.announceTransfer(s.ID) // only for the connection
 				if dials.Wait(); err == nil {
 					reached <- struct{}{}
 				}
@@ -261,16 +273,16 @@ func (r *Replica) prepareCandidacy(prepared func()) {
 			case <-ctx.Done():
 			}
 		}
-		prepared()
+		done()
 	})
 }
 
 // endLease ends the lease of the term in which a transfer was begun, and returns that term. It is
 // called before the first byte of TimeoutNow is sent.
-func (r *Replica) endLease() (term uint64) {
-	term = r.transferred.Load()
-	for last := r.noLease.Load(); last < term; last = r.noLease.Load() {
-		r.noLease.CompareAndSwap(last, term)
+func (s *transferState) endLease() (term uint64) {
+	term = s.lastTerm.Load()
+	for last := s.noLease.Load(); last < term; last = s.noLease.Load() {
+		s.noLease.CompareAndSwap(last, term)
 	}
 	return term
 }
@@ -279,8 +291,8 @@ func (r *Replica) endLease() (term uint64) {
 // which may end before watchTransfer has checked. The library then refuses all proposals in later
 // terms too.
 func (r *Replica) watchEarlierTransfer(term uint64) {
-	if r.repeated.Load() {
-		nth, began := r.transfers.Load(), time.Now()
+	if r.transfer.repeated.Load() {
+		nth, began := r.transfer.count.Load(), time.Now()
 		r.spawn(func() { r.watchTransfer(term, nth, began) })
 	}
 }
@@ -297,7 +309,7 @@ func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
 	limit := transferFactor * r.options.leaderTimeout()
 	t := time.NewTimer(time.Until(began.Add(limit)))
 	defer t.Stop()
-	watched := func() bool { return r.staysElected(term) && r.transfers.Load() == nth }
+	watched := func() bool { return r.staysElected(term) && r.transfer.count.Load() == nth }
 	for stalled := r.mute() != nil; ; t.Reset(limit) {
 		select {
 		case <-t.C:
@@ -307,7 +319,7 @@ func (r *Replica) watchTransfer(term, nth uint64, began time.Time) {
 		if !watched() {
 			return
 		}
-		if r.transport.timeoutNowPending.Load() {
+		if r.transfer.pending.Load() {
 			continue
 		}
 		err := r.barrier()

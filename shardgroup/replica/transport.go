@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,28 +37,25 @@ var (
 // all (mute).
 type transport struct {
 	*raft.NetworkTransport
-	evidence      *evidence
-	filter        *filter
-	flusher       *flusher
-	feeder        *feeder
-	mute          func() error
-	witness       func(id string) bool
-	endLease      func() (term uint64)
-	yields        func() bool
-	spawn         func(func())
-	noteCandidacy func(term uint64)                   // candidacies.note
-	elected       func(term uint64) bool              // Replica.staysElected
-	leads         func(term uint64, peer string) bool // in that term, and the peer is in the group
-	done          <-chan struct{}                     // closed when the member stops
-	streams       *streams
-	entryConns    entryConns
-	newEntries    *entrySignal
-	deliveries    deliveries
-	pipes         sync.WaitGroup // forwarders of pipelines
-	exposed       hazards
-
-	timeoutNowPending  atomic.Bool               // TimeoutNow waits for its answer
-	timeoutNowAccepted atomic.Pointer[time.Time] // when the latest one was sent that a peer accepted
+	evidence        *evidence
+	filter          *filter
+	flusher         *flusher
+	feeder          *feeder
+	mute            func() error
+	witness         func(id string) bool
+	transfer        *transferState
+	awaitsSuccessor func() bool
+	spawn           func(func())
+	noteCandidacy   func(term uint64)                   // candidacies.note
+	elected         func(term uint64) bool              // Replica.staysElected
+	leads           func(term uint64, peer string) bool // in that term, and the peer is in the group
+	done            <-chan struct{}                     // closed when the member stops
+	streams         *streams
+	entryConns      entryConns
+	newEntries      *entrySignal
+	deliveries      deliveries
+	pipes           sync.WaitGroup // forwarders of pipelines
+	exposed         hazards
 }
 
 var (
@@ -239,7 +235,7 @@ func (t *transport) mayCampaign() error {
 	if err := t.mute(); err != nil {
 		return err
 	}
-	if t.filter.votingSuspended() || t.yields() {
+	if t.filter.votingSuspended() || t.awaitsSuccessor() {
 		return errSuspended
 	}
 	return nil

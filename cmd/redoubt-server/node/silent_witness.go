@@ -14,12 +14,9 @@ import (
 // its master alone: the link between the two is cut, or its disk hangs while the metadata group has
 // nothing to write. The group would not survive another failure, so the master has it replaced.
 //
-// It does so only if the witness votes. If the map places one there again, that one stays a
-// learner, and the former witness keeps its vote: so the role does not move back and forth.
-
-// silentWitnessTimeouts is for how many node time-outs a witness may be silent. By then the
-// metadata leader has acted, if it can.
-const silentWitnessTimeouts = 15
+// The metadata leader may later move the witness back, to a safer zone. There it stays a learner
+// for as long as it is silent, and the former witness keeps its vote. The master leaves it at that,
+// so the role does not move back and forth.
 
 // witnessSilence is since when the witness of the group that this node leads has been silent.
 type witnessSilence struct {
@@ -31,34 +28,40 @@ type witnessSilence struct {
 func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 	m := gs.topology.Map()
 	g := m.GroupOf(gs.topology.Self())
-	if g == nil || !gs.witnessIsSilent(m.Node(g.Witness)) {
+	if g == nil || m.Node(g.Witness) == nil || !gs.witnessesAreSilent() {
 		*silence = witnessSilence{}
 		return
 	}
 	if silence.node != g.Witness {
 		*silence = witnessSilence{g.Witness, time.Now()}
 	}
-	if time.Since(silence.since) < silentWitnessTimeouts*gs.nodeTimeout() {
+	if time.Since(silence.since) < metaraft.LastingSilence*gs.nodeTimeout() {
 		return
 	}
 	*silence = witnessSilence{} // if this attempt fails, the next one follows after as long again
-	if to := metaraft.OtherWitness(m, g); to != "" {
-		gs.log.Warn("the witness does not answer: moving it", "from", g.Witness, "to", to)
-		gs.background(func() {
-			ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
-			defer cancel()
-			_, _ = gs.topology.Change(ctx, slotmap.SetWitness(g.ID, to).MadeBy(g.ID, g.Generation))
-		})
+	meta := gs.topology.metaMember()
+	if meta == nil {
+		return
 	}
+	gs.background(func() {
+		to := meta.ReachableWitness(gs.ctx, m, g, gs.topology.Self())
+		if now := gs.topology.Map().Group(g.ID); to == "" || now == nil || now.Witness != g.Witness {
+			return
+		}
+		gs.log.Warn("the witness does not answer: moving it", "from", g.Witness, "to", to)
+		ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
+		defer cancel()
+		_, _ = gs.topology.Change(ctx, slotmap.SetWitness(g.ID, to).MadeBy(g.ID, g.Generation))
+	})
 }
 
-// witnessIsSilent reports whether this node leads its group, and a node that votes there as the
-// witness neither answers nor is sent a snapshot.
-func (gs *groups) witnessIsSilent(witness *slotmap.Node) bool {
+// witnessesAreSilent reports whether this node leads its group, and no witness in Raft's
+// configuration answers or is sent a snapshot.
+func (gs *groups) witnessesAreSilent() bool {
 	own := gs.shard.group.Load()
-	return own != nil && witness != nil &&
-		slices.ContainsFunc(own.Replica().Progress(), func(p replica.Peer) bool {
-			return p.ID == witness.WitnessID() && p.Voter &&
-				min(time.Since(p.LastContact), time.Since(p.Delivery)) > gs.nodeTimeout()
+	return own != nil && own.Leading() &&
+		!slices.ContainsFunc(own.Replica().Progress(), func(p replica.Peer) bool {
+			return slotmap.IsWitnessID(p.ID) &&
+				min(time.Since(p.LastContact), time.Since(p.Delivery)) < gs.nodeTimeout()
 		})
 }
