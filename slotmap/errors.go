@@ -150,7 +150,7 @@ func ErrorFromCode(code, msg string) error {
 }
 
 func restoreError(sentinel error, msg string) error {
-	slots, err := parseRanges(strings.TrimPrefix(msg, sentinel.Error()+": "))
+	slots, err := ParseRanges(strings.TrimPrefix(msg, sentinel.Error()+": "))
 	switch {
 	case msg == sentinel.Error():
 		return sentinel

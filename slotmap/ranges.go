@@ -75,7 +75,7 @@ func extend(ranges []Range, r Range) []Range {
 	return append(ranges, r)
 }
 
-// formatRanges writes ranges separated by commas; parseRanges reads that.
+// formatRanges writes ranges separated by commas; ParseRanges reads that.
 func formatRanges(ranges []Range) string {
 	words := make([]string, len(ranges))
 	for i, r := range ranges {
@@ -84,7 +84,8 @@ func formatRanges(ranges []Range) string {
 	return strings.Join(words, ",")
 }
 
-func parseRanges(s string) ([]Range, error) {
+// ParseRanges reads ranges such as "0-99,200".
+func ParseRanges(s string) ([]Range, error) {
 	if s == "" {
 		return nil, nil
 	}

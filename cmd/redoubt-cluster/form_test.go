@@ -163,6 +163,8 @@ func TestBadFlags(t *testing.T) {
 		{[]string{"import"}, "import needs one RDB file"},
 		{[]string{"import", "a.rdb", "b.rdb"}, "import needs one RDB file"},
 		{[]string{"import", "a.rdb", "--keep", "--replace"}, "exclude each other"},
+		{[]string{"import", "a.rdb", "--slots", "9-16384"}, "9-16384"},
+		{[]string{"import", "a.rdb", "--slots", ""}, "no slots"},
 		{[]string{"import", "a.rdb", "--addr", "192.0.2.11"}, "is not HOST:PORT"},
 		{[]string{"import", "/nonexistent", "--addr", "127.0.0.1:1"}, "no such file"},
 		{[]string{"drain"}, "drain needs a node"},

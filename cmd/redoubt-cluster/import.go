@@ -19,6 +19,7 @@ import (
 	"github.com/tidwall/resp"
 
 	"github.com/redoubtdb/redoubt/persistence/rdb"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // How the keys of an RDB file get into a running cluster.
@@ -65,6 +66,7 @@ type importOptions struct {
 	replace bool
 	keep    bool
 	salvage bool
+	slots   []slotmap.Range // nil: all
 }
 
 // addresses is the value of -addr, which may be repeated or hold a comma-separated list.
@@ -77,6 +79,20 @@ func (a *addresses) Set(text string) error {
 	return nil
 }
 
+func (o *importOptions) addSlots(text string) error {
+	if text == "" {
+		return errors.New("no slots are named")
+	}
+	slots, err := slotmap.ParseRanges(text)
+	o.slots = append(o.slots, slots...)
+	return err
+}
+
+// leavesOut reports whether a key is outside the slots of --slots.
+func (o *importOptions) leavesOut(v rdb.Value) bool {
+	return o.slots != nil && !slotmap.Contains(o.slots, slotmap.KeySlot(v.Name))
+}
+
 func parseImport(args []string) (o *importOptions, err error) {
 	o = &importOptions{}
 	f := flag.NewFlagSet("import FILE", flag.ContinueOnError)
@@ -84,6 +100,7 @@ func parseImport(args []string) (o *importOptions, err error) {
 	f.BoolVar(&o.replace, "replace", false, "overwrite keys that the cluster has already")
 	f.BoolVar(&o.keep, "keep", false, "leave keys as they are that the cluster has already")
 	f.BoolVar(&o.salvage, "salvage", false, "of a damaged file, load what stands before the damage")
+	f.Func("slots", "load only the keys of these slots, such as 0-5460,6000", o.addSlots)
 	o.access.flags(f)
 	var files []string
 	for { // flags may come before and after the file
@@ -227,7 +244,7 @@ func (c *checkPass) Function(code []byte) error {
 }
 
 func (c *checkPass) Value(v rdb.Value) error {
-	if c.isExpired(v) {
+	if c.leavesOut(v) || c.isExpired(v) {
 		return c.pipelines.ctx.Err()
 	}
 	c.found++
@@ -359,6 +376,9 @@ func (l *loadPass) end() {
 func (l *loadPass) Function([]byte) error { return nil }
 
 func (l *loadPass) Value(v rdb.Value) error {
+	if l.leavesOut(v) {
+		return context.Cause(l.pipelines.ctx)
+	}
 	if l.isExpired(v) {
 		l.expired.Add(1)
 		return nil

@@ -258,3 +258,25 @@ func TestPartsAreInTheSlotOfTheirKey(t *testing.T) {
 		}
 	}
 }
+
+// Keys of other slots are neither loaded nor in the way.
+func TestImportOfSomeSlots(t *testing.T) {
+	dir := t.TempDir()
+	from := redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb")
+	to := redis.StartCluster(t)
+	source, target := connect(t, from.Addr), connect(t, to.Addr)
+	must(t, source, "MSET", "a", "old", "b", "old", "c", "old", "d", "old") // 15495, 3300, 7365, 11298
+	must(t, source, "SAVE")
+	must(t, target, "SET", "c", "new")
+	err := runImport([]string{
+		filepath.Join(dir, "dump.rdb"), "--addr", to.Addr, "--slots", "15495,0-5460",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for key, want := range map[string]string{"a": "old", "b": "old", "c": "new", "d": ""} {
+		if got := must(t, target, "GET", key).String(); got != want {
+			t.Errorf("%s is %q, want %q", key, got, want)
+		}
+	}
+}
