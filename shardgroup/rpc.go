@@ -85,8 +85,16 @@ func (g *Group) serveMember(_ context.Context, from bus.Identity, body []byte) (
 	return []byte("yes"), nil
 }
 
-// serveApplied answers with eight bytes: the index up to which this member has applied.
-func (g *Group) serveApplied(context.Context, bus.Identity, []byte) ([]byte, error) {
+// ifKeepingUp is a body for serveApplied. Older builds ignore it.
+const ifKeepingUp = "if keeping up"
+
+// serveApplied answers with eight bytes: the index up to which this member has applied. With
+// ifKeepingUp it refuses while it has much work left, which may be only a few costly entries.
+func (g *Group) serveApplied(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	if _, held := g.replica.Held(); string(body) == ifKeepingUp && !held &&
+		!g.replica.KeepsUp(ctx, g.opt.NodeTimeout/10) {
+		return nil, replica.ErrNotCaughtUp
+	}
 	return binary.BigEndian.AppendUint64(nil, g.replica.AppliedIndex()), nil
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -105,4 +106,36 @@ func TestResetWhileTheMemberIsReopened(t *testing.T) {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// A restarted replica has few entries to apply, which take long. It says so, and is not made the
+// master before it is through.
+func TestHandOverWaitsForCostlyEntries(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		for range 20 {
+			do(t, c, 0, "SET", "b", "costly")
+		}
+		c.Kill(3)
+		slow := func(host int, entry []byte) bool {
+			if host == 3 && bytes.Contains(entry, []byte("costly")) {
+				time.Sleep(250 * time.Millisecond)
+			}
+			return false
+		}
+		c.applying.Store(&slow)
+		if err := c.Start(3); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second) // it has heard its master, and has three seconds of work left
+		if c.Node(3).Unsettled() == "" {
+			t.Error("nothing is pending")
+		}
+		l := StartLoad(c, 6, 1)
+		do(t, c, 3, "CLUSTER", "FAILOVER")
+		time.Sleep(time.Second) // some writes to the new master
+		if w := l.Worst(); w > time.Second {
+			t.Errorf("a client waited %v for its next acknowledged write", w)
+		}
+		finish(t, c, l)
+	})
 }

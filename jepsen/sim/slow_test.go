@@ -91,15 +91,26 @@ func TestMasterIsForgottenWhileSlow(t *testing.T) {
 	})
 }
 
-func TestFarReplicaGetsItsVoteUnderLoad(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		c.moveAway(300*time.Millisecond, 4)
-		defer c.keepWriting()()
-		do(t, c, 4, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
-		if !Until(10*time.Second, func() bool { return c.votes(0, 4) }) {
-			t.Error("the replica gets no vote")
-		}
-	})
+// What is too slow for the default time-out works with the one that operators are advised to set.
+func TestVerySlowReplicaWithALongTimeout(t *testing.T) {
+	for _, slow := range []func(*Cluster){
+		func(c *Cluster) { c.slowDisk(4, 900*time.Millisecond) },
+		func(c *Cluster) { c.moveAway(400*time.Millisecond, 4) },
+	} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			do(t, c, 4, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+			slow(c)
+			defer c.keepWriting()()
+			if !Until(time.Minute, func() bool { return c.votes(0, 4) }) {
+				t.Fatal("the replica gets no vote")
+			}
+			time.Sleep(12 * time.Second)          // the witness has gone, and idle connections are closed
+			r := c.Call(4, "CLUSTER", "FAILOVER") // the client may give up first
+			if !Until(20*time.Second, func() bool { return c.termOf(4) != 0 }) {
+				t.Errorf("it does not become the master: %v", r.Err)
+			}
+		}, "--cluster-node-timeout", "5000")
+	}
 }
 
 // The disks are slow, but do not count as stalled. A vote then takes longer than an election time.

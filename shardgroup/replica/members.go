@@ -204,7 +204,9 @@ func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 	}
 	learner := func() contact { return r.evidence.contact(id, term) }
 	await := func(cond func() bool) bool {
-		r.poll(ctx, r.options.slowPeerLimit(), func() bool { return cond() || r.caughtUp(id) != nil })
+		r.poll(ctx, changeFactor*r.options.election(), func() bool {
+			return cond() || r.caughtUp(id) != nil
+		})
 		return cond()
 	}
 	if !r.poll(ctx, r.options.election(), func() bool { return r.hasCommittedIn(term) }) {

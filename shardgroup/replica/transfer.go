@@ -16,7 +16,7 @@ import (
 //
 //  1. The leader announces the transfer (announceTransfer). The successor connects to the other
 //     voters (connectToVoters): a new connection takes up to four round trips.
-//  2. The successor has to get the entries that the log has by then. So one to which no entries
+//  2. The successor has to get the entries that the log had at first. So one to which no entries
 //     get through never stops the writes.
 //  3. The leader refuses proposals from here on, and waits until the successor has the whole log.
 //  4. The leader's lease ends for the rest of the term (endLease), and the library sends
@@ -25,11 +25,17 @@ import (
 //     takes proposals nor asks for votes (awaitsSuccessor): either would cost the successor the
 //     election.
 //
-// Each wait ends after slowPeerLimit, and the first three also when the successor falls silent.
+// Each wait ends after transferLimit, and the first three also when the successor falls silent.
 //
 // The library would do step 3 itself, but allows one election time for it, and may hang there if it
 // has to wait. That is still possible for a proposal that has slipped in. Then the member fails
 // (watchTransfer).
+
+// transferLimit bounds each wait of a transfer. It leaves a slow disk three writes, but clients
+// wait too: so it exceeds five seconds only if one election time does.
+func (o Options) transferLimit() time.Duration {
+	return max(o.election(), min(4*o.election(), 5*time.Second))
+}
 
 // transferState is what a member keeps of the transfers that it has begun.
 type transferState struct {
@@ -52,11 +58,11 @@ func (r *Replica) Transfer(ctx context.Context, id string) error {
 	if !ok {
 		return notRun(ErrNotLeader)
 	}
-	s := successor{leader: r, id: id, term: term}
+	s, last := successor{leader: r, id: id, term: term}, r.raft.LastIndex()
 	if err := s.announce(ctx); err != nil {
 		return notRun(err)
 	}
-	if err := s.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
+	if err := s.awaitEntry(ctx, last); err != nil {
 		return notRun(err)
 	}
 	if !r.poll(ctx, r.options.election(), r.changing.TryLock) {
@@ -114,7 +120,7 @@ func (s successor) announce(ctx context.Context) error {
 	if err := s.check(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.leader.options.slowPeerLimit())
+	ctx, cancel := context.WithTimeout(ctx, s.leader.options.transferLimit())
 	defer cancel()
 	var answer error
 	answered := make(chan struct{})
@@ -135,7 +141,7 @@ func (s successor) announce(ctx context.Context) error {
 
 // awaitEntry waits until the successor has the log up to an index.
 func (s successor) awaitEntry(ctx context.Context, index uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, s.leader.options.slowPeerLimit())
+	ctx, cancel := context.WithTimeout(ctx, s.leader.options.transferLimit())
 	defer cancel()
 	for {
 		advanced := s.leader.Advanced()
@@ -157,11 +163,11 @@ func (s successor) elect(ctx context.Context) error {
 	}
 	r.restoreTimeouts()
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, transferFactor*r.options.slowPeerLimit())
+	ctx, cancel := context.WithTimeout(ctx, transferFactor*r.options.transferLimit())
 	defer cancel()
 	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(s.id),
 		raft.ServerAddress(s.id)))
-	r.poll(ctx, r.options.slowPeerLimit(), func() bool {
+	r.poll(ctx, r.options.transferLimit(), func() bool {
 		return !r.staysElected(s.term) || !r.awaitsSuccessor()
 	})
 	if !r.staysElected(s.term) {
@@ -178,11 +184,11 @@ func (s successor) elect(ctx context.Context) error {
 	return fmt.Errorf("transfer to %s: %w", s.id, errors.Join(err, ErrUnknown))
 }
 
-// awaitsSuccessor reports whether a successor has accepted TimeoutNow within slowPeerLimit, and no
+// awaitsSuccessor reports whether a successor has accepted TimeoutNow within transferLimit, and no
 // leader has been heard since that was sent.
 func (r *Replica) awaitsSuccessor() bool {
 	sent := r.transfer.accepted.Load()
-	return sent != nil && time.Since(*sent) < min(r.options.slowPeerLimit(), r.filter.silence())
+	return sent != nil && time.Since(*sent) < min(r.options.transferLimit(), r.filter.silence())
 }
 
 // noTerm in a TimeoutNow makes it the announcement of a transfer. No leader has that term, so a

@@ -145,7 +145,7 @@ func TestSuccessorIsLostAfterItAccepted(t *testing.T) {
 			}
 			return nil
 		})
-		began, limit := time.Now(), l.Replica.options.slowPeerLimit()
+		began, limit := time.Now(), l.Replica.options.transferLimit()
 		err := l.Transfer(t.Context(), lost.options.ID)
 		g.mustPut(l, "x")
 		if took := time.Since(began); !errors.Is(err, ErrUnknown) || took > limit+limit/10 {

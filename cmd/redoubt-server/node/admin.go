@@ -24,8 +24,6 @@ import (
 const (
 	// adminTimeout bounds an administrative command.
 	adminTimeout = 10 * time.Second
-	// failoverTimeout is how long a manual failover may take, as in Redis.
-	failoverTimeout = 5 * time.Second
 	// settleTimeout is how long a command waits for what usually follows within milliseconds:
 	// ADDSLOTS, for example, until the slots are served.
 	settleTimeout = 2 * time.Second

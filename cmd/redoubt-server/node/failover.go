@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -49,7 +50,7 @@ func (ad *admin) requestTransfer(ctx context.Context, g *shardgroup.Group) error
 	if leader == "" {
 		return replyError(cluster.ErrFailoverDown)
 	}
-	ctx, cancel := context.WithTimeout(ctx, failoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ad.groups.failoverTimeout())
 	defer cancel()
 	for again := true; again; {
 		// This node may have been elected although the master's request to it seemed lost.
@@ -91,3 +92,7 @@ func (ms *membership) awaitMasterInMap(ctx context.Context) {
 			ms.topology.MetaLeader() == ""
 	})
 }
+
+// failoverTimeout is how long a manual failover may take: five seconds, as in Redis, or longer if
+// the node time-out allows for slow disks and links.
+func (gs *groups) failoverTimeout() time.Duration { return max(5*time.Second, 3*gs.nodeTimeout()) }

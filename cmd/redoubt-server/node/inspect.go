@@ -318,6 +318,9 @@ func (in *inspector) groupPending() string {
 	if own, _ := c.Find(me.ServerID()); !own.Voter {
 		return "this node has yet to copy the group's data"
 	}
+	if !g.Replica().Restored() {
+		return "this node still applies its log"
+	}
 	if why := witnessPending(m, group, c); why != "" {
 		return why
 	}

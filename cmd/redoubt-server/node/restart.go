@@ -147,7 +147,7 @@ func (gs *groups) restartMembers() {
 	}
 	gs.log.Info("cluster-node-timeout has changed: restarting this node's Raft members",
 		"timeout", gs.nodeTimeout())
-	ctx, cancel := context.WithTimeout(gs.ctx, failoverTimeout)
+	ctx, cancel := context.WithTimeout(gs.ctx, gs.failoverTimeout())
 	gs.handOver(ctx)
 	cancel()
 	for _, g := range gs.running(nil) {

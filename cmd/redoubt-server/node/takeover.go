@@ -129,7 +129,8 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 			string(replicateTarget(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
 	default:
 		advice = "it is or was the group's witness, without keys; if nobody who has them will come " +
-			"back, stop it, and repeat this when it is marked as failed"
+			"back, stop it, and repeat this when it is marked as failed. Before you stop it, wait " +
+			"until raft_pending is empty on the other masters, which may need its vote"
 	}
 	if !hasMetaLeader {
 		advice = "first the metadata group needs a leader. Start its nodes, " +
