@@ -359,7 +359,7 @@ func (d *departure) next(r *exportRequest) *exportAnswer {
 		d.export.Count()
 	}
 	d.suspendTicks(r.Handoff != 0 && a.Total == nil &&
-		d.export.TicksHinder(r.Handoff, d.machine.Now()+tickWaitLimit.Milliseconds()))
+		d.export.TicksHinder(r.Handoff, d.machine.Now()+releaseLimit.Milliseconds()))
 	d.setRemainder(&a)
 	if a.Piece = len(a.keys) > 0 || a.Total != nil; a.Piece {
 		d.latest, d.sent = a, time.Now()

@@ -85,14 +85,13 @@ func (g *Group) serveMember(_ context.Context, from bus.Identity, body []byte) (
 	return []byte("yes"), nil
 }
 
-// ifKeepingUp is a body for serveApplied. Older builds ignore it.
-const ifKeepingUp = "if keeping up"
+// unlessReplaying is a body for serveApplied. Older builds ignore it.
+const unlessReplaying = "unless replaying"
 
 // serveApplied answers with eight bytes: the index up to which this member has applied. With
-// ifKeepingUp it refuses while it has much work left, which may be only a few costly entries.
+// unlessReplaying it refuses while it applies its log after a start: few entries may take long.
 func (g *Group) serveApplied(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	if _, held := g.replica.Held(); string(body) == ifKeepingUp && !held &&
-		!g.replica.KeepsUp(ctx, g.opt.NodeTimeout/10) {
+	if string(body) == unlessReplaying && g.replica.Replaying(ctx) {
 		return nil, replica.ErrNotCaughtUp
 	}
 	return binary.BigEndian.AppendUint64(nil, g.replica.AppliedIndex()), nil

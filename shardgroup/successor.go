@@ -161,7 +161,7 @@ func (g *Group) successors(data []string) []string {
 func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
 	defer cancel()
-	answer, err := g.call(ctx, id, "applied", []byte(ifKeepingUp))
+	answer, err := g.call(ctx, id, "applied", []byte(unlessReplaying))
 	var refusal *bus.RemoteError
 	switch {
 	case err == nil && len(answer) == 8:

@@ -194,35 +194,26 @@ func (r *Replica) HasAfter(index uint64, f func(data []byte) bool) bool {
 // started, and a newcomer what the group had. Until a leader has said how much of the log is
 // committed, it has only the newest snapshot.
 func (r *Replica) Restored() bool {
-	heard := r.heardCommit()
+	heard := max(r.raft.CommitIndex(), r.filter.leaderCommit.Load())
 	if heard == 0 || r.newcomer.Load() {
 		return false
 	}
 	r.restoring.CompareAndSwap(0, heard)
-	return r.hasApplied(r.restoring.Load())
-}
-
-// KeepsUp reports whether the state machine gets, within a time, all that is known to be committed
-// now.
-func (r *Replica) KeepsUp(ctx context.Context, within time.Duration) bool {
-	heard := r.heardCommit()
-	return r.poll(ctx, within, func() bool { return r.hasApplied(heard) })
-}
-
-// heardCommit is the commit index that a leader has told, which the library may not have yet.
-func (r *Replica) heardCommit() uint64 {
-	return max(r.raft.CommitIndex(), r.filter.leaderCommit.Load())
-}
-
-// hasApplied reports whether the state machine has all that is for it in the log up to an index.
-func (r *Replica) hasApplied(index uint64) bool {
-	for i := min(index, r.LastIndex()); i > r.AppliedIndex(); i-- {
+	for i := r.restoring.Load(); i > r.AppliedIndex(); i-- {
 		var e raft.Log
 		if err := r.entries.GetLog(i, &e); err == nil && reachesMachine(e.Type) {
 			return false
 		}
 	}
 	return true
+}
+
+// Replaying reports whether this member knows a leader, and is not Restored within a moment. One
+// that is held does not count: to wait for it would be in vain.
+func (r *Replica) Replaying(ctx context.Context) bool {
+	leader, _ := r.Leader()
+	_, held := r.Held()
+	return leader != "" && !held && !r.poll(ctx, r.options.election()/5, r.Restored)
 }
 
 // UnappliedCommit returns the last entry of a command that other members may have applied, since
