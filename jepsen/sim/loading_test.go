@@ -118,7 +118,7 @@ func TestHandOverWaitsForCostlyEntries(t *testing.T) {
 		c.Kill(3)
 		slow := func(host int, entry []byte) bool {
 			if host == 3 && bytes.Contains(entry, []byte("costly")) {
-				time.Sleep(250 * time.Millisecond)
+				time.Sleep(250 * time.Millisecond) // what the entry costs
 			}
 			return false
 		}

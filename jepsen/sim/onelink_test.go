@@ -88,7 +88,7 @@ func TestSilentWitnessIsReplaced(t *testing.T) {
 				defer c.Net.HealAll()
 			}
 			do(t, c, s.master, "INCR", keyOf(s.slot))
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
 			c.Kill(s.replica)
 			do(t, c, s.master, "INCR", keyOf(s.slot))
 		})
@@ -105,7 +105,7 @@ func TestWitnessMovesWithinReach(t *testing.T) {
 			}
 		}
 		defer c.Net.HealAll()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
 		c.Kill(s.replica)
 		do(t, c, s.master, "INCR", keyOf(s.slot))
 	})
@@ -121,7 +121,7 @@ func TestSilentWitnessStaysInItsZone(t *testing.T) {
 		}
 		c.Net.CutBoth(c.Name(s.master), c.Name(s.witness))
 		defer c.Net.HealAll()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
 		for h := range c.hosts {
 			if zones[h] == "" {
 				c.Kill(h)

@@ -128,7 +128,7 @@ func TestVotersWithHangingDisksAreReplaced(t *testing.T) {
 		defer c.hang(voters[0])()
 		defer c.hang(voters[1])()
 		do(t, c, leader, "ACL", "SETUSER", "before")
-		time.Sleep(20 * time.Second)
+		time.Sleep(20 * time.Second) // beyond metaraft.LastingSilence
 		if c.Node(leader).Map().Node(c.Node(voters[0]).Self()).Failed {
 			t.Error("a node that may still serve reads is marked as failed")
 		}
@@ -146,7 +146,7 @@ func TestVotersStayInThreeZones(t *testing.T) {
 		for host, zone := range []int{0, 1, 2, leader} {
 			do(t, c, host, "CONFIG", "SET", "availability-zone", fmt.Sprint("z", zone))
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // many rounds of the planner, none of which may give it a vote
 		if voters := c.metaVoters(); slices.Contains(voters, 3) {
 			t.Errorf("hosts %v vote; %d and 3 are in one zone", voters, leader)
 		}
