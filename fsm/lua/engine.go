@@ -352,10 +352,11 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 	e.release(s, intact)
 }
 
-// release ends the use of a borrowed state. Only an intact one is used again.
+// release ends the use of a borrowed state. It is used again if it is intact, and cannot be keeping
+// much memory alive.
 func (e *Engine) release(s *state, intact bool) {
 	large := s.watch.large()
-	if intact {
+	if intact && !large && !s.watch.worn() {
 		e.giveBack(s)
 	}
 	if large {

@@ -6,8 +6,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// NewSmallEngine returns an Engine whose scripts may take fewer bytes.
-func NewSmallEngine(bytes int) *Engine {
+// NewEngineWithMemory returns an Engine whose scripts may take so many bytes.
+func NewEngineWithMemory(bytes int) *Engine {
 	e := NewEngine(nil, nil)
 	e.memory = bytes
 	return e
@@ -16,9 +16,11 @@ func NewSmallEngine(bytes int) *Engine {
 // Sealed returns a function that reports which fields of the libraries, and of the metatables of
 // all types, are others now than they were, in the state that the next script will run in.
 func (e *Engine) Sealed() func() []string {
-	before := e.free[len(e.free)-1].contents()
+	s := e.borrow()
+	defer e.giveBack(s)
+	before := s.contents()
 	return func() (changed []string) {
-		after := e.free[len(e.free)-1].contents()
+		after := s.contents()
 		for field, value := range after {
 			if before[field] != value {
 				changed = append(changed, fmt.Sprint(field))

@@ -19,8 +19,6 @@ import (
 // the next one.
 func TestEscapes(t *testing.T) {
 	h := newHost(t)
-	h.eval("return 1")
-	changed := h.engine.Sealed()
 	for _, library := range []string{"redis", "string", "table", "math", "coroutine", "bit",
 		"cjson", "cmsgpack", "struct", "_G"} {
 		for _, reach := range []string{
@@ -47,6 +45,7 @@ func TestEscapes(t *testing.T) {
 				"rawset(setmetatable({}, T), 'x', 1) getmetatable(setmetatable({}, T)).call = 1",
 			} {
 				script := "local T = " + table + " " + change + " return 'changed'"
+				changed := h.engine.Sealed()
 				reply := h.eval(script)
 				if found := changed(); len(found) > 0 {
 					t.Fatalf("%s\n(%q) changes what the next script sees: %v", script, reply, found)
@@ -92,10 +91,12 @@ func TestStackIsBounded(t *testing.T) {
 		{nested(`local _ = setmetatable({}, {__concat = F}) .. 'x'`), ":1\r\n"},
 		{nested(`local _ = -setmetatable({}, {__unm = F})`), ":1\r\n"},
 		{nested(`load(F)`), ":1\r\n"},
-		{nested(`coroutine.wrap(function() F() end)()`), "budget of memory"},
+		{nested(`coroutine.wrap(function() F() end)()`), ":1\r\n"},
 		{nested(`xpcall(error, F)`), ":1\r\n"},
 	} {
-		if got := newHost(t).eval(tc.script); !strings.Contains(got, tc.want) {
+		// The coroutines take 900 MB, and the budget of memory must not end them early.
+		h := newHostWith(t, lua.NewEngineWithMemory(2<<30))
+		if got := h.eval(tc.script); !strings.Contains(got, tc.want) {
 			t.Errorf("%s\n got %.300q\nwant %q", tc.script, got, tc.want)
 		}
 	}
@@ -278,7 +279,7 @@ func TestMemory(t *testing.T) {
 	} {
 		t.Run(work, func(t *testing.T) {
 			const budget = 64 << 20
-			h := newHostWith(t, lua.NewSmallEngine(budget))
+			h := newHostWith(t, lua.NewEngineWithMemory(budget))
 			long := strings.Repeat("x", 10_000)
 			for i := range 1000 {
 				h.do("SADD", "s", long+strconv.Itoa(i))
@@ -326,7 +327,7 @@ func TestLongArgumentsAreNotCopied(t *testing.T) {
 		"for i = 1, 50 do cmsgpack.unpack_one(s, i) end return 1": ":1\r\n",
 	} {
 		const budget = 4 << 20
-		h := newHostWith(t, lua.NewSmallEngine(budget))
+		h := newHostWith(t, lua.NewEngineWithMemory(budget))
 		h.eval("return 1")
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -341,7 +342,7 @@ func TestLongArgumentsAreNotCopied(t *testing.T) {
 
 // TestMemoryDoesNotAddUp: what a large script leaves behind is no room for the next one.
 func TestMemoryDoesNotAddUp(t *testing.T) {
-	h := newHostWith(t, lua.NewSmallEngine(64<<20))
+	h := newHostWith(t, lua.NewEngineWithMemory(64<<20))
 	var first, last runtime.MemStats
 	for i := range 6 {
 		h.eval("local t = {} while true do t = {t} end")
@@ -351,6 +352,40 @@ func TestMemoryDoesNotAddUp(t *testing.T) {
 	}
 	if last.HeapSys > 2*first.HeapSys {
 		t.Errorf("%d MB after one script, %d MB after six", first.HeapSys>>20, last.HeapSys>>20)
+	}
+}
+
+// Scripts that end leave their values in ever fewer nested calls, so that none overwrites what the
+// one before has left.
+func TestEndedScriptsKeepNoMemory(t *testing.T) {
+	const budget = 64 << 20
+	alive := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	long := strings.Repeat("x", 2e6)
+	for value, arg := range map[string]string{
+		"('x'):rep(2e6)":                       "",
+		"ARGV[2]":                              long,
+		"redis.call('GET', 'k')":               "",
+		"{} for i = 1, 1e5 do v[i] = true end": "",
+	} {
+		h := newHostWith(t, lua.NewEngineWithMemory(budget))
+		h.do("SET", "k", long)
+		script := "local v = " + value + " local function f(n) if n > 0 then f(n - 1) end " +
+			"return v end f(tonumber(ARGV[1])) return 1"
+		before := alive()
+		for depth := 100; depth > 0; depth-- {
+			if got := h.eval(script, strconv.Itoa(depth), arg); got != ":1\r\n" {
+				t.Fatalf("%s: %q", value, got)
+			}
+		}
+		if kept := alive() - before; kept > budget/2 {
+			t.Errorf("%s: %d MB are kept", value, kept>>20)
+		}
+		runtime.KeepAlive(h)
 	}
 }
 
@@ -400,12 +435,11 @@ return #pool`
 // or take long.
 func TestMonkey(t *testing.T) {
 	runs, _ := strconv.Atoi(os.Getenv("REDOUBT_MONKEYS")) // a soak sets it
-	h := newHostWith(t, lua.NewSmallEngine(32<<20))
-	h.eval("return 1")
-	changed := h.engine.Sealed()
+	h := newHostWith(t, lua.NewEngineWithMemory(32<<20))
 	first := firstSeed(t)
 	for seed := first; seed < first+uint64(max(runs, 150)); seed++ {
 		h.rand = command.NewRand(seed)
+		changed := h.engine.Sealed()
 		start := time.Now()
 		stop := new(atomic.Bool)
 		h.stop = stop
@@ -419,12 +453,8 @@ func TestMonkey(t *testing.T) {
 		if took := time.Since(start); took > 20*time.Second { // it was told to end
 			t.Errorf("seed %d took %s: %.200q", seed, took, got)
 		}
-		if strings.Contains(got, "exceeded") || strings.Contains(got, "killed") ||
-			h.eval("return 1") != ":1\r\n" {
-			h = newHostWith(t, lua.NewSmallEngine(32<<20)) // the engine has dropped the state
-			h.eval("return 1")
-			changed = h.engine.Sealed()
-			continue
+		if strings.Contains(got, "exceeded") || strings.Contains(got, "killed") {
+			continue // the engine has dropped the state
 		}
 		if found := changed(); len(found) > 0 {
 			t.Fatalf("seed %d (%.200q) changes what the next script sees: %v", seed, got, found)

@@ -136,7 +136,7 @@ func (s *state) begin(L *glua.LState) int {
 func (s *state) strings(list [][]byte) *glua.LTable {
 	t := s.L.CreateTable(len(list), 0)
 	for i, b := range list {
-		t.RawSetInt(i+1, glua.LString(b))
+		t.RawSetInt(i+1, s.newString(string(b)))
 	}
 	return t
 }
