@@ -219,9 +219,7 @@ func TestMovesThereAndBack(t *testing.T) {
 func TestAddressesChangePlaces(t *testing.T) {
 	for _, hosts := range [][]int{{0, 1}, {1, 2}, {0, 1, 2}, {0, 1, 2, 3}} {
 		simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
-			for _, i := range hosts {
-				c.Kill(i)
-			}
+			c.Kill(hosts...)
 			first := c.hosts[hosts[0]].addr
 			for n, i := range hosts {
 				if n+1 < len(hosts) {

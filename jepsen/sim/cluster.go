@@ -237,17 +237,35 @@ func (c *Cluster) Stop(i int) {
 	h.node = nil
 }
 
-// Kill ends the node of host i as SIGKILL does: its connections break, nothing it still
-// does reaches its disk, and of the writes under way some or all may have.
-func (c *Cluster) Kill(i int) {
-	h := c.hosts[i]
-	if h.node == nil {
-		return
+// Kill ends the nodes of hosts as SIGKILL does, all in the same moment: their connections break,
+// nothing they still do reaches their disks, and of the writes under way some or all may have. Time
+// may pass until their goroutines have ended and Kill returns.
+func (c *Cluster) Kill(hosts ...int) {
+	for _, i := range hosts {
+		if c.hosts[i].node != nil {
+			c.crash(i)
+		}
 	}
-	c.crash(i)
-	h.node.Kill()
-	h.node = nil
+	for _, i := range hosts {
+		if h := c.hosts[i]; h.node != nil {
+			h.node.Kill()
+			h.node = nil
+		}
+	}
 }
+
+// allBut returns all hosts but the given ones.
+func (c *Cluster) allBut(spared ...int) (hosts []int) {
+	for i := range c.hosts {
+		if !slices.Contains(spared, i) {
+			hosts = append(hosts, i)
+		}
+	}
+	return hosts
+}
+
+// KillAll is Kill for all hosts.
+func (c *Cluster) KillAll() { c.Kill(c.allBut()...) }
 
 // processLog is the log of a process, which ends when that dies: its goroutines may go on for a
 // while.
@@ -275,10 +293,10 @@ func (c *Cluster) crash(i int) {
 // PowerCut ends the nodes of all hosts as a loss of power does: it is Kill, and what only
 // the operating system had is lost.
 func (c *Cluster) PowerCut() {
-	for i, h := range c.hosts {
+	for _, h := range c.hosts {
 		h.disk.PowerCut()
-		c.Kill(i)
 	}
+	c.KillAll()
 }
 
 // Wipe empties the data directory of host i and leaves its cluster-config-file, or
@@ -301,9 +319,7 @@ func (c *Cluster) Close() {
 	for _, l := range c.loads {
 		l.Stop()
 	}
-	for i := range c.hosts {
-		c.Kill(i)
-	}
+	c.KillAll()
 	// A killed host may have a write on its way to a slow disk. It has to end: the bubble's time
 	// stands still as soon as the test is over.
 	time.Sleep(time.Minute)

@@ -87,9 +87,7 @@ func TestFounderIsCutOffAsItComesBack(t *testing.T) {
 // Whoever leads then by such a map must not take them out, for they would delete their copies.
 func TestOldMapsTakeNobodyOut(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
-		for i := range c.hosts {
-			c.Kill(i)
-		}
+		c.KillAll()
 		for i := range c.hosts {
 			if err := c.Start(i); err != nil {
 				t.Fatal(err)

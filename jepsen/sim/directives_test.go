@@ -97,9 +97,7 @@ func survives(t *testing.T, c *Cluster, patience time.Duration) {
 	if err := c.Settle(patience); err != nil {
 		t.Fatal(err)
 	}
-	for i := range c.hosts {
-		c.Kill(i)
-	}
+	c.KillAll()
 	for i := range c.hosts {
 		if err := c.Start(i); err != nil {
 			t.Fatal(err)

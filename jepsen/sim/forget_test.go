@@ -388,14 +388,11 @@ func TestLateReplicateMovesNobody(t *testing.T) {
 func TestForgetSaysWhatToDo(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		master, replica := string(c.Node(0).Self()), string(c.Node(3).Self())
-		c.Kill(0)
-		c.Kill(3)
+		c.Kill(0, 3)
 		time.Sleep(5 * time.Second) // both are marked as failed
 		refused(t, c, 1, "has no leader", "CLUSTER", "FORGET", master)
 		refused(t, c, 1, "FAILOVER TAKEOVER", "CLUSTER", "FORGET", replica)
-		for _, h := range []int{2, 4, 5} {
-			c.Kill(h)
-		}
+		c.Kill(2, 4, 5)
 		time.Sleep(5 * time.Second) // the one that is left knows no metadata leader any more
 		refused(t, c, 1, "start the nodes that are down", "ACL", "SETUSER", "a")
 	})

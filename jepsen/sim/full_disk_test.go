@@ -64,9 +64,7 @@ func TestNewTimeoutOnFullDisks(t *testing.T) {
 func TestRebuildMeetsAFullDisk(t *testing.T) {
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
 		full, by := 3, 4
-		for h := range 3 {
-			c.Kill(h)
-		}
+		c.Kill(0, 1, 2)
 		c.fill(full, "meta-", "group")
 		c.rebuildMeta(t, by)
 		time.Sleep(10 * time.Second)

@@ -54,9 +54,7 @@ func TestZonesGoDownInTurn(t *testing.T) {
 			if err := c.Settle(time.Minute); err != nil {
 				t.Fatalf("before hosts %v go down: %v", zone, err)
 			}
-			for _, h := range zone {
-				c.Kill(h)
-			}
+			c.Kill(zone...)
 			time.Sleep(10 * time.Second) // elections are over, witnesses have moved
 			for _, slot := range []uint16{0, 8000, 16000} {
 				if !slices.ContainsFunc([]int{0, 1, 2, 3, 4, 5}, func(h int) bool {

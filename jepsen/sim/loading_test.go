@@ -97,8 +97,7 @@ func TestResetWhileTheMemberIsReopened(t *testing.T) {
 			t.Fatal("the member is not opened anew")
 		}
 		c.hosts[replica].disk.SetFault(nil)
-		c.Kill(master)
-		c.Kill(witness)
+		c.Kill(master, witness)
 		time.Sleep(loadingTime - time.Second) // it is still loading
 		refused(t, c, replica, "keys", "CLUSTER", "RESET")
 		takeOver(t, c, replica)

@@ -71,9 +71,7 @@ func TestPowerCuts(t *testing.T) {
 func TestPowerFailsAfterForming(t *testing.T) {
 	for seed := range uint64(12) {
 		bare(t, 4, func(t *testing.T, c *Cluster) {
-			for i := range c.hosts {
-				c.Kill(i)
-			}
+			c.KillAll()
 			c.reseed(seed)
 			if err := c.Form(2); err != nil {
 				t.Fatal(err)
@@ -228,8 +226,8 @@ func TestPowerFailsDuringMigrations(t *testing.T) {
 func (c *Cluster) cutPower(hosts ...int) {
 	for _, h := range hosts {
 		c.hosts[h].disk.PowerCut()
-		c.Kill(h)
 	}
+	c.Kill(hosts...)
 }
 
 // Hosts 0 and 2 lose entries that their witness has. That is no reason to end its node, which syncs

@@ -264,9 +264,7 @@ func (c *Cluster) restartAll(t *testing.T, power bool, but ...int) {
 	if power {
 		c.PowerCut()
 	}
-	for i := range c.hosts {
-		c.Kill(i)
-	}
+	c.KillAll()
 	for i := range c.hosts {
 		if !slices.Contains(but, i) {
 			back(t, c, i)

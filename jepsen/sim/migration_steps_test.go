@@ -95,9 +95,7 @@ func strike(
 	case <-time.After(10 * time.Second):
 		t.Fatalf("the step did not come: %s", step)
 	}
-	for _, i := range victims {
-		c.Kill(i)
-	}
+	c.Kill(victims...)
 	return before
 }
 

@@ -246,9 +246,7 @@ func TestResetOfMasterWithoutMajority(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		do(t, c, 0, "SET", "b", "1") // slot 3300
 		witness := c.witnessOf(0, c.Node(0).Map().GroupOf(c.Node(0).Self()).ID)
-		for _, i := range []int{0, 3, witness} {
-			c.Kill(i)
-		}
+		c.Kill(0, 3, witness)
 		c.Wipe(3, true) // the only other copy is gone for good
 		if err := c.Start(0); err != nil {
 			t.Fatal(err)

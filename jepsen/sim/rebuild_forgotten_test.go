@@ -98,11 +98,7 @@ func TestRebuildWhileTheMasterIsForgotten(t *testing.T) {
 		if !Until(5*time.Second, func() bool { return c.Node(replica).Map().Node(id).Leaving }) {
 			t.Fatal("the master is not leaving")
 		}
-		for i := range c.hosts {
-			if i != replica {
-				c.Kill(i)
-			}
-		}
+		c.Kill(c.allBut(replica)...)
 		operator.Wait()
 		c.rebuildMeta(t, replica)
 		takeOver(t, c, replica)
@@ -119,8 +115,7 @@ func TestForgottenMajorityComesBack(t *testing.T) {
 		do(t, c, c.Master(15495), "SET", "a", "1")
 		do(t, c, c.Master(15495), "WAIT", "2", "5000")
 		lost := []string{string(c.Node(0).Self()), string(c.Node(1).Self())}
-		c.Kill(0)
-		c.Kill(1)
+		c.Kill(0, 1)
 		c.rebuildMeta(t, 2)
 		takeOver(t, c, 2)
 		for _, id := range lost {

@@ -31,11 +31,7 @@ func TestLostTwiceBeforeARebuild(t *testing.T) {
 		if !Until(20*time.Second, func() bool { return listed(2) && listed(returns) }) {
 			t.Fatal("it does not return")
 		}
-		for h := range 6 {
-			if h != left {
-				c.Kill(h)
-			}
-		}
+		c.Kill(c.allBut(left)...)
 		c.Wipe(returns, false)
 		c.Net.HealAll()
 		c.rebuildMeta(t, left)

@@ -97,8 +97,7 @@ func TestRebuildRightAfterTheStart(t *testing.T) {
 func TestRebuildMissesANodeThatHasMoved(t *testing.T) {
 	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
 		const renewed, by = 3, 4
-		c.Kill(by)
-		c.Kill(renewed)
+		c.Kill(by, renewed)
 		c.Wipe(renewed, false)
 		if err := c.Start(renewed); err != nil {
 			t.Fatal(err)

@@ -249,9 +249,7 @@ func TestRebuildKeepsWhatWasAcknowledged(t *testing.T) {
 				go c.Call(former, "CLUSTER", "DELSLOTS", strconv.Itoa(first+i))
 			}
 			sees(t, c, stays, "acknowledged", others...)
-			for _, h := range others[1:] {
-				c.Kill(h)
-			}
+			c.Kill(others[1:]...)
 			c.Net.HealAll()
 			c.rebuildMeta(t, []int{stays, former}[asked])
 			sees(t, c, stays, "later", stays, former)

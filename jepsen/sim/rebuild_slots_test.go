@@ -578,8 +578,7 @@ func rebuildWithOldMap(t *testing.T, c *Cluster, wiped, midway bool) {
 	})
 	m.within("the deletion", m.hasNoKeys(moveSource))
 	time.Sleep(time.Second) // host 0 has the whole log
-	c.Kill(0)
-	c.Kill(moveSource)
+	c.Kill(0, moveSource)
 	putBack()
 	c.Net.HealAll()
 	m.start(0)

@@ -78,9 +78,7 @@ func TestRebuildMetadata(t *testing.T) {
 					left = append(left, h)
 				}
 			}
-			for _, h := range lost {
-				c.Kill(h)
-			}
+			c.Kill(lost...)
 			c.rebuildMeta(t, left[0])
 			sees(t, c, left[1], fmt.Sprint("first", round), left...)
 			for _, h := range left {
@@ -113,9 +111,7 @@ func TestRebuildMetadata(t *testing.T) {
 func TestRebuildMetadataIsRefused(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		voters := c.metaVoters()
-		for _, h := range voters[:2] {
-			c.Kill(h)
-		}
+		c.Kill(voters[:2]...)
 		leader := c.hostOf(c.Node(voters[2]).MetaLeader())
 		for h := range 6 {
 			if h != leader && leader >= 0 && c.Node(h) != nil {

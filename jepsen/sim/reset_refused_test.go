@@ -19,8 +19,7 @@ func loseMajorityAndForget(t *testing.T, c *Cluster, replica int) {
 	t.Helper()
 	group := c.Node(replica).Map().GroupOf(c.Node(replica).Self())
 	master, witness := c.hostOf(group.Leader), c.hostOf(group.Witness)
-	c.Kill(witness)
-	c.Kill(master)
+	c.Kill(witness, master)
 	time.Sleep(5 * time.Second)
 	for i := range c.hosts {
 		if i != master && i != witness && i != replica {
@@ -63,8 +62,7 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 			witness := c.hostOf(group.Witness)
 			other := 1 - witness%3 // the master of the group that loses no data member
 			to := string(c.Node(other).Map().GroupOf(c.Node(other).Self()).Leader)
-			c.Kill(witness)
-			c.Kill(master)
+			c.Kill(witness, master)
 			if known {
 				if !Until(10*time.Second, func() bool {
 					return c.Node(replica).Map().Node(group.Leader).Failed
@@ -194,9 +192,7 @@ func TestRefusedResetFreesTheSlots(t *testing.T) {
 		}) {
 			t.Fatalf("beside host %d vote %v: the test shows nothing", host, others)
 		}
-		for _, i := range others {
-			c.Kill(i)
-		}
+		c.Kill(others...)
 		time.Sleep(3 * time.Second)
 		refused(t, c, host, "vote", "CLUSTER", "RESET")
 		for _, i := range others {

@@ -151,8 +151,7 @@ func TestResetWhileItLooksForItsCluster(t *testing.T) {
 		meet(t, c, 2, 3)
 		together(t, c, 2, 0, 1)
 		time.Sleep(time.Second)
-		c.Kill(0)
-		c.Kill(1)
+		c.Kill(0, 1)
 		c.Wipe(0, false)
 		if err := c.Start(0); err != nil {
 			t.Fatal(err)

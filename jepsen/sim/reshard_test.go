@@ -93,9 +93,7 @@ func reshardAndKill(
 	var killer sync.WaitGroup
 	killer.Go(func() {
 		time.Sleep(at)
-		for _, i := range victims {
-			c.Kill(i)
-		}
+		c.Kill(victims...)
 	})
 	_ = reshardAll(c, slots, from, to, always)
 	killer.Wait()

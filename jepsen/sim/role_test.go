@@ -81,8 +81,7 @@ func TestChangeOfRole(t *testing.T) {
 // CLUSTER FAILOVER while nobody leads waits for who does next, for a node time-out.
 func TestFailoverWithoutLeader(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
-		c.Kill(0)
-		c.Kill(2)
+		c.Kill(0, 2)
 		if !Until(10*time.Second, func() bool { return c.Node(1).Leaderless() }) {
 			t.Fatal("host 1 knows a leader although it is alone")
 		}

@@ -248,9 +248,7 @@ func TestKillAllUnderLoad(t *testing.T) {
 		l := StartLoad(c, 6, 4)
 		for range 3 {
 			time.Sleep(5 * time.Second)
-			for i := range 6 {
-				c.Kill(i)
-			}
+			c.KillAll()
 			for i := range 6 {
 				if err := c.Start(i); err != nil {
 					t.Fatal(err)

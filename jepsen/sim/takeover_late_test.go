@@ -57,8 +57,7 @@ func TestTakeoverIsCommittedWhileTheMasterLoads(t *testing.T) {
 		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
 		c.Net.CutBoth(c.Name(master), c.Name(replica))
 		time.Sleep(200 * time.Millisecond) // master and witness acknowledge some writes
-		c.Kill(witness)
-		c.Kill(master)
+		c.Kill(witness, master)
 		c.Net.Reset(c.Name(master), c.Name(replica)) // what was on its way is lost
 		opened := c.hasManyKeys(master)
 		started, loading, down = make(chan error, 1), master, witness
@@ -276,8 +275,7 @@ func testLateTakeover(
 		do(t, c, master, "SADD", key, "before")
 		do(t, c, master, "WAIT", "1", "5000")
 		lost := []slotmap.NodeID{group.Leader, group.Witness}
-		c.Kill(master)
-		c.Kill(witness)
+		c.Kill(master, witness)
 		if !Until(20*time.Second, func() bool {
 			m := c.Node(replica).Map()
 			return m.Node(lost[0]).Failed && m.Node(lost[1]).Failed && c.Node(replica).Leaderless()
@@ -298,9 +296,7 @@ func testLateTakeover(
 			t.Fatal("the metadata group has not heard of it")
 		}
 		c.hosts[leader].disk.SetFault(nil)
-		for _, h := range others {
-			c.Kill(h)
-		}
+		c.Kill(others...)
 		for _, h := range []int{master, witness} {
 			if err := c.Start(h); err != nil {
 				t.Fatal(err)

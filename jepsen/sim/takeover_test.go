@@ -22,8 +22,7 @@ func loseMajority(t *testing.T, c *Cluster, replica int) (master, witness int) {
 	do(t, c, replica, "CONFIG", "SET", "cluster-require-full-coverage", "no")
 	group := c.Node(replica).Map().GroupOf(c.Node(replica).Self())
 	master, witness = c.hostOf(group.Leader), c.hostOf(group.Witness)
-	c.Kill(master)
-	c.Kill(witness)
+	c.Kill(master, witness)
 	takeOver(t, c, replica)
 	return master, witness
 }
@@ -78,9 +77,7 @@ func TestTakeover(t *testing.T) {
 			if c.Master(15495) != replica {
 				t.Errorf("host %d serves the slot", c.Master(15495))
 			}
-			for i := range 6 {
-				c.Kill(i)
-			}
+			c.KillAll()
 			start(t, c, 0, 1, 2, 3, 4, 5)
 			if c.Master(15495) != replica {
 				do(t, c, replica, "CLUSTER", "FAILOVER")
@@ -196,8 +193,7 @@ func TestTakeoverAsksWhoIsBack(t *testing.T) {
 			witness := c.hostOf(group.Witness)
 			c.Net.CutBoth(c.Name(2), c.Name(5))
 			do(t, c, 2, "SET", "a", "1")
-			c.Kill(2)
-			c.Kill(witness)
+			c.Kill(2, witness)
 			if !Until(10*time.Second, func() bool {
 				m := c.Node(5).Map()
 				return m.Node(group.Leader).Failed && m.Node(group.Witness).Failed &&
@@ -332,8 +328,7 @@ func TestTakeoverInterrupted(t *testing.T) {
 			})
 			group := c.Node(5).Map().GroupOf(c.Node(5).Self())
 			master, witness := c.hostOf(group.Leader), c.hostOf(group.Witness)
-			c.Kill(master)
-			c.Kill(witness)
+			c.Kill(master, witness)
 			if !Until(10*time.Second, func() bool {
 				m := c.Node(5).Map()
 				return m.Node(group.Leader).Failed && m.Node(group.Witness).Failed &&
@@ -493,8 +488,7 @@ func TestTakeoverMissesARelease(t *testing.T) {
 			t.Fatal("nobody serves the slot")
 		}
 		do(t, c, c.Master(slot), "SET", key, "new")
-		c.Kill(master)
-		c.Kill(third)
+		c.Kill(master, third)
 		c.Net.HealAll()
 		var served atomic.Bool
 		looking := func(host int, _ []byte) bool {
@@ -546,8 +540,7 @@ func TestTakeoverMissesAnArrival(t *testing.T) {
 			t.Fatal("the slot is not served")
 		}
 		time.Sleep(time.Second) // the source deletes the keys
-		c.Kill(master)
-		c.Kill(third)
+		c.Kill(master, third)
 		c.Net.HealAll()
 		takeOver(t, c, replica)
 		start(t, c, master, third)
@@ -566,8 +559,7 @@ func TestTakeoverIsLostToo(t *testing.T) {
 		c.Net.CutBoth(c.Name(2), c.Name(0))
 		c.Net.CutBoth(c.Name(2), c.Name(4))
 		do(t, c, 0, "SET", "b", "2") // host 2 does not hear of it
-		c.Kill(0)
-		c.Kill(2)
+		c.Kill(0, 2)
 		takeOver(t, c, 4)
 		c.Net.CutBoth(c.Name(4), c.Name(0))
 		c.Net.CutBoth(c.Name(4), c.Name(2))
