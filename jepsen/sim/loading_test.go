@@ -138,3 +138,19 @@ func TestHandOverWaitsForCostlyEntries(t *testing.T) {
 		finish(t, c, l)
 	})
 }
+
+// A replica always has a few costly entries to apply, as its master has. It can be made the master.
+func TestHandOverToABusyReplica(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		slow := func(host int, entry []byte) bool {
+			if bytes.Contains(entry, []byte("INCR")) {
+				time.Sleep(time.Duration(200+10*host) * time.Millisecond) // what the entry costs
+			}
+			return false
+		}
+		c.applying.Store(&slow)
+		defer c.keepWriting()()
+		time.Sleep(3 * time.Second) // the replica falls a little behind
+		do(t, c, 3, "CLUSTER", "FAILOVER")
+	})
+}

@@ -414,20 +414,24 @@ func TestVerySlowMigrationEnds(t *testing.T) {
 	})
 }
 
-// Fields expire faster than their hashes can be sent again. The first release is enough.
+// Fields expire faster than their hashes can be sent again: all the time, or in bursts. The first
+// release is enough.
 func TestMigrationWhileFieldsExpire(t *testing.T) {
 	const fill = `for i = 1, 100 do
-		redis.call('HSETEX', KEYS[1], 'PX', ARGV[1] + 300*i, 'FIELDS', 1, i, string.rep('v', 400))
+		redis.call('HSETEX', KEYS[1], 'PX', ARGV[1] + ARGV[2]*i, 'FIELDS', 1, i, ('v'):rep(400))
 	end`
-	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
-		for i := range 100 {
-			do(t, c, 0, "EVAL", fill, "1", fmt.Sprint("{b}", i), strconv.Itoa(3*i))
-		}
-		c.slowDisk(1, 80*time.Millisecond)
-		do(t, c, 1, "CLUSTER", "MIGRATION", "IMPORT", "3300", "3300")
-		moved := Until(time.Minute, func() bool { return c.Master(3300) == 1 })
-		if returns := latest(c, 1, nil).Returns; !moved || returns > 0 {
-			t.Errorf("moved: %v, after %d releases in vain", moved, returns)
-		}
-	})
+	for _, apart := range []struct{ hashes, fields int }{{3, 300}, {0, 1000}} { // in ms
+		simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+			for i := range 100 {
+				do(t, c, 0, "EVAL", fill, "1", fmt.Sprint("{b}", i), strconv.Itoa(apart.hashes*i),
+					strconv.Itoa(apart.fields))
+			}
+			c.slowDisk(1, 80*time.Millisecond)
+			do(t, c, 1, "CLUSTER", "MIGRATION", "IMPORT", "3300", "3300")
+			moved := Until(time.Minute, func() bool { return c.Master(3300) == 1 })
+			if returns := latest(c, 1, nil).Returns; !moved || returns > 0 {
+				t.Errorf("%+v: moved: %v, after %d releases in vain", apart, moved, returns)
+			}
+		})
+	}
 }
