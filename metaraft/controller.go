@@ -172,16 +172,31 @@ func (c *controller) round(ctx context.Context) (worked bool) {
 	for _, a := range Plan(c.view(ctx, time.Now())) {
 		if err := c.act(ctx, a); err != nil {
 			if ctx.Err() == nil {
-				c.m.log.Warn("controller", "action", a.Kind, "server", a.Server, "change", a.Change.Kind,
-					"node", a.Change.ID, "error", err)
+				c.m.log.Warn("controller", append(a.logFields(), "error", err)...)
 			}
 			return false
 		}
-		c.m.log.Info("controller", "action", a.Kind, "server", a.Server, "change", a.Change.Kind,
-			"node", a.Change.ID, "failed", a.Change.Failed)
+		c.m.log.Info("controller", a.logFields()...)
 		worked = true
 	}
 	return worked
+}
+
+// logFields describes an action for the log.
+func (a Action) logFields() []any {
+	if a.Kind != ActChange {
+		return []any{"action", a.Kind, "server", a.Server}
+	}
+	fields := []any{"change", a.Change.Kind, "node", a.Change.ID}
+	switch a.Change.Kind {
+	case slotmap.KindSetHealth:
+		return append(fields, "failed", a.Change.Failed)
+	case slotmap.KindSetDiskHangs:
+		return append(fields, "hangs", a.Change.DiskHangs)
+	case slotmap.KindSetWitness:
+		return append(fields, "of", a.Change.Group)
+	}
+	return fields
 }
 
 // act carries out one action. A change that the map refuses is no error: the map has changed since
@@ -254,7 +269,8 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 	}
 	reached := c.reachability.last(serverID)
 	unheard := min(now.Sub(since), now.Sub(lastContact))
-	hangs := reached.stalled && unheard > LastingSilence*c.m.opt.NodeTimeout
+	stalled := reached.stalled && reached.at.After(lastContact)
+	hangs := stalled && unheard > LastingSilence*c.m.opt.NodeTimeout
 	if reached.at.After(lastContact) {
 		lastContact = reached.at
 	}
@@ -262,7 +278,7 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 	if heard && lastContact.After(since) {
 		since = lastContact
 	}
-	return Health{Silence: now.Sub(since), Heard: heard, Hangs: hangs}
+	return Health{Silence: now.Sub(since), Heard: heard, Stalled: stalled, Hangs: hangs}
 }
 
 // sameMembership reports whether two maps have the same nodes, in the same roles.

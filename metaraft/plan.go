@@ -26,7 +26,8 @@ type View struct {
 type Health struct {
 	Silence time.Duration // since it was last heard or, if later, since the leader began to listen
 	Heard   bool          // the leader has heard it at all
-	Hangs   bool          // its disk has hung for LastingSilence
+	Stalled bool          // the latest news of it is that its disk hangs
+	Hangs   bool          // that has lasted for LastingSilence
 }
 
 // ActionKind says what an Action does.
@@ -55,6 +56,7 @@ type Action struct {
 func Plan(v View) []Action {
 	p := planner{View: v}
 	p.planHealth()
+	p.planDisks()
 	p.planRemovals()
 	p.planWitnesses()
 	p.planServers()
@@ -84,13 +86,16 @@ func (p *planner) silent(id slotmap.NodeID) bool {
 // alive reports whether a node can be given work: it is neither silent nor marked as failed, and
 // its disk does not hang. The leader itself always is.
 func (p *planner) alive(n *slotmap.Node) bool {
-	return p.isSelf(n) || !n.Failed && !p.silent(n.ID) && !p.Health[n.ID].Hangs
+	return p.isSelf(n) || !n.Failed && !p.silent(n.ID) && !n.DiskHangs && !p.Health[n.ID].Hangs
 }
 
 // isSelf reports whether the node is the one that plans.
 func (p *planner) isSelf(n *slotmap.Node) bool { return n.ServerID() == p.Self }
 
-// planHealth marks nodes. A failed node is up again once its silence is within half the limit.
+// isBack reports whether a marked node has been heard recently enough to lose its mark.
+func (p *planner) isBack(h Health) bool { return h.Heard && h.Silence <= p.Limit/2 }
+
+// planHealth marks nodes as failed, or up again.
 func (p *planner) planHealth() {
 	for _, n := range p.Map.Nodes() {
 		h, known := p.Health[n.ID]
@@ -100,8 +105,24 @@ func (p *planner) planHealth() {
 		case p.isSelf(n) || !known:
 		case !n.Failed && h.Silence > p.Limit:
 			p.change(slotmap.SetHealth(n.ID, true))
-		case n.Failed && h.Heard && h.Silence <= p.Limit/2:
+		case n.Failed && p.isBack(h):
 			p.change(slotmap.SetHealth(n.ID, false))
+		}
+	}
+}
+
+// planDisks records in the map whose disks hang. The next leader needs that, or it would give those
+// nodes work until it has watched them as long. So does WitnessWillMove.
+func (p *planner) planDisks() {
+	if !p.Map.Allows(slotmap.LevelSecond) {
+		return
+	}
+	for _, n := range p.Map.Nodes() {
+		switch h := p.Health[n.ID]; {
+		case !n.DiskHangs && h.Hangs:
+			p.change(slotmap.SetDiskHangs(n.ID, true))
+		case n.DiskHangs && (p.isSelf(n) || p.isBack(h) && !h.Stalled):
+			p.change(slotmap.SetDiskHangs(n.ID, false))
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 // clients and the node's own group still reach it. So before the leader marks the node as failed it
 // asks other nodes to ping it. A successful ping counts as an answer to the leader.
 //
-// A node whose disk hangs is silent too, and says so when it is pinged. It is not marked, since it
-// may still serve reads. But if that lasts, other nodes get its vote and its witnesses.
+// A node whose disk hangs is silent too, and says so when it is pinged. It is not marked as failed,
+// since it may still serve reads. But if that lasts, other nodes get its vote and its witnesses.
 //
 // A node behind a broken link may be elected master. Unless the map says so the other nodes
 // redirect to the former one, so it sends that report through a third node (relay). The same goes

@@ -57,6 +57,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applySetHealth
 	case KindSetDiskFull:
 		return applySetDiskFull
+	case KindSetDiskHangs:
+		return applySetDiskHangs
 	case KindReportLeader:
 		return applyReportLeader
 	case KindSetWitness:

@@ -255,6 +255,17 @@ func applySetDiskFull(d *draft, c Change) error {
 	return nil
 }
 
+func applySetDiskHangs(d *draft, c Change) error {
+	n := d.Node(c.ID)
+	if n == nil {
+		return ErrNoNode
+	}
+	if n.DiskHangs != c.DiskHangs {
+		d.editNode(c.ID).DiskHangs = c.DiskHangs
+	}
+	return nil
+}
+
 func applySetAddress(d *draft, c Change) error {
 	if c.Node == nil {
 		return fmt.Errorf("%w: no address", ErrBadChange)

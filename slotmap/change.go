@@ -44,6 +44,7 @@ const (
 	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"
 	KindSetDiskFull      Kind = "set-disk-full"
+	KindSetDiskHangs     Kind = "set-disk-hangs"
 )
 
 // Change is one step from a Map to the next. Which fields count depends on the kind; make changes
@@ -63,6 +64,7 @@ type Change struct {
 	Epoch       uint64  `json:"epoch,omitempty"` // a config epoch, or the epoch of a step
 	Failed      bool    `json:"failed,omitempty"`
 	DiskFull    bool    `json:"disk_full,omitempty"`
+	DiskHangs   bool    `json:"disk_hangs,omitempty"`
 	Force       bool    `json:"force,omitempty"`
 	Staged      bool    `json:"staged,omitempty"` // RetakeSlots
 	Incarnation string  `json:"incarnation,omitempty"`
@@ -308,6 +310,11 @@ func SetHealth(id NodeID, failed bool) Change {
 // SetDiskFull says whether a node's disk is full. It needs LevelSecond.
 func SetDiskFull(id NodeID, full bool) Change {
 	return Change{Kind: KindSetDiskFull, ID: id, DiskFull: full}
+}
+
+// SetDiskHangs says whether a node's disk hangs. It needs LevelSecond.
+func SetDiskHangs(id NodeID, hangs bool) Change {
+	return Change{Kind: KindSetDiskHangs, ID: id, DiskHangs: hangs}
 }
 
 // ReportLeader records a group's leader. A report from an older term, or about a node that is no

@@ -48,6 +48,9 @@ type Node struct {
 
 	// DiskFull is the node's own report that its disk is full. It needs LevelSecond.
 	DiskFull bool `json:"disk_full,omitempty"`
+	// DiskHangs is the metadata leader's verdict that a write of the node has hung for long. It
+	// needs LevelSecond.
+	DiskHangs bool `json:"disk_hangs,omitempty"`
 }
 
 // ServerID is the node's name in every Raft group. A node that lost its disk has another one.

@@ -54,6 +54,9 @@ func drawChange(t *rapid.T, m *slotmap.Map) slotmap.Change {
 		if rapid.Bool().Draw(t, "disk") {
 			return slotmap.SetDiskFull(id.Draw(t, "id"), rapid.Bool().Draw(t, "full"))
 		}
+		if rapid.Bool().Draw(t, "of hanging") {
+			return slotmap.SetDiskHangs(id.Draw(t, "id"), rapid.Bool().Draw(t, "hangs"))
+		}
 		return slotmap.SetHealth(id.Draw(t, "id"), rapid.Bool().Draw(t, "failed"))
 	case 14:
 		return slotmap.ReportLeader(group.Draw(t, "group"), id.Draw(t, "id"), small.Draw(t, "term"))

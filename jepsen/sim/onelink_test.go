@@ -132,3 +132,33 @@ func TestSilentWitnessStaysInItsZone(t *testing.T) {
 		}
 	})
 }
+
+// The disk of the only node in a third zone hangs. The witness leaves it, stays away under the next
+// metadata leader too, and returns when the disk does.
+func TestWitnessKeepsOffAHangingDisk(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		zones := map[int]string{s.replica: "b", s.witness: "c"}
+		for h := range c.hosts {
+			do(t, c, h, "CONFIG", "SET", "availability-zone", "zone"+zones[h])
+		}
+		time.Sleep(20 * time.Second) // voters and witnesses are spread over the zones
+		resume := c.hang(s.witness)
+		defer resume()
+		do(t, c, s.master, "ACL", "SETUSER", "something-to-write")
+		there := func() bool { return c.witnessOf(s.master, s.id) == s.witness }
+		await(t, "the witness leaves", func() bool { return !there() })
+		time.Sleep(10 * time.Second) // the move is complete, and the map calm
+		if why := c.Node(s.master).Unsettled(); why != "" {
+			t.Errorf("pending: %s", why)
+		}
+		c.Isolate(metaLeader(c))
+		time.Sleep(3 * time.Second) // another one is elected
+		c.Net.HealAll()
+		if Until(30*time.Second, there) {
+			t.Error("the next leader puts the witness on the hanging disk")
+		}
+		resume()
+		await(t, "the witness returns", there)
+	})
+}
