@@ -75,13 +75,10 @@ func (f lastingFault) leavesMajority(c *Cluster, g *slotmap.Group, dead int) boo
 }
 
 // wantServed has a client write to a slot from each running node, following only redirections.
-// A replica that is cut off from its master is left out: it cannot tell that there is one.
 func (f lastingFault) wantServed(t *testing.T, c *Cluster, slot uint16) {
 	t.Helper()
 	for first := range c.hosts {
-		n := c.Node(first)
-		if n == nil || f.b == f.a+3 && n.Map().Owner(slot) == n.Map().Node(n.Self()).Group &&
-			(first == f.a || first == f.b) && first != c.Master(slot) {
+		if c.Node(first) == nil {
 			continue
 		}
 		var r client.Reply

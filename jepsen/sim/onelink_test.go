@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -72,6 +73,32 @@ func TestFailoverBehindACutLink(t *testing.T) {
 		}) {
 			t.Error("the map shows the dead master")
 		}
+	})
+}
+
+// A replica cannot reach its master, which serves with its witness. It sends clients there, readers
+// too, until the master is marked as failed.
+func TestReplicaBehindACutLinkRedirects(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		conn := c.reader(t, s.replica)
+		defer conn.Close()
+		c.Net.CutBoth(c.Name(s.master), c.Name(s.replica))
+		defer c.Net.HealAll()
+		do(t, c, s.master, "INCR", keyOf(s.slot))
+		time.Sleep(4 * time.Second) // a dead master would be marked by now
+		for _, command := range []string{"GET", "INCR"} {
+			began := time.Now()
+			r := conn.Do(command, keyOf(s.slot))
+			if to, _ := client.Moved(r); to != c.Addr(s.master) || time.Since(began) > 0 {
+				t.Errorf("%s: %v after %v", command, r.Err, time.Since(began))
+			}
+		}
+		master := c.Node(s.master).Self()
+		c.Kill(s.master, s.witness)
+		awaitFailed(t, c, master)
+		time.Sleep(time.Second) // the replica has that map too
+		refused(t, c, s.replica, "CLUSTERDOWN", "INCR", keyOf(s.slot))
 	})
 }
 

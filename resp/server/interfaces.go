@@ -38,7 +38,7 @@ type Shard interface {
 	WatchWhole(ctx context.Context, database uint32, key []byte) (fsm.Watch, error)
 	// Leading reports whether this node leads its group: it serves the group's slots.
 	Leading() bool
-	// Leader is the group's leader as this node's Raft knows it; "" when unknown.
+	// Leader is the group's leader as far as this node can tell; "" when unknown.
 	Leader() slotmap.NodeID
 }
 
@@ -80,6 +80,12 @@ type Memory interface {
 type Gates interface {
 	Opened(slot uint16) bool
 	Empty(slot uint16) bool // has no keys here, in any database
+}
+
+// Link is implemented by a Shard that can tell a broken link to its master from a failover.
+type Link interface {
+	// CutOff reports whether Leader names a node that this one has not heard for long.
+	CutOff() bool
 }
 
 // Peers are the other nodes of the cluster.

@@ -184,6 +184,9 @@ func (s *Server) redirect(op *fsm.Op, by asker) string {
 		}
 		return s.notLeading()
 	}
+	if link, ok := s.shard.(Link); ok && by.readonly && link.CutOff() {
+		by.readonly = false // the next attempt here would fail too
+	}
 	where, text := s.route(routeQuery{
 		slot: uint16(slot), write: op.IsWrite(), asker: by, cross: apart(s.routes().m, op),
 	})

@@ -99,7 +99,7 @@ func (ad *admin) AddSlots(ctx context.Context, ranges []slotmap.Range) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	ad.until(ctx, func() bool {
-		leader := ad.shard.Leader()
+		leader := ad.shard.knownLeader()
 		served := ad.servesAll(m, ranges) && !levelWillRise(ad.topology.Map(), ad.newest)
 		return served || leader != "" && leader != ad.topology.Self()
 	})

@@ -87,7 +87,7 @@ func (ms *membership) awaitMasterInMap(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	ms.until(ctx, func() bool {
-		leader, group := ms.shard.Leader(), ms.topology.Map().GroupOf(ms.topology.Self())
+		leader, group := ms.shard.knownLeader(), ms.topology.Map().GroupOf(ms.topology.Self())
 		return group == nil || !slices.Contains(group.Members, leader) || group.Leader == leader ||
 			ms.topology.MetaLeader() == ""
 	})

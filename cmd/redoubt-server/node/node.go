@@ -178,6 +178,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	events := &fsm.Events{}
 	n.shard = &shard{
 		stale: p.staleReplicaReads, sleep: sleep, events: events, topology: n.topology,
+		nodeTimeout: p.nodeTimeout,
 	}
 	n.groups = &groups{
 		process: p, identity: n.identity, topology: n.topology, addresses: n.addresses,

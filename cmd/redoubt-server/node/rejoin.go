@@ -206,6 +206,9 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	defer cancel()
 	version := ms.topology.Map().Version
 	m, err := member.FetchMap(ctx, peer.ServerID(), version)
+	if err == nil {
+		ms.topology.compared.Store(new(time.Now()))
+	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
 		m, err = ms.mapAtAddress(ctx, peer, version)

@@ -223,7 +223,7 @@ func (d dataInspector) countReplicas(m measure, index uint64, want int) (n int, 
 
 // deposed reports whether another node leads this node's group.
 func (d dataInspector) deposed() bool {
-	leader := d.shard.Leader()
+	leader := d.shard.knownLeader()
 	return leader != "" && leader != d.topology.Self()
 }
 

@@ -9,6 +9,7 @@ import (
 	"weak"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -23,7 +24,8 @@ type shard struct {
 	sleep  *debugSleep // commands wait for its end
 	events *fsm.Events // of the group's machine
 
-	topology *topology
+	topology    *topology
+	nodeTimeout func() time.Duration
 
 	compared atomic.Pointer[gateComparison] // what servesMap has found last
 }
@@ -34,6 +36,7 @@ var (
 	_ server.Peeker    = (*shard)(nil)
 	_ server.Preparer  = (*shard)(nil)
 	_ server.Scripts   = (*shard)(nil)
+	_ server.Link      = (*shard)(nil)
 	_ server.Memory    = (*shard)(nil)
 	_ server.Proof     = (*shardgroup.Group)(nil)
 )
@@ -229,10 +232,41 @@ func (s *shard) KillScript() bool {
 	return g != nil && g.KillScript()
 }
 
-// Leader implements server.Shard. A member whose disk is full, or does not answer, does not learn
-// of a new leader, and may still believe that it leads. So the map's leader counts if its term is
-// later.
+// Leader implements server.Shard.
 func (s *shard) Leader() slotmap.NodeID {
+	if leader := s.knownLeader(); leader != "" {
+		return leader
+	}
+	return s.unheardLeader()
+}
+
+// CutOff implements server.Link.
+func (s *shard) CutOff() bool { return s.knownLeader() == "" && s.unheardLeader() != "" }
+
+// markTimeouts is how many node time-outs it takes at most until the map shows a dead node as
+// failed, an election of the metadata group included.
+const markTimeouts = 3
+
+// unheardLeader returns the map's leader if this member has not heard one for long, and the cluster
+// still reaches that node; else "". Probably only the link between the two is cut.
+func (s *shard) unheardLeader() slotmap.NodeID {
+	g, m := s.group.Load(), s.topology.Map()
+	if g == nil || m.Group(g.ID()) == nil ||
+		g.Replica().LeaderSilence() < markTimeouts*s.nodeTimeout() ||
+		!s.topology.inTouch(metaraft.LastingSilence*s.nodeTimeout()) {
+		return ""
+	}
+	leader := m.Node(m.Group(g.ID()).Leader)
+	if leader == nil || leader.Failed || leader.ID == s.topology.Self() {
+		return ""
+	}
+	return leader.ID
+}
+
+// knownLeader returns the leader that this member knows of, or "". A member whose disk is full, or
+// does not answer, does not learn of a new leader, and may still believe that it leads. So the
+// map's leader counts if its term is later.
+func (s *shard) knownLeader() slotmap.NodeID {
 	g := s.group.Load()
 	if g == nil {
 		return ""
@@ -248,7 +282,7 @@ func (s *shard) Leader() slotmap.NodeID {
 
 // leaderUnknown reports whether this member does not know who leads the group.
 func (s *shard) leaderUnknown() bool {
-	leader := s.Leader()
+	leader := s.knownLeader()
 	return leader == "" || leader == s.topology.Self() && !s.Leading()
 }
 
@@ -258,7 +292,7 @@ const redirectTime = 300 * time.Millisecond
 // redirect leaves the frontend time to send clients to the new master, if there is one. Client
 // libraries that find the port closed keep retrying it for up to half a second.
 func (s *shard) redirect(ctx context.Context) {
-	if s.Leading() || s.Leader() == "" {
+	if s.Leading() || s.knownLeader() == "" {
 		return
 	}
 	t := time.NewTimer(redirectTime)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -19,6 +20,7 @@ type topology struct {
 	identity *identity
 	current  atomic.Pointer[slotmap.Map]
 	first    atomic.Pointer[slotmap.Map] // this process's first map of the present cluster
+	compared atomic.Pointer[time.Time]   // when a peer last answered a request for a newer map
 	// onNewer is called with mu held, before a newer map of the same cluster is shown.
 	onNewer func(before, now *slotmap.Map)
 
@@ -213,6 +215,13 @@ func (t *topology) commit(
 	}
 	t.show(m)
 	return m, nil
+}
+
+// inTouch reports whether this node would hear of a newer map: it knows the metadata leader, or a
+// peer has compared maps with it within a time.
+func (t *topology) inTouch(within time.Duration) bool {
+	compared := t.compared.Load()
+	return t.MetaLeader() != "" || compared != nil && time.Since(*compared) < within
 }
 
 // metaMember is the current member of the metadata group, nil while there is none.
