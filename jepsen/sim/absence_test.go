@@ -143,3 +143,23 @@ func TestWitnessWaitsForASlowSnapshot(t *testing.T) {
 		t.Errorf("the witness keeps %d KB of log for 4 KB of data", before>>10)
 	}, "--raft-snapshot-entries", "50")
 }
+
+// The master's machine vanishes while it sends a snapshot. The election needs the receiver's vote.
+func TestMasterVanishesInASnapshot(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const master, other, receiver = 0, 1, 2
+		c.Kill(receiver)
+		for i := range 300 {
+			do(t, c, master, "SET", strconv.Itoa(i), strings.Repeat("v", 50_000))
+		}
+		do(t, c, master, "SAVE")
+		c.Net.Delay(c.Name(master), c.Name(receiver), 100*time.Millisecond) // 2.5 MB a second
+		back(t, c, receiver)
+		time.Sleep(3 * time.Second) // about half of the snapshot
+		c.Isolate(master)
+		defer c.Net.HealAll()
+		if !Until(4*time.Second, func() bool { return c.Node(other).Serves(0) }) {
+			t.Error("no new master after four seconds")
+		}
+	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
+}

@@ -123,6 +123,8 @@ type memberView interface {
 	appliedByRaft() uint64
 	// installing tells the log that a snapshot is being installed.
 	installing(bool)
+	// abandonSnapshot ends the wait for the rest of a snapshot, if that has stopped coming.
+	abandonSnapshot()
 	// termOf is the term of one of our entries, if we still know it.
 	termOf(index uint64) (term uint64, ok bool)
 	// fail ends this member's part.
@@ -451,6 +453,9 @@ func (f *filter) answerOrKeep(rpc raft.RPC) {
 		return again
 	})
 	f.kept = append(f.kept, rpc)
+	if _, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && f.silence() > f.silenceLimit {
+		f.member.abandonSnapshot()
+	}
 }
 
 // requestKind is the sender and the type of a request.

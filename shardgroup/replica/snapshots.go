@@ -463,6 +463,15 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	original.Respond(a.Response, a.Error)
 }
 
+// abandonSnapshot is called when a candidate asks for our vote and the leader is silent. The
+// library cannot vote while it waits for the rest of a snapshot, and a leader whose machine has
+// vanished does not close the connection.
+func (r *Replica) abandonSnapshot() {
+	if r.stores.installing.Load() {
+		r.transport.streams.closeSilent()
+	}
+}
+
 // failIfNotLoaded fails this member if an installation has ended after the snapshot was stored. The
 // filter and the log take a stored snapshot for a part of the state, so the member would accept the
 // entries after it without having those before. The next start loads the snapshot.

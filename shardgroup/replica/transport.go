@@ -3,9 +3,12 @@ package replica
 import (
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"os"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -313,14 +316,26 @@ func (s *streams) keep(conn net.Conn, incoming bool) (net.Conn, error) {
 func (s *streams) closeAll() {
 	s.mu.Lock()
 	s.closed = true
-	conns := make([]*stream, 0, len(s.conns))
-	for k := range s.conns {
-		conns = append(conns, k)
-	}
 	s.mu.Unlock()
-	for _, k := range conns {
+	for _, k := range s.all() {
 		_ = k.Close()
 	}
+}
+
+// closeSilent closes the incoming connections on which the library has waited for longer than a
+// request may take.
+func (s *streams) closeSilent() {
+	for _, k := range s.all() {
+		if since := k.waiting.Load(); since != nil && time.Since(*since) > s.limit {
+			_ = k.Close()
+		}
+	}
+}
+
+func (s *streams) all() []*stream {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.conns))
 }
 
 // stream is one connection. The library sets a fixed deadline for each request, which is too long
@@ -333,7 +348,7 @@ func (s *streams) closeAll() {
 // An incoming connection has no requests of its own. There the library would
 // wait for ever, in its main loop, for the rest of a snapshot whose sender has
 // vanished; so a connection on which nothing comes for idleLimit is given up, one for entries only
-// (entries.go) after entriesIdle.
+// (entries.go) after entriesIdle. An election does not wait that long: see abandonSnapshot.
 type stream struct {
 	net.Conn
 	of       *streams
@@ -341,6 +356,8 @@ type stream struct {
 	begun    bool      // something was read; only Read uses this field and the next two
 	entries  bool      // the connection is for entries only
 	until    time.Time // the read deadline of an incoming connection
+
+	waiting atomic.Pointer[time.Time] // when the library's Read began, if incoming; else nil
 
 	mu      sync.Mutex // guards the rest
 	both    bool       // the request's deadline is for its answer too
@@ -413,12 +430,15 @@ func (k *stream) Read(b []byte) (int, error) {
 	limit := idleLimit
 	if k.entries {
 		limit = entriesIdle
+	} else {
+		k.waiting.Store(new(time.Now()))
 	}
 	if now := time.Now(); k.until.Sub(now) < limit-limit/deadlineSlack {
 		k.until = now.Add(limit)
 		_ = k.Conn.SetReadDeadline(k.until)
 	}
 	n, err := k.Conn.Read(b)
+	k.waiting.Store(nil)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		_ = k.Close() // the library reads once more, to skip the rest of a snapshot
 	}
