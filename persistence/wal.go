@@ -80,7 +80,7 @@ func openWAL(dir string, o walOptions) (engineLog, error) {
 	w, err := wal.Open(dir,
 		wal.WithMetaStore(meta),
 		wal.WithSegmentSize(o.size),
-		wal.WithSegmentFiler(segment.NewFiler(dir, files)),
+		wal.WithSegmentFiler(newSegmentFiler(dir, files)),
 		wal.WithLogger(hclogTo(o.log)))
 	if err != nil {
 		return nil, walDamage(dir, err)
