@@ -25,6 +25,7 @@ func (r *runner) runScript(op *Op) {
 	defer func() {
 		r.script, r.caller = nil, nil
 		r.reads, r.calls, r.debug = nil, nil, nil
+		r.inner.Args, r.inner.W = nil, nil // they would keep the script's memory alive
 	}()
 	r.ctx.Again, op.ran, r.ctx.Made = op.ran, true, 0
 	if r.evaluation != nil {

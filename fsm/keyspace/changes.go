@@ -238,6 +238,7 @@ func (s *Sums) add(known *dictSum, d *FrozenDict) (sum uint64) {
 		at++
 		return true
 	})
+	clear(pages[at:])
 	known.version, known.sum, known.pages = d.dense.Version(), sum, pages[:at]
 	return sum
 }

@@ -356,7 +356,7 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 // much memory alive.
 func (e *Engine) release(s *state, intact bool) {
 	large := s.watch.large()
-	if intact && !large && !s.watch.worn() {
+	if intact && !large && !s.age.exceeds(e.memory/4) {
 		e.giveBack(s)
 	}
 	if large {
@@ -370,7 +370,7 @@ func (e *Engine) borrow() *state {
 	defer e.mu.Unlock()
 	if last := len(e.free) - 1; last >= 0 {
 		s := e.free[last]
-		e.free = e.free[:last]
+		e.free[last], e.free = nil, e.free[:last]
 		return s
 	}
 	return newState(e)

@@ -52,3 +52,6 @@ func (s *state) contents() map[[2]any]glua.LValue {
 	}
 	return all
 }
+
+// SetLog sets what redis.log calls.
+func (e *Engine) SetLog(log func(level int, text string)) { e.log = log }

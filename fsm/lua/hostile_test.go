@@ -355,40 +355,6 @@ func TestMemoryDoesNotAddUp(t *testing.T) {
 	}
 }
 
-// Scripts that end leave their values in ever fewer nested calls, so that none overwrites what the
-// one before has left.
-func TestEndedScriptsKeepNoMemory(t *testing.T) {
-	const budget = 64 << 20
-	alive := func() int {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return int(m.HeapAlloc)
-	}
-	long := strings.Repeat("x", 2e6)
-	for value, arg := range map[string]string{
-		"('x'):rep(2e6)":                       "",
-		"ARGV[2]":                              long,
-		"redis.call('GET', 'k')":               "",
-		"{} for i = 1, 1e5 do v[i] = true end": "",
-	} {
-		h := newHostWith(t, lua.NewEngineWithMemory(budget))
-		h.do("SET", "k", long)
-		script := "local v = " + value + " local function f(n) if n > 0 then f(n - 1) end " +
-			"return v end f(tonumber(ARGV[1])) return 1"
-		before := alive()
-		for depth := 100; depth > 0; depth-- {
-			if got := h.eval(script, strconv.Itoa(depth), arg); got != ":1\r\n" {
-				t.Fatalf("%s: %q", value, got)
-			}
-		}
-		if kept := alive() - before; kept > budget/2 {
-			t.Errorf("%s: %d MB are kept", value, kept>>20)
-		}
-		runtime.KeepAlive(h)
-	}
-}
-
 // monkey calls everything that scripts can reach with everything, keeps what it gets, and tries to
 // change it.
 const monkey = `

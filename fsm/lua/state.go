@@ -36,6 +36,7 @@ type state struct {
 	shield  *glua.LFunction
 	shields []*glua.LState // threads for pcall, by depth
 	watch   *watch
+	age     age
 	co      coroutines
 	null    *glua.LUserData // cjson.null
 	texts   *glua.LTable    // the table string, not locked
@@ -75,7 +76,7 @@ type run struct {
 func newState(e *Engine) *state {
 	s := &state{
 		engine: e, watch: newWatch(e.memory), reals: map[*glua.LTable]*glua.LTable{},
-		null: &glua.LUserData{Metatable: glua.LNil},
+		null: &glua.LUserData{Metatable: glua.LNil}, age: newAge(),
 	}
 	s.L = glua.NewState(glua.Options{
 		SkipOpenLibs: true, CallStackSize: maxCallFrames,
@@ -136,7 +137,7 @@ func (s *state) begin(L *glua.LState) int {
 func (s *state) strings(list [][]byte) *glua.LTable {
 	t := s.L.CreateTable(len(list), 0)
 	for i, b := range list {
-		t.RawSetInt(i+1, s.newString(string(b)))
+		t.RawSetInt(i+1, glua.LString(b))
 	}
 	return t
 }

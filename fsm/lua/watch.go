@@ -30,7 +30,6 @@ type watch struct {
 	heap   uint64    // heap size at the run's first check; 0: no check yet
 	alive  uint64    // live heap at that check
 	turn   int       // steps since the last check of the heap
-	spent  int       // steps before that check, of all runs of the state
 	asks   int       // value of turn at which to call lookIfDue next
 	looked time.Time // time of the last check
 	read   []metrics.Sample
@@ -69,7 +68,6 @@ func (w *watch) begin(stopped *atomic.Bool) {
 	if stopped == nil {
 		stopped = new(atomic.Bool)
 	}
-	w.spent += w.turn
 	w.stopped, w.why, w.heap, w.turn = stopped, "", 0, 0
 	w.asks, w.looked = stepsPerClock, time.Now()
 }
@@ -91,7 +89,6 @@ func (w *watch) Done() <-chan struct{} {
 func (w *watch) lookIfDue() {
 	if w.turn >= stepsPerLook || time.Since(w.looked) >= lookTime {
 		w.look()
-		w.spent += max(w.turn, stepsPerLook) // slow instructions count for more
 		w.turn, w.looked = 0, time.Now()
 	}
 	w.asks = w.turn + stepsPerClock
@@ -120,11 +117,6 @@ func (w *watch) large() bool {
 	metrics.Read(w.read)
 	return w.read[1].Value.Uint64() > w.alive+w.limit/4
 }
-
-// worn reports whether all runs of the state together may have allocated a quarter of the limit.
-// The state must be dropped then. gopher-lua does not clear the frames of calls that have ended, so
-// they keep a script's values alive until a later script calls as deep.
-func (w *watch) worn() bool { return uint64(w.spent+w.turn)*bytesPerStep > w.limit/4 }
 
 // Err says why Done's channel is closed.
 func (w *watch) Err() error { return stopError(w.why) }
@@ -156,4 +148,30 @@ func (s *state) fits(L *glua.LState, n int) {
 func (s *state) newString(text string) glua.LString {
 	s.watch.took(len(text))
 	return glua.LString(text)
+}
+
+// age tells when a state must be dropped. gopher-lua does not clear the frames of calls that have
+// ended, so they keep a script's values and code alive until a later script calls as deep. That is
+// at most what the process has allocated since the state was made, so age is measured in bytes.
+type age struct {
+	born   uint64    // bytes that the process had allocated by then
+	looked time.Time // time of the last check
+}
+
+func newAge() age { return age{allocated(), time.Now()} }
+
+// exceeds reports whether the age is above a limit. Asking the runtime takes a global lock, so it
+// does that once in a millisecond at most.
+func (a *age) exceeds(bytes int) bool {
+	if time.Since(a.looked) < time.Millisecond {
+		return false
+	}
+	a.looked = time.Now()
+	return allocated()-a.born > uint64(bytes)
+}
+
+func allocated() uint64 {
+	read := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(read)
+	return read[0].Value.Uint64()
 }
