@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math"
@@ -139,15 +140,31 @@ func (o *outbox) send(w *resp.Writer) error {
 	}
 	rest, err := o.write(w.Bytes()) // without the lock: only this goroutine starts a drainer
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		sent := w.Detach(nil)
-		return o.drain(sent[len(sent)-rest:])
+		return o.drain(takeLast(w, rest))
 	}
+	recycle(w)
+	o.settle()
+	return err
+}
+
+// recycle empties w, and frees its buffer if that is large.
+func recycle(w *resp.Writer) {
 	if cap(w.Bytes()) > maxKeptReplyBytes {
 		w.Detach(nil)
 	}
 	w.Reset()
-	o.settle()
-	return err
+}
+
+// takeLast empties w and returns its last n bytes, in memory of at most twice that size: limits
+// count only the bytes, and another client may have grown the buffer.
+func takeLast(w *resp.Writer, n int) []byte {
+	last := w.Bytes()[w.Len()-n:]
+	if cap(w.Bytes()) <= 2*n {
+		w.Detach(nil)
+		return last
+	}
+	defer recycle(w)
+	return bytes.Clone(last)
 }
 
 // settle subtracts the messages in owner.out from unsent, once they have been sent or dropped.
@@ -165,7 +182,7 @@ func (o *outbox) toDrainer(w *resp.Writer) (queued bool, err error) {
 	if o.err != nil || !o.draining {
 		return false, o.err
 	}
-	return true, o.enqueue(w.Detach(nil))
+	return true, o.enqueue(takeLast(w, w.Len()))
 }
 
 // write writes directly, with a deadline a little ahead that is renewed rarely.
@@ -275,14 +292,16 @@ func (o *outbox) softLimitOver() {
 func (o *outbox) drainer() {
 	defer o.owner.srv.wg.Done()
 	for b := o.next(); b != nil; b = o.next() {
-		for len(b) > 0 {
+		for size := len(b); len(b) > 0; {
 			n, err := o.nc.Write(b[:min(len(b), maxPieceBytes)])
 			o.taken(int64(n))
 			if err != nil {
 				o.fail(err)
 				return
 			}
-			b = b[n:]
+			if b = b[n:]; len(b) < size/4 { // free what was sent: it no longer counts
+				b, size = bytes.Clone(b), len(b)
+			}
 		}
 	}
 }
@@ -383,7 +402,7 @@ func (o *outbox) stalled() bool {
 }
 
 // waiting returns the size of the pending output, for CLIENT LIST and INFO.
-func (o *outbox) waiting() (pieces int, bytes int64) {
+func (o *outbox) waiting() (pieces int, size int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	pieces = len(o.messages) + len(o.queue)

@@ -13,6 +13,7 @@ import (
 	"math/big"
 	"net"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -363,6 +364,27 @@ func TestTLSSaysWhatIsWrong(t *testing.T) {
 		_ = near.Close()
 		stop()
 	})
+}
+
+// TLS by itself would buffer 256 KB of certificates for anybody.
+func TestLongHandshakeIsRefused(t *testing.T) {
+	for size, served := range map[int]bool{20 << 10: true, 200 << 10: false} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			defer f.close()
+			near, stop := f.dialForTLS()
+			cfg, own := certificate(t), certificate(t).Certificates
+			cfg.ClientAuth, cfg.SessionTicketsDisabled = tls.RequireAnyClientCert, true
+			f.server.certificates.Use(cfg, nil)
+			own[0].Certificate = slices.Repeat(own[0].Certificate, size/len(own[0].Certificate[0]))
+			nc := tls.Client(near, &tls.Config{InsecureSkipVerify: true, Certificates: own})
+			if _, err := nc.Write([]byte("PING\r\n")); (err == nil) != served {
+				t.Errorf("%d bytes of certificates: %v", size, err)
+			}
+			_ = near.Close()
+			stop()
+		})
+	}
 }
 
 // Long pipelines over real sockets, with TLS and without.

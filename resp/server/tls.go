@@ -2,11 +2,18 @@ package server
 
 import (
 	"crypto/tls"
+	"errors"
 	"net"
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp"
 )
+
+// maxHandshakeBytes bounds what TLS buffers for a client that has not proved anything yet. A long
+// chain of certificates takes a fifth of it.
+const maxHandshakeBytes = 48 << 10
+
+var errLongHandshake = errors.New("the handshake is too long")
 
 // encryption is the TLS of a connection. It stands above the outbox, so that a client that does not
 // read is treated like any other: what TLS writes is gathered here and sent as replies are.
@@ -16,6 +23,7 @@ type encryption struct {
 	tls      *tls.Conn
 	sealed   *resp.Writer // not yet sent
 	begun    bool         // the handshake is over. Read cannot call inHandshake: TLS holds a lock
+	received int          // bytes before that
 	computes bool         // a processor of Server.handshakes is held
 }
 
@@ -32,10 +40,7 @@ func (e *encryption) inHandshake() bool { return !e.tls.ConnectionState().Handsh
 // seal takes everything out of w and returns it encrypted.
 func (e *encryption) seal(w *resp.Writer) (*resp.Writer, error) {
 	_, err := e.tls.Write(w.Bytes())
-	if cap(w.Bytes()) > maxKeptReplyBytes {
-		w.Detach(nil)
-	}
-	w.Reset()
+	recycle(w)
 	return e.sealed, err
 }
 
@@ -64,7 +69,10 @@ func (e *encryption) Read(b []byte) (int, error) {
 	case n == 0:
 	case e.begun:
 		e.owner.takeProcessor()
+	case e.received > maxHandshakeBytes:
+		return 0, errLongHandshake
 	default:
+		e.received += n
 		if e.computes = s.handshakes.Take(e.owner.ctx, s.clients.closing.Load); !e.computes {
 			return 0, net.ErrClosed
 		}
