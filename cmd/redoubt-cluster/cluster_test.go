@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,6 +33,19 @@ func TestWithACluster(t *testing.T) {
 	defer do("down")
 	do("up", "-masters", "2", "-replicas", "0")
 
+	t.Run("the node to be removed does not run", func(t *testing.T) {
+		s, err := parse("remove", append(flags, strconv.Itoa(ports.Port(1))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stop(t.Context(), s, 1); err != nil {
+			t.Fatal(err)
+		}
+		defer do("up", "-masters", "2", "-replicas", "0")
+		if err := remove(t.Context(), s); err == nil || !strings.Contains(err.Error(), "with up") {
+			t.Errorf("got %v", err)
+		}
+	})
 	t.Run("the time of -wait has passed when the slots have moved", func(t *testing.T) {
 		s, err := parse("remove", append(flags, strconv.Itoa(ports.Port(1))))
 		if err != nil {

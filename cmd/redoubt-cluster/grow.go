@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // A file lists the ports of the cluster's nodes. `up` writes it when it forms the cluster, and
@@ -153,7 +154,17 @@ func remove(ctx context.Context, s *settings) error {
 	if err != nil {
 		return err
 	}
-	out := []member{victim}
+	out := slices.DeleteFunc(all, func(m member) bool { return m.master != victim.id })
+	out = append(out, victim) // a master leaves after its replicas
+	for _, m := range out {
+		i := slices.Index(s.ports, m.port)
+		if i < 0 {
+			return fmt.Errorf("the node on port %d is not one of %s", m.port, s.dir)
+		}
+		if _, err := s.call(i, "PING"); errors.Is(err, syscall.ECONNREFUSED) {
+			return fmt.Errorf("the node on port %d does not run: start it with up first", m.port)
+		}
+	}
 	if victim.master == "" {
 		if err := drain(s, victim.id); err != nil {
 			return err
@@ -162,14 +173,9 @@ func remove(ctx context.Context, s *settings) error {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), s.wait)
 		defer cancel()
-		replicas := slices.DeleteFunc(all, func(m member) bool { return m.master != victim.id })
-		out = append(replicas, victim) // the master leaves last
 	}
 	for _, m := range out {
 		i := slices.Index(s.ports, m.port)
-		if i < 0 {
-			return fmt.Errorf("the node on port %d is not one of %s", m.port, s.dir)
-		}
 		fmt.Printf("Removing the node on port %d\n", m.port)
 		if err := uninterrupted(func() error { return leave(ctx, s, i) }); err != nil {
 			return err
@@ -257,6 +263,7 @@ type member struct {
 	port   int
 	master string // the id of its master; "" if the node is a master
 	failed bool
+	empty  bool // it has no slots
 }
 
 // members returns the cluster's nodes, as listed by the first node that answers.
@@ -267,7 +274,7 @@ func members(s *settings) (all []member, err error) {
 		if len(f) < 4 {
 			return nil, fmt.Errorf("CLUSTER NODES answers %q", line)
 		}
-		m := member{id: f[0], master: strings.Trim(f[3], "-")}
+		m := member{id: f[0], master: strings.Trim(f[3], "-"), empty: len(f) <= 8}
 		m.failed = slices.Contains(strings.Split(f[2], ","), "fail")
 		address, _, _ := strings.Cut(f[1], "@")
 		m.port, _ = strconv.Atoi(address[strings.LastIndex(address, ":")+1:])

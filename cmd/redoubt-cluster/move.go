@@ -27,6 +27,9 @@ func drain(s *settings, name string) error {
 		return err
 	case m.master != "":
 		return fmt.Errorf("the node on port %d is a replica: it has no slots of its own", m.port)
+	case m.empty:
+		fmt.Printf("The master on port %d has no slots\n", m.port)
+		return nil // REBALANCE would even out the others
 	}
 	return move(s, "WEIGHT", m.id+"=0")
 }

@@ -239,6 +239,7 @@ func growAndShrink(t *testing.T, server string) {
 	keys("after add")
 	contains(t, "drain", run("drain", third), "Moving 4096 slots", "Moved 4096 slots")
 	keys("after drain")
+	contains(t, "drain", run("drain", third), "has no slots")
 	contains(t, "rebalance", run("rebalance", "-weights", third+"=0"), "where they belong")
 	contains(t, "rebalance", run("rebalance"), "Moving 4096 slots", "Moved 4096 slots")
 	contains(t, "remove", run("remove", third),
