@@ -268,9 +268,8 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 		c.since[serverID] = now
 	}
 	reached := c.reachability.last(serverID)
-	unheard := min(now.Sub(since), now.Sub(lastContact))
+	unheard := min(now.Sub(since), now.Sub(lastContact)) > LastingSilence*c.m.opt.NodeTimeout
 	stalled := reached.stalled && reached.at.After(lastContact)
-	hangs := stalled && unheard > LastingSilence*c.m.opt.NodeTimeout
 	if reached.at.After(lastContact) {
 		lastContact = reached.at
 	}
@@ -278,7 +277,7 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 	if heard && lastContact.After(since) {
 		since = lastContact
 	}
-	return Health{Silence: now.Sub(since), Heard: heard, Stalled: stalled, Hangs: hangs}
+	return Health{Silence: now.Sub(since), Heard: heard, Stalled: stalled, Unheard: unheard}
 }
 
 // sameMembership reports whether two maps have the same nodes, in the same roles.

@@ -27,8 +27,11 @@ type Health struct {
 	Silence time.Duration // since it was last heard or, if later, since the leader began to listen
 	Heard   bool          // the leader has heard it at all
 	Stalled bool          // the latest news of it is that its disk hangs
-	Hangs   bool          // that has lasted for LastingSilence
+	Unheard bool          // it has not answered the leader itself for LastingSilence
 }
+
+// hangs reports whether the node's disk has hung for long.
+func (h Health) hangs() bool { return h.Stalled && h.Unheard }
 
 // ActionKind says what an Action does.
 type ActionKind string
@@ -86,7 +89,7 @@ func (p *planner) silent(id slotmap.NodeID) bool {
 // alive reports whether a node can be given work: it is neither silent nor marked as failed, and
 // its disk does not hang. The leader itself always is.
 func (p *planner) alive(n *slotmap.Node) bool {
-	return p.isSelf(n) || !n.Failed && !p.silent(n.ID) && !n.DiskHangs && !p.Health[n.ID].Hangs
+	return p.isSelf(n) || !n.Failed && !p.silent(n.ID) && !n.DiskHangs && !p.Health[n.ID].hangs()
 }
 
 // isSelf reports whether the node is the one that plans.
@@ -119,7 +122,7 @@ func (p *planner) planDisks() {
 	}
 	for _, n := range p.Map.Nodes() {
 		switch h := p.Health[n.ID]; {
-		case !n.DiskHangs && h.Hangs:
+		case !n.DiskHangs && h.hangs():
 			p.change(slotmap.SetDiskHangs(n.ID, true))
 		case n.DiskHangs && (p.isSelf(n) || p.isBack(h) && !h.Stalled):
 			p.change(slotmap.SetDiskHangs(n.ID, false))

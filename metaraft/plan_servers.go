@@ -20,6 +20,10 @@ func (p *planner) planServers() {
 	}
 }
 
+// canVote reports whether a node's vote is of use to this leader. That others reach it is not
+// enough.
+func (p *planner) canVote(n *slotmap.Node) bool { return p.alive(n) && !p.Health[n.ID].Unheard }
+
 // removeUnlisted removes a server that is not in the map: a node that left, or an old incarnation.
 func (p *planner) removeUnlisted() bool {
 	for _, s := range p.Config.Servers {
@@ -42,7 +46,7 @@ func (p *planner) majorityWithout(gone replica.Server) bool {
 		}
 		voters++
 		n := p.Map.ByServerID(s.ID)
-		if s.ID == p.Self || n != nil && p.alive(n) || n == nil && p.Ready(s.ID) {
+		if s.ID == p.Self || n != nil && p.canVote(n) || n == nil && p.Ready(s.ID) {
 			alive++
 		}
 	}
@@ -76,7 +80,7 @@ func (p *planner) electorate() (out []*slotmap.Node) {
 func (p *planner) candidates() (out []*slotmap.Node) {
 	for _, s := range p.Config.Servers {
 		if n := p.Map.ByServerID(s.ID); !s.Voter && n != nil && !n.Leaving &&
-			p.alive(n) && p.Ready(s.ID) {
+			p.canVote(n) && p.Ready(s.ID) {
 			out = append(out, n)
 		}
 	}
@@ -207,7 +211,7 @@ func (p *planner) handOver() bool {
 		return false
 	}
 	successors := slices.DeleteFunc(p.electorate(), func(n *slotmap.Node) bool {
-		return p.isSelf(n) || !p.alive(n) || !p.Ready(n.ServerID())
+		return p.isSelf(n) || !p.canVote(n) || !p.Ready(n.ServerID())
 	})
 	if len(successors) == 0 {
 		return false
@@ -234,7 +238,7 @@ func (p *planner) cost(voters []*slotmap.Node) (c cost) {
 	groups := map[slotmap.GroupID]int{}
 	zones, announced, hosts := map[string]int{}, map[string]int{}, map[string]int{}
 	for _, n := range voters {
-		if !p.alive(n) {
+		if !p.canVote(n) {
 			c.failed++
 		}
 		// (k+1)² - k² = 2k+1: adding up in this way needs no walk over the maps.

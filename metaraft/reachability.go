@@ -15,14 +15,15 @@ import (
 
 // A node that the leader does not hear may be healthy: only the link between the two is broken, and
 // clients and the node's own group still reach it. So before the leader marks the node as failed it
-// asks other nodes to ping it. A successful ping counts as an answer to the leader.
+// asks other nodes to ping it. A successful ping counts as an answer to the leader. If the
+// link stays broken, another node gets its vote in the metadata group.
 //
 // A node whose disk hangs is silent too, and says so when it is pinged. It is not marked as failed,
 // since it may still serve reads. But if that lasts, other nodes get its vote and its witnesses.
 //
 // A node behind a broken link may be elected master. Unless the map says so the other nodes
 // redirect to the former one, so it sends that report through a third node (relay). The same goes
-// for a master that needs another witness. Other changes of the map wait.
+// for a master that needs another witness, or its released slots back. Other changes wait.
 
 // LastingSilence is after how many node time-outs a silent voter or witness is replaced although
 // its node has not failed.
@@ -176,21 +177,27 @@ func (m *Member) ReachableWitness(
 // needsRelay reports whether a change has to go through another node: no leader was heard for
 // longer than an election takes.
 func (m *Member) needsRelay(c slotmap.Change) bool {
-	urgent := c.Kind == slotmap.KindReportLeader || c.Kind == slotmap.KindSetWitness && c.By != ""
+	urgent := c.Kind == slotmap.KindReportLeader || c.Kind == slotmap.KindReturnMigration ||
+		c.Kind == slotmap.KindSetWitness && c.By != ""
 	return urgent && m.replica.LeaderSilence() > 2*m.opt.NodeTimeout
 }
 
 // relay has a random other node send a change to the leader.
 func (m *Member) relay(ctx context.Context, c slotmap.Change) (index uint64, err error) {
-	others := slices.DeleteFunc(m.replica.Configuration().Servers, func(s replica.Server) bool {
-		return s.ID == m.opt.Self
-	})
+	var others []string
+	if now := m.Map(); now != nil { // Raft's configuration is empty until the leader is heard
+		for _, n := range now.Nodes() {
+			if n.ServerID() != m.opt.Self {
+				others = append(others, n.ServerID())
+			}
+		}
+	}
 	if len(others) == 0 {
 		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout)
 	defer cancel()
-	return m.forward(ctx, others[rand.N(len(others))].ID, methodRelay, c)
+	return m.forward(ctx, others[rand.N(len(others))], methodRelay, c)
 }
 
 // serveRelay passes a change on to the leader, and the leader's answer back.

@@ -1,10 +1,14 @@
 package sim
 
 import (
+	"slices"
+	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -187,5 +191,59 @@ func TestWitnessKeepsOffAHangingDisk(t *testing.T) {
 		}
 		resume()
 		await(t, "the witness returns", there)
+	})
+}
+
+// As TestFailoverBehindACutLink, with a replica that has lost its disk and never heard that leader.
+func TestRenewedReplicaLeadsBehindACutLink(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
+		c.Net.CutBoth(c.Name(leader), c.Name(s.replica))
+		defer c.Net.HealAll()
+		c.Kill(s.replica)
+		c.Wipe(s.replica, false)
+		back(t, c, s.replica)
+		time.Sleep(time.Minute) // it rejoins through another node, and gets its vote
+		c.Stop(s.master)
+		await(t, "the map shows the new master", func() bool {
+			return c.Node(leader).Map().Group(s.id).Leader == c.Node(s.replica).Self()
+		})
+	})
+}
+
+// The source of a migration cannot reach the metadata leader, and the target dies during the
+// hand-over. The source serves the slots again.
+func TestSlotsReturnBehindACutLink(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		from, to := (leader+1)%5, (leader+2)%5
+		slot := c.Node(from).Map().Ranges(groupOf(c, from))[0].Start
+		do(t, c, from, "INCR", keyOf(slot))
+		c.Net.CutBoth(c.Name(leader), c.Name(from))
+		defer c.Net.HealAll()
+		var handed atomic.Bool
+		at := func(s shardgroup.MigrationStep) {
+			if s == shardgroup.StepHanded {
+				handed.Store(true)
+			}
+		}
+		c.probe.at.Store(&at)
+		do(t, c, to, "CLUSTER", "SETSLOT", strconv.Itoa(int(slot)), "NODE", string(c.Node(to).Self()))
+		await(t, "the hand-over begins", handed.Load)
+		c.Kill(to)
+		await(t, "the source releases the slot", func() bool { return !c.Node(from).Serves(slot) })
+		await(t, "the slot returns", func() bool { return c.Call(from, "INCR", keyOf(slot)).Err == nil })
+	})
+}
+
+// The metadata leader does not hear a voter, and a learner is at hand. Later the third voter dies.
+func TestVoterBehindACutLinkIsReplaced(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		leader, voters := metaLeader(c), slices.DeleteFunc(c.metaVoters(), c.leadsMeta)
+		c.Net.CutBoth(c.Name(leader), c.Name(voters[0]))
+		defer c.Net.HealAll()
+		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
+		c.Kill(voters[1])
+		do(t, c, leader, "ACL", "SETUSER", "after")
 	})
 }
