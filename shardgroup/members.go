@@ -116,6 +116,9 @@ func (r *leaderTerm) tooEarly(s step, m *slotmap.Map) bool {
 }
 
 func (g *Group) takeStep(ctx context.Context, s step) error {
+	if s.kind == stepTransfer && g.stillCatchesUp(ctx, s.server) {
+		return nil // a later round asks again
+	}
 	g.log.Info("changing the membership", "change", s.kind, "server", s.server)
 	switch s.kind {
 	case stepLearner:
@@ -250,7 +253,11 @@ type peerState struct {
 	dead  bool // not alive, and known to this leader for a node time-out at least
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying bool
+	keepsUp bool // see replica.Peer
 }
+
+// within reports whether the server answers, and lacks at most so many entries or only the latest.
+func (p peerState) within(entries uint64) bool { return p.alive && (p.lag <= entries || p.keepsUp) }
 
 // peerStates summarizes the leader's Progress. since has the time at which this leader first saw
 // each server in its configuration; a server that is not in since never counts as dead.
@@ -267,7 +274,7 @@ func peerStates(
 		silent := now.Sub(p.LastContact) >= limit
 		known, ok := since[p.ID]
 		states[p.ID] = peerState{lag: lag, alive: !silent, dead: silent && ok && now.Sub(known) >= limit,
-			copying: now.Sub(p.Delivery) < limit}
+			copying: now.Sub(p.Delivery) < limit, keepsUp: p.KeepsUp}
 	}
 	return states
 }
@@ -379,7 +386,7 @@ func nextData(self string, in map[string]bool, data []string, peers map[string]p
 		switch {
 		case !member:
 			return step{stepLearner, id}
-		case !voter && id != self && peers[id].alive && peers[id].lag <= caughtUpEntries:
+		case !voter && id != self && peers[id].within(caughtUpEntries):
 			return step{stepPromote, id}
 		}
 	}
@@ -395,8 +402,7 @@ func nextWitness(in map[string]bool, w wanted, peers map[string]peerState) step 
 	switch {
 	case !member:
 		return step{stepLearner, w.witness}
-	case !voter && w.witnessMayVote(in) && peers[w.witness].alive &&
-		peers[w.witness].lag <= caughtUpEntries:
+	case !voter && w.witnessMayVote(in) && peers[w.witness].within(caughtUpEntries):
 		return step{stepPromote, w.witness}
 	}
 	return step{}

@@ -110,7 +110,7 @@ func (g *Group) others(ctx context.Context) (enough, waits bool) {
 	for _, p := range g.replica.Progress() {
 		switch s := states[p.ID]; {
 		case !p.Voter:
-		case s.alive && s.lag <= inFlightEntries:
+		case s.within(inFlightEntries):
 			have++
 		default:
 			behind = append(behind, p.ID)
@@ -131,17 +131,17 @@ func (g *Group) others(ctx context.Context) (enough, waits bool) {
 // member is about to be away for as long as that takes. It does not wait for members whose nodes do
 // not answer. It reports whether it had to wait.
 func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
-	away := func(id string) bool {
-		if id == g.opt.ServerID {
-			return false
-		}
-		ready, answers := g.ready(ctx, id)
-		return answers && !ready
-	}
+	away := func(id string) bool { return id != g.opt.ServerID && g.stillCatchesUp(ctx, id) }
 	for slices.ContainsFunc(g.dataMembers(), away) && g.pause(ctx, dutyInterval) {
 		waited = true
 	}
 	return waited
+}
+
+// stillCatchesUp reports whether a member's node answers, and the member is not ready.
+func (g *Group) stillCatchesUp(ctx context.Context, id string) bool {
+	ready, answers := g.ready(ctx, id)
+	return answers && !ready
 }
 
 // successors returns data without this member, the most advanced first.
@@ -161,13 +161,17 @@ func (g *Group) successors(data []string) []string {
 func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
 	defer cancel()
+	due := g.replica.LastIndex()
+	if g.peersNow()[id].keepsUp {
+		due = g.replica.Matched(id) // the rest is on its way
+	}
 	answer, err := g.call(ctx, id, "applied", []byte(unlessReplaying))
 	var refusal *bus.RemoteError
 	switch {
 	case err == nil && len(answer) == 8:
 		voter, ok := g.replica.Configuration().Find(id)
 		applied := binary.BigEndian.Uint64(answer)
-		return ok && voter.Voter && applied+caughtUpEntries >= g.replica.LastIndex(), true
+		return ok && voter.Voter && applied+caughtUpEntries >= due, true
 	case errors.Is(err, bus.ErrNoMethod), errors.As(err, &refusal):
 		return false, true
 	}

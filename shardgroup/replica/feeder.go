@@ -29,7 +29,7 @@ import (
 //     are late the next time too, that time is twice as long, and so on (backOff): some replica
 //     always takes longer.
 //   - The leader hands over, or the configuration changes (feedWitnessesAndWait).
-//   - The witness is a learner, or has more to catch up on than one request holds.
+//   - The witness is a learner, or has more to catch up on than MaxAppend entries.
 //
 // The library's goroutine that sends to the witness blocks in feeder.delayAndFill with the first
 // entry. Before the request is sent, fill adds the entries that were appended meanwhile, and the
@@ -54,6 +54,8 @@ const (
 	inFlight = 8
 	// fillBytes is how large a request may get by what is added to it.
 	fillBytes = 4 << 20
+	// fillEntries is how many entries a request that is not delayed may grow to.
+	fillEntries = 4096
 )
 
 // feeder delays entries for witnesses, and fills the requests to all members.
@@ -74,7 +76,7 @@ func (f *feeder) delayAndFill(peer string, req *raft.AppendEntriesRequest) {
 	}
 	sendNow, ok := f.begin(peer, req)
 	if !ok {
-		f.fill(req, f.member.options.MaxAppend)
+		f.fill(req, f.room(peer, req.Term))
 		return
 	}
 	f.await(req, sendNow)
@@ -155,6 +157,15 @@ func (f *feeder) dispensable(term, index uint64) bool {
 		}
 	}
 	return 2*have > c.Voters()
+}
+
+// room returns how many entries a request to a peer may have. A peer that is far away, or has a
+// slow disk, takes few requests a second, and keeps up only if they are long. But while the library
+// looks for the place where two logs match, it sends one request for each entry. So requests begin
+// short in each term, and double as the peer accepts them.
+func (f *feeder) room(peer string, term uint64) int {
+	accepted := f.member.evidence.contact(peer, term).entries
+	return max(f.member.options.MaxAppend, min(2*accepted, fillEntries))
 }
 
 // fill appends the following entries of the log to a request, up to most in all, and updates its

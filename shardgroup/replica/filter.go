@@ -189,7 +189,7 @@ func (f *filter) run(in <-chan raft.RPC, stop <-chan struct{}) {
 				f.pass(rpc, stop)
 			}
 		case <-f.restDue():
-			f.commitMore(stop)
+			f.commitForAWhile(stop)
 		case <-stop:
 			return
 		}
@@ -542,6 +542,17 @@ func (f *filter) restDue() <-chan struct{} {
 		return nil
 	}
 	return f.always
+}
+
+// commitTurn is how long the filter goes on committing before it takes the next request.
+const commitTurn = 5 * time.Millisecond
+
+// commitForAWhile calls commitMore repeatedly. With one call for each request of the leader, a
+// member that gets long requests would store more entries than it applies.
+func (f *filter) commitForAWhile(stop <-chan struct{}) {
+	for began := time.Now(); f.restDue() != nil && time.Since(began) < commitTurn; {
+		f.commitMore(stop)
+	}
 }
 
 // commitMore advances the library's commit index towards that of f.rest.

@@ -252,6 +252,10 @@ func needsAnotherVoter(c Configuration, id string) error {
 	return nil
 }
 
+// keepsUp reports whether a peer has all that was committed a moment ago. On a busy leader it may
+// lack thousands of entries all the same, which are on their way.
+func (r *Replica) keepsUp(c contact) bool { return time.Since(c.upToDate) < r.options.rpcLimit() }
+
 // caughtUp returns nil if a member could take part without delaying others.
 func (r *Replica) caughtUp(id string) error {
 	term, ok := r.LeadingTerm()
@@ -259,7 +263,8 @@ func (r *Replica) caughtUp(id string) error {
 		return ErrNotLeader
 	}
 	c, last := r.evidence.contact(id, term), r.raft.LastIndex()
-	if c.matched+caughtUpLimit < last || time.Since(c.answered) > r.options.election() {
+	if c.matched+caughtUpLimit < last && !r.keepsUp(c) ||
+		time.Since(c.answered) > r.options.election() {
 		return fmt.Errorf("%s has %d of %d: %w", id, c.matched, last, ErrNotCaughtUp)
 	}
 	return nil

@@ -249,6 +249,8 @@ type Peer struct {
 	Delivery time.Time
 	// Matched is the highest index known to be in the peer's log.
 	Matched uint64
+	// KeepsUp says that it has all that was committed a moment ago.
+	KeepsUp bool
 }
 
 // Progress is what this leader knows of the others; empty if it does not lead.
@@ -264,7 +266,7 @@ func (r *Replica) Progress() []Peer {
 		}
 		c := r.evidence.contact(s.ID, term)
 		peers = append(peers, Peer{ID: s.ID, Voter: s.Voter, LastContact: c.at, Matched: c.matched,
-			Delivery: r.transport.deliveries.time(s.ID)})
+			KeepsUp: r.keepsUp(c), Delivery: r.transport.deliveries.time(s.ID)})
 	}
 	return peers
 }

@@ -103,7 +103,7 @@ func (t *transport) AppendEntries(
 	resp *raft.AppendEntriesResponse,
 ) error {
 	if len(req.Entries) > 0 {
-		t.feeder.fill(req, t.feeder.member.options.MaxAppend)
+		t.feeder.fill(req, t.feeder.room(string(id), req.Term))
 	}
 	if err := t.feeder.member.delayEntries(string(id), req); err != nil {
 		return err
@@ -164,7 +164,7 @@ func (t *transport) conclude(
 	if resp.Success && resp.Term == req.Term {
 		t.evidence.record(peer, req.Term, contact{
 			moment: started, matched: req.PrevLogEntry + uint64(len(req.Entries)),
-			commit: req.LeaderCommitIndex,
+			commit: req.LeaderCommitIndex, entries: len(req.Entries),
 		})
 	}
 }
