@@ -110,9 +110,16 @@ func TestResetWhileTheMemberIsReopened(t *testing.T) {
 // A restarted replica has few entries to apply, which take long. It says so, and is not made the
 // master before it is through.
 func TestHandOverWaitsForCostlyEntries(t *testing.T) {
+	whileReplaying(t, func(c *Cluster) error { return c.Call(3, "CLUSTER", "FAILOVER").Err })
+	whileReplaying(t, func(c *Cluster) error {
+		return c.Call(1, "CLUSTER", "FORGET", string(c.Node(0).Self())).Err
+	})
+}
+
+func whileReplaying(t *testing.T, handOver func(*Cluster) error) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		for range 20 {
-			do(t, c, 0, "SET", "b", "costly")
+			do(t, c, 0, "SET", "{b}other", "costly")
 		}
 		c.Kill(3)
 		slow := func(host int, entry []byte) bool {
@@ -129,13 +136,13 @@ func TestHandOverWaitsForCostlyEntries(t *testing.T) {
 		if c.Node(3).Unsettled() == "" {
 			t.Error("nothing is pending")
 		}
-		l := StartLoad(c, 6, 1)
-		do(t, c, 3, "CLUSTER", "FAILOVER")
-		time.Sleep(time.Second) // some writes to the new master
-		if w := l.Worst(); w > time.Second {
-			t.Errorf("a client waited %v for its next acknowledged write", w)
+		answer := make(chan error, 1)
+		go func() { answer <- handOver(c) }()
+		await(t, "the master steps down", func() bool { return !c.Node(0).Serves(0) })
+		wantWriteWithin(t, c, 3, time.Second)
+		if err := <-answer; err != nil {
+			t.Error(err)
 		}
-		finish(t, c, l)
 	})
 }
 
@@ -152,5 +159,23 @@ func TestHandOverToABusyReplica(t *testing.T) {
 		defer c.keepWriting()()
 		time.Sleep(3 * time.Second) // the replica falls a little behind
 		do(t, c, 3, "CLUSTER", "FAILOVER")
+	})
+}
+
+// A node that is started alone cannot tell how much of its log is committed, and applies none of
+// it. Its snapshot would be no backup.
+func TestSaveWaitsForTheLog(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "SET", "key", "value")
+		c.Kill(1, 2)
+		time.Sleep(3 * time.Second) // it steps down
+		do(t, c, 0, "SAVE")
+		c.Kill(0)
+		back(t, c, 1)
+		time.Sleep(time.Second) // it opens its group
+		refused(t, c, 1, "would lack keys", "SAVE")
+		refused(t, c, 1, "would lack keys", "BGSAVE")
+		start(t, c, 0, 2)
+		do(t, c, 1, "SAVE")
 	})
 }

@@ -311,7 +311,7 @@ func (ad *admin) Shutdown(_ context.Context, o server.ShutdownOptions) error {
 		return replyError("ERR No shutdown in progress.")
 	}
 	if o.Save {
-		if err := ad.saves.Save(ad.ctx); err != nil && !o.Force {
+		if err := ad.saves.saveNow(); err != nil && !o.Force {
 			return err
 		}
 	}

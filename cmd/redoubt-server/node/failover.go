@@ -14,8 +14,8 @@ import (
 // Failover implements CLUSTER FAILOVER: leadership is handed to this node.
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
 	g := ad.shard.group.Load()
-	if g == nil && mode == cluster.FailoverTakeover { // a node that is being forgotten has no group
-		return ad.refuseTakeover(replyError(cluster.ErrFailoverMaster))
+	if g == nil && mode == cluster.FailoverTakeover { // it has just started, or is being forgotten
+		return ad.refuseTakeover(errNoGroup)
 	}
 	if g == nil || g.Leading() && g.Held() == 0 {
 		return replyError(cluster.ErrFailoverMaster)

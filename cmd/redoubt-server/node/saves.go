@@ -26,6 +26,10 @@ var (
 
 var errNoGroup = replyError("ERR this node has no data group at the moment")
 
+var errNotRestored = replyError("ERR the snapshot would lack keys: this node has yet to apply " +
+	"its log, for which its group needs a master. Try again, or stop the node and copy its data " +
+	"directory")
+
 // errNoLogSpace is returned when a save is given up because the group's log waits for space.
 var errNoLogSpace = errors.New("no space left on device")
 
@@ -118,7 +122,28 @@ func (s *saves) noteSnapshot(at time.Time, index uint64) {
 }
 
 // Save implements SAVE: a snapshot of this node's group, on disk when it returns.
-func (s *saves) Save(context.Context) error {
+func (s *saves) Save(ctx context.Context) error {
+	if !s.awaitRestored(ctx) {
+		return errNotRestored
+	}
+	return s.saveNow()
+}
+
+// awaitRestored reports whether the state has again, within a node time-out, what this node had
+// before its start. An operator takes the snapshot for a backup. A member that is held gets no
+// further, and may save what it has.
+func (s *saves) awaitRestored(ctx context.Context) bool {
+	g := s.shard.group.Load()
+	if g == nil {
+		return true // save says so
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.nodeTimeout())
+	defer cancel()
+	return s.until(ctx, func() bool { return g.Leading() || g.Held() != 0 || g.Replica().Restored() })
+}
+
+// saveNow takes a snapshot of whatever the state has.
+func (s *saves) saveNow() error {
 	if s.begin(savesAll) != noSave {
 		return errSaving
 	}
@@ -126,7 +151,10 @@ func (s *saves) Save(context.Context) error {
 }
 
 // BackgroundSave implements BGSAVE.
-func (s *saves) BackgroundSave(_ context.Context, mayWait bool) error {
+func (s *saves) BackgroundSave(ctx context.Context, mayWait bool) error {
+	if !s.awaitRestored(ctx) {
+		return errNotRestored
+	}
 	for {
 		switch s.begin(savesAll) {
 		case noSave:
