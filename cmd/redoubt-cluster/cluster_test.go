@@ -46,6 +46,32 @@ func TestWithACluster(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
+	t.Run("slots are on their way to an empty master", func(t *testing.T) {
+		s, err := parse("drain", append(flags, strconv.Itoa(ports.Port(1))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		call := func(node int, command string) {
+			if _, err := s.call(node, strings.Fields(command)...); err != nil {
+				t.Fatalf("%s: %v", command, err)
+			}
+		}
+		do("drain", s.node)
+		call(0, "SETRANGE b 3000000 x")
+		call(1, "CONFIG SET cluster-slot-migration-bandwidth 1kb")
+		call(1, "CLUSTER MIGRATION IMPORT 3300 3300")
+		if err := drain(s, s.node); err == nil {
+			t.Error("the master counts as drained")
+		}
+		call(1, "CONFIG SET cluster-slot-migration-bandwidth 0")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := poll(ctx, func() error { return rebalance(ctx, s) }); err != nil {
+			t.Fatal(err)
+		}
+		call(0, "FLUSHALL")
+		call(1, "FLUSHALL")
+	})
 	t.Run("the time of -wait has passed when the slots have moved", func(t *testing.T) {
 		s, err := parse("remove", append(flags, strconv.Itoa(ports.Port(1))))
 		if err != nil {

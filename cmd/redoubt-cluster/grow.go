@@ -263,7 +263,6 @@ type member struct {
 	port   int
 	master string // the id of its master; "" if the node is a master
 	failed bool
-	empty  bool // it has no slots
 }
 
 // members returns the cluster's nodes, as listed by the first node that answers.
@@ -274,7 +273,7 @@ func members(s *settings) (all []member, err error) {
 		if len(f) < 4 {
 			return nil, fmt.Errorf("CLUSTER NODES answers %q", line)
 		}
-		m := member{id: f[0], master: strings.Trim(f[3], "-"), empty: len(f) <= 8}
+		m := member{id: f[0], master: strings.Trim(f[3], "-")}
 		m.failed = slices.Contains(strings.Split(f[2], ","), "fail")
 		address, _, _ := strings.Cut(f[1], "@")
 		m.port, _ = strconv.Atoi(address[strings.LastIndex(address, ":")+1:])

@@ -202,6 +202,9 @@ func (im *importer) check(ctx context.Context) error {
 	switch {
 	case errors.As(err, &damaged) && im.found == 0:
 		return fmt.Errorf("%s: %w", im.file.Name(), err)
+	case errors.Is(err, rdb.ErrChecksum):
+		return fmt.Errorf("%s: %w. Any of its %d keys may be wrong: --salvage loads them all the same",
+			im.file.Name(), err, im.found)
 	case errors.As(err, &damaged) && !errors.Is(err, rdb.ErrUnsupported):
 		return fmt.Errorf("%s: %w. Before that stand %d keys: --salvage loads them",
 			im.file.Name(), err, im.found)
@@ -290,7 +293,8 @@ func (im *importer) load(ctx context.Context) error {
 	l := &loadPass{importer: im}
 	err := im.pass(ctx, "Loading", l, l.restored)
 	if damaged := (*rdb.Error)(nil); im.damage != nil && errors.As(err, &damaged) {
-		fmt.Printf("%s: %v. What stands before that was loaded\n", im.file.Name(), im.damage)
+		fmt.Printf("%s: %v. What stands before that was loaded, and may be damaged too\n",
+			im.file.Name(), im.damage)
 		err = nil
 	}
 	took := time.Since(im.began).Round(10 * time.Millisecond)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -27,9 +28,16 @@ func drain(s *settings, name string) error {
 		return err
 	case m.master != "":
 		return fmt.Errorf("the node on port %d is a replica: it has no slots of its own", m.port)
-	case m.empty:
+	}
+	// Unlike CLUSTER NODES, this fails while slots are on their way.
+	plan, err := s.callAny("CLUSTER", "REBALANCE", "WEIGHT", m.id+"=0", "DRYRUN")
+	if err != nil {
+		return err
+	}
+	fromIt := func(step migration) bool { return step["source_node"] == m.id }
+	if !slices.ContainsFunc(migrations(plan), fromIt) {
 		fmt.Printf("The master on port %d has no slots\n", m.port)
-		return nil // REBALANCE would even out the others
+		return nil // the plan would only even out the others
 	}
 	return move(s, "WEIGHT", m.id+"=0")
 }
