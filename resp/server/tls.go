@@ -23,8 +23,9 @@ type encryption struct {
 	tls      *tls.Conn
 	sealed   *resp.Writer // not yet sent
 	begun    bool         // the handshake is over. Read cannot call inHandshake: TLS holds a lock
-	received int          // bytes before that
 	computes bool         // a processor of Server.handshakes is held
+
+	handshakeBytes int // read since the last data: parts of a handshake may come at any time
 }
 
 // encrypt wraps the connection in TLS. It must be called before the connection is served.
@@ -64,21 +65,31 @@ func (e *encryption) Read(b []byte) (int, error) {
 		}
 	}
 	e.owner.freeProcessor()
+	if e.handshakeBytes > maxHandshakeBytes {
+		return 0, errLongHandshake
+	}
 	n, err := e.Conn.Read(b)
+	e.handshakeBytes += n
 	switch s := e.owner.srv; {
 	case n == 0:
 	case e.begun:
 		e.owner.takeProcessor()
-	case e.received > maxHandshakeBytes:
-		return 0, errLongHandshake
 	default:
-		e.received += n
 		if e.computes = s.handshakes.Take(e.owner.ctx, s.clients.closing.Load); !e.computes {
 			return 0, net.ErrClosed
 		}
 		e.owner.takeProcessor()
 	}
 	return n, err
+}
+
+// noteRead is called when TLS has returned n bytes of data, or an error.
+func (e *encryption) noteRead(n int) {
+	e.begun = true
+	e.endHandshake()
+	if n > 0 {
+		e.handshakeBytes = 0
+	}
 }
 
 // endHandshake gives back the processor of a handshake, or of a part of it.
