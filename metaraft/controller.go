@@ -277,7 +277,7 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 	if heard && lastContact.After(since) {
 		since = lastContact
 	}
-	return Health{Silence: now.Sub(since), Heard: heard, Stalled: stalled, Unheard: unheard}
+	return Health{Silence: now.Sub(since), Heard: heard, Stalled: stalled, OutOfContact: unheard}
 }
 
 // sameMembership reports whether two maps have the same nodes, in the same roles.

@@ -27,11 +27,12 @@ type Health struct {
 	Silence time.Duration // since it was last heard or, if later, since the leader began to listen
 	Heard   bool          // the leader has heard it at all
 	Stalled bool          // the latest news of it is that its disk hangs
-	Unheard bool          // it has not answered the leader itself for LastingSilence
+
+	OutOfContact bool // it has not answered the leader itself for LastingSilence
 }
 
 // hangs reports whether the node's disk has hung for long.
-func (h Health) hangs() bool { return h.Stalled && h.Unheard }
+func (h Health) hangs() bool { return h.Stalled && h.OutOfContact }
 
 // ActionKind says what an Action does.
 type ActionKind string

@@ -20,9 +20,11 @@ func (p *planner) planServers() {
 	}
 }
 
-// canVote reports whether a node's vote is of use to this leader. That others reach it is not
+// answersLeader reports whether a node's vote is of use to this leader. That others reach it is not
 // enough.
-func (p *planner) canVote(n *slotmap.Node) bool { return p.alive(n) && !p.Health[n.ID].Unheard }
+func (p *planner) answersLeader(n *slotmap.Node) bool {
+	return p.alive(n) && !p.Health[n.ID].OutOfContact
+}
 
 // removeUnlisted removes a server that is not in the map: a node that left, or an old incarnation.
 func (p *planner) removeUnlisted() bool {
@@ -46,7 +48,7 @@ func (p *planner) majorityWithout(gone replica.Server) bool {
 		}
 		voters++
 		n := p.Map.ByServerID(s.ID)
-		if s.ID == p.Self || n != nil && p.canVote(n) || n == nil && p.Ready(s.ID) {
+		if s.ID == p.Self || n != nil && p.answersLeader(n) || n == nil && p.Ready(s.ID) {
 			alive++
 		}
 	}
@@ -80,7 +82,7 @@ func (p *planner) electorate() (out []*slotmap.Node) {
 func (p *planner) candidates() (out []*slotmap.Node) {
 	for _, s := range p.Config.Servers {
 		if n := p.Map.ByServerID(s.ID); !s.Voter && n != nil && !n.Leaving &&
-			p.canVote(n) && p.Ready(s.ID) {
+			p.answersLeader(n) && p.Ready(s.ID) {
 			out = append(out, n)
 		}
 	}
@@ -211,7 +213,7 @@ func (p *planner) handOver() bool {
 		return false
 	}
 	successors := slices.DeleteFunc(p.electorate(), func(n *slotmap.Node) bool {
-		return p.isSelf(n) || !p.canVote(n) || !p.Ready(n.ServerID())
+		return p.isSelf(n) || !p.answersLeader(n) || !p.Ready(n.ServerID())
 	})
 	if len(successors) == 0 {
 		return false
@@ -238,7 +240,7 @@ func (p *planner) cost(voters []*slotmap.Node) (c cost) {
 	groups := map[slotmap.GroupID]int{}
 	zones, announced, hosts := map[string]int{}, map[string]int{}, map[string]int{}
 	for _, n := range voters {
-		if !p.canVote(n) {
+		if !p.answersLeader(n) {
 			c.failed++
 		}
 		// (k+1)² - k² = 2k+1: adding up in this way needs no walk over the maps.

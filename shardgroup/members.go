@@ -32,7 +32,7 @@ import (
 // When a node is out of the configuration the leader tells the metadata group (removedMember,
 // formerMember). Only then may the node forget what it has: its vote may have been needed.
 
-// caughtUpEntries is how close to the leader's log a learner must be to get a vote.
+// caughtUpEntries is the lag that always counts as caught up. See peerState.within.
 const caughtUpEntries = 512
 
 // want returns the membership that m asks for, cached until the map changes. It is empty if m lacks
@@ -252,12 +252,14 @@ type peerState struct {
 	alive bool // it has answered within the node time-out
 	dead  bool // not alive, and known to this leader for a node time-out at least
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
-	copying bool
-	keepsUp bool // see replica.Peer
+	copying          bool
+	recentlyCaughtUp bool // see replica.Peer
 }
 
 // within reports whether the server answers, and lacks at most so many entries or only the latest.
-func (p peerState) within(entries uint64) bool { return p.alive && (p.lag <= entries || p.keepsUp) }
+func (p peerState) within(entries uint64) bool {
+	return p.alive && (p.lag <= entries || p.recentlyCaughtUp)
+}
 
 // peerStates summarizes the leader's Progress. since has the time at which this leader first saw
 // each server in its configuration; a server that is not in since never counts as dead.
@@ -274,7 +276,7 @@ func peerStates(
 		silent := now.Sub(p.LastContact) >= limit
 		known, ok := since[p.ID]
 		states[p.ID] = peerState{lag: lag, alive: !silent, dead: silent && ok && now.Sub(known) >= limit,
-			copying: now.Sub(p.Delivery) < limit, keepsUp: p.KeepsUp}
+			copying: now.Sub(p.Delivery) < limit, recentlyCaughtUp: p.RecentlyCaughtUp}
 	}
 	return states
 }

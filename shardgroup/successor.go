@@ -162,7 +162,7 @@ func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
 	defer cancel()
 	due := g.replica.LastIndex()
-	if g.peersNow()[id].keepsUp {
+	if g.peersNow()[id].recentlyCaughtUp {
 		due = g.replica.Matched(id) // the rest is on its way
 	}
 	answer, err := g.call(ctx, id, "applied", []byte(unlessReplaying))

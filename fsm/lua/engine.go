@@ -23,9 +23,11 @@ import (
 	"crypto/sha1"
 	"encoding/hex"
 	"runtime"
+	"runtime/metrics"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	glua "github.com/yuin/gopher-lua"
 
@@ -356,7 +358,7 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 // much memory alive.
 func (e *Engine) release(s *state, intact bool) {
 	large := s.watch.large()
-	if intact && !large && !s.age.exceeds(e.memory/4) {
+	if intact && !large && !s.allocs.exceeds(e.memory/4) {
 		e.giveBack(s)
 	}
 	if large {
@@ -383,4 +385,32 @@ func (e *Engine) giveBack(s *state) {
 	if len(e.free) < maxFreeStates {
 		e.free = append(e.free, s)
 	}
+}
+
+// allocMeter tells when a state must be dropped. gopher-lua does not clear the frames of calls that
+// have ended, so they keep a script's values and code alive until a later script calls as deep.
+// That is at most what the process has allocated since the state was made.
+type allocMeter struct {
+	startBytes uint64
+	checkedAt  time.Time
+}
+
+// allocCheckInterval limits how often a state asks the runtime, which takes a global lock.
+const allocCheckInterval = time.Millisecond
+
+func newAllocMeter() allocMeter { return allocMeter{allocatedBytes(), time.Now()} }
+
+// exceeds reports whether more than so many bytes were allocated. Between checks it reports false.
+func (a *allocMeter) exceeds(limit int) bool {
+	if time.Since(a.checkedAt) < allocCheckInterval {
+		return false
+	}
+	a.checkedAt = time.Now()
+	return allocatedBytes()-a.startBytes > uint64(limit)
+}
+
+func allocatedBytes() uint64 {
+	read := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(read)
+	return read[0].Value.Uint64()
 }

@@ -36,7 +36,7 @@ type state struct {
 	shield  *glua.LFunction
 	shields []*glua.LState // threads for pcall, by depth
 	watch   *watch
-	age     age
+	allocs  allocMeter
 	co      coroutines
 	null    *glua.LUserData // cjson.null
 	texts   *glua.LTable    // the table string, not locked
@@ -76,7 +76,7 @@ type run struct {
 func newState(e *Engine) *state {
 	s := &state{
 		engine: e, watch: newWatch(e.memory), reals: map[*glua.LTable]*glua.LTable{},
-		null: &glua.LUserData{Metatable: glua.LNil}, age: newAge(),
+		null: &glua.LUserData{Metatable: glua.LNil}, allocs: newAllocMeter(),
 	}
 	s.L = glua.NewState(glua.Options{
 		SkipOpenLibs: true, CallStackSize: maxCallFrames,

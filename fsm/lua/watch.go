@@ -149,29 +149,3 @@ func (s *state) newString(text string) glua.LString {
 	s.watch.took(len(text))
 	return glua.LString(text)
 }
-
-// age tells when a state must be dropped. gopher-lua does not clear the frames of calls that have
-// ended, so they keep a script's values and code alive until a later script calls as deep. That is
-// at most what the process has allocated since the state was made, so age is measured in bytes.
-type age struct {
-	born   uint64    // bytes that the process had allocated by then
-	looked time.Time // time of the last check
-}
-
-func newAge() age { return age{allocated(), time.Now()} }
-
-// exceeds reports whether the age is above a limit. Asking the runtime takes a global lock, so it
-// does that once in a millisecond at most.
-func (a *age) exceeds(bytes int) bool {
-	if time.Since(a.looked) < time.Millisecond {
-		return false
-	}
-	a.looked = time.Now()
-	return allocated()-a.born > uint64(bytes)
-}
-
-func allocated() uint64 {
-	read := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
-	metrics.Read(read)
-	return read[0].Value.Uint64()
-}

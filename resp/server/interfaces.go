@@ -82,10 +82,10 @@ type Gates interface {
 	Empty(slot uint16) bool // has no keys here, in any database
 }
 
-// Link is implemented by a Shard that can tell a broken link to its master from a failover.
-type Link interface {
-	// CutOff reports whether Leader names a node that this one has not heard for long.
-	CutOff() bool
+// CutDetector is implemented by a Shard that can tell a broken link to its master from a failover.
+type CutDetector interface {
+	// LeaderUnreachable reports whether Leader names a node that this one has not heard for long.
+	LeaderUnreachable() bool
 }
 
 // Peers are the other nodes of the cluster.

@@ -299,7 +299,8 @@ func (o *outbox) drainer() {
 				o.fail(err)
 				return
 			}
-			if b = b[n:]; len(b) < size/4 { // free what was sent: it no longer counts
+			b = b[n:]
+			if len(b) < size/4 { // copy the rest, so that the sent part can be freed
 				b, size = bytes.Clone(b), len(b)
 			}
 		}

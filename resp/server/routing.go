@@ -184,7 +184,7 @@ func (s *Server) redirect(op *fsm.Op, by asker) string {
 		}
 		return s.notLeading()
 	}
-	if link, ok := s.shard.(Link); ok && by.readonly && link.CutOff() {
+	if d, ok := s.shard.(CutDetector); ok && by.readonly && d.LeaderUnreachable() {
 		by.readonly = false // the next attempt here would fail too
 	}
 	where, text := s.route(routeQuery{

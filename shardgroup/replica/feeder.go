@@ -38,7 +38,7 @@ import (
 //
 // Requests to data members are not delayed, but filled too: the library does not look at the size
 // of entries, and 64 of the largest would take 4 GB, here and where they go. So it puts only
-// libraryEntries into a request, and fill adds others as long as there is room.
+// libraryEntries into a request, and fill adds others, up to fillBytes and entryLimit.
 
 const (
 	// maxDelay is how long an entry may wait for the next request to a witness.
@@ -76,7 +76,7 @@ func (f *feeder) delayAndFill(peer string, req *raft.AppendEntriesRequest) {
 	}
 	sendNow, ok := f.begin(peer, req)
 	if !ok {
-		f.fill(req, f.room(peer, req.Term))
+		f.fill(req, f.entryLimit(peer, req.Term))
 		return
 	}
 	f.await(req, sendNow)
@@ -159,11 +159,11 @@ func (f *feeder) dispensable(term, index uint64) bool {
 	return 2*have > c.Voters()
 }
 
-// room returns how many entries a request to a peer may have. A peer that is far away, or has a
-// slow disk, takes few requests a second, and keeps up only if they are long. But while the library
-// looks for the place where two logs match, it sends one request for each entry. So requests begin
-// short in each term, and double as the peer accepts them.
-func (f *feeder) room(peer string, term uint64) int {
+// entryLimit returns how many entries a request to a peer may have. A peer that is far away, or has
+// a slow disk, takes few requests a second, and keeps up only if they are long. But while the
+// library looks for the place where two logs match, it sends one request for each entry. So
+// requests begin short in each term, and double as the peer accepts them.
+func (f *feeder) entryLimit(peer string, term uint64) int {
 	accepted := f.member.evidence.contact(peer, term).entries
 	return max(f.member.options.MaxAppend, min(2*accepted, fillEntries))
 }

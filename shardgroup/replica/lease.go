@@ -152,11 +152,11 @@ type moment struct {
 // contact is the evidence from one peer.
 type contact struct {
 	moment
-	answered time.Time // when its latest answer came
-	matched  uint64    // its log matches ours up to here
-	commit   uint64    // the highest commit index in a request that it has answered
-	entries  int       // the most entries in such a request
-	upToDate time.Time // the start of the latest one that gave it all that was committed
+	answered   time.Time // when its latest answer came
+	matched    uint64    // its log matches ours up to here
+	commit     uint64    // the highest commit index in a request that it has answered
+	entries    int       // the most entries in such a request
+	caughtUpAt time.Time // the start of the latest one that gave it all that was committed
 }
 
 // confirmed is the latest moment at which a majority is known to have followed this leader.
@@ -197,7 +197,7 @@ func (e *evidence) record(peer string, term uint64, latest contact) {
 	c.answered, c.commit = time.Now(), max(c.commit, latest.commit)
 	c.entries = max(c.entries, latest.entries)
 	if latest.commit > 0 && latest.matched >= latest.commit { // a heartbeat has neither
-		c.upToDate = latest.at
+		c.caughtUpAt = latest.at
 	}
 	e.match(peer, c, latest.matched)
 	e.recompute()

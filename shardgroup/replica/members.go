@@ -252,9 +252,11 @@ func needsAnotherVoter(c Configuration, id string) error {
 	return nil
 }
 
-// keepsUp reports whether a peer has all that was committed a moment ago. On a busy leader it may
-// lack thousands of entries all the same, which are on their way.
-func (r *Replica) keepsUp(c contact) bool { return time.Since(c.upToDate) < r.options.rpcLimit() }
+// recentlyCaughtUp reports whether a peer has all that was committed at some time within rpcLimit.
+// On a busy leader it may lack thousands of entries all the same, which are on their way.
+func (r *Replica) recentlyCaughtUp(c contact) bool {
+	return time.Since(c.caughtUpAt) < r.options.rpcLimit()
+}
 
 // caughtUp returns nil if a member could take part without delaying others.
 func (r *Replica) caughtUp(id string) error {
@@ -263,7 +265,7 @@ func (r *Replica) caughtUp(id string) error {
 		return ErrNotLeader
 	}
 	c, last := r.evidence.contact(id, term), r.raft.LastIndex()
-	if c.matched+caughtUpLimit < last && !r.keepsUp(c) ||
+	if c.matched+caughtUpLimit < last && !r.recentlyCaughtUp(c) ||
 		time.Since(c.answered) > r.options.election() {
 		return fmt.Errorf("%s has %d of %d: %w", id, c.matched, last, ErrNotCaughtUp)
 	}

@@ -249,8 +249,8 @@ type Peer struct {
 	Delivery time.Time
 	// Matched is the highest index known to be in the peer's log.
 	Matched uint64
-	// KeepsUp says that it has all that was committed a moment ago.
-	KeepsUp bool
+	// RecentlyCaughtUp says that it has all that was committed a node time-out ago, or later.
+	RecentlyCaughtUp bool
 }
 
 // Progress is what this leader knows of the others; empty if it does not lead.
@@ -266,7 +266,7 @@ func (r *Replica) Progress() []Peer {
 		}
 		c := r.evidence.contact(s.ID, term)
 		peers = append(peers, Peer{ID: s.ID, Voter: s.Voter, LastContact: c.at, Matched: c.matched,
-			KeepsUp: r.keepsUp(c), Delivery: r.transport.deliveries.time(s.ID)})
+			RecentlyCaughtUp: r.recentlyCaughtUp(c), Delivery: r.transport.deliveries.time(s.ID)})
 	}
 	return peers
 }

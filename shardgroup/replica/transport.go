@@ -103,7 +103,7 @@ func (t *transport) AppendEntries(
 	resp *raft.AppendEntriesResponse,
 ) error {
 	if len(req.Entries) > 0 {
-		t.feeder.fill(req, t.feeder.room(string(id), req.Term))
+		t.feeder.fill(req, t.feeder.entryLimit(string(id), req.Term))
 	}
 	if err := t.feeder.member.delayEntries(string(id), req); err != nil {
 		return err
@@ -323,10 +323,10 @@ func (s *streams) closeAll() {
 }
 
 // closeSilent closes the incoming connections on which the library has waited for longer than a
-// request may take.
+// request may take. Connections for entries stay open.
 func (s *streams) closeSilent() {
 	for _, k := range s.all() {
-		if since := k.waiting.Load(); since != nil && time.Since(*since) > s.limit {
+		if since := k.readSince.Load(); since != nil && time.Since(*since) > s.limit {
 			_ = k.Close()
 		}
 	}
@@ -357,7 +357,9 @@ type stream struct {
 	entries  bool      // the connection is for entries only
 	until    time.Time // the read deadline of an incoming connection
 
-	waiting atomic.Pointer[time.Time] // when the library's Read began, if incoming; else nil
+	// readSince is the start of the pending Read; nil if there is none, or the connection is outgoing
+	// or for entries.
+	readSince atomic.Pointer[time.Time]
 
 	mu      sync.Mutex // guards the rest
 	both    bool       // the request's deadline is for its answer too
@@ -431,14 +433,14 @@ func (k *stream) Read(b []byte) (int, error) {
 	if k.entries {
 		limit = entriesIdle
 	} else {
-		k.waiting.Store(new(time.Now()))
+		k.readSince.Store(new(time.Now()))
 	}
 	if now := time.Now(); k.until.Sub(now) < limit-limit/deadlineSlack {
 		k.until = now.Add(limit)
 		_ = k.Conn.SetReadDeadline(k.until)
 	}
 	n, err := k.Conn.Read(b)
-	k.waiting.Store(nil)
+	k.readSince.Store(nil)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		_ = k.Close() // the library reads once more, to skip the rest of a snapshot
 	}

@@ -207,7 +207,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	version := ms.topology.Map().Version
 	m, err := member.FetchMap(ctx, peer.ServerID(), version)
 	if err == nil {
-		ms.topology.compared.Store(new(time.Now()))
+		ms.topology.checkedAt.Store(new(time.Now()))
 	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {

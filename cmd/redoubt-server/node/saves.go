@@ -26,6 +26,7 @@ var (
 
 var errNoGroup = replyError("ERR this node has no data group at the moment")
 
+// errNotRestored is returned when SAVE or BGSAVE comes before the log is applied.
 var errNotRestored = replyError("ERR the snapshot would lack keys: this node has yet to apply " +
 	"its log, for which its group needs a master. Try again, or stop the node and copy its data " +
 	"directory")
@@ -129,13 +130,13 @@ func (s *saves) Save(ctx context.Context) error {
 	return s.saveNow()
 }
 
-// awaitRestored reports whether the state has again, within a node time-out, what this node had
-// before its start. An operator takes the snapshot for a backup. A member that is held gets no
-// further, and may save what it has.
+// awaitRestored waits up to a node time-out for a restarted member to apply its log, and reports
+// whether it may save. An earlier snapshot would be a backup that lacks keys. A held member applies
+// no more, so it may save at once.
 func (s *saves) awaitRestored(ctx context.Context) bool {
 	g := s.shard.group.Load()
 	if g == nil {
-		return true // save says so
+		return true // save returns errNoGroup
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.nodeTimeout())
 	defer cancel()

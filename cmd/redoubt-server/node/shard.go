@@ -31,14 +31,14 @@ type shard struct {
 }
 
 var (
-	_ server.Shard     = (*shard)(nil)
-	_ server.Submitter = (*shard)(nil)
-	_ server.Peeker    = (*shard)(nil)
-	_ server.Preparer  = (*shard)(nil)
-	_ server.Scripts   = (*shard)(nil)
-	_ server.Link      = (*shard)(nil)
-	_ server.Memory    = (*shard)(nil)
-	_ server.Proof     = (*shardgroup.Group)(nil)
+	_ server.Shard       = (*shard)(nil)
+	_ server.Submitter   = (*shard)(nil)
+	_ server.Peeker      = (*shard)(nil)
+	_ server.Preparer    = (*shard)(nil)
+	_ server.Scripts     = (*shard)(nil)
+	_ server.CutDetector = (*shard)(nil)
+	_ server.Memory      = (*shard)(nil)
+	_ server.Proof       = (*shardgroup.Group)(nil)
 )
 
 func (s *shard) setGroup(g *shardgroup.Group) {
@@ -237,23 +237,25 @@ func (s *shard) Leader() slotmap.NodeID {
 	if leader := s.knownLeader(); leader != "" {
 		return leader
 	}
-	return s.unheardLeader()
+	return s.unreachableLeader()
 }
 
-// CutOff implements server.Link.
-func (s *shard) CutOff() bool { return s.knownLeader() == "" && s.unheardLeader() != "" }
+// LeaderUnreachable implements server.CutDetector.
+func (s *shard) LeaderUnreachable() bool {
+	return s.knownLeader() == "" && s.unreachableLeader() != ""
+}
 
-// markTimeouts is how many node time-outs it takes at most until the map shows a dead node as
+// detectionTimeouts is how many node time-outs it takes at most until the map shows a dead node as
 // failed, an election of the metadata group included.
-const markTimeouts = 3
+const detectionTimeouts = 3
 
-// unheardLeader returns the map's leader if this member has not heard one for long, and the cluster
-// still reaches that node; else "". Probably only the link between the two is cut.
-func (s *shard) unheardLeader() slotmap.NodeID {
+// unreachableLeader returns the map's leader if this member has not heard one for long, and the
+// cluster still reaches that node; else "". Probably only the link between the two is cut.
+func (s *shard) unreachableLeader() slotmap.NodeID {
 	g, m := s.group.Load(), s.topology.Map()
 	if g == nil || m.Group(g.ID()) == nil ||
-		g.Replica().LeaderSilence() < markTimeouts*s.nodeTimeout() ||
-		!s.topology.inTouch(metaraft.LastingSilence*s.nodeTimeout()) {
+		g.Replica().LeaderSilence() < detectionTimeouts*s.nodeTimeout() ||
+		!s.topology.getsMapUpdates(metaraft.LastingSilence*s.nodeTimeout()) {
 		return ""
 	}
 	leader := m.Node(m.Group(g.ID()).Leader)

@@ -17,10 +17,10 @@ var errChanging = replyError("ERR this node is joining or leaving a cluster, try
 // topology is the cluster as this node knows it. It outlives the metadata group's
 // member, which is another one after the node has joined or left a cluster.
 type topology struct {
-	identity *identity
-	current  atomic.Pointer[slotmap.Map]
-	first    atomic.Pointer[slotmap.Map] // this process's first map of the present cluster
-	compared atomic.Pointer[time.Time]   // when a peer last answered a request for a newer map
+	identity  *identity
+	current   atomic.Pointer[slotmap.Map]
+	first     atomic.Pointer[slotmap.Map] // this process's first map of the present cluster
+	checkedAt atomic.Pointer[time.Time]   // when a peer last answered a request for a newer map
 	// onNewer is called with mu held, before a newer map of the same cluster is shown.
 	onNewer func(before, now *slotmap.Map)
 
@@ -217,11 +217,11 @@ func (t *topology) commit(
 	return m, nil
 }
 
-// inTouch reports whether this node would hear of a newer map: it knows the metadata leader, or a
-// peer has compared maps with it within a time.
-func (t *topology) inTouch(within time.Duration) bool {
-	compared := t.compared.Load()
-	return t.MetaLeader() != "" || compared != nil && time.Since(*compared) < within
+// getsMapUpdates reports whether this node would hear of a newer map: it knows the metadata leader,
+// or a peer has compared maps with it within a time.
+func (t *topology) getsMapUpdates(within time.Duration) bool {
+	at := t.checkedAt.Load()
+	return t.MetaLeader() != "" || at != nil && time.Since(*at) < within
 }
 
 // metaMember is the current member of the metadata group, nil while there is none.
