@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"math"
 	"slices"
 
@@ -363,7 +364,7 @@ func watchKeys(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	before := len(c.tx.watch)
 	for _, key := range args[1:] {
 		if text := c.tx.watchKey(key); text != "" {
-			c.tx.forgetWatched(before)
+			c.tx.undoWatch(before)
 			w.Error(text)
 			return
 		}
@@ -421,6 +422,16 @@ func (tx *transaction) forgetWatched(kept int) {
 	}
 	clear(tx.watch[kept:])
 	tx.watch = tx.watch[:kept]
+}
+
+// undoWatch is forgetWatched after a WATCH that has failed. It also frees the capacity, which is
+// not counted, if that WATCH had added most of the keys.
+func (tx *transaction) undoWatch(kept int) {
+	grown := len(tx.watch) > 2*kept
+	tx.forgetWatched(kept)
+	if grown {
+		tx.watch, tx.watched = slices.Clone(tx.watch), maps.Collect(maps.All(tx.watched))
+	}
 }
 
 func unwatch(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {

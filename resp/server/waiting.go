@@ -242,6 +242,9 @@ func (c *Conn) awaitNotice() (notified bool, err error) {
 // goneWaitPause is the pause between two attempts to end the wait of a client that is gone.
 const goneWaitPause = 100 * time.Millisecond
 
+// waitingArgBytes is about what a command that waits takes for each argument, besides its bytes.
+const waitingArgBytes = 128
+
 // run runs a command that may have to wait for a key. No later command runs until it is known
 // whether this one blocks.
 func (b *blocking) run(op fsm.Op, size int) {
@@ -257,6 +260,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 		return
 	}
 	op.Waits = true
+	memory := int64(2*size + waitingArgBytes*len(op.Args))
 	p, slots, slot := b.newParked(), slotsOf(&op), op.Slot
 	left := &fsm.Waiting{End: func(how fsm.Ending, reply *resp.Writer) {
 		p.ended.Store(true)
@@ -279,7 +283,7 @@ func (b *blocking) run(op fsm.Op, size int) {
 			n.Args = fsm.CloneArgs(n.Args)
 			p.notes = n
 		}
-		p.waiter, p.memory = left, int64(size)
+		p.waiter, p.memory = left, memory
 		c.addMemory(p.memory)
 		b.park(p)
 	}

@@ -134,12 +134,10 @@ func (h *History) Failed(text string) {
 	if h.errors == nil {
 		h.errors = map[string]int64{}
 	}
-	if _, known := h.errors[code]; !known {
-		if code = strings.Clone(code); len(h.errors) >= MaxErrorCodes {
-			code = otherErrors
-		}
+	if _, known := h.errors[code]; !known && len(h.errors) >= MaxErrorCodes {
+		code = otherErrors
 	}
-	h.errors[code]++
+	h.errors[strings.Clone(code)]++ // each assignment stores the key, a part of a long text
 }
 
 // CommandStat counts the calls of one command.

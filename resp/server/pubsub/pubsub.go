@@ -43,8 +43,9 @@ type pattern struct {
 
 // subscriptions are those of one subscriber.
 type subscriptions struct {
-	names [kinds]set[string]
-	bytes int // see Weight
+	names   [kinds]set[string]
+	bytes   int        // see Weight
+	removed [kinds]int // names, since each map was made
 }
 
 // audience holds the subscribers of one channel or pattern.
@@ -108,6 +109,9 @@ func (h *Hub[S]) unsubscribe(s S, k Kind, name string) (left int) {
 		return count(own, k)
 	}
 	delete(own.names[k], name)
+	if own.removed[k]++; own.removed[k] > 4*len(own.names[k])+8 { // a map never shrinks
+		own.names[k], own.removed[k] = maps.Collect(maps.All(own.names[k])), 0
+	}
 	own.bytes -= weight(k, name)
 	all := h.listeners[k][name]
 	delete(all.members, s)

@@ -18,6 +18,7 @@ import (
 type Table struct {
 	mu       sync.Mutex // guards what follows
 	slots    map[uint16]map[string][]int64
+	removed  map[uint16]int // keys of each slot, since its map was made
 	keys     int
 	bytes    int                           // of their names
 	items    int                           // pairs of key and client
@@ -49,7 +50,7 @@ func (t *Table) Track(client int64, key []byte, limit int64) (forgotten []Forgot
 	slot := slotmap.KeySlot(key)
 	if t.slots[slot] == nil {
 		if t.slots == nil {
-			t.slots = map[uint16]map[string][]int64{}
+			t.slots, t.removed = map[uint16]map[string][]int64{}, map[uint16]int{}
 		}
 		t.slots[slot] = map[string][]int64{}
 	}
@@ -92,12 +93,19 @@ func (t *Table) forgetAny(but string) Forgotten {
 	return Forgotten{}
 }
 
+// forget forgets a key. It may replace the map of its slot.
 func (t *Table) forget(slot uint16, key string) {
 	t.items -= len(t.slots[slot][key])
 	t.keys--
 	t.bytes -= len(key)
-	if delete(t.slots[slot], key); len(t.slots[slot]) == 0 {
+	delete(t.slots[slot], key)
+	t.removed[slot]++
+	switch keys := t.slots[slot]; {
+	case len(keys) == 0:
 		delete(t.slots, slot)
+		delete(t.removed, slot)
+	case t.removed[slot] > 4*len(keys)+8: // a map never shrinks
+		t.slots[slot], t.removed[slot] = maps.Collect(maps.All(keys)), 0
 	}
 }
 
@@ -168,10 +176,10 @@ func (t *Table) Sweep(gone func(client int64) bool) {
 			before := len(clients)
 			left := slices.DeleteFunc(clients, isGone)
 			t.items -= before - len(left)
-			if keys[key] = left; len(left) == 0 {
+			if t.slots[slot][key] = left; len(left) == 0 {
 				t.forget(slot, key)
 			} else if len(left) < before {
-				keys[key] = slices.Clone(left) // frees the unused capacity
+				t.slots[slot][key] = slices.Clone(left) // frees the unused capacity
 			}
 		}
 	}
