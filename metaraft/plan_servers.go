@@ -228,20 +228,23 @@ type cost struct {
 	zones     int // crowding in availability zones: a sum of squares, least for an even spread
 	announced int // the same for announced hosts: see planner.risks
 	hosts     int // the same for the hosts that nodes listen on
-	groups    int // the same for data groups
+	cutOff    int // voters that only others reach; they may still elect the next leader
+	groups    int // crowding in data groups
 }
 
 func (c cost) compare(o cost) int {
-	return slices.Compare([]int{c.failed, c.zones, c.announced, c.hosts, c.groups},
-		[]int{o.failed, o.zones, o.announced, o.hosts, o.groups})
+	return slices.Compare([]int{c.failed, c.zones, c.announced, c.hosts, c.cutOff, c.groups},
+		[]int{o.failed, o.zones, o.announced, o.hosts, o.cutOff, o.groups})
 }
 
 func (p *planner) cost(voters []*slotmap.Node) (c cost) {
 	groups := map[slotmap.GroupID]int{}
 	zones, announced, hosts := map[string]int{}, map[string]int{}, map[string]int{}
 	for _, n := range voters {
-		if !p.answersLeader(n) {
+		if !p.alive(n) {
 			c.failed++
+		} else if !p.answersLeader(n) {
+			c.cutOff++
 		}
 		// (k+1)² - k² = 2k+1: adding up in this way needs no walk over the maps.
 		c.groups += 2*groups[n.Group] + 1

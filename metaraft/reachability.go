@@ -16,7 +16,7 @@ import (
 // A node that the leader does not hear may be healthy: only the link between the two is broken, and
 // clients and the node's own group still reach it. So before the leader marks the node as failed it
 // asks other nodes to ping it. A successful ping counts as an answer to the leader. If the
-// link stays broken, another node gets its vote in the metadata group.
+// link stays broken, another node gets its vote, unless that would crowd a zone or a machine.
 //
 // A node whose disk hangs is silent too, and says so when it is pinged. It is not marked as failed,
 // since it may still serve reads. But if that lasts, other nodes get its vote and its witnesses.
