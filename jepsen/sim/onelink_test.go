@@ -247,3 +247,29 @@ func TestVoterBehindACutLinkIsReplaced(t *testing.T) {
 		do(t, c, leader, "ACL", "SETUSER", "after")
 	})
 }
+
+// The metadata leader's zone loses its links to one of the two others, and later fails altogether.
+func TestZoneFailsAfterACutLink(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		hosts := append([]int{leader}, c.allBut(leader)...)
+		for i, zone := range []string{"a", "a", "b", "c", "c"} {
+			do(t, c, hosts[i], "CONFIG", "SET", "availability-zone", zone)
+		}
+		time.Sleep(5 * time.Second) // the map has the zones
+		c.Net.Partition(c.names(hosts[:2]), c.names(hosts[3:]))
+		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
+		c.Kill(hosts[:2]...)
+		c.Net.HealAll()
+		sees(t, c, hosts[2], "after", hosts[2:]...)
+	})
+}
+
+// Three of five nodes die together, the master among them. Nobody can mark it as failed.
+func TestNoRedirectionToADeadMaster(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		c.Kill(0, 1, 2)
+		time.Sleep(10 * time.Second) // the other two have compared their maps
+		refused(t, c, 4, "CLUSTERDOWN", "INCR", "b")
+	})
+}

@@ -207,7 +207,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	version := ms.topology.Map().Version
 	m, err := member.FetchMap(ctx, peer.ServerID(), version)
 	if err == nil {
-		ms.topology.checkedAt.Store(new(time.Now()))
+		ms.askForMetaLeader(ctx, peer)
 	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
@@ -219,6 +219,18 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 		return nil
 	}
 	return m
+}
+
+// askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
+// nor its own group's. See shard.unreachableLeader.
+func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) {
+	if ms.topology.MetaLeader() != "" || !ms.shard.leaderUnknown() {
+		return
+	}
+	state, err := ms.metaStateAtAddress(ctx, peer, stateRequest{Scope: positionOnly})
+	if err == nil && state.Leader != "" {
+		ms.topology.checkedAt.Store(new(time.Now()))
+	}
 }
 
 // mapAtAddress is the committed map of whichever member of the cluster has the address of a node,

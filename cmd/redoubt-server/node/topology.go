@@ -20,7 +20,7 @@ type topology struct {
 	identity  *identity
 	current   atomic.Pointer[slotmap.Map]
 	first     atomic.Pointer[slotmap.Map] // this process's first map of the present cluster
-	checkedAt atomic.Pointer[time.Time]   // when a peer last answered a request for a newer map
+	checkedAt atomic.Pointer[time.Time]   // when a peer last knew a metadata leader
 	// onNewer is called with mu held, before a newer map of the same cluster is shown.
 	onNewer func(before, now *slotmap.Map)
 
@@ -218,7 +218,7 @@ func (t *topology) commit(
 }
 
 // getsMapUpdates reports whether this node would hear of a newer map: it knows the metadata leader,
-// or a peer has compared maps with it within a time.
+// or a peer that does has compared maps with it within a time.
 func (t *topology) getsMapUpdates(within time.Duration) bool {
 	at := t.checkedAt.Load()
 	return t.MetaLeader() != "" || at != nil && time.Since(*at) < within
