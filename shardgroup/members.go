@@ -116,7 +116,7 @@ func (r *leaderTerm) tooEarly(s step, m *slotmap.Map) bool {
 }
 
 func (g *Group) takeStep(ctx context.Context, s step) error {
-	if s.kind == stepTransfer && g.stillCatchesUp(ctx, s.server) {
+	if g.waitsForApplying(ctx, s) {
 		return nil // a later round asks again
 	}
 	g.log.Info("changing the membership", "change", s.kind, "server", s.server)
@@ -130,6 +130,16 @@ func (g *Group) takeStep(ctx context.Context, s step) error {
 	default:
 		return g.replica.Transfer(ctx, s.server)
 	}
+}
+
+// waitsForApplying reports whether a step's server has to apply more of its log first. As the
+// leader it would serve nobody until then, and as a voter it would delay commits.
+func (g *Group) waitsForApplying(ctx context.Context, s step) bool {
+	if s.kind == stepPromote && !slotmap.IsWitnessID(s.server) {
+		nearly, answers := g.hasApplied(ctx, s.server, "")
+		return answers && !nearly
+	}
+	return s.kind == stepTransfer && g.stillCatchesUp(ctx, s.server)
 }
 
 // stepKind is one change of a Raft configuration.

@@ -156,22 +156,27 @@ func (g *Group) successors(data []string) []string {
 	return others
 }
 
-// ready asks a member for its applied index. ready: it is a voter and has nearly caught up.
-// answers: its node replied, even if it has not started the member yet.
+// ready reports whether a member is a voter that has applied nearly everything. answers: its node
+// replied, even if it has not started the member yet.
 func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
+	nearly, answers := g.hasApplied(ctx, id, unlessReplaying)
+	server, _ := g.replica.Configuration().Find(id)
+	return nearly && server.Voter, answers
+}
+
+// hasApplied asks a member for its applied index, with a body for serveApplied.
+func (g *Group) hasApplied(ctx context.Context, id, body string) (nearly, answers bool) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
 	defer cancel()
 	due := g.replica.LastIndex()
 	if g.peersNow()[id].recentlyCaughtUp {
 		due = g.replica.Matched(id) // the rest is on its way
 	}
-	answer, err := g.call(ctx, id, "applied", []byte(unlessReplaying))
+	answer, err := g.call(ctx, id, "applied", []byte(body))
 	var refusal *bus.RemoteError
 	switch {
 	case err == nil && len(answer) == 8:
-		voter, ok := g.replica.Configuration().Find(id)
-		applied := binary.BigEndian.Uint64(answer)
-		return ok && voter.Voter && applied+caughtUpEntries >= due, true
+		return binary.BigEndian.Uint64(answer)+caughtUpEntries >= due, true
 	case errors.Is(err, bus.ErrNoMethod), errors.As(err, &refusal):
 		return false, true
 	}

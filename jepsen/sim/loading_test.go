@@ -179,3 +179,29 @@ func TestSaveWaitsForTheLog(t *testing.T) {
 		do(t, c, 1, "SAVE")
 	})
 }
+
+// A lone master gets a replica, which stores the log much faster than it applies it.
+func TestNewReplicaDoesNotSlowItsMaster(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		for range 5000 {
+			do(t, c, 0, "SET", "{b}other", "costly")
+		}
+		slow := func(_ int, entry []byte) bool {
+			if bytes.Contains(entry, []byte("costly")) {
+				time.Sleep(4 * time.Millisecond) // what the entry costs
+			}
+			return false
+		}
+		c.applying.Store(&slow)
+		do(t, c, 1, "CLUSTER", "FLUSHSLOTS")
+		do(t, c, 1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		await(t, "the replica votes", func() bool { return c.votes(0, 1) })
+		began := time.Now()
+		for range 100 {
+			do(t, c, 0, "INCR", "b")
+		}
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("a hundred writes took %v", took)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}

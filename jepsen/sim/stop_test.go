@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -173,4 +174,32 @@ func TestStopAnswersWrites(t *testing.T) {
 			c.hosts[master].node = nil
 		})
 	}
+}
+
+// As TestStopLeavesAMajority, but the late replica needs seconds to catch up. The first request
+// that it answers is as old as its absence, and brings all that was committed then.
+func TestStopWaitsForAVoterThatIsFarBehind(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		c.Kill(2)
+		do(t, c, 0, "INCR", "b")
+		time.Sleep(10 * time.Second) // the absence
+		for range 500 {
+			do(t, c, 0, "SET", "long", strings.Repeat("x", 100<<10))
+		}
+		c.moveAway(40*time.Millisecond, 2)
+		if err := c.Start(2); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		c.Node(0).Stop(ctx)
+		c.hosts[0].node = nil
+		began := time.Now()
+		await(t, "a write", func() bool {
+			return c.Call(1, "INCR", "b").Err == nil || c.Call(2, "INCR", "b").Err == nil
+		})
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("no write for %v", took)
+		}
+	})
 }

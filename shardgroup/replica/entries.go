@@ -503,7 +503,7 @@ func (p *pipeline) conclude(s *sentEntries) {
 		p.transport.feeder.hurry()
 		return
 	}
-	p.transport.conclude(p.peer, s.req, s.resp, s.started)
+	p.transport.conclude(p.peer, s.req, s.resp, s.started, true)
 }
 
 // covered returns the index up to which the answer proves that the peer has the log and knows it to

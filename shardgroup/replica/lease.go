@@ -196,8 +196,8 @@ func (e *evidence) record(peer string, term uint64, latest contact) {
 	}
 	c.answered, c.commit = time.Now(), max(c.commit, latest.commit)
 	c.entries = max(c.entries, latest.entries)
-	if latest.commit > 0 && latest.matched >= latest.commit { // a heartbeat has neither
-		c.caughtUpAt = latest.at
+	if !latest.caughtUpAt.IsZero() {
+		c.caughtUpAt = latest.caughtUpAt
 	}
 	e.match(peer, c, latest.matched)
 	e.recompute()

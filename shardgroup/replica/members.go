@@ -252,10 +252,10 @@ func needsAnotherVoter(c Configuration, id string) error {
 	return nil
 }
 
-// recentlyCaughtUp reports whether a peer has all that was committed at some time within rpcLimit.
+// recentlyCaughtUp reports whether a peer has all that was committed one or two seconds ago.
 // On a busy leader it may lack thousands of entries all the same, which are on their way.
 func (r *Replica) recentlyCaughtUp(c contact) bool {
-	return time.Since(c.caughtUpAt) < r.options.rpcLimit()
+	return time.Since(c.caughtUpAt) < min(r.options.rpcLimit(), caughtUpTime)
 }
 
 // caughtUp returns nil if a member could take part without delaying others.

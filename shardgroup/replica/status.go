@@ -249,7 +249,7 @@ type Peer struct {
 	Delivery time.Time
 	// Matched is the highest index known to be in the peer's log.
 	Matched uint64
-	// RecentlyCaughtUp says that it has all that was committed a node time-out ago, or later.
+	// RecentlyCaughtUp says that it has all that was committed one or two seconds ago.
 	RecentlyCaughtUp bool
 }
 

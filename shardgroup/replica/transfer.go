@@ -243,7 +243,7 @@ func (f *filter) timeoutNow(rpc raft.RPC, req *raft.TimeoutNowRequest) (answered
 	switch term := binary.BigEndian.Uint64(req.Addr); {
 	case term != noTerm && term != max(f.member.Term(), f.leaderTerm):
 		answer(errStaleTransfer)
-	case f.behind() && f.commitTerm >= f.member.Term():
+	case f.tooFarBehind(term):
 		answer(errBehind)
 	case term == noTerm:
 		f.member.connectToVoters(func() { answer(nil) })
@@ -251,6 +251,15 @@ func (f *filter) timeoutNow(rpc raft.RPC, req *raft.TimeoutNowRequest) (answered
 		return false
 	}
 	return true
+}
+
+// tooFarBehind reports whether this member has too much left to apply for a TimeoutNow with that
+// term. At the announcement writes still go on, so the latest requests may be left.
+func (f *filter) tooFarBehind(term uint64) bool {
+	if term == noTerm && f.leaderCommit.Load() <= f.member.appliedByRaft()+pipelined*fillEntries {
+		return false
+	}
+	return f.behind() && f.commitTerm >= f.member.Term()
 }
 
 // connectToVoters opens, in the background, the connections for an election and for the term after

@@ -152,20 +152,26 @@ func (t *transport) appendOnce(
 	started := t.evidence.start()
 	err := t.exchange(id, target, req, resp)
 	if err == nil {
-		t.conclude(string(id), req, resp, started)
+		t.conclude(string(id), req, resp, started, false)
 	}
 	return err
 }
 
-// conclude records an answer as evidence if it is a success in the request's term.
+// conclude records an answer as evidence if it is a success in the request's term. fresh says that
+// the request was made just before it was started. One that is repeated may be as old as an outage.
 func (t *transport) conclude(
 	peer string, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, started moment,
+	fresh bool,
 ) {
 	if resp.Success && resp.Term == req.Term {
-		t.evidence.record(peer, req.Term, contact{
+		c := contact{
 			moment: started, matched: req.PrevLogEntry + uint64(len(req.Entries)),
 			commit: req.LeaderCommitIndex, entries: len(req.Entries),
-		})
+		}
+		if fresh && c.commit > 0 && c.matched >= c.commit {
+			c.caughtUpAt = started.at
+		}
+		t.evidence.record(peer, req.Term, c)
 	}
 }
 
