@@ -32,6 +32,7 @@ type path struct {
 	cut   bool
 	cutAt time.Time
 	delay time.Duration
+	rate  int     // bytes a second of each connection; 0: any
 	loss  float64 // the fraction of packets that are lost
 }
 
@@ -148,6 +149,13 @@ func (n *Net) Delay(from, to string, d time.Duration) {
 	defer n.mu.Unlock()
 	n.path(from, to).delay = d
 	n.wake()
+}
+
+// Narrow limits each connection in one direction to so many bytes a second; 0 lifts the limit.
+func (n *Net) Narrow(from, to string, rate int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.path(from, to).rate = rate
 }
 
 // Lose sets the share of packets that get lost from one host to another, less than 1. What they

@@ -136,6 +136,9 @@ func (p *pipe) Write(b []byte) (int, error) {
 		}
 		if room := window - p.other.held; room > 0 {
 			m := min(room, len(b)-n)
+			if p.out.rate > 0 {
+				m = min(m, window/16) // the bytes arrive little by little
+			}
 			p.push(segment{data: append([]byte(nil), b[n:n+m]...)})
 			n += m
 			continue
@@ -150,6 +153,9 @@ func (p *pipe) push(s segment) {
 	s.due = time.Now().Add(p.out.trip())
 	if k := len(o.inbox); k > 0 && s.due.Before(o.inbox[k-1].due) {
 		s.due = o.inbox[k-1].due // segments arrive in order
+	}
+	if p.out.rate > 0 {
+		s.due = s.due.Add(time.Duration(len(s.data)) * time.Second / time.Duration(p.out.rate))
 	}
 	if p.out.cut && !s.due.After(p.out.cutAt) {
 		s.due = p.out.cutAt.Add(1) // written at the instant of the cut: too late
