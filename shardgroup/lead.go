@@ -129,6 +129,7 @@ type leaderTerm struct {
 
 	wanted   wanted       // the membership that a map asks for
 	wantedBy *slotmap.Map // that map; nil: none yet
+	applying sync.Map     // by server id, the time.Time at which waitsForApplying last held
 
 	unfinished  bool // gate changes or evictions remain, so the next duties are due soon
 	warnedAhead bool // see warnIfAhead

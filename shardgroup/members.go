@@ -54,12 +54,18 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	}
 	r.reportRemoved(ctx, m, w)
 	c := g.replica.Configuration()
-	s := nextStep(g.opt.ServerID, c, w, g.peerStates(r.firstSeen(c, g.replica.LastIndex())))
+	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
+	r.markApplying(peers)
+	s := nextStep(g.opt.ServerID, c, w, peers)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
 		defer r.config.finish()
+		if g.waitsForApplying(ctx, s) {
+			r.applying.Store(s.server, time.Now())
+			return
+		}
 		if err := g.takeStep(ctx, s); err != nil {
 			g.log.Warn("a membership change failed", "change", s.kind, "server", s.server, "error",
 				err)
@@ -116,9 +122,6 @@ func (r *leaderTerm) tooEarly(s step, m *slotmap.Map) bool {
 }
 
 func (g *Group) takeStep(ctx context.Context, s step) error {
-	if g.waitsForApplying(ctx, s) {
-		return nil // a later round asks again
-	}
 	g.log.Info("changing the membership", "change", s.kind, "server", s.server)
 	switch s.kind {
 	case stepLearner:
@@ -140,6 +143,19 @@ func (g *Group) waitsForApplying(ctx context.Context, s step) bool {
 		return answers && !nearly
 	}
 	return s.kind == stepTransfer && g.stillCatchesUp(ctx, s.server)
+}
+
+// applyingTime is for how long a learner that still applies its log is not asked again.
+const applyingTime = 2 * time.Second
+
+// markApplying sets peerState.applying, so that the steps for other servers go first.
+func (r *leaderTerm) markApplying(peers map[string]peerState) {
+	for id, p := range peers {
+		if asked, ok := r.applying.Load(id); ok && time.Since(asked.(time.Time)) < applyingTime {
+			p.applying = true
+			peers[id] = p
+		}
+	}
 }
 
 // stepKind is one change of a Raft configuration.
@@ -264,6 +280,7 @@ type peerState struct {
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying          bool
 	recentlyCaughtUp bool // see replica.Peer
+	applying         bool // see markApplying
 }
 
 // within reports whether the server answers, and lacks at most so many entries or only the latest.
@@ -398,7 +415,7 @@ func nextData(self string, in map[string]bool, data []string, peers map[string]p
 		switch {
 		case !member:
 			return step{stepLearner, id}
-		case !voter && id != self && peers[id].within(caughtUpEntries):
+		case !voter && id != self && peers[id].within(caughtUpEntries) && !peers[id].applying:
 			return step{stepPromote, id}
 		}
 	}

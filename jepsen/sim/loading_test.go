@@ -183,16 +183,7 @@ func TestSaveWaitsForTheLog(t *testing.T) {
 // A lone master gets a replica, which stores the log much faster than it applies it.
 func TestNewReplicaDoesNotSlowItsMaster(t *testing.T) {
 	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
-		for range 5000 {
-			do(t, c, 0, "SET", "{b}other", "costly")
-		}
-		slow := func(_ int, entry []byte) bool {
-			if bytes.Contains(entry, []byte("costly")) {
-				time.Sleep(4 * time.Millisecond) // what the entry costs
-			}
-			return false
-		}
-		c.applying.Store(&slow)
+		c.writeCostlyLog(t, 1, 4*time.Millisecond)
 		do(t, c, 1, "CLUSTER", "FLUSHSLOTS")
 		do(t, c, 1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
 		await(t, "the replica votes", func() bool { return c.votes(0, 1) })
@@ -204,4 +195,36 @@ func TestNewReplicaDoesNotSlowItsMaster(t *testing.T) {
 			t.Errorf("a hundred writes took %v", took)
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// writeCostlyLog writes 5000 entries to host 0, each of which takes another host a time to apply.
+func (c *Cluster) writeCostlyLog(t *testing.T, slow int, cost time.Duration) {
+	for range 5000 {
+		do(t, c, 0, "SET", "{b}other", "costly")
+	}
+	c.applying.Store(new(func(host int, entry []byte) bool {
+		if host == slow && bytes.Contains(entry, []byte("costly")) {
+			time.Sleep(cost) // what the entry costs
+		}
+		return false
+	}))
+}
+
+// Two replicas join. The one that the master looks at first takes long to apply the log.
+func TestSlowLearnerHoldsUpNoOther(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		slow, quick := 4, 5
+		if c.Node(slow).Self() > c.Node(quick).Self() {
+			slow, quick = quick, slow
+		}
+		c.writeCostlyLog(t, slow, 12*time.Millisecond)
+		do(t, c, slow, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		time.Sleep(8 * time.Second) // it has stored the log
+		do(t, c, quick, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		if !Until(20*time.Second, func() bool {
+			return c.votes(0, quick) && c.Call(quick, "DBSIZE").Value.String() == "1"
+		}) {
+			t.Error("the quick replica waits for the slow one")
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -144,5 +145,20 @@ func TestSlowReplicaGetsItsVoteUnderLoad(t *testing.T) {
 		}) {
 			t.Error("the replica gets no vote")
 		}
+	})
+}
+
+// A replica catches up over a link on which long requests miss their deadline.
+func TestCatchUpOverANarrowLink(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		c.Kill(2)
+		for range 9000 {
+			do(t, c, 0, "SET", "long", strings.Repeat("x", 1000))
+		}
+		c.Net.Narrow(c.Name(0), c.Name(2), 200<<10)
+		back(t, c, 2)
+		time.Sleep(2 * time.Minute) // the log takes 50 s
+		c.Kill(1)
+		do(t, c, 0, "INCR", "b")
 	})
 }

@@ -168,6 +168,15 @@ func (f *feeder) entryLimit(peer string, term uint64) int {
 	return max(f.member.options.MaxAppend, min(2*accepted, fillEntries))
 }
 
+// shorten cuts a request that has failed back to MaxAppend entries, and lets the next ones begin
+// short again. Over a narrow link it might miss its deadline each time.
+func (f *feeder) shorten(peer string, req *raft.AppendEntriesRequest) {
+	if most := f.member.options.MaxAppend; len(req.Entries) > most {
+		req.Entries = req.Entries[:most]
+		f.member.evidence.forgetEntries(peer)
+	}
+}
+
 // fill appends the following entries of the log to a request, up to most in all, and updates its
 // commit index. It does so only if this member still leads in the request's term: then the library
 // would send just these entries next.

@@ -316,6 +316,16 @@ func (e *evidence) waiting() bool {
 	return len(e.waiters) > 0
 }
 
+// forgetEntries resets contact.entries of a peer.
+func (e *evidence) forgetEntries(peer string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if c, ok := e.peers[peer]; ok {
+		c.entries = 0
+		e.peers[peer] = c
+	}
+}
+
 // contact returns what is known of a peer in a term.
 func (e *evidence) contact(peer string, term uint64) contact {
 	e.mu.Lock()

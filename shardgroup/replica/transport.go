@@ -115,6 +115,7 @@ func (t *transport) AppendEntries(
 			!t.leads(req.Term, string(id)) {
 			return err
 		}
+		t.feeder.shorten(string(id), req)
 		if pause == minUnreachable {
 			t.newEntries.fire() // wakes awaitEntries, whose connection may be dead too
 			t.feeder.hurry()
