@@ -59,6 +59,7 @@ const (
 	streamZones       = 24
 	streamLostPackets = 25
 	streamSlowness    = 26
+	streamOverloads   = 27
 )
 
 // drawFrom begins one of the seed's streams.
@@ -97,6 +98,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.fullDisks(length)
 	c.wrongBits(length)
 	c.lostPackets(length)
+	c.overloads(length)
 	c.zones()
 	c.workloads(length)
 	c.ambushes(length)

@@ -65,6 +65,7 @@ type host struct {
 	skew  atomic.Int64 // ms: how wrong its wall clock is
 	full  atomic.Bool  // its disk has nothing but the reserve
 	died  atomic.Int64 // how often its process has died
+	cost  atomic.Pointer[entryCost]
 	// newest is the highest level that its next node knows, as if its build were older; 0: all.
 	newest slotmap.Level
 }
@@ -216,7 +217,7 @@ func (c *Cluster) Start(i int) error {
 		Storage: storage{h.disk, h}, Bus: named{net, c}, Listen: net.Listen,
 		Logger:   log.With("host", h.name),
 		Clock:    func() int64 { return time.Now().UnixMilli() + h.skew.Load() },
-		Applying: func(entry []byte) { c.beforeApply(i, entry) },
+		Applying: func(entry []byte) { h.cost.Load().pay(entry); c.beforeApply(i, entry) },
 		Probe:    &c.probe,
 		Newest:   h.newest,
 	}, config.NewLive(cfg))

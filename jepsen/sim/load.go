@@ -77,12 +77,7 @@ func (l *Load) run(id int, t *tally, rng *rand.Rand) {
 // step makes one INCR or SET; true when it was acknowledged.
 func (l *Load) step(c *client.Cluster, id, n int, t *tally) bool {
 	if n%2 == 0 {
-		r := c.Do(context.Background(), "INCR", t.counter)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		t.attempts++
-		t.incr(r)
-		return r.Outcome == client.Done
+		return l.countUp(c, t)
 	}
 	key := fmt.Sprintf("key:%d:%d", id, n)
 	r := c.Do(context.Background(), "SET", key, key)
@@ -92,6 +87,16 @@ func (l *Load) step(c *client.Cluster, id, n int, t *tally) bool {
 	if r.Outcome == client.Done {
 		t.keys = append(t.keys, written{key, time.Now()})
 	}
+	return r.Outcome == client.Done
+}
+
+// countUp makes one INCR; true when it was acknowledged.
+func (l *Load) countUp(c *client.Cluster, t *tally) bool {
+	r := c.Do(context.Background(), "INCR", t.counter)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t.attempts++
+	t.incr(r)
 	return r.Outcome == client.Done
 }
 

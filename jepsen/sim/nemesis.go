@@ -32,6 +32,7 @@ type Nemesis struct {
 	c         *Cluster
 	schedule  *Schedule
 	owners    *owners
+	load      *Load        // to which floods are added
 	traffic   *Traffic     // of the keys whose slot moves
 	work      *Work        // the clients that steps have started
 	ambushes  []ambush     // that wait; see states.go
@@ -118,9 +119,11 @@ func (n *Nemesis) Heal() {
 	n.delay(append(all, theClient), append(all, theClient), 0)
 	n.delay(all, all, n.schedule.Trip)
 	n.lose(all, all, 0)
+	n.narrow(all, all, 0)
 	for _, h := range all {
 		n.setDisk(h, n.schedule.Disk)
 		n.c.SetClock(h, 0)
+		n.c.slowApply(h, "", 0)
 		n.repair(h)
 	}
 	for _, h := range all {
@@ -427,6 +430,10 @@ func (n *Nemesis) delay(from, to []int, d time.Duration) {
 
 func (n *Nemesis) lose(from, to []int, share float64) {
 	n.each(from, to, func(a, b string) { n.c.Net.Lose(a, b, share) })
+}
+
+func (n *Nemesis) narrow(from, to []int, rate int) {
+	n.each(from, to, func(a, b string) { n.c.Net.Narrow(a, b, rate) })
 }
 
 // command sends a command beside the schedule; a refusal is noted and no more.

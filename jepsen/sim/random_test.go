@@ -101,7 +101,7 @@ func (r *run) play(t *testing.T) {
 	defer r.n.commands.Wait()
 	r.load = StartLoad(c, 2, r.s.Seed)
 	r.traffic = StartTraffic(c, 6, r.s.Hosts, r.s.Seed)
-	r.n.traffic = r.traffic
+	r.n.load, r.n.traffic = r.load, r.traffic
 	r.n.Play()
 	r.n.Heal()
 	r.n.awaitLastDeath()

@@ -76,6 +76,10 @@ const (
 	KindReset    Kind = "reset"    // break the connections between Hosts and Peers
 	KindDelay    Kind = "delay"    // messages from Hosts to Peers take D
 	KindLose     Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
+	KindNarrow   Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
+	KindApply    Kind = "apply"    // Hosts take D to apply an entry
+	KindFlood    Kind = "flood"    // many small writes go to the hash tag What, for D
+	KindBulk     Kind = "bulk"     // the same with large writes
 	KindDisk     Kind = "disk"     // writes of Hosts take D
 	KindDiskFail Kind = "diskfail" // writes of Hosts fail: the node has to end itself
 	KindDiskFull Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
@@ -117,7 +121,7 @@ func (s *Schedule) End() time.Duration {
 	var end time.Duration
 	for _, st := range s.Steps {
 		at := st.At
-		if st.Kind == KindSleep {
+		if st.Kind == KindSleep || st.Kind == KindFlood || st.Kind == KindBulk {
 			at += st.D
 		}
 		end = max(end, at)
@@ -127,11 +131,11 @@ func (s *Schedule) End() time.Duration {
 
 // faults counts the steps that disturb something; what is cut in both directions counts once.
 func (s *Schedule) faults() (n int) {
-	harmless := []Kind{KindStart, KindHeal, KindPace, KindWork, KindAmbush}
+	harmless := []Kind{KindStart, KindHeal, KindPace, KindWork, KindAmbush, KindFlood, KindBulk}
 	var last Step
 	for _, st := range s.Steps {
 		over := st.Kind == KindDelay && st.D == s.Trip || st.Kind == KindDisk && st.D == s.Disk ||
-			(st.Kind == KindClock || st.Kind == KindLose) && st.D == 0
+			slices.Contains([]Kind{KindClock, KindLose, KindNarrow, KindApply}, st.Kind) && st.D == 0
 		if over || slices.Contains(harmless, st.Kind) {
 			continue
 		}

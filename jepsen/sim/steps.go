@@ -33,6 +33,12 @@ func (n *Nemesis) do(st Step) string {
 		n.delay(st.Hosts, st.Peers, st.D)
 	case KindLose:
 		n.lose(st.Hosts, st.Peers, float64(st.D)/100)
+	case KindNarrow:
+		n.narrow(st.Hosts, st.Peers, int(st.D)<<10)
+	case KindFlood:
+		n.load.flood(st.What, st.D)
+	case KindBulk:
+		n.load.bulk(st.What, st.D)
 	case KindPlant:
 		return n.plant(st.Hosts)
 	case KindAmbush:
@@ -75,6 +81,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.wipe(h)
 	case KindDisk:
 		n.setDisk(h, st.D)
+	case KindApply:
+		n.c.slowApply(h, "", st.D)
 	case KindDiskFail:
 		n.failDisk(h)
 	case KindDiskFull:

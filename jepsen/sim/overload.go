@@ -1,0 +1,110 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/jepsen/workload"
+)
+
+// Most clients of a schedule write little, and computing takes no virtual time, so a member that
+// runs is hardly ever behind. An overload makes it so: clients flood one slot with many writes or
+// with large ones, while some hosts are far away, have a narrow link, or apply slowly.
+
+const (
+	floodClients = 4
+	floodPause   = time.Millisecond // between two writes of a client
+	bulkKeys     = 4
+	bulkBytes    = 256 << 10
+	bulkPause    = 40 * time.Millisecond
+)
+
+// overloads adds floods to one schedule in six, each with a fault at its height.
+func (c *chance) overloads(length time.Duration) {
+	c.drawFrom(streamOverloads)
+	if !c.one(6) {
+		return
+	}
+	if i := slices.Index(c.Args, "--raft-snapshot-entries"); i >= 0 && !c.one(3) {
+		c.Args = slices.Delete(c.Args, i, i+4) // members catch up by the log, not by snapshots
+	}
+	for at := c.between(500, 15000); at < length; at += c.between(10000, 40000) {
+		kind, d := []Kind{KindFlood, KindBulk}[c.IntN(2)], c.between(1000, 4000)
+		c.Steps = append(c.Steps,
+			Step{At: at, Kind: kind, D: d, What: workload.Tag(c.IntN(workload.Tags))})
+		c.hinder(at, at+d+c.between(0, 5000))
+		c.fault(at + d - c.between(0, 500))
+	}
+}
+
+// hinder lets some hosts fall behind during a flood.
+func (c *chance) hinder(at, end time.Duration) {
+	hosts, all := c.some(1+c.IntN(c.Hosts/2)), c.everybody(false)
+	switch c.IntN(3) {
+	case 0:
+		c.add(at, KindDelay, all, hosts, c.between(30, 150))
+		c.add(end, KindDelay, all, hosts, c.Trip)
+	case 1:
+		c.add(at, KindNarrow, all, hosts, []time.Duration{50, 500}[c.IntN(2)])
+		c.add(end, KindNarrow, all, hosts, 0)
+	default:
+		c.add(at, KindApply, hosts, nil, c.between(1, 20))
+		c.add(end, KindApply, hosts, nil, 0)
+	}
+}
+
+// flood adds clients that count up, for a time, in the slot of a hash tag.
+func (l *Load) flood(tag string, d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for range floodClients {
+		t := &tally{counter: fmt.Sprintf("counter:%d%s", len(l.tally), tag)}
+		l.tally = append(l.tally, t)
+		l.repeat(d, floodPause, func(c *client.Cluster, _ int) { l.countUp(c, t) })
+	}
+}
+
+// bulk adds a client that writes large values, for a time, in the slot of a hash tag. They expire,
+// so that later snapshots are cheap again. Only the comparison of members checks them.
+func (l *Load) bulk(tag string, d time.Duration) {
+	value := strings.Repeat("x", bulkBytes)
+	l.repeat(d, bulkPause, func(c *client.Cluster, n int) {
+		c.Do(context.Background(), "SET", fmt.Sprintf("bulk:%d%s", n%bulkKeys, tag), value, "EX", "8")
+	})
+}
+
+// repeat starts a client that writes with pauses, until d has passed.
+func (l *Load) repeat(d, pause time.Duration, write func(c *client.Cluster, n int)) {
+	c := client.NewCluster(l.cluster.Dial, l.cluster.formed(), requestTimeout)
+	end := time.Now().Add(d)
+	l.wg.Go(func() {
+		defer c.Close()
+		for n := 0; time.Now().Before(end); n++ {
+			write(c, n)
+			time.Sleep(pause)
+		}
+	})
+}
+
+// entryCost is how long a host takes to apply an entry that contains a text.
+type entryCost struct {
+	text []byte
+	time time.Duration
+}
+
+// slowApply sets the entryCost of a host.
+func (c *Cluster) slowApply(host int, text string, d time.Duration) {
+	c.hosts[host].cost.Store(&entryCost{[]byte(text), d})
+}
+
+// pay lets the time pass that an entry takes; none if c is nil.
+func (c *entryCost) pay(entry []byte) {
+	if c != nil && bytes.Contains(entry, c.text) {
+		time.Sleep(c.time)
+	}
+}
