@@ -131,6 +131,7 @@ func (g *Group) takeStep(ctx context.Context, s step) error {
 	case stepRemove:
 		return g.replica.Remove(ctx, s.server)
 	default:
+		g.awaitApplied(ctx, s.server)
 		return g.replica.Transfer(ctx, s.server)
 	}
 }

@@ -261,7 +261,11 @@ func (r *leaderTerm) space(ctx context.Context) {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
 			return
 		}
+		if g.stillCatchesUp(ctx, to) {
+			return
+		}
 		g.log.Warn("the disk is full: handing over", "to", to)
+		g.awaitApplied(ctx, to)
 		if err := g.replica.Transfer(ctx, to); err != nil {
 			g.log.Warn("handing over because of a full disk failed", "to", to, "error", err)
 		}

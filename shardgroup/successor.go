@@ -79,6 +79,7 @@ func (g *Group) awaitSuccessor(ctx context.Context, data []string) string {
 		for _, id := range g.successors(data) {
 			ready, answers := g.ready(ctx, id)
 			if ready {
+				g.awaitApplied(ctx, id)
 				return id
 			}
 			waits = waits || answers
@@ -164,23 +165,47 @@ func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
 	return nearly && server.Voter, answers
 }
 
-// hasApplied asks a member for its applied index, with a body for serveApplied.
+// hasApplied reports whether a member has few entries left to apply. body is for serveApplied.
 func (g *Group) hasApplied(ctx context.Context, id, body string) (nearly, answers bool) {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
-	defer cancel()
 	due := g.replica.LastIndex()
 	if g.peersNow()[id].recentlyCaughtUp {
 		due = g.replica.Matched(id) // the rest is on its way
 	}
-	answer, err := g.call(ctx, id, "applied", []byte(body))
-	var refusal *bus.RemoteError
-	switch {
-	case err == nil && len(answer) == 8:
-		return binary.BigEndian.Uint64(answer)+caughtUpEntries >= due, true
-	case errors.Is(err, bus.ErrNoMethod), errors.As(err, &refusal):
-		return false, true
+	applied, err := g.askApplied(ctx, id, body)
+	if err != nil {
+		var refusal *bus.RemoteError
+		return false, errors.Is(err, bus.ErrNoMethod) || errors.As(err, &refusal)
 	}
-	return false, false
+	return applied+caughtUpEntries >= due, true
+}
+
+// awaitApplied waits until a member has applied what this one has applied now: even few entries may
+// take long. It gives up on a member that does not answer, or gets no further for a node time-out.
+func (g *Group) awaitApplied(ctx context.Context, id string) {
+	due, last, advanced := g.replica.AppliedIndex(), uint64(0), time.Now()
+	for time.Since(advanced) < g.opt.NodeTimeout {
+		applied, err := g.askApplied(ctx, id, "")
+		if err != nil || applied >= due || !g.pause(ctx, catchUpPoll) {
+			return
+		}
+		if applied > last {
+			last, advanced = applied, time.Now()
+		}
+	}
+}
+
+// askApplied asks a member for its applied index. body is for serveApplied.
+func (g *Group) askApplied(ctx context.Context, id, body string) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
+	defer cancel()
+	answer, err := g.call(ctx, id, "applied", []byte(body))
+	if err != nil {
+		return 0, err
+	}
+	if len(answer) != 8 {
+		return 0, fmt.Errorf("shardgroup: an applied index of %d bytes", len(answer))
+	}
+	return binary.BigEndian.Uint64(answer), nil
 }
 
 // askTransfer has the leadership loop make one attempt at a transfer. The loop receives requests

@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"bytes"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -107,55 +107,86 @@ func TestResetWhileTheMemberIsReopened(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// A restarted replica has few entries to apply, which take long. It says so, and is not made the
-// master before it is through.
-func TestHandOverWaitsForCostlyEntries(t *testing.T) {
-	whileReplaying(t, func(c *Cluster) error { return c.Call(3, "CLUSTER", "FAILOVER").Err })
-	whileReplaying(t, func(c *Cluster) error {
+// handOvers are the ways in which host 0 is made to hand over to host 3.
+var handOvers = map[string]func(*Cluster) error{
+	"failover": func(c *Cluster) error { return c.Call(3, "CLUSTER", "FAILOVER").Err },
+	"forget": func(c *Cluster) error {
 		return c.Call(1, "CLUSTER", "FORGET", string(c.Node(0).Self())).Err
-	})
+	},
 }
 
-func whileReplaying(t *testing.T, handOver func(*Cluster) error) {
+// A replica has few entries to apply, which take long. It is not made the master before it is
+// through.
+func TestHandOverWaitsForCostlyEntries(t *testing.T) {
+	for name, handOver := range handOvers {
+		t.Run(name+" after a restart", func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				c.restartWithCostlyLog(t, 250*time.Millisecond)
+				wantSmoothHandOver(t, c, handOver)
+			})
+		})
+		t.Run(name+" after a burst", func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				c.slowApply(3, "costly", 150*time.Millisecond)
+				for range 20 {
+					do(t, c, 0, "SET", "{b}other", "costly")
+				}
+				wantSmoothHandOver(t, c, handOver)
+			})
+		})
+	}
+}
+
+// restartWithCostlyLog leaves host 3 in the middle of twenty entries of a cost each.
+func (c *Cluster) restartWithCostlyLog(t *testing.T, cost time.Duration) {
+	for range 20 {
+		do(t, c, 0, "SET", "{b}other", "costly")
+	}
+	c.Kill(3)
+	c.slowApply(3, "costly", cost)
+	if err := c.Start(3); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(2 * time.Second) // it hears its master
+	if c.Node(3).Unsettled() == "" {
+		t.Error("nothing is pending")
+	}
+}
+
+// wantSmoothHandOver checks that a hand-over neither holds up nor loses writes.
+func wantSmoothHandOver(t *testing.T, c *Cluster, handOver func(*Cluster) error) {
+	l := StartLoad(c, 6, 1)
+	answer := make(chan error, 1)
+	go func() { answer <- handOver(c) }()
+	await(t, "the master steps down", func() bool { return !c.Node(0).Serves(0) })
+	wantWriteWithin(t, c, 3, time.Second)
+	if err := <-answer; err != nil {
+		t.Error(err)
+	}
+	time.Sleep(time.Second) // some writes to the new master
+	if w := l.Worst(); w > time.Second {
+		t.Errorf("a client waited %v for its next acknowledged write", w)
+	}
+	do(t, c, 0, "CLUSTER", "MEET", c.IP(1), strconv.Itoa(clientPort)) // it may have been forgotten
+	finish(t, c, l)
+}
+
+// A master whose disk is full still serves reads, which a replica in the middle of its log cannot.
+func TestFullMasterWaitsForCostlyEntries(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		for range 20 {
-			do(t, c, 0, "SET", "{b}other", "costly")
-		}
-		c.Kill(3)
-		slow := func(host int, entry []byte) bool {
-			if host == 3 && bytes.Contains(entry, []byte("costly")) {
-				time.Sleep(250 * time.Millisecond) // what the entry costs
-			}
-			return false
-		}
-		c.applying.Store(&slow)
-		if err := c.Start(3); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * time.Second) // it has heard its master, and has three seconds of work left
-		if c.Node(3).Unsettled() == "" {
-			t.Error("nothing is pending")
-		}
-		answer := make(chan error, 1)
-		go func() { answer <- handOver(c) }()
+		c.restartWithCostlyLog(t, time.Second)
+		c.hosts[0].full.Store(true)
+		refused(t, c, 0, "MISCONF", "SET", "b", "1")
 		await(t, "the master steps down", func() bool { return !c.Node(0).Serves(0) })
 		wantWriteWithin(t, c, 3, time.Second)
-		if err := <-answer; err != nil {
-			t.Error(err)
-		}
 	})
 }
 
 // A replica always has a few costly entries to apply, as its master has. It can be made the master.
 func TestHandOverToABusyReplica(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		slow := func(host int, entry []byte) bool {
-			if bytes.Contains(entry, []byte("INCR")) {
-				time.Sleep(time.Duration(200+10*host) * time.Millisecond) // what the entry costs
-			}
-			return false
-		}
-		c.applying.Store(&slow)
+		c.slowApply(0, "INCR", 200*time.Millisecond)
+		c.slowApply(3, "INCR", 230*time.Millisecond)
 		defer c.keepWriting()()
 		time.Sleep(3 * time.Second) // the replica falls a little behind
 		do(t, c, 3, "CLUSTER", "FAILOVER")
@@ -202,12 +233,7 @@ func (c *Cluster) writeCostlyLog(t *testing.T, slow int, cost time.Duration) {
 	for range 5000 {
 		do(t, c, 0, "SET", "{b}other", "costly")
 	}
-	c.applying.Store(new(func(host int, entry []byte) bool {
-		if host == slow && bytes.Contains(entry, []byte("costly")) {
-			time.Sleep(cost) // what the entry costs
-		}
-		return false
-	}))
+	c.slowApply(slow, "costly", cost)
 }
 
 // Two replicas join. The one that the master looks at first takes long to apply the log.
