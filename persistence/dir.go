@@ -29,9 +29,11 @@ type Dir struct {
 	space  spaceWatch
 	groups atomic.Int64 // len(open), for Full, which must not wait for mu
 
-	mu     sync.Mutex
-	closed bool                   // guarded by mu, as is what follows
-	open   map[string]*groupFiles // groups that are open
+	mu      sync.Mutex
+	closed  bool                   // guarded by mu, as is what follows
+	open    map[string]*groupFiles // groups that are open
+	opening map[string]bool        // groups whose files are being checked, which takes long for large ones
+	openers sync.WaitGroup         // of those
 }
 
 var _ Storage = (*Dir)(nil)
@@ -48,7 +50,8 @@ func OpenDir(workdir, configFile string, log *slog.Logger) (*Dir, error) {
 	if !filepath.IsAbs(config) {
 		config = filepath.Join(workdir, configFile)
 	}
-	d := &Dir{config: config, data: dataDirName(config), log: log, open: map[string]*groupFiles{}}
+	d := &Dir{config: config, data: dataDirName(config), log: log,
+		open: map[string]*groupFiles{}, opening: map[string]bool{}}
 	if err := d.start(); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
@@ -95,6 +98,10 @@ func (d *Dir) Close() error {
 		return nil
 	}
 	d.closed = true
+	d.mu.Unlock()
+	d.openers.Wait()
+
+	d.mu.Lock()
 	left := d.open
 	d.open = nil
 	d.mu.Unlock()
@@ -184,29 +191,49 @@ func (d *Dir) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
 	}, nil
 }
 
-func (d *Dir) openGroup(name string, o GroupOptions) (*groupFiles, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	switch {
-	case d.closed:
-		return nil, ErrClosed
-	case d.open[name] != nil:
-		return nil, ErrGroupOpen
+func (d *Dir) openGroup(name string, o GroupOptions) (g *groupFiles, err error) {
+	if err := d.beginOpening(name); err != nil {
+		return nil, err
 	}
+	defer func() { d.endOpening(name, g) }()
 	path := d.group(name)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		if err := createGroup(path, o.Engine); err != nil {
 			return nil, err
 		}
 	}
-	g, err := openGroup(path, o, d.log)
-	if err != nil {
-		return nil, err
-	}
-	d.open[name] = g
-	d.groups.Add(1)
-	return g, nil
+	return openGroup(path, o, d.log)
 }
+
+// beginOpening reserves a group, so that it can be opened without holding up the others.
+func (d *Dir) beginOpening(name string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case d.closed:
+		return ErrClosed
+	case d.inUse(name):
+		return ErrGroupOpen
+	}
+	d.opening[name] = true
+	d.openers.Add(1)
+	return nil
+}
+
+// endOpening ends the reservation. g is nil if the group could not be opened.
+func (d *Dir) endOpening(name string, g *groupFiles) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.opening, name)
+	if g != nil {
+		d.open[name] = g
+		d.groups.Add(1)
+	}
+	d.openers.Done()
+}
+
+// inUse reports whether a group is open or being opened. The caller holds mu.
+func (d *Dir) inUse(name string) bool { return d.open[name] != nil || d.opening[name] }
 
 func (d *Dir) group(name string) string { return filepath.Join(d.data, groupsName, name) }
 
@@ -238,7 +265,7 @@ func (d *Dir) RemoveGroup(name string) error {
 	switch {
 	case d.closed:
 		return ErrClosed
-	case d.open[name] != nil:
+	case d.inUse(name):
 		return fmt.Errorf("remove group %s: %w", name, ErrGroupOpen)
 	}
 	if err := removeDir(d.group(name)); err != nil {

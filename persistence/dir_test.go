@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 )
 
 func TestDirIsLocked(t *testing.T) {
@@ -165,4 +167,35 @@ func TestReset(t *testing.T) {
 			checkLog(t, reopen().Log, next, next+3)
 		})
 	}
+}
+
+// A large group takes long to open. Here that is because one of its files is a pipe.
+func TestOpeningHoldsUpNoOtherGroup(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	defer d.Close()
+	check(t, createGroup(d.group("large"), EngineWAL))
+	path := filepath.Join(d.group("large"), groupFileName)
+	info, err := os.ReadFile(path)
+	check(t, errors.Join(err, os.Remove(path), syscall.Mkfifo(path, 0o600)))
+	opened := make(chan error, 2)
+	open := func(name string) {
+		_, err := d.OpenGroup(name, GroupOptions{})
+		opened <- err
+	}
+	go open("large")
+	pipe, err := os.OpenFile(path, os.O_WRONLY, 0) // returns when the pipe has a reader
+	check(t, err)
+	defer pipe.Close()
+	go open("small")
+	select {
+	case err := <-opened:
+		check(t, err)
+	case <-time.After(time.Minute):
+		t.Fatal("the small group waits for the large one")
+	}
+	if err := d.RemoveGroup("large"); !errors.Is(err, ErrGroupOpen) {
+		t.Errorf("removing a group that is being opened: %v", err)
+	}
+	_, err = pipe.Write(info)
+	check(t, errors.Join(err, pipe.Close(), <-opened))
 }

@@ -112,6 +112,9 @@ func removeUnlisted(dir string, state types.PersistentState) error {
 	return nil
 }
 
+// readAttempts is how often GetLog reads an entry whose segment is closed meanwhile.
+const readAttempts = 4
+
 // GetLog returns an entry. It checks the first index itself, since the engine still returns entries
 // that were deleted from the start of a segment.
 func (l *walLog) GetLog(index uint64, e *raft.Log) error {
@@ -122,8 +125,14 @@ func (l *walLog) GetLog(index uint64, e *raft.Log) error {
 	if index < first {
 		return raft.ErrLogNotFound
 	}
-	if err = l.WAL.GetLog(index, e); err != nil && l.deleted(index) {
-		return raft.ErrLogNotFound // DeleteRange may close a segment under its reader
+	// DeleteRange may close a segment under its reader. The index may even have a new entry by now.
+	for range readAttempts {
+		if err = l.WAL.GetLog(index, e); !errors.Is(err, os.ErrClosed) {
+			break
+		}
+	}
+	if err != nil && l.deleted(index) {
+		return raft.ErrLogNotFound
 	}
 	return err
 }
