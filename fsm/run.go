@@ -295,8 +295,9 @@ func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
 		r.evaluateWrite(c, s, slot)
 	default:
 		r.expire(s, c)
-		s.Run(c)
-		if allSlots(s) { // FLUSHALL names no keys
+		if !allSlots(s) {
+			s.Run(c)
+		} else if s.Try(c) { // FLUSHALL names no keys
 			r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
 			r.m.noteFlush()
 		}

@@ -643,3 +643,18 @@ func TestElementsTravelWhole(t *testing.T) {
 		t.Errorf("%+v became %+v", e, got)
 	}
 }
+
+// A FLUSHALL that is refused leaves the keys of a stage.
+func TestWrongFlushLeavesAStage(t *testing.T) {
+	r, to := newRig(t), New(Options{Table: testTable(t)})
+	r.run("SET {a}1 x")
+	mv := newMove(t, r.m, to, slotmap.KeySlot([]byte("{a}")))
+	mv.complete()
+	mv.apply(to, func(h Header) []byte {
+		h.Kind = KindCommands
+		return encode(h, request(r.exec(nil, "FLUSHALL wrong")))
+	})
+	if n := mv.info().Keys; n != 1 {
+		t.Errorf("%d keys of 1 are left", n)
+	}
+}

@@ -234,34 +234,25 @@ func (d *draft) ownsOrAwaits(g GroupID) bool {
 }
 
 func applySetHealth(d *draft, c Change) error {
-	n := d.Node(c.ID)
-	if n == nil {
-		return ErrNoNode
-	}
-	if n.Failed != c.Failed {
-		d.editNode(c.ID).Failed = c.Failed
-	}
-	return nil
+	return d.setMark(c.ID, c.Failed, func(n *Node) *bool { return &n.Failed })
 }
 
 func applySetDiskFull(d *draft, c Change) error {
-	n := d.Node(c.ID)
-	if n == nil {
-		return ErrNoNode
-	}
-	if n.DiskFull != c.DiskFull {
-		d.editNode(c.ID).DiskFull = c.DiskFull
-	}
-	return nil
+	return d.setMark(c.ID, c.DiskFull, func(n *Node) *bool { return &n.DiskFull })
 }
 
 func applySetDiskHangs(d *draft, c Change) error {
-	n := d.Node(c.ID)
+	return d.setMark(c.ID, c.DiskHangs, func(n *Node) *bool { return &n.DiskHangs })
+}
+
+// setMark sets one of a node's marks. The node is edited only if that changes it.
+func (d *draft) setMark(id NodeID, to bool, mark func(*Node) *bool) error {
+	n := d.Node(id)
 	if n == nil {
 		return ErrNoNode
 	}
-	if n.DiskHangs != c.DiskHangs {
-		d.editNode(c.ID).DiskHangs = c.DiskHangs
+	if *mark(n) != to {
+		*mark(d.editNode(id)) = to
 	}
 	return nil
 }

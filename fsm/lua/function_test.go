@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-func liveBytes() int {
+// LiveBytes is the size of the heap after a collection.
+func LiveBytes() int {
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&m)
@@ -18,7 +19,7 @@ func TestCacheOfLibrariesIsBounded(t *testing.T) {
 	for text, refused := range map[string]bool{
 		"('x'):rep(2e6)": false, "('x'):rep(4e6):sub(1, 1)": false, "('x'):rep(3e6)": true,
 	} {
-		e, before := NewEngine(nil, nil), liveBytes()
+		e, before := NewEngine(nil, nil), LiveBytes()
 		for i := range 17 {
 			_, err := e.Load(fmt.Appendf(nil, "#!lua name=l%d\nlocal s = %s "+
 				"redis.register_function{function_name = s, description = s, "+
@@ -28,7 +29,7 @@ func TestCacheOfLibrariesIsBounded(t *testing.T) {
 				break
 			}
 		}
-		if kept := liveBytes() - before; kept > maxScriptBytes {
+		if kept := LiveBytes() - before; kept > maxScriptBytes {
 			t.Errorf("%s: %d MB are kept", text, kept>>20)
 		}
 		if cached := len(e.known) > 0; cached == refused {

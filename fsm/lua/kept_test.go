@@ -11,13 +11,6 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/lua"
 )
 
-func aliveBytes() int {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int(m.HeapAlloc)
-}
-
 // Scripts that end leave their values in ever fewer nested calls, so that none overwrites what the
 // one before has left.
 func TestEndedScriptsKeepNoMemory(t *testing.T) {
@@ -33,13 +26,13 @@ func TestEndedScriptsKeepNoMemory(t *testing.T) {
 		h.do("SET", "k", long)
 		script := "local v = " + value + " local function f(n) if n > 0 then f(n - 1) end " +
 			"return v end f(tonumber(ARGV[1])) return 1"
-		before := aliveBytes()
+		before := lua.LiveBytes()
 		for depth := 100; depth > 0; depth-- {
 			if got := h.eval(script, strconv.Itoa(depth), arg); got != ":1\r\n" {
 				t.Fatalf("%s: %q", value, got)
 			}
 		}
-		if kept := aliveBytes() - before; kept > budget/2 {
+		if kept := lua.LiveBytes() - before; kept > budget/2 {
 			t.Errorf("%s: %d MB are kept", value, kept>>20)
 		}
 		runtime.KeepAlive(h)
@@ -51,7 +44,7 @@ func TestEndedScriptsKeepNoCode(t *testing.T) {
 	const budget = 64 << 20
 	code := strings.Repeat("function(a) "+strings.Repeat("a()", 10_000)+" end,", 3)
 	h := newHostWith(t, lua.NewEngineWithMemory(budget))
-	before := aliveBytes()
+	before := lua.LiveBytes()
 	for depth := 50; depth > 0; depth-- {
 		script := fmt.Sprintf("local function f(n) if n < 0 then return {%s} end "+
 			"if n > 0 then f(n - 1) end end f(%d) return 1", code, depth)
@@ -62,7 +55,7 @@ func TestEndedScriptsKeepNoCode(t *testing.T) {
 	for i := range 1001 { // empties the cache of scripts
 		_ = h.engine.Compile([]byte("return " + strconv.Itoa(i)))
 	}
-	if kept := aliveBytes() - before; kept > budget/2 {
+	if kept := lua.LiveBytes() - before; kept > budget/2 {
 		t.Errorf("%d MB are kept", kept>>20)
 	}
 	runtime.KeepAlive(h)
@@ -81,11 +74,11 @@ func TestDroppedStatesAreNotKept(t *testing.T) {
 	}
 	ended.Wait()
 	h := newHostWith(t, e)
-	before := aliveBytes()
+	before := lua.LiveBytes()
 	for range states {
 		h.eval("local v = ('x'):rep(6e7) local function f() return #v end f() return 1")
 	}
-	if kept := aliveBytes() - before; kept > budget/2 {
+	if kept := lua.LiveBytes() - before; kept > budget/2 {
 		t.Errorf("%d MB are kept", kept>>20)
 	}
 	runtime.KeepAlive(h)

@@ -52,7 +52,7 @@ func TestIdleReadersKeepNothing(t *testing.T) {
 					c.want("+OK|", "AUTH reader x")
 					c.send(request())
 					c.take()
-					time.Sleep(10 * idleMemoryTime)
+					time.Sleep(10 * idleMemoryTime) // until idle clients have given up their buffers
 				}
 				for range 4 { // until the maps that all clients share have stopped growing
 					use()

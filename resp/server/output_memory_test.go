@@ -51,7 +51,7 @@ func TestDroppedReplyIsNotKept(t *testing.T) {
 			c.send("CLIENT REPLY SKIP\r\nMGET" + strings.Repeat(" k", 100) + "\r\nx")
 			c.take()
 		}
-		time.Sleep(10 * idleMemoryTime)
+		time.Sleep(10 * idleMemoryTime) // until idle clients have given up their buffers
 		if held := f.uncountedMemory() - before; held > 2<<20 {
 			t.Errorf("ten idle clients hold %d bytes that are not counted", held)
 		}

@@ -6,7 +6,6 @@ package measure
 import (
 	"crypto/rand"
 	"encoding/hex"
-	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -65,7 +64,7 @@ type History struct {
 	sample sample
 	rates  info.Rates
 	peak   uint64
-	errors map[string]int64
+	errors map[string]*int64
 }
 
 // sample is an earlier reading of the counters, from which rates are computed.
@@ -132,12 +131,15 @@ func (h *History) Failed(text string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.errors == nil {
-		h.errors = map[string]int64{}
+		h.errors = map[string]*int64{}
 	}
 	if _, known := h.errors[code]; !known && len(h.errors) >= MaxErrorCodes {
 		code = otherErrors
 	}
-	h.errors[strings.Clone(code)]++ // each assignment stores the key, a part of a long text
+	if h.errors[code] == nil {
+		h.errors[strings.Clone(code)] = new(int64) // code may be part of a long text
+	}
+	*h.errors[code]++
 }
 
 // CommandStat counts the calls of one command.
@@ -209,7 +211,11 @@ func (h *History) CommandStats() map[string]info.CommandStats {
 func (h *History) ErrorStats() map[string]int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return maps.Clone(h.errors)
+	counts := make(map[string]int64, len(h.errors))
+	for code, n := range h.errors {
+		counts[code] = *n
+	}
+	return counts
 }
 
 // Percentiles returns what INFO latencystats shows of each command.

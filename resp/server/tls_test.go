@@ -1,0 +1,46 @@
+package server
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/hex"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+// A message of the handshake is buffered after the first byte of data too.
+func TestLateCertificatesAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		defer f.close()
+		near, stop := f.dialForTLS()
+		defer stop()
+		defer near.Close()
+		var keys bytes.Buffer
+		nc := tls.Client(near, &tls.Config{InsecureSkipVerify: true, KeyLogWriter: &keys})
+		if _, err := nc.Write([]byte("*")); err != nil {
+			t.Fatal(err)
+		}
+		_, line, _ := strings.Cut(keys.String(), "CLIENT_TRAFFIC_SECRET_0")
+		secret, _ := hex.DecodeString(strings.Fields(line)[1])
+		key, _ := hkdf.Expand(sha256.New, secret, "\x00\x10\x09tls13 key\x00", 16)
+		iv, _ := hkdf.Expand(sha256.New, secret, "\x00\x0c\x08tls13 iv\x00", 12)
+		block, _ := aes.NewCipher(key)
+		gcm, _ := cipher.NewGCM(block)
+		for seq := byte(1); seq <= 16; seq++ {
+			text, nonce := append(make([]byte, 16<<10), 22), bytes.Clone(iv)
+			copy(text, []byte{11, 4, 0, 0}) // certificates of 256 KB
+			nonce[11] ^= seq
+			head := []byte{23, 3, 3, 0x40, 17}
+			if _, err := near.Write(append(head, gcm.Seal(nil, nonce, text, head)...)); err != nil {
+				return
+			}
+		}
+		t.Error("256 KB of certificates are buffered for a client that has sent no command")
+	})
+}
