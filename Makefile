@@ -22,7 +22,7 @@ build: ; go build -trimpath -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
 # The random schedules come last and alone: they take all processors, and other tests measure real time.
-test: build deps ; ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
+test: build deps ; unset REDISCLI_AUTH && ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
 lint: ; ./scripts/lint.sh
 race: build ; CGO_ENABLED=1 go test -race -timeout 30m ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/... && $(raced)
 sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...

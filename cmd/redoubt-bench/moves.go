@@ -8,10 +8,11 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os/exec"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
 const (
@@ -85,7 +86,7 @@ func rebalanceByClient(ctx context.Context, v *servers) error {
 	const tailBytes = 2000
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 	defer cancel()
-	text, err := exec.CommandContext(ctx, "redis-cli", "--cluster", "rebalance", v.Addr(0),
+	text, err := proc.CLICommand(ctx, "--cluster", "rebalance", v.Addr(0),
 		"--cluster-use-empty-masters").CombinedOutput()
 	if err != nil || bytes.Contains(text, []byte("ERR")) {
 		return fmt.Errorf("redis-cli (%v): %s", err, text[max(0, len(text)-tailBytes):])

@@ -136,3 +136,13 @@ func (a *access) login(c *client, addr string) error {
 	}
 	return fmt.Errorf("the node at %s: %w", addr, err)
 }
+
+// admitsWithoutPassword reports whether a node answers a client that has not logged in.
+func (a *access) admitsWithoutPassword(ctx context.Context, addr string) bool {
+	stranger := access{tls: a.tls, config: a.config}
+	c, err := stranger.dial(ctx, addr)
+	if err == nil {
+		c.close()
+	}
+	return err == nil
+}

@@ -11,8 +11,8 @@ import (
 
 // The arguments after "--" are passed to each redoubt-server that `up` or `add` starts from then
 // on. They are saved in a file beside the ports file, so that the next `up` starts the same
-// cluster. The file does not hold the password. It records only that there is one, so that the
-// nodes are not restarted unprotected by mistake.
+// cluster. The file does not hold the password. It records only that there is one, and whether
+// there is TLS, so that the nodes are not restarted unprotected by mistake.
 
 // directivesPrefix begins the file's name; the first port of `up` follows.
 const directivesPrefix = "directives-"
@@ -20,6 +20,7 @@ const directivesPrefix = "directives-"
 type directives struct {
 	Arguments []string `json:"arguments"`
 	Password  bool     `json:"password"`
+	TLS       bool     `json:"tls"`
 }
 
 func (s *settings) directivesFile() string {
@@ -39,6 +40,10 @@ func (s *settings) loadDirectives(given bool) error {
 		return fmt.Errorf("the cluster of %s has a password: give it with -a, or in the environment as "+
 			"REDISCLI_AUTH. To start it without one, delete %s", s.dir, s.directivesFile())
 	}
+	if s.before.TLS && !s.tls {
+		return fmt.Errorf("the cluster of %s speaks TLS: give -tls and the certificates. "+
+			"To start it without, delete %s", s.dir, s.directivesFile())
+	}
 	if !given {
 		s.extra = s.before.Arguments
 	}
@@ -48,7 +53,7 @@ func (s *settings) loadDirectives(given bool) error {
 // saveDirectives saves the directives once the nodes are running. It updates whether there is a
 // password only if this run has started a node.
 func (s *settings) saveDirectives(started bool) error {
-	now := directives{Arguments: s.extra, Password: s.before.Password}
+	now := directives{Arguments: s.extra, Password: s.before.Password, TLS: s.tls}
 	if started {
 		now.Password = s.password != ""
 	}

@@ -58,6 +58,10 @@ func up(ctx context.Context, s *settings) error {
 	if err := waitOK(ctx, s); err != nil {
 		return err
 	}
+	if s.password != "" && s.admitsWithoutPassword(ctx, s.addr(0)) {
+		fmt.Println("\nClients get in WITHOUT the password: the nodes ran already, or the cluster " +
+			"has users of its own. CONFIG SET requirepass on each node changes that.")
+	}
 	ask := s.access.redisCLI()
 	fmt.Printf("\nThe cluster is ok: %s, data in %s\n"+
 		"  connect   redis-cli %s-c -p %d\n"+

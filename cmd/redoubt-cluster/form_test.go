@@ -97,6 +97,17 @@ func TestDirectivesAreRemembered(t *testing.T) {
 	}
 }
 
+func TestTLSIsRemembered(t *testing.T) {
+	s := &settings{dir: t.TempDir(), access: access{tls: true}}
+	if err := errors.Join(s.saveDirectives(true), s.loadDirectives(false)); err != nil {
+		t.Fatal(err)
+	}
+	s.tls = false
+	if err := s.loadDirectives(false); err == nil || !strings.Contains(err.Error(), "speaks TLS") {
+		t.Errorf("without TLS: %v", err)
+	}
+}
+
 func TestReplacement(t *testing.T) {
 	all := []member{{id: "a"}, {id: "b"}, {id: "c"}, {id: "b1", master: "b"}, {id: "b2", master: "b"},
 		{id: "c1", master: "c"}, {id: "c2", master: "c", failed: true}}

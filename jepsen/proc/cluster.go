@@ -314,8 +314,18 @@ func (c *Cluster) Role(i int) string { return c.Info(i, "role", "INFO", "replica
 func (c *Cluster) CLI(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, "redis-cli", args...).CombinedOutput()
+	out, err := CLICommand(ctx, args...).CombinedOutput()
 	return string(bytes.TrimSpace(out)), err
+}
+
+// CLICommand prepares a run of redis-cli that ignores the password in the user's environment, which
+// is for other nodes.
+func CLICommand(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "redis-cli", args...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "REDISCLI_AUTH=")
+	})
+	return cmd
 }
 
 // Until polls until cond holds; false after limit.

@@ -151,6 +151,8 @@ func oneCommandWithPassword(t *testing.T, server string) {
 	start()
 	contains(t, "the directive that was given before",
 		cli(t, &Cluster{}, []string{"-p", alone[4], "CONFIG", "GET", "maxclients"}), "77")
+	out, _ := exec.Command(program, append(alone, "-a", "late")...).CombinedOutput()
+	contains(t, "a password for a node that runs", string(out), "WITHOUT the password")
 	if out, err := exec.Command(program, down...).CombinedOutput(); err != nil {
 		t.Errorf("down of a single node: %v\n%s", err, out)
 	}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -251,4 +252,19 @@ func TestLoginDoesNotPassToANamesake(t *testing.T) {
 			}
 		})
 	}
+}
+
+// An open cluster has users of its own, so a password in a configuration does not close it.
+func TestPasswordWithoutEffectIsLogged(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "ACL", "SETUSER", "app")
+		c.Stop(0)
+		logs := &logBuffer{}
+		c.log = slog.New(slog.NewTextHandler(logs, nil))
+		c.hosts[0].args = append(c.hosts[0].args, "--requirepass", "secret")
+		start(t, c, 0)
+		if !strings.Contains(string(logs.all()), "WITHOUT A PASSWORD") {
+			t.Error("the log has no warning")
+		}
+	})
 }

@@ -248,7 +248,10 @@ func (s *Server) warnOfUsers() {
 	if len(known.stored) == 0 {
 		return
 	}
-	if len(s.accounts.configured) > 0 ||
+	if len(password) > 0 && known.defaultUser.Open() {
+		s.log.Warn("clients get in WITHOUT A PASSWORD despite requirepass: the cluster has users of " +
+			"its own, and its default user needs none. CONFIG SET requirepass changes that")
+	} else if len(s.accounts.configured) > 0 ||
 		len(password) > 0 && !known.defaultUser.Authenticates(password) {
 		s.log.Warn("the cluster has users of its own: those of this node's configuration, " +
 			"and its requirepass, do not count for clients")
