@@ -160,7 +160,7 @@ func Open(d Deps, o Options) (*Group, error) {
 		giveUps:   make(chan chan error),
 		stateLock: make(stateLock, 1),
 		preparing: make(chan struct{}, 1),
-		arrivals:  arrivals{settle: make(chan struct{}, 1)},
+		arrivals:  arrivals{settle: make(chan struct{}, 1), turn: make(chan struct{}, 1)},
 		stop:      make(chan struct{}),
 	}
 	if o.Witness {

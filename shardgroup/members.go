@@ -55,7 +55,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	r.reportRemoved(ctx, m, w)
 	c := g.replica.Configuration()
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
-	r.markApplying(peers)
+	r.markUnready(peers)
 	s := nextStep(g.opt.ServerID, c, w, peers)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
@@ -149,13 +149,12 @@ func (g *Group) waitsForApplying(ctx context.Context, s step) bool {
 // applyingTime is for how long a learner that still applies its log is not asked again.
 const applyingTime = 2 * time.Second
 
-// markApplying sets peerState.applying, so that the steps for other servers go first.
-func (r *leaderTerm) markApplying(peers map[string]peerState) {
+// markUnready sets peerState.unready, so that the steps for other servers go first.
+func (r *leaderTerm) markUnready(peers map[string]peerState) {
 	for id, p := range peers {
-		if asked, ok := r.applying.Load(id); ok && time.Since(asked.(time.Time)) < applyingTime {
-			p.applying = true
-			peers[id] = p
-		}
+		asked, ok := r.applying.Load(id)
+		p.unready = ok && time.Since(asked.(time.Time)) < applyingTime || !r.hasSafe(id)
+		peers[id] = p
 	}
 }
 
@@ -281,7 +280,7 @@ type peerState struct {
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying          bool
 	recentlyCaughtUp bool // see replica.Peer
-	applying         bool // see markApplying
+	unready          bool // a learner that has yet to store or apply its log
 }
 
 // within reports whether the server answers, and lacks at most so many entries or only the latest.
@@ -416,7 +415,7 @@ func nextData(self string, in map[string]bool, data []string, peers map[string]p
 		switch {
 		case !member:
 			return step{stepLearner, id}
-		case !voter && id != self && peers[id].within(caughtUpEntries) && !peers[id].applying:
+		case !voter && id != self && peers[id].within(caughtUpEntries) && !peers[id].unready:
 			return step{stepPromote, id}
 		}
 	}

@@ -112,8 +112,9 @@ const (
 
 // arrivals are the migrations to this group that its leader works on.
 type arrivals struct {
-	mu  sync.Mutex // guards all
-	all map[string]*arrival
+	turn chan struct{} // held during arrival.stage; capacity 1
+	mu   sync.Mutex    // guards all
+	all  map[string]*arrival
 
 	// settle is a lock that makes arrival.complete and Group.giveUp exclude each other: a group
 	// that has given up its slots must not get keys afterwards. It is a channel because it stays
@@ -607,8 +608,15 @@ func (a *arrival) change(ctx context.Context, c slotmap.Change) error {
 	return err
 }
 
-// stage commits a change of the stage.
+// stage commits a change of the stage. Only one arrival at a time waits for the state lock: ticks
+// and scripts would otherwise queue behind a piece from every source.
 func (a *arrival) stage(ctx context.Context, c *fsm.StageChange) error {
+	select {
+	case a.g.arrivals.turn <- struct{}{}:
+		defer func() { <-a.g.arrivals.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	c.Migration = a.id
 	return a.g.proposeStage(ctx, c)
 }

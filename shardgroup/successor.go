@@ -283,6 +283,7 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 	began := time.Now()
 	timer := time.NewTicker(successorInterval)
 	defer timer.Stop()
+	var tried []string // in vain; each gets its turn, since one may replay its log for long
 	for {
 		select {
 		case <-g.stop:
@@ -298,10 +299,15 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 			if !ok {
 				continue
 			}
-			to := g.bestSuccessor(append(w.data, g.dataMembers()...)) // a tie goes to the map's members
+			data := append(w.data, g.dataMembers()...) // a tie goes to the map's members
+			to := g.bestSuccessor(slices.DeleteFunc(data, func(id string) bool {
+				return slices.Contains(tried, id)
+			}))
 			if to == "" {
+				tried = nil
 				continue
 			}
+			tried = append(tried, to)
 			err := g.replica.Transfer(context.Background(), to)
 			if err != nil && !errors.Is(err, replica.ErrNotCaughtUp) { // catching up takes time
 				g.log.Warn("handing leadership to a data member failed", "to", to, "error", err)

@@ -239,18 +239,60 @@ func (c *Cluster) writeCostlyLog(t *testing.T, slow int, cost time.Duration) {
 // Two replicas join. The one that the master looks at first takes long to apply the log.
 func TestSlowLearnerHoldsUpNoOther(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		slow, quick := 4, 5
-		if c.Node(slow).Self() > c.Node(quick).Self() {
-			slow, quick = quick, slow
-		}
+		slow, quick := c.byID(4, 5)
 		c.writeCostlyLog(t, slow, 12*time.Millisecond)
-		do(t, c, slow, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
-		time.Sleep(8 * time.Second) // it has stored the log
-		do(t, c, quick, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
-		if !Until(20*time.Second, func() bool {
-			return c.votes(0, quick) && c.Call(quick, "DBSIZE").Value.String() == "1"
-		}) {
-			t.Error("the quick replica waits for the slow one")
+		wantOvertaking(t, c, slow, quick)
+	})
+}
+
+// As before, but the slow one still fetches a log of few, long entries.
+func TestFetchingLearnerHoldsUpNoOther(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		slow, quick := c.byID(4, 5)
+		for range 300 {
+			do(t, c, 0, "SET", "b", strings.Repeat("x", 100_000))
 		}
+		c.Net.Narrow(c.Name(0), c.Name(slow), 500<<10)
+		wantOvertaking(t, c, slow, quick)
+	})
+}
+
+// byID returns two hosts in the order of their node ids, in which a leader looks at them.
+func (c *Cluster) byID(a, b int) (first, second int) {
+	if c.Node(a).Self() > c.Node(b).Self() {
+		return b, a
+	}
+	return a, b
+}
+
+// wantOvertaking makes two hosts replicas of host 0, and checks that the later one gets its vote.
+func wantOvertaking(t *testing.T, c *Cluster, slow, quick int) {
+	do(t, c, slow, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+	time.Sleep(8 * time.Second) // it is a learner, and has stored a log of short entries
+	do(t, c, quick, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+	if !Until(20*time.Second, func() bool {
+		return c.votes(0, quick) && c.Call(quick, "DBSIZE").Value.String() == "1"
+	}) {
+		t.Error("the quick replica waits for the slow one")
+	}
+}
+
+// A busy master dies, and is started again at once. The witness is elected, since the replica is a
+// little further away. It does not wait until the former master has applied its log.
+func TestRestartedMasterDelaysNoFailover(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		master, replica := c.byID(0, 3)
+		c.writeCostlyLog(t, master, 5*time.Millisecond)
+		if master != 0 {
+			handOver(t, c, master)
+		}
+		c.moveAway(30*time.Millisecond, replica)
+		for range 200 {
+			do(t, c, master, "INCR", "b")
+		}
+		c.Kill(master)
+		time.Sleep(300 * time.Millisecond) // the restart
+		back(t, c, master)
+		wantWriteWithin(t, c, replica, 5*time.Second)
 	})
 }

@@ -435,3 +435,32 @@ func TestMigrationWhileFieldsExpire(t *testing.T) {
 		})
 	}
 }
+
+// A master that gets slots from many others at once, as after REBALANCE, does not let a script wait
+// for a piece from each. Its ticks need the same lock.
+func TestManySourcesHoldUpNoScript(t *testing.T) {
+	const hosts, commit = 10, 20 * time.Millisecond
+	simulate(t, hosts, hosts, func(t *testing.T, c *Cluster) {
+		drain := []string{"CLUSTER", "REBALANCE", "WEIGHT"}
+		for _, i := range c.allBut(0) {
+			do(t, c, i, "SETRANGE", keyOf(c.firstSlot(i)), "4000000", "x")
+			drain = append(drain, string(c.Node(i).Self())+"=0")
+		}
+		c.slowDisk(0, commit)
+		do(t, c, 0, drain...)
+		time.Sleep(time.Second) // all are copying
+		began := time.Now()
+		do(t, c, 0, "EVAL", "return redis.call('INCR', KEYS[1])", "1", keyOf(0))
+		if took := time.Since(began); took > 5*commit {
+			t.Errorf("the script took %v", took)
+		}
+		if keys := do(t, c, 0, "DBSIZE"); keys != "1" {
+			t.Errorf("%s keys are there already: the test shows nothing", keys)
+		}
+	})
+}
+
+// firstSlot is the lowest slot of a host's group.
+func (c *Cluster) firstSlot(host int) uint16 {
+	return c.Node(host).Map().Ranges(groupOf(c, host))[0].Start
+}

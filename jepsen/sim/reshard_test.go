@@ -264,3 +264,30 @@ func TestMigrateKeysOfSeveralSlots(t *testing.T) {
 		}
 	}, "--cluster-allow-cross-slot", "yes")
 }
+
+// The metadata leader's disk hangs during a reshard, of which redis-cli tells all masters. A later
+// reshard is not stopped by what went wrong then.
+func TestOldRefusalsStopNoReshard(t *testing.T) {
+	const hosts = 6
+	simulate(t, hosts, hosts, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		from, to := (leader+1)%hosts, (leader+2)%hosts
+		move := func(slot uint16) {
+			if err := c.reshard(slot, from, to, always); err != nil {
+				t.Fatal(err)
+			}
+			for _, i := range c.allBut(from, to) {
+				do(t, c, i, "CLUSTER", "SETSLOT", strconv.Itoa(int(slot)), "NODE",
+					string(c.Node(to).Self()))
+			}
+		}
+		slot := c.firstSlot(from)
+		move(slot)
+		resume := c.hang(leader)
+		time.Sleep(15 * time.Second) // the length of the fault
+		resume()
+		settled(t, c)
+		time.Sleep(time.Minute) // until the operator tries again
+		move(slot + 1)
+	})
+}

@@ -24,9 +24,10 @@ import (
 type sending struct {
 	mu    sync.Mutex // guards the rest
 	slots map[uint16]*sentSlot
-	busy  bool   // a goroutine is running deliver
-	err   error  // why the map refused a slot; cleared when reported to a client
-	told  string // the id of the last failed migration reported to a client
+	busy  bool      // a goroutine is running deliver
+	err   error     // why the map refused a slot; cleared when reported to a client
+	errAt time.Time // when that was
+	told  string    // the id of the last failed migration reported to a client
 }
 
 // sentSlot is a slot that waits to be added to a migration in the map.
@@ -49,8 +50,8 @@ const (
 	// behindLimit is how long a node tries again while its map is older than the metadata leader's.
 	behindLimit = 2 * time.Second
 	sendingPoll = 10 * time.Millisecond
-	// failureNews is how long after a migration fails its error is returned for moves of other
-	// slots.
+	// failureNews is how long after a migration fails, or is refused, its error is returned for
+	// moves of other slots.
 	failureNews = 10 * time.Second
 )
 
@@ -89,6 +90,9 @@ func (s *sending) takeRefusal() error {
 // takeRefusalLocked is takeRefusal for a caller that holds mu.
 func (s *sending) takeRefusalLocked() (err error) {
 	err, s.err = s.err, nil
+	if time.Since(s.errAt) > failureNews {
+		return nil // it was meant for an earlier run of redis-cli
+	}
 	return err
 }
 
@@ -185,6 +189,7 @@ func (s *sending) done(slots []uint16, err error) {
 		default:
 			s.removeLocked(slot)
 			s.err = fmt.Errorf(errSlotStaysF, slot, strings.TrimPrefix(errorText(err), "ERR "))
+			s.errAt = time.Now()
 		}
 	}
 }
