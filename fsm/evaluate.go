@@ -118,7 +118,8 @@ func (s *evaluations) oldest() *Evaluation {
 // Stop ends the script that is running, with an error and without any effect.
 func (e *Evaluation) Stop() { e.stop.Store(true) }
 
-// End is Stop for the script that is running and all that would follow.
+// End is Stop for the script that is running and all that would follow. Evaluate then counts the
+// script's whole request as not run.
 func (e *Evaluation) End() {
 	e.ended.Store(true)
 	e.Stop()
@@ -221,8 +222,12 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 		if !e.resume() {
 			break
 		}
-		requests[n].effects = m.evaluate(requests[n])
-		size += len(requests[n].effects.writes)
+		out := m.evaluate(requests[n])
+		if e.ended.Load() {
+			break // or else a transaction would be committed without its script
+		}
+		requests[n].effects = out
+		size += len(out.writes)
 	}
 	r.undoAll()
 	r.unlockSlots()
@@ -433,11 +438,16 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 	return nil
 }
 
-// fail answers every op of a request with an error.
+// fail answers the ops of a request with an error, but for those that the frontend answers itself:
+// MULTI or SELECT have had their effect.
 func (r *Request) fail(w *resp.Writer, text string) {
 	for i := range r.Ops {
-		r.Ops[i].SetPlace(NoPlace)
-		w.Error(text)
+		if op := &r.Ops[i]; op.Place != nil {
+			op.SetPlace(w.Len())
+		} else {
+			op.SetPlace(NoPlace)
+			w.Error(text)
+		}
 	}
 }
 

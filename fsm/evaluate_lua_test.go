@@ -123,6 +123,12 @@ func TestStopEndsOneScript(t *testing.T) {
 		}
 		var replies []string
 		for _, req := range []*Request{request(scripts("EVAL")...), request(transaction("EVAL"))} {
+			if killed == 2 {
+				if r.m.Evaluate(r.header(), []*Request{req}, nil) != 0 {
+					t.Error("a request whose scripts were ended would be committed")
+				}
+				continue
+			}
 			entry, batch := evaluated(r.m, r.header(), []*Request{req})
 			r.apply(entry, batch...)
 			replies = append(replies, reply(req))

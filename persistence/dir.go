@@ -32,7 +32,7 @@ type Dir struct {
 	mu      sync.Mutex
 	closed  bool                   // guarded by mu, as is what follows
 	open    map[string]*groupFiles // groups that are open
-	opening map[string]bool        // groups whose files are being checked, which takes long for large ones
+	opening map[string]bool        // groups whose files are being checked, which may take long
 	openers sync.WaitGroup         // of those
 }
 

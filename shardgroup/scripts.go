@@ -180,7 +180,7 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 	n := g.Machine().Evaluate(h, requests, func(bytes int) bool {
 		return bytes < maxEntryBytes && time.Since(began) < evaluationTime
 	})
-	if n == 0 { // EndScripts was called
+	if n == 0 { // see EndScripts and endIfDeposed
 		finishAll(scripts, ErrClosed)
 		return others, nil
 	}

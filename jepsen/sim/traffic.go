@@ -124,8 +124,10 @@ func (u *user) step() {
 		}
 	case p < 87:
 		u.watch(register, value)
-	case p < 93:
+	case p < 92:
 		u.grow(set, value)
+	case p < 94:
+		u.slowTransaction(fmt.Sprintf("even:%d", k))
 	case p < 97:
 		u.pair(round, value)
 	default:
@@ -202,6 +204,26 @@ func (u *user) watch(key, value string) {
 	u.finish(op, r)
 	if client.Broken(r) {
 		u.conn.Drop(conn)
+	}
+}
+
+// slowTransaction counts up twice, by a script and by a command, at any node. The client thinks in
+// between, so that the node's role may change.
+func (u *user) slowTransaction(key string) {
+	conn, err := u.conn.Open(context.Background(), u.addrs[u.rng.IntN(len(u.addrs))])
+	if err != nil {
+		return
+	}
+	defer u.conn.Drop(conn)
+	begun := conn.Pipeline([]string{"READONLY"}, []string{"MULTI"},
+		[]string{"EVAL", "return redis.call('INCR', KEYS[1])", "1", key})
+	if begun[1].Err != nil || begun[2].Err != nil || !u.cluster.pace.think(u.rng, u.stop) {
+		return
+	}
+	r := conn.Pipeline([]string{"INCR", key}, []string{"EXEC"})[1]
+	both := r.Value.Array()
+	if r.Err == nil && (both[0].Integer()%2 != 1 || both[1].Integer()%2 != 0) {
+		u.Sets.Complain(fmt.Sprintf("half of a transaction on %s has run: %v", key, both))
 	}
 }
 

@@ -290,7 +290,7 @@ func (q *call) mayDemote(c *Conn) bool {
 
 // atReplica notes that the command is served by this node as a replica: it cannot write then.
 func (q *call) atReplica(yes bool) {
-	q.replica = yes
+	q.replica, q.demoted = yes, yes && q.write
 	q.write = q.write && !yes
 }
 

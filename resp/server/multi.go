@@ -184,7 +184,7 @@ func (tx *transaction) enqueue(q *call) {
 	}
 	if q.front != nil && q.front.migrates {
 		tx.migrates = true
-	} else if tx.migrates && q.write {
+	} else if tx.migrates && (q.write || q.demoted) {
 		tx.spoiled, tx.queue = true, nil
 		c.fail(errWriteAfterMigrate)
 		return
@@ -318,6 +318,9 @@ func (tx *transaction) ops() []fsm.Op {
 	ops, database := make([]fsm.Op, len(tx.queue)), c.session.database
 	for i := range tx.queue {
 		q := &tx.queue[i]
+		if q.demoted && tx.write { // this node has become the master since the script was queued
+			q.write, q.replica, q.demoted = true, false, false
+		}
 		text := cmp.Or(q.forbiddenAtExec(c), q.wrong)
 		stat := c.srv.history.Stat(nil, q.spec)
 		q.chooseTiming(c, stat, database)

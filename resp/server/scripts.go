@@ -207,7 +207,7 @@ func readsEvalSHA(c *Conn, args [][]byte) bool {
 func (q *call) become(own scriptSpecs) (problem string) {
 	q.spec = own.run
 	if !q.write {
-		q.spec, q.demoted = own.read, q.replica && own.read != own.run
+		q.spec = own.read
 	}
 	q.front = nil
 	return q.spec.Check(q.args, &command.Args{})

@@ -9,8 +9,8 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// maxHandshakeBytes bounds what TLS buffers for a client that has not proved anything yet. It leaves
-// room for a long chain of certificates.
+// maxHandshakeBytes bounds what TLS buffers for a client that has not proved anything yet. It
+// leaves room for a long chain of certificates.
 const maxHandshakeBytes = 48 << 10
 
 var errLongHandshake = errors.New("the handshake is too long")
