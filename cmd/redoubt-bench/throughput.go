@@ -7,11 +7,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/csv"
 	"fmt"
 	"math"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -283,7 +283,7 @@ func (b *bench) benchmark(ctx context.Context, v *servers, w workload) (sample, 
 // args is the command line of redis-benchmark. In a cluster it uses one slot of each master, and so
 // many keys in each; it refuses to take one master for a cluster.
 func (w workload) args(port, masters, keys, requests int) []string {
-	line := fmt.Sprintf("-h 127.0.0.1 -p %d --csv -c %d -P %d -n %d -d %d -r %d ", port, w.clients,
+	line := fmt.Sprintf("-h 127.0.0.1 -p %d -c %d -P %d -n %d -d %d -r %d ", port, w.clients,
 		w.pipeline, requests, valueBytes, keys/masters)
 	if masters > 1 {
 		line += "--cluster "
@@ -308,19 +308,35 @@ func (b *bench) runBenchmark(ctx context.Context, args []string) (sample, error)
 	return parseBenchmark(string(out))
 }
 
-// parseBenchmark reads the last row of redis-benchmark's CSV: rows before it prepare for that test.
+// What redis-benchmark prints: the rate so far, four times a second; then the rate and p99.
+var (
+	progressPattern = regexp.MustCompile(`rps=\S+ \(overall: (\S+)\)`)
+	ratePattern     = regexp.MustCompile(`throughput summary: (\S+)`)
+	p99Pattern      = regexp.MustCompile(`p95 +p99 +max\s+(?:\S+ +){4}(\S+)`)
+)
+
+// parseBenchmark reads the last test of redis-benchmark's output: those before prepare for it.
+//
+// With threads, which it always has in a cluster, it notices the end only when the next progress
+// report is due. That rounds its time up to a quarter of a second, and makes different servers seem
+// equally fast. So then the last report counts, unless the run was too short to have one.
 func parseBenchmark(text string) (sample, error) {
-	_, table, _ := strings.Cut(text, `"test",`) // of a cluster it lists the nodes first
-	rows, err := csv.NewReader(strings.NewReader("test," + table)).ReadAll()
-	if err == nil && len(rows) > 1 {
-		values := map[string]float64{}
-		for i, title := range rows[0] {
-			values[title] = parseNumber(rows[len(rows)-1][i])
-		}
-		s := sample{rate: values["rps"], p99: values["p99_latency_ms"]}
-		if s.rate > 0 && !math.IsInf(s.rate, 0) && s.p99 >= 0 {
-			return s, nil
-		}
+	s := sample{rate: lastNumber(ratePattern, text), p99: lastNumber(p99Pattern, text)}
+	soFar, reports := lastNumber(progressPattern, text), strings.Count(text, "rps=")
+	if strings.Contains(text, "multi-thread: yes") && reports > 1 && soFar > 0 { // one comes at once
+		s.rate = soFar
+	}
+	if s.rate > 0 && !math.IsInf(s.rate, 0) && s.p99 >= 0 {
+		return s, nil
 	}
 	return sample{}, fmt.Errorf("redis-benchmark tells no rate and latency: %q", text)
+}
+
+// lastNumber returns the number that a pattern's last match has captured, NaN if there is none.
+func lastNumber(pattern *regexp.Regexp, text string) float64 {
+	all := pattern.FindAllStringSubmatch(text, -1)
+	if all == nil {
+		return math.NaN()
+	}
+	return parseNumber(all[len(all)-1][1])
 }
