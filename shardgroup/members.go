@@ -55,13 +55,17 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	r.reportRemoved(ctx, m, w)
 	c := g.replica.Configuration()
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
-	r.markUnready(peers)
+	r.markUnfit(peers)
 	s := nextStep(g.opt.ServerID, c, w, peers)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
 		defer r.config.finish()
+		if s.kind == stepTransfer {
+			g.transferIfReady(ctx, w.data, "this node is leaving its group")
+			return
+		}
 		if g.waitsForApplying(ctx, s) {
 			r.applying.Store(s.server, time.Now())
 			return
@@ -111,16 +115,10 @@ func (r *leaderTerm) firstSeen(c replica.Configuration, lastIndex uint64) map[st
 
 // tooEarly reports whether a step has to wait.
 func (r *leaderTerm) tooEarly(s step, m *slotmap.Map) bool {
-	switch s.kind {
-	case stepTransfer:
-		return false
-	case stepPromote:
-		return !r.upToDate(m) || !slotmap.IsWitnessID(s.server) && !r.hasSafe(s.server)
-	default:
-		return !r.upToDate(m)
-	}
+	return s.kind != stepTransfer && !r.upToDate(m)
 }
 
+// takeStep changes the configuration.
 func (g *Group) takeStep(ctx context.Context, s step) error {
 	g.log.Info("changing the membership", "change", s.kind, "server", s.server)
 	switch s.kind {
@@ -128,32 +126,27 @@ func (g *Group) takeStep(ctx context.Context, s step) error {
 		return g.replica.AddLearner(s.server)
 	case stepPromote:
 		return g.replica.Promote(ctx, s.server)
-	case stepRemove:
-		return g.replica.Remove(ctx, s.server)
 	default:
-		g.awaitApplied(ctx, s.server)
-		return g.replica.Transfer(ctx, s.server)
+		return g.replica.Remove(ctx, s.server)
 	}
 }
 
-// waitsForApplying reports whether a step's server has to apply more of its log first. As the
-// leader it would serve nobody until then, and as a voter it would delay commits.
+// waitsForApplying reports whether a learner has to apply more of its log before it is promoted. As
+// a voter it would delay commits.
 func (g *Group) waitsForApplying(ctx context.Context, s step) bool {
-	if s.kind == stepPromote && !slotmap.IsWitnessID(s.server) {
-		nearly, answers := g.hasApplied(ctx, s.server, "")
-		return answers && !nearly
-	}
-	return s.kind == stepTransfer && g.stillCatchesUp(ctx, s.server)
+	return s.kind == stepPromote && !slotmap.IsWitnessID(s.server) &&
+		g.askApplied(ctx, s.server, "").catchesUp()
 }
 
 // applyingTime is for how long a learner that still applies its log is not asked again.
 const applyingTime = 2 * time.Second
 
-// markUnready sets peerState.unready, so that the steps for other servers go first.
-func (r *leaderTerm) markUnready(peers map[string]peerState) {
+// markUnfit notes which learners may not vote yet. The steps for other servers go first then.
+func (r *leaderTerm) markUnfit(peers map[string]peerState) {
 	for id, p := range peers {
 		asked, ok := r.applying.Load(id)
-		p.unready = ok && time.Since(asked.(time.Time)) < applyingTime || !r.hasSafe(id)
+		applies := ok && time.Since(asked.(time.Time)) < applyingTime
+		p.unfit = applies || !r.hasSafe(id)
 		peers[id] = p
 	}
 }
@@ -280,7 +273,7 @@ type peerState struct {
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying          bool
 	recentlyCaughtUp bool // see replica.Peer
-	unready          bool // a learner that has yet to store or apply its log
+	unfit            bool // if it is a learner, it has to store or apply more first
 }
 
 // within reports whether the server answers, and lacks at most so many entries or only the latest.
@@ -415,7 +408,7 @@ func nextData(self string, in map[string]bool, data []string, peers map[string]p
 		switch {
 		case !member:
 			return step{stepLearner, id}
-		case !voter && id != self && peers[id].within(caughtUpEntries) && !peers[id].unready:
+		case !voter && id != self && peers[id].within(caughtUpEntries) && !peers[id].unfit:
 			return step{stepPromote, id}
 		}
 	}

@@ -36,8 +36,7 @@ func (g *Group) OnlyCopy(ctx context.Context) bool {
 		return false
 	}
 	return !slices.ContainsFunc(g.successors(w.data), func(id string) bool {
-		ready, _ := g.ready(ctx, id)
-		return ready
+		return g.askReady(ctx, id).ready
 	})
 }
 

@@ -124,8 +124,7 @@ func (g *Group) VoteNeeded(ctx context.Context) bool {
 		if s.ID == g.opt.ServerID || leads && (!s.Voter || slotmap.IsWitnessID(s.ID)) {
 			return false
 		}
-		_, answers := g.ready(ctx, s.ID)
-		return answers
+		return g.askReady(ctx, s.ID).answers
 	})
 }
 

@@ -256,35 +256,28 @@ func (r *leaderTerm) space(ctx context.Context) {
 	r.fullSince = now // wait as long again before the next attempt
 	r.wg.Go(func() {
 		defer r.config.finish()
-		to := g.successorWithRoom()
-		if to == "" {
+		data := g.successorsWithRoom()
+		if g.bestSuccessor(data) == "" {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
 			return
 		}
-		if g.stillCatchesUp(ctx, to) {
-			return
-		}
-		g.log.Warn("the disk is full: handing over", "to", to)
-		g.awaitApplied(ctx, to)
-		if err := g.replica.Transfer(ctx, to); err != nil {
-			g.log.Warn("handing over because of a full disk failed", "to", to, "error", err)
-		}
+		g.transferIfReady(ctx, data, "the disk is full")
 	})
 }
 
-// successorWithRoom returns a data member with disk space that can take over, "" if there is none.
-// It has to win without this member, whose disk may have no room for a vote: the group would have
-// no leader then, and serve no reads.
-func (g *Group) successorWithRoom() string {
+// successorsWithRoom returns the data members with disk space that may take over. One has to win
+// without this member, whose disk may have no room for a vote: the group would have no leader then,
+// and serve no reads.
+func (g *Group) successorsWithRoom() []string {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
-		return ""
+		return nil
 	}
 	c := g.replica.Configuration()
 	unable := g.unableToStore(c, g.full.now(time.Now()))
 	unable[g.opt.ServerID] = true
 	if lacksMajority(c, unable) {
-		return ""
+		return nil
 	}
-	return g.bestSuccessor(slices.DeleteFunc(w.data, func(id string) bool { return unable[id] }))
+	return slices.DeleteFunc(w.data, func(id string) bool { return unable[id] })
 }

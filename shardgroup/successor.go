@@ -14,9 +14,15 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Leadership transfer. A leader that is stopping, is asked to by CLUSTER FAILOVER, or is a witness
-// waits until a data member has caught up, and then has it elected. Transfer runs the last step on
-// the leadership loop (leadTerm), so that no duty begins meanwhile.
+// To whom a leader hands over; replica/transfer.go tells how. A new leader serves nobody until it
+// has applied its log, so the successor is the data member that is through with that first
+// (readySuccessor). Writes go on meanwhile.
+//
+//   - A leader that stops, or is asked by CLUSTER FAILOVER, waits for one (Transfer). The last step
+//     runs on the leadership loop (leadTerm), so that no duty begins meanwhile.
+//   - One that has left its group, or whose disk is full, looks again at a later round of its
+//     duties if none is ready (transferIfReady).
+//   - A witness serves nobody either. It tries all in turn (leadAsWitness).
 
 const (
 	// successorInterval is how often a witness that leads looks for a data member to take over: no
@@ -70,24 +76,67 @@ func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
 	}
 }
 
-// awaitSuccessor returns the most advanced of the data members that is ready to lead. It waits as
-// long as one of their nodes answers. If none does, or ctx ends, it returns bestSuccessor, which
-// may be "".
+// awaitSuccessor waits for a readySuccessor as long as one of the data members' nodes answers. If
+// none does, or ctx ends, it returns bestSuccessor, which may be "".
 func (g *Group) awaitSuccessor(ctx context.Context, data []string) string {
 	for {
-		waits := false
-		for _, id := range g.successors(data) {
-			ready, answers := g.ready(ctx, id)
-			if ready {
-				g.awaitApplied(ctx, id)
-				return id
-			}
-			waits = waits || answers
+		to, answers := g.readySuccessor(ctx, data)
+		if to != "" {
+			return to
 		}
-		if !waits || !g.pause(ctx, catchUpPoll) {
+		if !answers || !g.pause(ctx, catchUpPoll) {
 			return g.bestSuccessor(data)
 		}
 	}
+}
+
+// transferIfReady hands over to a readySuccessor, if there is one.
+func (g *Group) transferIfReady(ctx context.Context, data []string, why string) {
+	to, answers := g.readySuccessor(ctx, data)
+	if !answers {
+		to = g.bestSuccessor(data)
+	}
+	if to == "" {
+		return
+	}
+	g.log.Warn(why+": handing over", "to", to)
+	if err := g.replica.Transfer(ctx, to); err != nil {
+		g.log.Warn(why+", and handing over failed", "to", to, "error", err)
+	}
+}
+
+// readySuccessor returns the first ready data member to apply what this one has applied now: even
+// few entries may take long. If they get no further for a node time-out it returns the one that is
+// ahead, and "" as soon as none is ready. answers: one of their nodes has replied.
+func (g *Group) readySuccessor(ctx context.Context, data []string) (to string, answers bool) {
+	due, last, advanced := g.replica.AppliedIndex(), uint64(0), time.Now()
+	for {
+		to, best := g.mostApplied(ctx, data, due)
+		if best.applied > last {
+			last, advanced = best.applied, time.Now()
+		}
+		if to == "" || best.applied >= due || time.Since(advanced) > g.opt.NodeTimeout ||
+			!g.pause(ctx, catchUpPoll) {
+			return to, best.answers
+		}
+	}
+}
+
+// mostApplied returns the ready data member that has applied most, or the first that has enough.
+func (g *Group) mostApplied(
+	ctx context.Context, data []string, enough uint64,
+) (to string, best readiness) {
+	for _, id := range g.successors(data) {
+		if to != "" && (best.applied >= enough || !g.peersNow()[id].alive) {
+			continue
+		}
+		r := g.askReady(ctx, id)
+		if r.ready && r.applied >= best.applied {
+			to, best = id, r
+		}
+		best.answers = best.answers || r.answers
+	}
+	return to, best
 }
 
 // awaitOthers waits until the others are a majority that has the log, so that their group takes
@@ -121,7 +170,7 @@ func (g *Group) others(ctx context.Context) (enough, waits bool) {
 		return true, false
 	}
 	for _, id := range behind {
-		if _, answers := g.ready(ctx, id); answers {
+		if g.askReady(ctx, id).answers {
 			return false, true
 		}
 	}
@@ -132,17 +181,11 @@ func (g *Group) others(ctx context.Context) (enough, waits bool) {
 // member is about to be away for as long as that takes. It does not wait for members whose nodes do
 // not answer. It reports whether it had to wait.
 func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
-	away := func(id string) bool { return id != g.opt.ServerID && g.stillCatchesUp(ctx, id) }
+	away := func(id string) bool { return id != g.opt.ServerID && g.askReady(ctx, id).catchesUp() }
 	for slices.ContainsFunc(g.dataMembers(), away) && g.pause(ctx, dutyInterval) {
 		waited = true
 	}
 	return waited
-}
-
-// stillCatchesUp reports whether a member's node answers, and the member is not ready.
-func (g *Group) stillCatchesUp(ctx context.Context, id string) bool {
-	ready, answers := g.ready(ctx, id)
-	return answers && !ready
 }
 
 // successors returns data without this member, the most advanced first.
@@ -157,55 +200,41 @@ func (g *Group) successors(data []string) []string {
 	return others
 }
 
-// ready reports whether a member is a voter that has applied nearly everything. answers: its node
-// replied, even if it has not started the member yet.
-func (g *Group) ready(ctx context.Context, id string) (ready, answers bool) {
-	nearly, answers := g.hasApplied(ctx, id, unlessReplaying)
-	server, _ := g.replica.Configuration().Find(id)
-	return nearly && server.Voter, answers
+// readiness is what a member has said of its applying.
+type readiness struct {
+	answers bool // its node replied, even if it has not started the member yet
+	replays bool // it applies its log after a start
+	ready   bool // few entries are left
+	applied uint64
 }
 
-// hasApplied reports whether a member has few entries left to apply. body is for serveApplied.
-func (g *Group) hasApplied(ctx context.Context, id, body string) (nearly, answers bool) {
+func (r readiness) catchesUp() bool { return r.answers && !r.ready }
+
+// askReady asks whether a member is ready to lead, which only a voter can be.
+func (g *Group) askReady(ctx context.Context, id string) readiness {
+	r := g.askApplied(ctx, id, unlessReplaying)
+	server, _ := g.replica.Configuration().Find(id)
+	r.ready = r.ready && server.Voter
+	return r
+}
+
+// askApplied asks a member how much it has applied. body is for serveApplied.
+func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
+	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
+	defer cancel()
 	due := g.replica.LastIndex()
 	if g.peersNow()[id].recentlyCaughtUp {
 		due = g.replica.Matched(id) // the rest is on its way
 	}
-	applied, err := g.askApplied(ctx, id, body)
-	if err != nil {
-		var refusal *bus.RemoteError
-		return false, errors.Is(err, bus.ErrNoMethod) || errors.As(err, &refusal)
-	}
-	return applied+caughtUpEntries >= due, true
-}
-
-// awaitApplied waits until a member has applied what this one has applied now: even few entries may
-// take long. It gives up on a member that does not answer, or gets no further for a node time-out.
-func (g *Group) awaitApplied(ctx context.Context, id string) {
-	due, last, advanced := g.replica.AppliedIndex(), uint64(0), time.Now()
-	for time.Since(advanced) < g.opt.NodeTimeout {
-		applied, err := g.askApplied(ctx, id, "")
-		if err != nil || applied >= due || !g.pause(ctx, catchUpPoll) {
-			return
-		}
-		if applied > last {
-			last, advanced = applied, time.Now()
-		}
-	}
-}
-
-// askApplied asks a member for its applied index. body is for serveApplied.
-func (g *Group) askApplied(ctx context.Context, id, body string) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
-	defer cancel()
 	answer, err := g.call(ctx, id, "applied", []byte(body))
-	if err != nil {
-		return 0, err
+	if err == nil && len(answer) == 8 {
+		applied := binary.BigEndian.Uint64(answer)
+		return readiness{answers: true, ready: applied+caughtUpEntries >= due, applied: applied}
 	}
-	if len(answer) != 8 {
-		return 0, fmt.Errorf("shardgroup: an applied index of %d bytes", len(answer))
-	}
-	return binary.BigEndian.Uint64(answer), nil
+	var refusal *bus.RemoteError
+	unopened := errors.Is(err, bus.ErrNoMethod)
+	replays := !unopened && errors.As(err, &refusal)
+	return readiness{answers: unopened || replays, replays: replays}
 }
 
 // askTransfer has the leadership loop make one attempt at a transfer. The loop receives requests
@@ -283,7 +312,7 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 	began := time.Now()
 	timer := time.NewTicker(successorInterval)
 	defer timer.Stop()
-	var tried []string // in vain; each gets its turn, since one may replay its log for long
+	var tried []string // these are not asked again before all others were
 	for {
 		select {
 		case <-g.stop:
@@ -308,6 +337,9 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 				continue
 			}
 			tried = append(tried, to)
+			if g.askReady(context.Background(), to).replays {
+				continue
+			}
 			err := g.replica.Transfer(context.Background(), to)
 			if err != nil && !errors.Is(err, replica.ErrNotCaughtUp) { // catching up takes time
 				g.log.Warn("handing leadership to a data member failed", "to", to, "error", err)

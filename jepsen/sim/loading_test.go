@@ -128,9 +128,7 @@ func TestHandOverWaitsForCostlyEntries(t *testing.T) {
 		t.Run(name+" after a burst", func(t *testing.T) {
 			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 				c.slowApply(3, "costly", 150*time.Millisecond)
-				for range 20 {
-					do(t, c, 0, "SET", "{b}other", "costly")
-				}
+				c.writeCostly(t, 20)
 				wantSmoothHandOver(t, c, handOver)
 			})
 		})
@@ -139,9 +137,7 @@ func TestHandOverWaitsForCostlyEntries(t *testing.T) {
 
 // restartWithCostlyLog leaves host 3 in the middle of twenty entries of a cost each.
 func (c *Cluster) restartWithCostlyLog(t *testing.T, cost time.Duration) {
-	for range 20 {
-		do(t, c, 0, "SET", "{b}other", "costly")
-	}
+	c.writeCostly(t, 20)
 	c.Kill(3)
 	c.slowApply(3, "costly", cost)
 	if err := c.Start(3); err != nil {
@@ -228,11 +224,16 @@ func TestNewReplicaDoesNotSlowItsMaster(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// writeCostlyLog writes 5000 entries to host 0, each of which takes another host a time to apply.
-func (c *Cluster) writeCostlyLog(t *testing.T, slow int, cost time.Duration) {
-	for range 5000 {
+// writeCostly writes entries with the word "costly" to host 0.
+func (c *Cluster) writeCostly(t *testing.T, entries int) {
+	for range entries {
 		do(t, c, 0, "SET", "{b}other", "costly")
 	}
+}
+
+// writeCostlyLog writes 5000 entries to host 0, each of which takes another host a time to apply.
+func (c *Cluster) writeCostlyLog(t *testing.T, slow int, cost time.Duration) {
+	c.writeCostly(t, 5000)
 	c.slowApply(slow, "costly", cost)
 }
 
@@ -280,19 +281,46 @@ func wantOvertaking(t *testing.T, c *Cluster, slow, quick int) {
 // A busy master dies, and is started again at once. The witness is elected, since the replica is a
 // little further away. It does not wait until the former master has applied its log.
 func TestRestartedMasterDelaysNoFailover(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		master, replica := c.byID(0, 3)
-		c.writeCostlyLog(t, master, 5*time.Millisecond)
-		if master != 0 {
-			handOver(t, c, master)
-		}
-		c.moveAway(30*time.Millisecond, replica)
-		for range 200 {
-			do(t, c, master, "INCR", "b")
-		}
-		c.Kill(master)
-		time.Sleep(300 * time.Millisecond) // the restart
-		back(t, c, master)
-		wantWriteWithin(t, c, replica, 5*time.Second)
-	})
+	for _, entries := range []int{25, 2500} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			master, replica := c.byID(0, 3)
+			c.writeCostly(t, entries)
+			if master != 0 {
+				handOver(t, c, master)
+			}
+			c.slowApply(master, "costly", 25*time.Second/time.Duration(entries))
+			c.moveAway(30*time.Millisecond, replica)
+			for range 200 {
+				do(t, c, master, "INCR", "b")
+			}
+			c.Kill(master)
+			time.Sleep(300 * time.Millisecond) // the restart
+			back(t, c, master)
+			wantWriteWithin(t, c, replica, 5*time.Second)
+		})
+	}
+}
+
+// Of two replicas one has much to apply. A master that has to go hands over to the other.
+func TestHandOverToTheQuickerReplica(t *testing.T) {
+	for name, leave := range map[string]func(*Cluster) error{
+		"forget": handOvers["forget"],
+		"full":   func(c *Cluster) error { c.hosts[0].full.Store(true); return nil },
+		"stop":   func(c *Cluster) error { c.Stop(0); return nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				do(t, c, 4, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+				settled(t, c)
+				slow, quick := c.byID(3, 4)
+				c.slowApply(slow, "costly", 500*time.Millisecond)
+				c.writeCostly(t, 60)
+				do(t, c, 0, "WAIT", "2", "0")
+				if err := leave(c); err != nil {
+					t.Error(err)
+				}
+				wantWriteWithin(t, c, quick, 10*time.Second)
+			})
+		})
+	}
 }
