@@ -37,8 +37,9 @@ import (
 // and the leader evaluates the requests again. The same holds for the later requests of an entry if
 // the effects of one panic and are undone.
 //
-// A script that was stopped, or that panicked, has done nothing: its writes are taken back at once.
-// One that ends with an error keeps what it wrote before, as in Redis.
+// A script that was stopped, or that panicked, has done nothing: its writes are taken back at once,
+// and so is a transaction around it. One that ends with an error keeps what it wrote before, as in
+// Redis.
 
 // Evaluation is a handle on one or more running scripts. Other goroutines use it to wait for them
 // or to stop them.
@@ -143,6 +144,9 @@ func (e *Evaluation) Writes() bool { return e.writes }
 // TellBusy makes reads that wait for this evaluation, now or later, return Busy.
 func (e *Evaluation) TellBusy() { e.once.Do(func() { close(e.busy) }) }
 
+// Busy is closed by TellBusy.
+func (e *Evaluation) Busy() <-chan struct{} { return e.busy }
+
 // maxEffectsBytes bounds what the writes of one request take in an entry.
 const maxEffectsBytes = 60 << 20
 
@@ -224,7 +228,7 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 		}
 		out := m.evaluate(requests[n])
 		if e.ended.Load() {
-			break // or else a transaction would be committed without its script
+			break // its scripts may have been cut short, so none of its writes may be committed
 		}
 		requests[n].effects = out
 		size += len(out.writes)
@@ -438,7 +442,7 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 	return nil
 }
 
-// fail answers the ops of a request with an error, but for those that the frontend answers itself:
+// fail answers the ops of a request with an error, except those that the frontend answers itself:
 // MULTI or SELECT have had their effect.
 func (r *Request) fail(w *resp.Writer, text string) {
 	for i := range r.Ops {

@@ -97,7 +97,7 @@ func TestScriptsAreWatchedOnce(t *testing.T) {
 }
 
 // TestStopEndsOneScript: SCRIPT KILL ends the script that is running. Those behind it in the same
-// pipeline or transaction run, unless all scripts have to end.
+// pipeline run, unless all scripts have to end. A transaction that writes is discarded.
 func TestStopEndsOneScript(t *testing.T) {
 	var end func() // called by the first script, as it logs
 	engine := lua.NewEngine(nil, func(int, string) { end() })
@@ -122,7 +122,7 @@ func TestStopEndsOneScript(t *testing.T) {
 			return func() {}
 		}
 		var replies []string
-		for _, req := range []*Request{request(scripts("EVAL")...), request(transaction("EVAL"))} {
+		for i, req := range []*Request{request(scripts("EVAL")...), request(transaction("EVAL"))} {
 			if killed == 2 {
 				if r.m.Evaluate(r.header(), []*Request{req}, nil) != 0 {
 					t.Error("a request whose scripts were ended would be committed")
@@ -131,7 +131,11 @@ func TestStopEndsOneScript(t *testing.T) {
 			}
 			entry, batch := evaluated(r.m, r.header(), []*Request{req})
 			r.apply(entry, batch...)
-			replies = append(replies, reply(req))
+			if got := reply(req); i == 0 {
+				replies = append(replies, got)
+			} else if !strings.HasPrefix(got, "-"+resp.ExecAbortFor("Script killed")) {
+				t.Errorf("the transaction is not discarded: %q", got)
+			}
 		}
 		read, w := transaction("EVAL_RO"), new(resp.Writer)
 		r.m.View(&read, w, r.now)

@@ -31,6 +31,7 @@ type KeyEvent struct {
 	Database uint32
 	Key      []byte
 	Client   int64 // the client that caused the event: see Request.Client
+	Past     bool  // it is no news: see Machine.SetPast
 
 	// Read, if set, is the Op.Reads of a read that ran at this point. The other fields are then
 	// empty.
@@ -100,11 +101,16 @@ func (e *Events) replaced(first, last uint16) {
 	}
 }
 
+// SetPast says whether the next entries are from before this member ran, as in a log that is
+// applied again. Their events still invalidate caches, but subscribers must not hear of them. Only
+// the caller of Apply may call it.
+func (m *Machine) SetPast(past bool) { m.past = past }
+
 // tell is command.Ctx.OnEvent of the applier.
 func (m *Machine) tell(event command.Event, database uint32, key []byte) {
 	if m.events.wants(WantChanges | WantNew) {
 		m.told = append(m.told, KeyEvent{
-			Event: event, Database: database, Key: bytes.Clone(key), Client: m.client,
+			Event: event, Database: database, Key: bytes.Clone(key), Client: m.client, Past: m.past,
 		})
 	}
 }

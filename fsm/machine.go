@@ -63,6 +63,7 @@ type Machine struct {
 	muted    *resp.Writer // discards the replies of commands without a local client
 	client   int64        // Request.Client of the request being applied; 0: unknown
 	told     []KeyEvent   // events of the current entry, queued for the listener
+	past     bool         // see SetPast
 	undone   bool         // effects of the current entry were undone: see evaluate.go
 
 	// Each element is guarded by its slot's lock. The arrays are separate because every command

@@ -31,6 +31,7 @@ type runner struct {
 	slot       int32          // that the present op may touch; ManySlots: any, NoSlot: not known yet
 	script     *command.Spec  // the script that is running
 	before     int            // writes that the request had recorded before the script began
+	hindered   string         // the error with which the script was aborted, or denied memory
 	caller     command.Caller // of the script
 	behind     *Place         // see Message.After
 	reads      func()         // the script's Op.Reads
@@ -116,7 +117,7 @@ func (r *runner) runOp(op *Op, w *resp.Writer) {
 	if op.timed() {
 		defer r.measure(op.Notes, w)()
 	}
-	r.slot = op.Slot
+	r.slot, r.ctx.Libraries = op.Slot, nil
 	switch {
 	case op.withdraws != nil:
 		r.withdraw(op.withdraws, w)
@@ -151,7 +152,8 @@ const (
 		"which has to be kept until it has ended."
 )
 
-// exec runs a transaction unless a watched key has changed.
+// exec runs a transaction unless a watched key has changed. A command's own error leaves the others
+// done, as in Redis. But if this node keeps a script from doing its part, all is discarded.
 func (r *runner) exec(op *Op, w *resp.Writer) {
 	op.SetPlace(NoPlace)
 	for i := range op.Watch {
@@ -178,8 +180,12 @@ func (r *runner) exec(op *Op, w *resp.Writer) {
 			r.discard(op, w, before, errMade)
 			return
 		default:
-			r.ctx.Before = r.ctx.Looked
+			r.ctx.Before, r.slot, r.hindered = r.ctx.Looked, op.Slot, ""
 			r.runQueued(q, w)
+			if r.hindered != "" && r.recording != nil && op.IsWrite() {
+				r.discard(op, w, before, resp.ExecAbortFor(r.hindered))
+				return
+			}
 		}
 	}
 }
@@ -295,12 +301,19 @@ func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
 		r.evaluateWrite(c, s, slot)
 	default:
 		r.expire(s, c)
-		if !allSlots(s) {
+		if allSlots(s) { // FLUSHALL names no keys
+			r.runFlush(c, s)
+		} else {
 			s.Run(c)
-		} else if s.Try(c) { // FLUSHALL names no keys
-			r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
-			r.m.noteFlush()
 		}
+	}
+}
+
+// runFlush runs FLUSHALL or FLUSHDB, which delete staged keys too.
+func (r *runner) runFlush(c *command.Ctx, s *command.Spec) {
+	if s.Try(c) {
+		r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
+		r.m.noteFlush()
 	}
 }
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -40,6 +41,7 @@ func (r *runner) runScript(op *Op) {
 		r.rand.Seed(mix(r.seed ^ mix(uint64(r.scriptTime)))) // each write is seeded anew
 	}
 	r.ctx.ErrorCounted = false
+	from := r.ctx.W.Len()
 	op.Spec.Run(&r.ctx)
 	if n := op.Notes; n != nil { // Op.Calls is told only of the first run
 		n.errorCounted = r.ctx.ErrorCounted && (!r.ctx.Again || n.errorCounted)
@@ -47,13 +49,21 @@ func (r *runner) runScript(op *Op) {
 	if !r.ctx.Aborted {
 		return
 	}
-	r.ctx.Aborted = false
+	r.ctx.Aborted, r.hindered = false, errorFrom(r.ctx.W, from)
 	if r.recording != nil {
 		r.undoTo(mark)
 	}
 	if r.evaluation != nil {
 		r.evaluation.resume()
 	}
+}
+
+// errorFrom returns the text of the error with which the replies end, from an offset on.
+func errorFrom(w *resp.Writer, from int) string {
+	if w.Overflowed() {
+		return "ERR the reply is too long"
+	}
+	return string(bytes.Trim(w.Bytes()[from:], "-\r\n"))
 }
 
 // call runs a command for a script and writes its reply to w. A script without declared keys is
@@ -71,7 +81,7 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 	switch {
 	case text != "" || !r.ctx.Applying || !mutates(spec):
 	case r.denied(spec):
-		text = resp.ErrOOM
+		text, r.hindered = resp.ErrOOM, resp.ErrOOM
 	case !r.fits(args):
 		text = r.recording.problem
 	}

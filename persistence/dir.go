@@ -22,18 +22,18 @@ import (
 //	    NAME                  files of WriteFile
 //	    groups/NAME/          one directory a group, see group.go
 type Dir struct {
-	config string // path of the configuration file
-	data   string // path of the data directory
-	log    *slog.Logger
-	lock   *os.File
-	space  spaceWatch
-	groups atomic.Int64 // len(open), for Full, which must not wait for mu
+	config  string // path of the configuration file
+	data    string // path of the data directory
+	log     *slog.Logger
+	lock    *os.File
+	space   spaceWatch
+	groups  atomic.Int64   // len(open), for Full, which must not wait for mu
+	openers sync.WaitGroup // calls of OpenGroup, for which Close waits
 
 	mu      sync.Mutex
 	closed  bool                   // guarded by mu, as is what follows
 	open    map[string]*groupFiles // groups that are open
 	opening map[string]bool        // groups whose files are being checked, which may take long
-	openers sync.WaitGroup         // of those
 }
 
 var _ Storage = (*Dir)(nil)

@@ -143,3 +143,8 @@ func startsWithCode(text string) bool {
 	return len(code) > 1 && strings.IndexFunc(code,
 		func(r rune) bool { return r < 'A' || r > 'Z' }) < 0
 }
+
+// ExecAbortFor is the error of a transaction that was discarded because of another error.
+func ExecAbortFor(text string) string {
+	return "EXECABORT Transaction discarded because of: " + strings.TrimPrefix(text, "ERR ")
+}

@@ -39,6 +39,8 @@ type member struct {
 
 	mu      sync.Mutex // guards waiters
 	waiters map[chan struct{}]uint64
+
+	replica atomic.Pointer[replica.Replica] // nil until it has started
 }
 
 var (
@@ -79,6 +81,8 @@ func (m *member) Apply(index, term uint64, data []byte) {
 		}
 	}
 	machine := m.machine.Load()
+	r := m.replica.Load()
+	machine.SetPast(!mine && (r == nil || r.IsPast(index)))
 	before := machine.Now()
 	if h.Kind == fsm.KindDigest {
 		m.digests.announce(index)

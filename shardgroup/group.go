@@ -203,6 +203,7 @@ func Open(d Deps, o Options) (*Group, error) {
 	if o.Witness {
 		g.wg.Go(g.watchLog)
 	} else {
+		g.member.replica.Store(g.replica)
 		g.wg.Go(g.watchHold)
 	}
 	if d.Full != nil {

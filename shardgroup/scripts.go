@@ -2,6 +2,7 @@ package shardgroup
 
 import (
 	"errors"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,8 @@ const (
 	// write runs. If not it ends the script, which cannot commit and delays the new leader's
 	// entries.
 	deposedInterval = time.Second
+	// killAfter is from when on a script can be killed, even if others do not get BUSY yet.
+	killAfter = time.Second
 	// stateLockTime is how long a tick or an eviction waits for scripts before it is left out.
 	stateLockTime = 100 * time.Millisecond
 )
@@ -151,15 +154,24 @@ func (g *Group) RunningScript() (command [][]byte, since time.Duration) {
 	return command, since
 }
 
-// KillScript ends the scripts that are running, which then have done nothing, and reports whether
-// there was one.
-func (g *Group) KillScript() bool {
+// KillScript ends the running scripts that take long, which then have done nothing, and reports
+// whether there was one. It waits to see which those are: client libraries send SCRIPT KILL to all
+// masters, and it must not hit the short scripts of the others.
+func (g *Group) KillScript() (killed bool) {
 	g.scripts.mu.Lock()
-	defer g.scripts.mu.Unlock()
-	for e := range g.scripts.running {
+	running := maps.Clone(g.scripts.running)
+	g.scripts.mu.Unlock()
+	for e, began := range running {
+		select {
+		case <-e.Done():
+			continue
+		case <-e.Busy():
+		case <-time.After(time.Until(began.Add(killAfter))):
+		}
 		e.Stop()
+		killed = true
 	}
-	return len(g.scripts.running) > 0
+	return killed
 }
 
 // evaluate runs scripts among the requests of the next entry, whose header is h: as many as the

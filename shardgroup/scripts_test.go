@@ -210,3 +210,31 @@ func TestDeposedLeaderEndsScripts(t *testing.T) {
 		g.applied()
 	})
 }
+
+// TestKillSparesShortScripts: SCRIPT KILL goes to all masters, also to those that are well.
+func TestKillSparesShortScripts(t *testing.T) {
+	for takes, killed := range map[time.Duration]bool{killAfter / 100: false, 2 * killAfter: true} {
+		var running chan struct{}
+		script := func(c *command.Ctx) {
+			close(running)
+			time.Sleep(takes) // its work
+			if c.Stopped.Load() != killed {
+				t.Errorf("a script of %v is stopped: %v", takes, !killed)
+			}
+			c.W.OK()
+		}
+		scripted(t, "a", script, func(t *testing.T, g *trio) {
+			l, done := g.leader(), make(chan struct{})
+			running = make(chan struct{})
+			go func() {
+				defer close(done)
+				_, _ = g.doOn(l, "EVAL n 0")
+			}()
+			<-running
+			if l.KillScript() != killed {
+				t.Errorf("a script of %v counts as killed: %v", takes, !killed)
+			}
+			<-done
+		})
+	}
+}

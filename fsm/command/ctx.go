@@ -87,10 +87,12 @@ type Ctx struct {
 	// Again says that this script has run before and was undone: MONITOR has shown its commands
 	// already.
 	Again bool
-	// Stopped, if not nil, tells a script to stop. A script that is cut short sets Aborted, so that
-	// its writes are undone.
+	// Stopped, if not nil, tells a script to stop. A script that is cut short, or cannot begin for
+	// no fault of its own, sets Aborted. Then its writes are undone, with those of its transaction.
 	Stopped *atomic.Bool
 	Aborted bool
+	// Libraries are those that the first FCALL of a transaction has found; the others use them too.
+	Libraries []slotmap.Library
 	// ErrorCounted is set by a script whose reply is the error of a command that it has called.
 	ErrorCounted bool
 	// Made is the bytes of values that a script's commands have created. The script engine resets

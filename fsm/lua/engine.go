@@ -341,6 +341,7 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 	case c.Full && p.flags.declared && !p.flags.noWrites && !p.flags.allowOOM:
 		c.W.Error("OOM allow-oom flag is not set on the script, can not run it when used memory " +
 			"> 'maxmemory'")
+		c.Aborted = true
 		return
 	}
 	applying := c.Applying

@@ -349,7 +349,10 @@ func parseFcall(a *command.Args) call {
 // fcall serves FCALL and FCALL_RO: it calls the function and writes one reply.
 func (e *Engine) fcall(c *command.Ctx, o call, readOnly bool) {
 	name := string(c.Args[1])
-	for _, l := range e.libraries() {
+	if c.Libraries == nil {
+		c.Libraries = e.libraries()
+	}
+	for _, l := range c.Libraries {
 		for _, f := range l.Functions {
 			if strings.EqualFold(f.Name, name) {
 				e.callIn(c, l, f, o, readOnly)
@@ -358,6 +361,7 @@ func (e *Engine) fcall(c *command.Ctx, o call, readOnly bool) {
 		}
 	}
 	c.W.Error(resp.ErrNoFunction)
+	c.Aborted = true // the frontend has still found it
 }
 
 func (e *Engine) callIn(
@@ -366,6 +370,7 @@ func (e *Engine) callIn(
 	read, err := e.library(string(l.Code))
 	if err != nil {
 		c.W.Error(err.Error())
+		c.Aborted = true // FUNCTION LOAD has accepted it
 		return
 	}
 	p := program{chunk: read.chunk, function: f.Name, call: o}

@@ -217,7 +217,7 @@ func (c *Cluster) Start(i int) error {
 		Storage: storage{h.disk, h}, Bus: named{net, c}, Listen: net.Listen,
 		Logger:   log.With("host", h.name),
 		Clock:    func() int64 { return time.Now().UnixMilli() + h.skew.Load() },
-		Applying: func(entry []byte) { h.cost.Load().pay(entry); c.beforeApply(i, entry) },
+		Applying: func(entry []byte) { h.cost.Load().wait(entry); c.beforeApply(i, entry) },
 		Probe:    &c.probe,
 		Newest:   h.newest,
 	}, config.NewLive(cfg))

@@ -53,8 +53,8 @@ func (c *chance) hinder(at, end time.Duration) {
 		c.add(at, KindNarrow, all, hosts, []time.Duration{50, 500}[c.IntN(2)])
 		c.add(end, KindNarrow, all, hosts, 0)
 	default:
-		c.add(at, KindApply, hosts, nil, c.between(1, 20))
-		c.add(end, KindApply, hosts, nil, 0)
+		c.add(at, KindSlowApply, hosts, nil, c.between(1, 20))
+		c.add(end, KindSlowApply, hosts, nil, 0)
 	}
 }
 
@@ -102,8 +102,8 @@ func (c *Cluster) slowApply(host int, text string, d time.Duration) {
 	c.hosts[host].cost.Store(&entryCost{[]byte(text), d})
 }
 
-// pay lets the time pass that an entry takes; none if c is nil.
-func (c *entryCost) pay(entry []byte) {
+// wait lets the time pass that an entry takes; none if c is nil.
+func (c *entryCost) wait(entry []byte) {
 	if c != nil && bytes.Contains(entry, c.text) {
 		time.Sleep(c.time)
 	}

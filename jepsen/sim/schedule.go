@@ -70,26 +70,26 @@ const (
 	// kill one node and empty its data directory, if its groups can bear that
 	KindWipe Kind = "wipe"
 	// kill the nodes of Hosts, all at once, and give the hosts new addresses
-	KindMove     Kind = "move"
-	KindCut      Kind = "cut"      // nothing from Hosts reaches Peers
-	KindHeal     Kind = "heal"     // it does again
-	KindReset    Kind = "reset"    // break the connections between Hosts and Peers
-	KindDelay    Kind = "delay"    // messages from Hosts to Peers take D
-	KindLose     Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
-	KindNarrow   Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
-	KindApply    Kind = "apply"    // Hosts take D to apply an entry
-	KindFlood    Kind = "flood"    // many small writes go to the hash tag What, for D
-	KindBulk     Kind = "bulk"     // the same with large writes
-	KindDisk     Kind = "disk"     // writes of Hosts take D
-	KindDiskFail Kind = "diskfail" // writes of Hosts fail: the node has to end itself
-	KindDiskFull Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
-	KindDamage   Kind = "damage"   // a bit goes wrong in each group's files on Hosts
-	KindClock    Kind = "clock"    // wall clocks of Hosts are wrong by D
-	KindSleep    Kind = "sleep"    // DEBUG SLEEP D
-	KindFailover Kind = "failover" // CLUSTER FAILOVER on each of Hosts
-	KindForce    Kind = "force"    // CLUSTER FAILOVER FORCE
-	KindSave     Kind = "save"     // BGSAVE
-	KindMeet     Kind = "meet"     // CLUSTER MEET, sent to Hosts with the address of Peers
+	KindMove      Kind = "move"
+	KindCut       Kind = "cut"      // nothing from Hosts reaches Peers
+	KindHeal      Kind = "heal"     // it does again
+	KindReset     Kind = "reset"    // break the connections between Hosts and Peers
+	KindDelay     Kind = "delay"    // messages from Hosts to Peers take D
+	KindLose      Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
+	KindNarrow    Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
+	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry
+	KindFlood     Kind = "flood"    // many small writes go to the hash tag What, for D
+	KindBulk      Kind = "bulk"     // the same with large writes
+	KindDisk      Kind = "disk"     // writes of Hosts take D
+	KindDiskFail  Kind = "diskfail" // writes of Hosts fail: the node has to end itself
+	KindDiskFull  Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
+	KindDamage    Kind = "damage"   // a bit goes wrong in each group's files on Hosts
+	KindClock     Kind = "clock"    // wall clocks of Hosts are wrong by D
+	KindSleep     Kind = "sleep"    // DEBUG SLEEP D
+	KindFailover  Kind = "failover" // CLUSTER FAILOVER on each of Hosts
+	KindForce     Kind = "force"    // CLUSTER FAILOVER FORCE
+	KindSave      Kind = "save"     // BGSAVE
+	KindMeet      Kind = "meet"     // CLUSTER MEET, sent to Hosts with the address of Peers
 	// CLUSTER REPLICATE of the master of the first of Peers, sent to Hosts
 	KindReplicate Kind = "replicate"
 	KindForget    Kind = "forget" // CLUSTER FORGET of Hosts, sent to the first of Peers
@@ -135,7 +135,7 @@ func (s *Schedule) faults() (n int) {
 	var last Step
 	for _, st := range s.Steps {
 		over := st.Kind == KindDelay && st.D == s.Trip || st.Kind == KindDisk && st.D == s.Disk ||
-			slices.Contains([]Kind{KindClock, KindLose, KindNarrow, KindApply}, st.Kind) && st.D == 0
+			slices.Contains([]Kind{KindClock, KindLose, KindNarrow, KindSlowApply}, st.Kind) && st.D == 0
 		if over || slices.Contains(harmless, st.Kind) {
 			continue
 		}

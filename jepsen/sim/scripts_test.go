@@ -51,24 +51,6 @@ func TestScriptsBetweenSlowTicks(t *testing.T) {
 	})
 }
 
-// A script is queued on a node that is about to lead, and the next command when it does. Libraries
-// that read from replicas send READONLY on all their connections.
-func TestTransactionAcrossAPromotion(t *testing.T) {
-	for mode, keys := range map[string]string{"READONLY": "1", "READWRITE": "0"} {
-		simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
-			conn := connectTo(t, c, 1)
-			defer conn.Close()
-			conn.Pipeline([]string{mode}, []string{"MULTI"},
-				[]string{"EVAL", "return redis.call('INCR', 'a')", keys, "a"})
-			handOver(t, c, 1)
-			conn.Do("INCR", "a")
-			if r := conn.Do("EXEC"); do(t, c, 1, "GET", "a") != "2" {
-				t.Errorf("%s: EXEC answers %v, %v", mode, r.Value, r.Err)
-			}
-		})
-	}
-}
-
 // MULTI behind a script that exceeds a limit has its effect, so it must not get the script's error.
 func TestRepliesBehindARefusedScript(t *testing.T) {
 	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {

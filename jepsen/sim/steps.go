@@ -81,7 +81,7 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.wipe(h)
 	case KindDisk:
 		n.setDisk(h, st.D)
-	case KindApply:
+	case KindSlowApply:
 		n.c.slowApply(h, "", st.D)
 	case KindDiskFail:
 		n.failDisk(h)

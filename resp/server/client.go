@@ -418,6 +418,15 @@ func (p *pause) end() {
 	p.active.Store(false)
 }
 
+// stopTimer is for a server that closes. The pause stays in force: what it holds must not run now.
+func (p *pause) stopTimer() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+}
+
 // running is called with p.mu held.
 func (p *pause) running() bool { return p.until.After(time.Now()) }
 

@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -254,6 +253,9 @@ func passKeys(c *Conn, q *call) string {
 func passWrites(c *Conn, q *call) string {
 	if q.write && q.front != nil && q.front.reads != nil {
 		q.write = !q.front.reads(c, q.args)
+	} else if c.tx.open && q.isExec() {
+		c.tx.reconsiderScripts()
+		q.write = c.tx.write
 	}
 	return ""
 }
@@ -524,7 +526,7 @@ func (q *call) reject(c *Conn, text string) {
 		c.tx.spoiled = true
 	}
 	if exec && !q.routed {
-		text = "EXECABORT Transaction discarded because of: " + strings.TrimPrefix(text, "ERR ")
+		text = resp.ExecAbortFor(text)
 	}
 	c.fail(text)
 }

@@ -80,7 +80,7 @@ func (s *Server) KeyEvents(events []fsm.KeyEvent) {
 			if replica {
 				e.Event = e.Event.OnReplica()
 			}
-			if e.Read == nil && n.wants(e.Event.Class()) {
+			if e.Read == nil && !e.Past && n.wants(e.Event.Class()) {
 				s.notify(n, e)
 			}
 		}

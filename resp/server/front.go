@@ -59,6 +59,7 @@ type front struct {
 	secret func(args [][]byte, i int) bool
 
 	listening bool // allowed for a subscribed RESP2 client
+	loads     bool // changes the libraries of functions
 	sends     bool // publishes a message: CLIENT PAUSE treats it as a write
 	selects   bool // SELECT: changes the database of later commands in a transaction
 	migrates  bool // MIGRATE: a transaction cannot write after it

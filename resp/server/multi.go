@@ -23,8 +23,8 @@ const (
 const (
 	errTransactionTooLarge = "ERR transaction is too large: it must fit into one entry of the " +
 		"log, which takes 60 MiB"
-	errTooManyWatched = "ERR too many watched keys"
-	// MIGRATE runs after the transaction's entry is applied, so a DEL behind it would run first.
+	errTooManyWatched    = "ERR too many watched keys"
+	errCallAfterLoad     = "ERR a transaction cannot call functions after it has changed them"
 	errWriteAfterMigrate = "ERR a transaction cannot write after MIGRATE: send the write after EXEC"
 )
 
@@ -45,11 +45,14 @@ type transaction struct {
 	needsMemory bool // some queued command has the flag denyoom
 	changes     bool // CLIENT PAUSE WRITE holds some queued command
 	migrates    bool // some queued command is MIGRATE
+	loads       bool // some queued command changes functions
 
 	running *call // the queued command of the frontend that EXEC runs now, or nil
 
 	watch   []fsm.Watch
 	watched map[watchedKey]*fsm.AbsentWatch // the keys of watch; nil for one that existed
+	// The state's id and the map's Fence at the first WATCH.
+	watchedState, watchedFence uint64
 }
 
 // watchedKey is a key of a database.
@@ -133,10 +136,24 @@ func (tx *transaction) endWatches() {
 	tx.watched = nil
 }
 
+// impossibleRev is a revision that no key has.
+const impossibleRev = math.MaxUint64
+
+// failIncomparable makes the comparison of a watched key fail if its revision may have been given
+// out again: the state was replaced, or the slot has had another owner.
+func (tx *transaction) failIncomparable() {
+	s := tx.c.srv
+	for i := range tx.watch {
+		if w := &tx.watch[i]; s.inspect.Data().StateID() != tx.watchedState ||
+			s.topology.Map().OwnedSince(slotmap.KeySlot(w.Key)) > tx.watchedFence {
+			w.Exists, w.Rev = true, impossibleRev
+		}
+	}
+}
+
 // failAppeared makes the comparison of a watched key fail if the key was absent and has existed
 // since: see keyspace/absent.go.
 func (tx *transaction) failAppeared() {
-	const impossibleRev = math.MaxUint64
 	if !slices.ContainsFunc(tx.watch, func(w fsm.Watch) bool { return !w.Exists }) {
 		return
 	}
@@ -182,11 +199,9 @@ func (tx *transaction) enqueue(q *call) {
 		c.fail(errTransactionTooLarge)
 		return
 	}
-	if q.front != nil && q.front.migrates {
-		tx.migrates = true
-	} else if tx.migrates && (q.write || q.demoted) {
+	if text := tx.checkOrder(q); text != "" {
 		tx.spoiled, tx.queue = true, nil
-		c.fail(errWriteAfterMigrate)
+		c.fail(text)
 		return
 	}
 	kept := *q
@@ -205,6 +220,36 @@ func (tx *transaction) enqueue(q *call) {
 	c.pipeline.answer(replyQueued)
 }
 
+// checkOrder refuses a command that depends on a queued command of the frontend, since those run
+// only after the transaction's entry is applied. A DEL behind MIGRATE would run first.
+func (tx *transaction) checkOrder(q *call) (text string) {
+	switch f := q.front; {
+	case f != nil && f.migrates:
+		tx.migrates = true
+	case tx.migrates && (q.write || q.demoted):
+		return errWriteAfterMigrate
+	case f != nil && f.loads:
+		tx.loads = true
+	case f != nil && f.function && tx.loads:
+		return errCallAfterLoad
+	}
+	return ""
+}
+
+// reconsiderScripts decides once more, for EXEC, which of the queued scripts write. Since they were
+// queued this node may have become the master, or a function may have been replaced.
+func (tx *transaction) reconsiderScripts() {
+	if !tx.write && !tx.c.srv.shard.Leading() {
+		return
+	}
+	for i := range tx.queue {
+		if q := &tx.queue[i]; !q.write && q.front != nil && q.front.reads != nil {
+			q.write, q.replica, q.demoted = !q.front.reads(tx.c, q.args), false, false
+			tx.write, tx.changes = tx.write || q.write, tx.changes || q.changes()
+		}
+	}
+}
+
 func replyQueued(w *resp.Writer) { w.SimpleString("QUEUED") }
 
 // execMulti ends a transaction by running it: as one op, for which the queue and the notes of WATCH
@@ -221,6 +266,7 @@ func execMulti(c *Conn, q *call) {
 		return
 	}
 	tx.failAppeared()
+	tx.failIncomparable()
 	c.tx.end()
 	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
@@ -318,9 +364,6 @@ func (tx *transaction) ops() []fsm.Op {
 	ops, database := make([]fsm.Op, len(tx.queue)), c.session.database
 	for i := range tx.queue {
 		q := &tx.queue[i]
-		if q.demoted && tx.write { // this node has become the master since the script was queued
-			q.write, q.replica, q.demoted = true, false, false
-		}
 		text := cmp.Or(q.forbiddenAtExec(c), q.wrong)
 		stat := c.srv.history.Stat(nil, q.spec)
 		q.chooseTiming(c, stat, database)
@@ -406,6 +449,9 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 // observe returns the state of a key, and a watch of it if it is absent.
 func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) {
 	c := tx.c
+	if len(tx.watch) == 0 {
+		tx.watchedState, tx.watchedFence = c.srv.inspect.Data().StateID(), c.srv.topology.Map().Fence
+	}
 	absent := c.srv.events.Absent().Watch(c.session.database, key)
 	note, err := c.srv.shard.Watch(c.ctx, c.session.database, key)
 	if err != nil || note.Exists {

@@ -69,11 +69,11 @@ func shownSpec(own *command.Spec, name string) *command.Spec {
 func scriptCommands(own ownScripts) []front {
 	runs := func(subs []scripts.Command) (all []front) {
 		for _, sub := range subs {
-			all = append(all, front{spec: sub.Spec, early: sub.Early, computes: sub.Computes, run: func(
-				s *Server, c *Conn, args [][]byte, w *resp.Writer,
-			) {
-				sub.Run(s.scripts, c.Context(), args, w)
-			}})
+			all = append(all, front{spec: sub.Spec, early: sub.Early, computes: sub.Computes,
+				loads: sub.Spec.Flags.Has(command.Write),
+				run: func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+					sub.Run(s.scripts, c.Context(), args, w)
+				}})
 		}
 		return all
 	}

@@ -269,7 +269,7 @@ func FrontSpecs(data []*command.Spec) ([]*command.Spec, error) {
 func (s *Server) Close() {
 	s.ending.Do(func() { close(s.ended) })
 	s.clients.close()
-	s.pause.end()
+	s.pause.stopTimer()
 	done := make(chan struct{})
 	go func() {
 		s.wg.Wait()

@@ -13,7 +13,8 @@ import (
 	"testing/synctest"
 )
 
-// A message of the handshake is buffered after the first byte of data too.
+// A message of the handshake is buffered after the first byte of data too. No client of
+// crypto/tls sends one then, so the test encrypts the records itself (RFC 8446, 5.2 and 7.3).
 func TestLateCertificatesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -33,10 +34,10 @@ func TestLateCertificatesAreRefused(t *testing.T) {
 		block, _ := aes.NewCipher(key)
 		gcm, _ := cipher.NewGCM(block)
 		for seq := byte(1); seq <= 16; seq++ {
-			text, nonce := append(make([]byte, 16<<10), 22), bytes.Clone(iv)
-			copy(text, []byte{11, 4, 0, 0}) // certificates of 256 KB
+			text, nonce := append(make([]byte, 16<<10), 22), bytes.Clone(iv) // 22: handshake
+			copy(text, []byte{11, 4, 0, 0})                                  // certificates of 256 KB
 			nonce[11] ^= seq
-			head := []byte{23, 3, 3, 0x40, 17}
+			head := []byte{23, 3, 3, 0x40, 17} // type, version, length
 			if _, err := near.Write(append(head, gcm.Seal(nil, nonce, text, head)...)); err != nil {
 				return
 			}

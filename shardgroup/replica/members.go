@@ -567,6 +567,7 @@ func (r *Replica) endNewcomer() {
 		r.fail(fmt.Errorf("%w: store %s: %w", ErrStore, keyNewcomer(), err))
 		return
 	}
+	r.past.Store(r.LastIndex())
 	r.newcomer.Store(false)
 	r.restoreTimeouts()
 }

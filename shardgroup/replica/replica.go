@@ -87,6 +87,7 @@ type Replica struct {
 	compacting  atomic.Bool       // Compact is under way
 	unsaved     atomic.Bool       // the last snapshot failed
 	restoring   atomic.Uint64     // what was committed when a leader was first heard: see Restored
+	past        atomic.Uint64     // the last index for IsPast
 	newcomer    atomic.Bool       // this member does not vote yet: members.go
 	commits     leaderCommits     // that a newcomer has heard; the filter's goroutine uses it
 }
@@ -254,6 +255,9 @@ func (r *Replica) newRaft(c *raft.Config, log raft.LogStore, stable raft.StableS
 	r.raft, err = raft.NewRaft(c, r.machine, log, stable, r.snapshots, r.transport)
 	if r.machine.halted.Load() {
 		return *r.machine.haltedBy.Load() // the library says only that no snapshot could be loaded
+	}
+	if err == nil {
+		r.past.Store(r.raft.LastIndex())
 	}
 	return err
 }

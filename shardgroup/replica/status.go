@@ -208,6 +208,10 @@ func (r *Replica) Restored() bool {
 	return true
 }
 
+// IsPast reports whether an entry was in the log when this member started, or was copied while it
+// was a newcomer.
+func (r *Replica) IsPast(index uint64) bool { return r.newcomer.Load() || index <= r.past.Load() }
+
 // Replaying reports whether this member knows a leader, and is not Restored within a moment. One
 // that is held does not count: to wait for it would be in vain.
 func (r *Replica) Replaying(ctx context.Context) bool {

@@ -117,7 +117,16 @@ func (d dataInspector) WaitReplicas(ctx context.Context, want int) (int, error) 
 	if g == nil {
 		return 0, nil
 	}
-	return d.awaitIndex(ctx, storedByReplicas, g.Replica().CommitIndex(), want)
+	return d.awaitIndex(ctx, storedByReplicas, acknowledgedIndex(g), want)
+}
+
+// acknowledgedIndex returns an index that covers all writes that this member has acknowledged. One
+// that was opened anew knows what is committed only when it leads again.
+func acknowledgedIndex(g *shardgroup.Group) uint64 {
+	if g.Leading() {
+		return g.Replica().CommitIndex()
+	}
+	return g.Replica().LastIndex()
 }
 
 // StateID implements server.SyncWaiter.
@@ -136,7 +145,7 @@ func (d dataInspector) WaitSynced(
 	if g == nil || g.StateID() != state {
 		return have, server.ErrNotMaster
 	}
-	index := g.Replica().CommitIndex()
+	index := acknowledgedIndex(g)
 	for {
 		g.RequestSync(index)
 		have, err = d.awaitSyncs(ctx, index, want)

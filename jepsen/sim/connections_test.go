@@ -1,0 +1,147 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Connections outlast their node's member, its role, and its slots.
+
+// A member that is opened anew applies its log again. Subscribers have heard of all that.
+func TestReplayNotifiesNobody(t *testing.T) {
+	for _, hosts := range []int{1, 3} {
+		t.Run(fmt.Sprint(hosts), func(t *testing.T) {
+			simulate(t, hosts, 1, func(t *testing.T, c *Cluster) {
+				s := subscribe(t, c, 0, "PSUBSCRIBE __keyspace@0__:*")
+				do(t, c, 0, "SET", "session", "old", "PX", "10")
+				time.Sleep(time.Second) // the key expires
+				do(t, c, 0, "SET", "session", "new")
+				time.Sleep(time.Second) // the events arrive
+				s.take()
+				do(t, c, 0, "CONFIG", "SET", "cluster-node-timeout", "2000")
+				time.Sleep(20 * time.Second) // the member is opened anew
+				s.want(t, "nothing was written")
+			}, "--notify-keyspace-events", "KA")
+		})
+	}
+}
+
+// Nor does a new replica, or a restarted node, tell the past of its group.
+func TestPastNotifiesNobody(t *testing.T) {
+	for _, how := range []string{"replicate", "restart"} {
+		t.Run(how, func(t *testing.T) {
+			simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+				do(t, c, 0, "SET", keyOf(0), "old", "PX", "10")
+				time.Sleep(time.Minute) // the key expires
+				var s *subscriber
+				if how == "replicate" {
+					s = subscribe(t, c, 3, "PSUBSCRIBE __keyspace@0__:*")
+					do(t, c, 3, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+				} else {
+					c.KillAll()
+					back(t, c, 0)
+					s = subscribe(t, c, 0, "PSUBSCRIBE __keyspace@0__:*")
+					back(t, c, 1, 2, 3)
+				}
+				time.Sleep(20 * time.Second) // the log is applied
+				s.want(t, "nothing was written")
+				do(t, c, c.Master(0), "SET", keyOf(0), "new")
+				await(t, "an event", func() bool { return len(s.take()) > 0 })
+			}, "--notify-keyspace-events", "KA")
+		})
+	}
+}
+
+// A replica that died before a write never counts for it, also while the master is opened anew.
+func TestWaitWhileTheMemberReopens(t *testing.T) {
+	for _, command := range []string{"WAIT 1 5000", "WAITAOF 1 1 5000"} {
+		t.Run(command, func(t *testing.T) {
+			simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
+				c.Kill(2)                   // the only replica of host 0
+				time.Sleep(5 * time.Second) // it is marked as failed
+				conn := connectTo(t, c, 0)
+				do(t, c, 0, "SET", keyOf(0), "1") // WAITAOF covers the writes of all clients
+				if strings.HasPrefix(command, "WAIT ") {
+					conn.Do("SET", keyOf(0), "2")
+				}
+				do(t, c, 0, "CONFIG", "SET", "cluster-node-timeout", "2000")
+				if !Until(time.Minute, func() bool { return c.Call(0, "DBSIZE").Err != nil }) {
+					t.Fatal("the member is not opened anew")
+				}
+				time.Sleep(50 * time.Millisecond) // it is open, and not yet elected
+				got := fmt.Sprint(conn.Do(strings.Fields(command)...).Value)
+				if got == "1" || got == "[1 1]" {
+					t.Errorf("%s answers %s", command, got)
+				}
+			})
+		})
+	}
+}
+
+// Revisions of another group say nothing about a watched key.
+func TestWatchAcrossGroups(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		key, conn := keyOf(0), connectTo(t, c, 0)
+		conn.Do("SET", key, "old")
+		conn.Do("WATCH", key)
+		do(t, c, 0, "DEL", key)
+		do(t, c, 0, "CLUSTER", "DELSLOTS", "0")
+		time.Sleep(time.Second) // all know of that
+		do(t, c, 1, "CLUSTER", "ADDSLOTS", "0")
+		do(t, c, 1, "SET", key, "new")
+		do(t, c, 1, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "0", "0", "NODE",
+			string(c.Node(0).Self()))
+		time.Sleep(5 * time.Second) // the slot comes back
+		conn.Do("MULTI")
+		conn.Do("SET", key, "old+1")
+		if r := conn.Do("EXEC"); !r.Nil() {
+			t.Errorf("EXEC answers %v, %v", r.Value, r.Err)
+		}
+	})
+}
+
+// A write that CLIENT PAUSE holds does not run because the node stops.
+func TestStopRunsNoPausedWrite(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "CLIENT", "PAUSE", "600000", "WRITE")
+		for range 20 {
+			subscribe(t, c, 0, "INCR n")
+		}
+		subscribe(t, c, 0, strings.Repeat("INCR n\r\n", 20000))
+		c.Stop(0)
+		start(t, c, 0)
+		if got := do(t, c, 0, "GET", "n"); got != "" {
+			t.Errorf("%s paused writes have run", got)
+		}
+	})
+}
+
+// A master that has discarded writes gives their revisions to other writes.
+func TestWatchAfterALoss(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		conn := connectTo(t, c, 0)
+		for range 50 {
+			conn.Do("APPEND", "k", "a")
+		}
+		conn.Do("WATCH", "k")
+		c.Isolate(0)
+		c.cutPower(1, 2)
+		back(t, c, 1, 2)
+		time.Sleep(10 * time.Second) // they go on without the writes
+		c.Net.HealAll()
+		time.Sleep(20 * time.Second) // the former master discards them
+		failOverTo(t, c, 0)
+		if do(t, c, 0, "STRLEN", "k") == "50" {
+			t.Fatal("nothing was lost: the test shows nothing")
+		}
+		for do(t, c, 0, "APPEND", "k", "b") != "50" {
+		}
+		conn.Do("MULTI")
+		conn.Do("SET", "k", "mine")
+		if r := conn.Do("EXEC"); !r.Nil() {
+			t.Errorf("EXEC answers %v, %v", r.Value, r.Err)
+		}
+	}, "--appendfsync", "no")
+}

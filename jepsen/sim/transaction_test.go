@@ -1,0 +1,98 @@
+package sim
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// Whatever happens between MULTI and its entry, a transaction with a script runs whole or not at
+// all.
+
+const incrScript = "return redis.call('INCR', KEYS[1])"
+
+// loadIncr is the command that makes incrScript the function f.
+func loadIncr(flags string) []string {
+	return []string{"FUNCTION", "LOAD", "REPLACE", "#!lua name=l\nredis.register_function{" +
+		"function_name='f', flags={" + flags + "}, callback=function(KEYS) " + incrScript + " end}"}
+}
+
+func TestTransactionWithAScriptIsWhole(t *testing.T) {
+	eval, fcall := []string{"EVAL", incrScript, "1", "a"}, strings.Fields("FCALL f 1 a")
+	fill := strings.Fields("SETRANGE big 9000000 x")
+	for name, tt := range map[string]struct {
+		flags   string
+		queued  [][]string // behind INCR a
+		between []string   // another client's, before EXEC
+		ahead   []string   // another client's, whose entry is under way at EXEC
+		want    string     // a, afterwards
+	}{
+		"memory fills":            {queued: [][]string{eval}, ahead: fill, want: "0"},
+		"memory fills, function":  {queued: [][]string{fcall}, ahead: fill, want: "0"},
+		"function is loaded late": {queued: [][]string{loadIncr(""), fcall}, want: "0"},
+		"function begins to write": {flags: "'no-writes'", queued: [][]string{fcall},
+			between: loadIncr(""), want: "2"},
+		"script exceeds its memory": {
+			queued: [][]string{{"EVAL", "return #string.rep('x', 6e8)", "0"}}, want: "0"},
+		"script fails by itself": {queued: [][]string{{"EVAL", "error('x')", "0"}}, want: "1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+				do(t, c, 0, "SET", "a", "0")
+				do(t, c, 0, loadIncr(tt.flags)...)
+				conn := connectTo(t, c, 0)
+				defer conn.Close()
+				conn.Pipeline(append([][]string{{"MULTI"}, {"INCR", "a"}}, tt.queued...)...)
+				if tt.between != nil {
+					do(t, c, 0, tt.between...)
+				}
+				var other sync.WaitGroup
+				defer other.Wait()
+				if tt.ahead != nil {
+					c.slowDisk(0, 20*time.Millisecond)
+					other.Go(func() { c.Call(0, tt.ahead...) })
+					time.Sleep(12 * time.Millisecond) // its entry is being written
+				}
+				r := conn.Do("EXEC")
+				if got := do(t, c, 0, "GET", "a"); got != tt.want || (r.Err != nil) != (got == "0") {
+					t.Errorf("a is %s, and EXEC answers %v, %v", got, r.Value, r.Err)
+				}
+			}, "--maxmemory", "8mb")
+		})
+	}
+}
+
+// A script is queued on a node that is about to lead, and the next command when it does. Libraries
+// that read from replicas send READONLY on all their connections.
+func TestTransactionAcrossAPromotion(t *testing.T) {
+	for mode, keys := range map[string]string{"READONLY": "1", "READWRITE": "0"} {
+		for next, want := range map[string]string{"INCR a": "2", "PUBLISH changed a": "1"} {
+			simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+				conn := connectTo(t, c, 1)
+				defer conn.Close()
+				conn.Pipeline([]string{mode}, []string{"MULTI"},
+					[]string{"EVAL", "return redis.call('INCR', 'a')", keys, "a"})
+				handOver(t, c, 1)
+				conn.Do(strings.Fields(next)...)
+				if r := conn.Do("EXEC"); do(t, c, 1, "GET", "a") != want {
+					t.Errorf("%s, %s: EXEC answers %v, %v", mode, next, r.Value, r.Err)
+				}
+			})
+		}
+	}
+}
+
+// Each script without declared keys is bound to a slot by itself.
+func TestTransactionOfScriptsWithoutKeys(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		conn := connectTo(t, c, 0)
+		defer conn.Close()
+		const script = "return redis.call('INCR', ARGV[1])"
+		conn.Pipeline([]string{"MULTI"}, []string{"EVAL", script, "0", "a"},
+			[]string{"EVAL", script, "0", "b"})
+		if r := conn.Do("EXEC"); r.Value.String() != "[1 1]" {
+			t.Errorf("EXEC answers %v, %v", r.Value, r.Err)
+		}
+	})
+}
