@@ -105,6 +105,7 @@ type Group struct {
 	compared  comparisons
 	scripts   scripts
 	stateLock stateLock
+	current   atomic.Bool   // see HasCaughtUp
 	preparing chan struct{} // held while a long write is prepared; capacity 1
 	copying   copySources
 	reads     [fsm.Lengths]processors.Long
@@ -205,6 +206,7 @@ func Open(d Deps, o Options) (*Group, error) {
 	} else {
 		g.member.replica.Store(g.replica)
 		g.wg.Go(g.watchHold)
+		g.wg.Go(g.catchUpOnce)
 	}
 	if d.Full != nil {
 		g.wg.Go(g.watchDisk)

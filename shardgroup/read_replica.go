@@ -35,6 +35,22 @@ func (g *Group) CatchUp(ctx context.Context) error {
 	return err
 }
 
+// HasCaughtUp reports whether this member has applied all that was acknowledged before it was
+// opened. Its own log cannot tell what it has missed.
+func (g *Group) HasCaughtUp() bool { return g.current.Load() || g.Leading() }
+
+// catchUpOnce runs from the opening of a data member until HasCaughtUp.
+func (g *Group) catchUpOnce() {
+	ctx, cancel := g.untilStop()
+	defer cancel()
+	for !g.Leading() && (g.Leader() == "" || g.CatchUp(ctx) != nil) {
+		if !g.pause(ctx, dutyInterval) {
+			return
+		}
+	}
+	g.current.Store(true)
+}
+
 // awaitAcknowledged waits until this member has applied index, and returns it. If index is 0 it
 // asks the leader for a read index first.
 func (g *Group) awaitAcknowledged(ctx context.Context, index uint64) (uint64, error) {

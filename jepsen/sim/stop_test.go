@@ -203,3 +203,17 @@ func TestStopWaitsForAVoterThatIsFarBehind(t *testing.T) {
 		}
 	})
 }
+
+func TestShutdownSaveWaitsForASave(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "SET", "a", "1")
+		c.slowDisk(0, 100*time.Millisecond)
+		do(t, c, 0, "BGSAVE")
+		r := c.Call(0, "SHUTDOWN", "SAVE")
+		select {
+		case <-c.Node(0).Done():
+		case <-time.After(time.Minute):
+			t.Errorf("the node runs on: %v", r.Err)
+		}
+	})
+}

@@ -306,12 +306,12 @@ func (ad *admin) ChangeLibraries(ctx context.Context, c slotmap.Change) error {
 }
 
 // Shutdown implements SHUTDOWN: the process is told to end; Stop hands over first.
-func (ad *admin) Shutdown(_ context.Context, o server.ShutdownOptions) error {
+func (ad *admin) Shutdown(ctx context.Context, o server.ShutdownOptions) error {
 	if o.Abort {
 		return replyError("ERR No shutdown in progress.")
 	}
 	if o.Save {
-		if err := ad.saves.saveNow(); err != nil && !o.Force {
+		if err := ad.saves.saveLast(ctx); err != nil && !o.Force {
 			return err
 		}
 	}

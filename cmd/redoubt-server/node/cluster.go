@@ -202,7 +202,8 @@ func (gs *groups) wipe(hard bool) error {
 // saveMapLoop keeps the map in the config file up to date: a node that lost its data, or starts
 // while its cluster is down, finds its peers there. Changes of the peers are written at once, since
 // a node that knows no peer acts as a cluster of its own. So are changes of the users: a starting
-// node authenticates clients by the saved users, and those clients stay logged in.
+// node authenticates clients by the saved users, and those clients stay logged in. And those of
+// the functions, since it runs the saved ones.
 func (gs *groups) saveMapLoop() {
 	for {
 		saved := gs.topology.Map()
@@ -218,15 +219,16 @@ func (gs *groups) saveMapLoop() {
 	}
 }
 
-// awaitMapChange returns when the peers or users are not those of the saved map, or when anything
-// else has changed and saveMapInterval is over; false means that the node stops.
+// awaitMapChange returns when the peers, users or functions are not those of the saved map, or when
+// anything else has changed and saveMapInterval is over; false means that the node stops.
 func (gs *groups) awaitMapChange(saved *slotmap.Map) bool {
 	interval := time.NewTimer(saveMapInterval)
 	defer interval.Stop()
 	for over := false; ; {
 		changed := gs.topology.Changed()
 		now := gs.topology.Map()
-		if !samePeers(saved, now) || !slices.Equal(saved.Users(), now.Users()) || over && now != saved {
+		if !samePeers(saved, now) || !slices.Equal(saved.Users(), now.Users()) ||
+			!sameLibraries(saved, now) || over && now != saved {
 			return true
 		}
 		select {

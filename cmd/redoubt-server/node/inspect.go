@@ -249,7 +249,9 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	// for that.
 	own, _ := r.Configuration().Find(d.groups.identity.record().serverID())
 	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter)
-	wasUp := r.Restored() && !s.Syncing
+	s.Loading = !g.HasCaughtUp() && masterOf(m.Group(g.ID())) == d.topology.Self() &&
+		m.Count(g.ID()) > 0
+	wasUp := g.HasCaughtUp() && !s.Syncing
 	s.LinkUp = s.Leader != "" && wasUp
 	if !s.Leading {
 		s.LastIO, s.NeverUp = r.LeaderSilence(), !wasUp
@@ -320,6 +322,9 @@ func (in *inspector) groupPending() string {
 	}
 	if !g.Replica().Restored() {
 		return "this node still applies its log"
+	}
+	if !g.HasCaughtUp() {
+		return "this node has yet to get what it has missed"
 	}
 	if why := witnessPending(m, group, c); why != "" {
 		return why

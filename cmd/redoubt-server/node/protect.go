@@ -5,6 +5,7 @@ import (
 	"crypto/cipher"
 	"crypto/ecdh"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -107,20 +108,24 @@ const usersTimeout = 500 * time.Millisecond
 // changed while this node was down, and a client that logs in with old credentials stays logged in.
 // All nodes are asked, since any of them may be down or have a stale map. All that have newer
 // users send their maps: there would be no time to ask a second one if the first were slow.
+//
+// Functions are fetched in the same way, so that no code runs that was replaced meanwhile.
 func (ms *membership) fetchUsers() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()
 	saved := ms.topology.Map()
+	request := stateRequest{Scope: newerUsers, Version: saved.Version, Libraries: hashLibraries(saved)}
 	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
 	ms.askOthers(saved, func(n *slotmap.Node) {
 		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
-		a, err := ms.metaStateAtAddress(ctx, n, stateRequest{Scope: newerUsers, Version: saved.Version})
+		a, err := ms.metaStateAtAddress(ctx, n, request)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil || a.Committed == nil || a.Version <= ms.topology.Map().Version {
 			return
 		}
-		if m, err := slotmap.Decode(a.Committed); err == nil && !sameUsers(m, ms.topology.Map()) {
+		m, err := slotmap.Decode(a.Committed)
+		if own := ms.topology.Map(); err == nil && (!sameUsers(m, own) || !sameLibraries(m, own)) {
 			_ = ms.adopt(m)
 		}
 	})
@@ -131,6 +136,21 @@ func (ms *membership) fetchUsers() {
 func sameUsers(a, b *slotmap.Map) bool {
 	same := func(a, b *slotmap.User) bool { return *a == *b }
 	return a.UsersAt() == b.UsersAt() && slices.EqualFunc(a.Users(), b.Users(), same)
+}
+
+// sameLibraries reports whether two maps have the same functions.
+func sameLibraries(a, b *slotmap.Map) bool {
+	return slices.EqualFunc(a.Libraries(), b.Libraries(),
+		func(a, b slotmap.Library) bool { return a.Code == b.Code })
+}
+
+// hashLibraries lets another node tell whether it has the same functions.
+func hashLibraries(m *slotmap.Map) string {
+	h := sha256.New()
+	for _, l := range m.Libraries() {
+		fmt.Fprintln(h, len(l.Code), string(l.Code))
+	}
+	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
 // needsCertificates reports whether no client gets in without a certificate.

@@ -98,6 +98,8 @@ var (
 type stateRequest struct {
 	Scope   stateScope `json:"scope"`
 	Version uint64     `json:"version,omitempty"` // of the asker's map, for newerMap and newerUsers
+	// Libraries is hashLibraries of that map, for newerUsers. Older builds leave it out.
+	Libraries string `json:"libraries,omitempty"`
 }
 
 type stateScope string
@@ -107,7 +109,7 @@ const (
 	// asks all others.
 	positionOnly stateScope = "position" // no map
 	newerMap     stateScope = "newer"    // Committed, if it is newer than the asker's map
-	newerUsers   stateScope = "users"    // Committed, if its users may be newer than the asker's
+	newerUsers   stateScope = "users"    // Committed, if its users or functions may be newer
 
 	// These are for a rebuild.
 	bothMaps      stateScope = ""
@@ -126,7 +128,8 @@ func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
 	case newerMap:
 		return m.Version > r.Version
 	case newerUsers: // a rebuild may have taken a change of the users back
-		return max(m.UsersAt(), m.MetaGroup()) > r.Version
+		return max(m.UsersAt(), m.MetaGroup()) > r.Version ||
+			m.Version > r.Version && r.Libraries != "" && r.Libraries != hashLibraries(m)
 	}
 	return r.Scope == bothMaps || r.Scope == committedOnly
 }

@@ -127,7 +127,10 @@ func (s *saves) Save(ctx context.Context) error {
 	if !s.awaitRestored(ctx) {
 		return errNotRestored
 	}
-	return s.saveNow()
+	if s.begin(savesAll) != noSave {
+		return errSaving
+	}
+	return s.save(savesAll)
 }
 
 // awaitRestored waits up to a node time-out for a restarted member to apply its log, and reports
@@ -143,9 +146,10 @@ func (s *saves) awaitRestored(ctx context.Context) bool {
 	return s.until(ctx, func() bool { return g.Leading() || g.Held() != 0 || g.Replica().Restored() })
 }
 
-// saveNow takes a snapshot of whatever the state has.
-func (s *saves) saveNow() error {
-	if s.begin(savesAll) != noSave {
+// saveLast implements SHUTDOWN SAVE. It waits for a save that is running. It saves whatever the
+// state has, so that a node whose group has no master can stop too.
+func (s *saves) saveLast(ctx context.Context) error {
+	if !s.until(ctx, func() bool { return s.begin(savesAll) == noSave }) {
 		return errSaving
 	}
 	return s.save(savesAll)

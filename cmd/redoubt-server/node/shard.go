@@ -108,7 +108,7 @@ func (s *shard) Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o server.R
 	case g == nil:
 		return server.ErrNotRun
 	case o.Replica && !g.Leading():
-		if s.stale() {
+		if s.mayBeStale(g) {
 			return translate(g.ReadStale(ctx, op, w))
 		}
 		index, err := g.ReadReplica(ctx, op, w, readIndexOf(g, o.ReadIndex))
@@ -118,6 +118,12 @@ func (s *shard) Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o server.R
 		return translate(err)
 	}
 	return translate(g.Read(ctx, op, w))
+}
+
+// mayBeStale reports whether a member that does not lead may answer with whatever it has. One that
+// clients take for the master may not, whatever is configured for replicas.
+func (s *shard) mayBeStale(g *shardgroup.Group) bool {
+	return s.stale() && masterOf(s.topology.Map().Group(g.ID())) != s.topology.Self()
 }
 
 // Peek implements server.Peeker.
@@ -150,7 +156,7 @@ func (s *shard) PeekReplica(op *fsm.Op, w *resp.Writer, a server.ReadIndex) bool
 		return false
 	}
 	index := readIndexOf(g, &a)
-	return (index > 0 || s.stale()) && g.PeekReplica(op, w, index)
+	return (index > 0 || s.mayBeStale(g)) && g.PeekReplica(op, w, index)
 }
 
 // Prefetch implements server.Peeker.

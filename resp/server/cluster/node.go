@@ -212,7 +212,8 @@ type ReplicationStatus struct {
 	Offset   uint64
 	Leading  bool
 	Leader   slotmap.NodeID
-	LinkUp   bool          // replica: it hears the leader, and has applied again what it had stored
+	Loading  bool          // master of slots: it has not applied its log since its start
+	LinkUp   bool          // replica: it hears the leader, and has caught up since its start
 	NeverUp  bool          // replica: the link has not been up yet
 	LastIO   time.Duration // replica: time since it last heard from the leader
 	Syncing  bool          // replica: receiving a snapshot

@@ -193,6 +193,8 @@ func checkSlots(ranges []slotmap.Range, refuse func(slot uint16) string) string 
 	return ""
 }
 
+const errLoading = "LOADING This master has yet to apply its log"
+
 // maxKeysInSlotReply bounds the reply of GETKEYSINSLOT.
 const maxKeysInSlotReply = 1 << 20
 
@@ -207,6 +209,8 @@ func (h *Handler) countKeys(_ context.Context, args [][]byte, w *resp.Writer) {
 		w.Error(resp.ErrNotInteger)
 	case slot < 0 || slot >= slotmap.SlotCount:
 		w.Error(errSlotNumber)
+	case h.node.Data().Replication().Loading:
+		w.Error(errLoading)
 	default:
 		w.Int(int64(h.keysInSlot(uint16(slot))))
 	}
@@ -229,6 +233,9 @@ func (h *Handler) getKeys(_ context.Context, args [][]byte, w *resp.Writer) {
 		return
 	case slot < 0 || slot >= slotmap.SlotCount || count < 0:
 		w.Error(errSlotOrCount)
+		return
+	case h.node.Data().Replication().Loading:
+		w.Error(errLoading)
 		return
 	}
 	if h.sent(uint16(slot)) {
