@@ -168,6 +168,7 @@ type effects struct {
 	writes  []byte // encoded as in an entry
 	in      uint32 // database of the last write
 	number  int    // of writes
+	made    int64  // bytes of values, as runner.countMade counts them
 	problem string // error text if the request has exceeded a limit, else ""
 	replies *resp.Writer
 	lookups lookups // counted only on reply, since the request may be evaluated again
@@ -222,6 +223,7 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 	m.keys.CountMade(true)
 	defer m.keys.CountMade(false)
 	r.kept = 0
+	r.room, _ = m.Room()
 	for size := 0; n < len(requests) && (n == 0 || r.takesMore() && room(size)); n++ {
 		if !e.resume() {
 			break
@@ -239,7 +241,9 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 }
 
 // takesMore reports whether the evaluation is far enough from its bounds for another request.
-func (r *runner) takesMore() bool { return r.kept < maxUndoBytes && r.looked < maxLooked }
+func (r *runner) takesMore() bool {
+	return r.kept < min(maxUndoBytes, r.room) && r.looked < maxLooked
+}
 
 // evaluate runs one request.
 func (m *Machine) evaluate(request *Request) *effects {
@@ -275,6 +279,14 @@ func (m *Machine) evaluate(request *Request) *effects {
 
 func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) {
 	r := &m.run
+	if r.recording.made > r.room {
+		r.ctx.Full = true
+		if op.touches(needsMemory) {
+			op.SetPlace(NoPlace)
+			w.Error(resp.ErrOOM)
+			return
+		}
+	}
 	if !op.IsWrite() {
 		r.asReader()
 		defer r.asWriter()
@@ -349,6 +361,9 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	r.lookups.misses = r.lookups.misses[:misses] // the write reports its misses when it is applied
 	made := r.m.keys.Made()
 	r.ctx.Made += made
+	if needsMemory(s) {
+		r.recording.made += made
+	}
 	if r.kept += made; r.kept > 2*maxUndoBytes {
 		r.recording.problem = errKept
 	}

@@ -31,7 +31,7 @@ type KeyEvent struct {
 	Database uint32
 	Key      []byte
 	Client   int64 // the client that caused the event: see Request.Client
-	Past     bool  // it is no news: see Machine.SetPast
+	Past     bool  // see Machine.SetPast
 
 	// Read, if set, is the Op.Reads of a read that ran at this point. The other fields are then
 	// empty.

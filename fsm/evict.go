@@ -304,6 +304,23 @@ func (c *choice) take() candidate {
 	return worst
 }
 
+// leastRoom is how many bytes the commands of an entry may allocate at least: with less, those that
+// replace values would be refused when there is little memory left.
+const leastRoom = 16 << 20
+
+// Room returns how many bytes the commands of the next entry may allocate: what is left of
+// maxmemory, or all of maxmemory if the policy allows eviction.
+func (m *Machine) Room() (bytes int64, limited bool) {
+	r := m.memory.current()
+	if r == nil || r.Max == 0 {
+		return math.MaxInt64, false
+	}
+	if bytes = r.Max; r.Policy.By == NoEviction {
+		bytes -= m.Bytes()
+	}
+	return max(bytes, leastRoom), true
+}
+
 // AddRoom writes how many bytes of values the commands of the entry may make before further ones
 // are refused. It has to be the first item of an entry.
 func (e *Encoder) AddRoom(bytes int64) {

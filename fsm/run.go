@@ -31,7 +31,7 @@ type runner struct {
 	slot       int32          // that the present op may touch; ManySlots: any, NoSlot: not known yet
 	script     *command.Spec  // the script that is running
 	before     int            // writes that the request had recorded before the script began
-	hindered   string         // the error with which the script was aborted, or denied memory
+	abortedBy  string         // the error with which the script was aborted, or denied memory
 	caller     command.Caller // of the script
 	behind     *Place         // see Message.After
 	reads      func()         // the script's Op.Reads
@@ -49,6 +49,7 @@ type runner struct {
 	counting  bool      // runCommand calls countMade
 	made      int64     // bytes of values that the current op has created: see countMade
 	kept      int64     // bytes of values that the whole evaluation has created
+	room      int64     // Machine.Room at the start of the evaluation
 	looked    int       // elements that the writes of the entry or evaluation have looked at
 
 	scriptTime int64 // µs since 1970: see micros
@@ -180,10 +181,10 @@ func (r *runner) exec(op *Op, w *resp.Writer) {
 			r.discard(op, w, before, errMade)
 			return
 		default:
-			r.ctx.Before, r.slot, r.hindered = r.ctx.Looked, op.Slot, ""
+			r.ctx.Before, r.slot, r.abortedBy = r.ctx.Looked, op.Slot, ""
 			r.runQueued(q, w)
-			if r.hindered != "" && r.recording != nil && op.IsWrite() {
-				r.discard(op, w, before, resp.ExecAbortFor(r.hindered))
+			if r.abortedBy != "" && r.recording != nil && op.IsWrite() {
+				r.discard(op, w, before, resp.ExecAbortFor(r.abortedBy))
 				return
 			}
 		}

@@ -47,9 +47,12 @@ func (r *runner) runScript(op *Op) {
 		n.errorCounted = r.ctx.ErrorCounted && (!r.ctx.Again || n.errorCounted)
 	}
 	if !r.ctx.Aborted {
+		if w := r.ctx.W; r.abortedBy != "" && !w.Overflowed() && w.Bytes()[from] != '-' {
+			r.abortedBy = "" // the script has caught the error
+		}
 		return
 	}
-	r.ctx.Aborted, r.hindered = false, errorFrom(r.ctx.W, from)
+	r.ctx.Aborted, r.abortedBy = false, errorFrom(r.ctx.W, from)
 	if r.recording != nil {
 		r.undoTo(mark)
 	}
@@ -81,7 +84,7 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 	switch {
 	case text != "" || !r.ctx.Applying || !mutates(spec):
 	case r.denied(spec):
-		text, r.hindered = resp.ErrOOM, resp.ErrOOM
+		text, r.abortedBy = resp.ErrOOM, resp.ErrOOM
 	case !r.fits(args):
 		text = r.recording.problem
 	}

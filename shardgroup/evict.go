@@ -20,9 +20,6 @@ const (
 	// maxVictims bounds the keys that an entry evicts, and so the time that its clients wait for
 	// it.
 	maxVictims = 10_000
-	// leastRoom is how many bytes the commands of an entry may allocate at least: with less, those
-	// that replace values would be refused when there is little memory left.
-	leastRoom = 16 << 20
 	// Clients wait for eviction only when maxmemory is exceeded by more than 1/overshootPart.
 	overshootPart = 16
 	// evictTime is how long a leader evicts at a stretch when no commands come.
@@ -58,21 +55,11 @@ func (g *Group) maxmemory() int64 {
 	return 0
 }
 
-// addRoom writes into the entry being encoded how many bytes its commands may allocate: what is
-// left of maxmemory, or all of maxmemory if the policy allows eviction.
+// addRoom writes the machine's Room into the entry being encoded.
 func (g *Group) addRoom(h fsm.Header) {
-	if g.dep.Memory == nil || h.Level < slotmap.LevelSecond {
-		return
+	if room, limited := g.Machine().Room(); limited && h.Level >= slotmap.LevelSecond {
+		g.enc.AddRoom(room)
 	}
-	r, machine := g.dep.Memory(), g.Machine()
-	if r == nil || r.Max == 0 {
-		return
-	}
-	room := r.Max
-	if r.Policy.By == fsm.NoEviction {
-		room -= machine.Bytes()
-	}
-	g.enc.AddRoom(max(room, leastRoom))
 }
 
 // evict proposes entries that only evict, while maxmemory is exceeded and for evictTime at most.

@@ -63,7 +63,9 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	r.wg.Go(func() {
 		defer r.config.finish()
 		if s.kind == stepTransfer {
-			g.transferIfReady(ctx, w.data, "this node is leaving its group")
+			g.transferIfReady(ctx, w.data, func(to string) {
+				g.log.Info("this node leaves its group: handing over", "to", to)
+			})
 			return
 		}
 		if g.waitsForApplying(ctx, s) {
@@ -159,7 +161,7 @@ const (
 	stepLearner           // add as a learner
 	stepPromote           // learner to voter
 	stepRemove            // take out
-	stepTransfer          // this leader must go: hand leadership to the server first
+	stepTransfer          // this leader must go: the server, or a quicker one, takes over
 )
 
 // String is how logs name the kind.

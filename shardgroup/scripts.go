@@ -3,6 +3,7 @@ package shardgroup
 import (
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,6 +31,9 @@ const (
 	// write runs. If not it ends the script, which cannot commit and delays the new leader's
 	// entries.
 	deposedInterval = time.Second
+	// staleStamp is after how long an evaluation the entry takes no other writes. Its time is from
+	// before the scripts, so a lock with a short life would be granted when it has expired.
+	staleStamp = 2 * evaluationTime
 	// killAfter is from when on a script can be killed, even if others do not get BUSY yet.
 	killAfter = time.Second
 	// stateLockTime is how long a tick or an eviction waits for scripts before it is left out.
@@ -161,12 +165,16 @@ func (g *Group) KillScript() (killed bool) {
 	g.scripts.mu.Lock()
 	running := maps.Clone(g.scripts.running)
 	g.scripts.mu.Unlock()
-	for e, began := range running {
+	maps.DeleteFunc(running, func(e *fsm.Evaluation, _ time.Time) bool {
+		return e.Command() == nil // it only waits for another script
+	})
+	older := func(a, b *fsm.Evaluation) int { return running[a].Compare(running[b]) }
+	for _, e := range slices.SortedFunc(maps.Keys(running), older) {
 		select {
 		case <-e.Done():
 			continue
 		case <-e.Busy():
-		case <-time.After(time.Until(began.Add(killAfter))):
+		case <-time.After(time.Until(running[e].Add(killAfter))):
 		}
 		e.Stop()
 		killed = true
@@ -199,6 +207,9 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 	now := time.Now()
 	for _, p := range taken { // the time spent on scripts does not count for RequestTimeout
 		p.since = now
+	}
+	if now.Sub(began) > staleStamp {
+		return scripts[:n:n], append(others, scripts[n:]...)
 	}
 	return append(scripts[:n:n], others...), scripts[n:]
 }

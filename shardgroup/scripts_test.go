@@ -238,3 +238,25 @@ func TestKillSparesShortScripts(t *testing.T) {
 		})
 	}
 }
+
+// TestLongScriptShortensNoLife: the time of another client's script is not taken off a key's TTL.
+func TestLongScriptShortensNoLife(t *testing.T) {
+	script := func(c *command.Ctx) {
+		time.Sleep(300 * time.Millisecond) // its work
+		c.W.OK()
+	}
+	scripted(t, "a", script, func(t *testing.T, g *trio) {
+		var scripts sync.WaitGroup
+		defer scripts.Wait()
+		l := g.leader()
+		for range 2 { // the second one waits for an entry together with the SET
+			scripts.Go(func() { _, _ = g.doOn(l, "EVAL n 0") })
+			time.Sleep(50 * time.Millisecond)
+		}
+		for _, want := range []string{"+OK\r\n", "$-1\r\n"} {
+			if out, err := g.doOn(l, "SET lock a NX PX 200"); out != want {
+				t.Errorf("the lock is answered %q, %v", out, err)
+			}
+		}
+	})
+}

@@ -261,7 +261,9 @@ func (r *leaderTerm) space(ctx context.Context) {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
 			return
 		}
-		g.transferIfReady(ctx, data, "the disk is full")
+		g.transferIfReady(ctx, data, func(to string) {
+			g.log.Warn("the disk is full: handing over", "to", to)
+		})
 	})
 }
 

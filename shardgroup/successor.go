@@ -91,7 +91,7 @@ func (g *Group) awaitSuccessor(ctx context.Context, data []string) string {
 }
 
 // transferIfReady hands over to a readySuccessor, if there is one.
-func (g *Group) transferIfReady(ctx context.Context, data []string, why string) {
+func (g *Group) transferIfReady(ctx context.Context, data []string, announce func(to string)) {
 	to, answers := g.readySuccessor(ctx, data)
 	if !answers {
 		to = g.bestSuccessor(data)
@@ -99,9 +99,9 @@ func (g *Group) transferIfReady(ctx context.Context, data []string, why string) 
 	if to == "" {
 		return
 	}
-	g.log.Warn(why+": handing over", "to", to)
+	announce(to)
 	if err := g.replica.Transfer(ctx, to); err != nil {
-		g.log.Warn(why+", and handing over failed", "to", to, "error", err)
+		g.log.Warn("handing over failed", "to", to, "error", err)
 	}
 }
 
@@ -127,7 +127,7 @@ func (g *Group) mostApplied(
 	ctx context.Context, data []string, enough uint64,
 ) (to string, best readiness) {
 	for _, id := range g.successors(data) {
-		if to != "" && (best.applied >= enough || !g.peersNow()[id].alive) {
+		if to != "" && (best.applied >= enough || g.replica.Matched(id) < enough) {
 			continue
 		}
 		r := g.askReady(ctx, id)
@@ -203,7 +203,7 @@ func (g *Group) successors(data []string) []string {
 // readiness is what a member has said of its applying.
 type readiness struct {
 	answers bool // its node replied, even if it has not started the member yet
-	replays bool // it applies its log after a start
+	replays bool // it has refused, as it does while it applies its log after a start
 	ready   bool // few entries are left
 	applied uint64
 }
@@ -309,6 +309,8 @@ func (g *Group) peerStates(since map[string]time.Time) map[string]peerState {
 // Raft's configuration, qualifies too: no other may have the data.
 func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 	g.log.Info("elected as a witness; looking for a data member to lead", "term", term)
+	ctx, cancel := g.untilStop()
+	defer cancel()
 	began := time.Now()
 	timer := time.NewTicker(successorInterval)
 	defer timer.Stop()
@@ -337,7 +339,7 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 				continue
 			}
 			tried = append(tried, to)
-			if g.askReady(context.Background(), to).replays {
+			if g.askReady(ctx, to).replays {
 				continue
 			}
 			err := g.replica.Transfer(context.Background(), to)

@@ -361,7 +361,7 @@ func (e *Engine) fcall(c *command.Ctx, o call, readOnly bool) {
 		}
 	}
 	c.W.Error(resp.ErrNoFunction)
-	c.Aborted = true // the frontend has still found it
+	c.Aborted = true // it was deleted after the frontend had looked
 }
 
 func (e *Engine) callIn(

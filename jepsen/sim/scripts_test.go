@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -62,4 +64,24 @@ func TestRepliesBehindARefusedScript(t *testing.T) {
 			t.Errorf("the replies are %v", r)
 		}
 	})
+}
+
+// Writes that are evaluated, since a script stands before them, keep to maxmemory like others.
+func TestMemoryBehindAScript(t *testing.T) {
+	for _, write := range [][]string{
+		{"SETBIT", "KEY", "8000000", "1"},
+		{"EVAL", "return redis.call('SETBIT', KEYS[1], 8e6, 1)", "1", "KEY"},
+	} {
+		simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+			conn, all := connectTo(t, c, 0), [][]string{{"EVAL", "return 1", "0"}}
+			for i := range 60 {
+				all = append(all, slices.Clone(write))
+				all[i+1][slices.Index(write, "KEY")] = strconv.Itoa(i)
+			}
+			conn.Pipeline(all...)
+			if n := conn.Do("DBSIZE").Value.Integer(); n < 15 || n > 25 {
+				t.Errorf("%s has made %d values of a megabyte", write[0], n)
+			}
+		}, "--maxmemory", "20mb")
+	}
 }

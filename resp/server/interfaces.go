@@ -64,7 +64,7 @@ type Preparer interface {
 // Scripts is implemented by a Shard that reports which script it runs, and can end it.
 type Scripts interface {
 	Busy() bool       // a script has been running for longer than busy-reply-threshold
-	KillScript() bool // reports whether a script was running; a killed script has no effect
+	KillScript() bool // ends and undoes a script that takes long; false: there is none
 	// RunningScript returns the command whose script is running, and for how long; nil: none.
 	RunningScript() (command [][]byte, since time.Duration)
 }

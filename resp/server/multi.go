@@ -364,6 +364,9 @@ func (tx *transaction) ops() []fsm.Op {
 	ops, database := make([]fsm.Op, len(tx.queue)), c.session.database
 	for i := range tx.queue {
 		q := &tx.queue[i]
+		if tx.write && q.front != nil && q.front.reads != nil {
+			q.write = true // its flags count when it runs: a function may yet be replaced
+		}
 		text := cmp.Or(q.forbiddenAtExec(c), q.wrong)
 		stat := c.srv.history.Stat(nil, q.spec)
 		q.chooseTiming(c, stat, database)
