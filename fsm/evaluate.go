@@ -168,7 +168,6 @@ type effects struct {
 	writes  []byte // encoded as in an entry
 	in      uint32 // database of the last write
 	number  int    // of writes
-	made    int64  // bytes of values, as runner.countMade counts them
 	problem string // error text if the request has exceeded a limit, else ""
 	replies *resp.Writer
 	lookups lookups // counted only on reply, since the request may be evaluated again
@@ -242,7 +241,7 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 
 // takesMore reports whether the evaluation is far enough from its bounds for another request.
 func (r *runner) takesMore() bool {
-	return r.kept < min(maxUndoBytes, r.room) && r.looked < maxLooked
+	return r.kept < maxUndoBytes && r.room > leastRoom/2 && r.looked < maxLooked
 }
 
 // evaluate runs one request.
@@ -279,7 +278,7 @@ func (m *Machine) evaluate(request *Request) *effects {
 
 func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) {
 	r := &m.run
-	if r.recording.made > r.room {
+	if r.room < 0 {
 		r.ctx.Full = true
 		if op.touches(needsMemory) {
 			op.SetPlace(NoPlace)
@@ -362,7 +361,7 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	made := r.m.keys.Made()
 	r.ctx.Made += made
 	if needsMemory(s) {
-		r.recording.made += made
+		r.room -= made
 	}
 	if r.kept += made; r.kept > 2*maxUndoBytes {
 		r.recording.problem = errKept

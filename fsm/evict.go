@@ -315,6 +315,9 @@ func (m *Machine) Room() (bytes int64, limited bool) {
 	if r == nil || r.Max == 0 {
 		return math.MaxInt64, false
 	}
+	if r.Policy.Expiring && m.Full() {
+		return 0, true // the commands were admitted while the last keys with a TTL were being evicted
+	}
 	if bytes = r.Max; r.Policy.By == NoEviction {
 		bytes -= m.Bytes()
 	}

@@ -49,7 +49,7 @@ type runner struct {
 	counting  bool      // runCommand calls countMade
 	made      int64     // bytes of values that the current op has created: see countMade
 	kept      int64     // bytes of values that the whole evaluation has created
-	room      int64     // Machine.Room at the start of the evaluation
+	room      int64     // what the evaluation has left of Machine.Room
 	looked    int       // elements that the writes of the entry or evaluation have looked at
 
 	scriptTime int64 // µs since 1970: see micros

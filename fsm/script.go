@@ -47,7 +47,7 @@ func (r *runner) runScript(op *Op) {
 		n.errorCounted = r.ctx.ErrorCounted && (!r.ctx.Again || n.errorCounted)
 	}
 	if !r.ctx.Aborted {
-		if w := r.ctx.W; r.abortedBy != "" && !w.Overflowed() && w.Bytes()[from] != '-' {
+		if r.abortedBy != "" && errorFrom(r.ctx.W, from) == "" {
 			r.abortedBy = "" // the script has caught the error
 		}
 		return
@@ -61,12 +61,17 @@ func (r *runner) runScript(op *Op) {
 	}
 }
 
-// errorFrom returns the text of the error with which the replies end, from an offset on.
+// errorFrom returns the text of the last reply, which begins at an offset; "" if it is no error. A
+// reply that the writer has dropped counts as one.
 func errorFrom(w *resp.Writer, from int) string {
-	if w.Overflowed() {
-		return "ERR the reply is too long"
+	if w.Overflowed() || len(w.Bytes()) <= from {
+		return "ERR the script's reply was dropped"
 	}
-	return string(bytes.Trim(w.Bytes()[from:], "-\r\n"))
+	text, failed := bytes.CutPrefix(w.Bytes()[from:], []byte("-"))
+	if !failed {
+		return ""
+	}
+	return string(bytes.TrimSpace(text))
 }
 
 // call runs a command for a script and writes its reply to w. A script without declared keys is

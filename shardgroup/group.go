@@ -105,10 +105,11 @@ type Group struct {
 	compared  comparisons
 	scripts   scripts
 	stateLock stateLock
-	current   atomic.Bool   // see HasCaughtUp
 	preparing chan struct{} // held while a long write is prepared; capacity 1
 	copying   copySources
 	reads     [fsm.Lengths]processors.Long
+
+	hasCaughtUp atomic.Bool // see HasCaughtUp
 
 	readIndexes readIndexes
 

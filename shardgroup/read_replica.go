@@ -37,18 +37,21 @@ func (g *Group) CatchUp(ctx context.Context) error {
 
 // HasCaughtUp reports whether this member has applied all that was acknowledged before it was
 // opened. Its own log cannot tell what it has missed.
-func (g *Group) HasCaughtUp() bool { return g.current.Load() || g.Leading() }
+func (g *Group) HasCaughtUp() bool { return g.hasCaughtUp.Load() || g.Leading() }
 
 // catchUpOnce runs from the opening of a data member until HasCaughtUp.
 func (g *Group) catchUpOnce() {
 	ctx, cancel := g.untilStop()
 	defer cancel()
-	for !g.Leading() && (g.Leader() == "" || g.CatchUp(ctx) != nil) {
+	for !g.Leading() {
+		if index, err := g.askLeadersIndex(ctx); err == nil && g.member.waitApplied(index, g.stop) {
+			break
+		}
 		if !g.pause(ctx, dutyInterval) {
 			return
 		}
 	}
-	g.current.Store(true)
+	g.hasCaughtUp.Store(true)
 }
 
 // awaitAcknowledged waits until this member has applied index, and returns it. If index is 0 it

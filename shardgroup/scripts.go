@@ -31,9 +31,9 @@ const (
 	// write runs. If not it ends the script, which cannot commit and delays the new leader's
 	// entries.
 	deposedInterval = time.Second
-	// staleStamp is after how long an evaluation the entry takes no other writes. Its time is from
-	// before the scripts, so a lock with a short life would be granted when it has expired.
-	staleStamp = 2 * evaluationTime
+	// longEvaluation is after how long an evaluation the entry takes no other writes. Its time is from
+	// before the scripts, so a lock with a short TTL would be granted when it has expired.
+	longEvaluation = 2 * evaluationTime
 	// killAfter is from when on a script can be killed, even if others do not get BUSY yet.
 	killAfter = time.Second
 	// stateLockTime is how long a tick or an eviction waits for scripts before it is left out.
@@ -208,7 +208,7 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 	for _, p := range taken { // the time spent on scripts does not count for RequestTimeout
 		p.since = now
 	}
-	if now.Sub(began) > staleStamp {
+	if now.Sub(began) > longEvaluation {
 		return scripts[:n:n], append(others, scripts[n:]...)
 	}
 	return append(scripts[:n:n], others...), scripts[n:]

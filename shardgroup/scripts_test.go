@@ -239,8 +239,8 @@ func TestKillSparesShortScripts(t *testing.T) {
 	}
 }
 
-// TestLongScriptShortensNoLife: the time of another client's script is not taken off a key's TTL.
-func TestLongScriptShortensNoLife(t *testing.T) {
+// TestLongScriptShortensNoTTL: the time of another client's script is not taken off a key's TTL.
+func TestLongScriptShortensNoTTL(t *testing.T) {
 	script := func(c *command.Ctx) {
 		time.Sleep(300 * time.Millisecond) // its work
 		c.W.OK()

@@ -127,7 +127,8 @@ func (g *Group) mostApplied(
 	ctx context.Context, data []string, enough uint64,
 ) (to string, best readiness) {
 	for _, id := range g.successors(data) {
-		if to != "" && (best.applied >= enough || g.replica.Matched(id) < enough) {
+		promising := g.peersNow()[id].alive && g.replica.Matched(id) >= enough
+		if to != "" && (best.applied >= enough || !promising) {
 			continue
 		}
 		r := g.askReady(ctx, id)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -229,4 +230,35 @@ func TestSlotsStayWithoutMemory(t *testing.T) {
 			t.Errorf("the target has %s keys", do(t, c, to, "DBSIZE"))
 		}
 	})
+}
+
+// Small keys with a TTL keep coming. That is no room for large ones without.
+func TestVolatilePolicyBoundsLastingKeys(t *testing.T) {
+	const limit = 5 << 20
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		for a := range 3 {
+			for _, b := range c.allBut(a) {
+				c.Net.Delay(c.Name(a), c.Name(b), time.Millisecond)
+			}
+		}
+		var wg sync.WaitGroup
+		value := strings.Repeat("x", 10_000)
+		for n := range 16 {
+			conn := connectTo(t, c, 0)
+			wg.Go(func() {
+				for i := range 300 {
+					if key := strconv.Itoa(n*1000 + i); n%2 == 0 {
+						conn.Do("SET", key, value)
+					} else {
+						conn.Do("SET", key, "x", "EX", "3600")
+					}
+				}
+			})
+		}
+		wg.Wait()
+		time.Sleep(5 * time.Second) // eviction catches up
+		if used, _ := strconv.Atoi(c.Info(0, "used_memory", "INFO", "memory")); used > 2*limit {
+			t.Errorf("the keys take %d bytes, maxmemory is %d", used, limit)
+		}
+	}, "--maxmemory", strconv.Itoa(limit), "--maxmemory-policy", "volatile-lru")
 }

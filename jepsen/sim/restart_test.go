@@ -75,6 +75,23 @@ func TestCutMasterIsNoStaleReplica(t *testing.T) {
 	}, "--replica-read-consistency", "stale")
 }
 
+// Nor does a replica that is elected while it has entries left to apply.
+func TestElectedMasterIsNoStaleReplica(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "SET", "b", "old")
+		c.slowApply(3, "costly", 500*time.Millisecond)
+		defer c.slowApply(3, "", 0)
+		c.writeCostly(t, 60)
+		do(t, c, 0, "SET", "b", "new")
+		do(t, c, 0, "WAIT", "1", "0")
+		c.Kill(0)
+		await(t, "a new master", func() bool { return c.Info(3, "role", "INFO") == "master" })
+		if r := c.Call(3, "EVAL", "return redis.call('GET','b')", "0"); r.Value.String() == "old" {
+			t.Error("the script reads the old value")
+		}
+	}, "--replica-read-consistency", "stale")
+}
+
 // A replica that was away is not ready before it has what it has missed.
 func TestReplicaIsReadyWhenItHasCaughtUp(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {

@@ -87,6 +87,7 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		pairs = append(pairs, [2]string{string(args[i]), string(args[i+1])})
 	}
 	o := config.SetOptions{Local: isLocal(c.nc.RemoteAddr())}
+	former := s.cfg.Load()
 	err := s.cfg.Set(pairs, o, func(before, next *config.Config) error {
 		if err := checkRescue(next); err != nil {
 			return &config.SetError{Name: "requirepass", Reason: err}
@@ -114,7 +115,7 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		w.Error(err.Error())
 		return
 	}
-	s.logConfigSet(pairs)
+	s.logConfigSet(former, pairs)
 	w.OK()
 }
 
@@ -145,8 +146,12 @@ func (s *Server) announce(c *Conn, before, next *config.Config) error {
 	return nil
 }
 
-func (s *Server) logConfigSet(pairs [][2]string) {
+func (s *Server) logConfigSet(before *config.Config, pairs [][2]string) {
 	cfg := s.cfg.Load()
+	if cfg.Storage.AppendFsync != before.Storage.AppendFsync {
+		s.log.Warn("this changes how the log is synced, but only after CONFIG REWRITE and a restart",
+			"appendfsync", cfg.Storage.AppendFsync)
+	}
 	for _, p := range pairs {
 		value := p[1]
 		if cfg.Sensitive(p[0]) {

@@ -311,7 +311,7 @@ func (ad *admin) Shutdown(ctx context.Context, o server.ShutdownOptions) error {
 		return replyError("ERR No shutdown in progress.")
 	}
 	if o.Save {
-		if err := ad.saves.saveLast(ctx); err != nil && !o.Force {
+		if err := ad.saves.saveLast(ctx, !o.Force); err != nil && !o.Force {
 			return err
 		}
 	}

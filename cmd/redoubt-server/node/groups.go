@@ -433,12 +433,12 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 		check = shardgroup.CheckWitnessSnapshot
 	}
 	o := persistence.GroupOptions{Engine: cfg.Raft.LogEngine, CheckSnapshot: check}
-	if !gs.syncs() {
+	if !gs.syncs() && s.role != roleWitness { // a witness's group may count on every write
 		o.NoSync, o.OnFailure = true, func(err error) { gs.groupFailed(s, err) }
 		o.SyncEntry = fsm.MovesSlots
-	}
-	if cfg.Storage.AppendFsync == "everysec" {
-		o.SyncEvery = time.Second
+		if gs.appendFsync == "everysec" {
+			o.SyncEvery = time.Second
+		}
 	}
 	store, err := gs.dep.Storage.OpenGroup(s.store(), o)
 	if err != nil {

@@ -33,12 +33,14 @@ type process struct {
 	failed   chan error // capacity 1: why the node cannot go on
 	quit     chan struct{}
 	quitOnce sync.Once
+
+	appendFsync string // as at the start: a change holds from the next one on
 }
 
 func newProcess(d Deps, cfg *config.Live) *process {
 	p := &process{
 		dep: d, log: d.Logger, config: cfg, newest: cmp.Or(d.Newest, slotmap.NewestLevel),
-		run:    newID(incarnationSize),
+		run: newID(incarnationSize), appendFsync: cfg.Load().Storage.AppendFsync,
 		failed: make(chan error, 1), quit: make(chan struct{}),
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -136,7 +138,7 @@ func (p *process) staleReplicaReads() bool {
 }
 
 // syncs reports whether data groups sync their logs before they acknowledge.
-func (p *process) syncs() bool { return p.config.Load().Storage.AppendFsync == "always" }
+func (p *process) syncs() bool { return p.appendFsync == "always" }
 
 // diskFull returns the storage's test for a full disk, nil if the storage has none.
 func (p *process) diskFull() func(bytes int) bool {

@@ -104,13 +104,13 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 // clients by its saved users.
 const usersTimeout = 500 * time.Millisecond
 
-// fetchUsers adopts another node's map if it is newer and has different users. The users may have
+// fetchUsersAndCode adopts another node's map if it is newer and has different users. They may have
 // changed while this node was down, and a client that logs in with old credentials stays logged in.
 // All nodes are asked, since any of them may be down or have a stale map. All that have newer
 // users send their maps: there would be no time to ask a second one if the first were slow.
 //
 // Functions are fetched in the same way, so that no code runs that was replaced meanwhile.
-func (ms *membership) fetchUsers() {
+func (ms *membership) fetchUsersAndCode() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()
 	saved := ms.topology.Map()

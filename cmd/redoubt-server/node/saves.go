@@ -146,10 +146,11 @@ func (s *saves) awaitRestored(ctx context.Context) bool {
 	return s.until(ctx, func() bool { return g.Leading() || g.Held() != 0 || g.Replica().Restored() })
 }
 
-// saveLast implements SHUTDOWN SAVE. It waits for a save that is running. It saves whatever the
+// saveLast implements SHUTDOWN SAVE. It may wait for a save that is running. It saves whatever the
 // state has, so that a node whose group has no master can stop too.
-func (s *saves) saveLast(ctx context.Context) error {
-	if !s.until(ctx, func() bool { return s.begin(savesAll) == noSave }) {
+func (s *saves) saveLast(ctx context.Context, mayWait bool) error {
+	begin := func() bool { return s.begin(savesAll) == noSave }
+	if !begin() && (!mayWait || !s.until(ctx, begin)) {
 		return errSaving
 	}
 	return s.save(savesAll)

@@ -123,7 +123,8 @@ func (s *shard) Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o server.R
 // mayBeStale reports whether a member that does not lead may answer with whatever it has. One that
 // clients take for the master may not, whatever is configured for replicas.
 func (s *shard) mayBeStale(g *shardgroup.Group) bool {
-	return s.stale() && masterOf(s.topology.Map().Group(g.ID())) != s.topology.Self()
+	master := masterOf(s.topology.Map().Group(g.ID()))
+	return s.stale() && master != "" && master != s.topology.Self() && !g.Replica().IsLeader()
 }
 
 // Peek implements server.Peeker.
