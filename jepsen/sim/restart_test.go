@@ -16,10 +16,7 @@ func TestReplacedFunctionDoesNotRunAgain(t *testing.T) {
 	}
 	for name, replace := range map[string]func(*testing.T, *Cluster){
 		"before all die": func(t *testing.T, c *Cluster) {
-			load(t, c, "older")
-			time.Sleep(50 * time.Millisecond) // the map is saved
 			load(t, c, "new")
-			time.Sleep(50 * time.Millisecond) // far less than the usual pause between two saves
 			c.KillAll()
 			back(t, c, 0, 1, 2)
 		},
@@ -33,7 +30,6 @@ func TestReplacedFunctionDoesNotRunAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 				load(t, c, "old")
-				time.Sleep(3 * time.Second) // the map is saved
 				replace(t, c)
 				if got := do(t, c, 0, "FUNCTION", "LIST", "WITHCODE"); !strings.Contains(got, "'new'") {
 					t.Errorf("the node starts with %s", got)
@@ -108,5 +104,27 @@ func TestReplicaIsReadyWhenItHasCaughtUp(t *testing.T) {
 		if db := c.Info(3, "db0", "INFO"); !strings.HasPrefix(db, "keys=300") {
 			t.Errorf("it is ready with %q", db)
 		}
+	})
+}
+
+func TestChangedPasswordIsSaved(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "ACL", "SETUSER", "u", "on", ">old")
+		for _, h := range c.hosts {
+			h.disk.SetFault(func(what, _ string) error {
+				if what == "config" {
+					time.Sleep(200 * time.Millisecond) // what the write takes
+				}
+				return nil
+			})
+		}
+		do(t, c, 0, "ACL", "SETUSER", "u", "resetpass", ">new")
+		c.KillAll()
+		for h := range c.hosts { // each alone
+			back(t, c, h)
+			do(t, c, h, "AUTH", "u", "new")
+			c.Kill(h)
+		}
+		start(t, c, 0, 1, 2)
 	})
 }

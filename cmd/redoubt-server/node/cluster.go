@@ -213,6 +213,7 @@ func (gs *groups) saveMapLoop() {
 			}
 			continue
 		}
+		gs.topology.saved.Store(saved)
 		if !gs.awaitMapChange(saved) {
 			return
 		}

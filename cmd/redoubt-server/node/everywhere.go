@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -11,9 +12,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// A change of users or functions is answered when the other nodes have it too, since the client's
-// next command may go to any of them. The change is committed before that wait begins, so the wait
-// is short and never fails the command.
+// A change of users or functions is answered when all nodes have it, since the client's next
+// command may go to any of them; and have saved it, since they begin with what is saved. The change
+// is committed before that wait begins, so the wait is short and never fails the command.
 
 // methodAwaitMap takes a version. The empty answer comes when the node's map is at least that new.
 const methodAwaitMap = "node.await-map"
@@ -24,6 +25,8 @@ const (
 	// lateNodePause is for how long no change waits for a node that has missed that time-out.
 	// Otherwise one silent node would delay every command of a series.
 	lateNodePause = time.Second
+	// savedPoll is how often awaitSaved looks.
+	savedPoll = time.Millisecond
 )
 
 // changeEverywhere commits a change, and waits for the nodes that are not marked as failed. It does
@@ -49,6 +52,7 @@ func (ad *admin) changeEverywhere(ctx context.Context, c slotmap.Change) error {
 			}
 		})
 	}
+	_ = ad.topology.awaitSaved(ctx)
 	calls.Wait()
 	return nil
 }
@@ -68,7 +72,22 @@ func (t *topology) serveAwaitMap(ctx context.Context, _ bus.Identity, body []byt
 			return nil, ctx.Err()
 		}
 	}
-	return nil, nil
+	return nil, t.awaitSaved(ctx)
+}
+
+// awaitSaved waits until the config file has the users and functions of the present map.
+func (t *topology) awaitSaved(ctx context.Context) error {
+	m := t.Map()
+	for {
+		s := t.saved.Load()
+		if s != nil && (s.Version >= m.Version ||
+			slices.Equal(s.Users(), m.Users()) && sameLibraries(s, m)) {
+			return nil
+		}
+		if !sleep(ctx, savedPoll) {
+			return ctx.Err()
+		}
+	}
 }
 
 // lateNodes are the nodes that have missed everywhereTimeout within the last lateNodePause.

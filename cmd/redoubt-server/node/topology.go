@@ -34,6 +34,8 @@ type topology struct {
 	joins        int           // changes under way that add a node
 	running      int           // changes under way
 	idle         chan struct{} // closed when running falls to zero; nil unless blockChanges waits
+
+	saved atomic.Pointer[slotmap.Map] // the config file has this map, or a newer one; nil: unknown
 }
 
 func newTopology(m *slotmap.Map, i *identity, seen func(before, now *slotmap.Map)) *topology {
