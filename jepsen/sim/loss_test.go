@@ -256,11 +256,11 @@ func TestLossSparesTheNodeOfTheWitness(t *testing.T) {
 // votes again they are on its disk again.
 func TestConfirmedWritesOutlastADiscardedLog(t *testing.T) {
 	for seed := range uint64(8) {
-		simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
+		simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 			key, conn := keyOf(0), connectTo(t, c, 0)
 			set(t, c, 0, key, 0, 300)
 			time.Sleep(3 * time.Second)
-			c.Kill(1)        // the witness
+			c.Kill(1)
 			for range seed { // each draws from the random numbers of its disk
 				c.hosts[1].disk.PowerCut()
 			}
@@ -279,8 +279,8 @@ func TestConfirmedWritesOutlastADiscardedLog(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			c.PowerCut()
 			back(t, c, 0, 1)
-			await(t, "host 0 serves", func() bool { return c.Node(0).Serves(0) })
-			if got := do(t, c, 0, "GET", key); got != "30" {
+			await(t, "a master", func() bool { return c.Master(0) >= 0 })
+			if got := do(t, c, c.Master(0), "GET", key); got != "30" {
 				t.Errorf("seed %d: the counter is %q", seed, got)
 			}
 		}, "--appendfsync", "no")

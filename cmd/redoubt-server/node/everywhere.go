@@ -80,7 +80,7 @@ func (t *topology) awaitSaved(ctx context.Context) error {
 	m := t.Map()
 	for {
 		s := t.saved.Load()
-		if s != nil && (s.Version >= m.Version ||
+		if s != nil && (s.ClusterID == m.ClusterID && s.Version >= m.Version ||
 			slices.Equal(s.Users(), m.Users()) && sameLibraries(s, m)) {
 			return nil
 		}

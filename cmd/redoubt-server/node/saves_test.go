@@ -35,7 +35,8 @@ func TestSaveDue(t *testing.T) {
 
 // BGSAVE and BGREWRITEAOF wait for each other, but not for themselves.
 func TestSavesAreScheduled(t *testing.T) {
-	s := &saves{process: newProcess(Deps{Logger: slog.New(slog.DiscardHandler)}, nil), shard: &shard{}}
+	p := newProcess(Deps{Logger: slog.New(slog.DiscardHandler)}, config.NewLive(config.Default()))
+	s := &saves{process: p, shard: &shard{}}
 	s.begin(savesAll)
 	if err := s.BackgroundSave(t.Context(), true); !errors.Is(err, errSaving) {
 		t.Error(err)
