@@ -19,10 +19,10 @@ import (
 // A value that is too large for one command is built from parts, in a temporary key of the same
 // slot that is renamed at the end. If a part's outcome is uncertain, the whole value is built
 // again. The new attempt uses a new temporary key, since a delayed part may still reach the old
-// one. Every import uses the same temporary names, so it deletes what an earlier import left under
-// a name it uses. The cluster may evict the temporary key like any other, so its length is checked
-// before the rename. The fields of a hash get their times only after that check, in a second pass:
-// otherwise a missing field could not be told from an expired one.
+// one. Every import uses the same temporary names, and each attempt first deletes all of them. The
+// cluster may evict the temporary key like any other, so its length is checked before the rename.
+// The fields of a hash get their times only after that check, in a second pass: otherwise a missing
+// field could not be told from an expired one.
 
 const (
 	partBytes    = 128 << 10
@@ -58,7 +58,7 @@ func (l *loadPass) loadLarge(ctx context.Context, s *sender, v rdb.Value) error 
 	b := &builder{loadPass: l, sender: s, ctx: ctx, value: v}
 	err := errAgain
 	for attempt := 0; attempt < largeAttempts && errors.Is(err, errAgain); attempt++ {
-		b.name = partsName(v.Name, attempt)
+		b.name = partsNames(v.Name)[attempt]
 		if err = b.build(); err != nil {
 			b.clear()
 		}
@@ -79,15 +79,17 @@ func isThere(ctx context.Context, s *sender, v rdb.Value) (there bool, err error
 	return there, err
 }
 
-// partsName returns the name of the temporary key. Its hash tag puts it in the same slot as key.
-func partsName(key []byte, attempt int) []byte {
-	sum := crc64.Checksum(key, crc64.MakeTable(crc64.ECMA))
-	for n := 0; ; n++ {
-		name := fmt.Appendf(nil, "redoubt-import:%016x:%d:{%d}", sum, attempt, n)
-		if slotmap.KeySlot(name) == slotmap.KeySlot(key) {
-			return name
-		}
+// partsNames returns the name of the temporary key for each attempt. Their hash tag puts them in
+// the same slot as key.
+func partsNames(key []byte) (names [largeAttempts][]byte) {
+	sum, slot, tag := crc64.Checksum(key, crc64.MakeTable(crc64.ECMA)), slotmap.KeySlot(key), 0
+	for slotmap.KeySlot([]byte(strconv.Itoa(tag))) != slot {
+		tag++
 	}
+	for attempt := range names {
+		names[attempt] = fmt.Appendf(nil, "redoubt-import:%016x:%d:{%d}", sum, attempt, tag)
+	}
+	return names
 }
 
 // builder adds the parts of one value.
@@ -105,21 +107,23 @@ type builder struct {
 	length  int        // of the value so far
 	timed   int        // how many of its fields expire
 	latest  int64      // when the last of those does, in ms
-	stream  *streamBuilder
-	renamed bool // an attempt has sent the rename, so the key may exist
+	renamed bool       // an attempt has sent the rename, so the key may exist
 }
 
 var _ rdb.Handler = (*builder)(nil)
 
 func (b *builder) build() error {
 	b.words, b.bytes, b.parts, b.length, b.timed = nil, 0, nil, 0, 0
-	remove := newRequest(b.value.DB, b.name, "DEL", b.name)
+	del := []any{"DEL"}
+	for _, name := range partsNames(b.value.Name) {
+		del = append(del, name)
+	}
+	remove := newRequest(b.value.DB, b.name, del...)
 	// Unlike round, send waits for a master.
 	if err := b.sender.send(b.ctx, []*request{remove}, succeeded); err != nil {
 		return err
 	}
-	b.stream = &streamBuilder{builder: b}
-	if err := rdb.ReadElements(b.file, b.value, b); err != nil {
+	if err := b.addElements(); err != nil {
 		return err
 	}
 	if err := b.checkLength(); err != nil {
@@ -136,6 +140,13 @@ func (b *builder) build() error {
 		}
 	}
 	return b.rename()
+}
+
+func (b *builder) addElements() error {
+	if b.value.Kind == rdb.Stream {
+		return buildStream(b)
+	}
+	return rdb.ReadElements(b.file, b.value, b)
 }
 
 // checkLength makes sure that no parts are missing.
@@ -243,9 +254,6 @@ func (*builder) BeginKey(rdb.Key) error           { return nil }
 func (b *builder) EndKey() error                  { return b.flush() }
 
 func (b *builder) Element(e rdb.Element) error {
-	if b.value.Kind == rdb.Stream {
-		return b.stream.part(e)
-	}
 	if b.value.Kind == rdb.String {
 		b.length = len(e.A)
 		for part := range slices.Chunk(e.A, partBytes) {

@@ -252,7 +252,7 @@ func TestJudge(t *testing.T) {
 
 func TestPartsAreInTheSlotOfTheirKey(t *testing.T) {
 	for _, key := range []string{"a", "", "{tag}x", "}{", "{}", "x{y}z"} {
-		name := partsName([]byte(key), 0)
+		name := partsNames([]byte(key))[0]
 		if slotmap.KeySlot(name) != slotmap.KeySlot([]byte(key)) {
 			t.Errorf("%q: %s", key, name)
 		}
@@ -277,6 +277,36 @@ func TestImportOfSomeSlots(t *testing.T) {
 	for key, want := range map[string]string{"a": "old", "b": "old", "c": "new", "d": ""} {
 		if got := must(t, target, "GET", key).String(); got != want {
 			t.Errorf("%s is %q, want %q", key, got, want)
+		}
+	}
+}
+
+// Entries that were deleted or trimmed are still pending after the import. And it removes the parts
+// that a failed attempt has left.
+func TestLargeStreamKeepsWhatIsPending(t *testing.T) {
+	for _, removal := range []string{
+		"XDEL s 1 3 5", "XTRIM s MAXLEN 2;XSETID s 5 ENTRIESADDED 2", "XTRIM s MAXLEN 0",
+	} {
+		dir, to := t.TempDir(), redis.StartCluster(t)
+		source := connect(t, redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb").Addr)
+		target := connect(t, to.Addr)
+		for i := range 5 {
+			must(t, source, "XADD", "s", fmt.Sprint(i+1), "f", "v")
+		}
+		const groups = "XGROUP CREATE s a 2;XREADGROUP GROUP a c STREAMS s >;" +
+			"XGROUP CREATE s b 0;XREADGROUP GROUP b c STREAMS s >;"
+		for line := range strings.SplitSeq(groups+removal+";SAVE", ";") {
+			must(t, source, strings.Fields(line)...)
+		}
+		must(t, target, "SET", string(partsNames([]byte("s"))[1]), "left")
+		if err := open(t, filepath.Join(dir, "dump.rdb"), to.Addr).load(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, words := range [][]string{{"XINFO", "STREAM", "s", "FULL"}, {"KEYS", "*"}} {
+			got, want := known(must(t, target, words...)), known(must(t, source, words...))
+			if got != want {
+				t.Errorf("after %s:\n%s\nwant\n%s", removal, got, want)
+			}
 		}
 	}
 }
