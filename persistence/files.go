@@ -161,6 +161,8 @@ const (
 	disposeBytes = 8 << 20               // the smallest piece
 	disposePause = 50 * time.Millisecond // the pause after each piece
 	disposeParts = 64                    // the most pieces a file is cut into
+	// A path that has waited for disposeLimit gets no pauses, or a fast log would fill the disk.
+	disposeLimit = 10 * time.Second
 )
 
 // disposer deletes obsolete files and directories in the background. Those left by a crash are
@@ -170,9 +172,14 @@ type disposer struct {
 	stop chan struct{}
 
 	mu    sync.Mutex
-	paths []string // guarded by mu; still to be deleted; the first is under way
-	ended bool     // guarded by mu
+	paths []obsoletePath // guarded by mu; still to be deleted; the first is under way
+	ended bool           // guarded by mu
 	wg    sync.WaitGroup
+}
+
+type obsoletePath struct {
+	name  string
+	since time.Time
 }
 
 func newDisposer(log *slog.Logger) *disposer {
@@ -189,7 +196,7 @@ func (d *disposer) dispose(path string) error {
 	if d.ended {
 		return os.RemoveAll(path)
 	}
-	if d.paths = append(d.paths, path); len(d.paths) == 1 {
+	if d.paths = append(d.paths, obsoletePath{path, time.Now()}); len(d.paths) == 1 {
 		d.wg.Go(d.run)
 	}
 	return nil
@@ -199,36 +206,36 @@ func (d *disposer) dispose(path string) error {
 func (d *disposer) run() {
 	for path, ok := d.next(false); ok; path, ok = d.next(true) {
 		d.shrink(path)
-		if err := os.RemoveAll(path); err != nil {
-			d.log.Warn("cannot delete what is no longer needed", "path", path, "error", err)
+		if err := os.RemoveAll(path.name); err != nil {
+			d.log.Warn("cannot delete what is no longer needed", "path", path.name, "error", err)
 		}
-		d.pause()
+		d.pause(path)
 	}
 }
 
 // next returns the first queued path. If done is set, it first drops the path just deleted.
-func (d *disposer) next(done bool) (string, bool) {
+func (d *disposer) next(done bool) (obsoletePath, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if done {
 		d.paths = d.paths[1:]
 	}
 	if len(d.paths) == 0 {
-		return "", false
+		return obsoletePath{}, false
 	}
 	return d.paths[0], true
 }
 
 // shrink truncates each file at or under path step by step, until one piece is left. It skips
 // shared files (isShared), and ignores errors: the deletion that follows reports its own.
-func (d *disposer) shrink(path string) {
-	_ = filepath.Walk(path, func(name string, info os.FileInfo, err error) error {
+func (d *disposer) shrink(path obsoletePath) {
+	_ = filepath.Walk(path.name, func(name string, info os.FileInfo, err error) error {
 		if err != nil || !info.Mode().IsRegular() || isShared(name, info) {
 			return nil
 		}
 		piece := max(disposeBytes, info.Size()/disposeParts)
 		for size := info.Size() - piece; size > 0; size -= piece {
-			if os.Truncate(name, size) != nil || !d.pause() {
+			if os.Truncate(name, size) != nil || !d.pause(path) {
 				return filepath.SkipAll
 			}
 		}
@@ -243,9 +250,10 @@ func isShared(path string, info os.FileInfo) bool {
 	return ok && stat.Nlink > 1 || isOpen(path)
 }
 
-// pause sleeps for disposePause. It returns false, without waiting, once Close has been called.
-func (d *disposer) pause() bool {
-	t := time.NewTimer(disposePause)
+// pause sleeps for disposePause, but not beyond the path's disposeLimit. It returns false, without
+// waiting, once Close has been called.
+func (d *disposer) pause(path obsoletePath) bool {
+	t := time.NewTimer(min(disposePause, disposeLimit-time.Since(path.since)))
 	defer t.Stop()
 	select {
 	case <-t.C:

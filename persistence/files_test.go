@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -80,4 +81,23 @@ func TestDisposerClose(t *testing.T) {
 			t.Errorf("%s is still there", path)
 		}
 	}
+}
+
+// Segments that come faster than the pauses allow do not pile up.
+func TestDisposerKeepsUp(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDisposer(slog.New(slog.DiscardHandler))
+		defer d.Close()
+		const waiting = int(disposeLimit / disposePause)
+		for i := range 3 * waiting {
+			path := filepath.Join(dir, strconv.Itoa(i))
+			sparseFile(t, path, 2*disposeBytes+1)
+			check(t, d.dispose(path))
+			time.Sleep(disposePause) // the next one is written
+		}
+		if left, err := os.ReadDir(dir); err != nil || len(left) > waiting {
+			t.Errorf("%d files are left: %v", len(left), err)
+		}
+	})
 }
