@@ -70,6 +70,7 @@ func Open(d Deps, addr string) (*Bus, error) {
 	}
 	b := newBus(d, listener)
 	b.spawn(b.acceptLoop)
+	b.spawn(b.sweepLoop)
 	return b, nil
 }
 

@@ -18,6 +18,8 @@ import (
 // never late. The first pong comes with the connection. Clocks drift, so if the reading is older
 // than clockAge the caller pings before the call, which costs a round trip. It also pings again if
 // the callee refuses a request before its deadline, which happens after a slow pong.
+//
+// A call that ends with ErrConnectionLost gave up early: its request counts until the deadline.
 
 // clockAge is how long a reading of the peer's clock stays valid.
 const clockAge = 10 * time.Second

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // link is a connection of the bus after its handshake (before it, Peer is
@@ -15,10 +16,13 @@ type link struct {
 	bus            *Bus
 	once           sync.Once
 	sent, received atomic.Uint64
-	seal           *seal  // encrypts what follows the handshake; nil without a secret
-	proved         string // incoming links: the secret that the caller proved
+	seal           *seal    // encrypts what follows the handshake; nil without a secret
+	proved         string   // incoming links: the secret that the caller proved
+	self           Identity // this node's, when the link was made
 
-	info Link // guarded by bus.mu
+	// Guarded by bus.mu.
+	info  Link
+	swept uint64 // sent at the last sweep
 }
 
 func (l *link) Read(b []byte) (int, error) {
@@ -56,7 +60,7 @@ func (l *link) Close() error {
 // adopt makes a connection one of the bus's links, unless the bus is closed
 // or has too many.
 func (b *Bus) adopt(conn net.Conn, info Link) (*link, error) {
-	l := &link{Conn: conn, bus: b, info: info}
+	l := &link{Conn: conn, bus: b, info: info, self: b.deps.Self()}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
@@ -80,6 +84,35 @@ func (b *Bus) forget(l *link) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.links, l)
+}
+
+const sweepInterval = time.Minute
+
+// sweepLoop closes the idle links of identities that are gone, at either end. Such links wait in
+// pools from which nobody will take them again.
+func (b *Bus) sweepLoop() {
+	for b.pause(sweepInterval); b.ctx.Err() == nil; b.pause(sweepInterval) {
+		for l, peer := range b.idleLinks() {
+			if _, err := b.deps.Resolve(peer.ServerID()); err != nil || l.self != b.deps.Self() {
+				_ = l.Close()
+			}
+		}
+	}
+}
+
+// idleLinks returns the outgoing links that sent nothing since the last call, with their peers.
+func (b *Bus) idleLinks() map[*link]Identity {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	idle := make(map[*link]Identity)
+	for l := range b.links {
+		sent := l.sent.Load()
+		if l.info.Outgoing && l.info.Peer.Node != "" && sent == l.swept {
+			idle[l] = l.info.Peer
+		}
+		l.swept = sent
+	}
+	return idle
 }
 
 // Links lists the live connections with a known peer, oldest first.
