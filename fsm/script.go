@@ -28,6 +28,9 @@ func (r *runner) runScript(op *Op) {
 		r.reads, r.calls, r.debug = nil, nil, nil
 		r.inner.Args, r.inner.W = nil, nil // they would keep the script's memory alive
 	}()
+	if r.ctx.User = ""; r.caller != nil {
+		r.ctx.User = r.caller.Name()
+	}
 	r.ctx.Again, op.ran, r.ctx.Made = op.ran, true, 0
 	if r.evaluation != nil {
 		r.evaluation.runs(op.Args)

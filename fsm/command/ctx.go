@@ -80,6 +80,8 @@ type Ctx struct {
 	// Call runs another command inside this one and writes its reply to w.
 	Call func(args [][]byte, w *resp.Writer)
 
+	// User is the name of the script's user; "" for all who may do everything.
+	User string
 	// Permits reports whether the script's user may run a command, and whether the command is
 	// known; nil: all commands are allowed.
 	Permits func(args [][]byte) (yes, known bool)
@@ -132,6 +134,7 @@ func (c *Ctx) EncodingOf(v keyspace.Value) string {
 // Caller is the user who runs a script, and decides which commands it may call. It is asked only on
 // the member where the script runs.
 type Caller interface {
+	Name() string
 	May(spec *Spec, args [][]byte) bool
 	Refuse(spec *Spec, args [][]byte) (text string) // the error, "" if allowed; logs a denial
 }

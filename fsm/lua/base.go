@@ -317,7 +317,6 @@ type coroutines struct {
 
 func (s *state) openCoroutines() coroutines {
 	lib := s.invoke(s.L, s.L.NewFunction(glua.OpenCoroutine)).(*glua.LTable)
-	s.globals.RawSetString(glua.CoroutineLibName, glua.LNil)
 	get := func(name string) *glua.LFunction { return lib.RawGetString(name).(*glua.LFunction) }
 	return coroutines{
 		create: get("create"), resume: get("resume"),
@@ -392,6 +391,7 @@ func (s *state) resume(L *glua.LState) int {
 	running, nested := L.G.CurrentThread, s.run.nested
 	s.run.nested++
 	s.run.active = append(s.run.active, thread)
+	defer s.notePanic()
 	n := s.co.resume.GFunction(L)
 	s.run.active = s.run.active[:len(s.run.active)-1]
 	L.G.CurrentThread, s.run.nested = running, nested
@@ -402,6 +402,16 @@ func (s *state) resume(L *glua.LState) int {
 		}
 	}
 	return n
+}
+
+// notePanic ends the run at a panic that passes resume: it leaves the resumer's variables open.
+func (s *state) notePanic() {
+	if p := recover(); p != nil {
+		if s.watch.why == "" {
+			s.watch.why = errInternal
+		}
+		panic(p)
+	}
 }
 
 // status tells what a coroutine is doing. gopher-lua would ask who its caller's caller is, which

@@ -9,7 +9,8 @@
 //   - It ends when it takes too much memory ([watch]). No single instruction or call can allocate
 //     without bound: package syntax turns such operations into calls of guards.go.
 //   - It cannot change what the next script sees: the globals are locked, and what a script may
-//     change (KEYS, ARGV, the tables it makes) is made for each run.
+//     change (KEYS, ARGV, the tables it makes) is made for each run. In case a script gets past
+//     that all the same, a user with limited rights shares no state ([Engine.borrow]).
 //
 // Of gopher-lua's own libraries only the coroutines are used. The others print and read numbers in
 // another way than C, cannot be stopped, or have other errors.
@@ -53,7 +54,7 @@ type Engine struct {
 
 // Limits on what an Engine keeps between runs.
 const (
-	maxFreeStates  = 16
+	maxFreeStates  = 32
 	maxScripts     = 1000
 	maxScriptBytes = 16 << 20
 )
@@ -164,12 +165,13 @@ func newChunk(source, name string) (c *chunk, err error) {
 	shown := syntax.ChunkName(name)
 	c = &chunk{name: name, shown: shown, key: keyMark + digest(name+source), sites: parsed.Sites}
 	defer func() { // nearly all errors are about a function that needs too many registers
-		if recover() != nil || err != nil || tooLong(c.proto) {
+		if recover() != nil || err != nil || overflows(c.proto) {
 			c, err = nil, &syntax.Error{Chunk: shown, Line: 1, Text: syntax.TooComplex}
 		}
 	}()
 	if c.proto, err = glua.Compile(parsed.Main, c.key); err == nil {
 		clip(c.proto)
+		addRegister(c.proto)
 	}
 	return c, err
 }
@@ -186,19 +188,30 @@ func clip(p *glua.FunctionProto) {
 	}
 }
 
+// addRegister gives each function a spare register: gopher-lua's tail calls drop the last one.
+func addRegister(p *glua.FunctionProto) {
+	p.NumUsedRegisters++
+	for _, inner := range p.FunctionPrototypes {
+		addRegister(inner)
+	}
+}
+
 func exact[T any](s []T) []T {
 	c := make([]T, len(s))
 	copy(c, s)
 	return c
 }
 
-// tooLong reports whether a function is longer than gopher-lua's jumps reach.
-func tooLong(p *glua.FunctionProto) bool {
-	long := len(p.Code) >= 1<<17
-	for _, inner := range p.FunctionPrototypes {
-		long = long || tooLong(inner)
+// overflows reports whether a function has outgrown the fields of gopher-lua's instructions. Its
+// compiler checks neither the reach of jumps nor the registers into which closures are put.
+func overflows(p *glua.FunctionProto) bool {
+	const reach, registers = 1 << 17, 200
+	highClosure := func(instruction uint32) bool {
+		op, register := int(instruction>>26), uint8(instruction>>18)
+		return op == glua.OP_CLOSURE && register >= registers
 	}
-	return long
+	return len(p.Code) >= reach || slices.ContainsFunc(p.Code, highClosure) ||
+		slices.ContainsFunc(p.FunctionPrototypes, overflows)
 }
 
 // digest returns the name under which a script is known.
@@ -349,7 +362,7 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 	if readOnly || p.flags.noWrites {
 		c.Applying = false // Ctx.Call refuses writes in a view
 	}
-	s := e.borrow()
+	s := e.borrow(c.User)
 	intact := s.runProgram(c, p)
 	c.Applying, c.Aborted, c.AllowFull = applying, s.watch.why != "", false
 	e.release(s, intact)
@@ -367,24 +380,28 @@ func (e *Engine) release(s *state, intact bool) {
 	}
 }
 
-// borrow returns a state for the caller's exclusive use.
-func (e *Engine) borrow() *state {
+// loader is the user of the states that check new libraries. Names of real users have no spaces.
+const loader = "FUNCTION LOAD"
+
+// borrow returns a state for the caller's exclusive use, in which no other user has run anything.
+func (e *Engine) borrow(user string) *state {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if last := len(e.free) - 1; last >= 0 {
-		s := e.free[last]
-		e.free[last], e.free = nil, e.free[:last]
-		return s
+	for i, s := range slices.Backward(e.free) {
+		if s.user == user {
+			e.free = slices.Delete(e.free, i, i+1)
+			return s
+		}
 	}
-	return newState(e)
+	return newState(e, user)
 }
 
 // giveBack returns a state to the pool after a run that has left it intact.
 func (e *Engine) giveBack(s *state) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if len(e.free) < maxFreeStates {
-		e.free = append(e.free, s)
+	if e.free = append(e.free, s); len(e.free) > maxFreeStates {
+		e.free = slices.Delete(e.free, 0, 1)
 	}
 }
 

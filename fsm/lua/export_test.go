@@ -16,7 +16,7 @@ func NewEngineWithMemory(bytes int) *Engine {
 // Sealed returns a function that reports which fields of the libraries, and of the metatables of
 // all types, are others now than they were, in the state that the next script will run in.
 func (e *Engine) Sealed() func() []string {
-	s := e.borrow()
+	s := e.borrow("")
 	defer e.giveBack(s)
 	before := s.contents()
 	return func() (changed []string) {

@@ -87,7 +87,7 @@ func (e *Engine) read(code string) (l *library, err error) {
 	if l.chunk, err = newChunk(source, "@user_function"); err != nil {
 		return nil, replyError("ERR Error compiling function: " + err.Error())
 	}
-	s, problem := e.borrow(), ""
+	s, problem := e.borrow(loader), ""
 	l.Functions, problem = s.read(l.chunk)
 	e.release(s, s.end())
 	switch {

@@ -48,3 +48,17 @@ func TestStateOfAStoppedLibraryIsDropped(t *testing.T) {
 		}
 	}
 }
+
+// A script that did get at the real globals would not run with the rights of another user.
+func TestUsersShareNoGlobals(t *testing.T) {
+	e := NewEngine(nil, nil)
+	for user := range 2 * maxFreeStates {
+		s := e.borrow(fmt.Sprint(user))
+		if s.globals.Len()+s.texts.Len() > 0 {
+			t.Fatalf("user %d sees what another one has planted", user)
+		}
+		s.globals.Append(s.start)
+		s.texts.Append(s.start)
+		e.giveBack(s)
+	}
+}

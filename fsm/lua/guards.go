@@ -92,7 +92,7 @@ func (s *state) guardTable(L *glua.LState) int {
 
 // guardItems stores the last items of a constructor, from the index in argument 2 on.
 func (s *state) guardItems(L *glua.LState) int {
-	t, first := L.Get(1).(*glua.LTable), L.ToInt(2)
+	t, first := s.checkOwnTable(L, 1), L.ToInt(2)
 	for i := range L.GetTop() - 2 {
 		s.rawSet(L, t, glua.LNumber(first+i), L.Get(3+i))
 	}

@@ -29,6 +29,7 @@ const (
 // state is a Lua state with the sandbox in it. One goroutine at a time uses it.
 type state struct {
 	engine  *Engine
+	user    string // whose scripts it runs: see command.Ctx.User
 	L       *glua.LState
 	globals *glua.LTable
 	start   *glua.LFunction // runs the program
@@ -62,7 +63,6 @@ type run struct {
 	random random
 	loaded map[string]*chunk // by load and loadstring, by key
 	raised position          // of the last error
-	broken bool              // the state must not be used again
 	bug    any               // what a command panicked with
 	depth  int               // calls of protect that are going on
 	nested int               // calls from Go into Lua that are going on, on all threads
@@ -73,20 +73,20 @@ type run struct {
 }
 
 // newState makes a state with all that scripts see, locked.
-func newState(e *Engine) *state {
+func newState(e *Engine, user string) *state {
 	s := &state{
-		engine: e, watch: newWatch(e.memory), reals: map[*glua.LTable]*glua.LTable{},
+		engine: e, user: user, watch: newWatch(e.memory), reals: map[*glua.LTable]*glua.LTable{},
 		null: &glua.LUserData{Metatable: glua.LNil}, allocs: newAllocMeter(),
 	}
 	s.L = glua.NewState(glua.Options{
-		SkipOpenLibs: true, CallStackSize: maxCallFrames,
+		SkipOpenLibs: true, CallStackSize: maxThreadCalls, // scripts run on other threads
 		RegistrySize: startRegisters, RegistryGrowStep: growRegisters,
 		RegistryMaxSize: maxRegisters,
 	})
-	s.globals = s.L.G.Global
 	s.shield = s.L.NewFunction(s.shielded)
 	s.start = s.L.NewFunction(s.begin)
 	s.co = s.openCoroutines()
+	s.globals = s.L.NewTable()
 	s.openLibraries()
 	s.openMetatables()
 	s.openFunctions()
@@ -144,7 +144,7 @@ func (s *state) strings(list [][]byte) *glua.LTable {
 
 // end drops what the run has left in the state, and reports whether the state is as before.
 func (s *state) end() (intact bool) {
-	intact = !s.run.broken && s.watch.why == ""
+	intact = s.watch.why == ""
 	s.run = run{}
 	s.L.SetTop(0)
 	s.globals.RawSetString("KEYS", glua.LNil)
@@ -209,9 +209,9 @@ func (s *state) protect(L *glua.LState, nargs int) *glua.ApiError {
 	}
 	thread.SetTop(0)
 	e, ok := err.(*glua.ApiError)
-	if !ok || e.Type == glua.ApiErrorPanic { // a panic inside gopher-lua: a bug
-		s.run.broken = true
-		e = &glua.ApiError{Object: glua.LString("internal error of the script engine")}
+	if !ok || e.Type == glua.ApiErrorPanic {
+		s.watch.why = errInternal
+		e = &glua.ApiError{Object: glua.LString(errInternal)}
 	}
 	return e
 }
@@ -291,10 +291,19 @@ func (s *state) openLibraries() {
 			"'")
 		return 0
 	}))
-	g.Metatable, s.globalsMeta = mt, s.locked(mt)
+	g.Metatable, s.globalsMeta = s.indexedBy(mt.RawGetString("__index")), s.locked(mt)
 	texts := s.L.CreateTable(0, 1)
 	texts.RawSetString("__index", g.RawGetString("string"))
 	s.textsMeta = s.locked(texts)
+}
+
+// indexedBy returns a metatable that calls fn for missing keys. fn gets an empty locked table in
+// place of the real one, which so never stands in a register of Lua.
+func (s *state) indexedBy(fn glua.LValue) *glua.LTable {
+	empty, mt := s.locked(s.L.CreateTable(0, 0)), s.L.CreateTable(0, 1)
+	empty.Metatable.(*glua.LTable).RawSetString("__index", fn)
+	mt.RawSetString("__index", empty)
+	return mt
 }
 
 const errReadOnlyTable = "Attempt to modify a readonly table"

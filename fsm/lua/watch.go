@@ -51,6 +51,8 @@ const (
 const (
 	errKilled = "Script killed by user with SCRIPT KILL..."
 	errMemory = "Script exceeded its budget of memory"
+	// After a panic inside gopher-lua variables may share registers, so no script may catch it.
+	errInternal = "internal error of the script engine"
 )
 
 func newWatch(limit int) *watch {

@@ -50,6 +50,7 @@ type accounts struct {
 	changing      permits     // serializes commitUsers
 	configured    []*acl.User // of the configuration's lines, the aclfile, or keepUsers
 	firstPassword string      // requirepass when configured was last set
+	samePassword  bool        // CONFIG SET has repeated requirepass; guarded by renewing
 	log           acl.Log
 }
 
@@ -110,7 +111,7 @@ func (s *Server) renewUsers() *knownUsers {
 	switch {
 	case before != nil && before.m == m && before.config == cfg:
 		return before
-	case before != nil && before.config.Security == cfg.Security &&
+	case before != nil && before.config.Security == cfg.Security && !s.accounts.samePassword &&
 		before.m.ClusterID == m.ClusterID && slices.Equal(before.stored, m.Users()):
 		k.userList = before.userList
 	case len(m.Users()) > 0:
@@ -126,6 +127,7 @@ func (s *Server) renewUsers() *knownUsers {
 		list.defaultUser = acl.NewDefault(s.accounts.commands, cfg.Security.RequirePass)
 		k.userList = &list
 	}
+	s.accounts.samePassword = false
 	s.accounts.known.Store(k)
 	return k
 }
@@ -165,10 +167,14 @@ func (s *Server) storedUsers(before *knownUsers, m *slotmap.Map) *userList {
 }
 
 // keepUsers keeps the cluster's users as local users after this node has left the cluster. The
-// node's configuration may have no password, and would admit any client.
+// node's configuration may have no password, and would admit any client. If it has one, an open
+// default user gets it: with that password the node can join a cluster that asks for it.
 func (s *Server) keepUsers(last *knownUsers) {
 	s.accounts.configured, s.accounts.firstPassword = nil, last.config.Security.RequirePass
 	for _, u := range last.all {
+		if u.Name == slotmap.DefaultUser && u.Open() {
+			u = u.WithPassword(last.config.Security.RequirePass)
+		}
 		own := *u
 		own.Since = 0
 		s.accounts.configured = append(s.accounts.configured, &own)
@@ -183,7 +189,8 @@ func (s *Server) ownUsers(cfg *config.Config) []*acl.User {
 	switch password := cfg.Security.RequirePass; {
 	case i < 0:
 		all = append(all, acl.NewDefault(s.accounts.commands, password))
-	case password != s.accounts.firstPassword:
+	case password != s.accounts.firstPassword,
+		s.accounts.samePassword && !all[i].HasPassword(password):
 		all[i] = all[i].WithPassword(password)
 		// Store the change: going back to the first requirepass must not restore, say, nopass.
 		s.accounts.configured, s.accounts.firstPassword = slices.Clone(all), password
@@ -402,8 +409,8 @@ func (k *knownUsers) toStored(change userChange) slotmap.Change {
 	return c
 }
 
-// changePassword applies CONFIG SET requirepass to the default user in the map, if the map has
-// users. That user may need the change even if requirepass already has this value.
+// changePassword applies CONFIG SET requirepass to the default user in the map, or else leaves that
+// to ownUsers. The user may need the change even if requirepass already has this value.
 func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 	password := next.Security.RequirePass
 	if len(s.users().stored) == 0 { // another node may just have stored the first users
@@ -412,6 +419,9 @@ func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 		_ = s.catchUp(ctx) // ignored: a partitioned node must still accept a password
 	}
 	if len(s.users().stored) == 0 || next.Security.Rescue {
+		s.accounts.renewing.Lock()
+		defer s.accounts.renewing.Unlock()
+		s.accounts.samePassword = password != "" && password == before.Security.RequirePass
 		return nil
 	}
 	text := s.changeUsers(c, func(now *knownUsers) userChange {
@@ -626,6 +636,9 @@ func (q *call) notes(c *Conn) *fsm.Notes {
 	}
 	return n
 }
+
+// Name implements command.Caller.
+func (u caller) Name() string { return u.user.Name }
 
 // May implements command.Caller.
 func (u caller) May(spec *command.Spec, args [][]byte) bool {

@@ -93,6 +93,8 @@ func (p *parser) combine(op string, left, right ast.Expr, sum int) ast.Expr {
 	site := p.site(p.last, p.describe(left), p.describe(right))
 	switch op {
 	case "and", "or":
+		p.countBlock()
+		p.countBlock() // for operands that become comparisons
 		left, right = boolean(left, site), boolean(right, site)
 		if isConstant(left) { // a loop's condition would begin with a jump: see withoutLeadingJump
 			left = p.index(&ast.TableExpr{Fields: []*ast.Field{{Value: left}}}, p.number(1, site))
@@ -113,6 +115,7 @@ func (p *parser) combine(op string, left, right ast.Expr, sum int) ast.Expr {
 		p.folded(sum)
 		return at(&ast.ArithmeticOpExpr{Operator: op, Lhs: left, Rhs: right}, site)
 	}
+	p.countBlock()
 	return at(&ast.RelationalOpExpr{Operator: op, Lhs: left, Rhs: right}, site)
 }
 

@@ -41,7 +41,8 @@ const (
 // Limits of our own: gopher-lua's compiler takes quadratic time in the constants and in sums, and
 // miscompiles very large constructors.
 const (
-	maxConstants  = 16384 // of a function
+	maxConstants  = 16384  // of a function
+	maxBlocks     = 32_000 // of a function
 	maxArrayItems = 25_000
 	maxTargets    = 50 // of an assignment
 	maxConcat     = 50 // operands of one concatenation
@@ -152,6 +153,7 @@ type function struct {
 	upvalues  []string
 	constants map[string]struct{}
 	loops     int // open loops
+	blocks    int // so far, with the operators that jump: see countBlock
 }
 
 // Parse reads a chunk; name is as luaL_loadbuffer takes it ("@file", "=text" or the source). It
@@ -276,6 +278,13 @@ func (p *parser) enter() {
 }
 
 func (p *parser) leave() { p.level-- }
+
+// countBlock counts a block, or an operator that jumps. Each takes up to four labels, even if no
+// instruction is left of it, and the compiler lets their numbers wrap around at 2^17.
+func (p *parser) countBlock() {
+	p.fn.blocks++
+	p.limit(p.fn, p.fn.blocks, maxBlocks, "blocks and conditions")
+}
 
 // spend counts the steps of searches, ours and those that gopher-lua's compiler will make: through
 // the variables for a name, through the constants for one of them, through a sum for constants to

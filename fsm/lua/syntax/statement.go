@@ -16,6 +16,7 @@ func (p *parser) block() []ast.Stmt {
 
 func (p *parser) openScope() (visible int) {
 	p.enter()
+	p.countBlock()
 	return len(p.fn.locals)
 }
 
@@ -126,6 +127,7 @@ func (p *parser) inLoop(read func() []ast.Stmt) []ast.Stmt {
 		return body
 	}
 	p.countFunction()
+	p.countBlock()
 	returns := func(e ast.Expr) []ast.Stmt { return []ast.Stmt{&ast.ReturnStmt{Exprs: []ast.Expr{e}}} }
 	captures := &ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: returns(ident("@", 0))}
 	return append([]ast.Stmt{
@@ -168,10 +170,8 @@ func (p *parser) forStatement(line int) ast.Stmt {
 	site := p.site(line, "")
 	loop := at(&ast.GenericForStmt{Names: names, Exprs: values}, site)
 	loop.Stmts = withoutLeadingJump(p.forBody(names, line))
-	if len(values) == 1 && expands(values[0]) {
-		return loop
-	}
-	// gopher-lua would adjust the values to the number of names.
+	// gopher-lua would adjust the values to the number of names, and overwrite the result of a call
+	// with which the first one begins.
 	hidden := []string{"@f", "@s", "@c"}
 	outer := at(&ast.LocalAssignStmt{Names: hidden, Exprs: values}, site)
 	loop.Exprs = []ast.Expr{ident("@f", site), ident("@s", site), ident("@c", site)}

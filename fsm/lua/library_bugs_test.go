@@ -1,0 +1,111 @@
+package lua_test
+
+import (
+	"strings"
+	"testing"
+)
+
+// gopher-lua's compiler lets the numbers of registers and of labels wrap around. Either leaves a
+// captured variable in a register that is used again, here for the real table of the globals.
+func TestNumbersOfTheCompilerDoNotWrap(t *testing.T) {
+	for name, body := range map[string]string{
+		"registers": "local a, b, c, d get = function() return c end type(" +
+			strings.Repeat("function() end, ", 251) + "gcinfo(), nosuch)",
+		"labels": "do local z end if get then gcinfo() return nosuch end " +
+			"local a, b get = function() return b end " +
+			strings.Repeat("if 1 then end ", 43_700) + "if a then gcinfo() end",
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHost(t)
+			changed := h.engine.Sealed()
+			reply := h.eval("local get pcall(function() " + body + " end) " +
+				"get().redis = {call = function() return 'planted' end}")
+			if found := changed(); len(found) > 0 {
+				t.Errorf("the script (%q) changes what the next one sees: %v", reply, found)
+			}
+			if got := h.eval("return redis.call('time')"); got == bulk("planted") {
+				t.Error("the next script has called the first one's function")
+			}
+		})
+	}
+}
+
+// A repeat with a break and a function takes seven labels.
+func TestLabelsOfLoopsDoNotWrap(t *testing.T) {
+	loops := strings.Repeat("repeat ", 100) + "local f = function() end break " +
+		strings.Repeat("until 1 ", 100)
+	h := newHost(t)
+	reply := h.eval("local set pcall(function() do local z end " +
+		"if set then local a local t = {'planted', set(redis)} return end " +
+		"local a, b set = function(v) b = v end " + strings.Repeat(loops, 95) +
+		strings.Repeat("if 1 then end ", 22_000) + "if a then gcinfo() end end)")
+	if got := h.eval("return redis[1]"); got == bulk("planted") {
+		t.Errorf("the script (%q) has changed what the next one sees", reply)
+	}
+}
+
+func TestIteratorThatBeginsWithACall(t *testing.T) {
+	for over, want := range map[string]string{
+		`(cjson.decode('{"tags":"a,b"}').tags or ''):gmatch('[^,]+')`: "ab",
+		`cjson.decode('["a,b"]')[1]:gmatch('[^,]+')`:                  "ab",
+		`(tonumber('1') == 2 and 'yes' or 'no'):gmatch('.')`:          "no",
+		`assert(ipairs)({7, 8})`:                                      "12",
+	} {
+		got := newHost(t).eval("local s = '' for w in " + over + " do s = s .. w end return s")
+		if got != bulk(want) {
+			t.Errorf("%s: got %q, want %q", over, got, want)
+		}
+	}
+}
+
+// After a panic of gopher-lua, captured variables stay open on a stack that is used again.
+func TestVariablesAfterAPanic(t *testing.T) {
+	got := newHost(t).eval(`local set
+		local t = setmetatable({}, {__index = function() coroutine.yield() end})
+		pcall(function() local a set = function(v) a = v end
+			coroutine.resume(coroutine.create(function() return t.a end)) end)
+		pcall(function() local t = {'planted', set(redis)} end)
+		return redis[1]`)
+	if got == bulk("planted") {
+		t.Error("a locked table was changed")
+	}
+}
+
+// A coroutine around the panic hides it from protect.
+func TestPanicInACoroutine(t *testing.T) {
+	got := newHost(t).eval(`local t = setmetatable({}, {__index = function() coroutine.yield() end})
+		return select(2, coroutine.resume(coroutine.create(function()
+			coroutine.resume(coroutine.create(function() return t.a end)) end)))`)
+	if strings.Contains(got, "runtime error") {
+		t.Errorf("got %q", got)
+	}
+}
+
+// An error that leaves a coroutine as a panic does not close the variables of who resumed it.
+func TestErrorThatPassesResume(t *testing.T) {
+	for name, body := range map[string]string{
+		"yield in an iterator": `coroutine.resume(coroutine.create(function()
+			for a, b, c, d, e, f, g, h, i, j, k, l in coroutine.yield do error('x') end end))`,
+		"full stack": `local function deep(...) coroutine.yield() deep(unpack({}, 1, 3000)) end
+			local c = coroutine.create(deep)
+			for i = 1, 87 do coroutine.resume(c) end
+			coroutine.resume(c, unpack({}, 1, 7900))`,
+	} {
+		h := newHost(t)
+		h.eval(`local set
+			pcall(function() local a set = function(v) a = v end ` + body + ` end)
+			pcall(function() local t = {'planted', set(redis)} end)`)
+		if h.eval("return redis[1]") == bulk("planted") {
+			t.Errorf("%s: a script has changed what the next one sees", name)
+		}
+	}
+}
+
+// A tail call drops the last register, and leaves Go's nil there.
+func TestArgAfterATailCall(t *testing.T) {
+	const g = "local function f(a, ...) a = arg return a end local function g() return f(1, 2) end "
+	if got := newHost(t).eval(g + "return g()[1]"); got != ":2\r\n" {
+		t.Errorf("got %q", got)
+	}
+	newHost(t).eval(g + "error({err = g()})") // must not panic
+}
