@@ -9,9 +9,13 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// tickMaxKeys bounds the keys and fields that one tick deletes; NextExpiry tells whether more are
+// TickMaxKeys bounds the keys and fields that one tick deletes; NextExpiry tells whether more are
 // due.
-const tickMaxKeys = 10_000
+const TickMaxKeys = 10_000
+
+// tickNameBytes bounds the names of the fields that one tick deletes. Copies of a hash share them,
+// so there may be far more bytes of names than of memory.
+const tickNameBytes = 32 << 20
 
 // Apply runs one committed entry. An error means that the node must stop.
 //
@@ -310,7 +314,8 @@ func (m *Machine) applyTick(body []byte) error {
 	m.status.safe.Store(max(t.SafeIndex, m.SafeIndex()))
 	m.run.listen()
 	began := m.clock()
-	for left := tickMaxKeys; left > 0; {
+	left := keyspace.ExpiryBudget{Deletions: TickMaxKeys, NameBytes: tickNameBytes}
+	for !left.Spent() {
 		d, key, ok := m.keys.Due(m.Now())
 		if !ok {
 			break
@@ -318,7 +323,7 @@ func (m *Machine) applyTick(body []byte) error {
 		s := m.keys.Slot(d.Slot())
 		m.run.ctx.Database = d.Database()
 		s.Lock()
-		left -= m.run.expireKey(&m.run.ctx, d, key, m.Now(), left)
+		m.run.expireKey(&m.run.ctx, d, key, m.Now(), &left)
 		s.Unlock()
 	}
 	m.countTick(began)

@@ -164,17 +164,28 @@ const (
 
 // effects is the result of evaluating a request.
 type effects struct {
-	base    uint64 // the last applied index at the time of the evaluation
-	writes  []byte // encoded as in an entry
-	in      uint32 // database of the last write
-	number  int    // of writes
-	problem string // error text if the request has exceeded a limit, else ""
-	replies *resp.Writer
-	lookups lookups // counted only on reply, since the request may be evaluated again
+	base     uint64 // the last applied index at the time of the evaluation
+	writes   []byte // encoded as in an entry
+	in       uint32 // database of the last write
+	number   int    // of writes
+	problem  string // error text if the request has exceeded a limit, else ""
+	replies  *resp.Writer
+	refusals []Refusal // with offsets in replies
+	lookups  lookups   // counted only on reply, since the request may be evaluated again
 
 	messages []Message
 	spoken   int // bytes of messages
 }
+
+// Refusal says where Request.Refuse has answered an op during an evaluation.
+type Refusal struct {
+	Op       *Op
+	From, To int // offsets in Request.W
+}
+
+// Refusals returns the refused ops of a request that was evaluated and answered. Refuse cannot note
+// them: the request may be abandoned, or evaluated again.
+func (r *Request) Refusals() []Refusal { return r.refusals }
 
 // Evaluates reports whether the request contains a script, and so has to be evaluated. That
 // includes read-only scripts: a script could not be stopped while an entry is being applied.
@@ -270,6 +281,7 @@ func (m *Machine) evaluate(request *Request) *effects {
 	if out.problem != "" {
 		r.undoTo(mark)
 		out.replies.Reset()
+		out.refusals = nil
 		request.fail(out.replies, out.problem)
 	}
 	out.lookups, r.lookups = r.lookups, lookups{}
@@ -292,7 +304,9 @@ func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) {
 	}
 	r.lockSlotsOf(op)
 	if !r.admit(op) {
+		from := w.Len()
 		request.refuse(w, op)
+		r.recording.refusals = append(r.recording.refusals, Refusal{op, from, w.Len()})
 		return
 	}
 	r.tryOp(op, w)
@@ -445,6 +459,9 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 	case current:
 		for i := range r.Ops {
 			r.Ops[i].MovePlaces(r.W.Len())
+		}
+		for _, f := range r.effects.refusals {
+			r.refusals = append(r.refusals, Refusal{f.Op, r.W.Len() + f.From, r.W.Len() + f.To})
 		}
 		r.W.Append(r.effects.replies)
 		r.messages = r.effects.messages

@@ -147,3 +147,25 @@ func TestStopEndsOneScript(t *testing.T) {
 		}
 	}
 }
+
+// A library may be replaced at any moment, but all calls of one transaction use the same version.
+func TestTransactionSeesOneLibrary(t *testing.T) {
+	version := 0
+	engine := lua.NewEngine(func() []slotmap.Library {
+		version++
+		code := fmt.Sprintf("#!lua name=l\nredis.register_function('f', function() return %d end)",
+			version)
+		return []slotmap.Library{{Name: "l", Code: slotmap.Text(code),
+			Functions: []slotmap.Function{{Name: "f"}}}}
+	}, nil)
+	table, err := command.NewTable(command.Specs(), lua.Specs(engine))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newRigWith(t, table)
+	twice := func() Op { return r.exec(nil, "FCALL f 0", "FCALL f 0") }
+	both := request(twice(), twice())
+	entry, batch := evaluated(r.m, r.header(), []*Request{both})
+	r.apply(entry, batch...)
+	r.expect(reply(both), "*2 :1 :1 *2 :2 :2 ")
+}

@@ -309,14 +309,14 @@ func (c *choice) take() candidate {
 const leastRoom = 16 << 20
 
 // Room returns how many bytes the commands of the next entry may allocate: what is left of
-// maxmemory, or all of maxmemory if the policy allows eviction.
+// maxmemory, or all of maxmemory if the policy allows eviction. Below 0 even the first is refused.
 func (m *Machine) Room() (bytes int64, limited bool) {
 	r := m.memory.current()
 	if r == nil || r.Max == 0 {
 		return math.MaxInt64, false
 	}
 	if r.Policy.Expiring && m.Full() {
-		return 0, true // the commands were admitted while the last keys with a TTL were being evicted
+		return -1, true // they were admitted while the last keys with a TTL were being evicted
 	}
 	if bytes = r.Max; r.Policy.By == NoEviction {
 		bytes -= m.Bytes()
@@ -328,7 +328,7 @@ func (m *Machine) Room() (bytes int64, limited bool) {
 // are refused. It has to be the first item of an entry.
 func (e *Encoder) AddRoom(bytes int64) {
 	e.buf = append(e.buf, itemRoom)
-	e.number(uint64(max(bytes, 0)))
+	e.number(uint64(max(bytes, -1)))
 }
 
 // readRoom reads the limit written by AddRoom, if the entry has one, and starts counting against
@@ -338,7 +338,7 @@ func (m *Machine) readRoom() error {
 	m.memory.limited = len(it.rest) > 0 && it.rest[0] == itemRoom
 	if m.memory.limited {
 		it.byte()
-		m.memory.room = int64(min(it.number(), math.MaxInt64))
+		m.memory.room = max(int64(it.number()), -1)
 		m.run.beginCount()
 	}
 	return it.decoder.err()

@@ -58,7 +58,7 @@ func TestTickIsBoundedForFields(t *testing.T) {
 	}
 	r.run("HSET h stays v")
 	r.now += 10
-	for _, left := range []int{fields - tickMaxKeys + 1, fields - 2*tickMaxKeys + 1, 1} {
+	for _, left := range []int{fields - TickMaxKeys + 1, fields - 2*TickMaxKeys + 1, 1} {
 		r.apply(EncodeTick(r.header(), TickBody{}))
 		v, _, _ := r.m.keys.Slot(slotmap.KeySlot([]byte("h"))).In(0).Lookup([]byte("h"))
 		if h, _ := v.(*keyspace.Hash); h == nil || h.Len() < left || h.Len() > left+1 {

@@ -228,6 +228,7 @@ type Request struct {
 	effects  *effects  // set by Evaluate
 	stale    bool      // see Stale
 	messages []Message // see Messages
+	refusals []Refusal // see Refusals
 	order    PublishOrder
 	state    atomic.Uint32
 }
@@ -252,7 +253,7 @@ func (r *Request) Claimed() bool { return r.state.Load() == requestClaimed }
 // Reset makes a request that was answered ready for another use. W, Client and Refuse stay.
 func (r *Request) Reset() {
 	r.effects, r.stale, r.messages, r.Waiting = nil, false, nil, nil
-	r.order = PublishOrder{}
+	r.refusals, r.order = nil, PublishOrder{}
 	clear(r.Ops)
 	r.Ops = r.Ops[:0]
 	r.state.Store(requestWaiting)

@@ -329,17 +329,18 @@ func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 		key := c.Args[at]
 		d := c.DictOf(key)
 		if v, when, ok := d.Lookup(key); ok && gone(v, when, c.Now) {
-			r.expireKey(c, d, key, c.Now, 1)
+			r.expireKey(c, d, key, c.Now, &keyspace.ExpiryBudget{})
 		}
 	}
 }
 
-// expireKey deletes a key if it or all of its fields have expired, and otherwise up to limit
-// expired fields. It returns the number of deletions, at least 1.
+// expireKey deletes a key if it or all of its fields have expired, and otherwise as many expired
+// fields as the budget allows. It subtracts what it has deleted.
 func (r *runner) expireKey(
-	c *command.Ctx, d *keyspace.Dict, key []byte, now int64, limit int,
-) (deleted int) {
+	c *command.Ctx, d *keyspace.Dict, key []byte, now int64, left *keyspace.ExpiryBudget,
+) {
 	defer r.m.actAs(0)()
+	before := left.Deletions
 	v, when, _ := d.Lookup(key)
 	switch {
 	case expired(when, now):
@@ -354,9 +355,9 @@ func (r *runner) expireKey(
 		c.Notify(command.EventHExpired, key)
 		c.Notify(command.EventDel, key)
 	default:
-		deleted = d.Edit(key).(*keyspace.Hash).DeleteExpired(now, limit)
+		d.Edit(key).(*keyspace.Hash).DeleteExpired(now, left)
 		d.Touch(key)
 		c.Notify(command.EventHExpired, key)
 	}
-	return max(deleted, 1)
+	left.Deletions = min(left.Deletions, before-1)
 }

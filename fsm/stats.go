@@ -69,7 +69,7 @@ func (s *Stats) Loaded() int64 { return s.loaded.Load() }
 // Expiry is how ticks keep up with the keys that expire.
 type Expiry struct {
 	Nanos      int64   // time that ticks have spent deleting keys
-	FullTicks  uint64  // ticks that reached tickMaxKeys with expired keys left
+	FullTicks  uint64  // ticks that reached a bound with expired keys left
 	StaleShare float64 // estimated share of keys with a TTL left expired by the last tick
 }
 

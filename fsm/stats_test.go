@@ -121,7 +121,7 @@ func TestTicksThatLeaveKeys(t *testing.T) {
 	r := newRig(t)
 	now := int64(0)
 	r.m.clock = func() int64 { now++; return now }
-	for i := range tickMaxKeys + 500 {
+	for i := range TickMaxKeys + 500 {
 		r.run(fmt.Sprintf("SET {a}%d 1 PX 5", i))
 	}
 	r.now += 10

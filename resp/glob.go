@@ -167,6 +167,18 @@ func ShortGlobStars(pattern []byte) (short []byte, dropped int) {
 	return append(short, pattern[copied:]...), dropped
 }
 
+// LongestClass returns the length in bytes of the pattern's longest class, 0 if it has none.
+func LongestClass(pattern []byte) (longest int) {
+	for len(pattern) > 0 {
+		rest, _ := globOne(pattern, 0)
+		if pattern[0] == '[' {
+			longest = max(longest, len(pattern)-len(rest))
+		}
+		pattern = rest
+	}
+	return longest
+}
+
 // byteClass is a parsed character class.
 type byteClass struct {
 	not   bool

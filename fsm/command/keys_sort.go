@@ -173,8 +173,8 @@ func runSort(c *Ctx, o sortOptions) {
 	if c.TooLong(size) {
 		return
 	}
-	elements, weightBytes, problem := sortedElements(c, v, o)
-	c.looks(weightBytes / stepBytes)
+	elements, looked, problem := sortedElements(c, v, o)
+	c.looks(looked)
 	if problem != "" {
 		c.W.Error(problem)
 		return
@@ -228,7 +228,7 @@ func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
 	if !ok {
 		return
 	}
-	c.looks(s.weightBytes / stepBytes)
+	c.looks(s.looked)
 	c.alsoLooks(min(s.gotBytes, maxValueBytes) / stepBytes)
 	switch {
 	case s.problem != "":
@@ -244,15 +244,15 @@ func storeSorted(c *Ctx, v keyspace.Value, o sortOptions, size int) {
 
 // sortedList is what SORT stores, or what is wrong.
 type sortedList struct {
-	list        *keyspace.List
-	problem     string
-	weightBytes int // read for BY
-	gotBytes    int // read for GET; they may be far more than what is sorted
+	list     *keyspace.List
+	problem  string
+	looked   int // elements that the weights count as
+	gotBytes int // read for GET; they may be far more than what is sorted
 }
 
 func sortIntoList(c *Ctx, v keyspace.Value, o sortOptions) (s sortedList) {
 	var elements [][]byte
-	elements, s.weightBytes, s.problem = sortedElements(c, v, o)
+	elements, s.looked, s.problem = sortedElements(c, v, o)
 	s.list = keyspace.NewList()
 	eachSorted(c, elements, o.get, func(b []byte, _ bool) {
 		if o.get != nil {
@@ -284,7 +284,7 @@ func eachSorted(c *Ctx, elements, get [][]byte, visit func(b []byte, ok bool)) {
 // sortedElements returns the elements that are asked for, in order, or what is wrong.
 func sortedElements(
 	c *Ctx, v keyspace.Value, o sortOptions,
-) (all [][]byte, weightBytes int, problem string) {
+) (all [][]byte, looked int, problem string) {
 	n := 0
 	if holder, ok := v.(container); ok {
 		n = holder.Len()
@@ -300,10 +300,10 @@ func sortedElements(
 		o.alpha, o.by = true, nil
 	}
 	all = elementsInOrder(v, n, 0, n, false)
-	if weightBytes, problem = sortElements(c, all, o); problem != "" {
-		return nil, weightBytes, problem
+	if looked, problem = sortElements(c, all, o); problem != "" {
+		return nil, looked, problem
 	}
-	return all[from:to], weightBytes, ""
+	return all[from:to], looked, ""
 }
 
 // elementsInOrder returns the elements at some positions of n, which are counted from the end if
@@ -344,9 +344,10 @@ type sortWeight struct {
 }
 
 // sortElements sorts, or returns what is wrong. Without ALPHA all weights must be numbers. Those of
-// BY are bounded together: a million elements may all name one value of many megabytes.
-func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem string) {
-	ok := true
+// BY are bounded together: a million elements may all name one value of many megabytes. looked
+// is how many elements the weights count as.
+func sortElements(c *Ctx, all [][]byte, o sortOptions) (looked int, problem string) {
+	ok, weightBytes, steps := true, 0, 0
 	weights := make([]sortWeight, len(all))
 	texts := all // indexed by sortWeight.at
 	if o.by != nil {
@@ -357,16 +358,19 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem
 		if o.by != nil {
 			texts[i], w.there = lookupPattern(c, o.by, e)
 			if weightBytes += len(texts[i]); weightBytes > maxValueBytes {
-				return weightBytes, errSortWeights
+				return steps + weightBytes/stepBytes, errSortWeights
 			}
 		}
 		if ok && w.there && !o.alpha {
 			w.number, ok = sortNumber(texts[i])
+			if steps += doubleSteps(texts[i], w.number); steps > maxCombined {
+				return steps, errCombined
+			}
 		}
 		weights[i] = w
 	}
-	if !ok {
-		return weightBytes, errSortNumber
+	if looked = steps + weightBytes/stepBytes; !ok {
+		return looked, errSortNumber
 	}
 	slices.SortFunc(weights, func(a, b sortWeight) int {
 		stable := cmp.Compare(a.at, b.at)
@@ -383,7 +387,7 @@ func sortElements(c *Ctx, all [][]byte, o sortOptions) (weightBytes int, problem
 		return cmp.Or(bytes.Compare(all[a.at], all[b.at]), stable)
 	})
 	arrange(all, weights)
-	return weightBytes, ""
+	return looked, ""
 }
 
 // arrange puts the elements into the order of their weights, in place: it follows each cycle of

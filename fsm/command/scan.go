@@ -6,6 +6,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // defaultScanCount is how many positions SCAN and the like visit without COUNT.
@@ -26,6 +27,9 @@ type scanOptions struct {
 	// for steps, which decide whether a transaction is discarded: all builds must agree on that.
 	dropped int
 	classes bool // match may have a class behind a star, where it is read again and again
+
+	classCost int // bytes by which the longest class behind a star exceeds classUnit
+	classWork int // elements that reading this class has counted as so far
 }
 
 const (
@@ -116,8 +120,14 @@ func parseScanOptions(a *Args, args [][]byte, ofKeys bool) (o scanOptions) {
 func (o *scanOptions) setPattern(pattern []byte) {
 	o.match, o.dropped = resp.ShortGlobStars(pattern)
 	star := bytes.IndexByte(o.match, '*')
-	o.classes = star >= 0 && bytes.IndexByte(o.match[star:], '[') >= 0
+	o.classes, o.classCost = star >= 0 && bytes.IndexByte(o.match[star:], '[') >= 0, 0
+	if o.classes {
+		o.classCost = max(resp.LongestClass(o.match[star:])-classUnit, 0)
+	}
 }
+
+// classUnit is how many bytes of a class are read for one element.
+const classUnit = 32
 
 // attemptBytes returns about how much of the pattern one attempt to match a name reads at most.
 func (o *scanOptions) attemptBytes(name []byte) int {
@@ -139,10 +149,31 @@ func (o *scanOptions) matches(c *Ctx, name []byte) bool {
 	if o.gaveUp() || c.TooLong(o.steps) {
 		return false
 	}
-	left := vainBytes + vainFactor*len(name) - o.vain
+	if o.classCost > 0 && o.classTooLong(c, name) {
+		o.vain = vainBytes + 1 // see gaveUp
+		return false
+	}
+	budget := vainBytes + vainFactor*len(name) - o.vain
+	left := budget
 	fits := resp.GlobWithin(o.match, name, &left)
 	o.vain = vainBytes - left
+	if o.classCost > 0 {
+		work := (len(name) + budget - left) * o.classCost / classUnit
+		o.classWork += work
+		o.steps += work
+		c.looks(o.steps)
+	}
 	return fits
+}
+
+// classTooLong reports whether a long class may take more than maxCombined for the name. Among
+// writes the names before it count too, since all members may have to run the command.
+func (o *scanOptions) classTooLong(c *Ctx, name []byte) bool {
+	worst := (1 + vainFactor) * len(name) * o.classCost / classUnit
+	if c.Applying {
+		worst += o.classWork
+	}
+	return worst > maxCombined && c.Level >= slotmap.LevelSecond
 }
 
 // A command may spend vainBytes on backtracking, plus vainFactor for each byte of the names that it

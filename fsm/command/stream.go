@@ -523,6 +523,9 @@ func runXdel(c *Ctx) {
 		c.W.Error(a.problem)
 		return
 	}
+	if c.tooManyToFind(s, ids) {
+		return
+	}
 	deleted := 0
 	for _, id := range ids {
 		if deleteEntry(c, s, id) {
@@ -607,7 +610,7 @@ func runDeletion(c *Ctx, s *keyspace.Stream, g *keyspace.StreamGroup, options []
 		for range d.ids {
 			c.W.Int(entryUnknown)
 		}
-	default:
+	case !c.tooManyToFind(s, ids):
 		d.deleteAll(c, s, g, ids)
 	}
 }

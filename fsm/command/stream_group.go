@@ -603,6 +603,9 @@ func runXclaim(c *Ctx) {
 		c.W.Error(a.problem)
 		return
 	}
+	if c.tooManyToFind(s, ids) {
+		return
+	}
 	defer c.groupsChanged(key)
 	if o.last.Compare(g.Last()) > 0 {
 		g.SetLast(o.last, g.Read())

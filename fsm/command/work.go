@@ -1,6 +1,7 @@
 package command
 
 import (
+	"math"
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
@@ -125,6 +126,16 @@ const (
 // walks counts a walk over the nodes of a stream: see keyspace.Stream.
 func (c *Ctx) walks(walked int) { c.alsoLooks(max(walked-usualWalk, 0) / walkedSteps) }
 
+// tooManyToFind reports whether the walks to the ids may exceed maxCombined. If so the error is
+// written. Nodes of the default size never do.
+func (c *Ctx) tooManyToFind(s *keyspace.Stream, ids []keyspace.StreamID) bool {
+	elements := 0
+	for _, id := range ids {
+		elements += max(s.MostWalked(id)-usualWalk, 0) / walkedSteps
+	}
+	return c.tooManyToCombine(elements)
+}
+
 // topOf is Stream.Top, and counts the work.
 func topOf(c *Ctx, s *keyspace.Stream) keyspace.StreamID {
 	id, walked := s.Top()
@@ -206,6 +217,37 @@ func (c *Ctx) equal(a, b []byte) bool {
 func floatSteps(text []byte) int {
 	const usualDigits = 64
 	return max(cfloat.LongDigits(text)-usualDigits, 0) / floatDigits
+}
+
+// doubleSteps returns how many elements it counts as to read the double f from a text. It is 0 for
+// most numbers. Subnormal ones, and those with many digits, may need exact arithmetic, whose time
+// grows with the digits and the exponent.
+func doubleSteps(text []byte, f float64) int {
+	const (
+		usualLen       = len("-1.2345678901234567e-300")
+		smallestNormal = 0x1p-1022
+		perStep        = 8  // digits, or powers of two
+		quickDigits    = 19 // they fit into 64 bits
+	)
+	subnormal := f != 0 && math.Abs(f) <= smallestNormal // a subnormal text may round up to it
+	if !subnormal && len(text) <= usualLen && mantissaDigits(text) <= quickDigits {
+		return 0
+	}
+	_, exp := math.Frexp(f)
+	return (len(text) + max(exp, -exp)) / perStep
+}
+
+// mantissaDigits counts the digits of a decimal number before its exponent.
+func mantissaDigits(text []byte) (n int) {
+	for _, c := range text {
+		if c == 'e' || c == 'E' {
+			break
+		}
+		if '0' <= c && c <= '9' {
+			n++
+		}
+	}
+	return n
 }
 
 // LimitRepeatedKeys fails the request if it names a key more than maxNamed times.

@@ -161,7 +161,7 @@ func TestDifferencesAreSmall(t *testing.T) {
 		"inside":  func() { list.Set(many/3, []byte("x")); list.InsertBefore(many/2, []byte("y")) },
 		"fields":  func() { hash.Set([]byte("0005000"), []byte("x")); hash.Delete([]byte("0007000")) },
 		"times":   func() { hash.SetExpire([]byte("0008000"), 5); hash.SetExpire([]byte("0009000"), 0) },
-		"first":   func() { hash.DeleteExpired(1003, 2) },
+		"first":   func() { hash.DeleteExpired(1003, &ExpiryBudget{2, 1 << 30}) },
 		"a log": func() {
 			stream.Add(StreamID{Ms: stream.last.Ms + 1}, [][]byte{{'f'}, {'v'}}, NodeLimits{})
 		},

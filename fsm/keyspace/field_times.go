@@ -112,15 +112,25 @@ func (h *Hash) Expired(now int64) (n int, last int64) {
 	return n, int64(at)
 }
 
-// DeleteExpired deletes the fields that expired before now, the first of them first, up to limit.
-// It returns how many it has deleted.
-func (h *Hash) DeleteExpired(now int64, limit int) (n int) {
-	for ; n < limit; n++ {
+// ExpiryBudget is how much may still be deleted.
+type ExpiryBudget struct {
+	Deletions int // of keys and fields
+	NameBytes int // of fields, which have to be hashed
+}
+
+// Spent reports whether nothing more may be deleted.
+func (b *ExpiryBudget) Spent() bool { return b.Deletions <= 0 || b.NameBytes <= 0 }
+
+// DeleteExpired deletes the fields that expired before now, the first of them first, until it
+// has used up the budget.
+func (h *Hash) DeleteExpired(now int64, left *ExpiryBudget) {
+	for !left.Spent() {
 		if next := h.NextExpiry(); next == 0 || next >= now {
 			break
 		}
 		field, _ := h.more.times.At(0)
+		left.Deletions--
+		left.NameBytes -= len(field)
 		h.Delete(append([]byte(nil), field...))
 	}
-	return n
 }

@@ -97,6 +97,15 @@ func (s *Stream) Has(id StreamID) (found bool, walked int) {
 	return found, walked
 }
 
+// MostWalked returns an upper bound of the walk over the node in which an id would stand.
+func (s *Stream) MostWalked(id StreamID) int {
+	node := s.nodes.at(s.nodeOf(id))
+	if node == nil || node.single() {
+		return 0
+	}
+	return mostElements(node.data)
+}
+
 // Range calls fn for the entries from..to, both included, until it returns false.
 func (s *Stream) Range(from, to StreamID, fn func(e *StreamEntry) bool) (walked int) {
 	e := &StreamEntry{}

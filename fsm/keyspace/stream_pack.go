@@ -37,6 +37,14 @@ func sealPack(p []byte, added int) []byte {
 	return p
 }
 
+// mostElements returns how many elements a listpack has, or an upper bound if its head cannot say.
+func mostElements(p []byte) int {
+	if n := int(binary.LittleEndian.Uint16(p[4:])); n < packElements {
+		return n
+	}
+	return len(p) / 2 // the shortest element has two bytes
+}
+
 // appendText appends an element. Text that is a number is kept as one.
 func appendText(p, text []byte) []byte {
 	if isInt(text) {

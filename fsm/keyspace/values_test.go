@@ -72,7 +72,7 @@ func mutateHash(h *Hash, b []byte, grow bool) {
 	case grow:
 		h.Set(b, append(b, 'v'))
 	case at%50 == 7:
-		h.DeleteExpired(int64(at%20), h.Len()/2)
+		h.DeleteExpired(int64(at%20), &ExpiryBudget{h.Len() / 2, 1 << 30})
 	default:
 		h.Delete(b)
 	}

@@ -10,21 +10,33 @@ import (
 
 // TestZSetStepsAreShort: no change of a large set takes long, not even the first one after a
 // freeze, which parts it from its copy.
+//
+// The same steps are made twice, and each counts with its shorter time. A thread's time includes
+// its help to the garbage collector, and stalls of a virtual machine; those hit other steps in each
+// run.
 func TestZSetStepsAreShort(t *testing.T) {
+	first, second := timeZSetSteps(t), timeZSetSteps(t)
+	for i := range first {
+		if took := min(first[i], second[i]); took > 30*time.Millisecond {
+			t.Errorf("step %d took %s", i, took)
+		}
+	}
+}
+
+// timeZSetSteps fills and changes a large set, and returns how long each step has taken.
+func timeZSetSteps(t *testing.T) (times []time.Duration) {
 	const members = 300_000
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	db, rng := New(), rand.New(rand.NewPCG(1, 2))
 	s, key := db.Slot(0).In(0), []byte("z")
 	s.Put(key, NewZSet(), 0)
-	longest, total, steps := time.Duration(0), time.Duration(0), 0
 	step := func(change func(z *ZSet)) {
 		begin := threadTime(t)
 		db.BeginUndo()
 		change(s.Edit(key).(*ZSet))
 		db.EndUndo()
-		took := threadTime(t) - begin
-		longest, total, steps = max(longest, took), total+took, steps+1
+		times = append(times, threadTime(t)-begin)
 	}
 	for i := range members {
 		step(func(z *ZSet) { z.Set(fmt.Appendf(nil, "%d", i), rng.Float64()) })
@@ -38,8 +50,5 @@ func TestZSetStepsAreShort(t *testing.T) {
 		step(func(z *ZSet) { z.RemoveRange(round, round+500) })
 		f.Release()
 	}
-	t.Logf("the longest of %d steps took %s, the mean %s", steps, longest, total/time.Duration(steps))
-	if longest > 30*time.Millisecond {
-		t.Errorf("the longest step took %s", longest)
-	}
+	return times
 }
