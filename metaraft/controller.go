@@ -213,12 +213,14 @@ func (c *controller) act(ctx context.Context, a Action) error {
 		}
 		return err
 	case ActLearn:
+		c.m.addedIn.Store(a.Server, r.Term())
 		return r.AddLearner(a.Server)
 	case ActPromote:
 		return r.Promote(ctx, a.Server)
 	case ActDemote:
 		return r.Demote(ctx, a.Server)
 	case ActRemove:
+		c.m.addedIn.Delete(a.Server)
 		return r.Remove(ctx, a.Server)
 	case ActTransfer:
 		return r.Transfer(ctx, a.Server)
@@ -287,4 +289,13 @@ func sameMembership(a, b *slotmap.Map) bool {
 			return x.ID == y.ID && x.Generation == y.Generation && x.Term == y.Term &&
 				x.Witness == y.Witness && slices.Equal(x.Former, y.Former)
 		})
+}
+
+// HasNoEntry reports whether this member leads, and knows that a server has confirmed no entry. It
+// cannot know that of one that was added in an earlier term.
+func (m *Member) HasNoEntry(server string) bool {
+	term, leads := m.replica.LeadingTerm()
+	_, listed := m.replica.Configuration().Find(server)
+	added, _ := m.addedIn.Load(server)
+	return leads && (!listed || added == term) && m.replica.Matched(server) == 0
 }

@@ -1,6 +1,7 @@
 package slotmap
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -31,6 +32,8 @@ type Migration struct {
 
 	// Handoff is the epoch of its latest hand-over, 0 if there was none yet.
 	Handoff uint64 `json:"handoff,omitempty"`
+	// Ended is the version of the map with which it ended, 0 while it is under way.
+	Ended uint64 `json:"ended,omitempty"`
 
 	// When the migration began and when its phase last changed, in Unix milliseconds by the
 	// proposers' clocks. For display only.
@@ -65,8 +68,8 @@ func (p MigrationPhase) valid() bool {
 // endedMigrations is how many migrations that are over the map remembers.
 const endedMigrations = 64
 
-// Migrations returns the migrations under way and the latest of those that are over, in the order
-// in which they began.
+// Migrations returns the migrations under way and those that ended last, in the order in which they
+// began.
 func (m *Map) Migrations() []*Migration { return m.migrations }
 
 // Migration returns a migration, or nil.
@@ -274,17 +277,14 @@ func (d *draft) refuseMigration(g *Migration) error {
 	return nil
 }
 
-// forgetMigrations drops all but the newest endedMigrations of the migrations that are over.
+// forgetMigrations drops the migrations that are over, except the endedMigrations that ended last.
 func (d *draft) forgetMigrations() {
-	ended := 0
-	for i := len(d.migrations) - 1; i >= 0; i-- {
-		if d.migrations[i].Phase.Active() {
-			continue
-		}
-		if ended++; ended > endedMigrations {
-			d.migrations = slices.Delete(d.migrations, i, i+1)
-		}
-	}
+	ended := slices.DeleteFunc(slices.Clone(d.migrations),
+		func(g *Migration) bool { return g.Phase.Active() })
+	slices.SortStableFunc(ended, func(a, b *Migration) int { return cmp.Compare(a.Ended, b.Ended) })
+	old := ended[:max(0, len(ended)-endedMigrations)]
+	d.migrations = slices.DeleteFunc(d.migrations,
+		func(g *Migration) bool { return slices.Contains(old, g) })
 }
 
 // editMigration copies a migration that the map has, and puts the copy into its place.
@@ -292,6 +292,9 @@ func (d *draft) editMigration(id string, phase MigrationPhase, now int64) *Migra
 	i := d.findMigration(id)
 	g := *d.migrations[i]
 	g.Phase, g.Changed = phase, max(now, g.Changed)
+	if !phase.Active() {
+		g.Ended = d.Version + 1
+	}
 	d.migrations[i], d.dirty = &g, true
 	return &g
 }

@@ -26,3 +26,29 @@ func TestMigrationsAreForgotten(t *testing.T) {
 		t.Error("others than the latest migrations are kept")
 	}
 }
+
+// A long migration is remembered after its end, however many have begun and ended meanwhile.
+func TestOvertakenMigrationIsRemembered(t *testing.T) {
+	t.Parallel()
+	m := spread(t, []slotmap.Range{{Start: 0, End: slotmap.SlotCount - 1}}, nil)
+	begin := func(id string, slot uint16) {
+		m = apply(t, m, slotmap.BeginMigrations(slotmap.Migration{
+			ID: id, Slots: []slotmap.Range{{Start: slot, End: slot}}, From: "g0", To: "g1",
+		}))
+	}
+	others := func(prefix string, n int) {
+		for i := range n {
+			begin(fmt.Sprint(prefix, i), 0)
+			m = apply(t, m, slotmap.EndMigration(fmt.Sprint(prefix, i), "", 0))
+		}
+	}
+	begin("long", 1)
+	others("during", 100)
+	m = apply(t, m, slotmap.EndMigration("long", "", 0))
+	if others("after", 64); m.Migration("long") == nil {
+		t.Fatal("it is forgotten before others that ended earlier")
+	}
+	if others("last", 1); m.Migration("long") != nil {
+		t.Error("it is kept although 64 others have ended since")
+	}
+}

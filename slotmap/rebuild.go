@@ -398,13 +398,13 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 	}
 }
 
-// moveBack moves a node to the group j.Group, unless the node is leaving, all members of j.Group
-// are, or the node's present group needs it. If the map lacks j.Group, a needed node moves all the
-// same: it may be the last node that can bring that group back.
+// moveBack moves a node to the group j.Group, unless the node is leaving, or its present group
+// needs it. If the map lacks j.Group, a needed node moves all the same: it may be the last node
+// that can bring that group back. A group whose members are all leaving takes the node too: it may
+// have slots that the map has missed, and the node their last copy.
 func (d *draft) moveBack(n *Node, j Joiner) {
 	former, group := n.Group, j.Group.ID
-	if former == group || n.Leaving ||
-		d.Group(group) != nil && (former != "" && d.needs(n) || d.Staying(group, "") == 0) {
+	if former == group || n.Leaving || d.Group(group) != nil && former != "" && d.needs(n) {
 		return
 	}
 	d.leaveGroup(n)
