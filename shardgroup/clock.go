@@ -15,6 +15,10 @@ const slewParts = 10
 // until the wall clock caught up. So it advances by the monotonic clock, a little slower: relative
 // expiry times are off by a tenth at most, and absolute ones are exact again once the wall clock
 // has caught up.
+//
+// Only the leader counts like that. Reads and the next leader go by the later of their wall clock
+// and the latest entry, so the leader logs its count with ticks (readLag), and forgets what it
+// has not logged when it leads again (reset).
 type clock struct {
 	wall  func() int64 // ms since 1970
 	began time.Time
@@ -38,7 +42,8 @@ func newClock(wall func() int64) *clock {
 	return &clock{wall: wall, began: time.Now()}
 }
 
-// now is the time for the next entry, given that of the latest applied one. It never decreases.
+// now is the time for the next entry, given that of the latest applied one. It never decreases
+// within a term.
 func (c *clock) now(applied int64) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -60,14 +65,46 @@ func (c *clock) advance(wall int64, elapsed time.Duration, applied int64) int64 
 	return c.last
 }
 
+// reset makes the clock go on from the log. Its count of an earlier term may be ahead of what other
+// leaders have stamped since, and their keys would expire early by the difference.
+func (c *clock) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last = 0
+}
+
+// readLag is how far the time that reads go by is behind now. Unlike now it never adopts the wall
+// clock's time, so an error of that clock which nothing else has seen leaves no trace.
+func (c *clock) readLag(applied int64) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	wall := c.wall()
+	if wall >= max(c.last, applied) {
+		return 0
+	}
+	lag := c.advance(wall, time.Since(c.began), applied) - max(applied, wall)
+	return time.Duration(lag) * time.Millisecond
+}
+
 // ahead is how far the group's time is ahead of the wall clock.
 func (c *clock) ahead(applied int64) time.Duration {
 	return max(0, time.Duration(applied-c.wall())*time.Millisecond)
 }
 
+// now is the time that this member would stamp an entry with.
+func (g *Group) now() int64 { return g.clock.now(g.Machine().Now()) }
+
+// TimeAhead is how far the group's time is ahead of this machine's clock.
+func (g *Group) TimeAhead() time.Duration {
+	if !g.HasState() {
+		return 0
+	}
+	return g.clock.ahead(g.Machine().Now())
+}
+
 // warnIfAhead logs once that the group's time is well ahead, until the clock has caught up.
 func (r *leaderTerm) warnIfAhead() {
-	switch ahead := r.g.clock.ahead(r.g.Machine().Now()); {
+	switch ahead := r.g.TimeAhead(); {
 	case ahead == 0:
 		r.warnedAhead = false
 	case ahead > aheadWarning && !r.warnedAhead:

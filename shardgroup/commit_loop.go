@@ -23,7 +23,7 @@ import (
 //  6. The commit loop learns the outcome from Raft (conclude). Requests that the applier has not
 //     answered are answered by an error: ErrNotLeading where the entry certainly is in no log,
 //     ErrIndeterminate otherwise.
-//  7. If the keys have grown far beyond maxmemory, the loop commits an entry that only evicts
+//  7. If the keys have grown far beyond maxmemory, the loop commits entries that only evict
 //     before it arms the queue again (evictOvershoot).
 //
 // Requests that wait for longer than Options.RequestTimeout fail (expire): with ErrNoQuorum in the

@@ -22,6 +22,8 @@ const (
 	maxVictims = 10_000
 	// Clients wait for eviction only when maxmemory is exceeded by more than 1/overshootPart.
 	overshootPart = 16
+	// overshootEntries of maxVictims evict more keys than the commands of a full entry can name.
+	overshootEntries = 16
 	// evictTime is how long a leader evicts at a stretch when no commands come.
 	evictTime = 50 * time.Millisecond
 )
@@ -78,17 +80,24 @@ func (r *leaderTerm) evict(ctx context.Context) {
 }
 
 // evictOvershoot is called between two entries of commands. If the keys are well over maxmemory and
-// still grow, it proposes an entry that only evicts. No command changes the victims meanwhile, so
-// it also takes keys that every entry writes to.
+// still grow, it proposes entries that only evict, until the growth is taken back. No command
+// changes the victims meanwhile, so it also takes keys that every entry writes to.
 func (l *commitLoop) evictOvershoot() {
+	for n := 0; n < overshootEntries && l.evictGrowth(); n++ {
+	}
+	l.used = l.g.Machine().Bytes()
+}
+
+// evictGrowth commits one entry for evictOvershoot if one is needed, and reports whether it has.
+func (l *commitLoop) evictGrowth() bool {
 	g := l.g
 	limit, used := g.maxmemory(), g.Machine().Bytes()
-	if limit != 0 && used-limit > limit/overshootPart && used > l.used {
-		ctx, cancel := g.untilStop()
-		defer cancel()
-		g.proposeEviction(ctx, minEvictBytes+used-l.used)
+	if limit == 0 || used-limit <= limit/overshootPart || used <= l.used {
+		return false
 	}
-	l.used = g.Machine().Bytes()
+	ctx, cancel := g.untilStop()
+	defer cancel()
+	return g.proposeEviction(ctx, minEvictBytes+used-l.used)
 }
 
 // proposeEviction proposes an entry that only evicts about budget bytes at most, and reports

@@ -109,7 +109,9 @@ type Group struct {
 	copying   copySources
 	reads     [fsm.Lengths]processors.Long
 
-	hasCaughtUp atomic.Bool // see HasCaughtUp
+	hasCaughtUp   atomic.Bool   // see HasCaughtUp
+	caughtUpAfter atomic.Uint64 // Replica.Silences when it last caught up: see MissesWrites
+	copyWait      atomic.Int64  // ns: see copyTimeout
 
 	readIndexes readIndexes
 
@@ -207,7 +209,7 @@ func Open(d Deps, o Options) (*Group, error) {
 	} else {
 		g.member.replica.Store(g.replica)
 		g.wg.Go(g.watchHold)
-		g.wg.Go(g.catchUpOnce)
+		g.wg.Go(g.watchCatchingUp)
 	}
 	if d.Full != nil {
 		g.wg.Go(g.watchDisk)

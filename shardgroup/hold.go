@@ -149,7 +149,7 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 	switch {
 	case plan.from != "":
 		if g.replica.IsLeader() { // plan.from can serve clients, and this member cannot
-			_ = g.askTransfer(ctx, plan.from)
+			_ = g.askTransfer(ctx, successor{plan.from, g.replica.LastIndex()})
 		}
 		return "", g.copyState(ctx, plan.from, h.Index)
 	case plan.retry && !h.Applied:

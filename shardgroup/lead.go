@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -35,6 +36,11 @@ const (
 	inFlightEntries = 64
 	// tickLagEntries is how far the safe index may fall behind before a tick tells it.
 	tickLagEntries = 64
+	// extraTicks are proposed together, and writes wait for them all. They delete more keys than the
+	// SETs of a full entry add.
+	extraTicks = 4
+	// maxExtraProposals is how often that happens in one round of duties.
+	maxExtraProposals = 4
 )
 
 // lead is the event loop of this member's leadership: it waits to become leader and
@@ -63,6 +69,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 		return g.leadAsWitness(term)
 	}
 	g.log.Info("leading", "term", term)
+	g.clock.reset()
 	r := &leaderTerm{g: g, term: term}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -89,7 +96,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			g.dep.Events.Replaced() // this member may learn of the next leader's writes late, or never
 			return c
 		case t := <-g.transfers:
-			t.done <- g.replica.Transfer(t.ctx, t.to)
+			t.done <- g.replica.TransferAfter(t.ctx, t.to.id, t.to.due)
 		case done := <-g.giveUps:
 			done <- g.giveUp(ctx)
 		case <-changed:
@@ -130,6 +137,8 @@ type leaderTerm struct {
 	wanted   wanted       // the membership that a map asks for
 	wantedBy *slotmap.Map // that map; nil: none yet
 	applying sync.Map     // by server id, the time.Time at which waitsForApplying last held
+
+	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 
 	unfinished  bool // gate changes or evictions remain, so the next duties are due soon
 	warnedAhead bool // see warnIfAhead
@@ -200,39 +209,87 @@ func (r *leaderTerm) next() time.Duration {
 		wait = minTick
 	}
 	if at, ok := r.g.Machine().NextExpiry(); ok && !r.g.keepExpired.Load() {
-		wait = min(wait, time.Until(time.UnixMilli(at))+time.Millisecond)
+		if ms := at - r.g.now(); ms < wait.Milliseconds() {
+			wait = time.Duration(ms+1) * time.Millisecond
+		}
 	}
 	return max(wait, minTick)
 }
 
-// tick advances the machine's time when a key is due to expire or the group has been idle, and
-// tells the witness how much of its log is no longer needed (safe.go).
+// tick advances the machine's time when a key is due to expire, the group has been idle, or reads
+// need it (clock.go). And it tells the witness how much of its log is no longer needed (safe.go).
 func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
-	at, ok := machine.NextExpiry()
-	due := ok && at < g.clock.now(machine.Now()) // a key lives through its last millisecond
-	if due && (g.keepExpired.Load() || g.departures.ticksSuspended()) {
+	due := g.hasExpired()
+	if !due {
+		r.tickedBytes = machine.Bytes()
+	} else if g.keepsExpired() {
 		return // any tick would delete the expired key
 	}
 	idle := !due && r.idle(m)
+	readsLag := g.clock.readLag(machine.Now()) >= dutyInterval && !g.noRoom(0)
 	safe := max(r.safe.index.Load(), machine.SafeIndex())
-	if !due && !idle && safe < machine.SafeIndex()+tickLagEntries {
+	if !due && !idle && !readsLag && safe < machine.SafeIndex()+tickLagEntries {
 		return
 	}
-	if g.proposeTick(ctx, safe) && idle {
+	proposed, applied := g.proposeTicks(ctx, safe, 1)
+	if proposed && idle {
 		r.idlePace.done(g.Machine().Applied())
+	}
+	if due && applied {
+		r.proposeExtraTicks(ctx, safe)
 	}
 }
 
-// proposeTick deletes the keys that are past their time. It returns false if a script is running.
-func (g *Group) proposeTick(ctx context.Context, safe uint64) bool {
+// hasExpired reports whether a key, a field or a wait is past its time. A key lives through its
+// last millisecond.
+func (g *Group) hasExpired() bool {
+	at, ok := g.Machine().NextExpiry()
+	return ok && at < g.now()
+}
+
+// keepsExpired reports whether no tick may delete anything now.
+func (g *Group) keepsExpired() bool { return g.keepExpired.Load() || g.departures.ticksSuspended() }
+
+// proposeExtraTicks goes on while expired keys are left, and the keys take more memory than when
+// ticks last kept up: clients may add expiring keys faster than one tick a round deletes them. Keys
+// that merely expire together get no extra tick, since writes wait for ticks. An entry of commands
+// comes between any two proposals, so each is for several ticks.
+func (r *leaderTerm) proposeExtraTicks(ctx context.Context, safe uint64) {
+	g, machine := r.g, r.g.Machine()
+	for n := 0; g.hasExpired() && machine.Bytes() > r.tickedBytes; n++ {
+		if n == maxExtraProposals || g.keepsExpired() {
+			return // the other duties have their turn
+		}
+		if _, applied := g.proposeTicks(ctx, safe, extraTicks); !applied {
+			return
+		}
+	}
+	r.tickedBytes = machine.Bytes()
+}
+
+// proposeTicks proposes n ticks in a row and waits for them. It proposes none if a script is
+// running. applied reports whether all were applied here.
+func (g *Group) proposeTicks(ctx context.Context, safe uint64, n int) (proposed, applied bool) {
 	if !g.stateLock.lockWithin(stateLockTime) {
-		return false
+		return false, false
 	}
 	defer g.stateLock.unlock()
-	data := fsm.EncodeTick(g.header(fsm.KindTick, g.seq.Add(1)), fsm.TickBody{SafeIndex: safe})
-	_ = g.proposeAndWait(ctx, data, "tick") // a later tick makes up for a failure
-	return true
+	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
+	defer cancel()
+	proposals := make([]*replica.Proposal, n)
+	for i := range proposals {
+		h := g.header(fsm.KindTick, g.seq.Add(1))
+		proposals[i] = g.replica.Propose(fsm.EncodeTick(h, fsm.TickBody{SafeIndex: safe}))
+	}
+	var failure error
+	for _, p := range proposals {
+		failure = cmp.Or(p.Wait(ctx), failure)
+	}
+	if failure != nil { // a later tick makes up for it
+		g.log.Info("an entry of the leader failed", "entry", "tick", "error", failure)
+	}
+	return true, failure == nil
 }
 
 // proposeAndWait proposes an entry of the leader's own and returns when it is applied here.

@@ -44,6 +44,8 @@ import (
 //     The same happens when the target does not come to an end in time (releaseLimit).
 //   - The map decides between returning and finishing: only one of the two can still have an
 //     effect.
+//   - A leader of the target that leaves its group only copies. Steps 2 to 5 are left to its
+//     successor, so the slots go to a group in which a member that stays was alive.
 //   - A target that was rebuilt from one member (TAKEOVER) may lack the end of a stage whose slots
 //     are its own already. It keeps what has come (salvageStages).
 //   - A migration that was cancelled, or has failed, ends the stage (dropStages). It must not be
@@ -67,8 +69,10 @@ import (
 //
 // Keys keep the points in time at which they expire. But if the target's time is ahead of the
 // source's, they expire as much later there: nothing shall live shorter because its slot was moved.
-// Staged keys do not expire. Keys that are past their time by the source's machine do not come
-// along, since a client may have seen that they are gone.
+// The difference is measured when the copying begins. If it has grown when the slots are to be
+// released, the keys are copied anew (copyAnew). Staged keys do not expire. Keys that are past
+// their time by the source's machine do not come along, since a client may have seen that they are
+// gone.
 //
 // If the source's time is ahead, expiries stay, and keys live longer. Subtracting the difference
 // would delete keys early: it is measured when the copying begins, and shrinks from then on
@@ -80,7 +84,10 @@ import (
 
 const (
 	// pieceBytes is about how large a piece is. It is applied as a whole, and delays other entries.
-	pieceBytes = 256 << 10
+	// Clients may change more than that with each entry. So after each slow round (see fewKeys) it
+	// doubles, up to maxPieceBytes.
+	pieceBytes    = 256 << 10
+	maxPieceBytes = 2 * maxEntryBytes
 	// fewKeys is how many changed keys, and elements of large keys, may remain to be sent when the
 	// slots are released; each KiB of any other key counts as one more. A round sends all that had
 	// changed when it began. After each round that shrinks the remainder by less than a quarter the
@@ -108,6 +115,8 @@ const (
 	warnPause = 10 * time.Second
 	// toleratedAhead is how far the target's time may be ahead without an effect on expiries.
 	toleratedAhead = 100 * time.Millisecond
+	// toleratedDrift is how much too soon keys may expire before they are copied anew.
+	toleratedDrift = 2 * toleratedAhead
 )
 
 // arrivals are the migrations to this group that its leader works on.
@@ -132,6 +141,8 @@ type arrival struct {
 	slowRounds int       // rounds that have hardly shrunk the remainder
 	returns    int       // how often the slots have returned to the source
 	returned   time.Time // when this leader learned of the latest return
+	began      time.Time // when this leader began the copying; zero: another one did
+	marginMs   int64     // by how much the source's time may fall behind during a copying
 
 	mu       sync.Mutex // guards the rest
 	progress Progress
@@ -288,6 +299,8 @@ func (a *arrival) note(err error) {
 var (
 	errNoStage = errors.New("shardgroup: the stage is not there")
 	errOldMap  = errors.New("shardgroup: this node's map is behind the group's log")
+
+	errTargetLeaves = errors.New("the target is leaving its group, and has yet to hand over")
 )
 
 // stage returns the stage of a migration.
@@ -304,19 +317,24 @@ func (g *Group) stage(id string) (s fsm.StageInfo, ok bool) {
 func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migration) error {
 	stage, _ := a.g.stage(a.id)
 	releasing := mig.Phase == slotmap.MigrationReleasing
+	self := nodeOf(a.g.opt.ServerID)
+	leaves := leavesToOthers(m, mig.To, self)
 	switch {
 	case stage.Handoff > mig.Handoff:
 		return errOldMap
+	case leaves && m.OthersFailed(m.Group(mig.To), self):
+		return a.fail(ctx, "the target is leaving its group, whose other members have failed")
+	case leaves && releasing:
+		return a.giveBack(ctx, mig, "the target is leaving its group")
 	case releasing && stage.Handoff == mig.Handoff:
 		a.g.at(StepFinish)
 		err := a.change(ctx, slotmap.FinishMigration(a.id, mig.Handoff, time.Now().UnixMilli()))
 		a.g.at(StepFinished)
 		return err
-	case onlyFailedStay(m, mig.To, nodeOf(a.g.opt.ServerID)):
-		return a.fail(ctx, "the target is leaving its group, whose other members have failed")
 	}
 	ask := exportRequest{
 		Migration: a.id, Copying: stage.Copying, Number: stage.Next, Keys: stage.Keys,
+		Bytes: pieceBytes << min(a.slowRounds, fewKeyTimes),
 	}
 	if releasing {
 		ask.Handoff = mig.Handoff
@@ -327,6 +345,7 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	if stage.Handoff != 0 { // complete for a hand-over that was taken back
 		ask.Instead = stage.Copying
 	}
+	ask.Now = a.g.now() // comes back, so that a late answer does not look like a slow clock
 	answer, err := a.ask(ctx, m, mig, &ask)
 	if err != nil {
 		return err
@@ -354,11 +373,23 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 		})
 		return nil
 	}
+	driftMs := answer.Asked - answer.Now - stage.Later
+	if driftMs >= toleratedDrift.Milliseconds() {
+		return a.copyAnew(ctx, m, mig, stage.Copying, driftMs)
+	}
+	if leaves {
+		return errTargetLeaves
+	}
+	return a.release(ctx, mig)
+}
+
+// release has the map begin the hand-over.
+func (a *arrival) release(ctx context.Context, mig *slotmap.Migration) error {
 	if mig.Returns >= migrateAttempts {
 		return a.fail(ctx, fmt.Sprintf("the slots were released %d times in vain", mig.Returns))
 	}
 	a.g.at(StepHandOver)
-	err = a.change(ctx, slotmap.ReleaseMigration(a.id, mig.Handoff, time.Now().UnixMilli()))
+	err := a.change(ctx, slotmap.ReleaseMigration(a.id, mig.Handoff, time.Now().UnixMilli()))
 	a.g.at(StepHanded)
 	if errors.Is(err, slotmap.ErrLeaving) {
 		return a.fail(ctx, "the target is leaving the cluster")
@@ -366,12 +397,11 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	return err
 }
 
-// onlyFailedStay reports whether a group's leader has moved away or is being forgotten, while all
-// members that stay have failed. It goes on leading, but the group must not get slots: no node that
-// stays could serve them.
-func onlyFailedStay(m *slotmap.Map, id slotmap.GroupID, leader slotmap.NodeID) bool {
+// leavesToOthers reports whether a group's leader has moved away or is being forgotten, while other
+// members stay. They may be dead without being marked yet, so this leader must not take slots.
+func leavesToOthers(m *slotmap.Map, id slotmap.GroupID, leader slotmap.NodeID) bool {
 	n := m.Node(leader)
-	return (n == nil || n.Group != id || n.Leaving) && m.OthersFailed(m.Group(id), leader)
+	return (n == nil || n.Group != id || n.Leaving) && m.Staying(id, leader) > 0
 }
 
 // nearlyAll reports whether the slots should be released now: clients wait while the rest is sent.
@@ -464,9 +494,6 @@ func (a *arrival) timeFor(bytes int) time.Duration {
 	return time.Duration(float64(bytes) / float64(a.g.opt.MigrationBytes()) * float64(time.Second))
 }
 
-// now is the time that this member would stamp an entry with.
-func (g *Group) now() int64 { return g.clock.now(g.Machine().Now()) }
-
 // ask calls the leader of the source.
 func (a *arrival) ask(
 	ctx context.Context, m *slotmap.Map, mig *slotmap.Migration, r *exportRequest,
@@ -501,7 +528,8 @@ func (a *arrival) begin(
 			return err
 		}
 	}
-	later := a.timeAhead(ctx, m, mig, answer)
+	a.began = time.Now()
+	later := a.timeAhead(ctx, m, mig, answer) + a.marginMs
 	bytes := answer.Bytes
 	if _, again := a.g.stage(a.id); again {
 		bytes = 0 // the old stage's keys are counted as used memory already
@@ -531,6 +559,24 @@ func (a *arrival) timeAhead(
 		return 0
 	}
 	return ahead
+}
+
+// copyAnew replaces a copying during which the source's time has fallen behind by driftMs: its keys
+// would expire that much too soon. A clock has jumped, or that time runs slow (clock.go). The next
+// copying gets a margin of twice the drift that running slow can explain.
+func (a *arrival) copyAnew(
+	ctx context.Context, m *slotmap.Map, mig *slotmap.Migration, copying uint64, driftMs int64,
+) error {
+	a.g.log.Warn("the source's time has fallen behind this group's: the keys are copied again",
+		"migration", a.id, "by", time.Duration(driftMs)*time.Millisecond)
+	if !a.began.IsZero() {
+		a.marginMs = 2 * min(a.marginMs+driftMs, time.Since(a.began).Milliseconds()/slewParts)
+	}
+	answer, err := a.ask(ctx, m, mig, &exportRequest{Migration: a.id, Instead: copying})
+	if err != nil {
+		return err
+	}
+	return a.begin(ctx, m, mig, answer)
 }
 
 func (a *arrival) piece(ctx context.Context, answer *exportAnswer) error {

@@ -52,6 +52,8 @@ type exportRequest struct {
 	Handoff   uint64 `json:"handoff,omitempty"` // not 0: the slots are being released with this epoch
 	Instead   uint64 `json:"instead,omitempty"` // begin a new copying, if this one is going on
 	Keys      int    `json:"keys,omitempty"`    // how many the target has, for Progress
+	Bytes     int    `json:"bytes,omitempty"`   // of the piece, if more than pieceBytes
+	Now       int64  `json:"now,omitempty"`     // the target's time
 
 	// If Portion is not 0, the request is for that long answer from byte From on (fetchAll).
 	Portion uint64 `json:"portion,omitempty"`
@@ -69,6 +71,7 @@ type exportAnswer struct {
 	Copying uint64 `json:"copying"`          // the source's present copying
 	Number  uint64 `json:"number,omitempty"` // of its latest piece, 0: there was none
 	Now     int64  `json:"now"`              // the source's time
+	Asked   int64  `json:"asked,omitempty"`  // the request's Now
 	Keys    int    `json:"keys,omitempty"`   // that the slots have
 	Bytes   int64  `json:"bytes,omitempty"`  // that they take, if a copying is to begin
 	Left    int    `json:"left,omitempty"`   // keys that have changed since they were read
@@ -178,7 +181,7 @@ func (g *Group) serveExport(ctx context.Context, _ bus.Identity, body []byte) ([
 	if g.at(StepAnswer); answer.Total != nil {
 		g.at(StepCounted)
 	}
-	answer.Now = g.now()
+	answer.Now, answer.Asked = g.now(), r.Now
 	answer.Keys = slotKeys(g.Machine(), mig.Slots)
 	if answer.Copying != r.Copying {
 		answer.Bytes = slotBytes(g.Machine(), mig.Slots)
@@ -349,10 +352,10 @@ func (d *departure) repeatLatest(r *exportRequest) *exportAnswer {
 // next reads the next piece. If the slots are released, and nothing is left after it, it is the
 // last one.
 func (d *departure) next(r *exportRequest) *exportAnswer {
-	a := exportAnswer{Copying: d.copying, Number: r.Number,
-		keys: slices.Clone(d.export.Next(pieceBytes))}
+	size := min(max(r.Bytes, pieceBytes), maxPieceBytes)
+	a := exportAnswer{Copying: d.copying, Number: r.Number, keys: slices.Clone(d.export.Next(size))}
 	switch {
-	case len(a.keys) >= pieceBytes:
+	case len(a.keys) >= size:
 	case r.Handoff != 0:
 		d.count(&a, r.Handoff)
 	default:
@@ -473,7 +476,7 @@ func (ds *departures) overdue(mig *slotmap.Migration) bool {
 }
 
 // portionBytes is how much of an answer one call returns at most.
-const portionBytes = 1 << 20
+const portionBytes = 2 * pieceBytes
 
 // errPortion is returned when a long answer is not the latest one any more.
 var errPortion = errors.New("shardgroup: this answer is over")

@@ -87,31 +87,40 @@ func (g *Group) Read(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
 	return g.readBy(ctx, op, w, g.view(ctx))
 }
 
+// view returns the function that runs a read. A long read that meets an expired key must not run
+// with an entry (readByTick), where it would hold up all writes. It runs again behind an empty
+// entry, at the group's time, by which no key is uncertain.
 func (g *Group) view(ctx context.Context) func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
-	p := readProcessors{g, ctx}
+	p := &readProcessors{g: g, ctx: ctx}
 	return func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
-		return g.Machine().ViewOn(p, op, w, time.Now().UnixMilli())
+		result := g.Machine().ViewOn(p, op, w, time.Now().UnixMilli())
+		if result == fsm.NeedTick && p.long && g.Do(&fsm.Request{W: w.Fresh()}) == nil {
+			result = g.Machine().ViewOn(p, op, w, g.Machine().Now())
+		}
+		return result
 	}
 }
 
 // readProcessors limits how many reads run at once. A read stops waiting for a processor when ctx
 // has ended, or while a script has been running for too long.
 type readProcessors struct {
-	g   *Group
-	ctx context.Context
+	g    *Group
+	ctx  context.Context
+	long bool // the read has turned out to be long
 }
 
 // Take implements fsm.Processors.
-func (p readProcessors) Take(n fsm.Length) bool {
+func (p *readProcessors) Take(n fsm.Length) bool {
 	ok := p.g.reads[n].Take(p.ctx, p.g.Busy)
 	if ok && n == fsm.LongRead {
+		p.long = true
 		p.g.countLong(1)
 	}
 	return ok
 }
 
 // Free implements fsm.Processors.
-func (p readProcessors) Free(n fsm.Length) {
+func (p *readProcessors) Free(n fsm.Length) {
 	if n == fsm.LongRead {
 		p.g.countLong(-1)
 	}
@@ -179,7 +188,7 @@ func (g *Group) LeaseValid(term uint64) bool {
 // lets the key expire on every member alike.
 func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
 	if g.keepExpired.Load() { // the leader's duties propose no tick for the key
-		g.proposeTick(ctx, g.Machine().SafeIndex())
+		g.proposeTicks(ctx, g.Machine().SafeIndex(), 1)
 	}
 	// The applier may still look at the request after Do has given up, when the connection has
 	// reused its buffers. So the request gets its own writer and arguments. The commands of a

@@ -39,19 +39,39 @@ func (g *Group) CatchUp(ctx context.Context) error {
 // opened. Its own log cannot tell what it has missed.
 func (g *Group) HasCaughtUp() bool { return g.hasCaughtUp.Load() || g.Leading() }
 
-// catchUpOnce runs from the opening of a data member until HasCaughtUp.
-func (g *Group) catchUpOnce() {
+// MissesWrites reports whether this member has yet to catch up after an election time in which it
+// heard no leader. Lag alone does not count: a busy replica always lacks the latest writes.
+func (g *Group) MissesWrites() bool {
+	return g.caughtUpAfter.Load() != g.replica.Silences() && !g.Leading()
+}
+
+// watchCatchingUp keeps HasCaughtUp and MissesWrites up to date while a data member is open.
+func (g *Group) watchCatchingUp() {
 	ctx, cancel := g.untilStop()
 	defer cancel()
-	for !g.Leading() {
-		if index, err := g.askLeadersIndex(ctx); err == nil && g.member.waitApplied(index, g.stop) {
-			break
+	for {
+		silences := g.replica.Silences() // read first: the index may not cover a later one
+		// The first try may come before Raft knows the leader that was heard.
+		for wait := time.Millisecond; !g.reachLeadersIndex(ctx); wait = min(2*wait, dutyInterval) {
+			if !g.pause(ctx, wait) {
+				return
+			}
 		}
-		if !g.pause(ctx, dutyInterval) {
+		g.caughtUpAfter.Store(silences)
+		g.hasCaughtUp.Store(true)
+		select {
+		case <-g.replica.SilenceEnded():
+		case <-g.stop:
 			return
 		}
 	}
-	g.hasCaughtUp.Store(true)
+}
+
+// reachLeadersIndex waits until this member has applied all that was acknowledged before the call.
+// It returns false if no leader answers, or the member stops.
+func (g *Group) reachLeadersIndex(ctx context.Context) bool {
+	index, err := g.askLeadersIndex(ctx)
+	return err == nil && g.member.waitApplied(index, g.stop)
 }
 
 // awaitAcknowledged waits until this member has applied index, and returns it. If index is 0 it
@@ -84,7 +104,7 @@ func (g *Group) ReadStale(ctx context.Context, op *fsm.Op, w *resp.Writer) error
 	if !g.HasState() {
 		return ErrNotOwned
 	}
-	p := readProcessors{g, ctx}
+	p := &readProcessors{g: g, ctx: ctx}
 	switch g.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
 		return m.ViewOn(p, op, w, now)
 	}) {
@@ -206,7 +226,7 @@ func (g *Group) askLeadersIndex(ctx context.Context) (uint64, error) {
 			return g.readIndex(ctx)
 		}
 		leader, _ := g.replica.Leader()
-		if leader == "" {
+		if leader == "" || leader == g.opt.ServerID { // elected, but not ready to lead
 			return 0, ErrNoQuorum
 		}
 		attempt, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)

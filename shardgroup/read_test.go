@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
@@ -304,6 +305,27 @@ func TestLookAtADroppedStateIsNotProved(t *testing.T) {
 		l.member.machine.Store(state)
 		if err == nil {
 			t.Errorf("a replica would read at entry %d, not %d", index, acked)
+		}
+	})
+}
+
+// A long read that meets an expired key does not run with an entry, where writes would wait for it.
+func TestLongReadOfAnExpiredKey(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l := g.leader()
+		for _, line := range []string{
+			"RPUSH {k}l" + strings.Repeat(" 1", 2*command.LongRead), "SET {k}1 v PX 1",
+		} {
+			if _, err := g.do(line); err != nil {
+				t.Fatal(err)
+			}
+		}
+		l.keepExpired.Store(true)
+		time.Sleep(2 * time.Millisecond) // in virtual time: the key has just expired
+		op, w := g.op("SORT_RO {k}l LIMIT 0 1 GET {k}*"), new(resp.Writer)
+		got := l.view(t.Context())(&op, w)
+		if got != fsm.Served || string(w.Bytes()) != "*1\r\n$-1\r\n" {
+			t.Errorf("result %d, reply %q", got, w.Bytes())
 		}
 	})
 }

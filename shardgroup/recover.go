@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"io"
 	"log/slog"
 	"sync"
 
@@ -130,22 +131,23 @@ func (g *Group) LongestLog(
 func (g *Group) lastOfWitnesses(ctx context.Context) (last string) {
 	for _, s := range g.replica.Configuration().Servers {
 		if slotmap.IsWitnessID(s.ID) {
-			last = max(last, lastOfWitness(ctx, g.dep.Bus, nodeServer(s.ID), g.opt.ID, g.opt.Generation))
+			end, _ := lastOfWitness(ctx, g.dep.Bus, nodeServer(s.ID), g.opt.ID, g.opt.Generation)
+			last = max(last, end)
 		}
 	}
 	return last
 }
 
 // lastOfWitness asks a node for the lastPosition of its witness, which may run or be closed. It
-// returns "" if the node has had none, or does not answer.
+// returns "" if the node has had none, or does not answer; answers tells the two apart.
 func lastOfWitness(
 	ctx context.Context, b *bus.Bus, node string, id slotmap.GroupID, generation uint64,
-) string {
+) (position string, answers bool) {
 	last, err := b.Call(ctx, node, methodOf(id, generation, "last", true), nil)
 	if err != nil {
-		last, _ = b.Call(ctx, node, methodOf(id, generation, endedMethod, true), nil)
+		last, err = b.Call(ctx, node, methodOf(id, generation, endedMethod, true), nil)
 	}
-	return string(last)
+	return string(last), err == nil || errors.Is(err, bus.ErrNoMethod)
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
@@ -198,15 +200,16 @@ func AnswerForWitness(
 }
 
 // LongestWitness asks nodes where the logs of their witnesses of an older generation end. It
-// returns the node with the longest one, nil if none goes beyond this term and index.
+// returns the node with the longest one, nil if none goes beyond this term and index, and the
+// nodes that do not answer.
 func LongestWitness(
 	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
 	generation, term, index uint64,
-) (longest *slotmap.Node) {
-	ends := make([]string, len(nodes))
+) (longest *slotmap.Node, silent []*slotmap.Node) {
+	ends, answers := make([]string, len(nodes)), make([]bool, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		wg.Go(func() { ends[i] = lastOfWitness(ctx, b, n.ServerID(), id, generation) })
+		wg.Go(func() { ends[i], answers[i] = lastOfWitness(ctx, b, n.ServerID(), id, generation) })
 	}
 	wg.Wait()
 	last := string(encodePosition(term, index))
@@ -214,8 +217,22 @@ func LongestWitness(
 		if end > last {
 			longest, last = nodes[i], end
 		}
+		if !answers[i] {
+			silent = append(silent, nodes[i])
+		}
 	}
-	return longest
+	return longest, silent
+}
+
+// OpenWitnessSnapshot is replica.OpenNewest for a closed witness. It refuses a marker.
+func OpenWitnessSnapshot(
+	store *persistence.GroupStore,
+) (about []byte, file io.ReadCloser, err error) {
+	about, size, file, err := replica.OpenNewest(store)
+	if err == nil && size == markerBytes {
+		return nil, nil, errors.Join(errors.New("the witness's snapshot has no keys"), file.Close())
+	}
+	return about, file, err
 }
 
 func answerWith(body []byte) bus.Handler {

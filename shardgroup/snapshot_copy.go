@@ -26,9 +26,11 @@ import (
 const (
 	// copyPart is how many bytes a part has.
 	copyPart = 4 << 20
-	// copyTimeout bounds the call for one part of a snapshot; the first may have to wait for the
-	// snapshot to be taken.
+	// copyTimeout bounds the call for one part of a snapshot. The first may have to wait for the
+	// snapshot to be taken. If that is too short, the next attempts wait four times as long each,
+	// up to maxCopyWait.
 	copyTimeout = 5 * time.Minute
+	maxCopyWait = 4 * time.Hour
 )
 
 // copySource is a snapshot that another member is copying from this one.
@@ -173,7 +175,11 @@ type copier struct {
 // copyFrom begins to read the snapshot of another member, which has to hold the entry at index.
 func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*copier, error) {
 	c := &copier{ctx: ctx, g: g, from: from, index: index}
-	if err := c.fill(); err != nil {
+	began, wait := time.Now(), max(copyTimeout, time.Duration(g.copyWait.Load()))
+	if err := c.fill(wait); err != nil {
+		if time.Since(began) >= wait {
+			g.copyWait.Store(int64(min(4*wait, maxCopyWait)))
+		}
 		return nil, fmt.Errorf("copying the state of %s: %w", from, err)
 	}
 	return c, nil
@@ -182,7 +188,7 @@ func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*copie
 // Read implements io.Reader.
 func (c *copier) Read(b []byte) (int, error) {
 	if len(c.part) == 0 && !c.over {
-		if err := c.fill(); err != nil {
+		if err := c.fill(copyTimeout); err != nil {
 			return 0, err
 		}
 	}
@@ -195,8 +201,8 @@ func (c *copier) Read(b []byte) (int, error) {
 }
 
 // fill fetches the next part.
-func (c *copier) fill() error {
-	ctx, cancel := context.WithTimeout(c.ctx, copyTimeout)
+func (c *copier) fill(timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, c.index), c.offset)
 	answer, err := c.g.call(ctx, c.from, "copy", ask)

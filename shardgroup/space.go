@@ -257,7 +257,7 @@ func (r *leaderTerm) space(ctx context.Context) {
 	r.wg.Go(func() {
 		defer r.config.finish()
 		data := g.successorsWithRoom()
-		if g.bestSuccessor(data) == "" {
+		if g.bestSuccessor(data).id == "" {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
 			return
 		}

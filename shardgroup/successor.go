@@ -35,10 +35,16 @@ const (
 // errNoSuccessor is returned when there is no member to hand leadership to.
 var errNoSuccessor = errors.New("shardgroup: no member is caught up and alive to take over")
 
+// successor is the member that is to take over.
+type successor struct {
+	id  string // "": there is none
+	due uint64 // the entry that it must have before writes stop for it
+}
+
 // transferRequest asks the leadership loop to hand leadership over.
 type transferRequest struct {
 	ctx  context.Context
-	to   string
+	to   successor
 	done chan error // capacity 1
 }
 
@@ -62,7 +68,7 @@ func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
 	for failed := false; ; {
 		// Choose anew each time: the successor, or the caller, may be gone by now.
 		to := g.awaitSuccessor(ctx, candidates)
-		if to == "" || node != "" && ctx.Err() != nil {
+		if to.id == "" || node != "" && ctx.Err() != nil {
 			return errNoSuccessor
 		}
 		err := g.askTransfer(ctx, to)
@@ -77,11 +83,11 @@ func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
 }
 
 // awaitSuccessor waits for a readySuccessor as long as one of the data members' nodes answers. If
-// none does, or ctx ends, it returns bestSuccessor, which may be "".
-func (g *Group) awaitSuccessor(ctx context.Context, data []string) string {
+// none does, or ctx ends, it returns bestSuccessor, which may be none.
+func (g *Group) awaitSuccessor(ctx context.Context, data []string) successor {
 	for {
 		to, answers := g.readySuccessor(ctx, data)
-		if to != "" {
+		if to.id != "" {
 			return to
 		}
 		if !answers || !g.pause(ctx, catchUpPoll) {
@@ -96,28 +102,28 @@ func (g *Group) transferIfReady(ctx context.Context, data []string, announce fun
 	if !answers {
 		to = g.bestSuccessor(data)
 	}
-	if to == "" {
+	if to.id == "" {
 		return
 	}
-	announce(to)
-	if err := g.replica.Transfer(ctx, to); err != nil {
-		g.log.Warn("handing over failed", "to", to, "error", err)
+	announce(to.id)
+	if err := g.replica.TransferAfter(ctx, to.id, to.due); err != nil {
+		g.log.Warn("handing over failed", "to", to.id, "error", err)
 	}
 }
 
 // readySuccessor returns the first ready data member to apply what this one has applied now: even
 // few entries may take long. If they get no further for a node time-out it returns the one that is
-// ahead, and "" as soon as none is ready. answers: one of their nodes has replied.
-func (g *Group) readySuccessor(ctx context.Context, data []string) (to string, answers bool) {
+// ahead, and none as soon as none is ready. answers: one of their nodes has replied.
+func (g *Group) readySuccessor(ctx context.Context, data []string) (to successor, answers bool) {
 	due, last, advanced := g.replica.AppliedIndex(), uint64(0), time.Now()
 	for {
-		to, best := g.mostApplied(ctx, data, due)
+		id, best := g.mostApplied(ctx, data, due)
 		if best.applied > last {
 			last, advanced = best.applied, time.Now()
 		}
-		if to == "" || best.applied >= due || time.Since(advanced) > g.opt.NodeTimeout ||
+		if id == "" || best.applied >= due || time.Since(advanced) > g.opt.NodeTimeout ||
 			!g.pause(ctx, catchUpPoll) {
-			return to, best.answers
+			return successor{id, due}, best.answers
 		}
 	}
 }
@@ -126,8 +132,9 @@ func (g *Group) readySuccessor(ctx context.Context, data []string) (to string, a
 func (g *Group) mostApplied(
 	ctx context.Context, data []string, enough uint64,
 ) (to string, best readiness) {
+	peers := g.peersNow()
 	for _, id := range g.successors(data) {
-		promising := g.peersNow()[id].alive && g.replica.Matched(id) >= enough
+		promising := peers[id].alive && g.replica.Matched(id) >= enough
 		if to != "" && (best.applied >= enough || !promising) {
 			continue
 		}
@@ -240,7 +247,7 @@ func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
 
 // askTransfer has the leadership loop make one attempt at a transfer. The loop receives requests
 // only while this member leads, so askTransfer gives up when it no longer does.
-func (g *Group) askTransfer(ctx context.Context, to string) error {
+func (g *Group) askTransfer(ctx context.Context, to successor) error {
 	t := transferRequest{ctx: ctx, to: to, done: make(chan error, 1)}
 	for asked := false; !asked; {
 		select {
@@ -277,13 +284,13 @@ func (g *Group) pause(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// bestSuccessor is the live voting data member with the shortest lag, "" for none.
-func (g *Group) bestSuccessor(data []string) string {
+// bestSuccessor is the live voting data member with the shortest lag, if there is one.
+func (g *Group) bestSuccessor(data []string) successor {
 	in := make(map[string]bool)
 	for _, s := range g.replica.Configuration().Servers {
 		in[s.ID] = s.Voter && s.ID != g.opt.ServerID
 	}
-	return handOver(in, data, g.peersNow()).server
+	return successor{handOver(in, data, g.peersNow()).server, g.replica.LastIndex()}
 }
 
 // dataMembers lists the data members of Raft's configuration.
@@ -334,7 +341,7 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 			data := append(w.data, g.dataMembers()...) // a tie goes to the map's members
 			to := g.bestSuccessor(slices.DeleteFunc(data, func(id string) bool {
 				return slices.Contains(tried, id)
-			}))
+			})).id
 			if to == "" {
 				tried = nil
 				continue

@@ -59,8 +59,9 @@ func TestWaitWhileTheMemberReopens(t *testing.T) {
 	for _, command := range []string{"WAIT 1 5000", "WAITAOF 1 1 5000"} {
 		t.Run(command, func(t *testing.T) {
 			simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
-				c.Kill(2)                   // the only replica of host 0
-				time.Sleep(5 * time.Second) // it is marked as failed
+				replica := c.Node(2).Self() // the only one of host 0
+				c.Kill(2)
+				await(t, "a mark of failure", func() bool { return c.Node(0).Map().Node(replica).Failed })
 				conn := connectTo(t, c, 0)
 				do(t, c, 0, "SET", keyOf(0), "1") // WAITAOF covers the writes of all clients
 				if strings.HasPrefix(command, "WAIT ") {
@@ -93,7 +94,8 @@ func TestWatchAcrossGroups(t *testing.T) {
 		do(t, c, 1, "SET", key, "new")
 		do(t, c, 1, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "0", "0", "NODE",
 			string(c.Node(0).Self()))
-		time.Sleep(5 * time.Second) // the slot comes back
+		awaitMigration(t, c, nil)
+		do(t, c, 0, "GET", key)
 		conn.Do("MULTI")
 		conn.Do("SET", key, "old+1")
 		if r := conn.Do("EXEC"); !r.Nil() {

@@ -412,3 +412,18 @@ func TestForgetOfALeavingMastersReplica(t *testing.T) {
 		}
 	})
 }
+
+func TestForgottenNodeLeavesNoLinks(t *testing.T) {
+	simulate(t, 5, 2, func(t *testing.T, c *Cluster) {
+		gone := string(c.Node(4).Self())
+		do(t, c, 0, "CLUSTER", "FORGET", gone)
+		for host := range 4 {
+			for began := time.Now(); strings.Contains(do(t, c, host, "CLUSTER", "LINKS"), gone); {
+				if time.Since(began) > 10*time.Minute {
+					t.Fatalf("host %d keeps its links", host)
+				}
+				time.Sleep(time.Second) // until the next look
+			}
+		}
+	})
+}

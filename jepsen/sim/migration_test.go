@@ -338,15 +338,39 @@ func TestTargetLeavesItsDeadReplica(t *testing.T) {
 	}
 }
 
-func leaveDeadReplica(t *testing.T, c *Cluster, how string, known bool) {
-	const source, keys = 0, 300
+// The target leaves its group, and has all keys long before its replica's death could be marked.
+// If the replica lives, it finishes the migration.
+func TestTargetLeavesJustBeforeTheEnd(t *testing.T) {
+	for _, dead := range []bool{true, false} {
+		t.Run(fmt.Sprint("dead=", dead), func(t *testing.T) {
+			bare(t, 4, func(t *testing.T, c *Cluster) {
+				target, replica := beginSlowMigration(t, c)
+				want, owner := slotmap.MigrationDone, replica
+				if dead {
+					want, owner = slotmap.MigrationFailed, 0
+					c.Kill(replica)
+				}
+				do(t, c, target, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+				endSlowMigration(t, c, target, want, owner)
+			}, "--cluster-node-timeout", "5000")
+		})
+	}
+}
+
+const slowMigrationKeys = 300 // enough for several pieces
+
+// beginSlowMigration lets a slot of host 0 begin to move to a master that has a replica and no
+// slots. The copying hardly gets on until endSlowMigration.
+func beginSlowMigration(t *testing.T, c *Cluster) (target, replica int) {
+	t.Helper()
+	const source = 0
 	masterAndSpares(t, c)
 	others := slices.DeleteFunc([]int{1, 2, 3}, c.leadsMeta)
-	target, replica := others[0], others[1]
-	targetID, replicaID := string(c.Node(target).Self()), c.Node(replica).Self()
+	target, replica = others[0], others[1]
+	targetID := string(c.Node(target).Self())
 	do(t, c, replica, "CLUSTER", "REPLICATE", targetID)
 	settled(t, c)
-	for i := range keys { // enough for several pieces
+	for i := range slowMigrationKeys {
 		do(t, c, source, "SET", fmt.Sprint("{b}", i), strings.Repeat("x", 4000))
 	}
 	do(t, c, target, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "1")
@@ -354,6 +378,13 @@ func leaveDeadReplica(t *testing.T, c *Cluster, how string, known bool) {
 	if !Until(10*time.Second, func() bool { return taskField(c, target, "keys") > 0 }) {
 		t.Fatal("the migration does not begin")
 	}
+	return target, replica
+}
+
+func leaveDeadReplica(t *testing.T, c *Cluster, how string, known bool) {
+	const source = 0
+	target, replica := beginSlowMigration(t, c)
+	targetID, replicaID := string(c.Node(target).Self()), c.Node(replica).Self()
 	host, leave := target, []string{"CLUSTER", how, string(c.Node(source).Self())}
 	if how == "FORGET" {
 		host, leave[2] = source, targetID
@@ -368,6 +399,14 @@ func leaveDeadReplica(t *testing.T, c *Cluster, how string, known bool) {
 		c.Call(host, leave...) // FORGET times out, and goes on
 		awaitFailed(t, c, replicaID)
 	}
+	endSlowMigration(t, c, target, want, owner)
+}
+
+// endSlowMigration lifts the limit of bandwidth, and checks how the migration ends.
+func endSlowMigration(
+	t *testing.T, c *Cluster, target int, want slotmap.MigrationPhase, owner int,
+) {
+	t.Helper()
 	do(t, c, target, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "0")
 	if g := awaitMigration(t, c, nil); g.Phase != want {
 		t.Fatalf("the migration ended as %s, want %s", g.Phase, want)
@@ -375,8 +414,8 @@ func leaveDeadReplica(t *testing.T, c *Cluster, how string, known bool) {
 	if !Until(10*time.Second, func() bool { return c.Master(3300) == owner }) {
 		t.Fatalf("host %d does not serve the slot", owner)
 	}
-	if got := do(t, c, owner, "DBSIZE"); got != strconv.Itoa(keys) {
-		t.Errorf("%s keys are left of %d", got, keys)
+	if got := do(t, c, owner, "DBSIZE"); got != strconv.Itoa(slowMigrationKeys) {
+		t.Errorf("%s keys are left of %d", got, slowMigrationKeys)
 	}
 }
 

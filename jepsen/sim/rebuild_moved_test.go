@@ -64,3 +64,35 @@ func TestRebuildMissesAReplica(t *testing.T) {
 		}, "--cluster-require-full-coverage", "no")
 	}
 }
+
+// A replica goes to an empty master, which then gets a slot. The rebuilt map has missed both. The
+// master is dead and is being forgotten when the replica returns: that takes a while, since it is
+// the witness of a group without a leader.
+func TestReturnToAGroupThatIsBeingForgotten(t *testing.T) {
+	simulate(t, 5, 4, func(t *testing.T, c *Cluster) {
+		master, leader, former := c.witnessApart(t)
+		id, other := c.Node(master).Self(), c.hostOf(former.Leader)
+		replica := c.hostOf(former.Members[0]) + c.hostOf(former.Members[1]) - other
+		left := c.allBut(master, leader, other, replica)[0]
+		slot := c.Node(master).Map().Ranges(groupOf(c, master))[0].Start
+		do(t, c, master, "CLUSTER", "FLUSHSLOTS")
+		await(t, "an empty master", func() bool {
+			return c.Node(left).Map().Count(groupOf(c, master)) == 0
+		})
+		c.Isolate(left)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(id))
+		do(t, c, master, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		time.Sleep(10 * time.Second) // the group has a witness
+		do(t, c, master, "SET", keyOf(slot), "kept")
+		do(t, c, master, "WAIT", "1", "5000")
+		c.Kill(master, other, replica)
+		c.rebuildMeta(t, left)
+		c.Net.HealAll()
+		await(t, "the failure", func() bool { return c.Node(left).Map().Node(id).Failed })
+		refused(t, c, left, "not forgotten yet", "CLUSTER", "FORGET", string(id))
+		back(t, c, replica)
+		await(t, "the return", func() bool { return c.Node(replica).Map().MetaGroup() != 0 })
+		back(t, c, other)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -303,3 +303,40 @@ func TestResetThatIsCancelled(t *testing.T) {
 		do(t, c, master, "SET", "b", "1")
 	})
 }
+
+// One of three voters of the metadata group is dead, and another is to leave, by FORGET or by its
+// own RESET. The leader takes the dead node's vote first. Just then the other is restarted, cut
+// off, with a saved map from before: only its log says that it leaves.
+func TestResetOfAVoterWhoseLogSaysItLeaves(t *testing.T) {
+	for _, first := range []string{"FORGET", "RESET"} {
+		t.Run(first, func(t *testing.T) {
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				leader := metaLeader(c)
+				dead, reset := (leader+1)%3, (leader+2)%3
+				id := c.Node(reset).Self()
+				do(t, c, reset, "CLUSTER", "FLUSHSLOTS")
+				c.Kill(dead)
+				time.Sleep(5 * time.Second) // it is marked as failed
+				putBack := c.backUpConfig(t, reset)
+				c.Net.Delay(c.Name(leader), c.Name(reset), 100*time.Millisecond)
+				if first == "FORGET" {
+					go c.Call(leader, "CLUSTER", "FORGET", string(id))
+				} else {
+					go c.Call(reset, "CLUSTER", "RESET")
+				}
+				await(t, "two voters", func() bool { return len(c.Node(leader).MetaVoters()) == 2 })
+				c.Isolate(reset)
+				c.Kill(reset)
+				putBack()
+				back(t, c, reset)
+				if c.Node(reset).Map().Node(id).Leaving ||
+					!slices.Contains(c.Node(leader).MetaVoters(), id) {
+					t.Fatal("its map shows that it leaves, or it has no vote: the test shows nothing")
+				}
+				refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
+				c.Net.HealAll()
+				sees(t, c, leader, "later", leader)
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
+}

@@ -48,7 +48,7 @@ func TestMasterThatAppliesItsLog(t *testing.T) {
 		back(t, c, 0)
 		time.Sleep(2 * time.Second) // it has applied a few entries
 		for _, line := range []string{"KEYS *", "CLUSTER COUNTKEYSINSLOT 0",
-			"CLUSTER GETKEYSINSLOT 0 1"} {
+			"CLUSTER GETKEYSINSLOT 0 1", "CLUSTER SLOT-STATS SLOTSRANGE 0 0"} {
 			if r := c.Call(0, strings.Fields(line)...); r.Err == nil {
 				t.Errorf("%s answers %v", line, r.Value)
 			}

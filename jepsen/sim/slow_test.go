@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Disks and links that are slow all the time, and do not count as failed. Host 0 is the master of
@@ -80,6 +82,21 @@ func TestFailoverTakesOneElectionWhileSlow(t *testing.T) {
 			t.Errorf("the replica leads in term %d, after %d", c.termOf(3), before)
 		}
 	})
+}
+
+// Hand-over and election take a dozen writes of the replica. FAILOVER answers when they are done.
+func TestFailoverAnswersWhenTheSlowReplicaServes(t *testing.T) {
+	for _, write := range []time.Duration{400 * time.Millisecond, 500 * time.Millisecond} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			c.slowDisk(3, write)
+			defer c.keepWriting()()
+			time.Sleep(3 * time.Second) // the replica is as far behind as it gets
+			do(t, c, 3, "CLUSTER", "FAILOVER")
+			if !c.Node(3).Serves(slotmap.KeySlot([]byte("b"))) {
+				t.Errorf("if a write takes %v the replica does not serve yet", write)
+			}
+		})
+	}
 }
 
 func TestMasterIsForgottenWhileSlow(t *testing.T) {

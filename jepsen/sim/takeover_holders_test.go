@@ -242,3 +242,26 @@ func TestTakeoverWhileAnOlderGenerationLoads(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// All members of a group are lost, and the node of its witness joins it and takes it over. It has
+// the writes in the witness's log.
+func TestTakeoverBesideTheWitness(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group := c.Node(master).Map().GroupOf(c.Node(master).Self())
+		witness := c.hostOf(group.Witness)
+		if witness < 3 { // only a replica may be sent to another master
+			do(t, c, witness+3, "CLUSTER", "FAILOVER")
+		}
+		c.Kill(replica)
+		do(t, c, master, "SET", "a", "1")
+		c.Kill(master)
+		await(t, "REPLICATE", func() bool {
+			return c.Call(witness, "CLUSTER", "REPLICATE", string(group.Leader)).Err == nil
+		})
+		takeOver(t, c, witness)
+		if got := do(t, c, witness, "GET", "a"); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -2,15 +2,18 @@ package sim
 
 import (
 	"errors"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -126,15 +129,26 @@ func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
 		"the replica lags":               {lags: true},
 		"the witness's node loads":       {lags: true, loads: true},
 		"the witness's log opens slowly": {lags: true, opensSlowly: true},
+		"the witness is cut off":         {lags: true, cutOff: true},
+		"the witness stays cut off":      {lags: true, staysCutOff: true},
+		"the replica's log diverges":     {lags: true, diverges: true},
+		"an entry is large":              {lags: true, large: true},
+		"the witness has a snapshot":     {lags: true, exchanges: true},
 	} {
 		t.Run(name, func(t *testing.T) { testTakenBackToALostDisk(t, story) })
 	}
 }
 
-type lostDiskStory struct{ lags, loads, opensSlowly bool }
+type lostDiskStory struct {
+	lags, loads, opensSlowly, cutOff, staysCutOff, diverges, large, exchanges bool
+}
 
 func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 	var lost, witness int
+	var args []string
+	if story.exchanges {
+		args = []string{"--raft-snapshot-entries", "100"}
+	}
 	delay := func(c *Cluster, group *slotmap.Group, by time.Duration) {
 		for h, host := range c.hosts {
 			if host.node == nil || !slices.Contains(group.Members, host.node.Self()) {
@@ -144,12 +158,22 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 	}
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, w int) {
 		lost, witness = master, w
-		delay(c, group, 200*time.Millisecond) // the master hears of the change after the replica
 		if story.lags {
 			replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+			key := keyOf(c.Node(master).Map().Ranges(group.ID)[0].Start)
+			if story.diverges {
+				leaveUncommittedEntry(c, key, master, replica)
+			}
 			c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
+			if story.large {
+				c.Call(master, "SET", "{"+key+"}large", strings.Repeat("x", bus.MaxBody+1))
+			}
+			if story.exchanges {
+				time.Sleep(20 * time.Second) // the witness looks at its log every ten seconds
+			}
 			time.Sleep(3 * time.Second) // master and witness acknowledge writes
 		}
+		delay(c, group, 200*time.Millisecond) // the master hears of the change after the replica
 	}, func(t *testing.T, c *Cluster, replica int) {
 		id := c.Node(lost).Self()
 		group := func() *slotmap.Group { return c.Node(replica).Map().GroupOf(id) }
@@ -204,8 +228,65 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 				}
 			}()
 		}
+		if story.cutOff || story.staysCutOff { // from when the replica begins the next generation
+			store := "group-" + string(group().ID) + "." + strconv.FormatUint(group().Generation+1, 10)
+			cut := sync.OnceFunc(func() {
+				c.Net.CutBoth(c.Name(replica), c.Name(witness))
+				if story.cutOff {
+					time.AfterFunc(5*time.Second, c.Net.HealAll)
+				}
+			})
+			c.hosts[replica].disk.SetFault(func(_, name string) error {
+				if name == store {
+					cut()
+				}
+				return nil
+			})
+		}
+		if story.staysCutOff {
+			restartWaitingOrigin(t, c, replica)
+			return
+		}
 		do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+	}, args...)
+}
+
+// restartWaitingOrigin sends a TAKEOVER that has to wait for a node that is cut off, and restarts
+// the origin. That one answers meanwhile, and does not fill its log. Then the link is mended.
+func restartWaitingOrigin(t *testing.T, c *Cluster, origin int) {
+	if c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil {
+		t.Fatal("TAKEOVER does not wait")
+	}
+	c.Kill(origin)
+	logs, usual := &logBuffer{}, c.log
+	c.log = slog.New(slog.NewTextHandler(logs, nil))
+	if err := c.Start(origin); err != nil {
+		t.Fatal(err)
+	}
+	c.log = usual
+	time.Sleep(30 * time.Second) // it tries again and again
+	do(t, c, origin, "CLUSTER", "INFO")
+	if n := strings.Count(string(logs.all()), "TAKEOVER waits"); n != 1 {
+		t.Errorf("%d warnings in half a minute", n)
+	}
+	c.Net.HealAll()
+	await(t, "a master", func() bool {
+		return c.Node(origin).Map().GroupOf(c.Node(origin).Self()).Leader != ""
 	})
+}
+
+// leaveUncommittedEntry lets a replica lead, cuts it off, and sends it a write. It returns when the
+// master leads again.
+func leaveUncommittedEntry(c *Cluster, key string, master, replica int) {
+	slot := slotmap.KeySlot([]byte(key))
+	Until(20*time.Second, func() bool {
+		c.Call(replica, "CLUSTER", "FAILOVER", "FORCE") // the master is still marked as failed
+		return c.Master(slot) == replica
+	})
+	c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
+	c.Isolate(replica)
+	c.Call(replica, "SADD", key, "never acknowledged")
+	Until(20*time.Second, func() bool { return c.Master(slot) == master })
 }
 
 // delayReplica delays all that the replica of a group sends.
@@ -251,57 +332,14 @@ func takeBackInBetween(t *testing.T) (met bool) {
 // change it calls meanwhile, and heard, unless that is nil, as soon as the replica has.
 func testLateTakeover(
 	t *testing.T, meanwhile func(c *Cluster, group *slotmap.Group, master, witness int),
-	heard func(t *testing.T, c *Cluster, replica int),
+	heard func(t *testing.T, c *Cluster, replica int), args ...string,
 ) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		leader := metaLeader(c)
-		m := c.Node(leader).Map()
-		i := slices.IndexFunc(m.Groups(), func(g *slotmap.Group) bool {
-			return g.Witness != c.Node(leader).Self() && m.GroupOf(c.Node(leader).Self()) != g
-		})
-		group := m.Groups()[i]
-		key := keyOf(m.Ranges(group.ID)[0].Start)
-		master, witness, replica := c.hostOf(group.Leader), c.hostOf(group.Witness), -1
-		var others []int
-		for h := range c.hosts {
-			switch {
-			case h == leader || h == master || h == witness:
-			case slices.Contains(group.Members, c.Node(h).Self()):
-				replica = h
-			default:
-				others = append(others, h)
-			}
-		}
+		l := newLateTakeover(c)
+		group, key, master := l.group, l.key, l.master
 		do(t, c, master, "SADD", key, "before")
 		do(t, c, master, "WAIT", "1", "5000")
-		lost := []slotmap.NodeID{group.Leader, group.Witness}
-		c.Kill(master, witness)
-		if !Until(20*time.Second, func() bool {
-			m := c.Node(replica).Map()
-			return m.Node(lost[0]).Failed && m.Node(lost[1]).Failed && c.Node(replica).Leaderless()
-		}) {
-			t.Fatal("the lost nodes are not marked as failed")
-		}
-		time.Sleep(5 * time.Second) // the metadata group has nothing left to do
-		var written atomic.Int64
-		c.hosts[leader].disk.SetFault(func(what, name string) error {
-			// the first entry brings the present map
-			if what == "log" && strings.HasPrefix(name, "meta-") && written.Add(1) == 2 {
-				c.Isolate(leader)
-			}
-			return nil
-		})
-		go c.Call(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-		if !Until(5*time.Second, func() bool { return written.Load() >= 2 }) {
-			t.Fatal("the metadata group has not heard of it")
-		}
-		c.hosts[leader].disk.SetFault(nil)
-		c.Kill(others...)
-		for _, h := range []int{master, witness} {
-			if err := c.Start(h); err != nil {
-				t.Fatal(err)
-			}
-		}
+		l.send(t, c)
 		if !Until(20*time.Second, func() bool {
 			return c.Master(slotmap.KeySlot([]byte(key))) >= 0
 		}) {
@@ -326,27 +364,16 @@ func testLateTakeover(
 				}
 			}
 		}()
-		meanwhile(c, group, master, witness)
-		c.Net.HealAll()
-		for _, h := range []int{master, witness, replica} { // they might elect one without the change
-			c.Net.CutBoth(c.Name(h), c.Name(others[0]))
-		}
-		if err := c.Start(others[0]); err != nil {
-			t.Fatal(err)
-		}
-		if !Until(20*time.Second, func() bool {
-			return c.Node(replica).Map().Group(group.ID).Generation > group.Generation
-		}) {
-			t.Fatal("the change is not committed: the test shows nothing")
-		}
-		c.Net.HealAll()
+		stop := func() { over.Store(true); <-done }
+		defer stop()
+		meanwhile(c, group, master, l.witness)
+		l.commit(t, c)
 		if heard != nil {
-			heard(t, c, replica)
+			heard(t, c, l.replica)
 		}
 		time.Sleep(5 * time.Second)
-		over.Store(true)
-		<-done
-		start(t, c, others[1])
+		stop()
+		start(t, c, l.others[1])
 		missing := 0
 		now := c.Master(slotmap.KeySlot([]byte(key)))
 		for _, member := range acknowledged {
@@ -357,5 +384,90 @@ func testLateTakeover(
 		if missing > 0 {
 			t.Errorf("%d of %d acknowledged writes are lost", missing, len(acknowledged))
 		}
-	}, "--cluster-require-full-coverage", "no")
+	}, append(args, "--cluster-require-full-coverage", "no")...)
+}
+
+// lateTakeover names a group whose replica takes it over late, one of its keys, and the hosts.
+type lateTakeover struct {
+	group                    *slotmap.Group
+	key                      string
+	master, witness, replica int
+	leader                   int // of the metadata group
+	others                   []int
+}
+
+// newLateTakeover picks a group in which the metadata leader has no part.
+func newLateTakeover(c *Cluster) lateTakeover {
+	leader := metaLeader(c)
+	m := c.Node(leader).Map()
+	i := slices.IndexFunc(m.Groups(), func(g *slotmap.Group) bool {
+		return g.Witness != c.Node(leader).Self() && m.GroupOf(c.Node(leader).Self()) != g
+	})
+	group := m.Groups()[i]
+	key := keyOf(m.Ranges(group.ID)[0].Start)
+	master, witness, replica := c.hostOf(group.Leader), c.hostOf(group.Witness), -1
+	var others []int
+	for h := range c.hosts {
+		switch {
+		case h == leader || h == master || h == witness:
+		case slices.Contains(group.Members, c.Node(h).Self()):
+			replica = h
+		default:
+			others = append(others, h)
+		}
+	}
+	return lateTakeover{group, key, master, witness, replica, leader, others}
+}
+
+// send has the replica ask for a TAKEOVER while master and witness are down, and starts them again.
+// Only the metadata leader has the change then, and it is cut off.
+func (l lateTakeover) send(t *testing.T, c *Cluster) {
+	t.Helper()
+	lost := []slotmap.NodeID{l.group.Leader, l.group.Witness}
+	c.Kill(l.master, l.witness)
+	if !Until(20*time.Second, func() bool {
+		m := c.Node(l.replica).Map()
+		return m.Node(lost[0]).Failed && m.Node(lost[1]).Failed && c.Node(l.replica).Leaderless()
+	}) {
+		t.Fatal("the lost nodes are not marked as failed")
+	}
+	time.Sleep(5 * time.Second) // the metadata group has nothing left to do
+	var written atomic.Int64
+	c.hosts[l.leader].disk.SetFault(func(what, name string) error {
+		// the first entry brings the present map
+		if what == "log" && strings.HasPrefix(name, "meta-") && written.Add(1) == 2 {
+			c.Isolate(l.leader)
+		}
+		return nil
+	})
+	go c.Call(l.replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+	if !Until(5*time.Second, func() bool { return written.Load() >= 2 }) {
+		t.Fatal("the metadata group has not heard of it")
+	}
+	c.hosts[l.leader].disk.SetFault(nil)
+	c.Kill(l.others...)
+	for _, h := range []int{l.master, l.witness} {
+		if err := c.Start(h); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// commit lets the metadata group commit the change, and returns when the replica has heard of it.
+func (l lateTakeover) commit(t *testing.T, c *Cluster) {
+	t.Helper()
+	c.Net.HealAll()
+	// they might elect one without the change
+	for _, h := range []int{l.master, l.witness, l.replica} {
+		c.Net.CutBoth(c.Name(h), c.Name(l.others[0]))
+	}
+	if err := c.Start(l.others[0]); err != nil {
+		t.Fatal(err)
+	}
+	if !Until(20*time.Second, func() bool {
+		return c.Node(l.replica).Map().Group(l.group.ID).Generation > l.group.Generation
+	}) {
+		t.Fatal("the change is not committed: the test shows nothing")
+	}
+	c.Net.HealAll()
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Whatever happens between MULTI and its entry, a transaction with a script runs whole or not at
-// all.
+// A transaction with a script runs whole or not at all, although roles, functions and free memory
+// change between MULTI and its entry. A script that is gone by then fails alone, as in Redis.
 
 const incrScript = "return redis.call('INCR', KEYS[1])"
 
@@ -28,8 +28,10 @@ func TestTransactionWithAScriptIsWhole(t *testing.T) {
 		ahead   []string   // another client's, whose entry is under way at EXEC
 		want    string     // a, afterwards
 	}{
-		"memory fills":            {queued: [][]string{eval}, ahead: fill, want: "0"},
-		"memory fills, function":  {queued: [][]string{fcall}, ahead: fill, want: "0"},
+		"memory fills":           {queued: [][]string{eval}, ahead: fill, want: "0"},
+		"memory fills, function": {queued: [][]string{fcall}, ahead: fill, want: "0"},
+		"script catches the lack of memory": {ahead: fill, want: "1",
+			queued: [][]string{{"EVAL", "redis.pcall('INCR', KEYS[1])", "1", "a"}}},
 		"function is loaded late": {queued: [][]string{loadIncr(""), fcall}, want: "0"},
 		"function begins to write": {flags: "'no-writes'", queued: [][]string{fcall},
 			between: loadIncr(""), want: "2"},

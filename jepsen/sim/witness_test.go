@@ -365,38 +365,72 @@ func TestMasterDiesAsItsReplicaMoves(t *testing.T) {
 }
 
 // A second replica dies before it gets its vote, and then the witness, which the map no longer asks
-// for and does not replace. The master names the replica. Once that is forgotten the group gets a
-// new witness, and survives the loss of its master.
+// for. The master names the replica. Once that is forgotten the group gets a new witness, and
+// survives the loss of its master.
 func TestReplicaDiesBeforeItVotes(t *testing.T) {
 	bare(t, 7, func(t *testing.T, c *Cluster) {
-		masterAndSpares(t, c)
-		master := c.Node(0).Self()
-		do(t, c, 1, "CLUSTER", "REPLICATE", string(master))
-		settled(t, c)
-		do(t, c, 0, "SET", "key", "value")
-		witness := c.witnessOf(0, c.Node(0).Map().GroupOf(master).ID)
-		late := slices.DeleteFunc([]int{2, 3, 4}, func(i int) bool {
-			return i == witness || c.leadsMeta(i)
-		})[0]
-		lateID, witnessID := c.Node(late).Self(), c.Node(witness).Self()
-		c.Net.Delay(c.Name(late), c.Name(0), 100*time.Millisecond) // or it would get its vote at once
-		do(t, c, late, "CLUSTER", "REPLICATE", string(master))
-		c.Kill(late)
-		awaitFailed(t, c, lateID)
-		c.Kill(witness)
-		awaitFailed(t, c, witnessID)
+		late := loseLearnerAndWitness(t, c)
 		pending := c.Info(0, "raft_pending", "INFO", "raft")
-		if !strings.Contains(pending, string(lateID)) || !strings.Contains(pending, "FORGET") {
+		if !strings.Contains(pending, string(late)) || !strings.Contains(pending, "FORGET") {
 			t.Errorf("raft_pending is %q", pending)
 		}
-		do(t, c, 0, "CLUSTER", "FORGET", string(lateID))
+		do(t, c, 0, "CLUSTER", "FORGET", string(late))
 		settled(t, c)
-		c.Kill(0)
-		if !Until(10*time.Second, func() bool { return c.Master(0) == 1 }) {
-			t.Fatal("the replica does not take over")
-		}
-		if got := do(t, c, 1, "GET", "key"); got != "value" {
-			t.Errorf("the key is %q", got)
-		}
+		firstReplicaTakesOver(t, c)
 	})
+}
+
+// If nobody forgets that replica, the master has the witness replaced, once.
+func TestWitnessIsReplacedBesideADeadLearner(t *testing.T) {
+	bare(t, 7, func(t *testing.T, c *Cluster) {
+		loseLearnerAndWitness(t, c)
+		master := c.Node(0)
+		replaced := func() bool {
+			m := master.Map()
+			g := m.GroupOf(master.Self())
+			return g.Witness == "" && len(g.Former) == 1 && !m.Node(g.Former[0]).Failed
+		}
+		if !Until(time.Minute, replaced) {
+			t.Fatal("the witness is not replaced")
+		}
+		if Until(time.Minute, func() bool { return !replaced() }) {
+			t.Fatal("the witness changes again")
+		}
+		firstReplicaTakesOver(t, c)
+	})
+}
+
+// loseLearnerAndWitness gives host 0 a replica on host 1. It then kills a second replica before
+// that votes, and the witness. It returns the second replica.
+func loseLearnerAndWitness(t *testing.T, c *Cluster) slotmap.NodeID {
+	t.Helper()
+	masterAndSpares(t, c)
+	master := c.Node(0).Self()
+	do(t, c, 1, "CLUSTER", "REPLICATE", string(master))
+	settled(t, c)
+	do(t, c, 0, "SET", "key", "value")
+	witness := c.witnessOf(0, c.Node(0).Map().GroupOf(master).ID)
+	late := slices.DeleteFunc([]int{2, 3, 4}, func(i int) bool {
+		return i == witness || c.leadsMeta(i)
+	})[0]
+	lateID, witnessID := c.Node(late).Self(), c.Node(witness).Self()
+	c.Net.Delay(c.Name(late), c.Name(0), 100*time.Millisecond) // or it would get its vote at once
+	do(t, c, late, "CLUSTER", "REPLICATE", string(master))
+	c.Kill(late)
+	awaitFailed(t, c, lateID)
+	c.Kill(witness)
+	awaitFailed(t, c, witnessID)
+	return lateID
+}
+
+// firstReplicaTakesOver kills host 0, and expects host 1 to serve its key.
+func firstReplicaTakesOver(t *testing.T, c *Cluster) {
+	t.Helper()
+	c.Kill(0)
+	if !Until(10*time.Second, func() bool { return c.Master(0) == 1 }) {
+		t.Fatal("the replica does not take over")
+	}
+	if got := do(t, c, 1, "GET", "key"); got != "value" {
+		t.Errorf("the key is %q", got)
+	}
 }

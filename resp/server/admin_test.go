@@ -94,6 +94,7 @@ func (f *fakeInspector) Links() []cluster.LinkInfo                 { return f.li
 func (f *fakeInspector) Data() DataInspector                       { return f }
 func (f *fakeInspector) Persistence() info.Persistence             { return f.persistence }
 func (f *fakeInspector) Replication() cluster.ReplicationStatus    { return f.replication }
+func (f *fakeInspector) Loading() bool                             { return false }
 func (f *fakeInspector) CountKeysInSlot(_ uint32, slot uint16) int { return len(f.keys[slot]) }
 func (f *fakeInspector) HasRoom(int64) bool                        { return true }
 func (f *fakeInspector) BytesInSlot(uint16) int64                  { return 0 }
@@ -163,6 +164,7 @@ func newDesk(t *testing.T, options ...string) *desk {
 	near, far := net.Pipe()
 	t.Cleanup(func() { _, _ = near.Close(), far.Close() })
 	d.conn = &Conn{srv: d.server, nc: far, ctx: t.Context()}
+	d.conn.handover.c = d.conn
 	return d
 }
 

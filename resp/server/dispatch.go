@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -314,6 +315,12 @@ func passKeyless(c *Conn, q *call) string {
 	if q.spec.Flags.Has(command.AllSlots | command.ReadOnly) {
 		c.handover.awaitKeys()
 	}
+	if q.spec.Flags.Has(command.AllSlots | command.Write) {
+		c.yieldLoop()
+		if err := cmp.Or(c.srv.AwaitMoves(c.ctx), c.srv.cluster.TakeMoveFailure()); err != nil {
+			return err.Error()
+		}
+	}
 	if c.srv.shard.Leading() {
 		return ""
 	}
@@ -331,7 +338,7 @@ func passMemory(c *Conn, q *call) string {
 	if !needs {
 		return ""
 	}
-	if c.srv.memory != nil && c.srv.memory.Full() {
+	if c.srv.memory != nil && c.srv.memory.Full() && (q.write || c.srv.shard.Leading()) {
 		return resp.ErrOOM
 	}
 	return ""

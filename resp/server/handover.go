@@ -191,6 +191,21 @@ func (h *handoverWait) awaitKeys() {
 	}
 }
 
+// movesLimit is how long a flush, a backup or a shutdown waits for slots that redis-cli has sent.
+const movesLimit = 5 * time.Second
+
+// AwaitMoves waits for the slots that redis-cli has sent from or to this node's group.
+func (s *Server) AwaitMoves(ctx context.Context) error {
+	return s.cluster.AwaitMoves(ctx, movesLimit)
+}
+
+// beforeBackup waits until the keys are where redis-cli has said. If that takes too long the backup
+// is made all the same, as during any other migration.
+func (h *handoverWait) beforeBackup() {
+	_ = h.c.srv.AwaitMoves(h.c.Context())
+	h.awaitKeys()
+}
+
 // repeat retries run while it fails with ErrNotRun and this node leads, for up to masterLimit: a
 // master that hands over refuses everything until it is a replica. err is the first attempt's
 // error.
@@ -232,6 +247,7 @@ type refusedOp struct {
 	slot     uint16
 	op       fsm.Op
 	waiting  *fsm.Waiting // of a command that may wait for a key, nil for others
+	scripted bool         // its request had a script, so it is only redirected
 }
 
 // answerRefused waits for the end of the hand-over, then runs the op here or redirects the client.
@@ -243,7 +259,7 @@ func (p *pipeline) answerRefused(r *refusedOp) {
 		text = c.srv.redirect(&r.op, c.asker())
 	}
 	switch {
-	case text != resp.ErrTryAgain:
+	case text != resp.ErrTryAgain || r.scripted:
 		c.out.Error(text)
 	case r.op.IsWrite():
 		p.runRefused(r)
@@ -286,9 +302,9 @@ func (p *pipeline) runRefused(r *refusedOp) {
 	}
 }
 
-// prepareScripted waits for hand-overs of the slots of a request that contains a script. Ops that
-// are still refused are not retried. The replies to such a request are written before its entry is
-// made, possibly after the connection has abandoned it, so Refuse must not touch the connection.
+// prepareScripted waits for hand-overs of the slots of a request with a script. The replies
+// to such a request are written before its entry is made, possibly after the connection has
+// abandoned it, so Refuse must not touch the connection.
 func (p *pipeline) prepareScripted() {
 	r := p.request
 	for i := range r.Ops {
@@ -296,6 +312,17 @@ func (p *pipeline) prepareScripted() {
 	}
 	s, by := p.c.srv, p.c.asker()
 	r.Refuse = func(w *resp.Writer, op *fsm.Op) { w.Error(s.redirect(op, by)) }
+}
+
+// noteScriptedRefusals lets the refused ops of an answered request with a script wait for their
+// slots' next owners. They are not retried here: a script behind them may have touched any key.
+func (p *pipeline) noteScriptedRefusals() {
+	for _, r := range p.request.Refusals() {
+		if slot := slotOfOp(r.Op); slot >= 0 {
+			p.refused = append(p.refused,
+				refusedOp{from: r.From, to: r.To, slot: uint16(slot), op: *r.Op, scripted: true})
+		}
+	}
 }
 
 // newMapWait is how long FCALL and AUTH wait for a newer map if the local one lacks the function or

@@ -249,6 +249,7 @@ func (p *pipeline) answerAll(before []byte, err error) {
 	c, s := p.c, p.c.srv
 	switch {
 	case err == nil:
+		p.noteScriptedRefusals()
 		own, refused := p.own, p.refused
 		c.publishAll(p.request)
 		p.recycle()

@@ -45,6 +45,7 @@ func saveCommands() []front {
 
 // save compacts the group's log into a snapshot. Nothing that was acknowledged depends on it.
 func save(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
+	c.handover.beforeBackup()
 	answerAdmin(w, s.admin.Save(c.Context()))
 }
 
@@ -53,6 +54,7 @@ func backgroundSave(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		w.Error(resp.ErrSyntax)
 		return
 	}
+	c.handover.beforeBackup()
 	answerSave(w, s.admin.BackgroundSave(c.Context(), len(args) == 2), "Background saving")
 }
 

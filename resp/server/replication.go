@@ -309,6 +309,7 @@ func (s *Server) writeFile(c *Conn, node DataWriter, w io.Writer) error {
 
 // sendData is SYNC. The file's length is not known in advance, so an EOF mark ends it.
 func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
+	c.handover.beforeBackup()
 	node, ok := s.admin.(DataWriter)
 	if !ok {
 		w.Error(errNoData)

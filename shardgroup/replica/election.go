@@ -89,12 +89,16 @@ func (r *Replica) checkLeader(now bool) time.Duration {
 }
 
 // candidacyTimeout is how long this member's leader may be silent before the member becomes a
-// candidate.
+// candidate. One with much to apply waits longer. If another has asked for a pre-vote, it also
+// waits for that one's second try: it hears the leader late, and so may have refused the first.
 func (r *Replica) candidacyTimeout() time.Duration {
-	if r.filter.behind() {
-		return 2 * r.options.election()
+	switch {
+	case !r.filter.behind():
+		return r.options.leaderTimeout()
+	case r.filter.sawPreVote.Load():
+		return 3 * r.options.election()
 	}
-	return r.options.leaderTimeout()
+	return 2 * r.options.election()
 }
 
 // exceededTimeout returns leaderTimeout if the silence has lasted that long, and otherwise the

@@ -93,6 +93,8 @@ type filter struct {
 	heard        atomic.Pointer[time.Time] // the latest request of a leader, or a restart
 	heardLate    chan struct{}             // signals the first request of a leader since tellFrom
 	tellFrom     atomic.Int64              // ns since began
+	silences     atomic.Uint64             // see Replica.Silences
+	silenceEnded chan struct{}             // signals that silences has grown; capacity 1
 	began        time.Time
 	late         chan raft.RPC          // requests for a pre-vote that had to wait
 	broken       chan struct{}          // closed when the library may not answer any more
@@ -103,6 +105,7 @@ type filter struct {
 	rest         *raft.AppendEntriesRequest // a request with the full commit index; nil: none is due
 	always       chan struct{}              // always closed, for restDue
 	leaderCommit atomic.Uint64              // the latest commit index that a leader has told
+	sawPreVote   atomic.Bool                // a pre-vote was asked for since a leader was heard
 	commitTerm   uint64                     // the term of that leader
 }
 
@@ -165,6 +168,7 @@ func newFilter(b memberView, silenceLimit time.Duration) *filter {
 		member: b, silenceLimit: silenceLimit, began: time.Now(),
 		broken: make(chan struct{}), syncing: func() <-chan struct{} { return nil },
 		heardLate: make(chan struct{}, 1), always: make(chan struct{}),
+		silenceEnded: make(chan struct{}, 1),
 	}
 	close(f.always)
 	return f
@@ -232,6 +236,7 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 	case *raft.RequestVoteRequest:
 		return f.vote(rpc, req)
 	case *raft.RequestPreVoteRequest:
+		f.sawPreVote.Store(true)
 		return f.preVote(rpc, req)
 	case *raft.TimeoutNowRequest:
 		return f.timeoutNow(*rpc, req)
@@ -258,7 +263,15 @@ func (f *filter) hear(term uint64) {
 	if term < f.member.Term() {
 		return
 	}
+	if f.silence() >= f.silenceLimit {
+		f.silences.Add(1)
+		select {
+		case f.silenceEnded <- struct{}{}:
+		default:
+		}
+	}
 	f.suspendVoting()
+	f.sawPreVote.Store(false)
 	if int64(f.heard.Load().Sub(f.began)) < f.tellFrom.Load() {
 		return
 	}

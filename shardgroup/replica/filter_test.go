@@ -520,7 +520,8 @@ func TestVoteWhileApplying(t *testing.T) {
 			t.Errorf("%s leads, which has %d entries to apply", now.name,
 				now.LastIndex()-now.AppliedIndex())
 		}
-		if took := time.Since(began); took > 2*time.Second {
+		// Two tries at an election, and two answers behind a batch each; the log takes 15 s.
+		if took := time.Since(began); took > 3*time.Second {
 			t.Errorf("nobody led for %v", took)
 		}
 		l.restart()

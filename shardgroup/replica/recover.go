@@ -3,6 +3,8 @@ package replica
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -63,37 +65,80 @@ func Recover(
 
 // LastOf is where the log of a closed member ends, or else its newest snapshot: see Replica.Last.
 func LastOf(store *persistence.GroupStore) (term, index uint64, err error) {
-	if index, err = store.Log.LastIndex(); err != nil {
-		return 0, 0, err
-	}
-	if index > 0 {
-		var e raft.Log
-		err = store.Log.GetLog(index, &e)
-		return e.Term, index, err
-	}
-	snapshots, err := store.Snapshots.List()
-	if err != nil || len(snapshots) == 0 {
-		return 0, 0, err
-	}
-	return snapshots[0].Term, snapshots[0].Index, nil
+	snapshot, log, err := endsOf(store)
+	last := cmp.Or(log, snapshot)
+	return last.Term, last.Index, err
 }
 
-// errLogMismatch is returned when entries do not follow the last one that a member has.
-var errLogMismatch = errors.New("one log does not continue the other")
+// endsOf returns the last entries of a closed member's newest snapshot and of its log; zero if it
+// has none. A log that ends before the snapshot, or in an earlier term, counts as empty: the
+// snapshot came from another member, and the log is what was there before.
+func endsOf(store *persistence.GroupStore) (snapshot, log Entry, err error) {
+	snapshots, err := store.Snapshots.List()
+	if err != nil {
+		return Entry{}, Entry{}, err
+	}
+	if len(snapshots) > 0 {
+		snapshot = Entry{snapshots[0].Index, snapshots[0].Term}
+	}
+	last, err := store.Log.LastIndex()
+	if err != nil || last == 0 || last < snapshot.Index {
+		return snapshot, Entry{}, err
+	}
+	var e raft.Log
+	if err := store.Log.GetLog(last, &e); err != nil || e.Term < snapshot.Term {
+		return snapshot, Entry{}, err
+	}
+	return snapshot, Entry{last, e.Term}, nil
+}
+
+// Why EntriesAfter has no entries for another member.
+var (
+	// ErrNeverCommitted is returned when the other's last entry is not in this log, which ends in a
+	// later term. A leader of that term would have had the entry if it had been committed by then.
+	ErrNeverCommitted = errors.New("the last entry was never committed")
+	// ErrCompacted is returned when this log begins after the other one's end.
+	ErrCompacted = errors.New("the log begins later")
+	// errLogMismatch is returned when the logs do not fit for any other reason.
+	errLogMismatch = errors.New("one log does not continue the other")
+)
+
+// termAt returns the term of an entry in a closed member's log, or of the one at which its newest
+// snapshot ends. It is 0 before the first entry of all. raft.ErrLogNotFound: the store cannot tell.
+func termAt(store *persistence.GroupStore, index uint64) (uint64, error) {
+	snapshot, log, err := endsOf(store)
+	switch {
+	case err != nil, index > 0 && index == snapshot.Index:
+		return snapshot.Term, err
+	case log.Index == 0:
+		return 0, raft.ErrLogNotFound
+	}
+	if first, err := store.Log.FirstIndex(); err != nil || index == 0 && first == 1 {
+		return 0, err
+	}
+	var e raft.Log
+	err = store.Log.GetLog(index, &e)
+	return e.Term, err
+}
 
 // EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow the entry
 // with this term and index. It fails if the log does not have that entry.
 func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, error) {
-	var previous raft.Log
-	if err := store.Log.GetLog(index, &previous); err != nil {
-		return nil, err
-	}
-	if previous.Term != term {
-		return nil, errLogMismatch
-	}
-	last, err := store.Log.LastIndex()
+	lastTerm, last, err := LastOf(store)
 	if err != nil {
 		return nil, err
+	}
+	own, err := termAt(store, index)
+	switch missing := errors.Is(err, raft.ErrLogNotFound); {
+	case err != nil && !missing:
+		return nil, err
+	case missing && index < last:
+		return nil, ErrCompacted
+	case !missing && own == term:
+	case lastTerm > term:
+		return nil, ErrNeverCommitted
+	default:
+		return nil, errLogMismatch
 	}
 	req := raft.AppendEntriesRequest{PrevLogEntry: index, PrevLogTerm: term}
 	for i, size := index+1, 0; i <= last; i++ {
@@ -117,14 +162,84 @@ func Extend(store *persistence.GroupStore, entries []byte) (extended bool, err e
 	if err != nil || len(req.Entries) == 0 {
 		return false, err
 	}
-	term, index, err := LastOf(store)
+	snapshot, log, err := endsOf(store)
 	if err != nil {
 		return false, err
 	}
-	if req.PrevLogTerm != term || req.PrevLogEntry != index {
+	if cmp.Or(log, snapshot) != (Entry{req.PrevLogEntry, req.PrevLogTerm}) {
 		return false, errLogMismatch
 	}
+	if log.Index == 0 {
+		if err := emptyLog(store.Log); err != nil {
+			return false, err
+		}
+	}
 	return true, store.Log.StoreLogs(req.Entries)
+}
+
+func emptyLog(log raft.LogStore) error {
+	first, err := log.FirstIndex()
+	if err != nil || first == 0 {
+		return err
+	}
+	last, err := log.LastIndex()
+	if err != nil {
+		return err
+	}
+	return log.DeleteRange(first, last)
+}
+
+// ErrCommitted is returned by DropLast when the member's snapshot has the entry, which then stays.
+var ErrCommitted = errors.New("the last entry is in a snapshot")
+
+// DropLast removes the last entry of a member that will never run again: see ErrNeverCommitted.
+func DropLast(store *persistence.GroupStore) error {
+	snapshot, log, err := endsOf(store)
+	if err != nil || log.Index <= snapshot.Index {
+		return cmp.Or(err, ErrCommitted)
+	}
+	return store.Log.DeleteRange(log.Index, log.Index)
+}
+
+// OpenNewest opens the newest snapshot of a closed member, for another one's ReplaceLog. about
+// describes it, and size is that of the file.
+func OpenNewest(
+	store *persistence.GroupStore,
+) (about []byte, size uint64, file io.ReadCloser, err error) {
+	snapshots, err := store.Snapshots.List()
+	if err != nil || len(snapshots) == 0 {
+		return nil, 0, nil, cmp.Or(err, persistence.ErrNoSnapshot)
+	}
+	meta, file, err := store.Snapshots.Open(snapshots[0].ID)
+	if err != nil {
+		return nil, 0, nil, err
+	}
+	if about, err = json.Marshal(meta); err != nil {
+		return nil, 0, nil, errors.Join(err, file.Close())
+	}
+	return about, uint64(meta.Size), file, nil
+}
+
+// ReplaceLog stores another member's snapshot in place of the log of a member that will never run
+// again. ErrCompacted: the snapshot does not go beyond that log, and nothing was changed.
+func ReplaceLog(store *persistence.GroupStore, about []byte, file io.Reader) error {
+	var m raft.SnapshotMeta
+	if err := json.Unmarshal(about, &m); err != nil {
+		return fmt.Errorf("description of a snapshot: %w", err)
+	}
+	if _, last, err := LastOf(store); err != nil || m.Index <= last {
+		return cmp.Or(err, ErrCompacted)
+	}
+	_, transport := raft.NewInmemTransport("") // only encodes addresses
+	sink, err := store.Snapshots.Create(
+		m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, transport)
+	if err != nil {
+		return err
+	}
+	if err := fillSink(sink, file, m.Size); err != nil {
+		return err
+	}
+	return emptyLog(store.Log)
 }
 
 // readOnlyLog keeps the library from truncating the old log.

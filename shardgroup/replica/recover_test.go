@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -89,4 +91,114 @@ func openStore(t *testing.T, disk *persistence.Memory, name string) *persistence
 		t.Fatal(err)
 	}
 	return store
+}
+
+// closedMember is a snapshot, if its index is not 0, and the terms of a log that begins at first.
+type closedMember struct {
+	snapshot Entry
+	first    uint64
+	terms    []uint64
+}
+
+func (m closedMember) open(
+	t *testing.T, dir *persistence.Dir, name, engine string,
+) *persistence.GroupStore {
+	store, err := dir.OpenGroup(name, persistence.GroupOptions{Engine: engine})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, term := range m.terms {
+		err = errors.Join(err, store.Log.StoreLog(&raft.Log{Index: m.first + uint64(i), Term: term}))
+	}
+	if at := m.snapshot; at.Index != 0 && err == nil {
+		var sink raft.SnapshotSink
+		sink, err = store.Snapshots.Create(1, at.Index, at.Term, raft.Configuration{}, 1, nil)
+		if err == nil {
+			err = fillSink(sink, strings.NewReader("keys"), 4)
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return store
+}
+
+// catchUp copies from one closed member to another as the origin of a TAKEOVER does, and names the
+// steps that it took.
+func catchUp(to, from *persistence.GroupStore) (steps string, err error) {
+	for more := true; more && err == nil; {
+		term, index, _ := LastOf(to)
+		var entries []byte
+		switch entries, err = EntriesAfter(from, term, index); {
+		case errors.Is(err, ErrNeverCommitted):
+			steps, err = steps+"drop ", DropLast(to)
+		case errors.Is(err, ErrCompacted):
+			about, _, file, failed := OpenNewest(from)
+			if failed != nil {
+				return steps, failed
+			}
+			steps, err = steps+"snapshot ", errors.Join(ReplaceLog(to, about, file), file.Close())
+		case err == nil:
+			if more, err = Extend(to, entries); more {
+				steps += "entries "
+			}
+		}
+	}
+	return strings.TrimSpace(steps), err
+}
+
+// With either log engine a closed member drops an entry that was never committed, takes another's
+// snapshot in place of its log, and appends the entries after that. Either may have died after it
+// stored a snapshot, and before it emptied its log.
+func TestClosedMemberCatchesUp(t *testing.T) {
+	for name, c := range map[string]struct {
+		own, other closedMember
+		steps      string
+		end        Entry
+		err        error
+	}{
+		"all steps": {
+			own:   closedMember{Entry{}, 1, []uint64{1, 1, 2}},
+			other: closedMember{Entry{3, 3}, 3, []uint64{3, 3, 3}},
+			steps: "drop snapshot entries", end: Entry{5, 3},
+		},
+		"its log ends before its snapshot": {
+			own:   closedMember{Entry{5, 1}, 1, []uint64{1, 1}},
+			other: closedMember{Entry{}, 5, []uint64{1, 1, 1}},
+			steps: "entries", end: Entry{7, 1},
+		},
+		"the other's log ends before its snapshot": {
+			own:   closedMember{Entry{}, 1, []uint64{1, 1, 1}},
+			other: closedMember{Entry{5, 1}, 1, []uint64{1, 1}},
+			steps: "snapshot", end: Entry{5, 1},
+		},
+		"the other's log conflicts with its snapshot": {
+			own:   closedMember{Entry{}, 1, []uint64{1, 1, 1}},
+			other: closedMember{Entry{4, 3}, 1, []uint64{1, 2, 2, 2, 2}},
+			steps: "snapshot", end: Entry{4, 3},
+		},
+		"the other's log conflicts with what is committed": {
+			own:   closedMember{Entry{3, 2}, 1, []uint64{1, 2, 2}},
+			other: closedMember{Entry{}, 1, []uint64{1, 3, 3, 3}},
+			steps: "drop", end: Entry{3, 2}, err: ErrCommitted,
+		},
+	} {
+		for _, engine := range []string{persistence.EngineWAL, persistence.EngineBolt} {
+			t.Run(name+", "+engine, func(t *testing.T) {
+				dir, err := persistence.OpenDir(t.TempDir(), "nodes.conf", slog.New(slog.DiscardHandler))
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer dir.Close()
+				own, other := c.own.open(t, dir, "own", engine), c.other.open(t, dir, "other", engine)
+				defer own.Close()
+				defer other.Close()
+				steps, err := catchUp(own, other)
+				term, index, _ := LastOf(own)
+				if steps != c.steps || (Entry{index, term}) != c.end || !errors.Is(err, c.err) {
+					t.Errorf("after %q the log ends at %d of term %d: %v", steps, index, term, err)
+				}
+			})
+		}
+	}
 }

@@ -49,14 +49,19 @@ import (
 // until the log is cut, nor while a leader's is installed; from then on logStore.suffices sees to
 // it.
 
+// Beyond largeSnapshot the limits of entries and bytes grow with the snapshot. Otherwise a large
+// member would write one after another for a trickle of writes.
+const largeSnapshot = 4 * DefaultSnapshotBytes
+
 // checkSnapshotDue is called after each entry, on the state machine's
 // goroutine: it compares what comes after the newest snapshot with the limits.
 func (r *Replica) checkSnapshotDue() {
 	m, spread := r.machine, r.options.spread()
 	index := m.applied.Load()
 	entries := index - min(index, r.SnapshotIndex())
-	if float64(entries) < float64(r.options.SnapshotEntries)*spread &&
-		float64(m.bytes.Load()) < float64(r.options.SnapshotBytes)*spread &&
+	scale := spread * max(1, float64(r.snapshots.size())/largeSnapshot)
+	if float64(entries) < float64(r.options.SnapshotEntries)*scale &&
+		float64(m.bytes.Load()) < float64(r.options.SnapshotBytes)*scale &&
 		float64(m.applyNanos.Load()) < float64(replayLimit)*spread {
 		return
 	}
@@ -135,6 +140,13 @@ func (r *Replica) TakeSnapshot() error {
 	return err
 }
 
+// IsUntimely reports whether the library has refused a snapshot only for the moment: during a
+// transfer of leadership, or a change of the members.
+func IsUntimely(err error) bool {
+	return errors.Is(err, raft.ErrLeadershipTransferInProgress) ||
+		err != nil && strings.Contains(err.Error(), "cannot take snapshot now")
+}
+
 // Snapshotting reports whether a snapshot is under way.
 func (r *Replica) Snapshotting() bool { return r.taking.Load() > 0 }
 
@@ -148,26 +160,29 @@ func (r *Replica) Compact() error {
 	return r.TakeSnapshot()
 }
 
+// awaitedFactor bounds the log kept for a member that got a snapshot, in multiples of its size.
+// One that is too slow for ever must not fill the leader's disk.
+const awaitedFactor = 16
+
 // trailing is how many entries stay in the log after a snapshot, for members that lag:
-// Options.TrailingEntries, or more for members that were just sent a snapshot (awaited). They never
-// take more bytes than the snapshot, which would be cheaper to send. Entries that the feeder has
-// delayed for a witness stay in any case.
+// Options.TrailingEntries, in no more bytes than the snapshot, which would be cheaper to send. More
+// stay for members that were just sent one (awaited). Entries that the feeder has delayed for a
+// witness stay in any case.
 func (r *Replica) trailing() uint64 {
-	most, lack := r.options.TrailingEntries, uint64(0)
+	var lack, awaited uint64
 	if r.started.Load() {
-		lack = r.feeder.lack(r.raft.LastIndex())
+		lack, awaited = r.feeder.lack(r.raft.LastIndex()), r.awaited()
 	}
 	if r.sized == nil {
-		return max(most, lack)
-	}
-	if r.started.Load() {
-		most = max(most, r.awaited())
+		return max(r.options.TrailingEntries, lack)
 	}
 	bytes := r.snapshots.size()
 	if r.compacting.Load() {
 		bytes = 0
 	}
-	return max(min(most, max(r.sized.Last(bytes), 1)), lack)
+	within := func(bytes uint64) uint64 { return max(r.sized.Last(bytes), 1) }
+	return max(lack, min(r.options.TrailingEntries, within(bytes)),
+		min(awaited, within(awaitedFactor*bytes)))
 }
 
 // LogBytes is what the entries in the log take.
@@ -560,9 +575,14 @@ func (r *Replica) storeSnapshot(about []byte, file io.Reader, yields bool) error
 	if y, ok := sink.(persistence.YieldingSink); ok && yields {
 		y.Yield()
 	}
+	return fillSink(sink, file, m.Size)
+}
+
+// fillSink completes a snapshot with a file of this size, or cancels it.
+func fillSink(sink raft.SnapshotSink, file io.Reader, size int64) error {
 	n, err := io.Copy(sink, file)
-	if err == nil && n != m.Size {
-		err = fmt.Errorf("%d bytes of a snapshot of %d", n, m.Size)
+	if err == nil && n != size {
+		err = fmt.Errorf("%d bytes of a snapshot of %d", n, size)
 	}
 	if err != nil {
 		return errors.Join(err, sink.Cancel())

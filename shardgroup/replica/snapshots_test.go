@@ -628,3 +628,20 @@ func TestWitnessTakesNoSnapshotWhileItInstalls(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeSnapshotsAreRarer(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		a := g.leader()
+		a.shutdown()
+		a.options.SnapshotEntries = 10
+		a.restart()
+		g.leader()
+		a.snapshots.note(position{1, 1}, 10*largeSnapshot)
+		for i := range 300 {
+			if g.mustPut(a, "entry"); i < 50 && a.SnapshotIndex() > 1 {
+				t.Fatalf("a snapshot after %d entries", i)
+			}
+		}
+		g.eventually("a snapshot", func() bool { return a.SnapshotIndex() > 1 })
+	})
+}

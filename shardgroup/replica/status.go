@@ -85,6 +85,12 @@ func (r *Replica) LeaderSilence() time.Duration {
 	return min(r.filter.silence(), time.Since(r.raft.LastContact()))
 }
 
+// Silences counts how often this member has heard a leader after an election time without one.
+func (r *Replica) Silences() uint64 { return r.filter.silences.Load() }
+
+// SilenceEnded delivers a signal to one reader when Silences has grown.
+func (r *Replica) SilenceEnded() <-chan struct{} { return r.filter.silenceEnded }
+
 // Term is this member's current term.
 func (r *Replica) Term() uint64 { return r.raft.CurrentTerm() }
 
@@ -207,6 +213,9 @@ func (r *Replica) Restored() bool {
 	}
 	return true
 }
+
+// Installing reports whether a leader's snapshot is being received or loaded.
+func (r *Replica) Installing() bool { return r.stores.installing.Load() }
 
 // IsPast reports whether an entry was in the log when this member started, or was copied while it
 // was a newcomer.

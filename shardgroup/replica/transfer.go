@@ -16,8 +16,8 @@ import (
 //
 //  1. The leader announces the transfer (announceTransfer). The successor connects to the other
 //     voters (connectToVoters): a new connection takes up to four round trips.
-//  2. The successor has to get the entries that the log had at first. So one to which no entries
-//     get through never stops the writes.
+//  2. The successor has to get the entries that the log had when the leader began to wait for it.
+//     So one to which no entries get through never stops the writes.
 //  3. The leader refuses proposals from here on, and waits until the successor has the whole log.
 //  4. The leader's lease ends for the rest of the term (endLease), and the library sends
 //     TimeoutNow. The successor begins an election at once.
@@ -54,15 +54,21 @@ type transferState struct {
 // on. If it has sent TimeoutNow it has no lease for the rest of the term: an unanswered request may
 // still arrive.
 func (r *Replica) Transfer(ctx context.Context, id string) error {
+	return r.TransferAfter(ctx, id, r.raft.LastIndex())
+}
+
+// TransferAfter is Transfer for a caller that has itself just waited for the voter to reach an
+// index. Step 2 asks for no more than that: a slow voter takes seconds for each such wait.
+func (r *Replica) TransferAfter(ctx context.Context, id string, index uint64) error {
 	term, ok := r.LeadingTerm()
 	if !ok {
 		return notRun(ErrNotLeader)
 	}
-	s, last := successor{leader: r, id: id, term: term}, r.raft.LastIndex()
+	s := successor{leader: r, id: id, term: term}
 	if err := s.announce(ctx); err != nil {
 		return notRun(err)
 	}
-	if err := s.awaitEntry(ctx, last); err != nil {
+	if err := s.awaitEntry(ctx, index); err != nil {
 		return notRun(err)
 	}
 	if !r.poll(ctx, r.options.election(), r.changing.TryLock) {

@@ -430,6 +430,13 @@ func (v *addresses) checkHost() {
 	}
 }
 
+// forgetHost forgets the address that learnHost found: the next cluster may be in another network.
+func (v *addresses) forgetHost() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.host = ""
+}
+
 // forgetLostHost forgets the address that learnHost found if the machine no longer has it. The map
 // keeps that address until the next connection to a peer yields a new one.
 func (v *addresses) forgetLostHost() {

@@ -58,8 +58,6 @@ type admin struct {
 
 // change commits a change of the map and words the error for a client.
 func (ad *admin) change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
-	defer cancel()
 	m, err := ad.membership.changeForClient(ctx, c)
 	if errors.Is(err, errChanging) {
 		return nil, ad.membership.joiningError()

@@ -193,6 +193,7 @@ func (gs *groups) wipe(hard bool) error {
 	}
 	clear(gs.older)
 	gs.absent = nil
+	gs.addresses.forgetHost()
 	m := singleNodeMap(gs.identity.record(), gs.addresses.self())
 	gs.topology.replace(m)
 	gs.topology.allowChanges()
@@ -228,8 +229,7 @@ func (gs *groups) awaitMapChange(saved *slotmap.Map) bool {
 	for over := false; ; {
 		changed := gs.topology.Changed()
 		now := gs.topology.Map()
-		if !samePeers(saved, now) || !slices.Equal(saved.Users(), now.Users()) ||
-			!sameLibraries(saved, now) || over && now != saved {
+		if !samePeers(saved, now) || !sameUsersAndCode(saved, now) || over && now != saved {
 			return true
 		}
 		select {

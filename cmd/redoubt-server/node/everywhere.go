@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"maps"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -80,8 +79,7 @@ func (t *topology) awaitSaved(ctx context.Context) error {
 	m := t.Map()
 	for {
 		s := t.saved.Load()
-		if s != nil && (s.ClusterID == m.ClusterID && s.Version >= m.Version ||
-			slices.Equal(s.Users(), m.Users()) && sameLibraries(s, m)) {
+		if s != nil && (s.ClusterID == m.ClusterID && s.Version >= m.Version || sameUsersAndCode(s, m)) {
 			return nil
 		}
 		if !sleep(ctx, savedPoll) {

@@ -44,26 +44,32 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 var errNotElected = replyError("ERR the master has stepped down, but this node was not elected")
 
 // requestTransfer asks the group's leader to hand over to this node, and asks again if the same
-// leader is re-elected instead.
+// leader is re-elected instead. The election has a time-out of its own: once the master has stepped
+// down it goes on whatever this command answers.
 func (ad *admin) requestTransfer(ctx context.Context, g *shardgroup.Group) error {
 	leader, term := g.Replica().Leader()
 	if leader == "" {
 		return replyError(cluster.ErrFailoverDown)
 	}
-	ctx, cancel := context.WithTimeout(ctx, ad.groups.failoverTimeout())
+	asking, cancel := context.WithTimeout(ctx, ad.groups.failoverTimeout())
 	defer cancel()
 	for again := true; again; {
 		// This node may have been elected although the master's request to it seemed lost.
-		if _, err := g.RequestTransfer(ctx, leader); err != nil && !g.Replica().IsLeader() {
+		if _, err := g.RequestTransfer(asking, leader); err != nil && !g.Replica().IsLeader() {
 			return fmt.Errorf("ERR the master could not hand over: %w", err)
 		}
 		asked := term
-		ad.until(ctx, func() bool {
+		electing, cancel := context.WithTimeout(ctx, ad.groups.failoverTimeout())
+		ad.until(electing, func() bool {
+			if reopened := ad.shard.group.Load(); reopened != nil && reopened.ID() == g.ID() {
+				g = reopened
+			}
 			var now string
 			now, term = g.Replica().Leader()
 			again = now == leader && term > asked
 			return again || g.Leading()
 		})
+		cancel()
 	}
 	if g.Leader() != ad.topology.Self() {
 		return errNotElected
@@ -93,6 +99,6 @@ func (ms *membership) awaitMasterInMap(ctx context.Context) {
 	})
 }
 
-// failoverTimeout is how long a manual failover may take: five seconds, as in Redis, or longer if
-// the node time-out allows for slow disks and links.
+// failoverTimeout is how long a master may take to hand over, and its successor to be elected: five
+// seconds, as in Redis, or longer if the node time-out allows for slow disks and links.
 func (gs *groups) failoverTimeout() time.Duration { return max(5*time.Second, 3*gs.nodeTimeout()) }

@@ -125,6 +125,7 @@ type groups struct {
 	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
+	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a silent node
 	closing       bool
 	lacksSpace    bool // something could not be started or written since the disk is full
 }

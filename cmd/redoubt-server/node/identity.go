@@ -278,9 +278,9 @@ func appendBounded(ids []string, more ...string) []string {
 	return ids[max(0, len(ids)-maxRemembered):]
 }
 
-// serverIDs lists the server ids by which a cluster may know this node.
+// serverIDs lists the server ids by which a cluster may know this node, the likeliest last.
 func (r *record) serverIDs() (ids []string) {
-	for _, incarnation := range append([]string{r.Replaces, r.Incarnation}, r.LostToo...) {
+	for _, incarnation := range slices.Concat(r.LostToo, []string{r.Replaces, r.Incarnation}) {
 		if incarnation != "" {
 			ids = append(ids, slotmap.ServerID(r.Node, incarnation))
 		}

@@ -448,3 +448,14 @@ func TestFoundingIsWrittenBeforeItCounts(t *testing.T) {
 		t.Error("the file does not say that the group is founded")
 	}
 }
+
+// A node that is reset remembers the name that it had last, however many disks it has lost.
+func TestResetAfterManyLostDisks(t *testing.T) {
+	r := &record{Node: "n", Incarnation: newID(incarnationSize)}
+	for lost := range 2 * maxRemembered {
+		if !slices.Contains(r.successor(r.Node).FormerIDs, r.serverID()) {
+			t.Fatalf("after %d lost disks RESET forgets the name by which the cluster knows it", lost)
+		}
+		r.LostToo, r.Incarnation = appendBounded(r.LostToo, r.Incarnation), newID(incarnationSize)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -57,6 +58,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			p := g.Comparisons()
 			status.Compared, status.Mismatches = p.Checked, p.Mismatches
 			status.Panics, status.Held = g.Panics(), g.Held()
+			status.TimeAhead = g.TimeAhead()
 			out = append(out, status)
 		case !g.Witness():
 			status := statusOf(g.Replica(), cluster.GroupData, g.ID(), m)
@@ -230,6 +232,12 @@ func (d dataInspector) KeysInSlot(database uint32, slot uint16, count int) [][]b
 	return nil
 }
 
+func (d dataInspector) Loading() bool {
+	g := d.shard.group.Load()
+	return g != nil && !g.HasCaughtUp() && d.shard.shownAsMaster(g) &&
+		d.topology.Map().Count(g.ID()) > 0
+}
+
 func serves(m *fsm.Machine, slot uint16) bool {
 	gate, _ := m.Gate(slot)
 	return gate != fsm.GateNone
@@ -248,11 +256,13 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	// A new member gets its vote when it has the data. Operators' scripts poll these fields to wait
 	// for that.
 	own, _ := r.Configuration().Find(d.groups.identity.record().serverID())
-	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter)
-	s.Loading = !g.HasCaughtUp() && masterOf(m.Group(g.ID())) == d.topology.Self() &&
-		m.Count(g.ID()) > 0
-	wasUp := g.HasCaughtUp() && !s.Syncing
-	s.LinkUp = s.Leader != "" && wasUp
+	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter || r.Installing())
+	wasUp := g.HasCaughtUp() && !s.Syncing &&
+		(d.shard.shownUp.Load() == g.Proposer() || !awaitsWitness(m, g))
+	if wasUp {
+		d.shard.shownUp.Store(g.Proposer()) // a later change of witnesses does not take the link down
+	}
+	s.LinkUp = s.Leader != "" && wasUp && !g.MissesWrites()
 	if !s.Leading {
 		s.LastIO, s.NeverUp = r.LeaderSilence(), !wasUp
 		return s
@@ -271,6 +281,19 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 		s.Replicas = append(s.Replicas, status)
 	}
 	return s
+}
+
+// awaitsWitness reports whether a member could not replace its master yet, since their witness is
+// about to get its vote.
+func awaitsWitness(m *slotmap.Map, g *shardgroup.Group) bool {
+	group := m.Group(g.ID())
+	if group == nil || g.Replica().Configuration().Voters() > 2 {
+		return false
+	}
+	return slices.ContainsFunc(m.Nodes(), func(n *slotmap.Node) bool {
+		mayBePlaced := group.Witness == "" && len(group.Members) == 2 && n.Group != group.ID
+		return (n.ID == group.Witness || mayBePlaced) && !n.Failed
+	})
 }
 
 // groupPending says what differs here between the map and this node's own group, "" when nothing
@@ -323,7 +346,7 @@ func (in *inspector) groupPending() string {
 	if !g.Replica().Restored() {
 		return "this node still applies its log"
 	}
-	if !g.HasCaughtUp() {
+	if !g.HasCaughtUp() || g.MissesWrites() || g.Replica().Installing() {
 		return "this node has yet to get what it has missed"
 	}
 	if why := witnessPending(m, group, c); why != "" {
@@ -340,7 +363,7 @@ func (in *inspector) groupPending() string {
 }
 
 // failedLearner returns a staying member that has failed and has no vote, "" if there is none. The
-// metadata leader counts it as a voter, so it may not replace a witness that the group still needs.
+// metadata leader counts it as a voter, so it does not replace a witness that the group needs.
 func failedLearner(m *slotmap.Map, g *slotmap.Group, c replica.Configuration) slotmap.NodeID {
 	for _, id := range g.Members {
 		n := m.Node(id)

@@ -147,7 +147,9 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleReturning(methodAddresses, ms.addresses.serveAddresses)
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
-	ms.bus.Handle(methodEntries, ms.groups.serveEntries)
+	ms.bus.Handle(methodEntries, ms.groups.serveWitness((*witnessStore).entries))
+	ms.bus.Handle(methodSnapshot, ms.groups.serveWitness((*witnessStore).snapshot))
+	ms.bus.Handle(methodSnapshotPart, ms.groups.serveWitness((*witnessStore).snapshotPart))
 	ms.bus.Handle(methodAwaitMap, ms.topology.serveAwaitMap)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // forgotten nodes may ask too
 	ms.bus.HandleReturning(methodNewer, ms.serveNewer)
@@ -555,12 +557,20 @@ func (ms *membership) untilJoined(ctx context.Context, cond func() bool) bool {
 // changeForClient is topology.Change, but waits while this node joins a cluster or restarts its
 // member of the metadata group. Changes of users and functions are not carried into another
 // cluster: it has its own, and the client may have other rights there.
+//
+// A change whose connection was lost may still arrive until its deadline (bus/late.go). The client
+// is answered only then, or the change could undo the one that the client makes next.
 func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
 	if c.Kind.OfUsersOrLibraries() {
 		c.Cluster = cmp.Or(c.Cluster, ms.topology.Map().ClusterID)
 	}
 	for {
 		m, err := ms.topology.Change(ctx, c)
+		if errors.Is(err, metaraft.ErrUnknownOutcome) && errors.Is(err, bus.ErrConnectionLost) {
+			<-ctx.Done()
+		}
 		if !errors.Is(err, errChanging) || !ms.untilJoined(ctx, ms.topology.takesChanges) {
 			return m, err
 		}

@@ -337,7 +337,7 @@ func (ms *membership) goesOn(g *shardgroup.Group) bool {
 func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 	m, member := ms.topology.Map(), ms.topology.metaMember()
 	me := m.Node(ms.topology.Self())
-	if member == nil || me == nil || !me.Leaving && ms.mayBeLeaving != me.ServerID() {
+	if member == nil || me == nil || !ms.mayBeMarkedLeaving(me, member) {
 		return false
 	}
 	c := member.Replica().Configuration()
@@ -351,6 +351,20 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 		unaware := c.Voters() == 1 && ms.hasNoEntry(member, other)
 		return other != me && !other.Leaving && !unaware && !ms.hasLeft(ctx, other)
 	})
+}
+
+// mayBeMarkedLeaving reports whether the metadata leader may have this node as leaving. The node's
+// map need not show it: the news of the commit may be missing, or lost by a restart.
+func (ms *membership) mayBeMarkedLeaving(me *slotmap.Node, member *metaraft.Member) bool {
+	if me.Leaving || ms.mayBeLeaving == me.ServerID() {
+		return true
+	}
+	latest, _ := member.Latest()
+	if latest == nil {
+		return false
+	}
+	logged := latest.ByServerID(me.ServerID())
+	return logged != nil && logged.Leaving
 }
 
 // dataMemberAbsent reports whether a data member of a group does not answer and may come back. Then
@@ -389,7 +403,7 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 // it was added. Only the group's sole voter can tell.
 func (ms *membership) hasNoEntry(member *metaraft.Member, peer *slotmap.Node) bool {
 	added := ms.topology.first.Load().ByServerID(peer.ServerID()) == nil
-	return added && member.Replica().Matched(peer.ServerID()) == 0
+	return added && member.HasNoEntry(peer.ServerID())
 }
 
 // sendLeave commits the change that marks this node as leaving. As with FORGET the node stays in
@@ -616,7 +630,22 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	if !ms.until(ctx, gone) {
 		return errForgetWaits
 	}
+	ms.awaitAlone(ctx, m.Node(id))
 	return nil
+}
+
+// awaitAlone waits a moment until a forgotten node that answers has begun anew. Before that a MEET
+// would take it for a member, and do nothing.
+func (ms *membership) awaitAlone(ctx context.Context, node *slotmap.Node) {
+	if node.Failed {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, ms.nodeTimeout())
+	defer cancel()
+	ms.until(ctx, func() bool {
+		them, err := ms.askWho(ctx, node.BusAddr())
+		return err != nil || them.Node != node.ID || them.Cluster != ms.topology.Map().ClusterID
+	})
 }
 
 // awaitNoMissedSlots repeats checkMissedSlots while the group does not answer: it may be electing a

@@ -312,15 +312,29 @@ func (n *Node) slotsLoop() {
 	}
 }
 
-// Stop hands leadership over, closes everything and waits for it. ctx bounds the
-// hand-over only.
+// Stop hands leadership over, closes everything and waits for it. ctx does not bound the closing.
 func (n *Node) Stop(ctx context.Context) {
 	led := n.shard.Leading()
+	if led {
+		n.awaitMoves(ctx)
+	}
 	n.groups.handOver(ctx)
 	if led {
 		n.shard.redirect(ctx)
 	}
 	n.shutdown()
+}
+
+// awaitMoves waits for slots that redis-cli has sent, and leaves half of the time for the rest.
+func (n *Node) awaitMoves(ctx context.Context) {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	if err := n.server.AwaitMoves(ctx); err != nil {
+		n.log.Warn("stopping while slots are on their way: keep this node's data", "error", err)
+	}
 }
 
 // writesGrace is how long writes that are under way may take when a node ends. Then their clients

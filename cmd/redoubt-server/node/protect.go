@@ -138,6 +138,11 @@ func sameUsers(a, b *slotmap.Map) bool {
 	return a.UsersAt() == b.UsersAt() && slices.EqualFunc(a.Users(), b.Users(), same)
 }
 
+// sameUsersAndCode reports whether two maps have the same users and functions.
+func sameUsersAndCode(a, b *slotmap.Map) bool {
+	return slices.Equal(a.Users(), b.Users()) && sameLibraries(a, b)
+}
+
 // sameLibraries reports whether two maps have the same functions.
 func sameLibraries(a, b *slotmap.Map) bool {
 	return slices.EqualFunc(a.Libraries(), b.Libraries(),

@@ -117,7 +117,7 @@ func (s *saves) failed() bool {
 func (s *saves) noteSnapshot(at time.Time, index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if index > s.index {
+	if index != s.index { // it may be lower if the node has changed its group
 		s.last, s.index, s.gaveUp = at, index, false
 	}
 }
@@ -143,6 +143,9 @@ func (s *saves) awaitRestored(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.nodeTimeout())
 	defer cancel()
+	if !g.Leading() && g.Held() == 0 && g.Leader() != "" {
+		_ = g.CatchUp(ctx) // WAIT counts entries that are not applied yet; without a master, go on
+	}
 	return s.until(ctx, func() bool { return g.Leading() || g.Held() != 0 || g.Replica().Restored() })
 }
 
@@ -220,7 +223,11 @@ func (s *saves) save(kind saveKind) (err error) {
 	if g == nil {
 		return errNoGroup
 	}
-	if err := s.snapshot(g, kind); err != nil {
+	s.untilTimeout(s.ctx, func() bool {
+		err = s.snapshot(g, kind)
+		return !replica.IsUntimely(err)
+	})
+	if err != nil {
 		return fmt.Errorf("ERR the snapshot failed: %w", err)
 	}
 	index = g.Replica().SnapshotIndex()

@@ -28,6 +28,7 @@ type shard struct {
 	nodeTimeout func() time.Duration
 
 	compared atomic.Pointer[gateComparison] // what servesMap has found last
+	shownUp  atomic.Uint64                  // the Proposer of the member whose link was up
 }
 
 var (
@@ -123,8 +124,14 @@ func (s *shard) Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o server.R
 // mayBeStale reports whether a member that does not lead may answer with whatever it has. One that
 // clients take for the master may not, whatever is configured for replicas.
 func (s *shard) mayBeStale(g *shardgroup.Group) bool {
+	return s.stale() && !s.shownAsMaster(g)
+}
+
+// shownAsMaster reports whether clients may take this node for the master of g: it is elected, or
+// the map names no other. It need not be ready to lead.
+func (s *shard) shownAsMaster(g *shardgroup.Group) bool {
 	master := masterOf(s.topology.Map().Group(g.ID()))
-	return s.stale() && master != "" && master != s.topology.Self() && !g.Replica().IsLeader()
+	return master == "" || master == s.topology.Self() || g.Replica().IsLeader()
 }
 
 // Peek implements server.Peeker.

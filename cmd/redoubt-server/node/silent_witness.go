@@ -17,22 +17,26 @@ import (
 // The metadata leader may later move the witness back, to a safer zone. There it stays a learner
 // for as long as it is silent, and the former witness keeps its vote. The master leaves it at that,
 // so the role does not move back and forth.
+//
+// A group of three members has no witness in the map. But if the third died before it got a vote,
+// the former witness goes on voting. If that one fails too, the master places another. The new one
+// gets a vote, the failed one is removed, and the map then lists the new one as a former witness.
 
 // witnessSilence is since when the witness of the group that this node leads has been silent.
 type witnessSilence struct {
-	node  slotmap.NodeID // "": there is no such witness
-	since time.Time
+	node  slotmap.NodeID // the map's witness, "" for none
+	since time.Time      // zero: no witness is silent
 }
 
 // replaceSilentWitness moves the witness of this node's group if it has been silent for long.
 func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 	m := gs.topology.Map()
 	g := m.GroupOf(gs.topology.Self())
-	if g == nil || m.Node(g.Witness) == nil || !gs.witnessesAreSilent() {
+	if g == nil || g.Witness == "" && !gs.lacksWitness(m, g) || !gs.witnessesAreSilent() {
 		*silence = witnessSilence{}
 		return
 	}
-	if silence.node != g.Witness {
+	if silence.since.IsZero() || silence.node != g.Witness {
 		*silence = witnessSilence{g.Witness, time.Now()}
 	}
 	if time.Since(silence.since) < metaraft.LastingSilence*gs.nodeTimeout() {
@@ -53,6 +57,13 @@ func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 		defer cancel()
 		_, _ = gs.topology.Change(ctx, slotmap.SetWitness(g.ID, to).MadeBy(g.ID, g.Generation))
 	})
+}
+
+// lacksWitness reports whether this node's group needs a witness that the map does not ask for.
+func (gs *groups) lacksWitness(m *slotmap.Map, g *slotmap.Group) bool {
+	own := gs.shard.group.Load()
+	return own != nil && own.ID() == g.ID && metaraft.MayNeedWitness(m, g) &&
+		failedLearner(m, g, own.Replica().Configuration()) != ""
 }
 
 // witnessesAreSilent reports whether this node leads its group, and no witness in Raft's

@@ -418,7 +418,11 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 	if err != nil {
 		return err
 	}
-	if err = gs.copyFromWitness(m, from, old); err == nil {
+	blank, err := replica.IsBlank(fresh)
+	if blank && err == nil {
+		err = gs.copyFromWitness(m, from, old, from != older[0]) // latestStore has sorted them
+	}
+	if err == nil {
 		err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
 	}
 	if err := errors.Join(err, old.Close()); err != nil {

@@ -1,10 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"syscall"
 	"time"
@@ -23,15 +25,25 @@ import (
 // then, Raft cannot pass them on: the witness closes as soon as it hears of the new generation.
 //
 //  1. The witness's node keeps the store until the group has a leader again (closedWitnesses).
-//  2. Before it rebuilds the group, the origin asks all other nodes where such a log ends. The map
-//     no longer says which node was the witness.
-//  3. If one is longer than its own, the origin appends the rest to its own, in portions.
+//  2. Before it rebuilds the group, the origin asks all nodes, itself too, where such a log ends.
+//     The map no longer says which node was the witness.
+//  3. If one is longer than its own, the origin appends the rest to its own, in portions. As in
+//     Raft, it first drops entries that conflict with that log, and takes the witness's snapshot if
+//     that log begins after its own ends.
 //
-// The operator has accepted a loss, so the TAKEOVER goes on if the witness does not deliver.
+// The command asks only the witness of the origin's last generation. If the origin rebuilds from an
+// earlier one, it waits until every node answers or is marked as failed. It holds mu while it asks,
+// but not in between: reconcile tries again. The operator has accepted a loss, so the TAKEOVER goes
+// on if the witness answers that it cannot help.
 
 const (
 	// methodEntries asks for the next entries of a closed witness's log, by an entriesRequest.
 	methodEntries = "node.entries"
+	// methodSnapshot asks for the description of that witness's snapshot, and methodSnapshotPart
+	// for its bytes, by the same request. A part without bytes is the end.
+	methodSnapshot     = "node.snapshot"
+	methodSnapshotPart = "node.snapshot-part"
+	snapshotPartBytes  = 4 << 20
 	// entriesTimeout is how long the origin keeps asking for one portion. The witness may not have
 	// closed yet.
 	entriesTimeout = 10 * time.Second
@@ -39,111 +51,248 @@ const (
 	// openingTimeout is how long it waits for a node that says that it is opening the store, which
 	// reads the whole log. That node's disk may hang.
 	openingTimeout = 10 * time.Minute
+	// waitWarningInterval is how often the origin logs that it waits for a silent node.
+	waitWarningInterval = time.Minute
 )
 
-// Codes of the errors of methodEntries.
+// Codes of the errors of these methods.
 const (
-	codeOpening   = "opening"   // ask again
-	codeNoEntries = "noentries" // the log does not continue the caller's, or cannot be read
+	codeOpening        = "opening"        // ask again
+	codeNoEntries      = "noentries"      // the log does not continue the caller's, or cannot be read
+	codeNeverCommitted = "nevercommitted" // replica.ErrNeverCommitted
+	codeCompacted      = "compacted"      // replica.ErrCompacted
 )
+
+// errSilentNode is returned when the origin has to wait for a node.
+var errSilentNode = errors.New("a node that may have acknowledged writes does not answer")
+
+// errNotDelivered is returned when the origin gives up what the witness has.
+var errNotDelivered = errors.New("the witness does not deliver")
 
 // entriesRequest names a store, and the last entry that the caller has.
 type entriesRequest struct {
 	Store string `json:"store"`
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
+	// Offset is how many bytes of the portion, or of the snapshot, the caller has already.
+	Offset int64 `json:"offset,omitempty"`
 }
 
-// copyFromWitness appends to the log of the closed member s what a witness of its generation has
-// beyond it. The caller holds mu.
-func (gs *groups) copyFromWitness(m *slotmap.Map, s memberKey, old *persistence.GroupStore) error {
+// copyFromWitness adds to the store of the closed member s what a witness of its generation has
+// beyond it. With awaitAll any silent node counts as that witness. The caller holds mu.
+func (gs *groups) copyFromWitness(
+	m *slotmap.Map, s memberKey, old *persistence.GroupStore, awaitAll bool,
+) error {
 	term, index, err := replica.LastOf(old)
 	if err != nil {
 		return err
 	}
-	others := slices.DeleteFunc(slices.Clone(m.Nodes()), func(n *slotmap.Node) bool {
-		return n.ID == gs.topology.Self()
-	})
 	ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
 	defer cancel()
-	witness := shardgroup.LongestWitness(ctx, gs.bus, others, s.group, s.generation, term, index)
-	for more := witness != nil; more; {
-		if more, err = gs.copyPortion(witness, s, old); err != nil {
-			return fmt.Errorf("copying from the witness: %w", err)
-		}
+	witness, silent := shardgroup.LongestWitness(
+		ctx, gs.bus, m.Nodes(), s.group, s.generation, term, index)
+	if i := slices.IndexFunc(silent, gs.isAwaited); awaitAll && i >= 0 {
+		return fmt.Errorf("%w: %s", errSilentNode, silent[i].ID)
 	}
-	return gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
+	c := witnessCopy{gs, witness, memberKey{s.group, roleWitness, s.generation}.store(), old}
+	for more := witness != nil; more && err == nil; {
+		more, err = c.step()
+	}
+	switch {
+	case gs.ctx.Err() != nil:
+		return gs.ctx.Err() // this node is stopping, so the lack of answers proves nothing
+	case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
+		errors.Is(err, replica.ErrCommitted):
+		gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
+			"node", witness.ID, "error", err)
+	case err != nil:
+		return fmt.Errorf("copying from the witness: %w", err)
+	}
+	return nil
 }
 
-// copyPortion copies the next entries, and reports whether there were any.
-func (gs *groups) copyPortion(
-	witness *slotmap.Node, s memberKey, old *persistence.GroupStore,
-) (more bool, err error) {
-	r := entriesRequest{Store: memberKey{s.group, roleWitness, s.generation}.store()}
-	if r.Term, r.Index, err = replica.LastOf(old); err != nil {
+// isAwaited reports whether another node is still in the map, and not marked as failed.
+func (gs *groups) isAwaited(n *slotmap.Node) bool {
+	now := gs.topology.Map().Node(n.ID)
+	return now != nil && !now.Failed && n.ID != gs.topology.Self()
+}
+
+// witnessCopy copies from the store of a closed witness to that of the origin's closed member.
+type witnessCopy struct {
+	gs    *groups
+	node  *slotmap.Node
+	store string
+	to    *persistence.GroupStore
+}
+
+// step copies the next entries, or prepares for that. It reports whether another step is due.
+func (c witnessCopy) step() (more bool, err error) {
+	r := entriesRequest{Store: c.store}
+	if r.Term, r.Index, err = replica.LastOf(c.to); err != nil {
 		return false, err
 	}
-	entries, err := gs.askEntries(witness, r)
-	switch full := gs.diskFull(); {
-	case gs.ctx.Err() != nil:
-		return false, gs.ctx.Err()
+	entries, err := c.askPortion(r)
+	var remote *bus.RemoteError
+	switch answered, full := errors.As(err, &remote), c.gs.diskFull(); {
+	case full != nil && err == nil && full(len(entries)):
+		return false, syscall.ENOSPC // the log would wait for space, with mu held
+	case answered && remote.Code == codeNeverCommitted:
+		return true, replica.DropLast(c.to)
+	case answered && remote.Code == codeCompacted:
+		about, err := c.ask(methodSnapshot, r)
+		if err != nil {
+			return false, err
+		}
+		return true, replica.ReplaceLog(c.to, about, &snapshotParts{from: c, next: r})
 	case err != nil:
-		gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
-			"node", witness.ID, "after", r.Index, "error", err)
-		return false, nil
-	case full != nil && full(len(entries)): // the log would wait for space, with mu held
-		return false, syscall.ENOSPC
+		return false, err
 	}
-	return replica.Extend(old, entries)
+	return replica.Extend(c.to, entries)
 }
 
-// askEntries asks until it gets a portion or a final refusal, or its time is over.
-func (gs *groups) askEntries(n *slotmap.Node, r entriesRequest) ([]byte, error) {
+// askPortion asks for the next entries. One entry may be longer than an answer can be, so a full
+// answer is followed by another.
+func (c witnessCopy) askPortion(r entriesRequest) (entries []byte, err error) {
+	for len(entries) <= 2*persistence.MaxEntryBytes { // an older build ignores the offset
+		r.Offset = int64(len(entries))
+		part, err := c.ask(methodEntries, r)
+		if entries = append(entries, part...); err != nil || len(part) < bus.MaxBody {
+			return entries, err
+		}
+	}
+	return nil, errNotDelivered
+}
+
+// snapshotParts reads the snapshot of a closed witness.
+type snapshotParts struct {
+	from witnessCopy
+	next entriesRequest
+	part []byte
+}
+
+// Read implements io.Reader.
+func (p *snapshotParts) Read(b []byte) (n int, err error) {
+	if len(p.part) == 0 {
+		if p.part, err = p.from.ask(methodSnapshotPart, p.next); len(p.part) == 0 {
+			return 0, cmp.Or(err, io.EOF)
+		}
+		if full := p.from.gs.diskFull(); full != nil && full(len(p.part)) {
+			return 0, syscall.ENOSPC
+		}
+		p.next.Offset += int64(len(p.part))
+	}
+	n = copy(b, p.part)
+	p.part = p.part[n:]
+	return n, nil
+}
+
+// ask asks until it gets an answer or a final refusal, or its time is over. It fails with
+// errSilentNode or errNotDelivered.
+func (c witnessCopy) ask(method string, r entriesRequest) ([]byte, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, err
 	}
+	final := []string{codeNoEntries, codeNeverCommitted, codeCompacted}
 	began := time.Now()
 	deadline := began.Add(entriesTimeout)
 	for {
-		ctx, cancel := context.WithDeadline(gs.ctx, deadline)
-		entries, err := gs.bus.Call(ctx, n.ServerID(), methodEntries, body)
+		ctx, cancel := context.WithTimeout(c.gs.ctx, entriesTimeout)
+		answer, err := c.gs.bus.Call(ctx, c.node.ServerID(), method, body)
 		cancel()
 		var remote *bus.RemoteError
-		switch answered := errors.As(err, &remote); {
-		case err == nil, answered && remote.Code == codeNoEntries:
-			return entries, err
+		answered := errors.As(err, &remote)
+		switch {
+		case err == nil:
+			return answer, nil
+		case answered && slices.Contains(final, remote.Code), errors.Is(err, bus.ErrNoMethod):
+			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
 		case answered && remote.Code == codeOpening && time.Since(began) < openingTimeout:
 			deadline = time.Now().Add(entriesTimeout)
 		}
-		if !sleep(gs.ctx, entriesRetry) || !time.Now().Before(deadline) {
-			return nil, err
+		switch {
+		case time.Now().Before(deadline) && sleep(c.gs.ctx, entriesRetry):
+		case !answered && c.gs.isAwaited(c.node):
+			return nil, fmt.Errorf("%w: %s: %w", errSilentNode, c.node.ID, err)
+		default:
+			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
 		}
 	}
 }
 
-// serveEntries answers methodEntries.
-func (gs *groups) serveEntries(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	var r entriesRequest
-	if err := json.Unmarshal(body, &r); err != nil {
-		return nil, fmt.Errorf("malformed request for entries: %w", err)
+// serveWitness makes the handler of a method that reads the store of a closed witness.
+func (gs *groups) serveWitness(
+	read func(*witnessStore, entriesRequest) ([]byte, error),
+) bus.Handler {
+	return func(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+		var r entriesRequest
+		if err := json.Unmarshal(body, &r); err != nil || r.Offset < 0 {
+			return nil, errors.New("malformed request to a closed witness")
+		}
+		s, _ := memberOfStore(r.Store)
+		gs.witnesses.mu.lock()
+		defer gs.witnesses.mu.unlock()
+		w := gs.witnesses.stores[s]
+		if w == nil {
+			return nil, fmt.Errorf("no closed witness has the store %q", r.Store)
+		}
+		_, err := w.get(func() (*persistence.GroupStore, error) { return gs.openStore(s) })
+		if err != nil {
+			return nil, err
+		}
+		answer, err := read(w, r)
+		code := codeNoEntries
+		switch {
+		case err == nil:
+			return answer, nil
+		case errors.Is(err, replica.ErrNeverCommitted):
+			code = codeNeverCommitted
+		case errors.Is(err, replica.ErrCompacted):
+			code = codeCompacted
+		}
+		return nil, &bus.RemoteError{Code: code, Msg: err.Error()}
 	}
-	s, _ := memberOfStore(r.Store)
-	gs.witnesses.mu.lock()
-	defer gs.witnesses.mu.unlock()
-	w := gs.witnesses.stores[s]
-	if w == nil {
-		return nil, fmt.Errorf("no closed witness has the store %q", r.Store)
+}
+
+// entries answers methodEntries.
+func (w *witnessStore) entries(r entriesRequest) ([]byte, error) {
+	entries, err := replica.EntriesAfter(w.store, r.Term, r.Index)
+	rest := entries[min(r.Offset, int64(len(entries))):]
+	return rest[:min(len(rest), bus.MaxBody)], err
+}
+
+// snapshot answers methodSnapshot. The file stays open for the parts.
+func (w *witnessStore) snapshot(entriesRequest) (about []byte, err error) {
+	if w.file == nil || w.offset != 0 {
+		w.closeFile()
+		w.about, w.file, err = shardgroup.OpenWitnessSnapshot(w.store)
 	}
-	store, err := w.get(func() (*persistence.GroupStore, error) { return gs.openStore(s) })
-	if err != nil {
-		return nil, err
+	return w.about, err
+}
+
+// snapshotPart answers methodSnapshotPart. It reads the file anew if an answer was lost.
+func (w *witnessStore) snapshotPart(r entriesRequest) ([]byte, error) {
+	if w.file == nil || w.offset > r.Offset {
+		if _, err := w.snapshot(r); err != nil {
+			return nil, err
+		}
 	}
-	entries, err := replica.EntriesAfter(store, r.Term, r.Index)
-	if err != nil {
-		return nil, &bus.RemoteError{Code: codeNoEntries, Msg: err.Error()}
+	_, err := io.CopyN(io.Discard, w.file, r.Offset-w.offset)
+	var part []byte
+	if err == nil {
+		part, err = io.ReadAll(io.LimitReader(w.file, snapshotPartBytes))
 	}
-	return entries, nil
+	if w.offset = r.Offset + int64(len(part)); err != nil || len(part) == 0 {
+		w.closeFile()
+	}
+	return part, err
+}
+
+func (w *witnessStore) closeFile() {
+	if w.file != nil {
+		_ = w.file.Close() // it was only read
+	}
+	w.file, w.offset = nil, 0
 }
 
 // witnessStore is the store of a closed witness. The first request opens it, and it stays open.
@@ -154,6 +303,10 @@ type witnessStore struct {
 
 	askedAt  time.Time
 	failedAt time.Time // when opening first failed; zero again when either side has given up
+
+	about  []byte        // describes file
+	file   io.ReadCloser // the snapshot, while it is being copied
+	offset int64         // how much of file has been read
 }
 
 // get returns the store, or an error with codeOpening while open runs in the background. An open
@@ -197,12 +350,13 @@ func (w *witnessStore) close() {
 		return
 	}
 	<-w.opened
+	w.closeFile()
 	if w.err == nil {
 		_ = w.store.Close() // it was only read
 	}
 }
 
-// closedWitnesses lists the stores that serveEntries may open. It has a lock of its own, because a
+// closedWitnesses lists the stores that serveWitness may open. It has a lock of its own, because a
 // node holds groups.mu for minutes while it loads its keys, or is the origin of another TAKEOVER.
 type closedWitnesses struct {
 	mu     lock // guards stores, and is held while one of them is used

@@ -46,6 +46,9 @@ const (
 	errSlotMineF       = "ERR I'm already the owner of hash slot %d"
 	errSlotHasKeysF    = "ERR Can't assign hashslot %d to a different node while I still hold " +
 		"keys for this hash slot."
+	errStillMoving = "ERR slots that SETSLOT or MIGRATE has sent are still on their way: see " +
+		"CLUSTER GETSLOTMIGRATIONS"
+	errCancelLate   = "ERR too late: slots have changed hands already"
 	errSlotStaysF   = "ERR slot %d stays where it is: %s"
 	errSlotNobodysF = "ERR slot %d has no owner: send CLUSTER ADDSLOTS to the node that shall " +
 		"have it"

@@ -129,6 +129,7 @@ func (f *fakeInspector) Groups() []GroupStatus                          { return
 func (f *fakeInspector) Verify(context.Context) ([]VerifyResult, error) { return f.verify, nil }
 func (f *fakeInspector) Links() []LinkInfo                              { return f.links }
 func (f *fakeInspector) Replication() ReplicationStatus                 { return f.replication }
+func (f *fakeInspector) Loading() bool                                  { return false }
 func (f *fakeInspector) CountKeysInSlot(_ uint32, slot uint16) int      { return len(f.keys[slot]) }
 func (f *fakeInspector) HasRoom(int64) bool                             { return true }
 func (f *fakeInspector) BytesInSlot(slot uint16) int64                  { return f.bytes[slot] }

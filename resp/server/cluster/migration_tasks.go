@@ -38,9 +38,8 @@ func (h *Handler) migration(ctx context.Context, args [][]byte, w *resp.Writer) 
 	case command.EqualFold(what, "STATUS"):
 		h.eachTask(rest, w, func(tasks []*slotmap.Migration) { h.writeTasks(w, tasks) })
 	case command.EqualFold(what, "CANCEL"):
-		h.changeTasks(rest, w, func(ids []string) error {
-			return h.node.Admin.CancelMigrations(ctx, ids)
-		})
+		h.sending.await(ctx)
+		h.changeTasks(rest, w, func(ids []string) error { return h.cancel(ctx, ids) })
 	case command.EqualFold(what, "PAUSE"), command.EqualFold(what, "RESUME"):
 		paused := command.EqualFold(what, "PAUSE")
 		h.changeTasks(rest, w, func(ids []string) error {

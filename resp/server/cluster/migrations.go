@@ -161,6 +161,7 @@ func (v *view) migrationTarget(me *slotmap.Node, id []byte) (to slotmap.GroupID,
 }
 
 func (h *Handler) cancelMigrations(ctx context.Context, _ [][]byte, w *resp.Writer) {
+	h.sending.await(ctx)
 	m := h.node.Topology.Map()
 	me := m.Node(h.node.Topology.Self())
 	var ids []string
@@ -173,7 +174,19 @@ func (h *Handler) cancelMigrations(ctx context.Context, _ [][]byte, w *resp.Writ
 		w.Error(errMigrateNone)
 		return
 	}
-	answer(w, h.node.Admin.CancelMigrations(ctx, ids))
+	answer(w, h.cancel(ctx, ids))
+}
+
+// cancel cancels migrations. It fails if one of them is done by then.
+func (h *Handler) cancel(ctx context.Context, ids []string) error {
+	err := h.node.Admin.CancelMigrations(ctx, ids)
+	for _, id := range ids {
+		g := h.node.Topology.Map().Migration(id)
+		if err == nil && g != nil && g.Phase == slotmap.MigrationDone {
+			err = refusal(errCancelLate)
+		}
+	}
+	return err
 }
 
 func (h *Handler) getMigrations(_ context.Context, _ [][]byte, w *resp.Writer) {

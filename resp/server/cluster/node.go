@@ -158,6 +158,7 @@ type Data interface {
 	BytesInSlot(slot uint16) int64 // approximate memory of its keys in all databases
 	KeysInSlot(database uint32, slot uint16, n int) [][]byte
 	HasRoom(bytes int64) bool // whether the bytes fit into maxmemory, after eviction if need be
+	Loading() bool            // whether it is a master of slots, and has not applied its log yet
 	Replication() ReplicationStatus
 }
 
@@ -186,10 +187,11 @@ type GroupStatus struct {
 	Members       []MemberStatus
 
 	// Of the node's own data group only; the counts begin when the member is opened.
-	Compared   uint64 // the newest entry at which the members' states were compared
-	Mismatches uint64 // comparisons that found a difference
-	Held       uint64 // the entry before which the member is held, 0: it is not
-	Panics     uint64 // commands that panicked
+	TimeAhead  time.Duration // of the group's time over this node's clock
+	Compared   uint64        // the newest entry at which the members' states were compared
+	Mismatches uint64        // comparisons that found a difference
+	Held       uint64        // the entry before which the member is held, 0: it is not
+	Panics     uint64        // commands that panicked
 
 	// Pending is what still differs from the map (members, votes, leader, slots), "" when nothing
 	// does. The node's own data group and the metadata group have it.
@@ -212,8 +214,7 @@ type ReplicationStatus struct {
 	Offset   uint64
 	Leading  bool
 	Leader   slotmap.NodeID
-	Loading  bool          // master of slots: it has not applied its log since its start
-	LinkUp   bool          // replica: it hears the leader, and has caught up since its start
+	LinkUp   bool          // replica: it hears the leader, and has become able to replace it
 	NeverUp  bool          // replica: the link has not been up yet
 	LastIO   time.Duration // replica: time since it last heard from the leader
 	Syncing  bool          // replica: receiving a snapshot

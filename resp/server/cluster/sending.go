@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -125,13 +126,20 @@ func (s *sending) has(slot uint16) bool {
 	return s.slots[slot] != nil
 }
 
+// hasForOther reports whether a slot is queued for another group than to.
+func (s *sending) hasForOther(slot uint16, to slotmap.GroupID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.slots[slot] != nil && s.slots[slot].to != to
+}
+
 func (s *sending) removeLocked(slot uint16) {
 	close(s.slots[slot].removed)
 	delete(s.slots, slot)
 }
 
-// await waits until the slots that are queued now have left the queue, or ctx ends.
-func (s *sending) await(ctx context.Context) {
+// await waits until the slots that are queued now have left the queue, or ctx ends (false).
+func (s *sending) await(ctx context.Context) bool {
 	s.mu.Lock()
 	queued := slices.Collect(maps.Values(s.slots))
 	s.mu.Unlock()
@@ -139,9 +147,10 @@ func (s *sending) await(ctx context.Context) {
 		select {
 		case <-sent.removed:
 		case <-ctx.Done():
-			return
+			return false
 		}
 	}
+	return true
 }
 
 // next returns the queued slots with the same source and target, if one of them is due. left is
@@ -206,11 +215,13 @@ func (h *Handler) send(
 		}
 	}
 	for began := time.Now(); ; {
+		earlier := h.sending.hasForOther(slot, to) // first: slots pass from the queue into the map
 		m := h.node.Topology.Map()
 		g, now := m.MigrationOf(slot), time.Now()
 		from := m.Owner(slot)
 		queued := m.QueueOf(from, to, slotmap.MigrationQueued)
 		switch {
+		case earlier: // that move comes first
 		case goesTo(m, slot, to):
 			return nil
 		case m.Group(to) == nil:
@@ -274,6 +285,43 @@ func (h *Handler) settle(ctx context.Context) {
 			_, _ = h.node.Admin.AwaitMigration(ctx, g.ID)
 		}
 	}
+}
+
+// TakeMoveFailure returns, once, why a slot that was sent lately stays here.
+func (h *Handler) TakeMoveFailure() error {
+	v := h.glance()
+	return cmp.Or(h.sending.takeRefusal(), h.sending.failure(v.Map, v.ownTerm().group))
+}
+
+// ownMoves returns the ids of the active migrations of SETSLOT from or to this node's group.
+func (h *Handler) ownMoves() (ids []string) {
+	m := h.node.Topology.Map()
+	me := m.Node(h.node.Topology.Self())
+	for _, g := range m.Migrations() {
+		own := me != nil && (g.From == me.Group || g.To == me.Group)
+		if own && g.For == forSetSlot && g.Phase.Active() {
+			ids = append(ids, g.ID)
+		}
+	}
+	return ids
+}
+
+// AwaitMoves waits for the end of the moves from or to this node's group that SETSLOT and MIGRATE
+// have begun so far. Their client takes them for done. The error is a reply.
+func (h *Handler) AwaitMoves(ctx context.Context, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if !h.sending.await(ctx) {
+		return refusal(errStillMoving)
+	}
+	begun := h.ownMoves()
+	awaited := func(id string) bool { return slices.Contains(begun, id) }
+	for slices.ContainsFunc(h.ownMoves(), awaited) {
+		if !pause(ctx, sendingPoll) {
+			return refusal(errStillMoving)
+		}
+	}
+	return nil
 }
 
 // failed reports whether a group is gone or its master is marked as failed.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -40,6 +41,10 @@ import (
 // Both wait for five seconds at most (settleLimit). After that SETSLOT NODE answers OK anyway, and
 // the slot is still on its way.
 //
+// When redis-cli has ended, its user takes the keys for moved, and may flush or remove the source.
+// So the source answers step 3 for its last slot only when all have arrived, and flushes, backups
+// and a shutdown wait for slots on their way (AwaitMoves).
+//
 // Any of these may be repeated, or come in another order.
 
 // forSetSlot is the slotmap.Migration.For of migrations started by SETSLOT and MIGRATE.
@@ -49,6 +54,8 @@ const (
 	mapPoll = time.Millisecond
 	// settleLimit is how long CLUSTER NODES, or SETSLOT NODE, waits for slots on their way.
 	settleLimit = 5 * time.Second
+	// drainLimit is how long SETSLOT NODE waits if its slot is the group's last.
+	drainLimit = 10 * time.Minute
 	// maxQueuedSlots limits the slots queued for migration. Beyond it SETSLOT and MIGRATE block.
 	maxQueuedSlots = 1024
 	// SETSLOT NODE waits for the slot if the target has less than 1/scarceShare of maxmemory free.
@@ -66,6 +73,20 @@ type openSlot struct {
 	slot  uint16
 	node  slotmap.NodeID // at the other end
 	since uint64         // Map.OwnedSince when marked; a change of owner ends the mark
+	term  groupTerm      // when marked; the mark is not shown after a failover or a reset
+}
+
+// groupTerm is a term of a node's group, as the map has it.
+type groupTerm struct {
+	group slotmap.GroupID
+	term  uint64
+}
+
+func (v *view) ownTerm() groupTerm {
+	if g := v.GroupOf(v.self); g != nil {
+		return groupTerm{g.ID, g.Term}
+	}
+	return groupTerm{}
 }
 
 func newOpenSlots() *openSlots { return &openSlots{slots: map[uint16]openSlot{}} }
@@ -90,12 +111,12 @@ func (o *openSlots) get(slot uint16) (s openSlot, ok bool) {
 	return s, ok
 }
 
-// list returns the slots that are open by a map, in order.
-func (o *openSlots) list(m *slotmap.Map) (open []openSlot) {
+// list returns the slots that are open in a view, in order.
+func (o *openSlots) list(v *view) (open []openSlot) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, s := range o.slots {
-		if m.OwnedSince(s.slot) == s.since {
+		if v.OwnedSince(s.slot) == s.since && v.ownTerm() == s.term {
 			open = append(open, s)
 		}
 	}
@@ -138,7 +159,7 @@ func (h *Handler) setSlot(ctx context.Context, args [][]byte, w *resp.Writer) {
 		err = h.assignSlot(ctx, slot, v.Node(slotmap.NodeID(args[4])))
 	default:
 		node := slotmap.NodeID(args[4])
-		h.open.put(openSlot{slot: slot, node: node, since: v.OwnedSince(slot)})
+		h.open.put(openSlot{slot: slot, node: node, since: v.OwnedSince(slot), term: v.ownTerm()})
 	}
 	answer(w, err)
 }
@@ -189,8 +210,8 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 	if to.ID == v.self {
 		patience = gatherTime
 	}
-	announced, open := h.open.get(slot)
-	open = open && v.OwnedSince(slot) == announced.since
+	announced, marked := h.open.get(slot)
+	open := marked && v.OwnedSince(slot) == announced.since
 	switch owner := v.Owner(slot); {
 	case owner == "" && to.ID == v.self:
 		return h.node.Admin.AddSlots(ctx, []slotmap.Range{{Start: slot, End: slot}})
@@ -209,6 +230,44 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 		}
 	}
 	h.open.remove(slot)
+	leaves := v.owns(slot) || marked && !open // it may have arrived already
+	if own := v.ownTerm().group; leaves && own != to.Group && h.sentAll(own) {
+		return h.awaitDrained(ctx, own)
+	}
+	return nil
+}
+
+// sentAll reports whether all slots of this node's group are on their way.
+func (h *Handler) sentAll(own slotmap.GroupID) bool {
+	for _, r := range slices.Backward(h.node.Topology.Map().Ranges(own)) {
+		for slot := int(r.End); slot >= int(r.Start); slot-- { // redis-cli sends the lowest first
+			if !h.sent(uint16(slot)) && h.node.Topology.Map().Owner(uint16(slot)) == own {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// awaitDrained waits until the last slots of this node's group have arrived and their keys are
+// deleted here, or says why a slot stays.
+func (h *Handler) awaitDrained(ctx context.Context, own slotmap.GroupID) error {
+	before := h.node.Topology.Map()
+	if err := h.AwaitMoves(ctx, drainLimit); err != nil {
+		return err
+	}
+	m := h.node.Topology.Map()
+	for slot := range slotmap.SlotsOf(before.Ranges(own)) {
+		if m.Owner(slot) == own {
+			return cmp.Or(h.TakeMoveFailure(),
+				fmt.Errorf(errSlotStaysF, slot, "its migration failed or was cancelled"))
+		}
+	}
+	for began := time.Now(); m.Count(own) == 0 && time.Since(began) < settleLimit; {
+		if keys, _ := h.node.Data().Keys(); keys == 0 || !pause(ctx, sendingPoll) {
+			break
+		}
+	}
 	return nil
 }
 
@@ -334,6 +393,7 @@ func (h *Handler) Migrate(ctx context.Context, slot uint16, to *slotmap.Node) er
 		return nil
 	}
 	announced, open := h.open.get(slot)
+	open = open && v.OwnedSince(slot) == announced.since
 	if other := v.Node(announced.node); !open || other == nil || other.Group != to.Group {
 		// In Redis a target that is not IMPORTING the slot answers MOVED.
 		owner := v.Node(v.self)

@@ -209,7 +209,7 @@ func (h *Handler) countKeys(_ context.Context, args [][]byte, w *resp.Writer) {
 		w.Error(resp.ErrNotInteger)
 	case slot < 0 || slot >= slotmap.SlotCount:
 		w.Error(errSlotNumber)
-	case h.node.Data().Replication().Loading:
+	case h.node.Data().Loading():
 		w.Error(errLoading)
 	default:
 		w.Int(int64(h.keysInSlot(uint16(slot))))
@@ -234,7 +234,7 @@ func (h *Handler) getKeys(_ context.Context, args [][]byte, w *resp.Writer) {
 	case slot < 0 || slot >= slotmap.SlotCount || count < 0:
 		w.Error(errSlotOrCount)
 		return
-	case h.node.Data().Replication().Loading:
+	case h.node.Data().Loading():
 		w.Error(errLoading)
 		return
 	}

@@ -42,7 +42,7 @@ func (h *Handler) glance() *view {
 func (h *Handler) view() *view {
 	v, cfg := h.glance(), &h.node.Config.Load().Cluster
 	v.heard, v.offsets = map[slotmap.NodeID]time.Duration{}, map[slotmap.NodeID]uint64{}
-	v.open, v.zone = h.open.list(v.Map), cfg.Announce.Zone
+	v.open, v.zone = h.open.list(v), cfg.Announce.Zone
 	if all := h.node.Config.Load(); all.TLS.Port != 0 {
 		v.plainPort, v.tlsPort = all.ClientPorts(cfg.Announce)
 	}

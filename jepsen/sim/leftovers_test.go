@@ -1,0 +1,139 @@
+package sim
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// What a process has in memory must not outlive the term, role or cluster that it was true for.
+
+// redis-cli's fix cannot see the open slots of a replica.
+func TestOpenSlotEndsWithTheRole(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "CLUSTER", "SETSLOT", "5", "MIGRATING", string(c.Node(1).Self()))
+		handOver(t, c, 3)
+		handOver(t, c, 0)
+		if nodes := do(t, c, 0, "CLUSTER", "NODES"); strings.Contains(nodes, "[5->-") {
+			t.Error("slot 5 is open again")
+		}
+	})
+}
+
+// The last voter of the metadata group stays for a node that is down, also if that one has not
+// answered in the present term.
+func TestLastVoterInANewTerm(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		founder := 0
+		if c.Node(1).Self() < c.Node(0).Self() {
+			founder = 1
+		}
+		c.Stop(2)
+		for _, h := range []int{founder, 1 - founder} {
+			time.Sleep(10 * time.Second) // the votes follow who is left
+			c.Call(h, "CLUSTER", "RESET")
+		}
+		back(t, c, 2)
+		await(t, "a change", func() bool { return c.Call(2, "ACL", "SETUSER", "u").Err == nil })
+	})
+}
+
+// A replica that was cut off does not say that it is ready while it is being sent a snapshot.
+func TestReplicaThatCopiesAgainIsNotUp(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const replica = 2
+		info := func(field string) string { return c.Info(replica, field, "INFO", "everything") }
+		c.Isolate(replica)
+		for i := range 300 {
+			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 30_000))
+		}
+		do(t, c, 0, "SAVE")
+		time.Sleep(20 * time.Second) // the log is no longer kept for the replica
+		c.Net.HealAll()
+		c.Net.Narrow(c.Name(0), c.Name(replica), 1<<20)
+		await(t, "a copy", func() bool { return info("master_sync_in_progress") == "1" })
+		await(t, "readiness", func() bool {
+			return info("master_link_status") == "up" || info("raft_pending") == ""
+		})
+		if keys := info("db0"); !strings.HasPrefix(keys, "keys=300,") {
+			t.Errorf("the replica is ready with %q", keys)
+		}
+	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
+}
+
+// Nor does it while it catches up from the log.
+func TestReplicaThatWasCutOffIsNotUp(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const replica = 2
+		info := func(field string) string { return c.Info(replica, field, "INFO", "everything") }
+		c.Isolate(replica)
+		for i := range 300 {
+			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 30_000))
+		}
+		await(t, "a link that is down", func() bool { return info("master_link_status") == "down" })
+		c.Net.HealAll()
+		c.Net.Narrow(c.Name(0), c.Name(replica), 2<<20)
+		await(t, "readiness", func() bool {
+			return info("master_link_status") == "up" || info("raft_pending") == ""
+		})
+		if keys := info("db0"); !strings.HasPrefix(keys, "keys=300,") {
+			t.Errorf("the replica is ready with %q", keys)
+		}
+	})
+}
+
+// A replica that hears its master stays ready, although it always lacks the latest writes.
+func TestBusyReplicaStaysUp(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const replica = 2
+		info := func(field string) string { return c.Info(replica, field, "INFO", "everything") }
+		c.Net.Delay(c.Name(0), c.Name(replica), 50*time.Millisecond)
+		for i := range 300 {
+			do(t, c, 0, "SET", "key", strings.Repeat("x", 30_000))
+			time.Sleep(20 * time.Millisecond) // the writes last for several node time-outs
+			link, pending := info("master_link_status"), info("raft_pending")
+			if link != "up" || pending != "" {
+				t.Fatalf("after write %d the link is %s, and raft_pending is %q", i, link, pending)
+			}
+		}
+	})
+}
+
+// A master that has handed over has missed nothing, and says so within moments.
+func TestFormerMasterIsUpSoon(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		time.Sleep(3 * time.Second) // it has heard no leader for more than an election time
+		do(t, c, 1, "CLUSTER", "FAILOVER")
+		if !Until(50*time.Millisecond, func() bool {
+			return c.Info(0, "master_link_status", "INFO", "replication") == "up"
+		}) {
+			t.Error("its link stays down")
+		}
+	})
+}
+
+// A node that is reset keeps its users, but requirepass closes an open default user, and can be set
+// again.
+func TestResetNodeTakesItsPassword(t *testing.T) {
+	for _, rule := range []string{"nopass", "resetpass"} {
+		simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+			conn := connectTo(t, c, 0)
+			defer conn.Close()
+			lines := []string{"CONFIG SET requirepass secret", "AUTH secret",
+				"ACL SETUSER default " + rule, "CLUSTER RESET HARD"}
+			if rule == "resetpass" {
+				lines = append(lines, lines[0])
+			}
+			for _, line := range append(lines, "AUTH default secret") {
+				if r := conn.Do(strings.Fields(line)...); r.Err != nil {
+					t.Fatalf("%s: %s: %v", rule, line, r.Err)
+				}
+			}
+			if conn.Do("AUTH", "default", "wrong").Err == nil {
+				t.Errorf("%s: any password is accepted", rule)
+			}
+			conn.Do("CONFIG", "SET", "requirepass", "")
+		})
+	}
+}

@@ -1,0 +1,43 @@
+package sim
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/client"
+)
+
+// A migration without any fault costs a script a pause and a redirection, like any other write.
+func TestMigrationOnlyRedirectsScripts(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		delayLinks(c)
+		stop := make(chan struct{})
+		var all sync.WaitGroup
+		for i := range 8 {
+			words := [][]string{{"INCR", "06S"},
+				{"EVAL", incrScript, "1", "06S"}}[i%2]
+			all.Go(func() {
+				for at := 0; ; {
+					select {
+					case <-stop:
+						return
+					case <-time.After(time.Duration(i+1) * 370 * time.Microsecond):
+					}
+					r := c.Call(at, words...)
+					if _, moved := client.Moved(r); moved {
+						at = 1 - at
+					} else if r.Err != nil {
+						t.Error(words[0], r.Err)
+					}
+				}
+			})
+		}
+		for range 10 {
+			time.Sleep(100 * time.Millisecond) // the clients find the owner
+			awaitMigration(t, c, migrate(t, c))
+		}
+		close(stop)
+		all.Wait()
+	})
+}
