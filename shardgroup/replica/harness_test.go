@@ -230,9 +230,17 @@ func (m *member) crash() { m.t.Helper(); m.end((*persistence.Memory).Crash) }
 // end is crash with a fault of the disk's choice.
 func (m *member) end(disk func(*persistence.Memory)) {
 	m.t.Helper()
+	m.expectHealthy()
 	disk(m.disk)
 	m.net.Crash(m.name)
 	m.shutdown()
+	select {
+	case err := <-m.Failed(): // unlike a killed process, it may have seen its disk go
+		if !errors.Is(err, persistence.ErrClosed) {
+			m.t.Errorf("%s failed: %v", m.name, err)
+		}
+	default:
+	}
 	m.disk.Reopen()
 }
 
