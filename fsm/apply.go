@@ -323,7 +323,12 @@ func (m *Machine) applyTick(body []byte) error {
 		s := m.keys.Slot(d.Slot())
 		m.run.ctx.Database = d.Database()
 		s.Lock()
-		m.run.expireKey(&m.run.ctx, d, key, m.Now(), &left)
+		if v, when, _ := d.Lookup(key); gone(v, when, m.Now()) {
+			m.run.expireKey(&m.run.ctx, d, key, expired(when, m.Now()))
+			left.Deletions--
+		} else {
+			m.run.expireFields(&m.run.ctx, d, key, m.Now(), &left)
+		}
 		s.Unlock()
 	}
 	m.countTick(began)

@@ -329,35 +329,33 @@ func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 		key := c.Args[at]
 		d := c.DictOf(key)
 		if v, when, ok := d.Lookup(key); ok && gone(v, when, c.Now) {
-			r.expireKey(c, d, key, c.Now, &keyspace.ExpiryBudget{})
+			r.expireKey(c, d, key, expired(when, c.Now))
 		}
 	}
 }
 
-// expireKey deletes a key if it or all of its fields have expired, and otherwise as many expired
-// fields as the budget allows. It subtracts what it has deleted.
-func (r *runner) expireKey(
+// expireKey deletes a key that is gone: by its own time, or else by those of all its fields.
+func (r *runner) expireKey(c *command.Ctx, d *keyspace.Dict, key []byte, ownTime bool) {
+	defer r.m.actAs(0)()
+	d.Delete(key)
+	if !ownTime {
+		c.Notify(command.EventHExpired, key)
+		c.Notify(command.EventDel, key)
+		return
+	}
+	// An evaluation is undone; count when the entry is applied.
+	if r.recording == nil && r.m.appliesOwnEntry() {
+		r.m.stats.expired.Add(1)
+	}
+	c.Notify(command.EventExpired, key)
+}
+
+// expireFields deletes as many of a hash's expired fields as the budget allows.
+func (r *runner) expireFields(
 	c *command.Ctx, d *keyspace.Dict, key []byte, now int64, left *keyspace.ExpiryBudget,
 ) {
 	defer r.m.actAs(0)()
-	before := left.Deletions
-	v, when, _ := d.Lookup(key)
-	switch {
-	case expired(when, now):
-		d.Delete(key)
-		// An evaluation is undone; count when the entry is applied.
-		if r.recording == nil && r.m.appliesOwnEntry() {
-			r.m.stats.expired.Add(1)
-		}
-		c.Notify(command.EventExpired, key)
-	case emptied(v, now):
-		d.Delete(key)
-		c.Notify(command.EventHExpired, key)
-		c.Notify(command.EventDel, key)
-	default:
-		d.Edit(key).(*keyspace.Hash).DeleteExpired(now, left)
-		d.Touch(key)
-		c.Notify(command.EventHExpired, key)
-	}
-	left.Deletions = min(left.Deletions, before-1)
+	d.Edit(key).(*keyspace.Hash).DeleteExpired(now, left)
+	d.Touch(key)
+	c.Notify(command.EventHExpired, key)
 }
