@@ -64,11 +64,11 @@ func (r *Replica) TransferAfter(ctx context.Context, id string, index uint64) er
 	if !ok {
 		return notRun(ErrNotLeader)
 	}
-	s := successor{leader: r, id: id, term: term}
-	if err := s.announce(ctx); err != nil {
+	t := transfer{leader: r, to: id, term: term}
+	if err := t.announce(ctx); err != nil {
 		return notRun(err)
 	}
-	if err := s.awaitEntry(ctx, index); err != nil {
+	if err := t.awaitEntry(ctx, index); err != nil {
 		return notRun(err)
 	}
 	if !r.poll(ctx, r.options.election(), r.changing.TryLock) {
@@ -78,116 +78,116 @@ func (r *Replica) TransferAfter(ctx context.Context, id string, index uint64) er
 	r.feedWitnessesAndWait()
 	r.transfer.refusing.Store(true)
 	defer r.transfer.refusing.Store(false)
-	if err := s.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
+	if err := t.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
 		return notRun(err)
 	}
-	return s.elect(ctx)
+	return t.elect(ctx)
 }
 
-// successor is the member to which the leader of a term hands over.
-type successor struct {
+// transfer is one attempt of the leader of a term to hand over.
+type transfer struct {
 	leader *Replica
-	id     string
+	to     string // the successor
 	term   uint64
 }
 
 // check returns why the transfer cannot go on, or nil.
-func (s successor) check() error {
-	r := s.leader
+func (t transfer) check() error {
+	r := t.leader
 	switch {
-	case !r.staysElected(s.term):
+	case !r.staysElected(t.term):
 		return ErrNotLeader
-	case s.id == r.options.ID || !r.Configuration().votes(s.id):
-		return fmt.Errorf("%s: %w", s.id, ErrNoMember)
+	case t.to == r.options.ID || !r.Configuration().votes(t.to):
+		return fmt.Errorf("%s: %w", t.to, ErrNoMember)
 	}
-	return r.caughtUp(s.id)
+	return r.caughtUp(t.to)
 }
 
 // await waits until a channel is closed. It fails if check does, or ctx ends.
-func (s successor) await(ctx context.Context, done <-chan struct{}) error {
-	t := time.NewTicker(pollInterval)
-	defer t.Stop()
+func (t transfer) await(ctx context.Context, done <-chan struct{}) error {
+	poll := time.NewTicker(pollInterval)
+	defer poll.Stop()
 	for {
-		if err := s.check(); err != nil {
+		if err := t.check(); err != nil {
 			return err
 		}
 		select {
 		case <-done:
 			return nil
-		case <-t.C:
+		case <-poll.C:
 		case <-ctx.Done():
-			return fmt.Errorf("%s takes too long: %w", s.id, ErrNotCaughtUp)
+			return fmt.Errorf("%s takes too long: %w", t.to, ErrNotCaughtUp)
 		}
 	}
 }
 
 // announce tells the successor of the transfer, and waits until it has its connections.
-func (s successor) announce(ctx context.Context) error {
-	if err := s.check(); err != nil {
+func (t transfer) announce(ctx context.Context) error {
+	if err := t.check(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.leader.options.transferLimit())
+	ctx, cancel := context.WithTimeout(ctx, t.leader.options.transferLimit())
 	defer cancel()
 	var answer error
 	answered := make(chan struct{})
-	s.leader.spawn(func() {
+	t.leader.spawn(func() {
 		defer close(answered)
-		answer = s.leader.transport.announceTransfer(s.id)
+		answer = t.leader.transport.announceTransfer(t.to)
 	})
-	switch err := s.await(ctx, answered); {
+	switch err := t.await(ctx, answered); {
 	case err != nil:
 		return err
 	case hasTextOf(answer, errBehind):
-		return fmt.Errorf("%s: %w", s.id, ErrNotCaughtUp)
+		return fmt.Errorf("%s: %w", t.to, ErrNotCaughtUp)
 	case answer != nil:
-		return fmt.Errorf("%s: %w: %w", s.id, ErrUnreachable, answer)
+		return fmt.Errorf("%s: %w: %w", t.to, ErrUnreachable, answer)
 	}
 	return nil
 }
 
 // awaitEntry waits until the successor has the log up to an index.
-func (s successor) awaitEntry(ctx context.Context, index uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, s.leader.options.transferLimit())
+func (t transfer) awaitEntry(ctx context.Context, index uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, t.leader.options.transferLimit())
 	defer cancel()
 	for {
-		advanced := s.leader.Advanced()
-		if s.leader.Matched(s.id) >= index {
-			return s.check()
+		advanced := t.leader.Advanced()
+		if t.leader.Matched(t.to) >= index {
+			return t.check()
 		}
-		if err := s.await(ctx, advanced); err != nil {
+		if err := t.await(ctx, advanced); err != nil {
 			return err
 		}
 	}
 }
 
 // elect has the library send TimeoutNow, and waits until the term is over.
-func (s successor) elect(ctx context.Context) error {
-	r := s.leader
+func (t transfer) elect(ctx context.Context) error {
+	r := t.leader
 	nth := r.transfer.count.Add(1)
-	if r.transfer.lastTerm.Swap(s.term) == s.term {
+	if r.transfer.lastTerm.Swap(t.term) == t.term {
 		r.transfer.repeated.Store(true)
 	}
 	r.restoreTimeouts()
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, transferFactor*r.options.transferLimit())
 	defer cancel()
-	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(s.id),
-		raft.ServerAddress(s.id)))
+	err := r.await(ctx, r.raft.LeadershipTransferToServer(raft.ServerID(t.to),
+		raft.ServerAddress(t.to)))
 	r.poll(ctx, r.options.transferLimit(), func() bool {
-		return !r.staysElected(s.term) || !r.awaitsSuccessor()
+		return !r.staysElected(t.term) || !r.awaitsSuccessor()
 	})
-	if !r.staysElected(s.term) {
+	if !r.staysElected(t.term) {
 		return nil
 	}
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		r.transfer.count.Store(nth - 1) // the earlier transfer remains the one that is watched
 	} else {
-		r.spawn(func() { r.watchTransfer(s.term, nth, began) })
+		r.spawn(func() { r.watchTransfer(t.term, nth, began) })
 	}
 	if hasTextOf(err, errBehind) {
 		err = ErrNotCaughtUp
 	}
-	return fmt.Errorf("transfer to %s: %w", s.id, errors.Join(err, ErrUnknown))
+	return fmt.Errorf("transfer to %s: %w", t.to, errors.Join(err, ErrUnknown))
 }
 
 // awaitsSuccessor reports whether a successor has accepted TimeoutNow within transferLimit, and no

@@ -11,7 +11,7 @@ import (
 
 // elect is the end of a transfer whose successor was fine a moment ago, when it was checked.
 func (g *trio) elect(from, to *member) error {
-	return successor{leader: from.Replica, id: to.options.ID, term: from.Term()}.elect(g.t.Context())
+	return transfer{leader: from.Replica, to: to.options.ID, term: from.Term()}.elect(g.t.Context())
 }
 
 func TestTransfer(t *testing.T) {
