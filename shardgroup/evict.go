@@ -118,7 +118,7 @@ func (g *Group) proposeEviction(ctx context.Context, budget int64) bool {
 	var enc fsm.Encoder
 	enc.Begin(h)
 	enc.AddVictims(victims)
-	return g.proposeAndWait(ctx, enc.Finish(), "eviction") == nil
+	return g.proposeAndWait(ctx, "eviction", enc.Finish()) == nil
 }
 
 // MemoryChanged is called when the rules for maxmemory have changed.

@@ -297,7 +297,7 @@ func (g *Group) proposeGates(ctx context.Context, changes []fsm.GateChange) erro
 	before, after := gateSteps(changes)
 	g.at(before)
 	h := g.header(fsm.KindGates, g.seq.Add(1))
-	err := g.proposeAndWait(ctx, fsm.EncodeGates(h, changes), "gates")
+	err := g.proposeAndWait(ctx, "gates", fsm.EncodeGates(h, changes))
 	g.at(after)
 	return err
 }

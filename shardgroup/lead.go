@@ -275,28 +275,24 @@ func (g *Group) proposeTicks(ctx context.Context, safe uint64, n int) (proposed,
 		return false, false
 	}
 	defer g.stateLock.unlock()
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
-	defer cancel()
-	proposals := make([]*replica.Proposal, n)
-	for i := range proposals {
-		h := g.header(fsm.KindTick, g.seq.Add(1))
-		proposals[i] = g.replica.Propose(fsm.EncodeTick(h, fsm.TickBody{SafeIndex: safe}))
+	ticks := make([][]byte, n)
+	for i := range ticks {
+		ticks[i] = fsm.EncodeTick(g.header(fsm.KindTick, g.seq.Add(1)), fsm.TickBody{SafeIndex: safe})
 	}
-	var failure error
-	for _, p := range proposals {
-		failure = cmp.Or(p.Wait(ctx), failure)
-	}
-	if failure != nil { // a later tick makes up for it
-		g.log.Info("an entry of the leader failed", "entry", "tick", "error", failure)
-	}
-	return true, failure == nil
+	return true, g.proposeAndWait(ctx, "tick", ticks...) == nil // a later tick makes up for a failure
 }
 
-// proposeAndWait proposes an entry of the leader's own and returns when it is applied here.
-func (g *Group) proposeAndWait(ctx context.Context, data []byte, what string) error {
+// proposeAndWait proposes entries of the leader's own and returns when they are applied here.
+func (g *Group) proposeAndWait(ctx context.Context, what string, entries ...[]byte) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
 	defer cancel()
-	err := g.replica.Propose(data).Wait(ctx)
+	proposals := make([]*replica.Proposal, len(entries))
+	for i, data := range entries {
+		proposals[i] = g.replica.Propose(data)
+	}
+	for _, p := range proposals {
+		err = cmp.Or(p.Wait(ctx), err)
+	}
 	if err != nil {
 		g.log.Info("an entry of the leader failed", "entry", what, "error", err)
 	}

@@ -675,7 +675,7 @@ func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
 	before, after := stageSteps(c.Step)
 	g.at(before)
 	data := fsm.EncodeStage(g.header(fsm.KindStage, g.seq.Add(1)), c)
-	err := g.proposeAndWait(ctx, data, "stage")
+	err := g.proposeAndWait(ctx, "stage", data)
 	g.at(after)
 	return err
 }
