@@ -13,15 +13,16 @@ import (
 )
 
 // How a member fetches another member's snapshot outside of Raft. A held member does so to get past
-// an entry (hold.go), and a witness to replace a long log (witness.go).
+// an entry (hold.go), a witness to replace a long log (witness.go), and the origin of a TAKEOVER to
+// get what only a closed witness has.
 //
-// The snapshot is fetched in parts (copier). Each part is a call of its own:
+// A SnapshotCopy fetches parts from a SnapshotSource. Each part is a call of its own:
 //
 //	request:   index that the snapshot has to hold, offset         8 bytes each
 //	answer:    length of the description, description, bytes       the length in 4 bytes
 //
 // An answer without bytes is the end. If the description changes, the source has another snapshot
-// by now, and the copy fails.
+// by now, and the copy fails. The TAKEOVER has requests of its own, with the same answers.
 
 const (
 	// copyPart is how many bytes a part has.
@@ -33,12 +34,115 @@ const (
 	maxCopyWait = 4 * time.Hour
 )
 
+// errCopyLost is returned when the source has another snapshot than at the first part.
+var errCopyLost = errors.New("shardgroup: this part of the snapshot is not at hand; begin anew")
+
+// SnapshotSource answers one receiver's calls. It keeps the file open from one part to the next.
+// The zero value is ready.
+type SnapshotSource struct {
+	about  []byte
+	file   io.ReadCloser // nil: closed
+	offset uint64        // how much of file has been read
+}
+
+// Part returns the answer for an offset. Unless that follows the previous part it calls open.
+func (s *SnapshotSource) Part(
+	offset uint64, open func() (about []byte, file io.ReadCloser, err error),
+) ([]byte, error) {
+	if s.file == nil || s.offset != offset {
+		s.Close()
+		about, file, err := open()
+		if err != nil {
+			return nil, err
+		}
+		*s = SnapshotSource{about, file, offset}
+		if _, err := io.CopyN(io.Discard, file, int64(offset)); err != nil {
+			s.Close()
+			return nil, fmt.Errorf("%w: %v", errCopyLost, err)
+		}
+	}
+	answer := binary.BigEndian.AppendUint32(nil, uint32(len(s.about)))
+	answer = append(answer, s.about...)
+	head := len(answer)
+	answer = append(answer, make([]byte, copyPart)...)
+	n, err := io.ReadFull(s.file, answer[head:])
+	s.offset += uint64(n)
+	switch {
+	case err == nil, errors.Is(err, io.ErrUnexpectedEOF):
+	case errors.Is(err, io.EOF):
+		s.Close()
+	default:
+		s.Close()
+		return nil, err
+	}
+	return answer[:head+n], nil
+}
+
+// Close closes the file, if it is open.
+func (s *SnapshotSource) Close() {
+	if s.file != nil {
+		_ = s.file.Close() // it was only read
+		s.file = nil
+	}
+}
+
+// SnapshotCopy reads the snapshot of another member.
+type SnapshotCopy struct {
+	About []byte // its description
+
+	fetch  func(offset uint64) (answer []byte, err error)
+	offset uint64
+	part   []byte
+	over   bool
+}
+
+// CopySnapshot fetches the first part. fetch returns the result of SnapshotSource.Part.
+func CopySnapshot(fetch func(offset uint64) (answer []byte, err error)) (*SnapshotCopy, error) {
+	c := &SnapshotCopy{fetch: fetch}
+	if err := c.fill(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Read implements io.Reader.
+func (c *SnapshotCopy) Read(b []byte) (int, error) {
+	if len(c.part) == 0 && !c.over {
+		if err := c.fill(); err != nil {
+			return 0, err
+		}
+	}
+	if len(c.part) == 0 {
+		return 0, io.EOF
+	}
+	n := copy(b, c.part)
+	c.part = c.part[n:]
+	return n, nil
+}
+
+// fill fetches the next part.
+func (c *SnapshotCopy) fill() error {
+	answer, err := c.fetch(c.offset)
+	if err != nil {
+		return err
+	}
+	if len(answer) < 4 || len(answer)-4 < int(binary.BigEndian.Uint32(answer)) {
+		return errors.New("malformed answer")
+	}
+	head := 4 + int(binary.BigEndian.Uint32(answer))
+	about, part := answer[4:head], answer[head:]
+	if c.About != nil && string(about) != string(c.About) {
+		return errCopyLost
+	}
+	c.About, c.part, c.over = about, part, len(part) == 0
+	c.offset += uint64(len(part))
+	return nil
+}
+
 // copySource is a snapshot that another member is copying from this one.
 type copySource struct {
-	about  []byte
-	file   io.ReadCloser
-	offset uint64
-	limit  *time.Timer // closes the file if no further call comes
+	SnapshotSource
+	limit *time.Timer // closes the file if no further call comes
 }
 
 // copySources holds what other members are copying, by server id. A call takes its source out while
@@ -50,15 +154,16 @@ type copySources struct {
 	closed bool
 }
 
-// take removes and returns a member's source; nil if there is none, or another call is using it.
+// take removes and returns a member's source; a new one if it has none, or another call uses it.
 func (c *copySources) take(id string) *copySource {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.idle[id]
-	if s != nil {
-		s.limit.Stop()
-		delete(c.idle, id)
+	if s == nil {
+		return new(copySource)
 	}
+	s.limit.Stop()
+	delete(c.idle, id)
 	return s
 }
 
@@ -66,8 +171,8 @@ func (c *copySources) take(id string) *copySource {
 func (c *copySources) put(id string, s *copySource) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed {
-		_ = s.file.Close()
+	if c.closed || s.file == nil {
+		s.Close()
 		return
 	}
 	if old := c.idle[id]; old != nil {
@@ -92,7 +197,7 @@ func (c *copySources) giveUp(id string, s *copySource) {
 
 func (s *copySource) end() {
 	s.limit.Stop()
-	_ = s.file.Close()
+	s.Close()
 }
 
 func (c *copySources) close() {
@@ -111,41 +216,11 @@ func (g *Group) serveCopy(_ context.Context, from bus.Identity, body []byte) ([]
 	}
 	index, offset := binary.BigEndian.Uint64(body), binary.BigEndian.Uint64(body[8:])
 	s := g.copying.take(from.ServerID())
-	if s != nil && offset != s.offset {
-		_ = s.file.Close()
-		s = nil
-	}
-	if s == nil {
-		if offset != 0 {
-			return nil, errCopyLost
-		}
-		about, file, err := g.replica.OpenSnapshot(index)
-		if err != nil {
-			return nil, err
-		}
-		s = &copySource{about: about, file: file}
-	}
-	answer := binary.BigEndian.AppendUint32(nil, uint32(len(s.about)))
-	answer = append(answer, s.about...)
-	head := len(answer)
-	answer = append(answer, make([]byte, copyPart)...)
-	n, err := io.ReadFull(s.file, answer[head:])
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = nil
-	}
-	if err != nil {
-		_ = s.file.Close()
-		if errors.Is(err, io.EOF) {
-			return answer[:head], nil
-		}
-		return nil, err
-	}
-	s.offset += uint64(n)
-	g.copying.put(from.ServerID(), s)
-	return answer[:head+n], nil
+	defer g.copying.put(from.ServerID(), s)
+	return s.Part(offset, func() ([]byte, io.ReadCloser, error) {
+		return g.replica.OpenSnapshot(index)
+	})
 }
-
-var errCopyLost = errors.New("shardgroup: this part of the snapshot is not at hand; begin anew")
 
 // copyState stores another member's state as a snapshot of this one.
 func (g *Group) copyState(ctx context.Context, from string, index uint64) error {
@@ -154,70 +229,30 @@ func (g *Group) copyState(ctx context.Context, from string, index uint64) error 
 	if err != nil {
 		return err
 	}
-	if err := g.replica.StoreSnapshot(c.about, c); err != nil {
+	if err := g.replica.StoreSnapshot(c.About, c); err != nil {
 		return fmt.Errorf("copying the state of %s: %w", from, err)
 	}
 	return nil
 }
 
-// copier reads the snapshot of another member.
-type copier struct {
-	ctx    context.Context
-	g      *Group
-	from   string
-	index  uint64
-	offset uint64
-	about  []byte
-	part   []byte
-	over   bool
-}
-
 // copyFrom begins to read the snapshot of another member, which has to hold the entry at index.
-func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*copier, error) {
-	c := &copier{ctx: ctx, g: g, from: from, index: index}
+func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*SnapshotCopy, error) {
 	began, wait := time.Now(), max(copyTimeout, time.Duration(g.copyWait.Load()))
-	if err := c.fill(wait); err != nil {
+	c, err := CopySnapshot(func(offset uint64) ([]byte, error) {
+		timeout := copyTimeout
+		if offset == 0 {
+			timeout = wait
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), offset)
+		return g.call(ctx, from, "copy", ask)
+	})
+	if err != nil {
 		if time.Since(began) >= wait {
 			g.copyWait.Store(int64(min(4*wait, maxCopyWait)))
 		}
 		return nil, fmt.Errorf("copying the state of %s: %w", from, err)
 	}
 	return c, nil
-}
-
-// Read implements io.Reader.
-func (c *copier) Read(b []byte) (int, error) {
-	if len(c.part) == 0 && !c.over {
-		if err := c.fill(copyTimeout); err != nil {
-			return 0, err
-		}
-	}
-	if len(c.part) == 0 {
-		return 0, io.EOF
-	}
-	n := copy(b, c.part)
-	c.part = c.part[n:]
-	return n, nil
-}
-
-// fill fetches the next part.
-func (c *copier) fill(timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(c.ctx, timeout)
-	defer cancel()
-	ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, c.index), c.offset)
-	answer, err := c.g.call(ctx, c.from, "copy", ask)
-	if err != nil {
-		return err
-	}
-	if len(answer) < 4 || len(answer)-4 < int(binary.BigEndian.Uint32(answer)) {
-		return errors.New("malformed answer")
-	}
-	head := 4 + int(binary.BigEndian.Uint32(answer))
-	about, part := answer[4:head], answer[head:]
-	if c.about != nil && string(about) != string(c.about) {
-		return errCopyLost
-	}
-	c.about, c.part, c.over = about, part, len(part) == 0
-	c.offset += uint64(len(part))
-	return nil
 }

@@ -195,7 +195,7 @@ func (g *Group) exchangeLog(ctx context.Context, bytes uint64) error {
 		if err != nil {
 			return nil, nil, err
 		}
-		return c.about, c, nil
+		return c.About, c, nil
 	}
 	if err := g.replica.ExchangeLog(ctx, open); err != nil {
 		return err

@@ -104,12 +104,12 @@ var (
 )
 
 // termAt returns the term of an entry in a closed member's log, or of the one at which its newest
-// snapshot ends. It is 0 before the first entry of all. raft.ErrLogNotFound: the store cannot tell.
-func termAt(store *persistence.GroupStore, index uint64) (uint64, error) {
-	snapshot, log, err := endsOf(store)
+// snapshot ends; snapshot and log are from endsOf. It is 0 before the first entry of all.
+// raft.ErrLogNotFound: the store cannot tell.
+func termAt(store *persistence.GroupStore, snapshot, log Entry, index uint64) (uint64, error) {
 	switch {
-	case err != nil, index > 0 && index == snapshot.Index:
-		return snapshot.Term, err
+	case index > 0 && index == snapshot.Index:
+		return snapshot.Term, nil
 	case log.Index == 0:
 		return 0, raft.ErrLogNotFound
 	}
@@ -117,31 +117,32 @@ func termAt(store *persistence.GroupStore, index uint64) (uint64, error) {
 		return 0, err
 	}
 	var e raft.Log
-	err = store.Log.GetLog(index, &e)
+	err := store.Log.GetLog(index, &e)
 	return e.Term, err
 }
 
 // EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow the entry
 // with this term and index. It fails if the log does not have that entry.
 func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, error) {
-	lastTerm, last, err := LastOf(store)
+	snapshot, log, err := endsOf(store)
 	if err != nil {
 		return nil, err
 	}
-	own, err := termAt(store, index)
+	last := cmp.Or(log, snapshot)
+	own, err := termAt(store, snapshot, log, index)
 	switch missing := errors.Is(err, raft.ErrLogNotFound); {
 	case err != nil && !missing:
 		return nil, err
-	case missing && index < last:
+	case missing && index < last.Index:
 		return nil, ErrCompacted
 	case !missing && own == term:
-	case lastTerm > term:
+	case last.Term > term:
 		return nil, ErrNeverCommitted
 	default:
 		return nil, errLogMismatch
 	}
 	req := raft.AppendEntriesRequest{PrevLogEntry: index, PrevLogTerm: term}
-	for i, size := index+1, 0; i <= last; i++ {
+	for i, size := index+1, 0; i <= last.Index; i++ {
 		e := new(raft.Log)
 		if err := store.Log.GetLog(i, e); err != nil {
 			return nil, err
@@ -223,20 +224,14 @@ func OpenNewest(
 // ReplaceLog stores another member's snapshot in place of the log of a member that will never run
 // again. ErrCompacted: the snapshot does not go beyond that log, and nothing was changed.
 func ReplaceLog(store *persistence.GroupStore, about []byte, file io.Reader) error {
-	var m raft.SnapshotMeta
-	if err := json.Unmarshal(about, &m); err != nil {
-		return fmt.Errorf("description of a snapshot: %w", err)
+	m, err := decodeAbout(about)
+	if err != nil {
+		return err
 	}
 	if _, last, err := LastOf(store); err != nil || m.Index <= last {
 		return cmp.Or(err, ErrCompacted)
 	}
-	_, transport := raft.NewInmemTransport("") // only encodes addresses
-	sink, err := store.Snapshots.Create(
-		m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, transport)
-	if err != nil {
-		return err
-	}
-	if err := fillSink(sink, file, m.Size); err != nil {
+	if err := storeCopy(store.Snapshots, m, file, false); err != nil {
 		return err
 	}
 	return emptyLog(store.Log)

@@ -111,11 +111,8 @@ func (m closedMember) open(
 		err = errors.Join(err, store.Log.StoreLog(&raft.Log{Index: m.first + uint64(i), Term: term}))
 	}
 	if at := m.snapshot; at.Index != 0 && err == nil {
-		var sink raft.SnapshotSink
-		sink, err = store.Snapshots.Create(1, at.Index, at.Term, raft.Configuration{}, 1, nil)
-		if err == nil {
-			err = fillSink(sink, strings.NewReader("keys"), 4)
-		}
+		meta := raft.SnapshotMeta{Version: 1, Index: at.Index, Term: at.Term, Size: 4}
+		err = storeCopy(store.Snapshots, meta, strings.NewReader("keys"), false)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -563,26 +563,34 @@ func (r *Replica) StoreSnapshot(about []byte, file io.Reader) error {
 // storeSnapshot is StoreSnapshot. With yields it writes in short turns, so as not to delay
 // requests.
 func (r *Replica) storeSnapshot(about []byte, file io.Reader, yields bool) error {
-	var m raft.SnapshotMeta
-	if err := json.Unmarshal(about, &m); err != nil {
-		return fmt.Errorf("description of a snapshot: %w", err)
+	m, err := decodeAbout(about)
+	if err != nil {
+		return err
 	}
-	sink, err := r.snapshots.SnapshotStore.Create(
-		m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, r.transport)
+	return storeCopy(r.snapshots.SnapshotStore, m, file, yields)
+}
+
+func decodeAbout(about []byte) (m raft.SnapshotMeta, err error) {
+	if err := json.Unmarshal(about, &m); err != nil {
+		return m, fmt.Errorf("description of a snapshot: %w", err)
+	}
+	return m, nil
+}
+
+// storeCopy stores a file as the snapshot that m describes. A file of another size is not stored.
+func storeCopy(to raft.SnapshotStore, m raft.SnapshotMeta, file io.Reader, yields bool) error {
+	_, transport := raft.NewInmemTransport("") // only encodes addresses
+	sink, err := to.Create(
+		m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, transport)
 	if err != nil {
 		return err
 	}
 	if y, ok := sink.(persistence.YieldingSink); ok && yields {
 		y.Yield()
 	}
-	return fillSink(sink, file, m.Size)
-}
-
-// fillSink completes a snapshot with a file of this size, or cancels it.
-func fillSink(sink raft.SnapshotSink, file io.Reader, size int64) error {
 	n, err := io.Copy(sink, file)
-	if err == nil && n != size {
-		err = fmt.Errorf("%d bytes of a snapshot of %d", n, size)
+	if err == nil && n != m.Size {
+		err = fmt.Errorf("%d bytes of a snapshot of %d", n, m.Size)
 	}
 	if err != nil {
 		return errors.Join(err, sink.Cancel())

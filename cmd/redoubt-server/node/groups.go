@@ -224,7 +224,7 @@ func (gs *groups) reconcile() (settled bool) {
 		if kept[s.group] {
 			continue
 		}
-		waits, err := gs.startIfSpace(s)
+		waits, err := gs.tryStart(s)
 		if err != nil {
 			gs.fail(err)
 			return false
@@ -343,7 +343,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 			roleOf(m, gs.identity.record().Node, s.group) == s.role:
 			continue
 		}
-		waits, err := gs.startIfSpace(s)
+		waits, err := gs.tryStart(s)
 		if err != nil {
 			return false, err
 		}
@@ -449,6 +449,24 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 		return nil, errors.Join(err, store.Close())
 	}
 	return store, nil
+}
+
+// tryStart is startGroup, except for the failures that pass: a full disk (space.go), and a silent
+// node (takeover_witness.go). After both, reconcile tries again. The caller holds mu.
+func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
+	err = gs.startGroup(s)
+	switch {
+	case persistence.IsDiskFull(err):
+		if !gs.lacksSpace {
+			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
+		}
+		return true, nil
+	case errors.Is(err, errSilentNode):
+		gs.warnOfWait(s.group, err)
+	case err != nil:
+		return false, fmt.Errorf("group %s cannot be started: %w", s.group, err)
+	}
+	return false, nil
 }
 
 // startGroup opens this node's member of a group. The caller holds mu.

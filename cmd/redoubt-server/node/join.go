@@ -148,8 +148,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
 	ms.bus.Handle(methodEntries, ms.groups.serveWitness((*witnessStore).entries))
-	ms.bus.Handle(methodSnapshot, ms.groups.serveWitness((*witnessStore).snapshot))
-	ms.bus.Handle(methodSnapshotPart, ms.groups.serveWitness((*witnessStore).snapshotPart))
+	ms.bus.Handle(methodSnapshot, ms.groups.serveWitness((*witnessStore).snapshotPart))
 	ms.bus.Handle(methodAwaitMap, ms.topology.serveAwaitMap)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // forgotten nodes may ask too
 	ms.bus.HandleReturning(methodNewer, ms.serveNewer)

@@ -2,8 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -15,28 +13,6 @@ import (
 // by reconcile, while the others run. The node has the map record that its disk is full, and the
 // metadata leader then moves its witnesses elsewhere. What a running member does on a full disk is
 // in shardgroup/space.go.
-
-// startIfSpace is startGroup, except that two failures are no error: a full disk, for which waits
-// is true, and errSilentNode. After both, reconcile tries again. The caller holds mu.
-func (gs *groups) startIfSpace(s memberKey) (waits bool, err error) {
-	err = gs.startGroup(s)
-	switch {
-	case persistence.IsDiskFull(err):
-		if !gs.lacksSpace {
-			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
-		}
-		return true, nil
-	case errors.Is(err, errSilentNode):
-		if time.Since(gs.warnedOfWait) >= waitWarningInterval {
-			gs.warnedOfWait = time.Now()
-			gs.log.Warn("TAKEOVER waits. If that node is lost, stop it: then it is marked as failed",
-				"group", s.group, "error", err)
-		}
-	case err != nil:
-		return false, fmt.Errorf("group %s cannot be started: %w", s.group, err)
-	}
-	return false, nil
-}
 
 // failUnlessFull ends the node because of err, unless err is a full disk: then reconcile tries
 // again. The caller holds mu.

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,11 +38,8 @@ import (
 const (
 	// methodEntries asks for the next entries of a closed witness's log, by an entriesRequest.
 	methodEntries = "node.entries"
-	// methodSnapshot asks for the description of that witness's snapshot, and methodSnapshotPart
-	// for its bytes, by the same request. A part without bytes is the end.
-	methodSnapshot     = "node.snapshot"
-	methodSnapshotPart = "node.snapshot-part"
-	snapshotPartBytes  = 4 << 20
+	// methodSnapshot asks for a part of that witness's snapshot, by the same request.
+	methodSnapshot = "node.snapshot"
 	// entriesTimeout is how long the origin keeps asking for one portion. The witness may not have
 	// closed yet.
 	entriesTimeout = 10 * time.Second
@@ -111,6 +107,15 @@ func (gs *groups) copyFromWitness(
 	return nil
 }
 
+// warnOfWait logs errSilentNode, once in waitWarningInterval. The caller holds mu.
+func (gs *groups) warnOfWait(group slotmap.GroupID, err error) {
+	if time.Since(gs.warnedOfWait) >= waitWarningInterval {
+		gs.warnedOfWait = time.Now()
+		gs.log.Warn("TAKEOVER waits. If that node is lost, stop it: then it is marked as failed",
+			"group", group, "error", err)
+	}
+}
+
 // isAwaited reports whether another node is still in the map, and not marked as failed.
 func (gs *groups) isAwaited(n *slotmap.Node) bool {
 	now := gs.topology.Map().Node(n.ID)
@@ -139,11 +144,7 @@ func (c witnessCopy) step() (more bool, err error) {
 	case answered && remote.Code == codeNeverCommitted:
 		return true, replica.DropLast(c.to)
 	case answered && remote.Code == codeCompacted:
-		about, err := c.ask(methodSnapshot, r)
-		if err != nil {
-			return false, err
-		}
-		return true, replica.ReplaceLog(c.to, about, &snapshotParts{from: c, next: r})
+		return true, c.replaceLog()
 	case err != nil:
 		return false, err
 	}
@@ -163,27 +164,19 @@ func (c witnessCopy) askPortion(r entriesRequest) (entries []byte, err error) {
 	return nil, errNotDelivered
 }
 
-// snapshotParts reads the snapshot of a closed witness.
-type snapshotParts struct {
-	from witnessCopy
-	next entriesRequest
-	part []byte
-}
-
-// Read implements io.Reader.
-func (p *snapshotParts) Read(b []byte) (n int, err error) {
-	if len(p.part) == 0 {
-		if p.part, err = p.from.ask(methodSnapshotPart, p.next); len(p.part) == 0 {
-			return 0, cmp.Or(err, io.EOF)
+// replaceLog takes the witness's snapshot in place of the origin's log.
+func (c witnessCopy) replaceLog() error {
+	snapshot, err := shardgroup.CopySnapshot(func(offset uint64) ([]byte, error) {
+		part, err := c.ask(methodSnapshot, entriesRequest{Store: c.store, Offset: int64(offset)})
+		if full := c.gs.diskFull(); err == nil && full != nil && full(len(part)) {
+			return nil, syscall.ENOSPC
 		}
-		if full := p.from.gs.diskFull(); full != nil && full(len(p.part)) {
-			return 0, syscall.ENOSPC
-		}
-		p.next.Offset += int64(len(p.part))
+		return part, err
+	})
+	if err != nil {
+		return err
 	}
-	n = copy(b, p.part)
-	p.part = p.part[n:]
-	return n, nil
+	return replica.ReplaceLog(c.to, snapshot.About, snapshot)
 }
 
 // ask asks until it gets an answer or a final refusal, or its time is over. It fails with
@@ -254,45 +247,18 @@ func (gs *groups) serveWitness(
 	}
 }
 
-// entries answers methodEntries.
+// entries answers methodEntries. It reads an entry anew for each of its answers, four at most.
 func (w *witnessStore) entries(r entriesRequest) ([]byte, error) {
 	entries, err := replica.EntriesAfter(w.store, r.Term, r.Index)
 	rest := entries[min(r.Offset, int64(len(entries))):]
 	return rest[:min(len(rest), bus.MaxBody)], err
 }
 
-// snapshot answers methodSnapshot. The file stays open for the parts.
-func (w *witnessStore) snapshot(entriesRequest) (about []byte, err error) {
-	if w.file == nil || w.offset != 0 {
-		w.closeFile()
-		w.about, w.file, err = shardgroup.OpenWitnessSnapshot(w.store)
-	}
-	return w.about, err
-}
-
-// snapshotPart answers methodSnapshotPart. It reads the file anew if an answer was lost.
+// snapshotPart answers methodSnapshot.
 func (w *witnessStore) snapshotPart(r entriesRequest) ([]byte, error) {
-	if w.file == nil || w.offset > r.Offset {
-		if _, err := w.snapshot(r); err != nil {
-			return nil, err
-		}
-	}
-	_, err := io.CopyN(io.Discard, w.file, r.Offset-w.offset)
-	var part []byte
-	if err == nil {
-		part, err = io.ReadAll(io.LimitReader(w.file, snapshotPartBytes))
-	}
-	if w.offset = r.Offset + int64(len(part)); err != nil || len(part) == 0 {
-		w.closeFile()
-	}
-	return part, err
-}
-
-func (w *witnessStore) closeFile() {
-	if w.file != nil {
-		_ = w.file.Close() // it was only read
-	}
-	w.file, w.offset = nil, 0
+	return w.snapshot.Part(uint64(r.Offset), func() ([]byte, io.ReadCloser, error) {
+		return shardgroup.OpenWitnessSnapshot(w.store)
+	})
 }
 
 // witnessStore is the store of a closed witness. The first request opens it, and it stays open.
@@ -304,9 +270,7 @@ type witnessStore struct {
 	askedAt  time.Time
 	failedAt time.Time // when opening first failed; zero again when either side has given up
 
-	about  []byte        // describes file
-	file   io.ReadCloser // the snapshot, while it is being copied
-	offset int64         // how much of file has been read
+	snapshot shardgroup.SnapshotSource
 }
 
 // get returns the store, or an error with codeOpening while open runs in the background. An open
@@ -350,7 +314,7 @@ func (w *witnessStore) close() {
 		return
 	}
 	<-w.opened
-	w.closeFile()
+	w.snapshot.Close()
 	if w.err == nil {
 		_ = w.store.Close() // it was only read
 	}

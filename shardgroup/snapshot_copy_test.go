@@ -1,0 +1,60 @@
+package shardgroup
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"testing"
+)
+
+// countedFile is a snapshot that counts how often it is open.
+type countedFile struct {
+	io.Reader
+	open *int
+}
+
+func (f countedFile) Close() error { *f.open--; return nil }
+
+// A receiver asks again for a part whose answer was lost. It gets the whole snapshot then, or an
+// error if the source has another one by now: never a mixture.
+func TestSnapshotCopyAsksAgain(t *testing.T) {
+	whole := make([]byte, 2*copyPart+100)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(whole)
+	for name, c := range map[string]struct {
+		about string // of the newest snapshot, from the second part on
+		data  []byte
+		want  error
+	}{
+		"the same snapshot": {"old", whole, nil},
+		"a newer one":       {"new", whole[1:], errCopyLost},
+		"a shorter one":     {"new", whole[:100], errCopyLost},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var source SnapshotSource
+			about, data, files := "old", whole, 0
+			open := func() ([]byte, io.ReadCloser, error) {
+				files++
+				return []byte(about), countedFile{bytes.NewReader(data), &files}, nil
+			}
+			snapshot, err := CopySnapshot(func(offset uint64) ([]byte, error) {
+				_, _ = source.Part(offset, open) // this answer is lost
+				return source.Part(offset, open)
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			about, data = c.about, c.data
+			got, err := io.ReadAll(snapshot)
+			if !errors.Is(err, c.want) || err == nil && !bytes.Equal(got, whole) {
+				t.Errorf("%d bytes of %d, error %v, want %v", len(got), len(whole), err, c.want)
+			}
+			if err != nil {
+				source.Close()
+			}
+			if files != 0 {
+				t.Errorf("%d files are open", files)
+			}
+		})
+	}
+}
