@@ -220,7 +220,7 @@ func (r *leaderTerm) next() time.Duration {
 // need it (clock.go). And it tells the witness how much of its log is no longer needed (safe.go).
 func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
-	due := g.hasExpired()
+	due, now := g.hasExpired()
 	if !due {
 		r.tickedBytes = machine.Bytes()
 	} else if g.keepsExpired() {
@@ -237,15 +237,19 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 		r.idlePace.done(g.Machine().Applied())
 	}
 	if due && applied {
-		r.proposeExtraTicks(ctx, safe)
+		r.proposeExtraTicks(ctx, safe, now)
 	}
 }
 
-// hasExpired reports whether a key, a field or a wait is past its time. A key lives through its
-// last millisecond.
-func (g *Group) hasExpired() bool {
+// hasExpired reports whether a key, a field or a wait is past its time, and if so by which time of
+// the group. A key lives through its last millisecond.
+func (g *Group) hasExpired() (yes bool, now int64) {
 	at, ok := g.Machine().NextExpiry()
-	return ok && at < g.now()
+	if !ok {
+		return false, 0
+	}
+	now = g.now()
+	return at < now, now
 }
 
 // keepsExpired reports whether no tick may delete anything now.
@@ -255,12 +259,20 @@ func (g *Group) keepsExpired() bool { return g.keepExpired.Load() || g.departure
 // ticks last kept up: clients may add expiring keys faster than one tick a round deletes them. Keys
 // that merely expire together get no extra tick, since writes wait for ticks. An entry of commands
 // comes between any two proposals, so each is for several ticks.
-func (r *leaderTerm) proposeExtraTicks(ctx context.Context, safe uint64) {
+//
+// A key is left if it had expired when the latest tick was proposed, at the time ticked. On a busy
+// cache more keys expire during every commit.
+func (r *leaderTerm) proposeExtraTicks(ctx context.Context, safe uint64, ticked int64) {
 	g, machine := r.g, r.g.Machine()
-	for n := 0; g.hasExpired() && machine.Bytes() > r.tickedBytes; n++ {
+	left := func() bool {
+		at, ok := machine.NextExpiry()
+		return ok && at < ticked
+	}
+	for n := 0; left() && machine.Bytes() > r.tickedBytes; n++ {
 		if n == maxExtraProposals || g.keepsExpired() {
 			return // the other duties have their turn
 		}
+		ticked = g.now()
 		if _, applied := g.proposeTicks(ctx, safe, extraTicks); !applied {
 			return
 		}

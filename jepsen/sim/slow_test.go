@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -177,5 +178,28 @@ func TestCatchUpOverANarrowLink(t *testing.T) {
 		time.Sleep(2 * time.Minute) // the log takes 50 s
 		c.Kill(1)
 		do(t, c, 0, "INCR", "b")
+	})
+}
+
+// Some key always expires while a tick is committed. That is no reason for more ticks, even if the
+// other keys have grown.
+func TestSteadyExpiryGetsOneTickARound(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const write, watched = 5 * time.Millisecond, 2 * time.Second
+		for h := range c.hosts {
+			c.slowDisk(h, write)
+		}
+		do(t, c, 0, "EVAL", "for i=1,2000 do redis.call('SET',KEYS[1]..i,1,'PX',2*i) end", "1", "{b}")
+		time.Sleep(time.Second) // ticks have their fastest pace
+		do(t, c, 0, "SETRANGE", "b", "1000000", "x")
+		applied := func() int {
+			n, _ := strconv.Atoi(c.Info(0, "raft_applied_index", "INFO", "raft"))
+			return n
+		}
+		before := applied()
+		time.Sleep(watched)
+		if ticks := applied() - before; ticks > int(watched/(20*time.Millisecond)) {
+			t.Errorf("%d ticks in %v, for 1,000 keys", ticks, watched)
+		}
 	})
 }
