@@ -290,8 +290,9 @@ func awaitsWitness(m *slotmap.Map, g *shardgroup.Group) bool {
 	if group == nil || g.Replica().Configuration().Voters() > 2 {
 		return false
 	}
+	lacksOne := group.Witness == "" && len(group.Members) == 2
 	return slices.ContainsFunc(m.Nodes(), func(n *slotmap.Node) bool {
-		mayBePlaced := group.Witness == "" && len(group.Members) == 2 && n.Group != group.ID
+		mayBePlaced := lacksOne && n.Group != group.ID && !n.Leaving
 		return (n.ID == group.Witness || mayBePlaced) && !n.Failed
 	})
 }
