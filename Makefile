@@ -21,8 +21,9 @@ deps: ; ./scripts/deps.sh
 build: ; go build -trimpath -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
+# jepsen/sim takes longest, so it is named first: the other packages run beside it.
 # The random schedules come last and alone: they take all processors, and other tests measure real time.
-test: build deps ; unset REDISCLI_AUTH && ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
+test: build deps ; unset REDISCLI_AUTH && ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m ./jepsen/sim ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
 lint: ; ./scripts/lint.sh
 # These tests bound allocations, processor time or the stack, all of which the race detector inflates.
 measuring = TestViewAllocatesNothing|TestLargeValuesStayCheap|TestTrimmingBesideSlowGroups|TestStackIsBounded
