@@ -51,7 +51,8 @@ var (
 	errHasLeader = replyError("ERR the group has a leader: use CLUSTER FAILOVER; " +
 		"TAKEOVER is for a group whose majority is gone for good")
 	errNoData   = replyError("ERR this node holds no data of a group")
-	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet")
+	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet: " +
+		"if it waits for another node, the log names that one")
 
 	// ErrMovedAway is followed by the id of a node.
 	ErrMovedAway = replyError("ERR the group that this node was in before has no leader. " +
@@ -128,8 +129,9 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
 			string(replicateTarget(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
 	default:
-		advice = "it is or was the group's witness, without keys; if nobody who has them will come " +
-			"back, stop it, and repeat this when it is marked as failed. Before you stop it, wait " +
+		advice = "it is or was the group's witness, without keys. If nobody who has them will come " +
+			"back, its log may save these writes: see Failover in docs/operations.md. To give them " +
+			"up, stop it, and repeat this when it is marked as failed. Before you stop it, wait " +
 			"until raft_pending is empty on the other masters, which may need its vote"
 	}
 	if !hasMetaLeader {

@@ -17,7 +17,7 @@ import (
 func TestWhatStopsTakeover(t *testing.T) {
 	group := &slotmap.Group{Members: []slotmap.NodeID{"me", "r"}, Witness: "w"}
 	for id, want := range map[slotmap.NodeID]string{
-		"w": "stop it, and repeat this", "former": "stop it, and repeat this",
+		"w": "its log may save these writes", "former": "To give them up, stop it, and repeat this",
 		"r": "send it CLUSTER FAILOVER TAKEOVER instead",
 	} {
 		h := &logPeer{Node: &slotmap.Node{ID: id, Host: "192.0.2.7", Port: 7000}}
