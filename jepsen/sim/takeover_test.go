@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -354,6 +355,30 @@ func TestTakeoverInterrupted(t *testing.T) {
 			verify(t, c)
 		}, "--cluster-require-full-coverage", "no")
 	}
+}
+
+// The first snapshot of the new generation does not fit on the disk. The node waits for space.
+func TestTakeoverOnAFullDisk(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		do(t, c, master, "SET", "a", "1")
+		do(t, c, master, "WAIT", "1", "5000")
+		var attempts atomic.Int32
+		fresh := "group-" + string(groupOf(c, replica)) + ".1"
+		c.hosts[replica].disk.SetFault(func(what, name string) error {
+			if what == "snapshot" && name == fresh && attempts.Add(1) <= 3 {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		loseMajority(t, c, replica)
+		if got := do(t, c, replica, "GET", "a"); got != "1" || attempts.Load() == 0 {
+			t.Errorf("the key is %q, after %d attempts", got, attempts.Load())
+		}
+		if err := c.Node(replica).Err(); err != nil {
+			t.Errorf("the node has ended: %v", err)
+		}
+	}, "--cluster-require-full-coverage", "no")
 }
 
 // The lost nodes do not answer at all, as when their machines are off, and the time-out is Redis'.

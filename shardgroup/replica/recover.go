@@ -54,10 +54,10 @@ func Recover(
 	if err != nil {
 		return err
 	}
-	snapshots := splitSnapshots{newestSnapshot{old.Snapshots}, fresh.Snapshots}
+	snapshots := &splitSnapshots{SnapshotStore: newestSnapshot{old.Snapshots}, to: fresh.Snapshots}
 	err = raft.RecoverCluster(conf, recovering{fsm, suspects, log}, readOnlyLog{old.Log}, old.Stable,
 		snapshots, transport, alone)
-	if err = errors.Join(err, unmarked); err != nil {
+	if err = errors.Join(snapshots.end(err), unmarked); err != nil {
 		return fmt.Errorf("rebuilding the group from this member: %w", err)
 	}
 	return nil
@@ -245,13 +245,41 @@ func (readOnlyLog) DeleteRange(uint64, uint64) error { return nil }
 // splitSnapshots reads snapshots of one store and writes them to another one.
 type splitSnapshots struct {
 	raft.SnapshotStore
-	to raft.SnapshotStore
+	to   raft.SnapshotStore
+	sink watchedSink
 }
 
-func (m splitSnapshots) Create(
+func (m *splitSnapshots) Create(
 	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
-	return m.to.Create(v, index, term, c, at, t)
+	m.sink.SnapshotSink, m.sink.err = m.to.Create(v, index, term, c, at, t)
+	return &m.sink, m.sink.err
+}
+
+// end cancels an unfinished snapshot, which the library leaves open. It prefers the store's error
+// to the library's, err: the library passes on only the text, which hides a full disk.
+func (m *splitSnapshots) end(err error) error {
+	if err = cmp.Or(m.sink.err, err); err == nil || m.sink.SnapshotSink == nil {
+		return err
+	}
+	return errors.Join(err, m.sink.Cancel())
+}
+
+// watchedSink remembers its first error.
+type watchedSink struct {
+	raft.SnapshotSink
+	err error
+}
+
+func (s *watchedSink) Write(b []byte) (int, error) {
+	n, err := s.SnapshotSink.Write(b)
+	s.err = cmp.Or(s.err, err)
+	return n, err
+}
+
+func (s *watchedSink) Close() error {
+	s.err = cmp.Or(s.err, s.SnapshotSink.Close())
+	return s.err
 }
 
 // recovering is the state machine as the library wants it for Recover.
