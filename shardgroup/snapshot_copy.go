@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -58,24 +59,20 @@ func (s *SnapshotSource) Part(
 		*s = SnapshotSource{about, file, offset}
 		if _, err := io.CopyN(io.Discard, file, int64(offset)); err != nil {
 			s.Close()
-			return nil, fmt.Errorf("%w: %v", errCopyLost, err)
+			return nil, fmt.Errorf("%w: %w", errCopyLost, err)
 		}
 	}
-	answer := binary.BigEndian.AppendUint32(nil, uint32(len(s.about)))
-	answer = append(answer, s.about...)
-	head := len(answer)
-	answer = append(answer, make([]byte, copyPart)...)
-	n, err := io.ReadFull(s.file, answer[head:])
-	s.offset += uint64(n)
-	switch {
-	case err == nil, errors.Is(err, io.ErrUnexpectedEOF):
-	case errors.Is(err, io.EOF):
+	answer := bytes.NewBuffer(binary.BigEndian.AppendUint32(nil, uint32(len(s.about))))
+	answer.Write(s.about)
+	answer.Grow(copyPart + bytes.MinRead)
+	n, err := answer.ReadFrom(io.LimitReader(s.file, copyPart))
+	if s.offset += uint64(n); err != nil || n == 0 {
 		s.Close()
-	default:
-		s.Close()
+	}
+	if err != nil {
 		return nil, err
 	}
-	return answer[:head+n], nil
+	return answer.Bytes(), nil
 }
 
 // Close closes the file, if it is open.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"testing"
+	"testing/iotest"
 )
 
 // countedFile is a snapshot that counts how often it is open.
@@ -56,5 +57,17 @@ func TestSnapshotCopyAsksAgain(t *testing.T) {
 				t.Errorf("%d files are open", files)
 			}
 		})
+	}
+}
+
+// A file that was cut short fails with io.ErrUnexpectedEOF. That is not the end of the snapshot.
+func TestSnapshotSourceReportsAShortFile(t *testing.T) {
+	var source SnapshotSource
+	files := 1
+	_, err := source.Part(0, func() ([]byte, io.ReadCloser, error) {
+		return []byte("about"), countedFile{iotest.ErrReader(io.ErrUnexpectedEOF), &files}, nil
+	})
+	if !errors.Is(err, io.ErrUnexpectedEOF) || files != 0 {
+		t.Errorf("error %v, %d files are open", err, files)
 	}
 }
