@@ -134,13 +134,14 @@ func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
 		"the replica's log diverges":     {lags: true, diverges: true},
 		"an entry is large":              {lags: true, large: true},
 		"the witness has a snapshot":     {lags: true, exchanges: true},
+		"the witness's node restarts":    {lags: true, restarts: true},
 	} {
 		t.Run(name, func(t *testing.T) { testTakenBackToALostDisk(t, story) })
 	}
 }
 
 type lostDiskStory struct {
-	lags, loads, opensSlowly, cutOff, staysCutOff, diverges, large, exchanges bool
+	lags, loads, opensSlowly, cutOff, staysCutOff, diverges, large, exchanges, restarts bool
 }
 
 func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
@@ -228,6 +229,10 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 				}
 			}()
 		}
+		if story.restarts {
+			restartAskedWitness(t, c, replica, witness, "witness-"+string(group().ID))
+			return
+		}
 		if story.cutOff || story.staysCutOff { // from when the replica begins the next generation
 			store := "group-" + string(group().ID) + "." + strconv.FormatUint(group().Generation+1, 10)
 			cut := sync.OnceFunc(func() {
@@ -249,6 +254,34 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 		}
 		do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
 	}, args...)
+}
+
+// restartAskedWitness sends a TAKEOVER, and restarts the witness's node when the origin asks it for
+// entries. At its start that node reads the witness's log for longer than the origin keeps asking.
+func restartAskedWitness(t *testing.T, c *Cluster, origin, witness int, store string) {
+	do(t, c, witness, "CLUSTER", "SAVECONFIG")
+	var opened atomic.Int32
+	started := make(chan error, 1)
+	c.hosts[witness].disk.SetFault(func(what, name string) error {
+		if what != "open" || name != store {
+			return nil
+		}
+		switch opened.Add(1) {
+		case 1:
+			go func() {
+				c.Kill(witness)
+				started <- c.Start(witness)
+			}()
+			time.Sleep(time.Second)
+		case 2:
+			time.Sleep(20 * time.Second)
+		}
+		return nil
+	})
+	c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER") // it takes longer than the command waits
+	if err := <-started; err != nil {
+		t.Fatal(err)
+	}
 }
 
 // restartWaitingOrigin sends a TAKEOVER that has to wait for a node that is cut off, and restarts

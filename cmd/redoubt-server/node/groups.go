@@ -114,7 +114,8 @@ type groups struct {
 	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 
-	witnesses closedWitnesses // those of older, for the origin of a TAKEOVER
+	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
+	witnessesListed atomic.Bool     // witnesses has those that were on the disk at the start
 
 	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
 	sorted atomic.Pointer[[]*shardgroup.Group]
@@ -207,6 +208,7 @@ func (gs *groups) reconcile() (settled bool) {
 		gs.fail(err)
 		return false
 	}
+	gs.witnessesListed.Store(true)
 	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt after all
 	for s, g := range gs.open {
 		switch {

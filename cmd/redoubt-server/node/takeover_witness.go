@@ -226,6 +226,9 @@ func (gs *groups) serveWitness(
 		gs.witnesses.mu.lock()
 		defer gs.witnesses.mu.unlock()
 		w := gs.witnesses.stores[s]
+		if w == nil && !gs.witnessesListed.Load() {
+			return nil, &bus.RemoteError{Code: codeOpening, Msg: "the node is starting"}
+		}
 		if w == nil {
 			return nil, fmt.Errorf("no closed witness has the store %q", r.Store)
 		}
