@@ -42,3 +42,22 @@ func TestOldFailureToOpenIsForgotten(t *testing.T) {
 		}
 	})
 }
+
+// The origin gives up a witness's entries at once if the answer has codeNoEntries. A node that is
+// out of file descriptors for a moment must not answer so.
+func TestWitnessIsAskedAgainAfterASystemError(t *testing.T) {
+	key := memberKey{"g", roleWitness, 0}
+	gs := &groups{witnesses: newClosedWitnesses()}
+	gs.witnesses.stores[key] = &witnessStore{opened: make(chan struct{})}
+	close(gs.witnesses.stores[key].opened)
+	for failure, want := range map[error]bool{syscall.EMFILE: false, errors.New("damage"): true} {
+		serve := gs.serveWitness(func(*witnessStore, entriesRequest) ([]byte, error) {
+			return nil, failure
+		})
+		_, err := serve(t.Context(), bus.Identity{}, []byte(`{"store":"`+key.store()+`"}`))
+		var remote *bus.RemoteError
+		if final := errors.As(err, &remote) && remote.Code == codeNoEntries; final != want {
+			t.Errorf("%v: the refusal is final: %v", failure, final)
+		}
+	}
+}

@@ -245,6 +245,8 @@ func (gs *groups) serveWitness(
 			code = codeNeverCommitted
 		case errors.Is(err, replica.ErrCompacted):
 			code = codeCompacted
+		case errors.As(err, new(syscall.Errno)):
+			return nil, err // it may be temporary, so the origin asks again for entriesTimeout
 		}
 		return nil, &bus.RemoteError{Code: code, Msg: err.Error()}
 	}
