@@ -260,8 +260,8 @@ func (g *Group) keepsExpired() bool { return g.keepExpired.Load() || g.departure
 // that merely expire together get no extra tick, since writes wait for ticks. An entry of commands
 // comes between any two proposals, so each is for several ticks.
 //
-// A key is left if it had expired when the latest tick was proposed, at the time ticked. On a busy
-// cache more keys expire during every commit.
+// A key counts as left only if it had expired at ticked, when the latest tick was proposed: on a
+// busy cache more keys expire during every commit.
 func (r *leaderTerm) proposeExtraTicks(ctx context.Context, safe uint64, ticked int64) {
 	g, machine := r.g, r.g.Machine()
 	left := func() bool {

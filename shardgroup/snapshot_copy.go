@@ -136,7 +136,7 @@ func (c *SnapshotCopy) fill() error {
 	return nil
 }
 
-// copySource is a snapshot that another member is copying from this one.
+// copySource is a SnapshotSource with a time limit between calls.
 type copySource struct {
 	SnapshotSource
 	limit *time.Timer // closes the file if no further call comes

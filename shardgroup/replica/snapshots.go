@@ -627,9 +627,9 @@ func (r *Replica) ExchangeLog(
 	if err != nil {
 		return err
 	}
-	var m raft.SnapshotMeta
-	if err := json.Unmarshal(about, &m); err != nil {
-		return fmt.Errorf("description of a snapshot: %w", err)
+	m, err := decodeAbout(about)
+	if err != nil {
+		return err
 	}
 	if m.Index <= r.SnapshotIndex() {
 		return errHidden

@@ -453,8 +453,8 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	return store, nil
 }
 
-// tryStart is startGroup, except for the failures that pass: a full disk (space.go), and a silent
-// node (takeover_witness.go). After both, reconcile tries again. The caller holds mu.
+// tryStart is startGroup, but returns no error for a full disk (space.go) or a silent node
+// (takeover_witness.go). After both, reconcile tries again. The caller holds mu.
 func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
 	err = gs.startGroup(s)
 	switch {

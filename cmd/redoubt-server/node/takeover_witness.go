@@ -252,7 +252,7 @@ func (gs *groups) serveWitness(
 	}
 }
 
-// entries answers methodEntries. It reads an entry anew for each of its answers, four at most.
+// entries answers methodEntries. An entry that needs several answers is read anew for each.
 func (w *witnessStore) entries(r entriesRequest) ([]byte, error) {
 	entries, err := replica.EntriesAfter(w.store, r.Term, r.Index)
 	rest := entries[min(r.Offset, int64(len(entries))):]
