@@ -139,7 +139,7 @@ func (g *Group) lastOfWitnesses(ctx context.Context) (last string) {
 }
 
 // lastOfWitness asks a node for the lastPosition of its witness, which may run or be closed. It
-// returns "" if the node has had none, or does not answer; answers tells the two apart.
+// returns "" if the node knows of none, or does not answer; answers tells the two apart.
 func lastOfWitness(
 	ctx context.Context, b *bus.Bus, node string, id slotmap.GroupID, generation uint64,
 ) (position string, answers bool) {
@@ -200,12 +200,13 @@ func AnswerForWitness(
 }
 
 // LongestWitness asks nodes where the logs of their witnesses of an older generation end. It
-// returns the node with the longest one, nil if none goes beyond this term and index, and the
-// nodes that do not answer.
+// returns the node with the longest one, nil if none goes beyond this term and index. Of the nodes
+// that name no position, those that answer are unaware: they have no such witness, or have not read
+// its log since they started.
 func LongestWitness(
 	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
 	generation, term, index uint64,
-) (longest *slotmap.Node, silent []*slotmap.Node) {
+) (longest *slotmap.Node, unaware, silent []*slotmap.Node) {
 	ends, answers := make([]string, len(nodes)), make([]bool, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
@@ -214,14 +215,16 @@ func LongestWitness(
 	wg.Wait()
 	last := string(encodePosition(term, index))
 	for i, end := range ends {
-		if end > last {
+		switch {
+		case !answers[i]:
+			silent = append(silent, nodes[i])
+		case end == "":
+			unaware = append(unaware, nodes[i])
+		case end > last:
 			longest, last = nodes[i], end
 		}
-		if !answers[i] {
-			silent = append(silent, nodes[i])
-		}
 	}
-	return longest, silent
+	return longest, unaware, silent
 }
 
 // OpenWitnessSnapshot is replica.OpenNewest for a closed witness. It refuses a marker.

@@ -125,23 +125,26 @@ func restartWithMapOf(t *testing.T, c *Cluster, replica, witness int) {
 // witness's log.
 func TestTakeoverIsTakenBackToALostDisk(t *testing.T) {
 	for name, story := range map[string]lostDiskStory{
-		"the replica keeps up":           {},
-		"the replica lags":               {lags: true},
-		"the witness's node loads":       {lags: true, loads: true},
-		"the witness's log opens slowly": {lags: true, opensSlowly: true},
-		"the witness is cut off":         {lags: true, cutOff: true},
-		"the witness stays cut off":      {lags: true, staysCutOff: true},
-		"the replica's log diverges":     {lags: true, diverges: true},
-		"an entry is large":              {lags: true, large: true},
-		"the witness has a snapshot":     {lags: true, exchanges: true},
-		"the witness's node restarts":    {lags: true, restarts: true},
+		"the replica keeps up":             {},
+		"the replica lags":                 {lags: true},
+		"the witness's node loads":         {lags: true, loads: true},
+		"the witness's log opens slowly":   {lags: true, opensSlowly: true},
+		"the witness is cut off":           {lags: true, cutOff: true},
+		"the witness stays cut off":        {lags: true, staysCutOff: true},
+		"the replica's log diverges":       {lags: true, diverges: true},
+		"an entry is large":                {lags: true, large: true},
+		"the witness has a snapshot":       {lags: true, exchanges: true},
+		"the witness's node restarts":      {lags: true, restarts: true},
+		"its node starts when asked":       {lags: true, starts: true},
+		"its log fails to open at a start": {lags: true, failsAtStart: true},
 	} {
 		t.Run(name, func(t *testing.T) { testTakenBackToALostDisk(t, story) })
 	}
 }
 
 type lostDiskStory struct {
-	lags, loads, opensSlowly, cutOff, staysCutOff, diverges, large, exchanges, restarts bool
+	lags, loads, opensSlowly, cutOff, staysCutOff, diverges, large, exchanges bool
+	restarts, starts, failsAtStart                                            bool
 }
 
 func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
@@ -196,11 +199,11 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 		if !c.Node(replica).Leaderless() {
 			t.Fatal("the group goes on, though the one that it was to begin with has nothing")
 		}
+		witnessStore := "witness-" + string(group().ID)
 		if story.opensSlowly {
 			var opened atomic.Int32
-			store := "witness-" + string(group().ID)
 			c.hosts[witness].disk.SetFault(func(what, name string) error {
-				if what == "open" && name == store {
+				if what == "open" && name == witnessStore {
 					if opened.Add(1) == 1 {
 						return syscall.EMFILE
 					} else if opened.Load() > 2 {
@@ -229,12 +232,23 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 				}
 			}()
 		}
-		if story.restarts {
-			restartAskedWitness(t, c, replica, witness, "witness-"+string(group().ID))
+		nextStore := "group-" + string(group().ID) + "." + strconv.FormatUint(group().Generation+1, 10)
+		switch {
+		case story.restarts:
+			restartAskedWitness(t, c, replica, witness, witnessStore)
+			return
+		case story.starts:
+			startWitnessWhenAsked(t, c, replica, witness, witnessStore, nextStore)
+			return
+		case story.failsAtStart:
+			do(t, c, witness, "CLUSTER", "SAVECONFIG")
+			c.Kill(witness)
+			c.atNextUse(witness, witnessStore, func() error { return syscall.EMFILE })
+			back(t, c, witness)
+			takeOver(t, c, replica)
 			return
 		}
 		if story.cutOff || story.staysCutOff { // from when the replica begins the next generation
-			store := "group-" + string(group().ID) + "." + strconv.FormatUint(group().Generation+1, 10)
 			cut := sync.OnceFunc(func() {
 				c.Net.CutBoth(c.Name(replica), c.Name(witness))
 				if story.cutOff {
@@ -242,7 +256,7 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 				}
 			})
 			c.hosts[replica].disk.SetFault(func(_, name string) error {
-				if name == store {
+				if name == nextStore {
 					cut()
 				}
 				return nil
@@ -254,6 +268,40 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 		}
 		do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
 	}, args...)
+}
+
+// atNextUse runs a fault once, when a host next uses a store.
+func (c *Cluster) atNextUse(host int, store string, fault func() error) {
+	var used atomic.Bool
+	c.hosts[host].disk.SetFault(func(_, name string) error {
+		if name == store && !used.Swap(true) {
+			return fault()
+		}
+		return nil
+	})
+}
+
+// startWitnessWhenAsked sends a TAKEOVER, and restarts the witness's node when the origin makes its
+// next store. That node still reads the witness's log when the origin asks where it ends.
+func startWitnessWhenAsked(t *testing.T, c *Cluster, origin, witness int, store, next string) {
+	do(t, c, witness, "CLUSTER", "SAVECONFIG")
+	started, reading := make(chan error, 1), make(chan struct{})
+	c.atNextUse(origin, next, func() error {
+		c.Kill(witness)
+		c.atNextUse(witness, store, func() error {
+			close(reading)
+			time.Sleep(3 * time.Second)
+			return nil
+		})
+		go func() { started <- c.Start(witness) }()
+		<-reading
+		return nil
+	})
+	do(t, c, origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+	await(t, "the start", func() bool { return len(started) > 0 })
+	if err := <-started; err != nil {
+		t.Fatal(err)
+	}
 }
 
 // restartAskedWitness sends a TAKEOVER, and restarts the witness's node when the origin asks it for

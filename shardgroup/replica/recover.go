@@ -122,13 +122,18 @@ func termAt(store *persistence.GroupStore, snapshot, log Entry, index uint64) (u
 }
 
 // EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow the entry
-// with this term and index. It fails if the log does not have that entry.
+// with this term and index; none if the log ends before. It fails if it ends later, and does not
+// have that entry.
 func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, error) {
 	snapshot, log, err := endsOf(store)
 	if err != nil {
 		return nil, err
 	}
 	last := cmp.Or(log, snapshot)
+	req := raft.AppendEntriesRequest{PrevLogEntry: index, PrevLogTerm: term}
+	if last.Term < term || last.Term == term && last.Index <= index {
+		return appendRequest(nil, &req), nil
+	}
 	own, err := termAt(store, snapshot, log, index)
 	switch missing := errors.Is(err, raft.ErrLogNotFound); {
 	case err != nil && !missing:
@@ -141,7 +146,6 @@ func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, er
 	default:
 		return nil, errLogMismatch
 	}
-	req := raft.AppendEntriesRequest{PrevLogEntry: index, PrevLogTerm: term}
 	for i, size := index+1, 0; i <= last.Index; i++ {
 		e := new(raft.Log)
 		if err := store.Log.GetLog(i, e); err != nil {

@@ -159,6 +159,16 @@ func TestClosedMemberCatchesUp(t *testing.T) {
 			other: closedMember{Entry{3, 3}, 3, []uint64{3, 3, 3}},
 			steps: "drop snapshot entries", end: Entry{5, 3},
 		},
+		"the other has less": {
+			own:   closedMember{Entry{}, 1, []uint64{1, 1, 1}},
+			other: closedMember{Entry{}, 1, []uint64{1, 1}},
+			end:   Entry{3, 1},
+		},
+		"the other has more of an earlier term": {
+			own:   closedMember{Entry{}, 1, []uint64{1, 2}},
+			other: closedMember{Entry{}, 1, []uint64{1, 1, 1}},
+			end:   Entry{2, 2},
+		},
 		"its log ends before its snapshot": {
 			own:   closedMember{Entry{5, 1}, 1, []uint64{1, 1}},
 			other: closedMember{Entry{}, 5, []uint64{1, 1, 1}},

@@ -25,7 +25,8 @@ import (
 //
 //  1. The witness's node keeps the store until the group has a leader again (closedWitnesses).
 //  2. Before it rebuilds the group, the origin asks all nodes, itself too, where such a log ends.
-//     The map no longer says which node was the witness.
+//     The map no longer says which node was the witness. A node that has the store, and has not
+//     read it since it started, counts as having more.
 //  3. If one is longer than its own, the origin appends the rest to its own, in portions. As in
 //     Raft, it first drops entries that conflict with that log, and takes the witness's snapshot if
 //     that log begins after its own ends.
@@ -83,28 +84,48 @@ func (gs *groups) copyFromWitness(
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
-	defer cancel()
-	witness, silent := shardgroup.LongestWitness(
-		ctx, gs.bus, m.Nodes(), s.group, s.generation, term, index)
+	key := memberKey{s.group, roleWitness, s.generation}
+	witnesses, silent := gs.findWitnesses(m, key, term, index)
 	if i := slices.IndexFunc(silent, gs.isAwaited); awaitAll && i >= 0 {
 		return fmt.Errorf("%w: %s", errSilentNode, silent[i].ID)
 	}
-	c := witnessCopy{gs, witness, memberKey{s.group, roleWitness, s.generation}.store(), old}
-	for more := witness != nil; more && err == nil; {
-		more, err = c.step()
+	for _, n := range witnesses {
+		switch err := (witnessCopy{gs, n, key.store(), old}).run(); {
+		case gs.ctx.Err() != nil:
+		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
+			errors.Is(err, replica.ErrCommitted):
+			gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
+				"node", n.ID, "error", err)
+		case err != nil:
+			return fmt.Errorf("copying from the witness: %w", err)
+		}
 	}
-	switch {
-	case gs.ctx.Err() != nil:
-		return gs.ctx.Err() // this node is stopping, so the lack of answers proves nothing
-	case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
-		errors.Is(err, replica.ErrCommitted):
-		gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
-			"node", witness.ID, "error", err)
-	case err != nil:
-		return fmt.Errorf("copying from the witness: %w", err)
+	return gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
+}
+
+// findWitnesses returns the nodes whose witness may have more than this term and index: the one
+// with the longest log, and those that have the store but have not read it yet.
+func (gs *groups) findWitnesses(
+	m *slotmap.Map, key memberKey, term, index uint64,
+) (witnesses, silent []*slotmap.Node) {
+	ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+	defer cancel()
+	longest, unaware, silent := shardgroup.LongestWitness(
+		ctx, gs.bus, m.Nodes(), key.group, key.generation, term, index)
+	if longest != nil {
+		witnesses = append(witnesses, longest)
 	}
-	return nil
+	for _, n := range unaware {
+		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+		stored, err := gs.askStored(ctx, n, key)
+		cancel()
+		if stored {
+			witnesses = append(witnesses, n)
+		} else if err != nil && !errors.Is(err, bus.ErrNoMethod) {
+			silent = append(silent, n)
+		}
+	}
+	return witnesses, silent
 }
 
 // warnOfWait logs errSilentNode, once in waitWarningInterval. The caller holds mu.
@@ -128,6 +149,14 @@ type witnessCopy struct {
 	node  *slotmap.Node
 	store string
 	to    *persistence.GroupStore
+}
+
+// run copies all that the witness has beyond the origin's log.
+func (c witnessCopy) run() (err error) {
+	for more := true; more && err == nil; {
+		more, err = c.step()
+	}
+	return err
 }
 
 // step copies the next entries, or prepares for that. It reports whether another step is due.
