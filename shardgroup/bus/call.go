@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"maps"
 	"sync"
 )
 
@@ -167,8 +168,26 @@ func (cs *callers) routeConn(r route) *routeConn {
 	return rc
 }
 
-// drop forgets a route whose dial failed, so that routes to departed nodes do not accumulate. The
-// caller holds the dialLock.
+// dropEnded forgets the routes that have no live connection and are not being dialed. Nobody dials
+// a node that has left the cluster, so no failed dial drops its routes.
+func (cs *callers) dropEnded() {
+	cs.mu.Lock()
+	routes := maps.Clone(cs.routes)
+	cs.mu.Unlock()
+	for r, rc := range routes {
+		select {
+		case rc.dialLock <- struct{}{}:
+			if rc.live() == nil {
+				cs.drop(r, rc)
+			}
+			<-rc.dialLock
+		default:
+		}
+	}
+}
+
+// drop forgets a route without a live connection, so that routes to departed nodes do not
+// accumulate. The caller holds the dialLock.
 func (cs *callers) drop(r route, rc *routeConn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

@@ -256,3 +256,21 @@ func TestShortCallsOverALongLink(t *testing.T) {
 		}
 	})
 }
+
+// A peer that has gone after its last call is forgotten. The connection to one that lives stays.
+func TestRoutesToFormerPeersAreDropped(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a := f.open("c", "a", "")
+		for _, name := range []string{"stays", "goes"} {
+			f.open("c", name, "").Handle("echo", echo)
+			if _, err := a.Call(t.Context(), name+":1", "echo", nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_ = f.nodes["goes"].Close()
+		time.Sleep(5 * time.Minute)
+		if routes, links := a.Routes(), len(a.Links()); routes != 1 || links != 1 {
+			t.Errorf("%d routes and %d links are left, want one of each", routes, links)
+		}
+	})
+}

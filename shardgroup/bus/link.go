@@ -89,7 +89,7 @@ func (b *Bus) forget(l *link) {
 const sweepInterval = time.Minute
 
 // sweepLoop closes the idle links of identities that are gone, at either end. Such links wait in
-// pools from which nobody will take them again.
+// pools from which nobody will take them again. Then it forgets the routes of ended links.
 func (b *Bus) sweepLoop() {
 	for b.pause(sweepInterval); b.ctx.Err() == nil; b.pause(sweepInterval) {
 		for l, peer := range b.idleLinks() {
@@ -97,6 +97,7 @@ func (b *Bus) sweepLoop() {
 				_ = l.Close()
 			}
 		}
+		b.callers.dropEnded()
 	}
 }
 
