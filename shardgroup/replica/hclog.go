@@ -39,10 +39,12 @@ func slogLevel(l hclog.Level) slog.Level {
 }
 
 // expected reports whether an error with these arguments is usual in a healthy group: a peer
-// cannot be reached, or needs entries that are in the snapshot by now.
+// cannot be reached, or needs entries that are in the snapshot by now, or a witness has declined to
+// take a snapshot (ExchangeLog).
 func expected(args []any) bool {
 	return slices.ContainsFunc(args, func(a any) bool {
-		return a == "peer" || a == "target" || a == raft.ErrLogNotFound
+		return a == "peer" || a == "target" || a == raft.ErrLogNotFound ||
+			a == raft.ErrNothingNewToSnapshot
 	})
 }
 

@@ -18,12 +18,14 @@ func TestHclog(t *testing.T) {
 	l = l.With("group", "g").Named("x")
 	l.Error("lost", "peer", "b", "took", hclog.Fmt("%d ms", 7))
 	l.Error("not there", "error", raft.ErrLogNotFound)
+	l.Error("no snapshot", "error", raft.ErrNothingNewToSnapshot)
 	l.Error("broken", "error", io.ErrUnexpectedEOF)
 	l.Warn("behind")
 	l.Debug("not shown")
 	l.Trace("not shown")
 	const want = `level=INFO msg="raft: lost" group=g peer=b took="7 ms"
 level=INFO msg="raft: not there" group=g error="log not found"
+level=INFO msg="raft: no snapshot" group=g error="nothing new to snapshot"
 level=WARN msg="raft: broken" group=g error="unexpected EOF"
 level=INFO msg="raft: behind" group=g
 `
