@@ -220,7 +220,7 @@ func (r *leaderTerm) next() time.Duration {
 // need it (clock.go). And it tells the witness how much of its log is no longer needed (safe.go).
 func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
-	due, now := g.hasExpired()
+	due := g.hasExpired()
 	if !due {
 		r.tickedBytes = machine.Bytes()
 	} else if g.keepsExpired() {
@@ -232,6 +232,7 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	if !due && !idle && !readsLag && safe < machine.SafeIndex()+tickLagEntries {
 		return
 	}
+	now := g.now()
 	proposed, applied := g.proposeTicks(ctx, safe, 1)
 	if proposed && idle {
 		r.idlePace.done(g.Machine().Applied())
@@ -241,15 +242,11 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	}
 }
 
-// hasExpired reports whether a key, a field or a wait is past its time, and if so by which time of
-// the group. A key lives through its last millisecond.
-func (g *Group) hasExpired() (yes bool, now int64) {
+// hasExpired reports whether a key, a field or a wait is past its time. A key lives through its
+// last millisecond.
+func (g *Group) hasExpired() bool {
 	at, ok := g.Machine().NextExpiry()
-	if !ok {
-		return false, 0
-	}
-	now = g.now()
-	return at < now, now
+	return ok && at < g.now()
 }
 
 // keepsExpired reports whether no tick may delete anything now.

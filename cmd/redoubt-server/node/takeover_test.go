@@ -51,7 +51,7 @@ func TestWitnessIsAskedAgainAfterASystemError(t *testing.T) {
 	gs.witnesses.stores[key] = &witnessStore{opened: make(chan struct{})}
 	close(gs.witnesses.stores[key].opened)
 	for failure, want := range map[error]bool{syscall.EMFILE: false, errors.New("damage"): true} {
-		serve := gs.serveWitness(func(*witnessStore, entriesRequest) ([]byte, error) {
+		serve := gs.serveWitness(func(*witnessStore, witnessRequest) ([]byte, error) {
 			return nil, failure
 		})
 		_, err := serve(t.Context(), bus.Identity{}, []byte(`{"store":"`+key.store()+`"}`))

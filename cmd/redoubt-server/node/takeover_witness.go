@@ -37,7 +37,7 @@ import (
 // on if the witness answers that it cannot help.
 
 const (
-	// methodEntries asks for the next entries of a closed witness's log, by an entriesRequest.
+	// methodEntries asks for the next entries of a closed witness's log, by a witnessRequest.
 	methodEntries = "node.entries"
 	// methodSnapshot asks for a part of that witness's snapshot, by the same request.
 	methodSnapshot = "node.snapshot"
@@ -66,8 +66,8 @@ var errSilentNode = errors.New("a node that may have acknowledged writes does no
 // errNotDelivered is returned when the origin gives up what the witness has.
 var errNotDelivered = errors.New("the witness does not deliver")
 
-// entriesRequest names a store, and the last entry that the caller has.
-type entriesRequest struct {
+// witnessRequest names a store. For methodEntries it has the caller's last entry too.
+type witnessRequest struct {
 	Store string `json:"store"`
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
@@ -161,7 +161,7 @@ func (c witnessCopy) run() (err error) {
 
 // step copies the next entries, or prepares for that. It reports whether another step is due.
 func (c witnessCopy) step() (more bool, err error) {
-	r := entriesRequest{Store: c.store}
+	r := witnessRequest{Store: c.store}
 	if r.Term, r.Index, err = replica.LastOf(c.to); err != nil {
 		return false, err
 	}
@@ -182,7 +182,7 @@ func (c witnessCopy) step() (more bool, err error) {
 
 // askPortion asks for the next entries. One entry may be longer than an answer can be, so a full
 // answer is followed by another.
-func (c witnessCopy) askPortion(r entriesRequest) (entries []byte, err error) {
+func (c witnessCopy) askPortion(r witnessRequest) (entries []byte, err error) {
 	for len(entries) <= 2*persistence.MaxEntryBytes { // an older build ignores the offset
 		r.Offset = int64(len(entries))
 		part, err := c.ask(methodEntries, r)
@@ -196,7 +196,7 @@ func (c witnessCopy) askPortion(r entriesRequest) (entries []byte, err error) {
 // replaceLog takes the witness's snapshot in place of the origin's log.
 func (c witnessCopy) replaceLog() error {
 	snapshot, err := shardgroup.CopySnapshot(func(offset uint64) ([]byte, error) {
-		part, err := c.ask(methodSnapshot, entriesRequest{Store: c.store, Offset: int64(offset)})
+		part, err := c.ask(methodSnapshot, witnessRequest{Store: c.store, Offset: int64(offset)})
 		if full := c.gs.diskFull(); err == nil && full != nil && full(len(part)) {
 			return nil, syscall.ENOSPC
 		}
@@ -210,7 +210,7 @@ func (c witnessCopy) replaceLog() error {
 
 // ask asks until it gets an answer or a final refusal, or its time is over. It fails with
 // errSilentNode or errNotDelivered.
-func (c witnessCopy) ask(method string, r entriesRequest) ([]byte, error) {
+func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, err
@@ -244,10 +244,10 @@ func (c witnessCopy) ask(method string, r entriesRequest) ([]byte, error) {
 
 // serveWitness makes the handler of a method that reads the store of a closed witness.
 func (gs *groups) serveWitness(
-	read func(*witnessStore, entriesRequest) ([]byte, error),
+	read func(*witnessStore, witnessRequest) ([]byte, error),
 ) bus.Handler {
 	return func(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-		var r entriesRequest
+		var r witnessRequest
 		if err := json.Unmarshal(body, &r); err != nil || r.Offset < 0 {
 			return nil, errors.New("malformed request to a closed witness")
 		}
@@ -282,14 +282,14 @@ func (gs *groups) serveWitness(
 }
 
 // entries answers methodEntries. An entry that needs several answers is read anew for each.
-func (w *witnessStore) entries(r entriesRequest) ([]byte, error) {
+func (w *witnessStore) entries(r witnessRequest) ([]byte, error) {
 	entries, err := replica.EntriesAfter(w.store, r.Term, r.Index)
 	rest := entries[min(r.Offset, int64(len(entries))):]
 	return rest[:min(len(rest), bus.MaxBody)], err
 }
 
 // snapshotPart answers methodSnapshot.
-func (w *witnessStore) snapshotPart(r entriesRequest) ([]byte, error) {
+func (w *witnessStore) snapshotPart(r witnessRequest) ([]byte, error) {
 	return w.snapshot.Part(uint64(r.Offset), func() ([]byte, io.ReadCloser, error) {
 		return shardgroup.OpenWitnessSnapshot(w.store)
 	})
