@@ -552,3 +552,46 @@ func (l lateTakeover) commit(t *testing.T, c *Cluster) {
 	}
 	c.Net.HealAll()
 }
+
+// A former witness's node still has that store, and its disk hangs at a start. The origin cannot
+// tell it from the last witness, and waits. Its log names the node, so the operator can stop it.
+func TestTakeoverNamesAWitnessThatHangs(t *testing.T) {
+	simulate(t, 8, 3, func(t *testing.T, c *Cluster) {
+		const master = 2
+		first := c.Node(master).Map().GroupOf(c.Node(master).Self())
+		origin := c.hostOf(first.Members[1-slices.Index(first.Members, first.Leader)])
+		group := func() *slotmap.Group { return c.Node(origin).Map().Group(first.ID) }
+		c.Kill(origin)
+		logs, usual := &logBuffer{}, c.log
+		c.log = slog.New(slog.NewTextHandler(logs, nil))
+		start(t, c, origin)
+		c.log = usual
+
+		former := c.hostOf(group().Witness)
+		id := group().Witness
+		c.Kill(former)
+		await(t, "another witness", func() bool {
+			return group().Witness != id && group().Witness != "" && len(group().Former) == 0
+		})
+		time.Sleep(10 * time.Second) // the other groups replace it too
+		c.Kill(master, c.hostOf(group().Witness))
+		time.Sleep(5 * time.Second) // the map names a third witness before the former one is back
+		over, started := make(chan struct{}), make(chan error, 1)
+		c.hosts[former].disk.SetFault(func(what, _ string) error {
+			if what == "open" {
+				<-over
+			}
+			return nil
+		})
+		go func() { started <- c.Start(former) }()
+		defer func() { close(over); <-started }()
+		time.Sleep(5 * time.Second) // its bus answers by then
+
+		refused(t, c, origin, "the log names that one", "CLUSTER", "FAILOVER", "TAKEOVER")
+		if !strings.Contains(string(logs.all()), string(id)+" is opening") {
+			t.Error("the log does not name the node")
+		}
+		c.Isolate(former)
+		await(t, "a master", func() bool { return group().Leader == c.Node(origin).Self() })
+	}, "--cluster-require-full-coverage", "no")
+}

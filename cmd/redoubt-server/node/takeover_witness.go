@@ -48,7 +48,7 @@ const (
 	// openingTimeout is how long it waits for a node that says that it is opening the store, which
 	// reads the whole log. That node's disk may hang.
 	openingTimeout = 10 * time.Minute
-	// waitWarningInterval is how often the origin logs that it waits for a silent node.
+	// waitWarningInterval is how often the origin logs that it waits for a node.
 	waitWarningInterval = time.Minute
 )
 
@@ -90,7 +90,7 @@ func (gs *groups) copyFromWitness(
 		return fmt.Errorf("%w: %s", errSilentNode, silent[i].ID)
 	}
 	for _, n := range witnesses {
-		switch err := (witnessCopy{gs, n, key.store(), old}).run(); {
+		switch err := (witnessCopy{gs, n, key, old}).run(); {
 		case gs.ctx.Err() != nil:
 		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
 			errors.Is(err, replica.ErrCommitted):
@@ -128,7 +128,7 @@ func (gs *groups) findWitnesses(
 	return witnesses, silent
 }
 
-// warnOfWait logs errSilentNode, once in waitWarningInterval. The caller holds mu.
+// warnOfWait logs why the origin waits, once in waitWarningInterval. The caller holds mu.
 func (gs *groups) warnOfWait(group slotmap.GroupID, err error) {
 	if time.Since(gs.warnedOfWait) >= waitWarningInterval {
 		gs.warnedOfWait = time.Now()
@@ -145,10 +145,10 @@ func (gs *groups) isAwaited(n *slotmap.Node) bool {
 
 // witnessCopy copies from the store of a closed witness to that of the origin's closed member.
 type witnessCopy struct {
-	gs    *groups
-	node  *slotmap.Node
-	store string
-	to    *persistence.GroupStore
+	gs   *groups
+	node *slotmap.Node
+	from memberKey
+	to   *persistence.GroupStore
 }
 
 // run copies all that the witness has beyond the origin's log.
@@ -161,7 +161,7 @@ func (c witnessCopy) run() (err error) {
 
 // step copies the next entries, or prepares for that. It reports whether another step is due.
 func (c witnessCopy) step() (more bool, err error) {
-	r := witnessRequest{Store: c.store}
+	r := witnessRequest{Store: c.from.store()}
 	if r.Term, r.Index, err = replica.LastOf(c.to); err != nil {
 		return false, err
 	}
@@ -196,7 +196,7 @@ func (c witnessCopy) askPortion(r witnessRequest) (entries []byte, err error) {
 // replaceLog takes the witness's snapshot in place of the origin's log.
 func (c witnessCopy) replaceLog() error {
 	snapshot, err := shardgroup.CopySnapshot(func(offset uint64) ([]byte, error) {
-		part, err := c.ask(methodSnapshot, witnessRequest{Store: c.store, Offset: int64(offset)})
+		part, err := c.ask(methodSnapshot, witnessRequest{Store: c.from.store(), Offset: int64(offset)})
 		if full := c.gs.diskFull(); err == nil && full != nil && full(len(part)) {
 			return nil, syscall.ENOSPC
 		}
@@ -231,6 +231,9 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
 		case answered && remote.Code == codeOpening && time.Since(began) < openingTimeout:
 			deadline = time.Now().Add(entriesTimeout)
+			if time.Since(began) > lostNodeTimeout {
+				c.gs.warnOfWait(c.from.group, fmt.Errorf("node %s is opening a witness's log", c.node.ID))
+			}
 		}
 		switch {
 		case time.Now().Before(deadline) && sleep(c.gs.ctx, entriesRetry):
