@@ -27,6 +27,7 @@
 //
 //	Machine.applying   held by the applier for an entry and by Freeze; shared by views of all slots
 //	keyspace.Slot      held by the applier while a command changes the slot; shared by views of it
+//	Machine.gateMu     held by the applier while it changes one gate; shared by Gate
 //
 // A view shares either applying or the lock of one slot. So the applier may lock further slots, in
 // any order, while it holds some. Copying keys, for a long read or an export, needs both kinds of

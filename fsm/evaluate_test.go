@@ -179,7 +179,8 @@ func TestReadingScriptBehindAWrite(t *testing.T) {
 	}
 }
 
-// TestReadsOfABusyMachine: a read that waits for a script gives up when it is told to.
+// TestReadsOfABusyMachine: a read that waits for a script gives up when it is told to. Gate does
+// not wait at all: the leader calls it in the loop that also hands over.
 func TestReadsOfABusyMachine(t *testing.T) {
 	running, finish := make(chan struct{}), make(chan struct{})
 	table, err := command.NewTable(command.Specs(), []*command.Spec{{
@@ -207,6 +208,19 @@ func TestReadsOfABusyMachine(t *testing.T) {
 		m.Evaluate(Header{Now: 1}, []*Request{request(opOf(table, argv("EVAL x 0")))}, nil)
 	}()
 	<-running
+	gate := make(chan Gate, 1)
+	go func() {
+		g, _ := m.Gate(slotmap.KeySlot([]byte("a")))
+		gate <- g
+	}()
+	select {
+	case g := <-gate:
+		if g != GateOwned {
+			t.Errorf("the gate is %v", g)
+		}
+	case <-time.After(10 * time.Second):
+		t.Error("Gate waits for the script")
+	}
 	e.TellBusy()
 	get := opOf(table, argv("GET a"))
 	if got := m.View(&get, &resp.Writer{}, 1); got != Busy {

@@ -114,6 +114,8 @@ func (m *Machine) changeGate(slot uint16, c *GateChange) (shut bool) {
 		m.attach(slot, c.Came)
 	}
 	shut = *gate != GateNone && c.Gate != GateOwned
+	m.gateMu.Lock()
+	defer m.gateMu.Unlock()
 	*gate, *epoch = c.Gate, c.Epoch
 	return shut
 }

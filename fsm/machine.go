@@ -66,12 +66,13 @@ type Machine struct {
 	past     bool         // see SetPast
 	undone   bool         // effects of the current entry were undone: see evaluate.go
 
-	// Each element is guarded by its slot's lock. The arrays are separate because every command
-	// reads a gate, while epochs are rarely read.
+	// An element changes under both its slot's lock and gateMu, and may be read under either. The
+	// arrays are separate because every command reads a gate, while epochs are rarely read.
+	gateMu sync.RWMutex
 	gates  [slotmap.SlotCount]Gate
 	epochs [slotmap.SlotCount]uint64 // of each gate's last change
-	views  sync.Pool                 // of *runner
 
+	views    sync.Pool   // of *runner
 	running  evaluations // running scripts, which may block other clients
 	prepared preparations
 	memory   memory
@@ -191,11 +192,11 @@ func (m *Machine) LogHash() (index, hash uint64) {
 	return m.status.hashIndex, m.status.hash
 }
 
-// Gate returns a slot's gate and the epoch of its last change.
+// Gate returns a slot's gate and the epoch of its last change. It does not wait for the slot's
+// lock, which a script may hold for ever.
 func (m *Machine) Gate(slot uint16) (Gate, uint64) {
-	s := m.keys.Slot(slot)
-	s.RLock()
-	defer s.RUnlock()
+	m.gateMu.RLock()
+	defer m.gateMu.RUnlock()
 	return m.gates[slot], m.epochs[slot]
 }
 
