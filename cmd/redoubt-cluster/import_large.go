@@ -55,10 +55,10 @@ func (l *loadPass) loadLarge(ctx context.Context, s *sender, v rdb.Value) error 
 			return nil
 		}
 	}
-	b := &builder{loadPass: l, sender: s, ctx: ctx, value: v}
+	b := &builder{loadPass: l, sender: s, ctx: ctx, value: v, names: partsNames(v.Name)}
 	err := errAgain
 	for attempt := 0; attempt < largeAttempts && errors.Is(err, errAgain); attempt++ {
-		b.name = partsNames(v.Name)[attempt]
+		b.name = b.names[attempt]
 		if err = b.build(); err != nil {
 			b.clear()
 		}
@@ -98,7 +98,8 @@ type builder struct {
 	ctx    context.Context
 	sender *sender
 	value  rdb.Value
-	name   []byte
+	names  [largeAttempts][]byte // of the temporary key
+	name   []byte                // in this attempt
 
 	words   []any // of the next command
 	bytes   int
@@ -115,7 +116,7 @@ var _ rdb.Handler = (*builder)(nil)
 func (b *builder) build() error {
 	b.words, b.bytes, b.parts, b.length, b.timed = nil, 0, nil, 0, 0
 	del := []any{"DEL"}
-	for _, name := range partsNames(b.value.Name) {
+	for _, name := range b.names {
 		del = append(del, name)
 	}
 	remove := newRequest(b.value.DB, b.name, del...)
