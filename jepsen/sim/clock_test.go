@@ -147,9 +147,9 @@ func TestAheadTicksKeepTheirPace(t *testing.T) {
 
 func TestClockErrorThatNothingSees(t *testing.T) {
 	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // the group becomes idle
 		c.SetClock(0, 24*time.Hour)
-		time.Sleep(300 * time.Millisecond)
+		time.Sleep(300 * time.Millisecond) // the error lasts this long, without a write
 		c.SetClock(0, 0)
 		do(t, c, 0, "SET", "k", "v", "EXAT", fmt.Sprint(time.Now().Unix()+3600))
 		if do(t, c, 0, "EXISTS", "k") != "1" {

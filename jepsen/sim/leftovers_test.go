@@ -39,26 +39,38 @@ func TestLastVoterInANewTerm(t *testing.T) {
 	})
 }
 
+// missWrites cuts a replica off, and writes 300 keys on host 0. info reads the replica's INFO.
+func missWrites(t *testing.T, c *Cluster, replica int) (info func(field string) string) {
+	t.Helper()
+	c.Isolate(replica)
+	for i := range 300 {
+		do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 30_000))
+	}
+	return func(field string) string { return c.Info(replica, field, "INFO", "everything") }
+}
+
+// checkReadyWithAllKeys waits until that replica says that it is ready, and counts its keys.
+func checkReadyWithAllKeys(t *testing.T, info func(field string) string) {
+	t.Helper()
+	await(t, "readiness", func() bool {
+		return info("master_link_status") == "up" || info("raft_pending") == ""
+	})
+	if keys := info("db0"); !strings.HasPrefix(keys, "keys=300,") {
+		t.Errorf("the replica is ready with %q", keys)
+	}
+}
+
 // A replica that was cut off does not say that it is ready while it is being sent a snapshot.
 func TestReplicaThatCopiesAgainIsNotUp(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		const replica = 2
-		info := func(field string) string { return c.Info(replica, field, "INFO", "everything") }
-		c.Isolate(replica)
-		for i := range 300 {
-			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 30_000))
-		}
+		info := missWrites(t, c, replica)
 		do(t, c, 0, "SAVE")
 		time.Sleep(20 * time.Second) // the log is no longer kept for the replica
 		c.Net.HealAll()
 		c.Net.Narrow(c.Name(0), c.Name(replica), 1<<20)
 		await(t, "a copy", func() bool { return info("master_sync_in_progress") == "1" })
-		await(t, "readiness", func() bool {
-			return info("master_link_status") == "up" || info("raft_pending") == ""
-		})
-		if keys := info("db0"); !strings.HasPrefix(keys, "keys=300,") {
-			t.Errorf("the replica is ready with %q", keys)
-		}
+		checkReadyWithAllKeys(t, info)
 	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
 }
 
@@ -66,20 +78,11 @@ func TestReplicaThatCopiesAgainIsNotUp(t *testing.T) {
 func TestReplicaThatWasCutOffIsNotUp(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		const replica = 2
-		info := func(field string) string { return c.Info(replica, field, "INFO", "everything") }
-		c.Isolate(replica)
-		for i := range 300 {
-			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 30_000))
-		}
+		info := missWrites(t, c, replica)
 		await(t, "a link that is down", func() bool { return info("master_link_status") == "down" })
 		c.Net.HealAll()
 		c.Net.Narrow(c.Name(0), c.Name(replica), 2<<20)
-		await(t, "readiness", func() bool {
-			return info("master_link_status") == "up" || info("raft_pending") == ""
-		})
-		if keys := info("db0"); !strings.HasPrefix(keys, "keys=300,") {
-			t.Errorf("the replica is ready with %q", keys)
-		}
+		checkReadyWithAllKeys(t, info)
 	})
 }
 
