@@ -498,15 +498,15 @@ func killedWhileStoring(t *testing.T, seed uint64, trusting bool) (acked, kept b
 		answer := make(chan error, 1)
 		go func() { answer <- g.put(leader, "entry") }()
 		<-storing
-		follower.disk.Crash()
-		close(killed)
-		follower.disk.SetFault(nil)
-		follower.crash()
+		follower.end(func(disk *persistence.Memory) {
+			disk.Crash()
+			disk.SetFault(nil)
+			close(killed)
+		})
 		follower.restart()
 		acked = <-answer == nil
 
-		follower.disk.PowerCut()
-		follower.crash()
+		follower.end((*persistence.Memory).PowerCut)
 		leader.crash()
 		follower.restart()
 		third.restart()
