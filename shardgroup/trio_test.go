@@ -98,8 +98,11 @@ func inBubbleWith(
 		}
 		g.until("all members vote, and the slots are open", func() bool {
 			l := g.leader()
-			return l != nil && l.replica.Configuration().Voters() == len(names) &&
-				len(l.Machine().Owned()) > 0
+			if l == nil {
+				return false
+			}
+			c := l.replica.CommittedConfiguration() // no snapshot is taken before it is applied
+			return c != nil && c.Voters() == len(names) && len(l.Machine().Owned()) > 0
 		})
 		test(t, g)
 	})
