@@ -324,7 +324,7 @@ func (m *Machine) applyTick(body []byte) error {
 		m.run.ctx.Database = d.Database()
 		s.Lock()
 		if v, when, _ := d.Lookup(key); gone(v, when, m.Now()) {
-			m.run.expireKey(&m.run.ctx, d, key, expired(when, m.Now()))
+			m.run.expireKey(&m.run.ctx, d, key, when, m.Now())
 			left.Deletions--
 		} else {
 			m.run.expireFields(&m.run.ctx, d, key, m.Now(), &left)

@@ -329,16 +329,16 @@ func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 		key := c.Args[at]
 		d := c.DictOf(key)
 		if v, when, ok := d.Lookup(key); ok && gone(v, when, c.Now) {
-			r.expireKey(c, d, key, expired(when, c.Now))
+			r.expireKey(c, d, key, when, c.Now)
 		}
 	}
 }
 
-// expireKey deletes a key that is gone: by its own time, or else by those of all its fields.
-func (r *runner) expireKey(c *command.Ctx, d *keyspace.Dict, key []byte, ownTime bool) {
+// expireKey deletes a key that is gone at now: by its own expiry, when, or by all of its fields'.
+func (r *runner) expireKey(c *command.Ctx, d *keyspace.Dict, key []byte, when, now int64) {
 	defer r.m.actAs(0)()
 	d.Delete(key)
-	if !ownTime {
+	if !expired(when, now) {
 		c.Notify(command.EventHExpired, key)
 		c.Notify(command.EventDel, key)
 		return

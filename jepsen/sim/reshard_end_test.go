@@ -37,7 +37,7 @@ func TestFlushBehindAMoveThatFails(t *testing.T) {
 		do(t, c, 1, "CONFIG", "SET", "maxmemory", "5mb")
 		mustReshard(t, c, 0, 1)
 		r := c.Call(0, "FLUSHALL")
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // the migration ends, one way or the other
 		if do(t, c, c.Master(0), "GET", keyOf(0)) != "x" {
 			t.Errorf("the key is gone; FLUSHALL: %v, owner %d", r.Err, c.Master(0))
 		}

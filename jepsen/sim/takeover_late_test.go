@@ -96,7 +96,7 @@ func testOnlyTheWitnessAnswers(t *testing.T, restart bool) {
 		c.Kill(down)
 		c.Net.Reset(c.Name(down), c.Name(replica)) // what was on its way is lost
 		c.Net.Delay(c.Name(down), c.Name(replica), 0)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // the replica has asked, and only the witness has answered
 		if err := c.Start(down); err != nil {
 			t.Fatal(err)
 		}
@@ -290,7 +290,7 @@ func startWitnessWhenAsked(t *testing.T, c *Cluster, origin, witness int, store,
 		c.Kill(witness)
 		c.atNextUse(witness, store, func() error {
 			close(reading)
-			time.Sleep(3 * time.Second)
+			time.Sleep(3 * time.Second) // longer than the origin waits for the position
 			return nil
 		})
 		go func() { started <- c.Start(witness) }()
@@ -320,9 +320,9 @@ func restartAskedWitness(t *testing.T, c *Cluster, origin, witness int, store st
 				c.Kill(witness)
 				started <- c.Start(witness)
 			}()
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // the node is killed meanwhile
 		case 2:
-			time.Sleep(20 * time.Second)
+			time.Sleep(loadingTime)
 		}
 		return nil
 	})
@@ -452,7 +452,7 @@ func testLateTakeover(
 		if heard != nil {
 			heard(t, c, l.replica)
 		}
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // the client goes on writing after the change
 		stop()
 		start(t, c, l.others[1])
 		missing := 0
