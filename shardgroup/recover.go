@@ -78,12 +78,61 @@ func (g *Group) PeerHasMore(ctx context.Context, serverID string) (bool, error) 
 	return err == nil && string(theirs) > string(mine), err
 }
 
+// offerMethod asks a witness whether a TAKEOVER can copy from it. The request is the position at
+// which the caller's log ends. The answer is the witness's lastPosition; empty means no.
+const offerMethod = "offer"
+
+// AskOffer asks a running witness whether this member can copy all that it lacks from the witness's
+// store, once both are closed. If not, or without an answer, it returns the zero Source.
+func (g *Group) AskOffer(ctx context.Context, witness string) replica.Source {
+	answer, err := g.call(ctx, witness, offerMethod, encodePosition(g.replica.Last()))
+	last, ok := decodePosition(answer)
+	if err != nil || !ok {
+		return replica.Source{}
+	}
+	return replica.Source{ID: witness, Last: last}
+}
+
+// serveOffer answers offerMethod. A witness that knows a leader says no: the group may still
+// acknowledge writes.
+func (g *Group) serveOffer(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	last, ok := decodePosition(body)
+	hasKeys := g.replica.SnapshotBytes() > markerBytes
+	if !ok || g.Leader() != "" || !hasKeys && !g.replica.Continues(last) {
+		return nil, nil
+	}
+	return g.lastPosition(), nil
+}
+
+// AcceptOffer records that this member is to copy from a witness before a group is rebuilt from
+// it. The record is on disk, so it also holds after a restart: see AcceptedWitness.
+func (g *Group) AcceptOffer(offer replica.Source) error {
+	if g.ownFull(0) {
+		return ErrNoSpace // the write would wait for space
+	}
+	return g.replica.SetSource(offer)
+}
+
+// AcceptedWitness returns the node whose offer a closed member has accepted, "" if there is none or
+// the member has all that was offered.
+func AcceptedWitness(store *persistence.GroupStore) (slotmap.NodeID, error) {
+	offer, err := replica.SourceOf(store)
+	if err != nil {
+		return "", err
+	}
+	term, index, err := replica.LastOf(store)
+	if err != nil || !(replica.Entry{Index: index, Term: term}).Before(offer.Last) {
+		return "", err
+	}
+	return nodeOf(offer.ID), nil
+}
+
 // LongestLog returns the data member with the longest log of this generation, "" if none is longer
 // than this member's. A node that has closed its member remembers where the log ended
 // (keepAnsweringLast), and so does its member of the later generation. A node that answers but
 // runs no such member is asked again until ctx ends, and is then returned in notRunning: it may be
 // loading its keys. A node that does not answer is ignored, unless it votes and a witness has more
-// than all who do answer: the witness got that from such a node.
+// than all who do answer, and than it has offered: the witness got that from such a node since.
 func (g *Group) LongestLog(
 	ctx context.Context, later *slotmap.Group,
 ) (most slotmap.NodeID, notRunning []*slotmap.Node) {
@@ -121,7 +170,9 @@ func (g *Group) LongestLog(
 			}
 		}
 	}
-	if <-witnessed > last && most == "" && len(notRunning) == 0 {
+	offer, _ := replica.SourceOf(g.dep.Store) // without it the TAKEOVER is left to the silent node
+	offered := string(encodePosition(offer.Last.Term, offer.Last.Index))
+	if <-witnessed > max(last, offered) && most == "" && len(notRunning) == 0 {
 		most = silent
 	}
 	return most, notRunning
@@ -255,6 +306,13 @@ func (g *Group) lastPosition() []byte {
 
 func encodePosition(term, index uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, term), index)
+}
+
+func decodePosition(b []byte) (e replica.Entry, ok bool) {
+	if len(b) != 16 {
+		return replica.Entry{}, false
+	}
+	return replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}, true
 }
 
 // serveLast answers with lastPosition.

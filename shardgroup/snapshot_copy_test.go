@@ -28,8 +28,8 @@ func TestSnapshotCopyAsksAgain(t *testing.T) {
 		want  error
 	}{
 		"the same snapshot": {"old", whole, nil},
-		"a newer one":       {"new", whole[1:], errCopyLost},
-		"a shorter one":     {"new", whole[:100], errCopyLost},
+		"a newer one":       {"new", whole[1:], ErrCopyLost},
+		"a shorter one":     {"new", whole[:100], ErrCopyLost},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var source SnapshotSource

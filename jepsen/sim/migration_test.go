@@ -430,12 +430,14 @@ func masterAndSpares(t *testing.T, c *Cluster) {
 	settled(t, c)
 }
 
-// awaitFailed waits until all running hosts know that a node has failed.
-func awaitFailed(t *testing.T, c *Cluster, id slotmap.NodeID) {
+// awaitFailed waits until all running hosts know that some nodes have failed.
+func awaitFailed(t *testing.T, c *Cluster, ids ...slotmap.NodeID) {
 	t.Helper()
-	knows := func(i int) bool { return c.Node(i).Map().Node(id).Failed }
-	if !Until(time.Minute, func() bool { return c.all(knows) }) {
-		t.Fatalf("node %s is not marked as failed", id)
+	for _, id := range ids {
+		knows := func(i int) bool { return c.Node(i).Map().Node(id).Failed }
+		if !Until(time.Minute, func() bool { return c.all(knows) }) {
+			t.Fatalf("node %s is not marked as failed", id)
+		}
 	}
 }
 

@@ -2,13 +2,11 @@ package sim
 
 import (
 	"errors"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -274,42 +272,4 @@ func takeOverFrom(t *testing.T, c *Cluster, host int, lost slotmap.NodeID) {
 		t.Fatalf("REPLICATE is refused: %v", err)
 	}
 	takeOver(t, c, host)
-}
-
-// witnessHasAll reports whether a master knows that its witness has the whole log.
-func (c *Cluster) witnessHasAll(master int) bool {
-	return slices.ContainsFunc(c.Node(master).Groups(), func(g cluster.GroupStatus) bool {
-		return g.ID == groupOf(c, master) && slices.ContainsFunc(g.Members,
-			func(m cluster.MemberStatus) bool { return m.Witness && m.Matched == g.LastIndex })
-	})
-}
-
-// The master of a rebuilt group is lost before the old one has copied its data. The refusal of the
-// next TAKEOVER points to docs/operations.md, whose steps keep the writes of both masters.
-func TestSecondTakeoverOnTheWitness(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		const old, second = 2, 5
-		do(t, c, old, "SET", "{a}first", "1")
-		do(t, c, old, "WAIT", "1", "5000")
-		_, firstWitness := loseMajority(t, c, second)
-		back(t, c, firstWitness)
-		lost, group := c.Node(second).Self(), groupOf(c, second)
-		do(t, c, second, "SET", "{a}second", "2")
-		await(t, "a witness with the write", func() bool { return c.witnessHasAll(second) })
-		witness := c.witnessOf(second, group)
-		c.Kill(second)
-		back(t, c, old)
-		await(t, "the refusal", func() bool {
-			err := c.Call(old, "CLUSTER", "FAILOVER", "TAKEOVER").Err
-			return err != nil && strings.Contains(err.Error(), "its log may save these writes")
-		})
-		c.Kill(old)
-		takeOverFrom(t, c, witness, lost)
-		start(t, c, old, second)
-		for key, want := range map[string]string{"{a}first": "1", "{a}second": "2"} {
-			if got := do(t, c, witness, "GET", key); got != want {
-				t.Errorf("%s is %q", key, got)
-			}
-		}
-	}, "--cluster-require-full-coverage", "no")
 }

@@ -381,6 +381,34 @@ func TestTakeoverOnAFullDisk(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// A rebuild that works for long before it finds the disk full is not repeated without a pause.
+func TestTakeoverPausesOnAFullDisk(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica, writing = 2, 5, 3 * time.Second
+		do(t, c, master, "SET", "a", "1")
+		do(t, c, master, "WAIT", "1", "5000")
+		var attempts atomic.Int32
+		fresh := "group-" + string(groupOf(c, replica)) + ".1"
+		c.hosts[replica].disk.SetFault(func(what, name string) error {
+			if what != "snapshot" || name != fresh {
+				return nil
+			}
+			attempts.Add(1)
+			time.Sleep(writing)
+			return syscall.ENOSPC
+		})
+		c.Kill(master, c.witnessOf(master, groupOf(c, master)))
+		beginTakeover(t, c, replica)
+		before := attempts.Load()
+		time.Sleep(20 * writing) // the attempts of this time are counted
+		if n := attempts.Load() - before; n == 0 || n > 5 {
+			t.Errorf("%d attempts", n)
+		}
+		c.hosts[replica].disk.SetFault(nil)
+		await(t, "the key", func() bool { return c.Call(replica, "GET", "a").Value.String() == "1" })
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // The lost nodes do not answer at all, as when their machines are off, and the time-out is Redis'.
 func TestTakeoverWithALongTimeout(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {

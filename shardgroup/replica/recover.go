@@ -131,7 +131,7 @@ func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, er
 	}
 	last := cmp.Or(log, snapshot)
 	req := raft.AppendEntriesRequest{PrevLogEntry: index, PrevLogTerm: term}
-	if last.Term < term || last.Term == term && last.Index <= index {
+	if !(Entry{index, term}).Before(last) {
 		return appendRequest(nil, &req), nil
 	}
 	own, err := termAt(store, snapshot, log, index)
@@ -239,6 +239,44 @@ func ReplaceLog(store *persistence.GroupStore, about []byte, file io.Reader) err
 		return err
 	}
 	return emptyLog(store.Log)
+}
+
+// Continues reports whether this member's log has all that another member lacks whose log ends at
+// last. Then EntriesAfter needs no snapshot for that member.
+func (r *Replica) Continues(last Entry) bool {
+	first, err := r.entries.FirstIndex()
+	term, found := r.termOf(last.Index)
+	return err == nil && (first == 1 || found && term == last.Term)
+}
+
+// Source is another member whose log is to be copied into this one's when both are closed.
+type Source struct {
+	ID   string `json:"id"`   // its server id; "": there is none
+	Last Entry  `json:"last"` // where its log ends
+}
+
+func keySource() []byte { return []byte("Source") }
+
+// SetSource records a Source on disk.
+func (r *Replica) SetSource(s Source) error {
+	b, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	return r.stable.Set(keySource(), b)
+}
+
+// SourceOf returns what SetSource has recorded in a store, the zero Source if nothing.
+func SourceOf(store *persistence.GroupStore) (s Source, err error) {
+	b, err := store.Stable.Get(keySource())
+	if isNotFound(err) {
+		return Source{}, nil
+	}
+	if err != nil {
+		return Source{}, err
+	}
+	err = json.Unmarshal(b, &s)
+	return s, err
 }
 
 // readOnlyLog keeps the library from truncating the old log.

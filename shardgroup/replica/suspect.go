@@ -81,6 +81,12 @@ const (
 // Entry names an entry of the log.
 type Entry struct{ Index, Term uint64 }
 
+// Before reports whether a log that ends at e is less up to date than one that ends at other, by
+// Raft's rule for elections.
+func (e Entry) Before(other Entry) bool {
+	return e.Term < other.Term || e.Term == other.Term && e.Index < other.Index
+}
+
 // Hold says where a member is held.
 type Hold struct {
 	Entry

@@ -128,7 +128,9 @@ type groups struct {
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
 	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a silent node
 	closing       bool
-	lacksSpace    bool // something could not be started or written since the disk is full
+
+	lacksSpace bool                    // something could not be started or written: the disk is full
+	retryAt    map[memberKey]time.Time // when to start a member again that has found no space
 }
 
 // close stops all members for good.
@@ -456,9 +458,15 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 // tryStart is startGroup, but returns no error for a full disk (space.go) or a silent node
 // (takeover_witness.go). After both, reconcile tries again. The caller holds mu.
 func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
+	began := time.Now()
+	if began.Before(gs.retryAt[s]) {
+		return true, nil
+	}
+	delete(gs.retryAt, s)
 	err = gs.startGroup(s)
 	switch {
 	case persistence.IsDiskFull(err):
+		gs.retryAt[s] = time.Now().Add(pauseAfter(time.Since(began)))
 		if !gs.lacksSpace {
 			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
 		}

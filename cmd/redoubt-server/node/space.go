@@ -27,6 +27,13 @@ func (gs *groups) failUnlessFull(err error) {
 	gs.lacksSpace = true
 }
 
+// pauseAfter returns how long a member is not started again after a start that took so long, and
+// found no space. A TAKEOVER may work for minutes before it fills the disk, and holds mu meanwhile.
+func pauseAfter(took time.Duration) time.Duration {
+	const factor, longest = 4, 5 * time.Minute
+	return min(factor*took, longest)
+}
+
 // How long a disk that has run full again must have room before the map says so.
 const (
 	minRoomTime = time.Minute

@@ -44,7 +44,8 @@ import (
 // Each generation has its own stores and bus channels, so old members have no vote in the new
 // generation. If a majority of the old members comes back and does not hear of the new map, it may
 // go on acknowledging writes, which are lost. That is why the command is refused while any live
-// node may have more of the log than this member.
+// node may have more of the log than this member. The exception is a witness from which the origin
+// can copy the rest.
 
 // Refusals of TAKEOVER.
 var (
@@ -128,11 +129,13 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 	case h.answers && h.role == roleData:
 		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
 			string(replicateTarget(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
+	case !h.answers || h.Failed:
+		advice = "it is cut off: mend the link, or, if it is dead, wait until it is marked as failed"
 	default:
-		advice = "it is or was the group's witness, without keys. If nobody who has them will come " +
-			"back, its log may save these writes: see Failover in docs/operations.md. To give them " +
-			"up, stop it, and repeat this when it is marked as failed. Before you stop it, wait " +
-			"until raft_pending is empty on the other masters, which may need its vote"
+		advice = "it is or was the group's witness, and this node cannot copy from it now: see " +
+			"Failover in docs/operations.md. To give these writes up, stop it, and repeat this when " +
+			"it is marked as failed. Before you stop it, wait until raft_pending is empty on the " +
+			"other masters, which may need its vote"
 	}
 	if !hasMetaLeader {
 		advice = "first the metadata group needs a leader. Start its nodes, " +
@@ -148,7 +151,7 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 func (ad *admin) rebuild(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) error {
-	lost, err := ad.lostLogPeers(ctx, m, group, g)
+	peers, err := ad.checkLogPeers(ctx, m, group, g)
 	if err != nil {
 		return err
 	}
@@ -165,11 +168,16 @@ func (ad *admin) rebuild(
 		return errNoData
 	}
 	if now.Version != m.Version {
-		if lost, err = ad.lostLogPeers(ctx, now, group, g); err != nil {
+		if peers, err = ad.checkLogPeers(ctx, now, group, g); err != nil {
 			return err
 		}
 	}
-	return ad.beginGeneration(ctx, group, g, lost)
+	if peers.offer.ID != "" {
+		if err := g.AcceptOffer(peers.offer); err != nil {
+			return fmt.Errorf("ERR this node cannot copy from the witness: %w", err)
+		}
+	}
+	return ad.beginGeneration(ctx, group, g, peers.lost)
 }
 
 // lostNodeTimeout bounds the wait for the answer of a node that may be lost. It is independent of
@@ -184,6 +192,8 @@ type logPeer struct {
 	role     role // in which it has more
 	unopened bool // its store is not open yet, so the length of its log is unknown
 	passed   bool // it has applied the entry before which this member is held
+
+	offer replica.Source // its witness has more, and this member can copy that; more is false then
 }
 
 // methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
@@ -219,6 +229,10 @@ func (gs *groups) askLogPeer(ctx context.Context, g *shardgroup.Group, h *logPee
 	for _, h.role = range []role{roleData, roleWitness} {
 		more, err := g.PeerHasMore(ctx, servers[h.role])
 		h.passed = err == nil && !more && g.HasPassedHold(ctx, servers[h.role])
+		if more && h.role == roleWitness && !h.Failed { // if failed, it may never see the new map
+			h.offer = g.AskOffer(ctx, servers[h.role])
+			more = h.offer.ID == ""
+		}
 		if errors.Is(err, bus.ErrNoMethod) {
 			h.unopened, err = gs.askStored(ctx, h.Node, memberKey{g.ID(), h.role, g.Generation()})
 		}
@@ -249,20 +263,28 @@ func (gs *groups) askLogPeers(
 	return others
 }
 
-// lostLogPeers returns the log peers that are marked as failed and do not answer. It returns an
-// error if any other may have more of the log than this member.
-func (ad *admin) lostLogPeers(
+// checkedPeers is what a TAKEOVER that may go on has learned of the log peers.
+type checkedPeers struct {
+	lost  []slotmap.NodeID // marked as failed, and silent
+	offer replica.Source   // of the witness with the longest log, if that has more than this member
+}
+
+// checkLogPeers returns an error if a log peer that is not lost may have more of the log than this
+// member has, or can copy.
+func (ad *admin) checkLogPeers(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
-) (lost []slotmap.NodeID, err error) {
+) (peers checkedPeers, err error) {
 	for _, h := range ad.groups.askLogPeers(ctx, m, group, g) {
 		switch {
 		case h.Failed && !h.answers:
-			lost = append(lost, h.ID)
+			peers.lost = append(peers.lost, h.ID)
 		case h.more:
-			return nil, hasMoreError(group, h, ad.topology.MetaLeader() != "")
+			return checkedPeers{}, hasMoreError(group, h, ad.topology.MetaLeader() != "")
+		case peers.offer.Last.Before(h.offer.Last):
+			peers.offer = h.offer
 		}
 	}
-	return lost, nil
+	return peers, nil
 }
 
 // beginGeneration commits the change of the map. All of the lost nodes must be marked as failed.
@@ -416,17 +438,18 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 	if len(older) == 0 {
 		return nil
 	}
-	old, from, err := gs.latestStore(older)
+	blank, err := replica.IsBlank(fresh)
+	if blank && err == nil {
+		err = gs.copyFromWitnesses(m, older)
+	}
 	if err != nil {
 		return err
 	}
-	blank, err := replica.IsBlank(fresh)
-	if blank && err == nil {
-		err = gs.copyFromWitness(m, from, old, from != older[0]) // latestStore has sorted them
+	old, err := gs.latestStore(older)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
-	}
+	err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
 	if err := errors.Join(err, old.Close()); err != nil {
 		return err
 	}
@@ -441,22 +464,28 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 
 // latestStore opens the store of the newest of these generations that is not blank, or of the
 // oldest if all are. The caller holds mu.
-func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, memberKey, error) {
-	slices.SortFunc(older, func(a, b memberKey) int { return cmp.Compare(b.generation, a.generation) })
-	for i, s := range older {
+func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, error) {
+	for i, s := range newestFirst(older) {
 		store, err := gs.openStore(s)
 		if err != nil {
-			return nil, s, err
+			return nil, err
 		}
 		blank, err := replica.IsBlank(store)
 		if err == nil && (!blank || i == len(older)-1) {
-			return store, s, nil
+			return store, nil
 		}
 		if err := errors.Join(err, store.Close()); err != nil {
-			return nil, s, err
+			return nil, err
 		}
 	}
-	return nil, memberKey{}, errNoData
+	return nil, errNoData
+}
+
+// newestFirst returns members of one group, sorted by falling generation.
+func newestFirst(members []memberKey) []memberKey {
+	return slices.SortedFunc(slices.Values(members), func(a, b memberKey) int {
+		return cmp.Compare(b.generation, a.generation)
+	})
 }
 
 // olderPosition returns the term and index of the last entry in this node's newest store of an
@@ -471,7 +500,7 @@ func (gs *groups) olderPosition(s memberKey) (term, index uint64, err error) {
 	if len(older) == 0 {
 		return 0, 0, nil
 	}
-	store, _, err := gs.latestStore(older)
+	store, err := gs.latestStore(older)
 	if err != nil {
 		return 0, 0, err
 	}

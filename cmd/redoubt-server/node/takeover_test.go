@@ -17,10 +17,11 @@ import (
 func TestWhatStopsTakeover(t *testing.T) {
 	group := &slotmap.Group{Members: []slotmap.NodeID{"me", "r"}, Witness: "w"}
 	for id, want := range map[slotmap.NodeID]string{
-		"w": "its log may save these writes", "former": "To give them up, stop it, and repeat this",
-		"r": "send it CLUSTER FAILOVER TAKEOVER instead",
+		"w": "this node cannot copy from it", "former": "To give these writes up, stop it",
+		"r": "send it CLUSTER FAILOVER TAKEOVER instead", "silent": "mend the link",
 	} {
-		h := &logPeer{Node: &slotmap.Node{ID: id, Host: "192.0.2.7", Port: 7000}}
+		node := &slotmap.Node{ID: id, Host: "192.0.2.7", Port: 7000}
+		h := &logPeer{Node: node, answers: id != "silent", role: roleWitness}
 		err := hasMoreError(group, h, true)
 		if !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "192.0.2.7:7000") {
 			t.Errorf("%s: %v", id, err)

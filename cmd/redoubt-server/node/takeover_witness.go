@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,17 +20,22 @@ import (
 
 // How the origin of a TAKEOVER gets the writes that only a witness has.
 //
-// The command is refused while a witness has more than the origin. But it may be committed late,
-// when a master has acknowledged further writes with the witness alone. If that master is lost
-// then, Raft cannot pass them on: the witness closes as soon as it hears of the new generation.
+// A master acknowledges writes with the witness alone while its replica lags, or is still without
+// data. If that master is lost and the witness cannot be elected, Raft cannot pass them on. Nor can
+// it after a TAKEOVER that is committed late: the witness closes when it hears of the new
+// generation.
 //
-//  1. The witness's node keeps the store until the group has a leader again (closedWitnesses).
-//  2. Before it rebuilds the group, the origin asks all nodes, itself too, where such a log ends.
+//  1. If a witness has more than the origin, the command asks whether the origin can copy the rest
+//     (Group.AskOffer). If not, it is refused. Otherwise the origin records that witness in its
+//     store before the map is changed.
+//  2. The witness's node keeps the store until the group has a leader again (closedWitnesses).
+//  3. Before it rebuilds the group, the origin asks all nodes, itself too, where such a log ends.
 //     The map no longer says which node was the witness. A node that has the store, and has not
-//     read it since it started, counts as having more.
-//  3. If one is longer than its own, the origin appends the rest to its own, in portions. As in
+//     read it since it started, counts as having more. So does the recorded witness.
+//  4. If one is longer than its own, the origin appends the rest to its own, in portions. As in
 //     Raft, it first drops entries that conflict with that log, and takes the witness's snapshot if
-//     that log begins after its own ends.
+//     that log begins after its own ends. It waits for a witness that is not closed yet, which may
+//     still acknowledge writes.
 //
 // The command asks only the witness of the origin's last generation. If the origin rebuilds from an
 // earlier one, it waits until every node answers or is marked as failed. It holds mu while it asks,
@@ -41,8 +47,7 @@ const (
 	methodEntries = "node.entries"
 	// methodSnapshot asks for a part of that witness's snapshot, by the same request.
 	methodSnapshot = "node.snapshot"
-	// entriesTimeout is how long the origin keeps asking for one portion. The witness may not have
-	// closed yet.
+	// entriesTimeout is how long the origin keeps asking for one portion.
 	entriesTimeout = 10 * time.Second
 	entriesRetry   = 200 * time.Millisecond
 	// openingTimeout is how long it waits for a node that says that it is opening the store, which
@@ -55,13 +60,14 @@ const (
 // Codes of the errors of these methods.
 const (
 	codeOpening        = "opening"        // ask again
+	codeNotClosed      = "notclosed"      // the witness runs, or may be started again: ask again
 	codeNoEntries      = "noentries"      // the log does not continue the caller's, or cannot be read
 	codeNeverCommitted = "nevercommitted" // replica.ErrNeverCommitted
 	codeCompacted      = "compacted"      // replica.ErrCompacted
 )
 
 // errSilentNode is returned when the origin has to wait for a node.
-var errSilentNode = errors.New("a node that may have acknowledged writes does not answer")
+var errSilentNode = errors.New("a node that may have acknowledged writes does not send them")
 
 // errNotDelivered is returned when the origin gives up what the witness has.
 var errNotDelivered = errors.New("the witness does not deliver")
@@ -75,10 +81,40 @@ type witnessRequest struct {
 	Offset int64 `json:"offset,omitempty"`
 }
 
+// copyFromWitnesses completes the store that the group is rebuilt from: the newest of these that
+// is not blank afterwards. The caller holds mu.
+func (gs *groups) copyFromWitnesses(m *slotmap.Map, older []memberKey) error {
+	blank := true
+	for i, s := range newestFirst(older) {
+		err := gs.withStore(s, func(store *persistence.GroupStore) (err error) {
+			accepted, err := shardgroup.AcceptedWitness(store)
+			if err != nil {
+				return err
+			}
+			if blank, err = replica.IsBlank(store); err != nil {
+				return err
+			}
+			if blank && accepted == "" && i < len(older)-1 {
+				return nil
+			}
+			if err := gs.copyFromWitness(m, s, store, m.Node(accepted), i > 0); err != nil {
+				return err
+			}
+			blank, err = replica.IsBlank(store)
+			return err
+		})
+		if err != nil || !blank {
+			return err
+		}
+	}
+	return nil
+}
+
 // copyFromWitness adds to the store of the closed member s what a witness of its generation has
-// beyond it. With awaitAll any silent node counts as that witness. The caller holds mu.
+// beyond it. accepted is the node whose offer s has accepted, or nil. With awaitAll any silent node
+// counts as that witness. The caller holds mu.
 func (gs *groups) copyFromWitness(
-	m *slotmap.Map, s memberKey, old *persistence.GroupStore, awaitAll bool,
+	m *slotmap.Map, s memberKey, old *persistence.GroupStore, accepted *slotmap.Node, awaitAll bool,
 ) error {
 	term, index, err := replica.LastOf(old)
 	if err != nil {
@@ -88,6 +124,9 @@ func (gs *groups) copyFromWitness(
 	witnesses, silent := gs.findWitnesses(m, key, term, index)
 	if i := slices.IndexFunc(silent, gs.isAwaited); awaitAll && i >= 0 {
 		return fmt.Errorf("%w: %s", errSilentNode, silent[i].ID)
+	}
+	if accepted != nil && !slices.Contains(witnesses, accepted) {
+		witnesses = append(witnesses, accepted)
 	}
 	for _, n := range witnesses {
 		switch err := (witnessCopy{gs, n, key, old}).run(); {
@@ -205,7 +244,11 @@ func (c witnessCopy) replaceLog() error {
 	if err != nil {
 		return err
 	}
-	return replica.ReplaceLog(c.to, snapshot.About, snapshot)
+	err = replica.ReplaceLog(c.to, snapshot.About, snapshot)
+	if errors.Is(err, shardgroup.ErrCopyLost) {
+		return nil // the witness has run again meanwhile; the next step begins anew
+	}
+	return err
 }
 
 // ask asks until it gets an answer or a final refusal, or its time is over. It fails with
@@ -237,7 +280,7 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 		}
 		switch {
 		case time.Now().Before(deadline) && sleep(c.gs.ctx, entriesRetry):
-		case !answered && c.gs.isAwaited(c.node):
+		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeNotClosed:
 			return nil, fmt.Errorf("%w: %s: %w", errSilentNode, c.node.ID, err)
 		default:
 			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
@@ -258,11 +301,8 @@ func (gs *groups) serveWitness(
 		gs.witnesses.mu.lock()
 		defer gs.witnesses.mu.unlock()
 		w := gs.witnesses.stores[s]
-		if w == nil && !gs.witnessesListed.Load() {
-			return nil, &bus.RemoteError{Code: codeOpening, Msg: "the node is starting"}
-		}
 		if w == nil {
-			return nil, fmt.Errorf("no closed witness has the store %q", r.Store)
+			return nil, gs.whyNotClosed(s)
 		}
 		_, err := w.get(func() (*persistence.GroupStore, error) { return gs.openStore(s) })
 		if err != nil {
@@ -282,6 +322,18 @@ func (gs *groups) serveWitness(
 		}
 		return nil, &bus.RemoteError{Code: code, Msg: err.Error()}
 	}
+}
+
+// whyNotClosed is the answer to a request for a store that closedWitnesses lacks.
+func (gs *groups) whyNotClosed(s memberKey) error {
+	if !gs.witnessesListed.Load() {
+		return &bus.RemoteError{Code: codeOpening, Msg: "the node is starting"}
+	}
+	stored, err := gs.storedMembers()
+	if s.role == roleWitness && slices.Contains(stored, s) {
+		return &bus.RemoteError{Code: codeNotClosed, Msg: "the node has not closed its witness yet"}
+	}
+	return cmp.Or(err, fmt.Errorf("no closed witness has the store %q", s.store()))
 }
 
 // entries answers methodEntries. An entry that needs several answers is read anew for each.
