@@ -3,6 +3,7 @@ package shardgroup
 import (
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"io"
 	"log/slog"
@@ -78,61 +79,94 @@ func (g *Group) PeerHasMore(ctx context.Context, serverID string) (bool, error) 
 	return err == nil && string(theirs) > string(mine), err
 }
 
-// offerMethod asks a witness whether a TAKEOVER can copy from it. The request is the position at
-// which the caller's log ends. The answer is the witness's lastPosition; empty means no.
-const offerMethod = "offer"
+// canCopyMethod asks a witness whether a TAKEOVER can copy from it. The request is the caller's
+// last entry, the answer a canCopyAnswer, both in JSON.
+const canCopyMethod = "cancopy"
 
-// AskOffer asks a running witness whether this member can copy all that it lacks from the witness's
-// store, once both are closed. If not, or without an answer, it returns the zero Source.
-func (g *Group) AskOffer(ctx context.Context, witness string) replica.Source {
-	answer, err := g.call(ctx, witness, offerMethod, encodePosition(g.replica.Last()))
-	last, ok := decodePosition(answer)
-	if err != nil || !ok {
-		return replica.Source{}
-	}
-	return replica.Source{ID: witness, Last: last}
+type canCopyAnswer struct {
+	Last       replica.Entry `json:"last"`
+	Suffices   bool          `json:"suffices"`    // the witness has all that the caller lacks
+	BeganEmpty bool          `json:"began_empty"` // its log begins with the first entry of all
 }
 
-// serveOffer answers offerMethod. A witness that knows a leader says no: the group may still
-// acknowledge writes.
-func (g *Group) serveOffer(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	last, ok := decodePosition(body)
+// ErrBeganEmpty is returned when a copy from the witness would replace the keys of an older
+// generation, which this node still has, by a generation that began without any.
+var ErrBeganEmpty = errors.New("shardgroup: the witness's generation began without keys")
+
+// AskCanCopy asks a running witness whether this member can copy all that it lacks from the
+// witness's store, once both are closed. replica.ErrCompacted and ErrBeganEmpty are final; other
+// errors may pass.
+func (g *Group) AskCanCopy(ctx context.Context, witness string) (replica.WitnessLog, error) {
+	term, index := g.replica.Last()
+	own, _ := json.Marshal(replica.Entry{Term: term, Index: index}) // numbers cannot fail
+	var answer canCopyAnswer
+	body, err := g.call(ctx, witness, canCopyMethod, own)
+	if err == nil {
+		err = json.Unmarshal(body, &answer)
+	}
+	switch {
+	case err != nil && !errors.Is(err, bus.ErrNoMethod): // an older build cannot tell
+		return replica.WitnessLog{}, err
+	case !answer.Suffices:
+		return replica.WitnessLog{}, replica.ErrCompacted
+	case answer.BeganEmpty && index == 0 && g.opt.OlderLast.Index > 0:
+		return replica.WitnessLog{}, ErrBeganEmpty
+	}
+	return replica.WitnessLog{ID: witness, Last: answer.Last}, nil
+}
+
+// serveCanCopy answers canCopyMethod.
+func (g *Group) serveCanCopy(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	var theirs replica.Entry
+	switch err := json.Unmarshal(body, &theirs); {
+	case err != nil:
+		return nil, err
+	case g.Leader() != "":
+		return nil, errors.New("the witness knows a leader, which may still acknowledge writes")
+	case g.ownFull(0):
+		return nil, ErrNoSpace // its store might not open again
+	}
+	term, index := g.replica.Last()
 	hasKeys := g.replica.SnapshotBytes() > markerBytes
-	if !ok || g.Leader() != "" || !hasKeys && !g.replica.Continues(last) {
-		return nil, nil
-	}
-	return g.lastPosition(), nil
+	return json.Marshal(canCopyAnswer{
+		Last:       replica.Entry{Term: term, Index: index},
+		Suffices:   hasKeys || g.replica.HasEntriesAfter(theirs),
+		BeganEmpty: g.replica.HasEntriesAfter(replica.Entry{}),
+	})
 }
 
-// AcceptOffer records that this member is to copy from a witness before a group is rebuilt from
-// it. The record is on disk, so it also holds after a restart: see AcceptedWitness.
-func (g *Group) AcceptOffer(offer replica.Source) error {
+// RecordWitness records that this member is to copy from a witness before a group is rebuilt from
+// it. The record is on disk, so it also holds after a restart: see AwaitedWitness.
+func (g *Group) RecordWitness(w replica.WitnessLog) error {
 	if g.ownFull(0) {
 		return ErrNoSpace // the write would wait for space
 	}
-	return g.replica.SetSource(offer)
+	return g.replica.RecordWitness(w)
 }
 
-// AcceptedWitness returns the node whose offer a closed member has accepted, "" if there is none or
-// the member has all that was offered.
-func AcceptedWitness(store *persistence.GroupStore) (slotmap.NodeID, error) {
-	offer, err := replica.SourceOf(store)
+// AwaitedWitness returns the node of the witness that a closed member has recorded, "" if there is
+// none or the member's log ends no earlier than that witness's did.
+func AwaitedWitness(store *persistence.GroupStore) (slotmap.NodeID, error) {
+	w, err := replica.RecordedWitness(store)
 	if err != nil {
 		return "", err
 	}
-	term, index, err := replica.LastOf(store)
-	if err != nil || !(replica.Entry{Index: index, Term: term}).Before(offer.Last) {
+	last, err := replica.LastOf(store)
+	if err != nil || !last.Before(w.Last) {
 		return "", err
 	}
-	return nodeOf(offer.ID), nil
+	return nodeOf(w.ID), nil
 }
 
 // LongestLog returns the data member with the longest log of this generation, "" if none is longer
 // than this member's. A node that has closed its member remembers where the log ended
 // (keepAnsweringLast), and so does its member of the later generation. A node that answers but
 // runs no such member is asked again until ctx ends, and is then returned in notRunning: it may be
-// loading its keys. A node that does not answer is ignored, unless it votes and a witness has more
-// than all who do answer, and than it has offered: the witness got that from such a node since.
+// loading its keys.
+//
+// A node that does not answer is ignored, with one exception. If a witness has more than every node
+// that answers, and more than RecordWitness has recorded, a silent voter must have sent it those
+// entries. That voter is returned.
 func (g *Group) LongestLog(
 	ctx context.Context, later *slotmap.Group,
 ) (most slotmap.NodeID, notRunning []*slotmap.Node) {
@@ -170,9 +204,10 @@ func (g *Group) LongestLog(
 			}
 		}
 	}
-	offer, _ := replica.SourceOf(g.dep.Store) // without it the TAKEOVER is left to the silent node
-	offered := string(encodePosition(offer.Last.Term, offer.Last.Index))
-	if <-witnessed > max(last, offered) && most == "" && len(notRunning) == 0 {
+	// If the record cannot be read the silent voter is returned, which loses nothing.
+	recorded, _ := replica.RecordedWitness(g.dep.Store)
+	known := max(last, string(encodePosition(recorded.Last)))
+	if <-witnessed > known && most == "" && len(notRunning) == 0 {
 		most = silent
 	}
 	return most, notRunning
@@ -242,21 +277,21 @@ func (g *Group) keepAnsweringLast() {
 func AnswerForWitness(
 	b *bus.Bus, id slotmap.GroupID, generation uint64, store *persistence.GroupStore,
 ) error {
-	term, index, err := replica.LastOf(store)
+	last, err := replica.LastOf(store)
 	if err != nil {
 		return err
 	}
-	b.Handle(methodOf(id, generation, endedMethod, true), answerWith(encodePosition(term, index)))
+	b.Handle(methodOf(id, generation, endedMethod, true), answerWith(encodePosition(last)))
 	return nil
 }
 
 // LongestWitness asks nodes where the logs of their witnesses of an older generation end. It
-// returns the node with the longest one, nil if none goes beyond this term and index. Of the nodes
+// returns the node with the longest one, nil if none goes beyond the entry own. Of the nodes
 // that name no position, those that answer are unaware: they have no such witness, or have not read
 // its log since they started.
 func LongestWitness(
 	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
-	generation, term, index uint64,
+	generation uint64, own replica.Entry,
 ) (longest *slotmap.Node, unaware, silent []*slotmap.Node) {
 	ends, answers := make([]string, len(nodes)), make([]bool, len(nodes))
 	var wg sync.WaitGroup
@@ -264,7 +299,7 @@ func LongestWitness(
 		wg.Go(func() { ends[i], answers[i] = lastOfWitness(ctx, b, n.ServerID(), id, generation) })
 	}
 	wg.Wait()
-	last := string(encodePosition(term, index))
+	last := string(encodePosition(own))
 	for i, end := range ends {
 		switch {
 		case !answers[i]:
@@ -299,20 +334,13 @@ func answerWith(body []byte) bus.Handler {
 func (g *Group) lastPosition() []byte {
 	term, index := g.replica.Last()
 	if index == 0 {
-		term, index = g.opt.OlderTerm, g.opt.OlderIndex
+		return encodePosition(g.opt.OlderLast)
 	}
-	return encodePosition(term, index)
+	return encodePosition(replica.Entry{Term: term, Index: index})
 }
 
-func encodePosition(term, index uint64) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, term), index)
-}
-
-func decodePosition(b []byte) (e replica.Entry, ok bool) {
-	if len(b) != 16 {
-		return replica.Entry{}, false
-	}
-	return replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}, true
+func encodePosition(e replica.Entry) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, e.Term), e.Index)
 }
 
 // serveLast answers with lastPosition.

@@ -32,7 +32,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 		exportMethod:  g.serveExport,
 		servedMethod:  g.serveServed,
 		prepareMethod: g.servePrepare,
-		offerMethod:   g.serveOffer,
+		canCopyMethod: g.serveCanCopy,
 	}
 }
 

@@ -35,8 +35,8 @@ const (
 	maxCopyWait = 4 * time.Hour
 )
 
-// ErrCopyLost is returned when the source has another snapshot than at the first part.
-var ErrCopyLost = errors.New("shardgroup: this part of the snapshot is not at hand; begin anew")
+// ErrSnapshotChanged is returned when the source has another snapshot than at the first part.
+var ErrSnapshotChanged = errors.New("shardgroup: the source has another snapshot by now")
 
 // SnapshotSource answers one receiver's calls. It keeps the file open from one part to the next.
 // The zero value is ready.
@@ -59,7 +59,7 @@ func (s *SnapshotSource) Part(
 		*s = SnapshotSource{about, file, offset}
 		if _, err := io.CopyN(io.Discard, file, int64(offset)); err != nil {
 			s.Close()
-			return nil, fmt.Errorf("%w: %w", ErrCopyLost, err)
+			return nil, fmt.Errorf("%w: %w", ErrSnapshotChanged, err)
 		}
 	}
 	answer := bytes.NewBuffer(binary.BigEndian.AppendUint32(nil, uint32(len(s.about))))
@@ -129,7 +129,7 @@ func (c *SnapshotCopy) fill() error {
 	head := 4 + int(binary.BigEndian.Uint32(answer))
 	about, part := answer[4:head], answer[head:]
 	if c.About != nil && string(about) != string(c.About) {
-		return ErrCopyLost
+		return ErrSnapshotChanged
 	}
 	c.About, c.part, c.over = about, part, len(part) == 0
 	c.offset += uint64(len(part))

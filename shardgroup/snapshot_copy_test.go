@@ -28,8 +28,8 @@ func TestSnapshotCopyAsksAgain(t *testing.T) {
 		want  error
 	}{
 		"the same snapshot": {"old", whole, nil},
-		"a newer one":       {"new", whole[1:], ErrCopyLost},
-		"a shorter one":     {"new", whole[:100], ErrCopyLost},
+		"a newer one":       {"new", whole[1:], ErrSnapshotChanged},
+		"a shorter one":     {"new", whole[:100], ErrSnapshotChanged},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var source SnapshotSource

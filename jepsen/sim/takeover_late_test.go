@@ -103,6 +103,42 @@ func testOnlyTheWitnessAnswers(t *testing.T, restart bool) {
 	})
 }
 
+// The origin of a late TAKEOVER restarts on a full disk, where its old store is the slower one to
+// fail. When there is room it asks the master, which has more, before it begins the generation.
+func TestTakeoverIsTakenBackAfterAFullDisk(t *testing.T) {
+	var master, witness int
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, m, w int) {
+		master, witness = m, w
+		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
+		time.Sleep(3 * time.Second) // master and witness acknowledge writes
+	}, func(t *testing.T, c *Cluster, replica int) {
+		old := "group-" + string(groupOf(c, replica))
+		do(t, c, replica, "CLUSTER", "SAVECONFIG")
+		c.Kill(replica, witness)
+		c.Net.Reset(c.Name(master), c.Name(replica)) // what was on its way is lost
+		c.Net.Delay(c.Name(master), c.Name(replica), 0)
+		var failures atomic.Int32
+		c.hosts[replica].disk.SetFault(func(_, name string) error {
+			if name == old {
+				time.Sleep(time.Second) // it reads the log
+				failures.Add(1)
+			}
+			if strings.HasPrefix(name, old) {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		back(t, c, replica)
+		// In about one run of fifty it has asked before it was killed, and needs no old store.
+		Until(20*time.Second, func() bool { return failures.Load() >= 2 })
+		c.hosts[replica].disk.SetFault(nil)
+		time.Sleep(15 * time.Second) // the origin decides without the witness
+		back(t, c, witness)
+		time.Sleep(15 * time.Second) // the group settles
+	})
+}
+
 // restartWithMapOf restarts a witness when it has saved the map that a replica has now. The replica
 // is down meanwhile, so it has to ask again afterwards.
 func restartWithMapOf(t *testing.T, c *Cluster, replica, witness int) {

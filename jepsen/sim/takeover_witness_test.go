@@ -1,12 +1,17 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -66,32 +71,23 @@ func TestSecondTakeoverCopiesFromTheWitness(t *testing.T) {
 	})
 }
 
-// The origin is restarted before it has copied anything. It still knows which witness to ask.
-func TestTakeoverRemembersTheWitness(t *testing.T) {
-	secondMasterIsLost(t, func(t *testing.T, c *Cluster, origin, witness int, next string) {
-		c.atNextUse(origin, next, func() error {
-			c.Net.CutBoth(c.Name(origin), c.Name(witness))
-			return nil
-		})
-		beginTakeover(t, c, origin)
-		c.Kill(origin)
-		c.Net.HealAll()
-		back(t, c, origin)
-	})
-}
-
 // The witness's node restarts with a map from before the TAKEOVER, and opens the witness again.
 // That takes longer than the origin asks a node that is silent.
 func TestTakeoverWaitsUntilTheWitnessIsClosed(t *testing.T) {
 	secondMasterIsLost(t, func(t *testing.T, c *Cluster, origin, witness int, next string) {
-		started := make(chan error, 1)
+		disk, started := c.hosts[witness].disk, make(chan error, 1)
+		oldMap, err := disk.LoadConfig()
+		if err != nil {
+			t.Fatal(err)
+		}
 		c.atNextUse(origin, next, func() error {
 			c.Kill(witness)
+			disk.Reopen()
 			c.atNextUse(witness, "witness-"+string(groupOf(c, origin))+".1", func() error {
 				time.Sleep(loadingTime)
 				return nil
 			})
-			go func() { started <- c.Start(witness) }()
+			go func() { started <- errors.Join(disk.SaveConfig(oldMap), c.Start(witness)) }()
 			return nil
 		})
 		beginTakeover(t, c, origin)
@@ -99,6 +95,57 @@ func TestTakeoverWaitsUntilTheWitnessIsClosed(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// The witness's disk is full, so that its store does not open again once it is closed. The command
+// is refused if that is known, and otherwise the rebuild waits.
+func TestTakeoverWaitsForRoomOnTheWitness(t *testing.T) {
+	secondMasterIsLost(t, func(t *testing.T, c *Cluster, origin, witness int, _ string) {
+		c.hosts[witness].full.Store(true)
+		refusedForLong(t, c, origin, "has a full disk")
+		c.hosts[witness].full.Store(false)
+		c.fill(witness, "witness-", "open")
+		beginTakeover(t, c, origin)
+		time.Sleep(loadingTime) // longer than other failures to open are waited for
+		c.hosts[witness].disk.SetFault(nil)
+	})
+}
+
+// refusedForLong expects that a TAKEOVER is refused for ten seconds, in the end with this text.
+func refusedForLong(t *testing.T, c *Cluster, host int, text string) {
+	t.Helper()
+	Until(10*time.Second, func() bool {
+		return c.Call(host, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+	})
+	refused(t, c, host, text, "CLUSTER", "FAILOVER", "TAKEOVER")
+}
+
+// A node without keys has taken a group over, and is lost. The old master comes back with the only
+// copy of the keys, which its TAKEOVER must not replace unasked by what the witness has.
+func TestTakeoverKeepsKeysThatTheWitnessNeverHad(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const old, empty = 2, 5
+		do(t, c, old, "SET", "a", "1")
+		group := groupOf(c, old)
+		first := c.witnessOf(old, group)
+		do(t, c, old, "CLUSTER", "SAVECONFIG")
+		c.Kill(old, empty, first)
+		c.Wipe(empty, false)
+		c.Wipe(first, false)
+		back(t, c, empty, first)
+		needMetaLeader(t, c, c.allBut(old, empty, first)[0])
+		takeOver(t, c, empty)
+		await(t, "a witness", func() bool { return c.witnessHasAll(empty) })
+		witness := c.witnessOf(empty, group)
+		c.Kill(empty)
+		back(t, c, old)
+		refusedForLong(t, c, old, "began anew")
+		c.Kill(witness)
+		takeOver(t, c, old)
+		if got := do(t, c, old, "GET", "a"); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
 }
 
 // countSlowly increments a key n times. The pauses let ticks tell the witness how much of its log
@@ -114,13 +161,15 @@ func countSlowly(t *testing.T, c *Cluster, master int, key string, n int) {
 // A master and its only replica are lost, and a node without their keys takes the group over. It
 // gets them from the witness. If that has cut its log, the command is refused.
 func TestTakeoverWithTheWitnessAlone(t *testing.T) {
-	for name, writes := range map[string]int{"the log is whole": 1, "the log is cut": 500} {
+	for name, cut := range map[string]bool{"the log is whole": false, "the log is cut": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 				const master, replica = 2, 5
-				lost := []slotmap.NodeID{c.Node(master).Self(), c.Node(replica).Self()}
-				witness := c.witnessOf(master, groupOf(c, master))
-				countSlowly(t, c, master, "a", writes)
+				lost, witness := c.Node(master).Self(), c.witnessOf(master, groupOf(c, master))
+				do(t, c, master, "SET", "a", "1")
+				if cut {
+					countSlowly(t, c, master, "a", 500)
+				}
 				await(t, "a witness with the writes", func() bool { return c.witnessHasAll(master) })
 				c.Kill(master, replica)
 				origin := 3
@@ -128,11 +177,10 @@ func TestTakeoverWithTheWitnessAlone(t *testing.T) {
 					origin = 4
 				}
 				await(t, "REPLICATE", func() bool {
-					return c.Call(origin, "CLUSTER", "REPLICATE", string(lost[0])).Err == nil
+					return c.Call(origin, "CLUSTER", "REPLICATE", string(lost)).Err == nil
 				})
-				if writes > 1 {
-					awaitFailed(t, c, lost...)
-					refused(t, c, origin, "cannot copy from it", "CLUSTER", "FAILOVER", "TAKEOVER")
+				if cut {
+					refusedForLong(t, c, origin, "has deleted the log")
 					return
 				}
 				takeOver(t, c, origin)
@@ -145,10 +193,20 @@ func TestTakeoverWithTheWitnessAlone(t *testing.T) {
 	}
 }
 
-// Three of five voters are lost. A replica that lags and the witness are left, whose log is cut but
-// continues the replica's. One TAKEOVER is enough, though the witness has its writes from a voter
-// that does not answer.
-func TestTakeoverOnAVoterThatLags(t *testing.T) {
+// needMetaLeader rebuilds the metadata group on a host if the lost nodes were its majority.
+func needMetaLeader(t *testing.T, c *Cluster, host int) {
+	t.Helper()
+	time.Sleep(5 * time.Second) // a leader that has lost its majority steps down
+	if !Until(10*time.Second, func() bool { return c.Node(host).MetaLeader() != "" }) {
+		c.rebuildMeta(t, host)
+	}
+}
+
+// threeVotersAreLost leaves of five voters a replica that lags, origin, and the witness, whose log
+// is cut but continues the replica's. takeover must keep the writes that only the witness has.
+func threeVotersAreLost(
+	t *testing.T, takeover func(t *testing.T, c *Cluster, origin, witness int),
+) {
 	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
 		const master, origin, writes = 0, 2, 500 // slot 3300: hosts 0, 2, 4 and 6
 		countSlowly(t, c, master, "b", writes-10)
@@ -156,16 +214,61 @@ func TestTakeoverOnAVoterThatLags(t *testing.T) {
 		countSlowly(t, c, master, "b", 10)
 		await(t, "a witness with the writes", func() bool { return c.witnessHasAll(master) })
 		lost := []slotmap.NodeID{c.Node(master).Self(), c.Node(4).Self(), c.Node(6).Self()}
+		witness := c.witnessOf(master, groupOf(c, master))
 		c.Kill(master, 4, 6)
 		back(t, c, origin)
-		if !Until(10*time.Second, func() bool { return c.Node(1).MetaLeader() != "" }) {
-			c.rebuildMeta(t, 1)
-		}
+		needMetaLeader(t, c, 1)
 		awaitFailed(t, c, lost...)
-		do(t, c, origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+		takeover(t, c, origin, witness)
+		await(t, "a master", func() bool { return c.Call(origin, "GET", "b").Err == nil })
 		if got := do(t, c, origin, "GET", "b"); got != strconv.Itoa(writes) {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no",
 		"--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
+
+// One TAKEOVER is enough, though the witness has its writes from a voter that does not answer.
+func TestTakeoverOnAVoterThatLags(t *testing.T) {
+	threeVotersAreLost(t, func(t *testing.T, c *Cluster, origin, _ int) {
+		do(t, c, origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+	})
+}
+
+// The origin is restarted before it has copied anything, and does not reach the witness at first.
+// It still knows that it has to wait for that node.
+func TestTakeoverRemembersTheWitness(t *testing.T) {
+	threeVotersAreLost(t, func(t *testing.T, c *Cluster, origin, witness int) {
+		var cut atomic.Bool
+		c.hosts[origin].disk.SetFault(func(what, name string) error {
+			if what == "group" && strings.HasPrefix(name, "group-") && !cut.Swap(true) {
+				c.Net.CutBoth(c.Name(origin), c.Name(witness))
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		var command sync.WaitGroup
+		command.Go(func() { c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER") })
+		await(t, "the new generation", cut.Load)
+		c.Kill(origin)
+		command.Wait()
+		time.AfterFunc(5*time.Second, c.Net.HealAll)
+		back(t, c, origin)
+	})
+}
+
+// A node has the store of a witness that it does not run, as after a removal that has failed. A
+// TAKEOVER does not wait for that witness to close.
+func TestTakeoverBesideALeftoverWitness(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group := groupOf(c, master)
+		other := c.allBut(master, replica, c.witnessOf(master, group))[0]
+		store, err := c.hosts[other].disk.OpenGroup("witness-"+string(group), persistence.GroupOptions{})
+		if err != nil || store.Close() != nil {
+			t.Fatalf("no store is left over: %v", err)
+		}
+		c.Kill(master, c.witnessOf(master, group))
+		takeOver(t, c, replica)
+	}, "--cluster-require-full-coverage", "no")
 }

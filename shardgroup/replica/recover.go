@@ -32,11 +32,11 @@ func Recover(
 	if own, err := old.Stable.GetUint64(keyTerm()); err == nil {
 		term = max(term, own)
 	}
-	lastTerm, _, err := LastOf(old) // Extend may have added entries of a later term
+	last, err := LastOf(old) // Extend may have added entries of a later term
 	if err != nil {
 		return err
 	}
-	if err := fresh.Stable.SetUint64(keyTerm(), max(term, lastTerm, 1)); err != nil {
+	if err := fresh.Stable.SetUint64(keyTerm(), max(term, last.Term, 1)); err != nil {
 		return fmt.Errorf("storing the term: %w", err)
 	}
 	alone := toRaft(Configuration{Servers: []Server{{ID: id, Voter: true}}})
@@ -64,10 +64,9 @@ func Recover(
 }
 
 // LastOf is where the log of a closed member ends, or else its newest snapshot: see Replica.Last.
-func LastOf(store *persistence.GroupStore) (term, index uint64, err error) {
+func LastOf(store *persistence.GroupStore) (Entry, error) {
 	snapshot, log, err := endsOf(store)
-	last := cmp.Or(log, snapshot)
-	return last.Term, last.Index, err
+	return cmp.Or(log, snapshot), err
 }
 
 // endsOf returns the last entries of a closed member's newest snapshot and of its log; zero if it
@@ -121,17 +120,18 @@ func termAt(store *persistence.GroupStore, snapshot, log Entry, index uint64) (u
 	return e.Term, err
 }
 
-// EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow the entry
-// with this term and index; none if the log ends before. It fails if it ends later, and does not
+// EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow another
+// log's last entry; none if the log ends before. It fails if it ends later, and does not
 // have that entry.
-func EntriesAfter(store *persistence.GroupStore, term, index uint64) ([]byte, error) {
+func EntriesAfter(store *persistence.GroupStore, after Entry) ([]byte, error) {
+	term, index := after.Term, after.Index
 	snapshot, log, err := endsOf(store)
 	if err != nil {
 		return nil, err
 	}
 	last := cmp.Or(log, snapshot)
 	req := raft.AppendEntriesRequest{PrevLogEntry: index, PrevLogTerm: term}
-	if !(Entry{index, term}).Before(last) {
+	if !after.Before(last) {
 		return appendRequest(nil, &req), nil
 	}
 	own, err := termAt(store, snapshot, log, index)
@@ -232,7 +232,7 @@ func ReplaceLog(store *persistence.GroupStore, about []byte, file io.Reader) err
 	if err != nil {
 		return err
 	}
-	if _, last, err := LastOf(store); err != nil || m.Index <= last {
+	if last, err := LastOf(store); err != nil || m.Index <= last.Index {
 		return cmp.Or(err, ErrCompacted)
 	}
 	if err := storeCopy(store.Snapshots, m, file, false); err != nil {
@@ -241,42 +241,42 @@ func ReplaceLog(store *persistence.GroupStore, about []byte, file io.Reader) err
 	return emptyLog(store.Log)
 }
 
-// Continues reports whether this member's log has all that another member lacks whose log ends at
+// HasEntriesAfter reports whether this log has all entries that another one lacks, which ends at
 // last. Then EntriesAfter needs no snapshot for that member.
-func (r *Replica) Continues(last Entry) bool {
+func (r *Replica) HasEntriesAfter(last Entry) bool {
 	first, err := r.entries.FirstIndex()
 	term, found := r.termOf(last.Index)
 	return err == nil && (first == 1 || found && term == last.Term)
 }
 
-// Source is another member whose log is to be copied into this one's when both are closed.
-type Source struct {
-	ID   string `json:"id"`   // its server id; "": there is none
-	Last Entry  `json:"last"` // where its log ends
+// WitnessLog says where the log of a witness ends.
+type WitnessLog struct {
+	ID   string `json:"id"` // the witness's server id
+	Last Entry  `json:"last"`
 }
 
-func keySource() []byte { return []byte("Source") }
+func keyWitnessLog() []byte { return []byte("WitnessLog") }
 
-// SetSource records a Source on disk.
-func (r *Replica) SetSource(s Source) error {
-	b, err := json.Marshal(s)
+// RecordWitness writes to disk that a witness's log is to be copied into this member's, when both
+// are closed.
+func (r *Replica) RecordWitness(w WitnessLog) error {
+	b, err := json.Marshal(w)
 	if err != nil {
 		return err
 	}
-	return r.stable.Set(keySource(), b)
+	return r.stable.Set(keyWitnessLog(), b)
 }
 
-// SourceOf returns what SetSource has recorded in a store, the zero Source if nothing.
-func SourceOf(store *persistence.GroupStore) (s Source, err error) {
-	b, err := store.Stable.Get(keySource())
+// RecordedWitness returns what RecordWitness has written to a store, the zero value if nothing.
+func RecordedWitness(store *persistence.GroupStore) (w WitnessLog, err error) {
+	b, err := store.Stable.Get(keyWitnessLog())
 	if isNotFound(err) {
-		return Source{}, nil
+		return WitnessLog{}, nil
 	}
-	if err != nil {
-		return Source{}, err
+	if err == nil {
+		err = json.Unmarshal(b, &w)
 	}
-	err = json.Unmarshal(b, &s)
-	return s, err
+	return w, err
 }
 
 // readOnlyLog keeps the library from truncating the old log.

@@ -124,9 +124,9 @@ func (m closedMember) open(
 // steps that it took.
 func catchUp(to, from *persistence.GroupStore) (steps string, err error) {
 	for more := true; more && err == nil; {
-		term, index, _ := LastOf(to)
+		last, _ := LastOf(to)
 		var entries []byte
-		switch entries, err = EntriesAfter(from, term, index); {
+		switch entries, err = EntriesAfter(from, last); {
 		case errors.Is(err, ErrNeverCommitted):
 			steps, err = steps+"drop ", DropLast(to)
 		case errors.Is(err, ErrCompacted):
@@ -201,9 +201,9 @@ func TestClosedMemberCatchesUp(t *testing.T) {
 				defer own.Close()
 				defer other.Close()
 				steps, err := catchUp(own, other)
-				term, index, _ := LastOf(own)
-				if steps != c.steps || (Entry{index, term}) != c.end || !errors.Is(err, c.err) {
-					t.Errorf("after %q the log ends at %d of term %d: %v", steps, index, term, err)
+				last, _ := LastOf(own)
+				if steps != c.steps || last != c.end || !errors.Is(err, c.err) {
+					t.Errorf("after %q the log ends at %+v: %v", steps, last, err)
 				}
 			})
 		}

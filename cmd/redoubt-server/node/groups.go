@@ -116,6 +116,7 @@ type groups struct {
 
 	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
 	witnessesListed atomic.Bool     // witnesses has those that were on the disk at the start
+	rescanDue       atomic.Bool     // a TAKEOVER has asked for a store that witnesses lacks
 
 	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
 	sorted atomic.Pointer[[]*shardgroup.Group]
@@ -126,11 +127,10 @@ type groups struct {
 	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
-	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a silent node
+	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
 	closing       bool
-
-	lacksSpace bool                    // something could not be started or written: the disk is full
-	retryAt    map[memberKey]time.Time // when to start a member again that has found no space
+	lacksSpace    bool       // something could not be started or written since the disk is full
+	retryAt       retryTimes // of members that have found the disk full
 }
 
 // close stops all members for good.
@@ -205,13 +205,13 @@ func (gs *groups) reconcile() (settled bool) {
 			gs.log.Error("the rebuilt metadata group cannot be followed yet", "error", err)
 		}
 	}
-	lacksSpace, err := gs.startFormerMembers(m)
+	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt, or not yet
+	lacksSpace, err := gs.startFormerMembers(m, kept)
 	if err != nil {
 		gs.fail(err)
 		return false
 	}
 	gs.witnessesListed.Store(true)
-	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt after all
 	for s, g := range gs.open {
 		switch {
 		case gs.keepsOlder(m, s, g):
@@ -235,7 +235,9 @@ func (gs *groups) reconcile() (settled bool) {
 		}
 		lacksSpace = lacksSpace || waits
 	}
-	gs.lacksSpace = lacksSpace
+	if gs.lacksSpace = lacksSpace; !lacksSpace {
+		clear(gs.retryAt)
+	}
 	gs.formerStarted = !lacksSpace // a member waiting for space may become a former member
 	gs.useOwnGroup(m)
 	return gs.dropOlder(m) && len(removals)+len(kept) == 0 && !lacksSpace
@@ -316,12 +318,16 @@ func (gs *groups) latestGeneration(m *slotmap.Map, id slotmap.GroupID) uint64 {
 }
 
 // startFormerMembers starts the stored members that the map no longer lists: their groups may need
-// their votes to remove them. It scans the stores once after start-up, and again while members wait
-// for disk space. Members whose group is not in the map are retried on each call, since a rebuilt
-// metadata group may learn of the group later. The caller holds mu.
-func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error) {
+// their votes to remove them. It scans the stores once after start-up, again while members wait for
+// disk space, and when rescanDue is set. Members whose group is not in the map are retried on each
+// call, since a rebuilt metadata group may learn of the group later. If the origin of a TAKEOVER
+// has to wait for space, its group is added to kept: keepsOlder has not asked the others yet. The
+// caller holds mu.
+func (gs *groups) startFormerMembers(
+	m *slotmap.Map, kept map[slotmap.GroupID]bool,
+) (lacksSpace bool, err error) {
 	members := gs.absent
-	if !gs.formerStarted {
+	if gs.rescanDue.Swap(false) || !gs.formerStarted {
 		if members, err = gs.storedMembers(); err != nil {
 			return false, err
 		}
@@ -353,6 +359,8 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		}
 		if lacksSpace = lacksSpace || waits; !waits {
 			gs.log.Info(why, "group", s.group, "witness", s.role == roleWitness)
+		} else if gs.originatesFrom(m, s) {
+			kept[s.group] = true
 		}
 	}
 	return lacksSpace, nil
@@ -455,23 +463,22 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	return store, nil
 }
 
-// tryStart is startGroup, but returns no error for a full disk (space.go) or a silent node
+// tryStart is startGroup, but returns no error for a full disk (space.go) or a TAKEOVER that waits
 // (takeover_witness.go). After both, reconcile tries again. The caller holds mu.
 func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
 	began := time.Now()
 	if began.Before(gs.retryAt[s]) {
 		return true, nil
 	}
-	delete(gs.retryAt, s)
 	err = gs.startGroup(s)
 	switch {
 	case persistence.IsDiskFull(err):
-		gs.retryAt[s] = time.Now().Add(pauseAfter(time.Since(began)))
+		gs.retryAt[s] = time.Now().Add(retryDelay(time.Since(began)))
 		if !gs.lacksSpace {
 			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
 		}
 		return true, nil
-	case errors.Is(err, errSilentNode):
+	case errors.Is(err, errWaitsForNode):
 		gs.warnOfWait(s.group, err)
 	case err != nil:
 		return false, fmt.Errorf("group %s cannot be started: %w", s.group, err)
@@ -490,7 +497,7 @@ func (gs *groups) startGroup(s memberKey) error {
 		return err
 	}
 	cfg := gs.config.Load()
-	olderTerm, olderIndex, err := gs.olderPosition(s)
+	olderLast, err := gs.olderPosition(s)
 	if err := errors.Join(err, gs.bootstrapOwn(s, store), gs.fillNewGeneration(s, store)); err != nil {
 		_ = store.Close()
 		return fmt.Errorf("founding group %s: %w", s.group, err)
@@ -510,7 +517,7 @@ func (gs *groups) startGroup(s memberKey) error {
 		TrailingEntries: uint64(cfg.Raft.TrailingEntries),
 		Reads:           gs.readConsistency, BusyAfter: gs.busyAfter, Clock: gs.dep.Clock,
 		Newest: gs.newest, MigrationBytes: gs.migrationBytes,
-		OlderTerm: olderTerm, OlderIndex: olderIndex,
+		OlderLast: olderLast,
 	})
 	if err != nil {
 		return errors.Join(err, store.Close())

@@ -184,7 +184,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		process: p, identity: n.identity, topology: n.topology, addresses: n.addresses,
 		shard: n.shard, table: table, stats: &fsm.Stats{}, events: events, mu: newLock(),
 		open: make(map[memberKey]*shardgroup.Group), older: make(map[memberKey]bool),
-		retryAt:   make(map[memberKey]time.Time),
+		retryAt:   make(retryTimes),
 		witnesses: newClosedWitnesses(),
 	}
 	n.groups.rules.Store(memoryRules(&p.config.Load().Memory))

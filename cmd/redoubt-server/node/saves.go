@@ -24,7 +24,8 @@ var (
 		"Use BGSAVE SCHEDULE in order to schedule a BGSAVE whenever possible.")
 )
 
-var errNoGroup = replyError("ERR this node has no data group at the moment")
+var errNoGroup = replyError("ERR this node has no data group at the moment: " +
+	"it may be starting, or rebuilding its group")
 
 // errNotRestored is returned when SAVE or BGSAVE comes before the log is applied.
 var errNotRestored = replyError("ERR the snapshot would lack keys: this node has yet to apply " +

@@ -27,12 +27,14 @@ func (gs *groups) failUnlessFull(err error) {
 	gs.lacksSpace = true
 }
 
-// pauseAfter returns how long a member is not started again after a start that took so long, and
-// found no space. A TAKEOVER may work for minutes before it fills the disk, and holds mu meanwhile.
-func pauseAfter(took time.Duration) time.Duration {
-	const factor, longest = 4, 5 * time.Minute
-	return min(factor*took, longest)
-}
+// retryTimes says for some members before when they are not started again.
+type retryTimes map[memberKey]time.Time
+
+const maxRetryDelay = time.Minute
+
+// retryDelay returns how long to wait after a start that found the disk full: four times as long as
+// the start took. A TAKEOVER may work for long before it fills the disk, and holds mu meanwhile.
+func retryDelay(took time.Duration) time.Duration { return min(4*took, maxRetryDelay) }
 
 // How long a disk that has run full again must have room before the map says so.
 const (

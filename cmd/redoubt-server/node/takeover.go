@@ -22,9 +22,9 @@ import (
 // good: the group is rebuilt from what one member has. Acknowledged writes that only the lost ones
 // had are lost.
 //
-// All that the command does is to commit one change of the map, with which the group begins a new
-// generation that originates from this member. What follows is the work of each node's reconcile,
-// so that it goes on after a crash:
+// The command records the witness to copy from, if any, and commits one change of the map, with
+// which the group begins a new generation that originates from this member. What follows is the
+// work of each node's reconcile, so that it goes on after a crash:
 //
 //   - The origin closes its member, makes the first snapshot of the new generation from all that
 //     the old store has, and leads alone. The old store is removed after that.
@@ -37,7 +37,7 @@ import (
 // The change may be committed late, when the group has regained its majority and has a master. Then
 // the origin does not begin the generation, and leaves the group to the member with the longest log
 // (keepsOlder). A member that does not answer in time counts as lost, as the operator has declared,
-// unless the witness's log shows that the origin lacks entries. A node that is still loading its
+// unless the witness has entries that the command did not know of. A node that is still loading its
 // keys is waited for. If the member with the longest log is lost after all, only the closed witness
 // may have its last writes, and the next origin copies them from there (takeover_witness.go).
 //
@@ -53,7 +53,7 @@ var (
 		"TAKEOVER is for a group whose majority is gone for good")
 	errNoData   = replyError("ERR this node holds no data of a group")
 	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet: " +
-		"if it waits for another node, the log names that one")
+		"that goes on by itself; if it waits for another node, the log names that one")
 
 	// ErrMovedAway is followed by the id of a node.
 	ErrMovedAway = replyError("ERR the group that this node was in before has no leader. " +
@@ -116,6 +116,9 @@ func replicateTarget(g *slotmap.Group) slotmap.NodeID { return cmp.Or(masterOf(g
 // hasMoreError refuses a TAKEOVER because another node may have more of the log, and says what to
 // do. hasMetaLeader says whether there is a metadata leader, which can mark nodes as failed.
 func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
+	const giveUp = "To give its writes up, stop the witness, and repeat this when it is marked as " +
+		"failed. Before you stop it, wait until raft_pending is empty on the other masters, which " +
+		"may need its vote"
 	advice := "send it CLUSTER FAILOVER TAKEOVER instead, or, if it is dead, " +
 		"wait until it is marked as failed"
 	switch {
@@ -129,16 +132,22 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 	case h.answers && h.role == roleData:
 		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
 			string(replicateTarget(group)) + ", and then CLUSTER FAILOVER TAKEOVER"
-	case !h.answers || h.Failed:
-		advice = "it is cut off: mend the link, or, if it is dead, wait until it is marked as failed"
+	case !h.answers:
+		advice = "it does not answer: start it or mend the link. If it is gone for good, " +
+			"repeat this when it is marked as failed"
+	case errors.Is(h.refusal, replica.ErrCompacted):
+		advice = "it is or was the group's witness, and has deleted the log that this node lacks: " +
+			"start a node that has the keys. " + giveUp
+	case errors.Is(h.refusal, shardgroup.ErrBeganEmpty):
+		advice = "it is or was the witness since the group began anew, without this node's keys: " +
+			"see Failover in docs/operations.md. " + giveUp
 	default:
-		advice = "it is or was the group's witness, and this node cannot copy from it now: see " +
-			"Failover in docs/operations.md. To give these writes up, stop it, and repeat this when " +
-			"it is marked as failed. Before you stop it, wait until raft_pending is empty on the " +
-			"other masters, which may need its vote"
+		advice = "it is or was the group's witness, and has just heard a master, is marked as " +
+			"failed, or has a full disk: leave it running, and repeat this when that has passed"
 	}
 	if !hasMetaLeader {
-		advice = "first the metadata group needs a leader. Start its nodes, " +
+		advice = "first the metadata group needs a leader. If it has none in a few seconds, " +
+			"start its nodes, " +
 			"or, if half or more are gone for good or have lost their data, " +
 			"send CLUSTER REBUILD-METADATA here and try again. If that node is still named then: " + advice
 	}
@@ -147,7 +156,7 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 }
 
 // rebuild begins a new generation of a group, provided that no live node may have more of the log
-// than this member, and that the metadata group has a leader.
+// than this member has or can copy, and that the metadata group has a leader.
 func (ad *admin) rebuild(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) error {
@@ -172,8 +181,8 @@ func (ad *admin) rebuild(
 			return err
 		}
 	}
-	if peers.offer.ID != "" {
-		if err := g.AcceptOffer(peers.offer); err != nil {
+	if peers.witness.ID != "" {
+		if err := g.RecordWitness(peers.witness); err != nil {
 			return fmt.Errorf("ERR this node cannot copy from the witness: %w", err)
 		}
 	}
@@ -187,13 +196,15 @@ const lostNodeTimeout = time.Second
 // logPeer is another node that may have part of a group's log, with what askLogPeer found out.
 type logPeer struct {
 	*slotmap.Node
-	more     bool // it may have what this member lacks; also if it does not answer
+	more     bool // it may have what this member lacks and cannot copy; also if it is silent
 	answers  bool
 	role     role // in which it has more
 	unopened bool // its store is not open yet, so the length of its log is unknown
 	passed   bool // it has applied the entry before which this member is held
 
-	offer replica.Source // its witness has more, and this member can copy that; more is false then
+	// If its witness has more: what this member can copy from it, or else why it cannot.
+	witness replica.WitnessLog
+	refusal error
 }
 
 // methodStored asks whether a node has the store of this name; the answer is "yes" or "no".
@@ -230,8 +241,8 @@ func (gs *groups) askLogPeer(ctx context.Context, g *shardgroup.Group, h *logPee
 		more, err := g.PeerHasMore(ctx, servers[h.role])
 		h.passed = err == nil && !more && g.HasPassedHold(ctx, servers[h.role])
 		if more && h.role == roleWitness && !h.Failed { // if failed, it may never see the new map
-			h.offer = g.AskOffer(ctx, servers[h.role])
-			more = h.offer.ID == ""
+			h.witness, h.refusal = g.AskCanCopy(ctx, servers[h.role])
+			more = h.refusal != nil
 		}
 		if errors.Is(err, bus.ErrNoMethod) {
 			h.unopened, err = gs.askStored(ctx, h.Node, memberKey{g.ID(), h.role, g.Generation()})
@@ -265,8 +276,8 @@ func (gs *groups) askLogPeers(
 
 // checkedPeers is what a TAKEOVER that may go on has learned of the log peers.
 type checkedPeers struct {
-	lost  []slotmap.NodeID // marked as failed, and silent
-	offer replica.Source   // of the witness with the longest log, if that has more than this member
+	lost    []slotmap.NodeID   // marked as failed, and silent
+	witness replica.WitnessLog // the longest one, if that has more than this member
 }
 
 // checkLogPeers returns an error if a log peer that is not lost may have more of the log than this
@@ -280,8 +291,8 @@ func (ad *admin) checkLogPeers(
 			peers.lost = append(peers.lost, h.ID)
 		case h.more:
 			return checkedPeers{}, hasMoreError(group, h, ad.topology.MetaLeader() != "")
-		case peers.offer.Last.Before(h.offer.Last):
-			peers.offer = h.offer
+		case peers.witness.Last.Before(h.witness.Last):
+			peers.witness = h.witness
 		}
 	}
 	return peers, nil
@@ -299,8 +310,8 @@ func (ad *admin) beginGeneration(
 	if err != nil {
 		return clientError(err)
 	}
-	ad.log.Error("TAKEOVER: the group is rebuilt from this member alone; "+
-		"ACKNOWLEDGED WRITES MAY BE LOST", "group", g.ID())
+	ad.log.Error("TAKEOVER: the group is rebuilt from this member; "+
+		"ACKNOWLEDGED WRITES MAY BE LOST", "group", g.ID(), "lost", lost)
 	return nil
 }
 
@@ -438,14 +449,16 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 	if len(older) == 0 {
 		return nil
 	}
-	blank, err := replica.IsBlank(fresh)
-	if blank && err == nil {
-		err = gs.copyFromWitnesses(m, older)
-	}
+	unfinished, err := replica.IsBlank(fresh)
 	if err != nil {
 		return err
 	}
-	old, err := gs.latestStore(older)
+	old, err := gs.latestStore(older, func(o memberKey, store *persistence.GroupStore) error {
+		if !unfinished {
+			return nil
+		}
+		return gs.copyFromWitness(m, o, store, older)
+	})
 	if err != nil {
 		return err
 	}
@@ -463,12 +476,21 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 }
 
 // latestStore opens the store of the newest of these generations that is not blank, or of the
-// oldest if all are. The caller holds mu.
-func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, error) {
-	for i, s := range newestFirst(older) {
+// oldest if all are. It sorts older, the newest first. extend, unless it is nil, may add to each
+// store before that is looked at. The caller holds mu.
+func (gs *groups) latestStore(
+	older []memberKey, extend func(memberKey, *persistence.GroupStore) error,
+) (*persistence.GroupStore, error) {
+	slices.SortFunc(older, func(a, b memberKey) int { return cmp.Compare(b.generation, a.generation) })
+	for i, s := range older {
 		store, err := gs.openStore(s)
 		if err != nil {
 			return nil, err
+		}
+		if extend != nil {
+			if err := extend(s, store); err != nil {
+				return nil, errors.Join(err, store.Close())
+			}
 		}
 		blank, err := replica.IsBlank(store)
 		if err == nil && (!blank || i == len(older)-1) {
@@ -481,16 +503,9 @@ func (gs *groups) latestStore(older []memberKey) (*persistence.GroupStore, error
 	return nil, errNoData
 }
 
-// newestFirst returns members of one group, sorted by falling generation.
-func newestFirst(members []memberKey) []memberKey {
-	return slices.SortedFunc(slices.Values(members), func(a, b memberKey) int {
-		return cmp.Compare(b.generation, a.generation)
-	})
-}
-
-// olderPosition returns the term and index of the last entry in this node's newest store of an
-// older generation of s's group; zeros if there is none, or s is a witness. The caller holds mu.
-func (gs *groups) olderPosition(s memberKey) (term, index uint64, err error) {
+// olderPosition returns the last entry in this node's newest store of an older generation of s's
+// group; zero if there is none, or s is a witness. The caller holds mu.
+func (gs *groups) olderPosition(s memberKey) (replica.Entry, error) {
 	var older []memberKey
 	for o := range gs.older {
 		if o.group == s.group && o.role == roleData && s.role == roleData {
@@ -498,14 +513,14 @@ func (gs *groups) olderPosition(s memberKey) (term, index uint64, err error) {
 		}
 	}
 	if len(older) == 0 {
-		return 0, 0, nil
+		return replica.Entry{}, nil
 	}
-	store, err := gs.latestStore(older)
+	store, err := gs.latestStore(older, nil)
 	if err != nil {
-		return 0, 0, err
+		return replica.Entry{}, err
 	}
-	term, index, err = replica.LastOf(store)
-	return term, index, errors.Join(err, store.Close())
+	last, err := replica.LastOf(store)
+	return last, errors.Join(err, store.Close())
 }
 
 // foundOlder records a store of an older generation that was found at start-up. For a witness it

@@ -1,7 +1,10 @@
 package node
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
+	"io"
 	"strings"
 	"syscall"
 	"testing"
@@ -9,7 +12,10 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -17,11 +23,14 @@ import (
 func TestWhatStopsTakeover(t *testing.T) {
 	group := &slotmap.Group{Members: []slotmap.NodeID{"me", "r"}, Witness: "w"}
 	for id, want := range map[slotmap.NodeID]string{
-		"w": "this node cannot copy from it", "former": "To give these writes up, stop it",
+		"w": "leave it running", "compacted": "To give its writes up, stop the witness",
 		"r": "send it CLUSTER FAILOVER TAKEOVER instead", "silent": "mend the link",
 	} {
 		node := &slotmap.Node{ID: id, Host: "192.0.2.7", Port: 7000}
 		h := &logPeer{Node: node, answers: id != "silent", role: roleWitness}
+		if id == "compacted" {
+			h.refusal = replica.ErrCompacted
+		}
 		err := hasMoreError(group, h, true)
 		if !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "192.0.2.7:7000") {
 			t.Errorf("%s: %v", id, err)
@@ -60,5 +69,47 @@ func TestWitnessIsAskedAgainAfterASystemError(t *testing.T) {
 		if final := errors.As(err, &remote) && remote.Code == codeNoEntries; final != want {
 			t.Errorf("%v: the refusal is final: %v", failure, final)
 		}
+	}
+}
+
+// The witness has another snapshot in the middle of a copy, a longer or a shorter one. That is no
+// reason for the origin to give up, or to end.
+func TestCopyFromTheWitnessBeginsAnew(t *testing.T) {
+	for _, second := range []int{200, 50} {
+		synctest.Test(t, func(t *testing.T) {
+			node, key := &slotmap.Node{ID: "w", Incarnation: "1"}, memberKey{"g", roleWitness, 0}
+			b, err := bus.Open(bus.Deps{
+				Network: memnet.New().Host("w"),
+				Self:    func() bus.Identity { return bus.Identity{Cluster: "c", Node: "w", Incarnation: "1"} },
+				Resolve: func(string) (string, error) { return "w:17000", nil },
+			}, "w:17000")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer b.Close()
+			gs := &groups{process: &process{bus: b, ctx: t.Context()}, witnesses: newClosedWitnesses()}
+			gs.witnesses.stores[key] = &witnessStore{opened: make(chan struct{})}
+			close(gs.witnesses.stores[key].opened)
+			size := 100
+			part := func(_ *witnessStore, r witnessRequest) ([]byte, error) {
+				defer func() { size = second }()
+				open := func() ([]byte, io.ReadCloser, error) {
+					about := fmt.Appendf(nil, `{"Version":1,"Index":%d,"Term":1,"Size":%[1]d}`, size)
+					return about, io.NopCloser(bytes.NewReader(make([]byte, size))), nil
+				}
+				return new(shardgroup.SnapshotSource).Part(uint64(r.Offset), open)
+			}
+			b.Handle(methodSnapshot, gs.serveWitness(part))
+			store, err := persistence.NewMemory().OpenGroup("g", persistence.GroupOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, want := range []int{0, second} {
+				err := witnessCopy{gs, node, key, store}.replaceLog()
+				if last, _ := replica.LastOf(store); err != nil || last.Index != uint64(want) {
+					t.Errorf("the store ends at %d, not at %d: %v", last.Index, want, err)
+				}
+			}
+		})
 	}
 }

@@ -26,7 +26,7 @@ import (
 // generation.
 //
 //  1. If a witness has more than the origin, the command asks whether the origin can copy the rest
-//     (Group.AskOffer). If not, it is refused. Otherwise the origin records that witness in its
+//     (Group.AskCanCopy). If not, it is refused. Otherwise the origin records that witness in its
 //     store before the map is changed.
 //  2. The witness's node keeps the store until the group has a leader again (closedWitnesses).
 //  3. Before it rebuilds the group, the origin asks all nodes, itself too, where such a log ends.
@@ -34,8 +34,8 @@ import (
 //     read it since it started, counts as having more. So does the recorded witness.
 //  4. If one is longer than its own, the origin appends the rest to its own, in portions. As in
 //     Raft, it first drops entries that conflict with that log, and takes the witness's snapshot if
-//     that log begins after its own ends. It waits for a witness that is not closed yet, which may
-//     still acknowledge writes.
+//     that log begins after its own ends. It waits without a limit for a witness that is not closed
+//     yet, and so may still acknowledge writes, and for one whose disk is full.
 //
 // The command asks only the witness of the origin's last generation. If the origin rebuilds from an
 // earlier one, it waits until every node answers or is marked as failed. It holds mu while it asks,
@@ -60,14 +60,15 @@ const (
 // Codes of the errors of these methods.
 const (
 	codeOpening        = "opening"        // ask again
-	codeNotClosed      = "notclosed"      // the witness runs, or may be started again: ask again
+	codeLater          = "later"          // the witness is not closed, or its disk is full
 	codeNoEntries      = "noentries"      // the log does not continue the caller's, or cannot be read
 	codeNeverCommitted = "nevercommitted" // replica.ErrNeverCommitted
 	codeCompacted      = "compacted"      // replica.ErrCompacted
+	codeChanged        = "changed"        // shardgroup.ErrSnapshotChanged
 )
 
-// errSilentNode is returned when the origin has to wait for a node.
-var errSilentNode = errors.New("a node that may have acknowledged writes does not send them")
+// errWaitsForNode is returned when the origin has to wait for a node.
+var errWaitsForNode = errors.New("a node that may have acknowledged writes does not send them")
 
 // errNotDelivered is returned when the origin gives up what the witness has.
 var errNotDelivered = errors.New("the witness does not deliver")
@@ -81,52 +82,29 @@ type witnessRequest struct {
 	Offset int64 `json:"offset,omitempty"`
 }
 
-// copyFromWitnesses completes the store that the group is rebuilt from: the newest of these that
-// is not blank afterwards. The caller holds mu.
-func (gs *groups) copyFromWitnesses(m *slotmap.Map, older []memberKey) error {
-	blank := true
-	for i, s := range newestFirst(older) {
-		err := gs.withStore(s, func(store *persistence.GroupStore) (err error) {
-			accepted, err := shardgroup.AcceptedWitness(store)
-			if err != nil {
-				return err
-			}
-			if blank, err = replica.IsBlank(store); err != nil {
-				return err
-			}
-			if blank && accepted == "" && i < len(older)-1 {
-				return nil
-			}
-			if err := gs.copyFromWitness(m, s, store, m.Node(accepted), i > 0); err != nil {
-				return err
-			}
-			blank, err = replica.IsBlank(store)
-			return err
-		})
-		if err != nil || !blank {
-			return err
-		}
-	}
-	return nil
-}
-
 // copyFromWitness adds to the store of the closed member s what a witness of its generation has
-// beyond it. accepted is the node whose offer s has accepted, or nil. With awaitAll any silent node
-// counts as that witness. The caller holds mu.
+// beyond it. older lists all of the origin's stores, the newest first. The caller holds mu.
 func (gs *groups) copyFromWitness(
-	m *slotmap.Map, s memberKey, old *persistence.GroupStore, accepted *slotmap.Node, awaitAll bool,
+	m *slotmap.Map, s memberKey, old *persistence.GroupStore, older []memberKey,
 ) error {
-	term, index, err := replica.LastOf(old)
+	last, err := replica.LastOf(old)
 	if err != nil {
 		return err
 	}
-	key := memberKey{s.group, roleWitness, s.generation}
-	witnesses, silent := gs.findWitnesses(m, key, term, index)
-	if i := slices.IndexFunc(silent, gs.isAwaited); awaitAll && i >= 0 {
-		return fmt.Errorf("%w: %s", errSilentNode, silent[i].ID)
+	awaited, err := shardgroup.AwaitedWitness(old)
+	if err != nil {
+		return err
 	}
-	if accepted != nil && !slices.Contains(witnesses, accepted) {
-		witnesses = append(witnesses, accepted)
+	if last.Index == 0 && awaited == "" && s != older[len(older)-1] {
+		return nil // the command has found no witness with more than an earlier store
+	}
+	key := memberKey{s.group, roleWitness, s.generation}
+	witnesses, silent := gs.findWitnesses(m, key, last)
+	if i := slices.IndexFunc(silent, gs.isAwaited); s != older[0] && i >= 0 {
+		return fmt.Errorf("%w: %s", errWaitsForNode, silent[i].ID)
+	}
+	if n := m.Node(awaited); n != nil && !slices.Contains(witnesses, n) {
+		witnesses = append(witnesses, n)
 	}
 	for _, n := range witnesses {
 		switch err := (witnessCopy{gs, n, key, old}).run(); {
@@ -142,15 +120,15 @@ func (gs *groups) copyFromWitness(
 	return gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
 }
 
-// findWitnesses returns the nodes whose witness may have more than this term and index: the one
-// with the longest log, and those that have the store but have not read it yet.
+// findWitnesses returns the nodes whose witness may have entries after last: the one with the
+// longest log, and those that have the store but have not read it yet.
 func (gs *groups) findWitnesses(
-	m *slotmap.Map, key memberKey, term, index uint64,
+	m *slotmap.Map, key memberKey, last replica.Entry,
 ) (witnesses, silent []*slotmap.Node) {
 	ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
 	defer cancel()
 	longest, unaware, silent := shardgroup.LongestWitness(
-		ctx, gs.bus, m.Nodes(), key.group, key.generation, term, index)
+		ctx, gs.bus, m.Nodes(), key.group, key.generation, last)
 	if longest != nil {
 		witnesses = append(witnesses, longest)
 	}
@@ -191,19 +169,24 @@ type witnessCopy struct {
 }
 
 // run copies all that the witness has beyond the origin's log.
-func (c witnessCopy) run() (err error) {
+func (c witnessCopy) run() error {
+	before, err := replica.LastOf(c.to)
+	last := before
 	for more := true; more && err == nil; {
-		more, err = c.step()
+		if more, err = c.step(last); err == nil {
+			last, err = replica.LastOf(c.to)
+		}
+	}
+	if err == nil && last != before {
+		c.gs.log.Warn("TAKEOVER has copied all that the witness has", "group", c.from.group,
+			"node", c.node.ID, "from", before.Index, "to", last.Index)
 	}
 	return err
 }
 
-// step copies the next entries, or prepares for that. It reports whether another step is due.
-func (c witnessCopy) step() (more bool, err error) {
-	r := witnessRequest{Store: c.from.store()}
-	if r.Term, r.Index, err = replica.LastOf(c.to); err != nil {
-		return false, err
-	}
+// step copies the entries after last, or prepares for that. It reports whether another step is due.
+func (c witnessCopy) step(last replica.Entry) (more bool, err error) {
+	r := witnessRequest{Store: c.from.store(), Term: last.Term, Index: last.Index}
 	entries, err := c.askPortion(r)
 	var remote *bus.RemoteError
 	switch answered, full := errors.As(err, &remote), c.gs.diskFull(); {
@@ -241,24 +224,25 @@ func (c witnessCopy) replaceLog() error {
 		}
 		return part, err
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		err = replica.ReplaceLog(c.to, snapshot.About, snapshot)
 	}
-	err = replica.ReplaceLog(c.to, snapshot.About, snapshot)
-	if errors.Is(err, shardgroup.ErrCopyLost) {
+	var remote *bus.RemoteError
+	if errors.Is(err, shardgroup.ErrSnapshotChanged) ||
+		errors.As(err, &remote) && remote.Code == codeChanged {
 		return nil // the witness has run again meanwhile; the next step begins anew
 	}
 	return err
 }
 
 // ask asks until it gets an answer or a final refusal, or its time is over. It fails with
-// errSilentNode or errNotDelivered.
+// errWaitsForNode or errNotDelivered.
 func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, err
 	}
-	final := []string{codeNoEntries, codeNeverCommitted, codeCompacted}
+	final := []string{codeNoEntries, codeNeverCommitted, codeCompacted, codeChanged}
 	began := time.Now()
 	deadline := began.Add(entriesTimeout)
 	for {
@@ -280,8 +264,8 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 		}
 		switch {
 		case time.Now().Before(deadline) && sleep(c.gs.ctx, entriesRetry):
-		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeNotClosed:
-			return nil, fmt.Errorf("%w: %s: %w", errSilentNode, c.node.ID, err)
+		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeLater:
+			return nil, fmt.Errorf("%w: %s: %w", errWaitsForNode, c.node.ID, err)
 		default:
 			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
 		}
@@ -302,7 +286,7 @@ func (gs *groups) serveWitness(
 		defer gs.witnesses.mu.unlock()
 		w := gs.witnesses.stores[s]
 		if w == nil {
-			return nil, gs.whyNotClosed(s)
+			return nil, gs.missingStoreError(s)
 		}
 		_, err := w.get(func() (*persistence.GroupStore, error) { return gs.openStore(s) })
 		if err != nil {
@@ -317,6 +301,8 @@ func (gs *groups) serveWitness(
 			code = codeNeverCommitted
 		case errors.Is(err, replica.ErrCompacted):
 			code = codeCompacted
+		case errors.Is(err, shardgroup.ErrSnapshotChanged):
+			code = codeChanged
 		case errors.As(err, new(syscall.Errno)):
 			return nil, err // it may be temporary, so the origin asks again for entriesTimeout
 		}
@@ -324,21 +310,22 @@ func (gs *groups) serveWitness(
 	}
 }
 
-// whyNotClosed is the answer to a request for a store that closedWitnesses lacks.
-func (gs *groups) whyNotClosed(s memberKey) error {
+// missingStoreError is the answer to a request for a store that closedWitnesses lacks.
+func (gs *groups) missingStoreError(s memberKey) error {
 	if !gs.witnessesListed.Load() {
 		return &bus.RemoteError{Code: codeOpening, Msg: "the node is starting"}
 	}
 	stored, err := gs.storedMembers()
 	if s.role == roleWitness && slices.Contains(stored, s) {
-		return &bus.RemoteError{Code: codeNotClosed, Msg: "the node has not closed its witness yet"}
+		gs.rescanDue.Store(true) // reconcile may not know of the store, as after a failed removal
+		return &bus.RemoteError{Code: codeLater, Msg: "the node has not closed its witness yet"}
 	}
 	return cmp.Or(err, fmt.Errorf("no closed witness has the store %q", s.store()))
 }
 
 // entries answers methodEntries. An entry that needs several answers is read anew for each.
 func (w *witnessStore) entries(r witnessRequest) ([]byte, error) {
-	entries, err := replica.EntriesAfter(w.store, r.Term, r.Index)
+	entries, err := replica.EntriesAfter(w.store, replica.Entry{Term: r.Term, Index: r.Index})
 	rest := entries[min(r.Offset, int64(len(entries))):]
 	return rest[:min(len(rest), bus.MaxBody)], err
 }
@@ -385,6 +372,9 @@ func (w *witnessStore) get(
 	}
 	if w.err != nil {
 		w.opened = nil // the next request tries again
+		if persistence.IsDiskFull(w.err) {
+			return nil, &bus.RemoteError{Code: codeLater, Msg: "make room on the witness's disk"}
+		}
 		if w.failedAt.IsZero() {
 			w.failedAt = time.Now()
 		}

@@ -76,8 +76,8 @@ type openSlot struct {
 	term  groupTerm      // when marked; the mark is not shown after a failover or a reset
 }
 
-// holdsIn reports whether the slot has had no other owner since it was marked.
-func (s openSlot) holdsIn(m *slotmap.Map) bool { return m.OwnedSince(s.slot) == s.since }
+// sameOwner reports whether the slot has had no other owner since it was marked.
+func (s openSlot) sameOwner(m *slotmap.Map) bool { return m.OwnedSince(s.slot) == s.since }
 
 // groupTerm is a term of a node's group, as the map has it.
 type groupTerm struct {
@@ -119,7 +119,7 @@ func (o *openSlots) list(v *view) (open []openSlot) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, s := range o.slots {
-		if s.holdsIn(v.Map) && v.ownTerm() == s.term {
+		if s.sameOwner(v.Map) && v.ownTerm() == s.term {
 			open = append(open, s)
 		}
 	}
@@ -214,7 +214,7 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 		patience = gatherTime
 	}
 	announced, marked := h.open.get(slot)
-	open := marked && announced.holdsIn(v.Map)
+	open := marked && announced.sameOwner(v.Map)
 	switch owner := v.Owner(slot); {
 	case owner == "" && to.ID == v.self:
 		return h.node.Admin.AddSlots(ctx, []slotmap.Range{{Start: slot, End: slot}})
@@ -382,7 +382,7 @@ func (h *Handler) Announced(slot uint16) bool {
 // finds no keys then, where any other command is sent to the new owner.
 func (h *Handler) Gone(slot uint16) bool {
 	announced, ok := h.open.get(slot)
-	return ok && !announced.holdsIn(h.node.Topology.Map())
+	return ok && !announced.sameOwner(h.node.Topology.Map())
 }
 
 // Migrate is MIGRATE of keys that are here, to a node of this cluster: the whole slot is sent
@@ -396,7 +396,7 @@ func (h *Handler) Migrate(ctx context.Context, slot uint16, to *slotmap.Node) er
 		return nil
 	}
 	announced, open := h.open.get(slot)
-	open = open && announced.holdsIn(v.Map)
+	open = open && announced.sameOwner(v.Map)
 	if other := v.Node(announced.node); !open || other == nil || other.Group != to.Group {
 		// In Redis a target that is not IMPORTING the slot answers MOVED.
 		owner := v.Node(v.self)
