@@ -90,7 +90,8 @@ type canCopyAnswer struct {
 }
 
 // ErrBeganEmpty is returned when a copy from the witness would replace the keys of an older
-// generation, which this node still has, by a generation that began without any.
+// generation, which this node still has, by a generation that began without any. That shows only
+// until the witness has cut its log.
 var ErrBeganEmpty = errors.New("shardgroup: the witness's generation began without keys")
 
 // AskCanCopy asks a running witness whether this member can copy all that it lacks from the

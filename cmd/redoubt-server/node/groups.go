@@ -116,7 +116,6 @@ type groups struct {
 
 	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
 	witnessesListed atomic.Bool     // witnesses has those that were on the disk at the start
-	rescanDue       atomic.Bool     // a TAKEOVER has asked for a store that witnesses lacks
 
 	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
 	sorted atomic.Pointer[[]*shardgroup.Group]
@@ -318,16 +317,15 @@ func (gs *groups) latestGeneration(m *slotmap.Map, id slotmap.GroupID) uint64 {
 }
 
 // startFormerMembers starts the stored members that the map no longer lists: their groups may need
-// their votes to remove them. It scans the stores once after start-up, again while members wait for
-// disk space, and when rescanDue is set. Members whose group is not in the map are retried on each
-// call, since a rebuilt metadata group may learn of the group later. If the origin of a TAKEOVER
-// has to wait for space, its group is added to kept: keepsOlder has not asked the others yet. The
-// caller holds mu.
+// their votes to remove them. It scans the stores once after start-up, and again while members wait
+// for disk space. Members whose group is not in the map are retried on each call, since a rebuilt
+// metadata group may learn of the group later. If the origin of a TAKEOVER has to wait for space,
+// its group is added to kept: keepsOlder has not asked the others yet. The caller holds mu.
 func (gs *groups) startFormerMembers(
 	m *slotmap.Map, kept map[slotmap.GroupID]bool,
 ) (lacksSpace bool, err error) {
 	members := gs.absent
-	if gs.rescanDue.Swap(false) || !gs.formerStarted {
+	if !gs.formerStarted {
 		if members, err = gs.storedMembers(); err != nil {
 			return false, err
 		}

@@ -105,7 +105,7 @@ func TestCopyFromTheWitnessBeginsAnew(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, want := range []int{0, second} {
-				err := witnessCopy{gs, node, key, store}.replaceLog()
+				err := witnessCopy{gs: gs, node: node, from: key, to: store}.replaceLog()
 				if last, _ := replica.LastOf(store); err != nil || last.Index != uint64(want) {
 					t.Errorf("the store ends at %d, not at %d: %v", last.Index, want, err)
 				}

@@ -34,8 +34,9 @@ import (
 //     read it since it started, counts as having more. So does the recorded witness.
 //  4. If one is longer than its own, the origin appends the rest to its own, in portions. As in
 //     Raft, it first drops entries that conflict with that log, and takes the witness's snapshot if
-//     that log begins after its own ends. It waits without a limit for a witness that is not closed
-//     yet, and so may still acknowledge writes, and for one whose disk is full.
+//     that log begins after its own ends.
+//  5. If the recorded witness answers that it is not closed yet, or that its disk is full, the
+//     origin waits without a limit. It does not for others: they may have left the group long ago.
 //
 // The command asks only the witness of the origin's last generation. If the origin rebuilds from an
 // earlier one, it waits until every node answers or is marked as failed. It holds mu while it asks,
@@ -107,7 +108,7 @@ func (gs *groups) copyFromWitness(
 		witnesses = append(witnesses, n)
 	}
 	for _, n := range witnesses {
-		switch err := (witnessCopy{gs, n, key, old}).run(); {
+		switch err := (witnessCopy{gs, n, key, old, n.ID == awaited}).run(); {
 		case gs.ctx.Err() != nil:
 		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
 			errors.Is(err, replica.ErrCommitted):
@@ -162,10 +163,11 @@ func (gs *groups) isAwaited(n *slotmap.Node) bool {
 
 // witnessCopy copies from the store of a closed witness to that of the origin's closed member.
 type witnessCopy struct {
-	gs   *groups
-	node *slotmap.Node
-	from memberKey
-	to   *persistence.GroupStore
+	gs       *groups
+	node     *slotmap.Node
+	from     memberKey
+	to       *persistence.GroupStore
+	recorded bool // the command has recorded this witness
 }
 
 // run copies all that the witness has beyond the origin's log.
@@ -264,7 +266,7 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 		}
 		switch {
 		case time.Now().Before(deadline) && sleep(c.gs.ctx, entriesRetry):
-		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeLater:
+		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeLater && c.recorded:
 			return nil, fmt.Errorf("%w: %s: %w", errWaitsForNode, c.node.ID, err)
 		default:
 			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
@@ -317,7 +319,6 @@ func (gs *groups) missingStoreError(s memberKey) error {
 	}
 	stored, err := gs.storedMembers()
 	if s.role == roleWitness && slices.Contains(stored, s) {
-		gs.rescanDue.Store(true) // reconcile may not know of the store, as after a failed removal
 		return &bus.RemoteError{Code: codeLater, Msg: "the node has not closed its witness yet"}
 	}
 	return cmp.Or(err, fmt.Errorf("no closed witness has the store %q", s.store()))
