@@ -287,9 +287,9 @@ func AnswerForWitness(
 }
 
 // LongestWitness asks nodes where the logs of their witnesses of an older generation end. It
-// returns the node with the longest one, nil if none goes beyond the entry own. Of the nodes
-// that name no position, those that answer are unaware: they have no such witness, or have not read
-// its log since they started.
+// returns the node with the longest one, nil if none goes beyond the entry own. Of the nodes that
+// name no position, those that answer are unaware: they have no such witness, or have not read its
+// log since they started.
 func LongestWitness(
 	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
 	generation uint64, own replica.Entry,

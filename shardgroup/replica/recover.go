@@ -121,8 +121,8 @@ func termAt(store *persistence.GroupStore, snapshot, log Entry, index uint64) (u
 }
 
 // EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow another
-// log's last entry; none if the log ends before. It fails if it ends later, and does not
-// have that entry.
+// log's last entry; none if the log ends before. It fails if it ends later, and does not have that
+// entry.
 func EntriesAfter(store *persistence.GroupStore, after Entry) ([]byte, error) {
 	term, index := after.Term, after.Index
 	snapshot, log, err := endsOf(store)

@@ -184,8 +184,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		process: p, identity: n.identity, topology: n.topology, addresses: n.addresses,
 		shard: n.shard, table: table, stats: &fsm.Stats{}, events: events, mu: newLock(),
 		open: make(map[memberKey]*shardgroup.Group), older: make(map[memberKey]bool),
-		retryAt:   make(retryTimes),
-		witnesses: newClosedWitnesses(),
+		retryAt: make(retryTimes), witnesses: newClosedWitnesses(),
 	}
 	n.groups.rules.Store(memoryRules(&p.config.Load().Memory))
 	n.saves = &saves{process: p, shard: n.shard}

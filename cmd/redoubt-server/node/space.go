@@ -27,7 +27,7 @@ func (gs *groups) failUnlessFull(err error) {
 	gs.lacksSpace = true
 }
 
-// retryTimes says for some members before when they are not started again.
+// retryTimes holds the earliest time at which each member may be started again.
 type retryTimes map[memberKey]time.Time
 
 const maxRetryDelay = time.Minute

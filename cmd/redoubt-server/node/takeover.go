@@ -147,8 +147,7 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 	}
 	if !hasMetaLeader {
 		advice = "first the metadata group needs a leader. If it has none in a few seconds, " +
-			"start its nodes, " +
-			"or, if half or more are gone for good or have lost their data, " +
+			"start its nodes, or, if half or more are gone for good or have lost their data, " +
 			"send CLUSTER REBUILD-METADATA here and try again. If that node is still named then: " + advice
 	}
 	return replyError(fmt.Sprintf("ERR node %s (%s) may hold acknowledged writes that this node "+
