@@ -38,6 +38,14 @@ func (c *Cluster) rebuildMeta(t *testing.T, host int) {
 	}
 }
 
+// rebuildMetaIfLeaderless is rebuildMeta, unless the host knows a metadata leader in ten seconds.
+func (c *Cluster) rebuildMetaIfLeaderless(t *testing.T, host int) {
+	t.Helper()
+	if !Until(10*time.Second, func() bool { return c.Node(host).MetaLeader() != "" }) {
+		c.rebuildMeta(t, host)
+	}
+}
+
 // sees waits until hosts agree on a new user of the cluster: it can change again, and all hear of
 // it.
 func sees(t *testing.T, c *Cluster, by int, name string, hosts ...int) {
@@ -253,9 +261,7 @@ func TestRebuildInterrupted(t *testing.T) {
 			if err := c.Start(left[0]); err != nil {
 				t.Fatal(err)
 			}
-			if !Until(10*time.Second, func() bool { return c.Node(left[0]).MetaLeader() != "" }) {
-				c.rebuildMeta(t, left[0]) // it was killed before it had begun
-			}
+			c.rebuildMetaIfLeaderless(t, left[0]) // it may have been killed before it had begun
 			sees(t, c, left[1], "later", left...)
 			start(t, c, voters[0], voters[1])
 		}, "--cluster-require-full-coverage", "no")

@@ -626,9 +626,7 @@ func TestTakeoverIsLostToo(t *testing.T) {
 		c.Kill(4)
 		c.Wipe(4, false)
 		c.Net.HealAll()
-		if !Until(10*time.Second, func() bool { return c.Node(0).MetaLeader() != "" }) {
-			c.rebuildMeta(t, 0)
-		}
+		c.rebuildMetaIfLeaderless(t, 0)
 		if !Until(10*time.Second, func() bool { return c.Node(2).Map().Node(lost).Failed }) {
 			t.Fatal("the lost node is not marked as failed")
 		}

@@ -128,7 +128,8 @@ func TestTakeoverKeepsKeysThatTheWitnessNeverHad(t *testing.T) {
 		c.Wipe(empty, false)
 		c.Wipe(first, false)
 		back(t, c, empty, first)
-		needMetaLeader(t, c, c.allBut(old, empty, first)[0])
+		time.Sleep(5 * time.Second) // a metadata leader that has lost its majority steps down
+		c.rebuildMetaIfLeaderless(t, c.allBut(old, empty, first)[0])
 		takeOver(t, c, empty)
 		await(t, "a witness", func() bool { return c.witnessHasAll(empty) })
 		witness := c.witnessOf(empty, group)
@@ -188,15 +189,6 @@ func TestTakeoverWithTheWitnessAlone(t *testing.T) {
 	}
 }
 
-// needMetaLeader rebuilds the metadata group on a host if the lost nodes were its majority.
-func needMetaLeader(t *testing.T, c *Cluster, host int) {
-	t.Helper()
-	time.Sleep(5 * time.Second) // a leader that has lost its majority steps down
-	if !Until(10*time.Second, func() bool { return c.Node(host).MetaLeader() != "" }) {
-		c.rebuildMeta(t, host)
-	}
-}
-
 // threeVotersAreLost leaves of five voters a replica that lags, origin, and the witness, whose log
 // is cut but continues the replica's. takeover must keep the writes that only the witness has.
 func threeVotersAreLost(
@@ -212,7 +204,8 @@ func threeVotersAreLost(
 		witness := c.witnessOf(master, groupOf(c, master))
 		c.Kill(master, 4, 6)
 		back(t, c, origin)
-		needMetaLeader(t, c, 1)
+		time.Sleep(5 * time.Second) // a metadata leader that has lost its majority steps down
+		c.rebuildMetaIfLeaderless(t, 1)
 		awaitFailed(t, c, lost...)
 		takeover(t, c, origin, witness)
 		await(t, "a master", func() bool { return c.Call(origin, "GET", "b").Err == nil })

@@ -237,7 +237,8 @@ func (r *Replica) candidateStatus(id string) candidateStatus {
 // eligible reports whether the candidate's log is at least as up to date as ours.
 func (r *Replica) eligible(req *raft.RequestPreVoteRequest) bool {
 	index, term := r.lastEntry()
-	return req.LastLogTerm > term || req.LastLogTerm == term && req.LastLogIndex >= index
+	theirs := Entry{Index: req.LastLogIndex, Term: req.LastLogTerm}
+	return !theirs.Before(Entry{Index: index, Term: term})
 }
 
 // lastEntry is the last entry of log or snapshot. The library tells its term
