@@ -446,6 +446,9 @@ func (c *Cluster) unsettled() string {
 	if !c.all(c.hasLeadersMap) {
 		return "a host lacks the latest map"
 	}
+	if !c.all(c.hasLatestMetaGroup) {
+		return "a host has not heard that the metadata group was rebuilt"
+	}
 	return ""
 }
 
@@ -454,6 +457,16 @@ func (c *Cluster) hasLeadersMap(i int) bool {
 	return c.all(func(j int) bool {
 		return c.Node(j).Self() != c.Node(i).MetaLeader() ||
 			c.Node(j).Map().Version <= c.Node(i).Map().Version
+	})
+}
+
+// hasLatestMetaGroup reports whether no host of the cluster of host i is in a later metadata group.
+// After a partition the old group and a rebuilt one can each be settled, with a leader of its own.
+func (c *Cluster) hasLatestMetaGroup(i int) bool {
+	own := c.Node(i).Map()
+	return c.all(func(j int) bool {
+		m := c.Node(j).Map()
+		return m.ClusterID != own.ClusterID || m.MetaGroup() <= own.MetaGroup()
 	})
 }
 
