@@ -31,7 +31,12 @@ func TestForgetWhileAway(t *testing.T) {
 // not a cluster of its own. As soon as no node shows anything in raft_pending, the others have
 // votes in the metadata group, and can take back whoever it is, the only one that voted before too.
 func TestWipeRightAfterTheMeeting(t *testing.T) {
-	for lost := range 3 {
+	// Each of the two promotions waits for one request to the learner, rarely for two. Raft sends
+	// one after 20 to 40 ms, and the leader looks for the answer every 10 ms. So one run may be slow.
+	const usual, limit = 150 * time.Millisecond, 250 * time.Millisecond
+	slow := 0
+	for run := range 9 {
+		lost := run % 3
 		bare(t, 3, func(t *testing.T, c *Cluster) {
 			for i := range 3 {
 				do(t, c, i, "CLUSTER", "ADDSLOTSRANGE", []string{"0", "6000", "12000"}[i],
@@ -49,8 +54,12 @@ func TestWipeRightAfterTheMeeting(t *testing.T) {
 			}) {
 				time.Sleep(time.Millisecond)
 			}
-			if took := time.Since(met); took > 150*time.Millisecond {
-				t.Errorf("for %v the cluster depended on one node", took)
+			took := time.Since(met)
+			if took > usual {
+				slow++
+			}
+			if took > limit || took > usual && slow > 1 {
+				t.Errorf("for %v the cluster depended on one node (slow runs: %d)", took, slow)
 			}
 			id := c.Node(lost).Self()
 			c.Kill(lost)
