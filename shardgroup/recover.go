@@ -75,8 +75,9 @@ func planLost(
 // that this member may lack. bus.ErrNoMethod: its node does not run such a member.
 func (g *Group) PeerHasMore(ctx context.Context, serverID string) (bool, error) {
 	mine := g.lastPosition()
-	theirs, err := g.call(ctx, serverID, "last", nil)
-	return err == nil && string(theirs) > string(mine), err
+	body, err := g.call(ctx, serverID, "last", nil)
+	theirs, _ := decodePosition(body)
+	return err == nil && mine.Before(theirs), err
 }
 
 // canCopyMethod asks a witness whether a TAKEOVER can copy from it. The request is the caller's
@@ -98,8 +99,8 @@ var ErrBeganEmpty = errors.New("shardgroup: the witness's generation began witho
 // witness's store, once both are closed. replica.ErrCompacted and ErrBeganEmpty are final; other
 // errors may pass.
 func (g *Group) AskCanCopy(ctx context.Context, witness string) (replica.WitnessLog, error) {
-	term, index := g.replica.Last()
-	own, _ := json.Marshal(replica.Entry{Term: term, Index: index}) // numbers cannot fail
+	last := g.replica.Last()
+	own, _ := json.Marshal(last) // numbers cannot fail
 	var answer canCopyAnswer
 	body, err := g.call(ctx, witness, canCopyMethod, own)
 	if err == nil {
@@ -110,7 +111,7 @@ func (g *Group) AskCanCopy(ctx context.Context, witness string) (replica.Witness
 		return replica.WitnessLog{}, err
 	case !answer.Suffices:
 		return replica.WitnessLog{}, replica.ErrCompacted
-	case answer.BeganEmpty && index == 0 && g.opt.OlderLast.Index > 0:
+	case answer.BeganEmpty && last.Index == 0 && g.opt.OlderLast.Index > 0:
 		return replica.WitnessLog{}, ErrBeganEmpty
 	}
 	return replica.WitnessLog{ID: witness, Last: answer.Last}, nil
@@ -127,10 +128,9 @@ func (g *Group) serveCanCopy(_ context.Context, _ bus.Identity, body []byte) ([]
 	case g.ownFull(0):
 		return nil, ErrNoSpace // its store might not open again
 	}
-	term, index := g.replica.Last()
 	hasKeys := g.replica.SnapshotBytes() > markerBytes
 	return json.Marshal(canCopyAnswer{
-		Last:       replica.Entry{Term: term, Index: index},
+		Last:       g.replica.Last(),
 		Suffices:   hasKeys || g.replica.HasEntriesAfter(theirs),
 		BeganEmpty: g.replica.HasEntriesAfter(replica.Entry{}),
 	})
@@ -172,11 +172,10 @@ func (g *Group) LongestLog(
 	ctx context.Context, later *slotmap.Group,
 ) (most slotmap.NodeID, notRunning []*slotmap.Node) {
 	type answer struct {
-		node       *slotmap.Node
-		last       string
-		notRunning bool
+		node *slotmap.Node
+		logEnd
 	}
-	witnessed := make(chan string, 1)
+	witnessed := make(chan replica.Entry, 1)
 	go func() { witnessed <- g.lastOfWitnesses(ctx) }()
 	answers := make(chan answer, len(later.Members))
 	asked := 0
@@ -186,20 +185,18 @@ func (g *Group) LongestLog(
 			continue
 		}
 		asked++
-		go func() {
-			last, notRunning := g.lastOf(ctx, n, later.Generation)
-			answers <- answer{n, last, notRunning}
-		}()
+		go func() { answers <- answer{n, g.lastOf(ctx, n, later.Generation)} }()
 	}
-	last := string(g.lastPosition())
+	last := g.lastPosition()
 	var silent slotmap.NodeID
 	for range asked {
 		switch a := <-answers; {
-		case a.notRunning:
-			notRunning = append(notRunning, a.node)
-		case a.last > last:
+		case a.known && last.Before(a.last):
 			most, last = a.node.ID, a.last
-		case a.last == "":
+		case a.known:
+		case a.answered:
+			notRunning = append(notRunning, a.node)
+		default:
 			if s, _ := g.replica.Configuration().Find(a.node.ServerID()); s.Voter {
 				silent = a.node.ID
 			}
@@ -207,55 +204,75 @@ func (g *Group) LongestLog(
 	}
 	// If the record cannot be read the silent voter is returned, which loses nothing.
 	recorded, _ := replica.RecordedWitness(g.dep.Store)
-	known := max(last, string(encodePosition(recorded.Last)))
-	if <-witnessed > known && most == "" && len(notRunning) == 0 {
+	if w := <-witnessed; last.Before(w) && recorded.Last.Before(w) &&
+		most == "" && len(notRunning) == 0 {
 		most = silent
 	}
 	return most, notRunning
 }
 
+// logEnd is what a node has said about where the log of one of its members ends.
+type logEnd struct {
+	last     replica.Entry // the member's lastPosition; zero unless known
+	known    bool          // the node has named a position
+	answered bool          // it has named one, or said that it has no such member
+}
+
+// askLogEnd calls a method that answers with a lastPosition.
+func askLogEnd(ctx context.Context, b *bus.Bus, server, method string) logEnd {
+	body, err := b.Call(ctx, server, method, nil)
+	if err != nil {
+		return logEnd{answered: errors.Is(err, bus.ErrNoMethod)}
+	}
+	last, ok := decodePosition(body)
+	return logEnd{last: last, known: ok, answered: ok}
+}
+
 // lastOfWitnesses is the highest lastPosition of the witnesses of this generation that answer.
-func (g *Group) lastOfWitnesses(ctx context.Context) (last string) {
+func (g *Group) lastOfWitnesses(ctx context.Context) (last replica.Entry) {
 	for _, s := range g.replica.Configuration().Servers {
-		if slotmap.IsWitnessID(s.ID) {
-			end, _ := lastOfWitness(ctx, g.dep.Bus, nodeServer(s.ID), g.opt.ID, g.opt.Generation)
-			last = max(last, end)
+		if !slotmap.IsWitnessID(s.ID) {
+			continue
+		}
+		end := lastOfWitness(ctx, g.dep.Bus, nodeServer(s.ID), g.opt.ID, g.opt.Generation)
+		if last.Before(end.last) {
+			last = end.last
 		}
 	}
 	return last
 }
 
-// lastOfWitness asks a node for the lastPosition of its witness, which may run or be closed. It
-// returns "" if the node knows of none, or does not answer; answers tells the two apart.
+// lastOfWitness asks a node for the lastPosition of its witness, which may run or be closed.
 func lastOfWitness(
 	ctx context.Context, b *bus.Bus, node string, id slotmap.GroupID, generation uint64,
-) (position string, answers bool) {
-	last, err := b.Call(ctx, node, methodOf(id, generation, "last", true), nil)
-	if err != nil {
-		last, err = b.Call(ctx, node, methodOf(id, generation, endedMethod, true), nil)
+) logEnd {
+	if end := askLogEnd(ctx, b, node, methodOf(id, generation, "last", true)); end.known {
+		return end
 	}
-	return string(last), err == nil || errors.Is(err, bus.ErrNoMethod)
+	return askLogEnd(ctx, b, node, methodOf(id, generation, endedMethod, true))
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
-// notRunning reports that the node has answered, but runs no such member.
-func (g *Group) lastOf(
-	ctx context.Context, n *slotmap.Node, later uint64,
-) (position string, notRunning bool) {
+// While the node answers that it runs no such member, it is asked again until ctx ends.
+func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) logEnd {
 	methods := []string{
 		methodOf(g.opt.ID, g.opt.Generation, "last", false), methodOf(g.opt.ID, later, "last", false),
 		methodOf(g.opt.ID, g.opt.Generation, endedMethod, false),
 	}
+	var before logEnd
 	for {
 		for _, method := range methods {
-			last, err := g.dep.Bus.Call(ctx, n.ServerID(), method, nil)
-			if !errors.Is(err, bus.ErrNoMethod) {
-				return string(last), notRunning && err != nil
+			switch end := askLogEnd(ctx, g.dep.Bus, n.ServerID(), method); {
+			case end.known:
+				return end
+			case !end.answered:
+				return before
+			default:
+				before = end
 			}
-			notRunning = true
 		}
 		if !g.pause(ctx, catchUpPoll) {
-			return "", true
+			return before
 		}
 	}
 }
@@ -270,7 +287,7 @@ func (g *Group) keepAnsweringLast() {
 	if now == nil || now.Generation <= g.opt.Generation {
 		return
 	}
-	g.dep.Bus.Handle(g.method(endedMethod), answerWith(g.lastPosition()))
+	g.dep.Bus.Handle(g.method(endedMethod), answerWith(encodePosition(g.lastPosition())))
 }
 
 // AnswerForWitness lets a restarted node tell others where the log of its witness of an older
@@ -294,21 +311,21 @@ func LongestWitness(
 	ctx context.Context, b *bus.Bus, nodes []*slotmap.Node, id slotmap.GroupID,
 	generation uint64, own replica.Entry,
 ) (longest *slotmap.Node, unaware, silent []*slotmap.Node) {
-	ends, answers := make([]string, len(nodes)), make([]bool, len(nodes))
+	ends := make([]logEnd, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		wg.Go(func() { ends[i], answers[i] = lastOfWitness(ctx, b, n.ServerID(), id, generation) })
+		wg.Go(func() { ends[i] = lastOfWitness(ctx, b, n.ServerID(), id, generation) })
 	}
 	wg.Wait()
-	last := string(encodePosition(own))
+	last := own
 	for i, end := range ends {
 		switch {
-		case !answers[i]:
+		case !end.answered:
 			silent = append(silent, nodes[i])
-		case end == "":
+		case !end.known:
 			unaware = append(unaware, nodes[i])
-		case end > last:
-			longest, last = nodes[i], end
+		case last.Before(end.last):
+			longest, last = nodes[i], end.last
 		}
 	}
 	return longest, unaware, silent
@@ -329,22 +346,28 @@ func answerWith(body []byte) bus.Handler {
 	return func(context.Context, bus.Identity, []byte) ([]byte, error) { return body, nil }
 }
 
-// lastPosition is where this member's log ends: term and index, eight bytes each, big-endian, so
-// that positions compare as strings. While the log is empty it is the end of the older generation's
-// log that the node still has, and could rebuild the group from.
-func (g *Group) lastPosition() []byte {
-	term, index := g.replica.Last()
-	if index == 0 {
-		return encodePosition(g.opt.OlderLast)
+// lastPosition is where this member's log ends. While the log is empty it is the end of the older
+// generation's log that the node still has, and could rebuild the group from.
+func (g *Group) lastPosition() replica.Entry {
+	if last := g.replica.Last(); last.Index > 0 {
+		return last
 	}
-	return encodePosition(replica.Entry{Term: term, Index: index})
+	return g.opt.OlderLast
 }
 
+// encodePosition writes term and index, eight bytes each, big-endian.
 func encodePosition(e replica.Entry) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, e.Term), e.Index)
 }
 
+func decodePosition(b []byte) (e replica.Entry, ok bool) {
+	if len(b) != 16 {
+		return replica.Entry{}, false
+	}
+	return replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}, true
+}
+
 // serveLast answers with lastPosition.
 func (g *Group) serveLast(context.Context, bus.Identity, []byte) ([]byte, error) {
-	return g.lastPosition(), nil
+	return encodePosition(g.lastPosition()), nil
 }

@@ -142,12 +142,12 @@ func (g *Group) serveSync(_ context.Context, _ bus.Identity, term []byte) ([]byt
 // syncInTerm syncs this member's log, and returns the index up to which its disk has the log of a
 // term's leader; 0 if that is unknown.
 func (g *Group) syncInTerm(term uint64) uint64 {
-	lastTerm, index := g.replica.Last()
-	index = min(index, g.replica.StoredIndex())
+	last := g.replica.Last()
+	index := min(last.Index, g.replica.StoredIndex())
 	if syncLog := g.dep.Store.SyncLog; syncLog != nil && syncLog() != nil {
 		return 0 // the store reports its failure to the node
 	}
-	if lastTerm != term || g.replica.Term() != term {
+	if last.Term != term || g.replica.Term() != term {
 		return 0
 	}
 	return index

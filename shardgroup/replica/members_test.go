@@ -339,7 +339,7 @@ func TestLeaderIsLostWhileItTakesAVoteAgain(t *testing.T) {
 		}
 		parted()
 		time.Sleep(10 * time.Second) // l is elected, and steps down again
-		if last, _ := l.Last(); last == term {
+		if l.Last().Term == term {
 			t.Fatal("it was not elected again: the test shows nothing")
 		}
 		l.crash()

@@ -167,16 +167,16 @@ func (r *Replica) StoredIndex() uint64 {
 }
 
 // Last returns where this member's log, or else its newest snapshot, ends: zeros if it has nothing.
-// Of two members the one with the higher term, or in the same term the higher index, has every
-// committed entry that the other one has.
-func (r *Replica) Last() (term, index uint64) {
-	index = r.raft.LastIndex()
+// Of two members the one whose log ends later (Entry.Before) has every committed entry that the
+// other one has.
+func (r *Replica) Last() Entry {
+	index := r.raft.LastIndex()
 	var e raft.Log
 	if index > 0 && r.entries.GetLog(index, &e) == nil {
-		return e.Term, index
+		return Entry{Term: e.Term, Index: index}
 	}
 	p := r.snapshots.position()
-	return p.term, p.index
+	return Entry{Term: p.term, Index: p.index}
 }
 
 // HasUnapplied reports whether an entry that f accepts is in this member's log and has not reached

@@ -161,7 +161,8 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 	if r.Scope == positionOnly {
 		l.Version = max(l.Version, member.MaxAppliedVersion()) // what a replay would find
 	}
-	l.Term, l.Index = member.Replica().Last()
+	last := member.Replica().Last()
+	l.Term, l.Index = last.Term, last.Index
 	for _, s := range member.Replica().Configuration().Servers {
 		if s.Voter {
 			l.Voters = append(l.Voters, s.ID)
