@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -258,6 +259,22 @@ func TestTakeoverBesideTheWitness(t *testing.T) {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// The same, and the witness has exchanged the beginning of its log for the master's snapshot.
+func TestTakeoverBesideTheWitnessWithASnapshot(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica, writes = 2, 5, 2500
+		group := c.Node(master).Map().GroupOf(c.Node(master).Self())
+		witness := c.hostOf(group.Witness)
+		c.Kill(replica)
+		countSlowly(t, c, master, "a", writes) // the witness looks at its log every ten seconds
+		c.Kill(master)
+		takeOverFrom(t, c, witness, group.Leader)
+		if got := do(t, c, witness, "GET", "a"); got != strconv.Itoa(writes) {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no", "--raft-snapshot-entries", "100")
 }
 
 // takeOverFrom has one of six nodes join the group of a lost master, and take it over.

@@ -105,7 +105,17 @@ func testOnlyTheWitnessAnswers(t *testing.T, restart bool) {
 
 // The origin of a late TAKEOVER restarts on a full disk, where its old store is the slower one to
 // fail. When there is room it asks the master, which has more, before it begins the generation.
+// Now and then it has asked before the restart, and needs no old store.
 func TestTakeoverIsTakenBackAfterAFullDisk(t *testing.T) {
+	for range 5 {
+		if takeBackAfterAFullDisk(t) {
+			return
+		}
+	}
+	t.Error("the origin has not tried to open its old store: the test shows nothing")
+}
+
+func takeBackAfterAFullDisk(t *testing.T) (met bool) {
 	var master, witness int
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, m, w int) {
 		master, witness = m, w
@@ -130,13 +140,15 @@ func TestTakeoverIsTakenBackAfterAFullDisk(t *testing.T) {
 			return nil
 		})
 		back(t, c, replica)
-		// In about one run of fifty it has asked before it was killed, and needs no old store.
-		Until(20*time.Second, func() bool { return failures.Load() >= 2 })
+		met = Until(20*time.Second, func() bool { return failures.Load() >= 2 })
 		c.hosts[replica].disk.SetFault(nil)
-		time.Sleep(15 * time.Second) // the origin decides without the witness
+		await(t, "a decision without the witness", func() bool {
+			return c.Node(replica).Map().Group(groupOf(c, replica)).Leader != "" &&
+				!c.Node(replica).Leaderless()
+		})
 		back(t, c, witness)
-		time.Sleep(15 * time.Second) // the group settles
 	})
+	return met
 }
 
 // restartWithMapOf restarts a witness when it has saved the map that a replica has now. The replica
