@@ -76,8 +76,11 @@ func planLost(
 func (g *Group) PeerHasMore(ctx context.Context, serverID string) (bool, error) {
 	mine := g.lastPosition()
 	body, err := g.call(ctx, serverID, "last", nil)
-	theirs, _ := decodePosition(body)
-	return err == nil && mine.Before(theirs), err
+	if err != nil {
+		return false, err
+	}
+	theirs, err := decodePosition(body)
+	return mine.Before(theirs), err
 }
 
 // canCopyMethod asks a witness whether a TAKEOVER can copy from it. The request is the caller's
@@ -191,12 +194,11 @@ func (g *Group) LongestLog(
 	var silent slotmap.NodeID
 	for range asked {
 		switch a := <-answers; {
-		case a.known && last.Before(a.last):
+		case a.state == endKnown && last.Before(a.last):
 			most, last = a.node.ID, a.last
-		case a.known:
-		case a.answered:
+		case a.state == endNoMember:
 			notRunning = append(notRunning, a.node)
-		default:
+		case a.state == endSilent:
 			if s, _ := g.replica.Configuration().Find(a.node.ServerID()); s.Voter {
 				silent = a.node.ID
 			}
@@ -213,19 +215,29 @@ func (g *Group) LongestLog(
 
 // logEnd is what a node has said about where the log of one of its members ends.
 type logEnd struct {
-	last     replica.Entry // the member's lastPosition; zero unless known
-	known    bool          // the node has named a position
-	answered bool          // it has named one, or said that it has no such member
+	state endState
+	last  replica.Entry // the member's lastPosition; zero unless state is endKnown
 }
+
+type endState uint8
+
+const (
+	endSilent   endState = iota // the node has not answered
+	endNoMember                 // it has answered that it knows no such member
+	endKnown
+)
 
 // askLogEnd calls a method that answers with a lastPosition.
 func askLogEnd(ctx context.Context, b *bus.Bus, server, method string) logEnd {
 	body, err := b.Call(ctx, server, method, nil)
-	if err != nil {
-		return logEnd{answered: errors.Is(err, bus.ErrNoMethod)}
+	if errors.Is(err, bus.ErrNoMethod) {
+		return logEnd{state: endNoMember}
 	}
-	last, ok := decodePosition(body)
-	return logEnd{last: last, known: ok, answered: ok}
+	last, malformed := decodePosition(body)
+	if err != nil || malformed != nil {
+		return logEnd{state: endSilent}
+	}
+	return logEnd{state: endKnown, last: last}
 }
 
 // lastOfWitnesses is the highest lastPosition of the witnesses of this generation that answer.
@@ -246,33 +258,35 @@ func (g *Group) lastOfWitnesses(ctx context.Context) (last replica.Entry) {
 func lastOfWitness(
 	ctx context.Context, b *bus.Bus, node string, id slotmap.GroupID, generation uint64,
 ) logEnd {
-	if end := askLogEnd(ctx, b, node, methodOf(id, generation, "last", true)); end.known {
+	end := askLogEnd(ctx, b, node, methodOf(id, generation, "last", true))
+	if end.state == endKnown {
 		return end
 	}
 	return askLogEnd(ctx, b, node, methodOf(id, generation, endedMethod, true))
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
-// While the node answers that it runs no such member, it is asked again until ctx ends.
+// While the node answers that it runs no such member, it is asked again until ctx ends. That answer
+// stands if the node falls silent afterwards.
 func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) logEnd {
 	methods := []string{
 		methodOf(g.opt.ID, g.opt.Generation, "last", false), methodOf(g.opt.ID, later, "last", false),
 		methodOf(g.opt.ID, g.opt.Generation, endedMethod, false),
 	}
-	var before logEnd
+	unknown := logEnd{state: endSilent}
 	for {
 		for _, method := range methods {
-			switch end := askLogEnd(ctx, g.dep.Bus, n.ServerID(), method); {
-			case end.known:
+			switch end := askLogEnd(ctx, g.dep.Bus, n.ServerID(), method); end.state {
+			case endKnown:
 				return end
-			case !end.answered:
-				return before
-			default:
-				before = end
+			case endSilent:
+				return unknown
+			case endNoMember:
+				unknown = end
 			}
 		}
 		if !g.pause(ctx, catchUpPoll) {
-			return before
+			return unknown
 		}
 	}
 }
@@ -320,9 +334,9 @@ func LongestWitness(
 	last := own
 	for i, end := range ends {
 		switch {
-		case !end.answered:
+		case end.state == endSilent:
 			silent = append(silent, nodes[i])
-		case !end.known:
+		case end.state == endNoMember:
 			unaware = append(unaware, nodes[i])
 		case last.Before(end.last):
 			longest, last = nodes[i], end.last
@@ -360,11 +374,11 @@ func encodePosition(e replica.Entry) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, e.Term), e.Index)
 }
 
-func decodePosition(b []byte) (e replica.Entry, ok bool) {
+func decodePosition(b []byte) (replica.Entry, error) {
 	if len(b) != 16 {
-		return replica.Entry{}, false
+		return replica.Entry{}, errors.New("shardgroup: malformed log position")
 	}
-	return replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}, true
+	return replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}, nil
 }
 
 // serveLast answers with lastPosition.
