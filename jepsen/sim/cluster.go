@@ -432,6 +432,9 @@ func (c *Cluster) Settle(limit time.Duration) error {
 
 // unsettled says what is not as it should be, "" when all is.
 func (c *Cluster) unsettled() string {
+	if !c.all(c.hasLatestMetaGroup) {
+		return "a host has not heard that the metadata group was rebuilt"
+	}
 	for i, h := range c.hosts {
 		if h.node == nil {
 			continue
@@ -445,9 +448,6 @@ func (c *Cluster) unsettled() string {
 	}
 	if !c.all(c.hasLeadersMap) {
 		return "a host lacks the latest map"
-	}
-	if !c.all(c.hasLatestMetaGroup) {
-		return "a host has not heard that the metadata group was rebuilt"
 	}
 	return ""
 }

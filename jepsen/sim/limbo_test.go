@@ -32,7 +32,8 @@ func TestForgetWhileAway(t *testing.T) {
 // votes in the metadata group, and can take back whoever it is, the only one that voted before too.
 func TestWipeRightAfterTheMeeting(t *testing.T) {
 	// Each of the two promotions waits for one request to the learner, rarely for two. Raft sends
-	// one after 20 to 40 ms, and the leader looks for the answer every 10 ms. So one run may be slow.
+	// one after 20 to 40 ms, and the leader looks for the answer every 10 ms.
+	// Rarely these waits add up to more than usual, which one of the nine meetings may take.
 	const usual, limit = 150 * time.Millisecond, 250 * time.Millisecond
 	slow := 0
 	for run := range 9 {
@@ -58,8 +59,8 @@ func TestWipeRightAfterTheMeeting(t *testing.T) {
 			if took > usual {
 				slow++
 			}
-			if took > limit || took > usual && slow > 1 {
-				t.Errorf("for %v the cluster depended on one node (slow runs: %d)", took, slow)
+			if took > limit {
+				t.Errorf("for %v the cluster depended on one node", took)
 			}
 			id := c.Node(lost).Self()
 			c.Kill(lost)
@@ -78,6 +79,9 @@ func TestWipeRightAfterTheMeeting(t *testing.T) {
 				t.Errorf("it came back as %s, it was %s", c.Node(lost).Self(), id)
 			}
 		})
+	}
+	if slow > 1 {
+		t.Errorf("%d times the cluster depended on one node for more than %v", slow, usual)
 	}
 }
 

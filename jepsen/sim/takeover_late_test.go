@@ -115,6 +115,7 @@ func TestTakeoverIsTakenBackAfterAFullDisk(t *testing.T) {
 	t.Error("the origin has not tried to open its old store: the test shows nothing")
 }
 
+// takeBackAfterAFullDisk reports whether the origin has tried to open its old store.
 func takeBackAfterAFullDisk(t *testing.T) (met bool) {
 	var master, witness int
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, m, w int) {

@@ -44,6 +44,9 @@ func (n *Node) Unsettled() string {
 	if member == nil {
 		return "its member of the metadata group does not run"
 	}
+	if member.Group() != n.Map().MetaGroup() {
+		return "its member is still in the metadata group from before a rebuild"
+	}
 	return cmp.Or(n.inspector.groupPending(), member.Pending())
 }
 
