@@ -280,6 +280,13 @@ func TestTakeoverBesideTheWitnessWithASnapshot(t *testing.T) {
 // takeOverFrom has one of six nodes join the group of a lost master, and take it over.
 func takeOverFrom(t *testing.T, c *Cluster, host int, lost slotmap.NodeID) {
 	t.Helper()
+	replicateLost(t, c, host, lost)
+	takeOver(t, c, host)
+}
+
+// replicateLost has one of six nodes join the group of a lost master.
+func replicateLost(t *testing.T, c *Cluster, host int, lost slotmap.NodeID) {
+	t.Helper()
 	var err error
 	if !Until(time.Minute, func() bool {
 		c.Call((host+3)%6, "CLUSTER", "FAILOVER") // only a replica may be sent to another master
@@ -288,5 +295,4 @@ func takeOverFrom(t *testing.T, c *Cluster, host int, lost slotmap.NodeID) {
 	}) {
 		t.Fatalf("REPLICATE is refused: %v", err)
 	}
-	takeOver(t, c, host)
 }

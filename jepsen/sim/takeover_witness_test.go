@@ -106,6 +106,59 @@ func TestTakeoverWaitsForRoomOnTheWitness(t *testing.T) {
 	})
 }
 
+// The origin waits for room on the witness, and is lost. The next origin has no record of that
+// witness, since it is of an older generation, and waits too.
+func TestNextOriginWaitsForRoomOnTheWitness(t *testing.T) {
+	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
+		const master, first, second = 0, 2, 4 // slot 3300: hosts 0, 2, 4 and 6
+		group := groupOf(c, master)
+		witness := c.witnessOf(master, group)
+		do(t, c, master, "INCR", "b")
+		do(t, c, master, "WAIT", "3", "5000")
+		c.Kill(first, second)
+		do(t, c, master, "INCR", "b")
+		await(t, "a witness with the writes", func() bool { return c.witnessHasAll(master) })
+		c.Kill(master, 6)
+		c.fill(witness, "witness-", "open")
+		for _, origin := range []int{first, second} {
+			back(t, c, origin)
+			time.Sleep(5 * time.Second) // a metadata leader that has lost its majority steps down
+			c.rebuildMetaIfLeaderless(t, 1)
+			beginTakeover(t, c, origin)
+			if origin == first {
+				c.Kill(first)
+			}
+		}
+		time.Sleep(loadingTime) // longer than other failures to open are waited for
+		c.hosts[witness].disk.SetFault(nil)
+		await(t, "a master", func() bool { return c.Call(second, "GET", "b").Err == nil })
+		if got := do(t, c, second, "GET", "b"); got != "2" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The origin is the witness's own node, which the command neither asks nor records.
+func TestTakeoverWaitsForRoomOnItsOwnWitness(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group := c.Node(master).Map().GroupOf(c.Node(master).Self())
+		witness := c.hostOf(group.Witness)
+		c.Kill(replica)
+		do(t, c, master, "SET", "a", "1")
+		c.Kill(master)
+		replicateLost(t, c, witness, group.Leader)
+		c.fill(witness, "witness-"+string(group.ID), "open")
+		beginTakeover(t, c, witness)
+		time.Sleep(loadingTime) // longer than other failures to open are waited for
+		c.hosts[witness].disk.SetFault(nil)
+		await(t, "a master", func() bool { return c.Call(witness, "GET", "a").Err == nil })
+		if got := do(t, c, witness, "GET", "a"); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // refusedForLong expects that a TAKEOVER is refused for ten seconds, in the end with this text.
 func refusedForLong(t *testing.T, c *Cluster, host int, text string) {
 	t.Helper()

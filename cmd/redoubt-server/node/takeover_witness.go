@@ -35,8 +35,9 @@ import (
 //  4. If one is longer than its own, the origin appends the rest to its own, in portions. As in
 //     Raft, it first drops entries that conflict with that log, and takes the witness's snapshot if
 //     that log begins after its own ends.
-//  5. If the recorded witness answers that it is not closed yet, or that its disk is full, the
-//     origin waits without a limit. It does not for others: they may have left the group long ago.
+//  5. If the recorded witness, or the one with the longest log, answers that it is not closed yet,
+//     or that its disk is full, the origin waits without a limit. It does not for a node that only
+//     has such a store: that may be left over from long ago.
 //
 // The command asks only the witness of the origin's last generation. If the origin rebuilds from an
 // earlier one, it waits until every node answers or is marked as failed. It holds mu while it asks,
@@ -100,15 +101,18 @@ func (gs *groups) copyFromWitness(
 		return nil // the command has found no witness with more than an earlier store
 	}
 	key := memberKey{s.group, roleWitness, s.generation}
-	witnesses, silent := gs.findWitnesses(m, key, last)
+	longest, witnesses, silent := gs.findWitnesses(m, key, last)
 	if i := slices.IndexFunc(silent, gs.isAwaited); s != older[0] && i >= 0 {
 		return fmt.Errorf("%w: %s", errWaitsForNode, silent[i].ID)
+	}
+	if longest != nil {
+		witnesses = slices.Insert(witnesses, 0, longest)
 	}
 	if n := m.Node(awaited); n != nil && !slices.Contains(witnesses, n) {
 		witnesses = append(witnesses, n)
 	}
 	for _, n := range witnesses {
-		switch err := (witnessCopy{gs, n, key, old, n.ID == awaited}).run(); {
+		switch err := (witnessCopy{gs, n, key, old, n == longest || n.ID == awaited}).run(); {
 		case gs.ctx.Err() != nil:
 		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
 			errors.Is(err, replica.ErrCommitted):
@@ -125,25 +129,22 @@ func (gs *groups) copyFromWitness(
 // longest log, and those that have the store but have not read it yet.
 func (gs *groups) findWitnesses(
 	m *slotmap.Map, key memberKey, last replica.Entry,
-) (witnesses, silent []*slotmap.Node) {
+) (longest *slotmap.Node, unread, silent []*slotmap.Node) {
 	ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
 	defer cancel()
 	longest, unaware, silent := shardgroup.LongestWitness(
 		ctx, gs.bus, m.Nodes(), key.group, key.generation, last)
-	if longest != nil {
-		witnesses = append(witnesses, longest)
-	}
 	for _, n := range unaware {
 		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
 		stored, err := gs.askStored(ctx, n, key)
 		cancel()
 		if stored {
-			witnesses = append(witnesses, n)
+			unread = append(unread, n)
 		} else if err != nil && !errors.Is(err, bus.ErrNoMethod) {
 			silent = append(silent, n)
 		}
 	}
-	return witnesses, silent
+	return longest, unread, silent
 }
 
 // warnOfWait logs why the origin waits, once in waitWarningInterval. The caller holds mu.
@@ -163,11 +164,11 @@ func (gs *groups) isAwaited(n *slotmap.Node) bool {
 
 // witnessCopy copies from the store of a closed witness to that of the origin's closed member.
 type witnessCopy struct {
-	gs       *groups
-	node     *slotmap.Node
-	from     memberKey
-	to       *persistence.GroupStore
-	recorded bool // the command has recorded this witness
+	gs      *groups
+	node    *slotmap.Node
+	from    memberKey
+	to      *persistence.GroupStore
+	hasMore bool // the witness has named a longer log, to the origin or to the command
 }
 
 // run copies all that the witness has beyond the origin's log.
@@ -266,7 +267,7 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 		}
 		switch {
 		case time.Now().Before(deadline) && sleep(c.gs.ctx, entriesRetry):
-		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeLater && c.recorded:
+		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeLater && c.hasMore:
 			return nil, fmt.Errorf("%w: %s: %w", errWaitsForNode, c.node.ID, err)
 		default:
 			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
