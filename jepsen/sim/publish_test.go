@@ -105,10 +105,12 @@ func TestPublishAcrossNodes(t *testing.T) {
 		third := subscribe(t, c, other, "PSUBSCRIBE n*")
 		c.Kill(publisher)
 		restart(publisher)
-		s.want(t, "when the publisher's node has been restarted", publish()...)
-		if got := len(third.take()); got != each {
-			t.Errorf("the restarted node got %d messages, want %d", got, each)
+		want := publish()
+		s.want(t, "when the publisher's node has been restarted", want...)
+		for i := range want {
+			want[i] = strings.Replace(want[i], "message", "pmessage n*", 1)
 		}
+		third.want(t, "on the node that was down", want...)
 		c.Kill(0)
 		restart(0)
 		s = subscribe(t, c, 0, "SUBSCRIBE news")
