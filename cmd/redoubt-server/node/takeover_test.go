@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"strings"
 	"syscall"
 	"testing"
@@ -111,5 +112,31 @@ func TestCopyFromTheWitnessBeginsAnew(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// unremovable is a disk on which stores cannot be removed.
+type unremovable struct{ persistence.Storage }
+
+func (unremovable) RemoveGroup(string) error { return syscall.ENOSPC }
+
+// The store of a closed witness could not be removed. The origin of a TAKEOVER can still read it.
+func TestWitnessThatWasNotRemovedAnswers(t *testing.T) {
+	disk, key := unremovable{persistence.NewMemory()}, memberKey{"ended", roleWitness, 0}
+	store, err := disk.OpenGroup(key.store(), persistence.GroupOptions{})
+	if err != nil || store.Close() != nil {
+		t.Fatalf("no store: %v", err)
+	}
+	gs := &groups{
+		process:  &process{dep: Deps{Storage: disk}, log: slog.New(slog.DiscardHandler)},
+		identity: newIdentity(disk, &record{}), witnesses: newClosedWitnesses(),
+		older: map[memberKey]bool{key: true},
+	}
+	gs.witnesses.add(key)
+	if gs.dropOlder(slotmap.NewMap("c", slotmap.Node{ID: "n", Group: "g"}, slotmap.Group{ID: "g"})) {
+		t.Fatal("the store counts as removed")
+	}
+	if gs.witnesses.stores[key] == nil {
+		t.Error("the store is not served any more")
 	}
 }
