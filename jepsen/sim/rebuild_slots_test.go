@@ -286,7 +286,11 @@ func TestSlotsOfAResetMasterAfterARebuild(t *testing.T) {
 		dead := c.Node(moveTarget).Self()
 		c.Kill(moveTarget)
 		do(m.t, c, moveSource, "FLUSHALL")
+		reset := c.Node(moveSource).Self()
 		do(m.t, c, moveSource, "CLUSTER", "RESET")
+		m.within("a map without the source", func() bool {
+			return c.Node(moveThird).Map().Node(reset) == nil
+		})
 		refused(m.t, c, moveThird, string(dead), "CLUSTER", "ADDSLOTS", first)
 		do(m.t, c, moveThird, "CLUSTER", "FORGET", string(dead))
 		do(m.t, c, moveThird, "CLUSTER", "ADDSLOTS", first)
