@@ -365,8 +365,8 @@ func TestLeaderSyncsWhileItSends(t *testing.T) {
 		g.mustPut(l, "before")
 		hold := make(chan struct{})
 		logs[l].set(hold, nil)
-		p := l.Propose([]byte("x"))
 		index := l.LastIndex() + 1
+		p := l.Propose([]byte("x"))
 		g.eventually("the followers have the entry", func() bool {
 			return g.others(l)[0].LastIndex() >= index && g.others(l)[1].LastIndex() >= index
 		})
@@ -392,8 +392,8 @@ func TestLeaderSyncIsNeeded(t *testing.T) {
 		l := g.leader()
 		hold := make(chan struct{})
 		logs[l].set(hold, nil)
-		p := l.Propose([]byte("x"))
 		index := l.LastIndex() + 1
+		p := l.Propose([]byte("x"))
 		g.eventually("a follower has the entry", func() bool {
 			return g.others(l)[0].LastIndex() >= index
 		})
@@ -417,8 +417,8 @@ func TestDeposedLeaderSyncsBeforeItAnswers(t *testing.T) {
 		other := g.others(l)[0]
 		hold := make(chan struct{})
 		logs[l].set(hold, nil)
-		p := l.Propose([]byte("x"))
 		index := l.LastIndex() + 1
+		p := l.Propose([]byte("x"))
 		g.eventually("a follower has the entry", func() bool { return other.LastIndex() >= index })
 		var held atomic.Bool
 		held.Store(true)
