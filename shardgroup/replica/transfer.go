@@ -81,8 +81,16 @@ func (r *Replica) TransferAfter(ctx context.Context, id string, index uint64) er
 	if err := t.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
 		return notRun(err)
 	}
+	if !r.transport.pause(libraryLag) {
+		return notRun(ErrClosed)
+	}
 	return t.elect(ctx)
 }
+
+// libraryLag is the time that the library gets to process the successor's last answer. The
+// transport sees an answer first, and the library does not tell when it is done with one. If it is
+// asked too early it sends further requests, and a slow successor then misses its time-out.
+const libraryLag = time.Millisecond
 
 // transfer is one attempt of the leader of a term to hand over.
 type transfer struct {
