@@ -548,7 +548,7 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 		gs.witnesses.remove(s)
 		if err := gs.identity.dropStore(s.store()); err != nil {
 			gs.log.Error("removing a group's data", "group", s.group, "error", err)
-			if stored, _ := gs.storedMembers(); slices.Contains(stored, s) {
+			if stored, err := gs.storedMembers(); err != nil || slices.Contains(stored, s) {
 				gs.witnesses.add(s) // or the origin of a later TAKEOVER would wait for it for ever
 			}
 			continue

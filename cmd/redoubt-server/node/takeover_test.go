@@ -121,7 +121,7 @@ type unremovable struct{ persistence.Storage }
 func (unremovable) RemoveGroup(string) error { return syscall.ENOSPC }
 
 // The store of a closed witness could not be removed. The origin of a TAKEOVER can still read it.
-func TestWitnessThatWasNotRemovedAnswers(t *testing.T) {
+func TestWitnessThatWasNotRemovedStaysListed(t *testing.T) {
 	disk, key := unremovable{persistence.NewMemory()}, memberKey{"ended", roleWitness, 0}
 	store, err := disk.OpenGroup(key.store(), persistence.GroupOptions{})
 	if err != nil || store.Close() != nil {
@@ -137,6 +137,6 @@ func TestWitnessThatWasNotRemovedAnswers(t *testing.T) {
 		t.Fatal("the store counts as removed")
 	}
 	if gs.witnesses.stores[key] == nil {
-		t.Error("the store is not served any more")
+		t.Error("the store is not listed for requests any more")
 	}
 }
