@@ -3,10 +3,11 @@
 #
 # Go runs goroutines in nearly the same order each time, so a test that depends on that order fails
 # only on a busy machine, and rarely there. Here each goroutine of a synctest bubble gets a random
-# rank, and the lowest rank runs first. At one mutex operation in 80 a goroutine waits until all
-# others are blocked. Other goroutines are scheduled as usual.
+# rank, which changes now and then, and the lowest rank runs first. At some mutex operations a
+# goroutine yields, or stalls until all others are blocked. Other goroutines are scheduled as usual.
 #
-# The changes are made in copies of four files of the Go installation, which stays as it is.
+# The changes are made in copies of four files of the Go installation, which stays as it is. That
+# takes GNU sed, and a Go that is not in the module cache, where downloaded toolchains are.
 set -euo pipefail
 source=$(go env GOROOT)/src
 copies=$(mktemp -d)
@@ -34,7 +35,12 @@ change runtime/proc.go \
   '/^func runqput(/ a if gp.bubble != nil { putRanked(gp); return }' \
   '/^\t\/\/ global runq$/ i if gp := getRanked(); gp != nil { return gp, false, false }' <<'GO'
 
-const noRank, stalledRank = 0, 15
+const (
+	noRank, stalledRank = 0, 15
+	wakeUpsPerRank      = 32 // on average, like the next two
+	operationsPerYield  = 40
+	yieldsPerStall      = 2
+)
 
 var ranked struct {
 	mu     mutex
@@ -42,7 +48,7 @@ var ranked struct {
 }
 
 func putRanked(gp *g) {
-	if gp.rank == noRank || gp.rank != stalledRank && cheaprandn(32) == 0 {
+	if gp.rank == noRank || gp.rank != stalledRank && cheaprandn(wakeUpsPerRank) == 0 {
 		gp.rank = uint8(1 + cheaprandn(stalledRank-1))
 	}
 	rank := gp.rank
@@ -66,10 +72,10 @@ func getRanked() (gp *g) {
 //go:linkname maybeStall internal/sync.maybeStall
 func maybeStall() {
 	gp := getg()
-	if gp.bubble == nil || gp.m.locks != 0 || gp.m.curg != gp || cheaprandn(40) != 0 {
+	if gp.bubble == nil || gp.m.locks != 0 || gp.m.curg != gp || cheaprandn(operationsPerYield) != 0 {
 		return
 	}
-	if cheaprandn(2) == 0 {
+	if cheaprandn(yieldsPerStall) == 0 {
 		gp.rank = stalledRank
 	}
 	goyield()

@@ -183,27 +183,34 @@ func (r *Replica) Promote(ctx context.Context, id string) error {
 	}
 	returned := make(chan struct{})
 	defer close(returned)
+	r.spawn(func() { r.watchPromotion(id, returned) })
 	return r.changeVoters(ctx, with(id), func(c Configuration) error {
 		if s, ok := c.Find(id); !ok || s.Voter {
 			return fmt.Errorf("%s is no learner: %w", id, ErrNoMember)
 		}
 		return r.caughtUp(id)
 	}, func() raft.IndexFuture {
-		r.spawn(func() { r.barrierUnless(returned) })
 		return r.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, enqueueLimit)
 	})
 }
 
-// barrierUnless appends a barrier if a promotion has not returned within an election time. The
-// library sends the change before it counts the new voter, and ignores an answer that comes in
-// between. If the majority needs that voter, only its answer to a later entry commits the change.
-func (r *Replica) barrierUnless(returned <-chan struct{}) {
-	t := time.NewTimer(r.options.election())
+// watchPromotion appends a barrier whenever the new voter has the whole log and that is not
+// committed, at most once in an election time. The library sends the change before it counts the
+// new voter, and ignores an answer that comes in between. If the majority needs that voter, only
+// its answer to a later entry commits the change.
+func (r *Replica) watchPromotion(id string, returned <-chan struct{}) {
+	t := time.NewTicker(r.options.election())
 	defer t.Stop()
-	select {
-	case <-t.C:
-		_ = r.barrier() // the promotion reports the outcome
-	case <-returned:
+	for {
+		select {
+		case <-t.C:
+		case <-returned:
+			return
+		}
+		last := r.LastIndex()
+		if r.Configuration().votes(id) && r.Matched(id) >= last && r.CommitIndex() < last {
+			_ = r.barrier() // Promote reports the outcome
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
@@ -276,6 +277,43 @@ func TestPromotionOfTheDead(t *testing.T) {
 		}
 		g.mustPut(l, "z")
 		g.converge()
+	})
+}
+
+// slowDispatch holds up a leader's main loop after it has sent entries, where the library takes a
+// measurement.
+type slowDispatch struct{ metrics.BlackholeSink }
+
+func (*slowDispatch) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
+	if key[len(key)-1] == "dispatchLog" {
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// The new voter answers before the library counts it, and the majority needs that answer.
+func TestPromotionThatIsAnsweredEarly(t *testing.T) {
+	measureWith := func(sink metrics.MetricSink) {
+		config := &metrics.Config{FilterDefault: true, TimerGranularity: time.Millisecond}
+		if _, err := metrics.NewGlobal(config, sink); err != nil {
+			t.Fatal(err)
+		}
+	}
+	measureWith(new(slowDispatch))
+	defer measureWith(new(metrics.BlackholeSink))
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		dead, slow := g.others(l)[0], g.others(l)[1]
+		g.join("d")
+		if err := l.AddLearner("d:1"); err != nil {
+			t.Fatal(err)
+		}
+		g.converge()
+		dead.crash()
+		slow.slowLog(20 * time.Millisecond) // it answers when d is counted
+		g.mustPut(l, "x")
+		if err := l.Promote(t.Context(), "d:1"); err != nil {
+			t.Error(err)
+		}
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 //  2. The successor has to get the entries that the log had when the leader began to wait for it.
 //     So one to which no entries get through never stops the writes.
 //  3. The leader refuses proposals from here on, and waits until the successor has the whole log.
+//     It gives the library a moment to notice that (libraryLag).
 //  4. The leader's lease ends for the rest of the term (endLease), and the library sends
 //     TimeoutNow. The successor begins an election at once.
 //  5. The successor has three writes to make before it can lead. Meanwhile the old leader neither
@@ -78,19 +79,11 @@ func (r *Replica) TransferAfter(ctx context.Context, id string, index uint64) er
 	r.feedWitnessesAndWait()
 	r.transfer.refusing.Store(true)
 	defer r.transfer.refusing.Store(false)
-	if err := t.awaitEntry(ctx, r.raft.LastIndex()); err != nil {
+	if err := t.awaitWholeLog(ctx); err != nil {
 		return notRun(err)
-	}
-	if !r.transport.pause(libraryLag) {
-		return notRun(ErrClosed)
 	}
 	return t.elect(ctx)
 }
-
-// libraryLag is the time that the library gets to process the successor's last answer. The
-// transport sees an answer first, and the library does not tell when it is done with one. If it is
-// asked too early it sends further requests, and a slow successor then misses its time-out.
-const libraryLag = time.Millisecond
 
 // transfer is one attempt of the leader of a term to hand over.
 type transfer struct {
@@ -164,6 +157,32 @@ func (t transfer) awaitEntry(ctx context.Context, index uint64) error {
 		}
 		if err := t.await(ctx, advanced); err != nil {
 			return err
+		}
+	}
+}
+
+// libraryLag is the time that the library gets to process the successor's last answer. The
+// transport sees an answer first, and the library does not tell when it is done with one. If it is
+// asked too early it sends further requests, and may time out on a slow successor. On a very busy
+// machine that can still happen; then the transfer fails.
+const libraryLag = time.Millisecond
+
+// awaitWholeLog waits until the successor has the whole log, and the library knows that. Proposals
+// that were accepted before step 3 may still reach the log meanwhile.
+func (t transfer) awaitWholeLog(ctx context.Context) error {
+	r := t.leader
+	ctx, cancel := context.WithTimeout(ctx, r.options.transferLimit())
+	defer cancel()
+	for {
+		last := r.raft.LastIndex()
+		if err := t.awaitEntry(ctx, last); err != nil {
+			return err
+		}
+		if !r.transport.pause(libraryLag) {
+			return ErrClosed
+		}
+		if r.raft.LastIndex() == last {
+			return nil
 		}
 	}
 }

@@ -171,3 +171,29 @@ func TestTransferToAMemberThatIsCutOff(t *testing.T) {
 		}
 	})
 }
+
+// A proposal that was accepted before the leader began to refuse them reaches the log just when a
+// slow successor has all the rest. The leader waits for it longer than the library would.
+func TestTransferAfterALateProposal(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		target := g.others(l)[0]
+		g.converge()
+		target.slowLog(l.Replica.options.election() * 6 / 5)
+		defer target.slowLog(0)
+		g.mustPut(l, "x")
+		var late sync.WaitGroup
+		late.Go(func() {
+			for last := l.LastIndex(); l.Matched(target.options.ID) < last; {
+				time.Sleep(libraryLag / 4)
+			}
+			if err := l.raft.Barrier(0).Error(); err != nil {
+				t.Errorf("the entry comes too late, the test shows nothing: %v", err)
+			}
+		})
+		if err := l.TransferAfter(t.Context(), target.options.ID, 0); err != nil {
+			t.Error(err)
+		}
+		late.Wait()
+	})
+}
