@@ -433,7 +433,7 @@ func delayReplica(c *Cluster, group *slotmap.Group, master int, by time.Duration
 // The same, and the master opens its member of the generation that was to begin when it hears of
 // the next one, which originates from the master itself. Now and then events take another order.
 func TestTakeoverIsTakenBackInBetween(t *testing.T) {
-	for range 5 {
+	for range 20 {
 		if takeBackInBetween(t) {
 			return
 		}
