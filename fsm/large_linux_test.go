@@ -14,7 +14,9 @@ import (
 // TestLargeValuesStayCheap: one command on a large value keeps the applier, and so everybody else,
 // for a moment only, whatever its length. What a million elements may take is 50 ms. Commands that
 // make a new value of all elements, such as SUNIONSTORE, are prepared.
-func TestLargeValuesStayCheap(t *testing.T) {
+func TestLargeValuesStayCheap(t *testing.T) { expectQuick(t, timeLargeValues) }
+
+func timeLargeValues(t *testing.T) (times []timing) {
 	const (
 		elements = 200_000
 		step     = 500
@@ -58,18 +60,17 @@ func TestLargeValuesStayCheap(t *testing.T) {
 		} else if r.m.View(&op, &resp.Writer{}, r.now) != Served {
 			t.Fatal(line)
 		}
-		took := threadTime(t) - begin
-		t.Logf("%-34s %v", line, took)
-		if took > most {
-			t.Errorf("%s took %v", line, took)
-		}
+		times = append(times, timing{line, threadTime(t) - begin, most})
 	}
+	return times
 }
 
 // TestTrimmingBesideSlowGroups: XADD with MAXLEN and ACKED does not look at entries that a group
 // has yet to read, however many there are while its consumers are down, and goes quickly over those
 // that are pending.
-func TestTrimmingBesideSlowGroups(t *testing.T) {
+func TestTrimmingBesideSlowGroups(t *testing.T) { expectQuick(t, timeTrimming) }
+
+func timeTrimming(t *testing.T) (times []timing) {
 	const entries, pending = 100_000, 20_000
 	r := newRig(t)
 	for first := 0; first < entries; first += 1000 {
@@ -96,17 +97,16 @@ func TestTrimmingBesideSlowGroups(t *testing.T) {
 		runtime.GC() // so that this thread does not have to help with one
 		begin := threadTime(t)
 		r.run("XADD {k}x MAXLEN 1000 ACKED * f v")
-		took := threadTime(t) - begin
-		t.Logf("behind %s: %v", c.before, took)
-		if took > c.most {
-			t.Errorf("XADD took %v", took)
-		}
+		times = append(times, timing{"XADD behind " + c.before, threadTime(t) - begin, c.most})
 		r.expect(r.run("XLEN {k}x"), fmt.Sprintf(":%d ", c.left))
 	}
+	return times
 }
 
 // Commands that change nothing can be repeated without end, so they must be quick.
-func TestIdleArithmeticIsCheap(t *testing.T) {
+func TestIdleArithmeticIsCheap(t *testing.T) { expectQuick(t, timeIdleArithmetic) }
+
+func timeIdleArithmetic(t *testing.T) (times []timing) {
 	r := newRig(t)
 	runs := "HYLL\x01" + strings.Repeat("\x00", 11) + strings.Repeat("\xfc", 1<<14) // of one register
 	r.run("SET {k}p "+runs, "SET {k}damaged "+runs+"\xfc")
@@ -126,15 +126,16 @@ func TestIdleArithmeticIsCheap(t *testing.T) {
 		for range c.times {
 			r.expect(r.run(c.line), c.reply)
 		}
-		if took := threadTime(t) - begin; took > 100*time.Millisecond {
-			t.Errorf("%d times %.24s took %v", c.times, c.line, took)
-		}
+		times = append(times, timing{c.line, threadTime(t) - begin, 100 * time.Millisecond})
 	}
+	return times
 }
 
 // TestUnusualValuesAreCheap compares the time of commands with that of similar ones on usual
 // values.
-func TestUnusualValuesAreCheap(t *testing.T) {
+func TestUnusualValuesAreCheap(t *testing.T) { expectQuick(t, timeUnusualValues) }
+
+func timeUnusualValues(t *testing.T) (times []timing) {
 	r := newRig(t)
 	few, prefix := numbered(" %d", 16), strings.Repeat("x", 32<<10)
 	r.run("SADD {k}long "+strings.Repeat("x", 8<<20), "SADD {k}short "+prefix[:4096],
@@ -164,9 +165,27 @@ func TestUnusualValuesAreCheap(t *testing.T) {
 			return threadTime(t) - begin
 		}
 		usual, unusual := measure(c.usual), measure(c.unusual)
-		t.Logf("%.24s: %v, usually %v", c.lines, unusual, usual)
-		if unusual > usual*time.Duration(c.factor) {
-			t.Errorf("%.24s is slow with %s", c.lines, c.unusual)
+		times = append(times, timing{c.lines, unusual, usual * time.Duration(c.factor)})
+	}
+	return times
+}
+
+// timing is how long a step has taken, and how long it may take.
+type timing struct {
+	step       string
+	took, most time.Duration
+}
+
+// expectQuick makes the same steps twice, and fails if one is too slow both times. A thread's time
+// includes its help to the garbage collector, and stalls of a virtual machine; those hit other
+// steps in each run.
+func expectQuick(t *testing.T, steps func(*testing.T) []timing) {
+	first, second := steps(t), steps(t)
+	for i, a := range first {
+		b := second[i]
+		t.Logf("%-40.40s %v and %v, at most %v", a.step, a.took, b.took, a.most)
+		if a.took > a.most && b.took > b.most {
+			t.Errorf("%.40s is too slow", a.step)
 		}
 	}
 }

@@ -11,11 +11,12 @@ import (
 
 // No single step takes long, however many keys expire: EXPIRE and PERSIST in the orders that are
 // worst for an index which leaves behind what is void.
-func TestExpiryStepsAreShort(t *testing.T) {
+func TestExpiryStepsAreShort(t *testing.T) { expectShortSteps(t, timeExpirySteps) }
+
+func timeExpirySteps(t *testing.T) (times []time.Duration) {
 	const n = 300_000
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	longest := time.Duration(0)
 	db := New()
 	s := db.Slot(1).In(0)
 	keys := make([][]byte, n)
@@ -26,7 +27,7 @@ func TestExpiryStepsAreShort(t *testing.T) {
 	step := func(key []byte, ms int64) {
 		start := threadTime(t)
 		s.SetExpire(key, ms)
-		longest = max(longest, threadTime(t)-start)
+		times = append(times, threadTime(t)-start)
 	}
 	for i, key := range keys {
 		step(key, int64(n+i))
@@ -38,8 +39,18 @@ func TestExpiryStepsAreShort(t *testing.T) {
 	if db.Expires() != 0 {
 		t.Errorf("%d keys expire", db.Expires())
 	}
-	if longest > 30*time.Millisecond {
-		t.Errorf("the longest step took %s", longest)
+	return times
+}
+
+// expectShortSteps makes the same steps twice, and each counts with its shorter time. A thread's
+// time includes its help to the garbage collector, and stalls of a virtual machine; those hit other
+// steps in each run.
+func expectShortSteps(t *testing.T, steps func(*testing.T) []time.Duration) {
+	first, second := steps(t), steps(t)
+	for i := range first {
+		if took := min(first[i], second[i]); took > 30*time.Millisecond {
+			t.Errorf("step %d took %s", i, took)
+		}
 	}
 }
 

@@ -10,18 +10,7 @@ import (
 
 // TestZSetStepsAreShort: no change of a large set takes long, not even the first one after a
 // freeze, which parts it from its copy.
-//
-// The same steps are made twice, and each counts with its shorter time. A thread's time includes
-// its help to the garbage collector, and stalls of a virtual machine; those hit other steps in each
-// run.
-func TestZSetStepsAreShort(t *testing.T) {
-	first, second := timeZSetSteps(t), timeZSetSteps(t)
-	for i := range first {
-		if took := min(first[i], second[i]); took > 30*time.Millisecond {
-			t.Errorf("step %d took %s", i, took)
-		}
-	}
-}
+func TestZSetStepsAreShort(t *testing.T) { expectShortSteps(t, timeZSetSteps) }
 
 // timeZSetSteps fills and changes a large set, and returns how long each step has taken.
 func timeZSetSteps(t *testing.T) (times []time.Duration) {
