@@ -33,7 +33,7 @@ func TestForgetWhileAway(t *testing.T) {
 func TestWipeRightAfterTheMeeting(t *testing.T) {
 	// Each of the two promotions waits for one request to the learner, rarely for two. Raft sends
 	// one after 20 to 40 ms, and the leader looks for the answer every 10 ms.
-	// Rarely these waits add up to more than usual, which one of the nine meetings may take.
+	// By chance these waits may add up, so one of the nine meetings may take longer than usual.
 	const usual, limit = 150 * time.Millisecond, 250 * time.Millisecond
 	slow := 0
 	for run := range 9 {

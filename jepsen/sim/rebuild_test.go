@@ -46,6 +46,13 @@ func (c *Cluster) rebuildMetaIfLeaderless(t *testing.T, host int) {
 	}
 }
 
+// rebuildMetaIfLost is rebuildMetaIfLeaderless for voters that have only just been killed.
+func (c *Cluster) rebuildMetaIfLost(t *testing.T, host int) {
+	t.Helper()
+	time.Sleep(5 * time.Second) // a leader that has lost its majority steps down
+	c.rebuildMetaIfLeaderless(t, host)
+}
+
 // sees waits until hosts agree on a new user of the cluster: it can change again, and all hear of
 // it.
 func sees(t *testing.T, c *Cluster, by int, name string, hosts ...int) {

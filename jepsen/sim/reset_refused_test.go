@@ -215,7 +215,7 @@ func TestRefusedResetFreesTheSlots(t *testing.T) {
 // master, and the metadata leader. It restarts leaders until one has no part in that group.
 func (c *Cluster) witnessApart(t *testing.T) (witness, leader int, group *slotmap.Group) {
 	t.Helper()
-	for range 60 { // about one election in three has such a winner
+	for range 60 { // most elections have a winner with a part in it
 		leader = metaLeader(c)
 		m := c.Node(leader).Map()
 		group = m.Groups()[slices.IndexFunc(m.Groups(), func(g *slotmap.Group) bool {

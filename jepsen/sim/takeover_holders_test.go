@@ -248,13 +248,8 @@ func TestTakeoverWhileAnOlderGenerationLoads(t *testing.T) {
 // the writes in the witness's log.
 func TestTakeoverBesideTheWitness(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		const master, replica = 2, 5
-		group := c.Node(master).Map().GroupOf(c.Node(master).Self())
-		witness := c.hostOf(group.Witness)
-		c.Kill(replica)
-		do(t, c, master, "SET", "a", "1")
-		c.Kill(master)
-		takeOverFrom(t, c, witness, group.Leader)
+		witness := witnessJoinsLostGroup(t, c, func(master int) { do(t, c, master, "SET", "a", "1") })
+		takeOver(t, c, witness)
 		if got := do(t, c, witness, "GET", "a"); got != "1" {
 			t.Errorf("the key is %q", got)
 		}
@@ -264,24 +259,30 @@ func TestTakeoverBesideTheWitness(t *testing.T) {
 // The same, and the witness has exchanged the beginning of its log for the master's snapshot.
 func TestTakeoverBesideTheWitnessWithASnapshot(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		const master, replica, writes = 2, 5, 2500
-		group := c.Node(master).Map().GroupOf(c.Node(master).Self())
-		witness := c.hostOf(group.Witness)
-		c.Kill(replica)
-		countSlowly(t, c, master, "a", writes) // the witness looks at its log every ten seconds
-		c.Kill(master)
-		takeOverFrom(t, c, witness, group.Leader)
+		const writes = 2500
+		witness := witnessJoinsLostGroup(t, c, func(master int) {
+			countSlowly(t, c, master, "a", writes) // the witness looks at its log every ten seconds
+		})
+		takeOver(t, c, witness)
 		if got := do(t, c, witness, "GET", "a"); got != strconv.Itoa(writes) {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no", "--raft-snapshot-entries", "100")
 }
 
-// takeOverFrom has one of six nodes join the group of a lost master, and take it over.
-func takeOverFrom(t *testing.T, c *Cluster, host int, lost slotmap.NodeID) {
+// witnessJoinsLostGroup kills the replica of the key "a", calls write, and kills the master. Then
+// the node of their witness joins the group. It returns that host.
+func witnessJoinsLostGroup(t *testing.T, c *Cluster, write func(master int)) (witness int) {
 	t.Helper()
-	replicateLost(t, c, host, lost)
-	takeOver(t, c, host)
+	const master, replica = 2, 5
+	group := c.Node(master).Map().GroupOf(c.Node(master).Self())
+	witness = c.hostOf(group.Witness)
+	c.Kill(replica)
+	write(master)
+	c.Kill(master)
+	replicateLost(t, c, witness, group.Leader)
+	await(t, "its own map with the move", func() bool { return groupOf(c, witness) == group.ID })
+	return witness
 }
 
 // replicateLost has one of six nodes join the group of a lost master.

@@ -101,8 +101,7 @@ func TestTakeoverWaitsForRoomOnTheWitness(t *testing.T) {
 		c.hosts[witness].full.Store(false)
 		c.fill(witness, "witness-", "open")
 		beginTakeover(t, c, origin)
-		time.Sleep(loadingTime) // longer than other failures to open are waited for
-		c.hosts[witness].disk.SetFault(nil)
+		makeRoomLate(c, witness)
 	})
 }
 
@@ -122,41 +121,41 @@ func TestNextOriginWaitsForRoomOnTheWitness(t *testing.T) {
 		c.fill(witness, "witness-", "open")
 		for _, origin := range []int{first, second} {
 			back(t, c, origin)
-			time.Sleep(5 * time.Second) // a metadata leader that has lost its majority steps down
-			c.rebuildMetaIfLeaderless(t, 1)
+			c.rebuildMetaIfLost(t, 1)
 			beginTakeover(t, c, origin)
 			if origin == first {
 				c.Kill(first)
 			}
 		}
-		time.Sleep(loadingTime) // longer than other failures to open are waited for
-		c.hosts[witness].disk.SetFault(nil)
-		await(t, "a master", func() bool { return c.Call(second, "GET", "b").Err == nil })
-		if got := do(t, c, second, "GET", "b"); got != "2" {
-			t.Errorf("the key is %q", got)
-		}
+		makeRoomLate(c, witness)
+		awaitValue(t, c, second, "b", "2")
 	}, "--cluster-require-full-coverage", "no")
 }
 
 // The origin is the witness's own node, which the command neither asks nor records.
 func TestTakeoverWaitsForRoomOnItsOwnWitness(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		const master, replica = 2, 5
-		group := c.Node(master).Map().GroupOf(c.Node(master).Self())
-		witness := c.hostOf(group.Witness)
-		c.Kill(replica)
-		do(t, c, master, "SET", "a", "1")
-		c.Kill(master)
-		replicateLost(t, c, witness, group.Leader)
-		c.fill(witness, "witness-"+string(group.ID), "open")
+		witness := witnessJoinsLostGroup(t, c, func(master int) { do(t, c, master, "SET", "a", "1") })
+		c.fill(witness, "witness-"+string(groupOf(c, witness)), "open")
 		beginTakeover(t, c, witness)
-		time.Sleep(loadingTime) // longer than other failures to open are waited for
-		c.hosts[witness].disk.SetFault(nil)
-		await(t, "a master", func() bool { return c.Call(witness, "GET", "a").Err == nil })
-		if got := do(t, c, witness, "GET", "a"); got != "1" {
-			t.Errorf("the key is %q", got)
-		}
+		makeRoomLate(c, witness)
+		awaitValue(t, c, witness, "a", "1")
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// makeRoomLate ends the fault of a host's disk after a long time.
+func makeRoomLate(c *Cluster, host int) {
+	time.Sleep(loadingTime) // longer than other failures to open are waited for
+	c.hosts[host].disk.SetFault(nil)
+}
+
+// awaitValue waits until a host serves a key, and checks its value.
+func awaitValue(t *testing.T, c *Cluster, host int, key, want string) {
+	t.Helper()
+	await(t, "a master", func() bool { return c.Call(host, "GET", key).Err == nil })
+	if got := do(t, c, host, "GET", key); got != want {
+		t.Errorf("the key is %q", got)
+	}
 }
 
 // refusedForLong expects that a TAKEOVER is refused for ten seconds, in the end with this text.
@@ -181,8 +180,7 @@ func TestTakeoverKeepsKeysThatTheWitnessNeverHad(t *testing.T) {
 		c.Wipe(empty, false)
 		c.Wipe(first, false)
 		back(t, c, empty, first)
-		time.Sleep(5 * time.Second) // a metadata leader that has lost its majority steps down
-		c.rebuildMetaIfLeaderless(t, c.allBut(old, empty, first)[0])
+		c.rebuildMetaIfLost(t, c.allBut(old, empty, first)[0])
 		takeOver(t, c, empty)
 		await(t, "a witness", func() bool { return c.witnessHasAll(empty) })
 		witness := c.witnessOf(empty, group)
@@ -257,14 +255,10 @@ func threeVotersAreLost(
 		witness := c.witnessOf(master, groupOf(c, master))
 		c.Kill(master, 4, 6)
 		back(t, c, origin)
-		time.Sleep(5 * time.Second) // a metadata leader that has lost its majority steps down
-		c.rebuildMetaIfLeaderless(t, 1)
+		c.rebuildMetaIfLost(t, 1)
 		awaitFailed(t, c, lost...)
 		takeover(t, c, origin, witness)
-		await(t, "a master", func() bool { return c.Call(origin, "GET", "b").Err == nil })
-		if got := do(t, c, origin, "GET", "b"); got != strconv.Itoa(writes) {
-			t.Errorf("the key is %q", got)
-		}
+		awaitValue(t, c, origin, "b", strconv.Itoa(writes))
 	}, "--cluster-require-full-coverage", "no",
 		"--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
 }
