@@ -168,12 +168,12 @@ func AwaitedWitness(store *persistence.GroupStore) (slotmap.NodeID, error) {
 // runs no such member is asked again until ctx ends, and is then returned in notRunning: it may be
 // loading its keys.
 //
-// A node that does not answer is ignored, with one exception. If a witness has more than every node
-// that answers, and more than RecordWitness has recorded, a silent voter must have sent it those
-// entries. That voter is returned.
+// Nodes that do not answer are returned in silent. If a witness has more than every node that
+// answers, and more than RecordWitness has recorded, a silent voter must have sent it those
+// entries. That voter then counts as having the longest log.
 func (g *Group) LongestLog(
 	ctx context.Context, later *slotmap.Group,
-) (most slotmap.NodeID, notRunning []*slotmap.Node) {
+) (most slotmap.NodeID, notRunning, silent []*slotmap.Node) {
 	type answer struct {
 		node *slotmap.Node
 		logEnd
@@ -191,7 +191,7 @@ func (g *Group) LongestLog(
 		go func() { answers <- answer{n, g.lastOf(ctx, n, later.Generation)} }()
 	}
 	last := g.lastPosition()
-	var silent slotmap.NodeID
+	var silentVoter slotmap.NodeID
 	for range asked {
 		switch a := <-answers; {
 		case a.state == endKnown && last.Before(a.last):
@@ -199,8 +199,9 @@ func (g *Group) LongestLog(
 		case a.state == endNoMember:
 			notRunning = append(notRunning, a.node)
 		case a.state == endSilent:
+			silent = append(silent, a.node)
 			if s, _ := g.replica.Configuration().Find(a.node.ServerID()); s.Voter {
-				silent = a.node.ID
+				silentVoter = a.node.ID
 			}
 		}
 	}
@@ -208,9 +209,9 @@ func (g *Group) LongestLog(
 	recorded, _ := replica.RecordedWitness(g.dep.Store)
 	if w := <-witnessed; last.Before(w) && recorded.Last.Before(w) &&
 		most == "" && len(notRunning) == 0 {
-		most = silent
+		most = silentVoter
 	}
-	return most, notRunning
+	return most, notRunning, silent
 }
 
 // logEnd is what a node has said about where the log of one of its members ends.

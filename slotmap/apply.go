@@ -182,7 +182,7 @@ func (d *draft) editGroup(id GroupID) *Group {
 	}
 	g := *d.groups[i]
 	g.Members, g.Former = slices.Clone(g.Members), slices.Clone(g.Former)
-	g.Skipped = slices.Clone(g.Skipped)
+	g.OlderWitnesses, g.Skipped = slices.Clone(g.OlderWitnesses), slices.Clone(g.Skipped)
 	d.groups[i] = &g
 	d.dirty = true
 	return &g

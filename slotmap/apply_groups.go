@@ -139,7 +139,7 @@ func applyReportLeader(d *draft, c Change) error {
 	}
 	first, same := g.Term == 0, g.Leader == c.ID
 	edit := d.editGroup(g.ID)
-	edit.Leader, edit.Term = c.ID, c.Term
+	edit.Leader, edit.Term, edit.OlderWitnesses = c.ID, c.Term, nil
 	if !first && !same {
 		d.newConfigEpoch(g.ID)
 	}
@@ -192,11 +192,25 @@ func applyTakeover(d *draft, c Change) error {
 		}
 	}
 	g = d.editGroup(c.Group)
+	if d.Allows(LevelSecond) {
+		g.OlderWitnesses = possibleWitnesses(g)
+	}
 	g.Leader, g.Witness, g.Former = "", "", nil
 	g.Generation, g.Origin = max(c.Term, d.firstGeneration()), c.ID
 	d.editNode(c.ID).Leaving = false
 	d.endMigrationsOf(c.Group)
 	return nil
+}
+
+// possibleWitnesses returns OlderWitnesses for the generation after g's. A witness that was replaced
+// while the group had no leader is in Former, and still has its vote.
+func possibleWitnesses(g *Group) []NodeID {
+	ids := slices.Concat(g.OlderWitnesses, g.Former)
+	if g.Witness != "" {
+		ids = append(ids, g.Witness)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 func applySkipEntry(d *draft, c Change) error {

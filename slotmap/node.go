@@ -159,6 +159,11 @@ type Group struct {
 	Generation uint64 `json:"generation,omitempty"`
 	Origin     NodeID `json:"origin,omitempty"`
 
+	// OlderWitnesses lists, sorted, the nodes that may have been witnesses of older generations, until
+	// this one has a leader. Their logs may have writes that the origin lacks. They may have left the
+	// map since. It is empty below LevelSecond.
+	OlderWitnesses []NodeID `json:"older_witnesses,omitempty"`
+
 	// Skipped are the entries of the group's log, by index, that no member may apply (see
 	// SkipEntry).
 	Skipped []LogEntry `json:"skipped,omitempty"`

@@ -2,6 +2,7 @@ package slotmap_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -53,4 +54,25 @@ func TestOldGenerationIsNotHeard(t *testing.T) {
 	if g := m.Group("g0"); g.Leader != "n1" {
 		t.Errorf("%q leads", g.Leader)
 	}
+}
+
+// The map keeps a group's witnesses through any number of TAKEOVERs, until the group has a leader.
+func TestOlderWitnessesAreKept(t *testing.T) {
+	m := applyAll(t, startMap(),
+		slotmap.AddNode(slotmap.Node{ID: "n1", Incarnation: "1"}, slotmap.Group{ID: "g1"}, nil, 0, 0),
+		slotmap.AddNode(slotmap.Node{ID: "n2", Incarnation: "1"}, slotmap.Group{ID: "g2"}, nil, 0, 0),
+		slotmap.SetWitness("g0", "n2"), slotmap.SetWitness("g0", "n1"))
+	expect := func(when string, m *slotmap.Map, want ...slotmap.NodeID) {
+		t.Helper()
+		if got := m.Group("g0").OlderWitnesses; !slices.Equal(got, want) {
+			t.Errorf("%s: %v, want %v", when, got, want)
+		}
+	}
+	first := slotmap.Takeover("g0", "n0", 1)
+	expect("at the first level", applyAll(t, m, first))
+	m = applyAll(t, m, slotmap.RaiseLevel(slotmap.LevelSecond, m.Version), first)
+	expect("after a TAKEOVER", m, "n1", "n2")
+	m = applyAll(t, m, slotmap.SetWitness("g0", "n1"), slotmap.Takeover("g0", "n0", 2))
+	expect("after another", m, "n1", "n2")
+	expect("with a leader", applyAll(t, m, slotmap.ReportLeader("g0", "n0", 9).MadeBy("g0", 2)))
 }

@@ -103,6 +103,34 @@ func testOnlyTheWitnessAnswers(t *testing.T, restart bool) {
 	})
 }
 
+// The same, and the replica lacks the last writes. Of master and witness one is down. The replica
+// does not hear the other one, but the metadata leader does, so that one must not count as lost.
+func TestLateTakeoverWaitsForASilentNode(t *testing.T) {
+	t.Run("the master", func(t *testing.T) { testSilentNode(t, true) })
+	t.Run("the witness", func(t *testing.T) { testSilentNode(t, false) })
+}
+
+func testSilentNode(t *testing.T, masterLives bool) {
+	var lives, down int
+	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, witness int) {
+		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		if lives, down = witness, master; masterLives {
+			lives, down = master, witness
+		}
+		c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
+		c.Net.Delay(c.Name(witness), c.Name(replica), time.Hour)
+		time.Sleep(3 * time.Second) // master and witness acknowledge writes
+	}, func(t *testing.T, c *Cluster, replica int) {
+		c.Kill(down)
+		time.Sleep(loadingTime) // longer than the origin asks a node that is silent
+		for _, h := range []int{lives, down} {
+			c.Net.Reset(c.Name(h), c.Name(replica)) // what was on its way is lost
+			c.Net.Delay(c.Name(h), c.Name(replica), 0)
+		}
+		back(t, c, down)
+	})
+}
+
 // The origin of a late TAKEOVER restarts on a full disk, where its old store is the slower one to
 // fail. When there is room it asks the master, which has more, before it begins the generation.
 // Now and then it has asked before the restart, and needs no old store.

@@ -108,6 +108,11 @@ func TestTakeoverWaitsForRoomOnTheWitness(t *testing.T) {
 // The origin waits for room on the witness, and is lost. The next origin has no record of that
 // witness, since it is of an older generation, and waits too.
 func TestNextOriginWaitsForRoomOnTheWitness(t *testing.T) {
+	t.Run("running", func(t *testing.T) { testNextOriginWaitsForRoom(t, false) })
+	t.Run("restarted", func(t *testing.T) { testNextOriginWaitsForRoom(t, true) })
+}
+
+func testNextOriginWaitsForRoom(t *testing.T, restart bool) {
 	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
 		const master, first, second = 0, 2, 4 // slot 3300: hosts 0, 2, 4 and 6
 		group := groupOf(c, master)
@@ -127,6 +132,9 @@ func TestNextOriginWaitsForRoomOnTheWitness(t *testing.T) {
 				c.Kill(first)
 			}
 		}
+		if restart {
+			restartOnFullDisk(t, c, witness)
+		}
 		makeRoomLate(c, witness)
 		awaitValue(t, c, second, "b", "2")
 	}, "--cluster-require-full-coverage", "no")
@@ -134,13 +142,28 @@ func TestNextOriginWaitsForRoomOnTheWitness(t *testing.T) {
 
 // The origin is the witness's own node, which the command neither asks nor records.
 func TestTakeoverWaitsForRoomOnItsOwnWitness(t *testing.T) {
+	t.Run("running", func(t *testing.T) { testRoomOnOwnWitness(t, false) })
+	t.Run("restarted", func(t *testing.T) { testRoomOnOwnWitness(t, true) })
+}
+
+func testRoomOnOwnWitness(t *testing.T, restart bool) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		witness := witnessJoinsLostGroup(t, c, func(master int) { do(t, c, master, "SET", "a", "1") })
 		c.fill(witness, "witness-"+string(groupOf(c, witness)), "open")
 		beginTakeover(t, c, witness)
+		if restart {
+			restartOnFullDisk(t, c, witness)
+		}
 		makeRoomLate(c, witness)
 		awaitValue(t, c, witness, "a", "1")
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// restartOnFullDisk restarts a witness's node, which then cannot tell where that log ends.
+func restartOnFullDisk(t *testing.T, c *Cluster, witness int) {
+	t.Helper()
+	c.Kill(witness)
+	back(t, c, witness)
 }
 
 // makeRoomLate ends the fault of a host's disk after a long time.

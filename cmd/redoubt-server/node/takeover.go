@@ -36,10 +36,11 @@ import (
 //
 // The change may be committed late, when the group has regained its majority and has a master. Then
 // the origin does not begin the generation, and leaves the group to the member with the longest log
-// (keepsOlder). A member that does not answer in time counts as lost, as the operator has declared,
-// unless the witness has entries that the command did not know of. A node that is still loading its
-// keys is waited for. If the member with the longest log is lost after all, only the closed witness
-// may have its last writes, and the next origin copies them from there (takeover_witness.go).
+// (keepsOlder). A member that is silent and marked as failed counts as lost, as the operator has
+// declared, unless the witness has entries that the command did not know of. Other silent members
+// are waited for, and so is a node that is still loading its keys. If the member with the longest
+// log is lost after all, only the closed witness may have its last writes, and the next origin
+// copies them from there (takeover_witness.go).
 //
 // Each generation has its own stores and bus channels, so old members have no vote in the new
 // generation. If a majority of the old members comes back and does not hear of the new map, it may
@@ -382,9 +383,10 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 	from := older.Leader()
 	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
 		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
-		longest, notRunning := older.LongestLog(ctx, group)
+		longest, notRunning, silent := older.LongestLog(ctx, group)
 		cancel()
-		if from = longest; from == "" && gs.anyUnopened(older, notRunning) {
+		from = longest
+		if from == "" && (gs.anyUnopened(older, notRunning) || gs.anyAwaited(group.ID, silent)) {
 			return // the next reconcile asks again
 		}
 	}
@@ -419,6 +421,18 @@ func (gs *groups) anyUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bo
 			"group", older.ID(), "node", n.ID)
 		return true
 	})
+}
+
+// anyAwaited reports whether one of a group's silent members is not marked as failed, and logs it.
+func (gs *groups) anyAwaited(group slotmap.GroupID, silent []*slotmap.Node) bool {
+	i := slices.IndexFunc(silent, gs.isAwaited)
+	if i < 0 {
+		return false
+	}
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	gs.warnOfWait(group, fmt.Errorf("%w: %s", errWaitsForNode, silent[i].ID))
+	return true
 }
 
 // saveNewGeneration writes the map to the config file before a later generation of a group gets

@@ -27,22 +27,24 @@ import (
 //
 //  1. If a witness has more than the origin, the command asks whether the origin can copy the rest
 //     (Group.AskCanCopy). If not, it is refused. Otherwise the origin records that witness in its
-//     store before the map is changed.
+//     store before the map is changed. The change notes in the map which nodes may have been
+//     witnesses (Group.OlderWitnesses).
 //  2. The witness's node keeps the store until the group has a leader again (closedWitnesses).
 //  3. Before it rebuilds the group, the origin asks all nodes, itself too, where such a log ends.
-//     The map no longer says which node was the witness. A node that has the store, and has not
-//     read it since it started, counts as having more. So does the recorded witness.
+//     It waits until those that the map lists answer, or are marked as failed. A node that has the
+//     store, and has not read it since it started, counts as having more. So does the recorded one.
 //  4. If one is longer than its own, the origin appends the rest to its own, in portions. As in
 //     Raft, it first drops entries that conflict with that log, and takes the witness's snapshot if
 //     that log begins after its own ends.
-//  5. If the recorded witness, or the one with the longest log, answers that it is not closed yet,
-//     or that its disk is full, the origin waits without a limit. It does not for a node that only
-//     has such a store: that may be left over from long ago.
+//  5. If a witness that is listed, is recorded or has the longest log answers that it is not closed
+//     yet, or that its disk is full, the origin waits without a limit. It does not for a node that
+//     only has such a store: that may be left over from long ago.
 //
-// The command asks only the witness of the origin's last generation. If the origin rebuilds from an
-// earlier one, it waits until every node answers or is marked as failed. It holds mu while it asks,
-// but not in between: reconcile tries again. The operator has accepted a loss, so the TAKEOVER goes
-// on if the witness answers that it cannot help.
+// The map's list is not enough: it is empty at the first level, and a rebuilt map may have missed a
+// witness. The command asks only the witness of the origin's last generation. If the origin
+// rebuilds from an earlier one, it waits until every node answers or is marked as failed. It holds
+// mu while it asks, but not in between: reconcile tries again. The operator has accepted a loss, so
+// the TAKEOVER goes on if the witness answers that it cannot help.
 
 const (
 	// methodEntries asks for the next entries of a closed witness's log, by a witnessRequest.
@@ -102,8 +104,11 @@ func (gs *groups) copyFromWitness(
 	}
 	key := memberKey{s.group, roleWitness, s.generation}
 	longest, witnesses, silent := gs.findWitnesses(m, key, last)
-	if i := slices.IndexFunc(silent, gs.isAwaited); s != older[0] && i >= 0 {
-		return fmt.Errorf("%w: %s", errWaitsForNode, silent[i].ID)
+	listed := m.Group(s.group).OlderWitnesses
+	for _, n := range silent {
+		if gs.isAwaited(n) && (s != older[0] || slices.Contains(listed, n.ID)) {
+			return fmt.Errorf("%w: %s", errWaitsForNode, n.ID)
+		}
 	}
 	if longest != nil {
 		witnesses = slices.Insert(witnesses, 0, longest)
@@ -112,7 +117,8 @@ func (gs *groups) copyFromWitness(
 		witnesses = append(witnesses, n)
 	}
 	for _, n := range witnesses {
-		switch err := (witnessCopy{gs, n, key, old, n == longest || n.ID == awaited}).run(); {
+		needed := n == longest || n.ID == awaited || slices.Contains(listed, n.ID)
+		switch err := (witnessCopy{gs, n, key, old, needed}).run(); {
 		case gs.ctx.Err() != nil:
 		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
 			errors.Is(err, replica.ErrCommitted):
@@ -164,11 +170,11 @@ func (gs *groups) isAwaited(n *slotmap.Node) bool {
 
 // witnessCopy copies from the store of a closed witness to that of the origin's closed member.
 type witnessCopy struct {
-	gs      *groups
-	node    *slotmap.Node
-	from    memberKey
-	to      *persistence.GroupStore
-	hasMore bool // the witness has named a longer log, to the origin or to the command
+	gs     *groups
+	node   *slotmap.Node
+	from   memberKey
+	to     *persistence.GroupStore
+	needed bool // the store is known not to be a leftover: see step 5 above
 }
 
 // run copies all that the witness has beyond the origin's log.
@@ -267,7 +273,7 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 		}
 		switch {
 		case time.Now().Before(deadline) && sleep(c.gs.ctx, entriesRetry):
-		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeLater && c.hasMore:
+		case !answered && c.gs.isAwaited(c.node), answered && remote.Code == codeLater && c.needed:
 			return nil, fmt.Errorf("%w: %s: %w", errWaitsForNode, c.node.ID, err)
 		default:
 			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
