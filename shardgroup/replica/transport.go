@@ -136,18 +136,29 @@ func (t *transport) pause(d time.Duration) bool {
 	}
 }
 
-// appendOnce makes one attempt, unless the leadership has ended. The library sends a peer
-// heartbeats until its goroutine for that peer ends, which may be busy with a snapshot, or pause,
-// for long after that. They would keep the peer from voting.
+// mayAppend returns an error if an AppendEntries of that term must not be sent. Call it when the
+// entries have been read. The library's goroutines for a peer go on after the leadership has ended:
+//
+//   - Their heartbeats would keep the peer from voting.
+//   - The next leader may replace the end of the log while they read it. A peer that is still in
+//     the old term would accept that mix of two logs, and no later leader would notice.
+func (t *transport) mayAppend(term uint64) error {
+	if err := t.mute(); err != nil {
+		return err
+	}
+	if !t.elected(term) {
+		return ErrNotLeader
+	}
+	return nil
+}
+
+// appendOnce makes one attempt.
 func (t *transport) appendOnce(
 	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) error {
-	if err := t.mute(); err != nil {
+	if err := t.mayAppend(req.Term); err != nil {
 		return err
-	}
-	if !t.elected(req.Term) {
-		return ErrNotLeader
 	}
 	t.flusher.capCommit(req)
 	started := t.evidence.start()

@@ -1,14 +1,18 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 )
@@ -205,5 +209,71 @@ func TestFormerLeaderSendsNoHeartbeats(t *testing.T) {
 		g.eventually("it steps down", func() bool { return !l.IsLeader() })
 		g.net.HealAll()
 		g.mustPut(g.leader(), "after")
+	})
+}
+
+// hookedLog calls a function before each read.
+type hookedLog struct {
+	raft.LogStore
+	reading func(index uint64)
+}
+
+func (l hookedLog) GetLog(index uint64, e *raft.Log) error {
+	l.reading(index)
+	return l.LogStore.GetLog(index, e)
+}
+
+// A leader is deposed, and the end of its log replaced, while it reads the entries for a request.
+// A peer that is still in the old term must not get the new leader's entry behind the old ones:
+// later leaders would take its log for theirs.
+func TestFormerLeaderSendsNoMixOfTwoLogs(t *testing.T) {
+	inBubble(t, "a b c d e", func(t *testing.T, g *trio) {
+		var slow atomic.Uint64
+		held, release := context.WithCancel(t.Context())
+		defer release()
+		for _, m := range g.members {
+			m.shutdown()
+			m.wrapLog = func(log raft.LogStore) raft.LogStore {
+				return hookedLog{log, func(index uint64) {
+					if index == slow.Load() {
+						<-held.Done()
+					}
+				}}
+			}
+			m.restart()
+		}
+		old := g.leader()
+		g.mustPut(old, "before")
+		g.converge()
+		peer, rest := g.others(old)[0], g.others(old)[1:]
+		for _, m := range rest {
+			g.net.CutBoth(m.name, old.name)
+			g.net.CutBoth(m.name, peer.name)
+		}
+		slow.Store(old.LastIndex() + 4)
+		for range 3 {
+			old.raft.Apply([]byte("never committed"), 0)
+		}
+		g.eventually("the peer has them", func() bool { return peer.LastIndex() == slow.Load()-1 })
+		old.raft.Apply(make([]byte, recentBytes+1), 0) // it has to be read from the disk
+
+		next := g.leader(old) // which has appended two entries
+		g.mustPut(next, "third")
+		g.mustPut(next, "fourth")
+		for _, m := range rest {
+			g.net.HealBoth(m.name, old.name)
+		}
+		g.eventually("the old leader follows", func() bool { return old.fsm.has("fourth") })
+		release()
+		synctest.Wait()
+
+		next.crash() // its first request to the peer would replace all three entries
+		g.net.Reset(next.name, peer.name)
+		g.net.HealAll()
+		g.mustPut(g.leader(), "after")
+		g.eventually("the peer catches up", func() bool { return peer.fsm.has("after") })
+		if !peer.fsm.has("third") || peer.fsm.has("never committed") {
+			t.Errorf("the peer has applied %q", peer.fsm.all())
+		}
 	})
 }
