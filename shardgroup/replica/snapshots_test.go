@@ -645,3 +645,37 @@ func TestLargeSnapshotsAreRarer(t *testing.T) {
 		g.eventually("a snapshot", func() bool { return a.SnapshotIndex() > 1 })
 	})
 }
+
+// A witness completes a snapshot of its own while one of a deposed leader arrives, which it
+// refuses. It keeps the log that a data member needs.
+func TestWitnessKeepsItsLogBesideARefusedSnapshot(t *testing.T) {
+	withWitness(t, func(t *testing.T, g *trio, a, b, w *member) {
+		needed := b.LastIndex() + 1
+		w.shutdown()
+		w.retain = func() uint64 { return needed }
+		w.restart()
+		b.shutdown()
+		g.mustPut(g.leader(), "b lacks this")
+		g.converge()
+
+		written, taken := make(chan struct{}), make(chan error)
+		w.fsm.delay(written)
+		go func() { taken <- w.TakeSnapshot() }()
+		synctest.Wait()
+		data, sender := io.Pipe()
+		defer sender.Close()
+		w.filter.entries <- raft.RPC{
+			Reader: data, RespChan: make(chan raft.RPCResponse, 1),
+			Command: &raft.InstallSnapshotRequest{RPCHeader: b.header(), SnapshotVersion: 1,
+				Term: w.Term() - 1, LastLogIndex: 1, LastLogTerm: 1},
+		}
+		synctest.Wait()
+		close(written)
+		if err := <-taken; err != nil || w.SnapshotIndex() != w.LastIndex() {
+			t.Fatalf("no snapshot of the whole log, the test shows nothing: %v", err)
+		}
+		if first, _ := w.store.Log.FirstIndex(); first == 0 || first >= needed {
+			t.Errorf("its log begins at %d, and entry %d is needed", first, needed)
+		}
+	})
+}

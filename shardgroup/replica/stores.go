@@ -323,12 +323,17 @@ func (l *logStore) limit(from, to uint64) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+	snapshot := l.snapshots.position()
 	switch {
 	case from > first: // a suffix that conflicts with the leader's log
 		return to, nil
 	case to >= last && l.stores.installing.Load():
-		return min(to, l.snapshots.position().index), nil
-	case to > l.snapshots.position().index: // the whole log conflicts with the leader's
+		// Our own snapshot may be completed while the leader's arrives. The log has its last entry.
+		to = min(to, snapshot.index)
+		if own, err := l.has(snapshot); !own {
+			return to, err
+		}
+	case to > snapshot.index: // the whole log conflicts with the leader's
 		return to, nil
 	}
 	to = min(to, last-min(last, l.trailing()))
@@ -341,6 +346,16 @@ func (l *logStore) limit(from, to uint64) (uint64, error) {
 		return 0, nil
 	}
 	return min(to, keep-2), nil
+}
+
+// has reports whether the log has that entry.
+func (l *logStore) has(p position) (bool, error) {
+	var e raft.Log
+	err := l.GetLog(p.index, &e)
+	if l.stores.over.Load() {
+		return false, ErrStore
+	}
+	return err == nil && e.Term == p.term, nil
 }
 
 // suffices reports whether the log by itself brings every data member up to date. A witness takes
