@@ -3,7 +3,6 @@ package replica
 import (
 	"math"
 	"math/rand/v2"
-	"strconv"
 	"sync"
 	"time"
 
@@ -236,24 +235,8 @@ func (r *Replica) candidateStatus(id string) candidateStatus {
 
 // eligible reports whether the candidate's log is at least as up to date as ours.
 func (r *Replica) eligible(req *raft.RequestPreVoteRequest) bool {
-	index, term := r.lastEntry()
 	theirs := Entry{Index: req.LastLogIndex, Term: req.LastLogTerm}
-	return !theirs.Before(Entry{Index: index, Term: term})
-}
-
-// lastEntry is the last entry of log or snapshot. The library tells its term
-// only in its statistics.
-func (r *Replica) lastEntry() (index, term uint64) {
-	stats := r.raft.Stats()
-	number := func(name string) uint64 {
-		n, _ := strconv.ParseUint(stats[name], 10, 64)
-		return n
-	}
-	index, term = number("last_log_index"), number("last_log_term")
-	if s := number("last_snapshot_index"); s > index {
-		return s, number("last_snapshot_term")
-	}
-	return index, term
+	return !theirs.Before(r.Last())
 }
 
 // LeaderChange says that this member began or ceased to lead.

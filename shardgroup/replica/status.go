@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -168,15 +169,19 @@ func (r *Replica) StoredIndex() uint64 {
 
 // Last returns where this member's log, or else its newest snapshot, ends: zeros if it has nothing.
 // Of two members the one whose log ends later (Entry.Before) has every committed entry that the
-// other one has.
+// other one has. It does not read the disk, which may hang.
 func (r *Replica) Last() Entry {
-	index := r.raft.LastIndex()
-	var e raft.Log
-	if index > 0 && r.entries.GetLog(index, &e) == nil {
-		return Entry{Term: e.Term, Index: index}
+	stats := r.raft.Stats() // the library tells the terms nowhere else
+	end := func(of string) (e Entry) {
+		e.Index, _ = strconv.ParseUint(stats[of+"_index"], 10, 64)
+		e.Term, _ = strconv.ParseUint(stats[of+"_term"], 10, 64)
+		return e
 	}
-	p := r.snapshots.position()
-	return Entry{Term: p.term, Index: p.index}
+	log, snapshot := end("last_log"), end("last_snapshot")
+	if log.Index > snapshot.Index {
+		return log
+	}
+	return snapshot
 }
 
 // HasUnapplied reports whether an entry that f accepts is in this member's log and has not reached
