@@ -124,8 +124,11 @@ const (
 	// quickCandidacies is how many elections in a row get the usual time.
 	quickCandidacies = 3
 	// longElectionFactor is how many election times the later ones get; the library adds up to as
-	// much at random. The candidate's own three writes count towards that time.
+	// much at random.
 	longElectionFactor = 4
+	// writesPerVote is how many writes a vote takes. The library counts the candidate's own towards
+	// the election, so a long election gets their time in addition.
+	writesPerVote = 3
 )
 
 // note counts a request for a vote in that term.
@@ -149,7 +152,8 @@ func (r *Replica) minElectionTime() time.Duration {
 	c := &r.candidacies
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	long := longElectionFactor * r.options.election()
+	write := min(time.Duration(r.stores.termWrite.Load()), r.options.DiskStall)
+	long := longElectionFactor*r.options.election() + writesPerVote*write
 	if longestRound := 2 * long; c.count < quickCandidacies || time.Since(c.began) > 2*longestRound {
 		return 0
 	}

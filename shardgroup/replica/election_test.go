@@ -377,3 +377,27 @@ func TestTornVote(t *testing.T) {
 		}
 	})
 }
+
+// The two voters that are left have disks that only just do not count as stalled. Only the first of
+// the configuration can win, and that one stores its own vote before it asks: six writes in a row.
+func TestElectionOnTheSlowestDisks(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		left := g.others(l)
+		g.isolate(left[1])
+		g.mustPut(l, "x")
+		l.crash()
+		g.net.Reset(l.name, left[1].name)
+		g.net.HealAll()
+		for _, m := range left {
+			write := m.Replica.options.DiskStall - 10*time.Millisecond
+			m.disk.SetFault(func(_, _ string) error { time.Sleep(write); return nil })
+			defer m.disk.SetFault(nil)
+		}
+		for began := time.Now(); !left[0].LeaseValid(); time.Sleep(pollInterval) {
+			if time.Since(began) > 2*time.Minute {
+				t.Fatal("no leader")
+			}
+		}
+	})
+}

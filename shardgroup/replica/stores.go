@@ -55,6 +55,7 @@ type stores struct {
 	writing     atomic.Pointer[time.Time] // start of the present write to the log, plus its allowance
 	marking     stopwatch                 // runs while marks are written (suspect.go)
 	stableWrite stopwatch                 // runs while the term or a vote is written
+	termWrite   atomic.Int64              // how many nanoseconds the latest write of the term took
 }
 
 // write runs a write of the main goroutine.
@@ -523,7 +524,10 @@ func (s *stableStore) SetUint64(key []byte, n uint64) error {
 		s.voteTerm = n
 		return nil
 	}
-	return s.write(key, func() error { return s.inner.SetUint64(key, n) })
+	began := time.Now()
+	err := s.write(key, func() error { return s.inner.SetUint64(key, n) })
+	s.stores.termWrite.Store(int64(time.Since(began))) // the library stores no other number
+	return err
 }
 
 // write runs the write of a key, and times it for stalledFor.
