@@ -13,7 +13,7 @@ const module = "github.com/redoubtdb/redoubt"
 // leaves may import nothing of this module.
 var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential/reply",
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
-	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll"}
+	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall"}
 
 // rules name, per package, what it may import of this module; "..." ends a prefix.
 func rules() map[string][]string {
@@ -57,7 +57,7 @@ func rules() map[string][]string {
 		"jepsen/client":     {},
 		"jepsen/check":      {"jepsen/client"},
 		"jepsen/workload":   {"jepsen/check", "jepsen/client", "jepsen/differential/gen"},
-		"jepsen/mutant":     {},
+		"jepsen/mutant":     {"jepsen/stall"},
 		"cmd/redoubt-jepsen": {"jepsen/check", "jepsen/client", "jepsen/mutant",
 			"jepsen/proc", "jepsen/workload"},
 		"jepsen/apps":             {},

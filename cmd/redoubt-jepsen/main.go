@@ -5,6 +5,7 @@
 //	redoubt-jepsen demo     does the same to a Redis Cluster and to Redoubt, and compares
 //	redoubt-jepsen mutants  plants mistakes in Redoubt, and shows which workload notices which
 //	redoubt-jepsen all      plays a short form of these, and goes on for as many hours as one likes
+//	redoubt-jepsen stalls   plays simulated clusters in which single goroutines stall
 //	redoubt-jepsen check F  judges the history in a file again
 //	redoubt-jepsen repeat D plays the run again whose results are in a directory
 //	redoubt-jepsen serve    shows the results of all runs in a browser
@@ -79,6 +80,7 @@ const usage = `Usage:
   redoubt-jepsen demo [flags]    do the same to a Redis Cluster and to Redoubt
   redoubt-jepsen mutants [flags] plant mistakes in Redoubt, and see which workload notices them
   redoubt-jepsen all [flags]     a short form of these; with -hours faults by chance for so long
+  redoubt-jepsen stalls [flags]  simulated clusters in which single goroutines stall
   redoubt-jepsen check FILE      judge a history again, such as redoubt.jsonl of a run
   redoubt-jepsen repeat DIR      play a run again whose results are in a directory
   redoubt-jepsen serve [flags]   show the results of all runs in a browser
@@ -106,6 +108,8 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		return test(ctx, s, out, progress)
 	case "all":
 		return all(ctx, args[1:], out, progress)
+	case "stalls":
+		return stalls(ctx, args[1:], out, progress)
 	case "check":
 		if len(args) == 2 && !asksForHelp(args[1]) {
 			return recheck(args[1], out)

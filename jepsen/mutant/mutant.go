@@ -165,11 +165,13 @@ func parse(text string) (m Mutant, err error) {
 	return m, nil
 }
 
+const modulePath = "github.com/redoubtdb/redoubt"
+
 // Source returns the directory of this module, which holds the source that Build changes.
 func Source() (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
 	path, dir, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
-	if err != nil || path != "github.com/redoubtdb/redoubt" {
+	if err != nil || path != modulePath {
 		return "", errors.New("mutants are built from source: run this in Redoubt's repository")
 	}
 	return dir, nil
@@ -194,24 +196,41 @@ type changes struct {
 	libraries map[string]string // directories of other modules with changed files, by module
 }
 
-// compile runs a command of go, which reads the changed copies.
-func compile(source, work string, mutants []Mutant, command string, args ...string) error {
-	c := changes{source, make(map[string]string), make(map[string]string)}
+// plant makes the edits of mutants.
+func plant(source string, mutants []Mutant) (*changes, error) {
+	c := &changes{source, make(map[string]string), make(map[string]string)}
 	for _, m := range mutants {
 		for _, e := range m.edits {
 			if err := c.apply(e); err != nil {
-				return fmt.Errorf("%s: %w", m.Name, err)
+				return nil, fmt.Errorf("%s: %w", m.Name, err)
 			}
 		}
 	}
+	return c, nil
+}
+
+// compile plants mutants, and runs a command of go on the result.
+func compile(source, work string, mutants []Mutant, command string, args ...string) error {
+	c, err := plant(source, mutants)
+	if err != nil {
+		return err
+	}
+	if err := c.runGo(work, command, args...); err != nil {
+		return fmt.Errorf("building %s: %w", names(mutants), err)
+	}
+	return nil
+}
+
+// runGo runs a command of go, which reads the changed copies.
+func (c *changes) runGo(work, command string, args ...string) error {
 	flags, err := c.write(work)
 	if err != nil {
 		return err
 	}
 	cmd := exec.Command("go", slices.Concat([]string{command}, flags, args)...)
-	cmd.Dir = source
+	cmd.Dir = c.source
 	if text, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("building %s: %w\n%s", names(mutants), err, text)
+		return fmt.Errorf("%w\n%s", err, text)
 	}
 	return nil
 }
@@ -275,21 +294,13 @@ func (c *changes) copyLibraries(work string) (flags []string, err error) {
 
 // apply makes an edit.
 func (c *changes) apply(e edit) error {
-	path := filepath.Join(c.source, e.file)
-	if inside, ok := strings.CutPrefix(e.file, "PACKAGE/"); ok {
-		dir, err := c.library(slashpath.Dir(inside))
-		if err != nil {
-			return err
-		}
-		path = filepath.Join(dir, slashpath.Base(inside))
+	path, err := c.path(e.file)
+	if err != nil {
+		return err
 	}
-	text, known := c.files[path]
-	if !known {
-		old, err := os.ReadFile(path)
-		if err != nil && (e.from != "" || !errors.Is(err, fs.ErrNotExist)) {
-			return err
-		}
-		text = string(old)
+	text, err := c.read(path)
+	if err != nil && (e.from != "" || !errors.Is(err, fs.ErrNotExist)) {
+		return err
 	}
 	if n := strings.Count(text, e.from); n != 1 {
 		return fmt.Errorf("it does not fit any more: %s has this %d times, not once:\n%s",
@@ -297,6 +308,25 @@ func (c *changes) apply(e edit) error {
 	}
 	c.files[path] = strings.Replace(text, e.from, e.to, 1)
 	return nil
+}
+
+// path finds a file by the name that it has in a patch.
+func (c *changes) path(file string) (string, error) {
+	inside, ok := strings.CutPrefix(file, "PACKAGE/")
+	if !ok {
+		return filepath.Join(c.source, file), nil
+	}
+	dir, err := c.library(slashpath.Dir(inside))
+	return filepath.Join(dir, slashpath.Base(inside)), err
+}
+
+// read returns the text of a file, with the changes so far.
+func (c *changes) read(path string) (string, error) {
+	if text, changed := c.files[path]; changed {
+		return text, nil
+	}
+	text, err := os.ReadFile(path)
+	return string(text), err
 }
 
 // library finds the directory of a package of others, and notes its module. The standard library

@@ -2,9 +2,11 @@ package mutant
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -40,4 +42,40 @@ func hasTest(t *testing.T, dir, name string) bool {
 		text, err := os.ReadFile(file)
 		return err == nil && bytes.Contains(text, []byte("func "+name+"("))
 	})
+}
+
+// The edits for stalls still find their places, that in Go's runtime too. The whole build takes
+// minutes, and is left to redoubt-jepsen stalls.
+func TestStallsFit(t *testing.T) {
+	source, err := Source()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := plantWithStalls(source, nil); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Each statement gets a call with a number of its own, and stays in its line.
+func TestWithStalls(t *testing.T) {
+	const text = `package p
+func f(c chan int) {
+	@loop: for i := 0; i < 3; i++ {
+		@select {
+		case n := <-c:
+			@switch n {
+			case 1: @break loop
+			}
+		default:
+			@go func() { @c <- 1 }()
+		}
+	}
+}`
+	want := strings.Replace(text, "\n", `; import _stall "`+modulePath+`/jepsen/stall"`+"\n", 1)
+	for n := 7; strings.Contains(want, "@"); n++ {
+		want = strings.Replace(want, "@", fmt.Sprintf("_stall.Point(%d); ", n), 1)
+	}
+	if got, err := withStalls(strings.ReplaceAll(text, "@", ""), new(7)); got != want {
+		t.Errorf("got %s, %v\nwant %s", got, err, want)
+	}
 }

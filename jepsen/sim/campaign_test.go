@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/mutant"
+	"github.com/redoubtdb/redoubt/jepsen/stall"
 )
 
 // defaultRuns is how many seeds a plain go test plays.
@@ -79,7 +80,7 @@ type campaign struct {
 type totals struct {
 	schedules, failed            int
 	virtual, large               time.Duration // large: in clusters of six nodes or more
-	faults                       int
+	faults, stalls               int
 	operations, refused, unknown int
 	work                         map[string]int // operations that were done, by workload
 	hits                         Hits
@@ -91,6 +92,7 @@ func (s *totals) add(o totals) {
 	s.virtual += o.virtual
 	s.large += o.large
 	s.faults += o.faults
+	s.stalls += o.stalls
 	s.operations += o.operations
 	s.refused += o.refused
 	s.unknown += o.unknown
@@ -110,8 +112,8 @@ func added[K comparable](sum, counts map[K]int) map[K]int {
 
 func (s totals) String() string {
 	return fmt.Sprintf("%.2f virtual hours (%.2f of them with six nodes or more), %d schedules, "+
-		"%d faults, %d operations (%d more refused, %d of unknown outcome), %d findings",
-		s.virtual.Hours(), s.large.Hours(), s.schedules, s.faults, s.operations, s.refused,
+		"%d faults, %d stalls, %d operations (%d more refused, %d of unknown outcome), %d findings",
+		s.virtual.Hours(), s.large.Hours(), s.schedules, s.faults, s.stalls, s.operations, s.refused,
 		s.unknown, s.failed)
 }
 
@@ -168,6 +170,9 @@ func (c *campaign) play(s *Schedule) {
 
 // again is the command that plays a schedule again.
 func (c *campaign) again(s *Schedule) string {
+	if stall.Enabled {
+		return fmt.Sprintf("bin/redoubt-jepsen stalls -seed %d", s.Seed)
+	}
 	from := fmt.Sprintf("SIM_SEED=%d SIM_LENGTH=%v", s.Seed, c.length.Seconds())
 	if c.only != nil {
 		from = "SIM_SCHEDULE=" + os.Getenv("SIM_SCHEDULE")

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/jepsen/stall"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -102,7 +103,7 @@ func (r *run) play(t *testing.T) {
 	r.load = StartLoad(c, 2, r.s.Seed)
 	r.traffic = StartTraffic(c, 6, r.s.Hosts, r.s.Seed)
 	r.n.load, r.n.traffic = r.load, r.traffic
-	r.n.Play()
+	r.playFaults(t)
 	r.n.Heal()
 	r.n.awaitLastDeath()
 	r.n.adopt()
@@ -125,6 +126,17 @@ func (r *run) play(t *testing.T) {
 	r.n.checkClaims()
 	r.checkAccounts(t, c)
 	r.checkLogs(t)
+}
+
+// playFaults plays the steps of the schedule. In the build for that, goroutines stall meanwhile:
+// from so many that the cluster hardly serves, to a few.
+func (r *run) playFaults(t *testing.T) {
+	end := stall.Begin(15*time.Minute<<(r.s.Seed%4), func(what string) { r.n.note("%s", what) })
+	defer end()
+	r.n.Play()
+	if r.sum.stalls = end(); stall.Enabled && r.sum.stalls == 0 {
+		t.Error("no goroutine has stalled: the test shows nothing")
+	}
 }
 
 // tick shows virtual time to the real one.

@@ -2,14 +2,17 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/stall"
 	"github.com/redoubtdb/redoubt/persistence"
 )
 
@@ -127,6 +130,18 @@ func (g *trio) chaos(rnd *rand.Rand) {
 			g.net.HealAll()
 		}
 	}
+	g.heal()
+	close(stop)
+	w.Wait()
+	if g.ackedCount() < 100 {
+		g.t.Errorf("only %d acknowledged", g.ackedCount())
+	}
+	g.converge()
+}
+
+// heal ends the faults of the network, and waits for a leader with a lease.
+func (g *trio) heal() {
+	g.t.Helper()
 	g.net.HealAll()
 	for _, a := range g.members {
 		for _, b := range g.members {
@@ -141,12 +156,103 @@ func (g *trio) chaos(rnd *rand.Rand) {
 		}
 	}
 	g.leader()
-	close(stop)
-	w.Wait()
-	if g.ackedCount() < 100 {
-		g.t.Errorf("only %d acknowledged", g.ackedCount())
+}
+
+// Leaders lose their majority all the time, often together with one follower, while snapshots are
+// taken and sent. There are few writes, so that a run is cheap: it is meant to be repeated in the
+// build in which goroutines stall (package stall).
+func TestLeadersComeAndGo(t *testing.T) {
+	for _, names := range []string{"a b c", "a b w", "a b c d e"} {
+		t.Run(names, func(t *testing.T) {
+			inBubble(t, names, func(t *testing.T, g *trio) {
+				g.changeLeaders(rand.New(rand.NewPCG(rand.Uint64(), 0)))
+			})
+		})
 	}
+}
+
+func (g *trio) changeLeaders(rnd *rand.Rand) {
+	for _, m := range g.members {
+		m.options.SnapshotEntries, m.options.TrailingEntries = 3+rnd.Uint64N(40), 1+rnd.Uint64N(10)
+		m.options.Witness = isWitness(m.options.ID)
+		m.shutdown()
+		m.restart()
+	}
+	writing, stop := context.WithCancel(g.t.Context())
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer stop()
+	for _, m := range g.members {
+		writers.Go(func() { g.writeBursts(writing, m) })
+	}
+	endStalls := stall.Begin(15*time.Minute<<rnd.IntN(3), func(what string) {
+		g.t.Log(time.Now().Format(time.StampMilli), what)
+	})
+	defer endStalls()
+	for i := 0; i < 40 && !g.t.Failed(); i++ {
+		if rnd.IntN(2) == 0 {
+			g.cutOffLeader(rnd)
+		}
+		g.restartStuck()
+		g.mischief(rnd)
+		time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond)
+		if rnd.IntN(3) > 0 {
+			g.net.HealAll()
+			time.Sleep(time.Duration(rnd.IntN(1000)) * time.Millisecond)
+		}
+	}
+	endStalls()
+	g.restartStuck()
+	g.heal()
+	before := g.ackedCount()
+	g.eventually("writes go on", func() bool { return g.ackedCount() > before+10 })
+	stop()
+	writers.Wait()
 	g.converge()
+}
+
+// writeBursts proposes to a member whenever it takes itself for the leader. It does not wait for
+// answers in between, so a leader that is cut off gets a tail of uncommitted entries.
+func (g *trio) writeBursts(ctx context.Context, m *member) {
+	var puts sync.WaitGroup
+	defer puts.Wait()
+	for burst := 0; ctx.Err() == nil; burst++ {
+		time.Sleep(rand.N(400 * time.Millisecond))
+		for i := rand.IntN(8); i >= 0 && m.running.Load().IsLeader(); i-- {
+			puts.Go(func() { _ = g.put(m, fmt.Sprint(m.name, burst, ".", i)) })
+		}
+	}
+}
+
+// restartStuck restarts the members whose transfer has stalled for too long, as a node does.
+func (g *trio) restartStuck() {
+	for _, m := range g.members {
+		select {
+		case err := <-m.Failed():
+			if !stall.Enabled || !errors.Is(err, ErrTransferStuck) {
+				g.t.Errorf("%s failed: %v", m.name, err)
+			}
+			m.shutdown()
+			m.restart()
+		default:
+		}
+	}
+}
+
+// cutOffLeader leaves a leader with the largest minority.
+func (g *trio) cutOffLeader(rnd *rand.Rand) {
+	i := slices.IndexFunc(g.members, func(m *member) bool { return m.IsLeader() })
+	if i < 0 {
+		return
+	}
+	others := g.others(g.members[i])
+	rnd.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	majority := len(g.members)/2 + 1
+	for _, a := range others[:majority] {
+		for _, b := range append(others[majority:], g.members[i]) {
+			g.net.CutBoth(a.name, b.name)
+		}
+	}
 }
 
 // mischief does one thing to one or two members.

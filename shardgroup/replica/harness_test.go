@@ -20,6 +20,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/redoubtdb/redoubt/jepsen/stall"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -216,7 +217,8 @@ func (m *member) shutdown() {
 		return
 	}
 	m.up = false
-	if err := m.Shutdown(); err != nil {
+	// Stalls may add up to more than shutdownLimit. The bubble still finds goroutines that never end.
+	if err := m.Shutdown(); err != nil && !stall.Enabled {
 		m.t.Errorf("shutdown of %s: %v", m.name, err)
 	}
 	m.follow.Wait()

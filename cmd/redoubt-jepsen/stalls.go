@@ -1,0 +1,126 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/mutant"
+)
+
+// The command stalls builds two random tests so that single goroutines stall in virtual time
+// (package stall), and plays them in turn. It takes one processor; several may run side by side,
+// with seeds that are far apart.
+
+// stalledTest is a test that calls stall.Begin. count makes it about as long as the others.
+type stalledTest struct {
+	pkg, name string
+	count     int
+}
+
+var stalledTests = []stalledTest{
+	{"shardgroup/replica", "TestLeadersComeAndGo", 3},
+	{"jepsen/sim", "TestRandomSchedules", 1},
+}
+
+// stalls plays each of stalledTests once, and then goes on for some hours.
+func stalls(ctx context.Context, args []string, out, progress io.Writer) error {
+	f := flag.NewFlagSet("redoubt-jepsen stalls", flag.ContinueOnError)
+	f.SetOutput(progress)
+	hours := f.Float64("hours", 0, "go on for so long (default: one round)")
+	seed := f.Uint64("seed", uint64(time.Now().Unix()), "of the first schedule; not of the stalls")
+	dir := f.String("out", filepath.Join(resultsDir, "stalls"), "directory for the logs of failures")
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	if f.NArg() > 0 {
+		return fmt.Errorf("%q is not a flag", f.Arg(0))
+	}
+	h, err := newStallHunt(*dir)
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(h.work)
+	for _, t := range stalledTests {
+		fmt.Fprintf(progress, "building %s with stalls; the first time that takes minutes\n", t.pkg)
+		if err := h.build(t); err != nil {
+			return err
+		}
+	}
+	rounds := uint64(0)
+	for began := time.Now(); err == nil && (rounds == 0 || time.Since(began).Hours() < *hours); {
+		fmt.Fprintf(progress, "seed %d\n", *seed+rounds)
+		if err = h.playRound(ctx, *seed+rounds, out); err == nil {
+			rounds++
+		}
+	}
+	fmt.Fprintf(out, "%d rounds, %d findings\n", rounds, h.findings)
+	if h.findings > 0 {
+		return errors.Join(errWrong, err)
+	}
+	return err
+}
+
+// stallHunt is one run of the command.
+type stallHunt struct {
+	source, work, logs string // directories
+	findings           int
+}
+
+// newStallHunt makes the directories. The caller removes work.
+func newStallHunt(logs string) (h *stallHunt, err error) {
+	h = new(stallHunt)
+	if h.source, err = mutant.Source(); err != nil {
+		return nil, err
+	}
+	if h.logs, err = filepath.Abs(logs); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(h.logs, 0o755); err != nil {
+		return nil, err
+	}
+	h.work, err = os.MkdirTemp("", "redoubt-jepsen")
+	return h, err
+}
+
+func (h *stallHunt) program(t stalledTest) string { return filepath.Join(h.work, t.name, "test") }
+
+func (h *stallHunt) build(t stalledTest) error {
+	work := filepath.Dir(h.program(t))
+	if err := os.Mkdir(work, 0o755); err != nil {
+		return err
+	}
+	return mutant.BuildWithStalls(h.source, work, h.program(t), t.pkg)
+}
+
+// playRound runs each test, and keeps the output of those that fail.
+func (h *stallHunt) playRound(ctx context.Context, seed uint64, out io.Writer) error {
+	for _, t := range stalledTests {
+		cmd := exec.CommandContext(ctx, h.program(t), "-test.run=^"+t.name+"$", "-test.cpu=1",
+			"-test.timeout=20m", fmt.Sprint("-test.count=", t.count))
+		cmd.Dir = filepath.Join(h.source, t.pkg)
+		cmd.Env = append(os.Environ(), "SIM_RUNS=1", fmt.Sprint("SIM_SEED=", seed),
+			"SIM_LOG="+filepath.Join(h.logs, "nodes"))
+		text, err := cmd.CombinedOutput()
+		var exit *exec.ExitError
+		switch {
+		case ctx.Err() != nil:
+			return errInterrupted
+		case errors.As(err, &exit) && exit.Exited():
+			h.findings++
+			log := filepath.Join(h.logs, fmt.Sprint(t.name, ".", seed))
+			fmt.Fprintf(out, "FAIL  %s: %s\n", t.name, log)
+			err = os.WriteFile(log, text, 0o644)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", t.name, err)
+		}
+	}
+	return nil
+}
