@@ -128,3 +128,21 @@ func TestManyIDsInLargeNodes(t *testing.T) {
 	}
 	r.expect(r.run("XLEN {k}", "XDEL {k} 1-7 1-40000", "XDEL {k}usual"+ids), ":50000 :2 :25000 ")
 }
+
+func TestPendingEntriesInLargeNodes(t *testing.T) {
+	const entries = 3000
+	r := newestRig(t)
+	h := r.header()
+	h.Level, h.Nodes = slotmap.NewestLevel, keyspace.NodeLimitsOf(0, 0)
+	add := request(slices.Repeat([]Op{r.op("XADD k 1-* f v")}, entries)...)
+	r.apply(encode(h, add), add)
+	r.run("XGROUP CREATE k g 0", "XREADGROUP GROUP g c STREAMS k >", "XDEL k 1-7 1-2999")
+	for _, line := range []string{
+		"XREADGROUP GROUP g c STREAMS k 0", "XAUTOCLAIM k g d 0 0 COUNT 9999",
+	} {
+		got := strings.Count(r.run(line), " f ")
+		if looked := r.m.run.looked; got != entries-2 || looked > 10*entries {
+			t.Errorf("%s answers %d entries, and looks at %d elements", line, got, looked)
+		}
+	}
+}

@@ -197,13 +197,13 @@ func writeStreamRange(
 }
 
 // writeOneEntry replies with an entry, or reports that it is not there.
-func writeOneEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) (found bool) {
-	c.walks(s.Range(id, id, func(e *keyspace.StreamEntry) bool {
+func writeOneEntry(c *Ctx, f *keyspace.StreamFinder, id keyspace.StreamID) (found bool) {
+	e, walked := f.Find(id)
+	c.walks(walked)
+	if e != nil {
 		writeStreamEntry(c, e)
-		found = true
-		return false
-	}))
-	return found
+	}
+	return e != nil
 }
 
 // Error texts of the commands that add and remove entries.

@@ -180,12 +180,13 @@ func (o *readOptions) repeat(c *Ctx, key []byte, from keyspace.StreamID) {
 	if limit == 0 {
 		limit = math.MaxInt64
 	}
+	entries := s.Finder()
 	for more := true; more && n < limit; n++ {
 		p, ok := g.PendingOf(consumer, from)
 		if !ok {
 			break
 		}
-		if writeOneEntry(c, s, p.ID) {
+		if writeOneEntry(c, entries, p.ID) {
 			p.Delivered, p.Count = c.Now, p.Count+1
 			g.Deliver(consumer, p)
 		} else { // it was deleted
@@ -610,10 +611,11 @@ func runXclaim(c *Ctx) {
 	if o.last.Compare(g.Last()) > 0 {
 		g.SetLast(o.last, g.Read())
 	}
+	entries := s.Finder()
 	for _, id := range ids {
 		p, pending := g.Pending(id)
 		switch {
-		case !hasEntry(c, s, id):
+		case !hasEntry(c, entries, id):
 			g.Acknowledge(id)
 		case pending && o.minIdle > 0 && c.Now-p.Delivered < o.minIdle:
 		case pending:
@@ -622,7 +624,7 @@ func runXclaim(c *Ctx) {
 			o.give(c, g, keyspace.Pending{ID: id, Count: 1})
 		}
 	}
-	o.write(c, s)
+	o.write(c, entries)
 }
 
 // give makes an entry the consumer's.
@@ -642,13 +644,13 @@ func (o *claim) give(c *Ctx, g *keyspace.StreamGroup, p keyspace.Pending) {
 }
 
 // write answers the entries that were given.
-func (o *claim) write(c *Ctx, s *keyspace.Stream) {
+func (o *claim) write(c *Ctx, entries *keyspace.StreamFinder) {
 	c.W.Array(len(o.given))
 	for _, id := range o.given {
 		if o.justID {
 			writeStreamID(c, id)
 		} else {
-			writeOneEntry(c, s, id)
+			writeOneEntry(c, entries, id)
 		}
 	}
 }
@@ -692,6 +694,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 	}
 	defer c.groupsChanged(c.Args[1])
 	claims := claim{delivered: c.Now, retries: -1, justID: o.justID}
+	entries := s.Finder()
 	var deleted []keyspace.StreamID
 	next, more, looked := o.from, true, int64(0)
 	for left := o.count; looked < 10*o.count && left > 0 && more; looked++ {
@@ -701,7 +704,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 		}
 		next, more = p.ID.Next()
 		switch {
-		case !hasEntry(c, s, p.ID):
+		case !hasEntry(c, entries, p.ID):
 			g.Acknowledge(p.ID)
 			deleted = append(deleted, p.ID)
 			left--
@@ -717,7 +720,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 	}
 	c.W.Array(3)
 	writeStreamID(c, cursor.ID)
-	claims.write(c, s)
+	claims.write(c, entries)
 	c.W.Array(len(deleted))
 	for _, id := range deleted {
 		writeStreamID(c, id)
@@ -878,7 +881,7 @@ func runXinfoStream(c *Ctx) {
 
 func writeEdge(c *Ctx, s *keyspace.Stream, name string, id keyspace.StreamID) {
 	c.W.BulkString(name)
-	if !writeOneEntry(c, s, id) {
+	if !writeOneEntry(c, s.Finder(), id) {
 		c.W.Null()
 	}
 }

@@ -143,9 +143,9 @@ func topOf(c *Ctx, s *keyspace.Stream) keyspace.StreamID {
 	return id
 }
 
-// hasEntry is Stream.Has, and counts the work.
-func hasEntry(c *Ctx, s *keyspace.Stream, id keyspace.StreamID) bool {
-	found, walked := s.Has(id)
+// hasEntry is StreamFinder.Has, and counts the work.
+func hasEntry(c *Ctx, f *keyspace.StreamFinder, id keyspace.StreamID) bool {
+	found, walked := f.Has(id)
 	c.walks(walked)
 	return found
 }

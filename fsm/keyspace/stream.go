@@ -85,16 +85,51 @@ func (s *Stream) Top() (id StreamID, walked int) {
 	return e.ID, walked + e.walked
 }
 
+// StreamFinder looks entries up by their ids. While the ids ascend it walks over each node once.
+// The stream's entries must not change while it is in use.
+type StreamFinder struct {
+	stream *Stream
+	asked  StreamID    // by the last walk
+	entry  StreamEntry // the node's first live entry that is not below asked
+	ended  bool        // the node has no such entry
+}
+
+// Finder returns a StreamFinder for the stream.
+func (s *Stream) Finder() *StreamFinder { return &StreamFinder{stream: s} }
+
 // Has reports whether there is an entry with an id.
-func (s *Stream) Has(id StreamID) (found bool, walked int) {
-	if node := s.nodes.at(s.nodeOf(id)); node != nil && node.single() {
+func (f *StreamFinder) Has(id StreamID) (found bool, walked int) {
+	node := f.stream.nodes.at(f.stream.nodeOf(id))
+	if node != nil && node.single() {
 		return node.last == id, 0
 	}
-	walked = s.Range(id, id, func(*StreamEntry) bool {
-		found = true
-		return false
-	})
-	return found, walked
+	e, walked := f.findIn(node, id)
+	return e != nil, walked
+}
+
+// Find returns the entry with an id, nil if there is none. It is valid until the next lookup.
+func (f *StreamFinder) Find(id StreamID) (e *StreamEntry, walked int) {
+	return f.findIn(f.stream.nodes.at(f.stream.nodeOf(id)), id)
+}
+
+func (f *StreamFinder) findIn(node *streamNode, id StreamID) (e *StreamEntry, walked int) {
+	if node == nil || node.first.Compare(id) > 0 || node.last.Compare(id) < 0 || node.empty() {
+		return nil, 0
+	}
+	e = &f.entry
+	e.walked = nodeWalk
+	if e.node != node || id.Compare(f.asked) < 0 {
+		e.enter(node, false)
+		f.ended = !e.next()
+	}
+	f.asked = id
+	for !f.ended && (e.deleted() || e.ID.Compare(id) < 0) {
+		f.ended = !e.next()
+	}
+	if f.ended || e.ID != id {
+		return nil, e.walked
+	}
+	return e, e.walked
 }
 
 // MostWalked returns an upper bound of the walk over the node in which an id would stand.

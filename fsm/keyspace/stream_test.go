@@ -3,6 +3,7 @@ package keyspace
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -14,7 +15,7 @@ func topOf(s *Stream) StreamID {
 }
 
 func hasEntry(s *Stream, id StreamID) bool {
-	found, _ := s.Has(id)
+	found, _ := s.Finder().Has(id)
 	return found
 }
 
@@ -159,7 +160,24 @@ func checkStream(t interface{ Fatalf(string, ...any) }, s *Stream) {
 	if s.first != first || topOf(s) != top || s.last.Compare(top) < 0 {
 		t.Fatalf("first %v, top %v, last %v of %v", s.first, topOf(s), s.last, up)
 	}
+	checkFinder(t, s, up)
 	checkCounts(t, s)
+}
+
+// checkFinder asks one finder for the ids of all entries and their neighbours. So it is asked for
+// the same id again, and for lower ones.
+func checkFinder(t interface{ Fatalf(string, ...any) }, s *Stream, all []StreamID) {
+	f := s.Finder()
+	for _, id := range all {
+		before, _ := id.Previous()
+		after, _ := id.Next()
+		for _, id := range []StreamID{before, id, id, after} {
+			_, want := slices.BinarySearchFunc(all, id, StreamID.Compare)
+			if e, _ := f.Find(id); want != (e != nil) || want && e.ID != id {
+				t.Fatalf("%v is there: %t; found: %v", id, want, e)
+			}
+		}
+	}
 }
 
 // checkCounts checks that a member which has loaded the stream counts the same size and work.
