@@ -146,3 +146,20 @@ func TestPendingEntriesInLargeNodes(t *testing.T) {
 		}
 	}
 }
+
+// Only the last of many groups has entries pending.
+func TestTrimAsksOnlyGroupsWithPendingEntries(t *testing.T) {
+	const n = 500
+	for option, removed := range map[string]int{"ACKED": 0, "DELREF": n} {
+		r := newestRig(t)
+		r.run(slices.Repeat([]string{"XADD k 1-* f v"}, n)...)
+		for i := range n {
+			r.run(fmt.Sprintf("XGROUP CREATE k %d $", i))
+		}
+		r.run("XGROUP CREATE k last 0", "XREADGROUP GROUP last c STREAMS k >")
+		r.expect(r.run("XTRIM k MAXLEN 0 "+option), fmt.Sprintf(":%d ", removed))
+		if looked := r.m.run.looked; looked > 20*n {
+			t.Errorf("%s looks at %d elements", option, looked)
+		}
+	}
+}

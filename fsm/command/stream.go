@@ -314,9 +314,6 @@ func (o *trimOptions) trim(c *Ctx, s *keyspace.Stream) (removed int64) {
 	}
 	removed, looked, walked := s.Trim(&t)
 	c.walks(walked)
-	if t.Refs == keyspace.DropReferences {
-		looked += int(removed) * len(s.Groups())
-	}
 	if t.Refs != keyspace.KeepReferences { // entries may go one by one, each with its undo
 		looked += int(removed) * deliverySteps
 	}

@@ -102,26 +102,6 @@ func (s *Stream) Needed(id StreamID) bool {
 	})
 }
 
-// neededInOrder returns a faster Needed for ascending ids, valid while the groups do not change. It
-// goes through the lists of pending entries once, and adds its steps to looked.
-func (s *Stream) neededInOrder(looked *int) func(id StreamID) bool {
-	next := make([]idPlace, len(s.groups)) // in each list
-	return func(id StreamID) bool {
-		for i, g := range s.groups {
-			*looked++
-			p := g.pending.at(next[i])
-			for ; p != nil && p.ID.Compare(id) < 0; p = g.pending.at(next[i]) {
-				next[i] = g.pending.next(next[i])
-				*looked++
-			}
-			if id.Compare(g.last) > 0 || p != nil && p.ID == id {
-				return true
-			}
-		}
-		return false
-	}
-}
-
 // readByAll returns the id up to which all groups have read.
 func (s *Stream) readByAll() (id StreamID) {
 	id = LastStreamID()

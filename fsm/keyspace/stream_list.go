@@ -44,6 +44,21 @@ func (l *idList[T]) seek(id StreamID) (p idPlace, exact bool) {
 	return p, items[p.at].id() == id
 }
 
+// seekNear returns the place that seek does. It is faster if the id stands at near or right after
+// it. near may be stale.
+func (l *idList[T]) seekNear(near idPlace, id StreamID) idPlace {
+	if near.chunk < len(l.chunks) {
+		items := l.chunks[near.chunk].items
+		for at := near.at; at < min(near.at+2, len(items)); at++ {
+			if items[at].id() == id {
+				return idPlace{near.chunk, at}
+			}
+		}
+	}
+	p, _ := l.seek(id)
+	return p
+}
+
 // skip returns the place of item i, 0 <= i.
 func (l *idList[T]) skip(i int) (p idPlace) {
 	for p.chunk < len(l.chunks) && i >= len(l.chunks[p.chunk].items) {

@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -193,5 +194,40 @@ func TestTrimDropsNodesThatNoGroupNeeds(t *testing.T) {
 			}
 			s.maxDeleted = StreamID{} // trimming does not set it
 		})
+	}
+}
+
+// Trimming does what asking each group about each entry would do.
+func TestTrimWithRandomGroups(t *testing.T) {
+	const entries = 200
+	for seed := range uint64(100) {
+		r, s := rand.New(rand.NewPCG(seed, 0)), NewStream()
+		for ms := range uint64(entries) {
+			s.Add(StreamID{Ms: ms + 1}, [][]byte{{'f'}, {'v'}}, NodeLimits{1 + r.Uint32N(20), 1000})
+		}
+		some := func() StreamID { return StreamID{Ms: 1 + r.Uint64N(entries)} }
+		for i := range r.IntN(10) {
+			s.AddGroup([]byte{byte(i)}, StreamID{Ms: entries - r.Uint64N(30)}, 0)
+			c := s.groups[i].AddConsumer([]byte("c"), 0)
+			for range r.IntN(1 << r.IntN(10)) {
+				s.groups[i].Deliver(c, Pending{ID: some()})
+			}
+			s.Delete(some())
+		}
+		want, end, refs := s.Clone().(*Stream), maxID(some(), some()), References(1+seed%2)
+		s.Trim(&Trimming{ByID: true, MinID: end, Refs: refs})
+		for id := (StreamID{}); id.Ms <= entries; id.Ms++ {
+			stays := hasEntry(want, id)
+			if stays && id.Ms < end.Ms && (refs == DropReferences || !want.Needed(id)) {
+				stays = false
+				want.Forget(id)
+			}
+			same := slices.EqualFunc(s.groups, want.groups, func(a, b *StreamGroup) bool {
+				return (a.pending.get(id) == nil) == (b.pending.get(id) == nil)
+			})
+			if hasEntry(s, id) != stays || !same {
+				t.Fatalf("seed %d: %v should stay: %t; pending as it should: %t", seed, id, stays, same)
+			}
+		}
 	}
 }

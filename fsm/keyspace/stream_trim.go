@@ -26,37 +26,44 @@ const (
 // read: there may be millions while consumers are down, and each XADD may trim.
 // looked counts the groups and pending entries that it has examined; walked: see Stream.
 func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
-	last, needed := LastStreamID(), func(StreamID) bool { return false } // trimming stops at last
-	if t.Refs == OnlyUnneeded {
-		last, needed = s.readByAll(), s.neededInOrder(&looked)
-		looked = len(s.groups)
+	refs := referrers{groups: s.groups, read: LastStreamID(), keep: t.Refs == OnlyUnneeded}
+	if refs.keep {
+		refs.read = s.readByAll()
 	}
+	removed, walked = s.trim(t, &refs)
+	if refs.keep || refs.begun {
+		looked = len(s.groups) + refs.looked
+	}
+	return removed, looked, walked
+}
+
+func (s *Stream) trim(t *Trimming, refs *referrers) (removed int64, walked int) {
 	var e StreamEntry
 	for at := (idPlace{}); ; {
 		node := s.nodes.at(at)
-		if node == nil || node.first.Compare(last) > 0 || !t.ByID && uint64(s.n) <= t.MaxLen {
-			return removed, looked, e.walked
+		if node == nil || node.first.Compare(refs.read) > 0 || !t.ByID && uint64(s.n) <= t.MaxLen {
+			return removed, e.walked
 		}
 		first := node.first
 		live, _ := node.counts()
 		if t.Limit > 0 && removed+live > t.Limit {
-			return removed, looked, e.walked
+			return removed, e.walked
 		}
 		whole, quick := t.whole(&e, node, uint64(s.n), live), t.Refs == KeepReferences
 		if !whole && (quick && t.Rough || node.single()) {
-			return removed, looked, e.walked
+			return removed, e.walked
 		}
-		quick = quick || whole && live > 1 && s.unreferenced(at, last, &looked)
+		quick = quick || whole && live > 1 && s.unreferenced(at, refs)
 		marked := int64(0)
-		stays := node.single() && needed(node.last) // known without a walk over a wide entry
+		stays := node.single() && refs.need(node.last) // known without a walk over a wide entry
 		if (!whole || !quick) && !stays {
 			e.enter(node, false)
-			marked = s.trimNode(&e, t, needed)
+			marked = s.trimNode(&e, t, refs)
 			removed += marked
 		}
 		switch {
 		case !whole: // all later nodes stay too
-			return removed, looked, e.walked
+			return removed, e.walked
 		case quick || marked == live:
 			removed += live - marked
 			s.removeNode(first)
@@ -67,21 +74,16 @@ func (s *Stream) Trim(t *Trimming) (removed int64, looked, walked int) {
 	}
 }
 
-// unreferenced reports whether the node at a place ends before last and has no pending entry. It
-// takes the start of the next node for its end, which is the same on all members, and so is false
-// for the last node. It adds the groups that it has asked to looked.
-func (s *Stream) unreferenced(at idPlace, last StreamID, looked *int) bool {
-	first, next := s.nodes.at(at).first, s.nodes.at(s.nodes.next(at))
-	if next == nil || next.first.Compare(last) > 0 {
+// unreferenced reports whether the node at a place ends before refs.read and has no pending entry.
+// It takes the start of the next node for its end, which is the same on all members, and so is
+// false for the last node.
+func (s *Stream) unreferenced(at idPlace, refs *referrers) bool {
+	next := s.nodes.at(s.nodes.next(at))
+	if next == nil || next.first.Compare(refs.read) > 0 {
 		return false
 	}
-	for _, g := range s.groups {
-		*looked++
-		if p, ok := g.PendingFrom(first); ok && p.ID.Compare(next.first) < 0 {
-			return false
-		}
-	}
-	return true
+	last, _ := next.first.Previous()
+	return refs.find(s.nodes.at(at).first, last) == nil
 }
 
 // whole reports whether all entries of a node are to be trimmed from a stream of n entries. It may
@@ -107,15 +109,13 @@ func (t *Trimming) done(e *StreamEntry, n uint64) bool {
 
 // trimNode marks the first entries of e's node as deleted, except those that are needed. It does
 // not remove the node, even if no live entry is left. e must have just entered the node.
-func (s *Stream) trimNode(
-	e *StreamEntry, t *Trimming, needed func(id StreamID) bool,
-) (removed int64) {
+func (s *Stream) trimNode(e *StreamEntry, t *Trimming, refs *referrers) (removed int64) {
 	for e.next() && !t.done(e, uint64(s.n)) {
-		if e.deleted() || needed(e.ID) {
+		if e.deleted() || refs.need(e.ID) {
 			continue
 		}
 		if t.Refs == DropReferences {
-			s.Forget(e.ID)
+			refs.forget(e.ID)
 		}
 		s.mark(e)
 		removed++
@@ -124,4 +124,86 @@ func (s *Stream) trimNode(
 		s.findFirst(s.first)
 	}
 	return removed
+}
+
+// referrers finds the groups in which the entries of one trimming are pending. The ids that it is
+// asked about must not descend. Its work grows with the sum of groups, entries and pending entries,
+// not with a product of them.
+//
+// A group that lacks an id is not asked again before its next pending entry. A group that has the
+// id stays on top of the heap, and the others are not asked: the oldest entries may be pending in
+// all groups for long, and each XADD may trim.
+type referrers struct {
+	groups []*StreamGroup
+	keep   bool     // OnlyUnneeded
+	read   StreamID // entries above it stay
+	looked int
+
+	begun bool       // heap is filled
+	heap  []referrer // the lowest from is on top
+}
+
+// referrer is a group that need not be asked about ids below from.
+type referrer struct {
+	group *StreamGroup
+	from  StreamID
+	near  idPlace // where the last search of its pending entries has ended
+}
+
+// find returns a group that has one of the ids from..to pending, nil if there is none.
+func (r *referrers) find(from, to StreamID) *StreamGroup {
+	if !r.begun {
+		r.begun = true
+		for _, g := range r.groups {
+			if g.pending.n > 0 {
+				r.heap = append(r.heap, referrer{group: g})
+			}
+		}
+	}
+	for ; len(r.heap) > 0 && r.heap[0].from.Compare(to) <= 0; r.looked++ {
+		top := &r.heap[0]
+		top.near = top.group.pending.seekNear(top.near, from)
+		switch p := top.group.pending.at(top.near); {
+		case p == nil:
+			last := len(r.heap) - 1
+			*top, r.heap = r.heap[last], r.heap[:last]
+		case p.ID.Compare(to) <= 0:
+			return top.group
+		default:
+			top.from = p.ID
+		}
+		r.sink()
+	}
+	return nil
+}
+
+// need reports whether an entry has to stay for the sake of a group.
+func (r *referrers) need(id StreamID) bool {
+	if !r.keep || id.Compare(r.read) <= 0 && r.find(id, id) == nil {
+		return false
+	}
+	r.looked++
+	return true
+}
+
+// forget does what Stream.Forget does.
+func (r *referrers) forget(id StreamID) {
+	for g := r.find(id, id); g != nil; g = r.find(id, id) {
+		g.Acknowledge(id)
+	}
+}
+
+// sink moves the top of the heap down to its place. With container/heap each XADD that trims would
+// allocate.
+func (r *referrers) sink() {
+	h := r.heap
+	for at, child := 0, 1; child < len(h); at, child = child, 2*child+1 {
+		if child+1 < len(h) && h[child+1].from.Compare(h[child].from) < 0 {
+			child++
+		}
+		if h[at].from.Compare(h[child].from) <= 0 {
+			return
+		}
+		h[at], h[child] = h[child], h[at]
+	}
 }
