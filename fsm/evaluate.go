@@ -271,7 +271,8 @@ func (m *Machine) evaluate(request *Request) *effects {
 			continue
 		}
 		m.evaluateOp(request, op, out.replies)
-		if r.serveWaiters() {
+		if looked := r.ctx.Looked; r.serveWaiters() {
+			r.countLooked(r.ctx.Looked - looked)
 			r.recordServing()
 		}
 	}
@@ -368,9 +369,7 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	if !s.Try(c) {
 		r.undoTo(before)
 	}
-	if r.looked += c.Looked - looked; r.looked > maxEntryLooked {
-		r.recording.problem = errRequestLooked
-	}
+	r.countLooked(c.Looked - looked)
 	r.lookups.misses = r.lookups.misses[:misses] // the write reports its misses when it is applied
 	made := r.m.keys.Made()
 	r.ctx.Made += made
@@ -379,6 +378,13 @@ func (r *runner) evaluateWrite(c *command.Ctx, s *command.Spec, slot int32) {
 	}
 	if r.kept += made; r.kept > 2*maxUndoBytes {
 		r.recording.problem = errKept
+	}
+}
+
+// countLooked adds work that all members will repeat, and fails the request if that is too much.
+func (r *runner) countLooked(elements int) {
+	if r.looked += elements; r.looked > maxEntryLooked {
+		r.recording.problem = errRequestLooked
 	}
 }
 

@@ -26,7 +26,7 @@ type runner struct {
 	proposer uint64  // of the entry
 	left     *waiter // the waiter that the current op has added, or nil
 	onChange func(database uint32, key []byte)
-	onClear  func(database uint32)
+	onClear  func(database uint32) (compared int)
 
 	slot       int32          // that the present op may touch; ManySlots: any, NoSlot: not known yet
 	script     *command.Spec  // the script that is running

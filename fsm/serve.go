@@ -94,8 +94,14 @@ func (r *runner) kindOf(database uint32, key []byte) keyspace.Kind {
 	return v.Kind()
 }
 
+const errServedLooked = "TRYAGAIN The clients before this one have looked at too many elements."
+
 // serveWaiters runs the commands that wait for ready keys, and reports whether any key was ready.
 // The caller has called beginUndo.
+//
+// When they have looked at more than maxEntryLooked elements, the rest get an error: they must not
+// go on waiting for a key that has what they want. The write's own work is left out of this count,
+// since an evaluation and the entry that it makes count that differently.
 func (r *runner) serveWaiters() bool {
 	ws := &r.m.waiters
 	if len(ws.ready) == 0 {
@@ -105,8 +111,9 @@ func (r *runner) serveWaiters() bool {
 	if recording != nil {
 		r.recording = &effects{} // discarded: applying the entry serves the waiters again
 	}
+	limit := r.ctx.Looked + maxEntryLooked
 	for i := 0; i < len(ws.ready); i++ { // serving may append to ws.ready
-		r.serveQueue(ws.ready[i])
+		r.serveQueue(ws.ready[i], limit)
 	}
 	clear(ws.ready)
 	ws.ready = ws.ready[:0]
@@ -124,7 +131,7 @@ func (m *Machine) serveChanged() {
 }
 
 // serveQueue serves the waiters of one queue in order, while the key has the kind they wait for.
-func (r *runner) serveQueue(first *place) {
+func (r *runner) serveQueue(first *place, limit int) {
 	ws, after := &r.m.waiters, uint64(0)
 	first.noted = false
 	for {
@@ -135,20 +142,26 @@ func (r *runner) serveQueue(first *place) {
 		}
 		after = next.number
 		if first.kind != 0 || next.w.kind != kind {
-			r.serve(next.w, next.key)
+			r.serve(next.w, next.key, limit)
 		}
 	}
 }
 
 // serve runs a waiter's command for a key that is ready. If it panics nothing of it is done, and
-// the client gets an error.
-func (r *runner) serve(w *waiter, key []byte) {
+// the client gets an error. So it does if Ctx.Looked is above limit.
+func (r *runner) serve(w *waiter, key []byte, limit int) {
 	out := r.m.muted
 	defer r.m.actAs(0)()
 	if w.client != nil && r.recording == nil {
 		out = w.client.template.Fresh()
 		r.m.client = w.client.number
 	}
+	if r.ctx.Looked > limit {
+		out.Error(errServedLooked)
+		r.m.waiters.end(w, EndServed, out)
+		return
+	}
+	r.ctx.Looked += command.ParseSteps(w.args)
 	goesOn, panicked := r.tryWaiter(w, key, out)
 	if panicked {
 		text := resp.ErrPanicked

@@ -234,7 +234,7 @@ func (ws *waiters) changed(database uint32, key []byte, kind keyspace.Kind) {
 }
 
 // cleared marks the queues that the flush of a database, or of command.EveryDatabase, makes ready.
-func (ws *waiters) cleared(database uint32) {
+func (ws *waiters) cleared(database uint32) (compared int) {
 	var before *place
 	ws.queues.Ascend(func(p *place) bool {
 		first := before == nil || !before.sameQueue(p)
@@ -244,6 +244,7 @@ func (ws *waiters) cleared(database uint32) {
 		}
 		return true
 	})
+	return ws.queues.Len()
 }
 
 // becomesReady notes the first place of a queue that may be served.

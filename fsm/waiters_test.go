@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -84,6 +86,59 @@ func TestWorkOfWaitersAddsUp(t *testing.T) {
 	if one, five := looked(1), looked(5); one == 0 || five != 5*one {
 		t.Errorf("one waiter counts as %d elements, five as %d", one, five)
 	}
+}
+
+func TestWaitersThatGoOnWaitingCount(t *testing.T) {
+	const keys = 1000
+	r := newWaitRig(t)
+	r.run("FLUSHDB")
+	flush := r.m.run.looked
+	var names strings.Builder
+	for i := range keys {
+		fmt.Fprint(&names, " {k}", i)
+	}
+	r.waits("a", "XREAD BLOCK 0 STREAMS"+names.String()+strings.Repeat(" 9", keys))
+	for line, least := range map[string]int{"XADD {k}0 1 f v": keys / 2, "FLUSHDB": flush + keys/20} {
+		if r.run(line); r.m.run.looked < least {
+			t.Errorf("%s counts as %d elements", line, r.m.run.looked)
+		}
+	}
+	r.tells()
+}
+
+func TestWorkOfWaitersIsBounded(t *testing.T) {
+	toil := func(c *command.Ctx) {
+		if c.Ready == nil && c.Wait(command.Wait{Kind: keyspace.KindList, Keys: c.Args[1:2]}) {
+			return
+		}
+		c.TooLong(maxEntryLooked * 2 / 3)
+		c.W.OK()
+	}
+	table, err := command.NewTable(command.Specs(), []*command.Spec{
+		{Name: "eval", Arity: -3, Group: "scripting", Flags: writingScript, FindKeys: evalKeys,
+			Do: command.Plain(toyEval)},
+		{Name: "toil", Arity: 2, Flags: command.Write | command.Blocking, Do: command.Plain(toil)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &waitRig{rig: newRigWith(t, table), replica: New(Options{Table: table})}
+	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
+	r.waits("a", "TOIL k")
+	r.waits("b", "TOIL k")
+	r.waits("c", "BLPOP k 0")
+	r.waits("d", "BLPOP other 0")
+
+	req := request(r.op("RPUSH k x"), r.op("eval DBSIZE 0"))
+	entry, batch := evaluated(r.m, r.header(), []*Request{req})
+	r.apply(entry, batch...)
+	r.expect(reply(req), strings.Repeat("-"+errRequestLooked+" ", 2))
+	r.tells()
+
+	r.expect(r.run("RPUSH k x", "LLEN k"), ":1 :1 ")
+	r.tells("a: +OK", "b: +OK", "c: -"+errServedLooked)
+	r.run("RPUSH other y")
+	r.tells("d: *2 $5 other $1 y")
 }
 
 func TestWaitersAreServedInOrder(t *testing.T) {

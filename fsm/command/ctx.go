@@ -111,9 +111,10 @@ type Ctx struct {
 	Publish func(sharded bool, channel, message []byte) (receivers int)
 
 	// OnChange and OnClear are set while clients wait for keys. OnChange is called for each changed
-	// key, OnClear when a database, or EveryDatabase, is flushed.
+	// key, OnClear when a database, or EveryDatabase, is flushed. That returns how many awaited
+	// keys it has compared.
 	OnChange func(database uint32, key []byte)
-	OnClear  func(database uint32)
+	OnClear  func(database uint32) (compared int)
 
 	// OnWait takes what the command waits for; nil: it must not wait. Handlers call Wait.
 	OnWait func(w Wait)
@@ -480,7 +481,7 @@ const EveryDatabase = math.MaxUint32
 func (c *Ctx) cleared(database uint32) {
 	c.looks(clearSteps)
 	if c.OnClear != nil {
-		c.OnClear(database)
+		c.alsoLooks(c.OnClear(database) / comparedSteps)
 	}
 }
 

@@ -20,7 +20,8 @@ import (
 // copy of its keys, where it holds no lock (fsm/long_read.go). A transaction is discarded when its
 // commands have looked at too many (maxLooked in fsm/run.go), and the rest of an entry is refused
 // when its writes have (maxEntryLooked); all members count alike. One command that would combine
-// too many is refused (maxCombined).
+// too many is refused (maxCombined). The waiters that a write serves have a bound together
+// (serveWaiters in fsm/serve.go).
 //
 // Some requests are expensive whatever their keys hold: they name one key again and again, or wait
 // for very many keys. Parsing refuses them, so they never enter the log.
@@ -210,6 +211,16 @@ func (c *Ctx) equal(a, b []byte) bool {
 		c.alsoLooks(1)
 	}
 	return string(a) == string(b)
+}
+
+// ParseSteps returns how many elements it counts as to parse a waiter's command once more.
+func ParseSteps(args [][]byte) int {
+	const parsedBytes = 128 // one element
+	size := 0
+	for _, arg := range args {
+		size += elementBytes + len(arg)
+	}
+	return size / parsedBytes
 }
 
 // floatSteps returns how many elements it counts as to read a long double, and to print one of its
