@@ -163,3 +163,17 @@ func TestTrimAsksOnlyGroupsWithPendingEntries(t *testing.T) {
 		}
 	}
 }
+
+// A copy shares a stream's entries, but not its groups and consumers.
+func TestCopyCountsGroupsAndConsumers(t *testing.T) {
+	const n = 100
+	r := newestRig(t)
+	for i := range n {
+		r.run(fmt.Sprintf("XGROUP CREATE {k} %d 0 MKSTREAM", i),
+			fmt.Sprint("XGROUP CREATECONSUMER {k} 0 ", i))
+	}
+	r.expect(r.run("COPY {k} {k}to"), ":1 ")
+	if looked := r.m.run.looked; looked != 2*n {
+		t.Errorf("it counts as %d elements", looked)
+	}
+}

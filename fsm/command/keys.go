@@ -253,6 +253,7 @@ func runCopy(c *Ctx, o copyOptions) {
 	}
 	expire, _ := c.ExpireAt(from)
 	there.notifyAdded(to)
+	c.looks(copySteps(v))
 	there.put(to, v.Clone(), expire, EventCopyTo)
 	c.W.Int(1)
 }

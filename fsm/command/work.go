@@ -137,6 +137,17 @@ func (c *Ctx) tooManyToFind(s *keyspace.Stream, ids []keyspace.StreamID) bool {
 	return c.tooManyToCombine(elements)
 }
 
+// copySteps returns how many elements it counts as to clone a value. A clone shares all but the
+// groups and consumers of a stream.
+func copySteps(v keyspace.Value) (n int) {
+	if s, ok := v.(*keyspace.Stream); ok {
+		for _, g := range s.Groups() {
+			n += 1 + len(g.Consumers())
+		}
+	}
+	return n
+}
+
 // topOf is Stream.Top, and counts the work.
 func topOf(c *Ctx, s *keyspace.Stream) keyspace.StreamID {
 	id, walked := s.Top()

@@ -231,3 +231,14 @@ func TestTrimWithRandomGroups(t *testing.T) {
 		}
 	}
 }
+
+// Samples and migrations ask for a few parts. A look at the nil group or consumer would panic.
+func TestPartsEndWithTheLastOneWanted(t *testing.T) {
+	s := longStream(3)
+	want, got := s.Count(), 0
+	s.groups[0].consumers = append(s.groups[0].consumers, nil)
+	s.groups = append(s.groups, nil)
+	if s.Elements(0, want, func(Element) bool { got++; return true }); got != want {
+		t.Errorf("%d parts, want %d", got, want)
+	}
+}

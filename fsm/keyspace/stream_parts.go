@@ -36,6 +36,9 @@ func (s *Stream) Elements(from, to int, fn func(e Element) bool) {
 	w.put(layout.StreamHead, nil, uint64(s.n), s.last.Ms, s.last.Seq, s.first.Ms, s.first.Seq,
 		s.maxDeleted.Ms, s.maxDeleted.Seq, s.added, uint64(len(s.groups)))
 	for _, g := range s.groups {
+		if w.left <= 0 {
+			return
+		}
 		g.parts(w)
 	}
 }
@@ -47,6 +50,9 @@ func (g *StreamGroup) parts(w *partWriter) {
 	})
 	w.put(layout.StreamConsumers, nil, uint64(len(g.consumers)))
 	for _, c := range g.consumers {
+		if w.left <= 0 {
+			return
+		}
 		w.put(layout.StreamConsumer, view(c.Name), uint64(c.seen), uint64(c.pending.n))
 		putAll(w, &c.pending, func(id *StreamID) { w.put(layout.StreamOwned, nil, id.Ms, id.Seq) })
 	}
