@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -260,21 +261,17 @@ func (m *migration) targetNode(ctx context.Context) *slotmap.Node {
 		return nil // sending the keys fails too, and says why
 	}
 	defer t.close()
-	id, _ := t.nodeID()
-	return m.srv.topology.Map().Node(id)
+	return m.srv.topology.Map().Node(t.nodeID())
 }
 
-// refuseSelf returns an error if the target is this node under another name: restoring the dumped
-// values would overwrite newer writes. Any port may be forwarded to this node, so with REPLACE the
-// target is always asked.
+// refuseSelf returns an error if the target is this node under another address: restoring the
+// dumped values would undo newer writes. The node gives the connection a random name, and looks for
+// that among its own clients.
 func (m *migration) refuseSelf(t *target) (text string) {
-	cfg := m.srv.cfg.Load()
-	ownPort := m.port == strconv.Itoa(cfg.Network.Port) || m.port == strconv.Itoa(cfg.TLS.Port)
-	if !ownPort && !m.replace {
-		return ""
-	}
-	id, text := t.nodeID()
-	if id == m.srv.topology.Self() {
+	name := "migrate-" + rand.Text()
+	text = t.setName(name)
+	named := func(c *Conn) bool { return *c.shared.name.Load() == name }
+	if slices.ContainsFunc(m.srv.allClients(), named) {
 		return errMigrateSelf
 	}
 	return text
@@ -559,20 +556,50 @@ func (t *target) close() {
 	}
 }
 
-// nodeID asks the target for its node id; "" if it gives none. text reports an I/O error.
-func (t *target) nodeID() (id slotmap.NodeID, text string) {
+// nodeID asks the target for its node id; "" if it gives none.
+func (t *target) nodeID() slotmap.NodeID {
 	var w resp.Writer
 	w.Array(2)
 	w.BulkString("CLUSTER")
 	w.BulkString("MYID")
 	if text := t.write(w.Bytes()); text != "" {
-		return "", text
+		return ""
 	}
 	if head, text := t.line(); text != "" || head[0] != '$' {
-		return "", text
+		return ""
 	}
-	line, text := t.line()
-	return slotmap.NodeID(line), text
+	line, _ := t.line()
+	return slotmap.NodeID(line)
+}
+
+// setName names the connection, by HELLO since every user may send that at any time. A target need
+// not know the command, so its error counts only if it turns the connection away.
+func (t *target) setName(name string) (text string) {
+	var w resp.Writer
+	w.Array(4)
+	for _, word := range []string{"HELLO", "2", "SETNAME", name} {
+		w.BulkString(word)
+	}
+	if text := t.write(w.Bytes()); text != "" {
+		return text
+	}
+	for left := 1; left > 0; left-- { // elements of the reply
+		line, text := t.line()
+		if text != "" {
+			return text
+		}
+		switch n, _ := strconv.Atoi(string(line[1:])); {
+		case bytes.HasPrefix(line, []byte("-DENIED")), bytes.HasPrefix(line, []byte("-ERR max")):
+			return targetError(line)
+		case line[0] == '*' && n > 0:
+			left += n
+		case line[0] == '$' && n >= 0:
+			if _, err := t.in.Discard(n + len("\r\n")); err != nil {
+				return errMigrateRead
+			}
+		}
+	}
+	return ""
 }
 
 // restore sends keys and returns those that have arrived. refused is the target's first error, text

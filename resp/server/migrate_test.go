@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -16,10 +17,11 @@ import (
 )
 
 // fakeTarget takes connections as the server that keys are sent to. answer gives the reply to each
-// command, "" closes the connection.
+// command but HELLO, "" closes the connection.
 type fakeTarget struct {
 	ln     net.Listener
 	answer func(args []string) string
+	hello  string // the reply to HELLO, if the target knows it
 
 	mu  sync.Mutex // guards got
 	got []string   // each command, without payloads
@@ -68,6 +70,10 @@ func (f *fakeTarget) serve(nc net.Conn) {
 			words[i] = string(a)
 		}
 		buf = buf[n:]
+		if words[0] == "HELLO" {
+			_, _ = nc.Write([]byte(cmp.Or(f.hello, "-ERR unknown command") + "\r\n"))
+			continue
+		}
 		reply := f.answer(words)
 		if len(words) > 3 {
 			words[3] = "..."
@@ -487,16 +493,42 @@ func TestMigrateInTransactionEndsWithItsClient(t *testing.T) {
 	}
 }
 
+// The node knows itself behind any port, whatever the user may do, before it sends a key.
 func TestMigrateToItselfThroughAnotherPort(t *testing.T) {
-	t.Parallel()
-	f, sent, reply := migrateTo(t, func(f *fixture, _ []string) string {
-		id := f.server.topology.Self()
-		return fmt.Sprintf("$%d\r\n%s", len(id), id)
-	}, "REPLACE KEYS {k}1")
-	if len(sent) != 1 || reply != "true "+errMigrateSelf {
-		t.Errorf("%s; the target got %q", reply, sent)
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.server.dialer = func(context.Context, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			f.listener.conns <- far
+			return near, nil
+		}
+		c := f.dial()
+		c.want("+OK|+OK|", "SET k v", "ACL SETUSER u on >p +restore-asking ~*")
+		for _, options := range []string{"", "REPLACE", "COPY REPLACE AUTH2 u p"} {
+			c.want("-"+errMigrateSelf+"|", "MIGRATE 10.9.9.9 1 k 0 1000 "+options)
+		}
+		c.want("$1|v|", "GET k")
+	})
+}
+
+// The whole reply to HELLO is skipped, but the client hears why a target turns it away.
+func TestMigrateReadsHello(t *testing.T) {
+	for hello, want := range map[string]string{
+		"*4|$3|+OK|:2|*0|*1|*2|$0||$-1": targetError([]byte("-BUSYKEY")),
+		"-" + errProtectedMode:          targetError([]byte("-" + errProtectedMode)),
+		"-" + errMaxClients:             targetError([]byte("-" + errMaxClients)),
+	} {
+		f := newMigrateFixture(t)
+		target := &fakeTarget{hello: strings.ReplaceAll(hello, "|", "\r\n"),
+			answer: func([]string) string { return "-BUSYKEY" }}
+		f.server.dialer = func(context.Context, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go target.serve(far)
+			return near, nil
+		}
+		if got := f.runMigrate("10.9.9.9:1", "60000 KEYS {k}1"); got != "true "+want {
+			t.Errorf("after %q: %s", hello, got)
+		}
 	}
-	f.wantValues(t, "old", "old")
 }
 
 func TestNoWriteAfterMigrateInTransaction(t *testing.T) {
