@@ -233,7 +233,7 @@ func TestChangesHoldEverywhereWhenAnswered(t *testing.T) {
 }
 
 // A node joins a cluster that has a user with the name of one of its own. Clients stay logged in
-// only if the password is the same.
+// only if they have given that user's password, whatever password their own user has by now.
 func TestLoginDoesNotPassToANamesake(t *testing.T) {
 	for password, stays := range map[string]bool{"secret": true, "other": false} {
 		simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
@@ -246,6 +246,10 @@ func TestLoginDoesNotPassToANamesake(t *testing.T) {
 			do(t, c, 2, "ACL", "SETUSER", "ops", "on", ">"+password, "+ping")
 			conn := asUser(t, c, 2, "ops", password)
 			defer conn.Close()
+			do(t, c, 2, "ACL", "SETUSER", "ops", "resetpass", ">secret")
+			if r := conn.Do("PING"); r.Err != nil {
+				t.Fatal(r.Err)
+			}
 			do(t, c, 2, "CLUSTER", "MEET", c.IP(0), strconv.Itoa(clientPort))
 			if r := conn.Do("ACL", "USERS"); (r.Err == nil) != stays {
 				t.Errorf("logged in with %q: %v, %v", password, r.Value, r.Err)

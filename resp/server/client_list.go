@@ -57,7 +57,8 @@ type shared struct {
 	tracking atomic.Pointer[trackingMode] // nil: off
 	database atomic.Uint32                // the selected database
 	user     atomic.Pointer[acl.User]
-	spared   atomic.Bool // by closeGone: the client changes users, and closes itself if need be
+	password atomic.Pointer[string] // the acl.Hash of what it last logged in with
+	spared   atomic.Bool            // by closeGone: the client changes users, and closes itself if need be
 }
 
 // Bits of shared.flags. CLIENT LIST derives further flags from other fields (flagLetters).
@@ -78,7 +79,7 @@ func (s *shared) init() {
 	s.created = time.Now()
 	s.queued.Store(-1)
 	s.proto.Store(2)
-	for _, p := range []*atomic.Pointer[string]{&s.name, &s.libName, &s.libVer} {
+	for _, p := range []*atomic.Pointer[string]{&s.name, &s.libName, &s.libVer, &s.password} {
 		p.Store(new(string))
 	}
 }

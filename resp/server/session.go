@@ -240,7 +240,8 @@ func (c *Conn) authenticate(name, password []byte) bool {
 	if c.inExec() {
 		until = c.mapDeadline()
 	}
-	known, u := c.srv.findUser(c.ctx, until, string(name), password)
+	hash := acl.Hash(password)
+	known, u := c.srv.findUser(c.ctx, until, string(name), hash)
 	if u == nil {
 		context := "toplevel"
 		if c.inExec() {
@@ -251,6 +252,7 @@ func (c *Conn) authenticate(name, password []byte) bool {
 	}
 	c.session.authenticated, c.session.deletedSelf = true, ""
 	c.become(known, u)
+	c.shared.password.Store(&hash)
 	return true
 }
 
@@ -258,7 +260,7 @@ func (c *Conn) authenticate(name, password []byte) bool {
 // created the user or changed the password, so it waits for a newer map before it fails. The wait
 // is always equally long, so that it does not reveal which names exist.
 func (s *Server) findUser(
-	ctx context.Context, until time.Time, name string, password []byte,
+	ctx context.Context, until time.Time, name, passwordHash string,
 ) (known *knownUsers, u *acl.User) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
@@ -269,7 +271,7 @@ func (s *Server) findUser(
 		if name == slotmap.DefaultUser {
 			u = known.defaultUser
 		}
-		if u != nil && u.Authenticates(password) {
+		if u != nil && u.Accepts(passwordHash) {
 			return known, u
 		}
 		if len(known.m.Nodes()) < 2 || !closesWithin(ctx, newer) {

@@ -52,6 +52,8 @@ type accounts struct {
 	firstPassword string      // requirepass when configured was last set
 	samePassword  bool        // CONFIG SET has repeated requirepass; guarded by renewing
 	log           acl.Log
+
+	proposed atomic.Pointer[[]*slotmap.User] // by this node, as the cluster's first users
 }
 
 // knownUsers are the users as one node sees them with one map and one configuration.
@@ -158,12 +160,27 @@ func (s *Server) storedUsers(before *knownUsers, m *slotmap.Map) *userList {
 	for i, u := range stored {
 		if all[i] = made[u]; all[i] == nil {
 			all[i] = acl.Parse(s.accounts.commands, u.Name, u.Rules)
-			all[i].Since = u.Since
+			all[i].Since, all[i].Replaces = u.Since, s.replaces(before, all[i], u)
 		}
 	}
 	l := newUserList(all, m.ClusterID)
 	l.stored = stored
 	return l
+}
+
+// replaces decides User.Replaces for u, which was parsed from stored. The cluster's first users may
+// come from another node's configuration, where the same name may stand for somebody else. Other
+// passwords alone, or other permissions alone, count as an ordinary change of the user.
+func (s *Server) replaces(before *knownUsers, u *acl.User, stored *slotmap.User) bool {
+	if before == nil || before.named[u.Name] == nil {
+		return false
+	}
+	old, proposed := before.named[u.Name], s.accounts.proposed.Load()
+	same := func(p *slotmap.User) bool { return *p == *stored }
+	if len(before.stored) > 0 || proposed != nil && slices.ContainsFunc(*proposed, same) {
+		return old.Replaces
+	}
+	return u.DiffersFrom(old)
 }
 
 // keepUsers keeps the cluster's users as local users after this node has left the cluster. The
@@ -176,7 +193,7 @@ func (s *Server) keepUsers(last *knownUsers) {
 			u = u.WithPassword(last.config.Security.RequirePass)
 		}
 		own := *u
-		own.Since = 0
+		own.Since, own.Replaces = 0, false
 		s.accounts.configured = append(s.accounts.configured, &own)
 	}
 }
@@ -346,7 +363,11 @@ func (s *Server) commitUsers(
 		case !now.m.Allows(slotmap.LevelSecond) && len(now.m.Nodes()) > 1:
 			return resp.ErrLevel
 		}
-		err := admin.ChangeUsers(c.ctx, now.toStored(change))
+		stored := now.toStored(change)
+		if len(now.stored) == 0 {
+			s.accounts.proposed.Store(&stored.Users)
+		}
+		err := admin.ChangeUsers(c.ctx, stored)
 		switch {
 		case err == nil:
 			c.noteOwnChange(change)
@@ -438,16 +459,21 @@ func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 }
 
 // find returns the current version of a connection's user, nil if the user was deleted. In a
-// cluster that this node has joined since, a namesake with other passwords is somebody else.
-func (k *knownUsers) find(u *acl.User) *acl.User {
+// cluster that this node has joined since, or in the place of a configured user, a namesake is
+// somebody else, unless it accepts the password that the client has given.
+func (k *knownUsers) find(c *Conn, u *acl.User) *acl.User {
 	if u == nil {
 		return nil
 	}
 	if u.Name == slotmap.DefaultUser {
 		return k.defaultUser
 	}
-	if now := k.named[u.Name]; now != nil && now.Since == u.Since &&
-		(now.Cluster == u.Cluster || now.AcceptsPasswordsOf(u)) {
+	now := k.named[u.Name]
+	if now == nil || now.Since != u.Since {
+		return nil
+	}
+	same := now.Cluster == u.Cluster && now.Replaces == u.Replaces
+	if same || now.Accepts(*c.shared.password.Load()) {
 		return now
 	}
 	return nil
@@ -461,7 +487,7 @@ func (s *Server) closeGone() {
 		if before == nil || c.shared.spared.Load() {
 			continue
 		}
-		if now := known.find(before); now == nil || !s.mayListen(c, now) {
+		if now := known.find(c, before); now == nil || !s.mayListen(c, now) {
 			gone = append(gone, c)
 		}
 	}
@@ -502,7 +528,7 @@ func (c *Conn) user() *acl.User {
 	k := c.session.known
 	if k.m != c.srv.topology.Map() || k.config != c.srv.cfg.Load() {
 		k = c.srv.users()
-		c.become(k, k.find(c.session.user))
+		c.become(k, k.find(c, c.session.user))
 	}
 	return c.session.user
 }

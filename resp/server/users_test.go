@@ -525,3 +525,43 @@ func TestOneWaitForANewerMap(t *testing.T) {
 		})
 	}
 }
+
+// Another node's first change replaces a user of this node's configuration. A client gets other
+// rights by that only with the password that goes with them.
+func TestFirstChangeReplacesAUser(t *testing.T) {
+	for rules, stays := range map[string][2]bool{
+		"on >x +@all":    {false, false},
+		"on >a +@all":    {true, false},
+		"on >a >b +@all": {true, true},
+		"on >x +ping":    {true, true}, // a new password alone closes no connection
+	} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			f.raiseLevel()
+			clients := []*client{f.dial(), f.dial()}
+			clients[0].want("+OK|", "AUTH ops a")
+			clients[1].want("+OK|", "AUTH ops b")
+			f.topology.change(t, slotmap.ChangeUsers([]*slotmap.User{
+				{Name: "default", Rules: "off"}, {Name: "ops", Rules: rules},
+			}, nil, f.topology.Map().Version))
+			synctest.Wait()
+			for i, c := range clients {
+				if got := c.take(); (got == "") != stays[i] {
+					t.Errorf("%s: client %d has got %q", rules, i, got)
+				} else if stays[i] {
+					c.want("+PONG|", "PING")
+				}
+			}
+		}, "--user", "ops", "on", ">a", ">b", "+ping")
+	}
+}
+
+// On the node where it is made, the first change is like any other.
+func TestFirstChangeKeepsOwnClients(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.raiseLevel()
+		c := f.dial()
+		c.want("+OK|", "AUTH ops a")
+		f.dial().want("+OK|", "ACL SETUSER ops reset on >x +@all")
+		c.want("$3|ops|", "ACL WHOAMI")
+	}, "--user", "ops", "on", ">a", "+ping")
+}

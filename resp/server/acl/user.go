@@ -24,6 +24,8 @@ type User struct {
 	Name    string
 	Since   uint64 // see slotmap.User
 	Cluster string // id of the cluster in which this node knows the user
+	// Replaces: the user has taken the place of a different one of this node's configuration.
+	Replaces bool
 
 	commands    *Commands
 	on          bool
@@ -82,11 +84,15 @@ func (u *User) WithPassword(password string) *User {
 	return c
 }
 
-// AcceptsPasswordsOf reports whether all present passwords of other log in as this user too.
-func (u *User) AcceptsPasswordsOf(other *User) bool {
+// DiffersFrom reports whether the user has other permissions than other, and also lacks one of the
+// passwords of other.
+func (u *User) DiffersFrom(other *User) bool {
+	same := func(a, b *selector) bool {
+		return a.text(a.keysText(), a.rulesText()) == b.text(b.keysText(), b.rulesText())
+	}
 	unknown := func(hash string) bool { return !u.hasPassword[hash] }
-	return u.on &&
-		(u.nopass || len(other.passwords) > 0 && !slices.ContainsFunc(other.passwords, unknown))
+	return !slices.EqualFunc(u.selectors, other.selectors, same) &&
+		!u.nopass && (other.nopass || slices.ContainsFunc(other.passwords, unknown))
 }
 
 // HasPassword reports whether this is one of the user's passwords; for "", whether it has nopass.
@@ -94,11 +100,11 @@ func (u *User) HasPassword(password string) bool {
 	if password == "" {
 		return u.nopass
 	}
-	return u.hasPassword[hashOf([]byte(password))]
+	return u.hasPassword[Hash([]byte(password))]
 }
 
 func (u *User) setPassword(password string) {
-	u.setPasswords(false, hashOf([]byte(password)))
+	u.setPasswords(false, Hash([]byte(password)))
 }
 
 // setPasswords gives the user these passwords, and no others. nopass: it needs none.
@@ -206,7 +212,7 @@ func (u *User) applyOther(rule string, allChannels bool) error {
 func (u *User) applyPassword(rule string) error {
 	hash := rule[1:]
 	if rule[0] == '>' || rule[0] == '<' {
-		hash = hashOf([]byte(hash))
+		hash = Hash([]byte(hash))
 	} else if len(hash) != 2*sha256.Size || strings.Trim(hash, "0123456789abcdef") != "" {
 		return errHash
 	}
@@ -226,18 +232,22 @@ func (u *User) applyPassword(rule string) error {
 	return nil
 }
 
-func hashOf(password []byte) string {
+// Hash returns a password in the form in which it is kept.
+func Hash(password []byte) string {
 	h := sha256.New()
 	resp.WriteLong(h, password)
 	return hex.EncodeToString(h.Sum(nil))
 }
 
 // Authenticates reports whether a client with this password may log in as the user.
-func (u *User) Authenticates(password []byte) bool {
+func (u *User) Authenticates(password []byte) bool { return u.Accepts(Hash(password)) }
+
+// Accepts is Authenticates for the Hash of a password.
+func (u *User) Accepts(hashed string) bool {
 	if !u.on || u.nopass {
 		return u.on
 	}
-	given, fits := []byte(hashOf(password)), 0
+	given, fits := []byte(hashed), 0
 	for _, hash := range u.passwords {
 		fits |= subtle.ConstantTimeCompare(given, []byte(hash))
 	}
