@@ -111,7 +111,8 @@ func BeginMigrations(list ...Migration) Change {
 // way between the same groups, it begins one, as BeginMigrations does. Otherwise the slots are
 // added to a single queued migration, which has the ID of its first request and begins when the
 // running one ends. Slots that the target owns, or that are migrating to it, are ignored. Errors
-// are those of BeginMigrations.
+// are those of BeginMigrations. If the caller sets Change.Version, and CancelledSince holds for it
+// and one of the slots: ErrMigrating.
 func QueueSlots(g Migration) Change {
 	return Change{Kind: KindQueueSlots, Migrations: []Migration{g}}
 }
@@ -176,6 +177,13 @@ func applyBeginMigrations(d *draft, c Change) error {
 	return nil
 }
 
+// CancelledSince reports whether a migration of a slot to a group was cancelled after a version.
+func (m *Map) CancelledSince(version uint64, slot uint16, to GroupID) bool {
+	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
+		return g.Ended > version && g.Phase == MigrationCancelled && g.To == to && Contains(g.Slots, slot)
+	})
+}
+
 func applyQueueSlots(d *draft, c Change) error {
 	if !d.Allows(LevelSecond) {
 		return ErrLevel
@@ -191,6 +199,11 @@ func applyQueueSlots(d *draft, c Change) error {
 	}
 	if err := d.refuseMigration(&g); err != nil {
 		return err
+	}
+	for slot := range SlotsOf(g.Slots) {
+		if c.Version != 0 && d.CancelledSince(c.Version, slot, g.To) {
+			return ErrMigrating
+		}
 	}
 	if queued := d.QueueOf(g.From, g.To, MigrationQueued); queued != nil {
 		all := d.editMigration(queued.ID, MigrationQueued, g.Began)

@@ -1,9 +1,12 @@
 package sim
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // lateChange cuts a node from the metadata leader and sends it a change. When that has been
@@ -59,4 +62,33 @@ func TestSetSlotIsTakenBack(t *testing.T) {
 			t.Errorf("OK for host %d, and host %d has the slot", from, c.Master(0))
 		}
 	})
+}
+
+// All masters are told of a move, and the source cancels it. No other one begins it again, even if
+// it hears of the cancellation only after it has asked for the move.
+func TestCancelledSetSlotStaysCancelled(t *testing.T) {
+	for _, delay := range []time.Duration{0, 150 * time.Millisecond} {
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			untilLevel(t, c, slotmap.LevelSecond)
+			from := metaLeader(c)
+			to, m := (from+1)%3, c.Node(from).Map()
+			slot := m.Ranges(m.Node(c.Node(from).Self()).Group)[0].Start
+			move := []string{"CLUSTER", "SETSLOT", fmt.Sprint(slot), "NODE", string(c.Node(to).Self())}
+			c.Net.Delay(c.IP(from), c.IP(to), delay+time.Millisecond)
+			do(t, c, from, move...)
+			time.Sleep(395 * time.Millisecond) // the source is due just before the target
+			do(t, c, (from+2)%3, move...)
+			time.Sleep(10 * time.Millisecond)
+			do(t, c, to, move...)
+			do(t, c, from, "CLUSTER", "CANCELSLOTMIGRATIONS")
+			moved := func() bool { return c.Master(slot) != from }
+			if Until(10*time.Second, moved) {
+				t.Fatalf("delay %v: the slot has moved", delay)
+			}
+			do(t, c, to, move...)
+			if !Until(10*time.Second, moved) {
+				t.Errorf("delay %v: a later SETSLOT does not move the slot", delay)
+			}
+		})
+	}
 }

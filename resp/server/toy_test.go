@@ -256,7 +256,9 @@ func (n *toyNode) FlushSlots(ctx context.Context) error {
 func (n *toyNode) StartMigrations(context.Context, []slotmap.Migration) ([]string, error) {
 	return nil, errNoKeysMove
 }
-func (n *toyNode) QueueSlots(context.Context, slotmap.Migration) error   { return errNoKeysMove }
+func (n *toyNode) QueueSlots(context.Context, slotmap.Migration, uint64) error {
+	return errNoKeysMove
+}
 func (n *toyNode) CancelMigrations(context.Context, []string) error      { return errNoKeysMove }
 func (n *toyNode) PauseMigrations(context.Context, []string, bool) error { return errNoKeysMove }
 func (n *toyNode) AwaitMigration(context.Context, string) (slotmap.Migration, error) {

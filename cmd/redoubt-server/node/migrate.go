@@ -39,13 +39,15 @@ func (ad *admin) StartMigrations(
 }
 
 // QueueSlots implements cluster.MigrationAdmin.
-func (ad *admin) QueueSlots(ctx context.Context, g slotmap.Migration) error {
+func (ad *admin) QueueSlots(ctx context.Context, g slotmap.Migration, version uint64) error {
 	m := ad.topology.Map()
 	if !m.Allows(slotmap.LevelSecond) {
 		return errOldNodes
 	}
 	g.ID, g.From, g.Began = newID(idBytes), m.Owner(g.Slots[0].Start), time.Now().UnixMilli()
-	_, err := ad.change(ctx, slotmap.QueueSlots(g))
+	c := slotmap.QueueSlots(g)
+	c.Version = version
+	_, err := ad.change(ctx, c)
 	return err
 }
 

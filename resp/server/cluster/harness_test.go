@@ -92,7 +92,7 @@ func (f *fakeAdmin) StartMigrations(
 	}
 	return ids, err
 }
-func (f *fakeAdmin) QueueSlots(_ context.Context, g slotmap.Migration) error {
+func (f *fakeAdmin) QueueSlots(_ context.Context, g slotmap.Migration, _ uint64) error {
 	return f.note("queue %v to %s for %s", g.Slots, g.To, g.For)
 }
 func (f *fakeAdmin) CancelMigrations(_ context.Context, ids []string) error {

@@ -91,8 +91,8 @@ type MigrationAdmin interface {
 	// each of them. The migrations go on by themselves.
 	StartMigrations(ctx context.Context, list []slotmap.Migration) (ids []string, err error)
 	// QueueSlots has slots moved like StartMigrations, together with others: see
-	// slotmap.QueueSlots.
-	QueueSlots(ctx context.Context, g slotmap.Migration) error
+	// slotmap.QueueSlots. version is that of the map by which the caller has decided.
+	QueueSlots(ctx context.Context, g slotmap.Migration, version uint64) error
 	// CancelMigrations gives migrations up: the source keeps the slots with their keys. One that is
 	// over stays as it is.
 	CancelMigrations(ctx context.Context, ids []string) error

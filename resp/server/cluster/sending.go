@@ -35,6 +35,7 @@ type sending struct {
 type sentSlot struct {
 	to    slotmap.GroupID
 	since uint64 // Map.OwnedSince when added; a change of owner cancels the move
+	seen  uint64 // Map.Version when last asked for; a later cancellation ends the move
 	began time.Time
 	due   time.Time // when this node adds it to the map, unless another node has
 	alone bool      // it was refused together with others, so it is retried alone
@@ -109,6 +110,9 @@ func (s *sending) add(slot uint16, sent *sentSlot) (ok, first bool, err error) {
 		if old.to == sent.to && sent.due.Before(old.due) {
 			old.due = sent.due
 		}
+		if old.to == sent.to {
+			old.seen = max(old.seen, sent.seen)
+		}
 		return old.to == sent.to, false, nil
 	}
 	if len(s.slots) >= maxQueuedSlots {
@@ -162,7 +166,8 @@ func (s *sending) next(m *slotmap.Map) (slots []uint16, to slotmap.GroupID, left
 	var from slotmap.GroupID
 	for slot, sent := range s.slots {
 		switch {
-		case m.OwnedSince(slot) != sent.since || goesTo(m, slot, sent.to):
+		case m.OwnedSince(slot) != sent.since, goesTo(m, slot, sent.to),
+			m.CancelledSince(sent.seen, slot, sent.to):
 			s.removeLocked(slot)
 		case first == nil || sent.due.Before(first.due):
 			first, from, slots = sent, m.Owner(slot), []uint16{slot}
@@ -231,14 +236,14 @@ func (h *Handler) send(
 		case m.Group(from) != nil && failed(m, from):
 			return fmt.Errorf(errMasterFailedF, m.Group(from).Leader)
 		case !m.Allows(slotmap.LevelSecond): // fails with an error that explains the level
-			return h.putIntoMap(ctx, []uint16{slot}, to)
+			return h.putIntoMap(ctx, m, []uint16{slot}, to)
 		case g != nil && g.To == to:
 			return h.awaitArrival(ctx, slot, g.ID)
 		case g != nil && now.Sub(began) > behindLimit:
 			return fmt.Errorf(errSlotStaysF, slot, "it is being moved to another master")
 		case g == nil && (queued == nil || !full(queued)):
 			ok, first, err := h.sending.add(slot, &sentSlot{
-				to: to, since: m.OwnedSince(slot), began: now, due: now.Add(patience),
+				to: to, since: m.OwnedSince(slot), seen: m.Version, began: now, due: now.Add(patience),
 			})
 			if first {
 				h.node.Background(h.deliver)
@@ -256,22 +261,25 @@ func (h *Handler) send(
 // deliver puts the slots into the map, until there are none left.
 func (h *Handler) deliver(ctx context.Context) {
 	for {
-		slots, to, left := h.sending.next(h.node.Topology.Map())
+		m := h.node.Topology.Map()
+		slots, to, left := h.sending.next(m)
 		switch {
 		case !left:
 			return
 		case len(slots) > 0:
-			h.sending.done(slots, h.putIntoMap(ctx, slots, to))
+			h.sending.done(slots, h.putIntoMap(ctx, m, slots, to))
 		case !pause(ctx, sendingPoll):
 			return
 		}
 	}
 }
 
-func (h *Handler) putIntoMap(ctx context.Context, slots []uint16, to slotmap.GroupID) error {
+func (h *Handler) putIntoMap(
+	ctx context.Context, m *slotmap.Map, slots []uint16, to slotmap.GroupID,
+) error {
 	return h.node.Admin.QueueSlots(ctx, slotmap.Migration{
 		Slots: slotmap.RangesOf(slots), To: to, For: forSetSlot,
-	})
+	}, m.Version)
 }
 
 // settle waits until the slots have arrived that SETSLOT and MIGRATE have sent before.
