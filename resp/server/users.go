@@ -481,17 +481,24 @@ func (k *knownUsers) find(c *Conn, u *acl.User) *acl.User {
 
 // closeGone closes the connections whose user was deleted or has lost a subscribed channel.
 func (s *Server) closeGone() {
-	known, gone := s.users(), []*Conn(nil)
-	for _, c := range s.allClients() {
-		before := c.shared.user.Load()
+	s.dismissAll(s.ctx, slices.DeleteFunc(s.allClients(), s.mayStay))
+}
+
+// mayStay decides for closeGone. It judges by users that are at least as new as the client's login
+// and subscriptions.
+func (s *Server) mayStay(c *Conn) bool {
+	for {
+		known, before := s.users(), c.shared.user.Load()
 		if before == nil || c.shared.spared.Load() {
-			continue
+			return true
 		}
-		if now := known.find(c, before); now == nil || !s.mayListen(c, now) {
-			gone = append(gone, c)
+		if now := known.find(c, before); now != nil && s.mayListen(c, now) {
+			return true
+		}
+		if s.users() == known {
+			return false
 		}
 	}
-	s.dismissAll(s.ctx, gone)
 }
 
 // mayListen reports whether a client's user may use all channels that it has subscribed to.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -564,4 +565,26 @@ func TestFirstChangeKeepsOwnClients(t *testing.T) {
 		f.dial().want("+OK|", "ACL SETUSER ops reset on >x +@all")
 		c.want("$3|ops|", "ACL WHOAMI")
 	}, "--user", "ops", "on", ">a", "+ping")
+}
+
+// A user is made, and logs in, while the node looks for the clients of deleted users.
+func TestNewUserIsNotTakenForDeleted(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c := f.dial()
+		c.want("+OK|", "ACL SETUSER first")
+		conn := f.server.allClients()[0]
+		f.server.clients.mu.Lock() // holds the search up, as many clients would
+		go f.server.closeGone()
+		for range 1000 { // synctest cannot wait for a goroutine that waits for a mutex
+			runtime.Gosched()
+		}
+		f.topology.change(t, slotmap.ChangeUsers(
+			[]*slotmap.User{{Name: "new", Rules: "on nopass +ping"}}, nil, f.topology.Map().Version))
+		conn.shared.user.Store(f.server.users().named["new"]) // as AUTH does
+		f.server.clients.mu.Unlock()
+		synctest.Wait()
+		if got := c.take(); got != "" {
+			t.Errorf("the client has got %q", got)
+		}
+	})
 }
