@@ -166,7 +166,7 @@ func TestMigrateToNobody(t *testing.T) {
 		defer wg.Wait()
 		wg.Go(func() {
 			if conn, err := listener.Accept(); err == nil {
-				_, _ = conn.Write([]byte("+OK\r\n"))
+				_, _ = conn.Write([]byte("*0\r\n+OK\r\n")) // to HELLO and to the key
 				_, _ = io.Copy(io.Discard, conn)
 				_ = conn.Close()
 			}

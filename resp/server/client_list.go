@@ -57,8 +57,9 @@ type shared struct {
 	tracking atomic.Pointer[trackingMode] // nil: off
 	database atomic.Uint32                // the selected database
 	user     atomic.Pointer[acl.User]
+	spared   atomic.Bool // by closeGone: the client changes users, and closes itself if need be
+
 	password atomic.Pointer[string] // the acl.Hash of what it last logged in with
-	spared   atomic.Bool            // by closeGone: the client changes users, and closes itself if need be
 }
 
 // Bits of shared.flags. CLIENT LIST derives further flags from other fields (flagLetters).
@@ -162,6 +163,17 @@ func (s *Server) client(id int64) *Conn {
 	s.clients.mu.Lock()
 	defer s.clients.mu.Unlock()
 	return s.clients.conns[id]
+}
+
+func (s *Server) hasClientNamed(name string) bool {
+	s.clients.mu.Lock()
+	defer s.clients.mu.Unlock()
+	for _, c := range s.clients.conns {
+		if *c.shared.name.Load() == name {
+			return true
+		}
+	}
+	return false
 }
 
 // waitingClients returns the number of blocked clients, and the largest pending output of any

@@ -270,8 +270,7 @@ func (m *migration) targetNode(ctx context.Context) *slotmap.Node {
 func (m *migration) refuseSelf(t *target) (text string) {
 	name := "migrate-" + rand.Text()
 	text = t.setName(name)
-	named := func(c *Conn) bool { return *c.shared.name.Load() == name }
-	if slices.ContainsFunc(m.srv.allClients(), named) {
+	if m.srv.hasClientNamed(name) {
 		return errMigrateSelf
 	}
 	return text
@@ -490,6 +489,7 @@ func targetError(line []byte) string { return fmt.Sprintf(errMigrateTargetF, lin
 const (
 	maxTargetLineBytes = 64 << 10 // of a reply of a target
 	targetPieceBytes   = 64 << 10 // the size of one write to the target
+	maxHelloElements   = 10_000   // of a reply to HELLO, which lists the target's modules
 )
 
 // dialTCP is the default Dialer.
@@ -583,7 +583,7 @@ func (t *target) setName(name string) (text string) {
 	if text := t.write(w.Bytes()); text != "" {
 		return text
 	}
-	for left := 1; left > 0; left-- { // elements of the reply
+	for read, elements := 0, 1; read < elements; read++ {
 		line, text := t.line()
 		if text != "" {
 			return text
@@ -591,8 +591,10 @@ func (t *target) setName(name string) (text string) {
 		switch n, _ := strconv.Atoi(string(line[1:])); {
 		case bytes.HasPrefix(line, []byte("-DENIED")), bytes.HasPrefix(line, []byte("-ERR max")):
 			return targetError(line)
+		case line[0] == '*' && n > maxHelloElements-elements:
+			return errMigrateRead
 		case line[0] == '*' && n > 0:
-			left += n
+			elements += n
 		case line[0] == '$' && n >= 0:
 			if _, err := t.in.Discard(n + len("\r\n")); err != nil {
 				return errMigrateRead

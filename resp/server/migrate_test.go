@@ -514,6 +514,7 @@ func TestMigrateToItselfThroughAnotherPort(t *testing.T) {
 func TestMigrateReadsHello(t *testing.T) {
 	for hello, want := range map[string]string{
 		"*4|$3|+OK|:2|*0|*1|*2|$0||$-1": targetError([]byte("-BUSYKEY")),
+		"*2|*9999":                      errMigrateRead,
 		"-" + errProtectedMode:          targetError([]byte("-" + errProtectedMode)),
 		"-" + errMaxClients:             targetError([]byte("-" + errMaxClients)),
 	} {
