@@ -358,7 +358,7 @@ func (p *pipeline) AppendEntries(
 	if err := p.transport.feeder.member.delayEntries(p.peer, req); err != nil {
 		return nil, err
 	}
-	if err := p.transport.mayAppend(req.Term); err != nil {
+	if err := p.transport.maySend(req.Term); err != nil {
 		return nil, err
 	}
 	p.transport.flusher.capCommit(req)

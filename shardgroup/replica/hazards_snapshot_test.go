@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -269,4 +270,44 @@ func TestLimitOfCommitIndexIsNeeded(t *testing.T) {
 	if !foreignCommit(t, hazardBegin) {
 		t.Error("nothing wrong was applied: the test shows nothing")
 	}
+}
+
+// receive gives a request to a member as if it had come over the network, and waits until the
+// member has done what it can.
+func (m *member) receive(command any, data []byte) <-chan raft.RPCResponse {
+	answer := make(chan raft.RPCResponse, 1)
+	m.filter.entries <- raft.RPC{Command: command, Reader: bytes.NewReader(data), RespChan: answer}
+	synctest.Wait()
+	return answer
+}
+
+// A former leader's goroutine for a peer finds a snapshot of a later term. If the peer installed it
+// in the old term, it would take a late request of that term for a sign of lost entries, and fail.
+func TestFormerLeaderSendsNoSnapshot(t *testing.T) {
+	inBubble(t, "a b c d e", func(t *testing.T, g *trio) {
+		old := g.leader()
+		peer, term := g.others(old)[0], old.Term()
+		g.mustPut(old, "first")
+		g.converge()
+		g.isolate(peer)
+		g.mustPut(old, "second")
+		next := g.others(old)[1].options.ID
+		g.eventually("a transfer", func() bool { return old.Transfer(t.Context(), next) == nil })
+		g.mustPut(g.leader(old), "third")
+		g.eventually("it follows", func() bool { return old.fsm.has("third") })
+		if err := old.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		s, id := old.newestSnapshot(), peer.options.ID
+		s.req.Term = term
+		g.net.HealBoth(old.name, peer.name)
+		err := old.transport.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &s.req,
+			new(raft.InstallSnapshotResponse), bytes.NewReader(s.data))
+		if !errors.Is(err, ErrNotLeader) {
+			t.Errorf("the peer is in term %d, and ends at %v: %v", peer.Term(), peer.Last(), err)
+		}
+		<-peer.receive(&raft.AppendEntriesRequest{RPCHeader: old.header(), Term: term,
+			PrevLogEntry: s.req.LastLogIndex, PrevLogTerm: term}, nil)
+		peer.expectHealthy()
+	})
 }

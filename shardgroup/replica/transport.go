@@ -136,13 +136,15 @@ func (t *transport) pause(d time.Duration) bool {
 	}
 }
 
-// mayAppend returns an error if an AppendEntries of that term must not be sent. Call it when the
-// entries have been read. The library's goroutines for a peer go on after the leadership has ended:
+// maySend returns an error if a leader's request of that term must not be sent. Call it when the
+// request is complete. The library's goroutines for a peer go on after the leadership has ended:
 //
 //   - Their heartbeats would keep the peer from voting.
 //   - The next leader may replace the end of the log while they read it. A peer that is still in
 //     the old term would accept that mix of two logs, and no later leader would notice.
-func (t *transport) mayAppend(term uint64) error {
+//   - The newest snapshot may be of a later term. Such a peer would install it, and then take a
+//     late request of the old term for a rollback.
+func (t *transport) maySend(term uint64) error {
 	if err := t.mute(); err != nil {
 		return err
 	}
@@ -157,7 +159,7 @@ func (t *transport) appendOnce(
 	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) error {
-	if err := t.mayAppend(req.Term); err != nil {
+	if err := t.maySend(req.Term); err != nil {
 		return err
 	}
 	t.flusher.capCommit(req)
@@ -196,7 +198,7 @@ func (t *transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	if err := t.mute(); err != nil {
+	if err := t.maySend(req.Term); err != nil {
 		return err
 	}
 	if t.witness(t.streams.self) && t.witness(string(id)) {
