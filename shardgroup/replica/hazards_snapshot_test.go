@@ -281,6 +281,41 @@ func (m *member) receive(command any, data []byte) <-chan raft.RPCResponse {
 	return answer
 }
 
+// A snapshot arrives while a slow disk stores entries that go beyond it. Neither the state nor the
+// members go back to those of the snapshot.
+func TestSnapshotBehindEntriesThatAreBeingStored(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		f := g.others(l)[0]
+		g.mustPut(l, "before")
+		g.converge()
+		g.isolate(f)
+		g.mustPut(l, "in the snapshot")
+		if err := errors.Join(l.TakeSnapshot(), l.AddLearner("d:1")); err != nil {
+			t.Fatal(err)
+		}
+		g.mustPut(l, "after it")
+		req := &raft.AppendEntriesRequest{RPCHeader: l.header(), Term: l.Term(),
+			PrevLogEntry: f.LastIndex(), PrevLogTerm: l.Term(), Entries: []*raft.Log{{}}}
+		if err := l.entries.GetLog(f.LastIndex()+1, req.Entries[0]); err != nil {
+			t.Fatal(err)
+		}
+		l.feeder.fill(req, fillEntries)
+
+		f.slowLog(100 * time.Millisecond)
+		f.receive(req, nil)
+		s := l.newestSnapshot()
+		<-f.receive(&s.req, s.data)
+		synctest.Wait()
+		if !f.fsm.has("after it") {
+			t.Errorf("its state is %q", f.fsm.all())
+		}
+		g.net.HealAll()
+		g.mustPut(l, "last")
+		g.converge()
+	})
+}
+
 // A former leader's goroutine for a peer finds a snapshot of a later term. If the peer installed it
 // in the old term, it would take a late request of that term for a sign of lost entries, and fail.
 func TestFormerLeaderSendsNoSnapshot(t *testing.T) {

@@ -452,6 +452,10 @@ func (f *filter) beginAfterSnapshot(req *raft.AppendEntriesRequest) *raft.Append
 // install lets the library install a snapshot, unless we have what is in it already. It sets
 // stores.installing meanwhile, on which logStore.DeleteRange depends.
 func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <-chan struct{}) {
+	if !f.awaitAppend(stop) {
+		rpc.Respond(nil, errFailed)
+		return
+	}
 	if f.hasContentOf(req) && !f.exposed.has(hazardInstall) {
 		f.decline(rpc, req, stop)
 		return
@@ -476,6 +480,20 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 		f.failIfNotLoaded(req.LastLogIndex, a.Error)
 	}
 	original.Respond(a.Response, a.Error)
+}
+
+// awaitAppend waits until the library is done with the AppendEntries that it took last, whose
+// entries may make a snapshot redundant. It is done when it takes the next request: one without a
+// term, which it ignores. false: this member has failed, or stops.
+func (f *filter) awaitAppend(stop <-chan struct{}) bool {
+	leader, term := f.leader, f.leaderTerm
+	if term == noTerm {
+		return true
+	}
+	ignored := &raft.AppendEntriesRequest{RPCHeader: header()}
+	taken := f.pass(raft.RPC{Command: ignored, RespChan: make(chan raft.RPCResponse, 1)}, stop)
+	f.leader, f.leaderTerm = leader, term // its heartbeats are still answered
+	return taken
 }
 
 // abandonSnapshot is called when a candidate asks for our vote and the leader is silent. The
