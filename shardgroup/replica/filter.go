@@ -126,6 +126,8 @@ type memberView interface {
 	appliedByRaft() uint64
 	// installing tells the log that a snapshot is being installed.
 	installing(bool)
+	// forgetTail corrects the library's last entry after a leader's snapshot is installed.
+	forgetTail(*raft.InstallSnapshotRequest)
 	// abandonSnapshot ends the wait for the rest of a snapshot, if that has stopped coming.
 	abandonSnapshot()
 	// termOf is the term of one of our entries, if we still know it.
@@ -572,12 +574,21 @@ func (f *filter) commitForAWhile(stop <-chan struct{}) {
 func (f *filter) commitMore(stop <-chan struct{}) {
 	req := *f.rest
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, f.member.appliedByRaft()+maxCommitAhead)
-	answer := make(chan raft.RPCResponse, 1)
-	f.pass(raft.RPC{Command: &req, RespChan: answer}, stop)
-	a, _ := waitFor(f, answer, stop)
-	resp, _ := a.Response.(*raft.AppendEntriesResponse)
+	resp := f.ownRequest(&req, stop)
 	done := req.LeaderCommitIndex == f.rest.LeaderCommitIndex
 	if resp == nil || !resp.Success || f.member.appliedByRaft() < req.LeaderCommitIndex || done {
 		f.rest = nil // done, or entries are missing: the leader sends its commit index with them
 	}
+}
+
+// ownRequest gives the library a request that no peer has sent, and returns its answer; nil if this
+// member has failed, or stops.
+func (f *filter) ownRequest(
+	req *raft.AppendEntriesRequest, stop <-chan struct{},
+) *raft.AppendEntriesResponse {
+	answer := make(chan raft.RPCResponse, 1)
+	f.pass(raft.RPC{Command: req, RespChan: answer}, stop)
+	a, _ := waitFor(f, answer, stop)
+	resp, _ := a.Response.(*raft.AppendEntriesResponse)
+	return resp
 }

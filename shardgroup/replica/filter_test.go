@@ -48,6 +48,7 @@ func (s *standIn) witness(string) bool                      { return s.noData }
 func (s *standIn) committed() uint64                        { return s.applied }
 func (s *standIn) fail(error)                               {}
 func (s *standIn) mute() error                              { return nil }
+func (s *standIn) forgetTail(*raft.InstallSnapshotRequest)  {}
 func (s *standIn) abandonSnapshot()                         {}
 func (s *standIn) installing(yes bool)                      { s.install = append(s.install, yes) }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
@@ -279,6 +281,57 @@ func (m *member) receive(command any, data []byte) <-chan raft.RPCResponse {
 	m.filter.entries <- raft.RPC{Command: command, Reader: bytes.NewReader(data), RespChan: answer}
 	synctest.Wait()
 	return answer
+}
+
+// wrongTail cuts a leader off with entries that nobody else gets. It returns that member, and a
+// snapshot of the next leader that ends so many entries before the last of them.
+func (g *trio) wrongTail(entries int) (*member, *sentSnapshot) {
+	old := g.leader()
+	g.mustPut(old, "before")
+	g.converge()
+	g.isolate(old)
+	for range 3 + entries {
+		old.Propose([]byte("never committed"))
+	}
+	next := g.leader(old) // which has appended two entries
+	g.mustPut(next, "acknowledged")
+	if err := next.TakeSnapshot(); err != nil {
+		g.t.Fatal(err)
+	}
+	return old, next.newestSnapshot()
+}
+
+// Nothing is left of a log that differs from the installed snapshot: neither for elections, nor for
+// the last resorts, which use uncommitted entries too.
+func TestWrongTailEndsWithTheSnapshot(t *testing.T) {
+	for _, entries := range []int{2, 0} {
+		inBubble(t, "a b c", func(t *testing.T, g *trio) {
+			old, s := g.wrongTail(entries)
+			<-old.receive(&s.req, s.data)
+			end := Entry{s.req.LastLogIndex, s.req.LastLogTerm}
+			if last := old.Last(); last != end {
+				t.Errorf("it ends at %v, its snapshot at %v", last, end)
+			}
+			if old.HasUnapplied(func([]byte) bool { return true }) {
+				t.Error("it has entries after the snapshot")
+			}
+			vote := <-old.receive(&raft.RequestVoteRequest{
+				RPCHeader: s.req.RPCHeader, Term: old.Term() + 1, LeadershipTransfer: true,
+				LastLogIndex: end.Index - 1, LastLogTerm: end.Term,
+			}, nil)
+			if vote.Response.(*raft.RequestVoteResponse).Granted {
+				t.Error("it votes for a candidate that lacks a part of the snapshot")
+			}
+			old.crash()
+			state, fresh := &list{}, openStore(t, persistence.NewMemory(), "fresh")
+			old.edit(func(store *persistence.GroupStore) error {
+				return Recover(store, fresh, old.options.ID, 1, state, slog.New(slog.DiscardHandler))
+			})
+			if !slices.Equal(state.all(), g.acked) {
+				t.Errorf("recovered %q", state.all())
+			}
+		})
+	}
 }
 
 // A snapshot arrives while a slow disk stores entries that go beyond it. Neither the state nor the

@@ -55,6 +55,7 @@ type Replica struct {
 	snapshots  *snapshotStore
 	entries    raft.LogStore
 	guarded    *logStore            // the store below entries
+	libraryLog libraryLog           // entries, as the library sees them
 	sized      persistence.SizedLog // nil: the log does not know its size
 	transport  *transport
 	evidence   *evidence
@@ -164,7 +165,8 @@ func (r *Replica) open(d Deps) (err error) {
 	if !r.options.exposed.has(hazardRollback) {
 		guarded.committed = r.committed
 	}
-	r.entries = &recentEntries{LogStore: guarded}
+	recent := &recentEntries{LogStore: guarded}
+	r.entries, r.libraryLog.recentEntries = recent, recent
 	r.machine = &machine{
 		inner: d.FSM, fail: r.fail, due: r.checkSnapshotDue, started: &r.started,
 		durable:     r.flusher.await,
@@ -192,7 +194,7 @@ func (r *Replica) open(d Deps) (err error) {
 	if r.newcomer.Load() {
 		config.HeartbeatTimeout, config.ElectionTimeout = neverElects, neverElects
 	}
-	return r.newRaft(config, r.entries, &stableStore{inner: d.Store.Stable, stores: r.stores})
+	return r.newRaft(config, &r.libraryLog, &stableStore{inner: d.Store.Stable, stores: r.stores})
 }
 
 // inspect looks at the storage before the library does. fresh: this member

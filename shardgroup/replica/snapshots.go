@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -37,7 +38,7 @@ import (
 // installed a snapshot, goes on believing that the log ends where it ended before. So a follower
 // whose log begins after what the leader sends would refuse it for ever, and a snapshot that
 // arrives late would throw acknowledged entries away. The filter mends both (beginAfterSnapshot,
-// install).
+// install, forgetTail).
 //
 // A member can also get another one's state without the leader's help: the source opens its newest
 // snapshot (OpenSnapshot), the receiver stores a copy of it among its own (StoreSnapshot), and goes
@@ -475,6 +476,7 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	}
 	if r, ok := a.Response.(*raft.InstallSnapshotResponse); ok && r.Success {
 		f.hear(req.Term) // the time of the installation does not count as silence
+		f.member.forgetTail(req)
 	}
 	if a.Error != nil && !f.exposed.has(hazardRestore) {
 		f.failIfNotLoaded(req.LastLogIndex, a.Error)
@@ -494,6 +496,51 @@ func (f *filter) awaitAppend(stop <-chan struct{}) bool {
 	taken := f.pass(raft.RPC{Command: ignored, RespChan: make(chan raft.RPCResponse, 1)}, stop)
 	f.leader, f.leaderTerm = leader, term // its heartbeats are still answered
 	return taken
+}
+
+// forgetTail is called by the filter when a snapshot is installed. If the log was emptied and had
+// reached the snapshot's index, the library still takes its end for this member's last entry. It
+// would vote by that entry, and refuse new ones up to its index. Only an AppendEntries that
+// replaces entries changes that. So it gets one with the snapshot's last entry, which libraryLog
+// lets conflict and does not store.
+func (r *Replica) forgetTail(s *raft.InstallSnapshotRequest) {
+	believed, _ := r.ends()
+	if last, err := r.entries.LastIndex(); err != nil || last > 0 || believed.Index < s.LastLogIndex {
+		return
+	}
+	r.libraryLog.placeholder.Store(s.LastLogIndex)
+	end := []*raft.Log{{Index: s.LastLogIndex, Term: s.LastLogTerm, Type: raft.LogNoop}}
+	for from, term := s.RPCHeader, s.Term; ; {
+		req := &raft.AppendEntriesRequest{RPCHeader: from, Term: term, Entries: end}
+		resp := r.filter.ownRequest(req, r.ctx.Done())
+		if resp == nil || resp.Term == term {
+			return
+		}
+		from, term = header(), resp.Term // a candidate has learned of a term, and not of its leader
+	}
+}
+
+// libraryLog is the log as the library sees it: during forgetTail it has one entry more.
+type libraryLog struct {
+	*recentEntries
+	placeholder atomic.Uint64 // the index of that entry; 0: there is none
+}
+
+// GetLog reads an entry. The placeholder has no term, so it conflicts with every entry.
+func (l *libraryLog) GetLog(index uint64, e *raft.Log) error {
+	if index == 0 || index != l.placeholder.Load() {
+		return l.recentEntries.GetLog(index, e)
+	}
+	*e = raft.Log{Index: index, Type: raft.LogNoop}
+	return nil
+}
+
+// StoreLogs stores entries, except the one that replaces the placeholder.
+func (l *libraryLog) StoreLogs(entries []*raft.Log) error {
+	if len(entries) == 1 && l.placeholder.CompareAndSwap(entries[0].Index, 0) {
+		return nil
+	}
+	return l.recentEntries.StoreLogs(entries)
 }
 
 // abandonSnapshot is called when a candidate asks for our vote and the leader is silent. The

@@ -171,17 +171,22 @@ func (r *Replica) StoredIndex() uint64 {
 // Of two members the one whose log ends later (Entry.Before) has every committed entry that the
 // other one has. It does not read the disk, which may hang.
 func (r *Replica) Last() Entry {
+	log, snapshot := r.ends()
+	if log.Index > snapshot.Index {
+		return log
+	}
+	return snapshot
+}
+
+// ends returns what the library takes for the last entries of the log and of the newest snapshot.
+func (r *Replica) ends() (log, snapshot Entry) {
 	stats := r.raft.Stats() // the library tells the terms nowhere else
 	end := func(of string) (e Entry) {
 		e.Index, _ = strconv.ParseUint(stats[of+"_index"], 10, 64)
 		e.Term, _ = strconv.ParseUint(stats[of+"_term"], 10, 64)
 		return e
 	}
-	log, snapshot := end("last_log"), end("last_snapshot")
-	if log.Index > snapshot.Index {
-		return log
-	}
-	return snapshot
+	return end("last_log"), end("last_snapshot")
 }
 
 // HasUnapplied reports whether an entry that f accepts is in this member's log and has not reached

@@ -295,9 +295,9 @@ func allowance(entries []*raft.Log) time.Duration {
 
 // DeleteRange truncates the log.
 //
-// After it has installed a snapshot the library asks to empty the log, but keeps its cached last
-// index. So the entries after the snapshot stay, to match that index; the leader overwrites any
-// that conflict, as always.
+// After it has installed a snapshot the library asks to empty the log. That is done unless the log
+// has the snapshot's last entry. Entries that follow another one at that index were never
+// committed, and do not continue the snapshot: see forgetTail.
 //
 // Otherwise the range is either a prefix that a snapshot replaces, which is deleted as far as
 // trailing and retain allow, or a suffix that conflicts with the leader's log. If such a suffix has
@@ -330,10 +330,10 @@ func (l *logStore) limit(from, to uint64) (uint64, error) {
 		return to, nil
 	case to >= last && l.stores.installing.Load():
 		// Our own snapshot may be completed while the leader's arrives. The log has its last entry.
-		to = min(to, snapshot.index)
 		if own, err := l.has(snapshot); !own {
 			return to, err
 		}
+		to = min(to, snapshot.index)
 	case to > snapshot.index: // the whole log conflicts with the leader's
 		return to, nil
 	}
