@@ -399,3 +399,41 @@ func TestFormerLeaderSendsNoSnapshot(t *testing.T) {
 		peer.expectHealthy()
 	})
 }
+
+// The log engines take entries below the end of the log that an installed snapshot has emptied.
+func TestWrongTailInFiles(t *testing.T) {
+	for _, engine := range []string{persistence.EngineWAL, persistence.EngineBolt} {
+		inBubble(t, "a b c", func(t *testing.T, g *trio) {
+			dir, err := persistence.OpenDir(t.TempDir(), "nodes.conf", slog.New(slog.DiscardHandler))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = dir.Close() })
+			reopen := func(m *member) {
+				m.shutdown()
+				m.open()
+				_ = m.store.Close()
+				m.store, err = dir.OpenGroup(m.name, persistence.GroupOptions{Engine: engine})
+				if err == nil && m.LastIndex() == 1 {
+					err = Bootstrap(m.store, m.Configuration())
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				m.start()
+			}
+			for _, m := range g.members {
+				reopen(m)
+			}
+			old, s := g.wrongTail(5)
+			if err := errors.Join((<-old.receive(&s.req, s.data)).Error, old.TakeSnapshot()); err != nil {
+				t.Fatal(err)
+			}
+			g.net.HealAll()
+			g.mustPut(g.leader(), "after")
+			g.converge()
+			reopen(old)
+			g.converge()
+		})
+	}
+}
