@@ -131,6 +131,61 @@ func testSilentNode(t *testing.T, masterLives bool) {
 	})
 }
 
+// lostMasterReturns has a replica that lacks a write take over while master and witness are down.
+// It is killed before it has made a new store. story starts it and the master: the write must stay.
+func lostMasterReturns(t *testing.T, story func(t *testing.T, c *Cluster, master, origin int)) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		l := newLateTakeover(c)
+		c.Kill(l.replica)
+		do(t, c, l.master, "SET", l.key, "1")
+		c.Kill(l.master, l.witness)
+		back(t, c, l.replica)
+		c.fill(l.replica, "group-"+string(l.group.ID)+".", "group")
+		beginTakeover(t, c, l.replica)
+		c.Kill(l.replica)
+		c.hosts[l.replica].disk.SetFault(nil)
+		story(t, c, l.master, l.replica)
+		slot := slotmap.KeySlot([]byte(l.key))
+		await(t, "a master", func() bool { return c.Master(slot) >= 0 })
+		awaitValue(t, c, c.Master(slot), l.key, "1")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The origin is cut off, so that only its own map still has the master as failed.
+func TestTakeoverTrustsNoOldMark(t *testing.T) {
+	lostMasterReturns(t, func(t *testing.T, c *Cluster, master, origin int) {
+		back(t, c, master)
+		await(t, "the end of the mark", func() bool {
+			m, id := c.Node(master).Map(), c.Node(master).Self()
+			return m.GroupOf(id).Generation > 0 && !m.Node(id).Failed
+		})
+		c.Isolate(origin)
+		back(t, c, origin)
+		time.Sleep(5 * time.Second) // longer than the origin asks a node that is silent
+		c.Net.HealAll()
+	})
+}
+
+// The master answers that it runs no member, since it loads its keys, and then falls silent.
+func TestTakeoverWaitsForALoadingNodeThatFallsSilent(t *testing.T) {
+	lostMasterReturns(t, func(t *testing.T, c *Cluster, master, origin int) {
+		opened, started := c.hasManyKeys(master), make(chan error, 1)
+		go func() { started <- c.Start(master) }()
+		await(t, "the loading", func() bool { return opened.Load() > 0 })
+		back(t, c, origin)
+		for range 3 { // a cut may come between two rounds of questions
+			time.Sleep(1500 * time.Millisecond) // the origin is answered
+			c.Net.CutBoth(c.Name(origin), c.Name(master))
+			time.Sleep(2500 * time.Millisecond) // two of its questions time out
+			c.Net.HealAll()
+		}
+		c.hosts[master].disk.SetFault(nil)
+		if err := <-started; err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
 // The origin of a late TAKEOVER restarts on a full disk, where its old store is the slower one to
 // fail. When there is room it asks the master, which has more, before it begins the generation.
 // Now and then it has asked before the restart, and needs no old store.

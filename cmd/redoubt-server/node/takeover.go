@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -386,7 +387,7 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		longest, notRunning, silent := older.LongestLog(ctx, group)
 		cancel()
 		from = longest
-		if from == "" && (gs.anyUnopened(older, notRunning) || gs.anyAwaited(group.ID, silent)) {
+		if from == "" && gs.mustWait(older, notRunning, silent) {
 			return // the next reconcile asks again
 		}
 	}
@@ -408,31 +409,43 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		"group", group.ID, "node", from, "error", err)
 }
 
-// anyUnopened reports whether one of the nodes, none of which runs a member of the older
-// generation, has a store of it. Such a node is loading its keys, or waiting for disk space.
-func (gs *groups) anyUnopened(older *shardgroup.Group, nodes []*slotmap.Node) bool {
-	return slices.ContainsFunc(nodes, func(n *slotmap.Node) bool {
-		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
-		defer cancel()
-		if stored, _ := gs.askStored(ctx, n, memberKeyOf(older)); !stored {
-			return false
-		}
+// mustWait reports whether the origin has to wait for a member that has not said where its log
+// ends, and logs why. A node that runs no such member, but has its store, is loading its keys or
+// waiting for disk space.
+func (gs *groups) mustWait(older *shardgroup.Group, notRunning, silent []*slotmap.Node) bool {
+	unopened, silentSince := gs.askWhoStores(notRunning, memberKeyOf(older))
+	if len(unopened) > 0 {
 		gs.log.Warn("TAKEOVER waits for a node that has not opened its keys yet",
-			"group", older.ID(), "node", n.ID)
+			"group", older.ID(), "node", unopened[0].ID)
 		return true
-	})
+	}
+	err := gs.checkMarked(append(silent, silentSince...))
+	if err != nil {
+		gs.mu.lock()
+		defer gs.mu.unlock()
+		gs.warnOfWait(older.ID(), err)
+	}
+	return err != nil
 }
 
-// anyAwaited reports whether one of a group's silent members is not marked as failed, and logs it.
-func (gs *groups) anyAwaited(group slotmap.GroupID, silent []*slotmap.Node) bool {
-	i := slices.IndexFunc(silent, gs.isAwaited)
-	if i < 0 {
-		return false
+// checkMarked returns an error unless the current map has all silent nodes marked as failed. This
+// node's map is no proof: the one with the TAKEOVER always has the lost nodes marked, and they may
+// be back since. Committing a change without effect yields the current map.
+func (gs *groups) checkMarked(silent []*slotmap.Node) error {
+	if len(silent) > 0 && !slices.ContainsFunc(silent, gs.isAwaited) {
+		err := metaraft.ErrNoLeader // not waited for: the silent nodes may be back by then
+		if gs.topology.MetaLeader() != "" {
+			_, err = gs.topology.Change(gs.ctx, slotmap.SetHealth(gs.topology.Self(), false))
+		}
+		if err != nil {
+			return fmt.Errorf("the metadata group does not confirm that node %s has failed: %w",
+				silent[0].ID, err)
+		}
 	}
-	gs.mu.lock()
-	defer gs.mu.unlock()
-	gs.warnOfWait(group, fmt.Errorf("%w: %s", errWaitsForNode, silent[i].ID))
-	return true
+	if i := slices.IndexFunc(silent, gs.isAwaited); i >= 0 {
+		return fmt.Errorf("%w: %s", errWaitsForNode, silent[i].ID)
+	}
+	return nil
 }
 
 // saveNewGeneration writes the map to the config file before a later generation of a group gets

@@ -140,17 +140,25 @@ func (gs *groups) findWitnesses(
 	defer cancel()
 	longest, unaware, silent := shardgroup.LongestWitness(
 		ctx, gs.bus, m.Nodes(), key.group, key.generation, last)
-	for _, n := range unaware {
+	unread, silentSince := gs.askWhoStores(unaware, key)
+	return longest, unread, append(silent, silentSince...)
+}
+
+// askWhoStores returns those of the nodes that have a member's store, and those that do not say.
+func (gs *groups) askWhoStores(
+	nodes []*slotmap.Node, key memberKey,
+) (have, silent []*slotmap.Node) {
+	for _, n := range nodes {
 		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
 		stored, err := gs.askStored(ctx, n, key)
 		cancel()
 		if stored {
-			unread = append(unread, n)
+			have = append(have, n)
 		} else if err != nil && !errors.Is(err, bus.ErrNoMethod) {
 			silent = append(silent, n)
 		}
 	}
-	return longest, unread, silent
+	return have, silent
 }
 
 // warnOfWait logs why the origin waits, once in waitWarningInterval. The caller holds mu.
