@@ -674,6 +674,9 @@ func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
 	defer g.stateLock.unlock()
 	before, after := stageSteps(c.Step)
 	g.at(before)
+	if err := ctx.Err(); err != nil {
+		return err // the term has ended, and this member may lead in another one by now
+	}
 	data := fsm.EncodeStage(g.header(fsm.KindStage, g.seq.Add(1)), c)
 	err := g.proposeAndWait(ctx, "stage", data)
 	g.at(after)

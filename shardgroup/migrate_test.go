@@ -398,6 +398,32 @@ func TestSlotsWaitForTheirSalvagedKeys(t *testing.T) {
 	})
 }
 
+// A leader decides to drop a stage, and waits for the state lock until its term has ended. When it
+// gets the lock it may lead again, and the stage may be all that is left of the keys.
+func TestStepOfAnEndedTermIsNotProposed(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l := g.leader()
+		s := fsm.StageChange{
+			Step: fsm.StageBegin, Migration: "m", Copying: 1, Version: g.Map().Version + 100,
+		}
+		if err := l.proposeStage(t.Context(), &s); err != nil {
+			t.Fatal(err)
+		}
+		term, end := context.WithCancel(t.Context())
+		l.stateLock <- struct{}{}
+		s.Step = fsm.StageDrop
+		go func() { _ = l.proposeStage(term, &s) }()
+		synctest.Wait()
+		end()
+		l.stateLock.unlock()
+		synctest.Wait()
+		g.fill(1)
+		if _, ok := l.stage("m"); !ok {
+			t.Error("the stage is dropped")
+		}
+	})
+}
+
 // movesAll is a map in which all slots move from one group to another, and the first of them.
 func movesAll(t *testing.T) (m *slotmap.Map, from slotmap.GroupID) {
 	from, to := slotmap.GroupID("from"), slotmap.GroupID("to")
