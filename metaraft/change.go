@@ -23,6 +23,8 @@ const (
 // refused, ErrNotRun that it never ran, ErrUnknownOutcome that it may or may not take effect,
 // ErrNotVisible that it is committed but this node lags behind. Changes are idempotent: one whose
 // outcome is unknown may be sent again.
+//
+// If the change was relayed (relay.go), the result is another node's map, and newer than Map.
 func (m *Member) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	if !c.Kind.Known() {
 		return nil, fmt.Errorf("%w: %q", slotmap.ErrUnknownKind, c.Kind)
@@ -32,11 +34,14 @@ func (m *Member) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, er
 	}
 	ctx, cancel := m.bound(ctx)
 	defer cancel()
-	index, err := m.submit(ctx, c)
-	if err != nil {
+	a, err := m.submit(ctx, c)
+	switch {
+	case err != nil:
 		return nil, err
+	case a.Map != nil:
+		return a.Map, nil
 	}
-	return m.awaitApplied(ctx, index)
+	return m.awaitApplied(ctx, a.Index)
 }
 
 // bound gives a context a deadline if it has none, and cancels it when the member is closed.
@@ -51,37 +56,38 @@ func (m *Member) bound(ctx context.Context) (context.Context, context.CancelFunc
 }
 
 // submit sends a change to the leader, and retries as long as it certainly did not run.
-func (m *Member) submit(ctx context.Context, c slotmap.Change) (index uint64, err error) {
+func (m *Member) submit(ctx context.Context, c slotmap.Change) (a changeAnswer, err error) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for retry := minRetry; ; retry = min(2*retry, maxRetry) {
-		index, err = m.attempt(ctx, c)
+		a, err = m.attempt(ctx, c)
 		if !errors.Is(err, ErrNotRun) || m.ctx.Err() != nil {
-			return index, err
+			return a, err
 		}
 		timer.Reset(retry)
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
-			return 0, err
+			return a, err
 		}
 	}
 }
 
 // attempt tries once: here if this node leads, else at the leader it knows.
-func (m *Member) attempt(ctx context.Context, c slotmap.Change) (index uint64, err error) {
+func (m *Member) attempt(ctx context.Context, c slotmap.Change) (a changeAnswer, err error) {
 	leader, _ := m.replica.Leader()
 	switch {
 	case m.ctx.Err() != nil:
-		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrClosed)
+		return a, fmt.Errorf("%w: %w", ErrNotRun, ErrClosed)
 	case ctx.Err() != nil:
-		return 0, fmt.Errorf("%w: %w", ErrNotRun, ctx.Err())
-	case leader == "" && m.needsRelay(c):
+		return a, fmt.Errorf("%w: %w", ErrNotRun, ctx.Err())
+	case leader == "" && m.needsRelay():
 		return m.relay(ctx, c)
 	case leader == "":
-		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
+		return a, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
 	case leader == m.opt.Self:
-		return m.proposeChange(ctx, c)
+		a.Index, err = m.proposeChange(ctx, c)
+		return a, err
 	}
 	return m.forward(ctx, leader, methodChange, c)
 }
@@ -135,20 +141,23 @@ func (m *Member) propose(
 // forward sends a change to the leader, or to a node that relays it.
 func (m *Member) forward(
 	ctx context.Context, to, method string, c slotmap.Change,
-) (index uint64, err error) {
+) (a changeAnswer, err error) {
 	body, err := seal(envelopeRequest, c)
 	if err != nil {
-		return 0, err
+		return a, err
 	}
 	answer, err := m.deps.Bus.Call(ctx, to, method+m.suffix(), body)
 	if err != nil {
-		return 0, forwardError(err)
+		return a, forwardError(err)
 	}
-	var a changeAnswer
+	return readAnswer(answer)
+}
+
+func readAnswer(answer []byte) (a changeAnswer, err error) {
 	if err := unseal(envelopeAnswer, answer, &a); err != nil {
-		return 0, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+		return a, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
-	return a.Index, nil
+	return a, nil
 }
 
 // forwardError translates the error of a forwarding call into the errors that Change returns.

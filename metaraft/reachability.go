@@ -2,8 +2,6 @@ package metaraft
 
 import (
 	"context"
-	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -21,9 +19,7 @@ import (
 // A node whose disk hangs is silent too, and says so when it is pinged. It is not marked as failed,
 // since it may still serve reads. But if that lasts, other nodes get its vote and its witnesses.
 //
-// A node behind a broken link may be elected master. Unless the map says so the other nodes
-// redirect to the former one, so it sends that report through a third node (relay). The same goes
-// for a master that needs another witness, or its released slots back. Other changes wait.
+// A node behind a broken link sends its changes through a third node: see relay.go.
 
 // LastingSilence is after how many node time-outs a silent voter or witness is replaced although
 // its node has not failed.
@@ -172,43 +168,4 @@ func (m *Member) ReachableWitness(
 		}
 	}
 	return ""
-}
-
-// needsRelay reports whether a change has to go through another node: no leader was heard for
-// longer than an election takes.
-func (m *Member) needsRelay(c slotmap.Change) bool {
-	urgent := c.Kind == slotmap.KindReportLeader || c.Kind == slotmap.KindReturnMigration ||
-		c.Kind == slotmap.KindSetWitness && c.By != ""
-	return urgent && m.replica.LeaderSilence() > 2*m.opt.NodeTimeout
-}
-
-// relay has a random other node send a change to the leader.
-func (m *Member) relay(ctx context.Context, c slotmap.Change) (index uint64, err error) {
-	var others []string
-	if now := m.Map(); now != nil { // Raft's configuration is empty until the leader is heard
-		for _, n := range now.Nodes() {
-			if n.ServerID() != m.opt.Self {
-				others = append(others, n.ServerID())
-			}
-		}
-	}
-	if len(others) == 0 {
-		return 0, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
-	}
-	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout)
-	defer cancel()
-	return m.forward(ctx, others[rand.N(len(others))], methodRelay, c)
-}
-
-// serveRelay passes a change on to the leader, and the leader's answer back.
-func (m *Member) serveRelay(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	leader, _ := m.replica.Leader()
-	if leader == "" || leader == m.opt.Self {
-		return m.serveChange(ctx, bus.Identity{}, body)
-	}
-	answer, err := m.deps.Bus.Call(ctx, leader, methodChange+m.suffix(), body)
-	if err != nil {
-		return nil, withCode(forwardError(err))
-	}
-	return answer, nil
 }

@@ -17,16 +17,21 @@ const (
 	methodMap    = "meta.map"    // a version; the answer is this node's map, empty unless newer
 	methodReach  = "meta.reach"  // a server id; the answer is a pingResult
 	methodPing   = "meta.ping"   // no body; the answer is empty, or pingStalled
+
+	methodCanRelay = "meta.can-relay" // with suffix: no body; the answer is empty, or an error
 )
 
 // changeAnswer is the leader's answer to a change that is committed.
 type changeAnswer struct {
 	Index uint64 `json:"index"` // of its entry
+	// Map is added by a node that relays: its own, after it has applied the entry.
+	Map *slotmap.Map `json:"map,omitempty"`
 }
 
 func (m *Member) handle() {
 	m.deps.Bus.Handle(methodChange+m.suffix(), m.serveChange)
 	m.deps.Bus.Handle(methodRelay+m.suffix(), m.serveRelay)
+	m.deps.Bus.Handle(methodCanRelay+m.suffix(), m.serveCanRelay)
 	m.deps.Bus.Handle(methodMap, m.serveMap)
 	m.deps.Bus.Handle(methodReach, m.serveReach)
 	m.deps.Bus.Handle(methodPing, m.servePing)
@@ -36,6 +41,7 @@ func (m *Member) handle() {
 func (m *Member) unhandle() {
 	m.deps.Bus.Unhandle(methodChange + m.suffix())
 	m.deps.Bus.Unhandle(methodRelay + m.suffix())
+	m.deps.Bus.Unhandle(methodCanRelay + m.suffix())
 	m.deps.Bus.Unhandle(methodMap)
 	m.deps.Bus.Unhandle(methodReach)
 	m.deps.Bus.Unhandle(methodPing)

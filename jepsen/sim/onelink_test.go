@@ -236,6 +236,57 @@ func TestSlotsReturnBehindACutLink(t *testing.T) {
 	})
 }
 
+// cutFromMetaLeader cuts the link between a host and the metadata leader, and waits until the
+// host's changes are relayed.
+func cutFromMetaLeader(c *Cluster, host int) {
+	c.Net.CutBoth(c.Name(metaLeader(c)), c.Name(host))
+	time.Sleep(3 * time.Second) // more than two node time-outs
+}
+
+// A slot moves to a master that cannot reach the metadata leader, and back again.
+func TestSlotsMoveBehindACutLink(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		other, cut := (leader+1)%3, (leader+2)%3
+		slot := c.Node(other).Map().Ranges(groupOf(c, other))[0].Start
+		do(t, c, other, "SET", keyOf(slot), "value")
+		cutFromMetaLeader(c, cut)
+		defer c.Net.HealAll()
+		for _, to := range []int{cut, other} {
+			do(t, c, to, "CLUSTER", "SETSLOT", strconv.Itoa(int(slot)), "NODE", string(c.Node(to).Self()))
+			await(t, "the slot moves", func() bool { return c.Node(to).Serves(slot) })
+			if got := do(t, c, to, "GET", keyOf(slot)); got != "value" {
+				t.Errorf("the key is %q", got)
+			}
+		}
+	})
+}
+
+// The replica of a master that cannot reach the metadata leader is forgotten.
+func TestForgetBehindACutLink(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		cutFromMetaLeader(c, s.master)
+		defer c.Net.HealAll()
+		do(t, c, metaLeader(c), "CLUSTER", "FORGET", string(c.Node(s.replica).Self()))
+	})
+}
+
+// A relayed change holds on its node when it is answered. Without a node that can relay it, the
+// client is told that it has not run.
+func TestUsersChangeBehindACutLink(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		cut := (metaLeader(c) + 1) % 3
+		cutFromMetaLeader(c, cut)
+		defer c.Net.HealAll()
+		do(t, c, metaLeader(c), "ACL", "SETUSER", "bob") // the other one's map is stale now
+		do(t, c, cut, "ACL", "SETUSER", "alice", "on", ">secret")
+		do(t, c, cut, "AUTH", "alice", "secret")
+		c.Isolate(cut)
+		refused(t, c, cut, "was not run", "ACL", "DELUSER", "alice")
+	})
+}
+
 // The metadata leader does not hear a voter, and a learner is at hand. Later the third voter dies.
 func TestVoterBehindACutLinkIsReplaced(t *testing.T) {
 	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {

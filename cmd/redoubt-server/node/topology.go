@@ -172,7 +172,7 @@ func (t *topology) noJoins() bool {
 	return t.joins == 0
 }
 
-// Change commits a change in the metadata group and returns when it is applied here.
+// Change commits a change in the metadata group and returns when Map shows it.
 func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	t.mu.Lock()
 	member := t.member
