@@ -128,8 +128,7 @@ func (s *planScenario) settled() error {
 		if staying := s.view.Map.Staying(g.ID, ""); staying > 0 && staying%2 == 0 {
 			needed = true // those that are leaving will have left
 		}
-		allowed := needed || MayNeedWitness(s.view.Map, g)
-		if w := s.view.Map.Node(g.Witness); w != nil && (!allowed || w.Leaving) {
+		if w := s.view.Map.Node(g.Witness); w != nil && (!needed || w.Leaving) {
 			return fmt.Errorf("group %s has a witness on %s", g.ID, w.ID)
 		}
 		if needed && g.Witness == "" && s.witnessPossible(g) {

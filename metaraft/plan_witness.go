@@ -7,10 +7,10 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// planWitnesses gives every group with an even number of members a witness on a node of another
-// group, and takes it from the others. A witness whose node has failed or has a full disk moves, if
-// there is a better place. So does one that shares a zone or a host with a member, when the map is
-// calm. A master may also have its witness moved: see otherWitnesses and MayNeedWitness.
+// planWitnesses gives a witness, on a node of another group, to every group that has an even number
+// of members or asks for one, and takes it from the others. A witness whose node has failed or has
+// a full disk moves, if there is a better place. So does one that shares a zone or a host with a
+// member, when the map is calm. A master may also have its witness moved: see otherWitnesses.
 func (p *planner) planWitnesses() {
 	load := witnessLoad(p.Map)
 	for _, g := range p.Map.Groups() {
@@ -83,7 +83,7 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 
 // otherWitnesses returns the nodes that may replace a witness which its master does not hear, the
 // best first. None is more likely to fail together with the master: the silent witness can still
-// elect the replica. If the map names no witness, any node will do.
+// elect the replica.
 func otherWitnesses(m *slotmap.Map, g *slotmap.Group, master slotmap.NodeID) (all []*slotmap.Node) {
 	p, alone := planner{View: View{Map: m}}, &slotmap.Group{Members: []slotmap.NodeID{master}}
 	present, load := m.Node(g.Witness), witnessLoad(m)
@@ -93,7 +93,7 @@ func otherWitnesses(m *slotmap.Map, g *slotmap.Group, master slotmap.NodeID) (al
 			return all
 		}
 		seen = append(seen, n.ID)
-		if present == nil || slices.Compare(p.risks(n, alone), p.risks(present, alone)) <= 0 {
+		if slices.Compare(p.risks(n, alone), p.risks(present, alone)) <= 0 {
 			all = append(all, n)
 		}
 	}
@@ -139,15 +139,11 @@ func (p *planner) saferHost(g *slotmap.Group, load map[slotmap.NodeID]int) slotm
 // leave, so that the group can always lose one voter.
 func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap.NodeID {
 	staying := p.Map.Staying(g.ID, "")
-	present := p.Map.Node(g.Witness)
-	usable := present != nil && !present.Leaving && p.alive(present)
-	if len(g.Members)%2 != 0 && (staying == 0 || staying%2 != 0) {
-		if usable && MayNeedWitness(p.Map, g) {
-			return g.Witness
-		}
+	if len(g.Members)%2 != 0 && (staying == 0 || staying%2 != 0 && !g.AsksWitness) {
 		return ""
 	}
-	if usable {
+	present := p.Map.Node(g.Witness)
+	if present != nil && !present.Leaving && p.alive(present) {
 		if p.Calm || present.DiskFull {
 			return cmp.Or(p.saferHost(g, load), g.Witness)
 		}
@@ -160,15 +156,6 @@ func (p *planner) witness(g *slotmap.Group, load map[slotmap.NodeID]int) slotmap
 		return g.Witness
 	}
 	return ""
-}
-
-// MayNeedWitness reports whether a group may need a witness even if its members are odd in number:
-// a member has failed, perhaps before it got a vote, and so has a node of Group.Former, which may
-// have voted in its place. Only the master knows who votes. So the master places that witness, and
-// the metadata leader leaves it there for as long as this holds.
-func MayNeedWitness(m *slotmap.Map, g *slotmap.Group) bool {
-	failed := func(id slotmap.NodeID) bool { return m.Node(id).Failed }
-	return slices.ContainsFunc(g.Members, failed) && slices.ContainsFunc(g.Former, failed)
 }
 
 // witnessHost returns the best live node of another group, excluding but. The criteria are, in

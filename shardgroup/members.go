@@ -29,6 +29,10 @@ import (
 // votes. So a witness goes to another node before its node becomes a data member (admin.Replicate),
 // and is not placed on a node that has just left the group, if there is a choice.
 //
+// The map does not know who votes. It drops the witness as soon as a third member is listed, and
+// that witness votes on until the member does. If either of the two fails before, the leader asks
+// for a witness (askWitness), which the metadata leader then looks after like any other.
+//
 // When a node is out of the configuration the leader tells the metadata group (removedMember,
 // formerMember). Only then may the node forget what it has: its vote may have been needed.
 
@@ -56,6 +60,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	c := g.replica.Configuration()
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
 	r.markUnfit(peers)
+	r.askWitness(ctx, m, c, peers)
 	s := nextStep(g.opt.ServerID, c, w, peers)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
@@ -93,6 +98,36 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 		r.change(ctx, m.DropMember(removed, id))
 	default:
 		r.change(ctx, m.DropFormer(former, id))
+	}
+}
+
+// askWitness keeps slotmap.Group.AsksWitness true from a failure until the data members' votes are
+// odd in number, or the members even. Without a failure a new witness would only copy the data
+// beside the new member.
+func (r *leaderTerm) askWitness(
+	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
+) {
+	if !m.Allows(slotmap.LevelSecond) || !r.upToDate(m) {
+		return
+	}
+	group, data := m.Group(r.g.opt.ID), r.want(m).data
+	voters, failure, witness := 0, false, slotmap.NodeID("")
+	for _, s := range c.Servers {
+		n, member := m.Node(nodeOf(s.ID)), slices.Contains(data, s.ID)
+		failed := n != nil && n.Failed && peers[s.ID].dead
+		votingWitness := s.Voter && slotmap.IsWitnessID(s.ID)
+		switch {
+		case member && s.Voter:
+			voters++
+		case failed && (member || votingWitness):
+			failure = true
+		case votingWitness:
+			witness = nodeOf(s.ID)
+		}
+	}
+	lacksVote := len(data)%2 != 0 && voters > 0 && voters%2 == 0
+	if asks := lacksVote && (failure || group.AsksWitness); asks != group.AsksWitness {
+		r.change(ctx, slotmap.AskWitness(group.ID, asks, witness))
 	}
 }
 

@@ -63,6 +63,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyReportLeader
 	case KindSetWitness:
 		return applySetWitness
+	case KindAskWitness:
+		return applyAskWitness
 	case KindSetAddress:
 		return applySetAddress
 	case KindRenewIncarnation:

@@ -116,6 +116,22 @@ func applySetWitness(d *draft, c Change) error {
 	return nil
 }
 
+func applyAskWitness(d *draft, c Change) error {
+	g := d.Group(c.Group)
+	switch {
+	case g == nil:
+		return ErrNoGroup
+	case g.AsksWitness == c.Asks:
+		return nil
+	}
+	g = d.editGroup(g.ID)
+	g.AsksWitness = c.Asks
+	if c.Asks && g.Witness == "" && d.mayWitness(c.ID, g) == nil {
+		g.Witness = c.ID
+	}
+	return nil
+}
+
 func (d *draft) mayWitness(id NodeID, g *Group) error {
 	n := d.Node(id)
 	switch {
@@ -195,7 +211,7 @@ func applyTakeover(d *draft, c Change) error {
 	if d.Allows(LevelSecond) {
 		g.OlderWitnesses = possibleWitnesses(g)
 	}
-	g.Leader, g.Witness, g.Former = "", "", nil
+	g.Leader, g.Witness, g.Former, g.AsksWitness = "", "", nil, false
 	g.Generation, g.Origin = max(c.Term, d.firstGeneration()), c.ID
 	d.editNode(c.ID).Leaving = false
 	d.endMigrationsOf(c.Group)

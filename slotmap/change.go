@@ -44,6 +44,7 @@ const (
 	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"
 	KindSetDiskFull      Kind = "set-disk-full"
+	KindAskWitness       Kind = "ask-witness"
 	KindSetDiskHangs     Kind = "set-disk-hangs"
 )
 
@@ -65,6 +66,7 @@ type Change struct {
 	Failed      bool    `json:"failed,omitempty"`
 	DiskFull    bool    `json:"disk_full,omitempty"`
 	DiskHangs   bool    `json:"disk_hangs,omitempty"`
+	Asks        bool    `json:"asks,omitempty"` // AskWitness
 	Force       bool    `json:"force,omitempty"`
 	Staged      bool    `json:"staged,omitempty"` // RetakeSlots
 	Incarnation string  `json:"incarnation,omitempty"`
@@ -326,6 +328,12 @@ func ReportLeader(group GroupID, node NodeID, term uint64) Change {
 // SetWitness places a group's witness; "" removes it.
 func SetWitness(group GroupID, node NodeID) Change {
 	return Change{Kind: KindSetWitness, Group: group, ID: node}
+}
+
+// AskWitness sets Group.AsksWitness. If the group asks and the map names no witness, voting becomes
+// the witness, if it can: a former one that still votes, "" for none. It needs LevelSecond.
+func AskWitness(group GroupID, asks bool, voting NodeID) Change {
+	return Change{Kind: KindAskWitness, Group: group, Asks: asks, ID: voting}
 }
 
 // SetAddress replaces all addresses of the node by those of n. No effect if n.Moved says that they

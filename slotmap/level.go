@@ -37,8 +37,8 @@ const (
 	// availability zones of nodes, their ports with and without TLS, limits of streams' nodes,
 	// metadata groups that were rebuilt, changes that may arrive late (GiveBack, Abandon, and the
 	// methods Leave, SetLeaving, DropMember and DropFormer of Map), MoveBack, SetDiskFull,
-	// SetDiskHangs, Group.OlderWitnesses, and all commands and types of value that LevelFirst lacks.
-	// It is not released yet: two builds that know it may differ in its rules.
+	// SetDiskHangs, AskWitness, Group.OlderWitnesses, and all commands and types of value that
+	// LevelFirst lacks. It is not released yet: two builds that know it may differ in its rules.
 	LevelSecond Level = 2
 
 	// NewestLevel is the newest one that this build knows.

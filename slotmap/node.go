@@ -148,6 +148,10 @@ type Group struct {
 	Term    uint64   `json:"term"`              // of that report
 	Epoch   uint64   `json:"epoch"`             // the master's config epoch
 
+	// AsksWitness is the leader's report that the group needs a witness although its members are
+	// odd in number, since not all of them vote.
+	AsksWitness bool `json:"asks_witness,omitempty"`
+
 	// Former lists, sorted, the former members and witnesses whose removal from the Raft
 	// configuration the group's leader has not reported yet. Until it does, the group may need
 	// their votes and logs.

@@ -59,6 +59,10 @@ func drawChange(t *rapid.T, m *slotmap.Map) slotmap.Change {
 		}
 		return slotmap.SetHealth(id.Draw(t, "id"), rapid.Bool().Draw(t, "failed"))
 	case 14:
+		if rapid.Bool().Draw(t, "of a witness") {
+			asks := rapid.Bool().Draw(t, "asks")
+			return slotmap.AskWitness(group.Draw(t, "group"), asks, id.Draw(t, "id"))
+		}
 		return slotmap.ReportLeader(group.Draw(t, "group"), id.Draw(t, "id"), small.Draw(t, "term"))
 	case 15:
 		return slotmap.SetWitness(group.Draw(t, "group"), id.Draw(t, "id"))

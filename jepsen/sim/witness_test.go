@@ -364,12 +364,13 @@ func TestMasterDiesAsItsReplicaMoves(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// A second replica dies before it gets its vote, and then the witness, which the map no longer asks
-// for. The master names the replica. Once that is forgotten the group gets a new witness, and
-// survives the loss of its master.
+// A second replica dies before it gets its vote, and then the witness. The master names the
+// replica. Once that is forgotten the group settles, and survives the loss of its master.
 func TestReplicaDiesBeforeItVotes(t *testing.T) {
 	bare(t, 7, func(t *testing.T, c *Cluster) {
-		late := loseLearnerAndWitness(t, c)
+		learner, witness := addLearner(t, c)
+		late := killUntilFailed(t, c, learner)
+		killUntilFailed(t, c, witness)
 		pending := c.Info(0, "raft_pending", "INFO", "raft")
 		if !strings.Contains(pending, string(late)) || !strings.Contains(pending, "FORGET") {
 			t.Errorf("raft_pending is %q", pending)
@@ -380,47 +381,82 @@ func TestReplicaDiesBeforeItVotes(t *testing.T) {
 	})
 }
 
-// If nobody forgets that replica, the master has the witness replaced, once.
-func TestWitnessIsReplacedBesideADeadLearner(t *testing.T) {
+// If nobody forgets that replica, the witness is replaced as quickly as any other, once. That holds
+// too if the witness is forgotten, or if the replica lives and cannot copy the data. When the
+// replica has its vote the witness goes.
+func TestWitnessIsReplacedBesideALearner(t *testing.T) {
+	for _, name := range []string{"dead learner", "live learner", "forgotten witness"} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 7, func(t *testing.T, c *Cluster) {
+				late, witness := addLearner(t, c)
+				group, old := groupOf(c, 0), c.Node(witness).Self()
+				if name != "live learner" {
+					killUntilFailed(t, c, late)
+				}
+				killUntilFailed(t, c, witness)
+				if name == "forgotten witness" {
+					do(t, c, 0, "CLUSTER", "FORGET", string(old))
+				}
+				if !Until(5*time.Second, func() bool {
+					witness = c.witnessOf(0, group)
+					return witness >= 0 && c.votes(0, witness) && !c.counts(0, group, old)
+				}) {
+					t.Fatal("the witness is not replaced")
+				}
+				if Until(20*time.Second, func() bool { return c.witnessOf(0, group) != witness }) {
+					t.Fatal("the witness changes again")
+				}
+				firstReplicaTakesOver(t, c)
+				if name != "live learner" {
+					back(t, c, late)
+				}
+				await(t, "the witness goes", func() bool {
+					return c.votes(1, late) && !c.counts(1, group, c.Node(witness).Self())
+				})
+			})
+		})
+	}
+}
+
+// The witness that votes in place of a dead learner is named in the map again: no data are copied.
+func TestWitnessStaysBesideADeadLearner(t *testing.T) {
 	bare(t, 7, func(t *testing.T, c *Cluster) {
-		loseLearnerAndWitness(t, c)
-		master := c.Node(0)
-		replaced := func() bool {
-			m := master.Map()
-			g := m.GroupOf(master.Self())
-			return g.Witness == "" && len(g.Former) == 1 && !m.Node(g.Former[0]).Failed
+		late, witness := addLearner(t, c)
+		c.Kill(late)
+		await(t, "the map names a witness", func() bool { return c.witnessOf(0, groupOf(c, 0)) >= 0 })
+		if now := c.witnessOf(0, groupOf(c, 0)); now != witness {
+			t.Errorf("the witness has moved from host %d to %d", witness, now)
 		}
-		if !Until(time.Minute, replaced) {
-			t.Fatal("the witness is not replaced")
-		}
-		if Until(time.Minute, func() bool { return !replaced() }) {
-			t.Fatal("the witness changes again")
-		}
-		firstReplicaTakesOver(t, c)
 	})
 }
 
-// loseLearnerAndWitness gives host 0 a replica on host 1. It then kills a second replica before
-// that votes, and the witness. It returns the second replica.
-func loseLearnerAndWitness(t *testing.T, c *Cluster) slotmap.NodeID {
+// addLearner gives host 0 a replica on host 1, and a second one that it does not reach. It returns
+// the hosts of that one and of the witness, which still votes, but is a former one in the map.
+func addLearner(t *testing.T, c *Cluster) (late, witness int) {
 	t.Helper()
 	masterAndSpares(t, c)
 	master := c.Node(0).Self()
 	do(t, c, 1, "CLUSTER", "REPLICATE", string(master))
 	settled(t, c)
 	do(t, c, 0, "SET", "key", "value")
-	witness := c.witnessOf(0, c.Node(0).Map().GroupOf(master).ID)
-	late := slices.DeleteFunc([]int{2, 3, 4}, func(i int) bool {
+	witness = c.witnessOf(0, groupOf(c, 0))
+	late = slices.DeleteFunc([]int{2, 3, 4}, func(i int) bool {
 		return i == witness || c.leadsMeta(i)
 	})[0]
-	lateID, witnessID := c.Node(late).Self(), c.Node(witness).Self()
 	c.Net.Delay(c.Name(late), c.Name(0), 100*time.Millisecond) // or it would get its vote at once
 	do(t, c, late, "CLUSTER", "REPLICATE", string(master))
-	c.Kill(late)
-	awaitFailed(t, c, lateID)
-	c.Kill(witness)
-	awaitFailed(t, c, witnessID)
-	return lateID
+	c.Net.CutBoth(c.Name(late), c.Name(0))
+	await(t, "the map drops the witness", func() bool { return c.witnessOf(0, groupOf(c, 0)) < 0 })
+	return late, witness
+}
+
+// killUntilFailed kills a host, and returns its node when all others know that it has failed.
+func killUntilFailed(t *testing.T, c *Cluster, host int) slotmap.NodeID {
+	t.Helper()
+	id := c.Node(host).Self()
+	c.Kill(host)
+	awaitFailed(t, c, id)
+	return id
 }
 
 // firstReplicaTakesOver kills host 0, and expects host 1 to serve its key.

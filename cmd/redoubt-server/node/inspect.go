@@ -363,8 +363,7 @@ func (in *inspector) groupPending() string {
 	return ""
 }
 
-// failedLearner returns a staying member that has failed and has no vote, "" if there is none. The
-// metadata leader counts it as a voter, so it does not replace a witness that the group needs.
+// failedLearner returns a staying member that has failed and has no vote, "" if there is none.
 func failedLearner(m *slotmap.Map, g *slotmap.Group, c replica.Configuration) slotmap.NodeID {
 	for _, id := range g.Members {
 		n := m.Node(id)

@@ -17,14 +17,10 @@ import (
 // The metadata leader may later move the witness back, to a safer zone. There it stays a learner
 // for as long as it is silent, and the former witness keeps its vote. The master leaves it at that,
 // so the role does not move back and forth.
-//
-// A group of three members has no witness in the map. But if the third died before it got a vote,
-// the former witness goes on voting. If that one fails too, the master places another. The new one
-// gets a vote, the failed one is removed, and the map then lists the new one as a former witness.
 
 // witnessSilence is since when the witness of the group that this node leads has been silent.
 type witnessSilence struct {
-	node  slotmap.NodeID // the map's witness, "" for none
+	node  slotmap.NodeID // the map's witness
 	since time.Time      // zero: no witness is silent
 }
 
@@ -32,7 +28,7 @@ type witnessSilence struct {
 func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 	m := gs.topology.Map()
 	g := m.GroupOf(gs.topology.Self())
-	if g == nil || g.Witness == "" && !gs.lacksWitness(m, g) || !gs.witnessesAreSilent() {
+	if g == nil || g.Witness == "" || !gs.witnessesAreSilent() {
 		*silence = witnessSilence{}
 		return
 	}
@@ -57,13 +53,6 @@ func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 		defer cancel()
 		_, _ = gs.topology.Change(ctx, slotmap.SetWitness(g.ID, to).MadeBy(g.ID, g.Generation))
 	})
-}
-
-// lacksWitness reports whether this node's group needs a witness that the map does not ask for.
-func (gs *groups) lacksWitness(m *slotmap.Map, g *slotmap.Group) bool {
-	own := gs.shard.group.Load()
-	return own != nil && own.ID() == g.ID && metaraft.MayNeedWitness(m, g) &&
-		failedLearner(m, g, own.Replica().Configuration()) != ""
 }
 
 // witnessesAreSilent reports whether this node leads its group, and no witness in Raft's

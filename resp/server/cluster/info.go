@@ -75,7 +75,7 @@ func (v *view) counts() counts {
 		if n := v.Node(v.master(g)); n != nil && n.Failed {
 			c.failedSlots += slots
 		}
-		if len(g.Members) > 0 && len(g.Members)%2 == 0 && g.Witness == "" {
+		if len(g.Members) > 0 && (len(g.Members)%2 == 0 || g.AsksWitness) && g.Witness == "" {
 			c.unwitnessed++
 		}
 	}
