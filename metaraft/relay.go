@@ -69,7 +69,7 @@ func (m *Member) findRelay(ctx context.Context) (serverID string) {
 // serveCanRelay answers without an error if this node can relay the caller's changes. It does not
 // for a forgotten node, which hears no leader either.
 func (m *Member) serveCanRelay(_ context.Context, from bus.Identity, _ []byte) ([]byte, error) {
-	if m.Leader() == "" || m.replica.Stalled() {
+	if m.Leader() == "" || m.replica.MayBeStuck() {
 		return nil, ErrNoLeader
 	}
 	if now := m.Map(); now == nil || now.Node(slotmap.NodeID(from.Node)) == nil {

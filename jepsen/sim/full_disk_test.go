@@ -314,6 +314,39 @@ func TestUsersChangeWhileTheLogWaits(t *testing.T) {
 	}
 }
 
+// A node has missed so much of the metadata log that it is sent a snapshot, which its disk does not
+// take. It still hears of new users.
+func TestUsersChangeWhileASnapshotWaits(t *testing.T) {
+	for name, hangs := range map[string]bool{"full": false, "hangs": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				leader := metaLeader(c)
+				h := (leader + 1) % 3
+				c.Kill(h)
+				for range 600 { // two entries each
+					do(t, c, leader, "FUNCTION", "FLUSH")
+				}
+				time.Sleep(5 * time.Second) // the leader takes a snapshot
+				var sent atomic.Bool
+				over := make(chan struct{})
+				defer close(over)
+				c.hosts[h].disk.SetFault(func(what, name string) error {
+					if what != "snapshot" || !strings.HasPrefix(name, "meta") {
+						return nil
+					}
+					if sent.Store(true); hangs {
+						<-over
+					}
+					return syscall.ENOSPC
+				})
+				back(t, c, h)
+				await(t, "a snapshot is sent", sent.Load)
+				sees(t, c, leader, "alice", h)
+			})
+		})
+	}
+}
+
 // The logs of a master that leads the metadata group wait for the disk, so Raft never tells it of
 // its successors. It redirects clients all the same.
 func TestMetadataLeaderWhoseLogWaits(t *testing.T) {

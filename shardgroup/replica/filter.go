@@ -100,6 +100,7 @@ type filter struct {
 	broken       chan struct{}          // closed when the library may not answer any more
 	syncing      func() <-chan struct{} // closed when the log is durable; nil: it is
 	exposed      hazards
+	offered      atomic.Uint64 // last index of the latest snapshot given to the library
 
 	// What is committed and not yet told to the library: see limitCommit.
 	rest         *raft.AppendEntriesRequest // a request with the full commit index; nil: none is due

@@ -464,6 +464,7 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	answer := make(chan raft.RPCResponse, 1)
 	original := *rpc
 	rpc.RespChan = answer
+	f.offered.Store(req.LastLogIndex)
 	f.member.installing(true)
 	defer f.member.installing(false)
 	if !f.pass(*rpc, stop) {

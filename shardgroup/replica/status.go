@@ -44,6 +44,14 @@ func (r *Replica) staysElected(term uint64) bool {
 // elected.
 func (r *Replica) Stalled() bool { return r.stores.stalledFor() > r.options.DiskStall }
 
+// MayBeStuck reports whether the disk may keep this member from applying entries: it is stalled,
+// the log is being truncated, or a leader's snapshot has yet to be installed. The last two may take
+// long on a good disk too, so they are no stalls.
+func (r *Replica) MayBeStuck() bool {
+	return r.Stalled() || r.stores.truncations.Load() > 0 ||
+		r.filter.offered.Load() > r.appliedByRaft()
+}
+
 // leadsPeer reports whether this member leads in that term and the peer is in its group.
 func (r *Replica) leadsPeer(term uint64, peer string) bool {
 	if now, ok := r.LeadingTerm(); !ok || now != term {

@@ -56,6 +56,7 @@ type stores struct {
 	marking     stopwatch                 // runs while marks are written (suspect.go)
 	stableWrite stopwatch                 // runs while the term or a vote is written
 	termWrite   atomic.Int64              // how many nanoseconds the latest write of the term took
+	truncations atomic.Int32              // of the log, under way
 }
 
 // write runs a write of the main goroutine.
@@ -311,6 +312,8 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	if err := l.checkRollback(from, to); err != nil {
 		return err
 	}
+	l.stores.truncations.Add(1)
+	defer l.stores.truncations.Add(-1)
 	return l.stores.check("truncate log", l.inner.DeleteRange(from, to))
 }
 

@@ -144,15 +144,15 @@ const leaderlessChecks = 3
 // no leader will tell it. A former master with a full disk cannot learn of its successor from a log
 // either. On the metadata leader the loop also exchanges maps with silent nodes.
 //
-// It also asks while the metadata log waits for a disk that is full or hangs, since the node would
-// otherwise go on with old users and masters. Raft stands still then, so the leader that it names
-// may be a former one, even this node. Adopting a map needs no disk.
+// It also asks while the metadata log or a snapshot may wait for a disk that is full or hangs,
+// since the node would otherwise go on with old users and masters. Raft stands still then, so the
+// leader that it names may be a former one, even this node. Adopting a map needs no disk.
 func (ms *membership) newerMapLoop() {
 	leaderless := 0
 	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
 		ms.exchangeMaps()
 		member := ms.topology.metaMember()
-		if member != nil && member.Replica().Stalled() {
+		if member != nil && member.Replica().MayBeStuck() {
 			ms.askPeersForMap(member)
 			continue
 		}
