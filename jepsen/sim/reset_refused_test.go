@@ -340,3 +340,32 @@ func TestResetOfAVoterWhoseLogSaysItLeaves(t *testing.T) {
 		})
 	}
 }
+
+// One of three nodes is forgotten and loses its vote in the metadata group. Just then another one
+// is cut off, with or without that entry. It has one of the last two votes, so RESET is refused.
+func TestResetOfOneOfTheLastTwoVoters(t *testing.T) {
+	for name, knows := range map[string]bool{"it has the entry": true, "it lacks it": false} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				leader := metaLeader(c)
+				forgotten, reset := (leader+1)%3, (leader+2)%3
+				do(t, c, forgotten, "CLUSTER", "FLUSHSLOTS")
+				do(t, c, reset, "CLUSTER", "FLUSHSLOTS")
+				c.Net.Delay(c.Name(leader), c.Name(reset), 50*time.Millisecond)
+				c.Net.Delay(c.Name(reset), c.Name(leader), 50*time.Millisecond)
+				go c.Call(leader, "CLUSTER", "FORGET", string(c.Node(forgotten).Self()))
+				at := leader
+				if knows {
+					at = reset
+				}
+				await(t, "two voters", func() bool { return len(c.Node(at).MetaVoters()) == 2 })
+				c.Isolate(reset)
+				c.Kill(reset)
+				back(t, c, reset)
+				refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
+				c.Net.HealAll()
+				sees(t, c, leader, "later", leader)
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
+}

@@ -330,14 +330,16 @@ func (ms *membership) goesOn(g *shardgroup.Group) bool {
 	return !ms.topology.hasEnded(g.ID())
 }
 
-// metaNeedsVote reports whether the metadata group may have begun to remove this voter, and has not
-// finished, while some node stays. How many votes it can spare then cannot be told here: others may
-// be leaving too, and the leader may have taken the vote of a failed node first, by an entry that
-// this node need not have.
+// metaNeedsVote reports whether the metadata group may need this voter, while some node stays. That
+// is so if it has one of the last two votes, or if the group may have begun to remove it, and has
+// not finished. How many votes it can spare then cannot be told here: others may be leaving too,
+// and the leader may have taken the vote of a failed node first, by an entry that this node need
+// not have.
 func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 	m, member := ms.topology.Map(), ms.topology.metaMember()
 	me := m.Node(ms.topology.Self())
-	if member == nil || me == nil || !ms.mayBeMarkedLeaving(me, member) {
+	if member == nil || me == nil ||
+		!ms.mayBeMarkedLeaving(me, member) && !mayHaveTwoVoters(m, member) {
 		return false
 	}
 	c := member.Replica().Configuration()
@@ -351,6 +353,21 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 		unaware := c.Voters() == 1 && ms.hasNoEntry(member, other)
 		return other != me && !other.Leaving && !unaware && !ms.hasLeft(ctx, other)
 	})
+}
+
+// mayHaveTwoVoters reports whether the metadata group has two voters, or may have by now: the
+// leader takes the votes of nodes that leave or have lost their disks.
+func mayHaveTwoVoters(m *slotmap.Map, member *metaraft.Member) bool {
+	if latest, _ := member.Latest(); latest != nil && latest.Version > m.Version {
+		m = latest
+	}
+	c, staying := member.Replica().Configuration(), 0
+	for _, s := range c.Servers {
+		if n := m.ByServerID(s.ID); s.Voter && n != nil && !n.Leaving {
+			staying++
+		}
+	}
+	return c.Voters() >= 2 && staying <= 2
 }
 
 // mayBeMarkedLeaving reports whether the metadata leader may have this node as leaving. The node's
