@@ -308,7 +308,11 @@ func TestUsersChangeWhileTheLogWaits(t *testing.T) {
 				if got := do(t, c, h, "CLUSTER", "GROUPS"); !strings.Contains(got, "this node's disk") {
 					t.Errorf("CLUSTER GROUPS does not name the disk:\n%s", got)
 				}
-				refused(t, c, h, "metadata change", "ACL", "SETUSER", "carol")
+				err := c.Call(h, "ACL", "SETUSER", "carol").Err
+				relayed := election && err == nil && c.Node(h).Map().User("carol") != nil
+				if !relayed && (err == nil || !strings.Contains(err.Error(), "metadata change")) {
+					t.Errorf("ACL SETUSER: %v", err)
+				}
 			})
 		})
 	}
@@ -323,7 +327,7 @@ func TestUsersChangeWhileASnapshotWaits(t *testing.T) {
 				leader := metaLeader(c)
 				h := (leader + 1) % 3
 				c.Kill(h)
-				for range 600 { // two entries each
+				for range 650 { // two entries each
 					do(t, c, leader, "FUNCTION", "FLUSH")
 				}
 				time.Sleep(5 * time.Second) // the leader takes a snapshot

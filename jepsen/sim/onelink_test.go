@@ -265,10 +265,10 @@ func TestSlotsMoveBehindACutLink(t *testing.T) {
 // The replica of a master that cannot reach the metadata leader is forgotten.
 func TestForgetBehindACutLink(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		s := shardWithoutMetaLeader(t, c)
+		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
 		cutFromMetaLeader(c, s.master)
 		defer c.Net.HealAll()
-		do(t, c, metaLeader(c), "CLUSTER", "FORGET", string(c.Node(s.replica).Self()))
+		do(t, c, leader, "CLUSTER", "FORGET", string(c.Node(s.replica).Self()))
 	})
 }
 
@@ -276,10 +276,11 @@ func TestForgetBehindACutLink(t *testing.T) {
 // client is told that it has not run.
 func TestUsersChangeBehindACutLink(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
-		cut := (metaLeader(c) + 1) % 3
+		leader := metaLeader(c)
+		cut := (leader + 1) % 3
 		cutFromMetaLeader(c, cut)
 		defer c.Net.HealAll()
-		do(t, c, metaLeader(c), "ACL", "SETUSER", "bob") // the other one's map is stale now
+		do(t, c, leader, "ACL", "SETUSER", "bob") // the other one's map is stale now
 		do(t, c, cut, "ACL", "SETUSER", "alice", "on", ">secret")
 		do(t, c, cut, "AUTH", "alice", "secret")
 		c.Isolate(cut)
