@@ -1,16 +1,17 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005; make down stops it, its data stay.
 # make test: installs what the tests need (redis-server, redis-tools, tcl, nodejs and python3-redis, as root on Debian) and runs them all.
 #   With micromamba it also installs Valkey 9 and Redis 8, to compare the newer commands with.
-# make soak HOURS=8: three parts, one after the other; make -j3 soak runs them side by side, for which two cores are too few.
+# make soak HOURS=8: four parts, one after the other; make -j4 soak runs them side by side, for which two cores are too few.
 #   soak-steps: everybody dies at each step of a migration, redis-cli reshards twenty times under load, a minute with the race detector.
 #   soak-sim: random schedules of faults, with new seeds, for so many hours. SIM_SEED, SIM_LOG and more: jepsen/sim/campaign_test.go.
+#   soak-stalls: the same while single goroutines stall, for as long.
 #   soak-real: faults by chance for real processes, for as long.
 # make demo: the same faults for a Redis Cluster and for Redoubt, and what each of them loses: jepsen/README.md.
 # make proof: six minutes: faults, the demonstration, and some planted mistakes, for real processes.
 # make jepsen SECONDS=600: all faults, one after the other, for real processes; make mutants: whether it would notice mistakes.
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; make test has a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
-.PHONY: up down build deps test lint race sim soak soak-steps soak-sim soak-real bench suite apps demo proof jepsen mutants
+.PHONY: up down build deps test lint race sim soak soak-steps soak-sim soak-stalls soak-real bench suite apps demo proof jepsen mutants
 # Without cgo, writes take less processor time: cmd/redoubt-server/sysmon_linux.go.
 export CGO_ENABLED ?= 0
 # The usual faults, for nodes with the race detector, whose reports are alarms in their logs.
@@ -29,13 +30,14 @@ lint: ; ./scripts/lint.sh
 measuring = TestViewAllocatesNothing|TestLargeValuesStayCheap|TestTrimmingBesideSlowGroups|TestStackIsBounded|TestMemory$$
 race: build ; CGO_ENABLED=1 go test -race -timeout 30m -skip '$(measuring)' ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/... && $(raced)
 sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...
-soak: soak-steps soak-sim soak-real
+soak: soak-steps soak-sim soak-stalls soak-real
 soak-steps: build deps
 	REDOUBT_MIGRATIONS=full $(long) -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc
 	$(simulate) -run DuringMigrations ./jepsen/sim
 	SIM_LASTING=all $(long) -run TestDeathBesideALastingFault ./jepsen/sim
 	$(raced)
 soak-sim: ; $(simulate) -run TestRandomSchedules ./jepsen/sim
+soak-stalls: build ; ./bin/redoubt-jepsen stalls -hours $(or $(HOURS),1)
 soak-real: build deps ; ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)
 suite: build deps ; ./jepsen/suite/run.sh $(UNITS)
 demo: build ; ./bin/redoubt-jepsen demo

@@ -266,6 +266,9 @@ func (g *trio) member(name string) *member {
 func (g *trio) watchLeases() {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
+	if stall.Enabled {
+		tick.Reset(10 * time.Millisecond) // in that build the looks would take 40 % of the time
+	}
 	for {
 		select {
 		case <-tick.C:
