@@ -242,3 +242,27 @@ func TestPartsEndWithTheLastOneWanted(t *testing.T) {
 		t.Errorf("%d parts, want %d", got, want)
 	}
 }
+
+// Consumers that keep up have only new entries pending, and each XADD trims an old one.
+func TestTrimBelowAllPendingEntriesIsCheap(t *testing.T) {
+	cost := func(refs References, groups int) (allocs float64, looked int) {
+		s := NewStream()
+		for ms := range uint64(50) {
+			s.Add(StreamID{Ms: ms + 1}, [][]byte{{'f'}, {'v'}}, NodeLimits{})
+		}
+		for i := range groups {
+			s.AddGroup([]byte{byte(i)}, s.Last(), 0)
+			s.groups[i].Deliver(s.groups[i].AddConsumer([]byte("c"), 0), Pending{ID: s.Last()})
+		}
+		allocs = testing.AllocsPerRun(20, func() {
+			_, looked, _ = s.Trim(&Trimming{MaxLen: uint64(s.Len() - 1), Refs: refs})
+		})
+		return allocs, looked
+	}
+	for _, refs := range []References{DropReferences, OnlyUnneeded} {
+		want, _ := cost(refs, 0)
+		if allocs, looked := cost(refs, 100); allocs > want || looked > 100 {
+			t.Errorf("%v: %v allocations, want %v; looks at %d", refs, allocs, want, looked)
+		}
+	}
+}

@@ -139,8 +139,9 @@ type referrers struct {
 	read   StreamID // entries above it stay
 	looked int
 
-	begun bool       // heap is filled
-	heap  []referrer // the lowest from is on top
+	begun  bool       // lowest is set
+	lowest StreamID   // of all pending ids; most trimmings end below it, and need no heap
+	heap   []referrer // the lowest from is on top; nil until it is needed
 }
 
 // referrer is a group that need not be asked about ids below from.
@@ -153,12 +154,13 @@ type referrer struct {
 // find returns a group that has one of the ids from..to pending, nil if there is none.
 func (r *referrers) find(from, to StreamID) *StreamGroup {
 	if !r.begun {
-		r.begun = true
-		for _, g := range r.groups {
-			if g.pending.n > 0 {
-				r.heap = append(r.heap, referrer{group: g})
-			}
-		}
+		r.begun, r.lowest = true, lowestPending(r.groups)
+	}
+	if to.Compare(r.lowest) < 0 {
+		return nil
+	}
+	if r.heap == nil {
+		r.fill()
 	}
 	for ; len(r.heap) > 0 && r.heap[0].from.Compare(to) <= 0; r.looked++ {
 		top := &r.heap[0]
@@ -172,9 +174,33 @@ func (r *referrers) find(from, to StreamID) *StreamGroup {
 		default:
 			top.from = p.ID
 		}
-		r.sink()
+		r.sink(0)
 	}
 	return nil
+}
+
+// lowestPending returns LastStreamID if no entry is pending.
+func lowestPending(groups []*StreamGroup) StreamID {
+	id := LastStreamID()
+	for _, g := range groups {
+		if p := g.pending.at(idPlace{}); p != nil && p.ID.Compare(id) < 0 {
+			id = p.ID
+		}
+	}
+	return id
+}
+
+// fill puts the groups into the heap by their first pending entries.
+func (r *referrers) fill() {
+	r.heap = make([]referrer, 0, len(r.groups))
+	for _, g := range r.groups {
+		if p := g.pending.at(idPlace{}); p != nil {
+			r.heap = append(r.heap, referrer{group: g, from: p.ID})
+		}
+	}
+	for at := len(r.heap)/2 - 1; at >= 0; at-- {
+		r.sink(at)
+	}
 }
 
 // need reports whether an entry has to stay for the sake of a group.
@@ -193,11 +219,11 @@ func (r *referrers) forget(id StreamID) {
 	}
 }
 
-// sink moves the top of the heap down to its place. With container/heap each XADD that trims would
+// sink moves an item of the heap down to its place. With container/heap each XADD that trims would
 // allocate.
-func (r *referrers) sink() {
+func (r *referrers) sink(at int) {
 	h := r.heap
-	for at, child := 0, 1; child < len(h); at, child = child, 2*child+1 {
+	for child := 2*at + 1; child < len(h); at, child = child, 2*child+1 {
 		if child+1 < len(h) && h[child+1].from.Compare(h[child].from) < 0 {
 			child++
 		}
