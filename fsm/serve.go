@@ -107,7 +107,7 @@ func (r *runner) serveWaiters() bool {
 	if len(ws.ready) == 0 {
 		return false
 	}
-	item, recording := r.item, r.recording
+	item, recording, looked := r.item, r.recording, r.looked
 	if recording != nil {
 		r.recording = &effects{} // discarded: applying the entry serves the waiters again
 	}
@@ -117,7 +117,7 @@ func (r *runner) serveWaiters() bool {
 	}
 	clear(ws.ready)
 	ws.ready = ws.ready[:0]
-	r.item, r.recording = item, recording
+	r.item, r.recording, r.looked = item, recording, looked // the caller counts by Ctx.Looked
 	return true
 }
 

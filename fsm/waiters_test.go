@@ -139,6 +139,12 @@ func TestWorkOfWaitersIsBounded(t *testing.T) {
 	r.tells("a: +OK", "b: +OK", "c: -"+errServedLooked)
 	r.run("RPUSH other y")
 	r.tells("d: *2 $5 other $1 y")
+
+	r.waits("e", "TOIL one") // within the bound, unless it is counted twice
+	req = request(r.op("RPUSH one x"), r.op("eval DBSIZE 0"))
+	entry, batch = evaluated(r.m, r.header(), []*Request{req})
+	r.apply(entry, batch...)
+	r.tells("e: +OK")
 }
 
 func TestWaitersAreServedInOrder(t *testing.T) {
