@@ -177,3 +177,20 @@ func TestCopyCountsGroupsAndConsumers(t *testing.T) {
 		t.Errorf("it counts as %d elements", looked)
 	}
 }
+
+// A copy shares the pages of a large value, but not the list of them.
+func TestCopyCountsLargeValues(t *testing.T) {
+	for add, element := range map[string]string{
+		"SADD": " m%d", "ZADD": " 1 %d", "RPUSH": " %d", "HSET": " %d v",
+	} {
+		r, line := newestRig(t), []byte(add+" {k}")
+		for i := range 4096 {
+			line = fmt.Appendf(line, element, i)
+		}
+		r.run(string(line))
+		r.expect(r.run("COPY {k} {k}to"), ":1 ")
+		if looked := r.m.run.looked; looked != 4 {
+			t.Errorf("after %s it counts as %d elements", add, looked)
+		}
+	}
+}

@@ -37,6 +37,7 @@ const (
 	stepBytes     = 1 << 10 // bytes that are compared: one element
 	comparedSteps = 16      // elements that are compared and not answered: one element
 	passedSteps   = 2048    // elements of a list whose chunks are walked over: one element
+	sharedSteps   = 1024    // elements of a value that is cloned: one element
 	entryFields   = 64      // fields of a stream's entry: one element; each further field is one
 	deliverySteps = 8       // elements per entry delivered to a consumer, its undo included
 	sketchSteps   = 64      // elements per HyperLogLog read
@@ -138,8 +139,9 @@ func (c *Ctx) tooManyToFind(s *keyspace.Stream, ids []keyspace.StreamID) bool {
 }
 
 // copySteps returns how many elements it counts as to clone a value. A clone shares all but the
-// groups and consumers of a stream.
-func copySteps(v keyspace.Value) (n int) {
+// lists of its pages, and the groups and consumers of a stream.
+func copySteps(v keyspace.Value) int {
+	n := v.Count() / sharedSteps
 	if s, ok := v.(*keyspace.Stream); ok {
 		for _, g := range s.Groups() {
 			n += 1 + len(g.Consumers())
