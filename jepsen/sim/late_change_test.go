@@ -114,3 +114,21 @@ func TestCancelledSetSlotStaysCancelled(t *testing.T) {
 		})
 	}
 }
+
+// A move is cancelled, and at once asked for again on a master whose map comes late.
+func TestSetSlotRightAfterACancellation(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond)
+		from := metaLeader(c)
+		to, m := (from+1)%3, c.Node(from).Map()
+		slot := m.Ranges(m.Node(c.Node(from).Self()).Group)[0].Start
+		number, target := fmt.Sprint(slot), string(c.Node(to).Self())
+		c.Net.Delay(c.IP(from), c.IP(to), 100*time.Millisecond)
+		do(t, c, from, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", number, number, "NODE", target)
+		do(t, c, from, "CLUSTER", "CANCELSLOTMIGRATIONS")
+		do(t, c, to, "CLUSTER", "SETSLOT", number, "NODE", target)
+		if !Until(10*time.Second, func() bool { return c.Master(slot) == to }) {
+			t.Error("SETSLOT was answered with OK, but the slot stays")
+		}
+	})
+}

@@ -14,6 +14,9 @@ import (
 // A change of users or functions is answered when all nodes have it, since the client's next
 // command may go to any of them; and have saved it, since they begin with what is saved. The change
 // is committed before that wait begins, so the wait is short and never fails the command.
+//
+// The cancellation of a migration waits likewise. A node that hears of it only after the next
+// SETSLOT would take that move for cancelled too.
 
 // methodAwaitMap takes a version. The empty answer comes when the node's map is at least that new.
 const methodAwaitMap = "node.await-map"
@@ -28,13 +31,18 @@ const (
 	savedPoll = time.Millisecond
 )
 
-// changeEverywhere commits a change, and waits for the nodes that are not marked as failed. It does
-// not wait for a node that refuses the call, as one does that is down or runs an older build.
+// changeEverywhere commits a change, and waits until the nodes have it.
 func (ad *admin) changeEverywhere(ctx context.Context, c slotmap.Change) error {
 	m, err := ad.change(ctx, c)
-	if err != nil {
-		return err
+	if err == nil {
+		ad.awaitEverywhere(ctx, m)
 	}
+	return err
+}
+
+// awaitEverywhere waits until the nodes that are not marked as failed have a map. It does not wait
+// for a node that refuses the call, as one does that is down or runs an older build.
+func (ad *admin) awaitEverywhere(ctx context.Context, m *slotmap.Map) {
 	deadline := time.Now().Add(everywhereTimeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
@@ -53,7 +61,6 @@ func (ad *admin) changeEverywhere(ctx context.Context, c slotmap.Change) error {
 	}
 	_ = ad.topology.awaitSaved(ctx)
 	calls.Wait()
-	return nil
 }
 
 // serveAwaitMap answers methodAwaitMap.

@@ -53,10 +53,13 @@ func (ad *admin) QueueSlots(ctx context.Context, g slotmap.Migration, version ui
 
 // CancelMigrations implements cluster.MigrationAdmin.
 func (ad *admin) CancelMigrations(ctx context.Context, ids []string) error {
-	for _, id := range ids {
-		_, err := ad.change(ctx, slotmap.EndMigration(id, "", time.Now().UnixMilli()))
+	for i, id := range ids {
+		m, err := ad.change(ctx, slotmap.EndMigration(id, "", time.Now().UnixMilli()))
 		if err != nil {
 			return err
+		}
+		if i == len(ids)-1 { // not earlier: the other migrations would go on meanwhile
+			ad.awaitEverywhere(ctx, m)
 		}
 	}
 	return nil
