@@ -202,6 +202,7 @@ func (g *trio) changeLeaders(rnd *rand.Rand) {
 		}
 	}
 	endStalls()
+	time.Sleep(2 * transferFactor * DefaultNodeTimeout) // until the last transfer has been judged
 	g.restartStuck()
 	g.heal()
 	before := g.ackedCount()
@@ -239,7 +240,8 @@ func (g *trio) restartStuck() {
 	}
 }
 
-// cutOffLeader leaves a leader with the largest minority.
+// cutOffLeader leaves a leader with the largest minority. Half of the time the leader alone comes
+// back soon, and its followers stay in the old term.
 func (g *trio) cutOffLeader(rnd *rand.Rand) {
 	i := slices.IndexFunc(g.members, func(m *member) bool { return m.IsLeader() })
 	if i < 0 {
@@ -252,6 +254,13 @@ func (g *trio) cutOffLeader(rnd *rand.Rand) {
 		for _, b := range append(others[majority:], g.members[i]) {
 			g.net.CutBoth(a.name, b.name)
 		}
+	}
+	if rnd.IntN(2) == 0 {
+		time.Sleep(time.Duration(600+rnd.IntN(1000)) * time.Millisecond)
+		for _, a := range others[:majority] {
+			g.net.HealBoth(a.name, g.members[i].name)
+		}
+		time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond)
 	}
 }
 
