@@ -163,7 +163,7 @@ func (r *Replica) open(d Deps) (err error) {
 	r.guarded = guarded
 	r.sized, _ = d.Store.Log.(persistence.SizedLog)
 	if !r.options.exposed.has(hazardRollback) {
-		guarded.committed = r.committed
+		guarded.committed, guarded.rolledBack = r.committed, r.failUnlessWitnessLeads
 	}
 	recent := &recentEntries{LogStore: guarded}
 	r.entries, r.libraryLog.recentEntries = recent, recent

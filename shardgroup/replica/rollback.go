@@ -21,7 +21,9 @@ import (
 //
 // The leader with the other entries may be a witness. It has no data to replace what this member
 // would discard, and may not even have the log to bring another member up to date. So this member
-// keeps what it has, and takes nothing from that leader, until a data member leads.
+// keeps what it has, and takes nothing from that leader, until a data member leads. The filter
+// refuses such requests (leaderLacksCommitted). But the library may commit more before it takes a
+// request that has passed, so the log refuses too (checkRollback).
 
 // leaderLacksCommitted reports whether a leader that has no data lacks entries that this member
 // knows to be committed.
@@ -48,9 +50,18 @@ func (r *Replica) committed() uint64 {
 	return index
 }
 
-// checkRollback fails the member if deleting from..to would cut committed entries off the end of
-// its log. A range that begins at the log's first entry and within our snapshot is compaction, not
-// a rollback; the filter detects a leader that contradicts the snapshot.
+// failUnlessWitnessLeads is called while the library handles a request that contradicts committed
+// entries. The leader that it knows then is the sender.
+func (r *Replica) failUnlessWitnessLeads(err error) {
+	if leader, _ := r.following(); !r.witness(leader) {
+		r.fail(err)
+	}
+}
+
+// checkRollback returns an error, and tells rolledBack, if deleting from..to would cut committed
+// entries off the end of the log. The library refuses the request then. A range that begins at the
+// log's first entry and within our snapshot is compaction, not a rollback; the filter detects a
+// leader that contradicts the snapshot.
 func (l *logStore) checkRollback(from, to uint64) error {
 	if l.committed == nil || l.stores.installing.Load() {
 		return nil
@@ -67,7 +78,7 @@ func (l *logStore) checkRollback(from, to uint64) error {
 	if committed := l.committed(); !head && from <= committed {
 		err := fmt.Errorf("%w: up to index %d, the leader has others from %d on",
 			ErrRolledBack, committed, from)
-		l.stores.fail(err)
+		l.rolledBack(err)
 		return err
 	}
 	return nil

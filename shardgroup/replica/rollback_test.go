@@ -207,7 +207,7 @@ func TestCheckRollback(t *testing.T) {
 			var failure error
 			l := &logStore{
 				newEntries: &entrySignal{},
-				inner:      g.Log, stores: &stores{fail: func(err error) { failure = err }},
+				inner:      g.Log, stores: &stores{}, rolledBack: func(err error) { failure = err },
 				snapshots: &snapshotStore{newest: position{c.snapshot, 3}},
 				committed: func() uint64 { return c.committed },
 			}
@@ -242,6 +242,35 @@ func TestDiscardThatEndsHalfway(t *testing.T) {
 		l.restart()
 		if !l.newcomer.Load() {
 			t.Error("the member would vote")
+		}
+	})
+}
+
+// A witness leads without an entry that a majority has lost. Its request arrives while a slow disk
+// stores that entry, and so before the member knows it to be committed. The member keeps its data.
+func TestWitnessLacksAnEntryThatIsBeingStored(t *testing.T) {
+	withWitness(t, func(t *testing.T, g *trio, a, b, w *member) {
+		g.mustPut(a, "before")
+		g.converge()
+		g.isolate(b)
+		last := b.Last()
+		request := func(from *member, term uint64) *raft.AppendEntriesRequest {
+			return &raft.AppendEntriesRequest{RPCHeader: from.header(), Term: term,
+				PrevLogEntry: last.Index, PrevLogTerm: last.Term, LeaderCommitIndex: last.Index + 1,
+				Entries: []*raft.Log{{Index: last.Index + 1, Term: term, Data: []byte(from.name)}}}
+		}
+		b.slowLog(100 * time.Millisecond)
+		b.receive(request(a, last.Term), nil)
+		answer := <-b.receive(request(w, last.Term+1), nil)
+		if answer.Response.(*raft.AppendEntriesResponse).Success || b.Last().Term != last.Term {
+			t.Error("it has taken the witness's entry")
+		}
+		b.expectHealthy()
+
+		b.receive(request(a, last.Term+2), nil)
+		g.eventually("a data member rolls it back", func() bool { return len(b.Failed()) > 0 })
+		if err := <-b.Failed(); !errors.Is(err, ErrRolledBack) {
+			t.Error(err)
 		}
 	})
 }

@@ -203,6 +203,7 @@ type logStore struct {
 	retain     func() uint64 // nil: no limit
 	trailing   func() uint64 // entries that stay when a snapshot is taken
 	committed  func() uint64 // this member's commit index; nil: no check for rollbacks
+	rolledBack func(error)   // told of a rollback
 	flusher    *flusher
 	deferred   func([]*raft.Log) bool // whether entries may be stored before they are durable
 	newEntries *entrySignal           // told of what was stored
@@ -302,7 +303,7 @@ func allowance(entries []*raft.Log) time.Duration {
 //
 // Otherwise the range is either a prefix that a snapshot replaces, which is deleted as far as
 // trailing and retain allow, or a suffix that conflicts with the leader's log. If such a suffix has
-// committed entries, the member fails.
+// committed entries, it stays: see rollback.go.
 func (l *logStore) DeleteRange(from, to uint64) error {
 	l.flusher.awaitSync()
 	to, err := l.limit(from, to)
