@@ -171,7 +171,12 @@ func TestCandidateThatGotASnapshotVotes(t *testing.T) {
 		g.eventually("a candidate", behind.isCandidate)
 		l.crash()
 		g.net.HealBoth(ahead.name, behind.name)
-		snapshot.send(ahead, behind)
+		if err := (<-behind.receive(&snapshot.req, snapshot.data)).Error; !errors.Is(err, errCandidate) {
+			t.Errorf("its answer: %v", err)
+		}
+		if leader, _ := behind.following(); leader == "" {
+			t.Fatal("the library knows no leader: the test shows nothing")
+		}
 		if leader, _ := behind.Leader(); leader != "" {
 			t.Errorf("a candidate knows %s as its leader", leader)
 		}
@@ -436,4 +441,55 @@ func TestWrongTailInFiles(t *testing.T) {
 			g.converge()
 		})
 	}
+}
+
+// A candidate among three voters is sent a snapshot with five, while a pre-vote for it is on its
+// way. Two votes must not elect it: the other three have committed an entry.
+func TestCandidateIsSentMoreVoters(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, candidate, voter := g.member("a"), g.member("b"), g.member("c")
+		for m, timeout := range map[*member]time.Duration{l: time.Minute, candidate: 8 * time.Second} {
+			m.shutdown()
+			m.options.NodeTimeout = timeout
+			m.restart()
+		}
+		g.eventually("a transfer", func() bool {
+			_ = g.leader().Transfer(t.Context(), l.options.ID)
+			return g.leader() == l
+		})
+		learners := []*member{g.join("d"), g.join("e")}
+		connected := candidate.transport.announceTransfer(voter.options.ID)
+		if err := errors.Join(connected, l.AddLearner("d:1"), l.AddLearner("e:1")); err != nil {
+			t.Fatal(err)
+		}
+		g.mustPut(l, "before")
+		g.converge()
+		g.isolate(candidate)
+		g.isolate(voter)
+		g.net.Heal(candidate.name, voter.name)
+		g.eventually("a pre-vote", voter.filter.sawPreVote.Load)
+
+		g.net.HealBoth(l.name, voter.name)
+		for _, m := range learners {
+			g.eventually("a promotion", func() bool { return l.Promote(t.Context(), m.options.ID) == nil })
+		}
+		g.mustPut(l, "in the snapshot")
+		if err := l.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		g.eventually("the voter has that", func() bool { return voter.fsm.has("in the snapshot") })
+		g.net.CutBoth(l.name, voter.name)
+		s := l.newestSnapshot()
+		<-candidate.receive(&s.req, s.data)
+		g.mustPut(l, "acknowledged")
+
+		g.eventually("the voter misses its leader", voter.isCandidate)
+		g.net.Heal(voter.name, candidate.name)
+		g.eventually("an election", func() bool { return voter.Term() > l.Term() })
+		if candidate.poll(t.Context(), time.Second, candidate.IsLeader) {
+			t.Errorf("two of %d voters have elected it", candidate.Configuration().Voters())
+		}
+		g.net.HealAll()
+		g.converge()
+	})
 }

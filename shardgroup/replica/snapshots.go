@@ -463,7 +463,7 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	}
 	answer := make(chan raft.RPCResponse, 1)
 	original := *rpc
-	rpc.RespChan = answer
+	rpc.RespChan, rpc.Reader = answer, incomingSnapshot{rpc.Reader, f.member}
 	f.offered.Store(req.LastLogIndex)
 	f.member.installing(true)
 	defer f.member.installing(false)
@@ -483,6 +483,27 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 		f.failIfNotLoaded(req.LastLogIndex, a.Error)
 	}
 	original.Respond(a.Response, a.Error)
+}
+
+var errCandidate = errors.New("a candidate installs no snapshot")
+
+// incomingSnapshot is the data of a leader's snapshot, which a candidate cannot read. The library
+// would go on with its election: it would ask the snapshot's voters, but need only as many votes as
+// before. The leader's next heartbeat ends the candidacy, and the leader sends the snapshot again.
+//
+// The role is checked while the library reads, since its timer may change it until then.
+type incomingSnapshot struct {
+	data   io.Reader
+	member memberView
+}
+
+// Read implements io.Reader.
+func (s incomingSnapshot) Read(b []byte) (int, error) {
+	if s.member.isCandidate() {
+		_, _ = io.Copy(io.Discard, s.data) // or it would be taken for the connection's next request
+		return 0, errCandidate
+	}
+	return s.data.Read(b)
 }
 
 // awaitAppend waits until the library is done with the AppendEntries that it took last, whose
