@@ -171,7 +171,8 @@ func TestCandidateThatGotASnapshotVotes(t *testing.T) {
 		g.eventually("a candidate", behind.isCandidate)
 		l.crash()
 		g.net.HealBoth(ahead.name, behind.name)
-		if err := (<-behind.receive(&snapshot.req, snapshot.data)).Error; !errors.Is(err, errCandidate) {
+		err := (<-behind.receive(&snapshot.req, snapshot.data)).Error
+		if !errors.Is(err, errCandidate) {
 			t.Errorf("its answer: %v", err)
 		}
 		if leader, _ := behind.following(); leader == "" {
@@ -471,7 +472,7 @@ func TestCandidateIsSentMoreVoters(t *testing.T) {
 
 		g.net.HealBoth(l.name, voter.name)
 		for _, m := range learners {
-			g.eventually("a promotion", func() bool { return l.Promote(t.Context(), m.options.ID) == nil })
+			g.eventually("its vote", func() bool { return l.Promote(t.Context(), m.options.ID) == nil })
 		}
 		g.mustPut(l, "in the snapshot")
 		if err := l.TakeSnapshot(); err != nil {
