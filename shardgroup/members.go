@@ -366,12 +366,14 @@ func nextStep(self string, have replica.Configuration, w wanted, peers map[strin
 	if s := nextWitness(in, w, peers); s.kind != stepNone {
 		return s
 	}
-	if !catchingUp(in, w.data, peers) {
-		for _, out := range w.removalOrder(unwanted) {
-			if !in[out] || canSpare(have, out, peers) &&
-				(have.Voters()%2 == 0 || w.complete(out, in, wantedIDs, peers)) {
-				return step{stepRemove, out}
-			}
+	for _, out := range w.removalOrder(unwanted) {
+		replaced := slotmap.IsWitnessID(out) && in[w.witness]
+		if catchingUp(in, w.data, peers) && !replaced {
+			continue
+		}
+		if !in[out] || canSpare(have, out, peers) &&
+			(have.Voters()%2 == 0 || w.complete(out, in, wantedIDs, peers)) {
+			return step{stepRemove, out}
 		}
 	}
 	if !slices.Contains(wantedIDs, self) {
@@ -490,7 +492,8 @@ func votes(in map[string]bool, servers []string) (n int) {
 }
 
 // catchingUp reports whether a live data member has yet to be promoted. Unwanted servers stay until
-// then, since their votes may be needed.
+// then, since their votes may be needed. A witness whose successor votes does not: it would only
+// enlarge the quorum.
 func catchingUp(in map[string]bool, data []string, peers map[string]peerState) bool {
 	for _, id := range data {
 		if !in[id] && (peers[id].alive || peers[id].copying) {

@@ -418,6 +418,29 @@ func TestWitnessIsReplacedBesideALearner(t *testing.T) {
 	}
 }
 
+// A second replica copies the data for a long time, and the witness fails. It loses its vote when
+// the next one votes: with four votes the group could lose neither that one nor its master.
+func TestWitnessIsReplacedDuringALongCopy(t *testing.T) {
+	bare(t, 7, func(t *testing.T, c *Cluster) {
+		late, witness := addLearner(t, c)
+		for i := range 1000 {
+			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
+		}
+		c.Net.Narrow(c.Name(0), c.Name(late), 10_000)
+		c.Net.HealBoth(c.Name(0), c.Name(late))
+		time.Sleep(5 * time.Second) // the master hears the replica again
+		group, old := groupOf(c, 0), killUntilFailed(t, c, witness)
+		if !Until(10*time.Second, func() bool { return !c.counts(0, group, old) }) {
+			t.Error("the failed witness keeps its vote")
+		}
+		if c.votes(0, late) {
+			t.Fatal("the copy has ended too early")
+		}
+		time.Sleep(time.Second) // the removal is committed
+		firstReplicaTakesOver(t, c)
+	})
+}
+
 // The witness that votes in place of a dead learner is named in the map again: no data are copied.
 func TestWitnessStaysBesideADeadLearner(t *testing.T) {
 	bare(t, 7, func(t *testing.T, c *Cluster) {
