@@ -31,13 +31,20 @@ const maxRelaySearch = time.Second
 // needsRelay reports whether no leader was heard for longer than an election takes.
 func (m *Member) needsRelay() bool { return m.replica.LeaderSilence() > 2*m.opt.NodeTimeout }
 
-// relay has another node send a change to the leader.
+// relay has another node send a change to the leader. If that node cannot tell the outcome, it may
+// have lost its connection or be stopping, and the change may arrive until its deadline
+// (bus/late.go). The caller cannot see that in the error, so relay does not return before.
 func (m *Member) relay(ctx context.Context, c slotmap.Change) (changeAnswer, error) {
 	via := m.findRelay(ctx)
 	if via == "" {
 		return changeAnswer{}, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
 	}
-	return m.forward(ctx, via, methodRelay, c)
+	a, err := m.forward(ctx, via, methodRelay, c)
+	var remote *bus.RemoteError
+	if errors.As(err, &remote) && remote.Code == codeUnknown {
+		<-ctx.Done()
+	}
+	return a, err
 }
 
 // findRelay asks a few random nodes at once, and returns the first that can relay, "" for none.
@@ -96,20 +103,15 @@ func (m *Member) serveRelay(ctx context.Context, from bus.Identity, body []byte)
 	return seal(envelopeAnswer, a)
 }
 
-// passOn calls serveChange on the leader. If the connection is lost the change may still arrive
-// until its deadline (bus/late.go). The sender cannot know that, so it is not answered before.
+// passOn calls serveChange on the leader.
 func (m *Member) passOn(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	leader := m.Leader()
 	if leader == "" || leader == m.opt.Self {
 		return m.serveChange(ctx, from, body)
 	}
 	answer, err := m.deps.Bus.Call(ctx, leader, methodChange+m.suffix(), body)
-	if err == nil {
-		return answer, nil
+	if err != nil {
+		return nil, withCode(forwardError(err))
 	}
-	err = forwardError(err)
-	if errors.Is(err, ErrUnknownOutcome) && errors.Is(err, bus.ErrConnectionLost) {
-		<-ctx.Done()
-	}
-	return nil, withCode(err)
+	return answer, nil
 }

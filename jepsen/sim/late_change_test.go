@@ -51,26 +51,34 @@ func TestChangeGivenUpEarlyIsNotRun(t *testing.T) {
 	})
 }
 
-// The same where the connection is that of a node which relays the change.
+// The same where the connection is that of a node which relays the change, and may stop meanwhile.
 func TestRelayedChangeGivenUpEarlyIsNotRun(t *testing.T) {
-	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
-		leader := metaLeader(c)
-		from, via := (leader+1)%5, (leader+2)%5
-		c.Isolate(from)
-		c.Net.HealBoth(c.Name(from), c.Name(via))
-		time.Sleep(10 * time.Second)        // its other connections are given up
-		do(t, c, from, "FUNCTION", "FLUSH") // the connection to the leader is in use
-		c.Net.CutBoth(c.Name(via), c.Name(leader))
-		if c.Call(from, "FUNCTION", "FLUSH").Err == nil {
-			t.Fatal("the change went over a cut link")
-		}
-		do(t, c, leader, loadIncr("")...)
-		c.Net.HealAll()
-		time.Sleep(15 * time.Second) // the change arrives
-		if len(c.Call(leader, "FUNCTION", "LIST").Value.Array()) != 1 {
-			t.Error("the library that was loaded last is gone")
-		}
-	})
+	for _, stops := range []bool{false, true} {
+		simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+			leader := metaLeader(c)
+			from, via := (leader+1)%5, (leader+2)%5
+			c.Isolate(from)
+			c.Net.HealBoth(c.Name(from), c.Name(via))
+			time.Sleep(10 * time.Second)        // its other connections are given up
+			do(t, c, from, "FUNCTION", "FLUSH") // the connection to the leader is in use
+			c.Net.CutBoth(c.Name(via), c.Name(leader))
+			answer := make(chan error)
+			go func() { answer <- c.Call(from, "FUNCTION", "FLUSH").Err }()
+			if stops {
+				time.Sleep(700 * time.Millisecond) // the change is on its way
+				c.Stop(via)
+			}
+			if <-answer == nil {
+				t.Fatal("the change went over a cut link")
+			}
+			do(t, c, leader, loadIncr("")...)
+			c.Net.HealAll()
+			time.Sleep(15 * time.Second) // the change arrives
+			if len(c.Call(leader, "FUNCTION", "LIST").Value.Array()) != 1 {
+				t.Errorf("stops %t: the library that was loaded last is gone", stops)
+			}
+		})
+	}
 }
 
 // Of two SETSLOT NODE that are answered OK the second counts.
