@@ -52,29 +52,19 @@ func unnoticed(seen []*sighting) (n int) {
 // mutants runs servers with planted mistakes, one after the other, and prints which workload has
 // noticed which mistake, and how soon.
 func mutants(ctx context.Context, s *settings, out, progress io.Writer) error {
-	all, err := mutant.All()
+	chosen, err := mutant.All()
+	if s.mutants != nil {
+		chosen, err = mutant.Named(s.mutants...)
+	}
 	if err != nil {
 		return err
-	}
-	var names []string
-	for _, m := range all {
-		names = append(names, m.Name)
-	}
-	for _, name := range s.mutants {
-		if !slices.Contains(names, name) {
-			return fmt.Errorf("there is no mutant %q; there are %s", name,
-				strings.Join(names, ", "))
-		}
 	}
 	source, err := mutant.Source()
 	if err != nil {
 		return err
 	}
 	var seen []*sighting
-	for _, m := range all {
-		if s.mutants != nil && !slices.Contains(s.mutants, m.Name) {
-			continue
-		}
+	for _, m := range chosen {
 		fmt.Fprintf(progress, "\n%s: %s\n", m.Name, m.About)
 		if why := missing(m.Faults); why != nil {
 			fmt.Fprintln(progress, why)

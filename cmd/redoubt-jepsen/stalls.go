@@ -36,6 +36,11 @@ func stalls(ctx context.Context, args []string, out, progress io.Writer) error {
 	hours := f.Float64("hours", 0, "go on for so long (default: one round)")
 	seed := f.Uint64("seed", uint64(time.Now().Unix()), "of the first schedule; not of the stalls")
 	dir := f.String("out", filepath.Join(resultsDir, "stalls"), "directory for the logs of failures")
+	var planted []mutant.Mutant
+	f.Func("mutant", "plant this mistake, such as heartbeats-overtake", func(name string) (err error) {
+		planted, err = mutant.Named(name)
+		return err
+	})
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -49,7 +54,7 @@ func stalls(ctx context.Context, args []string, out, progress io.Writer) error {
 	defer os.RemoveAll(h.work)
 	for _, t := range stalledTests {
 		fmt.Fprintf(progress, "building %s with stalls; the first time that takes minutes\n", t.pkg)
-		if err := h.build(t); err != nil {
+		if err := h.build(t, planted); err != nil {
 			return err
 		}
 	}
@@ -91,12 +96,12 @@ func newStallHunt(logs string) (h *stallHunt, err error) {
 
 func (h *stallHunt) program(t stalledTest) string { return filepath.Join(h.work, t.name, "test") }
 
-func (h *stallHunt) build(t stalledTest) error {
+func (h *stallHunt) build(t stalledTest, planted []mutant.Mutant) error {
 	work := filepath.Dir(h.program(t))
 	if err := os.Mkdir(work, 0o755); err != nil {
 		return err
 	}
-	return mutant.BuildWithStalls(h.source, work, h.program(t), t.pkg)
+	return mutant.BuildWithStalls(h.source, work, h.program(t), t.pkg, planted...)
 }
 
 // playRound runs each test, and keeps the output of those that fail.

@@ -79,6 +79,20 @@ func All() ([]Mutant, error) {
 	return readPatches("patches")
 }
 
+// Named returns the mutants with these names, in the order of All.
+func Named(wanted ...string) ([]Mutant, error) {
+	all, err := All()
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range wanted {
+		if !slices.ContainsFunc(all, func(m Mutant) bool { return m.Name == name }) {
+			return nil, fmt.Errorf("there is no mutant %q; there are %s", name, names(all))
+		}
+	}
+	return slices.DeleteFunc(all, func(m Mutant) bool { return !slices.Contains(wanted, m.Name) }), nil
+}
+
 // Clock makes a server whose wall clock can be set: the file "clock" in its working directory says
 // by how many seconds it is off. It is no mistake, but needed for one kind of fault.
 func Clock() (Mutant, error) {
