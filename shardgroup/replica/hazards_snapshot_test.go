@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -154,6 +155,9 @@ func lateSnapshot(t *testing.T, h hazards) (lost bool) {
 	return lost
 }
 
+// stayCandidate makes a candidate one by transfer: no heartbeat of its term ends this election.
+func (m *member) stayCandidate() { m.filter.takeOver(m.ctx.Done()) }
+
 // A candidate gets a snapshot, and its sender is lost. The other voter has the longer log, and
 // needs the candidate's vote.
 func TestCandidateThatGotASnapshotVotes(t *testing.T) {
@@ -171,6 +175,7 @@ func TestCandidateThatGotASnapshotVotes(t *testing.T) {
 		g.eventually("a candidate", behind.isCandidate)
 		l.crash()
 		g.net.HealBoth(ahead.name, behind.name)
+		behind.stayCandidate()
 		err := (<-behind.receive(&snapshot.req, snapshot.data)).Error
 		if !errors.Is(err, errCandidate) {
 			t.Errorf("its answer: %v", err)
@@ -481,6 +486,7 @@ func TestCandidateIsSentMoreVoters(t *testing.T) {
 		g.eventually("the voter has that", func() bool { return voter.fsm.has("in the snapshot") })
 		g.net.CutBoth(l.name, voter.name)
 		s := l.newestSnapshot()
+		candidate.stayCandidate()
 		<-candidate.receive(&s.req, s.data)
 		g.mustPut(l, "acknowledged")
 
@@ -491,6 +497,36 @@ func TestCandidateIsSentMoreVoters(t *testing.T) {
 			t.Errorf("two of %d voters have elected it", candidate.Configuration().Voters())
 		}
 		g.net.HealAll()
+		g.converge()
+	})
+}
+
+// A partition interrupts a snapshot, and the member becomes a candidate. Afterwards the snapshot
+// arrives before any heartbeat. It is not sent in vain.
+func TestSnapshotEndsACandidacy(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		behind := g.others(l)[0]
+		behind.shutdown()
+		for i := range 200 {
+			g.mustPut(l, fmt.Sprint(i, strings.Repeat("x", 10_000)))
+		}
+		if err := l.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		g.net.Narrow(l.name, behind.name, 1<<20)
+		g.net.Delay(l.name, behind.name, time.Millisecond)
+		behind.restart()
+		g.eventually("a snapshot", behind.Installing)
+		g.isolate(behind)
+		g.net.Reset(l.name, behind.name)
+		g.eventually("a candidate", behind.isCandidate)
+		g.net.HealAll()
+		g.eventually("the snapshot again", behind.Installing)
+		g.eventually("its end", func() bool { return !behind.Installing() })
+		if behind.SnapshotIndex() == 0 {
+			t.Error("the snapshot was sent in vain")
+		}
 		g.converge()
 	})
 }

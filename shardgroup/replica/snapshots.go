@@ -457,6 +457,9 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 		rpc.Respond(nil, errFailed)
 		return
 	}
+	if f.member.isCandidate() { // a heartbeat in the sender's name ends that: see incomingSnapshot
+		f.ownRequest(&raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}, stop)
+	}
 	if f.hasContentOf(req) && !f.exposed.has(hazardInstall) {
 		f.decline(rpc, req, stop)
 		return
@@ -489,9 +492,11 @@ var errCandidate = errors.New("a candidate installs no snapshot")
 
 // incomingSnapshot is the data of a leader's snapshot, which a candidate cannot read. The library
 // would go on with its election: it would ask the snapshot's voters, but need only as many votes as
-// before. The leader's next heartbeat ends the candidacy, and the leader sends the snapshot again.
+// before.
 //
-// The role is checked while the library reads, since its timer may change it until then.
+// A refusal wastes the whole snapshot, so install ends a candidacy first. But the library's timer
+// may begin one just after install has looked, and a candidate by transfer stays one until its
+// election times out. So the role is checked again while the library reads.
 type incomingSnapshot struct {
 	data   io.Reader
 	member memberView
