@@ -207,6 +207,11 @@ func TestRefusalOfLateSnapshotsIsNeeded(t *testing.T) {
 // log just before that, so it sends a snapshot. The follower, which was started again and has not
 // applied anything yet, still knows the members.
 func TestSnapshotBeforeKnownEntries(t *testing.T) {
+	t.Run("in the member's term", func(t *testing.T) { testSnapshotBeforeKnownEntries(t, 0) })
+	t.Run("in a later term", func(t *testing.T) { testSnapshotBeforeKnownEntries(t, 1) })
+}
+
+func testSnapshotBeforeKnownEntries(t *testing.T, termsAhead uint64) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
 		f, other := g.others(l)[0], g.others(l)[1]
@@ -222,9 +227,14 @@ func TestSnapshotBeforeKnownEntries(t *testing.T) {
 		f.crash()
 		g.net.CutBoth(l.name, f.name)
 		f.restart()
+		snapshot.req.Term += termsAhead
 		snapshot.send(other, f)
+		if _, ok := f.Configuration().Find("d:1"); !ok || f.Term() != snapshot.req.Term {
+			t.Errorf("it is in term %d, with the members %v", f.Term(), f.Configuration())
+		}
 		g.net.HealAll()
-		g.mustPut(l, "last")
+		g.eventually("the sender's term", func() bool { return l.Term() >= snapshot.req.Term })
+		g.mustPut(g.leader(), "last")
 		g.converge()
 	})
 }

@@ -457,7 +457,9 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 		rpc.Respond(nil, errFailed)
 		return
 	}
-	if f.member.isCandidate() { // a heartbeat in the sender's name ends that: see incomingSnapshot
+	// A heartbeat in the sender's name makes this member its follower. A candidate cannot read the
+	// snapshot (incomingSnapshot), and decline answers in the sender's term.
+	if f.member.isCandidate() || req.Term > f.member.Term() {
 		f.ownRequest(&raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}, stop)
 	}
 	if f.hasContentOf(req) && !f.exposed.has(hazardInstall) {
