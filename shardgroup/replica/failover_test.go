@@ -182,8 +182,9 @@ func (g *trio) changeLeaders(rnd *rand.Rand) {
 	var writers sync.WaitGroup
 	defer writers.Wait()
 	defer stop()
+	changesVotes := rnd.IntN(2) == 0
 	for _, m := range g.members {
-		writers.Go(func() { g.writeBursts(writing, m) })
+		writers.Go(func() { g.writeBursts(writing, m, changesVotes) })
 	}
 	endStalls := stall.Begin(15*time.Minute<<rnd.IntN(3), func(what string) {
 		g.t.Log(time.Now().Format(time.StampMilli), what)
@@ -214,11 +215,15 @@ func (g *trio) changeLeaders(rnd *rand.Rand) {
 
 // writeBursts proposes to a member whenever it takes itself for the leader. It does not wait for
 // answers in between, so a leader that is cut off gets a tail of uncommitted entries.
-func (g *trio) writeBursts(ctx context.Context, m *member) {
+func (g *trio) writeBursts(ctx context.Context, m *member, changesVotes bool) {
 	var puts sync.WaitGroup
 	defer puts.Wait()
 	for burst := 0; ctx.Err() == nil; burst++ {
 		time.Sleep(rand.N(400 * time.Millisecond))
+		if changesVotes && rand.IntN(10) == 0 {
+			id := idOf(g.members[rand.IntN(len(g.members))].name)
+			puts.Go(func() { changeVote(ctx, m.running.Load(), id) })
+		}
 		for i := rand.IntN(8); i >= 0 && m.running.Load().IsLeader(); i-- {
 			puts.Go(func() { _ = g.put(m, fmt.Sprint(m.name, burst, ".", i)) })
 		}
@@ -300,12 +305,17 @@ func (g *trio) mischief(rnd *rand.Rand) {
 	case 10:
 		_ = a.Compact()
 	case 11:
-		if s, _ := a.Configuration().Find(b.options.ID); a == b || !a.IsLeader() {
-			return
-		} else if s.Voter {
-			_ = a.Demote(g.t.Context(), b.options.ID)
-		} else {
-			_ = a.Promote(g.t.Context(), b.options.ID)
-		}
+		changeVote(g.t.Context(), a.Replica, b.options.ID)
+	}
+}
+
+// changeVote takes another server's vote or gives it one, if r leads.
+func changeVote(ctx context.Context, r *Replica, id string) {
+	switch s, _ := r.Configuration().Find(id); {
+	case id == r.options.ID || !r.IsLeader():
+	case s.Voter:
+		_ = r.Demote(ctx, id)
+	default:
+		_ = r.Promote(ctx, id)
 	}
 }
