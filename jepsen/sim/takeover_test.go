@@ -714,3 +714,32 @@ func TestOldMasterLearnsWhileItLoads(t *testing.T) {
 		}
 	})
 }
+
+// A master and its witness come back without their data. The map still names that master, and no
+// node is marked as failed. All answers say that the group is down, and the replica names TAKEOVER.
+func TestMasterAndWitnessLoseTheirData(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const key, master, replica = "a", 2, 5
+		do(t, c, master, "SET", key, "1")
+		do(t, c, master, "WAIT", "1", "5000")
+		witness := c.witnessOf(master, groupOf(c, master))
+		c.Kill(master, witness)
+		c.Wipe(master, false)
+		c.Wipe(witness, false)
+		back(t, c, master, witness)
+		time.Sleep(10 * time.Second) // long enough to be taken for a cut link
+		for _, i := range []int{master, replica} {
+			if state := c.Info(i, "cluster_state", "CLUSTER", "INFO"); state != "fail" {
+				t.Errorf("host %d: cluster_state is %s", i, state)
+			}
+			refused(t, c, i, "CLUSTERDOWN", "GET", key)
+			refused(t, c, i, "CLUSTERDOWN", "DBSIZE")
+			refused(t, c, i, "CLUSTERDOWN", "SYNC")
+		}
+		if why := c.Info(replica, "raft_pending", "INFO", "raft"); !strings.Contains(why, "TAKEOVER") {
+			t.Errorf("raft_pending is %q", why)
+		}
+		takeOver(t, c, replica)
+		awaitValue(t, c, replica, key, "1")
+	})
+}

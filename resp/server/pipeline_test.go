@@ -186,21 +186,20 @@ func TestQueryLimit(t *testing.T) {
 func TestNotRun(t *testing.T) {
 	lines := []string{"GET n", "INCR n", "GET n", "PING", "NOSUCH x", "MULTI", "SET n 5", "EXEC",
 		"DBSIZE", "FLUSHALL"}
-	answers := func(keyed, keyless string) string {
+	answers := func(keyed, keylessRead, keylessWrite string) string {
 		return "$-1|-" + keyed + "|-" + keyed +
 			"|+PONG|-ERR unknown command 'NOSUCH', with args beginning with: 'x' |+OK|+QUEUED|-" +
-			keyed +
-			"|-TRYAGAIN Multiple keys request during rehashing of slot|-" + keyless + "|"
+			keyed + "|-" + keylessRead + "|-" + keylessWrite + "|"
 	}
 	tests := []struct {
 		name   string
 		leader slotmap.NodeID
 		want   string
 	}{
-		{"still leading", nodeSelf, answers(resp.ErrTryAgain, resp.ErrTryAgain)},
+		{"still leading", nodeSelf, answers(resp.ErrTryAgain, resp.ErrTryAgain, resp.ErrTryAgain)},
 		{"another leads", nodePartner, answers("MOVED 3432 10.0.0.2:7002",
-			resp.ErrReadOnlyReplica)},
-		{"nobody leads", "", answers(resp.ErrClusterDown, resp.ErrClusterDown)},
+			resp.ErrTryAgain, resp.ErrReadOnlyReplica)},
+		{"nobody leads", "", answers(resp.ErrClusterDown, resp.ErrClusterDown, resp.ErrClusterDown)},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

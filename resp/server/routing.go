@@ -179,7 +179,7 @@ func (v *routes) moved(q routeQuery, leader slotmap.NodeID, cfg *config.Cluster)
 func (s *Server) redirect(op *fsm.Op, by asker) string {
 	slot := slotOfOp(op)
 	if slot == fsm.NoSlot {
-		if !op.IsWrite() || s.shard.Leading() {
+		if s.shard.Leading() || !op.IsWrite() && s.shard.Leader() != "" {
 			return resp.ErrTryAgain
 		}
 		return s.notLeading()
@@ -271,7 +271,7 @@ func (q *call) opSlot(c *Conn) int32 {
 	return q.slot
 }
 
-// notLeading is the error for a write without keys on a node that does not lead its group.
+// notLeading is the error for a command without keys that needs a leader, which this node is not.
 func (s *Server) notLeading() string {
 	switch s.shard.Leader() {
 	case "":

@@ -319,7 +319,7 @@ func (in *inspector) groupPending() string {
 	}
 	group := m.Group(me.Group)
 	if g.Leader() == "" {
-		return "the group has no leader"
+		return in.leaderPending(m, g)
 	}
 	if g.Leader() != group.Leader {
 		return fmt.Sprintf("the group's leader is %s, the map still shows %q",
@@ -361,6 +361,18 @@ func (in *inspector) groupPending() string {
 		return "keys of slots are on their way"
 	}
 	return ""
+}
+
+// leaderPending is groupPending for a member that knows no leader. It names TAKEOVER only after the
+// group has had the time for an election.
+func (in *inspector) leaderPending(m *slotmap.Map, g *shardgroup.Group) string {
+	const why = "the group has no leader"
+	if in.shard.knownLeader() != "" || !masterLostData(m, g) ||
+		g.Replica().LeaderSilence() < detectionTimeouts*in.nodeTimeout() {
+		return why
+	}
+	return why + ", and its master has lost its data: start its nodes that are down; " +
+		"if no majority has kept its data, send this node CLUSTER FAILOVER TAKEOVER"
 }
 
 // failedLearner returns a staying member that has failed and has no vote, "" if there is none.

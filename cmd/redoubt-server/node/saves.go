@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/resp/server/info"
@@ -204,7 +205,14 @@ func (s *saves) WriteData(ctx context.Context, w io.Writer) error {
 	if g == nil {
 		return errNoGroup
 	}
-	return g.WriteData(ctx, w)
+	err := g.WriteData(ctx, w)
+	switch {
+	case !errors.Is(err, shardgroup.ErrNotRun):
+		return err
+	case s.shard.Leader() == "":
+		return replyError(resp.ErrClusterDown)
+	}
+	return replyError("ERR this node cannot confirm that it has all acknowledged writes, try again")
 }
 
 // run saves on a goroutine of its own. The caller has begun it.

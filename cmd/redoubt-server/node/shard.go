@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 	"weak"
@@ -13,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -273,10 +275,24 @@ func (s *shard) unreachableLeader() slotmap.NodeID {
 		return ""
 	}
 	leader := m.Node(m.Group(g.ID()).Leader)
-	if leader == nil || leader.Failed || leader.ID == s.topology.Self() {
+	if leader == nil || leader.Failed || leader.ID == s.topology.Self() || masterLostData(m, g) {
 		return ""
 	}
 	return leader.ID
+}
+
+// masterLostData reports whether the map's leader of g has come back without its data: g knows it
+// only under another incarnation. It cannot lead before another leader has added it again.
+func masterLostData(m *slotmap.Map, g *shardgroup.Group) bool {
+	master, c := m.Node(masterOf(m.Group(g.ID()))), g.Replica().Configuration()
+	if master == nil {
+		return false
+	}
+	_, added := c.Find(master.ServerID())
+	return !added && slices.ContainsFunc(c.Servers, func(s replica.Server) bool {
+		id, _, _ := slotmap.SplitServerID(s.ID)
+		return id == master.ID && !slotmap.IsWitnessID(s.ID)
+	})
 }
 
 // knownLeader returns the leader that this member knows of, or "". A member whose disk is full, or
