@@ -369,3 +369,28 @@ func TestResetOfOneOfTheLastTwoVoters(t *testing.T) {
 		})
 	}
 }
+
+// A replica is down while all other nodes are reset, its master first. The witness is refused, and
+// cannot forget the replica, the only node that stays. It names a way out, which works.
+func TestResetOfAllButADeadReplica(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 3
+		masterID, replicaID := string(c.Node(master).Self()), string(c.Node(replica).Self())
+		witness := c.witnessOf(master, groupOf(c, master))
+		c.Kill(replica)
+		time.Sleep(3 * time.Second) // it is marked as failed
+		do(t, c, master, "FLUSHALL")
+		do(t, c, master, "CLUSTER", "RESET")
+		refused(t, c, witness, "this node's vote", "CLUSTER", "RESET")
+		refused(t, c, 3-witness, "this node's vote", "CLUSTER", "RESET")
+		refused(t, c, witness, "start it", "CLUSTER", "FORGET", replicaID)
+		if nodes := do(t, c, witness, "CLUSTER", "NODES"); strings.Contains(nodes, masterID) {
+			t.Errorf("the master that has left is named:\n%s", nodes)
+		}
+		back(t, c, replica)
+		for i := range c.hosts {
+			await(t, "the node is alone", func() bool { return len(c.Node(i).Map().Nodes()) == 1 })
+		}
+		do(t, c, replica, "CLUSTER", "RESET")
+	})
+}

@@ -52,6 +52,11 @@ var errForgetLast = replyError("ERR all other nodes with the data of the node to
 var errForgetSuccessor = replyError("ERR the master of the node to be forgotten is being " +
 	"forgotten too, and has no other replica to hand its keys to: give it one first")
 
+// errForgetOnlyStaying refuses FORGET of the only node that is not leaving.
+var errForgetOnlyStaying = replyError("ERR all other nodes are leaving the cluster, so that node " +
+	"has to stay: start it if it is down. " +
+	"If it is gone for good, stop the remaining nodes and remove their files")
+
 // Errors of FORGET for the last member of a group that has no slots according to a rebuilt map.
 var (
 	errForgetClaims = replyError("ERR the metadata group was rebuilt, and has missed that the node " +
@@ -635,6 +640,8 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 		}
 	} else if errors.Is(err, slotmap.ErrLastHolder) && waitsToHandOver(m, node) {
 		return errForgetSuccessor
+	} else if errors.Is(err, slotmap.ErrBadChange) { // SetLeaving has no other reason for it
+		return errForgetOnlyStaying
 	} else if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
 		return clientError(err)
 	}

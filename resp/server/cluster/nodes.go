@@ -71,7 +71,7 @@ func (v *view) nodeLine(n *slotmap.Node) string {
 	}
 	master := v.masterOf(n)
 	shown := master
-	if master == n.ID {
+	if master == n.ID || v.find(master) == nil { // Redis does not name a forgotten master either
 		shown = "-"
 	}
 	fmt.Fprintf(&b, " %s %s 0 %d %d %s", v.nodeFlags(n), shown, v.pong(n), v.epoch(n), v.link(n))
