@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,9 @@ import (
 // the masters of its keys (import_send.go). Values that are too large for one command are built
 // from parts under another name, and then renamed (import_large.go). So a key is there whole, or
 // not at all, whatever ends the import.
+//
+// Of several files, all get the first pass before any gets the second. They are not compared with
+// each other: a key that two of them have is found by the second pass.
 //
 // An import that was interrupted is repeated with --keep, which loads what is missing, or with
 // --replace.
@@ -60,7 +64,7 @@ const (
 
 // importOptions is the command line of import.
 type importOptions struct {
-	file    string
+	files   []string
 	addrs   addresses
 	access  access
 	replace bool
@@ -95,26 +99,25 @@ func (o *importOptions) leavesOut(v rdb.Value) bool {
 
 func parseImport(args []string) (o *importOptions, err error) {
 	o = &importOptions{}
-	f := flag.NewFlagSet("import FILE", flag.ContinueOnError)
+	f := flag.NewFlagSet("import FILE...", flag.ContinueOnError)
 	f.Var(&o.addrs, "addr", "HOST:PORT of a node; several may be given (default 127.0.0.1:7000)")
 	f.BoolVar(&o.replace, "replace", false, "overwrite keys that the cluster has already")
 	f.BoolVar(&o.keep, "keep", false, "leave keys as they are that the cluster has already")
 	f.BoolVar(&o.salvage, "salvage", false, "of a damaged file, load what stands before the damage")
 	f.Func("slots", "load only the keys of these slots, such as 0-5460,6000", o.addSlots)
 	o.access.flags(f)
-	var files []string
-	for { // flags may come before and after the file
+	for { // flags may come before and after the files
 		if err := parseFlags(f, args); err != nil {
 			return nil, err
 		}
 		if args = f.Args(); len(args) == 0 {
 			break
 		}
-		files, args = append(files, args[0]), args[1:]
+		o.files, args = append(o.files, args[0]), args[1:]
 	}
 	switch {
-	case len(files) != 1:
-		return nil, errors.New("import needs one RDB file: import FILE --addr HOST:PORT")
+	case len(o.files) == 0:
+		return nil, errors.New("import needs an RDB file: import FILE... --addr HOST:PORT")
 	case o.replace && o.keep:
 		return nil, errors.New("--replace and --keep exclude each other")
 	}
@@ -123,7 +126,6 @@ func parseImport(args []string) (o *importOptions, err error) {
 			return nil, fmt.Errorf("-addr: %q is not HOST:PORT", addr)
 		}
 	}
-	o.file = files[0]
 	if len(o.addrs) == 0 {
 		o.addrs = addresses{fmt.Sprintf("127.0.0.1:%d", defaultPort)}
 	}
@@ -138,40 +140,64 @@ func runImport(args []string) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	file, err := os.Open(o.file)
-	if err != nil {
-		return err
+	to := &target{access: &o.access, seeds: o.addrs}
+	var importers []*importer
+	for _, name := range o.files {
+		file, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		info, err := file.Stat()
+		if err != nil {
+			return err
+		}
+		if !info.Mode().IsRegular() {
+			return fmt.Errorf("%s is no regular file: it has to be read twice", name)
+		}
+		importers = append(importers, &importer{
+			importOptions: o, file: file, size: info.Size(), began: time.Now(), target: to,
+			limits: importLimits{oneCommandBytes, streamBytes, expandedStreamBytes},
+		})
 	}
-	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	if !info.Mode().IsRegular() {
-		return fmt.Errorf("%s is no regular file: it has to be read twice", o.file)
-	}
-	im := &importer{
-		importOptions: o, limits: importLimits{oneCommandBytes, streamBytes, expandedStreamBytes},
-		file: file, size: info.Size(), began: time.Now(),
-		target: &target{access: &o.access, seeds: o.addrs},
-	}
-	err = im.target.refresh(ctx)
+	err = to.refresh(ctx)
 	if dial := (*net.OpError)(nil); errors.As(err, &dial) && dial.Op == "dial" {
 		return fmt.Errorf("%w: name a node of the cluster with --addr HOST:PORT", err)
 	}
 	if err != nil {
 		return err
 	}
-	if err := im.check(ctx); err != nil {
-		return fmt.Errorf("nothing was loaded: %w", err)
+	return importAll(ctx, importers)
+}
+
+// importAll checks all files, and then loads them. The files of one cluster have the same
+// libraries, so each is loaded once, with the first file.
+func importAll(ctx context.Context, importers []*importer) error {
+	var functions []string
+	for _, im := range importers {
+		if err := im.check(ctx); err != nil {
+			return fmt.Errorf("nothing was loaded: %w", err)
+		}
+		for _, code := range im.functions {
+			if !slices.Contains(functions, code) {
+				functions = append(functions, code)
+			}
+		}
+		im.functions = nil
 	}
-	return im.load(ctx)
+	importers[0].functions = functions
+	for _, im := range importers {
+		if err := im.load(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // importLimits are the largest sizes, in bytes, that are sent with a single RESTORE.
 type importLimits struct{ value, stream, expandedStream int }
 
-// importer is one import.
+// importer is the import of one file.
 type importer struct {
 	*importOptions
 	limits importLimits
@@ -211,8 +237,9 @@ func (im *importer) check(ctx context.Context) error {
 	case err != nil:
 		return err
 	case c.busy > 0:
-		return fmt.Errorf("the cluster has %d of the file's %d keys already: --replace overwrites "+
-			"them, --keep leaves them as they are: %s", c.busy, im.found, listed(c.names, c.busy))
+		return fmt.Errorf("%s: the cluster has %d of the file's %d keys already: "+
+			"--replace overwrites them, --keep leaves them as they are: %s",
+			im.file.Name(), c.busy, im.found, listed(c.names, c.busy))
 	}
 	return nil
 }
@@ -298,6 +325,9 @@ func (im *importer) load(ctx context.Context) error {
 		err = nil
 	}
 	took := time.Since(im.began).Round(10 * time.Millisecond)
+	if len(im.files) > 1 {
+		fmt.Printf("%s: ", im.file.Name())
+	}
 	fmt.Printf("Loaded %d of %d keys in %v", im.loaded.Load(), im.found, took)
 	for _, more := range []struct {
 		n    int64

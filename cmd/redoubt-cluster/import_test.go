@@ -180,7 +180,7 @@ func open(t *testing.T, file, addr string) *importer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := &importOptions{file: file}
+	o := &importOptions{}
 	im := &importer{importOptions: o, file: f, size: info.Size(), began: time.Now(),
 		target: &target{access: &o.access, seeds: []string{addr}}}
 	if err := im.target.refresh(t.Context()); err != nil {
@@ -309,4 +309,31 @@ func TestLargeStreamKeepsWhatIsPending(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A backup has a file for each master, all with the same libraries. None is loaded before all are
+// checked.
+func TestImportOfSeveralFiles(t *testing.T) {
+	to := redis.StartCluster(t)
+	target := connect(t, to.Addr)
+	args := []string{"--addr", to.Addr}
+	for _, key := range []string{"a", "b"} {
+		args = append(args, writeFile(t, func(w *rdb.Writer) {
+			w.Function([]byte("#!lua name=l\nredis.register_function('f', function() return 1 end)"))
+			w.Begin(rdb.String, []byte(key), 1)
+			w.Element(rdb.Element{A: []byte("v")})
+		}))
+	}
+	must(t, target, "SET", "b", "old")
+	if err := runImport(args); err == nil || !strings.Contains(err.Error(), args[3]) {
+		t.Errorf("the error does not name the second file: %v", err)
+	}
+	must(t, target, "DEL", "b")
+	if err := runImport(args); err != nil { // it fails if the first attempt has loaded anything
+		t.Fatal(err)
+	}
+	if n := must(t, target, "DBSIZE").Integer(); n != 2 {
+		t.Errorf("%d keys were loaded", n)
+	}
+	must(t, target, "FCALL", "f", "0")
 }

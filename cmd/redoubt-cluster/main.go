@@ -60,7 +60,7 @@ const usage = `Usage: redoubt-cluster COMMAND [flags]
   drain NODE      move a master's slots away; it stays, without slots, until the next rebalance
   rebalance       spread the slots over all masters
 
-  import FILE     load the keys of a Redis RDB file into any running cluster
+  import FILE...  load the keys of Redis RDB files into any running cluster
 
 NODE is a port, or the beginning of a node's id. redoubt-cluster COMMAND -h lists the flags.
 A cluster that has another -port or -dir than usual needs them with every command.
