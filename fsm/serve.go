@@ -148,7 +148,7 @@ func (r *runner) serveQueue(first *place, limit int) {
 }
 
 // serve runs a waiter's command for a key that is ready. If it panics nothing of it is done, and
-// the client gets an error. So it does if Ctx.Looked is above limit.
+// the client gets an error. If Ctx.Looked is above limit, it gets an error without a run.
 func (r *runner) serve(w *waiter, key []byte, limit int) {
 	out := r.m.muted
 	defer r.m.actAs(0)()

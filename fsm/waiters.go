@@ -234,6 +234,7 @@ func (ws *waiters) changed(database uint32, key []byte, kind keyspace.Kind) {
 }
 
 // cleared marks the queues that the flush of a database, or of command.EveryDatabase, makes ready.
+// It returns how many places it has compared.
 func (ws *waiters) cleared(database uint32) (compared int) {
 	var before *place
 	ws.queues.Ascend(func(p *place) bool {

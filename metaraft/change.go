@@ -24,7 +24,7 @@ const (
 // ErrNotVisible that it is committed but this node lags behind. Changes are idempotent: one whose
 // outcome is unknown may be sent again.
 //
-// If the change was relayed (relay.go), the result is another node's map, and newer than Map.
+// If the change was relayed (relay.go), the result is another node's map, and Map may lag behind.
 func (m *Member) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	if !c.Kind.Known() {
 		return nil, fmt.Errorf("%w: %q", slotmap.ErrUnknownKind, c.Kind)
@@ -73,7 +73,7 @@ func (m *Member) submit(ctx context.Context, c slotmap.Change) (a changeAnswer, 
 	}
 }
 
-// attempt tries once: here if this node leads, else at the leader it knows.
+// attempt tries once: here if this node leads, else at the leader it knows, else through a relay.
 func (m *Member) attempt(ctx context.Context, c slotmap.Change) (a changeAnswer, err error) {
 	leader, _ := m.replica.Leader()
 	switch {
@@ -153,6 +153,7 @@ func (m *Member) forward(
 	return readAnswer(answer)
 }
 
+// readAnswer decodes the answer to a change. If it cannot, the outcome is unknown.
 func readAnswer(answer []byte) (a changeAnswer, err error) {
 	if err := unseal(envelopeAnswer, answer, &a); err != nil {
 		return a, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)

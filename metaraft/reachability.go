@@ -40,7 +40,7 @@ type reached struct {
 	stalled bool
 }
 
-// maxAsked is how many nodes are asked about a silent one at a time.
+// maxAsked is how many nodes are asked at a time: about a silent one, or whether they can relay.
 const maxAsked = 3
 
 // reachability records the indirect pings of the servers that the leader does not hear.

@@ -101,9 +101,10 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 	}
 }
 
-// askWitness keeps slotmap.Group.AsksWitness true from a failure until the data members' votes are
-// odd in number, or the members even. Without a failure a new witness would only copy the data
-// beside the new member.
+// askWitness updates slotmap.Group.AsksWitness. A group lacks a vote while it has an odd number of
+// data members, of which an even number vote. It begins to ask when a member without a vote, or a
+// voting witness, has failed, and stops when it lacks no vote. Without a failure a new witness
+// would only copy the data beside the new member.
 func (r *leaderTerm) askWitness(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) {
@@ -492,8 +493,8 @@ func votes(in map[string]bool, servers []string) (n int) {
 }
 
 // catchingUp reports whether a live data member has yet to be promoted. Unwanted servers stay until
-// then, since their votes may be needed. A witness whose successor votes does not: it would only
-// enlarge the quorum.
+// then, since their votes may be needed. A witness whose successor votes need not stay: it would
+// only enlarge the quorum.
 func catchingUp(in map[string]bool, data []string, peers map[string]peerState) bool {
 	for _, id := range data {
 		if !in[id] && (peers[id].alive || peers[id].copying) {

@@ -218,8 +218,8 @@ func applyTakeover(d *draft, c Change) error {
 	return nil
 }
 
-// possibleWitnesses returns OlderWitnesses for the generation after g's. A witness that was replaced
-// while the group had no leader is in Former, and still has its vote.
+// possibleWitnesses returns OlderWitnesses for the generation after g's. A witness that was
+// replaced while the group had no leader is in Former, and still has its vote.
 func possibleWitnesses(g *Group) []NodeID {
 	ids := slices.Concat(g.OlderWitnesses, g.Former)
 	if g.Witness != "" {

@@ -111,8 +111,8 @@ func BeginMigrations(list ...Migration) Change {
 // way between the same groups, it begins one, as BeginMigrations does. Otherwise the slots are
 // added to a single queued migration, which has the ID of its first request and begins when the
 // running one ends. Slots that the target owns, or that are migrating to it, are ignored. Errors
-// are those of BeginMigrations. If the caller sets Change.Version, and CancelledSince holds for it
-// and one of the slots: ErrMigrating.
+// are those of BeginMigrations. If the caller sets Change.Version, the change also fails with
+// ErrMigrating if the move of one of the slots was cancelled after that version.
 func QueueSlots(g Migration) Change {
 	return Change{Kind: KindQueueSlots, Migrations: []Migration{g}}
 }

@@ -47,79 +47,79 @@ func stalls(ctx context.Context, args []string, out, progress io.Writer) error {
 	if f.NArg() > 0 {
 		return fmt.Errorf("%q is not a flag", f.Arg(0))
 	}
-	h, err := newStallHunt(*dir)
+	r, err := newStallRun(*dir)
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(h.work)
+	defer os.RemoveAll(r.work)
 	for _, t := range stalledTests {
 		fmt.Fprintf(progress, "building %s with stalls; the first time that takes minutes\n", t.pkg)
-		if err := h.build(t, planted); err != nil {
+		if err := r.build(t, planted); err != nil {
 			return err
 		}
 	}
 	rounds := uint64(0)
 	for began := time.Now(); err == nil && (rounds == 0 || time.Since(began).Hours() < *hours); {
 		fmt.Fprintf(progress, "seed %d\n", *seed+rounds)
-		if err = h.playRound(ctx, *seed+rounds, out); err == nil {
+		if err = r.playRound(ctx, *seed+rounds, out); err == nil {
 			rounds++
 		}
 	}
-	fmt.Fprintf(out, "%d rounds, %d findings\n", rounds, h.findings)
-	if h.findings > 0 {
+	fmt.Fprintf(out, "%d rounds, %d findings\n", rounds, r.findings)
+	if r.findings > 0 {
 		return errors.Join(errWrong, err)
 	}
 	return err
 }
 
-// stallHunt is one run of the command.
-type stallHunt struct {
+// stallRun is one run of the command.
+type stallRun struct {
 	source, work, logs string // directories
 	findings           int
 }
 
-// newStallHunt makes the directories. The caller removes work.
-func newStallHunt(logs string) (h *stallHunt, err error) {
-	h = new(stallHunt)
-	if h.source, err = mutant.Source(); err != nil {
+// newStallRun makes the directories. The caller removes work.
+func newStallRun(logs string) (r *stallRun, err error) {
+	r = new(stallRun)
+	if r.source, err = mutant.Source(); err != nil {
 		return nil, err
 	}
-	if h.logs, err = filepath.Abs(logs); err != nil {
+	if r.logs, err = filepath.Abs(logs); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(h.logs, 0o755); err != nil {
+	if err := os.MkdirAll(r.logs, 0o755); err != nil {
 		return nil, err
 	}
-	h.work, err = os.MkdirTemp("", "redoubt-jepsen")
-	return h, err
+	r.work, err = os.MkdirTemp("", "redoubt-jepsen")
+	return r, err
 }
 
-func (h *stallHunt) program(t stalledTest) string { return filepath.Join(h.work, t.name, "test") }
+func (r *stallRun) program(t stalledTest) string { return filepath.Join(r.work, t.name, "test") }
 
-func (h *stallHunt) build(t stalledTest, planted []mutant.Mutant) error {
-	work := filepath.Dir(h.program(t))
+func (r *stallRun) build(t stalledTest, planted []mutant.Mutant) error {
+	work := filepath.Dir(r.program(t))
 	if err := os.Mkdir(work, 0o755); err != nil {
 		return err
 	}
-	return mutant.BuildWithStalls(h.source, work, h.program(t), t.pkg, planted...)
+	return mutant.BuildWithStalls(r.source, work, r.program(t), t.pkg, planted...)
 }
 
 // playRound runs each test, and keeps the output of those that fail.
-func (h *stallHunt) playRound(ctx context.Context, seed uint64, out io.Writer) error {
+func (r *stallRun) playRound(ctx context.Context, seed uint64, out io.Writer) error {
 	for _, t := range stalledTests {
-		cmd := exec.CommandContext(ctx, h.program(t), "-test.run=^"+t.name+"$", "-test.cpu=1",
+		cmd := exec.CommandContext(ctx, r.program(t), "-test.run=^"+t.name+"$", "-test.cpu=1",
 			"-test.timeout=20m", fmt.Sprint("-test.count=", t.count))
-		cmd.Dir = filepath.Join(h.source, t.pkg)
+		cmd.Dir = filepath.Join(r.source, t.pkg)
 		cmd.Env = append(os.Environ(), "SIM_RUNS=1", fmt.Sprint("SIM_SEED=", seed),
-			"SIM_LOG="+filepath.Join(h.logs, "nodes"))
+			"SIM_LOG="+filepath.Join(r.logs, "nodes"))
 		text, err := cmd.CombinedOutput()
 		var exit *exec.ExitError
 		switch {
 		case ctx.Err() != nil:
 			return errInterrupted
 		case errors.As(err, &exit) && exit.Exited():
-			h.findings++
-			log := filepath.Join(h.logs, fmt.Sprint(t.name, ".", seed))
+			r.findings++
+			log := filepath.Join(r.logs, fmt.Sprint(t.name, ".", seed))
 			fmt.Fprintf(out, "FAIL  %s: %s\n", t.name, log)
 			err = os.WriteFile(log, text, 0o644)
 		}

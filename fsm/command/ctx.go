@@ -111,7 +111,7 @@ type Ctx struct {
 	Publish func(sharded bool, channel, message []byte) (receivers int)
 
 	// OnChange and OnClear are set while clients wait for keys. OnChange is called for each changed
-	// key, OnClear when a database, or EveryDatabase, is flushed. That returns how many awaited
+	// key, OnClear when a database, or EveryDatabase, is flushed. OnClear returns how many awaited
 	// keys it has compared.
 	OnChange func(database uint32, key []byte)
 	OnClear  func(database uint32) (compared int)

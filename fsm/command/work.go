@@ -38,6 +38,7 @@ const (
 	comparedSteps = 16      // elements that are compared and not answered: one element
 	passedSteps   = 2048    // elements of a list whose chunks are walked over: one element
 	sharedSteps   = 1024    // elements of a value that is cloned: one element
+	parsedBytes   = 128     // bytes of a waiter's command that are parsed again: one element
 	entryFields   = 64      // fields of a stream's entry: one element; each further field is one
 	deliverySteps = 8       // elements per entry delivered to a consumer, its undo included
 	sketchSteps   = 64      // elements per HyperLogLog read
@@ -228,7 +229,6 @@ func (c *Ctx) equal(a, b []byte) bool {
 
 // ParseSteps returns how many elements it counts as to parse a waiter's command once more.
 func ParseSteps(args [][]byte) int {
-	const parsedBytes = 128 // one element
 	size := 0
 	for _, arg := range args {
 		size += elementBytes + len(arg)

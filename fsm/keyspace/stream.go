@@ -89,7 +89,7 @@ func (s *Stream) Top() (id StreamID, walked int) {
 // The stream's entries must not change while it is in use.
 type StreamFinder struct {
 	stream *Stream
-	asked  StreamID    // by the last walk
+	asked  StreamID    // the id that the last walk looked for
 	entry  StreamEntry // the node's first live entry that is not below asked
 	ended  bool        // the node has no such entry
 }

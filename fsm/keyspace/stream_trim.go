@@ -179,7 +179,7 @@ func (r *referrers) find(from, to StreamID) *StreamGroup {
 	return nil
 }
 
-// lowestPending returns LastStreamID if no entry is pending.
+// lowestPending returns the lowest id that is pending in any group, LastStreamID if there is none.
 func lowestPending(groups []*StreamGroup) StreamID {
 	id := LastStreamID()
 	for _, g := range groups {
@@ -212,7 +212,7 @@ func (r *referrers) need(id StreamID) bool {
 	return true
 }
 
-// forget does what Stream.Forget does.
+// forget is Stream.Forget, but asks only the groups that may have the id pending.
 func (r *referrers) forget(id StreamID) {
 	for g := r.find(id, id); g != nil; g = r.find(id, id) {
 		g.Acknowledge(id)

@@ -27,6 +27,8 @@
 // A file outside this module is named by "PACKAGE/", its import path and its name, as in
 // PACKAGE/time/time.go. In this way Clock changes the standard library, since nothing else can set
 // the clock of a single Go program.
+//
+// BuildWithStalls uses the same means to let goroutines stall (package stall).
 package mutant
 
 import (

@@ -32,6 +32,7 @@ var forStalls = Mutant{Name: "stalls", edits: []edit{
 		"waitReasonSyncRWMutexRLock: true, waitReasonSyncRWMutexLock: true,"},
 }}
 
+// idleTable begins the runtime's list of the waits during which virtual time may pass.
 const idleTable = "var isIdleInSynctest = [len(waitReasonStrings)]bool{"
 
 // BuildWithStalls compiles the tests of a package into the file out, with calls of stall.Point.
@@ -43,6 +44,7 @@ func BuildWithStalls(source, work, out, pkg string, mutants ...Mutant) error {
 	return c.runGo(work, "test", "-c", "-trimpath", "-vet=off", "-o", out, "./"+pkg)
 }
 
+// plantWithStalls makes the edits of mutants first: they would not fit once the calls are added.
 func plantWithStalls(source string, mutants []Mutant) (*changes, error) {
 	c, err := plant(source, append([]Mutant{forStalls}, mutants...))
 	if err != nil {

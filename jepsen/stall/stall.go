@@ -9,6 +9,7 @@
 //
 // A call sleeps with a chance proportional to the mean time between the calls from its place. So a
 // statement that runs once in an election is hit as often as one that runs for each write.
+// Code that a test or the simulator calls directly, such as the start of a node, never stalls.
 //
 // Point has no argument by which to find its simulation, so a process can stall only one at a time.
 package stall
@@ -47,8 +48,8 @@ type period struct {
 
 var current atomic.Pointer[period]
 
-// Begin lets goroutines stall, at each place about once in every. It tells note of each stall.
-// end wakes all that still sleep, and returns how many stalls there were.
+// Begin lets goroutines stall. every is the mean time between two stalls at one place, and note is
+// called for each. end wakes all that still sleep, and returns how many stalls there were.
 func Begin(every time.Duration, note func(string)) (end func() int) {
 	if !Enabled {
 		return func() int { return 0 }

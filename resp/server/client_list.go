@@ -165,6 +165,7 @@ func (s *Server) client(id int64) *Conn {
 	return s.clients.conns[id]
 }
 
+// hasClientNamed reports whether a connection has that name.
 func (s *Server) hasClientNamed(name string) bool {
 	s.clients.mu.Lock()
 	defer s.clients.mu.Unlock()

@@ -34,6 +34,8 @@ import (
 //     was changed in a file, and CONFIG SET requirepass the password of the default user.
 //   - A node that leaves the cluster keeps its users, in place of those of the configuration, until
 //     it is started again.
+//   - After a join, or another node's first change, a name may stand for somebody else. A client
+//     then stays logged in only if the password that it gave is right for that user too (find).
 //   - No lock-out is permanent: on a node that is started with "acl-rescue yes" the
 //     default user may do everything, with requirepass as its password.
 //
@@ -160,7 +162,7 @@ func (s *Server) storedUsers(before *knownUsers, m *slotmap.Map) *userList {
 	for i, u := range stored {
 		if all[i] = made[u]; all[i] == nil {
 			all[i] = acl.Parse(s.accounts.commands, u.Name, u.Rules)
-			all[i].Since, all[i].Replaces = u.Since, s.replaces(before, all[i], u)
+			all[i].Since, all[i].Namesake = u.Since, s.isNamesake(before, all[i], u)
 		}
 	}
 	l := newUserList(all, m.ClusterID)
@@ -168,17 +170,17 @@ func (s *Server) storedUsers(before *knownUsers, m *slotmap.Map) *userList {
 	return l
 }
 
-// replaces decides User.Replaces for u, which was parsed from stored. The cluster's first users may
-// come from another node's configuration, where the same name may stand for somebody else. Other
-// passwords alone, or other permissions alone, count as an ordinary change of the user.
-func (s *Server) replaces(before *knownUsers, u *acl.User, stored *slotmap.User) bool {
+// isNamesake decides User.Namesake for u, which was parsed from stored. The cluster's first users
+// may come from another node's configuration, where the same name may stand for somebody else.
+// Other passwords alone, or other permissions alone, count as an ordinary change of the user.
+func (s *Server) isNamesake(before *knownUsers, u *acl.User, stored *slotmap.User) bool {
 	if before == nil || before.named[u.Name] == nil {
 		return false
 	}
 	old, proposed := before.named[u.Name], s.accounts.proposed.Load()
 	same := func(p *slotmap.User) bool { return *p == *stored }
 	if len(before.stored) > 0 || proposed != nil && slices.ContainsFunc(*proposed, same) {
-		return old.Replaces
+		return old.Namesake
 	}
 	return u.DiffersFrom(old)
 }
@@ -193,7 +195,7 @@ func (s *Server) keepUsers(last *knownUsers) {
 			u = u.WithPassword(last.config.Security.RequirePass)
 		}
 		own := *u
-		own.Since, own.Replaces = 0, false
+		own.Since, own.Namesake = 0, false
 		s.accounts.configured = append(s.accounts.configured, &own)
 	}
 }
@@ -472,7 +474,7 @@ func (k *knownUsers) find(c *Conn, u *acl.User) *acl.User {
 	if now == nil || now.Since != u.Since {
 		return nil
 	}
-	same := now.Cluster == u.Cluster && now.Replaces == u.Replaces
+	same := now.Cluster == u.Cluster && now.Namesake == u.Namesake
 	if same || now.Accepts(*c.shared.password.Load()) {
 		return now
 	}
@@ -484,8 +486,8 @@ func (s *Server) closeGone() {
 	s.dismissAll(s.ctx, slices.DeleteFunc(s.allClients(), s.mayStay))
 }
 
-// mayStay decides for closeGone. It judges by users that are at least as new as the client's login
-// and subscriptions.
+// mayStay reports whether a client's user still exists, and may use its channels. It says no only
+// by users that are at least as new as the client's login and subscriptions.
 func (s *Server) mayStay(c *Conn) bool {
 	for {
 		known, before := s.users(), c.shared.user.Load()

@@ -261,7 +261,7 @@ func (g *trio) cutOffLeader(rnd *rand.Rand) {
 		}
 	}
 	if rnd.IntN(2) == 0 {
-		time.Sleep(time.Duration(600+rnd.IntN(1000)) * time.Millisecond)
+		time.Sleep(time.Duration(600+rnd.IntN(1000)) * time.Millisecond) // the others may elect
 		for _, a := range others[:majority] {
 			g.net.HealBoth(a.name, g.members[i].name)
 		}

@@ -267,7 +267,7 @@ func (g *trio) watchLeases() {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	if stall.Enabled {
-		tick.Reset(10 * time.Millisecond) // in that build the looks would take 40 % of the time
+		tick.Reset(10 * time.Millisecond) // in that build the checks would take 40 % of the time
 	}
 	for {
 		select {

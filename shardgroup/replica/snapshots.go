@@ -29,7 +29,8 @@ import (
 //     takes more snapshots. If it cut its log after them as usual, that member would need one
 //     snapshot after another and never catch up. So the leader keeps what such members need
 //     (deliveries).
-//  5. The member installs the snapshot unless it has all of it already (install).
+//  5. The member installs the snapshot unless it has all of it already (install), or is a
+//     candidate (incomingSnapshot).
 //  6. At a start the newest whole snapshot is loaded, and the log after it applied. A running
 //     member that finds its snapshot damaged takes a new one (snapshotDamaged).
 //

@@ -413,13 +413,13 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 // ends, and logs why. A node that runs no such member, but has its store, is loading its keys or
 // waiting for disk space.
 func (gs *groups) mustWait(older *shardgroup.Group, notRunning, silent []*slotmap.Node) bool {
-	unopened, silentSince := gs.askWhoStores(notRunning, memberKeyOf(older))
+	unopened, fellSilent := gs.askWhoStores(notRunning, memberKeyOf(older))
 	if len(unopened) > 0 {
 		gs.log.Warn("TAKEOVER waits for a node that has not opened its keys yet",
 			"group", older.ID(), "node", unopened[0].ID)
 		return true
 	}
-	err := gs.checkMarked(append(silent, silentSince...))
+	err := gs.checkMarked(append(silent, fellSilent...))
 	if err != nil {
 		gs.mu.lock()
 		defer gs.mu.unlock()

@@ -140,8 +140,8 @@ func (gs *groups) findWitnesses(
 	defer cancel()
 	longest, unaware, silent := shardgroup.LongestWitness(
 		ctx, gs.bus, m.Nodes(), key.group, key.generation, last)
-	unread, silentSince := gs.askWhoStores(unaware, key)
-	return longest, unread, append(silent, silentSince...)
+	unread, fellSilent := gs.askWhoStores(unaware, key)
+	return longest, unread, append(silent, fellSilent...)
 }
 
 // askWhoStores returns those of the nodes that have a member's store, and those that do not say.

@@ -24,8 +24,8 @@ type User struct {
 	Name    string
 	Since   uint64 // see slotmap.User
 	Cluster string // id of the cluster in which this node knows the user
-	// Replaces: the user has taken the place of a different one of this node's configuration.
-	Replaces bool
+	// Namesake: the user has taken the place of a different one of this node's configuration.
+	Namesake bool
 
 	commands    *Commands
 	on          bool

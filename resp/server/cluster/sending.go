@@ -22,6 +22,10 @@ import (
 // A node that dies meanwhile forgets them. Then the slots stay where they are, with their keys,
 // unless another node was told the same. If the map refuses a slot, the next SETSLOT or MIGRATE is
 // answered with the reason, so that redis-cli stops.
+//
+// Several nodes may hold the same slot. If one has begun its move and that is cancelled, the others
+// must not begin it again. They drop the slot, and the map refuses a node that has not heard of the
+// cancellation (Map.CancelledSince).
 type sending struct {
 	mu    sync.Mutex // guards the rest
 	slots map[uint16]*sentSlot
