@@ -7,7 +7,7 @@
 // what the library leaves to its user (see DESIGN.md).
 //
 // This file starts and stops a member, from what options.go describes. It wraps each part of the
-// library: the log (stores.go), snapshots (snapshots.go), what is sent to other members
+// library: the log (stores.go), snapshots (snapshots.go, install.go), what is sent to other members
 // (transport.go, entries.go), what comes in from them (filter.go), and the state machine
 // (machine.go). What the owner asks of a member is in propose.go, lease.go, election.go,
 // transfer.go, members.go and status.go.
