@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/mutant"
@@ -37,8 +39,8 @@ func stalls(ctx context.Context, args []string, out, progress io.Writer) error {
 	seed := f.Uint64("seed", uint64(time.Now().Unix()), "of the first schedule; not of the stalls")
 	dir := f.String("out", filepath.Join(resultsDir, "stalls"), "directory for the logs of failures")
 	var planted []mutant.Mutant
-	f.Func("mutant", "plant this mistake, such as heartbeats-overtake", func(name string) (err error) {
-		planted, err = mutant.Named(name)
+	f.Func("mutant", "mistakes to plant, such as heartbeats-overtake", func(list string) (err error) {
+		planted, err = mutant.Named(strings.Split(list, ",")...)
 		return err
 	})
 	if err := f.Parse(args); err != nil {
@@ -104,28 +106,37 @@ func (r *stallRun) build(t stalledTest, planted []mutant.Mutant) error {
 	return mutant.BuildWithStalls(r.source, work, r.program(t), t.pkg, planted...)
 }
 
-// playRound runs each test, and keeps the output of those that fail.
+// playRound runs each test, and keeps the output of those that do not pass.
 func (r *stallRun) playRound(ctx context.Context, seed uint64, out io.Writer) error {
 	for _, t := range stalledTests {
-		cmd := exec.CommandContext(ctx, r.program(t), "-test.run=^"+t.name+"$", "-test.cpu=1",
-			"-test.timeout=20m", fmt.Sprint("-test.count=", t.count))
-		cmd.Dir = filepath.Join(r.source, t.pkg)
-		cmd.Env = append(os.Environ(), "SIM_RUNS=1", fmt.Sprint("SIM_SEED=", seed),
-			"SIM_LOG="+filepath.Join(r.logs, "nodes"))
-		text, err := cmd.CombinedOutput()
-		var exit *exec.ExitError
+		text, err := r.command(ctx, t, seed).CombinedOutput()
 		switch {
 		case ctx.Err() != nil:
 			return errInterrupted
-		case errors.As(err, &exit) && exit.Exited():
-			r.findings++
-			log := filepath.Join(r.logs, fmt.Sprint(t.name, ".", seed))
-			fmt.Fprintf(out, "FAIL  %s: %s\n", t.name, log)
-			err = os.WriteFile(log, text, 0o644)
+		case err == nil && bytes.Contains(text, []byte("no tests to run")):
+			return fmt.Errorf("%s has no %s", t.pkg, t.name)
+		case err == nil:
+			continue
 		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", t.name, err)
+		log := filepath.Join(r.logs, fmt.Sprint(t.name, ".", seed))
+		if err := os.WriteFile(log, text, 0o644); err != nil {
+			return err
 		}
+		if exit, ok := errors.AsType[*exec.ExitError](err); !ok || !exit.Exited() {
+			return fmt.Errorf("%s: %w; its output is in %s", t.name, err, log)
+		}
+		r.findings++
+		fmt.Fprintf(out, "FAIL  %s: %s\n", t.name, log)
 	}
 	return nil
+}
+
+// command runs a test for one round. The user's settings for longer campaigns do not reach it.
+func (r *stallRun) command(ctx context.Context, t stalledTest, seed uint64) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, r.program(t), "-test.run=^"+t.name+"$", "-test.cpu=1",
+		"-test.timeout=20m", fmt.Sprint("-test.count=", t.count))
+	cmd.Dir = filepath.Join(r.source, t.pkg)
+	cmd.Env = append(os.Environ(), "SIM_RUNS=1", "SIM_HOURS=", "SIM_VIRTUAL=",
+		fmt.Sprint("SIM_SEED=", seed), "SIM_LOG="+filepath.Join(r.logs, "nodes"))
+	return cmd
 }

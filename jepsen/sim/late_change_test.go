@@ -108,7 +108,7 @@ func TestCancelledSetSlotStaysCancelled(t *testing.T) {
 			do(t, c, from, move...)
 			time.Sleep(395 * time.Millisecond) // the source is due just before the target
 			do(t, c, (from+2)%3, move...)
-			time.Sleep(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond) // so that the other two are due at different times
 			do(t, c, to, move...)
 			do(t, c, from, "CLUSTER", "CANCELSLOTMIGRATIONS")
 			moved := func() bool { return c.Master(slot) != from }

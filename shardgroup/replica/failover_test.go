@@ -202,7 +202,9 @@ func (g *trio) changeLeaders(rnd *rand.Rand) {
 			time.Sleep(time.Duration(rnd.IntN(1000)) * time.Millisecond)
 		}
 	}
-	endStalls()
+	if endStalls() == 0 && stall.Enabled {
+		g.t.Error("no goroutine has stalled: the test shows nothing")
+	}
 	time.Sleep(2 * transferFactor * DefaultNodeTimeout) // until the last transfer has been judged
 	g.restartStuck()
 	g.heal()
