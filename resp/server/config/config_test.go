@@ -229,6 +229,14 @@ func TestAppendFsyncWithoutAOF(t *testing.T) {
 		if ignored != (c.want == "always") {
 			t.Errorf("%q: the note is %q", c.args, parsed.Note("appendfsync"))
 		}
+		rewritten := func(string) ([]byte, error) { return parsed.Rewrite(nil), nil }
+		again, _, err := config.Parse([]string{"redis.conf"}, rewritten)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := again.Storage.AppendFsync; got != c.want {
+			t.Errorf("%q: %s after CONFIG REWRITE, want %s", c.args, got, c.want)
+		}
 	}
 }
 
