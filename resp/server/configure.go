@@ -119,7 +119,8 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-func setsPassword(pair [2]string) bool { return strings.EqualFold(pair[0], "requirepass") }
+// setsPassword reads the name as Config.Set does. EqualFold would miss a dotted capital I.
+func setsPassword(pair [2]string) bool { return strings.ToLower(pair[0]) == "requirepass" }
 
 // aboutTLS returns the first TLS directive in pairs, or "". Setting one reloads the TLS files even
 // if its value is unchanged: that is how a certificate is renewed.

@@ -88,6 +88,8 @@ func TestPasswordOfTheClusterIsChanged(t *testing.T) {
 		if u := f.topology.Map().User("default"); u.Rules != "on "+one+" ~* &* +@all" {
 			t.Errorf("the cluster's default user is %q", u.Rules)
 		}
+		c.want("+OK|", "CONFIG SET REQU\u0130REPASS two") // upper case in a Turkish locale
+		f.dial().want("-"+resp.ErrWrongPass+"|+OK|", "AUTH one", "AUTH two")
 	})
 }
 
