@@ -100,7 +100,8 @@ func attempt(action string, site syntax.Site, i int, kind string) string {
 // translate turns a message of gopher-lua into Lua's. Those begin with the key of a chunk and the
 // number of a site; all others stay as they are.
 func (s *state) translate(text string) string {
-	if !strings.HasPrefix(text, keyMark) {
+	const longest = 1024 // a longer one is forged, and its words would take eight times its size
+	if !strings.HasPrefix(text, keyMark) || len(text) > longest {
 		return text
 	}
 	key, rest, _ := strings.Cut(text, ":")

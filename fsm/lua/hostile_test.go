@@ -340,6 +340,21 @@ func TestLongArgumentsAreNotCopied(t *testing.T) {
 	}
 }
 
+// TestForgedErrorIsNotTakenApart: a script can raise a long text that looks like gopher-lua's.
+func TestForgedErrorIsNotTakenApart(t *testing.T) {
+	const budget = 16 << 20
+	h := newHostWith(t, lua.NewEngineWithMemory(budget))
+	h.eval("return 1")
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	got := h.eval(`loadstring('f()', '')
+		pcall(error, '\27' .. redis.sha1hex('f()') .. ':0: ' .. ('a '):rep(2e6), 0) return 1`)
+	runtime.ReadMemStats(&after)
+	if used := after.TotalAlloc - before.TotalAlloc; got != ":1\r\n" || used > budget {
+		t.Errorf("%d MB for %.100q", used>>20, got)
+	}
+}
+
 // TestMemoryDoesNotAddUp: what a large script leaves behind is no room for the next one.
 func TestMemoryDoesNotAddUp(t *testing.T) {
 	h := newHostWith(t, lua.NewEngineWithMemory(64<<20))
