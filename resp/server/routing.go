@@ -179,10 +179,11 @@ func (v *routes) moved(q routeQuery, leader slotmap.NodeID, cfg *config.Cluster)
 func (s *Server) redirect(op *fsm.Op, by asker) string {
 	slot := slotOfOp(op)
 	if slot == fsm.NoSlot {
-		if s.shard.Leading() || !op.IsWrite() && s.shard.Leader() != "" {
+		text := s.notLeading()
+		if s.shard.Leading() || !op.IsWrite() && text == resp.ErrReadOnlyReplica {
 			return resp.ErrTryAgain
 		}
-		return s.notLeading()
+		return text
 	}
 	if d, ok := s.shard.(CutDetector); ok && by.readonly && d.LeaderUnreachable() {
 		by.readonly = false // the next attempt here would fail too
