@@ -274,3 +274,26 @@ func TestRoutesToFormerPeersAreDropped(t *testing.T) {
 		}
 	})
 }
+
+// A call gives up before its connection counts as dead. A call that comes after that time gets a
+// new connection: on the old one its outcome would be unknown.
+func TestNoCallOnASilentConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("c", "a", ""), f.open("c", "b", "")
+		b.Handle("echo", echo)
+		if _, err := a.Call(t.Context(), "b:1", "echo", nil); err != nil {
+			t.Fatal(err)
+		}
+		f.net.Delay("a", "b", time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := a.Call(ctx, "b:1", "echo", nil); err == nil {
+			t.Fatal("the call was answered: the test shows nothing")
+		}
+		f.net.Delay("a", "b", 0)
+		time.Sleep(5 * time.Second) // longer than a reply may be due
+		if _, err := a.Call(t.Context(), "b:1", "echo", nil); err != nil {
+			t.Error(err)
+		}
+	})
+}

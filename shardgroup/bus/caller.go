@@ -82,8 +82,12 @@ func (c *caller) end() {
 	}
 }
 
-// usable reports whether a new call may be put on the connection.
+// usable reports whether a new call may be put on the connection. It closes a silent one: the last
+// call may have given up before deadAfter.
 func (c *caller) usable() bool {
+	if c.silent() {
+		c.end()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.over && c.bus.deps.Self() == c.self
