@@ -169,8 +169,7 @@ func (ad *admin) rebuild(
 		return errMetaLost
 	}
 	// A node that has just started may have a stale map, which lacks the group's newer members.
-	// Committing a change without effect yields the current map.
-	now, err := ad.topology.Change(ctx, slotmap.SetHealth(ad.topology.Self(), false))
+	now, err := ad.topology.currentMap(ctx)
 	if err != nil {
 		return clientError(err)
 	}
@@ -430,12 +429,12 @@ func (gs *groups) mustWait(older *shardgroup.Group, notRunning, silent []*slotma
 
 // checkMarked returns an error unless the current map has all silent nodes marked as failed. This
 // node's map is no proof: the one with the TAKEOVER always has the lost nodes marked, and they may
-// be back since. Committing a change without effect yields the current map.
+// be back since.
 func (gs *groups) checkMarked(silent []*slotmap.Node) error {
 	if len(silent) > 0 && !slices.ContainsFunc(silent, gs.isAwaited) {
 		err := metaraft.ErrNoLeader // not waited for: the silent nodes may be back by then
 		if gs.topology.MetaLeader() != "" {
-			_, err = gs.topology.Change(gs.ctx, slotmap.SetHealth(gs.topology.Self(), false))
+			_, err = gs.topology.currentMap(gs.ctx)
 		}
 		if err != nil {
 			return fmt.Errorf("the metadata group does not confirm that node %s has failed: %w",

@@ -172,6 +172,12 @@ func (t *topology) noJoins() bool {
 	return t.joins == 0
 }
 
+// currentMap returns a map with all changes that were committed before the call. To get it, it
+// commits that this node has not failed, which as a rule changes nothing.
+func (t *topology) currentMap(ctx context.Context) (*slotmap.Map, error) {
+	return t.Change(ctx, slotmap.SetHealth(t.Self(), false))
+}
+
 // Change commits a change in the metadata group and returns when Map shows it.
 func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	t.mu.Lock()
