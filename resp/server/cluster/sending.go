@@ -111,13 +111,14 @@ func (s *sending) add(slot uint16, sent *sentSlot) (ok, first bool, err error) {
 		return false, false, err
 	}
 	if old := s.slots[slot]; old != nil {
-		if old.to == sent.to && sent.due.Before(old.due) {
+		if old.to != sent.to {
+			return false, false, nil
+		}
+		if sent.due.Before(old.due) {
 			old.due = sent.due
 		}
-		if old.to == sent.to {
-			old.seen = max(old.seen, sent.seen)
-		}
-		return old.to == sent.to, false, nil
+		old.seen = max(old.seen, sent.seen)
+		return true, false, nil
 	}
 	if len(s.slots) >= maxQueuedSlots {
 		return false, false, nil
