@@ -102,7 +102,7 @@ func TestCancelledSetSlotStaysCancelled(t *testing.T) {
 			untilLevel(t, c, slotmap.LevelSecond)
 			from := metaLeader(c)
 			to, m := (from+1)%3, c.Node(from).Map()
-			slot := m.Ranges(m.Node(c.Node(from).Self()).Group)[0].Start
+			slot := m.Ranges(groupOf(c, from))[0].Start
 			move := []string{"CLUSTER", "SETSLOT", fmt.Sprint(slot), "NODE", string(c.Node(to).Self())}
 			c.Net.Delay(c.IP(from), c.IP(to), delay+time.Millisecond)
 			do(t, c, from, move...)
@@ -129,7 +129,7 @@ func TestSetSlotRightAfterACancellation(t *testing.T) {
 		untilLevel(t, c, slotmap.LevelSecond)
 		from := metaLeader(c)
 		to, m := (from+1)%3, c.Node(from).Map()
-		slot := m.Ranges(m.Node(c.Node(from).Self()).Group)[0].Start
+		slot := m.Ranges(groupOf(c, from))[0].Start
 		number, target := fmt.Sprint(slot), string(c.Node(to).Self())
 		c.Net.Delay(c.IP(from), c.IP(to), 100*time.Millisecond)
 		do(t, c, from, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", number, number, "NODE", target)

@@ -377,8 +377,7 @@ func TestResetOfAllButADeadReplica(t *testing.T) {
 		const master, replica = 0, 3
 		masterID, replicaID := string(c.Node(master).Self()), string(c.Node(replica).Self())
 		witness := c.witnessOf(master, groupOf(c, master))
-		c.Kill(replica)
-		time.Sleep(3 * time.Second) // it is marked as failed
+		killUntilFailed(t, c, replica)
 		do(t, c, master, "FLUSHALL")
 		do(t, c, master, "CLUSTER", "RESET")
 		refused(t, c, witness, "this node's vote", "CLUSTER", "RESET")

@@ -57,7 +57,7 @@ func TestTakeoverIsCommittedWhileTheMasterLoads(t *testing.T) {
 	var started chan error
 	var loading, down int
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, witness int) {
-		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		replica := c.onlyReplica(group)
 		c.Net.CutBoth(c.Name(master), c.Name(replica))
 		time.Sleep(200 * time.Millisecond) // master and witness acknowledge some writes
 		c.Kill(witness, master)
@@ -85,7 +85,7 @@ func TestTakeoverIsCommittedWhileOnlyTheWitnessAnswers(t *testing.T) {
 func testOnlyTheWitnessAnswers(t *testing.T, restart bool) {
 	var down, asked int
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, witness int) {
-		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		replica := c.onlyReplica(group)
 		c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
 		time.Sleep(3 * time.Second) // the replica knows no leader any more
 		down, asked = master, witness
@@ -113,7 +113,7 @@ func TestLateTakeoverWaitsForASilentNode(t *testing.T) {
 func testSilentNode(t *testing.T, masterLives bool) {
 	var lives, down int
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, witness int) {
-		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		replica := c.onlyReplica(group)
 		if lives, down = witness, master; masterLives {
 			lives, down = master, witness
 		}
@@ -203,7 +203,7 @@ func takeBackAfterAFullDisk(t *testing.T) (met bool) {
 	var master, witness int
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, m, w int) {
 		master, witness = m, w
-		replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+		replica := c.onlyReplica(group)
 		c.Net.Delay(c.Name(master), c.Name(replica), time.Hour)
 		time.Sleep(3 * time.Second) // master and witness acknowledge writes
 	}, func(t *testing.T, c *Cluster, replica int) {
@@ -295,7 +295,7 @@ func testTakenBackToALostDisk(t *testing.T, story lostDiskStory) {
 	testLateTakeover(t, func(c *Cluster, group *slotmap.Group, master, w int) {
 		lost, witness = master, w
 		if story.lags {
-			replica := c.hostOf(group.Members[1-slices.Index(group.Members, group.Leader)])
+			replica := c.onlyReplica(group)
 			key := keyOf(c.Node(master).Map().Ranges(group.ID)[0].Start)
 			if story.diverges {
 				leaveUncommittedEntry(c, key, master, replica)
@@ -502,6 +502,11 @@ func leaveUncommittedEntry(c *Cluster, key string, master, replica int) {
 	Until(20*time.Second, func() bool { return c.Master(slot) == master })
 }
 
+// onlyReplica returns the host of the replica in a group of two members.
+func (c *Cluster) onlyReplica(g *slotmap.Group) int {
+	return c.hostOf(g.Members[1-slices.Index(g.Members, g.Leader)])
+}
+
 // delayReplica delays all that the replica of a group sends.
 func delayReplica(c *Cluster, group *slotmap.Group, master int, by time.Duration) {
 	for _, id := range group.Members {
@@ -691,7 +696,7 @@ func TestTakeoverNamesAWitnessThatHangs(t *testing.T) {
 	simulate(t, 8, 3, func(t *testing.T, c *Cluster) {
 		const master = 2
 		first := c.Node(master).Map().GroupOf(c.Node(master).Self())
-		origin := c.hostOf(first.Members[1-slices.Index(first.Members, first.Leader)])
+		origin := c.onlyReplica(first)
 		group := func() *slotmap.Group { return c.Node(origin).Map().Group(first.ID) }
 		c.Kill(origin)
 		logs, usual := &logBuffer{}, c.log

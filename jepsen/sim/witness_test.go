@@ -403,7 +403,7 @@ func TestWitnessIsReplacedBesideALearner(t *testing.T) {
 				}) {
 					t.Fatal("the witness is not replaced")
 				}
-				if Until(20*time.Second, func() bool { return c.witnessOf(0, group) != witness }) {
+				if Until(time.Minute, func() bool { return c.witnessOf(0, group) != witness }) {
 					t.Fatal("the witness changes again")
 				}
 				firstReplicaTakesOver(t, c)
