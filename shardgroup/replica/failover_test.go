@@ -196,10 +196,10 @@ func (g *trio) changeLeaders(rnd *rand.Rand) {
 		}
 		g.restartStuck()
 		g.mischief(rnd)
-		time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond)
+		time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond) // the fault lasts
 		if rnd.IntN(3) > 0 {
 			g.net.HealAll()
-			time.Sleep(time.Duration(rnd.IntN(1000)) * time.Millisecond)
+			time.Sleep(time.Duration(rnd.IntN(1000)) * time.Millisecond) // members may catch up
 		}
 	}
 	if endStalls() == 0 && stall.Enabled {
@@ -221,7 +221,7 @@ func (g *trio) writeBursts(ctx context.Context, m *member, changesVotes bool) {
 	var puts sync.WaitGroup
 	defer puts.Wait()
 	for burst := 0; ctx.Err() == nil; burst++ {
-		time.Sleep(rand.N(400 * time.Millisecond))
+		time.Sleep(rand.N(400 * time.Millisecond)) // between two bursts
 		if changesVotes && rand.IntN(10) == 0 {
 			id := idOf(g.members[rand.IntN(len(g.members))].name)
 			puts.Go(func() { changeVote(ctx, m.running.Load(), id) })
@@ -267,7 +267,7 @@ func (g *trio) cutOffLeader(rnd *rand.Rand) {
 		for _, a := range others[:majority] {
 			g.net.HealBoth(a.name, g.members[i].name)
 		}
-		time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond)
+		time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond) // its log may be replaced
 	}
 }
 
