@@ -42,6 +42,21 @@ func TestOneVoteForEachNode(t *testing.T) {
 	}
 }
 
+// A witness's node is told to become a replica of that group, and its link to the metadata leader
+// breaks, so that the witness stays. It must not become a replica by way of a third node.
+func TestWitnessThatCannotMoveStaysOut(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c) // its own group has the witness elsewhere
+		host := spareWitness(t, c, leader)
+		do(t, c, host, "ACL", "SETUSER", "a") // it has a connection, on which the change gets lost
+		c.Net.CutBoth(c.Name(host), c.Name(leader))
+		refused(t, c, host, "unknown", "CLUSTER", "REPLICATE", string(c.Node(leader).Self()))
+		if m := c.Node(leader).Map(); m.GroupOf(c.Node(host).Self()).ID == groupOf(c, leader) {
+			t.Error("it is a member of the group")
+		}
+	})
+}
+
 // twoVotes names a node that has two votes in a group, "" if there is none.
 func (c *Cluster) twoVotes() string {
 	for _, h := range c.hosts {

@@ -248,7 +248,9 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	if ad.groups.hasOlderCopy() {
 		return errFormerKeys
 	}
-	ad.passWitness(ctx, target.Group)
+	if err := ad.passWitness(ctx, target.Group); err != nil {
+		return err
+	}
 	move := slotmap.MoveNode(ad.topology.Self(), target.Group)
 	if former := ad.leaderlessFormer(m); former != nil && former.ID == target.Group {
 		move = m.MoveBack(ad.topology.Self(), former.ID)
@@ -263,15 +265,19 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 // passWitness moves a group's witness away from this node, which is about to become a data member.
 // Otherwise this node would have two of four votes for a while, and losing it would stop the group
 // for good. The witness stays if there is no other node for it, or the group cannot change now.
-func (ad *admin) passWitness(ctx context.Context, id slotmap.GroupID) {
+// passWitness fails if the metadata group has not answered.
+func (ad *admin) passWitness(ctx context.Context, id slotmap.GroupID) error {
 	m, self := ad.topology.Map(), ad.topology.Self()
 	if g := m.Group(id); g != nil && g.Witness == self {
 		to := metaraft.OtherWitness(m, g)
 		if to == "" {
-			return
+			return nil
 		}
-		if _, err := ad.change(ctx, slotmap.SetWitness(id, to)); err != nil {
-			return
+		switch _, err := ad.change(ctx, slotmap.SetWitness(id, to)); {
+		case slotmap.ErrorCode(err) != "": // refused
+			return nil
+		case err != nil:
+			return err
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
@@ -281,6 +287,7 @@ func (ad *admin) passWitness(ctx context.Context, id slotmap.GroupID) {
 		return g == nil || !slices.Contains(g.Former, self) || len(ad.groups.running(
 			func(g *shardgroup.Group) bool { return g.Witness() && g.ID() == id })) == 0
 	})
+	return nil
 }
 
 // mayHaveReplicas reports whether a node is a master, or is left in a group whose master has gone:
