@@ -73,6 +73,7 @@ var (
 	errStaleTransfer = errors.New("transfer of leadership by somebody who does not lead here")
 	errUnknownRPC    = errors.New("unknown request")
 	errFailed        = errors.New("this member has failed")
+	errCandidate     = errors.New("a candidate takes no entries and no snapshot")
 )
 
 var errGivenUp = errors.New("the same was asked again")
@@ -229,6 +230,10 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 			return true
 		}
 		f.hear(req.Term)
+		if len(req.Entries) > 0 && f.staysCandidate(req) {
+			rpc.Respond(nil, errCandidate)
+			return true
+		}
 		f.member.checkNewcomer(req)
 		if !f.awaitSync() {
 			rpc.Respond(nil, errFailed)
@@ -246,6 +251,24 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 	}
 	rpc.Respond(nil, errUnknownRPC)
 	return true
+}
+
+// staysCandidate reports whether the library would go on with its election after a leader's
+// request. It does after a TimeoutNow, and counts on the number of voters with which it began. If
+// its timer made it a candidate just before, it has yet to ask for votes. It would then ask the
+// voters of the new entries, and could win with a minority of them.
+func (f *filter) staysCandidate(req *raft.AppendEntriesRequest) bool {
+	campaigns := func() bool { return f.member.isCandidate() && f.member.Term() == req.Term }
+	if !campaigns() {
+		return false
+	}
+	f.follow(req.RPCHeader, req.Term, f.stop)
+	return campaigns()
+}
+
+// follow gives the library a heartbeat in a leader's name, and waits for the answer.
+func (f *filter) follow(leader raft.RPCHeader, term uint64, stop <-chan struct{}) {
+	f.ownRequest(&raft.AppendEntriesRequest{RPCHeader: leader, Term: term}, stop)
 }
 
 // pass gives a request to the library, unless this member has failed.

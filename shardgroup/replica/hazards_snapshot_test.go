@@ -459,9 +459,35 @@ func TestWrongTailInFiles(t *testing.T) {
 	}
 }
 
-// A candidate among three voters is sent a snapshot with five, while a pre-vote for it is on its
+// A candidate among three voters is told that there are five, while a pre-vote for it is on its
 // way. Two votes must not elect it: the other three have committed an entry.
 func TestCandidateIsSentMoreVoters(t *testing.T) {
+	t.Run("in a snapshot", func(t *testing.T) {
+		testCandidateIsSentMoreVoters(t, func(l, candidate *member) {
+			if err := l.TakeSnapshot(); err != nil {
+				l.t.Fatal(err)
+			}
+			s := l.newestSnapshot()
+			<-candidate.receive(&s.req, s.data)
+		})
+	})
+	t.Run("in entries", func(t *testing.T) {
+		testCandidateIsSentMoreVoters(t, func(l, candidate *member) {
+			req := &raft.AppendEntriesRequest{RPCHeader: l.header(), Term: l.Term(),
+				PrevLogEntry: candidate.raft.LastIndex(), PrevLogTerm: l.Term()}
+			for i := req.PrevLogEntry + 1; i <= l.raft.LastIndex(); i++ {
+				var e raft.Log
+				if err := l.entries.GetLog(i, &e); err != nil {
+					l.t.Fatal(err)
+				}
+				req.Entries = append(req.Entries, &e)
+			}
+			<-candidate.receive(req, nil)
+		})
+	})
+}
+
+func testCandidateIsSentMoreVoters(t *testing.T, send func(l, candidate *member)) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l, candidate, voter := g.member("a"), g.member("b"), g.member("c")
 		for m, timeout := range map[*member]time.Duration{l: time.Minute, candidate: 8 * time.Second} {
@@ -489,15 +515,11 @@ func TestCandidateIsSentMoreVoters(t *testing.T) {
 		for _, m := range learners {
 			g.eventually("its vote", func() bool { return l.Promote(t.Context(), m.options.ID) == nil })
 		}
-		g.mustPut(l, "in the snapshot")
-		if err := l.TakeSnapshot(); err != nil {
-			t.Fatal(err)
-		}
-		g.eventually("the voter has that", func() bool { return voter.fsm.has("in the snapshot") })
+		g.mustPut(l, "among five")
+		g.eventually("the voter has that", func() bool { return voter.fsm.has("among five") })
 		g.net.CutBoth(l.name, voter.name)
-		s := l.newestSnapshot()
 		candidate.stayCandidate()
-		<-candidate.receive(&s.req, s.data)
+		send(l, candidate)
 		g.mustPut(l, "acknowledged")
 
 		g.eventually("the voter misses its leader", voter.isCandidate)

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
@@ -35,7 +34,7 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	// A heartbeat in the sender's name makes this member its follower. A candidate cannot read the
 	// snapshot (incomingSnapshot), and decline answers in the sender's term.
 	if f.member.isCandidate() || req.Term > f.member.Term() {
-		f.ownRequest(&raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}, stop)
+		f.follow(req.RPCHeader, req.Term, stop)
 	}
 	if f.hasContentOf(req) && !f.exposed.has(hazardInstall) {
 		f.decline(rpc, req, stop)
@@ -64,8 +63,6 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	}
 	original.Respond(a.Response, a.Error)
 }
-
-var errCandidate = errors.New("a candidate installs no snapshot")
 
 // incomingSnapshot is the data of a leader's snapshot, which a candidate cannot read. The library
 // would go on with its election: it would ask the snapshot's voters, but need only as many votes as
