@@ -297,3 +297,24 @@ func TestNoCallOnASilentConnection(t *testing.T) {
 		}
 	})
 }
+
+// A peer whose answer is still arriving is not silent, though its pongs wait behind that answer.
+// It is silent if the answer stops halfway.
+func TestLongAnswerOnANarrowLink(t *testing.T) {
+	const size, seconds = 1 << 20, 8
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("c", "a", "key"), f.open("c", "b", "key")
+		b.Handle("echo", echo)
+		f.net.Narrow("b", "a", size/seconds)
+		body := make([]byte, size)
+		if got, err := a.Call(t.Context(), "b:1", "echo", body); err != nil || len(got) < size {
+			t.Fatalf("%d bytes, %v", len(got), err)
+		}
+		time.AfterFunc(2*time.Second, func() { f.net.Cut("b", "a") })
+		ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
+		defer cancel()
+		if _, err := a.Call(ctx, "b:1", "echo", body); !errors.Is(err, bus.ErrConnectionLost) {
+			t.Errorf("an answer that stops halfway: %v", err)
+		}
+	})
+}

@@ -50,13 +50,12 @@ func newCaller(b *Bus, conn *link, self Identity) (*caller, error) {
 // read hands each answer to its call until the connection ends.
 func (c *caller) read() {
 	defer c.end()
-	in := bufio.NewReader(c.conn)
+	in := bufio.NewReader(c)
 	for {
 		f, err := readFrame(in, MaxBody)
 		if err != nil {
 			return
 		}
-		c.asked.Store(0)
 		if f.kind == framePong {
 			c.clock.set(f.payload)
 			continue
@@ -69,6 +68,16 @@ func (c *caller) read() {
 			ch <- f // buffered: never blocks
 		}
 	}
+}
+
+// Read reads from the connection. Any bytes end the peer's silence: a long answer may take more
+// than deadAfter, and pongs wait behind it.
+func (c *caller) Read(b []byte) (int, error) {
+	n, err := c.conn.Read(b)
+	if n > 0 {
+		c.asked.Store(0)
+	}
+	return n, err
 }
 
 // end closes the connection; calls that wait see ended.
