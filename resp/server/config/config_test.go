@@ -210,6 +210,31 @@ func TestNote(t *testing.T) {
 	}
 }
 
+// An included file is not rewritten, so the main file has to override its appendfsync.
+func TestRewriteOverridesAnIncludedAppendFsync(t *testing.T) {
+	t.Parallel()
+	files := map[string][]byte{
+		"/redis.conf": []byte("include /base.conf\n"),
+		"/base.conf":  []byte("appendonly yes\nappendfsync everysec\n"),
+	}
+	start := func() *config.Config {
+		c, _, err := config.Parse([]string{"/redis.conf"},
+			func(name string) ([]byte, error) { return files[name], nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	changed, err := start().Set([][2]string{{"appendfsync", "always"}}, config.SetOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	files["/redis.conf"] = changed.Rewrite(files["/redis.conf"])
+	if got := start().Storage.AppendFsync; got != "always" {
+		t.Errorf("appendfsync is %s after a restart", got)
+	}
+}
+
 // A redis.conf as it is delivered has these two lines: without an AOF the first one says nothing.
 func TestAppendFsyncWithoutAOF(t *testing.T) {
 	t.Parallel()

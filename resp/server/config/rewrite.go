@@ -134,8 +134,8 @@ func (c *Config) linesOf(i int, named bool) []fileLine {
 		return saveLines(value, changed || named)
 	case "client-output-buffer-limit":
 		return outputLines(value, d.def)
-	case "appendonly": // no is the default, but only a line that says so overrides appendfsync
-		changed = changed || c.withoutAOF()
+	case "appendonly", "appendfsync": // their defaults override another appendfsync only as lines
+		changed = changed || c.given[i]
 	}
 	return []fileLine{{d.name + " " + d.fileValue(value), changed}}
 }
