@@ -227,7 +227,7 @@ func (k *knownUsers) replacedBy(users []*acl.User) (change userChange) {
 	return change
 }
 
-func aclSave(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
+func aclSave(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	file, ok := s.admin.(UserFile)
 	switch {
 	case s.cfg.Load().Security.ACLFile == "":
@@ -237,6 +237,11 @@ func aclSave(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 		w.Error(errNotPossible)
 		return
 	}
+	if !s.rewriting.take(c.ctx) { // as in configRewrite
+		w.Error(errKilled)
+		return
+	}
+	defer s.rewriting.free()
 	var content strings.Builder
 	for _, u := range s.users().all {
 		content.WriteString("user " + u.Name + " " + u.Rules() + "\n")

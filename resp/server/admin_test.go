@@ -9,11 +9,14 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/acl"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/resp/server/info"
@@ -364,6 +367,53 @@ func TestConfigRewriteKeepsANewPassword(t *testing.T) {
 		if !start().server.users().named["al"].Authenticates([]byte("my secret")) {
 			t.Error("a password with a space is lost")
 		}
+	}
+}
+
+// slowFiles is an Admin whose first write of a file waits for release.
+type slowFiles struct {
+	Admin
+	release chan struct{}
+	begun   atomic.Bool
+	content atomic.Value
+}
+
+func (*slowFiles) ReadConfigFile() ([]byte, error)  { return nil, nil }
+func (*slowFiles) ReadUserFile() ([]byte, error)    { return nil, nil }
+func (f *slowFiles) WriteConfigFile(b []byte) error { return f.WriteUserFile(b) }
+func (f *slowFiles) WriteUserFile(b []byte) error {
+	if !f.begun.Swap(true) {
+		<-f.release
+	}
+	f.content.Store(string(b))
+	return nil
+}
+
+// A command that began before a change of the password must not write its file last.
+func TestEarlierRewriteDoesNotUndoALaterOne(t *testing.T) {
+	t.Parallel()
+	for save, want := range map[string]string{
+		"CONFIG REWRITE": `requirepass "new"`, "ACL SAVE": acl.Hash([]byte("new")),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg, _, err := config.Parse([]string{"/redis.conf"},
+				func(string) ([]byte, error) { return []byte("aclfile users\n"), nil })
+			if err != nil {
+				t.Fatal(err)
+			}
+			d, files := newDesk(t), &slowFiles{release: make(chan struct{})}
+			d.server.cfg, d.server.admin = config.NewLive(cfg), files
+			go d.want(save, "+OK|")
+			synctest.Wait()
+			d.want("CONFIG SET requirepass new", "+OK|")
+			go d.want(save, "+OK|")
+			synctest.Wait()
+			close(files.release)
+			synctest.Wait()
+			if got := files.content.Load().(string); !strings.Contains(got, want) {
+				t.Errorf("after %s the file is %q", save, got)
+			}
+		})
 	}
 }
 

@@ -170,7 +170,12 @@ func configResetStat(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
 	w.OK()
 }
 
-func configRewrite(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
+func configRewrite(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
+	if !s.rewriting.take(c.ctx) { // before the content is made, or an older one could be written last
+		w.Error(errKilled)
+		return
+	}
+	defer s.rewriting.free()
 	if text := s.rewriteConfig(); text != "" {
 		w.Error(text)
 		return

@@ -105,6 +105,7 @@ type Server struct {
 	handshakes   *processors.Long            // for TLS (tls.go)
 	syncs        permits                     // for files of SYNC (replication.go)
 	migrations   permits                     // one MIGRATE to another server at a time
+	rewriting    permits                     // one CONFIG REWRITE or ACL SAVE at a time
 	monitors     monitors
 	hub          *pubsub.Hub[*Conn] // who listens to which channels (publish.go)
 	peers        Peers
@@ -155,7 +156,7 @@ func New(d Deps) (*Server, error) {
 		log: d.Log, databases: d.Databases, crossSlots: d.CrossSlots, peers: d.Peers,
 		events: d.Events, dialer: d.Dial, checks: checks(), stats: &Stats{}, started: time.Now(),
 		ended: make(chan struct{}), handshakes: processors.HalfLong(),
-		syncs: make(permits, maxSyncs), migrations: make(permits, 1),
+		syncs: make(permits, maxSyncs), migrations: make(permits, 1), rewriting: make(permits, 1),
 		hub: pubsub.New(func(c *Conn, yes bool) { c.shared.setFlag(flagPubSub, yes) }),
 	}
 	if s.dialer == nil {
