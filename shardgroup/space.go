@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
@@ -22,7 +23,8 @@ import (
 //
 // Before it comes to that, each member compacts its log with a snapshot, as long as there is room
 // for one, and again as soon as there is. Otherwise a small disk that its log has filled would stay
-// full: without writes no snapshot is ever due.
+// full: without writes no snapshot is ever due. So would one that snapshots have filled, after
+// their keys have expired or moved away. Then the member replaces all snapshots that it keeps.
 
 const (
 	// fullReport is how often a member whose disk is full tells its leader.
@@ -196,6 +198,7 @@ func (g *Group) compactForSpace() {
 		grown = g.member.grown
 	}
 	left, failed := uint64(0), time.Time{} // log bytes after the last compaction; last failure
+	peak := g.replica.SnapshotBytes()      // the most bytes of keys since all snapshots were replaced
 	for {
 		select {
 		case <-t.C:
@@ -206,13 +209,25 @@ func (g *Group) compactForSpace() {
 		}
 		log, snapshot := g.replica.LogBytes(), g.replica.SnapshotBytes()
 		left = min(left, log)
-		if !worthCompacting(log-left, snapshot) || time.Since(failed) < compactRetry {
+		keys := peak // a witness has none that could shrink
+		if m := g.Machine(); m != nil {
+			keys = uint64(max(m.Bytes()-fsm.StartupBytes, 0))
+		}
+		peak = max(peak, keys)
+		var err error
+		switch stored := log + snapshot; { // the next snapshot takes no more than that
+		case time.Since(failed) < compactRetry:
+			continue
+		case worthReplacing(min(peak, stored), keys) && g.DiskIsFull():
+			if err = g.replaceSnapshots(); err == nil {
+				peak = keys
+			}
+		case worthCompacting(log-left, snapshot) && g.ownFull(int(stored)):
+			err = g.replica.Compact()
+		default:
 			continue
 		}
-		if !g.ownFull(int(log + snapshot)) { // the next snapshot takes no more than that
-			continue
-		}
-		if err := g.replica.Compact(); err != nil {
+		if err != nil {
 			failed = time.Now()
 			g.log.Warn("the disk is short of space and the log cannot be made short", "error", err)
 			continue
@@ -225,6 +240,19 @@ func (g *Group) compactForSpace() {
 // much as the last one, frees at least half as much as it writes.
 func worthCompacting(grown, snapshot uint64) bool {
 	return grown >= max(snapshot/2, compactBytes)
+}
+
+// worthReplacing reports whether the keys take half of what they took before, or less.
+func worthReplacing(before, keys uint64) bool { return before >= keys+max(keys, compactBytes) }
+
+// replaceSnapshots takes as many snapshots as are kept.
+func (g *Group) replaceSnapshots() error {
+	for range persistence.DefaultRetainSnapshots {
+		if err := g.replica.Compact(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // serveFull records a member's report that its disk is full.

@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -71,5 +72,28 @@ func TestSmallDiskStaysUsable(t *testing.T) {
 				t.Fatalf("write %d: %v", i, err)
 			}
 		}
+	})
+}
+
+// Snapshots fill a disk, and then their keys expire. Writes go on, though the log is short.
+func TestExpiryRelievesAFullDisk(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		const room = 3 << 20
+		if _, err := g.do("SETEX key 10 " + strings.Repeat("x", room)); err != nil {
+			t.Fatal(err)
+		}
+		full := func(s *testMember, bytes int) bool {
+			return s.replica.LogBytes()+s.replica.SnapshotBytes()+uint64(bytes) > room
+		}
+		time.Sleep(3 * time.Second) // a later entry lets the long one leave the log
+		g.full.Store(&full)
+		time.Sleep(5 * time.Second) // the key has not expired yet
+		if _, err := g.do("SET a 1"); !errors.Is(err, ErrNoSpace) {
+			t.Fatalf("a write to a full disk: %v", err)
+		}
+		g.until("a write", func() bool {
+			_, err := g.do("SET a 1")
+			return err == nil
+		})
 	})
 }
