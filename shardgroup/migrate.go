@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -267,6 +268,9 @@ func (a *arrival) run(ctx context.Context) {
 			continue
 		}
 		err := a.step(ctx, m, mig)
+		if errors.Is(err, persistence.ErrEntryTooLarge) { // the source would repeat that piece
+			err = a.fail(ctx, longNames)
+		}
 		if ctx.Err() != nil {
 			continue
 		}
@@ -641,6 +645,9 @@ func (a *arrival) giveBack(ctx context.Context, mig *slotmap.Migration, why stri
 
 // noMemory is why a migration fails whose keys do not fit into the target.
 const noMemory = "the target has no memory left for the keys: see maxmemory"
+
+// longNames is why a migration fails whose next piece does not fit into an entry.
+const longNames = "keys do not fit into an entry of the log: give shorter names to the longest"
 
 func (a *arrival) fail(ctx context.Context, why string) error {
 	return a.change(ctx, slotmap.EndMigration(a.id, why, time.Now().UnixMilli()))

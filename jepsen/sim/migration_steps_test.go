@@ -1,16 +1,19 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"math/rand/v2"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -287,4 +290,31 @@ func (r *repeater) count(n *int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	*n++
+}
+
+// After RENAME a name and an element together may exceed an entry of the log. The migration must
+// end: the source would send that piece again and again, even after the key is gone. Such a key
+// takes seconds to make, so the test makes a piece longer on its way.
+func TestPieceThatFitsIntoNoEntry(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		const key, value = "06S", "in the long piece" // in slot 0
+		from := c.Master(0)
+		do(t, c, from, "SET", key, value)
+		var sent atomic.Bool
+		send := transfer(func(ctx context.Context, send sender) ([]byte, error) {
+			body, err := send(ctx)
+			if bytes.Contains(body, []byte(value)) && !sent.Swap(true) {
+				body = append(body, make([]byte, persistence.MaxEntryBytes)...)
+			}
+			return body, err
+		})
+		c.probe.transfer.Store(&send)
+		g := awaitMigration(t, c, migrate(t, c))
+		if g.Phase != slotmap.MigrationFailed || !strings.Contains(g.Why, "shorter names") {
+			t.Fatalf("the migration ended as %s: %q", g.Phase, g.Why)
+		}
+		if got := do(t, c, from, "GET", key); got != value {
+			t.Errorf("the source has %q", got)
+		}
+	})
 }
