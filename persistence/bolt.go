@@ -2,10 +2,12 @@ package persistence
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"io"
 	"log/slog"
 	"maps"
 	"os"
@@ -202,9 +204,9 @@ func punchFreePages(path string) error {
 		return err
 	}
 	size := int64(w.meta.pageSize)
-	for page := range 2 { // after a read error the walk may have followed the older meta page
-		if m, ok := boltMetaAt(f, page*w.meta.pageSize); !ok || m.tx > w.meta.tx {
-			return fmt.Errorf("%w: %d", errBoltPage, page)
+	for page := range 2 { // if one is damaged, the walk may have followed the older meta page
+		if m, ok, err := boltMetaAt(f, page*w.meta.pageSize); !ok || m.tx > w.meta.tx {
+			return cmp.Or(err, fmt.Errorf("%w: %d", errBoltPage, page))
 		}
 	}
 	from := uint64(2) // after the meta pages
@@ -304,28 +306,33 @@ func walkBoltPages(f *os.File) (*boltWalk, error) {
 // readBoltMeta returns the newest intact one of the file's two meta pages. It looks no further than
 // it must, since a client's value in a later page may look like one.
 func readBoltMeta(f *os.File) (boltMeta, error) {
-	if first, ok := boltMetaAt(f, 0); ok {
-		if second, ok := boltMetaAt(f, first.pageSize); ok && second.tx > first.tx {
+	first, ok, err := boltMetaAt(f, 0)
+	if err != nil {
+		return boltMeta{}, err
+	}
+	if ok {
+		second, ok, err := boltMetaAt(f, first.pageSize)
+		if ok && second.tx > first.tx {
 			return second, nil
 		}
-		return first, nil
+		return first, err
 	}
 	for size := minBoltPage; size <= maxBoltPage; size *= 2 { // the page size is unknown
-		if second, ok := boltMetaAt(f, size); ok {
-			return second, nil
+		if second, ok, err := boltMetaAt(f, size); ok || err != nil {
+			return second, err
 		}
 	}
 	return boltMeta{}, errors.New("neither head is whole")
 }
 
 // boltMetaAt reads a meta page, and reports whether it is intact and belongs at that offset.
-func boltMetaAt(f *os.File, offset int) (boltMeta, bool) {
+func boltMetaAt(f *os.File, offset int) (m boltMeta, ok bool, err error) {
 	b := make([]byte, boltHeaderBytes+boltMetaBytes)
-	if _, err := f.ReadAt(b, int64(offset)); err != nil {
-		return boltMeta{}, false
+	if _, err := f.ReadAt(b, int64(offset)); err != nil && !errors.Is(err, io.EOF) {
+		return m, false, err
 	}
-	m, ok := parseBoltMeta(b[boltHeaderBytes:])
-	return m, ok && (offset == 0 || offset == m.pageSize)
+	m, ok = parseBoltMeta(b[boltHeaderBytes:])
+	return m, ok && (offset == 0 || offset == m.pageSize), nil
 }
 
 func parseBoltMeta(b []byte) (m boltMeta, ok bool) {

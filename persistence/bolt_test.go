@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"encoding/binary"
+	"errors"
 	"hash/fnv"
 	"os"
 	"path/filepath"
@@ -38,4 +39,17 @@ func putBoltMeta(page []byte, pageSize uint32, tx uint64) {
 	le.PutUint64(b[48:], tx)
 	_, _ = sum.Write(b[:boltSumAt])
 	le.PutUint64(b[boltSumAt:], sum.Sum64())
+}
+
+// A file whose meta pages cannot be read may be whole. One that is too short for them is damaged.
+func TestBoltMetaThatCannotBeRead(t *testing.T) {
+	g, dir := &groupFiles{path: "group"}, t.TempDir() // a directory can be opened, but not read
+	short := filepath.Join(dir, boltLogName)
+	check(t, os.WriteFile(short, []byte("x"), dataFileMode))
+	for path, damaged := range map[string]bool{dir: false, short: true} {
+		_, err := openBolt(path)
+		if err == nil || errors.Is(g.damage(err), ErrCorrupt) != damaged {
+			t.Errorf("refused with %v", g.damage(err))
+		}
+	}
 }
