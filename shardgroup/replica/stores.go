@@ -264,8 +264,8 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
 	}
+	l.flusher.awaitSync() // that time counts for the write before
 	began := time.Now().Add(allowance(entries))
-	l.flusher.awaitSync()
 	l.stores.writing.Store(&began)
 	if l.deferred(entries) {
 		err := l.stores.write("store log", func() error { return l.flusher.store(entries) })

@@ -134,6 +134,27 @@ func TestDiskStall(t *testing.T) {
 	})
 }
 
+// An entry waits for the sync of the one before, as a tick does behind a write. Neither write takes
+// long enough for a stall, so the leader goes on.
+func TestTwoSlowWritesAreNoStall(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		term := l.Term()
+		l.slowLog(l.Replica.options.DiskStall * 9 / 10)
+		l.Propose([]byte("first"))
+		g.eventually("the first sync is under way", func() bool { return l.flusher.underWay() != nil })
+		l.Propose([]byte("second"))
+		stalled := false
+		g.eventually("both are applied", func() bool {
+			stalled = stalled || l.Stalled()
+			return l.fsm.has("second")
+		})
+		if stalled || !l.staysElected(term) {
+			t.Errorf("stalled: %v, still the leader: %v", stalled, l.staysElected(term))
+		}
+	})
+}
+
 // The latest entries are in memory, but not more of them than a few megabytes, and what is read is
 // what the log has, whatever was cut off.
 func TestRecentEntries(t *testing.T) {
