@@ -91,8 +91,7 @@ func (r *Replica) Confirm(ctx context.Context) error {
 	}
 }
 
-// confirmLoop makes the library send heartbeats, by VerifyLeader, while calls of Confirm wait. It
-// ignores VerifyLeader's result, which may rest on heartbeats that were sent before the call.
+// confirmLoop makes the library send heartbeats while calls of Confirm wait.
 func (r *Replica) confirmLoop() {
 	pause := r.options.election() / 10
 	t := time.NewTimer(pause)
@@ -109,8 +108,8 @@ func (r *Replica) confirmLoop() {
 				break
 			}
 			r.evidence.lead(term) // this member may now be the only voter, and get no answer
-			_ = r.raft.VerifyLeader()
 			t.Reset(pause)
+			r.heartbeatRound(pause)
 			select {
 			case <-r.confirming: // a new call needs heartbeats that start after it
 			case <-t.C:
@@ -119,6 +118,16 @@ func (r *Replica) confirmLoop() {
 			}
 		}
 	}
+}
+
+// heartbeatRound makes the library send heartbeats, and waits up to limit for a majority's answers.
+// Those prove nothing: they may be to heartbeats that were sent before. But requests and answers
+// share one short queue in the library. If requests filled it while the main loop waits for the
+// disk, the goroutines that send heartbeats would block there.
+func (r *Replica) heartbeatRound(limit time.Duration) {
+	ctx, cancel := context.WithTimeout(r.ctx, limit)
+	defer cancel()
+	_ = r.await(ctx, r.raft.VerifyLeader())
 }
 
 // evidence is what this leader knows of its peers: for each, when the latest

@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 func TestMajority(t *testing.T) {
@@ -213,6 +217,43 @@ func TestReadsAfterRemovalWhileTheDiskStalls(t *testing.T) {
 		defer cancel()
 		if err := l.Confirm(ctx); err != nil || !l.LeaseValid() {
 			t.Errorf("proof: %v, lease: %v", err, l.LeaseValid())
+		}
+	})
+}
+
+// Many reads ask for a proof while a heartbeat is on its way and the library waits for the disk.
+// The follower goes on hearing its leader, and the reads get their proof.
+func TestManyProofsWhileTheLibraryIsBusy(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		for _, m := range g.members {
+			m.shutdown()
+			m.wrapLog = func(log raft.LogStore) raft.LogStore { return syncedLog{log} } // like boltdb
+			m.restart()
+		}
+		l := g.leader()
+		g.eventually("the pipeline is idle", func() bool { return l.newEntries.waiters.Load() == 1 })
+		other, term := g.others(l)[0], l.Term()
+		l.slowLog(l.Replica.options.DiskStall * 9 / 10)
+		g.net.Delay(l.name, other.name, time.Millisecond)
+		var reads sync.WaitGroup
+		read := func() {
+			reads.Go(func() {
+				if err := l.Confirm(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+		}
+		read()
+		l.Propose([]byte("slow"))
+		synctest.Wait()
+		for range 100 {
+			read()
+		}
+		reads.Wait()
+		g.eventually("the entry is applied", func() bool { return l.fsm.has("slow") })
+		if !l.staysElected(term) {
+			t.Error("the leader has lost its term")
 		}
 	})
 }
