@@ -94,14 +94,38 @@ func (c *controller) askOthers(ctx context.Context, now time.Time, peers map[str
 			near = append(near, id)
 		}
 	}
-	slices.Sort(near)
-	near = near[:min(len(near), maxAsked)]
+	if len(near) == len(peers) {
+		return
+	}
+	near = chooseAsked(c.m.Map(), c.m.opt.Self, near)
 	for id, p := range peers {
 		if now.Sub(p.LastContact) < limit/2 || len(near) == 0 || !c.reachability.begin(id, now, limit/4) {
 			continue
 		}
 		c.wg.Go(func() { c.reachability.end(id, now, c.m.reachedByAny(ctx, id, near)) })
 	}
+}
+
+// chooseAsked returns maxAsked of the servers, spread like voters: nodes in the leader's zone or on
+// its machine are likely to have lost the same links.
+func chooseAsked(m *slotmap.Map, leader string, servers []string) (asked []string) {
+	var chosen, others []*slotmap.Node
+	for _, n := range m.Nodes() {
+		if id := n.ServerID(); id == leader {
+			chosen = append(chosen, n)
+		} else if slices.Contains(servers, id) {
+			others = append(others, n)
+		}
+	}
+	var p planner
+	for range min(len(others), maxAsked) {
+		next := p.best(others, func(n *slotmap.Node) cost {
+			return p.cost(append(slices.Clone(chosen), n))
+		})
+		chosen, others = append(chosen, next), without(others, next)
+		asked = append(asked, next.ServerID())
+	}
+	return asked
 }
 
 // reachedByAny asks several nodes at once whether they reach a server; one of them is enough.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -314,6 +315,35 @@ func TestZoneFailsAfterACutLink(t *testing.T) {
 		c.Kill(hosts[:2]...)
 		c.Net.HealAll()
 		sees(t, c, hosts[2], "after", hosts[2:]...)
+	})
+}
+
+// The same with more nodes than the leader asks to ping a silent one. Only the node with the
+// highest id reaches both sides.
+func TestLargeZoneFailsAfterACutLink(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		hosts := append([]int{leader}, c.allBut(leader)...)
+		slices.SortFunc(hosts[1:], func(x, y int) int {
+			return cmp.Compare(c.Node(x).Self(), c.Node(y).Self())
+		})
+		for i, zone := range "aaaabbc" {
+			do(t, c, hosts[i], "CONFIG", "SET", "availability-zone", string(zone))
+		}
+		await(t, "zone a has two votes of five", func() bool {
+			voters := c.metaVoters()
+			return len(voters) == 5 &&
+				!slices.ContainsFunc(hosts[4:], func(h int) bool { return !slices.Contains(voters, h) })
+		})
+		c.Net.Partition(c.names(hosts[:4]), c.names(hosts[4:6]))
+		if Until(5*time.Second, func() bool {
+			return c.Node(leader).Map().Node(c.Node(hosts[4]).Self()).Failed
+		}) {
+			t.Error("a node that zone c reaches is marked as failed")
+		}
+		c.Kill(hosts[:4]...)
+		c.Net.HealAll()
+		sees(t, c, hosts[4], "after", hosts[4:]...)
 	})
 }
 
