@@ -39,6 +39,9 @@ type Deps struct {
 	// OnMap, if set, is given the first map this node knows and every newer one, or the newest of
 	// several, in order, from one goroutine.
 	OnMap func(*slotmap.Map)
+	// NodeMap returns the node's map, which may have come from other nodes, and so be newer than this
+	// member's log; nil: Member.Map.
+	NodeMap func() *slotmap.Map
 }
 
 // Options of a member.
@@ -134,6 +137,9 @@ func Open(d Deps, o Options) (*Member, error) {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Member{deps: d, opt: o, log: d.Logger.With("group", "meta"), run: nonce()}
+	if d.NodeMap == nil {
+		m.deps.NodeMap = m.Map
+	}
 	m.shown.Store(o.Known)
 	if o.Known != nil {
 		m.group = o.Known.MetaGroup()

@@ -49,7 +49,7 @@ func (m *Member) relay(ctx context.Context, c slotmap.Change) (changeAnswer, err
 
 // findRelay asks a few random nodes at once, and returns the first that can relay, "" for none.
 func (m *Member) findRelay(ctx context.Context) (serverID string) {
-	now := m.Map() // Raft's configuration is empty until the leader is heard
+	now := m.deps.NodeMap() // the log and Raft's configuration stand still until the leader is heard
 	if now == nil {
 		return ""
 	}

@@ -289,6 +289,26 @@ func TestUsersChangeBehindACutLink(t *testing.T) {
 	})
 }
 
+// The only nodes that can relay have joined after the link was cut.
+func TestNewNodeRelays(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		other, cut := (leader+1)%3, (leader+2)%3
+		cutFromMetaLeader(c, cut)
+		defer c.Net.HealAll()
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		meet(t, c, 3, leader)
+		meet(t, c, 4, leader)
+		await(t, "the new nodes vote, and are known", func() bool {
+			return len(c.Node(leader).MetaVoters()) == 5 && len(c.Node(cut).Map().Nodes()) == 5
+		})
+		c.Kill(other)
+		do(t, c, cut, "CLUSTER", "BUMPEPOCH")
+	})
+}
+
 // The metadata leader does not hear a voter, and a learner is at hand. Later the third voter dies.
 func TestVoterBehindACutLinkIsReplaced(t *testing.T) {
 	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {

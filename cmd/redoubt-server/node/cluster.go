@@ -103,7 +103,7 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 		OpenStore: func(o persistence.GroupOptions) (*persistence.GroupStore, error) {
 			return gs.openMetaStore(m, o)
 		},
-		Bus: gs.bus, Logger: gs.log, OnMap: gs.topology.show,
+		Bus: gs.bus, Logger: gs.log, OnMap: gs.topology.show, NodeMap: gs.topology.Map,
 	}, o)
 	if err != nil {
 		return fmt.Errorf("starting the metadata group: %w", err)
