@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -298,4 +299,35 @@ func TestWipedNodeMeetsNewPeers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A master comes back under a new address, and all the peers that it remembers are gone. MEET with
+// any present node brings it back, not only with the metadata leader.
+func TestMovedNodeMeetsNewPeers(t *testing.T) {
+	const moved = 2
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		do(t, c, moved, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		for i := 1; i <= moved; i++ {
+			meet(t, c, i, 0)
+			together(t, c, i+1, 0, i)
+		}
+		await(t, "all three vote", func() bool { return c.Node(moved).Unsettled() == "" })
+		id, newer := c.Node(moved).Self(), []int{3, 4, 5}
+		c.Kill(moved)
+		for _, i := range newer {
+			meet(t, c, i, 0)
+			together(t, c, i+1, 0, i)
+		}
+		for old := range moved {
+			do(t, c, 3, "CLUSTER", "FORGET", string(c.Node(old).Self()))
+			c.Kill(old)
+		}
+		c.Move(moved)
+		back(t, c, moved)
+		await(t, "a new node leads", func() bool { return slices.ContainsFunc(newer, c.leadsMeta) })
+		leader := slices.IndexFunc(newer, c.leadsMeta)
+		found := func() bool { return c.Node(3).Map().Node(id).Host == c.IP(moved) }
+		meet(t, c, moved, newer[(leader+1)%3])
+		await(t, "the map has its new address", found)
+	})
 }

@@ -196,63 +196,83 @@ func (v *addresses) list() (list []*slotmap.Node) {
 	return list
 }
 
-// swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
-// knows.
-func (v *addresses) swapAddresses(ctx context.Context, addr string) error {
+// meetMember swaps addresses with the member at addr. It also tells those of its peers that the map
+// here lacks: the metadata leader may be among them.
+func (v *addresses) meetMember(ctx context.Context, addr string) error {
+	theirs, err := v.swapAddresses(ctx, addr)
+	for _, n := range theirs {
+		if v.isNewPeer(n) {
+			v.background(func() {
+				ctx, cancel := context.WithTimeout(v.ctx, v.contactTimeout())
+				defer cancel()
+				_, _ = v.sendAddresses(ctx, n.BusAddr(), v.list())
+			})
+		}
+	}
+	return err
+}
+
+// swapAddresses tells the member of this cluster at addr all addresses. It learns and returns those
+// that the member knows.
+func (v *addresses) swapAddresses(ctx context.Context, addr string) ([]*slotmap.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
 	defer cancel()
 	if err := v.learnHost(ctx, addr); err != nil {
-		return err
+		return nil, err
 	}
 	return v.sendAddresses(ctx, addr, v.list())
 }
 
-// sendAddresses tells the member at addr some addresses, and learns all that it knows.
-func (v *addresses) sendAddresses(ctx context.Context, addr string, told []*slotmap.Node) error {
+// sendAddresses tells the member at addr some addresses. It learns and returns all that it knows.
+func (v *addresses) sendAddresses(
+	ctx context.Context, addr string, told []*slotmap.Node,
+) ([]*slotmap.Node, error) {
 	body, err := json.Marshal(told)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	answer, err := v.bus.CallMember(ctx, addr, methodAddresses, body)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	return v.learnAddresses(answer)
 }
 
 // serveAddresses is the other side of swapAddresses.
 func (v *addresses) serveAddresses(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	if err := v.learnAddresses(body); err != nil {
+	if _, err := v.learnAddresses(body); err != nil {
 		return nil, err
 	}
 	return json.Marshal(v.list())
 }
 
-func (v *addresses) learnAddresses(body []byte) error {
-	var told []*slotmap.Node
+func (v *addresses) learnAddresses(body []byte) (told []*slotmap.Node, err error) {
 	if err := json.Unmarshal(body, &told); err != nil {
-		return fmt.Errorf("malformed list of addresses: %w", err)
+		return nil, fmt.Errorf("malformed list of addresses: %w", err)
 	}
 	if slices.Contains(told, nil) {
-		return errors.New("malformed list of addresses")
+		return nil, errors.New("malformed list of addresses")
 	}
 	v.learn(v.topology.Map(), told)
 	v.noteContacts(told)
-	return nil
+	return told, nil
+}
+
+// isNewPeer reports whether a node that a peer has told of is a live one that the map lacks.
+func (v *addresses) isNewPeer(n *slotmap.Node) bool {
+	return !n.Failed && n.ID != v.topology.Self() && v.topology.Map().ByServerID(n.ServerID()) == nil
 }
 
 // noteContacts keeps the bus addresses of live members that the map lacks, while this node has to
 // rejoin. It gets no newer map until then, and all peers in its own may be gone.
 func (v *addresses) noteContacts(told []*slotmap.Node) {
-	m, me := v.topology.Map(), v.identity.record()
-	if me.Replaces == "" {
+	if v.identity.record().Replaces == "" {
 		return
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, n := range told {
-		unknown := n.ID != me.Node && m.ByServerID(n.ServerID()) == nil
-		if unknown && !n.Failed && !slices.Contains(v.contactAddrs, n.BusAddr()) {
+		if v.isNewPeer(n) && !slices.Contains(v.contactAddrs, n.BusAddr()) {
 			v.contactAddrs = appendBounded(v.contactAddrs, n.BusAddr())
 		}
 	}
@@ -287,7 +307,7 @@ func namedAddr(n *slotmap.Node) string {
 
 // tellPeers exchanges addresses with all reachable peers.
 func (v *addresses) tellPeers() {
-	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr) })
+	v.callPeers(func(addr string) { _, _ = v.swapAddresses(v.ctx, addr) })
 }
 
 // callPeers runs call for the addresses of all peers at once, and waits for it.
