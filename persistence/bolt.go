@@ -116,8 +116,7 @@ func openBoltLog(path string, spaceWait *spaceWait, log *slog.Logger) (engineLog
 	return l, err
 }
 
-// waitingBolt is a bolt log that waits for disk space. Bolt rolls back a transaction that finds the
-// disk full, so it can be retried.
+// waitingBolt is a bolt log that waits for disk space.
 type waitingBolt struct {
 	*raftboltdb.BoltStore
 	path      string
@@ -164,12 +163,27 @@ func (b *waitingBolt) DeleteRange(from, to uint64) error {
 	return err
 }
 
+// write runs a transaction, and repeats it while its pages find no space. A failed sync is final,
+// even on a full disk. The new meta page may be in memory only, but bolt goes by it: a second
+// attempt would overwrite pages that the meta page on the disk still points to.
 func (b *waitingBolt) write(transaction func() error) error {
-	return b.spaceWait.await(func() error {
+	var outcome error
+	err := b.spaceWait.await(func() error {
 		b.pagesMu.RLock()
 		defer b.pagesMu.RUnlock()
-		return transaction()
+		outcome = transaction()
+		return boltWriteError(outcome)
 	})
+	return cmp.Or(err, outcome)
+}
+
+// boltWriteError returns why a transaction could not write its pages, or nil if err is about
+// something else.
+func boltWriteError(err error) error {
+	if e, ok := errors.AsType[*os.PathError](err); ok && e.Op == "write" {
+		return err
+	}
+	return nil
 }
 
 // releaseSpace gives the free pages back to the file system. Bolt never shrinks its file, so one

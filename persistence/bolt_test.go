@@ -4,9 +4,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/fnv"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
+	"testing/synctest"
 )
 
 // A client's value may look like a meta page, and lie where the second one would with larger pages.
@@ -51,5 +54,36 @@ func TestBoltMetaThatCannotBeRead(t *testing.T) {
 		if err == nil || errors.Is(g.damage(err), ErrCorrupt) != damaged {
 			t.Errorf("refused with %v", g.damage(err))
 		}
+	}
+}
+
+// A transaction that finds the disk full is repeated, unless it was its sync that failed. The
+// errors have the forms in which bolt returns them.
+func TestWhichBoltTransactionsAreRepeated(t *testing.T) {
+	full := func(op string) error {
+		return &os.PathError{Op: op, Path: boltLogName, Err: syscall.ENOSPC}
+	}
+	for _, c := range []struct {
+		err      error
+		repeated bool
+	}{
+		{full("write"), true},
+		{syscall.ENOSPC, false}, // of fdatasync
+		{full("sync"), false},   // on systems without that call
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := &waitingBolt{spaceWait: newSpaceWait("group", slog.New(slog.DiscardHandler))}
+			b.spaceWait.armed.Store(true)
+			attempts := 0
+			err := b.write(func() error {
+				if attempts++; attempts == 1 {
+					return c.err
+				}
+				return nil
+			})
+			if (attempts > 1) != c.repeated || (err == nil) != c.repeated {
+				t.Errorf("%v: %d attempts, then %v", c.err, attempts, err)
+			}
+		})
 	}
 }
