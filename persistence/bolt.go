@@ -13,7 +13,9 @@ import (
 	"os"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -182,6 +184,14 @@ func (b *waitingBolt) write(transaction func() error) error {
 func boltWriteError(err error) error {
 	if e, ok := errors.AsType[*os.PathError](err); ok && e.Op == "write" {
 		return err
+	}
+	if err == nil || !strings.HasPrefix(err.Error(), "file resize error") {
+		return nil
+	}
+	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} { // bolt keeps only their text
+		if text, ok := strings.CutSuffix(err.Error(), full.Error()); ok {
+			return fmt.Errorf("%s%w", text, full)
+		}
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package persistence
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/fnv"
 	"log/slog"
 	"os"
@@ -70,6 +71,9 @@ func TestWhichBoltTransactionsAreRepeated(t *testing.T) {
 		{full("write"), true},
 		{syscall.ENOSPC, false}, // of fdatasync
 		{full("sync"), false},   // on systems without that call
+		{fmt.Errorf("file resize error: %s", full("truncate")), true},
+		{fmt.Errorf("file resize error: %s", syscall.EIO), false},
+		{fmt.Errorf("file sync error: %s", full("sync")), false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := &waitingBolt{spaceWait: newSpaceWait("group", slog.New(slog.DiscardHandler))}
