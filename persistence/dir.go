@@ -197,10 +197,11 @@ func (d *Dir) openGroup(name string, o GroupOptions) (g *groupFiles, err error) 
 	}
 	defer func() { d.endOpening(name, g) }()
 	path := d.group(name)
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		if err := createGroup(path, o.Engine); err != nil {
-			return nil, err
-		}
+	if _, err = os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		err = createGroup(path, o.Engine)
+	}
+	if err != nil {
+		return nil, err
 	}
 	return openGroup(path, o, d.log)
 }

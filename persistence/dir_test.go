@@ -199,3 +199,15 @@ func TestOpeningHoldsUpNoOtherGroup(t *testing.T) {
 	_, err = pipe.Write(info)
 	check(t, errors.Join(err, pipe.Close(), <-opened))
 }
+
+// Opening ends if it cannot tell whether the group exists. If it went on after a passing error,
+// the missing files of a new group would count as damage.
+func TestGroupThatMayNotExist(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	defer d.Close()
+	check(t, os.Symlink("g", d.group("g"))) // a loop, which makes stat fail
+	_, err := d.OpenGroup("g", GroupOptions{})
+	if e, ok := errors.AsType[*fs.PathError](err); !ok || e.Path != d.group("g") {
+		t.Errorf("refused with %v", err)
+	}
+}
