@@ -270,6 +270,8 @@ func TestMemory(t *testing.T) {
 		"for i = 1, 1e9 do local t = {kept} kept = t " + strings.Join(fields, " ") + " end",
 		"x = x:rep(8) local function f(n) " +
 			"return (x .. n):gsub('.$', function() return f(n + 1) end) end f(1)",
+		"local sort = table.sort setmetatable(kept, {})[1e6] = 1 " +
+			"local function f() sort(kept, f) end f()",
 		"x = x:rep(10) while true do kept[#kept + 1] = redis.error_reply(x) end",
 		"x = x:rep(200) while true do local co = coroutine.create(function() error(x) end) " +
 			"kept[#kept + 1] = {coroutine.resume(co)} end",

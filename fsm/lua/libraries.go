@@ -121,6 +121,7 @@ func (s *state) tabSort(L *glua.LState) int {
 		less = func(a, b glua.LValue) bool { return glua.LVAsBool(s.invoke(L, fn, a, b)) }
 	}
 	items := make([]glua.LValue, t.Len()) // the function may change the table
+	s.watch.took(len(items) * bytesPerItem)
 	for i := range items {
 		items[i] = t.RawGetInt(i + 1)
 	}
