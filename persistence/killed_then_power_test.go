@@ -126,3 +126,25 @@ func TestPowerCutAfterReplaceFile(t *testing.T) {
 		t.Errorf("after the loss of power it says %q, %v", b, err)
 	}
 }
+
+// A bolt transaction that finds the disk full has written some free pages, and not synced them. If
+// the group is closed then, the checksum that it notes must be that of the file on the disk.
+func TestPowerCutAfterAnUnfinishedTransaction(t *testing.T) {
+	image, work := imageDisk(t, 32)
+	d, o := openTestDir(t, work), GroupOptions{Engine: EngineBolt}
+	g, err := d.OpenGroup("g", o)
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
+	f, err := os.OpenFile(filepath.Join(d.group("g"), boltLogName), os.O_RDWR, 0)
+	check(t, err)
+	meta, err := readBoltMeta(f)
+	check(t, err)
+	_, err = f.WriteAt([]byte("a new page"), int64(meta.pages)*int64(meta.pageSize))
+	check(t, err)
+	check(t, f.Close())
+	check(t, d.Close())
+	copied, _ := new(powerWriter).cutPower(t, image)
+	if what := lostIn(t, copied, o, ledger{first: 1, last: 3}); what != "" {
+		t.Error(what)
+	}
+}

@@ -286,7 +286,12 @@ type closedInfo struct {
 // markEnd writes closed.json, after the log was closed.
 func markEnd(dir string, last uint64) error {
 	info := closedInfo{Last: last}
-	sum, err := sumFile(filepath.Join(dir, boltLogName))
+	log := filepath.Join(dir, boltLogName)
+	// The checksum covers free pages too, which a transaction on a full disk leaves unsynced.
+	if err := ifExists(syncPath(log)); err != nil {
+		return err
+	}
+	sum, err := sumFile(log)
 	if err == nil {
 		info.Bolt = &sum
 	} else if !errors.Is(err, fs.ErrNotExist) {
