@@ -185,7 +185,7 @@ func TestTransferThatHangs(t *testing.T) {
 }
 
 // pausedSender returns a leader, and a member that answers its heartbeats and is sent nothing else
-// for ten seconds: it has died while it was sent a snapshot, and the library pauses after failures.
+// for ten seconds: it could not store its snapshots, and the library pauses after failures.
 func (g *trio) pausedSender() (l, back *member) {
 	g.t.Helper()
 	l = g.leader()
@@ -200,20 +200,18 @@ func (g *trio) pausedSender() (l, back *member) {
 	time.Sleep(2 * l.Replica.options.rpcLimit()) // what was on its way is given up
 	back.disk.SetFault(func(what, _ string) error {
 		if what == "snapshot" {
-			time.Sleep(time.Second)
+			return errors.New("no room")
 		}
 		return nil
 	})
 	g.net.HealAll()
 	attempt := func() (delivery, bool) { return l.transport.deliveries.latest(back.options.ID) }
 	g.eventually("it is sent a snapshot", func() bool { _, ok := attempt(); return ok })
-	back.crash()
-	back.disk.SetFault(nil)
 	time.Sleep(time.Minute)
 	before, _ := attempt()
 	g.eventually("another attempt", func() bool { now, _ := attempt(); return now != before })
 	time.Sleep(4 * DefaultCommitInterval) // the pause before the next one has begun
-	back.restart()
+	back.disk.SetFault(nil)
 	g.eventually("it answers", func() bool { return l.caughtUp(back.options.ID) == nil })
 	return l, back
 }

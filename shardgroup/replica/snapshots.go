@@ -218,7 +218,11 @@ type openSnapshot struct {
 	io.ReadCloser
 	meta  *raft.SnapshotMeta
 	store *snapshotStore
+	close func() error
 }
+
+// Close may be called twice: by transport.InstallSnapshot, and by the library.
+func (o *openSnapshot) Close() error { return o.close() }
 
 // Read implements io.Reader, and reports errors to the store.
 func (o *openSnapshot) Read(b []byte) (int, error) {
@@ -256,7 +260,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		s.tell(id, err)
 		return nil, nil, err
 	}
-	return meta, &openSnapshot{rc, meta, s}, nil
+	return meta, &openSnapshot{rc, meta, s, sync.OnceValue(rc.Close)}, nil
 }
 
 // Create begins a snapshot.

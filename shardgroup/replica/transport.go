@@ -191,6 +191,9 @@ func (t *transport) conclude(
 
 // InstallSnapshot sends a snapshot; its success tells what the peer holds.
 //
+// After a failure it returns only when the peer has answered a heartbeat, or this leadership ends.
+// So the library's pauses grow while a peer refuses snapshots, but not while it is away.
+//
 // A witness sends none to another witness. Its own snapshots have no data, so the receiver would
 // have neither data nor log for a member that is away. The data member that leads next sends it
 // one.
@@ -210,6 +213,11 @@ func (t *transport) InstallSnapshot(
 	t.deliveries.end(string(id), taken)
 	if taken {
 		t.evidence.noteMatched(string(id), req.Term, req.LastLogIndex)
+	}
+	if file, ok := data.(*openSnapshot); ok && err != nil {
+		_ = file.Close() // or it would keep its space on the disk for as long as the peer is away
+		heartbeat := &raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}
+		_ = t.AppendEntries(id, target, heartbeat, new(raft.AppendEntriesResponse))
 	}
 	return err
 }

@@ -55,6 +55,75 @@ func TestRepeatedRequestsAreNeeded(t *testing.T) {
 	}
 }
 
+// A member is lost while it is sent a snapshot. When it is back the majority needs it, and writes
+// do not wait for the library's pause. Meanwhile the leader keeps no snapshot open.
+func TestMemberReturnsAfterAFailedSnapshot(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		var open atomic.Int32
+		for _, m := range g.members {
+			m.shutdown()
+			m.open()
+			m.store.Snapshots = countedSnapshots{m.store.Snapshots, &open}
+			m.start()
+		}
+		l := g.leader()
+		absent, other := g.others(l)[0], g.others(l)[1]
+		absent.crash()
+		for i := range 3 * DefaultMaxAppend {
+			g.mustPut(l, fmt.Sprint(i))
+		}
+		if err := l.Compact(); err != nil {
+			t.Fatal(err)
+		}
+		g.net.Delay(l.name, absent.name, 50*time.Millisecond)
+		absent.restart()
+		g.eventually("a snapshot is on its way", func() bool {
+			_, sent := l.transport.deliveries.latest(absent.options.ID)
+			return sent
+		})
+		absent.crash()
+		g.net.Delay(l.name, absent.name, 0)
+		time.Sleep(12 * time.Second) // the library's pauses would have grown to ten seconds
+		if n := open.Load(); n != 0 {
+			t.Errorf("%d snapshots are open", n)
+		}
+		back := time.Now()
+		absent.restart()
+		g.eventually("it answers", func() bool {
+			return l.evidence.contact(absent.options.ID, l.Term()).at.After(back)
+		})
+		other.crash()
+		g.mustPut(l, "last")
+		g.converge()
+		g.eventually("each snapshot is closed once", func() bool { return open.Load() == 0 })
+	})
+}
+
+// countedSnapshots counts the snapshots that are open.
+type countedSnapshots struct {
+	raft.SnapshotStore
+	open *atomic.Int32
+}
+
+func (s countedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, file, err := s.SnapshotStore.Open(id)
+	if err != nil {
+		return nil, nil, err
+	}
+	s.open.Add(1)
+	return meta, countedFile{file, s.open}, nil
+}
+
+type countedFile struct {
+	io.ReadCloser
+	open *atomic.Int32
+}
+
+func (f countedFile) Close() error {
+	f.open.Add(-1)
+	return f.ReadCloser.Close()
+}
+
 // streamPair makes a stream and what is at its other end.
 func streamPair(t *testing.T, n *memnet.Net, incoming bool) (*stream, net.Conn) {
 	t.Helper()
