@@ -161,6 +161,7 @@ func (g *Group) takeStep(ctx context.Context, s step) error {
 	g.log.Info("changing the membership", "change", s.kind, "server", s.server)
 	switch s.kind {
 	case stepLearner:
+		g.syncs.forget(s.server)
 		return g.replica.AddLearner(s.server)
 	case stepPromote:
 		return g.replica.Promote(ctx, s.server)

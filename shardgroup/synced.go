@@ -55,6 +55,13 @@ func (s *syncs) close() {
 	s.closed = true
 }
 
+// forget drops what a member has answered. One that was removed may have deleted its log since.
+func (s *syncs) forget(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.members, id)
+}
+
 // RequestSync has all data members sync the log up to a committed index, in the background, if this
 // member leads. A member that fails to is not asked again before the next call.
 func (g *Group) RequestSync(index uint64) {

@@ -41,3 +41,23 @@ func TestSyncedInAnotherTerm(t *testing.T) {
 		}
 	})
 }
+
+// A member that is removed and added again in one term may have deleted what it had synced.
+func TestSyncedByAMemberThatIsAddedAgain(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, former := g.leader(), g.followers()[0]
+		id, index := former.opt.ServerID, l.replica.CommitIndex()
+		copies := func() int {
+			_, others := l.Synced()
+			return len(slices.DeleteFunc(others, func(synced uint64) bool { return synced < index }))
+		}
+		l.RequestSync(index)
+		g.until("both have synced", func() bool { return copies() == 2 })
+		g.stop(former)
+		g.until("it is removed", func() bool { return l.replica.Remove(t.Context(), id) == nil })
+		g.until("it is added again", func() bool { return slices.Contains(l.dataMembers(), id) })
+		if n := copies(); n != 1 {
+			t.Errorf("%d copies count", n)
+		}
+	})
+}

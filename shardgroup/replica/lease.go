@@ -325,6 +325,13 @@ func (e *evidence) waiting() bool {
 	return len(e.waiters) > 0
 }
 
+// forgetPeer drops what is known of a peer.
+func (e *evidence) forgetPeer(peer string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	delete(e.peers, peer)
+}
+
 // forgetEntries resets contact.entries of a peer.
 func (e *evidence) forgetEntries(peer string) {
 	e.mu.Lock()

@@ -166,8 +166,11 @@ func keyTerm() []byte { return []byte("CurrentTerm") }
 // vote, it is.
 func (r *Replica) AddLearner(id string) error {
 	return r.change(func(c Configuration) error {
-		if s, ok := c.Find(id); ok && s.Voter {
+		switch s, in := c.Find(id); {
+		case s.Voter:
 			return fmt.Errorf("%s votes already: %w", id, ErrNoMember)
+		case !in: // if it was a member before, it may have deleted its log since
+			r.evidence.forgetPeer(id)
 		}
 		return nil
 	}, func() raft.IndexFuture {

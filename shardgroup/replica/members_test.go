@@ -527,6 +527,26 @@ func TestFormerVoterComesBack(t *testing.T) {
 	})
 }
 
+// A server that is removed and added again in one term may have deleted its log in between.
+func TestServerThatIsAddedAgainHasNothing(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		former := g.others(l)[0]
+		id := former.options.ID
+		g.eventually("it has the log", func() bool { return l.Matched(id) == l.LastIndex() })
+		former.crash()
+		former.disk = persistence.NewMemory()
+		if err := errors.Join(l.Remove(t.Context(), id), l.AddLearner(id)); err != nil {
+			t.Fatal(err)
+		}
+		if n := l.Matched(id); n != 0 {
+			t.Errorf("an empty server counts as having %d entries", n)
+		}
+		former.restart()
+		g.eventually("it has the log again", func() bool { return l.Matched(id) == l.LastIndex() })
+	})
+}
+
 // A member that begins without data, and knows that the group has had a leader since, does not
 // follow one that was deposed before, who may still count it as the voter that it was.
 func TestNewcomerFollowsNoDeposedLeader(t *testing.T) {
