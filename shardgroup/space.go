@@ -209,8 +209,8 @@ func (g *Group) compactForSpace() {
 		}
 		log, snapshot := g.replica.LogBytes(), g.replica.SnapshotBytes()
 		left = min(left, log)
-		keys := peak // a witness has none that could shrink
-		if m := g.Machine(); m != nil {
+		keys := peak // a witness has none that could shrink, nor has a member that is loading
+		if m := g.Machine(); m != nil && m.Applied() > 0 {
 			keys = uint64(max(m.Bytes()-fsm.StartupBytes, 0))
 		}
 		peak = max(peak, keys)

@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"bytes"
 	"errors"
 	"strings"
 	"testing"
@@ -95,5 +96,35 @@ func TestExpiryRelievesAFullDisk(t *testing.T) {
 			_, err := g.do("SET a 1")
 			return err == nil
 		})
+	})
+}
+
+// While a member loads a snapshot it has no keys. That is no reason to write more to a full disk.
+func TestLoadingReplacesNoSnapshots(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		if _, err := g.do("SET key " + strings.Repeat("x", 3<<20)); err != nil {
+			t.Fatal(err)
+		}
+		s := g.followers()[0]
+		g.fill(1) // a later entry lets the long one leave the log
+		g.applied()
+		if err := s.Compact(); err != nil {
+			t.Fatal(err)
+		}
+		file, before := snapshotOf(t, g, 1), s.replica.SnapshotIndex()
+		g.applied()
+		for _, other := range g.members {
+			g.net.CutBoth(string(s.node), string(other.node))
+		}
+		full := func(of *testMember, _ int) bool { return of == s }
+		g.full.Store(&full)
+		g.until("the disk is full", s.DiskIsFull)
+		slowly := &onRead{bytes.NewReader(file), func() { time.Sleep(3 * fullReport) }}
+		if err := s.member.Restore(slowly); err != nil {
+			t.Fatal(err)
+		}
+		if s.replica.SnapshotIndex() != before || s.replica.SnapshotFailed() {
+			t.Error("a snapshot was begun")
+		}
 	})
 }
