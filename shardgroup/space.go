@@ -24,7 +24,8 @@ import (
 // Before it comes to that, each member compacts its log with a snapshot, as long as there is room
 // for one, and again as soon as there is. Otherwise a small disk that its log has filled would stay
 // full: without writes no snapshot is ever due. So would one that snapshots have filled, after
-// their keys have expired or moved away. Then the member replaces all snapshots that it keeps.
+// their keys have expired or moved away. Then the member replaces all snapshots that it keeps. A
+// witness compacts again when a member for which it kept the log has caught up.
 
 const (
 	// fullReport is how often a member whose disk is full tells its leader.
@@ -199,6 +200,7 @@ func (g *Group) compactForSpace() {
 	}
 	left, failed := uint64(0), time.Time{} // log bytes after the last compaction; last failure
 	peak := g.replica.SnapshotBytes()      // the most bytes of keys since all snapshots were replaced
+	cut := uint64(0)                       // a witness's safe index at the last compaction
 	for {
 		select {
 		case <-t.C:
@@ -214,6 +216,8 @@ func (g *Group) compactForSpace() {
 			keys = uint64(max(m.Bytes()-fsm.StartupBytes, 0))
 		}
 		peak = max(peak, keys)
+		safe, released := g.releasedSince(cut)
+		worth := worthCompacting(log-left, snapshot) || released >= compactBytes
 		var err error
 		switch stored := log + snapshot; { // the next snapshot takes no more than that
 		case time.Since(failed) < compactRetry:
@@ -222,7 +226,7 @@ func (g *Group) compactForSpace() {
 			if err = g.replaceSnapshots(); err == nil {
 				peak = keys
 			}
-		case worthCompacting(log-left, snapshot) && g.ownFull(int(stored)):
+		case worth && g.ownFull(int(stored)):
 			err = g.replica.Compact()
 		default:
 			continue
@@ -232,8 +236,20 @@ func (g *Group) compactForSpace() {
 			g.log.Warn("the disk is short of space and the log cannot be made short", "error", err)
 			continue
 		}
-		left = g.replica.LogBytes()
+		left, cut = g.replica.LogBytes(), safe
 	}
+}
+
+// releasedSince returns a witness's safe index, and about how many bytes of its log lie between an
+// earlier one and that. Both are 0 on a data member.
+func (g *Group) releasedSince(earlier uint64) (safe, bytes uint64) {
+	if g.witness == nil {
+		return 0, 0
+	}
+	safe = g.witness.safe.Load()
+	_, before := g.replica.LogAfter(earlier)
+	_, now := g.replica.LogAfter(safe)
+	return safe, before - min(before, now)
 }
 
 // worthCompacting reports whether a log has grown by so much that a snapshot, which takes about as

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Writes go on as long as the voters whose disks have room are a majority.
@@ -126,5 +127,39 @@ func TestLoadingReplacesNoSnapshots(t *testing.T) {
 		if s.replica.SnapshotIndex() != before || s.replica.SnapshotFailed() {
 			t.Error("a snapshot was begun")
 		}
+	})
+}
+
+// A witness fills its disk with the log for a member that is away. When that member has caught up,
+// the witness frees the disk, though its log hardly grows any more.
+func TestReturnOfAMemberRelievesItsWitness(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const room = 3 << 20
+		for _, c := range []slotmap.Change{
+			slotmap.AddNode(slotmap.Node{ID: "w", Incarnation: "1"}, slotmap.Group{ID: "of w"},
+				nil, 0, 0),
+			slotmap.SetWitness(testGroup, "w"),
+		} {
+			if _, err := g.Change(t.Context(), c); err != nil {
+				t.Fatal(err)
+			}
+		}
+		g.open("w", false)
+		w := g.members[2]
+		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		g.net.Partition([]string{"a", "w"}, []string{"b"})
+		if _, err := g.do("SET key " + strings.Repeat("x", room)); err != nil {
+			t.Fatal(err)
+		}
+		g.fill(tickLagEntries)
+		full := func(s *testMember, _ int) bool { return s == w && s.replica.LogBytes() > room }
+		g.full.Store(&full)
+		g.until("a snapshot that frees nothing", func() bool { return w.replica.SnapshotIndex() > 0 })
+		time.Sleep(fullReport)
+		if !w.DiskIsFull() {
+			t.Fatal("the witness has deleted entries that a member lacks")
+		}
+		g.net.HealAll()
+		g.until("the witness has room", func() bool { return !w.DiskIsFull() })
 	})
 }

@@ -162,13 +162,19 @@ func (g *trio) open(name string, founds bool) {
 			return bus.Identity{Cluster: "c", Node: name, Incarnation: "1"}
 		},
 		Resolve: func(id string) (string, error) {
-			return strings.TrimSuffix(id, ":1") + ":17000", nil
+			host, _, _ := strings.Cut(id, ":")
+			return host + ":17000", nil
 		},
 	}, name+":17000")
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	store, err := s.disk.OpenGroup("g", persistence.GroupOptions{CheckSnapshot: CheckDataSnapshot})
+	id, check := name+":1", CheckDataSnapshot
+	witness := g.Map().Group(testGroup).Witness == s.node
+	if witness {
+		id, check = id+"~w", CheckWitnessSnapshot
+	}
+	store, err := s.disk.OpenGroup("g", persistence.GroupOptions{CheckSnapshot: check})
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -196,7 +202,7 @@ func (g *trio) open(name string, founds bool) {
 			}
 		},
 	}, Options{
-		ID: testGroup, Node: s.node, ServerID: name + ":1", NodeTimeout: time.Second,
+		ID: testGroup, Node: s.node, ServerID: id, Witness: witness, NodeTimeout: time.Second,
 		RequestTimeout: 5 * time.Second,
 		Reads:          func() ReadConsistency { return ReadLease },
 	})
