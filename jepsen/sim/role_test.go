@@ -143,3 +143,17 @@ func TestFounderComesBack(t *testing.T) {
 		verify(t, c)
 	})
 }
+
+// A former master whose disk hangs cannot store the new term, so Raft still names it the leader.
+func TestFailoverOnAHangingDiskIsRefused(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		old := c.Master(0)
+		do(t, c, old, "SET", keyOf(1), "Raft waits for the disk when this expires", "PX", "200")
+		defer c.hang(old)()
+		c.Call(old, "SET", keyOf(0), "hangs")
+		await(t, "another master", func() bool { m := c.Master(0); return m >= 0 && m != old })
+		if r := c.Call(old, "CLUSTER", "FAILOVER"); r.Err == nil {
+			t.Errorf("FAILOVER answers %s, and the master is host %d", r.Value, c.Master(0))
+		}
+	})
+}

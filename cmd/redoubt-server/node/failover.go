@@ -24,6 +24,9 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 		return ad.takeover(ctx, g)
 	}
 	if mode == cluster.FailoverGraceful && ad.groups.awaitLeader(ctx, g) == ad.topology.Self() {
+		if g.Replica().Stalled() { // Raft stands still, and names this node whoever leads by now
+			return errDiskStalled
+		}
 		return nil // elected meanwhile
 	}
 	err := ad.requestTransfer(ctx, g)
@@ -39,6 +42,9 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 	})
 	return nil
 }
+
+// errDiskStalled is returned when a former master cannot write its log.
+var errDiskStalled = replyError("ERR this node cannot be the master: its disk hangs or is full")
 
 // errNotElected is returned when the master has given way, and this node has not taken its place.
 var errNotElected = replyError("ERR the master has stepped down, but this node was not elected")
