@@ -370,7 +370,12 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 	case r.ResetFrom != "" && r.ResetFrom == slotmap.ServerID(disk.Node, disk.Incarnation):
 		log.Info("finishing a reset that was interrupted")
 		return r.afterReset(), finishReset(s, r)
-	case disk.Node != r.Node || disk.Incarnation != r.Incarnation:
+	case disk.Node == r.Node && disk.Incarnation != r.Incarnation:
+		return nil, fmt.Errorf("the data directory belongs to node %s:%s, the cluster config file "+
+			"to %s: between the two this node was reset, or started without its data. "+
+			"Put back the one that fits the other; or, %s",
+			disk.Node, disk.Incarnation, r.serverID(), startOver(s))
+	case disk.Node != r.Node:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, "+
 			"the cluster config file to %s:%s: two nodes must not share a cluster-config-file",
 			disk.Node, disk.Incarnation, r.Node, r.Incarnation)

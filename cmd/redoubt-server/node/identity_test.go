@@ -133,6 +133,8 @@ func TestRefusals(t *testing.T) {
 			_ = saveDiskIdentity(s,
 				&diskIdentity{Node: slotmap.NodeID(strings.Repeat("1", 40)), Incarnation: "2"})
 		}},
+		{"a data directory that was missing at a start", "started without",
+			func(t *testing.T, s *persistence.Memory) { _ = saveConfig(s, load(t, onlyConfig(t, s))) }},
 		{"a damaged identity in the data directory", "damaged",
 			func(t *testing.T, s *persistence.Memory) {
 				_ = s.WriteFile(identityFile, []byte(`{"no`))
