@@ -210,7 +210,7 @@ type importer struct {
 	found     int64    // unexpired keys that the first pass found
 	damage    error    // the damage that the first pass found, with --salvage
 
-	loaded, kept, expired atomic.Int64
+	loaded, kept, expired, leftOut atomic.Int64
 }
 
 // check is the first pass.
@@ -333,6 +333,7 @@ func (im *importer) load(ctx context.Context) error {
 		n    int64
 		text string
 	}{{im.kept.Load(), "keys there already"}, {im.expired.Load(), "expired keys"},
+		{im.leftOut.Load(), "keys of other slots"},
 		{int64(len(im.functions)), "libraries of functions"}} {
 		if more.n > 0 {
 			fmt.Printf(", %s: %d", more.text, more.n)
@@ -411,6 +412,7 @@ func (l *loadPass) Function([]byte) error { return nil }
 
 func (l *loadPass) Value(v rdb.Value) error {
 	if l.leavesOut(v) {
+		l.leftOut.Add(1)
 		return context.Cause(l.pipelines.ctx)
 	}
 	if l.isExpired(v) {
