@@ -119,9 +119,14 @@ func (g *Group) verifyOnce(ctx context.Context) (results []Digest, missed bool, 
 	if !g.Leading() {
 		return nil, false, ErrNotLeading
 	}
+	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
+		return nil, false, errScriptsRun
+	}
 	seq := g.seq.Add(1)
 	prop := g.replica.Propose(fsm.EncodeDigest(g.header(fsm.KindDigest, seq), seq))
-	if err := prop.Wait(ctx); err != nil {
+	err = prop.Wait(ctx)
+	g.stateLock.unlock()
+	if err != nil {
 		return nil, false, fmt.Errorf("proposing the digest: %w", err)
 	}
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -237,6 +238,37 @@ func TestKillSparesShortScripts(t *testing.T) {
 			<-done
 		})
 	}
+}
+
+// TestVerifyRestartsNoScript: an entry that overtakes a script has it evaluated again, even if it
+// was killed.
+func TestVerifyRestartsNoScript(t *testing.T) {
+	var l *Group
+	var verify sync.WaitGroup
+	script := func(c *command.Ctx) {
+		defer c.W.OK()
+		if c.Again {
+			t.Error("the script runs again")
+			return
+		}
+		verify.Go(func() {
+			if _, err := l.Verify(context.Background()); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait() // it has proposed its entry, or waits for the script
+	}
+	scripted(t, "a b c", script, func(t *testing.T, g *trio) {
+		leader := g.leader()
+		l = leader.Group
+		for _, name := range []string{"a", "b", "c"} { // nothing is committed while the script runs
+			g.net.Delay(string(leader.node), name, time.Millisecond)
+		}
+		if _, err := g.doOn(leader, "EVAL n 0"); err != nil {
+			t.Error(err)
+		}
+		verify.Wait()
+	})
 }
 
 // TestLongScriptShortensNoTTL: the time of another client's script is not taken off a key's TTL.
