@@ -371,6 +371,22 @@ func TestClosing(t *testing.T) {
 			}
 		})
 	})
+	t.Run("the rest of a slow pipeline is dropped", func(t *testing.T) {
+		bubble(t, func(t *testing.T, f *fixture) {
+			const slow = 2 * closeGraceSeconds * time.Second
+			f.shard.do = func(_ context.Context, r *fsm.Request) error {
+				time.Sleep(slow) // work that cannot be interrupted
+				return f.shard.apply(r)
+			}
+			f.dial().send(strings.Repeat("INCR n\r\nCONFIG GET port\r\n", 10))
+			synctest.Wait()
+			begin := time.Now()
+			f.server.Close()
+			if took := time.Since(begin); took != slow {
+				t.Errorf("took %v", took)
+			}
+		})
+	})
 	t.Run("a new listener is refused", func(t *testing.T) {
 		bubble(t, func(t *testing.T, f *fixture) {
 			f.server.Close()

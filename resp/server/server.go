@@ -352,5 +352,6 @@ func (r *registry) cut() {
 	defer r.mu.Unlock()
 	for _, c := range r.conns {
 		_ = c.box.nc.Close()
+		c.pipeline.writing.Store(writesNoMore) // or it would run all commands that it has read
 	}
 }
