@@ -301,33 +301,52 @@ func TestWipedNodeMeetsNewPeers(t *testing.T) {
 	}
 }
 
+// masterAndTwoPeers makes a cluster of hosts 0 to 2, and returns the last, which has all slots.
+func masterAndTwoPeers(t *testing.T, c *Cluster) int {
+	t.Helper()
+	const master = 2
+	do(t, c, master, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	for i := 1; i <= master; i++ {
+		meet(t, c, i, 0)
+		together(t, c, i+1, 0, i)
+	}
+	await(t, "all three vote", func() bool { return c.Node(master).Unsettled() == "" })
+	return master
+}
+
+// replacePeers puts hosts 3 to 5 in the place of hosts 0 and 1, while host 2 is down. It returns
+// one of them that does not lead the metadata group.
+func replacePeers(t *testing.T, c *Cluster) (follower int) {
+	t.Helper()
+	newer := []int{3, 4, 5}
+	for _, i := range newer {
+		meet(t, c, i, 0)
+		together(t, c, i+1, 0, i)
+	}
+	for old := range 2 {
+		do(t, c, 3, "CLUSTER", "FORGET", string(c.Node(old).Self()))
+		c.Kill(old)
+	}
+	await(t, "a new node leads", func() bool { return slices.ContainsFunc(newer, c.leadsMeta) })
+	return slices.DeleteFunc(newer, c.leadsMeta)[0]
+}
+
 // A master comes back under a new address, and all the peers that it remembers are gone. MEET with
-// any present node brings it back, not only with the metadata leader.
+// any present node brings it back, whichever side is sent it.
 func TestMovedNodeMeetsNewPeers(t *testing.T) {
-	const moved = 2
-	bare(t, 6, func(t *testing.T, c *Cluster) {
-		do(t, c, moved, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
-		for i := 1; i <= moved; i++ {
-			meet(t, c, i, 0)
-			together(t, c, i+1, 0, i)
-		}
-		await(t, "all three vote", func() bool { return c.Node(moved).Unsettled() == "" })
-		id, newer := c.Node(moved).Self(), []int{3, 4, 5}
-		c.Kill(moved)
-		for _, i := range newer {
-			meet(t, c, i, 0)
-			together(t, c, i+1, 0, i)
-		}
-		for old := range moved {
-			do(t, c, 3, "CLUSTER", "FORGET", string(c.Node(old).Self()))
-			c.Kill(old)
-		}
-		c.Move(moved)
-		back(t, c, moved)
-		await(t, "a new node leads", func() bool { return slices.ContainsFunc(newer, c.leadsMeta) })
-		leader := slices.IndexFunc(newer, c.leadsMeta)
-		found := func() bool { return c.Node(3).Map().Node(id).Host == c.IP(moved) }
-		meet(t, c, moved, newer[(leader+1)%3])
-		await(t, "the map has its new address", found)
-	})
+	for side := range 2 {
+		bare(t, 6, func(t *testing.T, c *Cluster) {
+			moved := masterAndTwoPeers(t, c)
+			id := c.Node(moved).Self()
+			c.Kill(moved)
+			sides := []int{moved, replacePeers(t, c)}
+			c.Move(moved)
+			back(t, c, moved)
+			do(t, c, moved, "PING") // it answers on the bus too
+			meet(t, c, sides[side], sides[1-side])
+			await(t, "the map has its new address", func() bool {
+				return c.Node(3).Map().Node(id).Host == c.IP(moved)
+			})
+		})
+	}
 }

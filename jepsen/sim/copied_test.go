@@ -100,6 +100,50 @@ func TestCopyFromBeforeAMove(t *testing.T) {
 	}
 }
 
+// The same, and all peers that the copy knows are gone. Only MEET tells it where the node is.
+func TestCopyMeetsNewPeers(t *testing.T) {
+	t.Run("sent to the copy", func(t *testing.T) { testCopyMeetsNewPeers(t, 0) })
+	t.Run("sent to a member", func(t *testing.T) { testCopyMeetsNewPeers(t, 1) })
+}
+
+func testCopyMeetsNewPeers(t *testing.T, side int) {
+	const copied = 6
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		master := masterAndTwoPeers(t, c)
+		c.Stop(master)
+		files, peer := c.hosts[master].disk.Copy(), replacePeers(t, c)
+		c.Move(master)
+		back(t, c, master)
+		meet(t, c, master, peer)
+		together(t, c, 4, master, peer)
+		await(t, "the map has the new address", func() bool {
+			return c.Node(peer).Map().Node(c.Node(master).Self()).Host == c.IP(master)
+		})
+
+		c.addHost(copied, c.hosts[0].args)
+		c.hosts[copied].spare, c.hosts[copied].disk = true, files
+		back(t, c, copied)
+		time.Sleep(2 * time.Second) // it has looked for the node in vain
+		sides := []int{copied, peer}
+		meet(t, c, sides[side], sides[1-side])
+		select {
+		case <-c.Node(copied).Done():
+		case <-c.Node(master).Done():
+			t.Errorf("the node with the keys ends: %v", c.Node(master).Err())
+		case <-time.After(10 * time.Second):
+			t.Error("the copy goes on")
+		}
+		c.Kill(copied)
+		before := c.Node(master).Map().Node(c.Node(master).Self()).Moved
+		meet(t, c, master, peer) // it would hear of the copy's address, and announce its own again
+		if Until(3*time.Second, func() bool {
+			return c.Node(master).Map().Node(c.Node(master).Self()).Moved != before
+		}) {
+			t.Error("the member has taken the copy's address for the node's")
+		}
+	})
+}
+
 // Two nodes that were made from the same files, such as copies of one machine, are told to meet.
 func TestCopiesMeet(t *testing.T) {
 	bare(t, 2, func(t *testing.T, c *Cluster) {

@@ -196,83 +196,63 @@ func (v *addresses) list() (list []*slotmap.Node) {
 	return list
 }
 
-// meetMember swaps addresses with the member at addr. It also tells those of its peers that the map
-// here lacks: the metadata leader may be among them.
-func (v *addresses) meetMember(ctx context.Context, addr string) error {
-	theirs, err := v.swapAddresses(ctx, addr)
-	for _, n := range theirs {
-		if v.isNewPeer(n) {
-			v.background(func() {
-				ctx, cancel := context.WithTimeout(v.ctx, v.contactTimeout())
-				defer cancel()
-				_, _ = v.sendAddresses(ctx, n.BusAddr(), v.list())
-			})
-		}
-	}
-	return err
-}
-
-// swapAddresses tells the member of this cluster at addr all addresses. It learns and returns those
-// that the member knows.
-func (v *addresses) swapAddresses(ctx context.Context, addr string) ([]*slotmap.Node, error) {
+// swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
+// knows.
+func (v *addresses) swapAddresses(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
 	defer cancel()
 	if err := v.learnHost(ctx, addr); err != nil {
-		return nil, err
+		return err
 	}
 	return v.sendAddresses(ctx, addr, v.list())
 }
 
-// sendAddresses tells the member at addr some addresses. It learns and returns all that it knows.
-func (v *addresses) sendAddresses(
-	ctx context.Context, addr string, told []*slotmap.Node,
-) ([]*slotmap.Node, error) {
+// sendAddresses tells the member at addr some addresses, and learns all that it knows.
+func (v *addresses) sendAddresses(ctx context.Context, addr string, told []*slotmap.Node) error {
 	body, err := json.Marshal(told)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	answer, err := v.bus.CallMember(ctx, addr, methodAddresses, body)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	return v.learnAddresses(answer)
 }
 
-// serveAddresses is the other side of swapAddresses.
+// serveAddresses is the other side of swapAddresses. It answers with what it knew before: a copy
+// that has just heard of the original's address would give its own a greater number (copied.go).
 func (v *addresses) serveAddresses(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	if _, err := v.learnAddresses(body); err != nil {
+	known := v.list()
+	if err := v.learnAddresses(body); err != nil {
 		return nil, err
 	}
-	return json.Marshal(v.list())
+	return json.Marshal(known)
 }
 
-func (v *addresses) learnAddresses(body []byte) (told []*slotmap.Node, err error) {
+func (v *addresses) learnAddresses(body []byte) error {
+	var told []*slotmap.Node
 	if err := json.Unmarshal(body, &told); err != nil {
-		return nil, fmt.Errorf("malformed list of addresses: %w", err)
+		return fmt.Errorf("malformed list of addresses: %w", err)
 	}
 	if slices.Contains(told, nil) {
-		return nil, errors.New("malformed list of addresses")
+		return errors.New("malformed list of addresses")
 	}
 	v.learn(v.topology.Map(), told)
 	v.noteContacts(told)
-	return told, nil
+	return nil
 }
 
-// isNewPeer reports whether a node that a peer has told of is a live one that the map lacks.
-func (v *addresses) isNewPeer(n *slotmap.Node) bool {
-	return !n.Failed && n.ID != v.topology.Self() && v.topology.Map().ByServerID(n.ServerID()) == nil
-}
-
-// noteContacts keeps the bus addresses of live members that the map lacks, while this node has to
-// rejoin. It gets no newer map until then, and all peers in its own may be gone.
+// noteContacts keeps the bus addresses of live members that the map lacks. A node that has to
+// rejoin, or has moved, gets no newer map until the cluster knows that, and all peers in its own
+// map may be gone.
 func (v *addresses) noteContacts(told []*slotmap.Node) {
-	if v.identity.record().Replaces == "" {
-		return
-	}
+	m, me := v.topology.Map(), v.identity.record()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, n := range told {
-		if v.isNewPeer(n) && !slices.Contains(v.contactAddrs, n.BusAddr()) {
+		unknown := n.ID != me.Node && m.ByServerID(n.ServerID()) == nil
+		if unknown && !n.Failed && !slices.Contains(v.contactAddrs, n.BusAddr()) {
 			v.contactAddrs = appendBounded(v.contactAddrs, n.BusAddr())
 		}
 	}
@@ -283,6 +263,12 @@ func (v *addresses) contacts() []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.Clone(v.contactAddrs)
+}
+
+func (v *addresses) forgetContacts() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.contactAddrs = nil
 }
 
 // peerAddrs is where the other nodes of the cluster may be found.
@@ -305,15 +291,15 @@ func namedAddr(n *slotmap.Node) string {
 	return net.JoinHostPort(n.Hostname, strconv.Itoa(n.ClientBusPort()))
 }
 
-// tellPeers exchanges addresses with all reachable peers.
-func (v *addresses) tellPeers() {
-	v.callPeers(func(addr string) { _, _ = v.swapAddresses(v.ctx, addr) })
+// tellPeers exchanges addresses with all reachable peers, and with the members at more.
+func (v *addresses) tellPeers(more ...string) {
+	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr) }, more...)
 }
 
-// callPeers runs call for the addresses of all peers at once, and waits for it.
-func (v *addresses) callPeers(call func(addr string)) {
+// callPeers runs call for the addresses of all peers and for more, all at once, and waits for it.
+func (v *addresses) callPeers(call func(addr string), more ...string) {
 	var wg sync.WaitGroup
-	for _, addr := range v.peerAddrs() {
+	for _, addr := range append(v.peerAddrs(), more...) {
 		wg.Go(func() { call(addr) })
 	}
 	wg.Wait()
@@ -331,6 +317,7 @@ func (v *addresses) publishAddress() {
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
+			v.forgetContacts()
 			select {
 			case <-v.ctx.Done():
 				return
@@ -340,11 +327,12 @@ func (v *addresses) publishAddress() {
 			pause, looked = joinRetry, false
 			v.checkHost()
 		}
-		if !looked && v.endIfCopy() {
+		contacts := v.contacts() // whoever named them may also have said where the original is
+		if (!looked || len(contacts) > 0) && v.endIfCopy() {
 			return
 		}
 		looked = true
-		v.tellPeers()
+		v.tellPeers(contacts...)
 		ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
 		_ = v.putInMap(ctx) // tried again until it is shown
 		cancel()

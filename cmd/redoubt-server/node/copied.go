@@ -80,5 +80,5 @@ func (ms *membership) meetsLoneCopy(ctx context.Context, them *nodeInfo) bool {
 func (v *addresses) askPeers() {
 	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
 	defer cancel()
-	v.callPeers(func(addr string) { _, _ = v.sendAddresses(ctx, addr, nil) })
+	v.callPeers(func(addr string) { _ = v.sendAddresses(ctx, addr, nil) })
 }

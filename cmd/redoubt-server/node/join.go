@@ -245,7 +245,7 @@ func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, 
 		return nil, errLoneCopy
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
-		if ms.addresses.meetMember(ctx, addr) == nil {
+		if ms.addresses.swapAddresses(ctx, addr) == nil {
 			return nil, nil
 		}
 	}
