@@ -350,3 +350,16 @@ func TestMovedNodeMeetsNewPeers(t *testing.T) {
 		})
 	}
 }
+
+// Both nodes have moved, and MEET is sent a moment before the second one is up.
+func TestMeetWaitsForAMovedNode(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		c.KillAll()
+		c.Move(0)
+		c.Move(1)
+		back(t, c, 0)
+		meet(t, c, 0, 1)
+		back(t, c, 1)
+		shown(t, c)
+	})
+}

@@ -337,7 +337,12 @@ func (ms *membership) meetOnce(
 	}
 	me := ms.nodeInfo()
 	switch {
-	case me.Cluster == them.Cluster || me.Node == them.Node:
+	case me.Node == them.Node:
+		return true, nil
+	case me.Cluster == them.Cluster:
+		if mt.other == "" { // beginMeeting has not reached it, and either node may have moved
+			_ = ms.addresses.swapAddresses(ctx, mt.addr)
+		}
 		return true, nil
 	case me.Known > 1 && them.Known > 1:
 		return false, fmt.Errorf("%w: %w", errRefused, errTwoClusters)
