@@ -367,12 +367,13 @@ func TestLateReplicateMovesNobody(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const late = time.Minute
 		leader := metaLeader(c)
-		moved := 3 + (leader+1)%3
-		first, second := string(c.Node(leader).Self()), string(c.Node((leader+2)%3).Self())
-		c.Net.Delay(c.Name(moved), c.Name(leader), late)
-		if r := c.Call(moved, "CLUSTER", "REPLICATE", first); r.Err == nil {
-			t.Error("the metadata leader has answered: the test shows nothing")
+		moved, third := 3+(leader+1)%3, (leader+2)%3
+		if c.witnessOf(leader, groupOf(c, leader)) == moved { // its first change would move the witness
+			moved, third = 3+third, moved-3
 		}
+		first, second := string(c.Node(leader).Self()), string(c.Node(third).Self())
+		c.Net.Delay(c.Name(moved), c.Name(leader), late)
+		refused(t, c, moved, "is unknown", "CLUSTER", "REPLICATE", first)
 		c.Net.Delay(c.Name(moved), c.Name(leader), time.Millisecond)
 		do(t, c, moved, "CLUSTER", "REPLICATE", second)
 		time.Sleep(late) // the change arrives

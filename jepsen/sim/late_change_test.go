@@ -54,9 +54,10 @@ func TestChangeGivenUpEarlyIsNotRun(t *testing.T) {
 // The same where the connection is that of a node which relays the change, and may stop meanwhile.
 func TestRelayedChangeGivenUpEarlyIsNotRun(t *testing.T) {
 	for _, stops := range []bool{false, true} {
-		simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
-			leader := metaLeader(c)
-			from, via := (leader+1)%5, (leader+2)%5
+		// Of four nodes all others are asked to relay, and one has no vote that the leader would miss.
+		simulate(t, 4, 4, func(t *testing.T, c *Cluster) {
+			leader, from := metaLeader(c), c.allBut(c.metaVoters()...)[0]
+			via := c.allBut(leader, from)[0]
 			c.Isolate(from)
 			c.Net.HealBoth(c.Name(from), c.Name(via))
 			time.Sleep(10 * time.Second)        // its other connections are given up
@@ -68,8 +69,8 @@ func TestRelayedChangeGivenUpEarlyIsNotRun(t *testing.T) {
 				time.Sleep(700 * time.Millisecond) // the change is on its way
 				c.Stop(via)
 			}
-			if <-answer == nil {
-				t.Fatal("the change went over a cut link")
+			if err := <-answer; err == nil || !strings.Contains(err.Error(), "is unknown") {
+				t.Fatalf("the change does not hang in the cut link: %v", err)
 			}
 			do(t, c, leader, loadIncr("")...)
 			c.Net.HealAll()
