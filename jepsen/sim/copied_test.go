@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Somebody copies the files of a node, or its cluster-config-file alone, to make another node, and
@@ -208,4 +210,45 @@ func TestCopyFromBeforeTheCluster(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The clone of a machine starts its node before its network is up.
+func TestCopyStartsWithoutANetwork(t *testing.T) {
+	t.Run("with the data", func(t *testing.T) { testCopyStartsWithoutANetwork(t, true) })
+	t.Run("with the config file", func(t *testing.T) { testCopyStartsWithoutANetwork(t, false) })
+}
+
+func testCopyStartsWithoutANetwork(t *testing.T, withData bool) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		master := (leader + 1) % 3
+		key := keyOf(c.Node(master).Map().Ranges(groupOf(c, master))[0].Start)
+		do(t, c, master, "CLUSTER", "SAVECONFIG")
+		c.addHost(3, c.hosts[0].args)
+		c.hosts[3].spare, c.hosts[3].disk = true, c.hosts[master].disk.Copy()
+		if !withData {
+			c.Wipe(3, false)
+		}
+		do(t, c, master, "SET", key, "1")
+		listed := func() *slotmap.Node { return c.Node(leader).Map().Node(c.Node(master).Self()) }
+		before := listed()
+		c.Isolate(3)
+		back(t, c, 3)
+		time.Sleep(2 * time.Second) // it has looked for the node in vain
+		c.Net.HealAll()
+		select {
+		case <-c.Node(3).Done():
+		case <-c.Node(master).Done():
+			t.Errorf("the node ends, and the copy has %q", c.Call(3, "GET", key).Value.String())
+		case <-time.After(20 * time.Second):
+			t.Error("the copy goes on")
+		}
+		time.Sleep(5 * time.Second) // the node would hear of what the copy has announced
+		if now := listed(); now.Incarnation != before.Incarnation || now.Host != before.Host {
+			t.Errorf("the map has %+v in place of %+v", now, before)
+		}
+		if r := c.Call(master, "GET", key); r.Value.String() != "1" {
+			t.Errorf("the node answers %q, %v", r.Value, r.Err)
+		}
+	})
 }

@@ -52,6 +52,7 @@ type addresses struct {
 	topology  *topology
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
+	unique    atomic.Bool                     // no original was found: see checkUnique
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -199,6 +200,9 @@ func (v *addresses) list() (list []*slotmap.Node) {
 // swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
 // knows.
 func (v *addresses) swapAddresses(ctx context.Context, addr string) error {
+	if err := v.checkUniqueAt(ctx, addr); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
 	defer cancel()
 	if err := v.learnHost(ctx, addr); err != nil {
@@ -225,6 +229,9 @@ func (v *addresses) sendAddresses(ctx context.Context, addr string, told []*slot
 func (v *addresses) serveAddresses(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
 	known := v.list()
 	if err := v.learnAddresses(body); err != nil {
+		return nil, err
+	}
+	if err := v.checkUnique(); err != nil {
 		return nil, err
 	}
 	return json.Marshal(known)
@@ -333,9 +340,11 @@ func (v *addresses) publishAddress() {
 		}
 		looked = true
 		v.tellPeers(contacts...)
-		ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
-		_ = v.putInMap(ctx) // tried again until it is shown
-		cancel()
+		if v.unique.Load() || v.topology.MetaLeader() == v.topology.Self() { // it may have no peer
+			ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
+			_ = v.putInMap(ctx) // tried again until it is shown
+			cancel()
+		}
 		if !sleep(v.ctx, pause) {
 			return
 		}

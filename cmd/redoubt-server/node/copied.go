@@ -3,7 +3,9 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -20,6 +22,10 @@ import (
 // process answers there under its name. If so it exits, before it has announced itself. It first
 // asks its peers for that address: the original may have moved since the files were copied. A copy
 // made while the node was alone has no peers to ask, and is detected at CLUSTER MEET.
+//
+// Silence at that address means nothing while the network is down, as on a clone that has just
+// booted. So a node tells nobody its address, and does not rejoin, until it has looked for the
+// original after hearing from a peer (checkUnique).
 
 // copyTimeout bounds each call that looks for a copy. It is short because normally no process
 // answers at an address that a node has left.
@@ -33,6 +39,8 @@ var errCopies = replyError("ERR that node has the id of this one, as its files w
 var errLoneCopy = replyError("ERR the node that is alone has the id of one that runs in the " +
 	"cluster, as its files were copied: send it CLUSTER RESET HARD first")
 
+var errIsCopy = errors.New("another process runs as this node")
+
 // isCopy reports whether h describes the node id, but another process than run.
 func (h *nodeInfo) isCopy(id slotmap.NodeID, run string) bool {
 	return h.Node == id && h.Run != "" && h.Run != run
@@ -40,12 +48,43 @@ func (h *nodeInfo) isCopy(id slotmap.NodeID, run string) bool {
 
 // endIfCopy ends this process, and returns true, if another process runs as the same node.
 func (v *addresses) endIfCopy() bool {
+	online := v.askPeers()
+	found := v.endIfOriginalRuns()
+	if online && !found {
+		v.unique.Store(true)
+	}
+	return found
+}
+
+// checkUniqueAt is checkUnique before a call to the peer at addr, which has to answer first.
+func (v *addresses) checkUniqueAt(ctx context.Context, addr string) error {
+	if v.unique.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
+	defer cancel()
+	if err := v.sendAddresses(ctx, addr, nil); err != nil {
+		return err
+	}
+	return v.checkUnique()
+}
+
+// checkUnique is called when a peer has been heard. It looks for the original, the first time.
+func (v *addresses) checkUnique() error {
+	if !v.unique.Load() && v.endIfOriginalRuns() {
+		return errIsCopy
+	}
+	v.unique.Store(true)
+	return nil
+}
+
+// endIfOriginalRuns is endIfCopy with the addresses that are known already.
+func (v *addresses) endIfOriginalRuns() bool {
 	m, self := v.topology.Map(), v.topology.Self()
 	known := m.Node(self)
 	if known == nil || len(m.Nodes()) < 2 {
 		return false
 	}
-	v.askPeers()
 	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
 	defer cancel()
 	addr := v.newest(known).BusAddr()
@@ -54,9 +93,9 @@ func (v *addresses) endIfCopy() bool {
 	if err != nil || json.Unmarshal(body, &them) != nil || !them.isCopy(self, v.run) {
 		return false
 	}
-	v.fail(fmt.Errorf("another process runs as this node, %s, at %s: stop that one first if this is "+
+	v.fail(fmt.Errorf("%w, %s, at %s: stop that one first if this is "+
 		"to take its place; if its files were copied to make a new node, remove the cluster config "+
-		"file and all that is in %s", self, addr, dataPath(v.dep.Storage)))
+		"file and all that is in %s", errIsCopy, self, addr, dataPath(v.dep.Storage)))
 	return true
 }
 
@@ -77,8 +116,14 @@ func (ms *membership) meetsLoneCopy(ctx context.Context, them *nodeInfo) bool {
 }
 
 // askPeers learns the addresses that the others know, and tells them none.
-func (v *addresses) askPeers() {
+func (v *addresses) askPeers() (answered bool) {
 	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
 	defer cancel()
-	v.callPeers(func(addr string) { _ = v.sendAddresses(ctx, addr, nil) })
+	var heard atomic.Bool
+	v.callPeers(func(addr string) {
+		if v.sendAddresses(ctx, addr, nil) == nil {
+			heard.Store(true)
+		}
+	})
+	return heard.Load()
 }

@@ -52,6 +52,9 @@ func (ms *membership) rejoinAt(addr string) error {
 	if ms.identity.resetting() {
 		return nil // RESET has ended this incarnation, which must not take the place of another
 	}
+	if err := ms.addresses.checkUniqueAt(ms.ctx, addr); err != nil {
+		return err
+	}
 	me := ms.identity.record()
 	m, err := ms.askForAll(addr, me)
 	if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
