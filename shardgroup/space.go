@@ -21,11 +21,14 @@ import (
 // that one by themselves. Witnesses are moved by the metadata leader, which goes by
 // slotmap.Node.DiskFull. Once any member is full, silent ones count as full too.
 //
-// Before it comes to that, each member compacts its log with a snapshot, as long as there is room
-// for one, and again as soon as there is. Otherwise a small disk that its log has filled would stay
-// full: without writes no snapshot is ever due. So would one that snapshots have filled, after
-// their keys have expired or moved away. Then the member replaces all snapshots that it keeps. A
-// witness compacts again when a member for which it kept the log has caught up.
+// Without writes no snapshot is ever due, so a disk that the group's own files have filled would
+// stay full. Therefore each member also takes snapshots by these rules (compactor):
+//
+//   - There may soon be no room for another snapshot, and the log has grown: it takes one. So does
+//     a witness when a member for which it kept the log has caught up.
+//   - The disk is full, and half of the keys' bytes have expired or moved away: it replaces all
+//     snapshots that it keeps.
+//   - A snapshot has failed, as it does without room: it tries again after compactRetry.
 
 const (
 	// fullReport is how often a member whose disk is full tells its leader.
@@ -190,7 +193,7 @@ func (g *Group) watchDisk() {
 	}
 }
 
-// compactForSpace compacts the log when there may soon be no room for another snapshot.
+// compactForSpace runs a compactor, every fullReport and when the log has grown.
 func (g *Group) compactForSpace() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
@@ -198,9 +201,7 @@ func (g *Group) compactForSpace() {
 	if g.member != nil {
 		grown = g.member.grown
 	}
-	left, failed := uint64(0), time.Time{} // log bytes after the last compaction; last failure
-	peak := g.replica.SnapshotBytes()      // the most bytes of keys since all snapshots were replaced
-	cut := uint64(0)                       // a witness's safe index at the last compaction
+	c := compactor{g: g, peakKeyBytes: g.replica.SnapshotBytes()}
 	for {
 		select {
 		case <-t.C:
@@ -209,40 +210,68 @@ func (g *Group) compactForSpace() {
 		case <-g.stop:
 			return
 		}
-		log, snapshot := g.replica.LogBytes(), g.replica.SnapshotBytes()
-		left = min(left, log)
-		keys := peak // a witness has none that could shrink, nor has a member that is loading
-		if m := g.Machine(); m != nil && m.Applied() > 0 {
-			keys = uint64(max(m.Bytes()-fsm.StartupBytes, 0))
-		}
-		peak = max(peak, keys)
-		safe, released := g.releasedSince(cut)
-		worth := worthCompacting(log-left, snapshot) || released >= compactBytes
-		var err error
-		switch stored := log + snapshot; { // the next snapshot takes no more than that
-		case time.Since(failed) < compactRetry:
-			continue
-		case worthReplacing(min(peak, stored), keys) && g.DiskIsFull():
-			if err = g.replaceSnapshots(); err == nil {
-				peak = keys
-			}
-		case worth && g.ownFull(int(stored)):
-			err = g.replica.Compact()
-		default:
-			continue
-		}
-		if err != nil {
-			failed = time.Now()
-			g.log.Warn("the disk is short of space and the log cannot be made short", "error", err)
-			continue
-		}
-		left, cut = g.replica.LogBytes(), safe
+		c.compactIfDue()
 	}
 }
 
-// releasedSince returns a witness's safe index, and about how many bytes of its log lie between an
+// compactor takes the snapshots that free space on a member's disk.
+type compactor struct {
+	g            *Group
+	logBytesLeft uint64    // the log's smallest size since the last compaction
+	peakKeyBytes uint64    // the keys' largest size since all snapshots were replaced
+	safeIndex    uint64    // a witness's safe index at the last compaction
+	failedAt     time.Time // when a compaction last failed
+}
+
+// compactIfDue applies the rules at the head of this file.
+func (c *compactor) compactIfDue() {
+	g := c.g
+	log, snapshot, keys := g.replica.LogBytes(), g.replica.SnapshotBytes(), c.keyBytes()
+	c.logBytesLeft, c.peakKeyBytes = min(c.logBytesLeft, log), max(c.peakKeyBytes, keys)
+	if time.Since(c.failedAt) < compactRetry {
+		return
+	}
+	stored := log + snapshot // the next snapshot takes no more than that
+	safe, deletable := g.deletableSince(c.safeIndex)
+	keysShrank := worthReplacing(min(c.peakKeyBytes, stored), keys)
+	logCanShrink := worthCompacting(log-c.logBytesLeft, snapshot) || deletable >= compactBytes
+	switch {
+	case keysShrank && g.DiskIsFull():
+		if c.compact(persistence.DefaultRetainSnapshots, safe) {
+			c.peakKeyBytes = keys
+		}
+	case logCanShrink && g.ownFull(int(stored)):
+		c.compact(1, safe)
+	}
+}
+
+// compact takes a number of snapshots, and reports whether all succeeded. safe is the safe index
+// from before the first one.
+func (c *compactor) compact(snapshots int, safe uint64) bool {
+	for range snapshots {
+		if err := c.g.replica.Compact(); err != nil {
+			c.failedAt = time.Now()
+			c.g.log.Warn("the disk is short of space and the log cannot be made short", "error", err)
+			return false
+		}
+	}
+	c.logBytesLeft, c.safeIndex = c.g.replica.LogBytes(), safe
+	return true
+}
+
+// keyBytes returns the size of the keys. On a witness, or while a snapshot is being loaded, it
+// returns their peak: no keys have shrunk there.
+func (c *compactor) keyBytes() uint64 {
+	m := c.g.Machine()
+	if m == nil || m.Applied() == 0 {
+		return c.peakKeyBytes
+	}
+	return uint64(max(m.Bytes()-fsm.StartupBytes, 0))
+}
+
+// deletableSince returns a witness's safe index, and about how many bytes of its log lie between an
 // earlier one and that. Both are 0 on a data member.
-func (g *Group) releasedSince(earlier uint64) (safe, bytes uint64) {
+func (g *Group) deletableSince(earlier uint64) (safe, bytes uint64) {
 	if g.witness == nil {
 		return 0, 0
 	}
@@ -260,16 +289,6 @@ func worthCompacting(grown, snapshot uint64) bool {
 
 // worthReplacing reports whether the keys take half of what they took before, or less.
 func worthReplacing(before, keys uint64) bool { return before >= keys+max(keys, compactBytes) }
-
-// replaceSnapshots takes as many snapshots as are kept.
-func (g *Group) replaceSnapshots() error {
-	for range persistence.DefaultRetainSnapshots {
-		if err := g.replica.Compact(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // serveFull records a member's report that its disk is full.
 func (g *Group) serveFull(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
