@@ -119,26 +119,36 @@ func (g *Group) verifyOnce(ctx context.Context) (results []Digest, missed bool, 
 	if !g.Leading() {
 		return nil, false, ErrNotLeading
 	}
-	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
-		return nil, false, errScriptsRun
-	}
-	seq := g.seq.Add(1)
-	prop := g.replica.Propose(fsm.EncodeDigest(g.header(fsm.KindDigest, seq), seq))
-	err = prop.Wait(ctx)
-	g.stateLock.unlock()
+	index, err := g.proposeDigest(ctx)
 	if err != nil {
-		return nil, false, fmt.Errorf("proposing the digest: %w", err)
+		return nil, false, err
 	}
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
 		return nil, false, ErrNotLeading
 	}
 	for _, id := range w.data {
-		d, err := g.digestOf(ctx, id, prop.Index())
+		d, err := g.digestOf(ctx, id, index)
 		missed = missed || errors.Is(err, errDigestMissed)
 		results = append(results, d)
 	}
 	return results, missed, nil
+}
+
+// proposeDigest proposes an entry of fsm.KindDigest, and returns its index when it is applied here.
+func (g *Group) proposeDigest(ctx context.Context) (index uint64, err error) {
+	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
+		return 0, errScriptsRun
+	}
+	defer g.stateLock.unlock()
+	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
+	defer cancel()
+	seq := g.seq.Add(1)
+	prop := g.replica.Propose(fsm.EncodeDigest(g.header(fsm.KindDigest, seq), seq))
+	if err := prop.Wait(ctx); err != nil {
+		return 0, fmt.Errorf("proposing the digest: %w", err)
+	}
+	return prop.Index(), nil
 }
 
 // digestOf fetches one member's digest. An error is also recorded in Digest.Err.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -47,6 +48,24 @@ func TestVerifyOfAMemberThatMissed(t *testing.T) {
 					t.Errorf("%d misses: %+v", misses, d)
 				}
 			}
+		}
+	})
+}
+
+// Verify holds the state lock while it waits for its entry, so that wait has a limit.
+func TestVerifyOfAnEntryThatHangs(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, resume := g.leader(), make(chan struct{})
+		g.fill(1)
+		g.applied()
+		synctest.Wait()
+		hang := func(*testMember) { <-resume }
+		g.applying.Store(&hang)
+		defer close(resume)
+		ctx, cancel := context.WithTimeout(context.Background(), 3*l.opt.RequestTimeout)
+		defer cancel()
+		if _, err := l.Verify(ctx); err == nil || ctx.Err() != nil {
+			t.Errorf("it ends with %v; its caller's context: %v", err, ctx.Err())
 		}
 	})
 }
