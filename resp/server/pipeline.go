@@ -213,7 +213,7 @@ func (p *pipeline) follow() {
 const (
 	writesNothing = iota
 	writesNow     // a request is under way or waits for a key, or its replies have not been sent
-	writesNoMore  // the connection was dismissed
+	writesNoMore  // the connection was dismissed, or cut by Server.Close
 )
 
 // dismiss closes the connection on demand, as for CLIENT KILL. Writes that are under way, or have

@@ -14,8 +14,9 @@ import (
 
 // The filter stands between the network and the library: every request of a peer passes it, one at
 // a time and in order (run). It decides about votes, answers heartbeats while the library is busy,
-// and limits how much one request commits. Its part in snapshots is in install.go, that in
-// transfers in transfer.go, and rollback.go tells how it notices entries that the group has lost.
+// keeps entries from a candidate, and limits how much one request commits. Its part in snapshots is
+// in install.go, that in transfers in transfer.go, and rollback.go tells how it notices entries
+// that the group has lost.
 //
 // Votes. The filter decides where the library would decide wrongly (vote, preVote):
 //

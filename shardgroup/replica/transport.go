@@ -191,8 +191,9 @@ func (t *transport) conclude(
 
 // InstallSnapshot sends a snapshot; its success tells what the peer holds.
 //
-// After a failure it returns only when the peer has answered a heartbeat, or this leadership ends.
-// So the library's pauses grow while a peer refuses snapshots, but not while it is away.
+// If the sending fails it waits until the peer answers a heartbeat or is removed, or until this
+// leadership ends. So the library's pauses grow while a peer refuses snapshots, but not while it is
+// away.
 //
 // A witness sends none to another witness. Its own snapshots have no data, so the receiver would
 // have neither data nor log for a member that is away. The data member that leads next sends it

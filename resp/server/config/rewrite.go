@@ -134,7 +134,8 @@ func (c *Config) linesOf(i int, named bool) []fileLine {
 		return saveLines(value, changed || named)
 	case "client-output-buffer-limit":
 		return outputLines(value, d.def)
-	case "appendonly", "appendfsync": // their defaults override another appendfsync only as lines
+	case "appendonly", "appendfsync":
+		// Even a default needs its line if it was given: it may override another appendfsync.
 		changed = changed || c.given[i]
 	}
 	return []fileLine{{d.name + " " + d.fileValue(value), changed}}
