@@ -363,3 +363,56 @@ func TestMeetWaitsForAMovedNode(t *testing.T) {
 		shown(t, c)
 	})
 }
+
+// setRoundTrip delays the links between all hosts.
+func (c *Cluster) setRoundTrip(trip time.Duration) {
+	for i := range c.hosts {
+		for _, j := range c.allBut(i) {
+			c.Net.Delay(c.Name(i), c.Name(j), trip/2)
+		}
+	}
+}
+
+// A node comes back over links on which a call on a new connection takes more than a second.
+func TestDistantNodeComesBack(t *testing.T) {
+	for name, change := range map[string]func(*Cluster){
+		"moved": func(c *Cluster) { c.Move(2) },
+		"wiped": func(c *Cluster) { c.Wipe(2, false) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+				before := c.Node(0).Map().Node(c.Node(2).Self())
+				c.Kill(2)
+				await(t, "another node leads", func() bool { return c.leadsMeta(0) || c.leadsMeta(1) })
+				c.setRoundTrip(260 * time.Millisecond)
+				change(c)
+				back(t, c, 2)
+				await(t, "the map has the change", func() bool {
+					now := c.Node(0).Map().Node(before.ID)
+					return now.Host != before.Host || now.Incarnation != before.Incarnation
+				})
+			}, "--cluster-node-timeout", "2000")
+		})
+	}
+}
+
+// Two distant nodes have moved, and calls to their old addresses hang. So the one that is met
+// answers late: it looks for its original first.
+func TestDistantMovedNodesMeet(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		c.KillAll()
+		c.setRoundTrip(180 * time.Millisecond)
+		for i := range c.hosts {
+			old, err := c.Net.Host("nobody").Listen(c.IP(i) + ":" + strconv.Itoa(busPort))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer old.Close()
+			c.Net.CutBoth("nobody", c.Name(i))
+		}
+		moveAll(t, c, 0, 1)
+		do(t, c, 1, "PING") // it answers on the bus too
+		meet(t, c, 0, 1)
+		shown(t, c)
+	}, "--cluster-node-timeout", "2000")
+}

@@ -198,12 +198,12 @@ func (v *addresses) list() (list []*slotmap.Node) {
 }
 
 // swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
-// knows.
-func (v *addresses) swapAddresses(ctx context.Context, addr string) error {
-	if err := v.checkUniqueAt(ctx, addr); err != nil {
+// knows. limit bounds each call.
+func (v *addresses) swapAddresses(ctx context.Context, addr string, limit time.Duration) error {
+	if err := v.checkUniqueAt(ctx, addr, limit); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if err := v.learnHost(ctx, addr); err != nil {
 		return err
@@ -300,7 +300,7 @@ func namedAddr(n *slotmap.Node) string {
 
 // tellPeers exchanges addresses with all reachable peers, and with the members at more.
 func (v *addresses) tellPeers(more ...string) {
-	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr) }, more...)
+	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr, v.contactTimeout()) }, more...)
 }
 
 // callPeers runs call for the addresses of all peers and for more, all at once, and waits for it.
@@ -344,6 +344,8 @@ func (v *addresses) publishAddress() {
 			ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
 			_ = v.putInMap(ctx) // tried again until it is shown
 			cancel()
+		} else {
+			v.background(v.askDistantPeers)
 		}
 		if !sleep(v.ctx, pause) {
 			return

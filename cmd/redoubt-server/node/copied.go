@@ -57,16 +57,22 @@ func (v *addresses) endIfCopy() bool {
 }
 
 // checkUniqueAt is checkUnique before a call to the peer at addr, which has to answer first.
-func (v *addresses) checkUniqueAt(ctx context.Context, addr string) error {
+func (v *addresses) checkUniqueAt(ctx context.Context, addr string, limit time.Duration) error {
 	if v.unique.Load() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if err := v.sendAddresses(ctx, addr, nil); err != nil {
 		return err
 	}
 	return v.checkUnique()
+}
+
+// askDistantPeers is checkUniqueAt for peers that are too far away to answer tellPeers in time. The
+// map can still be changed over such links.
+func (v *addresses) askDistantPeers() {
+	v.callPeers(func(addr string) { _ = v.checkUniqueAt(v.ctx, addr, joinCallTimeout) })
 }
 
 // checkUnique is called when a peer has been heard. It looks for the original, the first time.

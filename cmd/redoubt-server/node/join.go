@@ -245,7 +245,7 @@ func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, 
 		return nil, errLoneCopy
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
-		if ms.addresses.swapAddresses(ctx, addr) == nil {
+		if ms.addresses.swapAddresses(ctx, addr, joinCallTimeout) == nil {
 			return nil, nil
 		}
 	}
@@ -341,7 +341,7 @@ func (ms *membership) meetOnce(
 		return true, nil
 	case me.Cluster == them.Cluster:
 		if mt.other == "" { // beginMeeting has not reached it, and either node may have moved
-			_ = ms.addresses.swapAddresses(ctx, mt.addr)
+			_ = ms.addresses.swapAddresses(ctx, mt.addr, joinCallTimeout)
 		}
 		return true, nil
 	case me.Known > 1 && them.Known > 1:

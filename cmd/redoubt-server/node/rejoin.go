@@ -52,7 +52,7 @@ func (ms *membership) rejoinAt(addr string) error {
 	if ms.identity.resetting() {
 		return nil // RESET has ended this incarnation, which must not take the place of another
 	}
-	if err := ms.addresses.checkUniqueAt(ms.ctx, addr); err != nil {
+	if err := ms.addresses.checkUniqueAt(ms.ctx, addr, joinCallTimeout); err != nil {
 		return err
 	}
 	me := ms.identity.record()
