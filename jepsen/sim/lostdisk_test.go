@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
-	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -594,82 +593,4 @@ func (c *Cluster) forgetLost(dead slotmap.NodeID) error {
 		return fmt.Errorf("the lost node cannot be forgotten: %w", err)
 	}
 	return c.becomesWhole()
-}
-
-// mount gives a stopped host a former data directory again. Its config file stays.
-func (c *Cluster) mount(t *testing.T, i int, disk *persistence.Memory) {
-	t.Helper()
-	c.hosts[i].disk.Reopen()
-	disk.Reopen()
-	config, err := c.hosts[i].disk.LoadConfig()
-	if err == nil {
-		err = disk.SaveConfig(config)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.hosts[i].disk = disk
-}
-
-// All nodes are started twice without the volumes of their data. With them the cluster goes on.
-func TestStartWithoutTheVolumes(t *testing.T) {
-	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
-		do(t, c, 0, "SET", "a", "1")
-		var volumes []*persistence.Memory
-		for _, h := range c.hosts {
-			volumes = append(volumes, h.disk)
-		}
-		for range 2 {
-			c.KillAll()
-			for i := range c.hosts {
-				c.Wipe(i, false)
-				back(t, c, i)
-			}
-			time.Sleep(5 * time.Second) // they try to rejoin
-		}
-		c.KillAll()
-		for i, volume := range volumes {
-			c.mount(t, i, volume)
-			back(t, c, i)
-		}
-		if err := c.Settle(time.Minute); err != nil {
-			t.Fatal(err)
-		}
-		await(t, "the key is there", func() bool {
-			return !c.all(func(i int) bool { return c.Call(i, "GET", "a").Value.String() != "1" })
-		})
-	})
-}
-
-// A node gets its volume back when the cluster has taken it in without, unknown to the node. It
-// keeps the data, and can still rejoin without them.
-func TestVolumeComesBackTooLate(t *testing.T) {
-	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
-		const late = 2
-		do(t, c, 0, "SET", "a", "1")
-		id, volume := c.Node(late).Self(), c.hosts[late].disk
-		incarnation := func() string { return c.Node(0).Map().Node(id).Incarnation }
-		old := incarnation()
-		c.Kill(late)
-		c.Wipe(late, false)
-		c.Net.Partition([]string{c.Name(late)}, []string{c.Name(0), c.Name(1)})
-		back(t, c, late)
-		unaware := c.hosts[late].disk.Copy()
-		c.Net.HealAll()
-		await(t, "a new incarnation", func() bool { return incarnation() != old })
-		c.Kill(late)
-		c.hosts[late].disk = unaware
-		c.mount(t, late, volume)
-		before, _ := volume.GroupNames()
-		back(t, c, late)
-		time.Sleep(20 * time.Second) // it asks the others for their maps
-		if now, err := volume.GroupNames(); err != nil || !slices.Equal(now, before) {
-			t.Errorf("of the stores %v it has %v: %v", before, now, err)
-		}
-		do(t, c, 0, "SET", "a", "2")
-		c.Kill(late)
-		c.Wipe(late, false)
-		back(t, c, late)
-		await(t, "it has the key", func() bool { return c.Call(late, "DBSIZE").Value.Integer() == 1 })
-	})
 }

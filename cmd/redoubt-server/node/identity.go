@@ -370,8 +370,6 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 	case r.ResetFrom != "" && r.ResetFrom == slotmap.ServerID(disk.Node, disk.Incarnation):
 		log.Info("finishing a reset that was interrupted")
 		return r.afterReset(), finishReset(s, r)
-	case disk.Node == r.Node && disk.Incarnation == r.Replaces:
-		return r, undoDataLoss(s, r, disk, log)
 	case disk.Node == r.Node && disk.Incarnation != r.Incarnation:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, the cluster config file "+
 			"to %s: between the two this node was reset, or started without its data. "+
@@ -500,19 +498,6 @@ func afterDataLoss(r *record) *record {
 	r.Incarnation, r.Founding, r.Founded = newID(incarnationSize), "", false
 	r.openJoin = openJoin{}
 	return r
-}
-
-// undoDataLoss returns to the incarnation whose data are back before the node has rejoined, as when
-// a volume was not mounted. They may be the last copy. The incarnation in between has run no member
-// of any group, so it has promised nothing; but the cluster may have accepted its request.
-func undoDataLoss(s persistence.Storage, r *record, disk *diskIdentity, log *slog.Logger) error {
-	if err := checkStores(s, disk); err != nil {
-		return err
-	}
-	log.Warn("the data directory that was missing is back, and this node goes on with it. " +
-		"If the other nodes still show it as failed, and " + startOver(s))
-	r.Incarnation, r.Replaces, r.LostToo = r.Replaces, "", appendBounded(r.LostToo, r.Incarnation)
-	return saveConfig(s, r)
 }
 
 func loadDiskIdentity(s persistence.Storage) (*diskIdentity, error) {
