@@ -373,7 +373,7 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 	case disk.Node == r.Node && disk.Incarnation != r.Incarnation:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, the cluster config file "+
 			"to %s: between the two this node was reset, or started without its data. "+
-			"Put back the one that fits the other; or, %s",
+			"If one is an old copy, put back its newest version; or, %s",
 			disk.Node, disk.Incarnation, r.serverID(), startOver(s))
 	case disk.Node != r.Node:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, "+
