@@ -155,7 +155,7 @@ func TestReturnOfAMemberRelievesItsWitness(t *testing.T) {
 		full := func(s *testMember, _ int) bool { return s == w && s.replica.LogBytes() > room }
 		g.full.Store(&full)
 		g.until("a snapshot that frees nothing", func() bool { return w.replica.SnapshotIndex() > 0 })
-		time.Sleep(fullReport)
+		time.Sleep(fullReport) // the log is cut after the snapshot
 		if !w.DiskIsFull() {
 			t.Fatal("the witness has deleted entries that a member lacks")
 		}

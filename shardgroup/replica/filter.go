@@ -254,10 +254,10 @@ func (f *filter) refuse(rpc *raft.RPC) bool {
 	return true
 }
 
-// staysCandidate reports whether the library would go on with its election after a leader's
-// request. It does after a TimeoutNow, and counts on the number of voters with which it began. If
-// its timer made it a candidate just before, it has yet to ask for votes. It would then ask the
-// voters of the new entries, and could win with a minority of them.
+// staysCandidate tries to make a candidate follow the leader of its term, and reports whether that
+// has failed. After a TimeoutNow the library goes on with its election, and needs as many votes as
+// when that began. If it is still collecting pre-votes, it would then ask the voters of the new
+// entries, and could win with a minority of them.
 func (f *filter) staysCandidate(req *raft.AppendEntriesRequest) bool {
 	campaigns := func() bool { return f.member.isCandidate() && f.member.Term() == req.Term }
 	if !campaigns() {

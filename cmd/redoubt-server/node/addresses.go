@@ -340,7 +340,8 @@ func (v *addresses) publishAddress() {
 		}
 		looked = true
 		v.tellPeers(contacts...)
-		if v.unique.Load() || v.topology.MetaLeader() == v.topology.Self() { // it may have no peer
+		// A metadata leader does not wait for checkUnique: it may have no peer to hear from.
+		if v.unique.Load() || v.topology.MetaLeader() == v.topology.Self() {
 			ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
 			_ = v.putInMap(ctx) // tried again until it is shown
 			cancel()

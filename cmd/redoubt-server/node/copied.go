@@ -75,7 +75,8 @@ func (v *addresses) askDistantPeers() {
 	v.callPeers(func(addr string) { _ = v.checkUniqueAt(v.ctx, addr, joinCallTimeout) })
 }
 
-// checkUnique is called when a peer has been heard. It looks for the original, the first time.
+// checkUnique ends this process if the original runs. Call it when a peer has been heard. Once it
+// has found none it does not look again.
 func (v *addresses) checkUnique() error {
 	if !v.unique.Load() && v.endIfOriginalRuns() {
 		return errIsCopy
