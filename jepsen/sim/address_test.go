@@ -364,15 +364,6 @@ func TestMeetWaitsForAMovedNode(t *testing.T) {
 	})
 }
 
-// setRoundTrip delays the links between all hosts.
-func (c *Cluster) setRoundTrip(trip time.Duration) {
-	for i := range c.hosts {
-		for _, j := range c.allBut(i) {
-			c.Net.Delay(c.Name(i), c.Name(j), trip/2)
-		}
-	}
-}
-
 // A node comes back over links on which a call on a new connection takes more than a second.
 func TestDistantNodeComesBack(t *testing.T) {
 	for name, change := range map[string]func(*Cluster){
@@ -384,7 +375,7 @@ func TestDistantNodeComesBack(t *testing.T) {
 				before := c.Node(0).Map().Node(c.Node(2).Self())
 				c.Kill(2)
 				await(t, "another node leads", func() bool { return c.leadsMeta(0) || c.leadsMeta(1) })
-				c.setRoundTrip(260 * time.Millisecond)
+				c.moveAway(260*time.Millisecond, 0, 1, 2)
 				change(c)
 				back(t, c, 2)
 				await(t, "the map has the change", func() bool {
@@ -401,7 +392,7 @@ func TestDistantNodeComesBack(t *testing.T) {
 func TestDistantMovedNodesMeet(t *testing.T) {
 	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
 		c.KillAll()
-		c.setRoundTrip(180 * time.Millisecond)
+		c.moveAway(180*time.Millisecond, 0, 1)
 		for i := range c.hosts {
 			old, err := c.Net.Host("nobody").Listen(c.IP(i) + ":" + strconv.Itoa(busPort))
 			if err != nil {
