@@ -388,13 +388,14 @@ func (s *state) resume(L *glua.LState) int {
 	if s.run.nested == maxNested {
 		return push(L, glua.LFalse, errNested)
 	}
-	running, nested := L.G.CurrentThread, s.run.nested
+	running, nested, floor := L.G.CurrentThread, s.run.nested, s.run.floor
 	s.run.nested++
+	s.run.floor = s.run.nested
 	s.run.active = append(s.run.active, thread)
 	defer s.notePanic()
 	n := s.co.resume.GFunction(L)
 	s.run.active = s.run.active[:len(s.run.active)-1]
-	L.G.CurrentThread, s.run.nested = running, nested
+	L.G.CurrentThread, s.run.nested, s.run.floor = running, nested, floor
 	s.endIfStopped(L)
 	if n > 1 && L.Get(-n) == glua.LFalse {
 		if text, ok := L.Get(-n + 1).(glua.LString); ok {
@@ -449,14 +450,8 @@ const errYield = glua.LString("attempt to yield across metamethod/C-call boundar
 
 // coYield refuses to yield where a library function would be left half done.
 func (s *state) coYield(L *glua.LState) int {
-	for level := 1; ; level++ {
-		debug, ok := L.GetStack(level)
-		if !ok {
-			return -1 // gopher-lua's sign of a yield
-		}
-		fn, err := L.GetInfo("f", debug, glua.LNil)
-		if f, isFn := fn.(*glua.LFunction); err == nil && isFn && f.IsG {
-			s.throw(L, errYield)
-		}
+	if s.run.nested != s.run.floor {
+		s.throw(L, errYield)
 	}
+	return -1 // gopher-lua's sign of a yield
 }

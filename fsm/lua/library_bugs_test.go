@@ -109,3 +109,36 @@ func TestArgAfterATailCall(t *testing.T) {
 	}
 	newHost(t).eval(g + "error({err = g()})") // must not panic
 }
+
+// gopher-lua shows each tail call as a level of the stack, so yield must not walk over the levels.
+func TestYieldAfterManyTailCalls(t *testing.T) {
+	const values = 1000
+	h := newHost(t)
+	allocs := testing.AllocsPerRun(1, func() {
+		got := h.eval(`local function from(n) coroutine.yield(n) return from(n + 1) end
+			local next = coroutine.wrap(from)
+			for i = 1, 999 do next(1) end
+			return next()`)
+		if got != ":1000\r\n" {
+			t.Errorf("got %q", got)
+		}
+	})
+	if allocs > 50*values {
+		t.Errorf("%v allocations for %d values", allocs, values)
+	}
+}
+
+func TestYieldInACallback(t *testing.T) {
+	for _, call := range []string{
+		"assert(pcall(y))", "('x'):gsub('x', y)",
+		"('x'):gsub('x', setmetatable({}, {__index = y}))", "table.sort({1, 2}, y)",
+		"tostring(setmetatable({}, {__tostring = y}))", "assert(load(y))",
+		"table.sort({1, 2}, function() coroutine.wrap(y)() y() end)",
+	} {
+		got := newHost(t).eval(`local y = coroutine.yield
+			return select(2, coroutine.resume(coroutine.create(function() ` + call + ` end)))`)
+		if !strings.Contains(got, "attempt to yield across") {
+			t.Errorf("%s: got %q", call, got)
+		}
+	}
+}

@@ -66,6 +66,7 @@ type run struct {
 	bug    any               // what a command panicked with
 	depth  int               // calls of protect that are going on
 	nested int               // calls from Go into Lua that are going on, on all threads
+	floor  int               // nested when the running coroutine was resumed; 0 outside of any
 	active []*glua.LState    // coroutines that are going on, outermost first
 	json   jsonConfig
 
