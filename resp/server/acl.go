@@ -43,13 +43,15 @@ func aclCommands() []front {
 	setUser := sub("setuser", -3, command.Admin, "6.0.0", "Makes or changes a user",
 		"O(N) for N rules", aclSetUser)
 	setUser.secret = func(_ [][]byte, i int) bool { return i >= 2 }
+	dryRun := sub("dryrun", -4, command.Admin, "7.0.0", "Tells whether a user may run a command",
+		"O(1).", aclDryRun)
+	dryRun.secret = func(_ [][]byte, i int) bool { return i >= 4 } // the command may be AUTH
 	return family(container,
 		sub("cat", -2, 0, "6.0.0", "Lists the categories of commands, or the commands of one",
 			"O(1)", aclCat),
 		sub("deluser", -3, command.Admin, "6.0.0", "Deletes users and closes their connections",
 			"O(N) for N users", aclDelUser),
-		sub("dryrun", -4, command.Admin, "7.0.0", "Tells whether a user may run a command", "O(1).",
-			aclDryRun),
+		dryRun,
 		sub("genpass", -2, 0, "6.0.0", "Makes a random password", "O(1)", aclGenPass),
 		sub("getuser", 3, command.Admin, "6.0.0", "Describes a user",
 			"O(N) for N rules",

@@ -58,7 +58,7 @@ func configCommands() []front {
 	)
 }
 
-// secretValue reports whether the i-th argument of CONFIG SET is a password.
+// secretValue reports whether the i-th argument of CONFIG SET may be a password.
 func secretValue(args [][]byte, i int) bool {
 	return i > 2 && i%2 == 1 && config.Default().Sensitive(string(args[i-1]))
 }
@@ -156,7 +156,7 @@ func (s *Server) logConfigSet(before *config.Config, pairs [][2]string) {
 	for _, p := range pairs {
 		value := p[1]
 		if cfg.Sensitive(p[0]) {
-			value = "(redacted)"
+			value = redacted
 		}
 		s.log.Info("configuration changed", "directive", p[0], "value", value)
 		if note := cfg.Note(p[0]); note != "" {

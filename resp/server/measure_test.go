@@ -114,3 +114,21 @@ func TestSlotCosts(t *testing.T) {
 		}
 	})
 }
+
+// A password is hidden also in a command that is only tried, and after a mistyped directive.
+func TestCommandLogsHideSecrets(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.set("slowlog-log-slower-than", "0")
+		c := f.dial()
+		for _, line := range []string{
+			"ACL DRYRUN default AUTH hunter2", "ACL DRYRUN default CONFIG SET requirepass hunter2",
+			"CONFIG SET requirpass hunter2",
+		} {
+			c.do(line)
+			got := c.do("SLOWLOG GET 1")
+			if !strings.Contains(got, redacted) || strings.Contains(got, "hunter2") {
+				t.Errorf("%s is logged as %s", line, got)
+			}
+		}
+	})
+}

@@ -97,10 +97,11 @@ func (c *Config) matching(pattern string) []string {
 	return out
 }
 
-// Sensitive reports whether a directive's value must not appear in logs.
+// Sensitive reports whether a directive's value must not appear in logs. An unknown name may be a
+// mistyped requirepass.
 func (c *Config) Sensitive(name string) bool {
 	i, ok := c.reg.find(strings.ToLower(name))
-	return ok && c.reg.list[i].flags&sensitive != 0
+	return !ok || c.reg.list[i].flags&sensitive != 0
 }
 
 // Names returns the names of all directives, sorted, without aliases.
