@@ -72,6 +72,7 @@ func TestRunawayScript(t *testing.T) {
 			" KILL or SHUTDOWN NOSAVE."
 		other.want(busy, "GET", "{k}new")
 		other.want(busy, "SET", "refused", "1")
+		other.want(busy, "SHUTDOWN", "SAVE")
 		other.want("+OK", tt.kind, "KILL")
 		if got, err := runs.reply(); !strings.HasPrefix(got, "-ERR Script killed by user") {
 			t.Fatalf("%s: its client gets %q, %v", tt.kind, got, err)

@@ -346,7 +346,7 @@ func passMemory(c *Conn, q *call) string {
 
 // passScript refuses all but a few commands while a script has been running for too long.
 func passScript(c *Conn, q *call) string {
-	if s, ok := c.srv.shard.(Scripts); ok && s.Busy() && !q.spec.Flags.Has(command.AllowBusy) {
+	if c.srv.busy() && !q.spec.Flags.Has(command.AllowBusy) {
 		return c.srv.busyText()
 	}
 	return ""

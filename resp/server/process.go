@@ -91,6 +91,10 @@ func shutdown(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		w.Error(resp.ErrSyntax)
 		return
 	}
+	if o.Save && s.busy() { // the snapshot would wait for the script
+		w.Error(s.busyText())
+		return
+	}
 	err := s.admin.Shutdown(c.Context(), o)
 	switch {
 	case err != nil:

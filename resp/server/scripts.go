@@ -268,6 +268,12 @@ func (s *Server) running() (r scripts.Running) {
 	return r
 }
 
+// busy reports whether a script has been running for too long.
+func (s *Server) busy() bool {
+	scripts, ok := s.shard.(Scripts)
+	return ok && scripts.Busy()
+}
+
 // busyText returns the BUSY error for the running script or function.
 func (s *Server) busyText() string {
 	running := s.running()
