@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -190,6 +191,29 @@ func TestNewSnapshotIsNotTakenForOld(t *testing.T) {
 	})
 	for index := uint64(2); index < 100; index++ {
 		_, _, err := readSnapshot(g.Snapshots, addSnapshot(t, g.Snapshots, index, 1, "data"))
+		check(t, err)
+	}
+}
+
+// The sync of a snapshot's final name fails. A crash may leave that name all the same, so the files
+// under it must stay until another name is durable: a part of a snapshot counts as damage.
+func TestSnapshotWhoseNameIsNotSynced(t *testing.T) {
+	g, err := openTestDir(t, t.TempDir()).OpenGroup("g", GroupOptions{})
+	check(t, err)
+	defer g.Close()
+	store, sink := g.Snapshots.(*snapshotDir), beginSnapshot(t, g.Snapshots, 9, 1)
+	dir, err := os.OpenRoot(sink.(*snapshotSink).path) // it follows the directory's names
+	check(t, err)
+	defer dir.Close()
+	store.syncDir = func(string) error { return syscall.EIO }
+	if err := sink.Close(); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("the snapshot ended with %v", err)
+	}
+	if got := ids(t, store); len(got) != 0 {
+		t.Errorf("snapshots %q", got)
+	}
+	for _, name := range []string{metaFileName, dumpFileName} {
+		_, err := dir.Stat(name)
 		check(t, err)
 	}
 }

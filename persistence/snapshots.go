@@ -30,7 +30,8 @@ type snapshotDir struct {
 	path     string
 	retain   int
 	check    func(io.Reader) error
-	syncLog  func() error // nil: every append is synced
+	syncLog  func() error            // nil: every append is synced
+	syncDir  func(path string) error // tests let it fail
 	disposer *disposer
 	log      *slog.Logger
 
@@ -54,7 +55,7 @@ func openSnapshots(
 		return nil, err
 	}
 	s := &snapshotDir{path: path, retain: o.RetainSnapshots, check: o.CheckSnapshot,
-		disposer: d, log: log,
+		syncDir: syncDir, disposer: d, log: log,
 		bad: map[string]bool{}, readers: map[string]int{}}
 	metas, err := s.List()
 	if err != nil {
@@ -250,7 +251,7 @@ func (s *snapshotDir) remove(id string) error {
 	trash, err := hideDir(filepath.Join(s.path, id))
 	s.mu.Unlock()
 	if err == nil {
-		err = syncDir(s.path)
+		err = s.syncDir(s.path)
 	}
 	switch {
 	case err != nil:
@@ -455,8 +456,8 @@ func (k *snapshotSink) publish() error {
 	if err := os.Rename(k.path, final); err != nil {
 		return err
 	}
-	if err := syncDir(k.store.path); err != nil {
-		return errors.Join(err, os.RemoveAll(final))
+	if err := k.store.syncDir(k.store.path); err != nil {
+		return errors.Join(err, k.store.remove(k.meta.ID))
 	}
 	return nil
 }
