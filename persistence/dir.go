@@ -188,6 +188,8 @@ func (d *Dir) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
 		Marks:     g.marks,
 		SyncLog:   g.snapshots.syncLog,
 		Close:     func() error { return d.closeGroup(name, g) },
+
+		KeepNewestSnapshot: g.snapshots.keepNewest,
 	}, nil
 }
 

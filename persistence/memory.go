@@ -211,6 +211,8 @@ func (m *Memory) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
 		Snapshots: &memorySnapshots{s},
 		Marks:     s.marks(),
 		Close:     s.close,
+
+		KeepNewestSnapshot: s.keepNewestSnapshot,
 	}
 	if o.NoSync {
 		store.SyncLog = s.syncLog

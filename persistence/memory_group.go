@@ -361,6 +361,14 @@ func (st *memorySnapshots) removeAll() error {
 	})
 }
 
+// keepNewestSnapshot needs no space, so Fault does not see it.
+func (s *memorySession) keepNewestSnapshot() error {
+	return s.read(func(g *memoryGroup) error {
+		g.snapshots = slices.Clone(g.snapshots[:min(len(g.snapshots), 1)])
+		return nil
+	})
+}
+
 // memorySink is a snapshot being written.
 type memorySink struct {
 	s    *memorySession

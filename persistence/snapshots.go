@@ -35,6 +35,9 @@ type snapshotDir struct {
 	disposer *disposer
 	log      *slog.Logger
 
+	// publishing is held while a snapshot has its final name but may still fail. Lock it before mu.
+	publishing sync.Mutex
+
 	mu      sync.Mutex
 	bad     map[string]bool // ids found damaged; guarded by mu
 	readers map[string]int  // the number of open readers, by id; guarded by mu
@@ -224,6 +227,17 @@ func (s *snapshotDir) removeOld() error {
 	return s.removeIf(func(id string) bool { return slices.Contains(old, id) || s.rejected(id) })
 }
 
+// keepNewest is GroupStore.KeepNewestSnapshot.
+func (s *snapshotDir) keepNewest() error {
+	s.publishing.Lock()
+	metas, err := s.List()
+	s.publishing.Unlock()
+	for _, m := range metas[min(len(metas), 1):] {
+		err = errors.Join(err, s.remove(m.ID, nil))
+	}
+	return err
+}
+
 func (s *snapshotDir) removeAll() error { return s.removeIf(func(string) bool { return true }) }
 
 // removeIf removes the snapshots, intact or damaged, that are obsolete.
@@ -236,7 +250,7 @@ func (s *snapshotDir) removeIf(obsolete func(id string) bool) error {
 		if _, _, _, ok := parseID(e.Name()); !ok || !obsolete(e.Name()) {
 			continue
 		}
-		if err := s.remove(e.Name()); err != nil {
+		if err := s.remove(e.Name(), s.disposer); err != nil {
 			return err
 		}
 	}
@@ -245,7 +259,7 @@ func (s *snapshotDir) removeIf(obsolete func(id string) bool) error {
 
 // remove removes a snapshot. A dump that is being read is unlinked without being truncated, so that
 // its readers can finish.
-func (s *snapshotDir) remove(id string) error {
+func (s *snapshotDir) remove(id string, d *disposer) error {
 	s.mu.Lock()
 	isRead := s.readers[id] > 0
 	trash, err := hideDir(filepath.Join(s.path, id))
@@ -259,7 +273,7 @@ func (s *snapshotDir) remove(id string) error {
 	case isRead:
 		return os.RemoveAll(trash)
 	}
-	return s.disposer.dispose(trash)
+	return d.dispose(trash)
 }
 
 // dumpReader reads a dump and checks it: the last bytes come only when the
@@ -452,12 +466,14 @@ func (k *snapshotSink) publish() error {
 	if err := syncDir(k.path); err != nil {
 		return err
 	}
+	k.store.publishing.Lock()
+	defer k.store.publishing.Unlock()
 	final := filepath.Join(k.store.path, k.meta.ID)
 	if err := os.Rename(k.path, final); err != nil {
 		return err
 	}
 	if err := k.store.syncDir(k.store.path); err != nil {
-		return errors.Join(err, k.store.remove(k.meta.ID))
+		return errors.Join(err, k.store.remove(k.meta.ID, nil))
 	}
 	return nil
 }

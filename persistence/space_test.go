@@ -249,6 +249,28 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	addSnapshot(t, g.Snapshots, 5, 1, "a smaller one")
 }
 
+// On a disk without a free page, the older snapshot makes room for a new one at once.
+func TestOlderSnapshotMakesRoom(t *testing.T) {
+	work := smallDisk(t, 12)
+	g, err := openTestDir(t, work).OpenGroup("g", GroupOptions{})
+	check(t, err)
+	defer g.Close()
+	data := strings.Repeat("x", 1<<20)
+	addSnapshot(t, g.Snapshots, 1, 1, data)
+	newest := addSnapshot(t, g.Snapshots, 2, 1, data)
+	err = os.WriteFile(filepath.Join(work, "ballast"), make([]byte, 12<<20), 0o600)
+	if !IsDiskFull(err) {
+		t.Fatalf("the disk is not full: %v", err)
+	}
+	for range 2 {
+		check(t, g.KeepNewestSnapshot())
+		if got := ids(t, g.Snapshots); len(got) != 1 || got[0] != newest {
+			t.Fatalf("snapshots %q, want %q", got, newest)
+		}
+	}
+	addSnapshot(t, g.Snapshots, 3, 1, data[:len(data)/2])
+}
+
 // The marks are written in place, which needs space on some file systems all the same.
 func TestMarksOnAFullDisk(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)

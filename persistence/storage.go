@@ -91,6 +91,8 @@ type GroupStore struct {
 	// SyncLog makes the entries that were stored with NoSync durable. It may be called while others
 	// are stored. It is nil if every append is synced.
 	SyncLog func() error
+	// KeepNewestSnapshot removes the older snapshots, and frees their space before it returns.
+	KeepNewestSnapshot func() error
 }
 
 // withDefaults fills in what is not set and checks the rest.

@@ -25,7 +25,11 @@ import (
 // stay full. Therefore each member also takes snapshots by these rules (compactor):
 //
 //   - There may soon be no room for another snapshot, and the log has grown: it takes one. So does
-//     a witness when a member for which it kept the log has caught up.
+//     a witness when a member for which it kept the log has caught up, or when none needs the
+//     snapshot of keys that it holds.
+//   - The disk is full, and the older snapshot takes twice as much as a new one would: it removes
+//     that one, which works even if the reserve is gone. It does not do so earlier, since logs
+//     would take that room too.
 //   - The disk is full, and half of the keys' bytes have expired or moved away: it replaces all
 //     snapshots that it keeps.
 //   - A snapshot has failed, as it does without room: it tries again after compactRetry.
@@ -219,7 +223,7 @@ type compactor struct {
 	g            *Group
 	logBytesLeft uint64    // the log's smallest size since the last compaction
 	peakKeyBytes uint64    // the keys' largest size since all snapshots were replaced
-	safeIndex    uint64    // a witness's safe index at the last compaction
+	compacted    uint64    // how far the log was deletable at the last compaction
 	failedAt     time.Time // when a compaction last failed
 }
 
@@ -232,22 +236,44 @@ func (c *compactor) compactIfDue() {
 		return
 	}
 	stored := log + snapshot // the next snapshot takes no more than that
-	safe, deletable := g.deletableSince(c.safeIndex)
+	index, deletable := g.deletableSince(c.compacted)
 	keysShrank := worthReplacing(min(c.peakKeyBytes, stored), keys)
-	logCanShrink := worthCompacting(log-c.logBytesLeft, snapshot) || deletable >= compactBytes
+	canShrink := worthCompacting(max(log-c.logBytesLeft, deletable), snapshot) ||
+		g.witness != nil && deletable >= compactBytes
+	full := g.DiskIsFull()
+	if full {
+		c.removeOlderSnapshot(keys)
+	}
 	switch {
-	case keysShrank && g.DiskIsFull():
-		if c.compact(persistence.DefaultRetainSnapshots, safe) {
+	case keysShrank && full:
+		if c.compact(persistence.DefaultRetainSnapshots, index) {
 			c.peakKeyBytes = keys
 		}
-	case logCanShrink && g.ownFull(int(stored)):
-		c.compact(1, safe)
+	case canShrink && g.ownFull(int(stored)):
+		c.compact(1, index)
 	}
 }
 
-// compact takes a number of snapshots, and reports whether all succeeded. safe is the safe index
-// from before the first one.
-func (c *compactor) compact(snapshots int, safe uint64) bool {
+// removeOlderSnapshot removes the older snapshot if it is much larger than the keys; on a witness,
+// than the newest snapshot.
+func (c *compactor) removeOlderSnapshot(keys uint64) {
+	g := c.g
+	if g.witness != nil {
+		keys = g.replica.SnapshotBytes()
+	}
+	list, err := g.dep.Store.Snapshots.List()
+	if len(list) > 1 && worthReplacing(uint64(list[1].Size), keys) {
+		err = g.dep.Store.KeepNewestSnapshot()
+	}
+	if err != nil {
+		c.failedAt = time.Now()
+		g.log.Warn("the disk is full and the older snapshot cannot be removed", "error", err)
+	}
+}
+
+// compact takes a number of snapshots, and reports whether all succeeded. index is how far the log
+// was deletable before the first one.
+func (c *compactor) compact(snapshots int, index uint64) bool {
 	for range snapshots {
 		if err := c.g.replica.Compact(); err != nil {
 			c.failedAt = time.Now()
@@ -255,7 +281,7 @@ func (c *compactor) compact(snapshots int, safe uint64) bool {
 			return false
 		}
 	}
-	c.logBytesLeft, c.safeIndex = c.g.replica.LogBytes(), safe
+	c.logBytesLeft, c.compacted = c.g.replica.LogBytes(), index
 	return true
 }
 
@@ -269,16 +295,18 @@ func (c *compactor) keyBytes() uint64 {
 	return uint64(max(m.Bytes()-fsm.StartupBytes, 0))
 }
 
-// deletableSince returns a witness's safe index, and about how many bytes of its log lie between an
-// earlier one and that. Both are 0 on a data member.
-func (g *Group) deletableSince(earlier uint64) (safe, bytes uint64) {
+// deletableSince returns how far a snapshot would let the log be deleted, and about how many bytes
+// lie between an earlier such index and that. On a witness they include a snapshot that no data
+// member needs any more.
+func (g *Group) deletableSince(earlier uint64) (index, bytes uint64) {
 	if g.witness == nil {
-		return 0, 0
+		index = g.replica.AppliedIndex()
+	} else if index = g.witness.safe.Load(); index > g.replica.SnapshotIndex() {
+		bytes = g.replica.SnapshotBytes()
 	}
-	safe = g.witness.safe.Load()
 	_, before := g.replica.LogAfter(earlier)
-	_, now := g.replica.LogAfter(safe)
-	return safe, before - min(before, now)
+	_, now := g.replica.LogAfter(index)
+	return index, bytes + before - min(before, now)
 }
 
 // worthCompacting reports whether a log has grown by so much that a snapshot, which takes about as

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -135,18 +138,7 @@ func TestLoadingReplacesNoSnapshots(t *testing.T) {
 func TestReturnOfAMemberRelievesItsWitness(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const room = 3 << 20
-		for _, c := range []slotmap.Change{
-			slotmap.AddNode(slotmap.Node{ID: "w", Incarnation: "1"}, slotmap.Group{ID: "of w"},
-				nil, 0, 0),
-			slotmap.SetWitness(testGroup, "w"),
-		} {
-			if _, err := g.Change(t.Context(), c); err != nil {
-				t.Fatal(err)
-			}
-		}
-		g.open("w", false)
-		w := g.members[2]
-		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		w := g.addWitness()
 		g.net.Partition([]string{"a", "w"}, []string{"b"})
 		if _, err := g.do("SET key " + strings.Repeat("x", room)); err != nil {
 			t.Fatal(err)
@@ -161,5 +153,148 @@ func TestReturnOfAMemberRelievesItsWitness(t *testing.T) {
 		}
 		g.net.HealAll()
 		g.until("the witness has room", func() bool { return !w.DiskIsFull() })
+	})
+}
+
+// addWitness gives a group of two a witness.
+func (g *trio) addWitness() *testMember {
+	g.t.Helper()
+	for _, c := range []slotmap.Change{
+		slotmap.AddNode(slotmap.Node{ID: "w", Incarnation: "1"}, slotmap.Group{ID: "of w"},
+			nil, 0, 0),
+		slotmap.SetWitness(testGroup, "w"),
+	} {
+		if _, err := g.Change(g.t.Context(), c); err != nil {
+			g.t.Fatal(err)
+		}
+	}
+	g.open("w", false)
+	w := g.members[2]
+	g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+	return w
+}
+
+// writeLong runs a command whose last argument has so many bytes.
+func (g *trio) writeLong(command string, bytes int) {
+	g.t.Helper()
+	if _, err := g.do(command + " " + strings.Repeat("x", bytes)); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+// compactAfterWrite has a member take a snapshot, after an entry that lets long ones leave the log.
+func (g *trio) compactAfterWrite(s *testMember) {
+	g.t.Helper()
+	g.fill(1)
+	if err := s.Compact(); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+// usedBytes is the size of a member's log and of all its snapshots.
+func (s *testMember) usedBytes() int {
+	used := int(s.replica.LogBytes())
+	list, _ := s.dep.Store.Snapshots.List()
+	for _, m := range list {
+		used += int(m.Size)
+	}
+	return used
+}
+
+// limitDisk gives one member a disk with so much room besides the reserve.
+func (g *trio) limitDisk(of *testMember, room int) {
+	full := func(s *testMember, bytes int) bool { return s == of && s.usedBytes()+bytes > room }
+	g.full.Store(&full)
+}
+
+// Another member of the node has used up the reserve, so no snapshot fits. The older one stays for
+// as long as the keys do, and then makes room for a new one.
+func TestExpiryRelievesADiskWithoutReserve(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		s := g.leader()
+		g.writeLong("SETEX key 10", size)
+		g.compactAfterWrite(s)
+		g.compactAfterWrite(s)
+		s.disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" && s.usedBytes() > 2*size {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		g.limitDisk(s, size)
+		time.Sleep(5 * time.Second) // the key has not expired yet
+		if s.usedBytes() < 2*size {
+			t.Fatal("a snapshot was removed too early")
+		}
+		g.until("there is room", func() bool { return !s.ownFull(0) })
+		g.fill(1)
+	})
+}
+
+// The newest snapshot is small already. The one before it fills the disk.
+func TestOlderSnapshotFillsADisk(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		s := g.leader()
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(s)
+		g.writeLong("SET key", 1)
+		g.compactAfterWrite(s)
+		time.Sleep(2 * fullReport)
+		if s.usedBytes() < size {
+			t.Fatal("a snapshot was removed from a disk with room")
+		}
+		g.limitDisk(s, size)
+		g.until("there is room", func() bool { return !s.ownFull(0) })
+	})
+}
+
+// A new witness gets a snapshot with all keys, which fills its disk. No data member needs it.
+func TestSnapshotOfKeysFillsAWitness(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(g.leader())
+		w := g.addWitness()
+		g.until("the witness has the keys", func() bool { return w.replica.SnapshotBytes() > size })
+		g.net.Partition([]string{"a", "w"}, []string{"b"})
+		g.limitDisk(w, size)
+		g.fill(tickLagEntries)
+		time.Sleep(3 * fullReport)
+		if w.replica.SnapshotBytes() < size {
+			t.Fatal("the witness has given up keys that a member may lack")
+		}
+		g.net.HealAll()
+		g.until("there is room", func() bool { return !w.ownFull(0) })
+	})
+}
+
+// Writes fill the disk while a snapshot is written for space. Later ones are refused.
+func TestDiskFillsDuringACompaction(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const size, room = 256 << 10, 4 << 20
+		s, resume := g.leader(), make(chan struct{})
+		finish := sync.OnceFunc(func() { close(resume) })
+		defer finish()
+		s.disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" {
+				<-resume
+			}
+			return nil
+		})
+		for s.usedBytes() < room {
+			g.writeLong("SET key", size)
+		}
+		g.limitDisk(s, room)
+		g.until("a snapshot is begun", s.replica.Snapshotting)
+		synctest.Wait()
+		g.full.Store(nil)
+		for range room / size {
+			g.writeLong("SET key", size)
+		}
+		g.limitDisk(s, room)
+		finish()
+		g.until("there is room", func() bool { return !s.ownFull(0) })
 	})
 }
