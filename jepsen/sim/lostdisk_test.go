@@ -13,9 +13,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -593,4 +595,134 @@ func (c *Cluster) forgetLost(dead slotmap.NodeID) error {
 		return fmt.Errorf("the lost node cannot be forgotten: %w", err)
 	}
 	return c.becomesWhole()
+}
+
+// mount gives a stopped host a former data directory again. Its config file stays.
+func (c *Cluster) mount(t *testing.T, i int, disk *persistence.Memory) {
+	t.Helper()
+	c.hosts[i].disk.Reopen()
+	disk.Reopen()
+	config, err := c.hosts[i].disk.LoadConfig()
+	if err == nil {
+		err = disk.SaveConfig(config)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.hosts[i].disk = disk
+}
+
+// All nodes are started twice without the volumes of their data. With them the cluster goes on.
+func TestStartWithoutTheVolumes(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "SET", "a", "1")
+		var volumes []*persistence.Memory
+		for _, h := range c.hosts {
+			volumes = append(volumes, h.disk)
+		}
+		for range 2 {
+			c.KillAll()
+			for i := range c.hosts {
+				c.Wipe(i, false)
+				back(t, c, i)
+			}
+			time.Sleep(5 * time.Second) // they try to rejoin
+		}
+		c.KillAll()
+		for i, volume := range volumes {
+			c.mount(t, i, volume)
+			back(t, c, i)
+		}
+		if err := c.Settle(time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		await(t, "the key is there", func() bool {
+			return !c.all(func(i int) bool { return c.Call(i, "GET", "a").Value.String() != "1" })
+		})
+	})
+}
+
+// A master gets its volume back when the cluster has taken it in without, unknown to the node. It
+// must not serve from it: a TAKEOVER would make a second master. The rescue file opens the volume
+// apart from the cluster.
+func TestVolumeComesBackTooLate(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		late := (leader + 1) % 3
+		key := keyOf(c.Node(late).Map().Ranges(groupOf(c, late))[0].Start)
+		do(t, c, late, "SET", key, "1")
+		do(t, c, late, "CLUSTER", "SAVECONFIG")
+		old, volume := c.Node(leader).Map().Node(c.Node(late).Self()), c.hosts[late].disk
+		c.Kill(late)
+		c.Wipe(late, false)
+		c.moveAway(100*time.Millisecond, late)
+		back(t, c, late)
+		for limit := time.After(time.Minute); ; {
+			if c.Node(leader).Map().ByServerID(old.ServerID()) == nil {
+				break
+			}
+			select {
+			case <-time.After(time.Millisecond):
+			case <-limit:
+				t.Fatal("the node does not rejoin")
+			}
+		}
+		if c.Node(late).Map().ByServerID(old.ServerID()) == nil {
+			t.Fatal("the node has heard the answer: this shows nothing")
+		}
+		rescue, err := c.hosts[late].disk.ReadFile("config.rescue-" + old.Incarnation)
+		c.Kill(late)
+		c.mount(t, late, volume)
+		if c.Start(late) == nil {
+			t.Fatal("the node goes on under an incarnation that was replaced")
+		}
+
+		volume.Reopen()
+		if err := errors.Join(err, volume.SaveConfig(rescue)); err != nil {
+			t.Fatal(err)
+		}
+		back(t, c, late)
+		do(t, c, late, "CLUSTER", "REBUILD-METADATA", "FORCE")
+		await(t, "the key is there", func() bool { return c.Call(late, "DBSIZE").Value.Integer() == 1 })
+		if Until(10*time.Second, func() bool { return c.Node(leader).Map().MetaGroup() != 0 }) {
+			t.Error("the cluster follows the rescued node")
+		}
+	})
+}
+
+// A node is restored from a copy that is older than the loss of its disk. It says so, also without
+// the data directory, and its advice works.
+func TestCopyFromBeforeALostDisk(t *testing.T) {
+	for _, withData := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			logs := &logBuffer{}
+			c := New(3, logs)
+			defer c.Close()
+			if err := c.Form(1); err != nil {
+				t.Fatal(err)
+			}
+			do(t, c, 2, "CLUSTER", "SAVECONFIG")
+			id, files := c.Node(2).Self(), c.hosts[2].disk.Copy()
+			c.Kill(2)
+			c.Wipe(2, false)
+			back(t, c, 2)
+			if err := c.Settle(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			said := func() bool { return strings.Contains(string(logs.all()), "files are out of date") }
+			if said() {
+				t.Error("a node that rejoins complains of its files")
+			}
+			c.Kill(2)
+			if c.hosts[2].disk = files; !withData {
+				c.Wipe(2, false)
+			}
+			back(t, c, 2)
+			await(t, "it says what is wrong", said)
+			do(t, c, 0, "CLUSTER", "FORGET", string(id))
+			await(t, "it is alone", func() bool { return len(c.Node(2).Map().Nodes()) == 1 })
+			meet(t, c, 2, 0)
+			together(t, c, 3, 0, 1, 2)
+		})
+	}
 }

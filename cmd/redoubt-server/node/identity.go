@@ -28,6 +28,8 @@ const (
 	// identityFile is in the data directory, and is lost with the data. So a node notices that this
 	// is not the directory that belongs to its cluster config file.
 	identityFile = "identity.json"
+	// rescueSuffix and an incarnation follow the config file's name: see saveRescueFile.
+	rescueSuffix = ".rescue-"
 )
 
 // identity is who this node is: what the cluster config file says, and the data directory.
@@ -82,6 +84,9 @@ func (i *identity) checkWritable() error {
 	}
 	i.mu.lock()
 	defer i.mu.unlock()
+	if stored := i.record().stored; stored != nil { // amend has written nothing
+		return saveConfig(i.storage, stored)
+	}
 	disk, err := loadDiskIdentity(i.storage)
 	if err != nil || disk == nil {
 		return err
@@ -98,12 +103,30 @@ func (i *identity) noteJoin(j openJoin) error {
 	return i.amend(func(r *record) { r.openJoin = j })
 }
 
+// errDataAreBack is returned when a volume was mounted under the running node.
+var errDataAreBack = errors.New("the data directory was empty when this node started, " +
+	"and is not any more: start the node again")
+
+// makeFinal writes a provisional incarnation to the files. After that the data directory of the
+// former one is refused.
+func (i *identity) makeFinal() error {
+	me := i.record()
+	disk, err := loadDiskIdentity(i.storage)
+	switch {
+	case err != nil || me.stored == nil:
+		return err
+	case disk != nil && disk.Incarnation == me.stored.Incarnation:
+		return errDataAreBack
+	}
+	return i.amend(func(r *record) { r.stored = nil })
+}
+
 // move makes this node a member of a cluster, which has taken it in or back.
 func (i *identity) move(cluster, key string, m json.RawMessage) error {
 	return i.amend(func(r *record) {
 		if r.Cluster != cluster {
 			r.noteClusterEnded()
-			r.Replaces, r.LostToo = "", nil
+			r.Replaces, r.LostToo, r.stored = "", nil, nil
 		}
 		r.Cluster, r.Key, r.openJoin, r.Map = cluster, key, openJoin{}, m
 		if r.Replaces != "" { // a rebuilt metadata group may not have heard of the new name
@@ -204,6 +227,9 @@ type record struct {
 	FormerIDs     []string `json:"was,omitempty"`
 
 	Sum uint32 `json:"sum"` // crc32c of the record with Sum 0
+
+	// stored is what the config file still says while Incarnation is provisional: rejoin.go.
+	stored *record
 }
 
 // openJoin is a join that is under way: the cluster may have taken this node in already.
@@ -365,6 +391,9 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 	case disk == nil:
 		log.Warn("the data directory is empty: "+
 			"this node comes back without its data, under a new incarnation", "id", r.Node)
+		if err := saveRescueFile(s, *r); err != nil {
+			return nil, err
+		}
 		r = afterDataLoss(r)
 		return r, save(s, r)
 	case r.ResetFrom != "" && r.ResetFrom == slotmap.ServerID(disk.Node, disk.Incarnation):
@@ -373,8 +402,9 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 	case disk.Node == r.Node && disk.Incarnation != r.Incarnation:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, the cluster config file "+
 			"to %s: between the two this node was reset, or started without its data. "+
-			"If one is an old copy, put back its newest version; or, %s",
-			disk.Node, disk.Incarnation, r.serverID(), startOver(s))
+			"If one is an old copy, put back its newest version; or, %s. To get keys out of the "+
+			"directory, use the file *%s: see Lost files in docs/operations.md",
+			disk.Node, disk.Incarnation, r.serverID(), startOver(s), rescueSuffix+disk.Incarnation)
 	case disk.Node != r.Node:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, "+
 			"the cluster config file to %s:%s: two nodes must not share a cluster-config-file",
@@ -482,14 +512,30 @@ func dropStore(s persistence.Storage, name string) error {
 	return s.RemoveGroup(name)
 }
 
+// saveRescueFile keeps a config file that fits the missing data directory, in case that turns up
+// too late, with the last copy of some keys. The file has another key than the cluster, so that a
+// node that is started from it can neither vote there nor be told to delete its data.
+func saveRescueFile(s persistence.Storage, r record) error {
+	r.Key, r.openJoin = newID(keyBytes), openJoin{}
+	b, err := r.encode()
+	if err == nil {
+		err = s.SaveBesideConfig(rescueSuffix+r.Incarnation, b)
+	}
+	if err != nil {
+		return fmt.Errorf("keeping a copy of the cluster config file: %w", err)
+	}
+	return nil
+}
+
 // afterDataLoss changes a record whose data are lost: in a cluster of several nodes the node
-// rejoins under a new incarnation, alone it begins anew under its old id.
+// rejoins under a new, provisional incarnation, alone it begins anew under its old id.
 func afterDataLoss(r *record) *record {
 	m, err := slotmap.Decode(r.Map)
 	if err != nil || len(m.Nodes()) < 2 {
 		r.noteClusterEnded()
 		return r.successor(r.Node)
 	}
+	r.stored = new(*r)
 	if r.Replaces != "" {
 		r.LostToo = append(r.LostToo, r.Incarnation)
 	} else {
@@ -526,8 +572,12 @@ func (d diskIdentity) sum() (uint32, error) {
 }
 
 // save writes the config file first: a crash in between leaves a data directory of an
-// older incarnation, which must not be used under the new one.
+// older incarnation, which must not be used under the new one. Nothing is written of a provisional
+// incarnation.
 func save(s persistence.Storage, r *record) error {
+	if r.stored != nil {
+		return nil
+	}
 	if err := saveConfig(s, r); err != nil {
 		return err
 	}

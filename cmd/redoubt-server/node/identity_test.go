@@ -96,6 +96,20 @@ func TestLostDataDirectory(t *testing.T) {
 		r.Founding != "" {
 		t.Errorf("came back as %+v, was %+v", r, first)
 	}
+	i := newIdentity(lost, r)
+	if err := i.amend(func(*record) {}); err != nil {
+		t.Fatal(err)
+	}
+	before, _ := s.LoadConfig()
+	if now, _ := lost.LoadConfig(); string(now) != string(before) {
+		t.Errorf("a provisional incarnation has changed the config file to %s", now)
+	}
+	if err := newIdentity(s, r).makeFinal(); !errors.Is(err, errDataAreBack) {
+		t.Errorf("with the volume mounted under the running node: %v", err)
+	}
+	if err := i.makeFinal(); err != nil {
+		t.Fatal(err)
+	}
 	if again := load(t, lost); again.Incarnation != r.Incarnation ||
 		again.Replaces != first.Incarnation {
 		t.Errorf("a restart before it rejoined made it %+v, was %+v", again, r)

@@ -123,10 +123,11 @@ type membership struct {
 	shard     *shard
 	groups    *groups
 	forgotten *forgotten
-	joining   busy        // while finishJoining runs
-	returning busy        // while this node asks to be entered again: adopt
-	portions  portions    // of another node's request to join
-	excluded  atomic.Bool // sendMap has logged that the cluster has forgotten this node
+	joining   busy         // while finishJoining runs
+	returning busy         // while this node asks to be entered again: adopt
+	portions  portions     // of another node's request to join
+	excluded  atomic.Bool  // sendMap has logged that the cluster has forgotten this node
+	outdated  atomic.Value // the incarnation for which logOutdated has logged
 
 	// mayBeLeaving is this node's server id once RESET may have had it marked as leaving, which its
 	// map need not show. Guarded by groups.changing.

@@ -13,6 +13,18 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
+// How a node comes back without its data.
+//
+// It has forgotten its votes, so it takes a new incarnation, and asks the cluster to replace the
+// old one. But the data may only be missing, on a volume that was not mounted. So the new
+// incarnation is provisional at first: it is in memory only, and runs no member of any group. If
+// the node is restarted with its data, it has merely been down.
+//
+// The incarnation is written to the files before the first request that could put it into the map,
+// and only when the metadata group has just answered a trial request (confirmIncarnation). After
+// that the old directory is refused, even if no answer came: the cluster may have accepted the
+// request, would take the old data for lost, and a TAKEOVER would make a second master.
+
 // rejoinRequest asks the cluster to replace a node's incarnation. The caller authenticates with the
 // cluster's key, which has survived with the old incarnation in its cluster-config-file.
 type rejoinRequest struct {
@@ -56,7 +68,13 @@ func (ms *membership) rejoinAt(addr string) error {
 		return err
 	}
 	me := ms.identity.record()
+	if err := ms.confirmIncarnation(addr, me); err != nil {
+		return err
+	}
 	m, err := ms.askForAll(addr, me)
+	if errors.Is(err, slotmap.ErrIncarnation) {
+		ms.logOutdated()
+	}
 	if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
 		return err
 	}
@@ -72,6 +90,39 @@ func (ms *membership) rejoinAt(addr string) error {
 		return ms.groups.beginAnew(false)
 	}
 	return ms.groups.moveTo(m, me.Key)
+}
+
+// confirmIncarnation makes a provisional incarnation final, if the node at addr can have the map
+// changed. The trial asks to replace the new incarnation by itself. That has no effect, and only a
+// committed entry yields the refusal.
+func (ms *membership) confirmIncarnation(addr string, me *record) error {
+	if me.stored == nil {
+		return nil
+	}
+	trial := rejoinRequest{Node: me.Node, Old: me.Incarnation, Incarnation: me.Incarnation}
+	_, err := ms.askRejoin(addr, trial)
+	if err != nil && !errors.Is(err, slotmap.ErrIncarnation) && !errors.Is(err, slotmap.ErrNoNode) {
+		return err
+	}
+	if err := ms.identity.makeFinal(); err != nil {
+		ms.groups.failUnlessFull(err)
+		return err
+	}
+	if ms.identity.record().serverID() != me.serverID() {
+		return errBusy // a RESET came first
+	}
+	return nil
+}
+
+// logOutdated says once that the cluster has replaced all incarnations that this node knows of.
+func (ms *membership) logOutdated() {
+	me := ms.identity.record()
+	if ms.outdated.Swap(me.Incarnation) != me.Incarnation {
+		ms.log.Error("this node's files are out of date, and it cannot rejoin: the cluster knows it "+
+			"under a later incarnation. If that runs elsewhere, stop this process. Otherwise put back "+
+			"the newest files; or FORGET this node on another one, which deletes its keys, "+
+			"and add it again", "id", me.Node)
+	}
 }
 
 // askForAll sends a rejoinRequest for each incarnation by which the cluster may know this node,
@@ -217,8 +268,14 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 		m, err = ms.mapAtAddress(ctx, peer, version)
 	}
 	now := ms.topology.Map()
-	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version ||
-		denied && !ms.topology.lacksThisNode(now, m) {
+	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
+		return nil
+	}
+	if denied && !ms.topology.lacksThisNode(now, m) {
+		me := ms.identity.record()
+		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
+			ms.logOutdated()
+		}
 		return nil
 	}
 	return m
