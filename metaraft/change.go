@@ -99,6 +99,14 @@ const emptyEntryWait = 20 * time.Millisecond
 // the commit interval. A client that changes users or libraries waits for all followers, so an
 // empty entry follows such a change at once.
 func (m *Member) proposeChange(ctx context.Context, c slotmap.Change) (index uint64, err error) {
+	if m.deps.Check != nil {
+		if err := m.deps.Check(c); err != nil {
+			return 0, err
+		}
+		if err := ctx.Err(); err != nil {
+			return 0, fmt.Errorf("%w: %w", ErrNotRun, err)
+		}
+	}
 	index, err = m.propose(ctx, entry{}, &c)
 	if err == nil && c.Kind.OfUsersOrLibraries() && len(m.Map().Nodes()) > 1 {
 		ctx, cancel := context.WithTimeout(ctx, emptyEntryWait)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -249,6 +250,115 @@ func testCopyStartsWithoutANetwork(t *testing.T, withData bool) {
 		}
 		if r := c.Call(master, "GET", key); r.Value.String() != "1" {
 			t.Errorf("the node answers %q, %v", r.Value, r.Err)
+		}
+	})
+}
+
+// The copy reaches the cluster, but not the node. The others do, and refuse it.
+func TestCopyDoesNotReachTheNode(t *testing.T) {
+	for name, how := range map[string]struct {
+		wiped     bool
+		roundTrip time.Duration
+	}{
+		"with the data":                 {},
+		"with the config file":          {wiped: true},
+		"distant, with the data":        {roundTrip: 260 * time.Millisecond},
+		"distant, with the config file": {wiped: true, roundTrip: 260 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				leader := metaLeader(c)
+				master := (leader + 1) % 3
+				before := c.Node(leader).Map().Node(c.Node(master).Self())
+				copied := copyOutOfReach(t, c, master)
+				if how.wiped {
+					c.Wipe(copied, false)
+				}
+				c.moveAway(how.roundTrip, 0, 1, 2)
+				back(t, c, copied)
+				awaitEndOfCopy(t, c, copied)
+				if Until(5*time.Second, func() bool {
+					now := c.Node(leader).Map().ByServerID(before.ServerID())
+					return now == nil || now.Moved != before.Moved || c.Node(master).Err() != nil
+				}) {
+					t.Error("it has taken the node's place")
+				}
+			}, "--cluster-node-timeout", "2000")
+		})
+	}
+}
+
+// copyOutOfReach adds a host that has the files of another one, and no link to it.
+func copyOutOfReach(t *testing.T, c *Cluster, of int) int {
+	t.Helper()
+	do(t, c, of, "CLUSTER", "SAVECONFIG")
+	i := len(c.hosts)
+	c.addHost(i, c.hosts[0].args)
+	c.hosts[i].spare, c.hosts[i].disk = true, c.hosts[of].disk.Copy()
+	c.Net.CutBoth(c.Name(i), c.Name(of))
+	return i
+}
+
+func awaitEndOfCopy(t *testing.T, c *Cluster, i int) {
+	t.Helper()
+	select {
+	case <-c.Node(i).Done():
+	case <-time.After(30 * time.Second):
+		t.Error("the copy goes on")
+	}
+	c.Kill(i)
+}
+
+// A master does not reach its replica, and so takes the address of a copy, which the others refuse.
+// It has to find the replica again when the link works.
+func TestOnePeerBelievesACopy(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		master, replica := 0, 3
+		if c.leadsMeta(master) || c.leadsMeta(replica) {
+			master, replica = 1, 4
+		}
+		copied := copyOutOfReach(t, c, replica)
+		c.Net.CutBoth(c.Name(master), c.Name(replica))
+		c.Isolate(copied)
+		c.Net.HealBoth(c.Name(master), c.Name(copied))
+		back(t, c, copied)
+		await(t, "the master calls the copy", func() bool {
+			c.Net.Reset(c.Name(master), c.Name(replica))
+			info := c.Call(copied, "INFO", "replication").Value.String()
+			return strings.Contains(info, "master_link_status:up")
+		})
+		c.Net.HealBoth(c.Name(2), c.Name(copied))
+		awaitEndOfCopy(t, c, copied)
+		c.Net.HealAll()
+		do(t, c, master, "SET", keyOf(c.Node(master).Map().Ranges(groupOf(c, master))[0].Start), "1")
+		await(t, "the replica has the key", func() bool {
+			return c.Call(replica, "DBSIZE").Value.Integer() == 1
+		})
+	})
+}
+
+// A node was cut off while a copy took its place. It must not take that back: the copy has
+// acknowledged writes since.
+func TestReplacedNodeEnds(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		master := (leader + 1) % 3
+		id, copied := c.Node(master).Self(), copyOutOfReach(t, c, master)
+		replaced := func() bool { return c.Node(leader).Map().Node(id).Host == c.IP(copied) }
+		c.Isolate(master)
+		began := time.Now()
+		back(t, c, copied)
+		await(t, "the map has the new address", replaced)
+		if took := time.Since(began); took > 2500*time.Millisecond {
+			t.Errorf("a move away from a silent address took %v", took)
+		}
+		for i := range copied {
+			c.Net.Reset(c.Name(master), c.Name(i))
+		}
+		c.Net.HealAll()
+		awaitEndOfCopy(t, c, master)
+		if err := c.Node(copied).Err(); err != nil || !replaced() {
+			t.Errorf("the node has taken its place back: %v", err)
 		}
 	})
 }

@@ -52,7 +52,7 @@ type addresses struct {
 	topology  *topology
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
-	unique    atomic.Bool                     // no original was found: see checkUnique
+	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -198,11 +198,8 @@ func (v *addresses) list() (list []*slotmap.Node) {
 }
 
 // swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
-// knows. limit bounds each call.
+// knows. limit bounds the call.
 func (v *addresses) swapAddresses(ctx context.Context, addr string, limit time.Duration) error {
-	if err := v.checkUniqueAt(ctx, addr, limit); err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if err := v.learnHost(ctx, addr); err != nil {
@@ -219,25 +216,27 @@ func (v *addresses) sendAddresses(ctx context.Context, addr string, told []*slot
 	}
 	answer, err := v.bus.CallMember(ctx, addr, methodAddresses, body)
 	if err != nil {
+		v.endIfRefused(err)
 		return err
 	}
-	return v.learnAddresses(answer)
+	return v.learnAddresses(answer, "")
 }
 
 // serveAddresses is the other side of swapAddresses. It answers with what it knew before: a copy
 // that has just heard of the original's address would give its own a greater number (copied.go).
-func (v *addresses) serveAddresses(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+func (v *addresses) serveAddresses(
+	_ context.Context, from bus.Identity, body []byte,
+) ([]byte, error) {
 	known := v.list()
-	if err := v.learnAddresses(body); err != nil {
-		return nil, err
-	}
-	if err := v.checkUnique(); err != nil {
+	if err := v.learnAddresses(body, slotmap.NodeID(from.Node)); err != nil {
 		return nil, err
 	}
 	return json.Marshal(known)
 }
 
-func (v *addresses) learnAddresses(body []byte) error {
+// learnAddresses learns a list of addresses, except those of copies. It returns the refusal if the
+// caller is one.
+func (v *addresses) learnAddresses(body []byte, caller slotmap.NodeID) error {
 	var told []*slotmap.Node
 	if err := json.Unmarshal(body, &told); err != nil {
 		return fmt.Errorf("malformed list of addresses: %w", err)
@@ -245,9 +244,15 @@ func (v *addresses) learnAddresses(body []byte) error {
 	if slices.Contains(told, nil) {
 		return errors.New("malformed list of addresses")
 	}
-	v.learn(v.topology.Map(), told)
 	v.noteContacts(told)
-	return nil
+	told = slices.DeleteFunc(told, func(t *slotmap.Node) bool {
+		n := v.topology.Map().ByServerID(t.ServerID())
+		return n == nil || t.Moved <= v.newest(n).Moved
+	})
+	refusals := v.checkMoves(told)
+	told = slices.DeleteFunc(told, func(t *slotmap.Node) bool { return refusals[t.ID] != nil })
+	v.learn(v.topology.Map(), told)
+	return refusals[caller]
 }
 
 // noteContacts keeps the bus addresses of live members that the map lacks. A node that has to
@@ -314,13 +319,9 @@ func (v *addresses) callPeers(call func(addr string), more ...string) {
 
 // publishAddress keeps this node's address in the map up to date until the node stops.
 func (v *addresses) publishAddress() {
-	if v.endIfCopy() { // also where the map shows this address: the map may be an old one
-		return
-	}
 	if err := v.checkReachable(v.peerAddrs()...); err != nil {
 		v.log.Warn("the cluster has nodes that cannot call this one", "error", err)
 	}
-	looked := true // endIfCopy has run since the map last showed this address
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
@@ -331,23 +332,16 @@ func (v *addresses) publishAddress() {
 			case <-changed: // a higher level may allow more fields, such as the zone
 			case <-time.After(replica.UntilAligned(settledInterval)):
 			}
-			pause, looked = joinRetry, false
+			pause = joinRetry
 			v.checkHost()
 		}
-		contacts := v.contacts() // whoever named them may also have said where the original is
-		if (!looked || len(contacts) > 0) && v.endIfCopy() {
-			return
-		}
-		looked = true
-		v.tellPeers(contacts...)
-		// A metadata leader does not wait for checkUnique: it may have no peer to hear from.
-		if v.unique.Load() || v.topology.MetaLeader() == v.topology.Self() {
-			ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
-			_ = v.putInMap(ctx) // tried again until it is shown
-			cancel()
-		} else {
-			v.background(v.askDistantPeers)
-		}
+		var looking sync.WaitGroup
+		looking.Go(func() { v.endIfOriginalRuns() })
+		v.tellPeers(v.contacts()...)
+		looking.Wait()
+		ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
+		_ = v.putInMap(ctx) // tried again until it is shown
+		cancel()
 		if !sleep(v.ctx, pause) {
 			return
 		}
@@ -392,6 +386,7 @@ func (v *addresses) putInMap(ctx context.Context) error {
 		return nil
 	}
 	_, err := v.topology.Change(ctx, slotmap.SetAddress(*me))
+	v.endIfRefused(err)
 	return clientError(err)
 }
 

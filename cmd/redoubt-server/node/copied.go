@@ -5,7 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -18,18 +21,32 @@ import (
 // its disk. It would shut out the original and go on with the copy, which lacks the writes
 // acknowledged since.
 //
-// So a node that starts, or finds that the map has another address for it, checks whether another
-// process answers there under its name. If so it exits, before it has announced itself. It first
-// asks its peers for that address: the original may have moved since the files were copied. A copy
-// made while the node was alone has no peers to ask, and is detected at CLUSTER MEET.
+// So whoever records a node's new address or incarnation first calls the address in the map, and
+// refuses if the node still answers there, and gives another address as its own (checkMove) or has
+// the old incarnation. Each peer does so when it is told an address (learnAddresses), and the
+// metadata leader before it changes the map (checkChange). The refusal names the process that
+// answered, and any other process that gets it exits (endIfRefused). A peer that did not reach the
+// original checks again until the map decides (dropFalseMoves).
 //
-// Silence at that address means nothing while the network is down, as on a clone that has just
-// booted. So a node tells nobody its address, and does not rejoin, until it has looked for the
-// original after hearing from a peer (checkUnique).
+// A node also looks for itself, when it starts and while it asks for such a change: older builds
+// refuse nothing, and a copy at an address that the original has left asks for nothing. A copy made
+// while the node was alone has no peers, and is detected at CLUSTER MEET.
+//
+// An original that none of them reaches cannot be told from a dead one, and is replaced.
 
-// copyTimeout bounds each call that looks for a copy. It is short because normally no process
-// answers at an address that a node has left.
-const copyTimeout = 500 * time.Millisecond
+const (
+	// copyTimeout bounds the wait for a connection to an address that a node has left. It is short
+	// because normally no process answers there.
+	copyTimeout = 500 * time.Millisecond
+	// callTrips is more round trips than a call on a new connection takes, with TLS.
+	callTrips = 8
+)
+
+// A refusal may pass through several nodes, also of older builds, which keep only its text.
+const (
+	stillRuns       = "the node still runs: "
+	stillRunsFormat = "process %s at %s after %d moves"
+)
 
 // errCopies refuses to let two copies meet.
 var errCopies = replyError("ERR that node has the id of this one, as its files were copied: " +
@@ -46,69 +63,182 @@ func (h *nodeInfo) isCopy(id slotmap.NodeID, run string) bool {
 	return h.Node == id && h.Run != "" && h.Run != run
 }
 
-// endIfCopy ends this process, and returns true, if another process runs as the same node.
-func (v *addresses) endIfCopy() bool {
-	online := v.askPeers()
-	found := v.endIfOriginalRuns()
-	if online && !found {
-		v.unique.Store(true)
-	}
-	return found
+// location is the part of a node's addresses that tells two processes apart.
+func location(n *slotmap.Node) string {
+	return fmt.Sprintf("%s %d %s", n.Host, n.BusPort, n.BusAddr())
 }
 
-// checkUniqueAt is checkUnique before a call to the peer at addr, which has to answer first.
-func (v *addresses) checkUniqueAt(ctx context.Context, addr string, limit time.Duration) error {
-	if v.unique.Load() {
-		return nil
+// ownLocation is the location of this process, "" while it does not know it.
+func (v *addresses) ownLocation() string {
+	if me := v.self(); me.Host != "" {
+		return location(&me)
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	if err := v.sendAddresses(ctx, addr, nil); err != nil {
-		return err
-	}
-	return v.checkUnique()
+	return ""
 }
 
-// askDistantPeers is checkUniqueAt for peers that are too far away to answer tellPeers in time. The
-// map can still be changed over such links.
-func (v *addresses) askDistantPeers() {
-	v.callPeers(func(addr string) { _ = v.checkUniqueAt(v.ctx, addr, joinCallTimeout) })
-}
-
-// checkUnique ends this process if the original runs. Call it when a peer has been heard. Once it
-// has found none it does not look again.
-func (v *addresses) checkUnique() error {
-	if !v.unique.Load() && v.endIfOriginalRuns() {
-		return errIsCopy
+// checkChange refuses a change of the map that would put a copy in a running node's place.
+func (v *addresses) checkChange(c slotmap.Change) error {
+	m := v.topology.Map()
+	switch listed := m.Node(c.ID); {
+	case listed == nil || len(m.Nodes()) < 2:
+	case c.Kind == slotmap.KindSetAddress && c.Node != nil:
+		return v.checkMove(listed, c.Node)
+	case c.Kind == slotmap.KindRenewIncarnation && c.Old == listed.Incarnation &&
+		c.Old != c.Incarnation:
+		if them := v.whoIsAt(listed.BusAddr()); them.Node == c.ID && them.Incarnation == c.Old {
+			return refuseCopy(listed, them)
+		}
 	}
-	v.unique.Store(true)
 	return nil
 }
 
-// endIfOriginalRuns is endIfCopy with the addresses that are known already.
-func (v *addresses) endIfOriginalRuns() bool {
-	m, self := v.topology.Map(), v.topology.Self()
-	known := m.Node(self)
-	if known == nil || len(m.Nodes()) < 2 {
-		return false
+// checkMove refuses a new address if the node answers at the listed one, and does not agree. It
+// does agree if both addresses lead to one process.
+func (v *addresses) checkMove(listed, moved *slotmap.Node) error {
+	if location(listed) == location(moved) {
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
+	them := v.whoIsAt(listed.BusAddr())
+	if them.Node != listed.ID || them.Incarnation != listed.Incarnation ||
+		them.Location == "" || them.Location == location(moved) {
+		return nil
+	}
+	return refuseCopy(listed, them)
+}
+
+func refuseCopy(listed *slotmap.Node, them nodeInfo) error {
+	return fmt.Errorf("%w: "+stillRuns+stillRunsFormat, slotmap.ErrBadChange,
+		them.Run, listed.BusAddr(), listed.Moved)
+}
+
+// checkMoves runs checkMove for several nodes at once, and returns the refusals.
+func (v *addresses) checkMoves(moves []*slotmap.Node) map[slotmap.NodeID]error {
+	var wg sync.WaitGroup
+	errs := make([]error, len(moves))
+	for i, n := range moves {
+		listed := v.topology.Map().ByServerID(n.ServerID())
+		// This node has to know all numbers that were given in its name, to choose a greater one.
+		if listed != nil && n.Moved > listed.Moved && n.ID != v.topology.Self() {
+			wg.Go(func() { errs[i] = v.checkMove(listed, n) })
+		}
+	}
+	wg.Wait()
+	refusals := make(map[slotmap.NodeID]error)
+	for i, err := range errs {
+		if err != nil {
+			refusals[moves[i].ID] = err
+		}
+	}
+	return refusals
+}
+
+// dropFalseMoves forgets the addresses that were learned while the original was out of reach.
+func (v *addresses) dropFalseMoves() {
+	v.mu.Lock()
+	moves := slices.Collect(maps.Values(v.nodes))
+	v.mu.Unlock()
+	refusals := v.checkMoves(moves)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, n := range moves {
+		if refusals[n.ID] != nil && v.nodes[n.ServerID()] == n {
+			delete(v.nodes, n.ServerID())
+		}
+	}
+}
+
+// inquiry is a call of whoIsAt that is under way.
+type inquiry struct {
+	done   chan struct{}
+	answer nodeInfo
+}
+
+// whoIsAt describes the member of this cluster at addr; the result is empty if none answers.
+// Callers share one call: when many nodes move at once, each peer tells of all of them.
+func (v *addresses) whoIsAt(addr string) nodeInfo {
+	entry, shared := v.inquiries.LoadOrStore(addr, &inquiry{done: make(chan struct{})})
+	q := entry.(*inquiry)
+	if !shared {
+		q.answer = v.inquire(addr, v.bus.CallMember)
+		v.inquiries.Delete(addr)
+		close(q.done)
+	}
+	<-q.done
+	return q.answer
+}
+
+// inquire calls methodNodeInfo at addr. It first measures the round trip by connecting, so that a
+// distant node gets the time that it needs, and a silent address costs only copyTimeout.
+func (v *addresses) inquire(
+	addr string, call func(ctx context.Context, addr, method string, body []byte) ([]byte, error),
+) (them nodeInfo) {
+	dialing, stop := context.WithTimeout(v.ctx, copyTimeout)
+	defer stop()
+	began := time.Now()
+	c, err := v.dep.Bus.Dial(dialing, addr)
+	if err != nil {
+		return nodeInfo{}
+	}
+	_ = c.Close()
+	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout+callTrips*time.Since(began))
 	defer cancel()
-	addr := v.newest(known).BusAddr()
-	body, err := v.bus.CallMember(ctx, addr, methodNodeInfo, nil)
-	var them nodeInfo
-	if err != nil || json.Unmarshal(body, &them) != nil || !them.isCopy(self, v.run) {
+	body, err := call(ctx, addr, methodNodeInfo, nil)
+	if err != nil || json.Unmarshal(body, &them) != nil {
+		return nodeInfo{}
+	}
+	return them
+}
+
+// endIfRefused ends this process if err is a refusal in favour of another one. A peer whose map is
+// older than this node's does not count: it may have found a copy at a former address.
+func (v *addresses) endIfRefused(err error) {
+	known := v.topology.Map().Node(v.topology.Self())
+	if err == nil || known == nil {
+		return
+	}
+	var run, addr string
+	var moved uint64
+	_, text, _ := strings.Cut(err.Error(), stillRuns)
+	_, err = fmt.Sscanf(text, stillRunsFormat, &run, &addr, &moved)
+	if err == nil && run != v.run && moved >= known.Moved {
+		v.endAsCopy(addr)
+	}
+}
+
+// endIfCopy ends a process that has just started, and returns true, if another one runs as the same
+// node. It asks its peers for the address: the original may have moved since the files were copied.
+func (v *addresses) endIfCopy() bool {
+	v.askPeers()
+	known := v.topology.Map().Node(v.topology.Self())
+	return known != nil && v.endIfRunsAt(v.newest(known))
+}
+
+// endIfOriginalRuns is endIfCopy for later. It goes by the map: a newer address may be a copy's.
+func (v *addresses) endIfOriginalRuns() bool {
+	known := v.topology.Map().Node(v.topology.Self())
+	return known != nil && v.endIfRunsAt(known)
+}
+
+func (v *addresses) endIfRunsAt(n *slotmap.Node) bool {
+	if len(v.topology.Map().Nodes()) < 2 {
 		return false
 	}
+	if them := v.whoIsAt(n.BusAddr()); !them.isCopy(n.ID, v.run) {
+		return false
+	}
+	v.endAsCopy(n.BusAddr())
+	return true
+}
+
+func (v *addresses) endAsCopy(original string) {
 	v.fail(fmt.Errorf("%w, %s, at %s: stop that one first if this is "+
 		"to take its place; if its files were copied to make a new node, remove the cluster config "+
-		"file and all that is in %s", errIsCopy, self, addr, dataPath(v.dep.Storage)))
-	return true
+		"file and all that is in %s", errIsCopy, v.topology.Self(), original, dataPath(v.dep.Storage)))
 }
 
 // meetsLoneCopy reports whether one side of a MEET is a lone node whose id the other side's cluster
 // lists, at an address where a different process answers under that id.
-func (ms *membership) meetsLoneCopy(ctx context.Context, them *nodeInfo) bool {
+func (ms *membership) meetsLoneCopy(them *nodeInfo) bool {
 	lone, addr := ms.nodeInfo(), them.ListedAt
 	if known := ms.topology.Map().Node(them.Node); known != nil && them.Known == 1 {
 		lone, addr = *them, ms.addresses.newest(known).BusAddr()
@@ -116,21 +246,13 @@ func (ms *membership) meetsLoneCopy(ctx context.Context, them *nodeInfo) bool {
 	if lone.Known > 1 || addr == "" {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
-	defer cancel()
-	first, err := ms.askNodeInfo(ctx, addr)
-	return err == nil && first.isCopy(lone.Node, lone.Run)
+	first := ms.addresses.inquire(addr, ms.bus.CallAddr)
+	return first.isCopy(lone.Node, lone.Run)
 }
 
 // askPeers learns the addresses that the others know, and tells them none.
-func (v *addresses) askPeers() (answered bool) {
+func (v *addresses) askPeers() {
 	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
 	defer cancel()
-	var heard atomic.Bool
-	v.callPeers(func(addr string) {
-		if v.sendAddresses(ctx, addr, nil) == nil {
-			heard.Store(true)
-		}
-	})
-	return heard.Load()
+	v.callPeers(func(addr string) { _ = v.sendAddresses(ctx, addr, nil) })
 }

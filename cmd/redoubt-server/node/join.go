@@ -83,6 +83,10 @@ type nodeInfo struct {
 	Newest         slotmap.Level  `json:"newest,omitempty"` // highest level that its build knows
 	Open           bool           `json:"open,omitempty"`   // its default user needs no password
 	Run            string         `json:"run,omitempty"`    // names the process
+
+	// These are for checkMove. Older builds leave them out.
+	Incarnation string `json:"incarnation,omitempty"`
+	Location    string `json:"location,omitempty"`
 }
 
 // invitation asks a node that is alone to join the inviter's cluster.
@@ -160,6 +164,7 @@ func (ms *membership) serveNodeInfo(
 	_ context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
 	h, m := ms.nodeInfo(), ms.topology.Map()
+	h.Incarnation, h.Location = ms.identity.record().Incarnation, ms.addresses.ownLocation()
 	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
 		h.Listed, h.ListedAt = true, ms.addresses.newest(asker).BusAddr()
 	}
@@ -242,7 +247,7 @@ func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, 
 	if err == nil && them.isCopy(ms.topology.Self(), ms.run) {
 		return nil, errCopies
 	}
-	if err == nil && ms.meetsLoneCopy(ctx, &them) {
+	if err == nil && ms.meetsLoneCopy(&them) {
 		return nil, errLoneCopy
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {

@@ -37,25 +37,17 @@ type rejoinRequest struct {
 // new incarnation. It tries every node it ever knew, or has heard of since, as by MEET, until one
 // takes it in, or RESET has made it another node.
 func (ms *membership) rejoin() {
-	if ms.addresses.endIfCopy() {
-		return
-	}
 	for ms.ctx.Err() == nil && ms.identity.record().Replaces != "" {
 		ms.addresses.tellPeers() // also learns the peers' new addresses
-		contacts := ms.addresses.contacts()
-		if len(contacts) > 0 && ms.addresses.endIfCopy() { // they may know where the original is
-			return
-		}
-		for _, addr := range append(contacts, ms.addresses.peerAddrs()...) {
+		for _, addr := range append(ms.addresses.contacts(), ms.addresses.peerAddrs()...) {
 			err := ms.rejoinAt(addr)
-			if err == nil {
+			if err == nil || ms.ctx.Err() != nil {
 				break
 			}
 			ms.log.Warn("rejoining the cluster failed, trying on", "peer", addr, "error", err)
 		}
 		sleep(ms.ctx, joinRetry)
 	}
-	ms.addresses.publishAddress()
 }
 
 // rejoinAt asks the node at addr to renew this node's incarnation. This node then moves into the
@@ -63,9 +55,6 @@ func (ms *membership) rejoin() {
 func (ms *membership) rejoinAt(addr string) error {
 	if ms.identity.resetting() {
 		return nil // RESET has ended this incarnation, which must not take the place of another
-	}
-	if err := ms.addresses.checkUniqueAt(ms.ctx, addr, joinCallTimeout); err != nil {
-		return err
 	}
 	me := ms.identity.record()
 	if err := ms.confirmIncarnation(addr, me); err != nil {
@@ -103,6 +92,9 @@ func (ms *membership) confirmIncarnation(addr string, me *record) error {
 	_, err := ms.askRejoin(addr, trial)
 	if err != nil && !errors.Is(err, slotmap.ErrIncarnation) && !errors.Is(err, slotmap.ErrNoNode) {
 		return err
+	}
+	if ms.addresses.endIfOriginalRuns() { // the network may have been down at the start
+		return errIsCopy
 	}
 	if err := ms.identity.makeFinal(); err != nil {
 		ms.groups.failUnlessFull(err)
@@ -148,6 +140,7 @@ func (ms *membership) askRejoin(addr string, r rejoinRequest) (*slotmap.Map, err
 	defer cancel()
 	answer, err := ms.bus.CallMember(ctx, addr, methodRejoin, body)
 	if err != nil {
+		ms.addresses.endIfRefused(err)
 		return nil, decodeError(err)
 	}
 	return slotmap.Decode(answer)
@@ -179,14 +172,16 @@ func (ms *membership) serveRejoin(
 // resume continues what a crash or a lost disk interrupted, and tells the cluster
 // where this process listens now.
 func (ms *membership) resume() {
-	switch {
-	case ms.identity.record().Replaces != "":
-		ms.background(ms.rejoin)
-	case ms.identity.record().Joining != "":
-		ms.background(func() { ms.finishJoining(); ms.addresses.publishAddress() })
-	default:
-		ms.background(ms.addresses.publishAddress)
-	}
+	joining := ms.identity.record().Joining != ""
+	ms.background(func() {
+		if joining {
+			ms.finishJoining()
+		}
+		if !ms.addresses.endIfCopy() {
+			ms.rejoin()
+			ms.addresses.publishAddress()
+		}
+	})
 }
 
 // leaderlessChecks is how many node time-outs without a metadata leader, or without a leader of its
@@ -204,6 +199,7 @@ const leaderlessChecks = 3
 func (ms *membership) newerMapLoop() {
 	leaderless := 0
 	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
+		ms.background(ms.addresses.dropFalseMoves)
 		ms.exchangeMaps()
 		member := ms.topology.metaMember()
 		if member != nil && member.Replica().MayBeStuck() {
