@@ -97,12 +97,12 @@ func (c *controller) askOthers(ctx context.Context, now time.Time, peers map[str
 	if len(near) == len(peers) {
 		return
 	}
-	near = chooseAsked(c.m.Map(), c.m.opt.Self, near)
+	asked := sync.OnceValue(func() []string { return chooseAsked(c.m.Map(), c.m.opt.Self, near) })
 	for id, p := range peers {
 		if now.Sub(p.LastContact) < limit/2 || len(near) == 0 || !c.reachability.begin(id, now, limit/4) {
 			continue
 		}
-		c.wg.Go(func() { c.reachability.end(id, now, c.m.reachedByAny(ctx, id, near)) })
+		c.wg.Go(func() { c.reachability.end(id, now, c.m.reachedByAny(ctx, id, asked())) })
 	}
 }
 
