@@ -165,7 +165,9 @@ func TestLeadersComeAndGo(t *testing.T) {
 	for _, names := range []string{"a b c", "a b w", "a b c d e"} {
 		t.Run(names, func(t *testing.T) {
 			inBubble(t, names, func(t *testing.T, g *trio) {
-				g.changeLeaders(rand.New(rand.NewPCG(rand.Uint64(), 0)))
+				seed := rand.Uint64()
+				t.Log("seed", seed)
+				g.changeLeaders(rand.New(rand.NewPCG(seed, 0)))
 			})
 		})
 	}
