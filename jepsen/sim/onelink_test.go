@@ -375,3 +375,15 @@ func TestNoRedirectionToADeadMaster(t *testing.T) {
 		refused(t, c, 4, "CLUSTERDOWN", "INCR", "b")
 	})
 }
+
+// RESET cannot tell the metadata leader, and says so. What it advises works.
+func TestResetBehindACutLink(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		cutFromMetaLeader(c, s.replica)
+		defer c.Net.HealAll()
+		refused(t, c, s.replica, "it stays", "CLUSTER", "RESET")
+		do(t, c, s.master, "CLUSTER", "FORGET", string(c.Node(s.replica).Self()))
+		await(t, "it begins anew", func() bool { return len(c.Node(s.replica).Map().Nodes()) == 1 })
+	})
+}

@@ -323,7 +323,7 @@ func TestResetBesideAReplicaThatMoves(t *testing.T) {
 				switch {
 				case w.sets == 0:
 					t.Error("nothing was written")
-				case r.Err == nil || answered(r, node.ErrOnlyCopy, node.ErrVoteNeeded):
+				case r.Err == nil || answered(r, node.ErrOnlyCopy, node.ErrVoteNeeded, node.ErrNotLeaving):
 					if r.Err == nil {
 						resets++
 					}

@@ -29,13 +29,20 @@ var errOthersNeedVote = replyError("ERR the other nodes cannot go on without thi
 // ErrOnlyCopy refuses to remove keys that no other node is known to have: the others have lost
 // their data and are still being sent them, or do not answer.
 var ErrOnlyCopy = replyError("ERR no other node is known to have all of this one's keys: " +
-	"it leaves the cluster as soon as one has. To discard them, stop this node and remove its files")
+	"it leaves the cluster as soon as one has, if the metadata leader has heard of this RESET; " +
+	"otherwise send it again. To discard them, stop this node and remove its files")
 
 // ErrVoteNeeded refuses RESET while a group needs this node's vote for its majority, since other
 // members are down, or a witness in its place has yet to copy the data.
 var ErrVoteNeeded = replyError("ERR a group cannot go on without this node's vote " +
 	"as long as another member is down or copies the data: it leaves the cluster as soon as it can, " +
 	"or when RESET is sent again. " +
+	"If the others are gone for good, stop this node and remove its files")
+
+// ErrNotLeaving is ErrVoteNeeded for a node that could not be marked as leaving.
+var ErrNotLeaving = replyError("ERR a group needs this node's vote, and the metadata leader was " +
+	"not reached or has not let it go, so it stays: send RESET again later, " +
+	"or FORGET to another node. " +
 	"If the others are gone for good, stop this node and remove its files")
 
 // errFormerKeys refuses RESET, and REPLICATE, where a group may still need what this node had as
@@ -216,7 +223,10 @@ func (ms *membership) leaveInOrder(
 	}
 	// A node that is out of the map by now begins anew in any case, so a refusal would be untrue.
 	needed := ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx)
-	if needed && ms.topology.Map().Node(ms.topology.Self()) != nil {
+	if me := ms.topology.Map().Node(ms.topology.Self()); needed && me != nil {
+		if member := ms.topology.metaMember(); member != nil && !ms.mayBeMarkedLeaving(me, member) {
+			return ErrNotLeaving
+		}
 		return ErrVoteNeeded
 	}
 	if ctx.Err() != nil { // no question was sent, so the others' silence proves nothing
