@@ -364,7 +364,7 @@ func TestMeetWaitsForAMovedNode(t *testing.T) {
 	})
 }
 
-// A node comes back over links on which a call on a new connection takes more than a second.
+// A node comes back over links on which a call on a new connection takes over a node time-out.
 func TestDistantNodeComesBack(t *testing.T) {
 	for name, change := range map[string]func(*Cluster){
 		"moved": func(c *Cluster) { c.Move(2) },
@@ -375,7 +375,7 @@ func TestDistantNodeComesBack(t *testing.T) {
 				before := c.Node(0).Map().Node(c.Node(2).Self())
 				c.Kill(2)
 				await(t, "another node leads", func() bool { return c.leadsMeta(0) || c.leadsMeta(1) })
-				c.moveAway(260*time.Millisecond, 0, 1, 2)
+				c.moveAway(520*time.Millisecond, 2)
 				change(c)
 				back(t, c, 2)
 				await(t, "the map has the change", func() bool {
@@ -392,7 +392,7 @@ func TestDistantNodeComesBack(t *testing.T) {
 func TestDistantMovedNodesMeet(t *testing.T) {
 	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
 		c.KillAll()
-		c.moveAway(180*time.Millisecond, 0, 1)
+		c.moveAway(400*time.Millisecond, 0, 1)
 		for i := range c.hosts {
 			old, err := c.Net.Host("nobody").Listen(c.IP(i) + ":" + strconv.Itoa(busPort))
 			if err != nil {
@@ -406,4 +406,16 @@ func TestDistantMovedNodesMeet(t *testing.T) {
 		meet(t, c, 0, 1)
 		shown(t, c)
 	}, "--cluster-node-timeout", "2000")
+}
+
+// Three distant nodes have moved. Two of them learn of each other through the one that meets them.
+func TestAllDistantNodesMove(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		c.KillAll()
+		c.moveAway(260*time.Millisecond, 0, 1, 2)
+		moveAll(t, c, 0, 1, 2)
+		meet(t, c, 0, 1)
+		meet(t, c, 0, 2)
+		shown(t, c)
+	}, "--cluster-node-timeout", "2000", "--requirepass", "secret") // it adds a round trip
 }

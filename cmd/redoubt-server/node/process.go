@@ -119,7 +119,7 @@ func (p *process) requestTimeout() time.Duration { return max(5*p.nodeTimeout(),
 // contactTimeout bounds a call on a new connection, which takes four round trips with a password.
 // It stays short, since some callers try one dead address after the other.
 func (p *process) contactTimeout() time.Duration {
-	return min(max(p.nodeTimeout()/2, time.Second), 3*time.Second)
+	return min(max(p.nodeTimeout(), time.Second), 3*time.Second)
 }
 
 func (p *process) busyAfter() time.Duration { return p.config.Load().Clients.BusyAfter }
