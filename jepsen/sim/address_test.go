@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Six nodes restart one after the other, each under a new address, as pods do: service goes on,
@@ -418,4 +419,33 @@ func TestAllDistantNodesMove(t *testing.T) {
 		meet(t, c, 0, 2)
 		shown(t, c)
 	}, "--cluster-node-timeout", "2000", "--requirepass", "secret") // it adds a round trip
+}
+
+// All nodes announce a wrong bus port, so there is no metadata leader until several are corrected.
+func TestWrongBusPortsAreCorrected(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		for _, h := range c.hosts {
+			h.args = slices.Concat(h.args, []string{"--cluster-announce-bus-port", "9"})
+		}
+		leader := metaLeader(c)
+		for _, i := range append(c.allBut(leader), leader) { // the connections that exist go on working
+			do(t, c, i, "CONFIG", "SET", "cluster-announce-bus-port", "9")
+		}
+		time.Sleep(5 * time.Second) // all have saved that map
+		c.KillAll()
+		for i := range c.hosts {
+			back(t, c, i)
+		}
+		refused(t, c, 0, "was not run", "CONFIG", "SET", "availability-zone", "east")
+		for i := range c.hosts {
+			do(t, c, i, "CONFIG", "SET", "cluster-announce-bus-port", "0")
+		}
+		meet(t, c, 0, 1) // as whenever all have moved
+		meet(t, c, 0, 2)
+		await(t, "the map has the right ports", func() bool {
+			return !slices.ContainsFunc(c.Node(0).Map().Nodes(), func(n *slotmap.Node) bool {
+				return n.AnnounceBusPort != 0 || n.Failed
+			})
+		})
+	})
 }

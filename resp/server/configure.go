@@ -75,8 +75,8 @@ func configGet(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	}
 }
 
-// configSet changes directives. New cluster-announce-... values must be in the cluster's map before
-// they count: if the cluster does not take them, nothing is set.
+// configSet changes directives. New cluster-announce-... values go to the Announcer before they
+// count: if it does not take them, nothing is set.
 func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	if len(args)%2 != 0 {
 		w.Error(resp.ErrSyntax)

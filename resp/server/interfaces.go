@@ -218,7 +218,8 @@ type DataWriter interface {
 }
 
 // Announcer tells the cluster under which addresses this node wants to be known (CONFIG SET
-// cluster-announce-...). It returns once the map has them, or why it can't.
+// cluster-announce-...). It returns once the map has them, or why it can't. A new bus address may
+// be accepted before the map has it.
 type Announcer interface {
 	Announce(ctx context.Context, a config.Announce) error
 }

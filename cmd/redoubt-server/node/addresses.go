@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -368,11 +369,20 @@ func (v *addresses) shown() bool {
 
 // Announce implements server.Announcer. The peers are told first, as the address that they know may
 // no longer work. If the change of the map fails, publishAddress announces the old address again.
+//
+// But a new bus address holds even if no metadata leader is reached, as it does after a restart.
+// There may be no leader until several nodes have been given their right addresses.
 func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
+	old := v.announced()
 	v.proposed.Store(&a)
 	defer v.proposed.Store(nil)
 	v.tellPeers()
-	return v.putInMap(ctx)
+	err := v.putInMap(ctx)
+	if errors.Is(err, metaraft.ErrNotRun) && (a.Host != old.Host || a.BusPort != old.BusPort) {
+		v.log.Warn("the new address is set, but the map does not have it yet", "error", err)
+		return nil
+	}
+	return err
 }
 
 // putInMap brings this node's addresses in the map up to date.
