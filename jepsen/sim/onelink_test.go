@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -385,5 +386,32 @@ func TestResetBehindACutLink(t *testing.T) {
 		refused(t, c, s.replica, "it stays", "CLUSTER", "RESET")
 		do(t, c, s.master, "CLUSTER", "FORGET", string(c.Node(s.replica).Self()))
 		await(t, "it begins anew", func() bool { return len(c.Node(s.replica).Map().Nodes()) == 1 })
+	})
+}
+
+// A replica and its witness do not reach each other. Both say so, for as long as it lasts.
+func TestCutLinkToTheWitnessIsShown(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		shows := func(h int) string { return c.Info(h, "raft_unreachable", "INFO", "raft") }
+		c.Net.CutBoth(c.Name(s.replica), c.Name(s.witness))
+		defer c.Net.HealAll()
+		if !Until(time.Minute, func() bool {
+			return shows(s.replica) == string(c.Node(s.witness).Self()) &&
+				shows(s.witness) == string(c.Node(s.replica).Self())
+		}) {
+			t.Fatalf("the replica shows %q, the witness %q", shows(s.replica), shows(s.witness))
+		}
+		for h := range c.hosts {
+			if h != s.replica && h != s.witness && shows(h) != "" {
+				t.Errorf("host %d shows %s", h, shows(h))
+			}
+		}
+		want := c.Addr(s.witness) + " witness vote=yes reachable=no"
+		if got := do(t, c, s.replica, "CLUSTER", "GROUPS"); !strings.Contains(got, want) {
+			t.Errorf("CLUSTER GROUPS: %s", got)
+		}
+		c.Net.HealAll()
+		await(t, "the alarm ends", func() bool { return shows(s.replica)+shows(s.witness) == "" })
 	})
 }

@@ -113,6 +113,7 @@ type groups struct {
 	asking    busy                            // keepsOlder is asking for the longest log
 	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
+	links     followerLinks
 
 	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
 	witnessesListed atomic.Bool     // witnesses has those that were on the disk at the start
@@ -160,6 +161,7 @@ func (gs *groups) reconcileLoop() {
 		}
 		gs.reportDiskFull(&space)
 		gs.replaceSilentWitness(&silence)
+		gs.checkLinks()
 		select {
 		case <-gs.ctx.Done():
 			return

@@ -44,7 +44,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 	var out []cluster.GroupStatus
 	m := in.topology.Map()
 	if member := in.topology.metaMember(); member != nil {
-		status := statusOf(member.Replica(), cluster.GroupMeta, "", m)
+		status := in.statusOf(member.Replica(), cluster.GroupMeta, "", m)
 		status.Pending = member.Pending()
 		out = append(out, status)
 	}
@@ -53,7 +53,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 	for _, g := range in.groups.runningNow() {
 		switch {
 		case g.ID() == own && !g.Witness():
-			status := statusOf(g.Replica(), cluster.GroupData, own, m)
+			status := in.statusOf(g.Replica(), cluster.GroupData, own, m)
 			status.Pending = in.groupPending()
 			p := g.Comparisons()
 			status.Compared, status.Mismatches = p.Checked, p.Mismatches
@@ -61,18 +61,18 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			status.TimeAhead = g.TimeAhead()
 			out = append(out, status)
 		case !g.Witness():
-			status := statusOf(g.Replica(), cluster.GroupData, g.ID(), m)
+			status := in.statusOf(g.Replica(), cluster.GroupData, g.ID(), m)
 			status.Pending = "this node has moved away, and its former group has not removed it yet"
 			others = append(others, status)
 		default:
-			others = append(others, statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
+			others = append(others, in.statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
 		}
 	}
 	return append(out, others...)
 }
 
 // statusOf reads the Raft side of a member.
-func statusOf(
+func (in *inspector) statusOf(
 	r *replica.Replica, kind cluster.GroupKind, id slotmap.GroupID, m *slotmap.Map,
 ) cluster.GroupStatus {
 	leader, term := r.Leader()
@@ -94,6 +94,7 @@ func statusOf(
 		member := cluster.MemberStatus{Node: node, ServerID: srv.ID, Voter: srv.Voter,
 			LastContact: -1}
 		member.Witness = slotmap.IsWitnessID(srv.ID)
+		member.Unreachable = in.groups.links.unreachable(node)
 		if p, ok := progress[srv.ID]; ok {
 			member.Matched = p.Matched
 			if !p.LastContact.IsZero() {

@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
@@ -17,6 +19,10 @@ import (
 // The metadata leader may later move the witness back, to a safer zone. There it stays a learner
 // for as long as it is silent, and the former witness keeps its vote. The master leaves it at that,
 // so the role does not move back and forth.
+//
+// The followers of a group, such as a replica and its witness, send each other nothing until the
+// master dies. Then they need each other's votes. So each calls the others now and then, and tells
+// the operator whom it does not reach (checkLinks). Nothing is moved for that.
 
 // witnessSilence is since when the witness of the group that this node leads has been silent.
 type witnessSilence struct {
@@ -64,4 +70,87 @@ func (gs *groups) witnessesAreSilent() bool {
 			return slotmap.IsWitnessID(p.ID) &&
 				min(time.Since(p.LastContact), time.Since(p.Delivery)) < gs.nodeTimeout()
 		})
+}
+
+const (
+	// linkCheckInterval is how often a follower calls the other followers of its groups.
+	linkCheckInterval = 15 * time.Second
+	// linkFailures is how many calls in a row have to fail before that is reported.
+	linkFailures = 2
+)
+
+// followerLinks is what checkLinks has found.
+type followerLinks struct {
+	mu       sync.Mutex // guards what follows
+	checked  time.Time
+	failures map[slotmap.NodeID]int // calls in a row
+}
+
+// unreachable reports whether the latest calls to a node have failed.
+func (l *followerLinks) unreachable(id slotmap.NodeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.failures[id] >= linkFailures
+}
+
+// checkLinks calls the other followers in the background, if that is due.
+func (gs *groups) checkLinks() {
+	l := &gs.links
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.checked) < linkCheckInterval {
+		return
+	}
+	failures := make(map[slotmap.NodeID]int)
+	for _, n := range otherFollowers(gs.topology.Map(), gs.topology.Self()) {
+		failures[n.ID] = l.failures[n.ID]
+		gs.background(func() { gs.checkLink(n) })
+	}
+	l.checked, l.failures = time.Now(), failures
+}
+
+// otherFollowers returns the live nodes that follow a master together with self.
+func otherFollowers(m *slotmap.Map, self slotmap.NodeID) (others []*slotmap.Node) {
+	for _, g := range m.Groups() {
+		if roleOf(m, self, g.ID) == roleNone || masterOf(g) == self {
+			continue
+		}
+		for _, id := range append(slices.Clone(g.Members), g.Witness) {
+			n := m.Node(id)
+			if n != nil && id != self && id != masterOf(g) && !n.Failed && !slices.Contains(others, n) {
+				others = append(others, n)
+			}
+		}
+	}
+	return others
+}
+
+// checkLink calls a node on a new connection, as an election would. A firewall may let the
+// connections pass that were made before its rule.
+func (gs *groups) checkLink(n *slotmap.Node) {
+	ctx, cancel := context.WithTimeout(gs.ctx, joinCallTimeout)
+	defer cancel()
+	addr := gs.addresses.newest(n).BusAddr()
+	body, err := gs.bus.CallMember(ctx, addr, methodNodeInfo, nil)
+	var them nodeInfo
+	reached := err == nil && json.Unmarshal(body, &them) == nil && them.Node == n.ID
+	switch before := gs.links.note(n.ID, reached); {
+	case reached && before >= linkFailures:
+		gs.log.Info("the other follower is reached again", "peer", n.ID)
+	case !reached && before+1 == linkFailures:
+		gs.log.Warn("another follower is not reached: if their master dies, none may be elected",
+			"peer", n.ID, "address", addr, "error", err)
+	}
+}
+
+// note records the result of a call, and returns how many had failed in a row before it.
+func (l *followerLinks) note(id slotmap.NodeID, reached bool) (before int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	before = l.failures[id]
+	l.failures[id]++
+	if reached {
+		delete(l.failures, id)
+	}
+	return before
 }

@@ -72,6 +72,9 @@ func (g *GroupStatus) memberLine(m *MemberStatus, address func(slotmap.NodeID) s
 		role = "leader"
 	}
 	s := fmt.Sprintf("  %s %s vote=%s", address(m.Node), role, yesNo(m.Voter))
+	if m.Unreachable {
+		s += " reachable=no"
+	}
 	if g.leading() {
 		s += fmt.Sprintf(" lag=%d", max(int64(g.LastIndex)-int64(m.Matched), 0))
 		if m.LastContact >= 0 {

@@ -204,6 +204,7 @@ type MemberStatus struct {
 	ServerID    string // node id and incarnation
 	Voter       bool
 	Witness     bool
+	Unreachable bool          // it follows a master together with this node, whose calls to it fail
 	Matched     uint64        // leader only: newest entry it is known to hold
 	LastContact time.Duration // leader only: since it last answered; negative: never
 }

@@ -3,6 +3,7 @@ package info
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -81,7 +82,8 @@ func writeRaft(d *Data, b *text) {
 	b.put("raft_meta_leader", d.MetaLeader)
 	witnessed, shown := 0, false
 	own, meta := "this node's group does not run", "its member of the metadata group does not run"
-	for _, g := range d.Groups() {
+	groups := d.Groups()
+	for _, g := range groups {
 		switch g.Kind {
 		case cluster.GroupMeta:
 			meta = g.Pending
@@ -96,12 +98,25 @@ func writeRaft(d *Data, b *text) {
 	}
 	b.put("raft_pending", cmp.Or(own, meta))
 	b.put("raft_witness_for_groups", witnessed)
+	b.put("raft_unreachable", strings.Join(unreachable(groups), ","))
 	b.put("raft_log_bytes", d.Persistence.LogBytes)
 	b.put("raft_read_consistency", cfg.ReadConsistency)
 	b.put("raft_replica_read_consistency", cfg.ReplicaReadConsistency)
 	b.put("raft_batches", d.Counters.Requests)
 	b.put("raft_batches_not_run", d.Counters.NotRun)
 	b.put("raft_batches_indeterminate", d.Counters.Unknown)
+}
+
+// unreachable returns the node ids of the members that this node does not reach.
+func unreachable(groups []cluster.GroupStatus) (ids []string) {
+	for _, g := range groups {
+		for _, m := range g.Members {
+			if m.Unreachable && !slices.Contains(ids, string(m.Node)) {
+				ids = append(ids, string(m.Node))
+			}
+		}
+	}
+	return ids
 }
 
 func writeGroup(g *cluster.GroupStatus, b *text) {
