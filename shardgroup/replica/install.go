@@ -121,11 +121,15 @@ func (r *Replica) forgetTail(s *raft.InstallSnapshotRequest) {
 	}
 }
 
-// libraryLog is the log as the library sees it: during forgetTail it has one entry more.
+// libraryLog is the log as the library sees it: it begins at wholePrefix, and during forgetTail it
+// has one entry more.
 type libraryLog struct {
 	*recentEntries
 	placeholder atomic.Uint64 // the index of that entry; 0: there is none
 }
+
+// FirstIndex is where the library begins each compaction. It has no other use for it, but a metric.
+func (l *libraryLog) FirstIndex() (uint64, error) { return wholePrefix, nil }
 
 // GetLog reads an entry. The placeholder has no term, so it conflicts with every entry.
 func (l *libraryLog) GetLog(index uint64, e *raft.Log) error {

@@ -58,24 +58,13 @@ func (r *Replica) failUnlessWitnessLeads(err error) {
 	}
 }
 
-// checkRollback returns an error, and tells rolledBack, if deleting from..to would cut committed
-// entries off the end of the log. The library refuses the request then. A range that begins at the
-// log's first entry and within our snapshot is compaction, not a rollback; the filter detects a
-// leader that contradicts the snapshot.
-func (l *logStore) checkRollback(from, to uint64) error {
+// checkRollback returns an error, and tells rolledBack, if cutting off the log from an index on
+// would delete committed entries. The library refuses the request then.
+func (l *logStore) checkRollback(from uint64) error {
 	if l.committed == nil || l.stores.installing.Load() {
 		return nil
 	}
-	first, err := l.FirstIndex()
-	if err != nil {
-		return err
-	}
-	last, err := l.LastIndex()
-	if err != nil || last == 0 || to < last {
-		return err
-	}
-	head := from <= first && from <= l.snapshots.position().index
-	if committed := l.committed(); !head && from <= committed {
+	if committed := l.committed(); from <= committed {
 		err := fmt.Errorf("%w: up to index %d, the leader has others from %d on",
 			ErrRolledBack, committed, from)
 		l.rolledBack(err)

@@ -190,9 +190,10 @@ func TestCheckRollback(t *testing.T) {
 		{"a tail that the snapshot holds", 1, 30, 10, 20, 5, 30, true},
 		{"all behind the snapshot", 11, 30, 10, 20, 11, 30, true},
 		{"all behind the snapshot, not committed", 11, 30, 10, 10, 11, 30, false},
-		{"the head", 1, 30, 10, 20, 1, 9, false},
-		{"the head, which is all there is", 1, 9, 10, 20, 1, 9, false},
-		{"nothing", 0, 0, 10, 20, 0, 9, false},
+		{"a tail that is all there is", 1, 9, 10, 20, 1, 9, true},
+		{"the head", 1, 30, 10, 20, wholePrefix, 9, false},
+		{"the head, which is all there is", 1, 9, 10, 20, wholePrefix, 9, false},
+		{"nothing", 0, 0, 10, 20, wholePrefix, 9, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g, err := persistence.NewMemory().OpenGroup("g", persistence.GroupOptions{})
@@ -210,8 +211,9 @@ func TestCheckRollback(t *testing.T) {
 				inner:      g.Log, stores: &stores{}, rolledBack: func(err error) { failure = err },
 				snapshots: &snapshotStore{newest: position{c.snapshot, 3}},
 				committed: func() uint64 { return c.committed },
+				flusher:   &flusher{}, trailing: func() uint64 { return 0 },
 			}
-			err = l.checkRollback(c.from, c.to)
+			err = l.DeleteRange(c.from, c.to)
 			if errors.Is(err, ErrRolledBack) != c.want || errors.Is(failure, ErrRolledBack) != c.want {
 				t.Errorf("%v, %v", err, failure)
 			}
@@ -270,6 +272,40 @@ func TestWitnessLacksAnEntryThatIsBeingStored(t *testing.T) {
 		b.receive(request(a, last.Term+2), nil)
 		g.eventually("a data member rolls it back", func() bool { return len(b.Failed()) > 0 })
 		if err := <-b.Failed(); !errors.Is(err, ErrRolledBack) {
+			t.Error(err)
+		}
+	})
+}
+
+// A leader's request that contradicts the log's first entry has passed the filter. The member
+// completes a snapshot of that entry before the library takes the request.
+func TestRollbackOfTheFirstEntryBehindASnapshot(t *testing.T) {
+	t.Run("the log ends there", func(t *testing.T) { testRollbackOfTheFirstEntry(t, 0) })
+	t.Run("the log goes on", func(t *testing.T) { testRollbackOfTheFirstEntry(t, 1) })
+}
+
+func testRollbackOfTheFirstEntry(t *testing.T, after int) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		m := g.others(l)[0]
+		g.mustPut(l, "lost")
+		g.converge()
+		if err := m.Compact(); err != nil {
+			t.Fatal(err)
+		}
+		for range after {
+			g.mustPut(l, "lost too")
+		}
+		g.converge()
+		g.isolate(m)
+		first, _ := m.store.Log.FirstIndex()
+		term, answer := m.Term()+1, make(chan raft.RPCResponse, 1)
+		m.filter.out <- raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
+			RPCHeader: l.header(), Term: term, Entries: []*raft.Log{{Index: first, Term: term}}}}
+		g.eventually("an outcome", func() bool { return len(answer)+len(m.Failed()) > 0 })
+		if len(m.Failed()) == 0 {
+			t.Error("the member goes on")
+		} else if err := <-m.Failed(); !errors.Is(err, ErrRolledBack) {
 			t.Error(err)
 		}
 	})

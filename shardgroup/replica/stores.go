@@ -295,22 +295,26 @@ func allowance(entries []*raft.Log) time.Duration {
 	return time.Duration(size) * time.Second / ackRate
 }
 
-// DeleteRange truncates the log.
-//
-// After it has installed a snapshot the library asks to empty the log. That is done unless the log
-// has the snapshot's last entry. Entries that follow another one at that index were never
-// committed, and do not continue the snapshot: see forgetTail.
-//
-// Otherwise the range is either a prefix that a snapshot replaces, which is deleted as far as
-// trailing and retain allow, or a suffix that conflicts with the leader's log. If such a suffix has
-// committed entries, it stays: see rollback.go.
+// wholePrefix is the start of each range that a snapshot replaces. No entry has that index. With
+// the log's first index, a compaction would look like a conflict at the first entry.
+const wholePrefix = 0
+
+// DeleteRange truncates the log. The range is either a prefix that a snapshot replaces, or a suffix
+// that conflicts with the leader's log. If such a suffix has committed entries, it stays: see
+// rollback.go.
 func (l *logStore) DeleteRange(from, to uint64) error {
 	l.flusher.awaitSync()
-	to, err := l.limit(from, to)
-	if err != nil || to < from {
+	first, err := l.FirstIndex()
+	if err != nil {
 		return err
 	}
-	if err := l.checkRollback(from, to); err != nil {
+	if from == wholePrefix {
+		from = first
+		to, err = l.limit(to)
+	} else {
+		err = l.checkRollback(from)
+	}
+	if err != nil || to < from {
 		return err
 	}
 	l.stores.truncations.Add(1)
@@ -318,27 +322,25 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	return l.stores.check("truncate log", l.inner.DeleteRange(from, to))
 }
 
-// limit returns the last index that may be deleted; below from: none.
-func (l *logStore) limit(from, to uint64) (uint64, error) {
-	first, err := l.FirstIndex()
-	if err != nil {
-		return 0, err
-	}
+// limit returns how far a prefix may be deleted: as far as trailing and retain allow.
+//
+// After it has installed a snapshot the library asks to empty the log. That is done unless the log
+// has the snapshot's last entry. Entries that follow another one at that index were never
+// committed, and do not continue the snapshot: see forgetTail.
+func (l *logStore) limit(to uint64) (uint64, error) {
 	last, err := l.LastIndex()
 	if err != nil {
 		return 0, err
 	}
 	snapshot := l.snapshots.position()
 	switch {
-	case from > first: // a suffix that conflicts with the leader's log
-		return to, nil
 	case to >= last && l.stores.installing.Load():
 		// Our own snapshot may be completed while the leader's arrives. The log has its last entry.
 		if own, err := l.has(snapshot); !own {
 			return to, err
 		}
 		to = min(to, snapshot.index)
-	case to > snapshot.index: // the whole log conflicts with the leader's
+	case to > snapshot.index: // an installation that the filter has left, since the member stops
 		return to, nil
 	}
 	to = min(to, last-min(last, l.trailing()))

@@ -273,12 +273,12 @@ func TestRetainLimit(t *testing.T) {
 		from, to     uint64
 		first, after uint64 // first index left, last index left
 	}{
-		{"nothing is known", 0, 1, 50, 1, 100},
-		{"below the limit", 60, 1, 50, 51, 100},
-		{"at the limit", 52, 1, 50, 51, 100},
-		{"beyond the limit", 30, 1, 50, 29, 100},
-		{"close to the head", 2, 1, 50, 1, 100},
-		{"the limit is at the head", 1, 1, 50, 1, 100},
+		{"nothing is known", 0, wholePrefix, 50, 1, 100},
+		{"below the limit", 60, wholePrefix, 50, 51, 100},
+		{"at the limit", 52, wholePrefix, 50, 51, 100},
+		{"beyond the limit", 30, wholePrefix, 50, 29, 100},
+		{"close to the head", 2, wholePrefix, 50, 1, 100},
+		{"the limit is at the head", 1, wholePrefix, 50, 1, 100},
 		{"a suffix", 30, 80, 100, 1, 79},
 		{"everything", 30, 1, 100, 0, 0},
 	} {
