@@ -167,7 +167,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	}
 	m.bytes.Store(0)
 	m.applyNanos.Store(0)
-	return &machineSnapshot{s}, nil
+	return &machineSnapshot{s, make(chan struct{})}, nil
 }
 
 // Restore replaces the state by a snapshot. A failure halts: the library would
@@ -199,14 +199,23 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 }
 
 // machineSnapshot is a captured state on its way to the store.
-type machineSnapshot struct{ inner Snapshot }
+type machineSnapshot struct {
+	inner    Snapshot
+	released chan struct{} // closed when the library is done with it
+}
 
 // Persist writes it; the library closes or cancels the sink.
 func (s *machineSnapshot) Persist(sink raft.SnapshotSink) error {
+	if own, ok := sink.(*snapshotSink); ok {
+		own.released = s.released
+	}
 	if y, ok := sink.(persistence.YieldingSink); ok {
 		y.Yield()
 	}
 	return s.inner.Write(sink)
 }
 
-func (s *machineSnapshot) Release() { s.inner.Release() }
+func (s *machineSnapshot) Release() {
+	close(s.released)
+	s.inner.Release()
+}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -193,7 +194,8 @@ func (r *Replica) SnapshotBytes() uint64 { return r.snapshots.size() }
 // those that cannot be read.
 type snapshotStore struct {
 	raft.SnapshotStore
-	damaged func(id string, err error) // may be nil
+	damaged func(id string, err error)      // may be nil
+	lastOwn atomic.Pointer[<-chan struct{}] // released of our own that was stored last
 
 	mu     sync.Mutex // guards newest and bytes
 	newest position
@@ -305,6 +307,8 @@ type snapshotSink struct {
 	store *snapshotStore
 	at    position
 	bytes uint64 // written
+
+	released <-chan struct{} // that of the machineSnapshot; nil: the snapshot is a leader's
 }
 
 // Write writes a part of the snapshot.
@@ -325,12 +329,23 @@ func (s *snapshotSink) Yield() {
 // meanwhile, so that the library disregards this one. Otherwise the library would take the snapshot
 // that was completed last for the newest. As a leader it would then not find the entry before its
 // log, and send snapshots without end to a member that needs the log's first entry.
+//
+// The library records a snapshot only after Close. So a leader's waits here until the library is
+// done with one of our own that was stored just before.
 func (s *snapshotSink) Close() error {
-	err := s.SnapshotSink.Close()
-	if err == nil && !s.store.note(s.at, s.bytes) {
+	if err := s.SnapshotSink.Close(); err != nil {
+		return err
+	}
+	if s.released != nil {
+		s.store.lastOwn.Store(new(s.released)) // before note, or the leader's might miss it
+	}
+	if !s.store.note(s.at, s.bytes) {
 		return errOvertaken
 	}
-	return err
+	if own := s.store.lastOwn.Load(); own != nil && s.released == nil {
+		<-*own
+	}
+	return nil
 }
 
 var errOvertaken = errors.New("a newer snapshot has come meanwhile")

@@ -223,7 +223,8 @@ func (written) Release()                {}
 // not.
 func TestOwnSnapshotsYield(t *testing.T) {
 	own, sent := &turnTaker{}, &turnTaker{}
-	if err := (&machineSnapshot{written{}}).Persist(&snapshotSink{SnapshotSink: own}); err != nil {
+	snapshot := &machineSnapshot{inner: written{}}
+	if err := snapshot.Persist(&snapshotSink{SnapshotSink: own}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := (&snapshotSink{SnapshotSink: sent}).Write([]byte("state")); err != nil {
@@ -676,6 +677,44 @@ func TestWitnessKeepsItsLogBesideARefusedSnapshot(t *testing.T) {
 		}
 		if first, _ := w.store.Log.FirstIndex(); first == 0 || first >= needed {
 			t.Errorf("its log begins at %d, and entry %d is needed", first, needed)
+		}
+	})
+}
+
+// The library's goroutine for snapshots, played by the test, stands still between storing one and
+// recording it as the newest. The leader's snapshot must not be recorded before that.
+func TestSnapshotThatIsOvertakenWhenStored(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		f := g.others(l)[0]
+		g.mustPut(l, "in both")
+		g.converge()
+		g.isolate(f)
+		own, err := f.machine.Snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		members := f.raft.GetConfiguration().Configuration()
+		sink, err := f.snapshots.Create(1, f.AppliedIndex(), f.Term(), members, 1, f.transport)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(own.Persist(sink), sink.Close()); err != nil {
+			t.Fatal(err)
+		}
+		g.mustPut(l, "in the leader's")
+		if err := l.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		sent := l.newestSnapshot()
+		answer := f.receive(&sent.req, sent.data)
+		if _, newest := f.ends(); newest.Index != 0 {
+			t.Errorf("the older snapshot would replace that at %d", newest.Index)
+		}
+		own.Release()
+		a := <-answer
+		if _, newest := f.ends(); a.Error != nil || newest.Index != sent.req.LastLogIndex {
+			t.Errorf("the newest snapshot is at %d: %v", newest.Index, a.Error)
 		}
 	})
 }
