@@ -229,10 +229,14 @@ func (c *entryConn) allowed(bytes int) time.Duration {
 	return c.limit + time.Duration(bytes)*time.Second/ackRate
 }
 
-// ask sends a request and waits for its answer.
+// ask sends a request and waits for its answer. extra is added to each of its deadlines.
 func (c *entryConn) ask(
-	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, extra time.Duration,
 ) (refused, err error) {
+	if extra > 0 {
+		c.limit += extra
+		defer func() { c.limit, c.until = c.limit-extra, time.Time{} }()
+	}
 	if err := c.send(req); err != nil {
 		return nil, err
 	}
@@ -254,7 +258,9 @@ func (t *transport) exchange(
 	if err != nil {
 		return err
 	}
-	refused, err := c.ask(req, resp)
+	extensions, bytes, began := &t.streams.extensions, requestBytes(req), time.Now()
+	refused, err := c.ask(req, resp, extensions.of(string(target), bytes))
+	extensions.note(string(target), bytes, time.Since(began), err)
 	if err != nil {
 		_ = c.Close()
 		t.entryConns.discard(string(target))

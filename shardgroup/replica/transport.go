@@ -25,7 +25,8 @@ import (
 //   - TimeoutNow carries the term whose lease the leader gave up for it (transfer.go).
 //
 // Below the library's transport lie the connections (streams). All are kept, so that Shutdown can
-// close them, and their deadlines count from the last progress.
+// close them, and their deadlines count from the last progress. Behind a narrow link long
+// requests get more time (extensions).
 
 // Errors of requests that this member does not send.
 var (
@@ -209,7 +210,9 @@ func (t *transport) InstallSnapshot(
 		return errNoData
 	}
 	t.deliveries.begin(string(id), req.LastLogIndex)
+	began := time.Now()
 	err := t.NetworkTransport.InstallSnapshot(id, target, req, resp, data)
+	t.streams.extensions.note(string(target), int(req.Size), time.Since(began), err)
 	taken := err == nil && resp.Success && resp.Term == req.Term
 	t.deliveries.end(string(id), taken)
 	if taken {
@@ -296,6 +299,7 @@ type streams struct {
 	serve func(net.Conn) error // serves connections that begin with greeting; may be nil
 
 	extraAnswerTime func() time.Duration // added to limit, for slow votes; may be nil
+	extensions      extensions
 }
 
 var _ raft.StreamLayer = (*streams)(nil)
@@ -307,7 +311,10 @@ func (selfAddr) Network() string  { return "bus" }
 func (a selfAddr) String() string { return string(a) }
 
 func newStreams(layer StreamLayer, self string, limit time.Duration) *streams {
-	return &streams{layer: layer, self: self, limit: limit, conns: make(map[*stream]struct{})}
+	return &streams{
+		layer: layer, self: self, limit: limit, conns: make(map[*stream]struct{}),
+		extensions: extensions{limit: limit, peers: make(map[string]extension)},
+	}
 }
 
 func (s *streams) Addr() net.Addr { return selfAddr(s.self) }
@@ -326,7 +333,10 @@ func (s *streams) Dial(address raft.ServerAddress, timeout time.Duration) (net.C
 	if err != nil {
 		return nil, err
 	}
-	return s.keep(conn, false)
+	if conn, err = s.keep(conn, false); err == nil {
+		conn.(*stream).peer = string(address)
+	}
+	return conn, err
 }
 
 func (s *streams) keep(conn net.Conn, incoming bool) (net.Conn, error) {
@@ -382,6 +392,7 @@ type stream struct {
 	net.Conn
 	of       *streams
 	incoming bool
+	peer     string    // of an outgoing connection
 	begun    bool      // something was read; only Read uses this field and the next two
 	entries  bool      // the connection is for entries only
 	until    time.Time // the read deadline of an incoming connection
@@ -485,18 +496,29 @@ func (k *stream) Read(b []byte) (int, error) {
 
 // Write sends a part of a request and puts its deadline off.
 func (k *stream) Write(b []byte) (int, error) {
+	extra := k.of.extensions.of(k.peer, len(b))
+	if extra > 0 {
+		k.putOff(extra)
+	}
 	n, err := k.Conn.Write(b)
 	k.mu.Lock()
 	k.written += int64(n)
-	both := k.both
 	k.mu.Unlock()
-	if err == nil && n >= progressBytes {
-		_ = k.Conn.SetWriteDeadline(k.writeDue())
-		if both {
-			_ = k.Conn.SetReadDeadline(k.dueAt(loadRate))
-		}
+	if err == nil && (n >= progressBytes || extra > 0) {
+		k.putOff(extra)
 	}
 	return n, err
+}
+
+// putOff counts the request's deadlines from now.
+func (k *stream) putOff(extra time.Duration) {
+	k.mu.Lock()
+	both := k.both
+	k.mu.Unlock()
+	_ = k.Conn.SetWriteDeadline(k.writeDue().Add(extra))
+	if both {
+		_ = k.Conn.SetReadDeadline(k.dueAt(loadRate).Add(extra))
+	}
 }
 
 // Close closes the connection.
@@ -505,4 +527,62 @@ func (k *stream) Close() error {
 	delete(k.of.conns, k)
 	k.of.mu.Unlock()
 	return k.Conn.Close()
+}
+
+const (
+	longRequest  = 8 << 10 // bytes from which a request may get an extension
+	maxExtension = 30 * time.Second
+	extensionAge = time.Minute // without a long request, after which an extension lapses
+)
+
+// extensions are added to the deadlines of long requests. A sender does not see the progress of
+// bytes in the network's buffers, so it cannot tell a narrow link from a dead one. It gives up on
+// time, and allows the next attempt twice as long, until a long request is answered in the usual
+// time again. Heartbeats, votes and pipelines get no extension: a dead peer shows there.
+type extensions struct {
+	limit time.Duration // the usual time
+
+	mu    sync.Mutex // guards peers
+	peers map[string]extension
+}
+
+type extension struct {
+	extra time.Duration
+	used  time.Time
+}
+
+// of returns the extension for sending so many bytes to a peer.
+func (e *extensions) of(peer string, bytes int) time.Duration {
+	if bytes < longRequest {
+		return 0
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	x := e.peers[peer]
+	if time.Since(x.used) > extensionAge {
+		delete(e.peers, peer)
+		return 0
+	}
+	e.peers[peer] = extension{x.extra, time.Now()}
+	return x.extra
+}
+
+// note takes the outcome of a request into account.
+func (e *extensions) note(peer string, bytes int, took time.Duration, err error) {
+	if bytes < longRequest {
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	extra := e.peers[peer].extra
+	switch {
+	case err == nil && took < e.limit:
+		extra = 0
+	case err != nil && took >= e.limit+extra:
+		extra = min(2*extra+e.limit, maxExtension)
+	}
+	e.peers[peer] = extension{extra, time.Now()}
+	if extra == 0 {
+		delete(e.peers, peer)
+	}
 }

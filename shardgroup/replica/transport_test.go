@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -344,5 +345,66 @@ func TestFormerLeaderSendsNoMixOfTwoLogs(t *testing.T) {
 		if !peer.fsm.has("third") || peer.fsm.has("never committed") {
 			t.Errorf("the peer has applied %q", peer.fsm.all())
 		}
+	})
+}
+
+// A member catches up behind a link of 256 kbit/s, whether or not a request fits into the
+// network's buffers.
+func TestCatchingUpOnANarrowLink(t *testing.T) {
+	for _, by := range []string{"entries", "snapshot"} {
+		for _, size := range []int{60 << 10, 600 << 10} {
+			t.Run(fmt.Sprint(by, size), func(t *testing.T) {
+				inBubble(t, "a b c", func(t *testing.T, g *trio) {
+					l := g.leader()
+					behind := g.others(l)[0]
+					behind.shutdown()
+					for i := range 2 * DefaultMaxAppend { // more than the request that is being repeated
+						g.mustPut(l, fmt.Sprint(i))
+					}
+					g.mustPut(l, strings.Repeat("x", size))
+					if by == "snapshot" {
+						if err := l.Compact(); err != nil {
+							t.Fatal(err)
+						}
+					}
+					g.net.Narrow(l.name, behind.name, 32<<10)
+					behind.restart()
+					caughtUp := func() bool { return l.Matched(behind.options.ID) == l.LastIndex() }
+					if !l.poll(t.Context(), 2*time.Minute, caughtUp) {
+						t.Fatalf("it has %d of %d entries", l.Matched(behind.options.ID), l.LastIndex())
+					}
+					g.converge()
+				})
+			})
+		}
+	}
+}
+
+// Only long requests to the peer that has missed deadlines get more time, and not for ever.
+func TestExtensions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &newStreams(nil, "a", time.Second).extensions
+		expect := func(what, peer string, bytes int, want time.Duration) {
+			t.Helper()
+			if got := e.of(peer, bytes); got != want {
+				t.Errorf("%s: %v, want %v", what, got, want)
+			}
+		}
+		e.note("b", 0, time.Second, os.ErrDeadlineExceeded)
+		e.note("b", longRequest, 0, io.EOF)
+		expect("after a lost heartbeat and a closed connection", "b", longRequest, 0)
+		for range 10 {
+			e.note("b", longRequest, time.Minute, os.ErrDeadlineExceeded)
+		}
+		e.note("b", longRequest, 2*time.Second, nil)
+		expect("after a slow answer", "b", longRequest, maxExtension)
+		expect("a heartbeat", "b", 0, 0)
+		expect("another peer", "c", longRequest, 0)
+		e.note("b", longRequest, 0, nil)
+		expect("after a quick answer", "b", longRequest, 0)
+		e.note("b", longRequest, time.Second, os.ErrDeadlineExceeded)
+		expect("after one time-out", "b", longRequest, time.Second)
+		time.Sleep(2 * extensionAge) // virtual
+		expect("much later", "b", longRequest, 0)
 	})
 }
