@@ -28,7 +28,7 @@ import (
 const (
 	// copyPart is how many bytes a part has.
 	copyPart = 4 << 20
-	// copyTimeout bounds the call for one part of a snapshot. The first may have to wait for the
+	// copyTimeout bounds the wait for one part of a snapshot. The first may have to wait for the
 	// snapshot to be taken. If that is too short, the next attempts wait four times as long each,
 	// up to maxCopyWait.
 	copyTimeout = 5 * time.Minute
@@ -235,15 +235,14 @@ func (g *Group) copyState(ctx context.Context, from string, index uint64) error 
 // copyFrom begins to read the snapshot of another member, which has to hold the entry at index.
 func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*SnapshotCopy, error) {
 	began, wait := time.Now(), max(copyTimeout, time.Duration(g.copyWait.Load()))
+	method := methodOf(g.opt.ID, g.opt.Generation, "copy", false) // only data members serve it
 	c, err := CopySnapshot(func(offset uint64) ([]byte, error) {
 		timeout := copyTimeout
 		if offset == 0 {
 			timeout = wait
 		}
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
 		ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), offset)
-		return g.call(ctx, from, "copy", ask)
+		return g.dep.Bus.Fetch(ctx, nodeServer(from), method, ask, timeout)
 	})
 	if err != nil {
 		if time.Since(began) >= wait {

@@ -333,3 +333,27 @@ func TestTakeoverBesideALeftoverWitness(t *testing.T) {
 		})
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// What only the witness has takes half a minute over a link of 256 kbit/s.
+func TestTakeoverCopiesOverANarrowLink(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica, size = 2, 5, 1 << 20
+		lost, witness := c.Node(master).Self(), c.witnessOf(master, groupOf(c, master))
+		do(t, c, master, "SET", "a", strings.Repeat("x", size))
+		await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
+		c.Kill(master, replica)
+		origin := 3
+		if witness == origin {
+			origin = 4
+		}
+		await(t, "REPLICATE", func() bool {
+			return c.Call(origin, "CLUSTER", "REPLICATE", string(lost)).Err == nil
+		})
+		c.Net.Narrow(c.Name(witness), c.Name(origin), 32<<10)
+		beginTakeover(t, c, origin)
+		await(t, "a master", func() bool { return c.Call(origin, "STRLEN", "a").Err == nil })
+		if got := do(t, c, origin, "GET", "a"); len(got) != size {
+			t.Errorf("the value has %d bytes", len(got))
+		}
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -1,9 +1,12 @@
 package bus
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"sync"
+	"time"
 )
 
 // bulkBody is the size from which a call goes over the second connection to
@@ -48,7 +51,30 @@ func (b *Bus) Call(ctx context.Context, serverID, name string, body []byte) ([]b
 	if err != nil {
 		return nil, notSent(err)
 	}
-	return c.call(ctx, name, body)
+	return c.call(ctx, name, body, nil)
+}
+
+// Fetch is Call for a method that only reads, and whose answer may be long. The answer has to begin
+// within limit, and may then take as long as it keeps coming. Small calls do not wait behind it.
+func (b *Bus) Fetch(
+	ctx context.Context, serverID, name string, body []byte, limit time.Duration,
+) ([]byte, error) {
+	if len(body) > MaxBody {
+		return nil, notSent(ErrTooLarge)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
+	c, err := b.callers.get(ctx, route{serverID: serverID, bulk: true})
+	if err != nil {
+		return nil, notSent(cmp.Or(context.Cause(ctx), err))
+	}
+	answer, err := c.call(ctx, name, body, timeout)
+	if errors.Is(err, context.Canceled) {
+		err = cmp.Or(context.Cause(ctx), err)
+	}
+	return answer, err
 }
 
 // CallAddr runs a method of HandleOpen on the node that listens at addr.
@@ -86,7 +112,7 @@ func (b *Bus) callOnce(
 		return nil, notSent(err)
 	}
 	defer c.end()
-	return c.call(ctx, name, body)
+	return c.call(ctx, name, body, nil)
 }
 
 // get returns a live connection for a route, dialing if there is none.

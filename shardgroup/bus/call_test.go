@@ -318,3 +318,36 @@ func TestLongAnswerOnANarrowLink(t *testing.T) {
 		}
 	})
 }
+
+// The limit of Fetch is for the start of the answer, and other calls pass that answer.
+func TestFetchOnANarrowLink(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("c", "a", "key"), f.open("c", "b", "key")
+		b.Handle("echo", echo)
+		b.Handle("long", func(context.Context, bus.Identity, []byte) ([]byte, error) {
+			return make([]byte, 1<<20), nil
+		})
+		b.Handle("hang", func(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, nil
+		})
+		f.net.Narrow("b", "a", 32<<10)
+		fetch := func(method string, want error) {
+			t.Helper()
+			if _, err := a.Fetch(t.Context(), "b:1", method, nil, 5*time.Second); !errors.Is(err, want) {
+				t.Errorf("%s: %v, want %v", method, err, want)
+			}
+		}
+		time.AfterFunc(5*time.Second, func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			if _, err := a.Call(ctx, "b:1", "echo", nil); err != nil {
+				t.Errorf("a call meanwhile: %v", err)
+			}
+		})
+		fetch("long", nil)
+		fetch("hang", context.DeadlineExceeded)
+		time.AfterFunc(10*time.Second, func() { f.net.Cut("b", "a") })
+		fetch("long", bus.ErrConnectionLost)
+	})
+}

@@ -31,14 +31,20 @@ type caller struct {
 	mu      sync.Mutex // guards the rest
 	over    bool
 	nextID  uint64
-	waiting map[uint64]chan frame
+	waiting map[uint64]waiter
+}
+
+// waiter is a call that waits for its answer.
+type waiter struct {
+	answer  chan frame
+	timeout *time.Timer // stopped when the answer begins to arrive; may be nil
 }
 
 // newCaller starts the reader of an outgoing connection.
 func newCaller(b *Bus, conn *link, self Identity) (*caller, error) {
 	c := &caller{
 		bus: b, conn: conn, out: newFrameWriter(conn), self: self, born: time.Now(),
-		ended: make(chan struct{}), waiting: make(map[uint64]chan frame), clock: newPeerClock(),
+		ended: make(chan struct{}), waiting: make(map[uint64]waiter), clock: newPeerClock(),
 	}
 	if !b.spawn(c.read) {
 		_ = conn.Close()
@@ -52,20 +58,24 @@ func (c *caller) read() {
 	defer c.end()
 	in := bufio.NewReader(c)
 	for {
-		f, err := readFrame(in, MaxBody)
+		f, size, err := readHead(in, MaxBody)
 		if err != nil {
 			return
 		}
-		if f.kind == framePong {
-			c.clock.set(f.payload)
-			continue
+		var w waiter
+		if f.kind != framePong {
+			w = c.unregister(f.id)
 		}
-		c.mu.Lock()
-		ch := c.waiting[f.id]
-		delete(c.waiting, f.id)
-		c.mu.Unlock()
-		if ch != nil {
-			ch <- f // buffered: never blocks
+		if w.timeout != nil {
+			w.timeout.Stop()
+		}
+		switch f.payload, err = readPayload(in, size); {
+		case err != nil:
+			return
+		case f.kind == framePong:
+			c.clock.set(f.payload)
+		case w.answer != nil:
+			w.answer <- f // buffered: never blocks
 		}
 	}
 }
@@ -103,9 +113,11 @@ func (c *caller) usable() bool {
 }
 
 // call runs one call. Errors with ErrNotSent: the handler did not run.
-func (c *caller) call(ctx context.Context, name string, body []byte) ([]byte, error) {
+func (c *caller) call(
+	ctx context.Context, name string, body []byte, timeout *time.Timer,
+) ([]byte, error) {
 	for {
-		answer, err := c.once(ctx, name, body)
+		answer, err := c.once(ctx, name, body, timeout)
 		if !errors.Is(err, ErrTooLate) || ctx.Err() != nil {
 			return answer, err
 		}
@@ -115,8 +127,10 @@ func (c *caller) call(ctx context.Context, name string, body []byte) ([]byte, er
 
 // once sends a request and waits for its answer. If it returns ErrTooLate before the deadline, our
 // estimate of the peer's clock is wrong.
-func (c *caller) once(ctx context.Context, name string, body []byte) ([]byte, error) {
-	id, answer, err := c.register()
+func (c *caller) once(
+	ctx context.Context, name string, body []byte, timeout *time.Timer,
+) ([]byte, error) {
+	id, answer, err := c.register(timeout)
 	if err != nil {
 		return nil, notSent(err)
 	}
@@ -141,7 +155,7 @@ func (c *caller) once(ctx context.Context, name string, body []byte) ([]byte, er
 	return f.result()
 }
 
-func (c *caller) register() (uint64, chan frame, error) {
+func (c *caller) register(timeout *time.Timer) (uint64, chan frame, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.over {
@@ -149,14 +163,16 @@ func (c *caller) register() (uint64, chan frame, error) {
 	}
 	c.nextID++
 	ch := make(chan frame, 1)
-	c.waiting[c.nextID] = ch
+	c.waiting[c.nextID] = waiter{ch, timeout}
 	return c.nextID, ch, nil
 }
 
-func (c *caller) unregister(id uint64) {
+func (c *caller) unregister(id uint64) waiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	w := c.waiting[id]
 	delete(c.waiting, id)
+	return w
 }
 
 // await waits for the answer of a call that was sent.

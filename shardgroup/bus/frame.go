@@ -40,7 +40,8 @@ const (
 	frameRoom   = 1024     // bytes around a body: kind, id, method, code, message
 	frameHead   = 4 + 1 + 8
 	readStep    = 64 << 10         // bytes allocated before they have arrived
-	writeLimit  = 10 * time.Second // the longest time allowed for writing a frame
+	writeLimit  = 10 * time.Second // the longest time allowed for writing one step
+	writeStep   = 64 << 10         // bytes of a frame written at once
 	writeFloor  = time.Second      // the shortest, even if the call's deadline is nearer
 )
 
@@ -90,30 +91,43 @@ func decodeCoded(p []byte) (code, msg string, err error) {
 // readFrame reads one frame of at most limit bytes; memory grows with what
 // arrives and not with what the header announces.
 func readFrame(r io.Reader, limit int) (frame, error) {
+	f, size, err := readHead(r, limit)
+	if err == nil {
+		f.payload, err = readPayload(r, size)
+	}
+	return f, err
+}
+
+// readHead reads a frame up to its payload, and returns the size of that.
+func readHead(r io.Reader, limit int) (frame, int64, error) {
 	var head [frameHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return frame{}, err
+		return frame{}, 0, err
 	}
 	d := decoder{b: head[:]}
 	n := int64(d.uint32()) - (frameHead - 4)
 	f := frame{kind: d.byte(), id: d.uint64()}
 	switch {
 	case n < 0:
-		return frame{}, errMalformed
+		return frame{}, 0, errMalformed
 	case n > int64(limit)+frameRoom:
-		return frame{}, fmt.Errorf("frame of %d bytes: %w", n, ErrTooLarge)
-	case n <= readStep:
-		f.payload = make([]byte, n)
-		_, err := io.ReadFull(r, f.payload)
-		return f, err
+		return frame{}, 0, fmt.Errorf("frame of %d bytes: %w", n, ErrTooLarge)
+	}
+	return f, n, nil
+}
+
+func readPayload(r io.Reader, n int64) ([]byte, error) {
+	if n <= readStep {
+		payload := make([]byte, n)
+		_, err := io.ReadFull(r, payload)
+		return payload, err
 	}
 	var buf bytes.Buffer
 	buf.Grow(readStep)
 	if _, err := io.CopyN(&buf, r, n); err != nil {
-		return frame{}, err
+		return nil, err
 	}
-	f.payload = buf.Bytes()
-	return f, nil
+	return buf.Bytes(), nil
 }
 
 // frameWriter writes whole frames of several goroutines to one connection.
@@ -136,8 +150,8 @@ func (w *frameWriter) write(ctx context.Context, f frame) (whole bool, err error
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	deadline := time.Now().Add(writeLimit)
-	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
+	var deadline time.Time
+	if d, ok := ctx.Deadline(); ok {
 		deadline = time.Now().Add(max(time.Until(d), writeFloor))
 	}
 	return w.send(f, deadline)
@@ -155,7 +169,8 @@ func (w *frameWriter) try(f frame) {
 // copiedBytes is how much of a payload is copied, so that it is written together with its head.
 const copiedBytes = 4 << 10
 
-// send writes a frame and releases the write lock.
+// send writes a frame and releases the write lock. Without a deadline it goes on for as long as it
+// makes progress.
 func (w *frameWriter) send(f frame, deadline time.Time) (whole bool, err error) {
 	defer func() { w.lock <- struct{}{} }()
 	copied := min(len(f.payload), copiedBytes)
@@ -164,15 +179,24 @@ func (w *frameWriter) send(f frame, deadline time.Time) (whole bool, err error) 
 	b = append(b, f.kind)
 	b = binary.BigEndian.AppendUint64(b, f.id)
 	b = append(b, f.payload[:copied]...)
-	_ = w.conn.SetWriteDeadline(deadline)
-	n, err := w.conn.Write(b)
-	if err == nil && copied < len(f.payload) {
+	n, err := w.step(b, deadline)
+	for err == nil && n < frameHead+len(f.payload) {
+		rest := f.payload[n-frameHead:]
 		var more int
-		more, err = w.conn.Write(f.payload[copied:])
+		more, err = w.step(rest[:min(len(rest), writeStep)], deadline)
 		n += more
 	}
 	if err != nil {
 		_ = w.conn.Close()
 	}
 	return n == frameHead+len(f.payload), err
+}
+
+// step writes a part of a frame within writeLimit, and before the deadline if there is one.
+func (w *frameWriter) step(b []byte, deadline time.Time) (int, error) {
+	if limit := time.Now().Add(writeLimit); deadline.IsZero() || limit.Before(deadline) {
+		deadline = limit
+	}
+	_ = w.conn.SetWriteDeadline(deadline)
+	return w.conn.Write(b)
 }

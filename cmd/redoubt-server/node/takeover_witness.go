@@ -51,7 +51,7 @@ const (
 	methodEntries = "node.entries"
 	// methodSnapshot asks for a part of that witness's snapshot, by the same request.
 	methodSnapshot = "node.snapshot"
-	// entriesTimeout is how long the origin keeps asking for one portion.
+	// entriesTimeout is how long the origin keeps asking for one portion, until it begins to come.
 	entriesTimeout = 10 * time.Second
 	entriesRetry   = 200 * time.Millisecond
 	// openingTimeout is how long it waits for a node that says that it is opening the store, which
@@ -263,9 +263,7 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 	began := time.Now()
 	deadline := began.Add(entriesTimeout)
 	for {
-		ctx, cancel := context.WithTimeout(c.gs.ctx, entriesTimeout)
-		answer, err := c.gs.bus.Call(ctx, c.node.ServerID(), method, body)
-		cancel()
+		answer, err := c.gs.bus.Fetch(c.gs.ctx, c.node.ServerID(), method, body, entriesTimeout)
 		var remote *bus.RemoteError
 		answered := errors.As(err, &remote)
 		switch {
