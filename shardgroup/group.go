@@ -111,6 +111,7 @@ type Group struct {
 
 	hasCaughtUp   atomic.Bool   // see HasCaughtUp
 	caughtUpAfter atomic.Uint64 // Replica.Silences when it last caught up: see MissesWrites
+	dueIndex      atomic.Uint64 // what its leader had applied a while ago: see Lags
 	copyWait      atomic.Int64  // ns: see copyTimeout
 
 	readIndexes readIndexes
@@ -210,6 +211,7 @@ func Open(d Deps, o Options) (*Group, error) {
 		g.member.replica.Store(g.replica)
 		g.wg.Go(g.watchHold)
 		g.wg.Go(g.watchCatchingUp)
+		g.wg.Go(g.watchLag)
 	}
 	if d.Full != nil {
 		g.wg.Go(g.watchDisk)

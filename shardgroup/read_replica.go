@@ -8,6 +8,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
 // How a replica reads. It asks the leader for a read index (Raft thesis, section 6.4) and waits
@@ -64,6 +65,31 @@ func (g *Group) watchCatchingUp() {
 		case <-g.stop:
 			return
 		}
+	}
+}
+
+// lagInterval is how often a replica asks what its leader has applied. Heartbeats do not tell.
+const lagInterval = 3 * time.Second
+
+// Lags reports whether this member lacks what its leader had applied one or two lagIntervals ago.
+func (g *Group) Lags() bool { return g.replica.AppliedIndex() < g.dueIndex.Load() && !g.Leading() }
+
+// watchLag keeps Lags up to date while a data member is open.
+func (g *Group) watchLag() {
+	ctx, cancel := g.untilStop()
+	defer cancel()
+	var latest uint64
+	for g.pause(ctx, replica.UntilAligned(lagInterval)) {
+		g.dueIndex.Store(latest)
+		leader, _ := g.replica.Leader()
+		if leader == "" || leader == g.opt.ServerID {
+			continue
+		}
+		asking, cancel := context.WithTimeout(ctx, lagInterval/2)
+		if body, err := g.call(asking, leader, "applied", nil); err == nil && len(body) == 8 {
+			latest = binary.BigEndian.Uint64(body)
+		}
+		cancel()
 	}
 }
 

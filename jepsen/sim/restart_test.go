@@ -107,6 +107,22 @@ func TestReplicaIsReadyWhenItHasCaughtUp(t *testing.T) {
 	})
 }
 
+// A replica that hears its master all the time is not ready while it is far behind.
+func TestReplicaThatLagsIsNotReady(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		pending := func() string { return c.Info(3, "raft_pending", "INFO") }
+		await(t, "readiness", func() bool { return pending() == "" })
+		c.Net.Narrow(c.Name(0), c.Name(3), 32<<10)
+		do(t, c, 0, "SET", "b", strings.Repeat("x", 1<<20))
+		await(t, "something pending", func() bool { return pending() != "" })
+		c.Net.Narrow(c.Name(0), c.Name(3), 0)
+		await(t, "readiness again", func() bool { return pending() == "" })
+		if db := c.Info(3, "db0", "INFO"); !strings.HasPrefix(db, "keys=1,") {
+			t.Errorf("it is ready with %q", db)
+		}
+	})
+}
+
 func TestChangedPasswordIsSaved(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		do(t, c, 0, "ACL", "SETUSER", "u", "on", ">old")

@@ -348,7 +348,7 @@ func (in *inspector) groupPending() string {
 	if !g.Replica().Restored() {
 		return "this node still applies its log"
 	}
-	if !g.HasCaughtUp() || g.MissesWrites() || g.Replica().Installing() {
+	if !g.HasCaughtUp() || g.MissesWrites() || g.Lags() || g.Replica().Installing() {
 		return "this node has yet to get what it has missed"
 	}
 	if why := witnessPending(m, group, c); why != "" {
