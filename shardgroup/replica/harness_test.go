@@ -279,18 +279,23 @@ func (g *trio) watchLeases() {
 	}
 }
 
+// checkLeases asks the first holder again when it finds a second one. A transfer takes no virtual
+// time, so a whole one may lie between two questions.
 func (g *trio) checkLeases() {
 	g.mu.Lock()
 	members := slices.Clone(g.members)
 	g.mu.Unlock()
-	holders := 0
+	var holder *Replica
 	for _, m := range members {
-		if r := m.running.Load(); r != nil && r.LeaseValid() {
-			holders++
+		r := m.running.Load()
+		if r == nil || !r.LeaseValid() {
+			continue
 		}
-	}
-	if holders > 1 {
-		g.overlap++
+		if holder != nil && holder.LeaseValid() {
+			g.overlap++
+			return
+		}
+		holder = r
 	}
 }
 
