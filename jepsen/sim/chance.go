@@ -60,6 +60,10 @@ const (
 	streamLostPackets = 25
 	streamSlowness    = 26
 	streamOverloads   = 27
+
+	streamFailedSyncs   = 28
+	streamLateFailovers = 29
+	streamSingleFaults  = 30
 )
 
 // drawFrom begins one of the seed's streams.
@@ -105,6 +109,10 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	sortSteps(c.Steps)
 	c.losePower()
 	c.dropUndecidable()
+	c.failedSyncs(length)
+	c.lateFailovers(length)
+	c.singleFaults()
+	sortSteps(c.Steps)
 	return &c.Schedule
 }
 

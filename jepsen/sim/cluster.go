@@ -193,15 +193,17 @@ func (c *Cluster) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func (c *Cluster) Node(i int) *node.Node { return c.hosts[i].node }
 
 // Start brings up the node of host i from its disk.
-func (c *Cluster) Start(i int) error {
-	h := c.hosts[i]
+func (c *Cluster) Start(i int) error { return c.startOn(c.hosts[i], i) }
+
+// startOn is Start on the machine h, which is host i or a clone of it.
+func (c *Cluster) startOn(h *host, i int) error {
 	if h.node != nil {
 		return errors.New("sim: it runs already")
 	}
 	h.disk.Reopen()
 	args := []string{"--port", strconv.Itoa(clientPort), "--bind", h.addr, "--protected-mode", "no",
 		"--enable-debug-command", "yes", "--databases", "16"}
-	own := strings.NewReplacer(itself, h.name, itsZone, "zone-"+strconv.Itoa(i/2%3))
+	own := strings.NewReplacer(itself, c.Name(i), itsZone, "zone-"+strconv.Itoa(i/2%3))
 	for _, arg := range h.args {
 		args = append(args, own.Replace(arg))
 	}
@@ -302,8 +304,9 @@ func (c *Cluster) PowerCut() {
 
 // Wipe empties the data directory of host i and leaves its cluster-config-file, or
 // with all takes both.
-func (c *Cluster) Wipe(i int, all bool) {
-	h := c.hosts[i]
+func (c *Cluster) Wipe(i int, all bool) { c.wipe(c.hosts[i], all) }
+
+func (c *Cluster) wipe(h *host, all bool) {
 	old := h.disk
 	h.disk = c.newDisk()
 	if all {

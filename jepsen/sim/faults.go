@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+	"strconv"
 	"time"
 )
 
@@ -471,5 +473,47 @@ func (c *chance) wrongBits(length time.Duration) {
 			c.add(at, KindWipe, peer, nil, 0)
 			c.add(at+c.between(0, 300), KindStart, peer, nil, 0)
 		}
+	}
+}
+
+// failedSyncs lets a single sync fail, and the power soon after, in one of four schedules that have
+// losses of power. A disk that goes on failing would end even a node that overlooks one error.
+func (c *chance) failedSyncs(length time.Duration) {
+	c.drawFrom(streamFailedSyncs)
+	if !c.has(KindPower) || !c.one(4) {
+		return
+	}
+	for at := c.between(500, 10000); at < length; at += c.between(5000, 30000) {
+		hosts := c.some(1 + c.IntN(2))
+		c.burst(at)
+		c.add(at, KindSyncFail, hosts, nil, 0)
+		at += c.between(10, 600)
+		c.add(at, KindPower, hosts, nil, 0)
+		c.add(at, KindDisk, hosts, nil, c.Disk)
+		c.add(at+c.down(), KindStart, hosts, nil, 0)
+	}
+}
+
+// lateFailovers lets a master's TimeoutNow come about when its replica begins an election by
+// itself, in one schedule of four. Half the time another host is told to join the group just then.
+func (c *chance) lateFailovers(length time.Duration) {
+	c.drawFrom(streamLateFailovers)
+	if c.Hosts == c.Masters || !c.one(4) {
+		return
+	}
+	election := 500 // ms
+	if i := slices.Index(c.Args, "--cluster-node-timeout"); i >= 0 {
+		timeout, _ := strconv.Atoi(c.Args[i+1])
+		election = timeout / 2
+	}
+	for at := c.between(500, 10000); at < length; at += c.between(3000, 15000) {
+		h := c.Masters + c.IntN(c.Hosts-c.Masters)
+		one, others := []int{h}, c.everybody(false, h)
+		if c.one(2) {
+			c.add(at-c.between(0, 300), KindReplicate, []int{c.anyHost()}, one, 0)
+		}
+		c.add(at, KindDelay, others, one, max(c.Trip, 2*leasePoll))
+		c.add(at, KindLateFailover, one, nil, c.between(election/2, election*5/4))
+		c.add(at+leaseWait, KindDelay, others, one, c.Trip)
 	}
 }

@@ -81,14 +81,16 @@ func NewNemesis(c *Cluster, s *Schedule) *Nemesis {
 	}
 }
 
-// Play does all steps, each at its time or as soon after it as those before allow.
+// Play does all steps, each at its time or as soon after it as those before allow. It leaves out
+// the single faults.
 func (n *Nemesis) Play() {
 	all := append(n.hosts(), theClient)
 	n.delay(all, all, n.schedule.Trip)
 	for _, h := range n.hosts() {
 		n.setDisk(h, n.schedule.Disk)
 	}
-	for todo := slices.Clone(n.schedule.Steps); len(todo) > 0; todo = todo[1:] {
+	todo := slices.DeleteFunc(slices.Clone(n.schedule.Steps), Step.isSingle)
+	for ; len(todo) > 0; todo = todo[1:] {
 		if due := n.passUntilAmbush(n.began.Add(todo[0].At)); due != nil {
 			todo = append(due, todo...)
 			sortSteps(todo)
@@ -366,6 +368,19 @@ func (n *Nemesis) setDisk(h int, d time.Duration) {
 func (n *Nemesis) failDisk(h int) {
 	n.failing[h], n.suspect[h] = true, true
 	n.c.hosts[h].disk.SetFault(func(string, string) error { return errDisk })
+}
+
+// failSync fails the next synced write to one of a host's logs, and no other.
+func (n *Nemesis) failSync(h int) {
+	n.failing[h], n.suspect[h] = true, true
+	var failed atomic.Bool
+	n.c.hosts[h].disk.SetFault(func(what, _ string) error {
+		time.Sleep(n.schedule.Disk)
+		if what == "log" && !failed.Swap(true) {
+			return errDisk
+		}
+		return nil
+	})
 }
 
 // fillDisk leaves a host's disk its reserve, which is enough for logs, votes and the cluster config

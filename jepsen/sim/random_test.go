@@ -119,6 +119,9 @@ func (r *run) play(t *testing.T) {
 	if !Until(settleLimit, func() bool { return c.level() == slotmap.NewestLevel }) {
 		r.wrong(t, "the cluster stays at level %d", c.level())
 	}
+	if !t.Failed() {
+		r.n.PlaySingleFaults()
+	}
 	r.n.speedUp()
 	r.load.Stop()
 	r.traffic.Stop()

@@ -23,8 +23,8 @@ import (
 //  4. Every 20 ms it checks that no slot has two masters and no term two leaders (owners.go), and
 //     that a majority of disks has what a master has applied (copies.go). It restarts nodes that
 //     have ended, and complains if no fault explains their end.
-//  5. It ends all faults. Then every group has to take writes again, the cluster has to settle, and
-//     every key is read once more.
+//  5. It ends all faults. Then every group has to take writes again, and the cluster has to settle.
+//     The single faults follow (single.go), and every key is read once more.
 //  6. The histories are judged, outside virtual time.
 //
 // The seed decides the steps, not how goroutines interleave. So a schedule that has failed may have
@@ -82,6 +82,7 @@ const (
 	KindBulk      Kind = "bulk"     // the same with large writes
 	KindDisk      Kind = "disk"     // writes of Hosts take D
 	KindDiskFail  Kind = "diskfail" // writes of Hosts fail: the node has to end itself
+	KindSyncFail  Kind = "syncfail" // one sync of each of Hosts fails, if it comes before a KindDisk
 	KindDiskFull  Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
 	KindDamage    Kind = "damage"   // a bit goes wrong in each group's files on Hosts
 	KindClock     Kind = "clock"    // wall clocks of Hosts are wrong by D
@@ -104,7 +105,9 @@ const (
 	KindPlant Kind = "plant"
 	// CLUSTER RESET, with D HARD, if the host's groups can bear that
 	KindClear Kind = "clear"
-	KindGive  Kind = "give" // the slot that moves goes to the group of Hosts
+	// KindFailover, and the master's TimeoutNow is held up for D
+	KindLateFailover Kind = "latefailover"
+	KindGive         Kind = "give" // the slot that moves goes to the group of Hosts
 	// KindGive with the slot's keys. If D is not 0 the migration is cancelled after D. If What is a
 	// hash tag, its slot goes instead.
 	KindMigrate Kind = "migrate"
@@ -114,6 +117,11 @@ const (
 	KindClaim   Kind = "claim"   // Hosts, if alone, takes all slots and is written to
 	KindWork    Kind = "work"    // the clients of the workload What begin
 	KindAmbush  Kind = "ambush"  // a fault waits for the state What, for D at most; see states.go
+
+	// The single faults (single.go). If What is "wipe", the node starts without its data.
+	KindClone   Kind = "clone"   // a copy of Hosts starts, whose network comes up after D
+	KindZones   Kind = "zones"   // Hosts and Peers are two zones of three, cut apart for D
+	KindDistant Kind = "distant" // Hosts come back over links that take D
 )
 
 // End is when the last step is over.

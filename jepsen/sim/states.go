@@ -126,7 +126,7 @@ func (n *Nemesis) faultOf(st Step) string {
 		if st.D > n.schedule.Disk {
 			return byDisk
 		}
-	case KindDiskFail, KindDiskFull, KindDamage:
+	case KindDiskFail, KindSyncFail, KindDiskFull, KindDamage:
 		return byDisk
 	}
 	return ""

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -41,6 +42,8 @@ func (n *Nemesis) do(st Step) string {
 		n.load.bulk(st.What, st.D)
 	case KindPlant:
 		return n.plant(st.Hosts)
+	case KindZones:
+		return n.cutZones(st)
 	case KindAmbush:
 		return n.addAmbush(st)
 	case KindWork:
@@ -85,6 +88,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		n.c.slowApply(h, "", st.D)
 	case KindDiskFail:
 		n.failDisk(h)
+	case KindSyncFail:
+		n.failSync(h)
 	case KindDiskFull:
 		n.fillDisk(h)
 	case KindDamage:
@@ -95,6 +100,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		n.command(h, "DEBUG", "SLEEP", seconds(st.D))
 	case KindFailover:
 		n.command(h, "CLUSTER", "FAILOVER")
+	case KindLateFailover:
+		return n.lateFailover(h, st.D)
 	case KindForce:
 		n.command(h, "CLUSTER", "FAILOVER", "FORCE")
 	case KindSave:
@@ -110,6 +117,10 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		n.command(h, "CONFIG", "SET", "cluster-node-timeout", ms)
 	case KindMeet:
 		return n.meet(h, st.Peers[0])
+	case KindClone:
+		return n.clone(st, h)
+	case KindDistant:
+		return n.comeBackDistant(st, h)
 	case KindTakeover:
 		return n.loseMajority(h)
 	case KindRebuild:
@@ -121,6 +132,32 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.member(st, h)
 	}
 	return "done"
+}
+
+// How often, and for how long, lateFailover looks at a master's lease.
+const leasePoll, leaseWait = 2 * time.Millisecond, time.Second
+
+// lateFailover sends CLUSTER FAILOVER to a host. When its master's lease ends, TimeoutNow is on its
+// way, if the link takes longer than leasePoll. The link is then cut for d.
+func (n *Nemesis) lateFailover(h int, d time.Duration) string {
+	if !n.atHome(h) || n.masterOf(h) == h {
+		return "it has no master"
+	}
+	from := n.masterOf(h)
+	master := n.c.Node(from)
+	leased := func(slot uint16) bool { _, ok := master.HoldsLease(slot); return ok }
+	n.command(h, "CLUSTER", "FAILOVER")
+	n.commands.Go(func() {
+		for began := time.Now(); slices.ContainsFunc(n.owners.slots, leased); time.Sleep(leasePoll) {
+			if time.Since(began) >= leaseWait || n.healed.Load() {
+				return
+			}
+		}
+		n.c.Net.Cut(n.name(from), n.name(h))
+		time.Sleep(d)
+		n.c.Net.Heal(n.name(from), n.name(h))
+	})
+	return "sent"
 }
 
 // meet joins the clusters of two hosts. One of the hosts must be in the clients' cluster and stay

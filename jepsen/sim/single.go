@@ -1,0 +1,165 @@
+package sim
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// Single faults. Some promises hold only while nothing else is wrong: a clone finds its original
+// only if that runs, and a node is not marked as failed only if others reach it. So these faults
+// come last, one at a time, in the cluster that the other faults have left, when it has settled.
+// The clients go on, and each fault has a check of its own.
+
+// singleLimit is how long a clone may take to end, and a distant node to come back.
+const singleLimit = 30 * time.Second
+
+// Over slower links a clone misses its original, and a node behind a cut link is marked as failed:
+// see "Cut links" in docs/testing.md.
+const (
+	maxCloneTrip = 50 * time.Millisecond
+	maxZoneTrip  = 10 * time.Millisecond
+)
+
+// isSingle reports whether a step waits until all other faults are over.
+func (st Step) isSingle() bool {
+	return st.Kind == KindClone || st.Kind == KindZones || st.Kind == KindDistant
+}
+
+// singleFaults adds each of them to one schedule in four.
+func (c *chance) singleFaults() {
+	c.drawFrom(streamSingleFaults)
+	add := func(kind Kind, hosts, peers []int, d time.Duration, what string) {
+		if c.one(4) {
+			c.Steps = append(c.Steps, Step{c.End(), kind, hosts, peers, d, what})
+		}
+	}
+	wipe := func() string { return []string{"", byWipe}[c.IntN(2)] }
+	add(KindClone, c.some(1), nil, c.between(0, 4000), wipe())
+	if all := c.Perm(c.Hosts + c.Spares); len(all) >= 3 && c.Trip <= maxZoneTrip {
+		k := 2 + c.IntN(len(all)/3) // a zone of one host, a small zone, and a large one
+		add(KindZones, all[k:], all[1:k], c.between(3000, 6000), "")
+	}
+	add(KindDistant, c.some(1), nil, []time.Duration{50, 90, 125, 130}[c.IntN(4)]*time.Millisecond,
+		wipe())
+}
+
+// PlaySingleFaults plays them in a cluster that has settled, and lets it settle after each.
+func (n *Nemesis) PlaySingleFaults() {
+	for _, st := range n.schedule.Steps {
+		if !st.isSingle() || len(n.Wrong()) > 0 {
+			continue
+		}
+		n.c.deadly.disarm()
+		n.note("%s: %s", st, n.do(st))
+		if err := n.c.SettleAround(time.Minute, n.look); err != nil {
+			n.complain("%v", err)
+		}
+	}
+}
+
+// await is Until, and looks at the nodes meanwhile.
+func (n *Nemesis) await(limit time.Duration, cond func() bool) bool {
+	return Until(limit, func() bool { n.look(); return cond() })
+}
+
+// inAnyMap reports whether cond holds for a node in the map of some host of the clients' cluster.
+func (n *Nemesis) inAnyMap(cond func(*slotmap.Node) bool) bool {
+	return slices.ContainsFunc(n.hosts(), func(h int) bool {
+		return n.atHome(h) && slices.ContainsFunc(n.c.Node(h).Map().Nodes(), cond)
+	})
+}
+
+// hasPeers reports whether a host is in the clients' cluster, and is not all of it.
+func (n *Nemesis) hasPeers(h int) bool { return n.atHome(h) && len(n.c.Node(h).Map().Nodes()) > 1 }
+
+// clone starts a copy of a host's files on a machine whose network comes up late. The copy has to
+// end itself, and must never get into a map.
+func (n *Nemesis) clone(st Step, h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	if len(n.c.Node(h).Map().Nodes()) == 2 && n.c.Node(h).MetaLeader() == n.c.Node(h).Self() {
+		return "its clone would elect itself" // see "Files and full disks" in docs/testing.md
+	}
+	name, original := "10.255.0."+strconv.Itoa(h+1), n.c.hosts[h]
+	clone := &host{name: name, addr: name, disk: original.disk.Copy(), args: original.args}
+	if st.What == byWipe {
+		n.c.wipe(clone, false)
+	}
+	for _, other := range n.c.hosts {
+		n.c.Net.CutBoth(name, other.name)
+		n.c.Net.Delay(name, other.name, min(n.schedule.Trip, maxCloneTrip))
+		n.c.Net.Delay(other.name, name, min(n.schedule.Trip, maxCloneTrip))
+	}
+	if err := n.c.startOn(clone, h); err != nil {
+		n.complain("the clone of host %d cannot be started: %v", h, err)
+		return "failed"
+	}
+	defer clone.node.Kill()
+	n.pass(time.Now().Add(st.D))
+	n.c.Net.HealAll()
+	listed := func() bool { return n.inAnyMap(func(m *slotmap.Node) bool { return m.Host == name }) }
+	n.await(singleLimit, func() bool { return listed() || clone.node.Err() != nil })
+	if err := clone.node.Err(); listed() {
+		n.complain("the clone of host %d has taken its place", h)
+	} else if err == nil || !strings.Contains(err.Error(), "another process runs as this node") {
+		n.complain("the clone of host %d has not found its original: %v", h, err)
+	}
+	return "done"
+}
+
+// cutZones puts the hosts into three zones, and cuts the links between two of them. The third one
+// reaches all nodes, so none may be marked as failed.
+func (n *Nemesis) cutZones(st Step) string {
+	third := n.c.allBut(slices.Concat(st.Hosts, st.Peers)...)
+	if !slices.ContainsFunc(third, n.atHome) {
+		return "the third zone is empty"
+	}
+	for zone, hosts := range [][]int{st.Hosts, st.Peers, third} {
+		for _, h := range hosts {
+			n.command(h, "CONFIG", "SET", "availability-zone", "new-"+strconv.Itoa(zone))
+		}
+	}
+	old := func(m *slotmap.Node) bool { return !strings.HasPrefix(m.Zone, "new-") }
+	if !n.await(time.Minute, func() bool { return !n.inAnyMap(old) && n.c.scattered() == "" }) {
+		n.complain("the cluster does not settle in its new zones: %s", n.c.scattered())
+		return "failed"
+	}
+	n.each(st.Hosts, st.Peers, n.c.Net.CutBoth)
+	defer n.c.Net.HealAll()
+	failed := func(m *slotmap.Node) bool { return m.Failed }
+	if n.await(st.D, func() bool { return n.inAnyMap(failed) }) {
+		n.complain("a node that the third zone reaches is marked as failed")
+	}
+	return "done"
+}
+
+// comeBackDistant restarts a node far from all others, under a new address or without its data. It
+// has to get into the map while it is that far away.
+func (n *Nemesis) comeBackDistant(st Step, h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	one := []int{h}
+	if st.What != byWipe || n.wipe(h) != "done" {
+		if slices.Contains(n.schedule.Args, "--bind") {
+			return "it listens at its first address only"
+		}
+		n.do(Step{Kind: KindMove, Hosts: one})
+	}
+	n.delay(one, n.hosts(), st.D)
+	n.delay(n.hosts(), one, st.D)
+	defer n.delay(n.hosts(), n.hosts(), n.schedule.Trip)
+	n.restart(h)
+	back := func(m *slotmap.Node) bool {
+		return n.atHome(h) && m.ServerID() == n.c.Node(h).ServerID() && m.Host == n.c.IP(h)
+	}
+	if !n.await(singleLimit, func() bool { return n.inAnyMap(back) }) {
+		n.complain("host %d does not come back at round trips of %v", h, 2*st.D)
+	}
+	return "done"
+}
