@@ -17,12 +17,8 @@ import (
 // singleLimit is how long a clone may take to end, and a distant node to come back.
 const singleLimit = 30 * time.Second
 
-// Over slower links a clone misses its original, and a node behind a cut link is marked as failed:
-// see "Cut links" in docs/testing.md.
-const (
-	maxCloneTrip = 50 * time.Millisecond
-	maxZoneTrip  = 10 * time.Millisecond
-)
+// Over slower links a node behind a cut is marked as failed: see "Cut links" in docs/testing.md.
+const maxZoneTrip = 10 * time.Millisecond
 
 // isSingle reports whether a step waits until all other faults are over.
 func (st Step) isSingle() bool {
@@ -92,8 +88,8 @@ func (n *Nemesis) clone(st Step, h int) string {
 	}
 	for _, other := range n.c.hosts {
 		n.c.Net.CutBoth(name, other.name)
-		n.c.Net.Delay(name, other.name, min(n.schedule.Trip, maxCloneTrip))
-		n.c.Net.Delay(other.name, name, min(n.schedule.Trip, maxCloneTrip))
+		n.c.Net.Delay(name, other.name, n.schedule.Trip)
+		n.c.Net.Delay(other.name, name, n.schedule.Trip)
 	}
 	if err := n.c.startOn(clone, h); err != nil {
 		n.complain("the clone of host %d cannot be started: %v", h, err)
