@@ -405,7 +405,8 @@ func (s *state) resume(L *glua.LState) int {
 	return n
 }
 
-// notePanic ends the run at a panic that passes resume: it leaves the resumer's variables open.
+// notePanic ends the run at a panic that passes resume or protect. It may leave the caller's
+// variables open, or values on the other thread, so the state is not used again.
 func (s *state) notePanic() {
 	if p := recover(); p != nil {
 		if s.watch.why == "" {

@@ -3,6 +3,8 @@ package lua_test
 import (
 	"strings"
 	"testing"
+
+	"github.com/redoubtdb/redoubt/fsm/lua"
 )
 
 // gopher-lua's compiler lets the numbers of registers and of labels wrap around. Either leaves a
@@ -140,5 +142,19 @@ func TestYieldInACallback(t *testing.T) {
 		if !strings.Contains(got, "attempt to yield across") {
 			t.Errorf("%s: got %q", call, got)
 		}
+	}
+}
+
+// Results that do not fit on the stack of pcall's caller stay on a thread that is used again.
+func TestFullStackAfterPcall(t *testing.T) {
+	h := newHostWith(t, lua.NewEngineWithMemory(1<<40)) // no state is dropped for its size
+	got := h.eval(`local function many() return 'planted', unpack({}, 1, 7000) end
+		local function deep(...) pcall(many) deep(unpack({}, 1, 3000)) end
+		deep()`)
+	if !strings.Contains(got, "stack overflow") {
+		t.Fatalf("the first script: got %q", got)
+	}
+	if got := h.eval("return select(2, pcall(tostring, 42))"); got != bulk("42") {
+		t.Errorf("the next script: got %q", got)
 	}
 }

@@ -196,6 +196,7 @@ func (s *state) protect(L *glua.LState, nargs int) *glua.ApiError {
 		return &glua.ApiError{Object: errNested}
 	}
 	thread := s.shieldThread(s.run.depth)
+	defer s.notePanic() // the values that are moved may not fit on either stack
 	thread.Push(s.shield)
 	L.XMoveTo(thread, nargs+1)
 	s.run.depth++
