@@ -1,7 +1,9 @@
 package lua_test
 
 import (
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm/lua"
@@ -156,5 +158,29 @@ func TestFullStackAfterPcall(t *testing.T) {
 	}
 	if got := h.eval("return select(2, pcall(tostring, 42))"); got != bulk("42") {
 		t.Errorf("the next script: got %q", got)
+	}
+}
+
+// A thread has no watch while it makes a coroutine, and its stack may overflow just then. Each call
+// of creep takes two registers, so one of the two runs finds none free for the new coroutine.
+func TestFullStackAtANewCoroutine(t *testing.T) {
+	for _, extra := range []string{"0", "1"} {
+		h, logged := newHost(t), []string(nil)
+		h.stop = new(atomic.Bool)
+		h.engine.SetLog(func(_ int, text string) {
+			logged = append(logged, text)
+			h.stop.Store(text == "kill me")
+		})
+		h.eval(`local function make(...) local a, b, c, d coroutine.create(...) end
+			local function creep() local pad make(creep) creep() end
+			local function deep(n, ...)
+				if n == 0 then creep() end
+				deep(n - 1, unpack({}, 1, n > 1 and 7900 or 1100 + ARGV[1]))
+			end
+			redis.log(0, select(2, pcall(deep, 34)))
+			pcall(function() redis.log(0, 'kill me') redis.log(0, 'alive') end)`, extra)
+		if !slices.Equal(logged, []string{"user_script:1: stack overflow", "kill me"}) {
+			t.Errorf("with %s more on the stack, the script has logged %q", extra, logged)
+		}
 	}
 }

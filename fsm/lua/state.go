@@ -247,9 +247,11 @@ func (s *state) withStack(L *glua.LState, calls, registers int, f func()) {
 	saved := L.Options
 	L.Options.CallStackSize, L.Options.RegistrySize = calls, registers
 	L.RemoveContext()
+	defer func() { // f may overflow the stack of L, which is used again
+		L.SetContext(s.watch)
+		L.Options = saved
+	}()
 	f()
-	L.SetContext(s.watch)
-	L.Options = saved
 }
 
 // entry is a member of a library.
