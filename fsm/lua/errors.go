@@ -193,6 +193,7 @@ func (s *state) optString(L *glua.LState, i int, missing string) string {
 }
 
 func (s *state) checkNumber(L *glua.LState, i int) float64 {
+	s.tick(L) // a call may have thousands of long strings to convert
 	n, ok := toNumber(L.Get(i))
 	if !ok {
 		s.typeError(L, i, "number")

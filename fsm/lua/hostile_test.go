@@ -205,30 +205,60 @@ local x = ('x'):rep(1e5) redis.call('BEGUN') `
 		"local t = {} t.a = t",
 	} {
 		t.Run(work, func(t *testing.T) {
-			h := newHost(t)
-			h.stop, h.begun = new(atomic.Bool), make(chan struct{})
-			reply := make(chan string, 1)
 			texts := "0" // making them is slow
 			if strings.Contains(work, "texts") {
 				texts = "1e5"
 			}
-			go func() { reply <- h.eval(prologue+"while true do "+work+" end", texts) }()
-			<-h.begun
-			select {
-			case got := <-reply:
-				t.Fatalf("it ended by itself: %.200q", got)
-			case <-time.After(5 * time.Millisecond): // nothing tells that a loop has begun
-			}
-			h.stop.Store(true)
-			select {
-			case got := <-reply:
-				if !strings.HasPrefix(got, "-ERR Script killed by user with SCRIPT KILL...") {
-					t.Errorf("reply %.200q", got)
-				}
-			case <-time.After(20 * time.Second):
-				t.Fatal("it goes on")
-			}
+			mustStop(t, prologue+"while true do "+work+" end", texts)
 		})
+	}
+}
+
+// A single call of a library function can be stopped too, however long it would take.
+func TestStopInOneCall(t *testing.T) {
+	for call, prologue := range map[string]string{
+		// For Go's search the last eight letters have the same hash as eight times x.
+		"s:find(x)":           "local x = ('x'):rep(4e6) local s, x = x .. x, x .. 'ayzhdear'",
+		"math.max(unpack(t))": "local z, t = ('0'):rep(4e6), {} for i = 1, 7000 do t[i] = z end",
+		"table.maxn(t)": `local t = {} for i = 1, 6e4 do t[5e6 + i] = 1 end
+			for i = 1, 6e3 do t[i * 100] = 1 t[i * 100 - 100] = nil end table.remove(t)`,
+	} {
+		t.Run(call, func(t *testing.T) {
+			mustStop(t, prologue+" redis.call('BEGUN') while true do "+call+" end")
+		})
+	}
+}
+
+// A long text is found behind places that have only its beginning.
+func TestFindLongText(t *testing.T) {
+	got := newHost(t).eval(`local x = ('x'):rep(300) local s = 'a' .. x .. 'b' .. x .. 'xc'
+		return table.concat({tostring(s:find(x .. 'd')), s:find(x .. 'c', 2)}, ' ')`)
+	if got != bulk("nil 304 604") {
+		t.Errorf("got %q", got)
+	}
+}
+
+// mustStop tells a script to stop once it has called BEGUN.
+func mustStop(t *testing.T, script string, args ...string) {
+	t.Helper()
+	h := newHost(t)
+	h.stop, h.begun = new(atomic.Bool), make(chan struct{})
+	reply := make(chan string, 1)
+	go func() { reply <- h.eval(script, args...) }()
+	<-h.begun
+	select {
+	case got := <-reply:
+		t.Fatalf("it ended by itself: %.200q", got)
+	case <-time.After(5 * time.Millisecond): // nothing tells that a loop has begun
+	}
+	h.stop.Store(true)
+	select {
+	case got := <-reply:
+		if !strings.HasPrefix(got, "-ERR Script killed by user with SCRIPT KILL...") {
+			t.Errorf("reply %.200q", got)
+		}
+	case <-time.After(20 * time.Second):
+		t.Fatal("it goes on")
 	}
 }
 

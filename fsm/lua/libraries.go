@@ -110,7 +110,9 @@ func (s *state) tabRemove(L *glua.LState) int {
 	if pos < 1 || pos > end {
 		return 0
 	}
-	return push(L, t.Remove(pos))
+	v := t.Remove(pos)
+	dropNils(t, end-1)
+	return push(L, v)
 }
 
 func (s *state) tabSort(L *glua.LState) int {

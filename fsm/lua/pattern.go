@@ -378,7 +378,7 @@ func (s *state) search(L *glua.LState, find bool) int {
 	subject, pattern := s.checkString(L, 1), s.checkString(L, 2)
 	at := min(max(fromEnd(s.optPosition(L, 3, 1), len(subject))-1, 0), len(subject))
 	if find && (glua.LVAsBool(L.Get(4)) || !strings.ContainsAny(pattern, "^$*+?.([%-")) {
-		i := strings.Index(subject[at:], pattern)
+		i := s.index(L, subject[at:], pattern)
 		if i < 0 {
 			return push(L, glua.LNil)
 		}
@@ -397,6 +397,22 @@ func (s *state) search(L *glua.LState, find bool) int {
 		n += m.pushCaptures(start, end)
 	}
 	return n
+}
+
+// index is strings.Index that can be stopped: that one may compare all of text at each position.
+func (s *state) index(L *glua.LState, subject, text string) int {
+	const headBytes = 256
+	head := text[:min(len(text), headBytes)]
+	for at := 0; ; at++ {
+		i := strings.Index(subject[at:], head)
+		if i < 0 {
+			return -1
+		}
+		if at += i; strings.HasPrefix(subject[at:], text) {
+			return at
+		}
+		s.tick(L)
+	}
 }
 
 func (s *state) strGmatch(L *glua.LState) int {

@@ -68,9 +68,7 @@ func (s *state) setIndex(L *glua.LState, t *glua.LTable, i int, v glua.LValue) {
 	switch {
 	case i <= end:
 		t.RawSetInt(i, v)
-		for nils := end - t.Len(); nils > 0; nils-- { // gopher-lua would pass them at each Len
-			t.Remove(-1)
-		}
+		dropNils(t, end)
 	case sparse && farValue(t, i) != glua.LNil:
 		if v == glua.LNil {
 			v = removed
@@ -82,6 +80,14 @@ func (s *state) setIndex(L *glua.LState, t *glua.LTable, i int, v glua.LValue) {
 		t.RawSetH(farKey(i), v)
 	default:
 		s.growArray(L, t, end, i, v)
+	}
+}
+
+// dropNils removes the nils between a table's length and end. gopher-lua would pass them at each
+// Len.
+func dropNils(t *glua.LTable, end int) {
+	for range end - t.Len() {
+		t.Remove(-1)
 	}
 }
 
