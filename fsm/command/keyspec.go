@@ -166,7 +166,7 @@ func (s *Spec) KeyUses(args [][]byte) (uses []KeyUse) {
 		return uses
 	}
 	found, err := s.FindKeys(args)
-	if err != nil {
+	if err != nil || len(found) > 0 && slices.Max(found) >= len(args) { // args may be too few
 		return uses
 	}
 	left := make([]bool, len(args)) // keys whose use is not known yet: there may be a million

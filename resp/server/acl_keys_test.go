@@ -90,3 +90,15 @@ func TestKeysOfUsers(t *testing.T) {
 		}
 	})
 }
+
+// A script may ask about a command without giving its keys.
+func TestCheckOfACommandWithoutKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newScriptFixture(t, "--user", "default", "on", "nopass", "+@all", "~a")
+		defer f.close()
+		c := f.dial()
+		for _, name := range []string{"sort", "sort_ro", "georadius", "xread"} {
+			c.want(":1|", `EVAL "return redis.acl_check_cmd(ARGV[1])" 0 `+name)
+		}
+	})
+}
