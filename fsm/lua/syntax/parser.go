@@ -141,6 +141,7 @@ type parser struct {
 	work      int // see spend
 	functions int // so far
 	breaks    int // likewise
+	branches  int // the elseifs of all open ifs: each is a scope for the compiler
 }
 
 // function is what the parser knows of a function it is in.
@@ -297,6 +298,7 @@ func (p *parser) spend(steps int) {
 
 // resolve tells how a name is reached from the function that is being read.
 func (p *parser) resolve(name string) string {
+	p.spend(p.branches)
 	kind := "local"
 	for f := p.fn; f != nil; f = f.parent {
 		p.spend(1 + len(f.locals))

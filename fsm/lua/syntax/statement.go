@@ -97,12 +97,14 @@ func (p *parser) ifStatement(line int) ast.Stmt {
 			nested := at(&ast.IfStmt{}, p.site(next))
 			s.Else = []ast.Stmt{nested}
 			s = nested
+			p.branches++
 			continue
 		}
 		if p.accept("else") {
 			s.Else = p.block()
 		}
 		p.expectMatch("end", "if", line)
+		p.branches -= branches
 		return first
 	}
 }

@@ -66,6 +66,17 @@ func TestLimits(t *testing.T) {
 	}
 }
 
+// The compiler searches for a name through all the branches before an elseif, in each open if.
+func TestWorkOfBranches(t *testing.T) {
+	open := "if x then " + strings.Repeat("elseif x then ", 999)
+	if _, err := Parse(strings.Repeat(open, 25)+strings.Repeat("end ", 25), "=x"); err == nil {
+		t.Error("nested ones are accepted")
+	}
+	if _, err := Parse(strings.Repeat(open+"end ", 25), "=x"); err != nil {
+		t.Errorf("one after the other: %v", err)
+	}
+}
+
 // The places in a chunk name their operands.
 func TestSites(t *testing.T) {
 	chunk, err := Parse("local a\nlocal function f()\n  return a.b.c(g)\nend", "=x")
