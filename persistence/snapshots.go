@@ -35,7 +35,8 @@ type snapshotDir struct {
 	disposer *disposer
 	log      *slog.Logger
 
-	// publishing is held while a snapshot has its final name but may still fail. Lock it before mu.
+	// publishing is held from a snapshot's rename until its name is synced. If the sync fails the
+	// snapshot is removed, so keepNewest must not take it for the newest. Lock it before mu.
 	publishing sync.Mutex
 
 	mu      sync.Mutex
@@ -227,7 +228,7 @@ func (s *snapshotDir) removeOld() error {
 	return s.removeIf(func(id string) bool { return slices.Contains(old, id) || s.rejected(id) })
 }
 
-// keepNewest is GroupStore.KeepNewestSnapshot.
+// keepNewest removes all intact snapshots but the newest, and frees their space at once.
 func (s *snapshotDir) keepNewest() error {
 	s.publishing.Lock()
 	metas, err := s.List()
@@ -257,8 +258,9 @@ func (s *snapshotDir) removeIf(obsolete func(id string) bool) error {
 	return nil
 }
 
-// remove removes a snapshot. A dump that is being read is unlinked without being truncated, so that
-// its readers can finish.
+// remove durably hides a snapshot, and then has d delete its files; a nil d does so at once. If the
+// sync fails they stay until the next opening: a crash must not leave a part under the old name.
+// A dump that is being read is unlinked without being truncated, so that its readers can finish.
 func (s *snapshotDir) remove(id string, d *disposer) error {
 	s.mu.Lock()
 	isRead := s.readers[id] > 0

@@ -93,7 +93,8 @@ type GroupStore struct {
 	// SyncLog makes the entries that were stored with NoSync durable. It may be called while others
 	// are stored. It is nil if every append is synced.
 	SyncLog func() error
-	// KeepNewestSnapshot removes the older snapshots, and frees their space before it returns.
+	// KeepNewestSnapshot removes the older snapshots. Their space is free when it returns, or, for
+	// one that is being read, when its last reader is closed.
 	KeepNewestSnapshot func() error
 }
 

@@ -22,14 +22,15 @@ import (
 // slotmap.Node.DiskFull. Once any member is full, silent ones count as full too.
 //
 // Without writes no snapshot is ever due, so a disk that the group's own files have filled would
-// stay full. Therefore each member also takes snapshots by these rules (compactor):
+// stay full. Therefore each member also frees space by these rules (compactor):
 //
 //   - There may soon be no room for another snapshot, and the log has grown: it takes one. So does
 //     a witness when a member for which it kept the log has caught up, or when none needs the
 //     snapshot of keys that it holds.
-//   - The disk is full, and the older snapshot takes twice as much as a new one would: it removes
-//     that one, which works even if the reserve is gone. It does not do so earlier, since logs
-//     would take that room too.
+//   - The disk is full, and the older of its two snapshots is twice as large as a new one would be:
+//     it removes the older one, which works even if the reserve is gone. That is safe, since only
+//     the newest snapshot is loaded or sent, unless a start finds it damaged. It waits until a new
+//     one would fit, because the node's logs would use up any room that it freed earlier.
 //   - The disk is full, and half of the keys' bytes have expired or moved away: it replaces all
 //     snapshots that it keeps.
 //   - A snapshot has failed, as it does without room: it tries again after compactRetry.
@@ -218,12 +219,12 @@ func (g *Group) compactForSpace() {
 	}
 }
 
-// compactor takes the snapshots that free space on a member's disk.
+// compactor takes and removes snapshots to free space on a member's disk.
 type compactor struct {
 	g            *Group
 	logBytesLeft uint64    // the log's smallest size since the last compaction
 	peakKeyBytes uint64    // the keys' largest size since all snapshots were replaced
-	compacted    uint64    // how far the log was deletable at the last compaction
+	compactedTo  uint64    // deletableIndex at the start of the last compaction
 	failedAt     time.Time // when a compaction last failed
 }
 
@@ -236,7 +237,8 @@ func (c *compactor) compactIfDue() {
 		return
 	}
 	stored := log + snapshot // the next snapshot takes no more than that
-	index, deletable := g.deletableSince(c.compacted)
+	upTo := g.deletableIndex()
+	deletable := g.deletableBytes(c.compactedTo, upTo)
 	keysShrank := worthReplacing(min(c.peakKeyBytes, stored), keys)
 	canShrink := worthCompacting(max(log-c.logBytesLeft, deletable), snapshot) ||
 		g.witness != nil && deletable >= compactBytes
@@ -246,23 +248,22 @@ func (c *compactor) compactIfDue() {
 	}
 	switch {
 	case keysShrank && full:
-		if c.compact(persistence.DefaultRetainSnapshots, index) {
+		if c.compact(persistence.DefaultRetainSnapshots, upTo) {
 			c.peakKeyBytes = keys
 		}
 	case canShrink && g.ownFull(int(stored)):
-		c.compact(1, index)
+		c.compact(1, upTo)
 	}
 }
 
-// removeOlderSnapshot removes the older snapshot if it is much larger than the keys; on a witness,
-// than the newest snapshot.
-func (c *compactor) removeOlderSnapshot(keys uint64) {
-	g := c.g
-	if g.witness != nil {
-		keys = g.replica.SnapshotBytes()
+// removeOlderSnapshot removes the older snapshot if it is twice as large as the next will be.
+func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
+	g, nextBytes := c.g, keyBytes
+	if g.witness != nil { // it has no keys to measure
+		nextBytes = g.replica.SnapshotBytes()
 	}
 	list, err := g.dep.Store.Snapshots.List()
-	if len(list) > 1 && worthReplacing(uint64(list[1].Size), keys) {
+	if len(list) > 1 && worthReplacing(uint64(list[1].Size), nextBytes) {
 		err = g.dep.Store.KeepNewestSnapshot()
 	}
 	if err != nil {
@@ -271,9 +272,9 @@ func (c *compactor) removeOlderSnapshot(keys uint64) {
 	}
 }
 
-// compact takes a number of snapshots, and reports whether all succeeded. index is how far the log
-// was deletable before the first one.
-func (c *compactor) compact(snapshots int, index uint64) bool {
+// compact takes a number of snapshots, and reports whether all succeeded. upTo is deletableIndex
+// from before the first one, so entries that come meanwhile count towards the next compaction.
+func (c *compactor) compact(snapshots int, upTo uint64) bool {
 	for range snapshots {
 		if err := c.g.replica.Compact(); err != nil {
 			c.failedAt = time.Now()
@@ -281,7 +282,7 @@ func (c *compactor) compact(snapshots int, index uint64) bool {
 			return false
 		}
 	}
-	c.logBytesLeft, c.compacted = c.g.replica.LogBytes(), index
+	c.logBytesLeft, c.compactedTo = c.g.replica.LogBytes(), upTo
 	return true
 }
 
@@ -295,18 +296,24 @@ func (c *compactor) keyBytes() uint64 {
 	return uint64(max(m.Bytes()-fsm.StartupBytes, 0))
 }
 
-// deletableSince returns how far a snapshot would let the log be deleted, and about how many bytes
-// lie between an earlier such index and that. On a witness they include a snapshot that no data
-// member needs any more.
-func (g *Group) deletableSince(earlier uint64) (index, bytes uint64) {
-	if g.witness == nil {
-		index = g.replica.AppliedIndex()
-	} else if index = g.witness.safe.Load(); index > g.replica.SnapshotIndex() {
-		bytes = g.replica.SnapshotBytes()
+// deletableIndex returns the index up to which a snapshot would let the log be deleted.
+func (g *Group) deletableIndex() uint64 {
+	if g.witness != nil {
+		return g.witness.safe.Load()
 	}
-	_, before := g.replica.LogAfter(earlier)
-	_, now := g.replica.LogAfter(index)
-	return index, bytes + before - min(before, now)
+	return g.replica.AppliedIndex()
+}
+
+// deletableBytes estimates the size of the entries in (from, to]. On a witness it adds the newest
+// snapshot if that ends before to: no data member needs its keys, so a marker may replace it.
+func (g *Group) deletableBytes(from, to uint64) uint64 {
+	_, afterFrom := g.replica.LogAfter(from)
+	_, afterTo := g.replica.LogAfter(to)
+	bytes := afterFrom - min(afterFrom, afterTo)
+	if g.witness != nil && g.replica.SnapshotIndex() < to {
+		bytes += g.replica.SnapshotBytes()
+	}
+	return bytes
 }
 
 // worthCompacting reports whether a log has grown by so much that a snapshot, which takes about as
