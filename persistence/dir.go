@@ -77,7 +77,21 @@ func (d *Dir) start() error {
 		return err
 	}
 	d.lock = lock
+	d.sweepSnapshots()
 	return nil
+}
+
+// sweepSnapshots removes the unfinished and the hidden snapshots of all groups. One of them may
+// have filled the disk, and a log may need that space to open. It ignores errors: opening a group
+// does the same again, and reports them.
+func (d *Dir) sweepSnapshots() {
+	names, _ := d.GroupNames()
+	for _, name := range names {
+		path := filepath.Join(d.group(name), snapshotsName)
+		if syncDir(path) == nil { // or a crash could leave a part of a snapshot under its old name
+			_ = sweep(path)
+		}
+	}
 }
 
 // syncNames syncs the directories that hold the node's files and groups; groupFiles.syncNames

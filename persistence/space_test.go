@@ -320,6 +320,38 @@ func TestOpenOnAFullDisk(t *testing.T) {
 	check(t, g.Close())
 }
 
+// The process ends while a snapshot is being written, which has left no room for a log's next
+// segment. The next process frees that room, whichever group it opens first.
+func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
+	for _, waiting := range []string{"g", "other"} {
+		t.Run(waiting, func(t *testing.T) {
+			work := smallDisk(t, 6)
+			d, groups := openTestDir(t, work), map[string]*GroupStore{}
+			for _, name := range []string{"g", "other"} {
+				g, err := d.OpenGroup(name, GroupOptions{})
+				check(t, err)
+				groups[name] = g
+			}
+			space, err := spaceOf(work)
+			check(t, err)
+			sink := beginSnapshot(t, groups["g"].Snapshots, 1, 1)
+			_, err = sink.Write(make([]byte, space.free-minSegmentBytes/2))
+			check(t, err)
+			filling := &raft.Log{Index: 1, Term: 1, Data: make([]byte, minSegmentBytes)}
+			check(t, groups[waiting].Log.StoreLog(filling))
+			eventually(t, "the log waits for space", func() bool {
+				return d.open[waiting].spaceWait.waiting.Load() > 0
+			})
+			check(t, sink.(*snapshotSink).dump.Close()) // as the end of the process does
+			_ = d.Close()                               // it may find no space to note a clean stop
+
+			g, err := openTestDir(t, work).OpenGroup(waiting, GroupOptions{})
+			check(t, err)
+			check(t, g.Log.StoreLogs(entries(2, 2, 1)))
+		})
+	}
+}
+
 // eventuallyRoom waits until the directory has noticed that there is space.
 func eventuallyRoom(t *testing.T, d *Dir) {
 	t.Helper()
