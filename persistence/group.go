@@ -156,7 +156,8 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 		g.snapshots.syncLog = func() error { return g.guard.write("sync log", g.lazy.flush) }
 	}
 	g.log, g.stable = guarded, &guardedStable{stable, g.guard}
-	err = reconcile(g.log, g.snapshots, g.snapshots.damaged())
+	// Without the guard: it would report a full disk to OnFailure, though the caller can try again.
+	err = reconcile(entries, g.snapshots, g.snapshots.damaged())
 	if errors.Is(err, errMissing) {
 		return at(g.path, err)
 	}

@@ -222,7 +222,7 @@ func (m *Memory) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
 	if o.NoSync {
 		store.SyncLog = s.syncLog
 	}
-	if err := reconcile(store.Log, store.Snapshots, 0); err != nil {
+	if err := reconcile(&memoryLog{s}, store.Snapshots, 0); err != nil {
 		s.close()
 		return nil, fmt.Errorf("open group %s: %w", name, err)
 	}

@@ -320,6 +320,31 @@ func TestOpenOnAFullDisk(t *testing.T) {
 	check(t, g.Close())
 }
 
+// The process ends after it has stored a leader's snapshot. The next one has to empty the log, and
+// finds no room for a new segment. That is no failure of the disk, for which the node would end.
+func TestLogIsEmptiedOnAFullDisk(t *testing.T) {
+	work := smallDisk(t, 4)
+	d := openTestDir(t, work)
+	o := GroupOptions{NoSync: true, OnFailure: func(err error) { t.Errorf("failed: %v", err) }}
+	g, err := d.OpenGroup("g", o)
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
+	addSnapshot(t, g.Snapshots, 9, 1, "keys")
+	check(t, g.Close())
+	space, err := spaceOf(work)
+	check(t, err)
+	ballast := filepath.Join(work, "ballast")
+	check(t, os.WriteFile(ballast, make([]byte, space.free-minSegmentBytes/2), 0o600))
+	if _, err := d.OpenGroup("g", o); !IsDiskFull(err) {
+		t.Fatalf("opened, or refused with %v", err)
+	}
+	check(t, os.Remove(ballast))
+	g, err = d.OpenGroup("g", o)
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(10, 11, 1)))
+	checkLog(t, g.Log, 10, 11)
+}
+
 // The process ends while a snapshot is being written, which has left no room for a log's next
 // segment. The next process frees that room, whichever group it opens first.
 func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
