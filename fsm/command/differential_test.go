@@ -210,3 +210,24 @@ func (p *pair) exchange(t *testing.T, key string) {
 		}
 	}
 }
+
+// Newer servers pack values of two lengths differently from Redis 7.0.
+func TestRestoreStreamsOfNewerServers(t *testing.T) {
+	for _, newer := range []redis.Newer{redis.Redis8, redis.Valkey9} {
+		theirs := dial(t, newer.Start(t, "--stream-node-max-bytes", "0"), 2)
+		for _, n := range []int{16_377, 16_378, 16_378, 16_379, 2_097_146, 1} {
+			theirs.do(t, "XADD", "s", "*", "f", strings.Repeat("x", n))
+		}
+		_, payload, _ := strings.Cut(string(theirs.do(t, "DUMP", "s")), "\r\n")
+		ours := newExecutor(t, 2, wallClock)
+		got := ours.do("RESTORE", "s", "0", strings.TrimSuffix(payload, "\r\n"))
+		if string(got) != "+OK\r\n" {
+			t.Fatalf("%s: %s", newer, got)
+		}
+		for _, read := range [][]string{{"XRANGE", "s", "-", "+"}, {"XREVRANGE", "s", "+", "-"}} {
+			if !slices.Equal(ours.do(read...), theirs.do(t, read...)) {
+				t.Errorf("%s: %s differs", newer, read[0])
+			}
+		}
+	}
+}

@@ -6,7 +6,7 @@ package layout
 import "encoding/binary"
 
 // LengthBytes returns the size of the backlen field that ends a listpack element of n bytes. Each
-// byte holds seven bits. As in Redis, all limits but the first are one lower than necessary.
+// byte holds seven bits. As in Redis 7.0, all limits but the first are one lower than necessary.
 func LengthBytes(n int) int {
 	switch {
 	case n < 1<<7:

@@ -80,3 +80,32 @@ func listpackHead(b []byte) (head, error) {
 	}
 	return head{}, corrupt("listpack: element begins with byte %#x", first)
 }
+
+// padLengths returns a listpack in the form of Redis 7.0. Newer servers differ in a backlen of two
+// or more bytes that has all bits set: Redis 7.0 puts a byte of zero before it, and they do not.
+// What is malformed stays so.
+func padLengths(p []byte) []byte {
+	const shortest, allSet = 1<<14 - 1, 0x7F
+	var padded []byte
+	copied := 0
+	for at := listpackHeaderBytes; len(p)-at > shortest; {
+		h, err := listpackHead(p[at:])
+		n := h.size + h.body
+		if err != nil || n >= len(p)-at {
+			break
+		}
+		at += n
+		back := layout.LengthBytes(n)
+		if n >= shortest && back > layout.LengthBytes(n-1) && p[at] == allSet {
+			padded = append(append(padded, p[copied:at]...), 0, 0x80|allSet)
+			copied, back = at+1, back-1
+		}
+		at += back
+	}
+	if padded == nil {
+		return p
+	}
+	padded = append(padded, p[copied:]...)
+	binary.LittleEndian.PutUint32(padded, binary.LittleEndian.Uint32(p)+uint32(len(padded)-len(p)))
+	return padded
+}

@@ -101,7 +101,7 @@ func (s *streamReader) node() {
 	}
 	ms, seq := binary.BigEndian.Uint64(s.a), binary.BigEndian.Uint64(s.a[8:])
 	s.fail(s.readText())
-	s.emit(layout.StreamNode, s.a, ms, seq)
+	s.emit(layout.StreamNode, padLengths(s.a), ms, seq)
 }
 
 func (s *streamReader) group() {
