@@ -690,6 +690,45 @@ func TestVolumeComesBackTooLate(t *testing.T) {
 	})
 }
 
+// A replica has rejoined without its volume, which is then mounted under the running node. Its open
+// logs stay where they are, so the test exchanges only the directory's identity. The node must not
+// take the volume for its own: after a restart it would vote with logs that lack what it has
+// acknowledged.
+func TestVolumeIsMountedUnderTheNode(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		copyIdentity := func(from, to *persistence.Memory) {
+			from.Reopen()
+			b, err := from.ReadFile("identity.json")
+			if err := errors.Join(err, to.WriteFile("identity.json", b)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		volume := c.hosts[2].disk
+		c.Kill(2)
+		c.Wipe(2, false)
+		start(t, c, 2)
+		c.Kill(1)
+		do(t, c, 0, "SET", "a", "1")
+		copyIdentity(volume, c.hosts[2].disk)
+		do(t, c, 0, "ACL", "SETUSER", "alice") // all nodes write their config files
+		if !Until(5*time.Second, func() bool { return c.Node(2).Err() != nil }) {
+			t.Error("the node goes on writing to the volume")
+		}
+		c.KillAll()
+		copyIdentity(c.hosts[2].disk, volume)
+		c.mount(t, 2, volume)
+		back(t, c, 1)
+		if c.Start(2) == nil {
+			t.Error("the node starts with the logs of its former incarnation")
+			Until(time.Minute, func() bool { return c.Master(0) >= 0 })
+		}
+		back(t, c, 0)
+		await(t, "the key is there", func() bool {
+			return !c.all(func(i int) bool { return c.Call(i, "GET", "a").Value.String() != "1" })
+		})
+	})
+}
+
 // A node is restored from a copy that is older than the loss of its disk. It says so, also without
 // the data directory, and its advice works.
 func TestCopyFromBeforeALostDisk(t *testing.T) {

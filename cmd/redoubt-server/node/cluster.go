@@ -253,7 +253,9 @@ func samePeers(a, b *slotmap.Map) bool {
 // trySaveMap writes the config file; false means that it cannot be written now.
 func (gs *groups) trySaveMap() bool {
 	err := gs.saveMap()
-	if err != nil {
+	if errors.Is(err, errOtherDirectory) {
+		gs.fail(err) // its members would write their snapshots there
+	} else if err != nil {
 		gs.log.Error("the cluster config file cannot be written", "error", err)
 	}
 	return err == nil

@@ -68,13 +68,34 @@ func (i *identity) amend(change func(r *record)) error {
 	if i.resetErr != nil {
 		return i.resetErr
 	}
+	if err := i.checkDirectory(); err != nil {
+		return err
+	}
 	next := *i.record()
 	change(&next)
-	if err := save(i.storage, &next); err != nil {
+	write := saveConfig // a directory that was emptied under this node has to stay empty
+	if i.record().provisional {
+		write = save
+	}
+	if err := write(i.storage, &next); err != nil {
 		return err
 	}
 	i.current.Store(&next)
 	return nil
+}
+
+// errOtherDirectory is returned when the data directory is not the one that this node began with.
+var errOtherDirectory = errors.New("the data directory was exchanged under the running node, " +
+	"perhaps by mounting a volume: start the node again")
+
+// checkDirectory refuses the data directory of another incarnation. Its logs lack what this one has
+// acknowledged, and may have the last copy of other keys. The caller holds mu.
+func (i *identity) checkDirectory() error {
+	disk, err := loadDiskIdentity(i.storage)
+	if disk != nil && slotmap.ServerID(disk.Node, disk.Incarnation) != i.record().serverID() {
+		return errOtherDirectory
+	}
+	return err
 }
 
 // checkWritable writes the config file and the data directory's identity again, as they are.
@@ -84,8 +105,12 @@ func (i *identity) checkWritable() error {
 	}
 	i.mu.lock()
 	defer i.mu.unlock()
-	if stored := i.record().stored; stored != nil { // amend has written nothing
-		return saveConfig(i.storage, stored)
+	if i.record().provisional { // amend has written nothing
+		b, err := i.storage.LoadConfig()
+		if err != nil {
+			return err
+		}
+		return i.storage.SaveConfig(b)
 	}
 	disk, err := loadDiskIdentity(i.storage)
 	if err != nil || disk == nil {
@@ -103,22 +128,10 @@ func (i *identity) noteJoin(j openJoin) error {
 	return i.amend(func(r *record) { r.openJoin = j })
 }
 
-// errDataAreBack is returned when a volume was mounted under the running node.
-var errDataAreBack = errors.New("the data directory was empty when this node started, " +
-	"and is not any more: start the node again")
-
 // makeFinal writes a provisional incarnation to the files. After that the data directory of the
 // former one is refused.
 func (i *identity) makeFinal() error {
-	me := i.record()
-	disk, err := loadDiskIdentity(i.storage)
-	switch {
-	case err != nil || me.stored == nil:
-		return err
-	case disk != nil && disk.Incarnation == me.stored.Incarnation:
-		return errDataAreBack
-	}
-	return i.amend(func(r *record) { r.stored = nil })
+	return i.amend(func(r *record) { r.provisional = false })
 }
 
 // move makes this node a member of a cluster, which has taken it in or back.
@@ -126,7 +139,7 @@ func (i *identity) move(cluster, key string, m json.RawMessage) error {
 	return i.amend(func(r *record) {
 		if r.Cluster != cluster {
 			r.noteClusterEnded()
-			r.Replaces, r.LostToo, r.stored = "", nil, nil
+			r.Replaces, r.LostToo, r.provisional = "", nil, false
 		}
 		r.Cluster, r.Key, r.openJoin, r.Map = cluster, key, openJoin{}, m
 		if r.Replaces != "" { // a rebuilt metadata group may not have heard of the new name
@@ -145,6 +158,9 @@ func (i *identity) beginAnew(hard, ended bool) error {
 	i.mu.lock()
 	defer i.mu.unlock()
 	if i.next == nil {
+		if err := i.checkDirectory(); err != nil {
+			return err
+		}
 		before := *i.record()
 		if ended {
 			before.noteClusterEnded()
@@ -187,6 +203,9 @@ func finishReset(s persistence.Storage, r *record) error {
 func (i *identity) noteStore(name string, present bool) error {
 	i.mu.lock()
 	defer i.mu.unlock()
+	if err := i.checkDirectory(); err != nil {
+		return err
+	}
 	return noteStore(i.storage, name, present)
 }
 
@@ -194,6 +213,9 @@ func (i *identity) noteStore(name string, present bool) error {
 func (i *identity) dropStore(name string) error {
 	i.mu.lock()
 	defer i.mu.unlock()
+	if err := i.checkDirectory(); err != nil {
+		return err
+	}
 	return dropStore(i.storage, name)
 }
 
@@ -228,8 +250,8 @@ type record struct {
 
 	Sum uint32 `json:"sum"` // crc32c of the record with Sum 0
 
-	// stored is what the config file still says while Incarnation is provisional: rejoin.go.
-	stored *record
+	// provisional says that no file has Incarnation yet: rejoin.go.
+	provisional bool
 }
 
 // openJoin is a join that is under way: the cluster may have taken this node in already.
@@ -535,7 +557,7 @@ func afterDataLoss(r *record) *record {
 		r.noteClusterEnded()
 		return r.successor(r.Node)
 	}
-	r.stored = new(*r)
+	r.provisional = true
 	if r.Replaces != "" {
 		r.LostToo = append(r.LostToo, r.Incarnation)
 	} else {
@@ -571,19 +593,14 @@ func (d diskIdentity) sum() (uint32, error) {
 	return crc32.Checksum(plain, crc32.MakeTable(crc32.Castagnoli)), err
 }
 
-// save writes the config file first: a crash in between leaves a data directory of an
-// older incarnation, which must not be used under the new one. Nothing is written of a provisional
-// incarnation.
+// save gives the config file and an empty data directory to a new incarnation, unless that is
+// provisional. The config file comes first: after a crash in between the directory counts as lost.
 func save(s persistence.Storage, r *record) error {
-	if r.stored != nil {
+	if r.provisional {
 		return nil
 	}
 	if err := saveConfig(s, r); err != nil {
 		return err
-	}
-	disk, err := loadDiskIdentity(s)
-	if err == nil && disk != nil && disk.Node == r.Node && disk.Incarnation == r.Incarnation {
-		return nil
 	}
 	return saveDiskIdentity(s, &diskIdentity{Node: r.Node, Incarnation: r.Incarnation})
 }

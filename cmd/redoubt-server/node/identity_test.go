@@ -104,7 +104,7 @@ func TestLostDataDirectory(t *testing.T) {
 	if now, _ := lost.LoadConfig(); string(now) != string(before) {
 		t.Errorf("a provisional incarnation has changed the config file to %s", now)
 	}
-	if err := newIdentity(s, r).makeFinal(); !errors.Is(err, errDataAreBack) {
+	if err := newIdentity(s, r).makeFinal(); !errors.Is(err, errOtherDirectory) {
 		t.Errorf("with the volume mounted under the running node: %v", err)
 	}
 	if err := i.makeFinal(); err != nil {
@@ -113,6 +113,50 @@ func TestLostDataDirectory(t *testing.T) {
 	if again := load(t, lost); again.Incarnation != r.Incarnation ||
 		again.Replaces != first.Incarnation {
 		t.Errorf("a restart before it rejoined made it %+v, was %+v", again, r)
+	}
+}
+
+// A volume is mounted under a node that was started without it. Whatever the node does next leaves
+// the volume as it is.
+func TestDirectoryOfAnotherIncarnation(t *testing.T) {
+	for name, use := range map[string]func(*identity) error{
+		"saving the map":   func(i *identity) error { return i.amend(func(*record) {}) },
+		"opening a store":  func(i *identity) error { return i.noteStore("group-g", true) },
+		"removing a store": func(i *identity) error { return i.dropStore("group-g") },
+		"being forgotten":  func(i *identity) error { return i.beginAnew(false, false) },
+		"RESET":            (*identity).checkWritable,
+	} {
+		for _, alone := range []bool{true, false} { // only the other one is provisional
+			volume := persistence.NewMemory()
+			first := load(t, volume)
+			if !alone {
+				clustered(t, volume, first, true)
+			}
+			store, err := volume.OpenGroup("group-g", persistence.GroupOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = store.Close()
+			err = use(newIdentity(volume, load(t, onlyConfig(t, volume))))
+			names, _ := volume.GroupNames()
+			if err == nil || len(names) != 1 || load(t, volume).serverID() != first.serverID() {
+				t.Errorf("%s, alone %t: %v, and the volume has %v", name, alone, err, names)
+			}
+		}
+	}
+}
+
+// An operator empties the data directory first, and restarts the node afterwards.
+func TestDirectoryIsEmptiedUnderTheNode(t *testing.T) {
+	s := persistence.NewMemory()
+	first := load(t, s)
+	clustered(t, s, first, true)
+	emptied := onlyConfig(t, s)
+	if err := newIdentity(emptied, first).amend(func(*record) {}); err != nil {
+		t.Fatal(err)
+	}
+	if load(t, emptied).Incarnation == first.Incarnation {
+		t.Error("the node has lost its votes, and keeps its incarnation")
 	}
 }
 

@@ -85,7 +85,7 @@ func (ms *membership) rejoinAt(addr string) error {
 // changed. The trial asks to replace the new incarnation by itself. That has no effect, and only a
 // committed entry yields the refusal.
 func (ms *membership) confirmIncarnation(addr string, me *record) error {
-	if me.stored == nil {
+	if !me.provisional {
 		return nil
 	}
 	trial := rejoinRequest{Node: me.Node, Old: me.Incarnation, Incarnation: me.Incarnation}
