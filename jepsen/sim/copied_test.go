@@ -362,3 +362,33 @@ func TestReplacedNodeEnds(t *testing.T) {
 		}
 	})
 }
+
+// A master has moved to another machine, and serves there. The map cannot show that, since most
+// nodes are down. The former machine starts with the old files, and answers while it loads them.
+// It must not be taken for the node.
+func TestFormerMachineStartsSlowly(t *testing.T) {
+	const peer, former, moved = 0, 1, 5
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		id, key := c.Node(former).Self(), keyOf(c.firstSlot(former))
+		copyOutOfReach(t, c, former)
+		c.Kill(c.allBut(peer)...)
+		c.Net.HealAll()
+		back(t, c, moved)
+		await(t, "it serves", func() bool { return c.Call(moved, "SET", key, "1").Err == nil })
+		meet(t, c, moved, peer) // which now has the new address
+		if c.Node(peer).Map().Node(id).Host != c.IP(former) {
+			t.Fatal("the map has the new address: this shows nothing")
+		}
+		c.hosts[former].disk.SetFault(func(what, _ string) error {
+			if what == "open" {
+				time.Sleep(4 * time.Second)
+			}
+			return nil
+		})
+		back(t, c, former)
+		if err := c.Node(moved).Err(); err != nil {
+			t.Fatalf("the node with the key ends: %v", err)
+		}
+		awaitEndOfCopy(t, c, former)
+	})
+}

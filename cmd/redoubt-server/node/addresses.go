@@ -54,6 +54,8 @@ type addresses struct {
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
+	original  chan string                     // capacity 1; gets the result of findOriginal
+	checked   atomic.Bool                     // findOriginal has found none
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id

@@ -32,6 +32,10 @@ import (
 // refuse nothing, and a copy at an address that the original has left asks for nothing. A copy made
 // while the node was alone has no peers, and is detected at CLUSTER MEET.
 //
+// The process at the map's address may itself be the copy, if the node has moved while there was no
+// metadata leader. So a process stops no move until it has looked for an original (findOriginal). It
+// looks as soon as it answers on the bus, and not only when its keys are loaded.
+//
 // An original that none of them reaches cannot be told from a dead one, and is replaced.
 
 const (
@@ -99,7 +103,7 @@ func (v *addresses) checkMove(listed, moved *slotmap.Node) error {
 		return nil
 	}
 	them := v.whoIsAt(listed.BusAddr())
-	if them.Node != listed.ID || them.Incarnation != listed.Incarnation ||
+	if them.Node != listed.ID || them.Incarnation != listed.Incarnation || them.Unchecked ||
 		them.Location == "" || them.Location == location(moved) {
 		return nil
 	}
@@ -205,29 +209,40 @@ func (v *addresses) endIfRefused(err error) {
 	}
 }
 
-// endIfCopy ends a process that has just started, and returns true, if another one runs as the same
-// node. It asks its peers for the address: the original may have moved since the files were copied.
-func (v *addresses) endIfCopy() bool {
+// findOriginal returns the address of another process that runs as this starting node, "" for none.
+// It asks the peers for the address: the original may have moved since the files were copied.
+func (v *addresses) findOriginal() string {
 	v.askPeers()
-	known := v.topology.Map().Node(v.topology.Self())
-	return known != nil && v.endIfRunsAt(v.newest(known))
+	if known := v.listedAmongPeers(); known != nil {
+		addr := v.newest(known).BusAddr()
+		if them := v.whoIsAt(addr); them.isCopy(known.ID, v.run) {
+			return addr
+		}
+	}
+	v.checked.Store(true)
+	return ""
 }
 
-// endIfOriginalRuns is endIfCopy for later. It goes by the map: a newer address may be a copy's.
+// endIfOriginalRuns ends this process, and returns true, if another one runs as the same node. It
+// goes by the map: a newer address may be a copy's.
 func (v *addresses) endIfOriginalRuns() bool {
-	known := v.topology.Map().Node(v.topology.Self())
-	return known != nil && v.endIfRunsAt(known)
+	known := v.listedAmongPeers()
+	if known == nil {
+		return false
+	}
+	if them := v.whoIsAt(known.BusAddr()); them.Unchecked || !them.isCopy(known.ID, v.run) {
+		return false
+	}
+	v.endAsCopy(known.BusAddr())
+	return true
 }
 
-func (v *addresses) endIfRunsAt(n *slotmap.Node) bool {
-	if len(v.topology.Map().Nodes()) < 2 {
-		return false
+// listedAmongPeers returns this node as the map has it, nil if it is alone or forgotten.
+func (v *addresses) listedAmongPeers() *slotmap.Node {
+	if m := v.topology.Map(); len(m.Nodes()) > 1 {
+		return m.Node(v.topology.Self())
 	}
-	if them := v.whoIsAt(n.BusAddr()); !them.isCopy(n.ID, v.run) {
-		return false
-	}
-	v.endAsCopy(n.BusAddr())
-	return true
+	return nil
 }
 
 func (v *addresses) endAsCopy(original string) {

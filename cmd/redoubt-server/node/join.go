@@ -87,6 +87,7 @@ type nodeInfo struct {
 	// These are for checkMove. Older builds leave them out.
 	Incarnation string `json:"incarnation,omitempty"`
 	Location    string `json:"location,omitempty"`
+	Unchecked   bool   `json:"unchecked,omitempty"` // it is starting, and may be a copy
 }
 
 // invitation asks a node that is alone to join the inviter's cluster.
@@ -165,6 +166,7 @@ func (ms *membership) serveNodeInfo(
 ) ([]byte, error) {
 	h, m := ms.nodeInfo(), ms.topology.Map()
 	h.Incarnation, h.Location = ms.identity.record().Incarnation, ms.addresses.ownLocation()
+	h.Unchecked = !ms.addresses.checked.Load()
 	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
 		h.Listed, h.ListedAt = true, ms.addresses.newest(asker).BusAddr()
 	}

@@ -174,7 +174,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	})
 	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs
 	n.addresses = &addresses{process: p, identity: n.identity, topology: n.topology,
-		forgotten: forgotten}
+		forgotten: forgotten, original: make(chan string, 1)}
 	events := &fsm.Events{}
 	n.shard = &shard{
 		stale: p.staleReplicaReads, sleep: sleep, events: events, topology: n.topology,
@@ -218,6 +218,7 @@ func (n *Node) startCluster() error {
 	}
 	n.bus = b
 	n.membership.handleCalls()
+	n.wg.Go(func() { n.addresses.original <- n.addresses.findOriginal() })
 	n.groups.removeStrayStores()
 	return n.groups.openMeta(n.topology.Map())
 }

@@ -177,10 +177,12 @@ func (ms *membership) resume() {
 		if joining {
 			ms.finishJoining()
 		}
-		if !ms.addresses.endIfCopy() {
-			ms.rejoin()
-			ms.addresses.publishAddress()
+		if addr := <-ms.addresses.original; addr != "" {
+			ms.addresses.endAsCopy(addr)
+			return
 		}
+		ms.rejoin()
+		ms.addresses.publishAddress()
 	})
 }
 
