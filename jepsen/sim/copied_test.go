@@ -392,3 +392,20 @@ func TestFormerMachineStartsSlowly(t *testing.T) {
 		awaitEndOfCopy(t, c, former)
 	})
 }
+
+// One peer refuses a copy, but the metadata leader does not reach the node. The copy takes a while
+// to stop, and must not ask the leader meanwhile.
+func TestRefusedCopyAsksNoFurther(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		master := (leader + 1) % 3
+		id, copied := c.Node(master).Self(), copyOutOfReach(t, c, master)
+		c.Net.CutBoth(c.Name(leader), c.Name(master))
+		back(t, c, copied)
+		await(t, "the copy is refused", func() bool { return c.Node(copied).Err() != nil })
+		replaced := func() bool { return c.Node(leader).Map().Node(id).Host != c.IP(master) }
+		if Until(10*time.Second, replaced) {
+			t.Error("it has taken the node's place")
+		}
+	})
+}

@@ -342,6 +342,9 @@ func (v *addresses) publishAddress() {
 		looking.Go(func() { v.endIfOriginalRuns() })
 		v.tellPeers(v.contacts()...)
 		looking.Wait()
+		if errors.Is(v.Err(), errIsCopy) {
+			return // stopping takes time, and the metadata leader may not reach the original
+		}
 		ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
 		_ = v.putInMap(ctx) // tried again until it is shown
 		cancel()

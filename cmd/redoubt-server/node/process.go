@@ -30,7 +30,7 @@ type process struct {
 	ctx      context.Context // ends with Stop
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
-	failed   chan error // capacity 1: why the node cannot go on
+	failed   atomic.Pointer[error] // why the node cannot go on
 	quit     chan struct{}
 	quitOnce sync.Once
 
@@ -41,7 +41,7 @@ func newProcess(d Deps, cfg *config.Live) *process {
 	p := &process{
 		dep: d, log: d.Logger, config: cfg, newest: cmp.Or(d.Newest, slotmap.NewestLevel),
 		run: newID(incarnationSize), appendFsync: cfg.Load().Storage.AppendFsync,
-		failed: make(chan error, 1), quit: make(chan struct{}),
+		quit: make(chan struct{}),
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
@@ -53,24 +53,18 @@ func (p *process) Done() <-chan struct{} { return p.quit }
 // end closes Done.
 func (p *process) end() { p.quitOnce.Do(func() { close(p.quit) }) }
 
-// Err is why the node failed, nil after SHUTDOWN. It is valid after Done.
+// Err is why the node failed; nil while it runs, and after SHUTDOWN.
 func (p *process) Err() error {
-	select {
-	case err := <-p.failed:
-		p.failed <- err
-		return err
-	default:
-		return nil
+	if err := p.failed.Load(); err != nil {
+		return *err
 	}
+	return nil
 }
 
 // fail ends the node because of a fatal error.
 func (p *process) fail(err error) {
 	p.log.Error("this node cannot go on", "error", err)
-	select {
-	case p.failed <- err:
-	default:
-	}
+	p.failed.CompareAndSwap(nil, &err)
 	p.end()
 }
 
