@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -97,7 +98,9 @@ func (ms *membership) confirmIncarnation(addr string, me *record) error {
 		return errIsCopy
 	}
 	if err := ms.identity.makeFinal(); err != nil {
-		ms.groups.failUnlessFull(err)
+		if !persistence.IsDiskFull(err) {
+			ms.fail(err)
+		}
 		return err
 	}
 	if ms.identity.record().serverID() != me.serverID() {
