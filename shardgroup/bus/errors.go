@@ -31,7 +31,8 @@ var (
 	// ErrWrongNode is returned when another node listens at that address.
 	ErrWrongNode = errors.New("another node answers at that address")
 	// ErrWrongIncarnation is returned when that node lives in another
-	// incarnation: its disk was lost or it was reset.
+	// incarnation: it was reset, or started without its data. In the latter case the former
+	// incarnation may still come back.
 	ErrWrongIncarnation = errors.New("the node has another incarnation")
 	// ErrNoChannel is returned when the peer does not serve that channel.
 	ErrNoChannel = errors.New("no such channel")

@@ -21,20 +21,20 @@ import (
 // its disk. It would shut out the original and go on with the copy, which lacks the writes
 // acknowledged since.
 //
-// So whoever records a node's new address or incarnation first calls the address in the map, and
-// refuses if the node still answers there, and gives another address as its own (checkMove) or has
-// the old incarnation. Each peer does so when it is told an address (learnAddresses), and the
-// metadata leader before it changes the map (checkChange). The refusal names the process that
-// answered, and any other process that gets it exits (endIfRefused). A peer that did not reach the
-// original checks again until the map decides (dropFalseMoves).
+// So whoever records a node's new address or incarnation first calls the address in the map. A new
+// address is refused if the node answers there, and gives another one as its own (checkMove). A new
+// incarnation is refused if the old one answers. Each peer checks when it is told an address
+// (learnAddresses), and the metadata leader before it changes the map (checkChange). The refusal
+// names the process that answered, and any other process that gets it exits (endIfRefused). A peer
+// that did not reach the original checks again until the map decides (dropFalseMoves).
 //
 // A node also looks for itself, when it starts and while it asks for such a change: older builds
 // refuse nothing, and a copy at an address that the original has left asks for nothing. A copy made
 // while the node was alone has no peers, and is detected at CLUSTER MEET.
 //
 // The process at the map's address may itself be the copy, if the node has moved while there was no
-// metadata leader. So a process stops no move until it has looked for an original (findOriginal). It
-// looks as soon as it answers on the bus, and not only when its keys are loaded.
+// metadata leader. So a process stops no move until it has looked for an original (findOriginal).
+// It looks as soon as it answers on the bus, and not only when its keys are loaded.
 //
 // An original that none of them reaches cannot be told from a dead one, and is replaced.
 
@@ -42,8 +42,8 @@ const (
 	// copyTimeout bounds the wait for a connection to an address that a node has left. It is short
 	// because normally no process answers there.
 	copyTimeout = 500 * time.Millisecond
-	// callTrips is more round trips than a call on a new connection takes, with TLS.
-	callTrips = 8
+	// maxRoundTrips bounds the round trips of a call on a new connection, with TLS.
+	maxRoundTrips = 8
 )
 
 // A refusal may pass through several nodes, also of older builds, which keep only its text.
@@ -110,6 +110,7 @@ func (v *addresses) checkMove(listed, moved *slotmap.Node) error {
 	return refuseCopy(listed, them)
 }
 
+// refuseCopy returns the refusal that endIfRefused reads; them has answered at the listed address.
 func refuseCopy(listed *slotmap.Node, them nodeInfo) error {
 	return fmt.Errorf("%w: "+stillRuns+stillRunsFormat, slotmap.ErrBadChange,
 		them.Run, listed.BusAddr(), listed.Moved)
@@ -184,7 +185,7 @@ func (v *addresses) inquire(
 		return nodeInfo{}
 	}
 	_ = c.Close()
-	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout+callTrips*time.Since(began))
+	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout+maxRoundTrips*time.Since(began))
 	defer cancel()
 	body, err := call(ctx, addr, methodNodeInfo, nil)
 	if err != nil || json.Unmarshal(body, &them) != nil {

@@ -48,7 +48,7 @@ func newIdentity(s persistence.Storage, r *record) *identity {
 	return i
 }
 
-// record is what the config file says.
+// record is what the config file says, or will say of a provisional incarnation.
 func (i *identity) record() *record { return i.current.Load() }
 
 // onBus is the name under which this node speaks on the cluster bus.
@@ -60,8 +60,8 @@ func (i *identity) onBus() bus.Identity {
 // key returns the cluster's key.
 func (i *identity) key() string { return i.record().Key }
 
-// amend changes the record and writes it. If the write fails the record in memory stays as it was,
-// so that callers see the difference and try again.
+// amend changes the record and writes it, unless it is provisional. If the write fails the record
+// in memory stays as it was, so that callers see the difference and try again.
 func (i *identity) amend(change func(r *record)) error {
 	i.mu.lock()
 	defer i.mu.unlock()

@@ -5,12 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"time"
 
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
-	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -24,7 +21,8 @@ import (
 // The incarnation is written to the files before the first request that could put it into the map,
 // and only when the metadata group has just answered a trial request (confirmIncarnation). After
 // that the old directory is refused, even if no answer came: the cluster may have accepted the
-// request, would take the old data for lost, and a TAKEOVER would make a second master.
+// request, would take the old data for lost, and a TAKEOVER would make a second master. The
+// operator can still export its keys (saveRescueFile).
 
 // rejoinRequest asks the cluster to replace a node's incarnation. The caller authenticates with the
 // cluster's key, which has survived with the old incarnation in its cluster-config-file.
@@ -187,121 +185,4 @@ func (ms *membership) resume() {
 		ms.rejoin()
 		ms.addresses.publishAddress()
 	})
-}
-
-// leaderlessChecks is how many node time-outs without a metadata leader, or without a leader of its
-// own group, make a node ask the others for their maps.
-const leaderlessChecks = 3
-
-// newerMapLoop asks other nodes for their map while this node knows no leader of the metadata group
-// or of its own group. A node that was forgotten while it was down is in no Raft configuration, so
-// no leader will tell it. A former master with a full disk cannot learn of its successor from a log
-// either. On the metadata leader the loop also exchanges maps with silent nodes.
-//
-// It also asks while the metadata log or a snapshot may wait for a disk that is full or hangs,
-// since the node would otherwise go on with old users and masters. Raft stands still then, so the
-// leader that it names may be a former one, even this node. Adopting a map needs no disk.
-func (ms *membership) newerMapLoop() {
-	leaderless := 0
-	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
-		ms.background(ms.addresses.dropFalseMoves)
-		ms.exchangeMaps()
-		member := ms.topology.metaMember()
-		if member != nil && member.Replica().MayBeStuck() {
-			ms.askPeersForMap(member)
-			continue
-		}
-		if member == nil || len(ms.topology.Map().Nodes()) < 2 ||
-			member.Leader() != "" && !ms.shard.leaderUnknown() {
-			leaderless = 0
-			continue
-		}
-		if leaderless++; leaderless >= leaderlessChecks {
-			ms.findNewerMap(member)
-		}
-	}
-}
-
-// findNewerMap adopts the first newer map of this cluster that another node has. If a metadata
-// leader is known, only that node is asked. Nodes serve only committed maps, so such a map can be
-// trusted even if it says that this node was removed.
-func (ms *membership) findNewerMap(member *metaraft.Member) {
-	if leader := ms.topology.Map().Node(ms.topology.MetaLeader()); leader != nil {
-		if m := ms.fetchMap(member, leader); m != nil {
-			_ = ms.adopt(m) // the leader may have moved to a rebuilt metadata group
-		}
-		return
-	}
-	// There may be a leader after all, if its address or this node's has changed.
-	ms.addresses.tellPeers()
-	ms.askPeersForMap(member)
-}
-
-// askPeersForMap asks one node after the other, until it has adopted a newer map.
-func (ms *membership) askPeersForMap(member *metaraft.Member) {
-	for _, peer := range ms.topology.Map().Nodes() {
-		if peer.ID == ms.topology.Self() {
-			continue
-		}
-		if m := ms.fetchMap(member, peer); m != nil {
-			ms.log.Info("another node has a newer map", "peer", peer.ID, "version", m.Version)
-			if ms.adopt(m) == nil {
-				return
-			}
-		}
-	}
-}
-
-// fetchMap returns a peer's map, nil if it is not newer. It falls back to a call by address if
-// either node does not know the other's incarnation: the peer may have rejoined after losing its
-// data, or a rebuilt metadata group may have missed this node's rejoin. In that case this node has
-// to ask, since the others cannot find it if its address has changed too.
-func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
-	defer cancel()
-	version := ms.topology.Map().Version
-	m, err := member.FetchMap(ctx, peer.ServerID(), version)
-	if err == nil {
-		ms.askForMetaLeader(ctx, peer)
-	}
-	denied := errors.Is(err, bus.ErrDenied)
-	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
-		m, err = ms.mapAtAddress(ctx, peer, version)
-	}
-	now := ms.topology.Map()
-	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
-		return nil
-	}
-	if denied && !ms.topology.lacksThisNode(now, m) {
-		me := ms.identity.record()
-		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
-			ms.logOutdated()
-		}
-		return nil
-	}
-	return m
-}
-
-// askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
-// nor its own group's. See shard.unreachableLeader.
-func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) {
-	if ms.topology.MetaLeader() != "" || !ms.shard.leaderUnknown() {
-		return
-	}
-	state, err := ms.metaStateAtAddress(ctx, peer, stateRequest{Scope: positionOnly})
-	if err == nil && state.Leader != "" {
-		ms.topology.checkedAt.Store(new(time.Now()))
-	}
-}
-
-// mapAtAddress is the committed map of whichever member of the cluster has the address of a node,
-// nil if it is not newer than version.
-func (ms *membership) mapAtAddress(
-	ctx context.Context, n *slotmap.Node, version uint64,
-) (*slotmap.Map, error) {
-	state, err := ms.metaStateAtAddress(ctx, n, stateRequest{Scope: newerMap, Version: version})
-	if err != nil || state.Committed == nil {
-		return nil, err
-	}
-	return slotmap.Decode(state.Committed)
 }

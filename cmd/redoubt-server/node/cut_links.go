@@ -12,6 +12,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
+// Cut links within a data group, which the metadata leader does not see.
+//
 // The metadata leader replaces a witness whose node has failed. But a witness may be silent towards
 // its master alone: the link between the two is cut, or its disk hangs while the metadata group has
 // nothing to write. The group would not survive another failure, so the master has it replaced.
