@@ -409,3 +409,22 @@ func TestRefusedCopyAsksNoFurther(t *testing.T) {
 		}
 	})
 }
+
+// Of two nodes only one votes in the metadata group. Its copy needs nobody to be elected, and must
+// not get to send the other node its old log.
+func TestCopyOfTheOnlyVoter(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		voter := metaLeader(c)
+		copied := copyOutOfReach(t, c, voter)
+		c.Net.HealAll()
+		do(t, c, voter, "ACL", "SETUSER", "alice")
+		startErr := c.Start(copied)
+		other := c.Node(1 - voter)
+		if Until(5*time.Second, func() bool { return other.Err() != nil }) {
+			t.Fatalf("the other node ends: %v", other.Err())
+		}
+		if startErr == nil || !strings.Contains(startErr.Error(), "another process runs") {
+			t.Errorf("the start of the copy: %v", startErr)
+		}
+	})
+}

@@ -54,7 +54,7 @@ type addresses struct {
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
-	original  chan string                     // capacity 1; gets the result of findOriginal
+	original  chan string                     // capacity 1; see checkAtStart
 	checked   atomic.Bool                     // findOriginal has found none
 
 	mu    sync.Mutex               // guards what follows

@@ -210,6 +210,21 @@ func (v *addresses) endIfRefused(err error) {
 	}
 }
 
+// checkAtStart runs findOriginal in the background; resume acts on the result. But in a cluster of
+// two nodes it waits. One of them has the only vote in the metadata group, so its copy would lead
+// at once, and contradict the other one's log.
+func (v *addresses) checkAtStart() error {
+	if len(v.topology.Map().Nodes()) != 2 {
+		v.wg.Go(func() { v.original <- v.findOriginal() })
+		return nil
+	}
+	if addr := v.findOriginal(); addr != "" {
+		v.endAsCopy(addr)
+	}
+	close(v.original)
+	return v.Err()
+}
+
 // findOriginal returns the address of another process that runs as this starting node, "" for none.
 // It asks the peers for the address: the original may have moved since the files were copied.
 func (v *addresses) findOriginal() string {

@@ -218,9 +218,12 @@ func (n *Node) startCluster() error {
 	}
 	n.bus = b
 	n.membership.handleCalls()
-	n.wg.Go(func() { n.addresses.original <- n.addresses.findOriginal() })
 	n.groups.removeStrayStores()
-	return n.groups.openMeta(n.topology.Map())
+	saved := n.topology.Map() // a peer may send a rebuilt map during the check: reconcile follows it
+	if err := n.addresses.checkAtStart(); err != nil {
+		return err
+	}
+	return n.groups.openMeta(saved)
 }
 
 // administration is what the frontend may change.
