@@ -642,6 +642,26 @@ func TestStartWithoutTheVolumes(t *testing.T) {
 	})
 }
 
+// A node that cannot rejoin keeps saying so, but not at each attempt.
+func TestFailedRejoinsDoNotFloodTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logs := &logBuffer{}
+		c := New(3, logs)
+		defer c.Close()
+		if err := c.Form(1); err != nil {
+			t.Fatal(err)
+		}
+		do(t, c, 2, "CLUSTER", "SAVECONFIG")
+		c.KillAll()
+		c.Wipe(2, false)
+		back(t, c, 2)
+		time.Sleep(time.Minute) // it tries to rejoin
+		if n := strings.Count(string(logs.all()), "rejoining the cluster failed"); n < 5 || n > 30 {
+			t.Errorf("%d warnings in a minute", n)
+		}
+	})
+}
+
 // A master gets its volume back when the cluster has taken it in without, unknown to the node. It
 // must not serve from it: a TAKEOVER would make a second master. The rescue file opens the volume
 // apart from the cluster.

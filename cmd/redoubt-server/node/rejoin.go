@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -24,6 +25,9 @@ import (
 // request, would take the old data for lost, and a TAKEOVER would make a second master. The
 // operator can still export its keys (saveRescueFile).
 
+// rejoinLogInterval is the least time between two rounds of attempts whose failures are logged.
+const rejoinLogInterval = 10 * time.Second
+
 // rejoinRequest asks the cluster to replace a node's incarnation. The caller authenticates with the
 // cluster's key, which has survived with the old incarnation in its cluster-config-file.
 type rejoinRequest struct {
@@ -36,14 +40,19 @@ type rejoinRequest struct {
 // new incarnation. It tries every node it ever knew, or has heard of since, as by MEET, until one
 // takes it in, or RESET has made it another node.
 func (ms *membership) rejoin() {
+	var logged time.Time
 	for ms.ctx.Err() == nil && ms.identity.record().Replaces != "" {
+		logDue := time.Since(logged) >= rejoinLogInterval
 		ms.addresses.tellPeers() // also learns the peers' new addresses
 		for _, addr := range append(ms.addresses.contacts(), ms.addresses.peerAddrs()...) {
 			err := ms.rejoinAt(addr)
 			if err == nil || ms.ctx.Err() != nil {
 				break
 			}
-			ms.log.Warn("rejoining the cluster failed, trying on", "peer", addr, "error", err)
+			if logDue {
+				logged = time.Now()
+				ms.log.Warn("rejoining the cluster failed, trying on", "peer", addr, "error", err)
+			}
 		}
 		sleep(ms.ctx, joinRetry)
 	}
