@@ -140,3 +140,26 @@ func TestResetNodeTakesItsPassword(t *testing.T) {
 		})
 	}
 }
+
+// A new replica hears no heartbeats while it is sent a snapshot. It must not say that the group has
+// no leader: operators take that as the sign for a TAKEOVER.
+func TestReplicaThatCopiesSaysSo(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const replica = 2
+		for i := range 100 {
+			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 30_000))
+		}
+		do(t, c, 0, "SAVE")
+		do(t, c, replica, "CLUSTER", "SAVECONFIG")
+		c.Kill(replica)
+		c.Wipe(replica, false)
+		c.Net.Narrow(c.Name(0), c.Name(replica), 256<<10)
+		back(t, c, replica)
+		info := func(field string) string { return c.Info(replica, field, "INFO") }
+		await(t, "a leader", func() bool { return info("raft_leader") != "" })
+		await(t, "no heartbeats", func() bool { return info("raft_leader") == "" })
+		if got := info("raft_pending"); !strings.Contains(got, "copy") {
+			t.Errorf("raft_pending is %q", got)
+		}
+	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
+}

@@ -367,6 +367,9 @@ func (in *inspector) groupPending() string {
 // leaderPending is groupPending for a member that knows no leader. It names TAKEOVER only after the
 // group has had the time for an election.
 func (in *inspector) leaderPending(m *slotmap.Map, g *shardgroup.Group) string {
+	if g.Replica().Installing() { // heartbeats wait behind the snapshot
+		return "this node has yet to copy the group's data"
+	}
 	const why = "the group has no leader"
 	if in.shard.knownLeader() != "" || !masterLostData(m, g) ||
 		g.Replica().LeaderSilence() < detectionTimeouts*in.nodeTimeout() {
