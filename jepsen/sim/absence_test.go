@@ -163,3 +163,23 @@ func TestMasterVanishesInASnapshot(t *testing.T) {
 		}
 	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
 }
+
+// The master has no majority while it sends a snapshot, and asks the receiver for its vote. The
+// snapshot must go on, although each encrypted record takes longer than a node time-out.
+func TestSlowSnapshotOutlastsAnElection(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const master, other, receiver = 0, 1, 2
+		c.Kill(receiver)
+		for i := range 200 { // more than the request that is being repeated
+			do(t, c, master, "SET", strconv.Itoa(i), strings.Repeat("v", 1000))
+		}
+		do(t, c, master, "SAVE")
+		c.Kill(other)
+		c.Net.Narrow(c.Name(master), c.Name(receiver), 32<<10)
+		back(t, c, receiver)
+		await(t, "a write", func() bool { return c.Call(master, "SET", "a", "1").Err == nil })
+		if snapshotIndex(c, receiver) == 0 {
+			t.Error("the receiver has needed no snapshot")
+		}
+	}, "--raft-trailing-entries", "16")
+}

@@ -44,6 +44,17 @@ func (l *link) read(b []byte) (int, error) {
 	return l.seal.in.read(l.Conn, b)
 }
 
+// ReadProgress returns when a Read last had a part of an encrypted record, and went on waiting for
+// the rest; zero if none has. Over a narrow link one record takes seconds.
+func (l *link) ReadProgress() time.Time {
+	if l.seal != nil {
+		if at := l.seal.in.partAt.Load(); at != nil {
+			return *at
+		}
+	}
+	return time.Time{}
+}
+
 func (l *link) write(b []byte) (int, error) {
 	if l.seal == nil {
 		return l.Conn.Write(b)

@@ -8,6 +8,8 @@ import (
 	"encoding/binary"
 	"io"
 	"sync"
+	"sync/atomic"
+	"time"
 )
 
 // What follows a handshake with a secret is encrypted, with keys that only the two ends of that
@@ -109,6 +111,8 @@ type opener struct {
 	buf        []byte
 	start, end int    // buf[start:end] is received but not yet decrypted
 	plain      []byte // decrypted but not yet read
+
+	partAt atomic.Pointer[time.Time] // when a Read last began to wait for the rest of a record
 }
 
 func (o *opener) read(r io.Reader, b []byte) (int, error) {
@@ -119,6 +123,9 @@ func (o *opener) read(r io.Reader, b []byte) (int, error) {
 			return 0, err
 		} else if done {
 			continue
+		}
+		if o.start < o.end {
+			o.partAt.Store(new(time.Now()))
 		}
 		n, err := r.Read(o.buf[o.end:])
 		o.end += n

@@ -365,7 +365,7 @@ func (s *streams) closeAll() {
 // request may take. Connections for entries stay open.
 func (s *streams) closeSilent() {
 	for _, k := range s.all() {
-		if since := k.readSince.Load(); since != nil && time.Since(*since) > s.limit {
+		if k.silence() > s.limit {
 			_ = k.Close()
 		}
 	}
@@ -492,6 +492,22 @@ func (k *stream) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	return n, err
+}
+
+// progressReporter is a connection whose Read may receive bytes long before it returns any. Those
+// of the bus are, since they decrypt whole records.
+type progressReporter interface{ ReadProgress() time.Time }
+
+// silence returns for how long the pending Read has received nothing; 0 if readSince is nil.
+func (k *stream) silence() time.Duration {
+	since := k.readSince.Load()
+	if since == nil {
+		return 0
+	}
+	if c, ok := k.Conn.(progressReporter); ok {
+		return min(time.Since(*since), time.Since(c.ReadProgress()))
+	}
+	return time.Since(*since)
 }
 
 // Write sends a part of a request and puts its deadline off.
