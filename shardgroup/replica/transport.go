@@ -553,8 +553,8 @@ const (
 
 // extensions are added to the deadlines of long requests. A sender does not see the progress of
 // bytes in the network's buffers, so it cannot tell a narrow link from a dead one. It gives up on
-// time, and allows the next attempt twice as long, until a long request is answered in the usual
-// time again. Heartbeats, votes and pipelines get no extension: a dead peer shows there.
+// time, and allows the next attempt twice as long, until a request of that size is answered in the
+// usual time. Heartbeats, votes and pipelines get no extension, so they still detect a dead peer.
 type extensions struct {
 	limit time.Duration // the usual time
 
@@ -562,9 +562,11 @@ type extensions struct {
 	peers map[string]extension
 }
 
+// extension is the additional time for one peer.
 type extension struct {
 	extra time.Duration
-	used  time.Time
+	bytes int       // of the latest request that timed out
+	used  time.Time // when a long request was last sent or ended
 }
 
 // of returns the extension for sending so many bytes to a peer.
@@ -579,7 +581,7 @@ func (e *extensions) of(peer string, bytes int) time.Duration {
 		delete(e.peers, peer)
 		return 0
 	}
-	e.peers[peer] = extension{x.extra, time.Now()}
+	e.peers[peer] = extension{x.extra, x.bytes, time.Now()}
 	return x.extra
 }
 
@@ -590,15 +592,15 @@ func (e *extensions) note(peer string, bytes int, took time.Duration, err error)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	extra := e.peers[peer].extra
+	x := e.peers[peer]
 	switch {
-	case err == nil && took < e.limit:
-		extra = 0
-	case err != nil && took >= e.limit+extra:
-		extra = min(2*extra+e.limit, maxExtension)
+	case err == nil && took < e.limit && bytes >= x.bytes:
+		x.extra = 0
+	case err != nil && took >= e.limit+x.extra:
+		x.extra, x.bytes = min(2*x.extra+e.limit, maxExtension), bytes
 	}
-	e.peers[peer] = extension{extra, time.Now()}
-	if extra == 0 {
+	e.peers[peer] = extension{x.extra, x.bytes, time.Now()}
+	if x.extra == 0 {
 		delete(e.peers, peer)
 	}
 }

@@ -380,6 +380,26 @@ func TestCatchingUpOnANarrowLink(t *testing.T) {
 	}
 }
 
+// Requests of short entries double until one times out, and then begin short again. Their quick
+// answers must not end the extension, or most of the time goes into requests that fail.
+func TestShortEntriesFillANarrowLink(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		const entries, size, rate = 2000, 700, 64 << 10
+		l := g.leader()
+		behind := g.others(l)[0]
+		behind.shutdown()
+		for i := range entries {
+			g.mustPut(l, fmt.Sprintf("%0*d", size, i))
+		}
+		g.net.Narrow(l.name, behind.name, rate)
+		behind.restart()
+		caughtUp := func() bool { return l.Matched(behind.options.ID) == l.LastIndex() }
+		if !l.poll(t.Context(), 2*entries*size*time.Second/rate, caughtUp) {
+			t.Errorf("it has %d of %d entries", l.Matched(behind.options.ID), l.LastIndex())
+		}
+	})
+}
+
 // Only long requests to the peer that has missed deadlines get more time, and not for ever.
 func TestExtensions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
