@@ -37,7 +37,7 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 		f.follow(req.RPCHeader, req.Term, stop)
 	}
 	if f.hasContentOf(req) && !f.exposed.has(hazardInstall) {
-		f.decline(rpc, req, stop)
+		f.decline(rpc, req)
 		return
 	}
 	answer := make(chan raft.RPCResponse, 1)
@@ -179,24 +179,21 @@ func (f *filter) hasContentOf(req *raft.InstallSnapshotRequest) bool {
 }
 
 // decline discards a redundant snapshot and answers with success, unless it shows a rollback.
-func (f *filter) decline(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <-chan struct{}) {
+// Other requests do not wait for its data. To Raft the answer is one that the network has delayed.
+func (f *filter) decline(rpc *raft.RPC, req *raft.InstallSnapshotRequest) {
 	if f.rolledBackBy(req) {
 		rpc.Respond(nil, errFailed)
-		return
-	}
-	read := make(chan struct{})
-	go func() { // it ends with the connection
-		_, _ = io.Copy(io.Discard, rpc.Reader)
-		close(read)
-	}()
-	if _, ok := waitFor(f, read, stop); !ok {
 		return
 	}
 	if !f.awaitSync() { // what we have may not be durable yet, if we led until now
 		rpc.Respond(nil, errFailed)
 		return
 	}
-	rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: header(), Term: req.Term, Success: true}, nil)
+	success := &raft.InstallSnapshotResponse{RPCHeader: header(), Term: req.Term, Success: true}
+	go func() { // it ends with the connection
+		_, _ = io.Copy(io.Discard, rpc.Reader)
+		rpc.Respond(success, nil)
+	}()
 }
 
 // beginAfterSnapshot makes a request that begins at or before our snapshot begin after it. It also

@@ -718,3 +718,28 @@ func TestSnapshotThatIsOvertakenWhenStored(t *testing.T) {
 		}
 	})
 }
+
+// The leader vanishes while it sends a snapshot that the receiver has no use for. The election
+// needs the receiver, and must not wait for the rest.
+func TestElectionDuringARedundantSnapshot(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		g.mustPut(l, "in all")
+		g.converge()
+		if err := l.TakeSnapshot(); err != nil {
+			t.Fatal(err)
+		}
+		data, sender := io.Pipe()
+		defer sender.Close()
+		answer := make(chan raft.RPCResponse, 1)
+		f := g.others(l)[0]
+		g.net.Cut(l.name, f.name)
+		g.mustPut(l, "so that the receiver cannot win")
+		f.filter.entries <- raft.RPC{Command: &l.newestSnapshot().req, Reader: data, RespChan: answer}
+		g.isolate(l)
+		g.mustPut(g.leader(l), "in the next term")
+		if len(answer) > 0 {
+			t.Error("after this answer the rest of the snapshot would be read as a request")
+		}
+	})
+}
