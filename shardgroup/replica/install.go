@@ -128,7 +128,8 @@ type libraryLog struct {
 	placeholder atomic.Uint64 // the index of that entry; 0: there is none
 }
 
-// FirstIndex is where the library begins each compaction. It has no other use for it, but a metric.
+// FirstIndex returns wholePrefix, not the first entry's index. The library (v1.7.3) uses it only as
+// the start of the range that a compaction deletes, and for a metric.
 func (l *libraryLog) FirstIndex() (uint64, error) { return wholePrefix, nil }
 
 // GetLog reads an entry. The placeholder has no term, so it conflicts with every entry.

@@ -194,8 +194,11 @@ func (r *Replica) SnapshotBytes() uint64 { return r.snapshots.size() }
 // those that cannot be read.
 type snapshotStore struct {
 	raft.SnapshotStore
-	damaged func(id string, err error)      // may be nil
-	lastOwn atomic.Pointer[<-chan struct{}] // released of our own that was stored last
+	damaged func(id string, err error) // may be nil
+
+	// ownReleased is closed when the library is done with the latest snapshot that this member has
+	// taken and stored.
+	ownReleased atomic.Pointer[<-chan struct{}]
 
 	mu     sync.Mutex // guards newest and bytes
 	newest position
@@ -308,7 +311,7 @@ type snapshotSink struct {
 	at    position
 	bytes uint64 // written
 
-	released <-chan struct{} // that of the machineSnapshot; nil: the snapshot is a leader's
+	released <-chan struct{} // machineSnapshot.released; nil if a leader has sent the snapshot
 }
 
 // Write writes a part of the snapshot.
@@ -330,20 +333,22 @@ func (s *snapshotSink) Yield() {
 // that was completed last for the newest. As a leader it would then not find the entry before its
 // log, and send snapshots without end to a member that needs the log's first entry.
 //
-// The library records a snapshot only after Close. So a leader's waits here until the library is
-// done with one of our own that was stored just before.
+// The library records a snapshot only after Close. If our own was stored just before a leader's, it
+// could still be recorded last. So Close of a leader's snapshot waits until ours is released. That
+// blocks the library's main loop, which our snapshot no longer needs once it is stored.
 func (s *snapshotSink) Close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		return err
 	}
-	if s.released != nil {
-		s.store.lastOwn.Store(new(s.released)) // before note, or the leader's might miss it
+	own := s.released != nil
+	if own {
+		s.store.ownReleased.Store(new(s.released)) // before note, so that a later Close finds it
 	}
 	if !s.store.note(s.at, s.bytes) {
 		return errOvertaken
 	}
-	if own := s.store.lastOwn.Load(); own != nil && s.released == nil {
-		<-*own
+	if released := s.store.ownReleased.Load(); released != nil && !own {
+		<-*released
 	}
 	return nil
 }

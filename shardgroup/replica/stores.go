@@ -310,7 +310,7 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	}
 	if from == wholePrefix {
 		from = first
-		to, err = l.limit(to)
+		to, err = l.prefixEnd(to)
 	} else {
 		err = l.checkRollback(from)
 	}
@@ -322,12 +322,12 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	return l.stores.check("truncate log", l.inner.DeleteRange(from, to))
 }
 
-// limit returns how far a prefix may be deleted: as far as trailing and retain allow.
+// prefixEnd returns how far a prefix may be deleted: as far as trailing and retain allow.
 //
 // After it has installed a snapshot the library asks to empty the log. That is done unless the log
 // has the snapshot's last entry. Entries that follow another one at that index were never
 // committed, and do not continue the snapshot: see forgetTail.
-func (l *logStore) limit(to uint64) (uint64, error) {
+func (l *logStore) prefixEnd(to uint64) (uint64, error) {
 	last, err := l.LastIndex()
 	if err != nil {
 		return 0, err
@@ -340,7 +340,7 @@ func (l *logStore) limit(to uint64) (uint64, error) {
 			return to, err
 		}
 		to = min(to, snapshot.index)
-	case to > snapshot.index: // an installation that the filter has left, since the member stops
+	case to > snapshot.index: // an installation too: Shutdown has cleared installing early
 		return to, nil
 	}
 	to = min(to, last-min(last, l.trailing()))

@@ -585,7 +585,7 @@ func (e *extensions) of(peer string, bytes int) time.Duration {
 	return x.extra
 }
 
-// note takes the outcome of a request into account.
+// note lengthens a peer's extension after a time-out, and ends it after a quick answer.
 func (e *extensions) note(peer string, bytes int, took time.Duration, err error) {
 	if bytes < longRequest {
 		return
