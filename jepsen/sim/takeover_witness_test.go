@@ -336,6 +336,24 @@ func TestTakeoverBesideALeftoverWitness(t *testing.T) {
 
 // What only the witness has takes half a minute over a link of 256 kbit/s.
 func TestTakeoverCopiesOverANarrowLink(t *testing.T) {
+	testTakeoverOverANarrowLink(t, func(*testing.T, *Cluster, int, int) {})
+}
+
+// The witness is cut off for a moment, and marked as failed, after ten seconds of one answer.
+func TestTakeoverAsksAgainAfterALongAnswerBreaks(t *testing.T) {
+	testTakeoverOverANarrowLink(t, func(t *testing.T, c *Cluster, origin, witness int) {
+		c.Isolate(witness)
+		defer c.Net.HealAll()
+		slot := slotmap.KeySlot([]byte("a"))
+		if Until(7*time.Second, func() bool { return c.Node(origin).Serves(slot) }) {
+			t.Error("the witness was given up")
+		}
+	})
+}
+
+func testTakeoverOverANarrowLink(
+	t *testing.T, meanwhile func(t *testing.T, c *Cluster, origin, witness int),
+) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const master, replica, size = 2, 5, 1 << 20
 		lost, witness := c.Node(master).Self(), c.witnessOf(master, groupOf(c, master))
@@ -351,6 +369,7 @@ func TestTakeoverCopiesOverANarrowLink(t *testing.T) {
 		})
 		c.Net.Narrow(c.Name(witness), c.Name(origin), 32<<10)
 		beginTakeover(t, c, origin)
+		meanwhile(t, c, origin, witness)
 		await(t, "a master", func() bool { return c.Call(origin, "STRLEN", "a").Err == nil })
 		if got := do(t, c, origin, "GET", "a"); len(got) != size {
 			t.Errorf("the value has %d bytes", len(got))

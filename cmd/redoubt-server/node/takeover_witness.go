@@ -55,7 +55,7 @@ const (
 	entriesTimeout = 10 * time.Second
 	entriesRetry   = 200 * time.Millisecond
 	// openingTimeout is how long it waits for a node that says that it is opening the store, which
-	// reads the whole log. That node's disk may hang.
+	// reads the whole log. That node's disk may hang. It also bounds the repeats of broken answers.
 	openingTimeout = 10 * time.Minute
 	// waitWarningInterval is how often the origin logs that it waits for a node.
 	waitWarningInterval = time.Minute
@@ -271,6 +271,8 @@ func (c witnessCopy) ask(method string, r witnessRequest) ([]byte, error) {
 			return answer, nil
 		case answered && slices.Contains(final, remote.Code), errors.Is(err, bus.ErrNoMethod):
 			return nil, fmt.Errorf("%w: %w", errNotDelivered, err)
+		case errors.Is(err, bus.ErrConnectionLost) && time.Since(began) < openingTimeout:
+			deadline = time.Now().Add(entriesTimeout) // a long answer may have used up the time
 		case answered && remote.Code == codeOpening && time.Since(began) < openingTimeout:
 			deadline = time.Now().Add(entriesTimeout)
 			if time.Since(began) > lostNodeTimeout {
