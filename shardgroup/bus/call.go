@@ -51,26 +51,33 @@ func (b *Bus) Call(ctx context.Context, serverID, name string, body []byte) ([]b
 	if err != nil {
 		return nil, notSent(err)
 	}
-	return c.call(ctx, name, body, nil)
+	return c.call(ctx, name, body)
 }
 
-// Fetch is Call for a method that only reads, and whose answer may be long. The answer has to begin
-// within limit, and may then take as long as it keeps coming. Small calls do not wait behind it.
+// Fetch is Call for a method that only reads, and whose answer may be long. It gives up after
+// limit, unless an answer is arriving then: its own, or an earlier one that its own waits behind.
+// In that case it waits as long again. Small calls use another connection.
 func (b *Bus) Fetch(
 	ctx context.Context, serverID, name string, body []byte, limit time.Duration,
 ) ([]byte, error) {
 	if len(body) > MaxBody {
 		return nil, notSent(ErrTooLarge)
 	}
+	check := time.NewTicker(limit)
+	defer check.Stop()
+	dialing, endDial := context.WithTimeout(ctx, limit)
+	defer endDial()
+	c, err := b.callers.get(dialing, route{serverID: serverID, bulk: true})
+	if err != nil {
+		return nil, notSent(err)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timeout := time.AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
-	defer timeout.Stop()
-	c, err := b.callers.get(ctx, route{serverID: serverID, bulk: true})
-	if err != nil {
-		return nil, notSent(cmp.Or(context.Cause(ctx), err))
-	}
-	answer, err := c.call(ctx, name, body, timeout)
+	b.spawn(func() {
+		c.awaitIdle(ctx, check.C)
+		cancel(context.DeadlineExceeded)
+	})
+	answer, err := c.call(ctx, name, body)
 	if errors.Is(err, context.Canceled) {
 		err = cmp.Or(context.Cause(ctx), err)
 	}
@@ -112,7 +119,7 @@ func (b *Bus) callOnce(
 		return nil, notSent(err)
 	}
 	defer c.end()
-	return c.call(ctx, name, body, nil)
+	return c.call(ctx, name, body)
 }
 
 // get returns a live connection for a route, dialing if there is none.

@@ -351,3 +351,31 @@ func TestFetchOnANarrowLink(t *testing.T) {
 		fetch("long", bus.ErrConnectionLost)
 	})
 }
+
+// The answer to a Fetch that was given up comes all the same. If the next one timed out behind it,
+// so would all that follow.
+func TestFetchBehindAnAbandonedAnswer(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("c", "a", "key"), f.open("c", "b", "key")
+		b.Handle("long", func(ctx context.Context, _ bus.Identity, late []byte) ([]byte, error) {
+			if len(late) > 0 {
+				<-ctx.Done()
+			}
+			return make([]byte, 1<<20), nil
+		})
+		f.net.Narrow("b", "a", 32<<10)
+		fetch := func(body string) error {
+			_, err := a.Fetch(t.Context(), "b:1", "long", []byte(body), 10*time.Second)
+			synctest.Wait()
+			return err
+		}
+		if err := fetch("late"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatal(err)
+		}
+		for i := range 3 {
+			if err := fetch(""); err != nil {
+				t.Errorf("attempt %d: %v", i, err)
+			}
+		}
+	})
+}

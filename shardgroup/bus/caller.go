@@ -28,23 +28,19 @@ type caller struct {
 	ended chan struct{} // closed when the connection is of no more use
 	clock *peerClock
 
+	receiving atomic.Bool // an answer has begun to arrive, and is not complete
+
 	mu      sync.Mutex // guards the rest
 	over    bool
 	nextID  uint64
-	waiting map[uint64]waiter
-}
-
-// waiter is a call that waits for its answer.
-type waiter struct {
-	answer  chan frame
-	timeout *time.Timer // stopped when the answer begins to arrive; may be nil
+	waiting map[uint64]chan frame
 }
 
 // newCaller starts the reader of an outgoing connection.
 func newCaller(b *Bus, conn *link, self Identity) (*caller, error) {
 	c := &caller{
 		bus: b, conn: conn, out: newFrameWriter(conn), self: self, born: time.Now(),
-		ended: make(chan struct{}), waiting: make(map[uint64]waiter), clock: newPeerClock(),
+		ended: make(chan struct{}), waiting: make(map[uint64]chan frame), clock: newPeerClock(),
 	}
 	if !b.spawn(c.read) {
 		_ = conn.Close()
@@ -58,24 +54,45 @@ func (c *caller) read() {
 	defer c.end()
 	in := bufio.NewReader(c)
 	for {
-		f, size, err := readHead(in, MaxBody)
+		f, err := c.next(in)
 		if err != nil {
 			return
 		}
-		var w waiter
-		if f.kind != framePong {
-			w = c.unregister(f.id)
-		}
-		if w.timeout != nil {
-			w.timeout.Stop()
-		}
-		switch f.payload, err = readPayload(in, size); {
-		case err != nil:
-			return
-		case f.kind == framePong:
+		if f.kind == framePong {
 			c.clock.set(f.payload)
-		case w.answer != nil:
-			w.answer <- f // buffered: never blocks
+			continue
+		}
+		c.mu.Lock()
+		ch := c.waiting[f.id]
+		delete(c.waiting, f.id)
+		c.mu.Unlock()
+		if ch != nil {
+			ch <- f // buffered: never blocks
+		}
+	}
+}
+
+// next reads a frame, and keeps c.receiving up to date.
+func (c *caller) next(in *bufio.Reader) (frame, error) {
+	c.receiving.Store(false)
+	f, size, err := readHead(in, MaxBody)
+	if err == nil {
+		c.receiving.Store(f.kind != framePong)
+		f.payload, err = readPayload(in, size)
+	}
+	return f, err
+}
+
+// awaitIdle returns at the first tick at which no answer is arriving, or when ctx ends.
+func (c *caller) awaitIdle(ctx context.Context, ticks <-chan time.Time) {
+	for {
+		select {
+		case <-ticks:
+			if !c.receiving.Load() {
+				return
+			}
+		case <-ctx.Done():
+			return
 		}
 	}
 }
@@ -113,11 +130,9 @@ func (c *caller) usable() bool {
 }
 
 // call runs one call. Errors with ErrNotSent: the handler did not run.
-func (c *caller) call(
-	ctx context.Context, name string, body []byte, timeout *time.Timer,
-) ([]byte, error) {
+func (c *caller) call(ctx context.Context, name string, body []byte) ([]byte, error) {
 	for {
-		answer, err := c.once(ctx, name, body, timeout)
+		answer, err := c.once(ctx, name, body)
 		if !errors.Is(err, ErrTooLate) || ctx.Err() != nil {
 			return answer, err
 		}
@@ -127,10 +142,8 @@ func (c *caller) call(
 
 // once sends a request and waits for its answer. If it returns ErrTooLate before the deadline, our
 // estimate of the peer's clock is wrong.
-func (c *caller) once(
-	ctx context.Context, name string, body []byte, timeout *time.Timer,
-) ([]byte, error) {
-	id, answer, err := c.register(timeout)
+func (c *caller) once(ctx context.Context, name string, body []byte) ([]byte, error) {
+	id, answer, err := c.register()
 	if err != nil {
 		return nil, notSent(err)
 	}
@@ -155,7 +168,7 @@ func (c *caller) once(
 	return f.result()
 }
 
-func (c *caller) register(timeout *time.Timer) (uint64, chan frame, error) {
+func (c *caller) register() (uint64, chan frame, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.over {
@@ -163,16 +176,14 @@ func (c *caller) register(timeout *time.Timer) (uint64, chan frame, error) {
 	}
 	c.nextID++
 	ch := make(chan frame, 1)
-	c.waiting[c.nextID] = waiter{ch, timeout}
+	c.waiting[c.nextID] = ch
 	return c.nextID, ch, nil
 }
 
-func (c *caller) unregister(id uint64) waiter {
+func (c *caller) unregister(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := c.waiting[id]
 	delete(c.waiting, id)
-	return w
 }
 
 // await waits for the answer of a call that was sent.
