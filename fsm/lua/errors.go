@@ -33,8 +33,7 @@ func (s *state) raise(L *glua.LState) {
 			break
 		}
 	}
-	// Without a StackTrace gopher-lua would build one, in time quadratic in the depth.
-	panic(&glua.ApiError{Type: glua.ApiErrorRun, Object: value, StackTrace: "-"})
+	panic(&glua.ApiError{Type: glua.ApiErrorRun, Object: value})
 }
 
 // frame returns where the function at a level of the stack is; false if it is none written in Lua.

@@ -1,6 +1,7 @@
 package lua_test
 
 import (
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -182,5 +183,36 @@ func TestFullStackAtANewCoroutine(t *testing.T) {
 		if !slices.Equal(logged, []string{"user_script:1: stack overflow", "kill me"}) {
 			t.Errorf("with %s more on the stack, the script has logged %q", extra, logged)
 		}
+	}
+}
+
+// gopher-lua panics if the stack overflows in a tail call, and again when it traces that stack.
+func TestFullStackAtATailCall(t *testing.T) {
+	got := newHost(t).eval(`local function wide() local a` + strings.Repeat(", a", 150) + ` end
+		local function tail() return wide() end
+		local function deep() local a` + strings.Repeat(", a", 100) + ` tail() deep() end
+		deep()`)
+	if !strings.HasPrefix(got, "-ERR ") {
+		t.Errorf("got %q", got)
+	}
+}
+
+// A trace has a line for each tail call so far. Nothing could stop it, or bound its memory.
+func TestNoTraceAfterManyTailCalls(t *testing.T) {
+	h := newHost(t)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	got := h.eval(`local t = setmetatable({}, {__index = coroutine.yield})
+		local function from(n)
+			if n > 0 then return from(n - 1) end
+			coroutine.wrap(function() return t.a end)()
+		end
+		from(3e5)`)
+	runtime.ReadMemStats(&after)
+	if !strings.HasPrefix(got, "-ERR internal error") {
+		t.Errorf("got %q", got)
+	}
+	if mb := (after.TotalAlloc - before.TotalAlloc) >> 20; mb > 12 {
+		t.Errorf("%d MB were allocated", mb)
 	}
 }

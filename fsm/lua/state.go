@@ -221,8 +221,22 @@ func (s *state) protect(L *glua.LState, nargs int) *glua.ApiError {
 // shielded calls its first argument with the others, with our hook for errors.
 func (s *state) shielded(L *glua.LState) int {
 	L.Panic = s.raise
+	defer withoutTrace()
 	L.Call(L.GetTop()-1, glua.MultRet)
 	return L.GetTop()
+}
+
+// withoutTrace passes a panic on as an error that has a stack trace, so that gopher-lua builds
+// none. That takes time quadratic in the depth and memory for each tail call so far, and may panic.
+func withoutTrace() {
+	if p := recover(); p != nil {
+		e, ok := p.(*glua.ApiError)
+		if !ok {
+			e = &glua.ApiError{Type: glua.ApiErrorPanic}
+		}
+		e.StackTrace = "-"
+		panic(e)
+	}
 }
 
 // shieldThread returns the thread for calls of protect at a depth. Nearly all are at a small one,
