@@ -17,6 +17,8 @@ func (p *parser) block() []ast.Stmt {
 func (p *parser) openScope() (visible int) {
 	p.enter()
 	p.countBlock()
+	// The compiler makes up to three scopes of a block, and passes all open ones after each.
+	p.spend(3 * p.branches)
 	return len(p.fn.locals)
 }
 

@@ -72,6 +72,14 @@ func TestWorkOfBranches(t *testing.T) {
 	if _, err := Parse(strings.Repeat(open, 25)+strings.Repeat("end ", 25), "=x"); err == nil {
 		t.Error("nested ones are accepted")
 	}
+	names := strings.Repeat(open, 4) + strings.Repeat("x() ", 30_000) + strings.Repeat("end ", 4)
+	if _, err := Parse(names, "=x"); err == nil {
+		t.Error("many names in a few nested ones are accepted")
+	}
+	nameless := strings.ReplaceAll(open, "x", "1") // it passes them at the end of each block too
+	if _, err := Parse(strings.Repeat(nameless, 25)+strings.Repeat("end ", 25), "=x"); err == nil {
+		t.Error("nested ones without names are accepted")
+	}
 	if _, err := Parse(strings.Repeat(open+"end ", 25), "=x"); err != nil {
 		t.Errorf("one after the other: %v", err)
 	}
