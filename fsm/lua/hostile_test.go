@@ -229,6 +229,18 @@ func TestStopInOneCall(t *testing.T) {
 	}
 }
 
+// Each store passes the nils behind a table's end, and a reply or "..." may leave very many there.
+// So table.sort must stop while it stores its result: here the kill comes in its last comparison.
+func TestStopWhileStoring(t *testing.T) {
+	h := newHost(t)
+	h.stop = new(atomic.Bool)
+	h.engine.SetLog(func(int, string) { h.stop.Store(true) })
+	got := h.eval("table.sort({0, 0}, redis.log)\nreturn 1")
+	if !strings.HasPrefix(got, "-ERR Script killed") || !strings.Contains(got, "@user_script:1.") {
+		t.Errorf("got %q", got)
+	}
+}
+
 // A long text is found behind places that have only its beginning.
 func TestFindLongText(t *testing.T) {
 	got := newHost(t).eval(`local x = ('x'):rep(300) local s = 'a' .. x .. 'b' .. x .. 'xc'

@@ -64,6 +64,7 @@ func (s *state) rawSet(L *glua.LState, t *glua.LTable, k, v glua.LValue) {
 }
 
 func (s *state) setIndex(L *glua.LState, t *glua.LTable, i int, v glua.LValue) {
+	s.tick(L) // Len passes the nils that a reply or "..." has left behind the end
 	end, sparse := t.Len(), t.Metatable == s.sparse
 	switch {
 	case i <= end:
@@ -126,7 +127,6 @@ func (s *state) setMetatable(L *glua.LState, t *glua.LTable, mt glua.LValue) {
 	}
 	t.Metatable = mt
 	for k := range farKeys(t) {
-		s.tick(L)
 		s.setIndex(L, t, int(k), farValue(t, int(k)))
 		t.RawSetH(k, glua.LNil)
 	}
