@@ -399,7 +399,7 @@ func (s *state) resume(L *glua.LState) int {
 	s.endIfStopped(L)
 	if n > 1 && L.Get(-n) == glua.LFalse {
 		if text, ok := L.Get(-n + 1).(glua.LString); ok {
-			L.Replace(-n+1, s.newString(s.translate(string(text))))
+			L.Replace(-n+1, s.caught(text))
 		}
 	}
 	return n

@@ -20,7 +20,7 @@ type position struct {
 func (s *state) raise(L *glua.LState) {
 	value := L.Get(-1)
 	if text, ok := value.(glua.LString); ok {
-		value = s.newString(s.translate(string(text)))
+		value = s.caught(text)
 	}
 	s.run.raised = position{source: "=[C]", line: -1}
 	levels := 2 // the function that raises, or its caller if that is one of ours
@@ -34,6 +34,16 @@ func (s *state) raise(L *glua.LState) {
 		}
 	}
 	panic(&glua.ApiError{Type: glua.ApiErrorRun, Object: value})
+}
+
+// caught returns the text of an error as scripts see it, and notes a stack overflow. gopher-lua has
+// no other sign of one; a script that forges the text only costs a new state.
+func (s *state) caught(message glua.LString) glua.LString {
+	text := string(message)
+	if strings.HasSuffix(text, "stack overflow") || strings.HasSuffix(text, "registry overflow") {
+		s.run.overflowed = true
+	}
+	return s.newString(s.translate(text))
 }
 
 // frame returns where the function at a level of the stack is; false if it is none written in Lua.

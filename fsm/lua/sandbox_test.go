@@ -2,6 +2,7 @@ package lua_test
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -70,7 +71,7 @@ return out`
 		"math.randomseed(7)", "redis.setresp(3)", "loadstring('x = 1')()",
 		"local t = {} t.t = t return t",
 		"coroutine.wrap(function() coroutine.yield(1) end)()", "error('x')", "pcall(error, {})",
-		"local function r() return r() + 1 end r()", "coroutine.yield()", "redis.call('nosuch')",
+		"coroutine.yield()", "redis.call('nosuch')",
 		"return function() end", "for k in pairs(_G) do pcall(rawset, _G, k, nil) end",
 	} {
 		h.eval(script)
@@ -80,6 +81,12 @@ return out`
 		if got := h.eval("return cjson.encode({{1}})"); got != bulk("[[1]]") {
 			t.Fatalf("%q changes cjson for the next script: %q", script, got)
 		}
+	}
+	h.eval("local function r() return r() + 1 end r()") // the next script gets a new state
+	address := regexp.MustCompile(`\$\d+\r\ntable: 0x[0-9a-f]+`)
+	got := h.eval(probe)
+	if address.ReplaceAllString(got, "") != address.ReplaceAllString(want, "") {
+		t.Fatalf("a stack overflow is seen by the next script:\n%s\n%s", got, want)
 	}
 }
 

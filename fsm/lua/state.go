@@ -71,6 +71,7 @@ type run struct {
 	json   jsonConfig
 
 	registering *registration // while a library registers its functions
+	overflowed  bool          // a stack was full: that may leave any function half done
 }
 
 // newState makes a state with all that scripts see, locked.
@@ -145,7 +146,7 @@ func (s *state) strings(list [][]byte) *glua.LTable {
 
 // end drops what the run has left in the state, and reports whether the state is as before.
 func (s *state) end() (intact bool) {
-	intact = s.watch.why == ""
+	intact = s.watch.why == "" && !s.run.overflowed
 	s.run = run{}
 	s.L.SetTop(0)
 	s.globals.RawSetString("KEYS", glua.LNil)
