@@ -120,7 +120,7 @@ func (s *state) jsonBool(L *glua.LState, setting *bool) int {
 }
 
 func (s *state) jsonSparse(L *glua.LState, c *jsonConfig) int {
-	s.jsonBool(L, &c.sparseConvert)
+	L.Pop(s.jsonBool(L, &c.sparseConvert)) // or its result would stand for a missing argument
 	c.sparseRatio = max(s.optInt(L, 2, c.sparseRatio), 0)
 	c.sparseSafe = max(s.optInt(L, 3, c.sparseSafe), 0)
 	return push(L, glua.LBool(c.sparseConvert), glua.LNumber(c.sparseRatio),

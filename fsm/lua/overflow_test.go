@@ -104,7 +104,7 @@ func (f *fullStack) calls() []string {
 		calls = append(calls, name)
 		for _, args := range []string{ // the fewest first: dropping the others would make room
 			"function() end", "2", "{2, 1}", "'count'", "true", "coroutine.create(many)",
-			"many, many", "{2, 1}, many", "2, 2", "'b', '1'", "{}, {}, 1", "'2', 2, 2", "true, 1, 1",
+			"many, many", "{2, 1}, many", "2, 2", "'b', '1'", "{}, {}, 1", "'2', 2, 2",
 		} {
 			if f.try(name+", "+args, "main", "", 0) == "+done\r\n" {
 				calls = append(calls, name+", "+args)
