@@ -128,7 +128,7 @@ func (s *state) baseNext(L *glua.LState) int {
 func (s *state) basePcall(L *glua.LState) int {
 	s.checkAny(L, 1)
 	if err := s.protect(L, L.GetTop()-1); err != nil {
-		s.endIfStopped(L)
+		s.tick(L)
 		return push(L, glua.LFalse, plainError(err.Object))
 	}
 	L.Insert(glua.LTrue, 1)
@@ -146,13 +146,6 @@ func plainError(v glua.LValue) glua.LValue {
 	return v
 }
 
-// endIfStopped raises the error again if the run must end, so that no script can catch it.
-func (s *state) endIfStopped(L *glua.LState) {
-	if s.watch.why != "" {
-		s.stop(L)
-	}
-}
-
 func (s *state) baseXpcall(L *glua.LState) int {
 	s.checkAny(L, 2)
 	handler := L.Get(2)
@@ -162,11 +155,11 @@ func (s *state) baseXpcall(L *glua.LState) int {
 		L.Insert(glua.LTrue, 1)
 		return L.GetTop()
 	}
-	s.endIfStopped(L)
+	s.tick(L)
 	L.SetTop(0)
 	push(L, handler, err.Object)
 	if err = s.protect(L, 1); err != nil {
-		s.endIfStopped(L)
+		s.tick(L)
 		return push(L, glua.LFalse, err.Object)
 	}
 	return push(L, glua.LFalse, L.Get(1))
@@ -396,7 +389,7 @@ func (s *state) resume(L *glua.LState) int {
 	n := s.co.resume.GFunction(L)
 	s.run.active = s.run.active[:len(s.run.active)-1]
 	L.G.CurrentThread, s.run.nested, s.run.floor = running, nested, floor
-	s.endIfStopped(L)
+	s.tick(L)
 	if n > 1 && L.Get(-n) == glua.LFalse {
 		if text, ok := L.Get(-n + 1).(glua.LString); ok {
 			L.Replace(-n+1, s.caught(text))

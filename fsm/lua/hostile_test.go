@@ -232,10 +232,22 @@ func TestStopInOneCall(t *testing.T) {
 // Each store passes the nils behind a table's end, and a reply or "..." may leave very many there.
 // So table.sort must stop while it stores its result: here the kill comes in its last comparison.
 func TestStopWhileStoring(t *testing.T) {
+	mustStopWithin(t, "table.sort({0, 0}, redis.log)")
+}
+
+// An error passes nested calls of coroutine.wrap with no instruction in between, and each copies
+// its text.
+func TestStopAtTheEndOfACoroutine(t *testing.T) {
+	mustStopWithin(t, "coroutine.wrap(function() return redis.log(0, 0) end)()")
+}
+
+// mustStopWithin kills a call when it logs. It must not get to the next line.
+func mustStopWithin(t *testing.T, call string) {
+	t.Helper()
 	h := newHost(t)
 	h.stop = new(atomic.Bool)
 	h.engine.SetLog(func(int, string) { h.stop.Store(true) })
-	got := h.eval("table.sort({0, 0}, redis.log)\nreturn 1")
+	got := h.eval(call + "\nreturn 1")
 	if !strings.HasPrefix(got, "-ERR Script killed") || !strings.Contains(got, "@user_script:1.") {
 		t.Errorf("got %q", got)
 	}

@@ -128,7 +128,8 @@ type stopError string
 
 func (e stopError) Error() string { return string(e) }
 
-// tick lets the loop of a library function be stopped.
+// tick lets the loop of a library function be stopped. Functions that catch errors call it too, so
+// that no script can catch the end of its run.
 func (s *state) tick(L *glua.LState) {
 	if s.watch.Done() != nil {
 		s.stop(L)
