@@ -156,10 +156,11 @@ func fields(t *glua.LTable) iter.Seq2[glua.LValue, glua.LValue] {
 // next returns the field after k. gopher-lua would skip the first field after the array if k was
 // the array's last item and has been removed meanwhile.
 func next(t *glua.LTable, k glua.LValue) (key, value glua.LValue) {
-	if i, ok := arrayIndex(k); ok && t.RawGetInt(i) == glua.LNil && i > t.Len() {
+	if i, ok := arrayIndex(k); ok && t.RawGetInt(i) == glua.LNil {
 		switch {
-		case t.RawGetH(farKey(i)) != glua.LNil:
+		case t.RawGetH(farKey(i)) != glua.LNil: // first: Len may have many nils to pass
 			k = farKey(i)
+		case i <= t.Len():
 		case t.Len() == 0:
 			k = glua.LNil
 		default:

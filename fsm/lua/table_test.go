@@ -1,0 +1,28 @@
+package lua
+
+import (
+	"testing"
+	"time"
+
+	glua "github.com/yuin/gopher-lua"
+)
+
+// Nothing stops the walk of table.maxn, cjson or a reply. So it must not pass the nils behind the
+// array's end again for each far key, as in {[id] = 1, ...}.
+func TestWalkOverFarKeysBehindNils(t *testing.T) {
+	const nils, keys = 1_000_000, 100_000
+	table := &glua.LTable{Metatable: glua.LNil}
+	table.RawSetInt(nils, glua.LNil)
+	for i := range keys {
+		table.RawSetH(farKey(2*nils+i), glua.LTrue)
+	}
+	seen, deadline := 0, time.Now().Add(20*time.Second)
+	for range fields(table) {
+		if seen++; time.Now().After(deadline) {
+			break
+		}
+	}
+	if seen != keys {
+		t.Errorf("the walk has seen %d of %d keys", seen, keys)
+	}
+}
