@@ -530,6 +530,20 @@ func TestMemoryOfCompiledScripts(t *testing.T) {
 	runtime.KeepAlive(h)
 }
 
+// A chain a .. b .. c keeps the names of its operands once, and not for each link.
+func TestMemoryOfCompiledChains(t *testing.T) {
+	h := newHost(t)
+	script := "local a " + strings.Repeat("a = a"+strings.Repeat("..a", 49)+" ", 300)
+	before := lua.LiveBytes()
+	if err := h.engine.Compile([]byte(script)); err != nil {
+		t.Fatal(err)
+	}
+	if kept := lua.LiveBytes() - before; kept > 150*len(script) {
+		t.Errorf("%d KB of script keep %d KB", len(script)>>10, kept>>10)
+	}
+	runtime.KeepAlive(h)
+}
+
 // Short sources whose compiling would take minutes are refused, or compiled in time.
 func TestCompilingIsBounded(t *testing.T) {
 	nested := func(first, operand string) string {

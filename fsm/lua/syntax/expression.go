@@ -177,6 +177,7 @@ func (p *parser) concat(left, right ast.Expr) ast.Expr {
 	if call, ok := right.(*ast.FuncCallExpr); ok && len(call.Args) < maxConcat {
 		if fn, ok := call.Func.(*ast.IdentExpr); ok && fn.Value == GuardConcat {
 			operands = append([]ast.Expr{left}, call.Args...)
+			p.sites[call.Line()].Names = nil // that call is gone, but its site stays in the chunk
 		}
 	}
 	names := make([]string, len(operands))
