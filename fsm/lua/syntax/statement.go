@@ -190,6 +190,8 @@ func (p *parser) numericFor(names []string, line int) ast.Stmt {
 	s.Limit = p.loopNumber("limit")
 	if p.accept(",") {
 		s.Step = p.loopNumber("step")
+	} else {
+		s.Step = p.number(1, s.Line()) // as the compiler would, but counted
 	}
 	s.Stmts = p.forBody(names, line)
 	return s
@@ -203,7 +205,7 @@ func (p *parser) loopNumber(what string) ast.Expr {
 	if _, ok := e.(*ast.NumberExpr); ok {
 		return e
 	}
-	return p.guard(GuardNumber, site, single(e), at(&ast.StringExpr{Value: what}, site))
+	return p.guard(GuardNumber, site, single(e), p.text(what, site))
 }
 
 // forBody reads "do ... end" with the loop's variables visible. The three that a loop keeps for

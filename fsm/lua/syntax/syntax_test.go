@@ -2,6 +2,7 @@ package syntax
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -82,6 +83,21 @@ func TestWorkOfBranches(t *testing.T) {
 	}
 	if _, err := Parse(strings.Repeat(open+"end ", 25), "=x"); err != nil {
 		t.Errorf("one after the other: %v", err)
+	}
+}
+
+// A numeric for has constants that are not in the source, and the compiler searches for them too.
+func TestWorkOfLoops(t *testing.T) {
+	var constants strings.Builder
+	for i := range 16_000 {
+		fmt.Fprintf(&constants, "'%d', ", i)
+	}
+	for loops, refused := range map[int]bool{1000: false, 2000: true} {
+		source := "local n = {" + constants.String() + "} " +
+			strings.Repeat("for i = n, n do end ", loops)
+		if _, err := Parse(source, "=x"); (err != nil) != refused {
+			t.Errorf("%d loops: %v", loops, err)
+		}
 	}
 }
 
