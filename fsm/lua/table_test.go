@@ -26,3 +26,15 @@ func TestWalkOverFarKeysBehindNils(t *testing.T) {
 		t.Errorf("the walk has seen %d of %d keys", seen, keys)
 	}
 }
+
+// Each later Len would pass the nils that table.remove has left.
+func TestRemoveLeavesNoNilsBehindTheEnd(t *testing.T) {
+	s := newState(NewEngine(nil, nil), "")
+	table := s.L.NewTable()
+	table.RawSetInt(1, glua.LTrue)
+	table.RawSetInt(100, glua.LTrue)
+	s.invoke(s.L, s.L.NewFunction(s.tabRemove), table)
+	if last := table.Remove(-1); last != glua.LTrue {
+		t.Errorf("the array ends with %v", last)
+	}
+}
