@@ -3,6 +3,7 @@ package sim
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -374,6 +375,7 @@ func TestFormerMachineStartsSlowly(t *testing.T) {
 		c.Kill(c.allBut(peer)...)
 		c.Net.HealAll()
 		back(t, c, moved)
+		synctest.Wait() // for its own look: two processes that start at once may both end
 		await(t, "it serves", func() bool { return c.Call(moved, "SET", key, "1").Err == nil })
 		meet(t, c, moved, peer) // which now has the new address
 		if c.Node(peer).Map().Node(id).Host != c.IP(former) {
