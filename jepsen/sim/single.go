@@ -117,7 +117,14 @@ func (n *Nemesis) cutZones(st Step) string {
 	}
 	for zone, hosts := range [][]int{st.Hosts, st.Peers, third} {
 		for _, h := range hosts {
-			n.command(h, "CONFIG", "SET", "availability-zone", "new-"+strconv.Itoa(zone))
+			var err error // it fails while the node restarts its members for a new node time-out
+			if !n.await(singleLimit, func() bool {
+				err = n.c.Call(h, "CONFIG", "SET", "availability-zone", "new-"+strconv.Itoa(zone)).Err
+				return err == nil
+			}) {
+				n.complain("host %d does not take its new zone: %v", h, err)
+				return "failed"
+			}
 		}
 	}
 	old := func(m *slotmap.Node) bool { return !strings.HasPrefix(m.Zone, "new-") }
