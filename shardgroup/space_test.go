@@ -241,7 +241,7 @@ func TestOlderSnapshotFillsADisk(t *testing.T) {
 		g.compactAfterWrite(s)
 		g.writeLong("SET key", 1)
 		g.compactAfterWrite(s)
-		time.Sleep(2 * fullReport)
+		time.Sleep(2 * fullReport) // the compactor has had its turn
 		if s.usedBytes() < size {
 			t.Fatal("a snapshot was removed from a disk with room")
 		}
@@ -261,7 +261,7 @@ func TestSnapshotOfKeysFillsAWitness(t *testing.T) {
 		g.net.Partition([]string{"a", "w"}, []string{"b"})
 		g.limitDisk(w, size)
 		g.fill(tickLagEntries)
-		time.Sleep(3 * fullReport)
+		time.Sleep(3 * fullReport) // the compactor has had its turn
 		if w.replica.SnapshotBytes() < size {
 			t.Fatal("the witness has given up keys that a member may lack")
 		}

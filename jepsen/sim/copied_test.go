@@ -383,7 +383,7 @@ func TestFormerMachineStartsSlowly(t *testing.T) {
 		}
 		c.hosts[former].disk.SetFault(func(what, _ string) error {
 			if what == "open" {
-				time.Sleep(4 * time.Second)
+				time.Sleep(4 * time.Second) // the disk is slow
 			}
 			return nil
 		})
