@@ -308,8 +308,10 @@ func TestConfigSet(t *testing.T) {
 	}
 	d.admin.err = errors.New("no majority")
 	d.want("CONFIG SET hz 30 cluster-announce-port 6",
-		"-ERR CONFIG SET failed (possibly related to argument 'cluster-announce-ip') - no "+
+		"-ERR CONFIG SET failed (possibly related to argument 'cluster-announce-port') - no "+
 			"majority|")
+	d.want("CONFIG SET availability-zone west",
+		"-ERR CONFIG SET failed (possibly related to argument 'availability-zone') - no majority|")
 	if cfg := d.server.cfg.Load(); cfg.Cluster.Announce.Port != 5 {
 		t.Errorf("announced port is %d though the cluster refused it", cfg.Cluster.Announce.Port)
 	}

@@ -92,14 +92,17 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		if err := checkRescue(next); err != nil {
 			return &config.SetError{Name: "requirepass", Reason: err}
 		}
-		about := aboutTLS(pairs)
+		// Setting a TLS directive reloads the TLS files even if its value is unchanged: that is how a
+		// certificate is renewed.
+		about := firstWithPrefix(pairs, "tls-")
 		if about != "" {
 			if err := certs.Check(&next.TLS); err != nil {
 				return &config.SetError{Name: about, Reason: err}
 			}
 		}
 		if err := s.announce(c, before, next); err != nil {
-			return err
+			name := firstWithPrefix(pairs, "cluster-announce-", "availability-zone")
+			return &config.SetError{Name: name, Reason: err}
 		}
 		if slices.ContainsFunc(pairs, setsPassword) {
 			if err := s.changePassword(c, before, next); err != nil {
@@ -122,12 +125,13 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 // setsPassword reads the name as Config.Set does. EqualFold would miss a dotted capital I.
 func setsPassword(pair [2]string) bool { return strings.ToLower(pair[0]) == "requirepass" }
 
-// aboutTLS returns the first TLS directive in pairs, or "". Setting one reloads the TLS files even
-// if its value is unchanged: that is how a certificate is renewed.
-func aboutTLS(pairs [][2]string) string {
+// firstWithPrefix returns the first directive in pairs that has one of the prefixes, or "".
+func firstWithPrefix(pairs [][2]string, prefixes ...string) string {
 	for _, p := range pairs {
-		if strings.HasPrefix(strings.ToLower(p[0]), "tls-") {
-			return p[0]
+		for _, prefix := range prefixes {
+			if strings.HasPrefix(strings.ToLower(p[0]), prefix) {
+				return p[0]
+			}
 		}
 	}
 	return ""
@@ -141,10 +145,7 @@ func (s *Server) announce(c *Conn, before, next *config.Config) error {
 	if !ok {
 		return nil
 	}
-	if err := a.Announce(c.Context(), next.Cluster.Announce); err != nil {
-		return &config.SetError{Name: "cluster-announce-ip", Reason: err}
-	}
-	return nil
+	return a.Announce(c.Context(), next.Cluster.Announce)
 }
 
 func (s *Server) logConfigSet(before *config.Config, pairs [][2]string) {
