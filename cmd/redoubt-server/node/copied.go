@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -26,7 +25,7 @@ import (
 // incarnation is refused if the old one answers. Each peer checks when it is told an address
 // (learnAddresses), and the metadata leader before it changes the map (checkChange). The refusal
 // names the process that answered, and any other process that gets it exits (endIfRefused). A peer
-// that did not reach the original checks again until the map decides (dropFalseMoves).
+// that did not reach the original checks again until the map decides (recheckMoves).
 //
 // A node also looks for itself, when it starts and while it asks for such a change: older builds
 // refuse nothing, and a copy at an address that the original has left asks for nothing. A copy made
@@ -137,11 +136,17 @@ func (v *addresses) checkMoves(moves []*slotmap.Node) map[slotmap.NodeID]error {
 	return refusals
 }
 
-// dropFalseMoves forgets the addresses that were learned while the original was out of reach.
-func (v *addresses) dropFalseMoves() {
+// recheckMoves runs dropFalseMoves in the background, if any addresses have been learned.
+func (v *addresses) recheckMoves() {
 	v.mu.Lock()
-	moves := slices.Collect(maps.Values(v.nodes))
-	v.mu.Unlock()
+	defer v.mu.Unlock()
+	if moves := slices.Collect(maps.Values(v.nodes)); len(moves) > 0 {
+		v.background(func() { v.dropFalseMoves(moves) })
+	}
+}
+
+// dropFalseMoves forgets the addresses that were learned while the original was out of reach.
+func (v *addresses) dropFalseMoves(moves []*slotmap.Node) {
 	refusals := v.checkMoves(moves)
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -174,9 +179,7 @@ func (v *addresses) whoIsAt(addr string) nodeInfo {
 
 // inquire calls methodNodeInfo at addr. It first measures the round trip by connecting, so that a
 // distant node gets the time that it needs, and a silent address costs only copyTimeout.
-func (v *addresses) inquire(
-	addr string, call func(ctx context.Context, addr, method string, body []byte) ([]byte, error),
-) (them nodeInfo) {
+func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
 	dialing, stop := context.WithTimeout(v.ctx, copyTimeout)
 	defer stop()
 	began := time.Now()
@@ -187,10 +190,7 @@ func (v *addresses) inquire(
 	_ = c.Close()
 	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout+maxRoundTrips*time.Since(began))
 	defer cancel()
-	body, err := call(ctx, addr, methodNodeInfo, nil)
-	if err != nil || json.Unmarshal(body, &them) != nil {
-		return nodeInfo{}
-	}
+	them, _ := callForInfo(ctx, call, addr, methodNodeInfo)
 	return them
 }
 

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"sync"
 	"time"
@@ -133,9 +132,8 @@ func (gs *groups) checkLink(n *slotmap.Node) {
 	ctx, cancel := context.WithTimeout(gs.ctx, joinCallTimeout)
 	defer cancel()
 	addr := gs.addresses.newest(n).BusAddr()
-	body, err := gs.bus.CallMember(ctx, addr, methodNodeInfo, nil)
-	var them nodeInfo
-	reached := err == nil && json.Unmarshal(body, &them) == nil && them.Node == n.ID
+	them, err := callForInfo(ctx, gs.bus.CallMember, addr, methodNodeInfo)
+	reached := them.Node == n.ID
 	switch before := gs.links.note(n.ID, reached); {
 	case reached && before >= linkFailures:
 		gs.log.Info("the other follower is reached again", "peer", n.ID)

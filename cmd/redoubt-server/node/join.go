@@ -717,13 +717,21 @@ func (ms *membership) serveWho(context.Context, bus.Identity, []byte) ([]byte, e
 func (ms *membership) askInfo(ctx context.Context, addr, method string) (nodeInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
 	defer cancel()
-	var h nodeInfo
-	body, err := ms.bus.CallAddr(ctx, addr, method, nil)
+	return callForInfo(ctx, ms.bus.CallAddr, addr, method)
+}
+
+// addrCall is Bus.CallAddr, or Bus.CallMember if only a member of this cluster may answer.
+type addrCall func(ctx context.Context, addr, method string, body []byte) ([]byte, error)
+
+// callForInfo calls a method that answers with a nodeInfo. After an error that is empty.
+func callForInfo(ctx context.Context, call addrCall, addr, method string) (nodeInfo, error) {
+	body, err := call(ctx, addr, method, nil)
 	if err != nil {
-		return h, fmt.Errorf("asking %s who it is: %w", addr, err)
+		return nodeInfo{}, fmt.Errorf("asking %s who it is: %w", addr, err)
 	}
+	var h nodeInfo
 	if err := json.Unmarshal(body, &h); err != nil {
-		return h, fmt.Errorf("malformed answer of %s: %w", addr, err)
+		return nodeInfo{}, fmt.Errorf("malformed answer of %s: %w", addr, err)
 	}
 	return h.withLevels(), nil
 }

@@ -278,7 +278,7 @@ const leaderlessChecks = 3
 func (ms *membership) newerMapLoop() {
 	leaderless := 0
 	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
-		ms.background(ms.addresses.dropFalseMoves)
+		ms.addresses.recheckMoves()
 		ms.exchangeMaps()
 		member := ms.topology.metaMember()
 		if member != nil && member.Replica().MayBeStuck() {
