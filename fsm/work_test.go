@@ -194,3 +194,29 @@ func TestCopyCountsLargeValues(t *testing.T) {
 		}
 	}
 }
+
+// Copies of a stream cost almost nothing, so one command can name billions of entries.
+func TestReadOfManyStreamsEnds(t *testing.T) {
+	const entries, copies = 50_000, 510 // a delivery counts as eight elements
+	r := newestRig(t)
+	r.run(slices.Repeat([]string{"XADD {k} 1-* f v"}, entries)...)
+	r.run("XGROUP CREATE {k} g 0")
+	r.run(strings.Split(numbered(",COPY {k} {k}%d", copies), ",")[1:]...)
+	all := r.op("XREADGROUP GROUP g c NOACK STREAMS" + numbered(" {k}%d", copies) +
+		strings.Repeat(" >", copies))
+	r.apply(encode(r.header(), request(all))) // as on a replica, which keeps no reply
+	r.expect(r.run("XREADGROUP GROUP g c COUNT 1 STREAMS {k}490 {k}501 > >"),
+		"*1 *2 $6 {k}501 *1 *2 $3 1-0 *2 $1 f $1 v ")
+}
+
+func TestGroupReadHasOneUndoStep(t *testing.T) {
+	const entries = 10_000
+	r := newestRig(t)
+	r.run(slices.Repeat([]string{"XADD {k} 1-* f v"}, entries)...)
+	r.run("XGROUP CREATE {k} g 0")
+	if n := testing.AllocsPerRun(3, func() {
+		r.run("XGROUP SETID {k} g 0", "XREADGROUP GROUP g c NOACK STREAMS {k} >")
+	}); n > entries/10 {
+		t.Errorf("%v allocations", n)
+	}
+}

@@ -150,11 +150,10 @@ func (o *readOptions) readerOf(
 
 // deliver gives the consumer the entries that the group has not read.
 func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
-	s, g, consumer := o.readerOf(c, key)
+	_, g, consumer := o.readerOf(c, key)
 	defer c.groupsChanged(key)
 	start, n := c.W.Len(), int64(0)
-	c.walks(s.Range(from, keyspace.LastStreamID(), func(e *keyspace.StreamEntry) bool {
-		g.Advance(e.ID)
+	c.walks(g.Consume(from, func(e *keyspace.StreamEntry) bool {
 		writeStreamEntry(c, e)
 		if !o.noAck {
 			g.Deliver(consumer, keyspace.Pending{ID: e.ID, Delivered: c.Now, Count: 1})

@@ -250,10 +250,13 @@ func newest(c *Ctx, s *keyspace.Stream, entry bool) (id keyspace.StreamID) {
 }
 
 // serve replies with the entries after the ids that resolve returned, or reports that there are
-// none and has written nothing.
+// none and has written nothing. If that takes too long it leaves the last streams to the next read.
 func (o *readOptions) serve(c *Ctx, after []keyspace.StreamID) bool {
-	start, n, entries := c.W.Len(), 0, int64(0)
+	start, looked, n, entries := c.W.Len(), c.Looked, 0, int64(0)
 	for i, key := range o.keys {
+		if n > 0 && c.Applying && c.exceedsCombined(c.Looked-looked) {
+			break
+		}
 		s, _ := o.lookup(c, key).(*keyspace.Stream)
 		if s == nil {
 			continue

@@ -202,9 +202,14 @@ func (c *Ctx) seeks(l *keyspace.List, at int) {
 	c.alsoLooks(max(min(at, l.Len()-at), 0) / passedSteps)
 }
 
-// tooManyToCombine reports whether the elements exceed maxCombined. If so the error is written.
+// exceedsCombined reports whether the elements exceed maxCombined, which the first level lacks.
+func (c *Ctx) exceedsCombined(elements int) bool {
+	return elements > maxCombined && c.Level >= slotmap.LevelSecond
+}
+
+// tooManyToCombine is exceedsCombined, and writes the error.
 func (c *Ctx) tooManyToCombine(elements int) bool {
-	if elements <= maxCombined || c.Level < slotmap.LevelSecond {
+	if !c.exceedsCombined(elements) {
 		return false
 	}
 	c.W.Error(errCombined)

@@ -131,9 +131,14 @@ func (g *StreamGroup) Read() int64 { return g.read }
 // SetLast says how far the group has read. A number of entries that has become too large for an
 // int64 is unknown.
 func (g *StreamGroup) SetLast(last StreamID, read int64) {
-	wasLast, wasRead := g.last, g.read
+	g.saveLast()
 	g.last, g.read = last, max(read, ReadUnknown)
-	g.stream.undo.step(g.stream, func() { g.last, g.read = wasLast, wasRead })
+}
+
+// saveLast notes in the undo log how far the group has read now.
+func (g *StreamGroup) saveLast() {
+	last, read := g.last, g.read
+	g.stream.undo.step(g.stream, func() { g.last, g.read = last, read })
 }
 
 // Consumers returns the consumers by name. Only the group's methods change the slice.
@@ -371,8 +376,17 @@ func (s *Stream) position(id StreamID) int64 {
 	return ReadUnknown
 }
 
-// Advance notes that the group has read an entry. Nothing happens if it had before.
-func (g *StreamGroup) Advance(id StreamID) {
+// Consume is Stream.Range up to the end, and notes that the group has read each entry that fn gets.
+func (g *StreamGroup) Consume(from StreamID, fn func(e *StreamEntry) bool) (walked int) {
+	g.saveLast()
+	return g.stream.Range(from, LastStreamID(), func(e *StreamEntry) bool {
+		g.advance(e.ID)
+		return fn(e)
+	})
+}
+
+// advance moves the group past an entry, unless it has read that before.
+func (g *StreamGroup) advance(id StreamID) {
 	if id.Compare(g.last) <= 0 {
 		return
 	}
@@ -383,7 +397,7 @@ func (g *StreamGroup) Advance(id StreamID) {
 	case g.stream.added > 0:
 		read = g.stream.position(id)
 	}
-	g.SetLast(id, read)
+	g.last, g.read = id, max(read, ReadUnknown)
 }
 
 // Lag returns how many entries the group has not read yet; false if that is not known.
