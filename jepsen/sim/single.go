@@ -117,7 +117,7 @@ func (n *Nemesis) cutZones(st Step) string {
 	}
 	for zone, hosts := range [][]int{st.Hosts, st.Peers, third} {
 		for _, h := range hosts {
-			var err error // it fails while the node restarts its members for a new node time-out
+			var err error // it may fail while the zones that are set already move the leader's vote
 			if !n.await(singleLimit, func() bool {
 				err = n.c.Call(h, "CONFIG", "SET", "availability-zone", "new-"+strconv.Itoa(zone)).Err
 				return err == nil

@@ -113,6 +113,7 @@ type groups struct {
 	asking    busy                            // keepsOlder is asking for the longest log
 	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
+	restarts  atomic.Int32                    // calls of restartMembers that are not over
 	links     followerLinks
 
 	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER

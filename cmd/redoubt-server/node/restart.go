@@ -108,7 +108,11 @@ func (gs *groups) metaFailed(member *metaraft.Member, err error) {
 // configChanged acts on CONFIG SET.
 func (gs *groups) configChanged(before, now *config.Config) {
 	if before.Cluster.NodeTimeout != now.Cluster.NodeTimeout {
-		gs.background(gs.restartMembers)
+		gs.restarts.Add(1)
+		gs.background(func() {
+			defer gs.restarts.Add(-1)
+			gs.restartMembers()
+		})
 	}
 	if before.Memory != now.Memory {
 		gs.useMemory(&now.Memory)
