@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,6 +62,14 @@ import (
 // again. The slots are released when few elements have changed, as with keys: so a hash of millions
 // of fields that is written all the time has few fields left to send.
 //
+// # Narrow links
+//
+// A piece may take longer than migrateTimeout if its bytes keep coming. The link then counts
+// as narrow, and the target asks for small pieces (fitPieces): its own members may be behind such
+// links too, and its clients' writes wait behind each piece. For that reason a slow first piece is
+// dropped, and the copying begins anew. The slots are released when about one small piece is left,
+// since fewKeys could take longer than releaseLimit.
+//
 // # Revisions and times
 //
 // Every change of a key gives it a new revision, the same on all members. So equal sums of
@@ -89,6 +98,9 @@ const (
 	// doubles, up to maxPieceBytes.
 	pieceBytes    = 256 << 10
 	maxPieceBytes = 2 * maxEntryBytes
+	// On a narrow link pieces begin at minPieceBytes, and double while they come within quickPiece.
+	minPieceBytes = 16 << 10
+	quickPiece    = 500 * time.Millisecond
 	// fewKeys is how many changed keys, and elements of large keys, may remain to be sent when the
 	// slots are released; each KiB of any other key counts as one more. A round sends all that had
 	// changed when it began. After each round that shrinks the remainder by less than a quarter the
@@ -97,7 +109,7 @@ const (
 	fewKeyTimes = 8
 	// releaseLimit is how long the slots may be released. After that they go back to the source.
 	releaseLimit = 5 * time.Second
-	// migrateTimeout bounds one call to the source.
+	// migrateTimeout bounds one call to the source, unless its answer is arriving (bus.Fetch).
 	migrateTimeout = 3 * time.Second
 	// migratePause is the pause before a failed step is retried.
 	migratePause = 50 * time.Millisecond
@@ -144,6 +156,9 @@ type arrival struct {
 	returned   time.Time // when this leader learned of the latest return
 	began      time.Time // when this leader began the copying; zero: another one did
 	marginMs   int64     // by how much the source's time may fall behind during a copying
+
+	callTime    time.Duration // of the slowest call for the latest answer
+	narrowBytes int           // the size of a piece while the link is narrow, otherwise 0
 
 	mu       sync.Mutex // guards the rest
 	progress Progress
@@ -338,7 +353,7 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	}
 	ask := exportRequest{
 		Migration: a.id, Copying: stage.Copying, Number: stage.Next, Keys: stage.Keys,
-		Bytes: pieceBytes << min(a.slowRounds, fewKeyTimes),
+		Bytes: cmp.Or(a.narrowBytes, pieceBytes<<min(a.slowRounds, fewKeyTimes)),
 	}
 	if releasing {
 		ask.Handoff = mig.Handoff
@@ -364,6 +379,9 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	case answer.Total != nil:
 		return a.complete(ctx, mig, answer)
 	case answer.Piece:
+		if narrowed := a.fitPieces(answer); narrowed && answer.Number == 1 && !releasing {
+			return a.begin(ctx, m, mig, answer)
+		}
 		if err := a.piece(ctx, answer); err != nil {
 			return err
 		}
@@ -385,6 +403,20 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 		return errTargetLeaves
 	}
 	return a.release(ctx, mig)
+}
+
+// fitPieces sets the size of the next pieces by the time that this one took. It reports whether the
+// link has just turned out to be narrow.
+func (a *arrival) fitPieces(answer *exportAnswer) (narrowed bool) {
+	switch more := !answer.All || answer.Left > 0; {
+	case a.callTime > migrateTimeout:
+		narrowed, a.narrowBytes = a.narrowBytes == 0, minPieceBytes
+	case a.callTime < quickPiece && more:
+		if a.narrowBytes *= 2; a.narrowBytes >= pieceBytes {
+			a.narrowBytes = 0
+		}
+	}
+	return narrowed
 }
 
 // release has the map begin the hand-over.
@@ -426,6 +458,9 @@ func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 	}
 	if a.returns > 0 && time.Since(a.returned) < migrateRest<<(a.returns-1) {
 		return false
+	}
+	if a.narrowBytes > 0 { // left lacks what has changed while the answer was on its way
+		return a.callTime <= migrateTimeout && left <= a.narrowBytes>>10
 	}
 	return left <= fewKeys<<min(a.slowRounds, fewKeyTimes)
 }
@@ -507,16 +542,18 @@ func (a *arrival) ask(
 	if leader == nil {
 		return nil, errors.New("the source has no leader")
 	}
+	method := MethodOf(from, exportMethod)
+	a.callTime = 0
 	return fetchAll(ctx, r, func(ctx context.Context, r *exportRequest) (*exportAnswer, error) {
-		ctx, cancel := context.WithTimeout(ctx, migrateTimeout)
-		defer cancel()
 		a.g.at(StepAsk)
+		began := time.Now()
 		body, err := a.g.transferKeys(ctx, func(ctx context.Context) ([]byte, error) {
-			return a.g.dep.Bus.Call(ctx, leader.ServerID(), MethodOf(from, exportMethod), r.encode())
+			return a.g.dep.Bus.Fetch(ctx, leader.ServerID(), method, r.encode(), migrateTimeout)
 		})
 		if err != nil {
 			return nil, fmt.Errorf("asking the source for keys: %w", err)
 		}
+		a.callTime = max(a.callTime, time.Since(began))
 		return decodeExportAnswer(body)
 	})
 }

@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -52,7 +53,7 @@ type exportRequest struct {
 	Handoff   uint64 `json:"handoff,omitempty"` // not 0: the slots are being released with this epoch
 	Instead   uint64 `json:"instead,omitempty"` // begin a new copying, if this one is going on
 	Keys      int    `json:"keys,omitempty"`    // how many the target has, for Progress
-	Bytes     int    `json:"bytes,omitempty"`   // of the piece, if more than pieceBytes
+	Bytes     int    `json:"bytes,omitempty"`   // of the piece; 0: pieceBytes
 	Now       int64  `json:"now,omitempty"`     // the target's time
 
 	// If Portion is not 0, the request is for that long answer from byte From on (fetchAll).
@@ -352,7 +353,7 @@ func (d *departure) repeatLatest(r *exportRequest) *exportAnswer {
 // next reads the next piece. If the slots are released, and nothing is left after it, it is the
 // last one.
 func (d *departure) next(r *exportRequest) *exportAnswer {
-	size := min(max(r.Bytes, pieceBytes), maxPieceBytes)
+	size := min(max(cmp.Or(r.Bytes, pieceBytes), minPieceBytes), maxPieceBytes)
 	a := exportAnswer{Copying: d.copying, Number: r.Number, keys: slices.Clone(d.export.Next(size))}
 	switch {
 	case len(a.keys) >= size:

@@ -288,6 +288,21 @@ func TestSlotsAreReleasedWhenLittleIsLeft(t *testing.T) {
 	}
 }
 
+// One slow piece does not keep the pieces small on a link that is fast again.
+func TestPiecesGrowAgain(t *testing.T) {
+	t.Parallel()
+	a := &arrival{callTime: 2 * migrateTimeout}
+	if first, second := a.fitPieces(&exportAnswer{}), a.fitPieces(&exportAnswer{}); !first || second {
+		t.Errorf("the link turns out to be narrow: %v, and again: %v", first, second)
+	}
+	a.callTime = quickPiece / 2
+	for _, want := range []int{32 << 10, 64 << 10, 128 << 10, 0, 0} {
+		if a.fitPieces(&exportAnswer{}); a.narrowBytes != want {
+			t.Fatalf("narrowBytes is %d, want %d", a.narrowBytes, want)
+		}
+	}
+}
+
 // Keys of other migrations wait from the moment at which slots are released until they are served
 // here.
 func TestOtherKeysGiveWay(t *testing.T) {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -452,6 +453,89 @@ func TestVerySlowMigrationEnds(t *testing.T) {
 		if !Until(3*time.Minute, func() bool { return c.Master(3300) == 1 }) {
 			t.Error("the slot stays")
 		}
+	})
+}
+
+const narrowRate = 32 << 10 // bytes a second
+
+// beginNarrowMigration lets slot 3300 begin to move from host 0 to host 1 at 256 kbit/s, at which
+// a full piece takes eight seconds. write sets one of its keys to 4 KB.
+func beginNarrowMigration(t *testing.T, c *Cluster) (write func(i int)) {
+	t.Helper()
+	write = func(i int) {
+		c.Call(0, "SET", fmt.Sprint("{b}", i%slowMigrationKeys), strings.Repeat("x", 4000))
+	}
+	for i := range slowMigrationKeys {
+		write(i)
+	}
+	c.Net.Narrow(c.Name(0), c.Name(1), narrowRate)
+	do(t, c, 1, "CLUSTER", "MIGRATION", "IMPORT", "3300", "3300")
+	return write
+}
+
+// Writes take a quarter of the link. The keys that change during the first pass are few, but too
+// many to be sent while clients wait.
+func TestMigrationOverANarrowLink(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		write := beginNarrowMigration(t, c)
+		var worst time.Duration
+		pace := time.Tick(500 * time.Millisecond)
+		for i := 0; c.Master(3300) != 1; i++ {
+			if i == 240 {
+				t.Fatalf("the slot stays: %+v", latest(c, 1, nil))
+			}
+			began := <-pace
+			write(i)
+			worst = max(worst, time.Since(began))
+		}
+		if returns := latest(c, 1, nil).Returns; returns > 0 || worst >= time.Second {
+			t.Errorf("%d releases in vain, and a write waited %v", returns, worst)
+		}
+		endSlowMigration(t, c, 1, slotmap.MigrationDone, 1)
+	})
+}
+
+// The target's links to its own members are as narrow. It takes writes all the time.
+func TestMigrationToAGroupWithNarrowLinks(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		for _, h := range c.allBut(1) {
+			c.Net.Narrow(c.Name(1), c.Name(h), narrowRate)
+		}
+		beginNarrowMigration(t, c)
+		pace := time.Tick(500 * time.Millisecond)
+		if !Until(2*time.Minute, func() bool {
+			began := <-pace
+			do(t, c, 1, "INCR", "a")
+			if waited := time.Since(began); waited > time.Second {
+				t.Fatalf("a write waited %v", waited)
+			}
+			return c.Master(3300) == 1
+		}) {
+			t.Error("the slot stays")
+		}
+	})
+}
+
+// The link goes silent in the middle of a piece. The target gives that piece up in a few seconds.
+func TestNarrowLinkOfAMigrationBreaks(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		var failed atomic.Bool
+		send := transfer(func(ctx context.Context, send sender) ([]byte, error) {
+			answer, err := send(ctx)
+			failed.CompareAndSwap(false, err != nil)
+			return answer, err
+		})
+		c.probe.transfer.Store(&send)
+		beginNarrowMigration(t, c)
+		if Until(4*time.Second, failed.Load) {
+			t.Fatal("a piece is given up while it arrives")
+		}
+		c.Isolate(0)
+		if !Until(5*time.Second, failed.Load) {
+			t.Error("the target still waits for the piece")
+		}
+		c.Net.HealAll()
+		endSlowMigration(t, c, 1, slotmap.MigrationDone, 1)
 	})
 }
 
