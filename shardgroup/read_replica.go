@@ -86,8 +86,8 @@ func (g *Group) watchLag() {
 			continue
 		}
 		asking, cancel := context.WithTimeout(ctx, lagInterval/2)
-		if body, err := g.call(asking, leader, "applied", nil); err == nil && len(body) == 8 {
-			latest = binary.BigEndian.Uint64(body)
+		if applied, err := g.appliedBy(asking, leader, ""); err == nil {
+			latest = applied
 		}
 		cancel()
 	}

@@ -98,6 +98,22 @@ func (g *Group) serveApplied(ctx context.Context, _ bus.Identity, body []byte) (
 	return binary.BigEndian.AppendUint64(nil, g.replica.AppliedIndex()), nil
 }
 
+// appliedBy calls serveApplied on another member.
+func (g *Group) appliedBy(ctx context.Context, id, body string) (uint64, error) {
+	return decodeIndex(g.call(ctx, id, "applied", []byte(body)))
+}
+
+// decodeIndex decodes the result of a call that answers with an index. It returns 0 with an error.
+func decodeIndex(answer []byte, err error) (uint64, error) {
+	if err != nil {
+		return 0, err
+	}
+	if len(answer) != 8 {
+		return 0, fmt.Errorf("malformed index of %d bytes", len(answer))
+	}
+	return binary.BigEndian.Uint64(answer), nil
+}
+
 // Removed asks the group's leader whether this member is out of the configuration.
 func (g *Group) Removed(ctx context.Context) bool { return g.askLeader(ctx) == "no" }
 

@@ -99,14 +99,11 @@ func (g *Group) durableOnAll(ctx context.Context, others []string) uint64 {
 // tell, so what it has applied counts. A node that has not opened its member yet, as after a power
 // failure, has neither method.
 func (g *Group) askDurable(ctx context.Context, id string) uint64 {
-	answer, err := g.call(ctx, id, durableMethod, nil)
+	index, err := decodeIndex(g.call(ctx, id, durableMethod, nil))
 	if errors.Is(err, bus.ErrNoMethod) {
-		answer, err = g.call(ctx, id, "applied", nil)
+		index, _ = g.appliedBy(ctx, id, "")
 	}
-	if err != nil || len(answer) != 8 {
-		return 0
-	}
-	return binary.BigEndian.Uint64(answer)
+	return index
 }
 
 // serveDurable answers durableMethod.

@@ -3,7 +3,6 @@ package shardgroup
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -234,9 +233,8 @@ func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
 	if g.peersNow()[id].recentlyCaughtUp {
 		due = g.replica.Matched(id) // the rest is on its way
 	}
-	answer, err := g.call(ctx, id, "applied", []byte(body))
-	if err == nil && len(answer) == 8 {
-		applied := binary.BigEndian.Uint64(answer)
+	applied, err := g.appliedBy(ctx, id, body)
+	if err == nil {
 		return readiness{answers: true, ready: applied+caughtUpEntries >= due, applied: applied}
 	}
 	var refusal *bus.RemoteError
