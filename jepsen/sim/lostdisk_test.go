@@ -208,9 +208,7 @@ func actions() []action {
 						weak = append(weak, i)
 					}
 				}
-				c.Kill(3)
-				c.Wipe(3, false)
-				back(t, c, 3)
+				restartWithoutData(t, c, 3)
 				return nil, weak
 			}},
 	}
@@ -612,6 +610,36 @@ func (c *Cluster) mount(t *testing.T, i int, disk *persistence.Memory) {
 	c.hosts[i].disk = disk
 }
 
+// restartWithoutData restarts a host with nothing but its config file.
+func restartWithoutData(t *testing.T, c *Cluster, host int) {
+	t.Helper()
+	c.Kill(host)
+	c.Wipe(host, false)
+	back(t, c, host)
+}
+
+// awaitOnAnyHost waits until some host serves a key with this value.
+func awaitOnAnyHost(t *testing.T, c *Cluster, key, want string) {
+	t.Helper()
+	await(t, "the key is there", func() bool {
+		return !c.all(func(i int) bool { return c.Call(i, "GET", key).Value.String() != want })
+	})
+}
+
+// oneGroupWithLogs runs f in virtual time on a master with two replicas, whose logs it may read.
+func oneGroupWithLogs(t *testing.T, f func(t *testing.T, c *Cluster, logs *logBuffer)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		logs := &logBuffer{}
+		c := New(3, logs)
+		defer c.Close()
+		if err := c.Form(1); err != nil {
+			t.Fatal(err)
+		}
+		f(t, c, logs)
+	})
+}
+
 // All nodes are started twice without the volumes of their data. With them the cluster goes on.
 func TestStartWithoutTheVolumes(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
@@ -633,24 +661,14 @@ func TestStartWithoutTheVolumes(t *testing.T) {
 			c.mount(t, i, volume)
 			back(t, c, i)
 		}
-		if err := c.Settle(time.Minute); err != nil {
-			t.Fatal(err)
-		}
-		await(t, "the key is there", func() bool {
-			return !c.all(func(i int) bool { return c.Call(i, "GET", "a").Value.String() != "1" })
-		})
+		settled(t, c)
+		awaitOnAnyHost(t, c, "a", "1")
 	})
 }
 
 // A node that cannot rejoin keeps saying so, but not at each attempt.
 func TestFailedRejoinsDoNotFloodTheLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		logs := &logBuffer{}
-		c := New(3, logs)
-		defer c.Close()
-		if err := c.Form(1); err != nil {
-			t.Fatal(err)
-		}
+	oneGroupWithLogs(t, func(t *testing.T, c *Cluster, logs *logBuffer) {
 		do(t, c, 2, "CLUSTER", "SAVECONFIG")
 		c.KillAll()
 		c.Wipe(2, false)
@@ -743,9 +761,7 @@ func TestVolumeIsMountedUnderTheNode(t *testing.T) {
 			Until(time.Minute, func() bool { return c.Master(0) >= 0 })
 		}
 		back(t, c, 0)
-		await(t, "the key is there", func() bool {
-			return !c.all(func(i int) bool { return c.Call(i, "GET", "a").Value.String() != "1" })
-		})
+		awaitOnAnyHost(t, c, "a", "1")
 	})
 }
 
@@ -753,21 +769,11 @@ func TestVolumeIsMountedUnderTheNode(t *testing.T) {
 // the data directory, and its advice works.
 func TestCopyFromBeforeALostDisk(t *testing.T) {
 	for _, withData := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			logs := &logBuffer{}
-			c := New(3, logs)
-			defer c.Close()
-			if err := c.Form(1); err != nil {
-				t.Fatal(err)
-			}
+		oneGroupWithLogs(t, func(t *testing.T, c *Cluster, logs *logBuffer) {
 			do(t, c, 2, "CLUSTER", "SAVECONFIG")
 			id, files := c.Node(2).Self(), c.hosts[2].disk.Copy()
-			c.Kill(2)
-			c.Wipe(2, false)
-			back(t, c, 2)
-			if err := c.Settle(time.Minute); err != nil {
-				t.Fatal(err)
-			}
+			restartWithoutData(t, c, 2)
+			settled(t, c)
 			said := func() bool { return strings.Contains(string(logs.all()), "files are out of date") }
 			if said() {
 				t.Error("a node that rejoins complains of its files")

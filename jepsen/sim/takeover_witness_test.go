@@ -228,27 +228,36 @@ func countSlowly(t *testing.T, c *Cluster, master int, key string, n int) {
 	}
 }
 
+// leaveOnlyTheWitness kills host 2 and its only replica when their witness has the whole log. A
+// node without their keys, origin, then joins the group.
+func leaveOnlyTheWitness(t *testing.T, c *Cluster) (origin, witness int) {
+	t.Helper()
+	const master, replica = 2, 5
+	lost, witness := c.Node(master).Self(), c.witnessOf(master, groupOf(c, master))
+	await(t, "a witness with the writes", func() bool { return c.witnessHasAll(master) })
+	c.Kill(master, replica)
+	origin = 3
+	if witness == origin {
+		origin = 4
+	}
+	await(t, "REPLICATE", func() bool {
+		return c.Call(origin, "CLUSTER", "REPLICATE", string(lost)).Err == nil
+	})
+	return origin, witness
+}
+
 // A master and its only replica are lost, and a node without their keys takes the group over. It
 // gets them from the witness. If that has cut its log, the command is refused.
 func TestTakeoverWithTheWitnessAlone(t *testing.T) {
 	for name, cut := range map[string]bool{"the log is whole": false, "the log is cut": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-				const master, replica = 2, 5
-				lost, witness := c.Node(master).Self(), c.witnessOf(master, groupOf(c, master))
+				const master = 2
 				do(t, c, master, "SET", "a", "1")
 				if cut {
 					countSlowly(t, c, master, "a", 500)
 				}
-				await(t, "a witness with the writes", func() bool { return c.witnessHasAll(master) })
-				c.Kill(master, replica)
-				origin := 3
-				if witness == origin {
-					origin = 4
-				}
-				await(t, "REPLICATE", func() bool {
-					return c.Call(origin, "CLUSTER", "REPLICATE", string(lost)).Err == nil
-				})
+				origin, _ := leaveOnlyTheWitness(t, c)
 				if cut {
 					refusedForLong(t, c, origin, "has deleted the log")
 					return
@@ -355,18 +364,9 @@ func testTakeoverOverANarrowLink(
 	t *testing.T, meanwhile func(t *testing.T, c *Cluster, origin, witness int),
 ) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		const master, replica, size = 2, 5, 1 << 20
-		lost, witness := c.Node(master).Self(), c.witnessOf(master, groupOf(c, master))
+		const master, size = 2, 1 << 20
 		do(t, c, master, "SET", "a", strings.Repeat("x", size))
-		await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
-		c.Kill(master, replica)
-		origin := 3
-		if witness == origin {
-			origin = 4
-		}
-		await(t, "REPLICATE", func() bool {
-			return c.Call(origin, "CLUSTER", "REPLICATE", string(lost)).Err == nil
-		})
+		origin, witness := leaveOnlyTheWitness(t, c)
 		c.Net.Narrow(c.Name(witness), c.Name(origin), 32<<10)
 		beginTakeover(t, c, origin)
 		meanwhile(t, c, origin, witness)
