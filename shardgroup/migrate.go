@@ -68,7 +68,8 @@ import (
 // as narrow, and the target asks for small pieces (fitPieces): its own members may be behind such
 // links too, and its clients' writes wait behind each piece. For that reason a slow first piece is
 // dropped, and the copying begins anew. The slots are released when about one small piece is left,
-// since fewKeys could take longer than releaseLimit.
+// since fewKeys could take longer than releaseLimit. Clients that keep changing the same keys may
+// never leave so little. So fewKeys applies again if rounds have stopped shrinking, but are quick.
 //
 // # Revisions and times
 //
@@ -98,7 +99,8 @@ const (
 	// doubles, up to maxPieceBytes.
 	pieceBytes    = 256 << 10
 	maxPieceBytes = 2 * maxEntryBytes
-	// On a narrow link pieces begin at minPieceBytes, and double while they come within quickPiece.
+	// On a narrow link pieces begin at minPieceBytes. They double while they come within quickPiece,
+	// not counting the round trip.
 	minPieceBytes = 16 << 10
 	quickPiece    = 500 * time.Millisecond
 	// fewKeys is how many changed keys, and elements of large keys, may remain to be sent when the
@@ -109,6 +111,9 @@ const (
 	fewKeyTimes = 8
 	// releaseLimit is how long the slots may be released. After that they go back to the source.
 	releaseLimit = 5 * time.Second
+	// On a narrow link, a round of this time and size fits into releaseLimit.
+	quickRound       = 3 * time.Second
+	quickRoundPieces = 4
 	// migrateTimeout bounds one call to the source, unless its answer is arriving (bus.Fetch).
 	migrateTimeout = 3 * time.Second
 	// migratePause is the pause before a failed step is retried.
@@ -158,6 +163,9 @@ type arrival struct {
 	marginMs   int64     // by how much the source's time may fall behind during a copying
 
 	callTime    time.Duration // of the slowest call for the latest answer
+	fastestCall time.Duration // of all so far: an estimate of the round trip
+	roundBegan  time.Time     // when the first answer of the latest round was staged
+	roundTime   time.Duration // of the round before it
 	narrowBytes int           // the size of a piece while the link is narrow, otherwise 0
 
 	mu       sync.Mutex // guards the rest
@@ -411,7 +419,7 @@ func (a *arrival) fitPieces(answer *exportAnswer) (narrowed bool) {
 	switch more := !answer.All || answer.Left > 0; {
 	case a.callTime > migrateTimeout:
 		narrowed, a.narrowBytes = a.narrowBytes == 0, minPieceBytes
-	case a.callTime < quickPiece && more:
+	case a.callTime-a.fastestCall < quickPiece && more:
 		if a.narrowBytes *= 2; a.narrowBytes >= pieceBytes {
 			a.narrowBytes = 0
 		}
@@ -452,6 +460,7 @@ func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 			a.slowRounds++
 		}
 		a.round, a.left = answer.Rounds, left
+		a.roundTime, a.roundBegan = time.Since(a.roundBegan), time.Now()
 	}
 	if a.returns < mig.Returns {
 		a.returns, a.returned = mig.Returns, time.Now()
@@ -459,10 +468,18 @@ func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 	if a.returns > 0 && time.Since(a.returned) < migrateRest<<(a.returns-1) {
 		return false
 	}
-	if a.narrowBytes > 0 { // left lacks what has changed while the answer was on its way
+	if a.narrowBytes > 0 && (a.slowRounds == 0 || !a.roundsAreQuick(answer)) {
+		// left lacks what has changed while the answer was on its way. It counts each KiB as one.
 		return a.callTime <= migrateTimeout && left <= a.narrowBytes>>10
 	}
 	return left <= fewKeys<<min(a.slowRounds, fewKeyTimes)
+}
+
+// roundsAreQuick reports whether a round over a narrow link fits into releaseLimit. Its time alone
+// does not show that: the source breaks off a long string that changes, which shortens the round.
+func (a *arrival) roundsAreQuick(answer *exportAnswer) bool {
+	return max(a.roundTime, time.Since(a.roundBegan)) <= quickRound &&
+		answer.Elements <= quickRoundPieces*(a.narrowBytes>>10)
 }
 
 // awaitGC waits while this node collects garbage. A migration allocates a lot: its pieces, and the
@@ -553,7 +570,8 @@ func (a *arrival) ask(
 		if err != nil {
 			return nil, fmt.Errorf("asking the source for keys: %w", err)
 		}
-		a.callTime = max(a.callTime, time.Since(began))
+		took := time.Since(began)
+		a.callTime, a.fastestCall = max(a.callTime, took), min(cmp.Or(a.fastestCall, took), took)
 		return decodeExportAnswer(body)
 	})
 }

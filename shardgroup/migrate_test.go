@@ -303,6 +303,31 @@ func TestPiecesGrowAgain(t *testing.T) {
 	}
 }
 
+// On a narrow link, rounds that do not shrink lead to a release only if the rest can come in time.
+func TestReleaseOnANarrowLink(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		roundTime      time.Duration
+		keys, elements int
+		want           bool
+	}{
+		"many short keys": {time.Second, 500, 0, true},
+		"long rounds":     {releaseLimit, 500, 0, false},
+		"a long string":   {time.Second, 1, 500, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, pace := &arrival{narrowBytes: minPieceBytes}, time.Tick(c.roundTime)
+			for i, want := range []bool{false, c.want, c.want} {
+				answer := &exportAnswer{All: true, Rounds: i + 1, Left: c.keys, Elements: c.elements}
+				if got := a.nearlyAll(&slotmap.Migration{}, answer); got != want {
+					t.Errorf("%s: released in round %d: %v", name, answer.Rounds, got)
+				}
+				<-pace
+			}
+		})
+	}
+}
+
 // Keys of other migrations wait from the moment at which slots are released until they are served
 // here.
 func TestOtherKeysGiveWay(t *testing.T) {

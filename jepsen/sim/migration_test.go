@@ -516,6 +516,62 @@ func TestMigrationToAGroupWithNarrowLinks(t *testing.T) {
 	})
 }
 
+// beginWithSlowPiece lets slot 3300 begin to move from host 0 to host 1. The link is narrow for the
+// first piece, and has the given rate afterwards.
+func beginWithSlowPiece(t *testing.T, c *Cluster, rate int) {
+	t.Helper()
+	var slow atomic.Bool
+	send := transfer(func(ctx context.Context, send sender) ([]byte, error) {
+		answer, err := send(ctx)
+		slow.CompareAndSwap(false, len(answer) > 4*narrowRate)
+		return answer, err
+	})
+	c.probe.transfer.Store(&send)
+	beginNarrowMigration(t, c)
+	if !Until(time.Minute, slow.Load) {
+		t.Fatal("no piece arrives")
+	}
+	c.Net.Narrow(c.Name(0), c.Name(1), rate)
+}
+
+// Small writes keep changing the same keys, so the rounds do not shrink. Those keys fill several
+// pieces, but there is time to send them during a hand-over.
+func TestMigrationOfBusyKeysOverANarrowLink(t *testing.T) {
+	for rate, busy := range map[int]int{narrowRate: 12, 4 * narrowRate: 50} {
+		simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+			beginWithSlowPiece(t, c, rate)
+			pace := time.Tick(400 * time.Millisecond)
+			if !Until(90*time.Second, func() bool {
+				<-pace
+				for i := range busy {
+					c.Call(0, "SETRANGE", fmt.Sprint("{b}", i), "0", "y")
+				}
+				return c.Master(3300) == 1
+			}) {
+				t.Fatalf("the slot stays at %d bytes a second", rate)
+			}
+			if returns := latest(c, 1, nil).Returns; returns > 0 {
+				t.Errorf("%d releases in vain at %d bytes a second", returns, rate)
+			}
+			endSlowMigration(t, c, 1, slotmap.MigrationDone, 1)
+		})
+	}
+}
+
+// The source is so far away that no piece comes quickly. Pieces grow again all the same.
+func TestDistantLinkOfAMigrationRecovers(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		c.Net.Delay(c.Name(0), c.Name(1), 300*time.Millisecond)
+		c.Net.Delay(c.Name(1), c.Name(0), 300*time.Millisecond)
+		beginWithSlowPiece(t, c, 0)
+		began := time.Now()
+		endSlowMigration(t, c, 1, slotmap.MigrationDone, 1)
+		if took := time.Since(began); took > 20*time.Second {
+			t.Errorf("the migration took %v", took)
+		}
+	}, "--cluster-node-timeout", "5000")
+}
+
 // The link goes silent in the middle of a piece. The target gives that piece up in a few seconds.
 func TestNarrowLinkOfAMigrationBreaks(t *testing.T) {
 	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
