@@ -1,7 +1,6 @@
 package shardgroup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,14 +61,7 @@ import (
 // again. The slots are released when few elements have changed, as with keys: so a hash of millions
 // of fields that is written all the time has few fields left to send.
 //
-// # Narrow links
-//
-// A piece may take longer than migrateTimeout if its bytes keep coming. The link then counts
-// as narrow, and the target asks for small pieces (fitPieces): its own members may be behind such
-// links too, and its clients' writes wait behind each piece. For that reason a slow first piece is
-// dropped, and the copying begins anew. The slots are released when about one small piece is left,
-// since fewKeys could take longer than releaseLimit. Clients that keep changing the same keys may
-// never leave so little. So fewKeys applies again if rounds have stopped shrinking, but are quick.
+// For the size of pieces and the moment of the release, see migrate_pace.go.
 //
 // # Revisions and times
 //
@@ -94,26 +86,8 @@ import (
 // entry can be claimed no earlier than at the source, and at worst its idle time begins anew.
 
 const (
-	// pieceBytes is about how large a piece is. It is applied as a whole, and delays other entries.
-	// Clients may change more than that with each entry. So after each slow round (see fewKeys) it
-	// doubles, up to maxPieceBytes.
-	pieceBytes    = 256 << 10
-	maxPieceBytes = 2 * maxEntryBytes
-	// On a narrow link pieces begin at minPieceBytes. They double while they come within quickPiece,
-	// not counting the round trip.
-	minPieceBytes = 16 << 10
-	quickPiece    = 500 * time.Millisecond
-	// fewKeys is how many changed keys, and elements of large keys, may remain to be sent when the
-	// slots are released; each KiB of any other key counts as one more. A round sends all that had
-	// changed when it began. After each round that shrinks the remainder by less than a quarter the
-	// limit doubles, at most fewKeyTimes times.
-	fewKeys     = 1000
-	fewKeyTimes = 8
 	// releaseLimit is how long the slots may be released. After that they go back to the source.
 	releaseLimit = 5 * time.Second
-	// On a narrow link, a round of this time and size fits into releaseLimit.
-	quickRound       = 3 * time.Second
-	quickRoundPieces = 4
 	// migrateTimeout bounds one call to the source, unless its answer is arriving (bus.Fetch).
 	migrateTimeout = 3 * time.Second
 	// migratePause is the pause before a failed step is retried.
@@ -152,21 +126,13 @@ type arrivals struct {
 
 // arrival is one migration to this group.
 type arrival struct {
-	g          *Group
-	id         string
-	round      int       // the latest round of the copying: see fewKeys
-	left       int       // keys and elements left when that round began
-	slowRounds int       // rounds that have hardly shrunk the remainder
-	returns    int       // how often the slots have returned to the source
-	returned   time.Time // when this leader learned of the latest return
-	began      time.Time // when this leader began the copying; zero: another one did
-	marginMs   int64     // by how much the source's time may fall behind during a copying
-
-	callTime    time.Duration // of the slowest call for the latest answer
-	fastestCall time.Duration // of all so far: an estimate of the round trip
-	roundBegan  time.Time     // when the first answer of the latest round was staged
-	roundTime   time.Duration // of the round before it
-	narrowBytes int           // the size of a piece while the link is narrow, otherwise 0
+	g        *Group
+	id       string
+	pace     pace
+	returns  int       // how often the slots have returned to the source
+	returned time.Time // when this leader learned of the latest return
+	began    time.Time // when this leader began the copying; zero: another one did
+	marginMs int64     // by how much the source's time may fall behind during a copying
 
 	mu       sync.Mutex // guards the rest
 	progress Progress
@@ -361,7 +327,7 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	}
 	ask := exportRequest{
 		Migration: a.id, Copying: stage.Copying, Number: stage.Next, Keys: stage.Keys,
-		Bytes: cmp.Or(a.narrowBytes, pieceBytes<<min(a.slowRounds, fewKeyTimes)),
+		Bytes: a.pace.pieceSize(),
 	}
 	if releasing {
 		ask.Handoff = mig.Handoff
@@ -387,7 +353,7 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	case answer.Total != nil:
 		return a.complete(ctx, mig, answer)
 	case answer.Piece:
-		if narrowed := a.fitPieces(answer); narrowed && answer.Number == 1 && !releasing {
+		if narrowed := a.pace.fitPieces(answer); narrowed && answer.Number == 1 && !releasing {
 			return a.begin(ctx, m, mig, answer)
 		}
 		if err := a.piece(ctx, answer); err != nil {
@@ -413,20 +379,6 @@ func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migrati
 	return a.release(ctx, mig)
 }
 
-// fitPieces sets the size of the next pieces by the time that this one took. It reports whether the
-// link has just turned out to be narrow.
-func (a *arrival) fitPieces(answer *exportAnswer) (narrowed bool) {
-	switch more := !answer.All || answer.Left > 0; {
-	case a.callTime > migrateTimeout:
-		narrowed, a.narrowBytes = a.narrowBytes == 0, minPieceBytes
-	case a.callTime-a.fastestCall < quickPiece && more:
-		if a.narrowBytes *= 2; a.narrowBytes >= pieceBytes {
-			a.narrowBytes = 0
-		}
-	}
-	return narrowed
-}
-
 // release has the map begin the hand-over.
 func (a *arrival) release(ctx context.Context, mig *slotmap.Migration) error {
 	if mig.Returns >= migrateAttempts {
@@ -450,17 +402,9 @@ func leavesToOthers(m *slotmap.Map, id slotmap.GroupID, leader slotmap.NodeID) b
 
 // nearlyAll reports whether the slots should be released now: clients wait while the rest is sent.
 func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
+	a.pace.noteRound(answer)
 	if !answer.All {
-		a.round, a.slowRounds = 0, 0
 		return false
-	}
-	left := answer.Left + answer.Elements
-	if answer.Rounds != a.round {
-		if a.round > 0 && 4*left > 3*a.left {
-			a.slowRounds++
-		}
-		a.round, a.left = answer.Rounds, left
-		a.roundTime, a.roundBegan = time.Since(a.roundBegan), time.Now()
 	}
 	if a.returns < mig.Returns {
 		a.returns, a.returned = mig.Returns, time.Now()
@@ -468,18 +412,7 @@ func (a *arrival) nearlyAll(mig *slotmap.Migration, answer *exportAnswer) bool {
 	if a.returns > 0 && time.Since(a.returned) < migrateRest<<(a.returns-1) {
 		return false
 	}
-	if a.narrowBytes > 0 && (a.slowRounds == 0 || !a.roundsAreQuick(answer)) {
-		// left lacks what has changed while the answer was on its way. It counts each KiB as one.
-		return a.callTime <= migrateTimeout && left <= a.narrowBytes>>10
-	}
-	return left <= fewKeys<<min(a.slowRounds, fewKeyTimes)
-}
-
-// roundsAreQuick reports whether a round over a narrow link fits into releaseLimit. Its time alone
-// does not show that: the source breaks off a long string that changes, which shortens the round.
-func (a *arrival) roundsAreQuick(answer *exportAnswer) bool {
-	return max(a.roundTime, time.Since(a.roundBegan)) <= quickRound &&
-		answer.Elements <= quickRoundPieces*(a.narrowBytes>>10)
+	return a.pace.littleIsLeft(answer)
 }
 
 // awaitGC waits while this node collects garbage. A migration allocates a lot: its pieces, and the
@@ -560,7 +493,7 @@ func (a *arrival) ask(
 		return nil, errors.New("the source has no leader")
 	}
 	method := MethodOf(from, exportMethod)
-	a.callTime = 0
+	a.pace.callTime = 0
 	return fetchAll(ctx, r, func(ctx context.Context, r *exportRequest) (*exportAnswer, error) {
 		a.g.at(StepAsk)
 		began := time.Now()
@@ -570,8 +503,7 @@ func (a *arrival) ask(
 		if err != nil {
 			return nil, fmt.Errorf("asking the source for keys: %w", err)
 		}
-		took := time.Since(began)
-		a.callTime, a.fastestCall = max(a.callTime, took), min(cmp.Or(a.fastestCall, took), took)
+		a.pace.noteCall(time.Since(began))
 		return decodeExportAnswer(body)
 	})
 }

@@ -291,14 +291,14 @@ func TestSlotsAreReleasedWhenLittleIsLeft(t *testing.T) {
 // One slow piece does not keep the pieces small on a link that is fast again.
 func TestPiecesGrowAgain(t *testing.T) {
 	t.Parallel()
-	a := &arrival{callTime: 2 * migrateTimeout}
-	if first, second := a.fitPieces(&exportAnswer{}), a.fitPieces(&exportAnswer{}); !first || second {
+	p := &pace{callTime: 2 * migrateTimeout}
+	if first, second := p.fitPieces(&exportAnswer{}), p.fitPieces(&exportAnswer{}); !first || second {
 		t.Errorf("the link turns out to be narrow: %v, and again: %v", first, second)
 	}
-	a.callTime = quickPiece / 2
+	p.callTime = quickPiece / 2
 	for _, want := range []int{32 << 10, 64 << 10, 128 << 10, 0, 0} {
-		if a.fitPieces(&exportAnswer{}); a.narrowBytes != want {
-			t.Fatalf("narrowBytes is %d, want %d", a.narrowBytes, want)
+		if p.fitPieces(&exportAnswer{}); p.narrowBytes != want {
+			t.Fatalf("narrowBytes is %d, want %d", p.narrowBytes, want)
 		}
 	}
 }
@@ -316,13 +316,13 @@ func TestReleaseOnANarrowLink(t *testing.T) {
 		"a long string":   {time.Second, 1, 500, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			a, pace := &arrival{narrowBytes: minPieceBytes}, time.Tick(c.roundTime)
+			a, rounds := &arrival{pace: pace{narrowBytes: minPieceBytes}}, time.Tick(c.roundTime)
 			for i, want := range []bool{false, c.want, c.want} {
 				answer := &exportAnswer{All: true, Rounds: i + 1, Left: c.keys, Elements: c.elements}
 				if got := a.nearlyAll(&slotmap.Migration{}, answer); got != want {
 					t.Errorf("%s: released in round %d: %v", name, answer.Rounds, got)
 				}
-				<-pace
+				<-rounds
 			}
 		})
 	}
