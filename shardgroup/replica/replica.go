@@ -304,10 +304,14 @@ func (r *Replica) mute() error {
 // Order: first the goroutines that wait for the library are woken, and it gets no more requests;
 // then it is told to stop, and every connection is closed, so that its goroutines do not wait for
 // peers; then Shutdown waits for them, within a limit, and for those of this package.
+//
+// The state machine is halted before the library is told. From then on the library drops committed
+// entries at random, and passes later ones on: a read would see a state that lacks writes.
 func (r *Replica) Shutdown() error {
 	r.spawning.Lock()
 	r.stop()
 	r.spawning.Unlock()
+	r.machine.halted.Store(true)
 	ended := make(chan struct{})
 	future := r.raft.Shutdown()
 	_ = r.transport.Close()

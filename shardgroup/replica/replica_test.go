@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -103,6 +105,43 @@ func TestShutdownOfStalledFormerLeader(t *testing.T) {
 		l.follow.Wait()
 		_ = l.bus.Close()
 		_ = l.store.Close()
+	})
+}
+
+// A member is shut down while the library hands committed entries to a busy state machine. The
+// library then drops some of them at random, so this takes several rounds.
+func TestShutdownLeavesNoGaps(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		for i := range maxCommitAhead {
+			g.mustPut(l, fmt.Sprint(i))
+		}
+		g.converge()
+		f := g.others(l)[0]
+		f.shutdown()
+		f.pace = 10 * time.Millisecond
+		for range 20 {
+			var started, reading atomic.Bool // a start reads the whole log too
+			resume := make(chan struct{})
+			f.wrapLog = func(log raft.LogStore) raft.LogStore {
+				return hookedLog{log, func(index uint64) {
+					if started.Load() && index == 2*libraryEntries {
+						reading.Store(true)
+						<-resume
+					}
+				}}
+			}
+			g.isolate(f)
+			f.restart()
+			started.Store(true)
+			g.net.HealAll()
+			g.eventually("the library reads committed entries", reading.Load)
+			time.AfterFunc(time.Millisecond, func() { close(resume) })
+			f.shutdown()
+			if got := f.fsm.all(); !slices.Equal(got, g.acked[:len(got)]) {
+				t.Fatalf("it has applied %v", got)
+			}
+		}
 	})
 }
 
