@@ -72,6 +72,10 @@ func (m *member) Apply(index, term uint64, data []byte) {
 		m.halt(fmt.Errorf("entry %d of term %d cannot be decoded: %w", index, term, err))
 		return
 	}
+	machine := m.machine.Load()
+	if m.loading.Load() { // Close has stopped waiting for this entry, and dropped the state
+		return
+	}
 	mine := h.Proposer == m.proposer
 	var b *batch
 	var requests []*fsm.Request
@@ -80,7 +84,6 @@ func (m *member) Apply(index, term uint64, data []byte) {
 			requests = b.requests
 		}
 	}
-	machine := m.machine.Load()
 	r := m.replica.Load()
 	machine.SetPast(!mine && (r == nil || r.IsPast(index)))
 	before := machine.Now()

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"weak"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -97,5 +99,31 @@ func TestClosedMemberHasNoState(t *testing.T) {
 			t.Error("the state is still there")
 		}
 		runtime.KeepAlive(closed)
+	})
+}
+
+// Close does not wait for ever for the applier. If that went on with the empty state, a backup that
+// waits for the entry would succeed without any keys.
+func TestClosedMemberAppliesNothing(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		g.fill(10)
+		g.applied()
+		slow, resume := g.followers()[0], make(chan struct{})
+		var stuck atomic.Bool
+		g.applying.Store(new(func(s *testMember) {
+			if s == slow {
+				stuck.Store(true)
+				<-resume
+			}
+		}))
+		g.fill(1)
+		g.until("the applier is stuck", stuck.Load)
+		closed := slow.Group
+		g.stop(slow)
+		close(resume)
+		synctest.Wait()
+		if m := closed.Machine(); m.Applied() != 0 {
+			t.Errorf("a state with %d keys passes for that of entry %d", m.Keys(), m.Applied())
+		}
 	})
 }
