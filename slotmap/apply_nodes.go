@@ -154,6 +154,7 @@ func errLastNode() error {
 // groups, and the map.
 func (d *draft) removeEverywhere(n *Node) {
 	d.noteGone(n.ID)
+	d.noteEnded(n)
 	d.leaveGroup(n)
 	for _, g := range slices.Clone(d.groups) {
 		if g.Witness == n.ID {
@@ -289,6 +290,7 @@ func applyRenewIncarnation(d *draft, c Change) error {
 	case c.Old != "" && c.Old != n.Incarnation:
 		return ErrIncarnation
 	}
+	d.noteEnded(n)
 	d.editNode(c.ID).Incarnation = c.Incarnation
 	return nil
 }

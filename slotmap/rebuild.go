@@ -62,6 +62,8 @@ import (
 //
 //   - A node that joined, or changed its group, by a missed change has itself entered again with
 //     that group (ReturnNode), unless it has been forgotten since (Rebuild.Gone).
+//   - An incarnation that has ended since does not replace its successor (Rebuild.Ended). The old
+//     machine may come back after a new one has rejoined with its config file.
 //   - Nodes that were forgotten while they were down may be started much later, reach no peer, and
 //     be used for a rebuild. So the first map names the participants (Rebuild.By), and a cluster
 //     that has forgotten all of them does not adopt it (ByForgotten).
@@ -74,6 +76,8 @@ type Rebuild struct {
 	By []NodeID `json:"by,omitempty"` // the node that rebuilt the group, and those that answered it
 
 	Gone []NodeID `json:"gone,omitempty"` // nodes that have left since, in the order in which they did
+
+	Ended []string `json:"ended,omitempty"` // server ids that have left, or were replaced, since
 }
 
 // rebuildGap is the least amount by which a rebuild advances the version and the fence. It is more
@@ -183,6 +187,22 @@ func (d *draft) noteGone(id NodeID) {
 // isGone reports whether a node has left since the metadata group was first rebuilt.
 func (m *Map) isGone(id NodeID) bool {
 	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool { return slices.Contains(r.Gone, id) })
+}
+
+// noteEnded records that a node's incarnation was removed or replaced after a rebuild.
+func (d *draft) noteEnded(node *Node) {
+	if n := len(d.rebuilds); n > 0 {
+		d.rebuilds = slices.Clone(d.rebuilds)
+		last := &d.rebuilds[n-1]
+		last.Ended = append(slices.Clone(last.Ended), node.ServerID())
+	}
+}
+
+// hasEnded reports whether noteEnded has recorded a node's incarnation.
+func (m *Map) hasEnded(node *Node) bool {
+	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
+		return slices.Contains(r.Ended, node.ServerID())
+	})
 }
 
 // Missed reports whether this map has missed the step with this epoch that a group's log has for
@@ -333,7 +353,8 @@ func (m *Map) CalledOff(slot uint16) bool {
 // it. If the rebuilt map lists another incarnation, that is replaced. If it lists the node in
 // another group, the node moves (see moveBack for the exceptions). The change fails with ErrNoNode
 // if the node is missing because it was forgotten: the rebuilt map descends from m, or has removed
-// the node since the rebuild.
+// the node since the rebuild. It fails with ErrIncarnation if the rebuilt map has had the node's
+// incarnation, and has a later one.
 //
 // The change may arrive late, after the node has returned and then changed its group or lost its
 // disk. So it records the node's group and incarnation in the rebuilt map. If either has changed it
@@ -363,11 +384,14 @@ func applyReturnNode(d *draft, c Change) error {
 		return ErrNoNode
 	case late:
 		return ErrVersion
+	case !same && d.hasEnded(c.Node):
+		return ErrIncarnation
 	}
 	d.raiseFence(c.Joiner.Fence)
 	d.Epoch = max(d.Epoch, c.Joiner.Epoch)
 	if known != nil {
 		if !same {
+			d.noteEnded(known)
 			d.editNode(known.ID).Incarnation = c.Node.Incarnation
 		}
 		d.moveBack(d.Node(known.ID), *c.Joiner)

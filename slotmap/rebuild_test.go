@@ -93,6 +93,24 @@ func TestReturnUnderANewName(t *testing.T) {
 	}
 }
 
+// An incarnation that has got a successor since the rebuild does not take its place back.
+func TestNoReturnUnderAnEndedName(t *testing.T) {
+	left := applyAll(t, startMap(), addNode("n1"))
+	lost, rebuilt := applyAll(t, left, addNode("n2")), left.Rebuilt(left, 1)
+	renew, again := slotmap.RenewIncarnation("n1", "1", "2"), addNode("n1")
+	again.Node.Incarnation = "2"
+	for name, changes := range map[string][]slotmap.Change{
+		"rejoined":    {renew},
+		"added again": {slotmap.Leave("n1", ""), again},
+		"returned":    {applyAll(t, lost, renew).ReturnNode("n1", rebuilt)},
+	} {
+		m := applyAll(t, rebuilt, changes...)
+		if _, err := m.Apply(lost.ReturnNode("n1", m)); !errors.Is(err, slotmap.ErrIncarnation) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 // A slot that a rebuilt map has taken from its owner by force can still be claimed, but only by a
 // step that the map has missed, or by the last one if the owner's group has ended, and only until
 // it is assigned.

@@ -126,3 +126,31 @@ func TestRebuildMissesANodeThatHasMoved(t *testing.T) {
 		}
 	})
 }
+
+// The metadata group's only voter is lost. The other node rebuilds the group, and a new machine
+// rejoins with the lost one's config file. Then the old machine starts, with a map that the rebuild
+// has missed. It must not take its place back: the group needs the new machine's vote.
+func TestReplacedIncarnationDoesNotReturn(t *testing.T) {
+	simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+		old := metaLeader(c)
+		by, fresh := 1-old, copyOutOfReach(t, c, old)
+		c.Kill(by)
+		do(t, c, old, "ACL", "SETUSER", "missed")
+		do(t, c, old, "CLUSTER", "SAVECONFIG")
+		c.Kill(old)
+		c.Wipe(fresh, false)
+		c.Net.HealAll()
+		back(t, c, by, fresh)
+		c.rebuildMeta(t, by)
+		await(t, "the group is taken over", func() bool {
+			return c.Call(by, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		})
+		settled(t, c)
+		back(t, c, old)
+		awaitEndOfCopy(t, c, old)
+		if c.Node(by).Map().ByServerID(c.Node(fresh).ServerID()) == nil {
+			t.Fatal("the old machine has shut the new one out")
+		}
+		do(t, c, by, "SET", "a", "1")
+	})
+}
