@@ -184,9 +184,12 @@ func (d *draft) noteGone(id NodeID) {
 	}
 }
 
-// isGone reports whether a node has left since the metadata group was first rebuilt.
-func (m *Map) isGone(id NodeID) bool {
-	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool { return slices.Contains(r.Gone, id) })
+// isGone reports whether a node that the map of this version lists has left since. If another
+// incarnation left before the rebuild that missed the version, the node has joined again.
+func (m *Map) isGone(node *Node, version uint64) bool {
+	return m.hasEnded(node) || slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
+		return version < r.Began && slices.Contains(r.Gone, node.ID)
+	})
 }
 
 // noteEnded records that a node's incarnation was removed or replaced after a rebuild.
@@ -380,7 +383,7 @@ func applyReturnNode(d *draft, c Change) error {
 	switch {
 	case same && (late || !d.LacksVersion(c.Version)):
 		return nil
-	case !d.LacksVersion(c.Version), known == nil && d.isGone(c.Node.ID):
+	case !d.LacksVersion(c.Version), known == nil && d.isGone(c.Node, c.Version):
 		return ErrNoNode
 	case late:
 		return ErrVersion

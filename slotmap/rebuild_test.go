@@ -111,6 +111,26 @@ func TestNoReturnUnderAnEndedName(t *testing.T) {
 	}
 }
 
+// A node that has left and joined again between two rebuilds returns, unless it is forgotten anew.
+func TestReturnAfterTwoRebuilds(t *testing.T) {
+	old, again := applyAll(t, startMap(), addNode("n1")), addNode("n1")
+	again.Node.Incarnation = "2"
+	left := applyAll(t, old.Rebuilt(old, 1), slotmap.Leave("n1", ""))
+	lost, m := applyAll(t, left, again), left.Rebuilt(left, 1)
+	for name, stale := range map[string]*slotmap.Map{
+		"before both":      applyAll(t, old, slotmap.RenewIncarnation("n1", "1", "3")),
+		"beside the first": old.Rebuilt(old, 100),
+	} {
+		if _, err := m.Apply(stale.ReturnNode("n1", m)); !errors.Is(err, slotmap.ErrNoNode) {
+			t.Errorf("it returns by a map from %s: %v", name, err)
+		}
+	}
+	m = applyAll(t, m, lost.ReturnNode("n1", m), slotmap.Leave("n1", ""))
+	if _, err := m.Apply(lost.ReturnNode("n1", m)); !errors.Is(err, slotmap.ErrNoNode) {
+		t.Errorf("it returns although it was forgotten anew: %v", err)
+	}
+}
+
 // A slot that a rebuilt map has taken from its owner by force can still be claimed, but only by a
 // step that the map has missed, or by the last one if the owner's group has ended, and only until
 // it is assigned.

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -133,4 +134,45 @@ func TestForgottenMajorityComesBack(t *testing.T) {
 			t.Errorf("the key is %q", got)
 		}
 	})
+}
+
+// A node was forgotten after a rebuild, and has joined again under its id. A second rebuild misses
+// that. The node returns with its keys like any other: it was forgotten before it joined.
+func TestSecondRebuildMissesANodeThatWasAddedAgain(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		const by, source, again = 2, 1, 3
+		id, slot := string(c.Node(again).Self()), c.firstSlot(source)
+		do(t, c, source, "SET", keyOf(slot), "1")
+		hasKey := func() bool { return c.Call(again, "GET", keyOf(slot)).Value.String() == "1" }
+		c.Kill(c.allBut(by)...)
+		c.rebuildMeta(t, by)
+		back(t, c, c.allBut(by)...)
+		settled(t, c)
+		await(t, "it is forgotten", func() bool { return c.Call(by, "CLUSTER", "FORGET", id).Err == nil })
+		together(t, c, 1, again)
+		await(t, "the others vote", func() bool {
+			return !slices.ContainsFunc(c.allBut(again), func(i int) bool {
+				return c.Node(i).Unsettled() != ""
+			})
+		})
+
+		c.Stop(by)
+		meet(t, c, again, source)
+		together(t, c, 4, again, source)
+		n := strconv.Itoa(int(slot))
+		do(t, c, source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", n, n, "NODE", id)
+		await(t, "the key has moved", func() bool {
+			return hasKey() && c.Call(source, "DBSIZE").Value.Integer() == 0
+		})
+		c.KillAll()
+		back(t, c, by)
+		c.rebuildMeta(t, by)
+		back(t, c, again)
+		await(t, "it has seen the new map", func() bool {
+			m := c.Node(again).Map()
+			return m.MetaGroup() == c.Node(by).Map().MetaGroup() || len(m.Nodes()) == 1
+		})
+		back(t, c, 0, source)
+		await(t, "it has the key", hasKey)
+	}, "--cluster-require-full-coverage", "no")
 }
