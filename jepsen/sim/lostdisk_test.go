@@ -791,3 +791,35 @@ func TestCopyFromBeforeALostDisk(t *testing.T) {
 		})
 	}
 }
+
+// A master is cut off. A new machine rejoins with its config file, and takes its slots over. The
+// old one gets no map any more, so it has to end when the links work: it would go on serving.
+func TestReplacedIncarnationEnds(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		old, fresh := replaceMachine(t, c)
+		c.Net.HealAll()
+		if !Until(30*time.Second, func() bool { return c.Node(old).Err() != nil }) {
+			t.Errorf("it goes on, and answers %q", c.Call(old, "SET", keyOf(c.firstSlot(old)), "1").Value)
+		}
+		if err := c.Node(fresh).Err(); err != nil {
+			t.Errorf("the new machine ends: %v", err)
+		}
+	})
+}
+
+// replaceMachine cuts off one of three masters. A new host with its config file takes over.
+func replaceMachine(t *testing.T, c *Cluster) (old, fresh int) {
+	t.Helper()
+	old = (metaLeader(c) + 1) % 3
+	fresh = copyOutOfReach(t, c, old)
+	c.Wipe(fresh, false)
+	c.Isolate(old)
+	back(t, c, fresh)
+	await(t, "the slots are taken over", func() bool {
+		return c.Call(fresh, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+	})
+	for _, i := range c.allBut(old) {
+		c.Net.Reset(c.Name(old), c.Name(i))
+	}
+	return old, fresh
+}

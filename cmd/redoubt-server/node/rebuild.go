@@ -522,11 +522,6 @@ func (ms *membership) serveNewer(_ context.Context, _ bus.Identity, body []byte)
 	return nil, encodeError(ms.adopt(m))
 }
 
-// errReplaced ends a node whose incarnation a rebuilt metadata group has replaced.
-var errReplaced = errors.New("this node's files are out of date: since the metadata group was " +
-	"rebuilt, another process has taken its place. To make a new node, remove the cluster config " +
-	"file and the data directory")
-
 // adopt makes another node's map the current one if it is newer, unless it comes from a rebuild by
 // forgotten nodes. If the metadata group was rebuilt from an older map, which lacks this node or
 // has it in another group, the node asks to be entered again first.

@@ -350,6 +350,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 		me := ms.identity.record()
 		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
 			ms.logOutdated()
+			ms.endIfSuccessorRuns(n)
 		}
 		return nil
 	}
