@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,8 +22,10 @@ var errRotten = errors.New("the checksum does not match")
 type rotten struct {
 	raft.SnapshotStore
 	raft.LogStore
-	snapshot atomic.Pointer[string]
-	entry    atomic.Uint64
+	snapshot    atomic.Pointer[string]
+	missing     atomic.Pointer[string] // the id of a snapshot that is not listed
+	description atomic.Pointer[string] // of one for which List fails while it is the newest
+	entry       atomic.Uint64
 }
 
 // rot puts it between a member that is stopped and its storage.
@@ -52,6 +56,17 @@ func (r *rotten) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, rc, err
 }
 
+func (r *rotten) List() ([]*raft.SnapshotMeta, error) {
+	list, err := r.SnapshotStore.List()
+	if bad := r.description.Load(); bad != nil && len(list) > 0 && *bad == list[0].ID {
+		return nil, syscall.EIO
+	}
+	return slices.DeleteFunc(list, func(m *raft.SnapshotMeta) bool {
+		missing := r.missing.Load()
+		return missing != nil && *missing == m.ID
+	}), err
+}
+
 type failing struct{}
 
 func (failing) Read([]byte) (int, error) { return 0, errRotten }
@@ -59,6 +74,27 @@ func (failing) Read([]byte) (int, error) { return 0, errRotten }
 // A leader whose snapshot on disk is damaged replaces it, and brings a member up to date that
 // needs one. The member takes nothing of the damaged one.
 func TestDamagedSnapshotIsReplaced(t *testing.T) {
+	replaceSnapshot(t, 1, func(disk *rotten, id string) { disk.snapshot.Store(&id) })
+}
+
+// The store does not list a snapshot whose file is missing or too short, so no read fails. The
+// leader replaces it all the same: its log no longer continues an older one.
+func TestMissingSnapshotIsReplaced(t *testing.T) {
+	for name, snapshots := range map[string]int{"the only one": 1, "the newer one": 2} {
+		t.Run(name, func(t *testing.T) {
+			replaceSnapshot(t, snapshots, func(disk *rotten, id string) { disk.missing.Store(&id) })
+		})
+	}
+}
+
+// The store lists nothing while the description of its newest snapshot cannot be read.
+func TestUnlistableSnapshotIsReplaced(t *testing.T) {
+	replaceSnapshot(t, 1, func(disk *rotten, id string) { disk.description.Store(&id) })
+}
+
+// replaceSnapshot lets a leader take some snapshots, damages the newest, and starts a member that
+// needs it.
+func replaceSnapshot(t *testing.T, snapshots int, damage func(disk *rotten, id string)) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
 		late := g.others(l)[0]
@@ -72,17 +108,19 @@ func TestDamagedSnapshotIsReplaced(t *testing.T) {
 			now := g.leader()
 			return now == l || now.Transfer(t.Context(), l.options.ID) == nil && g.leader() == l
 		})
-		for i := range 100 {
-			g.mustPut(l, fmt.Sprint(i))
-		}
-		if err := l.TakeSnapshot(); err != nil {
-			t.Fatal(err)
+		for round := range snapshots {
+			for i := range 100 {
+				g.mustPut(l, fmt.Sprint(100*round+i))
+			}
+			if err := l.TakeSnapshot(); err != nil {
+				t.Fatal(err)
+			}
 		}
 		list, err := l.store.Snapshots.List()
 		if err != nil || len(list) == 0 {
 			t.Fatal(list, err)
 		}
-		disk.snapshot.Store(&list[0].ID)
+		damage(disk, list[0].ID)
 		late.restart()
 		g.converge()
 		if late.fsm.restore == 0 {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -256,6 +257,18 @@ func snapshotOf(rc io.ReadCloser) (*raft.SnapshotMeta, bool) {
 			return nil, false
 		}
 	}
+}
+
+// List reports the newest snapshot as damaged if the store does not list it. That happens when its
+// files are missing or too short, or its description cannot be read; no Open fails then.
+func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
+	newest := s.position() // first: another snapshot may be completed meanwhile
+	list, err := s.SnapshotStore.List()
+	if newest.index > 0 && (len(list) == 0 || list[0].Index < newest.index) {
+		s.tell(fmt.Sprintf("%d-%d", newest.term, newest.index),
+			cmp.Or(err, persistence.ErrNoSnapshot))
+	}
+	return list, err
 }
 
 // Open opens a snapshot for reading.
