@@ -43,21 +43,15 @@ type Engine struct {
 	memory    int                      // bytes that a run may take
 	libraries func() []slotmap.Library // those that the cluster has now
 	log       func(level int, text string)
+	scripts   *cache[chunk]
+	known     *cache[library]
 
-	mu         sync.Mutex // guards what follows
-	free       []*state
-	scripts    map[string]*chunk   // by their text
-	bytes      int                 // of all texts
-	known      map[string]*library // by their code
-	knownBytes int                 // the sum of their sizes
+	mu   sync.Mutex // guards free
+	free []*state
 }
 
-// Limits on what an Engine keeps between runs.
-const (
-	maxFreeStates  = 32
-	maxScripts     = 1000
-	maxScriptBytes = 16 << 20
-)
+// maxFreeStates is how many states an Engine keeps between runs.
+const maxFreeStates = 32
 
 const maxMemory = 512 << 20
 
@@ -80,8 +74,8 @@ func NewEngine(
 	if log == nil {
 		log = func(int, string) {}
 	}
-	return &Engine{memory: maxMemory, libraries: libraries, log: log, scripts: map[string]*chunk{},
-		known: map[string]*library{}}
+	return &Engine{memory: maxMemory, libraries: libraries, log: log, scripts: newCache[chunk](),
+		known: newCache[library]()}
 }
 
 // chunk is a compiled script, or what a script has given to loadstring. It is immutable, and shared
@@ -130,10 +124,7 @@ func (e replyError) Error() string { return string(e) }
 
 // compile returns the compiled script, from the cache if it is there.
 func (e *Engine) compile(script []byte) (*chunk, error) {
-	e.mu.Lock()
-	c := e.scripts[string(script)]
-	e.mu.Unlock()
-	if c != nil {
+	if c := cached(e.scripts, script); c != nil {
 		return c, nil
 	}
 	body := string(script)
@@ -141,18 +132,12 @@ func (e *Engine) compile(script []byte) (*chunk, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c, err = newChunk(source, "@user_script"); err != nil {
+	c, err := newChunk(source, "@user_script")
+	if err != nil {
 		return nil, replyError("ERR Error compiling script (new function): " + err.Error())
 	}
 	c.sha, c.flags = digest(body), f
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if len(e.scripts) >= maxScripts || e.bytes > maxScriptBytes {
-		clear(e.scripts) // scripts in use are soon compiled again
-		e.bytes = 0
-	}
-	e.scripts[body] = c
-	e.bytes += len(body)
+	e.scripts.add(body, c, len(body), c.size())
 	return c, nil
 }
 

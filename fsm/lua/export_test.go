@@ -55,3 +55,6 @@ func (s *state) contents() map[[2]any]glua.LValue {
 
 // SetLog sets what redis.log calls.
 func (e *Engine) SetLog(log func(level int, text string)) { e.log = log }
+
+// SetCodeLimit sets how many bytes of compiled code each cache keeps.
+func (e *Engine) SetCodeLimit(bytes int) { e.scripts.codeLimit, e.known.codeLimit = bytes, bytes }

@@ -28,9 +28,6 @@ import (
 // loadTime is how long a library may take to register its functions.
 const loadTime = 500 * time.Millisecond
 
-// maxLibraries is how many libraries an Engine keeps compiled.
-const maxLibraries = 1000
-
 // Texts of errors that FUNCTION LOAD answers.
 const (
 	errLibraryName = "Library names can only contain letters, numbers, or underscores(_) and " +
@@ -56,24 +53,14 @@ func (e *Engine) Load(code []byte) (slotmap.Library, error) {
 
 // library returns a library by its code, from the cache if it is there.
 func (e *Engine) library(code string) (*library, error) {
-	e.mu.Lock()
-	l := e.known[code]
-	e.mu.Unlock()
-	if l != nil {
+	if l := cached(e.known, code); l != nil {
 		return l, nil
 	}
 	l, err := e.read(code)
 	if err != nil {
 		return nil, err
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if len(e.known) >= maxLibraries || e.knownBytes > maxScriptBytes {
-		clear(e.known)
-		e.knownBytes = 0
-	}
-	e.known[code] = l
-	e.knownBytes += l.Size()
+	e.known.add(code, l, l.Size(), l.chunk.size())
 	return l, nil
 }
 

@@ -32,8 +32,8 @@ func TestCacheOfLibrariesIsBounded(t *testing.T) {
 		if kept := LiveBytes() - before; kept > maxScriptBytes {
 			t.Errorf("%s: %d MB are kept", text, kept>>20)
 		}
-		if cached := len(e.known) > 0; cached == refused {
-			t.Errorf("%s: %d libraries are cached", text, len(e.known))
+		if cached := len(e.known.entries) > 0; cached == refused {
+			t.Errorf("%s: %d libraries are cached", text, len(e.known.entries))
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/redoubtdb/redoubt/fsm/lua"
 )
@@ -82,4 +83,38 @@ func TestDroppedStatesAreNotKept(t *testing.T) {
 		t.Errorf("%d MB are kept", kept>>20)
 	}
 	runtime.KeepAlive(h)
+}
+
+// Each of these texts is short, and compiles to a few hundred kilobytes.
+func TestCachesCountCompiledCode(t *testing.T) {
+	const limit, format = 1 << 20, "redis.register_function('f%d', function(a) %s end)"
+	for name, body := range map[string]string{
+		"operators": strings.Repeat("a = a"+strings.Repeat("%a", 49)+" ", 20),
+		"functions": strings.Repeat("a = function() end ", 250),
+	} {
+		for kind, compile := range map[string]func(*lua.Engine, string) error{
+			"scripts": func(e *lua.Engine, code string) error { return e.Compile([]byte(code)) },
+			"libraries": func(e *lua.Engine, code string) error {
+				_, err := e.Load([]byte("#!lua name=l\n" + code))
+				return err
+			},
+		} {
+			synctest.Test(t, func(t *testing.T) { // no library runs out of time
+				e := lua.NewEngine(nil, nil)
+				e.SetCodeLimit(limit)
+				before := lua.LiveBytes()
+				for i := range 20 {
+					code := fmt.Sprintf(format, i, body)
+					if err := compile(e, code); err != nil {
+						t.Fatal(err)
+					}
+				}
+				// Beyond the limit there are the last entry, and the state that loads libraries.
+				if kept := lua.LiveBytes() - before; kept > 3*limit {
+					t.Errorf("%s of %s keep %d KB", kind, name, kept>>10)
+				}
+				runtime.KeepAlive(e)
+			})
+		}
+	}
 }
