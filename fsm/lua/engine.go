@@ -100,21 +100,22 @@ func (e *Engine) Compile(script []byte) error {
 }
 
 // ReadOnly reports whether a script has the flag no-writes.
-func (e *Engine) ReadOnly(script []byte) bool {
-	if !bytes.HasPrefix(script, []byte(shebang)) {
-		return false
-	}
-	c, err := e.compile(script)
-	return err == nil && c.flags.noWrites
-}
+func (e *Engine) ReadOnly(script []byte) bool { return flagsOf(script).noWrites }
 
-// AllowsCrossSlotKeys reports whether a script has the flag of that name. It compiles nothing.
-func (e *Engine) AllowsCrossSlotKeys(script []byte) bool {
+// AllowsCrossSlotKeys reports whether a script has the flag of that name.
+func (e *Engine) AllowsCrossSlotKeys(script []byte) bool { return flagsOf(script).crossSlots }
+
+// flagsOf returns a script's flags, none if they are wrong. It compiles nothing: the frontend asks
+// in its event loop.
+func flagsOf(script []byte) flags {
 	if !bytes.HasPrefix(script, []byte(shebang)) {
-		return false
+		return flags{}
 	}
 	f, _, err := readFlags(string(script[:bytes.IndexByte(script, '\n')+1]))
-	return err == nil && f.crossSlots
+	if err != nil {
+		return flags{}
+	}
+	return f
 }
 
 // replyError is an error whose text a client is meant to see.

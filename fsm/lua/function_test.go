@@ -62,3 +62,19 @@ func TestUsersShareNoGlobals(t *testing.T) {
 		e.giveBack(s)
 	}
 }
+
+// The event loop asks for the flags of each script, which may have left the cache long ago.
+func TestFlagsAreReadWithoutCompiling(t *testing.T) {
+	e := NewEngine(nil, nil)
+	for script, want := range map[string]bool{
+		"#!lua flags=no-writes\nreturn 1": true, "#!lua\nreturn 1": false, "return 1": false,
+		"#!lua flags=no-writes,other\nreturn 1": false, "#!lua flags=no-writes": false,
+	} {
+		if got := e.ReadOnly([]byte(script)); got != want {
+			t.Errorf("%q is read-only: %v", script, got)
+		}
+	}
+	if n := len(e.scripts.entries); n > 0 {
+		t.Errorf("%d scripts were compiled", n)
+	}
+}

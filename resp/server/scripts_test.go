@@ -55,7 +55,7 @@ func (e *busyEngine) Compile([]byte) error {
 	return nil
 }
 
-// ReadOnly compiles a script that is not known, as the real engine does.
+// ReadOnly counts as compiling: the first line may be long.
 func (e *busyEngine) ReadOnly([]byte) bool {
 	e.note(0, 1)
 	return false
