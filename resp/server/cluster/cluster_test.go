@@ -204,6 +204,17 @@ func TestKeys(t *testing.T) {
 	d.want("CLUSTER GETKEYSINSLOT 6 2", "*0|")
 }
 
+// The documentation of Redis says "failed", but its servers say "fail".
+func TestHealthOfFailedNode(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.populate()
+	d.topology.change(t, slotmap.SetHealth(nodePartner, true))
+	if got := d.ask("CLUSTER", "SHARDS"); strings.Count(got, "|health|$4|fail|") != 1 {
+		t.Errorf("one node has failed: %s", got)
+	}
+}
+
 // CLUSTER SHARDS shows the zones of the others as the map has them, and this node's own.
 func TestZones(t *testing.T) {
 	t.Parallel()

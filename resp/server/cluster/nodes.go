@@ -312,7 +312,7 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 		role = "master"
 	}
 	if n.Failed {
-		health = "failed"
+		health = "fail"
 	}
 	w.Pair("role", role)
 	w.BulkString("replication-offset")
