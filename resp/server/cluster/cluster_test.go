@@ -194,6 +194,28 @@ func TestReplicas(t *testing.T) {
 	d.want("CLUSTER COUNT-FAILURE-REPORTS "+string(nodeOther), ":1|")
 }
 
+// Alarms that were written for Redis expect connected_slaves to fall when a replica dies.
+func TestDeadReplicaIsNotConnected(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name           string
+		failed, online bool
+		want           int
+	}{
+		{"copies the data", false, false, 1},
+		{"is marked as failed, but answers its master", true, true, 1},
+		{"is dead", true, false, 0},
+	} {
+		d := newDesk(t)
+		d.populate()
+		d.topology.change(t, slotmap.SetHealth(nodePartner, c.failed))
+		status := ReplicationStatus{Replicas: []ReplicaStatus{{Node: nodePartner, Online: c.online}}}
+		if got := len(d.handler.view().role(status).Replicas); got != c.want {
+			t.Errorf("the replica %s: %d are connected, want %d", c.name, got, c.want)
+		}
+	}
+}
+
 func TestKeys(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)

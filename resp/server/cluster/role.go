@@ -11,7 +11,7 @@ type Role struct {
 	Master     bool
 	MasterHost string // of a replica: its master's client address; "" and 0 unknown
 	MasterPort int
-	Replicas   []Replica // of a master: those that are in the map
+	Replicas   []Replica // of a master: those in the map that are online, or not marked as failed
 	Status     ReplicationStatus
 }
 
@@ -43,7 +43,7 @@ func (v *view) role(status ReplicationStatus) Role {
 	}
 	r := Role{Master: true, Status: status}
 	for _, s := range status.Replicas {
-		if n := v.find(s.Node); n != nil && s.Node != v.self {
+		if n := v.find(s.Node); n != nil && s.Node != v.self && (s.Online || !n.Failed) {
 			r.Replicas = append(r.Replicas, Replica{n.ClientHost(), n.ClientPort(), s})
 		}
 	}
