@@ -3,7 +3,6 @@ package sim
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -28,15 +27,7 @@ func TestCopyOfANode(t *testing.T) {
 				if !whole {
 					c.Wipe(4, false)
 				}
-				if err := c.Start(4); err != nil {
-					t.Fatal(err)
-				}
-				select {
-				case <-c.Node(4).Done():
-				case <-time.After(10 * time.Second):
-					t.Error("the copy goes on")
-				}
-				c.Kill(4)
+				refusedAsCopy(t, c, 4)
 				time.Sleep(5 * time.Second) // whatever it has told the others shows by now
 				if n := c.Node(2).Map().Node(c.Node(host).Self()); n.Host != c.IP(host) ||
 					n.ServerID() != c.Node(host).ServerID() {
@@ -82,17 +73,10 @@ func TestCopyFromBeforeAMove(t *testing.T) {
 			if how.inPlace {
 				c.hosts[3].addr = before
 			}
-			if err := c.Start(3); err != nil {
-				t.Fatal(err)
-			}
-			select {
-			case <-c.Node(3).Done():
-			case <-c.Node(master).Done():
+			refusedAsCopy(t, c, 3)
+			if Until(2*time.Second, func() bool { return c.Node(master).Err() != nil }) {
 				t.Errorf("%+v: the node with the keys ends: %v", how, c.Node(master).Err())
-			case <-time.After(2 * time.Second):
-				t.Errorf("%+v: the copy goes on", how)
 			}
-			c.Kill(3)
 			if n := c.Node(0).Map().Node(c.Node(master).Self()); n.Host != c.IP(master) ||
 				n.ServerID() != c.Node(master).ServerID() {
 				t.Errorf("%+v: it has taken the node's place", how)
@@ -300,6 +284,13 @@ func copyOutOfReach(t *testing.T, c *Cluster, of int) int {
 	return i
 }
 
+func refusedAsCopy(t *testing.T, c *Cluster, i int) {
+	t.Helper()
+	if err := c.Start(i); err == nil || !strings.Contains(err.Error(), "another process runs") {
+		t.Fatalf("the start of the copy: %v", err)
+	}
+}
+
 func awaitEndOfCopy(t *testing.T, c *Cluster, i int) {
 	t.Helper()
 	select {
@@ -365,8 +356,8 @@ func TestReplacedNodeEnds(t *testing.T) {
 }
 
 // A master has moved to another machine, and serves there. The map cannot show that, since most
-// nodes are down. The former machine starts with the old files, and answers while it loads them.
-// It must not be taken for the node.
+// nodes are down. The former machine starts with the old files, and answers while it asks its
+// peers. It must not be taken for the node.
 func TestFormerMachineStartsSlowly(t *testing.T) {
 	const peer, former, moved = 0, 1, 5
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
@@ -375,23 +366,19 @@ func TestFormerMachineStartsSlowly(t *testing.T) {
 		c.Kill(c.allBut(peer)...)
 		c.Net.HealAll()
 		back(t, c, moved)
-		synctest.Wait() // for its own look: two processes that start at once may both end
 		await(t, "it serves", func() bool { return c.Call(moved, "SET", key, "1").Err == nil })
 		meet(t, c, moved, peer) // which now has the new address
 		if c.Node(peer).Map().Node(id).Host != c.IP(former) {
 			t.Fatal("the map has the new address: this shows nothing")
 		}
-		c.hosts[former].disk.SetFault(func(what, _ string) error {
-			if what == "open" {
-				time.Sleep(4 * time.Second) // the disk is slow
-			}
-			return nil
-		})
-		back(t, c, former)
+		c.Net.Delay(c.Name(peer), c.Name(former), 80*time.Millisecond)
+		// It is started again and again: the node calls that address only now and then.
+		for range 40 {
+			refusedAsCopy(t, c, former)
+		}
 		if err := c.Node(moved).Err(); err != nil {
 			t.Fatalf("the node with the key ends: %v", err)
 		}
-		awaitEndOfCopy(t, c, former)
 	})
 }
 
@@ -420,13 +407,47 @@ func TestCopyOfTheOnlyVoter(t *testing.T) {
 		copied := copyOutOfReach(t, c, voter)
 		c.Net.HealAll()
 		do(t, c, voter, "ACL", "SETUSER", "alice")
-		startErr := c.Start(copied)
+		refusedAsCopy(t, c, copied)
 		other := c.Node(1 - voter)
 		if Until(5*time.Second, func() bool { return other.Err() != nil }) {
 			t.Fatalf("the other node ends: %v", other.Err())
 		}
-		if startErr == nil || !strings.Contains(startErr.Error(), "another process runs") {
-			t.Errorf("the start of the copy: %v", startErr)
+	})
+}
+
+// A master's old machine starts when a new one has rejoined with its config file, and has taken
+// over. It has to find that one at the start, as a copy does, although the incarnations differ.
+func TestReplacedIncarnationStartsAgain(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		old, _ := replaceMachine(t, c)
+		c.Kill(old)
+		c.Net.HealAll()
+		refusedAsCopy(t, c, old)
+	})
+}
+
+// Two nodes of five are left, and have rebuilt the metadata group: one has the only vote. Its copy
+// takes a while to load its keys, and must not send the other node its old log meanwhile.
+func TestCopyOfTheOnlyVoterAfterARebuild(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const voter, other = 0, 1
+		c.Kill(c.allBut(voter, other)...)
+		c.rebuildMeta(t, voter)
+		await(t, "the other node follows", func() bool {
+			return c.Call(other, "ACL", "SETUSER", "alice").Err == nil
+		})
+		copied := copyOutOfReach(t, c, voter)
+		c.Net.HealAll()
+		do(t, c, other, "ACL", "SETUSER", "bob")
+		c.hosts[copied].disk.SetFault(func(what, name string) error {
+			if what == "open" && strings.HasPrefix(name, "group-") {
+				time.Sleep(4 * time.Second) // it has many keys
+			}
+			return nil
+		})
+		refusedAsCopy(t, c, copied)
+		if Until(5*time.Second, func() bool { return c.Node(other).Err() != nil }) {
+			t.Errorf("the other node ends: %v", c.Node(other).Err())
 		}
 	})
 }

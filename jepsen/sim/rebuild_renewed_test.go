@@ -146,6 +146,7 @@ func TestReplacedIncarnationDoesNotReturn(t *testing.T) {
 			return c.Call(by, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
 		})
 		settled(t, c)
+		c.Net.CutBoth(c.Name(old), c.Name(fresh)) // or it would find that one, and not start
 		back(t, c, old)
 		awaitEndOfCopy(t, c, old)
 		if c.Node(by).Map().ByServerID(c.Node(fresh).ServerID()) == nil {

@@ -54,8 +54,7 @@ type addresses struct {
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
-	original  chan string                     // capacity 1; see checkAtStart
-	checked   atomic.Bool                     // findOriginal has found none
+	checked   atomic.Bool                     // checkAtStart has found no original
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -208,21 +207,28 @@ func (v *addresses) swapAddresses(ctx context.Context, addr string, limit time.D
 	if err := v.learnHost(ctx, addr); err != nil {
 		return err
 	}
-	return v.sendAddresses(ctx, addr, v.list())
+	_, err := v.sendAddresses(ctx, addr, v.list())
+	return err
 }
 
-// sendAddresses tells the member at addr some addresses, and learns all that it knows.
-func (v *addresses) sendAddresses(ctx context.Context, addr string, told []*slotmap.Node) error {
-	body, err := json.Marshal(told)
+// sendAddresses tells the member at addr some addresses. It learns and returns all that it knows.
+func (v *addresses) sendAddresses(
+	ctx context.Context, addr string, nodes []*slotmap.Node,
+) ([]*slotmap.Node, error) {
+	body, err := json.Marshal(nodes)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	answer, err := v.bus.CallMember(ctx, addr, methodAddresses, body)
 	if err != nil {
 		v.endIfRefused(err)
-		return err
+		return nil, err
 	}
-	return v.learnAddresses(answer, "")
+	told, err := decodeAddresses(answer)
+	if err != nil {
+		return nil, err
+	}
+	return told, v.learnAddresses(told, "")
 }
 
 // serveAddresses is the other side of swapAddresses. It answers with what it knew before: a copy
@@ -230,25 +236,32 @@ func (v *addresses) sendAddresses(ctx context.Context, addr string, told []*slot
 func (v *addresses) serveAddresses(
 	_ context.Context, from bus.Identity, body []byte,
 ) ([]byte, error) {
+	told, err := decodeAddresses(body)
+	if err != nil {
+		return nil, err
+	}
 	known := v.list()
-	if err := v.learnAddresses(body, slotmap.NodeID(from.Node)); err != nil {
+	if err := v.learnAddresses(told, slotmap.NodeID(from.Node)); err != nil {
 		return nil, err
 	}
 	return json.Marshal(known)
 }
 
-// learnAddresses learns a list of addresses, except those of copies. It returns the refusal if the
-// caller is one.
-func (v *addresses) learnAddresses(body []byte, caller slotmap.NodeID) error {
-	var told []*slotmap.Node
+func decodeAddresses(body []byte) (told []*slotmap.Node, err error) {
 	if err := json.Unmarshal(body, &told); err != nil {
-		return fmt.Errorf("malformed list of addresses: %w", err)
+		return nil, fmt.Errorf("malformed list of addresses: %w", err)
 	}
 	if slices.Contains(told, nil) {
-		return errors.New("malformed list of addresses")
+		return nil, errors.New("malformed list of addresses")
 	}
+	return told, nil
+}
+
+// learnAddresses learns a list of addresses, except those of copies. It returns the refusal if the
+// caller is one.
+func (v *addresses) learnAddresses(told []*slotmap.Node, caller slotmap.NodeID) error {
 	v.noteContacts(told)
-	told = slices.DeleteFunc(told, func(t *slotmap.Node) bool {
+	told = slices.DeleteFunc(slices.Clone(told), func(t *slotmap.Node) bool {
 		n := v.topology.Map().ByServerID(t.ServerID())
 		return n == nil || t.Moved <= v.newest(n).Moved
 	})

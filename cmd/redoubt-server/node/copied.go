@@ -32,8 +32,7 @@ import (
 // while the node was alone has no peers, and is detected at CLUSTER MEET.
 //
 // The process at the map's address may itself be the copy, if the node has moved while there was no
-// metadata leader. So a process stops no move until it has looked for an original (findOriginal).
-// It looks as soon as it answers on the bus, and not only when its keys are loaded.
+// metadata leader. So a process stops no move until it has looked for an original (checkAtStart).
 //
 // An original that none of them reaches cannot be told from a dead one, and is replaced.
 
@@ -210,33 +209,38 @@ func (v *addresses) endIfRefused(err error) {
 	}
 }
 
-// checkAtStart runs findOriginal in the background; resume acts on the result. But in a cluster of
-// two nodes it waits. One of them has the only vote in the metadata group, so its copy would lead
-// at once, and contradict the other one's log.
+// checkAtStart returns an error if another process runs as this node. No member is started before
+// that is known: the copy of a group's only voter would lead at once, and contradict the others'
+// logs. Silent peers delay the start by copyTimeout, and so does a silent former address.
 func (v *addresses) checkAtStart() error {
-	if len(v.topology.Map().Nodes()) != 2 {
-		v.wg.Go(func() { v.original <- v.findOriginal() })
-		return nil
-	}
-	if addr := v.findOriginal(); addr != "" {
-		v.endAsCopy(addr)
-	}
-	close(v.original)
-	return v.Err()
-}
-
-// findOriginal returns the address of another process that runs as this starting node, "" for none.
-// It asks the peers for the address: the original may have moved since the files were copied.
-func (v *addresses) findOriginal() string {
-	v.askPeers()
 	if known := v.listedAmongPeers(); known != nil {
-		addr := v.newest(known).BusAddr()
+		addr := v.askPeersFor(known).BusAddr()
 		if them := v.whoIsAt(addr); them.isCopy(known.ID, v.run) {
-			return addr
+			v.endAsCopy(addr)
+			return v.Err()
 		}
 	}
 	v.checked.Store(true)
-	return ""
+	return nil
+}
+
+// askPeersFor returns a node with the newest address that a peer knows, under any incarnation: it
+// may have moved, or been replaced, since these files were written. The peers are told no address.
+func (v *addresses) askPeersFor(known *slotmap.Node) *slotmap.Node {
+	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
+	defer cancel()
+	var mu sync.Mutex // guards known
+	v.callPeers(func(addr string) {
+		told, _ := v.sendAddresses(ctx, addr, nil)
+		mu.Lock()
+		defer mu.Unlock()
+		for _, n := range told {
+			if n.ID == known.ID && n.Moved > known.Moved {
+				known = n
+			}
+		}
+	})
+	return v.newest(known)
 }
 
 // endIfOriginalRuns ends this process, and returns true, if another one runs as the same node. It
@@ -279,11 +283,4 @@ func (ms *membership) meetsLoneCopy(them *nodeInfo) bool {
 	}
 	first := ms.addresses.inquire(addr, ms.bus.CallAddr)
 	return first.isCopy(lone.Node, lone.Run)
-}
-
-// askPeers learns the addresses that the others know, and tells them none.
-func (v *addresses) askPeers() {
-	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
-	defer cancel()
-	v.callPeers(func(addr string) { _ = v.sendAddresses(ctx, addr, nil) })
 }

@@ -200,10 +200,6 @@ func (ms *membership) resume() {
 		if joining {
 			ms.finishJoining()
 		}
-		if addr := <-ms.addresses.original; addr != "" {
-			ms.addresses.endAsCopy(addr)
-			return
-		}
 		ms.rejoin()
 		ms.addresses.publishAddress()
 	})
