@@ -46,7 +46,7 @@ var (
 	ErrRolledBack = errors.New("the group has lost entries that this member has applied")
 	// ErrHalted is reported when the state machine cannot go on.
 	ErrHalted = errors.New("state machine halted")
-	// ErrShutdownStuck is returned when goroutines of the library had to be
-	// left behind, for example in a write that does not return.
+	// ErrShutdownStuck is returned when goroutines had to be left behind, for example in a write
+	// that does not return.
 	ErrShutdownStuck = errors.New("shutdown left goroutines behind")
 )

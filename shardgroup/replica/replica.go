@@ -30,6 +30,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -303,7 +304,8 @@ func (r *Replica) mute() error {
 //
 // Order: first the goroutines that wait for the library are woken, and it gets no more requests;
 // then it is told to stop, and every connection is closed, so that its goroutines do not wait for
-// peers; then Shutdown waits for them, within a limit, and for those of this package.
+// peers; then Shutdown waits for them, and for those of this package. Both waits have a limit: a
+// write that waits for space ends only when the storage is closed.
 //
 // The state machine is halted before the library is told. From then on the library drops committed
 // entries at random, and passes later ones on: a read would see a state that lacks writes.
@@ -312,26 +314,25 @@ func (r *Replica) Shutdown() error {
 	r.stop()
 	r.spawning.Unlock()
 	r.machine.halted.Store(true)
-	ended := make(chan struct{})
 	future := r.raft.Shutdown()
 	_ = r.transport.Close()
-	go func() {
+	err := withinShutdownLimit(func() {
 		_ = future.Error()
 		r.transport.pipes.Wait()
 		r.flusher.ending.Wait()
-		close(ended)
-	}()
-	err := r.join(ended)
-	if err == nil {
 		r.machine.suspects.close()
-	}
+	})
 	r.stores.over.Store(true)
-	r.wg.Wait()
-	return err
+	return cmp.Or(err, withinShutdownLimit(r.wg.Wait))
 }
 
-// join waits for the library's goroutines.
-func (r *Replica) join(ended <-chan struct{}) error {
+// withinShutdownLimit runs f, and leaves it behind if it takes too long.
+func withinShutdownLimit(f func()) error {
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		f()
+	}()
 	t := time.NewTimer(shutdownLimit)
 	defer t.Stop()
 	select {

@@ -108,6 +108,95 @@ func TestShutdownOfStalledFormerLeader(t *testing.T) {
 	})
 }
 
+// fullDisk makes writes wait until the store is closed, as a disk without space does.
+type fullDisk struct {
+	waits  atomic.Bool
+	closed chan struct{}
+}
+
+// fillDisk makes a member's writes of one kind wait: see persistence.Fault.
+func (m *member) fillDisk(kind string) *fullDisk {
+	d := &fullDisk{closed: make(chan struct{})}
+	m.disk.SetFault(func(what, _ string) error {
+		if what == kind {
+			d.wait()
+		}
+		return nil
+	})
+	return d
+}
+
+func (d *fullDisk) wait() {
+	d.waits.Store(true)
+	<-d.closed
+}
+
+// closeOn closes a member as its owner does: Shutdown, its own goroutines, and then the store.
+func (g *trio) closeOn(d *fullDisk, m *member) {
+	g.t.Helper()
+	m.up = false
+	var ended atomic.Bool
+	go func() {
+		_ = m.Shutdown()
+		m.follow.Wait()
+		ended.Store(true)
+	}()
+	defer close(d.closed)
+	defer m.store.Close()
+	defer m.bus.Close()
+	g.eventually("the member is shut down", ended.Load)
+	if !d.waits.Load() {
+		g.t.Error("no write has waited")
+	}
+}
+
+// Nor does Shutdown wait for this package's own writes. Only closing the store would end those.
+func TestShutdownOnAFullDisk(t *testing.T) {
+	t.Run("a newcomer notes a commit index", func(t *testing.T) {
+		inBubble(t, "a", func(t *testing.T, g *trio) {
+			l, n := g.leader(), g.add("n")
+			n.options.Term = l.Term() // so that the library has no term to write
+			n.restart()
+			disk := n.fillDisk("stable")
+			if err := l.AddLearner(n.options.ID); err != nil {
+				t.Fatal(err)
+			}
+			g.eventually("a write waits", disk.waits.Load)
+			g.closeOn(disk, n)
+		})
+	})
+	t.Run("the log is exchanged", func(t *testing.T) {
+		inBubble(t, "a b", func(t *testing.T, g *trio) {
+			w := g.member("b")
+			w.shutdown()
+			w.retain = func() uint64 { return 0 }
+			w.restart()
+			g.mustPut(g.leader(), "x")
+			g.converge()
+			disk := w.fillDisk("log")
+			w.follow.Go(func() {
+				_ = w.ExchangeLog(t.Context(), func(index uint64) ([]byte, io.Reader, error) {
+					return g.member("a").OpenSnapshot(index)
+				})
+			})
+			g.eventually("a write waits", disk.waits.Load)
+			g.closeOn(disk, w)
+		})
+	})
+	t.Run("the clean end is marked", func(t *testing.T) {
+		inBubble(t, "a", func(t *testing.T, g *trio) {
+			a := g.member("a")
+			a.shutdown()
+			a.options.MayHold = true
+			a.restart()
+			g.mustPut(g.leader(), "x")
+			disk := a.fillDisk("")
+			a.disk.SetStandstill(disk.wait)
+			g.closeOn(disk, a)
+		})
+	})
+}
+
 // A member is shut down while the library hands committed entries to a busy state machine. The
 // library then drops some of them at random, so this takes several rounds.
 func TestShutdownLeavesNoGaps(t *testing.T) {

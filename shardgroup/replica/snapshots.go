@@ -537,7 +537,8 @@ func (r *Replica) ExchangeLog(
 	ctx context.Context, open func(index uint64) (about []byte, file io.Reader, err error),
 ) error {
 	r.guarded.exchanging.Store(true)
-	defer r.guarded.exchanging.Store(false)
+	// It stays set at Shutdown, since the cut may go on.
+	defer func() { r.guarded.exchanging.Store(r.ctx.Err() != nil) }()
 	if err := r.TakeSnapshot(); err != nil { // takes none, but waits for one that is under way
 		return err
 	}
@@ -566,7 +567,20 @@ func (r *Replica) ExchangeLog(
 		return errHidden
 	}
 	r.snapshots.note(position{m.Index, m.Term}, uint64(m.Size))
-	return r.guarded.cut(m.Index)
+	return r.cutLog(m.Index)
+}
+
+// cutLog calls logStore.cut, but does not wait beyond Shutdown. On a full disk the cut ends only
+// when the store is closed, and the owner does that after ExchangeLog has returned.
+func (r *Replica) cutLog(index uint64) error {
+	result := make(chan error, 1)
+	r.spawn(func() { result <- r.guarded.cut(index) })
+	select {
+	case err := <-result:
+		return err
+	case <-r.ctx.Done():
+		return ErrClosed
+	}
 }
 
 // cut deletes the entries before index, at which a snapshot ends. The entry at index stays, as
