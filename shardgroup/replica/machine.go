@@ -52,8 +52,7 @@ type Snapshot interface {
 type machine struct {
 	inner       StateMachine
 	fail        func(error)
-	due         func() // checkSnapshotDue, called after each entry
-	started     *atomic.Bool
+	due         func()                  // checkSnapshotDue, called after each entry
 	durable     func(index uint64) bool // waits until an entry is durable here; false: it will not be
 	maySnapshot func() bool             // reports whether a new snapshot may replace the last one
 	halted      atomic.Bool
@@ -173,7 +172,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 // Restore replaces the state by a snapshot. A failure halts: the library would
 // go on with entries that do not follow what the state machine has.
 func (m *machine) Restore(rc io.ReadCloser) error {
-	if m.started.Load() && m.halted.Load() {
+	if m.halted.Load() {
 		return ErrHalted
 	}
 	meta, ok := snapshotOf(rc)
@@ -186,7 +185,6 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 		}
 		return m.halt(fmt.Errorf("restore snapshot %s: %w", meta.ID, err))
 	}
-	m.halted.Store(false)
 	if m.suspects != nil {
 		m.suspects.restored(meta.Index)
 	}

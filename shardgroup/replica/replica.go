@@ -169,7 +169,7 @@ func (r *Replica) open(d Deps) (err error) {
 	recent := &recentEntries{LogStore: guarded}
 	r.entries, r.libraryLog.recentEntries = recent, recent
 	r.machine = &machine{
-		inner: d.FSM, fail: r.fail, due: r.checkSnapshotDue, started: &r.started,
+		inner: d.FSM, fail: r.fail, due: r.checkSnapshotDue,
 		durable:     r.flusher.await,
 		maySnapshot: guarded.suffices, exposed: r.options.exposed,
 	}

@@ -54,6 +54,26 @@ func TestHalt(t *testing.T) {
 	})
 }
 
+// A member fails while it loads a snapshot. The end of the loading does not undo the halt.
+func TestRestoreKeepsTheHalt(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l := g.leader()
+		_, file, err := l.OpenSnapshot(l.AppliedIndex())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		l.fsm.onRestore = func() { l.Fail(ErrStore) }
+		if err := l.machine.Restore(file); err != nil {
+			t.Fatal(err)
+		}
+		<-l.Failed()
+		if err := l.TakeSnapshot(); !hasTextOf(err, ErrHalted) {
+			t.Errorf("the state machine goes on; a snapshot: %v", err)
+		}
+	})
+}
+
 // Shutdown returns although the disk does not, and says so.
 func TestShutdownWithHangingDisk(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
