@@ -323,6 +323,7 @@ func (r *Replica) Shutdown() error {
 		r.machine.suspects.close()
 	})
 	r.stores.over.Store(true)
+	r.snapshots.closed.Store(true)
 	return cmp.Or(err, withinShutdownLimit(r.wg.Wait))
 }
 

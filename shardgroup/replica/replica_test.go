@@ -217,6 +217,31 @@ func TestShutdownOnAFullDisk(t *testing.T) {
 	})
 }
 
+// Shutdown does not wait until a large snapshot is loaded or written. Neither goes on afterwards:
+// the member may be opened anew, and there may be no memory for two states.
+func TestShutdownEndsSnapshots(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		l := g.leader()
+		_, file, err := l.OpenSnapshot(l.AppliedIndex())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		sink, err := l.snapshots.Create(1, l.AppliedIndex(), l.Term(), raft.Configuration{}, 1, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer sink.Cancel()
+		l.shutdown()
+		if _, err := file.Read(make([]byte, 1)); !errors.Is(err, ErrClosed) {
+			t.Errorf("a read: %v", err)
+		}
+		if _, err := sink.Write(make([]byte, 1)); !errors.Is(err, ErrClosed) {
+			t.Errorf("a write: %v", err)
+		}
+	})
+}
+
 // A member is shut down while the library hands committed entries to a busy state machine. The
 // library then drops some of them at random, so this takes several rounds.
 func TestShutdownLeavesNoGaps(t *testing.T) {

@@ -196,6 +196,7 @@ func (r *Replica) SnapshotBytes() uint64 { return r.snapshots.size() }
 type snapshotStore struct {
 	raft.SnapshotStore
 	damaged func(id string, err error) // may be nil
+	closed  atomic.Bool                // Shutdown waits no longer: reads and writes fail
 
 	// ownReleased is closed when the library is done with the latest snapshot that this member has
 	// taken and stored.
@@ -232,6 +233,9 @@ func (o *openSnapshot) Close() error { return o.close() }
 
 // Read implements io.Reader, and reports errors to the store.
 func (o *openSnapshot) Read(b []byte) (int, error) {
+	if o.store.closed.Load() {
+		return 0, ErrClosed
+	}
 	n, err := o.ReadCloser.Read(b)
 	if err != nil && err != io.EOF {
 		o.store.tell(o.meta.ID, err)
@@ -329,6 +333,9 @@ type snapshotSink struct {
 
 // Write writes a part of the snapshot.
 func (s *snapshotSink) Write(b []byte) (int, error) {
+	if s.store.closed.Load() {
+		return 0, ErrClosed
+	}
 	n, err := s.SnapshotSink.Write(b)
 	s.bytes += uint64(n)
 	return n, err

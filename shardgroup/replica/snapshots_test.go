@@ -223,12 +223,13 @@ func (written) Release()                {}
 // A member's own snapshot takes turns with its other work; one that it is sent, and waits for, does
 // not.
 func TestOwnSnapshotsYield(t *testing.T) {
-	own, sent := &turnTaker{}, &turnTaker{}
+	own, sent, store := &turnTaker{}, &turnTaker{}, &snapshotStore{}
 	snapshot := &machineSnapshot{inner: written{}}
-	if err := snapshot.Persist(&snapshotSink{SnapshotSink: own}); err != nil {
+	if err := snapshot.Persist(&snapshotSink{SnapshotSink: own, store: store}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&snapshotSink{SnapshotSink: sent}).Write([]byte("state")); err != nil {
+	sink := &snapshotSink{SnapshotSink: sent, store: store}
+	if _, err := sink.Write([]byte("state")); err != nil {
 		t.Fatal(err)
 	}
 	if own.yields != 1 || own.writes != 1 || sent.yields != 0 || sent.writes != 1 {
