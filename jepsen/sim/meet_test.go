@@ -382,3 +382,28 @@ func TestMeetFromLoopback(t *testing.T) {
 		together(t, c, 2, 0, 1)
 	})
 }
+
+// A lone node dies before its config file has its slots, and is told to join as soon as it runs
+// again. It has to wait for its metadata log, or it would join without the slots.
+func TestMeetBeforeTheLogIsApplied(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		const joiner = 2
+		meet(t, c, 1, 0)
+		together(t, c, 2, 0, 1)
+		do(t, c, joiner, "CLUSTER", "SAVECONFIG")
+		putBack := c.backUpConfig(t, joiner)
+		do(t, c, joiner, "CLUSTER", "ADDSLOTS", "15495")
+		do(t, c, joiner, "SET", "a", "1")
+		synctest.Wait()
+		c.Kill(joiner)
+		putBack()
+		NewNemesis(c, &Schedule{}).setDisk(joiner, 20*time.Millisecond)
+		back(t, c, joiner)
+		if c.Node(joiner).Map().Assigned() > 0 {
+			t.Fatal("the node knows its slots already")
+		}
+		meet(t, c, joiner, 0)
+		together(t, c, 3, 0, 1, joiner)
+		awaitOnAnyHost(t, c, "a", "1")
+	}, "--cluster-require-full-coverage", "no")
+}

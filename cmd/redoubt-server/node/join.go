@@ -441,8 +441,8 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if !open && them.Listed && slices.Contains(ms.identity.record().AbandonedJoins, them.Cluster) {
 		return false, fmt.Errorf("%w: %w", errRefused, errStillListed)
 	}
-	if !ms.shard.servesMap(ms.topology.Map(), ms.topology.myGroup(ms.topology.Map())) {
-		return false, errors.New("the group has not opened all of its slots yet")
+	if err := ms.checkCaughtUp(); err != nil {
+		return false, err
 	}
 	if err := ms.addresses.checkReachable(append(them.Peers, addr)...); err != nil && !open {
 		return false, fmt.Errorf("%w: %w", errRefused, err)
@@ -489,6 +489,19 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	open = true // the cluster may have added this node: it must not do anything else until it knows
 	ms.background(ms.finishJoining)
 	return false, err
+}
+
+// checkCaughtUp returns an error while the map may not describe what this node has. After a start
+// it is the saved one at first, which may lack slots and users.
+func (ms *membership) checkCaughtUp() error {
+	member, m := ms.topology.metaMember(), ms.topology.Map()
+	switch {
+	case member == nil || m.Version < member.MaxAppliedVersion():
+		return errors.New("the metadata log is not applied yet")
+	case !ms.shard.servesMap(m, ms.topology.myGroup(m)):
+		return errors.New("the group has not opened all of its slots yet")
+	}
+	return nil
 }
 
 // notAdmitted reports whether the other cluster has certainly not added this node.
