@@ -407,3 +407,27 @@ func TestMeetBeforeTheLogIsApplied(t *testing.T) {
 		awaitOnAnyHost(t, c, "a", "1")
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The power fails before a node's config file has the nodes that have joined it. It has the longest
+// log, so no other can be elected. It has to find their addresses in that log.
+func TestSavedMapLacksAllPeers(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		const founder, behind = 0, 1
+		do(t, c, founder, "CLUSTER", "ADDSLOTSRANGE", "0", "16383") // the higher level stays
+		do(t, c, founder, "CLUSTER", "SAVECONFIG")
+		putBack := c.backUpConfig(t, founder)
+		meet(t, c, behind, founder)
+		meet(t, c, 2, founder)
+		together(t, c, 3, c.allBut()...)
+		settled(t, c)
+		c.Kill(behind)
+		do(t, c, founder, "ACL", "SETUSER", "last")
+		c.PowerCut()
+		putBack()
+		back(t, c, founder, behind)
+		if len(c.Node(founder).Map().Nodes()) > 1 {
+			t.Fatal("the node knows its peers already")
+		}
+		await(t, "there is a leader", func() bool { return c.Node(behind).MetaLeader() != "" })
+	})
+}

@@ -285,8 +285,8 @@ func (ms *membership) newerMapLoop() {
 			ms.askPeersForMap(member)
 			continue
 		}
-		if member == nil || len(ms.topology.Map().Nodes()) < 2 ||
-			member.Leader() != "" && !ms.shard.leaderUnknown() {
+		alone := len(ms.topology.Map().Nodes()) < 2
+		if member == nil || member.Leader() != "" && (alone || !ms.shard.leaderUnknown()) {
 			leaderless = 0
 			continue
 		}
@@ -306,9 +306,21 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 		}
 		return
 	}
+	ms.topology.showApplied(member)
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	ms.askPeersForMap(member)
+}
+
+// showApplied shows the map that a former process has applied, if it has saved only an older one.
+// That may lack the nodes whose votes this one needs, and without a leader no entry is applied.
+func (t *topology) showApplied(member *metaraft.Member) {
+	if member.MaxAppliedVersion() <= t.Map().Version {
+		return
+	}
+	if _, committed := member.Latest(); committed != nil {
+		t.show(committed)
+	}
 }
 
 // askPeersForMap asks one node after the other, until it has adopted a newer map.
