@@ -198,13 +198,15 @@ func (g *Group) watchDisk() {
 	}
 }
 
-// compactForSpace runs a compactor, every fullReport and when the log has grown.
+// compactForSpace runs a compactor, every fullReport and when more of the log may be deleted.
 func (g *Group) compactForSpace() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
 	var grown <-chan struct{} // a fast group fills a small disk within a second
 	if g.member != nil {
 		grown = g.member.grown
+	} else {
+		grown = g.witness.advanced
 	}
 	c := compactor{g: g, peakKeyBytes: g.replica.SnapshotBytes()}
 	for {

@@ -156,6 +156,22 @@ func TestReturnOfAMemberRelievesItsWitness(t *testing.T) {
 	})
 }
 
+// Writes would fill a witness's disk in less than fullReport. All members keep up.
+func TestWitnessKeepsUpWithFastWrites(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size, perSecond, room = 10 << 10, 1000, 8 << 20
+		w := g.addWitness()
+		g.limitDisk(w, room)
+		for i := range 2 * perSecond {
+			g.writeLong("SET key", size)
+			if w.ownFull(0) {
+				t.Fatalf("the disk is full after %d writes", i)
+			}
+			time.Sleep(time.Second / perSecond)
+		}
+	})
+}
+
 // addWitness gives a group of two a witness.
 func (g *trio) addWitness() *testMember {
 	g.t.Helper()

@@ -44,6 +44,8 @@ type witness struct {
 	halted  error         // why an entry could not be decoded; only the applier uses it
 	applied atomic.Uint64
 	safe    atomic.Uint64 // every data member has the log on disk up to here
+
+	advanced chan struct{} // signals that safe has grown; capacity 1
 }
 
 var (
@@ -81,6 +83,10 @@ func (w *witness) Halted() error { return w.halted }
 func (w *witness) advance(safe uint64) {
 	if safe > w.safe.Load() {
 		w.safe.Store(safe)
+		select {
+		case w.advanced <- struct{}{}:
+		default:
+		}
 	}
 }
 
