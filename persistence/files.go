@@ -163,13 +163,16 @@ const (
 	disposeParts = 64                    // the most pieces a file is cut into
 	// A path that has waited for disposeLimit gets no pauses, or a fast log would fill the disk.
 	disposeLimit = 10 * time.Second
+	// With fewer free bytes than disposeRoom there are none either: that time may be too long.
+	disposeRoom = 1 << 30
 )
 
 // disposer deletes obsolete files and directories in the background. Those left by a crash are
 // removed when the group is next opened. A nil disposer deletes at once.
 type disposer struct {
-	log  *slog.Logger
-	stop chan struct{}
+	log   *slog.Logger
+	space func(path string) (diskSpace, error) // spaceOf, except in tests
+	stop  chan struct{}
 
 	mu    sync.Mutex
 	paths []obsoletePath // guarded by mu; still to be deleted; the first is under way
@@ -183,7 +186,7 @@ type obsoletePath struct {
 }
 
 func newDisposer(log *slog.Logger) *disposer {
-	return &disposer{log: log, stop: make(chan struct{})}
+	return &disposer{log: log, space: spaceOf, stop: make(chan struct{})}
 }
 
 // dispose deletes a path at some time before Close returns.
@@ -251,8 +254,11 @@ func isShared(path string, info os.FileInfo) bool {
 }
 
 // pause sleeps for disposePause, but not beyond the path's disposeLimit. It returns false, without
-// waiting, once Close has been called.
+// waiting, if the disk has little room, and once Close has been called.
 func (d *disposer) pause(path obsoletePath) bool {
+	if s, err := d.space(filepath.Dir(path.name)); err == nil && s.free < disposeRoom {
+		return false
+	}
 	t := time.NewTimer(min(disposePause, disposeLimit-time.Since(path.since)))
 	defer t.Stop()
 	select {

@@ -30,6 +30,16 @@ func sizeOf(t *testing.T, path string) int64 {
 	return info.Size()
 }
 
+// disposerWith returns a disposer whose disk has so many free bytes.
+func disposerWith(free int64) *disposer {
+	d := newDisposer(slog.New(slog.DiscardHandler))
+	d.space = func(path string) (diskSpace, error) {
+		_, err := spaceOf(path)
+		return diskSpace{free: free}, err
+	}
+	return d
+}
+
 // Large files go piece by piece, one after the other, and what is not due yet stays whole.
 func TestDisposerTakesItsTime(t *testing.T) {
 	dir := t.TempDir()
@@ -39,7 +49,7 @@ func TestDisposerTakesItsTime(t *testing.T) {
 	sparseFile(t, first, size)
 	sparseFile(t, second, size)
 	synctest.Test(t, func(t *testing.T) {
-		d := newDisposer(slog.New(slog.DiscardHandler))
+		d := disposerWith(disposeRoom)
 		check(t, d.dispose(filepath.Dir(first)))
 		check(t, d.dispose(second))
 		time.Sleep(disposePause / 2)
@@ -65,7 +75,7 @@ func TestDisposerClose(t *testing.T) {
 		sparseFile(t, path, 1000*disposeBytes)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		d := newDisposer(slog.New(slog.DiscardHandler))
+		d := disposerWith(disposeRoom)
 		check(t, d.dispose(paths[0]))
 		check(t, d.dispose(paths[1]))
 		began := time.Now()
@@ -83,11 +93,29 @@ func TestDisposerClose(t *testing.T) {
 	}
 }
 
+// On a disk with little room nothing waits for its deletion.
+func TestDisposerHurriesWithoutRoom(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		d := disposerWith(disposeRoom - 1)
+		defer d.Close()
+		for i := range 3 {
+			path := filepath.Join(dir, strconv.Itoa(i))
+			sparseFile(t, path, segmentBytes)
+			check(t, d.dispose(path))
+		}
+		synctest.Wait()
+		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+			t.Errorf("%d files are left: %v", len(left), err)
+		}
+	})
+}
+
 // Segments that come faster than the pauses allow do not pile up.
 func TestDisposerKeepsUp(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDisposer(slog.New(slog.DiscardHandler))
+		d := disposerWith(disposeRoom)
 		defer d.Close()
 		const waiting = int(disposeLimit / disposePause)
 		for i := range 3 * waiting {
