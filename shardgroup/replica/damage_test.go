@@ -4,10 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -90,6 +93,23 @@ func TestMissingSnapshotIsReplaced(t *testing.T) {
 // The store lists nothing while the description of its newest snapshot cannot be read.
 func TestUnlistableSnapshotIsReplaced(t *testing.T) {
 	replaceSnapshot(t, 1, func(disk *rotten, id string) { disk.description.Store(&id) })
+}
+
+// The library looks for the snapshot again at each new entry, until another one is written.
+func TestDamagedSnapshotIsLoggedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lines strings.Builder
+		r := &Replica{log: slog.New(slog.NewTextHandler(&lines, nil))}
+		for want := 1; want <= 2; want++ {
+			for range 10 {
+				r.snapshotDamaged("1-1", errRotten)
+			}
+			if got := strings.Count(lines.String(), "\n"); got != want {
+				t.Fatalf("%d lines, want %d", got, want)
+			}
+			time.Sleep(renewLimit)
+		}
+	})
 }
 
 // replaceSnapshot lets a leader take some snapshots, damages the newest, and starts a member that

@@ -70,12 +70,12 @@ func (r *Replica) checkSnapshotDue() {
 // asks for a new snapshot, at most once in renewLimit. Without a readable snapshot a leader could
 // not bring lagging members up to date.
 func (r *Replica) snapshotDamaged(id string, err error) {
-	r.log.Error("a snapshot cannot be read and will be replaced by a new one",
-		"member", r.options.ID, "snapshot", id, "error", err)
 	now, last := time.Now().UnixNano(), r.renewed.Load()
 	if now-last < int64(renewLimit) && last != 0 || !r.renewed.CompareAndSwap(last, now) {
 		return
 	}
+	r.log.Error("a snapshot cannot be read and will be replaced by a new one",
+		"member", r.options.ID, "snapshot", id, "error", err)
 	select {
 	case r.snapshotDue <- struct{}{}:
 	default:
