@@ -34,8 +34,7 @@ type member struct {
 	loading   atomic.Bool   // the state was dropped, by Restore or by Close
 	termSeen  atomic.Uint64 // term of the latest applied NewTerm entry of this process
 	restores  atomic.Uint64 // how many snapshots were loaded
-	since     int           // bytes applied since the last signal of grown
-	grown     chan struct{} // signals that the log has grown by compactBytes; capacity 1
+	growth    logGrowth
 
 	mu      sync.Mutex // guards waiters
 	waiters map[chan struct{}]uint64
@@ -52,7 +51,7 @@ var (
 func newMember(proposer uint64, f *inflight, o fsm.Options, fail func(error)) *member {
 	m := &member{
 		proposer: proposer, inflight: f, options: o, fail: fail, newest: slotmap.NewestLevel,
-		waiters: make(map[chan struct{}]uint64), grown: make(chan struct{}, 1),
+		waiters: make(map[chan struct{}]uint64), growth: newLogGrowth(),
 	}
 	m.options.Panicked, m.options.Proposer = m.panics.report, proposer
 	m.machine.Store(fsm.New(m.options))
@@ -112,12 +111,8 @@ func (m *member) Apply(index, term uint64, data []byte) {
 	}
 	machine.TellClients()
 	m.answer(b)
-	if m.since += len(data); m.since >= compactBytes {
-		m.since = 0
-		select {
-		case m.grown <- struct{}{}:
-		default:
-		}
+	if m.growth.add(len(data)) {
+		trySignal(m.growth.deletable)
 	}
 	m.wakeWaiters(index)
 	m.samples.takeIfDue(machine, index, before)

@@ -178,7 +178,7 @@ func Open(d Deps, o Options) (*Group, error) {
 	g.inflight.queue = g.queue
 	rd := replica.Deps{Store: d.Store, Layer: layer, Logger: g.log}
 	if o.Witness {
-		g.witness = &witness{fail: g.fail, newest: o.Newest, advanced: make(chan struct{}, 1)}
+		g.witness = &witness{fail: g.fail, newest: o.Newest, growth: newLogGrowth()}
 		rd.FSM, rd.Retain = g.witness, g.witness.retain
 	} else {
 		machines := fsm.Options{Table: d.Table, Stats: d.Stats, Events: d.Events,

@@ -171,7 +171,43 @@ func (g *Group) refuseWrites(taken []*pending) []*pending {
 	})
 }
 
-// watchDisk reports to the leader, every fullReport, while this member's disk is full.
+// logGrowth lets the applier wake watchDisk and compactForSpace. Their timers are not enough: a
+// fast group fills a small disk, or the reserve of any disk, within a second.
+type logGrowth struct {
+	bytes     int           // applied since the last signal of grown
+	grown     chan struct{} // signals that the log has grown by compactBytes; capacity 1
+	deletable chan struct{} // signals that more of the log may be deleted; capacity 1
+}
+
+func newLogGrowth() logGrowth {
+	return logGrowth{grown: make(chan struct{}, 1), deletable: make(chan struct{}, 1)}
+}
+
+// add counts an entry that was applied, and reports whether it has signalled grown.
+func (l *logGrowth) add(bytes int) bool {
+	if l.bytes += bytes; l.bytes < compactBytes {
+		return false
+	}
+	l.bytes = 0
+	trySignal(l.grown)
+	return true
+}
+
+func trySignal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func (g *Group) growth() *logGrowth {
+	if g.witness != nil {
+		return &g.witness.growth
+	}
+	return &g.member.growth
+}
+
+// watchDisk reports to the leader, at least every fullReport, while this member's disk is full.
 func (g *Group) watchDisk() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
@@ -179,6 +215,7 @@ func (g *Group) watchDisk() {
 		select {
 		case <-t.C:
 			t.Reset(replica.UntilAligned(fullReport))
+		case <-g.growth().grown:
 		case <-g.stop:
 			return
 		}
@@ -202,18 +239,12 @@ func (g *Group) watchDisk() {
 func (g *Group) compactForSpace() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
-	var grown <-chan struct{} // a fast group fills a small disk within a second
-	if g.member != nil {
-		grown = g.member.grown
-	} else {
-		grown = g.witness.advanced
-	}
 	c := compactor{g: g, peakKeyBytes: g.replica.SnapshotBytes()}
 	for {
 		select {
 		case <-t.C:
 			t.Reset(replica.UntilAligned(fullReport))
-		case <-grown:
+		case <-g.growth().deletable:
 		case <-g.stop:
 			return
 		}

@@ -172,6 +172,37 @@ func TestWitnessKeepsUpWithFastWrites(t *testing.T) {
 	})
 }
 
+// A member that the majority needs runs full. Writes would use up its reserve within fullReport.
+func TestFastWritesLeaveTheReserve(t *testing.T) {
+	for name, needed := range map[string]func(*trio) *testMember{
+		"replica": func(g *trio) *testMember { return g.followers()[0] },
+		"witness": func(g *trio) *testMember {
+			w := g.addWitness()
+			g.net.Partition([]string{"a", "w"}, []string{"b"})
+			time.Sleep(watchLogInterval) // the replica counts as silent
+			return w
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "a b", func(t *testing.T, g *trio) {
+				const size, reserve = 256 << 10, 2 * compactBytes
+				s := needed(g)
+				g.fill(1)
+				time.Sleep(replica.UntilAligned(fullReport) + time.Millisecond)
+				g.limitDisk(s, -1)
+				for range reserve / size {
+					_, err := g.do("SET key " + strings.Repeat("x", size))
+					if errors.Is(err, ErrNoSpace) {
+						return
+					}
+					time.Sleep(time.Millisecond)
+				}
+				t.Error("the reserve is used up")
+			})
+		})
+	}
+}
+
 // addWitness gives a group of two a witness.
 func (g *trio) addWitness() *testMember {
 	g.t.Helper()

@@ -44,8 +44,7 @@ type witness struct {
 	halted  error         // why an entry could not be decoded; only the applier uses it
 	applied atomic.Uint64
 	safe    atomic.Uint64 // every data member has the log on disk up to here
-
-	advanced chan struct{} // signals that safe has grown; capacity 1
+	growth  logGrowth
 }
 
 var (
@@ -69,6 +68,7 @@ func (w *witness) Apply(index, term uint64, data []byte) {
 		w.advance(tick.SafeIndex)
 	}
 	w.applied.Store(index)
+	w.growth.add(len(data))
 }
 
 // halt stops the witness at an entry that it cannot decode, and whose safe index it cannot know.
@@ -83,10 +83,7 @@ func (w *witness) Halted() error { return w.halted }
 func (w *witness) advance(safe uint64) {
 	if safe > w.safe.Load() {
 		w.safe.Store(safe)
-		select {
-		case w.advanced <- struct{}{}:
-		default:
-		}
+		trySignal(w.growth.deletable)
 	}
 }
 
