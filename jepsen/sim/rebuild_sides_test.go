@@ -414,3 +414,38 @@ func TestReplicaDoesNotGiveAwayASlotThatHasLeft(t *testing.T) {
 		})
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// Two nodes that are cut off rebuild the group, while the old one goes on. A node joins the side
+// that loses, and has to return. The old group has never had it, which is not to have forgotten it.
+func TestOldGroupDoesNotJudgeAReturn(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		const joiner = 5
+		nodes := c.Node(0).Map().Nodes() // in the order in which they are asked
+		loser, winner := c.hostOf(nodes[3].ID), c.hostOf(nodes[4].ID)
+		c.Isolate(loser)
+		c.Isolate(winner)
+		c.rebuildMeta(t, loser)
+		c.rebuildMeta(t, winner)
+		if c.Node(loser).Map().Version > c.Node(winner).Map().Version {
+			loser, winner = winner, loser
+		}
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		c.Isolate(joiner)
+		c.Net.HealBoth(c.Name(joiner), c.Name(loser))
+		meet(t, c, joiner, loser)
+		together(t, c, 6, joiner, loser)
+		id := c.Node(joiner).ServerID()
+		c.Kill(loser)
+		for _, i := range c.allBut(joiner) {
+			c.Net.HealBoth(c.Name(joiner), c.Name(i))
+		}
+		await(t, "it has returned", func() bool {
+			if c.Node(joiner).ServerID() != id {
+				t.Fatal("the node has deleted its data")
+			}
+			return c.Node(winner).Map().ByServerID(id) != nil
+		})
+	})
+}

@@ -585,6 +585,9 @@ func (ms *membership) serveReturn(
 	if c.Kind != slotmap.KindReturnNode || c.Node == nil || string(c.Node.ID) != from.Node {
 		return nil, errors.New("malformed request to return: a node asks for itself")
 	}
+	if ms.topology.Map().Version < c.Version { // it would take a newer node for a forgotten one
+		return nil, errors.New("this node has not heard of the rebuild")
+	}
 	m, err := ms.topology.Change(ctx, c)
 	if err != nil {
 		return nil, encodeError(err)
