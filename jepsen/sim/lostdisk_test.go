@@ -823,3 +823,27 @@ func replaceMachine(t *testing.T, c *Cluster) (old, fresh int) {
 	}
 	return old, fresh
 }
+
+// A replica is cut off, and a new machine rejoins with its config file. The links work again before
+// the map has the new address. The old machine is shut out by then, so the new one has to stay.
+func TestReplacedIncarnationEndsNoSuccessor(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		old := c.allBut(0, metaLeader(c))[0]
+		fresh := copyOutOfReach(t, c, old)
+		c.Wipe(fresh, false)
+		c.Isolate(old)
+		back(t, c, fresh)
+		await(t, "it has rejoined", func() bool {
+			return c.Node(fresh).Map().ByServerID(c.Node(fresh).ServerID()) != nil
+		})
+		c.Net.HealAll()
+		await(t, "one ends", func() bool {
+			return c.Node(old).Err() != nil || c.Node(fresh).Err() != nil
+		})
+		if err := c.Node(fresh).Err(); err != nil {
+			t.Fatalf("the new machine ends: %v", err)
+		}
+		c.Kill(old)
+		settled(t, c)
+	})
+}

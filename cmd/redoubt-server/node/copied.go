@@ -215,7 +215,7 @@ func (v *addresses) endIfRefused(err error) {
 func (v *addresses) checkAtStart() error {
 	if known := v.listedAmongPeers(); known != nil {
 		addr := v.askPeersFor(known).BusAddr()
-		if them := v.whoIsAt(addr); them.isCopy(known.ID, v.run) {
+		if v.isOriginal(v.whoIsAt(addr)) {
 			v.endAsCopy(addr)
 			return v.Err()
 		}
@@ -250,11 +250,19 @@ func (v *addresses) endIfOriginalRuns() bool {
 	if known == nil {
 		return false
 	}
-	if them := v.whoIsAt(known.BusAddr()); them.Unchecked || !them.isCopy(known.ID, v.run) {
+	if them := v.whoIsAt(known.BusAddr()); them.Unchecked || !v.isOriginal(them) {
 		return false
 	}
 	v.endAsCopy(known.BusAddr())
 	return true
+}
+
+// isOriginal reports whether them is another process of this node. One whose incarnation this one
+// has replaced does not count: the cluster has shut it out.
+func (v *addresses) isOriginal(them nodeInfo) bool {
+	me := v.identity.record()
+	replaced := me.Replaces == "" && slices.Contains(me.LostToo, them.Incarnation)
+	return them.isCopy(me.Node, v.run) && !replaced
 }
 
 // listedAmongPeers returns this node as the map has it, nil if it is alone or forgotten.
