@@ -167,7 +167,7 @@ func TestWitnessKeepsUpWithFastWrites(t *testing.T) {
 			if w.ownFull(0) {
 				t.Fatalf("the disk is full after %d writes", i)
 			}
-			time.Sleep(time.Second / perSecond)
+			time.Sleep(time.Second / perSecond) // the pace of the writes
 		}
 	})
 }
@@ -188,14 +188,14 @@ func TestFastWritesLeaveTheReserve(t *testing.T) {
 				const size, reserve = 256 << 10, 2 * compactBytes
 				s := needed(g)
 				g.fill(1)
-				time.Sleep(replica.UntilAligned(fullReport) + time.Millisecond)
+				time.Sleep(replica.UntilAligned(fullReport) + time.Millisecond) // just after a check
 				g.limitDisk(s, -1)
 				for range reserve / size {
 					_, err := g.do("SET key " + strings.Repeat("x", size))
 					if errors.Is(err, ErrNoSpace) {
 						return
 					}
-					time.Sleep(time.Millisecond)
+					time.Sleep(time.Millisecond) // the pace of the writes
 				}
 				t.Error("the reserve is used up")
 			})

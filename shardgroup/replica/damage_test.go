@@ -107,7 +107,7 @@ func TestDamagedSnapshotIsLoggedOnce(t *testing.T) {
 			if got := strings.Count(lines.String(), "\n"); got != want {
 				t.Fatalf("%d lines, want %d", got, want)
 			}
-			time.Sleep(renewLimit)
+			time.Sleep(renewLimit) // the next renewal is due
 		}
 	})
 }

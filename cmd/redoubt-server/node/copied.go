@@ -34,7 +34,9 @@ import (
 // The process at the map's address may itself be the copy, if the node has moved while there was no
 // metadata leader. So a process stops no move until it has looked for an original (checkAtStart).
 //
-// An original that none of them reaches cannot be told from a dead one, and is replaced.
+// An original that none of them reaches cannot be told from a dead one, and is replaced. If that
+// has given the node a new incarnation, the old process ends when it reaches the new one
+// (endIfSuccessorRuns in rejoin.go).
 
 const (
 	// copyTimeout bounds the wait for a connection to an address that a node has left. It is short
