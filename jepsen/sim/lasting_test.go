@@ -56,7 +56,7 @@ func (f lastingFault) play(t *testing.T, c *Cluster, dead int) {
 	m := c.newestMap(c.Node(0).Map().ClusterID)
 	slots = slices.DeleteFunc(slots, func(slot uint16) bool {
 		g := m.Group(m.Owner(slot))
-		if master, witness := c.hostOf(g.Leader), c.hostOf(g.Witness); f.parts(master, witness) {
+		if master, witness := c.hostOf(g.Leader), c.votingWitness(g); f.parts(master, witness) {
 			t.Errorf("master %d still has its witness on %d", master, witness)
 		}
 		return !f.leavesMajority(c, g, dead)
@@ -67,9 +67,21 @@ func (f lastingFault) play(t *testing.T, c *Cluster, dead int) {
 	}
 }
 
+// votingWitness returns the host of the witness that votes. The map may have moved the role back
+// behind the cut, to spread the witnesses; the former one then keeps its vote (node/cut_links.go).
+func (c *Cluster) votingWitness(g *slotmap.Group) int {
+	master, listed := c.hostOf(g.Leader), c.hostOf(g.Witness)
+	for _, h := range append([]int{listed}, c.allBut(listed)...) {
+		if !slices.Contains(g.Members, c.Node(h).Self()) && c.votes(master, h) {
+			return h
+		}
+	}
+	return listed
+}
+
 // leavesMajority reports whether two of a group's three voters can commit without a host.
 func (f lastingFault) leavesMajority(c *Cluster, g *slotmap.Group, dead int) bool {
-	left := []int{c.hostOf(g.Members[0]), c.hostOf(g.Members[1]), c.hostOf(g.Witness)}
+	left := []int{c.hostOf(g.Members[0]), c.hostOf(g.Members[1]), c.votingWitness(g)}
 	left = slices.DeleteFunc(left, func(h int) bool { return h == dead })
 	return len(left) == 3 || !f.parts(left[0], left[1])
 }
