@@ -31,7 +31,7 @@ type member struct {
 	machine   atomic.Pointer[fsm.Machine]
 	halted    error         // why an entry could not be applied; only the applier uses it
 	broken    atomic.Bool   // the state is wrong, and must not be read
-	loading   atomic.Bool   // the state was dropped, by Restore or by Close
+	dropped   atomic.Bool   // there is no state: during Restore, and after Close
 	termSeen  atomic.Uint64 // term of the latest applied NewTerm entry of this process
 	restores  atomic.Uint64 // how many snapshots were loaded
 	growth    logGrowth
@@ -72,7 +72,7 @@ func (m *member) Apply(index, term uint64, data []byte) {
 		return
 	}
 	machine := m.machine.Load()
-	if m.loading.Load() { // Close has stopped waiting for this entry, and dropped the state
+	if m.dropped.Load() { // Close has stopped waiting for this entry, and dropped the state
 		return
 	}
 	mine := h.Proposer == m.proposer
@@ -179,7 +179,7 @@ func (m *member) Restore(r io.Reader) error {
 	}
 	m.restores.Add(1)
 	m.machine.Store(machine)
-	m.loading.Store(false)
+	m.dropped.Store(false)
 	m.options.Events.Replaced()
 	m.samples.forget()
 	m.saved.restored(machine.Changes())
@@ -190,7 +190,7 @@ func (m *member) Restore(r io.Reader) error {
 
 // drop replaces the state by an empty one, so that its memory can be collected.
 func (m *member) drop() {
-	m.loading.Store(true)
+	m.dropped.Store(true)
 	m.machine.Swap(fsm.New(m.options)).Abandon()
 }
 

@@ -122,7 +122,7 @@ func (g *Group) awaitAcknowledged(ctx context.Context, index uint64) (uint64, er
 
 // HasState reports whether this member has a state that may be shown.
 func (g *Group) HasState() bool {
-	return g.member != nil && !g.member.broken.Load() && !g.member.loading.Load()
+	return g.member != nil && !g.member.broken.Load() && !g.member.dropped.Load()
 }
 
 // ReadStale runs one read-only command on what this member has.

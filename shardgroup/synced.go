@@ -130,11 +130,8 @@ func (g *Group) askSync(ctx context.Context, id string, term, index uint64) uint
 			return 0
 		}
 	}
-	answer, err := g.call(ctx, id, syncMethod, binary.BigEndian.AppendUint64(nil, term))
-	if err != nil || len(answer) != 8 {
-		return 0
-	}
-	return binary.BigEndian.Uint64(answer)
+	synced, _ := decodeIndex(g.call(ctx, id, syncMethod, binary.BigEndian.AppendUint64(nil, term)))
+	return synced
 }
 
 // serveSync answers syncMethod.

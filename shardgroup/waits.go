@@ -24,12 +24,8 @@ const maxLostWaits = 4096
 // noteWait wakes the leadership loop if the request has left its client waiting for a key: the
 // wait's time-out may need an earlier tick.
 func (g *Group) noteWait(r *fsm.Request) {
-	if r.Waiting == nil || r.Waiting.ID == (fsm.WaiterID{}) {
-		return
-	}
-	select {
-	case g.waited <- struct{}{}:
-	default:
+	if r.Waiting != nil && r.Waiting.ID != (fsm.WaiterID{}) {
+		trySignal(g.waited)
 	}
 }
 

@@ -175,17 +175,26 @@ func (m *Map) ByForgotten(now *Map) bool {
 	})
 }
 
+// editLastRebuild returns the draft's own copy of the last rebuild, nil if there was none. Its
+// lists are still shared with older maps.
+func (d *draft) editLastRebuild() *Rebuild {
+	if len(d.rebuilds) == 0 {
+		return nil
+	}
+	d.rebuilds = slices.Clone(d.rebuilds)
+	return &d.rebuilds[len(d.rebuilds)-1]
+}
+
 // noteGone records that a node was removed after a rebuild, so that ReturnNode refuses it.
 func (d *draft) noteGone(id NodeID) {
-	if n := len(d.rebuilds); n > 0 {
-		d.rebuilds = slices.Clone(d.rebuilds)
-		last := &d.rebuilds[n-1]
+	if last := d.editLastRebuild(); last != nil {
 		last.Gone = append(slices.Clone(last.Gone), id)
 	}
 }
 
-// isGone reports whether a node that the map of this version lists has left since. If another
-// incarnation left before the rebuild that missed the version, the node has joined again.
+// isGone reports whether node, as the map of this version lists it, has been removed since. Its id
+// counts only in rebuilds that began after the version. In an earlier one the id may stand for a
+// former incarnation, after whose removal the node joined again.
 func (m *Map) isGone(node *Node, version uint64) bool {
 	return m.hasEnded(node) || slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
 		return version < r.Began && slices.Contains(r.Gone, node.ID)
@@ -194,9 +203,7 @@ func (m *Map) isGone(node *Node, version uint64) bool {
 
 // noteEnded records that a node's incarnation was removed or replaced after a rebuild.
 func (d *draft) noteEnded(node *Node) {
-	if n := len(d.rebuilds); n > 0 {
-		d.rebuilds = slices.Clone(d.rebuilds)
-		last := &d.rebuilds[n-1]
+	if last := d.editLastRebuild(); last != nil {
 		last.Ended = append(slices.Clone(last.Ended), node.ServerID())
 	}
 }

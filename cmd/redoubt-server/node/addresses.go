@@ -211,7 +211,8 @@ func (v *addresses) swapAddresses(ctx context.Context, addr string, limit time.D
 	return err
 }
 
-// sendAddresses tells the member at addr some addresses. It learns and returns all that it knows.
+// sendAddresses sends the addresses of nodes to the member at addr. That answers with all addresses
+// that it knows, which are recorded here and returned.
 func (v *addresses) sendAddresses(
 	ctx context.Context, addr string, nodes []*slotmap.Node,
 ) ([]*slotmap.Node, error) {
