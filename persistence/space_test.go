@@ -271,6 +271,32 @@ func TestOlderSnapshotMakesRoom(t *testing.T) {
 	addSnapshot(t, g.Snapshots, 3, 1, data[:len(data)/2])
 }
 
+// Raft stores its term again at each start. That must not wait for space, since nothing can close a
+// member that is being opened. A new term does wait.
+func TestSameTermNeedsNoSpace(t *testing.T) {
+	work, key := smallDisk(t, 12), []byte("CurrentTerm")
+	d := openTestDir(t, work)
+	g, err := d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	defer g.Close()
+	check(t, g.Stable.SetUint64(key, 7))
+	ballast := filepath.Join(work, "ballast")
+	if err := os.WriteFile(ballast, make([]byte, 12<<20), 0o600); !IsDiskFull(err) {
+		t.Fatalf("filling the disk: %v", err)
+	}
+	outcome := make(chan error, 1)
+	go func() { outcome <- g.Stable.SetUint64(key, 7) }()
+	if waits(t, d, outcome) {
+		t.Fatal("the term that is stored already waits for space")
+	}
+	go func() { outcome <- g.Stable.SetUint64(key, 8) }()
+	if !waits(t, d, outcome) {
+		t.Fatal("a new term counts as stored")
+	}
+	check(t, os.Remove(ballast))
+	check(t, <-outcome)
+}
+
 // The marks are written in place, which needs space on some file systems all the same.
 func TestMarksOnAFullDisk(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)

@@ -1,9 +1,11 @@
 package persistence
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"sync"
 
@@ -76,12 +78,22 @@ func (s *stableStore) Set(key, value []byte) error {
 
 // save replaces the file. It is synced whatever GroupOptions.NoSync says: a lost
 // vote is worse than a lost entry, and is written once in an election.
+//
+// It does not wait for space if the file has these values already (durably: see syncNames). Raft
+// stores its term again at each start, when nothing could end the wait.
 func (s *stableStore) save(values map[string][]byte) error {
 	body, err := json.Marshal(values)
 	if err != nil {
 		return err
 	}
-	return s.spaceWait.await(func() error { return replaceFile(s.path, seal(body), dataFileMode) })
+	unchanged := s.values != nil && maps.EqualFunc(values, s.values, bytes.Equal) // nil: no file yet
+	return s.spaceWait.await(func() error {
+		err := replaceFile(s.path, seal(body), dataFileMode)
+		if unchanged && IsDiskFull(err) {
+			return nil
+		}
+		return err
+	})
 }
 
 // Get returns a value, or ErrKeyNotFound.
