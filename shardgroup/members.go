@@ -309,6 +309,8 @@ type peerState struct {
 	lag   uint64
 	alive bool // it has answered within the node time-out
 	dead  bool // not alive, and known to this leader for a node time-out at least
+	// unreachable says that requests to it fail. It may still count as alive.
+	unreachable bool
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying          bool
 	recentlyCaughtUp bool // see replica.Peer
@@ -335,7 +337,8 @@ func peerStates(
 		silent := now.Sub(p.LastContact) >= limit
 		known, ok := since[p.ID]
 		states[p.ID] = peerState{lag: lag, alive: !silent, dead: silent && ok && now.Sub(known) >= limit,
-			copying: now.Sub(p.Delivery) < limit, recentlyCaughtUp: p.RecentlyCaughtUp}
+			copying: now.Sub(p.Delivery) < limit, recentlyCaughtUp: p.RecentlyCaughtUp,
+			unreachable: p.Unreachable}
 	}
 	return states
 }

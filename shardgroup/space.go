@@ -134,10 +134,12 @@ func (g *Group) noRoom(bytes int) bool {
 
 // unableToStore tells which of the other servers are full or silent. The room on a silent one is of
 // no use: writes would go on until a full one has used up its reserve, and then reads end too.
+// That can take less than a node time-out, so a server counts as silent once requests to it fail.
 func (g *Group) unableToStore(c replica.Configuration, full map[string]bool) map[string]bool {
 	peers, unable := g.peersNow(), make(map[string]bool, len(c.Servers))
 	for _, s := range c.Servers {
-		unable[s.ID] = s.ID != g.opt.ServerID && (full[s.ID] || !peers[s.ID].alive)
+		p := peers[s.ID]
+		unable[s.ID] = s.ID != g.opt.ServerID && (full[s.ID] || !p.alive || p.unreachable)
 	}
 	return unable
 }

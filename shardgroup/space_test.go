@@ -182,6 +182,12 @@ func TestFastWritesLeaveTheReserve(t *testing.T) {
 			time.Sleep(watchLogInterval) // the replica counts as silent
 			return w
 		},
+		"witness of a replica that has just died": func(g *trio) *testMember {
+			w := g.addWitness()
+			time.Sleep(replica.UntilAligned(fullReport) + fullReport*9/10) // just before a check
+			g.stop(g.members[1])
+			return w
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, "a b", func(t *testing.T, g *trio) {
@@ -201,6 +207,23 @@ func TestFastWritesLeaveTheReserve(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A replica that could not be reached counts as having room when it answers again.
+func TestWritesReturnWithTheReplica(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		g.limitDisk(g.addWitness(), -1)
+		l := g.leader()
+		g.fill(1)
+		g.until("the witness reports", func() bool { return l.full.now(time.Now()) != nil })
+		g.fill(1)
+		g.net.CutBoth("a", "b")
+		g.until("requests fail", func() bool { return l.peersNow()["b:1"].unreachable })
+		g.net.HealAll()
+		g.until("the replica answers", func() bool { return l.peersNow()["b:1"].alive })
+		g.until("there is room", func() bool { return !l.noRoom(0) })
+		g.fill(1)
+	})
 }
 
 // addWitness gives a group of two a witness.

@@ -166,6 +166,8 @@ type contact struct {
 	commit     uint64    // the highest commit index in a request that it has answered
 	entries    int       // the most entries in such a request
 	caughtUpAt time.Time // the start of the latest one that gave it all that was committed
+
+	unreachable bool // see Peer.Unreachable
 }
 
 // confirmed is the latest moment at which a majority is known to have followed this leader.
@@ -204,7 +206,7 @@ func (e *evidence) record(peer string, term uint64, latest contact) {
 		c.moment = latest.moment
 	}
 	c.answered, c.commit = time.Now(), max(c.commit, latest.commit)
-	c.entries = max(c.entries, latest.entries)
+	c.entries, c.unreachable = max(c.entries, latest.entries), false
 	if !latest.caughtUpAt.IsZero() {
 		c.caughtUpAt = latest.caughtUpAt
 	}
@@ -220,6 +222,16 @@ func (e *evidence) noteMatched(peer string, term, matched uint64) {
 		return
 	}
 	e.match(peer, e.peers[peer], matched)
+}
+
+// noteUnreachable notes that requests of a term do not reach a peer.
+func (e *evidence) noteUnreachable(peer string, term uint64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if c, ok := e.peers[peer]; ok && term == e.term {
+		c.unreachable = true
+		e.peers[peer] = c
+	}
 }
 
 // match stores a peer's contact, with its match index raised to matched. e.mu is held.

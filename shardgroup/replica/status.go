@@ -275,6 +275,8 @@ type Peer struct {
 	// LastContact is when the latest AppendEntries was started that the peer
 	// answered with success; zero if there is none in this term.
 	LastContact time.Time
+	// Unreachable says that an AppendEntries has failed repeatedly since the peer last answered.
+	Unreachable bool
 	// Delivery is when it was sent a snapshot last, now if that is under way: meanwhile it answers
 	// nothing. Zero if there was none, or it failed.
 	Delivery time.Time
@@ -297,7 +299,8 @@ func (r *Replica) Progress() []Peer {
 		}
 		c := r.evidence.contact(s.ID, term)
 		peers = append(peers, Peer{ID: s.ID, Voter: s.Voter, LastContact: c.at, Matched: c.matched,
-			RecentlyCaughtUp: r.recentlyCaughtUp(c), Delivery: r.transport.deliveries.time(s.ID)})
+			RecentlyCaughtUp: r.recentlyCaughtUp(c), Delivery: r.transport.deliveries.time(s.ID),
+			Unreachable: c.unreachable})
 	}
 	return peers
 }

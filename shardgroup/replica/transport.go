@@ -120,6 +120,8 @@ func (t *transport) AppendEntries(
 		if pause == minUnreachable {
 			t.newEntries.fire() // wakes awaitEntries, whose connection may be dead too
 			t.feeder.hurry()
+		} else { // not at the first failure, which may be that of an old connection
+			t.evidence.noteUnreachable(string(id), req.Term)
 		}
 		pause = min(2*pause, maxUnreachable)
 	}
