@@ -146,7 +146,7 @@ func (r *Replica) open(d Deps) (err error) {
 	r.syncLog = d.Store.SyncLog
 	r.stores.marking.born, r.stores.stableWrite.born = time.Now(), time.Now()
 	newest := newestSnapshot{d.Store.Snapshots}
-	r.snapshots = &snapshotStore{SnapshotStore: newest, damaged: r.snapshotDamaged}
+	r.snapshots = &snapshotStore{SnapshotStore: newest, stores: r.stores, damaged: r.snapshotDamaged}
 	fresh, err := r.inspect(d)
 	if err != nil {
 		return err
@@ -300,7 +300,8 @@ func (r *Replica) mute() error {
 }
 
 // Shutdown stops the member; the storage may be closed when it returns, even with ErrShutdownStuck:
-// the remaining goroutines begin no further call to the storage.
+// the remaining goroutines only finish the step that they are in, such as a write, the mark of an
+// applied entry, or the closing of a snapshot.
 //
 // Order: first the goroutines that wait for the library are woken, and it gets no more requests;
 // then it is told to stop, and every connection is closed, so that its goroutines do not wait for
@@ -320,11 +321,14 @@ func (r *Replica) Shutdown() error {
 		_ = future.Error()
 		r.transport.pipes.Wait()
 		r.flusher.ending.Wait()
-		r.machine.suspects.close()
 	})
 	r.stores.over.Store(true)
-	r.snapshots.closed.Store(true)
-	return cmp.Or(err, withinShutdownLimit(r.wg.Wait))
+	return cmp.Or(err, withinShutdownLimit(func() {
+		if err == nil { // otherwise the state machine may still run
+			r.machine.suspects.close()
+		}
+		r.wg.Wait()
+	}))
 }
 
 // withinShutdownLimit runs f, and leaves it behind if it takes too long.

@@ -217,6 +217,29 @@ func TestShutdownOnAFullDisk(t *testing.T) {
 	})
 }
 
+// The library ends after Shutdown has stopped waiting for it. No clean end is marked then: the
+// storage is the owner's again.
+func TestStuckShutdownMarksNothingLater(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		a := g.member("a")
+		a.shutdown()
+		a.options.MayHold = true
+		a.restart()
+		g.mustPut(g.leader(), "x")
+		disk := a.fillDisk("log")
+		a.raft.Barrier(0)
+		g.eventually("a write waits", disk.waits.Load)
+		if err := a.Shutdown(); !errors.Is(err, ErrShutdownStuck) {
+			t.Errorf("Shutdown: %v", err)
+		}
+		close(disk.closed)
+		synctest.Wait()
+		if a.store.Marks.Load(markApplying) != unnamed {
+			t.Error("the marks were changed after Shutdown")
+		}
+	})
+}
+
 // Shutdown does not wait until a large snapshot is loaded or written. Neither goes on afterwards:
 // the member may be opened anew, and there may be no memory for two states.
 func TestShutdownEndsSnapshots(t *testing.T) {

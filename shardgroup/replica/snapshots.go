@@ -196,7 +196,7 @@ func (r *Replica) SnapshotBytes() uint64 { return r.snapshots.size() }
 type snapshotStore struct {
 	raft.SnapshotStore
 	damaged func(id string, err error) // may be nil
-	closed  atomic.Bool                // Shutdown waits no longer: reads and writes fail
+	stores  *stores                    // once they are over, reads and writes fail
 
 	// ownReleased is closed when the library is done with the latest snapshot that this member has
 	// taken and stored.
@@ -233,7 +233,7 @@ func (o *openSnapshot) Close() error { return o.close() }
 
 // Read implements io.Reader, and reports errors to the store.
 func (o *openSnapshot) Read(b []byte) (int, error) {
-	if o.store.closed.Load() {
+	if o.store.stores.over.Load() {
 		return 0, ErrClosed
 	}
 	n, err := o.ReadCloser.Read(b)
@@ -333,7 +333,7 @@ type snapshotSink struct {
 
 // Write writes a part of the snapshot.
 func (s *snapshotSink) Write(b []byte) (int, error) {
-	if s.store.closed.Load() {
+	if s.store.stores.over.Load() {
 		return 0, ErrClosed
 	}
 	n, err := s.SnapshotSink.Write(b)

@@ -223,7 +223,7 @@ func (written) Release()                {}
 // A member's own snapshot takes turns with its other work; one that it is sent, and waits for, does
 // not.
 func TestOwnSnapshotsYield(t *testing.T) {
-	own, sent, store := &turnTaker{}, &turnTaker{}, &snapshotStore{}
+	own, sent, store := &turnTaker{}, &turnTaker{}, &snapshotStore{stores: &stores{}}
 	snapshot := &machineSnapshot{inner: written{}}
 	if err := snapshot.Persist(&snapshotSink{SnapshotSink: own, store: store}); err != nil {
 		t.Fatal(err)

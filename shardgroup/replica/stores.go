@@ -44,8 +44,8 @@ import (
 // Only one sync is under way at a time, and whatever else writes to the log waits for it. So a
 // crash leaves at most one torn append, at the end.
 
-// stores is what the log and the stable store share: whether they may be used, and since when a
-// write has been under way.
+// stores is what the log, the stable store and the snapshots share: whether they may be used, and
+// since when a write has been under way.
 type stores struct {
 	fail    func(error) // sets over
 	started *atomic.Bool
