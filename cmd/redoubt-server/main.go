@@ -195,7 +195,9 @@ func printVersionOrHelp(args []string) (bool, error) {
 	}
 	switch args[0] {
 	case "--version", "-v":
-		fmt.Printf("Redoubt server v=%s (follows Redis %s)\n", config.Version, config.RedisVersion)
+		commit, _ := config.Commit()
+		fmt.Printf("Redoubt server v=%s sha=%s (follows Redis %s)\n",
+			config.Version, commit, config.RedisVersion)
 		return true, nil
 	case "--help", "-h":
 		fmt.Print(usage)

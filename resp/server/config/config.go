@@ -8,12 +8,6 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 )
 
-// Version is the version of Redoubt.
-const Version = "0.1.0"
-
-// RedisVersion is the version of Redis whose commands, texts and directives the server follows.
-const RedisVersion = "7.0.15"
-
 // Config is a node's configuration at one moment. It is immutable and safe for concurrent use.
 type Config struct {
 	Settings         // typed values

@@ -19,8 +19,9 @@ func writeServer(d *Data, b *text) {
 	cfg := d.Config
 	up := time.Since(d.Started)
 	b.put("redis_version", config.RedisVersion)
-	b.put("redis_git_sha1", "00000000")
-	b.put("redis_git_dirty", 0)
+	commit, dirty := config.Commit()
+	b.put("redis_git_sha1", commit)
+	b.flag("redis_git_dirty", dirty)
 	b.put("redis_build_id", "redoubt")
 	b.put("redoubt_version", config.Version)
 	b.put("redis_mode", "cluster")
