@@ -319,6 +319,18 @@ func TestLongAnswerOnANarrowLink(t *testing.T) {
 	})
 }
 
+// The same holds if one encrypted record takes longer than a peer may be silent.
+func TestSlowRecordIsNoSilence(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("c", "a", "key"), f.open("c", "b", "key")
+		b.Handle("echo", echo)
+		f.net.Narrow("b", "a", 10<<10)
+		if _, err := a.Call(t.Context(), "b:1", "echo", make([]byte, 200<<10)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // The limit of Fetch is for the start of the answer, and other calls pass that answer.
 func TestFetchOnANarrowLink(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {

@@ -232,10 +232,12 @@ func (c *caller) cancel(id uint64) {
 func (c *caller) expectReply() { c.asked.CompareAndSwap(0, int64(max(time.Since(c.born), 1))) }
 
 // silent reports whether a reply has been due for deadAfter. The time is kept per connection, so a
-// series of calls with shorter time-outs also detects a dead peer.
+// series of calls with shorter time-outs also detects a dead peer. A part of an encrypted record
+// counts as a reply, though Read does not return it.
 func (c *caller) silent() bool {
 	asked := c.asked.Load()
-	return asked != 0 && time.Since(c.born)-time.Duration(asked) >= deadAfter
+	return asked != 0 && time.Since(c.born)-time.Duration(asked) >= deadAfter &&
+		time.Since(c.conn.ReadProgress()) >= deadAfter
 }
 
 // result converts an answer frame to the return values of Call.
