@@ -173,12 +173,34 @@ func TestCatchUpOverANarrowLink(t *testing.T) {
 		for range 9000 {
 			do(t, c, 0, "SET", "long", strings.Repeat("x", 1000))
 		}
+		c.Net.HideProgress()
 		c.Net.Narrow(c.Name(0), c.Name(2), 200<<10)
 		back(t, c, 2)
 		time.Sleep(2 * time.Minute) // the log takes 50 s
 		c.Kill(1)
 		do(t, c, 0, "INCR", "b")
 	})
+}
+
+// A long entry stops the writes only for the time that it needs to pass the link once, whether or
+// not it fits into the network's buffers.
+func TestLongEntryIsSentOnce(t *testing.T) {
+	for _, size := range []int{200 << 10, 600 << 10} {
+		t.Run(strconv.Itoa(size), func(t *testing.T) {
+			simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+				const passage = 4 * time.Second // less than a client's request may take
+				for _, h := range c.allBut(0) {
+					c.Net.Narrow(c.Name(0), c.Name(h), size/int(passage.Seconds()))
+				}
+				began := time.Now()
+				do(t, c, 0, "SET", "long", strings.Repeat("x", size))
+				do(t, c, 0, "INCR", "b")
+				if took := time.Since(began); took < passage || took > passage+time.Second {
+					t.Errorf("the writes took %v", took)
+				}
+			})
+		})
+	}
 }
 
 // Some key always expires while a tick is committed. That is no reason for more ticks, even if the

@@ -2,7 +2,9 @@ package bus
 
 import (
 	"cmp"
+	"errors"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,6 +21,7 @@ type link struct {
 	seal           *seal    // encrypts what follows the handshake; nil without a secret
 	proved         string   // incoming links: the secret that the caller proved
 	self           Identity // this node's, when the link was made
+	extended       net.Conn // nil, or reads and writes in place of Conn: see ExtendDeadlines
 
 	// Guarded by bus.mu.
 	info  Link
@@ -39,9 +42,9 @@ func (l *link) Write(b []byte) (int, error) {
 
 func (l *link) read(b []byte) (int, error) {
 	if l.seal == nil || len(b) == 0 {
-		return l.Conn.Read(b)
+		return l.wire().Read(b)
 	}
-	return l.seal.in.read(l.Conn, b)
+	return l.seal.in.read(l.wire(), b)
 }
 
 // ReadProgress returns when a Read last had a part of an encrypted record, and went on waiting for
@@ -57,9 +60,66 @@ func (l *link) ReadProgress() time.Time {
 
 func (l *link) write(b []byte) (int, error) {
 	if l.seal == nil {
-		return l.Conn.Write(b)
+		return l.wire().Write(b)
 	}
-	return l.seal.out.write(l.Conn, b)
+	return l.seal.out.write(l.wire(), b)
+}
+
+// wire returns the connection below the encryption.
+func (l *link) wire() net.Conn {
+	if l.extended != nil {
+		return l.extended
+	}
+	return l.Conn
+}
+
+// ExtendDeadlines lets Read and Write go on after their deadlines, until no written bytes have
+// reached the peer for limit(). It does nothing if the network does not report that. It must not be
+// called during a Read or a Write.
+func (l *link) ExtendDeadlines(limit func() time.Duration) {
+	if c, ok := l.Conn.(progressConn); ok {
+		l.extended = &extendedConn{c, limit}
+	}
+}
+
+// progressConn is a connection that knows when written bytes last reached the peer's machine.
+type progressConn interface {
+	net.Conn
+	WriteProgress() time.Time
+}
+
+// extendedConn implements ExtendDeadlines. It lies below the encryption, which cannot resume a
+// Write that has timed out.
+type extendedConn struct {
+	progressConn
+	limit func() time.Duration
+}
+
+func (c *extendedConn) Read(b []byte) (int, error) {
+	for {
+		n, err := c.progressConn.Read(b)
+		if n > 0 || !c.extend(err, c.SetReadDeadline) {
+			return n, err
+		}
+	}
+}
+
+func (c *extendedConn) Write(b []byte) (written int, err error) {
+	for {
+		n, err := c.progressConn.Write(b[written:])
+		if written += n; !c.extend(err, c.SetWriteDeadline) {
+			return written, err
+		}
+	}
+}
+
+// extend sets a new deadline if err is a time-out soon after progress, and reports whether it did.
+func (c *extendedConn) extend(err error, setDeadline func(time.Time) error) bool {
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		return false
+	}
+	due := c.WriteProgress().Add(c.limit())
+	return due.After(time.Now()) && setDeadline(due) == nil
 }
 
 // Close closes the connection and lets the bus forget it.

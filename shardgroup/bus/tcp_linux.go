@@ -6,7 +6,10 @@ import (
 	"os"
 	"sync"
 	"syscall"
+	"time"
 	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // tcpConn reads and writes its socket with raw system calls. An ordinary system call notifies Go's
@@ -104,6 +107,20 @@ func (c *tcpConn) Write(b []byte) (written int, err error) {
 		written += t.n
 	}
 	return written, nil
+}
+
+// WriteProgress returns when the kernel last sent data or got an acknowledgement, whichever was
+// earlier; zero if it does not say. Neither is enough alone: data is repeated over a dead link, and
+// the machine of a stopped process acknowledges probes.
+func (c *tcpConn) WriteProgress() (at time.Time) {
+	_ = c.raw.Control(func(fd uintptr) {
+		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		if err == nil && info.Bytes_acked > 0 { // an emulated kernel may leave the fields at zero
+			ms := max(info.Last_data_sent, info.Last_ack_recv)
+			at = time.Now().Add(-time.Duration(ms) * time.Millisecond)
+		}
+	})
+	return at
 }
 
 // failed wraps err as package net would.

@@ -70,6 +70,23 @@ func TestTCPConn(t *testing.T) {
 	}
 }
 
+// The kernel reports progress, and none while the peer does not read: an extended deadline passes.
+func TestTCPWriteProgress(t *testing.T) {
+	a, _ := tcpPair(t)
+	c := &extendedConn{a.(progressConn), func() time.Duration { return 50 * time.Millisecond }}
+	began := time.Now()
+	_, err := c.Write([]byte("x"))
+	for _ = c.SetWriteDeadline(began); err == nil; {
+		_, err = c.Write(make([]byte, 1<<20))
+	}
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error(err)
+	}
+	if at := c.WriteProgress(); at.Before(began.Add(-time.Minute)) {
+		t.Errorf("the last progress was at %v", at)
+	}
+}
+
 // Close ends a Read that waits.
 func TestTCPConnClosedWhileReading(t *testing.T) {
 	a, _ := tcpPair(t)

@@ -33,6 +33,10 @@ import (
 //     stream's first Read, and serves the requests from there (serveEntries). It passes them to the
 //     filter, like all others, and answers them in their order.
 //
+// A request does not time out while its bytes reach the peer and this member leads in its term
+// (deadlineExtender). Giving up would not free a narrow link: the kernel goes on sending what a
+// closed connection holds, so each attempt would share the link with all earlier ones.
+//
 // In the encoding numbers are varints, and bytes follow their length.
 //
 //	request  protocol version, id and address of the sender, term, index and term of the entry
@@ -61,6 +65,8 @@ type entryConn struct {
 	out      []byte
 	dialed   time.Time
 	until    time.Time // the deadline for sending
+
+	term atomic.Uint64 // of the latest request
 }
 
 // entryConns pools idle connections, and remembers the peers whose builds do not accept any.
@@ -118,10 +124,25 @@ func (t *transport) dialEntries(peer string) (*entryConn, error) {
 		_ = dialed.Close()
 		return nil, err
 	}
-	return &entryConn{
+	c := &entryConn{
 		Conn: conn, stream: dialed, limit: limit, in: bufio.NewReaderSize(conn, answerBuffer),
 		dialed: time.Now(),
-	}, nil
+	}
+	if e, ok := conn.(deadlineExtender); ok {
+		e.ExtendDeadlines(func() time.Duration {
+			if !t.leads(c.term.Load(), peer) {
+				return 0 // the rest of the request would only delay those of the next term
+			}
+			return c.limit
+		})
+	}
+	return c, nil
+}
+
+// deadlineExtender is a connection that can count its deadlines from when written bytes last
+// reached the peer. Those of the bus can.
+type deadlineExtender interface {
+	ExtendDeadlines(limit func() time.Duration)
 }
 
 // Close closes the connection.
@@ -204,6 +225,7 @@ func (e *entryConns) noteOld(peer string) {
 
 // send writes a request.
 func (c *entryConn) send(req *raft.AppendEntriesRequest) error {
+	c.term.Store(req.Term)
 	b := appendRequest(c.out[:0], req)
 	if c.out = b; cap(b) > keptBuffer {
 		c.out = nil

@@ -553,7 +553,7 @@ const (
 	extensionAge = time.Minute // without a long request, after which an extension lapses
 )
 
-// extensions are added to the deadlines of long requests. A sender does not see the progress of
+// extensions are added to the deadlines of long requests. A sender may not see the progress of
 // bytes in the network's buffers, so it cannot tell a narrow link from a dead one. It gives up on
 // time, and allows the next attempt twice as long, until a request of that size is answered in the
 // usual time. Heartbeats, votes and pipelines get no extension, so they still detect a dead peer.

@@ -349,7 +349,7 @@ func TestFormerLeaderSendsNoMixOfTwoLogs(t *testing.T) {
 }
 
 // A member catches up behind a link of 256 kbit/s, whether or not a request fits into the
-// network's buffers.
+// network's buffers, and though the leader does not see its progress.
 func TestCatchingUpOnANarrowLink(t *testing.T) {
 	for _, by := range []string{"entries", "snapshot"} {
 		for _, size := range []int{60 << 10, 600 << 10} {
@@ -367,6 +367,7 @@ func TestCatchingUpOnANarrowLink(t *testing.T) {
 							t.Fatal(err)
 						}
 					}
+					g.net.HideProgress()
 					g.net.Narrow(l.name, behind.name, 32<<10)
 					behind.restart()
 					caughtUp := func() bool { return l.Matched(behind.options.ID) == l.LastIndex() }
@@ -391,6 +392,7 @@ func TestShortEntriesFillANarrowLink(t *testing.T) {
 		for i := range entries {
 			g.mustPut(l, fmt.Sprintf("%0*d", size, i))
 		}
+		g.net.HideProgress()
 		g.net.Narrow(l.name, behind.name, rate)
 		behind.restart()
 		caughtUp := func() bool { return l.Matched(behind.options.ID) == l.LastIndex() }
@@ -398,6 +400,38 @@ func TestShortEntriesFillANarrowLink(t *testing.T) {
 			t.Errorf("it has %d of %d entries", l.Matched(behind.options.ID), l.LastIndex())
 		}
 	})
+}
+
+// A request outlasts its deadline while its bytes arrive, but only in its own term.
+func TestArrivingRequestIsGivenUp(t *testing.T) {
+	for name, end := range map[string]func(g *trio, l, peer, third *member){
+		"cut":      func(g *trio, l, peer, _ *member) { g.net.Cut(l.name, peer.name) },
+		"cut back": func(g *trio, l, peer, _ *member) { g.net.Cut(peer.name, l.name) },
+		"deposed": func(g *trio, l, _, third *member) {
+			if err := l.Transfer(g.t.Context(), third.options.ID); err != nil {
+				g.t.Error(err)
+			}
+		},
+	} {
+		for _, size := range []int{200 << 10, 600 << 10} { // waits in Read, or in Write
+			t.Run(fmt.Sprint(name, size), func(t *testing.T) {
+				inBubble(t, "a b c", func(t *testing.T, g *trio) {
+					l := g.leader()
+					peer, third, limit := g.others(l)[0], g.others(l)[1], l.Replica.options.rpcLimit()
+					g.net.Narrow(l.name, peer.name, 16<<10)
+					req := &raft.AppendEntriesRequest{
+						RPCHeader: header(), Term: l.Term(), Entries: []*raft.Log{{Data: make([]byte, size)}},
+					}
+					time.AfterFunc(3*limit, func() { end(g, l, peer, third) })
+					id, began := raft.ServerID(peer.options.ID), time.Now()
+					err := l.transport.exchange(id, raft.ServerAddress(id), req, new(raft.AppendEntriesResponse))
+					if took := time.Since(began); err == nil || took < 3*limit || took > 5*limit {
+						t.Errorf("given up after %v: %v", took, err)
+					}
+				})
+			})
+		}
+	}
 }
 
 // Only long requests to the peer that has missed deadlines get more time, and not for ever.

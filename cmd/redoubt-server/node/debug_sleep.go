@@ -95,3 +95,11 @@ func (c sleepingConn) Write(b []byte) (int, error) {
 	c.s.awaitEnd()
 	return c.Conn.Write(b)
 }
+
+// WriteProgress passes on the method that the bus looks for in a connection.
+func (c sleepingConn) WriteProgress() time.Time {
+	if p, ok := c.Conn.(interface{ WriteProgress() time.Time }); ok {
+		return p.WriteProgress()
+	}
+	return time.Time{}
+}

@@ -22,6 +22,7 @@ type Net struct {
 	links     map[pair]*path
 	conns     map[*pipe]struct{} // one of the two ends of each live connection
 	nextPort  int
+	hidden    bool // see HideProgress
 }
 
 // pair is a direction between two hosts.
@@ -156,6 +157,13 @@ func (n *Net) Narrow(from, to string, rate int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.path(from, to).rate = rate
+}
+
+// HideProgress keeps senders from seeing their bytes pass a narrow link, as a proxy would.
+func (n *Net) HideProgress() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.hidden = true
 }
 
 // Lose sets the share of packets that get lost from one host to another, less than 1. What they

@@ -27,6 +27,7 @@ type pipe struct {
 	closed   bool      // by us
 	failed   error     // a reset
 	finished bool      // the other end's close has been read
+	sending  time.Time // until when a narrow link carries what this end has written
 }
 
 // side is the wait state of a pipe's readers, or of its writers.
@@ -147,6 +148,22 @@ func (p *pipe) Write(b []byte) (int, error) {
 	}
 }
 
+// WriteProgress returns when a narrow link last carried bytes of this end; zero if none has.
+func (p *pipe) WriteProgress() time.Time {
+	p.net.mu.Lock()
+	defer p.net.mu.Unlock()
+	if p.sending.IsZero() || p.net.hidden {
+		return time.Time{}
+	}
+	at := earlier(p.sending, time.Now())
+	for _, way := range []*path{p.out, p.in} { // acknowledgements need the way back
+		if way.cut {
+			at = earlier(at, way.cutAt)
+		}
+	}
+	return at
+}
+
 // push puts a segment on its way to the other end.
 func (p *pipe) push(s segment) {
 	o := p.other
@@ -156,6 +173,7 @@ func (p *pipe) push(s segment) {
 	}
 	if p.out.rate > 0 {
 		s.due = s.due.Add(time.Duration(len(s.data)) * time.Second / time.Duration(p.out.rate))
+		p.sending = s.due
 	}
 	if p.out.cut && !s.due.After(p.out.cutAt) {
 		s.due = p.out.cutAt.Add(1) // written at the instant of the cut: too late
