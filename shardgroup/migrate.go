@@ -236,6 +236,7 @@ func (r *leaderTerm) receive(ctx context.Context, id string) {
 func (a *arrival) run(ctx context.Context) {
 	a.g.log.Info("slots are coming", "migration", a.id)
 	a.g.at(StepSeen)
+	a.resumePace()
 	if mig := a.g.dep.Topology.Map().Migration(a.id); mig != nil && mig.Queue {
 		select {
 		case <-time.After(queuePause):
@@ -271,6 +272,16 @@ func (a *arrival) run(ctx context.Context) {
 		case <-changed:
 		case <-ctx.Done():
 		}
+	}
+}
+
+// resumePace begins with small pieces if an earlier leader has staged some, and no client waits for
+// the rest. The link may be narrow, and only a first piece is dropped for being slow.
+func (a *arrival) resumePace() {
+	mig := a.g.dep.Topology.Map().Migration(a.id)
+	stage, _ := a.g.stage(a.id)
+	if stage.Next > 1 && mig != nil && mig.Phase == slotmap.MigrationCopying {
+		a.pace.narrowBytes = minPieceBytes
 	}
 }
 

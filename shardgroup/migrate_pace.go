@@ -14,6 +14,7 @@ import (
 // dropped, and the copying begins anew. The slots are released when about one small piece is left,
 // since fewKeys could take longer than releaseLimit. Clients that keep changing the same keys may
 // never leave so little. So fewKeys applies again if rounds have stopped shrinking, but are quick.
+// A leader that takes over a copying counts the link as narrow until pieces have come quickly.
 
 const (
 	// pieceBytes is about how large a piece is. It is applied as a whole, and delays other entries.

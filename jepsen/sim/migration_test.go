@@ -516,6 +516,38 @@ func TestMigrationToAGroupWithNarrowLinks(t *testing.T) {
 	})
 }
 
+// The target's next leader has not seen that the link is narrow. It asks for no full piece: in the
+// middle of a copying that one would not be dropped, and writes would wait behind it.
+func TestNextLeaderAsksForSmallPieces(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		const replica = 3
+		c.Net.Narrow(c.Name(0), c.Name(replica), narrowRate)
+		var small, full atomic.Int32
+		send := transfer(func(ctx context.Context, send sender) ([]byte, error) {
+			answer, err := send(ctx)
+			if len(answer) > 4*narrowRate {
+				full.Add(1)
+			} else if len(answer) > 4000 {
+				small.Add(1)
+			}
+			return answer, err
+		})
+		c.probe.transfer.Store(&send)
+		beginNarrowMigration(t, c)
+		if !Until(time.Minute, func() bool { return small.Load() >= 3 }) {
+			t.Fatal("the pieces do not get small")
+		}
+		full.Store(0)
+		do(t, c, replica, "CLUSTER", "FAILOVER")
+		if !Until(2*time.Minute, func() bool { return c.Master(3300) == replica }) {
+			t.Fatal("the slot stays")
+		}
+		if n := full.Load(); n > 0 {
+			t.Errorf("%d full pieces", n)
+		}
+	})
+}
+
 // beginWithSlowPiece lets slot 3300 begin to move from host 0 to host 1. The link is narrow for the
 // first piece, and has the given rate afterwards.
 func beginWithSlowPiece(t *testing.T, c *Cluster, rate int) {
