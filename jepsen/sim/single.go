@@ -117,7 +117,9 @@ func (n *Nemesis) cutZones(st Step) string {
 	}
 	for zone, hosts := range [][]int{st.Hosts, st.Peers, third} {
 		for _, h := range hosts {
-			var err error // it may fail while the zones that are set already move the leader's vote
+			// It can fail while a node restarts its metadata member for a new node time-out.
+			// SettleAround has waited for that, but only for the hosts in the map of host 0.
+			var err error
 			if !n.await(singleLimit, func() bool {
 				err = n.c.Call(h, "CONFIG", "SET", "availability-zone", "new-"+strconv.Itoa(zone)).Err
 				return err == nil
