@@ -64,6 +64,7 @@ const (
 	streamFailedSyncs   = 28
 	streamLateFailovers = 29
 	streamSingleFaults  = 30
+	streamReopenings    = 31
 )
 
 // drawFrom begins one of the seed's streams.
@@ -111,6 +112,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.dropUndecidable()
 	c.failedSyncs(length)
 	c.lateFailovers(length)
+	c.reopenings(length)
 	c.singleFaults()
 	sortSteps(c.Steps)
 	return &c.Schedule

@@ -68,6 +68,8 @@ type host struct {
 	cost  atomic.Pointer[entryCost]
 	// newest is the highest level that its next node knows, as if its build were older; 0: all.
 	newest slotmap.Level
+	// snapshots is nil outside of schedules.
+	snapshots *snapshotFaults
 }
 
 // storage is a host's disk as its node sees it.

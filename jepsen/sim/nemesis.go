@@ -126,6 +126,9 @@ func (n *Nemesis) Heal() {
 		n.setDisk(h, n.schedule.Disk)
 		n.c.SetClock(h, 0)
 		n.c.slowApply(h, "", 0)
+		if faults := n.c.hosts[h].snapshots; faults != nil {
+			faults.readTime.Store(0)
+		}
 		n.repair(h)
 	}
 	for _, h := range all {
@@ -229,6 +232,7 @@ func (n *Nemesis) look() {
 	n.c.losses.look(n.c)
 	n.owners.look(n.c)
 	n.countCopies()
+	n.checkClosedMembers()
 	n.supervise()
 	n.askMaster()
 }

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/persistence"
 )
 
 // Most clients of a schedule write little, and computing takes no virtual time, so a member that
@@ -106,5 +108,90 @@ func (c *Cluster) slowApply(host int, text string, d time.Duration) {
 func (c *entryCost) wait(entry []byte) {
 	if c != nil && bytes.Contains(entry, c.text) {
 		time.Sleep(c.time)
+	}
+}
+
+// A node closes its members when it stops, and closes and opens them for a new node time-out. That
+// hardly ever meets a busy member by chance, since computing takes no virtual time. The steps here
+// make a member busy first. The faults of snapshot files that they need are here too.
+
+// longEntry is how long an entry takes that outlasts the closing of its member.
+const longEntry = 6 * time.Second
+
+// reopenings closes the members of a busy host, in one schedule of four.
+func (c *chance) reopenings(length time.Duration) {
+	c.drawFrom(streamReopenings)
+	if !c.one(4) {
+		return
+	}
+	for at := c.between(500, 10000); at < length; at += c.between(15000, 40000) {
+		h := c.some(1)
+		if c.Hosts > c.Masters && !c.one(4) {
+			h[0] = c.Masters + c.IntN(c.Hosts-c.Masters) // a replica, unless it has been elected
+		}
+		at = c.makeBusy(at, h) + c.between(200, 1500)
+		if c.one(3) {
+			c.add(at, KindStop, h, nil, 0)
+			c.add(at+c.down(), KindStart, h, nil, 0)
+		} else {
+			c.add(at, KindTimeout, h, nil, c.between(1001, 1999))
+		}
+	}
+}
+
+// makeBusy has a host apply slowly, load a snapshot, or lack space. It returns when that begins. It
+// lasts long, as a node delays its reopening by a second for each node before it in the map.
+func (c *chance) makeBusy(at time.Duration, h []int) time.Duration {
+	span := c.between(8000, 14000)
+	switch c.IntN(3) {
+	case 0:
+		cost := []time.Duration{c.between(100, 500), longEntry}[c.IntN(2)]
+		c.burst(at)
+		c.add(at, KindSlowApply, h, nil, cost)
+		c.add(at+span-cost, KindSlowApply, h, nil, 0)
+		c.add(at+span, KindPace, nil, nil, c.calm) // the schedule lasts until the last entry ends
+	case 1: // without its data it needs the master's snapshot
+		c.add(at, KindSave, c.everybody(false), nil, 0)
+		at += 500 * time.Millisecond
+		c.add(at, KindWipe, h, nil, 0)
+		c.add(at, KindStart, h, nil, 0)
+		c.add(at, KindSlowLoad, h, nil, span)
+		c.add(at+span, KindSlowLoad, h, nil, 0)
+		at += time.Second
+	default:
+		c.add(at, KindDiskFull, h, nil, 0)
+		c.add(at+span, KindDisk, h, nil, c.Disk)
+	}
+	return at
+}
+
+// snapshotFaults is what is wrong with the snapshots of a host's data members.
+type snapshotFaults struct {
+	readTime  atomic.Int64  // ns: how long it takes to read one
+	missing   atomic.Uint64 // the index of one that is not listed, 0 for none
+	readsLate atomic.Bool   // a member has gone on reading one after it was closed
+	// wrap gives a store these faults. It needs the library's types, so it is in random_test.go.
+	wrap func(*persistence.GroupStore)
+}
+
+// OpenGroup implements persistence.Storage. GroupStore.Reset fails if the host has snapshotFaults.
+// Only a member that was rolled back calls it, and no schedule allows that.
+func (s storage) OpenGroup(
+	name string, o persistence.GroupOptions,
+) (*persistence.GroupStore, error) {
+	store, err := s.Memory.OpenGroup(name, o)
+	if err != nil || s.host.snapshots == nil || !strings.HasPrefix(name, "group-") {
+		return store, err
+	}
+	s.host.snapshots.wrap(store)
+	return store, nil
+}
+
+// checkClosedMembers complains of one that goes on loading: its node would have the keys twice.
+func (n *Nemesis) checkClosedMembers() {
+	for h, host := range n.c.hosts {
+		if host.snapshots != nil && host.snapshots.readsLate.Swap(false) {
+			n.complain("a closed member of host %d goes on reading a snapshot", h)
+		}
 	}
 }

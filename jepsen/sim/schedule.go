@@ -78,6 +78,7 @@ const (
 	KindLose      Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
 	KindNarrow    Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
 	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry
+	KindSlowLoad  Kind = "slowload" // Hosts take D to read a snapshot of their keys
 	KindFlood     Kind = "flood"    // many small writes go to the hash tag What, for D
 	KindBulk      Kind = "bulk"     // the same with large writes
 	KindDisk      Kind = "disk"     // writes of Hosts take D
@@ -122,6 +123,9 @@ const (
 	KindClone   Kind = "clone"   // a copy of Hosts starts, whose network comes up after D
 	KindZones   Kind = "zones"   // Hosts and Peers are two zones of three, cut apart for D
 	KindDistant Kind = "distant" // Hosts come back over links that take D
+	KindCopy    Kind = "copy"    // a copy of Hosts starts with a network that works
+	KindReplace Kind = "replace" // a new machine rejoins as Hosts; D later the old one is back
+	KindMissing Kind = "missing" // Hosts needs a snapshot whose file its master has lost
 )
 
 // End is when the last step is over.
@@ -140,10 +144,11 @@ func (s *Schedule) End() time.Duration {
 // faults counts the steps that disturb something; what is cut in both directions counts once.
 func (s *Schedule) faults() (n int) {
 	harmless := []Kind{KindStart, KindHeal, KindPace, KindWork, KindAmbush, KindFlood, KindBulk}
+	endedByZero := []Kind{KindClock, KindLose, KindNarrow, KindSlowApply, KindSlowLoad}
 	var last Step
 	for _, st := range s.Steps {
 		over := st.Kind == KindDelay && st.D == s.Trip || st.Kind == KindDisk && st.D == s.Disk ||
-			slices.Contains([]Kind{KindClock, KindLose, KindNarrow, KindSlowApply}, st.Kind) && st.D == 0
+			slices.Contains(endedByZero, st.Kind) && st.D == 0
 		if over || slices.Contains(harmless, st.Kind) {
 			continue
 		}

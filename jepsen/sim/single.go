@@ -6,13 +6,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Single faults. Some promises hold only while nothing else is wrong: a clone finds its original
 // only if that runs, and a node is not marked as failed only if others reach it. So these faults
 // come last, one at a time, in the cluster that the other faults have left, when it has settled.
-// The clients go on, and each fault has a check of its own.
+// The clients go on, except in loseSnapshot, and each fault has a check of its own.
 
 // singleLimit is how long a clone may take to end, and a distant node to come back.
 const singleLimit = 30 * time.Second
@@ -20,9 +21,16 @@ const singleLimit = 30 * time.Second
 // Over slower links a node behind a cut is marked as failed: see "Cut links" in docs/testing.md.
 const maxZoneTrip = 10 * time.Millisecond
 
+// Over slower links a starting node does not hear of its successor: see "Cut links" again.
+const maxSuccessorTrip = 40 * time.Millisecond
+
+// renewalLimit is how long a member waits before it replaces a second unreadable snapshot.
+const renewalLimit = time.Minute
+
 // isSingle reports whether a step waits until all other faults are over.
 func (st Step) isSingle() bool {
-	return st.Kind == KindClone || st.Kind == KindZones || st.Kind == KindDistant
+	return slices.Contains(
+		[]Kind{KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing}, st.Kind)
 }
 
 // singleFaults adds each of them to one schedule in four.
@@ -41,6 +49,9 @@ func (c *chance) singleFaults() {
 	}
 	add(KindDistant, c.some(1), nil, []time.Duration{50, 90, 125, 130}[c.IntN(4)]*time.Millisecond,
 		wipe())
+	add(KindCopy, c.some(1), nil, 0, wipe())
+	add(KindReplace, c.some(1), nil, []time.Duration{0, c.between(0, 3000)}[c.IntN(2)], "")
+	add(KindMissing, c.some(1), nil, 0, "")
 }
 
 // PlaySingleFaults plays them in a cluster that has settled, and lets it settle after each.
@@ -72,6 +83,30 @@ func (n *Nemesis) inAnyMap(cond func(*slotmap.Node) bool) bool {
 // hasPeers reports whether a host is in the clients' cluster, and is not all of it.
 func (n *Nemesis) hasPeers(h int) bool { return n.atHome(h) && len(n.c.Node(h).Map().Nodes()) > 1 }
 
+// copyMachine returns a further machine with a copy of a host's files. Clients do not know it.
+func (n *Nemesis) copyMachine(st Step, h int) *host {
+	name, original := "10.255.0."+strconv.Itoa(h+1), n.c.hosts[h]
+	machine := &host{name: name, addr: name, disk: original.disk.Copy(), args: original.args}
+	if st.What == byWipe {
+		n.c.wipe(machine, false)
+	}
+	for _, other := range n.c.hosts {
+		n.c.Net.Delay(name, other.name, n.schedule.Trip)
+		n.c.Net.Delay(other.name, name, n.schedule.Trip)
+	}
+	return machine
+}
+
+func (n *Nemesis) cutOff(machine *host) {
+	for _, other := range n.c.hosts {
+		n.c.Net.CutBoth(machine.name, other.name)
+	}
+}
+
+func foundOriginal(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "another process runs as this node")
+}
+
 // clone starts a copy of a host's files on a machine whose network comes up late. The copy has to
 // end itself, and must never get into a map.
 func (n *Nemesis) clone(st Step, h int) string {
@@ -81,16 +116,9 @@ func (n *Nemesis) clone(st Step, h int) string {
 	if len(n.c.Node(h).Map().Nodes()) == 2 && n.c.Node(h).MetaLeader() == n.c.Node(h).Self() {
 		return "its clone would elect itself" // see "Files and full disks" in docs/testing.md
 	}
-	name, original := "10.255.0."+strconv.Itoa(h+1), n.c.hosts[h]
-	clone := &host{name: name, addr: name, disk: original.disk.Copy(), args: original.args}
-	if st.What == byWipe {
-		n.c.wipe(clone, false)
-	}
-	for _, other := range n.c.hosts {
-		n.c.Net.CutBoth(name, other.name)
-		n.c.Net.Delay(name, other.name, n.schedule.Trip)
-		n.c.Net.Delay(other.name, name, n.schedule.Trip)
-	}
+	clone := n.copyMachine(st, h)
+	name := clone.name
+	n.cutOff(clone)
 	if err := n.c.startOn(clone, h); err != nil {
 		n.complain("the clone of host %d cannot be started: %v", h, err)
 		return "failed"
@@ -102,10 +130,109 @@ func (n *Nemesis) clone(st Step, h int) string {
 	n.await(singleLimit, func() bool { return listed() || clone.node.Err() != nil })
 	if err := clone.node.Err(); listed() {
 		n.complain("the clone of host %d has taken its place", h)
-	} else if err == nil || !strings.Contains(err.Error(), "another process runs as this node") {
+	} else if !foundOriginal(err) {
 		n.complain("the clone of host %d has not found its original: %v", h, err)
 	}
 	return "done"
+}
+
+// startCopy starts a copy of a host's files that reaches all nodes.
+func (n *Nemesis) startCopy(st Step, h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	n.c.Call(h, "CLUSTER", "SAVECONFIG") // the files of a node that has just joined list no peers
+	n.checkRefused(n.copyMachine(st, h), h)
+	return "done"
+}
+
+// checkRefused starts a second process of a host's node. The start itself has to fail: a process
+// that ends later may have voted and served.
+func (n *Nemesis) checkRefused(machine *host, h int) {
+	err := n.c.startOn(machine, h)
+	if err == nil {
+		machine.node.Kill()
+	}
+	if !foundOriginal(err) {
+		n.complain("a second process of host %d is not refused at its start: %v", h, err)
+	}
+}
+
+// replace has a host rejoin under a new address and without its data, while its old machine runs
+// behind a cut. When that heals the old process has to end, and must not start again. If the new
+// one ends, supervise complains.
+func (n *Nemesis) replace(st Step, h int) string {
+	switch {
+	case slices.Contains(n.schedule.Args, "--bind"):
+		return "it listens at its first address only"
+	case !n.hasPeers(h) || !n.canLose(h):
+		return "a group could not bear it"
+	}
+	n.c.Call(h, "CLUSTER", "SAVECONFIG")
+	n.kill([]int{h})
+	old := n.copyMachine(st, h)
+	old.addr = n.c.IP(h)
+	n.emptyDisk(h)
+	n.c.Move(h)
+	n.cutOff(old)
+	defer n.c.Net.HealAll()
+	if err := n.c.startOn(old, h); err != nil {
+		n.complain("the old machine of host %d cannot be started: %v", h, err)
+		return "failed"
+	}
+	n.restart(h)
+	if !n.await(singleLimit, func() bool {
+		return n.atHome(h) && n.c.Node(h).Map().ByServerID(n.c.Node(h).ServerID()) != nil
+	}) {
+		n.complain("the new machine of host %d does not rejoin", h)
+	}
+	n.pass(time.Now().Add(st.D))
+	n.c.Net.HealAll()
+	if !n.await(singleLimit, func() bool { return old.node.Err() != nil }) {
+		n.complain("the old machine of host %d goes on beside the new one", h)
+	}
+	old.node.Kill()
+	old.node = nil
+	if err := n.c.SettleAround(time.Minute, n.look); err != nil {
+		n.complain("%v", err)
+	} else if n.schedule.Trip <= maxSuccessorTrip {
+		n.checkRefused(old, h)
+	}
+	return "done"
+}
+
+// loseSnapshot takes the newest snapshot from the master of a host's group, and the data from a
+// replica, which has to catch up. The clients pause, or the next snapshot would soon be due anyway.
+func (n *Nemesis) loseSnapshot(h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	master := n.masterOf(h)
+	replica := slices.IndexFunc(n.hosts(), func(o int) bool {
+		return o != master && n.atHome(o) && n.masterOf(o) == master && n.canLose(o)
+	})
+	if replica < 0 {
+		return "the group could not bear it"
+	}
+	before, _ := n.c.pace.now()
+	n.c.pace.set(time.Hour)
+	defer n.c.pace.set(before)
+	if err := n.c.Call(master, "SAVE").Err; err != nil {
+		return err.Error()
+	}
+	missing := &n.c.hosts[master].snapshots.missing
+	defer missing.Store(0)
+	for _, g := range n.c.Node(master).Groups() {
+		if g.Kind == cluster.GroupData {
+			missing.Store(g.SnapshotIndex)
+		}
+	}
+	how := n.wipe(replica)
+	n.restart(replica)
+	if err := n.c.SettleAround(renewalLimit+singleLimit, n.look); err != nil {
+		n.complain("host %d has lost a snapshot: %v", master, err)
+	}
+	return how
 }
 
 // cutZones puts the hosts into three zones, and cuts the links between two of them. The third one

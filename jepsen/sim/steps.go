@@ -86,6 +86,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		n.setDisk(h, st.D)
 	case KindSlowApply:
 		n.c.slowApply(h, "", st.D)
+	case KindSlowLoad:
+		n.c.hosts[h].snapshots.readTime.Store(int64(st.D))
 	case KindDiskFail:
 		n.failDisk(h)
 	case KindSyncFail:
@@ -119,6 +121,12 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.meet(h, st.Peers[0])
 	case KindClone:
 		return n.clone(st, h)
+	case KindCopy:
+		return n.startCopy(st, h)
+	case KindReplace:
+		return n.replace(st, h)
+	case KindMissing:
+		return n.loseSnapshot(h)
 	case KindDistant:
 		return n.comeBackDistant(st, h)
 	case KindTakeover:
