@@ -28,6 +28,9 @@ type Memory struct {
 	unfinished []*unfinished
 	rng        *rand.Rand
 	trusting   bool // see TrustLeftovers
+
+	snapshotFaults *SnapshotFaults // of the groups with faultyPrefix
+	faultyPrefix   string
 }
 
 // Fault is a hook for tests, called before each write with what it does ("config", "file", "group"

@@ -7,6 +7,9 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -32,6 +35,7 @@ type memorySession struct {
 	memory  *Memory
 	group   *memoryGroup
 	options GroupOptions
+	closed  atomic.Bool // by its user; a crash ends the session without that
 }
 
 // marks returns the group's Marks, which are valid until the session ends.
@@ -79,6 +83,7 @@ func (g *memoryGroup) closeMarks() {
 }
 
 func (s *memorySession) close() error {
+	s.closed.Store(true)
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()
 	if s.group.session == s {
@@ -328,6 +333,9 @@ func (st *memorySnapshots) List() (metas []*raft.SnapshotMeta, err error) {
 			meta := snap.meta
 			metas = append(metas, &meta)
 		}
+		if faults := st.faults(); faults != nil {
+			metas = faults.withoutMissing(metas)
+		}
 		return nil
 	})
 	return metas, err
@@ -341,6 +349,9 @@ func (st *memorySnapshots) Open(id string) (meta *raft.SnapshotMeta, r io.ReadCl
 		}
 		copied := snap.meta
 		meta, r = &copied, snap.open()
+		if faults := st.faults(); faults != nil {
+			r = &slowSnapshot{ReadCloser: r, s: st.s, faults: faults, part: len(snap.data)/slowParts + 1}
+		}
 		return nil
 	})
 	return meta, r, err
@@ -420,4 +431,61 @@ func (k *memorySink) commit() error {
 		g.snapshots = slices.Clone(g.snapshots[:keep])
 		return nil
 	})
+}
+
+// SnapshotFaults disturbs the reading of snapshots in a Memory. The zero value disturbs nothing.
+type SnapshotFaults struct {
+	ReadTime atomic.Int64  // how many nanoseconds it takes to read a snapshot
+	Missing  atomic.Uint64 // the index of a snapshot that is not listed, 0 for none
+	ReadLate atomic.Bool   // the Memory sets it if reading goes on after the group was closed
+}
+
+// SetSnapshotFaults applies f to the groups whose names begin with prefix.
+func (m *Memory) SetSnapshotFaults(prefix string, f *SnapshotFaults) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.faultyPrefix, m.snapshotFaults = prefix, f
+}
+
+// faults returns those of this group, nil for none. The caller holds the memory's lock.
+func (st *memorySnapshots) faults() *SnapshotFaults {
+	if !strings.HasPrefix(st.s.group.name, st.s.memory.faultyPrefix) {
+		return nil
+	}
+	return st.s.memory.snapshotFaults
+}
+
+// withoutMissing leaves out the oldest snapshot of that index: its replacement may have the same.
+func (f *SnapshotFaults) withoutMissing(metas []*raft.SnapshotMeta) []*raft.SnapshotMeta {
+	missing := f.Missing.Load()
+	for i, m := range slices.Backward(metas) {
+		if missing > 0 && m.Index == missing {
+			return slices.Delete(metas, i, i+1)
+		}
+	}
+	return metas
+}
+
+// slowParts is in how many parts a snapshot is read while that is slow.
+const slowParts = 16
+
+// slowSnapshot is an opened snapshot that takes SnapshotFaults.ReadTime to be read.
+type slowSnapshot struct {
+	io.ReadCloser
+	s      *memorySession
+	faults *SnapshotFaults
+	part   int  // bytes
+	late   bool // a Read has come after the closing; the first one may have been on its way
+}
+
+func (r *slowSnapshot) Read(b []byte) (int, error) {
+	if r.late {
+		r.faults.ReadLate.Store(true)
+	}
+	r.late = r.s.closed.Load()
+	if d := time.Duration(r.faults.ReadTime.Load()); d > 0 {
+		b = b[:min(len(b), r.part)]
+		time.Sleep(d / slowParts * time.Duration(len(b)) / time.Duration(r.part))
+	}
+	return r.ReadCloser.Read(b)
 }

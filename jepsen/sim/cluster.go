@@ -68,8 +68,8 @@ type host struct {
 	cost  atomic.Pointer[entryCost]
 	// newest is the highest level that its next node knows, as if its build were older; 0: all.
 	newest slotmap.Level
-	// snapshots is nil outside of schedules.
-	snapshots *snapshotFaults
+
+	snapshots persistence.SnapshotFaults // of its data members
 }
 
 // storage is a host's disk as its node sees it.
@@ -203,6 +203,7 @@ func (c *Cluster) startOn(h *host, i int) error {
 		return errors.New("sim: it runs already")
 	}
 	h.disk.Reopen()
+	h.disk.SetSnapshotFaults("group-", &h.snapshots)
 	args := []string{"--port", strconv.Itoa(clientPort), "--bind", h.addr, "--protected-mode", "no",
 		"--enable-debug-command", "yes", "--databases", "16"}
 	own := strings.NewReplacer(itself, c.Name(i), itsZone, "zone-"+strconv.Itoa(i/2%3))

@@ -126,9 +126,7 @@ func (n *Nemesis) Heal() {
 		n.setDisk(h, n.schedule.Disk)
 		n.c.SetClock(h, 0)
 		n.c.slowApply(h, "", 0)
-		if faults := n.c.hosts[h].snapshots; faults != nil {
-			faults.readTime.Store(0)
-		}
+		n.c.hosts[h].snapshots.ReadTime.Store(0)
 		n.repair(h)
 	}
 	for _, h := range all {

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
-	"github.com/redoubtdb/redoubt/persistence"
 )
 
 // Most clients of a schedule write little, and computing takes no virtual time, so a member that
@@ -113,7 +111,7 @@ func (c *entryCost) wait(entry []byte) {
 
 // A node closes its members when it stops, and closes and opens them for a new node time-out. That
 // hardly ever meets a busy member by chance, since computing takes no virtual time. The steps here
-// make a member busy first. The faults of snapshot files that they need are here too.
+// make a member busy first.
 
 // longEntry is how long an entry takes that outlasts the closing of its member.
 const longEntry = 6 * time.Second
@@ -165,32 +163,10 @@ func (c *chance) makeBusy(at time.Duration, h []int) time.Duration {
 	return at
 }
 
-// snapshotFaults is what is wrong with the snapshots of a host's data members.
-type snapshotFaults struct {
-	readTime  atomic.Int64  // ns: how long it takes to read one
-	missing   atomic.Uint64 // the index of one that is not listed, 0 for none
-	readsLate atomic.Bool   // a member has gone on reading one after it was closed
-	// wrap gives a store these faults. It needs the library's types, so it is in random_test.go.
-	wrap func(*persistence.GroupStore)
-}
-
-// OpenGroup implements persistence.Storage. GroupStore.Reset fails if the host has snapshotFaults.
-// Only a member that was rolled back calls it, and no schedule allows that.
-func (s storage) OpenGroup(
-	name string, o persistence.GroupOptions,
-) (*persistence.GroupStore, error) {
-	store, err := s.Memory.OpenGroup(name, o)
-	if err != nil || s.host.snapshots == nil || !strings.HasPrefix(name, "group-") {
-		return store, err
-	}
-	s.host.snapshots.wrap(store)
-	return store, nil
-}
-
 // checkClosedMembers complains of one that goes on loading: its node would have the keys twice.
 func (n *Nemesis) checkClosedMembers() {
 	for h, host := range n.c.hosts {
-		if host.snapshots != nil && host.snapshots.readsLate.Swap(false) {
+		if host.snapshots.ReadLate.Swap(false) {
 			n.complain("a closed member of host %d goes on reading a snapshot", h)
 		}
 	}

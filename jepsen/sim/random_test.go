@@ -4,12 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"runtime"
 	"runtime/pprof"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,11 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/stall"
-	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -36,8 +31,6 @@ const (
 	stillLimit = 5 * time.Minute
 	// checkBudget is how much real time the checker may take for one key.
 	checkBudget = 2 * time.Minute
-	// slowReads is in how many parts a snapshot is read while that is slow.
-	slowReads = 16
 )
 
 // run is one schedule that is played.
@@ -93,9 +86,6 @@ func (r *run) play(t *testing.T) {
 	c := New(r.s.Hosts, r.logs,
 		append([]string{"--cluster-allow-cross-slot", "yes"}, r.s.Args...)...)
 	c.reseed(r.s.Seed)
-	for _, h := range c.hosts {
-		h.snapshots = newSnapshotFaults()
-	}
 	if rollBuilds(r.s.Seed) != nil {
 		for _, h := range c.hosts {
 			h.newest = slotmap.LevelFirst
@@ -195,9 +185,6 @@ func (c *Cluster) addSpares(n int) error {
 	for range n {
 		c.addHost(len(c.hosts), c.hosts[0].args)
 		c.hosts[len(c.hosts)-1].spare, c.hosts[len(c.hosts)-1].newest = true, c.hosts[0].newest
-		if c.hosts[0].snapshots != nil {
-			c.hosts[len(c.hosts)-1].snapshots = newSnapshotFaults()
-		}
 		if err := c.Start(len(c.hosts) - 1); err != nil {
 			return err
 		}
@@ -331,62 +318,4 @@ func TestKnownSchedules(t *testing.T) {
 			}
 		})
 	}
-}
-
-func newSnapshotFaults() *snapshotFaults {
-	f := new(snapshotFaults)
-	f.wrap = func(store *persistence.GroupStore) {
-		faulty := &faultySnapshots{SnapshotStore: store.Snapshots, faults: f}
-		closeStore := store.Close
-		store.Snapshots = faulty
-		store.Close = func() error { faulty.closed.Store(true); return closeStore() }
-	}
-	return f
-}
-
-// faultySnapshots is the snapshot store of one opening of a member.
-type faultySnapshots struct {
-	raft.SnapshotStore
-	faults *snapshotFaults
-	closed atomic.Bool
-}
-
-func (s *faultySnapshots) List() ([]*raft.SnapshotMeta, error) {
-	list, err := s.SnapshotStore.List()
-	missing := s.faults.missing.Load()
-	// A replacement may have the same index. It is listed first.
-	for i, m := range slices.Backward(list) {
-		if missing > 0 && m.Index == missing {
-			return slices.Delete(list, i, i+1), err
-		}
-	}
-	return list, err
-}
-
-func (s *faultySnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, file, err := s.SnapshotStore.Open(id)
-	if err != nil {
-		return nil, nil, err
-	}
-	return meta, &slowSnapshot{ReadCloser: file, store: s, part: int(meta.Size/slowReads) + 1}, nil
-}
-
-// slowSnapshot is an opened snapshot that takes readTime to be read.
-type slowSnapshot struct {
-	io.ReadCloser
-	store *faultySnapshots
-	part  int  // bytes
-	late  bool // the last read came after the closing: one may have been on its way
-}
-
-func (s *slowSnapshot) Read(b []byte) (int, error) {
-	if s.late {
-		s.store.faults.readsLate.Store(true)
-	}
-	s.late = s.store.closed.Load()
-	if d := time.Duration(s.store.faults.readTime.Load()); d > 0 {
-		b = b[:min(len(b), s.part)]
-		time.Sleep(d / slowReads * time.Duration(len(b)) / time.Duration(s.part))
-	}
-	return s.ReadCloser.Read(b)
 }

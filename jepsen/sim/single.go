@@ -220,7 +220,7 @@ func (n *Nemesis) loseSnapshot(h int) string {
 	if err := n.c.Call(master, "SAVE").Err; err != nil {
 		return err.Error()
 	}
-	missing := &n.c.hosts[master].snapshots.missing
+	missing := &n.c.hosts[master].snapshots.Missing
 	defer missing.Store(0)
 	for _, g := range n.c.Node(master).Groups() {
 		if g.Kind == cluster.GroupData {

@@ -87,7 +87,7 @@ func (n *Nemesis) doTo(st Step, h int) string {
 	case KindSlowApply:
 		n.c.slowApply(h, "", st.D)
 	case KindSlowLoad:
-		n.c.hosts[h].snapshots.readTime.Store(int64(st.D))
+		n.c.hosts[h].snapshots.ReadTime.Store(int64(st.D))
 	case KindDiskFail:
 		n.failDisk(h)
 	case KindSyncFail:
