@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 	"strconv"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -417,7 +418,12 @@ func TestReplicaDoesNotGiveAwayASlotThatHasLeft(t *testing.T) {
 
 // Two nodes that are cut off rebuild the group, while the old one goes on. A node joins the side
 // that loses, and has to return. The old group has never had it, which is not to have forgotten it.
-func TestOldGroupDoesNotJudgeAReturn(t *testing.T) {
+func TestOldGroupDoesNotJudgeAReturn(t *testing.T) { returnBesideOldGroup(t, false) }
+
+// The node that is asked first has the rebuilt map. It stays in the old group until that is saved.
+func TestOldMemberDoesNotJudgeAReturn(t *testing.T) { returnBesideOldGroup(t, true) }
+
+func returnBesideOldGroup(t *testing.T, firstHasMap bool) {
 	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
 		const joiner = 5
 		nodes := c.Node(0).Map().Nodes() // in the order in which they are asked
@@ -438,6 +444,16 @@ func TestOldGroupDoesNotJudgeAReturn(t *testing.T) {
 		together(t, c, 6, joiner, loser)
 		id := c.Node(joiner).ServerID()
 		c.Kill(loser)
+		if first := c.hostOf(nodes[0].ID); firstHasMap {
+			c.hosts[first].disk.SetFault(func(what, _ string) error {
+				if what == "config" {
+					return syscall.ENOSPC
+				}
+				return nil
+			})
+			c.Net.HealBoth(c.Name(first), c.Name(winner))
+			await(t, "it has the rebuilt map", func() bool { return c.Node(first).Map().MetaGroup() > 0 })
+		}
 		for _, i := range c.allBut(joiner) {
 			c.Net.HealBoth(c.Name(joiner), c.Name(i))
 		}

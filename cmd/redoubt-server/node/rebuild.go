@@ -585,8 +585,10 @@ func (ms *membership) serveReturn(
 	if c.Kind != slotmap.KindReturnNode || c.Node == nil || string(c.Node.ID) != from.Node {
 		return nil, errors.New("malformed request to return: a node asks for itself")
 	}
-	if ms.topology.Map().Version < c.Version { // it would take a newer node for a forgotten one
-		return nil, errors.New("this node has not heard of the rebuild")
+	// An older group would take a newer node for a forgotten one. The member's map counts: the node
+	// shows a rebuilt map before its member has left the old group.
+	if member := ms.topology.metaMember(); member == nil || member.Map().Version < c.Version {
+		return nil, errors.New("this node is not in the rebuilt metadata group")
 	}
 	m, err := ms.topology.Change(ctx, c)
 	if err != nil {
