@@ -10,9 +10,13 @@ import "github.com/redoubtdb/redoubt/slotmap"
 // the version of the newest map that it has applied in its store's marks, which are written in
 // place. Committed entries are never replaced, so its log leads to that same map again.
 
-// markVersion is the place of that version in persistence.Marks. Package replica uses the marks
-// only with Options.MayHold, which this group does not set.
-const markVersion = 0
+// The places of that version in persistence.Marks. Package replica uses the marks only with
+// Options.MayHold, which this group does not set. Marks have no checksum, and with too high a
+// version uncommitted entries would count as committed. So it is kept twice, and the lower counts.
+const (
+	markVersion = iota
+	markVersionCopy
+)
 
 // markApplied keeps the mark up to date, until Close.
 func (m *Member) markApplied() {
@@ -20,6 +24,7 @@ func (m *Member) markApplied() {
 		progress := m.applied.next()
 		if now, _ := m.machine.state(); now != nil && now.Version > m.MaxAppliedVersion() {
 			m.store.Marks.Store(markVersion, now.Version)
+			m.store.Marks.Store(markVersionCopy, now.Version)
 			if err := m.store.Marks.Sync(); err != nil {
 				m.log.Warn("the version of the applied map cannot be stored", "error", err)
 			}
@@ -34,7 +39,9 @@ func (m *Member) markApplied() {
 
 // MaxAppliedVersion returns the newest version that this member is known to have applied, in any of
 // its processes.
-func (m *Member) MaxAppliedVersion() uint64 { return m.store.Marks.Load(markVersion) }
+func (m *Member) MaxAppliedVersion() uint64 {
+	return min(m.store.Marks.Load(markVersion), m.store.Marks.Load(markVersionCopy))
+}
 
 // Latest returns the map that results from this member's whole log, including uncommitted entries,
 // and the newest one on the way that it knows to be committed. Either is nil if there is none.

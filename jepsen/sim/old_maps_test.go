@@ -2,12 +2,14 @@ package sim
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -181,4 +183,34 @@ func (o *oldMaps) countEntries() {
 		}
 	}
 	o.copies = now
+}
+
+// A bit has flipped in the mark that says which map a node has applied. The node is cut off as the
+// metadata leader, with an ADDSLOTS in its log. It must not take that entry for committed.
+func TestDamagedMarkCommitsNothing(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		do(t, c, 2, "CLUSTER", "DELSLOTS", "15495")
+		name := "meta-" + c.Node(0).Map().ClusterID
+		c.KillAll()
+		for _, h := range c.hosts { // any of them may lead next
+			h.disk.Reopen()
+			store, err := h.disk.OpenGroup(name, metaraft.StoreOptions())
+			if err != nil {
+				t.Fatal(err)
+			}
+			store.Marks.Store(0, store.Marks.Load(0)^1<<20)
+			if err := errors.Join(store.Marks.Sync(), store.Close()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		back(t, c, c.allBut()...)
+		settled(t, c)
+		leader := metaLeader(c)
+		do(t, c, leader, "CLUSTER", "BUMPEPOCH") // it has applied its log
+		c.Isolate(leader)
+		refused(t, c, leader, "is unknown", "CLUSTER", "ADDSLOTS", "15495")
+		if Until(10*time.Second, func() bool { return c.Call(leader, "SET", "a", "1").Err == nil }) {
+			t.Error("the node serves a slot that the cluster has not given it")
+		}
+	}, "--cluster-require-full-coverage", "no")
 }
