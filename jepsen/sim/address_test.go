@@ -449,3 +449,26 @@ func TestWrongBusPortsAreCorrected(t *testing.T) {
 		})
 	})
 }
+
+// Two of three voters move, and the third is down. The node that stays was down when they joined.
+func TestNodeThatStaysHasAnOldMap(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		stays := 1 - leader
+		id := c.Node(stays).Self()
+		c.Kill(stays)
+		await(t, "it has failed", func() bool { return c.Node(leader).Map().Node(id).Failed })
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		meet(t, c, 2, leader)
+		meet(t, c, 3, leader)
+		await(t, "both vote", func() bool {
+			return len(c.Node(2).MetaVoters()) == 3 && len(c.Node(3).MetaVoters()) == 3
+		})
+		c.Kill(leader)
+		moveAll(t, c, 2, 3)
+		back(t, c, stays)
+		await(t, "there is a leader", func() bool { return c.Node(stays).MetaLeader() != "" })
+	})
+}

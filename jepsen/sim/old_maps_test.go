@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -213,4 +214,31 @@ func TestDamagedMarkCommitsNothing(t *testing.T) {
 			t.Error("the node serves a slot that the cluster has not given it")
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// While a replica is down, a new node replaces that of its witness. Then the master dies, and the
+// metadata group has no majority. The replica and the new witness are a majority of their group.
+func TestReplicaFindsAWitnessThatItsMapLacks(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const replica, oldWitness, newWitness = 0, 1, 3
+		master := masterAndTwoPeers(t, c)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+		await(t, "the witness votes", func() bool {
+			return c.Node(replica).Unsettled() == "" && c.Node(master).Unsettled() == ""
+		})
+		do(t, c, master, "SET", "a", "1")
+		id := c.Node(replica).Self()
+		c.Kill(replica)
+		await(t, "it has failed", func() bool { return c.Node(master).Map().Node(id).Failed })
+		meet(t, c, newWitness, master)
+		await(t, "the new node has its vote", func() bool {
+			return !slices.Contains(c.Node(master).MetaVoters(), id)
+		})
+		do(t, c, master, "CLUSTER", "FORGET", string(c.Node(oldWitness).Self()))
+		c.Kill(master, oldWitness)
+		back(t, c, replica)
+		await(t, "the replica serves", func() bool {
+			return c.Call(replica, "GET", "a").Value.String() == "1"
+		})
+	})
 }

@@ -274,7 +274,7 @@ func (v *addresses) learnAddresses(told []*slotmap.Node, caller slotmap.NodeID) 
 
 // noteContacts keeps the bus addresses of live members that the map lacks. A node that has to
 // rejoin, or has moved, gets no newer map until the cluster knows that, and all peers in its own
-// map may be gone.
+// map may be gone. A node without a metadata leader asks them for their maps.
 func (v *addresses) noteContacts(told []*slotmap.Node) {
 	m, me := v.topology.Map(), v.identity.record()
 	v.mu.Lock()
@@ -342,7 +342,9 @@ func (v *addresses) publishAddress() {
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
-			v.forgetContacts()
+			if v.topology.MetaLeader() != "" {
+				v.forgetContacts()
+			}
 			select {
 			case <-v.ctx.Done():
 				return

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -310,6 +311,20 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	ms.askPeersForMap(member)
+	for _, addr := range ms.addresses.contacts() {
+		ms.background(func() { ms.askContactForMap(addr) })
+	}
+}
+
+// askContactForMap adopts the newer map of a member that this node's map lacks, if it lists this
+// node. Nodes that joined while this one was down may need its vote, or each other's addresses.
+func (ms *membership) askContactForMap(addr string) {
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+	defer cancel()
+	m, err := ms.mapAtAddress(ctx, addr, ms.topology.Map().Version)
+	if err == nil && m != nil && m.ByServerID(ms.identity.record().serverID()) != nil {
+		_ = ms.adopt(m)
+	}
 }
 
 // showApplied shows the map that a former process has applied, if it has saved only an older one.
@@ -352,7 +367,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
-		m, err = ms.mapAtAddress(ctx, peer, version)
+		m, err = ms.mapAtAddress(ctx, ms.addresses.newest(peer).BusAddr(), version)
 	}
 	now := ms.topology.Map()
 	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
@@ -381,13 +396,18 @@ func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) 
 	}
 }
 
-// mapAtAddress is the committed map of whichever member of the cluster has the address of a node,
-// nil if it is not newer than version.
+// mapAtAddress is the committed map of whichever member of the cluster listens at addr, nil if it
+// is not newer than version.
 func (ms *membership) mapAtAddress(
-	ctx context.Context, n *slotmap.Node, version uint64,
+	ctx context.Context, addr string, version uint64,
 ) (*slotmap.Map, error) {
-	state, err := ms.metaStateAtAddress(ctx, n, stateRequest{Scope: newerMap, Version: version})
-	if err != nil || state.Committed == nil {
+	request := stateRequest{Scope: newerMap, Version: version}
+	body, err := ms.bus.CallMember(ctx, addr, methodMetaState, request.encode())
+	if err != nil {
+		return nil, err
+	}
+	var state metaState
+	if err := json.Unmarshal(body, &state); err != nil || state.Committed == nil {
 		return nil, err
 	}
 	return slotmap.Decode(state.Committed)
