@@ -293,6 +293,33 @@ func TestFormerWitnessWaitsForSpace(t *testing.T) {
 	})
 }
 
+// A witness moves away from a disk that has no room for the shorter list of stores, so its store
+// cannot be deleted. That is done when there is room.
+func TestFormerWitnessIsDeletedLater(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		group := groupOf(c, 0)
+		old := c.witnessOf(0, group)
+		stored := func() bool {
+			names, err := c.hosts[old].disk.GroupNames()
+			return err != nil || slices.Contains(names, "witness-"+string(group))
+		}
+		c.fill(old, "", "file", "config")
+		c.hosts[old].full.Store(true)
+		if !Until(time.Minute, func() bool {
+			return !strings.Contains(do(t, c, old, "CLUSTER", "GROUPS"), string(group))
+		}) {
+			t.Fatal("the witness is not stopped")
+		}
+		if Until(3*time.Second, func() bool { return !stored() }) {
+			t.Fatal("a store that is still listed was deleted")
+		}
+		runsOn(t, c, old)
+		if !Until(10*time.Second, func() bool { return !stored() }) {
+			t.Error("the former witness's store stays")
+		}
+	})
+}
+
 // A replica is moved to another group, and its master has just died, with writes that only the
 // witness has besides. The two that are left are a majority of the group: the witness is elected
 // and hands over to the replica, which serves again when the operator has moved it back.

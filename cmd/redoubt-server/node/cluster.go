@@ -193,7 +193,7 @@ func (gs *groups) wipe(hard bool) error {
 		return err
 	}
 	clear(gs.older)
-	gs.absent = nil
+	gs.absent, gs.undeleted = nil, nil
 	gs.addresses.forgetHost()
 	m := singleNodeMap(gs.identity.record(), gs.addresses.self())
 	gs.topology.replace(m)

@@ -127,6 +127,7 @@ type groups struct {
 	older         map[memberKey]bool // stores of older generations still kept: takeover.go
 	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
+	undeleted     []memberKey        // removed members whose stores wait for space to be deleted
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
 	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
 	closing       bool
@@ -207,6 +208,7 @@ func (gs *groups) reconcile() (settled bool) {
 			gs.log.Error("the rebuilt metadata group cannot be followed yet", "error", err)
 		}
 	}
+	gs.retryDeletions(m)
 	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt, or not yet
 	lacksSpace, err := gs.startFormerMembers(m, kept)
 	if err != nil {
@@ -340,7 +342,7 @@ func (gs *groups) startFormerMembers(
 	for _, s := range members {
 		why := "a former member is not released yet"
 		switch {
-		case gs.open[s] != nil:
+		case gs.open[s] != nil, slices.Contains(gs.undeleted, s):
 			continue
 		case m.Group(s.group) == nil:
 			gs.absent = append(gs.absent, s)
@@ -564,7 +566,21 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 	}
 	if err := gs.identity.dropStore(s.store()); err != nil {
 		gs.log.Error("removing a group's data", "group", s.group, "error", err)
+		if persistence.IsDiskFull(err) {
+			gs.undeleted = append(gs.undeleted, s)
+		}
 	}
+}
+
+// retryDeletions deletes the stores that stopGroup could not: it takes space to write the list of
+// stores without them. A member that the map lists again keeps its store. The caller holds mu.
+func (gs *groups) retryDeletions(m *slotmap.Map) {
+	gs.undeleted = slices.DeleteFunc(gs.undeleted, func(s memberKey) bool {
+		if roleOf(m, gs.identity.record().Node, s.group) == s.role {
+			return true
+		}
+		return gs.saveMapLocked() == nil && gs.identity.dropStore(s.store()) == nil
+	})
 }
 
 // removeStrayStores deletes what is left of metadata groups that this node is no longer a member
