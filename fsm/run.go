@@ -324,7 +324,10 @@ func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 	if at, ok := r.m.keys.NextExpiry(); !ok || !expired(at, c.Now) {
 		return // no key at all has expired
 	}
-	r.keys, _ = s.AppendKeyPositions(r.keys[:0], c.Args) // the command itself reports what is wrong
+	var err error
+	if r.keys, err = s.AppendKeyPositions(r.keys[:0], c.Args); err != nil {
+		return // the command will fail, and bind has locked none of its slots
+	}
 	for _, at := range r.keys {
 		key := c.Args[at]
 		d := c.DictOf(key)

@@ -73,3 +73,25 @@ func BenchmarkManySlots(b *testing.B) {
 		r.apply(entry)
 	}
 }
+
+// A script's call with a wrong number of keys takes no lock, so it must change nothing, not even
+// for a moment. An export notes also the changes that are undone.
+func TestWrongCallLeavesItsSlotAlone(t *testing.T) {
+	for _, slot := range []int32{NoSlot, ManySlots} {
+		r := newestRig(t)
+		r.run("SET a 1 PX 1")
+		r.now += 2
+		export := r.m.Export(slotmap.RangesOf([]uint16{slotmap.KeySlot([]byte("a"))}))
+		op := opOf(r.table, [][]byte{[]byte("EVAL"), []byte("ZUNIONSTORE a 2 b"), []byte("0")})
+		op.Slot = slot
+		h := r.header()
+		h.Level = slotmap.NewestLevel
+		entry, order := evaluated(r.m, h, []*Request{request(op)})
+		r.apply(entry, order...)
+		r.expect(reply(order[0]), "*1 -ERR syntax error ")
+		if changed, _, _ := export.Left(); changed > 0 {
+			t.Errorf("slot %d: the expired key was deleted without its lock", slot)
+		}
+		export.Close()
+	}
+}
