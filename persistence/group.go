@@ -221,9 +221,6 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 		log.Warn("appendfsync has no effect on a log of the engine boltdb: every write is synced")
 		o.NoSync = false
 	}
-	if err := noteUnsynced(g.path, unsynced || o.NoSync); err != nil {
-		return nil, err
-	}
 	if o.NoSync {
 		g.lazy = newLazySync(o.SyncEvery, g.guard.fail)
 	}
@@ -237,7 +234,8 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 	g.closers = append(g.closers, entries)
 	if g.lazy != nil {
 		g.closers = append(g.closers, g.lazy)
-	} else if err := noteUnsynced(g.path, false); err != nil {
+	}
+	if err := noteUnsynced(g.path, o.NoSync); err != nil { // not before the log is found intact
 		return nil, err
 	}
 	last, err := entries.LastIndex()

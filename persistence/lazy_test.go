@@ -158,3 +158,23 @@ func TestHolesInUnsyncedLog(t *testing.T) {
 		check(t, files.close())
 	}
 }
+
+// An opening with NoSync that fails must not make the next one take a synced log for unsynced.
+func TestDamageIsRefusedAgainWithoutSync(t *testing.T) {
+	work := t.TempDir()
+	d := openTestDir(t, work)
+	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes})
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(1, 1, 1)))
+	check(t, g.Log.StoreLogs(entries(2, 2, 1)))
+	abandon(t, d)
+	path, b := onlySegment(t, filepath.Join(groupDir(work), walName))
+	b[segmentHeaderBytes+frameHeaderBytes] ^= 1
+	check(t, os.WriteFile(path, b, dataFileMode))
+	d = openTestDir(t, work)
+	for i := range 2 {
+		if _, err := d.OpenGroup("g", GroupOptions{NoSync: true}); !errors.Is(err, ErrCorrupt) {
+			t.Fatalf("opening %d: %v", i+1, err)
+		}
+	}
+}
