@@ -40,7 +40,11 @@ func (m *Member) markApplied() {
 // MaxAppliedVersion returns the newest version that this member is known to have applied, in any of
 // its processes.
 func (m *Member) MaxAppliedVersion() uint64 {
-	return min(m.store.Marks.Load(markVersion), m.store.Marks.Load(markVersionCopy))
+	version, copied := m.store.Marks.Load(markVersion), m.store.Marks.Load(markVersionCopy)
+	if copied == 0 { // earlier builds wrote no copy
+		return version
+	}
+	return min(version, copied)
 }
 
 // Latest returns the map that results from this member's whole log, including uncommitted entries,
