@@ -176,15 +176,18 @@ func (s *suspects) deaths(last uint64) (e Entry, deaths uint64) {
 // entry reads an index and the term after it.
 func (s *suspects) entry(at int) Entry { return Entry{s.marks.Load(at), s.marks.Load(at + 1)} }
 
-// learn merges the given skipped entries with those in the marks, and stores as many as fit.
+// learn merges the given skipped entries with those in the marks, and stores as many as fit. It
+// reads all places, of which the unused ones are zero, since their count may be damaged. The count
+// is still stored, for earlier builds.
 func (s *suspects) learn(known []Entry) {
 	s.skipped = slices.Clone(known)
-	for i := range int(s.marks.Load(markSkipped)) {
-		if e := s.entry(markSkipped + 1 + 2*i); !slices.Contains(s.skipped, e) {
+	places := (s.marks.Len() - markSkipped - 1) / 2
+	for i := range places {
+		if e := s.entry(markSkipped + 1 + 2*i); e.Index != 0 && !slices.Contains(s.skipped, e) {
 			s.skipped = append(s.skipped, e)
 		}
 	}
-	n := min(len(s.skipped), (s.marks.Len()-markSkipped-1)/2)
+	n := min(len(s.skipped), places)
 	for i, e := range s.skipped[:n] {
 		s.marks.Store(markSkipped+1+2*i, e.Index)
 		s.marks.Store(markSkipped+2+2*i, e.Term)

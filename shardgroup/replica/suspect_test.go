@@ -307,3 +307,25 @@ func TestPromiseOfANewcomerOutlivesAKill(t *testing.T) {
 		l.expect(at, holdEntry)
 	}
 }
+
+// flip damages one bit of a mark.
+func (l *life) flip(mark, bit int) {
+	l.t.Helper()
+	l.now.marks.Store(mark, l.now.marks.Load(mark)^1<<bit)
+	if err := l.now.marks.Sync(); err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+// Whichever bit flips in the count of skipped entries, the member starts, and skips the same ones.
+func TestDamagedCountOfSkippedEntries(t *testing.T) {
+	for bit := range 64 {
+		l := newLife(t)
+		l.start(Entry{5, 1})
+		l.flip(markSkipped, bit)
+		l.start() // with an older map
+		l.apply(1, 4)
+		l.expect(5, skipEntry)
+		l.apply(6, 9)
+	}
+}
