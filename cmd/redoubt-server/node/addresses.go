@@ -119,6 +119,9 @@ func (v *addresses) newest(n *slotmap.Node) *slotmap.Node {
 	return n
 }
 
+// busAddr returns the newest known bus address of a node of the map.
+func (v *addresses) busAddr(n *slotmap.Node) string { return v.newest(n).BusAddr() }
+
 // learn keeps the addresses that are newer than the map's, and none of nodes that are not in the
 // map.
 func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) {
@@ -274,7 +277,7 @@ func (v *addresses) learnAddresses(told []*slotmap.Node, caller slotmap.NodeID) 
 
 // noteContacts keeps the bus addresses of live members that the map lacks. A node that has to
 // rejoin, or has moved, gets no newer map until the cluster knows that, and all peers in its own
-// map may be gone. A node without a metadata leader asks them for their maps.
+// map may be gone. A node without a metadata leader asks these contacts for their maps.
 func (v *addresses) noteContacts(told []*slotmap.Node) {
 	m, me := v.topology.Map(), v.identity.record()
 	v.mu.Lock()
@@ -342,7 +345,7 @@ func (v *addresses) publishAddress() {
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
-			if v.topology.MetaLeader() != "" {
+			if v.topology.MetaLeader() != "" { // otherwise findNewerMap needs them
 				v.forgetContacts()
 			}
 			select {
@@ -571,5 +574,5 @@ func (v *addresses) resolve(serverID string) (string, error) {
 	if node == nil {
 		return "", fmt.Errorf("node: %s is not in the map", serverID)
 	}
-	return v.newest(node).BusAddr(), nil
+	return v.busAddr(node), nil
 }

@@ -286,7 +286,7 @@ func (v *addresses) endAsCopy(original string) {
 func (ms *membership) meetsLoneCopy(them *nodeInfo) bool {
 	lone, addr := ms.nodeInfo(), them.ListedAt
 	if known := ms.topology.Map().Node(them.Node); known != nil && them.Known == 1 {
-		lone, addr = *them, ms.addresses.newest(known).BusAddr()
+		lone, addr = *them, ms.addresses.busAddr(known)
 	}
 	if lone.Known > 1 || addr == "" {
 		return false

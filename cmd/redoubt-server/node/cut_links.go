@@ -131,7 +131,7 @@ func otherFollowers(m *slotmap.Map, self slotmap.NodeID) (others []*slotmap.Node
 func (gs *groups) checkLink(n *slotmap.Node) {
 	ctx, cancel := context.WithTimeout(gs.ctx, joinCallTimeout)
 	defer cancel()
-	addr := gs.addresses.newest(n).BusAddr()
+	addr := gs.addresses.busAddr(n)
 	them, err := callForInfo(ctx, gs.bus.CallMember, addr, methodNodeInfo)
 	reached := them.Node == n.ID
 	switch before := gs.links.note(n.ID, reached); {

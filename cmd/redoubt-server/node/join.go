@@ -168,7 +168,7 @@ func (ms *membership) serveNodeInfo(
 	h.Incarnation, h.Location = ms.identity.record().Incarnation, ms.addresses.ownLocation()
 	h.Unchecked = !ms.addresses.checked.Load()
 	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
-		h.Listed, h.ListedAt = true, ms.addresses.newest(asker).BusAddr()
+		h.Listed, h.ListedAt = true, ms.addresses.busAddr(asker)
 	}
 	for _, peer := range m.Nodes() {
 		if peer.ID != h.Node && !peer.Failed && len(h.Peers) < maxPeersTold {

@@ -422,7 +422,7 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 		if !last || peer.ID == ms.topology.Self() || ms.hasNoEntry(member, peer) {
 			continue
 		}
-		them, err := ms.askWho(ctx, ms.addresses.newest(peer).BusAddr())
+		them, err := ms.askWho(ctx, ms.addresses.busAddr(peer))
 		if err == nil && them.Node == peer.ID && them.Cluster == m.ClusterID {
 			return false
 		}
@@ -711,7 +711,7 @@ func (ms *membership) checkMissedSlots(
 		}
 	}
 	// A node that was just started is still marked as failed.
-	them, err := ms.askWho(ctx, ms.addresses.newest(n).BusAddr())
+	them, err := ms.askWho(ctx, ms.addresses.busAddr(n))
 	runs := err == nil && them.Node == n.ID && them.Cluster == m.ClusterID
 	dead := n.Failed && !runs && ctx.Err() == nil // a call that was cut short proves nothing
 	left := err == nil && them.hasLeft(n, m.ClusterID)

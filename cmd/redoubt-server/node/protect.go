@@ -118,7 +118,7 @@ func (ms *membership) fetchUsersAndCode() {
 	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
 	ms.askOthers(saved, func(n *slotmap.Node) {
 		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
-		a, err := ms.metaStateAtAddress(ctx, n, request)
+		a, err := ms.metaStateAtAddress(ctx, ms.addresses.busAddr(n), request)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil || a.Committed == nil || a.Version <= ms.topology.Map().Version {

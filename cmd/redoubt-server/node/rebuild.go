@@ -66,7 +66,7 @@ type metaState struct {
 	Version   uint64          `json:"version"` // of the newest map that it knows to be committed
 	Committed json.RawMessage `json:"committed,omitempty"`
 
-	asked *slotmap.Node // the node that was called; nil in this node's own state
+	asked *slotmap.Node // the node that askMetaState called; nil in this node's own state
 }
 
 // compare says which of two logs is ahead, as Raft does.
@@ -380,35 +380,30 @@ func (ms *membership) askMetaState(
 ) (*metaState, error) {
 	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, r.encode())
 	if errors.Is(err, bus.ErrWrongIncarnation) {
-		a, err := ms.metaStateAtAddress(ctx, n, r)
+		body, err = ms.bus.CallMember(ctx, ms.addresses.busAddr(n), methodMetaState, r.encode())
 		var refusal *bus.RemoteError
 		if errors.As(err, &refusal) {
 			return nil, errEmptied
 		}
-		return a, err
 	}
 	if err != nil {
 		return nil, err
 	}
-	return decodeMetaState(n, body)
+	state := &metaState{Self: n.ServerID(), asked: n}
+	return state, json.Unmarshal(body, state)
 }
 
-// metaStateAtAddress asks whichever member of the cluster listens at a node's address. Neither side
-// needs to know the other's incarnation.
+// metaStateAtAddress asks whichever member of the cluster listens at addr. Neither side needs to
+// know the other's incarnation.
 func (ms *membership) metaStateAtAddress(
-	ctx context.Context, n *slotmap.Node, r stateRequest,
+	ctx context.Context, addr string, r stateRequest,
 ) (*metaState, error) {
-	addr := ms.addresses.newest(n).BusAddr()
 	body, err := ms.bus.CallMember(ctx, addr, methodMetaState, r.encode())
 	if err != nil {
 		return nil, err
 	}
-	return decodeMetaState(n, body)
-}
-
-func decodeMetaState(n *slotmap.Node, body []byte) (*metaState, error) {
-	a := &metaState{Self: n.ServerID(), asked: n}
-	return a, json.Unmarshal(body, a)
+	state := new(metaState)
+	return state, json.Unmarshal(body, state)
 }
 
 // nodesOf returns the sorted ids of the nodes that have answered.
@@ -504,7 +499,7 @@ func (ms *membership) sendMap(m *slotmap.Map, nodes []*slotmap.Node) {
 			continue
 		}
 		wg.Go(func() {
-			_, err := ms.bus.CallMember(ctx, ms.addresses.newest(n).BusAddr(), methodNewer, body)
+			_, err := ms.bus.CallMember(ctx, ms.addresses.busAddr(n), methodNewer, body)
 			if errors.Is(decodeError(err), slotmap.ErrForgotten) && ms.excluded.CompareAndSwap(false, true) {
 				ms.log.Error("THE CLUSTER IS WELL AND HAS FORGOTTEN THIS NODE, which has rebuilt the "+
 					"metadata group: they are two clusters now", "peer", n.ID)
@@ -585,8 +580,8 @@ func (ms *membership) serveReturn(
 	if c.Kind != slotmap.KindReturnNode || c.Node == nil || string(c.Node.ID) != from.Node {
 		return nil, errors.New("malformed request to return: a node asks for itself")
 	}
-	// An older group would take a newer node for a forgotten one. The member's map counts: the node
-	// shows a rebuilt map before its member has left the old group.
+	// The old metadata group would refuse a node that it never had as forgotten. Check the member's
+	// map, not the node's: the node shows a rebuilt map before its member has left the old group.
 	if member := ms.topology.metaMember(); member == nil || member.Map().Version < c.Version {
 		return nil, errors.New("this node is not in the rebuilt metadata group")
 	}

@@ -93,9 +93,10 @@ func TestAskingForAMapReplaysNoLog(t *testing.T) {
 		b := startWithLoopback(t, network, "10.0.0.2", "7000")
 		defer b.Kill()
 		mustMeet(t, b, "10.0.0.1")
+		addr := b.Map().Node(a.Self()).BusAddr()
 		for scope, replays := range map[stateScope]bool{newerMap: false, bothMaps: true} {
 			r := stateRequest{Scope: scope}
-			state, err := b.membership.metaStateAtAddress(t.Context(), b.Map().Node(a.Self()), r)
+			state, err := b.membership.metaStateAtAddress(t.Context(), addr, r)
 			if err != nil || state.Committed == nil || (state.Map != nil) != replays {
 				t.Errorf("scope %q: %+v, %v", scope, state, err)
 			}

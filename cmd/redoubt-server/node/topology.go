@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -316,8 +315,9 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	}
 }
 
-// askContactForMap adopts the newer map of a member that this node's map lacks, if it lists this
-// node. Nodes that joined while this one was down may need its vote, or each other's addresses.
+// askContactForMap asks a contact (see noteContacts) for a newer map, and adopts one that lists
+// this node. Nodes that joined while this one was down may need its vote, or need it to pass on
+// their addresses.
 func (ms *membership) askContactForMap(addr string) {
 	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
 	defer cancel()
@@ -367,7 +367,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
-		m, err = ms.mapAtAddress(ctx, ms.addresses.newest(peer).BusAddr(), version)
+		m, err = ms.mapAtAddress(ctx, ms.addresses.busAddr(peer), version)
 	}
 	now := ms.topology.Map()
 	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
@@ -390,7 +390,8 @@ func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) 
 	if ms.topology.MetaLeader() != "" || !ms.shard.leaderUnknown() {
 		return
 	}
-	state, err := ms.metaStateAtAddress(ctx, peer, stateRequest{Scope: positionOnly})
+	addr := ms.addresses.busAddr(peer)
+	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: positionOnly})
 	if err == nil && state.Leader != "" {
 		ms.topology.checkedAt.Store(new(time.Now()))
 	}
@@ -401,13 +402,8 @@ func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) 
 func (ms *membership) mapAtAddress(
 	ctx context.Context, addr string, version uint64,
 ) (*slotmap.Map, error) {
-	request := stateRequest{Scope: newerMap, Version: version}
-	body, err := ms.bus.CallMember(ctx, addr, methodMetaState, request.encode())
-	if err != nil {
-		return nil, err
-	}
-	var state metaState
-	if err := json.Unmarshal(body, &state); err != nil || state.Committed == nil {
+	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: newerMap, Version: version})
+	if err != nil || state.Committed == nil {
 		return nil, err
 	}
 	return slotmap.Decode(state.Committed)
