@@ -370,7 +370,12 @@ func (c *Ctx) DictIn(slot uint16) *keyspace.Dict {
 }
 
 // Len returns the number of keys in the database, expired ones included.
-func (c *Ctx) Len() int { return c.Keys.DB(c.Database).Len() }
+func (c *Ctx) Len() int {
+	if c.Frozen != nil {
+		return c.Frozen.DB(c.Database).Keys
+	}
+	return c.Keys.DB(c.Database).Len()
+}
 
 // Scan visits keys of the database from a cursor on, about count of them, and returns where to go
 // on, 0 at the end. Handlers ask Gone about each.

@@ -181,3 +181,19 @@ func bypassesAccessors(s *ast.SelectorExpr) bool {
 		"DB", "DBs", "Slot", "Dict", "DictOf", "findDict", "DictIn", "Frozen", "MachineNow",
 	}, s.Sel.Name)
 }
+
+// A read of a frozen copy holds no lock, so it must not look at the live keys. Here there are none.
+func TestFrozenReadsNeedNoLiveKeys(t *testing.T) {
+	table, frozen := newTestTable(t), newTestCtx(false, ctxNow, 0).Keys.Freeze()
+	defer frozen.Release()
+	for _, line := range []string{"KEYS *", "SCAN 0"} {
+		for database, keys := range []int{1, 0} {
+			c := &Ctx{Args: words(line), W: &resp.Writer{}, Frozen: frozen}
+			c.Database = uint32(database)
+			table.Lookup(c.Args[0]).Run(c)
+			if reply := string(c.W.Bytes()); strings.Count(reply, "k") != keys || c.Len() != keys {
+				t.Errorf("%s in database %d: %q, of %d keys", line, database, reply, c.Len())
+			}
+		}
+	}
+}

@@ -71,7 +71,7 @@ func (f *Frozen) DBs() []FrozenDB { return f.dbs }
 
 // Each calls visit for all keys of a database.
 func (f *Frozen) Each(database uint32, visit func(key []byte, v Value, expire int64)) {
-	dicts := f.dicts(database)
+	dicts := f.DB(database).Dicts
 	for i := range dicts {
 		dicts[i].Each(func(key []byte, v Value, expire int64, _ uint64) bool {
 			visit(key, v, expire)
@@ -80,13 +80,14 @@ func (f *Frozen) Each(database uint32, visit func(key []byte, v Value, expire in
 	}
 }
 
-func (f *Frozen) dicts(database uint32) []FrozenDict {
+// DB returns a database, an empty one if it has never had keys.
+func (f *Frozen) DB(database uint32) FrozenDB {
 	for i := range f.dbs {
 		if f.dbs[i].Number == database {
-			return f.dbs[i].Dicts
+			return f.dbs[i]
 		}
 	}
-	return nil
+	return FrozenDB{Number: database}
 }
 
 // Scan is DB.Scan, and has the same cursors.
@@ -94,7 +95,7 @@ func (f *Frozen) Scan(
 	database uint32, cursor uint64, count int, visit func(key []byte, v Value, expire int64),
 ) (next uint64) {
 	slot, pos := uint16(cursor%slotmap.SlotCount), cursor/slotmap.SlotCount
-	for _, d := range f.dicts(database) {
+	for _, d := range f.DB(database).Dicts {
 		if d.Slot < slot {
 			continue
 		}
