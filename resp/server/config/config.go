@@ -18,6 +18,8 @@ type Config struct {
 	text  []string // value of each directive of reg, as CONFIG GET prints it (see directive.show)
 	given []bool   // named by a file, the command line or CONFIG SET
 	files uint64   // how many files the process may have open, 0 unknown
+
+	included map[int]string // value of each directive after its last line in an included file
 }
 
 // Extra is a line that is no directive with a value: "user ..." or "rename-command ...".
@@ -34,7 +36,7 @@ func (e Extra) Fault(reason string) error {
 
 // Default returns the configuration with all directives at their defaults.
 func Default() *Config {
-	c := &Config{reg: newRegistry()}
+	c := &Config{reg: newRegistry(), included: map[int]string{}}
 	c.text = make([]string, len(c.reg.list))
 	c.given = make([]bool, len(c.reg.list))
 	for i := range c.reg.list {

@@ -235,6 +235,49 @@ func TestRewriteOverridesAnIncludedAppendFsync(t *testing.T) {
 	}
 }
 
+// A changed value survives a restart, wherever an included file names the directive.
+func TestRewriteOverridesIncludedFiles(t *testing.T) {
+	t.Parallel()
+	const include = "include /base.conf\n"
+	for _, c := range []struct{ name, old, now string }{
+		{"requirepass", "old", "new"}, {"requirepass", "old", ""}, {"timeout", "9", "0"},
+		{"save", "1 1", "2 2 3 3"}, {"save", "1 1", ""},
+		{"client-output-buffer-limit", "normal 1 1 1", "normal 0 0 0"},
+	} {
+		line := c.name + " " + c.old + "\n"
+		for _, main := range []string{include, line + include, include + line,
+			line + include + line, include + line + include} {
+			files := map[string]string{
+				"/redis.conf": "maxmemory 1\n" + main, "/base.conf": line + "maxmemory 2",
+			}
+			start := func() *config.Config {
+				cfg, _, err := config.Parse([]string{"/redis.conf"},
+					func(name string) ([]byte, error) { return []byte(files[name]), nil })
+				if err != nil {
+					t.Fatal(err)
+				}
+				return cfg
+			}
+			changed, err := start().Set([][2]string{{c.name, c.now}}, config.SetOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			text := changed.Rewrite([]byte(files["/redis.conf"]))
+			files["/redis.conf"] = string(text)
+			if !slices.Equal(start().Get("*"), changed.Get("*")) {
+				t.Errorf("%q: %q after a restart, want %q", main, start().Get(c.name), c.now)
+			}
+			if again := start().Rewrite(text); string(again) != string(text) {
+				t.Errorf("%q is rewritten once more, to %q", text, again)
+			}
+			files["/base.conf"] = "maxmemory 3"
+			if got, _ := start().Value("maxmemory"); got != "3" {
+				t.Errorf("%q overrides a value that was not changed", text)
+			}
+		}
+	}
+}
+
 // A redis.conf as it is delivered has these two lines: without an AOF the first one says nothing.
 func TestAppendFsyncWithoutAOF(t *testing.T) {
 	t.Parallel()

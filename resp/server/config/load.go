@@ -150,6 +150,9 @@ func (l *loader) set(i int, words []string) error {
 		return err
 	}
 	c.text[i], c.given[i] = value, true
+	if l.depth > 0 {
+		c.included[i] = value
+	}
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -13,7 +14,8 @@ const (
 
 // Rewrite returns old, the content of the configuration file, changed so that loading it gives this
 // configuration: comments and the order of lines stay, lines of directives get the present values,
-// values that are neither in the file nor default are added at the end.
+// values that are neither in the file nor default are added at the end. A value that differs
+// from that of an included file gets a line after the last include.
 func (c *Config) Rewrite(old []byte) []byte {
 	r := rewriter{config: c, places: map[int][]int{}}
 	r.scan(string(old))
@@ -46,6 +48,8 @@ type rewriter struct {
 	lines  []string
 	places map[int][]int // directive to the lines that name it
 	header bool          // rewriteHeader is there
+
+	lastInclude int // the line of the last include
 }
 
 func (r *rewriter) scan(old string) {
@@ -75,16 +79,37 @@ func (r *rewriter) place(line string) string {
 		return line
 	}
 	switch name {
-	case "include", "user", "rename-command":
+	case "include":
+		r.lastInclude = len(r.lines)
+		return line
+	case "user", "rename-command":
 		return line
 	}
 	return rewriteUnknown + line
 }
 
-// directive overwrites a directive's existing lines, and blanks any that are left over.
+// directive writes the lines of directive i.
 func (r *rewriter) directive(i int) {
-	had := r.places[i]
-	for _, line := range r.config.linesOf(i, len(had) > 0) {
+	c, had := r.config, r.places[i]
+	lines := c.linesOf(i, len(had) > 0)
+	if value, ok := c.included[i]; ok && value != c.text[i] {
+		// Lines before an include do not override it. They stay, since it may need their dir.
+		n, _ := slices.BinarySearch(had, r.lastInclude)
+		r.write(had[:n], lines[:min(n, len(lines))])
+		had = had[n:]
+		if d := &c.reg.list[i]; d.flags&appends != 0 && c.text[i] != "" {
+			lines = slices.Insert(lines, 0, fileLine{text: d.name + ` ""`})
+		}
+		for k := range lines {
+			lines[k].needed = true
+		}
+	}
+	r.write(had, lines)
+}
+
+// write overwrites the lines at had, and blanks any that are left over.
+func (r *rewriter) write(had []int, lines []fileLine) {
+	for _, line := range lines {
 		switch {
 		case len(had) > 0:
 			r.lines[had[0]], had = line.text, had[1:]
