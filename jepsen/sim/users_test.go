@@ -272,3 +272,49 @@ func TestPasswordWithoutEffectIsLogged(t *testing.T) {
 		}
 	})
 }
+
+// The recipe of docs/operations.md restores users from the lines of ACL LIST. It works even if the
+// default user loses his rights, and stands before the administrator in that list.
+func TestRecipeRestoresUsers(t *testing.T) {
+	list := func(t *testing.T, c *Cluster, i int) (lines []string) {
+		conn := asUser(t, c, i, "ops", "secret")
+		if conn == nil {
+			return nil
+		}
+		defer conn.Close()
+		for _, line := range conn.Do("ACL", "LIST").Value.Array() {
+			lines = append(lines, line.String())
+		}
+		return lines
+	}
+	for _, rules := range []string{"resetpass", "off", "resetkeys >old ~a*"} {
+		var saved []string
+		simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+			untilLevel(t, c, slotmap.LevelSecond)
+			do(t, c, 0, "ACL", "SETUSER", "ops", "on", ">secret", "~*", "+@all")
+			do(t, c, 0, strings.Fields("ACL SETUSER default "+rules)...)
+			saved = list(t, c, 0)
+		})
+		if len(saved) != 2 || !strings.HasPrefix(saved[0], "user default ") {
+			t.Fatalf("%s: ACL LIST answers %q", rules, saved)
+		}
+		simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+			untilLevel(t, c, slotmap.LevelSecond)
+			last := strings.Replace(saved[0], "default", "default resetkeys", 1)
+			if !strings.Contains(last, " #") {
+				last += " resetpass"
+			}
+			for _, line := range []string{saved[1], last} {
+				do(t, c, 0, strings.Fields(strings.Replace(line, "user", "ACL SETUSER", 1))...)
+			}
+			saved[0] = strings.Replace(saved[0], "off nopass", "off", 1)
+			for i := range 2 {
+				same := func() bool { return slices.Equal(list(t, c, i), saved) }
+				if !Until(10*time.Second, same) {
+					t.Errorf("%s: host %d has %q, want %q", rules, i, list(t, c, i), saved)
+				}
+				refused(t, c, i, "NOAUTH", "GET", "a")
+			}
+		})
+	}
+}
