@@ -272,9 +272,10 @@ func (r *Replica) fail(err error) {
 	if !r.started.Load() {
 		return
 	}
-	r.machine.halted.Store(true)
+	first := r.ctx.Err() == nil && r.failed.CompareAndSwap(false, true)
+	r.machine.halted.Store(true) // only now: this and the next line cause further errors
 	r.stores.over.Store(true)
-	if r.ctx.Err() != nil || !r.failed.CompareAndSwap(false, true) {
+	if !first {
 		return
 	}
 	r.log.Error("replica failed", "member", r.options.ID, "error", err)
@@ -290,8 +291,7 @@ func (r *Replica) Fail(err error) { r.fail(err) }
 func (r *Replica) Failed() <-chan error { return r.failure }
 
 // mute returns an error if this member must not act as leader or candidate. It goes by stores.over,
-// since from then on reads of the log find empty entries: failed is set later, and during Shutdown
-// not at all.
+// since from then on reads of the log find empty entries: failed is not set during Shutdown.
 func (r *Replica) mute() error {
 	if !r.started.Load() || r.stores.over.Load() || r.Stalled() {
 		return errMuted

@@ -1,9 +1,11 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -263,6 +265,37 @@ func TestShutdownEndsSnapshots(t *testing.T) {
 			t.Errorf("a write: %v", err)
 		}
 	})
+}
+
+// A failure ends the loading of a snapshot, which fails the member once more. Failed delivers the
+// cause even if its goroutine is slow: the owner decides by it whether the node has to stop.
+func TestFailedDeliversTheCause(t *testing.T) {
+	r := &Replica{
+		log: slog.New(slog.DiscardHandler), machine: &machine{}, stores: &stores{},
+		filter: newFilter(nil, 0), failure: make(chan error, 1),
+	}
+	r.started.Store(true)
+	r.ctx = hookedContext{t.Context(), func() { // in the middle of Fail
+		r.ctx = t.Context()
+		if r.stores.over.Load() {
+			r.fail(ErrClosed)
+		}
+	}}
+	r.Fail(ErrRolledBack)
+	if err := <-r.Failed(); !errors.Is(err, ErrRolledBack) {
+		t.Errorf("Failed delivers: %v", err)
+	}
+}
+
+// hookedContext calls a function before each Err.
+type hookedContext struct {
+	context.Context
+	before func()
+}
+
+func (c hookedContext) Err() error {
+	c.before()
+	return c.Context.Err()
 }
 
 // A member is shut down while the library hands committed entries to a busy state machine. The
