@@ -80,7 +80,8 @@ func (s *stableStore) Set(key, value []byte) error {
 // vote is worse than a lost entry, and is written once in an election.
 //
 // It does not wait for space if the file has these values already (durably: see syncNames). Raft
-// stores its term again at each start, when nothing could end the wait.
+// stores its term again at each start, when nothing could end the wait. With space it does write
+// them: a member goes by the time of that write when it sets the length of an election.
 func (s *stableStore) save(values map[string][]byte) error {
 	body, err := json.Marshal(values)
 	if err != nil {

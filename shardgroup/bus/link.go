@@ -75,7 +75,7 @@ func (l *link) wire() net.Conn {
 
 // ExtendDeadlines lets Read and Write go on after their deadlines, until no written bytes have
 // reached the peer for limit(). It does nothing if the network does not report that. It must not be
-// called during a Read or a Write.
+// called during a Read or a Write. From then on a past deadline interrupts neither: use Close.
 func (l *link) ExtendDeadlines(limit func() time.Duration) {
 	if c, ok := l.Conn.(progressConn); ok {
 		l.extended = &extendedConn{c, limit}

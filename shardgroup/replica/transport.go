@@ -553,10 +553,13 @@ const (
 	extensionAge = time.Minute // without a long request, after which an extension lapses
 )
 
-// extensions are added to the deadlines of long requests. A sender may not see the progress of
-// bytes in the network's buffers, so it cannot tell a narrow link from a dead one. It gives up on
-// time, and allows the next attempt twice as long, until a request of that size is answered in the
-// usual time. Heartbeats, votes and pipelines get no extension, so they still detect a dead peer.
+// extensions are added to the deadlines of long requests. A sender that does not see its bytes
+// arrive cannot tell a narrow link from a dead one. It gives up on time, and allows the next
+// attempt twice as long, until a request of that size is answered in the usual time. Heartbeats,
+// votes and pipelines get no extension, so they still detect a dead peer.
+//
+// deadlineExtender is a separate mechanism. It prolongs the present attempt, of any AppendEntries,
+// but not of a snapshot, and only where the network reports progress.
 type extensions struct {
 	limit time.Duration // the usual time
 
