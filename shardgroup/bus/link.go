@@ -21,7 +21,7 @@ type link struct {
 	seal           *seal    // encrypts what follows the handshake; nil without a secret
 	proved         string   // incoming links: the secret that the caller proved
 	self           Identity // this node's, when the link was made
-	extended       net.Conn // nil, or reads and writes in place of Conn: see ExtendDeadlines
+	patient        net.Conn // nil, or reads and writes in place of Conn: see FollowProgress
 
 	// Guarded by bus.mu.
 	info  Link
@@ -67,18 +67,18 @@ func (l *link) write(b []byte) (int, error) {
 
 // wire returns the connection below the encryption.
 func (l *link) wire() net.Conn {
-	if l.extended != nil {
-		return l.extended
+	if l.patient != nil {
+		return l.patient
 	}
 	return l.Conn
 }
 
-// ExtendDeadlines lets Read and Write go on after their deadlines, until no written bytes have
+// FollowProgress lets Read and Write go on after their deadlines, until no written bytes have
 // reached the peer for limit(). It does nothing if the network does not report that. It must not be
 // called during a Read or a Write. From then on a past deadline interrupts neither: use Close.
-func (l *link) ExtendDeadlines(limit func() time.Duration) {
+func (l *link) FollowProgress(limit func() time.Duration) {
 	if c, ok := l.Conn.(progressConn); ok {
-		l.extended = &extendedConn{c, limit}
+		l.patient = &patientConn{c, limit}
 	}
 }
 
@@ -88,33 +88,33 @@ type progressConn interface {
 	WriteProgress() time.Time
 }
 
-// extendedConn implements ExtendDeadlines. It lies below the encryption, which cannot resume a
+// patientConn implements FollowProgress. It lies below the encryption, which cannot resume a
 // Write that has timed out.
-type extendedConn struct {
+type patientConn struct {
 	progressConn
 	limit func() time.Duration
 }
 
-func (c *extendedConn) Read(b []byte) (int, error) {
+func (c *patientConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.progressConn.Read(b)
-		if n > 0 || !c.extend(err, c.SetReadDeadline) {
+		if n > 0 || !c.postpone(err, c.SetReadDeadline) {
 			return n, err
 		}
 	}
 }
 
-func (c *extendedConn) Write(b []byte) (written int, err error) {
+func (c *patientConn) Write(b []byte) (written int, err error) {
 	for {
 		n, err := c.progressConn.Write(b[written:])
-		if written += n; !c.extend(err, c.SetWriteDeadline) {
+		if written += n; !c.postpone(err, c.SetWriteDeadline) {
 			return written, err
 		}
 	}
 }
 
-// extend sets a new deadline if err is a time-out soon after progress, and reports whether it did.
-func (c *extendedConn) extend(err error, setDeadline func(time.Time) error) bool {
+// postpone sets a new deadline, and returns true, if err is a time-out soon after progress.
+func (c *patientConn) postpone(err error, setDeadline func(time.Time) error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false
 	}

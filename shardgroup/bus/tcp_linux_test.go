@@ -70,10 +70,10 @@ func TestTCPConn(t *testing.T) {
 	}
 }
 
-// The kernel reports progress, and none while the peer does not read: an extended deadline passes.
+// The kernel reports progress, and none while the peer does not read, so the Write times out.
 func TestTCPWriteProgress(t *testing.T) {
 	a, _ := tcpPair(t)
-	c := &extendedConn{a.(progressConn), func() time.Duration { return 50 * time.Millisecond }}
+	c := &patientConn{a.(progressConn), func() time.Duration { return 50 * time.Millisecond }}
 	began := time.Now()
 	_, err := c.Write([]byte("x"))
 	for _ = c.SetWriteDeadline(began); err == nil; {
@@ -82,7 +82,7 @@ func TestTCPWriteProgress(t *testing.T) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error(err)
 	}
-	if at := c.WriteProgress(); at.Before(began.Add(-time.Minute)) {
+	if at := c.WriteProgress(); at.Before(began.Add(-time.Second)) { // the kernel counts in ticks
 		t.Errorf("the last progress was at %v", at)
 	}
 }
