@@ -29,6 +29,8 @@ type rotten struct {
 	missing     atomic.Pointer[string] // the id of a snapshot that is not listed
 	description atomic.Pointer[string] // of one for which List fails while it is the newest
 	entry       atomic.Uint64
+	opened      atomic.Int64 // how often a snapshot was opened
+	createTime  atomic.Int64 // how many nanoseconds it takes to begin one
 }
 
 // rot puts it between a member that is stopped and its storage.
@@ -52,11 +54,20 @@ func (r *rotten) GetLog(index uint64, e *raft.Log) error {
 }
 
 func (r *rotten) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	r.opened.Add(1)
+	time.Sleep(time.Millisecond) // virtual: a loop without a pause must not stop the clock
 	meta, rc, err := r.SnapshotStore.Open(id)
 	if bad := r.snapshot.Load(); err == nil && bad != nil && *bad == id {
 		rc = io.NopCloser(io.MultiReader(io.LimitReader(rc, 10), failing{}))
 	}
 	return meta, rc, err
+}
+
+func (r *rotten) Create(
+	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
+	time.Sleep(time.Duration(r.createTime.Load())) // virtual
+	return r.SnapshotStore.Create(v, index, term, c, at, t)
 }
 
 func (r *rotten) List() ([]*raft.SnapshotMeta, error) {
@@ -87,6 +98,19 @@ func TestMissingSnapshotIsReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			replaceSnapshot(t, snapshots, func(disk *rotten, id string) { disk.missing.Store(&id) })
 		})
+	}
+}
+
+// Until a missing snapshot is replaced, the leader pauses between its attempts with the older one.
+func TestOlderSnapshotIsSentWithPauses(t *testing.T) {
+	var slow *rotten
+	replaceSnapshot(t, 2, func(disk *rotten, id string) {
+		slow = disk
+		disk.createTime.Store(int64(time.Second))
+		disk.missing.Store(&id)
+	})
+	if n := slow.opened.Load(); n > 20 {
+		t.Errorf("snapshots were opened %d times", n)
 	}
 }
 

@@ -228,6 +228,9 @@ type openSnapshot struct {
 	close func() error
 }
 
+// superseded reports whether this member has stored a newer snapshot.
+func (o *openSnapshot) superseded() bool { return o.meta.Index < o.store.position().index }
+
 // Close may be called twice: by transport.InstallSnapshot, and by the library.
 func (o *openSnapshot) Close() error { return o.close() }
 

@@ -205,6 +205,10 @@ func (t *transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
+	// While the newest snapshot is missing, the library repeats an older one without a pause.
+	if file, ok := data.(*openSnapshot); ok && file.superseded() && !t.pause(maxUnreachable) {
+		return ErrClosed
+	}
 	if err := t.maySend(req.Term); err != nil {
 		return err
 	}
