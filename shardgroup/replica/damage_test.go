@@ -66,7 +66,7 @@ func (r *rotten) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 func (r *rotten) Create(
 	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
-	time.Sleep(time.Duration(r.createTime.Load())) // virtual
+	time.Sleep(time.Duration(r.createTime.Load())) // virtual: a slow disk
 	return r.SnapshotStore.Create(v, index, term, c, at, t)
 }
 

@@ -34,7 +34,7 @@ import (
 //     filter, like all others, and answers them in their order.
 //
 // A request does not time out while its bytes reach the peer and this member leads in its term
-// (progressFollower). Giving up would not free a narrow link: the kernel goes on sending what a
+// (patientConn). Giving up would not free a narrow link: the kernel goes on sending what a
 // closed connection holds, so each attempt would share the link with all earlier ones.
 //
 // In the encoding numbers are varints, and bytes follow their length.
@@ -128,7 +128,7 @@ func (t *transport) dialEntries(peer string) (*entryConn, error) {
 		Conn: conn, stream: dialed, limit: limit, in: bufio.NewReaderSize(conn, answerBuffer),
 		dialed: time.Now(),
 	}
-	if e, ok := conn.(progressFollower); ok {
+	if e, ok := conn.(patientConn); ok {
 		e.FollowProgress(func() time.Duration {
 			if !t.leads(c.term.Load(), peer) {
 				return 0 // the rest of the request would only delay those of the next term
@@ -139,9 +139,9 @@ func (t *transport) dialEntries(peer string) (*entryConn, error) {
 	return c, nil
 }
 
-// progressFollower is a connection that can count its deadlines from when written bytes last
+// patientConn is a connection that can count its deadlines from when written bytes last
 // reached the peer. Those of the bus can.
-type progressFollower interface {
+type patientConn interface {
 	FollowProgress(limit func() time.Duration)
 }
 

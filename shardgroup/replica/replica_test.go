@@ -207,11 +207,7 @@ func TestShutdownOnAFullDisk(t *testing.T) {
 	})
 	t.Run("the clean end is marked", func(t *testing.T) {
 		inBubble(t, "a", func(t *testing.T, g *trio) {
-			a := g.member("a")
-			a.shutdown()
-			a.options.MayHold = true
-			a.restart()
-			g.mustPut(g.leader(), "x")
+			a := g.loneMemberWithMarks()
 			disk := a.fillDisk("")
 			a.disk.SetStandstill(disk.wait)
 			g.closeOn(disk, a)
@@ -219,15 +215,21 @@ func TestShutdownOnAFullDisk(t *testing.T) {
 	})
 }
 
+// loneMemberWithMarks restarts "a" so that it marks what it applies, and lets it apply an entry.
+func (g *trio) loneMemberWithMarks() *member {
+	a := g.member("a")
+	a.shutdown()
+	a.options.MayHold = true
+	a.restart()
+	g.mustPut(g.leader(), "x")
+	return a
+}
+
 // The library ends after Shutdown has stopped waiting for it. No clean end is marked then: the
 // storage is the owner's again.
 func TestStuckShutdownMarksNothingLater(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
-		a := g.member("a")
-		a.shutdown()
-		a.options.MayHold = true
-		a.restart()
-		g.mustPut(g.leader(), "x")
+		a := g.loneMemberWithMarks()
 		disk := a.fillDisk("log")
 		a.raft.Barrier(0)
 		g.eventually("a write waits", disk.waits.Load)

@@ -562,7 +562,7 @@ const (
 // attempt twice as long, until a request of that size is answered in the usual time. Heartbeats,
 // votes and pipelines get no extension, so they still detect a dead peer.
 //
-// progressFollower is a separate mechanism. It prolongs the present attempt, of any AppendEntries,
+// patientConn is a separate mechanism. It prolongs the present attempt, of any AppendEntries,
 // but not of a snapshot, and only where the network reports progress.
 type extensions struct {
 	limit time.Duration // the usual time
