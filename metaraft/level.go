@@ -123,8 +123,11 @@ func (c *controller) raiseLevels(ctx context.Context) {
 }
 
 // raiseLevel asks all nodes and commits the highest level that all of them know. It returns false
-// if the caller should wait before it tries again: a node is behind, or the proposal failed.
+// if the caller should wait before it tries again, as when a node is behind.
 func (c *controller) raiseLevel(ctx context.Context, now *slotmap.Map) bool {
+	if keeps := c.m.deps.KeepsLevel; keeps != nil && keeps() {
+		return false
+	}
 	level, behind := lowestLevel(c.m.askLevels(ctx, now), c.m.opt.Newest)
 	c.m.behind.store(behind)
 	if level <= now.Level {

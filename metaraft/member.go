@@ -45,6 +45,8 @@ type Deps struct {
 	// Check, if set, is called on the leader before it proposes a change that a node has asked for.
 	// It refuses the change by returning an error of slotmap.
 	Check func(slotmap.Change) error
+	// KeepsLevel, if set, is asked before this member raises the cluster's level, and can put it off.
+	KeepsLevel func() bool
 }
 
 // Options of a member.

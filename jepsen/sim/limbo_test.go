@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // A node that is forgotten while it is down finds out when it is back: no leader tells it,
@@ -413,4 +415,36 @@ func TestJoinerLosesItsDisk(t *testing.T) {
 	if lost == 0 {
 		t.Error("no answer was lost: the test shows nothing")
 	}
+}
+
+// A node with all slots is upgraded while it does not know that a cluster has added it. The join
+// ends, and then the level rises.
+func TestJoinerIsUpgraded(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		const joiner = 2
+		restart := func(newest slotmap.Level) {
+			c.KillAll()
+			for _, h := range c.hosts {
+				h.newest = newest
+			}
+			back(t, c, c.allBut()...)
+		}
+		restart(slotmap.LevelFirst)
+		do(t, c, joiner, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		meet(t, c, 1, 0)
+		together(t, c, 2, 0, 1)
+		c.Net.Delay(c.Name(0), c.Name(joiner), 100*time.Millisecond) // longer than a poll
+		if err := c.Node(joiner).BeginMeeting(t.Context(), c.IP(0), clientPort, 0); err != nil {
+			t.Fatal(err)
+		}
+		together(t, c, 3, 0)
+		if len(c.Node(joiner).Map().Nodes()) != 1 {
+			t.Fatal("the answer was not lost: the test shows nothing")
+		}
+		restart(slotmap.NewestLevel)
+		together(t, c, 3, 0, 1, joiner)
+		await(t, "the level rises", func() bool {
+			return c.Node(joiner).Map().Level == slotmap.NewestLevel
+		})
+	})
 }

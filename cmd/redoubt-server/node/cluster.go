@@ -104,7 +104,7 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 			return gs.openMetaStore(m, o)
 		},
 		Bus: gs.bus, Logger: gs.log, OnMap: gs.topology.show, NodeMap: gs.topology.Map,
-		Check: gs.addresses.checkChange,
+		Check: gs.addresses.checkChange, KeepsLevel: gs.identity.isJoining,
 	}, o)
 	if err != nil {
 		return fmt.Errorf("starting the metadata group: %w", err)

@@ -119,6 +119,9 @@ func (i *identity) checkWritable() error {
 	return saveDiskIdentity(i.storage, disk)
 }
 
+// isJoining reports whether a cluster may have added this node, which has not moved there yet.
+func (i *identity) isJoining() bool { return i.record().JoinCluster != "" }
+
 // noteJoin notes in the config file that another cluster may have added this node already, so that
 // neither a lost answer nor a crash can leave it between two clusters. An empty j clears the note.
 func (i *identity) noteJoin(j openJoin) error {

@@ -450,7 +450,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if err := ms.addresses.showHost(ctx, addr); err != nil {
 		return false, err
 	}
-	if levelWillRise(ms.topology.Map(), ms.newest) {
+	if levelWillRise(ms.topology.Map(), ms.newest) && !ms.identity.isJoining() {
 		return false, errors.New("the level is about to rise")
 	}
 	if err := checkJoinLevels(ms.nodeInfo(), them); err != nil {
