@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -471,4 +473,29 @@ func TestNodeThatStaysHasAnOldMap(t *testing.T) {
 		back(t, c, stays)
 		await(t, "there is a leader", func() bool { return c.Node(stays).MetaLeader() != "" })
 	})
+}
+
+// A master's address now belongs to another cluster, which has all slots and none of the keys.
+// Clients are not sent there, whether or not the metadata group can mark that master as failed.
+func TestNoRedirectionIntoAnotherCluster(t *testing.T) {
+	for name, down := range map[string][]int{"marked": {0}, "no majority": {0, 2}} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				do(t, c, 0, "SET", "b", "v")
+				disk := c.hosts[0].disk
+				answers := func(text string) func() bool {
+					return func() bool { return strings.Contains(fmt.Sprint(c.Call(1, "GET", "b").Err), text) }
+				}
+				c.Kill(down...)
+				c.Wipe(0, true)
+				back(t, c, 0)
+				do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+				await(t, "clients are kept away", answers("CLUSTERDOWN"))
+				c.Kill(0)
+				c.hosts[0].disk = disk
+				back(t, c, 0)
+				await(t, "clients are sent to the master again", answers(c.Addr(0)))
+			})
+		})
+	}
 }

@@ -307,6 +307,7 @@ func (f *fakeTopology) Map() *slotmap.Map {
 	return f.m.Load()
 }
 
+func (*fakeTopology) Displaced(*slotmap.Node) bool { return false }
 func (f *fakeTopology) Self() slotmap.NodeID       { return nodeSelf }
 func (f *fakeTopology) MetaLeader() slotmap.NodeID { return nodeSelf }
 

@@ -115,8 +115,7 @@ type ReadIndex struct {
 
 // Topology is the cluster as this node knows it.
 type Topology interface {
-	Map() *slotmap.Map          // never nil
-	Self() slotmap.NodeID       // changes only with CLUSTER RESET HARD
+	cluster.Topology
 	MetaLeader() slotmap.NodeID // leader of the metadata group; "" unknown
 }
 

@@ -61,6 +61,8 @@ type routes struct {
 	owned    slotBits        // the slots of group that stay with it
 	moving   slotBits        // those that are being handed over from or to group
 
+	displaced func(*slotmap.Node) bool // Topology.Displaced
+
 	settled atomic.Bool // the group has the keys of owned, and no others: see awaitKeys
 }
 
@@ -76,13 +78,13 @@ func (s *Server) routes() *routes {
 	if v := s.seen.Load(); v != nil && v.m == m && v.self == self {
 		return v
 	}
-	v := newRoutes(m, self)
+	v := newRoutes(m, self, s.topology.Displaced)
 	s.seen.Store(v)
 	return v
 }
 
-func newRoutes(m *slotmap.Map, self slotmap.NodeID) *routes {
-	v := &routes{m: m, self: self, complete: m.State() == slotmap.StateOK}
+func newRoutes(m *slotmap.Map, self slotmap.NodeID, displaced func(*slotmap.Node) bool) *routes {
+	v := &routes{m: m, self: self, complete: m.State() == slotmap.StateOK, displaced: displaced}
 	n := m.Node(self)
 	if n == nil {
 		return v
@@ -165,7 +167,7 @@ func (v *routes) routeAway(
 func (v *routes) moved(q routeQuery, leader slotmap.NodeID, cfg *config.Cluster) string {
 	n := v.m.Node(leader)
 	switch {
-	case n == nil:
+	case n == nil, v.displaced(n):
 		return resp.ErrClusterDown
 	case leader == v.self:
 		return resp.ErrTryAgain // elected, and not ready yet

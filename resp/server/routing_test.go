@@ -34,7 +34,9 @@ func routingMap(t *testing.T, all bool, more ...slotmap.Change) *routes {
 	}
 	f.topology.change(t, slotmap.AssignSlots(groupOther, []slotmap.Range{rest}))
 	f.topology.change(t, more...)
-	return &routes{m: f.topology.Map(), self: nodeSelf, group: groupSelf}
+	return &routes{
+		m: f.topology.Map(), self: nodeSelf, group: groupSelf, displaced: f.topology.Displaced,
+	}
 }
 
 func TestRoute(t *testing.T) {

@@ -157,6 +157,7 @@ func (n *toyNode) Map() *slotmap.Map {
 	return c.m
 }
 
+func (*toyNode) Displaced(*slotmap.Node) bool { return false }
 func (n *toyNode) Self() slotmap.NodeID       { _, id := n.at(); return id }
 func (n *toyNode) MetaLeader() slotmap.NodeID { return n.Self() }
 func (n *toyNode) Leading() bool              { return n.Leader() == n.Self() }

@@ -14,7 +14,8 @@
 //     restart.go)
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, leave.go,
-//     rejoin.go), and who may speak to it (protect.go)
+//     rejoin.go), who may speak to it (protect.go), and who is at its peers' addresses
+//     (displaced.go)
 //   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
 //     rebuild.go)
 //   - inspector: what the frontend shows (inspect.go)
@@ -131,6 +132,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	n.wg.Go(n.groups.reconcileLoop)
 	n.wg.Go(n.groups.saveMapLoop)
 	n.wg.Go(n.membership.newerMapLoop)
+	n.wg.Go(n.membership.displacedLoop)
 	n.wg.Go(n.saves.pointsLoop)
 	n.membership.resume()
 	return n, nil

@@ -39,6 +39,8 @@ type topology struct {
 	idle         chan struct{} // closed when running falls to zero; nil unless blockChanges waits
 
 	saved atomic.Pointer[slotmap.Map] // the config file has this map, or a newer one; nil: unknown
+
+	foreignAddrs atomic.Pointer[[]string] // where other clusters answer: displaced.go
 }
 
 func newTopology(m *slotmap.Map, i *identity, seen func(before, now *slotmap.Map)) *topology {

@@ -473,6 +473,26 @@ func TestRole(t *testing.T) {
 	d.wantRole("*5|$5|slave|$8|10.0.0.2|:7002|$4|sync|:12|")
 }
 
+// No reply names the port of a node whose address another cluster has.
+func TestDisplacedNodeHasNoPort(t *testing.T) {
+	t.Parallel()
+	for command, changes := range map[string][]string{
+		"SLOTS":  {":7002", ":0"},
+		"SHARDS": {":7002", ":0"},
+		"NODES":  {"10.0.0.2:7002@17002 slave ", "10.0.0.2:0@17002 slave,noaddr "},
+	} {
+		d := newDesk(t)
+		d.populate()
+		before := d.ask("CLUSTER", command)
+		d.topology.displaced = nodePartner
+		after := d.ask("CLUSTER", command)
+		if !strings.Contains(before, changes[0]) || strings.Contains(after, changes[0]) ||
+			strings.Count(after, changes[1]) <= strings.Count(before, changes[1]) {
+			t.Errorf("%s:\n%s\nthen\n%s", command, before, after)
+		}
+	}
+}
+
 func TestErrorTexts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -24,7 +24,10 @@ const (
 )
 
 // fakeTopology is a map that tests replace.
-type fakeTopology struct{ m *slotmap.Map }
+type fakeTopology struct {
+	m         *slotmap.Map
+	displaced slotmap.NodeID
+}
 
 func (f *fakeTopology) change(t *testing.T, changes ...slotmap.Change) {
 	t.Helper()
@@ -39,6 +42,8 @@ func (f *fakeTopology) change(t *testing.T, changes ...slotmap.Change) {
 
 func (f *fakeTopology) Map() *slotmap.Map    { return f.m }
 func (f *fakeTopology) Self() slotmap.NodeID { return nodeSelf }
+
+func (f *fakeTopology) Displaced(n *slotmap.Node) bool { return n.ID == f.displaced }
 
 // fakeGroup is this node's own group, led by whom a test says.
 type fakeGroup struct{ leader slotmap.NodeID }
@@ -171,7 +176,7 @@ func newDesk(t *testing.T) *desk {
 	d := &desk{
 		t: t, config: config.NewLive(cfg), group: &fakeGroup{nodeSelf}, admin: &fakeAdmin{},
 		inspect: &fakeInspector{}, proto: 2,
-		topology: &fakeTopology{slotmap.NewMap("cluster", self,
+		topology: &fakeTopology{m: slotmap.NewMap("cluster", self,
 			slotmap.Group{ID: groupSelf, Leader: nodeSelf})},
 	}
 	d.handler = New(Deps{

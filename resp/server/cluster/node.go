@@ -30,6 +30,8 @@ type Deps struct {
 type Topology interface {
 	Map() *slotmap.Map    // never nil
 	Self() slotmap.NodeID // changes only with CLUSTER RESET HARD
+	// Displaced reports whether a node of another cluster answers at n's address.
+	Displaced(n *slotmap.Node) bool
 }
 
 // Levels is implemented by a Topology that can tell for which nodes the cluster waits before its

@@ -99,6 +99,9 @@ func (v *view) nodeFlags(n *slotmap.Node) string {
 	if n.Failed {
 		flags = append(flags, "fail")
 	}
+	if slices.Contains(v.displaced, n.ID) {
+		flags = append(flags, "noaddr")
+	}
 	return strings.Join(flags, ",")
 }
 
@@ -296,11 +299,11 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 	w.Pair("id", string(n.ID))
 	if plain != 0 {
 		w.BulkString("port")
-		w.Int(int64(plain))
+		w.Int(int64(v.unlessDisplaced(n, plain)))
 	}
 	if tls != 0 {
 		w.BulkString("tls-port")
-		w.Int(int64(tls))
+		w.Int(int64(v.unlessDisplaced(n, tls)))
 	}
 	w.Pair("ip", n.ClientHost())
 	w.Pair("endpoint", Endpoint(n, v.endpoints))

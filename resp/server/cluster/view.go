@@ -28,6 +28,8 @@ type view struct {
 	heard   map[slotmap.NodeID]time.Duration
 	offsets map[slotmap.NodeID]uint64 // replication offsets, as far as this node knows
 	open    []openSlot                // what SETSLOT has announced to self
+	// nodes at whose addresses another cluster answers
+	displaced []slotmap.NodeID
 }
 
 // glance returns a partial view that suffices for roles and owners. It is cheaper than view.
@@ -53,6 +55,11 @@ func (h *Handler) view() *view {
 			if m.LastContact >= 0 && g.Leader == v.self {
 				v.heard[m.Node] = m.LastContact
 			}
+		}
+	}
+	for _, n := range v.Nodes() {
+		if h.node.Topology.Displaced(n) {
+			v.displaced = append(v.displaced, n.ID)
 		}
 	}
 	status := h.node.Data().Replication()
@@ -105,12 +112,20 @@ func (v *view) isMaster(n *slotmap.Node) bool { return v.masterOf(n) == n.ID }
 
 // port is the port of a node that the client is told.
 func (v *view) port(n *slotmap.Node) int {
-	if plain, tls := v.ports(n); v.tls && tls != 0 {
-		return tls
-	} else if plain != 0 {
-		return plain
+	plain, tls := v.ports(n)
+	if v.tls && tls != 0 || plain == 0 {
+		return v.unlessDisplaced(n, tls)
 	}
-	return n.ClientPortFor(v.tls)
+	return v.unlessDisplaced(n, plain)
+}
+
+// unlessDisplaced returns a port of a node, or 0 if it would lead into another cluster. The host is
+// still shown: some clients cannot parse an empty one, and would then not reach any shard.
+func (v *view) unlessDisplaced(n *slotmap.Node, port int) int {
+	if slices.Contains(v.displaced, n.ID) {
+		return 0
+	}
+	return port
 }
 
 // ports returns a node's plain and TLS client ports, 0 for none. If the map has neither, the node's

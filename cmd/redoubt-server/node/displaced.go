@@ -1,0 +1,76 @@
+package node
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// How clients are kept from following the map into another cluster.
+//
+// The map keeps a node's address until that node commits a new one. Meanwhile the address may go to
+// a node of another cluster, as those of pods do: the first node is displaced. A client that was
+// sent there would read and write the other cluster's keys.
+//
+// So each node asks who answers at the addresses that it may give to clients, unless the metadata
+// leader vouches for them. The frontend hides those of displaced nodes. Nothing is committed or
+// saved: when many nodes have moved, the metadata group may have no majority.
+
+// Displaced implements server.Topology.
+func (t *topology) Displaced(n *slotmap.Node) bool {
+	foreign := t.foreignAddrs.Load()
+	return foreign != nil && slices.Contains(*foreign, n.BusAddr()) && t.doubtsAddress(n)
+}
+
+// doubtsAddress reports whether nothing shows that a node is at its address in the map.
+func (t *topology) doubtsAddress(n *slotmap.Node) bool {
+	return n.ID != t.Self() && (n.Failed || t.MetaLeader() == "")
+}
+
+// displacedLoop keeps Displaced up to date, until the node stops.
+func (ms *membership) displacedLoop() {
+	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
+		ms.topology.foreignAddrs.Store(new(ms.findForeignAddrs()))
+	}
+}
+
+// findForeignAddrs returns the bus addresses of the displaced nodes.
+func (ms *membership) findForeignAddrs() (addrs []string) {
+	var wg sync.WaitGroup
+	var mu sync.Mutex // guards addrs
+	m := ms.topology.Map()
+	for _, n := range m.Nodes() {
+		if !ms.topology.doubtsAddress(n) || !getsClients(m, n) {
+			continue
+		}
+		wg.Go(func() {
+			if !ms.isDisplaced(n, m.ClusterID) {
+				return
+			}
+			if !ms.topology.Displaced(n) {
+				ms.log.Warn("a node of another cluster has a peer's address: clients are not sent there",
+					"peer", n.ID, "address", n.BusAddr())
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			addrs = append(addrs, n.BusAddr())
+		})
+	}
+	wg.Wait()
+	return addrs
+}
+
+// getsClients reports whether CLUSTER SLOTS names a node.
+func getsClients(m *slotmap.Map, n *slotmap.Node) bool {
+	return m.Count(n.Group) > 0 && (!n.Failed || masterOf(m.Group(n.Group)) == n.ID)
+}
+
+// isDisplaced asks who is at a node's address. A node that is still joining names its former
+// cluster, but has the keys that the map says it has.
+func (ms *membership) isDisplaced(n *slotmap.Node, cluster string) bool {
+	them, err := ms.askWho(ms.ctx, n.BusAddr())
+	return err == nil && them.Cluster != cluster && (them.Node != n.ID || them.hasLeft(n, cluster))
+}
