@@ -275,16 +275,6 @@ func (a *arrival) run(ctx context.Context) {
 	}
 }
 
-// resumePace begins with small pieces if an earlier leader has staged some, and no client waits for
-// the rest. The link may be narrow, and only a first piece is dropped for being slow.
-func (a *arrival) resumePace() {
-	mig := a.g.dep.Topology.Map().Migration(a.id)
-	stage, _ := a.g.stage(a.id)
-	if stage.Next > 1 && mig != nil && mig.Phase == slotmap.MigrationCopying {
-		a.pace.narrowBytes = minPieceBytes
-	}
-}
-
 // note records the outcome of a step in the progress. It logs a failure at most once in warnPause,
 // since the source may be down for days.
 func (a *arrival) note(err error) {
@@ -504,7 +494,7 @@ func (a *arrival) ask(
 		return nil, errors.New("the source has no leader")
 	}
 	method := MethodOf(from, exportMethod)
-	a.pace.callTime = 0
+	a.pace.beginAnswer()
 	return fetchAll(ctx, r, func(ctx context.Context, r *exportRequest) (*exportAnswer, error) {
 		a.g.at(StepAsk)
 		began := time.Now()

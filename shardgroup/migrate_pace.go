@@ -3,6 +3,8 @@ package shardgroup
 import (
 	"cmp"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // How large the pieces of a migration are, and when so little is left that the slots are released.
@@ -45,9 +47,19 @@ type pace struct {
 	roundBegan time.Time     // when the first answer of the latest round was staged
 	roundTime  time.Duration // of the round before it
 
-	callTime    time.Duration // of the slowest call for the latest answer
+	slowestCall time.Duration // of those for the latest answer
 	fastestCall time.Duration // of all so far: an estimate of the round trip
 	narrowBytes int           // the size of a piece while the link is narrow, otherwise 0
+}
+
+// resumePace begins with small pieces if an earlier leader has staged some, and no client waits for
+// the rest. The link may be narrow, and only a first piece is dropped for being slow.
+func (a *arrival) resumePace() {
+	mig := a.g.dep.Topology.Map().Migration(a.id)
+	stage, _ := a.g.stage(a.id)
+	if stage.Next > 1 && mig != nil && mig.Phase == slotmap.MigrationCopying {
+		a.pace.narrowBytes = minPieceBytes
+	}
 }
 
 // pieceSize returns how many bytes to ask for.
@@ -55,18 +67,21 @@ func (p *pace) pieceSize() int {
 	return cmp.Or(p.narrowBytes, pieceBytes<<min(p.slowRounds, fewKeyTimes))
 }
 
+// beginAnswer is called before the first call for an answer.
+func (p *pace) beginAnswer() { p.slowestCall = 0 }
+
 // noteCall records one call to the source. A long answer takes several.
 func (p *pace) noteCall(took time.Duration) {
-	p.callTime, p.fastestCall = max(p.callTime, took), min(cmp.Or(p.fastestCall, took), took)
+	p.slowestCall, p.fastestCall = max(p.slowestCall, took), min(cmp.Or(p.fastestCall, took), took)
 }
 
 // fitPieces sets the size of the next pieces by the time that this one took. It reports whether the
 // link has just turned out to be narrow.
 func (p *pace) fitPieces(answer *exportAnswer) (narrowed bool) {
 	switch more := !answer.All || answer.Left > 0; {
-	case p.callTime > migrateTimeout:
+	case p.slowestCall > migrateTimeout:
 		narrowed, p.narrowBytes = p.narrowBytes == 0, minPieceBytes
-	case p.callTime-p.fastestCall < quickPiece && more:
+	case p.slowestCall-p.fastestCall < quickPiece && more:
 		if p.narrowBytes *= 2; p.narrowBytes >= pieceBytes {
 			p.narrowBytes = 0
 		}
@@ -93,7 +108,7 @@ func (p *pace) littleIsLeft(answer *exportAnswer) bool {
 	left := answer.Left + answer.Elements
 	if p.narrowBytes > 0 && (p.slowRounds == 0 || !p.roundsAreQuick(answer)) {
 		// left lacks what has changed while the answer was on its way. It counts each KiB as one.
-		return p.callTime <= migrateTimeout && left <= p.narrowBytes>>10
+		return p.slowestCall <= migrateTimeout && left <= p.narrowBytes>>10
 	}
 	return left <= fewKeys<<min(p.slowRounds, fewKeyTimes)
 }

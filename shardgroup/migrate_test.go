@@ -291,11 +291,11 @@ func TestSlotsAreReleasedWhenLittleIsLeft(t *testing.T) {
 // One slow piece does not keep the pieces small on a link that is fast again.
 func TestPiecesGrowAgain(t *testing.T) {
 	t.Parallel()
-	p := &pace{callTime: 2 * migrateTimeout}
+	p := &pace{slowestCall: 2 * migrateTimeout}
 	if first, second := p.fitPieces(&exportAnswer{}), p.fitPieces(&exportAnswer{}); !first || second {
 		t.Errorf("the link turns out to be narrow: %v, and again: %v", first, second)
 	}
-	p.callTime = quickPiece / 2
+	p.slowestCall = quickPiece / 2
 	for _, want := range []int{32 << 10, 64 << 10, 128 << 10, 0, 0} {
 		if p.fitPieces(&exportAnswer{}); p.narrowBytes != want {
 			t.Fatalf("narrowBytes is %d, want %d", p.narrowBytes, want)
