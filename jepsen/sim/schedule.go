@@ -120,12 +120,13 @@ const (
 	KindAmbush  Kind = "ambush"  // a fault waits for the state What, for D at most; see states.go
 
 	// The single faults (single.go). If What is "wipe", the node starts without its data.
-	KindClone   Kind = "clone"   // a copy of Hosts starts, whose network comes up after D
-	KindZones   Kind = "zones"   // Hosts and Peers are two zones of three, cut apart for D
-	KindDistant Kind = "distant" // Hosts come back over links that take D
-	KindCopy    Kind = "copy"    // a copy of Hosts starts with a network that works
-	KindReplace Kind = "replace" // a new machine rejoins as Hosts; D later the old one is back
-	KindMissing Kind = "missing" // Hosts needs a snapshot whose file its master has lost
+	KindClone    Kind = "clone"    // a copy of Hosts starts, whose network comes up after D
+	KindZones    Kind = "zones"    // Hosts and Peers are two zones of three, cut apart for D
+	KindDistant  Kind = "distant"  // Hosts come back over links that take D
+	KindCopy     Kind = "copy"     // a copy of Hosts starts with a network that works
+	KindReplace  Kind = "replace"  // a new machine rejoins as Hosts; D later the old one is back
+	KindMissing  Kind = "missing"  // Hosts needs a snapshot whose file its master has lost
+	KindDisplace Kind = "displace" // another cluster has the address of the master of Hosts
 )
 
 // End is when the last step is over.

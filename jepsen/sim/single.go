@@ -29,8 +29,9 @@ const renewalLimit = time.Minute
 
 // isSingle reports whether a step waits until all other faults are over.
 func (st Step) isSingle() bool {
-	return slices.Contains(
-		[]Kind{KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing}, st.Kind)
+	return slices.Contains([]Kind{
+		KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing, KindDisplace,
+	}, st.Kind)
 }
 
 // singleFaults adds each of them to one schedule in four.
@@ -52,6 +53,7 @@ func (c *chance) singleFaults() {
 	add(KindCopy, c.some(1), nil, 0, wipe())
 	add(KindReplace, c.some(1), nil, []time.Duration{0, c.between(0, 3000)}[c.IntN(2)], "")
 	add(KindMissing, c.some(1), nil, 0, "")
+	add(KindDisplace, c.some(1), nil, 0, "")
 }
 
 // PlaySingleFaults plays them in a cluster that has settled, and lets it settle after each.
@@ -197,6 +199,41 @@ func (n *Nemesis) replace(st Step, h int) string {
 		n.complain("%v", err)
 	} else if n.schedule.Trip <= maxSuccessorTrip {
 		n.checkRefused(old, h)
+	}
+	return "done"
+}
+
+// displace runs a new node at the address of a master, which is down with its replicas. All nodes
+// have to stop naming that address. The clients cannot reach it, since they would remember it.
+func (n *Nemesis) displace(h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	h = n.masterOf(h)
+	shard := slices.DeleteFunc(n.hosts(), func(o int) bool {
+		return !n.atHome(o) || n.masterOf(o) != h
+	})
+	n.kill(shard)
+	for _, member := range shard {
+		defer n.restart(member)
+	}
+	other := n.copyMachine(Step{}, h)
+	other.addr, other.disk = n.c.IP(h), n.c.newDisk()
+	other.args = append(slices.Clone(other.args), "--bind", other.addr)
+	n.c.Net.CutBoth(other.name, clientHost)
+	defer n.c.Net.HealAll()
+	if err := n.c.startOn(other, h); err != nil {
+		n.complain("no node can be started at the address of host %d: %v", h, err)
+		return "failed"
+	}
+	defer other.node.Kill()
+	endpoint := other.addr + " " + strconv.Itoa(clientPort)
+	names := func(peer int) bool {
+		return n.atHome(peer) &&
+			strings.Contains(n.c.Call(peer, "CLUSTER", "SLOTS").Value.String(), endpoint)
+	}
+	if !n.await(singleLimit, func() bool { return !slices.ContainsFunc(n.hosts(), names) }) {
+		n.complain("clients are sent to the address that host %d has lost to another cluster", h)
 	}
 	return "done"
 }

@@ -125,6 +125,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.startCopy(st, h)
 	case KindReplace:
 		return n.replace(st, h)
+	case KindDisplace:
+		return n.displace(h)
 	case KindMissing:
 		return n.loseSnapshot(h)
 	case KindDistant:
