@@ -493,6 +493,19 @@ func TestDisplacedNodeHasNoPort(t *testing.T) {
 	}
 }
 
+// Port 0 is not enough: go-redis replaces it with the port of the node that it has asked.
+func TestDisplacedNodeIsNotOnline(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.populate()
+	before := d.ask("CLUSTER", "SHARDS")
+	d.topology.displaced = nodePartner
+	after := d.ask("CLUSTER", "SHARDS")
+	if strings.Count(after, "online") != strings.Count(before, "online")-1 {
+		t.Errorf("%s\nthen\n%s", before, after)
+	}
+}
+
 func TestErrorTexts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -314,7 +314,8 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 	if v.isMaster(n) {
 		role = "master"
 	}
-	if n.Failed {
+	// Port 0 does not keep go-redis away: it takes the port of the node that it has asked.
+	if n.Failed || slices.Contains(v.displaced, n.ID) {
 		health = "fail"
 	}
 	w.Pair("role", role)
