@@ -492,6 +492,9 @@ func TestNoRedirectionIntoAnotherCluster(t *testing.T) {
 				do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 				await(t, "clients are kept away", answers("CLUSTERDOWN"))
 				c.Kill(0)
+				if Until(5*time.Second, answers("MOVED")) {
+					t.Error("clients are sent there while the other cluster's node restarts")
+				}
 				c.hosts[0].disk = disk
 				back(t, c, 0)
 				await(t, "clients are sent to the master again", answers(c.Addr(0)))

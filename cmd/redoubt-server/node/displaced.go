@@ -72,5 +72,8 @@ func getsClients(m *slotmap.Map, n *slotmap.Node) bool {
 // cluster, but has the keys that the map says it has.
 func (ms *membership) isDisplaced(n *slotmap.Node, cluster string) bool {
 	them, err := ms.askWho(ms.ctx, n.BusAddr())
-	return err == nil && them.Cluster != cluster && (them.Node != n.ID || them.hasLeft(n, cluster))
+	if err != nil { // the other cluster's node may only be slow, or restarting
+		return ms.topology.Displaced(n)
+	}
+	return them.Cluster != cluster && (them.Node != n.ID || them.hasLeft(n, cluster))
 }
