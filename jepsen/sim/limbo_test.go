@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -446,5 +448,47 @@ func TestJoinerIsUpgraded(t *testing.T) {
 		await(t, "the level rises", func() bool {
 			return c.Node(joiner).Map().Level == slotmap.NewestLevel
 		})
+	})
+}
+
+// A join of unknown outcome is over when the cluster that was asked has ended, even if the joiner
+// cannot follow its contact. It does not hold back a cluster that the joiner founds later.
+func TestJoinEndsWithTheCluster(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		byID := slices.SortedFunc(slices.Values(c.allBut()), func(a, b int) int {
+			return cmp.Compare(c.Node(a).Self(), c.Node(b).Self())
+		})
+		contact, joiner, third := byID[0], byID[1], byID[2]
+		restart := func(newest slotmap.Level) {
+			c.Kill(joiner, third)
+			c.hosts[joiner].newest, c.hosts[third].newest = newest, newest
+			back(t, c, joiner, third)
+		}
+		restart(slotmap.LevelFirst)
+		c.Net.Delay(c.Name(contact), c.Name(joiner), 100*time.Millisecond) // longer than a poll
+		if err := c.Node(joiner).BeginMeeting(t.Context(), c.IP(contact), clientPort, 0); err != nil {
+			t.Fatal(err)
+		}
+		together(t, c, 2, contact)
+		id := c.Node(joiner).Self()
+		if len(c.Node(joiner).Map().Nodes()) != 1 {
+			t.Fatal("the answer was not lost: the test shows nothing")
+		}
+		c.Kill(joiner)
+		do(t, c, contact, "CLUSTER", "FORGET", string(id))
+		do(t, c, contact, "CLUSTER", "RESET")
+		do(t, c, contact, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		rises := func(i int) func() bool {
+			return func() bool { return c.Node(i).Map().Level == slotmap.NewestLevel }
+		}
+		await(t, "the contact's level is too high for the joiner", rises(contact))
+		back(t, c, joiner)
+		takesChanges := func() bool { return c.Call(joiner, "CLUSTER", "BUMPEPOCH").Err == nil }
+		await(t, "the join is over", takesChanges)
+		meet(t, c, third, joiner)
+		together(t, c, 2, joiner, third)
+		restart(slotmap.NewestLevel)
+		await(t, "the level rises", rises(joiner))
+		await(t, "the joiner takes changes", takesChanges)
 	})
 }

@@ -427,6 +427,11 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	pending := ms.identity.record().openJoin.JoinCluster
 	// open: an earlier attempt may have added this node to a cluster that still exists.
 	open := pending != "" && !slices.Contains(them.EndedClusters, pending)
+	if !open { // a note that stayed would keep the level, and block changes after the next start
+		if err := ms.identity.noteJoin(openJoin{}); err != nil {
+			return false, err
+		}
+	}
 	defer func() {
 		if !open {
 			ms.topology.allowChanges()
@@ -450,7 +455,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if err := ms.addresses.showHost(ctx, addr); err != nil {
 		return false, err
 	}
-	if levelWillRise(ms.topology.Map(), ms.newest) && !ms.identity.isJoining() {
+	if levelWillRise(ms.topology.Map(), ms.newest) && !open {
 		return false, errors.New("the level is about to rise")
 	}
 	if err := checkJoinLevels(ms.nodeInfo(), them); err != nil {
