@@ -16,8 +16,8 @@ import (
 // a build that does not know the level ends at its start, before it has touched anything.
 //
 // A node can join a cluster whose level its build knows, and is not below that of its own logs. Of
-// two nodes that are alone, the one with the lower level moves. A node keeps its level while it does
-// not know whether a cluster has added it: that cluster cannot rise before the join has ended.
+// two nodes that are alone, the one with the lower level moves. A node keeps its level while it
+// does not know whether a cluster has added it: that cluster cannot rise before the join has ended.
 
 var _ cluster.Levels = (*topology)(nil)
 
