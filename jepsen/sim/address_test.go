@@ -489,6 +489,9 @@ func TestNoRedirectionIntoAnotherCluster(t *testing.T) {
 				c.Kill(down...)
 				c.Wipe(0, true)
 				back(t, c, 0)
+				if Until(5*time.Second, answers("CLUSTERDOWN")) {
+					t.Error("a node without slots is hidden")
+				}
 				do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 				await(t, "clients are kept away", answers("CLUSTERDOWN"))
 				c.Kill(0)

@@ -343,7 +343,13 @@ func (c *Cluster) Isolate(i int) {
 
 // Call runs one command on host i.
 func (c *Cluster) Call(i int, words ...string) client.Reply {
-	conn, err := client.Open(context.Background(), c.Dial, c.Addr(i), 30*time.Second)
+	return c.callFrom(clientHost, i, words...)
+}
+
+// callFrom is Call by a client on the named machine.
+func (c *Cluster) callFrom(machine string, i int, words ...string) client.Reply {
+	addr := net.JoinHostPort(c.IP(i), strconv.Itoa(clientPort))
+	conn, err := client.Open(context.Background(), c.Net.Host(machine).Dial, addr, 30*time.Second)
 	if err != nil {
 		return client.Reply{Outcome: client.Failed, Err: err}
 	}

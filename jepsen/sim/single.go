@@ -227,6 +227,10 @@ func (n *Nemesis) displace(h int) string {
 		return "failed"
 	}
 	defer other.node.Kill()
+	if err := n.c.callFrom(other.name, h, "CLUSTER", "ADDSLOTS", "0").Err; err != nil {
+		n.complain("the node at the address of host %d takes no slot: %v", h, err)
+		return "failed"
+	}
 	endpoint := other.addr + " " + strconv.Itoa(clientPort)
 	names := func(peer int) bool {
 		return n.atHome(peer) &&

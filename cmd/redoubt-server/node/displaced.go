@@ -47,7 +47,7 @@ func (ms *membership) findForeignAddrs() (addrs []string) {
 			continue
 		}
 		wg.Go(func() {
-			if !ms.isDisplaced(n, m.ClusterID) {
+			if !ms.askIfDisplaced(n, m.ClusterID) {
 				return
 			}
 			if !ms.topology.Displaced(n) {
@@ -68,12 +68,14 @@ func getsClients(m *slotmap.Map, n *slotmap.Node) bool {
 	return m.Count(n.Group) > 0 && (!n.Failed || masterOf(m.Group(n.Group)) == n.ID)
 }
 
-// isDisplaced asks who is at a node's address. A node that is still joining names its former
-// cluster, but has the keys that the map says it has.
-func (ms *membership) isDisplaced(n *slotmap.Node, cluster string) bool {
+// askIfDisplaced asks who is at a node's address. A node that is still joining names its former
+// cluster, but has the keys that the map says it has. A cluster without slots serves no keys, and
+// is left in sight: some clients do not start if they cannot connect to every master.
+func (ms *membership) askIfDisplaced(n *slotmap.Node, cluster string) bool {
 	them, err := ms.askWho(ms.ctx, n.BusAddr())
 	if err != nil { // the other cluster's node may only be slow, or restarting
 		return ms.topology.Displaced(n)
 	}
-	return them.Cluster != cluster && (them.Node != n.ID || them.hasLeft(n, cluster))
+	joining := them.Node == n.ID && !them.hasLeft(n, cluster)
+	return them.Cluster != cluster && !joining && !them.NoSlots
 }

@@ -83,6 +83,7 @@ type nodeInfo struct {
 	Newest         slotmap.Level  `json:"newest,omitempty"` // highest level that its build knows
 	Open           bool           `json:"open,omitempty"`   // its default user needs no password
 	Run            string         `json:"run,omitempty"`    // names the process
+	NoSlots        bool           `json:"empty,omitempty"`  // its cluster has none; only for askWho
 
 	// These are for checkMove. Older builds leave them out.
 	Incarnation string `json:"incarnation,omitempty"`
@@ -729,6 +730,7 @@ func (ms *membership) serveWho(context.Context, bus.Identity, []byte) ([]byte, e
 	h := ms.nodeInfo()
 	return json.Marshal(nodeInfo{
 		Cluster: h.Cluster, Node: h.Node, FormerIDs: h.FormerIDs, AbandonedJoins: h.AbandonedJoins,
+		NoSlots: ms.topology.Map().Assigned() == 0,
 	})
 }
 

@@ -473,36 +473,26 @@ func TestRole(t *testing.T) {
 	d.wantRole("*5|$5|slave|$8|10.0.0.2|:7002|$4|sync|:12|")
 }
 
-// No reply names the port of a node whose address another cluster has.
-func TestDisplacedNodeHasNoPort(t *testing.T) {
+// The replies by which clients route do not lead to a node whose address another cluster has.
+func TestDisplacedNodeIsHidden(t *testing.T) {
 	t.Parallel()
-	for command, changes := range map[string][]string{
-		"SLOTS":  {":7002", ":0"},
-		"SHARDS": {":7002", ":0"},
-		"NODES":  {"10.0.0.2:7002@17002 slave ", "10.0.0.2:0@17002 slave,noaddr "},
+	for _, c := range []struct{ command, before, after string }{
+		{"SLOTS", "|10.0.0.2|:7002|", "|?|:0|"},
+		{"SHARDS", "|port|:7002|", "|port|:0|"},
+		{"SHARDS", "|online|", "|fail|"},
+		{"NODES", "10.0.0.2:7002@17002 slave ", "10.0.0.2:0@17002 slave,noaddr "},
 	} {
 		d := newDesk(t)
 		d.populate()
-		before := d.ask("CLUSTER", command)
+		before := d.ask("CLUSTER", c.command)
 		d.topology.displaced = nodePartner
-		after := d.ask("CLUSTER", command)
-		if !strings.Contains(before, changes[0]) || strings.Contains(after, changes[0]) ||
-			strings.Count(after, changes[1]) <= strings.Count(before, changes[1]) {
-			t.Errorf("%s:\n%s\nthen\n%s", command, before, after)
+		after := d.ask("CLUSTER", c.command)
+		gained := func(text string) int {
+			return strings.Count(after, text) - strings.Count(before, text)
 		}
-	}
-}
-
-// Port 0 is not enough: go-redis replaces it with the port of the node that it has asked.
-func TestDisplacedNodeIsNotOnline(t *testing.T) {
-	t.Parallel()
-	d := newDesk(t)
-	d.populate()
-	before := d.ask("CLUSTER", "SHARDS")
-	d.topology.displaced = nodePartner
-	after := d.ask("CLUSTER", "SHARDS")
-	if strings.Count(after, "online") != strings.Count(before, "online")-1 {
-		t.Errorf("%s\nthen\n%s", before, after)
+		if gained(c.before) >= 0 || gained(c.after) != -gained(c.before) {
+			t.Errorf("%s: %s does not become %s:\n%s", c.command, c.before, c.after, after)
+		}
 	}
 }
 

@@ -99,7 +99,7 @@ func (v *view) nodeFlags(n *slotmap.Node) string {
 	if n.Failed {
 		flags = append(flags, "fail")
 	}
-	if slices.Contains(v.displaced, n.ID) {
+	if v.isDisplaced(n) {
 		flags = append(flags, "noaddr")
 	}
 	return strings.Join(flags, ",")
@@ -218,9 +218,12 @@ func (v *view) serving(g *slotmap.Group) []*slotmap.Node {
 
 func (v *view) writeSlotNode(w *resp.Writer, n *slotmap.Node) {
 	w.Array(4)
-	if v.endpoints == endpointUnknown {
+	switch {
+	case v.isDisplaced(n):
+		w.BulkString(unknownHost)
+	case v.endpoints == endpointUnknown:
 		w.Null()
-	} else {
+	default:
 		w.BulkString(Endpoint(n, v.endpoints))
 	}
 	w.Int(int64(v.port(n)))
@@ -314,8 +317,7 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 	if v.isMaster(n) {
 		role = "master"
 	}
-	// Port 0 does not keep go-redis away: it takes the port of the node that it has asked.
-	if n.Failed || slices.Contains(v.displaced, n.ID) {
+	if n.Failed || v.isDisplaced(n) {
 		health = "fail"
 	}
 	w.Pair("role", role)

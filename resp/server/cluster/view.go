@@ -119,10 +119,13 @@ func (v *view) port(n *slotmap.Node) int {
 	return v.unlessDisplaced(n, plain)
 }
 
+func (v *view) isDisplaced(n *slotmap.Node) bool { return slices.Contains(v.displaced, n.ID) }
+
 // unlessDisplaced returns a port of a node, or 0 if it would lead into another cluster. The host is
-// still shown: some clients cannot parse an empty one, and would then not reach any shard.
+// not made empty, as in Redis: some clients cannot parse that, and would then not reach any shard.
+// go-redis replaces 0 with the port that it has asked, so SLOTS and SHARDS have to say more.
 func (v *view) unlessDisplaced(n *slotmap.Node, port int) int {
-	if slices.Contains(v.displaced, n.ID) {
+	if v.isDisplaced(n) {
 		return 0
 	}
 	return port
@@ -203,13 +206,16 @@ func Incomplete(m *slotmap.Map, cfg *config.Cluster) bool {
 	return cfg.RequireFullCoverage && m.State() != slotmap.StateOK
 }
 
+// unknownHost is the endpoint of a node to which clients cannot connect.
+const unknownHost = "?"
+
 // Endpoint is the host of a node that clients are told. Empty means: the one the client is
 // connected to.
 func Endpoint(n *slotmap.Node, endpointType string) string {
 	switch endpointType {
 	case endpointHostname:
 		if n.Hostname == "" {
-			return "?"
+			return unknownHost
 		}
 		return n.Hostname
 	case endpointUnknown:
