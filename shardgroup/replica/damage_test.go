@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -25,8 +24,8 @@ var errRotten = errors.New("the checksum does not match")
 type rotten struct {
 	raft.SnapshotStore
 	raft.LogStore
+	persistence.SnapshotFaults
 	snapshot    atomic.Pointer[string]
-	missing     atomic.Pointer[string] // the id of a snapshot that is not listed
 	description atomic.Pointer[string] // of one for which List fails while it is the newest
 	entry       atomic.Uint64
 	opened      atomic.Int64 // how often a snapshot was opened
@@ -37,6 +36,7 @@ type rotten struct {
 func rot(m *member) *rotten {
 	m.open()
 	r := &rotten{SnapshotStore: m.store.Snapshots, LogStore: m.store.Log}
+	m.disk.SetSnapshotFaults("", &r.SnapshotFaults)
 	m.store = &persistence.GroupStore{Log: rottenLog{r}, Stable: m.store.Stable, Snapshots: r,
 		Close: m.store.Close}
 	return r
@@ -75,10 +75,7 @@ func (r *rotten) List() ([]*raft.SnapshotMeta, error) {
 	if bad := r.description.Load(); bad != nil && len(list) > 0 && *bad == list[0].ID {
 		return nil, syscall.EIO
 	}
-	return slices.DeleteFunc(list, func(m *raft.SnapshotMeta) bool {
-		missing := r.missing.Load()
-		return missing != nil && *missing == m.ID
-	}), err
+	return list, err
 }
 
 type failing struct{}
@@ -88,7 +85,7 @@ func (failing) Read([]byte) (int, error) { return 0, errRotten }
 // A leader whose snapshot on disk is damaged replaces it, and brings a member up to date that
 // needs one. The member takes nothing of the damaged one.
 func TestDamagedSnapshotIsReplaced(t *testing.T) {
-	replaceSnapshot(t, 1, func(disk *rotten, id string) { disk.snapshot.Store(&id) })
+	replaceSnapshot(t, 1, func(disk *rotten, s *raft.SnapshotMeta) { disk.snapshot.Store(&s.ID) })
 }
 
 // The store does not list a snapshot whose file is missing or too short, so no read fails. The
@@ -96,7 +93,9 @@ func TestDamagedSnapshotIsReplaced(t *testing.T) {
 func TestMissingSnapshotIsReplaced(t *testing.T) {
 	for name, snapshots := range map[string]int{"the only one": 1, "the newer one": 2} {
 		t.Run(name, func(t *testing.T) {
-			replaceSnapshot(t, snapshots, func(disk *rotten, id string) { disk.missing.Store(&id) })
+			replaceSnapshot(t, snapshots, func(disk *rotten, s *raft.SnapshotMeta) {
+				disk.Missing.Store(s.Index)
+			})
 		})
 	}
 }
@@ -104,10 +103,10 @@ func TestMissingSnapshotIsReplaced(t *testing.T) {
 // Until a missing snapshot is replaced, the leader pauses between its attempts with the older one.
 func TestOlderSnapshotIsSentWithPauses(t *testing.T) {
 	var slow *rotten
-	replaceSnapshot(t, 2, func(disk *rotten, id string) {
+	replaceSnapshot(t, 2, func(disk *rotten, s *raft.SnapshotMeta) {
 		slow = disk
 		disk.createTime.Store(int64(time.Second))
-		disk.missing.Store(&id)
+		disk.Missing.Store(s.Index)
 	})
 	if n := slow.opened.Load(); n > 20 {
 		t.Errorf("snapshots were opened %d times", n)
@@ -116,7 +115,7 @@ func TestOlderSnapshotIsSentWithPauses(t *testing.T) {
 
 // The store lists nothing while the description of its newest snapshot cannot be read.
 func TestUnlistableSnapshotIsReplaced(t *testing.T) {
-	replaceSnapshot(t, 1, func(disk *rotten, id string) { disk.description.Store(&id) })
+	replaceSnapshot(t, 1, func(disk *rotten, s *raft.SnapshotMeta) { disk.description.Store(&s.ID) })
 }
 
 // The library looks for the snapshot again at each new entry, until another one is written.
@@ -138,7 +137,7 @@ func TestDamagedSnapshotIsLoggedOnce(t *testing.T) {
 
 // replaceSnapshot lets a leader take some snapshots, damages the newest, and starts a member that
 // needs it.
-func replaceSnapshot(t *testing.T, snapshots int, damage func(disk *rotten, id string)) {
+func replaceSnapshot(t *testing.T, snapshots int, damage func(disk *rotten, s *raft.SnapshotMeta)) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
 		late := g.others(l)[0]
@@ -164,7 +163,7 @@ func replaceSnapshot(t *testing.T, snapshots int, damage func(disk *rotten, id s
 		if err != nil || len(list) == 0 {
 			t.Fatal(list, err)
 		}
-		damage(disk, list[0].ID)
+		damage(disk, list[0])
 		late.restart()
 		g.converge()
 		if late.fsm.restore == 0 {
