@@ -82,6 +82,13 @@ func (l *link) FollowProgress(limit func() time.Duration) {
 	}
 }
 
+// Unacknowledged reports whether sent bytes have yet to reach the peer's machine. It returns false
+// if the network does not report that.
+func (l *link) Unacknowledged() bool {
+	c, ok := l.Conn.(interface{ Unacknowledged() bool })
+	return ok && c.Unacknowledged()
+}
+
 // progressConn is a connection that knows when written bytes last reached the peer's machine.
 type progressConn interface {
 	net.Conn

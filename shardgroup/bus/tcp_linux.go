@@ -112,15 +112,37 @@ func (c *tcpConn) Write(b []byte) (written int, err error) {
 // WriteProgress returns when the kernel last sent data or got an acknowledgement, whichever was
 // earlier; zero if it does not say. Neither is enough alone: data is repeated over a dead link, and
 // the machine of a stopped process acknowledges probes.
-func (c *tcpConn) WriteProgress() (at time.Time) {
+func (c *tcpConn) WriteProgress() time.Time {
+	info := c.info()
+	if info == nil {
+		return time.Time{}
+	}
+	ms := max(info.Last_data_sent, info.Last_ack_recv)
+	return time.Now().Add(-time.Duration(ms) * time.Millisecond)
+}
+
+// Unacknowledged reports whether the peer's machine has yet to acknowledge written bytes.
+// Bytes that wait because the peer does not read do not count.
+func (c *tcpConn) Unacknowledged() bool {
+	info := c.info()
+	return info != nil && (info.Unacked > 0 || cannotSend(info))
+}
+
+// cannotSend reports whether bytes wait although the peer has room for them. A packet that this
+// machine drops itself, as at a container's link with a wrong MTU, does not count as sent.
+func cannotSend(info *unix.TCPInfo) bool {
+	return info.Notsent_bytes > 0 && info.Snd_wnd >= info.Snd_mss
+}
+
+// info returns the kernel's state of the connection, or nil.
+func (c *tcpConn) info() (info *unix.TCPInfo) {
 	_ = c.raw.Control(func(fd uintptr) {
-		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		if err == nil && info.Bytes_acked > 0 { // an emulated kernel may leave the fields at zero
-			ms := max(info.Last_data_sent, info.Last_ack_recv)
-			at = time.Now().Add(-time.Duration(ms) * time.Millisecond)
+		got, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		if err == nil && got.Bytes_acked > 0 { // an emulated kernel may leave the fields at zero
+			info = got
 		}
 	})
-	return at
+	return info
 }
 
 // failed wraps err as package net would.

@@ -8,6 +8,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // tcpPair is the two ends of a connection of TCPNetwork.
@@ -70,10 +72,59 @@ func TestTCPConn(t *testing.T) {
 	}
 }
 
-// The kernel reports progress, and none while the peer does not read, so the Write times out.
+// kernelInfo reads TCP_INFO without the code under test. It is empty if the kernel refuses.
+func kernelInfo(c *tcpConn) (info unix.TCPInfo) {
+	_ = c.raw.Control(func(fd uintptr) {
+		if got, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			info = *got
+		}
+	})
+	return info
+}
+
+// reportingPair is a tcpPair of which the kernel reports progress, or skips the test.
+func reportingPair(t *testing.T) (a, b *tcpConn) {
+	t.Helper()
+	x, y := tcpPair(t)
+	for _, way := range [][2]net.Conn{{x, y}, {y, x}} { // the answer acknowledges the first byte
+		if _, err := way[0].Write([]byte("x")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := way[1].Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if a, b = x.(*tcpConn), y.(*tcpConn); kernelInfo(a).Bytes_acked == 0 {
+		t.Skip("this kernel leaves TCP_INFO empty, as emulated ones do")
+	}
+	return a, b
+}
+
+// expectNoProgress waits until one of the kernel's two times is well before the other. The later
+// one must not count as progress. ages returns them as milliseconds ago.
+func expectNoProgress(t *testing.T, c *tcpConn, ages func(unix.TCPInfo) (older, newer uint32)) {
+	t.Helper()
+	const gap = 100 // ms; far more than a tick of the kernel
+	apart := false
+	for began := time.Now(); time.Since(began) < 20*time.Second; time.Sleep(time.Millisecond) {
+		asked := time.Now()
+		older, newer := ages(kernelInfo(c))
+		limit := asked.Add(-time.Duration(newer+gap/2) * time.Millisecond)
+		if apart = older > newer+gap; apart && c.WriteProgress().Before(limit) {
+			return
+		}
+	}
+	if !apart { // a receiver without memory drops data, and answers each repetition
+		t.Skipf("the kernel's two times stay together: %+v", kernelInfo(c))
+	}
+	t.Errorf("progress %v ago with %+v", time.Since(c.WriteProgress()), kernelInfo(c))
+}
+
+// The kernel reports progress, and none while the peer does not read, so the Write times out. The
+// answers to the kernel's probes are no progress, and no packet is lost.
 func TestTCPWriteProgress(t *testing.T) {
-	a, _ := tcpPair(t)
-	c := &patientConn{a.(progressConn), func() time.Duration { return 50 * time.Millisecond }}
+	a, _ := reportingPair(t)
+	c := &patientConn{a, func() time.Duration { return 50 * time.Millisecond }}
 	began := time.Now()
 	_, err := c.Write([]byte("x"))
 	for _ = c.SetWriteDeadline(began); err == nil; {
@@ -84,6 +135,47 @@ func TestTCPWriteProgress(t *testing.T) {
 	}
 	if at := c.WriteProgress(); at.Before(began.Add(-time.Second)) { // the kernel counts in ticks
 		t.Errorf("the last progress was at %v", at)
+	}
+	expectNoProgress(t, a, func(i unix.TCPInfo) (uint32, uint32) {
+		return i.Last_data_sent, i.Last_ack_recv
+	})
+	if a.Unacknowledged() {
+		t.Error("bytes that wait for the reader count as unacknowledged")
+	}
+}
+
+// Packets that are lost stay unacknowledged, and sending them again is no progress.
+func TestTCPLostPackets(t *testing.T) {
+	a, b := reportingPair(t)
+	dropAll := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	var err error
+	_ = b.raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &dropAll)
+	})
+	if err != nil {
+		t.Skipf("this kernel attaches no filter to a socket: %v", err)
+	}
+	if _, err := a.Write([]byte("x")); err != nil {
+		t.Fatal(err)
+	}
+	expectNoProgress(t, a, func(i unix.TCPInfo) (uint32, uint32) {
+		return i.Last_ack_recv, i.Last_data_sent
+	})
+	if !a.Unacknowledged() {
+		t.Error("a lost packet counts as acknowledged")
+	}
+}
+
+// Only a privileged test could have the kernel drop its own packets.
+func TestCannotSend(t *testing.T) {
+	for info, want := range map[unix.TCPInfo]bool{
+		{Snd_mss: 1448, Snd_wnd: 64000, Notsent_bytes: 2000}: true,
+		{Snd_mss: 1448, Snd_wnd: 100, Notsent_bytes: 2000}:   false,
+		{Snd_mss: 1448, Snd_wnd: 64000}:                      false,
+	} {
+		if cannotSend(&info) != want {
+			t.Errorf("%d bytes, a window of %d: want %v", info.Notsent_bytes, info.Snd_wnd, want)
+		}
 	}
 }
 

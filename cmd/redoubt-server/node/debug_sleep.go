@@ -96,7 +96,13 @@ func (c sleepingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// WriteProgress passes on the method that the bus looks for in a connection.
+// Unacknowledged passes on a method that the bus looks for in a connection.
+func (c sleepingConn) Unacknowledged() bool {
+	u, ok := c.Conn.(interface{ Unacknowledged() bool })
+	return ok && u.Unacknowledged()
+}
+
+// WriteProgress passes on a method that the bus looks for in a connection.
 func (c sleepingConn) WriteProgress() time.Time {
 	if p, ok := c.Conn.(interface{ WriteProgress() time.Time }); ok {
 		return p.WriteProgress()

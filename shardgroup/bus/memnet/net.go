@@ -35,6 +35,7 @@ type path struct {
 	delay time.Duration
 	rate  int     // bytes a second of each connection; 0: any
 	loss  float64 // the fraction of packets that are lost
+	mtu   int     // longer writes do not arrive; 0: any
 }
 
 // resendAfter is how long TCP waits before it sends a lost packet again. Each further attempt waits
@@ -172,6 +173,15 @@ func (n *Net) Lose(from, to string, share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.path(from, to).loss = share
+}
+
+// LoseLarge loses every write of more than mtu bytes from one host to another, as a wrong MTU does.
+// Such a write holds up its connection until a call with 0 ends the fault.
+func (n *Net) LoseLarge(from, to string, mtu int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.path(from, to).mtu = mtu
+	n.wake()
 }
 
 // Reset breaks every connection between two hosts, in both directions and at

@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -40,10 +41,11 @@ type side struct {
 
 // segment is one write of the other end, or its close, or its reset.
 type segment struct {
-	data []byte
-	due  time.Time // when it arrives, unless the link is cut by then
-	fin  bool
-	err  error
+	data  []byte
+	due   time.Time // when it arrives, unless the link is cut by then
+	large bool      // it has exceeded the path's mtu
+	fin   bool
+	err   error
 }
 
 var _ net.Conn = (*pipe)(nil)
@@ -54,6 +56,9 @@ func (p *pipe) RemoteAddr() net.Addr { return p.other.addr }
 // arrived reports whether a segment of this connection is here, and if not, when
 // it may be (zero: only after a heal).
 func (p *pipe) arrived(s segment) (bool, time.Time) {
+	if s.large && p.in.mtu > 0 {
+		return false, time.Time{}
+	}
 	if p.in.cut {
 		return !s.due.After(p.in.cutAt), time.Time{}
 	}
@@ -164,9 +169,20 @@ func (p *pipe) WriteProgress() time.Time {
 	return at
 }
 
+// Unacknowledged reports whether bytes of this end have yet to arrive.
+func (p *pipe) Unacknowledged() bool {
+	p.net.mu.Lock()
+	defer p.net.mu.Unlock()
+	return !p.net.hidden && slices.ContainsFunc(p.other.inbox, func(s segment) bool {
+		here, _ := p.other.arrived(s)
+		return !here
+	})
+}
+
 // push puts a segment on its way to the other end.
 func (p *pipe) push(s segment) {
 	o := p.other
+	s.large = p.out.mtu > 0 && len(s.data) > p.out.mtu
 	s.due = time.Now().Add(p.out.trip())
 	if k := len(o.inbox); k > 0 && s.due.Before(o.inbox[k-1].due) {
 		s.due = o.inbox[k-1].due // segments arrive in order
