@@ -82,6 +82,29 @@ func TestFailoverBehindACutLink(t *testing.T) {
 	})
 }
 
+// A master's large packets are lost, in one direction or both. Its replica takes over.
+func TestMasterWithAWrongMTUIsReplaced(t *testing.T) {
+	for _, both := range []bool{false, true} {
+		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+			s, long := shardWithoutMetaLeader(t, c), strings.Repeat("x", 20_000)
+			setMTU := func(mtu int) {
+				for _, h := range c.allBut(s.master) {
+					c.Net.LoseLarge(c.Name(s.master), c.Name(h), mtu)
+					if both {
+						c.Net.LoseLarge(c.Name(h), c.Name(s.master), mtu)
+					}
+				}
+			}
+			setMTU(1400)
+			defer setMTU(0)
+			refused(t, c, s.master, "INDETERMINATE", "SET", keyOf(s.slot), long)
+			await(t, "the replica takes over", func() bool { return c.Master(s.slot) == s.replica })
+			do(t, c, s.replica, "SET", keyOf(s.slot), long)
+			refused(t, c, s.master, "MOVED", "GET", keyOf(s.slot))
+		})
+	}
+}
+
 // A replica cannot reach its master, which serves with its witness. It sends clients there, readers
 // too, until the master is marked as failed.
 func TestReplicaBehindACutLinkRedirects(t *testing.T) {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"math"
 	"math/rand/v2"
 	"sync"
@@ -30,6 +31,13 @@ import (
 //
 // A leader can also hand over, without a time-out (transfer.go). The reasons are in docs/adr/0012
 // and 0014, and for transfers in 0059.
+//
+// A network may lose all large packets, as with a wrong MTU. Then heartbeats pass, and prevent an
+// election, but nothing is committed. The leader cannot hand over, since no successor gets its log.
+// So it resigns (noteAttempt): it is mute, as with a disk that hangs, until it hears another
+// leader. As a candidate it would win again, with the longest log. To the others this is a leader
+// that has died, so leases need no further rule. Only packets that stay unacknowledged count, not
+// the lack of commits: another leader would be no help against narrow links or slow followers.
 
 // watchLeader makes this member a candidate when its leader has been silent for candidacyTimeout
 // and a random time more, or at once when campaign is called. The library's own timer would fire
@@ -241,6 +249,79 @@ func (r *Replica) candidateStatus(id string) candidateStatus {
 func (r *Replica) eligible(req *raft.RequestPreVoteRequest) bool {
 	theirs := Entry{Index: req.LastLogIndex, Term: req.LastLogTerm}
 	return !theirs.Before(r.Last())
+}
+
+// The times of a resignation, in election times.
+const (
+	minLossFactor    = 10   // for so long entries are lost before a leader resigns
+	maxLossFactor    = 160  // the same for one that has resigned again and again
+	lossMemoryFactor = 1200 // after so long an earlier resignation does not count any more
+	resignedFactor   = 10   // the others have so long to elect a leader
+)
+
+// lossError is the failure of a request whose packets the network has lost.
+type lossError struct {
+	error
+	loss time.Duration // for about so long
+}
+
+func (e lossError) Unwrap() error { return e.error }
+
+// resignation is when a leader has resigned, and what its lossLimit was.
+type resignation struct {
+	at    time.Time
+	limit time.Duration
+}
+
+// noteAttempt takes the result of an attempt to send entries, and resigns if that is due.
+func (r *Replica) noteAttempt(peer string, term uint64, err error) {
+	failure, lost := errors.AsType[lossError](err)
+	r.evidence.noteLoss(peer, term, failure.loss)
+	last := r.resignation.Load()
+	if !lost || !r.leadsPeer(term, peer) {
+		return
+	}
+	next := &resignation{time.Now(), r.lossLimit(last)}
+	if r.blocksGroup(term, next.limit) && r.resignation.CompareAndSwap(last, next) {
+		r.log.Warn("giving up leadership: heartbeats arrive, but entries are lost; check the MTU",
+			"member", r.options.ID, "term", term)
+	}
+}
+
+// lossLimit returns for how long entries may be lost. It doubles with each resignation: all members
+// may have the same fault, and each election interrupts the reads.
+func (r *Replica) lossLimit(last *resignation) time.Duration {
+	election := r.options.election()
+	if last == nil || time.Since(last.at) > lossMemoryFactor*election {
+		return minLossFactor * election
+	}
+	return min(2*last.limit, maxLossFactor*election)
+}
+
+// blocksGroup reports whether this leader's entries have reached no majority for limit, while the
+// voters that answer it are a majority without it. If they are none, it can at least serve reads.
+func (r *Replica) blocksGroup(term uint64, limit time.Duration) bool {
+	c, answering, reached := r.Configuration(), 0, 0
+	for _, s := range c.Servers {
+		switch peer := r.evidence.contact(s.ID, term); {
+		case !s.Voter:
+		case s.ID == r.options.ID:
+			reached++
+		case time.Since(peer.answered) < r.options.election():
+			answering++
+			if peer.loss < limit {
+				reached++
+			}
+		}
+	}
+	return 2*reached <= c.Voters() && 2*answering > c.Voters()
+}
+
+// resigned reports whether this member has resigned lately, and has heard no leader since.
+func (r *Replica) resigned() bool {
+	last := r.resignation.Load()
+	return last != nil &&
+		time.Since(last.at) < min(resignedFactor*r.options.election(), r.filter.silence())
 }
 
 // LeaderChange says that this member began or ceased to lead.

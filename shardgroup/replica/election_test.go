@@ -2,6 +2,9 @@ package replica
 
 import (
 	"fmt"
+	"os"
+	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -400,4 +403,115 @@ func TestElectionOnTheSlowestDisks(t *testing.T) {
 			}
 		}
 	})
+}
+
+// loseLarge loses the large packets from a member to some others.
+func (g *trio) loseLarge(from *member, to ...*member) {
+	for _, m := range to {
+		g.net.LoseLarge(from.name, m.name, 1000)
+	}
+}
+
+// A leader whose entries reach no majority gives way, though its heartbeats pass and its log is the
+// longest.
+func TestLeaderThatLosesEntriesResigns(t *testing.T) {
+	for _, names := range []string{"a b c", "a b c d e"} {
+		for _, size := range []int{2000, longRequest, 2 * writeBytes} {
+			inBubble(t, names, func(t *testing.T, g *trio) {
+				l := g.leader()
+				g.loseLarge(l, g.others(l)[:len(g.members)/2+1]...)
+				l.Propose(make([]byte, size))
+				g.mustPut(g.leader(l), strings.Repeat("x", size))
+				g.converge()
+			})
+		}
+	}
+}
+
+// A leader stays if no other one could be elected, or would do better.
+func TestLeaderDoesNotResignInVain(t *testing.T) {
+	narrow := func(g *trio, l *member) {
+		for _, m := range g.others(l) {
+			g.net.Narrow(l.name, m.name, 1<<10)
+		}
+	}
+	for name, fault := range map[string]func(g *trio, l *member){
+		"one peer gets the entries": func(g *trio, l *member) { g.loseLarge(l, g.others(l)[0]) },
+		"one peer is down": func(g *trio, l *member) {
+			g.others(l)[0].shutdown()
+			g.loseLarge(l, g.others(l)...)
+		},
+		"narrow links":                narrow,
+		"narrow links behind a proxy": func(g *trio, l *member) { narrow(g, l); g.net.HideProgress() },
+		"slow disks": func(g *trio, l *member) {
+			for _, m := range g.others(l) {
+				m.shutdown()
+				m.options.DiskStall = time.Hour // it goes on answering heartbeats
+				m.restart()
+				g.mustPut(l, m.name)
+				g.converge()
+			}
+			end := time.Now().Add(20 * time.Second)
+			for _, m := range g.others(l) {
+				m.disk.SetFault(func(_, _ string) error {
+					time.Sleep(time.Until(end)) // virtual: a slow disk
+					return nil
+				})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "a b c", func(t *testing.T, g *trio) {
+				l := g.leader()
+				fault(g, l)
+				l.Propose(make([]byte, 32<<10))
+				time.Sleep(20 * time.Second) // more than twice what a resignation takes
+				if l.resignation.Load() != nil {
+					t.Error("the leader has resigned")
+				}
+			})
+		})
+	}
+}
+
+// If all members lose large packets, and each leader gets a long entry, elections become rare.
+func TestResignationsBecomeRare(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		for _, m := range g.members {
+			g.loseLarge(m, g.others(m)...)
+		}
+		for leaders := 1; leaders <= 3*len(g.members); leaders++ {
+			l := g.leader()
+			g.mustPut(l, fmt.Sprint(leaders))
+			l.Propose(make([]byte, 2000))
+			began := time.Now()
+			g.eventually("it resigns", func() bool { return !l.IsLeader() })
+			if time.Since(began) > 20*time.Second {
+				return
+			}
+		}
+		t.Error("no leader has stayed for 20 s")
+	})
+}
+
+// If the others elect nobody, a leader that has resigned is a candidate again.
+func TestResignationEnds(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		others := g.others(l)
+		g.net.CutBoth(others[0].name, others[1].name)
+		g.loseLarge(l, others...)
+		l.Propose(make([]byte, 2000))
+		g.eventually("it steps down", l.isCandidate)
+		g.eventually("it is elected again", l.IsLeader)
+		g.net.LoseLarge(l.name, others[0].name, 0)
+		g.mustPut(g.leader(), "after")
+	})
+}
+
+// A kernel that has given up a connection no longer shows what was unacknowledged.
+func TestKernelTimeoutCountsAsLoss(t *testing.T) {
+	if c := new(entryConn); !c.lost(os.NewSyscallError("read", syscall.ETIMEDOUT)) {
+		t.Error("it does not count")
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -143,6 +144,15 @@ func (t *transport) dialEntries(peer string) (*entryConn, error) {
 // reached the peer. Those of the bus can.
 type patientConn interface {
 	FollowProgress(limit func() time.Duration)
+	Unacknowledged() bool
+}
+
+// lost reports whether a request has failed with err because the network has lost its packets. If
+// the peer is only slow to answer, its machine has acknowledged them. With a long deadline the
+// kernel may give up first.
+func (c *entryConn) lost(err error) bool {
+	p, ok := c.Conn.(patientConn)
+	return errors.Is(err, syscall.ETIMEDOUT) || ok && p.Unacknowledged()
 }
 
 // Close closes the connection.
@@ -281,9 +291,13 @@ func (t *transport) exchange(
 		return err
 	}
 	extensions, bytes, began := &t.streams.extensions, requestBytes(req), time.Now()
-	refused, err := c.ask(req, resp, extensions.of(string(target), bytes))
+	extra := extensions.of(string(target), bytes)
+	refused, err := c.ask(req, resp, extra)
 	extensions.note(string(target), bytes, time.Since(began), err)
 	if err != nil {
+		if c.lost(err) { // a request that took longer than its limit was arriving at first
+			err = lossError{err, min(time.Since(began), c.limit+extra)}
+		}
 		_ = c.Close()
 		t.entryConns.discard(string(target))
 		return err

@@ -149,7 +149,7 @@ type memberView interface {
 	campaign()
 	// connectToVoters connects to the other voters, and calls done then. It does not wait.
 	connectToVoters(done func())
-	// mute returns an error while this member has failed or its disk stalls.
+	// mute returns an error while this member has failed or resigned, or its disk stalls.
 	mute() error
 }
 

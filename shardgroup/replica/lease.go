@@ -167,7 +167,8 @@ type contact struct {
 	entries    int       // the most entries in such a request
 	caughtUpAt time.Time // the start of the latest one that gave it all that was committed
 
-	unreachable bool // see Peer.Unreachable
+	unreachable bool          // see Peer.Unreachable
+	loss        time.Duration // for how long the network has been losing the entries for it
 }
 
 // confirmed is the latest moment at which a majority is known to have followed this leader.
@@ -230,6 +231,18 @@ func (e *evidence) noteUnreachable(peer string, term uint64) {
 	defer e.mu.Unlock()
 	if c, ok := e.peers[peer]; ok && term == e.term {
 		c.unreachable = true
+		e.peers[peer] = c
+	}
+}
+
+// noteLoss adds to contact.loss of a peer; 0 resets it.
+func (e *evidence) noteLoss(peer string, term uint64, loss time.Duration) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if c, ok := e.peers[peer]; ok && term == e.term {
+		if c.loss += loss; loss == 0 {
+			c.loss = 0
+		}
 		e.peers[peer] = c
 	}
 }

@@ -92,6 +92,8 @@ type Replica struct {
 	past        atomic.Uint64     // the last index for IsPast
 	newcomer    atomic.Bool       // this member does not vote yet: members.go
 	commits     leaderCommits     // that a newcomer has heard; the filter's goroutine uses it
+
+	resignation atomic.Pointer[resignation] // the latest one, or nil
 }
 
 // Start opens the member and lets it take part.
@@ -230,6 +232,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		transfer:        &r.transfer,
 		awaitsSuccessor: r.awaitsSuccessor,
 		spawn:           r.spawn,
+		noteAttempt:     r.noteAttempt,
 		noteCandidacy:   r.candidacies.note,
 		elected:         r.staysElected,
 		leads:           r.leadsPeer,
@@ -293,7 +296,7 @@ func (r *Replica) Failed() <-chan error { return r.failure }
 // mute returns an error if this member must not act as leader or candidate. It goes by stores.over,
 // since from then on reads of the log find empty entries: failed is not set during Shutdown.
 func (r *Replica) mute() error {
-	if !r.started.Load() || r.stores.over.Load() || r.Stalled() {
+	if !r.started.Load() || r.stores.over.Load() || r.Stalled() || r.resigned() {
 		return errMuted
 	}
 	return nil

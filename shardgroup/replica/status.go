@@ -11,7 +11,8 @@ import (
 // What a member knows of itself and of its group: who leads, who belongs to it, and how far the log
 // is stored, committed and applied, here and on the others. Nothing here sends a message.
 
-// LeadingTerm is the term this member leads in, if it leads and has neither failed nor stalled.
+// LeadingTerm is the term this member leads in, if it leads and has not failed, stalled or
+// resigned.
 func (r *Replica) LeadingTerm() (term uint64, ok bool) {
 	if r.ctx.Err() != nil || r.mute() != nil {
 		return 0, false

@@ -18,6 +18,7 @@ import (
 // AppendEntries (entries.go). transport wraps each kind of request:
 //
 //   - A member whose log has failed or is stalled sends nothing as leader or candidate (mute).
+//     Nor does one that has just resigned (election.go).
 //   - An AppendEntries is repeated until it arrives or the leadership ends. Its success is
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
@@ -30,7 +31,7 @@ import (
 
 // Errors of requests that this member does not send.
 var (
-	errMuted     = errors.New("this member does not act as leader: its log is stalled or has failed")
+	errMuted     = errors.New("this member does not act as leader: it has stalled, failed or resigned")
 	errSuspended = errors.New("this member has promised not to vote yet")
 	errNoData    = errors.New("a witness sends no snapshot to another witness")
 )
@@ -50,6 +51,7 @@ type transport struct {
 	transfer        *transferState
 	awaitsSuccessor func() bool
 	spawn           func(func())
+	noteAttempt     func(string, uint64, error)         // Replica.noteAttempt
 	noteCandidacy   func(term uint64)                   // candidacies.note
 	elected         func(term uint64) bool              // Replica.staysElected
 	leads           func(term uint64, peer string) bool // in that term, and the peer is in the group
@@ -112,6 +114,9 @@ func (t *transport) AppendEntries(
 	pause := minUnreachable
 	for {
 		err := t.appendOnce(id, target, req, resp)
+		if len(req.Entries) > 0 {
+			t.noteAttempt(string(id), req.Term, err)
+		}
 		if err == nil || t.exposed.has(hazardReturn) || !t.pause(pause) ||
 			!t.leads(req.Term, string(id)) {
 			return err
