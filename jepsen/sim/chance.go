@@ -65,6 +65,7 @@ const (
 	streamLateFailovers = 29
 	streamSingleFaults  = 30
 	streamReopenings    = 31
+	streamWrongMTU      = 32
 )
 
 // drawFrom begins one of the seed's streams.
@@ -113,6 +114,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.failedSyncs(length)
 	c.lateFailovers(length)
 	c.reopenings(length)
+	c.wrongMTU(length)
 	c.singleFaults()
 	sortSteps(c.Steps)
 	return &c.Schedule

@@ -439,6 +439,20 @@ func (c *chance) lostPackets(length time.Duration) {
 	}
 }
 
+// wrongMTU loses the large packets of some hosts, in one schedule of four, for long enough that
+// leaders resign. The limit is so low that the clients' usual writes exceed it now and then.
+func (c *chance) wrongMTU(length time.Duration) {
+	c.drawFrom(streamWrongMTU)
+	if !c.one(4) {
+		return
+	}
+	for at := c.between(500, 20000); at < length; at += c.between(30000, 60000) {
+		from, to := c.some(1+c.IntN(c.Hosts)), c.everybody(false)
+		c.add(at, KindMTU, from, to, 576)
+		c.add(min(at+c.between(8000, 20000), length), KindMTU, from, to, 0)
+	}
+}
+
 // fullDisks lets disks run full for a while, in one schedule of four.
 func (c *chance) fullDisks(length time.Duration) {
 	c.drawFrom(streamFullDisks)

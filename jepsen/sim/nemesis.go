@@ -122,6 +122,7 @@ func (n *Nemesis) Heal() {
 	n.delay(all, all, n.schedule.Trip)
 	n.lose(all, all, 0)
 	n.narrow(all, all, 0)
+	n.loseLarge(all, all, 0)
 	for _, h := range all {
 		n.setDisk(h, n.schedule.Disk)
 		n.c.SetClock(h, 0)
@@ -447,6 +448,10 @@ func (n *Nemesis) delay(from, to []int, d time.Duration) {
 
 func (n *Nemesis) lose(from, to []int, share float64) {
 	n.each(from, to, func(a, b string) { n.c.Net.Lose(a, b, share) })
+}
+
+func (n *Nemesis) loseLarge(from, to []int, mtu int) {
+	n.each(from, to, func(a, b string) { n.c.Net.LoseLarge(a, b, mtu) })
 }
 
 func (n *Nemesis) narrow(from, to []int, rate int) {

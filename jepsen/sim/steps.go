@@ -34,6 +34,8 @@ func (n *Nemesis) do(st Step) string {
 		n.delay(st.Hosts, st.Peers, st.D)
 	case KindLose:
 		n.lose(st.Hosts, st.Peers, float64(st.D)/100)
+	case KindMTU:
+		n.loseLarge(st.Hosts, st.Peers, int(st.D))
 	case KindNarrow:
 		n.narrow(st.Hosts, st.Peers, int(st.D)<<10)
 	case KindFlood:
