@@ -229,7 +229,7 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	idle := !due && r.idle(m)
 	readsLag := g.clock.readLag(machine.Now()) >= dutyInterval && !g.noRoom(0)
 	safe := max(r.safe.index.Load(), machine.SafeIndex())
-	if !due && !idle && !readsLag && safe < machine.SafeIndex()+tickLagEntries {
+	if !due && !idle && !readsLag && safe < g.nextSafe(machine.SafeIndex()) {
 		return
 	}
 	now := g.now()

@@ -16,7 +16,7 @@ import (
 // (witness.go). Raft's acknowledgements do not prove that. With appendfsync everysec or no, a
 // member acknowledges entries that a power failure may take from it. Each has its own setting.
 //
-//  1. When all data members have acknowledged tickLagEntries more, the leader asks them in the
+//  1. When all data members have acknowledged enough entries (nextSafe), the leader asks them in the
 //     background, itself too, how much they have on disk. A group without a witness asks nothing.
 //  2. A member whose log is always synced answers at once. Any other syncs its log first, at most
 //     once in syncPause. Appends go on meanwhile.
@@ -45,7 +45,7 @@ type safeIndex struct {
 // advanceSafe asks the data members how much they have on disk, if that is due.
 func (r *leaderTerm) advanceSafe(ctx context.Context) {
 	g, s := r.g, &r.safe
-	due := max(s.asked, g.Machine().SafeIndex()) + tickLagEntries
+	due := g.nextSafe(max(s.asked, g.Machine().SafeIndex()))
 	if g.replica.LastIndex() < due || !g.hasWitness() {
 		return
 	}
@@ -59,6 +59,16 @@ func (r *leaderTerm) advanceSafe(ctx context.Context) {
 		// Beyond what it has acknowledged, a member may have entries of another leader.
 		s.index.Store(max(s.index.Load(), min(acknowledged, g.durableOnAll(ctx, data))))
 	})
+}
+
+// nextSafe returns the next safe index that is worth a tick: tickLagEntries later, or just after a
+// large snapshot. A witness that was sent that snapshot must keep it until then, and a group that
+// is idle or refuses writes adds hardly any entries.
+func (g *Group) nextSafe(safe uint64) uint64 {
+	if end := g.replica.SnapshotIndex(); safe <= end && g.replica.SnapshotBytes() >= compactBytes {
+		return min(safe+tickLagEntries, end+1)
+	}
+	return safe + tickLagEntries
 }
 
 // hasWitness reports whether the map gives the group a witness.

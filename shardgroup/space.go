@@ -26,7 +26,7 @@ import (
 //
 //   - There may soon be no room for another snapshot, and the log has grown: it takes one. So does
 //     a witness when a member for which it kept the log has caught up, or when none needs the
-//     snapshot of keys that it holds.
+//     snapshot of keys that it holds, which it then removes.
 //   - The disk is full, and the older of its two snapshots is twice as large as a new one would be:
 //     it removes the older one, which works even if the reserve is gone. That is safe, since only
 //     the newest snapshot is loaded or sent, unless a start finds it damaged. It waits until a new
@@ -287,7 +287,9 @@ func (c *compactor) compactIfDue() {
 			c.peakKeyBytes = keys
 		}
 	case canShrink && g.ownFull(int(stored)):
-		c.compact(1, upTo)
+		if c.compact(1, upTo) && g.witness != nil {
+			c.removeOlderSnapshot(keys)
+		}
 	}
 }
 
@@ -303,7 +305,8 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 	}
 	if err != nil {
 		c.failedAt = time.Now()
-		g.log.Warn("the disk is full and the older snapshot cannot be removed", "error", err)
+		g.log.Warn("the disk is short of space and the older snapshot cannot be removed",
+			"error", err)
 	}
 }
 

@@ -326,6 +326,8 @@ func TestSnapshotOfKeysFillsAWitness(t *testing.T) {
 		const size = 3 << 20
 		g.writeLong("SET key", size)
 		g.compactAfterWrite(g.leader())
+		b := g.members[1]
+		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8))) // it has nothing on disk
 		w := g.addWitness()
 		g.until("the witness has the keys", func() bool { return w.replica.SnapshotBytes() > size })
 		g.net.Partition([]string{"a", "w"}, []string{"b"})
@@ -335,6 +337,7 @@ func TestSnapshotOfKeysFillsAWitness(t *testing.T) {
 		if w.replica.SnapshotBytes() < size {
 			t.Fatal("the witness has given up keys that a member may lack")
 		}
+		b.bus.Handle(b.method(durableMethod), b.serveDurable)
 		g.net.HealAll()
 		g.until("there is room", func() bool { return !w.ownFull(0) })
 	})
@@ -367,4 +370,22 @@ func TestDiskFillsDuringACompaction(t *testing.T) {
 		finish()
 		g.until("there is room", func() bool { return !s.ownFull(0) })
 	})
+}
+
+// A new witness gets a snapshot with all keys, and no client writes. It gives the keys up, whether
+// they fill its disk or only take the room that another member of its node needs for a snapshot.
+func TestWitnessOfAnIdleGroupGivesUpTheKeys(t *testing.T) {
+	const size = 3 << 20
+	for name, room := range map[string]int{"full": size, "short of space": size * 3 / 2} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "a b", func(t *testing.T, g *trio) {
+				g.writeLong("SET key", size)
+				g.compactAfterWrite(g.leader())
+				w := g.addWitness()
+				g.until("the witness has the keys", func() bool { return w.usedBytes() > size })
+				g.limitDisk(w, room)
+				g.until("the keys are gone", func() bool { return w.usedBytes() < size })
+			})
+		})
+	}
 }
