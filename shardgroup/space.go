@@ -33,7 +33,8 @@ import (
 //     one would fit, because the node's logs would use up any room that it freed earlier.
 //   - The disk is full, and half of the keys' bytes have expired or moved away: it replaces all
 //     snapshots that it keeps.
-//   - A snapshot has failed, as it does without room: it tries again after compactRetry.
+//   - A snapshot has failed, as it does without room: it tries again after compactRetry. If the
+//     library has only refused it for the moment, that is too long: the log would take its room.
 
 const (
 	// fullReport is how often a member whose disk is full tells its leader.
@@ -49,6 +50,8 @@ const (
 	compactBytes = 2 << 20
 	// compactRetry is when a snapshot that failed is tried again.
 	compactRetry = 10 * time.Second
+	// untimelyRetry takes its place if the snapshot was only refused: see replica.IsUntimely.
+	untimelyRetry = fullReport / 4
 )
 
 // fullMembers is what a leader knows of other members' disks.
@@ -260,7 +263,7 @@ type compactor struct {
 	logBytesLeft uint64    // the log's smallest size since the last compaction
 	peakKeyBytes uint64    // the keys' largest size since all snapshots were replaced
 	compactedTo  uint64    // deletableIndex at the start of the last compaction
-	failedAt     time.Time // when a compaction last failed
+	retryAt      time.Time // the end of the pause after a failure
 }
 
 // compactIfDue applies the rules at the head of this file.
@@ -268,7 +271,7 @@ func (c *compactor) compactIfDue() {
 	g := c.g
 	log, snapshot, keys := g.replica.LogBytes(), g.replica.SnapshotBytes(), c.keyBytes()
 	c.logBytesLeft, c.peakKeyBytes = min(c.logBytesLeft, log), max(c.peakKeyBytes, keys)
-	if time.Since(c.failedAt) < compactRetry {
+	if time.Now().Before(c.retryAt) {
 		return
 	}
 	stored := log + snapshot // the next snapshot takes no more than that
@@ -304,7 +307,7 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 		err = g.dep.Store.KeepNewestSnapshot()
 	}
 	if err != nil {
-		c.failedAt = time.Now()
+		c.retryAt = time.Now().Add(compactRetry)
 		g.log.Warn("the disk is short of space and the older snapshot cannot be removed",
 			"error", err)
 	}
@@ -314,8 +317,12 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 // from before the first one, so entries that come meanwhile count towards the next compaction.
 func (c *compactor) compact(snapshots int, upTo uint64) bool {
 	for range snapshots {
-		if err := c.g.replica.Compact(); err != nil {
-			c.failedAt = time.Now()
+		switch err := c.g.replica.Compact(); {
+		case replica.IsUntimely(err):
+			c.retryAt = time.Now().Add(untimelyRetry)
+			return false
+		case err != nil:
+			c.retryAt = time.Now().Add(compactRetry)
 			c.g.log.Warn("the disk is short of space and the log cannot be made short", "error", err)
 			return false
 		}

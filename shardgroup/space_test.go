@@ -389,3 +389,29 @@ func TestWitnessOfAnIdleGroupGivesUpTheKeys(t *testing.T) {
 		})
 	}
 }
+
+// The library refuses a snapshot until a change of the members is applied, as after a restart or
+// the move of a witness. In compactRetry the log would take the room that the snapshot needs.
+func TestUntimelyCompactionIsRepeatedSoon(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		s := g.followers()[0]
+		g.writeLong("SET key", 3<<20)
+		g.applied()
+		slowly := func(of *testMember) {
+			if of == s {
+				time.Sleep(fullReport)
+			}
+		}
+		g.applying.Store(&slowly)
+		g.fill(60)
+		g.addWitness()
+		g.limitDisk(s, 4<<20)
+		g.until("a snapshot is refused", s.replica.SnapshotFailed)
+		refused := time.Now()
+		g.applying.Store(nil)
+		g.until("a snapshot", func() bool { return s.replica.SnapshotIndex() > 0 })
+		if took := time.Since(refused); took > 3*fullReport {
+			t.Errorf("the next attempt came after %v", took)
+		}
+	})
+}
