@@ -33,7 +33,8 @@ const (
 
 // SpaceReporter is implemented by a Storage that may run out of space.
 type SpaceReporter interface {
-	// Full reports whether nothing but the reserve would be left after bytes more.
+	// Full reports whether nothing but the reserve would be left after bytes more. A negative
+	// number stands for bytes that are freed.
 	Full(bytes int) bool
 }
 

@@ -27,6 +27,8 @@ import (
 //   - There may soon be no room for another snapshot, and the log has grown: it takes one. So does
 //     a witness when a member for which it kept the log has caught up, or when none needs the
 //     snapshot of keys that it holds, which it then removes.
+//   - That snapshot would need the reserve: it removes the older of its two first, rather than
+//     afterwards, unless the disk would be full in the end anyway.
 //   - The disk is full, and the older of its two snapshots is twice as large as a new one would be:
 //     it removes the older one, which works even if the reserve is gone. That is safe, since only
 //     the newest snapshot is loaded or sent, unless a start finds it damaged. It waits until a new
@@ -290,6 +292,7 @@ func (c *compactor) compactIfDue() {
 			c.peakKeyBytes = keys
 		}
 	case canShrink && g.ownFull(int(stored)):
+		c.makeRoom(keys, deletable)
 		if c.compact(1, upTo) && g.witness != nil {
 			c.removeOlderSnapshot(keys)
 		}
@@ -302,8 +305,26 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 	if g.witness != nil { // it has no keys to measure
 		nextBytes = g.replica.SnapshotBytes()
 	}
+	c.removeOlderIf(func(older uint64) bool { return worthReplacing(older, nextBytes) })
+}
+
+// makeRoom removes a data member's older snapshot if the next does not fit beside it, and the disk
+// will have room once the next is stored and logBytes of the log are deleted.
+func (c *compactor) makeRoom(keyBytes, logBytes uint64) {
+	g := c.g
+	if g.witness != nil || !g.ownFull(int(keyBytes)) || g.WaitsForSpace() {
+		return
+	}
+	c.removeOlderIf(func(older uint64) bool {
+		return !g.ownFull(int(keyBytes) - int(older+logBytes))
+	})
+}
+
+// removeOlderIf removes the older snapshot, if there is one and its size is worth it.
+func (c *compactor) removeOlderIf(worth func(bytes uint64) bool) {
+	g := c.g
 	list, err := g.dep.Store.Snapshots.List()
-	if len(list) > 1 && worthReplacing(uint64(list[1].Size), nextBytes) {
+	if len(list) > 1 && worth(uint64(list[1].Size)) {
 		err = g.dep.Store.KeepNewestSnapshot()
 	}
 	if err != nil {

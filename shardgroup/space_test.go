@@ -415,3 +415,33 @@ func TestUntimelyCompactionIsRepeatedSoon(t *testing.T) {
 		}
 	})
 }
+
+// Two snapshots and the log leave no room for a third. The older one makes room for it, but only if
+// that is enough: otherwise logs would take the room, and none would be left when keys expire.
+func TestOlderSnapshotMakesRoomForTheNext(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		s := g.leader()
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(s)
+		g.compactAfterWrite(s)
+		for range 64 {
+			g.writeLong("SET other", size/64)
+		}
+		used := s.usedBytes()
+		s.disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" && s.usedBytes() >= used {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		g.limitDisk(s, size)
+		g.until("a snapshot fails", s.replica.SnapshotFailed)
+		if s.usedBytes() < used {
+			t.Fatal("a snapshot was removed, though the disk would stay full")
+		}
+		g.limitDisk(s, used-1)
+		g.until("the log is short", func() bool { return s.replica.LogBytes() < size/2 })
+		g.fill(1)
+	})
+}
