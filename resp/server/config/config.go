@@ -20,6 +20,8 @@ type Config struct {
 	files uint64   // how many files the process may have open, 0 unknown
 
 	included map[int]string // value of each directive after its last line in an included file
+
+	includeDirs []string // absolute value of dir at each relative include
 }
 
 // Extra is a line that is no directive with a value: "user ..." or "rename-command ...".

@@ -185,11 +185,18 @@ func (l *loader) include(name string) error {
 	}
 	defer func() { l.depth-- }()
 	pattern := strings.ContainsAny(name, "*?[")
-	if dir := l.config.str("dir"); dir != "." && !filepath.IsAbs(name) {
+	if dir := l.config.str("dir"); !filepath.IsAbs(name) {
+		absolute, err := filepath.Abs(dir)
+		if err != nil {
+			return &OpenError{File: name, Err: err}
+		}
+		l.config.includeDirs = append(l.config.includeDirs, absolute)
 		if pattern { // escape glob characters in dir
 			dir = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
 		}
-		name = filepath.Join(dir, name)
+		if dir != "." {
+			name = filepath.Join(dir, name)
+		}
 	}
 	names := []string{name}
 	if pattern {

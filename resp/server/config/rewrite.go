@@ -90,14 +90,18 @@ func (r *rewriter) place(line string) string {
 
 // directive writes the lines of directive i.
 func (r *rewriter) directive(i int) {
-	c, had := r.config, r.places[i]
+	c, d, had := r.config, &r.config.reg.list[i], r.places[i]
 	lines := c.linesOf(i, len(had) > 0)
-	if value, ok := c.included[i]; ok && value != c.text[i] {
-		// Lines before an include do not override it. They stay, since it may need their dir.
+	if c.belongsAfterIncludes(i) {
+		// Lines before the last include get the new value too, so that no old password stays in
+		// the file. Those of dir are left alone: they say where relative includes are found.
 		n, _ := slices.BinarySearch(had, r.lastInclude)
-		r.write(had[:n], lines[:min(n, len(lines))])
+		if d.name != "dir" {
+			r.write(had[:n], lines[:min(n, len(lines))])
+		}
 		had = had[n:]
-		if d := &c.reg.list[i]; d.flags&appends != 0 && c.text[i] != "" {
+		if d.flags&appends != 0 && c.text[i] != "" {
+			// Such lines add to earlier ones, so clear those first.
 			lines = slices.Insert(lines, 0, fileLine{text: d.name + ` ""`})
 		}
 		for k := range lines {
@@ -105,6 +109,17 @@ func (r *rewriter) directive(i int) {
 		}
 	}
 	r.write(had, lines)
+}
+
+// belongsAfterIncludes reports whether directive i must be written after the last include: an
+// included file sets another value, or a relative include needs another dir.
+func (c *Config) belongsAfterIncludes(i int) bool {
+	differs := func(value string) bool { return value != c.text[i] }
+	if c.reg.list[i].name == "dir" && slices.ContainsFunc(c.includeDirs, differs) {
+		return true
+	}
+	value, ok := c.included[i]
+	return ok && differs(value)
 }
 
 // write overwrites the lines at had, and blanks any that are left over.
