@@ -2,8 +2,11 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -94,4 +97,71 @@ func TestWrongCallLeavesItsSlotAlone(t *testing.T) {
 		}
 		export.Close()
 	}
+}
+
+// A script's call uses only slots that it has locked, whatever is wrong with its arguments. Each
+// call runs in a database of its own, where a slot gets its dictionary at the first lookup.
+func TestCallsLockWhatTheyUse(t *testing.T) {
+	r := newestRig(t)
+	r.m.panicked = func(name string, p any) { t.Errorf("%s panics: %v", name, p) }
+	r.run("SET expired 1 PX 1") // so writes look for expired keys
+	r.now += 2
+	h := r.header()
+	h.Level = slotmap.NewestLevel
+	for i, call := range callsOf(r.table) {
+		script := opOf(r.table, [][]byte{[]byte("EVAL"), []byte(call), []byte("0")})
+		script.Slot, script.Database = ManySlots, uint32(i+1)
+		called := false
+		script.Calls = func(c Called) {
+			called = true
+			for _, arg := range c.Args {
+				slot := slotmap.KeySlot(arg)
+				for d := range r.m.keys.Slot(slot).Dicts() {
+					if d.Database() == script.Database && !r.m.run.locks.has(int32(slot)) {
+						t.Errorf("%s uses the slot of %s without its lock", call, arg)
+					}
+				}
+			}
+		}
+		if r.m.Evaluate(h, []*Request{request(script)}, nil); !called {
+			t.Fatalf("%s was not called", call)
+		}
+	}
+}
+
+// callsOf returns calls of all commands with keys, most of them wrong: each template, and what
+// becomes of it if one argument is left out, added or replaced. No key is named twice.
+func callsOf(table *command.Table) (calls []string) {
+	templates := twinCommands()
+	for _, container := range table.All() {
+		for _, s := range append([]*command.Spec{container}, container.Subs...) {
+			if name := strings.Split(s.Name, "|"); s.HasKeys() {
+				keys := strings.Repeat(" K", max(s.Arity, -s.Arity)-len(name))
+				templates = append(templates, strings.Join(name, " ")+keys)
+			}
+		}
+	}
+	keys := 0
+	add := func(words ...string) {
+		for i, word := range words {
+			switch word {
+			case "K":
+				keys++
+				words[i] = fmt.Sprint("key", keys)
+			case "N", "-N", "T", "D":
+				words[i] = "1"
+			}
+		}
+		calls = append(calls, strings.Join(words, " "))
+	}
+	for _, template := range templates {
+		add(strings.Fields(template)...)
+		words := strings.Fields(template)
+		for i := 1; i < len(words); i++ {
+			for _, with := range [][]string{nil, {words[i], "K"}, {"K"}, {"0"}, {"1"}, {"9"}} {
+				add(slices.Concat(words[:i], with, words[i+1:])...)
+			}
+		}
+	}
+	return calls
 }

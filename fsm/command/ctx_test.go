@@ -197,3 +197,26 @@ func TestFrozenReadsNeedNoLiveKeys(t *testing.T) {
 		}
 	}
 }
+
+// The same holds for every command of all slots that may ask for a copy.
+func TestAllLongReadsRunOnAFreeze(t *testing.T) {
+	keys, long := newTestCtx(false, ctxNow, 0).Keys, 0
+	frozen := keys.Freeze()
+	defer frozen.Release()
+	for _, s := range newTestTable(t).All() {
+		if !s.Flags.Has(ReadOnly | AllSlots) {
+			continue
+		}
+		args := words(s.Name + strings.Repeat(" 0", max(s.Arity, -s.Arity)-1))
+		c := &Ctx{Args: args, W: &resp.Writer{}, Rand: NewRand(1), Keys: keys}
+		c.MaxElements = -1 // any number is too many
+		if s.Run(c); c.NeedCopy {
+			long++
+			c.Keys, c.Frozen, c.MaxElements = nil, frozen, 0
+			s.Run(c) // panics if it uses the live keys
+		}
+	}
+	if long == 0 {
+		t.Error("no command has asked for a copy")
+	}
+}
