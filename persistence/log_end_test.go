@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -322,6 +323,30 @@ func TestClosedWhileTheLogIsCut(t *testing.T) {
 	check(t, err)
 	defer g.Close()
 	checkLog(t, g.Log, 1, 7)
+}
+
+// The engine begins the next segment in the background, and only logs a failure. A truncation after
+// that must not list the unfinished file, or the next start takes the log for damaged.
+func TestUnfinishedSegmentIsNotListed(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes})
+	check(t, err)
+	meta := d.open["g"].log.(*guardedLog).LogStore.(checkedLog).engineLog.(*walLog).meta
+	allocate := meta.allocate
+	meta.allocate = func(dir, name string, _ uint64) error {
+		meta.allocate = allocate
+		return errors.Join(syscall.EIO, os.WriteFile(filepath.Join(dir, name), nil, dataFileMode))
+	}
+	check(t, g.Log.StoreLog(entry(1, 1, strings.Repeat("x", smallSegmentBytes))))
+	addSnapshot(t, g.Snapshots, 9, 1, "of the leader")
+	if err := g.Log.DeleteRange(1, 1); !errors.Is(err, syscall.EIO) { // it waits for the segment
+		t.Errorf("truncation after the failure: %v", err)
+	}
+	check(t, g.Close())
+	g, err = d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(10, 11, 1)))
+	checkLog(t, g.Log, 10, 11)
 }
 
 // The name of a directory is no pattern: neither a wrong one, nor one that fits another node's.

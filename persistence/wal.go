@@ -333,6 +333,7 @@ type walMeta struct {
 	spaceWait *spaceWait
 	lazy      *lazySync // nil: segments are synced as they are written
 	allocate  func(dir, name string, size uint64) error
+	failed    error // of CommitState, whose calls the engine serializes
 
 	mu   sync.Mutex
 	last types.PersistentState // what the file holds; guarded by mu
@@ -380,7 +381,17 @@ func (m *walMeta) Load(string) (types.PersistentState, error) { return m.state()
 // CommitState replaces the list of segments. It first syncs the segments that the list calls
 // closed, and preallocates the last one. So a listed segment that is missing or too short always
 // means damage.
+//
+// After a failure it never succeeds again. The engine only logs one in the background, where the
+// guard does not see it, and the next call could list the unfinished file that it has left.
 func (m *walMeta) CommitState(s types.PersistentState) error {
+	if m.failed == nil {
+		m.failed = m.commit(s)
+	}
+	return m.failed
+}
+
+func (m *walMeta) commit(s types.PersistentState) error {
 	if err := m.late.sync(); err != nil {
 		return fmt.Errorf("sync segment: %w", err)
 	}
