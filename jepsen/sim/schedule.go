@@ -128,6 +128,8 @@ const (
 	KindReplace  Kind = "replace"  // a new machine rejoins as Hosts; D later the old one is back
 	KindMissing  Kind = "missing"  // Hosts needs a snapshot whose file its master has lost
 	KindDisplace Kind = "displace" // another cluster has the address of the master of Hosts
+	// Peers joins while Hosts is down, which comes back when only Peers runs
+	KindMissedJoin Kind = "missedjoin"
 )
 
 // End is when the last step is over.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,6 +32,7 @@ const renewalLimit = time.Minute
 func (st Step) isSingle() bool {
 	return slices.Contains([]Kind{
 		KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing, KindDisplace,
+		KindMissedJoin,
 	}, st.Kind)
 }
 
@@ -54,6 +56,9 @@ func (c *chance) singleFaults() {
 	add(KindReplace, c.some(1), nil, []time.Duration{0, c.between(0, 3000)}[c.IntN(2)], "")
 	add(KindMissing, c.some(1), nil, 0, "")
 	add(KindDisplace, c.some(1), nil, 0, "")
+	if c.Spares > 0 {
+		add(KindMissedJoin, []int{c.IntN(c.Hosts)}, []int{c.spare()}, 0, "")
+	}
 }
 
 // PlaySingleFaults plays them in a cluster that has settled, and lets it settle after each.
@@ -274,6 +279,42 @@ func (n *Nemesis) loseSnapshot(h int) string {
 		n.complain("host %d has lost a snapshot: %v", master, err)
 	}
 	return how
+}
+
+// missJoin lets a spare join while a host is down. The host comes back when all the nodes that it
+// knows are down. It has to learn of the spare, which may need its vote.
+func (n *Nemesis) missJoin(h, spare int) string {
+	if n.atHome(spare) {
+		if err := n.c.Call(h, "CLUSTER", "FORGET", string(n.c.Node(spare).Self())).Err; err != nil {
+			return err.Error()
+		}
+		if err := n.c.SettleAround(time.Minute, n.look); err != nil {
+			n.complain("%v", err)
+			return "failed"
+		}
+	}
+	if !n.atHome(h) || len(n.c.Node(h).MetaVoters()) < 3 {
+		return "the metadata group could not bear it"
+	}
+	n.kill([]int{h})
+	defer n.do(Step{Kind: KindStart, Hosts: n.hosts()})
+	contact := n.c.IP(slices.IndexFunc(n.hosts(), n.atHome))
+	var refusal error // the spare may have keys of its own
+	if !n.await(singleLimit, func() bool {
+		refusal = n.c.Call(spare, "CLUSTER", "MEET", contact, strconv.Itoa(clientPort)).Err
+		return refusal != nil || n.atHome(spare)
+	}) || refusal != nil {
+		return fmt.Sprintf("the spare has not joined: %v", refusal)
+	}
+	joined := n.c.Node(spare).ServerID()
+	n.kill(n.c.allBut(spare))
+	n.restart(h)
+	if !n.await(singleLimit, func() bool {
+		return n.atHome(h) && n.c.Node(h).Map().ByServerID(joined) != nil
+	}) {
+		n.complain("host %d does not learn that host %d has joined", h, spare)
+	}
+	return "done"
 }
 
 // cutZones puts the hosts into three zones, and cuts the links between two of them. The third one

@@ -131,6 +131,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.displace(h)
 	case KindMissing:
 		return n.loseSnapshot(h)
+	case KindMissedJoin:
+		return n.missJoin(h, st.Peers[0])
 	case KindDistant:
 		return n.comeBackDistant(st, h)
 	case KindTakeover:
