@@ -687,7 +687,51 @@ func TestOldMasterStopsWhenItKnows(t *testing.T) {
 	})
 }
 
-// The same if the map comes while the old master loads its keys.
+// The old master and its witness start while the metadata group has no leader to send them a map.
+// They ask the node that they reach before they admit clients.
+func TestOldMasterAsksAtItsStart(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		old, witness, _ := takeOverFromBusyNode(t, c)
+		origin := (old + 3) % 6
+		for _, h := range c.allBut(old, witness, origin) {
+			c.Isolate(h)
+		}
+		await(t, "no metadata leader", func() bool { return c.Node(origin).MetaLeader() == "" })
+		back(t, c, old, witness)
+		do(t, c, old, "PING")
+		if !c.knowsOfTakeover(old) {
+			t.Error("the old master admits clients by its old map")
+		}
+	})
+}
+
+// A node has heard of another one's TAKEOVER, and has not closed its old member yet. It must not
+// answer a TAKEOVER of its own as if that were under way.
+func TestTakeoverOnAMemberThatIsSuperseded(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const old, origin = 0, 3
+		var saving atomic.Bool
+		goOn := make(chan struct{})
+		defer close(goOn)
+		c.hosts[old].disk.SetFault(func(what, _ string) error {
+			if what == "config" { // no member is closed meanwhile
+				saving.Store(true)
+				<-goOn
+			}
+			return nil
+		})
+		do(t, c, origin, "CONFIG", "SET", "cluster-announce-hostname", "new")
+		await(t, "it saves the map", saving.Load)
+		c.Isolate(old)
+		c.Kill(c.witnessOf(origin, groupOf(c, origin)))
+		takeOver(t, c, origin)
+		c.Net.HealAll()
+		await(t, "the map comes", func() bool { return c.knowsOfTakeover(old) })
+		refused(t, c, old, "no data group at the moment", "CLUSTER", "FAILOVER", "TAKEOVER")
+	})
+}
+
+// TestOldMasterStopsWhenItKnows, if the map comes while the old master loads its keys.
 func TestOldMasterLearnsWhileItLoads(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		old, witness, slot := takeOverFromBusyNode(t, c)
@@ -741,5 +785,43 @@ func TestMasterAndWitnessLoseTheirData(t *testing.T) {
 		}
 		takeOver(t, c, replica)
 		awaitValue(t, c, replica, key, "1")
+	})
+}
+
+// Lost nodes come back after TAKEOVER and FORGET, and reach the cluster. They are a majority of the
+// old generation, and no leader sends them a map.
+func TestForgottenMajorityServesNothing(t *testing.T) {
+	t.Run("one of one", func(t *testing.T) { testForgottenMajority(t, 5, 4) })
+	t.Run("two of three", func(t *testing.T) { testForgottenMajority(t, 2, 1, 3) })
+}
+
+// testForgottenMajority loses members of the last group, the first of them its master.
+func testForgottenMajority(t *testing.T, masters int, lost ...int) {
+	simulate(t, 6, masters, func(t *testing.T, c *Cluster) {
+		const origin = 5
+		do(t, c, lost[0], "SET", "a", "old")
+		var ids []string
+		for _, h := range lost {
+			ids = append(ids, string(c.Node(h).Self()))
+			do(t, c, h, "CLUSTER", "SAVECONFIG")
+		}
+		c.Kill(lost...)
+		await(t, "the origin is in their group", func() bool {
+			return c.Call(origin, "CLUSTER", "REPLICATE", ids[0]).Err == nil
+		})
+		takeOver(t, c, origin)
+		for _, id := range ids {
+			do(t, c, origin, "CLUSTER", "FORGET", id)
+		}
+		time.Sleep(2 * time.Second) // until the metadata leader has stopped calling them
+		back(t, c, lost...)
+		await(t, "they begin anew", func() bool {
+			for _, h := range lost {
+				if r := c.Call(h, "GETSET", "a", "lost"); r.Err == nil {
+					t.Fatalf("host %d has taken a write, and read %q", h, r.Value.String())
+				}
+			}
+			return len(c.Node(lost[0]).Map().Nodes()) == 1
+		})
 	})
 }

@@ -263,7 +263,7 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	n.server = s
 	usersKnown := make(chan struct{})
 	learnUsers := func() {
-		n.membership.fetchUsersAndCode()
+		n.membership.fetchMapAtStart()
 		n.membership.frontend.Store(s)
 		close(usersKnown)
 	}

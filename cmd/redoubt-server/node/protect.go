@@ -104,17 +104,23 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 // clients by its saved users.
 const usersTimeout = 500 * time.Millisecond
 
-// fetchUsersAndCode adopts another node's map if it is newer and has different users. They may have
+// fetchMapAtStart adopts another node's map if it is newer and has different users. They may have
 // changed while this node was down, and a client that logs in with old credentials stays logged in.
 // All nodes are asked, since any of them may be down or have a stale map. All that have newer
 // users send their maps: there would be no time to ask a second one if the first were slow.
 //
 // Functions are fetched in the same way, so that no code runs that was replaced meanwhile.
-func (ms *membership) fetchUsersAndCode() {
+//
+// So is a map in which this node's group was taken over. The old members may be a majority, and
+// would serve their old keys. No leader sends them that map if they have been forgotten.
+func (ms *membership) fetchMapAtStart() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()
 	saved := ms.topology.Map()
 	request := stateRequest{Scope: newerUsers, Version: saved.Version, Libraries: hashLibraries(saved)}
+	if me := saved.ByServerID(ms.identity.record().serverID()); me != nil {
+		request.Group, request.Generation = me.Group, generationOf(saved, me.Group)
+	}
 	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
 	ms.askOthers(saved, func(n *slotmap.Node) {
 		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
@@ -125,7 +131,11 @@ func (ms *membership) fetchUsersAndCode() {
 			return
 		}
 		m, err := slotmap.Decode(a.Committed)
-		if own := ms.topology.Map(); err == nil && (!sameUsers(m, own) || !sameLibraries(m, own)) {
+		if err != nil {
+			return
+		}
+		own := ms.topology.Map()
+		if request.missedTakeover(m) || !sameUsers(m, own) || !sameLibraries(m, own) {
 			_ = ms.adopt(m)
 		}
 	})

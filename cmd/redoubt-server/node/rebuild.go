@@ -100,6 +100,9 @@ type stateRequest struct {
 	Version uint64     `json:"version,omitempty"` // of the asker's map, for newerMap and newerUsers
 	// Libraries is hashLibraries of that map, for newerUsers. Older builds leave it out.
 	Libraries string `json:"libraries,omitempty"`
+	// The asker's group, and its generation in that map, for newerUsers. Older builds ignore them.
+	Group      slotmap.GroupID `json:"group,omitempty"`
+	Generation uint64          `json:"generation,omitempty"`
 }
 
 type stateScope string
@@ -109,7 +112,7 @@ const (
 	// asks all others.
 	positionOnly stateScope = "position" // no map
 	newerMap     stateScope = "newer"    // Committed, if it is newer than the asker's map
-	newerUsers   stateScope = "users"    // Committed, if its users or functions may be newer
+	newerUsers   stateScope = "users"    // Committed, if a starting node needs it: fetchMapAtStart
 
 	// These are for a rebuild.
 	bothMaps      stateScope = ""
@@ -128,10 +131,15 @@ func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
 	case newerMap:
 		return m.Version > r.Version
 	case newerUsers: // a rebuild may have taken a change of the users back
-		return max(m.UsersAt(), m.MetaGroup()) > r.Version ||
+		return max(m.UsersAt(), m.MetaGroup()) > r.Version || r.missedTakeover(m) ||
 			m.Version > r.Version && r.Libraries != "" && r.Libraries != hashLibraries(m)
 	}
 	return r.Scope == bothMaps || r.Scope == committedOnly
+}
+
+// missedTakeover reports whether m has a later generation of the asker's group.
+func (r stateRequest) missedTakeover(m *slotmap.Map) bool {
+	return generationOf(m, r.Group) > r.Generation
 }
 
 // serveMetaState answers a node that is about to rebuild the metadata group, or looks for a map.

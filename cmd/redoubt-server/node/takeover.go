@@ -75,10 +75,13 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	if group == nil || group.ID != g.ID() || g.Witness() {
 		return errNoData
 	}
-	if group.Generation <= g.Generation() { // otherwise it is under way
+	switch {
+	case group.Generation <= g.Generation():
 		if err := ad.rebuild(ctx, m, group, g); err != nil {
 			return err
 		}
+	case group.Origin != ad.topology.Self(): // otherwise it is under way
+		return errNoGroup // g is about to be closed
 	}
 	leads := func() bool {
 		now := ad.shard.group.Load()
