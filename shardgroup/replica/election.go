@@ -298,23 +298,18 @@ func (r *Replica) lossLimit(last *resignation) time.Duration {
 	return min(2*last.limit, maxLossFactor*election)
 }
 
-// blocksGroup reports whether this leader's entries have reached no majority for limit, while the
-// voters that answer it are a majority without it. If they are none, it can at least serve reads.
+// blocksGroup reports whether a majority of the voters answers this leader, and has lost its
+// entries for limit. Fewer could only elect a voter that has those entries. If that one has the
+// same fault it commits nothing in its term, and so serves no reads, which this leader still does.
 func (r *Replica) blocksGroup(term uint64, limit time.Duration) bool {
-	c, answering, reached := r.Configuration(), 0, 0
+	c, blocked := r.Configuration(), 0
 	for _, s := range c.Servers {
-		switch peer := r.evidence.contact(s.ID, term); {
-		case !s.Voter:
-		case s.ID == r.options.ID:
-			reached++
-		case time.Since(peer.answered) < r.options.election():
-			answering++
-			if peer.loss < limit {
-				reached++
-			}
+		peer := r.evidence.contact(s.ID, term)
+		if s.Voter && peer.loss >= limit && time.Since(peer.answered) < r.options.election() {
+			blocked++
 		}
 	}
-	return 2*reached <= c.Voters() && 2*answering > c.Voters()
+	return 2*blocked > c.Voters()
 }
 
 // resigned reports whether this member has resigned lately, and has heard no leader since.

@@ -474,6 +474,21 @@ func TestLeaderDoesNotResignInVain(t *testing.T) {
 	}
 }
 
+// Large packets are lost between two zones, and the fifth voter is down. Only the leader's
+// neighbour could be elected. It has the long entry too, so it would commit nothing and never read.
+func TestReadsOutlastLossBetweenZones(t *testing.T) {
+	inBubble(t, "a b c d e", func(t *testing.T, g *trio) {
+		l := g.leader()
+		others := g.others(l)
+		others[0].shutdown()
+		g.loseLarge(l, others[2:]...)
+		g.loseLarge(others[1], others[2:]...)
+		l.Propose(make([]byte, 2000))
+		time.Sleep(15 * time.Second) // about twice what a resignation takes
+		g.leader()
+	})
+}
+
 // If all members lose large packets, and each leader gets a long entry, elections become rare.
 func TestResignationsBecomeRare(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
