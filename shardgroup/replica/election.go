@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"errors"
 	"math"
 	"math/rand/v2"
 	"sync"
@@ -259,26 +258,18 @@ const (
 	resignedFactor   = 10   // the others have so long to elect a leader
 )
 
-// lossError is the failure of a request whose packets the network has lost.
-type lossError struct {
-	error
-	loss time.Duration // for about so long
-}
-
-func (e lossError) Unwrap() error { return e.error }
-
 // resignation is when a leader has resigned, and what its lossLimit was.
 type resignation struct {
 	at    time.Time
 	limit time.Duration
 }
 
-// noteAttempt takes the result of an attempt to send entries, and resigns if that is due.
-func (r *Replica) noteAttempt(peer string, term uint64, err error) {
-	failure, lost := errors.AsType[lossError](err)
-	r.evidence.noteLoss(peer, term, failure.loss)
-	last := r.resignation.Load()
-	if !lost || !r.leadsPeer(term, peer) {
+// noteAttempt notes an attempt to send entries, and resigns if that is due. loss is for how long
+// the network lost its packets; 0 if it succeeded, or failed for another reason.
+func (r *Replica) noteAttempt(peer string, term uint64, loss time.Duration) {
+	r.evidence.noteLoss(peer, term, loss)
+	last := r.resignation.Load() // before leadsPeer, so that only one peer's goroutine resigns
+	if loss == 0 || !r.leadsPeer(term, peer) {
 		return
 	}
 	next := &resignation{time.Now(), r.lossLimit(last)}

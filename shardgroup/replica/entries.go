@@ -283,6 +283,10 @@ func (t *transport) exchange(
 	id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	var loss time.Duration
+	if len(req.Entries) > 0 {
+		defer func() { t.noteAttempt(string(id), req.Term, loss) }()
+	}
 	c, err := t.entryConn(string(target))
 	if errors.Is(err, errOldPeer) {
 		return t.NetworkTransport.AppendEntries(id, target, req, resp)
@@ -296,7 +300,7 @@ func (t *transport) exchange(
 	extensions.note(string(target), bytes, time.Since(began), err)
 	if err != nil {
 		if c.lost(err) { // a request that took longer than its limit was arriving at first
-			err = lossError{err, min(time.Since(began), c.limit+extra)}
+			loss = min(time.Since(began), c.limit+extra)
 		}
 		_ = c.Close()
 		t.entryConns.discard(string(target))

@@ -51,7 +51,7 @@ type transport struct {
 	transfer        *transferState
 	awaitsSuccessor func() bool
 	spawn           func(func())
-	noteAttempt     func(string, uint64, error)         // Replica.noteAttempt
+	noteAttempt     func(string, uint64, time.Duration) // Replica.noteAttempt
 	noteCandidacy   func(term uint64)                   // candidacies.note
 	elected         func(term uint64) bool              // Replica.staysElected
 	leads           func(term uint64, peer string) bool // in that term, and the peer is in the group
@@ -114,9 +114,6 @@ func (t *transport) AppendEntries(
 	pause := minUnreachable
 	for {
 		err := t.appendOnce(id, target, req, resp)
-		if len(req.Entries) > 0 {
-			t.noteAttempt(string(id), req.Term, err)
-		}
 		if err == nil || t.exposed.has(hazardReturn) || !t.pause(pause) ||
 			!t.leads(req.Term, string(id)) {
 			return err
