@@ -28,7 +28,7 @@ import (
 //     a witness when a member for which it kept the log has caught up, or when none needs the
 //     snapshot of keys that it holds, which it then removes.
 //   - That snapshot would need the reserve: it removes the older of its two first, rather than
-//     afterwards, unless the disk would be full in the end anyway.
+//     afterwards, unless the new one might still not fit, or the disk would be full in the end.
 //   - The disk is full, and the older of its two snapshots is twice as large as a new one would be:
 //     it removes the older one, which works even if the reserve is gone. That is safe, since only
 //     the newest snapshot is loaded or sent, unless a start finds it damaged. It waits until a new
@@ -50,6 +50,8 @@ const (
 	idleDiskCheck = 8 * time.Second
 	// compactBytes is how much a log must have grown before it is compacted for space.
 	compactBytes = 2 << 20
+	// minReserveBytes is a reserve that even the smallest disk has: two segments of the log.
+	minReserveBytes = 2 << 20
 	// compactRetry is when a snapshot that failed is tried again.
 	compactRetry = 10 * time.Second
 	// untimelyRetry takes its place if the snapshot was only refused: see replica.IsUntimely.
@@ -308,15 +310,18 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 	c.removeOlderIf(func(older uint64) bool { return worthReplacing(older, nextBytes) })
 }
 
-// makeRoom removes a data member's older snapshot if the next does not fit beside it, and the disk
-// will have room once the next is stored and logBytes of the log are deleted.
+// makeRoom removes a data member's older snapshot if the next does not fit beside it, but in its
+// place, and the disk will have room once logBytes of the log are deleted too. Those do not help
+// the snapshot to fit: the log is deleted only afterwards.
 func (c *compactor) makeRoom(keyBytes, logBytes uint64) {
 	g := c.g
 	if g.witness != nil || !g.ownFull(int(keyBytes)) || g.WaitsForSpace() {
 		return
 	}
 	c.removeOlderIf(func(older uint64) bool {
-		return !g.ownFull(int(keyBytes) - int(older+logBytes))
+		growth := int(keyBytes) - int(older)
+		fits := growth <= minReserveBytes || !g.ownFull(growth-minReserveBytes)
+		return fits && !g.ownFull(growth-int(logBytes))
 	})
 }
 

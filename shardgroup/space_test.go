@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -443,5 +444,35 @@ func TestOlderSnapshotMakesRoomForTheNext(t *testing.T) {
 		g.limitDisk(s, used-1)
 		g.until("the log is short", func() bool { return s.replica.LogBytes() < size/2 })
 		g.fill(1)
+	})
+}
+
+// The keys have grown, so the next snapshot would not fit in place of the older one: the log is
+// deleted only afterwards. The older one stays, and makes room once most keys have expired.
+func TestOlderSnapshotStaysIfTheNextCannotFit(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const part, reserve = 1 << 20, 2 << 20
+		s := g.leader()
+		g.writeLong("SET lasting", 3*part)
+		g.writeLong("SETEX first 60", 4*part)
+		g.compactAfterWrite(s)
+		g.compactAfterWrite(s)
+		g.writeLong("SETEX second 60", 4*part)
+		g.writeLong("SET other", part)
+		g.writeLong("SET other", 1)
+		room := s.usedBytes()
+		s.disk.SetFault(func(what, _ string) error {
+			keys := int(s.Machine().Bytes() - fsm.StartupBytes)
+			if what == "snapshot" && s.usedBytes()+keys > room+reserve {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		g.limitDisk(s, room)
+		g.until("a snapshot fails", s.replica.SnapshotFailed)
+		for !s.ownFull(0) {
+			g.writeLong("SETEX other 30", part/4)
+		}
+		g.until("there is room", func() bool { return !s.ownFull(0) })
 	})
 }
