@@ -18,7 +18,7 @@ import (
 // AppendEntries (entries.go). transport wraps each kind of request:
 //
 //   - A member whose log has failed or is stalled sends nothing as leader or candidate (mute).
-//     Nor does one that has just resigned (election.go).
+//     Nor does one that has just resigned (resign.go).
 //   - An AppendEntries is repeated until it arrives or the leadership ends. Its success is
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
