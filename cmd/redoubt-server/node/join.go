@@ -71,19 +71,19 @@ const (
 type nodeInfo struct {
 	Cluster        string         `json:"cluster"`
 	Node           slotmap.NodeID `json:"node"`
-	Known          int            `json:"known"`            // nodes in its cluster, itself included
-	Peers          []string       `json:"peers,omitempty"`  // bus addresses of some of the others
-	Names          []string       `json:"names,omitempty"`  // some bus addresses by hostname
-	Listed         bool           `json:"listed,omitempty"` // its map lists the caller
-	ListedAt       string         `json:"at,omitempty"`     // with this bus address
-	EndedClusters  []string       `json:"left,omitempty"`   // clusters that ended when it left them
-	FormerIDs      []string       `json:"was,omitempty"`    // server ids from before it was reset
-	AbandonedJoins []string       `json:"gaveup,omitempty"` // clusters that it has given up joining
-	Level          slotmap.Level  `json:"level,omitempty"`  // of its cluster
-	Newest         slotmap.Level  `json:"newest,omitempty"` // highest level that its build knows
-	Open           bool           `json:"open,omitempty"`   // its default user needs no password
-	Run            string         `json:"run,omitempty"`    // names the process
-	NoSlots        bool           `json:"empty,omitempty"`  // its cluster has none; only for askWho
+	Known          int            `json:"known"`             // nodes in its cluster, itself included
+	Peers          []string       `json:"peers,omitempty"`   // bus addresses of some of the others
+	Names          []string       `json:"names,omitempty"`   // some bus addresses by hostname
+	Listed         bool           `json:"listed,omitempty"`  // its map lists the caller
+	ListedAt       string         `json:"at,omitempty"`      // with this bus address
+	EndedClusters  []string       `json:"left,omitempty"`    // clusters that ended when it left them
+	FormerIDs      []string       `json:"was,omitempty"`     // server ids from before it was reset
+	AbandonedJoins []string       `json:"gaveup,omitempty"`  // clusters that it has given up joining
+	Level          slotmap.Level  `json:"level,omitempty"`   // of its cluster
+	Newest         slotmap.Level  `json:"newest,omitempty"`  // highest level that its build knows
+	Open           bool           `json:"open,omitempty"`    // its default user needs no password
+	Run            string         `json:"run,omitempty"`     // names the process
+	NoSlots        bool           `json:"noslots,omitempty"` // its cluster has none; only for askWho
 
 	// These are for checkMove. Older builds leave them out.
 	Incarnation string `json:"incarnation,omitempty"`
