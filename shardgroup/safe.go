@@ -16,7 +16,7 @@ import (
 // (witness.go). Raft's acknowledgements do not prove that. With appendfsync everysec or no, a
 // member acknowledges entries that a power failure may take from it. Each has its own setting.
 //
-//  1. When all data members have acknowledged enough entries (nextSafe), the leader asks them in the
+//  1. When all data members have acknowledged enough (nextSafe), the leader asks them in the
 //     background, itself too, how much they have on disk. A group without a witness asks nothing.
 //  2. A member whose log is always synced answers at once. Any other syncs its log first, at most
 //     once in syncPause. Appends go on meanwhile.
