@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -424,6 +425,64 @@ func TestReplacedIncarnationStartsAgain(t *testing.T) {
 		c.Net.HealAll()
 		refusedAsCopy(t, c, old)
 	})
+}
+
+// The same while the new machine is down. The map that the old one fetches names its id as the
+// origin of the TAKEOVER. It must not begin that generation a second time.
+func TestReplacedIncarnationIsNoOrigin(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const old, replica = 2, 5
+		group, id := groupOf(c, old), string(c.Node(replica).Self())
+		fresh := copyOutOfReach(t, c, old)
+		c.Wipe(fresh, false)
+		c.Kill(old, replica)
+		back(t, c, fresh)
+		takeOver(t, c, fresh)
+		do(t, c, 0, "CLUSTER", "FORGET", id)
+		startWithoutSuccessor(t, c, old, fresh, group)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The new machine has moved to another group since. The old one has the only copy of the keys from
+// before the TAKEOVER, and must not delete it as a former member would.
+func TestReplacedIncarnationKeepsItsKeys(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		const old, next = 2, 3
+		group, id := groupOf(c, old), c.Node(old).Self()
+		fresh := copyOutOfReach(t, c, old)
+		c.Wipe(fresh, false)
+		c.Kill(old)
+		back(t, c, fresh)
+		takeOver(t, c, fresh)
+		await(t, "the group has a replica", func() bool {
+			return c.Call(next, "CLUSTER", "REPLICATE", string(id)).Err == nil
+		})
+		await(t, "the new machine has moved", func() bool {
+			c.Call(fresh, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+			c.Call(next, "CLUSTER", "FAILOVER")
+			m := c.Node(0).Map()
+			return m.Node(id).Group != group && m.Group(group).Leader == c.Node(next).Self()
+		})
+		startWithoutSuccessor(t, c, old, fresh, group)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// startWithoutSuccessor checks that the last group's old master takes no write and keeps its store.
+func startWithoutSuccessor(t *testing.T, c *Cluster, old, fresh int, group slotmap.GroupID) {
+	t.Helper()
+	c.Kill(fresh)
+	c.Net.HealAll()
+	for range 2 { // the second time with the fetched map in its config file
+		back(t, c, old)
+		if Until(3*time.Second, func() bool { return c.Call(old, "SET", "a", "lost").Err == nil }) {
+			t.Error("the old machine takes a write")
+		}
+		names, err := c.hosts[old].disk.GroupNames()
+		if !slices.Contains(names, "group-"+string(group)) {
+			t.Fatalf("its stores are %v: %v", names, err)
+		}
+		c.Kill(old)
+	}
 }
 
 // Two nodes of five are left, and have rebuilt the metadata group: one has the only vote. Its copy

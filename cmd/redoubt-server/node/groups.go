@@ -208,6 +208,9 @@ func (gs *groups) reconcile() (settled bool) {
 			gs.log.Error("the rebuilt metadata group cannot be followed yet", "error", err)
 		}
 	}
+	if me.isReplacedIn(m) {
+		return false // the map's roles, such as the origin of a TAKEOVER, are the successor's
+	}
 	gs.retryDeletions(m)
 	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt, or not yet
 	lacksSpace, err := gs.startFormerMembers(m, kept)

@@ -116,9 +116,9 @@ const usersTimeout = 500 * time.Millisecond
 func (ms *membership) fetchMapAtStart() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()
-	saved := ms.topology.Map()
+	record, saved := ms.identity.record(), ms.topology.Map()
 	request := stateRequest{Scope: newerUsers, Version: saved.Version, Libraries: hashLibraries(saved)}
-	if me := saved.ByServerID(ms.identity.record().serverID()); me != nil {
+	if me := saved.ByServerID(record.serverID()); me != nil {
 		request.Group, request.Generation = me.Group, generationOf(saved, me.Group)
 	}
 	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
@@ -139,6 +139,9 @@ func (ms *membership) fetchMapAtStart() {
 			_ = ms.adopt(m)
 		}
 	})
+	if m := ms.topology.Map(); m.ClusterID == saved.ClusterID && record.isReplacedIn(m) {
+		ms.logOutdated()
+	}
 }
 
 // sameUsers reports whether two maps have the same users, from the same change. Users that were

@@ -116,6 +116,12 @@ func (ms *membership) confirmIncarnation(addr string, me *record) error {
 	return nil
 }
 
+// isReplacedIn reports whether m lists this node under another incarnation, and no rejoin is due.
+func (r *record) isReplacedIn(m *slotmap.Map) bool {
+	n := m.Node(r.Node)
+	return n != nil && n.Incarnation != r.Incarnation && r.Replaces == ""
+}
+
 // logOutdated says once that the cluster has replaced all incarnations that this node knows of.
 func (ms *membership) logOutdated() {
 	me := ms.identity.record()
