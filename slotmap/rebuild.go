@@ -192,10 +192,13 @@ func (d *draft) noteGone(id NodeID) {
 	}
 }
 
-// isGone reports whether node, as the map of this version lists it, has been removed since. Its id
-// counts only in rebuilds that began after the version. In an earlier one the id may stand for a
-// former incarnation, after whose removal the node joined again.
-func (m *Map) isGone(node *Node, version uint64) bool {
+// HasForgotten reports whether node, as the map of this version lists it, was removed after a
+// rebuild. Its id counts only in rebuilds that began after the version. In an earlier one the id
+// may stand for a former incarnation, after whose removal the node joined again.
+func (m *Map) HasForgotten(node *Node, version uint64) bool {
+	if m.Node(node.ID) != nil {
+		return false
+	}
 	return m.hasEnded(node) || slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
 		return version < r.Began && slices.Contains(r.Gone, node.ID)
 	})
@@ -390,7 +393,7 @@ func applyReturnNode(d *draft, c Change) error {
 	switch {
 	case same && (late || !d.LacksVersion(c.Version)):
 		return nil
-	case !d.LacksVersion(c.Version), known == nil && d.isGone(c.Node, c.Version):
+	case !d.LacksVersion(c.Version), d.HasForgotten(c.Node, c.Version):
 		return ErrNoNode
 	case late:
 		return ErrVersion

@@ -136,6 +136,41 @@ func TestForgottenMajorityComesBack(t *testing.T) {
 	})
 }
 
+// A forgotten master starts with a map that the rebuild has missed. The rebuilt map says that it is
+// forgotten, so it must not serve while it asks to return: here nobody could answer that.
+func TestForgottenMasterDoesNotAskToReturn(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		const fresh = 2
+		old := metaLeader(c)
+		by, id, key := 1-old, string(c.Node(old).Self()), keyOf(c.firstSlot(old))
+		c.Kill(by)
+		do(t, c, old, "CONFIG", "SET", "cluster-announce-hostname", "missed")
+		do(t, c, old, "CLUSTER", "SAVECONFIG")
+		c.Kill(old)
+		c.addHost(fresh, c.hosts[0].args)
+		back(t, c, by, fresh)
+		c.rebuildMeta(t, by)
+		meet(t, c, fresh, by)
+		await(t, "the new node is in its group", func() bool {
+			return c.Call(fresh, "CLUSTER", "REPLICATE", id).Err == nil
+		})
+		takeOver(t, c, fresh)
+		do(t, c, by, "CLUSTER", "FORGET", id)
+		goOn := make(chan struct{})
+		defer close(goOn)
+		for _, h := range []int{by, fresh} {
+			c.hosts[h].disk.SetFault(func(_, _ string) error { <-goOn; return nil })
+		}
+		back(t, c, old)
+		await(t, "it begins anew", func() bool {
+			if c.Call(old, "SET", key, "lost").Err == nil {
+				t.Fatal("the forgotten master takes a write")
+			}
+			return len(c.Node(old).Map().Nodes()) == 1
+		})
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // A node was forgotten after a rebuild, and has joined again under its id. A second rebuild misses
 // that. The node returns with its keys like any other: it was forgotten before it joined.
 func TestSecondRebuildMissesANodeThatWasAddedAgain(t *testing.T) {

@@ -97,14 +97,15 @@ func (t *topology) hasEnded(id slotmap.GroupID) bool {
 }
 
 // lacksThisNode reports whether m comes from a rebuild that has missed now, this node's map, and
-// therefore lacks this node's present incarnation or lists it in another group.
+// therefore lacks this node's present incarnation or lists it in another group. It is false if the
+// node has been forgotten since: it would serve its old keys until its return is refused.
 func (t *topology) lacksThisNode(now, m *slotmap.Map) bool {
 	me := t.identity.record()
 	if now.ClusterID != m.ClusterID || now.Version >= m.Version || !m.LacksVersion(now.Version) {
 		return false
 	}
 	mine, listed := now.ByServerID(me.serverID()), m.ByServerID(me.serverID())
-	if mine == nil || mine.Group == "" {
+	if mine == nil || mine.Group == "" || m.HasForgotten(mine, now.Version) {
 		return false
 	}
 	return listed == nil || listed.Group != mine.Group
