@@ -825,3 +825,31 @@ func testForgottenMajority(t *testing.T, masters int, lost ...int) {
 		})
 	})
 }
+
+// The slots of a lost master have gone to another group after the TAKEOVER, and its own has ended.
+// No map has a later generation of that group any more.
+func TestMasterOfAnEndedGroupServesNothing(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		const old, origin = 2, 3
+		group, id := groupOf(c, old), string(c.Node(old).Self())
+		do(t, c, old, "CLUSTER", "SAVECONFIG")
+		c.Kill(old)
+		await(t, "the origin is in its group", func() bool {
+			return c.Call(origin, "CLUSTER", "REPLICATE", id).Err == nil
+		})
+		takeOver(t, c, origin)
+		do(t, c, origin, "CLUSTER", "FORGET", id)
+		await(t, "the group ends", func() bool {
+			c.Call(origin, "CLUSTER", "REBALANCE", "WEIGHT", string(c.Node(origin).Self())+"=0")
+			c.Call(origin, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+			return c.all(func(i int) bool { return i == old || c.Node(i).Map().Group(group) == nil })
+		})
+		back(t, c, old)
+		await(t, "it begins anew", func() bool {
+			if c.Call(old, "SET", "a", "lost").Err == nil {
+				t.Fatal("the lost master takes a write")
+			}
+			return len(c.Node(old).Map().Nodes()) == 1
+		})
+	})
+}

@@ -111,8 +111,8 @@ const usersTimeout = 500 * time.Millisecond
 //
 // Functions are fetched in the same way, so that no code runs that was replaced meanwhile.
 //
-// So is a map in which this node's group was taken over. The old members may be a majority, and
-// would serve their old keys. No leader sends them that map if they have been forgotten.
+// So is a map in which this node's group was taken over, or has ended. The old members may be a
+// majority, and would serve their old keys. No leader sends them that map if they are forgotten.
 func (ms *membership) fetchMapAtStart() {
 	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
 	defer cancel()

@@ -137,8 +137,12 @@ func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
 	return r.Scope == bothMaps || r.Scope == committedOnly
 }
 
-// missedTakeover reports whether m has a later generation of the asker's group.
+// missedTakeover reports whether m has a later generation of the asker's group, or that group has
+// ended, which it may have done after a TAKEOVER.
 func (r stateRequest) missedTakeover(m *slotmap.Map) bool {
+	if r.Group != "" && m.Group(r.Group) == nil {
+		return m.Version > r.Version && !m.LacksVersion(r.Version) // a rebuild may have missed it
+	}
 	return generationOf(m, r.Group) > r.Generation
 }
 
