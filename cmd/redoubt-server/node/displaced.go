@@ -22,7 +22,10 @@ import (
 // Displaced implements server.Topology.
 func (t *topology) Displaced(n *slotmap.Node) bool {
 	foreign := t.foreignAddrs.Load()
-	return foreign != nil && slices.Contains(*foreign, n.BusAddr()) && t.doubtsAddress(n)
+	if foreign == nil || len(*foreign) == 0 { // as for nearly every MOVED; BusAddr allocates
+		return false
+	}
+	return slices.Contains(*foreign, n.BusAddr()) && t.doubtsAddress(n)
 }
 
 // doubtsAddress reports whether nothing shows that a node is at its address in the map.

@@ -135,7 +135,7 @@ func (ms *membership) fetchMapAtStart() {
 			return
 		}
 		own := ms.topology.Map()
-		if request.missedTakeover(m) || !sameUsers(m, own) || !sameLibraries(m, own) {
+		if request.groupIsOutdated(m) || !sameUsers(m, own) || !sameLibraries(m, own) {
 			_ = ms.adopt(m)
 		}
 	})

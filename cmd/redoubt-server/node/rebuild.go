@@ -131,15 +131,15 @@ func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
 	case newerMap:
 		return m.Version > r.Version
 	case newerUsers: // a rebuild may have taken a change of the users back
-		return max(m.UsersAt(), m.MetaGroup()) > r.Version || r.missedTakeover(m) ||
+		return max(m.UsersAt(), m.MetaGroup()) > r.Version || r.groupIsOutdated(m) ||
 			m.Version > r.Version && r.Libraries != "" && r.Libraries != hashLibraries(m)
 	}
 	return r.Scope == bothMaps || r.Scope == committedOnly
 }
 
-// missedTakeover reports whether m has a later generation of the asker's group, or that group has
+// groupIsOutdated reports whether m has a later generation of the asker's group, or that group has
 // ended, which it may have done after a TAKEOVER.
-func (r stateRequest) missedTakeover(m *slotmap.Map) bool {
+func (r stateRequest) groupIsOutdated(m *slotmap.Map) bool {
 	if r.Group != "" && m.Group(r.Group) == nil {
 		return m.Version > r.Version && !m.LacksVersion(r.Version) // a rebuild may have missed it
 	}

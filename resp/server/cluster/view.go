@@ -121,9 +121,9 @@ func (v *view) port(n *slotmap.Node) int {
 
 func (v *view) isDisplaced(n *slotmap.Node) bool { return slices.Contains(v.displaced, n.ID) }
 
-// unlessDisplaced returns a port of a node, or 0 if it would lead into another cluster. The host is
-// not made empty, as in Redis: some clients cannot parse that, and would then not reach any shard.
-// go-redis replaces 0 with the port that it has asked, so SLOTS and SHARDS have to say more.
+// unlessDisplaced returns a port of a node, or 0 if it would lead into another cluster. Redis also
+// empties the host, which some clients cannot parse. go-redis replaces 0 with the port that it has
+// asked, so SLOTS hides the host too, and SHARDS shows the node as failed.
 func (v *view) unlessDisplaced(n *slotmap.Node, port int) int {
 	if v.isDisplaced(n) {
 		return 0
