@@ -428,3 +428,27 @@ func TestForgottenNodeLeavesNoLinks(t *testing.T) {
 		}
 	})
 }
+
+// While a forgotten node is down, all nodes that it knows are replaced. Then a new one meets it.
+func TestForgottenNodeKnowsNobody(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const forgotten, successor = 2, 3
+		meet(t, c, 1, 0)
+		meet(t, c, forgotten, 0)
+		await(t, "three voters", func() bool { return len(c.Node(forgotten).MetaVoters()) == 3 })
+		do(t, c, forgotten, "CLUSTER", "SAVECONFIG")
+		ids := []slotmap.NodeID{c.Node(forgotten).Self(), c.Node(0).Self(), c.Node(1).Self()}
+		c.Kill(forgotten)
+		meet(t, c, successor, 0)
+		together(t, c, 4, 0, 1, successor)
+		for _, id := range ids {
+			do(t, c, successor, "CLUSTER", "FORGET", string(id))
+		}
+		c.Kill(0, 1, successor) // so that no call to the forgotten node is under way
+		back(t, c, successor, forgotten)
+		meet(t, c, successor, forgotten)
+		together(t, c, 1, forgotten)
+		meet(t, c, successor, forgotten)
+		together(t, c, 2, successor, forgotten)
+	})
+}

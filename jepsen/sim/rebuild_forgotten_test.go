@@ -136,6 +136,22 @@ func TestForgottenMajorityComesBack(t *testing.T) {
 	})
 }
 
+// The two were only cut off, and have kept a metadata leader. The third has a new address by now.
+func TestForgottenMajorityTriesHostnames(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		c.Isolate(2)
+		c.rebuildMeta(t, 2)
+		takeOver(t, c, 2)
+		for h := range 2 {
+			do(t, c, 2, "CLUSTER", "FORGET", string(c.Node(h).Self()))
+		}
+		moveAll(t, c, 2)
+		c.Net.HealAll()
+		together(t, c, 1, 0)
+		together(t, c, 1, 1)
+	}, "--cluster-announce-hostname", itself+domain)
+}
+
 // A forgotten master starts with a map that the rebuild has missed. The rebuilt map says that it is
 // forgotten, so it must not serve while it asks to return: here nobody could answer that.
 func TestForgottenMasterDoesNotAskToReturn(t *testing.T) {

@@ -465,3 +465,20 @@ func returnBesideOldGroup(t *testing.T, firstHasMap bool) {
 		})
 	})
 }
+
+// The old metadata group and the rebuilt one each have a leader, and all nodes have new addresses.
+func TestTwoSidesMeetByHostnames(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		c.Isolate(2)
+		c.rebuildMeta(t, 2)
+		moveAll(t, c, 0, 1, 2)
+		await(t, "each side has committed its addresses", func() bool {
+			return c.all(func(h int) bool { return c.Node(h).Map().Node(c.Node(h).Self()).Host == c.IP(h) })
+		})
+		time.Sleep(10 * time.Second) // until the calls that told them have timed out
+		c.Net.HealAll()
+		await(t, "all are in the rebuilt group", func() bool {
+			return c.all(func(h int) bool { return c.Node(h).Map().MetaGroup() != 0 })
+		})
+	}, "--cluster-announce-hostname", itself+domain)
+}

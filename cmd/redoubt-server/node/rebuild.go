@@ -486,6 +486,7 @@ func (ms *membership) exchangeMaps() {
 	defer wg.Wait()
 	for _, n := range silent {
 		wg.Go(func() {
+			ms.addresses.findByName(n) // if it has a leader too, it tells nobody that it has moved
 			if newer := ms.fetchMap(member, n); newer != nil && newer.MetaGroup() > m.MetaGroup() {
 				_ = ms.adopt(newer)
 			}

@@ -318,14 +318,13 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	}
 }
 
-// askContactForMap asks a contact (see noteContacts) for a newer map, and adopts one that lists
-// this node. Nodes that joined while this one was down may need its vote, or need it to pass on
-// their addresses.
+// askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this
+// one was down may need its vote, need it to pass on their addresses, or have forgotten it.
 func (ms *membership) askContactForMap(addr string) {
 	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
 	defer cancel()
 	m, err := ms.mapAtAddress(ctx, addr, ms.topology.Map().Version)
-	if err == nil && m != nil && m.ByServerID(ms.identity.record().serverID()) != nil {
+	if err == nil && m != nil && !ms.identity.record().isReplacedIn(m) {
 		_ = ms.adopt(m)
 	}
 }
