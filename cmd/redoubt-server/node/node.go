@@ -14,8 +14,8 @@
 //     restart.go)
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, leave.go,
-//     rejoin.go), who may speak to it (protect.go), and who is at its peers' addresses
-//     (displaced.go)
+//     rejoin.go), how it learns what it has missed (missed_maps.go), who may speak to it
+//     (protect.go), and who is at its peers' addresses (displaced.go)
 //   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
 //     rebuild.go)
 //   - inspector: what the frontend shows (inspect.go)
@@ -261,24 +261,24 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 		return fmt.Errorf("starting the frontend: %w", err)
 	}
 	n.server = s
-	usersKnown := make(chan struct{})
-	learnUsers := func() {
+	mapKnown := make(chan struct{})
+	learnMap := func() {
 		n.membership.fetchMapAtStart()
 		n.membership.frontend.Store(s)
-		close(usersKnown)
+		close(mapKnown)
 	}
 	if len(n.topology.Map().Nodes()) < 2 {
-		learnUsers() // there is no peer to wait for
+		learnMap() // there is no peer to wait for
 	} else {
-		n.wg.Go(learnUsers)
+		n.wg.Go(learnMap)
 	}
 	n.peers.handle(s)
 	n.wg.Go(n.slotsLoop)
 	cfg := n.config.Load()
-	if err := n.listen(clientListenAddrs(cfg, cfg.Network.Port), usersKnown, s.Serve); err != nil {
+	if err := n.listen(clientListenAddrs(cfg, cfg.Network.Port), mapKnown, s.Serve); err != nil {
 		return err
 	}
-	return n.listen(clientListenAddrs(cfg, cfg.TLS.Port), usersKnown, s.ServeTLS)
+	return n.listen(clientListenAddrs(cfg, cfg.TLS.Port), mapKnown, s.ServeTLS)
 }
 
 // listen opens addresses for clients. They wait in the listener's queue until ready is closed.

@@ -1,19 +1,15 @@
 package node
 
 import (
-	"context"
 	"crypto/cipher"
 	"crypto/ecdh"
 	"crypto/rand"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -98,77 +94,6 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 		return fmt.Errorf("the node's clients need certificates, and %w", errNoNodePassword)
 	}
 	return nil
-}
-
-// usersTimeout is how long a starting node waits for its peers' maps before it authenticates
-// clients by its saved users.
-const usersTimeout = 500 * time.Millisecond
-
-// fetchMapAtStart adopts another node's map if it is newer and has different users. They may have
-// changed while this node was down, and a client that logs in with old credentials stays logged in.
-// All nodes are asked, since any of them may be down or have a stale map. All that have newer
-// users send their maps: there would be no time to ask a second one if the first were slow.
-//
-// Functions are fetched in the same way, so that no code runs that was replaced meanwhile.
-//
-// So is a map in which this node's group was taken over, or has ended. The old members may be a
-// majority, and would serve their old keys. No leader sends them that map if they are forgotten.
-func (ms *membership) fetchMapAtStart() {
-	ctx, cancel := context.WithTimeout(ms.ctx, usersTimeout)
-	defer cancel()
-	record, saved := ms.identity.record(), ms.topology.Map()
-	request := stateRequest{Scope: newerUsers, Version: saved.Version, Libraries: hashLibraries(saved)}
-	if me := saved.ByServerID(record.serverID()); me != nil {
-		request.Group, request.Generation = me.Group, generationOf(saved, me.Group)
-	}
-	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
-	ms.askOthers(saved, func(n *slotmap.Node) {
-		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
-		a, err := ms.metaStateAtAddress(ctx, ms.addresses.busAddr(n), request)
-		mu.Lock()
-		defer mu.Unlock()
-		if err != nil || a.Committed == nil || a.Version <= ms.topology.Map().Version {
-			return
-		}
-		m, err := slotmap.Decode(a.Committed)
-		if err != nil {
-			return
-		}
-		own := ms.topology.Map()
-		if request.groupIsOutdated(m) || !sameUsers(m, own) || !sameLibraries(m, own) {
-			_ = ms.adopt(m)
-		}
-	})
-	if m := ms.topology.Map(); m.ClusterID == saved.ClusterID && record.isReplacedIn(m) {
-		ms.logOutdated()
-	}
-}
-
-// sameUsers reports whether two maps have the same users, from the same change. Users that were
-// changed and changed back differ, or else a map from in between could be adopted afterwards.
-func sameUsers(a, b *slotmap.Map) bool {
-	same := func(a, b *slotmap.User) bool { return *a == *b }
-	return a.UsersAt() == b.UsersAt() && slices.EqualFunc(a.Users(), b.Users(), same)
-}
-
-// sameUsersAndCode reports whether two maps have the same users and functions.
-func sameUsersAndCode(a, b *slotmap.Map) bool {
-	return slices.Equal(a.Users(), b.Users()) && sameLibraries(a, b)
-}
-
-// sameLibraries reports whether two maps have the same functions.
-func sameLibraries(a, b *slotmap.Map) bool {
-	return slices.EqualFunc(a.Libraries(), b.Libraries(),
-		func(a, b slotmap.Library) bool { return a.Code == b.Code })
-}
-
-// hashLibraries lets another node tell whether it has the same functions.
-func hashLibraries(m *slotmap.Map) string {
-	h := sha256.New()
-	for _, l := range m.Libraries() {
-		fmt.Fprintln(h, len(l.Code), string(l.Code))
-	}
-	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
 // needsCertificates reports whether no client gets in without a certificate.

@@ -97,10 +97,10 @@ var (
 // expect both maps, and answer with both.
 type stateRequest struct {
 	Scope   stateScope `json:"scope"`
-	Version uint64     `json:"version,omitempty"` // of the asker's map, for newerMap and newerUsers
-	// Libraries is hashLibraries of that map, for newerUsers. Older builds leave it out.
+	Version uint64     `json:"version,omitempty"` // of the asker's map, for newerMap and forStart
+	// Libraries is hashLibraries of that map, for forStart. Older builds leave it out.
 	Libraries string `json:"libraries,omitempty"`
-	// The asker's group, and its generation in that map, for newerUsers. Older builds ignore them.
+	// The asker's group, and its generation in that map, for forStart. Older builds ignore them.
 	Group      slotmap.GroupID `json:"group,omitempty"`
 	Generation uint64          `json:"generation,omitempty"`
 }
@@ -112,7 +112,7 @@ const (
 	// asks all others.
 	positionOnly stateScope = "position" // no map
 	newerMap     stateScope = "newer"    // Committed, if it is newer than the asker's map
-	newerUsers   stateScope = "users"    // Committed, if a starting node needs it: fetchMapAtStart
+	forStart     stateScope = "users"    // Committed, if a starting node needs it: fetchMapAtStart
 
 	// These are for a rebuild.
 	bothMaps      stateScope = ""
@@ -130,20 +130,10 @@ func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
 	switch r.Scope {
 	case newerMap:
 		return m.Version > r.Version
-	case newerUsers: // a rebuild may have taken a change of the users back
-		return max(m.UsersAt(), m.MetaGroup()) > r.Version || r.groupIsOutdated(m) ||
-			m.Version > r.Version && r.Libraries != "" && r.Libraries != hashLibraries(m)
+	case forStart:
+		return r.isNeededAtStart(m)
 	}
 	return r.Scope == bothMaps || r.Scope == committedOnly
-}
-
-// groupIsOutdated reports whether m has a later generation of the asker's group, or that group has
-// ended, which it may have done after a TAKEOVER.
-func (r stateRequest) groupIsOutdated(m *slotmap.Map) bool {
-	if r.Group != "" && m.Group(r.Group) == nil {
-		return m.Version > r.Version && !m.LacksVersion(r.Version) // a rebuild may have missed it
-	}
-	return generationOf(m, r.Group) > r.Generation
 }
 
 // serveMetaState answers a node that is about to rebuild the metadata group, or looks for a map.
@@ -462,36 +452,6 @@ func (gs *groups) followRebuild() error {
 	}
 	gs.removeStrayStores()
 	return nil
-}
-
-// exchangeMaps lets the leader of a metadata group exchange maps with the nodes that it does not
-// hear: they may still be in the old group, or have rebuilt it without this node. If they have
-// forgotten this node they send it nothing, so it has to ask. Otherwise a majority of lost nodes
-// that is started again would go on with its old data, beside the cluster.
-func (ms *membership) exchangeMaps() {
-	member, m := ms.topology.metaMember(), ms.topology.Map()
-	if member == nil || !member.IsLeader() {
-		return
-	}
-	var silent []*slotmap.Node
-	for _, p := range member.Replica().Progress() {
-		if n := m.ByServerID(p.ID); n != nil && time.Since(p.LastContact) > ms.nodeTimeout() {
-			silent = append(silent, n)
-		}
-	}
-	if m.MetaGroup() != 0 {
-		ms.sendMap(m, silent)
-	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for _, n := range silent {
-		wg.Go(func() {
-			ms.addresses.findByName(n) // if it has a leader too, it tells nobody that it has moved
-			if newer := ms.fetchMap(member, n); newer != nil && newer.MetaGroup() > m.MetaGroup() {
-				_ = ms.adopt(newer)
-			}
-		})
-	}
 }
 
 // sendMap sends a map to other nodes. Those that do not answer in time may learn of it later.

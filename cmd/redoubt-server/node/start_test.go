@@ -150,7 +150,7 @@ func TestStartFetchesOnlyNewUsers(t *testing.T) {
 		}
 		c.addUserAndCrash()
 		c.start(5)
-		time.Sleep(usersTimeout)
+		time.Sleep(startMapTimeout)
 		if c.nodes[5].Map().User("new") == nil {
 			t.Error("the new user is unknown")
 		}

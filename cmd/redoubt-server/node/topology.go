@@ -2,15 +2,12 @@ package node
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
-	"github.com/redoubtdb/redoubt/shardgroup/bus"
-	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -264,149 +261,4 @@ func (t *topology) myGroup(m *slotmap.Map) slotmap.GroupID {
 		return me.Group
 	}
 	return ""
-}
-
-// leaderlessChecks is how many node time-outs without a metadata leader, or without a leader of its
-// own group, make a node ask the others for their maps.
-const leaderlessChecks = 3
-
-// newerMapLoop asks other nodes for their map while this node knows no leader of the metadata group
-// or of its own group. A node that was forgotten while it was down is in no Raft configuration, so
-// no leader will tell it. A former master with a full disk cannot learn of its successor from a log
-// either. On the metadata leader the loop also exchanges maps with silent nodes.
-//
-// It also asks while the metadata log or a snapshot may wait for a disk that is full or hangs,
-// since the node would otherwise go on with old users and masters. Raft stands still then, so the
-// leader that it names may be a former one, even this node. Adopting a map needs no disk.
-func (ms *membership) newerMapLoop() {
-	leaderless := 0
-	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
-		ms.addresses.recheckMoves()
-		ms.exchangeMaps()
-		member := ms.topology.metaMember()
-		if member != nil && member.Replica().MayBeStuck() {
-			ms.askPeersForMap(member)
-			continue
-		}
-		alone := len(ms.topology.Map().Nodes()) < 2
-		if member == nil || member.Leader() != "" && (alone || !ms.shard.leaderUnknown()) {
-			leaderless = 0
-			continue
-		}
-		if leaderless++; leaderless >= leaderlessChecks {
-			ms.findNewerMap(member)
-		}
-	}
-}
-
-// findNewerMap adopts the first newer map of this cluster that another node has. If a metadata
-// leader is known, only that node is asked. Nodes serve only committed maps, so such a map can be
-// trusted even if it says that this node was removed.
-func (ms *membership) findNewerMap(member *metaraft.Member) {
-	if leader := ms.topology.Map().Node(ms.topology.MetaLeader()); leader != nil {
-		if m := ms.fetchMap(member, leader); m != nil {
-			_ = ms.adopt(m) // the leader may have moved to a rebuilt metadata group
-		}
-		return
-	}
-	ms.topology.showApplied(member)
-	// There may be a leader after all, if its address or this node's has changed.
-	ms.addresses.tellPeers()
-	ms.askPeersForMap(member)
-	for _, addr := range ms.addresses.contacts() {
-		ms.background(func() { ms.askContactForMap(addr) })
-	}
-}
-
-// askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this
-// one was down may need its vote, need it to pass on their addresses, or have forgotten it.
-func (ms *membership) askContactForMap(addr string) {
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
-	defer cancel()
-	m, err := ms.mapAtAddress(ctx, addr, ms.topology.Map().Version)
-	if err == nil && m != nil && !ms.identity.record().isReplacedIn(m) {
-		_ = ms.adopt(m)
-	}
-}
-
-// showApplied shows the map that a former process has applied, if it has saved only an older one.
-// That may lack the nodes whose votes this one needs, and without a leader no entry is applied.
-func (t *topology) showApplied(member *metaraft.Member) {
-	if member.MaxAppliedVersion() <= t.Map().Version {
-		return
-	}
-	if _, committed := member.Latest(); committed != nil {
-		t.show(committed)
-	}
-}
-
-// askPeersForMap asks one node after the other, until it has adopted a newer map.
-func (ms *membership) askPeersForMap(member *metaraft.Member) {
-	for _, peer := range ms.topology.Map().Nodes() {
-		if peer.ID == ms.topology.Self() {
-			continue
-		}
-		if m := ms.fetchMap(member, peer); m != nil {
-			ms.log.Info("another node has a newer map", "peer", peer.ID, "version", m.Version)
-			if ms.adopt(m) == nil {
-				return
-			}
-		}
-	}
-}
-
-// fetchMap returns a peer's map, nil if it is not newer. It falls back to a call by address if
-// either node does not know the other's incarnation: the peer may have rejoined after losing its
-// data, or a rebuilt metadata group may have missed this node's rejoin. In that case this node has
-// to ask, since the others cannot find it if its address has changed too.
-func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
-	defer cancel()
-	version := ms.topology.Map().Version
-	m, err := member.FetchMap(ctx, peer.ServerID(), version)
-	if err == nil {
-		ms.askForMetaLeader(ctx, peer)
-	}
-	denied := errors.Is(err, bus.ErrDenied)
-	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
-		m, err = ms.mapAtAddress(ctx, ms.addresses.busAddr(peer), version)
-	}
-	now := ms.topology.Map()
-	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
-		return nil
-	}
-	if denied && !ms.topology.lacksThisNode(now, m) {
-		me := ms.identity.record()
-		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
-			ms.logOutdated()
-			ms.endIfSuccessorRuns(n)
-		}
-		return nil
-	}
-	return m
-}
-
-// askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
-// nor its own group's. See shard.unreachableLeader.
-func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) {
-	if ms.topology.MetaLeader() != "" || !ms.shard.leaderUnknown() {
-		return
-	}
-	addr := ms.addresses.busAddr(peer)
-	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: positionOnly})
-	if err == nil && state.Leader != "" {
-		ms.topology.checkedAt.Store(new(time.Now()))
-	}
-}
-
-// mapAtAddress is the committed map of whichever member of the cluster listens at addr, nil if it
-// is not newer than version.
-func (ms *membership) mapAtAddress(
-	ctx context.Context, addr string, version uint64,
-) (*slotmap.Map, error) {
-	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: newerMap, Version: version})
-	if err != nil || state.Committed == nil {
-		return nil, err
-	}
-	return slotmap.Decode(state.Committed)
 }

@@ -1,0 +1,287 @@
+package node
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// How a node gets the maps that the metadata log does not bring it.
+//
+// The log comes too late for a node that has just started. It never comes to one that was forgotten
+// while it was away, or is in a metadata group that others have rebuilt. Such a node would go on
+// with old users, old code or old keys. So it asks other nodes:
+//
+//   - all of them at its start, before it answers clients (fetchMapAtStart);
+//   - again and again while it lacks a leader, or its log stands still (newerMapLoop);
+//   - as the metadata leader, those that it does not hear (exchangeMaps).
+//
+// Nodes answer only with committed maps, so any newer one can be trusted, even if it says that this
+// node was removed. The exceptions come from rebuilds, and adopt (rebuild.go) deals with them.
+
+// startMapTimeout is how long a starting node waits for its peers' maps before it goes by its own.
+const startMapTimeout = 500 * time.Millisecond
+
+// fetchMapAtStart adopts a peer's map if clients must not be served without it (isNeededAtStart).
+// All nodes are asked, since any of them may be down or have a stale map. All that have such a map
+// send it: there would be no time to ask a second one if the first were slow. Other changes are
+// left to the log, or each start would fetch a map of megabytes from every node.
+func (ms *membership) fetchMapAtStart() {
+	ctx, cancel := context.WithTimeout(ms.ctx, startMapTimeout)
+	defer cancel()
+	record, saved := ms.identity.record(), ms.topology.Map()
+	request := stateRequest{Scope: forStart, Version: saved.Version, Libraries: hashLibraries(saved)}
+	if me := saved.ByServerID(record.serverID()); me != nil {
+		request.Group, request.Generation = me.Group, generationOf(saved, me.Group)
+	}
+	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
+	ms.askOthers(saved, func(n *slotmap.Node) {
+		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
+		a, err := ms.metaStateAtAddress(ctx, ms.addresses.busAddr(n), request)
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil || a.Committed == nil || a.Version <= ms.topology.Map().Version {
+			return
+		}
+		m, err := slotmap.Decode(a.Committed)
+		if err != nil {
+			return
+		}
+		own := ms.topology.Map()
+		if request.groupIsOutdated(m) || !sameUsers(m, own) || !sameLibraries(m, own) {
+			_ = ms.adopt(m)
+		}
+	})
+	if m := ms.topology.Map(); m.ClusterID == saved.ClusterID && record.isReplacedIn(m) {
+		ms.logOutdated()
+	}
+}
+
+// isNeededAtStart reports whether m, compared with the asker's map, has
+//   - other users: a client that logs in with old credentials stays logged in;
+//   - other functions: no code may run that was replaced;
+//   - a TAKEOVER of its group: the old members may be a majority, and would serve their old keys.
+func (r stateRequest) isNeededAtStart(m *slotmap.Map) bool {
+	users := max(m.UsersAt(), m.MetaGroup()) > r.Version // a rebuild may have taken a change back
+	return users || r.groupIsOutdated(m) ||
+		m.Version > r.Version && r.Libraries != "" && r.Libraries != hashLibraries(m)
+}
+
+// groupIsOutdated reports whether m has a later generation of the asker's group, or that group has
+// ended, which it may have done after a TAKEOVER.
+func (r stateRequest) groupIsOutdated(m *slotmap.Map) bool {
+	if r.Group != "" && m.Group(r.Group) == nil {
+		return m.Version > r.Version && !m.LacksVersion(r.Version) // a rebuild may have missed it
+	}
+	return generationOf(m, r.Group) > r.Generation
+}
+
+// sameUsers reports whether two maps have the same users, from the same change. Users that were
+// changed and changed back differ, or else a map from in between could be adopted afterwards.
+func sameUsers(a, b *slotmap.Map) bool {
+	same := func(a, b *slotmap.User) bool { return *a == *b }
+	return a.UsersAt() == b.UsersAt() && slices.EqualFunc(a.Users(), b.Users(), same)
+}
+
+// sameUsersAndCode reports whether two maps have the same users and functions.
+func sameUsersAndCode(a, b *slotmap.Map) bool {
+	return slices.Equal(a.Users(), b.Users()) && sameLibraries(a, b)
+}
+
+// sameLibraries reports whether two maps have the same functions.
+func sameLibraries(a, b *slotmap.Map) bool {
+	return slices.EqualFunc(a.Libraries(), b.Libraries(),
+		func(a, b slotmap.Library) bool { return a.Code == b.Code })
+}
+
+// hashLibraries lets another node tell whether it has the same functions.
+func hashLibraries(m *slotmap.Map) string {
+	h := sha256.New()
+	for _, l := range m.Libraries() {
+		fmt.Fprintln(h, len(l.Code), string(l.Code))
+	}
+	return fmt.Sprintf("%x", h.Sum(nil))
+}
+
+// leaderlessChecks is how many node time-outs without a metadata leader, or without a leader of its
+// own group, make a node ask the others for their maps.
+const leaderlessChecks = 3
+
+// newerMapLoop asks other nodes for their map while this node knows no leader of the metadata group
+// or of its own group. A node that was forgotten while it was down is in no Raft configuration, so
+// no leader will tell it. A former master with a full disk cannot learn of its successor from a log
+// either. On the metadata leader the loop also exchanges maps with silent nodes.
+//
+// It also asks while the metadata log or a snapshot may wait for a disk that is full or hangs,
+// since the node would otherwise go on with old users and masters. Raft stands still then, so the
+// leader that it names may be a former one, even this node. Adopting a map needs no disk.
+func (ms *membership) newerMapLoop() {
+	leaderless := 0
+	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
+		ms.addresses.recheckMoves()
+		ms.exchangeMaps()
+		member := ms.topology.metaMember()
+		if member != nil && member.Replica().MayBeStuck() {
+			ms.askPeersForMap(member)
+			continue
+		}
+		alone := len(ms.topology.Map().Nodes()) < 2
+		if member == nil || member.Leader() != "" && (alone || !ms.shard.leaderUnknown()) {
+			leaderless = 0
+			continue
+		}
+		if leaderless++; leaderless >= leaderlessChecks {
+			ms.findNewerMap(member)
+		}
+	}
+}
+
+// findNewerMap adopts the first newer map of this cluster that another node has. If a metadata
+// leader is known, only that node is asked.
+func (ms *membership) findNewerMap(member *metaraft.Member) {
+	if leader := ms.topology.Map().Node(ms.topology.MetaLeader()); leader != nil {
+		if m := ms.fetchMap(member, leader); m != nil {
+			_ = ms.adopt(m) // the leader may have moved to a rebuilt metadata group
+		}
+		return
+	}
+	ms.topology.showApplied(member)
+	// There may be a leader after all, if its address or this node's has changed.
+	ms.addresses.tellPeers()
+	ms.askPeersForMap(member)
+	for _, addr := range ms.addresses.contacts() {
+		ms.background(func() { ms.askContactForMap(addr) })
+	}
+}
+
+// askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this
+// one was down may need its vote, need it to pass on their addresses, or have forgotten it.
+func (ms *membership) askContactForMap(addr string) {
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+	defer cancel()
+	m, err := ms.mapAtAddress(ctx, addr, ms.topology.Map().Version)
+	if err == nil && m != nil && !ms.identity.record().isReplacedIn(m) {
+		_ = ms.adopt(m)
+	}
+}
+
+// showApplied shows the map that a former process has applied, if it has saved only an older one.
+// That may lack the nodes whose votes this one needs, and without a leader no entry is applied.
+func (t *topology) showApplied(member *metaraft.Member) {
+	if member.MaxAppliedVersion() <= t.Map().Version {
+		return
+	}
+	if _, committed := member.Latest(); committed != nil {
+		t.show(committed)
+	}
+}
+
+// askPeersForMap asks one node after the other, until it has adopted a newer map.
+func (ms *membership) askPeersForMap(member *metaraft.Member) {
+	for _, peer := range ms.topology.Map().Nodes() {
+		if peer.ID == ms.topology.Self() {
+			continue
+		}
+		if m := ms.fetchMap(member, peer); m != nil {
+			ms.log.Info("another node has a newer map", "peer", peer.ID, "version", m.Version)
+			if ms.adopt(m) == nil {
+				return
+			}
+		}
+	}
+}
+
+// fetchMap returns a peer's map, nil if it is not newer. It falls back to a call by address if
+// either node does not know the other's incarnation: the peer may have rejoined after losing its
+// data, or a rebuilt metadata group may have missed this node's rejoin. In that case this node has
+// to ask, since the others cannot find it if its address has changed too.
+func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+	defer cancel()
+	version := ms.topology.Map().Version
+	m, err := member.FetchMap(ctx, peer.ServerID(), version)
+	if err == nil {
+		ms.askForMetaLeader(ctx, peer)
+	}
+	denied := errors.Is(err, bus.ErrDenied)
+	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
+		m, err = ms.mapAtAddress(ctx, ms.addresses.busAddr(peer), version)
+	}
+	now := ms.topology.Map()
+	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
+		return nil
+	}
+	if denied && !ms.topology.lacksThisNode(now, m) {
+		me := ms.identity.record()
+		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
+			ms.logOutdated()
+			ms.endIfSuccessorRuns(n)
+		}
+		return nil
+	}
+	return m
+}
+
+// askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
+// nor its own group's. See shard.unreachableLeader.
+func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) {
+	if ms.topology.MetaLeader() != "" || !ms.shard.leaderUnknown() {
+		return
+	}
+	addr := ms.addresses.busAddr(peer)
+	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: positionOnly})
+	if err == nil && state.Leader != "" {
+		ms.topology.checkedAt.Store(new(time.Now()))
+	}
+}
+
+// mapAtAddress is the committed map of whichever member of the cluster listens at addr, nil if it
+// is not newer than version.
+func (ms *membership) mapAtAddress(
+	ctx context.Context, addr string, version uint64,
+) (*slotmap.Map, error) {
+	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: newerMap, Version: version})
+	if err != nil || state.Committed == nil {
+		return nil, err
+	}
+	return slotmap.Decode(state.Committed)
+}
+
+// exchangeMaps lets the leader of a metadata group exchange maps with the nodes that it does not
+// hear: they may still be in the old group, or have rebuilt it without this node. If they have
+// forgotten this node they send it nothing, so it has to ask. Otherwise a majority of lost nodes
+// that is started again would go on with its old data, beside the cluster.
+func (ms *membership) exchangeMaps() {
+	member, m := ms.topology.metaMember(), ms.topology.Map()
+	if member == nil || !member.IsLeader() {
+		return
+	}
+	var silent []*slotmap.Node
+	for _, p := range member.Replica().Progress() {
+		if n := m.ByServerID(p.ID); n != nil && time.Since(p.LastContact) > ms.nodeTimeout() {
+			silent = append(silent, n)
+		}
+	}
+	if m.MetaGroup() != 0 {
+		ms.sendMap(m, silent)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, n := range silent {
+		wg.Go(func() {
+			ms.addresses.findByName(n) // if it has a leader too, it tells nobody that it has moved
+			if newer := ms.fetchMap(member, n); newer != nil && newer.MetaGroup() > m.MetaGroup() {
+				_ = ms.adopt(newer)
+			}
+		})
+	}
+}
