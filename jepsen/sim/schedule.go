@@ -130,6 +130,8 @@ const (
 	KindDisplace Kind = "displace" // another cluster has the address of the master of Hosts
 	// Peers joins while Hosts is down, which comes back when only Peers runs
 	KindMissedJoin Kind = "missedjoin"
+	// the replicas of the master of Hosts are given up for lost, and come back
+	KindGiveUp Kind = "giveup"
 )
 
 // End is when the last step is over.

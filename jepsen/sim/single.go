@@ -22,8 +22,8 @@ const singleLimit = 30 * time.Second
 // Over slower links a node behind a cut is marked as failed: see "Cut links" in docs/testing.md.
 const maxZoneTrip = 10 * time.Millisecond
 
-// Over slower links a starting node does not hear of its successor: see "Cut links" again.
-const maxSuccessorTrip = 40 * time.Millisecond
+// Over slower links a starting node does not hear its peers in time: see "Cut links" again.
+const maxStartTrip = 40 * time.Millisecond
 
 // renewalLimit is how long a member waits before it replaces a second unreadable snapshot.
 const renewalLimit = time.Minute
@@ -32,7 +32,7 @@ const renewalLimit = time.Minute
 func (st Step) isSingle() bool {
 	return slices.Contains([]Kind{
 		KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing, KindDisplace,
-		KindMissedJoin,
+		KindMissedJoin, KindGiveUp,
 	}, st.Kind)
 }
 
@@ -58,6 +58,9 @@ func (c *chance) singleFaults() {
 	add(KindDisplace, c.some(1), nil, 0, "")
 	if c.Spares > 0 {
 		add(KindMissedJoin, []int{c.IntN(c.Hosts)}, []int{c.spare()}, 0, "")
+	}
+	if c.Trip <= maxStartTrip {
+		add(KindGiveUp, c.some(1), nil, 0, "")
 	}
 }
 
@@ -89,6 +92,22 @@ func (n *Nemesis) inAnyMap(cond func(*slotmap.Node) bool) bool {
 
 // hasPeers reports whether a host is in the clients' cluster, and is not all of it.
 func (n *Nemesis) hasPeers(h int) bool { return n.atHome(h) && len(n.c.Node(h).Map().Nodes()) > 1 }
+
+// replicasOf lists the running replicas of a master in the clients' cluster.
+func (n *Nemesis) replicasOf(master int) []int {
+	return slices.DeleteFunc(n.c.allBut(master), func(h int) bool {
+		return !n.atHome(h) || n.masterOf(h) != master
+	})
+}
+
+// insist repeats a command until it succeeds, and complains if it never does.
+func (n *Nemesis) insist(h int, words ...string) bool {
+	var err error
+	if !n.await(singleLimit, func() bool { err = n.c.Call(h, words...).Err; return err == nil }) {
+		n.complain("host %d refuses %s: %v", h, strings.Join(words, " "), err)
+	}
+	return err == nil
+}
 
 // copyMachine returns a further machine with a copy of a host's files. Clients do not know it.
 func (n *Nemesis) copyMachine(st Step, h int) *host {
@@ -202,7 +221,7 @@ func (n *Nemesis) replace(st Step, h int) string {
 	old.node = nil
 	if err := n.c.SettleAround(time.Minute, n.look); err != nil {
 		n.complain("%v", err)
-	} else if n.schedule.Trip <= maxSuccessorTrip {
+	} else if n.schedule.Trip <= maxStartTrip {
 		n.checkRefused(old, h)
 	}
 	return "done"
@@ -215,9 +234,7 @@ func (n *Nemesis) displace(h int) string {
 		return "it is alone"
 	}
 	h = n.masterOf(h)
-	shard := slices.DeleteFunc(n.hosts(), func(o int) bool {
-		return !n.atHome(o) || n.masterOf(o) != h
-	})
+	shard := append(n.replicasOf(h), h)
 	n.kill(shard)
 	for _, member := range shard {
 		defer n.restart(member)
@@ -317,6 +334,43 @@ func (n *Nemesis) missJoin(h, spare int) string {
 	return "done"
 }
 
+// giveUpReplicas kills a master's replicas, which are a majority of its group. An operator goes on
+// without them, and then they start again. They have to begin anew without serving, and are added
+// again. No loss is excused by this TAKEOVER: the master has all writes.
+func (n *Nemesis) giveUpReplicas(h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	master := n.masterOf(h)
+	lost := n.replicasOf(master)
+	if len(lost) < 2 {
+		return "its replicas are no majority"
+	}
+	commands := [][]string{{"CLUSTER", "FAILOVER", "TAKEOVER"}}
+	if !n.metaSurvives(master, lost) {
+		commands = slices.Insert(commands, 0, []string{"CLUSTER", "REBUILD-METADATA", "FORCE"})
+	}
+	for _, o := range lost {
+		n.c.Call(o, "CLUSTER", "SAVECONFIG")
+		commands = append(commands, []string{"CLUSTER", "FORGET", string(n.c.Node(o).Self())})
+	}
+	n.kill(lost)
+	refused := slices.ContainsFunc(commands, func(c []string) bool { return !n.insist(master, c...) })
+	n.do(Step{Kind: KindStart, Hosts: lost})
+	if refused {
+		return "failed"
+	}
+	if !n.await(singleLimit, func() bool { return !slices.ContainsFunc(lost, n.atHome) }) {
+		n.complain("hosts %v do not learn that they are forgotten", lost)
+		return "failed"
+	}
+	for _, o := range lost {
+		n.insist(o, "CLUSTER", "MEET", n.c.IP(master), strconv.Itoa(clientPort))
+		n.insist(o, "CLUSTER", "REPLICATE", string(n.c.Node(master).Self()))
+	}
+	return "done"
+}
+
 // cutZones puts the hosts into three zones, and cuts the links between two of them. The third one
 // reaches all nodes, so none may be marked as failed.
 func (n *Nemesis) cutZones(st Step) string {
@@ -328,12 +382,7 @@ func (n *Nemesis) cutZones(st Step) string {
 		for _, h := range hosts {
 			// It can fail while a node restarts its metadata member for a new node time-out.
 			// SettleAround has waited for that, but only for the hosts in the map of host 0.
-			var err error
-			if !n.await(singleLimit, func() bool {
-				err = n.c.Call(h, "CONFIG", "SET", "availability-zone", "new-"+strconv.Itoa(zone)).Err
-				return err == nil
-			}) {
-				n.complain("host %d does not take its new zone: %v", h, err)
+			if !n.insist(h, "CONFIG", "SET", "availability-zone", "new-"+strconv.Itoa(zone)) {
 				return "failed"
 			}
 		}

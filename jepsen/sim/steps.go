@@ -133,6 +133,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.loseSnapshot(h)
 	case KindMissedJoin:
 		return n.missJoin(h, st.Peers[0])
+	case KindGiveUp:
+		return n.giveUpReplicas(h)
 	case KindDistant:
 		return n.comeBackDistant(st, h)
 	case KindTakeover:
