@@ -27,7 +27,7 @@ type Dir struct {
 	log     *slog.Logger
 	lock    *os.File
 	space   spaceWatch
-	groups  atomic.Int64   // len(open), for Full, which must not wait for mu
+	groups  atomic.Int64   // len(open), for Room, which must not wait for mu
 	openers sync.WaitGroup // calls of OpenGroup, for which Close waits
 
 	mu      sync.Mutex

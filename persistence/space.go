@@ -31,11 +31,17 @@ const (
 	fillRate    = 16 << 30
 )
 
+const (
+	// MinReserveBytes is a reserve that even the smallest disk with a group has.
+	MinReserveBytes = 2 * minSegmentBytes
+	// UnlimitedRoom is the room of a disk without a known limit. Sizes can be added to it.
+	UnlimitedRoom int64 = 1 << 62
+)
+
 // SpaceReporter is implemented by a Storage that may run out of space.
 type SpaceReporter interface {
-	// Full reports whether nothing but the reserve would be left after bytes more. A negative
-	// number stands for bytes that are freed.
-	Full(bytes int) bool
+	// Room returns the free bytes minus the reserve. The disk is full if that is below zero.
+	Room() int64
 }
 
 var _ SpaceReporter = (*Dir)(nil)
@@ -87,13 +93,13 @@ func (w *spaceWatch) look(path string) (diskSpace, error) {
 	return w.last, w.err
 }
 
-// Full implements SpaceReporter. It returns false if the free space cannot be determined.
-func (d *Dir) Full(bytes int) bool {
+// Room implements SpaceReporter. It returns UnlimitedRoom if the free space cannot be determined.
+func (d *Dir) Room() int64 {
 	s, err := d.space.look(d.data)
 	if err != nil {
-		return false
+		return UnlimitedRoom
 	}
-	return s.free-int64(bytes) < s.reserve(int(d.groups.Load()))
+	return s.free - s.reserve(int(d.groups.Load()))
 }
 
 // spacePoll is how often a write that a full disk refused is tried again.

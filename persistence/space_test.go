@@ -14,14 +14,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Full is asked for every entry that is made: it must not wait for a group that is being
+// Room is asked for every entry that is made: it must not wait for a group that is being
 // opened, whose log may be long.
 func TestFullDoesNotWait(t *testing.T) {
 	d := openTestDir(t, t.TempDir())
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	asked := make(chan bool, 1)
-	go func() { asked <- d.Full(0) }()
+	go func() { asked <- d.Room() < 0 }()
 	select {
 	case <-asked:
 	case <-time.After(10 * time.Second):
@@ -83,7 +83,7 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 	for _, engine := range []string{EngineWAL, EngineBolt} {
 		t.Run(engine, func(t *testing.T) {
 			d, g, last, outcome := fullGroup(t, engine)
-			if !d.Full(0) {
+			if d.Room() >= 0 {
 				t.Error("a disk without space does not count as full")
 			}
 			check(t, os.Remove(filepath.Join(filepath.Dir(d.Path()), "ballast")))
@@ -119,7 +119,7 @@ func TestBoltGivesSpaceBack(t *testing.T) {
 			for i := uint64(1); i <= last; i++ {
 				check(t, g.Log.StoreLog(largeEntry(i)))
 			}
-			eventually(t, "the disk is full", func() bool { return d.Full(0) })
+			eventually(t, "the disk is full", func() bool { return d.Room() < 0 })
 			addSnapshot(t, g.Snapshots, first, 1, "keys")
 			reopen := func() { // which verifies every entry
 				check(t, g.Close())
@@ -406,7 +406,7 @@ func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
 // eventuallyRoom waits until the directory has noticed that there is space.
 func eventuallyRoom(t *testing.T, d *Dir) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); d.Full(0); time.Sleep(spaceAge) {
+	for end := time.Now().Add(10 * time.Second); d.Room() < 0; time.Sleep(spaceAge) {
 		if time.Now().After(end) {
 			t.Fatal("a disk with space counts as full")
 		}

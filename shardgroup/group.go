@@ -39,10 +39,10 @@ type Deps struct {
 	Stats    *fsm.Stats  // nil: none are collected
 	Events   *fsm.Events // receives what happens to keys; may be nil
 	Logger   *slog.Logger
-	Full     func(bytes int) bool // whether the disk lacks room for so many bytes; nil: never
-	Fail     func(error)          // called when the group can no longer be trusted: the node must stop
-	Applying func(entry []byte)   // for tests: called before each entry is applied; may be nil
-	Probe    MigrationProbe       // for tests; may be nil
+	Room     func() int64       // see persistence.SpaceReporter; nil: the disk is never full
+	Fail     func(error)        // called when the group can no longer be trusted: the node must stop
+	Applying func(entry []byte) // for tests: called before each entry is applied; may be nil
+	Probe    MigrationProbe     // for tests; may be nil
 
 	AwaitGC   func(context.Context) // waits while garbage is collected; nil: no waiting
 	CountLong func(more int)        // 1 before a command that takes long, -1 after it; may be nil
@@ -213,7 +213,7 @@ func Open(d Deps, o Options) (*Group, error) {
 		g.wg.Go(g.watchCatchingUp)
 		g.wg.Go(g.watchLag)
 	}
-	if d.Full != nil {
+	if d.Room != nil {
 		g.wg.Go(g.watchDisk)
 		g.wg.Go(g.compactForSpace)
 	}

@@ -50,8 +50,6 @@ const (
 	idleDiskCheck = 8 * time.Second
 	// compactBytes is how much a log must have grown before it is compacted for space.
 	compactBytes = 2 << 20
-	// minReserveBytes is a reserve that even the smallest disk has: two segments of the log.
-	minReserveBytes = 2 << 20
 	// compactRetry is when a snapshot that failed is tried again.
 	compactRetry = 10 * time.Second
 	// untimelyRetry takes its place if the snapshot was only refused: see replica.IsUntimely.
@@ -96,7 +94,7 @@ func (f *fullMembers) now(at time.Time) map[string]bool {
 func (g *Group) WaitsForSpace() bool { return g.replica.Stalled() && g.ownFull(0) }
 
 // ownFull reports whether this node's disk would be full after bytes more.
-func (g *Group) ownFull(bytes int) bool { return g.dep.Full != nil && g.dep.Full(bytes) }
+func (g *Group) ownFull(bytes int) bool { return g.dep.Room != nil && g.dep.Room() < int64(bytes) }
 
 // diskCheck caches the result of DiskIsFull.
 type diskCheck struct {
@@ -319,9 +317,9 @@ func (c *compactor) makeRoom(keyBytes, logBytes uint64) {
 		return
 	}
 	c.removeOlderIf(func(older uint64) bool {
-		growth := int(keyBytes) - int(older)
-		fits := growth <= minReserveBytes || !g.ownFull(growth-minReserveBytes)
-		return fits && !g.ownFull(growth-int(logBytes))
+		growth, room := int64(keyBytes)-int64(older), g.dep.Room()
+		fits := growth <= max(room, 0)+persistence.MinReserveBytes
+		return fits && growth <= room+int64(logBytes)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -62,11 +63,11 @@ func TestFullMembers(t *testing.T) {
 func TestSmallDiskStaysUsable(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		const disk, reserve = 24 << 20, 4 << 20
-		full := func(s *testMember, bytes int) bool {
+		left := func(s *testMember) int64 {
 			used := s.replica.LogBytes() + 2*s.replica.SnapshotBytes() // two are kept
-			return used+uint64(bytes) > disk-reserve
+			return disk - reserve - int64(used)
 		}
-		g.full.Store(&full)
+		g.room.Store(&left)
 		line := "SET key " + strings.Repeat("x", 1<<20)
 		for i := range 100 {
 			_, err := g.do(line)
@@ -88,11 +89,11 @@ func TestExpiryRelievesAFullDisk(t *testing.T) {
 		if _, err := g.do("SETEX key 10 " + strings.Repeat("x", room)); err != nil {
 			t.Fatal(err)
 		}
-		full := func(s *testMember, bytes int) bool {
-			return s.replica.LogBytes()+s.replica.SnapshotBytes()+uint64(bytes) > room
+		left := func(s *testMember) int64 {
+			return room - int64(s.replica.LogBytes()+s.replica.SnapshotBytes())
 		}
 		time.Sleep(3 * time.Second) // a later entry lets the long one leave the log
-		g.full.Store(&full)
+		g.room.Store(&left)
 		time.Sleep(5 * time.Second) // the key has not expired yet
 		if _, err := g.do("SET a 1"); !errors.Is(err, ErrNoSpace) {
 			t.Fatalf("a write to a full disk: %v", err)
@@ -121,8 +122,7 @@ func TestLoadingReplacesNoSnapshots(t *testing.T) {
 		for _, other := range g.members {
 			g.net.CutBoth(string(s.node), string(other.node))
 		}
-		full := func(of *testMember, _ int) bool { return of == s }
-		g.full.Store(&full)
+		g.limitDisk(s, -1)
 		g.until("the disk is full", s.DiskIsFull)
 		slowly := &onRead{bytes.NewReader(file), func() { time.Sleep(3 * fullReport) }}
 		if err := s.member.Restore(slowly); err != nil {
@@ -145,8 +145,7 @@ func TestReturnOfAMemberRelievesItsWitness(t *testing.T) {
 			t.Fatal(err)
 		}
 		g.fill(tickLagEntries)
-		full := func(s *testMember, _ int) bool { return s == w && s.replica.LogBytes() > room }
-		g.full.Store(&full)
+		g.limitDisk(w, room)
 		g.until("a snapshot that frees nothing", func() bool { return w.replica.SnapshotIndex() > 0 })
 		time.Sleep(fullReport) // the log is cut after the snapshot
 		if !w.DiskIsFull() {
@@ -274,8 +273,13 @@ func (s *testMember) usedBytes() int {
 
 // limitDisk gives one member a disk with so much room besides the reserve.
 func (g *trio) limitDisk(of *testMember, room int) {
-	full := func(s *testMember, bytes int) bool { return s == of && s.usedBytes()+bytes > room }
-	g.full.Store(&full)
+	left := func(s *testMember) int64 {
+		if s != of {
+			return persistence.UnlimitedRoom
+		}
+		return int64(room - s.usedBytes())
+	}
+	g.room.Store(&left)
 }
 
 // Another member of the node has used up the reserve, so no snapshot fits. The older one stays for
@@ -363,7 +367,7 @@ func TestDiskFillsDuringACompaction(t *testing.T) {
 		g.limitDisk(s, room)
 		g.until("a snapshot is begun", s.replica.Snapshotting)
 		synctest.Wait()
-		g.full.Store(nil)
+		g.room.Store(nil)
 		for range room / size {
 			g.writeLong("SET key", size)
 		}

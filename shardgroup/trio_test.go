@@ -32,7 +32,7 @@ type trio struct {
 	table   *command.Table
 	log     lockedBuffer
 	members []*testMember
-	full    atomic.Pointer[func(s *testMember, bytes int) bool] // nil: disks have room
+	room    atomic.Pointer[func(s *testMember) int64] // nil: disks have room
 
 	applying atomic.Pointer[func(s *testMember)] // nil, or called before each entry
 	memory   atomic.Pointer[fsm.MemoryRules]     // nil: no maxmemory
@@ -192,9 +192,11 @@ func (g *trio) open(name string, founds bool) {
 	s.Group, err = Open(Deps{
 		Store: store, Bus: s.bus, Topology: g, Table: g.table, Fail: fail, Memory: g.memory.Load,
 		Logger: slog.New(slog.NewTextHandler(&g.log, nil)).With("node", name),
-		Full: func(bytes int) bool {
-			full := g.full.Load()
-			return full != nil && (*full)(s, bytes)
+		Room: func() int64 {
+			if room := g.room.Load(); room != nil {
+				return (*room)(s)
+			}
+			return persistence.UnlimitedRoom
 		},
 		Applying: func([]byte) {
 			if applying := g.applying.Load(); applying != nil {

@@ -78,8 +78,13 @@ type storage struct {
 	host *host
 }
 
-// Full implements persistence.SpaceReporter.
-func (s storage) Full(int) bool { return s.host.full.Load() }
+// Room implements persistence.SpaceReporter.
+func (s storage) Room() int64 {
+	if s.host.full.Load() {
+		return -persistence.UnlimitedRoom
+	}
+	return persistence.UnlimitedRoom
+}
 
 // New makes a cluster of n hosts; none runs. Log lines of all nodes go to w. The
 // arguments are further directives for every node.

@@ -512,7 +512,7 @@ func (gs *groups) startGroup(s memberKey) error {
 		Store: store, Bus: gs.bus, Topology: gs.topology, Table: gs.table, Stats: gs.stats,
 		Events: gs.events, Databases: gs.databases, Memory: gs.rules.Load,
 		Compact: gs.compactLimits, Nodes: gs.nodeLimits,
-		Logger: gs.log, Full: gs.diskFull(), Applying: gs.dep.Applying, Probe: gs.dep.Probe,
+		Logger: gs.log, Room: gs.diskRoom, Applying: gs.dep.Applying, Probe: gs.dep.Probe,
 		AwaitGC: gs.dep.AwaitGC, CountLong: gs.dep.CountLong,
 		Fail: func(err error) { gs.groupFailed(s, err) },
 	}, shardgroup.Options{

@@ -32,9 +32,7 @@ var _ server.Inspector = (*inspector)(nil)
 // Persistence implements server.Inspector.
 func (in *inspector) Persistence() info.Persistence {
 	p := in.saves.status()
-	if full := in.groups.diskFull(); full != nil {
-		p.DiskFull = full(0)
-	}
+	p.DiskFull = in.groups.diskRoom() < 0
 	return p
 }
 

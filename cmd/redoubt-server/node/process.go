@@ -134,12 +134,12 @@ func (p *process) staleReplicaReads() bool {
 // syncs reports whether data groups sync their logs before they acknowledge.
 func (p *process) syncs() bool { return p.appendFsync == "always" }
 
-// diskFull returns the storage's test for a full disk, nil if the storage has none.
-func (p *process) diskFull() func(bytes int) bool {
+// diskRoom is persistence.SpaceReporter.Room, for any storage.
+func (p *process) diskRoom() int64 {
 	if t, ok := p.dep.Storage.(persistence.SpaceReporter); ok {
-		return t.Full
+		return t.Room()
 	}
-	return nil
+	return persistence.UnlimitedRoom
 }
 
 // busy admits one worker at a time.

@@ -78,8 +78,8 @@ func (gs *groups) reportDiskFull(space *spaceHistory) {
 	gs.mu.lock()
 	full := gs.lacksSpace
 	gs.mu.unlock()
-	if look := gs.diskFull(); space.full && look != nil {
-		full = full || look(0) // the member's last check may be from before the disk ran full
+	if space.full { // the member's last check may be from before the disk ran full
+		full = full || gs.diskRoom() < 0
 	}
 	full = space.countsAsFull(full || own != nil && own.DiskIsFull(), time.Now())
 	if full == me.DiskFull || !gs.reporting.start() {

@@ -206,8 +206,8 @@ func (c witnessCopy) step(last replica.Entry) (more bool, err error) {
 	r := witnessRequest{Store: c.from.store(), Term: last.Term, Index: last.Index}
 	entries, err := c.askPortion(r)
 	var remote *bus.RemoteError
-	switch answered, full := errors.As(err, &remote), c.gs.diskFull(); {
-	case full != nil && err == nil && full(len(entries)):
+	switch answered := errors.As(err, &remote); {
+	case err == nil && c.gs.diskRoom() < int64(len(entries)):
 		return false, syscall.ENOSPC // the log would wait for space, with mu held
 	case answered && remote.Code == codeNeverCommitted:
 		return true, replica.DropLast(c.to)
@@ -236,7 +236,7 @@ func (c witnessCopy) askPortion(r witnessRequest) (entries []byte, err error) {
 func (c witnessCopy) replaceLog() error {
 	snapshot, err := shardgroup.CopySnapshot(func(offset uint64) ([]byte, error) {
 		part, err := c.ask(methodSnapshot, witnessRequest{Store: c.from.store(), Offset: int64(offset)})
-		if full := c.gs.diskFull(); err == nil && full != nil && full(len(part)) {
+		if err == nil && c.gs.diskRoom() < int64(len(part)) {
 			return nil, syscall.ENOSPC
 		}
 		return part, err
