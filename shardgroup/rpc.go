@@ -21,6 +21,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 		"verify":    g.serveVerify,
 		"digest":    g.serveDigest,
 		fullMethod:  g.serveFull,
+		roomMethod:  g.serveRoom,
 		"samples":   g.serveSamples,
 		"diverged":  g.serveDiverged,
 		"last":      g.serveLast,

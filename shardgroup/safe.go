@@ -20,7 +20,8 @@ import (
 //     background, itself too, how much they have on disk. A group without a witness asks nothing.
 //  2. A member whose log is always synced answers at once. Any other syncs its log first, at most
 //     once in syncPause. Appends go on meanwhile.
-//  3. If all answer, the next tick carries the lowest answer.
+//  3. If all answer, the next tick carries the lowest answer. If not, the leader asks again after
+//     durableTimeout at the latest.
 //
 // A learner counts: once it votes, it and the witness may be all that is left. It was not asked
 // before it was added, so it gets no vote until it has that part of the log on disk (hasSafe).
@@ -39,12 +40,16 @@ type safeIndex struct {
 	index    atomic.Uint64
 	asking   busy
 	asked    uint64 // acknowledgedByAll when the members were last asked
-	required uint64 // the log's last index when the leader last saw a server for the first time
+	askedAt  time.Time
+	required uint64 // the log's last index when the leader last saw a new server
 }
 
 // advanceSafe asks the data members how much they have on disk, if that is due.
 func (r *leaderTerm) advanceSafe(ctx context.Context) {
 	g, s := r.g, &r.safe
+	if time.Since(s.askedAt) > durableTimeout {
+		s.asked = s.index.Load() // lower if a member has not answered
+	}
 	due := g.nextSafe(max(s.asked, g.Machine().SafeIndex()))
 	if g.replica.LastIndex() < due || !g.hasWitness() {
 		return
@@ -53,7 +58,7 @@ func (r *leaderTerm) advanceSafe(ctx context.Context) {
 	if acknowledged < due || !s.asking.start() {
 		return
 	}
-	s.asked = acknowledged
+	s.asked, s.askedAt = acknowledged, time.Now()
 	g.wg.Go(func() { // the end of the term must not wait for a sync
 		defer s.asking.finish()
 		// Beyond what it has acknowledged, a member may have entries of another leader.

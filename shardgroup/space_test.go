@@ -229,6 +229,14 @@ func TestWritesReturnWithTheReplica(t *testing.T) {
 // addWitness gives a group of two a witness.
 func (g *trio) addWitness() *testMember {
 	g.t.Helper()
+	w := g.placeWitness()
+	g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+	return w
+}
+
+// placeWitness is addWitness, but does not wait for the vote.
+func (g *trio) placeWitness() *testMember {
+	g.t.Helper()
 	for _, c := range []slotmap.Change{
 		slotmap.AddNode(slotmap.Node{ID: "w", Incarnation: "1"}, slotmap.Group{ID: "of w"},
 			nil, 0, 0),
@@ -239,9 +247,7 @@ func (g *trio) addWitness() *testMember {
 		}
 	}
 	g.open("w", false)
-	w := g.members[2]
-	g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
-	return w
+	return g.members[len(g.members)-1]
 }
 
 // writeLong runs a command whose last argument has so many bytes.
@@ -478,5 +484,78 @@ func TestOlderSnapshotStaysIfTheNextCannotFit(t *testing.T) {
 			g.writeLong("SETEX other 30", part/4)
 		}
 		g.until("there is room", func() bool { return !s.ownFull(0) })
+	})
+}
+
+// The data members have all that is in the leader's snapshot, so a witness that is short of space
+// is sent no keys. It can still bring the replica up to date.
+func TestWitnessIsSentNoKeysThatAllHave(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, b := g.members[0], g.members[1]
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(a)
+		w := g.placeSmallWitness(size / 2)
+		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		g.net.Partition([]string{"a", "w"}, []string{"b"})
+		g.writeLong("SET other", 1)
+		keys := a.Machine().Keys()
+		g.stop(a)
+		g.net.HealAll()
+		g.until("the replica has all keys", func() bool { return b.Machine().Keys() == keys })
+	})
+}
+
+// placeSmallWitness places a witness with so much room. The test fails if its log finds none.
+func (g *trio) placeSmallWitness(room int) *testMember {
+	g.net.CutBoth("a", "w")
+	defer g.net.HealAll()
+	w := g.placeWitness()
+	g.limitDisk(w, room)
+	member := w.replica
+	w.disk.SetFault(func(what, _ string) error {
+		if keys := int(member.SnapshotBytes()); what == "log" && keys > room {
+			g.t.Errorf("a snapshot of %d bytes has taken the room of the witness's log", keys)
+		}
+		return nil
+	})
+	return w
+}
+
+// While the replica may lack what is in the snapshot, a new witness without room for the keys is
+// sent nothing. It gets its vote soon after the replica has answered, though no client writes.
+func TestWitnessWithoutRoomWaitsForTheReplica(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, b := g.members[0], g.members[1]
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(a)
+		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8))) // it has nothing on disk
+		w := g.placeSmallWitness(size / 2)
+		time.Sleep(3 * safeWait) // the leader has tried
+		if w.replica.SnapshotIndex() > 0 {
+			t.Fatal("the witness was sent a snapshot")
+		}
+		b.bus.Handle(b.method(durableMethod), b.serveDurable)
+		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+	})
+}
+
+// The replica is gone, so the leader needs its witness, which lags. That one is sent the keys even
+// if they need the reserve.
+func TestVotingWitnessIsSentKeysThatTheReplicaLacks(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, b, w := g.members[0], g.members[1], g.addWitness()
+		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8))) // it has nothing on disk
+		g.net.Partition([]string{"a", "b"}, []string{"w"})
+		g.fill(tickLagEntries)
+		g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].alive })
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(a)
+		g.limitDisk(w, size/2)
+		g.stop(b)
+		g.net.HealAll()
+		g.until("the witness has the keys", func() bool { return w.replica.SnapshotBytes() > size })
 	})
 }

@@ -4,12 +4,14 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -31,7 +33,8 @@ const markerBytes = uint64(len(witnessMagic) + 8)
 //     (safe.go). What lies after it stays in the witness's log (retain).
 //   - A witness that was away, or is new, may get a whole snapshot of data from the leader, in
 //     place of entries that the leader's log does not have any more. It stays on disk as it came,
-//     and a data member that needs it gets it.
+//     and a data member that needs it gets it. If none does, a witness that is short of space is
+//     sent a marker instead (snapshotForWitness).
 //   - The witness's own snapshot is a marker without data; all it is good for is that the log can
 //     be cut. Raft sends the newest snapshot there is, so a marker would hide a whole one. The
 //     witness takes one only when the log by itself is enough for every data member (replica's
@@ -119,8 +122,12 @@ func (w *witness) Restore(r io.Reader) error {
 type witnessSnapshot struct{ safe uint64 }
 
 func (s witnessSnapshot) Write(w io.Writer) error {
-	_, err := w.Write(binary.BigEndian.AppendUint64([]byte(witnessMagic), s.safe))
+	_, err := w.Write(s.encode())
 	return err
+}
+
+func (s witnessSnapshot) encode() []byte {
+	return binary.BigEndian.AppendUint64([]byte(witnessMagic), s.safe)
 }
 
 func (witnessSnapshot) Release() {}
@@ -142,6 +149,78 @@ func CheckWitnessSnapshot(r io.Reader) error {
 		return nil
 	}
 	return CheckDataSnapshot(br)
+}
+
+// A snapshot of keys may take the room that the witness's log needs. The witness would then never
+// get the tick that lets it remove them. So a leader asks for its room before it sends a large one:
+//
+//   - With room for two it gets the keys, which a TAKEOVER can use if all data members are lost. So
+//     does a witness that does not answer, such as one of an older build.
+//   - With less it would remove the keys once the safe index is beyond them (space.go). The leader
+//     waits a moment for that index, and sends a marker.
+//   - If a data member still lags, only the keys will do. They are held back if they need the
+//     reserve, unless the group may need this witness.
+//
+// The witness cannot simply refuse what does not fit: where all disks are small, a group would
+// never get a witness again.
+
+const (
+	// roomMethod asks a member for Deps.Room. The answer has eight bytes.
+	roomMethod = "room"
+	// safeWait is how long a leader waits for the safe index to pass a snapshot.
+	safeWait = 2 * syncPause
+)
+
+var errWitnessLacksRoom = errors.New("the witness has no room for keys that a data member lacks")
+
+// snapshotForWitness is a replica.SnapshotChoice by the rules above.
+func (g *Group) snapshotForWitness(id string, index uint64, size int64) ([]byte, error) {
+	if size < compactBytes || g.member.replica.Load() == nil { // nil: Open has not returned
+		return nil, nil
+	}
+	switch room, err := g.askRoom(id); {
+	case err != nil || room >= 2*size:
+		return nil, nil
+	case g.awaitSafeBeyond(index):
+		return witnessSnapshot{}.encode(), nil // the tick follows in the log
+	case room < size && !g.mayNeedWitness(id):
+		return nil, errWitnessLacksRoom
+	}
+	return nil, nil
+}
+
+// askRoom returns the room on another member's disk.
+func (g *Group) askRoom(id string) (int64, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), fullReport)
+	defer cancel()
+	room, err := decodeIndex(g.call(ctx, id, roomMethod, nil))
+	return int64(room), err
+}
+
+// serveRoom answers roomMethod.
+func (g *Group) serveRoom(context.Context, bus.Identity, []byte) ([]byte, error) {
+	if g.dep.Room == nil {
+		return nil, errors.ErrUnsupported
+	}
+	return binary.BigEndian.AppendUint64(nil, uint64(g.dep.Room())), nil
+}
+
+// awaitSafeBeyond reports whether the safe index is beyond index, or gets there within safeWait.
+func (g *Group) awaitSafeBeyond(index uint64) bool {
+	for end := time.Now().Add(safeWait); g.Machine().SafeIndex() <= index; {
+		if time.Now().After(end) || !g.pause(context.Background(), minTick) {
+			return false
+		}
+	}
+	return true
+}
+
+// mayNeedWitness reports whether a witness votes, or a server is being forgotten, whose removal may
+// wait for that vote.
+func (g *Group) mayNeedWitness(id string) bool {
+	s, _ := g.replica.Configuration().Find(id)
+	w, _ := want(g.dep.Topology.Map(), g.opt.ID)
+	return s.Voter || len(w.leaving) > 0
 }
 
 // While a data member is away the witness keeps the log for it. That may take days, and the log of

@@ -229,6 +229,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		newEntries:      &r.newEntries,
 		mute:            r.mute,
 		witness:         r.witness,
+		forWitness:      d.ForWitness,
 		transfer:        &r.transfer,
 		awaitsSuccessor: r.awaitsSuccessor,
 		spawn:           r.spawn,

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"maps"
@@ -48,6 +49,7 @@ type transport struct {
 	feeder          *feeder
 	mute            func() error
 	witness         func(id string) bool
+	forWitness      SnapshotChoice // may be nil
 	transfer        *transferState
 	awaitsSuccessor func() bool
 	spawn           func(func())
@@ -211,6 +213,10 @@ func (t *transport) InstallSnapshot(
 	if file, ok := data.(*openSnapshot); ok && file.superseded() && !t.pause(maxUnreachable) {
 		return ErrClosed
 	}
+	req, content, err := t.chooseContent(string(id), req, data)
+	if err != nil {
+		return err
+	}
 	if err := t.maySend(req.Term); err != nil {
 		return err
 	}
@@ -219,7 +225,7 @@ func (t *transport) InstallSnapshot(
 	}
 	t.deliveries.begin(string(id), req.LastLogIndex)
 	began := time.Now()
-	err := t.NetworkTransport.InstallSnapshot(id, target, req, resp, data)
+	err = t.NetworkTransport.InstallSnapshot(id, target, req, resp, content)
 	t.streams.extensions.note(string(target), int(req.Size), time.Since(began), err)
 	taken := err == nil && resp.Success && resp.Term == req.Term
 	t.deliveries.end(string(id), taken)
@@ -232,6 +238,22 @@ func (t *transport) InstallSnapshot(
 		_ = t.AppendEntries(id, target, heartbeat, new(raft.AppendEntriesResponse))
 	}
 	return err
+}
+
+// chooseContent returns the request and the content to send to a peer: see SnapshotChoice.
+func (t *transport) chooseContent(
+	peer string, req *raft.InstallSnapshotRequest, data io.Reader,
+) (*raft.InstallSnapshotRequest, io.Reader, error) {
+	if t.forWitness == nil || !t.witness(peer) {
+		return req, data, nil
+	}
+	marker, err := t.forWitness(peer, req.LastLogIndex, req.Size)
+	if marker == nil {
+		return req, data, err
+	}
+	short := *req
+	short.Size = int64(len(marker))
+	return &short, bytes.NewReader(marker), nil
 }
 
 // RequestVote asks for a vote, unless mayCampaign forbids it: a leader's lease may rely on that. A
