@@ -19,6 +19,7 @@ import (
 //	node-7000.conf            the file named by cluster-config-file
 //	node-7000.data/           derived from its name, so that nodes can share a directory
 //	    lock                  held while the node runs
+//	    spare.tmp             holds space for WriteFile, see space.go
 //	    NAME                  files of WriteFile
 //	    groups/NAME/          one directory a group, see group.go
 type Dir struct {
@@ -170,7 +171,7 @@ func (d *Dir) WriteFile(name string, b []byte) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(path, b, dataFileMode)
+	return replaceUsingSpare(path, b)
 }
 
 // file returns the path of a file of the data directory. The names the directory

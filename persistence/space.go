@@ -3,6 +3,8 @@ package persistence
 import (
 	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -100,6 +102,27 @@ func (d *Dir) Room() int64 {
 		return UnlimitedRoom
 	}
 	return s.free - s.reserve(int(d.groups.Load()))
+}
+
+// Logs may use up the reserve to the last byte. To remove a group, which would end that, a node
+// must first replace the file that lists its groups. So a spare file holds the space for that.
+const (
+	spareName  = "spare" + tempSuffix
+	spareBytes = 16 << 10
+)
+
+// replaceUsingSpare replaces a file of the data directory. On a full disk it removes the spare file
+// first. It makes a new one, if it can, from the space of the replaced file.
+func replaceUsingSpare(path string, b []byte) error {
+	spare := filepath.Join(filepath.Dir(path), spareName)
+	err := replaceFile(path, b, dataFileMode)
+	if IsDiskFull(err) && os.Remove(spare) == nil {
+		err = replaceFile(path, b, dataFileMode)
+	}
+	if info, missing := os.Stat(spare); missing != nil || info.Size() < spareBytes {
+		_ = os.WriteFile(spare, make([]byte, spareBytes), dataFileMode) // or at the next call
+	}
+	return err
 }
 
 // spacePoll is how often a write that a full disk refused is tried again.

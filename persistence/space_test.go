@@ -447,3 +447,20 @@ func TestAnswersAboutSpaceAge(t *testing.T) {
 		}
 	}
 }
+
+// A node lists its stores in a file, which it has to replace before it can remove one.
+func TestFileIsReplacedWithoutAFreeByte(t *testing.T) {
+	work := smallDisk(t, 12)
+	d := openTestDir(t, work)
+	check(t, d.WriteFile("stores", []byte("a b c")))
+	for _, want := range []string{"a b", "a"} {
+		ballast := filepath.Join(work, "ballast "+want)
+		if err := os.WriteFile(ballast, make([]byte, 12<<20), 0o600); !IsDiskFull(err) {
+			t.Fatalf("filling the disk: %v", err)
+		}
+		check(t, d.WriteFile("stores", []byte(want)))
+		if got, err := d.ReadFile("stores"); string(got) != want {
+			t.Fatalf("the file has %q, %v", got, err)
+		}
+	}
+}
