@@ -66,6 +66,7 @@ const (
 	streamSingleFaults  = 30
 	streamReopenings    = 31
 	streamWrongMTU      = 32
+	streamShortDisks    = 33
 )
 
 // drawFrom begins one of the seed's streams.
@@ -115,6 +116,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.lateFailovers(length)
 	c.reopenings(length)
 	c.wrongMTU(length)
+	c.shortDisks()
 	c.singleFaults()
 	sortSteps(c.Steps)
 	return &c.Schedule

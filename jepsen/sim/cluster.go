@@ -64,6 +64,7 @@ type host struct {
 	spare bool         // the cluster was formed without it
 	skew  atomic.Int64 // ms: how wrong its wall clock is
 	full  atomic.Bool  // its disk has nothing but the reserve
+	short atomic.Bool  // its disk has shortRoom beside the reserve
 	died  atomic.Int64 // how often its process has died
 	cost  atomic.Pointer[entryCost]
 	// newest is the highest level that its next node knows, as if its build were older; 0: all.
@@ -82,6 +83,9 @@ type storage struct {
 func (s storage) Room() int64 {
 	if s.host.full.Load() {
 		return -persistence.UnlimitedRoom
+	}
+	if s.host.short.Load() {
+		return shortRoom
 	}
 	return persistence.UnlimitedRoom
 }

@@ -356,6 +356,7 @@ const standstill = 500 * time.Millisecond
 func (n *Nemesis) setDisk(h int, d time.Duration) {
 	delete(n.failing, h)
 	n.c.hosts[h].full.Store(false)
+	n.c.hosts[h].short.Store(false)
 	var fault persistence.Fault
 	var standsStill func()
 	if d > 0 {

@@ -42,6 +42,20 @@ func (c *chance) overloads(length time.Duration) {
 	}
 }
 
+// shortRoom is enough for writes, and too little for a snapshot with all large values.
+const shortRoom = bulkKeys * bulkBytes / 2
+
+// shortDisks leaves some hosts short of space in every other flood of large values. Their members
+// compact their logs, and remove the older snapshot before they write the next.
+func (c *chance) shortDisks() {
+	c.drawFrom(streamShortDisks)
+	for _, st := range c.Steps {
+		if st.Kind == KindBulk && c.one(2) {
+			c.add(st.At, KindDiskLow, c.some(1+c.IntN(c.Hosts)), nil, 0)
+		}
+	}
+}
+
 // hinder lets some hosts fall behind during a flood.
 func (c *chance) hinder(at, end time.Duration) {
 	hosts, all := c.some(1+c.IntN(c.Hosts/2)), c.everybody(false)

@@ -96,6 +96,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		n.failSync(h)
 	case KindDiskFull:
 		n.fillDisk(h)
+	case KindDiskLow:
+		n.c.hosts[h].short.Store(true)
 	case KindDamage:
 		n.c.hosts[h].disk.Damage()
 	case KindClock:
