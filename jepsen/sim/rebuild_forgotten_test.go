@@ -152,6 +152,26 @@ func TestForgottenMajorityTriesHostnames(t *testing.T) {
 	}, "--cluster-announce-hostname", itself+domain)
 }
 
+// A forgotten replica rebuilds and takes over. Its former master has moved, and keeps its keys.
+func TestRebuiltNodeDoesNotSeekOutTheCluster(t *testing.T) {
+	simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+		master := metaLeader(c)
+		away := 1 - master
+		c.Isolate(away)
+		do(t, c, master, "CLUSTER", "FORGET", string(c.Node(away).Self()))
+		together(t, c, 1, master)
+		moveAll(t, c, master)
+		await(t, "it takes a write", func() bool { return c.Call(master, "SET", "a", "1").Err == nil })
+		c.rebuildMeta(t, away)
+		takeOver(t, c, away)
+		time.Sleep(10 * time.Second) // until the calls that it made without a leader have timed out
+		c.Net.HealAll()
+		if Until(10*time.Second, func() bool { return c.Node(master).Map().MetaGroup() != 0 }) {
+			t.Fatal("the master follows the forgotten node")
+		}
+	}, "--cluster-announce-hostname", itself+domain)
+}
+
 // A forgotten master starts with a map that the rebuild has missed. The rebuilt map says that it is
 // forgotten, so it must not serve while it asks to return: here nobody could answer that.
 func TestForgottenMasterDoesNotAskToReturn(t *testing.T) {

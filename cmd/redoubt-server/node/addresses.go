@@ -323,13 +323,6 @@ func namedAddr(n *slotmap.Node) string {
 	return net.JoinHostPort(n.Hostname, strconv.Itoa(n.ClientBusPort()))
 }
 
-// findByName exchanges addresses with a node by its hostname, if it has one.
-func (v *addresses) findByName(n *slotmap.Node) {
-	if n = v.newest(n); n.Hostname != "" {
-		_ = v.swapAddresses(v.ctx, namedAddr(n), v.contactTimeout())
-	}
-}
-
 // tellPeers exchanges addresses with all reachable peers, and with the members at more.
 func (v *addresses) tellPeers(more ...string) {
 	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr, v.contactTimeout()) }, more...)

@@ -277,11 +277,27 @@ func (ms *membership) exchangeMaps() {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, n := range silent {
+		ms.background(func() { ms.findRebuiltByName(n, m.MetaGroup()) })
 		wg.Go(func() {
-			ms.addresses.findByName(n) // if it has a leader too, it tells nobody that it has moved
 			if newer := ms.fetchMap(member, n); newer != nil && newer.MetaGroup() > m.MetaGroup() {
 				_ = ms.adopt(newer)
 			}
 		})
+	}
+}
+
+// findRebuiltByName calls a node by its hostname, and exchanges addresses with it if it is in a
+// later metadata group. Such a node has its own leader, and does not tell this one that it has
+// moved. Earlier groups are not sought out: this node may be a copy, or forgotten, and would send
+// its map to a healthy cluster.
+func (ms *membership) findRebuiltByName(n *slotmap.Node, metaGroup uint64) {
+	if n = ms.addresses.newest(n); n.Hostname == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+	defer cancel()
+	state, err := ms.metaStateAtAddress(ctx, namedAddr(n), stateRequest{Scope: positionOnly})
+	if err == nil && state.Group > metaGroup {
+		_ = ms.addresses.swapAddresses(ms.ctx, namedAddr(n), ms.contactTimeout())
 	}
 }
