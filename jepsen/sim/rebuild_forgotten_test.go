@@ -172,6 +172,39 @@ func TestRebuiltNodeDoesNotSeekOutTheCluster(t *testing.T) {
 	}, "--cluster-announce-hostname", itself+domain)
 }
 
+// Two forgotten nodes rebuild, and forget the others in turn. One is added again. The other
+// then meets a member while it has no leader. The member must not take itself for forgotten.
+func TestForgottenContactRemovesNobody(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		const member, again, away = 2, 3, 4
+		forget := func(by int, hosts ...int) {
+			for _, h := range hosts {
+				id := c.Node(h).Self()
+				await(t, "it is forgotten", func() bool {
+					c.Call(by, "CLUSTER", "FORGET", string(id))
+					return c.Node(by).Map().Node(id) == nil
+				})
+			}
+		}
+		c.Net.Partition(c.names([]int{again, away}), c.names(c.allBut(again, away)))
+		forget(0, again, away)
+		c.rebuildMeta(t, away)
+		takeOver(t, c, away)
+		forget(away, 0, 1, member, again)
+		together(t, c, 1, again)
+		time.Sleep(10 * time.Second) // until the calls across the cut have timed out
+		c.Net.HealAll()
+		meet(t, c, again, 0)
+		together(t, c, 4, c.allBut(away)...)
+		c.Kill(0, 1, again)
+		await(t, "it has no leader", func() bool { return c.Node(member).MetaLeader() == "" })
+		meet(t, c, away, member)
+		if Until(20*time.Second, func() bool { return len(c.Node(member).Map().Nodes()) != 4 }) {
+			t.Fatal("the member has left its cluster")
+		}
+	})
+}
+
 // A forgotten master starts with a map that the rebuild has missed. The rebuilt map says that it is
 // forgotten, so it must not serve while it asks to return: here nobody could answer that.
 func TestForgottenMasterDoesNotAskToReturn(t *testing.T) {

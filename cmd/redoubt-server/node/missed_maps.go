@@ -168,8 +168,14 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 func (ms *membership) askContactForMap(addr string) {
 	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
 	defer cancel()
-	m, err := ms.mapAtAddress(ctx, addr, ms.topology.Map().Version)
-	if err == nil && m != nil && !ms.identity.record().isReplacedIn(m) {
+	me, version := ms.identity.record(), ms.topology.Map().Version
+	m, err := ms.mapAtAddress(ctx, addr, version)
+	if err != nil || m == nil {
+		return
+	}
+	// If a rebuild has missed this node's map, it may be the contact that was forgotten.
+	forgotten := m.Node(me.Node) == nil && !m.LacksVersion(version)
+	if forgotten || m.ByServerID(me.serverID()) != nil {
 		_ = ms.adopt(m)
 	}
 }
