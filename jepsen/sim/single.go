@@ -335,8 +335,8 @@ func (n *Nemesis) missJoin(h, spare int) string {
 }
 
 // giveUpReplicas kills a master's replicas, which are a majority of its group. An operator goes on
-// without them, and then they start again. They have to begin anew without serving, and are added
-// again. No loss is excused by this TAKEOVER: the master has all writes.
+// without them, and then they start again. They have to begin anew, and are added again. The master
+// has all writes, so this TAKEOVER excuses nothing: if they serve, the usual checks find it.
 func (n *Nemesis) giveUpReplicas(h int) string {
 	if !n.hasPeers(h) {
 		return "it is alone"
@@ -355,9 +355,12 @@ func (n *Nemesis) giveUpReplicas(h int) string {
 		commands = append(commands, []string{"CLUSTER", "FORGET", string(n.c.Node(o).Self())})
 	}
 	n.kill(lost)
-	refused := slices.ContainsFunc(commands, func(c []string) bool { return !n.insist(master, c...) })
+	ok := true
+	for _, words := range commands {
+		ok = ok && n.insist(master, words...)
+	}
 	n.do(Step{Kind: KindStart, Hosts: lost})
-	if refused {
+	if !ok {
 		return "failed"
 	}
 	if !n.await(singleLimit, func() bool { return !slices.ContainsFunc(lost, n.atHome) }) {

@@ -14,7 +14,7 @@
 //     restart.go)
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, leave.go,
-//     rejoin.go), how it learns what it has missed (missed_maps.go), who may speak to it
+//     rejoin.go), how it asks others for their maps (newer_maps.go), who may speak to it
 //     (protect.go), and who is at its peers' addresses (displaced.go)
 //   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
 //     rebuild.go)

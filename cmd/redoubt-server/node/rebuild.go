@@ -112,7 +112,7 @@ const (
 	// asks all others.
 	positionOnly stateScope = "position" // no map
 	newerMap     stateScope = "newer"    // Committed, if it is newer than the asker's map
-	forStart     stateScope = "users"    // Committed, if a starting node needs it: fetchMapAtStart
+	forStart     stateScope = "users"    // Committed, by needsAtStart; older builds know this name
 
 	// These are for a rebuild.
 	bothMaps      stateScope = ""
@@ -131,7 +131,7 @@ func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
 	case newerMap:
 		return m.Version > r.Version
 	case forStart:
-		return r.isNeededAtStart(m)
+		return r.needsAtStart(m)
 	}
 	return r.Scope == bothMaps || r.Scope == committedOnly
 }

@@ -22,16 +22,19 @@ import (
 // with old users, old code or old keys. So it asks other nodes:
 //
 //   - all of them at its start, before it answers clients (fetchMapAtStart);
-//   - again and again while it lacks a leader, or its log stands still (newerMapLoop);
-//   - as the metadata leader, those that it does not hear (exchangeMaps).
+//   - again and again while it lacks a leader, or its log stands still (newerMapLoop). Without a
+//     metadata leader that includes members that its own map lacks (askContactForMap);
+//   - as the metadata leader, those that it does not hear. After a rebuild it also sends them its
+//     own map (exchangeMaps).
 //
-// Nodes answer only with committed maps, so any newer one can be trusted, even if it says that this
-// node was removed. The exceptions come from rebuilds, and adopt (rebuild.go) deals with them.
+// Nodes answer only with committed maps, so a newer one can be trusted, even if it says that this
+// node was removed. That does not hold across a rebuild, which may have missed this node, or be the
+// work of forgotten nodes: see adopt in rebuild.go.
 
 // startMapTimeout is how long a starting node waits for its peers' maps before it goes by its own.
 const startMapTimeout = 500 * time.Millisecond
 
-// fetchMapAtStart adopts a peer's map if clients must not be served without it (isNeededAtStart).
+// fetchMapAtStart adopts a peer's map if clients must not be served without it (needsAtStart).
 // All nodes are asked, since any of them may be down or have a stale map. All that have such a map
 // send it: there would be no time to ask a second one if the first were slow. Other changes are
 // left to the log, or each start would fetch a map of megabytes from every node.
@@ -66,11 +69,11 @@ func (ms *membership) fetchMapAtStart() {
 	}
 }
 
-// isNeededAtStart reports whether m, compared with the asker's map, has
+// needsAtStart reports whether m, compared with the asker's map, has
 //   - other users: a client that logs in with old credentials stays logged in;
 //   - other functions: no code may run that was replaced;
 //   - a TAKEOVER of its group: the old members may be a majority, and would serve their old keys.
-func (r stateRequest) isNeededAtStart(m *slotmap.Map) bool {
+func (r stateRequest) needsAtStart(m *slotmap.Map) bool {
 	users := max(m.UsersAt(), m.MetaGroup()) > r.Version // a rebuild may have taken a change back
 	return users || r.groupIsOutdated(m) ||
 		m.Version > r.Version && r.Libraries != "" && r.Libraries != hashLibraries(m)
