@@ -29,6 +29,7 @@ import (
 //     snapshot of keys that it holds, which it then removes.
 //   - That snapshot would need the reserve: it removes the older of its two first, rather than
 //     afterwards, unless the new one might still not fit, or the disk would be full in the end.
+//     A data member does the same for a snapshot that its leader sends.
 //   - The disk is full, and the older of its two snapshots is twice as large as a new one would be:
 //     it removes the older one, which works even if the reserve is gone. That is safe, since only
 //     the newest snapshot is loaded or sent, unless a start finds it damaged. It waits until a new
@@ -292,7 +293,9 @@ func (c *compactor) compactIfDue() {
 			c.peakKeyBytes = keys
 		}
 	case canShrink && g.ownFull(int(stored)):
-		c.makeRoom(keys, deletable)
+		if !g.WaitsForSpace() {
+			c.makeRoom(keys, deletable)
+		}
 		if c.compact(1, upTo) && g.witness != nil {
 			c.removeOlderSnapshot(keys)
 		}
@@ -313,7 +316,7 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 // the snapshot to fit: the log is deleted only afterwards.
 func (c *compactor) makeRoom(keyBytes, logBytes uint64) {
 	g := c.g
-	if g.witness != nil || !g.ownFull(int(keyBytes)) || g.WaitsForSpace() {
+	if g.witness != nil || !g.ownFull(int(keyBytes)) {
 		return
 	}
 	c.removeOlderIf(func(older uint64) bool {
@@ -321,6 +324,12 @@ func (c *compactor) makeRoom(keyBytes, logBytes uint64) {
 		fits := growth <= max(room, 0)+persistence.MinReserveBytes
 		return fits && growth <= room+int64(logBytes)
 	})
+}
+
+// makeRoomToInstall is makeRoom for a leader's snapshot. It runs beside compactForSpace, and
+// perhaps before g.replica is set.
+func (g *Group) makeRoomToInstall(snapshotBytes, logBytes uint64) {
+	(&compactor{g: g}).makeRoom(snapshotBytes, logBytes)
 }
 
 // removeOlderIf removes the older snapshot, if there is one and its size is worth it.

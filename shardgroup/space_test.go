@@ -3,6 +3,7 @@ package shardgroup
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -454,6 +455,47 @@ func TestOlderSnapshotMakesRoomForTheNext(t *testing.T) {
 		g.limitDisk(s, used-1)
 		g.until("the log is short", func() bool { return s.replica.LogBytes() < size/2 })
 		g.fill(1)
+	})
+}
+
+// A replica that was away needs its leader's snapshot, which does not fit beside its own two. Its
+// disk is not full, and its log does not grow, so it would never compact.
+func TestOlderSnapshotMakesRoomForTheLeaders(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		s := g.followers()[0]
+		g.writeLong("SET key", size)
+		for range 2 {
+			g.fill(1)
+			g.applied()
+			g.compactAfterWrite(s)
+		}
+		others := slices.DeleteFunc(slices.Clone(g.members), func(m *testMember) bool { return m == s })
+		for _, m := range others {
+			g.net.CutBoth(string(m.node), string(s.node))
+		}
+		g.fill(1)
+		g.until("it knows no leader", func() bool { return s.Leader() == "" })
+		g.fill(2 * replica.DefaultMaxAppend) // more than a request that is repeated can have
+		g.writeLong("SET key", size)
+		g.fill(1)
+		last := g.leader().replica.AppliedIndex()
+		for _, m := range others {
+			g.until("the long entry is applied", func() bool { return m.replica.AppliedIndex() >= last })
+			g.compactAfterWrite(m)
+		}
+		s.disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" && s.ownFull(size) {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		g.limitDisk(s, s.usedBytes()+size/4)
+		g.net.HealAll()
+		g.applied()
+		if s.member.restores.Load() == 0 {
+			t.Error("it needed no snapshot")
+		}
 	})
 }
 

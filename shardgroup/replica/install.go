@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"io"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -42,7 +43,8 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	}
 	answer := make(chan raft.RPCResponse, 1)
 	original := *rpc
-	rpc.RespChan, rpc.Reader = answer, incomingSnapshot{rpc.Reader, f.member}
+	makeRoom := sync.OnceFunc(func() { f.member.makeRoom(uint64(req.Size)) })
+	rpc.RespChan, rpc.Reader = answer, incomingSnapshot{rpc.Reader, f.member, makeRoom}
 	f.offered.Store(req.LastLogIndex)
 	f.member.installing(true)
 	defer f.member.installing(false)
@@ -72,8 +74,9 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 // may begin one just after install has looked, and a candidate by transfer stays one until its
 // election times out. So the role is checked again while the library reads.
 type incomingSnapshot struct {
-	data   io.Reader
-	member memberView
+	data     io.Reader
+	member   memberView
+	makeRoom func() // Read calls it, since the filter must not wait for the disk
 }
 
 // Read implements io.Reader.
@@ -82,7 +85,15 @@ func (s incomingSnapshot) Read(b []byte) (int, error) {
 		_, _ = io.Copy(io.Discard, s.data) // or it would be taken for the connection's next request
 		return 0, errCandidate
 	}
+	s.makeRoom()
 	return s.data.Read(b)
+}
+
+// makeRoom calls Deps.MakeRoom, unless the storage may be closed.
+func (r *Replica) makeRoom(bytes uint64) {
+	if r.onSnapshot != nil && !r.stores.over.Load() {
+		r.onSnapshot(bytes, r.LogBytes())
+	}
 }
 
 // awaitAppend waits until the library is done with the AppendEntries that it took last, whose

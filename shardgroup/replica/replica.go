@@ -66,6 +66,8 @@ type Replica struct {
 	stable     raft.StableStore // without the stableStore wrapper
 	syncLog    func() error     // see persistence.GroupStore.SyncLog
 
+	onSnapshot func(snapshotBytes, logBytes uint64) // Deps.MakeRoom
+
 	ctx      context.Context // ends when Shutdown begins
 	stop     context.CancelFunc
 	spawning sync.Mutex     // makes wg's growth and Shutdown exclude each other
@@ -111,6 +113,7 @@ func Start(d Deps, o Options) (*Replica, error) {
 	r := &Replica{
 		options:     o,
 		log:         d.Logger,
+		onSnapshot:  d.MakeRoom,
 		failure:     make(chan error, 1),
 		leadership:  make(chan LeaderChange),
 		confirming:  make(chan struct{}, 1),
