@@ -22,6 +22,7 @@ type Config struct {
 	included map[int]string // value of each directive after its last line in an included file
 
 	includeDirs []string // absolute value of dir at each relative include
+	overridden  []int    // directives changed between includes: see noteOverrides
 }
 
 // Extra is a line that is no directive with a value: "user ..." or "rename-command ...".

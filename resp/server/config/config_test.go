@@ -304,6 +304,41 @@ func TestRewriteKeepsTheDirOfAnInclude(t *testing.T) {
 	}
 }
 
+// A line between two includes overrides the first one, and the second one builds on it.
+func TestRewriteKeepsALineBetweenIncludes(t *testing.T) {
+	t.Parallel()
+	const limit = "client-output-buffer-limit "
+	for _, c := range []struct{ first, between, second string }{
+		{limit + "pubsub 1 1 1", limit + "pubsub 32mb 8mb 60", limit + "normal 2 2 2"},
+		{"save 1 1", `save ""`, "save 2 2"},
+		{"dir /data", "dir /etc", "dir /etc"},
+	} {
+		files := map[string]string{
+			"/redis.conf": "dir /etc\ninclude a.conf\n" + c.between + "\ninclude b.conf\n",
+			"/etc/a.conf": c.first, "/etc/b.conf": c.second,
+		}
+		start := func() *config.Config {
+			cfg, _, err := config.Parse([]string{"/redis.conf"},
+				func(name string) ([]byte, error) { return []byte(files[name]), nil })
+			if err != nil {
+				t.Fatal(err)
+			}
+			return cfg
+		}
+		before := start()
+		text := before.Rewrite([]byte(files["/redis.conf"]))
+		files["/redis.conf"] = string(text)
+		if !slices.Equal(start().Get("*"), before.Get("*")) {
+			t.Errorf("%q is lost in %q", c.between, text)
+		}
+		for _, cfg := range []*config.Config{before, start()} {
+			if again := cfg.Rewrite(text); string(again) != string(text) {
+				t.Errorf("%q is rewritten once more, to %q", text, again)
+			}
+		}
+	}
+}
+
 // A redis.conf as it is delivered has these two lines: without an AOF the first one says nothing.
 func TestAppendFsyncWithoutAOF(t *testing.T) {
 	t.Parallel()

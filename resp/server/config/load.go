@@ -184,6 +184,7 @@ func (l *loader) include(name string) error {
 		return errIncludeDepth
 	}
 	defer func() { l.depth-- }()
+	l.noteOverrides()
 	pattern := strings.ContainsAny(name, "*?[")
 	if dir := l.config.str("dir"); !filepath.IsAbs(name) {
 		absolute, err := filepath.Abs(dir)
@@ -217,6 +218,18 @@ func (l *loader) include(name string) error {
 		}
 	}
 	return nil
+}
+
+// noteOverrides runs before an include. It looks at the directives whose present value an included
+// file may build on, and notes those that the main file has changed since an earlier one set them.
+func (l *loader) noteOverrides() {
+	c := l.config
+	for _, name := range []string{"client-output-buffer-limit", "save", "dir"} {
+		i, _ := c.reg.find(name)
+		if value, ok := c.included[i]; ok && value != c.text[i] {
+			c.overridden = append(c.overridden, i)
+		}
+	}
 }
 
 // absoluteDir makes dir absolute, as CONFIG GET prints it.

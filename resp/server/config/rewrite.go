@@ -119,7 +119,7 @@ func (c *Config) belongsAfterIncludes(i int) bool {
 		return true
 	}
 	value, ok := c.included[i]
-	return ok && differs(value)
+	return ok && differs(value) || slices.Contains(c.overridden, i)
 }
 
 // write overwrites the lines at had, and blanks any that are left over.
