@@ -112,7 +112,8 @@ func (r *rewriter) directive(i int) {
 }
 
 // belongsAfterIncludes reports whether directive i must be written after the last include: an
-// included file sets another value, or a relative include needs another dir.
+// included file sets another value, a relative include needs another dir, or a line between two
+// includes has changed it.
 func (c *Config) belongsAfterIncludes(i int) bool {
 	differs := func(value string) bool { return value != c.text[i] }
 	if c.reg.list[i].name == "dir" && slices.ContainsFunc(c.includeDirs, differs) {
