@@ -169,9 +169,13 @@ func (m *Map) LacksVersion(version uint64) bool {
 // map of the same cluster, has forgotten. The nodes of now must not adopt this map then. It is
 // false if now has a single node.
 func (m *Map) ByForgotten(now *Map) bool {
+	known := func(id NodeID) bool { // not one that has left them since, and joined now's side anew
+		n := now.Node(id)
+		return n != nil && (m.Node(id) != nil || m.hasEnded(n))
+	}
 	return len(now.nodes) > 1 && slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
 		return r.From < now.Version && now.Version < r.Began && len(r.By) > 0 &&
-			!slices.ContainsFunc(r.By, func(id NodeID) bool { return now.Node(id) != nil })
+			!slices.ContainsFunc(r.By, known)
 	})
 }
 

@@ -53,6 +53,9 @@ func TestByForgotten(t *testing.T) {
 	if old.Rebuilt(old, 1, "n2", "n1").ByForgotten(forgot) {
 		t.Error("one of those who began it is still a node")
 	}
+	if applyAll(t, forced, slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2")).ByForgotten(later) {
+		t.Error("only the rebuilt side has forgotten the one who began it")
+	}
 }
 
 // The first to return of a group that a rebuilt metadata group has not heard of is neither its

@@ -280,3 +280,44 @@ func TestSecondRebuildMissesANodeThatWasAddedAgain(t *testing.T) {
 		await(t, "it has the key", hasKey)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// Two forgotten nodes have rebuilt the metadata group. One is reset, without HARD, and added to the
+// cluster again. The cluster must still not follow the other one.
+func TestForgottenRebuilderIsAddedAgain(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		const stays, added = 3, 4
+		do(t, c, 0, "SET", "a", "old")
+		do(t, c, stays, "CLUSTER", "SAVECONFIG")
+		do(t, c, added, "CLUSTER", "SAVECONFIG")
+		ids := []string{string(c.Node(stays).Self()), string(c.Node(added).Self())}
+		c.Kill(stays, added)
+		for _, id := range ids {
+			await(t, "FORGET", func() bool { return c.Call(0, "CLUSTER", "FORGET", id).Err == nil })
+		}
+		together(t, c, 3, 0, 1, 2)
+		do(t, c, c.masterSoon("a"), "SET", "a", "new")
+		c.Net.Partition([]string{c.Name(0), c.Name(1), c.Name(2)},
+			[]string{c.Name(stays), c.Name(added)})
+		back(t, c, stays, added)
+		c.rebuildMeta(t, stays)
+		await(t, "they serve the old keys", func() bool {
+			return c.Call(stays, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil ||
+				c.Call(added, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		})
+		id := c.Node(added).Self()
+		await(t, "one has left", func() bool {
+			c.Call(stays, "CLUSTER", "FAILOVER")
+			c.Call(added, "CLUSTER", "RESET")
+			return c.Node(stays).Map().Node(id) == nil && len(c.Node(added).Map().Nodes()) == 1
+		})
+		c.Net.HealAll()
+		meet(t, c, added, 0)
+		await(t, "it is added", func() bool { return c.Node(0).Map().Node(id) != nil })
+		if Until(5*time.Second, func() bool { return c.Node(0).Map().MetaGroup() != 0 }) {
+			t.Error("the cluster follows the forgotten node")
+		}
+		if got := do(t, c, c.masterSoon("a"), "GET", "a"); got != "new" {
+			t.Errorf("the key is %q", got)
+		}
+	})
+}
