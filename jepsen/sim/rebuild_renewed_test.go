@@ -155,3 +155,55 @@ func TestReplacedIncarnationDoesNotReturn(t *testing.T) {
 		do(t, c, by, "SET", "a", "1")
 	})
 }
+
+// A node's old machine starts while the new one is down. It hears no leader, since the others have
+// shut it out. They do answer, so it must not rebuild the metadata group from its old map.
+func TestReplacedIncarnationDoesNotRebuild(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		old := 1 - leader
+		fresh := copyOutOfReach(t, c, old)
+		c.Wipe(fresh, false)
+		c.Kill(old)
+		back(t, c, fresh)
+		await(t, "the new machine has rejoined", func() bool {
+			n := c.Node(leader).Map().ByServerID(c.Node(fresh).ServerID())
+			return n != nil && n.Host == c.IP(fresh)
+		})
+		c.Kill(fresh)
+		back(t, c, old)
+		do(t, c, old, "PING")
+		do(t, c, leader, "ACL", "SETUSER", "alice")
+		refused(t, c, old, "has a leader", "CLUSTER", rebuildMetadata)
+		if c.Node(leader).Map().User("alice") == nil {
+			t.Error("the cluster has lost a change")
+		}
+	})
+}
+
+// A rebuild has missed that a node has rejoined, and that group loses its majority too. The node
+// must not begin one whose map lists it under its former incarnation: it would run no member.
+func TestMissedIncarnationDoesNotRebuild(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		const renewed, by, other = 2, 3, 4
+		c.Kill(by, other)
+		await(t, "three nodes vote", func() bool { return len(c.Node(0).MetaVoters()) == 3 })
+		do(t, c, renewed, "CLUSTER", "SAVECONFIG")
+		c.Kill(renewed)
+		c.Wipe(renewed, false)
+		back(t, c, renewed)
+		id := c.Node(renewed).ServerID()
+		listed := func(h int) bool { return c.Node(h).Map().ByServerID(id) != nil }
+		await(t, "it has rejoined", func() bool { return listed(renewed) })
+		c.KillAll()
+		back(t, c, by, other)
+		c.rebuildMeta(t, by)
+		sees(t, c, by, "alice", other)
+		c.Kill(by)
+		await(t, "there is no leader", func() bool { return c.Node(other).MetaLeader() == "" })
+		back(t, c, renewed)
+		refused(t, c, renewed, "another incarnation", "CLUSTER", rebuildMetadata, "FORCE")
+		c.rebuildMeta(t, other)
+		await(t, "it returns", func() bool { return listed(other) })
+	})
+}

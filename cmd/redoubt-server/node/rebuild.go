@@ -85,6 +85,8 @@ var (
 		"If all others are gone for good, add FORCE")
 	errNoMeta = replyError("ERR this node has lost its data and is no member of the metadata group: " +
 		"send the command to another one")
+	errMetaIncarnation = replyError("ERR the newest map lists this node under another incarnation: " +
+		"send the command to another one")
 	errMetaChanged = replyError("ERR the metadata log of a node has changed meanwhile: try again")
 	errMetaLevel   = replyError("ERR the cluster's level does not allow that: " +
 		"some node has an older build")
@@ -318,6 +320,8 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	switch {
 	case latest.Node(ms.topology.Self()) == nil:
 		return errNotInMap
+	case ms.identity.record().isReplacedIn(latest):
+		return errMetaIncarnation
 	case !latest.Allows(slotmap.LevelSecond):
 		return errMetaLevel
 	}
@@ -375,13 +379,13 @@ func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 // errEmptied is returned for a node that has come back without its data, and so has no map.
 var errEmptied = errors.New("the node has lost its data")
 
-// askMetaState asks one node for its metaState. If the node has another incarnation it is asked by
-// address: it may have rejoined after losing its data, and know a leader.
+// askMetaState asks one node for its metaState. If either of the two does not know the other's
+// incarnation it is asked by address: it is alive, and may know a leader.
 func (ms *membership) askMetaState(
 	ctx context.Context, n *slotmap.Node, r stateRequest,
 ) (*metaState, error) {
 	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, r.encode())
-	if errors.Is(err, bus.ErrWrongIncarnation) {
+	if errors.Is(err, bus.ErrWrongIncarnation) || errors.Is(err, bus.ErrDenied) {
 		body, err = ms.bus.CallMember(ctx, ms.addresses.busAddr(n), methodMetaState, r.encode())
 		var refusal *bus.RemoteError
 		if errors.As(err, &refusal) {
