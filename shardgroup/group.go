@@ -298,9 +298,16 @@ func (g *Group) Leading() bool {
 
 // NoteGeneration makes Leading false if a map has a later generation of the group. It does not
 // block, whereas it may take long until the node gets to closing the member.
+//
+// So does a map that lacks the group and lists this node under another incarnation. The group may
+// have ended after a TAKEOVER, and by that map a leader would delete the keys from before it.
 func (g *Group) NoteGeneration(m *slotmap.Map) {
 	group := m.Group(g.opt.ID)
-	g.superseded.Store(group != nil && group.Generation > g.opt.Generation)
+	if group == nil {
+		g.superseded.Store(m.Node(g.opt.Node) != nil && m.ByServerID(g.opt.ServerID) == nil)
+		return
+	}
+	g.superseded.Store(group.Generation > g.opt.Generation)
 }
 
 // leadingTerm is the term in which this node leads, if it does.

@@ -510,3 +510,36 @@ func TestCopyOfTheOnlyVoterAfterARebuild(t *testing.T) {
 		}
 	})
 }
+
+// The new machine has taken over, given the slots away, and become the master of their new group.
+// The map that the old machine fetches has no later generation of its group, which has ended.
+func TestReplacedMasterOfAnEndedGroup(t *testing.T) {
+	simulate(t, 3, 2, func(t *testing.T, c *Cluster) {
+		const old = 1
+		group, id := groupOf(c, old), c.Node(old).Self()
+		do(t, c, old, "SET", "a", "old")
+		fresh := copyOutOfReach(t, c, old)
+		c.Wipe(fresh, false)
+		c.Kill(old)
+		back(t, c, fresh)
+		takeOver(t, c, fresh)
+		do(t, c, fresh, "SET", "a", "new")
+		await(t, "the group ends", func() bool {
+			c.Call(fresh, "CLUSTER", "REBALANCE", "WEIGHT", string(id)+"=0")
+			c.Call(fresh, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+			return c.Node(fresh).Map().Group(group) == nil
+		})
+		await(t, "the new machine is the master", func() bool {
+			c.Call(fresh, "CLUSTER", "FAILOVER")
+			return c.all(func(i int) bool { return c.Node(i).Map().GroupOf(id).Leader == id })
+		})
+		c.slowDisk(old, 5*time.Millisecond)
+		back(t, c, old)
+		if r := c.Call(old, "GETSET", "a", "lost"); r.Err == nil {
+			t.Errorf("the old machine takes a write, and answers %q", r.Value.String())
+		}
+		if Until(5*time.Second, func() bool { return c.Info(old, "db0", "INFO", "keyspace") == "" }) {
+			t.Error("it has deleted its keys")
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
