@@ -445,7 +445,11 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 // have slots that the map has missed, and the node their last copy.
 func (d *draft) moveBack(n *Node, j Joiner) {
 	former, group := n.Group, j.Group.ID
-	if former == group || n.Leaving || d.Group(group) != nil && former != "" && d.needs(n) {
+	if former == group || n.Leaving {
+		return
+	}
+	if d.Group(group) != nil && former != "" && d.needs(n) {
+		d.addFormer(group, n.ID) // it may have the only copy: FORGET and TAKEOVER have to ask it
 		return
 	}
 	d.leaveGroup(n)

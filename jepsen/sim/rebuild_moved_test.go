@@ -96,3 +96,42 @@ func TestReturnToAGroupThatIsBeingForgotten(t *testing.T) {
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A master has given its slots to another one, and has then taken that one's place. A rebuild
+// misses it all, and leaves the node in its former group, which seems to need it. FORGET of the
+// master that has left must not end the group whose keys the node has.
+func TestNodeThatIsNotMovedBackKeepsItsKeys(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		const left, moved, by = 0, 1, 2
+		id, key, former := string(c.Node(left).Self()), keyOf(c.firstSlot(left)), groupOf(c, moved)
+		slots := c.Node(moved).Map().Ranges(former)[0]
+		do(t, c, left, "SET", key, "1")
+		do(t, c, by, "CLUSTER", "SAVECONFIG")
+		c.Kill(by)
+		sees(t, c, left, "missed", moved)
+		do(t, c, left, "CLUSTER", "MIGRATION", "IMPORT",
+			strconv.Itoa(int(slots.Start)), strconv.Itoa(int(slots.End)))
+		replicates := func() bool { return c.Call(moved, "CLUSTER", "REPLICATE", id).Err == nil }
+		await(t, "it is a replica", replicates)
+		await(t, "it is the master", func() bool {
+			c.Call(moved, "CLUSTER", "FAILOVER")
+			return c.Master(slots.Start) == moved
+		})
+		c.addHost(3, c.hosts[0].args) // the metadata group needs another vote
+		back(t, c, 3)
+		meet(t, c, 3, moved)
+		await(t, "FORGET", func() bool { return c.Call(moved, "CLUSTER", "FORGET", id).Err == nil })
+		together(t, c, 1, left)
+		do(t, c, moved, "CLUSTER", "SAVECONFIG")
+		c.Kill(moved, 3)
+		back(t, c, by)
+		c.rebuildMeta(t, by)
+		back(t, c, moved)
+		await(t, "the slots are claimed", func() bool { return c.Node(by).Map().Count(former) == 0 })
+		refused(t, c, by, "only copy", "CLUSTER", "FORGET", id)
+		await(t, "it goes back", replicates)
+		await(t, "the key is served", func() bool {
+			return c.Call(moved, "GET", key).Value.String() == "1"
+		})
+	}, "--cluster-require-full-coverage", "no")
+}
