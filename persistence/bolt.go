@@ -48,15 +48,16 @@ func newBolt(path string) (*raftboltdb.BoltStore, error) {
 }
 
 // openBolt opens an existing bolt file. Bolt panics on damage, in goroutines of
-// its own too, so the file is walked first where a panic can be caught.
-func openBolt(path string) (s *raftboltdb.BoltStore, err error) {
+// its own too, so the file is walked first where a panic can be caught. The sizes of large
+// entries are noted in large.
+func openBolt(path string, large *largeEntries) (s *raftboltdb.BoltStore, err error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
 	if err := checkBoltPages(path); err != nil {
 		return nil, damageAt(path, err)
 	}
-	if err := walkBolt(path); err != nil {
+	if err := walkBolt(path, large); err != nil {
 		return nil, damageAt(path, err)
 	}
 	defer func() {
@@ -72,7 +73,7 @@ func openBolt(path string) (s *raftboltdb.BoltStore, err error) {
 }
 
 // walkBolt reads every page in use.
-func walkBolt(path string) (err error) {
+func walkBolt(path string, large *largeEntries) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // a page beyond the file's end
 	defer func() {
 		if r := recover(); r != nil {
@@ -93,10 +94,13 @@ func walkBolt(path string) (err error) {
 		if info.Size() < tx.Size() {
 			return fmt.Errorf("file of %d bytes, should be %d", info.Size(), tx.Size())
 		}
-		return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error {
-			return b.ForEach(func(_, v []byte) error {
+		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
+			return b.ForEach(func(k, v []byte) error {
 				if v == nil {
 					return errors.New("a bucket where a value should be")
+				}
+				if string(name) == "logs" && len(k) == 8 {
+					large.note(binary.BigEndian.Uint64(k), len(v))
 				}
 				return nil
 			})
@@ -106,11 +110,12 @@ func walkBolt(path string) (err error) {
 
 // openBoltLog opens the log engine boltdb and reads every entry once.
 func openBoltLog(path string, spaceWait *spaceWait, log *slog.Logger) (engineLog, error) {
-	b, err := openBolt(path)
+	w := &waitingBolt{path: path, spaceWait: spaceWait, log: log}
+	b, err := openBolt(path, &w.large)
 	if err != nil {
 		return nil, err
 	}
-	w := &waitingBolt{BoltStore: b, path: path, spaceWait: spaceWait, log: log}
+	w.BoltStore = b
 	l, err := readWhole(newCheckedLog(w, 0), func(error) string { return path })
 	if err == nil {
 		w.releaseSpace()
@@ -124,6 +129,7 @@ type waitingBolt struct {
 	path      string
 	spaceWait *spaceWait
 	log       *slog.Logger
+	large     largeEntries
 
 	// pagesMu is shared by all transactions, and locked by releaseSpace: a write takes free pages,
 	// and a read may still look at pages that were freed after it began.
@@ -148,11 +154,15 @@ func (b *waitingBolt) LastIndex() (uint64, error) {
 func (b *waitingBolt) GetLog(index uint64, e *raft.Log) error {
 	b.pagesMu.RLock()
 	defer b.pagesMu.RUnlock()
+	e.Data = b.large.buffer(index)
 	return b.BoltStore.GetLog(index, e)
 }
 
 // StoreLogs stores entries.
 func (b *waitingBolt) StoreLogs(entries []*raft.Log) error {
+	for _, e := range entries {
+		b.large.note(e.Index, len(e.Data))
+	}
 	return b.write(func() error { return b.BoltStore.StoreLogs(entries) })
 }
 
@@ -160,6 +170,7 @@ func (b *waitingBolt) StoreLogs(entries []*raft.Log) error {
 func (b *waitingBolt) DeleteRange(from, to uint64) error {
 	err := b.write(func() error { return b.BoltStore.DeleteRange(from, to) })
 	if err == nil {
+		b.large.forget(from, to)
 		b.releaseSpace()
 	}
 	return err
@@ -241,6 +252,38 @@ func punchFreePages(path string) error {
 			}
 		}
 		from = used + 1
+	}
+	return nil
+}
+
+// boltDecodeStep is by how much raft-boltdb's decoder grows a buffer that is too small. It copies
+// the buffer each time, which adds up to 2 GiB for an entry of 32 MiB.
+const boltDecodeStep = 256 << 10
+
+// largeEntries has the sizes of the entries above boltDecodeStep, so that the decoder can be given
+// a buffer that is large enough. A wrong size costs only time.
+type largeEntries struct {
+	sizes sync.Map // int by index
+}
+
+func (l *largeEntries) note(index uint64, size int) {
+	if size > boltDecodeStep {
+		l.sizes.Store(index, size)
+	}
+}
+
+func (l *largeEntries) forget(from, to uint64) {
+	for key := range l.sizes.Range {
+		if index := key.(uint64); from <= index && index <= to {
+			l.sizes.Delete(key)
+		}
+	}
+}
+
+// buffer returns room for an entry's data, or nil if the entry is small.
+func (l *largeEntries) buffer(index uint64) []byte {
+	if size, ok := l.sizes.Load(index); ok {
+		return make([]byte, 0, size.(int))
 	}
 	return nil
 }

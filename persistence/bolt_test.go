@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -8,9 +9,12 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 	"testing/synctest"
+
+	"github.com/hashicorp/raft"
 )
 
 // A client's value may look like a meta page, and lie where the second one would with larger pages.
@@ -51,7 +55,7 @@ func TestBoltMetaThatCannotBeRead(t *testing.T) {
 	short := filepath.Join(dir, boltLogName)
 	check(t, os.WriteFile(short, []byte("x"), dataFileMode))
 	for path, damaged := range map[string]bool{dir: false, short: true} {
-		_, err := openBolt(path)
+		_, err := openBolt(path, new(largeEntries))
 		if err == nil || errors.Is(g.damage(err), ErrCorrupt) != damaged {
 			t.Errorf("refused with %v", g.damage(err))
 		}
@@ -89,5 +93,33 @@ func TestWhichBoltTransactionsAreRepeated(t *testing.T) {
 				t.Errorf("%v: %d attempts, then %v", c.err, attempts, err)
 			}
 		})
+	}
+}
+
+// Reading an entry costs in proportion to its size, before and after a restart. Allocated bytes
+// stand for the time, which depends on the machine.
+func TestBoltReadsLargeEntriesCheaply(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log.db")
+	check(t, createBolt(path))
+	data := bytes.Repeat([]byte("abcd"), 1<<20)
+	for _, reopened := range []bool{false, true} {
+		log := slog.New(slog.DiscardHandler)
+		l, err := openBoltLog(path, newSpaceWait("group", log), log)
+		check(t, err)
+		if !reopened {
+			check(t, l.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: data}}))
+		}
+		var e raft.Log
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		check(t, l.GetLog(1, &e))
+		runtime.ReadMemStats(&after)
+		check(t, l.Close())
+		if !bytes.Equal(e.Data, data) {
+			t.Errorf("reopened %v: the entry has changed", reopened)
+		}
+		if took := int(after.TotalAlloc - before.TotalAlloc); took > 6*len(data) {
+			t.Errorf("reopened %v: reading %d bytes allocated %d", reopened, len(data), took)
+		}
 	}
 }
