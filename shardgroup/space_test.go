@@ -235,14 +235,13 @@ func (g *trio) addWitness() *testMember {
 	return w
 }
 
-// placeWitness is addWitness, but does not wait for the vote.
-func (g *trio) placeWitness() *testMember {
+// placeWitness is addWitness, but does not wait for the vote. It makes the given changes when the
+// node has joined, before it is named as the witness.
+func (g *trio) placeWitness(changes ...slotmap.Change) *testMember {
 	g.t.Helper()
-	for _, c := range []slotmap.Change{
-		slotmap.AddNode(slotmap.Node{ID: "w", Incarnation: "1"}, slotmap.Group{ID: "of w"},
-			nil, 0, 0),
-		slotmap.SetWitness(testGroup, "w"),
-	} {
+	join := slotmap.AddNode(slotmap.Node{ID: "w", Incarnation: "1"}, slotmap.Group{ID: "of w"},
+		nil, 0, 0)
+	for _, c := range append(slices.Insert(changes, 0, join), slotmap.SetWitness(testGroup, "w")) {
 		if _, err := g.Change(g.t.Context(), c); err != nil {
 			g.t.Fatal(err)
 		}
@@ -599,5 +598,32 @@ func TestVotingWitnessIsSentKeysThatTheReplicaLacks(t *testing.T) {
 		g.stop(b)
 		g.net.HealAll()
 		g.until("the witness has the keys", func() bool { return w.replica.SnapshotBytes() > size })
+	})
+}
+
+// A dead replica is forgotten. The safe index waits for its removal, and that for the vote of the
+// new witness. So the witness is sent the keys even if they need the reserve.
+func TestForgetDoesNotWaitForAWitnessWithoutRoom(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a := g.members[0]
+		g.stop(g.members[2])
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(a)
+		left := func(s *testMember) int64 {
+			if s.node == "w" {
+				return size / 2
+			}
+			return persistence.UnlimitedRoom
+		}
+		g.room.Store(&left)
+		w := g.placeWitness(slotmap.SetLeaving("c"))
+		g.until("the replica is removed", func() bool {
+			_, found := a.replica.Configuration().Find("c:1")
+			return !found
+		})
+		if s, _ := a.replica.Configuration().Find(w.opt.ServerID); !s.Voter {
+			t.Fatal("the removal has not waited for the witness's vote")
+		}
 	})
 }
