@@ -368,6 +368,8 @@ type snapshotSink struct {
 	done  bool
 	err   error  // the result of Close
 	turns *turns // nil: write without pauses
+
+	expected, allocated int64 // sizes of the dump: see keepRoom
 }
 
 var _ raft.SnapshotSink = (*snapshotSink)(nil)
@@ -389,6 +391,7 @@ func (k *snapshotSink) Write(b []byte) (int, error) {
 		err = pushOut(k.dump, k.out, k.meta.Size-k.out)
 		k.out = k.meta.Size
 		_ = dropCached(k.dump, k.out) // a failure only costs memory
+		k.keepRoom()
 	}
 	return n, err
 }
@@ -426,6 +429,11 @@ func (k *snapshotSink) Close() error {
 
 // finish checks the dump, syncs it, and writes meta.json beside it.
 func (k *snapshotSink) finish() error {
+	if k.allocated > k.meta.Size {
+		if err := k.dump.Truncate(k.meta.Size); err != nil {
+			return err
+		}
+	}
 	if err := syncFile(k.dump); err != nil {
 		return err
 	}

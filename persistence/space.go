@@ -104,6 +104,42 @@ func (d *Dir) Room() int64 {
 	return s.free - s.reserve(int(d.groups.Load()))
 }
 
+// A log may grow faster than a snapshot is written. If it took the snapshot's room, no later one
+// would fit either, and the log could never be cut. So when space gets short, a snapshot allocates
+// what it still needs. Writes of clients are then refused until it is stored, and not for good.
+
+// SizedSink is a sink that can keep the room for its snapshot.
+type SizedSink interface {
+	// Expect gives an estimate of the snapshot's size, before the first Write.
+	Expect(bytes int64)
+}
+
+var _ SizedSink = (*snapshotSink)(nil)
+
+// shortFactor says when space is short: the rest of a snapshot fits fewer times than this.
+const shortFactor = 4
+
+// Expect implements SizedSink.
+func (k *snapshotSink) Expect(bytes int64) {
+	k.expected = bytes
+	k.keepRoom()
+}
+
+// keepRoom allocates the rest of the dump if space is short, as far as that leaves the log a
+// reserve. If that fails the snapshot may fit all the same. finish cuts off what was not needed.
+func (k *snapshotSink) keepRoom() {
+	end := max(k.meta.Size, k.allocated)
+	rest := k.expected - end
+	if rest <= 0 {
+		return
+	}
+	s, err := spaceOf(k.path)
+	if room := s.free - s.reserve(1); err == nil && 0 < room && room < shortFactor*rest {
+		k.allocated = end + min(rest, room)
+		_ = allocate(k.dump, end, k.allocated-end)
+	}
+}
+
 // Logs may use up the reserve to the last byte. To remove a group, which would end that, a node
 // must first replace the file that lists its groups. So a spare file holds the space for that.
 const (
@@ -119,7 +155,7 @@ func replaceUsingSpare(path string, b []byte) error {
 	if IsDiskFull(err) && os.Remove(spare) == nil {
 		err = replaceFile(path, b, dataFileMode)
 	}
-	if info, missing := os.Stat(spare); missing != nil || info.Size() < spareBytes {
+	if info, err := os.Stat(spare); err != nil || info.Size() < spareBytes {
 		_ = os.WriteFile(spare, make([]byte, spareBytes), dataFileMode) // or at the next call
 	}
 	return err

@@ -249,6 +249,32 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	addSnapshot(t, g.Snapshots, 5, 1, "a smaller one")
 }
 
+// Other files take all the room beside the reserve while a snapshot is written. It fits all the
+// same, and keeps no more than it needs.
+func TestSnapshotKeepsItsRoom(t *testing.T) {
+	const size = 6 << 20
+	for _, estimate := range []int64{size - 1<<20, size, 100 * size} {
+		work := smallDisk(t, 16)
+		g, err := openTestDir(t, work).OpenGroup("g", GroupOptions{})
+		check(t, err)
+		defer g.Close()
+		sink := beginSnapshot(t, g.Snapshots, 1, 1)
+		sink.(SizedSink).Expect(estimate)
+		s, err := spaceOf(work)
+		check(t, err)
+		if s.free < MinReserveBytes {
+			t.Fatalf("an estimate of %d bytes leaves the log %d", estimate, s.free)
+		}
+		ballast := make([]byte, s.free-MinReserveBytes)
+		check(t, os.WriteFile(filepath.Join(work, "ballast"), ballast, 0o600))
+		_, err = sink.Write(make([]byte, size))
+		check(t, errors.Join(err, sink.Close()))
+		if got := ids(t, g.Snapshots); len(got) != 1 { // List checks the file's size
+			t.Fatalf("with an estimate of %d bytes the snapshots are %q", estimate, got)
+		}
+	}
+}
+
 // On a disk without a free page, the older snapshot makes room for a new one at once.
 func TestOlderSnapshotMakesRoom(t *testing.T) {
 	work := smallDisk(t, 12)

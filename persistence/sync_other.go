@@ -24,3 +24,6 @@ func isOpen(string) bool { return false }
 
 // punchHole is implemented on Linux only.
 func punchHole(*os.File, int64, int64) error { return errors.ErrUnsupported }
+
+// allocate is implemented on Linux only.
+func allocate(*os.File, int64, int64) error { return errors.ErrUnsupported }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -35,6 +36,8 @@ type member struct {
 	termSeen  atomic.Uint64 // term of the latest applied NewTerm entry of this process
 	restores  atomic.Uint64 // how many snapshots were loaded
 	growth    logGrowth
+
+	savedKeyBytes atomic.Uint64 // keyBytesOf the state that was last written or loaded
 
 	mu      sync.Mutex // guards waiters
 	waiters map[chan struct{}]uint64
@@ -161,9 +164,10 @@ func (m *member) answer(b *batch) {
 
 // Snapshot freezes the state in constant time; writing it out happens later.
 func (m *member) Snapshot() (replica.Snapshot, error) {
-	f := m.machine.Load().Freeze()
+	machine := m.machine.Load()
+	f := machine.Freeze()
 	m.saved.begin(snapshotPoint{f.Index(), f.Changes()})
-	return frozenSnapshot{f}, nil
+	return frozenSnapshot{f: f, member: m, keyBytes: keyBytesOf(machine)}, nil
 }
 
 // Restore replaces the state by a snapshot. There may not be memory for two states, so the old one
@@ -183,6 +187,7 @@ func (m *member) Restore(r io.Reader) error {
 	m.options.Events.Replaced()
 	m.samples.forget()
 	m.saved.restored(machine.Changes())
+	m.savedKeyBytes.Store(keyBytesOf(machine))
 	index, _ := machine.LogHash()
 	m.wakeWaiters(index)
 	return nil
@@ -227,9 +232,22 @@ func (m *member) wakeWaiters(index uint64) {
 }
 
 // frozenSnapshot adapts a frozen machine to the replica.
-type frozenSnapshot struct{ f *fsm.Frozen }
+type frozenSnapshot struct {
+	f        *fsm.Frozen
+	member   *member
+	keyBytes uint64
+}
 
-func (s frozenSnapshot) Write(w io.Writer) error { return s.f.WriteAndRelease(w) }
+func (s frozenSnapshot) Write(w io.Writer) error {
+	if sink, ok := w.(persistence.SizedSink); ok {
+		sink.Expect(int64(s.member.estimateSnapshot(s.keyBytes)))
+	}
+	err := s.f.WriteAndRelease(w)
+	if err == nil {
+		s.member.savedKeyBytes.Store(s.keyBytes)
+	}
+	return err
+}
 
 func (s frozenSnapshot) Release() { s.f.Release() }
 

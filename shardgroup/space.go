@@ -30,6 +30,7 @@ import (
 //   - That snapshot would need the reserve: it removes the older of its two first, rather than
 //     afterwards, unless the new one might still not fit, or the disk would be full in the end.
 //     A data member does the same for a snapshot that its leader sends.
+//   - Space gets short while it writes a snapshot: that keeps its room (persistence.SizedSink).
 //   - The disk is full, and the older of its two snapshots is twice as large as a new one would be:
 //     it removes the older one, which works even if the reserve is gone. That is safe, since only
 //     the newest snapshot is loaded or sent, unless a start finds it damaged. It waits until a new
@@ -293,8 +294,8 @@ func (c *compactor) compactIfDue() {
 			c.peakKeyBytes = keys
 		}
 	case canShrink && g.ownFull(int(stored)):
-		if !g.WaitsForSpace() {
-			c.makeRoom(keys, deletable)
+		if g.member != nil && !g.WaitsForSpace() {
+			c.makeRoom(g.member.estimateSnapshot(keys), deletable)
 		}
 		if c.compact(1, upTo) && g.witness != nil {
 			c.removeOlderSnapshot(keys)
@@ -314,13 +315,13 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 // makeRoom removes a data member's older snapshot if the next does not fit beside it, but in its
 // place, and the disk will have room once logBytes of the log are deleted too. Those do not help
 // the snapshot to fit: the log is deleted only afterwards.
-func (c *compactor) makeRoom(keyBytes, logBytes uint64) {
+func (c *compactor) makeRoom(nextBytes, logBytes uint64) {
 	g := c.g
-	if g.witness != nil || !g.ownFull(int(keyBytes)) {
+	if !g.ownFull(int(nextBytes)) {
 		return
 	}
 	c.removeOlderIf(func(older uint64) bool {
-		growth, room := int64(keyBytes)-int64(older), g.dep.Room()
+		growth, room := int64(nextBytes)-int64(older), g.dep.Room()
 		fits := growth <= max(room, 0)+persistence.MinReserveBytes
 		return fits && growth <= room+int64(logBytes)
 	})
@@ -371,7 +372,19 @@ func (c *compactor) keyBytes() uint64 {
 	if m == nil || m.Applied() == 0 {
 		return c.peakKeyBytes
 	}
-	return uint64(max(m.Bytes()-fsm.StartupBytes, 0))
+	return keyBytesOf(m)
+}
+
+func keyBytesOf(m *fsm.Machine) uint64 { return uint64(max(m.Bytes()-fsm.StartupBytes, 0)) }
+
+// estimateSnapshot returns the size of a snapshot of keyBytes, in proportion to the last one unless
+// that was too small to tell. Short keys take several times as much in memory as on the disk.
+func (m *member) estimateSnapshot(keyBytes uint64) uint64 {
+	r, before := m.replica.Load(), m.savedKeyBytes.Load()
+	if r == nil || before < compactBytes {
+		return keyBytes
+	}
+	return uint64(float64(keyBytes) * float64(r.SnapshotBytes()) / float64(before))
 }
 
 // deletableIndex returns the index up to which a snapshot would let the log be deleted.

@@ -3,6 +3,7 @@ package shardgroup
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -457,6 +458,34 @@ func TestOlderSnapshotMakesRoomForTheNext(t *testing.T) {
 	})
 }
 
+// Short elements take far more memory than disk. It is the snapshot that has to fit.
+func TestOlderSnapshotMakesRoomForShortElements(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		s, command := g.leader(), []byte("ZADD key")
+		for i := range 60_000 {
+			command = fmt.Appendf(command, " 0 %d", i)
+		}
+		g.writeLong(string(command)+" 0", 1)
+		g.compactAfterWrite(s)
+		g.compactAfterWrite(s)
+		if keyBytesOf(s.Machine()) < s.replica.SnapshotBytes()+persistence.MinReserveBytes {
+			t.Fatal("the memory is not much more than the snapshot: the test shows nothing")
+		}
+		for range 64 {
+			g.writeLong("SET other", compactBytes/32)
+		}
+		used := s.usedBytes()
+		s.disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" && s.usedBytes() >= used {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		g.limitDisk(s, used-1)
+		g.until("there is room", func() bool { return !s.ownFull(0) })
+	})
+}
+
 // A replica that was away needs its leader's snapshot, which does not fit beside its own two. Its
 // disk is not full, and its log does not grow, so it would never compact.
 func TestOlderSnapshotMakesRoomForTheLeaders(t *testing.T) {
@@ -624,6 +653,37 @@ func TestForgetDoesNotWaitForAWitnessWithoutRoom(t *testing.T) {
 		})
 		if s, _ := a.replica.Configuration().Find(w.opt.ServerID); !s.Voter {
 			t.Fatal("the removal has not waited for the witness's vote")
+		}
+	})
+}
+
+// sizedBuffer is a persistence.SizedSink.
+type sizedBuffer struct {
+	bytes.Buffer
+	expected int64
+}
+
+func (b *sizedBuffer) Expect(bytes int64) { b.expected = bytes }
+
+// A sink is told the size of its snapshot, also when the keys have grown since the last one.
+func TestSnapshotTellsItsSize(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		s := g.leader()
+		g.writeLong("SET key", 3<<20)
+		g.compactAfterWrite(s)
+		g.writeLong("SET other", 3<<20)
+		synctest.Wait()
+		snapshot, err := s.member.Snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer snapshot.Release()
+		var sink sizedBuffer
+		if err := snapshot.Write(&sink); err != nil {
+			t.Fatal(err)
+		}
+		if size := int64(sink.Len()); sink.expected < size*9/10 || sink.expected > size*11/10 {
+			t.Errorf("it expected %d bytes, and got %d", sink.expected, size)
 		}
 	})
 }

@@ -351,6 +351,15 @@ func (s *snapshotSink) Yield() {
 	}
 }
 
+var _ persistence.SizedSink = (*snapshotSink)(nil)
+
+// Expect tells the store's sink the size, if that has a use for it.
+func (s *snapshotSink) Expect(bytes int64) {
+	if sized, ok := s.SnapshotSink.(persistence.SizedSink); ok {
+		sized.Expect(bytes)
+	}
+}
+
 // Close completes the snapshot. It returns errOvertaken if the leader has sent a newer one
 // meanwhile, so that the library disregards this one. Otherwise the library would take the snapshot
 // that was completed last for the newest. As a leader it would then not find the entry before its
