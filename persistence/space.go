@@ -56,7 +56,7 @@ func spaceOf(path string) (diskSpace, error) {
 	if err := unix.Statfs(path, &s); err != nil {
 		return diskSpace{}, err
 	}
-	block := int64(s.Bsize)
+	block := blockBytes(&s)
 	return diskSpace{total: int64(s.Blocks) * block, free: int64(s.Bavail) * block}, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"unsafe"
 
 	"github.com/hashicorp/raft"
+	"golang.org/x/sys/unix"
 )
 
 // A disk that stands still holds the goroutine that writes to it, and nothing else: not the one
@@ -125,4 +126,11 @@ func cachedBytes(t *testing.T, mapped []byte) (n int) {
 		n += int(p&1) * os.Getpagesize()
 	}
 	return n
+}
+
+// These are the sizes that virtiofs reports, as in Docker on a Mac.
+func TestBlocksAreNotTransfers(t *testing.T) {
+	if got := blockBytes(&unix.Statfs_t{Bsize: 1 << 20, Frsize: 4096}); got != 4096 {
+		t.Errorf("a block has %d bytes", got)
+	}
 }

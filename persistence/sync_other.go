@@ -5,6 +5,8 @@ package persistence
 import (
 	"errors"
 	"os"
+
+	"golang.org/x/sys/unix"
 )
 
 // syncData makes a file's data durable.
@@ -27,3 +29,6 @@ func punchHole(*os.File, int64, int64) error { return errors.ErrUnsupported }
 
 // allocate is implemented on Linux only.
 func allocate(*os.File, int64, int64) error { return errors.ErrUnsupported }
+
+// blockBytes is the unit of a file system's counts.
+func blockBytes(s *unix.Statfs_t) int64 { return int64(s.Bsize) }
