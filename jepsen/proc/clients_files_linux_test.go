@@ -24,7 +24,7 @@ func startWithFiles(t *testing.T, server string, files int) string {
 }
 
 // Where few files may be open, clients do not get all of them: those too many are told so, and a
-// node whose log needs new files all the time goes on.
+// node whose log needs new files all the time goes on. Nor do strangers on the bus get the rest.
 func TestFewFiles(t *testing.T) {
 	const files, most = 256, 128
 	c := lone(t, startWithFiles(t, builtServer(t), files),
@@ -57,6 +57,10 @@ func TestFewFiles(t *testing.T) {
 	if served < most-1 || served > most || refused != len(crowd)+1-served {
 		t.Errorf("%d clients were served, %d refused", served, refused)
 	}
+	crowdBus(t, c, most)
+	if strings.Contains(c.LogTail(0), "too many open files") {
+		t.Fatal("strangers on the bus have taken the last descriptors")
+	}
 	for i := range 300 { // several snapshots
 		first.want("+OK", "SET", fmt.Sprintf("key:%d", i%10), strconv.Itoa(i))
 	}
@@ -64,6 +68,18 @@ func TestFewFiles(t *testing.T) {
 		_ = cl.nc.Close()
 	}
 	awaitService(t, c)
+}
+
+// crowdBus opens n silent connections to the bus, and returns when the node has accepted them all.
+func crowdBus(t *testing.T, c *Cluster, n int) {
+	t.Helper()
+	addr := local(c.Port(0) + busPortOffset)
+	for range n {
+		dialRaw(t, addr)
+	}
+	last := dialRaw(t, addr)
+	last.send("no preamble")
+	_, _ = last.reply() // the node closes it
 }
 
 // awaitService waits until new connections are served again.

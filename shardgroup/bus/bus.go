@@ -76,11 +76,15 @@ func Open(d Deps, addr string) (*Bus, error) {
 
 // newBus makes a bus that does not run yet.
 func newBus(d Deps, listener net.Listener) *Bus {
+	handshakes, strangers := maxHandshakes, maxStrangers
+	if d.Files > 0 { // anybody can open these, and a node ends if its log gets no descriptor
+		handshakes, strangers = min(handshakes, 1+d.Files/2), min(strangers, 1+d.Files/8)
+	}
 	b := &Bus{
 		deps:          d,
 		listener:      listener,
-		handshakes:    newConnLimit(maxHandshakes),
-		strangerConns: newConnLimit(maxStrangers),
+		handshakes:    newConnLimit(handshakes),
+		strangerConns: newConnLimit(strangers),
 		openRuns:      make(chan struct{}, maxOpenCalls),
 		notices:       &notices{log: d.Logger, period: time.Second},
 		absences:      &notices{log: d.Logger, period: 10 * time.Minute},

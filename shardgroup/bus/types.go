@@ -158,6 +158,8 @@ type Deps struct {
 	// ErrorCode gives the stable code of an error that a handler returned, "" if it has none. If
 	// ErrorCode is nil, only the error's own Code method is used.
 	ErrorCode func(error) string
+	// Files is how many file descriptors the bus shares with the node's storage; 0: any number.
+	Files int
 }
 
 // Handler answers a call; it must return soon after its context ends, for

@@ -214,6 +214,7 @@ func (n *Node) startCluster() error {
 		Self: n.identity.onBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
 		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStrangerAt,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
+		Files: n.config.Load().ReservedFiles(),
 	}, busListenAddr(n.config.Load()))
 	if err != nil {
 		return fmt.Errorf("opening the cluster bus: %w", err)

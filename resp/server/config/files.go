@@ -22,9 +22,12 @@ func (c *Config) LimitFiles(files uint64) (limited *Config, lowered bool) {
 	return next, true
 }
 
+// ReservedFiles is how many file descriptors clients do not get; 0 if no limit is known.
+func (c *Config) ReservedFiles() int { return int(min(reservedFiles, c.files/2)) }
+
 // roomForClients is how many clients there are file descriptors for.
 func (c *Config) roomForClients() uint64 {
-	return max(c.files-min(reservedFiles, c.files/2), 1)
+	return max(c.files-uint64(c.ReservedFiles()), 1)
 }
 
 // checkClients refuses more clients than there are file descriptors for; without a limit on files
