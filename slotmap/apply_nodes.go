@@ -110,7 +110,7 @@ func applyRemoveNode(d *draft, c Change) error {
 		return ErrInGroup
 	}
 	if g := d.Group(n.Group); g != nil {
-		if len(g.Members) > 1 {
+		if returned := d.MetaGroup() != 0 && !n.Leaving; returned || len(g.Members) > 1 {
 			return ErrInGroup
 		}
 		if d.index.counts[g.ID] > 0 {
@@ -153,7 +153,9 @@ func errLastNode() error {
 // removeEverywhere takes a node out of its group, the groups that it is a witness of, its former
 // groups, and the map.
 func (d *draft) removeEverywhere(n *Node) {
-	d.noteGone(n.ID)
+	if !n.Leaving { // otherwise its removal began with SetLeaving
+		d.noteGone(n.ID)
+	}
 	d.noteEnded(n)
 	d.leaveGroup(n)
 	for _, g := range slices.Clone(d.groups) {
@@ -225,6 +227,7 @@ func applySetLeaving(d *draft, c Change) error {
 	case d.othersStay(n.ID) == 0:
 		return errLastNode()
 	}
+	d.noteGone(c.ID)
 	d.editNode(c.ID).Leaving = true
 	return nil
 }

@@ -164,7 +164,8 @@ func (m *Map) Admitted(c Change) bool {
 // RemoveNode removes a node that is in no group any more, or whose group has no other member and no
 // slots; that group is removed too. It fails with ErrInGroup if the group has other members or some
 // Group.Former lists the node, and with ErrLastHolder if the group owns slots. It has no effect if
-// the node is absent.
+// the node is absent. After a rebuild ErrInGroup also protects a node that is not leaving: it may
+// have returned since the removal was planned.
 func RemoveNode(id NodeID) Change { return Change{Kind: KindRemoveNode, ID: id} }
 
 // Leave takes out a node that gives up everything (RESET), or that is forgotten with all others of

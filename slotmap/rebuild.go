@@ -62,6 +62,8 @@ import (
 //
 //   - A node that joined, or changed its group, by a missed change has itself entered again with
 //     that group (ReturnNode), unless it has been forgotten since (Rebuild.Gone).
+//   - A FORGET from before the rebuild holds only for the incarnation that the map lists. It may
+//     have ended long ago, and the node may have joined again and got slots.
 //   - An incarnation that has ended since does not replace its successor (Rebuild.Ended). The old
 //     machine may come back after a new one has rejoined with its config file.
 //   - Nodes that were forgotten while they were down may be started much later, reach no peer, and
@@ -75,7 +77,7 @@ type Rebuild struct {
 
 	By []NodeID `json:"by,omitempty"` // the node that rebuilt the group, and those that answered it
 
-	Gone []NodeID `json:"gone,omitempty"` // nodes that have left since, in the order in which they did
+	Gone []NodeID `json:"gone,omitempty"` // nodes whose FORGET or RESET has begun since
 
 	Ended []string `json:"ended,omitempty"` // server ids that have left, or were replaced, since
 }
@@ -189,7 +191,8 @@ func (d *draft) editLastRebuild() *Rebuild {
 	return &d.rebuilds[len(d.rebuilds)-1]
 }
 
-// noteGone records that a node was removed after a rebuild, so that ReturnNode refuses it.
+// noteGone records that a node's removal has begun after a rebuild. Once the node is out of the
+// map, ReturnNode refuses it under any incarnation.
 func (d *draft) noteGone(id NodeID) {
 	if last := d.editLastRebuild(); last != nil {
 		last.Gone = append(slices.Clone(last.Gone), id)
@@ -197,14 +200,16 @@ func (d *draft) noteGone(id NodeID) {
 }
 
 // HasForgotten reports whether node, as the map of this version lists it, was removed after a
-// rebuild. Its id counts only in rebuilds that began after the version. In an earlier one the id
-// may stand for a former incarnation, after whose removal the node joined again.
+// rebuild.
 func (m *Map) HasForgotten(node *Node, version uint64) bool {
-	if m.Node(node.ID) != nil {
-		return false
-	}
-	return m.hasEnded(node) || slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
-		return version < r.Began && slices.Contains(r.Gone, node.ID)
+	return m.Node(node.ID) == nil && (m.hasEnded(node) || m.goneAfter(node.ID, version))
+}
+
+// goneAfter reports whether noteGone has recorded id in a rebuild that began after the version. In
+// an earlier one the id may stand for a former incarnation, after whose removal it joined again.
+func (m *Map) goneAfter(id NodeID, version uint64) bool {
+	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
+		return version < r.Began && slices.Contains(r.Gone, id)
 	})
 }
 
@@ -409,7 +414,9 @@ func applyReturnNode(d *draft, c Change) error {
 	if known != nil {
 		if !same {
 			d.noteEnded(known)
-			d.editNode(known.ID).Incarnation = c.Node.Incarnation
+			n := d.editNode(known.ID)
+			n.Incarnation = c.Node.Incarnation
+			n.Leaving = n.Leaving && d.goneAfter(n.ID, c.Version) // an earlier FORGET is not for it
 		}
 		d.moveBack(d.Node(known.ID), *c.Joiner)
 		return nil

@@ -261,3 +261,39 @@ func TestMoveThatNeverCountedEndsNoGroup(t *testing.T) {
 		t.Error(render(m))
 	}
 }
+
+// A node has left, and joined again. A FORGET from before the rebuild was for its former
+// incarnation, however far it has got. One that is sent after the rebuild is for any.
+func TestReturnAfterAnEarlierForget(t *testing.T) {
+	type changes = []slotmap.Change
+	forget, drop := slotmap.SetLeaving("n2"), slotmap.DropMember("n2", "gn1")
+	remove, again := slotmap.RemoveNode("n2"), addNode("n2")
+	again.Node.Incarnation = "2"
+	before := pairMap(t)
+	leaving := applyAll(t, before, forget)
+	lost := applyAll(t, leaving, drop, remove, again)
+	for name, done := range map[string]changes{
+		"leaving": {}, "in no group": {drop}, "removed": {drop, remove},
+	} {
+		t.Run(name, func(t *testing.T) {
+			stays := func(m, own *slotmap.Map) bool {
+				m, err := m.Apply(own.ReturnNode("n2", m))
+				return err == nil && !m.Node("n2").Leaving
+			}
+			if stays(applyAll(t, before.Rebuilt(before, 1), append(changes{forget}, done...)...), lost) {
+				t.Error("it undoes a FORGET from after the rebuild")
+			}
+			m := applyAll(t, leaving.Rebuilt(leaving, 1), done...)
+			if stays(m, applyAll(t, leaving, addNode("n5"))) {
+				t.Error("the former incarnation stays")
+			}
+			m = applyAll(t, m, lost.ReturnNode("n2", m))
+			if n := m.Node("n2"); n.Leaving || n.Group != "gn2" {
+				t.Errorf("it is listed as %+v", n)
+			}
+			if _, err := m.Apply(remove); err == nil {
+				t.Error("a removal that was planned before its return takes effect")
+			}
+		})
+	}
+}

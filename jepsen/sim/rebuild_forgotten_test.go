@@ -321,3 +321,40 @@ func TestForgottenRebuilderIsAddedAgain(t *testing.T) {
 		}
 	})
 }
+
+// The survivor's last map has a node as leaving. That node has left since, joined again, and got a
+// slot. It returns with its keys: the FORGET was for its former incarnation.
+func TestRebuildMissesThatALeavingNodeWasAddedAgain(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		source, again, _ := c.pairWithoutMeta(t)
+		leader := metaLeader(c)
+		by, id, slot := c.allBut(source, again, leader)[0], c.Node(again).Self(), c.firstSlot(source)
+		do(t, c, source, "SET", keyOf(slot), "1")
+		hasKey := func() bool { return c.Call(again, "GET", keyOf(slot)).Value.String() == "1" }
+		c.Kill(source, again) // the FORGET has to wait for their group
+		await(t, "it is leaving", func() bool {
+			c.Call(by, "CLUSTER", "FORGET", string(id))
+			return c.Node(by).Map().Node(id).Leaving
+		})
+		c.Stop(by)
+		back(t, c, source, again)
+		together(t, c, 1, again)
+		meet(t, c, again, source)
+		together(t, c, 6, again, source)
+		n := strconv.Itoa(int(slot))
+		await(t, "the key has moved", func() bool {
+			c.Call(again, "CLUSTER", "MIGRATION", "IMPORT", n, n)
+			return hasKey() && c.Call(source, "DBSIZE").Value.Integer() == 0
+		})
+		do(t, c, again, "CLUSTER", "SAVECONFIG")
+		c.KillAll()
+		back(t, c, by)
+		c.rebuildMeta(t, by)
+		back(t, c, c.allBut(by)...)
+		await(t, "it has the slot and the key", func() bool {
+			m := c.Node(by).Map()
+			n := m.Node(id)
+			return n != nil && !n.Leaving && m.Owner(slot) == n.Group && hasKey()
+		})
+	}, "--cluster-require-full-coverage", "no")
+}
