@@ -207,3 +207,30 @@ func TestMissedIncarnationDoesNotRebuild(t *testing.T) {
 		await(t, "it returns", func() bool { return listed(other) })
 	})
 }
+
+// As TestForgottenMasterDoesNotAskToReturn, but a new machine has taken the lost master's place.
+func TestReplacedMasterDoesNotAskToReturn(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		old := metaLeader(c)
+		by, key, fresh := 1-old, keyOf(c.firstSlot(old)), copyOutOfReach(t, c, old)
+		c.Wipe(fresh, false)
+		c.Kill(by)
+		do(t, c, old, "CONFIG", "SET", "cluster-announce-hostname", "missed")
+		do(t, c, old, "CLUSTER", "SAVECONFIG")
+		c.Kill(old)
+		back(t, c, by, fresh)
+		c.rebuildMeta(t, by)
+		takeOver(t, c, fresh)
+		c.Kill(fresh)
+		goOn := make(chan struct{})
+		defer close(goOn)
+		c.hosts[by].disk.SetFault(func(_, _ string) error { <-goOn; return nil })
+		back(t, c, old)
+		await(t, "it ends", func() bool {
+			if c.Node(old).Err() == nil && c.Call(old, "SET", key, "lost").Err == nil {
+				t.Fatal("the replaced master takes a write")
+			}
+			return c.Node(old).Err() != nil
+		})
+	}, "--cluster-require-full-coverage", "no")
+}

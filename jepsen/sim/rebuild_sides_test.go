@@ -482,3 +482,29 @@ func TestTwoSidesMeetByHostnames(t *testing.T) {
 		})
 	}, "--cluster-announce-hostname", itself+domain)
 }
+
+// A rebuild has missed a node's join, and a user is deleted afterwards. The node fetches that map
+// at its start, but can use it only when it has returned. Clients have to wait for that.
+func TestClientsWaitWhileANodeAsksToReturn(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		const missed = 2
+		lost := metaLeader(c)
+		by := 1 - lost
+		id := c.Node(by).Self()
+		sees(t, c, lost, "alice", by)
+		c.Stop(by)
+		await(t, "it is marked", func() bool { return c.Node(lost).Map().Node(id).Failed })
+		c.addHost(missed, c.hosts[0].args)
+		back(t, c, missed)
+		meet(t, c, missed, lost)
+		together(t, c, 3, lost, missed)
+		do(t, c, missed, "CLUSTER", "SAVECONFIG")
+		c.KillAll()
+		back(t, c, by)
+		c.rebuildMeta(t, by)
+		do(t, c, by, "ACL", "DELUSER", "alice")
+		c.slowDisk(by, 100*time.Millisecond)
+		back(t, c, missed)
+		refused(t, c, missed, "WRONGPASS", "AUTH", "alice", "any")
+	})
+}

@@ -67,6 +67,10 @@ func (ms *membership) fetchMapAtStart() {
 	if m := ms.topology.Map(); m.ClusterID == saved.ClusterID && record.isReplacedIn(m) {
 		ms.logOutdated()
 	}
+	// If adopt has asked to return, only the answer shows the new map, or ends this node.
+	returning, stop := context.WithTimeout(ms.ctx, joinCallTimeout)
+	defer stop()
+	ms.until(returning, func() bool { return !ms.returning.on.Load() })
 }
 
 // needsAtStart reports whether m, compared with the asker's map, has

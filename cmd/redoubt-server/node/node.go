@@ -297,6 +297,10 @@ func (n *Node) listen(
 		}
 		n.wg.Go(func() {
 			<-ready
+			if n.Err() != nil { // it may just have learned that it was replaced
+				_ = l.Close()
+				return
+			}
 			if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
 				n.fail(fmt.Errorf("serving clients: %w", err))
 			}

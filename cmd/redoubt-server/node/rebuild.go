@@ -512,6 +512,10 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 	request := now.ReturnNode(ms.topology.Self(), m)
 	ms.background(func() {
 		defer ms.returning.finish()
+		if _, err := m.Apply(request); errors.Is(err, slotmap.ErrIncarnation) {
+			ms.fail(errReplaced) // m shows it already, and there may be no leader to answer
+			return
+		}
 		body, err := json.Marshal(request)
 		if err != nil {
 			return
