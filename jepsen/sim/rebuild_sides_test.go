@@ -508,3 +508,29 @@ func TestClientsWaitWhileANodeAsksToReturn(t *testing.T) {
 		refused(t, c, missed, "WRONGPASS", "AUTH", "alice", "any")
 	})
 }
+
+// A node has missed a join, and is told to rebuild the metadata group as soon as it has started.
+// The new node is alive, has called it, and has the newest map.
+func TestRebuildAsksANodeThatItsMapLacks(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		const fresh = 2
+		lost := metaLeader(c)
+		by := 1 - lost
+		id := c.Node(by).Self()
+		do(t, c, by, "CLUSTER", "SAVECONFIG")
+		c.Kill(by)
+		await(t, "it is marked", func() bool { return c.Node(lost).Map().Node(id).Failed })
+		c.addHost(fresh, c.hosts[0].args)
+		back(t, c, fresh)
+		meet(t, c, fresh, lost)
+		together(t, c, 3, lost, fresh)
+		sees(t, c, lost, "alice", fresh)
+		c.Kill(lost)
+		back(t, c, by)
+		meet(t, c, fresh, by)
+		c.rebuildMeta(t, by)
+		if c.Node(by).Map().User("alice") == nil {
+			t.Error("a change is lost that a living node had")
+		}
+	})
+}

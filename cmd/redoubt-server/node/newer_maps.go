@@ -165,9 +165,16 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	ms.askPeersForMap(member)
+	ms.background(ms.askContactsForMap)
+}
+
+// askContactsForMap asks all contacts at once, and waits for them.
+func (ms *membership) askContactsForMap() {
+	var wg sync.WaitGroup
 	for _, addr := range ms.addresses.contacts() {
-		ms.background(func() { ms.askContactForMap(addr) })
+		wg.Go(func() { ms.askContactForMap(addr) })
 	}
+	wg.Wait()
 }
 
 // askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this

@@ -299,7 +299,9 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	})
 	hearing, stop := context.WithTimeout(ctx, metaLeaderTime)
 	defer stop()
-	ms.until(hearing, func() bool { return ms.topology.MetaLeader() != "" })
+	if !ms.until(hearing, func() bool { return ms.topology.MetaLeader() != "" }) {
+		ms.askContactsForMap() // newerMapLoop may not have got to that yet
+	}
 	m := ms.topology.Map()
 	own, err := ms.metaState(stateRequest{Scope: positionOnly})
 	if err != nil {
