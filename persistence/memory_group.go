@@ -165,7 +165,7 @@ func (g *memoryGroup) lastIndex() uint64 {
 
 func (l *memoryLog) GetLog(index uint64, e *raft.Log) error {
 	return l.s.read(func(g *memoryGroup) error {
-		if index < g.first || index > g.lastIndex() {
+		if index < max(g.first, 1) || index > g.lastIndex() {
 			return raft.ErrLogNotFound
 		}
 		if index == g.damaged {

@@ -193,6 +193,9 @@ func checkLog(t *testing.T, log raft.LogStore, first, last uint64) {
 	if err != nil || gotFirst != first || gotLast != last {
 		t.Fatalf("log from %d to %d (%v), want %d to %d", gotFirst, gotLast, err, first, last)
 	}
+	if err := log.GetLog(0, new(raft.Log)); err != raft.ErrLogNotFound {
+		t.Errorf("entry 0: %v", err)
+	}
 	if last == 0 {
 		return
 	}
