@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -76,10 +78,13 @@ func (g *Group) nextSafe(safe uint64) uint64 {
 	return safe + tickLagEntries
 }
 
-// hasWitness reports whether the map gives the group a witness.
+// hasWitness reports whether the map gives the group a witness, and the configuration has one. That
+// is added after the map's data members (nextStep), so after a TAKEOVER they all count by then.
 func (g *Group) hasWitness() bool {
 	group := g.dep.Topology.Map().Group(g.opt.ID)
-	return group != nil && group.Witness != ""
+	isWitness := func(s replica.Server) bool { return slotmap.IsWitnessID(s.ID) }
+	return group != nil && group.Witness != "" &&
+		slices.ContainsFunc(g.replica.Configuration().Servers, isWitness)
 }
 
 // acknowledgedByAll returns the other data members, and the last index that all have acknowledged.

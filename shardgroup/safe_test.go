@@ -61,3 +61,22 @@ func TestDurableIndexOfOthers(t *testing.T) {
 		}
 	})
 }
+
+// As after a TAKEOVER, the leader is alone in the configuration, and has yet to add the map's other
+// data member. The safe index waits for that one, so a witness keeps the keys for it.
+func TestSafeIndexWaitsForTheMapsMembers(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, absent := g.members[0], slotmap.Node{ID: "b", Incarnation: "1"}
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(a)
+		g.fill(1)
+		w := g.placeWitness(slotmap.AddNode(absent, slotmap.Group{ID: "of b"}, nil, 0, 0),
+			slotmap.MoveNode(absent.ID, testGroup))
+		g.limitDisk(w, size*3/2)
+		g.until("the witness has a snapshot", func() bool { return w.replica.SnapshotIndex() > 0 })
+		if safe, keys := a.Machine().SafeIndex(), w.replica.SnapshotBytes(); safe > 0 || keys < size {
+			t.Fatalf("the safe index is %d; the witness has %d bytes of keys", safe, keys)
+		}
+	})
+}
