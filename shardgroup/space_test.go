@@ -2,6 +2,7 @@ package shardgroup
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -592,22 +594,126 @@ func (g *trio) placeSmallWitness(room int) *testMember {
 	return w
 }
 
-// While the replica may lack what is in the snapshot, a new witness without room for the keys is
-// sent nothing. It gets its vote soon after the replica has answered, though no client writes.
-func TestWitnessWithoutRoomWaitsForTheReplica(t *testing.T) {
+// The replica has acknowledged what a power failure may take from it, so the witness is sent the
+// keys. It removes them soon after the replica has synced its log, though no client writes.
+func TestWitnessHasKeysUntilTheReplicaHasSynced(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		a, b := g.members[0], g.members[1]
 		g.writeLong("SET key", size)
 		g.compactAfterWrite(a)
 		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8))) // it has nothing on disk
-		w := g.placeSmallWitness(size / 2)
-		time.Sleep(3 * safeWait) // the leader has tried
-		if w.replica.SnapshotIndex() > 0 {
-			t.Fatal("the witness was sent a snapshot")
+		w := g.placeSmallWitness(size * 3 / 2)
+		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		time.Sleep(durableTimeout / 2) // the leader has asked in vain
+		if w.replica.SnapshotBytes() < size {
+			t.Fatal("the witness has no keys")
 		}
 		b.bus.Handle(b.method(durableMethod), b.serveDurable)
+		g.until("the keys are removed", func() bool { return w.usedBytes() < size })
+	})
+}
+
+// leaveWitnessBehind cuts the witness off, and has both data members replace their logs by
+// snapshots of that size. No tick follows, so the safe index stays before those.
+func (g *trio) leaveWitnessBehind(size int) {
+	g.t.Helper()
+	a, b := g.members[0], g.members[1]
+	a.SetActiveExpire(false)
+	g.writeLong("PSETEX expired 1", 1)
+	g.net.Partition([]string{"a", "b"}, []string{"w"})
+	g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].alive })
+	g.fill(tickLagEntries)
+	g.writeLong("SET key", size)
+	g.compactAfterWrite(a)
+	g.until("the replica has all", func() bool {
+		return b.Machine().Applied() == a.replica.LastIndex()
+	})
+	if err := b.Compact(); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+// A marker needs no tick, and serves a replica whose log ends just where the marker does.
+func TestMarkerAtTheEndOfTheReplicasLog(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, b, w := g.members[0], g.members[1], g.addWitness()
+		g.leaveWitnessBehind(size)
+		g.limitDisk(w, size/2)
+		g.net.HealAll()
+		g.until("the witness has a marker", func() bool {
+			return w.replica.SnapshotIndex() == b.replica.LastIndex() &&
+				w.replica.SnapshotBytes() == markerBytes
+		})
+		g.net.Partition([]string{"a", "w"}, []string{"b"})
+		g.writeLong("SET other", 1)
+		g.stop(a)
+		g.net.HealAll()
+		if out, err := g.do("GET other"); out != "$1\r\nx\r\n" {
+			t.Fatalf("%q, %v", out, err)
+		}
+	})
+}
+
+// A new leader commits nothing without its witness, which lags and is short of space.
+func TestFailoverDoesNotWaitForAMarker(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, b, w := g.members[0], g.members[1], g.addWitness()
+		g.leaveWitnessBehind(size)
+		g.limitDisk(w, size*3/2)
+		g.stop(a)
+		g.net.HealAll()
+		g.until("the replica is elected", b.replica.IsLeader)
+		elected := time.Now()
+		g.fill(1)
+		took, keys := time.Since(elected), w.replica.SnapshotBytes()
+		if took > syncPause || keys < size {
+			t.Fatalf("the first write took %v; the witness has %d bytes of keys", took, keys)
+		}
+	})
+}
+
+// A third member has died before it got its vote. The witness gets one, though the keys for that
+// member need its reserve.
+func TestWitnessDoesNotWaitForADeadLearner(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a := g.members[0]
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(a)
+		g.net.CutBoth("a", "w")
+		dead := slotmap.Node{ID: "c", Incarnation: "1"}
+		w := g.placeWitness(slotmap.AddNode(dead, slotmap.Group{ID: "of c"}, nil, 0, 0),
+			slotmap.MoveNode(dead.ID, testGroup))
+		g.limitDisk(w, size/2)
+		g.net.HealAll()
 		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		if w.replica.SnapshotBytes() < size {
+			t.Fatal("the witness has no keys")
+		}
+	})
+}
+
+// Close does not wait for the witness to tell its room.
+func TestCloseWhileTheWitnessIsAsked(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		a, w := g.members[0], g.addWitness()
+		g.leaveWitnessBehind(3 << 20)
+		asked, answer := make(chan struct{}, 1), make(chan struct{})
+		defer close(answer)
+		w.bus.Handle(w.method(roomMethod), func(context.Context, bus.Identity, []byte) ([]byte, error) {
+			trySignal(asked)
+			<-answer
+			return nil, nil
+		})
+		g.net.HealAll()
+		g.until("the witness is asked", func() bool { return len(asked) > 0 })
+		began := time.Now()
+		if g.stop(a); time.Since(began) > fullReport/2 {
+			t.Errorf("Close took %v", time.Since(began))
+		}
 	})
 }
 
@@ -654,6 +760,36 @@ func TestForgetDoesNotWaitForAWitnessWithoutRoom(t *testing.T) {
 		if s, _ := a.replica.Configuration().Find(w.opt.ServerID); !s.Voter {
 			t.Fatal("the removal has not waited for the witness's vote")
 		}
+	})
+}
+
+// With appendfsync everysec the safe index trails by a second or more. A leader on a small disk
+// cuts its log more often than that. A new witness with room for the keys still gets its vote.
+func TestWitnessCatchesUpWithALeaderThatCompacts(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, b := g.members[0], g.members[1]
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(a)
+		slow := b.Group
+		b.bus.Handle(b.method(durableMethod),
+			func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
+				slow.pause(ctx, syncPause)
+				return slow.serveDurable(ctx, from, body)
+			})
+		g.placeSmallWitness(size * 3 / 2)
+		for range 20 {
+			g.writeLong("SETNX key", 1<<20) // a compaction leaves one segment of the log
+			g.fill(caughtUpEntries)
+			if err := a.Compact(); err != nil && !replica.IsUntimely(err) {
+				t.Fatal(err)
+			}
+			time.Sleep(syncPause * 2 / 5) // the pace of the load
+			if a.replica.Configuration().Voters() == 3 {
+				return
+			}
+		}
+		t.Fatal("the witness has no vote: the group would not survive the loss of a data member")
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -34,7 +35,7 @@ const markerBytes = uint64(len(witnessMagic) + 8)
 //   - A witness that was away, or is new, may get a whole snapshot of data from the leader, in
 //     place of entries that the leader's log does not have any more. It stays on disk as it came,
 //     and a data member that needs it gets it. If none does, a witness that is short of space is
-//     sent a marker instead (snapshotForWitness).
+//     sent a marker instead (markerForWitness).
 //   - The witness's own snapshot is a marker without data; all it is good for is that the log can
 //     be cut. Raft sends the newest snapshot there is, so a marker would hide a whole one. The
 //     witness takes one only when the log by itself is enough for every data member (replica's
@@ -152,46 +153,57 @@ func CheckWitnessSnapshot(r io.Reader) error {
 }
 
 // A snapshot of keys may take the room that the witness's log needs. The witness would then never
-// get the tick that lets it remove them. So a leader asks for its room before it sends a large one:
+// get the tick that lets it remove them. So a leader sends a marker in place of a large snapshot if
+// both of these hold, and the keys in every other case:
 //
-//   - With room for two it gets the keys, which a TAKEOVER can use if all data members are lost. So
-//     does a witness that does not answer, such as one of an older build.
-//   - With less it would remove the keys once the safe index is beyond them (space.go). The leader
-//     waits a moment for that index, and sends a marker.
-//   - If a data member still lags, only the keys will do. They are held back if they need the
-//     reserve, unless the group may need this witness.
+//   - The witness says that it lacks room for two copies. It would not keep the keys (space.go).
+//     With more room it gets them, since a TAKEOVER can use them if all data members are lost.
+//   - Every data member has on its disk all that the snapshot covers. Either the safe index says
+//     so, or each has acknowledged that much in this term and confirms it now, as in safe.go.
 //
-// The witness cannot simply refuse what does not fit: where all disks are small, a group would
-// never get a witness again.
+// That is safe because those entries are committed, so no member gives them up again. A data member
+// can only lack later ones, and these the witness keeps: the marker does not raise its safe index.
+// A member that is added afterwards gets no vote until it has as much on disk (hasSafe).
+//
+// The leader never waits for a member to catch up or for a tick, and never holds the keys back. The
+// tick may need this very witness, the member may be dead, and a leader that is short of space cuts
+// its log meanwhile, so that the snapshot is out of date when it is sent.
 
 const (
 	// roomMethod asks a member for Deps.Room. The answer has eight bytes.
 	roomMethod = "room"
-	// safeWait is how long a leader waits for the safe index to pass a snapshot.
-	safeWait = 2 * syncPause
+	// confirmTimeout is how long data members have to confirm that a snapshot's entries are on disk.
+	confirmTimeout = 100 * time.Millisecond
 )
 
-var errWitnessLacksRoom = errors.New("the witness has no room for keys that a data member lacks")
-
-// snapshotForWitness is a replica.SnapshotChoice by the rules above.
-func (g *Group) snapshotForWitness(id string, index uint64, size int64) ([]byte, error) {
+// markerForWitness is a replica.MarkerChoice by the rules above.
+func (g *Group) markerForWitness(
+	ctx context.Context, id string, index uint64, size int64,
+) (marker []byte, ok bool) {
 	if size < compactBytes || g.member.replica.Load() == nil { // nil: Open has not returned
-		return nil, nil
+		return nil, false
 	}
-	switch room, err := g.askRoom(id); {
-	case err != nil || room >= 2*size:
-		return nil, nil
-	case g.awaitSafeBeyond(index):
-		return witnessSnapshot{}.encode(), nil // the tick follows in the log
-	case room < size && !g.mayNeedWitness(id):
-		return nil, errWitnessLacksRoom
+	if room, err := g.askRoom(ctx, id); err != nil || room >= 2*size || !g.othersHave(ctx, index) {
+		return nil, false
 	}
-	return nil, nil
+	return witnessSnapshot{}.encode(), true
+}
+
+// othersHave reports whether the other data members are known to have the log on disk up to index.
+func (g *Group) othersHave(ctx context.Context, index uint64) bool {
+	if g.Machine().SafeIndex() >= index {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	others, acknowledged := g.acknowledgedByAll()
+	mayLack := func(id string) bool { return g.askDurable(ctx, id) < index }
+	return acknowledged >= index && !slices.ContainsFunc(others, mayLack)
 }
 
 // askRoom returns the room on another member's disk.
-func (g *Group) askRoom(id string) (int64, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), fullReport)
+func (g *Group) askRoom(ctx context.Context, id string) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, fullReport)
 	defer cancel()
 	room, err := decodeIndex(g.call(ctx, id, roomMethod, nil))
 	return int64(room), err
@@ -203,24 +215,6 @@ func (g *Group) serveRoom(context.Context, bus.Identity, []byte) ([]byte, error)
 		return nil, errors.ErrUnsupported
 	}
 	return binary.BigEndian.AppendUint64(nil, uint64(g.dep.Room())), nil
-}
-
-// awaitSafeBeyond reports whether the safe index is beyond index, or gets there within safeWait.
-func (g *Group) awaitSafeBeyond(index uint64) bool {
-	for end := time.Now().Add(safeWait); g.Machine().SafeIndex() <= index; {
-		if time.Now().After(end) || !g.pause(context.Background(), minTick) {
-			return false
-		}
-	}
-	return true
-}
-
-// mayNeedWitness reports whether a witness votes, or a server is being forgotten, whose removal may
-// wait for that vote.
-func (g *Group) mayNeedWitness(id string) bool {
-	s, _ := g.replica.Configuration().Find(id)
-	w, _ := want(g.dep.Topology.Map(), g.opt.ID)
-	return s.Voter || len(w.leaving) > 0
 }
 
 // While a data member is away the witness keeps the log for it. That may take days, and the log of

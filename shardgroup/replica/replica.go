@@ -232,7 +232,6 @@ func (r *Replica) newTransport(d Deps) *transport {
 		newEntries:      &r.newEntries,
 		mute:            r.mute,
 		witness:         r.witness,
-		forWitness:      d.ForWitness,
 		transfer:        &r.transfer,
 		awaitsSuccessor: r.awaitsSuccessor,
 		spawn:           r.spawn,
@@ -242,6 +241,11 @@ func (r *Replica) newTransport(d Deps) *transport {
 		leads:           r.leadsPeer,
 		done:            r.ctx.Done(),
 		exposed:         r.options.exposed,
+	}
+	if choose := d.ForWitness; choose != nil {
+		t.forWitness = func(id string, index uint64, size int64) ([]byte, bool) {
+			return choose(r.ctx, id, index, size)
+		}
 	}
 	if !t.exposed.has(hazardOldBuild | hazardHeartbeats) {
 		s.serve = t.serveEntries

@@ -49,7 +49,7 @@ type transport struct {
 	feeder          *feeder
 	mute            func() error
 	witness         func(id string) bool
-	forWitness      SnapshotChoice // may be nil
+	forWitness      func(id string, index uint64, size int64) ([]byte, bool) // may be nil
 	transfer        *transferState
 	awaitsSuccessor func() bool
 	spawn           func(func())
@@ -213,10 +213,7 @@ func (t *transport) InstallSnapshot(
 	if file, ok := data.(*openSnapshot); ok && file.superseded() && !t.pause(maxUnreachable) {
 		return ErrClosed
 	}
-	req, content, err := t.chooseContent(string(id), req, data)
-	if err != nil {
-		return err
-	}
+	req, content := t.chooseContent(string(id), req, data)
 	if err := t.maySend(req.Term); err != nil {
 		return err
 	}
@@ -225,7 +222,7 @@ func (t *transport) InstallSnapshot(
 	}
 	t.deliveries.begin(string(id), req.LastLogIndex)
 	began := time.Now()
-	err = t.NetworkTransport.InstallSnapshot(id, target, req, resp, content)
+	err := t.NetworkTransport.InstallSnapshot(id, target, req, resp, content)
 	t.streams.extensions.note(string(target), int(req.Size), time.Since(began), err)
 	taken := err == nil && resp.Success && resp.Term == req.Term
 	t.deliveries.end(string(id), taken)
@@ -240,20 +237,20 @@ func (t *transport) InstallSnapshot(
 	return err
 }
 
-// chooseContent returns the request and the content to send to a peer: see SnapshotChoice.
+// chooseContent returns the request and the content to send to a peer: see MarkerChoice.
 func (t *transport) chooseContent(
 	peer string, req *raft.InstallSnapshotRequest, data io.Reader,
-) (*raft.InstallSnapshotRequest, io.Reader, error) {
+) (*raft.InstallSnapshotRequest, io.Reader) {
 	if t.forWitness == nil || !t.witness(peer) {
-		return req, data, nil
+		return req, data
 	}
-	marker, err := t.forWitness(peer, req.LastLogIndex, req.Size)
-	if marker == nil {
-		return req, data, err
+	marker, ok := t.forWitness(peer, req.LastLogIndex, req.Size)
+	if !ok {
+		return req, data
 	}
 	short := *req
 	short.Size = int64(len(marker))
-	return &short, bytes.NewReader(marker), nil
+	return &short, bytes.NewReader(marker)
 }
 
 // RequestVote asks for a vote, unless mayCampaign forbids it: a leader's lease may rely on that. A
