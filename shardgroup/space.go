@@ -377,12 +377,16 @@ func (c *compactor) keyBytes() uint64 {
 
 func keyBytesOf(m *fsm.Machine) uint64 { return uint64(max(m.Bytes()-fsm.StartupBytes, 0)) }
 
-// estimateSnapshot returns the size of a snapshot of keyBytes, in proportion to the last one unless
-// that was too small to tell. Short keys take several times as much in memory as on the disk.
+// estimateSnapshot returns the size of a snapshot of keyBytes, in proportion to the last one: short
+// keys take several times as much in memory as on the disk. If the last one was too small to tell,
+// the keys are taken to need no more than the log and the snapshot that hold them now.
 func (m *member) estimateSnapshot(keyBytes uint64) uint64 {
 	r, before := m.replica.Load(), m.savedKeyBytes.Load()
-	if r == nil || before < compactBytes {
+	switch {
+	case r == nil:
 		return keyBytes
+	case before < compactBytes:
+		return min(keyBytes, r.LogBytes()+r.SnapshotBytes())
 	}
 	return uint64(float64(keyBytes) * float64(r.SnapshotBytes()) / float64(before))
 }

@@ -460,14 +460,19 @@ func TestOlderSnapshotMakesRoomForTheNext(t *testing.T) {
 	})
 }
 
+func (g *trio) writeShortElements() {
+	command := []byte("ZADD key")
+	for i := range 60_000 {
+		command = fmt.Appendf(command, " 0 %d", i)
+	}
+	g.writeLong(string(command)+" 0", 1)
+}
+
 // Short elements take far more memory than disk. It is the snapshot that has to fit.
 func TestOlderSnapshotMakesRoomForShortElements(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
-		s, command := g.leader(), []byte("ZADD key")
-		for i := range 60_000 {
-			command = fmt.Appendf(command, " 0 %d", i)
-		}
-		g.writeLong(string(command)+" 0", 1)
+		s := g.leader()
+		g.writeShortElements()
 		g.compactAfterWrite(s)
 		g.compactAfterWrite(s)
 		if keyBytesOf(s.Machine()) < s.replica.SnapshotBytes()+persistence.MinReserveBytes {
@@ -801,6 +806,22 @@ type sizedBuffer struct {
 
 func (b *sizedBuffer) Expect(bytes int64) { b.expected = bytes }
 
+// writeSizedSnapshot returns the size that a snapshot announces, and the size that it has.
+func (g *trio) writeSizedSnapshot(s *testMember) (expected, size int64) {
+	g.t.Helper()
+	synctest.Wait()
+	snapshot, err := s.member.Snapshot()
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	defer snapshot.Release()
+	var sink sizedBuffer
+	if err := snapshot.Write(&sink); err != nil {
+		g.t.Fatal(err)
+	}
+	return sink.expected, int64(sink.Len())
+}
+
 // A sink is told the size of its snapshot, also when the keys have grown since the last one.
 func TestSnapshotTellsItsSize(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
@@ -808,18 +829,19 @@ func TestSnapshotTellsItsSize(t *testing.T) {
 		g.writeLong("SET key", 3<<20)
 		g.compactAfterWrite(s)
 		g.writeLong("SET other", 3<<20)
-		synctest.Wait()
-		snapshot, err := s.member.Snapshot()
-		if err != nil {
-			t.Fatal(err)
+		if expected, size := g.writeSizedSnapshot(s); expected < size*9/10 || expected > size*11/10 {
+			t.Errorf("it expected %d bytes, and got %d", expected, size)
 		}
-		defer snapshot.Release()
-		var sink sizedBuffer
-		if err := snapshot.Write(&sink); err != nil {
-			t.Fatal(err)
-		}
-		if size := int64(sink.Len()); sink.expected < size*9/10 || sink.expected > size*11/10 {
-			t.Errorf("it expected %d bytes, and got %d", sink.expected, size)
+	})
+}
+
+// Nothing tells yet how much less than their memory the keys take on the disk. To keep room for all
+// of it would fill a disk that holds the snapshot several times.
+func TestFirstSnapshotOfShortElementsExpectsLittle(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		g.writeShortElements()
+		if expected, size := g.writeSizedSnapshot(g.leader()); expected > 2*size {
+			t.Errorf("it expected %d bytes, and got %d", expected, size)
 		}
 	})
 }
