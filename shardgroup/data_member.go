@@ -37,7 +37,8 @@ type member struct {
 	restores  atomic.Uint64 // how many snapshots were loaded
 	growth    logGrowth
 
-	savedKeyBytes atomic.Uint64 // keyBytesOf the state that was last written or loaded
+	savedKeyBytes atomic.Uint64      // keyBytesOf the state that was last written or loaded
+	makeRoom      func(bytes uint64) // Group.makeRoomToCompact
 
 	mu      sync.Mutex // guards waiters
 	waiters map[chan struct{}]uint64
@@ -239,8 +240,12 @@ type frozenSnapshot struct {
 }
 
 func (s frozenSnapshot) Write(w io.Writer) error {
+	size := s.member.estimateSnapshot(s.keyBytes)
+	if r := s.member.replica.Load(); r != nil && r.Compacting() {
+		s.member.makeRoom(size)
+	}
 	if sink, ok := w.(persistence.SizedSink); ok {
-		sink.Expect(int64(s.member.estimateSnapshot(s.keyBytes)))
+		sink.Expect(int64(size))
 	}
 	err := s.f.WriteAndRelease(w)
 	if err == nil {

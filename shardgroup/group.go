@@ -187,6 +187,7 @@ func Open(d Deps, o Options) (*Group, error) {
 		g.member = newMember(g.proposer, g.inflight, machines, g.fail)
 		g.member.requeue, g.member.newest = g.requeue, o.Newest
 		g.member.panics.log, g.member.applying = g.log, d.Applying
+		g.member.makeRoom = g.makeRoomToCompact
 		rd.FSM, rd.ForWitness, rd.MakeRoom = g.member, g.markerForWitness, g.makeRoomToInstall
 	}
 	g.replica, err = replica.Start(rd, replica.Options{

@@ -333,6 +333,14 @@ func (g *Group) makeRoomToInstall(snapshotBytes, logBytes uint64) {
 	(&compactor{g: g}).makeRoom(snapshotBytes, logBytes)
 }
 
+// makeRoomToCompact is makeRoom when a compaction begins to write. It may have waited for another
+// snapshot, which has used up the room that compactIfDue saw.
+func (g *Group) makeRoomToCompact(snapshotBytes uint64) {
+	if !g.WaitsForSpace() {
+		(&compactor{g: g}).makeRoom(snapshotBytes, 0)
+	}
+}
+
 // removeOlderIf removes the older snapshot, if there is one and its size is worth it.
 func (c *compactor) removeOlderIf(worth func(bytes uint64) bool) {
 	g := c.g

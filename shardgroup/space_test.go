@@ -460,6 +460,26 @@ func TestOlderSnapshotMakesRoomForTheNext(t *testing.T) {
 	})
 }
 
+// A compaction may wait behind another snapshot, which uses up the room that the compactor has
+// seen. So it looks again when it begins.
+func TestCompactionMakesRoomWhenItBegins(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		s := g.leader()
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(s)
+		g.compactAfterWrite(s)
+		s.disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" && s.ownFull(size) {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		g.limitDisk(s, s.usedBytes()+size/4)
+		g.compactAfterWrite(s)
+	})
+}
+
 func (g *trio) writeShortElements() {
 	command := []byte("ZADD key")
 	for i := range 60_000 {

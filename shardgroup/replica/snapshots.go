@@ -155,6 +155,9 @@ func (r *Replica) Compact() error {
 	return r.TakeSnapshot()
 }
 
+// Compacting reports whether Compact is under way.
+func (r *Replica) Compacting() bool { return r.compacting.Load() }
+
 // awaitedFactor bounds the log kept for a member that got a snapshot, in multiples of its size.
 // One that is too slow for ever must not fill the leader's disk.
 const awaitedFactor = 16
