@@ -72,7 +72,10 @@ func openBolt(path string, large *largeEntries) (s *raftboltdb.BoltStore, err er
 	return s, nil
 }
 
-// walkBolt reads every page in use.
+// boltLogBucket is where raft-boltdb keeps the entries, by big-endian index.
+const boltLogBucket = "logs"
+
+// walkBolt reads every page in use, and notes the sizes of large entries.
 func walkBolt(path string, large *largeEntries) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // a page beyond the file's end
 	defer func() {
@@ -99,7 +102,7 @@ func walkBolt(path string, large *largeEntries) (err error) {
 				if v == nil {
 					return errors.New("a bucket where a value should be")
 				}
-				if string(name) == "logs" && len(k) == 8 {
+				if string(name) == boltLogBucket && len(k) == 8 {
 					large.note(binary.BigEndian.Uint64(k), len(v))
 				}
 				return nil

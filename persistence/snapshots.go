@@ -369,7 +369,8 @@ type snapshotSink struct {
 	err   error  // the result of Close
 	turns *turns // nil: write without pauses
 
-	expected, allocated int64 // sizes of the dump: see keepRoom
+	expected  int64 // estimate of the dump's final size; 0: none
+	allocated int64 // the size to which keepRoom may have extended the file
 }
 
 var _ raft.SnapshotSink = (*snapshotSink)(nil)
@@ -427,7 +428,7 @@ func (k *snapshotSink) Close() error {
 	return nil
 }
 
-// finish checks the dump, syncs it, and writes meta.json beside it.
+// finish cuts the dump to what was written, syncs and checks it, and writes meta.json beside it.
 func (k *snapshotSink) finish() error {
 	if k.allocated > k.meta.Size {
 		if err := k.dump.Truncate(k.meta.Size); err != nil {

@@ -91,8 +91,8 @@ func (s incomingSnapshot) Read(b []byte) (int, error) {
 
 // makeRoom calls Deps.MakeRoom, unless the storage may be closed.
 func (r *Replica) makeRoom(bytes uint64) {
-	if r.onSnapshot != nil && !r.stores.over.Load() {
-		r.onSnapshot(bytes, r.LogBytes())
+	if r.freeSpace != nil && !r.stores.over.Load() {
+		r.freeSpace(bytes, r.LogBytes())
 	}
 }
 

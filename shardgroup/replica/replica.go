@@ -66,7 +66,7 @@ type Replica struct {
 	stable     raft.StableStore // without the stableStore wrapper
 	syncLog    func() error     // see persistence.GroupStore.SyncLog
 
-	onSnapshot func(snapshotBytes, logBytes uint64) // Deps.MakeRoom
+	freeSpace func(snapshotBytes, logBytes uint64) // Deps.MakeRoom
 
 	ctx      context.Context // ends when Shutdown begins
 	stop     context.CancelFunc
@@ -113,7 +113,7 @@ func Start(d Deps, o Options) (*Replica, error) {
 	r := &Replica{
 		options:     o,
 		log:         d.Logger,
-		onSnapshot:  d.MakeRoom,
+		freeSpace:   d.MakeRoom,
 		failure:     make(chan error, 1),
 		leadership:  make(chan LeaderChange),
 		confirming:  make(chan struct{}, 1),
