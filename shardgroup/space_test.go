@@ -681,6 +681,36 @@ func TestMarkerAtTheEndOfTheReplicasLog(t *testing.T) {
 	})
 }
 
+// The replica has not synced its log, and its removal is not committed. If the leader is lost now,
+// the replica still votes and may need the keys from the witness.
+func TestWitnessIsSentKeysUntilARemovalIsCommitted(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		const size = 3 << 20
+		a, b, w := g.members[0], g.members[1], g.addWitness()
+		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8)))
+		g.leaveWitnessBehind(size)
+		asked := make(chan struct{}, 1)
+		removing, answer := context.WithCancel(t.Context())
+		defer answer()
+		w.bus.Handle(w.method(roomMethod), func(context.Context, bus.Identity, []byte) ([]byte, error) {
+			trySignal(asked)
+			<-removing.Done()
+			return make([]byte, 8), nil
+		})
+		g.net.HealAll()
+		g.until("the witness is asked", func() bool { return len(asked) > 0 })
+		if _, err := g.Change(t.Context(), slotmap.SetLeaving("b")); err != nil {
+			t.Fatal(err)
+		}
+		g.until("the removal begins", func() bool { return a.replica.Configuration().Voters() == 2 })
+		answer()
+		g.until("the witness has a snapshot", func() bool { return w.replica.SnapshotIndex() > 0 })
+		if w.replica.SnapshotBytes() < size {
+			t.Fatal("the witness has no keys")
+		}
+	})
+}
+
 // A new leader commits nothing without its witness, which lags and is short of space.
 func TestFailoverDoesNotWaitForAMarker(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {

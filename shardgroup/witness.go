@@ -198,7 +198,17 @@ func (g *Group) othersHave(ctx context.Context, index uint64) bool {
 	defer cancel()
 	others, acknowledged := g.acknowledgedByAll()
 	mayLack := func(id string) bool { return g.askDurable(ctx, id) < index }
-	return acknowledged >= index && !slices.ContainsFunc(others, mayLack)
+	return acknowledged >= index && !g.removesDataVoter() && !slices.ContainsFunc(others, mayLack)
+}
+
+// removesDataVoter reports whether the removal of a voting data member may be uncommitted. The next
+// leader may undo it, and a marker, unlike a tick, reaches the witness before that entry does.
+func (g *Group) removesDataVoter() bool {
+	committed, latest := g.replica.CommittedConfiguration(), g.replica.Configuration()
+	return committed == nil || slices.ContainsFunc(committed.Servers, func(s replica.Server) bool {
+		_, stays := latest.Find(s.ID)
+		return s.Voter && !stays && !slotmap.IsWitnessID(s.ID)
+	})
 }
 
 // askRoom returns the room on another member's disk.
