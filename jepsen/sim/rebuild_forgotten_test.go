@@ -310,6 +310,8 @@ func TestForgottenRebuilderIsAddedAgain(t *testing.T) {
 			c.Call(added, "CLUSTER", "RESET")
 			return c.Node(stays).Map().Node(id) == nil && len(c.Node(added).Map().Nodes()) == 1
 		})
+		// A map that is still on its way would list that one: see "What is open" in docs/testing.md.
+		time.Sleep(10 * time.Second) // until the calls across the cut have timed out
 		c.Net.HealAll()
 		meet(t, c, added, 0)
 		await(t, "it is added", func() bool { return c.Node(0).Map().Node(id) != nil })
