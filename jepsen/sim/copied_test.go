@@ -543,3 +543,16 @@ func TestReplacedMasterOfAnEndedGroup(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The old machine is refused under its incarnation, and asks again by address. Over distant links
+// the two calls together take longer than one may.
+func TestReplacedMachineEndsOverDistantLinks(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		n := NewNemesis(c, &Schedule{Trip: 80 * time.Millisecond})
+		defer n.commands.Wait()
+		n.Play()
+		if how := n.replace(Step{D: 10 * time.Second}, 2); how != "done" || len(n.Wrong()) > 0 {
+			t.Error(how, n.Wrong())
+		}
+	})
+}

@@ -180,10 +180,8 @@ func (ms *membership) askContactsForMap() {
 // askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this
 // one was down may need its vote, need it to pass on their addresses, or have forgotten it.
 func (ms *membership) askContactForMap(addr string) {
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
-	defer cancel()
 	me, version := ms.identity.record(), ms.topology.Map().Version
-	m, err := ms.mapAtAddress(ctx, addr, version)
+	m, err := ms.mapAtAddress(addr, version)
 	if err != nil || m == nil {
 		return
 	}
@@ -234,7 +232,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
-		m, err = ms.mapAtAddress(ctx, ms.addresses.busAddr(peer), version)
+		m, err = ms.mapAtAddress(ms.addresses.busAddr(peer), version)
 	}
 	now := ms.topology.Map()
 	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
@@ -266,9 +264,9 @@ func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) 
 
 // mapAtAddress is the committed map of whichever member of the cluster listens at addr, nil if it
 // is not newer than version.
-func (ms *membership) mapAtAddress(
-	ctx context.Context, addr string, version uint64,
-) (*slotmap.Map, error) {
+func (ms *membership) mapAtAddress(addr string, version uint64) (*slotmap.Map, error) {
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+	defer cancel()
 	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: newerMap, Version: version})
 	if err != nil || state.Committed == nil {
 		return nil, err
