@@ -234,3 +234,17 @@ func TestReplacedMasterDoesNotAskToReturn(t *testing.T) {
 		})
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A node that is asked under its former incarnation needs two connections. It does not count as
+// lost for the time that those take.
+func TestRebuildAsksRenewedNodesOverDistantLinks(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		const away = 4
+		c.renewOthers(t, away)
+		n, leader := NewNemesis(c, &Schedule{}), c.hosts[metaLeader(c)]
+		n.delay([]int{away}, c.allBut(away), 160*time.Millisecond)
+		c.Net.Delay(c.hosts[away].name, leader.name, time.Minute)
+		back(t, c, away)
+		refused(t, c, away, "has a leader", "CLUSTER", rebuildMetadata, "FORCE")
+	})
+}

@@ -262,7 +262,7 @@ func (ms *membership) askAgain(
 	if r := (stateRequest{Scope: scope}); before.asked == nil {
 		now, err = ms.metaState(r)
 	} else {
-		now, err = ms.askMetaState(ctx, before.asked, r)
+		now, err = ms.askMetaState(ctx, before.asked, r, adminTimeout)
 	}
 	switch {
 	case err != nil:
@@ -349,12 +349,10 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 func (ms *membership) askMetaStates(
 	ctx context.Context, m *slotmap.Map,
 ) (answers map[string]*metaState, emptied int) {
-	ctx, cancel := context.WithTimeout(ctx, lostNodeTimeout)
-	defer cancel()
 	var mu sync.Mutex // guards answers and emptied
 	answers = make(map[string]*metaState)
 	ms.askOthers(m, func(n *slotmap.Node) {
-		a, err := ms.askMetaState(ctx, n, stateRequest{Scope: positionOnly})
+		a, err := ms.askMetaState(ctx, n, stateRequest{Scope: positionOnly}, lostNodeTimeout)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -382,13 +380,17 @@ func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 var errEmptied = errors.New("the node has lost its data")
 
 // askMetaState asks one node for its metaState. If either of the two does not know the other's
-// incarnation it is asked by address: it is alive, and may know a leader.
+// incarnation it is asked by address: it is alive, and may know a leader. Each call has timeout.
 func (ms *membership) askMetaState(
-	ctx context.Context, n *slotmap.Node, r stateRequest,
+	ctx context.Context, n *slotmap.Node, r stateRequest, timeout time.Duration,
 ) (*metaState, error) {
-	body, err := ms.bus.Call(ctx, n.ServerID(), methodMetaState, r.encode())
+	byID, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	body, err := ms.bus.Call(byID, n.ServerID(), methodMetaState, r.encode())
 	if errors.Is(err, bus.ErrWrongIncarnation) || errors.Is(err, bus.ErrDenied) {
-		body, err = ms.bus.CallMember(ctx, ms.addresses.busAddr(n), methodMetaState, r.encode())
+		byAddress, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		body, err = ms.bus.CallMember(byAddress, ms.addresses.busAddr(n), methodMetaState, r.encode())
 		var refusal *bus.RemoteError
 		if errors.As(err, &refusal) {
 			return nil, errEmptied
