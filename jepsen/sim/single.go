@@ -341,6 +341,7 @@ func (n *Nemesis) giveUpReplicas(h int) string {
 	if !n.hasPeers(h) {
 		return "it is alone"
 	}
+	n.awaitSteadyVotes(h)
 	master := n.masterOf(h)
 	lost := n.replicasOf(master)
 	if len(lost) < 2 {
@@ -372,6 +373,21 @@ func (n *Nemesis) giveUpReplicas(h int) string {
 		n.insist(o, "CLUSTER", "REPLICATE", string(n.c.Node(master).Self()))
 	}
 	return "done"
+}
+
+// awaitSteadyVotes waits until the metadata group has had the same voters for a second. A cluster
+// counts as settled while its leader is still spreading the votes.
+func (n *Nemesis) awaitSteadyVotes(h int) {
+	var voters []slotmap.NodeID
+	since := time.Now()
+	if !n.await(singleLimit, func() bool {
+		if up := n.c.Node(h); up != nil && !slices.Equal(up.MetaVoters(), voters) {
+			voters, since = up.MetaVoters(), time.Now()
+		}
+		return time.Since(since) > time.Second
+	}) {
+		n.complain("the votes of the metadata group keep moving")
+	}
 }
 
 // cutZones puts the hosts into three zones, and cuts the links between two of them. The third one
