@@ -47,9 +47,8 @@ func (s *memorySession) marks() *Marks {
 	}
 	live := &Marks{words: slices.Clone(s.group.marks), kept: !s.group.powerCut}
 	live.write = func(from int, words []uint64) error {
-		s.memory.mu.Lock()
-		standstill := s.memory.standstill
-		s.memory.mu.Unlock()
+		var standstill func() // stays nil after a crash: a dead process does not wait for its disk
+		_ = s.read(func(*memoryGroup) error { standstill = s.memory.standstill; return nil })
 		if standstill != nil {
 			standstill()
 		}

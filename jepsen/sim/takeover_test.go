@@ -853,3 +853,33 @@ func TestMasterOfAnEndedGroupServesNothing(t *testing.T) {
 		})
 	})
 }
+
+// A TAKEOVER replays the log with the node's members locked, and writes marks for each entry. If
+// the nemesis waited for that lock, it could neither end the slow disk nor begin another fault.
+func TestNemesisDoesNotWaitForATakeover(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		for range 200 {
+			do(t, c, master, "INCR", "a")
+		}
+		do(t, c, master, "WAIT", "1", "5000")
+		time.Sleep(time.Second) // the replica applies all
+		n := NewNemesis(c, &Schedule{})
+		defer n.commands.Wait()
+		c.hosts[replica].disk.SetStandstill(func() { time.Sleep(3 * time.Second) })
+		n.loseMajority(replica)
+		end := time.Now().Add(30 * time.Second)
+		if n.pass(end); time.Since(end) > time.Second {
+			t.Fatalf("the nemesis is %v late", time.Since(end))
+		}
+		if c.Master(15495) >= 0 {
+			t.Fatal("the disk has not held up the TAKEOVER")
+		}
+		if c.Kill(replica); time.Since(end) > 10*time.Second {
+			t.Fatalf("the node takes %v to die", time.Since(end))
+		}
+		n.setDisk(replica, 0)
+		back(t, c, replica)
+		await(t, "the TAKEOVER ends", func() bool { return c.Master(15495) == replica })
+	})
+}

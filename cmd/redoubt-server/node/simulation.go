@@ -7,13 +7,13 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
-	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Methods of Node that only simulations and tests use. The frontend calls the node's parts
-// directly.
+// directly. Those that only look must not wait for groups.mu: the nemesis calls them, and could not
+// strike while a member is being opened or closed.
 
 // Map is the newest map that this node knows.
 func (n *Node) Map() *slotmap.Map { return n.topology.Map() }
@@ -112,7 +112,7 @@ func (n *Node) Leaderships() (out []Leadership) {
 			})
 		}
 	}
-	for _, g := range n.groups.running(nil) {
+	for _, g := range n.groups.runningNow() {
 		if term, ok := g.Replica().LeadingTerm(); ok {
 			out = append(out, Leadership{Group: g.ID(), Generation: g.Generation(), Term: term})
 		}
@@ -129,7 +129,7 @@ type Applied struct {
 
 // Applied returns what this node has applied as a leader; ok is false if it has ceased to lead.
 func (n *Node) Applied(l Leadership) (a Applied, ok bool) {
-	for _, g := range n.groups.running(nil) {
+	for _, g := range n.groups.runningNow() {
 		if g.ID() != l.Group || g.Generation() != l.Generation {
 			continue
 		}
@@ -153,7 +153,7 @@ func (n *Node) ChangesMembers(meta bool, group slotmap.GroupID) bool {
 	if member := n.topology.metaMember(); meta && member != nil {
 		r = member.Replica()
 	}
-	for _, g := range n.groups.running(nil) {
+	for _, g := range n.groups.runningNow() {
 		if !meta && g.ID() == group {
 			r = g.Replica()
 		}
@@ -185,10 +185,10 @@ func (n *Node) MetaVoters() []slotmap.NodeID {
 
 // WitnessLog is how many bytes the log takes that this node keeps as a group's witness.
 func (n *Node) WitnessLog(id slotmap.GroupID) (bytes uint64) {
-	for _, g := range n.groups.running(func(g *shardgroup.Group) bool {
-		return g.Witness() && g.ID() == id
-	}) {
-		bytes += g.Replica().LogBytes()
+	for _, g := range n.groups.runningNow() {
+		if g.Witness() && g.ID() == id {
+			bytes += g.Replica().LogBytes()
+		}
 	}
 	return bytes
 }
