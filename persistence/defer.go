@@ -65,6 +65,9 @@ func storeUnsynced(log raft.LogStore, entries []*raft.Log) error {
 
 // StoreUnsynced appends entries without syncing them.
 func (l *walLog) StoreUnsynced(entries []*raft.Log) error {
+	if err := l.awaitRoom(entries); err != nil {
+		return err
+	}
 	l.late.begin()
 	defer l.late.end()
 	return l.WAL.StoreLogs(entries)

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -191,6 +192,14 @@ func TestCloseOnAFullDisk(t *testing.T) {
 	}
 }
 
+// fillSegment stores a first entry that fills its segment, as if awaitRoom had just found space.
+func fillSegment(t *testing.T, g *GroupStore) {
+	t.Helper()
+	log := g.Log.(*guardedLog).LogStore.(checkedLog)
+	filling := &raft.Log{Index: 1, Term: 1, Data: make([]byte, minSegmentBytes)}
+	check(t, log.store([]*raft.Log{filling}, log.engineLog.(*walLog).WAL.StoreLogs))
+}
+
 // The engine lays out the next segment in the background, and the next write waits behind that.
 // Closing the group then makes that write fail, which is no failure of the disk.
 func TestCloseWhileASegmentWaitsForSpace(t *testing.T) {
@@ -203,8 +212,7 @@ func TestCloseWhileASegmentWaitsForSpace(t *testing.T) {
 	check(t, err)
 	ballast := filepath.Join(work, "ballast")
 	check(t, os.WriteFile(ballast, make([]byte, space.free-minSegmentBytes/2), 0o600))
-	filling := &raft.Log{Index: 1, Term: 1, Data: make([]byte, minSegmentBytes)}
-	check(t, g.Log.StoreLogs([]*raft.Log{filling}))
+	fillSegment(t, g)
 	outcome := make(chan error, 1)
 	go func() { outcome <- g.Log.StoreLogs(entries(2, 2, 1)) }()
 	if !waits(t, d, outcome) {
@@ -414,8 +422,7 @@ func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
 			sink := beginSnapshot(t, groups["g"].Snapshots, 1, 1)
 			_, err = sink.Write(make([]byte, space.free-minSegmentBytes/2))
 			check(t, err)
-			filling := &raft.Log{Index: 1, Term: 1, Data: make([]byte, minSegmentBytes)}
-			check(t, groups[waiting].Log.StoreLog(filling))
+			fillSegment(t, groups[waiting])
 			eventually(t, "the log waits for space", func() bool {
 				return d.open[waiting].spaceWait.waiting.Load() > 0
 			})
@@ -487,6 +494,39 @@ func TestFileIsReplacedWithoutAFreeByte(t *testing.T) {
 		check(t, d.WriteFile("stores", []byte(want)))
 		if got, err := d.ReadFile("stores"); string(got) != want {
 			t.Fatalf("the file has %q, %v", got, err)
+		}
+	}
+}
+
+// A snapshot is stored while an append waits for space. The cut that follows frees that space, so
+// it must not wait for the append.
+func TestLogIsCutWhileAnAppendWaits(t *testing.T) {
+	for name, store := range map[string]func(raft.LogStore, []*raft.Log) error{
+		"synced": raft.LogStore.StoreLogs, "unsynced": storeUnsynced,
+	} {
+		for _, size := range []int{10, 1 << 10, 20 << 10} { // up to two segments in an append
+			t.Run(fmt.Sprint(name, size), func(t *testing.T) {
+				d := openTestDir(t, smallDisk(t, 12))
+				g, err := d.OpenGroup("g", GroupOptions{Engine: EngineWAL})
+				check(t, err)
+				outcome, last := make(chan error, 2), uint64(0)
+				for ; ; last += 100 {
+					batch := entries(last+1, last+100, 1)
+					for _, e := range batch {
+						e.Data = make([]byte, size)
+					}
+					go func() { outcome <- errors.Join(store(g.Log, batch), g.Log.(DeferringLog).Sync()) }()
+					if waits(t, d, outcome) {
+						break
+					}
+				}
+				go func() { outcome <- g.Log.DeleteRange(1, last-1) }()
+				eventually(t, "the cut and the append end", func() bool { return len(outcome) == 2 })
+				check(t, errors.Join(<-outcome, <-outcome))
+				if from, to, err := logRange(g.Log); from != last || to != last+100 {
+					t.Errorf("the log is from %d to %d after a cut at %d (%v)", from, to, last, err)
+				}
+			})
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
@@ -31,9 +32,11 @@ const segmentSuffix = ".wal"
 // walLog is the log engine wal.
 type walLog struct {
 	*wal.WAL
-	meta *walMeta
-	dir  string
-	late *deferredSync
+	meta        *walMeta
+	dir         string
+	late        *deferredSync
+	files       *walFS
+	segmentSize int64 // of new segments
 }
 
 var _ engineLog = (*walLog)(nil)
@@ -85,7 +88,7 @@ func openWAL(dir string, o walOptions) (engineLog, error) {
 	if err != nil {
 		return nil, walDamage(dir, err)
 	}
-	l := newCheckedLog(&walLog{w, meta, dir, late}, o.size)
+	l := newCheckedLog(&walLog{w, meta, dir, late, files, int64(o.size)}, o.size)
 	l.wrapper.salt = o.salt
 	return readWhole(l, func(err error) string { return entryFile(dir, meta.state(), err) })
 }
@@ -174,6 +177,7 @@ type walFS struct {
 	lazy      *lazySync
 	disposer  *disposer
 	zeros     []byte
+	tailEnd   atomic.Int64 // where the latest write to the last segment ended; 0 before the first
 }
 
 // preallocate creates the file of a segment, unless it exists, and syncs it and its directory. An
@@ -222,7 +226,8 @@ func (f *walFS) wrap(file types.WritableFile, err error) (types.WritableFile, er
 	if err != nil {
 		return nil, err
 	}
-	wrapped, err := newSegmentFile(file, f.zeros, f.late, f.spaceWait)
+	f.tailEnd.Store(0)
+	wrapped, err := f.newSegmentFile(file)
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
@@ -250,33 +255,32 @@ type segmentFile struct {
 	raw       syscall.RawConn
 	late      *deferredSync
 	spaceWait *spaceWait
-	zeros     []byte // zeroAheadBytes zeros; nil with NoSync
-	size      int64  // the preallocated size
-	filled    int64  // up to where the file was written, with entries or zeros
-	named     bool   // the file's name is durable: Sync is for data alone
+	end       *atomic.Int64 // walFS.tailEnd
+	zeros     []byte        // zeroAheadBytes zeros; nil with NoSync
+	size      int64         // the preallocated size
+	filled    int64         // up to where the file was written, with entries or zeros
+	named     bool          // the file's name is durable: Sync is for data alone
 }
 
 // newSegmentFile wraps a file that the log opened.
-func newSegmentFile(
-	file types.WritableFile, zeros []byte, late *deferredSync, spaceWait *spaceWait,
-) (types.WritableFile, error) {
-	f, ok := file.(interface {
+func (f *walFS) newSegmentFile(file types.WritableFile) (types.WritableFile, error) {
+	osFile, ok := file.(interface {
 		Stat() (os.FileInfo, error)
 		SyscallConn() (syscall.RawConn, error)
 	})
 	if !ok {
 		return file, nil
 	}
-	info, err := f.Stat()
+	info, err := osFile.Stat()
 	if err != nil {
 		return nil, err
 	}
-	raw, err := f.SyscallConn()
+	raw, err := osFile.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
-	return &segmentFile{WritableFile: file, raw: raw, late: late, spaceWait: spaceWait,
-		zeros: zeros, size: info.Size()}, nil
+	return &segmentFile{WritableFile: file, raw: raw, late: f.late, spaceWait: f.spaceWait,
+		end: &f.tailEnd, zeros: f.zeros, size: info.Size()}, nil
 }
 
 // WriteAt writes at the end of the log. It may have to wait for disk space: not every file system
@@ -288,6 +292,7 @@ func (f *segmentFile) WriteAt(b []byte, off int64) (n int, err error) {
 		return err
 	})
 	end := off + int64(n)
+	f.end.Store(end)
 	if err != nil || end <= f.filled {
 		return n, err
 	}

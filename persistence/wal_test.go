@@ -47,7 +47,7 @@ func newRecorded(t *testing.T, size int64) (*segmentFile, *recorder) {
 	t.Cleanup(func() { file.Close() })
 	check(t, file.Truncate(size))
 	r := &recorder{File: file}
-	f, err := newSegmentFile(r, make([]byte, 1000), &deferredSync{}, nil)
+	f, err := (&walFS{zeros: make([]byte, 1000), late: &deferredSync{}}).newSegmentFile(r)
 	check(t, err)
 	return f.(*segmentFile), r
 }
