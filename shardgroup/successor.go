@@ -313,6 +313,10 @@ func (g *Group) peerStates(since map[string]time.Time) map[string]peerState {
 // leadAsWitness is a witness's term: it holds no data, so it does nothing but bring a data member
 // up to date and hand leadership to it. A member that has left the group in the map, but not yet in
 // Raft's configuration, qualifies too: no other may have the data.
+//
+// It passes over a member that replays its log, unless it can commit nothing: that member may be
+// waiting for a commit index. That happens if the majority needs a second witness, which lacks a
+// snapshot that only a data member sends.
 func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 	g.log.Info("elected as a witness; looking for a data member to lead", "term", term)
 	ctx, cancel := g.untilStop()
@@ -345,7 +349,8 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 				continue
 			}
 			tried = append(tried, to)
-			if g.askReady(ctx, to).replays {
+			stuck := time.Since(began) > g.opt.NodeTimeout && !g.replica.ChangesCommitted(term)
+			if !stuck && g.askReady(ctx, to).replays {
 				continue
 			}
 			err := g.replica.Transfer(context.Background(), to)

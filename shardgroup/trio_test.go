@@ -155,6 +155,20 @@ func (g *trio) open(name string, founds bool) {
 	s := &testMember{node: slotmap.NodeID(name), disk: persistence.NewMemory(),
 		failed: make(chan error, 1)}
 	g.members = append(g.members, s)
+	g.start(s, g.Map().Group(testGroup).Witness == s.node, founds)
+}
+
+// restart stops a member and opens it again.
+func (g *trio) restart(s *testMember) {
+	g.t.Helper()
+	witness := s.Witness()
+	g.stop(s)
+	g.start(s, witness, false)
+}
+
+func (g *trio) start(s *testMember, witness, founds bool) {
+	g.t.Helper()
+	name := string(s.node)
 	var err error
 	s.bus, err = bus.Open(bus.Deps{
 		Network: g.net.Host(name),
@@ -170,7 +184,6 @@ func (g *trio) open(name string, founds bool) {
 		g.t.Fatal(err)
 	}
 	id, check := name+":1", CheckDataSnapshot
-	witness := g.Map().Group(testGroup).Witness == s.node
 	if witness {
 		id, check = id+"~w", CheckWitnessSnapshot
 	}
