@@ -386,6 +386,35 @@ func TestDiskFillsDuringACompaction(t *testing.T) {
 	})
 }
 
+// Writes fill the disk during BGREWRITEAOF. The compaction that waits behind it must keep no tail
+// of the log either: writes are refused, so no further one would be due.
+func TestDiskFillsDuringARewrite(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		const size, parts = 6 << 20, 16
+		s := g.leader()
+		g.writeLong("SET key", size)
+		g.compactAfterWrite(s)
+		s.disk.SetFault(func(what, _ string) error {
+			if what == "snapshot" {
+				time.Sleep(3 * fullReport) // the compactor has its turn meanwhile
+			}
+			return nil
+		})
+		rewritten := make(chan error, 1)
+		go func() { rewritten <- s.Compact() }()
+		synctest.Wait()
+		for range parts {
+			g.writeLong("SETNX key", size/parts)
+		}
+		g.limitDisk(s, size*5/2)
+		if err := <-rewritten; err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * compactRetry) // all snapshots have ended
+		g.fill(1)
+	})
+}
+
 // A new witness gets a snapshot with all keys, and no client writes. It gives the keys up, whether
 // they fill its disk or only take the room that another member of its node needs for a snapshot.
 func TestWitnessOfAnIdleGroupGivesUpTheKeys(t *testing.T) {

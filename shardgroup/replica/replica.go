@@ -88,7 +88,7 @@ type Replica struct {
 	taking      atomic.Int32      // calls of TakeSnapshot that are under way
 	changing    sync.Mutex        // held during a configuration change or a transfer
 	renewed     atomic.Int64      // when a damaged snapshot was last replaced, ns since 1970
-	compacting  atomic.Bool       // Compact is under way
+	compacting  atomic.Int32      // calls of Compact that are under way
 	unsaved     atomic.Bool       // the last snapshot failed
 	restoring   atomic.Uint64     // what was committed when a leader was first heard: see Restored
 	past        atomic.Uint64     // the last index for IsPast

@@ -150,13 +150,13 @@ func (r *Replica) SnapshotFailed() bool { return r.unsaved.Load() }
 
 // Compact is TakeSnapshot, and leaves as little of the log as it can.
 func (r *Replica) Compact() error {
-	r.compacting.Store(true)
-	defer r.compacting.Store(false)
+	r.compacting.Add(1)
+	defer r.compacting.Add(-1)
 	return r.TakeSnapshot()
 }
 
 // Compacting reports whether Compact is under way.
-func (r *Replica) Compacting() bool { return r.compacting.Load() }
+func (r *Replica) Compacting() bool { return r.compacting.Load() > 0 }
 
 // awaitedFactor bounds the log kept for a member that got a snapshot, in multiples of its size.
 // One that is too slow for ever must not fill the leader's disk.
@@ -175,7 +175,7 @@ func (r *Replica) trailing() uint64 {
 		return max(r.options.TrailingEntries, lack)
 	}
 	bytes := r.snapshots.size()
-	if r.compacting.Load() {
+	if r.Compacting() {
 		bytes = 0
 	}
 	within := func(bytes uint64) uint64 { return max(r.sized.Last(bytes), 1) }
