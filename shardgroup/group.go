@@ -39,7 +39,7 @@ type Deps struct {
 	Stats    *fsm.Stats  // nil: none are collected
 	Events   *fsm.Events // receives what happens to keys; may be nil
 	Logger   *slog.Logger
-	Room     func() int64       // see persistence.SpaceReporter; nil: the disk is never full
+	Room     func() int64       // see persistence.SpaceReporter
 	Fail     func(error)        // called when the group can no longer be trusted: the node must stop
 	Applying func(entry []byte) // for tests: called before each entry is applied; may be nil
 	Probe    MigrationProbe     // for tests; may be nil
@@ -188,7 +188,7 @@ func Open(d Deps, o Options) (*Group, error) {
 		g.member.requeue, g.member.newest = g.requeue, o.Newest
 		g.member.panics.log, g.member.applying = g.log, d.Applying
 		g.member.makeRoom = g.makeRoomToCompact
-		rd.FSM, rd.ForWitness, rd.MakeRoom = g.member, g.markerForWitness, g.makeRoomToInstall
+		rd.FSM, rd.ForWitness, rd.MakeRoom = g.member, g.markerForWitness, g.makeRoom
 	}
 	g.replica, err = replica.Start(rd, replica.Options{
 		ID: o.ServerID, NodeTimeout: o.NodeTimeout, Witness: o.Witness,
@@ -214,10 +214,8 @@ func Open(d Deps, o Options) (*Group, error) {
 		g.wg.Go(g.watchCatchingUp)
 		g.wg.Go(g.watchLag)
 	}
-	if d.Room != nil {
-		g.wg.Go(g.watchDisk)
-		g.wg.Go(g.compactForSpace)
-	}
+	g.wg.Go(g.watchDisk)
+	g.wg.Go(g.compactForSpace)
 	return g, nil
 }
 

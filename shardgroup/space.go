@@ -96,7 +96,7 @@ func (f *fullMembers) now(at time.Time) map[string]bool {
 func (g *Group) WaitsForSpace() bool { return g.replica.Stalled() && g.ownFull(0) }
 
 // ownFull reports whether this node's disk would be full after bytes more.
-func (g *Group) ownFull(bytes int) bool { return g.dep.Room != nil && g.dep.Room() < int64(bytes) }
+func (g *Group) ownFull(bytes int) bool { return g.dep.Room() < int64(bytes) }
 
 // diskCheck caches the result of DiskIsFull.
 type diskCheck struct {
@@ -295,7 +295,7 @@ func (c *compactor) compactIfDue() {
 		}
 	case canShrink && g.ownFull(int(stored)):
 		if g.member != nil && !g.WaitsForSpace() {
-			c.makeRoom(g.member.estimateSnapshot(keys), deletable)
+			g.makeRoom(g.member.estimateSnapshot(keys), deletable)
 		}
 		if c.compact(1, upTo) && g.witness != nil {
 			c.removeOlderSnapshot(keys)
@@ -309,50 +309,46 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 	if g.witness != nil { // it has no keys to measure
 		nextBytes = g.replica.SnapshotBytes()
 	}
-	c.removeOlderIf(func(older uint64) bool { return worthReplacing(older, nextBytes) })
+	if g.removeOlderIf(func(older uint64) bool { return worthReplacing(older, nextBytes) }) != nil {
+		c.retryAt = time.Now().Add(compactRetry)
+	}
 }
 
 // makeRoom removes a data member's older snapshot if the next does not fit beside it, but in its
 // place, and the disk will have room once logBytes of the log are deleted too. Those do not help
-// the snapshot to fit: the log is deleted only afterwards.
-func (c *compactor) makeRoom(nextBytes, logBytes uint64) {
-	g := c.g
+// the snapshot to fit: the log is deleted only afterwards. For a leader's snapshot it runs beside
+// compactForSpace, and perhaps before g.replica is set.
+func (g *Group) makeRoom(nextBytes, logBytes uint64) {
 	if !g.ownFull(int(nextBytes)) {
 		return
 	}
-	c.removeOlderIf(func(older uint64) bool {
+	_ = g.removeOlderIf(func(older uint64) bool { // the snapshot is tried in any case
 		growth, room := int64(nextBytes)-int64(older), g.dep.Room()
 		fits := growth <= max(room, 0)+persistence.MinReserveBytes
 		return fits && growth <= room+int64(logBytes)
 	})
 }
 
-// makeRoomToInstall is makeRoom for a leader's snapshot. It runs beside compactForSpace, and
-// perhaps before g.replica is set.
-func (g *Group) makeRoomToInstall(snapshotBytes, logBytes uint64) {
-	(&compactor{g: g}).makeRoom(snapshotBytes, logBytes)
-}
-
 // makeRoomToCompact is makeRoom when a compaction begins to write. It may have waited for another
 // snapshot, which has used up the room that compactIfDue saw.
 func (g *Group) makeRoomToCompact(snapshotBytes uint64) {
 	if !g.WaitsForSpace() {
-		(&compactor{g: g}).makeRoom(snapshotBytes, 0)
+		g.makeRoom(snapshotBytes, 0)
 	}
 }
 
-// removeOlderIf removes the older snapshot, if there is one and its size is worth it.
-func (c *compactor) removeOlderIf(worth func(bytes uint64) bool) {
-	g := c.g
+// removeOlderIf removes the older snapshot, if there is one and its size is worth it. It logs the
+// error that it returns.
+func (g *Group) removeOlderIf(worth func(bytes uint64) bool) error {
 	list, err := g.dep.Store.Snapshots.List()
 	if len(list) > 1 && worth(uint64(list[1].Size)) {
 		err = g.dep.Store.KeepNewestSnapshot()
 	}
 	if err != nil {
-		c.retryAt = time.Now().Add(compactRetry)
 		g.log.Warn("the disk is short of space and the older snapshot cannot be removed",
 			"error", err)
 	}
+	return err
 }
 
 // compact takes a number of snapshots, and reports whether all succeeded. upTo is deletableIndex

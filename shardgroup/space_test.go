@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -234,8 +233,14 @@ func TestWritesReturnWithTheReplica(t *testing.T) {
 func (g *trio) addWitness() *testMember {
 	g.t.Helper()
 	w := g.placeWitness()
-	g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+	g.awaitVote(w)
 	return w
+}
+
+// awaitVote waits until a witness is the third voter.
+func (g *trio) awaitVote(w *testMember) {
+	g.t.Helper()
+	g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
 }
 
 // placeWitness is addWitness, but does not wait for the vote. It makes the given changes when the
@@ -270,6 +275,41 @@ func (g *trio) compactAfterWrite(s *testMember) {
 	}
 }
 
+// snapshotLongKey sets a key of that size, and has a member replace its log by a snapshot.
+func (g *trio) snapshotLongKey(s *testMember, size int) {
+	g.t.Helper()
+	g.writeLong("SET key", size)
+	g.compactAfterWrite(s)
+}
+
+// takeTwoSnapshots gives a member as many snapshots as it keeps.
+func (g *trio) takeTwoSnapshots(s *testMember) {
+	g.t.Helper()
+	g.compactAfterWrite(s)
+	g.compactAfterWrite(s)
+}
+
+// failSnapshotsIf lets a member's snapshots fail for lack of space while full reports true.
+func (s *testMember) failSnapshotsIf(full func() bool) {
+	s.disk.SetFault(func(what, _ string) error {
+		if what == "snapshot" && full() {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+}
+
+// reportNothingDurable makes a member tell its leader that it has no entry on disk.
+func (s *testMember) reportNothingDurable() {
+	s.bus.Handle(s.method(durableMethod), answerWith(make([]byte, 8)))
+}
+
+// awaitRoom waits until a member's disk is not full.
+func (g *trio) awaitRoom(s *testMember) {
+	g.t.Helper()
+	g.until("there is room", func() bool { return !s.ownFull(0) })
+}
+
 // usedBytes is the size of a member's log and of all its snapshots.
 func (s *testMember) usedBytes() int {
 	used := int(s.replica.LogBytes())
@@ -298,20 +338,14 @@ func TestExpiryRelievesADiskWithoutReserve(t *testing.T) {
 		const size = 3 << 20
 		s := g.leader()
 		g.writeLong("SETEX key 10", size)
-		g.compactAfterWrite(s)
-		g.compactAfterWrite(s)
-		s.disk.SetFault(func(what, _ string) error {
-			if what == "snapshot" && s.usedBytes() > 2*size {
-				return syscall.ENOSPC
-			}
-			return nil
-		})
+		g.takeTwoSnapshots(s)
+		s.failSnapshotsIf(func() bool { return s.usedBytes() > 2*size })
 		g.limitDisk(s, size)
 		time.Sleep(5 * time.Second) // the key has not expired yet
 		if s.usedBytes() < 2*size {
 			t.Fatal("a snapshot was removed too early")
 		}
-		g.until("there is room", func() bool { return !s.ownFull(0) })
+		g.awaitRoom(s)
 		g.fill(1)
 	})
 }
@@ -321,8 +355,7 @@ func TestOlderSnapshotFillsADisk(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		s := g.leader()
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(s)
+		g.snapshotLongKey(s, size)
 		g.writeLong("SET key", 1)
 		g.compactAfterWrite(s)
 		time.Sleep(2 * fullReport) // the compactor has had its turn
@@ -330,7 +363,7 @@ func TestOlderSnapshotFillsADisk(t *testing.T) {
 			t.Fatal("a snapshot was removed from a disk with room")
 		}
 		g.limitDisk(s, size)
-		g.until("there is room", func() bool { return !s.ownFull(0) })
+		g.awaitRoom(s)
 	})
 }
 
@@ -338,10 +371,9 @@ func TestOlderSnapshotFillsADisk(t *testing.T) {
 func TestSnapshotOfKeysFillsAWitness(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(g.leader())
+		g.snapshotLongKey(g.leader(), size)
 		b := g.members[1]
-		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8))) // it has nothing on disk
+		b.reportNothingDurable()
 		w := g.addWitness()
 		g.until("the witness has the keys", func() bool { return w.replica.SnapshotBytes() > size })
 		g.net.Partition([]string{"a", "w"}, []string{"b"})
@@ -353,7 +385,7 @@ func TestSnapshotOfKeysFillsAWitness(t *testing.T) {
 		}
 		b.bus.Handle(b.method(durableMethod), b.serveDurable)
 		g.net.HealAll()
-		g.until("there is room", func() bool { return !w.ownFull(0) })
+		g.awaitRoom(w)
 	})
 }
 
@@ -382,7 +414,7 @@ func TestDiskFillsDuringACompaction(t *testing.T) {
 		}
 		g.limitDisk(s, room)
 		finish()
-		g.until("there is room", func() bool { return !s.ownFull(0) })
+		g.awaitRoom(s)
 	})
 }
 
@@ -392,8 +424,7 @@ func TestDiskFillsDuringARewrite(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
 		const size, parts = 6 << 20, 16
 		s := g.leader()
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(s)
+		g.snapshotLongKey(s, size)
 		s.disk.SetFault(func(what, _ string) error {
 			if what == "snapshot" {
 				time.Sleep(3 * fullReport) // the compactor has its turn meanwhile
@@ -422,8 +453,7 @@ func TestWitnessOfAnIdleGroupGivesUpTheKeys(t *testing.T) {
 	for name, room := range map[string]int{"full": size, "short of space": size * 3 / 2} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, "a b", func(t *testing.T, g *trio) {
-				g.writeLong("SET key", size)
-				g.compactAfterWrite(g.leader())
+				g.snapshotLongKey(g.leader(), size)
 				w := g.addWitness()
 				g.until("the witness has the keys", func() bool { return w.usedBytes() > size })
 				g.limitDisk(w, room)
@@ -466,18 +496,12 @@ func TestOlderSnapshotMakesRoomForTheNext(t *testing.T) {
 		const size = 3 << 20
 		s := g.leader()
 		g.writeLong("SET key", size)
-		g.compactAfterWrite(s)
-		g.compactAfterWrite(s)
+		g.takeTwoSnapshots(s)
 		for range 64 {
 			g.writeLong("SET other", size/64)
 		}
 		used := s.usedBytes()
-		s.disk.SetFault(func(what, _ string) error {
-			if what == "snapshot" && s.usedBytes() >= used {
-				return syscall.ENOSPC
-			}
-			return nil
-		})
+		s.failSnapshotsIf(func() bool { return s.usedBytes() >= used })
 		g.limitDisk(s, size)
 		g.until("a snapshot fails", s.replica.SnapshotFailed)
 		if s.usedBytes() < used {
@@ -496,14 +520,8 @@ func TestCompactionMakesRoomWhenItBegins(t *testing.T) {
 		const size = 3 << 20
 		s := g.leader()
 		g.writeLong("SET key", size)
-		g.compactAfterWrite(s)
-		g.compactAfterWrite(s)
-		s.disk.SetFault(func(what, _ string) error {
-			if what == "snapshot" && s.ownFull(size) {
-				return syscall.ENOSPC
-			}
-			return nil
-		})
+		g.takeTwoSnapshots(s)
+		s.failSnapshotsIf(func() bool { return s.ownFull(size) })
 		g.limitDisk(s, s.usedBytes()+size/4)
 		g.compactAfterWrite(s)
 	})
@@ -522,8 +540,7 @@ func TestOlderSnapshotMakesRoomForShortElements(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
 		s := g.leader()
 		g.writeShortElements()
-		g.compactAfterWrite(s)
-		g.compactAfterWrite(s)
+		g.takeTwoSnapshots(s)
 		if keyBytesOf(s.Machine()) < s.replica.SnapshotBytes()+persistence.MinReserveBytes {
 			t.Fatal("the memory is not much more than the snapshot: the test shows nothing")
 		}
@@ -531,14 +548,9 @@ func TestOlderSnapshotMakesRoomForShortElements(t *testing.T) {
 			g.writeLong("SET other", compactBytes/32)
 		}
 		used := s.usedBytes()
-		s.disk.SetFault(func(what, _ string) error {
-			if what == "snapshot" && s.usedBytes() >= used {
-				return syscall.ENOSPC
-			}
-			return nil
-		})
+		s.failSnapshotsIf(func() bool { return s.usedBytes() >= used })
 		g.limitDisk(s, used-1)
-		g.until("there is room", func() bool { return !s.ownFull(0) })
+		g.awaitRoom(s)
 	})
 }
 
@@ -568,12 +580,7 @@ func TestOlderSnapshotMakesRoomForTheLeaders(t *testing.T) {
 			g.until("the long entry is applied", func() bool { return m.replica.AppliedIndex() >= last })
 			g.compactAfterWrite(m)
 		}
-		s.disk.SetFault(func(what, _ string) error {
-			if what == "snapshot" && s.ownFull(size) {
-				return syscall.ENOSPC
-			}
-			return nil
-		})
+		s.failSnapshotsIf(func() bool { return s.ownFull(size) })
 		g.limitDisk(s, s.usedBytes()+size/4)
 		g.net.HealAll()
 		g.applied()
@@ -591,25 +598,20 @@ func TestOlderSnapshotStaysIfTheNextCannotFit(t *testing.T) {
 		s := g.leader()
 		g.writeLong("SET lasting", 3*part)
 		g.writeLong("SETEX first 60", 4*part)
-		g.compactAfterWrite(s)
-		g.compactAfterWrite(s)
+		g.takeTwoSnapshots(s)
 		g.writeLong("SETEX second 60", 4*part)
 		g.writeLong("SET other", part)
 		g.writeLong("SET other", 1)
 		room := s.usedBytes()
-		s.disk.SetFault(func(what, _ string) error {
-			keys := int(s.Machine().Bytes() - fsm.StartupBytes)
-			if what == "snapshot" && s.usedBytes()+keys > room+reserve {
-				return syscall.ENOSPC
-			}
-			return nil
+		s.failSnapshotsIf(func() bool {
+			return s.usedBytes()+int(keyBytesOf(s.Machine())) > room+reserve
 		})
 		g.limitDisk(s, room)
 		g.until("a snapshot fails", s.replica.SnapshotFailed)
 		for !s.ownFull(0) {
 			g.writeLong("SETEX other 30", part/4)
 		}
-		g.until("there is room", func() bool { return !s.ownFull(0) })
+		g.awaitRoom(s)
 	})
 }
 
@@ -619,10 +621,9 @@ func TestWitnessIsSentNoKeysThatAllHave(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		a, b := g.members[0], g.members[1]
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(a)
+		g.snapshotLongKey(a, size)
 		w := g.placeSmallWitness(size / 2)
-		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		g.awaitVote(w)
 		g.net.Partition([]string{"a", "w"}, []string{"b"})
 		g.writeLong("SET other", 1)
 		keys := a.Machine().Keys()
@@ -654,11 +655,10 @@ func TestWitnessHasKeysUntilTheReplicaHasSynced(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		a, b := g.members[0], g.members[1]
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(a)
-		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8))) // it has nothing on disk
+		g.snapshotLongKey(a, size)
+		b.reportNothingDurable()
 		w := g.placeSmallWitness(size * 3 / 2)
-		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		g.awaitVote(w)
 		time.Sleep(durableTimeout / 2) // the leader has asked in vain
 		if w.replica.SnapshotBytes() < size {
 			t.Fatal("the witness has no keys")
@@ -678,8 +678,7 @@ func (g *trio) leaveWitnessBehind(size int) {
 	g.net.Partition([]string{"a", "b"}, []string{"w"})
 	g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].alive })
 	g.fill(tickLagEntries)
-	g.writeLong("SET key", size)
-	g.compactAfterWrite(a)
+	g.snapshotLongKey(a, size)
 	g.until("the replica has all", func() bool {
 		return b.Machine().Applied() == a.replica.LastIndex()
 	})
@@ -716,7 +715,7 @@ func TestWitnessIsSentKeysUntilARemovalIsCommitted(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		a, b, w := g.members[0], g.members[1], g.addWitness()
-		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8)))
+		b.reportNothingDurable()
 		g.leaveWitnessBehind(size)
 		asked := make(chan struct{}, 1)
 		removing, answer := context.WithCancel(t.Context())
@@ -765,15 +764,14 @@ func TestWitnessDoesNotWaitForADeadLearner(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		a := g.members[0]
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(a)
+		g.snapshotLongKey(a, size)
 		g.net.CutBoth("a", "w")
 		dead := slotmap.Node{ID: "c", Incarnation: "1"}
 		w := g.placeWitness(slotmap.AddNode(dead, slotmap.Group{ID: "of c"}, nil, 0, 0),
 			slotmap.MoveNode(dead.ID, testGroup))
 		g.limitDisk(w, size/2)
 		g.net.HealAll()
-		g.until("the witness votes", func() bool { return w.replica.Configuration().Voters() == 3 })
+		g.awaitVote(w)
 		if w.replica.SnapshotBytes() < size {
 			t.Fatal("the witness has no keys")
 		}
@@ -807,12 +805,11 @@ func TestVotingWitnessIsSentKeysThatTheReplicaLacks(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		a, b, w := g.members[0], g.members[1], g.addWitness()
-		b.bus.Handle(b.method(durableMethod), answerWith(make([]byte, 8))) // it has nothing on disk
+		b.reportNothingDurable()
 		g.net.Partition([]string{"a", "b"}, []string{"w"})
 		g.fill(tickLagEntries)
 		g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].alive })
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(a)
+		g.snapshotLongKey(a, size)
 		g.limitDisk(w, size/2)
 		g.stop(b)
 		g.net.HealAll()
@@ -827,8 +824,7 @@ func TestForgetDoesNotWaitForAWitnessWithoutRoom(t *testing.T) {
 		const size = 3 << 20
 		a := g.members[0]
 		g.stop(g.members[2])
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(a)
+		g.snapshotLongKey(a, size)
 		left := func(s *testMember) int64 {
 			if s.node == "w" {
 				return size / 2
@@ -853,8 +849,7 @@ func TestWitnessCatchesUpWithALeaderThatCompacts(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		const size = 3 << 20
 		a, b := g.members[0], g.members[1]
-		g.writeLong("SET key", size)
-		g.compactAfterWrite(a)
+		g.snapshotLongKey(a, size)
 		slow := b.Group
 		b.bus.Handle(b.method(durableMethod),
 			func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {

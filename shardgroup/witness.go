@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -221,9 +220,6 @@ func (g *Group) askRoom(ctx context.Context, id string) (int64, error) {
 
 // serveRoom answers roomMethod.
 func (g *Group) serveRoom(context.Context, bus.Identity, []byte) ([]byte, error) {
-	if g.dep.Room == nil {
-		return nil, errors.ErrUnsupported
-	}
 	return binary.BigEndian.AppendUint64(nil, uint64(g.dep.Room())), nil
 }
 
