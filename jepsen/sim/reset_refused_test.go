@@ -393,3 +393,28 @@ func TestResetOfAllButADeadReplica(t *testing.T) {
 		do(t, c, replica, "CLUSTER", "RESET")
 	})
 }
+
+// The metadata leader dies, and the other two voters are reset. With a long node time-out they have
+// elected nobody by the time that RESET stops waiting.
+func TestResetDuringAMetadataElection(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		for _, h := range c.allBut(leader) {
+			do(t, c, h, "CLUSTER", "FLUSHSLOTS")
+		}
+		c.Kill(leader)
+		for _, h := range c.allBut(leader) {
+			refused(t, c, h, "send RESET again", "CLUSTER", "RESET")
+		}
+		if err := c.Start(leader); err != nil {
+			t.Fatal(err)
+		}
+		if !Until(time.Minute, func() bool { return c.Node(leader).MetaLeader() != "" }) {
+			t.Fatal("the metadata group has no leader")
+		}
+		for _, h := range c.allBut(leader) {
+			do(t, c, h, "CLUSTER", "RESET")
+		}
+		do(t, c, leader, "CLUSTER", "BUMPEPOCH")
+	}, "--cluster-node-timeout", "30000")
+}

@@ -350,15 +350,21 @@ func (ms *membership) goesOn(g *shardgroup.Group) bool {
 // not finished. How many votes it can spare then cannot be told here: others may be leaving too,
 // and the leader may have taken the vote of a failed node first, by an entry that this node need
 // not have.
+//
+// A voter also stays while a majority answers. The group can remove it then, but its election may
+// take longer than RESET waits, and the other voters may be reset meanwhile.
 func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 	m, member := ms.topology.Map(), ms.topology.metaMember()
 	me := m.Node(ms.topology.Self())
-	if member == nil || me == nil ||
-		!ms.mayBeMarkedLeaving(me, member) && !mayHaveTwoVoters(m, member) {
+	if member == nil || me == nil {
 		return false
 	}
 	c := member.Replica().Configuration()
 	if own, _ := c.Find(me.ServerID()); !own.Voter {
+		return false
+	}
+	if !ms.mayBeMarkedLeaving(me, member) && !mayHaveTwoVoters(m, member) &&
+		!ms.metaMajorityAnswers(ctx, m, c) {
 		return false
 	}
 	if removed, _ := ms.askRemoved(ctx, m); removed {
@@ -368,6 +374,20 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 		unaware := c.Voters() == 1 && ms.hasNoEntry(member, other)
 		return other != me && !other.Leaving && !unaware && !ms.hasLeft(ctx, other)
 	})
+}
+
+// metaMajorityAnswers reports whether this voter and those that answer are a majority of c.
+func (ms *membership) metaMajorityAnswers(
+	ctx context.Context, m *slotmap.Map, c replica.Configuration,
+) bool {
+	answers, _ := ms.askMetaStates(ctx, m)
+	alive := 1
+	for _, s := range c.Servers {
+		if s.Voter && answers[s.ID] != nil {
+			alive++
+		}
+	}
+	return 2*alive > c.Voters()
 }
 
 // mayHaveTwoVoters reports whether the metadata group has two voters, or may have by now: the
