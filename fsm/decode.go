@@ -128,6 +128,9 @@ type items struct {
 	last  *command.Spec // the last command resolved, or nil
 	err   error         // an error other than a malformed body
 
+	writes []byte // if op is effects: the entry from their count on
+	write  Op     // the one of those that was read last
+
 	prefetched int // how many of the next items have had their keys prefetched
 }
 
@@ -194,7 +197,7 @@ const (
 func (it *items) release() {
 	it.args = reusable(it.args, keptArgs)
 	it.op.Queue, it.op.Watch = reusable(it.op.Queue, keptOps), reusable(it.op.Watch, keptOps)
-	it.rest = nil
+	it.rest, it.writes, it.write.Args = nil, nil, nil
 }
 
 // reusable returns the slice emptied, for reuse. It returns nil if the capacity exceeds most:

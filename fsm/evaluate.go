@@ -418,24 +418,39 @@ func (e *Encoder) addEffects(r *effects) {
 	e.buf = append(e.buf, r.writes...)
 }
 
-// effects reads what addEffects has written.
+// effects reads what addEffects has written. It only checks the writes, and eachWrite reads them
+// again: there may be millions, and an Op takes over twenty times the bytes of a short one.
 func (it *items) effects(op *Op) {
 	op.effects, op.base, op.Slot = true, it.number(), NoSlot
+	it.writes = it.rest
+	it.readWrites(func(int, *Op) {})
+}
+
+// eachWrite calls fn for the writes of the effects that were read last. fn may panic.
+func (it *items) eachWrite(fn func(i int, write *Op)) {
+	next := it.rest
+	defer func() { it.rest = next }()
+	it.rest = it.writes
+	it.readWrites(fn)
+}
+
+// readWrites reads a count, and that many writes. Each is valid only during its call of fn.
+func (it *items) readWrites(fn func(i int, write *Op)) {
 	in := uint32(0)
-	for range it.count() {
-		slot := it.number()
-		if slot == effectsServe {
-			op.Queue = append(op.Queue, Op{serves: true})
-			continue
+	for i := range it.count() {
+		if slot := it.number(); slot == effectsServe {
+			it.write = Op{serves: true}
+		} else {
+			if slot == effectsDatabase {
+				in, slot = it.database(), it.number()
+			}
+			it.write, it.args = Op{Slot: it.slot(slot), Database: in}, it.args[:0]
+			it.arguments(&it.write)
 		}
-		if slot == effectsDatabase {
-			in, slot = it.database(), it.number()
-		}
-		op.Queue = append(op.Queue, Op{Slot: it.slot(slot), Database: in})
-		it.arguments(&op.Queue[len(op.Queue)-1])
 		if it.bad {
 			return
 		}
+		fn(i, &it.write)
 	}
 }
 
@@ -493,19 +508,18 @@ func (r *Request) fail(w *resp.Writer, text string) {
 }
 
 // runEffects runs the writes of an evaluated request again.
-func (r *runner) runEffects(op *Op) {
+func (r *runner) runEffects() {
 	misses := r.evaluatedMisses
-	for i := range op.Queue {
+	r.m.items.eachWrite(func(i int, q *Op) {
 		misses = r.m.tellMisses(misses, i)
-		q := &op.Queue[i]
 		if q.serves {
 			r.serveWaiters()
-			continue
+			return
 		}
 		r.reseed()
 		r.lockSlotsOf(q)
 		r.slot = q.Slot
 		r.runCommand(q, r.m.muted)
-	}
+	})
 	r.m.tellMisses(misses, math.MaxInt)
 }

@@ -47,10 +47,10 @@ type Op struct {
 	Waits bool
 
 	ran     bool   // the op's script has run at least once
-	effects bool   // Queue is what an evaluated request has written: see Evaluate
+	effects bool   // it is what an evaluated request has written: see items.eachWrite
 	base    uint64 // with effects: the last applied index at the time of the evaluation
 
-	serves    bool        // in the Queue of effects: serve waiters at this point
+	serves    bool        // among the writes of effects: serve waiters at this point
 	withdraws *withdrawal // see Withdraw
 
 	// Place marks a command of the frontend. The state machine does not run or log it, but notes

@@ -218,7 +218,7 @@ func (m *Machine) DecodeWrite(entry []byte) (*Op, error) {
 	it := &items{table: m.table}
 	it.reset(body)
 	op, err := it.next()
-	if err == nil && op.isExec() {
+	if err == nil && (op.isExec() || op.effects) {
 		err = ErrCorrupt
 	}
 	return op, err

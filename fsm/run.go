@@ -112,7 +112,7 @@ func (r *runner) asWriter() {
 // the elements that the frontend adds.
 func (r *runner) runOp(op *Op, w *resp.Writer) {
 	if op.effects {
-		r.runEffects(op)
+		r.runEffects()
 		return
 	}
 	if op.timed() {

@@ -39,3 +39,22 @@ func TestRunnerKeepsNothingOfAScript(t *testing.T) {
 	}
 	runtime.KeepAlive(r)
 }
+
+// All members apply a script's writes at the same time, so their number must not cost memory.
+func TestManyWritesOfAScriptTakeLittleMemory(t *testing.T) {
+	r := newRig(t)
+	script := strings.Repeat("DEL k;", 100_000) + "INCR k"
+	req := request(opOf(r.table, [][]byte{[]byte("EVAL"), []byte(script), []byte("0")}))
+	h := r.header()
+	r.m.Evaluate(h, []*Request{req}, nil)
+	entry := encode(h, req, request(r.op("INCR k")))
+
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	r.apply(entry)
+	runtime.ReadMemStats(&after)
+	if took := int(after.TotalAlloc - before.TotalAlloc); took > len(entry) {
+		t.Errorf("an entry of %d bytes has allocated %d", len(entry), took)
+	}
+	r.expect(r.run("INCR k"), ":3 ")
+}
