@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/big"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -293,4 +294,13 @@ func checkMeanExpiry(t fataler, m *Machine) {
 			t.Errorf("database %d: mean expiry %d, want %d", db.Number(), got, want)
 		}
 	}
+}
+
+// allocatedBy returns how many bytes the process allocates while fn runs.
+func allocatedBy(fn func()) int {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	fn()
+	runtime.ReadMemStats(&after)
+	return int(after.TotalAlloc - before.TotalAlloc)
 }

@@ -241,7 +241,9 @@ func (l *loader) Element(e rdb.Element) error {
 	fresh := true
 	switch {
 	case l.kind == keyspace.KindString:
-		l.text = append(l.text[:0], e.A...)
+		if l.m != nil {
+			l.text = append(l.text[:0], e.A...)
+		}
 		fresh = l.first
 	case l.value != nil:
 		fresh = l.value.Take(keyspace.Element(e))

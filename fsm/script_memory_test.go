@@ -48,12 +48,7 @@ func TestManyWritesOfAScriptTakeLittleMemory(t *testing.T) {
 	h := r.header()
 	r.m.Evaluate(h, []*Request{req}, nil)
 	entry := encode(h, req, request(r.op("INCR k")))
-
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	r.apply(entry)
-	runtime.ReadMemStats(&after)
-	if took := int(after.TotalAlloc - before.TotalAlloc); took > len(entry) {
+	if took := allocatedBy(func() { r.apply(entry) }); took > len(entry) {
 		t.Errorf("an entry of %d bytes has allocated %d", len(entry), took)
 	}
 	r.expect(r.run("INCR k"), ":3 ")

@@ -233,3 +233,15 @@ func TestSnapshotOfAStreamThatHadMostEntries(t *testing.T) {
 	}
 	identical(t, r.m, restored(t, r.m))
 }
+
+// Each member checks each of its snapshots, beside its keys.
+func TestCheckOfALongStringTakesLittleMemory(t *testing.T) {
+	r := newRig(t)
+	r.run("SETRANGE k 16000000 x")
+	file, _ := snapshot(t, r.m)
+	var err error
+	took := allocatedBy(func() { err = CheckSnapshot(bytes.NewReader(file)) })
+	if err != nil || took > len(file)*5/2 {
+		t.Errorf("the check of %d bytes has allocated %d: %v", len(file), took, err)
+	}
+}

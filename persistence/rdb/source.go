@@ -137,6 +137,9 @@ func (s *source) appendBytes(dst []byte, n uint64) ([]byte, error) {
 			return dst, err
 		}
 		part := int(min(n, uint64(s.end-s.pos)))
+		if len(dst) > part && len(dst)+part > cap(dst) { // append would add only a quarter
+			dst = append(make([]byte, 0, len(dst)+int(min(n, uint64(len(dst))))), dst...)
+		}
 		dst = append(dst, s.buf[s.pos:s.pos+part]...)
 		s.pos += part
 		n -= uint64(part)
