@@ -97,11 +97,12 @@ func (q *call) runShown(c *Conn) {
 func (q *call) execShown(c *Conn) {
 	queue, database := slices.Clone(c.tx.queue), c.session.database
 	c.pipeline.commit()
-	mark := c.out.Len()
+	mark, mode := c.out.Len(), c.replies
 	q.runCounted(c)
 	c.pipeline.commit()
 	reply := c.out.Bytes()[min(mark, c.out.Len()):]
-	if ran := len(reply) > 1 && reply[0] == '*' && reply[1] != '-'; ran {
+	// A queued command that has changed c.replies may have dropped the start of the reply.
+	if ran := c.replies != mode || len(reply) > 1 && reply[0] == '*' && reply[1] != '-'; ran {
 		for i := range queue {
 			if f := queue[i].front; f != nil && f.selects {
 				if n, wrong := c.srv.parseSelect(queue[i].args); wrong == "" {

@@ -28,6 +28,8 @@ func TestMonitorIsRedis(t *testing.T) {
 		"CONFIG GET save", "CLIENT LIST",
 		"CLIENT ID", "INFO server", "COMMAND COUNT", "CLUSTER KEYSLOT x", "TIME", "WAIT 0 1",
 		"READONLY", "GET a",
+		"CLIENT REPLY OFF", "MULTI", "SET a 3", "SUBSCRIBE c", "UNSUBSCRIBE c", "EXEC",
+		"MULTI", "SET a 4", "CLIENT REPLY ON", "EXEC",
 		`EVAL "redis.call('SET', KEYS[1], 1); redis.pcall('GET'); ` +
 			`return redis.pcall('INCR', KEYS[1], 2)" 1 a`,
 		`EVAL_RO "return redis.call('get', KEYS[1])" 1 a`, "ECHO end",

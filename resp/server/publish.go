@@ -157,7 +157,7 @@ func (c *Conn) countSubscriptions() {
 
 // pushing calls write for output that is sent despite CLIENT REPLY OFF or SKIP.
 func (c *Conn) pushing(w *resp.Writer, write func()) {
-	if !c.replies.off || c.inExec() {
+	if !c.replies.off {
 		c.replies.skipping = false
 		write()
 		return
