@@ -194,7 +194,7 @@ func (u *User) applyOther(rule string, allChannels bool) error {
 		return u.applyPassword(rule)
 	case rule[0] == '(' && strings.HasSuffix(rule, ")"):
 		s := newSelector(u.commands, allChannels)
-		for _, inner := range strings.Fields(rule[1 : len(rule)-1]) {
+		for _, inner := range strings.FieldsFunc(rule[1:len(rule)-1], isSpace) {
 			if strings.HasSuffix(inner, ")") { // in the stored line it would end the selector
 				return errSyntax
 			}
@@ -207,6 +207,9 @@ func (u *User) applyOther(rule string, allChannels bool) error {
 	}
 	return u.selectors[0].apply(rule)
 }
+
+// isSpace reports whether r separates rules. Unicode's other spaces may stand in a pattern.
+func isSpace(r rune) bool { return strings.ContainsRune(" \t\n\v\f\r", r) }
 
 // applyPassword reads ">password", "<password", "#hash" and "!hash".
 func (u *User) applyPassword(rule string) error {
