@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -169,7 +170,7 @@ func readAuthorities(d *config.TLS) (*x509.CertPool, error) {
 		if err != nil {
 			return nil, fmt.Errorf("tls-ca-cert-dir: %w", err)
 		}
-		for _, f := range all {
+		for _, f := range indexed(all) {
 			files = append(files, filepath.Join(d.CACertDir, f.Name()))
 		}
 	}
@@ -195,6 +196,17 @@ func readAuthorities(d *config.TLS) (*x509.CertPool, error) {
 		return nil, fmt.Errorf("tls-ca-cert-dir: no file in %s holds a certificate", d.CACertDir)
 	}
 	return nil, nil
+}
+
+// indexed returns the files that "openssl rehash" has named, which are all that Redis trusts. Of a
+// directory without such names it returns all files.
+func indexed(all []os.DirEntry) []os.DirEntry {
+	hashed := regexp.MustCompile(`^[0-9a-f]{8}\.[0-9]+$`)
+	other := func(f os.DirEntry) bool { return !hashed.MatchString(f.Name()) }
+	if index := slices.DeleteFunc(slices.Clone(all), other); len(index) > 0 {
+		return index
+	}
+	return all
 }
 
 // tlsVersions reads tls-protocols; without it, versions 1.2 and 1.3 are spoken.

@@ -103,3 +103,24 @@ func TestTLSVersions(t *testing.T) {
 		}
 	}
 }
+
+// An authority that was taken out of a directory's index is not trusted, though its file is there.
+func TestIndexOfDirectoryChoosesAuthorities(t *testing.T) {
+	crt, err := os.ReadFile(tlsFile("node.crt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := config.TLS{CACertDir: t.TempDir()}
+	for _, c := range []struct{ file, text, problem string }{
+		{"0123abcd.0.old", string(crt), ""},
+		{"4567cdef.0", "no certificate", "no file in"},
+		{"0123abcd.0", string(crt), ""},
+	} {
+		if err := os.WriteFile(filepath.Join(d.CACertDir, c.file), []byte(c.text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := readAuthorities(&d); !tells(err, c.problem) {
+			t.Errorf("with %s: %v, want %q", c.file, err, c.problem)
+		}
+	}
+}
