@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -224,7 +225,8 @@ func refuse(cfg *config.Config) error {
 	if cfg.Network.Port == 0 && cfg.TLS.Port == 0 {
 		return errors.New("redoubt-server needs a client port: with port 0 set tls-port")
 	}
-	if len(cfg.Network.Bind) == 0 { // Redis then listens nowhere; do not listen everywhere
+	// Redis then listens nowhere; do not listen everywhere. "-$IP" gives "-" if IP is not set.
+	if len(cfg.Network.Bind) == 0 || slices.Contains(cfg.Network.Bind, "-") {
 		return errors.New("bind names no address, and there are no unix sockets: name one")
 	}
 	for _, e := range cfg.Extras {

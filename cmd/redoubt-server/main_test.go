@@ -42,8 +42,10 @@ func TestDataOutsideOfDir(t *testing.T) {
 
 // Redis listens on no address then. A node must not listen on all of them instead.
 func TestEmptyBindIsRefused(t *testing.T) {
-	for bind, refused := range map[string]bool{"": true, "*": false, "127.0.0.1": false} {
-		cfg, _, err := config.Parse([]string{"--bind", bind}, nil)
+	for bind, refused := range map[string]bool{
+		"": true, "-": true, "*": false, "127.0.0.1": false, "127.0.0.1 -::1": false,
+	} {
+		cfg, _, err := config.Parse([]string{"--bind", bind, "--port", "7000"}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
