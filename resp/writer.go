@@ -62,8 +62,8 @@ func (w *Writer) overflow() bool {
 	return true
 }
 
-// A Budget bounds what several Writers hold together. They reserve from it as bulk strings make
-// them long; its owner knows when to give back. Any goroutine may call it.
+// A Budget bounds what several Writers hold together. They reserve from it as they grow
+// long; its owner knows when to give back. Any goroutine may call it.
 type Budget interface {
 	// Reserve counts n more bytes, or returns false if there is no room for them.
 	Reserve(n int) bool
@@ -228,7 +228,7 @@ func (w *Writer) rawString(s string) {
 
 // header writes a type byte, a number and the line's end.
 func (w *Writer) header(kind byte, n int64) {
-	if !w.full() {
+	if !w.full() && w.reserve(0) {
 		w.appendHeader(kind, n)
 	}
 }
@@ -245,7 +245,7 @@ func (w *Writer) appendHeader(kind byte, n int64) {
 
 // line writes a type byte, s with its line breaks made spaces, and the line's end.
 func (w *Writer) line(kind byte, s string) {
-	if w.full() {
+	if w.full() || !w.reserve(len(s)) {
 		return
 	}
 	start := len(w.buf) + 1
@@ -313,10 +313,10 @@ func (w *Writer) Verbatim(format, s string) {
 	if len(format) != 3 {
 		panic("resp: a verbatim string's format has three letters: " + format)
 	}
-	if w.full() {
+	if w.full() || !w.reserve(len(s)) {
 		return
 	}
-	w.header('=', int64(len(format)+1+len(s)))
+	w.appendHeader('=', int64(len(format)+1+len(s)))
 	w.buf = append(append(append(w.buf, format...), ':'), s...)
 	w.buf = append(w.buf, '\r', '\n')
 }

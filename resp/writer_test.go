@@ -285,3 +285,28 @@ func TestLongValuesAreWhole(t *testing.T) {
 		t.Errorf("%d bytes were written, not the %d that were expected", w.Len(), len(want))
 	}
 }
+
+// noRoom is a Budget that refuses everything.
+type noRoom struct{}
+
+func (noRoom) Reserve(int) bool { return false }
+
+// A transaction can make a long reply of other elements than bulk strings.
+func TestLongRepliesAskTheBudget(t *testing.T) {
+	for name, write := range map[string]func(w *Writer){
+		"bulk":     func(w *Writer) { w.BulkString("text") },
+		"verbatim": func(w *Writer) { w.Verbatim("txt", "text") },
+		"status":   func(w *Writer) { w.SimpleString("text") },
+		"integer":  func(w *Writer) { w.Int(1234) },
+	} {
+		var w Writer
+		w.SetProto(3)
+		w.SetBudget(noRoom{})
+		for range budgetStep {
+			write(&w)
+		}
+		if !w.Overflowed() || w.Len() < budgetStep/2 || w.Len() > 2*budgetStep {
+			t.Errorf("%s: %d bytes, overflowed: %v", name, w.Len(), w.Overflowed())
+		}
+	}
+}
