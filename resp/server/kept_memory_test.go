@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -114,5 +115,29 @@ func TestErrorTextsAreNotKept(t *testing.T) {
 			t.Errorf("one code holds %d bytes", held)
 		}
 		runtime.KeepAlive(&history)
+	})
+}
+
+// Any number of transactions may run at once. So a queue counts until its EXEC is over, and a
+// client that is evicted meanwhile only publishes.
+func TestRunningTransactionIsCounted(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		const queued = 4000
+		f.addPartner() // a wrong password waits for a newer map
+		c := f.dial()
+		c.do("MULTI", "SET k v", "AUTH nobody x", "PUBLISH c x")
+		c.do(slices.Repeat([]string{"COMMAND COUNT"}, queued)...)
+		c.want("", "EXEC")
+		if held := f.server.clientMemory.Load(); held < queued*queuedBytes {
+			t.Errorf("during EXEC %d bytes are counted", held)
+		}
+		f.set("maxmemory-clients", "500kb")
+		f.dial().want("+PONG|", "PING") // its buffer causes the eviction
+		time.Sleep(2 * newMapWait)
+		got := c.take()
+		if !strings.Contains(got, "|+OK|") || !strings.Contains(got, "|:0|") ||
+			strings.Count(got, errKilled) != queued {
+			t.Errorf("%.200s", got)
+		}
 	})
 }

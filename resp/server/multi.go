@@ -267,6 +267,8 @@ func execMulti(c *Conn, q *call) {
 	}
 	tx.failAppeared()
 	tx.failIncomparable()
+	c.tx.memory = 0 // the queue still counts while it runs, which may take long
+	defer c.addMemory(-tx.memory)
 	c.tx.end()
 	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}

@@ -638,6 +638,8 @@ func (q *call) decideWithoutRules(c *Conn) (text string, decided bool) {
 		return errUserDeleted, true
 	case c.dismissed() && (q.spec.Flags.Has(command.Admin) || q.spec.Flags.Has(command.Write)):
 		return errKilled, true
+	case c.shared.evicted.Load() && !q.front.sends: // its queue is freed only when EXEC is over
+		return errKilled, true
 	}
 	return "", deletedSelf
 }
