@@ -45,6 +45,9 @@ func (n *Nemesis) loseMetaMajority(h int) string {
 	if n.c.hosts[h].node == nil {
 		return "it is down"
 	}
+	if n.isForgotten(h) {
+		return "it is forgotten, and would be a second cluster"
+	}
 	victims := n.metaMajority(h, func([]int) bool { return true })
 	if victims == nil {
 		return "not enough of the others run"
@@ -52,6 +55,19 @@ func (n *Nemesis) loseMetaMajority(h int) string {
 	n.kill(victims)
 	n.commands.Go(func() { n.repeatRebuild(takeoverLimit, h) })
 	return "killed " + numbers(victims)
+}
+
+// isForgotten reports whether a running host has yet to learn that its cluster has forgotten it.
+func (n *Nemesis) isForgotten(h int) bool {
+	self, own := n.c.Node(h).Self(), n.c.Node(h).Map()
+	return slices.ContainsFunc(n.c.hosts, func(other *host) bool {
+		if other.node == nil {
+			return false
+		}
+		m := other.node.Map()
+		later := m.ClusterID == own.ClusterID && m.Version > own.Version && !m.LacksVersion(own.Version)
+		return later && m.Node(self) == nil
+	})
 }
 
 // repeatRebuild is an operator who repeats a REBUILD-METADATA that is refused: the lost nodes are
