@@ -49,7 +49,10 @@ type SpaceReporter interface {
 var _ SpaceReporter = (*Dir)(nil)
 
 // diskSpace is the size and the free space of a file system, in bytes.
-type diskSpace struct{ total, free int64 }
+type diskSpace struct {
+	total, free int64
+	noInodes    bool // it reports that no file can be made
+}
 
 func spaceOf(path string) (diskSpace, error) {
 	var s unix.Statfs_t
@@ -57,7 +60,8 @@ func spaceOf(path string) (diskSpace, error) {
 		return diskSpace{}, err
 	}
 	block := blockBytes(&s)
-	return diskSpace{total: int64(s.Blocks) * block, free: int64(s.Bavail) * block}, nil
+	return diskSpace{total: int64(s.Blocks) * block, free: int64(s.Bavail) * block,
+		noInodes: s.Files > 0 && s.Ffree == 0}, nil
 }
 
 // segmentSize is the size of a log's segments on such a disk.
@@ -77,7 +81,8 @@ func (d diskSpace) reserve(groups int) int64 {
 	return int64(groups+1)*int64(d.segmentSize()) + min(d.total/smallDiskDivisor, maxSmallBytes)
 }
 
-// spaceWatch caches the result of spaceOf.
+// spaceWatch caches the result of spaceOf. A disk without free inodes counts as full: each vote
+// and each segment needs a new file.
 type spaceWatch struct {
 	mu    sync.Mutex // guards what follows
 	asked time.Time
@@ -90,9 +95,19 @@ func (w *spaceWatch) look(path string) (diskSpace, error) {
 	defer w.mu.Unlock()
 	if time.Since(w.asked) > w.last.goodFor() {
 		w.last, w.err = spaceOf(path)
+		if w.last.noInodes && refusesFiles(path) { // not all file systems count their inodes
+			w.last.free = 0
+		}
 		w.asked = time.Now()
 	}
 	return w.last, w.err
+}
+
+// refusesFiles reports whether a directory has no space for an empty file.
+func refusesFiles(dir string) bool {
+	probe := filepath.Join(dir, "probe"+tempSuffix)
+	defer os.Remove(probe)
+	return IsDiskFull(os.WriteFile(probe, nil, dataFileMode))
 }
 
 // Room implements SpaceReporter. It returns UnlimitedRoom if the free space cannot be determined.

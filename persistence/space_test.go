@@ -530,3 +530,18 @@ func TestLogIsCutWhileAnAppendWaits(t *testing.T) {
 		}
 	}
 }
+
+// Without a free inode no vote can be stored, however many bytes are free.
+func TestDiskWithoutInodesIsFull(t *testing.T) {
+	work := t.TempDir()
+	mount(t, work, "-t", "tmpfs", "-o", "size=64m,nr_inodes=50", "tmpfs")
+	d := openTestDir(t, work)
+	eventuallyRoom(t, d)
+	var err error
+	for i := 0; err == nil; i++ {
+		err = os.WriteFile(filepath.Join(work, fmt.Sprint(i)), nil, 0o600)
+	}
+	eventually(t, "the disk counts as full", func() bool { return d.Room() < 0 })
+	check(t, os.Remove(filepath.Join(work, "0")))
+	eventuallyRoom(t, d)
+}
