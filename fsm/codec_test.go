@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -189,6 +190,12 @@ func FuzzEntry(f *testing.F) {
 		e.AddOp(&op)
 		f.Add(e.Finish())
 	}
+	e.Begin(Header{Kind: KindCommands})
+	elsewhere := opOf(table, argv("MSET a 1 b 2"))
+	elsewhere.Database = 300
+	e.addEffects(recorded(7, []Op{set, elsewhere, {serves: true}, elsewhere, set}))
+	e.AddOp(&set)
+	f.Add(e.Finish())
 	f.Add(EncodeTick(Header{}, TickBody{SafeIndex: 1}))
 	f.Add(EncodeGates(Header{}, []GateChange{{To: 100, Gate: GateOwned, Epoch: 5, IfEmpty: true}}))
 	f.Add(EncodeGates(Header{}, []GateChange{
@@ -259,6 +266,47 @@ func fuzzFixed(t *testing.T, h Header, entry, body []byte) {
 	}
 }
 
+// recorded returns the effects of an evaluation that has made these writes.
+func recorded(base uint64, writes []Op) *effects {
+	r := runner{recording: &effects{base: base}}
+	for _, w := range writes {
+		if w.serves {
+			r.recordServing()
+		} else {
+			r.recordWrite(w.Slot, w.Database, w.Args)
+		}
+	}
+	return r.recording
+}
+
+// writesOf returns copies of the writes of the current item.
+func writesOf(it *items) (writes []Op) {
+	it.eachWrite(func(i int, w *Op) {
+		writes = append(writes, *w)
+		writes[i].Args = slices.Clone(w.Args)
+	})
+	return writes
+}
+
+// fuzzEffects encodes the writes of the current item again, and expects to decode the same.
+func fuzzEffects(t *testing.T, it *items) {
+	left := len(it.rest)
+	want := writesOf(it)
+	if it.bad || it.err != nil || len(it.rest) != left {
+		t.Fatal("the second pass over the writes differs from the first")
+	}
+	var e Encoder
+	e.addEffects(recorded(it.op.base, want))
+	other := items{table: it.table}
+	other.reset(e.buf)
+	if back, err := other.next(); err != nil || back.base != it.op.base || other.more() {
+		t.Fatalf("the effects changed: %v", err)
+	}
+	if got := writesOf(&other); !reflect.DeepEqual(got, want) {
+		t.Fatalf("got  %v\nwant %v", got, want)
+	}
+}
+
 func fuzzItems(t *testing.T, it *items, h Header, body []byte) {
 	it.reset(body)
 	for it.more() {
@@ -272,6 +320,10 @@ func fuzzItems(t *testing.T, it *items, h Header, body []byte) {
 		}
 		if err != nil {
 			return
+		}
+		if op.effects {
+			fuzzEffects(t, it)
+			continue
 		}
 		want := show(op)
 		for i := range op.Queue {
