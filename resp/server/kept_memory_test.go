@@ -119,13 +119,13 @@ func TestErrorTextsAreNotKept(t *testing.T) {
 }
 
 // Any number of transactions may run at once. So a queue counts until its EXEC is over, and a
-// client that is evicted meanwhile only publishes.
+// client that is evicted meanwhile only publishes. SELECT has had its effect, so it is not refused.
 func TestRunningTransactionIsCounted(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		const queued = 4000
 		f.addPartner() // a wrong password waits for a newer map
 		c := f.dial()
-		c.do("MULTI", "SET k v", "AUTH nobody x", "PUBLISH c x")
+		c.do("MULTI", "SET k v", "AUTH nobody x", "PUBLISH c x", "SELECT 0", "SET k w")
 		c.do(slices.Repeat([]string{"COMMAND COUNT"}, queued)...)
 		c.want("", "EXEC")
 		if held := f.server.clientMemory.Load(); held < queued*queuedBytes {
@@ -135,7 +135,7 @@ func TestRunningTransactionIsCounted(t *testing.T) {
 		f.dial().want("+PONG|", "PING") // its buffer causes the eviction
 		time.Sleep(2 * newMapWait)
 		got := c.take()
-		if !strings.Contains(got, "|+OK|") || !strings.Contains(got, "|:0|") ||
+		if !strings.Contains(got, "|+OK|") || !strings.Contains(got, "|:0|+OK|+OK|") ||
 			strings.Count(got, errKilled) != queued {
 			t.Errorf("%.200s", got)
 		}

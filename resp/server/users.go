@@ -638,7 +638,8 @@ func (q *call) decideWithoutRules(c *Conn) (text string, decided bool) {
 		return errUserDeleted, true
 	case c.dismissed() && (q.spec.Flags.Has(command.Admin) || q.spec.Flags.Has(command.Write)):
 		return errKilled, true
-	case c.shared.evicted.Load() && !q.front.sends: // its queue is freed only when EXEC is over
+	case c.shared.evicted.Load() && !q.front.sends && !q.front.selects:
+		// End EXEC soon, which frees its queue. SELECT has already applied to the writes after it.
 		return errKilled, true
 	}
 	return "", deletedSelf
