@@ -170,7 +170,7 @@ func readAuthorities(d *config.TLS) (*x509.CertPool, error) {
 		if err != nil {
 			return nil, fmt.Errorf("tls-ca-cert-dir: %w", err)
 		}
-		for _, f := range indexed(all) {
+		for _, f := range trustedFiles(all) {
 			files = append(files, filepath.Join(d.CACertDir, f.Name()))
 		}
 	}
@@ -193,14 +193,15 @@ func readAuthorities(d *config.TLS) (*x509.CertPool, error) {
 	case found:
 		return pool, nil
 	case d.CACertDir != "":
-		return nil, fmt.Errorf("tls-ca-cert-dir: no file in %s holds a certificate", d.CACertDir)
+		return nil, fmt.Errorf("tls-ca-cert-dir: no file in %s holds a certificate, or the links "+
+			"made by openssl rehash are out of date", d.CACertDir)
 	}
 	return nil, nil
 }
 
-// indexed returns the files that "openssl rehash" has named, which are all that Redis trusts. Of a
-// directory without such names it returns all files.
-func indexed(all []os.DirEntry) []os.DirEntry {
+// trustedFiles returns the links made by "openssl rehash", which are all that Redis trusts. If
+// there are none it returns all files.
+func trustedFiles(all []os.DirEntry) []os.DirEntry {
 	hashed := regexp.MustCompile(`^[0-9a-f]{8}\.[0-9]+$`)
 	other := func(f os.DirEntry) bool { return !hashed.MatchString(f.Name()) }
 	if index := slices.DeleteFunc(slices.Clone(all), other); len(index) > 0 {

@@ -113,7 +113,7 @@ func TestIndexOfDirectoryChoosesAuthorities(t *testing.T) {
 	d := config.TLS{CACertDir: t.TempDir()}
 	for _, c := range []struct{ file, text, problem string }{
 		{"0123abcd.0.old", string(crt), ""},
-		{"4567cdef.0", "no certificate", "no file in"},
+		{"4567cdef.0", "no certificate", "openssl rehash"},
 		{"0123abcd.0", string(crt), ""},
 	} {
 		if err := os.WriteFile(filepath.Join(d.CACertDir, c.file), []byte(c.text), 0o600); err != nil {
