@@ -124,12 +124,12 @@ type items struct {
 	decoder
 	table *command.Table
 	op    Op
-	args  [][]byte      // of all commands of op
+	args  [][]byte      // of all commands of op, or of write
 	last  *command.Spec // the last command resolved, or nil
 	err   error         // an error other than a malformed body
 
-	writes []byte // if op is effects: the entry from their count on
-	write  Op     // the one of those that was read last
+	writes []byte // if op.effects: the rest of the entry, starting at the number of writes
+	write  Op     // the write that readWrites decoded last
 
 	prefetched int // how many of the next items have had their keys prefetched
 }

@@ -418,15 +418,17 @@ func (e *Encoder) addEffects(r *effects) {
 	e.buf = append(e.buf, r.writes...)
 }
 
-// effects reads what addEffects has written. It only checks the writes, and eachWrite reads them
-// again: there may be millions, and an Op takes over twenty times the bytes of a short one.
+// effects reads what addEffects has written. It validates the writes but does not keep them:
+// there may be millions, and an Op is over twenty times the size of a short encoded write.
+// eachWrite decodes them again.
 func (it *items) effects(op *Op) {
 	op.effects, op.base, op.Slot = true, it.number(), NoSlot
 	it.writes = it.rest
 	it.readWrites(func(int, *Op) {})
 }
 
-// eachWrite calls fn for the writes of the effects that were read last. fn may panic.
+// eachWrite calls fn for each write of the current item, which must be effects. The decoder keeps
+// its position, even if fn panics.
 func (it *items) eachWrite(fn func(i int, write *Op)) {
 	next := it.rest
 	defer func() { it.rest = next }()

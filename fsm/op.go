@@ -47,7 +47,7 @@ type Op struct {
 	Waits bool
 
 	ran     bool   // the op's script has run at least once
-	effects bool   // it is what an evaluated request has written: see items.eachWrite
+	effects bool   // the op stands for an evaluated request's writes: see items.eachWrite
 	base    uint64 // with effects: the last applied index at the time of the evaluation
 
 	serves    bool        // among the writes of effects: serve waiters at this point

@@ -137,7 +137,8 @@ func (s *source) appendBytes(dst []byte, n uint64) ([]byte, error) {
 			return dst, err
 		}
 		part := int(min(n, uint64(s.end-s.pos)))
-		if len(dst) > part && len(dst)+part > cap(dst) { // append would add only a quarter
+		if len(dst) > part && len(dst)+part > cap(dst) {
+			// Double, up to the final size. append grows by a quarter, which leaves more garbage.
 			dst = append(make([]byte, 0, len(dst)+int(min(n, uint64(len(dst))))), dst...)
 		}
 		dst = append(dst, s.buf[s.pos:s.pos+part]...)

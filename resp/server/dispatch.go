@@ -109,7 +109,7 @@ func (c *Conn) emptyRequest() {
 func (c *Conn) dispatchMute(args [][]byte) {
 	c.replies.skipNext, c.replies.skipping = false, true
 	c.pipeline.commit()
-	c.replies.drop(c.out) // or RESET would, and move its reply before kept
+	c.replies.drop(c.out) // now: if RESET dropped them later, kept would be out of date
 	kept := c.out.Len()
 	c.dispatch(args)
 	c.pipeline.commit()
