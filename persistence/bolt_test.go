@@ -80,7 +80,7 @@ func TestWhichBoltTransactionsAreRepeated(t *testing.T) {
 		{fmt.Errorf("file sync error: %s", full("sync")), false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := &waitingBolt{spaceWait: newSpaceWait("group", slog.New(slog.DiscardHandler))}
+			b := &waitingBolt{spaceWait: newSpaceWait("group", nil, slog.New(slog.DiscardHandler))}
 			b.spaceWait.armed.Store(true)
 			attempts := 0
 			err := b.write(func() error {
@@ -104,7 +104,7 @@ func TestBoltReadsLargeEntriesCheaply(t *testing.T) {
 	data := bytes.Repeat([]byte("abcd"), 1<<20)
 	for _, reopened := range []bool{false, true} {
 		log := slog.New(slog.DiscardHandler)
-		l, err := openBoltLog(path, newSpaceWait("group", log), log)
+		l, err := openBoltLog(path, newSpaceWait("group", nil, log), log)
 		check(t, err)
 		if !reopened {
 			check(t, l.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: data}}))

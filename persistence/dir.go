@@ -29,6 +29,7 @@ type Dir struct {
 	lock    *os.File
 	space   spaceWatch
 	groups  atomic.Int64   // len(open), for Room, which must not wait for mu
+	waiting atomic.Int32   // writes of all groups that wait for space
 	openers sync.WaitGroup // calls of OpenGroup, for which Close waits
 
 	mu      sync.Mutex
@@ -223,6 +224,7 @@ func (d *Dir) openGroup(name string, o GroupOptions) (g *groupFiles, err error) 
 	if err != nil {
 		return nil, err
 	}
+	o.waiting = &d.waiting
 	return openGroup(path, o, d.log)
 }
 

@@ -129,7 +129,7 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 		return err
 	}
 	g.guard = &guard{onFailure: o.OnFailure}
-	g.spaceWait, g.disposer = newSpaceWait(g.path, log), newDisposer(log)
+	g.spaceWait, g.disposer = newSpaceWait(g.path, o.waiting, log), newDisposer(log)
 	g.closers = append(g.closers, g.disposer)
 	marks, err := openMarks(g.path, g.spaceWait)
 	if err != nil {

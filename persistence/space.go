@@ -111,12 +111,17 @@ func refusesFiles(dir string) bool {
 }
 
 // Room implements SpaceReporter. It returns UnlimitedRoom if the free space cannot be determined.
+// The disk is also full while a write waits for space: a long append waits without taking any.
 func (d *Dir) Room() int64 {
 	s, err := d.space.look(d.data)
 	if err != nil {
 		return UnlimitedRoom
 	}
-	return s.free - s.reserve(int(d.groups.Load()))
+	room := s.free - s.reserve(int(d.groups.Load()))
+	if d.waiting.Load() > 0 {
+		return min(room, -1)
+	}
+	return room
 }
 
 // A log may grow faster than a snapshot is written. If it took the snapshot's room, no later one
@@ -190,11 +195,14 @@ type spaceWait struct {
 	once  sync.Once
 	gone  chan struct{} // closed by Close
 
-	waiting atomic.Int32 // writes that wait
+	waiting *atomic.Int32 // writes that wait; the groups of a Dir share it
 }
 
-func newSpaceWait(path string, log *slog.Logger) *spaceWait {
-	return &spaceWait{path: path, log: log, gone: make(chan struct{})}
+func newSpaceWait(path string, waiting *atomic.Int32, log *slog.Logger) *spaceWait {
+	if waiting == nil {
+		waiting = new(atomic.Int32)
+	}
+	return &spaceWait{path: path, log: log, gone: make(chan struct{}), waiting: waiting}
 }
 
 // Close ends the waiting.

@@ -338,7 +338,7 @@ func TestMarksOnAFullDisk(t *testing.T) {
 		t.Skip(err)
 	}
 	defer full.Close()
-	r := newSpaceWait("marks", slog.New(slog.DiscardHandler))
+	r := newSpaceWait("marks", nil, slog.New(slog.DiscardHandler))
 	r.armed.Store(true)
 	f := &marksFile{File: full, spaceWait: r}
 	outcome := make(chan error, 1)
@@ -543,5 +543,23 @@ func TestDiskWithoutInodesIsFull(t *testing.T) {
 	}
 	eventually(t, "the disk counts as full", func() bool { return d.Room() < 0 })
 	check(t, os.Remove(filepath.Join(work, "0")))
+	eventuallyRoom(t, d)
+}
+
+// An append that is longer than the reserve waits while more than the reserve is free. The disk has
+// to count as full: only then does a node report it, and remove older snapshots.
+func TestDiskIsFullWhileALongAppendWaits(t *testing.T) {
+	d := openTestDir(t, smallDisk(t, 12))
+	g, err := d.OpenGroup("g", GroupOptions{Engine: EngineWAL})
+	check(t, err)
+	outcome := make(chan error, 1)
+	go func() { outcome <- g.Log.StoreLog(&raft.Log{Index: 1, Data: make([]byte, 12<<20)}) }()
+	if !waits(t, d, outcome) {
+		t.Fatal("the append does not wait")
+	}
+	if room := d.Room(); room >= 0 {
+		t.Errorf("the disk has room for %d bytes", room)
+	}
+	check(t, g.Close())
 	eventuallyRoom(t, d)
 }

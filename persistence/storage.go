@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -70,7 +71,8 @@ type GroupOptions struct {
 	// being closed are not reported.
 	OnFailure func(err error)
 
-	segmentBytes int // set by tests; 0: derived from the size of the disk
+	segmentBytes int           // set by tests; 0: derived from the size of the disk
+	waiting      *atomic.Int32 // counts the writes that wait for space; may be nil
 }
 
 // DefaultRetainSnapshots is how many snapshots are kept where the options do
