@@ -65,7 +65,7 @@ func storeUnsynced(log raft.LogStore, entries []*raft.Log) error {
 
 // StoreUnsynced appends entries without syncing them.
 func (l *walLog) StoreUnsynced(entries []*raft.Log) error {
-	if err := l.awaitRoom(entries); err != nil {
+	if err := l.awaitSpace(entries); err != nil {
 		return err
 	}
 	l.late.begin()

@@ -192,7 +192,7 @@ func TestCloseOnAFullDisk(t *testing.T) {
 	}
 }
 
-// fillSegment stores a first entry that fills its segment, as if awaitRoom had just found space.
+// fillSegment stores a first entry that fills its segment, as if awaitSpace had just found space.
 func fillSegment(t *testing.T, g *GroupStore) {
 	t.Helper()
 	log := g.Log.(*guardedLog).LogStore.(checkedLog)

@@ -88,7 +88,8 @@ func openWAL(dir string, o walOptions) (engineLog, error) {
 	if err != nil {
 		return nil, walDamage(dir, err)
 	}
-	l := newCheckedLog(&walLog{w, meta, dir, late, files, int64(o.size)}, o.size)
+	l := newCheckedLog(&walLog{WAL: w, meta: meta, dir: dir, late: late, files: files,
+		segmentSize: int64(o.size)}, o.size)
 	l.wrapper.salt = o.salt
 	return readWhole(l, func(err error) string { return entryFile(dir, meta.state(), err) })
 }

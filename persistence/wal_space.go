@@ -30,14 +30,14 @@ const (
 
 // StoreLogs appends entries and syncs them.
 func (l *walLog) StoreLogs(entries []*raft.Log) error {
-	if err := l.awaitRoom(entries); err != nil {
+	if err := l.awaitSpace(entries); err != nil {
 		return err
 	}
 	return l.WAL.StoreLogs(entries)
 }
 
-// awaitRoom waits until the disk has the space that an append needs.
-func (l *walLog) awaitRoom(entries []*raft.Log) error {
+// awaitSpace waits until the disk has the space that an append needs.
+func (l *walLog) awaitSpace(entries []*raft.Log) error {
 	if l.spaceNeeded(entries) == 0 {
 		return nil
 	}
