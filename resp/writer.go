@@ -120,6 +120,13 @@ func (w *Writer) Raw(b []byte) {
 	}
 }
 
+// Repeat appends again what was written between two values of Len. Unlike Raw it asks the budget.
+func (w *Writer) Repeat(from, to int) {
+	if !w.full() && w.reserve(to-from) {
+		w.Raw(w.buf[from:to])
+	}
+}
+
 // Fresh returns an empty Writer with the same protocol version, limit and budget.
 func (w *Writer) Fresh() *Writer {
 	return &Writer{resp3: w.resp3, limit: w.limit, budget: w.budget}

@@ -1,6 +1,7 @@
 package describe_test
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -10,33 +11,35 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/describe"
 )
 
-// What a command does with hundreds of thousands of keys behind as many options is found out at
-// once.
-func TestFlagsOfManyKeys(t *testing.T) {
+// run runs a subcommand of COMMAND.
+func run(t *testing.T, line string, w *resp.Writer) {
+	t.Helper()
 	table, err := command.NewTable(command.Specs())
 	if err != nil {
 		t.Fatal(err)
 	}
+	request := bytes.Fields([]byte(line))
+	for _, c := range describe.Commands() {
+		if c.Spec.Name == string(request[1]) {
+			c.Run(table, request, w)
+		}
+	}
+}
+
+// What a command does with hundreds of thousands of keys behind as many options is found out at
+// once.
+func TestFlagsOfManyKeys(t *testing.T) {
 	const many = 200_000
 	line := "command getkeysandflags xread" + strings.Repeat(" count 1", many) + " streams" +
 		strings.Repeat(" k", many) + strings.Repeat(" 0", many)
-	var request [][]byte
-	for _, word := range strings.Fields(line) {
-		request = append(request, []byte(word))
+	var w resp.Writer
+	began := time.Now()
+	run(t, line, &w)
+	if got := string(w.Bytes()); !strings.HasPrefix(got, "*200000\r\n*2\r\n$1\r\nk\r\n*2\r\n") {
+		t.Errorf("got %.100q", got)
 	}
-	for _, c := range describe.Commands() {
-		if c.Spec.Name != "getkeysandflags" {
-			continue
-		}
-		var w resp.Writer
-		began := time.Now()
-		c.Run(table, request, &w)
-		if got := string(w.Bytes()); !strings.HasPrefix(got, "*200000\r\n*2\r\n$1\r\nk\r\n*2\r\n") {
-			t.Errorf("got %.100q", got)
-		}
-		if took := time.Since(began); took > time.Minute {
-			t.Errorf("it took %v", took)
-		}
+	if took := time.Since(began); took > time.Minute {
+		t.Errorf("it took %v", took)
 	}
 }
 
@@ -51,5 +54,20 @@ func TestCommandsWithKeysHaveArguments(t *testing.T) {
 		if len(s.Keys) > 0 && !strings.Contains(string(w.Bytes()), "key_spec_index") {
 			t.Errorf("COMMAND DOCS %s has no key among its arguments", s.Name)
 		}
+	}
+}
+
+// noRoom is a budget that refuses everything.
+type noRoom struct{}
+
+func (noRoom) Reserve(int) bool { return false }
+
+// A short request can ask for gigabytes by repeating a name.
+func TestRepeatedDocsAskTheBudget(t *testing.T) {
+	var w resp.Writer
+	w.SetBudget(noRoom{})
+	run(t, "command docs"+strings.Repeat(" set", 10_000), &w)
+	if !w.Overflowed() || w.Len() > 1<<20 {
+		t.Errorf("%d bytes, overflowed: %v", w.Len(), w.Overflowed())
 	}
 }
