@@ -117,7 +117,7 @@ func (s *deferredSync) sync() error {
 	if s.pending == nil || s.err != nil {
 		return s.err
 	}
-	s.err = syncData(s.pending)
+	s.err = s.pending.syncNow()
 	s.pending = nil
 	return s.err
 }

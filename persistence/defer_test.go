@@ -13,22 +13,22 @@ import (
 func TestSyncThatIsPutOff(t *testing.T) {
 	f, _ := newRecorded(t, 1000)
 	check(t, f.Sync()) // the name
-	f.late.begin()
+	f.fs.late.begin()
 	check(t, f.Sync())
-	f.late.end()
-	if f.late.pending != f {
+	f.fs.late.end()
+	if f.fs.late.pending != f {
 		t.Error("the sync was not put off")
 	}
-	check(t, f.late.sync())
-	if f.late.pending != nil {
+	check(t, f.fs.late.sync())
+	if f.fs.late.pending != nil {
 		t.Error("it is still to be done")
 	}
-	f.late.begin()
+	f.fs.late.begin()
 	check(t, f.Sync())
-	f.late.end()
+	f.fs.late.end()
 	check(t, f.Close())
 	for range 2 {
-		if f.late.sync() == nil {
+		if f.fs.late.sync() == nil {
 			t.Error("a closed file was synced")
 		}
 	}

@@ -94,6 +94,9 @@ func TestDamageIsRefused(t *testing.T) {
 				if file == closedName && way == "removed" {
 					continue // that is how it looks after a crash
 				}
+				if file == lastSyncName {
+					continue // it is never synced, so a loss of power may do all of that
+				}
 				t.Run(fmt.Sprintf("%s %s %s", engine, strings.ReplaceAll(file, "/", "_"), way),
 					func(t *testing.T) {
 						work, dir := damagedGroup(t, engine)

@@ -85,10 +85,11 @@ func (s *specimen) try(t *testing.T, file string, damaged []byte, what string) {
 	}
 }
 
-// wrong compares an opened group with what it was. After a crash the last append may be cut.
+// wrong compares an opened group with what it was. After a crash bolt may undo the last append.
 func (s *specimen) wrong(g *groupFiles) string {
 	first, last, err := logRange(g.log)
-	if err != nil || first != 6 || last != 12 && !(s.crashed && last == 10) {
+	undone := s.crashed && s.files[boltLogName] != nil && last == 10
+	if err != nil || first != 6 || last != 12 && !undone {
 		return fmt.Sprintf("the log is from %d to %d (%v)", first, last, err)
 	}
 	for i := first; i <= last; i++ {
@@ -124,8 +125,7 @@ func ramDir(t *testing.T) string {
 }
 
 // TestEveryByte inverts each byte of each file of a group, and cuts each file off at each
-// length: the group is refused with advice, or whole. After a crash, when nothing tells where
-// the log ended, its last append may be taken for torn.
+// length: the group is refused with advice, or whole.
 func TestEveryByte(t *testing.T) {
 	for _, engine := range []string{EngineWAL, EngineBolt} {
 		for _, crashed := range []bool{false, true} {
@@ -161,5 +161,9 @@ func (s *specimen) tryEach(t *testing.T, file string, whole []byte) {
 		flipped[i] ^= 0xff
 		s.try(t, file, flipped, fmt.Sprintf("%s, byte %d", file, i))
 		s.try(t, file, whole[:i], fmt.Sprintf("%s, cut at %d", file, i))
+		if filepath.Ext(file) == segmentSuffix && i%frameHeaderBytes == 0 {
+			clear(flipped[i:])
+			s.try(t, file, flipped, fmt.Sprintf("%s, zeros from %d", file, i))
+		}
 	}
 }

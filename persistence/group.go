@@ -25,11 +25,13 @@ import (
 //	log.db            the log, engine boltdb
 //	marks             numbers that outlive the process, see marks.go
 //	closed.json       where the log ended at a clean stop, see log_end.go
+//	last_sync         how far wal/ was synced, for a start after a crash, see last_sync.go
 //	unsynced          exists while the log is not synced at each append, see lazy.go
 //	snapshots/ID/     one directory a snapshot, see snapshots.go
 //
 // The directory is created under a temporary name and renamed when it is complete. So a missing
-// file always means damage, and is never the result of a crash.
+// file means damage, and is never the result of a crash; but for closed.json, last_sync and
+// unsynced, which are made later.
 const (
 	groupFileName = "group.json"
 	stableName    = "stable.json"
@@ -268,6 +270,12 @@ func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error)
 		return nil, err
 	}
 	o.size = cmp.Or(o.size, space.segmentSize())
+	if o.lastSync, err = openLastSync(g.path); err != nil {
+		return nil, err
+	}
+	if o.lastSync != nil {
+		g.closers = append(g.closers, o.lastSync)
+	}
 	return openWAL(filepath.Join(g.path, walName), o)
 }
 

@@ -25,7 +25,8 @@ import (
 // The engine treats the first unreadable frame as the torn tail of a crash. If that frame is damage
 // in the middle of the segment, acknowledged entries would be dropped silently. An append is
 // written only when the previous one is on disk. So if a commit frame and then an intact entry
-// follow the unreadable bytes, those bytes had been synced, and the segment is damaged.
+// follow the unreadable bytes, those bytes had been synced, and the segment is damaged. Damage with
+// nothing intact behind it is found by last_sync.go.
 //
 // Clients could write values that look like a commit frame and an entry. So each entry carries the
 // salt, a random number that is chosen when the group is created and never leaves its directory.
@@ -69,7 +70,8 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 	if !tail.SealTime.IsZero() {
 		return at(meta.path, errors.New("the last segment is closed"))
 	}
-	path := filepath.Join(dir, segment.FileName(tail))
+	name := segment.FileName(tail)
+	path := filepath.Join(dir, name)
 	if !o.clean {
 		if err := settleFile(path); err != nil {
 			return err
@@ -89,6 +91,7 @@ func mendTail(dir string, meta *walMeta, o walOptions) error {
 	if err := syncPath(path); err != nil {
 		return err
 	}
+	o.lastSync.note(name, int64(found.end))
 	if found.indexStart == 0 {
 		return nil
 	}
@@ -132,6 +135,9 @@ func cutTornAppend(path string, b []byte, end int, o walOptions) error {
 	if !o.unsynced && provesDamage(b[end:], o.salt) {
 		return at(path,
 			fmt.Errorf("bytes after %d are damaged, and entries follow that were stored later", end))
+	}
+	if err := o.lastSync.check(filepath.Base(path), int64(end)); err != nil {
+		return at(path, err)
 	}
 	return clearTail(path, b, end, o.log)
 }

@@ -125,7 +125,7 @@ func TestValuesProveNoDamage(t *testing.T) {
 	defer g.close()
 	check(t, g.log.StoreLogs(entries(1, 3, 1)))
 	_, before := onlySegment(t, filepath.Join(dir, walName))
-	check(t, g.log.StoreLogs([]*raft.Log{{Index: 4, Term: 1, Data: forgedEntry(t, 6)}}))
+	check(t, storeUnsynced(g.log, []*raft.Log{{Index: 4, Term: 1, Data: forgedEntry(t, 6)}}))
 	_, after := onlySegment(t, filepath.Join(dir, walName))
 	from, to := int(usedBytes(before)), int(usedBytes(after))
 	for i := from; i < to; i += frameHeaderBytes {

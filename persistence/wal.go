@@ -57,6 +57,7 @@ type walOptions struct {
 	lazy      *lazySync  // nil: every append is synced
 	unsynced  bool       // the log may hold entries that NoSync left unsynced
 	clean     bool       // the previous process synced and closed the log
+	lastSync  *lastSync  // nil: syncs are not noted
 	disposer  *disposer  // nil: segments are deleted at once
 	log       *slog.Logger
 }
@@ -66,7 +67,7 @@ type walOptions struct {
 func openWAL(dir string, o walOptions) (engineLog, error) {
 	late := &deferredSync{}
 	files := &walFS{FS: walfs.New(), late: &deferredSync{}, spaceWait: o.spaceWait, lazy: o.lazy,
-		disposer: o.disposer}
+		lastSync: o.lastSync, disposer: o.disposer}
 	if o.lazy == nil { // with background syncing there is no sync to defer
 		files.late, files.zeros = late, make([]byte, zeroAheadBytes)
 	}
@@ -176,8 +177,9 @@ type walFS struct {
 	late      *deferredSync
 	spaceWait *spaceWait
 	lazy      *lazySync
+	lastSync  *lastSync
 	disposer  *disposer
-	zeros     []byte
+	zeros     []byte       // zeroAheadBytes zeros; nil with NoSync
 	tailEnd   atomic.Int64 // where the latest write to the last segment ended; 0 before the first
 }
 
@@ -220,10 +222,6 @@ func ifExists(err error) error {
 // OpenWriter opens a segment that is still written to.
 func (f *walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	file, err := f.FS.OpenWriter(dir, name)
-	return f.wrap(file, err)
-}
-
-func (f *walFS) wrap(file types.WritableFile, err error) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -253,14 +251,13 @@ const (
 // end.
 type segmentFile struct {
 	types.WritableFile
-	raw       syscall.RawConn
-	late      *deferredSync
-	spaceWait *spaceWait
-	end       *atomic.Int64 // walFS.tailEnd
-	zeros     []byte        // zeroAheadBytes zeros; nil with NoSync
-	size      int64         // the preallocated size
-	filled    int64         // up to where the file was written, with entries or zeros
-	named     bool          // the file's name is durable: Sync is for data alone
+	fs     *walFS
+	name   string
+	raw    syscall.RawConn
+	end    atomic.Int64 // of the last complete append; lazySync reads it beside the writer
+	size   int64        // the preallocated size
+	filled int64        // up to where the file was written, with entries or zeros
+	named  bool         // the file's name is durable: Sync is for data alone
 }
 
 // newSegmentFile wraps a file that the log opened.
@@ -280,22 +277,25 @@ func (f *walFS) newSegmentFile(file types.WritableFile) (types.WritableFile, err
 	if err != nil {
 		return nil, err
 	}
-	return &segmentFile{WritableFile: file, raw: raw, late: f.late, spaceWait: f.spaceWait,
-		end: &f.tailEnd, zeros: f.zeros, size: info.Size()}, nil
+	return &segmentFile{WritableFile: file, fs: f, name: info.Name(), raw: raw, size: info.Size()}, nil
 }
 
 // WriteAt writes at the end of the log. It may have to wait for disk space: not every file system
 // preallocates, and an entry may be larger than a segment.
 func (f *segmentFile) WriteAt(b []byte, off int64) (n int, err error) {
-	err = f.spaceWait.await(func() error {
+	err = f.fs.spaceWait.await(func() error {
 		m, err := f.WritableFile.WriteAt(b[n:], off+int64(n))
 		n += m
 		return err
 	})
+	if err != nil {
+		return n, err
+	}
 	end := off + int64(n)
 	f.end.Store(end)
-	if err != nil || end <= f.filled {
-		return n, err
+	f.fs.tailEnd.Store(end)
+	if end <= f.filled {
+		return n, nil
 	}
 	f.filled = end
 	if len(b) <= zeroForBytes {
@@ -305,11 +305,11 @@ func (f *segmentFile) WriteAt(b []byte, off int64) (n int, err error) {
 }
 
 func (f *segmentFile) zeroAhead() error {
-	ahead := min(int64(len(f.zeros)), f.size-f.filled)
+	ahead := min(int64(len(f.fs.zeros)), f.size-f.filled)
 	if ahead <= 0 {
 		return nil
 	}
-	n, err := f.WritableFile.WriteAt(f.zeros[:ahead], f.filled)
+	n, err := f.WritableFile.WriteAt(f.fs.zeros[:ahead], f.filled)
 	f.filled += int64(n)
 	if IsDiskFull(err) {
 		return nil // the zeros are only an optimization
@@ -317,17 +317,27 @@ func (f *segmentFile) zeroAhead() error {
 	return err
 }
 
-// Sync makes what was written durable. The first call uses the inner file's Sync, which syncs the
-// directory of a new file too.
+// Sync makes what was written durable, now or by deferredSync.
 func (f *segmentFile) Sync() error {
-	if f.named {
-		if f.late.deferSync(f) {
-			return nil
-		}
-		return syncData(f)
+	if f.named && f.fs.late.deferSync(f) {
+		return nil
 	}
-	err := f.WritableFile.Sync()
-	f.named = err == nil
+	return f.syncNow()
+}
+
+// syncNow syncs the file and notes that. The first call uses the inner file's Sync, which syncs the
+// directory of a new file too.
+func (f *segmentFile) syncNow() (err error) {
+	end := f.end.Load()
+	if f.named {
+		err = syncData(f)
+	} else {
+		err = f.WritableFile.Sync()
+		f.named = err == nil
+	}
+	if err == nil {
+		f.fs.lastSync.note(f.name, end)
+	}
 	return err
 }
 

@@ -68,8 +68,8 @@ func (l *walLog) spaceNeeded(entries []*raft.Log) int64 {
 	return 0
 }
 
-// checkSpace returns the error of a full disk unless so many bytes can be allocated. It tries that
-// if the disk reports less, since root may use more than is reported.
+// checkSpace returns the error of a full disk if so many bytes do not fit. Root may use more than a
+// disk reports as free. So if that is too little, a file of that size is tried.
 func (l *walLog) checkSpace(bytes int64) error {
 	if s, err := spaceOf(l.dir); err != nil || bytes <= s.free {
 		return nil
