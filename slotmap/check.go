@@ -104,9 +104,8 @@ func checkEpochs(m *Map) error {
 }
 
 func checkSlots(m *Map) error {
-	for i := range uint16(SlotCount) {
-		s := m.slot(i)
-		switch {
+	for s, run := range m.slotRuns() {
+		switch i := run.Start; {
 		case s.owner != "" && m.Group(s.owner) == nil:
 			return fmt.Errorf("slot %d is owned by unknown group %s", i, s.owner)
 		case s.epoch > m.Fence || s.handoff > m.Fence:
