@@ -14,17 +14,19 @@
 .PHONY: up down build deps test lint race sim soak soak-steps soak-sim soak-stalls soak-real bench suite apps demo proof jepsen mutants
 # Without cgo, writes take less processor time: cmd/redoubt-server/sysmon_linux.go.
 export CGO_ENABLED ?= 0
+# For lint and tests too, or everything is compiled twice.
+export GOFLAGS := $(shell go env GOFLAGS) -trimpath
 # The usual faults, for nodes with the race detector, whose reports are alarms in their logs.
-raced = CGO_ENABLED=1 go build -trimpath -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20
+raced = CGO_ENABLED=1 go build -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20
 long = go test -v -count=1 -timeout 0
 simulate = SIM_SEED=$(or $(SIM_SEED),$$(date +%s)) SIM_HOURS=$(or $(HOURS),1) $(long)
 deps: ; ./scripts/deps.sh
-build: ; go build -trimpath -o bin/ ./cmd/...
+build: ; go build -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
 # jepsen/sim takes longest, so it is named first: the other packages run beside it.
 # The random schedules come last and alone: they take all processors, and other tests measure real time.
-test: build deps ; unset REDISCLI_AUTH && ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m ./jepsen/sim ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
+test: build deps ; unset REDISCLI_AUTH && ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m -skip 'TestRandomSchedules$$' ./jepsen/sim ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
 lint: ; ./scripts/lint.sh
 # These tests bound allocations, processor time or the stack, all of which the race detector inflates.
 measuring = TestViewAllocatesNothing|TestLargeValuesStayCheap|TestTrimmingBesideSlowGroups|TestStackIsBounded|TestMemory$$

@@ -235,9 +235,9 @@ func holdsNobodyUp(t *testing.T, f func()) {
 			if longest.Load() < int64(took)/2 {
 				short++
 			}
-		}
-		if short >= enough {
-			return
+			if short >= enough {
+				return
+			}
 		}
 	}
 	t.Error("others have to wait for as long as it takes")
