@@ -23,7 +23,7 @@ import (
 //  5. A leader that is not wanted itself hands over first.
 //
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
-// from after its election (upToDate).
+// from after its election (upToDate). A witness that leads only promotes: see promoteLearner.
 //
 // No node has two votes, as the witness and as a data member, or its loss could end a group of four
 // votes. So a witness goes to another node before its node becomes a data member (admin.Replicate),

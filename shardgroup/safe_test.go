@@ -67,12 +67,11 @@ func TestDurableIndexOfOthers(t *testing.T) {
 func TestSafeIndexWaitsForTheMapsMembers(t *testing.T) {
 	inBubble(t, "a", func(t *testing.T, g *trio) {
 		const size = 3 << 20
-		a, absent := g.members[0], slotmap.Node{ID: "b", Incarnation: "1"}
+		a := g.members[0]
 		g.writeLong("SET key", size)
 		g.compactAfterWrite(a)
 		g.fill(1)
-		w := g.placeWitness(slotmap.AddNode(absent, slotmap.Group{ID: "of b"}, nil, 0, 0),
-			slotmap.MoveNode(absent.ID, testGroup))
+		w := g.placeWitness("w", joinAlone("b"), slotmap.MoveNode("b", testGroup))
 		g.limitDisk(w, size*3/2)
 		g.until("the witness has a snapshot", func() bool { return w.replica.SnapshotIndex() > 0 })
 		if safe, keys := a.Machine().SafeIndex(), w.replica.SnapshotBytes(); safe > 0 || keys < size {

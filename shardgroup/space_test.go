@@ -232,7 +232,7 @@ func TestWritesReturnWithTheReplica(t *testing.T) {
 // addWitness gives a group of two a witness.
 func (g *trio) addWitness() *testMember {
 	g.t.Helper()
-	w := g.placeWitness()
+	w := g.placeWitness("w")
 	g.awaitVote(w)
 	return w
 }
@@ -245,17 +245,22 @@ func (g *trio) awaitVote(w *testMember) {
 
 // placeWitness is addWitness, but does not wait for the vote. It makes the given changes when the
 // node has joined, before it is named as the witness.
-func (g *trio) placeWitness(changes ...slotmap.Change) *testMember {
+func (g *trio) placeWitness(node slotmap.NodeID, changes ...slotmap.Change) *testMember {
 	g.t.Helper()
-	join := slotmap.AddNode(slotmap.Node{ID: "w", Incarnation: "1"}, slotmap.Group{ID: "of w"},
-		nil, 0, 0)
-	for _, c := range append(slices.Insert(changes, 0, join), slotmap.SetWitness(testGroup, "w")) {
+	changes = slices.Insert(changes, 0, joinAlone(node))
+	for _, c := range append(changes, slotmap.SetWitness(testGroup, node)) {
 		if _, err := g.Change(g.t.Context(), c); err != nil {
 			g.t.Fatal(err)
 		}
 	}
-	g.open("w", false)
+	g.open(string(node), false)
 	return g.members[len(g.members)-1]
+}
+
+// joinAlone adds a node with a group of its own.
+func joinAlone(node slotmap.NodeID) slotmap.Change {
+	return slotmap.AddNode(slotmap.Node{ID: node, Incarnation: "1"},
+		slotmap.Group{ID: slotmap.GroupID("of " + node)}, nil, 0, 0)
 }
 
 // writeLong runs a command whose last argument has so many bytes.
@@ -637,7 +642,7 @@ func TestWitnessIsSentNoKeysThatAllHave(t *testing.T) {
 func (g *trio) placeSmallWitness(room int) *testMember {
 	g.net.CutBoth("a", "w")
 	defer g.net.HealAll()
-	w := g.placeWitness()
+	w := g.placeWitness("w")
 	g.limitDisk(w, room)
 	member := w.replica
 	w.disk.SetFault(func(what, _ string) error {
@@ -766,9 +771,7 @@ func TestWitnessDoesNotWaitForADeadLearner(t *testing.T) {
 		a := g.members[0]
 		g.snapshotLongKey(a, size)
 		g.net.CutBoth("a", "w")
-		dead := slotmap.Node{ID: "c", Incarnation: "1"}
-		w := g.placeWitness(slotmap.AddNode(dead, slotmap.Group{ID: "of c"}, nil, 0, 0),
-			slotmap.MoveNode(dead.ID, testGroup))
+		w := g.placeWitness("w", joinAlone("c"), slotmap.MoveNode("c", testGroup))
 		g.limitDisk(w, size/2)
 		g.net.HealAll()
 		g.awaitVote(w)
@@ -832,7 +835,7 @@ func TestForgetDoesNotWaitForAWitnessWithoutRoom(t *testing.T) {
 			return persistence.UnlimitedRoom
 		}
 		g.room.Store(&left)
-		w := g.placeWitness(slotmap.SetLeaving("c"))
+		w := g.placeWitness("w", slotmap.SetLeaving("c"))
 		g.until("the replica is removed", func() bool {
 			_, found := a.replica.Configuration().Find("c:1")
 			return !found

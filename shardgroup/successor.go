@@ -21,7 +21,8 @@ import (
 //     runs on the leadership loop (leadTerm), so that no duty begins meanwhile.
 //   - One that has left its group, or whose disk is full, looks again at a later round of its
 //     duties if none is ready (transferIfReady).
-//   - A witness serves nobody either. It tries all in turn (leadAsWitness).
+//   - A witness serves nobody either. It tries all in turn (leadAsWitness). If only a learner
+//     answers, that gets a vote first (promoteLearner).
 
 const (
 	// successorInterval is how often a witness that leads looks for a data member to take over: no
@@ -344,6 +345,9 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 			to := g.bestSuccessor(slices.DeleteFunc(data, func(id string) bool {
 				return slices.Contains(tried, id)
 			})).id
+			if to == "" && tried == nil && g.promoteLearner(ctx, w.data, began) != nil {
+				g.pause(ctx, dutyInterval) // the reason may last
+			}
 			if to == "" {
 				tried = nil
 				continue
@@ -359,6 +363,38 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 			}
 		}
 	}
+}
+
+// promoteLearner is for a witness that has led since the given time, and hears no voting data
+// member: the witnesses are a majority by themselves. It promotes a learner that has the whole log.
+// If a learner needs keys that this witness lacks, it leaves that to another witness.
+//
+// data may be from a stale map. That is harmless here, since no server is added or removed.
+func (g *Group) promoteLearner(ctx context.Context, data []string, since time.Time) error {
+	peers := g.peersNow()
+	for _, id := range g.successors(data) {
+		switch {
+		case !peers[id].alive:
+		case peers[id].lag == 0:
+			return g.takeStep(ctx, step{stepPromote, id})
+		case g.replica.SnapshotBytes() == markerBytes && g.replica.NeedsSnapshot(id, since):
+			return g.transferToWitnessWithKeys(ctx)
+		}
+	}
+	return nil
+}
+
+// transferToWitnessWithKeys hands over to a witness that has a snapshot of keys, or the whole log.
+func (g *Group) transferToWitnessWithKeys(ctx context.Context) error {
+	for _, peer := range g.replica.Progress() {
+		if !peer.Voter || !slotmap.IsWitnessID(peer.ID) {
+			continue
+		}
+		if p := g.askPosition(ctx, peer.ID, replica.Entry{}); p != nil && p.Bytes != markerBytes {
+			return g.replica.Transfer(ctx, peer.ID)
+		}
+	}
+	return errNoSuccessor
 }
 
 // errLogTooShort makes a witness start again with an empty log: see lacksNeededLog.

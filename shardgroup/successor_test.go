@@ -16,15 +16,7 @@ func TestWitnessThatCannotCommitHandsOver(t *testing.T) {
 		g.addWitness()
 		g.leaveWitnessBehind(3 << 20)
 		g.net.CutBoth("v", "w")
-		join := slotmap.AddNode(slotmap.Node{ID: "v", Incarnation: "1"}, slotmap.Group{ID: "of v"},
-			nil, 0, 0)
-		for _, c := range []slotmap.Change{join, slotmap.SetWitness(testGroup, "v")} {
-			if _, err := g.Change(t.Context(), c); err != nil {
-				t.Fatal(err)
-			}
-		}
-		g.open("v", false)
-		v := g.members[3]
+		v := g.placeWitness("v")
 		g.net.Delay("a", "b", 20*time.Millisecond)
 		g.until("the new witness votes", func() bool { return v.replica.Configuration().Voters() == 4 })
 		g.net.Reset("a", "b") // the replica does not get that entry
@@ -38,4 +30,30 @@ func TestWitnessThatCannotCommitHandsOver(t *testing.T) {
 			t.Fatalf("%q, %v", out, err)
 		}
 	})
+}
+
+// The replica is forgotten and its replacement is down, so the master and two witnesses vote. Then
+// the master is lost. The replacement needs a snapshot of keys, which only the new witness has.
+func TestWitnessPromotesALearner(t *testing.T) {
+	for elected, other := range map[string]string{"v": "w", "w": "v"} {
+		t.Run(elected, func(t *testing.T) {
+			inBubble(t, "a b", func(t *testing.T, g *trio) {
+				a, w := g.members[0], g.addWitness()
+				g.fill(tickLagEntries)
+				g.until("there is a safe index", func() bool { return w.witness.safe.Load() > 0 })
+				g.compactAfterWrite(w)
+				g.compactAfterWrite(a)
+				g.placeWitness("v", joinAlone("c"), slotmap.MoveNode("c", testGroup),
+					slotmap.SetLeaving("b"))
+				g.until("the replica is out", func() bool { return a.replica.HasLeft("b:1") })
+				g.net.CutBoth("a", other)
+				g.writeLong("SET last", 1)
+				g.stop(a)
+				g.open("c", false)
+				if out, err := g.do("GET last"); out != "$1\r\nx\r\n" {
+					t.Fatalf("%q, %v", out, err)
+				}
+			})
+		})
+	}
 }
