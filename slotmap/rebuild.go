@@ -171,7 +171,10 @@ func (m *Map) LacksVersion(version uint64) bool {
 // map of the same cluster, has forgotten. The nodes of now must not adopt this map then. It is
 // false if now has a single node.
 func (m *Map) ByForgotten(now *Map) bool {
-	known := func(id NodeID) bool { // not one that has left them since, and joined now's side anew
+	// A forgotten node may have left m's side after the rebuild, and joined now's side again under
+	// its old id. It still counts as forgotten. So known requires that both maps list the node, or
+	// that m has removed the same incarnation that now lists.
+	known := func(id NodeID) bool {
 		n := now.Node(id)
 		return n != nil && (m.Node(id) != nil || m.hasEnded(n))
 	}

@@ -78,6 +78,16 @@ func (c Configuration) Voters() int {
 	return n
 }
 
+// VoterIDs lists the servers that vote.
+func (c Configuration) VoterIDs() (ids []string) {
+	for _, s := range c.Servers {
+		if s.Voter {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
+}
+
 // union returns the servers of both configurations. other may be nil.
 func (c Configuration) union(other *Configuration) Configuration {
 	if other == nil {

@@ -381,13 +381,8 @@ func (ms *membership) metaMajorityAnswers(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration,
 ) bool {
 	answers, _ := ms.askMetaStates(ctx, m)
-	alive := 1
-	for _, s := range c.Servers {
-		if s.Voter && answers[s.ID] != nil {
-			alive++
-		}
-	}
-	return 2*alive > c.Voters()
+	answers[ms.identity.record().serverID()] = new(metaState)
+	return majorityAnswered(c.VoterIDs(), answers)
 }
 
 // mayHaveTwoVoters reports whether the metadata group has two voters, or may have by now: the

@@ -167,11 +167,7 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 	}
 	last := member.Replica().Last()
 	l.Term, l.Index = last.Term, last.Index
-	for _, s := range member.Replica().Configuration().Servers {
-		if s.Voter {
-			l.Voters = append(l.Voters, s.ID)
-		}
-	}
+	l.Voters = member.Replica().Configuration().VoterIDs()
 	var err, err2 error
 	if latest != nil {
 		l.Map, err = latest.MarshalJSON()
@@ -215,16 +211,21 @@ func bestAnswers(answers map[string]*metaState) (last, newest *metaState, err er
 			newest = a
 		}
 	}
-	alive := 0
-	for _, id := range last.Voters {
-		if answers[id] != nil {
-			alive++
-		}
-	}
-	if 2*alive > len(last.Voters) {
+	if majorityAnswered(last.Voters, answers) {
 		return nil, nil, errMetaHasMajority
 	}
 	return last, newest, nil
+}
+
+// majorityAnswered reports whether more than half of the voters have an answer.
+func majorityAnswered(voters []string, answers map[string]*metaState) bool {
+	answered := 0
+	for _, id := range voters {
+		if answers[id] != nil {
+			answered++
+		}
+	}
+	return 2*answered > len(voters)
 }
 
 // newestMaps fetches the map after the latest log, and the newest that is known to be committed.
@@ -379,8 +380,9 @@ func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 // errEmptied is returned for a node that has come back without its data, and so has no map.
 var errEmptied = errors.New("the node has lost its data")
 
-// askMetaState asks one node for its metaState. If either of the two does not know the other's
-// incarnation it is asked by address: it is alive, and may know a leader. Each call has timeout.
+// askMetaState asks n for its metaState. The call is refused if one of the two nodes does not know
+// the other's incarnation. But n is alive then, and may know a leader, so a second call goes to its
+// address. Each of the calls may take as long as timeout.
 func (ms *membership) askMetaState(
 	ctx context.Context, n *slotmap.Node, r stateRequest, timeout time.Duration,
 ) (*metaState, error) {

@@ -134,11 +134,7 @@ func (n *Node) Applied(l Leadership) (a Applied, ok bool) {
 			continue
 		}
 		a := Applied{Index: g.Replica().AppliedIndex(), Store: l.Store(g.Witness())}
-		for _, s := range g.Replica().Configuration().Servers {
-			if s.Voter {
-				a.Voters = append(a.Voters, s.ID)
-			}
-		}
+		a.Voters = g.Replica().Configuration().VoterIDs()
 		if term, leads := g.Replica().LeadingTerm(); leads && term == l.Term {
 			return a, true
 		}
