@@ -418,3 +418,37 @@ func TestResetDuringAMetadataElection(t *testing.T) {
 		do(t, c, leader, "CLUSTER", "BUMPEPOCH")
 	}, "--cluster-node-timeout", "30000")
 }
+
+// An idle master has lost its replica's vote, and is down while its witness's node is reset. The
+// witness has no write to keep, but the master cannot be elected without it.
+func TestResetOfAWitnessWhoseMasterNeedsIt(t *testing.T) {
+	const master, replica, key = 0, 4, "b"
+	for name, loseReplica := range map[string]func(*testing.T, *Cluster){
+		"dead": func(t *testing.T, c *Cluster) { killUntilFailed(t, c, replica) },
+		"forgotten": func(t *testing.T, c *Cluster) {
+			n, id, group := NewNemesis(c, &Schedule{}), c.Node(replica).Self(), groupOf(c, master)
+			witness := c.witnessOf(master, group)
+			c.Net.Delay(c.Name(witness), c.Name(master), 100*time.Millisecond)
+			n.command(master, "CLUSTER", "FORGET", string(id))
+			await(t, "the replica is removed", func() bool { return !c.counts(witness, group, id) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 5, 4, func(t *testing.T, c *Cluster) {
+				witness := c.witnessOf(master, groupOf(c, master))
+				for range 70 { // enough for a new safe index
+					do(t, c, master, "SET", key, "1")
+				}
+				time.Sleep(3 * time.Second) // the witness learns that the replica has them all
+				loseReplica(t, c)
+				c.Kill(master)
+				refused(t, c, witness, "this node's vote", "CLUSTER", "RESET")
+				back(t, c, master)
+				if got := do(t, c, c.masterSoon(key), "GET", key); got != "1" {
+					t.Errorf("the key is %q", got)
+				}
+				await(t, "the witness leaves", func() bool { return len(c.Node(witness).Map().Nodes()) == 1 })
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
+}

@@ -333,8 +333,26 @@ func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 		}
 		// A group that ends needs no writes, unless a rebuilt map has missed that it has slots.
 		mayServe := ms.goesOn(g) || ms.topology.Map().MetaGroup() != 0
-		return mayServe && g.MayHaveWrites() && ms.dataMemberAbsent(ctx, g)
+		needed := g.MayHaveWrites() || ms.majorityNeedsWitness(g)
+		return mayServe && needed && ms.dataMemberAbsent(ctx, g)
 	})
+}
+
+// majorityNeedsWitness reports whether g is a witness in a group with slots, whose other voters may
+// never form a majority: too many of them have failed, are leaving, or are gone.
+func (ms *membership) majorityNeedsWitness(g *shardgroup.Group) bool {
+	m, voters := ms.topology.Map(), g.Replica().Configuration().VoterIDs()
+	if !g.Witness() || !hasOrGetsSlots(m, g.ID()) ||
+		!slices.Contains(voters, ms.groups.serverID(memberKeyOf(g))) {
+		return false
+	}
+	others := 0
+	for _, id := range voters {
+		if n := m.ByServerID(id); n != nil && n.ID != ms.topology.Self() && !n.Failed && !n.Leaving {
+			others++
+		}
+	}
+	return 2*others <= len(voters)
 }
 
 // goesOn reports whether a group has neither ended nor is about to: only then it removes members.
@@ -415,7 +433,7 @@ func (ms *membership) mayBeMarkedLeaving(me *slotmap.Node, member *metaraft.Memb
 }
 
 // dataMemberAbsent reports whether a data member of a group does not answer and may come back. Then
-// it may need writes that only this witness has.
+// it may need this witness's writes or vote.
 func (ms *membership) dataMemberAbsent(ctx context.Context, g *shardgroup.Group) bool {
 	m := ms.topology.Map()
 	if m.Group(g.ID()) == nil || ms.groups.isRemoved(ctx, g) {
