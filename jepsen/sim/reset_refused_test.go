@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -451,4 +452,30 @@ func TestResetOfAWitnessWhoseMasterNeedsIt(t *testing.T) {
 			}, "--cluster-require-full-coverage", "no")
 		})
 	}
+}
+
+// A master without keys is reset while its replica is silent, but not marked as failed yet. It
+// acknowledges a write while RESET waits for the replica's answer.
+func TestResetOfAMasterThatGetsAKeyLate(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		const key = "b"
+		master, replica := 0, 3
+		// A metadata voter would be refused anyway. After a moment only one of the two votes.
+		time.Sleep(5 * time.Second)
+		if slices.Contains(c.Node(master).MetaVoters(), c.Node(master).Self()) {
+			master, replica = replica, master
+			do(t, c, master, "CLUSTER", "FAILOVER")
+			time.Sleep(time.Second)
+		}
+		c.Isolate(replica)
+		var operator sync.WaitGroup
+		defer operator.Wait()
+		operator.Go(func() { refused(t, c, master, "keys", "CLUSTER", "RESET") })
+		time.Sleep(5 * time.Second)
+		do(t, c, master, "SET", key, "1")
+		operator.Wait()
+		if got := do(t, c, master, "GET", key); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-node-timeout", "15000")
 }

@@ -221,6 +221,7 @@ func (ms *membership) leaveInOrder(
 	if ms.isOnlyCopy(ctx, now) || g != now && ms.isOnlyCopy(ctx, g) {
 		return ErrOnlyCopy
 	}
+	wasMaster := now != nil && now.Leading()
 	// A node that is out of the map by now begins anew in any case, so a refusal would be untrue.
 	needed := ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx)
 	if me := ms.topology.Map().Node(ms.topology.Self()); needed && me != nil {
@@ -228,6 +229,9 @@ func (ms *membership) leaveInOrder(
 			return ErrNotLeaving
 		}
 		return ErrVoteNeeded
+	}
+	if wasMaster && ms.isOnlyCopy(ctx, now) { // it took writes while it waited for silent nodes
+		return ErrOnlyCopy
 	}
 	if ctx.Err() != nil { // no question was sent, so the others' silence proves nothing
 		return errResetCancelled
