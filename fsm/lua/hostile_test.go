@@ -567,6 +567,7 @@ func TestCompilingIsBounded(t *testing.T) {
 		"choices":   nested("x", " and x"),
 		"variables": functions.String() + strings.Repeat("x() ", 200_000),
 		"constants": constants.String() + strings.Repeat("f(15999) ", 80_000),
+		"subnormal": "return ((((x" + strings.Repeat(strings.Repeat("+5e-324", 499)+")", 4),
 	} {
 		start := time.Now()
 		err := h.engine.Compile([]byte(source))

@@ -141,9 +141,10 @@ func (p *parser) folded(sum int) {
 	p.spend(p.sum * steps)
 }
 
-// number makes a constant that gopher-lua reads as exactly f.
+// number makes a constant that gopher-lua reads as exactly f. It is hexadecimal: the compiler reads
+// it again at each operation of a sum, and a decimal such as 5e-324 takes a hundred times as long.
 func (p *parser) number(f float64, site int) ast.Expr {
-	n := at(&ast.NumberExpr{Value: strconv.FormatFloat(f, 'g', -1, 64)}, site)
+	n := at(&ast.NumberExpr{Value: strconv.FormatFloat(f, 'x', -1, 64)}, site)
 	p.constant("\x00" + n.Value)
 	return n
 }
