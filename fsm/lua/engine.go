@@ -213,6 +213,9 @@ type flags struct{ declared, noWrites, noCluster, allowOOM, crossSlots bool }
 // shebang begins the optional first line that declares flags.
 const shebang = "#!"
 
+// maxShebangBytes bounds that line in a script. It is split into words again at each call.
+const maxShebangBytes = 1024
+
 // set sets a flag by its name, and reports whether the name is known.
 func (f *flags) set(name string) bool {
 	f.noWrites = f.noWrites || name == "no-writes"
@@ -234,11 +237,11 @@ func readFlags(script string) (f flags, source string, err error) {
 		return f, script, nil
 	}
 	line, _, found := strings.Cut(script, "\n")
-	words := strings.Fields(line)
-	switch {
-	case !found:
+	if !found || len(line) > maxShebangBytes {
 		return f, "", replyError("ERR Invalid script shebang")
-	case words[0] != "#!lua":
+	}
+	words := strings.Fields(line)
+	if words[0] != "#!lua" {
 		return f, "", replyError("ERR Unexpected engine in script shebang: " + words[0])
 	}
 	f.declared = true

@@ -36,6 +36,8 @@ const (
 	errNotLoading  = "redis.register_function can only be called on FUNCTION LOAD command"
 )
 
+var errLibraryTooLarge = fmt.Errorf("ERR "+slotmap.LibrariesTooLargeF, slotmap.MaxLibraryBytes)
+
 // library is a compiled library of functions.
 type library struct {
 	slotmap.Library
@@ -66,6 +68,9 @@ func (e *Engine) library(code string) (*library, error) {
 
 // read compiles a library and lets it register its functions.
 func (e *Engine) read(code string) (l *library, err error) {
+	if len(code) > slotmap.MaxLibraryBytes { // first: the words of its head take many times as much
+		return nil, errLibraryTooLarge
+	}
 	name, source, err := libraryHead(code)
 	if err != nil {
 		return nil, err
@@ -83,7 +88,7 @@ func (e *Engine) read(code string) (l *library, err error) {
 	case len(l.Functions) == 0:
 		return nil, replyError("ERR No functions registered")
 	case l.Size() > slotmap.MaxLibraryBytes:
-		return nil, fmt.Errorf("ERR "+slotmap.LibrariesTooLargeF, slotmap.MaxLibraryBytes)
+		return nil, errLibraryTooLarge
 	}
 	for i, f := range l.Functions { // a result of string.sub keeps the whole string alive
 		l.Functions[i].Name = strings.Clone(f.Name)

@@ -396,6 +396,24 @@ func TestLongArgumentsAreNotCopied(t *testing.T) {
 	}
 }
 
+// The words of a long first line would take many times its size.
+func TestLongShebangIsNotTakenApart(t *testing.T) {
+	e, code := newHost(t).engine, []byte("#!lua"+strings.Repeat(" a", 3<<20)+"\nreturn 1")
+	for name, refuses := range map[string]func() bool{
+		"script":  func() bool { return e.Compile(code) != nil },
+		"flags":   func() bool { return !e.ReadOnly(code) },
+		"library": func() bool { _, err := e.Load(code); return err != nil },
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		refused := refuses()
+		runtime.ReadMemStats(&after)
+		if used := int(after.TotalAlloc - before.TotalAlloc); !refused || used > 2*len(code) {
+			t.Errorf("%s: %d MB, refused: %t", name, used>>20, refused)
+		}
+	}
+}
+
 // TestForgedErrorIsNotTakenApart: a script can raise a long text that looks like gopher-lua's.
 func TestForgedErrorIsNotTakenApart(t *testing.T) {
 	const budget = 16 << 20
