@@ -114,9 +114,9 @@ F = function()
   elseif thread < 100 then assert(pcall(begin))
   elseif thread < tonumber(ARGV[1]) then coroutine.wrap(begin)()
   else
-    loadstring('return ' .. ('('):rep(197) .. 'x' .. (('.a'):rep(500) .. ('<x'):rep(500) .. ')')
-      :rep(197))
-    error('bottom')
+    local _, why = loadstring('return ' .. ('('):rep(197) .. 'x' ..
+      (('.a'):rep(500) .. ('%%x'):rep(500) .. ')'):rep(197))
+    error(why) -- too complex only once it is compiled
   end
 end
 mt.__index, mt.__lt = F, F
@@ -128,8 +128,8 @@ begin()`
 		{2, "table.sort({1, 2}, F)", "200", "C stack overflow"},
 		{2, "string.gsub('x', 'x', F)", "200", "C stack overflow"},
 		{2, "string.gsub('x', 'x', o)", "200", "C stack overflow"},
-		{1, "local _ = o.x", "200", "bottom"},
-		{1, "local _ = o <= o", "200", "bottom"},
+		{1, "local _ = o.x", "200", "too complex"},
+		{1, "local _ = o <= o", "200", "too complex"},
 		{1, "F()", "201", "C stack overflow"},
 	} {
 		t.Run(tc.statement, func(t *testing.T) {
