@@ -112,6 +112,9 @@ func (p *parser) combine(op string, left, right ast.Expr, sum int) ast.Expr {
 			}
 			left = p.opaque(l)
 		}
+		if isConstant(left) || isConstant(right) {
+			sum += numberCost
+		}
 		p.folded(sum)
 		return at(&ast.ArithmeticOpExpr{Operator: op, Lhs: left, Rhs: right}, site)
 	}
@@ -132,6 +135,9 @@ func fold(op string, a, b float64) float64 {
 	}
 	return 0
 }
+
+// numberCost is how many operations a number in a sum counts as: each search reads its text.
+const numberCost = 6
 
 // folded charges the cost of an operation whose operands contain p.sum and sum operations. At each
 // operation gopher-lua's compiler searches the whole subtree for constants.

@@ -142,6 +142,7 @@ type parser struct {
 	functions int // so far
 	breaks    int // likewise
 	branches  int // the elseifs of all open ifs: each is a scope for the compiler
+	targets   int // of all open assignments: manyStores makes up to two variables of each
 }
 
 // function is what the parser knows of a function it is in.
@@ -298,7 +299,7 @@ func (p *parser) spend(steps int) {
 
 // resolve tells how a name is reached from the function that is being read.
 func (p *parser) resolve(name string) string {
-	p.spend(p.branches)
+	p.spend(p.branches + 2*p.targets)
 	kind := "local"
 	for f := p.fn; f != nil; f = f.parent {
 		p.spend(1 + len(f.locals))

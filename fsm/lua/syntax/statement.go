@@ -278,7 +278,10 @@ func (p *parser) expressionStatement(line int) ast.Stmt {
 		}
 	}
 	p.expect("=")
-	return p.assignment(targets, p.expressions(), line)
+	p.targets += len(targets)
+	values := p.expressions()
+	p.targets -= len(targets)
+	return p.assignment(targets, values, line)
 }
 
 // mustBeTarget fails unless e can be assigned to.

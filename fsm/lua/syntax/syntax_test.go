@@ -101,6 +101,29 @@ func TestWorkOfLoops(t *testing.T) {
 	}
 }
 
+// The parts of an assignment's targets become variables, which the compiler passes for each name
+// in its values.
+func TestWorkOfTargets(t *testing.T) {
+	open := strings.Repeat("t[k], ", maxTargets-1) + "t[k] = function() "
+	names := strings.Repeat("x() ", 15_000)
+	if _, err := Parse(strings.Repeat(open, 90)+names+strings.Repeat("end ", 90), "=x"); err == nil {
+		t.Error("nested ones are accepted")
+	}
+	if _, err := Parse(strings.Repeat(open+"end ", 90)+names, "=x"); err != nil {
+		t.Errorf("one after the other: %v", err)
+	}
+}
+
+// The compiler reads the numbers of a sum again at each of its operations.
+func TestWorkOfNumbersInSums(t *testing.T) {
+	for term, refused := range map[string]bool{"+x*x": false, "+x*2": true, "+2*x": true} {
+		source := strings.Repeat("f(x"+strings.Repeat(term, 499)+") ", 40)
+		if _, err := Parse(source, "=x"); (err != nil) != refused {
+			t.Errorf("%s: %v", term, err)
+		}
+	}
+}
+
 // The places in a chunk name their operands.
 func TestSites(t *testing.T) {
 	chunk, err := Parse("local a\nlocal function f()\n  return a.b.c(g)\nend", "=x")
