@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -22,6 +23,7 @@ type Writer struct {
 
 	budget   Budget // nil: none
 	reserved int    // bytes of buf that it knows of
+	checkAt  int    // below this length of buf neither the limit nor the budget can refuse
 }
 
 // SetProto chooses the protocol version of what is written from now on: 3 is
@@ -47,20 +49,12 @@ func (w *Writer) Muted() bool { return w.mute }
 // dropped, whatever becomes of those bytes, and Overflowed reports it: a reply is missing, so the
 // client must not get any more. The reply that is being written then is cut at an element. 0 is no
 // limit.
-func (w *Writer) SetLimit(n int) { w.limit = n }
+func (w *Writer) SetLimit(n int) { w.limit, w.checkAt = n, min(n, budgetStep) }
 
 // Overflowed reports whether something was dropped because of the limit or the budget.
 func (w *Writer) Overflowed() bool { return w.over }
 
-// full reports whether nothing may be appended. With limit 0, uint(limit-1) exceeds any length.
-func (w *Writer) full() bool {
-	return w.mute || uint(len(w.buf)) > uint(w.limit-1) && w.overflow()
-}
-
-func (w *Writer) overflow() bool {
-	w.mute, w.over = true, true
-	return true
-}
+func (w *Writer) overflow() { w.mute, w.over = true, true }
 
 // A Budget bounds what several Writers hold together. They reserve from it as they grow
 // long; its owner knows when to give back. Any goroutine may call it.
@@ -75,18 +69,27 @@ const budgetStep = 256 << 10
 // SetBudget makes the Writer overflow, as at its limit, when b has no room.
 func (w *Writer) SetBudget(b Budget) { w.budget = b }
 
-// reserve gets room for a string of n bytes, or overflows and returns false.
-func (w *Writer) reserve(n int) bool {
-	more := len(w.buf) + n - w.reserved
-	return more <= budgetStep || w.askBudget(more)
+// fits reports whether an element may be appended. All methods ask here. n is the length of the
+// element's text; 0 will do for a short one.
+func (w *Writer) fits(n int) bool {
+	return !w.mute && (len(w.buf)+n < w.checkAt || w.check(n))
 }
 
-func (w *Writer) askBudget(more int) bool {
-	if w.budget != nil && !w.budget.Reserve(more) {
+// check is the slow part of fits: it overflows at the limit, or if the budget has no room.
+func (w *Writer) check(n int) bool {
+	limit := cmp.Or(w.limit, math.MaxInt)
+	if len(w.buf) >= limit {
 		w.overflow()
 		return false
 	}
-	w.reserved += more
+	if more := len(w.buf) + n - w.reserved; more > budgetStep {
+		if w.budget != nil && !w.budget.Reserve(more) {
+			w.overflow()
+			return false
+		}
+		w.reserved += more
+	}
+	w.checkAt = min(w.reserved+budgetStep, limit)
 	return true
 }
 
@@ -102,28 +105,25 @@ func (w *Writer) Len() int { return len(w.buf) }
 func (w *Writer) Truncate(n int) { w.buf = w.buf[:n] }
 
 // Reset drops everything written and keeps the buffer and the protocol.
-func (w *Writer) Reset() { w.buf, w.reserved = w.buf[:0], 0 }
+func (w *Writer) Reset() {
+	w.buf = w.buf[:0]
+	w.reserved, w.checkAt = 0, min(w.checkAt, budgetStep)
+}
 
 // Detach hands the buffer over to the caller and leaves the Writer empty, so that the buffer can be
 // sent while new replies are being written. A buffer that is no longer needed may be given back as
 // the argument.
 func (w *Writer) Detach(next []byte) []byte {
 	b := w.buf
-	w.buf, w.reserved = next[:0], 0
+	w.buf = next
+	w.Reset()
 	return b
 }
 
 // Raw appends b as it is. It must be whole protocol elements.
 func (w *Writer) Raw(b []byte) {
-	if !w.full() {
+	if w.fits(len(b)) {
 		w.buf = AppendLong(w.buf, b)
-	}
-}
-
-// Repeat appends again what was written between two values of Len. Unlike Raw it asks the budget.
-func (w *Writer) Repeat(from, to int) {
-	if !w.full() && w.reserve(to-from) {
-		w.Raw(w.buf[from:to])
 	}
 }
 
@@ -132,16 +132,22 @@ func (w *Writer) Fresh() *Writer {
 	return &Writer{resp3: w.resp3, limit: w.limit, budget: w.budget}
 }
 
-// Append appends the content of o. If o has overflowed, w overflows too.
+// Append appends the content of o, and takes over what o has reserved from their budget. If o has
+// overflowed, w overflows too.
 func (w *Writer) Append(o *Writer) {
 	w.errors += o.errors
+	w.reserved += o.reserved
 	if w.Raw(o.buf); o.over {
 		w.overflow()
 	}
 }
 
 // OK writes the simple string OK.
-func (w *Writer) OK() { w.rawString("+OK\r\n") }
+func (w *Writer) OK() {
+	if w.fits(0) {
+		w.buf = append(w.buf, "+OK\r\n"...)
+	}
+}
 
 // SimpleString writes s as a status reply. CR and LF become spaces.
 func (w *Writer) SimpleString(s string) { w.line('+', s) }
@@ -158,7 +164,7 @@ func (w *Writer) Errors() int { return w.errors }
 
 // Errorf is Error with a format.
 func (w *Writer) Errorf(format string, a ...any) {
-	if !w.full() {
+	if w.fits(0) {
 		w.Error(fmt.Sprintf(format, a...))
 	}
 }
@@ -168,7 +174,7 @@ func (w *Writer) Int(n int64) { w.header(':', n) }
 
 // Bulk writes b as a bulk string; nil is the empty string, not null.
 func (w *Writer) Bulk(b []byte) {
-	if w.full() || !w.reserve(len(b)) {
+	if !w.fits(len(b)) {
 		return
 	}
 	long := len(w.buf)+len(b) >= longBytes
@@ -184,7 +190,7 @@ func (w *Writer) Bulk(b []byte) {
 
 // BulkString writes s as a bulk string.
 func (w *Writer) BulkString(s string) {
-	if w.full() || !w.reserve(len(s)) {
+	if !w.fits(len(s)) {
 		return
 	}
 	w.appendHeader('$', int64(len(s)))
@@ -220,27 +226,23 @@ func (w *Writer) Bool(b bool) {
 
 // either writes two where the client speaks RESP2, three where RESP3.
 func (w *Writer) either(two, three string) {
-	if w.resp3 {
-		w.rawString(three)
-	} else {
-		w.rawString(two)
-	}
-}
-
-func (w *Writer) rawString(s string) {
-	if !w.full() {
-		w.buf = append(w.buf, s...)
+	switch {
+	case !w.fits(0):
+	case w.resp3:
+		w.buf = append(w.buf, three...)
+	default:
+		w.buf = append(w.buf, two...)
 	}
 }
 
 // header writes a type byte, a number and the line's end.
 func (w *Writer) header(kind byte, n int64) {
-	if !w.full() && w.reserve(0) {
+	if w.fits(0) {
 		w.appendHeader(kind, n)
 	}
 }
 
-// appendHeader is header without the check for mute and the limit.
+// appendHeader is header for a caller that has asked fits.
 func (w *Writer) appendHeader(kind byte, n int64) {
 	if 0 <= n && n <= 9 {
 		w.buf = append(w.buf, kind, byte('0'+n), '\r', '\n')
@@ -252,7 +254,7 @@ func (w *Writer) appendHeader(kind byte, n int64) {
 
 // line writes a type byte, s with its line breaks made spaces, and the line's end.
 func (w *Writer) line(kind byte, s string) {
-	if w.full() || !w.reserve(len(s)) {
+	if !w.fits(len(s)) {
 		return
 	}
 	start := len(w.buf) + 1
@@ -272,7 +274,7 @@ const doubleDigits = 17
 // those of Redis 7.0, which prints 17 significant ones (0.1 is
 // 0.10000000000000001), and inf, -inf, nan.
 func (w *Writer) Double(f float64) {
-	if w.full() {
+	if !w.fits(0) {
 		return
 	}
 	if w.resp3 {
@@ -289,7 +291,7 @@ func (w *Writer) DoubleText(text []byte) {
 		w.Bulk(text)
 		return
 	}
-	if !w.full() {
+	if w.fits(len(text)) {
 		w.buf = append(append(append(w.buf, ','), text...), '\r', '\n')
 	}
 }
@@ -320,7 +322,7 @@ func (w *Writer) Verbatim(format, s string) {
 	if len(format) != 3 {
 		panic("resp: a verbatim string's format has three letters: " + format)
 	}
-	if w.full() || !w.reserve(len(s)) {
+	if !w.fits(len(s)) {
 		return
 	}
 	w.appendHeader('=', int64(len(format)+1+len(s)))
@@ -363,7 +365,7 @@ func (w *Writer) InsertMap(at, pairs int) {
 
 // insert writes a header at the end, then moves it to its place.
 func (w *Writer) insert(at int, kind byte, n int64) {
-	if w.full() {
+	if !w.fits(0) {
 		return
 	}
 	end := len(w.buf)

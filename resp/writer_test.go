@@ -298,6 +298,11 @@ func TestLongRepliesAskTheBudget(t *testing.T) {
 		"verbatim": func(w *Writer) { w.Verbatim("txt", "text") },
 		"status":   func(w *Writer) { w.SimpleString("text") },
 		"integer":  func(w *Writer) { w.Int(1234) },
+		"null":     (*Writer).Null,
+		"ok":       (*Writer).OK,
+		"double":   func(w *Writer) { w.Double(1) },
+		"digits":   func(w *Writer) { w.DoubleText([]byte("1.5")) },
+		"raw":      func(w *Writer) { w.Raw([]byte(",1\r\n")) },
 	} {
 		var w Writer
 		w.SetProto(3)
@@ -307,6 +312,36 @@ func TestLongRepliesAskTheBudget(t *testing.T) {
 		}
 		if !w.Overflowed() || w.Len() < budgetStep/2 || w.Len() > 2*budgetStep {
 			t.Errorf("%s: %d bytes, overflowed: %v", name, w.Len(), w.Overflowed())
+		}
+	}
+}
+
+// counted is a Budget that grants everything.
+type counted struct{ bytes int }
+
+func (c *counted) Reserve(n int) bool {
+	c.bytes += n
+	return true
+}
+
+// A reply that is made aside, or moved, is reserved once. After it was sent the next one asks anew.
+func TestRepliesAreReservedOnce(t *testing.T) {
+	var w Writer
+	value := make([]byte, 2*budgetStep)
+	for _, send := range []func(){w.Reset, func() { w.Detach(nil) }} {
+		var budget counted
+		w.SetBudget(&budget)
+		aside := w.Fresh()
+		aside.Bulk(value)
+		w.Append(aside)
+		w.Truncate(0)
+		w.Raw(aside.Bytes())
+		w.Int(1)
+		send()
+		w.Bulk(value)
+		send()
+		if budget.bytes != 2*len(value) {
+			t.Errorf("%d bytes were reserved for two replies of %d", budget.bytes, len(value))
 		}
 	}
 }

@@ -177,11 +177,7 @@ func writeDegrees(c *Ctx, f float64) {
 	if string(text) == "-0" {
 		text = text[1:]
 	}
-	if c.W.Proto() == 3 {
-		c.W.Raw(slices.Concat([]byte(","), text, []byte("\r\n")))
-	} else {
-		c.W.Bulk(text)
-	}
+	c.W.DoubleText(text)
 }
 
 func runGeohash(c *Ctx) {

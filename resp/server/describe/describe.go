@@ -287,7 +287,7 @@ func docs(t *command.Table, args [][]byte, w *resp.Writer) {
 	written := map[*command.Spec][2]int{}
 	for _, spec := range specs {
 		if at, again := written[spec]; again { // a client may repeat a name a million times
-			w.Repeat(at[0], at[1])
+			w.Raw(w.Bytes()[at[0]:at[1]])
 			continue
 		}
 		from := w.Len()
