@@ -46,9 +46,11 @@ func aclCommands() []front {
 	dryRun := sub("dryrun", -4, command.Admin, "7.0.0", "Tells whether a user may run a command",
 		"O(1).", aclDryRun)
 	dryRun.secret = func(_ [][]byte, i int) bool { return i >= 4 } // the command may be AUTH
+	cat := sub("cat", -2, 0, "6.0.0", "Lists the categories of commands, or the commands of one",
+		"O(1)", aclCat)
+	cat.computes = true
 	return family(container,
-		sub("cat", -2, 0, "6.0.0", "Lists the categories of commands, or the commands of one",
-			"O(1)", aclCat),
+		cat,
 		sub("deluser", -3, command.Admin, "6.0.0", "Deletes users and closes their connections",
 			"O(N) for N users", aclDelUser),
 		dryRun,

@@ -86,7 +86,11 @@ func (f *front) serve(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	if f.wait != nil {
 		f.wait(s, c)
 	}
-	if f.computes && s.computing.Take(c.ctx, nil) {
+	if f.computes {
+		if !s.computing.Take(c.ctx, nil) {
+			w.Error(errKilled)
+			return
+		}
 		defer s.computing.Free()
 	}
 	s.guard(f.spec, w, func() { f.run(s, c, args, w) })

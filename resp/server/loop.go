@@ -427,21 +427,36 @@ func (c *Conn) endsTurn() bool {
 
 // takeProcessor waits for a processor, if the connection has a goroutine and no processor yet.
 func (c *Conn) takeProcessor() {
-	if c.loop.socket != nil || c.computes {
+	if c.loop.socket != nil || c.holds != nil {
 		return
 	}
 	class := processors.First
 	if c.direct >= maxFirst {
 		class = processors.Later
 	}
-	c.processor, c.computes = c.srv.rounds.Take(c.ctx, class)
+	if taken, ok := c.srv.rounds.Take(c.ctx, class); ok {
+		c.processor, c.holds = taken, &c.srv.rounds
+	}
+}
+
+// pace is called before EXEC prepares a command, or runs one of the frontend. A long transaction
+// queues for a processor at intervals, even if its client was killed. It keeps that while a command
+// blocks, so it must not be one of Server.rounds.
+func (c *Conn) pace() {
+	if c.steps++; c.steps%maxDirect != 0 {
+		return
+	}
+	c.freeProcessor()
+	if taken, ok := c.srv.executing.Take(c.srv.ctx, processors.First); ok {
+		c.processor, c.holds = taken, &c.srv.executing
+	}
 }
 
 // freeProcessor is called before the connection waits for anything.
 func (c *Conn) freeProcessor() {
-	if c.computes {
-		c.computes = false
-		c.srv.rounds.Free(c.processor)
+	if c.holds != nil {
+		c.holds.Free(c.processor)
+		c.holds = nil
 	}
 }
 

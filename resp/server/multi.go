@@ -272,7 +272,12 @@ func execMulti(c *Conn, q *call) {
 	c.tx.end()
 	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
-	op.Queue = tx.ops()
+	c.steps = 0
+	defer c.freeProcessor()
+	if op.Queue = tx.ops(); op.Queue == nil {
+		c.fail(errKilled)
+		return
+	}
 	several := func(op fsm.Op) bool { return op.Slot == fsm.ManySlots }
 	if tx.cross || slices.ContainsFunc(op.Queue, several) {
 		// ManySlots checks only the gates of the ops' keys, which may not include tx.slot.
@@ -360,11 +365,15 @@ func places(ops []fsm.Op) (own []*fsm.Place) {
 }
 
 // ops turns queued commands into ops. Frontend commands run after the transaction: they could block
-// or change the connection.
+// or change the connection. It returns nil if the client is dismissed meanwhile: scripts may take
+// minutes to compile.
 func (tx *transaction) ops() []fsm.Op {
 	c := tx.c
 	ops, database := make([]fsm.Op, len(tx.queue)), c.session.database
 	for i := range tx.queue {
+		if c.pace(); c.dismissed() {
+			return nil
+		}
 		q := &tx.queue[i]
 		if tx.write && q.front != nil && q.front.reads != nil {
 			q.write = true // its flags count when it runs: a function may yet be replaced

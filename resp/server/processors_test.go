@@ -1,0 +1,74 @@
+package server
+
+import (
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redoubtdb/redoubt/resp/processors"
+)
+
+// Commands that compute wait for a processor. If their clients are killed they do not all run at
+// once.
+func TestKilledClientsComputeNothing(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		for range max(runtime.GOMAXPROCS(0), 2) {
+			f.server.computing.Take(t.Context(), nil)
+			defer f.server.computing.Free()
+		}
+		f.dial().want("", "COMMAND LIST")
+		f.dial().want("", "ACL CAT string")
+		f.dial().want(":2|", "CLIENT KILL TYPE normal")
+		stats := f.server.history.CommandStats()
+		if stats["command|list"].Failed != 1 || stats["acl|cat"].Failed != 1 {
+			t.Errorf("they have run: %+v", stats)
+		}
+	})
+}
+
+// A long transaction waits for a processor, both to prepare its commands and to run those of the
+// frontend. A short one does not, and holders that block delay nobody for long.
+func TestLongTransactionsTakeAProcessor(t *testing.T) {
+	for command, n := range map[string]int{"GET k": maxDirect, "CLIENT ID": maxDirect / 2} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			for range max(runtime.GOMAXPROCS(0), 2) {
+				f.server.executing.Take(t.Context(), processors.First)
+			}
+			c := f.dial()
+			for _, length := range []int{n - 1, n - 1, n} {
+				c.do("MULTI")
+				c.do(slices.Repeat([]string{command}, length)...)
+				if waits := c.do("EXEC") == ""; waits != (length == n) {
+					t.Errorf("%d of %s: waits: %v", length, command, waits)
+				}
+			}
+			time.Sleep(time.Second)
+			if got := c.take(); !strings.HasPrefix(got, fmt.Sprintf("*%d|", n)) {
+				t.Errorf("%s: got %.40q", command, got)
+			}
+		})
+	}
+}
+
+// A client that is killed while EXEC compiles its scripts is soon gone, with its memory. No part of
+// its transaction runs.
+func TestKilledTransactionCompilesNoMore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &busyEngine{}
+		f := newFixtureOf(t, dataSpecs(), e)
+		defer f.close()
+		c, listener := f.dial(), f.dial()
+		listener.do("SUBSCRIBE c")
+		c.do("MULTI", "PUBLISH c x", "EVAL_RO a 0", "SCRIPT LOAD b", "EVAL_RO c 0", "SET k v")
+		c.want("", "EXEC")
+		f.dial().do("CLIENT KILL TYPE normal")
+		time.Sleep(time.Minute)
+		if got := listener.take(); got != "" || e.done != 1 || f.server.clientCount() != 2 {
+			t.Errorf("published %q, %d scripts, %d clients", got, e.done, f.server.clientCount())
+		}
+	})
+}
