@@ -503,7 +503,7 @@ func (q *call) runFront(c *Conn) {
 		c.pipeline.answer(func(w *resp.Writer) { f.serve(c.srv, c, args, w) })
 		return
 	}
-	if !q.front.pure && !q.front.quick {
+	if !q.front.pure && !q.front.quick && c.authenticated() { // strangers yield only in authenticate
 		c.yieldLoop()
 	}
 	c.pipeline.commit()

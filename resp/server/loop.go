@@ -273,7 +273,6 @@ func (l *loop) serve() {
 // work gives turns until there is nothing to do. False: another goroutine is the worker now.
 func (l *loop) work() (done bool) {
 	for l.worker.work() {
-		l.letOthersRun()
 		if !l.refill() {
 			return true
 		}
@@ -295,6 +294,7 @@ func (l *loop) letOthersRun() {
 // goroutine is the worker now.
 func (w *worker) work() (works bool) {
 	for w.next < len(w.turns) {
+		w.loop.letOthersRun()
 		if w.urgent && !w.submit() {
 			return false
 		}

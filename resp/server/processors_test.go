@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -69,6 +70,51 @@ func TestKilledTransactionCompilesNoMore(t *testing.T) {
 		time.Sleep(time.Minute)
 		if got := listener.take(); got != "" || e.done != 1 || f.server.clientCount() != 2 {
 			t.Errorf("published %q, %d scripts, %d clients", got, e.done, f.server.clientCount())
+		}
+	})
+}
+
+// A stranger's pipeline runs in its turn of the loop, or with a processor, also after a password
+// has made it wait. Otherwise thousands would run at once, and delay Raft's heartbeats.
+func TestStrangersRunInTheirTurn(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.addPartner() // a wrong password waits for a newer map
+		var inTurn atomic.Int32
+		f.server.checks = append(f.server.checks, check{"counts", func(c *Conn, _ *call) string {
+			if c.hasTurn() || c.holds != nil {
+				inTurn.Add(1)
+			}
+			return ""
+		}})
+		c := f.dial()
+		c.do("RESET", "HELLO", "AUTH a b c", "AUTH wrong", "HELLO 2 AUTH a b", "RESET", "AUTH x")
+		f.checkProcessors()
+		time.Sleep(3 * newMapWait)
+		if got := c.take(); inTurn.Load() != 7 || !strings.HasSuffix(got, "|+RESET|+OK|") {
+			t.Errorf("%d commands ran in their turn; got %q", inTurn.Load(), got)
+		}
+	}, "--requirepass", "x")
+}
+
+// A pass over thousands of connections takes seconds, so other goroutines do not wait for its end.
+func TestOthersRunWithinAPass(t *testing.T) {
+	looped(t, func(t *testing.T, f *fixture) {
+		var missed atomic.Int32
+		gate := make(chan struct{})
+		f.server.checks = append(f.server.checks, check{"due", func(*Conn, *call) string {
+			<-gate // until all clients have sent
+			if f.server.loop.othersDue.Swap(true) {
+				missed.Add(1)
+			}
+			return ""
+		}})
+		for range 5 {
+			f.dial().want("", "PING")
+		}
+		close(gate)
+		synctest.Wait()
+		if missed.Load() > 0 {
+			t.Errorf("%d turns began while others were due", missed.Load())
 		}
 	})
 }

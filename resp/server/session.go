@@ -236,6 +236,7 @@ func auth(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 // authenticate logs the client in as a user if the password is right. Otherwise the client keeps
 // its present user.
 func (c *Conn) authenticate(name, password []byte) bool {
+	c.yieldLoop()
 	until := deadline(newMapWait)
 	if c.inExec() {
 		until = c.mapDeadline()
@@ -243,6 +244,7 @@ func (c *Conn) authenticate(name, password []byte) bool {
 	hash := acl.Hash(password)
 	known, u := c.srv.findUser(c.ctx, until, string(name), hash)
 	if u == nil {
+		c.direct = maxDirect // end the turn, or thousands of strangers could go on at the same time
 		context := "toplevel"
 		if c.inExec() {
 			context = "multi"
