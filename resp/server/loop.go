@@ -440,10 +440,11 @@ func (c *Conn) takeProcessor() {
 }
 
 // pace is called before EXEC prepares a command, or runs one of the frontend. A long transaction
-// queues for a processor at intervals, even if its client was killed. It keeps that while a command
-// blocks, so it must not be one of Server.rounds.
+// queues for a processor at intervals, even if its client was killed. It keeps the processor while
+// a command blocks, so that must not be one of Server.rounds. It does not queue while all later
+// messages wait for its own: such transactions run one at a time anyway.
 func (c *Conn) pace() {
-	if c.steps++; c.steps%maxDirect != 0 {
+	if c.steps++; c.steps%maxDirect != 0 || c.pipeline.publisher.Pending() {
 		return
 	}
 	c.freeProcessor()

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/processors"
 )
 
@@ -50,6 +51,31 @@ func TestLongTransactionsTakeAProcessor(t *testing.T) {
 			time.Sleep(time.Second)
 			if got := c.take(); !strings.HasPrefix(got, fmt.Sprintf("*%d|", n)) {
 				t.Errorf("%s: got %.40q", command, got)
+			}
+		})
+	}
+}
+
+// Later messages wait for those of a transaction, but only for maxPublishWait. So it queues for a
+// processor only when they wait no more.
+func TestAwaitedMessagesTakeNoProcessor(t *testing.T) {
+	for _, awaited := range []bool{true, false} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			for range max(runtime.GOMAXPROCS(0), 2) {
+				f.server.executing.Take(t.Context(), processors.First)
+			}
+			echo := f.server.fronts[f.server.table.Named([][]byte{[]byte("ECHO")})]
+			echo.run = func(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
+				if !awaited {
+					s.events.LastPublisher().End() // as a later message does that gives up
+				}
+				w.OK()
+			}
+			c := f.dial()
+			c.do("MULTI", "SET k v", "ECHO x")
+			c.do(slices.Repeat([]string{"PUBLISH c x"}, maxDirect/2)...)
+			if got := c.do("EXEC"); strings.HasPrefix(got, "*") != awaited {
+				t.Errorf("awaited: %v; got %.40q", awaited, got)
 			}
 		})
 	}

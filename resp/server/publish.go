@@ -256,18 +256,14 @@ const maxPublishWait = time.Second
 
 // awaitPublisher waits until an earlier request, which may be nil, has sent its messages.
 func (c *Conn) awaitPublisher(p *fsm.Publisher) {
-	if p == nil {
+	if !p.Pending() {
 		return
 	}
-	select {
-	case <-p.Sent:
-	default:
-		c.yieldLoop()
-		ctx, cancel := context.WithTimeout(c.srv.ctx, maxPublishWait)
-		defer cancel()
-		if !closesWithin(ctx, p.Sent) {
-			p.End()
-		}
+	c.yieldLoop()
+	ctx, cancel := context.WithTimeout(c.srv.ctx, maxPublishWait)
+	defer cancel()
+	if !closesWithin(ctx, p.Sent) {
+		p.End()
 	}
 }
 
