@@ -338,7 +338,7 @@ func (ms *membership) groupsNeedVote(ctx context.Context) bool {
 		// A group that ends needs no writes, unless a rebuilt map has missed that it has slots.
 		mayServe := ms.goesOn(g) || ms.topology.Map().MetaGroup() != 0
 		needed := g.MayHaveWrites() || ms.majorityNeedsWitness(g)
-		return mayServe && needed && ms.dataMemberAbsent(ctx, g)
+		return mayServe && needed && ms.dataMemberRemains(ctx, g)
 	})
 }
 
@@ -436,9 +436,9 @@ func (ms *membership) mayBeMarkedLeaving(me *slotmap.Node, member *metaraft.Memb
 	return logged != nil && logged.Leaving
 }
 
-// dataMemberAbsent reports whether a data member of a group does not answer and may come back. Then
-// it may need this witness's writes or vote.
-func (ms *membership) dataMemberAbsent(ctx context.Context, g *shardgroup.Group) bool {
+// dataMemberRemains reports whether a group that has not removed this witness has a data member
+// that is not known to have left the cluster. That member may need the witness's writes or vote.
+func (ms *membership) dataMemberRemains(ctx context.Context, g *shardgroup.Group) bool {
 	m := ms.topology.Map()
 	if m.Group(g.ID()) == nil || ms.groups.isRemoved(ctx, g) {
 		return false
