@@ -57,3 +57,43 @@ func TestWitnessPromotesALearner(t *testing.T) {
 		})
 	}
 }
+
+// An only witness is elected, and hears a learner before the distant replica. Its disk is slow, so
+// the learner still has its whole log. The learner has yet to apply it, and must get no vote.
+func TestOnlyWitnessPromotesNobody(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		a, w := g.members[0], g.addWitness()
+		g.fill(caughtUpEntries + 100)
+		done := make(chan struct{})
+		defer close(done)
+		stall := func(s *testMember) {
+			if s.node == "c" {
+				<-done
+			}
+		}
+		g.applying.Store(&stall)
+		for _, change := range []slotmap.Change{joinAlone("c"), slotmap.MoveNode("c", testGroup)} {
+			if _, err := g.Change(t.Context(), change); err != nil {
+				t.Fatal(err)
+			}
+		}
+		g.open("c", false)
+		g.until("the learner is added", func() bool { return a.replica.Matched("c:1") > 0 })
+		g.net.CutBoth("a", "b")
+		g.writeLong("SET last", 1)
+		g.until("it has the log", func() bool {
+			return a.replica.Matched("c:1") == a.replica.LastIndex()
+		})
+		g.stop(a)
+		g.net.Delay("b", "w", 40*time.Millisecond)
+		w.disk.SetFault(func(_, _ string) error {
+			time.Sleep(60 * time.Millisecond)
+			return nil
+		})
+		g.fill(1)
+		if c, _ := w.replica.Configuration().Find("c:1"); c.Voter {
+			t.Error("the learner has a vote")
+		}
+		g.fill(300)
+	})
+}
