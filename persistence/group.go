@@ -29,9 +29,9 @@ import (
 //	unsynced          exists while the log is not synced at each append, see lazy.go
 //	snapshots/ID/     one directory a snapshot, see snapshots.go
 //
-// The directory is created under a temporary name and renamed when it is complete. So a missing
-// file means damage, and is never the result of a crash; but for closed.json, last_sync and
-// unsynced, which are made later.
+// The directory is created under a temporary name and renamed when it is complete. Only
+// closed.json, last_sync and unsynced are made later. If any other file is missing that is damage,
+// and never the result of a crash.
 const (
 	groupFileName = "group.json"
 	stableName    = "stable.json"

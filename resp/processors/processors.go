@@ -4,7 +4,7 @@
 // The Go scheduler gives each goroutine up to 10 ms at a time. With a hundred long jobs from a
 // hundred connections, a leader would send no heartbeat for longer than the election time. So all
 // work that a client can cause takes a processor first, unless it is quick. A job must not hold a
-// processor while it waits for something else.
+// processor while it waits for something else, except as Short allows.
 //
 // Long is for jobs that may take long, such as reads of many elements. They get processors in the
 // order in which they came.

@@ -406,6 +406,9 @@ func (c *Conn) yieldLoop() {
 	c.freeProcessor()
 }
 
+// useUpTurn makes the present command the last one of the connection's turn.
+func (c *Conn) useUpTurn() { c.direct = maxDirect }
+
 // endsTurn reports whether the connection has run enough commands for one turn; the rest of its
 // pipeline waits for the next. A connection with its own goroutine queues for a processor again
 // instead, and goes on.

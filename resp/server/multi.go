@@ -274,7 +274,8 @@ func execMulti(c *Conn, q *call) {
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
 	c.steps = 0
 	defer c.freeProcessor()
-	if op.Queue = tx.ops(); op.Queue == nil {
+	var ok bool
+	if op.Queue, ok = tx.ops(); !ok {
 		c.fail(errKilled)
 		return
 	}
@@ -365,14 +366,14 @@ func places(ops []fsm.Op) (own []*fsm.Place) {
 }
 
 // ops turns queued commands into ops. Frontend commands run after the transaction: they could block
-// or change the connection. It returns nil if the client is dismissed meanwhile: scripts may take
+// or change the connection. ok is false if the client is dismissed meanwhile: scripts may take
 // minutes to compile.
-func (tx *transaction) ops() []fsm.Op {
+func (tx *transaction) ops() (ops []fsm.Op, ok bool) {
 	c := tx.c
 	ops, database := make([]fsm.Op, len(tx.queue)), c.session.database
 	for i := range tx.queue {
 		if c.pace(); c.dismissed() {
-			return nil
+			return nil, false
 		}
 		q := &tx.queue[i]
 		if tx.write && q.front != nil && q.front.reads != nil {
@@ -404,7 +405,7 @@ func (tx *transaction) ops() []fsm.Op {
 			ops[i].Database = database
 		}
 	}
-	return ops
+	return ops, true
 }
 
 // runEarly runs a frontend command now and keeps its reply.

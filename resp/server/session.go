@@ -244,7 +244,7 @@ func (c *Conn) authenticate(name, password []byte) bool {
 	hash := acl.Hash(password)
 	known, u := c.srv.findUser(c.ctx, until, string(name), hash)
 	if u == nil {
-		c.direct = maxDirect // end the turn, or thousands of strangers could go on at the same time
+		c.useUpTurn() // or thousands of strangers could go on at the same time
 		context := "toplevel"
 		if c.inExec() {
 			context = "multi"
