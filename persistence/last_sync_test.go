@@ -100,3 +100,25 @@ func TestOldNotesOfSyncsProveNothing(t *testing.T) {
 		}
 	}
 }
+
+// A sync in the background fails while the next append is written. The kernel reports that once, so
+// a second sync at Close would succeed, and note bytes that the disk does not have.
+func TestNothingIsNotedAfterAFailedSync(t *testing.T) {
+	work := t.TempDir()
+	d := openTestDir(t, work)
+	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: true})
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
+	check(t, g.SyncLog())
+	_, synced := onlySegment(t, filepath.Join(groupDir(work), walName))
+	lazy := d.open["g"].lazy
+	lazy.mark(failingSync{})
+	failure := lazy.flush()
+	check(t, g.Log.StoreLogs(entries(4, 5, 1)))
+	if err := g.Close(); failure == nil || err == nil {
+		t.Fatalf("the flush returns %v, and Close %v", failure, err)
+	}
+	after := crashGroup(t, work)
+	loseEndOfLog(t, after, int64(scanSegment(synced).end))
+	checkLog(t, openSmallGroup(t, after, true), 1, 3)
+}

@@ -71,11 +71,14 @@ func (l *lazySync) forget(s syncer) {
 }
 
 // flush makes all earlier writes durable. It skips files that are closed meanwhile: they are no
-// longer part of the log. After a failure it never succeeds again: the writes of that sync may be
-// lost.
+// longer part of the log. After a failure it syncs no more: the writes of that sync may be lost,
+// and a later one would succeed and note them as durable (last_sync.go).
 func (l *lazySync) flush() error {
 	l.flushing.Lock()
 	defer l.flushing.Unlock()
+	if l.failed != nil {
+		return l.failed
+	}
 	l.mu.Lock()
 	dirty := l.dirty
 	l.dirty = map[syncer]bool{}
