@@ -270,10 +270,12 @@ func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error)
 		return nil, err
 	}
 	o.size = cmp.Or(o.size, space.segmentSize())
-	if o.lastSync, err = openLastSync(g.path); err != nil {
+	switch o.lastSync, err = openLastSync(g.path); {
+	case IsDiskFull(err): // the log must open all the same, so that it can be cut
+		o.log.Warn("damage to this log's end would not be noticed after the next crash", "error", err)
+	case err != nil:
 		return nil, err
-	}
-	if o.lastSync != nil {
+	default:
 		g.closers = append(g.closers, o.lastSync)
 	}
 	return openWAL(filepath.Join(g.path, walName), o)

@@ -32,13 +32,9 @@ type lastSync struct {
 	found []byte // the note of the previous process
 }
 
-// openLastSync opens the file in a group's directory, or creates it. It returns nil if there is no
-// space for that: a log must open on a full disk, so that it can be cut.
+// openLastSync opens the file in a group's directory, or creates it.
 func openLastSync(dir string) (*lastSync, error) {
 	f, err := os.OpenFile(filepath.Join(dir, lastSyncName), os.O_RDWR|os.O_CREATE, dataFileMode)
-	if IsDiskFull(err) {
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}
