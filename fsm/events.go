@@ -203,19 +203,6 @@ func (p *Publisher) End() {
 	}
 }
 
-// Pending reports whether later messages still wait for p, which may be nil.
-func (p *Publisher) Pending() bool {
-	if p == nil {
-		return false
-	}
-	select {
-	case <-p.Sent:
-		return false
-	default:
-		return true
-	}
-}
-
 // PublishOrder returns the place of an answered request in the chain.
 func (r *Request) PublishOrder() PublishOrder { return r.order }
 

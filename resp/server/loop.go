@@ -447,7 +447,7 @@ func (c *Conn) takeProcessor() {
 // a command blocks, so that must not be one of Server.rounds. It does not queue while all later
 // messages wait for its own: such transactions run one at a time anyway.
 func (c *Conn) pace() {
-	if c.steps++; c.steps%maxDirect != 0 || c.pipeline.publisher.Pending() {
+	if c.steps++; c.steps%maxDirect != 0 || isAwaited(c.pipeline.publisher) {
 		return
 	}
 	c.freeProcessor()

@@ -254,9 +254,22 @@ func (s *Server) audience(sharded bool, channel []byte) int {
 // maxPublishWait is how long a message waits for earlier ones at most (fsm.PublishOrder).
 const maxPublishWait = time.Second
 
+// isAwaited reports whether later messages still wait for p, which may be nil.
+func isAwaited(p *fsm.Publisher) bool {
+	if p == nil {
+		return false
+	}
+	select {
+	case <-p.Sent:
+		return false
+	default:
+		return true
+	}
+}
+
 // awaitPublisher waits until an earlier request, which may be nil, has sent its messages.
 func (c *Conn) awaitPublisher(p *fsm.Publisher) {
-	if !p.Pending() {
+	if !isAwaited(p) {
 		return
 	}
 	c.yieldLoop()
