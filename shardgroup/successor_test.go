@@ -87,7 +87,7 @@ func TestOnlyWitnessPromotesNobody(t *testing.T) {
 		g.stop(a)
 		g.net.Delay("b", "w", 40*time.Millisecond)
 		w.disk.SetFault(func(_, _ string) error {
-			time.Sleep(60 * time.Millisecond)
+			time.Sleep(60 * time.Millisecond) // a slow disk
 			return nil
 		})
 		g.fill(1)

@@ -465,13 +465,13 @@ func TestResetOfAMasterThatGetsAKeyLate(t *testing.T) {
 		if slices.Contains(c.Node(master).MetaVoters(), c.Node(master).Self()) {
 			master, replica = replica, master
 			do(t, c, master, "CLUSTER", "FAILOVER")
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // the roles have changed
 		}
 		c.Isolate(replica)
 		var operator sync.WaitGroup
 		defer operator.Wait()
 		operator.Go(func() { refused(t, c, master, "keys", "CLUSTER", "RESET") })
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // RESET still waits for the replica
 		do(t, c, master, "SET", key, "1")
 		operator.Wait()
 		if got := do(t, c, master, "GET", key); got != "1" {

@@ -48,7 +48,7 @@ func TestLongTransactionsTakeAProcessor(t *testing.T) {
 					t.Errorf("%d of %s: waits: %v", length, command, waits)
 				}
 			}
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // until the holders no longer count
 			if got := c.take(); !strings.HasPrefix(got, fmt.Sprintf("*%d|", n)) {
 				t.Errorf("%s: got %.40q", command, got)
 			}
@@ -93,7 +93,7 @@ func TestKilledTransactionCompilesNoMore(t *testing.T) {
 		c.do("MULTI", "PUBLISH c x", "EVAL_RO a 0", "SCRIPT LOAD b", "EVAL_RO c 0", "SET k v")
 		c.want("", "EXEC")
 		f.dial().do("CLIENT KILL TYPE normal")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // enough to compile all scripts
 		if got := listener.take(); got != "" || e.done != 1 || f.server.clientCount() != 2 {
 			t.Errorf("published %q, %d scripts, %d clients", got, e.done, f.server.clientCount())
 		}
@@ -115,7 +115,7 @@ func TestStrangersRunInTheirTurn(t *testing.T) {
 		c := f.dial()
 		c.do("RESET", "HELLO", "AUTH a b c", "AUTH wrong", "HELLO 2 AUTH a b", "RESET", "AUTH x")
 		f.checkProcessors()
-		time.Sleep(3 * newMapWait)
+		time.Sleep(3 * newMapWait) // until the wrong passwords have waited
 		if got := c.take(); inTurn.Load() != 7 || !strings.HasSuffix(got, "|+RESET|+OK|") {
 			t.Errorf("%d commands ran in their turn; got %q", inTurn.Load(), got)
 		}
