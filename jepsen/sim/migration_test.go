@@ -673,6 +673,27 @@ func TestManySourcesHoldUpNoScript(t *testing.T) {
 	})
 }
 
+// An empty plan tells the operator that a master can be removed. A node whose map comes late must
+// not give one while slots are on their way to that master, nor refuse when they have arrived.
+func TestRebalanceByALateMap(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond)
+		from := metaLeader(c)
+		to, late, slot := (from+1)%3, (from+2)%3, c.firstSlot(from)
+		do(t, c, from, "SETRANGE", keyOf(slot), "1000000", "x")
+		do(t, c, to, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "1kb")
+		c.Net.Delay(c.IP(from), c.IP(late), 100*time.Millisecond)
+		do(t, c, to, "CLUSTER", "MIGRATION", "IMPORT", fmt.Sprint(slot), fmt.Sprint(slot))
+		refused(t, c, late, "being moved", "CLUSTER", "REBALANCE", "DRYRUN")
+
+		do(t, c, to, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "0")
+		if !Until(10*time.Second, func() bool { return c.Node(from).Map().MigrationOf(slot) == nil }) {
+			t.Fatal("the slot stays")
+		}
+		do(t, c, late, "CLUSTER", "REBALANCE", "DRYRUN")
+	})
+}
+
 // firstSlot is the lowest slot of a host's group.
 func (c *Cluster) firstSlot(host int) uint16 {
 	return c.Node(host).Map().Ranges(groupOf(c, host))[0].Start

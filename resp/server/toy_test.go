@@ -254,6 +254,7 @@ func (n *toyNode) DelSlots(_ context.Context, r []slotmap.Range) error {
 func (n *toyNode) FlushSlots(ctx context.Context) error {
 	return n.DelSlots(ctx, n.Map().Ranges(n.group()))
 }
+func (n *toyNode) AwaitLatestMap(context.Context) error { return nil }
 func (n *toyNode) StartMigrations(context.Context, []slotmap.Migration) ([]string, error) {
 	return nil, errNoKeysMove
 }

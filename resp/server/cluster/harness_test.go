@@ -87,7 +87,8 @@ func (f *fakeAdmin) AddSlots(_ context.Context, r []slotmap.Range) error {
 func (f *fakeAdmin) DelSlots(_ context.Context, r []slotmap.Range) error {
 	return f.note("del %v", r)
 }
-func (f *fakeAdmin) FlushSlots(context.Context) error { return f.note("flush") }
+func (f *fakeAdmin) FlushSlots(context.Context) error     { return f.note("flush") }
+func (f *fakeAdmin) AwaitLatestMap(context.Context) error { return nil }
 func (f *fakeAdmin) StartMigrations(
 	_ context.Context, list []slotmap.Migration,
 ) (ids []string, err error) {

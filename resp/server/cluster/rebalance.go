@@ -47,6 +47,11 @@ func rebalanceCommands() []Command {
 }
 
 func (h *Handler) rebalance(ctx context.Context, args [][]byte, w *resp.Writer) {
+	// An empty plan or a dry run commits nothing that would be refused if the map were stale.
+	if err := h.node.Admin.AwaitLatestMap(ctx); err != nil {
+		w.Error(errorText(err))
+		return
+	}
 	v := h.view()
 	o, text := v.parseRebalance(args[2:])
 	if text != "" {
