@@ -166,7 +166,7 @@ func repair(d *disturber, who []int) error {
 
 // cutPower ends all nodes at once, and takes from their disks what they have not synced.
 func cutPower(d *disturber, who []int) error {
-	return errors.Join(send(syscall.SIGSTOP)(d, who), forEach(who, func(i int) error {
+	return errors.Join(d.cluster.Pause(who...), forEach(who, func(i int) error {
 		return d.cluster.CutPower(i, d.disks[i])
 	}))
 }

@@ -112,7 +112,7 @@ func disturb(t *testing.T, c *Cluster, end time.Time) {
 		case 5:
 			c.Call((master+1)%c.Len(), "CLUSTER", "FAILOVER")
 		case 7:
-			signalAll(t, c, syscall.SIGSTOP, master)
+			check(t, c.Pause(master))
 			time.Sleep(within(rnd, time.Millisecond, 300*time.Millisecond))
 			signalAll(t, c, syscall.SIGCONT, master)
 		case 8:

@@ -243,6 +243,34 @@ func (c *Cluster) Signal(i int, s syscall.Signal) error {
 	return nil
 }
 
+// Pause sends SIGSTOP to nodes, and waits until all their threads have stopped. The signal is given
+// to one thread. While that one waits for a processor or the disk, the others still acknowledge
+// writes. Without /proc, Pause does not wait.
+func (c *Cluster) Pause(nodes ...int) error {
+	for _, i := range nodes {
+		if err := c.Signal(i, syscall.SIGSTOP); err != nil {
+			return err
+		}
+	}
+	for _, i := range nodes {
+		if !Until(30*time.Second, func() bool { return !c.Running(i) || isStopped(c.Pid(i)) }) {
+			return fmt.Errorf("node %d has not stopped", i)
+		}
+	}
+	return nil
+}
+
+// isStopped reports whether all threads of a process are stopped.
+func isStopped(pid int) bool {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
+	for _, path := range threads {
+		if status, _ := os.ReadFile(path); !bytes.Contains(status, []byte("\nState:\tT")) {
+			return false
+		}
+	}
+	return true
+}
+
 // Pid is the process id of node i, which was started and not ended by Signal.
 func (c *Cluster) Pid(i int) int { return c.nodes[i].cmd.Process.Pid }
 

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
-	"time"
 )
 
 // Disk is a small file system of its own, in an image, mounted on a node's data directory. The
@@ -146,11 +145,11 @@ func (d *Disk) Thaw() error {
 	return thaw()
 }
 
-// CutPower kills a stopped node and drops what the kernel has not written to its disk yet. It
-// copies the image while the node stands still, and mounts the copy in place of the disk.
+// CutPower kills a node and drops what the kernel has not written to its disk yet. It copies the
+// image while the node is paused, and mounts the copy in place of the disk.
 func (c *Cluster) CutPower(i int, d *Disk) error {
-	if !Until(30*time.Second, func() bool { return c.standsStill(i) }) {
-		return fmt.Errorf("node %d has not stopped", i)
+	if err := c.Pause(i); err != nil {
+		return err
 	}
 	after := d.image + "-after"
 	if err := run("cp", "--sparse=always", d.image, after); err != nil {
@@ -166,19 +165,4 @@ func (c *Cluster) CutPower(i int, d *Disk) error {
 		return err
 	}
 	return d.attach()
-}
-
-// standsStill reports whether no thread of node i can run. SIGSTOP is given to one thread. While
-// that one waits for a processor or the disk, the others go on, and acknowledge writes.
-func (c *Cluster) standsStill(i int) bool {
-	if !c.Running(i) {
-		return true
-	}
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", c.Pid(i)))
-	for _, path := range threads {
-		if status, _ := os.ReadFile(path); !bytes.Contains(status, []byte("\nState:\tT")) {
-			return false
-		}
-	}
-	return true
 }

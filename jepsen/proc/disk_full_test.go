@@ -137,7 +137,7 @@ func killWithLonelyEntry(t *testing.T, c *Cluster, m int) bool {
 		}
 	}
 	lastIndex := func() string { return c.Info(m, "raft_last_index", "INFO", "raft") }
-	signal(syscall.SIGSTOP, m+1, m+2)
+	check(t, c.Pause((m+1)%3, (m+2)%3))
 	before := lastIndex()
 	c.Call(m, "SET", "alone", "1") // answered when m steps down
 	if lastIndex() == before {

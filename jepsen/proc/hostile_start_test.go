@@ -280,7 +280,7 @@ func refusedStarts(t *testing.T, server string) {
 	files := func() map[string]string {
 		return contents(t, c.ConfigFile(0), filepath.Join(c.DataDir(0), "identity.json"))
 	}
-	signalAll(t, c, syscall.SIGSTOP, 0) // or else it may write them itself
+	check(t, c.Pause(0)) // or else it may write them itself
 	before, names := files(), kinds(t, c.DataDir(0))
 	for range 3 {
 		ends(t, "two processes on one config file", server, c.Dir,
