@@ -29,7 +29,7 @@ type memberState struct {
 // TestStepsLeadThere takes every configuration of the leader, two more data members and three
 // witnesses, one of them wanted at most, with everybody alive and with every choice of dead. Step
 // by step each has to become what is wanted: no two rules may wait for each other. Only for the
-// dead, who may come back, is there something to wait for.
+// dead, who may come back, is there something to wait for. No step makes witnesses a majority.
 func TestStepsLeadThere(t *testing.T) {
 	states := [][]memberState{everyState("b", stays, goes, leaves, left),
 		everyState("c", stays, goes, leaves, left),
@@ -114,7 +114,7 @@ func checkConverges(t *testing.T, states []memberState, dead int) {
 	began := func() string { return fmt.Sprintf("%+v, dead %05b", states, dead) }
 	const enough = 20
 	for range enough {
-		s := nextStep("a", have, w, peers)
+		s, before := nextStep("a", have, w, peers), witnessesAreMajority(have.VoterIDs())
 		switch i := slices.IndexFunc(have.Servers,
 			func(x replica.Server) bool { return x.ID == s.server }); s.kind {
 		case stepLearner:
@@ -136,6 +136,9 @@ func checkConverges(t *testing.T, states []memberState, dead int) {
 		}
 		if !hasMajority(have, peers) {
 			t.Fatalf("%s: %s %s leaves no majority: %+v", began(), s.kind, s.server, have)
+		}
+		if !before && witnessesAreMajority(have.VoterIDs()) {
+			t.Fatalf("%s: after %s %s witnesses are a majority: %+v", began(), s.kind, s.server, have)
 		}
 	}
 	t.Fatalf("%s: no end: %+v", began(), have)
@@ -162,6 +165,9 @@ func dropped(inMap *[]string, have replica.Configuration, w *wanted) bool {
 // that is dead gets no vote, and then those that are not forgotten stay for theirs; and nobody goes
 // whose vote is needed.
 func unfinished(have replica.Configuration, w wanted, peers map[string]peerState) string {
+	if witnessesAreMajority(have.VoterIDs()) {
+		return "witnesses are a majority"
+	}
 	waits := false
 	for _, id := range append(slices.Clone(w.data), w.witness) {
 		switch s, ok := have.Find(id); {

@@ -23,7 +23,10 @@ import (
 //  5. A leader that is not wanted itself hands over first.
 //
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
-// from after its election (upToDate). A witness that leads only promotes: see promoteLearner.
+// from after its election (upToDate).
+//
+// Witnesses are never a majority of the voters: they keep only what some data member lacks, so
+// every majority needs a data member. If a step would break that, a witness is removed first.
 //
 // No node has two votes, as the witness and as a data member, or its loss could end a group of four
 // votes. So a witness goes to another node before its node becomes a data member (admin.Replicate),
@@ -343,11 +346,54 @@ func peerStates(
 	return states
 }
 
-// nextStep decides the one change that brings the configuration closer to what is wanted. Order:
+// nextStep is wantedStep, unless witnesses would be a majority of the voters afterwards.
+func nextStep(self string, have replica.Configuration, w wanted, peers map[string]peerState) step {
+	s := wantedStep(self, have, w, peers)
+	if witnessesAreMajority(s.votersAfter(have)) {
+		return step{stepRemove, w.spareWitness(have, peers)}
+	}
+	return s
+}
+
+// votersAfter lists the servers that vote after this step.
+func (s step) votersAfter(have replica.Configuration) []string {
+	voters := have.VoterIDs()
+	if s.kind == stepPromote {
+		return append(voters, s.server)
+	}
+	removed := func(id string) bool { return s == step{stepRemove, id} }
+	return slices.DeleteFunc(voters, removed)
+}
+
+// witnessesAreMajority reports whether more than half of these voters are witnesses.
+func witnessesAreMajority(voters []string) bool {
+	witnesses := 0
+	for _, id := range voters {
+		if slotmap.IsWitnessID(id) {
+			witnesses++
+		}
+	}
+	return 2*witnesses > len(voters)
+}
+
+// spareWitness returns a voting witness that is dead, or else one that is not wanted. If at least
+// half of the voters are witnesses, the leader keeps its majority without that one.
+func (w *wanted) spareWitness(have replica.Configuration, peers map[string]peerState) (out string) {
+	for _, id := range have.VoterIDs() {
+		if slotmap.IsWitnessID(id) && (peers[id].dead || out == "" && id != w.witness) {
+			out = id
+		}
+	}
+	return out
+}
+
+// wantedStep decides the one change that brings the configuration closer to what is wanted. Order:
 // first out are servers that can never vote again, since they only weaken the quorum; then data
 // members come in, then the witness; then the other unwanted servers go, where the group can spare
 // the vote.
-func nextStep(self string, have replica.Configuration, w wanted, peers map[string]peerState) step {
+func wantedStep(
+	self string, have replica.Configuration, w wanted, peers map[string]peerState,
+) step {
 	wantedIDs := append(slices.Clone(w.data), w.witness)
 	if w.witness == "" {
 		wantedIDs = w.data

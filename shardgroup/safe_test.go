@@ -79,3 +79,18 @@ func TestSafeIndexWaitsForTheMapsMembers(t *testing.T) {
 		}
 	})
 }
+
+// The only voting replica is forgotten while its replacement is down, and the witness moves. The
+// two witnesses must never be a majority: neither need have the keys.
+func TestEveryMajorityHasADataMember(t *testing.T) {
+	inBubble(t, "a b", func(t *testing.T, g *trio) {
+		a := g.members[0]
+		g.addWitness()
+		g.placeWitness("v", joinAlone("c"), slotmap.MoveNode("c", testGroup), slotmap.SetLeaving("b"))
+		g.until("the replica is out", func() bool { return a.replica.HasLeft("b:1") })
+		if voters := a.replica.Configuration().VoterIDs(); len(voters) != 2 {
+			t.Fatalf("the voters are %v", voters)
+		}
+		g.fill(1)
+	})
+}

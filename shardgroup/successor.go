@@ -21,8 +21,7 @@ import (
 //     runs on the leadership loop (leadTerm), so that no duty begins meanwhile.
 //   - One that has left its group, or whose disk is full, looks again at a later round of its
 //     duties if none is ready (transferIfReady).
-//   - A witness serves nobody either. It tries all in turn (leadAsWitness). If witnesses alone
-//     are a majority, and only a learner answers, that gets a vote first (promoteLearner).
+//   - A witness serves nobody either. It tries all in turn (leadAsWitness).
 
 const (
 	// successorInterval is how often a witness that leads looks for a data member to take over: no
@@ -345,10 +344,6 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 			to := g.bestSuccessor(slices.DeleteFunc(data, func(id string) bool {
 				return slices.Contains(tried, id)
 			})).id
-			needsLearner := to == "" && tried == nil && witnessesAreMajority(g.replica.Configuration())
-			if needsLearner && g.promoteLearner(ctx, w.data, began) != nil {
-				g.pause(ctx, dutyInterval) // the reason may last
-			}
 			if to == "" {
 				tried = nil
 				continue
@@ -366,46 +361,6 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 	}
 }
 
-// witnessesAreMajority reports whether a witness can lead without any data member's vote. If not,
-// a data member has elected it, and can take over even if it has not answered in this term yet.
-func witnessesAreMajority(c replica.Configuration) bool {
-	data := slices.DeleteFunc(c.VoterIDs(), slotmap.IsWitnessID)
-	return 2*len(data) < c.Voters()
-}
-
-// promoteLearner is for a witness that has led since the given time, and hears no voting data
-// member: the witnesses are a majority by themselves. It promotes a learner that has the whole log.
-// If a learner needs keys that this witness lacks, it leaves that to another witness.
-//
-// data may be from a stale map. No server is added or removed here, so at worst a learner that has
-// left the group in the map gets a vote. It then leaves like any other voter.
-func (g *Group) promoteLearner(ctx context.Context, data []string, since time.Time) error {
-	peers := g.peersNow()
-	for _, id := range g.successors(data) {
-		switch {
-		case !peers[id].alive:
-		case peers[id].lag == 0:
-			return g.takeStep(ctx, step{stepPromote, id})
-		case g.replica.SnapshotBytes() == markerBytes && g.replica.NeedsSnapshot(id, since):
-			return g.transferToWitnessWithKeys(ctx)
-		}
-	}
-	return nil
-}
-
-// transferToWitnessWithKeys hands over to a witness that has a snapshot of keys, or the whole log.
-func (g *Group) transferToWitnessWithKeys(ctx context.Context) error {
-	for _, peer := range g.replica.Progress() {
-		if !peer.Voter || !slotmap.IsWitnessID(peer.ID) {
-			continue
-		}
-		if p := g.askPosition(ctx, peer.ID, replica.Entry{}); p != nil && p.Bytes != markerBytes {
-			return g.replica.Transfer(ctx, peer.ID)
-		}
-	}
-	return errNoSuccessor
-}
-
 // errLogTooShort makes a witness start again with an empty log: see lacksNeededLog.
 var errLogTooShort = fmt.Errorf("%w: no data member has what comes before this witness's log",
 	replica.ErrRolledBack)
@@ -414,7 +369,7 @@ var errLogTooShort = fmt.Errorf("%w: no data member has what comes before this w
 // data member up to date: each of them lacks entries that the witness has deleted. It did so when
 // all data members had them; then they lost them in a power failure, as disks that lie and the
 // unsynced logs of older builds can. While it leads, or votes, the data members cannot go on with
-// what is left. Learners do not count: none can take over without this witness.
+// what is left. Learners do not count: none can take over, whatever it has.
 func (g *Group) lacksNeededLog(since time.Time) bool {
 	data := slices.DeleteFunc(g.dataMembers(), func(id string) bool {
 		s, _ := g.replica.Configuration().Find(id)
