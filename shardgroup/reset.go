@@ -11,7 +11,8 @@ import (
 // A group's part in CLUSTER RESET (cmd/redoubt-server/node/leave.go). Before a node deletes its
 // data it asks each of its members whether acknowledged writes would be lost (OnlyCopy,
 // MayHaveKeys, MayHaveWrites). The last data member of a group also shuts all gates by one entry,
-// which has no effect if a slot has keys (GiveUp). So no write is acknowledged after the check.
+// which has no effect if a slot has keys (GiveUp). Any other master has to hand over first
+// (MayServe). So no write is acknowledged after the check.
 
 // OnlyDataVoter reports whether this member is the only voter that holds the group's data.
 func (g *Group) OnlyDataVoter() bool {
@@ -45,6 +46,12 @@ func (g *Group) OnlyCopy(ctx context.Context) bool {
 func (g *Group) MayHaveKeys() bool {
 	inside := !g.HasState() || g.Machine().Keys() > 0 || HasCompleteStage(g.Machine())
 	return inside || !g.Leading() && g.replica.HasUnapplied(bringsKeys)
+}
+
+// MayServe reports whether this data member may acknowledge a write at any moment: it is elected,
+// and its group has slots that it has not given up.
+func (g *Group) MayServe() bool {
+	return g.replica.IsLeader() && !g.gaveUp.Load() && g.dep.Topology.Map().Count(g.opt.ID) > 0
 }
 
 // MayHaveWrites reports whether this witness has writes that some data member may lack: in its log,

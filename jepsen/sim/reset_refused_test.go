@@ -454,19 +454,25 @@ func TestResetOfAWitnessWhoseMasterNeedsIt(t *testing.T) {
 	}
 }
 
+// masterWithoutMetaVote returns the members of the first group of four hosts with three masters.
+// The master has no vote in the metadata group: RESET of a voter would be refused anyway.
+func masterWithoutMetaVote(t *testing.T, c *Cluster) (master, replica int) {
+	t.Helper()
+	time.Sleep(5 * time.Second) // until only one of the two votes
+	if !slices.Contains(c.Node(0).MetaVoters(), c.Node(0).Self()) {
+		return 0, 3
+	}
+	do(t, c, 3, "CLUSTER", "FAILOVER")
+	time.Sleep(time.Second)
+	return 3, 0
+}
+
 // A master without keys is reset while its replica is silent, but not marked as failed yet. It
 // acknowledges a write while RESET waits for the replica's answer.
 func TestResetOfAMasterThatGetsAKeyLate(t *testing.T) {
 	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
 		const key = "b"
-		master, replica := 0, 3
-		// A metadata voter would be refused anyway. After a moment only one of the two votes.
-		time.Sleep(5 * time.Second)
-		if slices.Contains(c.Node(master).MetaVoters(), c.Node(master).Self()) {
-			master, replica = replica, master
-			do(t, c, master, "CLUSTER", "FAILOVER")
-			time.Sleep(time.Second) // the roles have changed
-		}
+		master, replica := masterWithoutMetaVote(t, c)
 		c.Isolate(replica)
 		var operator sync.WaitGroup
 		defer operator.Wait()
@@ -477,5 +483,20 @@ func TestResetOfAMasterThatGetsAKeyLate(t *testing.T) {
 		if got := do(t, c, master, "GET", key); got != "1" {
 			t.Errorf("the key is %q", got)
 		}
+	}, "--cluster-node-timeout", "15000")
+}
+
+// A replica without keys is reset just after its master has died, and is elected meanwhile. It may
+// acknowledge a write at any moment, so it stays until it can give up the slots.
+func TestResetOfAMasterThatStillServes(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		reset, dead := masterWithoutMetaVote(t, c)
+		do(t, c, dead, "CLUSTER", "FAILOVER")
+		time.Sleep(time.Second)
+		c.Kill(dead)
+		refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
+		time.Sleep(30 * time.Second) // until the dead node is marked as failed
+		do(t, c, reset, "CLUSTER", "RESET")
+		await(t, "the slots are free", func() bool { return c.Node(1).Map().Owner(0) == "" })
 	}, "--cluster-node-timeout", "15000")
 }

@@ -222,16 +222,22 @@ func (ms *membership) leaveInOrder(
 		return ErrOnlyCopy
 	}
 	wasMaster := now != nil && now.Leading()
-	// A node that is out of the map by now begins anew in any case, so a refusal would be untrue.
 	needed := ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx)
+	if wasMaster && ms.isOnlyCopy(ctx, now) { // it took writes while it waited for silent nodes
+		return ErrOnlyCopy
+	}
+	if !needed && now != nil && now.MayServe() { // after all waits: it may have been elected
+		if err := ms.giveUpSlots(ctx); err != nil { // its replicas may have left meanwhile
+			return err
+		}
+		needed = now.MayServe()
+	}
+	// A node that is out of the map by now begins anew in any case, so a refusal would be untrue.
 	if me := ms.topology.Map().Node(ms.topology.Self()); needed && me != nil {
 		if member := ms.topology.metaMember(); member != nil && !ms.mayBeMarkedLeaving(me, member) {
 			return ErrNotLeaving
 		}
 		return ErrVoteNeeded
-	}
-	if wasMaster && ms.isOnlyCopy(ctx, now) { // it took writes while it waited for silent nodes
-		return ErrOnlyCopy
 	}
 	if ctx.Err() != nil { // no question was sent, so the others' silence proves nothing
 		return errResetCancelled
