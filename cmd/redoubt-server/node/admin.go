@@ -148,6 +148,7 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 			return errSlotsInUse
 		}
 	}
+	ad.awaitEverywhere(ctx, ad.topology.Map())
 	return nil
 }
 

@@ -15,8 +15,8 @@ import (
 // command may go to any of them; and have saved it, since they begin with what is saved. The change
 // is committed before that wait begins, so the wait is short and never fails the command.
 //
-// The cancellation of a migration waits likewise. A node that hears of it only after the next
-// SETSLOT would take that move for cancelled too.
+// DELSLOTS and the cancellation of a migration wait likewise. A node that hears of either only
+// after the next SETSLOT would take that move for cancelled.
 
 // methodAwaitMap takes a version. The empty answer comes when the node's map is at least that new.
 const methodAwaitMap = "node.await-map"
