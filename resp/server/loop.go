@@ -428,39 +428,56 @@ func (c *Conn) endsTurn() bool {
 	return true
 }
 
+// heldProcessor is the processor that a connection holds. The zero value means none.
+type heldProcessor struct {
+	from  *processors.Short // Server.rounds or Server.executing
+	token processors.Taken
+}
+
+func (p heldProcessor) held() bool { return p.from != nil }
+
 // takeProcessor waits for a processor, if the connection has a goroutine and no processor yet.
 func (c *Conn) takeProcessor() {
-	if c.loop.socket != nil || c.holds != nil {
+	if c.loop.socket != nil || c.processor.held() {
 		return
 	}
 	class := processors.First
 	if c.direct >= maxFirst {
 		class = processors.Later
 	}
-	if taken, ok := c.srv.rounds.Take(c.ctx, class); ok {
-		c.processor, c.holds = taken, &c.srv.rounds
+	if token, ok := c.srv.rounds.Take(c.ctx, class); ok {
+		c.processor = heldProcessor{&c.srv.rounds, token}
 	}
 }
 
-// pace is called before EXEC prepares a command, or runs one of the frontend. A long transaction
-// queues for a processor at intervals, even if its client was killed. It keeps the processor while
-// a command blocks, so that must not be one of Server.rounds. It does not queue while all later
-// messages wait for its own: such transactions run one at a time anyway.
-func (c *Conn) pace() {
-	if c.steps++; c.steps%maxDirect != 0 || isAwaited(c.pipeline.publisher) {
+// paceExec limits how many long transactions run at once. EXEC calls it before it prepares a queued
+// command, and before it runs one of the frontend. Once in maxDirect calls the connection frees its
+// processor and queues for a new one. A short transaction never gets that far.
+//
+// The processors are those of Server.executing. A queued command may block while it holds one, and
+// with Server.rounds that would delay clients that run no transaction.
+func (c *Conn) paceExec() {
+	c.execSteps++
+	if c.execSteps%maxDirect != 0 {
+		return
+	}
+	if isAwaited(c.pipeline.publisher) {
+		// Other clients' messages wait for this transaction's, and would overtake them after
+		// maxPublishWait. That wait already lets only one such transaction run at a time.
 		return
 	}
 	c.freeProcessor()
-	if taken, ok := c.srv.executing.Take(c.srv.ctx, processors.First); ok {
-		c.processor, c.holds = taken, &c.srv.executing
+	// Not c.ctx: after a CLIENT KILL, all killed transactions would leave the queue at once.
+	if token, ok := c.srv.executing.Take(c.srv.ctx, processors.First); ok {
+		c.processor = heldProcessor{&c.srv.executing, token}
 	}
 }
 
 // freeProcessor is called before the connection waits for anything.
 func (c *Conn) freeProcessor() {
-	if c.holds != nil {
-		c.holds.Free(c.processor)
-		c.holds = nil
+	if c.processor.held() {
+		c.processor.from.Free(c.processor.token)
+		c.processor = heldProcessor{}
 	}
 }
 

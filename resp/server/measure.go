@@ -125,7 +125,7 @@ func (q *call) serveQueued(c *Conn, w *resp.Writer) {
 	if !q.front.sends && !q.front.pure {
 		c.endPublishing()
 	}
-	c.pace()
+	c.paceExec()
 	start, from := time.Now(), w.Len()
 	if text := q.forbiddenByNow(c); text != "" {
 		w.Error(text)

@@ -272,8 +272,8 @@ func execMulti(c *Conn, q *call) {
 	c.tx.end()
 	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
-	c.steps = 0
-	defer c.freeProcessor()
+	c.execSteps = 0
+	defer c.freeProcessor() // paceExec may take one
 	var ok bool
 	if op.Queue, ok = tx.ops(); !ok {
 		c.fail(errKilled)
@@ -372,7 +372,8 @@ func (tx *transaction) ops() (ops []fsm.Op, ok bool) {
 	c := tx.c
 	ops, database := make([]fsm.Op, len(tx.queue)), c.session.database
 	for i := range tx.queue {
-		if c.pace(); c.dismissed() {
+		c.paceExec()
+		if c.dismissed() {
 			return nil, false
 		}
 		q := &tx.queue[i]

@@ -107,7 +107,7 @@ func TestStrangersRunInTheirTurn(t *testing.T) {
 		f.addPartner() // a wrong password waits for a newer map
 		var inTurn atomic.Int32
 		f.server.checks = append(f.server.checks, check{"counts", func(c *Conn, _ *call) string {
-			if c.hasTurn() || c.holds != nil {
+			if c.hasTurn() || c.processor.held() {
 				inTurn.Add(1)
 			}
 			return ""

@@ -102,7 +102,7 @@ type Server struct {
 	compiling    processors.Long             // for scripts
 	publishing   processors.Long             // for messages with many subscribers
 	rounds       processors.Short            // for connections with their own goroutine (loop.go)
-	executing    processors.Short            // for long transactions (Conn.pace)
+	executing    processors.Short            // for long transactions (Conn.paceExec)
 	handshakes   *processors.Long            // for TLS (tls.go)
 	syncs        permits                     // for files of SYNC (replication.go)
 	migrations   permits                     // one MIGRATE to another server at a time
