@@ -318,3 +318,21 @@ func TestRecipeRestoresUsers(t *testing.T) {
 		})
 	}
 }
+
+// A reset node has its former users only in memory. ACL SETUSER stores them even if it changes
+// nothing, as when the script that has set the node up runs again.
+func TestRepeatedSetUserAfterResetIsStored(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		setUser := []string{"ACL", "SETUSER", "bob", "on", ">secret"}
+		do(t, c, 0, setUser...)
+		do(t, c, 0, "CLUSTER", "RESET")
+		do(t, c, 0, setUser...)
+		c.Stop(0)
+		if err := c.Start(0); err != nil {
+			t.Fatal(err)
+		}
+		if asUser(t, c, 0, "bob", "secret") == nil {
+			t.Error("bob cannot log in after the restart")
+		}
+	})
+}

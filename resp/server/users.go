@@ -71,6 +71,7 @@ type userList struct {
 	all         []*acl.User     // sorted by name
 	named       map[string]*acl.User
 	defaultUser *acl.User // the user of new connections, and of AUTH default
+	kept        bool      // they come from keepUsers, and a restart drops them
 }
 
 const (
@@ -125,6 +126,7 @@ func (s *Server) renewUsers() *knownUsers {
 			s.keepUsers(before)
 		}
 		k.userList = newUserList(s.ownUsers(cfg), m.ClusterID)
+		k.kept = before != nil && (before.kept || len(before.stored) > 0)
 	}
 	if cfg.Security.Rescue {
 		list := *k.userList
@@ -360,7 +362,7 @@ func (s *Server) commitUsers(
 			continue
 		case change.text != "":
 			return change.text
-		case none && !now.mayDiffer():
+		case none && !now.mustBeStored():
 			return ""
 		case !now.m.Allows(slotmap.LevelSecond) && len(now.m.Nodes()) > 1:
 			return resp.ErrLevel
@@ -396,10 +398,13 @@ func (c *Conn) noteOwnChange(change userChange) {
 	}
 }
 
-// mayDiffer reports whether the nodes still use their own configured users although the map could
-// store them. Then a command that changes nothing locally must still write the users to the map.
-func (k *knownUsers) mayDiffer() bool {
-	return len(k.stored) == 0 && len(k.m.Nodes()) > 1 && k.m.Allows(slotmap.LevelSecond)
+// mustBeStored reports whether a command that changes nothing here must still write the users to
+// the map: a restart would drop them, or other nodes may be configured with different ones.
+func (k *knownUsers) mustBeStored() bool {
+	if len(k.m.Nodes()) < 2 {
+		return k.kept
+	}
+	return len(k.stored) == 0 && k.m.Allows(slotmap.LevelSecond)
 }
 
 // catchUp returns when this node knows all changes of users that were answered before, on whichever
