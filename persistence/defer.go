@@ -2,7 +2,6 @@ package persistence
 
 import (
 	"errors"
-	"sync"
 
 	"github.com/hashicorp/raft"
 )
@@ -68,56 +67,21 @@ func (l *walLog) StoreUnsynced(entries []*raft.Log) error {
 	if err := l.awaitSpace(entries); err != nil {
 		return err
 	}
-	l.late.begin()
-	defer l.late.end()
+	l.files.tail.deferred.Store(true)
+	defer l.files.tail.deferred.Store(false)
 	return l.WAL.StoreLogs(entries)
 }
 
-// Sync makes what was stored durable.
-func (l *walLog) Sync() error { return l.late.sync() }
+// Sync makes what was stored durable, except under NoSync.
+func (l *walLog) Sync() error {
+	if l.files.tail.lazy {
+		return nil
+	}
+	return l.files.tail.sync()
+}
 
 // Close makes what was stored durable and closes the log.
 func (l *walLog) Close() error {
-	err := l.Sync()
+	err := l.files.tail.sync()
 	return errors.Join(err, l.WAL.Close())
-}
-
-// deferredSync holds back the syncs of a log's segment while entries are stored by StoreUnsynced.
-type deferredSync struct {
-	mu       sync.Mutex   // guards the rest
-	deferred bool         // StoreUnsynced is running
-	pending  *segmentFile // the file whose sync was put off
-	err      error        // the first failure; kept, since a second sync may falsely succeed
-}
-
-func (s *deferredSync) begin() { s.set(true) }
-
-func (s *deferredSync) end() { s.set(false) }
-
-func (s *deferredSync) set(deferred bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.deferred = deferred
-}
-
-// deferSync defers the sync of f if StoreUnsynced is running, and reports whether it did.
-func (s *deferredSync) deferSync(f *segmentFile) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.deferred {
-		s.pending = f
-	}
-	return s.deferred
-}
-
-// sync runs the deferred sync, if there is one.
-func (s *deferredSync) sync() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.pending == nil || s.err != nil {
-		return s.err
-	}
-	s.err = s.pending.syncNow()
-	s.pending = nil
-	return s.err
 }

@@ -9,27 +9,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What was put off is done by Sync, once, and a failure is not forgotten.
+// What was put off is done by Sync, once. Under NoSync it is left to Close.
 func TestSyncThatIsPutOff(t *testing.T) {
-	f, _ := newRecorded(t, 1000)
-	check(t, f.Sync()) // the name
-	f.fs.late.begin()
-	check(t, f.Sync())
-	f.fs.late.end()
-	if f.fs.late.pending != f {
-		t.Error("the sync was not put off")
-	}
-	check(t, f.fs.late.sync())
-	if f.fs.late.pending != nil {
-		t.Error("it is still to be done")
-	}
-	f.fs.late.begin()
-	check(t, f.Sync())
-	f.fs.late.end()
-	check(t, f.Close())
-	for range 2 {
-		if f.fs.late.sync() == nil {
-			t.Error("a closed file was synced")
+	for noSync, want := range map[bool][]int{false: {0, 1, 1, 2, 2, 3}, true: {0, 0, 0, 0, 0, 1}} {
+		d := openTestDir(t, t.TempDir())
+		g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: noSync})
+		check(t, err)
+		log, syncs := g.Log.(DeferringLog), watchSyncs(d, nil)
+		for i, step := range []func() error{
+			func() error { return log.StoreUnsynced(entries(1, 1, 1)) },
+			log.Sync,
+			log.Sync,
+			func() error { return log.StoreLogs(entries(2, 2, 1)) },
+			func() error { return log.StoreUnsynced(entries(3, 3, 1)) },
+			g.Close,
+		} {
+			check(t, step())
+			if syncs.count != want[i] {
+				t.Errorf("NoSync %v: %d syncs after step %d, want %d", noSync, syncs.count, i, want[i])
+			}
 		}
 	}
 }

@@ -317,7 +317,7 @@ func (l *guardedLog) store(entries []*raft.Log, write func() error) error {
 	}
 	err = l.guard.write("store log", write)
 	if err == nil && l.flush != nil && l.syncs(entries) {
-		err = l.guard.write("sync log", l.flush)
+		err = l.flush()
 	}
 	return err
 }

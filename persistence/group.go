@@ -59,7 +59,7 @@ type groupFiles struct {
 	guard     *guard
 	spaceWait *spaceWait
 	disposer  *disposer
-	lazy      *lazySync   // nil: the log is synced at each append
+	tail      logTail     // of the engine wal
 	closers   []io.Closer // in the order of opening
 	markEnd   bool        // the group opened without damage, so close may write closed.json
 }
@@ -153,9 +153,11 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 		return err
 	}
 	guarded := &guardedLog{LogStore: entries, guard: g.guard}
-	if g.lazy != nil {
-		guarded.flush, guarded.syncs = g.lazy.flush, o.mustSync
-		g.snapshots.syncLog = func() error { return g.guard.write("sync log", g.lazy.flush) }
+	if g.tail.lazy {
+		guarded.flush, guarded.syncs, g.snapshots.syncLog = g.syncLog, o.mustSync, g.syncLog
+		if o.SyncEvery > 0 {
+			g.closers = append(g.closers, startPeriodicSync(o.SyncEvery, g.syncLog))
+		}
 	}
 	g.log, g.stable = guarded, &guardedStable{stable, g.guard}
 	// Without the guard: it would report a full disk to OnFailure, though the caller can try again.
@@ -167,6 +169,9 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 	g.spaceWait.armed.Store(true)
 	return err
 }
+
+// syncLog makes the entries that were stored with NoSync durable.
+func (g *groupFiles) syncLog() error { return g.guard.write("sync log", g.tail.sync) }
 
 // syncNames syncs the group's directories. The previous process may have been killed between a
 // rename and the directory sync after it. This process would then rely on a vote, a list of
@@ -223,20 +228,15 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 		log.Warn("appendfsync has no effect on a log of the engine boltdb: every write is synced")
 		o.NoSync = false
 	}
-	if o.NoSync {
-		g.lazy = newLazySync(o.SyncEvery, g.guard.fail)
-	}
+	g.tail.lazy = o.NoSync
 	entries, err := g.openEngine(info, walOptions{
-		size: o.segmentBytes, salt: info.Salt, spaceWait: g.spaceWait, lazy: g.lazy,
+		size: o.segmentBytes, salt: info.Salt, spaceWait: g.spaceWait, tail: &g.tail,
 		unsynced: unsynced, clean: end != nil, disposer: g.disposer, log: log,
 	})
 	if err != nil {
-		return nil, errors.Join(err, g.stopLazy())
+		return nil, err
 	}
 	g.closers = append(g.closers, entries)
-	if g.lazy != nil {
-		g.closers = append(g.closers, g.lazy)
-	}
 	if err := noteUnsynced(g.path, o.NoSync); err != nil { // not before the log is found intact
 		return nil, err
 	}
@@ -245,14 +245,6 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 		return nil, err
 	}
 	return entries, checkEnd(g.path, end, last)
-}
-
-// stopLazy stops background syncing, if it was started.
-func (g *groupFiles) stopLazy() error {
-	if g.lazy == nil {
-		return nil
-	}
-	return g.lazy.Close()
 }
 
 func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error) {

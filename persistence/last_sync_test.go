@@ -3,6 +3,7 @@ package persistence
 import (
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -111,10 +112,10 @@ func TestNothingIsNotedAfterAFailedSync(t *testing.T) {
 	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
 	check(t, g.SyncLog())
 	_, synced := onlySegment(t, filepath.Join(groupDir(work), walName))
-	lazy := d.open["g"].lazy
-	lazy.mark(failingSync{})
-	failure := lazy.flush()
-	check(t, g.Log.StoreLogs(entries(4, 5, 1)))
+	watchSyncs(d, syscall.EIO)
+	check(t, g.Log.StoreLogs(entries(4, 4, 1)))
+	failure := d.open["g"].tail.sync()
+	check(t, g.Log.StoreLogs(entries(5, 5, 1)))
 	if err := g.Close(); failure == nil || err == nil {
 		t.Fatalf("the flush returns %v, and Close %v", failure, err)
 	}

@@ -1,119 +1,51 @@
 package persistence
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
-
-	"github.com/hashicorp/raft-wal/types"
 )
 
-// lazySync syncs the log under GroupOptions.NoSync: periodically if SyncEvery is set, before a
-// segment is listed as closed or a snapshot is added, and at Close. So a crash of the machine can
-// tear only the segment that was being written.
-type lazySync struct {
-	fail func(error) // called when a periodic sync fails: unsynced writes may be lost
+// Under GroupOptions.NoSync the log is synced periodically if SyncEvery is set, before a segment is
+// listed as closed or a snapshot is added, and at Close. So a crash of the machine can tear only
+// the segment that was being written.
 
-	flushing sync.Mutex // serializes flushes; locked before mu
-	failed   error      // of the first sync that failed; guarded by flushing
-	mu       sync.Mutex // guards dirty
-	dirty    map[syncer]bool
-
+// periodicSync syncs a log in the background.
+type periodicSync struct {
 	stop chan struct{}
 	wg   sync.WaitGroup
 }
 
-// syncer is a file, or a log engine.
-type syncer interface{ Sync() error }
-
-func newLazySync(every time.Duration, fail func(error)) *lazySync {
-	l := &lazySync{fail: fail, dirty: map[syncer]bool{}, stop: make(chan struct{})}
-	if every > 0 {
-		l.wg.Go(func() { l.run(every) })
-	}
-	return l
+// startPeriodicSync calls syncLog at an interval until Close, or until it fails.
+func startPeriodicSync(every time.Duration, syncLog func() error) *periodicSync {
+	p := &periodicSync{stop: make(chan struct{})}
+	p.wg.Go(func() { p.run(every, syncLog) })
+	return p
 }
 
-// run flushes until Close.
-func (l *lazySync) run(every time.Duration) {
+func (p *periodicSync) run(every time.Duration, syncLog func() error) {
 	t := time.NewTicker(every)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			if err := l.flush(); err != nil {
-				l.fail(err)
+			if syncLog() != nil { // the guard has reported it
 				return
 			}
-		case <-l.stop:
+		case <-p.stop:
 			return
 		}
 	}
 }
 
-// mark notes that s was written to.
-func (l *lazySync) mark(s syncer) {
-	l.mu.Lock()
-	l.dirty[s] = true
-	l.mu.Unlock()
-}
-
-// forget is called when s is closed.
-func (l *lazySync) forget(s syncer) {
-	l.mu.Lock()
-	delete(l.dirty, s)
-	l.mu.Unlock()
-}
-
-// flush makes all earlier writes durable. It skips files that are closed meanwhile: they are no
-// longer part of the log. After a failure it syncs no more: the writes of that sync may be lost,
-// and a later one would succeed and note them as durable (last_sync.go).
-func (l *lazySync) flush() error {
-	l.flushing.Lock()
-	defer l.flushing.Unlock()
-	if l.failed != nil {
-		return l.failed
-	}
-	l.mu.Lock()
-	dirty := l.dirty
-	l.dirty = map[syncer]bool{}
-	l.mu.Unlock()
-	for s := range dirty {
-		if err := s.Sync(); err != nil && !errors.Is(err, os.ErrClosed) {
-			l.failed = cmp.Or(l.failed, fmt.Errorf("sync log: %w", err))
-		}
-	}
-	return l.failed
-}
-
-// Close ends the flushing, and flushes for the last time.
-func (l *lazySync) Close() error {
-	close(l.stop)
-	l.wg.Wait()
-	return l.flush()
-}
-
-// lazyFile is a segment that lazySync syncs.
-type lazyFile struct {
-	types.WritableFile
-	lazy *lazySync
-}
-
-// Sync only marks the file, for lazySync to sync later.
-func (f lazyFile) Sync() error {
-	f.lazy.mark(f.WritableFile)
+// Close ends the syncing.
+func (p *periodicSync) Close() error {
+	close(p.stop)
+	p.wg.Wait()
 	return nil
-}
-
-// Close closes the file.
-func (f lazyFile) Close() error {
-	f.lazy.forget(f.WritableFile)
-	return f.WritableFile.Close()
 }
 
 // unsyncedName is a file that exists in a group's directory while its log may hold unsynced

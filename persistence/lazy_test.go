@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -84,10 +85,6 @@ func TestBoltIsAlwaysSynced(t *testing.T) {
 	})
 }
 
-type failingSync struct{}
-
-func (failingSync) Sync() error { return errors.New("input/output error") }
-
 // A sync in the background that fails is the last thing a group does.
 func TestFailedLazySync(t *testing.T) {
 	d := openTestDir(t, t.TempDir())
@@ -97,8 +94,8 @@ func TestFailedLazySync(t *testing.T) {
 			OnFailure: func(err error) { failed <- err }})
 	check(t, err)
 	defer g.Close()
+	watchSyncs(d, syscall.EIO)
 	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
-	d.open["g"].lazy.mark(failingSync{})
 	select {
 	case <-failed:
 	case <-time.After(10 * time.Second):
@@ -109,13 +106,21 @@ func TestFailedLazySync(t *testing.T) {
 	}
 }
 
-// The periodic flush has taken a write and failed. The writer's own flush finds nothing left to
-// sync, and must not report the write as durable.
+// A sync in the background has failed, and the guard does not know yet. The writer's own sync must
+// not report the write as durable, and no new segment may hide the failure.
 func TestFlushAfterAFailedOne(t *testing.T) {
-	l := newLazySync(0, nil)
-	l.mark(failingSync{})
-	if first, second := l.flush(), l.flush(); first == nil || second == nil {
-		t.Errorf("the flushes return %v and %v", first, second)
+	for _, noSync := range []bool{false, true} {
+		d := openTestDir(t, t.TempDir())
+		g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: noSync})
+		check(t, err)
+		watchSyncs(d, syscall.EIO)
+		check(t, storeUnsynced(g.Log, entries(1, 3, 1)))
+		tail := &d.open["g"].tail
+		for i, err := range []error{tail.sync(), tail.sync(), g.Log.DeleteRange(1, 3), g.Close()} {
+			if err == nil {
+				t.Errorf("NoSync %v: call %d succeeds", noSync, i)
+			}
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,7 +35,6 @@ type walLog struct {
 	*wal.WAL
 	meta        *walMeta
 	dir         string
-	late        *deferredSync
 	files       *walFS
 	segmentSize int64 // of new segments
 }
@@ -54,7 +54,7 @@ type walOptions struct {
 	size      int        // of a segment
 	salt      uint64     // of the group
 	spaceWait *spaceWait // nil: a full disk is an error like others
-	lazy      *lazySync  // nil: every append is synced
+	tail      *logTail   // nil: one that syncs every append
 	unsynced  bool       // the log may hold entries that NoSync left unsynced
 	clean     bool       // the previous process synced and closed the log
 	lastSync  *lastSync  // nil: syncs are not noted
@@ -65,13 +65,12 @@ type walOptions struct {
 // openWAL opens the log in dir: mends what a crash left, opens, and reads every
 // entry once.
 func openWAL(dir string, o walOptions) (engineLog, error) {
-	late := &deferredSync{}
-	files := &walFS{FS: walfs.New(), late: &deferredSync{}, spaceWait: o.spaceWait, lazy: o.lazy,
+	files := &walFS{FS: walfs.New(), tail: cmp.Or(o.tail, &logTail{}), spaceWait: o.spaceWait,
 		lastSync: o.lastSync, disposer: o.disposer}
-	if o.lazy == nil { // with background syncing there is no sync to defer
-		files.late, files.zeros = late, make([]byte, zeroAheadBytes)
+	if !files.tail.lazy {
+		files.zeros = make([]byte, zeroAheadBytes)
 	}
-	meta, err := openMeta(dir, o, late, files)
+	meta, err := openMeta(dir, files)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +88,7 @@ func openWAL(dir string, o walOptions) (engineLog, error) {
 	if err != nil {
 		return nil, walDamage(dir, err)
 	}
-	l := newCheckedLog(&walLog{WAL: w, meta: meta, dir: dir, late: late, files: files,
+	l := newCheckedLog(&walLog{WAL: w, meta: meta, dir: dir, files: files,
 		segmentSize: int64(o.size)}, o.size)
 	l.wrapper.salt = o.salt
 	return readWhole(l, func(err error) string { return entryFile(dir, meta.state(), err) })
@@ -174,13 +173,11 @@ func entryFile(dir string, state types.PersistentState, err error) string {
 // walFS is the file system the log sees.
 type walFS struct {
 	*walfs.FS
-	late      *deferredSync
+	tail      *logTail
 	spaceWait *spaceWait
-	lazy      *lazySync
 	lastSync  *lastSync
 	disposer  *disposer
-	zeros     []byte       // zeroAheadBytes zeros; nil with NoSync
-	tailEnd   atomic.Int64 // where the latest write to the last segment ended; 0 before the first
+	zeros     []byte // zeroAheadBytes zeros; nil with NoSync
 }
 
 // preallocate creates the file of a segment, unless it exists, and syncs it and its directory. An
@@ -225,15 +222,28 @@ func (f *walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.tailEnd.Store(0)
 	wrapped, err := f.newSegmentFile(file)
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	if f.lazy != nil {
-		return lazyFile{wrapped, f.lazy}, nil
-	}
+	f.tail.file.Store(wrapped)
 	return wrapped, nil
+}
+
+// logTail is the last segment of a log. No other one has unsynced appends, since CommitState syncs
+// it before the next one is listed. So a segment whose sync has failed stays the last.
+type logTail struct {
+	file     atomic.Pointer[segmentFile] // nil until the engine has opened one
+	lazy     bool                        // GroupOptions.NoSync: appends do not sync, see lazy.go
+	deferred atomic.Bool                 // StoreUnsynced is running: its append does not sync
+}
+
+// sync makes all earlier appends durable. It may run beside an append.
+func (t *logTail) sync() error {
+	if f := t.file.Load(); f != nil {
+		return f.syncNow()
+	}
+	return nil
 }
 
 // A segment's file is preallocated, but the file system records which blocks are still unwritten.
@@ -254,20 +264,23 @@ type segmentFile struct {
 	fs     *walFS
 	name   string
 	raw    syscall.RawConn
-	end    atomic.Int64 // of the last complete append; lazySync reads it beside the writer
+	end    atomic.Int64 // of this process's last complete append; 0 before the first
 	size   int64        // the preallocated size
 	filled int64        // up to where the file was written, with entries or zeros
-	named  bool         // the file's name is durable: Sync is for data alone
+
+	syncing sync.Mutex // serializes syncs, and guards what follows
+	synced  int64      // what end was when the last good sync began
+	failed  error      // of the sync that failed
 }
 
 // newSegmentFile wraps a file that the log opened.
-func (f *walFS) newSegmentFile(file types.WritableFile) (types.WritableFile, error) {
+func (f *walFS) newSegmentFile(file types.WritableFile) (*segmentFile, error) {
 	osFile, ok := file.(interface {
 		Stat() (os.FileInfo, error)
 		SyscallConn() (syscall.RawConn, error)
 	})
 	if !ok {
-		return file, nil
+		return nil, fmt.Errorf("segment of type %T: %w", file, errors.ErrUnsupported)
 	}
 	info, err := osFile.Stat()
 	if err != nil {
@@ -293,7 +306,6 @@ func (f *segmentFile) WriteAt(b []byte, off int64) (n int, err error) {
 	}
 	end := off + int64(n)
 	f.end.Store(end)
-	f.fs.tailEnd.Store(end)
 	if end <= f.filled {
 		return n, nil
 	}
@@ -317,37 +329,38 @@ func (f *segmentFile) zeroAhead() error {
 	return err
 }
 
-// Sync makes what was written durable, now or by deferredSync.
+// Sync is called by the engine after each append. It may leave the work to logTail.sync.
 func (f *segmentFile) Sync() error {
-	if f.named && f.fs.late.deferSync(f) {
+	if f.fs.tail.lazy || f.fs.tail.deferred.Load() {
 		return nil
 	}
 	return f.syncNow()
 }
 
-// syncNow syncs the file and notes that. The first call uses the inner file's Sync, which syncs the
-// directory of a new file too.
-func (f *segmentFile) syncNow() (err error) {
+// syncNow syncs new appends, if there are any, and notes that. The file's name is durable already
+// (preallocate). After a failure it syncs no more: the writes of that sync may be lost, and a later
+// one would succeed and note them as durable.
+func (f *segmentFile) syncNow() error {
+	f.syncing.Lock()
+	defer f.syncing.Unlock()
 	end := f.end.Load()
-	if f.named {
-		err = syncData(f)
-	} else {
-		err = f.WritableFile.Sync()
-		f.named = err == nil
+	if f.failed != nil || end == f.synced {
+		return f.failed
 	}
-	if err == nil {
-		f.fs.lastSync.note(f.name, end)
+	if f.failed = syncData(f); f.failed != nil {
+		return f.failed
 	}
-	return err
+	f.synced = end
+	f.fs.lastSync.note(f.name, end)
+	return nil
 }
 
 // walMeta keeps the log's list of segments in a small checksummed file, which is
 // replaced as a whole. The stable store is elsewhere.
 type walMeta struct {
 	path      string
-	late      *deferredSync
+	tail      *logTail
 	spaceWait *spaceWait
-	lazy      *lazySync // nil: segments are synced as they are written
 	allocate  func(dir, name string, size uint64) error
 	failed    error // of CommitState, whose calls the engine serializes
 
@@ -363,13 +376,13 @@ var errNoStable = errors.New("the log keeps no stable values")
 
 // createMeta makes the file of an empty log.
 func createMeta(dir string) error {
-	m := &walMeta{path: filepath.Join(dir, metaName), late: &deferredSync{}}
+	m := &walMeta{path: filepath.Join(dir, metaName), tail: &logTail{}}
 	return m.CommitState(types.PersistentState{})
 }
 
-func openMeta(dir string, o walOptions, late *deferredSync, files *walFS) (*walMeta, error) {
-	m := &walMeta{path: filepath.Join(dir, metaName), late: late, spaceWait: o.spaceWait,
-		lazy: o.lazy, allocate: files.preallocate}
+func openMeta(dir string, files *walFS) (*walMeta, error) {
+	m := &walMeta{path: filepath.Join(dir, metaName), tail: files.tail, spaceWait: files.spaceWait,
+		allocate: files.preallocate}
 	b, err := os.ReadFile(m.path)
 	if err != nil {
 		return nil, err
@@ -408,17 +421,12 @@ func (m *walMeta) CommitState(s types.PersistentState) error {
 }
 
 func (m *walMeta) commit(s types.PersistentState) error {
-	if err := m.late.sync(); err != nil {
+	if err := m.tail.sync(); err != nil {
 		return fmt.Errorf("sync segment: %w", err)
 	}
 	body, err := json.Marshal(s)
 	if err != nil {
 		return err
-	}
-	if m.lazy != nil {
-		if err := m.lazy.flush(); err != nil {
-			return err
-		}
 	}
 	if n := len(s.Segments); n > 0 {
 		tail := s.Segments[n-1]

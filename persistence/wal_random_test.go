@@ -20,9 +20,7 @@ func TestSealingBesideReads(t *testing.T) {
 	first, next, model := uint64(1), uint64(1), map[uint64][]byte{}
 	for round := range 8 {
 		o := walOptions{size: 8192, log: slog.New(slog.DiscardHandler)}
-		if round%2 == 1 {
-			o.lazy = newLazySync(0, nil)
-		}
+		o.tail = &logTail{lazy: round%2 == 1}
 		l, err := openWAL(dir, o)
 		check(t, err)
 		var stop atomic.Bool

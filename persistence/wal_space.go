@@ -53,7 +53,7 @@ func (l *walLog) spaceNeeded(entries []*raft.Log) int64 {
 	if len(entries) == 0 {
 		return 0
 	}
-	end := l.files.tailEnd.Load() // before the list, which changes first
+	end := l.files.tail.file.Load().end.Load() // before the list, which changes first
 	segments := l.meta.state().Segments
 	tail := segments[len(segments)-1]
 	if end > 0 { // an empty log may go on at any index

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -20,23 +21,13 @@ import (
 type recorder struct {
 	*os.File
 	writes []span
-	syncs  int
-	fail   error
 }
 
 type span struct{ from, to int64 }
 
 func (r *recorder) WriteAt(b []byte, off int64) (int, error) {
-	if r.fail != nil {
-		return 0, r.fail
-	}
 	r.writes = append(r.writes, span{off, off + int64(len(b))})
 	return r.File.WriteAt(b, off)
-}
-
-func (r *recorder) Sync() error {
-	r.syncs++
-	return r.fail
 }
 
 // newRecorded makes a segment file of the given size over a recorder.
@@ -47,9 +38,9 @@ func newRecorded(t *testing.T, size int64) (*segmentFile, *recorder) {
 	t.Cleanup(func() { file.Close() })
 	check(t, file.Truncate(size))
 	r := &recorder{File: file}
-	f, err := (&walFS{zeros: make([]byte, 1000), late: &deferredSync{}}).newSegmentFile(r)
+	f, err := (&walFS{zeros: make([]byte, 1000)}).newSegmentFile(r)
 	check(t, err)
-	return f.(*segmentFile), r
+	return f, r
 }
 
 func TestZerosAreWrittenAheadOfTheLog(t *testing.T) {
@@ -102,24 +93,32 @@ func TestNoZerosAreWrittenForLargeWrites(t *testing.T) {
 	}
 }
 
-// The first sync makes a new file's name durable, and is not forgotten if it fails.
-func TestFirstSyncIsTheWholeFiles(t *testing.T) {
-	f, r := newRecorded(t, 1000)
-	r.fail = errors.New("disk on fire")
-	if err := f.Sync(); !errors.Is(err, r.fail) {
-		t.Errorf("error %v", err)
-	}
-	r.fail = nil
-	for range 3 {
-		check(t, f.Sync())
-	}
-	if r.syncs != 2 {
-		t.Errorf("%d syncs of file and directory", r.syncs)
-	}
-	check(t, f.Close())
-	if f.Sync() == nil {
-		t.Error("a closed file was synced")
-	}
+// watchedSyncs stands in for the syncs of a segment, which use Control on Linux and Sync elsewhere.
+type watchedSyncs struct {
+	types.WritableFile
+	syscall.RawConn
+	count int
+	fail  error // of the next sync only, as the kernel reports a lost write once
+}
+
+// watchSyncs watches the last segment of the group g.
+func watchSyncs(d *Dir, fail error) *watchedSyncs {
+	f := d.open["g"].tail.file.Load()
+	f.syncing.Lock()
+	defer f.syncing.Unlock()
+	w := &watchedSyncs{WritableFile: f.WritableFile, RawConn: f.raw, fail: fail}
+	f.WritableFile, f.raw = w, w
+	return w
+}
+
+func (w *watchedSyncs) Sync() (err error) {
+	w.count++
+	err, w.fail = w.fail, nil
+	return err
+}
+
+func (w *watchedSyncs) Control(call func(uintptr)) error {
+	return errors.Join(w.Sync(), w.RawConn.Control(call))
 }
 
 // A crash between laying out a segment and listing it leaves a file that the next start lays out
@@ -158,7 +157,7 @@ func TestListBeingWrittenIsRemoved(t *testing.T) {
 	if err := os.WriteFile(left, []byte("half"), dataFileMode); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openMeta(dir, walOptions{}, nil, &walFS{}); err != nil {
+	if _, err := openMeta(dir, &walFS{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(left); !errors.Is(err, fs.ErrNotExist) {
