@@ -32,7 +32,7 @@ func (p *periodicSync) run(every time.Duration, syncLog func() error) {
 	for {
 		select {
 		case <-t.C:
-			if syncLog() != nil { // the guard has reported it
+			if syncLog() != nil { // the group is closing, or the guard has reported the failure
 				return
 			}
 		case <-p.stop:

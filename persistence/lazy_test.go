@@ -85,6 +85,23 @@ func TestBoltIsAlwaysSynced(t *testing.T) {
 	})
 }
 
+// A sync may miss an append that runs beside it, so the next sync must not be skipped.
+func TestAppendDuringASync(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: true})
+	check(t, err)
+	defer g.Close()
+	check(t, g.Log.StoreLogs(entries(5, 5, 1))) // in a new segment, to which the syncs must move
+	syncs := watchSyncs(d, nil)
+	syncs.during = func() { check(t, g.Log.StoreLogs(entries(6, 6, 1))) }
+	check(t, g.SyncLog())
+	syncs.during = nil
+	check(t, g.SyncLog())
+	if syncs.count != 2 {
+		t.Errorf("%d syncs, want 2", syncs.count)
+	}
+}
+
 // A sync in the background that fails is the last thing a group does.
 func TestFailedLazySync(t *testing.T) {
 	d := openTestDir(t, t.TempDir())

@@ -97,8 +97,9 @@ func TestNoZerosAreWrittenForLargeWrites(t *testing.T) {
 type watchedSyncs struct {
 	types.WritableFile
 	syscall.RawConn
-	count int
-	fail  error // of the next sync only, as the kernel reports a lost write once
+	count  int
+	fail   error  // of the next sync only, as the kernel reports a lost write once
+	during func() // if set, runs inside each sync
 }
 
 // watchSyncs watches the last segment of the group g.
@@ -113,6 +114,9 @@ func watchSyncs(d *Dir, fail error) *watchedSyncs {
 
 func (w *watchedSyncs) Sync() (err error) {
 	w.count++
+	if w.during != nil {
+		w.during()
+	}
 	err, w.fail = w.fail, nil
 	return err
 }
