@@ -279,9 +279,9 @@ func (g *guard) fail(err error) {
 // every engine, as the WAL does, so that Raft treats all engines alike.
 type guardedLog struct {
 	raft.LogStore
-	guard *guard
-	flush func() error // syncs a NoSync log; nil if every append is synced
-	// syncs reports whether flush must be called after storing these entries.
+	guard   *guard
+	syncLog func() error // syncs a NoSync log; nil if every append is synced
+	// syncs reports whether syncLog must be called after storing these entries.
 	syncs func(entries []*raft.Log) bool
 }
 
@@ -316,8 +316,8 @@ func (l *guardedLog) store(entries []*raft.Log, write func() error) error {
 		return fmt.Errorf("store log: %w", err)
 	}
 	err = l.guard.write("store log", write)
-	if err == nil && l.flush != nil && l.syncs(entries) {
-		err = l.flush()
+	if err == nil && l.syncLog != nil && l.syncs(entries) {
+		err = l.syncLog()
 	}
 	return err
 }

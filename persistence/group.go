@@ -154,7 +154,7 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 	}
 	guarded := &guardedLog{LogStore: entries, guard: g.guard}
 	if g.tail.lazy {
-		guarded.flush, guarded.syncs, g.snapshots.syncLog = g.syncLog, o.mustSync, g.syncLog
+		guarded.syncLog, guarded.syncs, g.snapshots.syncLog = g.syncLog, o.mustSync, g.syncLog
 		if o.SyncEvery > 0 {
 			g.closers = append(g.closers, startPeriodicSync(o.SyncEvery, g.syncLog))
 		}

@@ -55,7 +55,7 @@ func TestLostEndOfLog(t *testing.T) {
 			case "deferred":
 				check(t, log.Sync())
 			case "in the background":
-				check(t, log.flush())
+				check(t, log.syncLog())
 			case "at the next start":
 				work = crashGroup(t, work)
 				openSmallGroup(t, work, false)
@@ -117,7 +117,7 @@ func TestNothingIsNotedAfterAFailedSync(t *testing.T) {
 	failure := d.open["g"].tail.sync()
 	check(t, g.Log.StoreLogs(entries(5, 5, 1)))
 	if err := g.Close(); failure == nil || err == nil {
-		t.Fatalf("the flush returns %v, and Close %v", failure, err)
+		t.Fatalf("the sync returns %v, and Close %v", failure, err)
 	}
 	after := crashGroup(t, work)
 	loseEndOfLog(t, after, int64(scanSegment(synced).end))
