@@ -25,8 +25,9 @@ import (
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
 // from after its election (upToDate).
 //
-// Witnesses are never a majority of the voters: they keep only what some data member lacks, so
-// every majority needs a data member. If a step would break that, a witness is removed first.
+// Witnesses must not be a majority of the voters: they keep only what some data member lacks, so
+// every majority needs a data member. If a step would break that rule, or an older build has, a
+// witness is removed first.
 //
 // No node has two votes, as the witness and as a data member, or its loss could end a group of four
 // votes. So a witness goes to another node before its node becomes a data member (admin.Replicate),
@@ -376,8 +377,9 @@ func witnessesAreMajority(voters []string) bool {
 	return 2*witnesses > len(voters)
 }
 
-// spareWitness returns a voting witness that is dead, or else one that is not wanted. If at least
-// half of the voters are witnesses, the leader keeps its majority without that one.
+// spareWitness returns a voting witness that is dead, or else one that is not wanted. A majority
+// has two witnesses or more, and only one is wanted. If at least half of the voters are witnesses,
+// the leader keeps its majority without the spare one.
 func (w *wanted) spareWitness(have replica.Configuration, peers map[string]peerState) (out string) {
 	for _, id := range have.VoterIDs() {
 		if slotmap.IsWitnessID(id) && (peers[id].dead || out == "" && id != w.witness) {

@@ -687,9 +687,7 @@ func TestRebalanceByALateMap(t *testing.T) {
 		refused(t, c, late, "being moved", "CLUSTER", "REBALANCE", "DRYRUN")
 
 		do(t, c, to, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "0")
-		if !Until(10*time.Second, func() bool { return c.Node(from).Map().MigrationOf(slot) == nil }) {
-			t.Fatal("the slot stays")
-		}
+		await(t, "the slot arrives", func() bool { return c.Node(from).Map().MigrationOf(slot) == nil })
 		do(t, c, late, "CLUSTER", "REBALANCE", "DRYRUN")
 	})
 }

@@ -463,7 +463,7 @@ func masterWithoutMetaVote(t *testing.T, c *Cluster) (master, replica int) {
 		return 0, 3
 	}
 	do(t, c, 3, "CLUSTER", "FAILOVER")
-	time.Sleep(time.Second)
+	time.Sleep(time.Second) // until all know the new master
 	return 3, 0
 }
 
@@ -492,7 +492,7 @@ func TestResetOfAMasterThatStillServes(t *testing.T) {
 	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
 		reset, dead := masterWithoutMetaVote(t, c)
 		do(t, c, dead, "CLUSTER", "FAILOVER")
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // until all know the new master
 		c.Kill(dead)
 		refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
 		time.Sleep(30 * time.Second) // until the dead node is marked as failed
