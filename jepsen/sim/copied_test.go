@@ -20,7 +20,7 @@ func TestCopyOfANode(t *testing.T) {
 				if !replica {
 					host = 1
 				}
-				slot := c.Node(host).Map().Ranges(groupOf(c, host))[0].Start
+				slot := c.firstSlot(host)
 				do(t, c, c.Master(slot), "SET", keyOf(slot), "1")
 				time.Sleep(2 * time.Second) // the map is stored
 				c.addHost(4, c.hosts[0].args)
@@ -56,7 +56,7 @@ func TestCopyFromBeforeAMove(t *testing.T) {
 		{whole: true}, {whole: true, inPlace: true}, {},
 	} {
 		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
-			key := keyOf(c.Node(master).Map().Ranges(groupOf(c, master))[0].Start)
+			key := keyOf(c.firstSlot(master))
 			c.Stop(master)
 			files, before := c.hosts[master].disk.Copy(), c.IP(master)
 			moveAll(t, c, master)
@@ -209,7 +209,7 @@ func testCopyStartsWithoutANetwork(t *testing.T, withData bool) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)
 		master := (leader + 1) % 3
-		key := keyOf(c.Node(master).Map().Ranges(groupOf(c, master))[0].Start)
+		key := keyOf(c.firstSlot(master))
 		do(t, c, master, "CLUSTER", "SAVECONFIG")
 		c.addHost(3, c.hosts[0].args)
 		c.hosts[3].spare, c.hosts[3].disk = true, c.hosts[master].disk.Copy()
@@ -323,7 +323,7 @@ func TestOnePeerBelievesACopy(t *testing.T) {
 		c.Net.HealBoth(c.Name(2), c.Name(copied))
 		awaitEndOfCopy(t, c, copied)
 		c.Net.HealAll()
-		do(t, c, master, "SET", keyOf(c.Node(master).Map().Ranges(groupOf(c, master))[0].Start), "1")
+		do(t, c, master, "SET", keyOf(c.firstSlot(master)), "1")
 		await(t, "the replica has the key", func() bool {
 			return c.Call(replica, "DBSIZE").Value.Integer() == 1
 		})

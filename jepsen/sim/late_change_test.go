@@ -146,7 +146,7 @@ func TestSetSlotRightAfterACancellation(t *testing.T) {
 func TestSetSlotRightAfterDelSlots(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		from := metaLeader(c)
-		to, slot := (from+1)%3, c.Node(from).Map().Ranges(groupOf(c, from))[0].Start
+		to, slot := (from+1)%3, c.firstSlot(from)
 		c.Net.Delay(c.IP(from), c.IP(to), 100*time.Millisecond)
 		do(t, c, from, "CLUSTER", "DELSLOTS", fmt.Sprint(slot))
 		do(t, c, to, "CLUSTER", "SETSLOT", fmt.Sprint(slot), "NODE", string(c.Node(to).Self()))

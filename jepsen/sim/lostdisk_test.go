@@ -687,7 +687,7 @@ func TestVolumeComesBackTooLate(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)
 		late := (leader + 1) % 3
-		key := keyOf(c.Node(late).Map().Ranges(groupOf(c, late))[0].Start)
+		key := keyOf(c.firstSlot(late))
 		do(t, c, late, "SET", key, "1")
 		do(t, c, late, "CLUSTER", "SAVECONFIG")
 		old, volume := c.Node(leader).Map().Node(c.Node(late).Self()), c.hosts[late].disk

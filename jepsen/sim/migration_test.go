@@ -691,8 +691,3 @@ func TestRebalanceByALateMap(t *testing.T) {
 		do(t, c, late, "CLUSTER", "REBALANCE", "DRYRUN")
 	})
 }
-
-// firstSlot is the lowest slot of a host's group.
-func (c *Cluster) firstSlot(host int) uint16 {
-	return c.Node(host).Map().Ranges(groupOf(c, host))[0].Start
-}

@@ -242,7 +242,7 @@ func TestSlotsReturnBehindACutLink(t *testing.T) {
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)
 		from, to := (leader+1)%5, (leader+2)%5
-		slot := c.Node(from).Map().Ranges(groupOf(c, from))[0].Start
+		slot := c.firstSlot(from)
 		do(t, c, from, "INCR", keyOf(slot))
 		c.Net.CutBoth(c.Name(leader), c.Name(from))
 		defer c.Net.HealAll()
@@ -273,7 +273,7 @@ func TestSlotsMoveBehindACutLink(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)
 		other, cut := (leader+1)%3, (leader+2)%3
-		slot := c.Node(other).Map().Ranges(groupOf(c, other))[0].Start
+		slot := c.firstSlot(other)
 		do(t, c, other, "SET", keyOf(slot), "value")
 		cutFromMetaLeader(c, cut)
 		defer c.Net.HealAll()

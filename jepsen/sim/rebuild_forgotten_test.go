@@ -90,7 +90,7 @@ func TestRebuildWhileTheMasterIsForgotten(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		master, replica, other := c.pairWithoutMeta(t)
 		id := c.Node(master).Self()
-		key := keyOf(c.Node(master).Map().Ranges(groupOf(c, master))[0].Start)
+		key := keyOf(c.firstSlot(master))
 		do(t, c, master, "SET", key, "1")
 		do(t, c, master, "WAIT", "1", "5000")
 		c.Net.CutBoth(c.Name(master), c.Name(replica)) // or else it would hand over

@@ -25,7 +25,7 @@ func missAGroup(t *testing.T, c *Cluster) (left, replica int, slot uint16) {
 			replica = h
 		}
 	}
-	slot = c.Node(left).Map().Ranges(groupOf(c, left))[0].Start
+	slot = c.firstSlot(left)
 	do(t, c, left, "CLUSTER", "DELSLOTS", strconv.Itoa(int(slot)))
 	c.Isolate(left)
 	meet(t, c, 6, replica)

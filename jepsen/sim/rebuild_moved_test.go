@@ -19,7 +19,7 @@ func TestRebuildMissesAReplica(t *testing.T) {
 			}
 			meet(t, c, 6, 0)
 			together(t, c, 7, 0, 1, 2, 3, 4, 5, 6)
-			slot := strconv.Itoa(int(c.Node(0).Map().Ranges(groupOf(c, 0))[0].Start))
+			slot := strconv.Itoa(int(c.firstSlot(0)))
 			if hadSlot {
 				do(t, c, 0, "CLUSTER", "DELSLOTS", slot)
 				do(t, c, 6, "CLUSTER", "ADDSLOTS", slot)
@@ -74,7 +74,7 @@ func TestReturnToAGroupThatIsBeingForgotten(t *testing.T) {
 		id, other := c.Node(master).Self(), c.hostOf(former.Leader)
 		replica := c.hostOf(former.Members[0]) + c.hostOf(former.Members[1]) - other
 		left := c.allBut(master, leader, other, replica)[0]
-		slot := c.Node(master).Map().Ranges(groupOf(c, master))[0].Start
+		slot := c.firstSlot(master)
 		do(t, c, master, "CLUSTER", "FLUSHSLOTS")
 		await(t, "an empty master", func() bool {
 			return c.Node(left).Map().Count(groupOf(c, master)) == 0

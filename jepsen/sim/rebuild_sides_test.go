@@ -245,7 +245,7 @@ func TestRebuildKeepsWhatWasAcknowledged(t *testing.T) {
 			}
 			stays := others[0]
 			c.Net.Partition(c.names([]int{former}), c.names(others))
-			first := int(c.Node(former).Map().Ranges(groupOf(c, former))[0].Start)
+			first := int(c.firstSlot(former))
 			for i := range 50 {
 				go c.Call(former, "CLUSTER", "DELSLOTS", strconv.Itoa(first+i))
 			}
@@ -279,7 +279,7 @@ func TestRebuildDoesNotForgetNewNodes(t *testing.T) {
 			}
 		}
 		c.Net.Partition(c.names([]int{former}), c.names(append(slices.Clone(others), 5)))
-		first := int(c.Node(former).Map().Ranges(groupOf(c, former))[0].Start)
+		first := int(c.firstSlot(former))
 		for i := range 200 {
 			go c.Call(former, "CLUSTER", "DELSLOTS", strconv.Itoa(first+i))
 		}
@@ -340,7 +340,7 @@ func TestSlotThatHasLeftIsNotGivenAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
-				slot := c.Node(source).Map().Ranges(groupOf(c, source))[0].Start
+				slot := c.firstSlot(source)
 				key, number := keyOf(slot), strconv.Itoa(int(slot))
 				within := func(what string, done func() bool) {
 					t.Helper()

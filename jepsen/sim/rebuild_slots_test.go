@@ -301,7 +301,7 @@ func TestSlotsOfAResetMasterAfterARebuild(t *testing.T) {
 // freeSlot lets a host give its first slot back, and waits until all know that.
 func freeSlot(t *testing.T, c *Cluster, host int) (m *missedMove, number string) {
 	t.Helper()
-	slot := c.Node(host).Map().Ranges(groupOf(c, host))[0].Start
+	slot := c.firstSlot(host)
 	m = &missedMove{t, c, slotmap.Range{Start: slot, End: slot}, keyOf(slot)}
 	number = strconv.Itoa(int(slot))
 	do(t, c, host, "CLUSTER", "DELSLOTS", number)

@@ -184,7 +184,7 @@ func TestSettleWaitsForLateMaps(t *testing.T) {
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)
 		taker, late := (leader+1)%5, (leader+2)%5
-		slot := c.Node(leader).Map().Ranges(groupOf(c, leader))[0].Start
+		slot := c.firstSlot(leader)
 		c.Net.Delay(c.Name(leader), c.Name(late), 300*time.Millisecond)
 		do(t, c, leader, "CLUSTER", "DELSLOTS", strconv.Itoa(int(slot)))
 		do(t, c, taker, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
@@ -328,4 +328,9 @@ func TestCatchUpBySnapshot(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		finish(t, c, l)
 	}, "--raft-snapshot-entries", "64", "--raft-trailing-entries", "16")
+}
+
+// firstSlot is the lowest slot of a host's group.
+func (c *Cluster) firstSlot(host int) uint16 {
+	return c.Node(host).Map().Ranges(groupOf(c, host))[0].Start
 }

@@ -47,7 +47,7 @@ func rebalanceCommands() []Command {
 }
 
 func (h *Handler) rebalance(ctx context.Context, args [][]byte, w *resp.Writer) {
-	// An empty plan or a dry run commits nothing that would be refused if the map were stale.
+	// A stale map may show a master as empty while slots are on their way to it.
 	if err := h.node.Admin.AwaitLatestMap(ctx); err != nil {
 		w.Error(errorText(err))
 		return
