@@ -24,7 +24,7 @@ import (
 //	wal/              the log, engine wal: segments and their list
 //	log.db            the log, engine boltdb
 //	marks             numbers that outlive the process, see marks.go
-//	closed.json       where the log ended at a clean stop, see log_end.go
+//	closed.json       where the log ended at a clean stop, see clean_stop.go
 //	last_sync         how far wal/ was synced, for a start after a crash, see last_sync.go
 //	unsynced          exists while the log is not synced at each append, see lazy.go
 //	snapshots/ID/     one directory a snapshot, see snapshots.go
@@ -152,6 +152,7 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
+	g.closers = append(g.closers, g.snapshots)
 	guarded := &guardedLog{LogStore: entries, guard: g.guard}
 	if g.tail.lazy {
 		guarded.syncLog, guarded.syncs, g.snapshots.syncLog = g.syncLog, o.mustSync, g.syncLog

@@ -171,3 +171,48 @@ func TestUnsyncedMarkThatCannotBeRead(t *testing.T) {
 	_, err = d.OpenGroup("g", GroupOptions{})
 	check(t, err)
 }
+
+// An old copy that is unpacked over a group's files leaves their newer snapshot in place. A member
+// that began from it would skip the entries that its group now writes at those indexes.
+func TestOldCopyOverNewerFilesIsRefused(t *testing.T) {
+	for _, engine := range []string{EngineWAL, EngineBolt} {
+		work, old := t.TempDir(), t.TempDir()
+		d, o := openTestDir(t, work), GroupOptions{Engine: engine}
+		g, err := d.OpenGroup("g", o)
+		check(t, err)
+		check(t, g.Log.StoreLogs(entries(1, 10, 1)))
+		check(t, g.Close())
+		check(t, os.CopyFS(old, os.DirFS(groupDir(work))))
+
+		g, err = d.OpenGroup("g", o)
+		check(t, err)
+		check(t, g.Log.StoreLogs(entries(11, 11, 1)))
+		newer := filepath.Join(snapshotsName, addSnapshot(t, g.Snapshots, 11, 1, "newer"))
+		check(t, g.Close())
+		check(t, os.Rename(filepath.Join(groupDir(work), newer), filepath.Join(old, newer)))
+		check(t, os.RemoveAll(groupDir(work)))
+		check(t, os.Rename(old, groupDir(work)))
+
+		for start := range 2 { // a supervisor tries again
+			if _, err := d.OpenGroup("g", o); !errors.Is(err, errMixedFiles) {
+				t.Fatalf("%s, start %d: %v", engine, start, err)
+			}
+		}
+	}
+}
+
+// A snapshot that ends after the clean stop would look like one of other files.
+func TestNoSnapshotIsAddedAfterClose(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	g, err := d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	check(t, g.Log.StoreLogs(entries(1, 10, 1)))
+	late := beginSnapshot(t, g.Snapshots, 50, 2)
+	check(t, g.Close())
+	if err := late.Close(); !errors.Is(err, ErrClosed) {
+		t.Errorf("closing the snapshot: %v", err)
+	}
+	g, err = d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	checkLog(t, g.Log, 1, 10)
+}

@@ -38,6 +38,7 @@ type snapshotDir struct {
 	// publishing is held from a snapshot's rename until its name is synced. If the sync fails the
 	// snapshot is removed, so keepNewest must not take it for the newest. Lock it before mu.
 	publishing sync.Mutex
+	closed     bool // guarded by publishing
 
 	mu      sync.Mutex
 	bad     map[string]bool // ids found damaged; guarded by mu
@@ -76,6 +77,14 @@ func openSnapshots(
 		s.reject(m.ID, err)
 	}
 	return s, nil
+}
+
+// Close makes the snapshots fail that are still being written.
+func (s *snapshotDir) Close() error {
+	s.publishing.Lock()
+	defer s.publishing.Unlock()
+	s.closed = true
+	return nil
 }
 
 // verify reads a snapshot's dump once.
@@ -479,6 +488,9 @@ func (k *snapshotSink) publish() error {
 	}
 	k.store.publishing.Lock()
 	defer k.store.publishing.Unlock()
+	if k.store.closed {
+		return ErrClosed
+	}
 	final := filepath.Join(k.store.path, k.meta.ID)
 	if err := os.Rename(k.path, final); err != nil {
 		return err
