@@ -691,3 +691,25 @@ func TestRebalanceByALateMap(t *testing.T) {
 		do(t, c, late, "CLUSTER", "REBALANCE", "DRYRUN")
 	})
 }
+
+// A node whose map comes late cancels or pauses a migration that another node has just begun.
+func TestCancelByALateMap(t *testing.T) {
+	for _, words := range [][]string{
+		{"MIGRATION", "CANCEL", "ALL"}, {"MIGRATION", "PAUSE", "ALL"}, {"CANCELSLOTMIGRATIONS"},
+	} {
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			untilLevel(t, c, slotmap.LevelSecond)
+			to := metaLeader(c)
+			late := (to + 1) % 3
+			slot := c.firstSlot(late)
+			do(t, c, late, "SETRANGE", keyOf(slot), "1000000", "x")
+			do(t, c, to, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "1kb")
+			c.Net.Delay(c.IP(to), c.IP(late), 100*time.Millisecond)
+			do(t, c, to, "CLUSTER", "MIGRATION", "IMPORT", fmt.Sprint(slot), fmt.Sprint(slot))
+			do(t, c, late, append([]string{"CLUSTER"}, words...)...)
+			if g := c.Node(to).Map().MigrationOf(slot); g != nil && !g.Paused {
+				t.Errorf("the migration goes on after %s", words)
+			}
+		})
+	}
+}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
@@ -36,13 +37,13 @@ func (h *Handler) migration(ctx context.Context, args [][]byte, w *resp.Writer) 
 	case command.EqualFold(what, "IMPORT"):
 		h.importSlots(ctx, rest, w)
 	case command.EqualFold(what, "STATUS"):
-		h.eachTask(rest, w, func(tasks []*slotmap.Migration) { h.writeTasks(w, tasks) })
+		h.showTasks(rest, w)
 	case command.EqualFold(what, "CANCEL"):
 		h.sending.await(ctx)
-		h.changeTasks(rest, w, func(ids []string) error { return h.cancel(ctx, ids) })
+		h.changeTasks(ctx, rest, w, func(ids []string) error { return h.cancel(ctx, ids) })
 	case command.EqualFold(what, "PAUSE"), command.EqualFold(what, "RESUME"):
 		paused := command.EqualFold(what, "PAUSE")
-		h.changeTasks(rest, w, func(ids []string) error {
+		h.changeTasks(ctx, rest, w, func(ids []string) error {
 			return h.node.Admin.PauseMigrations(ctx, ids, paused)
 		})
 	default:
@@ -94,50 +95,68 @@ func (v *view) planImport(ranges []slotmap.Range) (g slotmap.Migration, text str
 		text
 }
 
-// eachTask parses "ID id" or "ALL", and calls f with the matching migrations from and to this
-// node's shard.
-func (h *Handler) eachTask(
-	args [][]byte, w *resp.Writer, f func(tasks []*slotmap.Migration),
-) {
-	byID := command.EqualFold(args[0], "ID")
-	switch all := command.EqualFold(args[0], "ALL"); {
-	case !byID && !all:
-		w.Error(errTaskArgument)
-		return
-	case byID && len(args) != 2 || all && len(args) != 1:
-		w.Errorf(resp.ErrWrongArityF, "cluster|migration")
-		return
+// taskFilter selects tasks: all, or the one with an id.
+type taskFilter struct {
+	all bool
+	id  string
+}
+
+// parseTaskFilter reads "ID id" or "ALL".
+func parseTaskFilter(args [][]byte) (f taskFilter, text string) {
+	switch byID, all := command.EqualFold(args[0], "ID"), command.EqualFold(args[0], "ALL"); {
+	case byID && len(args) == 2:
+		return taskFilter{id: string(args[1])}, ""
+	case all && len(args) == 1:
+		return taskFilter{all: true}, ""
+	case byID || all:
+		return f, fmt.Sprintf(resp.ErrWrongArityF, "cluster|migration")
 	}
-	v := h.view()
-	var tasks []*slotmap.Migration
-	for _, g := range v.ownMigrations() {
-		if !byID || g.ID == string(args[1]) {
-			tasks = append(tasks, g)
-		}
-	}
-	f(tasks)
+	return f, errTaskArgument
+}
+
+// tasks returns the selected migrations from and to this node's shard.
+func (v *view) tasks(f taskFilter) []*slotmap.Migration {
+	return slices.DeleteFunc(v.ownMigrations(), func(g *slotmap.Migration) bool {
+		return !f.all && g.ID != f.id
+	})
 }
 
 // changeTasks applies change to the selected migrations that are active, and replies with their
 // number.
-func (h *Handler) changeTasks(args [][]byte, w *resp.Writer, change func(ids []string) error) {
-	h.eachTask(args, w, func(tasks []*slotmap.Migration) {
-		var ids []string
-		for _, g := range tasks {
-			if g.Phase.Active() {
-				ids = append(ids, g.ID)
-			}
+func (h *Handler) changeTasks(
+	ctx context.Context, args [][]byte, w *resp.Writer, change func(ids []string) error,
+) {
+	f, text := parseTaskFilter(args)
+	if text != "" {
+		w.Error(text)
+		return
+	}
+	v, err := h.latestView(ctx)
+	if err != nil {
+		w.Error(errorText(err))
+		return
+	}
+	var ids []string
+	for _, g := range v.tasks(f) {
+		if g.Phase.Active() {
+			ids = append(ids, g.ID)
 		}
-		if err := change(ids); err != nil {
-			w.Error(errorText(err))
-			return
-		}
-		w.Int(int64(len(ids)))
-	})
+	}
+	if err := change(ids); err != nil {
+		w.Error(errorText(err))
+		return
+	}
+	w.Int(int64(len(ids)))
 }
 
-func (h *Handler) writeTasks(w *resp.Writer, tasks []*slotmap.Migration) {
+func (h *Handler) showTasks(args [][]byte, w *resp.Writer) {
+	f, text := parseTaskFilter(args)
+	if text != "" {
+		w.Error(text)
+		return
+	}
 	v := h.view()
+	tasks := v.tasks(f)
 	w.Array(len(tasks))
 	for _, g := range tasks {
 		operation, end, pause := "import", int64(0), int64(0)

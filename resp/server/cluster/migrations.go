@@ -160,12 +160,25 @@ func (v *view) migrationTarget(me *slotmap.Node, id []byte) (to slotmap.GroupID,
 	return n.Group, ""
 }
 
+// latestView is view with all migrations that any node has acknowledged. It is for commands that
+// would otherwise answer that there is nothing to do.
+func (h *Handler) latestView(ctx context.Context) (*view, error) {
+	if err := h.node.Admin.AwaitLatestMap(ctx); err != nil {
+		return nil, err
+	}
+	return h.view(), nil
+}
+
 func (h *Handler) cancelMigrations(ctx context.Context, _ [][]byte, w *resp.Writer) {
 	h.sending.await(ctx)
-	m := h.node.Topology.Map()
-	me := m.Node(h.node.Topology.Self())
+	v, err := h.latestView(ctx)
+	if err != nil {
+		w.Error(errorText(err))
+		return
+	}
+	me := v.Node(v.self)
 	var ids []string
-	for _, g := range m.Migrations() {
+	for _, g := range v.Migrations() {
 		if me != nil && g.From == me.Group && g.Phase.Active() {
 			ids = append(ids, g.ID)
 		}
