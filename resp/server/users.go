@@ -191,6 +191,8 @@ func (s *Server) isNamesake(before *knownUsers, u *acl.User, stored *slotmap.Use
 // node's configuration may have no password, and would admit any client. If it has one, an open
 // default user gets it: with that password the node can join a cluster that asks for it.
 func (s *Server) keepUsers(last *knownUsers) {
+	s.log.Warn("this node keeps its former cluster's users only until it restarts; " +
+		"ACL SETUSER default stores them")
 	s.accounts.configured, s.accounts.firstPassword = nil, last.config.Security.RequirePass
 	for _, u := range last.all {
 		if u.Name == slotmap.DefaultUser && u.Open() {
@@ -408,7 +410,8 @@ func (k *knownUsers) mustBeStored() bool {
 }
 
 // catchUp returns when this node knows all changes of users that were answered before, on whichever
-// node: an empty change brings the newest map.
+// node: an empty change brings the newest map. Unlike AwaitLatestMap it also waits for the other
+// nodes, since the client may be repeating a change whose answer was lost.
 func (s *Server) catchUp(ctx context.Context) error {
 	admin, ok := s.admin.(UserChanger)
 	if m := s.topology.Map(); !ok || len(m.Nodes()) < 2 || !m.Allows(slotmap.LevelSecond) {
