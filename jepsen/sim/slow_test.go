@@ -225,3 +225,20 @@ func TestSteadyExpiryGetsOneTickARound(t *testing.T) {
 		}
 	})
 }
+
+// A witness whose disk takes longer than a node time-out still answers heartbeats. The replica
+// keeps its vote until the witness can take entries in time, so the group goes on serving.
+func TestReplicaIsForgottenBesideASlowWitness(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		master := metaLeader(c) % 2 // so the metadata leader is not its witness
+		group := c.Node(master).Map().Group(groupOf(c, master))
+		witness, replica := c.votingWitness(group), c.Node(c.onlyReplica(group)).Self()
+		c.slowDisk(witness, 2*time.Second)
+		c.Call(master, "CLUSTER", "FORGET", string(replica)) // times out, and goes on
+		do(t, c, master, "SET", keyOf(c.firstSlot(master)), "1")
+		c.slowDisk(witness, 0)
+		if !Until(time.Minute, func() bool { return c.Node(master).Map().Node(replica) == nil }) {
+			t.Error("the replica is not forgotten, though the witness is quick again")
+		}
+	})
+}

@@ -270,11 +270,34 @@ func (r *Replica) Demote(ctx context.Context, id string) error {
 
 // Remove takes a member out of the group once a majority of the others answers.
 func (r *Replica) Remove(ctx context.Context, id string) error {
+	if err := r.awaitLastFollower(ctx, id); err != nil {
+		return notRun(err)
+	}
 	return r.changeVoters(ctx, without(id), func(c Configuration) error {
 		return needsAnotherVoter(c, id)
 	}, func() raft.IndexFuture {
 		return r.raft.RemoveServer(raft.ServerID(id), 0, enqueueLimit)
 	})
+}
+
+// awaitLastFollower is for a removal that leaves this leader and one follower as the voters. It
+// returns an error if the group commits an entry in time, and that follower does not store it. A
+// follower with such a disk still answers heartbeats, but the two could not keep a leader.
+func (r *Replica) awaitLastFollower(ctx context.Context, out string) error {
+	c := r.Configuration()
+	followers := slices.DeleteFunc(c.VoterIDs(), func(id string) bool {
+		return id == out || id == r.options.ID
+	})
+	if c.Voters() != 3 || len(followers) != 1 {
+		return nil
+	}
+	r.FeedWitnesses()
+	before := r.LastIndex()
+	stored := func() bool { return r.Matched(followers[0]) > before }
+	if r.barrier() == nil && !r.poll(ctx, r.options.rpcLimit(), stored) {
+		return fmt.Errorf("%s does not store entries in time: %w", followers[0], ErrNoMajority)
+	}
+	return nil
 }
 
 func needsAnotherVoter(c Configuration, id string) error {
