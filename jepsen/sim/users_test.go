@@ -336,3 +336,27 @@ func TestRepeatedSetUserAfterResetIsStored(t *testing.T) {
 		}
 	})
 }
+
+// A new cluster cannot store users until its level has risen. ACL SETUSER on a reset node has to
+// say so: after an OK the operator would restart the node, and lose them.
+func TestKeptUsersWaitForTheLevel(t *testing.T) {
+	bare(t, 2, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "ACL", "SETUSER", "bob", "on", ">secret")
+		do(t, c, 0, "CLUSTER", "RESET")
+		c.Stop(1)
+		c.hosts[1].newest = slotmap.LevelFirst
+		back(t, c, 1)
+		meet(t, c, 1, 0)
+		together(t, c, 2, 0, 1)
+		refused(t, c, 0, "cluster_level_waits_for", "ACL", "SETUSER", "default")
+
+		c.Stop(1)
+		c.hosts[1].newest = 0
+		back(t, c, 1)
+		untilLevel(t, c, slotmap.LevelSecond)
+		do(t, c, 0, "ACL", "SETUSER", "default")
+		if c.Node(0).Map().User("bob") == nil {
+			t.Error("bob is not stored")
+		}
+	})
+}

@@ -403,10 +403,7 @@ func (c *Conn) noteOwnChange(change userChange) {
 // mustBeStored reports whether a command that changes nothing here must still write the users to
 // the map: a restart would drop them, or other nodes may be configured with different ones.
 func (k *knownUsers) mustBeStored() bool {
-	if len(k.m.Nodes()) < 2 {
-		return k.kept
-	}
-	return len(k.stored) == 0 && k.m.Allows(slotmap.LevelSecond)
+	return k.kept || len(k.stored) == 0 && len(k.m.Nodes()) > 1 && k.m.Allows(slotmap.LevelSecond)
 }
 
 // catchUp returns when this node knows all changes of users that were answered before, on whichever
