@@ -175,6 +175,7 @@ type walFS struct {
 	spaceWait *spaceWait
 	lastSync  *lastSync
 	disposer  *disposer
+	sealed    openSealed
 	zeros     []byte // zeroAheadBytes zeros; nil with NoSync
 }
 
@@ -224,8 +225,21 @@ func (f *walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	f.tail.file.Store(wrapped)
+	wrapped.handle = &segmentHandle{path: filepath.Join(dir, name), sealed: &f.sealed}
+	wrapped.handle.file.Store(new(types.ReadableFile(file)))
+	if before := f.tail.file.Swap(wrapped); before != nil {
+		before.handle.seal() // CommitState has synced it
+	}
 	return wrapped, nil
+}
+
+// OpenReader opens a sealed segment.
+func (f *walFS) OpenReader(dir, name string) (types.ReadableFile, error) {
+	h := &segmentHandle{path: filepath.Join(dir, name), sealed: &f.sealed}
+	if err := h.open(); err != nil {
+		return nil, err
+	}
+	return h, nil
 }
 
 // walMeta keeps the log's list of segments in a small checksummed file, which is

@@ -46,6 +46,7 @@ const (
 // end.
 type segmentFile struct {
 	types.WritableFile
+	handle *segmentHandle // reads and closes the file: wal_descriptors.go
 	fs     *walFS
 	name   string
 	raw    syscall.RawConn
@@ -77,6 +78,9 @@ func (f *walFS) newSegmentFile(file types.WritableFile) (*segmentFile, error) {
 	}
 	return &segmentFile{WritableFile: file, fs: f, name: info.Name(), raw: raw, size: info.Size()}, nil
 }
+
+func (f *segmentFile) ReadAt(b []byte, off int64) (int, error) { return f.handle.ReadAt(b, off) }
+func (f *segmentFile) Close() error                            { return f.handle.Close() }
 
 // WriteAt writes at the end of the log. It may have to wait for disk space: not every file system
 // preallocates, and an entry may be larger than a segment.

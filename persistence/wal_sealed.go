@@ -9,7 +9,7 @@ import (
 
 // The engine goes on reading a full segment through its writer, which keeps a buffer of up to twice
 // its largest append. A log of large entries would take more memory than disk. So we replace the
-// writer of a segment that is sealed by a reader of the same open file. That leaves out the few
+// writer of a segment that is sealed by a reader of the same handle. That leaves out the few
 // segments that a start has found unfinished, or a truncation has sealed.
 
 // segmentFiler is the engine's, except that it makes a sealingWriter for each new segment.
