@@ -713,3 +713,21 @@ func TestCancelByALateMap(t *testing.T) {
 		})
 	}
 }
+
+// A node whose disk hangs gets no newer map. It still has the migrations cancelled that it knows.
+func TestCancelOnAHangingDisk(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond)
+		from := metaLeader(c)
+		to, slot := (from+1)%3, c.firstSlot(from)
+		do(t, c, from, "SETRANGE", keyOf(slot), "1000000", "x")
+		do(t, c, to, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "1kb")
+		do(t, c, to, "CLUSTER", "MIGRATION", "IMPORT", fmt.Sprint(slot), fmt.Sprint(slot))
+		c.slowDisk(to, 20*time.Second)
+		defer c.slowDisk(to, 0)
+		c.Call(to, "CLUSTER", "MIGRATION", "CANCEL", "ALL") // it may not hear the outcome
+		if g := c.Node(from).Map().MigrationOf(slot); g != nil {
+			t.Errorf("the migration goes on: %+v", g)
+		}
+	})
+}

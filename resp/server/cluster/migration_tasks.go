@@ -131,22 +131,12 @@ func (h *Handler) changeTasks(
 		w.Error(text)
 		return
 	}
-	v, err := h.latestView(ctx)
+	n, err := h.changeActive(ctx, func(v *view) []*slotmap.Migration { return v.tasks(f) }, change)
 	if err != nil {
 		w.Error(errorText(err))
 		return
 	}
-	var ids []string
-	for _, g := range v.tasks(f) {
-		if g.Phase.Active() {
-			ids = append(ids, g.ID)
-		}
-	}
-	if err := change(ids); err != nil {
-		w.Error(errorText(err))
-		return
-	}
-	w.Int(int64(len(ids)))
+	w.Int(int64(n))
 }
 
 func (h *Handler) showTasks(args [][]byte, w *resp.Writer) {

@@ -160,34 +160,50 @@ func (v *view) migrationTarget(me *slotmap.Node, id []byte) (to slotmap.GroupID,
 	return n.Group, ""
 }
 
-// latestView is view with all migrations that any node has acknowledged. It is for commands that
-// would otherwise answer that there is nothing to do.
-func (h *Handler) latestView(ctx context.Context) (*view, error) {
-	if err := h.node.Admin.AwaitLatestMap(ctx); err != nil {
-		return nil, err
-	}
-	return h.view(), nil
-}
-
 func (h *Handler) cancelMigrations(ctx context.Context, _ [][]byte, w *resp.Writer) {
 	h.sending.await(ctx)
-	v, err := h.latestView(ctx)
-	if err != nil {
-		w.Error(errorText(err))
-		return
+	n, err := h.changeActive(ctx, (*view).exports, func(ids []string) error {
+		return h.cancel(ctx, ids)
+	})
+	if err == nil && n == 0 {
+		err = refusal(errMigrateNone)
 	}
+	answer(w, err)
+}
+
+// exports returns the migrations from this node's shard.
+func (v *view) exports() []*slotmap.Migration {
 	me := v.Node(v.self)
-	var ids []string
-	for _, g := range v.Migrations() {
-		if me != nil && g.From == me.Group && g.Phase.Active() {
-			ids = append(ids, g.ID)
+	return slices.DeleteFunc(slices.Clone(v.Migrations()), func(g *slotmap.Migration) bool {
+		return me == nil || g.From != me.Group
+	})
+}
+
+// changeActive applies change to the picked migrations that are active, and returns their number.
+// It begins with those that this node knows, since a node whose disk is full may get no newer map.
+// Then it looks in the latest map, for those that another node has just begun.
+func (h *Handler) changeActive(
+	ctx context.Context, pick func(*view) []*slotmap.Migration, change func(ids []string) error,
+) (n int, err error) {
+	activeExcept := func(done []string) (ids []string) {
+		for _, g := range pick(h.view()) {
+			if g.Phase.Active() && !slices.Contains(done, g.ID) {
+				ids = append(ids, g.ID)
+			}
 		}
+		return ids
 	}
-	if len(ids) == 0 {
-		w.Error(errMigrateNone)
-		return
+	known := activeExcept(nil)
+	if len(known) > 0 {
+		err = change(known) // this brings the latest map too
+	} else {
+		err = h.node.Admin.AwaitLatestMap(ctx)
 	}
-	answer(w, h.cancel(ctx, ids))
+	late := activeExcept(known)
+	if err != nil || len(late) == 0 {
+		return len(known), err
+	}
+	return len(known) + len(late), change(late)
 }
 
 // cancel cancels migrations. It fails if one of them is done by then.

@@ -100,12 +100,12 @@ func TestMigrationTasks(t *testing.T) {
 	} {
 		d.want("CLUSTER MIGRATION "+line, want)
 	}
-	done := d.called()
-	for _, want := range []string{"pause [" + id + "] true", "pause [" + id + "] false",
-		"pause [] true"} {
-		if !slices.Contains(done, want) {
-			t.Errorf("%q was not done", want)
-		}
+	other := func(call string) bool { return !strings.HasPrefix(call, "pause") }
+	done := slices.DeleteFunc(d.called(), other)
+	slices.Sort(done)
+	want := []string{"pause [" + id + "] false", "pause [" + id + "] true"}
+	if !slices.Equal(done, want) {
+		t.Errorf("%q were done, want %q", done, want)
 	}
 	d.topology.change(t, slotmap.ReleaseMigration(id, 0, 1000))
 	d.topology.change(t, slotmap.FinishMigration(id, d.topology.m.Migration(id).Handoff, 1030))

@@ -48,11 +48,11 @@ func rebalanceCommands() []Command {
 
 func (h *Handler) rebalance(ctx context.Context, args [][]byte, w *resp.Writer) {
 	// A stale map may show a master as empty while slots are on their way to it.
-	v, err := h.latestView(ctx)
-	if err != nil {
+	if err := h.node.Admin.AwaitLatestMap(ctx); err != nil {
 		w.Error(errorText(err))
 		return
 	}
+	v := h.view()
 	o, text := v.parseRebalance(args[2:])
 	if text != "" {
 		w.Error(text)
