@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -578,7 +579,7 @@ func (s *Server) clientMemoryLimit() int64 {
 	if limit == 0 {
 		return maxClientMemoryBytes
 	}
-	return int64(max(limit, minClientMemoryBytes))
+	return int64(min(max(limit, minClientMemoryBytes), math.MaxInt64))
 }
 
 // addMemory adds n bytes, possibly negative, to the client's memory, and evicts clients if needed.

@@ -588,3 +588,15 @@ func TestStrangersKeepNoArguments(t *testing.T) {
 		}
 	})
 }
+
+// A share of the largest maxmemory does not become a negative limit, which would evict everybody.
+func TestLargestLimitEvictsNobody(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.set("maxmemory", "18446744073709551615")
+		f.set("maxmemory-clients", "100%")
+		c := f.dial()
+		c.want("+OK|", "MULTI")
+		c.want("+QUEUED|", "PING")
+		c.want("*1|+PONG|", "EXEC")
+	})
+}
