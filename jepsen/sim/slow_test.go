@@ -242,3 +242,21 @@ func TestReplicaIsForgottenBesideASlowWitness(t *testing.T) {
 		}
 	})
 }
+
+// One of three nodes is forgotten while another one's disk hangs. It keeps its vote in the metadata
+// group until that disk works, so the map can still change.
+func TestVoterIsForgottenBesideAHangingDisk(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		others := c.allBut(leader)
+		replica := c.Node(others[1]).Self()
+		resume := c.hang(others[0])
+		defer resume()
+		c.Call(leader, "CLUSTER", "FORGET", string(replica)) // times out, and goes on
+		do(t, c, leader, "ACL", "SETUSER", "alice")
+		resume()
+		if !Until(time.Minute, func() bool { return c.Node(leader).Map().Node(replica) == nil }) {
+			t.Error("the replica is not forgotten, though the disk works again")
+		}
+	})
+}

@@ -261,6 +261,9 @@ func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 
 // Demote takes a voter's vote once a majority of the others answers.
 func (r *Replica) Demote(ctx context.Context, id string) error {
+	if err := r.awaitLastFollower(ctx, id); err != nil {
+		return notRun(err)
+	}
 	return r.changeVoters(ctx, without(id), func(c Configuration) error {
 		return needsAnotherVoter(c, id)
 	}, func() raft.IndexFuture {
@@ -280,7 +283,7 @@ func (r *Replica) Remove(ctx context.Context, id string) error {
 	})
 }
 
-// awaitLastFollower is for a removal that leaves this leader and one follower as the voters. It
+// awaitLastFollower is for a change that leaves this leader and one follower as the voters. It
 // returns an error if the group commits an entry in time, and that follower does not store it. A
 // follower with such a disk still answers heartbeats, but the two could not keep a leader.
 func (r *Replica) awaitLastFollower(ctx context.Context, out string) error {
