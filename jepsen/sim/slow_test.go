@@ -232,10 +232,18 @@ func TestReplicaIsForgottenBesideASlowWitness(t *testing.T) {
 	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
 		master := metaLeader(c) % 2 // so the metadata leader is not its witness
 		group := c.Node(master).Map().Group(groupOf(c, master))
-		witness, replica := c.votingWitness(group), c.Node(c.onlyReplica(group)).Self()
+		witness, leaving := c.votingWitness(group), c.onlyReplica(group)
+		replica := c.Node(leaving).Self()
 		c.slowDisk(witness, 2*time.Second)
 		c.Call(master, "CLUSTER", "FORGET", string(replica)) // times out, and goes on
 		do(t, c, master, "SET", keyOf(c.firstSlot(master)), "1")
+
+		c.slowDisk(leaving, 600*time.Millisecond)
+		time.Sleep(4 * time.Second) // some attempts to remove it find all commits late
+		c.slowDisk(leaving, 0)
+		time.Sleep(10 * time.Second) // without the replica, the master would have stepped down by now
+		do(t, c, master, "SET", keyOf(c.firstSlot(master)), "2")
+
 		c.slowDisk(witness, 0)
 		if !Until(time.Minute, func() bool { return c.Node(master).Map().Node(replica) == nil }) {
 			t.Error("the replica is not forgotten, though the witness is quick again")

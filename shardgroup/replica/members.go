@@ -259,7 +259,7 @@ func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 	return nil
 }
 
-// Demote takes a voter's vote once a majority of the others answers.
+// Demote takes a voter's vote once the others can do without it: see awaitLastFollower, majority.
 func (r *Replica) Demote(ctx context.Context, id string) error {
 	if err := r.awaitLastFollower(ctx, id); err != nil {
 		return notRun(err)
@@ -271,7 +271,7 @@ func (r *Replica) Demote(ctx context.Context, id string) error {
 	})
 }
 
-// Remove takes a member out of the group once a majority of the others answers.
+// Remove takes a member out of the group, on the same conditions as Demote.
 func (r *Replica) Remove(ctx context.Context, id string) error {
 	if err := r.awaitLastFollower(ctx, id); err != nil {
 		return notRun(err)
@@ -284,20 +284,23 @@ func (r *Replica) Remove(ctx context.Context, id string) error {
 }
 
 // awaitLastFollower is for a change that leaves this leader and one follower as the voters. It
-// returns an error if the group commits an entry in time, and that follower does not store it. A
-// follower with such a disk still answers heartbeats, but the two could not keep a leader.
+// returns an error unless that follower stores a new entry in time. If its disk hangs it still
+// answers heartbeats, but the two could not keep a leader. A silent voter may go in any case: the
+// group depends on that follower already, and a replacement may wait for the removal.
 func (r *Replica) awaitLastFollower(ctx context.Context, out string) error {
 	c := r.Configuration()
 	followers := slices.DeleteFunc(c.VoterIDs(), func(id string) bool {
 		return id == out || id == r.options.ID
 	})
-	if c.Voters() != 3 || len(followers) != 1 {
+	term, leads := r.LeadingTerm()
+	silent := time.Since(r.evidence.contact(out, term).answered) > r.options.rpcLimit()
+	if !leads || silent || c.Voters() != 3 || len(followers) != 1 {
 		return nil
 	}
 	r.FeedWitnesses()
 	before := r.LastIndex()
-	stored := func() bool { return r.Matched(followers[0]) > before }
-	if r.barrier() == nil && !r.poll(ctx, r.options.rpcLimit(), stored) {
+	_ = r.barrier() // only the follower's answer counts
+	if !r.poll(ctx, r.options.rpcLimit(), func() bool { return r.Matched(followers[0]) > before }) {
 		return fmt.Errorf("%s does not store entries in time: %w", followers[0], ErrNoMajority)
 	}
 	return nil
