@@ -34,7 +34,8 @@ var errMixedFiles = errors.New("this snapshot is newer than the other files, as 
 // markEnd writes closed.json, after the log and the snapshots were closed.
 func markEnd(dir string, last uint64) error {
 	info := closedInfo{Last: last}
-	if syncDir(filepath.Join(dir, snapshotsName)) == nil { // or a removed snapshot may come back
+	// Without the sync a removed snapshot may come back. After an error the rest is still of use.
+	if syncDir(filepath.Join(dir, snapshotsName)) == nil {
 		if _, index, err := highestSnapshot(dir); err == nil {
 			info.Highest = max(last, index)
 		}

@@ -175,7 +175,7 @@ type walFS struct {
 	spaceWait *spaceWait
 	lastSync  *lastSync
 	disposer  *disposer
-	sealed    openSealed
+	sealed    sealedFiles
 	zeros     []byte // zeroAheadBytes zeros; nil with NoSync
 }
 
@@ -228,7 +228,7 @@ func (f *walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	wrapped.handle = &segmentHandle{path: filepath.Join(dir, name), sealed: &f.sealed}
 	wrapped.handle.file.Store(new(types.ReadableFile(file)))
 	if before := f.tail.file.Swap(wrapped); before != nil {
-		before.handle.seal() // CommitState has synced it
+		before.handle.unpin() // CommitState has synced it
 	}
 	return wrapped, nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// The engine keeps every segment open. But a log grows with the data, and a node has a fixed
+// The engine would keep every segment open. But a log grows with the data, and a node has a fixed
 // reserve of file descriptors: it would end when it cannot open the next segment. So the engine
 // reads through handles. Only the last segment and a few sealed ones have an open file behind their
 // handle. Any other is opened when it is read, in place of the one that has been open longest.
@@ -19,21 +19,21 @@ import (
 // each of which reads one segment after the other.
 const maxOpenSealed = 4
 
-// openSealed lists the sealed segments of a log that have an open file.
-type openSealed struct {
+// sealedFiles lists the sealed segments of a log that have an open file.
+type sealedFiles struct {
 	mu      sync.Mutex
 	handles []*segmentHandle // oldest first; guarded by mu
 }
 
 // makeRoom closes the oldest file if the list is full. The caller holds mu.
-func (s *openSealed) makeRoom() {
+func (s *sealedFiles) makeRoom() {
 	if len(s.handles) == maxOpenSealed {
 		_ = s.closeFile(s.handles[0]) // it has nothing unsynced
 	}
 }
 
 // closeFile closes a handle's file, if it has one. The caller holds mu.
-func (s *openSealed) closeFile(h *segmentHandle) error {
+func (s *sealedFiles) closeFile(h *segmentHandle) error {
 	s.handles = slices.DeleteFunc(s.handles, func(o *segmentHandle) bool { return o == h })
 	if f := h.file.Swap(nil); f != nil {
 		return (*f).Close()
@@ -44,13 +44,13 @@ func (s *openSealed) closeFile(h *segmentHandle) error {
 // segmentHandle reads a segment, whose file may be closed between two reads.
 type segmentHandle struct {
 	path   string
-	sealed *openSealed
+	sealed *sealedFiles
 	file   atomic.Pointer[types.ReadableFile] // nil: not open; changes under sealed.mu
 	closed bool                               // by the engine, for good; guarded by sealed.mu
 }
 
-// seal allows the file of what was the last segment to be closed. It must be synced.
-func (h *segmentHandle) seal() {
+// unpin allows the file of what was the last segment to be closed. It must be synced.
+func (h *segmentHandle) unpin() {
 	h.sealed.mu.Lock()
 	defer h.sealed.mu.Unlock()
 	if !h.closed {

@@ -90,8 +90,9 @@ func awaitService(t *testing.T, c *Cluster) {
 	}
 }
 
-// A full table of file descriptors ends nothing: who is connected is served, accepting neither
-// spins nor ends, and new connections work as soon as there is room.
+// While the log needs no other segment, a full table of file descriptors ends nothing: who is
+// connected is served, accepting neither spins nor ends, and new connections work as soon as there
+// is room.
 func TestFullFileTable(t *testing.T) {
 	c := lone(t, "")
 	pid := c.nodes[0].cmd.Process.Pid

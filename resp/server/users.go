@@ -192,7 +192,7 @@ func (s *Server) isNamesake(before *knownUsers, u *acl.User, stored *slotmap.Use
 // default user gets it: with that password the node can join a cluster that asks for it.
 func (s *Server) keepUsers(last *knownUsers) {
 	s.log.Warn("this node keeps its former cluster's users only until it restarts; " +
-		"ACL SETUSER default stores them")
+		"if its next cluster is to have them, send it ACL SETUSER default")
 	s.accounts.configured, s.accounts.firstPassword = nil, last.config.Security.RequirePass
 	for _, u := range last.all {
 		if u.Name == slotmap.DefaultUser && u.Open() {
@@ -403,7 +403,10 @@ func (c *Conn) noteOwnChange(change userChange) {
 // mustBeStored reports whether a command that changes nothing here must still write the users to
 // the map: a restart would drop them, or other nodes may be configured with different ones.
 func (k *knownUsers) mustBeStored() bool {
-	return k.kept || len(k.stored) == 0 && len(k.m.Nodes()) > 1 && k.m.Allows(slotmap.LevelSecond)
+	if k.kept {
+		return true
+	}
+	return len(k.stored) == 0 && len(k.m.Nodes()) > 1 && k.m.Allows(slotmap.LevelSecond)
 }
 
 // catchUp returns when this node knows all changes of users that were answered before, on whichever
