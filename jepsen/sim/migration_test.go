@@ -731,3 +731,24 @@ func TestCancelOnAHangingDisk(t *testing.T) {
 		}
 	})
 }
+
+// By a late map, one migration still runs and the next has not begun. CANCEL ALL is too late for
+// the first, and cancels the second all the same.
+func TestCancelBetweenTwoMigrations(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		untilLevel(t, c, slotmap.LevelSecond)
+		to := metaLeader(c)
+		late := (to + 1) % 3
+		first, second := c.firstSlot(late), c.firstSlot(late)+1
+		do(t, c, late, "SETRANGE", keyOf(second), "1000000", "x")
+		do(t, c, to, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "1kb")
+		c.Net.Delay(c.IP(to), c.IP(late), 100*time.Millisecond)
+		do(t, c, to, "CLUSTER", "MIGRATION", "IMPORT", fmt.Sprint(first), fmt.Sprint(first))
+		await(t, "the slot arrives", func() bool { return c.Node(to).Map().MigrationOf(first) == nil })
+		do(t, c, to, "CLUSTER", "MIGRATION", "IMPORT", fmt.Sprint(second), fmt.Sprint(second))
+		refused(t, c, late, "too late", "CLUSTER", "MIGRATION", "CANCEL", "ALL")
+		if c.Node(to).Map().MigrationOf(second) != nil {
+			t.Error("the second migration goes on")
+		}
+	})
+}

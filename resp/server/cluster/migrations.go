@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -181,7 +182,8 @@ func (v *view) exports() []*slotmap.Migration {
 
 // changeActive applies change to the picked migrations that are active, and returns their number.
 // It begins with those that this node knows, since a node whose disk is full may get no newer map.
-// Then it looks in the latest map, for those that another node has just begun.
+// Then it looks in the latest map, for those that another node has just begun. change has to
+// commit something, which brings that map.
 func (h *Handler) changeActive(
 	ctx context.Context, pick func(*view) []*slotmap.Migration, change func(ids []string) error,
 ) (n int, err error) {
@@ -195,15 +197,15 @@ func (h *Handler) changeActive(
 	}
 	known := activeExcept(nil)
 	if len(known) > 0 {
-		err = change(known) // this brings the latest map too
+		err = change(known)
 	} else {
 		err = h.node.Admin.AwaitLatestMap(ctx)
 	}
 	late := activeExcept(known)
-	if err != nil || len(late) == 0 {
+	if len(late) == 0 {
 		return len(known), err
 	}
-	return len(known) + len(late), change(late)
+	return len(known) + len(late), cmp.Or(change(late), err)
 }
 
 // cancel cancels migrations. It fails if one of them is done by then.
