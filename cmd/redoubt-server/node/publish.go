@@ -31,7 +31,7 @@ const (
 //
 // A failed call may still arrive when a broken link recovers, after newer calls have gone over
 // another connection. So calls are numbered, and the receiver drops a call that arrives after a
-// newer one (senders).
+// newer one (senders). That needs no level: builds of the first one lack methodPublish.
 type peers struct {
 	*process
 	topology *topology
@@ -100,7 +100,7 @@ func (p *peers) forgetFormer(m *slotmap.Map) {
 // send empties a queue.
 func (p *peers) send(serverID string, q *queue) {
 	for {
-		body, count := p.take(q, p.topology.Map().Allows(slotmap.LevelSecond))
+		body, count := p.take(q)
 		if count == 0 {
 			return
 		}
@@ -118,9 +118,8 @@ func (p *peers) send(serverID string, q *queue) {
 }
 
 // take removes the next messages from a queue and returns them as the body of a call. If count is 0
-// it has cleared q.sending, and the caller must end. numbered says that all nodes understand call
-// numbers.
-func (p *peers) take(q *queue, numbered bool) (body []byte, count int) {
+// it has cleared q.sending, and the caller must end.
+func (p *peers) take(q *queue) (body []byte, count int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(q.messages) == 0 || p.ctx.Err() != nil {
@@ -136,9 +135,8 @@ func (p *peers) take(q *queue, numbered bool) (body []byte, count int) {
 		count++
 	}
 	body = make([]byte, 0, size+maxNumberBytes)
-	if p.calls++; numbered {
-		body = callNumber{p.id, p.calls}.append(body)
-	}
+	p.calls++
+	body = callNumber{p.id, p.calls}.append(body)
 	for i, record := range q.messages[:count] {
 		body = append(body, record...)
 		q.messages[i] = nil
