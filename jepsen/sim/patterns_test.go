@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Patterns of applications that count on Redis running one command after another, whereas many
@@ -104,4 +105,41 @@ func TestMessagesKeepTheOrderOfWrites(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A slow connection is given up, and its last call arrives after newer ones. Published messages
+// keep their order then, in the middle of an upgrade too.
+func TestMessagesKeepTheirOrderAtTheFirstLevel(t *testing.T) {
+	bare(t, 2, func(t *testing.T, c *Cluster) {
+		c.Stop(1)
+		c.hosts[1].newest = slotmap.LevelFirst
+		back(t, c, 1)
+		meet(t, c, 1, 0)
+		together(t, c, 2, 0, 1)
+		do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		subscriber := connectToMaster(t, c)
+		subscriber.Do("SUBSCRIBE", "news")
+		const messages = 100
+		for i := 1; i <= messages; i++ {
+			switch i {
+			case 10: // longer than the bus bears silence, and shorter than a call's time-out
+				c.Net.Delay(c.IP(1), c.IP(0), 6*time.Second)
+			case 12:
+				c.Net.Delay(c.IP(1), c.IP(0), time.Millisecond)
+			}
+			do(t, c, 1, "PUBLISH", "news", strconv.Itoa(i))
+			time.Sleep(100 * time.Millisecond) // the messages go on for longer than that delay
+		}
+		for last := 0; last < messages; {
+			got := subscriber.Next(requestTimeout)
+			if got.Err != nil {
+				t.Fatalf("after message %d: %v", last, got.Err)
+			}
+			n := got.Value.Array()[2].Integer()
+			if n <= last {
+				t.Fatalf("message %d came after %d", n, last)
+			}
+			last = n
+		}
+	}, "--cluster-node-timeout", "15000")
 }
