@@ -2,6 +2,7 @@ package sim
 
 import (
 	"strconv"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -267,4 +268,27 @@ func TestVoterIsForgottenBesideAHangingDisk(t *testing.T) {
 			t.Error("the replica is not forgotten, though the disk works again")
 		}
 	})
+}
+
+// The same with five voters, two of which have such disks: four voters would need one of the two.
+func TestVoterIsForgottenBesideTwoHangingDisks(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *Cluster) {
+		others := slices.DeleteFunc(c.allBut(0), func(h int) bool { return h == metaLeader(c) })
+		defer c.hang(others[0])()
+		defer c.hang(others[1])()
+		c.Call(0, "CLUSTER", "FORGET", string(c.Node(others[2]).Self())) // times out, and goes on
+		do(t, c, 0, "SET", "k", "1")
+	})
+}
+
+// A witness is so distant that its master could not lead with its answers alone.
+func TestReplicaIsForgottenBesideADistantWitness(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		master := metaLeader(c) % 2 // so the metadata leader is not its witness
+		group := c.Node(master).Map().Group(groupOf(c, master))
+		c.moveAway(800*time.Millisecond, c.votingWitness(group))
+		c.Call(master, "CLUSTER", "FORGET", string(c.Node(c.onlyReplica(group)).Self()))
+		time.Sleep(10 * time.Second) // without the replica, the master would have stepped down by now
+		do(t, c, master, "SET", keyOf(c.firstSlot(master)), "1")
+	}, "--cluster-require-full-coverage", "no")
 }

@@ -167,6 +167,7 @@ type contact struct {
 	entries    int       // the most entries in such a request
 	caughtUpAt time.Time // the start of the latest one that gave it all that was committed
 
+	roundTrip   time.Duration // of the request that was started at moment
 	unreachable bool          // see Peer.Unreachable
 	loss        time.Duration // for how long the network has been losing the entries for it
 }
@@ -203,10 +204,10 @@ func (e *evidence) record(peer string, term uint64, latest contact) {
 		return
 	}
 	c := e.peers[peer]
-	if latest.order > c.order {
-		c.moment = latest.moment
-	}
 	c.answered, c.commit = time.Now(), max(c.commit, latest.commit)
+	if latest.order > c.order {
+		c.moment, c.roundTrip = latest.moment, c.answered.Sub(latest.at)
+	}
 	c.entries, c.unreachable = max(c.entries, latest.entries), false
 	if !latest.caughtUpAt.IsZero() {
 		c.caughtUpAt = latest.caughtUpAt

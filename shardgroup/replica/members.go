@@ -21,9 +21,9 @@ import (
 //  3. It gets a vote when it has caught up (Promote), and loses it by Demote or Remove.
 //
 // The leader makes one change at a time (change), and changes the voters only when a majority of
-// those who vote afterwards answers (Replica.majority). A server that has no vote afterwards
-// is sent the change only when it is committed, and a learner gets no entries from a leader that
-// has yet to commit one (delayEntries).
+// those who vote afterwards answers (Replica.majority, awaitQuickMajority). A server that has no
+// vote afterwards is sent the change only when it is committed, and a learner gets no entries from
+// a leader that has yet to commit one (delayEntries).
 //
 // A member that begins with an empty store may have had a vote in the group before, under the same
 // name: its node has moved away and back, or a witness was placed elsewhere and here again. What it
@@ -259,49 +259,58 @@ func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 	return nil
 }
 
-// Demote takes a voter's vote once the others can do without it: see awaitLastFollower, majority.
+// Demote takes a voter's vote once the others can do without it.
 func (r *Replica) Demote(ctx context.Context, id string) error {
-	if err := r.awaitLastFollower(ctx, id); err != nil {
-		return notRun(err)
-	}
-	return r.changeVoters(ctx, without(id), func(c Configuration) error {
-		return needsAnotherVoter(c, id)
-	}, func() raft.IndexFuture {
-		return r.raft.DemoteVoter(raft.ServerID(id), 0, enqueueLimit)
-	})
+	return r.takeVote(ctx, id, r.raft.DemoteVoter)
 }
 
 // Remove takes a member out of the group, on the same conditions as Demote.
 func (r *Replica) Remove(ctx context.Context, id string) error {
-	if err := r.awaitLastFollower(ctx, id); err != nil {
+	return r.takeVote(ctx, id, r.raft.RemoveServer)
+}
+
+func (r *Replica) takeVote(
+	ctx context.Context, id string,
+	request func(raft.ServerID, uint64, time.Duration) raft.IndexFuture,
+) error {
+	if err := r.awaitQuickMajority(ctx, id); err != nil {
 		return notRun(err)
 	}
 	return r.changeVoters(ctx, without(id), func(c Configuration) error {
 		return needsAnotherVoter(c, id)
 	}, func() raft.IndexFuture {
-		return r.raft.RemoveServer(raft.ServerID(id), 0, enqueueLimit)
+		return request(raft.ServerID(id), 0, enqueueLimit)
 	})
 }
 
-// awaitLastFollower is for a change that leaves this leader and one follower as the voters. It
-// returns an error unless that follower stores a new entry in time. If its disk hangs it still
-// answers heartbeats, but the two could not keep a leader. A silent voter may go in any case: the
-// group depends on that follower already, and a replacement may wait for the removal.
-func (r *Replica) awaitLastFollower(ctx context.Context, out string) error {
+// awaitQuickMajority returns an error unless a majority of the voters other than out stores a new
+// entry in time, and answers within the leader's lease. A follower that is too distant, or whose
+// disk hangs, still answers heartbeats, but a leader that depended on it would step down.
+//
+// There is nothing to check if the group gets no weaker. With an even number of voters, the
+// majority shrinks by one too. And the group does without a silent voter already, whose replacement
+// may wait for its removal.
+func (r *Replica) awaitQuickMajority(ctx context.Context, out string) error {
 	c := r.Configuration()
-	followers := slices.DeleteFunc(c.VoterIDs(), func(id string) bool {
-		return id == out || id == r.options.ID
-	})
 	term, leads := r.LeadingTerm()
 	silent := time.Since(r.evidence.contact(out, term).answered) > r.options.rpcLimit()
-	if !leads || silent || c.Voters() != 3 || len(followers) != 1 {
+	if !leads || silent || !c.votes(out) || c.Voters()%2 == 0 {
 		return nil
 	}
 	r.FeedWitnesses()
 	before := r.LastIndex()
-	_ = r.barrier() // only the follower's answer counts
-	if !r.poll(ctx, r.options.rpcLimit(), func() bool { return r.Matched(followers[0]) > before }) {
-		return fmt.Errorf("%s does not store entries in time: %w", followers[0], ErrNoMajority)
+	_ = r.barrier() // a commit would prove nothing: out may have helped
+	slow := slices.DeleteFunc(c.VoterIDs(), func(id string) bool {
+		return id == out || id == r.options.ID
+	})
+	if !r.poll(ctx, r.options.rpcLimit(), func() bool {
+		slow = slices.DeleteFunc(slow, func(id string) bool {
+			peer := r.evidence.contact(id, term)
+			return peer.matched > before && peer.roundTrip < r.options.leaderLease()
+		})
+		return 2*len(slow) < c.Voters()-1
+	}) {
+		return fmt.Errorf("%s does not store entries in time: %w", slow, ErrNoMajority)
 	}
 	return nil
 }
