@@ -79,7 +79,8 @@ func openSnapshots(
 	return s, nil
 }
 
-// Close makes the snapshots fail that are still being written.
+// Close makes the snapshots fail that are still being written. One that appeared after closed.json
+// would make the other files look like an old copy (clean_stop.go).
 func (s *snapshotDir) Close() error {
 	s.publishing.Lock()
 	defer s.publishing.Unlock()

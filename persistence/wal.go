@@ -221,12 +221,10 @@ func (f *walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	wrapped, err := f.newSegmentFile(file)
+	wrapped, err := f.newSegmentFile(filepath.Join(dir, name), file)
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	wrapped.handle = &segmentHandle{path: filepath.Join(dir, name), sealed: &f.sealed}
-	wrapped.handle.file.Store(new(types.ReadableFile(file)))
 	if before := f.tail.file.Swap(wrapped); before != nil {
 		before.handle.unpin() // CommitState has synced it
 	}

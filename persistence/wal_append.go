@@ -60,7 +60,7 @@ type segmentFile struct {
 }
 
 // newSegmentFile wraps a file that the log opened.
-func (f *walFS) newSegmentFile(file types.WritableFile) (*segmentFile, error) {
+func (f *walFS) newSegmentFile(path string, file types.WritableFile) (*segmentFile, error) {
 	osFile, ok := file.(interface {
 		Stat() (os.FileInfo, error)
 		SyscallConn() (syscall.RawConn, error)
@@ -76,7 +76,11 @@ func (f *walFS) newSegmentFile(file types.WritableFile) (*segmentFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &segmentFile{WritableFile: file, fs: f, name: info.Name(), raw: raw, size: info.Size()}, nil
+	handle := &segmentHandle{path: path, sealed: &f.sealed}
+	handle.file.Store(new(types.ReadableFile(file)))
+	return &segmentFile{
+		WritableFile: file, handle: handle, fs: f, name: info.Name(), raw: raw, size: info.Size(),
+	}, nil
 }
 
 func (f *segmentFile) ReadAt(b []byte, off int64) (int, error) { return f.handle.ReadAt(b, off) }

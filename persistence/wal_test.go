@@ -38,7 +38,7 @@ func newRecorded(t *testing.T, size int64) (*segmentFile, *recorder) {
 	t.Cleanup(func() { file.Close() })
 	check(t, file.Truncate(size))
 	r := &recorder{File: file}
-	f, err := (&walFS{zeros: make([]byte, 1000)}).newSegmentFile(r)
+	f, err := (&walFS{zeros: make([]byte, 1000)}).newSegmentFile(file.Name(), r)
 	check(t, err)
 	return f, r
 }
