@@ -723,8 +723,7 @@ func TestCancelOnAHangingDisk(t *testing.T) {
 		do(t, c, from, "SETRANGE", keyOf(slot), "1000000", "x")
 		do(t, c, to, "CONFIG", "SET", "cluster-slot-migration-bandwidth", "1kb")
 		do(t, c, to, "CLUSTER", "MIGRATION", "IMPORT", fmt.Sprint(slot), fmt.Sprint(slot))
-		c.slowDisk(to, 20*time.Second)
-		defer c.slowDisk(to, 0)
+		defer c.hang(to)()
 		c.Call(to, "CLUSTER", "MIGRATION", "CANCEL", "ALL") // it may not hear the outcome
 		if g := c.Node(from).Map().MigrationOf(slot); g != nil {
 			t.Errorf("the migration goes on: %+v", g)
