@@ -251,7 +251,8 @@ type record struct {
 	EndedClusters []string `json:"left,omitempty"`
 	FormerIDs     []string `json:"was,omitempty"`
 
-	Sum uint32 `json:"sum"` // crc32c of the record with Sum 0
+	Starts uint64 `json:"starts,omitempty"` // of this node: old_data.go
+	Sum    uint32 `json:"sum"`              // see sum
 
 	// provisional says that no file has Incarnation yet: rejoin.go.
 	provisional bool
@@ -339,14 +340,20 @@ func (r *record) serverIDs() (ids []string) {
 	return ids
 }
 
-func (r *record) encode() ([]byte, error) {
+// sum is the record's checksum. It leaves out Starts, which older builds do not read.
+func (r *record) sum() (uint32, error) {
 	c := *r
-	c.Version, c.Sum = recordVersion+int(r.level()-slotmap.LevelFirst), 0
+	c.Starts, c.Sum = 0, 0
 	plain, err := json.Marshal(&c)
-	if err != nil {
+	return crc32.Checksum(plain, crc32.MakeTable(crc32.Castagnoli)), err
+}
+
+func (r *record) encode() (_ []byte, err error) {
+	c := *r
+	c.Version = recordVersion + int(r.level()-slotmap.LevelFirst)
+	if c.Sum, err = c.sum(); err != nil {
 		return nil, err
 	}
-	c.Sum = crc32.Checksum(plain, crc32.MakeTable(crc32.Castagnoli))
 	return json.Marshal(&c)
 }
 
@@ -363,13 +370,11 @@ func decodeRecord(b []byte) (*record, error) {
 	if err := slotmap.CheckLevel(level, slotmap.NewestLevel); err != nil {
 		return nil, err
 	}
-	c := r
-	c.Sum = 0
-	plain, err := json.Marshal(&c)
+	sum, err := r.sum()
 	if err != nil {
 		return nil, err
 	}
-	if crc32.Checksum(plain, crc32.MakeTable(crc32.Castagnoli)) != r.Sum {
+	if sum != r.Sum {
 		return nil, errors.New("its checksum does not match: it was edited or damaged")
 	}
 	return &r, nil
@@ -434,6 +439,9 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, "+
 			"the cluster config file to %s:%s: two nodes must not share a cluster-config-file",
 			disk.Node, disk.Incarnation, r.Node, r.Incarnation)
+	}
+	if err := checkStarts(s, r); err != nil {
+		return nil, err
 	}
 	return r.afterReset(), checkStores(s, disk)
 }
@@ -541,7 +549,7 @@ func dropStore(s persistence.Storage, name string) error {
 // too late, with the last copy of some keys. The file has another key than the cluster, so that a
 // node that is started from it can neither vote there nor be told to delete its data.
 func saveRescueFile(s persistence.Storage, r record) error {
-	r.Key, r.openJoin = newID(keyBytes), openJoin{}
+	r.Key, r.openJoin, r.Starts = newID(keyBytes), openJoin{}, 0
 	b, err := r.encode()
 	if err == nil {
 		err = s.SaveBesideConfig(rescueSuffix+r.Incarnation, b)

@@ -6,7 +6,7 @@
 //
 //   - process: configuration, goroutines, the end (process.go, ports.go)
 //   - identity: who this node is, in the cluster config file and in the data directory
-//     (identity.go)
+//     (identity.go, old_data.go)
 //   - topology: the newest map (topology.go)
 //   - addresses: where this node and the others are found (addresses.go)
 //   - shard: this node's own data group, as the frontend uses it (shard.go)
@@ -123,6 +123,9 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	if err := n.Err(); err != nil {
 		n.shutdown()
 		return nil, err
+	}
+	if err := n.identity.countStart(); err != nil {
+		n.log.Warn("this start cannot be counted in the node's files", "error", err)
 	}
 	if err := n.startFrontend(specs, engine); err != nil {
 		n.shutdown()
