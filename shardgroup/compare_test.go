@@ -172,6 +172,7 @@ func TestComparisonOfTwo(t *testing.T) {
 		g.applied()
 		g.followers()[0].Machine().Damage([]byte("key:42"))
 		g.until("both have noticed", func() bool {
+			_, _ = g.do("INCR counter") // an idle group's few samples may all miss the key
 			return g.members[0].Comparisons().Mismatches > 0 &&
 				g.members[1].Comparisons().Mismatches > 0
 		})
