@@ -256,7 +256,8 @@ func (c *controller) view(ctx context.Context, now time.Time) View {
 	commit := c.m.replica.CommitIndex()
 	v.Ready = func(serverID string) bool {
 		p := peers[serverID]
-		return p.Matched+maxLag >= commit && !p.LastContact.IsZero() && now.Sub(p.LastContact) <= v.Limit
+		return p.Matched+maxLag >= commit && !p.TooSlow &&
+			!p.LastContact.IsZero() && now.Sub(p.LastContact) <= v.Limit
 	}
 	return v
 }

@@ -189,7 +189,7 @@ func (r *leaderTerm) markUnfit(peers map[string]peerState) {
 	for id, p := range peers {
 		asked, ok := r.applying.Load(id)
 		applies := ok && time.Since(asked.(time.Time)) < applyingTime
-		p.unfit = applies || !r.hasSafe(id)
+		p.unfit = p.unfit || applies || !r.hasSafe(id)
 		peers[id] = p
 	}
 }
@@ -318,7 +318,7 @@ type peerState struct {
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying          bool
 	recentlyCaughtUp bool // see replica.Peer
-	unfit            bool // if it is a learner, it has to store or apply more first
+	unfit            bool // if it is a learner, it is too slow, or has to store or apply more first
 }
 
 // within reports whether the server answers, and lacks at most so many entries or only the latest.
@@ -342,7 +342,7 @@ func peerStates(
 		known, ok := since[p.ID]
 		states[p.ID] = peerState{lag: lag, alive: !silent, dead: silent && ok && now.Sub(known) >= limit,
 			copying: now.Sub(p.Delivery) < limit, recentlyCaughtUp: p.RecentlyCaughtUp,
-			unreachable: p.Unreachable}
+			unreachable: p.Unreachable, unfit: p.TooSlow}
 	}
 	return states
 }

@@ -292,3 +292,57 @@ func TestReplicaIsForgottenBesideADistantWitness(t *testing.T) {
 		do(t, c, master, "SET", keyOf(c.firstSlot(master)), "1")
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// addVerySlowReplica makes a master a replica of host 0, with a disk that takes a little longer
+// than a node time-out. Host 0 has to serve all the while.
+func addVerySlowReplica(t *testing.T, c *Cluster, host int) {
+	do(t, c, host, "CLUSTER", "FLUSHSLOTS")
+	do(t, c, host, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+	c.slowDisk(host, 1200*time.Millisecond)
+	for range 30 {
+		do(t, c, 0, "INCR", "b")
+		time.Sleep(time.Second) // so few writes let the replica catch up
+	}
+}
+
+// With a vote, the only replica would be needed for every majority.
+func TestVerySlowReplicaWaitsForItsVote(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		addVerySlowReplica(t, c, 1)
+		c.slowDisk(1, 0)
+		await(t, "the replica votes", func() bool { return c.votes(0, 1) })
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// A second replica does not wait behind it, and then the group can afford the slow one's vote.
+func TestVerySlowReplicaHoldsUpNoOther(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		slow, quick := c.byID(1, 2)
+		addVerySlowReplica(t, c, slow)
+		do(t, c, quick, "CLUSTER", "FLUSHSLOTS")
+		do(t, c, quick, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		await(t, "both vote", func() bool { return c.votes(0, quick) && c.votes(0, slow) })
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// One of the metadata group's three voters dies, and the only other node has such a disk. The two
+// that are left can change the map, but four voters would need the slow one.
+func TestVerySlowNodeReplacesNoVoter(t *testing.T) {
+	simulate(t, 4, 4, func(t *testing.T, c *Cluster) {
+		leader, voters := metaLeader(c), c.metaVoters()
+		var slow, dead int
+		for _, h := range c.allBut(leader) {
+			if slices.Contains(voters, h) {
+				dead = h
+			} else {
+				slow = h
+			}
+		}
+		c.slowDisk(slow, 2*time.Second)
+		c.Kill(dead)
+		time.Sleep(15 * time.Second) // for several attempts to promote it
+		do(t, c, leader, "ACL", "SETUSER", "alice")
+		c.slowDisk(slow, 0)
+		await(t, "it votes", func() bool { return slices.Contains(c.metaVoters(), slow) })
+	})
+}

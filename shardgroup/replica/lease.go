@@ -166,6 +166,7 @@ type contact struct {
 	commit     uint64    // the highest commit index in a request that it has answered
 	entries    int       // the most entries in such a request
 	caughtUpAt time.Time // the start of the latest one that gave it all that was committed
+	tooSlowAt  time.Time // see Peer.TooSlow
 
 	roundTrip   time.Duration // of the request that was started at moment
 	unreachable bool          // see Peer.Unreachable
@@ -232,6 +233,16 @@ func (e *evidence) noteUnreachable(peer string, term uint64) {
 	defer e.mu.Unlock()
 	if c, ok := e.peers[peer]; ok && term == e.term {
 		c.unreachable = true
+		e.peers[peer] = c
+	}
+}
+
+// noteTooSlow notes that a learner was too slow for a vote.
+func (e *evidence) noteTooSlow(peer string, term uint64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if c, ok := e.peers[peer]; ok && term == e.term {
+		c.tooSlowAt = time.Now()
 		e.peers[peer] = c
 	}
 }

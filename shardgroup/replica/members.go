@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -197,7 +198,7 @@ func (r *Replica) Promote(ctx context.Context, id string) error {
 	returned := make(chan struct{})
 	defer close(returned)
 	r.spawn(func() { r.watchPromotion(id, returned) })
-	return r.changeVoters(ctx, with(id), func(c Configuration) error {
+	return r.changeVoters(ctx, voteChange{id: id, votes: true}, func(c Configuration) error {
 		if s, ok := c.Find(id); !ok || s.Voter {
 			return fmt.Errorf("%s is no learner: %w", id, ErrNoMember)
 		}
@@ -261,58 +262,24 @@ func (r *Replica) awaitLearner(ctx context.Context, id string) error {
 
 // Demote takes a voter's vote once the others can do without it.
 func (r *Replica) Demote(ctx context.Context, id string) error {
-	return r.takeVote(ctx, id, r.raft.DemoteVoter)
+	return r.revokeVote(ctx, id, r.raft.DemoteVoter)
 }
 
 // Remove takes a member out of the group, on the same conditions as Demote.
 func (r *Replica) Remove(ctx context.Context, id string) error {
-	return r.takeVote(ctx, id, r.raft.RemoveServer)
+	return r.revokeVote(ctx, id, r.raft.RemoveServer)
 }
 
-func (r *Replica) takeVote(
+// revokeVote makes a request of the library that leaves a member without a vote.
+func (r *Replica) revokeVote(
 	ctx context.Context, id string,
 	request func(raft.ServerID, uint64, time.Duration) raft.IndexFuture,
 ) error {
-	if err := r.awaitQuickMajority(ctx, id); err != nil {
-		return notRun(err)
-	}
-	return r.changeVoters(ctx, without(id), func(c Configuration) error {
+	return r.changeVoters(ctx, voteChange{id: id}, func(c Configuration) error {
 		return needsAnotherVoter(c, id)
 	}, func() raft.IndexFuture {
 		return request(raft.ServerID(id), 0, enqueueLimit)
 	})
-}
-
-// awaitQuickMajority returns an error unless a majority of the voters other than out stores a new
-// entry in time, and answers within the leader's lease. A follower that is too distant, or whose
-// disk hangs, still answers heartbeats, but a leader that depended on it would step down.
-//
-// There is nothing to check if the group gets no weaker. With an even number of voters, the
-// majority shrinks by one too. And the group does without a silent voter already, whose replacement
-// may wait for its removal.
-func (r *Replica) awaitQuickMajority(ctx context.Context, out string) error {
-	c := r.Configuration()
-	term, leads := r.LeadingTerm()
-	silent := time.Since(r.evidence.contact(out, term).answered) > r.options.rpcLimit()
-	if !leads || silent || !c.votes(out) || c.Voters()%2 == 0 {
-		return nil
-	}
-	r.FeedWitnesses()
-	before := r.LastIndex()
-	_ = r.barrier() // a commit would prove nothing: out may have helped
-	slow := slices.DeleteFunc(c.VoterIDs(), func(id string) bool {
-		return id == out || id == r.options.ID
-	})
-	if !r.poll(ctx, r.options.rpcLimit(), func() bool {
-		slow = slices.DeleteFunc(slow, func(id string) bool {
-			peer := r.evidence.contact(id, term)
-			return peer.matched > before && peer.roundTrip < r.options.leaderLease()
-		})
-		return 2*len(slow) < c.Voters()-1
-	}) {
-		return fmt.Errorf("%s does not store entries in time: %w", slow, ErrNoMajority)
-	}
-	return nil
 }
 
 func needsAnotherVoter(c Configuration, id string) error {
@@ -349,7 +316,7 @@ func (r *Replica) caughtUp(id string) error {
 // changeVoters makes one change of the voters, once a majority of the new voters answers. While it
 // waits for them it blocks neither other changes nor a transfer.
 func (r *Replica) changeVoters(
-	ctx context.Context, votes votersAfter, check func(Configuration) error,
+	ctx context.Context, v voteChange, check func(Configuration) error,
 	request func() raft.IndexFuture,
 ) error {
 	if err := r.leadingErr(); err != nil {
@@ -358,7 +325,10 @@ func (r *Replica) changeVoters(
 	if err := check(r.Configuration()); err != nil {
 		return notRun(err)
 	}
-	if err := r.majority(ctx, votes); err != nil {
+	if err := r.awaitQuickMajority(ctx, v); err != nil {
+		return notRun(err)
+	}
+	if err := r.majority(ctx, v); err != nil {
 		return notRun(err)
 	}
 	return r.change(check, request)
@@ -393,15 +363,56 @@ var ErrNoMajority = errors.New("the other voters do not answer")
 // pollInterval is how often poll looks.
 const pollInterval = 10 * time.Millisecond
 
-// votersAfter reports whether a member has a vote after a change, given whether it has one before.
-type votersAfter func(id string, before bool) bool
-
-func with(id string) votersAfter {
-	return func(of string, before bool) bool { return before || of == id }
+// voteChange gives one server a vote, or leaves it without one.
+type voteChange struct {
+	id    string
+	votes bool
 }
 
-func without(id string) votersAfter {
-	return func(of string, before bool) bool { return before && of != id }
+// votesAfter reports whether a member has a vote afterwards, given whether it has one before.
+func (v voteChange) votesAfter(id string, before bool) bool {
+	if id == v.id {
+		return v.votes
+	}
+	return before
+}
+
+// awaitQuickMajority returns an error if a change would make the group depend on a slow follower.
+// One that is too distant, or whose disk hangs, still answers heartbeats, but a leader that needed
+// it would step down. A quick one stores a new entry in time, and answers within the leader's lease.
+//
+// Three kinds of change pass in any case, since they leave the group no weaker, and may be steps of
+// its repair: any change of an even number of voters, a vote for a quick learner, and the removal
+// of a silent voter.
+func (r *Replica) awaitQuickMajority(ctx context.Context, v voteChange) error {
+	c, term := r.Configuration(), r.Term()
+	silent := time.Since(r.evidence.contact(v.id, term).answered) > r.options.rpcLimit()
+	if c.votes(v.id) == v.votes || c.Voters()%2 == 0 || silent && !v.votes {
+		return nil
+	}
+	var slow []string
+	for _, s := range c.Servers {
+		if v.votesAfter(s.ID, s.Voter) {
+			slow = append(slow, s.ID)
+		}
+	}
+	voters, before := len(slow), r.LastIndex()
+	isQuick := func(id string) bool {
+		peer := r.evidence.contact(id, term)
+		return id == r.options.ID || peer.matched > before && peer.roundTrip < r.options.leaderLease()
+	}
+	r.FeedWitnesses()
+	_ = r.barrier() // its commit proves nothing: that is by the present voters
+	if r.poll(ctx, r.options.rpcLimit(), func() bool {
+		slow = slices.DeleteFunc(slow, isQuick)
+		return 2*len(slow) < voters || v.votes && !slices.Contains(slow, v.id)
+	}) {
+		return nil
+	}
+	if v.votes {
+		r.evidence.noteTooSlow(v.id, term)
+	}
+	return fmt.Errorf("%w in time: %s", ErrNoMajority, strings.Join(slow, ", "))
 }
 
 // majority returns nil once a majority of those who have a vote after a change, this leader among
@@ -412,7 +423,7 @@ func without(id string) votersAfter {
 // the log. A group that takes out one of three voters while another one is down has no majority,
 // and cannot even take the change back. Nor has one that gives the fourth vote to a server that has
 // just died while one of the three is down too.
-func (r *Replica) majority(ctx context.Context, votes votersAfter) error {
+func (r *Replica) majority(ctx context.Context, v voteChange) error {
 	began := time.Now()
 	_ = r.raft.VerifyLeader() // sends heartbeats
 	var deposed error
@@ -421,7 +432,7 @@ func (r *Replica) majority(ctx context.Context, votes votersAfter) error {
 			r.newEntries.fire()
 		}
 		deposed = r.leadingErr()
-		return deposed != nil || r.answered(votes, began)
+		return deposed != nil || r.answered(v, began)
 	})
 	switch {
 	case decided:
@@ -453,13 +464,13 @@ func (r *Replica) poll(ctx context.Context, limit time.Duration, cond func() boo
 
 // answered reports whether a majority of the voters after a change, including every server that
 // gains a vote, has answered a request that was started after since.
-func (r *Replica) answered(votes votersAfter, since time.Time) bool {
+func (r *Replica) answered(v voteChange, since time.Time) bool {
 	voters, heard := 0, 0
-	if me, ok := r.Configuration().Find(r.options.ID); ok && votes(me.ID, me.Voter) {
+	if me, ok := r.Configuration().Find(r.options.ID); ok && v.votesAfter(me.ID, me.Voter) {
 		voters, heard = 1, 1
 	}
 	for _, p := range r.Progress() {
-		if !votes(p.ID, p.Voter) {
+		if !v.votesAfter(p.ID, p.Voter) {
 			continue
 		}
 		voters++

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -219,8 +220,9 @@ func TestLeadersAreLostWhileALearnerIsPromoted(t *testing.T) {
 		g.mustPut(first, "x")
 		g.converge()
 		onEntry := func(m *member, f func()) {
+			var writes atomic.Int32 // the first one is the barrier of awaitQuickMajority
 			m.disk.SetFault(func(what, _ string) error {
-				if what == "log" {
+				if what == "log" && writes.Add(1) > 1 {
 					f()
 				}
 				return nil

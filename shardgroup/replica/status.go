@@ -285,6 +285,8 @@ type Peer struct {
 	Matched uint64
 	// RecentlyCaughtUp says that it has all that was committed one or two seconds ago.
 	RecentlyCaughtUp bool
+	// TooSlow says that Promote has just found it too slow. Other learners should go first.
+	TooSlow bool
 }
 
 // Progress is what this leader knows of the others; empty if it does not lead.
@@ -301,7 +303,8 @@ func (r *Replica) Progress() []Peer {
 		c := r.evidence.contact(s.ID, term)
 		peers = append(peers, Peer{ID: s.ID, Voter: s.Voter, LastContact: c.at, Matched: c.matched,
 			RecentlyCaughtUp: r.recentlyCaughtUp(c), Delivery: r.transport.deliveries.time(s.ID),
-			Unreachable: c.unreachable})
+			Unreachable: c.unreachable,
+			TooSlow:     time.Since(c.tooSlowAt) < tooSlowFactor*r.options.election()})
 	}
 	return peers
 }
