@@ -575,7 +575,7 @@ func afterDataLoss(r *record) *record {
 		r.Replaces = r.Incarnation
 	}
 	r.Incarnation, r.Founding, r.Founded = newID(incarnationSize), "", false
-	r.openJoin = openJoin{}
+	r.openJoin, r.Starts = openJoin{}, 0
 	return r
 }
 

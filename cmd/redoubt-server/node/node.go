@@ -124,9 +124,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		n.shutdown()
 		return nil, err
 	}
-	if err := n.identity.countStart(); err != nil {
-		n.log.Warn("this start cannot be counted in the node's files", "error", err)
-	}
+	n.countStart()
 	if err := n.startFrontend(specs, engine); err != nil {
 		n.shutdown()
 		return nil, err

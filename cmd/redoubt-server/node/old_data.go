@@ -20,20 +20,30 @@ import (
 // startsFile is in the data directory, and has the count as a decimal number.
 const startsFile = "starts"
 
-// countStart counts a start that has succeeded. After one that failed, as on damaged files, the
-// operator may still go back to a copy from before it.
-func (i *identity) countStart() error {
-	var written error
+// countStart counts a start that has opened the logs. After one that failed earlier, as on damaged
+// files, the operator may still go back to a copy from before it.
+func (n *Node) countStart() {
+	if n.diskRoom() < 0 {
+		return // the write would give up the space that is held for identityFile
+	}
+	if err := n.identity.incrementStarts(); err != nil {
+		n.log.Warn("this start cannot be counted in the node's files", "error", err)
+	}
+}
+
+// incrementStarts raises the count in both files.
+func (i *identity) incrementStarts() error {
+	var writeErr error
 	err := i.amend(func(r *record) {
 		if r.provisional { // that directory has to stay empty
 			return
 		}
 		count := max(r.Starts, storedStarts(i.storage)) + 1
-		if written = i.storage.WriteFile(startsFile, fmt.Append(nil, count)); written == nil {
+		if writeErr = i.storage.WriteFile(startsFile, fmt.Append(nil, count)); writeErr == nil {
 			r.Starts = count
 		}
 	})
-	return cmp.Or(written, err)
+	return cmp.Or(writeErr, err)
 }
 
 // storedStarts is the count in the data directory; 0 if it has none that can be read.

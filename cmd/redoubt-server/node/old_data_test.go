@@ -55,3 +55,36 @@ func TestConfigFileWithoutItsCount(t *testing.T) {
 		t.Errorf("%+v, %v", read, err)
 	}
 }
+
+// The operator has removed the groups and the identity of a refused copy, but not its count.
+func TestRejoinBesideAnOldCount(t *testing.T) {
+	s := persistence.NewMemory()
+	r := load(t, s)
+	r.Starts = 7
+	clustered(t, s, r, true)
+	lost := onlyConfig(t, s)
+	if err := lost.WriteFile(startsFile, []byte("1")); err != nil {
+		t.Fatal(err)
+	}
+	if err := newIdentity(lost, load(t, lost)).makeFinal(); err != nil {
+		t.Fatal(err)
+	}
+	load(t, lost)
+}
+
+// diskWithoutRoom is a storage that reports a full disk.
+type diskWithoutRoom struct{ persistence.Storage }
+
+func (diskWithoutRoom) Room() int64 { return -1 }
+
+func TestStartOnAFullDiskIsNotCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := meetMachines(t, 1)
+		c.nodes[0].Kill()
+		c.disks[0] = diskWithoutRoom{c.disks[0]}
+		c.start(0)
+		if count := storedStarts(c.disks[0]); count != 1 {
+			t.Errorf("the count is %d", count)
+		}
+	})
+}
