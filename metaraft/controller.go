@@ -242,6 +242,9 @@ func (c *controller) view(ctx context.Context, now time.Time) View {
 	peers := map[string]replica.Peer{}
 	for _, p := range c.m.replica.Progress() {
 		peers[p.ID] = p
+		if p.TooSlow {
+			v.SlowLearners++
+		}
 	}
 	c.askOthers(ctx, now, peers)
 	for _, s := range v.Config.Servers {

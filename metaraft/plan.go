@@ -20,6 +20,8 @@ type View struct {
 	Ready  func(serverID string) bool // it answers and has caught up: it may vote, or lead
 	Limit  time.Duration              // a node silent for longer has failed
 	Calm   bool                       // nodes and roles have not changed for calmTime
+
+	SlowLearners int // how many are not Ready since they were too slow for a vote
 }
 
 // Health is what the leader knows of a node.

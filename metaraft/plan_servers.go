@@ -122,10 +122,10 @@ func missingVoters(m *slotmap.Map, c replica.Configuration) int {
 
 // addVoter promotes the candidate that spreads the voters best, if there are too few. An even
 // number of voters survives no more failures than one less, so an odd one grows only if two
-// candidates are at hand.
+// candidates are at hand. The second one may be slow: no majority will need it.
 func (p *planner) addVoter() bool {
 	voters, candidates := p.electorate(), p.candidates()
-	if len(voters) >= p.wanted() || len(voters)%2 == 1 && len(candidates) < 2 {
+	if len(voters) >= p.wanted() || len(voters)%2 == 1 && len(candidates)+p.SlowLearners < 2 {
 		return false
 	}
 	best := p.best(candidates, func(n *slotmap.Node) cost {

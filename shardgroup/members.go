@@ -189,7 +189,7 @@ func (r *leaderTerm) markUnfit(peers map[string]peerState) {
 	for id, p := range peers {
 		asked, ok := r.applying.Load(id)
 		applies := ok && time.Since(asked.(time.Time)) < applyingTime
-		p.unfit = p.unfit || applies || !r.hasSafe(id)
+		p.unfit = p.tooSlow || applies || !r.hasSafe(id)
 		peers[id] = p
 	}
 }
@@ -318,6 +318,7 @@ type peerState struct {
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying          bool
 	recentlyCaughtUp bool // see replica.Peer
+	tooSlow          bool // see replica.Peer
 	unfit            bool // if it is a learner, it is too slow, or has to store or apply more first
 }
 
@@ -342,7 +343,7 @@ func peerStates(
 		known, ok := since[p.ID]
 		states[p.ID] = peerState{lag: lag, alive: !silent, dead: silent && ok && now.Sub(known) >= limit,
 			copying: now.Sub(p.Delivery) < limit, recentlyCaughtUp: p.RecentlyCaughtUp,
-			unreachable: p.Unreachable, unfit: p.TooSlow}
+			unreachable: p.Unreachable, tooSlow: p.TooSlow}
 	}
 	return states
 }
@@ -409,7 +410,8 @@ func wantedStep(
 		}
 	}
 	for _, id := range unwanted {
-		if peers[id].dead && !w.nodes[id] || superseded(id, have, peers) {
+		if peers[id].dead && (!w.nodes[id] || w.blocksLearner(id, peers)) ||
+			superseded(id, have, peers) {
 			return step{stepRemove, id}
 		}
 	}
@@ -433,6 +435,13 @@ func wantedStep(
 		return handOver(in, w.data, peers)
 	}
 	return step{}
+}
+
+// blocksLearner reports whether a dead server is being forgotten while a data member is too slow
+// for a vote beside it. The removal must not wait for that vote.
+func (w *wanted) blocksLearner(dead string, peers map[string]peerState) bool {
+	return slices.Contains(w.leaving, dead) &&
+		slices.ContainsFunc(w.data, func(id string) bool { return peers[id].tooSlow })
 }
 
 // superseded reports whether the node of a server that is not wanted answers under another

@@ -346,3 +346,52 @@ func TestVerySlowNodeReplacesNoVoter(t *testing.T) {
 		await(t, "it votes", func() bool { return slices.Contains(c.metaVoters(), slow) })
 	})
 }
+
+// Under steady writes a new entry waits behind several others. The replica stores each in time.
+func TestSlowFirstReplicaGetsItsVoteUnderLoad(t *testing.T) {
+	simulate(t, 4, 4, func(t *testing.T, c *Cluster) {
+		do(t, c, 3, "CLUSTER", "FLUSHSLOTS")
+		do(t, c, 3, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		c.slowDisk(3, 600*time.Millisecond)
+		defer c.keepWriting()()
+		if !Until(time.Minute, func() bool { return c.votes(0, 3) }) {
+			t.Error("the replica gets no vote")
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The new replica is too slow for a vote beside a dead voter, so FORGET must not wait for that.
+func TestDeadReplicaIsForgottenBesideAVerySlowOne(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		dead, slow := c.Node(3).Self(), 4
+		if c.witnessOf(0, groupOf(c, 0)) == slow {
+			slow = 5
+		}
+		c.Kill(3)
+		time.Sleep(5 * time.Second) // the metadata group has replaced it
+		do(t, c, slow, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		c.slowDisk(slow, 1200*time.Millisecond)
+		time.Sleep(30 * time.Second)                 // it has caught up
+		c.Call(0, "CLUSTER", "FORGET", string(dead)) // may answer that the work goes on
+		if !Until(time.Minute, func() bool { return c.Node(0).Map().Node(dead) == nil }) {
+			t.Error("the dead replica stays")
+		}
+	})
+}
+
+// A cluster grows to three nodes. The slow one cannot have the second vote, but the third.
+func TestVerySlowNodeGetsTheThirdVote(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		_, port, _ := strings.Cut(c.Addr(0), ":")
+		do(t, c, 0, "CLUSTER", "MEET", c.IP(1), port)
+		time.Sleep(3 * time.Second) // it has caught up
+		c.slowDisk(1, 1200*time.Millisecond)
+		c.Call(0, "CLUSTER", "MEET", c.IP(2), port) // may answer that the work goes on
+		if !Until(time.Minute, func() bool { return len(c.Node(0).MetaVoters()) == 3 }) {
+			t.Errorf("the voters are %v", c.Node(0).MetaVoters())
+		}
+	})
+}

@@ -403,7 +403,7 @@ func (r *Replica) awaitQuickMajority(ctx context.Context, v voteChange) error {
 	}
 	r.FeedWitnesses()
 	_ = r.barrier() // its commit proves nothing: that is by the present voters
-	if r.poll(ctx, r.options.rpcLimit(), func() bool {
+	if r.pollWhileStoring(ctx, v, func() bool {
 		slow = slices.DeleteFunc(slow, isQuick)
 		return 2*len(slow) < voters || v.votes && !slices.Contains(slow, v.id)
 	}) {
@@ -413,6 +413,21 @@ func (r *Replica) awaitQuickMajority(ctx context.Context, v voteChange) error {
 		r.evidence.noteTooSlow(v.id, term)
 	}
 	return fmt.Errorf("%w in time: %s", ErrNoMajority, strings.Join(slow, ", "))
+}
+
+// pollWhileStoring polls for the time that one request may take. That time starts again when the
+// learner that v promotes stores entries: under load a new entry waits behind a full pipeline, and
+// behind the request that the library has prepared.
+func (r *Replica) pollWhileStoring(ctx context.Context, v voteChange, cond func() bool) bool {
+	for range pipelined + 3 { // the last two: the entry's own request, and a heartbeat
+		matched := r.Matched(v.id)
+		if !r.poll(ctx, r.options.rpcLimit(), func() bool {
+			return cond() || v.votes && r.Matched(v.id) > matched
+		}) {
+			return false
+		}
+	}
+	return cond()
 }
 
 // majority returns nil once a majority of those who have a vote after a change, this leader among
