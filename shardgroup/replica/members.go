@@ -377,17 +377,21 @@ func (v voteChange) votesAfter(id string, before bool) bool {
 	return before
 }
 
+// mayWeaken reports whether a group may need a follower afterwards that it can do without now. That
+// happens only on the way to an even number of voters, and not if a silent one goes.
+func (v voteChange) mayWeaken(c Configuration, silent bool) bool {
+	return c.votes(v.id) != v.votes && c.Voters()%2 == 1 && (v.votes || !silent)
+}
+
 // awaitQuickMajority returns an error if a change would make the group depend on a slow follower.
 // One that is too distant, or whose disk hangs, still answers heartbeats, but a leader that needed
 // it would step down. A quick one stores a new entry in time, and answers within the leader's lease.
 //
-// Three kinds of change pass in any case, since they leave the group no weaker, and may be steps of
-// its repair: any change of an even number of voters, a vote for a quick learner, and the removal
-// of a silent voter.
+// A quick learner passes in any case: its vote may be the repair of a group with slow voters.
 func (r *Replica) awaitQuickMajority(ctx context.Context, v voteChange) error {
 	c, term := r.Configuration(), r.Term()
 	silent := time.Since(r.evidence.contact(v.id, term).answered) > r.options.rpcLimit()
-	if c.votes(v.id) == v.votes || c.Voters()%2 == 0 || silent && !v.votes {
+	if !v.mayWeaken(c, silent) {
 		return nil
 	}
 	var slow []string
