@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -228,8 +229,14 @@ const (
 	endKnown
 )
 
+// logEndTimeout bounds one call. A lost node costs no more than that, while a distant one may take
+// longer for several calls in a row.
+const logEndTimeout = time.Second
+
 // askLogEnd calls a method that answers with a lastPosition.
 func askLogEnd(ctx context.Context, b *bus.Bus, server, method string) logEnd {
+	ctx, cancel := context.WithTimeout(ctx, logEndTimeout)
+	defer cancel()
 	body, err := b.Call(ctx, server, method, nil)
 	if errors.Is(err, bus.ErrNoMethod) {
 		return logEnd{state: endNoMember}
@@ -259,8 +266,9 @@ func (g *Group) lastOfWitnesses(ctx context.Context) (last replica.Entry) {
 func lastOfWitness(
 	ctx context.Context, b *bus.Bus, node string, id slotmap.GroupID, generation uint64,
 ) logEnd {
+	began := time.Now()
 	end := askLogEnd(ctx, b, node, methodOf(id, generation, "last", true))
-	if end.state == endKnown {
+	if end.state == endKnown || end.state == endSilent && time.Since(began) >= logEndTimeout {
 		return end
 	}
 	return askLogEnd(ctx, b, node, methodOf(id, generation, endedMethod, true))

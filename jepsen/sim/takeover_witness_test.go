@@ -376,3 +376,20 @@ func testTakeoverOverANarrowLink(
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The witness answers each question in time, but all of them together take more than a second.
+func TestTakeoverCopiesFromADistantWitness(t *testing.T) {
+	for _, roundTrip := range []time.Duration{260 * time.Millisecond, 600 * time.Millisecond} {
+		t.Run(roundTrip.String(), func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				do(t, c, 2, "SET", "a", "1")
+				origin, witness := leaveOnlyTheWitness(t, c)
+				c.moveAway(roundTrip, witness)
+				await(t, "a master with the key", func() bool {
+					c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER") // refused until the lost are marked
+					return c.Call(origin, "GET", "a").Value.String() == "1"
+				})
+			}, "--cluster-node-timeout", "5000")
+		})
+	}
+}

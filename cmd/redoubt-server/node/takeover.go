@@ -237,18 +237,29 @@ func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([
 
 // askLogPeer asks a node whether it has more of the log than g, as a data member or as a witness,
 // and fills in h. A member that does not run there may still have a store: the node may be loading
-// its keys, which can take minutes, or waiting for disk space.
+// its keys, which can take minutes, or waiting for disk space. Each call has its own time-out, or a
+// distant node would never get through all of them. Once one has timed out, the rest fail too.
 func (gs *groups) askLogPeer(ctx context.Context, g *shardgroup.Group, h *logPeer) {
+	cancel, deadline := func() {}, time.Now().Add(lostNodeTimeout)
+	defer func() { cancel() }()
+	nextCall := func() (call context.Context) {
+		cancel()
+		if now := time.Now(); now.Before(deadline) {
+			deadline = now.Add(lostNodeTimeout)
+		}
+		call, cancel = context.WithDeadline(ctx, deadline)
+		return call
+	}
 	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
 	for _, h.role = range []role{roleData, roleWitness} {
-		more, err := g.PeerHasMore(ctx, servers[h.role])
-		h.passed = err == nil && !more && g.HasPassedHold(ctx, servers[h.role])
+		more, err := g.PeerHasMore(nextCall(), servers[h.role])
+		h.passed = err == nil && !more && g.HasPassedHold(nextCall(), servers[h.role])
 		if more && h.role == roleWitness && !h.Failed { // if failed, it may never see the new map
-			h.witness, h.refusal = g.AskCanCopy(ctx, servers[h.role])
+			h.witness, h.refusal = g.AskCanCopy(nextCall(), servers[h.role])
 			more = h.refusal != nil
 		}
 		if errors.Is(err, bus.ErrNoMethod) {
-			h.unopened, err = gs.askStored(ctx, h.Node, memberKey{g.ID(), h.role, g.Generation()})
+			h.unopened, err = gs.askStored(nextCall(), h.Node, memberKey{g.ID(), h.role, g.Generation()})
 		}
 		h.answers = err == nil || errors.Is(err, bus.ErrNoMethod) // an older build cannot tell
 		if h.more = more || h.passed || h.unopened || !h.answers; h.more {
@@ -262,8 +273,6 @@ func (gs *groups) askLogPeer(ctx context.Context, g *shardgroup.Group, h *logPee
 func (gs *groups) askLogPeers(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) (others []*logPeer) {
-	ctx, cancel := context.WithTimeout(ctx, lostNodeTimeout)
-	defer cancel()
 	var wg sync.WaitGroup
 	for _, node := range nodesWithLog(m, group, g) {
 		if node.ID == gs.topology.Self() {
@@ -385,7 +394,7 @@ func (gs *groups) takeoverPending(m *slotmap.Map, s memberKey, stored []memberKe
 func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Group) {
 	from := older.Leader()
 	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
-		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+		ctx, cancel := context.WithTimeout(gs.ctx, gs.contactTimeout()) // for three calls in a row
 		longest, notRunning, silent := older.LongestLog(ctx, group)
 		cancel()
 		from = longest

@@ -136,7 +136,7 @@ func (gs *groups) copyFromWitness(
 func (gs *groups) findWitnesses(
 	m *slotmap.Map, key memberKey, last replica.Entry,
 ) (longest *slotmap.Node, unread, silent []*slotmap.Node) {
-	ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+	ctx, cancel := context.WithTimeout(gs.ctx, gs.contactTimeout()) // for two calls in a row
 	defer cancel()
 	longest, unaware, silent := shardgroup.LongestWitness(
 		ctx, gs.bus, m.Nodes(), key.group, key.generation, last)
