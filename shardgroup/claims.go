@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -291,14 +292,20 @@ func planRetaking(
 func (g *Group) askAllGroups(
 	ctx context.Context, m *slotmap.Map,
 ) (map[slotmap.GroupID]*servedSlots, error) {
+	groups := m.Groups()
+	served, errs := make([]*servedSlots, len(groups)), make([]error, len(groups))
+	var wg sync.WaitGroup
+	for i, group := range groups { // all at once: there may be many, and they share ctx
+		wg.Go(func() { served[i], errs[i] = g.askServed(ctx, m, group) })
+	}
+	wg.Wait()
 	answers := make(map[slotmap.GroupID]*servedSlots)
-	for _, group := range m.Groups() {
-		answer, err := g.askServed(ctx, m, group)
-		if err != nil {
+	for i, group := range groups {
+		if err := errs[i]; err != nil {
 			return nil, fmt.Errorf("the group of node %s has no master that answers (%w)",
 				group.Members[0], err)
 		}
-		answers[group.ID] = answer
+		answers[group.ID] = served[i]
 	}
 	return answers, nil
 }

@@ -598,3 +598,19 @@ func rebuildWithOldMap(t *testing.T, c *Cluster, wiped, midway bool) {
 	time.Sleep(30 * time.Second) // longer than a slot waits for a claim
 	m.servedBy(moveTarget, "acknowledged")
 }
+
+// After a rebuild ADDSLOTS asks all groups. Their round trips add up to more than its time-out.
+func TestAddSlotsAsksManyDistantGroups(t *testing.T) {
+	simulate(t, 9, 9, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "CLUSTER", "DELSLOTS", "0")
+		lost := c.metaVoters()[:3]
+		others := c.allBut(lost...)
+		c.Kill(lost...)
+		c.rebuildMeta(t, others[0])
+		back(t, c, lost...)
+		c.moveAway(400*time.Millisecond, others[1])
+		await(t, "ADDSLOTS", func() bool {
+			return c.Call(others[1], "CLUSTER", "ADDSLOTS", "0").Err == nil
+		})
+	}, "--cluster-node-timeout", "5000")
+}
