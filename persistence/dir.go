@@ -123,8 +123,8 @@ func (d *Dir) Close() error {
 	d.mu.Unlock()
 
 	var err error
-	for _, g := range left {
-		err = errors.Join(err, g.close())
+	for name, g := range left {
+		err = errors.Join(err, d.closeGroup(name, g))
 	}
 	return errors.Join(err, d.lock.Close())
 }
@@ -263,19 +263,16 @@ func (d *Dir) group(name string) string { return filepath.Join(d.data, groupsNam
 // dataDirOf returns the data directory that contains a group's directory.
 func dataDirOf(group string) string { return filepath.Dir(filepath.Dir(group)) }
 
-// closeGroup closes a group, once.
-func (d *Dir) closeGroup(name string, g *groupFiles) error {
-	d.mu.Lock()
-	mine := d.open[name] == g
-	if mine {
+// closeGroup closes a group, once. Its name stays in use until closed.json is written.
+func (d *Dir) closeGroup(name string, g *groupFiles) (err error) {
+	g.closing.Do(func() {
+		err = g.close()
+		d.mu.Lock()
+		defer d.mu.Unlock()
 		delete(d.open, name)
 		d.groups.Add(-1)
-	}
-	d.mu.Unlock()
-	if !mine {
-		return nil
-	}
-	return g.close()
+	})
+	return err
 }
 
 // RemoveGroup deletes a group that is not open.

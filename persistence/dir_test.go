@@ -200,6 +200,28 @@ func TestOpeningHoldsUpNoOtherGroup(t *testing.T) {
 	check(t, errors.Join(err, pipe.Close(), <-opened))
 }
 
+type closerFunc func() error
+
+func (f closerFunc) Close() error { return f() }
+
+// Otherwise closed.json could be written beside a log that is open again.
+func TestClosingGroupKeepsItsName(t *testing.T) {
+	d := openTestDir(t, t.TempDir())
+	defer d.Close()
+	store, err := d.OpenGroup("g", GroupOptions{})
+	check(t, err)
+	g := d.open["g"]
+	g.closers = append(g.closers, closerFunc(func() error {
+		_, err = d.OpenGroup("g", GroupOptions{})
+		return nil
+	}))
+	check(t, store.Close())
+	if !errors.Is(err, ErrGroupOpen) {
+		t.Fatalf("opening a group that is being closed: %v", err)
+	}
+	check(t, d.RemoveGroup("g"))
+}
+
 // Opening ends if it cannot tell whether the group exists. If it went on after a passing error,
 // the missing files of a new group would count as damage.
 func TestGroupThatMayNotExist(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"github.com/hashicorp/raft"
@@ -62,6 +63,7 @@ type groupFiles struct {
 	tail      logTail     // of the engine wal
 	closers   []io.Closer // in the order of opening
 	markEnd   bool        // the group opened without damage, so close may write closed.json
+	closing   sync.Once   // for Dir.closeGroup
 }
 
 // engineLog is what a log engine opens.
