@@ -578,6 +578,38 @@ func TestIncludeInOddDir(t *testing.T) {
 	}
 }
 
+// A pattern includes the same files as in Redis, or is refused. Others may have other users.
+func TestIncludePatterns(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), ".node[!1][:]")
+	for _, name := range []string{"on/a", "on/_b", "on/.c", ".off/a"} {
+		file := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte("user "+name), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for pattern, want := range map[string]string{
+		"on/*": "on/_b on/a", "on/.*": "on/.c", `on/\.*`: "on/.c", "*/a": "on/a", ".off/*": ".off/a",
+		"on/[!_]*": "on/a", "on/[^_]*": "on/a", "on/[[:alpha:]]": "refused",
+		filepath.Dir(dir) + "//./.node*/on/?": "on/a",
+	} {
+		got := []string{"refused"}
+		c, _, err := config.Parse([]string{"--dir", dir, "--include", pattern}, os.ReadFile)
+		if err == nil {
+			got = nil
+			for _, e := range c.Extras {
+				got = append(got, e.Words[1])
+			}
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s includes %q, want %q (%v)", pattern, got, want, err)
+		}
+	}
+}
+
 // With tls-cluster, cluster-announce-port is the TLS port unless that has a line of its own.
 func TestAnnouncedPorts(t *testing.T) {
 	t.Parallel()

@@ -34,6 +34,7 @@ const (
 	errSentinel     = refusal("sentinel directive while not in sentinel mode")
 	errReplicaOf    = refusal("replicaof directive not allowed in cluster mode")
 	errIncludeDepth = refusal("Too many nested include directives")
+	errNamedClass   = refusal("Classes like [:digit:] are not supported: use a range like [0-9]")
 )
 
 // FileError is returned by Parse when the configuration is unusable. Its text is what redis-server

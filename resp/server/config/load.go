@@ -201,11 +201,10 @@ func (l *loader) include(name string) error {
 	}
 	names := []string{name}
 	if pattern {
-		found, err := filepath.Glob(name)
+		found, err := glob(name)
 		if err != nil {
 			return &OpenError{File: name, Err: err}
 		}
-		slices.Sort(found)
 		names = found
 	}
 	for _, name := range names {
@@ -218,6 +217,23 @@ func (l *loader) include(name string) error {
 		}
 	}
 	return nil
+}
+
+// glob returns the sorted files that match a pattern as the C library reads it for Redis. Go has
+// another sign for negation and no named classes, and its wildcards match a leading dot.
+func glob(pattern string) ([]string, error) {
+	if strings.Contains(strings.ReplaceAll(pattern, `\[`, "x"), "[:") {
+		return nil, errNamedClass
+	}
+	found, err := filepath.Glob(strings.NewReplacer(`\[`, `\[`, "[!", "[^").Replace(pattern))
+	slices.Sort(found)
+	return slices.DeleteFunc(found, func(file string) bool { return isHidden(file, pattern) }), err
+}
+
+// isHidden reports whether a part of a path begins with a dot that the pattern does not spell out.
+func isHidden(file, pattern string) bool {
+	dotted := func(path string) int { return strings.Count("/"+filepath.Clean(path), "/.") }
+	return dotted(file) > dotted(strings.ReplaceAll(pattern, `\.`, "."))
 }
 
 // noteOverrides runs before an include. It looks at the directives whose present value an included
