@@ -273,6 +273,29 @@ func TestPasswordWithoutEffectIsLogged(t *testing.T) {
 	})
 }
 
+// The cluster's users protect masterauth only while a node has them. It warns of that beforehand.
+func TestUnprotectedMasterAuthIsLogged(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "ACL", "SETUSER", "default", ">secret")
+		for args, want := range map[string]bool{
+			"":                                  false,
+			"--masterauth m":                    true,
+			"--masterauth m --requirepass p":    false,
+			"--masterauth m --user default off": false,
+			"--masterauth m --requirepass p --user default on nopass +@all": true,
+		} {
+			c.Stop(0)
+			logs := &logBuffer{}
+			c.log = slog.New(slog.NewTextHandler(logs, nil))
+			c.hosts[0].args = strings.Fields(args)
+			back(t, c, 0)
+			if got := strings.Contains(string(logs.all()), "may read masterauth"); got != want {
+				t.Errorf("%q: warned %v, want %v", args, got, want)
+			}
+		}
+	})
+}
+
 // The recipe of docs/operations.md restores users from the lines of ACL LIST. It works even if the
 // default user loses his rights, and stands before the administrator in that list.
 func TestRecipeRestoresUsers(t *testing.T) {

@@ -234,6 +234,7 @@ func (s *Server) loadUsers() (err error) {
 	}
 	s.accounts.configured = users
 	s.warnOfUsers()
+	s.warnOfMasterAuth(cfg)
 	return nil
 }
 
@@ -285,6 +286,16 @@ func (s *Server) warnOfUsers() {
 		len(password) > 0 && !known.defaultUser.Authenticates(password) {
 		s.log.Warn("the cluster has users of its own: those of this node's configuration, " +
 			"and its requirepass, do not count for clients")
+	}
+}
+
+// warnOfMasterAuth logs a warning if the configuration has a password for nodes, and none for
+// clients. The cluster's users do not count: a node lacks them while it is new, or was removed.
+func (s *Server) warnOfMasterAuth(cfg *config.Config) {
+	open := newUserList(s.ownUsers(cfg), "").defaultUser.Open()
+	if open && cfg.Security.MasterAuth != "" && !cfg.NeedsCertificates() {
+		s.log.Warn("any client may read masterauth and join the cluster whenever this node lacks " +
+			"the cluster's users: give the default user a password in the configuration")
 	}
 }
 

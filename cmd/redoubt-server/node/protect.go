@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -90,15 +89,10 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 		return nil
 	case !frontend.TrustsAnybody():
 		return fmt.Errorf("the node's clients log in as ACL users, and %w", errNoNodePassword)
-	case needsCertificates(ms.config.Load()) && !isLoopback(remote):
+	case ms.config.Load().NeedsCertificates() && !isLoopback(remote):
 		return fmt.Errorf("the node's clients need certificates, and %w", errNoNodePassword)
 	}
 	return nil
-}
-
-// needsCertificates reports whether no client gets in without a certificate.
-func needsCertificates(c *config.Config) bool {
-	return c.Network.Port == 0 && c.TLS.AuthClients == "yes"
 }
 
 // asksForPassword reports whether this node's clients have to log in. It is true while the users

@@ -103,6 +103,11 @@ func (c *Config) Sensitive(name string) bool {
 	return !ok || c.reg.list[i].flags&sensitive != 0
 }
 
+// NeedsCertificates reports whether no client gets in without a certificate.
+func (c *Config) NeedsCertificates() bool {
+	return c.Network.Port == 0 && c.TLS.AuthClients == "yes"
+}
+
 // Names returns the names of all directives, sorted, without aliases.
 func (c *Config) Names() []string {
 	out := make([]string, 0, len(c.reg.list))
