@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -53,23 +52,25 @@ type Evaluation struct {
 
 	mu      sync.Mutex
 	command [][]byte // the command whose script is running
+	copied  bool     // command no longer points into the client's buffer
 }
 
-// Command returns the command whose script is running, or nil between scripts.
-func (e *Evaluation) Command() (command [][]byte) {
+// Command returns the command whose script is running, or nil between scripts. Callers share
+// one copy and must not modify it: the command may be long, and each BUSY reply asks for it.
+func (e *Evaluation) Command() [][]byte {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, arg := range e.command {
-		command = append(command, bytes.Clone(arg))
+	if e.command != nil && !e.copied {
+		e.command, e.copied = CloneArgs(e.command), true
 	}
-	return command
+	return e.command
 }
 
 // runs records the command that is running. The arguments still belong to the client.
 func (e *Evaluation) runs(command [][]byte) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.command = command
+	e.command, e.copied = command, false
 }
 
 // beginScripts tells Options.Scripts that scripts begin; ended tells it that they have ended.

@@ -328,6 +328,24 @@ func TestReadsBesideAReadingScript(t *testing.T) {
 	wg.Wait()
 }
 
+// TestRunningCommandIsCopiedOnce: each BUSY reply asks for it, and SCRIPT KILL waits behind them.
+func TestRunningCommandIsCopiedOnce(t *testing.T) {
+	var e Evaluation
+	for _, script := range []string{"first", "second"} {
+		args := argv("EVAL " + script + " 0")
+		e.runs(args)
+		shown := e.Command()
+		if again := e.Command(); &again[1][0] != &shown[1][0] {
+			t.Errorf("the %s command was copied again", script)
+		}
+		e.runs(nil)
+		clear(args[1]) // the client reuses its buffer
+		if string(shown[1]) != script || e.Command() != nil {
+			t.Errorf("the %s script is shown as %q, and then %q", script, shown, e.Command())
+		}
+	}
+}
+
 // TestReadsBesideTwoReadingScripts: the first of two scripts has ended, and the other one goes on.
 func TestReadsBesideTwoReadingScripts(t *testing.T) {
 	running := make(chan struct{})
