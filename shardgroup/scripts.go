@@ -116,13 +116,18 @@ func (g *Group) EndScripts() {
 	}
 }
 
+// busyAfter returns Options.BusyAfter; 0: the group never answers BUSY.
+func (g *Group) busyAfter() time.Duration {
+	if g.opt.BusyAfter == nil {
+		return 0
+	}
+	return g.opt.BusyAfter()
+}
+
 // tellBusyLater makes the group answer BUSY once the script has run for Options.BusyAfter, until
 // end is called.
 func (g *Group) tellBusyLater(e *fsm.Evaluation) (end func()) {
-	limit := time.Duration(0)
-	if g.opt.BusyAfter != nil {
-		limit = g.opt.BusyAfter()
-	}
+	limit := g.busyAfter()
 	if limit <= 0 {
 		return func() {}
 	}
@@ -207,6 +212,11 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 	now := time.Now()
 	for _, p := range taken { // the time spent on scripts does not count for RequestTimeout
 		p.since = now
+	}
+	if limit := g.busyAfter(); limit > 0 && now.Sub(began) >= limit {
+		// Many clients may have sent the same endless script. Each would need its own SCRIPT KILL.
+		finishAll(scripts[n:], ErrBusy)
+		scripts = scripts[:n]
 	}
 	if now.Sub(began) > longEvaluation {
 		return scripts[:n:n], append(others, scripts[n:]...)

@@ -240,6 +240,45 @@ func TestKillSparesShortScripts(t *testing.T) {
 	}
 }
 
+// TestOneKillForManyClients: several clients have sent a script without an end, and were taken for
+// the same entry. One SCRIPT KILL is enough: the others get BUSY, like those in the queue.
+func TestOneKillForManyClients(t *testing.T) {
+	const clients = 5
+	script := func(c *command.Ctx) {
+		time.Sleep(100 * time.Millisecond) // meanwhile the clients gather behind the first script
+		for string(c.Args[1]) == "endless" && !c.Stopped.Load() {
+			time.Sleep(time.Millisecond) // its work
+		}
+		c.W.OK()
+	}
+	scripted(t, "a", script, func(t *testing.T, g *trio) {
+		var wg sync.WaitGroup
+		var refused atomic.Int32
+		l := g.leader()
+		l.opt.BusyAfter = func() time.Duration { return time.Second }
+		wg.Go(func() { _, _ = g.doOn(l, "EVAL first 0") })
+		time.Sleep(50 * time.Millisecond) // until it runs
+		for range clients {
+			wg.Go(func() {
+				if _, err := g.doOn(l, "EVAL endless 0"); errors.Is(err, ErrBusy) {
+					refused.Add(1)
+				}
+			})
+		}
+		kills := 0
+		for range clients {
+			time.Sleep(2 * time.Second) // until the group is busy
+			if l.KillScript() {
+				kills++
+			}
+		}
+		wg.Wait()
+		if kills != 1 || refused.Load() != clients-1 {
+			t.Errorf("%d kills were needed, and %d clients got BUSY", kills, refused.Load())
+		}
+	})
+}
+
 // TestVerifyRestartsNoScript: an entry that overtakes a script has it evaluated again, even if it
 // was killed.
 func TestVerifyRestartsNoScript(t *testing.T) {
