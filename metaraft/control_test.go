@@ -29,6 +29,38 @@ func TestStepDown(t *testing.T) {
 	})
 }
 
+// The store of a closed member gives its last map, from the log alone or with a snapshot.
+func TestStoredMap(t *testing.T) {
+	o := metaraft.Options{SnapshotEntries: 16, TrailingEntries: 4}
+	for _, slots := range []int{1, 50} {
+		inBubbleWith(t, 1, o, func(t *testing.T, c *cluster) {
+			n := c.nodes["n1"]
+			for i := range slots {
+				c.change("n1", slotmap.AssignSlots("g-n1", slotRange(i, i)))
+			}
+			c.eventually("only the long log has a snapshot", func() bool {
+				return (n.member.Replica().SnapshotIndex() > 0) == (slots > 1)
+			})
+			last := c.change("n1", slotmap.AssignSlots("g-n1", slotRange(slots, slots)))
+			c.eventually("the map is marked", func() bool {
+				return n.member.MaxAppliedVersion() >= last.Version
+			})
+			n.stop()
+			store, err := n.disk.OpenGroup("meta", metaraft.StoreOptions())
+			if err != nil {
+				t.Fatal(err)
+			}
+			m, err := metaraft.StoredMap(store)
+			if err := errors.Join(err, store.Close()); err != nil || m == nil {
+				t.Fatal("no map:", err)
+			}
+			if got := m.Count("g-n1"); got != slots+1 {
+				t.Errorf("%d slots, want %d", got, slots+1)
+			}
+		})
+	}
+}
+
 // A joiner that comes after the log was compacted gets the map by snapshot.
 func TestJoinBySnapshot(t *testing.T) {
 	o := metaraft.Options{SnapshotEntries: 8, TrailingEntries: 4}

@@ -1,6 +1,12 @@
 package metaraft
 
-import "github.com/redoubtdb/redoubt/slotmap"
+import (
+	"io"
+
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
 
 // What a member can tell of its log without a leader, for a rebuild (slotmap/rebuild.go).
 //
@@ -39,8 +45,10 @@ func (m *Member) markApplied() {
 
 // MaxAppliedVersion returns the newest version that this member is known to have applied, in any of
 // its processes.
-func (m *Member) MaxAppliedVersion() uint64 {
-	version, copied := m.store.Marks.Load(markVersion), m.store.Marks.Load(markVersionCopy)
+func (m *Member) MaxAppliedVersion() uint64 { return markedVersion(m.store.Marks) }
+
+func markedVersion(marks *persistence.Marks) uint64 {
+	version, copied := marks.Load(markVersion), marks.Load(markVersionCopy)
 	if copied == 0 { // earlier builds wrote no copy
 		return version
 	}
@@ -60,6 +68,22 @@ func (m *Member) Latest() (latest, committed *slotmap.Map) {
 		return false
 	})
 	return latest, committed
+}
+
+// StoredMap returns the newest map that a closed member knows to be committed; nil if it has none.
+func StoredMap(store *persistence.GroupStore) (*slotmap.Map, error) {
+	version := markedVersion(store.Marks)
+	var latest, committed *slotmap.Map
+	err := replica.ReadStore(store, func(r io.Reader) error {
+		body, err := readSnapshot(r)
+		latest, committed = body.Map, body.Map
+		return err
+	}, func(data []byte) {
+		if latest = mapAfter(latest, data); latest != nil && latest.Version <= version {
+			committed = latest
+		}
+	})
+	return committed, err
 }
 
 // mapAfter returns the map that results from applying an entry to now; now itself if the entry is

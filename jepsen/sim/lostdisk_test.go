@@ -728,6 +728,43 @@ func TestVolumeComesBackTooLate(t *testing.T) {
 	})
 }
 
+// A script has damaged the config files of all nodes. Each refuses to start, and leaves a rescue
+// file with which it serves its keys, apart from the others.
+func TestAllConfigFilesAreDamaged(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "SET", "a", "1")
+		time.Sleep(time.Second) // all members store the write
+		var ids []string
+		for i := range c.hosts {
+			ids = append(ids, c.Node(i).ServerID())
+		}
+		c.KillAll()
+		for i, h := range c.hosts {
+			h.disk.Reopen()
+			if err := h.disk.SaveConfig([]byte("damaged")); err != nil {
+				t.Fatal(err)
+			}
+			_, incarnation, _ := strings.Cut(ids[i], ":")
+			suffix := ".rescue-" + incarnation
+			if err := c.Start(i); err == nil || !strings.Contains(err.Error(), suffix) {
+				t.Fatalf("no refusal that names a rescue file: %v", err)
+			}
+			h.disk.Reopen()
+			rescue, err := h.disk.ReadFile("config" + suffix)
+			if err := errors.Join(err, h.disk.SaveConfig(rescue)); err != nil {
+				t.Fatal(err)
+			}
+			back(t, c, i)
+			do(t, c, i, "CLUSTER", "REBUILD-METADATA", "FORCE")
+			time.Sleep(3 * time.Second) // the others are marked as failed
+			do(t, c, i, "CLUSTER", "FAILOVER", "TAKEOVER")
+			await(t, "the key is there", func() bool {
+				return c.Call(i, "GET", "a").Value.String() == "1"
+			})
+		}
+	})
+}
+
 // A replica has rejoined without its volume, which is then mounted under the running node. Its open
 // logs stay where they are, so the test exchanges only the directory's identity. The node must not
 // take the volume for its own: after a restart it would vote with logs that lack what it has

@@ -91,6 +91,36 @@ func endsOf(store *persistence.GroupStore) (snapshot, log Entry, err error) {
 	return snapshot, Entry{last, e.Term}, nil
 }
 
+// ReadStore passes the newest snapshot of a closed member to restore, if there is one, and then the
+// data of each later command, committed or not, to apply.
+func ReadStore(
+	store *persistence.GroupStore, restore func(io.Reader) error, apply func(data []byte),
+) error {
+	snapshot, log, err := endsOf(store)
+	if err != nil {
+		return err
+	}
+	if snapshot.Index > 0 {
+		_, _, file, err := OpenNewest(store)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(restore(file), file.Close()); err != nil {
+			return err
+		}
+	}
+	for i := snapshot.Index + 1; i <= log.Index; i++ {
+		var e raft.Log
+		if err := store.Log.GetLog(i, &e); err != nil {
+			return err
+		}
+		if e.Type == raft.LogCommand {
+			apply(e.Data)
+		}
+	}
+	return nil
+}
+
 // Why EntriesAfter has no entries for another member.
 var (
 	// ErrNeverCommitted is returned when the other's last entry is not in this log, which ends in a

@@ -13,8 +13,10 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -400,8 +402,8 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 		return r, save(s, r)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("the cluster config file is missing "+
-			"but its data directory belongs to node %s: "+
-			"put the file back, or remove the data directory to start as a new node", disk.Node)
+			"but its data directory belongs to node %s: put the file back. %s",
+			disk.Node, offerRescue(s, disk))
 	case err != nil:
 		return nil, fmt.Errorf("reading the cluster config file: %w", err)
 	}
@@ -414,8 +416,8 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 			"which may still need it: set another dir or cluster-config-file")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the cluster config file cannot be used: %w; "+
-			"restore it, or remove it together with the data directory to start as a new node", err)
+		return nil, fmt.Errorf("the cluster config file cannot be used: %w; restore it. %s",
+			err, offerRescue(s, disk))
 	}
 	switch {
 	case disk == nil:
@@ -558,6 +560,57 @@ func saveRescueFile(s persistence.Storage, r record) error {
 		return fmt.Errorf("keeping a copy of the cluster config file: %w", err)
 	}
 	return nil
+}
+
+// offerRescue writes a rescue file for a data directory without a usable config file, and returns
+// the advice. A script may have removed or edited that file on all nodes at once.
+func offerRescue(s persistence.Storage, disk *diskIdentity) string {
+	if disk == nil {
+		return "Or remove it to start as a new node: the data directory is empty"
+	}
+	const advice = "If you cannot, keep the data directory, which may have the only copy of its " +
+		"keys, and see Lost files in docs/operations.md. "
+	r, err := recordFromData(s, disk)
+	if err == nil {
+		err = saveRescueFile(s, r)
+	}
+	if err != nil {
+		return advice + "No rescue file was written: " + err.Error()
+	}
+	return advice + "The file *" + rescueSuffix + disk.Incarnation +
+		" is only for exporting the keys: it does not replace the config file"
+}
+
+// recordFromData makes a record with the newest map in the data directory. It lacks the cluster's
+// key, which only the config file had.
+func recordFromData(s persistence.Storage, disk *diskIdentity) (record, error) {
+	names, err := s.GroupNames()
+	if err != nil {
+		return record{}, err
+	}
+	var newest *slotmap.Map
+	for _, name := range names { // a crash in a join or a rebuild leaves two metadata groups
+		if !strings.HasPrefix(name, metaPrefix) {
+			continue
+		}
+		store, err := s.OpenGroup(name, metaraft.StoreOptions())
+		if err != nil {
+			return record{}, err
+		}
+		m, err := metaraft.StoredMap(store)
+		if err := errors.Join(err, store.Close()); err != nil {
+			return record{}, err
+		}
+		if m != nil && m.Node(disk.Node) != nil && (newest == nil || m.Version > newest.Version) {
+			newest = m
+		}
+	}
+	if newest == nil {
+		return record{}, errors.New("the data directory has no map with this node")
+	}
+	r := record{Cluster: newest.ClusterID, Node: disk.Node, Incarnation: disk.Incarnation}
+	r.Map, err = json.Marshal(newest)
+	return r, err
 }
 
 // afterDataLoss changes a record whose data are lost: in a cluster of several nodes the node

@@ -232,6 +232,14 @@ func TestConfigFileLostButDataThere(t *testing.T) {
 	if _, err := loadRecord(bare, quiet); err == nil || !strings.Contains(err.Error(), "missing") {
 		t.Errorf("a data directory without its config file: %v", err)
 	}
+	// The data directory may have the only copy of its keys, and the advice has to say so.
+	_ = s.SaveConfig([]byte("damaged"))
+	for _, disk := range []*persistence.Memory{bare, s} {
+		_, err := loadRecord(disk, quiet)
+		if err == nil || !strings.Contains(err.Error(), "only copy") {
+			t.Errorf("no warning in: %v", err)
+		}
+	}
 }
 
 // A node that has lost one group's directory removes no other: it may be the last that has them,
