@@ -728,6 +728,19 @@ func TestVolumeComesBackTooLate(t *testing.T) {
 	})
 }
 
+// CLUSTER SAVECONFIG brings back the config file of a running node, though the map has not changed.
+func TestSaveConfigReplacesADamagedFile(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		time.Sleep(5 * time.Second) // the last map is saved
+		if err := c.hosts[2].disk.SaveConfig([]byte("damaged")); err != nil {
+			t.Fatal(err)
+		}
+		do(t, c, 2, "CLUSTER", "SAVECONFIG")
+		c.Kill(2)
+		start(t, c, 2)
+	})
+}
+
 // A script has damaged the config files of all nodes. Each refuses to start, and leaves a rescue
 // file with which it serves its keys, apart from the others.
 func TestAllConfigFilesAreDamaged(t *testing.T) {

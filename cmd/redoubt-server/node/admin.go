@@ -215,7 +215,7 @@ func (ad *admin) SetConfigEpoch(ctx context.Context, epoch uint64) error {
 
 // SaveConfig implements CLUSTER SAVECONFIG.
 func (ad *admin) SaveConfig(context.Context) error {
-	if err := ad.groups.saveMap(); err != nil {
+	if err := ad.groups.rewriteConfig(); err != nil {
 		return fmt.Errorf("ERR error saving the cluster node config: %w", err)
 	}
 	return nil

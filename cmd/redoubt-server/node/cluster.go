@@ -268,6 +268,16 @@ func (gs *groups) saveMap() error {
 	return gs.saveMapLocked()
 }
 
+// rewriteConfig writes the config file even if the map has not changed: it may be lost or damaged.
+func (gs *groups) rewriteConfig() error {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	if err := gs.saveMapLocked(); err != nil || gs.closing {
+		return err
+	}
+	return gs.identity.amend(func(*record) {})
+}
+
 // saveMapLocked writes the config file with the present map. The caller holds mu.
 func (gs *groups) saveMapLocked() error {
 	m := gs.topology.Map()
