@@ -235,21 +235,27 @@ func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([
 	return []byte("no"), err
 }
 
+// timeEachCall makes the contexts for a series of calls to one node. Each has its own time-out, or
+// a distant node would never get through all of them. Once one has timed out, the rest fail too.
+func timeEachCall(
+	ctx context.Context, limit time.Duration,
+) (next func() context.Context, done func()) {
+	call, cancel := context.WithTimeout(ctx, limit)
+	return func() context.Context {
+		if call.Err() == nil {
+			cancel()
+			call, cancel = context.WithTimeout(ctx, limit)
+		}
+		return call
+	}, func() { cancel() }
+}
+
 // askLogPeer asks a node whether it has more of the log than g, as a data member or as a witness,
 // and fills in h. A member that does not run there may still have a store: the node may be loading
-// its keys, which can take minutes, or waiting for disk space. Each call has its own time-out, or a
-// distant node would never get through all of them. Once one has timed out, the rest fail too.
+// its keys, which can take minutes, or waiting for disk space.
 func (gs *groups) askLogPeer(ctx context.Context, g *shardgroup.Group, h *logPeer) {
-	cancel, deadline := func() {}, time.Now().Add(lostNodeTimeout)
-	defer func() { cancel() }()
-	nextCall := func() (call context.Context) {
-		cancel()
-		if now := time.Now(); now.Before(deadline) {
-			deadline = now.Add(lostNodeTimeout)
-		}
-		call, cancel = context.WithDeadline(ctx, deadline)
-		return call
-	}
+	nextCall, done := timeEachCall(ctx, lostNodeTimeout)
+	defer done()
 	servers := [...]string{roleData: h.ServerID(), roleWitness: h.WitnessID()}
 	for _, h.role = range []role{roleData, roleWitness} {
 		more, err := g.PeerHasMore(nextCall(), servers[h.role])
