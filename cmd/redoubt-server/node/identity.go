@@ -13,10 +13,8 @@ import (
 	"math"
 	"reflect"
 	"slices"
-	"strings"
 	"sync/atomic"
 
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -30,8 +28,6 @@ const (
 	// identityFile is in the data directory, and is lost with the data. So a node notices that this
 	// is not the directory that belongs to its cluster config file.
 	identityFile = "identity.json"
-	// rescueSuffix and an incarnation follow the config file's name: see saveRescueFile.
-	rescueSuffix = ".rescue-"
 )
 
 // identity is who this node is: what the cluster config file says, and the data directory.
@@ -253,8 +249,8 @@ type record struct {
 	EndedClusters []string `json:"left,omitempty"`
 	FormerIDs     []string `json:"was,omitempty"`
 
-	Starts uint64 `json:"starts,omitempty"` // of this node: old_data.go
-	Sum    uint32 `json:"sum"`              // see sum
+	Starts uint64 `json:"starts,omitempty"` // how often this node has started: old_data.go
+	Sum    uint32 `json:"sum"`              // crc32c of the other fields, except Starts
 
 	// provisional says that no file has Incarnation yet: rejoin.go.
 	provisional bool
@@ -545,72 +541,6 @@ func dropStore(s persistence.Storage, name string) error {
 		return err
 	}
 	return s.RemoveGroup(name)
-}
-
-// saveRescueFile keeps a config file that fits the missing data directory, in case that turns up
-// too late, with the last copy of some keys. The file has another key than the cluster, so that a
-// node that is started from it can neither vote there nor be told to delete its data.
-func saveRescueFile(s persistence.Storage, r record) error {
-	r.Key, r.openJoin, r.Starts = newID(keyBytes), openJoin{}, 0
-	b, err := r.encode()
-	if err == nil {
-		err = s.SaveBesideConfig(rescueSuffix+r.Incarnation, b)
-	}
-	if err != nil {
-		return fmt.Errorf("keeping a copy of the cluster config file: %w", err)
-	}
-	return nil
-}
-
-// offerRescue writes a rescue file for a data directory without a usable config file, and returns
-// the advice. A script may have removed or edited that file on all nodes at once.
-func offerRescue(s persistence.Storage, disk *diskIdentity) string {
-	if disk == nil {
-		return "Or remove it to start as a new node: the data directory is empty"
-	}
-	const advice = "If you cannot, keep the data directory, which may have the only copy of its " +
-		"keys, and see Lost files in docs/operations.md. "
-	r, err := recordFromData(s, disk)
-	if err == nil {
-		err = saveRescueFile(s, r)
-	}
-	if err != nil {
-		return advice + "No rescue file was written: " + err.Error()
-	}
-	return advice + "The file *" + rescueSuffix + disk.Incarnation +
-		" is only for exporting the keys: it does not replace the config file"
-}
-
-// recordFromData makes a record with the newest map in the data directory. It lacks the cluster's
-// key, which only the config file had.
-func recordFromData(s persistence.Storage, disk *diskIdentity) (record, error) {
-	names, err := s.GroupNames()
-	if err != nil {
-		return record{}, err
-	}
-	var newest *slotmap.Map
-	for _, name := range names { // a crash in a join or a rebuild leaves two metadata groups
-		if !strings.HasPrefix(name, metaPrefix) {
-			continue
-		}
-		store, err := s.OpenGroup(name, metaraft.StoreOptions())
-		if err != nil {
-			return record{}, err
-		}
-		m, err := metaraft.StoredMap(store)
-		if err := errors.Join(err, store.Close()); err != nil {
-			return record{}, err
-		}
-		if m != nil && m.Node(disk.Node) != nil && (newest == nil || m.Version > newest.Version) {
-			newest = m
-		}
-	}
-	if newest == nil {
-		return record{}, errors.New("the data directory has no map with this node")
-	}
-	r := record{Cluster: newest.ClusterID, Node: disk.Node, Incarnation: disk.Incarnation}
-	r.Map, err = json.Marshal(newest)
-	return r, err
 }
 
 // afterDataLoss changes a record whose data are lost: in a cluster of several nodes the node
