@@ -397,7 +397,12 @@ func TestMeetBeforeTheLogIsApplied(t *testing.T) {
 		synctest.Wait()
 		c.Kill(joiner)
 		putBack()
-		NewNemesis(c, &Schedule{}).setDisk(joiner, 20*time.Millisecond)
+		c.hosts[joiner].disk.SetFault(func(what, _ string) error {
+			if what == "log" {
+				time.Sleep(20 * time.Millisecond) // the start ends before the first commit
+			}
+			return nil
+		})
 		back(t, c, joiner)
 		if c.Node(joiner).Map().Assigned() > 0 {
 			t.Fatal("the node knows its slots already")
