@@ -385,7 +385,7 @@ func (v voteChange) mayWeaken(c Configuration, silent bool) bool {
 
 // awaitQuickMajority returns an error if a change would make the group depend on a slow follower.
 // One that is too distant, or whose disk hangs, still answers heartbeats, but a leader that needed
-// it would step down. A quick one stores a new entry in time, and answers within the leader's lease.
+// it would step down. A quick one stores a new entry in time, and answers within leaderLease.
 //
 // A quick learner passes in any case: its vote may be the repair of a group with slow voters.
 func (r *Replica) awaitQuickMajority(ctx context.Context, v voteChange) error {
