@@ -610,6 +610,25 @@ func TestIncludePatterns(t *testing.T) {
 	}
 }
 
+// After a symbolic link, ".." is the parent of the link's target. A pattern that looked elsewhere
+// would match nothing, and the node would start without its password.
+func TestIncludeBehindALink(t *testing.T) {
+	t.Parallel()
+	volume, link := filepath.Join(t.TempDir(), ".disk[1]"), filepath.Join(t.TempDir(), "link")
+	if err := errors.Join(
+		os.MkdirAll(volume+"/data/sub", 0o700), os.Symlink(volume+"/data", link),
+		os.WriteFile(volume+"/a.conf", []byte("requirepass secret"), 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"../*.conf", "../a.conf", "sub/../../*.conf", link + "/../*.conf"} {
+		c, _, err := config.Parse([]string{"--dir", link, "--include", name}, os.ReadFile)
+		if err != nil || c.Security.RequirePass != "secret" {
+			t.Errorf("%s was not included (%v)", name, err)
+		}
+	}
+}
+
 // With tls-cluster, cluster-announce-port is the TLS port unless that has a line of its own.
 func TestAnnouncedPorts(t *testing.T) {
 	t.Parallel()

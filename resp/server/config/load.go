@@ -185,19 +185,21 @@ func (l *loader) include(name string) error {
 	}
 	defer func() { l.depth-- }()
 	l.noteOverrides()
-	pattern := strings.ContainsAny(name, "*?[")
-	if dir := l.config.str("dir"); !filepath.IsAbs(name) {
+	dir, pattern := "", strings.ContainsAny(name, "*?[")
+	if !filepath.IsAbs(name) {
+		dir = l.config.str("dir")
 		absolute, err := filepath.Abs(dir)
 		if err != nil {
 			return &OpenError{File: name, Err: err}
 		}
 		l.config.includeDirs = append(l.config.includeDirs, absolute)
-		if pattern { // escape glob characters in dir
-			dir = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
-		}
-		if dir != "." {
-			name = filepath.Join(dir, name)
-		}
+	}
+	dir, name = resolveParents(dir, name)
+	if pattern { // escape glob characters in dir
+		dir = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
+	}
+	if dir != "" && dir != "." {
+		name = filepath.Join(dir, name)
 	}
 	names := []string{name}
 	if pattern {
@@ -217,6 +219,24 @@ func (l *loader) include(name string) error {
 		}
 	}
 	return nil
+}
+
+// resolveParents follows name from dir as far as its last "..", if that directory exists. Join and
+// Glob would only cut the path short, which leads elsewhere after a symbolic link.
+func resolveParents(dir, name string) (reached, rest string) {
+	at := strings.LastIndex("/"+name, "/../")
+	if at < 0 {
+		return dir, name
+	}
+	path, rest := name[:at+len("..")], name[at+len("../"):]
+	if dir != "" {
+		path = dir + "/" + path
+	}
+	reached, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return dir, name
+	}
+	return reached, strings.TrimLeft(rest, "/")
 }
 
 // glob returns the sorted files that match a pattern as the C library reads it for Redis. Go has
