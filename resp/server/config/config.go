@@ -21,7 +21,7 @@ type Config struct {
 
 	included map[int]string // value of each directive after its last line in an included file
 
-	includeDirs []string // absolute value of dir at each relative include
+	includeDirs []string // the directory at which each relative include began
 	overridden  []int    // directives changed between includes: see noteOverrides
 }
 

@@ -629,6 +629,34 @@ func TestIncludeBehindALink(t *testing.T) {
 	}
 }
 
+// The same holds for ".." in dir, before and after a rewrite. The data stay where they were.
+func TestIncludeWhereDirLeavesALink(t *testing.T) {
+	volume, beside := t.TempDir(), t.TempDir()
+	if err := errors.Join(
+		os.Mkdir(volume+"/run", 0o700), os.Symlink(volume+"/run", beside+"/link"),
+		os.WriteFile(volume+"/a.acl", []byte("user default on >secret"), 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(beside + "/link")
+	for _, dir := range []string{"..", beside + "/link/.."} {
+		file, text := beside+"/redis.conf", []byte("dir "+dir+"\ninclude *.acl\n")
+		for range 3 {
+			if err := os.WriteFile(file, text, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			c, _, err := config.Parse([]string{file}, os.ReadFile)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(c.Extras) != 1 || c.Storage.Dir != beside {
+				t.Errorf("%d users, and dir is %s, with:\n%s", len(c.Extras), c.Storage.Dir, text)
+			}
+			text = c.Rewrite(text)
+		}
+	}
+}
+
 // With tls-cluster, cluster-announce-port is the TLS port unless that has a line of its own.
 func TestAnnouncedPorts(t *testing.T) {
 	t.Parallel()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -192,6 +193,10 @@ func (l *loader) include(name string) error {
 		if err != nil {
 			return &OpenError{File: name, Err: err}
 		}
+		if reached, err := filepath.EvalSymlinks(dir); err == nil && !sameFile(reached, absolute) {
+			// Abs has cut a ".." short after a link. A rewrite has to keep this line of dir.
+			dir, absolute = reached, reached
+		}
 		l.config.includeDirs = append(l.config.includeDirs, absolute)
 	}
 	dir, name = resolveParents(dir, name)
@@ -219,6 +224,12 @@ func (l *loader) include(name string) error {
 		}
 	}
 	return nil
+}
+
+func sameFile(a, b string) bool {
+	first, errFirst := os.Stat(a)
+	second, errSecond := os.Stat(b)
+	return errFirst == nil && errSecond == nil && os.SameFile(first, second)
 }
 
 // resolveParents follows name from dir as far as its last "..", if that directory exists. Join and
