@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/asn1"
 	"errors"
 	"fmt"
 	"os"
@@ -107,7 +108,35 @@ func serverTLS(d *config.TLS) (*tls.Config, error) {
 	if cfg.ClientAuth != tls.NoClientCert && cfg.ClientCAs == nil {
 		return nil, errNoAuthorities
 	}
+	cfg.VerifyConnection = checkClientPurpose
 	return cfg, nil
+}
+
+// checkClientPurpose refuses a certificate that was not issued for a client. Go looks only at the
+// extended key usage. Redis, through OpenSSL, also looks at two older extensions.
+func checkClientPurpose(s tls.ConnectionState) error {
+	const (
+		forLogin   = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyAgreement
+		nsCertType = "2.16.840.1.113730.1.1"
+		clientBit  = 0
+	)
+	if len(s.PeerCertificates) == 0 {
+		return nil
+	}
+	cert := s.PeerCertificates[0]
+	if cert.KeyUsage != 0 && cert.KeyUsage&forLogin == 0 {
+		return errors.New("the certificate's keyUsage lacks digitalSignature")
+	}
+	for _, e := range cert.Extensions {
+		if e.Id.String() != nsCertType {
+			continue
+		}
+		var types asn1.BitString
+		if _, err := asn1.Unmarshal(e.Value, &types); err != nil || types.At(clientBit) == 0 {
+			return errors.New("the certificate's nsCertType lacks client")
+		}
+	}
+	return nil
 }
 
 // clientTLS is how MIGRATE speaks with other servers. As in Redis, their certificates must be

@@ -1,7 +1,13 @@
 package certs
 
 import (
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -123,4 +129,56 @@ func TestIndexOfDirectoryChoosesAuthorities(t *testing.T) {
 			t.Errorf("with %s: %v, want %q", c.file, err, c.problem)
 		}
 	}
+}
+
+// An authority may sign certificates that are not for clients. Redis refuses their holders.
+func TestCertificateMustBeForClients(t *testing.T) {
+	crt := tlsFile("node.crt")
+	server, err := serverTLS(&config.TLS{
+		CertFile: crt, KeyFile: tlsFile("plain.key"), CACertFile: crt, AuthClients: "optional",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := handshake(server); err != nil {
+		t.Errorf("without a certificate: %v", err)
+	}
+	nsCertType := func(bits byte) []pkix.Extension {
+		id := asn1.ObjectIdentifier{2, 16, 840, 1, 113730, 1, 1}
+		return []pkix.Extension{{Id: id, Value: []byte{asn1.TagBitString, 2, 0, bits}}}
+	}
+	ca, key := server.Certificates[0].Leaf, server.Certificates[0].PrivateKey
+	for _, c := range []struct {
+		name    string
+		cert    x509.Certificate
+		problem string
+	}{
+		{"any purpose", x509.Certificate{}, ""},
+		{"client", x509.Certificate{ExtraExtensions: nsCertType(0x80)}, ""},
+		{"client and server", x509.Certificate{ExtraExtensions: nsCertType(0xc0)}, ""},
+		{"server", x509.Certificate{ExtraExtensions: nsCertType(0x40)}, "nsCertType"},
+		{"signing", x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature}, ""},
+		{"key agreement", x509.Certificate{KeyUsage: x509.KeyUsageKeyAgreement}, ""},
+		{"encryption", x509.Certificate{KeyUsage: x509.KeyUsageKeyEncipherment}, "keyUsage"},
+	} {
+		c.cert.NotBefore, c.cert.NotAfter = ca.NotBefore, ca.NotAfter
+		server.Time = ca.NotBefore.UTC
+		der, err := x509.CreateCertificate(rand.Reader, &c.cert, ca, ca.PublicKey, key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = handshake(server, tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key})
+		if !tells(err, c.problem) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.problem)
+		}
+	}
+}
+
+// handshake returns the server's error for a client that has these certificates.
+func handshake(server *tls.Config, own ...tls.Certificate) error {
+	near, far := net.Pipe()
+	defer far.Close()
+	client := tls.Client(near, &tls.Config{InsecureSkipVerify: true, Certificates: own})
+	go func() { _, _ = io.Copy(io.Discard, client) }()
+	return tls.Server(far, server).Handshake()
 }
