@@ -103,6 +103,13 @@ func (c *Conn) push(m *message) {
 	c.notify()
 }
 
+// isOpen reports whether push would keep a message.
+func (o *outbox) isOpen() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.err == nil
+}
+
 // takeMessages appends the pending messages to c.out. It must not be called in the middle of a
 // reply.
 func (c *Conn) takeMessages() {

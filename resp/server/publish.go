@@ -347,8 +347,8 @@ type subscription struct {
 // sendTo sends a message to the clients that have the given subscription, and returns their number.
 func (s *Server) sendTo(to subscription, write func(w *resp.Writer)) (receivers int) {
 	listeners := s.hub.Listeners(to.kind, []byte(to.name))
-	if len(listeners) == 0 {
-		return 0
+	if !slices.ContainsFunc(listeners, func(c *Conn) bool { return c.box.isOpen() }) {
+		return len(listeners) // a dropped client may still have thousands of patterns that fit
 	}
 	m := newMessage(write)
 	m.to = &to

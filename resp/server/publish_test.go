@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/pubsub"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -311,6 +313,26 @@ func TestPublishWaitsForMessagesOfCommittedWrites(t *testing.T) {
 		close(answer)
 		if got := listener.take(); got != "*3|$7|message|$1|a|$1|1|*3|$7|message|$1|a|$1|2|" {
 			t.Errorf("got %q", got)
+		}
+	})
+}
+
+// A client that is dropped during its own PUBLISH keeps its patterns until that ends. Other
+// publishers would wait while the message is copied for each of them.
+func TestNoMessageIsMadeForDroppedClient(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.set("client-output-buffer-limit", "pubsub 1000 0 0")
+		c := newConn(f.server, f.stalled(), 0) // nothing serves it, so it stays subscribed
+		f.server.hub.Subscribe(c, pubsub.Pattern, "*")
+		made := 0
+		for range 3 {
+			f.server.sendTo(subscription{pubsub.Pattern, "*"}, func(w *resp.Writer) {
+				made++
+				w.Bulk(make([]byte, 1000))
+			})
+		}
+		if made != 2 {
+			t.Errorf("a message was encoded %d times, want once for each protocol", made)
 		}
 	})
 }
