@@ -1,6 +1,9 @@
 package resp
 
-import "bytes"
+import (
+	"bytes"
+	"math"
+)
 
 // inline reads a request that a person typed: words on a line, as telnet and
 // health checks send them.
@@ -20,10 +23,16 @@ func (p *Parser) inline(buf []byte, lim Limits) (args [][]byte, n int, err error
 	if len(p.arena) >= maxArenaKept { // start a new arena; earlier arguments keep the old one
 		p.arena = nil
 	}
-	start := len(p.arena)
-	words, ok := SplitWords(p.arena, bytes.TrimSuffix(buf[:end], []byte{'\r'}))
+	start, most := len(p.arena), math.MaxInt
+	if lim.Unauthenticated {
+		most = start + unauthenticatedMaxWords
+	}
+	words, ok := splitWords(p.arena, bytes.TrimSuffix(buf[:end], []byte{'\r'}), most)
 	if !ok {
 		return nil, 0, &ProtocolError{unbalancedQuotes}
+	}
+	if len(words) > most {
+		return nil, 0, &ProtocolError{tooBigInline}
 	}
 	p.reset()
 	if p.arena = words; len(words) > maxArenaKept { // later requests must not keep these alive
@@ -39,9 +48,14 @@ func (p *Parser) inline(buf []byte, lim Limits) (args [][]byte, n int, err error
 // comes. A NUL is a character like others, where Redis would wait for a line's
 // end for ever.
 func SplitWords(words [][]byte, line []byte) (all [][]byte, ok bool) {
+	return splitWords(words, line, math.MaxInt)
+}
+
+// splitWords is SplitWords, but stops when there are more than most words in all.
+func splitWords(words [][]byte, line []byte, most int) (all [][]byte, ok bool) {
 	for {
 		line = bytes.TrimLeft(line, " \t\n\v\f\r")
-		if len(line) == 0 {
+		if len(line) == 0 || len(words) > most {
 			return words, true
 		}
 		word, size, ok := nextWord(line)

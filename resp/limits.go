@@ -24,6 +24,7 @@ const (
 const (
 	unauthenticatedMaxArgs      = 10
 	unauthenticatedMaxBulkBytes = 16 << 10
+	unauthenticatedMaxWords     = 100 // inline; a person who forgets AUTH should get NOAUTH
 )
 
 // DefaultLimits returns the limits that redis-server has by default.

@@ -253,3 +253,20 @@ func TestLongInlineRequestIsNotKept(t *testing.T) {
 		t.Errorf("the parser keeps room for %d words", cap(p.arena))
 	}
 }
+
+// Splitting a line into thousands of words takes milliseconds, during which other clients wait.
+func TestUnauthenticatedInlineHasFewWords(t *testing.T) {
+	for _, c := range []struct {
+		words             int
+		stranger, refused bool
+	}{{100, true, false}, {101, true, true}, {30000, true, true}, {30000, false, false}} {
+		var p Parser
+		lim := DefaultLimits()
+		lim.Unauthenticated = c.stranger
+		_, _, _ = p.Next([]byte("earlier words do not count\n"), lim)
+		args, _, err := p.Next([]byte(strings.Repeat("x ", c.words)+"\n"), lim)
+		if c.refused != (err != nil) || err == nil && len(args) != c.words {
+			t.Errorf("%+v: %d arguments, error %v", c, len(args), err)
+		}
+	}
+}

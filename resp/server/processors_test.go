@@ -122,6 +122,26 @@ func TestStrangersRunInTheirTurn(t *testing.T) {
 	}, "--requirepass", "x")
 }
 
+// Otherwise a pass over a thousand strangers would parse tens of megabytes.
+func TestLongRequestsEndAStrangersTurn(t *testing.T) {
+	looped(t, func(t *testing.T, f *fixture) {
+		const requests = 20
+		f.set("requirepass", "x")
+		var last atomic.Uint64
+		var turns atomic.Int32
+		f.server.checks = slices.Insert(f.server.checks, 0, check{"turns", func(*Conn, *call) string {
+			if now := f.server.loop.worker.turned.Load(); last.Swap(now) != now {
+				turns.Add(1)
+			}
+			return ""
+		}})
+		got := f.dial().do(slices.Repeat([]string{"ECHO " + strings.Repeat("x", 4000)}, requests)...)
+		if strings.Count(got, "NOAUTH") != requests || turns.Load() != requests {
+			t.Errorf("%d turns for %d requests; got %q", turns.Load(), requests, got)
+		}
+	})
+}
+
 // A pass over thousands of connections takes seconds, so other goroutines do not wait for its end.
 func TestOthersRunWithinAPass(t *testing.T) {
 	looped(t, func(t *testing.T, f *fixture) {
