@@ -564,7 +564,7 @@ func TestIdleClientsHoldLittle(t *testing.T) {
 	}
 }
 
-// Each word of an inline request takes twelve times its bytes, which no limit counts. A stranger
+// Each word of an inline request takes twelve times its bytes, which no limit counts. A client
 // must not keep that by leaving a request unfinished behind it.
 func TestStrangersKeepNoArguments(t *testing.T) {
 	const clients, uncounted = 20, 200 << 10 // the words of one line take 750 KiB
@@ -580,6 +580,7 @@ func TestStrangersKeepNoArguments(t *testing.T) {
 		before := unknown()
 		for range clients {
 			c := f.dial()
+			c.want("+OK|", "AUTH secret") // a stranger may not send so many words
 			c.send("GET" + strings.Repeat(" a", 32_000) + "\nx")
 			c.take()
 		}
