@@ -145,8 +145,10 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 			"that disk has to last, and to have room for them", "data", storage.Path())
 	}
 	source := func() string { return live.Load().Network.BindSource }
+	network := bus.TCPNetwork{Source: source, Names: bus.NewSlowNames()}
+	defer network.Names.Close()
 	n, err := node.Start(withFailpoints(node.Deps{
-		Storage: storage, Bus: bus.TCPNetwork{Source: source}, Logger: log, Listen: bus.ListenTCP,
+		Storage: storage, Bus: network, Logger: log, Listen: bus.ListenTCP,
 		AwaitGC: collector.NewWatch().Await, CountLong: long.count, Applying: planted(cfg),
 	}, cfg.Network.Port), live)
 	if err != nil {

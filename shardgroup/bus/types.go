@@ -22,6 +22,8 @@ type TCPNetwork struct {
 	// Source returns the address of this machine to dial from. The system chooses one if Source is
 	// nil, or if what it returns is "" or cannot be used.
 	Source func() string
+	// Names, if not nil, finishes the lookups that take longer than a dial.
+	Names *SlowNames
 }
 
 var _ Network = TCPNetwork{}
@@ -85,6 +87,13 @@ func (l tcpListener) Accept() (net.Conn, error) {
 
 // Dial opens a TCP connection to addr, within the context's deadline.
 func (n TCPNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if n.Names != nil {
+		return n.Names.dial(ctx, addr, n.connect)
+	}
+	return n.connect(ctx, addr)
+}
+
+func (n TCPNetwork) connect(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer
 	if n.Source != nil {
 		if ip := net.ParseIP(n.Source()); ip != nil {
