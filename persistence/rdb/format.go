@@ -20,6 +20,7 @@ const (
 
 // Opcodes appear in place of a key's type byte.
 const (
+	firstOpcode    = 0xF0 // leaves room for those that are not read here
 	opSlotInfo     = 0xF4
 	opFunction2    = 0xF5
 	opFunction     = 0xF6

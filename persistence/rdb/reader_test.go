@@ -98,6 +98,7 @@ func TestDamageHasItsError(t *testing.T) {
 		{"bad string encoding", head + "\x00\xc4", rdb.ErrCorrupt, "string encoding"},
 		{"empty list", head + "\x01\x01k\x00", rdb.ErrCorrupt, "empty list"},
 		{"module", head + "\x07\x01k", rdb.ErrUnsupported, "module"},
+		{"array", "REDIS0014\x1c\x01k", rdb.ErrUnsupported, `key "k" of database 0: type 28`},
 		{"module data", head + "\xf7\x01\x07", rdb.ErrCorrupt, "part 7 of a module"},
 		{"zipmap", head + "\x09\x01k", rdb.ErrUnsupported, "zipmap"},
 		{"checksum", head + "\xff12345678", rdb.ErrChecksum, "checksum"},

@@ -2,6 +2,7 @@ package rdb
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"strconv"
@@ -12,6 +13,11 @@ func (r *Reader) key(valueType byte) (err error) {
 	r.shrink()
 	kind, err := r.kindOf(valueType)
 	if err != nil {
+		if valueType < firstOpcode && errors.Is(err, ErrUnsupported) {
+			if name, unread := r.string(nil); unread == nil {
+				return r.nameUnsupported(name, err)
+			}
+		}
 		return err
 	}
 	if r.name, err = r.string(r.name); err != nil {
@@ -21,9 +27,17 @@ func (r *Reader) key(valueType byte) (err error) {
 	usage := r.usage
 	r.expireMs, r.usage = 0, unknownUsage()
 	if r.raw != nil {
-		return r.rawKey(k, usage, valueType)
+		return r.nameUnsupported(k.Name, r.rawKey(k, usage, valueType))
 	}
 	return r.whole(k, valueType)
+}
+
+// nameUnsupported adds the key to an ErrUnsupported, so that the user can delete it at the source.
+func (r *Reader) nameUnsupported(key []byte, err error) error {
+	if !errors.Is(err, ErrUnsupported) {
+		return err
+	}
+	return fmt.Errorf("key %.200q of database %d: %w", key, r.db, err)
 }
 
 // whole reads the value of a key to its end.
