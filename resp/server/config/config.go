@@ -22,6 +22,7 @@ type Config struct {
 	included map[int]string // value of each directive after its last line in an included file
 
 	includeDirs []string // the directory at which each relative include began
+	unmatched   []string // patterns of include that matched no file
 	overridden  []int    // directives changed between includes: see noteOverrides
 }
 

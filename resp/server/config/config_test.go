@@ -657,6 +657,16 @@ func TestIncludeWhereDirLeavesALink(t *testing.T) {
 	}
 }
 
+// The file that a pattern has missed may be the one with the password.
+func TestIncludeWithoutAMatch(t *testing.T) {
+	t.Parallel()
+	pattern := filepath.Join(t.TempDir(), "*.conf")
+	_, notices, err := config.Parse([]string{"--include", pattern}, os.ReadFile)
+	if err != nil || len(notices) != 1 || !strings.Contains(notices[0].Text, pattern) {
+		t.Errorf("%v, %v", notices, err)
+	}
+}
+
 // With tls-cluster, cluster-announce-port is the TLS port unless that has a line of its own.
 func TestAnnouncedPorts(t *testing.T) {
 	t.Parallel()

@@ -212,7 +212,9 @@ func (l *loader) include(name string) error {
 		if err != nil {
 			return &OpenError{File: name, Err: err}
 		}
-		names = found
+		if names = found; len(found) == 0 {
+			l.config.unmatched = append(l.config.unmatched, name)
+		}
 	}
 	for _, name := range names {
 		content, err := l.read(name)

@@ -17,6 +17,10 @@ const noteUsual = "has no effect here; it has its usual value"
 // all together: a stock redis.conf has dozens of them.
 func (c *Config) Notices() []Notice {
 	var out []Notice
+	for _, pattern := range c.unmatched {
+		text := "has no effect: no file matches " + pattern
+		out = append(out, Notice{Names: []string{"include"}, Text: text})
+	}
 	usual := Notice{Text: noteUsual, Usual: true}
 	at := map[string]int{}
 	for i := range c.reg.list {
