@@ -566,7 +566,7 @@ func TestIdleClientsHoldLittle(t *testing.T) {
 
 // Each word of an inline request takes twelve times its bytes, which no limit counts. A client
 // must not keep that by leaving a request unfinished behind it.
-func TestStrangersKeepNoArguments(t *testing.T) {
+func TestClientsKeepNoArguments(t *testing.T) {
 	const clients, uncounted = 20, 200 << 10 // the words of one line take 750 KiB
 	bubble(t, func(t *testing.T, f *fixture) {
 		f.set("requirepass", "secret")
