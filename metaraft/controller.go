@@ -169,7 +169,11 @@ func (c *controller) tick() time.Duration {
 
 // round plans and acts. It returns true if it did something, so that there may be more to do.
 func (c *controller) round(ctx context.Context) (worked bool) {
-	for _, a := range Plan(c.view(ctx, time.Now())) {
+	actions := Plan(c.view(ctx, time.Now()))
+	if len(actions) > 0 {
+		defer c.keepAsking(ctx)()
+	}
+	for _, a := range actions {
 		if err := c.act(ctx, a); err != nil {
 			if ctx.Err() == nil {
 				c.m.log.Warn("controller", append(a.logFields(), "error", err)...)
@@ -246,7 +250,7 @@ func (c *controller) view(ctx context.Context, now time.Time) View {
 			v.SlowLearners++
 		}
 	}
-	c.askOthers(ctx, now, peers)
+	c.askOthers(ctx, now)
 	for _, s := range v.Config.Servers {
 		if n := current.ByServerID(s.ID); n != nil && s.ID != v.Self {
 			v.Health[n.ID] = c.health(now, s.ID, peers[s.ID].LastContact)

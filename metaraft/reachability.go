@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
-	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -86,24 +85,37 @@ func (v *reachability) end(serverID string, began time.Time, result pingResult) 
 }
 
 // askOthers starts an indirect ping of every server that has been silent for half a node time-out.
-func (c *controller) askOthers(ctx context.Context, now time.Time, peers map[string]replica.Peer) {
-	limit := c.m.opt.NodeTimeout
+func (c *controller) askOthers(ctx context.Context, now time.Time) {
+	limit, peers := c.m.opt.NodeTimeout, c.m.replica.Progress()
 	var near []string // servers that were just heard
-	for id, p := range peers {
+	for _, p := range peers {
 		if now.Sub(p.LastContact) < limit/2 {
-			near = append(near, id)
+			near = append(near, p.ID)
 		}
 	}
 	if len(near) == len(peers) {
 		return
 	}
 	asked := sync.OnceValue(func() []string { return chooseAsked(c.m.Map(), c.m.opt.Self, near) })
-	for id, p := range peers {
+	for _, p := range peers {
+		id := p.ID
 		if now.Sub(p.LastContact) < limit/2 || len(near) == 0 || !c.reachability.begin(id, now, limit/4) {
 			continue
 		}
 		c.wg.Go(func() { c.reachability.end(id, now, c.m.reachedByAny(ctx, id, asked())) })
 	}
+}
+
+// keepAsking calls askOthers until stop is called. An action may take seconds, and the round after
+// it would otherwise mark nodes as failed that nobody has pinged.
+func (c *controller) keepAsking(ctx context.Context) (stop func()) {
+	acting, stop := context.WithCancel(ctx)
+	c.wg.Go(func() {
+		for c.wait(acting, c.tick(), nil) {
+			c.askOthers(ctx, time.Now())
+		}
+	})
+	return stop
 }
 
 // chooseAsked returns maxAsked of the servers, spread like voters: nodes in the leader's zone or on

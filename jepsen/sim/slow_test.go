@@ -395,3 +395,21 @@ func TestVerySlowNodeGetsTheThirdVote(t *testing.T) {
 		}
 	})
 }
+
+// The metadata leader waits for a slow node that is to replace a dead voter. Meanwhile it has to
+// keep asking about another voter, which only the others reach.
+func TestSlowPromotionMarksNobodyAsFailed(t *testing.T) {
+	simulate(t, 6, 6, func(t *testing.T, c *Cluster) {
+		leader, slow := metaLeader(c), c.allBut(c.metaVoters()...)[0]
+		voters := c.allBut(leader, slow)
+		c.slowDisk(slow, 1200*time.Millisecond)
+		defer c.slowDisk(slow, 0)
+		c.Net.CutBoth(c.Name(leader), c.Name(voters[0]))
+		c.Kill(voters[1])
+		if Until(20*time.Second, func() bool {
+			return c.Node(leader).Map().Node(c.Node(voters[0]).Self()).Failed
+		}) {
+			t.Error("a node that others reach is marked as failed")
+		}
+	})
+}
