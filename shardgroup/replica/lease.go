@@ -229,33 +229,36 @@ func (e *evidence) noteMatched(peer string, term, matched uint64) {
 
 // noteUnreachable notes that requests of a term do not reach a peer.
 func (e *evidence) noteUnreachable(peer string, term uint64) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if c, ok := e.peers[peer]; ok && term == e.term {
+	e.amend(peer, term, func(c contact) contact {
 		c.unreachable = true
-		e.peers[peer] = c
-	}
+		return c
+	})
 }
 
 // noteTooSlow notes that a learner was too slow for a vote.
 func (e *evidence) noteTooSlow(peer string, term uint64) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if c, ok := e.peers[peer]; ok && term == e.term {
+	e.amend(peer, term, func(c contact) contact {
 		c.tooSlowAt = time.Now()
-		e.peers[peer] = c
-	}
+		return c
+	})
 }
 
 // noteLoss adds to contact.loss of a peer; 0 resets it.
 func (e *evidence) noteLoss(peer string, term uint64, loss time.Duration) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if c, ok := e.peers[peer]; ok && term == e.term {
+	e.amend(peer, term, func(c contact) contact {
 		if c.loss += loss; loss == 0 {
 			c.loss = 0
 		}
-		e.peers[peer] = c
+		return c
+	})
+}
+
+// amend changes a peer's contact, if it has one in this term.
+func (e *evidence) amend(peer string, term uint64, change func(contact) contact) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if c, ok := e.peers[peer]; ok && term == e.term {
+		e.peers[peer] = change(c)
 	}
 }
 
