@@ -243,14 +243,14 @@ func (c *controller) view(ctx context.Context, now time.Time) View {
 		Health: map[slotmap.NodeID]Health{}, Limit: c.m.opt.NodeTimeout,
 		Calm: now.Sub(c.seenAt) >= calmTime,
 	}
-	peers := map[string]replica.Peer{}
-	for _, p := range c.m.replica.Progress() {
+	progress, peers := c.m.replica.Progress(), map[string]replica.Peer{}
+	for _, p := range progress {
 		peers[p.ID] = p
 		if p.TooSlow {
 			v.SlowLearners++
 		}
 	}
-	c.askOthers(ctx, now)
+	c.askOthers(ctx, now, progress)
 	for _, s := range v.Config.Servers {
 		if n := current.ByServerID(s.ID); n != nil && s.ID != v.Self {
 			v.Health[n.ID] = c.health(now, s.ID, peers[s.ID].LastContact)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -85,8 +86,8 @@ func (v *reachability) end(serverID string, began time.Time, result pingResult) 
 }
 
 // askOthers starts an indirect ping of every server that has been silent for half a node time-out.
-func (c *controller) askOthers(ctx context.Context, now time.Time) {
-	limit, peers := c.m.opt.NodeTimeout, c.m.replica.Progress()
+func (c *controller) askOthers(ctx context.Context, now time.Time, peers []replica.Peer) {
+	limit := c.m.opt.NodeTimeout
 	var near []string // servers that were just heard
 	for _, p := range peers {
 		if now.Sub(p.LastContact) < limit/2 {
@@ -112,7 +113,7 @@ func (c *controller) keepAsking(ctx context.Context) (stop func()) {
 	acting, stop := context.WithCancel(ctx)
 	c.wg.Go(func() {
 		for c.wait(acting, c.tick(), nil) {
-			c.askOthers(ctx, time.Now())
+			c.askOthers(ctx, time.Now(), c.m.replica.Progress())
 		}
 	})
 	return stop
