@@ -354,9 +354,7 @@ func TestSlowFirstReplicaGetsItsVoteUnderLoad(t *testing.T) {
 		do(t, c, 3, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
 		c.slowDisk(3, 600*time.Millisecond)
 		defer c.keepWriting()()
-		if !Until(time.Minute, func() bool { return c.votes(0, 3) }) {
-			t.Error("the replica gets no vote")
-		}
+		await(t, "the replica votes", func() bool { return c.votes(0, 3) })
 	}, "--cluster-require-full-coverage", "no")
 }
 
@@ -373,9 +371,7 @@ func TestDeadReplicaIsForgottenBesideAVerySlowOne(t *testing.T) {
 		c.slowDisk(slow, 1200*time.Millisecond)
 		time.Sleep(30 * time.Second)                 // it has caught up
 		c.Call(0, "CLUSTER", "FORGET", string(dead)) // may answer that the work goes on
-		if !Until(time.Minute, func() bool { return c.Node(0).Map().Node(dead) == nil }) {
-			t.Error("the dead replica stays")
-		}
+		await(t, "the dead replica is out", func() bool { return c.Node(0).Map().Node(dead) == nil })
 	})
 }
 
