@@ -14,8 +14,8 @@ const (
 )
 
 // SlowNames lets a dial reach a host whose lookup takes longer than the dial may. With a dead first
-// name server each lookup takes five seconds, and most calls have one. So after a time-out the name
-// is looked up in the background, and the next dials use that answer. Other answers are not kept.
+// name server each lookup takes five seconds, and most calls give up after one. So after a time-out
+// the name is looked up in the background, and the next dials use that answer. No other is kept.
 type SlowNames struct {
 	lookup  func(ctx context.Context, host string) ([]net.IPAddr, error)
 	ctx     context.Context

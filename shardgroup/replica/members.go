@@ -406,7 +406,7 @@ func (r *Replica) awaitQuickMajority(ctx context.Context, v voteChange) error {
 		return id == r.options.ID || peer.matched > before && peer.roundTrip < r.options.leaderLease()
 	}
 	r.FeedWitnesses()
-	_ = r.barrier() // its commit proves nothing: that is by the present voters
+	_ = r.barrier() // its result says nothing about the new voters
 	if r.pollWhileStoring(ctx, v, func() bool {
 		slow = slices.DeleteFunc(slow, isQuick)
 		return 2*len(slow) < voters || v.votes && !slices.Contains(slow, v.id)
