@@ -271,6 +271,7 @@ func (s *stage) part(d *decoder, dict *keyspace.Dict, key []byte) error {
 // patch applies an itemPatch to a staged key.
 func (s *stage) patch(d *decoder, dict *keyspace.Dict, key []byte) error {
 	flags, expire, rev := d.byte(), int64(d.number()), d.number()
+	before, _ := dict.Rev(key)
 	v, ok := dict.Edit(key).(keyspace.Differ)
 	if !ok || flags&^keySticky != 0 {
 		return errNotStaged(key)
@@ -278,7 +279,7 @@ func (s *stage) patch(d *decoder, dict *keyspace.Dict, key []byte) error {
 	if sticky, ok := v.(keyspace.Sticky); ok && flags&keySticky != 0 {
 		sticky.SetSticky()
 	}
-	fits := true
+	fits := before != keyspace.WrongCopy
 	for range d.count() {
 		fits = v.Drop(d.bytes()) && fits
 	}
@@ -286,7 +287,7 @@ func (s *stage) patch(d *decoder, dict *keyspace.Dict, key []byte) error {
 		fits = v.Put(s.element(d, v)) && fits
 	}
 	if !fits {
-		rev = 0 // the sums will differ, and all keys be copied again
+		rev = keyspace.WrongCopy // the sums will differ, and all keys be copied again
 	}
 	if expire != 0 {
 		expire = later(expire, s.Later)

@@ -265,3 +265,28 @@ func movePending(t *testing.T, pending, nameBytes int) {
 		t.Error("the target has another stream")
 	}
 }
+
+// The target's copy of a value has gone wrong, and a change shows that. Later changes that do fit
+// must not hide it.
+func TestChangeThatDoesNotFitIsRemembered(t *testing.T) {
+	r, to, key := newRig(t), New(Options{Table: testTable(t)}), []byte("{a}")
+	runForFields(r, 50_000, "RPUSH {a}", " e%d")
+	mv := newMove(t, r.m, to, slotmap.KeySlot(key))
+	for mv.piece(1 << 20) {
+	}
+	to.stages[0].keys.Make(0, slotmap.KeySlot(key)).Edit(key).(*keyspace.List).PopBack()
+	for _, change := range []string{"RPUSH {a} last", "LPUSH {a} first"} {
+		r.run(change)
+		for mv.piece(1 << 20) {
+		}
+	}
+	mv.index = max(mv.index, r.index)
+	mv.stage(mv.count())
+	if mv.info().Handoff != 0 {
+		t.Fatal("a stage that lacks elements is complete")
+	}
+	mv.stage(StageChange{Step: StageSalvage, Handoff: 100})
+	if mv.info().Keys != 0 {
+		t.Error("the wrong copy is kept")
+	}
+}

@@ -59,14 +59,18 @@ func (s *Staged) Clear(of func(database uint32) bool) {
 	}
 }
 
-// KeepWhole deletes the keys without a revision, of which only parts have come, and returns the
-// highest revision of the others.
+// WrongCopy is the revision of a staged key that is known to differ from its source.
+const WrongCopy = revMask
+
+// KeepWhole deletes wrong copies, and the keys without a revision, of which only parts have come.
+// It returns the highest revision of the others.
 func (s *Staged) KeepWhole() (highest uint64) {
 	s.Dicts(func(d *Dict) {
 		for pos := d.Len() - 1; pos >= 0; pos-- {
-			rev, _ := d.RevAt(pos)
-			if highest = max(highest, rev); rev == 0 {
+			if rev, _ := d.RevAt(pos); rev == 0 || rev == WrongCopy {
 				d.remove(pos)
+			} else {
+				highest = max(highest, rev)
 			}
 		}
 	})
