@@ -1,10 +1,6 @@
 package persistence
 
-import (
-	"errors"
-
-	"github.com/hashicorp/raft"
-)
+import "github.com/hashicorp/raft"
 
 // DeferringLog is a log whose entries can be stored before they are durable, so that the caller can
 // do something else meanwhile. At most one append is unsynced at a time: a crash then leaves a torn
@@ -78,10 +74,4 @@ func (l *walLog) Sync() error {
 		return nil
 	}
 	return l.files.tail.sync()
-}
-
-// Close makes what was stored durable and closes the log.
-func (l *walLog) Close() error {
-	err := l.files.tail.sync()
-	return errors.Join(err, l.WAL.Close())
 }

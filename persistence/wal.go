@@ -35,6 +35,9 @@ type walLog struct {
 	dir         string
 	files       *walFS
 	segmentSize int64 // of new segments
+
+	// closing keeps Close apart from reads: the engine may panic in a read that Close overtakes.
+	closing sync.RWMutex
 }
 
 var _ engineLog = (*walLog)(nil)
@@ -114,13 +117,37 @@ func removeUnlisted(dir string, state types.PersistentState) error {
 	return nil
 }
 
+// Close makes what was stored durable and closes the log.
+func (l *walLog) Close() error {
+	err := l.files.tail.sync()
+	l.closing.Lock()
+	defer l.closing.Unlock()
+	return errors.Join(err, l.WAL.Close())
+}
+
+// FirstIndex returns the first index in the log, 0 if it is empty.
+func (l *walLog) FirstIndex() (uint64, error) {
+	l.closing.RLock()
+	defer l.closing.RUnlock()
+	return l.WAL.FirstIndex()
+}
+
+// LastIndex returns the last index in the log, 0 if it is empty.
+func (l *walLog) LastIndex() (uint64, error) {
+	l.closing.RLock()
+	defer l.closing.RUnlock()
+	return l.WAL.LastIndex()
+}
+
 // readAttempts is how often GetLog reads an entry whose segment is closed meanwhile.
 const readAttempts = 4
 
 // GetLog returns an entry. It checks the first index itself, since the engine still returns entries
 // that were deleted from the start of a segment.
 func (l *walLog) GetLog(index uint64, e *raft.Log) error {
-	first, err := l.FirstIndex()
+	l.closing.RLock()
+	defer l.closing.RUnlock()
+	first, err := l.WAL.FirstIndex()
 	if err != nil {
 		return err
 	}
@@ -139,10 +166,10 @@ func (l *walLog) GetLog(index uint64, e *raft.Log) error {
 	return err
 }
 
-// deleted reports whether index is known to lie outside the log.
+// deleted reports whether index is known to lie outside the log. l.closing is held.
 func (l *walLog) deleted(index uint64) bool {
-	first, errFirst := l.FirstIndex()
-	last, errLast := l.LastIndex()
+	first, errFirst := l.WAL.FirstIndex()
+	last, errLast := l.WAL.LastIndex()
 	return errFirst == nil && errLast == nil && (index < first || index > last)
 }
 

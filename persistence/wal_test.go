@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -210,5 +211,33 @@ func TestEntryIsDeletedWhileItIsRead(t *testing.T) {
 	}
 	if err := (&walLog{WAL: w}).GetLog(1, &raft.Log{}); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("the read ends with %v", err)
+	}
+}
+
+// A witness may be closed while a TAKEOVER reads its log. That must not end the node.
+func TestLogIsClosedWhileItIsRead(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "wal")
+	check(t, createWAL(dir))
+	for index := range uint64(100) {
+		l, err := openWAL(dir, walOptions{size: 64 << 10, log: slog.New(slog.DiscardHandler)})
+		check(t, err)
+		check(t, l.StoreLog(&raft.Log{Index: index + 1}))
+		var begun, readers sync.WaitGroup
+		for _, read := range []func() (uint64, error){
+			l.FirstIndex, l.LastIndex, func() (uint64, error) { return 1, l.GetLog(1, &raft.Log{}) },
+		} {
+			begun.Add(1)
+			readers.Go(func() {
+				begun.Done()
+				for got, err := read(); err == nil; got, err = read() {
+					if got == 0 {
+						t.Error("the log seems empty")
+					}
+				}
+			})
+		}
+		begun.Wait()
+		check(t, l.Close())
+		readers.Wait()
 	}
 }
