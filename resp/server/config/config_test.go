@@ -621,7 +621,10 @@ func TestIncludeBehindALink(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"../*.conf", "../a.conf", "sub/../../*.conf", link + "/../*.conf"} {
+	for _, name := range []string{
+		"../*.conf", "../a.conf", "sub/../../*.conf", link + "/../*.conf", "s*/../../a.conf",
+		link + "*/../*.conf",
+	} {
 		c, _, err := config.Parse([]string{"--dir", link, "--include", name}, os.ReadFile)
 		if err != nil || c.Security.RequirePass != "secret" {
 			t.Errorf("%s was not included (%v)", name, err)

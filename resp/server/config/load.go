@@ -4,18 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 )
 
 // Stdin is the name under which Parse asks readFile for standard input.
 const Stdin = "-"
-
-// maxIncludeDepth bounds nested include directives.
-const maxIncludeDepth = 16
 
 // Parse reads redis-server's command line, without the program's name: an optional configuration
 // file, an optional "-" for standard input, then options "--name value...". Later settings win. The
@@ -176,109 +171,6 @@ func (l *loader) other(e Extra) error {
 		return errModule
 	}
 	return errDirective
-}
-
-// include reads further files; a name with glob characters stands for those that match now, in
-// order, maybe none. A relative name begins at the dir that has been read so far, as in Redis.
-func (l *loader) include(name string) error {
-	if l.depth++; l.depth > maxIncludeDepth {
-		return errIncludeDepth
-	}
-	defer func() { l.depth-- }()
-	l.noteOverrides()
-	dir, pattern := "", strings.ContainsAny(name, "*?[")
-	if !filepath.IsAbs(name) {
-		dir = l.config.str("dir")
-		absolute, err := filepath.Abs(dir)
-		if err != nil {
-			return &OpenError{File: name, Err: err}
-		}
-		if reached, err := filepath.EvalSymlinks(dir); err == nil && !sameFile(reached, absolute) {
-			// Abs has cut a ".." short after a link. A rewrite has to keep this line of dir.
-			dir, absolute = reached, reached
-		}
-		l.config.includeDirs = append(l.config.includeDirs, absolute)
-	}
-	dir, name = resolveParents(dir, name)
-	if pattern { // escape glob characters in dir
-		dir = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
-	}
-	if dir != "" && dir != "." {
-		name = filepath.Join(dir, name)
-	}
-	names := []string{name}
-	if pattern {
-		found, err := glob(name)
-		if err != nil {
-			return &OpenError{File: name, Err: err}
-		}
-		if names = found; len(found) == 0 {
-			l.config.unmatched = append(l.config.unmatched, name)
-		}
-	}
-	for _, name := range names {
-		content, err := l.read(name)
-		if err != nil {
-			return err
-		}
-		if err := l.load(content); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func sameFile(a, b string) bool {
-	first, errFirst := os.Stat(a)
-	second, errSecond := os.Stat(b)
-	return errFirst == nil && errSecond == nil && os.SameFile(first, second)
-}
-
-// resolveParents follows name from dir as far as its last "..", if that directory exists. Join and
-// Glob would only cut the path short, which leads elsewhere after a symbolic link.
-func resolveParents(dir, name string) (reached, rest string) {
-	at := strings.LastIndex("/"+name, "/../")
-	if at < 0 {
-		return dir, name
-	}
-	path, rest := name[:at+len("..")], name[at+len("../"):]
-	if dir != "" {
-		path = dir + "/" + path
-	}
-	reached, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return dir, name
-	}
-	return reached, strings.TrimLeft(rest, "/")
-}
-
-// glob returns the sorted files that match a pattern as the C library reads it for Redis. Go has
-// another sign for negation and no named classes, and its wildcards match a leading dot.
-func glob(pattern string) ([]string, error) {
-	if strings.Contains(strings.ReplaceAll(pattern, `\[`, "x"), "[:") {
-		return nil, errNamedClass
-	}
-	found, err := filepath.Glob(strings.NewReplacer(`\[`, `\[`, "[!", "[^").Replace(pattern))
-	slices.Sort(found)
-	return slices.DeleteFunc(found, func(file string) bool { return isHidden(file, pattern) }), err
-}
-
-// isHidden reports whether a part of a path begins with a dot that the pattern does not spell out.
-func isHidden(file, pattern string) bool {
-	dotted := func(path string) int { return strings.Count("/"+filepath.Clean(path), "/.") }
-	return dotted(file) > dotted(strings.ReplaceAll(pattern, `\.`, "."))
-}
-
-// noteOverrides runs before an include. It looks at the directives whose present value an included
-// file may build on, and notes those that the main file has changed since an earlier one set them.
-func (l *loader) noteOverrides() {
-	c := l.config
-	for _, name := range []string{"client-output-buffer-limit", "save", "dir"} {
-		i, _ := c.reg.find(name)
-		if value, ok := c.included[i]; ok && value != c.text[i] {
-			c.overridden = append(c.overridden, i)
-		}
-	}
 }
 
 // absoluteDir makes dir absolute, as CONFIG GET prints it.
