@@ -95,8 +95,10 @@ func (g *Group) awaitSuccessor(ctx context.Context, data []string) successor {
 	}
 }
 
-// transferIfReady hands over to a readySuccessor, if there is one.
+// transferIfReady hands over to a readySuccessor, if there is one. It passes over members whose
+// disks stall: the leadership would come back at once, and each round would stop writes anew.
 func (g *Group) transferIfReady(ctx context.Context, data []string, announce func(to string)) {
+	data = slices.DeleteFunc(g.successors(data), func(id string) bool { return g.askStalls(ctx, id) })
 	to, answers := g.readySuccessor(ctx, data)
 	if !answers {
 		to = g.bestSuccessor(data)
@@ -241,6 +243,23 @@ func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
 	unopened := errors.Is(err, bus.ErrNoMethod)
 	replays := !unopened && errors.As(err, &refusal)
 	return readiness{answers: unopened || replays, replays: replays}
+}
+
+const stallsMethod = "stalls"
+
+// askStalls reports whether a member says that its disk stalls. Older builds do not answer.
+func (g *Group) askStalls(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
+	defer cancel()
+	answer, err := g.call(ctx, id, stallsMethod, nil)
+	return err == nil && string(answer) == "yes"
+}
+
+func (g *Group) serveStalls(context.Context, bus.Identity, []byte) ([]byte, error) {
+	if g.replica.RecentlyStalled() {
+		return []byte("yes"), nil
+	}
+	return []byte("no"), nil
 }
 
 // askTransfer has the leadership loop make one attempt at a transfer. The loop receives requests

@@ -107,3 +107,101 @@ func (f lastingFault) wantServed(t *testing.T, c *Cluster, slot uint16) {
 		}
 	}
 }
+
+// slowness is a lasting fault of a host that still answers heartbeats.
+type slowness struct{ write, roundTrip time.Duration }
+
+// memberChange is an operator's command about a host. Any answer will do: it may be refused, or
+// still be under way.
+type memberChange struct {
+	name string
+	send func(c *Cluster, host int)
+}
+
+func memberChanges() []memberChange {
+	otherMaster := func(c *Cluster, host int) *slotmap.Node {
+		m := c.Node(host).Map()
+		other := m.Owner(0)
+		if other == groupOf(c, host) {
+			other = m.Owner(12000)
+		}
+		return m.Node(m.Group(other).Leader)
+	}
+	return []memberChange{
+		{"forget", func(c *Cluster, host int) {
+			c.Call(c.hostOf(otherMaster(c, host).ID), "CLUSTER", "FORGET", string(c.Node(host).Self()))
+		}},
+		{"replicate", func(c *Cluster, host int) {
+			c.Call(host, "CLUSTER", "REPLICATE", string(otherMaster(c, host).ID))
+		}},
+		{"reset", func(c *Cluster, host int) { c.Call(host, "CLUSTER", "RESET") }},
+		{"failover", func(c *Cluster, host int) { c.Call(host, "CLUSTER", "FAILOVER") }},
+	}
+}
+
+// A group that serves beside a slow host has to go on serving, whatever an operator asks of its
+// members. SIM_LASTING=all plays all cases, not every 23rd.
+func TestChangeBesideASlowHost(t *testing.T) {
+	const ms, masters = time.Millisecond, 2
+	nth := 0
+	for _, hosts := range []int{3, 4, 5} {
+		for _, how := range []slowness{{write: 1200 * ms}, {write: 3000 * ms}, {roundTrip: 800 * ms}} {
+			for _, change := range memberChanges() {
+				for pair := range hosts * hosts {
+					if nth++; nth%23 != 0 && os.Getenv("SIM_LASTING") != "all" {
+						continue
+					}
+					slow, target := pair/hosts, pair%hosts
+					name := fmt.Sprintf("%d,%d-%v-%v,%s-%d",
+						hosts, slow, how.write, how.roundTrip, change.name, target)
+					t.Run(name, func(t *testing.T) {
+						simulate(t, hosts, masters, func(t *testing.T, c *Cluster) {
+							how.play(t, c, slow, func() { change.send(c, target) })
+						}, "--cluster-require-full-coverage", "no")
+					})
+				}
+			}
+		}
+	}
+}
+
+func (s slowness) play(t *testing.T, c *Cluster, slow int, change func()) {
+	cluster := c.Node(0).Map().ClusterID
+	masterOf := func(slot uint16) int {
+		m := c.newestMap(cluster)
+		return c.hostOf(m.Group(m.Owner(slot)).Leader)
+	}
+	// served returns the slots that take the last five of fifteen writes.
+	served := func() (slots []uint16) {
+		for _, slot := range []uint16{0, 12000} {
+			inARow := 0
+			for range 15 {
+				if inARow++; c.Call(masterOf(slot), "INCR", keyOf(slot)).Err != nil {
+					inARow = 0
+				}
+				time.Sleep(time.Second) // so few writes let the slow host keep up
+			}
+			if inARow >= 5 {
+				slots = append(slots, slot)
+			}
+		}
+		return slots
+	}
+	c.slowDisk(slow, s.write)
+	defer c.slowDisk(slow, 0)
+	c.moveAway(s.roundTrip, slow)
+	// A master refuses writes while its own disk stalls. Only a single client does not notice that.
+	before := slices.DeleteFunc(served(), func(slot uint16) bool {
+		return s.write > 0 && masterOf(slot) == slow
+	})
+	if len(before) == 0 {
+		t.Fatal("one slow host stops all groups")
+	}
+	change()
+	after := served()
+	for _, slot := range before {
+		if !slices.Contains(after, slot) {
+			t.Errorf("slot %d is no longer served", slot)
+		}
+	}
+}

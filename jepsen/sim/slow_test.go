@@ -409,3 +409,26 @@ func TestSlowPromotionMarksNobodyAsFailed(t *testing.T) {
 		}
 	})
 }
+
+// A replica whose disk stalls at each write cannot keep the leadership, and each hand-over to it
+// stops writes for seconds. So a master that is forgotten waits until that disk is better.
+func TestMasterIsForgottenBesideAStallingReplica(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		master, term := c.Node(0).Self(), c.termOf(0)
+		c.slowDisk(3, 1200*time.Millisecond)
+		for i := range 20 {
+			if i == 3 {
+				go c.Call(1, "CLUSTER", "FORGET", string(master)) // times out, and goes on
+			}
+			do(t, c, 0, "INCR", "b")
+			time.Sleep(3 * time.Second) // so few writes let the replica keep up
+		}
+		if now := c.termOf(0); now != term {
+			t.Errorf("the term has gone from %d to %d", term, now)
+		}
+		c.slowDisk(3, 0)
+		if !Until(time.Minute, func() bool { return c.Node(1).Map().Node(master) == nil }) {
+			t.Error("the master is not forgotten, though the disk is quick again")
+		}
+	})
+}

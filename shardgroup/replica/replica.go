@@ -165,6 +165,7 @@ func (r *Replica) open(d Deps) (err error) {
 	guarded := &logStore{
 		inner: d.Store.Log, stores: r.stores, snapshots: r.snapshots, newEntries: &r.newEntries,
 		retain: d.Retain, trailing: r.trailing, flusher: r.flusher, deferred: r.deferred,
+		diskStall: r.options.DiskStall,
 	}
 	r.guarded = guarded
 	r.sized, _ = d.Store.Log.(persistence.SizedLog)

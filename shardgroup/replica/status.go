@@ -45,6 +45,13 @@ func (r *Replica) staysElected(term uint64) bool {
 // elected.
 func (r *Replica) Stalled() bool { return r.stores.stalledFor() > r.options.DiskStall }
 
+// RecentlyStalled reports whether this follower's disk stalls, or did so at its latest append. That
+// is forgotten after a while: an idle group has no later append to show that the disk is well.
+func (r *Replica) RecentlyStalled() bool {
+	at := r.guarded.stalledAt.Load()
+	return r.Stalled() || at != nil && time.Since(*at) < stalledFactor*r.options.election()
+}
+
 // MayBeStuck reports whether the disk may keep this member from applying entries: it is stalled,
 // the log is being truncated, or a leader's snapshot has yet to be installed. The last two may take
 // long on a good disk too, so they are no stalls.

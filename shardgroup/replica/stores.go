@@ -209,6 +209,9 @@ type logStore struct {
 	newEntries *entrySignal           // told of what was stored
 
 	exchanging atomic.Bool // ExchangeLog is under way
+
+	diskStall time.Duration             // see Options
+	stalledAt atomic.Pointer[time.Time] // the end of the latest synced append, if that was a stall
 }
 
 var (
@@ -278,6 +281,11 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 	}
 	defer l.stores.writing.Store(nil)
 	err := l.stores.write("store log", func() error { return l.inner.StoreLogs(entries) })
+	if time.Since(began) > l.diskStall {
+		l.stalledAt.Store(new(time.Now()))
+	} else {
+		l.stalledAt.Store(nil)
+	}
 	if err == nil {
 		last := entries[len(entries)-1].Index
 		l.flusher.durable.Store(last)
