@@ -14,7 +14,7 @@ import (
 // How a connection begins. Serve accepts it, and turns it away if protected mode or maxclients says
 // so (admitClient). Otherwise it is registered, and served by the event loop or by a goroutine of
 // its own. On a port for TLS the encryption is put between the client and the connection first
-// (tls.go); the handshake is a part of the first read.
+// (tls.go); the handshake comes before the first round.
 
 // Accept usually fails for lack of file descriptors. Existing connections are still served, and new
 // clients wait in the listener's backlog until descriptors are freed.

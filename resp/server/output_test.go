@@ -407,7 +407,7 @@ func TestPipelineBeforeReading(t *testing.T) {
 }
 
 // A connection that is woken while its client has yet to begin with TLS does not go round and
-// round: TLS answers each further read with the error of the first.
+// round: TLS answers each further read with the error of the first. The new time-out holds for it.
 func TestWakeBeforeTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -416,6 +416,7 @@ func TestWakeBeforeTLS(t *testing.T) {
 		defer near.Close()
 		synctest.Wait()
 		f.set("timeout", "1000")
+		time.Sleep(1000 * time.Second) // the time-out
 		synctest.Wait()
 		if n := f.server.clientCount(); n != 0 {
 			t.Errorf("%d clients", n)

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"os"
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp"
@@ -22,7 +23,7 @@ type encryption struct {
 	owner    *Conn
 	tls      *tls.Conn
 	sealed   *resp.Writer // not yet sent
-	begun    bool         // the handshake is over. Read cannot call inHandshake: TLS holds a lock
+	begun    bool         // the handshake has succeeded
 	computes bool         // a processor of Server.handshakes is held
 
 	handshakeBytes int // read since the last data: parts of a handshake may come at any time
@@ -35,8 +36,13 @@ func (c *Conn) encrypt(cfg *tls.Config) {
 	c.tls, c.nc = e, e.tls
 }
 
-// inHandshake reports whether the handshake is not over. After a time-out it never will be.
-func (e *encryption) inHandshake() bool { return !e.tls.ConnectionState().HandshakeComplete }
+// handshake runs the handshake. Its last messages are sent by the next read or reply.
+func (e *encryption) handshake() error {
+	defer e.endHandshake()
+	err := e.tls.Handshake()
+	e.begun = err == nil
+	return err
+}
 
 // seal takes everything out of w and returns it encrypted.
 func (e *encryption) seal(w *resp.Writer) (*resp.Writer, error) {
@@ -68,7 +74,7 @@ func (e *encryption) Read(b []byte) (int, error) {
 	if e.handshakeBytes > maxHandshakeBytes {
 		return 0, errLongHandshake
 	}
-	n, err := e.Conn.Read(b)
+	n, err := e.readClient(b)
 	e.handshakeBytes += n
 	switch s := e.owner.srv; {
 	case n == 0:
@@ -83,10 +89,33 @@ func (e *encryption) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// readClient reads from the socket. A handshake does not survive a failed read, so during one it
+// reads again after Conn.wake, unless the client is idle or the server closes.
+func (e *encryption) readClient(b []byte) (int, error) {
+	if e.begun {
+		return e.Conn.Read(b)
+	}
+	for c := e.owner; ; c.in.limited = true {
+		cfg := c.srv.cfg.Load()
+		left := cfg.Network.IdleTimeout
+		if left > 0 {
+			if left -= c.shared.idle(); left <= 0 {
+				return 0, errIdle
+			}
+		}
+		if changed, err := c.limitRead(cfg, left); err != nil {
+			return 0, err
+		} else if changed {
+			continue
+		}
+		if n, err := e.Conn.Read(b); !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+	}
+}
+
 // noteRead is called when TLS has returned n bytes of data, or an error.
 func (e *encryption) noteRead(n int) {
-	e.begun = true
-	e.endHandshake()
 	if n > 0 {
 		e.handshakeBytes = 0
 	}
@@ -108,7 +137,7 @@ func (*encryption) SetWriteDeadline(time.Time) error { return nil }
 // the connection ends.
 func (e *encryption) end(err error) {
 	e.endHandshake()
-	if s := e.owner.srv; e.inHandshake() && !quiet(err) && s.mayLogStranger() {
+	if s := e.owner.srv; !e.begun && !quiet(err) && s.mayLogStranger() {
 		s.log.Warn("a client could not begin with TLS", "addr", e.RemoteAddr(), "error", err)
 	}
 	_ = e.tls.CloseWrite() // it fails before the handshake is over

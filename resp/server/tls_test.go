@@ -8,9 +8,11 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"encoding/hex"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // A message of the handshake is buffered after the first byte of data too. No client of
@@ -43,5 +45,57 @@ func TestLateCertificatesAreRefused(t *testing.T) {
 			}
 		}
 		t.Error("256 KB of certificates are buffered for a client that has sent no command")
+	})
+}
+
+// interruptedConn calls interrupt before each write, while the server waits for that write.
+type interruptedConn struct {
+	net.Conn
+	interrupt func()
+}
+
+func (c interruptedConn) Write(b []byte) (int, error) {
+	time.Sleep(time.Second) // the server may have to leave a write to its drainer first
+	c.interrupt()
+	synctest.Wait()
+	return c.Conn.Write(b)
+}
+
+func TestHandshakeOutlivesWakes(t *testing.T) {
+	for name, wake := range map[string]func(f *fixture){
+		"timeout set":     func(f *fixture) { f.set("timeout", "0"); f.set("timeout", "1000") },
+		"timeout removed": func(f *fixture) { f.set("timeout", "1000"); f.set("timeout", "0") },
+		"notice":          func(f *fixture) { f.server.client(1).notify() },
+	} {
+		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				defer f.close()
+				near, stop := f.dialForTLS()
+				defer stop()
+				defer near.Close()
+				nc := tls.Client(interruptedConn{near, func() { wake(f) }},
+					&tls.Config{InsecureSkipVerify: true, MaxVersion: version})
+				_, _ = nc.Write([]byte("PING\r\n")) // if it fails, so does the read
+				reply := make([]byte, 5)
+				if _, err := nc.Read(reply); string(reply) != "+PONG" {
+					t.Errorf("%s, %s: %q, %v", name, tls.VersionName(version), reply, err)
+				}
+			})
+		}
+	}
+}
+
+func TestCloseDoesNotWaitForHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		defer f.close()
+		near, stop := f.dialForTLS()
+		defer near.Close()
+		synctest.Wait()
+		began := time.Now()
+		if stop(); time.Since(began) > 0 {
+			t.Errorf("Close took %v", time.Since(began))
+		}
 	})
 }
