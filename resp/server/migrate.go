@@ -522,7 +522,12 @@ func (m *migration) dial(ctx context.Context) (t *target, text string) {
 		return nil, errMigrateConnect
 	}
 	if encrypted != nil {
-		nc = tls.Client(nc, encrypted)
+		secure := tls.Client(nc, encrypted)
+		if secure.HandshakeContext(dialing) != nil { // a write's deadline would not limit its reads
+			_ = nc.Close()
+			return nil, errMigrateConnect
+		}
+		nc = secure
 	}
 	t = &target{nc: nc, in: bufio.NewReaderSize(nc, maxTargetLineBytes), limit: m.limit}
 	t.stop = context.AfterFunc(ctx, func() { _ = nc.Close() })

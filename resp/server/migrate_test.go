@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -264,6 +265,24 @@ func TestMigrateWithTLSNeedsAuthorities(t *testing.T) {
 			t.Errorf("got %q", got)
 		}
 		c.want("$1|v|", "GET k")
+	})
+}
+
+// The kernel of a target that is stopped still takes the connection, and the first message of TLS.
+func TestMigrateGivesUpOnSilentHandshake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "--tls-cluster", "yes", "--tls-ca-cert-file", "certs/testdata/node.crt")
+		defer f.close()
+		f.server.dialer = func(context.Context, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go func() { _, _ = io.Copy(io.Discard, far) }()
+			return near, nil
+		}
+		c := f.dial()
+		c.want("+OK|", "SET k v")
+		c.want("", "MIGRATE 192.0.2.1 1 k 0 1000")
+		time.Sleep(time.Second) // its time-out
+		c.want("-"+errMigrateConnect+"|$1|v|", "GET k")
 	})
 }
 
