@@ -112,19 +112,31 @@ func serverTLS(d *config.TLS) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// checkClientPurpose refuses a certificate that was not issued for a client. Go looks only at the
-// extended key usage. Redis, through OpenSSL, also looks at two older extensions.
+// checkClientPurpose refuses a certificate that was not issued for a client.
 func checkClientPurpose(s tls.ConnectionState) error {
-	const (
-		forLogin   = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyAgreement
-		nsCertType = "2.16.840.1.113730.1.1"
-		clientBit  = 0
-	)
 	if len(s.PeerCertificates) == 0 {
 		return nil
 	}
-	cert := s.PeerCertificates[0]
-	if cert.KeyUsage != 0 && cert.KeyUsage&forLogin == 0 {
+	return checkPurpose(s.PeerCertificates[0], purpose{name: "client", bit: 0, usages: forAnyEnd})
+}
+
+// purpose is what the certificate of a client, or of a server, must allow.
+type purpose struct {
+	name   string
+	bit    int           // of nsCertType
+	usages x509.KeyUsage // one of them is enough
+}
+
+const (
+	forAnyEnd = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyAgreement
+	forServer = forAnyEnd | x509.KeyUsageKeyEncipherment
+)
+
+// checkPurpose refuses a certificate that was issued for something else. Go looks only at the
+// extended key usage. Redis, through OpenSSL, also looks at two older extensions.
+func checkPurpose(cert *x509.Certificate, p purpose) error {
+	const nsCertType = "2.16.840.1.113730.1.1"
+	if cert.KeyUsage != 0 && cert.KeyUsage&p.usages == 0 {
 		return errors.New("the certificate's keyUsage lacks digitalSignature")
 	}
 	for _, e := range cert.Extensions {
@@ -132,8 +144,8 @@ func checkClientPurpose(s tls.ConnectionState) error {
 			continue
 		}
 		var types asn1.BitString
-		if _, err := asn1.Unmarshal(e.Value, &types); err != nil || types.At(clientBit) == 0 {
-			return errors.New("the certificate's nsCertType lacks client")
+		if _, err := asn1.Unmarshal(e.Value, &types); err != nil || types.At(p.bit) == 0 {
+			return errors.New("the certificate's nsCertType lacks " + p.name)
 		}
 	}
 	return nil
@@ -148,7 +160,11 @@ func clientTLS(d *config.TLS) (*tls.Config, error) {
 	}
 	cfg := &tls.Config{InsecureSkipVerify: true, RootCAs: authorities}
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
-		return checkSigned(s.PeerCertificates, authorities)
+		return cmp.Or(checkSigned(s.PeerCertificates, authorities),
+			checkPurpose(s.PeerCertificates[0], purpose{name: "server", bit: 1, usages: forServer}))
+	}
+	if cfg.MinVersion, cfg.MaxVersion, err = tlsVersions(d.Protocols); err != nil {
+		return nil, err
 	}
 	cert, key, pass := d.ClientCertFile, d.ClientKeyFile, d.ClientKeyPass
 	if cert == "" {

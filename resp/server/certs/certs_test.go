@@ -6,12 +6,14 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
+	"encoding/pem"
 	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
@@ -143,10 +145,6 @@ func TestCertificateMustBeForClients(t *testing.T) {
 	if err := handshake(server); err != nil {
 		t.Errorf("without a certificate: %v", err)
 	}
-	nsCertType := func(bits byte) []pkix.Extension {
-		id := asn1.ObjectIdentifier{2, 16, 840, 1, 113730, 1, 1}
-		return []pkix.Extension{{Id: id, Value: []byte{asn1.TagBitString, 2, 0, bits}}}
-	}
 	ca, key := server.Certificates[0].Leaf, server.Certificates[0].PrivateKey
 	for _, c := range []struct {
 		name    string
@@ -171,6 +169,58 @@ func TestCertificateMustBeForClients(t *testing.T) {
 		if !tells(err, c.problem) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.problem)
 		}
+	}
+}
+
+func nsCertType(bits byte) []pkix.Extension {
+	id := asn1.ObjectIdentifier{2, 16, 840, 1, 113730, 1, 1}
+	return []pkix.Extension{{Id: id, Value: []byte{asn1.TagBitString, 2, 0, bits}}}
+}
+
+// MIGRATE checks no names, so the holder of a client's certificate could pass as its target.
+func TestTargetMustBeAServer(t *testing.T) {
+	pair, err := readKeyPair(tlsFile("node.crt"), tlsFile("plain.key"), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		name    string
+		cert    x509.Certificate
+		problem string
+	}{
+		{"any purpose", x509.Certificate{}, ""},
+		{"server", x509.Certificate{ExtraExtensions: nsCertType(0x40)}, ""},
+		{"client", x509.Certificate{ExtraExtensions: nsCertType(0x80)}, "nsCertType"},
+		{"encryption", x509.Certificate{KeyUsage: x509.KeyUsageKeyEncipherment}, ""},
+		{"documents", x509.Certificate{KeyUsage: x509.KeyUsageContentCommitment}, "keyUsage"},
+	} {
+		c.cert.NotAfter = time.Now().Add(time.Hour)
+		der, err := x509.CreateCertificate(rand.Reader, &c.cert, &c.cert, pair.Leaf.PublicKey,
+			pair.PrivateKey)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := config.TLS{CACertFile: filepath.Join(t.TempDir(), "ca.crt")}
+		text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+		if err := os.WriteFile(d.CACertFile, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		client, err := clientTLS(&d)
+		if err != nil {
+			t.Fatal(err)
+		}
+		chain, _ := x509.ParseCertificates(der)
+		err = client.VerifyConnection(tls.ConnectionState{PeerCertificates: chain})
+		if !tells(err, c.problem) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.problem)
+		}
+	}
+}
+
+func TestProtocolsHoldForTargets(t *testing.T) {
+	client, err := clientTLS(&config.TLS{Protocols: "TLSv1.3"})
+	if err != nil || client.MinVersion != tls.VersionTLS13 {
+		t.Errorf("MIGRATE ignores tls-protocols: %v", err)
 	}
 }
 
