@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -38,7 +39,8 @@ import (
 // (learnHost). With a peer on the same machine that may be a loopback address, which other machines
 // cannot call. So a node with peers on other machines dials one of them to learn a better address
 // (leaveLoopback). A node whose configuration allows only a loopback address does not join such
-// peers (checkReachable).
+// peers (checkReachable). Nor does a node take an address at which nobody can call it (isUsable),
+// or change between IPv4 and IPv6 because of one peer (keepsFamily).
 //
 // Of two addresses of a node the one with the greater number (Node.Moved) is newer. Only the node
 // itself assigns numbers: one more than the greatest that it has assigned or heard from a peer.
@@ -443,6 +445,13 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	}
 	host = listenedHost(ctx, v.config.Load(), v.dep.Bus, host)
 	former := v.formerHost()
+	if !v.isUsable(host) && former == "" {
+		return fmt.Errorf("this machine calls %s from %s, at which this node cannot be called: "+
+			"use another address, or set bind or cluster-announce-ip", addr, host)
+	}
+	if !v.isUsable(host) || v.keepsFamily(former, host) {
+		host = listenedHost(ctx, v.config.Load(), v.dep.Bus, former)
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	// Prefer a known address to one learned over loopback or by a hostname: hostnames are meant for
@@ -454,18 +463,39 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	return nil
 }
 
+// isUsable reports whether this node may be known by an address of its machine. An IPv6 link-local
+// one cannot be called without the caller's own zone. A machine calls from it for a moment after
+// its link has come up. If an address is announced, nobody calls host.
+func (v *addresses) isUsable(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	if err != nil || v.announced().Host != "" {
+		return true
+	}
+	return !(ip.Is6() && ip.IsLinkLocalUnicast()) && bindsFamily(v.config.Load(), host)
+}
+
+// keepsFamily reports whether host is of another family than the former address, and some peer
+// still has that family. That peer, and the clients, may have no other one.
+func (v *addresses) keepsFamily(former, host string) bool {
+	return otherFamily(former, host) && !isLoopbackHost(former) &&
+		slices.ContainsFunc(v.topology.Map().Nodes(), func(n *slotmap.Node) bool {
+			return n.ID != v.topology.Self() && otherFamily(v.newest(n).ClientHost(), host)
+		})
+}
+
 // learnedLoopback reports whether this node's address is a loopback one, and not that of bind.
 func (v *addresses) learnedLoopback() bool {
 	return isLoopbackHost(v.ownHost()) && boundHost(v.config.Load(), v.dep.Bus) == ""
 }
 
-// formerHost is the address that the map shows to this node's peers, "" if there are none or the
-// machine has lost it.
+// formerHost is the address that the map shows to this node's peers, "" if there are none, the
+// machine has lost it, or it is not usable.
 func (v *addresses) formerHost() string {
 	m := v.topology.Map()
 	known := m.Node(v.topology.Self())
 	network, ok := v.dep.Bus.(addressChecker)
-	if known == nil || len(m.Nodes()) == 1 || !ok || !network.HasAddress(known.Host) {
+	if known == nil || len(m.Nodes()) == 1 || !ok || !network.HasAddress(known.Host) ||
+		!v.isUsable(known.Host) {
 		return ""
 	}
 	return known.Host

@@ -49,7 +49,7 @@ type connFrom struct {
 	host string
 }
 
-func (c connFrom) LocalAddr() net.Addr { return busAddr(c.host + ":1") }
+func (c connFrom) LocalAddr() net.Addr { return busAddr(net.JoinHostPort(c.host, "1")) }
 
 func startWithLoopback(t *testing.T, network *memnet.Net, host, port string, args ...string) *Node {
 	t.Helper()
@@ -473,4 +473,95 @@ func TestMeetRightAfterAllHaveMoved(t *testing.T) {
 			}
 		}
 	})
+}
+
+// dualStack is the network of the host 10.0.0.x, which is fd00::x too from the time ready on.
+// Before that it calls IPv6 addresses from its link-local one, as Linux does.
+type dualStack struct {
+	bus.Network
+	x     string
+	ready time.Time
+}
+
+func (n dualStack) Listen(addr string) (net.Listener, error) {
+	return n.Network.Listen(strings.TrimPrefix(addr, "0.0.0.0"))
+}
+
+func (n dualStack) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	time.Sleep(time.Millisecond) // no connection is there at once
+	rest, six := strings.CutPrefix(addr, "[fd00::")
+	if !six {
+		return n.Network.Dial(ctx, addr)
+	}
+	time.Sleep(time.Millisecond) // this connection is the last one
+	c, err := n.Network.Dial(ctx, "10.0.0."+strings.Replace(rest, "]", "", 1))
+	if err != nil {
+		return nil, err
+	}
+	if time.Now().Before(n.ready) {
+		return connFrom{c, "fe80::" + n.x}, nil
+	}
+	return connFrom{c, "fd00::" + n.x}, nil
+}
+
+func (n dualStack) HasAddress(host string) bool {
+	return host == "10.0.0."+n.x || host == "fe80::"+n.x ||
+		host == "fd00::"+n.x && !time.Now().Before(n.ready)
+}
+
+// Three nodes meet the first one, and the second one is restarted before or after its machine has
+// its IPv6 address. It keeps the address at which the others and its clients reach it.
+func TestRestartKeepsAUsableAddress(t *testing.T) {
+	for _, tc := range []struct {
+		name, bind, prefix string
+		late               time.Duration
+	}{
+		{"link-local", "*", "fd00::", 2 * time.Second},
+		{"IPv4 only", "0.0.0.0", "10.0.0.", 0},
+		{"both families", "*", "10.0.0.", 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network, disk := memnet.New(), persistence.NewMemory()
+			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
+			second := startDualStack(t, network, "2", 0, disk, "--bind", tc.bind)
+			mustMeet(t, second, tc.prefix+"1")
+			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
+			second.Kill()
+			second = startDualStack(t, network, "2", tc.late, disk, "--bind", tc.bind)
+			time.Sleep(10 * time.Second)
+			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
+			if known.Host != tc.prefix+"2" || known.Failed {
+				t.Errorf("%s: it is known as %+v", tc.name, known)
+			}
+		})
+	}
+}
+
+// A node that listens by IPv4 alone does not join under its IPv6 address.
+func TestMeetInTheOtherFamily(t *testing.T) {
+	for _, announced := range []string{"", "10.0.0.3"} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
+			mustMeet(t, startDualStack(t, network, "2", 0, persistence.NewMemory()), "fd00::1")
+			n := startDualStack(t, network, "3", 0, persistence.NewMemory(),
+				"--bind", "0.0.0.0", "--cluster-announce-ip", announced)
+			mustMeet(t, n, "fd00::1")
+			if known := first.Map().Node(n.Self()); (known != nil) != (announced != "") {
+				t.Errorf("announcing %q it is known as %+v", announced, known)
+			}
+		})
+	}
+}
+
+func startDualStack(
+	t *testing.T, network *memnet.Net, x string, late time.Duration, disk persistence.Storage,
+	args ...string,
+) *Node {
+	t.Helper()
+	on := network.Host("10.0.0." + x)
+	n := startOn(t, on, dualStack{on, x, time.Now().Add(late)}, disk,
+		append(args, "--port", "7000")...)
+	t.Cleanup(n.Kill)
+	return n
 }

@@ -120,6 +120,19 @@ func isBound(ctx context.Context, c *config.Config, host string) bool {
 	})
 }
 
+// bindsFamily reports whether bind may have an address in the family of host.
+func bindsFamily(c *config.Config, host string) bool {
+	return slices.ContainsFunc(clientListenAddrs(c, c.Cluster.BusPort), func(a listenAddr) bool {
+		return !otherFamily(a.host(), host) && (!isLoopbackHost(a.host()) || isLoopbackHost(host))
+	})
+}
+
+// otherFamily reports whether one host is an IPv4 address and the other an IPv6 address.
+func otherFamily(a, b string) bool {
+	x, y := net.ParseIP(a), net.ParseIP(b)
+	return x != nil && y != nil && (x.To4() == nil) != (y.To4() == nil)
+}
+
 // allLoopback reports whether every address is reachable on this machine only.
 func allLoopback(addrs []listenAddr) bool {
 	return !slices.ContainsFunc(addrs, func(a listenAddr) bool { return !isLoopbackHost(a.host()) })
