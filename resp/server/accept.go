@@ -108,10 +108,10 @@ func (s *Server) admitClient(nc net.Conn, encrypted *tls.Config) {
 	switch {
 	case cfg.Network.ProtectedMode && s.users().defaultUser.NeedsNoPassword() &&
 		!isLocal(nc.RemoteAddr()):
-		s.turnAway(nc, errProtectedMode)
+		s.turnAway(nc, errProtectedMode, encrypted != nil)
 		return
 	case s.clientCount() >= cfg.Clients.Max:
-		s.turnAway(nc, errMaxClients)
+		s.turnAway(nc, errMaxClients, encrypted != nil)
 		return
 	}
 	keepAlive(nc, cfg.Network.KeepAlive)
@@ -139,7 +139,11 @@ func (s *Server) isDue(last *atomic.Int64, pause time.Duration) bool {
 }
 
 // turnAway answers once and closes. The client gets no chance to hold up the accept loop for long.
-func (s *Server) turnAway(nc net.Conn, text string) {
+// A client with TLS gets no handshake and cannot read the answer, so that is logged too.
+func (s *Server) turnAway(nc net.Conn, text string, speaksTLS bool) {
+	if speaksTLS && s.mayLogStranger() {
+		s.log.Warn("a client with TLS was turned away", "addr", nc.RemoteAddr(), "reason", text)
+	}
 	s.stats.Rejected.Add(1)
 	var w resp.Writer
 	w.Error(text)

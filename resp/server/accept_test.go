@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"crypto/tls"
 	"log/slog"
 	"net"
 	"strings"
@@ -55,6 +56,22 @@ func TestAcceptFails(t *testing.T) {
 			t.Errorf("Serve returned %v", err)
 		}
 		if n := strings.Count(lines.String(), "accept failed"); n < 1 || n > 60/acceptLogSeconds+1 {
+			t.Errorf("%d lines in the log", n)
+		}
+	})
+}
+
+// A client with TLS cannot read why it is turned away, so the log says it.
+func TestRefusalOnTheTLSPortIsLogged(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		var lines bytes.Buffer
+		f.server.log = slog.New(slog.NewTextHandler(&lines, nil))
+		for range 3 {
+			_, far := net.Pipe()
+			remote := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}
+			f.server.admitClient(&addressed{far, remote}, &tls.Config{})
+		}
+		if n := strings.Count(lines.String(), "DENIED"); n != 1 {
 			t.Errorf("%d lines in the log", n)
 		}
 	})
