@@ -32,6 +32,20 @@ type transfer struct {
 	step func(fd uintptr) (done bool)
 }
 
+// preferPublic is IPV6_PREFER_SRC_PUBLIC of RFC 5014.
+const preferPublic = 0x2
+
+// preferStableSource keeps a socket from calling from a temporary IPv6 address. A node is known by
+// the address from which it calls, and a temporary one does not come back after a link was down.
+func preferStableSource(network, _ string, c syscall.RawConn) error {
+	if network != "tcp6" {
+		return nil
+	}
+	return c.Control(func(fd uintptr) {
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_ADDR_PREFERENCES, preferPublic)
+	})
+}
+
 // quietConn makes a tcpConn of a TCP connection.
 func quietConn(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)

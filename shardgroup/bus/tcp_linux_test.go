@@ -218,3 +218,27 @@ func TestSource(t *testing.T) {
 		_ = c.Close()
 	}
 }
+
+// A node is known by the address from which it calls, so that should not be a temporary one.
+func TestCallsFromAStableAddress(t *testing.T) {
+	l, err := ListenTCP("[::1]:0")
+	if err != nil {
+		t.Skip("no IPv6:", err)
+	}
+	defer l.Close()
+	c, err := TCPNetwork{}.Dial(t.Context(), l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var flags int
+	_ = c.(*tcpConn).raw.Control(func(fd uintptr) {
+		flags, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_ADDR_PREFERENCES)
+	})
+	if err != nil {
+		t.Skip("the kernel has no such option:", err)
+	}
+	if flags&preferPublic == 0 {
+		t.Errorf("the preferences are %#x", flags)
+	}
+}

@@ -94,7 +94,7 @@ func (n TCPNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 func (n TCPNetwork) connect(ctx context.Context, addr string) (net.Conn, error) {
-	var d net.Dialer
+	d := net.Dialer{Control: preferStableSource}
 	if n.Source != nil {
 		if ip := net.ParseIP(n.Source()); ip != nil {
 			d.LocalAddr = &net.TCPAddr{IP: ip}

@@ -449,7 +449,7 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 		return fmt.Errorf("this machine calls %s from %s, at which this node cannot be called: "+
 			"use another address, or set bind or cluster-announce-ip", addr, host)
 	}
-	if !v.isUsable(host) || v.keepsFamily(former, host) {
+	if !v.isUsable(host) || v.keepsFamily(former, host) || sameSubnet6(former, host) {
 		host = listenedHost(ctx, v.config.Load(), v.dep.Bus, former)
 	}
 	v.mu.Lock()
@@ -481,6 +481,15 @@ func (v *addresses) keepsFamily(former, host string) bool {
 		slices.ContainsFunc(v.topology.Map().Nodes(), func(n *slotmap.Node) bool {
 			return n.ID != v.topology.Self() && otherFamily(v.newest(n).ClientHost(), host)
 		})
+}
+
+// sameSubnet6 reports whether two IPv6 addresses are in one subnet. A machine often has several
+// there, and calls from the one that is ready first, which may be a temporary one.
+func sameSubnet6(a, b string) bool {
+	const subnetBits = 64
+	x, _ := netip.ParseAddr(a)
+	y, _ := netip.ParseAddr(b)
+	return x.Is6() && netip.PrefixFrom(x, subnetBits).Contains(y)
 }
 
 // learnedLoopback reports whether this node's address is a loopback one, and not that of bind.

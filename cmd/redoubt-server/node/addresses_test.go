@@ -537,6 +537,29 @@ func TestRestartKeepsAUsableAddress(t *testing.T) {
 	}
 }
 
+// A machine calls from another of its IPv6 addresses, as when a temporary one is ready first. Its
+// node moves only if that is in another subnet.
+func TestRestartKeepsTheAddressInASubnet(t *testing.T) {
+	for source, want := range map[string]string{"fd00::abc": "fd00::2", "fd01::2": "fd01::2"} {
+		synctest.Test(t, func(t *testing.T) {
+			network, disk := memnet.New(), persistence.NewMemory()
+			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
+			second := startDualStack(t, network, "2", 0, disk)
+			mustMeet(t, second, "fd00::1")
+			second.Kill()
+			on := network.Host("10.0.0.2")
+			peers := withSecondAddress{withLoopback{dualStack{Network: on}, "fd00::2"}, source}
+			second = startOn(t, on, peers, disk, "--port", "7000")
+			defer second.Kill()
+			time.Sleep(10 * time.Second)
+			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
+			if known.Host != want {
+				t.Errorf("calling from %s it is known as %s", source, known.Host)
+			}
+		})
+	}
+}
+
 // A node that listens by IPv4 alone does not join under its IPv6 address.
 func TestMeetInTheOtherFamily(t *testing.T) {
 	for _, announced := range []string{"", "10.0.0.3"} {
