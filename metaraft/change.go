@@ -82,14 +82,14 @@ func (m *Member) attempt(ctx context.Context, c slotmap.Change) (a changeAnswer,
 	case ctx.Err() != nil:
 		return a, fmt.Errorf("%w: %w", ErrNotRun, ctx.Err())
 	case leader == "" && m.needsRelay():
-		return m.relay(ctx, c)
+		return m.relay(ctx, m.findRelay(ctx, ""), c)
 	case leader == "":
 		return a, fmt.Errorf("%w: %w", ErrNotRun, ErrNoLeader)
 	case leader == m.opt.Self:
 		a.Index, err = m.proposeChange(ctx, c)
 		return a, err
 	}
-	return m.forward(ctx, leader, methodChange, c)
+	return m.sendToLeader(ctx, leader, c)
 }
 
 // emptyEntryWait is how long the answer to a committed change waits for the empty entry behind it.

@@ -123,6 +123,7 @@ type Member struct {
 	changed broadcast // fires when shown changes
 	applied broadcast // an entry was applied
 	behind  behind
+	unsent  atomic.Pointer[unsent] // nil if the latest change for a leader was sent
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc

@@ -18,7 +18,7 @@ const (
 	methodReach  = "meta.reach"  // a server id; the answer is a pingResult
 	methodPing   = "meta.ping"   // no body; the answer is empty, or pingStalled
 
-	methodCanRelay = "meta.can-relay" // with suffix: no body; the answer is empty, or an error
+	methodCanRelay = "meta.can-relay" // with suffix: a server id or nothing; an error means no
 )
 
 // changeAnswer is the leader's answer to a change that is committed.

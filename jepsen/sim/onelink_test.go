@@ -261,6 +261,29 @@ func TestSlotsReturnBehindACutLink(t *testing.T) {
 	})
 }
 
+// The metadata leader gets a firewall, which lets open connections pass. A replica has none: it
+// hears that leader, but cannot call it. When it becomes the master all redirect to it.
+func TestFailoverWithAFirewallAtTheMetadataLeader(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
+		do(t, c, s.witness, "ACL", "SETUSER", "bob") // this node has an open connection
+		defer c.Net.HealAll()
+		for _, h := range c.allBut(leader) {
+			c.Net.DropDials(c.Name(h), c.Name(leader), true)
+			if h != s.witness {
+				c.Net.Reset(c.Name(h), c.Name(leader))
+			}
+		}
+		time.Sleep(5 * time.Second) // the leader has its connections again
+		c.Kill(s.master)
+		if !Until(time.Minute, func() bool {
+			return c.Node(s.witness).Map().Group(s.id).Leader == c.Node(s.replica).Self()
+		}) {
+			t.Error("clients are still sent to the dead master")
+		}
+	})
+}
+
 // cutFromMetaLeader cuts the link between a host and the metadata leader, and waits until the
 // host's changes are relayed.
 func cutFromMetaLeader(c *Cluster, host int) {

@@ -36,6 +36,8 @@ type path struct {
 	rate  int     // bytes a second of each connection; 0: any
 	loss  float64 // the fraction of packets that are lost
 	mtu   int     // longer writes do not arrive; 0: any
+
+	noDials bool // see DropDials
 }
 
 // resendAfter is how long TCP waits before it sends a lost packet again. Each further attempt waits
@@ -108,6 +110,15 @@ func (n *Net) CutBoth(a, b string) {
 	n.Cut(b, a)
 }
 
+// DropDials sets whether new connections from one host to another hang, as at a firewall. Open
+// connections go on, and the other host can still make new ones. HealAll ends that too.
+func (n *Net) DropDials(from, to string, drop bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.path(from, to).noDials = drop
+	n.wake()
+}
+
 // Heal lets traffic flow again from one host to another; what waited arrives.
 func (n *Net) Heal(from, to string) {
 	n.mu.Lock()
@@ -140,7 +151,7 @@ func (n *Net) HealAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, p := range n.links {
-		p.cut = false
+		p.cut, p.noDials = false, false
 	}
 	n.wake()
 }
@@ -272,7 +283,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		case l == nil:
 			n.mu.Unlock()
 			return nil, &net.OpError{Op: "dial", Net: "mem", Addr: address(addr), Err: syscall.ECONNREFUSED}
-		case n.path(h.name, l.host).cut || n.path(l.host, h.name).cut:
+		case n.path(h.name, l.host).cut || n.path(l.host, h.name).cut || n.path(h.name, l.host).noDials:
 			n.mu.Unlock()
 		default:
 			trip := n.path(h.name, l.host).delay + n.path(l.host, h.name).delay
