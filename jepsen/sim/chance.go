@@ -67,6 +67,7 @@ const (
 	streamReopenings    = 31
 	streamWrongMTU      = 32
 	streamShortDisks    = 33
+	streamFirewalls     = 34
 )
 
 // drawFrom begins one of the seed's streams.
@@ -116,6 +117,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.lateFailovers(length)
 	c.reopenings(length)
 	c.wrongMTU(length)
+	c.firewalls(length)
 	c.shortDisks()
 	c.singleFaults()
 	sortSteps(c.Steps)

@@ -453,6 +453,22 @@ func (c *chance) wrongMTU(length time.Duration) {
 	}
 }
 
+// firewalls drops the new connections to or from one host, in one schedule of four.
+func (c *chance) firewalls(length time.Duration) {
+	c.drawFrom(streamFirewalls)
+	if !c.one(4) {
+		return
+	}
+	for at := c.between(500, 20000); at < length; at += c.between(30000, 60000) {
+		from, to := c.everybody(false), c.some(1)
+		if c.one(3) {
+			from, to = to, from
+		}
+		c.add(at, KindFirewall, from, to, 1)
+		c.add(min(at+c.between(8000, 25000), length), KindFirewall, from, to, 0)
+	}
+}
+
 // fullDisks lets disks run full for a while, in one schedule of four.
 func (c *chance) fullDisks(length time.Duration) {
 	c.drawFrom(streamFullDisks)

@@ -78,6 +78,7 @@ const (
 	KindLose      Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
 	KindNarrow    Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
 	KindMTU       Kind = "mtu"      // writes above D bytes from Hosts to Peers get lost; 0: none
+	KindFirewall  Kind = "firewall" // new connections from Hosts to Peers hang, unless D is 0
 	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry
 	KindSlowLoad  Kind = "slowload" // Hosts take D to read a snapshot of their keys
 	KindFlood     Kind = "flood"    // many small writes go to the hash tag What, for D
@@ -151,7 +152,9 @@ func (s *Schedule) End() time.Duration {
 // faults counts the steps that disturb something; what is cut in both directions counts once.
 func (s *Schedule) faults() (n int) {
 	harmless := []Kind{KindStart, KindHeal, KindPace, KindWork, KindAmbush, KindFlood, KindBulk}
-	endedByZero := []Kind{KindClock, KindLose, KindNarrow, KindMTU, KindSlowApply, KindSlowLoad}
+	endedByZero := []Kind{
+		KindClock, KindLose, KindNarrow, KindMTU, KindFirewall, KindSlowApply, KindSlowLoad,
+	}
 	var last Step
 	for _, st := range s.Steps {
 		over := st.Kind == KindDelay && st.D == s.Trip || st.Kind == KindDisk && st.D == s.Disk ||

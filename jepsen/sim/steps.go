@@ -36,6 +36,8 @@ func (n *Nemesis) do(st Step) string {
 		n.lose(st.Hosts, st.Peers, float64(st.D)/100)
 	case KindMTU:
 		n.loseLarge(st.Hosts, st.Peers, int(st.D))
+	case KindFirewall:
+		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, st.D != 0) })
 	case KindNarrow:
 		n.narrow(st.Hosts, st.Peers, int(st.D)<<10)
 	case KindFlood:
