@@ -449,7 +449,8 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 		return fmt.Errorf("this machine calls %s from %s, at which this node cannot be called: "+
 			"use another address, or set bind or cluster-announce-ip", addr, host)
 	}
-	if !v.isUsable(host) || v.keepsFamily(former, host) || sameSubnet6(former, host) {
+	if !v.isUsable(host) || v.keepsFamily(former, host) ||
+		sameSubnet6(former, host) || sameSubnet6(former, peer) {
 		host = listenedHost(ctx, v.config.Load(), v.dep.Bus, former)
 	}
 	v.mu.Lock()
@@ -483,8 +484,8 @@ func (v *addresses) keepsFamily(former, host string) bool {
 		})
 }
 
-// sameSubnet6 reports whether two IPv6 addresses are in one subnet. A machine often has several
-// there, and calls from the one that is ready first, which may be a temporary one.
+// sameSubnet6 reports whether two IPv6 addresses are in one subnet. A machine often has several,
+// and calls from the one that is ready first, which may be a temporary or a public one.
 func sameSubnet6(a, b string) bool {
 	const subnetBits = 64
 	x, _ := netip.ParseAddr(a)

@@ -537,24 +537,30 @@ func TestRestartKeepsAUsableAddress(t *testing.T) {
 	}
 }
 
-// A machine calls from another of its IPv6 addresses, as when a temporary one is ready first. Its
-// node moves only if that is in another subnet.
+// A machine calls from another of its IPv6 addresses, as when a temporary or a public one is ready
+// first. Its node moves only if neither that address nor the peer is in the former subnet.
 func TestRestartKeepsTheAddressInASubnet(t *testing.T) {
-	for source, want := range map[string]string{"fd00::abc": "fd00::2", "fd01::2": "fd01::2"} {
+	for _, tc := range []struct{ former, source, want string }{
+		{"fd01::2", "fd01::abc", "fd01::2"},
+		{"fd00::2", "2001:db8::2", "fd00::2"},
+		{"fd01::2", "fd02::2", "fd02::2"},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			network, disk := memnet.New(), persistence.NewMemory()
 			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
-			second := startDualStack(t, network, "2", 0, disk)
+			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
+			on := network.Host("10.0.0.2")
+			peers := withSecondAddress{withLoopback{dualStack{Network: on}, tc.former}, tc.former}
+			second := startOn(t, on, peers, disk, "--port", "7000")
 			mustMeet(t, second, "fd00::1")
 			second.Kill()
-			on := network.Host("10.0.0.2")
-			peers := withSecondAddress{withLoopback{dualStack{Network: on}, "fd00::2"}, source}
+			peers.source = tc.source
 			second = startOn(t, on, peers, disk, "--port", "7000")
 			defer second.Kill()
 			time.Sleep(10 * time.Second)
 			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
-			if known.Host != want {
-				t.Errorf("calling from %s it is known as %s", source, known.Host)
+			if known.Host != tc.want {
+				t.Errorf("calling from %s it is known as %s", tc.source, known.Host)
 			}
 		})
 	}
