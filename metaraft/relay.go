@@ -72,7 +72,9 @@ func (m *Member) cannotCall(ctx context.Context, leader string) bool {
 	return m.ping(ctx, leader) == pingFailed
 }
 
-func (m *Member) relaySearchTime() time.Duration { return min(m.opt.NodeTimeout/2, maxRelaySearch) }
+func (m *Member) relaySearchTime() time.Duration {
+	return min(m.opt.NodeTimeout/2, maxRelaySearch)
+}
 
 // relay has another node send a change to the leader. If that node cannot tell the outcome, it may
 // have lost its connection or be stopping, and the change may arrive until its deadline
