@@ -741,6 +741,27 @@ func TestSaveConfigReplacesADamagedFile(t *testing.T) {
 	})
 }
 
+// So it does on a node that waits to rejoin. The file still fits the volume that was not mounted.
+func TestSaveConfigBeforeARejoin(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		do(t, c, 0, "SET", "a", "1")
+		do(t, c, 0, "CLUSTER", "SAVECONFIG")
+		volume := c.hosts[0].disk
+		c.KillAll()
+		c.Wipe(0, false)
+		back(t, c, 0)
+		if err := c.hosts[0].disk.SaveConfig([]byte("damaged")); err != nil {
+			t.Fatal(err)
+		}
+		do(t, c, 0, "CLUSTER", "SAVECONFIG")
+		c.Kill(0)
+		c.mount(t, 0, volume)
+		back(t, c, 0)
+		back(t, c, 1)
+		awaitOnAnyHost(t, c, "a", "1")
+	})
+}
+
 // A script has damaged the config files of all nodes. Each refuses to start, and leaves a rescue
 // file with which it serves its keys, apart from the others.
 func TestAllConfigFilesAreDamaged(t *testing.T) {

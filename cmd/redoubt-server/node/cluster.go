@@ -275,7 +275,7 @@ func (gs *groups) rewriteConfig() error {
 	if err := gs.saveMapLocked(); err != nil || gs.closing {
 		return err
 	}
-	return gs.identity.amend(func(*record) {})
+	return gs.identity.rewriteConfig()
 }
 
 // saveMapLocked writes the config file with the present map. The caller holds mu.

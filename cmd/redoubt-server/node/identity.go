@@ -96,20 +96,26 @@ func (i *identity) checkDirectory() error {
 	return err
 }
 
-// checkWritable writes the config file and the data directory's identity again, as they are.
-func (i *identity) checkWritable() error {
+// rewriteConfig writes the config file again, as it was last read or written.
+func (i *identity) rewriteConfig() error {
 	if err := i.amend(func(*record) {}); err != nil {
 		return err
 	}
 	i.mu.lock()
 	defer i.mu.unlock()
-	if i.record().provisional { // amend has written nothing
-		b, err := i.storage.LoadConfig()
-		if err != nil {
-			return err
-		}
-		return i.storage.SaveConfig(b)
+	if r := i.record(); r.provisional { // amend has written nothing
+		return i.storage.SaveConfig(r.formerFile)
 	}
+	return nil
+}
+
+// checkWritable writes the config file and the data directory's identity again, as they are.
+func (i *identity) checkWritable() error {
+	if err := i.rewriteConfig(); err != nil {
+		return err
+	}
+	i.mu.lock()
+	defer i.mu.unlock()
 	disk, err := loadDiskIdentity(i.storage)
 	if err != nil || disk == nil {
 		return err
@@ -254,6 +260,7 @@ type record struct {
 
 	// provisional says that no file has Incarnation yet: rejoin.go.
 	provisional bool
+	formerFile  []byte // what the config file holds meanwhile
 }
 
 // openJoin is a join that is under way: the cluster may have taken this node in already.
@@ -422,6 +429,7 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 		if err := saveRescueFile(s, *r); err != nil {
 			return nil, err
 		}
+		r.formerFile = b
 		r = afterDataLoss(r)
 		return r, save(s, r)
 	case r.ResetFrom != "" && r.ResetFrom == slotmap.ServerID(disk.Node, disk.Incarnation):
