@@ -1,34 +1,138 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"sync"
+	"syscall"
+	"time"
 )
+
+const (
+	logLineWait   = 50 * time.Millisecond // far below an election time-out
+	logCloseWait  = 3 * time.Second
+	logQueueLines = 4096
+)
+
+// openLog opens the log file, or standard output where there is none.
+func openLog(name string) (io.Writer, func(), error) {
+	signal.Ignore(syscall.SIGPIPE) // or the process ends if the reader of its output has
+	if name == "" {
+		q := newLogQueue(os.Stdout, func() {})
+		return q, q.close, nil
+	}
+	l, err := openLogFile(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	q := newLogQueue(l, l.close)
+	return q, q.close, nil
+}
+
+// logQueue lets the node go on while its log hangs: on a bad disk, or in a pipe that nobody reads.
+// Otherwise only the goroutines that log would stop. A master would keep sending heartbeats, but
+// commit nothing.
+//
+// A caller normally waits for its line, so that a crash loses none. Once a line is late, nobody
+// waits until the log has caught up. Lines that do not fit into the queue are dropped and counted.
+type logQueue struct {
+	lines chan logLine
+	ended chan struct{} // closed when all lines are written
+
+	mu      sync.Mutex    // guards what follows, and sends to lines
+	last    chan struct{} // written, of the newest line in the queue
+	dropped int           // lines since that one
+	closed  bool
+}
+
+type logLine struct {
+	text          []byte
+	droppedBefore int
+	written       chan struct{} // closed when the write has returned
+}
+
+// newLogQueue starts a goroutine that writes to out, and calls closeOut after the last line.
+func newLogQueue(out io.Writer, closeOut func()) *logQueue {
+	q := &logQueue{lines: make(chan logLine, logQueueLines), ended: make(chan struct{})}
+	go func() {
+		defer close(q.ended)
+		defer closeOut()
+		direct := slog.New(slog.NewTextHandler(out, nil))
+		for line := range q.lines {
+			if line.droppedBefore > 0 {
+				direct.Warn("the output of this log has hung", "dropped", line.droppedBefore)
+			}
+			_, _ = out.Write(line.text) // there is no other place to report an error
+			close(line.written)
+		}
+	}()
+	return q
+}
+
+// Write takes one line. It never fails.
+func (q *logQueue) Write(text []byte) (int, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed || len(q.lines) == cap(q.lines) {
+		q.dropped++
+		return len(text), nil
+	}
+	wait := q.caughtUp()
+	line := logLine{bytes.Clone(text), q.dropped, make(chan struct{})}
+	q.lines <- line
+	q.last, q.dropped = line.written, 0
+	if wait {
+		awaitClosed(line.written, logLineWait)
+	}
+	return len(text), nil
+}
+
+// caughtUp reports whether all lines are written. The caller holds mu.
+func (q *logQueue) caughtUp() bool {
+	select {
+	case <-q.last:
+		return true
+	default:
+		return q.last == nil
+	}
+}
+
+// close waits for the lines in the queue, unless the log hangs.
+func (q *logQueue) close() {
+	q.mu.Lock()
+	q.closed = true
+	close(q.lines)
+	q.mu.Unlock()
+	awaitClosed(q.ended, logCloseWait)
+}
+
+func awaitClosed(c <-chan struct{}, limit time.Duration) {
+	select {
+	case <-c:
+	case <-time.After(limit):
+	}
+}
 
 // logFile is a log file that is reopened when it has been rotated. redis-server opens its log for
 // each line, so logrotate is usually set up to rename the file without a signal. Here the file
 // stays open between lines: a node that has run out of descriptors must be able to log that.
 type logFile struct {
 	name string
-
-	mu sync.Mutex // guards f
-	f  *os.File
+	f    *os.File
 }
 
-// openLog opens the log file, or standard output where there is none.
-func openLog(name string) (io.Writer, func(), error) {
-	if name == "" {
-		return os.Stdout, func() {}, nil
-	}
+func openLogFile(name string) (*logFile, error) {
 	l := &logFile{name: filepath.Clean(name)}
 	var err error
 	if l.f, err = l.open(); err != nil {
-		return nil, nil, fmt.Errorf("opening the log file: %w", err)
+		return nil, fmt.Errorf("opening the log file: %w", err)
 	}
-	return l, l.close, nil
+	return l, nil
 }
 
 func (l *logFile) open() (*os.File, error) {
@@ -37,8 +141,6 @@ func (l *logFile) open() (*os.File, error) {
 
 // Write appends to the old file as long as no new one can be opened.
 func (l *logFile) Write(line []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	if l.rotated() {
 		if f, err := l.open(); err == nil {
 			_ = l.f.Close()
@@ -58,8 +160,4 @@ func (l *logFile) rotated() bool {
 	return err != nil || !os.SameFile(open, named)
 }
 
-func (l *logFile) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	_ = l.f.Close()
-}
+func (l *logFile) close() { _ = l.f.Close() }

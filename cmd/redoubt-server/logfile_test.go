@@ -3,18 +3,23 @@ package main
 import (
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // logrotate renames the file and, as redis-server needs none, sends no signal.
 func TestLogIsRotated(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "log")
-	w, closeLog, err := openLog(name)
+	w, err := openLogFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeLog()
+	defer w.close()
 	for _, line := range []string{"first", "second", "third"} {
 		if _, err := io.WriteString(w, line); err != nil {
 			t.Fatal(err)
@@ -31,4 +36,85 @@ func TestLogIsRotated(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Nobody reads the log. Those who write to it go on.
+func TestLogThatHangs(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "log")
+	if err := syscall.Mkfifo(name, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	reader, err := os.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, closeLog, err := openLog(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeLog()
+	rescue := time.AfterFunc(10*time.Second, func() { _ = reader.Close() })
+	defer reader.Close()
+	for range 2000 {
+		_, _ = w.Write(make([]byte, 1000))
+	}
+	if !rescue.Stop() {
+		t.Error("the writer has waited for the reader")
+	}
+}
+
+// The program that reads standard output has ended. The process outlives its next line.
+func TestLogWithoutAReader(t *testing.T) {
+	const isChild = "REDOUBT_TEST_LOGS"
+	if os.Getenv(isChild) != "" {
+		w, closeLog, _ := openLog("")
+		_, _ = io.WriteString(w, "a line")
+		closeLog()
+		return
+	}
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	_ = r.Close()
+	child := exec.Command(os.Args[0], "-test.run="+t.Name())
+	child.Env, child.Stdout = append(os.Environ(), isChild+"=1"), w
+	if err := child.Run(); err != nil {
+		t.Error(err)
+	}
+}
+
+// heldLog is a log whose writes hang until free is closed.
+type heldLog struct {
+	free chan struct{}
+	text strings.Builder
+}
+
+func (l *heldLog) Write(line []byte) (int, error) {
+	<-l.free
+	return l.text.Write(line)
+}
+
+// Only the first line waits for a log that hangs. Afterwards the log says how many are missing, and
+// lines are written before the caller goes on.
+func TestLogCatchesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out, began := &heldLog{free: make(chan struct{})}, time.Now()
+		q := newLogQueue(out, func() {})
+		defer q.close()
+		for range 1 + logQueueLines + 7 {
+			_, _ = io.WriteString(q, "early\n")
+		}
+		if waited := time.Since(began); waited != logLineWait {
+			t.Errorf("the lines have waited for %v", waited)
+		}
+		close(out.free)
+		synctest.Wait()
+		_, _ = io.WriteString(q, "late\n")
+		rest, kept := strings.CutPrefix(out.text.String(), strings.Repeat("early\n", 1+logQueueLines))
+		if !kept || !strings.HasSuffix(rest, " dropped=7\nlate\n") {
+			t.Errorf("the log ends with %q", rest)
+		}
+	})
 }
