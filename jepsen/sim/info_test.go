@@ -204,3 +204,20 @@ func TestLatencyOfKnownCommands(t *testing.T) {
 		}
 	}, "--enable-debug-command", "yes")
 }
+
+// The link is the only sign of a hanging disk that redis_exporter passes on. On a former master the
+// Raft library stands still, and names that node as the leader.
+func TestFormerMasterShowsThatItsDiskHangs(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		old := c.Master(0)
+		do(t, c, old, "SET", keyOf(1), "Raft waits for the disk when this expires", "PX", "200")
+		defer c.hang(old)()
+		c.Call(old, "SET", keyOf(0), "hangs")
+		await(t, "a replica", func() bool { return c.Info(old, "role", "INFO") == "slave" })
+		link := c.Info(old, "master_link_status", "INFO")
+		pending := c.Info(old, "raft_pending", "INFO", "raft")
+		if link != "down" || !strings.Contains(pending, "disk") {
+			t.Errorf("its link is %s, and raft_pending is %q", link, pending)
+		}
+	})
+}

@@ -261,7 +261,7 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	if wasUp {
 		d.shard.shownUp.Store(g.Proposer()) // a later change of witnesses does not take the link down
 	}
-	s.LinkUp = s.Leader != "" && wasUp && !g.MissesWrites()
+	s.LinkUp = s.Leader != "" && wasUp && !g.MissesWrites() && !r.Stalled()
 	if !s.Leading {
 		s.LastIO, s.NeverUp = r.LeaderSilence(), !wasUp
 		return s
@@ -321,6 +321,9 @@ func (in *inspector) groupPending() string {
 		return in.leaderPending(m, g)
 	}
 	if g.Leader() != group.Leader {
+		if g.Replica().Stalled() { // then it is the member that is out of date
+			return "the group's log waits for this node's disk"
+		}
 		return fmt.Sprintf("the group's leader is %s, the map still shows %q",
 			g.Leader(), group.Leader)
 	}
