@@ -61,6 +61,7 @@ type addresses struct {
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
 	host  string                   // this machine's address in connections to peers, "" unknown
+	lost  string                   // the address that host replaced because the machine lacked it
 
 	contactAddrs []string // see noteContacts
 }
@@ -444,7 +445,7 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 		return fmt.Errorf("finding this node's own address: %w", err)
 	}
 	host = listenedHost(ctx, v.config.Load(), v.dep.Bus, host)
-	former := v.formerHost()
+	former, known := v.formerHost(), v.topology.Map().Node(v.topology.Self())
 	if !v.isUsable(host) && former == "" {
 		return fmt.Errorf("this machine calls %s from %s, at which this node cannot be called: "+
 			"use another address, or set bind or cluster-announce-ip", addr, host)
@@ -459,6 +460,9 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	// clients, and may lead into another network than the one in which the nodes met.
 	if isLoopbackHost(host) || net.ParseIP(peer) == nil {
 		host = cmp.Or(v.host, former, host)
+	}
+	if known != nil && lacks(v.dep.Bus, known.Host) {
+		v.lost = known.Host
 	}
 	v.host = host
 	return nil
@@ -523,17 +527,23 @@ func (v *addresses) checkHost() {
 func (v *addresses) forgetHost() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.host = ""
+	v.host, v.lost = "", ""
 }
 
 // forgetLostHost forgets the address that learnHost found if the machine no longer has it. The map
 // keeps that address until the next connection to a peer yields a new one.
+//
+// It does the same when a lost address is back. The one that was found meanwhile may belong to
+// another interface, from which the peers are reached but which they cannot call.
 func (v *addresses) forgetLostHost() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.host != "" && lacks(v.dep.Bus, v.host) {
 		v.log.Info("this machine has lost the address by which the others know it", "address", v.host)
 		v.host = ""
+	}
+	if v.lost != "" && !lacks(v.dep.Bus, v.lost) {
+		v.host, v.lost = "", ""
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -593,4 +594,44 @@ func startDualStack(
 		append(args, "--port", "7000")...)
 	t.Cleanup(n.Kill)
 	return n
+}
+
+// withDetour is the network of a host with a second interface, behind NAT. It calls from there
+// while the first one is down.
+type withDetour struct {
+	withSecondAddress
+	down *atomic.Bool
+}
+
+func (n withDetour) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if n.down.Load() {
+		return n.withSecondAddress.Dial(ctx, addr)
+	}
+	return n.withLoopback.Dial(ctx, addr)
+}
+
+func (n withDetour) HasAddress(host string) bool {
+	return host == n.source || host == n.host && !n.down.Load()
+}
+
+// A machine lacks its address for a while. Its node does not stay with the one that it took then.
+func TestLostAddressComesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		first := startWithLoopback(t, network, "10.0.0.1", "7000")
+		defer first.Kill()
+		on := network.Host("10.0.0.2")
+		both := withSecondAddress{withLoopback{on, "10.0.0.2"}, "10.9.0.2"}
+		peers := withDetour{both, new(atomic.Bool)}
+		second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000")
+		defer second.Kill()
+		mustMeet(t, second, "10.0.0.1")
+		for _, want := range []string{"10.9.0.2", "10.0.0.2", "10.9.0.2", "10.0.0.2"} {
+			peers.down.Store(want == peers.source)
+			time.Sleep(30 * time.Second) // it checks its address, and tells a new one
+			if got := first.Map().Node(second.Self()).Host; got != want {
+				t.Fatalf("it is known as %s, not %s", got, want)
+			}
+		}
+	})
 }
