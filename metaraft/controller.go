@@ -16,8 +16,8 @@ import (
 // so that its map is current (prepare). Then it works in rounds, after each change of the map and
 // at intervals. Each round gives Plan the map, the Raft configuration and each node's silence, and
 // carries out the actions that Plan returns: mark nodes as failed or up, remove forgotten nodes,
-// place witnesses (plan_witness.go), change the voters (plan_servers.go). Another goroutine raises
-// the cluster's level (level.go).
+// place witnesses (plan_witness.go), change the voters (plan_servers.go). Other goroutines raise
+// the cluster's level (level.go), and check that this leader can be called (call_back.go).
 
 // Limits of the controller. maxLag is how many entries a member may lack and still count as caught
 // up.
@@ -89,6 +89,7 @@ func (c *controller) run(ctx context.Context) {
 		}
 	}
 	c.wg.Go(func() { c.raiseLevels(ctx) })
+	c.wg.Go(func() { c.checkCallBacks(ctx) })
 	for {
 		changed := c.m.Changed()
 		worked := c.round(ctx)

@@ -21,6 +21,7 @@ import (
 
 // Bus is the part of the cluster bus that the member uses. A *bus.Bus is one.
 type Bus interface {
+	Connects(ctx context.Context, serverID string) bool
 	Layer(ch bus.Channel) (*bus.Layer, error)
 	Call(ctx context.Context, serverID, method string, body []byte) ([]byte, error)
 	Handle(method string, h bus.Handler)

@@ -19,6 +19,7 @@ const (
 	methodPing   = "meta.ping"   // no body; the answer is empty, or pingStalled
 
 	methodCanRelay = "meta.can-relay" // with suffix: a server id or nothing; an error means no
+	methodCallBack = "meta.call-back" // with suffix: the leader's server id; see call_back.go
 )
 
 // changeAnswer is the leader's answer to a change that is committed.
@@ -32,6 +33,7 @@ func (m *Member) handle() {
 	m.deps.Bus.Handle(methodChange+m.suffix(), m.serveChange)
 	m.deps.Bus.Handle(methodRelay+m.suffix(), m.serveRelay)
 	m.deps.Bus.Handle(methodCanRelay+m.suffix(), m.serveCanRelay)
+	m.deps.Bus.Handle(methodCallBack+m.suffix(), m.serveCallBack)
 	m.deps.Bus.Handle(methodMap, m.serveMap)
 	m.deps.Bus.Handle(methodReach, m.serveReach)
 	m.deps.Bus.Handle(methodPing, m.servePing)
@@ -42,6 +44,7 @@ func (m *Member) unhandle() {
 	m.deps.Bus.Unhandle(methodChange + m.suffix())
 	m.deps.Bus.Unhandle(methodRelay + m.suffix())
 	m.deps.Bus.Unhandle(methodCanRelay + m.suffix())
+	m.deps.Bus.Unhandle(methodCallBack + m.suffix())
 	m.deps.Bus.Unhandle(methodMap)
 	m.deps.Bus.Unhandle(methodReach)
 	m.deps.Bus.Unhandle(methodPing)

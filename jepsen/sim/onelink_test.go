@@ -284,6 +284,49 @@ func TestFailoverWithAFirewallAtTheMetadataLeader(t *testing.T) {
 	})
 }
 
+// No node has such a connection, so none can relay. The metadata leader has to hand over.
+func TestMetadataLeaderThatNobodyCanCall(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
+		defer c.Net.HealAll()
+		blockCallsTo(c, leader)
+		c.Kill(s.master)
+		if !Until(40*time.Second, func() bool {
+			return c.Node(s.witness).Map().Group(s.id).Leader == c.Node(s.replica).Self()
+		}) {
+			t.Error("clients are still sent to the dead master")
+		}
+	})
+}
+
+// If the others cannot call each other either, none of them could be elected. The leader stays.
+func TestOnlyTheMetadataLeaderCanCall(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		defer c.Net.HealAll()
+		blockCallsTo(c, leader)
+		others := c.allBut(leader)
+		c.Net.CutBoth(c.Name(others[0]), c.Name(others[1]))
+		for range 300 {
+			began := time.Now()
+			do(t, c, leader, "ACL", "SETUSER", "bob", "reset", ">"+began.String())
+			if took := time.Since(began); took > 900*time.Millisecond {
+				t.Fatalf("a change took %v", took)
+			}
+			time.Sleep(200 * time.Millisecond) // in all, for several checks of the leader
+		}
+	})
+}
+
+// blockCallsTo leaves a host only the connections that it makes itself.
+func blockCallsTo(c *Cluster, host int) {
+	for _, h := range c.allBut(host) {
+		c.Net.DropDials(c.Name(h), c.Name(host), true)
+		c.Net.Reset(c.Name(h), c.Name(host))
+	}
+	time.Sleep(2 * time.Second) // it has connected again
+}
+
 // cutFromMetaLeader cuts the link between a host and the metadata leader, and waits until the
 // host's changes are relayed.
 func cutFromMetaLeader(c *Cluster, host int) {

@@ -101,6 +101,17 @@ func (b *Bus) CallMember(ctx context.Context, addr, name string, body []byte) ([
 	return b.callOnce(ctx, addr, flagReturning, name, body)
 }
 
+// Connects reports whether a new connection to a member can be made. A firewall may let only the
+// open ones pass.
+func (b *Bus) Connects(ctx context.Context, serverID string) bool {
+	l, h, err := b.dialMember(ctx, serverID, Channel{Kind: KindRPC})
+	if err != nil || b.handshake(ctx, l, h) != nil {
+		return false
+	}
+	_ = l.Close()
+	return true
+}
+
 // callOnce makes a call on a connection of its own.
 func (b *Bus) callOnce(
 	ctx context.Context, addr string, flags byte, name string, body []byte,
