@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -21,7 +22,7 @@ const (
 
 // openLog opens the log file, or standard output where there is none.
 func openLog(name string) (io.Writer, func(), error) {
-	signal.Ignore(syscall.SIGPIPE) // or the process ends if the reader of its output has
+	signal.Ignore(syscall.SIGPIPE) // otherwise a pipe without a reader ends the process
 	if name == "" {
 		q := newLogQueue(os.Stdout, func() {})
 		return q, q.close, nil
@@ -38,21 +39,21 @@ func openLog(name string) (io.Writer, func(), error) {
 // Otherwise only the goroutines that log would stop. A master would keep sending heartbeats, but
 // commit nothing.
 //
-// A caller normally waits for its line, so that a crash loses none. Once a line is late, nobody
-// waits until the log has caught up. Lines that do not fit into the queue are dropped and counted.
+// A caller normally waits for its line, so that a crash loses none. While the log is behind, no
+// caller waits. Lines that do not fit into the queue are dropped and counted.
 type logQueue struct {
-	lines chan logLine
-	ended chan struct{} // closed when all lines are written
+	lines   chan logLine
+	ended   chan struct{} // closed when all lines are written
+	dropped atomic.Int64  // lines since the newest one in the queue, not yet reported
 
-	mu      sync.Mutex    // guards what follows, and sends to lines
-	last    chan struct{} // written, of the newest line in the queue
-	dropped int           // lines since that one
-	closed  bool
+	mu     sync.Mutex    // guards what follows, and sends to lines
+	last   chan struct{} // closed when the newest line is written
+	closed bool
 }
 
 type logLine struct {
 	text          []byte
-	droppedBefore int
+	droppedBefore int64
 	written       chan struct{} // closed when the write has returned
 }
 
@@ -62,16 +63,23 @@ func newLogQueue(out io.Writer, closeOut func()) *logQueue {
 	go func() {
 		defer close(q.ended)
 		defer closeOut()
-		direct := slog.New(slog.NewTextHandler(out, nil))
 		for line := range q.lines {
-			if line.droppedBefore > 0 {
-				direct.Warn("the output of this log has hung", "dropped", line.droppedBefore)
-			}
+			reportDropped(out, line.droppedBefore)
 			_, _ = out.Write(line.text) // there is no other place to report an error
+			if len(q.lines) == 0 {
+				reportDropped(out, q.dropped.Swap(0))
+			}
 			close(line.written)
 		}
 	}()
 	return q
+}
+
+func reportDropped(out io.Writer, lines int64) {
+	if lines > 0 {
+		log := slog.New(slog.NewTextHandler(out, nil))
+		log.Warn("the output of this log has hung", "dropped", lines)
+	}
 }
 
 // Write takes one line. It never fails.
@@ -79,13 +87,13 @@ func (q *logQueue) Write(text []byte) (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed || len(q.lines) == cap(q.lines) {
-		q.dropped++
+		q.dropped.Add(1)
 		return len(text), nil
 	}
 	wait := q.caughtUp()
-	line := logLine{bytes.Clone(text), q.dropped, make(chan struct{})}
+	line := logLine{bytes.Clone(text), q.dropped.Swap(0), make(chan struct{})}
 	q.lines <- line
-	q.last, q.dropped = line.written, 0
+	q.last = line.written
 	if wait {
 		awaitClosed(line.written, logLineWait)
 	}
@@ -102,7 +110,7 @@ func (q *logQueue) caughtUp() bool {
 	}
 }
 
-// close waits for the lines in the queue, unless the log hangs.
+// close waits for the lines in the queue, for logCloseWait at most.
 func (q *logQueue) close() {
 	q.mu.Lock()
 	q.closed = true

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"io"
 	"os"
 	"os/exec"
@@ -85,6 +86,28 @@ func TestLogWithoutAReader(t *testing.T) {
 	}
 }
 
+// Nobody reads standard error. A process that has failed still exits, so that it can be restarted.
+func TestExitWhileOutputHangs(t *testing.T) {
+	const isChild = "REDOUBT_TEST_FAILS"
+	if os.Getenv(isChild) != "" {
+		os.Args = []string{"redoubt-server", strings.Repeat("x", 2<<20)} // the error fills any pipe
+		main()
+	}
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	defer w.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*logCloseWait)
+	defer cancel()
+	child := exec.CommandContext(ctx, os.Args[0], "-test.run="+t.Name())
+	child.Env, child.Stderr = append(os.Environ(), isChild+"=1"), w
+	if err := child.Run(); child.ProcessState.ExitCode() != 1 {
+		t.Errorf("the process has ended with %v", err)
+	}
+}
+
 // heldLog is a log whose writes hang until free is closed.
 type heldLog struct {
 	free chan struct{}
@@ -111,6 +134,9 @@ func TestLogCatchesUp(t *testing.T) {
 		}
 		close(out.free)
 		synctest.Wait()
+		if !strings.HasSuffix(out.text.String(), " dropped=7\n") {
+			t.Error("the log has caught up, and does not say that lines are missing")
+		}
 		_, _ = io.WriteString(q, "late\n")
 		rest, kept := strings.CutPrefix(out.text.String(), strings.Repeat("early\n", 1+logQueueLines))
 		if !kept || !strings.HasSuffix(rest, " dropped=7\nlate\n") {

@@ -26,7 +26,9 @@ import (
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, err)
+		stderr := newLogQueue(os.Stderr, func() {}) // a supervisor can restart only what has exited
+		fmt.Fprintln(stderr, err)
+		stderr.close()
 		os.Exit(1)
 	}
 }
