@@ -19,12 +19,12 @@ var errLongHandshake = errors.New("the handshake is too long")
 // encryption is the TLS of a connection. It stands above the outbox, so that a client that does not
 // read is treated like any other: what TLS writes is gathered here and sent as replies are.
 type encryption struct {
-	net.Conn // the client
-	owner    *Conn
-	tls      *tls.Conn
-	sealed   *resp.Writer // not yet sent
-	begun    bool         // the handshake has succeeded
-	computes bool         // a processor of Server.handshakes is held
+	net.Conn    // the client
+	owner       *Conn
+	tls         *tls.Conn
+	sealed      *resp.Writer // not yet sent
+	established bool         // the handshake has succeeded
+	computes    bool         // a processor of Server.handshakes is held
 
 	handshakeBytes int // read since the last data: parts of a handshake may come at any time
 }
@@ -38,9 +38,9 @@ func (c *Conn) encrypt(cfg *tls.Config) {
 
 // handshake runs the handshake. Its last messages are sent by the next read or reply.
 func (e *encryption) handshake() error {
-	defer e.endHandshake()
+	defer e.freeHandshakeProcessor()
 	err := e.tls.Handshake()
-	e.begun = err == nil
+	e.established = err == nil
 	return err
 }
 
@@ -64,7 +64,7 @@ func (e *encryption) Write(b []byte) (int, error) {
 // one of Server.rounds, so that a burst of new connections shares CPU time with the existing ones
 // instead of adding to their load.
 func (e *encryption) Read(b []byte) (int, error) {
-	e.endHandshake()
+	e.freeHandshakeProcessor()
 	if e.sealed.Len() > 0 {
 		if err := e.owner.box.send(e.sealed); err != nil {
 			return 0, err
@@ -78,7 +78,7 @@ func (e *encryption) Read(b []byte) (int, error) {
 	e.handshakeBytes += n
 	switch s := e.owner.srv; {
 	case n == 0:
-	case e.begun:
+	case e.established:
 		e.owner.takeProcessor()
 	default:
 		if e.computes = s.handshakes.Take(e.owner.ctx, s.clients.closing.Load); !e.computes {
@@ -92,7 +92,7 @@ func (e *encryption) Read(b []byte) (int, error) {
 // readClient reads from the socket. A handshake does not survive a failed read, so during one it
 // reads again after Conn.wake, unless the client is idle or the server closes.
 func (e *encryption) readClient(b []byte) (int, error) {
-	if e.begun {
+	if e.established {
 		return e.Conn.Read(b)
 	}
 	for c := e.owner; ; c.in.limited = true {
@@ -121,8 +121,8 @@ func (e *encryption) noteRead(n int) {
 	}
 }
 
-// endHandshake gives back the processor of a handshake, or of a part of it.
-func (e *encryption) endHandshake() {
+// freeHandshakeProcessor gives back the processor of Server.handshakes, if one is held.
+func (e *encryption) freeHandshakeProcessor() {
 	if e.computes {
 		e.computes = false
 		e.owner.srv.handshakes.Free()
@@ -136,8 +136,8 @@ func (*encryption) SetWriteDeadline(time.Time) error { return nil }
 // end tells the client that nothing more comes, or what was wrong with its handshake. err is why
 // the connection ends.
 func (e *encryption) end(err error) {
-	e.endHandshake()
-	if s := e.owner.srv; !e.begun && !quiet(err) && s.mayLogStranger() {
+	e.freeHandshakeProcessor()
+	if s := e.owner.srv; !e.established && !quiet(err) && s.mayLogStranger() {
 		s.log.Warn("a client could not begin with TLS", "addr", e.RemoteAddr(), "error", err)
 	}
 	_ = e.tls.CloseWrite() // it fails before the handshake is over

@@ -429,8 +429,7 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*record, error) {
 		if err := saveRescueFile(s, *r); err != nil {
 			return nil, err
 		}
-		r.formerFile = b
-		r = afterDataLoss(r)
+		r = afterDataLoss(r, b)
 		return r, save(s, r)
 	case r.ResetFrom != "" && r.ResetFrom == slotmap.ServerID(disk.Node, disk.Incarnation):
 		log.Info("finishing a reset that was interrupted")
@@ -552,14 +551,15 @@ func dropStore(s persistence.Storage, name string) error {
 }
 
 // afterDataLoss changes a record whose data are lost: in a cluster of several nodes the node
-// rejoins under a new, provisional incarnation, alone it begins anew under its old id.
-func afterDataLoss(r *record) *record {
+// rejoins under a new, provisional incarnation, alone it begins anew under its old id. file is
+// what r was read from.
+func afterDataLoss(r *record, file []byte) *record {
 	m, err := slotmap.Decode(r.Map)
 	if err != nil || len(m.Nodes()) < 2 {
 		r.noteClusterEnded()
 		return r.successor(r.Node)
 	}
-	r.provisional = true
+	r.provisional, r.formerFile = true, file
 	if r.Replaces != "" {
 		r.LostToo = append(r.LostToo, r.Incarnation)
 	} else {
