@@ -39,16 +39,16 @@ func openLog(name string) (io.Writer, func(), error) {
 // Otherwise only the goroutines that log would stop. A master would keep sending heartbeats, but
 // commit nothing.
 //
-// A caller normally waits for its line, so that a crash loses none. While the log is behind, no
-// caller waits. Lines that do not fit into the queue are dropped and counted.
+// A caller normally waits for its line, so that a crash loses none. Once a line is late, nobody
+// waits until that one is written. Lines that do not fit into the queue are dropped and counted.
 type logQueue struct {
 	lines   chan logLine
 	ended   chan struct{} // closed when all lines are written
 	dropped atomic.Int64  // lines since the newest one in the queue, not yet reported
 
-	mu     sync.Mutex    // guards what follows, and sends to lines
-	last   chan struct{} // closed when the newest line is written
-	closed bool
+	mu      sync.Mutex    // guards what follows, and sends to lines
+	awaited chan struct{} // closed when the last line that a caller waited for is written
+	closed  bool
 }
 
 type logLine struct {
@@ -90,23 +90,22 @@ func (q *logQueue) Write(text []byte) (int, error) {
 		q.dropped.Add(1)
 		return len(text), nil
 	}
-	wait := q.caughtUp()
 	line := logLine{bytes.Clone(text), q.dropped.Swap(0), make(chan struct{})}
 	q.lines <- line
-	q.last = line.written
-	if wait {
+	if !q.hangs() {
+		q.awaited = line.written
 		awaitClosed(line.written, logLineWait)
 	}
 	return len(text), nil
 }
 
-// caughtUp reports whether all lines are written. The caller holds mu.
-func (q *logQueue) caughtUp() bool {
+// hangs reports whether a late line has yet to be written. The caller holds mu.
+func (q *logQueue) hangs() bool {
 	select {
-	case <-q.last:
-		return true
+	case <-q.awaited:
+		return false
 	default:
-		return q.last == nil
+		return q.awaited != nil
 	}
 }
 

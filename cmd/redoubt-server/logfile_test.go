@@ -144,3 +144,31 @@ func TestLogCatchesUp(t *testing.T) {
 		}
 	})
 }
+
+// pausedLog counts lines. The first one is late, and the others are quick.
+type pausedLog struct{ lines int }
+
+func (l *pausedLog) Write(line []byte) (int, error) {
+	if l.lines++; l.lines == 1 {
+		time.Sleep(logLineWait + time.Millisecond) // the pause
+	}
+	time.Sleep(10 * time.Microsecond) // a good disk
+	return len(line), nil
+}
+
+// Callers wait again after a short pause of the log. Otherwise a busy one would stay ahead of it.
+func TestLogLosesNothingAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lines = 4 * logQueueLines
+		out := &pausedLog{}
+		q := newLogQueue(out, func() {})
+		for range lines {
+			_, _ = io.WriteString(q, "a line\n")
+			time.Sleep(time.Microsecond) // a line is made faster than it is written
+		}
+		q.close()
+		if out.lines != lines {
+			t.Errorf("the log has %d lines of %d", out.lines, lines)
+		}
+	})
+}
