@@ -8,7 +8,7 @@
 //   - identity: who this node is, in the cluster config file and in the data directory
 //     (identity.go, old_data.go, rescue.go)
 //   - topology: the newest map (topology.go)
-//   - addresses: where this node and the others are found (addresses.go)
+//   - addresses: where this node and the others are found (addresses.go, own_host.go)
 //   - shard: this node's own data group, as the frontend uses it (shard.go)
 //   - groups: which members of Raft groups run here, and in which cluster (groups.go, cluster.go,
 //     restart.go)
