@@ -51,8 +51,12 @@ type addresses struct {
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
-	host  string                   // this machine's address in connections to peers, "" unknown
-	lost  string                   // the address that host replaced because the machine lacked it
+
+	// See own_host.go.
+	host      string    // this machine's address in connections to peers, "" unknown
+	lost      []string  // the addresses of this node that the machine has lost, oldest first
+	postponed string    // a new address that the node has not taken yet
+	dialedAt  time.Time // when a connection last showed from where the machine calls
 
 	contactAddrs []string // see noteContacts
 }

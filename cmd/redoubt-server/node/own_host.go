@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -22,6 +24,18 @@ import (
 // call. So a node with peers on other machines dials one of them to learn a better address
 // (leaveLoopback). A node whose configuration allows only a loopback address does not join such
 // peers (checkReachable).
+//
+// A machine lists an address before it calls from it: the route may come later, and IPv6 first
+// looks for duplicates. Meanwhile it calls from another one, at which the peers may not reach it.
+// So in two cases the node dials again later (recheckHost):
+//
+//   - A lost address is back. The node returns to it once the machine calls from it.
+//   - The machine calls from a new IPv6 address, though the former one is in the subnet of that
+//     address or of the peer. The node postpones the move. It must not refuse it: a network is
+//     renumbered that way, and all nodes would later lose their addresses at once.
+
+// recheckInterval is longer than IPv6 takes to make an address ready.
+const recheckInterval = 5 * time.Second
 
 // ownHost returns the address that bind determines, or else the local address of connections to
 // peers; "" if there has been no connection yet.
@@ -52,37 +66,48 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	if v.ownHost() != "" && (!v.learnedLoopback() || isLoopbackHost(peer)) {
 		return nil
 	}
-	c, err := v.dep.Bus.Dial(ctx, addr)
+	source, err := v.sourceHost(ctx, addr)
 	if err != nil {
 		return fmt.Errorf("finding this node's own address: %w", err)
 	}
-	host, _, err := net.SplitHostPort(c.LocalAddr().String())
-	_ = c.Close()
-	if err != nil {
-		return fmt.Errorf("finding this node's own address: %w", err)
-	}
-	host = listenedHost(ctx, v.config.Load(), v.dep.Bus, host)
-	former, known := v.formerHost(), v.topology.Map().Node(v.topology.Self())
-	if !v.isUsable(host) && former == "" {
+	host, former := source, v.formerHost()
+	if !v.isUsable(source) && former == "" {
 		return fmt.Errorf("this machine calls %s from %s, at which this node cannot be called: "+
-			"use another address, or set bind or cluster-announce-ip", addr, host)
+			"use another address, or set bind or cluster-announce-ip", addr, source)
 	}
-	if !v.isUsable(host) || v.keepsFamily(former, host) ||
-		sameSubnet6(former, host) || sameSubnet6(former, peer) {
+	refused := !v.isUsable(source) || v.keepsFamily(former, source)
+	if refused || sameSubnet6(former, source) || sameSubnet6(former, peer) {
 		host = listenedHost(ctx, v.config.Load(), v.dep.Bus, former)
 	}
+	known := v.topology.Map().Node(v.topology.Self())
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	// Prefer a known address to one learned over loopback or by a hostname: hostnames are meant for
 	// clients, and may lead into another network than the one in which the nodes met.
 	if isLoopbackHost(host) || net.ParseIP(peer) == nil {
 		host = cmp.Or(v.host, former, host)
+	} else if host != source && !refused {
+		v.postponed = source
 	}
 	if known != nil && lacks(v.dep.Bus, known.Host) {
-		v.lost = known.Host
+		v.noteLost(known.Host)
 	}
-	v.host = host
+	v.host, v.dialedAt = host, time.Now()
 	return nil
+}
+
+// sourceHost returns the address from which this machine calls addr, or one that bind covers.
+func (v *addresses) sourceHost(ctx context.Context, addr string) (string, error) {
+	c, err := v.dep.Bus.Dial(ctx, addr)
+	if err != nil {
+		return "", err
+	}
+	host, _, err := net.SplitHostPort(c.LocalAddr().String())
+	_ = c.Close()
+	if err != nil {
+		return "", err
+	}
+	return listenedHost(ctx, v.config.Load(), v.dep.Bus, host), nil
 }
 
 // isUsable reports whether this node may be known by an address of its machine. An IPv6 link-local
@@ -132,11 +157,12 @@ func (v *addresses) formerHost() string {
 	return known.Host
 }
 
-// checkHost replaces a learned loopback address, and forgets one that the machine has lost.
+// checkHost keeps a learned address up to date while the node runs.
 func (v *addresses) checkHost() {
 	if _, ok := v.dep.Bus.(addressChecker); ok {
 		v.leaveLoopback()
 		v.forgetLostHost()
+		v.recheckHost()
 	}
 }
 
@@ -144,24 +170,66 @@ func (v *addresses) checkHost() {
 func (v *addresses) forgetHost() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.host, v.lost = "", ""
+	v.host, v.lost, v.postponed = "", nil, ""
 }
 
 // forgetLostHost forgets the address that learnHost found if the machine no longer has it. The map
 // keeps that address until the next connection to a peer yields a new one.
-//
-// It does the same when a lost address is back. The one that was found meanwhile may belong to
-// another interface, from which the peers are reached but which they cannot call.
 func (v *addresses) forgetLostHost() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.host != "" && lacks(v.dep.Bus, v.host) {
 		v.log.Info("this machine has lost the address by which the others know it", "address", v.host)
+		v.noteLost(v.host)
 		v.host = ""
 	}
-	if v.lost != "" && !lacks(v.dep.Bus, v.lost) {
-		v.host, v.lost = "", ""
+}
+
+// noteLost keeps an address for recheckHost. The caller holds mu.
+func (v *addresses) noteLost(host string) {
+	if host != "" && !slices.Contains(v.lost, host) {
+		v.lost = appendBounded(v.lost, host)
 	}
+}
+
+// recheckHost dials a peer, and takes a lost or the postponed address if the machine calls from
+// it. The first answer decides about a postponed address.
+func (v *addresses) recheckHost() {
+	if !v.recheckDue() {
+		return
+	}
+	var addrs []string
+	for _, n := range v.topology.Map().Nodes() {
+		if addr := v.busAddr(n); n.ID != v.topology.Self() && v.isElsewhere(addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	if len(addrs) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(v.ctx, v.contactTimeout())
+	defer cancel()
+	source, err := v.sourceHost(ctx, addrs[rand.IntN(len(addrs))])
+	if err != nil || !v.isUsable(source) {
+		return // tried again with the next checkHost
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if slices.Contains(v.lost, source) || source == v.postponed {
+		v.host = source
+	}
+	v.postponed, v.dialedAt = "", time.Now()
+}
+
+// recheckDue reports whether recheckHost has an address to try now.
+func (v *addresses) recheckDue() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if i := slices.Index(v.lost, v.host); i >= 0 && v.postponed == "" {
+		v.lost = v.lost[:i] // the later ones only replaced this one
+	}
+	back := slices.ContainsFunc(v.lost, func(host string) bool { return !lacks(v.dep.Bus, host) })
+	return (back || v.postponed != "") && v.host != "" && time.Since(v.dialedAt) >= recheckInterval
 }
 
 // leaveLoopback replaces a loopback address that was learned from a peer on this machine, if there

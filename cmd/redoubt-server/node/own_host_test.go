@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -551,13 +552,19 @@ func TestRestartKeepsTheAddressInASubnet(t *testing.T) {
 			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
 			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
 			on := network.Host("10.0.0.2")
-			peers := withSecondAddress{withLoopback{dualStack{Network: on}, tc.former}, tc.former}
+			peers := withRoutes{dualStack{Network: on}, new(atomic.Pointer[[]string])}
+			peers.set(tc.former)
 			second := startOn(t, on, peers, disk, "--port", "7000")
 			mustMeet(t, second, "fd00::1")
 			second.Kill()
-			peers.source = tc.source
+			peers.set(tc.source + " " + tc.former)
 			second = startOn(t, on, peers, disk, "--port", "7000")
 			defer second.Kill()
+			time.Sleep(3 * time.Second) // until the former address is ready
+			if own := second.membership.addresses.ownHost(); own != tc.want {
+				t.Errorf("calling from %s it takes %s at first", tc.source, own)
+			}
+			peers.set(tc.want + " " + tc.source + " " + tc.former)
 			time.Sleep(10 * time.Second)
 			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
 			if known.Host != tc.want {
@@ -634,4 +641,72 @@ func TestLostAddressComesBack(t *testing.T) {
 			}
 		}
 	})
+}
+
+// withRoutes is the network of a host whose addresses change. It calls from the first one.
+type withRoutes struct {
+	bus.Network
+	addrs *atomic.Pointer[[]string]
+}
+
+func (n withRoutes) set(addrs string) {
+	list := strings.Fields(addrs)
+	n.addrs.Store(&list)
+}
+
+func (n withRoutes) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	addrs := *n.addrs.Load()
+	if len(addrs) == 0 {
+		return nil, syscall.ENETUNREACH
+	}
+	c, err := n.Network.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return connFrom{c, addrs[0]}, nil
+}
+
+func (n withRoutes) HasAddress(host string) bool { return slices.Contains(*n.addrs.Load(), host) }
+
+// A machine begins with fd00::2. Each step gives it other addresses, or restarts its node, or lets
+// time pass. In the end the node is known by the address from which the machine calls.
+func TestAddressSettles(t *testing.T) {
+	for name, steps := range map[string][]string{
+		"back before its route":  {"fd09::2", "30s", "fd09::2 fd00::2", "1m", "fd00::2 fd09::2"},
+		"back without a route":   {"fd09::2", "30s", "fd09::2 fd00::2"},
+		"back in one subnet":     {"fd00::a", "30s", "fd00::2 fd00::a"},
+		"back at a restart":      {"fd00::a", "30s", "fd00::2 fd00::a", "restart"},
+		"back after the second":  {"fd09::2", "30s", "", "5s", "fd09::2", "30s", "fd00::2 fd09::2"},
+		"back after a third":     {"fd09::2", "30s", "fd08::2", "30s", "fd00::2 fd08::2"},
+		"late at a restart":      {"fd09::2", "restart", "30s", "fd00::2 fd09::2"},
+		"ready second":           {"", "5s", "fd09::2 fd00::2", "30s", "fd00::2 fd09::2"},
+		"renumbered in a subnet": {"fd00::a fd00::2", "restart"},
+		"renumbered":             {"fd09::2 fd00::2", "restart"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network, disk := memnet.New(), persistence.NewMemory()
+			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
+			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
+			on := network.Host("10.0.0.2")
+			peers := withRoutes{dualStack{Network: on}, new(atomic.Pointer[[]string])}
+			peers.set("fd00::2")
+			n := startOn(t, on, peers, disk, "--port", "7000")
+			defer func() { n.Kill() }()
+			mustMeet(t, n, "fd00::1")
+			for _, step := range append(steps, "30s") {
+				if pause, err := time.ParseDuration(step); err == nil {
+					time.Sleep(pause) // the node checks its address, and tells a new one
+				} else if step == "restart" {
+					n.Kill()
+					n = startOn(t, on, peers, disk, "--port", "7000")
+				} else {
+					peers.set(step)
+				}
+			}
+			got, want := first.Map().Node(n.Self()).Host, (*peers.addrs.Load())[0]
+			if got != want {
+				t.Errorf("%s: it is known as %s, not %s", name, got, want)
+			}
+		})
+	}
 }
