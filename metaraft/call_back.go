@@ -19,7 +19,7 @@ import (
 
 const (
 	callBackInterval = 9 * time.Second
-	// callBackTimeout bounds one attempt to reach a node. It is long: distance must not count.
+	// callBackTimeout bounds one attempt to reach a node. It is long enough for a distant one.
 	callBackTimeout = 5 * time.Second
 )
 
@@ -62,10 +62,8 @@ func (m *Member) askCallBack(ctx context.Context, serverID string) string {
 }
 
 func (m *Member) serveCallBack(ctx context.Context, _ bus.Identity, leader []byte) ([]byte, error) {
-	pinging, cancel := context.WithTimeout(ctx, callBackTimeout)
-	defer cancel()
 	switch {
-	case m.ping(pinging, string(leader)) != pingFailed:
+	case m.pingWithin(ctx, string(leader), callBackTimeout) != pingFailed:
 		return []byte(calledBack), nil
 	case m.connectsToMajority(ctx) && !m.replica.RecentlyStalled():
 		return []byte(couldLead), nil

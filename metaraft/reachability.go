@@ -168,9 +168,13 @@ func (m *Member) reachedByAny(ctx context.Context, serverID string, others []str
 
 // serveReach tries to reach a server for the leader.
 func (m *Member) serveReach(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout/2)
+	return []byte(m.pingWithin(ctx, string(body), m.opt.NodeTimeout/2)), nil
+}
+
+func (m *Member) pingWithin(ctx context.Context, serverID string, limit time.Duration) pingResult {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return []byte(m.ping(ctx, string(body))), nil
+	return m.ping(ctx, serverID)
 }
 
 func (m *Member) ping(ctx context.Context, serverID string) pingResult {
@@ -197,10 +201,7 @@ func (m *Member) ReachableWitness(
 	ctx context.Context, now *slotmap.Map, g *slotmap.Group, master slotmap.NodeID,
 ) slotmap.NodeID {
 	for _, n := range otherWitnesses(now, g, master) {
-		ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout)
-		result := m.ping(ctx, n.ServerID())
-		cancel()
-		if result == pingOK {
+		if m.pingWithin(ctx, n.ServerID(), m.opt.NodeTimeout) == pingOK {
 			return n.ID
 		}
 	}

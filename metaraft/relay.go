@@ -67,9 +67,7 @@ func (m *Member) cannotCall(ctx context.Context, leader string) bool {
 		time.Since(u.since)-m.replica.LeaderSilence() < m.opt.NodeTimeout {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.relaySearchTime())
-	defer cancel()
-	return m.ping(ctx, leader) == pingFailed
+	return m.pingWithin(ctx, leader, m.relaySearchTime()) == pingFailed
 }
 
 func (m *Member) relaySearchTime() time.Duration {
