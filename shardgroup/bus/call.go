@@ -104,11 +104,11 @@ func (b *Bus) CallMember(ctx context.Context, addr, name string, body []byte) ([
 // Connects reports whether a new connection to a member can be made. A firewall may let only the
 // open ones pass.
 func (b *Bus) Connects(ctx context.Context, serverID string) bool {
-	l, h, err := b.dialMember(ctx, serverID, Channel{Kind: KindRPC})
-	if err != nil || b.handshake(ctx, l, h) != nil {
+	conn, err := b.dialChannel(ctx, Channel{Kind: KindRPC}, serverID)
+	if err != nil {
 		return false
 	}
-	_ = l.Close()
+	_ = conn.Close()
 	return true
 }
 

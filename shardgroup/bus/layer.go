@@ -103,6 +103,11 @@ func (l *Layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
 func (b *Bus) Dial(ch Channel, serverID string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
+	return b.dialChannel(ctx, ch, serverID)
+}
+
+// dialChannel dials a member, and makes the handshake.
+func (b *Bus) dialChannel(ctx context.Context, ch Channel, serverID string) (net.Conn, error) {
 	l, h, err := b.dialMember(ctx, serverID, ch)
 	if err == nil {
 		err = b.handshake(ctx, l, h)
