@@ -530,7 +530,7 @@ func TestRestartKeepsAUsableAddress(t *testing.T) {
 			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
 			second.Kill()
 			second = startDualStack(t, network, "2", tc.late, disk, "--bind", tc.bind)
-			time.Sleep(10 * time.Second)
+			time.Sleep(10 * time.Second) // it would have told another address by now
 			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
 			if known.Host != tc.prefix+"2" || known.Failed {
 				t.Errorf("%s: it is known as %+v", tc.name, known)
@@ -565,7 +565,7 @@ func TestRestartKeepsTheAddressInASubnet(t *testing.T) {
 				t.Errorf("calling from %s it takes %s at first", tc.source, own)
 			}
 			peers.set(tc.want + " " + tc.source + " " + tc.former)
-			time.Sleep(10 * time.Second)
+			time.Sleep(10 * time.Second) // it would have told another address by now
 			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
 			if known.Host != tc.want {
 				t.Errorf("calling from %s it is known as %s", tc.source, known.Host)
@@ -603,24 +603,6 @@ func startDualStack(
 	return n
 }
 
-// withDetour is the network of a host with a second interface, behind NAT. It calls from there
-// while the first one is down.
-type withDetour struct {
-	withSecondAddress
-	down *atomic.Bool
-}
-
-func (n withDetour) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	if n.down.Load() {
-		return n.withSecondAddress.Dial(ctx, addr)
-	}
-	return n.withLoopback.Dial(ctx, addr)
-}
-
-func (n withDetour) HasAddress(host string) bool {
-	return host == n.source || host == n.host && !n.down.Load()
-}
-
 // A machine lacks its address for a while. Its node does not stay with the one that it took then.
 func TestLostAddressComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -628,14 +610,14 @@ func TestLostAddressComesBack(t *testing.T) {
 		first := startWithLoopback(t, network, "10.0.0.1", "7000")
 		defer first.Kill()
 		on := network.Host("10.0.0.2")
-		both := withSecondAddress{withLoopback{on, "10.0.0.2"}, "10.9.0.2"}
-		peers := withDetour{both, new(atomic.Bool)}
+		peers := withRoutes{withLoopback{on, "10.0.0.2"}, new(atomic.Pointer[[]string])}
+		peers.set("10.0.0.2 10.9.0.2")
 		second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000")
 		defer second.Kill()
 		mustMeet(t, second, "10.0.0.1")
 		for _, want := range []string{"10.9.0.2", "10.0.0.2", "10.9.0.2", "10.0.0.2"} {
-			peers.down.Store(want == peers.source)
-			time.Sleep(30 * time.Second) // it checks its address, and tells a new one
+			peers.set(want + " 10.9.0.2") // the second interface is always up
+			time.Sleep(30 * time.Second)  // it checks its address, and tells a new one
 			if got := first.Map().Node(second.Self()).Host; got != want {
 				t.Fatalf("it is known as %s, not %s", got, want)
 			}
