@@ -2,35 +2,43 @@ package bus
 
 import (
 	"context"
-	"errors"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 )
 
 const (
-	lookupLimit = time.Minute      // for a lookup that no dial waits for
-	answerLife  = 10 * time.Second // how long its answer is used: enough for callers to try again
+	slowDial    = 100 * time.Millisecond // after this a dial tries all addresses of its name
+	lookupLimit = time.Minute            // for a lookup in the background
+	answerLife  = 10 * time.Second       // long enough for callers to try again
 )
 
-// SlowNames lets a dial reach a host whose lookup takes longer than the dial may. With a dead first
-// name server each lookup takes five seconds, and most calls give up after one. So after a time-out
-// the name is looked up in the background, and the next dials use that answer. No other is kept.
+// SlowNames lets a dial reach a host by name in time. Most calls give up after one second. But with
+// a dead first name server each lookup takes five, and Go waits two for a silent address before it
+// tries the next. So if a dial is slow, the name is also looked up in the background, and all of
+// its addresses are tried at once. The next slow dials use that answer too. No other is kept.
 type SlowNames struct {
 	lookup  func(ctx context.Context, host string) ([]net.IPAddr, error)
 	ctx     context.Context
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	mu      sync.Mutex              // guards answers, and orders new lookups before Close
-	answers map[string][]net.IPAddr // addresses by name; nil while the lookup runs
+	mu      sync.Mutex // guards answers, and orders new lookups before Close
+	answers map[string]*nameAnswer
+}
+
+// nameAnswer is the result of a lookup in the background.
+type nameAnswer struct {
+	ready chan struct{} // closed once addrs is set
+	addrs []net.IPAddr
 }
 
 // NewSlowNames returns a SlowNames that asks the system's resolver. It has to be closed.
 func NewSlowNames() *SlowNames {
 	s := &SlowNames{
 		lookup:  net.DefaultResolver.LookupIPAddr,
-		answers: make(map[string][]net.IPAddr),
+		answers: make(map[string]*nameAnswer),
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s
@@ -44,44 +52,84 @@ func (s *SlowNames) Close() {
 	s.running.Wait()
 }
 
-// dial connects to addr, or to the addresses that are kept for its host.
+// dial returns the first connection to addr, or to one of the addresses of its host. It fails as
+// soon as addr itself does.
 func (s *SlowNames) dial(
 	ctx context.Context, addr string, connect func(context.Context, string) (net.Conn, error),
 ) (net.Conn, error) {
 	host, port, _ := net.SplitHostPort(addr) // connect reports a malformed one
-	s.mu.Lock()
-	kept := s.answers[host]
-	s.mu.Unlock()
-	for _, ip := range kept {
-		c, err := connect(ctx, net.JoinHostPort(ip.String(), port))
-		if err == nil || ctx.Err() != nil {
-			return c, err
+	if _, err := netip.ParseAddr(host); err == nil {
+		return connect(ctx, addr)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	first := make(chan net.Conn, 1)
+	try := func(addr string) error {
+		c, err := connect(ctx, addr)
+		if err != nil {
+			return err
 		}
+		select {
+		case first <- c:
+			cancel()
+		default:
+			_ = c.Close()
+		}
+		return nil
 	}
-	c, err := connect(ctx, addr)
-	if dns := (*net.DNSError)(nil); errors.As(err, &dns) && dns.IsTimeout {
-		s.startLookup(host)
+	var others sync.WaitGroup
+	others.Go(func() {
+		for _, ip := range s.awaitAddrs(ctx, host) {
+			others.Go(func() { _ = try(net.JoinHostPort(ip.String(), port)) })
+		}
+	})
+	err := try(addr)
+	cancel()
+	others.Wait()
+	if len(first) == 0 {
+		return nil, err
 	}
-	return c, err
+	return <-first, nil
 }
 
-func (s *SlowNames) startLookup(host string) {
+// awaitAddrs returns the addresses of host, or nil if ctx ends first. It waits for slowDial even if
+// an answer is kept: that may be out of date.
+func (s *SlowNames) awaitAddrs(ctx context.Context, host string) []net.IPAddr {
+	select {
+	case <-time.After(slowDial):
+	case <-ctx.Done():
+		return nil
+	}
+	a := s.startLookup(host)
+	select {
+	case <-a.ready:
+		return a.addrs
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// startLookup looks host up, unless that has begun already. After Close no answer gets ready.
+func (s *SlowNames) startLookup(host string) *nameAnswer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, started := s.answers[host]; !started && s.ctx.Err() == nil {
-		s.answers[host] = nil
-		s.running.Go(func() { s.keepAnswer(host) })
+	if a := s.answers[host]; a != nil {
+		return a
 	}
+	a := &nameAnswer{ready: make(chan struct{})}
+	if s.ctx.Err() == nil {
+		s.answers[host] = a
+		s.running.Go(func() { s.keepAnswer(host, a) })
+	}
+	return a
 }
 
 // keepAnswer looks host up, and keeps the answer for answerLife.
-func (s *SlowNames) keepAnswer(host string) {
+func (s *SlowNames) keepAnswer(host string, a *nameAnswer) {
 	ctx, cancel := context.WithTimeout(s.ctx, lookupLimit)
 	defer cancel()
-	if found, err := s.lookup(ctx, host); err == nil {
-		s.mu.Lock()
-		s.answers[host] = found
-		s.mu.Unlock()
+	a.addrs, _ = s.lookup(ctx, host) // dials report the error of their own lookup
+	close(a.ready)
+	if len(a.addrs) > 0 {
 		select {
 		case <-time.After(answerLife):
 		case <-s.ctx.Done():

@@ -41,3 +41,42 @@ func TestSlowNameIsReached(t *testing.T) {
 		}
 	})
 }
+
+// countedConn is a connection that counts as open until it is closed.
+type countedConn struct {
+	net.Conn
+	open *atomic.Int32
+}
+
+func (c countedConn) Close() error {
+	c.open.Add(-1)
+	return nil
+}
+
+// A name has three addresses. The first is silent, and Go's dialer would wait two seconds for it.
+func TestSilentFirstAddressIsSkipped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewSlowNames()
+		defer s.Close()
+		s.lookup = func(context.Context, string) ([]net.IPAddr, error) {
+			return []net.IPAddr{
+				{IP: net.IPv4(192, 0, 2, 1)}, {IP: net.IPv4(192, 0, 2, 2)}, {IP: net.IPv4(192, 0, 2, 3)},
+			}, nil
+		}
+		const named = "peer.example:17000"
+		var open atomic.Int32
+		connect := func(ctx context.Context, addr string) (net.Conn, error) {
+			if addr == named || addr == "192.0.2.1:17000" {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			open.Add(1)
+			return countedConn{open: &open}, nil
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := s.dial(ctx, named, connect); err != nil || ctx.Err() != nil || open.Load() != 1 {
+			t.Errorf("error %v, context %v, %d connections are open", err, ctx.Err(), open.Load())
+		}
+	})
+}

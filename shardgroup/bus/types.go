@@ -22,7 +22,7 @@ type TCPNetwork struct {
 	// Source returns the address of this machine to dial from. The system chooses one if Source is
 	// nil, or if what it returns is "" or cannot be used.
 	Source func() string
-	// Names, if not nil, finishes the lookups that take longer than a dial.
+	// Names, if not nil, helps dials by name that would take too long.
 	Names *SlowNames
 }
 
