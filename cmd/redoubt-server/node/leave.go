@@ -75,7 +75,8 @@ var (
 
 // errForgetWaits is errTimedOut for FORGET.
 var errForgetWaits = replyError("ERR the node is not forgotten yet, and the work goes on: one of " +
-	"its groups copies data, or has no leader. CLUSTER GROUPS on their other members shows which")
+	"its groups copies data or has no leader, which CLUSTER GROUPS on their other members shows, " +
+	"or another member's disk is slow")
 
 // errNotOpen refuses RESET while a store cannot be opened: it may have the only copy of keys.
 var errNotOpen = replyError("ERR the disk is full, and what this node has on it cannot be " +
