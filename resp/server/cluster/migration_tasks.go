@@ -74,6 +74,9 @@ func (v *view) planImport(ranges []slotmap.Range) (g slotmap.Migration, text str
 	if me == nil || !v.isMaster(me) {
 		return g, errTaskReplica
 	}
+	if me.Failed {
+		return g, fmt.Sprintf(errMasterFailedF, me.ID)
+	}
 	if text = checkSlots(ranges, func(uint16) string { return "" }); text != "" {
 		return g, text // Redis looks for slots that are named twice first
 	}

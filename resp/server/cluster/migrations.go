@@ -157,6 +157,8 @@ func (v *view) migrationTarget(me *slotmap.Node, id []byte) (to slotmap.GroupID,
 		return "", errMigrateSelf
 	case !v.isMaster(n):
 		return "", errTargetNotMaster
+	case n.Failed:
+		return "", fmt.Sprintf(errMasterFailedF, n.ID)
 	}
 	return n.Group, ""
 }

@@ -182,3 +182,19 @@ func shown(
 	}
 	return strings.ReplaceAll(string(w.Bytes()), "\r\n", "|")
 }
+
+// A master behind a closed bus port is marked as failed, but could still fetch the keys.
+func TestFailedMasterGetsNoSlots(t *testing.T) {
+	t.Parallel()
+	for target, line := range map[slotmap.NodeID]string{
+		nodeOther: "CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE " + string(nodeOther),
+		nodeSelf:  "CLUSTER MIGRATION IMPORT 9000 9009",
+	} {
+		d := newDesk(t)
+		d.populate()
+		d.topology.change(t, slotmap.SetHealth(target, true))
+		d.want(line, "-ERR Master "+string(target)+
+			" has failed: slots cannot be moved from it or to it|")
+		d.wantCalls()
+	}
+}
