@@ -54,6 +54,8 @@ const (
 	// maxPeersTold bounds the addresses in a nodeInfo, and maxNamesTold those by name.
 	maxPeersTold = 16
 	maxNamesTold = 4
+	// maxNodeInfoBytes bounds a nodeInfo before it is decoded: a stranger may have sent it.
+	maxNodeInfoBytes = 128 << 10
 	// joinCallTimeout bounds one attempt.
 	joinCallTimeout = 5 * time.Second
 )
@@ -746,6 +748,9 @@ type addrCall func(ctx context.Context, addr, method string, body []byte) ([]byt
 // callForInfo calls a method that answers with a nodeInfo. After an error that is empty.
 func callForInfo(ctx context.Context, call addrCall, addr, method string) (nodeInfo, error) {
 	body, err := call(ctx, addr, method, nil)
+	if len(body) > maxNodeInfoBytes {
+		err = bus.ErrTooLarge
+	}
 	if err != nil {
 		return nodeInfo{}, fmt.Errorf("asking %s who it is: %w", addr, err)
 	}

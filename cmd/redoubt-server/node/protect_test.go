@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -123,5 +124,21 @@ func TestPortionWithoutToken(t *testing.T) {
 	ms := &membership{}
 	if _, err := ms.servePortion(t.Context(), bus.Identity{}, []byte("{}")); err == nil {
 		t.Error("it was taken")
+	}
+}
+
+// Without a password for nodes, anybody at a failed master's address answers askWho. Decoded, a
+// long answer would take thirty times its size.
+func TestLongNodeInfoIsRefused(t *testing.T) {
+	for peers, taken := range map[string]bool{
+		strings.Repeat(`"`+strings.Repeat("a", 1024)+`:17000",`, maxPeersTold): true,
+		strings.Repeat(`"",`, 1<<17): false,
+	} {
+		call := func(context.Context, string, string, []byte) ([]byte, error) {
+			return []byte(`{"peers":[` + peers + `""]}`), nil
+		}
+		if _, err := callForInfo(t.Context(), call, "a:17000", methodWho); (err == nil) != taken {
+			t.Errorf("an answer of %d bytes: %v", len(peers), err)
+		}
 	}
 }
