@@ -29,6 +29,7 @@ type Bus struct {
 	handshakes    *connLimit     // incoming connections in their handshake
 	strangerConns *connLimit     // connections of strangers
 	openRuns      chan struct{}  // a token for each handler that runs for a stranger
+	pace          framePace
 	notices       *notices
 	absences      *notices // logs dials for an absent member; they recur every heartbeat
 	callers       *callers
@@ -86,6 +87,7 @@ func newBus(d Deps, listener net.Listener) *Bus {
 		handshakes:    newConnLimit(handshakes),
 		strangerConns: newConnLimit(strangers),
 		openRuns:      make(chan struct{}, maxOpenCalls),
+		pace:          framePace{lock: make(chan struct{}, 1)},
 		notices:       &notices{log: d.Logger, period: time.Second},
 		absences:      &notices{log: d.Logger, period: 10 * time.Minute},
 		links:         make(map[*link]struct{}),

@@ -78,9 +78,46 @@ func (c *callee) next(in io.Reader) (frame, error) {
 		return readFrame(in, MaxBody)
 	}
 	_ = c.conn.SetReadDeadline(time.Now().Add(openIdleLimit))
-	f, err := readFrame(in, maxOpenBody)
+	f, size, err := readHead(in, maxOpenBody)
+	if err == nil && c.conn.proved == "" {
+		err = c.paceFrame()
+	}
+	if err == nil {
+		f.payload, err = readPayload(in, size)
+	}
 	c.bus.strangerConns.used(c.place)
 	return f, err
+}
+
+// All strangers without a password together have openFrames served in openFramesPeriod.
+const (
+	openFrames       = 20
+	openFramesPeriod = 20 * time.Millisecond
+)
+
+// framePace counts the frames of such strangers.
+type framePace struct {
+	lock   chan struct{} // guards the rest; holds a token while it is taken
+	since  time.Time
+	frames int
+}
+
+// paceFrame waits until a frame may be served. Where only users have passwords anybody can send
+// frames, and a hundred busy connections would keep Raft's goroutines from running in time.
+func (c *callee) paceFrame() error {
+	p := &c.bus.pace
+	select {
+	case p.lock <- struct{}{}:
+		defer func() { <-p.lock }()
+	case <-c.place.closed: // connLimit.add may be waiting for this goroutine
+		return errCrowded
+	}
+	if p.frames == openFrames {
+		c.bus.pause(openFramesPeriod - time.Since(p.since))
+		p.frames, p.since = 0, time.Now()
+	}
+	p.frames++
+	return c.bus.ctx.Err()
 }
 
 // request starts the handler of a request, or refuses it. It returns an error

@@ -21,8 +21,9 @@ type connLimit struct {
 
 // limitedConn is a connection that a connLimit counts.
 type limitedConn struct {
-	conn net.Conn
-	at   *list.Element // its element of connLimit.order; nil once the connLimit has closed it
+	conn   net.Conn
+	at     *list.Element // its element of connLimit.order; nil once the connLimit has closed it
+	closed chan struct{} // closed at that moment
 }
 
 // closingFactor times max bounds all counted connections, including closed ones whose goroutines
@@ -46,9 +47,10 @@ func (l *connLimit) add(conn net.Conn) *limitedConn {
 	if l.order.Len() >= l.max {
 		quietest := l.order.Remove(l.order.Front()).(*limitedConn)
 		quietest.at = nil
+		close(quietest.closed)
 		_ = quietest.conn.Close()
 	}
-	c := &limitedConn{conn: conn}
+	c := &limitedConn{conn: conn, closed: make(chan struct{})}
 	c.at = l.order.PushBack(c)
 	l.open++
 	return c

@@ -26,5 +26,6 @@
 //   - Everything read from a peer is bounded before it is read.
 //   - Connections in their handshake and those of strangers are limited in number, and idle ones
 //     are closed to make room for new ones (connLimit).
+//   - The frames of strangers without a password are served at a limited rate (paceFrame).
 //   - Close returns when no goroutine of the bus is left.
 package bus

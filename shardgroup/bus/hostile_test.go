@@ -241,6 +241,49 @@ func TestCancelledCallsCount(t *testing.T) {
 	})
 }
 
+// Strangers who send frames without a pause get a thousand a second served, all of them together.
+// Peers and other strangers get in meanwhile, and the bus closes at once.
+func TestStrangersWhoFlood(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b, s := f.open("c", "a", ""), f.open("c", "b", ""), f.open("other", "s", "")
+		b.Handle("echo", echo)
+		b.HandleOpen("meet", echo)
+		_ = layer(t, b)
+		var pongs atomic.Int64
+		began := time.Now()
+		for range 3 * strangersSize {
+			c := f.rawDial("b")
+			strangerPreamble(t, c)
+			pong := make([]byte, 21)
+			_, _ = io.ReadFull(c, pong) // the first one comes with the connection
+			_, _ = c.Write(bytes.Repeat(frameHeader(9, 6, 1), 100))
+			go func() {
+				for _, err := io.ReadFull(c, pong); err == nil; _, err = io.ReadFull(c, pong) {
+					pongs.Add(1)
+				}
+			}()
+			synctest.Wait()
+		}
+		if d := time.Since(began); d > 0 {
+			t.Errorf("handshakes waited %v for strangers who were pushed out", d)
+		}
+		time.Sleep(time.Second) // the time in which pongs are counted
+		if n := pongs.Load(); n < 900 || n > 1100 {
+			t.Errorf("%d pings were answered in a second", n)
+		}
+		peersGetIn(t, a)
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		if _, err := s.CallAddr(ctx, "b:17000", "meet", nil); err != nil {
+			t.Error(err)
+		}
+		began = time.Now()
+		if _ = b.Close(); time.Since(began) > 0 {
+			t.Errorf("Close took %v", time.Since(began))
+		}
+	})
+}
+
 func frameHeader(length int, kind byte, id uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(binary.BigEndian.AppendUint32(nil,
 		uint32(length)), kind), id)
