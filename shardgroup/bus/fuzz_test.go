@@ -134,6 +134,8 @@ func fuzzSeeds() [][]byte {
 		b.Write(fuzzFrame(frame{kind: frameCancel, id: 1}))
 		b.Write(fuzzFrame(frame{kind: framePing, id: 2}))
 		seeds = append(seeds, bytes.Clone(b.Bytes()))
+		pings := bytes.Repeat(fuzzFrame(frame{kind: framePing}), openFrames)
+		seeds = append(seeds, append(bytes.Clone(b.Bytes()), pings...))
 		b.Write([]byte{0xff, 0xff, 0xff, 0xff, frameRequest, 0, 0, 0, 0, 0, 0, 0, 9}) // four gigabytes
 		seeds = append(seeds, b.Bytes(), b.Bytes()[:b.Len()/2])
 	}

@@ -139,7 +139,7 @@ type decoder struct {
 func (d *decoder) bytes(n int) []byte {
 	if n > len(d.b) {
 		d.b, d.err = nil, errMalformed
-		return make([]byte, n)
+		return make([]byte, min(n, 8)) // enough for a number; n may be a stranger's
 	}
 	head := d.b[:n]
 	d.b = d.b[n:]
