@@ -68,6 +68,7 @@ const (
 	streamWrongMTU      = 32
 	streamShortDisks    = 33
 	streamFirewalls     = 34
+	streamSilence       = 35
 )
 
 // drawFrom begins one of the seed's streams.
@@ -118,6 +119,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.reopenings(length)
 	c.wrongMTU(length)
 	c.firewalls(length)
+	c.silence()
 	c.shortDisks()
 	c.singleFaults()
 	sortSteps(c.Steps)

@@ -282,6 +282,13 @@ func (c *Cluster) allBut(spared ...int) (hosts []int) {
 // KillAll is Kill for all hosts.
 func (c *Cluster) KillAll() { c.Kill(c.allBut()...) }
 
+// silenceDeadHosts makes the nodes' calls to dead hosts hang, as when machines are switched off.
+func (c *Cluster) silenceDeadHosts() {
+	for _, h := range c.hosts {
+		c.Net.DropRefusals(h.name)
+	}
+}
+
 // processLog is the log of a process, which ends when that dies: its goroutines may go on for a
 // while.
 type processLog struct {

@@ -469,6 +469,14 @@ func (c *chance) firewalls(length time.Duration) {
 	}
 }
 
+// silence lets calls to dead hosts hang, in one schedule of four.
+func (c *chance) silence() {
+	c.drawFrom(streamSilence)
+	if c.one(4) {
+		c.add(0, KindSilence, nil, nil, 0)
+	}
+}
+
 // fullDisks lets disks run full for a while, in one schedule of four.
 func (c *chance) fullDisks(length time.Duration) {
 	c.drawFrom(streamFullDisks)

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+	"slices"
 	"testing"
 	"time"
 )
@@ -42,4 +44,63 @@ func TestLostTwiceBeforeARebuild(t *testing.T) {
 			t.Errorf("it is listed as %v", c.Node(left).Map().Node(c.Node(returns).Self()).ServerID())
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// A replica is down while another one joins. Then all other machines are switched off, so calls to
+// them hang. The operator starts the old replica, and waits as long as docs/operations.md says. By
+// then the new one has called it, however many dead nodes it has to try.
+func TestRebuildAmongSilentMachines(t *testing.T) {
+	simulate(t, 12, 6, func(t *testing.T, c *Cluster) {
+		const master, old, fresh = 0, 6, 12
+		key := keyOf(c.firstSlot(master))
+		do(t, c, old, "CLUSTER", "SAVECONFIG")
+		c.Kill(old)
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		meet(t, c, fresh, master)
+		together(t, c, 13, fresh, master)
+		do(t, c, fresh, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+		do(t, c, master, "SET", key, "kept")
+		do(t, c, master, "ACL", "SETUSER", "alice")
+		time.Sleep(10 * time.Second) // the new replica has both, and a vote
+		c.silenceDeadHosts()
+		c.Kill(c.allBut(fresh)...)
+		time.Sleep(6 * time.Second) // it has just called all nodes in vain
+		back(t, c, old)
+		time.Sleep(5 * time.Second) // the documented wait
+		c.rebuildMeta(t, old)
+		if c.Node(old).Map().User("alice") == nil {
+			t.Error("the rebuild has missed the map of a running node")
+		}
+		time.Sleep(2 * time.Second) // the dead nodes are marked as failed
+		// This is refused if the replicas have found each other: they are a majority.
+		c.Call(old, "CLUSTER", "FAILOVER", "TAKEOVER")
+		awaitOnAnyHost(t, c, key, "kept")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// Two nodes were down while a user was deleted. The only survivor that knows of it is far away,
+// and they have no connection to it yet. It does not count as lost for the time that one takes.
+func TestRebuildAsksADistantSurvivor(t *testing.T) {
+	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
+		hosts := c.allBut() // sorted as in the map, in whose order nodes ask each other
+		slices.SortFunc(hosts, func(a, b int) int {
+			return cmp.Compare(c.Node(a).Self(), c.Node(b).Self())
+		})
+		by, near, far := hosts[5], hosts[6], hosts[7]
+		do(t, c, far, "ACL", "SETUSER", "alice")
+		c.Kill(by, near)
+		time.Sleep(time.Minute) // others have their votes
+		do(t, c, far, "ACL", "DELUSER", "alice")
+		c.moveAway(300*time.Millisecond, far)
+		c.silenceDeadHosts()
+		c.Kill(hosts[:5]...)
+		back(t, c, by, near)
+		time.Sleep(25 * time.Second) // the documented wait
+		do(t, c, by, "CLUSTER", rebuildMetadata)
+		if c.Node(by).Map().User("alice") != nil {
+			t.Error("the deleted user is back")
+		}
+	}, "--cluster-node-timeout", "5000", "--requirepass", "secret")
 }

@@ -79,6 +79,7 @@ const (
 	KindNarrow    Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
 	KindMTU       Kind = "mtu"      // writes above D bytes from Hosts to Peers get lost; 0: none
 	KindFirewall  Kind = "firewall" // new connections from Hosts to Peers hang, unless D is 0
+	KindSilence   Kind = "silence"  // from now on calls to dead hosts hang, and are not refused
 	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry
 	KindSlowLoad  Kind = "slowload" // Hosts take D to read a snapshot of their keys
 	KindFlood     Kind = "flood"    // many small writes go to the hash tag What, for D

@@ -38,6 +38,8 @@ func (n *Nemesis) do(st Step) string {
 		n.loseLarge(st.Hosts, st.Peers, int(st.D))
 	case KindFirewall:
 		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, st.D != 0) })
+	case KindSilence:
+		n.c.silenceDeadHosts()
 	case KindNarrow:
 		n.narrow(st.Hosts, st.Peers, int(st.D)<<10)
 	case KindFlood:

@@ -133,6 +133,7 @@ type membership struct {
 	forgotten *forgotten
 	joining   busy         // while finishJoining runs
 	returning busy         // while this node asks to be entered again: adopt
+	searching busy         // while findNewerMap asks the peers in turn
 	portions  portions     // of another node's request to join
 	excluded  atomic.Bool  // sendMap has logged that the cluster has forgotten this node
 	outdated  atomic.Value // the incarnation for which logOutdated has logged

@@ -409,7 +409,7 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 func (ms *membership) metaMajorityAnswers(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration,
 ) bool {
-	answers, _ := ms.askMetaStates(ctx, m)
+	answers, _ := ms.askMetaStates(ctx, m, lostNodeTimeout)
 	answers[ms.identity.record().serverID()] = new(metaState)
 	return majorityAnswered(c.VoterIDs(), answers)
 }

@@ -164,7 +164,14 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	ms.topology.showApplied(member)
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
-	ms.askPeersForMap(member)
+	// Each silent peer costs a time-out, which must not delay the next tellPeers. Only that call
+	// tells a starting node of one that has joined meanwhile, before the operator rebuilds there.
+	if ms.searching.start() {
+		ms.background(func() {
+			defer ms.searching.finish()
+			ms.askPeersForMap(member)
+		})
+	}
 	ms.background(ms.askContactsForMap)
 }
 

@@ -27,7 +27,7 @@ import (
 // rank the logs, since a former leader may have many changes that were never committed. The first
 // map is newer than any that the old group can make (slotmap/rebuild.go).
 //
-// A node that does not answer within a second counts as lost, so all are asked only for their
+// A node that does not answer in time counts as lost, so all are asked only for their
 // positions. The two maps may take a replay of the log, and have megabytes. They are fetched
 // afterwards, one a call, and the command fails without them.
 //
@@ -285,6 +285,10 @@ func (ms *membership) askAgain(
 // leader knows it and will call.
 const metaLeaderTime = time.Second
 
+// survivorTimeout is how long a rebuild waits for a node before it takes it for lost. The call may
+// need a new connection: four round trips, and a second more if the first packet is lost.
+const survivorTimeout = 3 * time.Second
+
 // RebuildMetadata implements CLUSTER REBUILD-METADATA. With force it proceeds even if none of
 // several peers answers.
 func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
@@ -292,7 +296,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		return errBusy
 	}
 	defer ms.groups.changing.finish()
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout+survivorTimeout)
 	defer cancel()
 	// A change of cluster-node-timeout restarts the member, and takes seconds if others are down.
 	ms.until(ctx, func() bool {
@@ -311,7 +315,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	if own.Leader != "" {
 		return ErrMetaHasLeader
 	}
-	answers, emptied := ms.askMetaStates(ctx, m)
+	answers, emptied := ms.askMetaStates(ctx, m, survivorTimeout)
 	if len(answers)+emptied == 0 && len(m.Nodes()) > 2 && !force {
 		return ErrCutOff
 	}
@@ -348,12 +352,12 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 // askMetaStates asks all other nodes at once for their positions. emptied counts those that have
 // come back without their data, and know nothing.
 func (ms *membership) askMetaStates(
-	ctx context.Context, m *slotmap.Map,
+	ctx context.Context, m *slotmap.Map, timeout time.Duration,
 ) (answers map[string]*metaState, emptied int) {
 	var mu sync.Mutex // guards answers and emptied
 	answers = make(map[string]*metaState)
 	ms.askOthers(m, func(n *slotmap.Node) {
-		a, err := ms.askMetaState(ctx, n, stateRequest{Scope: positionOnly}, lostNodeTimeout)
+		a, err := ms.askMetaState(ctx, n, stateRequest{Scope: positionOnly}, timeout)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {

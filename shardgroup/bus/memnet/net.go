@@ -23,6 +23,8 @@ type Net struct {
 	conns     map[*pipe]struct{} // one of the two ends of each live connection
 	nextPort  int
 	hidden    bool // see HideProgress
+
+	noRefusals map[string]bool // by host: see DropRefusals
 }
 
 // pair is a direction between two hosts.
@@ -61,6 +63,8 @@ func New() *Net {
 		links:     make(map[pair]*path),
 		conns:     make(map[*pipe]struct{}),
 		nextPort:  40000,
+
+		noRefusals: make(map[string]bool),
 	}
 }
 
@@ -118,6 +122,17 @@ func (n *Net) DropDials(from, to string, drop bool) {
 	n.path(from, to).noDials = drop
 	n.wake()
 }
+
+// DropRefusals makes a host's dials hang where nobody listens, as if that machine were switched
+// off. They are not refused any more.
+func (n *Net) DropRefusals(host string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.noRefusals[host] = true
+}
+
+// redialAfter is how long TCP waits before it repeats a request to connect.
+const redialAfter = time.Second
 
 // Heal lets traffic flow again from one host to another; what waited arrives.
 func (n *Net) Heal(from, to string) {
@@ -279,7 +294,11 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		n.mu.Lock()
 		l := n.listeners[addr]
 		changed := n.changed
+		var redial <-chan time.Time
 		switch {
+		case l == nil && n.noRefusals[h.name]:
+			n.mu.Unlock()
+			changed, redial = nil, time.After(redialAfter)
 		case l == nil:
 			n.mu.Unlock()
 			return nil, &net.OpError{Op: "dial", Net: "mem", Addr: address(addr), Err: syscall.ECONNREFUSED}
@@ -295,6 +314,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		}
 		select {
 		case <-changed:
+		case <-redial:
 		case <-ctx.Done():
 			return nil, &net.OpError{Op: "dial", Net: "mem", Addr: address(addr), Err: ctx.Err()}
 		}
