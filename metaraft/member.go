@@ -24,6 +24,7 @@ type Bus interface {
 	Connects(ctx context.Context, serverID string) bool
 	Layer(ch bus.Channel) (*bus.Layer, error)
 	Call(ctx context.Context, serverID, method string, body []byte) ([]byte, error)
+	Poll(ctx context.Context, to, method string, body []byte, limit time.Duration) ([]byte, error)
 	Handle(method string, h bus.Handler)
 	Unhandle(method string)
 }

@@ -83,14 +83,15 @@ func TestEveryNodeTakesChanges(t *testing.T) {
 				t.Errorf("%s: %v", n.name, err)
 			}
 		}
-		m, err := c.nodes["n4"].member.FetchMap(context.Background(), "n2:i1", 0)
+		m, err := c.nodes["n4"].member.FetchMap(context.Background(), "n2:i1", 0, time.Second)
 		if err != nil || m.ClusterID != "c" || len(m.Nodes()) != 4 {
 			t.Error("fetch:", err)
 		}
 		if got := c.eventuallySame(); got.Assigned() != 40 {
 			t.Error("assigned", got.Assigned())
 		}
-		m, err = c.nodes["n4"].member.FetchMap(t.Context(), "n2:i1", c.eventuallySame().Version)
+		version := c.eventuallySame().Version
+		m, err = c.nodes["n4"].member.FetchMap(t.Context(), "n2:i1", version, time.Second)
 		if m != nil || err != nil {
 			t.Error("a map that is not newer was sent:", err)
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -90,13 +91,14 @@ func (m *Member) serveMap(_ context.Context, _ bus.Identity, body []byte) ([]byt
 }
 
 // FetchMap asks a node for a map that is newer than version, and returns nil if it has none. An
-// older build sends its map in any case.
+// older build sends its map in any case. limit bounds the wait for the beginning of the answer.
 func (m *Member) FetchMap(
-	ctx context.Context, serverID string, version uint64,
+	ctx context.Context, serverID string, version uint64, limit time.Duration,
 ) (*slotmap.Map, error) {
-	ctx, cancel := m.bound(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	b, err := m.deps.Bus.Call(ctx, serverID, methodMap, strconv.AppendUint(nil, version, 10))
+	defer context.AfterFunc(m.ctx, cancel)()
+	b, err := m.deps.Bus.Poll(ctx, serverID, methodMap, strconv.AppendUint(nil, version, 10), limit)
 	if err != nil {
 		return nil, fmt.Errorf("fetch map from %s: %w", serverID, err)
 	}

@@ -2,7 +2,9 @@ package sim
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -103,4 +105,41 @@ func TestRebuildAsksADistantSurvivor(t *testing.T) {
 			t.Error("the deleted user is back")
 		}
 	}, "--cluster-node-timeout", "5000", "--requirepass", "secret")
+}
+
+// slowMaps gives the cluster so many functions that its map takes over four seconds to arrive.
+func slowMaps(t *testing.T, c *Cluster) {
+	t.Helper()
+	const library = "#!lua name=%s\nredis.register_function('%[1]s', function() end) --%s"
+	for _, name := range []string{"a", "b"} {
+		do(t, c, 0, "FUNCTION", "LOAD", fmt.Sprintf(library, name, strings.Repeat("x", 250_000)))
+	}
+	NewNemesis(c, &Schedule{}).narrow(c.allBut(), c.allBut(), 125_000)
+}
+
+// The survivors follow a rebuild, however long its map takes to arrive.
+func TestRebuiltMapOverNarrowLinks(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		slowMaps(t, c)
+		c.Kill(2, 3, 4)
+		c.rebuildMeta(t, 0)
+		await(t, "the other node follows", func() bool {
+			return c.Node(1).MetaLeader() == c.Node(0).Self()
+		})
+		sees(t, c, 0, "alice", 1)
+	}, "--cluster-node-timeout", "5000")
+}
+
+// A node that does not reach the metadata leader gets such a map from the others.
+func TestLongMapBehindACutLink(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		behind := (leader + 1) % 3
+		sees(t, c, leader, "alice", behind)
+		slowMaps(t, c)
+		c.Net.CutBoth(c.Name(leader), c.Name(behind))
+		defer c.Net.HealAll()
+		do(t, c, leader, "ACL", "DELUSER", "alice")
+		await(t, "the user is deleted", func() bool { return c.Node(behind).Map().User("alice") == nil })
+	}, "--cluster-node-timeout", "5000")
 }

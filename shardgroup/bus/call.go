@@ -60,6 +60,20 @@ func (b *Bus) Call(ctx context.Context, serverID, name string, body []byte) ([]b
 func (b *Bus) Fetch(
 	ctx context.Context, serverID, name string, body []byte, limit time.Duration,
 ) ([]byte, error) {
+	return b.fetch(ctx, route{serverID: serverID, bulk: true}, name, body, limit)
+}
+
+// Poll is Fetch for a method whose answer is seldom long. It uses the connection of small calls, so
+// that asking all members does not open a second connection to each.
+func (b *Bus) Poll(
+	ctx context.Context, serverID, name string, body []byte, limit time.Duration,
+) ([]byte, error) {
+	return b.fetch(ctx, route{serverID: serverID}, name, body, limit)
+}
+
+func (b *Bus) fetch(
+	ctx context.Context, r route, name string, body []byte, limit time.Duration,
+) ([]byte, error) {
 	if len(body) > MaxBody {
 		return nil, notSent(ErrTooLarge)
 	}
@@ -67,7 +81,7 @@ func (b *Bus) Fetch(
 	defer check.Stop()
 	dialing, endDial := context.WithTimeout(ctx, limit)
 	defer endDial()
-	c, err := b.callers.get(dialing, route{serverID: serverID, bulk: true})
+	c, err := b.callers.get(dialing, r)
 	if err != nil {
 		return nil, notSent(err)
 	}

@@ -230,12 +230,10 @@ func (ms *membership) askPeersForMap(member *metaraft.Member) {
 // data, or a rebuilt metadata group may have missed this node's rejoin. In that case this node has
 // to ask, since the others cannot find it if its address has changed too.
 func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
-	defer cancel()
 	version := ms.topology.Map().Version
-	m, err := member.FetchMap(ctx, peer.ServerID(), version)
+	m, err := member.FetchMap(ms.ctx, peer.ServerID(), version, ms.contactTimeout())
 	if err == nil {
-		ms.askForMetaLeader(ctx, peer)
+		ms.askForMetaLeader(peer)
 	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
@@ -258,10 +256,12 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 
 // askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
 // nor its own group's. See shard.unreachableLeader.
-func (ms *membership) askForMetaLeader(ctx context.Context, peer *slotmap.Node) {
+func (ms *membership) askForMetaLeader(peer *slotmap.Node) {
 	if ms.topology.MetaLeader() != "" || !ms.shard.leaderUnknown() {
 		return
 	}
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+	defer cancel()
 	addr := ms.addresses.busAddr(peer)
 	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: positionOnly})
 	if err == nil && state.Leader != "" {
