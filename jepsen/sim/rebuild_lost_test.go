@@ -143,3 +143,26 @@ func TestLongMapBehindACutLink(t *testing.T) {
 		await(t, "the user is deleted", func() bool { return c.Node(behind).Map().User("alice") == nil })
 	}, "--cluster-node-timeout", "5000")
 }
+
+// A node that a rebuild has missed asks to return. It does not first wait for each dead machine.
+func TestReturnAmongSilentMachines(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		const missed = 7
+		nodes := c.Node(0).Map().Nodes()
+		first, by := c.hostOf(nodes[0].ID), c.hostOf(nodes[6].ID)
+		do(t, c, by, "CLUSTER", "SAVECONFIG")
+		c.Kill(by)
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		meet(t, c, missed, first)
+		together(t, c, 8, missed, first)
+		c.KillAll()
+		c.silenceDeadHosts()
+		back(t, c, by)
+		c.rebuildMeta(t, by)
+		awaitFailed(t, c, nodes[0].ID)
+		back(t, c, missed)
+		together(t, c, 8, missed, by)
+	})
+}

@@ -530,7 +530,7 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 		if err != nil {
 			return
 		}
-		for _, node := range m.Nodes() {
+		for _, node := range failedLast(m.Nodes()) {
 			switch next, err := ms.askReturn(node.BusAddr(), body); {
 			case err == nil && next.Version < m.Version: // the peer is still in the old group
 			case err == nil:
@@ -548,6 +548,19 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 		}
 	})
 	return nil
+}
+
+// failedLast orders nodes for calls in turn: a machine that is switched off costs a time-out.
+func failedLast(nodes []*slotmap.Node) []*slotmap.Node {
+	var up, failed []*slotmap.Node
+	for _, n := range nodes {
+		if n.Failed {
+			failed = append(failed, n)
+		} else {
+			up = append(up, n)
+		}
+	}
+	return append(up, failed...)
 }
 
 func (ms *membership) askReturn(addr string, body []byte) (*slotmap.Map, error) {
