@@ -50,9 +50,10 @@ func (v *addresses) ownHost() string {
 
 // keptHost returns the address to use until a peer is reached: the one in the map. A lone node
 // never reaches a peer, so if its machine has lost that address the result is "", as for a new
-// node.
+// node. The same holds for a loopback address, which a former bind may have left.
 func (v *addresses) keptHost(known *slotmap.Node) string {
-	if len(v.topology.Map().Nodes()) == 1 && lacks(v.dep.Bus, known.Host) {
+	alone := len(v.topology.Map().Nodes()) == 1
+	if alone && (isLoopbackHost(known.Host) || lacks(v.dep.Bus, known.Host)) {
 		return ""
 	}
 	return known.Host

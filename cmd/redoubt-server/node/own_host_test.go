@@ -421,6 +421,21 @@ func TestLoneNodeTellsItsNewDirectives(t *testing.T) {
 	})
 }
 
+// A lone node is first bound to 127.0.0.1, and then opened to the clients of other machines.
+func TestLoneNodeLeavesLoopback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on, disk := memnet.New().Host("10.0.0.1"), persistence.NewMemory()
+		for _, step := range []struct{ bind, told string }{{"127.0.0.1", "127.0.0.1"}, {"*", ""}} {
+			n := startOn(t, on, withLoopback{on, "10.0.0.1"}, disk, "--port", "7000", "--bind", step.bind)
+			time.Sleep(10 * time.Second) // the map gets the address
+			if told := n.Map().Node(n.Self()).ClientHost(); told != step.told {
+				t.Errorf("with bind %s the node tells clients %q", step.bind, told)
+			}
+			n.Kill()
+		}
+	})
+}
+
 // renumbered is the network of a host whose address changes from 10.0.0.x to 10.1.0.x when before
 // ends. Its connections break then.
 type renumbered struct {
