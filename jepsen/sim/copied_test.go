@@ -52,8 +52,8 @@ func TestCopyOfANode(t *testing.T) {
 // a pod's volume. The copy is started elsewhere, or where the node was then.
 func TestCopyFromBeforeAMove(t *testing.T) {
 	const master = 1 // it has no replica
-	for _, how := range []struct{ whole, inPlace bool }{
-		{whole: true}, {whole: true, inPlace: true}, {},
+	for _, how := range []struct{ whole, inPlace, distant bool }{
+		{whole: true}, {whole: true, inPlace: true}, {}, {whole: true, distant: true},
 	} {
 		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 			key := keyOf(c.firstSlot(master))
@@ -73,6 +73,9 @@ func TestCopyFromBeforeAMove(t *testing.T) {
 			}
 			if how.inPlace {
 				c.hosts[3].addr = before
+			}
+			if how.distant {
+				c.moveAway(300*time.Millisecond, 3)
 			}
 			refusedAsCopy(t, c, 3)
 			if Until(2*time.Second, func() bool { return c.Node(master).Err() != nil }) {

@@ -48,37 +48,72 @@ func TestLostTwiceBeforeARebuild(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// A replica is down while another one joins. Then all other machines are switched off, so calls to
-// them hang. The operator starts the old replica, and waits as long as docs/operations.md says. By
-// then the new one has called it, however many dead nodes it has to try.
+// missedJoin is a group with a replica that was down while a fresh one joined. Of the two, only the
+// fresh one has the key, and the user alice.
+type missedJoin struct {
+	old, fresh int
+	key        string
+}
+
+func missAJoin(t *testing.T, c *Cluster) missedJoin {
+	t.Helper()
+	const master = 0
+	j := missedJoin{old: len(c.hosts) / 2, fresh: len(c.hosts), key: keyOf(c.firstSlot(master))}
+	do(t, c, j.old, "CLUSTER", "SAVECONFIG")
+	c.Kill(j.old)
+	if err := c.addSpares(1); err != nil {
+		t.Fatal(err)
+	}
+	meet(t, c, j.fresh, master)
+	together(t, c, len(c.hosts), j.fresh, master)
+	do(t, c, j.fresh, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+	do(t, c, master, "SET", j.key, "kept")
+	do(t, c, master, "ACL", "SETUSER", "alice")
+	time.Sleep(10 * time.Second) // the fresh replica has both, and a vote
+	return j
+}
+
+// rebuild starts the old replica, and follows docs/operations.md there.
+func (j missedJoin) rebuild(t *testing.T, c *Cluster) {
+	t.Helper()
+	back(t, c, j.old)
+	time.Sleep(5 * time.Second) // the documented wait
+	c.rebuildMeta(t, j.old)
+	if c.Node(j.old).Map().User("alice") == nil {
+		t.Error("the rebuild has missed the map of a running node")
+	}
+	time.Sleep(2 * time.Second) // the dead nodes are marked as failed
+	// This is refused if the replicas have found each other: they are a majority.
+	c.Call(j.old, "CLUSTER", "FAILOVER", "TAKEOVER")
+}
+
+// All other machines are switched off, so calls to them hang. The fresh replica calls the old one
+// in time, however many dead nodes it has to try.
 func TestRebuildAmongSilentMachines(t *testing.T) {
 	simulate(t, 12, 6, func(t *testing.T, c *Cluster) {
-		const master, old, fresh = 0, 6, 12
-		key := keyOf(c.firstSlot(master))
-		do(t, c, old, "CLUSTER", "SAVECONFIG")
-		c.Kill(old)
-		if err := c.addSpares(1); err != nil {
+		j := missAJoin(t, c)
+		c.silenceDeadHosts()
+		c.Kill(c.allBut(j.fresh)...)
+		time.Sleep(6 * time.Second) // it has just called all nodes in vain
+		j.rebuild(t, c)
+		awaitOnAnyHost(t, c, j.key, "kept")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The fresh replica has been started too, and still loads its keys.
+func TestRebuildWhileASurvivorLoads(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		j := missAJoin(t, c)
+		c.KillAll()
+		c.hasManyKeys(j.fresh)
+		started := make(chan error, 1)
+		go func() { started <- c.Start(j.fresh) }()
+		j.rebuild(t, c)
+		c.hosts[j.fresh].disk.SetFault(nil)
+		if err := <-started; err != nil {
 			t.Fatal(err)
 		}
-		meet(t, c, fresh, master)
-		together(t, c, 13, fresh, master)
-		do(t, c, fresh, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
-		do(t, c, master, "SET", key, "kept")
-		do(t, c, master, "ACL", "SETUSER", "alice")
-		time.Sleep(10 * time.Second) // the new replica has both, and a vote
-		c.silenceDeadHosts()
-		c.Kill(c.allBut(fresh)...)
-		time.Sleep(6 * time.Second) // it has just called all nodes in vain
-		back(t, c, old)
-		time.Sleep(5 * time.Second) // the documented wait
-		c.rebuildMeta(t, old)
-		if c.Node(old).Map().User("alice") == nil {
-			t.Error("the rebuild has missed the map of a running node")
-		}
-		time.Sleep(2 * time.Second) // the dead nodes are marked as failed
-		// This is refused if the replicas have found each other: they are a majority.
-		c.Call(old, "CLUSTER", "FAILOVER", "TAKEOVER")
-		awaitOnAnyHost(t, c, key, "kept")
+		awaitOnAnyHost(t, c, j.key, "kept")
 	}, "--cluster-require-full-coverage", "no")
 }
 
@@ -164,5 +199,25 @@ func TestReturnAmongSilentMachines(t *testing.T) {
 		awaitFailed(t, c, nodes[0].ID)
 		back(t, c, missed)
 		together(t, c, 8, missed, by)
+	})
+}
+
+// The same holds for a node that comes back without its data.
+func TestRejoinAmongSilentMachines(t *testing.T) {
+	simulate(t, 8, 8, func(t *testing.T, c *Cluster) {
+		nodes := c.Node(0).Map().Nodes()
+		wiped := c.hostOf(nodes[7].ID)
+		do(t, c, wiped, "CLUSTER", "SAVECONFIG")
+		c.Kill(wiped)
+		c.Wipe(wiped, false)
+		c.silenceDeadHosts()
+		for _, n := range nodes[:3] {
+			time.Sleep(time.Minute) // another node gets the vote of the last one
+			c.Kill(c.hostOf(n.ID))
+		}
+		back(t, c, wiped)
+		if !Until(5*time.Second, func() bool { return c.Node(wiped).MetaLeader() != "" }) {
+			t.Error("the node has not rejoined")
+		}
 	})
 }

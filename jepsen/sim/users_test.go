@@ -383,3 +383,18 @@ func TestKeptUsersWaitForTheLevel(t *testing.T) {
 		}
 	})
 }
+
+// A distant node waits for its peers' map as long as a call to them takes.
+func TestDistantStartGetsTheUsers(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		far := (leader + 1) % 3
+		sees(t, c, leader, "alice", far)
+		c.Stop(far)
+		do(t, c, leader, "ACL", "DELUSER", "alice")
+		c.Kill(leader) // so that no log brings the change first
+		c.moveAway(400*time.Millisecond, far)
+		back(t, c, far)
+		refused(t, c, far, "WRONGPASS", "AUTH", "alice", "any")
+	}, "--cluster-node-timeout", "5000")
+}

@@ -300,9 +300,33 @@ func namedAddr(n *slotmap.Node) string {
 	return net.JoinHostPort(n.Hostname, strconv.Itoa(n.ClientBusPort()))
 }
 
-// tellPeers exchanges addresses with all reachable peers, and with the members at more.
-func (v *addresses) tellPeers(more ...string) {
-	v.callPeers(func(addr string) { _ = v.swapAddresses(v.ctx, addr, v.contactTimeout()) }, more...)
+// tellPeers exchanges addresses with all reachable peers, and with the members at more. It returns
+// the addresses that have answered.
+func (v *addresses) tellPeers(more ...string) (answered []string) {
+	var mu sync.Mutex // guards answered
+	v.callPeers(func(addr string) {
+		if v.swapAddresses(v.ctx, addr, v.contactTimeout()) == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			answered = append(answered, addr)
+		}
+	}, more...)
+	return answered
+}
+
+// tellPeersWhile runs load, and meanwhile calls the peers whenever no metadata leader is known. One
+// that has missed this node's join would otherwise accept a rebuild and a TAKEOVER without it.
+func (v *addresses) tellPeersWhile(load func()) {
+	loading, stop := context.WithCancel(v.ctx)
+	defer stop()
+	v.background(func() {
+		for sleep(loading, time.Second) {
+			if v.topology.MetaLeader() == "" {
+				v.tellPeers()
+			}
+		}
+	})
+	load()
 }
 
 // callPeers runs call for the addresses of all peers and for more, all at once, and waits for it.

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -38,13 +37,9 @@ import (
 // has given the node a new incarnation, the old process ends when it reaches the new one
 // (endIfSuccessorRuns in rejoin.go).
 
-const (
-	// copyTimeout bounds the wait for a connection to an address that a node has left. It is short
-	// because normally no process answers there.
-	copyTimeout = 500 * time.Millisecond
-	// maxRoundTrips bounds the round trips of a call on a new connection, with TLS.
-	maxRoundTrips = 8
-)
+// copyTimeout bounds the wait for a connection to an address that a node has left. It is short
+// because normally no process answers there.
+const copyTimeout = 500 * time.Millisecond
 
 // A refusal may pass through several nodes, also of older builds, which keep only its text.
 const (
@@ -178,18 +173,9 @@ func (v *addresses) whoIsAt(addr string) nodeInfo {
 	return q.answer
 }
 
-// inquire calls methodNodeInfo at addr. It first measures the round trip by connecting, so that a
-// distant node gets the time that it needs, and a silent address costs only copyTimeout.
+// inquire calls methodNodeInfo at addr.
 func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
-	dialing, stop := context.WithTimeout(v.ctx, copyTimeout)
-	defer stop()
-	began := time.Now()
-	c, err := v.dep.Bus.Dial(dialing, addr)
-	if err != nil {
-		return nodeInfo{}
-	}
-	_ = c.Close()
-	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout+maxRoundTrips*time.Since(began))
+	ctx, cancel := v.timeForCall(addr, copyTimeout)
 	defer cancel()
 	them, _ := callForInfo(ctx, call, addr, methodNodeInfo)
 	return them
@@ -229,10 +215,10 @@ func (v *addresses) checkAtStart() error {
 // askPeersFor returns a node with the newest address that a peer knows, under any incarnation: it
 // may have moved, or been replaced, since these files were written. The peers are told no address.
 func (v *addresses) askPeersFor(known *slotmap.Node) *slotmap.Node {
-	ctx, cancel := context.WithTimeout(v.ctx, copyTimeout)
-	defer cancel()
 	var mu sync.Mutex // guards known
 	v.callPeers(func(addr string) {
+		ctx, cancel := v.timeForCall(addr, copyTimeout)
+		defer cancel()
 		told, _ := v.sendAddresses(ctx, addr, nil)
 		mu.Lock()
 		defer mu.Unlock()

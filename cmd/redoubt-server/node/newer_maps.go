@@ -31,7 +31,7 @@ import (
 // node was removed. That does not hold across a rebuild, which may have missed this node, or be the
 // work of forgotten nodes: see adopt in rebuild.go.
 
-// startMapTimeout is how long a starting node waits for its peers' maps before it goes by its own.
+// startMapTimeout is how long a starting node waits for a silent peer before it goes by its map.
 const startMapTimeout = 500 * time.Millisecond
 
 // fetchMapAtStart adopts a peer's map if clients must not be served without it (needsAtStart).
@@ -39,8 +39,6 @@ const startMapTimeout = 500 * time.Millisecond
 // send it: there would be no time to ask a second one if the first were slow. Other changes are
 // left to the log, or each start would fetch a map of megabytes from every node.
 func (ms *membership) fetchMapAtStart() {
-	ctx, cancel := context.WithTimeout(ms.ctx, startMapTimeout)
-	defer cancel()
 	record, saved := ms.identity.record(), ms.topology.Map()
 	request := stateRequest{Scope: forStart, Version: saved.Version, Libraries: hashLibraries(saved)}
 	if me := saved.ByServerID(record.serverID()); me != nil {
@@ -49,7 +47,10 @@ func (ms *membership) fetchMapAtStart() {
 	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
 	ms.askOthers(saved, func(n *slotmap.Node) {
 		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
-		a, err := ms.metaStateAtAddress(ctx, ms.addresses.busAddr(n), request)
+		addr := ms.addresses.busAddr(n)
+		ctx, cancel := ms.timeForCall(addr, startMapTimeout)
+		defer cancel()
+		a, err := ms.metaStateAtAddress(ctx, addr, request)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil || a.Committed == nil || a.Version <= ms.topology.Map().Version {

@@ -119,7 +119,8 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		n.shutdown()
 		return nil, err
 	}
-	n.groups.reconcile() // the groups' logs are opened before a client can connect
+	// The groups' logs are opened before a client can connect.
+	n.addresses.tellPeersWhile(func() { n.groups.reconcile() })
 	if err := n.Err(); err != nil {
 		n.shutdown()
 		return nil, err

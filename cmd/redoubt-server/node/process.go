@@ -156,3 +156,21 @@ func newLock() lock { return make(lock, 1) }
 
 func (l lock) lock()   { l <- struct{}{} }
 func (l lock) unlock() { <-l }
+
+// timeForCall returns the context for one call to addr. It measures the round trip by connecting,
+// so that a distant node gets the time that it needs, and a silent address costs only timeout. If
+// that fails, the context has ended.
+func (p *process) timeForCall(
+	addr string, timeout time.Duration,
+) (context.Context, context.CancelFunc) {
+	const maxRoundTrips = 8 // of a call on a new connection, with TLS
+	dialing, stop := context.WithTimeout(p.ctx, timeout)
+	defer stop()
+	began := time.Now()
+	c, err := p.dep.Bus.Dial(dialing, addr)
+	if err != nil {
+		return dialing, stop
+	}
+	_ = c.Close()
+	return context.WithTimeout(p.ctx, timeout+maxRoundTrips*time.Since(began))
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
@@ -43,8 +44,10 @@ func (ms *membership) rejoin() {
 	var logged time.Time
 	for ms.ctx.Err() == nil && ms.identity.record().Replaces != "" {
 		logDue := time.Since(logged) >= rejoinLogInterval
-		ms.addresses.tellPeers() // also learns the peers' new addresses
-		for _, addr := range append(ms.addresses.contacts(), ms.addresses.peerAddrs()...) {
+		answered := ms.addresses.tellPeers() // also learns the peers' new addresses
+		others := slices.DeleteFunc(append(ms.addresses.contacts(), ms.addresses.peerAddrs()...),
+			func(addr string) bool { return slices.Contains(answered, addr) })
+		for _, addr := range append(answered, others...) { // each silent machine costs a time-out
 			err := ms.rejoinAt(addr)
 			if err == nil || ms.ctx.Err() != nil {
 				break
