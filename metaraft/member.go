@@ -19,23 +19,11 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Bus is the part of the cluster bus that the member uses. A *bus.Bus is one.
-type Bus interface {
-	Connects(ctx context.Context, serverID string) bool
-	Layer(ch bus.Channel) (*bus.Layer, error)
-	Call(ctx context.Context, serverID, method string, body []byte) ([]byte, error)
-	Poll(ctx context.Context, to, method string, body []byte, limit time.Duration) ([]byte, error)
-	Handle(method string, h bus.Handler)
-	Unhandle(method string)
-}
-
-var _ Bus = (*bus.Bus)(nil)
-
 // Deps is what a member is made of.
 type Deps struct {
 	// OpenStore opens the store of the member's log and snapshots, which the member closes.
 	OpenStore func(persistence.GroupOptions) (*persistence.GroupStore, error)
-	Bus       Bus
+	Bus       *bus.Bus
 	Logger    *slog.Logger // nil: nowhere
 
 	// OnMap, if set, is given the first map this node knows and every newer one, or the newest of
