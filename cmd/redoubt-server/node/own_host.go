@@ -50,13 +50,16 @@ func (v *addresses) ownHost() string {
 
 // keptHost returns the address to use until a peer is reached: the one in the map. A lone node
 // never reaches a peer, so if its machine has lost that address the result is "", as for a new
-// node. The same holds for a loopback address, which a former bind may have left.
+// node. The same holds for what a former bind has left: a loopback address, or one not bound now.
 func (v *addresses) keptHost(known *slotmap.Node) string {
-	alone := len(v.topology.Map().Nodes()) == 1
-	if alone && (isLoopbackHost(known.Host) || lacks(v.dep.Bus, known.Host)) {
+	host := known.Host
+	if host == "" || len(v.topology.Map().Nodes()) > 1 {
+		return host
+	}
+	if isLoopbackHost(host) || lacks(v.dep.Bus, host) || !isBound(v.ctx, v.config.Load(), host) {
 		return ""
 	}
-	return known.Host
+	return host
 }
 
 // learnHost finds this machine's address if bind does not determine it: the local end of a

@@ -421,11 +421,13 @@ func TestLoneNodeTellsItsNewDirectives(t *testing.T) {
 	})
 }
 
-// A lone node is first bound to 127.0.0.1, and then opened to the clients of other machines.
+// A lone node gives its clients no address of a former bind that they cannot call.
 func TestLoneNodeLeavesLoopback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		on, disk := memnet.New().Host("10.0.0.1"), persistence.NewMemory()
-		for _, step := range []struct{ bind, told string }{{"127.0.0.1", "127.0.0.1"}, {"*", ""}} {
+		for _, step := range []struct{ bind, told string }{
+			{"127.0.0.1", "127.0.0.1"}, {"*", ""}, {"10.0.0.1", "10.0.0.1"}, {"127.0.0.1 -10.0.0.2", ""},
+		} {
 			n := startOn(t, on, withLoopback{on, "10.0.0.1"}, disk, "--port", "7000", "--bind", step.bind)
 			time.Sleep(10 * time.Second) // the map gets the address
 			if told := n.Map().Node(n.Self()).ClientHost(); told != step.told {
