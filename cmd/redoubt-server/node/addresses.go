@@ -386,7 +386,10 @@ func (v *addresses) shown() bool {
 		return true // CONFIG SET changes the map first, so it is the configuration that may be old
 	}
 	me := v.self()
-	if me.Host == "" && len(m.Nodes()) == 1 {
+	if me.Host == "" {
+		if len(m.Nodes()) > 1 {
+			return false // it has yet to reach a peer; the map may have no address either
+		}
 		me.Host = v.keptHost(known)
 	}
 	return known.SameAddress(&me) && v.lastTold(known, v.identity.record()).Moved == known.Moved

@@ -709,3 +709,41 @@ func TestAddressSettles(t *testing.T) {
 		})
 	}
 }
+
+// A node ends before it has saved the map with its first peer. At the next start it takes itself
+// for a lone node, until it has applied its log. It does not stay without an address.
+func TestStartWithTheMapOfALoneNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, disk := memnet.New(), persistence.NewMemory()
+		on := network.Host("10.0.0.1")
+		n := startOn(t, on, withLoopback{on, "10.0.0.1"}, disk, "--port", "7000")
+		peer := startWithLoopback(t, network, "10.0.0.1", "7001")
+		defer peer.Kill()
+		if err := n.addresses.showHost(t.Context(), "127.0.0.1:17001"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second) // the map with that address is saved
+		alone, _ := disk.LoadConfig()
+		if _, err := peer.membership.meetOnceAsJoiner(t.Context(), "127.0.0.1:17000"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		n.Kill()
+		disk.Reopen()
+		if err := disk.SaveConfig(alone); err != nil {
+			t.Fatal(err)
+		}
+		disk.SetFault(func(_, name string) error {
+			if strings.HasPrefix(name, metaPrefix) {
+				time.Sleep(5 * time.Millisecond) // the log is applied only after the start
+			}
+			return nil
+		})
+		n = startOn(t, on, withLoopback{on, "10.0.0.1"}, disk, "--port", "7000")
+		defer n.Kill()
+		time.Sleep(10 * time.Second)
+		if host := peer.Map().Node(n.Self()).Host; host != "127.0.0.1" {
+			t.Errorf("the node is known as %q", host)
+		}
+	})
+}
