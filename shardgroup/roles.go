@@ -38,7 +38,6 @@ func generationName(id slotmap.GroupID, generation uint64) string {
 // the peer's role.
 type layer struct {
 	*bus.Layer
-	bus        *bus.Bus
 	group      slotmap.GroupID
 	generation uint64
 }
@@ -50,12 +49,12 @@ func openLayer(b *bus.Bus, o *Options) (*layer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &layer{Layer: l, bus: b, group: o.ID, generation: o.Generation}, nil
+	return &layer{Layer: l, group: o.ID, generation: o.Generation}, nil
 }
 
 // Dial opens a connection to a member.
 func (l *layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
-	return l.bus.Dial(channelOf(l.group, l.generation, slotmap.IsWitnessID(serverID)),
+	return l.DialChannel(channelOf(l.group, l.generation, slotmap.IsWitnessID(serverID)),
 		nodeServer(serverID), timeout)
 }
 

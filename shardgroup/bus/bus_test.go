@@ -136,6 +136,18 @@ func TestLayer(t *testing.T) {
 	}
 }
 
+// A member that stops does not wait for a machine that is switched off.
+func TestCloseOfLayerEndsItsDials(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		l, began := layer(t, f.open("c", "a", "")), time.Now()
+		f.net.DropRefusals("a")
+		time.AfterFunc(time.Second, func() { _ = l.Close() })
+		if _, err := l.Dial("b:1", time.Minute); err == nil || time.Since(began) != time.Second {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
 func layer(t *testing.T, n *node) *bus.Layer {
 	t.Helper()
 	l, err := n.Layer(chanG)

@@ -17,7 +17,8 @@ type Layer struct {
 	bus     *Bus
 	channel Channel
 	queue   chan *link
-	done    chan struct{}
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
 	once    sync.Once
 }
 
@@ -29,7 +30,8 @@ func (b *Bus) Layer(ch Channel) (*Layer, error) {
 	if ch.Kind == KindRPC {
 		return nil, errors.New("bus: calls have no layer")
 	}
-	l := &Layer{bus: b, channel: ch, queue: make(chan *link, layerBacklog), done: make(chan struct{})}
+	l := &Layer{bus: b, channel: ch, queue: make(chan *link, layerBacklog)}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
@@ -44,10 +46,10 @@ func (b *Bus) Layer(ch Channel) (*Layer, error) {
 
 // deliver queues an incoming connection for Accept.
 func (l *Layer) deliver(conn *link) bool {
-	l.bus.mu.Lock() // Close closes done under this lock, and then drains the queue
+	l.bus.mu.Lock() // Close ends ctx under this lock, and then drains the queue
 	defer l.bus.mu.Unlock()
 	select {
-	case <-l.done:
+	case <-l.ctx.Done():
 		return false
 	default:
 	}
@@ -62,7 +64,7 @@ func (l *Layer) deliver(conn *link) bool {
 // Accept waits for the next connection of the channel.
 func (l *Layer) Accept() (net.Conn, error) {
 	select {
-	case <-l.done:
+	case <-l.ctx.Done():
 		return nil, ErrClosed
 	case conn := <-l.queue:
 		return conn, nil
@@ -70,14 +72,14 @@ func (l *Layer) Accept() (net.Conn, error) {
 }
 
 // Close stops accepting: further connections are refused, and those still queued are closed.
-// Accepted and dialed ones stay open.
+// Dials that are under way fail. Accepted and dialed connections stay open.
 func (l *Layer) Close() error {
 	l.once.Do(func() {
 		l.bus.mu.Lock()
 		if l.bus.layers[l.channel] == l {
 			delete(l.bus.layers, l.channel)
 		}
-		close(l.done)
+		l.cancel()
 		l.bus.mu.Unlock()
 		for {
 			select {
@@ -96,14 +98,14 @@ func (l *Layer) Addr() net.Addr { return l.bus.Addr() }
 
 // Dial opens a connection for this channel to a member, a node's "id:incarnation".
 func (l *Layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
-	return l.bus.Dial(l.channel, serverID, timeout)
+	return l.DialChannel(l.channel, serverID, timeout)
 }
 
-// Dial opens a connection for a channel, which need not be open here, to a member.
-func (b *Bus) Dial(ch Channel, serverID string, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(b.ctx, timeout)
+// DialChannel is Dial for any channel, which need not be open here.
+func (l *Layer) DialChannel(ch Channel, serverID string, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(l.ctx, timeout)
 	defer cancel()
-	return b.dialChannel(ctx, ch, serverID)
+	return l.bus.dialChannel(ctx, ch, serverID)
 }
 
 // dialChannel dials a member, and makes the handshake.
