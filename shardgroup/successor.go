@@ -29,6 +29,9 @@ const (
 	successorInterval = 10 * time.Millisecond
 	// catchUpPoll is how often a hand-over looks whether its target has caught up.
 	catchUpPoll = 20 * time.Millisecond
+	// failedNodeTimeout is how long AwaitMembers waits for the answer of a node that is marked as
+	// failed. It is much less than the time between two nodes' restarts.
+	failedNodeTimeout = 100 * time.Millisecond
 )
 
 // errNoSuccessor is returned when there is no member to hand leadership to.
@@ -190,11 +193,22 @@ func (g *Group) others(ctx context.Context) (enough, waits bool) {
 // member is about to be away for as long as that takes. It does not wait for members whose nodes do
 // not answer. It reports whether it had to wait.
 func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
-	away := func(id string) bool { return id != g.opt.ServerID && g.askReady(ctx, id).catchesUp() }
+	away := func(id string) bool { return id != g.opt.ServerID && g.askCatchesUp(ctx, id) }
 	for slices.ContainsFunc(g.dataMembers(), away) && g.pause(ctx, dutyInterval) {
 		waited = true
 	}
 	return waited
+}
+
+// askCatchesUp reports whether a member answers, and is not ready. A node that is marked as failed
+// gets little time: while this member waits, one that was ready may begin its own restart.
+func (g *Group) askCatchesUp(ctx context.Context, id string) bool {
+	if n := g.dep.Topology.Map().ByServerID(id); n != nil && n.Failed {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, failedNodeTimeout)
+		defer cancel()
+	}
+	return g.askReady(ctx, id).catchesUp()
 }
 
 // successors returns data without this member, the most advanced first.

@@ -53,6 +53,29 @@ func TestNodeTimeoutChangesWithManyKeys(t *testing.T) {
 	})
 }
 
+// The same holds while one of three replicas is switched off, so that each call to it takes longer
+// than the nodes' restarts are apart.
+func TestNodeTimeoutChangesBesideASilentReplica(t *testing.T) {
+	const dead = 2
+	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
+		slot := c.firstSlot(0)
+		c.silenceDeadHosts()
+		c.Kill(dead)
+		time.Sleep(20 * time.Second) // it is marked as failed
+		for _, i := range c.allBut(dead) {
+			c.hasManyKeys(i)
+			defer c.hosts[i].disk.SetFault(nil)
+			do(t, c, i, "CONFIG", "SET", "cluster-node-timeout", "16000")
+		}
+		for began := time.Now(); time.Since(began) < 10*loadingTime; {
+			if !Until(time.Second, func() bool { return c.Master(slot) >= 0 }) {
+				t.Fatal("the group has lost its master")
+			}
+			time.Sleep(time.Second) // a pause between two looks
+		}
+	}, "--cluster-node-timeout", "15000")
+}
+
 // A node that is started again votes in other groups, as their witness, before it has loaded its
 // own keys.
 func TestWitnessVotesWhileItsNodeLoads(t *testing.T) {
