@@ -1,9 +1,11 @@
 package metaraft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -88,7 +90,35 @@ func (m *Member) attempt(ctx context.Context, c slotmap.Change) (a changeAnswer,
 	case leader == m.opt.Self:
 		a.Index, err = m.proposeChange(ctx, c)
 		return a, err
+	case c.Kind == slotmap.KindReportLeader:
+		return m.sendReport(ctx, leader, c)
 	}
+	return m.sendToLeader(ctx, leader, c)
+}
+
+// leaderPollInterval is how often sendReport looks who leads.
+const leaderPollInterval = 50 * time.Millisecond
+
+// sendReport is sendToLeader for the report of a new master. It stops waiting when another leader
+// is known: the first may have been switched off, and clients are sent to the former master until
+// the caller repeats the report. One that arrives late does no harm, since it has its term.
+func (m *Member) sendReport(
+	ctx context.Context, leader string, c slotmap.Change,
+) (changeAnswer, error) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() {
+		defer cancel()
+		for cmp.Or(m.Leader(), leader) == leader {
+			select {
+			case <-time.After(leaderPollInterval):
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
 	return m.sendToLeader(ctx, leader, c)
 }
 

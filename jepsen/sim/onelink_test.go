@@ -67,6 +67,25 @@ func shardWithoutMetaLeader(t *testing.T, c *Cluster) shard {
 	return shard{}
 }
 
+// A new master reports to a metadata leader that has just fallen silent, as when one machine had
+// both roles. It reports to the next leader at once: until then clients are sent to the old master.
+func TestReportToASilentMetadataLeader(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
+		c.Isolate(leader)
+		defer c.Net.HealAll()
+		do(t, c, s.replica, "CLUSTER", "FAILOVER")
+		await(t, "another node leads", func() bool {
+			return slices.ContainsFunc(c.allBut(leader), c.leadsMeta)
+		})
+		if !Until(time.Second, func() bool {
+			return c.Node(s.witness).Map().Group(s.id).Leader == c.Node(s.replica).Self()
+		}) {
+			t.Error("the map names the former master")
+		}
+	})
+}
+
 // A replica that cannot reach the metadata leader becomes the master. All nodes redirect to it.
 func TestFailoverBehindACutLink(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
