@@ -452,3 +452,16 @@ func TestForgottenNodeKnowsNobody(t *testing.T) {
 		together(t, c, 2, successor, forgotten)
 	})
 }
+
+// A node was reset while its group had no leader that could remove it. FORGET takes it out of the
+// map, also if the node time-out is longer than the command may take.
+func TestForgetOfAResetNodeWithALongTimeout(t *testing.T) {
+	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
+		const master, dead, reset = 1, 4, 7
+		id := c.Node(reset).Self()
+		c.Kill(master, dead)
+		time.Sleep(30 * time.Second) // both are marked as failed
+		do(t, c, reset, "CLUSTER", "RESET")
+		do(t, c, 0, "CLUSTER", "FORGET", string(id))
+	}, "--cluster-node-timeout", "11000")
+}

@@ -700,7 +700,9 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 		return clientError(err)
 	}
 	gone := func() bool { return ms.topology.Map().Node(id) == nil }
-	if !ms.untilTimeout(ctx, gone) && ms.hasLeft(ctx, m.Node(id)) {
+	removing, stop := context.WithTimeout(ctx, ms.contactTimeout()) // a node time-out may outlast ctx
+	defer stop()
+	if !ms.until(removing, gone) && ms.hasLeft(ctx, m.Node(id)) {
 		// The node has left already, but a group without a leader cannot remove it. It will never
 		// vote again, so take it out of the map directly.
 		_ = ms.removeDirectly(ctx, m.Node(id))
