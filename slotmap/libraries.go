@@ -3,6 +3,7 @@ package slotmap
 import (
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -109,31 +110,44 @@ func applyDropLibrary(d *draft, c Change) error {
 // addLibraries implements AddLibraries. Libraries need LevelSecond; a single-node cluster is raised
 // to that level at once, since it has no other builds to wait for.
 func (d *draft) addLibraries(libraries []Library, replace bool) error {
-	changed := false
+	added := map[string]Library{} // to insert each into the sorted list would take quadratic time
 	for _, l := range libraries {
-		i, there := findLibrary(d.libraries, l.Name)
-		if there && d.libraries[i].Code == l.Code {
+		old, there := added[l.Name]
+		if i, ok := findLibrary(d.libraries, l.Name); ok && !there {
+			old, there = d.libraries[i], true
+		}
+		if there && old.Code == l.Code {
 			continue
 		}
 		if there && !replace {
 			return fmt.Errorf("%w: Library '%s' already exists", ErrLibrary, l.Name)
 		}
-		d.libraries, d.dirty, changed = slices.Clone(d.libraries), true, true
-		if there {
-			d.libraries[i] = l
-		} else {
-			d.libraries = slices.Insert(d.libraries, i, l)
-		}
+		added[l.Name] = l
 	}
 	switch {
-	case !changed:
+	case len(added) == 0:
 		return nil
 	case len(d.nodes) == 1:
 		d.Level = max(d.Level, LevelSecond)
 	case !d.Allows(LevelSecond):
 		return fmt.Errorf("%w: functions need level %d", ErrLevel, LevelSecond)
 	}
+	d.libraries, d.dirty = mergeLibraries(d.libraries, added), true
 	return checkLibraries(&d.Map)
+}
+
+// mergeLibraries returns a new sorted list. An added library replaces the old one of its name.
+func mergeLibraries(old []Library, added map[string]Library) []Library {
+	all := make([]Library, 0, len(old)+len(added))
+	for _, name := range slices.Sorted(maps.Keys(added)) {
+		i, replaces := findLibrary(old, name)
+		all = append(append(all, old[:i]...), added[name])
+		if replaces {
+			i++
+		}
+		old = old[i:]
+	}
+	return append(all, old...)
 }
 
 func findLibrary(libraries []Library, name string) (int, bool) {

@@ -2,9 +2,13 @@ package slotmap_test
 
 import (
 	"errors"
+	"fmt"
+	"reflect"
 	"strconv"
 	"strings"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -147,4 +151,48 @@ func TestLibrariesNeedALevel(t *testing.T) {
 	if !errors.Is(err, slotmap.ErrLevel) {
 		t.Error(err)
 	}
+}
+
+// Each member of the metadata group applies the change, and all other changes wait for that.
+func TestManyLibrariesAreAddedAtOnce(t *testing.T) {
+	const count = 3000
+	var libraries []slotmap.Library
+	for i := range count {
+		libraries = append(libraries, library(strconv.Itoa(count-i), "code"))
+	}
+	empty := slotmap.NewMap("c", newNode("a"), slotmap.Group{ID: "ga"})
+	allocs := testing.AllocsPerRun(1, func() {
+		m, err := empty.Apply(slotmap.AddLibraries(libraries, false))
+		if err != nil || len(m.Libraries()) != count {
+			t.Fatal(err)
+		}
+	})
+	if allocs > count/2 {
+		t.Errorf("%v allocations: the list is copied for each library", allocs)
+	}
+}
+
+// One change with several libraries does what a change for each would, even if names repeat.
+func TestLibrariesTogetherOrOneByOne(t *testing.T) {
+	some := rapid.SliceOf(rapid.Custom(func(t *rapid.T) slotmap.Library {
+		return library(rapid.StringMatching("[a-f]").Draw(t, "name"),
+			rapid.StringMatching("[12]").Draw(t, "code"))
+	}))
+	rapid.Check(t, func(t *rapid.T) {
+		m := slotmap.NewMap("c", newNode("a"), slotmap.Group{ID: "ga"})
+		m = apply(t, m, slotmap.AddLibraries(some.Draw(t, "before"), true))
+		added, replace := some.Draw(t, "added"), rapid.Bool().Draw(t, "replace")
+		want, wantErr := m, error(nil)
+		for i := 0; i < len(added) && wantErr == nil; i++ {
+			want, wantErr = want.Apply(slotmap.AddLibraries(added[i:i+1], replace))
+		}
+		got, err := m.Apply(slotmap.AddLibraries(added, replace))
+		if fmt.Sprint(err) != fmt.Sprint(wantErr) {
+			t.Fatalf("error %v, want %v", err, wantErr)
+		}
+		if err == nil && (!reflect.DeepEqual(got.Libraries(), want.Libraries()) ||
+			(got.Version == m.Version) != (want.Version == m.Version)) {
+			t.Fatalf("%v in version %d, want %v", got.Libraries(), got.Version, want.Libraries())
+		}
+	})
 }
