@@ -21,7 +21,11 @@ const (
 	errFunctionPolicy = "ERR Wrong restore policy given, value should be either FLUSH, APPEND or " +
 		"REPLACE."
 	errNoLibraryName = "ERR library name argument was not given"
+	errHardPattern   = "ERR the pattern takes too long to compare with long names"
 )
+
+// patternBudgetBytes is the budget of resp.GlobWithin for all names of one FUNCTION LIST.
+const patternBudgetBytes = 2 * slotmap.MaxLibraryBytes
 
 // FunctionContainer is FUNCTION.
 func FunctionContainer() *command.Spec {
@@ -220,6 +224,7 @@ func (h *Handler) loadPayload(payload []byte) (libraries []slotmap.Library, prob
 
 func functionList(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) {
 	fits, code := (func(name string) bool)(nil), false
+	budget := patternBudgetBytes
 	for i := 2; i < len(args); i++ {
 		switch {
 		case !code && command.EqualFold(args[i], "WITHCODE"):
@@ -229,7 +234,8 @@ func functionList(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) 
 				w.Error(errNoLibraryName)
 				return
 			}
-			fits = resp.GlobFold(string(args[i]))
+			pattern := resp.ShortGlob(resp.Lower(args[i]))
+			fits = func(name string) bool { return resp.GlobWithin(pattern, resp.Lower(name), &budget) }
 		default:
 			w.Error("ERR Unknown argument " + string(args[i]))
 			return
@@ -240,6 +246,10 @@ func functionList(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) 
 		if fits == nil || fits(l.Name) {
 			shown = append(shown, l)
 		}
+	}
+	if budget < 0 {
+		w.Error(errHardPattern)
+		return
 	}
 	w.Array(len(shown))
 	for _, l := range shown {

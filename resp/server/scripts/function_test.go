@@ -47,3 +47,26 @@ func TestFunctionRestoreIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// INFO and CLUSTER SLOTS wait for the processor that FUNCTION LIST holds.
+func TestFunctionListGivesUpHardPatterns(t *testing.T) {
+	m := slotmap.NewMap("c", slotmap.Node{ID: "a"}, slotmap.Group{ID: "g"})
+	for _, first := range "bcdefg" { // no name is too hard by itself
+		l := slotmap.Library{Name: string(first) + strings.Repeat("a", 4000)}
+		var err error
+		if m, err = m.Apply(slotmap.AddLibraries([]slotmap.Library{l}, false)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h := &Handler{Map: func() *slotmap.Map { return m }}
+	for pattern, want := range map[string]string{
+		"*" + strings.Repeat("a", 2000) + "z": "-ERR the pattern takes too long",
+		"[BC]*AAA":                            "*2\r\n",
+	} {
+		var w resp.Writer
+		functionList(h, t.Context(), [][]byte{nil, nil, []byte("LIBRARYNAME"), []byte(pattern)}, &w)
+		if got := string(w.Bytes()); !strings.HasPrefix(got, want) {
+			t.Errorf("%.10s: %.50q", pattern, got)
+		}
+	}
+}
