@@ -71,8 +71,8 @@ func scriptCommands(own ownScripts) []front {
 		for _, sub := range subs {
 			all = append(all, front{spec: sub.Spec, early: sub.Early, computes: sub.Computes,
 				loads: sub.Spec.Flags.Has(command.Write),
-				run: func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-					sub.Run(s.scripts, c.Context(), args, w)
+				run: func(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
+					sub.Run(c.scriptHandler(), c.Context(), args, w)
 				}})
 		}
 		return all
@@ -173,9 +173,18 @@ func (e compiler) Compile(script []byte) error {
 	return e.Engine.Compile(script)
 }
 
-func (e compiler) Load(code []byte) (slotmap.Library, error) {
-	if e.srv.compiling.Take(e.srv.ctx, nil) {
-		defer e.srv.compiling.Free()
+// loader is an Engine that loads libraries for one client, on the same processors.
+type loader struct {
+	scripts.Engine
+	c *Conn
+}
+
+func (e loader) Load(code []byte) (slotmap.Library, error) {
+	if s := e.c.srv; s.compiling.Take(s.ctx, nil) {
+		defer s.compiling.Free()
+	}
+	if text := e.c.lostPermission(); text != "" {
+		return slotmap.Library{}, errors.New(text)
 	}
 	return e.Engine.Load(code)
 }
@@ -243,17 +252,26 @@ func prepareEvalSHA(own scriptSpecs) func(*Conn, *call) string {
 	}
 }
 
-// newScripts makes the handler of SCRIPT and FUNCTION.
+// newScripts makes the part of scriptHandler that all clients share.
 func (s *Server) newScripts(own scripts.Engine) *scripts.Handler {
 	engine := compiler{own, s}
 	return &scripts.Handler{
 		Cache: scripts.NewCache(engine.Compile), Engine: engine,
-		Map: s.topology.Map, Change: s.changeLibraries, Running: s.running,
+		Map: s.topology.Map, Running: s.running,
 		Kill: func() bool {
 			shard, ok := s.shard.(Scripts)
 			return ok && shard.KillScript()
 		},
 	}
+}
+
+// scriptHandler returns the handler of SCRIPT and FUNCTION for this client. It checks the client's
+// permission again before it loads a library, and before it changes the map. The libraries of one
+// payload can take hours to load, and their functions run with the rights of whoever calls them.
+func (c *Conn) scriptHandler() *scripts.Handler {
+	h := *c.srv.scripts
+	h.Engine, h.Change = loader{h.Engine, c}, c.changeLibraries
+	return &h
 }
 
 // running returns the script or function that is running.
@@ -282,8 +300,11 @@ func (s *Server) busyText() string {
 
 var errNoLibraries = errors.New("ERR this node cannot change functions")
 
-func (s *Server) changeLibraries(ctx context.Context, change slotmap.Change) error {
-	if admin, ok := s.admin.(LibraryChanger); ok {
+func (c *Conn) changeLibraries(ctx context.Context, change slotmap.Change) error {
+	if text := c.lostPermission(); text != "" {
+		return errors.New(text)
+	}
+	if admin, ok := c.srv.admin.(LibraryChanger); ok {
 		return admin.ChangeLibraries(ctx, change)
 	}
 	return errNoLibraries

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -234,4 +235,38 @@ func TestUnchangedLibraryIsNotLogged(t *testing.T) {
 		admin.missed = []slotmap.Change{slotmap.DropLibrary("l")}
 		load(2, 3)
 	})
+}
+
+func (e *busyEngine) Load(code []byte) (slotmap.Library, error) {
+	return slotmap.Library{Name: string(code), Code: slotmap.Text(code)}, e.Compile(code)
+}
+
+// A client can make FUNCTION RESTORE take hours. It ends when the client loses the right to it.
+// After a write of the client, CLIENT KILL does not end the connection's context.
+func TestLoadingEndsWithThePermission(t *testing.T) {
+	payload := rdb.DumpFunctions([]string{"a", "b", "c"})
+	restore := fmt.Sprintf("*3\r\n$8\r\nFUNCTION\r\n$7\r\nRESTORE\r\n$%d\r\n%s\r\n",
+		len(payload), payload)
+	for _, stop := range []string{"ACL DELUSER me", "ACL SETUSER me -@all", "CLIENT KILL USER me"} {
+		for _, request := range []string{
+			"SET k v\r\nFUNCTION LOAD a\r\n", restore, "MULTI\r\nSET k v\r\n" + restore + "EXEC\r\n",
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				e := &busyEngine{}
+				f := newFixtureOf(t, dataSpecs(), e)
+				defer f.close()
+				f.raiseLevel()
+				owner, c := f.dial(), f.dial()
+				c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all ~*", "AUTH me x")
+				c.send(request)
+				synctest.Wait()
+				owner.do(stop)
+				time.Sleep(time.Minute) // virtual: enough for all libraries
+				synctest.Wait()
+				if added := f.topology.Map().Libraries(); len(added) > 0 || e.done != 1 {
+					t.Errorf("%s during %.25q: %d were loaded, %v added", stop, request, e.done, added)
+				}
+			})
+		}
+	}
 }
