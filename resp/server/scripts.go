@@ -257,7 +257,7 @@ func (s *Server) newScripts(own scripts.Engine) *scripts.Handler {
 	engine := compiler{own, s}
 	return &scripts.Handler{
 		Cache: scripts.NewCache(engine.Compile), Engine: engine,
-		Map: s.topology.Map, Running: s.running,
+		Map: s.topology.Map, Running: s.running, Changing: scripts.NewChangeLock(),
 		Kill: func() bool {
 			shard, ok := s.shard.(Scripts)
 			return ok && shard.KillScript()

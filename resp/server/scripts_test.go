@@ -270,3 +270,61 @@ func TestLoadingEndsWithThePermission(t *testing.T) {
 		}
 	}
 }
+
+// slowLibraries is a metadata group that takes commitTime for each change of libraries.
+type slowLibraries struct {
+	mapAdmin
+	commitTime time.Duration
+
+	mu      sync.Mutex // guards what follows, and changes of the map
+	entries int        // that are not empty
+}
+
+func (a *slowLibraries) ChangeLibraries(ctx context.Context, c slotmap.Change) error {
+	a.mu.Lock()
+	if c.Kind != slotmap.KindAddLibraries || len(c.Libraries) > 0 {
+		a.entries++
+	}
+	a.mu.Unlock()
+	time.Sleep(a.commitTime) // virtual
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mapAdmin.ChangeLibraries(ctx, c)
+}
+
+// Many clients that change functions at once do not fill the metadata log: ACL DELUSER needs it.
+func TestEntriesForConcurrentChangesOfLibraries(t *testing.T) {
+	const clients = 20
+	for _, tc := range []struct {
+		request, reply   string
+		replies, entries int
+	}{
+		{`FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() end)"`,
+			"$1|l|", clients, 1},
+		{"FUNCTION FLUSH", "-ERR functions were not changed", clients - 4, 4},
+		{"FUNCTION DELETE absent", "-ERR Library not found|", clients, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newScriptFixture(t)
+			defer f.close()
+			f.raiseLevel()
+			admin := &slowLibraries{mapAdmin: mapAdmin{f: f}, commitTime: 3 * time.Second}
+			synctest.Wait() // until nobody looks at it
+			f.server.admin = admin
+			var replies []func() string
+			for range clients {
+				c := f.dial()
+				c.send(tc.request + "\r\n")
+				replies = append(replies, c.take)
+			}
+			time.Sleep(15 * time.Second) // virtual: the longest wait for the lock, and one commit
+			got := ""
+			for _, take := range replies {
+				got += take()
+			}
+			if strings.Count(got, tc.reply) != tc.replies || admin.entries != tc.entries {
+				t.Errorf("%s: %d entries, replies %q", tc.request, admin.entries, got)
+			}
+		})
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
@@ -129,19 +130,86 @@ func functionLoad(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer
 // load their libraries at each start, on all masters.
 func (h *Handler) addLibrary(ctx context.Context, l slotmap.Library, replace bool) error {
 	same := func(o slotmap.Library) bool { return o.Name == l.Name && o.Code == l.Code }
-	if slices.ContainsFunc(h.Map().Libraries(), same) {
-		// The local map may be stale. An empty change brings the newest one.
-		err := h.Change(ctx, slotmap.AddLibraries(nil, false))
-		if err != nil || slices.ContainsFunc(h.Map().Libraries(), same) {
+	for {
+		if err := h.Changing.take(ctx); err != nil {
+			return err
+		}
+		if !h.has(same) { // under the lock: the client before may have added it
+			break
+		}
+		h.Changing.free()
+		if err := h.catchUp(ctx); err != nil || h.has(same) {
 			return err
 		}
 	}
+	defer h.Changing.free()
 	return h.Change(ctx, slotmap.AddLibraries([]slotmap.Library{l}, replace))
 }
 
 func functionDelete(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer) {
-	answer(w, h.Change(ctx, slotmap.DropLibrary(string(args[2]))))
+	answer(w, h.dropLibrary(ctx, args[2]))
 }
+
+// dropLibrary keeps the name out of the metadata log unless a library has it. It may be of any
+// length, and take many times as much memory while it is encoded.
+func (h *Handler) dropLibrary(ctx context.Context, name []byte) error {
+	named := func(l slotmap.Library) bool { return l.Name == string(name) }
+	if !h.has(named) {
+		if err := h.catchUp(ctx); err != nil {
+			return err
+		}
+	}
+	if !h.has(named) {
+		return slotmap.ErrNoLibrary
+	}
+	return h.changeAlone(ctx, slotmap.DropLibrary(string(name)))
+}
+
+// has reports whether this node's map, which may be stale, has a library that fits.
+func (h *Handler) has(fits func(slotmap.Library) bool) bool {
+	return slices.ContainsFunc(h.Map().Libraries(), fits)
+}
+
+// catchUp brings the newest map by an empty change. That costs little, and needs no ChangeLock.
+func (h *Handler) catchUp(ctx context.Context) error {
+	return h.Change(ctx, slotmap.AddLibraries(nil, false))
+}
+
+// changeAlone is Change under the ChangeLock.
+func (h *Handler) changeAlone(ctx context.Context, c slotmap.Change) error {
+	if err := h.Changing.take(ctx); err != nil {
+		return err
+	}
+	defer h.Changing.free()
+	return h.Change(ctx, c)
+}
+
+// ChangeLock lets a node propose one change of libraries at a time. Each may keep all nodes busy
+// with megabytes. Behind a thousand of them, ACL DELUSER or the report of a failover would wait for
+// minutes.
+type ChangeLock chan struct{}
+
+// NewChangeLock returns a ChangeLock that is free.
+func NewChangeLock() ChangeLock { return make(ChangeLock, 1) }
+
+// earlierChangesWait is how long a change waits for the ChangeLock.
+const earlierChangesWait = 10 * time.Second
+
+var errEarlierChanges = errors.New("ERR functions were not changed: " +
+	"earlier changes still wait for the metadata group")
+
+func (l ChangeLock) take(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, earlierChangesWait)
+	defer cancel()
+	select {
+	case l <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return errEarlierChanges
+	}
+}
+
+func (l ChangeLock) free() { <-l }
 
 func functionFlush(h *Handler, ctx context.Context, args [][]byte, w *resp.Writer) {
 	switch {
@@ -151,7 +219,7 @@ func functionFlush(h *Handler, ctx context.Context, args [][]byte, w *resp.Write
 		!command.EqualFold(args[2], "ASYNC"):
 		w.Error(errFunctionFlush)
 	default:
-		answer(w, h.Change(ctx, slotmap.SetLibraries(nil)))
+		answer(w, h.changeAlone(ctx, slotmap.SetLibraries(nil)))
 	}
 }
 
@@ -189,7 +257,7 @@ func functionRestore(h *Handler, ctx context.Context, args [][]byte, w *resp.Wri
 	if policy == "FLUSH" {
 		change = slotmap.SetLibraries(libraries)
 	}
-	if err := h.Change(ctx, change); err != nil {
+	if err := h.changeAlone(ctx, change); err != nil {
 		// Only the errors of FUNCTION LOAD quote names.
 		w.Error(strings.ReplaceAll(resp.ErrorText(err), "'", ""))
 		return

@@ -40,7 +40,8 @@ func TestFunctionRestoreIsBounded(t *testing.T) {
 			[]slotmap.Function{{Description: slotmap.Text(quarter)}}, 4, refused},
 	} {
 		e, w := &countingEngine{functions: tc.functions}, new(resp.Writer)
-		h := &Handler{Engine: e, Change: func(context.Context, slotmap.Change) error { return nil }}
+		h := &Handler{Engine: e, Changing: NewChangeLock(),
+			Change: func(context.Context, slotmap.Change) error { return nil }}
 		functionRestore(h, t.Context(), [][]byte{nil, nil, rdb.DumpFunctions(tc.codes)}, w)
 		if got := string(w.Bytes()); got != tc.want || e.loads != tc.loads {
 			t.Errorf("%s: %q after %d loads", name, got, e.loads)

@@ -44,7 +44,8 @@ type Handler struct {
 	Running func() Running
 	Kill    func() bool // ends the running script, and reports whether there was one
 	// Change changes the libraries of the cluster. It returns once the map has the change.
-	Change func(ctx context.Context, c slotmap.Change) error
+	Change   func(ctx context.Context, c slotmap.Change) error
+	Changing ChangeLock
 }
 
 // Command is a subcommand of SCRIPT or FUNCTION.
