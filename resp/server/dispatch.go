@@ -489,7 +489,15 @@ func (q *call) runPrepared(c *Conn) {
 	if !q.write { // a read-only script runs on this goroutine and may take long
 		c.yieldLoop()
 	}
-	if text := q.front.prepare(c, q); text != "" {
+	sent, user := call{spec: q.spec, args: q.args}, c.session.user
+	text := q.front.prepare(c, q)
+	switch now := c.user(); { // the wait for the compiler may have been long
+	case now == nil:
+		c.closing, text = true, errUserDeleted
+	case now != user && text == "":
+		text = passPermitted(c, &sent)
+	}
+	if text != "" {
 		c.fail(text)
 		return
 	}

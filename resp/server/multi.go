@@ -377,6 +377,7 @@ func (tx *transaction) ops() (ops []fsm.Op, ok bool) {
 			return nil, false
 		}
 		q := &tx.queue[i]
+		q.sent, q.sentArgs = q.spec, q.args
 		if tx.write && q.front != nil && q.front.reads != nil {
 			q.write = true // its flags count when it runs: a function may yet be replaced
 		}
@@ -406,7 +407,33 @@ func (tx *transaction) ops() (ops []fsm.Op, ok bool) {
 			ops[i].Database = database
 		}
 	}
-	return ops, true
+	return ops, tx.checkAgain(ops)
+}
+
+// checkAgain applies the user's permissions to ops once more if they have changed since EXEC began.
+// It reports whether the user still exists.
+func (tx *transaction) checkAgain(ops []fsm.Op) bool {
+	c, before := tx.c, tx.c.session.user
+	switch c.user() {
+	case nil:
+		c.closing = true
+		return false
+	case before:
+		return true
+	}
+	for i := range ops {
+		if ops[i].Place != nil { // see serveQueued
+			continue
+		}
+		q := &tx.queue[i]
+		q.spec, q.args = q.sent, q.sentArgs
+		ops[i].Notes = q.notes(c)
+		if text := q.forbiddenAtExec(c); text != "" {
+			refuse := func(w *resp.Writer) { q.refuseQueued(c, w, text) }
+			ops[i] = fsm.Op{Slot: fsm.NoSlot, Place: &fsm.Place{Reply: refuse}}
+		}
+	}
+	return true
 }
 
 // runEarly runs a frontend command now and keeps its reply.

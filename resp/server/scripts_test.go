@@ -11,7 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/lua"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
+	"github.com/redoubtdb/redoubt/resp/server/scripts"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -324,6 +327,60 @@ func TestEntriesForConcurrentChangesOfLibraries(t *testing.T) {
 			}
 			if strings.Count(got, tc.reply) != tc.replies || admin.entries != tc.entries {
 				t.Errorf("%s: %d entries, replies %q", tc.request, admin.entries, got)
+			}
+		})
+	}
+}
+
+// slowCompiler takes a second for each script.
+type slowCompiler struct{ *lua.Engine }
+
+func (e slowCompiler) Compile(script []byte) error {
+	time.Sleep(time.Second) // virtual
+	return e.Engine.Compile(script)
+}
+
+// The scripts of a transaction may take minutes to compile. Its commands, and those that its
+// scripts call, run with the permissions that the user has afterwards.
+func TestPermissionsChangeWhileExecCompiles(t *testing.T) {
+	const script = "return(redis.call([[get]],KEYS[1]))"
+	sha := scripts.SHAOf([]byte(script))
+	for rule, reads := range map[string]int{"-@all": 0, "-get": 0, "-evalsha": 1, "-eval": 2} {
+		for _, first := range []string{"PING", "APPEND k x"} {
+			synctest.Test(t, func(t *testing.T) {
+				e := lua.NewEngine(nil, nil)
+				f := newFixtureOf(t, append(command.Specs(), lua.Specs(e)...), slowCompiler{e})
+				defer f.close()
+				f.raiseLevel()
+				owner, c := f.dial(), f.dial()
+				c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all ~* &*", "AUTH me x")
+				c.do("MULTI", first, "GET k", "SCRIPT LOAD "+script, "EVALSHA "+sha+" 1 k", "EXEC")
+				owner.want("+OK|+OK|", "ACL SETUSER me "+rule, "SET k secret")
+				time.Sleep(time.Minute) // virtual: until the script is compiled
+				if got := c.take(); !strings.Contains(got, "*4|") || strings.Count(got, "secret") != reads {
+					t.Errorf("%s, %s: %q", rule, first, got)
+				}
+			})
+		}
+	}
+}
+
+// A single script may wait as long for the compiler, behind those of other connections.
+func TestPermissionsChangeWhileScriptCompiles(t *testing.T) {
+	for _, change := range []string{"DELUSER me", "SETUSER me -get", "SETUSER me -eval_ro"} {
+		synctest.Test(t, func(t *testing.T) {
+			e := lua.NewEngine(nil, nil)
+			f := newFixtureOf(t, append(command.Specs(), lua.Specs(e)...), slowCompiler{e})
+			defer f.close()
+			f.raiseLevel()
+			owner, c := f.dial(), f.dial()
+			c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all ~* &*", "AUTH me x")
+			// The client stays until it has the reply to its write.
+			c.do("SET k v", "CLIENT ID", "EVAL_RO return(redis.call([[get]],KEYS[1])) 1 k")
+			owner.do("ACL "+change, "SET k secret")
+			time.Sleep(time.Minute) // virtual: until the script is compiled
+			if got := c.take(); !strings.HasPrefix(got, "+OK|") || strings.Contains(got, "secret") {
+				t.Errorf("%s: %q", change, got)
 			}
 		})
 	}

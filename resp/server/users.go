@@ -576,9 +576,9 @@ func (c *Conn) beginSession() {
 }
 
 // Permissions are checked before a command runs: by passPermitted when it arrives, once more when
-// EXEC begins, again before each queued command of the frontend, and for each command that a script
-// calls (caller). The script runs on the leader alone, so it is the leader that decides, with the
-// map that it has then.
+// EXEC begins, after scripts are compiled, before each queued command of the frontend, and for each
+// command that a script calls (caller). The script runs on the leader alone, so it is the leader
+// that decides, with the map that it has then.
 
 const errNoPermAtExec = "NOPERM ACLs rules changed between the moment the transaction was " +
 	"accumulated and the EXEC call. " +
