@@ -204,11 +204,14 @@ func (r *reads) runProved(op *fsm.Op, replica bool) (text string) {
 			return c.srv.shard.Read(c.ctx, op, c.out, ReadOptions{})
 		})
 	}
-	if err == nil {
+	if err == nil && !c.dismissed() {
 		return ""
 	}
 	c.out.Truncate(mark)
 	op.SetPlace(fsm.NoPlace)
+	if err == nil { // the read may have waited until long after the client's user was deleted
+		return errKilled
+	}
 	if errors.Is(err, ErrBusy) {
 		return c.srv.busyText()
 	}

@@ -590,3 +590,33 @@ func TestNewUserIsNotTakenForDeleted(t *testing.T) {
 		}
 	})
 }
+
+// slowReads is a Shard whose reads wait a second for a processor.
+type slowReads struct{ Shard }
+
+func (s slowReads) Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o ReadOptions) error {
+	time.Sleep(time.Second) // virtual
+	return s.Shard.Read(ctx, op, w, o)
+}
+
+// A client that is closed still gets the replies to its writes. It does not get what a read behind
+// them finds later: its other connections can make that read wait for very long.
+func TestClosedClientReadsNothingNew(t *testing.T) {
+	for _, stop := range []string{"ACL DELUSER me", "CLIENT KILL USER me"} {
+		for _, read := range []string{"GET k", "MULTI\r\nPING\r\nGET k\r\nEXEC"} {
+			bubble(t, func(t *testing.T, f *fixture) {
+				owner, c := f.dial(), f.dial()
+				c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all ~*", "AUTH me x")
+				f.server.shard, f.server.peeker = slowReads{f.shard}, nil
+				c.do("SET k v", "CLIENT ID", read)
+				owner.do(stop)
+				f.dial().want("+OK|", "SET k secret")
+				time.Sleep(time.Minute) // virtual: until the read has run
+				got := c.take()
+				if !strings.HasPrefix(got, "+OK|") || !strings.HasSuffix(got, "-"+errKilled+"|<closed>") {
+					t.Errorf("%s, %q: %q", stop, read, got)
+				}
+			})
+		}
+	}
+}
