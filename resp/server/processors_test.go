@@ -164,3 +164,17 @@ func TestOthersRunWithinAPass(t *testing.T) {
 		}
 	})
 }
+
+// A pattern can make PUBSUB CHANNELS take an hour, so it shares no processors with INFO.
+func TestChannelsAreListedOnOtherProcessors(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		for _, busy := range []*processors.Long{&f.server.computing, &f.server.matching} {
+			f.dial().want("*0|*0|", "PUBSUB CHANNELS a*", "PUBSUB SHARDCHANNELS a*")
+			for range max(runtime.GOMAXPROCS(0), 2) {
+				busy.Take(t.Context(), nil)
+				defer busy.Free()
+			}
+		}
+		f.dial().want("", "PUBSUB CHANNELS a*")
+	})
+}

@@ -396,16 +396,21 @@ func pubsubFamily() []front {
 			Since: since, Summary: summary, Complexity: "O(N)",
 		}}
 	}
-	return computing(family(container,
+	computes := func(f front) front {
+		f.computes = true
+		return f
+	}
+	return family(container,
 		sub("channels", "2.8.0", "Lists the channels that somebody listens to", -2,
 			activeChannels(pubsub.Channel)),
-		sub("numsub", "2.8.0", "Counts who listens to channels", -2,
-			countListeners(pubsub.Channel)),
-		sub("numpat", "2.8.0", "Counts the patterns that somebody listens to", 2, countPatterns),
+		computes(sub("numsub", "2.8.0", "Counts who listens to channels", -2,
+			countListeners(pubsub.Channel))),
+		computes(sub("numpat", "2.8.0", "Counts the patterns that somebody listens to", 2,
+			countPatterns)),
 		sub("shardchannels", "7.0.0", "Lists the channels of shards that somebody listens to", -2,
 			activeChannels(pubsub.Sharded)),
-		sub("shardnumsub", "7.0.0", "Counts who listens to channels of shards", -2,
-			countListeners(pubsub.Sharded)),
+		computes(sub("shardnumsub", "7.0.0", "Counts who listens to channels of shards", -2,
+			countListeners(pubsub.Sharded))),
 		helpFront("pubsub", "6.2.0",
 			"CHANNELS [<pattern>]", " The channels that somebody listens to on this node.",
 			"NUMSUB [<channel> ...]", " How many listen to each channel, patterns aside.",
@@ -413,11 +418,13 @@ func pubsubFamily() []front {
 			"SHARDCHANNELS [<pattern>]", " As CHANNELS, of shards.",
 			"SHARDNUMSUB [<channel> ...]", " As NUMSUB, of shards.",
 		),
-	))
+	)
 }
 
+// activeChannels is PUBSUB CHANNELS. A client chooses both the names and the pattern, so it can
+// take an hour. On the processors of front.computes that would hold up INFO and CLUSTER SLOTS.
 func activeChannels(k pubsub.Kind) runner {
-	return func(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
+	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		var pattern []byte
 		switch len(args) {
 		case 2:
@@ -427,6 +434,11 @@ func activeChannels(k pubsub.Kind) runner {
 			subSyntax(w, "PUBSUB", args)
 			return
 		}
+		if !s.matching.Take(c.ctx, c.dismissed) {
+			w.Error(errKilled)
+			return
+		}
+		defer s.matching.Free()
 		names := s.hub.Active(k, pattern)
 		w.Array(len(names))
 		for _, name := range names {

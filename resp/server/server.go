@@ -100,6 +100,7 @@ type Server struct {
 	reserved     atomic.Pointer[reservation] // nil: no long write keeps others from its keys
 	computing    processors.Long             // for commands that compute
 	compiling    processors.Long             // for scripts
+	matching     processors.Long             // for PUBSUB CHANNELS (activeChannels)
 	publishing   processors.Long             // for messages with many subscribers
 	rounds       processors.Short            // for connections with their own goroutine (loop.go)
 	executing    processors.Short            // for long transactions (Conn.paceExec)

@@ -149,6 +149,9 @@ func Info(t *command.Table, args [][]byte, w *resp.Writer) {
 	}
 	w.Array(len(args) - 2)
 	for _, name := range args[2:] {
+		if w.Overflowed() { // the rest would be dropped, and may take minutes
+			return
+		}
 		spec := t.Find(name)
 		if spec == nil {
 			w.Null()
