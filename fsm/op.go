@@ -224,6 +224,9 @@ type Request struct {
 	Refuse func(w *resp.Writer, op *Op)
 	// Waiting is set if the last command may wait for a key.
 	Waiting *Waiting
+	// Dismissed, if set, reports whether the client is being closed. The group asks before it
+	// evaluates the request's scripts, and then refuses the whole request.
+	Dismissed func() bool
 
 	effects  *effects  // set by Evaluate
 	stale    bool      // see Stale
@@ -253,7 +256,7 @@ func (r *Request) Claimed() bool { return r.state.Load() == requestClaimed }
 // Reset makes a request that was answered ready for another use. W, Client and Refuse stay.
 func (r *Request) Reset() {
 	r.effects, r.stale, r.messages, r.Waiting = nil, false, nil, nil
-	r.refusals, r.order = nil, PublishOrder{}
+	r.refusals, r.order, r.Dismissed = nil, PublishOrder{}, nil
 	clear(r.Ops)
 	r.Ops = r.Ops[:0]
 	r.state.Store(requestWaiting)

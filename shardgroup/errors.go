@@ -18,7 +18,8 @@ var (
 	ErrNoSpace = notRun("no space is left on the disk")
 	// ErrNotOwned is returned by reads of a slot whose gate is not open here.
 	ErrNotOwned = notRun("the slot is not served by this group")
-	// ErrBusy is returned while a script has been running for too long.
+	// ErrBusy is returned while a script has been running for too long, and for a request
+	// with scripts whose client was dismissed (fsm.Request.Dismissed).
 	ErrBusy = notRun("a script is running")
 	// ErrSlotsNotEmpty is returned by GiveUp while slots of the group have keys.
 	ErrSlotsNotEmpty = notRun("slots of the group have keys")

@@ -194,12 +194,19 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 	var scripts, others []*pending
 	var requests []*fsm.Request
 	for _, p := range taken {
-		if evaluates(p) {
-			scripts, requests = append(scripts, p), append(requests, p.req)
-		} else {
+		switch {
+		case !evaluates(p):
 			p.overtaken = true
 			others = append(others, p)
+		case p.req.Dismissed != nil && p.req.Dismissed():
+			// Scripts may wait for minutes behind each other, and their user may be deleted by then.
+			finishAll([]*pending{p}, ErrBusy)
+		default:
+			scripts, requests = append(scripts, p), append(requests, p.req)
 		}
+	}
+	if len(scripts) == 0 {
+		return others, nil
 	}
 	began := time.Now()
 	n := g.Machine().Evaluate(h, requests, func(bytes int) bool {

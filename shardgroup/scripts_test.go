@@ -331,3 +331,20 @@ func TestLongScriptShortensNoTTL(t *testing.T) {
 		}
 	})
 }
+
+// TestScriptOfDismissedClient: nothing of its request runs, and the group goes on.
+func TestScriptOfDismissedClient(t *testing.T) {
+	script := func(c *command.Ctx) { write(c, "INCR", string(c.Args[1])) }
+	scripted(t, "a b c", script, func(t *testing.T, g *trio) {
+		for i := range 3 {
+			if out, err := g.do("EVAL n 0"); out != fmt.Sprintf(":%d\r\n", i+1) || err != nil {
+				t.Fatalf("%q, %v", out, err)
+			}
+			r := &fsm.Request{Ops: []fsm.Op{g.op("INCR n"), g.op("EVAL n 0")}, W: new(resp.Writer),
+				Dismissed: func() bool { return true }}
+			if err := g.leader().Do(r); !errors.Is(err, ErrBusy) {
+				t.Fatalf("%q, %v", r.W.Bytes(), err)
+			}
+		}
+	})
+}

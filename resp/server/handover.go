@@ -310,6 +310,7 @@ func (p *pipeline) prepareScripted() {
 	for i := range r.Ops {
 		p.c.handover.awaitHandover(slotOfOp(&r.Ops[i]))
 	}
+	r.Dismissed = p.c.dismissed
 	s, by := p.c.srv, p.c.asker()
 	r.Refuse = func(w *resp.Writer, op *fsm.Op) { w.Error(s.redirect(op, by)) }
 }
