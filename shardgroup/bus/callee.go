@@ -89,13 +89,13 @@ func (c *callee) next(in io.Reader) (frame, error) {
 	return f, err
 }
 
-// All strangers without a password together have openFrames served in openFramesPeriod.
+// The bus serves at most openFrames per openFramesPeriod to all strangers without a password.
 const (
 	openFrames       = 20
 	openFramesPeriod = 20 * time.Millisecond
 )
 
-// framePace counts the frames of such strangers.
+// framePace counts the frames that paceFrame has let through in the current period.
 type framePace struct {
 	lock   chan struct{} // guards the rest; holds a token while it is taken
 	since  time.Time
