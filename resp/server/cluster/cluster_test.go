@@ -496,6 +496,42 @@ func TestDisplacedNodeIsHidden(t *testing.T) {
 	}
 }
 
+// A failed replica is not shown at an address that a running member has. Clients know nodes by
+// their addresses, and would take that member for failed, or for a replica.
+func TestFailedNodeLosesAReusedAddress(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, host, hostname string // nodeOther moves there
+		port                 int
+		failed               []slotmap.NodeID
+		hidden               bool
+	}{
+		{"same address", "10.0.0.2", "", 7002, []slotmap.NodeID{nodePartner}, true},
+		{"same hostname", "10.0.0.3", "two", 7002, []slotmap.NodeID{nodePartner}, true},
+		{"other port", "10.0.0.2", "two", 7003, []slotmap.NodeID{nodePartner}, false},
+		{"other host", "10.0.0.3", "", 7002, []slotmap.NodeID{nodePartner}, false},
+		{"none failed", "10.0.0.2", "", 7002, nil, false},
+		{"both failed", "10.0.0.2", "", 7002, []slotmap.NodeID{nodePartner, nodeOther}, false},
+		{"master failed", "10.0.0.2", "", 7002, []slotmap.NodeID{nodeOther}, false},
+	} {
+		d := newDesk(t)
+		d.populate()
+		partner, other := *d.topology.m.Node(nodePartner), *d.topology.m.Node(nodeOther)
+		partner.Hostname = "two"
+		other.Host, other.Hostname, other.Port = c.host, c.hostname, c.port
+		d.topology.change(t, slotmap.SetAddress(partner), slotmap.SetAddress(other))
+		for _, id := range c.failed {
+			d.topology.change(t, slotmap.SetHealth(id, true))
+		}
+		replies := d.ask("CLUSTER", "NODES") + d.ask("CLUSTER", "SHARDS")
+		for _, sign := range []string{"noaddr", ":0@17002,two slave,fail", "|endpoint|$1|?|"} {
+			if strings.Contains(replies, sign) != c.hidden {
+				t.Errorf("%s: shows %q: %v\n%s", c.name, sign, !c.hidden, replies)
+			}
+		}
+	}
+}
+
 func TestErrorTexts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

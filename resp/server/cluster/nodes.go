@@ -309,7 +309,11 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 		w.Int(int64(v.unlessDisplaced(n, tls)))
 	}
 	w.Pair("ip", n.ClientHost())
-	w.Pair("endpoint", Endpoint(n, v.endpoints))
+	if v.isDisplaced(n) {
+		w.Pair("endpoint", unknownHost)
+	} else {
+		w.Pair("endpoint", Endpoint(n, v.endpoints))
+	}
 	if n.Hostname != "" {
 		w.Pair("hostname", n.Hostname)
 	}

@@ -28,7 +28,7 @@ type view struct {
 	heard   map[slotmap.NodeID]time.Duration
 	offsets map[slotmap.NodeID]uint64 // replication offsets, as far as this node knows
 	open    []openSlot                // what SETSLOT has announced to self
-	// nodes at whose addresses another cluster answers
+	// nodes at whose addresses another cluster answers, or another member
 	displaced []slotmap.NodeID
 }
 
@@ -58,7 +58,7 @@ func (h *Handler) view() *view {
 		}
 	}
 	for _, n := range v.Nodes() {
-		if h.node.Topology.Displaced(n) {
+		if h.node.Topology.Displaced(n) || v.addressReused(n) {
 			v.displaced = append(v.displaced, n.ID)
 		}
 	}
@@ -121,9 +121,22 @@ func (v *view) port(n *slotmap.Node) int {
 
 func (v *view) isDisplaced(n *slotmap.Node) bool { return slices.Contains(v.displaced, n.ID) }
 
-// unlessDisplaced returns a port of a node, or 0 if it would lead into another cluster. Redis also
+// addressReused reports whether n has failed, and a running member has its address or hostname.
+// Clients know nodes by their addresses, and would take that member for failed, or for a replica.
+// A master with slots is exempt: some clients do not start if they cannot connect to every master.
+func (v *view) addressReused(n *slotmap.Node) bool {
+	if !n.Failed || n.ID == v.self || v.isMaster(n) && v.Count(n.Group) > 0 {
+		return false
+	}
+	return slices.ContainsFunc(v.Nodes(), func(o *slotmap.Node) bool {
+		sameHost := o.ClientHost() == n.ClientHost() || n.Hostname != "" && o.Hostname == n.Hostname
+		return !o.Failed && sameHost && o.ClientPortFor(v.tls) == n.ClientPortFor(v.tls)
+	})
+}
+
+// unlessDisplaced returns a port of a node, or 0 if it would lead to another node. Redis also
 // empties the host, which some clients cannot parse. go-redis replaces 0 with the port that it has
-// asked, so SLOTS hides the host too, and SHARDS shows the node as failed.
+// asked, so SLOTS and SHARDS hide the endpoint too, and SHARDS shows the node as failed.
 func (v *view) unlessDisplaced(n *slotmap.Node, port int) int {
 	if v.isDisplaced(n) {
 		return 0
