@@ -175,7 +175,7 @@ func (v *addresses) whoIsAt(addr string) nodeInfo {
 
 // inquire calls methodNodeInfo at addr.
 func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
-	ctx, cancel := v.timeForCall(addr, copyTimeout)
+	ctx, cancel := v.dialForDeadline(addr, copyTimeout)
 	defer cancel()
 	them, _ := callForInfo(ctx, call, addr, methodNodeInfo)
 	return them
@@ -217,7 +217,7 @@ func (v *addresses) checkAtStart() error {
 func (v *addresses) askPeersFor(known *slotmap.Node) *slotmap.Node {
 	var mu sync.Mutex // guards known
 	v.callPeers(func(addr string) {
-		ctx, cancel := v.timeForCall(addr, copyTimeout)
+		ctx, cancel := v.dialForDeadline(addr, copyTimeout)
 		defer cancel()
 		told, _ := v.sendAddresses(ctx, addr, nil)
 		mu.Lock()

@@ -48,7 +48,7 @@ func (ms *membership) fetchMapAtStart() {
 	ms.askOthers(saved, func(n *slotmap.Node) {
 		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
 		addr := ms.addresses.busAddr(n)
-		ctx, cancel := ms.timeForCall(addr, startMapTimeout)
+		ctx, cancel := ms.dialForDeadline(addr, startMapTimeout)
 		defer cancel()
 		a, err := ms.metaStateAtAddress(ctx, addr, request)
 		mu.Lock()

@@ -157,10 +157,10 @@ func newLock() lock { return make(lock, 1) }
 func (l lock) lock()   { l <- struct{}{} }
 func (l lock) unlock() { <-l }
 
-// timeForCall returns the context for one call to addr. It measures the round trip by connecting,
+// dialForDeadline returns the context for one call to addr. It measures the round trip by dialing,
 // so that a distant node gets the time that it needs, and a silent address costs only timeout. If
 // that fails, the context has ended.
-func (p *process) timeForCall(
+func (p *process) dialForDeadline(
 	addr string, timeout time.Duration,
 ) (context.Context, context.CancelFunc) {
 	const maxRoundTrips = 8 // of a call on a new connection, with TLS

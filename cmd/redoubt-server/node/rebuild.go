@@ -550,7 +550,7 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 	return nil
 }
 
-// failedLast orders nodes for calls in turn: a machine that is switched off costs a time-out.
+// failedLast returns the nodes, those marked as failed last: a call to one may cost a time-out.
 func failedLast(nodes []*slotmap.Node) []*slotmap.Node {
 	var up, failed []*slotmap.Node
 	for _, n := range nodes {
