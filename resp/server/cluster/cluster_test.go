@@ -235,6 +235,10 @@ func TestHealthOfFailedNode(t *testing.T) {
 	if got := d.ask("CLUSTER", "SHARDS"); strings.Count(got, "|health|$4|fail|") != 1 {
 		t.Errorf("one node has failed: %s", got)
 	}
+	d.topology.change(t, slotmap.SetHealth(nodeOther, true))
+	if got := d.ask("CLUSTER", "SHARDS"); strings.Count(got, "|health|$4|fail|") != 1 {
+		t.Errorf("a master with slots has to stay online: %s", got)
+	}
 }
 
 // CLUSTER SHARDS shows the zones of the others as the map has them, and this node's own.

@@ -317,20 +317,26 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 	if n.Hostname != "" {
 		w.Pair("hostname", n.Hostname)
 	}
-	role, health := "replica", "online"
+	role := "replica"
 	if v.isMaster(n) {
 		role = "master"
-	}
-	if n.Failed || v.isDisplaced(n) {
-		health = "fail"
 	}
 	w.Pair("role", role)
 	w.BulkString("replication-offset")
 	w.Int(int64(v.offsets[n.ID]))
-	w.Pair("health", health)
+	w.Pair("health", v.health(n))
 	if zone != "" {
 		w.Pair("availability-zone", zone)
 	}
+}
+
+// health tells clients whether to use a node. A master with slots may serve though it is marked as
+// failed, and no other node serves them (docs/adr/0031-full-coverage.md).
+func (v *view) health(n *slotmap.Node) string {
+	if v.isDisplaced(n) || n.Failed && !v.hasSlots(n) {
+		return "fail"
+	}
+	return "online"
 }
 
 func (h *Handler) shards(_ context.Context, _ [][]byte, w *resp.Writer) { h.view().writeShards(w) }

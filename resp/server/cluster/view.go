@@ -119,13 +119,16 @@ func (v *view) port(n *slotmap.Node) int {
 	return v.unlessDisplaced(n, plain)
 }
 
+// hasSlots reports whether n is the master of a group with slots.
+func (v *view) hasSlots(n *slotmap.Node) bool { return v.isMaster(n) && v.Count(n.Group) > 0 }
+
 func (v *view) isDisplaced(n *slotmap.Node) bool { return slices.Contains(v.displaced, n.ID) }
 
 // addressReused reports whether n has failed, and a running member has its address or hostname.
 // Clients know nodes by their addresses, and would take that member for failed, or for a replica.
 // A master with slots is exempt: some clients do not start if they cannot connect to every master.
 func (v *view) addressReused(n *slotmap.Node) bool {
-	if !n.Failed || n.ID == v.self || v.isMaster(n) && v.Count(n.Group) > 0 {
+	if !n.Failed || n.ID == v.self || v.hasSlots(n) {
 		return false
 	}
 	return slices.ContainsFunc(v.Nodes(), func(o *slotmap.Node) bool {
