@@ -56,7 +56,7 @@ func (v *addresses) keptHost(known *slotmap.Node) string {
 	if host == "" || len(v.topology.Map().Nodes()) > 1 {
 		return host
 	}
-	if isLoopbackHost(host) || lacks(v.dep.Bus, host) || !isBound(v.ctx, v.config.Load(), host) {
+	if isLoopbackHost(host) || lacks(v.dep.Bus, host) || !v.isBound(host) {
 		return ""
 	}
 	return host
@@ -81,7 +81,7 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	}
 	refused := !v.isUsable(source) || v.keepsFamily(former, source)
 	if refused || sameSubnet6(former, source) || sameSubnet6(former, peer) {
-		host = listenedHost(ctx, v.config.Load(), v.dep.Bus, former)
+		host = v.listenedHost(former)
 	}
 	known := v.topology.Map().Node(v.topology.Self())
 	v.mu.Lock()
@@ -111,7 +111,7 @@ func (v *addresses) sourceHost(ctx context.Context, addr string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	return listenedHost(ctx, v.config.Load(), v.dep.Bus, host), nil
+	return v.listenedHost(host), nil
 }
 
 // isUsable reports whether this node may be known by an address of its machine. An IPv6 link-local

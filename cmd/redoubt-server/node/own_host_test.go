@@ -66,7 +66,7 @@ func mustMeet(t *testing.T, n *Node, host string) {
 	if err := n.BeginMeeting(t.Context(), host, 7000, 0); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(10 * time.Second)
+	time.Sleep(10 * time.Second) // the join ends
 }
 
 // startOn starts a node on a host that reaches the others by peers.
@@ -100,7 +100,7 @@ func TestLoopbackIsUnlearned(t *testing.T) {
 			}
 			nodes[host] = n
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // their maps get their addresses
 		mustMeet(t, nodes["10.0.0.2"], "10.0.0.1")
 		m := nodes["10.0.0.1"].Map()
 		for host, n := range nodes {
@@ -140,7 +140,7 @@ func TestLoopbackIsNotLearnedByName(t *testing.T) {
 			nodes[i] = startOn(t, host, withOwnName{withLoopback{host, hosts[i]}}, disks[i],
 				"--port", strconv.Itoa(7000+i), "--cluster-announce-hostname", "machine-"+hosts[i])
 			t.Cleanup(nodes[i].Kill)
-			time.Sleep(10 * time.Second)
+			time.Sleep(10 * time.Second) // the map gets the address
 		}
 		check := func(when string) {
 			for i, n := range nodes {
@@ -263,7 +263,7 @@ func TestRestartKeepsTheNetwork(t *testing.T) {
 		mustMeet(t, second, "10.0.0.1")
 		second.Kill()
 		second = start("10.0.0.2", disk)
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // it tells its peer its address
 		known := first.membership.addresses.newest(first.Map().Node(second.Self()))
 		if known.Host != "10.0.0.2" {
 			t.Errorf("it is known as %s", known.Host)
@@ -331,7 +331,7 @@ func TestMemberBoundToLoopbackWarns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // it has looked at its peers by now
 		n.Kill()
 		if !strings.Contains(log.String(), "set bind or cluster-announce-ip") {
 			t.Errorf("the log has no advice:\n%s", &log)
@@ -365,7 +365,7 @@ func TestAnnouncedAddressIsCorrected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // the map gets the address, and the mark is lifted
 		if known := first.Map().Node(moved.Self()); known.Failed || known.ClientHost() != "10.0.0.4" {
 			t.Errorf("it is known as %+v", known)
 		}
@@ -381,7 +381,7 @@ func TestLoneNodeDoesNotTellALostAddress(t *testing.T) {
 			on := network.Host(host)
 			n := startOn(t, on, withLoopback{on, host}, disk, "--port", "7000")
 			t.Cleanup(n.Kill)
-			time.Sleep(10 * time.Second)
+			time.Sleep(10 * time.Second) // the map gets the address
 			return n
 		}
 		n, other := start("10.0.0.1"), startWithLoopback(t, network, "10.0.0.2", "7000")
@@ -390,7 +390,7 @@ func TestLoneNodeDoesNotTellALostAddress(t *testing.T) {
 		if err := n.membership.Forget(t.Context(), other.Self()); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // the other node leaves
 		for _, step := range []struct{ host, told string }{{"10.0.0.1", "10.0.0.1"}, {"10.0.0.3", ""}} {
 			n.Kill()
 			n = start(step.host)
@@ -411,7 +411,7 @@ func TestLoneNodeTellsItsNewDirectives(t *testing.T) {
 			{"--port 7001 --cluster-announce-ip 192.0.2.1", "192.0.2.1:7001"},
 		} {
 			n := startOn(t, host, host, disk, strings.Fields(step.args)...)
-			time.Sleep(10 * time.Second)
+			time.Sleep(10 * time.Second) // the map gets the address
 			me := n.Map().Node(n.Self())
 			if told := me.ClientHost() + ":" + strconv.Itoa(me.ClientPort()); told != step.told {
 				t.Errorf("with %s the node tells clients %s", step.args, told)
@@ -727,7 +727,7 @@ func TestStartWithTheMapOfALoneNode(t *testing.T) {
 		if _, err := peer.membership.meetOnceAsJoiner(t.Context(), "127.0.0.1:17000"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // the join ends
 		n.Kill()
 		disk.Reopen()
 		if err := disk.SaveConfig(alone); err != nil {
@@ -741,7 +741,7 @@ func TestStartWithTheMapOfALoneNode(t *testing.T) {
 		})
 		n = startOn(t, on, withLoopback{on, "10.0.0.1"}, disk, "--port", "7000")
 		defer n.Kill()
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // it would have told another address by now
 		if host := peer.Map().Node(n.Self()).Host; host != "127.0.0.1" {
 			t.Errorf("the node is known as %q", host)
 		}

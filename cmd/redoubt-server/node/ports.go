@@ -103,20 +103,29 @@ func busListenAddr(c *config.Config) string {
 	return net.JoinHostPort(host, strconv.Itoa(c.Cluster.BusPort))
 }
 
-// isBound reports whether bind names the address at which the bus was called.
-func isBound(ctx context.Context, c *config.Config, host string) bool {
+// lookUpBind returns the addresses of bind for isBound. Names are looked up once, as they are for
+// the listeners, so that a running node does not depend on DNS.
+func lookUpBind(ctx context.Context, c *config.Config) (ips []net.IPAddr) {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
 	if len(addrs) == 1 {
+		return nil // isBound does not need it
+	}
+	for _, a := range addrs {
+		found, _ := net.DefaultResolver.LookupIPAddr(ctx, a.host()) // the listener reports errors
+		ips = append(ips, found...)
+	}
+	return ips
+}
+
+// isBound reports whether bind names the address at which the bus was called.
+func (p *process) isBound(host string) bool {
+	if c := p.config.Load(); len(clientListenAddrs(c, c.Cluster.BusPort)) == 1 {
 		return true // the bus listens there only
 	}
 	host, _, _ = strings.Cut(host, "%") // the zone of an IPv6 address
 	called := net.ParseIP(host)
-	fits := func(a net.IPAddr) bool {
+	return slices.ContainsFunc(p.bound, func(a net.IPAddr) bool {
 		return a.IP.Equal(called) || a.IP.IsUnspecified() && (a.IP.To4() == nil) == (called.To4() == nil)
-	}
-	return slices.ContainsFunc(addrs, func(a listenAddr) bool {
-		all, _ := net.DefaultResolver.LookupIPAddr(ctx, a.host()) // no DNS query for a literal
-		return slices.ContainsFunc(all, fits)
 	})
 }
 
@@ -159,13 +168,14 @@ func boundHost(c *config.Config, network bus.Network) string {
 
 // listenedHost returns host if bind covers it. Otherwise it returns the first address of bind that
 // other machines can call, if there is one.
-func listenedHost(ctx context.Context, c *config.Config, network bus.Network, host string) string {
-	if isLoopbackHost(host) || isBound(ctx, c, host) {
+func (p *process) listenedHost(host string) string {
+	if isLoopbackHost(host) || p.isBound(host) {
 		return host
 	}
+	c := p.config.Load()
 	for _, a := range clientListenAddrs(c, c.Cluster.BusPort) {
 		other := a.host()
-		if !isLoopbackHost(other) && !net.ParseIP(other).IsUnspecified() && !lacks(network, other) {
+		if !isLoopbackHost(other) && !net.ParseIP(other).IsUnspecified() && !lacks(p.dep.Bus, other) {
 			return other
 		}
 	}

@@ -54,7 +54,7 @@ func (p *process) password() string {
 
 // admitStrangerAt decides about a stranger who has called this machine at the address local.
 func (p *process) admitStrangerAt(local, remote net.Addr) error {
-	if host, _, _ := net.SplitHostPort(local.String()); !isBound(p.ctx, p.config.Load(), host) {
+	if host, _, _ := net.SplitHostPort(local.String()); !p.isBound(host) {
 		return fmt.Errorf("it was called at %s, which its bind does not name", host)
 	}
 	return p.admitStranger(remote)
