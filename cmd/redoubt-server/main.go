@@ -147,7 +147,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 			"that disk has to last, and to have room for them", "data", storage.Path())
 	}
 	source := func() string { return live.Load().Network.BindSource }
-	network := bus.TCPNetwork{Source: source, Names: bus.NewSlowNames()}
+	network := bus.TCPNetwork{Source: source, Names: bus.NewNames()}
 	defer network.Names.Close()
 	n, err := node.Start(withFailpoints(node.Deps{
 		Storage: storage, Bus: network, Logger: log, Listen: bus.ListenTCP,

@@ -22,8 +22,8 @@ type TCPNetwork struct {
 	// Source returns the address of this machine to dial from. The system chooses one if Source is
 	// nil, or if what it returns is "" or cannot be used.
 	Source func() string
-	// Names, if not nil, helps dials by name that would take too long.
-	Names *SlowNames
+	// Names, if not nil, helps dials by name if DNS is slow or down.
+	Names *Names
 }
 
 var _ Network = TCPNetwork{}
@@ -91,6 +91,14 @@ func (n TCPNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return n.Names.dial(ctx, addr, n.connect)
 	}
 	return n.connect(ctx, addr)
+}
+
+// Expect says which hosts may have to be dialed while DNS is down. It does not wait, and has to be
+// called again every few seconds.
+func (n TCPNetwork) Expect(hosts []string) {
+	if n.Names != nil {
+		n.Names.expect(hosts)
+	}
 }
 
 func (n TCPNetwork) connect(ctx context.Context, addr string) (net.Conn, error) {

@@ -295,6 +295,24 @@ func (v *addresses) peerAddrs() (addrs []string) {
 	return addrs
 }
 
+// nameKeeper is a network that looks names up before they are dialed.
+type nameKeeper interface{ Expect(hosts []string) }
+
+var _ nameKeeper = bus.TCPNetwork{}
+
+// expectPeers tells the network which hosts a failover would have to dial: see bus.Names.
+func (v *addresses) expectPeers() {
+	network, ok := v.dep.Bus.(nameKeeper)
+	if !ok {
+		return
+	}
+	var hosts []string
+	for _, n := range v.topology.Map().Nodes() {
+		hosts = append(hosts, v.newest(n).ClientHost())
+	}
+	network.Expect(hosts)
+}
+
 // namedAddr is the bus address of a node by its hostname.
 func namedAddr(n *slotmap.Node) string {
 	return net.JoinHostPort(n.Hostname, strconv.Itoa(n.ClientBusPort()))
@@ -345,6 +363,7 @@ func (v *addresses) publishAddress() {
 	}
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
+		v.expectPeers()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
 			if v.topology.MetaLeader() != "" { // otherwise findNewerMap needs them
 				v.forgetContacts()
@@ -357,6 +376,7 @@ func (v *addresses) publishAddress() {
 			}
 			pause = joinRetry
 			v.checkHost()
+			v.expectPeers()
 		}
 		var looking sync.WaitGroup
 		looking.Go(func() { v.endIfOriginalRuns() })

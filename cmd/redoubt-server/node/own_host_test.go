@@ -747,3 +747,27 @@ func TestStartWithTheMapOfALoneNode(t *testing.T) {
 		}
 	})
 }
+
+// expecting is a network that keeps what Expect was last told.
+type expecting struct {
+	bus.Network
+	hosts atomic.Value // of []string
+}
+
+func (e *expecting) Expect(hosts []string) { e.hosts.Store(hosts) }
+
+// A node has the names of its peers looked up before it needs them.
+func TestPeersAreExpected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		first, second := network.Host("10.0.0.1"), network.Host("10.0.0.2")
+		told := &expecting{Network: first}
+		n := startOn(t, first, told, persistence.NewMemory(), "--port", "7000")
+		defer n.Kill()
+		defer startOn(t, second, second, persistence.NewMemory(), "--port", "7000").Kill()
+		mustMeet(t, n, "10.0.0.2")
+		if hosts, _ := told.hosts.Load().([]string); !slices.Contains(hosts, "10.0.0.2") {
+			t.Errorf("expected hosts: %q", hosts)
+		}
+	})
+}
