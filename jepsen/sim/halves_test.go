@@ -1,15 +1,11 @@
 package sim
 
 import (
-	"context"
 	"math/bits"
-	"net"
 	"slices"
 	"strconv"
 	"testing"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -25,9 +21,6 @@ func TestCutThroughTheMiddle(t *testing.T) {
 		}
 		c.Net.Partition(sides[0], sides[1])
 		time.Sleep(5 * time.Second) // marks and elections are over
-		for host := range 6 {
-			writeWithLibrary(t, c, host, masters)
-		}
 		for round := range 20 {
 			for slot, master := range masters {
 				if r := c.Call(master, "SET", keyOf(slot), strconv.Itoa(round)); r.Err != nil {
@@ -49,21 +42,6 @@ func TestCutThroughTheMiddle(t *testing.T) {
 			t.Error(err)
 		}
 	})
-}
-
-// writeWithLibrary writes to the slots of masters with go-redis, which gets its map from host.
-func writeWithLibrary(t *testing.T, c *Cluster, host int, masters map[uint16]int) {
-	t.Helper()
-	library := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs:  []string{c.Addr(host)},
-		Dialer: func(ctx context.Context, _, addr string) (net.Conn, error) { return c.Dial(ctx, addr) },
-	})
-	defer library.Close()
-	for slot := range masters {
-		if err := library.Set(t.Context(), keyOf(slot), "library", 0).Err(); err != nil {
-			t.Errorf("slot %d, by the map of host %d: %v", slot, host, err)
-		}
-	}
 }
 
 // Three zones have two hosts each, and no master shares one with its replica. Any zone may go down,

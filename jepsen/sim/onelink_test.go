@@ -2,12 +2,17 @@ package sim
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -288,7 +293,7 @@ func TestFailoverWithAFirewallAtTheMetadataLeader(t *testing.T) {
 		do(t, c, s.witness, "ACL", "SETUSER", "bob") // this node has an open connection
 		defer c.Net.HealAll()
 		for _, h := range c.allBut(leader) {
-			c.Net.DropDials(c.Name(h), c.Name(leader), true)
+			c.Net.DropDials(c.Name(h), c.Name(leader), busPort)
 			if h != s.witness {
 				c.Net.Reset(c.Name(h), c.Name(leader))
 			}
@@ -337,10 +342,44 @@ func TestOnlyTheMetadataLeaderCanCall(t *testing.T) {
 	})
 }
 
+// A firewall closes a master's bus port. It is marked as failed, but serves. go-redis has to use it,
+// and has to be told when it dies: only then does it keep looking for a new master.
+func TestMasterWithClosedBusPortGetsClients(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		master := (leader + 1) % 3
+		key := keyOf(c.firstSlot(master))
+		write := func() error {
+			library := redis.NewClusterClient(&redis.ClusterOptions{
+				Addrs: []string{c.Addr(leader)}, MaxRedirects: -1,
+				Dialer: func(ctx context.Context, _, addr string) (net.Conn, error) {
+					return c.Dial(ctx, addr)
+				},
+			})
+			defer library.Close()
+			return library.Set(t.Context(), key, "value", 0).Err()
+		}
+		defer c.Net.HealAll()
+		blockCallsTo(c, master)
+		await(t, "the master is marked", func() bool {
+			return c.Node(leader).Map().Node(c.Node(master).Self()).Failed
+		})
+		time.Sleep(2 * time.Second) // its client port is dialed once a second
+		if err := write(); err != nil {
+			t.Errorf("while the master serves: %v", err)
+		}
+		c.Kill(master)
+		time.Sleep(3 * time.Second) // a dial of its client port has failed
+		if err := write(); !errors.Is(err, redis.ErrClusterTopologyUnhealthy) {
+			t.Errorf("after its death: %v", err)
+		}
+	})
+}
+
 // blockCallsTo leaves a host only the connections that it makes itself.
 func blockCallsTo(c *Cluster, host int) {
 	for _, h := range c.allBut(host) {
-		c.Net.DropDials(c.Name(h), c.Name(host), true)
+		c.Net.DropDials(c.Name(h), c.Name(host), busPort)
 		c.Net.Reset(c.Name(h), c.Name(host))
 	}
 	time.Sleep(2 * time.Second) // it has connected again

@@ -37,7 +37,11 @@ func (n *Nemesis) do(st Step) string {
 	case KindMTU:
 		n.loseLarge(st.Hosts, st.Peers, int(st.D))
 	case KindFirewall:
-		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, st.D != 0) })
+		port := 0
+		if st.D != 0 {
+			port = busPort
+		}
+		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, port) })
 	case KindSilence:
 		n.c.silenceDeadHosts()
 	case KindNarrow:

@@ -307,9 +307,10 @@ func (f *fakeTopology) Map() *slotmap.Map {
 	return f.m.Load()
 }
 
-func (*fakeTopology) Displaced(*slotmap.Node) bool { return false }
-func (f *fakeTopology) Self() slotmap.NodeID       { return nodeSelf }
-func (f *fakeTopology) MetaLeader() slotmap.NodeID { return nodeSelf }
+func (*fakeTopology) Displaced(*slotmap.Node) bool      { return false }
+func (*fakeTopology) AcceptsClients(*slotmap.Node) bool { return false }
+func (f *fakeTopology) Self() slotmap.NodeID            { return nodeSelf }
+func (f *fakeTopology) MetaLeader() slotmap.NodeID      { return nodeSelf }
 
 // machineShard is a data group of one: each request is an entry, applied at once.
 type machineShard struct {

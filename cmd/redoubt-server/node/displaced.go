@@ -42,28 +42,37 @@ func (ms *membership) displacedLoop() {
 
 // findForeignAddrs returns the bus addresses of the displaced nodes.
 func (ms *membership) findForeignAddrs() (addrs []string) {
-	var wg sync.WaitGroup
-	var mu sync.Mutex // guards addrs
 	m := ms.topology.Map()
+	doubted := func(n *slotmap.Node) bool { return ms.topology.doubtsAddress(n) && getsClients(m, n) }
+	displaced := func(n *slotmap.Node) bool { return ms.askIfDisplaced(n, m.ClusterID) }
+	for _, n := range probeNodes(m, doubted, displaced) {
+		if !ms.topology.Displaced(n) {
+			ms.log.Warn("a node of another cluster has a peer's address: clients are not sent there",
+				"peer", n.ID, "address", n.BusAddr())
+		}
+		addrs = append(addrs, n.BusAddr())
+	}
+	return addrs
+}
+
+// probeNodes runs probe for the chosen nodes, all at once, and returns those for which it is true.
+func probeNodes(m *slotmap.Map, chosen, probe func(*slotmap.Node) bool) (found []*slotmap.Node) {
+	var wg sync.WaitGroup
+	var mu sync.Mutex // guards found
 	for _, n := range m.Nodes() {
-		if !ms.topology.doubtsAddress(n) || !getsClients(m, n) {
+		if !chosen(n) {
 			continue
 		}
 		wg.Go(func() {
-			if !ms.askIfDisplaced(n, m.ClusterID) {
-				return
+			if probe(n) {
+				mu.Lock()
+				defer mu.Unlock()
+				found = append(found, n)
 			}
-			if !ms.topology.Displaced(n) {
-				ms.log.Warn("a node of another cluster has a peer's address: clients are not sent there",
-					"peer", n.ID, "address", n.BusAddr())
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			addrs = append(addrs, n.BusAddr())
 		})
 	}
 	wg.Wait()
-	return addrs
+	return found
 }
 
 // getsClients reports whether CLUSTER SLOTS names a node.

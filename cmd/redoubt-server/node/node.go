@@ -135,6 +135,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	n.wg.Go(n.groups.saveMapLoop)
 	n.wg.Go(n.membership.newerMapLoop)
 	n.wg.Go(n.membership.displacedLoop)
+	n.wg.Go(n.membership.markedMastersLoop)
 	n.wg.Go(n.saves.pointsLoop)
 	n.membership.resume()
 	return n, nil

@@ -37,7 +37,8 @@ type topology struct {
 
 	saved atomic.Pointer[slotmap.Map] // the config file has this map, or a newer one; nil: unknown
 
-	foreignAddrs atomic.Pointer[[]string] // where other clusters answer: displaced.go
+	foreignAddrs atomic.Pointer[[]string]         // where other clusters answer: displaced.go
+	accepting    atomic.Pointer[[]slotmap.NodeID] // see marked_masters.go
 }
 
 func newTopology(m *slotmap.Map, i *identity, seen func(before, now *slotmap.Map)) *topology {

@@ -236,8 +236,12 @@ func TestHealthOfFailedNode(t *testing.T) {
 		t.Errorf("one node has failed: %s", got)
 	}
 	d.topology.change(t, slotmap.SetHealth(nodeOther, true))
+	if got := d.ask("CLUSTER", "SHARDS"); strings.Count(got, "|health|$4|fail|") != 2 {
+		t.Errorf("a master has failed too: %s", got)
+	}
+	d.topology.accepting = nodeOther
 	if got := d.ask("CLUSTER", "SHARDS"); strings.Count(got, "|health|$4|fail|") != 1 {
-		t.Errorf("a master with slots has to stay online: %s", got)
+		t.Errorf("the marked master accepts clients: %s", got)
 	}
 }
 

@@ -27,6 +27,7 @@ const (
 type fakeTopology struct {
 	m         *slotmap.Map
 	displaced slotmap.NodeID
+	accepting slotmap.NodeID
 }
 
 func (f *fakeTopology) change(t *testing.T, changes ...slotmap.Change) {
@@ -43,7 +44,8 @@ func (f *fakeTopology) change(t *testing.T, changes ...slotmap.Change) {
 func (f *fakeTopology) Map() *slotmap.Map    { return f.m }
 func (f *fakeTopology) Self() slotmap.NodeID { return nodeSelf }
 
-func (f *fakeTopology) Displaced(n *slotmap.Node) bool { return n.ID == f.displaced }
+func (f *fakeTopology) Displaced(n *slotmap.Node) bool      { return n.ID == f.displaced }
+func (f *fakeTopology) AcceptsClients(n *slotmap.Node) bool { return n.ID == f.accepting }
 
 // fakeGroup is this node's own group, led by whom a test says.
 type fakeGroup struct{ leader slotmap.NodeID }

@@ -32,6 +32,9 @@ type Topology interface {
 	Self() slotmap.NodeID // changes only with CLUSTER RESET HARD
 	// Displaced reports whether a node of another cluster answers at n's address.
 	Displaced(n *slotmap.Node) bool
+	// AcceptsClients reports whether n is a master with slots whose client port is open, though it
+	// is marked as failed.
+	AcceptsClients(n *slotmap.Node) bool
 }
 
 // Levels is implemented by a Topology that can tell for which nodes the cluster waits before its

@@ -330,10 +330,9 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 	}
 }
 
-// health tells clients whether to use a node. A master with slots may serve though it is marked as
-// failed, and no other node serves them (docs/adr/0031-full-coverage.md).
+// health tells clients whether to use a node. A master may serve though it is marked as failed.
 func (v *view) health(n *slotmap.Node) string {
-	if v.isDisplaced(n) || n.Failed && !v.hasSlots(n) {
+	if v.isDisplaced(n) || n.Failed && !slices.Contains(v.accepting, n.ID) {
 		return "fail"
 	}
 	return "online"

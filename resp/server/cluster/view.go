@@ -30,6 +30,7 @@ type view struct {
 	open    []openSlot                // what SETSLOT has announced to self
 	// nodes at whose addresses another cluster answers, or another member
 	displaced []slotmap.NodeID
+	accepting []slotmap.NodeID // see Topology.AcceptsClients
 }
 
 // glance returns a partial view that suffices for roles and owners. It is cheaper than view.
@@ -60,6 +61,9 @@ func (h *Handler) view() *view {
 	for _, n := range v.Nodes() {
 		if h.node.Topology.Displaced(n) || v.addressReused(n) {
 			v.displaced = append(v.displaced, n.ID)
+		}
+		if h.node.Topology.AcceptsClients(n) {
+			v.accepting = append(v.accepting, n.ID)
 		}
 	}
 	status := h.node.Data().Replication()
@@ -119,16 +123,13 @@ func (v *view) port(n *slotmap.Node) int {
 	return v.unlessDisplaced(n, plain)
 }
 
-// hasSlots reports whether n is the master of a group with slots.
-func (v *view) hasSlots(n *slotmap.Node) bool { return v.isMaster(n) && v.Count(n.Group) > 0 }
-
 func (v *view) isDisplaced(n *slotmap.Node) bool { return slices.Contains(v.displaced, n.ID) }
 
 // addressReused reports whether n has failed, and a running member has its address or hostname.
 // Clients know nodes by their addresses, and would take that member for failed, or for a replica.
 // A master with slots is exempt: some clients do not start if they cannot connect to every master.
 func (v *view) addressReused(n *slotmap.Node) bool {
-	if !n.Failed || n.ID == v.self || v.hasSlots(n) {
+	if !n.Failed || n.ID == v.self || v.isMaster(n) && v.Count(n.Group) > 0 {
 		return false
 	}
 	return slices.ContainsFunc(v.Nodes(), func(o *slotmap.Node) bool {

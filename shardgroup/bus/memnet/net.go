@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -39,7 +41,7 @@ type path struct {
 	loss  float64 // the fraction of packets that are lost
 	mtu   int     // longer writes do not arrive; 0: any
 
-	noDials bool // see DropDials
+	closedPort string // see DropDials
 }
 
 // resendAfter is how long TCP waits before it sends a lost packet again. Each further attempt waits
@@ -114,12 +116,12 @@ func (n *Net) CutBoth(a, b string) {
 	n.Cut(b, a)
 }
 
-// DropDials sets whether new connections from one host to another hang, as at a firewall. Open
-// connections go on, and the other host can still make new ones. HealAll ends that too.
-func (n *Net) DropDials(from, to string, drop bool) {
+// DropDials makes new connections from one host to a port of another hang, as at a firewall. Open
+// connections go on, and the other host can still make new ones. Port 0 or HealAll ends that.
+func (n *Net) DropDials(from, to string, port int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.path(from, to).noDials = drop
+	n.path(from, to).closedPort = strconv.Itoa(port)
 	n.wake()
 }
 
@@ -166,7 +168,7 @@ func (n *Net) HealAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, p := range n.links {
-		p.cut, p.noDials = false, false
+		p.cut, p.closedPort = false, ""
 	}
 	n.wake()
 }
@@ -302,7 +304,8 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		case l == nil:
 			n.mu.Unlock()
 			return nil, &net.OpError{Op: "dial", Net: "mem", Addr: address(addr), Err: syscall.ECONNREFUSED}
-		case n.path(h.name, l.host).cut || n.path(l.host, h.name).cut || n.path(h.name, l.host).noDials:
+		case n.path(h.name, l.host).cut || n.path(l.host, h.name).cut,
+			strings.HasSuffix(addr, ":"+n.path(h.name, l.host).closedPort):
 			n.mu.Unlock()
 		default:
 			trip := n.path(h.name, l.host).delay + n.path(l.host, h.name).delay
