@@ -98,7 +98,8 @@ func (m *Member) FetchMap(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
-	b, err := m.deps.Bus.Poll(ctx, serverID, methodMap, strconv.AppendUint(nil, version, 10), limit)
+	known := strconv.AppendUint(nil, version, 10)
+	b, err := m.deps.Bus.FetchSmall(ctx, serverID, methodMap, known, limit)
 	if err != nil {
 		return nil, fmt.Errorf("fetch map from %s: %w", serverID, err)
 	}

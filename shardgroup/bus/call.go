@@ -63,9 +63,9 @@ func (b *Bus) Fetch(
 	return b.fetch(ctx, route{serverID: serverID, bulk: true}, name, body, limit)
 }
 
-// Poll is Fetch for a method whose answer is seldom long. It uses the connection of small calls, so
-// that asking all members does not open a second connection to each.
-func (b *Bus) Poll(
+// FetchSmall is Fetch for a method whose answer is seldom long. It uses the connection of small
+// calls, so that asking all members does not open a second connection to each.
+func (b *Bus) FetchSmall(
 	ctx context.Context, serverID, name string, body []byte, limit time.Duration,
 ) ([]byte, error) {
 	return b.fetch(ctx, route{serverID: serverID}, name, body, limit)
