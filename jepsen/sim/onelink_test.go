@@ -342,8 +342,8 @@ func TestOnlyTheMetadataLeaderCanCall(t *testing.T) {
 	})
 }
 
-// A firewall closes a master's bus port. It is marked as failed, but serves. go-redis has to use it,
-// and has to be told when it dies: only then does it keep looking for a new master.
+// A firewall closes a master's bus port. It is marked as failed, but serves. go-redis has to use
+// it, and has to be told when it dies: only then does it keep looking for a new master.
 func TestMasterWithClosedBusPortGetsClients(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		leader := metaLeader(c)

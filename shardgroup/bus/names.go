@@ -25,8 +25,8 @@ const (
 // use that answer too.
 //
 // A failover needs connections between nodes that may never have called each other. So the names of
-// peers are looked up beforehand (expect), and a dial that is slow, or gets no answer from DNS, also
-// tries their last addresses. If another node has one of them by now, the handshake fails.
+// peers are looked up beforehand (expect), and a dial that is slow, or gets no answer from DNS,
+// also tries their last addresses. If another node has one of them by now, the handshake fails.
 type Names struct {
 	lookup  func(ctx context.Context, host string) ([]string, error)
 	ctx     context.Context
