@@ -18,9 +18,11 @@ var (
 	ErrNoSpace = notRun("no space is left on the disk")
 	// ErrNotOwned is returned by reads of a slot whose gate is not open here.
 	ErrNotOwned = notRun("the slot is not served by this group")
-	// ErrBusy is returned while a script has been running for too long, and for a request
-	// with scripts whose client was dismissed (fsm.Request.Dismissed).
+	// ErrBusy is returned while a script has been running for too long.
 	ErrBusy = notRun("a script is running")
+	// ErrDismissed is returned for a request with scripts whose client is being closed
+	// (fsm.Request.Dismissed).
+	ErrDismissed = notRun("the client is being closed")
 	// ErrSlotsNotEmpty is returned by GiveUp while slots of the group have keys.
 	ErrSlotsNotEmpty = notRun("slots of the group have keys")
 	// ErrNoQuorum is returned by reads when leadership could not be proved, and for a request that

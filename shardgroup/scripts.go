@@ -200,7 +200,7 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 			others = append(others, p)
 		case p.req.Dismissed != nil && p.req.Dismissed():
 			// Scripts may wait for minutes behind each other, and their user may be deleted by then.
-			finishAll([]*pending{p}, ErrBusy)
+			finishAll([]*pending{p}, ErrDismissed)
 		default:
 			scripts, requests = append(scripts, p), append(requests, p.req)
 		}

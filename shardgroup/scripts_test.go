@@ -342,7 +342,7 @@ func TestScriptOfDismissedClient(t *testing.T) {
 			}
 			r := &fsm.Request{Ops: []fsm.Op{g.op("INCR n"), g.op("EVAL n 0")}, W: new(resp.Writer),
 				Dismissed: func() bool { return true }}
-			if err := g.leader().Do(r); !errors.Is(err, ErrBusy) {
+			if err := g.leader().Do(r); !errors.Is(err, ErrDismissed) {
 				t.Fatalf("%q, %v", r.W.Bytes(), err)
 			}
 		}

@@ -416,6 +416,9 @@ func (s *machineShard) apply(r *fsm.Request) error {
 	defer s.mu.Unlock()
 	h := fsm.Header{Kind: fsm.KindCommands, Level: slotmap.NewestLevel, Now: time.Now().UnixMilli()}
 	if r.Evaluates() {
+		if r.Dismissed != nil && r.Dismissed() {
+			return ErrDismissed
+		}
 		s.machine.Evaluate(h, []*fsm.Request{r}, nil)
 	}
 	var e fsm.Encoder

@@ -24,6 +24,7 @@ type Shard interface {
 	//   nil                every op is answered into r.W
 	//   ErrNotRun          wrapped: certainly nothing of it ran, r.W is as it was
 	//   ErrBusy            wrapped: the same, because of a script
+	//   ErrDismissed       the same, because r.Dismissed reported true
 	//   ErrNoSpace         wrapped: the same, for want of space on the disks
 	//   ErrIndeterminate   wrapped: outcome unknown; r, r.W and all memory of its ops belong to Do
 	//                      for ever
@@ -257,6 +258,9 @@ var (
 	// ErrBusy is returned when a request certainly did not run, because a script has been running
 	// for too long.
 	ErrBusy = errors.New("a script is running")
+	// ErrDismissed is returned when a request certainly did not run, because its client is being
+	// closed (fsm.Request.Dismissed).
+	ErrDismissed = errors.New("the client is being closed")
 	// ErrIndeterminate is returned when it is unknown whether a request ran or will run.
 	ErrIndeterminate = errors.New("outcome unknown")
 	// ErrNotMaster is returned when this node is no master any more.

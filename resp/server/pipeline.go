@@ -257,7 +257,7 @@ func (p *pipeline) answerAll(before []byte, err error) {
 		c.endPublishing()
 	case errors.Is(err, ErrNotRun):
 		p.answerNotRun(len(before), func(op *fsm.Op) { c.out.Error(s.redirect(op, c.asker())) })
-	case errors.Is(err, ErrBusy) && c.dismissed(): // see fsm.Request.Dismissed
+	case errors.Is(err, ErrDismissed):
 		p.answerNotRun(len(before), func(*fsm.Op) { c.out.Error(errKilled) })
 	case errors.Is(err, ErrBusy):
 		p.answerNotRun(len(before), func(*fsm.Op) { c.out.Error(s.busyText()) })

@@ -343,3 +343,14 @@ func same(t *testing.T, what string, in, again []byte, decode func([]byte) (any,
 		t.Fatalf("%s: got %v, %v; want %v", what, got, err, want)
 	}
 }
+
+// A stranger's preamble may claim a string of 64 KiB. That costs no memory. It is less than
+// fuzzSlack, so FuzzPreamble would not notice.
+func TestFalseLengthInPreamble(t *testing.T) {
+	body := append([]byte{protoVersion, flagStranger}, make([]byte, nonceSize)...)
+	body = append(body, 0xff, 0xff)
+	h, err := decodePreamble(body)
+	if !errors.Is(err, errMalformed) || len(h.from.Cluster) > len(body) {
+		t.Errorf("%v, and a string of %d bytes", err, len(h.from.Cluster))
+	}
+}

@@ -344,6 +344,8 @@ func translate(err error) error {
 		return server.ErrNotOwned
 	case errors.Is(err, shardgroup.ErrBusy):
 		return fmt.Errorf("%w: %w", server.ErrBusy, err)
+	case errors.Is(err, shardgroup.ErrDismissed):
+		return server.ErrDismissed
 	case errors.Is(err, shardgroup.ErrNoSpace):
 		return fmt.Errorf("%w: %w", server.ErrNoSpace, err)
 	case errors.Is(err, shardgroup.ErrNotRun):

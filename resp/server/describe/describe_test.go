@@ -71,3 +71,21 @@ func TestRepeatedDocsAskTheBudget(t *testing.T) {
 		t.Errorf("%d bytes, overflowed: %v", w.Len(), w.Overflowed())
 	}
 }
+
+// COMMAND INFO stops at the limit of the reply. Even a dropped description allocates.
+func TestInfoStopsAtTheLimit(t *testing.T) {
+	table, err := command.NewTable(command.Specs())
+	if err != nil {
+		t.Fatal(err)
+	}
+	const names = 10_000
+	request := bytes.Fields([]byte("command info" + strings.Repeat(" set", names)))
+	allocations := testing.AllocsPerRun(1, func() {
+		var w resp.Writer
+		w.SetLimit(1000)
+		describe.Info(table, request, &w)
+	})
+	if allocations >= names {
+		t.Errorf("%v allocations", allocations)
+	}
+}
