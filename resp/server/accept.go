@@ -210,5 +210,5 @@ func keepAlive(nc net.Conn, every time.Duration) {
 		Interval: every / 3, Count: 3})
 }
 
-// Context ends when the client is killed or Close stops waiting for it.
+// Context ends when the client is killed or dismissed, or Close stops waiting for it.
 func (c *Conn) Context() context.Context { return c.ctx }

@@ -168,6 +168,8 @@ func newDesk(t *testing.T, options ...string) *desk {
 	t.Cleanup(func() { _, _ = near.Close(), far.Close() })
 	d.conn = &Conn{srv: d.server, nc: far, ctx: t.Context()}
 	d.conn.handover.c = d.conn
+	d.conn.beginSession()
+	d.conn.call.spec = d.server.table.Find([]byte("config|set")) // for its lostPermission
 	return d
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -89,6 +90,9 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	o := config.SetOptions{Local: isLocal(c.nc.RemoteAddr())}
 	former := s.cfg.Load()
 	err := s.cfg.Set(pairs, o, func(before, next *config.Config) error {
+		if text := c.lostPermission(); text != "" { // it has waited for other CONFIG SETs
+			return errors.New(text)
+		}
 		if err := checkRescue(next); err != nil {
 			return &config.SetError{Name: "requirepass", Reason: err}
 		}

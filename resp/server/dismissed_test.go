@@ -2,11 +2,18 @@ package server
 
 import (
 	"context"
+	"io"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/lua"
+	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // These tests take a client's rights away while one of its commands waits.
@@ -50,4 +57,108 @@ func TestWaitingScriptOfDismissedClient(t *testing.T) {
 			c.wantInTheEnd(t, killedReply+"+PONG|"+killedReply+"<closed>")
 		})
 	}
+}
+
+// The same holds if the connection notices before closeGone that its user is deleted.
+func TestClientThatFindsItsUserDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := lua.NewEngine(nil, nil)
+		f := newFixtureOf(t, append(command.Specs(), lua.Specs(e)...), slowCompiler{e})
+		defer f.close()
+		f.delayRequests()
+		c, m := f.dialAsMe(), f.topology.Map()
+		without, err := m.Apply(slotmap.ChangeUsers(nil, []string{"me"}, m.Version))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.do("EVAL return(1) 0", "EVAL return(2) 0")
+		time.Sleep(1500 * time.Millisecond) // virtual: the second script is being compiled
+		f.topology.m.Store(without)
+		time.Sleep(time.Second) // virtual: the first script waits for the log
+		f.topology.show(without)
+		c.wantInTheEnd(t, killedReply+"-"+errUserDeleted+"|<closed>")
+	})
+}
+
+// A command that waits for the client's earlier writes does not run if its right is gone by then.
+func TestCommandBehindAWrite(t *testing.T) {
+	const kill, denied = "CLIENT KILL USER me", "-NOPERM this user has no permissions to run the "
+	for _, tc := range []struct{ stop, request, want string }{
+		{"ACL DELUSER me", "CONFIG GET masterauth", "<closed>"},
+		{"ACL SETUSER me -@all", "PUBLISH c m", denied + "'publish' command|"},
+		{kill, "GETRANGE k 0 0", killedReply + "<closed>"},
+		{kill, "MULTI\r\nPUBLISH c m\r\nEXEC", "+OK|+QUEUED|" + killedReply + "<closed>"},
+	} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			f.lend()
+			f.delayRequests()
+			c := f.dialAsMe()
+			c.do("ACL WHOAMI", "SET k v", tc.request) // the first ends the turn in the event loop
+			f.dial().do(tc.stop)
+			c.wantInTheEnd(t, "$2|me|+OK|"+tc.want)
+		})
+	}
+}
+
+// endlessReads is a Shard whose reads never get a processor.
+type endlessReads struct{ Shard }
+
+func (endlessReads) Read(ctx context.Context, _ *fsm.Op, _ *resp.Writer, _ ReadOptions) error {
+	<-ctx.Done()
+	return ErrBusy
+}
+
+// An unanswered write keeps the connection open, but does not keep its other commands waiting.
+func TestWaitsEndWithTheClient(t *testing.T) {
+	for _, request := range []string{"EVAL_RO x 1 k", "CONFIG REWRITE"} {
+		bubble(t, func(t *testing.T, f *fixture) {
+			c := f.dialAsMe()
+			f.server.shard = endlessReads{f.shard}
+			f.server.rewriting.take(t.Context())
+			c.do("SET k v", request)
+			f.dial().do("ACL DELUSER me")
+			c.wantInTheEnd(t, "+OK|"+killedReply+"<closed>")
+		})
+	}
+}
+
+// slowData takes a second for a file of SYNC.
+type slowData struct{ mapAdmin }
+
+func (slowData) WriteData(context.Context, io.Writer) error {
+	time.Sleep(time.Second) // virtual
+	return nil
+}
+
+// A user can keep his SYNC waiting for as long as he likes, by reading other files slowly.
+func TestSyncThatWaitsForOthers(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c := f.dialAsMe()
+		f.server.admin = slowData{mapAdmin{f: f}}
+		for range maxSyncs {
+			f.dial().do("SYNC")
+		}
+		c.do("SYNC")
+		f.dial().do("ACL SETUSER me -sync")
+		c.wantInTheEnd(t, "-NOPERM this user has no permissions to run the 'sync' command|")
+	})
+}
+
+// CONFIG SET waits for others, each of which may wait for the metadata group.
+func TestConfigSetThatWaitsForOthers(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		owner, c := f.dial(), f.dialAsMe()
+		_ = f.config.Set(nil, config.SetOptions{}, func(_, _ *config.Config) error {
+			// A wait for a mutex stops virtual time, and synctest.Wait would not return.
+			c.send("CONFIG SET masterauth mine\r\n")
+			conn := f.server.allClients()[1]
+			for conn.shared.last.Load().Name != "config|set" {
+				runtime.Gosched()
+			}
+			conn.dismiss()
+			return nil
+		})
+		synctest.Wait()
+		owner.want("*2|$10|masterauth|$0||", "CONFIG GET masterauth")
+	})
 }

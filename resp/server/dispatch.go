@@ -519,11 +519,12 @@ func (q *call) runFront(c *Conn) {
 }
 
 // mustFollow reports whether a frontend command must stay in the read buffer until the pending
-// request is answered. The event loop then dispatches it again.
+// request is answered. It then passes all checks again: the request may have taken minutes, and
+// the client may have lost its rights.
 func (q *call) mustFollow(c *Conn) bool {
 	f := q.front
 	return f != nil && !c.pipeline.empty() && !f.pure && f.inline == nil && f.prepare == nil &&
-		!q.queues(c) && c.hasTurn()
+		!q.queues(c)
 }
 
 // reject answers a command that did not pass a check. Inside MULTI that spoils the transaction;

@@ -201,8 +201,11 @@ func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		}
 	}
 	if c.inExec() { // nothing is parked in a transaction
-		ctx, cancel := c.untilDismissed()
+		ctx, cancel := context.WithCancel(c.ctx)
 		defer cancel()
+		if c.closing { // say, it has deleted its own user: closeGone skips such a client
+			cancel()
+		}
 		run(ctx)(w)
 		return
 	}

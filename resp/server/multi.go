@@ -339,7 +339,7 @@ func transactionSize(op *fsm.Op) int {
 
 // execRead runs a transaction that writes nothing.
 func execRead(c *Conn, op fsm.Op, own []*fsm.Place, replica bool) {
-	if len(op.Watch) == 0 && len(own) == len(op.Queue) {
+	if len(op.Watch) == 0 && len(own) == len(op.Queue) && !c.dismissed() {
 		c.out.Array(len(own))
 		for _, p := range own {
 			p.Reply(c.out)

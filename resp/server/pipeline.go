@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -62,8 +61,7 @@ type pipeline struct {
 	writing  atomic.Uint32 // see dismiss
 	wrote    atomic.Bool   // there has been a request; see owesReplies
 
-	interrupt atomic.Pointer[context.CancelFunc] // see untilDismissed
-	publisher *fsm.Publisher                     // from publishAll until endPublishing
+	publisher *fsm.Publisher // from publishAll until endPublishing
 }
 
 func (p *pipeline) init(c *Conn) {
@@ -197,7 +195,7 @@ func (p *pipeline) propose(r *fsm.Request) error {
 	c := p.c
 	c.yieldLoop()
 	p.proposes = true
-	err := c.srv.shard.Do(c.ctx, r)
+	err := c.srv.shard.Do(c.srv.ctx, r) // not c.ctx: a dismissed client is told the outcome
 	p.proposes = false
 	return err
 }
@@ -217,28 +215,15 @@ const (
 )
 
 // dismiss closes the connection on demand, as for CLIENT KILL. Writes that are under way, or have
-// run, are answered first: a client that only loses its connection may send them again.
+// run, are answered first: a client that only loses its connection may send them again. All other
+// waits of its commands end.
 func (c *Conn) dismiss() {
 	if c.pipeline.writing.Swap(writesNoMore) == writesNothing && !c.owesReplies() {
 		c.kill()
 	} else {
+		c.cancel()
 		c.notify() // a connection that waits for a key withdraws its waiter, then closes
 	}
-	if cancel := c.pipeline.interrupt.Load(); cancel != nil {
-		(*cancel)()
-	}
-}
-
-// untilDismissed returns a context for a command that may hold the connection's goroutine for long.
-// Unlike c.ctx it ends with dismiss even if writes are unanswered. It has ended already if the
-// client is closing, say because it has deleted its own user: closeGone skips such a client.
-func (c *Conn) untilDismissed() (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(c.ctx)
-	c.pipeline.interrupt.Store(&cancel)
-	if c.dismissed() || c.closing {
-		cancel()
-	}
-	return ctx, cancel
 }
 
 func (c *Conn) dismissed() bool { return c.pipeline.writing.Load() == writesNoMore }

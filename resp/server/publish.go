@@ -434,7 +434,7 @@ func activeChannels(k pubsub.Kind) runner {
 			subSyntax(w, "PUBSUB", args)
 			return
 		}
-		if !s.matching.Take(c.ctx, c.dismissed) {
+		if !s.matching.Take(c.ctx, nil) {
 			w.Error(errKilled)
 			return
 		}

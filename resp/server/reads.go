@@ -68,7 +68,7 @@ func (r *reads) run(replica bool) {
 	c := r.c
 	r.prefetch()
 	mark, errorsBefore := c.out.Len(), c.out.Errors()
-	if replica && !r.glance() || !replica && !r.peek() {
+	if c.dismissed() || replica && !r.glance() || !replica && !r.peek() {
 		r.prove()
 		mark = c.out.Len()
 		if text := r.runProved(&r.one, replica); text != "" {
@@ -191,6 +191,10 @@ func (r *reads) runOrFail(op *fsm.Op) {
 // runProved appends the answer to a read, with its own proof; otherwise it returns the error.
 func (r *reads) runProved(op *fsm.Op, replica bool) (text string) {
 	c := r.c
+	if c.dismissed() { // while the read waited for the client's earlier writes
+		op.SetPlace(fsm.NoPlace)
+		return errKilled
+	}
 	c.yieldLoop()
 	mark, options := c.out.Len(), ReadOptions{Replica: replica, ReadIndex: &r.readIndex}
 	err := c.srv.shard.Read(c.ctx, op, c.out, options)
@@ -209,7 +213,7 @@ func (r *reads) runProved(op *fsm.Op, replica bool) (text string) {
 	}
 	c.out.Truncate(mark)
 	op.SetPlace(fsm.NoPlace)
-	if err == nil { // the read may have waited until long after the client's user was deleted
+	if c.dismissed() { // the read may have waited until long after the client's user was deleted
 		return errKilled
 	}
 	if errors.Is(err, ErrBusy) {

@@ -319,6 +319,10 @@ func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 		return // the client is gone
 	}
 	defer s.syncs.free()
+	if text := c.lostPermission(); text != "" { // the other transfers may have taken days
+		w.Error(text)
+		return
+	}
 	var random [syncEndMarkBytes / 2]byte
 	_, _ = crand.Read(random[:]) // it never fails
 	mark := hex.EncodeToString(random[:])

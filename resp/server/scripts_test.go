@@ -245,7 +245,6 @@ func (e *busyEngine) Load(code []byte) (slotmap.Library, error) {
 }
 
 // A client can make FUNCTION RESTORE take hours. It ends when the client loses the right to it.
-// After a write of the client, CLIENT KILL does not end the connection's context.
 func TestLoadingEndsWithThePermission(t *testing.T) {
 	payload := rdb.DumpFunctions([]string{"a", "b", "c"})
 	restore := fmt.Sprintf("*3\r\n$8\r\nFUNCTION\r\n$7\r\nRESTORE\r\n$%d\r\n%s\r\n",

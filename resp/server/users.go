@@ -510,7 +510,7 @@ func (s *Server) closeGone() {
 func (s *Server) mayStay(c *Conn) bool {
 	for {
 		known, before := s.users(), c.shared.user.Load()
-		if before == nil || c.shared.spared.Load() {
+		if c.shared.spared.Load() {
 			return true
 		}
 		if now := known.find(c, before); now != nil && s.mayListen(c, now) {
