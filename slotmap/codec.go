@@ -82,9 +82,10 @@ func Decode(b []byte) (*Map, error) {
 	}
 	d := &draft{Map: Map{
 		ClusterID: e.ClusterID, Version: e.Version, Epoch: e.Epoch, Fence: e.Fence, Level: e.Level,
-		nodes: e.Nodes, groups: e.Groups, libraries: e.Libraries, users: e.Users, usersAt: e.UsersAt,
+		nodes: e.Nodes, groups: e.Groups, users: e.Users, usersAt: e.UsersAt,
 		migrations: e.Migrations, rebuilds: e.Rebuilds,
 	}}
+	d.setLibraries(e.Libraries)
 	for _, run := range e.Slots {
 		if !run.valid() {
 			return nil, fmt.Errorf("%w: %w: %d-%d", ErrCodec, ErrBadRange, run.Start, run.End)

@@ -71,6 +71,23 @@ func (f *Function) size() int {
 // Libraries returns all libraries sorted by name.
 func (m *Map) Libraries() []Library { return m.libraries }
 
+// Function returns the function of a name, in whatever case; nil: there is none. The time does not
+// depend on the number of functions: the frontend asks in its event loop, for each FCALL.
+func (m *Map) Function(name string) *Function { return m.functions[strings.ToLower(name)] }
+
+// setLibraries replaces the libraries, and the index of their functions.
+func (d *draft) setLibraries(all []Library) {
+	d.libraries, d.functions, d.dirty = all, nil, true
+	if len(all) > 0 {
+		d.functions = map[string]*Function{}
+	}
+	for _, l := range all {
+		for i, f := range l.Functions {
+			d.functions[strings.ToLower(f.Name)] = &l.Functions[i]
+		}
+	}
+}
+
 // AddLibraries adds all of the libraries or none. A library that exists with the same code is left
 // alone. It fails with ErrLibrary if a library exists with different code and replace is not set,
 // or if two libraries would have a function of the same name.
@@ -94,7 +111,7 @@ func applySetLibraries(d *draft, c Change) error {
 	if len(d.libraries)+len(c.Libraries) == 0 {
 		return nil
 	}
-	d.libraries, d.dirty = nil, true
+	d.setLibraries(nil)
 	return d.addLibraries(c.Libraries, false)
 }
 
@@ -103,7 +120,7 @@ func applyDropLibrary(d *draft, c Change) error {
 	if !ok {
 		return ErrNoLibrary
 	}
-	d.libraries, d.dirty = slices.Delete(slices.Clone(d.libraries), i, i+1), true
+	d.setLibraries(slices.Delete(slices.Clone(d.libraries), i, i+1))
 	return nil
 }
 
@@ -132,7 +149,7 @@ func (d *draft) addLibraries(libraries []Library, replace bool) error {
 	case !d.Allows(LevelSecond):
 		return fmt.Errorf("%w: functions need level %d", ErrLevel, LevelSecond)
 	}
-	d.libraries, d.dirty = mergeLibraries(d.libraries, added), true
+	d.setLibraries(mergeLibraries(d.libraries, added))
 	return checkLibraries(&d.Map)
 }
 

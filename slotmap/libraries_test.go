@@ -1,6 +1,7 @@
 package slotmap_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -27,6 +28,29 @@ func names(m *slotmap.Map) string {
 		out = append(out, l.Name+"="+string(l.Code))
 	}
 	return strings.Join(out, " ")
+}
+
+// mustFindFunctions compares Function with the libraries, also after the map was encoded.
+func mustFindFunctions(t *testing.T, m *slotmap.Map) {
+	t.Helper()
+	want := map[string]*slotmap.Function{"f": nil, "g": nil, "h": nil}
+	for _, l := range m.Libraries() {
+		for _, f := range l.Functions {
+			want[f.Name] = &f
+		}
+	}
+	encoded, _ := json.Marshal(m)
+	decoded, err := slotmap.Decode(encoded)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, f := range want {
+		for _, m := range []*slotmap.Map{m, decoded} {
+			if got := m.Function(strings.ToUpper(name)); !reflect.DeepEqual(got, f) {
+				t.Errorf("%s in %s: %v", name, names(m), got)
+			}
+		}
+	}
 }
 
 func TestLibraries(t *testing.T) {
@@ -65,6 +89,7 @@ func TestLibraries(t *testing.T) {
 		} else {
 			m = next
 			mustBeSound(t, m)
+			mustFindFunctions(t, m)
 			got = names(m)
 		}
 		if got != step.want {

@@ -15,7 +15,8 @@ type Map struct {
 	Fence     uint64 // the last epoch of a slot or a hand-over; the next one is higher
 	Level     Level  // what may be written to logs; see Allows
 
-	libraries []Library // sorted by name
+	libraries []Library            // sorted by name
+	functions map[string]*Function // of libraries, by their names in lower case
 
 	nodes  []*Node  // sorted by id
 	groups []*Group // sorted by id

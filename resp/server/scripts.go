@@ -323,7 +323,7 @@ func prepareFcall(own scriptSpecs) func(*Conn, *call) string {
 // single node always has the newest map and does not wait.
 func awaitFunction(c *Conn, name string) bool {
 	m := c.srv.topology.Map()
-	if found := scripts.Find(m, name) != nil; found || len(m.Nodes()) < 2 {
+	if found := m.Function(name) != nil; found || len(m.Nodes()) < 2 {
 		return found
 	}
 	c.yieldLoop()
@@ -331,7 +331,7 @@ func awaitFunction(c *Conn, name string) bool {
 	defer cancel()
 	for {
 		newer := c.srv.newerMap()
-		if scripts.Find(c.srv.topology.Map(), name) != nil {
+		if c.srv.topology.Map().Function(name) != nil {
 			return true
 		}
 		if !closesWithin(ctx, newer) {
@@ -341,7 +341,7 @@ func awaitFunction(c *Conn, name string) bool {
 }
 
 func readsFcall(c *Conn, args [][]byte) bool {
-	f := scripts.Find(c.srv.topology.Map(), string(args[1]))
+	f := c.srv.topology.Map().Function(string(args[1]))
 	return f != nil && slices.Contains(f.Flags, "no-writes")
 }
 
@@ -354,7 +354,7 @@ func (q *call) mayUseAllSlots(s *Server) bool {
 	case !m.Allows(slotmap.LevelSecond):
 		return false
 	case q.spec.Program == command.FunctionName:
-		f := scripts.Find(m, string(q.args[1]))
+		f := m.Function(string(q.args[1]))
 		return f != nil && slices.Contains(f.Flags, "allow-cross-slot-keys")
 	}
 	return s.scripts.Engine.AllowsCrossSlotKeys(q.args[1])

@@ -85,18 +85,6 @@ func FunctionHelp() []string {
 	}
 }
 
-// Find returns the function of a name, in whatever case; nil: there is none.
-func Find(m *slotmap.Map, name string) *slotmap.Function {
-	for _, l := range m.Libraries() {
-		for i := range l.Functions {
-			if strings.EqualFold(l.Functions[i].Name, name) {
-				return &l.Functions[i]
-			}
-		}
-	}
-	return nil
-}
-
 func answer(w *resp.Writer, err error) {
 	if err != nil {
 		w.Error(resp.ErrorText(err))
