@@ -256,7 +256,7 @@ func prepareEvalSHA(own scriptSpecs) func(*Conn, *call) string {
 func (s *Server) newScripts(own scripts.Engine) *scripts.Handler {
 	engine := compiler{own, s}
 	return &scripts.Handler{
-		Cache: scripts.NewCache(engine.Compile), Engine: engine,
+		Cache: scripts.NewCache(engine.Compile), Engine: engine, CatchUps: &scripts.CatchUps{},
 		Map: s.topology.Map, Running: s.running, Changing: scripts.NewChangeLock(),
 		Kill: func() bool {
 			shard, ok := s.shard.(Scripts)

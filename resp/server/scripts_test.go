@@ -280,12 +280,15 @@ type slowLibraries struct {
 
 	mu      sync.Mutex // guards what follows, and changes of the map
 	entries int        // that are not empty
+	empty   int
 }
 
 func (a *slowLibraries) ChangeLibraries(ctx context.Context, c slotmap.Change) error {
 	a.mu.Lock()
 	if c.Kind != slotmap.KindAddLibraries || len(c.Libraries) > 0 {
 		a.entries++
+	} else {
+		a.empty++
 	}
 	a.mu.Unlock()
 	time.Sleep(a.commitTime) // virtual
@@ -327,8 +330,27 @@ func TestEntriesForConcurrentChangesOfLibraries(t *testing.T) {
 			if strings.Count(got, tc.reply) != tc.replies || admin.entries != tc.entries {
 				t.Errorf("%s: %d entries, replies %q", tc.request, admin.entries, got)
 			}
+			if admin.empty > 2 { // one for the first client, one for all who came meanwhile
+				t.Errorf("%s: %d empty changes", tc.request, admin.empty)
+			}
 		})
 	}
+}
+
+// A client does not share an empty change that began before it came. That may bring a map without
+// the library that it has just loaded on another node.
+func TestLaterClientCatchesUpAgain(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		admin := &slowLibraries{mapAdmin: mapAdmin{f: f}, commitTime: time.Second}
+		synctest.Wait() // until nobody looks at it
+		f.server.admin = admin
+		first, second := f.dial(), f.dial()
+		first.do("FUNCTION DELETE l")
+		second.do("FUNCTION DELETE l")
+		time.Sleep(admin.commitTime * 3 / 2) // virtual: until the first change has ended
+		f.topology.change(t, slotmap.AddLibraries([]slotmap.Library{{Name: "l"}}, false))
+		second.wantInTheEnd(t, "+OK|")
+	})
 }
 
 // slowCompiler takes a second for each script.

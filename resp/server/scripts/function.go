@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -158,9 +159,29 @@ func (h *Handler) has(fits func(slotmap.Library) bool) bool {
 	return slices.ContainsFunc(h.Map().Libraries(), fits)
 }
 
-// catchUp brings the newest map by an empty change. That costs little, and needs no ChangeLock.
+// CatchUps numbers the empty changes of catchUp. The zero value is ready.
+type CatchUps struct {
+	begun     atomic.Uint64
+	succeeded uint64 // the latest that did; guarded by Handler.Changing
+}
+
+// catchUp brings the newest map by an empty change. All clients that came before it began share
+// it. One for each of thousands of clients would leave no room on the bus for ACL DELUSER.
 func (h *Handler) catchUp(ctx context.Context) error {
-	return h.Change(ctx, slotmap.AddLibraries(nil, false))
+	earlier := h.CatchUps.begun.Load()
+	if err := h.Changing.take(ctx); err != nil {
+		return err
+	}
+	defer h.Changing.free()
+	if h.CatchUps.succeeded > earlier {
+		return nil
+	}
+	own := h.CatchUps.begun.Add(1)
+	err := h.Change(ctx, slotmap.AddLibraries(nil, false))
+	if err == nil {
+		h.CatchUps.succeeded = own
+	}
+	return err
 }
 
 // changeAlone is Change under the ChangeLock.

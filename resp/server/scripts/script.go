@@ -46,6 +46,7 @@ type Handler struct {
 	// Change changes the libraries of the cluster. It returns once the map has the change.
 	Change   func(ctx context.Context, c slotmap.Change) error
 	Changing ChangeLock
+	CatchUps *CatchUps
 }
 
 // Command is a subcommand of SCRIPT or FUNCTION.
