@@ -2,8 +2,11 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"math/rand/v2"
 	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -160,5 +163,41 @@ func TestConfigSetThatWaitsForOthers(t *testing.T) {
 		})
 		synctest.Wait()
 		owner.want("*2|$10|masterauth|$0||", "CONFIG GET masterauth")
+	})
+}
+
+// A client is closed at some point of a random pipeline. Each write that runs is answered. Nothing
+// is published afterwards, and the client learns no later setting.
+func TestRandomDismissals(t *testing.T) {
+	const write = "SET k written GET"
+	commands := []string{write, write, write, "MULTI\r\n" + write + "\r\nEXEC", "PING", "STRLEN k",
+		"ACL WHOAMI", "CONFIG GET masteruser", "PUBLISH c m", "MULTI\r\nPUBLISH c m\r\nEXEC",
+		"EVAL_RO x 1 k", "BLPOP l 1"}
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.dial().do(write)
+		f.lend()
+		f.delayRequests()
+		for seed := range uint64(50) {
+			chance, requests := rand.New(rand.NewPCG(seed, 0)), make([]string, 20)
+			for i := range requests {
+				requests[i] = commands[chance.IntN(len(commands))]
+			}
+			f.set("masteruser", "earlier")
+			f.shard.taken()
+			c := f.dialAsMe()
+			got := c.do(requests...)
+			time.Sleep(time.Duration(chance.IntN(4))*time.Second + time.Second/2) // virtual: in a request
+			f.dial().do([]string{"ACL DELUSER me", "CLIENT KILL USER me"}[seed%2])
+			f.set("masteruser", "later")
+			published := len(f.peers.sent)
+			time.Sleep(time.Minute) // virtual: until all waits are over
+			got += c.take()
+			batches, _ := f.shard.taken()
+			ran := fmt.Sprint(batches)
+			if strings.Count(got, "written") != strings.Count(ran, "set")+strings.Count(ran, "exec") ||
+				strings.Contains(got, "later") || len(f.peers.sent) != published {
+				t.Fatalf("seed %d: %q ran %s, and got %q", seed, requests, ran, got)
+			}
+		}
 	})
 }
