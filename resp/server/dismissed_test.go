@@ -201,3 +201,32 @@ func TestRandomDismissals(t *testing.T) {
 		}
 	})
 }
+
+// What waits for the compiler is dropped with its client, or with the server. Each script may take
+// seconds and hundreds of megabytes.
+func TestNothingIsCompiledForClosedClients(t *testing.T) {
+	for _, deletes := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			e := &busyEngine{}
+			f := newFixtureOf(t, dataSpecs(), e)
+			for range max(runtime.GOMAXPROCS(0), 2) {
+				f.server.compiling.Take(t.Context(), nil)
+			}
+			for _, request := range []string{"EVAL_RO a 0", "EVAL #!lua 0", "SCRIPT LOAD a",
+				"FUNCTION LOAD a", "MULTI\r\nEVAL a 0\r\nEXEC"} {
+				f.dialAsMe().do(request)
+			}
+			if deletes {
+				f.dial().do("ACL DELUSER me")
+				time.Sleep(time.Second) // virtual: those that wait look from time to time
+				if n := f.server.clientCount(); n != 1 {
+					t.Errorf("%d clients are left", n)
+				}
+			}
+			f.close()
+			if batches, reads := f.shard.taken(); e.most > 0 || len(batches)+len(reads) > 0 {
+				t.Errorf("%d were compiled at once; the group got %v and %v", e.most, batches, reads)
+			}
+		})
+	}
+}

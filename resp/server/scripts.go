@@ -159,30 +159,32 @@ func (s *Server) countRefused(c fsm.Called, demoted bool) {
 	}
 }
 
-// compiler is an Engine that compiles on a few processors only: a client can have it compile new
-// scripts all the time.
+// compiler is an Engine that compiles for one client, on a few processors only: a client can have
+// it compile new scripts all the time.
 type compiler struct {
-	scripts.Engine
-	srv *Server
-}
-
-func (e compiler) Compile(script []byte) error {
-	if e.srv.compiling.Take(e.srv.ctx, nil) {
-		defer e.srv.compiling.Free()
-	}
-	return e.Engine.Compile(script)
-}
-
-// loader is an Engine that loads libraries for one client, on the same processors.
-type loader struct {
 	scripts.Engine
 	c *Conn
 }
 
-func (e loader) Load(code []byte) (slotmap.Library, error) {
-	if s := e.c.srv; s.compiling.Take(s.ctx, nil) {
-		defer s.compiling.Free()
+func (c *Conn) compiler() compiler { return compiler{c.srv.scripts.Engine, c} }
+
+// take waits for a processor. It gives up only if the client is dismissed, which Server.Close also
+// does in the end. Any other client's script would go on to the group, and be compiled there.
+func (e compiler) take() bool { return e.c.srv.compiling.Take(context.Background(), e.c.dismissed) }
+
+func (e compiler) Compile(script []byte) error {
+	if !e.take() {
+		return errors.New(errKilled)
 	}
+	defer e.c.srv.compiling.Free()
+	return e.Engine.Compile(script)
+}
+
+func (e compiler) Load(code []byte) (slotmap.Library, error) {
+	if !e.take() {
+		return slotmap.Library{}, errors.New(errKilled)
+	}
+	defer e.c.srv.compiling.Free()
 	if text := e.c.lostPermission(); text != "" {
 		return slotmap.Library{}, errors.New(text)
 	}
@@ -199,7 +201,7 @@ func readsEval(c *Conn, args [][]byte) bool {
 	}
 	if s.Cache.Find([]byte(scripts.SHAOf(script))) == nil {
 		c.yieldLoop()
-		if s.Engine.Compile(script) != nil {
+		if c.compiler().Compile(script) != nil {
 			return false
 		}
 	}
@@ -229,7 +231,7 @@ func prepareEval(own scriptSpecs) func(*Conn, *call) string {
 		problem := q.become(own)
 		if problem == "" && c.srv.scripts.Cache.Find([]byte(scripts.SHAOf(q.args[1]))) == nil {
 			c.yieldLoop()
-			_, _ = c.srv.scripts.Cache.Add(q.args[1])
+			_, _ = c.srv.scripts.Cache.Add(q.args[1], c.compiler().Compile)
 		}
 		return problem
 	}
@@ -253,10 +255,9 @@ func prepareEvalSHA(own scriptSpecs) func(*Conn, *call) string {
 }
 
 // newScripts makes the part of scriptHandler that all clients share.
-func (s *Server) newScripts(own scripts.Engine) *scripts.Handler {
-	engine := compiler{own, s}
+func (s *Server) newScripts(engine scripts.Engine) *scripts.Handler {
 	return &scripts.Handler{
-		Cache: scripts.NewCache(engine.Compile), Engine: engine, CatchUps: &scripts.CatchUps{},
+		Cache: scripts.NewCache(), Engine: engine, CatchUps: &scripts.CatchUps{},
 		Map: s.topology.Map, Running: s.running, Changing: scripts.NewChangeLock(),
 		Kill: func() bool {
 			shard, ok := s.shard.(Scripts)
@@ -270,7 +271,7 @@ func (s *Server) newScripts(own scripts.Engine) *scripts.Handler {
 // payload can take hours to load, and their functions run with the rights of whoever calls them.
 func (c *Conn) scriptHandler() *scripts.Handler {
 	h := *c.srv.scripts
-	h.Engine, h.Change = loader{h.Engine, c}, c.changeLibraries
+	h.Engine, h.Change = c.compiler(), c.changeLibraries
 	return &h
 }
 

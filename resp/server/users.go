@@ -578,7 +578,8 @@ func (c *Conn) beginSession() {
 // Permissions are checked before a command runs: by passPermitted when it arrives, once more when
 // EXEC begins, after scripts are compiled, before each queued command of the frontend, and for each
 // command that a script calls (caller). The script runs on the leader alone, so it is the leader
-// that decides, with the map that it has then.
+// that decides, with the map that it has then. A command of the frontend is also checked again
+// after the writes before it (mustFollow), and after a queue of its own (lostPermission).
 
 const errNoPermAtExec = "NOPERM ACLs rules changed between the moment the transaction was " +
 	"accumulated and the EXEC call. " +

@@ -21,8 +21,6 @@ const SHABytes = 2 * sha1.Size
 // Cache holds the scripts that EVALSHA may name. It is local to this node: the log carries the
 // writes of scripts and never refers to the cache.
 type Cache struct {
-	compile func(body []byte) error
-
 	mu     sync.RWMutex      // guards all below
 	bodies map[string][]byte // by SHA1, lower-case hex
 	order  []string          // oldest first
@@ -30,9 +28,9 @@ type Cache struct {
 	bytes  int
 }
 
-// NewCache returns an empty cache, which accepts only scripts that compile.
-func NewCache(compile func([]byte) error) *Cache {
-	return &Cache{compile: compile, bodies: map[string][]byte{}, loaded: map[string]bool{}}
+// NewCache returns an empty cache.
+func NewCache() *Cache {
+	return &Cache{bodies: map[string][]byte{}, loaded: map[string]bool{}}
 }
 
 // Size returns how many scripts there are, and their bytes.
@@ -67,12 +65,12 @@ func (s *Cache) Find(sha []byte) []byte {
 }
 
 // Add compiles a script that is new and keeps it. It returns its name, or why it does not compile.
-func (s *Cache) Add(body []byte) (sha string, err error) {
+func (s *Cache) Add(body []byte, compile func([]byte) error) (sha string, err error) {
 	sha = SHAOf(body)
 	if s.Find([]byte(sha)) != nil {
 		return sha, nil
 	}
-	if err := s.compile(body); err != nil {
+	if err := compile(body); err != nil {
 		return "", err
 	}
 	s.mu.Lock()
@@ -90,8 +88,8 @@ func (s *Cache) Add(body []byte) (sha string, err error) {
 }
 
 // load is Add for SCRIPT LOAD. Its client may never send the script again, so others go first.
-func (s *Cache) load(body []byte) (sha string, err error) {
-	sha, err = s.Add(body)
+func (s *Cache) load(body []byte, compile func([]byte) error) (sha string, err error) {
+	sha, err = s.Add(body, compile)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bodies[sha] != nil {

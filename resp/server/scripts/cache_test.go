@@ -10,11 +10,11 @@ import (
 
 func TestScriptCache(t *testing.T) {
 	compiled := 0
-	cache := NewCache(func(body []byte) error {
+	cache, compile := NewCache(), func(body []byte) error {
 		compiled++
 		return compileFake(body)
-	})
-	sha, err := cache.Add([]byte("return 1"))
+	}
+	sha, err := cache.Add([]byte("return 1"), compile)
 	if err != nil || sha != "e0e1f9fabfc9d4800c877a703b823ac0578ff8db" {
 		t.Fatalf("got %s, %v", sha, err)
 	}
@@ -23,14 +23,14 @@ func TestScriptCache(t *testing.T) {
 			t.Errorf("%s not found", name)
 		}
 	}
-	if _, err := cache.Add([]byte("return 1")); err != nil || compiled != 1 {
+	if _, err := cache.Add([]byte("return 1"), compile); err != nil || compiled != 1 {
 		t.Errorf("compiled %d times: %v", compiled, err)
 	}
-	if _, err := cache.Add([]byte("bad")); err == nil ||
+	if _, err := cache.Add([]byte("bad"), compile); err == nil ||
 		cache.Find([]byte(SHAOf([]byte("bad")))) != nil {
 		t.Errorf("a script that does not compile is kept: %v", err)
 	}
-	if _, err := cache.Add(nil); err != nil || cache.Find([]byte(SHAOf(nil))) == nil {
+	if _, err := cache.Add(nil, compile); err != nil || cache.Find([]byte(SHAOf(nil))) == nil {
 		t.Errorf("the empty script: %v", err)
 	}
 	cache.flush()
@@ -40,11 +40,11 @@ func TestScriptCache(t *testing.T) {
 }
 
 func TestScriptCacheIsBounded(t *testing.T) {
-	cache := NewCache(compileFake)
-	loaded, _ := cache.load([]byte("loaded"))
-	first, _ := cache.Add([]byte("first"))
+	cache := NewCache()
+	loaded, _ := cache.load([]byte("loaded"), compileFake)
+	first, _ := cache.Add([]byte("first"), compileFake)
 	for i := range maxCachedScripts {
-		if _, err := cache.Add(fmt.Append(nil, i)); err != nil {
+		if _, err := cache.Add(fmt.Append(nil, i), compileFake); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -56,7 +56,7 @@ func TestScriptCacheIsBounded(t *testing.T) {
 		t.Error("scripts of EVAL have pushed out one of SCRIPT LOAD")
 	}
 	big := make([]byte, maxCachedScriptBytes)
-	sha, err := cache.Add(big)
+	sha, err := cache.Add(big, compileFake)
 	if err != nil || cache.Find([]byte(sha)) == nil || len(cache.bodies) != 1 ||
 		cache.bytes != len(big) {
 		t.Errorf("%d scripts of %d bytes: %v", len(cache.bodies), cache.bytes, err)
@@ -64,12 +64,12 @@ func TestScriptCacheIsBounded(t *testing.T) {
 }
 
 func TestScriptCacheConcurrently(t *testing.T) {
-	cache := NewCache(compileFake)
+	cache := NewCache()
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
 			for i := range 100 {
-				sha, err := cache.Add(fmt.Append(nil, i%10))
+				sha, err := cache.Add(fmt.Append(nil, i%10), compileFake)
 				if err != nil {
 					t.Error(err)
 				}

@@ -138,7 +138,7 @@ func ScriptHelp() []string {
 }
 
 func scriptLoad(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) {
-	sha, err := h.Cache.load(args[2])
+	sha, err := h.Cache.load(args[2], h.Engine.Compile)
 	if err != nil {
 		w.Error(err.Error())
 		return
