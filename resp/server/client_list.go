@@ -542,21 +542,25 @@ func (s *Server) killClients(f *clientFilter, self *Conn) (killed int) {
 		c.closing = true
 		c.shared.setFlag(flagClosing, true)
 	}
-	s.dismissAll(self.ctx, others)
+	s.withdrawAll(self.ctx, dismissAll(others))
 	self.awaitChanges(others, killedWritesWait)
 	return killed
 }
 
-// dismissAll closes clients and withdraws their waiters before it returns, so that later pushes go
-// to other clients. If a withdrawal fails, the connection retries it (endGoneWait).
-func (s *Server) dismissAll(ctx context.Context, clients []*Conn) {
-	var withdrawals []fsm.Op
+// dismissAll closes clients, and returns the ops that withdraw their waiters.
+func dismissAll(clients []*Conn) (withdrawals []fsm.Op) {
 	for _, c := range clients {
 		c.dismiss()
 		if waiter := c.shared.waiting.Load(); waiter != nil {
 			withdrawals = append(withdrawals, waiter.Withdraw(fsm.EndGone))
 		}
 	}
+	return withdrawals
+}
+
+// withdrawAll withdraws waiters before it returns, so that later pushes go to other clients. If a
+// withdrawal fails, the connection retries it (endGoneWait).
+func (s *Server) withdrawAll(ctx context.Context, withdrawals []fsm.Op) {
 	for ops := range slices.Chunk(withdrawals, maxRequestOps) {
 		if s.shard.Do(ctx, &fsm.Request{Ops: ops, W: &resp.Writer{}}) != nil {
 			return

@@ -222,9 +222,9 @@ func TestKillAnswersWritesThatHaveRun(t *testing.T) {
 			f.addPartner()
 			c, other := f.dial(), f.dial()
 			c.want("", tt.lines...)
-			other.want("", "CLIENT KILL ID 1")
-			time.Sleep(2 * newMapWait) // AUTH and FCALL_RO wait for a map with what they name
-			if got := other.take(); got != ":1|" {
+			early := other.do("CLIENT KILL ID 1")
+			time.Sleep(newMapWait / 2) // CLIENT KILL polls; it has ended the wait for a newer map
+			if got := early + other.take(); got != ":1|" {
 				t.Errorf("CLIENT KILL: %q", got)
 			}
 			if got := c.take(); got != tt.replies+"<closed>" {

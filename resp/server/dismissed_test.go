@@ -186,7 +186,7 @@ func TestRandomDismissals(t *testing.T) {
 			f.shard.taken()
 			c := f.dialAsMe()
 			got := c.do(requests...)
-			time.Sleep(time.Duration(chance.IntN(4))*time.Second + time.Second/2) // virtual: in a request
+			time.Sleep(time.Duration(1+2*chance.IntN(4)) * time.Second / 2) // virtual: in a request
 			f.dial().do([]string{"ACL DELUSER me", "CLIENT KILL USER me"}[seed%2])
 			f.set("masteruser", "later")
 			published := len(f.peers.sent)
@@ -194,7 +194,8 @@ func TestRandomDismissals(t *testing.T) {
 			got += c.take()
 			batches, _ := f.shard.taken()
 			ran := fmt.Sprint(batches)
-			if strings.Count(got, "written") != strings.Count(ran, "set")+strings.Count(ran, "exec") ||
+			writes := strings.Count(ran, "set") + strings.Count(ran, "exec")
+			if strings.Count(got, "written") != writes ||
 				strings.Contains(got, "later") || len(f.peers.sent) != published {
 				t.Fatalf("seed %d: %q ran %s, and got %q", seed, requests, ran, got)
 			}
@@ -225,8 +226,26 @@ func TestNothingIsCompiledForClosedClients(t *testing.T) {
 			}
 			f.close()
 			if batches, reads := f.shard.taken(); e.most > 0 || len(batches)+len(reads) > 0 {
-				t.Errorf("%d were compiled at once; the group got %v and %v", e.most, batches, reads)
+				t.Errorf("%d were compiled; the group got %v and %v", e.most, batches, reads)
 			}
 		})
 	}
+}
+
+// Users are deleted on another node. The withdrawal of the first one's BLPOP waits, as behind an
+// endless script. The second one's subscriber is closed all the same.
+func TestDeletionBehindAStuckWithdrawal(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		f.dialAsMe().do("BLPOP l 0")
+		c := f.dial()
+		c.do("ACL SETUSER you on nopass +@all &*", "AUTH you x", "SUBSCRIBE c")
+		f.delayRequests()
+		for _, name := range []string{"me", "you"} {
+			f.topology.change(t, slotmap.ChangeUsers(nil, []string{name}, f.topology.Map().Version))
+			synctest.Wait()
+		}
+		if got := c.take(); got != "<closed>" {
+			t.Errorf("got %q", got)
+		}
+	})
 }

@@ -348,7 +348,7 @@ func (s *Server) changeUsers(
 			c.closing = true
 		}
 		c.shared.spared.Store(c.closing)
-		s.closeGone()
+		s.withdrawAll(s.ctx, s.closeGone())
 	}()
 	return s.commitUsers(c, admin, decide)
 }
@@ -500,9 +500,10 @@ func (k *knownUsers) find(c *Conn, u *acl.User) *acl.User {
 	return nil
 }
 
-// closeGone closes the connections whose user was deleted or has lost a subscribed channel.
-func (s *Server) closeGone() {
-	s.dismissAll(s.ctx, slices.DeleteFunc(s.allClients(), s.mayStay))
+// closeGone closes the connections whose user was deleted or has lost a subscribed channel. The
+// caller passes the result to withdrawAll.
+func (s *Server) closeGone() (withdrawals []fsm.Op) {
+	return dismissAll(slices.DeleteFunc(s.allClients(), s.mayStay))
 }
 
 // mayStay reports whether a client's user still exists, and may use its channels. It says no only
@@ -540,7 +541,9 @@ func (s *Server) watchUsers(changed func() <-chan struct{}) {
 	for last := s.users().userList; ; {
 		newer := changed()
 		if now := s.users().userList; now != last {
-			s.closeGone()
+			// The group may be held up by a script. The next change must not wait for that.
+			withdrawals := s.closeGone()
+			s.wg.Go(func() { s.withdrawAll(s.ctx, withdrawals) })
 			last = now
 		}
 		select {
