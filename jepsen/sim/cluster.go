@@ -283,6 +283,7 @@ func (c *Cluster) allBut(spared ...int) (hosts []int) {
 func (c *Cluster) KillAll() { c.Kill(c.allBut()...) }
 
 // silenceDeadHosts makes the nodes' calls to dead hosts hang, as when machines are switched off.
+// That holds for open connections too.
 func (c *Cluster) silenceDeadHosts() {
 	for _, h := range c.hosts {
 		c.Net.DropRefusals(h.name)

@@ -126,7 +126,7 @@ func (n *Net) DropDials(from, to string, port int) {
 }
 
 // DropRefusals makes a host's dials hang where nobody listens, as if that machine were switched
-// off. They are not refused any more.
+// off. They are not refused any more. Its connections to a host that crashes stay half-open.
 func (n *Net) DropRefusals(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -223,12 +223,14 @@ func (n *Net) Reset(a, b string) {
 
 // Crash breaks every connection of a host and closes its listeners, as when
 // its process is killed: the others see a reset, but not over a cut link
-// before it heals.
+// before it heals. After DropRefusals they see it only later: see probe.
 func (n *Net) Crash(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	var listened string
 	for addr, l := range n.listeners {
 		if l.host == host {
+			listened = max(listened, addr)
 			delete(n.listeners, addr)
 			l.shut()
 		}
@@ -236,8 +238,7 @@ func (n *Net) Crash(host string) {
 	for p := range n.conns {
 		for _, end := range []*pipe{p, p.other} {
 			if end.local == host {
-				end.push(segment{err: syscall.ECONNRESET})
-				end.fail(net.ErrClosed)
+				end.crash(listened)
 			}
 		}
 	}

@@ -199,6 +199,35 @@ func TestCrashResetsAfterHeal(t *testing.T) {
 	})
 }
 
+func TestHalfOpenConnections(t *testing.T) {
+	for _, c := range []struct {
+		name, written string
+		returns       bool // after a second
+		reset         time.Duration
+	}{
+		{"idle", "", false, 150 * time.Second},
+		{"idle, host returns", "", true, 15 * time.Second},
+		{"in use, host returns", "x", true, 1400 * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n, began := memnet.New(), time.Now()
+			near, far := pairOf(t, n)
+			n.DropRefusals("a")
+			n.Crash("b")
+			_ = far.Close()
+			send(t, near, c.written)
+			expectNothing(t, near, time.Second)
+			if c.returns {
+				_, _ = n.Host("b").Listen(far.LocalAddr().String())
+			}
+			_, err := near.Read(make([]byte, 1))
+			if !errors.Is(err, syscall.ECONNRESET) || time.Since(began) != c.reset {
+				t.Errorf("%s: %v after %v", c.name, err, time.Since(began))
+			}
+		})
+	}
+}
+
 func TestResetBreaksAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()

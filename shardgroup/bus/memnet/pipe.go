@@ -29,6 +29,7 @@ type pipe struct {
 	failed   error     // a reset
 	finished bool      // the other end's close has been read
 	sending  time.Time // until when a narrow link carries what this end has written
+	lostAt   string    // an address of this end's host, if that crashed and sent no reset
 }
 
 // side is the wait state of a pipe's readers, or of its writers.
@@ -56,7 +57,7 @@ func (p *pipe) RemoteAddr() net.Addr { return p.other.addr }
 // arrived reports whether a segment of this connection is here, and if not, when
 // it may be (zero: only after a heal).
 func (p *pipe) arrived(s segment) (bool, time.Time) {
-	if s.large && p.in.mtu > 0 {
+	if s.large && p.in.mtu > 0 || p.lostAt != "" {
 		return false, time.Time{}
 	}
 	if p.in.cut {
@@ -133,7 +134,7 @@ func (p *pipe) Write(b []byte) (int, error) {
 			return n, net.ErrClosed
 		case p.reset() != nil:
 			return n, p.failed
-		case p.other.closed && !p.out.cut:
+		case p.other.closed && !p.out.cut && p.other.lostAt == "":
 			return n, syscall.EPIPE
 		case past(p.writing.by):
 			return n, os.ErrDeadlineExceeded
@@ -182,6 +183,12 @@ func (p *pipe) Unacknowledged() bool {
 // push puts a segment on its way to the other end.
 func (p *pipe) push(s segment) {
 	o := p.other
+	if p.lostAt != "" {
+		return
+	}
+	if o.lostAt != "" && len(o.inbox) == 0 {
+		p.probe(p.out.delay+p.in.delay, 2, maxProbes)
+	}
 	s.large = p.out.mtu > 0 && len(s.data) > p.out.mtu
 	s.due = time.Now().Add(p.out.trip())
 	if k := len(o.inbox); k > 0 && s.due.Before(o.inbox[k-1].due) {
@@ -216,6 +223,39 @@ func (p *pipe) shut() {
 	p.inbox, p.held = nil, 0
 	p.wake()
 	p.drop()
+}
+
+// Go's keep-alive probes: how far apart they are, and after how many intervals TCP gives up.
+const (
+	keepAlive = 15 * time.Second
+	maxProbes = 10
+)
+
+// crash ends this end with its host, which has listened at addr.
+func (p *pipe) crash(addr string) {
+	if p.net.noRefusals[p.remote] && addr != "" && !p.closed && p.failed == nil {
+		p.lostAt = addr
+		p.other.inbox, p.other.held = nil, 0 // or it would arrive when a cut link heals
+		p.other.probe(keepAlive, 1, maxProbes)
+	}
+	p.push(segment{err: syscall.ECONNRESET})
+	p.fail(net.ErrClosed)
+}
+
+// probe repeats a packet on a half-open connection, at intervals that grow by factor. That resets
+// the connection when the crashed host's address answers again, or after the last attempt.
+func (p *pipe) probe(wait, factor time.Duration, attempts int) {
+	time.AfterFunc(wait, func() {
+		p.net.mu.Lock()
+		defer p.net.mu.Unlock()
+		switch {
+		case p.closed || p.failed != nil:
+		case attempts == 1 || p.net.listeners[p.other.lostAt] != nil && !p.out.cut && !p.in.cut:
+			p.fail(syscall.ECONNRESET)
+		default:
+			p.probe(max(wait*factor, resendAfter), factor, attempts-1)
+		}
+	})
 }
 
 // fail resets this end with err.
