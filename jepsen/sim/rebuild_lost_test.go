@@ -117,6 +117,34 @@ func TestRebuildWhileASurvivorLoads(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// Two nodes were cut off while a user was deleted, and then all other machines lost power. One of
+// those is back. It does not count as lost because a connection from before is half-open.
+func TestRebuildAsksARebootedSurvivor(t *testing.T) {
+	simulate(t, 12, 1, func(t *testing.T, c *Cluster) {
+		hosts := c.allBut() // sorted as in the map, in whose order nodes ask each other
+		slices.SortFunc(hosts, func(a, b int) int {
+			return cmp.Compare(c.Node(a).Self(), c.Node(b).Self())
+		})
+		hosts = slices.DeleteFunc(hosts, func(i int) bool {
+			return slices.Contains(c.Node(i).MetaVoters(), c.Node(i).Self())
+		})
+		by, near, rebooted := hosts[0], hosts[1], hosts[len(hosts)-1]
+		do(t, c, by, "ACL", "SETUSER", "alice") // it calls all nodes
+		c.Isolate(by)
+		c.Isolate(near)
+		do(t, c, rebooted, "ACL", "DELUSER", "alice")
+		c.silenceDeadHosts()
+		c.Kill(c.allBut(by, near)...)
+		c.Net.HealAll()
+		back(t, c, rebooted)
+		time.Sleep(5 * time.Second) // the documented wait
+		do(t, c, by, "CLUSTER", rebuildMetadata)
+		if c.Node(by).Map().User("alice") != nil {
+			t.Error("the rebuild has missed the map of a running node")
+		}
+	})
+}
+
 // Two nodes were down while a user was deleted. The only survivor that knows of it is far away,
 // and they have no connection to it yet. It does not count as lost for the time that one takes.
 func TestRebuildAsksADistantSurvivor(t *testing.T) {

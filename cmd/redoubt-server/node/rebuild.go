@@ -357,7 +357,7 @@ func (ms *membership) askMetaStates(
 	var mu sync.Mutex // guards answers and emptied
 	answers = make(map[string]*metaState)
 	ms.askOthers(m, func(n *slotmap.Node) {
-		a, err := ms.askMetaState(ctx, n, stateRequest{Scope: positionOnly}, timeout)
+		a, err := ms.askPosition(ctx, n, timeout)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -368,6 +368,33 @@ func (ms *membership) askMetaStates(
 		}
 	})
 	return answers, emptied
+}
+
+// askPosition asks n over the usual connection and over a new one at once. The first may be
+// half-open, if n's machine has lost power and is back. A firewall may drop the second.
+func (ms *membership) askPosition(
+	ctx context.Context, n *slotmap.Node, timeout time.Duration,
+) (*metaState, error) {
+	r := stateRequest{Scope: positionOnly}
+	byAddress, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var second *metaState
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		a, err := ms.metaStateAtAddress(byAddress, ms.addresses.busAddr(n), r)
+		if err == nil && a.Self == n.ServerID() {
+			second, a.asked = a, n
+		}
+	})
+	first, err := ms.askMetaState(ctx, n, r, timeout)
+	if err == nil {
+		cancel()
+	}
+	wg.Wait()
+	if err != nil && second != nil {
+		return second, nil
+	}
+	return first, err
 }
 
 // askOthers calls ask for all other nodes of a map at once, and waits for it.
