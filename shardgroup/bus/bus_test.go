@@ -106,6 +106,26 @@ func TestCall(t *testing.T) {
 	}
 }
 
+// The peer's machine has lost power and is back. The first call finds the connection half-open.
+func TestCallAfterAReboot(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a := f.open("c", "a", "")
+		f.net.DropRefusals("a")
+		for range 2 {
+			b := f.open("c", "b", "")
+			b.Handle("echo", echo)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if _, err := a.Call(ctx, "b:1", "echo", nil); err != nil {
+				t.Error(err)
+			}
+			cancel()
+			f.net.Crash("b")
+			_ = b.Close()
+			time.Sleep(20 * time.Second) // the machine starts
+		}
+	})
+}
+
 func TestLayer(t *testing.T) {
 	for _, secret := range []string{"", "s3cret"} {
 		inBubble(t, func(t *testing.T, f *fleet) {

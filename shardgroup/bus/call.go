@@ -47,11 +47,18 @@ func (b *Bus) Call(ctx context.Context, serverID, name string, body []byte) ([]b
 	if len(body) > MaxBody {
 		return nil, notSent(ErrTooLarge)
 	}
-	c, err := b.callers.get(ctx, route{serverID: serverID, bulk: len(body) >= bulkBody})
-	if err != nil {
-		return nil, notSent(err)
+	for first := true; ; first = false {
+		c, err := b.callers.get(ctx, route{serverID: serverID, bulk: len(body) >= bulkBody})
+		if err != nil {
+			return nil, notSent(err)
+		}
+		answer, err := c.call(ctx, name, body)
+		// A machine that is back after a loss of power resets an old connection at the first ping.
+		reset := errors.Is(err, ErrNotSent) && errors.Is(err, ErrConnectionLost) && !c.silent()
+		if !first || !reset {
+			return answer, err
+		}
 	}
-	return c.call(ctx, name, body)
 }
 
 // Fetch is Call for a method that only reads, and whose answer may be long. It gives up after
