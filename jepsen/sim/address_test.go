@@ -505,3 +505,20 @@ func TestNoRedirectionIntoAnotherCluster(t *testing.T) {
 		})
 	}
 }
+
+// A replica's machine is switched off, and the node starts on another one. The leaders do not wait
+// for answers on their connections to the first.
+func TestMoveFromASilentMachine(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		moved := c.allBut(0, metaLeader(c))[0]
+		c.silenceDeadHosts()
+		c.Kill(moved)
+		c.Move(moved)
+		back(t, c, moved)
+		if !Until(5*time.Second, func() bool {
+			return c.Node(moved).Map().Node(c.Node(moved).Self()).Host == c.IP(moved)
+		}) {
+			t.Error("the node gets no entries")
+		}
+	}, "--cluster-node-timeout", "15000")
+}

@@ -164,6 +164,21 @@ func (b *Bus) forget(l *link) {
 	delete(b.links, l)
 }
 
+// Disconnect closes the connections that were made to a member at addr.
+func (b *Bus) Disconnect(serverID, addr string) {
+	var links []*link
+	b.mu.Lock()
+	for l := range b.links {
+		if l.info.Outgoing && l.info.Addr == addr && l.info.Peer.ServerID() == serverID {
+			links = append(links, l)
+		}
+	}
+	b.mu.Unlock()
+	for _, l := range links {
+		_ = l.Close()
+	}
+}
+
 const sweepInterval = time.Minute
 
 // sweepLoop closes the idle links of identities that are gone, at either end. Such links wait in

@@ -110,8 +110,8 @@ func (v *addresses) newest(n *slotmap.Node) *slotmap.Node {
 func (v *addresses) busAddr(n *slotmap.Node) string { return v.newest(n).BusAddr() }
 
 // learn keeps the addresses that are newer than the map's, and none of nodes that are not in the
-// map.
-func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) {
+// map. It returns the nodes that have left a host, with their former addresses.
+func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) (left []*slotmap.Node) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	kept := make(map[string]*slotmap.Node)
@@ -127,9 +127,13 @@ func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) {
 		}
 		if n != nil && t.Moved > n.Moved {
 			kept[t.ServerID()] = t
+			if t.Host != n.Host && t.BusAddr() != n.BusAddr() && !isLoopbackHost(n.Host) {
+				left = append(left, n)
+			}
 		}
 	}
 	v.nodes = kept
+	return left
 }
 
 // present returns this node with its current addresses; known is its entry in the map. A new
@@ -248,7 +252,10 @@ func (v *addresses) learnAddresses(told []*slotmap.Node, caller slotmap.NodeID) 
 	})
 	refusals := v.checkMoves(told)
 	told = slices.DeleteFunc(told, func(t *slotmap.Node) bool { return refusals[t.ID] != nil })
-	v.learn(v.topology.Map(), told)
+	for _, n := range v.learn(v.topology.Map(), told) {
+		// If that machine is switched off, each open connection would cost a time-out.
+		v.bus.Disconnect(n.ServerID(), n.BusAddr())
+	}
 	return refusals[caller]
 }
 
