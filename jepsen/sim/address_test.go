@@ -507,18 +507,22 @@ func TestNoRedirectionIntoAnotherCluster(t *testing.T) {
 }
 
 // A replica's machine is switched off, and the node starts on another one. The leaders do not wait
-// for answers on their connections to the first.
+// for their connections to the first, nor for their dials, which begin after a node time-out.
 func TestMoveFromASilentMachine(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		moved := c.allBut(0, metaLeader(c))[0]
 		c.silenceDeadHosts()
-		c.Kill(moved)
-		c.Move(moved)
-		back(t, c, moved)
-		if !Until(5*time.Second, func() bool {
-			return c.Node(moved).Map().Node(c.Node(moved).Self()).Host == c.IP(moved)
-		}) {
-			t.Error("the node gets no entries")
+		for _, down := range []time.Duration{0, 16 * time.Second} {
+			c.Kill(moved)
+			time.Sleep(down) // its new machine starts
+			c.Move(moved)
+			back(t, c, moved)
+			if !Until(2*time.Second, func() bool {
+				me := c.Node(moved).Map().Node(c.Node(moved).Self())
+				return me.Host == c.IP(moved) && !me.Failed
+			}) {
+				t.Fatalf("down for %v: the node gets no entries, or stays marked", down)
+			}
 		}
 	}, "--cluster-node-timeout", "15000")
 }

@@ -37,6 +37,7 @@ type Bus struct {
 	mu      sync.Mutex // guards the rest; held for moments only
 	closed  bool
 	links   map[*link]struct{}
+	dials   map[*memberDial]struct{}
 	layers  map[Channel]*Layer
 	methods map[string]method
 }
@@ -91,6 +92,7 @@ func newBus(d Deps, listener net.Listener) *Bus {
 		notices:       &notices{log: d.Logger, period: time.Second},
 		absences:      &notices{log: d.Logger, period: 10 * time.Minute},
 		links:         make(map[*link]struct{}),
+		dials:         make(map[*memberDial]struct{}),
 		layers:        make(map[Channel]*Layer),
 		methods:       make(map[string]method),
 	}

@@ -22,8 +22,34 @@ func (b *Bus) dialMember(
 		return nil, nil, fmt.Errorf("bus: resolve %s: %w", serverID, err)
 	}
 	h := &preamble{to: to, channel: ch, from: b.deps.Self()}
-	l, err := b.dial(ctx, addr)
+	dialing, done := b.noteDial(ctx, serverID, addr)
+	defer done()
+	l, err := b.dial(dialing, addr)
+	if err != nil && dialing.Err() != nil && ctx.Err() == nil {
+		return b.dialMember(ctx, serverID, ch) // it has moved
+	}
 	return l, h, err
+}
+
+// memberDial is a dial that is under way.
+type memberDial struct {
+	serverID, addr string
+	cancel         context.CancelFunc
+}
+
+// noteDial returns the context for a dial, which Disconnect cancels.
+func (b *Bus) noteDial(ctx context.Context, serverID, addr string) (context.Context, func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	d := &memberDial{serverID, addr, cancel}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.dials[d] = struct{}{}
+	return ctx, func() {
+		cancel()
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.dials, d)
+	}
 }
 
 // dial opens a connection. It is of no use before its handshake.

@@ -164,10 +164,16 @@ func (b *Bus) forget(l *link) {
 	delete(b.links, l)
 }
 
-// Disconnect closes the connections that were made to a member at addr.
+// Disconnect closes the connections that were made to a member at addr, which it has left. Dials to
+// that address begin anew.
 func (b *Bus) Disconnect(serverID, addr string) {
 	var links []*link
 	b.mu.Lock()
+	for d := range b.dials {
+		if d.serverID == serverID && d.addr == addr {
+			d.cancel()
+		}
+	}
 	for l := range b.links {
 		if l.info.Outgoing && l.info.Addr == addr && l.info.Peer.ServerID() == serverID {
 			links = append(links, l)
