@@ -293,12 +293,15 @@ func (n *Node) listen(
 		l, err := n.dep.Listen(addr.addr)
 		if err != nil && addr.optional {
 			n.log.Warn("an optional address is not available", "address", addr.addr, "error", err)
-			continue
-		}
-		if err != nil {
+		} else if err != nil {
 			return fmt.Errorf("listening for clients on %s: %w", addr.addr, err)
 		}
 		n.wg.Go(func() {
+			if err != nil {
+				if l = n.listenLater(addr.addr); l == nil {
+					return
+				}
+			}
 			<-ready
 			if n.Err() != nil { // it may just have learned that it was replaced
 				_ = l.Close()
@@ -308,6 +311,18 @@ func (n *Node) listen(
 				n.fail(fmt.Errorf("serving clients: %w", err))
 			}
 		})
+	}
+	return nil
+}
+
+// listenLater tries an optional address until it is open, or returns nil when the node stops. The
+// bus answers there as soon as the machine has it, so clients may be sent to that address.
+func (n *Node) listenLater(addr string) net.Listener {
+	for sleep(n.ctx, time.Second) {
+		if l, err := n.dep.Listen(addr); err == nil {
+			n.log.Info("an optional address is available now", "address", addr)
+			return l
+		}
 	}
 	return nil
 }

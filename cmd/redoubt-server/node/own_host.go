@@ -116,13 +116,14 @@ func (v *addresses) sourceHost(ctx context.Context, addr string) (string, error)
 
 // isUsable reports whether this node may be known by an address of its machine. An IPv6 link-local
 // one cannot be called without the caller's own zone. A machine calls from it for a moment after
-// its link has come up. If an address is announced, nobody calls host.
+// its link has come up. At an address that bind lacks the bus may answer, but clients are refused.
+// If an address is announced, nobody calls host.
 func (v *addresses) isUsable(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	if err != nil || v.announced().Host != "" {
 		return true
 	}
-	return !(ip.Is6() && ip.IsLinkLocalUnicast()) && bindsFamily(v.config.Load(), host)
+	return !(ip.Is6() && ip.IsLinkLocalUnicast()) && mayBind(v.config.Load(), host)
 }
 
 // keepsFamily reports whether host is of another family than the former address, and some peer

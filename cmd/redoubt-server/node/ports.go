@@ -129,9 +129,12 @@ func (p *process) isBound(host string) bool {
 	})
 }
 
-// bindsFamily reports whether bind may have an address in the family of host.
-func bindsFamily(c *config.Config, host string) bool {
+// mayBind reports whether bind may cover the IP address host. It looks up no names.
+func mayBind(c *config.Config, host string) bool {
 	return slices.ContainsFunc(clientListenAddrs(c, c.Cluster.BusPort), func(a listenAddr) bool {
+		if ip := net.ParseIP(a.host()); ip != nil && !ip.IsUnspecified() && !isLoopbackHost(host) {
+			return ip.Equal(net.ParseIP(host))
+		}
 		return !otherFamily(a.host(), host) && (!isLoopbackHost(a.host()) || isLoopbackHost(host))
 	})
 }

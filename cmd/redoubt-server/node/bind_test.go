@@ -1,0 +1,77 @@
+package node
+
+import (
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
+)
+
+// A machine gets an optional address of bind after its node has started. Another one never comes.
+func TestOptionalAddressComesLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on, readyAt := memnet.New().Host("10.0.0.1"), time.Now().Add(5*time.Second)
+		listen := func(addr string) (net.Listener, error) {
+			if addr != "10.0.0.1:6379" || time.Now().Before(readyAt) {
+				return nil, syscall.EADDRNOTAVAIL
+			}
+			return on.Listen(addr)
+		}
+		cfg, _, err := config.Parse([]string{"--bind", "-10.0.0.9 -10.0.0.1"}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		n, err := Start(Deps{
+			Storage: persistence.NewMemory(), Bus: on, Listen: listen,
+			Logger: slog.New(slog.DiscardHandler),
+		}, config.NewLive(cfg))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Kill()
+		time.Sleep(7 * time.Second) // the address comes, and the node tries it again
+		c, err := on.Dial(t.Context(), "10.0.0.1:6379")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = c.Close() }()
+		_, _ = c.Write([]byte("PING\r\n"))
+		_ = c.SetReadDeadline(time.Now().Add(time.Second))
+		if _, err := c.Read(make([]byte, 1)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A machine gets a new address. Its node takes that only if clients can connect there.
+func TestNewAddressMustBeBound(t *testing.T) {
+	for bind, want := range map[string]string{
+		"127.0.0.1 10.0.0.2":           "10.0.0.2",
+		"127.0.0.1 10.0.0.2 -10.0.0.9": "10.0.0.9",
+		"0.0.0.0 -::1":                 "10.0.0.9",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			first := startWithLoopback(t, network, "10.0.0.1", "7000")
+			defer first.Kill()
+			on := network.Host("10.0.0.2")
+			peers := withRoutes{withLoopback{on, "10.0.0.2"}, new(atomic.Pointer[[]string])}
+			peers.set("10.0.0.2")
+			second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+			defer second.Kill()
+			mustMeet(t, second, "10.0.0.1")
+			peers.set("10.0.0.9")
+			time.Sleep(15 * time.Second) // it checks its address, and tells a new one
+			if got := first.Map().Node(second.Self()).Host; got != want {
+				t.Errorf("bind %s: it is known as %s, not %s", bind, got, want)
+			}
+		})
+	}
+}
