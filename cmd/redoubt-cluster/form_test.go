@@ -176,6 +176,8 @@ func TestBadFlags(t *testing.T) {
 		{[]string{"import", "a.rdb", "--slots", "9-16384"}, "9-16384"},
 		{[]string{"import", "a.rdb", "--slots", ""}, "no slots"},
 		{[]string{"import", "a.rdb", "--addr", "192.0.2.11"}, "is not HOST:PORT"},
+		{[]string{"import", "a.rdb", "--addr", "2001:db8::11"}, "is not HOST:PORT"},
+		{[]string{"import", "/nonexistent", "--addr", "::1:1,[::1]:1"}, "no such file"},
 		{[]string{"import", "/nonexistent", "--addr", "127.0.0.1:1"}, "no such file"},
 		{[]string{"drain"}, "drain needs a node"},
 		{[]string{"remove", "-port", "7100"}, "remove needs a node"},

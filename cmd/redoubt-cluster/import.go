@@ -79,7 +79,13 @@ type addresses []string
 func (a *addresses) String() string { return strings.Join(*a, ",") }
 
 func (a *addresses) Set(text string) error {
-	*a = append(*a, strings.Split(text, ",")...)
+	for addr := range strings.SplitSeq(text, ",") {
+		// redis-cli and CLUSTER NODES write IPv6 addresses without brackets.
+		if i := strings.LastIndex(addr, ":"); i > 0 && net.ParseIP(addr[:i]) != nil {
+			addr = net.JoinHostPort(addr[:i], addr[i+1:])
+		}
+		*a = append(*a, addr)
+	}
 	return nil
 }
 
