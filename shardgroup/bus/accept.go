@@ -10,9 +10,9 @@ import (
 
 // acceptLoop accepts connections until the bus closes. If more than maxHandshakes are in their
 // handshake, the oldest of them is closed.
-func (b *Bus) acceptLoop() {
+func (b *Bus) acceptLoop(listener net.Listener) {
 	for {
-		conn, err := b.listener.Accept()
+		conn, err := listener.Accept()
 		if b.ctx.Err() != nil {
 			if err == nil {
 				_ = conn.Close()

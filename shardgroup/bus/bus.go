@@ -71,9 +71,20 @@ func Open(d Deps, addr string) (*Bus, error) {
 		return nil, fmt.Errorf("bus: %w", err)
 	}
 	b := newBus(d, listener)
-	b.spawn(b.acceptLoop)
+	b.spawn(func() { b.acceptLoop(listener) })
 	b.spawn(b.sweepLoop)
 	return b, nil
+}
+
+// ListenAlso accepts connections at a further address, until the bus closes.
+func (b *Bus) ListenAlso(addr string) error {
+	listener, err := b.deps.Network.Listen(addr)
+	if err != nil {
+		return fmt.Errorf("bus: %w", err)
+	}
+	context.AfterFunc(b.ctx, func() { _ = listener.Close() })
+	b.spawn(func() { b.acceptLoop(listener) })
+	return nil
 }
 
 // newBus makes a bus that does not run yet.

@@ -75,3 +75,18 @@ func TestNewAddressMustBeBound(t *testing.T) {
 		})
 	}
 }
+
+// With the bind of Redis' sample configuration, nodes meet at either loopback address.
+func TestMeetAtSecondLoopback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on, bind := memnet.New().Host("127.0.0.1"), "127.0.0.1 -::1"
+		first := startOn(t, on, on, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+		defer first.Kill()
+		second := startOn(t, on, on, persistence.NewMemory(), "--port", "7001", "--bind", bind)
+		defer second.Kill()
+		mustMeet(t, second, "::1")
+		if first.Map().Node(second.Self()) == nil {
+			t.Error("they have not met")
+		}
+	})
+}

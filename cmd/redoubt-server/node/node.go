@@ -224,6 +224,11 @@ func (n *Node) startCluster() error {
 	}
 	n.bus = b
 	n.membership.handleCalls()
+	for _, a := range furtherBusAddrs(n.config.Load()) {
+		if err := b.ListenAlso(a.addr); err != nil && !a.optional {
+			n.log.Warn("the bus cannot listen on an address", "address", a.addr, "error", err)
+		}
+	}
 	n.groups.removeStrayStores()
 	saved := n.topology.Map() // a peer may send a rebuilt map during the check: reconcile follows it
 	if err := n.addresses.checkAtStart(); err != nil {

@@ -103,6 +103,15 @@ func busListenAddr(c *config.Config) string {
 	return net.JoinHostPort(host, strconv.Itoa(c.Cluster.BusPort))
 }
 
+// furtherBusAddrs returns the addresses of bind that busListenAddr does not cover. Only MEET needs
+// them: the node is known by the first one.
+func furtherBusAddrs(c *config.Config) []listenAddr {
+	if addrs := clientListenAddrs(c, c.Cluster.BusPort); allLoopback(addrs) {
+		return addrs[1:]
+	}
+	return nil
+}
+
 // lookUpBind returns the addresses of bind for isBound. Names are looked up once, as they are for
 // the listeners, so that a running node does not depend on DNS.
 func lookUpBind(ctx context.Context, c *config.Config) (ips []net.IPAddr) {
