@@ -168,11 +168,12 @@ func isLoopbackHost(host string) bool {
 // since the peers may be on this machine or on another one.
 func boundHost(c *config.Config, network bus.Network) string {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
+	onlyLoopback := allLoopback(addrs)
 	for len(addrs) > 1 && addrs[0].optional && lacks(network, addrs[0].host()) {
 		addrs = addrs[1:]
 	}
 	host := addrs[0].host()
-	if net.ParseIP(host).IsUnspecified() || isLoopbackHost(host) && !allLoopback(addrs) {
+	if net.ParseIP(host).IsUnspecified() || isLoopbackHost(host) && !onlyLoopback {
 		return ""
 	}
 	return host
