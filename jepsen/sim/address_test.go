@@ -526,3 +526,34 @@ func TestMoveFromASilentMachine(t *testing.T) {
 		}
 	}, "--cluster-node-timeout", "15000")
 }
+
+// A replica with an acknowledged write starts on another machine, under the same name. It is still
+// marked as failed, and calls to it wait for the former machine. TAKEOVER must not give it up.
+func TestTakeoverFindsANodeBehindItsName(t *testing.T) {
+	simulate(t, 6, 2, func(t *testing.T, c *Cluster) {
+		const master, lagging, moved = 0, 2, 4
+		ids := []slotmap.NodeID{c.Node(master).Self(), c.Node(moved).Self()}
+		c.silenceDeadHosts()
+		c.Net.CutBoth(c.Name(master), c.Name(lagging))
+		do(t, c, master, "SET", keyOf(c.firstSlot(master)), "value")
+		c.Kill(master, moved)
+		if !Until(3*time.Minute, func() bool {
+			m := c.Node(lagging).Map()
+			return m.Node(ids[0]).Failed && m.Node(ids[1]).Failed
+		}) {
+			t.Fatal("the dead nodes are not marked")
+		}
+		defer c.Net.HealAll()
+		for _, h := range c.allBut(lagging, moved) { // so that the mark stays
+			c.Net.CutBoth(c.Name(h), c.Name(moved))
+		}
+		do(t, c, lagging, "PUBLISH", "news", "text")
+		time.Sleep(100 * time.Millisecond) // the call with that message has begun
+		c.Move(moved)
+		back(t, c, moved)
+		reply := c.Call(lagging, "CLUSTER", "FAILOVER", "TAKEOVER")
+		if c.Node(lagging).Map().GroupOf(ids[1]).Generation > 0 {
+			t.Errorf("TAKEOVER has taken a running node for lost, and answers %v", reply.Err)
+		}
+	}, "--cluster-node-timeout", "15000", "--cluster-announce-ip", itself+domain)
+}

@@ -133,6 +133,9 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 	case h.passed && slices.Contains(group.Members, h.ID):
 		advice = "it has applied the entry before which this node is held: wait until its state is " +
 			"copied, or, if it is held too, send it CLUSTER FAILOVER TAKEOVER instead"
+	case h.runs && !h.answers:
+		advice = "it is marked as failed, but runs: repeat this in a few seconds. " +
+			"To give its writes up, stop it first"
 	case slices.Contains(group.Members, h.ID):
 	case h.answers && h.role == roleData:
 		advice = "it has left the group, and still has the keys: send it CLUSTER REPLICATE " +
@@ -201,6 +204,7 @@ type logPeer struct {
 	*slotmap.Node
 	more     bool // it may have what this member lacks and cannot copy; also if it is silent
 	answers  bool
+	runs     bool // it is marked as failed, but a new connection finds it
 	role     role // in which it has more
 	unopened bool // its store is not open yet, so the length of its log is unknown
 	passed   bool // it has applied the entry before which this member is held
@@ -287,9 +291,19 @@ func (gs *groups) askLogPeers(
 		h := &logPeer{Node: node}
 		others = append(others, h)
 		wg.Go(func() { gs.askLogPeer(ctx, g, h) })
+		if node.Failed {
+			wg.Go(func() { h.runs = gs.addresses.isRunning(node) })
+		}
 	}
 	wg.Wait()
 	return others
+}
+
+// isRunning reports whether a node answers over a new connection. For some seconds after it is
+// back, other calls may wait behind a half-open connection, or a dial to its former machine.
+func (v *addresses) isRunning(n *slotmap.Node) bool {
+	them := v.inquire(v.busAddr(n), v.bus.CallMember)
+	return them.Node == n.ID && them.Incarnation == n.Incarnation
 }
 
 // checkedPeers is what a TAKEOVER that may go on has learned of the log peers.
@@ -305,7 +319,7 @@ func (ad *admin) checkLogPeers(
 ) (peers checkedPeers, err error) {
 	for _, h := range ad.groups.askLogPeers(ctx, m, group, g) {
 		switch {
-		case h.Failed && !h.answers:
+		case h.Failed && !h.answers && !h.runs:
 			peers.lost = append(peers.lost, h.ID)
 		case h.more:
 			return checkedPeers{}, hasMoreError(group, h, ad.topology.MetaLeader() != "")
