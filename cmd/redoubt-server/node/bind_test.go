@@ -37,15 +37,57 @@ func TestOptionalAddressComesLate(t *testing.T) {
 		}
 		defer n.Kill()
 		time.Sleep(7 * time.Second) // the address comes, and the node tries it again
-		c, err := on.Dial(t.Context(), "10.0.0.1:6379")
+		mustAnswerClients(t, on, "10.0.0.1:6379")
+	})
+}
+
+func mustAnswerClients(t *testing.T, on *memnet.Host, addr string) {
+	t.Helper()
+	c, err := on.Dial(t.Context(), addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	_, _ = c.Write([]byte("PING\r\n"))
+	_ = c.SetReadDeadline(time.Now().Add(time.Second))
+	if _, err := c.Read(make([]byte, 1)); err != nil {
+		t.Error(err)
+	}
+}
+
+// A machine changes its address again and again, and the name in bind follows it.
+func TestNameInBindMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on := memnet.New().Host("db")
+		machine := withRoutes{on, new(atomic.Pointer[[]string])}
+		machine.set("10.0.0.1")
+		var lookups atomic.Int32
+		listen := func(string) (net.Listener, error) {
+			lookups.Add(1)
+			return on.Listen((*machine.addrs.Load())[0] + ":6379")
+		}
+		cfg, _, err := config.Parse([]string{"--bind", "db"}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = c.Close() }()
-		_, _ = c.Write([]byte("PING\r\n"))
-		_ = c.SetReadDeadline(time.Now().Add(time.Second))
-		if _, err := c.Read(make([]byte, 1)); err != nil {
-			t.Error(err)
+		n, err := Start(Deps{
+			Storage: persistence.NewMemory(), Bus: machine, Listen: listen,
+			Logger: slog.New(slog.DiscardHandler),
+		}, config.NewLive(cfg))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Kill()
+		for _, host := range []string{"10.0.0.2", "10.0.0.1", "10.0.0.3"} {
+			machine.set(host)
+			time.Sleep(3100 * time.Millisecond) // it checks the address several times
+			mustAnswerClients(t, on, host+":6379")
+			if !n.bound.covers(net.ParseIP(host)) {
+				t.Errorf("new nodes cannot meet it at %s", host)
+			}
+		}
+		if got := lookups.Load(); got != 3 {
+			t.Errorf("%d lookups for three addresses", got)
 		}
 	})
 }

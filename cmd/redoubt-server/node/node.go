@@ -40,6 +40,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -294,6 +295,16 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 func (n *Node) listen(
 	addrs []listenAddr, ready <-chan struct{}, serve func(net.Listener) error,
 ) error {
+	accept := func(l net.Listener) {
+		<-ready
+		if n.Err() != nil { // it may just have learned that it was replaced
+			_ = l.Close()
+			return
+		}
+		if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
+			n.fail(fmt.Errorf("serving clients: %w", err))
+		}
+	}
 	for _, addr := range addrs {
 		l, err := n.dep.Listen(addr.addr)
 		if err != nil && addr.optional {
@@ -307,14 +318,10 @@ func (n *Node) listen(
 					return
 				}
 			}
-			<-ready
-			if n.Err() != nil { // it may just have learned that it was replaced
-				_ = l.Close()
-				return
+			if ip := listenerIP(l); addr.isName() && ip.IsGlobalUnicast() {
+				n.wg.Go(func() { n.followName(addr.addr, ip, accept) })
 			}
-			if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
-				n.fail(fmt.Errorf("serving clients: %w", err))
-			}
+			accept(l)
 		})
 	}
 	return nil
@@ -330,6 +337,26 @@ func (n *Node) listenLater(addr string) net.Listener {
 		}
 	}
 	return nil
+}
+
+// followName listens on a name of bind again whenever the machine has lost all addresses at which
+// that name is open. The bus may answer at the new address, and then clients are sent there. The
+// former listeners stay, since their addresses may come back.
+func (n *Node) followName(addr string, first net.IP, accept func(net.Listener)) {
+	n.bound.add(first)
+	present := func(ip net.IP) bool { return !lacks(n.dep.Bus, ip.String()) }
+	for open := []net.IP{first}; sleep(n.ctx, time.Second); {
+		if slices.ContainsFunc(open, present) {
+			continue
+		}
+		if l, err := n.dep.Listen(addr); err == nil {
+			ip := listenerIP(l)
+			n.log.Info("a name in bind has a new address", "name", addr, "address", ip)
+			open = append(open, ip)
+			n.bound.add(ip)
+			n.wg.Go(func() { accept(l) })
+		}
+	}
 }
 
 // slotsLoop lets the frontend look at each newer map: clients may listen to channels of slots that

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/redoubtdb/redoubt/resp/server/certs"
@@ -68,6 +69,14 @@ func (a listenAddr) host() string {
 	return host
 }
 
+func (a listenAddr) isName() bool { return a.host() != "" && net.ParseIP(a.host()) == nil }
+
+// listenerIP returns the IP address of l, or nil.
+func listenerIP(l net.Listener) net.IP {
+	host, _, _ := net.SplitHostPort(l.Addr().String())
+	return net.ParseIP(host)
+}
+
 // clientListenAddrs returns the addresses of bind with a port, none if the port is 0. "*" stands
 // for every address of both families, so that "::*" beside it adds nothing.
 func clientListenAddrs(c *config.Config, number int) (out []listenAddr) {
@@ -112,18 +121,39 @@ func furtherBusAddrs(c *config.Config) []listenAddr {
 	return nil
 }
 
-// lookUpBind returns the addresses of bind for isBound. Names are looked up once, as they are for
-// the listeners, so that a running node does not depend on DNS.
-func lookUpBind(ctx context.Context, c *config.Config) (ips []net.IPAddr) {
+// boundAddrs holds the IP addresses that bind stands for. Names are looked up only to open
+// listeners, so that a running node does not depend on DNS.
+type boundAddrs struct {
+	mu  sync.Mutex
+	ips []net.IP
+}
+
+// lookUp adds the addresses that bind has at the start.
+func (b *boundAddrs) lookUp(ctx context.Context, c *config.Config) {
 	addrs := clientListenAddrs(c, c.Cluster.BusPort)
 	if len(addrs) == 1 {
-		return nil // isBound does not need it
+		return // isBound does not need it
 	}
 	for _, a := range addrs {
 		found, _ := net.DefaultResolver.LookupIPAddr(ctx, a.host()) // the listener reports errors
-		ips = append(ips, found...)
+		for _, f := range found {
+			b.add(f.IP)
+		}
 	}
-	return ips
+}
+
+func (b *boundAddrs) add(ip net.IP) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.ips = append(b.ips, ip)
+}
+
+func (b *boundAddrs) covers(called net.IP) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.ips, func(ip net.IP) bool {
+		return ip.Equal(called) || ip.IsUnspecified() && (ip.To4() == nil) == (called.To4() == nil)
+	})
 }
 
 // isBound reports whether bind names the address at which the bus was called.
@@ -132,10 +162,7 @@ func (p *process) isBound(host string) bool {
 		return true // the bus listens there only
 	}
 	host, _, _ = strings.Cut(host, "%") // the zone of an IPv6 address
-	called := net.ParseIP(host)
-	return slices.ContainsFunc(p.bound, func(a net.IPAddr) bool {
-		return a.IP.Equal(called) || a.IP.IsUnspecified() && (a.IP.To4() == nil) == (called.To4() == nil)
-	})
+	return p.bound.covers(net.ParseIP(host))
 }
 
 // mayBind reports whether bind may cover the IP address host. It looks up no names.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,7 +26,7 @@ type process struct {
 	newest slotmap.Level // the highest level that this node knows
 	run    string        // random id of this process, to detect copies of the node: copied.go
 	bus    *bus.Bus      // set while the node starts
-	bound  []net.IPAddr  // see lookUpBind
+	bound  boundAddrs
 
 	ctx      context.Context // ends with Stop
 	cancel   context.CancelFunc
@@ -46,7 +45,7 @@ func newProcess(d Deps, cfg *config.Live) *process {
 		quit: make(chan struct{}),
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.bound = lookUpBind(p.ctx, cfg.Load())
+	p.bound.lookUp(p.ctx, cfg.Load())
 	return p
 }
 
