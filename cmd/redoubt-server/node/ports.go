@@ -10,7 +10,9 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
+	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/certs"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -101,6 +103,74 @@ func clientListenAddrs(c *config.Config, number int) (out []listenAddr) {
 	return out
 }
 
+// listen opens addresses for clients. They wait in the listener's queue until ready is closed.
+func (n *Node) listen(
+	addrs []listenAddr, ready <-chan struct{}, serve func(net.Listener) error,
+) error {
+	accept := func(l net.Listener) {
+		<-ready
+		if n.Err() != nil { // it may just have learned that it was replaced
+			_ = l.Close()
+			return
+		}
+		if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
+			n.fail(fmt.Errorf("serving clients: %w", err))
+		}
+	}
+	for _, addr := range addrs {
+		l, err := n.dep.Listen(addr.addr)
+		if err != nil && addr.optional {
+			n.log.Warn("an optional address is not available", "address", addr.addr, "error", err)
+		} else if err != nil {
+			return fmt.Errorf("listening for clients on %s: %w", addr.addr, err)
+		}
+		n.wg.Go(func() {
+			if err != nil {
+				if l = n.listenLater(addr.addr); l == nil {
+					return
+				}
+			}
+			if ip := listenerIP(l); addr.isName() && ip.IsGlobalUnicast() {
+				n.wg.Go(func() { n.followName(addr.addr, ip, accept) })
+			}
+			accept(l)
+		})
+	}
+	return nil
+}
+
+// listenLater tries an optional address until it is open, or returns nil when the node stops. The
+// bus answers there as soon as the machine has it, so clients may be sent to that address.
+func (n *Node) listenLater(addr string) net.Listener {
+	for sleep(n.ctx, time.Second) {
+		if l, err := n.dep.Listen(addr); err == nil {
+			n.log.Info("an optional address is available now", "address", addr)
+			return l
+		}
+	}
+	return nil
+}
+
+// followName listens on a name of bind again whenever the machine has lost all addresses at which
+// that name is open. The bus may answer at the new address, and then clients are sent there. The
+// former listeners stay, since their addresses may come back.
+func (n *Node) followName(addr string, first net.IP, accept func(net.Listener)) {
+	n.bound.add(first)
+	present := func(ip net.IP) bool { return !lacks(n.dep.Bus, ip.String()) }
+	for open := []net.IP{first}; sleep(n.ctx, time.Second); {
+		if slices.ContainsFunc(open, present) {
+			continue
+		}
+		if l, err := n.dep.Listen(addr); err == nil {
+			ip := listenerIP(l)
+			n.log.Info("a name in bind has a new address", "name", addr, "address", ip)
+			open = append(open, ip)
+			n.bound.add(ip)
+			n.wg.Go(func() { accept(l) })
+		}
+	}
+}
+
 // busListenAddr is the first bind address with the bus port; all addresses if bind has several, and
 // not only loopback ones (isBound).
 func busListenAddr(c *config.Config) string {
@@ -124,7 +194,7 @@ func furtherBusAddrs(c *config.Config) []listenAddr {
 // boundAddrs holds the IP addresses that bind stands for. Names are looked up only to open
 // listeners, so that a running node does not depend on DNS.
 type boundAddrs struct {
-	mu  sync.Mutex
+	mu  sync.Mutex // guards ips
 	ips []net.IP
 }
 
