@@ -73,17 +73,23 @@ func (m *Map) Libraries() []Library { return m.libraries }
 
 // Function returns the function of a name, in whatever case; nil: there is none. The time does not
 // depend on the number of functions: the frontend asks in its event loop, for each FCALL.
-func (m *Map) Function(name string) *Function { return m.functions[strings.ToLower(name)] }
+func (m *Map) Function(name string) *Function {
+	if len(name) > m.longestFunction { // ToLower may take many times the memory of the name
+		return nil
+	}
+	return m.functions[strings.ToLower(name)]
+}
 
 // setLibraries replaces the libraries, and the index of their functions.
 func (d *draft) setLibraries(all []Library) {
-	d.libraries, d.functions, d.dirty = all, nil, true
+	d.libraries, d.functions, d.longestFunction, d.dirty = all, nil, 0, true
 	if len(all) > 0 {
 		d.functions = map[string]*Function{}
 	}
 	for _, l := range all {
 		for i, f := range l.Functions {
 			d.functions[strings.ToLower(f.Name)] = &l.Functions[i]
+			d.longestFunction = max(d.longestFunction, len(f.Name))
 		}
 	}
 }

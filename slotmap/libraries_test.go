@@ -53,6 +53,15 @@ func mustFindFunctions(t *testing.T, m *slotmap.Map) {
 	}
 }
 
+// A client chooses the name. In lower case, invalid UTF-8 would take many times its memory.
+func TestLongFunctionNameIsNotCopied(t *testing.T) {
+	m := slotmap.NewMap("c", newNode("a"), slotmap.Group{ID: "ga"})
+	name := strings.Repeat("\xff", 1000)
+	if n := testing.AllocsPerRun(100, func() { m.Function(name) }); n > 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
 func TestLibraries(t *testing.T) {
 	m := slotmap.NewMap("c", newNode("a"), slotmap.Group{ID: "ga"})
 	add := func(replace bool, l ...slotmap.Library) slotmap.Change {

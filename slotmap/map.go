@@ -15,8 +15,9 @@ type Map struct {
 	Fence     uint64 // the last epoch of a slot or a hand-over; the next one is higher
 	Level     Level  // what may be written to logs; see Allows
 
-	libraries []Library            // sorted by name
-	functions map[string]*Function // of libraries, by their names in lower case
+	libraries       []Library            // sorted by name
+	functions       map[string]*Function // of libraries, by their names in lower case
+	longestFunction int                  // the bytes of the longest of those names
 
 	nodes  []*Node  // sorted by id
 	groups []*Group // sorted by id
