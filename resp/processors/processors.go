@@ -7,7 +7,7 @@
 // processor while it waits for something else, except as Short allows.
 //
 // Long is for jobs that may take long, such as reads of many elements. They get processors in the
-// order in which they came.
+// order in which they came, within their Class.
 //
 // Short is for a steady flow of short jobs: what a connection does between two reads. It differs in
 // two ways:
@@ -55,14 +55,14 @@ type processors struct {
 // counts as a holder.
 type Taken int
 
-// Class is the queue in which a short job waits. While jobs of both classes wait they get
+// Class is the queue in which a job waits. While jobs of both classes wait they get
 // processors alternately.
 type Class uint8
 
 // The classes.
 const (
-	First Class = iota // for clients that have little to do
-	Later              // for busy clients
+	First Class = iota // for clients that have little to do, and for Long.Take
+	Later              // for busy clients, and for the later steps of a long job
 
 	classes
 )
@@ -79,6 +79,12 @@ const (
 // ends, or soon after over returns true. over may be nil.
 func (p *Long) Take(ctx context.Context, over func() bool) bool {
 	_, ok := p.take(ctx, First, cancelPoll, over)
+	return ok
+}
+
+// TakeAs is Take for a job of the given class. Only the end of ctx ends the wait.
+func (p *Long) TakeAs(ctx context.Context, c Class) bool {
+	_, ok := p.take(ctx, c, cancelPoll, nil)
 	return ok
 }
 
@@ -116,8 +122,12 @@ func (p *processors) take(
 	if comes == nil {
 		return taken, true
 	}
-	look := time.NewTicker(every)
-	defer look.Stop()
+	var look <-chan time.Time
+	if over != nil { // thousands of jobs may wait, and their ticks slow down those that run
+		ticker := time.NewTicker(every)
+		defer ticker.Stop()
+		look = ticker.C
+	}
 	for {
 		select {
 		case taken = <-comes:
@@ -128,8 +138,8 @@ func (p *processors) take(
 		case <-ctx.Done():
 			p.withdraw(comes)
 			return 0, false
-		case <-look.C:
-			if over != nil && over() {
+		case <-look:
+			if over() {
 				p.withdraw(comes)
 				return 0, false
 			}

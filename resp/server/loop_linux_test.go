@@ -79,6 +79,33 @@ func TestKillAnswersWritesThatHaveRunOverTCP(t *testing.T) {
 	}
 }
 
+// leavingConn ends its output instead of waiting for an answer.
+type leavingConn struct{ *net.TCPConn }
+
+func (c leavingConn) Read([]byte) (int, error) {
+	_ = c.CloseWrite()
+	return 0, io.EOF
+}
+
+func TestNoHandshakeForClientThatHasLeft(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	t.Cleanup(f.close)
+	f.holdHandshakes()
+	nc := f.dialTCP("tls").(*tls.Conn).NetConn().(*net.TCPConn)
+	_ = tls.Client(leavingConn{nc}, &tls.Config{InsecureSkipVerify: true}).Handshake()
+	f.pollUntil(func() bool {
+		c := f.server.client(1)
+		return c != nil && !established(c.box.nc)
+	})
+	f.server.handshakes.Free()
+	_ = nc.SetReadDeadline(time.Now().Add(replyTimeout))
+	if got, _ := io.ReadAll(nc); len(got) > 0 { // unread input makes the close a reset
+		t.Errorf("the server has made %d bytes of a handshake", len(got))
+	}
+	f.pollUntil(func() bool { return f.server.clientCount() == 0 })
+}
+
 // dialTCP returns a connection that is served by the "loop", by a "goroutine", or with "tls".
 func (f *fixture) dialTCP(kind string) net.Conn {
 	if kind == "goroutine" {

@@ -290,9 +290,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		f := newFixture(t)
 		defer f.close()
 		all := f.server.handshakes
-		for range max(runtime.GOMAXPROCS(0)/2, 1) {
-			all.Take(t.Context(), nil)
-		}
+		f.holdHandshakes()
 		near, stop := f.dialForTLS()
 		nc := tls.Client(near, &tls.Config{InsecureSkipVerify: true})
 		greeted := make(chan error, 1)

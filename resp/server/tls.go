@@ -8,11 +8,16 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/processors"
+	"github.com/redoubtdb/redoubt/resp/server/poll"
 )
 
 // maxHandshakeBytes bounds what TLS buffers for a client that has not proved anything yet. It
 // leaves room for a long chain of certificates.
 const maxHandshakeBytes = 48 << 10
+
+// handshakeReadBytes is enough for what most clients send before they wait for an answer.
+const handshakeReadBytes = 4 << 10
 
 var errLongHandshake = errors.New("the handshake is too long")
 
@@ -23,6 +28,8 @@ type encryption struct {
 	owner       *Conn
 	tls         *tls.Conn
 	sealed      *resp.Writer // not yet sent
+	unread      []byte       // received during the handshake, and not yet passed to TLS
+	answered    bool         // TLS has written something
 	established bool         // the handshake has succeeded
 	computes    bool         // a processor of Server.handshakes is held
 
@@ -53,17 +60,39 @@ func (e *encryption) seal(w *resp.Writer) (*resp.Writer, error) {
 
 // Write is called by TLS.
 func (e *encryption) Write(b []byte) (int, error) {
+	e.answered = true
 	e.sealed.Raw(b)
 	return len(b), nil
 }
 
-// Read is called by TLS. It first sends any pending TLS output, such as handshake messages.
+// Read is called by TLS, at first for a few hundred bytes at a time. During the handshake it reads
+// ahead, or a single message would queue for a processor several times.
+func (e *encryption) Read(b []byte) (int, error) {
+	if e.unread == nil {
+		if e.established {
+			return e.receive(b)
+		}
+		buf := make([]byte, handshakeReadBytes)
+		n, err := e.receive(buf)
+		if n == 0 { // otherwise the next read returns any error again
+			return 0, err
+		}
+		e.unread = buf[:n]
+	}
+	n := copy(b, e.unread)
+	if e.unread = e.unread[n:]; len(e.unread) == 0 {
+		e.unread = nil
+	}
+	return n, nil
+}
+
+// receive reads once. It first sends any pending TLS output, such as handshake messages.
 //
 // A handshake needs no authentication and costs a thousand times as much as a command. So between
 // two reads it holds a processor of Server.handshakes, which has only half of them. It also holds
 // one of Server.rounds, so that a burst of new connections shares CPU time with the existing ones
 // instead of adding to their load.
-func (e *encryption) Read(b []byte) (int, error) {
+func (e *encryption) receive(b []byte) (int, error) {
 	e.freeHandshakeProcessor()
 	if e.sealed.Len() > 0 {
 		if err := e.owner.box.send(e.sealed); err != nil {
@@ -76,17 +105,29 @@ func (e *encryption) Read(b []byte) (int, error) {
 	}
 	n, err := e.readClient(b)
 	e.handshakeBytes += n
-	switch s := e.owner.srv; {
-	case n == 0:
-	case e.established:
-		e.owner.takeProcessor()
-	default:
-		if e.computes = s.handshakes.Take(e.owner.ctx, s.clients.closing.Load); !e.computes {
+	if n > 0 {
+		if !e.established && !e.takeHandshakeProcessor() {
 			return 0, net.ErrClosed
 		}
 		e.owner.takeProcessor()
 	}
 	return n, err
+}
+
+// takeHandshakeProcessor waits for a processor of Server.handshakes, and reports whether the
+// handshake is to go on.
+//
+// When thousands of clients connect at once, most time out and try again. If the work went to those
+// that have left, none would ever get in. So a handshake that was answered does not queue behind
+// all new ones, and a client that has left gets no first answer. One that leaves later is served:
+// it may have sent commands.
+func (e *encryption) takeHandshakeProcessor() bool {
+	s, class := e.owner.srv, processors.First
+	if e.answered {
+		class = processors.Later
+	}
+	e.computes = s.handshakes.TakeAs(e.owner.ctx, class)
+	return e.computes && !s.clients.closing.Load() && (e.answered || !poll.HasHungUp(e.Conn))
 }
 
 // readClient reads from the socket. A handshake does not survive a failed read, so during one it

@@ -9,7 +9,9 @@ import (
 	"crypto/tls"
 	"encoding/hex"
 	"net"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,6 +86,45 @@ func TestHandshakeOutlivesWakes(t *testing.T) {
 			})
 		}
 	}
+}
+
+// holdHandshakes takes all processors for handshakes.
+func (f *fixture) holdHandshakes() {
+	for range max(runtime.GOMAXPROCS(0)/2, 1) {
+		f.server.handshakes.Take(f.t.Context(), nil)
+	}
+}
+
+// If it queued behind a crowd once more, its client would give up, and so would each of the crowd.
+func TestHandshakeGoesOnBeforeNewOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		defer f.close()
+		f.holdHandshakes()
+		near, stop := f.dialForTLS()
+		defer stop()
+		defer near.Close()
+		nc := tls.Client(near, &tls.Config{InsecureSkipVerify: true})
+		var crowd sync.WaitGroup
+		crowd.Go(func() {
+			began := time.Now()
+			_, _ = nc.Write([]byte("PING\r\n")) // if it fails, so does the read
+			if _, err := nc.Read(make([]byte, 1)); err != nil || time.Since(began) > 10*time.Second {
+				t.Errorf("answered after %v: %v", time.Since(began), err)
+			}
+		})
+		synctest.Wait()
+		for range 20 {
+			crowd.Go(func() {
+				f.server.handshakes.Take(t.Context(), nil)
+				time.Sleep(time.Second) // another client's handshake
+				f.server.handshakes.Free()
+			})
+		}
+		synctest.Wait()
+		f.server.handshakes.Free()
+		crowd.Wait()
+	})
 }
 
 func TestCloseDoesNotWaitForHandshakes(t *testing.T) {

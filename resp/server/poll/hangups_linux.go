@@ -6,6 +6,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// HasHungUp reports whether the peer of a TCP connection has ended its output. It does not wait.
+func HasHungUp(nc net.Conn) (has bool) {
+	control(nc, func(fd int) {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		has = err == nil && n > 0
+	})
+	return has
+}
+
 // Hangups tells which TCP connections were closed by their peers, without reading from them. The
 // zero value is ready. It is not safe for concurrent use.
 type Hangups struct {

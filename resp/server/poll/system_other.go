@@ -15,6 +15,9 @@ func Undelivered(net.Conn) bool { return false }
 // Linger does nothing on this platform.
 func Linger(net.Conn) (more bool) { return false }
 
+// HasHungUp reports false: that is not known on this platform.
+func HasHungUp(net.Conn) bool { return false }
+
 // Hangups can watch no connection on this platform.
 type Hangups struct{}
 
