@@ -11,7 +11,7 @@
 # make jepsen SECONDS=600: all faults, one after the other, for real processes; make mutants: whether it would notice mistakes.
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; make test has a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
-.PHONY: up down build deps test test-packages test-schedules lint race sim soak soak-steps soak-sim soak-stalls soak-real bench suite apps demo proof jepsen mutants
+.PHONY: up down build deps test lint race sim soak soak-steps soak-sim soak-stalls soak-real bench suite apps demo proof jepsen mutants
 # Without cgo, writes take less processor time: cmd/redoubt-server/sysmon_linux.go.
 export CGO_ENABLED ?= 0
 # For lint and tests too, or everything is compiled twice.
@@ -25,10 +25,8 @@ build: ; go build -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
 # jepsen/sim takes longest, so it is named first: the other packages run beside it.
-test: build deps ; $(MAKE) --no-print-directory -k -j2 test-packages test-schedules
-test-packages: ; unset REDISCLI_AUTH && ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 45m -skip 'TestRandomSchedules$$' ./jepsen/sim ./...
-# These would take all processors, and other tests measure real time. So they get only what the others leave.
-test-schedules: ; SIM_VIRTUAL=2 nice -n 19 go test -count=1 -timeout 60m -run TestRandomSchedules ./jepsen/sim
+# The random schedules come last and alone: they take all processors, and other tests measure real time.
+test: build deps ; unset REDISCLI_AUTH && ./scripts/apps.sh && ./scripts/newer.sh && go test -count=1 -timeout 30m -skip 'TestRandomSchedules$$' ./jepsen/sim ./... && SIM_VIRTUAL=2 go test -count=1 -timeout 30m -run TestRandomSchedules ./jepsen/sim
 lint: ; ./scripts/lint.sh
 # These tests bound allocations, processor time or the stack, all of which the race detector inflates.
 measuring = TestViewAllocatesNothing|TestLargeValuesStayCheap|TestTrimmingBesideSlowGroups|TestStackIsBounded|TestMemory$$
