@@ -1,7 +1,6 @@
 package node
 
 import (
-	"log/slog"
 	"net"
 	"sync/atomic"
 	"syscall"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
-	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 )
 
@@ -24,17 +22,7 @@ func TestOptionalAddressComesLate(t *testing.T) {
 			}
 			return on.Listen(addr)
 		}
-		cfg, _, err := config.Parse([]string{"--bind", "-10.0.0.9 -10.0.0.1"}, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		n, err := Start(Deps{
-			Storage: persistence.NewMemory(), Bus: on, Listen: listen,
-			Logger: slog.New(slog.DiscardHandler),
-		}, config.NewLive(cfg))
-		if err != nil {
-			t.Fatal(err)
-		}
+		n := startListening(t, listen, on, persistence.NewMemory(), "--bind", "-10.0.0.9 -10.0.0.1")
 		defer n.Kill()
 		time.Sleep(7 * time.Second) // the address comes, and the node tries it again
 		mustAnswerClients(t, on, "10.0.0.1:6379")
@@ -66,17 +54,7 @@ func TestNameInBindMoves(t *testing.T) {
 			lookups.Add(1)
 			return on.Listen((*machine.addrs.Load())[0] + ":6379")
 		}
-		cfg, _, err := config.Parse([]string{"--bind", "db"}, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		n, err := Start(Deps{
-			Storage: persistence.NewMemory(), Bus: machine, Listen: listen,
-			Logger: slog.New(slog.DiscardHandler),
-		}, config.NewLive(cfg))
-		if err != nil {
-			t.Fatal(err)
-		}
+		n := startListening(t, listen, machine, persistence.NewMemory(), "--bind", "db")
 		defer n.Kill()
 		for _, host := range []string{"10.0.0.2", "10.0.0.1", "10.0.0.3"} {
 			machine.set(host)

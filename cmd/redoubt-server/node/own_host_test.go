@@ -74,12 +74,21 @@ func startOn(
 	t *testing.T, host *memnet.Host, peers bus.Network, disk persistence.Storage, args ...string,
 ) *Node {
 	t.Helper()
-	cfg, _, err := config.Parse(append(args, "--protected-mode", "no"), nil)
+	return startListening(t, host.Listen, peers, disk, append(args, "--protected-mode", "no")...)
+}
+
+// startListening starts a node that opens its client ports with listen.
+func startListening(
+	t *testing.T, listen func(addr string) (net.Listener, error), peers bus.Network,
+	disk persistence.Storage, args ...string,
+) *Node {
+	t.Helper()
+	cfg, _, err := config.Parse(args, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	n, err := Start(Deps{
-		Storage: disk, Bus: peers, Listen: host.Listen, Logger: slog.New(slog.DiscardHandler),
+		Storage: disk, Bus: peers, Listen: listen, Logger: slog.New(slog.DiscardHandler),
 	}, config.NewLive(cfg))
 	if err != nil {
 		t.Fatal(err)
