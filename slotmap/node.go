@@ -113,6 +113,11 @@ func (n *Node) ClientPort() int {
 	return n.Port
 }
 
+// ClientAddr returns ClientHost and ClientPort as an address to dial.
+func (n *Node) ClientAddr() string {
+	return net.JoinHostPort(n.ClientHost(), strconv.Itoa(n.ClientPort()))
+}
+
 // ClientPortFor returns the port announced to a client with or without TLS. It is ClientPort if the
 // node has only one port.
 func (n *Node) ClientPortFor(tls bool) int {

@@ -2,9 +2,7 @@ package node
 
 import (
 	"context"
-	"net"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -42,7 +40,7 @@ func (ms *membership) markedMastersLoop() {
 func (ms *membership) reachesClientPort(n *slotmap.Node) bool {
 	ctx, cancel := context.WithTimeout(ms.ctx, time.Second)
 	defer cancel()
-	c, err := ms.dep.Bus.Dial(ctx, net.JoinHostPort(n.ClientHost(), strconv.Itoa(n.ClientPort())))
+	c, err := ms.dep.Bus.Dial(ctx, n.ClientAddr())
 	if err == nil {
 		_ = c.Close()
 	}

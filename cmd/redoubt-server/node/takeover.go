@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -159,7 +157,7 @@ func hasMoreError(group *slotmap.Group, h *logPeer, hasMetaLeader bool) error {
 			"send CLUSTER REBUILD-METADATA here and try again. If that node is still named then: " + advice
 	}
 	return replyError(fmt.Sprintf("ERR node %s (%s) may hold acknowledged writes that this node "+
-		"lacks: %s", h.ID, net.JoinHostPort(h.ClientHost(), strconv.Itoa(h.ClientPort())), advice))
+		"lacks: %s", h.ID, h.ClientAddr(), advice))
 }
 
 // rebuild begins a new generation of a group, provided that no live node may have more of the log

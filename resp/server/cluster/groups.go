@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"net"
 	"strconv"
 	"strings"
 
@@ -97,7 +96,7 @@ func writeLines(w *resp.Writer, lines []string) {
 // more.
 func (h *Handler) address(id slotmap.NodeID) string {
 	if n := h.node.Topology.Map().Node(id); n != nil && n.ClientHost() != "" {
-		return net.JoinHostPort(n.ClientHost(), strconv.Itoa(n.ClientPort()))
+		return n.ClientAddr()
 	}
 	return string(id)
 }
