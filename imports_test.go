@@ -13,7 +13,8 @@ const module = "github.com/redoubtdb/redoubt"
 // leaves may import nothing of this module.
 var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential/reply",
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
-	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall"}
+	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall",
+	"cmd/redoubt-server/bind"}
 
 // rules name, per package, what it may import of this module; "..." ends a prefix.
 func rules() map[string][]string {

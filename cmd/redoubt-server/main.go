@@ -135,7 +135,10 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	long := newLongCommands()
 	defer start(func(stop <-chan struct{}) { paceProcs(long, gc, stop) })()
 	live.Subscribe(func(_, now *config.Config) { level.Set(levelOf(now.Process.LogLevel)) })
-	if err := node.Probe(bus.ListenTCP, live); err != nil {
+	source := func() string { return live.Load().Network.BindSource }
+	network := bus.TCPNetwork{Source: source, Names: bus.NewNames()}
+	defer network.Names.Close()
+	if err := node.Probe(network, cfg); err != nil {
 		return err
 	}
 	storage, err := persistence.OpenDir(".", cfg.Cluster.ConfigFile, log)
@@ -146,9 +149,6 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 		log.Warn("all data stand beside cluster-config-file, and NOT in dir: "+
 			"that disk has to last, and to have room for them", "data", storage.Path())
 	}
-	source := func() string { return live.Load().Network.BindSource }
-	network := bus.TCPNetwork{Source: source, Names: bus.NewNames()}
-	defer network.Names.Close()
 	n, err := node.Start(withFailpoints(node.Deps{
 		Storage: storage, Bus: network, Logger: log, Listen: bus.ListenTCP,
 		AwaitGC: collector.NewWatch().Await, CountLong: long.count, Applying: planted(cfg),

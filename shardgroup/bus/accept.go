@@ -153,7 +153,7 @@ func (b *Bus) admitStranger(conn net.Conn) error {
 	if b.deps.AdmitStranger == nil {
 		return nil
 	}
-	return b.deps.AdmitStranger(conn.LocalAddr(), conn.RemoteAddr())
+	return b.deps.AdmitStranger(conn.RemoteAddr())
 }
 
 func (b *Bus) serves(ch Channel) bool {

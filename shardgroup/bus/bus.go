@@ -22,7 +22,6 @@ const (
 // Bus is one node's end of the cluster bus.
 type Bus struct {
 	deps          Deps
-	listener      net.Listener
 	ctx           context.Context // ends when the bus closes
 	stop          context.CancelFunc
 	wg            sync.WaitGroup // every goroutine of the bus
@@ -34,12 +33,13 @@ type Bus struct {
 	absences      *notices // logs dials for an absent member; they recur every heartbeat
 	callers       *callers
 
-	mu      sync.Mutex // guards the rest; held for moments only
-	closed  bool
-	links   map[*link]struct{}
-	dials   map[*memberDial]struct{}
-	layers  map[Channel]*Layer
-	methods map[string]method
+	mu        sync.Mutex // guards the rest; held for moments only
+	closed    bool
+	listeners []net.Listener
+	links     map[*link]struct{}
+	dials     map[*memberDial]struct{}
+	layers    map[Channel]*Layer
+	methods   map[string]method
 }
 
 // method is a registered handler and who may call it.
@@ -58,44 +58,50 @@ const (
 	accessStranger                // has the password
 )
 
-// Open listens on addr and serves.
-func Open(d Deps, addr string) (*Bus, error) {
+// Open starts a bus that listens on addrs. Listen adds more.
+func Open(d Deps, addrs ...string) (*Bus, error) {
 	if d.Network == nil || d.Self == nil || d.Resolve == nil {
 		return nil, errors.New("bus: Network, Self and Resolve are needed")
 	}
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
-	listener, err := d.Network.Listen(addr)
-	if err != nil {
-		return nil, fmt.Errorf("bus: %w", err)
-	}
-	b := newBus(d, listener)
-	b.spawn(func() { b.acceptLoop(listener) })
+	b := newBus(d)
 	b.spawn(b.sweepLoop)
+	for _, addr := range addrs {
+		if err := b.Listen(addr); err != nil {
+			_ = b.Close()
+			return nil, err
+		}
+	}
 	return b, nil
 }
 
-// ListenAlso accepts connections at a further address, until the bus closes.
-func (b *Bus) ListenAlso(addr string) error {
+// Listen accepts connections at addr too, until the bus closes.
+func (b *Bus) Listen(addr string) error {
 	listener, err := b.deps.Network.Listen(addr)
 	if err != nil {
 		return fmt.Errorf("bus: %w", err)
 	}
-	context.AfterFunc(b.ctx, func() { _ = listener.Close() })
-	b.spawn(func() { b.acceptLoop(listener) })
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.closed {
+		_ = listener.Close()
+		return ErrClosed
+	}
+	b.listeners = append(b.listeners, listener)
+	b.wg.Go(func() { b.acceptLoop(listener) })
 	return nil
 }
 
 // newBus makes a bus that does not run yet.
-func newBus(d Deps, listener net.Listener) *Bus {
+func newBus(d Deps) *Bus {
 	handshakes, strangers := maxHandshakes, maxStrangers
 	if d.Files > 0 { // anybody can open these, and a node ends if its log gets no descriptor
 		handshakes, strangers = min(handshakes, 1+d.Files/2), min(strangers, 1+d.Files/8)
 	}
 	b := &Bus{
 		deps:          d,
-		listener:      listener,
 		handshakes:    newConnLimit(handshakes),
 		strangerConns: newConnLimit(strangers),
 		openRuns:      make(chan struct{}, maxOpenCalls),
@@ -112,8 +118,15 @@ func newBus(d Deps, listener net.Listener) *Bus {
 	return b
 }
 
-// Addr is the address the bus listens on.
-func (b *Bus) Addr() net.Addr { return b.listener.Addr() }
+// Addr is the first address that the bus listens on; nil if there is none yet.
+func (b *Bus) Addr() net.Addr {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.listeners) == 0 {
+		return nil
+	}
+	return b.listeners[0].Addr()
+}
 
 // Close stops listening, closes every connection and layer, cancels every
 // handler and waits for every goroutine of the bus.
@@ -135,7 +148,10 @@ func (b *Bus) Close() error {
 	b.mu.Unlock()
 
 	b.stop()
-	err := b.listener.Close()
+	var err error
+	for _, l := range b.listeners { // no longer changed
+		err = errors.Join(err, l.Close())
+	}
 	for _, l := range layers {
 		_ = l.Close()
 	}

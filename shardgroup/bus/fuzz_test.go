@@ -96,7 +96,7 @@ func newFuzzBus(secret string) *fuzzBus {
 		Self: func() Identity { return fuzzSelf }, Key: func() string { return secret },
 		Password: func() string { return secret }, Logger: slog.New(slog.DiscardHandler),
 		Admit: func(Identity, Channel) error { f.admitted.Add(1); return nil },
-	}, nil)
+	})
 	f.Handle("m", func(_ context.Context, _ Identity, body []byte) ([]byte, error) {
 		f.members.Add(1)
 		return body, nil

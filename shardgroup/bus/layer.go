@@ -93,7 +93,7 @@ func (l *Layer) Close() error {
 	return nil
 }
 
-// Addr is the address the bus listens on.
+// Addr is that of the bus.
 func (l *Layer) Addr() net.Addr { return l.bus.Addr() }
 
 // Dial opens a connection for this channel to a member, a node's "id:incarnation".

@@ -66,6 +66,16 @@ func (TCPNetwork) HasAddress(host string) bool {
 	})
 }
 
+// LookUp returns the address at which to listen for a name. Like net.Listen, it prefers IPv4.
+func (TCPNetwork) LookUp(ctx context.Context, name string) (string, error) {
+	found, err := net.DefaultResolver.LookupIPAddr(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	first4 := slices.IndexFunc(found, func(a net.IPAddr) bool { return a.IP.To4() != nil })
+	return found[max(first4, 0)].String(), nil
+}
+
 // canBind reports whether a socket can be bound to ip. If in doubt it returns true.
 func canBind(ip net.IP) bool {
 	c, err := net.ListenUDP("udp", &net.UDPAddr{IP: ip})
@@ -162,9 +172,9 @@ type Deps struct {
 	// Admit reports whether a peer of our own cluster may use a channel. It is
 	// asked at the handshake, and for calls again at every call. nil admits.
 	Admit func(from Identity, ch Channel) error
-	// AdmitStranger reports whether a stranger whose connection has these ends may call open
-	// methods; its reason reaches the stranger. nil admits.
-	AdmitStranger func(local, remote net.Addr) error
+	// AdmitStranger reports whether a stranger at that address may call open methods; its
+	// reason reaches the stranger. nil admits.
+	AdmitStranger func(remote net.Addr) error
 	// AdmitOpenCall is the same for one call of a stranger who was admitted.
 	AdmitOpenCall func(remote net.Addr, method string) error
 	// Key is what members of the cluster that we are in prove to each other,

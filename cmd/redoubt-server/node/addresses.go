@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -127,7 +128,7 @@ func (v *addresses) learn(m *slotmap.Map, told []*slotmap.Node) (left []*slotmap
 		}
 		if n != nil && t.Moved > n.Moved {
 			kept[t.ServerID()] = t
-			if t.Host != n.Host && t.BusAddr() != n.BusAddr() && !isLoopbackHost(n.Host) {
+			if t.Host != n.Host && t.BusAddr() != n.BusAddr() && !bind.IsLoopback(n.Host) {
 				left = append(left, n)
 			}
 		}

@@ -39,7 +39,7 @@ func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 		}
 	}
 	c := p.config.Load()
-	return singleNodeMap(r, describe(c, r, c.Cluster.Announce, boundHost(c, p.dep.Bus))), nil
+	return singleNodeMap(r, describe(c, r, c.Cluster.Announce, p.ports.OwnHost())), nil
 }
 
 // singleNodeMap is the map of a node that is by itself a whole cluster.

@@ -111,7 +111,11 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node: the command table: %w", err)
 	}
-	if n, err = compose(newProcess(d, cfg), table); err != nil {
+	p := newProcess(d, cfg)
+	if p.ports, err = newPorts(p.ctx, d.Bus, cfg.Load(), d.Logger); err != nil {
+		return nil, err
+	}
+	if n, err = compose(p, table); err != nil {
 		return nil, err
 	}
 	if err := n.startCluster(); err != nil {
@@ -208,26 +212,25 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	return n, nil
 }
 
-// startCluster brings up the bus and the metadata group. Peers may call before bus.Open has even
-// returned, so the callbacks in bus.Deps must be usable already.
+// startCluster brings up the bus and the metadata group. Peers may call as soon as the bus
+// listens, so the callbacks in bus.Deps must be usable by then.
 func (n *Node) startCluster() error {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
 		Self: n.identity.onBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
-		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStrangerAt,
+		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStranger,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
 		Files: n.config.Load().ReservedFiles(),
-	}, busListenAddr(n.config.Load()))
+	})
 	if err != nil {
 		return fmt.Errorf("opening the cluster bus: %w", err)
 	}
 	n.bus = b
 	n.membership.handleCalls()
-	for _, a := range furtherBusAddrs(n.config.Load()) {
-		if err := b.ListenAlso(a.addr); err != nil && !a.optional {
-			n.log.Warn("the bus cannot listen on an address", "address", a.addr, "error", err)
-		}
+	if err := n.ports.Open(n.config.Load().Cluster.BusPort, b.Listen); err != nil {
+		return fmt.Errorf("opening the cluster bus: %w", err)
 	}
+	n.wg.Go(n.portsLoop)
 	n.groups.removeStrayStores()
 	saved := n.topology.Map() // a peer may send a rebuilt map during the check: reconcile follows it
 	if err := n.addresses.checkAtStart(); err != nil {
@@ -283,10 +286,10 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	n.peers.handle(s)
 	n.wg.Go(n.slotsLoop)
 	cfg := n.config.Load()
-	if err := n.listen(clientListenAddrs(cfg, cfg.Network.Port), mapKnown, s.Serve); err != nil {
+	if err := n.openClientPort(cfg.Network.Port, mapKnown, s.Serve); err != nil {
 		return err
 	}
-	return n.listen(clientListenAddrs(cfg, cfg.TLS.Port), mapKnown, s.ServeTLS)
+	return n.openClientPort(cfg.TLS.Port, mapKnown, s.ServeTLS)
 }
 
 // slotsLoop lets the frontend look at each newer map: clients may listen to channels of slots that

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -40,7 +41,7 @@ const recheckInterval = 5 * time.Second
 // ownHost returns the address that bind determines, or else the local address of connections to
 // peers; "" if there has been no connection yet.
 func (v *addresses) ownHost() string {
-	if host := boundHost(v.config.Load(), v.dep.Bus); host != "" {
+	if host := v.ports.OwnHost(); host != "" {
 		return host
 	}
 	v.mu.Lock()
@@ -56,18 +57,18 @@ func (v *addresses) keptHost(known *slotmap.Node) string {
 	if host == "" || len(v.topology.Map().Nodes()) > 1 {
 		return host
 	}
-	if isLoopbackHost(host) || lacks(v.dep.Bus, host) || !v.isBound(host) {
+	if bind.IsLoopback(host) || lacks(v.dep.Bus, host) || !v.ports.Covers(host) {
 		return ""
 	}
 	return host
 }
 
 // learnHost finds this machine's address if bind does not determine it: the local end of a
-// connection to the peer at addr, provided that bind covers that address (listenedHost).
+// connection to the peer at addr, provided that bind covers that address (Ports.Nearest).
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	v.forgetLostHost() // a MEET may come before the next checkHost
 	peer, _, _ := net.SplitHostPort(addr)
-	if v.ownHost() != "" && (!v.learnedLoopback() || isLoopbackHost(peer)) {
+	if v.ownHost() != "" && (!v.learnedLoopback() || bind.IsLoopback(peer)) {
 		return nil
 	}
 	source, err := v.sourceHost(ctx, addr)
@@ -81,14 +82,14 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	}
 	refused := !v.isUsable(source) || v.keepsFamily(former, source)
 	if refused || sameSubnet6(former, source) || sameSubnet6(former, peer) {
-		host = v.listenedHost(former)
+		host = v.ports.Nearest(former)
 	}
 	known := v.topology.Map().Node(v.topology.Self())
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	// Prefer a known address to one learned over loopback or by a hostname: hostnames are meant for
 	// clients, and may lead into another network than the one in which the nodes met.
-	if isLoopbackHost(host) || net.ParseIP(peer) == nil {
+	if bind.IsLoopback(host) || net.ParseIP(peer) == nil {
 		host = cmp.Or(v.host, former, host)
 	} else if host != source && !refused {
 		v.postponed = source
@@ -111,28 +112,33 @@ func (v *addresses) sourceHost(ctx context.Context, addr string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	return v.listenedHost(host), nil
+	return v.ports.Nearest(host), nil
 }
 
 // isUsable reports whether this node may be known by an address of its machine. An IPv6 link-local
 // one cannot be called without the caller's own zone. A machine calls from it for a moment after
-// its link has come up. At an address that bind lacks the bus may answer, but clients are refused.
-// If an address is announced, nobody calls host.
+// its link has come up. If an address is announced, nobody calls host.
 func (v *addresses) isUsable(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	if err != nil || v.announced().Host != "" {
 		return true
 	}
-	return !(ip.Is6() && ip.IsLinkLocalUnicast()) && mayBind(v.config.Load(), host)
+	return !(ip.Is6() && ip.IsLinkLocalUnicast()) && v.ports.Covers(host)
 }
 
 // keepsFamily reports whether host is of another family than the former address, and some peer
 // still has that family. That peer, and the clients, may have no other one.
 func (v *addresses) keepsFamily(former, host string) bool {
-	return otherFamily(former, host) && !isLoopbackHost(former) &&
+	return otherFamily(former, host) && !bind.IsLoopback(former) &&
 		slices.ContainsFunc(v.topology.Map().Nodes(), func(n *slotmap.Node) bool {
 			return n.ID != v.topology.Self() && otherFamily(v.newest(n).ClientHost(), host)
 		})
+}
+
+// otherFamily reports whether one host is an IPv4 address and the other an IPv6 address.
+func otherFamily(a, b string) bool {
+	x, y := net.ParseIP(a), net.ParseIP(b)
+	return x != nil && y != nil && (x.To4() == nil) != (y.To4() == nil)
 }
 
 // sameSubnet6 reports whether two IPv6 addresses are in one subnet. A machine often has several,
@@ -146,7 +152,7 @@ func sameSubnet6(a, b string) bool {
 
 // learnedLoopback reports whether this node's address is a loopback one, and not that of bind.
 func (v *addresses) learnedLoopback() bool {
-	return isLoopbackHost(v.ownHost()) && boundHost(v.config.Load(), v.dep.Bus) == ""
+	return bind.IsLoopback(v.ownHost()) && v.ports.OwnHost() == ""
 }
 
 // formerHost is the address that the map shows to this node's peers, "" if there are none, the
@@ -256,14 +262,14 @@ func (v *addresses) leaveLoopback() {
 func (v *addresses) isElsewhere(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	network, ok := v.dep.Bus.(addressChecker)
-	return !isLoopbackHost(host) && (!ok || !network.HasAddress(host))
+	return !bind.IsLoopback(host) && (!ok || !network.HasAddress(host))
 }
 
 // checkReachable returns an error if this node's configuration gives it a loopback address, and a
 // peer is on another machine. With that address the peer would call its own machine.
 func (v *addresses) checkReachable(peers ...string) error {
-	own := cmp.Or(v.announced().Host, boundHost(v.config.Load(), v.dep.Bus))
-	if !isLoopbackHost(own) || !slices.ContainsFunc(peers, v.isElsewhere) {
+	own := cmp.Or(v.announced().Host, v.ports.OwnHost())
+	if !bind.IsLoopback(own) || !slices.ContainsFunc(peers, v.isElsewhere) {
 		return nil
 	}
 	return fmt.Errorf("this node is known as %s, which another machine cannot call: "+

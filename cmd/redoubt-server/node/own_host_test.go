@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -32,7 +33,10 @@ func (n withLoopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if !own {
 		return n.Network.Dial(ctx, addr)
 	}
-	c, err := n.Network.Dial(ctx, n.host+":"+port)
+	c, err := n.Network.Dial(ctx, n.loopback(port))
+	if err != nil {
+		c, err = n.Network.Dial(ctx, n.host+":"+port) // it may listen at all addresses
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -40,8 +44,14 @@ func (n withLoopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 func (n withLoopback) Listen(addr string) (net.Listener, error) {
-	return n.Network.Listen(strings.TrimPrefix(addr, "127.0.0.1"))
+	if port, own := strings.CutPrefix(addr, "127.0.0.1:"); own {
+		addr = n.loopback(port)
+	}
+	return n.Network.Listen(addr)
 }
+
+// loopback stands for 127.0.0.1 in the network that all hosts share.
+func (n withLoopback) loopback(port string) string { return "lo." + n.host + ":" + port }
 
 func (n withLoopback) HasAddress(host string) bool { return host == n.host || host == "127.0.0.1" }
 
@@ -133,7 +143,7 @@ func (n withOwnName) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return n.withLoopback.Dial(ctx, strings.TrimPrefix(addr, "machine-"))
 }
 
-func (n withOwnName) HasAddress(host string) bool { return host == n.host || isLoopbackHost(host) }
+func (n withOwnName) HasAddress(host string) bool { return host == n.host || bind.IsLoopback(host) }
 
 // After a power failure one machine is back before the other. Its two nodes reach each other by
 // name too, and keep the address at which the other machine can call them.
@@ -509,10 +519,6 @@ type dualStack struct {
 	bus.Network
 	x     string
 	ready time.Time
-}
-
-func (n dualStack) Listen(addr string) (net.Listener, error) {
-	return n.Network.Listen(strings.TrimPrefix(addr, "0.0.0.0"))
 }
 
 func (n dualStack) Dial(ctx context.Context, addr string) (net.Conn, error) {

@@ -1,36 +1,100 @@
 package node
 
 import (
+	"bufio"
+	"net"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
-	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 )
 
-// A node tells the others the first address of bind. Where that is no address at which they could
-// call it, it finds one out.
-func TestBoundHost(t *testing.T) {
-	for bind, want := range map[string]string{
-		"192.0.2.1":                 "192.0.2.1",
-		"192.0.2.1 127.0.0.1":       "192.0.2.1",
-		"127.0.0.1 -::1":            "127.0.0.1",
-		"localhost":                 "localhost",
-		"127.0.0.1 192.0.2.1":       "",
-		"localhost 192.0.2.1":       "",
-		"127.0.0.1 -::1 -192.0.2.1": "",
-		"-192.0.2.1 192.0.2.9":      "192.0.2.1",
-		"-192.0.2.9 192.0.2.1":      "192.0.2.1",
-		"-192.0.2.9 127.0.0.1":      "",
-		"* -::*":                    "",
-		"0.0.0.0 ::":                "",
-		"::*":                       "",
-	} {
-		cfg, _, err := config.Parse(append([]string{"--bind"}, strings.Fields(bind)...), nil)
+// lateAddress is the network of a machine whose only address, 10.0.0.1, comes at the time ready.
+type lateAddress struct {
+	*memnet.Host
+	ready time.Time
+}
+
+func (n lateAddress) Listen(addr string) (net.Listener, error) {
+	if !strings.HasPrefix(addr, "10.0.0.1:") || time.Now().Before(n.ready) {
+		return nil, syscall.EADDRNOTAVAIL
+	}
+	return n.Host.Listen(addr)
+}
+
+// A machine gets an optional address of bind after its node has started. Another one never comes.
+func TestOptionalAddressComesLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on := lateAddress{memnet.New().Host("10.0.0.1"), time.Now().Add(5 * time.Second)}
+		n := startListening(t, on.Listen, on, persistence.NewMemory(), "--bind", "-10.0.0.9 -10.0.0.1")
+		defer n.Kill()
+		time.Sleep(7 * time.Second) // the address comes, and the node tries it again
+		if !accepts(t, on.Host, "10.0.0.1:16379") {
+			t.Error("the bus port is closed")
+		}
+		c, err := on.Dial(t.Context(), "10.0.0.1:6379")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := boundHost(cfg, withLoopback{host: "192.0.2.1"}); got != want {
-			t.Errorf("bind %s: %q, not %q", bind, got, want)
+		defer func() { _ = c.Close() }()
+		_, _ = c.Write([]byte("PING\r\n"))
+		_ = c.SetReadDeadline(time.Now().Add(time.Second))
+		if line, err := bufio.NewReader(c).ReadString('\n'); line != "+PONG\r\n" {
+			t.Errorf("PING: %q, %v", line, err)
 		}
+	})
+}
+
+func accepts(t *testing.T, from *memnet.Host, addr string) bool {
+	c, err := from.Dial(t.Context(), addr)
+	if err == nil {
+		_ = c.Close()
 	}
+	return err == nil
+}
+
+// A machine gets a new address. Its node takes that only if clients can connect there.
+func TestNewAddressMustBeBound(t *testing.T) {
+	for bind, want := range map[string]string{
+		"127.0.0.1 10.0.0.2":           "10.0.0.2",
+		"127.0.0.1 10.0.0.2 -10.0.0.9": "10.0.0.9",
+		"0.0.0.0 -::1":                 "10.0.0.9",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			first := startWithLoopback(t, network, "10.0.0.1", "7000")
+			defer first.Kill()
+			on := network.Host("10.0.0.2")
+			peers := withRoutes{withLoopback{on, "10.0.0.2"}, new(atomic.Pointer[[]string])}
+			peers.set("10.0.0.2")
+			second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+			defer second.Kill()
+			mustMeet(t, second, "10.0.0.1")
+			peers.set("10.0.0.9")
+			time.Sleep(15 * time.Second) // it checks its address, and tells a new one
+			if got := first.Map().Node(second.Self()).Host; got != want {
+				t.Errorf("bind %s: it is known as %s, not %s", bind, got, want)
+			}
+		})
+	}
+}
+
+// With the bind of Redis' sample configuration, nodes meet at either loopback address.
+func TestMeetAtSecondLoopback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on, bind := memnet.New().Host("127.0.0.1"), "127.0.0.1 -::1"
+		first := startOn(t, on, on, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+		defer first.Kill()
+		second := startOn(t, on, on, persistence.NewMemory(), "--port", "7001", "--bind", bind)
+		defer second.Kill()
+		mustMeet(t, second, "::1")
+		if first.Map().Node(second.Self()) == nil {
+			t.Error("they have not met")
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -26,7 +27,7 @@ type process struct {
 	newest slotmap.Level // the highest level that this node knows
 	run    string        // random id of this process, to detect copies of the node: copied.go
 	bus    *bus.Bus      // set while the node starts
-	bound  boundAddrs
+	ports  *bind.Ports
 
 	ctx      context.Context // ends with Stop
 	cancel   context.CancelFunc
@@ -45,7 +46,6 @@ func newProcess(d Deps, cfg *config.Live) *process {
 		quit: make(chan struct{}),
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.bound.lookUp(p.ctx, cfg.Load())
 	return p
 }
 

@@ -26,9 +26,7 @@ import (
 // only this machine in. A node that joins can read and change everything. So if ACL users restrict
 // clients without a password, all strangers are refused until the nodes have a password, even those
 // on this machine (admitOpenCall). If client certificates restrict clients, strangers from other
-// machines are refused. Members that come back need no password: they have the key. If bind has
-// several addresses the bus listens on all addresses of the machine, but admits strangers only on
-// those of bind.
+// machines are refused. Members that come back need no password: they have the key.
 //
 // To get the key the joiner sends a fresh X25519 public key with its request. The answer has a
 // public key of the contacted node, and the cluster's key encrypted with their Diffie-Hellman
@@ -50,14 +48,6 @@ func (p *process) password() string {
 		return s.MasterAuth
 	}
 	return s.RequirePass
-}
-
-// admitStrangerAt decides about a stranger who has called this machine at the address local.
-func (p *process) admitStrangerAt(local, remote net.Addr) error {
-	if host, _, _ := net.SplitHostPort(local.String()); !p.isBound(host) {
-		return fmt.Errorf("it was called at %s, which its bind does not name", host)
-	}
-	return p.admitStranger(remote)
 }
 
 // admitStranger is protected mode for the cluster bus.

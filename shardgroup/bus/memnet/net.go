@@ -275,7 +275,7 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 		h.net.nextPort++
 		port = fmt.Sprint(h.net.nextPort)
 	}
-	if host == "" { // the wildcard address: a host has only one address
+	if host == "" || host == "0.0.0.0" { // the wildcard address: a host has only one address
 		host = h.name
 	}
 	addr = net.JoinHostPort(host, port)
