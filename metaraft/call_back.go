@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -75,17 +74,5 @@ func (m *Member) serveCallBack(ctx context.Context, _ bus.Identity, leader []byt
 func (m *Member) connectsToMajority(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, callBackTimeout)
 	defer cancel()
-	voters := m.replica.Configuration().VoterIDs()
-	var missing atomic.Int64
-	missing.Store(int64(len(voters)/2 + 1))
-	var wg sync.WaitGroup
-	for _, id := range voters {
-		wg.Go(func() {
-			if (id == m.opt.Self || m.deps.Bus.Connects(ctx, id)) && missing.Add(-1) == 0 {
-				cancel()
-			}
-		})
-	}
-	wg.Wait()
-	return missing.Load() <= 0
+	return m.deps.Bus.ConnectsToMajority(ctx, m.replica.Configuration().VoterIDs())
 }

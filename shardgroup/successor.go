@@ -17,8 +17,9 @@ import (
 // has applied its log, so the successor is the data member that is through with that first
 // (readySuccessor). Writes go on meanwhile.
 //
-//   - A leader that stops, or is asked by CLUSTER FAILOVER, waits for one (Transfer). The last step
-//     runs on the leadership loop (leadTerm), so that no duty begins meanwhile.
+//   - A leader that stops, is asked by CLUSTER FAILOVER, or cannot be called by anybody, waits for
+//     one (Transfer). The last step runs on the leadership loop (leadTerm), so that no duty begins
+//     meanwhile.
 //   - One that has left its group, or whose disk is full, looks again at a later round of its
 //     duties if none is ready (transferIfReady).
 //   - A witness serves nobody either. It tries all in turn (leadAsWitness).
@@ -257,6 +258,19 @@ func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
 	unopened := errors.Is(err, bus.ErrNoMethod)
 	replays := !unopened && errors.As(err, &refusal)
 	return readiness{answers: unopened || replays, replays: replays}
+}
+
+// CouldBeElected reports whether this member votes, has a working disk, and can make the
+// connections for an election.
+func (g *Group) CouldBeElected(ctx context.Context) bool {
+	voters := g.replica.Configuration().VoterIDs()
+	if !slices.Contains(voters, g.opt.ServerID) || g.replica.RecentlyStalled() {
+		return false
+	}
+	for i, id := range voters {
+		voters[i] = nodeServer(id)
+	}
+	return g.dep.Bus.ConnectsToMajority(ctx, voters)
 }
 
 const stallsMethod = "stalls"

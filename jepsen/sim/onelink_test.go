@@ -376,10 +376,48 @@ func TestMasterWithClosedBusPortGetsClients(t *testing.T) {
 	})
 }
 
-// blockCallsTo leaves a host only the connections that it makes itself.
-func blockCallsTo(c *Cluster, host int) {
+// Nobody can call a master at any port, as when its bind has an address that the machine has lost.
+// Its own calls work, so it could lead for ever. It has to hand over, unless its clients reach it,
+// or its replica could not be elected.
+func TestMasterThatNobodyCanCall(t *testing.T) {
+	for name, tc := range map[string]struct{ clientsReachIt, witnessIsCutOff, handsOver bool }{
+		"all ports are closed":    {handsOver: true},
+		"its client port is open": {clientsReachIt: true},
+		"no other majority":       {witnessIsCutOff: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
+				group := func() *slotmap.Group { return c.Node(leader).Map().Group(s.id) }
+				before := group().Term
+				do(t, c, s.master, "SET", keyOf(s.slot), "kept")
+				defer c.Net.HealAll()
+				if tc.witnessIsCutOff {
+					for _, h := range c.allBut(s.master, s.replica, leader) {
+						c.Net.CutBoth(c.Name(s.replica), c.Name(h))
+					}
+				}
+				if tc.clientsReachIt {
+					blockCallsTo(c, s.master)
+				} else {
+					blockCallsTo(c, s.master, clientPort)
+				}
+				changed := Until(15*time.Second, func() bool { return group().Term != before })
+				if !c.Node(leader).Map().Node(c.Node(s.master).Self()).Failed || changed != tc.handsOver {
+					t.Fatalf("the master is not marked, or the term has changed: %v", changed)
+				}
+				if tc.handsOver && do(t, c, s.replica, "GET", keyOf(s.slot)) != "kept" {
+					t.Error("the replica lacks the key")
+				}
+			})
+		})
+	}
+}
+
+// blockCallsTo closes a host's bus port, and more. It keeps the connections that it makes itself.
+func blockCallsTo(c *Cluster, host int, more ...int) {
 	for _, h := range c.allBut(host) {
-		c.Net.DropDials(c.Name(h), c.Name(host), busPort)
+		c.Net.DropDials(c.Name(h), c.Name(host), append(more, busPort)...)
 		c.Net.Reset(c.Name(h), c.Name(host))
 	}
 	time.Sleep(2 * time.Second) // it has connected again

@@ -37,11 +37,8 @@ func (n *Nemesis) do(st Step) string {
 	case KindMTU:
 		n.loseLarge(st.Hosts, st.Peers, int(st.D))
 	case KindFirewall:
-		port := 0
-		if st.D != 0 {
-			port = busPort
-		}
-		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, port) })
+		ports := []int{busPort, clientPort}[:min(st.D, 2)]
+		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, ports...) })
 	case KindSilence:
 		n.c.silenceDeadHosts()
 	case KindNarrow:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -122,15 +123,31 @@ func (b *Bus) CallMember(ctx context.Context, addr, name string, body []byte) ([
 	return b.callOnce(ctx, addr, flagReturning, name, body)
 }
 
-// Connects reports whether a new connection to a member can be made. A firewall may let only the
-// open ones pass.
-func (b *Bus) Connects(ctx context.Context, serverID string) bool {
-	conn, err := b.dialChannel(ctx, Channel{Kind: KindRPC}, serverID)
-	if err != nil {
-		return false
+// ConnectsToMajority reports whether new connections can be made to most of these members, as an
+// election needs them. A firewall may let only the open ones pass. This node counts if it is named.
+func (b *Bus) ConnectsToMajority(ctx context.Context, serverIDs []string) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var missing atomic.Int64
+	missing.Store(int64(len(serverIDs)/2 + 1))
+	var wg sync.WaitGroup
+	for _, id := range serverIDs {
+		wg.Go(func() {
+			if (id == b.deps.Self().ServerID() || b.connects(ctx, id)) && missing.Add(-1) == 0 {
+				cancel()
+			}
+		})
 	}
-	_ = conn.Close()
-	return true
+	wg.Wait()
+	return missing.Load() <= 0
+}
+
+func (b *Bus) connects(ctx context.Context, serverID string) bool {
+	conn, err := b.dialChannel(ctx, Channel{Kind: KindRPC}, serverID)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
 }
 
 // callOnce makes a call on a connection of its own.

@@ -156,6 +156,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleReturning(methodRejoin, ms.serveRejoin)
 	ms.bus.HandleReturning(methodAddresses, ms.addresses.serveAddresses)
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
+	ms.bus.Handle(methodShouldLead, ms.serveShouldLead)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
 	ms.bus.Handle(methodEntries, ms.groups.serveWitness((*witnessStore).entries))
 	ms.bus.Handle(methodSnapshot, ms.groups.serveWitness((*witnessStore).snapshotPart))

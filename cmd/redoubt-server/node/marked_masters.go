@@ -5,18 +5,32 @@ import (
 	"slices"
 	"time"
 
+	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// What clients are told about a master that is marked as failed.
+// What happens to a master that is marked as failed, but still leads.
 //
-// The mark only says that the metadata leader cannot call the master. Its group may still have a
-// majority, and then no failover follows. Some clients send nothing to a node whose health in
-// CLUSTER SHARDS is "fail". But they also need that word for a dead master, to look for a new one.
+// The mark only says that the metadata leader cannot call the master. Raft needs no connection but
+// those that the master makes itself, so no failover follows. Its client port decides:
 //
-// So each node dials the client port of every marked master with slots, and calls it online while
-// that succeeds.
+//   - If that is open, the master goes on. Some clients send nothing to a node whose health in
+//     CLUSTER SHARDS is "fail". But they also need that word for a dead master, to look for a new
+//     one. So each node dials the client port of every marked master with slots, and calls it
+//     online while that succeeds (AcceptsClients).
+//   - If that is closed too, as when bind names an address that the machine has lost, nobody is
+//     served. So a master that sees its mark has its replicas dial its client port. It hands over
+//     to one that fails, and could be elected without it (handOverIfUnreachable).
+
+const (
+	// methodShouldLead asks a replica whether it should take over. Older builds do not know it.
+	methodShouldLead = "node.should-lead"
+	shouldLead       = "yes"
+	// handOverPause lies between two checks of a marked master: a failed hand-over stops writes.
+	handOverPause = 5 * time.Second
+)
 
 // AcceptsClients implements server.Topology.
 func (t *topology) AcceptsClients(n *slotmap.Node) bool {
@@ -45,4 +59,53 @@ func (ms *membership) reachesClientPort(n *slotmap.Node) bool {
 		_ = c.Close()
 	}
 	return err == nil
+}
+
+// ownMarkLoop checks whether clients reach this node while it is a marked master.
+func (ms *membership) ownMarkLoop() {
+	for pause := time.Second; sleep(ms.ctx, replica.UntilAligned(pause)); {
+		pause = time.Second
+		m, g := ms.topology.Map(), ms.shard.group.Load()
+		if me := m.Node(ms.topology.Self()); me != nil && me.Failed && g != nil && g.Leading() {
+			ms.handOverIfUnreachable(m, g)
+			pause = handOverPause
+		}
+	}
+}
+
+// handOverIfUnreachable hands over to the first replica that says it should lead.
+func (ms *membership) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group) {
+	other := func(n *slotmap.Node) bool { return n.Group == g.ID() && !n.Failed }
+	heirs := probeNodes(m, other, func(n *slotmap.Node) bool {
+		ctx, cancel := context.WithTimeout(ms.ctx, 3*ms.contactTimeout()) // the call, and two dials
+		defer cancel()
+		answer, _ := ms.bus.Call(ctx, n.ServerID(), methodShouldLead, nil)
+		return string(answer) == shouldLead
+	})
+	if len(heirs) == 0 {
+		return
+	}
+	to := heirs[0].ID
+	ms.log.Warn("neither this master's bus port nor its client port is reached: handing over. "+
+		"Check bind, cluster-announce-ip and firewalls", "to", to)
+	ctx, cancel := context.WithTimeout(ms.ctx, ms.groups.failoverTimeout())
+	defer cancel()
+	if err := g.Transfer(ctx, to); err != nil {
+		ms.log.Warn("handing over failed", "to", to, "error", err)
+	}
+}
+
+func (ms *membership) serveShouldLead(
+	ctx context.Context, from bus.Identity, _ []byte,
+) ([]byte, error) {
+	master, g := ms.topology.Map().ByServerID(from.ServerID()), ms.shard.group.Load()
+	if master == nil || g == nil || ms.reachesClientPort(master) {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
+	defer cancel()
+	if !g.CouldBeElected(ctx) {
+		return nil, nil
+	}
+	return []byte(shouldLead), nil
 }

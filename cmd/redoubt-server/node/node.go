@@ -15,7 +15,8 @@
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, leave.go,
 //     rejoin.go), how it asks others for their maps (newer_maps.go), who may speak to it
-//     (protect.go), and who is at its peers' addresses (displaced.go)
+//     (protect.go), who is at its peers' addresses (displaced.go), and whether clients reach a
+//     master that is marked as failed (marked_masters.go)
 //   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
 //     rebuild.go)
 //   - inspector: what the frontend shows (inspect.go)
@@ -139,6 +140,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	n.wg.Go(n.membership.newerMapLoop)
 	n.wg.Go(n.membership.displacedLoop)
 	n.wg.Go(n.membership.markedMastersLoop)
+	n.wg.Go(n.membership.ownMarkLoop)
 	n.wg.Go(n.saves.pointsLoop)
 	n.membership.resume()
 	return n, nil

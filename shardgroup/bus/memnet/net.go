@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -41,7 +42,13 @@ type path struct {
 	loss  float64 // the fraction of packets that are lost
 	mtu   int     // longer writes do not arrive; 0: any
 
-	closedPort string // see DropDials
+	closedPorts []int // see DropDials
+}
+
+func (p *path) dropsDial(addr string) bool {
+	return slices.ContainsFunc(p.closedPorts, func(port int) bool {
+		return strings.HasSuffix(addr, ":"+strconv.Itoa(port))
+	})
 }
 
 // resendAfter is how long TCP waits before it sends a lost packet again. Each further attempt waits
@@ -116,12 +123,13 @@ func (n *Net) CutBoth(a, b string) {
 	n.Cut(b, a)
 }
 
-// DropDials makes new connections from one host to a port of another hang, as at a firewall. Open
-// connections go on, and the other host can still make new ones. Port 0 or HealAll ends that.
-func (n *Net) DropDials(from, to string, port int) {
+// DropDials makes new connections from one host to some ports of another hang, as at a firewall.
+// Open connections go on, and the other host can still make new ones. A call without ports, or
+// HealAll, ends that.
+func (n *Net) DropDials(from, to string, ports ...int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.path(from, to).closedPort = strconv.Itoa(port)
+	n.path(from, to).closedPorts = ports
 	n.wake()
 }
 
@@ -168,7 +176,7 @@ func (n *Net) HealAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, p := range n.links {
-		p.cut, p.closedPort = false, ""
+		p.cut, p.closedPorts = false, nil
 	}
 	n.wake()
 }
@@ -306,7 +314,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 			n.mu.Unlock()
 			return nil, &net.OpError{Op: "dial", Net: "mem", Addr: address(addr), Err: syscall.ECONNREFUSED}
 		case n.path(h.name, l.host).cut || n.path(l.host, h.name).cut,
-			strings.HasSuffix(addr, ":"+n.path(h.name, l.host).closedPort):
+			n.path(h.name, l.host).dropsDial(addr):
 			n.mu.Unlock()
 		default:
 			trip := n.path(h.name, l.host).delay + n.path(l.host, h.name).delay
