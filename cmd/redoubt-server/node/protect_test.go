@@ -93,8 +93,8 @@ func TestAdmit(t *testing.T) {
 	}
 }
 
-// A machine has a public address and a private one, and only bind keeps strangers out. At an address
-// that bind does not name, neither the bus nor the client port answers.
+// A machine has a public address and a private one, and only bind keeps strangers out. At an
+// address that bind does not name, neither the bus nor the client port answers.
 func TestNobodyJoinsPastBind(t *testing.T) {
 	for bind, joins := range map[string]bool{
 		"127.0.0.1 10.0.0.1":    false,
