@@ -69,6 +69,7 @@ const (
 	streamShortDisks    = 33
 	streamFirewalls     = 34
 	streamSilence       = 35
+	streamNames         = 36
 )
 
 // drawFrom begins one of the seed's streams.
@@ -120,6 +121,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.wrongMTU(length)
 	c.firewalls(length)
 	c.silence()
+	c.names()
 	c.shortDisks()
 	c.singleFaults()
 	sortSteps(c.Steps)

@@ -43,10 +43,11 @@ type Cluster struct {
 	hosts  []*host
 	log    *slog.Logger
 	loads  []interface{ Stop() }
-	pace   *pace  // of the clients
-	losses losses // that TAKEOVERs excuse
-	seed   uint64 // of the disk that was made last
-	moves  int    // how many new addresses were given out
+	pace   *pace         // of the clients
+	losses losses        // that TAKEOVERs excuse
+	seed   uint64        // of the disk that was made last
+	moves  int           // how many new addresses were given out
+	dnsLag time.Duration // how long a name leads to the former address of a host that has moved
 	deadly deadly
 	// applying is called before a data member applies an entry, if a test has set it. If it returns
 	// true the process dies there.
@@ -70,7 +71,23 @@ type host struct {
 	// newest is the highest level that its next node knows, as if its build were older; 0: all.
 	newest slotmap.Level
 
+	stale atomic.Pointer[staleName]
+
 	snapshots persistence.SnapshotFaults // of its data members
+}
+
+// staleName is the former address of a host, to which its name leads until some time.
+type staleName struct {
+	addr  string
+	until time.Time
+}
+
+// lookUp returns the address to which the host's name leads.
+func (h *host) lookUp() string {
+	if s := h.stale.Load(); s != nil && time.Now().Before(s.until) {
+		return s.addr
+	}
+	return h.addr
 }
 
 // storage is a host's disk as its node sees it.
@@ -109,6 +126,7 @@ func (c *Cluster) addHost(i int, args []string) {
 // Move gives host i, whose node is down, an address that no host has had before.
 func (c *Cluster) Move(i int) {
 	c.moves++
+	c.hosts[i].stale.Store(&staleName{c.hosts[i].lookUp(), time.Now().Add(c.dnsLag)})
 	c.hosts[i].addr = fmt.Sprintf("10.%d.%d.%d", 1+c.moves/250, c.moves%250, i+1)
 }
 
@@ -181,7 +199,7 @@ func (n named) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if name, ok := strings.CutSuffix(host, domain); ok && err == nil {
 		for _, h := range n.c.hosts {
 			if h.name == name {
-				addr = net.JoinHostPort(h.addr, port)
+				addr = net.JoinHostPort(h.lookUp(), port)
 			}
 		}
 	}
@@ -192,6 +210,7 @@ func (n named) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // reach the host that it belongs or belonged to, which the last number says.
 func (c *Cluster) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if host, port, err := net.SplitHostPort(addr); err == nil {
+		host = strings.TrimSuffix(host, domain)
 		if i, err := strconv.Atoi(host[strings.LastIndexByte(host, '.')+1:]); err == nil && 0 < i &&
 			i <= len(c.hosts) {
 			addr = net.JoinHostPort(c.IP(i-1), port)

@@ -477,6 +477,22 @@ func (c *chance) silence() {
 	}
 }
 
+// names varies the schedules in which nodes move. In half of them DNS lags behind. In half, the
+// nodes call each other by name all the time, not only when an address fails.
+func (c *chance) names() {
+	c.drawFrom(streamNames)
+	directive := slices.Index(c.Args, "--cluster-announce-hostname")
+	if directive < 0 {
+		return
+	}
+	if c.one(2) {
+		c.Args[directive] = "--cluster-announce-ip"
+	}
+	if c.one(2) {
+		c.add(0, KindStaleDNS, nil, nil, c.between(500, 4000))
+	}
+}
+
 // fullDisks lets disks run full for a while, in one schedule of four.
 func (c *chance) fullDisks(length time.Duration) {
 	c.drawFrom(streamFullDisks)

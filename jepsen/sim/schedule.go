@@ -80,6 +80,7 @@ const (
 	KindMTU       Kind = "mtu"      // writes above D bytes from Hosts to Peers get lost; 0: none
 	KindFirewall  Kind = "firewall" // dials from Hosts to Peers hang; D is 0: none, 1: bus, 2: all
 	KindSilence   Kind = "silence"  // from now on calls to dead hosts hang, and are not refused
+	KindStaleDNS  Kind = "staledns" // from now on a name leads to a new address only after D
 	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry
 	KindSlowLoad  Kind = "slowload" // Hosts take D to read a snapshot of their keys
 	KindFlood     Kind = "flood"    // many small writes go to the hash tag What, for D

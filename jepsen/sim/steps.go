@@ -39,6 +39,8 @@ func (n *Nemesis) do(st Step) string {
 	case KindFirewall:
 		ports := []int{busPort, clientPort}[:min(st.D, 2)]
 		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, ports...) })
+	case KindStaleDNS:
+		n.c.dnsLag = st.D
 	case KindSilence:
 		n.c.silenceDeadHosts()
 	case KindNarrow:
