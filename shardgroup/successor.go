@@ -51,27 +51,27 @@ type transferRequest struct {
 	done chan error // capacity 1
 }
 
-// Transfer hands leadership to the given node, or to the most advanced data member where node is
-// "", which means that this node is about to stop. It waits for a member that is still catching up,
-// or applying what it has, until ctx ends: a leader answers no client before it has applied
-// everything.
-func (g *Group) Transfer(ctx context.Context, node slotmap.NodeID) error {
+// Transfer hands leadership to the most advanced of the given nodes. Without any it chooses among
+// all data members, and this node is taken to be about to stop. It waits for a member that is still
+// catching up, or applying what it has, until ctx ends: a leader answers no client before it has
+// applied everything.
+func (g *Group) Transfer(ctx context.Context, nodes ...slotmap.NodeID) error {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
 		return ErrNotLeading
 	}
-	candidates := w.data
-	if node == "" {
+	candidates, stops := w.data, len(nodes) == 0
+	if stops {
 		g.awaitOthers(ctx)
 	} else {
 		candidates = slices.DeleteFunc(slices.Clone(w.data), func(id string) bool {
-			return nodeOf(id) != node
+			return !slices.Contains(nodes, nodeOf(id))
 		})
 	}
 	for failed := false; ; {
 		// Choose anew each time: the successor, or the caller, may be gone by now.
 		to := g.awaitSuccessor(ctx, candidates)
-		if to.id == "" || node != "" && ctx.Err() != nil {
+		if to.id == "" || !stops && ctx.Err() != nil {
 			return errNoSuccessor
 		}
 		err := g.askTransfer(ctx, to)

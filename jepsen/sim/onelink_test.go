@@ -414,6 +414,24 @@ func TestMasterThatNobodyCanCall(t *testing.T) {
 	}
 }
 
+// The replica that answers such a master first has much left to apply. The other one takes over.
+func TestUncalledMasterPassesOverASlowReplica(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const master, slow, far = 0, 1, 2
+		c.slowApply(slow, "costly", 200*time.Millisecond)
+		defer c.slowApply(slow, "costly", 0)
+		for range 1000 {
+			do(t, c, master, "SET", "key", "costly")
+		}
+		c.moveAway(10*time.Millisecond, far)
+		blockCallsTo(c, master, clientPort)
+		defer c.Net.HealAll()
+		if !Until(time.Minute, func() bool { return c.Call(far, "SET", "key", "new").Err == nil }) {
+			t.Error("the replica that is ready has not taken over")
+		}
+	})
+}
+
 // blockCallsTo closes a host's bus port, and more. It keeps the connections that it makes itself.
 func blockCallsTo(c *Cluster, host int, more ...int) {
 	for _, h := range c.allBut(host) {

@@ -628,7 +628,7 @@ func (gs *groups) handOver(ctx context.Context) {
 		return g.Replica().IsLeader() && len(g.Replica().Configuration().Servers) > 1
 	}
 	for _, g := range gs.running(leading) {
-		if err := g.Transfer(ctx, ""); err != nil {
+		if err := g.Transfer(ctx); err != nil {
 			gs.log.Info("no leadership was handed over: the other members elect a leader",
 				"group", g.ID(), "error", err)
 			continue

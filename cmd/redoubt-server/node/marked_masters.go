@@ -73,7 +73,7 @@ func (ms *membership) ownMarkLoop() {
 	}
 }
 
-// handOverIfUnreachable hands over to the first replica that says it should lead.
+// handOverIfUnreachable hands over to the most advanced replica that says it should lead.
 func (ms *membership) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group) {
 	other := func(n *slotmap.Node) bool { return n.Group == g.ID() && !n.Failed }
 	heirs := probeNodes(m, other, func(n *slotmap.Node) bool {
@@ -85,12 +85,15 @@ func (ms *membership) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group)
 	if len(heirs) == 0 {
 		return
 	}
-	to := heirs[0].ID
+	var to []slotmap.NodeID
+	for _, n := range heirs {
+		to = append(to, n.ID)
+	}
 	ms.log.Warn("neither this master's bus port nor its client port is reached: handing over. "+
 		"Check bind, cluster-announce-ip and firewalls", "to", to)
 	ctx, cancel := context.WithTimeout(ms.ctx, ms.groups.failoverTimeout())
 	defer cancel()
-	if err := g.Transfer(ctx, to); err != nil {
+	if err := g.Transfer(ctx, to...); err != nil {
 		ms.log.Warn("handing over failed", "to", to, "error", err)
 	}
 }
