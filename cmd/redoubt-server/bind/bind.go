@@ -143,7 +143,8 @@ func (p *Ports) lookUp(ctx context.Context, a address) error {
 	p.mu.Lock()
 	known := p.found[a.host]
 	p.mu.Unlock()
-	if slices.ContainsFunc(known, p.machine.HasAddress) {
+	// No interface lists 127.0.1.1, for which a Debian machine's own name stands.
+	if slices.ContainsFunc(known, IsLoopback) || slices.ContainsFunc(known, p.machine.HasAddress) {
 		return nil
 	}
 	host, err := p.machine.LookUp(ctx, a.host)

@@ -29,6 +29,8 @@ func (m *machine) LookUp(_ context.Context, name string) (string, error) {
 		return m.addr, nil
 	case "localhost":
 		return "127.0.0.1", nil
+	case "debian":
+		return "127.0.1.1", nil
 	}
 	return "", errors.New("no such host")
 }
@@ -105,6 +107,14 @@ func TestNameInBindMoves(t *testing.T) {
 	const want = "10.0.0.1:1 10.0.0.1:2 10.0.0.2:1 10.0.0.2:2 10.0.0.3:1 10.0.0.3:2"
 	if got := strings.Join(m.open, " "); got != want || m.lookups != 3 {
 		t.Errorf("after %d lookups it is open at %s", m.lookups, got)
+	}
+}
+
+func TestLoopbackIsLookedUpOnce(t *testing.T) {
+	m := &machine{}
+	m.mustStart(t, "debian").Refresh(t.Context())
+	if m.lookups != 1 {
+		t.Errorf("%d lookups", m.lookups)
 	}
 }
 
