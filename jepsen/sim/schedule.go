@@ -78,7 +78,7 @@ const (
 	KindLose      Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
 	KindNarrow    Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
 	KindMTU       Kind = "mtu"      // writes above D bytes from Hosts to Peers get lost; 0: none
-	KindFirewall  Kind = "firewall" // dials from Hosts to Peers hang; D is 0: none, 1: bus, 2: all
+	KindFirewall  Kind = "firewall" // Hosts cannot dial Peers. D 1: the bus; 2: all, with a reset
 	KindSilence   Kind = "silence"  // from now on calls to dead hosts hang, and are not refused
 	KindStaleDNS  Kind = "staledns" // from now on a name leads to a new address only after D
 	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry

@@ -39,6 +39,9 @@ func (n *Nemesis) do(st Step) string {
 	case KindFirewall:
 		ports := []int{busPort, clientPort}[:min(st.D, 2)]
 		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, ports...) })
+		if len(ports) == 2 { // or the open connections would hide it
+			n.each(st.Hosts, st.Peers, net.Reset)
+		}
 	case KindStaleDNS:
 		n.c.dnsLag = st.D
 	case KindSilence:
