@@ -139,6 +139,7 @@ func checks() []check {
 		{"outside MULTI", passNoMulti}, // SAVE and the like
 		{"keys", passKeys},             // finds keys and their slot; EXEC: those of the queue
 		{"permitted", passPermitted},   // what the client's user may do
+		{"arguments", passArguments},   // parses them
 		{"writes", passWrites},         // finds out whether a script writes
 		{"route", passRoute},           // MOVED, CROSSSLOT, CLUSTERDOWN
 		{"level", passLevel},           // commands that some nodes do not know yet
@@ -231,12 +232,6 @@ func passKeys(c *Conn, q *call) string {
 	}
 	var err error
 	q.keys, err = q.spec.AppendKeyPositions(q.keys, q.args)
-	if q.spec.Runs() {
-		q.wrong = q.spec.Check(q.args, &c.reader)
-		if q.wrong == resp.ErrDBIndex && c.srv.databaseIsConfigured(q) {
-			q.wrong = resp.ErrLevel
-		}
-	}
 	if err != nil {
 		q.keys = q.keys[:0]
 	}
@@ -246,6 +241,18 @@ func passKeys(c *Conn, q *call) string {
 			q.slot = slot
 		}
 		q.cross = q.cross || slot != q.slot
+	}
+	return ""
+}
+
+// passArguments notes what is wrong with the arguments; the client is told when the command runs.
+// Parsing may take seconds, so it comes after the user's permissions are checked.
+func passArguments(c *Conn, q *call) string {
+	if q.spec.Runs() {
+		q.wrong = q.spec.Check(q.args, &c.reader)
+		if q.wrong == resp.ErrDBIndex && c.srv.databaseIsConfigured(q) {
+			q.wrong = resp.ErrLevel
+		}
 	}
 	return ""
 }

@@ -159,7 +159,8 @@ func TestCheckOrder(t *testing.T) {
 		})
 	}
 	want := []string{"known", "protected", "authenticated", "outside MULTI", "keys", "permitted",
-		"writes", "route", "level", "keyless", "memory", "listening", "script", "pause", "reserved"}
+		"arguments", "writes", "route", "level", "keyless", "memory", "listening", "script", "pause",
+		"reserved"}
 	for i, g := range checks() {
 		if g.name != want[i] {
 			t.Errorf("check %d is %q, want %q", i, g.name, want[i])
@@ -426,6 +427,22 @@ func TestPauseAfterPause(t *testing.T) {
 				t.Errorf("client %d got %d replies, the last is %.8q", i, strings.Count(got, "|"),
 					got[max(0, len(got)-8):])
 			}
+		}
+	})
+}
+
+// Parsing may take seconds. A user must not cause that with a command that is forbidden to it.
+func TestForbiddenCommandIsNotParsed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		parsed := 0
+		parse := func(*command.Args) int { parsed++; return parsed }
+		costly := &command.Spec{Name: "costly", Arity: 1, Flags: command.ReadOnly,
+			Do: command.Parsed(parse, func(c *command.Ctx, _ int) { c.W.OK() })}
+		f := newFixtureOf(t, append(dataSpecs(), costly), fakeEngine{})
+		defer f.close()
+		got := f.dial().do("ACL SETUSER none on nopass", "AUTH none x", "COSTLY")
+		if !strings.HasPrefix(got, "+OK|+OK|-NOPERM") || parsed > 0 {
+			t.Errorf("parsed %d times; got %q", parsed, got)
 		}
 	})
 }
