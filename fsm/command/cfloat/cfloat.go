@@ -12,8 +12,10 @@ import (
 	"bytes"
 	"math"
 	"math/big"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // Limits of x86's long double and of Redis' conversions.
@@ -212,6 +214,9 @@ func Strtod(b []byte) (f float64, exact, ok bool) {
 	if f, ok := parseShortDouble(b); ok {
 		return f, true, true
 	}
+	if len(b) > longestInfinity && slices.ContainsFunc(b, isNotASCII) {
+		return 0, false, false
+	}
 	text, hexadecimal := string(bytes.ToLower(b)), false
 	if unsigned, _ := cutSign(text); len(unsigned) > 2 && unsigned[:2] == "0x" {
 		hexadecimal = true
@@ -225,6 +230,12 @@ func Strtod(b []byte) (f float64, exact, ok bool) {
 	}
 	return f, err == nil && (f != 0 || isZero(text, hexadecimal)), true
 }
+
+// longestInfinity is the length of the longest text that is not ASCII, but is a number in lower
+// case. Longer ones are refused at once: ToLower may take ten times their memory.
+const longestInfinity = len("-\u0130nf\u0130n\u0130ty")
+
+func isNotASCII(c byte) bool { return c >= utf8.RuneSelf }
 
 // isZero reports whether the digits of a number, exponent aside, are all zero.
 func isZero(text string, hexadecimal bool) bool {

@@ -1,6 +1,7 @@
 package cfloat
 
 import (
+	"bytes"
 	"math"
 	"strconv"
 	"testing"
@@ -40,4 +41,17 @@ func TestParseShortDouble(t *testing.T) {
 			t.Fatalf("%q: %v, want %v, %v", text, got, want, err)
 		}
 	})
+}
+
+// In lower case, invalid UTF-8 takes three times its memory.
+func TestLongNonsenseIsNotCopied(t *testing.T) {
+	text := bytes.Repeat([]byte{0xff}, 1<<10)
+	allocs := testing.AllocsPerRun(1, func() {
+		if _, ok := ParseDouble(text); ok {
+			t.Error("it is taken for a number")
+		}
+	})
+	if allocs > 0 {
+		t.Errorf("%v allocations", allocs)
+	}
 }
