@@ -52,7 +52,9 @@ func (s *Server) accept(ln net.Listener, encrypted *tls.Config) error {
 	defer s.wg.Done()
 	s.serving.Do(func() {
 		if t, ok := s.topology.(ChangingTopology); ok {
-			s.wg.Go(func() { s.watchUsers(t.Changed) })
+			// To check all subscriptions may take minutes. Deleted users must not stay for that long.
+			s.wg.Go(func() { s.watchUsers(t.Changed, anyUser) })
+			s.wg.Go(func() { s.watchUsers(t.Changed, s.mayListen) })
 		}
 	})
 	var quietUntil time.Time

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/redoubtdb/redoubt/resp/server/pubsub"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // A read ends before urgent data, however much there is behind it. That is served too.
@@ -159,4 +162,26 @@ func established(nc net.Conn) (is bool) {
 		_ = raw.Control(func(fd uintptr) { look(int(fd)) })
 	}
 	return is
+}
+
+// Users are changed on another node. The check of all subscriptions, which may take minutes, does
+// not delay the end of a deleted user's connections.
+func TestDeletionBehindALongCheckOfChannels(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	t.Cleanup(f.close)
+	nc := f.dialTCP("goroutine")
+	_ = nc.SetDeadline(time.Now().Add(replyTimeout))
+	_, _ = nc.Write([]byte("ACL SETUSER me on nopass +@all &*\r\nAUTH me x\r\nSUBSCRIBE c\r\n"))
+	f.pollUntil(func() bool { return f.server.hub.Count(pubsub.Channel, "c") == 1 })
+	all := func(string) bool { return true }
+	f.server.hub.Drop(pubsub.Channel, all, func(*Conn, string, int) { // it holds up each check
+		off := []*slotmap.User{{Name: "me", Rules: "off"}}
+		f.topology.change(t, slotmap.ChangeUsers(off, nil, f.topology.Map().Version))
+		f.pollUntil(func() bool { return f.server.accounts.known.Load().m == f.topology.Map() })
+		f.topology.change(t, slotmap.ChangeUsers(nil, []string{"me"}, f.topology.Map().Version))
+		if _, err := io.ReadAll(nc); err != nil {
+			t.Errorf("the connection is not closed: %v", err)
+		}
+	})
 }
