@@ -518,7 +518,7 @@ func (q *call) runFront(c *Conn) {
 		c.pipeline.answer(func(w *resp.Writer) { f.serve(c.srv, c, args, w) })
 		return
 	}
-	if !q.front.pure && !q.front.quick && c.authenticated() { // strangers yield only in authenticate
+	if !q.front.pure && !q.front.quick && c.authenticated() { // strangers yield only in findUser
 		c.yieldLoop()
 	}
 	c.pipeline.commit()

@@ -340,6 +340,17 @@ func (c *Conn) mapDeadline() time.Time {
 	return c.mapDue
 }
 
+// awaitNewerMap waits until newer is closed, at most until mapDeadline, and reports whether it was.
+func (c *Conn) awaitNewerMap(newer <-chan struct{}) bool {
+	ctx, cancel := context.WithDeadline(c.ctx, c.mapDeadline())
+	defer cancel()
+	if ctx.Err() != nil {
+		return false
+	}
+	c.yieldLoop()
+	return closesWithin(ctx, newer)
+}
+
 // newerMap returns a channel that is closed when there is a newer map than at the time of the call.
 func (s *Server) newerMap() <-chan struct{} {
 	if t, ok := s.topology.(ChangingTopology); ok {

@@ -2,9 +2,7 @@ package server
 
 import (
 	"bytes"
-	"context"
 	"fmt"
-	"time"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
@@ -236,13 +234,8 @@ func auth(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 // authenticate logs the client in as a user if the password is right. Otherwise the client keeps
 // its present user.
 func (c *Conn) authenticate(name, password []byte) bool {
-	c.yieldLoop()
-	until := deadline(newMapWait)
-	if c.inExec() {
-		until = c.mapDeadline()
-	}
 	hash := acl.Hash(password)
-	known, u := c.srv.findUser(c.ctx, until, string(name), hash)
+	known, u := c.findUser(string(name), hash)
 	if u == nil {
 		c.useUpTurn() // or thousands of strangers could go on at the same time
 		context := "toplevel"
@@ -260,13 +253,9 @@ func (c *Conn) authenticate(name, password []byte) bool {
 
 // findUser returns the user with this name and password, nil for none. Another node may just have
 // created the user or changed the password, so it waits for a newer map before it fails. The wait
-// is always equally long, so that it does not reveal which names exist.
-func (s *Server) findUser(
-	ctx context.Context, until time.Time, name, passwordHash string,
-) (known *knownUsers, u *acl.User) {
-	ctx, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	for {
+// does not depend on the name, so that it does not reveal which names exist.
+func (c *Conn) findUser(name, passwordHash string) (known *knownUsers, u *acl.User) {
+	for s := c.srv; ; {
 		newer := s.newerMap()
 		known = s.users()
 		u = known.named[name]
@@ -276,7 +265,7 @@ func (s *Server) findUser(
 		if u != nil && u.Accepts(passwordHash) {
 			return known, u
 		}
-		if len(known.m.Nodes()) < 2 || !closesWithin(ctx, newer) {
+		if len(known.m.Nodes()) < 2 || !c.awaitNewerMap(newer) {
 			return known, nil
 		}
 	}

@@ -511,6 +511,7 @@ func TestOneWaitForANewerMap(t *testing.T) {
 	for name, lines := range map[string][]string{
 		"FCALL in a pipeline":    slices.Concat(many("FCALL none 0"), incr),
 		"FCALL in a transaction": slices.Concat(multi, many("FCALL none 0"), incr, exec),
+		"AUTH in a pipeline":     slices.Concat(many("AUTH nobody x"), incr),
 		"AUTH in a transaction":  slices.Concat(multi, many("AUTH nobody x"), incr, exec),
 	} {
 		t.Run(name, func(t *testing.T) {
