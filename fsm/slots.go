@@ -61,6 +61,8 @@ func (l *slotLocks) has(slot int32) bool { return l.all || l.set[slot/64]>>(slot
 // lockSlotsOf takes the locks of the slots that an op is known to change.
 func (r *runner) lockSlotsOf(op *Op) {
 	switch {
+	case op.Spec != nil && allSlots(op.Spec) && r.m.keys.Len() == 0 && len(r.m.stages) == 0:
+		// A flush of nothing changes no slot, and to lock them all takes up to a millisecond.
 	case op.touches(allSlots):
 		r.lockAll()
 	case op.Slot == ManySlots:

@@ -165,3 +165,24 @@ func callsOf(table *command.Table) (calls []string) {
 	}
 	return calls
 }
+
+// To take all locks costs as much as a thousand other writes. Of a crowd's flushes, only those that
+// find keys need them.
+func TestFlushOfNothingTakesNoLocks(t *testing.T) {
+	r := newRig(t)
+	locksAll := func(op Op) bool {
+		r.m.run.lockSlotsOf(&op)
+		defer r.m.run.unlockSlots()
+		return r.m.run.locks.all
+	}
+	if locksAll(r.op("FLUSHALL")) || locksAll(r.op("FLUSHDB")) {
+		t.Error("all slots are locked, though there is no key")
+	}
+	if !locksAll(r.exec(nil, "SET a 1", "FLUSHALL")) {
+		t.Error("a transaction may make the keys that it flushes")
+	}
+	r.run("SET a 1")
+	if !locksAll(r.op("FLUSHALL")) {
+		t.Error("a key is flushed without its lock")
+	}
+}
