@@ -71,7 +71,7 @@ type Options struct {
 	Newest          slotmap.Level          // the highest that this node knows; 0: the build's
 
 	// Where the log of an older generation ends that the node still has; see lastPosition.
-	OlderLast replica.Entry
+	OlderLast Position
 }
 
 // Group is this node's member of one data group.

@@ -76,12 +76,12 @@ func planLost(
 // that this member may lack. bus.ErrNoMethod: its node does not run such a member.
 func (g *Group) PeerHasMore(ctx context.Context, serverID string) (bool, error) {
 	mine := g.lastPosition()
-	body, err := g.call(ctx, serverID, "last", nil)
+	body, err := g.call(ctx, serverID, "last", []byte(withGeneration))
 	if err != nil {
 		return false, err
 	}
 	theirs, err := decodePosition(body)
-	return mine.Before(theirs), err
+	return mine.before(theirs), err
 }
 
 // canCopyMethod asks a witness whether a TAKEOVER can copy from it. The request is the caller's
@@ -115,7 +115,7 @@ func (g *Group) AskCanCopy(ctx context.Context, witness string) (replica.Witness
 		return replica.WitnessLog{}, err
 	case !answer.Suffices:
 		return replica.WitnessLog{}, replica.ErrCompacted
-	case answer.BeganEmpty && last.Index == 0 && g.opt.OlderLast.Index > 0:
+	case answer.BeganEmpty && last.Index == 0 && g.opt.OlderLast.entry.Index > 0:
 		return replica.WitnessLog{}, ErrBeganEmpty
 	}
 	return replica.WitnessLog{ID: witness, Last: answer.Last}, nil
@@ -179,7 +179,7 @@ func (g *Group) LongestLog(
 		node *slotmap.Node
 		logEnd
 	}
-	witnessed := make(chan replica.Entry, 1)
+	witnessed := make(chan Position, 1)
 	go func() { witnessed <- g.lastOfWitnesses(ctx) }()
 	answers := make(chan answer, len(later.Members))
 	asked := 0
@@ -195,7 +195,7 @@ func (g *Group) LongestLog(
 	var silentVoter slotmap.NodeID
 	for range asked {
 		switch a := <-answers; {
-		case a.state == endKnown && last.Before(a.last):
+		case a.state == endKnown && last.before(a.last):
 			most, last = a.node.ID, a.last
 		case a.state == endNoMember:
 			notRunning = append(notRunning, a.node)
@@ -208,7 +208,7 @@ func (g *Group) LongestLog(
 	}
 	// If the record cannot be read the silent voter is returned, which loses nothing.
 	recorded, _ := replica.RecordedWitness(g.dep.Store)
-	if w := <-witnessed; last.Before(w) && recorded.Last.Before(w) &&
+	if w := <-witnessed; last.before(w) && recorded.Last.Before(w.entry) &&
 		most == "" && len(notRunning) == 0 {
 		most = silentVoter
 	}
@@ -218,7 +218,7 @@ func (g *Group) LongestLog(
 // logEnd is what a node has said about where the log of one of its members ends.
 type logEnd struct {
 	state endState
-	last  replica.Entry // the member's lastPosition; zero unless state is endKnown
+	last  Position // the member's lastPosition; zero unless state is endKnown
 }
 
 type endState uint8
@@ -237,7 +237,7 @@ const logEndTimeout = time.Second
 func askLogEnd(ctx context.Context, b *bus.Bus, server, method string) logEnd {
 	ctx, cancel := context.WithTimeout(ctx, logEndTimeout)
 	defer cancel()
-	body, err := b.Call(ctx, server, method, nil)
+	body, err := b.Call(ctx, server, method, []byte(withGeneration))
 	if errors.Is(err, bus.ErrNoMethod) {
 		return logEnd{state: endNoMember}
 	}
@@ -249,13 +249,13 @@ func askLogEnd(ctx context.Context, b *bus.Bus, server, method string) logEnd {
 }
 
 // lastOfWitnesses is the highest lastPosition of the witnesses of this generation that answer.
-func (g *Group) lastOfWitnesses(ctx context.Context) (last replica.Entry) {
+func (g *Group) lastOfWitnesses(ctx context.Context) (last Position) {
 	for _, s := range g.replica.Configuration().Servers {
 		if !slotmap.IsWitnessID(s.ID) {
 			continue
 		}
 		end := lastOfWitness(ctx, g.dep.Bus, nodeServer(s.ID), g.opt.ID, g.opt.Generation)
-		if last.Before(end.last) {
+		if last.before(end.last) {
 			last = end.last
 		}
 	}
@@ -310,7 +310,7 @@ func (g *Group) keepAnsweringLast() {
 	if now == nil || now.Generation <= g.opt.Generation {
 		return
 	}
-	g.dep.Bus.Handle(g.method(endedMethod), answerWith(encodePosition(g.lastPosition())))
+	g.dep.Bus.Handle(g.method(endedMethod), g.lastPosition().serve)
 }
 
 // AnswerForWitness lets a restarted node tell others where the log of its witness of an older
@@ -322,7 +322,7 @@ func AnswerForWitness(
 	if err != nil {
 		return err
 	}
-	b.Handle(methodOf(id, generation, endedMethod, true), answerWith(encodePosition(last)))
+	b.Handle(methodOf(id, generation, endedMethod, true), PositionIn(generation, last).serve)
 	return nil
 }
 
@@ -347,8 +347,8 @@ func LongestWitness(
 			silent = append(silent, nodes[i])
 		case end.state == endNoMember:
 			unaware = append(unaware, nodes[i])
-		case last.Before(end.last):
-			longest, last = nodes[i], end.last
+		case last.Before(end.last.entry):
+			longest, last = nodes[i], end.last.entry
 		}
 	}
 	return longest, unaware, silent
@@ -365,32 +365,60 @@ func OpenWitnessSnapshot(
 	return about, file, err
 }
 
-func answerWith(body []byte) bus.Handler {
-	return func(context.Context, bus.Identity, []byte) ([]byte, error) { return body, nil }
+// Position is where a log ends, and to which generation of the group it belongs.
+type Position struct {
+	entry         replica.Entry
+	generation    uint64
+	hasGeneration bool // false for an empty log, and in the answer of an older build
+}
+
+// PositionIn returns the Position of a log of a generation that ends with last.
+func PositionIn(generation uint64, last replica.Entry) Position {
+	return Position{entry: last, generation: generation, hasGeneration: last.Index > 0}
+}
+
+// before reports whether the log of other is to be preferred. Terms do not order the logs of two
+// generations: the lost members of the older one may have had elections that the origin missed.
+func (p Position) before(other Position) bool {
+	if p.hasGeneration && other.hasGeneration && p.generation != other.generation {
+		return p.generation < other.generation
+	}
+	return p.entry.Before(other.entry)
 }
 
 // lastPosition is where this member's log ends. While the log is empty it is the end of the older
 // generation's log that the node still has, and could rebuild the group from.
-func (g *Group) lastPosition() replica.Entry {
+func (g *Group) lastPosition() Position {
 	if last := g.replica.Last(); last.Index > 0 {
-		return last
+		return PositionIn(g.opt.Generation, last)
 	}
 	return g.opt.OlderLast
 }
 
-// encodePosition writes term and index, eight bytes each, big-endian.
-func encodePosition(e replica.Entry) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, e.Term), e.Index)
+// withGeneration is a body for Position.serve. Older builds neither send nor read it.
+const withGeneration = "with generation"
+
+// serve answers with term, index and, if asked for, generation: eight bytes each, big-endian.
+func (p Position) serve(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, p.entry.Term), p.entry.Index)
+	if string(body) == withGeneration {
+		b = binary.BigEndian.AppendUint64(b, p.generation)
+	}
+	return b, nil
 }
 
-func decodePosition(b []byte) (replica.Entry, error) {
-	if len(b) != 16 {
-		return replica.Entry{}, errors.New("shardgroup: malformed log position")
+func decodePosition(b []byte) (Position, error) {
+	if len(b) != 16 && len(b) != 24 {
+		return Position{}, errors.New("shardgroup: malformed log position")
 	}
-	return replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}, nil
+	last := replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}
+	if len(b) == 16 {
+		return Position{entry: last}, nil
+	}
+	return PositionIn(binary.BigEndian.Uint64(b[16:]), last), nil
 }
 
 // serveLast answers with lastPosition.
-func (g *Group) serveLast(context.Context, bus.Identity, []byte) ([]byte, error) {
-	return encodePosition(g.lastPosition()), nil
+func (g *Group) serveLast(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
+	return g.lastPosition().serve(ctx, from, body)
 }

@@ -922,3 +922,7 @@ func TestFirstSnapshotOfShortElementsExpectsLittle(t *testing.T) {
 		}
 	})
 }
+
+func answerWith(body []byte) bus.Handler {
+	return func(context.Context, bus.Identity, []byte) ([]byte, error) { return body, nil }
+}

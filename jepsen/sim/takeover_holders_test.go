@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -296,4 +297,45 @@ func replicateLost(t *testing.T, c *Cluster, host int, lost slotmap.NodeID) {
 	}) {
 		t.Fatalf("REPLICATE is refused: %v", err)
 	}
+}
+
+// Two replicas are cut off, elect one of them, and are lost. The master takes the group over, and
+// is lost too when a new replica has its writes. Then one of the two comes back. Its log has a term
+// as high as the new replica's, and more entries, but is of the older generation.
+func TestTakeoverPrefersTheLaterGeneration(t *testing.T) {
+	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
+		const origin, old, other, fresh = 0, 3, 6, 7
+		slot := c.firstSlot(origin)
+		for _, h := range c.allBut(old, other) {
+			c.Net.CutBoth(c.Name(h), c.Name(old))
+			c.Net.CutBoth(c.Name(h), c.Name(other))
+		}
+		await(t, "a master behind the cut", func() bool { return c.Master(slot) > origin })
+		for range 50 {
+			do(t, c, c.Master(slot), "SET", keyOf(slot), "older")
+		}
+		c.Kill(old, other)
+		c.Net.HealAll()
+		takeOver(t, c, origin)
+		id := c.Node(origin).Self()
+		await(t, "REPLICATE", func() bool {
+			return c.Call(fresh, "CLUSTER", "REPLICATE", string(id)).Err == nil
+		})
+		do(t, c, origin, "SET", keyOf(slot), "kept")
+		do(t, c, origin, "WAIT", "1", "10000")
+		await(t, "a witness", func() bool { return c.Node(origin).Map().GroupOf(id).Witness != "" })
+		await(t, "five live voters of the metadata group", func() bool {
+			voters := c.metaVoters()
+			return len(voters) == 5 && slices.Min(voters) >= 0
+		})
+		c.Kill(origin, c.hostOf(c.Node(origin).Map().GroupOf(id).Witness))
+		back(t, c, old)
+		await(t, "the map", func() bool {
+			m := c.Node(old).Map()
+			return m.Node(id).Failed && !m.Node(c.Node(old).Self()).Failed
+		})
+		refused(t, c, old, string(c.Node(fresh).Self()), "CLUSTER", "FAILOVER", "TAKEOVER")
+		takeOver(t, c, fresh)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
 }

@@ -508,7 +508,7 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 	if err != nil {
 		return err
 	}
-	old, err := gs.latestStore(older, func(o memberKey, store *persistence.GroupStore) error {
+	old, _, err := gs.latestStore(older, func(o memberKey, store *persistence.GroupStore) error {
 		if !unfinished {
 			return nil
 		}
@@ -531,36 +531,36 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 }
 
 // latestStore opens the store of the newest of these generations that is not blank, or of the
-// oldest if all are. It sorts older, the newest first. extend, unless it is nil, may add to each
-// store before that is looked at. The caller holds mu.
+// oldest if all are, and returns its generation too. It sorts older, the newest first. extend,
+// unless it is nil, may add to each store before that is looked at. The caller holds mu.
 func (gs *groups) latestStore(
 	older []memberKey, extend func(memberKey, *persistence.GroupStore) error,
-) (*persistence.GroupStore, error) {
+) (*persistence.GroupStore, uint64, error) {
 	slices.SortFunc(older, func(a, b memberKey) int { return cmp.Compare(b.generation, a.generation) })
 	for i, s := range older {
 		store, err := gs.openStore(s)
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		if extend != nil {
 			if err := extend(s, store); err != nil {
-				return nil, errors.Join(err, store.Close())
+				return nil, 0, errors.Join(err, store.Close())
 			}
 		}
 		blank, err := replica.IsBlank(store)
 		if err == nil && (!blank || i == len(older)-1) {
-			return store, nil
+			return store, s.generation, nil
 		}
 		if err := errors.Join(err, store.Close()); err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 	}
-	return nil, errNoData
+	return nil, 0, errNoData
 }
 
-// olderPosition returns the last entry in this node's newest store of an older generation of s's
-// group; zero if there is none, or s is a witness. The caller holds mu.
-func (gs *groups) olderPosition(s memberKey) (replica.Entry, error) {
+// olderPosition returns the end of the log in this node's newest store of an older generation of
+// s's group; zero if there is none, or s is a witness. The caller holds mu.
+func (gs *groups) olderPosition(s memberKey) (shardgroup.Position, error) {
 	var older []memberKey
 	for o := range gs.older {
 		if o.group == s.group && o.role == roleData && s.role == roleData {
@@ -568,14 +568,14 @@ func (gs *groups) olderPosition(s memberKey) (replica.Entry, error) {
 		}
 	}
 	if len(older) == 0 {
-		return replica.Entry{}, nil
+		return shardgroup.Position{}, nil
 	}
-	store, err := gs.latestStore(older, nil)
+	store, generation, err := gs.latestStore(older, nil)
 	if err != nil {
-		return replica.Entry{}, err
+		return shardgroup.Position{}, err
 	}
 	last, err := replica.LastOf(store)
-	return last, errors.Join(err, store.Close())
+	return shardgroup.PositionIn(generation, last), errors.Join(err, store.Close())
 }
 
 // foundOlder records a store of an older generation that was found at start-up. For a witness it
