@@ -84,6 +84,12 @@ func (g *Group) PeerHasMore(ctx context.Context, serverID string) (bool, error) 
 	return mine.before(theirs), err
 }
 
+// PeerLeads reports whether another data member proves that it leads the group.
+func (g *Group) PeerLeads(ctx context.Context, serverID string) bool {
+	_, err := g.call(ctx, serverID, "readindex", nil)
+	return err == nil
+}
+
 // canCopyMethod asks a witness whether a TAKEOVER can copy from it. The request is the caller's
 // last entry, the answer a canCopyAnswer, both in JSON.
 const canCopyMethod = "cancopy"

@@ -339,3 +339,17 @@ func TestTakeoverPrefersTheLaterGeneration(t *testing.T) {
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The master of an idle group cannot call its replica, which therefore knows no leader, and lacks
+// no entry. The master would go on acknowledging writes until it heard of the new generation.
+func TestTakeoverAsksWhetherAMemberLeads(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		master := (metaLeader(c) + 1) % 3
+		replica := master + 3
+		time.Sleep(40 * time.Second) // the ticks of an idle group become rare
+		c.Net.DropDials(c.Name(master), c.Name(replica), busPort)
+		c.Net.Reset(c.Name(master), c.Name(replica))
+		await(t, "no leader", c.Node(replica).Leaderless)
+		refused(t, c, replica, "has a leader", "CLUSTER", "FAILOVER", "TAKEOVER")
+	})
+}

@@ -51,6 +51,8 @@ import (
 var (
 	errHasLeader = replyError("ERR the group has a leader: use CLUSTER FAILOVER; " +
 		"TAKEOVER is for a group whose majority is gone for good")
+	errUnheardLeader = replyError("ERR the group has a leader, which this node does not hear: " +
+		"mend the link from the master to this node")
 	errNoData   = replyError("ERR this node holds no data of a group")
 	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet: " +
 		"that goes on by itself; if it waits for another node, the log names that one")
@@ -202,6 +204,7 @@ type logPeer struct {
 	*slotmap.Node
 	more     bool // it may have what this member lacks and cannot copy; also if it is silent
 	answers  bool
+	leads    bool // it is the master, whether or not this member hears it
 	runs     bool // it is marked as failed, but a new connection finds it
 	role     role // in which it has more
 	unopened bool // its store is not open yet, so the length of its log is unknown
@@ -289,6 +292,11 @@ func (gs *groups) askLogPeers(
 		h := &logPeer{Node: node}
 		others = append(others, h)
 		wg.Go(func() { gs.askLogPeer(ctx, g, h) })
+		wg.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, lostNodeTimeout)
+			defer cancel()
+			h.leads = g.PeerLeads(ctx, node.ServerID())
+		})
 		if node.Failed {
 			wg.Go(func() { h.runs = gs.addresses.isRunning(node) })
 		}
@@ -310,13 +318,15 @@ type checkedPeers struct {
 	witness replica.WitnessLog // the longest one, if that has more than this member
 }
 
-// checkLogPeers returns an error if a log peer that is not lost may have more of the log than this
-// member has, or can copy.
+// checkLogPeers returns an error if a log peer leads, or if one that is not lost may have more of
+// the log than this member has, or can copy.
 func (ad *admin) checkLogPeers(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) (peers checkedPeers, err error) {
 	for _, h := range ad.groups.askLogPeers(ctx, m, group, g) {
 		switch {
+		case h.leads && g.Held() == 0: // it may have no more now, but goes on acknowledging writes
+			return checkedPeers{}, errUnheardLeader
 		case h.Failed && !h.answers && !h.runs:
 			peers.lost = append(peers.lost, h.ID)
 		case h.more:
