@@ -249,3 +249,20 @@ func TestRejoinAmongSilentMachines(t *testing.T) {
 		}
 	})
 }
+
+// The operator sends the command by mistake, to a node that does not hear the leader, and kills its
+// client. The other nodes are not asked then, which must not make them count as lost.
+func TestRebuildThatIsCancelled(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		by := (leader + 1) % 5
+		c.Net.CutBoth(c.Name(leader), c.Name(by))
+		await(t, "no leader", func() bool { return c.Node(by).MetaLeader() == "" })
+		go c.Call(by, "CLUSTER", rebuildMetadata, "FORCE")
+		time.Sleep(100 * time.Millisecond) // it still waits for a leader
+		do(t, c, by, "CLIENT", "KILL", "TYPE", "normal")
+		if Until(5*time.Second, func() bool { return c.Node(by).Map().MetaGroup() != 0 }) {
+			t.Error("the metadata group was rebuilt, though it has a leader")
+		}
+	})
+}

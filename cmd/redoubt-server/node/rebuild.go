@@ -90,6 +90,8 @@ var (
 	errMetaChanged = replyError("ERR the metadata log of a node has changed meanwhile: try again")
 	errMetaLevel   = replyError("ERR the cluster's level does not allow that: " +
 		"some node has an older build")
+	errRebuildCancelled = replyError("ERR the command has ended before all nodes were asked, " +
+		"and has changed nothing")
 	errMetaLost = replyError("ERR the metadata group has no leader, " +
 		"and without one no group can be rebuilt. Start its nodes, or, " +
 		"if most of them are gone for good, send CLUSTER REBUILD-METADATA first")
@@ -316,6 +318,9 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		return ErrMetaHasLeader
 	}
 	answers, emptied := ms.askMetaStates(ctx, m, survivorTimeout)
+	if ctx.Err() != nil { // the calls were cut short, so the others' silence proves nothing
+		return errRebuildCancelled
+	}
 	if len(answers)+emptied == 0 && len(m.Nodes()) > 2 && !force {
 		return ErrCutOff
 	}
