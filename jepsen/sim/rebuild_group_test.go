@@ -123,3 +123,39 @@ func TestWitnessOfAMissedGroupRestarts(t *testing.T) {
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The rebuilt map has missed that a group has a slot, and the group has no leader to claim it. Its
+// master is lost. The replica has the last copy, so it must not leave: the group would end.
+func TestLastCopyOfMissedSlotsStays(t *testing.T) {
+	for _, command := range []string{"REPLICATE", "RESET"} {
+		t.Run(command, func(t *testing.T) { testLastCopyOfMissedSlotsStays(t, command) })
+	}
+}
+
+func testLastCopyOfMissedSlotsStays(t *testing.T, command string) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 1, 4
+		id, slot := c.Node(master).Self(), c.firstSlot(master)
+		witness := c.hostOf(c.Node(master).Map().GroupOf(id).Witness)
+		left := slices.DeleteFunc(c.allBut(master, replica, witness), c.leadsMeta)[0]
+		do(t, c, master, "CLUSTER", "FLUSHSLOTS")
+		await(t, "no owner", func() bool { return c.Node(left).Map().Owner(slot) == "" })
+		c.Isolate(left)
+		do(t, c, master, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, master, "SET", keyOf(slot), "kept")
+		do(t, c, master, "WAIT", "1", "5000")
+		c.Kill(master, witness)
+		c.rebuildMeta(t, left)
+		c.Net.HealAll()
+		go c.Call(left, "CLUSTER", "FORGET", string(id)) // waits for a leader
+		await(t, "FORGET", func() bool { return c.Node(replica).Map().Node(id).Leaving })
+		time.Sleep(5 * time.Second) // virtual; the other groups have reported their masters
+		words := []string{"CLUSTER", command}
+		if command == "REPLICATE" {
+			words = append(words, string(c.Node(replica).Map().GroupOf(c.Node(left).Self()).Leader))
+		}
+		refused(t, c, replica, "only copy", words...)
+		back(t, c, witness)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}

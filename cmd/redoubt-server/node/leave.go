@@ -51,6 +51,11 @@ var errFormerKeys = replyError("ERR this node may have the only copy of keys, of
 	"it replicated before, or from before a TAKEOVER: start another node that has them, " +
 	"or REPLICATE that master again if need be, and take the group over")
 
+// errMissedKeys refuses RESET and REPLICATE: see mayHaveMissedKeys.
+var errMissedKeys = replyError("ERR the metadata group was rebuilt, and this node may have the " +
+	"only copy of keys whose slots the map has missed: start the other nodes of its group, " +
+	"or send it CLUSTER FAILOVER TAKEOVER, and try again when the group has a master")
+
 // errForgetLast is errOthersFailed for FORGET, which is sent to another node.
 var errForgetLast = replyError("ERR all other nodes with the data of the node to be forgotten " +
 	"have failed: start one of them, or FORGET them, first")
@@ -116,6 +121,9 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
 		return errMayHaveLeft
 	}
+	if ms.mayHaveMissedKeys() {
+		return errMissedKeys
+	}
 	if ms.groups.hasUnopened() {
 		return errNotOpen
 	}
@@ -149,6 +157,19 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 			"send it again if the node is restarted before: %w", err)
 	}
 	return nil
+}
+
+// mayHaveMissedKeys reports whether this node may have keys, and is the last live member to stay in
+// a group that has no slots according to a rebuilt map. Only a leader can claim the slots that the
+// map has missed. Until then the map would let the group end, and its members delete their keys.
+func (ms *membership) mayHaveMissedKeys() bool {
+	g := ms.groups.ownMember()
+	m, self := ms.topology.Map(), ms.topology.Self()
+	group := m.GroupOf(self)
+	if m.MetaGroup() == 0 || g == nil || group == nil || m.Count(group.ID) > 0 {
+		return false
+	}
+	return (m.Staying(group.ID, self) == 0 || m.OthersFailed(group, self)) && g.MayHaveKeys()
 }
 
 // hasFormerKeys reports whether this node has moved away from a group, and has the only copy of its
