@@ -136,6 +136,7 @@ func checks() []check {
 		{"known", passKnown},         // name, subcommand, number of arguments
 		{"protected", passProtected}, // DEBUG, unless the configuration allows it
 		{"authenticated", passAuthenticated},
+		{"length", passLength},         // of each argument
 		{"outside MULTI", passNoMulti}, // SAVE and the like
 		{"keys", passKeys},             // finds keys and their slot; EXEC: those of the queue
 		{"permitted", passPermitted},   // what the client's user may do
@@ -216,6 +217,26 @@ func passAuthenticated(c *Conn, q *call) string {
 		return ""
 	}
 	return resp.ErrNoAuth
+}
+
+// maxNameBytes bounds the arguments of frontend commands that take only names and options.
+const maxNameBytes = 4 << 20
+
+const errLongArgumentF = "ERR this command takes no argument of more than %d MiB"
+
+// passLength refuses an argument that is longer than any key or element can be. Commands copy their
+// arguments in one piece, which Go cannot interrupt: at 300 MB the node's heartbeats came too late.
+func passLength(_ *Conn, q *call) string {
+	limit := maxWriteBytes
+	if q.front != nil && !q.front.takesData {
+		limit = maxNameBytes
+	}
+	for _, arg := range q.args {
+		if len(arg) > limit {
+			return fmt.Sprintf(errLongArgumentF, limit>>20)
+		}
+	}
+	return ""
 }
 
 func passNoMulti(c *Conn, q *call) string {

@@ -158,9 +158,9 @@ func TestCheckOrder(t *testing.T) {
 			})
 		})
 	}
-	want := []string{"known", "protected", "authenticated", "outside MULTI", "keys", "permitted",
-		"arguments", "writes", "route", "level", "keyless", "memory", "listening", "script", "pause",
-		"reserved"}
+	want := []string{"known", "protected", "authenticated", "length", "outside MULTI", "keys",
+		"permitted", "arguments", "writes", "route", "level", "keyless", "memory", "listening",
+		"script", "pause", "reserved"}
 	for i, g := range checks() {
 		if g.name != want[i] {
 			t.Errorf("check %d is %q, want %q", i, g.name, want[i])
@@ -443,6 +443,33 @@ func TestForbiddenCommandIsNotParsed(t *testing.T) {
 		got := f.dial().do("ACL SETUSER none on nopass", "AUTH none x", "COSTLY")
 		if !strings.HasPrefix(got, "+OK|+OK|-NOPERM") || parsed > 0 {
 			t.Errorf("parsed %d times; got %q", parsed, got)
+		}
+	})
+}
+
+// An argument of 300 MB is copied in one piece, and the node's heartbeats wait meanwhile.
+func TestLongArgumentsAreRefused(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c, long := f.dial(), strings.Repeat("x", maxWriteBytes+1)
+		refuses := func(words string, length, limit int) bool {
+			args := strings.Fields(words)
+			c.send(fmt.Sprintf("*%d\r\n", len(args)))
+			for _, arg := range args {
+				if arg == "LONG" {
+					arg = long[:length]
+				}
+				c.send(fmt.Sprintf("$%d\r\n%s\r\n", len(arg), arg))
+			}
+			return c.take() == "-"+fmt.Sprintf(errLongArgumentF, limit>>20)+"|"
+		}
+		for words, limit := range map[string]int{
+			"AUTH LONG x": maxNameBytes, "HELLO 3 LONG": maxNameBytes, "INFO LONG": maxNameBytes,
+			"CLIENT SETNAME LONG": maxNameBytes, "CONFIG GET LONG": maxNameBytes,
+			"GET LONG": maxWriteBytes, "COMMAND GETKEYS SET k LONG": maxWriteBytes,
+		} {
+			if !refuses(words, limit+1, limit) || refuses(words, maxNameBytes, limit) {
+				t.Errorf("%s: the limit is not %d", words, limit)
+			}
 		}
 	})
 }

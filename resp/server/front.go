@@ -65,6 +65,7 @@ type front struct {
 	migrates  bool // MIGRATE: a transaction cannot write after it
 	unqueued  bool // runs inside MULTI instead of being queued
 	function  bool // runs a function rather than a script
+	takesData bool // its arguments may be keys, values, messages or code: see passLength
 
 	// keepsCaching says that the command does not use up a pending CLIENT CACHING.
 	keepsCaching bool
@@ -121,20 +122,20 @@ func (s *Server) guard(spec *command.Spec, w *resp.Writer, run func()) {
 // that run scripts and functions.
 func families(own ownScripts) [][]front {
 	return [][]front{
-		connectionCommands(),
+		takingData(connectionCommands()),
 		helloCommands(),
 		aclCommands(),
 		clientCommands(),
-		transactionCommands(),
+		takingData(transactionCommands()),
 		monitorCommands(),
-		pubsubCommands(),
-		scriptCommands(own),
+		takingData(pubsubCommands()),
+		takingData(scriptCommands(own)),
 		clusterCommands(),
-		migrateCommands(),
+		takingData(migrateCommands()),
 		computing(infoCommands()),
-		computing(memoryCommands(own.memory)),
+		takingData(computing(memoryCommands(own.memory))),
 		configCommands(),
-		computing(commandCommands()),
+		takingData(computing(commandCommands())),
 		roleCommands(),
 		saveCommands(),
 		syncCommands(),
@@ -149,6 +150,14 @@ func families(own ownScripts) [][]front {
 func computing(fronts []front) []front {
 	for i := range fronts {
 		fronts[i].computes = !fronts[i].pure
+	}
+	return fronts
+}
+
+// takingData sets takesData on all fronts.
+func takingData(fronts []front) []front {
+	for i := range fronts {
+		fronts[i].takesData = true
 	}
 	return fronts
 }
