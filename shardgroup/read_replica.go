@@ -256,7 +256,7 @@ func (g *Group) askLeadersIndex(ctx context.Context) (uint64, error) {
 			return 0, ErrNoQuorum
 		}
 		attempt, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
-		body, err := g.call(attempt, leader, "readindex", nil)
+		body, err := g.call(attempt, leader, readIndexMethod, nil)
 		late := attempt.Err() != nil && ctx.Err() == nil
 		cancel()
 		switch {

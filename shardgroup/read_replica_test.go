@@ -59,7 +59,7 @@ func TestReplicaReadsAskTogether(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l, replica := g.late(10 * time.Millisecond)
 		var asked atomic.Int32
-		l.dep.Bus.Handle(l.method("readindex"),
+		l.dep.Bus.Handle(l.method(readIndexMethod),
 			func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
 				asked.Add(1)
 				return l.serveReadIndex(ctx, from, body)

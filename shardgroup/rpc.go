@@ -14,19 +14,19 @@ import (
 // handlers are the calls this member answers to other nodes.
 func (g *Group) handlers() map[string]bus.Handler {
 	return map[string]bus.Handler{
-		"readindex": g.serveReadIndex,
-		"transfer":  g.serveTransfer,
-		"member":    g.serveMember,
-		"applied":   g.serveApplied,
-		"verify":    g.serveVerify,
-		"digest":    g.serveDigest,
-		fullMethod:  g.serveFull,
-		roomMethod:  g.serveRoom,
-		"samples":   g.serveSamples,
-		"diverged":  g.serveDiverged,
-		"last":      g.serveLast,
-		"position":  g.servePosition,
-		"copy":      g.serveCopy,
+		readIndexMethod: g.serveReadIndex,
+		"transfer":      g.serveTransfer,
+		"member":        g.serveMember,
+		"applied":       g.serveApplied,
+		"verify":        g.serveVerify,
+		"digest":        g.serveDigest,
+		fullMethod:      g.serveFull,
+		roomMethod:      g.serveRoom,
+		"samples":       g.serveSamples,
+		"diverged":      g.serveDiverged,
+		"last":          g.serveLast,
+		"position":      g.servePosition,
+		"copy":          g.serveCopy,
 
 		durableMethod: g.serveDurable,
 		syncMethod:    g.serveSync,
@@ -49,6 +49,8 @@ func (g *Group) unhandle() {
 		g.dep.Bus.Unhandle(g.method(name))
 	}
 }
+
+const readIndexMethod = "readindex"
 
 // serveReadIndex answers with eight bytes: an index that covers every acknowledged write.
 func (g *Group) serveReadIndex(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {

@@ -464,7 +464,7 @@ func (c *chance) firewalls(length time.Duration) {
 		if c.one(3) {
 			from, to = to, from
 		}
-		c.add(at, KindFirewall, from, to, time.Duration(1+c.Seed%2))
+		c.add(at, KindFirewall, from, to, []time.Duration{closesBus, closesAll}[c.Seed%2])
 		c.add(min(at+c.between(8000, 25000), length), KindFirewall, from, to, 0)
 	}
 }

@@ -78,7 +78,7 @@ const (
 	KindLose      Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
 	KindNarrow    Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any
 	KindMTU       Kind = "mtu"      // writes above D bytes from Hosts to Peers get lost; 0: none
-	KindFirewall  Kind = "firewall" // Hosts cannot dial Peers. D 1: the bus; 2: all, with a reset
+	KindFirewall  Kind = "firewall" // Hosts cannot dial Peers; D is closesBus, closesAll or 0
 	KindSilence   Kind = "silence"  // from now on calls to dead hosts hang, and are not refused
 	KindStaleDNS  Kind = "staledns" // from now on a name leads to a new address only after D
 	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry
@@ -136,6 +136,12 @@ const (
 	KindMissedJoin Kind = "missedjoin"
 	// the replicas of the master of Hosts are given up for lost, and come back
 	KindGiveUp Kind = "giveup"
+)
+
+// What a KindFirewall closes.
+const (
+	closesBus time.Duration = 1 // the bus port, for new connections
+	closesAll time.Duration = 2 // the client port too, and the open connections break
 )
 
 // End is when the last step is over.

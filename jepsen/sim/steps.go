@@ -37,9 +37,9 @@ func (n *Nemesis) do(st Step) string {
 	case KindMTU:
 		n.loseLarge(st.Hosts, st.Peers, int(st.D))
 	case KindFirewall:
-		ports := []int{busPort, clientPort}[:min(st.D, 2)]
+		ports := map[time.Duration][]int{closesBus: {busPort}, closesAll: {busPort, clientPort}}[st.D]
 		n.each(st.Hosts, st.Peers, func(a, b string) { net.DropDials(a, b, ports...) })
-		if len(ports) == 2 { // or the open connections would hide it
+		if st.D == closesAll { // or the open connections would hide it
 			n.each(st.Hosts, st.Peers, net.Reset)
 		}
 	case KindStaleDNS:

@@ -52,8 +52,9 @@ func (s *Server) accept(ln net.Listener, encrypted *tls.Config) error {
 	defer s.wg.Done()
 	s.serving.Do(func() {
 		if t, ok := s.topology.(ChangingTopology); ok {
-			// To check all subscriptions may take minutes. Deleted users must not stay for that long.
-			s.wg.Go(func() { s.watchUsers(t.Changed, anyUser) })
+			// Two watchers: checking all subscriptions may take minutes, and closing a deleted user's
+			// connections must not wait for that.
+			s.wg.Go(func() { s.watchUsers(t.Changed, noFurtherCheck) })
 			s.wg.Go(func() { s.watchUsers(t.Changed, s.mayListen) })
 		}
 	})

@@ -219,17 +219,18 @@ func passAuthenticated(c *Conn, q *call) string {
 	return resp.ErrNoAuth
 }
 
-// maxNameBytes bounds the arguments of frontend commands that take only names and options.
-const maxNameBytes = 4 << 20
+// maxOptionBytes bounds the arguments of frontend commands that take only names and options.
+const maxOptionBytes = 4 << 20
 
 const errLongArgumentF = "ERR this command takes no argument of more than %d MiB"
 
-// passLength refuses an argument that is longer than any key or element can be. Commands copy their
-// arguments in one piece, which Go cannot interrupt: at 300 MB the node's heartbeats came too late.
+// passLength refuses an argument above maxWriteBytes, which no key or element can exceed, or above
+// maxOptionBytes if the command takes no data. Commands copy their arguments in one piece, which Go
+// cannot interrupt: at 300 MB the node's heartbeats came too late.
 func passLength(_ *Conn, q *call) string {
 	limit := maxWriteBytes
 	if q.front != nil && !q.front.takesData {
-		limit = maxNameBytes
+		limit = maxOptionBytes
 	}
 	for _, arg := range q.args {
 		if len(arg) > limit {

@@ -463,11 +463,11 @@ func TestLongArgumentsAreRefused(t *testing.T) {
 			return c.take() == "-"+fmt.Sprintf(errLongArgumentF, limit>>20)+"|"
 		}
 		for words, limit := range map[string]int{
-			"AUTH LONG x": maxNameBytes, "HELLO 3 LONG": maxNameBytes, "INFO LONG": maxNameBytes,
-			"CLIENT SETNAME LONG": maxNameBytes, "CONFIG GET LONG": maxNameBytes,
+			"AUTH LONG x": maxOptionBytes, "HELLO 3 LONG": maxOptionBytes, "INFO LONG": maxOptionBytes,
+			"CLIENT SETNAME LONG": maxOptionBytes, "CONFIG GET LONG": maxOptionBytes,
 			"GET LONG": maxWriteBytes, "COMMAND GETKEYS SET k LONG": maxWriteBytes,
 		} {
-			if !refuses(words, limit+1, limit) || refuses(words, maxNameBytes, limit) {
+			if !refuses(words, limit+1, limit) || refuses(words, maxOptionBytes, limit) {
 				t.Errorf("%s: the limit is not %d", words, limit)
 			}
 		}

@@ -327,15 +327,12 @@ func awaitFunction(c *Conn, name string) bool {
 	if found := m.Function(name) != nil; found || len(m.Nodes()) < 2 {
 		return found
 	}
-	c.yieldLoop()
-	ctx, cancel := context.WithDeadline(c.ctx, c.mapDeadline())
-	defer cancel()
 	for {
 		newer := c.srv.newerMap()
 		if c.srv.topology.Map().Function(name) != nil {
 			return true
 		}
-		if !closesWithin(ctx, newer) {
+		if !c.awaitNewerMap(newer) {
 			return false
 		}
 	}

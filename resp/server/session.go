@@ -255,7 +255,8 @@ func (c *Conn) authenticate(name, password []byte) bool {
 // created the user or changed the password, so it waits for a newer map before it fails. The wait
 // does not depend on the name, so that it does not reveal which names exist.
 func (c *Conn) findUser(name, passwordHash string) (known *knownUsers, u *acl.User) {
-	for s := c.srv; ; {
+	s := c.srv
+	for {
 		newer := s.newerMap()
 		known = s.users()
 		u = known.named[name]

@@ -503,24 +503,24 @@ func (k *knownUsers) find(c *Conn, u *acl.User) *acl.User {
 // userCheck reports whether a client may stay connected as the user u.
 type userCheck func(c *Conn, u *acl.User) bool
 
-func anyUser(*Conn, *acl.User) bool { return true }
+func noFurtherCheck(*Conn, *acl.User) bool { return true }
 
 // closeGone closes the connections whose user was deleted or fails the check. The caller passes the
 // result to withdrawAll.
-func (s *Server) closeGone(fits userCheck) (withdrawals []fsm.Op) {
-	stays := func(c *Conn) bool { return s.mayStay(c, fits) }
+func (s *Server) closeGone(allowed userCheck) (withdrawals []fsm.Op) {
+	stays := func(c *Conn) bool { return s.mayStay(c, allowed) }
 	return dismissAll(slices.DeleteFunc(s.allClients(), stays))
 }
 
 // mayStay reports whether a client's user still exists, and passes the check. It says no only by
 // users that are at least as new as the client's login and subscriptions.
-func (s *Server) mayStay(c *Conn, fits userCheck) bool {
+func (s *Server) mayStay(c *Conn, allowed userCheck) bool {
 	for {
 		known, before := s.users(), c.shared.user.Load()
 		if c.shared.spared.Load() {
 			return true
 		}
-		if now := known.find(c, before); now != nil && fits(c, now) {
+		if now := known.find(c, before); now != nil && allowed(c, now) {
 			return true
 		}
 		if s.users() == known {
@@ -543,12 +543,12 @@ func (s *Server) mayListen(c *Conn, u *acl.User) bool {
 
 // watchUsers calls closeGone whenever a new map changes the users. This covers changes made on
 // other nodes, and connections that send no commands.
-func (s *Server) watchUsers(changed func() <-chan struct{}, fits userCheck) {
+func (s *Server) watchUsers(changed func() <-chan struct{}, allowed userCheck) {
 	for last := s.users().userList; ; {
 		newer := changed()
 		if now := s.users().userList; now != last {
 			// The group may be held up by a script. The next change must not wait for that.
-			withdrawals := s.closeGone(fits)
+			withdrawals := s.closeGone(allowed)
 			s.wg.Go(func() { s.withdrawAll(s.ctx, withdrawals) })
 			last = now
 		}

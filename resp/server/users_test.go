@@ -577,7 +577,7 @@ func TestNewUserIsNotTakenForDeleted(t *testing.T) {
 		c.want("+OK|", "ACL SETUSER first")
 		conn := f.server.allClients()[0]
 		f.server.clients.mu.Lock() // holds the search up, as many clients would
-		go f.server.closeGone(anyUser)
+		go f.server.closeGone(noFurtherCheck)
 		for range 1000 { // synctest cannot wait for a goroutine that waits for a mutex
 			runtime.Gosched()
 		}

@@ -199,9 +199,9 @@ func (p *Ports) Covers(host string) bool {
 	})
 }
 
-// Nearest returns host if bind covers it. Otherwise it returns the first address of bind that other
-// machines can call, or host if there is none.
-func (p *Ports) Nearest(host string) string {
+// CoveredHost returns host if bind covers it. Otherwise it returns the first address of bind that
+// other machines can call, or host if there is none.
+func (p *Ports) CoveredHost(host string) string {
 	if p.Covers(host) {
 		return host
 	}

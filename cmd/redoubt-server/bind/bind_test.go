@@ -137,7 +137,7 @@ func TestCovers(t *testing.T) {
 
 // A node tells the others the first address of bind. Where that is no address at which they could
 // call it, it finds one out.
-func TestBoundHost(t *testing.T) {
+func TestOwnHost(t *testing.T) {
 	for bind, want := range map[string]string{
 		"192.0.2.1":                 "192.0.2.1",
 		"192.0.2.1 127.0.0.1":       "192.0.2.1",

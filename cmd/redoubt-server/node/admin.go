@@ -246,8 +246,8 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	if me := m.Node(ad.topology.Self()); me != nil && isLastLiveMember(m, me) {
 		return errOthersFailed
 	}
-	if ad.membership.mayHaveMissedKeys() {
-		return errMissedKeys
+	if ad.membership.mayHaveUnclaimedKeys() {
+		return errUnclaimedKeys
 	}
 	if ad.groups.hasOlderCopy() {
 		return errFormerKeys

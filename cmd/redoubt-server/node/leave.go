@@ -51,9 +51,9 @@ var errFormerKeys = replyError("ERR this node may have the only copy of keys, of
 	"it replicated before, or from before a TAKEOVER: start another node that has them, " +
 	"or REPLICATE that master again if need be, and take the group over")
 
-// errMissedKeys refuses RESET and REPLICATE: see mayHaveMissedKeys.
-var errMissedKeys = replyError("ERR the metadata group was rebuilt, and this node may have the " +
-	"only copy of keys whose slots the map has missed: start the other nodes of its group, " +
+// errUnclaimedKeys refuses RESET and REPLICATE: see mayHaveUnclaimedKeys.
+var errUnclaimedKeys = replyError("ERR the metadata group was rebuilt, and this node may have " +
+	"the only copy of keys whose slots the map has missed: start the other nodes of its group, " +
 	"or send it CLUSTER FAILOVER TAKEOVER, and try again when the group has a master")
 
 // errForgetLast is errOthersFailed for FORGET, which is sent to another node.
@@ -121,8 +121,8 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
 		return errMayHaveLeft
 	}
-	if ms.mayHaveMissedKeys() {
-		return errMissedKeys
+	if ms.mayHaveUnclaimedKeys() {
+		return errUnclaimedKeys
 	}
 	if ms.groups.hasUnopened() {
 		return errNotOpen
@@ -159,10 +159,10 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	return nil
 }
 
-// mayHaveMissedKeys reports whether this node may have keys, and is the last live member to stay in
-// a group that has no slots according to a rebuilt map. Only a leader can claim the slots that the
-// map has missed. Until then the map would let the group end, and its members delete their keys.
-func (ms *membership) mayHaveMissedKeys() bool {
+// mayHaveUnclaimedKeys reports whether this node may have the only copy of keys whose slots a
+// rebuilt map has missed. Only a leader can claim those slots. Until then the map would let the
+// group end, and its members delete their keys.
+func (ms *membership) mayHaveUnclaimedKeys() bool {
 	g := ms.groups.ownMember()
 	m, self := ms.topology.Map(), ms.topology.Self()
 	group := m.GroupOf(self)

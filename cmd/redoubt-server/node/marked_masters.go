@@ -22,14 +22,14 @@ import (
 //     online while that succeeds (AcceptsClients).
 //   - If that is closed too, as when bind names an address that the machine has lost, nobody is
 //     served. So a master that sees its mark has its replicas dial its client port. It hands over
-//     to one that fails, and could be elected without it (handOverIfUnreachable).
+//     to a replica that cannot connect, and that could be elected without it (ownMarkLoop).
 
 const (
 	// methodShouldLead asks a replica whether it should take over. Older builds do not know it.
 	methodShouldLead = "node.should-lead"
 	shouldLead       = "yes"
-	// handOverPause lies between two checks of a marked master: a failed hand-over stops writes.
-	handOverPause = 5 * time.Second
+	// transferPause is the time between two attempts to hand over. Each stops writes for a moment.
+	transferPause = 5 * time.Second
 )
 
 // AcceptsClients implements server.Topology.
@@ -68,7 +68,7 @@ func (ms *membership) ownMarkLoop() {
 		m, g := ms.topology.Map(), ms.shard.group.Load()
 		if me := m.Node(ms.topology.Self()); me != nil && me.Failed && g != nil && g.Leading() {
 			ms.handOverIfUnreachable(m, g)
-			pause = handOverPause
+			pause = transferPause
 		}
 	}
 }
@@ -76,17 +76,17 @@ func (ms *membership) ownMarkLoop() {
 // handOverIfUnreachable hands over to the most advanced replica that says it should lead.
 func (ms *membership) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group) {
 	other := func(n *slotmap.Node) bool { return n.Group == g.ID() && !n.Failed }
-	heirs := probeNodes(m, other, func(n *slotmap.Node) bool {
+	successors := probeNodes(m, other, func(n *slotmap.Node) bool {
 		ctx, cancel := context.WithTimeout(ms.ctx, 3*ms.contactTimeout()) // the call, and two dials
 		defer cancel()
 		answer, _ := ms.bus.Call(ctx, n.ServerID(), methodShouldLead, nil)
 		return string(answer) == shouldLead
 	})
-	if len(heirs) == 0 {
+	if len(successors) == 0 {
 		return
 	}
 	var to []slotmap.NodeID
-	for _, n := range heirs {
+	for _, n := range successors {
 		to = append(to, n.ID)
 	}
 	ms.log.Warn("neither this master's bus port nor its client port is reached: handing over. "+
@@ -98,6 +98,8 @@ func (ms *membership) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group)
 	}
 }
 
+// serveShouldLead says yes if this node cannot reach the caller's client port, and could be
+// elected.
 func (ms *membership) serveShouldLead(
 	ctx context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {

@@ -64,7 +64,7 @@ func (v *addresses) keptHost(known *slotmap.Node) string {
 }
 
 // learnHost finds this machine's address if bind does not determine it: the local end of a
-// connection to the peer at addr, provided that bind covers that address (Ports.Nearest).
+// connection to the peer at addr, provided that bind covers that address (Ports.CoveredHost).
 func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	v.forgetLostHost() // a MEET may come before the next checkHost
 	peer, _, _ := net.SplitHostPort(addr)
@@ -82,7 +82,7 @@ func (v *addresses) learnHost(ctx context.Context, addr string) error {
 	}
 	refused := !v.isUsable(source) || v.keepsFamily(former, source)
 	if refused || sameSubnet6(former, source) || sameSubnet6(former, peer) {
-		host = v.ports.Nearest(former)
+		host = v.ports.CoveredHost(former)
 	}
 	known := v.topology.Map().Node(v.topology.Self())
 	v.mu.Lock()
@@ -112,7 +112,7 @@ func (v *addresses) sourceHost(ctx context.Context, addr string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	return v.ports.Nearest(host), nil
+	return v.ports.CoveredHost(host), nil
 }
 
 // isUsable reports whether this node may be known by an address of its machine. An IPv6 link-local

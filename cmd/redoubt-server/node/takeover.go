@@ -43,9 +43,9 @@ import (
 //
 // Each generation has its own stores and bus channels, so old members have no vote in the new
 // generation. If a majority of the old members comes back and does not hear of the new map, it may
-// go on acknowledging writes, which are lost. That is why the command is refused while any live
-// node may have more of the log than this member. The exception is a witness from which the origin
-// can copy the rest.
+// go on acknowledging writes, which are lost. That is why the command is refused while another
+// member leads, or any live node may have more of the log than this member. The exception is a
+// witness from which the origin can copy the rest.
 
 // Refusals of TAKEOVER.
 var (
@@ -319,7 +319,8 @@ type checkedPeers struct {
 }
 
 // checkLogPeers returns an error if a log peer leads, or if one that is not lost may have more of
-// the log than this member has, or can copy.
+// the log than this member has, or can copy. A member that is held may take over from a leader:
+// that is how an operator gives its entry up.
 func (ad *admin) checkLogPeers(
 	ctx context.Context, m *slotmap.Map, group *slotmap.Group, g *shardgroup.Group,
 ) (peers checkedPeers, err error) {

@@ -231,8 +231,8 @@ func Strtod(b []byte) (f float64, exact, ok bool) {
 	return f, err == nil && (f != 0 || isZero(text, hexadecimal)), true
 }
 
-// longestInfinity is the length of the longest text that is not ASCII, but is a number in lower
-// case. Longer ones are refused at once: ToLower may take ten times their memory.
+// ToLower turns U+0130 into i, so this spelling is accepted as infinity. No longer text outside
+// ASCII is a number. Those are refused at once: ToLower may take ten times their memory.
 const longestInfinity = len("-\u0130nf\u0130n\u0130ty")
 
 func isNotASCII(c byte) bool { return c >= utf8.RuneSelf }

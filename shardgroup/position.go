@@ -1,0 +1,71 @@
+package shardgroup
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
+)
+
+// How members tell each other where their logs end, so that a TAKEOVER begins from the best one
+// (recover.go).
+
+// Position is where a log ends, and to which generation of the group it belongs.
+type Position struct {
+	entry         replica.Entry
+	generation    uint64
+	hasGeneration bool // false for an empty log, and in the answer of an older build
+}
+
+// PositionIn returns the Position of a log of a generation that ends with last.
+func PositionIn(generation uint64, last replica.Entry) Position {
+	return Position{entry: last, generation: generation, hasGeneration: last.Index > 0}
+}
+
+// before reports whether the log of other is to be preferred. Terms do not order the logs of two
+// generations: the lost members of the older one may have had elections that the origin missed.
+func (p Position) before(other Position) bool {
+	if p.hasGeneration && other.hasGeneration && p.generation != other.generation {
+		return p.generation < other.generation
+	}
+	return p.entry.Before(other.entry)
+}
+
+// lastPosition is where this member's log ends. While the log is empty it is the end of the older
+// generation's log that the node still has, and could rebuild the group from.
+func (g *Group) lastPosition() Position {
+	if last := g.replica.Last(); last.Index > 0 {
+		return PositionIn(g.opt.Generation, last)
+	}
+	return g.opt.OlderLast
+}
+
+// withGeneration asks Position.serve for the generation too. Older builds neither send nor read it.
+const withGeneration = "with generation"
+
+// serve answers with term, index and, if asked for, generation: eight bytes each, big-endian.
+func (p Position) serve(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, p.entry.Term), p.entry.Index)
+	if string(body) == withGeneration {
+		b = binary.BigEndian.AppendUint64(b, p.generation)
+	}
+	return b, nil
+}
+
+func decodePosition(b []byte) (Position, error) {
+	if len(b) != 16 && len(b) != 24 {
+		return Position{}, errors.New("shardgroup: malformed log position")
+	}
+	last := replica.Entry{Term: binary.BigEndian.Uint64(b), Index: binary.BigEndian.Uint64(b[8:])}
+	if len(b) == 16 {
+		return Position{entry: last}, nil
+	}
+	return PositionIn(binary.BigEndian.Uint64(b[16:]), last), nil
+}
+
+// serveLast answers with lastPosition.
+func (g *Group) serveLast(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
+	return g.lastPosition().serve(ctx, from, body)
+}
