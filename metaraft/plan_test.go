@@ -37,7 +37,7 @@ func TestLateRemovalSparesClaimedSlots(t *testing.T) {
 	s.build(t, "a group=A voter\nb group=B learner")
 	s.change(t, slotmap.RaiseLevel(slotmap.LevelSecond, s.view.Map.Version))
 	missed := s.view.Map.Fence + 5
-	s.view.Map = s.view.Map.Rebuilt(s.view.Map, 1)
+	s.view.Map = s.view.Map.Rebuilt(s.view.Map, 0, 1)
 	s.change(t, slotmap.SetLeaving("b"))
 	removal := Plan(s.view)[0].Change
 	s.change(t, slotmap.ClaimSlots("B", []slotmap.Range{{Start: 7, End: 7}}, missed))

@@ -64,7 +64,7 @@ func TestLateReturn(t *testing.T) {
 	left := applyAll(t, startMap(), join("n1", "1"), join("n2", "1"), join("n3", "1"),
 		slotmap.RaiseLevel(slotmap.LevelSecond, 4))
 	lost := applyAll(t, left, slotmap.MoveNode("n3", "gn1.1"))
-	rebuilt := left.Rebuilt(left, 1)
+	rebuilt := left.Rebuilt(left, 0, 1)
 	request := lost.ReturnNode("n3", rebuilt)
 	returned := applyAll(t, rebuilt, request)
 	if g := returned.Node("n3").Group; g != "gn1.1" {

@@ -224,7 +224,7 @@ func TestRandomChangesKeepTheInvariants(t *testing.T) {
 				if left := rapid.SampledFrom(lost).Draw(t, "left"); left != m {
 					m, committed = left, left
 				}
-				m = m.Rebuilt(committed, uint32(len(lost)))
+				m = m.Rebuilt(committed, 0, uint32(len(lost)))
 				committed = m
 				if err := m.Check(); err != nil {
 					t.Fatalf("rebuilt: %v\n%s", err, render(m))

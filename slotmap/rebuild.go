@@ -24,8 +24,10 @@ import (
 //
 // The map's own steps outrank all missed ones:
 //
-//   - The first map's version and fence are far above any that the old group can reach. The gap has
-//     a random part, so that rebuilds on both sides of a partition do not use the same epochs.
+//   - The first map's version and fence are far above any that the old group can reach. They are
+//     also at least the time in nanoseconds, so the later of two rebuilds that know nothing of each
+//     other outranks the earlier. A random part keeps two at the same time from using the same
+//     epochs.
 //   - For the same reason, a later TAKEOVER gets a generation that no other metadata group gives
 //     out (firstGeneration).
 //
@@ -86,17 +88,22 @@ type Rebuild struct {
 // changes than the old metadata group can commit.
 const rebuildGap = 1 << 32
 
+// lastRebuildTime, in the year 2116, bounds the time in ms that a rebuild takes from a clock, so
+// that a wrong one leaves room for later versions.
+const lastRebuildTime = (1 << 62) / 1_000_000
+
 // Rebuilt returns the map with which the metadata group begins anew after this one. committed is
 // the newest map that is known to be committed; the old group may have given later versions to
-// other maps than this one. random separates two rebuilds at the same time: the higher version
-// wins. by are the nodes that take part.
-func (m *Map) Rebuilt(committed *Map, random uint32, by ...NodeID) *Map {
+// other maps than this one. now is the time in ms since 1970, and random may outweigh 4.3 s of it.
+// by are the nodes that take part.
+func (m *Map) Rebuilt(committed *Map, now int64, random uint32, by ...NodeID) *Map {
 	d := newDraft(m)
-	ahead := rebuildGap + uint64(random)
-	began := m.Version + ahead
+	nanoseconds := uint64(min(max(now, 0), lastRebuildTime)) * 1_000_000
+	farAbove := func(n uint64) uint64 { return max(n+rebuildGap, nanoseconds) + uint64(random) }
+	began := farAbove(m.Version)
 	d.rebuilds = append(slices.Clone(m.rebuilds),
 		Rebuild{From: committed.Version, Began: began, By: by})
-	d.Version, d.Fence, d.dirty = began-1, max(m.Fence, committed.Fence)+ahead, true
+	d.Version, d.Fence, d.dirty = began-1, farAbove(max(m.Fence, committed.Fence)), true
 	for _, g := range m.migrations {
 		known := committed.Migration(g.ID)
 		if g.Phase.Active() || known != nil && known.Phase == MigrationReleasing {

@@ -2,6 +2,7 @@ package slotmap_test
 
 import (
 	"errors"
+	"math"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -19,7 +20,7 @@ func TestReturn(t *testing.T) {
 	left := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
 	lost := applyAll(t, left, addNode("n3"),
 		slotmap.AssignSlots("gn3", []slotmap.Range{{Start: 7, End: 9}}))
-	rebuilt := applyAll(t, left.Rebuilt(left, 1),
+	rebuilt := applyAll(t, left.Rebuilt(left, 0, 1),
 		slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2"))
 	if !rebuilt.LacksVersion(lost.Version) || rebuilt.LacksVersion(left.Version) {
 		t.Error("the map does not know which maps it has come from")
@@ -42,7 +43,7 @@ func TestByForgotten(t *testing.T) {
 	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
 	forgot := applyAll(t, old, slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2"))
 	later := applyAll(t, old, addNode("n3"))
-	forced := applyAll(t, old.Rebuilt(old, 1, "n2"), addNode("n4"))
+	forced := applyAll(t, old.Rebuilt(old, 0, 1, "n2"), addNode("n4"))
 	for now, want := range map[*slotmap.Map]bool{
 		old: false, forgot: true, later: false, forced: false,
 	} {
@@ -50,7 +51,7 @@ func TestByForgotten(t *testing.T) {
 			t.Errorf("version %d: not %v", now.Version, want)
 		}
 	}
-	if old.Rebuilt(old, 1, "n2", "n1").ByForgotten(forgot) {
+	if old.Rebuilt(old, 0, 1, "n2", "n1").ByForgotten(forgot) {
 		t.Error("one of those who began it is still a node")
 	}
 	if applyAll(t, forced, slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2")).ByForgotten(later) {
@@ -70,7 +71,7 @@ func TestReturnOfAGroup(t *testing.T) {
 		}
 		lost := applyAll(t, left, addNode("n2"), addNode("n3"), slotmap.MoveNode("n3", group),
 			slotmap.Takeover(group, "n2", 1), slotmap.ReportLeader(group, "n2", term))
-		m := left.Rebuilt(left, 1)
+		m := left.Rebuilt(left, 0, 1)
 		m = applyAll(t, m, lost.ReturnNode("n3", m))
 		if err := m.Check(); err != nil {
 			t.Errorf("listed %t: %v", listed, err)
@@ -89,7 +90,7 @@ func TestReturnOfAGroup(t *testing.T) {
 func TestReturnUnderANewName(t *testing.T) {
 	left := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
 	lost := applyAll(t, left, slotmap.RenewIncarnation("n2", "1", "2"), slotmap.MoveNode("n2", "gn1"))
-	m := left.Rebuilt(left, 1)
+	m := left.Rebuilt(left, 0, 1)
 	m = applyAll(t, m, lost.ReturnNode("n2", m))
 	if n := m.Node("n2"); n.Incarnation != "2" || n.Group != "gn1" {
 		t.Errorf("it is listed as %+v", n)
@@ -99,7 +100,7 @@ func TestReturnUnderANewName(t *testing.T) {
 // An incarnation that has got a successor since the rebuild does not take its place back.
 func TestNoReturnUnderAnEndedName(t *testing.T) {
 	left := applyAll(t, startMap(), addNode("n1"))
-	lost, rebuilt := applyAll(t, left, addNode("n2")), left.Rebuilt(left, 1)
+	lost, rebuilt := applyAll(t, left, addNode("n2")), left.Rebuilt(left, 0, 1)
 	renew, again := slotmap.RenewIncarnation("n1", "1", "2"), addNode("n1")
 	again.Node.Incarnation = "2"
 	for name, changes := range map[string][]slotmap.Change{
@@ -114,15 +115,33 @@ func TestNoReturnUnderAnEndedName(t *testing.T) {
 	}
 }
 
+// Of two rebuilds that know nothing of each other the later one counts, whatever the earlier one's
+// luck. No clock keeps a rebuild from outranking the map that it begins with.
+func TestOrderOfRebuilds(t *testing.T) {
+	const now = 1_800_000_000_000
+	old := startMap()
+	outranks := func(a, b *slotmap.Map) bool { return a.Version > b.Version && a.Fence > b.Fence }
+	if !outranks(old.Rebuilt(old, now+5000, 0), old.Rebuilt(old, now, math.MaxUint32)) {
+		t.Error("the earlier one counts")
+	}
+	for _, clock := range []int64{now, math.MaxInt64, now, 0, math.MinInt64} {
+		next := old.Rebuilt(old, clock, 0)
+		if !outranks(next, old) || next.Version > math.MaxInt64 {
+			t.Errorf("at %d, version %d follows %d", clock, next.Version, old.Version)
+		}
+		old = next
+	}
+}
+
 // A node that has left and joined again between two rebuilds returns, unless it is forgotten anew.
 func TestReturnAfterTwoRebuilds(t *testing.T) {
 	old, again := applyAll(t, startMap(), addNode("n1")), addNode("n1")
 	again.Node.Incarnation = "2"
-	left := applyAll(t, old.Rebuilt(old, 1), slotmap.Leave("n1", ""))
-	lost, m := applyAll(t, left, again), left.Rebuilt(left, 1)
+	left := applyAll(t, old.Rebuilt(old, 0, 1), slotmap.Leave("n1", ""))
+	lost, m := applyAll(t, left, again), left.Rebuilt(left, 0, 1)
 	for name, stale := range map[string]*slotmap.Map{
 		"before both":      applyAll(t, old, slotmap.RenewIncarnation("n1", "1", "3")),
-		"beside the first": old.Rebuilt(old, 100),
+		"beside the first": old.Rebuilt(old, 0, 100),
 	} {
 		if _, err := m.Apply(stale.ReturnNode("n1", m)); !errors.Is(err, slotmap.ErrNoNode) {
 			t.Errorf("it returns by a map from %s: %v", name, err)
@@ -144,7 +163,7 @@ func TestSeizedSlot(t *testing.T) {
 	known := old.SlotEpoch(7)
 	applyAll(t, old, slotmap.Leave("n1", ""), slotmap.AssignSlots("gn3", slots)) // never rebuilt
 
-	encoded, err := applyAll(t, old.Rebuilt(old, 1), slotmap.Leave("n1", "")).MarshalJSON()
+	encoded, err := applyAll(t, old.Rebuilt(old, 0, 1), slotmap.Leave("n1", "")).MarshalJSON()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +178,7 @@ func TestSeizedSlot(t *testing.T) {
 			t.Errorf("after a claim of epoch %d the owner is %q", epoch, got)
 		}
 	}
-	abandoned := old.Rebuilt(old, 1)
+	abandoned := old.Rebuilt(old, 0, 1)
 	abandoned = applyAll(t, abandoned, abandoned.Abandon("gn1"))
 	for epoch, want := range map[uint64]slotmap.GroupID{known: "", known + 1: "gn1"} {
 		if got := applyAll(t, abandoned, slotmap.ClaimSlots("gn1", slots, epoch)).Owner(7); got != want {
@@ -196,7 +215,7 @@ func TestStepsThatMayNeverHaveCounted(t *testing.T) {
 		"cancelled DELSLOTS": {leaving, slotmap.CancelHandoff(slots, 0)},
 	} {
 		latest := applyAll(t, tc.committed, tc.logged)
-		m := applyAll(t, latest.Rebuilt(tc.committed, 1),
+		m := applyAll(t, latest.Rebuilt(tc.committed, 0, 1),
 			slotmap.ClaimSlots("gn2", slots, latest.SlotEpoch(7)))
 		if m.Owner(7) != "gn2" {
 			t.Errorf("%s: the owner is %q", name, m.Owner(7))
@@ -212,7 +231,7 @@ func TestOwnerOfAClaimedSlotStays(t *testing.T) {
 		slotmap.ClaimSlots("gn1", slots, old.Fence+5),
 		slotmap.RetakeSlots("gn1", slots, old.Fence+5, true),
 	} {
-		m := applyAll(t, old.Rebuilt(old, 1), slotmap.SetLeaving("n1"), c)
+		m := applyAll(t, old.Rebuilt(old, 0, 1), slotmap.SetLeaving("n1"), c)
 		if m.Owner(7) != "gn1" || m.Node("n1").Leaving {
 			t.Error(c.Kind, render(m))
 		}
@@ -224,7 +243,7 @@ func TestOwnerOfARestoredSlotStays(t *testing.T) {
 	slots := []slotmap.Range{{Start: 7, End: 7}}
 	committed := applyAll(t, startMap(), addNode("n1"), slotmap.AssignSlots("gn1", slots))
 	latest := applyAll(t, committed, committed.Abandon("gn1"), slotmap.SetLeaving("n1"))
-	if m := latest.Rebuilt(committed, 1); m.Owner(7) != "gn1" || m.Node("n1").Leaving {
+	if m := latest.Rebuilt(committed, 0, 1); m.Owner(7) != "gn1" || m.Node("n1").Leaving {
 		t.Error(render(m))
 	}
 }
@@ -241,11 +260,11 @@ func pairMap(t *testing.T) *slotmap.Map {
 func TestForgetThatMayNeverHaveCounted(t *testing.T) {
 	committed := applyAll(t, pairMap(t), slotmap.SetLeaving("n3"))
 	latest := applyAll(t, committed, slotmap.SetLeaving("n2"))
-	m := applyAll(t, latest.Rebuilt(committed, 1), slotmap.SetLeaving("n1"))
+	m := applyAll(t, latest.Rebuilt(committed, 0, 1), slotmap.SetLeaving("n1"))
 	if m.IsEnding(m.Group("gn1")) || !m.IsEnding(m.Group("gn3")) {
 		t.Error(render(m))
 	}
-	m = applyAll(t, latest, slotmap.SetLeaving("n1")).Rebuilt(latest, 1)
+	m = applyAll(t, latest, slotmap.SetLeaving("n1")).Rebuilt(latest, 0, 1)
 	if m.Node("n1").Leaving || !m.Node("n2").Leaving {
 		t.Error(render(m))
 	}
@@ -256,7 +275,7 @@ func TestForgetThatMayNeverHaveCounted(t *testing.T) {
 func TestMoveThatNeverCountedEndsNoGroup(t *testing.T) {
 	committed := applyAll(t, pairMap(t), slotmap.SetLeaving("n1"))
 	lost := applyAll(t, committed, slotmap.AssignSlots("gn1", []slotmap.Range{{Start: 7, End: 7}}))
-	m := applyAll(t, committed, slotmap.MoveNode("n2", "gn3")).Rebuilt(committed, 1)
+	m := applyAll(t, committed, slotmap.MoveNode("n2", "gn3")).Rebuilt(committed, 0, 1)
 	if m = applyAll(t, m, lost.ReturnNode("n2", m)); m.Node("n2").Group != "gn1" {
 		t.Error(render(m))
 	}
@@ -280,10 +299,10 @@ func TestReturnAfterAnEarlierForget(t *testing.T) {
 				m, err := m.Apply(own.ReturnNode("n2", m))
 				return err == nil && !m.Node("n2").Leaving
 			}
-			if stays(applyAll(t, before.Rebuilt(before, 1), append(changes{forget}, done...)...), lost) {
+			if stays(applyAll(t, before.Rebuilt(before, 0, 1), append(changes{forget}, done...)...), lost) {
 				t.Error("it undoes a FORGET from after the rebuild")
 			}
-			m := applyAll(t, leaving.Rebuilt(leaving, 1), done...)
+			m := applyAll(t, leaving.Rebuilt(leaving, 0, 1), done...)
 			if stays(m, applyAll(t, leaving, addNode("n5"))) {
 				t.Error("the former incarnation stays")
 			}

@@ -140,6 +140,36 @@ func TestBothSidesTakeAGroupOver(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// After a loss of all nodes, the cluster is rebuilt with one of them, which dies too. It is rebuilt
+// again with another, which knows nothing of that. Then the first one comes back.
+func TestLaterRebuildCounts(t *testing.T) {
+	for range 6 { // rebuilds have a random part
+		simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+			const earlier, later = 1, 2
+			do(t, c, 0, "SET", "key", "before")
+			do(t, c, 0, "WAIT", "2", "5000")
+			c.KillAll()
+			for _, h := range []int{earlier, later} {
+				time.Sleep(10 * time.Second) // more than the random part
+				back(t, c, h)
+				c.rebuildMeta(t, h)
+				takeOver(t, c, h)
+				do(t, c, h, "SET", "key", c.Name(h))
+				c.Kill(h)
+			}
+			back(t, c, later)
+			back(t, c, earlier)
+			await(t, "one of them is the other's replica", func() bool {
+				return c.Call(later, "WAIT", "1", "100").Value.String() == "1" ||
+					c.Call(earlier, "WAIT", "1", "100").Value.String() == "1"
+			})
+			if got := do(t, c, c.Master(0), "GET", "key"); got != c.Name(later) {
+				t.Fatalf("the key has the value from %s", got)
+			}
+		})
+	}
+}
+
 // The metadata group was rebuilt by a side that has not heard of a TAKEOVER on the other one. What
 // was acknowledged after that is kept: the later generation of the group counts.
 func TestTakeoverThatARebuiltGroupHasMissed(t *testing.T) {

@@ -40,6 +40,9 @@ type process struct {
 }
 
 func newProcess(d Deps, cfg *config.Live) *process {
+	if d.Clock == nil {
+		d.Clock = func() int64 { return time.Now().UnixMilli() }
+	}
 	p := &process{
 		dep: d, log: d.Logger, config: cfg, newest: cmp.Or(d.Newest, slotmap.NewestLevel),
 		run: newID(incarnationSize), appendFsync: cfg.Load().Storage.AppendFsync,

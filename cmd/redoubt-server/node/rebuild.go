@@ -340,7 +340,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	ms.log.Error("REBUILD-METADATA: the metadata group begins anew with this node; "+
 		"CHANGES OF THE CLUSTER THAT ONLY THE LOST NODES HAD ARE LOST", "version", latest.Version,
 		"answered", len(answers)-1)
-	first := latest.Rebuilt(committed, rand.Uint32(), nodesOf(answers)...)
+	first := latest.Rebuilt(committed, ms.dep.Clock(), rand.Uint32(), nodesOf(answers)...)
 	if err := ms.groups.beginMeta(first); err != nil {
 		return fmt.Errorf("ERR %w", err)
 	}
