@@ -60,6 +60,7 @@ type port struct {
 	number int
 	listen func(addr string) error
 	open   map[string]bool // by host
+	taken  map[string]bool // by word of bind, whether Refresh has logged that it is
 }
 
 // New takes the words of bind, and looks up the names among them. It opens nothing.
@@ -109,7 +110,7 @@ func (p *Ports) Open(number int, listen func(addr string) error) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	added := port{number, listen, make(map[string]bool)}
+	added := port{number, listen, make(map[string]bool), make(map[string]bool)}
 	for _, a := range p.addrs {
 		_, err := p.openAt(a, added)
 		if err := p.tolerate(a, err); err != nil {
@@ -125,13 +126,27 @@ func (p *Ports) Open(number int, listen func(addr string) error) error {
 func (p *Ports) Refresh(ctx context.Context) {
 	for _, a := range p.addrs {
 		_ = p.lookUp(ctx, a)
-		p.mu.Lock()
-		for _, port := range p.ports {
-			if opened, _ := p.openAt(a, port); opened != "" {
-				p.log.Info("listening at a new address of bind", "address", opened)
-			}
+		p.openLate(a)
+	}
+}
+
+// openLate opens the ports at a in reverse order, up to one that is taken. The bus was opened
+// first, so it does not answer where a client port is another process's.
+func (p *Ports) openLate(a address) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, port := range slices.Backward(p.ports) {
+		opened, err := p.openAt(a, port)
+		if opened != "" {
+			p.log.Info("listening at a new address of bind", "address", opened)
 		}
-		p.mu.Unlock()
+		if errors.Is(err, syscall.EADDRINUSE) {
+			if !port.taken[a.host] {
+				p.log.Warn("a port is taken at a new address of bind", "error", err)
+			}
+			port.taken[a.host] = true
+			return
+		}
 	}
 }
 
@@ -197,6 +212,11 @@ func (p *Ports) Covers(host string) bool {
 	return slices.ContainsFunc(p.addrs, func(a address) bool {
 		return a.host == host || slices.ContainsFunc(p.hosts(a), matches)
 	})
+}
+
+// LeavesOut reports whether host is an IP address of this machine that bind does not cover.
+func (p *Ports) LeavesOut(host string) bool {
+	return net.ParseIP(host) != nil && !p.Covers(host) && p.machine.HasAddress(host)
 }
 
 // CoveredHost returns host if bind covers it. Otherwise it returns the first address of bind that

@@ -93,6 +93,25 @@ func TestTakenPortAtOptionalAddress(t *testing.T) {
 	}
 }
 
+// The same where the address comes later. The first port must not answer there either.
+func TestTakenPortAtLateAddress(t *testing.T) {
+	const taken = "192.0.2.1:2"
+	m := &machine{}
+	p := m.mustStart(t, "-192.0.2.1", 1, 2)
+	var log strings.Builder
+	p.log = slog.New(slog.NewTextHandler(&log, nil))
+	m.addr, m.open = "192.0.2.1", []string{taken}
+	p.Refresh(t.Context())
+	p.Refresh(t.Context())
+	if len(m.open) > 1 || strings.Count(log.String(), "level=WARN") != 1 {
+		t.Errorf("open: %v; log:\n%s", m.open, &log)
+	}
+	m.open = nil
+	if p.Refresh(t.Context()); len(m.open) != 2 {
+		t.Errorf("once the port is free, open: %v", m.open)
+	}
+}
+
 // A machine changes its address again and again, and the name in bind follows it.
 func TestNameInBindMoves(t *testing.T) {
 	m := &machine{addr: "10.0.0.1"}
@@ -104,7 +123,7 @@ func TestNameInBindMoves(t *testing.T) {
 			t.Errorf("the node may not go by %s", m.addr)
 		}
 	}
-	const want = "10.0.0.1:1 10.0.0.1:2 10.0.0.2:1 10.0.0.2:2 10.0.0.3:1 10.0.0.3:2"
+	const want = "10.0.0.1:1 10.0.0.1:2 10.0.0.2:2 10.0.0.2:1 10.0.0.3:2 10.0.0.3:1"
 	if got := strings.Join(m.open, " "); got != want || m.lookups != 3 {
 		t.Errorf("after %d lookups it is open at %s", m.lookups, got)
 	}
@@ -131,6 +150,16 @@ func TestCovers(t *testing.T) {
 		covered := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return !p.Covers(h) })
 		if got := strings.Join(covered, " "); got != want {
 			t.Errorf("bind %s covers %s", bind, got)
+		}
+	}
+}
+
+// An address that the machine lacks may lead to a bound one, by NAT. So may a name.
+func TestLeavesOut(t *testing.T) {
+	p := (&machine{addr: "192.0.2.1"}).mustStart(t, "127.0.0.1")
+	for _, host := range []string{"", "127.0.0.1", "192.0.2.1", "192.0.2.9", "db"} {
+		if got := p.LeavesOut(host); got != (host == "192.0.2.1") {
+			t.Errorf("%q: %v", host, got)
 		}
 	}
 }

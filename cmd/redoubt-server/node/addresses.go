@@ -369,6 +369,10 @@ func (v *addresses) publishAddress() {
 	if err := v.checkReachable(v.peerAddrs()...); err != nil {
 		v.log.Warn("the cluster has nodes that cannot call this one", "error", err)
 	}
+	if host := v.announced().Host; v.ports.LeavesOut(host) {
+		v.log.Warn("cluster-announce-ip is not in bind: neither clients nor nodes reach this node "+
+			"there, unless something forwards its ports", "address", host)
+	}
 	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
 		v.checkHost()
 		v.expectPeers()
