@@ -260,11 +260,11 @@ func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
 	return readiness{answers: unopened || replays, replays: replays}
 }
 
-// CouldBeElected reports whether this member votes, has a working disk, and can make the
+// CouldBeElected reports whether this member votes, has a working disk with room, and can make the
 // connections for an election.
 func (g *Group) CouldBeElected(ctx context.Context) bool {
 	voters := g.replica.Configuration().VoterIDs()
-	if !slices.Contains(voters, g.opt.ServerID) || g.replica.RecentlyStalled() {
+	if !slices.Contains(voters, g.opt.ServerID) || g.replica.RecentlyStalled() || g.ownFull(0) {
 		return false
 	}
 	for i, id := range voters {

@@ -378,12 +378,15 @@ func TestMasterWithClosedBusPortGetsClients(t *testing.T) {
 
 // Nobody can call a master at any port, as when its bind has an address that the machine has lost.
 // Its own calls work, so it could lead for ever. It has to hand over, unless its clients reach it,
-// or its replica could not be elected.
+// or its replica could not be elected, or could take no writes.
 func TestMasterThatNobodyCanCall(t *testing.T) {
-	for name, tc := range map[string]struct{ clientsReachIt, witnessIsCutOff, handsOver bool }{
+	for name, tc := range map[string]struct {
+		clientsReachIt, witnessIsCutOff, replicaIsFull, handsOver bool
+	}{
 		"all ports are closed":    {handsOver: true},
 		"its client port is open": {clientsReachIt: true},
 		"no other majority":       {witnessIsCutOff: true},
+		"its replica is full":     {replicaIsFull: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
@@ -392,6 +395,7 @@ func TestMasterThatNobodyCanCall(t *testing.T) {
 				before := group().Term
 				do(t, c, s.master, "SET", keyOf(s.slot), "kept")
 				defer c.Net.HealAll()
+				c.hosts[s.replica].full.Store(tc.replicaIsFull)
 				if tc.witnessIsCutOff {
 					for _, h := range c.allBut(s.master, s.replica, leader) {
 						c.Net.CutBoth(c.Name(s.replica), c.Name(h))
