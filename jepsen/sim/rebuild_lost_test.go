@@ -184,6 +184,7 @@ func slowMaps(t *testing.T, c *Cluster) {
 func TestRebuiltMapOverNarrowLinks(t *testing.T) {
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
 		slowMaps(t, c)
+		c.silenceDeadHosts() // the wait for them must not use up the maps' time
 		c.Kill(2, 3, 4)
 		c.rebuildMeta(t, 0)
 		await(t, "the other node follows", func() bool {

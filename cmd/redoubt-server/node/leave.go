@@ -99,10 +99,10 @@ const leaveAnswerTimeout = time.Second
 // leavePollInterval is how often a leaving node asks whether its groups have removed it.
 const leavePollInterval = 50 * time.Millisecond
 
-// Reset implements CLUSTER RESET: the node leaves its cluster, for which it waits a few seconds at
-// most, and then removes all it has. If it is its group's only data member, or the last one that is
-// up, an entry of the group's log ends the service of the slots, provided that they are empty:
-// clients may be writing all the time.
+// Reset implements CLUSTER RESET: the node leaves its cluster, which may take a few node time-outs
+// if others are silent, and then removes all it has. If it is its group's only data member, or the
+// last one that is up, an entry of the group's log ends the service of the slots, provided that
+// they are empty: clients may be writing all the time.
 func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	ms.awaitMasterInMap(ctx)
 	if !ms.untilJoined(ctx, ms.groups.changing.start) {

@@ -291,6 +291,9 @@ const metaLeaderTime = time.Second
 // need a new connection: four round trips, and a second more if the first packet is lost.
 const survivorTimeout = 3 * time.Second
 
+// rebuildTimeout allows for the silence of lost nodes, for each of the two maps, and for the rest.
+const rebuildTimeout = survivorTimeout + 3*adminTimeout
+
 // RebuildMetadata implements CLUSTER REBUILD-METADATA. With force it proceeds even if none of
 // several peers answers.
 func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
@@ -298,7 +301,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		return errBusy
 	}
 	defer ms.groups.changing.finish()
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout+survivorTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rebuildTimeout)
 	defer cancel()
 	// A change of cluster-node-timeout restarts the member, and takes seconds if others are down.
 	ms.until(ctx, func() bool {
