@@ -225,6 +225,12 @@ func (ad *admin) SaveConfig(context.Context) error {
 // lost, becomes a member of the master's group.
 func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	ad.membership.awaitMasterInMap(ctx)
+	if m := ad.topology.Map(); m.GroupOf(master) == m.GroupOf(ad.topology.Self()) {
+		// This map may lack an earlier REPLICATE of unknown outcome, which this one is to undo.
+		if err := ad.AwaitLatestMap(ctx); err != nil {
+			return err
+		}
+	}
 	m := ad.topology.Map()
 	target := m.Node(master)
 	switch {
