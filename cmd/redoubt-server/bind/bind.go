@@ -15,7 +15,6 @@
 package bind
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -44,6 +43,8 @@ type Ports struct {
 	mu    sync.Mutex // guards the rest; not held during a lookup
 	ports []port
 	found map[string][]string // by name, what its lookups have returned
+
+	warned map[string]bool // by host, whether the log says that a port is taken there
 }
 
 // address is one word of bind.
@@ -60,12 +61,24 @@ type port struct {
 	number int
 	listen func(addr string) error
 	open   map[string]bool // by host
-	taken  map[string]bool // by word of bind, whether Refresh has logged that it is
+}
+
+func (p port) addr(host string) string { return net.JoinHostPort(host, strconv.Itoa(p.number)) }
+
+// openAt opens the port at a host, unless it is open there.
+func (p port) openAt(host string) error {
+	if p.open[host] {
+		return nil
+	}
+	err := p.listen(p.addr(host))
+	p.open[host] = err == nil
+	return err
 }
 
 // New takes the words of bind, and looks up the names among them. It opens nothing.
 func New(ctx context.Context, words []string, m Machine, log *slog.Logger) (*Ports, error) {
-	p := &Ports{machine: m, log: log, addrs: parse(words), found: make(map[string][]string)}
+	p := &Ports{machine: m, log: log, addrs: parse(words),
+		found: make(map[string][]string), warned: make(map[string]bool)}
 	for _, a := range p.addrs {
 		if err := p.tolerate(a, p.lookUp(ctx, a)); err != nil {
 			return nil, err
@@ -103,18 +116,19 @@ func (p *Ports) tolerate(a address, err error) error {
 }
 
 // Open calls listen with that port for each address, now and for those that come later. listen
-// must neither wait nor use p. Port 0 is not opened.
+// must neither wait nor use p. Port 0 is not opened. The bus has to come first: see openLate.
 func (p *Ports) Open(number int, listen func(addr string) error) error {
 	if number == 0 {
 		return nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	added := port{number, listen, make(map[string]bool), make(map[string]bool)}
+	added := port{number, listen, make(map[string]bool)}
 	for _, a := range p.addrs {
-		_, err := p.openAt(a, added)
-		if err := p.tolerate(a, err); err != nil {
-			return err
+		for _, host := range p.hosts(a) {
+			if err := p.tolerate(a, added.openAt(host)); err != nil {
+				return err
+			}
 		}
 	}
 	p.ports = append(p.ports, added)
@@ -126,27 +140,29 @@ func (p *Ports) Open(number int, listen func(addr string) error) error {
 func (p *Ports) Refresh(ctx context.Context) {
 	for _, a := range p.addrs {
 		_ = p.lookUp(ctx, a)
-		p.openLate(a)
+		p.mu.Lock()
+		for _, host := range p.hosts(a) {
+			p.openLate(host)
+		}
+		p.mu.Unlock()
 	}
 }
 
-// openLate opens the ports at a in reverse order, up to one that is taken. The bus was opened
-// first, so it does not answer where a client port is another process's.
-func (p *Ports) openLate(a address) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// openLate opens the ports at a host in reverse order, up to the first that fails. So the bus comes
+// last, and never answers where a client port is closed. The caller holds mu.
+func (p *Ports) openLate(host string) {
 	for _, port := range slices.Backward(p.ports) {
-		opened, err := p.openAt(a, port)
-		if opened != "" {
-			p.log.Info("listening at a new address of bind", "address", opened)
+		if port.open[host] {
+			continue
 		}
-		if errors.Is(err, syscall.EADDRINUSE) {
-			if !port.taken[a.host] {
+		if err := port.openAt(host); err != nil {
+			if errors.Is(err, syscall.EADDRINUSE) && !p.warned[host] {
 				p.log.Warn("a port is taken at a new address of bind", "error", err)
+				p.warned[host] = true
 			}
-			port.taken[a.host] = true
 			return
 		}
+		p.log.Info("listening at a new address of bind", "address", port.addr(host))
 	}
 }
 
@@ -178,23 +194,6 @@ func (p *Ports) hosts(a address) []string {
 		return p.found[a.host]
 	}
 	return []string{a.host}
-}
-
-// openAt opens a port at the hosts of a where it is not open yet. It returns the last address that
-// it has opened, if any, and the first error. The caller holds mu.
-func (p *Ports) openAt(a address, port port) (opened string, failure error) {
-	for _, host := range p.hosts(a) {
-		if port.open[host] {
-			continue
-		}
-		addr := net.JoinHostPort(host, strconv.Itoa(port.number))
-		if err := port.listen(addr); err != nil {
-			failure = cmp.Or(failure, err)
-			continue
-		}
-		port.open[host], opened = true, addr
-	}
-	return opened, failure
 }
 
 // Covers reports whether the ports are open at host, or will be as soon as the machine has it.
