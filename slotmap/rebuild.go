@@ -88,17 +88,17 @@ type Rebuild struct {
 // changes than the old metadata group can commit.
 const rebuildGap = 1 << 32
 
-// lastRebuildTime, in the year 2116, bounds the time in ms that a rebuild takes from a clock, so
+// maxRebuildTimeMs, in the year 2116, bounds the time that a rebuild takes from a clock, so
 // that a wrong one leaves room for later versions.
-const lastRebuildTime = (1 << 62) / 1_000_000
+const maxRebuildTimeMs = (1 << 62) / 1_000_000
 
 // Rebuilt returns the map with which the metadata group begins anew after this one. committed is
 // the newest map that is known to be committed; the old group may have given later versions to
-// other maps than this one. now is the time in ms since 1970, and random may outweigh 4.3 s of it.
+// other maps than this one. now is the time in ms since 1970, and random adds up to 4.3 s to it.
 // by are the nodes that take part.
 func (m *Map) Rebuilt(committed *Map, now int64, random uint32, by ...NodeID) *Map {
 	d := newDraft(m)
-	nanoseconds := uint64(min(max(now, 0), lastRebuildTime)) * 1_000_000
+	nanoseconds := uint64(min(max(now, 0), maxRebuildTimeMs)) * 1_000_000
 	farAbove := func(n uint64) uint64 { return max(n+rebuildGap, nanoseconds) + uint64(random) }
 	began := farAbove(m.Version)
 	d.rebuilds = append(slices.Clone(m.rebuilds),

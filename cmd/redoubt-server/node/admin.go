@@ -225,7 +225,8 @@ func (ad *admin) SaveConfig(context.Context) error {
 // lost, becomes a member of the master's group.
 func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	ad.membership.awaitMasterInMap(ctx)
-	if m := ad.topology.Map(); m.GroupOf(master) == m.GroupOf(ad.topology.Self()) {
+	self := ad.topology.Self()
+	if m := ad.topology.Map(); master != self && m.GroupOf(master) == m.GroupOf(self) {
 		// This map may lack an earlier REPLICATE of unknown outcome, which this one is to undo.
 		if err := ad.AwaitLatestMap(ctx); err != nil {
 			return err
@@ -236,20 +237,20 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	switch {
 	case target == nil:
 		return fmt.Errorf("ERR Unknown node %s", master)
-	case master == ad.topology.Self():
+	case master == self:
 		return replyError(cluster.ErrReplicateSelf)
 	case !mayHaveReplicas(m, target):
 		return replyError(cluster.ErrReplicateSlave)
 	case target.Group == ad.topology.myGroup(m):
 		return nil
 	}
-	if masterOf(m.GroupOf(ad.topology.Self())) == ad.topology.Self() {
+	if masterOf(m.GroupOf(self)) == self {
 		if machine := ad.shard.machine(); m.Count(ad.topology.myGroup(m)) > 0 ||
 			machine != nil && (machine.Keys() > 0 || shardgroup.HasCompleteStage(machine)) {
 			return replyError(cluster.ErrReplicateFull)
 		}
 	}
-	if me := m.Node(ad.topology.Self()); me != nil && isLastLiveMember(m, me) {
+	if me := m.Node(self); me != nil && isLastLiveMember(m, me) {
 		return errOthersFailed
 	}
 	if ad.membership.mayHaveUnclaimedKeys() {
