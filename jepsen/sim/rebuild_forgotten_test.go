@@ -360,3 +360,57 @@ func TestRebuildMissesThatALeavingNodeWasAddedAgain(t *testing.T) {
 		})
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// Two of three nodes are lost. The operator does what operations.md says: REBUILD-METADATA,
+// TAKEOVER, FORGET, and a new node. Then the lost nodes are started again, one at a time.
+func TestLostNodesReturnToARegrownCluster(t *testing.T) {
+	for name, newHasLowerID := range map[string]bool{"higher id": false, "lower id": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+				const added = 3
+				const library = "#!lua name=lib\nredis.register_function('f', function() end)"
+				left := 1
+				if c.Node(1).Self() < c.Node(2).Self() == newHasLowerID {
+					left = 2 // a new node with the wanted id is likelier then
+				}
+				lost := c.allBut(left)
+				ids := []string{string(c.Node(lost[0]).Self()), string(c.Node(lost[1]).Self())}
+				home := c.Node(0).Map().ClusterID
+				do(t, c, 0, "FUNCTION", "LOAD", library)
+				do(t, c, 0, "SET", "key", "old")
+				do(t, c, 0, "WAIT", "2", "5000")
+				time.Sleep(5 * time.Second)
+				c.Kill(lost...)
+				time.Sleep(10 * time.Second)
+				c.rebuildMeta(t, left)
+				takeOver(t, c, left)
+				for _, id := range ids {
+					do(t, c, left, "CLUSTER", "FORGET", id)
+				}
+				if err := c.addSpares(1); err != nil {
+					t.Fatal(err)
+				}
+				for c.Node(added).Self() < c.Node(left).Self() != newHasLowerID {
+					do(t, c, added, "CLUSTER", "RESET", "HARD")
+				}
+				do(t, c, added, "FUNCTION", "LOAD", library) // as redis-cli's add-node does
+				do(t, c, added, "CLUSTER", "MEET", c.IP(left), strconv.Itoa(clientPort))
+				together(t, c, 2, left, added)
+				do(t, c, added, "CLUSTER", "REPLICATE", string(c.Node(left).Self()))
+				do(t, c, left, "SET", "key", "new")
+				for _, h := range lost {
+					back(t, c, h)
+					if !Until(time.Minute, func() bool { return c.Node(h).Map().ClusterID != home }) {
+						t.Errorf("host %d does not learn that it was forgotten", h)
+					}
+				}
+				for _, h := range lost {
+					if r := c.Call(h, "GET", "key"); r.Err == nil {
+						t.Errorf("host %d reads %q; SET: %v", h, r.Value.String(),
+							c.Call(h, "SET", "key", "lost").Err)
+					}
+				}
+			})
+		})
+	}
+}

@@ -398,3 +398,26 @@ func TestDistantStartGetsTheUsers(t *testing.T) {
 		refused(t, c, far, "WRONGPASS", "AUTH", "alice", "any")
 	}, "--cluster-node-timeout", "5000")
 }
+
+// A single node serves, and gets its first peer, on which a user was made too. Whichever of the two
+// has the lower id, the clients of the first one can still log in.
+func TestServingNodeKeepsItsUsers(t *testing.T) {
+	for _, hasLowerID := range []bool{true, false} {
+		bare(t, 2, func(t *testing.T, c *Cluster) {
+			serving := 0
+			if c.Node(0).Self() < c.Node(1).Self() != hasLowerID {
+				serving = 1
+			}
+			added := 1 - serving
+			do(t, c, serving, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+			do(t, c, serving, "SET", "key", "value")
+			do(t, c, serving, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all")
+			do(t, c, added, "ACL", "SETUSER", "monitor", "on", ">other", "+info")
+			do(t, c, added, "CLUSTER", "MEET", c.IP(serving), strconv.Itoa(clientPort))
+			together(t, c, 2, 0, 1)
+			if r := c.Call(serving, "AUTH", "app", "secret"); r.Err != nil {
+				t.Errorf("lower id %v: %v", hasLowerID, r.Err)
+			}
+		})
+	}
+}

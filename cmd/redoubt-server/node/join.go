@@ -21,8 +21,8 @@ import (
 // How two nodes become members of one cluster (CLUSTER MEET).
 //
 // A node that was just made is a cluster by itself. Clusters are never merged: one node that is
-// alone moves into the cluster of the other. Of two that are alone the one with the higher id
-// moves, unless their levels differ (level.go).
+// alone moves into the cluster of the other. Of two that are alone the one with the lower level
+// moves (level.go), or else the one with less at stake (stakeOf), or else that with the higher id.
 //
 //  1. MEET asks the other node to describe itself (askNodeInfo), and decides which of the two has
 //     to move. If that is the other node, it is invited to join.
@@ -86,6 +86,7 @@ type nodeInfo struct {
 	Open           bool           `json:"open,omitempty"`    // its default user needs no password
 	Run            string         `json:"run,omitempty"`     // names the process
 	NoSlots        bool           `json:"noslots,omitempty"` // its cluster has none; only for askWho
+	Stake          int            `json:"stake,omitempty"`   // see stakeOf; 0 from an older build
 
 	// These are for checkMove. Older builds leave them out.
 	Incarnation string `json:"incarnation,omitempty"`
@@ -192,7 +193,22 @@ func (ms *membership) nodeInfo() nodeInfo {
 		Cluster: m.ClusterID, Node: me.Node, Known: len(m.Nodes()),
 		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.AbandonedJoins,
 		Level: m.Level, Newest: ms.newest, Open: needNoPassword(m.Users()), Run: ms.run,
+		Stake: stakeOf(m),
 	}
+}
+
+// stakeOf ranks, from 1, what a lone node would lose by moving into another cluster. With slots it
+// has clients, who need its users. After a rebuild, forgotten nodes that come back need its
+// cluster's id and key to learn of that, or they serve their old keys for ever.
+func stakeOf(m *slotmap.Map) int {
+	stake := 1
+	if m.Assigned() > 0 {
+		stake += 2
+	}
+	if m.MetaGroup() != 0 {
+		stake++
+	}
+	return stake
 }
 
 // meeting is a MEET that goes on in the background.

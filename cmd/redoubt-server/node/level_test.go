@@ -41,6 +41,19 @@ func TestLevelOfConfigFile(t *testing.T) {
 	}
 }
 
+// Of two lone nodes exactly one moves, and both know which.
+func TestStakesOfMeetingNodes(t *testing.T) {
+	for stakes, aMoves := range map[[2]int]bool{
+		{1, 3}: true, {3, 4}: true, {3, 1}: false, {3, 3}: false, {0, 3}: false, {3, 0}: false,
+	} {
+		a := nodeInfo{Node: "a", Known: 1, Stake: stakes[0]}
+		b := nodeInfo{Node: "b", Known: 1, Stake: stakes[1]}
+		if a.mustJoin(b) != aMoves || b.mustJoin(a) == aMoves {
+			t.Errorf("stakes %v: a moves: %v, b moves: %v", stakes, a.mustJoin(b), b.mustJoin(a))
+		}
+	}
+}
+
 func TestLevelsOfMeetingNodes(t *testing.T) {
 	node := func(id slotmap.NodeID, known int, level, newest slotmap.Level) nodeInfo {
 		return nodeInfo{Node: id, Known: known, Level: level, Newest: newest}.withLevels()
