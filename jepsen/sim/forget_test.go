@@ -384,37 +384,6 @@ func TestLateReplicateMovesNobody(t *testing.T) {
 	})
 }
 
-// A replica is told to follow another master, and is cut off before it hears that the map has the
-// change. The client gets an error, and sends it back. That must not answer OK by the old map.
-func TestReplicateBackByAnOldMap(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
-		id, home := c.Node(s.replica).Self(), groupOf(c, s.master)
-		other := slices.IndexFunc(c.allBut(), func(h int) bool {
-			g := c.Node(h).Map().GroupOf(c.Node(h).Self())
-			return g.ID != home && g.Leader == c.Node(h).Self() && g.Witness != id
-		})
-		back := []string{"CLUSTER", "REPLICATE", string(c.Node(s.master).Self())}
-		atHome := func() bool { return c.Node(leader).Map().Node(id).Group == home }
-		c.Net.Delay(c.Name(leader), c.Name(s.replica), 100*time.Millisecond)
-		var cutting sync.WaitGroup
-		cutting.Go(func() {
-			if !Until(time.Second, func() bool { return !atHome() }) {
-				t.Error("the map does not get the change")
-			}
-			c.Isolate(s.replica)
-		})
-		refused(t, c, s.replica, "is unknown", "CLUSTER", "REPLICATE", string(c.Node(other).Self()))
-		cutting.Wait()
-		refused(t, c, s.replica, "was not run", back...)
-		c.Net.HealAll()
-		do(t, c, s.replica, back...)
-		if !Until(time.Second, atHome) {
-			t.Error("the replica follows the other master")
-		}
-	})
-}
-
 // Both members of a group are dead for good, and an operator tries to forget them. The answers say
 // what the cluster waits for, and what to do. So does that to a change without a metadata leader.
 func TestForgetSaysWhatToDo(t *testing.T) {

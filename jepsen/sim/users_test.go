@@ -421,3 +421,23 @@ func TestServingNodeKeepsItsUsers(t *testing.T) {
 		})
 	}
 }
+
+// Two lone nodes have slots, and a user each. The one that moves loses its user, and says so.
+func TestUsersLostByAJoinAreLogged(t *testing.T) {
+	bare(t, 2, func(t *testing.T, c *Cluster) {
+		logs := &logBuffer{}
+		c.log = slog.New(slog.NewTextHandler(logs, nil))
+		for h := range 2 {
+			c.Stop(h)
+			back(t, c, h)
+			do(t, c, h, "CLUSTER", "ADDSLOTS", strconv.Itoa(h))
+			do(t, c, h, "ACL", "SETUSER", "of-"+c.Name(h))
+		}
+		mover := 0
+		if c.Node(0).Self() < c.Node(1).Self() {
+			mover = 1
+		}
+		meet(t, c, 0, 1)
+		wantLogged(t, logs, "users=[of-"+c.Name(mover)+"]", c.Name(mover))
+	})
+}

@@ -184,6 +184,10 @@ func (ad *admin) FlushSlots(ctx context.Context) error {
 	if machine := ad.shard.machine(); machine != nil && machine.Keys() > 0 {
 		return errDBNotEmpty
 	}
+	// This node's map may lack an earlier ADDSLOTS of unknown outcome.
+	if err := ad.AwaitLatestMap(ctx); err != nil {
+		return err
+	}
 	m := ad.topology.Map()
 	err := ad.DelSlots(ctx, m.Ranges(ad.topology.myGroup(m)))
 	if errors.Is(err, errSlotsInUse) {
@@ -241,6 +245,8 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 		return replyError(cluster.ErrReplicateSelf)
 	case !mayHaveReplicas(m, target):
 		return replyError(cluster.ErrReplicateSlave)
+	case target.Group == ad.topology.myGroup(m) && m.Node(self).Leaving:
+		return clientError(slotmap.ErrLeaving)
 	case target.Group == ad.topology.myGroup(m):
 		return nil
 	}

@@ -154,6 +154,9 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 		}
 		return err
 	}
+	if lost := lostUsers(gs.topology.Map(), m); len(lost) > 0 {
+		gs.log.Warn("the cluster's users replace those of this node, and lack some", "users", lost)
+	}
 	gs.topology.replace(m)
 	if err := gs.openMeta(m); err != nil {
 		gs.failUnlessFull(err)
@@ -162,6 +165,16 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 	gs.removeStrayStores()
 	gs.log.Info("member of the cluster", "cluster", m.ClusterID, "nodes", len(m.Nodes()))
 	return nil
+}
+
+// lostUsers returns the names of the users that one map has, and the next one lacks.
+func lostUsers(m, next *slotmap.Map) (names []string) {
+	for _, u := range m.Users() {
+		if next.User(u.Name) == nil {
+			names = append(names, u.Name)
+		}
+	}
+	return names
 }
 
 // beginAnew makes this node a cluster of its own again: with hard under a new id, always under a

@@ -50,6 +50,7 @@ const (
 		"CLUSTER GETSLOTMIGRATIONS"
 	errCancelLate   = "ERR too late: slots have changed hands already"
 	errSlotStaysF   = "ERR slot %d stays where it is: %s"
+	errSlotGivenUpF = "ERR CLUSTER DELSLOTS of slot %d has not ended: try again"
 	errSlotNobodysF = "ERR slot %d has no owner: send CLUSTER ADDSLOTS to the node that shall " +
 		"have it"
 	errLastHolder = "ERR the node to be forgotten holds the only copy of its slots: move them " +

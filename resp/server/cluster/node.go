@@ -91,8 +91,8 @@ type SlotAdmin interface {
 // they are, and why one failed, stands in the map: slotmap.Map.Migrations. All of it may be asked
 // of any node.
 type MigrationAdmin interface {
-	// AwaitLatestMap returns when this node's map has all migrations that began or ended before the
-	// call, on any node.
+	// AwaitLatestMap returns when this node's map has all changes that were committed before the
+	// call, by any node. At the first level it does nothing.
 	AwaitLatestMap(ctx context.Context) error
 	// StartMigrations begins all of the migrations or none, and returns their ids in the same
 	// order. Slots, To and For count; From is found from the slots, which must have one owner in

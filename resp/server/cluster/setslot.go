@@ -210,10 +210,16 @@ func (v *view) refuseTarget(id []byte, unknownF string) string {
 // assignSlot is SETSLOT NODE.
 func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node) error {
 	v, patience := h.glance(), informedLimit
+	announced, marked := h.open.get(slot)
 	if to.ID == v.self {
 		patience = gatherTime
+		if arrived := marked && !announced.sameOwner(v.Map); v.owns(slot) && !arrived {
+			if err := h.checkNotGivenUp(ctx, slot); err != nil {
+				return err
+			}
+			v = h.glance()
+		}
 	}
-	announced, marked := h.open.get(slot)
 	open := marked && announced.sameOwner(v.Map)
 	switch owner := v.Owner(slot); {
 	case owner == "" && to.ID == v.self:
@@ -236,6 +242,18 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 	leaves := v.owns(slot) || marked && !open // it may have arrived already
 	if own := v.ownTerm().group; leaves && own != to.Group && h.sentAll(own) {
 		return h.awaitDrained(ctx, own)
+	}
+	return nil
+}
+
+// checkNotGivenUp fetches the latest map, and fails if DELSLOTS is at work on a slot. SETSLOT NODE
+// of a slot that this node has already may be meant to undo a command of unknown outcome.
+func (h *Handler) checkNotGivenUp(ctx context.Context, slot uint16) error {
+	if err := h.node.Admin.AwaitLatestMap(ctx); err != nil {
+		return err
+	}
+	if m := h.node.Topology.Map(); m.HandoffEpoch(slot) != 0 && m.MigrationOf(slot) == nil {
+		return fmt.Errorf(errSlotGivenUpF, slot)
 	}
 	return nil
 }

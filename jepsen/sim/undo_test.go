@@ -1,0 +1,105 @@
+package sim
+
+import (
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// An operator gets an error for a command that goes on all the same, and wants to undo it. The node
+// must not answer OK because it finds nothing to do.
+
+// unheardChange sends a command to a host, and cuts that off as soon as the metadata leader's map
+// is changed. The client is told that the outcome is unknown.
+func unheardChange(
+	t *testing.T, c *Cluster, host int, changed func(*slotmap.Map) bool, words ...string,
+) {
+	t.Helper()
+	leader := metaLeader(c)
+	c.Net.Delay(c.Name(leader), c.Name(host), 100*time.Millisecond)
+	var cutting sync.WaitGroup
+	cutting.Go(func() {
+		if !Until(time.Second, func() bool { return changed(c.Node(leader).Map()) }) {
+			t.Error("the map does not get the change")
+		}
+		c.Isolate(host)
+	})
+	refused(t, c, host, "is unknown", words...)
+	cutting.Wait()
+}
+
+func TestReplicateBackByAnOldMap(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
+		id, home := c.Node(s.replica).Self(), groupOf(c, s.master)
+		other := slices.IndexFunc(c.allBut(), func(h int) bool {
+			g := c.Node(h).Map().GroupOf(c.Node(h).Self())
+			return g.ID != home && g.Leader == c.Node(h).Self() && g.Witness != id
+		})
+		away := func(m *slotmap.Map) bool { return m.Node(id).Group != home }
+		unheardChange(t, c, s.replica, away, "CLUSTER", "REPLICATE", string(c.Node(other).Self()))
+		back := []string{"CLUSTER", "REPLICATE", string(c.Node(s.master).Self())}
+		refused(t, c, s.replica, "was not run", back...)
+		c.Net.HealAll()
+		do(t, c, s.replica, back...)
+		if !Until(time.Second, func() bool { return !away(c.Node(leader).Map()) }) {
+			t.Error("the replica follows the other master")
+		}
+	})
+}
+
+func TestFlushSlotsByAnOldMap(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		const empty = 3
+		free, number := freeSlot(t, c, 0)
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		meet(t, c, empty, 0)
+		together(t, c, 4, 0, 1, 2, empty)
+		owned := func(m *slotmap.Map) bool { return m.Owner(free.slots.Start) != "" }
+		unheardChange(t, c, empty, owned, "CLUSTER", "ADDSLOTS", number)
+		refused(t, c, empty, "was not run", "CLUSTER", "FLUSHSLOTS")
+		c.Net.HealAll()
+		do(t, c, empty, "CLUSTER", "FLUSHSLOTS")
+		if owned(c.Node(0).Map()) {
+			t.Error("the slot has an owner")
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
+func TestSetSlotBackByAnOldMap(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		master := (metaLeader(c) + 1) % 3
+		slot := c.Node(master).Map().Ranges(groupOf(c, master))[0].Start
+		number := strconv.Itoa(int(slot))
+		begun := func(m *slotmap.Map) bool { return m.HandoffEpoch(slot) != 0 }
+		unheardChange(t, c, master, begun, "CLUSTER", "DELSLOTS", number)
+		back := []string{"CLUSTER", "SETSLOT", number, "NODE", string(c.Node(master).Self())}
+		refused(t, c, master, "was not run", back...)
+		c.Net.HealAll()
+		if !Until(10*time.Second, func() bool { return c.Call(master, back...).Err == nil }) {
+			t.Fatal("SETSLOT is still refused")
+		}
+		if Until(10*time.Second, func() bool { return c.Node(master).Map().Owner(slot) == "" }) {
+			t.Error("SETSLOT has answered OK, and the slot loses its owner")
+		}
+	})
+}
+
+// FORGET of a replica waits, since its group has no leader. REPLICATE does not keep the node.
+func TestReplicateWhileLeaving(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		c.Net.CutBoth(c.Name(s.master), c.Name(s.replica))
+		c.Net.CutBoth(c.Name(s.master), c.Name(s.witness))
+		c.Net.CutBoth(c.Name(s.witness), c.Name(s.replica))
+		id, master := string(c.Node(s.replica).Self()), string(c.Node(s.master).Self())
+		refused(t, c, metaLeader(c), "not forgotten yet", "CLUSTER", "FORGET", id)
+		refused(t, c, s.replica, "being forgotten", "CLUSTER", "REPLICATE", master)
+	})
+}
