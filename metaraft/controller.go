@@ -175,7 +175,11 @@ func (c *controller) round(ctx context.Context) (worked bool) {
 		defer c.keepAsking(ctx)()
 	}
 	for _, a := range actions {
-		if err := c.act(ctx, a); err != nil {
+		err := c.act(ctx, a)
+		if slotmap.ErrorCode(err) != "" { // the map has changed since the plan was made
+			continue
+		}
+		if err != nil {
 			if ctx.Err() == nil {
 				c.m.log.Warn("controller", append(a.logFields(), "error", err)...)
 			}
@@ -204,8 +208,7 @@ func (a Action) logFields() []any {
 	return fields
 }
 
-// act carries out one action. A change that the map refuses is no error: the map has changed since
-// the plan was made.
+// act carries out one action.
 func (c *controller) act(ctx context.Context, a Action) error {
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
@@ -213,9 +216,6 @@ func (c *controller) act(ctx context.Context, a Action) error {
 	switch a.Kind {
 	case ActChange:
 		_, err := c.m.propose(ctx, entry{}, &a.Change)
-		if slotmap.ErrorCode(err) != "" {
-			return nil
-		}
 		return err
 	case ActLearn:
 		c.m.addedIn.Store(a.Server, r.Term())

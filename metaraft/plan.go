@@ -140,10 +140,10 @@ func (p *planner) planRemovals() {
 	for _, n := range p.Map.Nodes() {
 		switch {
 		case !p.mayGo(n):
-		case n.Group == "":
-			p.change(slotmap.RemoveNode(n.ID))
-		default:
+		case n.Group != "":
 			p.change(p.Map.Leave(n.ID, n.Incarnation))
+		case !p.Map.IsFormer(n.ID): // otherwise that group, which is ending, goes first
+			p.change(slotmap.RemoveNode(n.ID))
 		}
 	}
 }

@@ -46,6 +46,24 @@ func TestLateRemovalSparesClaimedSlots(t *testing.T) {
 	}
 }
 
+// A forgotten node is a former member of a group that is ending, whose last member another group
+// still needs. The map would refuse to remove the node, so that is not planned.
+func TestRemovalWaitsForAnEndingGroup(t *testing.T) {
+	s := &planScenario{}
+	s.build(t, "a group=A slots=0-9 voter\nlast group=B learner\nformer group=B learner")
+	for _, c := range []slotmap.Change{
+		slotmap.MoveNode("former", "A"), slotmap.SetWitness("A", "last"), slotmap.SetLeaving("last"),
+		slotmap.SetLeaving("former"), slotmap.DropMember("former", "A"),
+	} {
+		s.change(t, c)
+	}
+	s.settle(t)
+	s.change(t, slotmap.DropFormer("last", "A"))
+	if steps := s.settle(t); len(s.view.Map.Nodes()) != 1 {
+		t.Errorf("not all are removed:\n%s", steps)
+	}
+}
+
 type planScenario struct {
 	view    View
 	lagging map[string]bool

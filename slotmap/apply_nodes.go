@@ -106,7 +106,7 @@ func applyRemoveNode(d *draft, c Change) error {
 	if d.othersStay(n.ID) == 0 {
 		return errLastNode()
 	}
-	if slices.ContainsFunc(d.groups, func(g *Group) bool { return slices.Contains(g.Former, n.ID) }) {
+	if d.IsFormer(n.ID) {
 		return ErrInGroup
 	}
 	if g := d.Group(n.Group); g != nil {

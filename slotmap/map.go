@@ -120,6 +120,11 @@ func (m *Map) Count(g GroupID) int { return m.index.counts[g] }
 // group cannot be given slots, so its members are removed without waiting for its leader.
 func (m *Map) IsEnding(g *Group) bool { return m.Count(g.ID) == 0 && m.Staying(g.ID, "") == 0 }
 
+// IsFormer reports whether some group lists a node as a former member or witness.
+func (m *Map) IsFormer(id NodeID) bool {
+	return slices.ContainsFunc(m.groups, func(g *Group) bool { return slices.Contains(g.Former, id) })
+}
+
 // Staying counts a group's members that are not leaving, except the node named by without.
 func (m *Map) Staying(id GroupID, without NodeID) (n int) {
 	for _, member := range m.Group(id).Members {
