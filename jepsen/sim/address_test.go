@@ -138,6 +138,29 @@ func TestAllMove(t *testing.T) {
 	})
 }
 
+// All nodes move while DNS is down, as when a data centre starts again. They need no operator.
+func TestAllMoveWhileDNSIsDown(t *testing.T) {
+	for _, directive := range []string{"--cluster-announce-hostname", "--cluster-announce-ip"} {
+		simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+			l := StartLoad(c, 2, 1)
+			for _, h := range c.hosts {
+				h.noDNS.Store(int64(5 * time.Second))
+			}
+			moveAll(t, c, 0, 1, 2)
+			if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
+				t.Error("the nodes have found each other without DNS")
+			}
+			for _, h := range c.hosts {
+				h.noDNS.Store(0)
+			}
+			if err := c.Settle(20 * time.Second); err != nil {
+				t.Fatal(err)
+			}
+			finish(t, c, l)
+		}, directive, itself+domain)
+	}
+}
+
 // A node whose disk was lost comes back under a new address too.
 func TestWipedAndMoved(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {

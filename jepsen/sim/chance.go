@@ -121,7 +121,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.wrongMTU(length)
 	c.firewalls(length)
 	c.silence()
-	c.names()
+	c.names(length)
 	c.shortDisks()
 	c.singleFaults()
 	sortSteps(c.Steps)

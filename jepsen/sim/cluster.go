@@ -72,6 +72,7 @@ type host struct {
 	newest slotmap.Level
 
 	stale atomic.Pointer[staleName]
+	noDNS atomic.Int64 // if not 0, the time after which its lookups fail
 
 	snapshots persistence.SnapshotFaults // of its data members
 }
@@ -187,16 +188,24 @@ const (
 // itsZone in an argument stands for one of three zones: hosts 0 and 1 have the first, and so on.
 const itsZone = "{zone}"
 
-// named is the network of a node, which finds hosts by name too.
+// named is the network of a node, which finds hosts by name too. Unlike bus.TCPNetwork it does not
+// remember addresses, so an outage of DNS is as bad as for a node that has just started.
 type named struct {
 	*memnet.Host
-	c *Cluster
+	c    *Cluster
+	self *host
 }
 
 // Dial implements bus.Network.
 func (n named) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if name, ok := strings.CutSuffix(host, domain); ok && err == nil {
+		if d := time.Duration(n.self.noDNS.Load()); d > 0 {
+			ctx, cancel := context.WithTimeout(ctx, d)
+			defer cancel()
+			<-ctx.Done()
+			return nil, &net.DNSError{Err: "no answer", Name: host, IsTimeout: true}
+		}
 		for _, h := range n.c.hosts {
 			if h.name == name {
 				addr = net.JoinHostPort(h.lookUp(), port)
@@ -247,7 +256,7 @@ func (c *Cluster) startOn(h *host, i int) error {
 	log := slog.New(&processLog{c.log.Handler(), h, h.died.Load()})
 	net := c.Net.Host(h.name)
 	h.node, err = node.Start(node.Deps{
-		Storage: storage{h.disk, h}, Bus: named{net, c}, Listen: net.Listen,
+		Storage: storage{h.disk, h}, Bus: named{net, c, h}, Listen: net.Listen,
 		Logger:   log.With("host", h.name),
 		Clock:    func() int64 { return time.Now().UnixMilli() + h.skew.Load() },
 		Applying: func(entry []byte) { h.cost.Load().wait(entry); c.beforeApply(i, entry) },

@@ -478,8 +478,9 @@ func (c *chance) silence() {
 }
 
 // names varies the schedules in which nodes move. In half of them DNS lags behind. In half, the
-// nodes call each other by name all the time, not only when an address fails.
-func (c *chance) names() {
+// nodes call each other by name all the time, not only when an address fails. In half, DNS is down
+// now and then, for some hosts or for all.
+func (c *chance) names(length time.Duration) {
 	c.drawFrom(streamNames)
 	directive := slices.Index(c.Args, "--cluster-announce-hostname")
 	if directive < 0 {
@@ -490,6 +491,17 @@ func (c *chance) names() {
 	}
 	if c.one(2) {
 		c.add(0, KindStaleDNS, nil, nil, c.between(500, 4000))
+	}
+	if c.one(2) {
+		return
+	}
+	for at := c.between(500, 20000); at < length; at += c.between(25000, 50000) {
+		hosts := c.everybody(false)
+		if c.one(2) {
+			hosts = c.some(1 + c.IntN(3))
+		}
+		c.add(at, KindNoDNS, hosts, nil, []time.Duration{time.Millisecond, 5 * time.Second}[c.IntN(2)])
+		c.add(min(at+c.between(3000, 20000), length), KindNoDNS, hosts, nil, 0)
 	}
 }
 

@@ -128,6 +128,7 @@ func (n *Nemesis) Heal() {
 		n.c.SetClock(h, 0)
 		n.c.slowApply(h, "", 0)
 		n.c.hosts[h].snapshots.ReadTime.Store(0)
+		n.c.hosts[h].noDNS.Store(0)
 		n.repair(h)
 	}
 	for _, h := range all {

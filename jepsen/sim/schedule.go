@@ -81,6 +81,7 @@ const (
 	KindFirewall  Kind = "firewall" // Hosts cannot dial Peers; D is closesBus, closesAll or 0
 	KindSilence   Kind = "silence"  // from now on calls to dead hosts hang, and are not refused
 	KindStaleDNS  Kind = "staledns" // from now on a name leads to a new address only after D
+	KindNoDNS     Kind = "nodns"    // lookups of Hosts fail after D; 0: they work again
 	KindSlowApply Kind = "apply"    // Hosts take D to apply an entry
 	KindSlowLoad  Kind = "slowload" // Hosts take D to read a snapshot of their keys
 	KindFlood     Kind = "flood"    // many small writes go to the hash tag What, for D
@@ -161,7 +162,7 @@ func (s *Schedule) End() time.Duration {
 func (s *Schedule) faults() (n int) {
 	harmless := []Kind{KindStart, KindHeal, KindPace, KindWork, KindAmbush, KindFlood, KindBulk}
 	endedByZero := []Kind{
-		KindClock, KindLose, KindNarrow, KindMTU, KindFirewall, KindSlowApply, KindSlowLoad,
+		KindClock, KindLose, KindNarrow, KindMTU, KindFirewall, KindNoDNS, KindSlowApply, KindSlowLoad,
 	}
 	var last Step
 	for _, st := range s.Steps {

@@ -44,6 +44,10 @@ func (n *Nemesis) do(st Step) string {
 		}
 	case KindStaleDNS:
 		n.c.dnsLag = st.D
+	case KindNoDNS:
+		for _, h := range st.Hosts {
+			n.c.hosts[h].noDNS.Store(int64(st.D))
+		}
 	case KindSilence:
 		n.c.silenceDeadHosts()
 	case KindNarrow:
