@@ -309,10 +309,10 @@ func (ms *membership) checkMeet(addr string, them nodeInfo) error {
 	if err := ms.checkOpenCluster(them); err != nil && me.mustJoin(them) {
 		return replyError("ERR " + err.Error())
 	}
-	if err := ms.admitStranger(busAddr(addr)); err != nil {
+	if err := ms.admitStranger(callerAt(addr)); err != nil {
 		return replyError("ERR " + err.Error())
 	}
-	if err := ms.admitOpenCall(busAddr(addr), methodJoin); err != nil {
+	if err := ms.admitOpenCall(callerAt(addr), methodJoin); err != nil {
 		return fmt.Errorf("ERR %w", err)
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -52,15 +53,26 @@ func (p *process) password() string {
 
 // admitStranger is protected mode for the cluster bus.
 func (p *process) admitStranger(remote net.Addr) error {
-	if !p.config.Load().Network.ProtectedMode || p.password() != "" || isLoopback(remote) {
+	if !p.config.Load().Network.ProtectedMode || p.password() != "" || isLocal(remote) {
 		return nil
 	}
 	return errProtected
 }
 
-func isLoopback(a net.Addr) bool {
-	host, _, err := net.SplitHostPort(a.String())
-	return err == nil && net.ParseIP(host).IsLoopback()
+// isLocal reports whether a caller counts as one of this machine. As at the client port, the other
+// loopback addresses do not: a proxy may pass on strangers' calls from there.
+func isLocal(caller net.Addr) bool {
+	host, _, _ := net.SplitHostPort(caller.String())
+	ip := net.ParseIP(host)
+	return ip.Equal(net.IPv4(127, 0, 0, 1)) || ip.Equal(net.IPv6loopback)
+}
+
+// callerAt returns the address from which the node that listens at addr is expected to call.
+func callerAt(addr string) net.Addr {
+	if host, _, _ := net.SplitHostPort(addr); bind.IsLoopback(host) {
+		return busAddr("127.0.0.1:0")
+	}
+	return busAddr(addr)
 }
 
 // errNoNodePassword refuses strangers, and is what they are told.
@@ -79,7 +91,7 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 		return nil
 	case !frontend.TrustsAnybody():
 		return fmt.Errorf("the node's clients log in as ACL users, and %w", errNoNodePassword)
-	case ms.config.Load().NeedsCertificates() && !isLoopback(remote):
+	case ms.config.Load().NeedsCertificates() && !isLocal(remote):
 		return fmt.Errorf("the node's clients need certificates, and %w", errNoNodePassword)
 	}
 	return nil

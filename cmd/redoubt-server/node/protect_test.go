@@ -23,6 +23,7 @@ func TestAdmitStranger(t *testing.T) {
 	}{
 		{"", "127.0.0.1:1", true},
 		{"", "[::1]:1", true},
+		{"", "127.0.0.6:1", false},
 		{"", "192.0.2.1:1", false},
 		{"", "", false},
 		{"--protected-mode no", "192.0.2.1:1", true},
