@@ -500,3 +500,27 @@ func TestResetOfAMasterThatStillServes(t *testing.T) {
 		await(t, "the slots are free", func() bool { return c.Node(1).Map().Owner(0) == "" })
 	}, "--cluster-node-timeout", "15000")
 }
+
+// In a cluster of two the replica is reset while its master is down. The master comes back for a
+// moment, too short for an election. It still needs the replica's vote afterwards.
+func TestResetWhileTheMasterIsBackForAMoment(t *testing.T) {
+	for at := 3 * time.Second; at < 5*time.Second; at += 100 * time.Millisecond {
+		simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+			do(t, c, 0, "SET", "a", "1")
+			time.Sleep(time.Second)
+			c.Kill(0)
+			time.Sleep(2 * time.Second)
+			answer := make(chan error, 1)
+			go func() { answer <- c.Call(1, "CLUSTER", "RESET").Err }()
+			time.Sleep(at)
+			back(t, c, 0)
+			time.Sleep(400 * time.Millisecond)
+			c.Kill(0)
+			err := <-answer
+			back(t, c, 0)
+			if c.Call(c.masterSoon("a"), "GET", "a").Err != nil {
+				t.Errorf("back %v after RESET, which answered %v: the group has no master", at, err)
+			}
+		})
+	}
+}

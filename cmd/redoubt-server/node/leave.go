@@ -245,7 +245,9 @@ func (ms *membership) leaveInOrder(
 	}
 	wasMaster := now != nil && now.Leading()
 	needed := ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx)
-	if wasMaster && ms.isOnlyCopy(ctx, now) { // it took writes while it waited for silent nodes
+	// While this node waited for silent nodes, it may have taken writes as the master. Or the member
+	// that had its keys has fallen silent too, and so could not say that it needs the vote.
+	if (wasMaster || !needed) && ms.isOnlyCopy(ctx, now) {
 		return ErrOnlyCopy
 	}
 	if !needed && now != nil && now.MayServe() { // after all waits: it may have been elected
