@@ -492,3 +492,38 @@ func TestJoinEndsWithTheCluster(t *testing.T) {
 		await(t, "the joiner takes changes", takesChanges)
 	})
 }
+
+// The request of one lone node to join another is lost. The other one gives up its slot, so that it
+// has less at stake, and meets the first. If it asks to join too, and that request is lost as well,
+// each of the two refuses the other for ever.
+func TestTwoNodesDoNotJoinEachOther(t *testing.T) {
+	for at := 5 * time.Millisecond; at <= 200*time.Millisecond; at += 10 * time.Millisecond {
+		bare(t, 2, func(t *testing.T, c *Cluster) {
+			first := 0
+			if c.Node(0).Self() < c.Node(1).Self() {
+				first = 1
+			}
+			second := 1 - first
+			brokenMeeting := func(from, to int) {
+				meet(t, c, from, to)
+				time.Sleep(at)
+				c.Net.DropDials(c.Name(from), c.Name(to), busPort)
+				c.Net.Reset(c.Name(from), c.Name(to))
+			}
+			for h := range 2 {
+				do(t, c, h, "CLUSTER", "ADDSLOTS", fmt.Sprint(h))
+				c.Net.Delay(c.Name(h), c.Name(1-h), 10*time.Millisecond)
+			}
+			brokenMeeting(first, second)
+			do(t, c, second, "CLUSTER", "FLUSHSLOTS")
+			brokenMeeting(second, first)
+			c.Net.HealAll()
+			time.Sleep(20 * time.Second)
+			for h := range 2 {
+				if r := c.Call(h, "CLUSTER", "BUMPEPOCH"); r.Err != nil {
+					t.Errorf("connections broke %v after MEET: %v", at, r.Err)
+				}
+			}
+		})
+	}
+}

@@ -87,6 +87,7 @@ type nodeInfo struct {
 	Run            string         `json:"run,omitempty"`     // names the process
 	NoSlots        bool           `json:"noslots,omitempty"` // its cluster has none; only for askWho
 	Stake          int            `json:"stake,omitempty"`   // see stakeOf; 0 from an older build
+	Joining        bool           `json:"joining,omitempty"` // another cluster may have added it
 
 	// These are for checkMove. Older builds leave them out.
 	Incarnation string `json:"incarnation,omitempty"`
@@ -193,7 +194,7 @@ func (ms *membership) nodeInfo() nodeInfo {
 		Cluster: m.ClusterID, Node: me.Node, Known: len(m.Nodes()),
 		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.AbandonedJoins,
 		Level: m.Level, Newest: ms.newest, Open: needNoPassword(m.Users()), Run: ms.run,
-		Stake: stakeOf(m),
+		Stake: stakeOf(m), Joining: ms.identity.isJoining(),
 	}
 }
 
@@ -463,6 +464,11 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	}
 	if open && pending != them.Cluster {
 		return false, errBusy
+	}
+	// That node adds nobody now. It may be asking this one, and if the outcomes of both requests
+	// were unknown, each node would refuse the other for ever.
+	if !open && them.Joining {
+		return false, errors.New("the other node is joining a cluster")
 	}
 	if !open && them.Listed && slices.Contains(ms.identity.record().AbandonedJoins, them.Cluster) {
 		return false, fmt.Errorf("%w: %w", errRefused, errStillListed)
