@@ -103,3 +103,20 @@ func TestReplicateWhileLeaving(t *testing.T) {
 		refused(t, c, s.replica, "being forgotten", "CLUSTER", "REPLICATE", master)
 	})
 }
+
+// SETSLOT NODE answers before the slot has arrived. It must not arrive after a FLUSHSLOTS.
+func TestFlushSlotsRightAfterSetSlot(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		const empty = 3
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		meet(t, c, empty, 0)
+		together(t, c, 4, 0, 1, 2, empty)
+		do(t, c, empty, "CLUSTER", "SETSLOT", "0", "NODE", string(c.Node(empty).Self()))
+		do(t, c, empty, "CLUSTER", "FLUSHSLOTS")
+		if Until(5*time.Second, func() bool { return c.Node(0).Map().Count(groupOf(c, empty)) > 0 }) {
+			t.Error("FLUSHSLOTS has answered OK, and the node gets a slot")
+		}
+	})
+}

@@ -139,8 +139,13 @@ func refuseDel(m *slotmap.Map, self slotmap.NodeID, slot uint16) string {
 	return ""
 }
 
+// flushSlots first waits for slots that SETSLOT has sent, or they would arrive after the OK.
 func (h *Handler) flushSlots(ctx context.Context, _ [][]byte, w *resp.Writer) {
-	answer(w, h.node.Admin.FlushSlots(ctx))
+	err := h.AwaitMoves(ctx, settleLimit)
+	if err == nil {
+		err = h.node.Admin.FlushSlots(ctx)
+	}
+	answer(w, err)
 }
 
 // parseSlot reads a slot number.
