@@ -414,3 +414,36 @@ func TestLostNodesReturnToARegrownCluster(t *testing.T) {
 		})
 	}
 }
+
+// One of three nodes is left after a rebuild, and its two new peers have met each other first. If
+// it moved into their cluster, the forgotten nodes would serve their old keys for ever.
+func TestRebuiltNodeJoinsNoNewPair(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const left, first, second = 2, 3, 4
+		ids := []string{string(c.Node(0).Self()), string(c.Node(1).Self())}
+		home := c.Node(left).Map().ClusterID
+		time.Sleep(5 * time.Second)
+		c.Kill(0, 1)
+		time.Sleep(10 * time.Second)
+		c.rebuildMeta(t, left)
+		takeOver(t, c, left)
+		for _, id := range ids {
+			do(t, c, left, "CLUSTER", "FORGET", id)
+		}
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		port := strconv.Itoa(clientPort)
+		do(t, c, second, "CLUSTER", "MEET", c.IP(first), port)
+		refused(t, c, first, "RESET", "CLUSTER", "MEET", c.IP(left), port)
+		refused(t, c, left, "RESET", "CLUSTER", "MEET", c.IP(first), port)
+		do(t, c, first, "CLUSTER", "RESET")
+		for _, h := range []int{first, second} {
+			do(t, c, h, "CLUSTER", "MEET", c.IP(left), port)
+		}
+		together(t, c, 3, left, first, second)
+		if c.Node(left).Map().ClusterID != home {
+			t.Error("the cluster has another id")
+		}
+	})
+}

@@ -121,6 +121,8 @@ var (
 		"RESET the nodes of one of them and let them meet one by one")
 	errStillListed = errors.New("that cluster lists this node, whose join was given up: " +
 		"forget it there first")
+	errRebuiltStays = errors.New("this node has rebuilt its cluster, and would lose that cluster's " +
+		"id by joining one without slots: RESET the nodes there, and let them meet this one")
 	errBusy = replyError("ERR this node is joining another cluster right now, try again")
 )
 
@@ -198,11 +200,14 @@ func (ms *membership) nodeInfo() nodeInfo {
 	}
 }
 
-// stakeOf ranks, from 1, what a lone node would lose by moving into another cluster. With slots it
-// has clients, who need its users. After a rebuild, forgotten nodes that come back need its
-// cluster's id and key to learn of that, or they serve their old keys for ever.
+// The lowest and the highest result of stakeOf.
+const minStake, maxStake = 1, 4
+
+// stakeOf ranks what a lone node would lose by moving into another cluster. With slots it has
+// clients, who need its users. After a rebuild, forgotten nodes that come back need its cluster's
+// id and key to learn of that, or they serve their old keys for ever.
 func stakeOf(m *slotmap.Map) int {
-	stake := 1
+	stake := minStake
 	if m.Assigned() > 0 {
 		stake += 2
 	}
@@ -490,6 +495,9 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	}
 	if err := ms.checkOpenCluster(them); err != nil && !open {
 		return false, fmt.Errorf("%w: %w", errRefused, err)
+	}
+	if !open && stakeOf(ms.topology.Map()) == maxStake && them.Stake == minStake {
+		return false, fmt.Errorf("%w: %w", errRefused, errRebuiltStays)
 	}
 	change, err := ms.topology.Map().Join()
 	if err != nil {
