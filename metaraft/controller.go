@@ -177,6 +177,7 @@ func (c *controller) round(ctx context.Context) (worked bool) {
 	for _, a := range actions {
 		err := c.act(ctx, a)
 		if slotmap.ErrorCode(err) != "" { // the map has changed since the plan was made
+			c.m.log.Debug("controller", append(a.logFields(), "refused", err)...)
 			continue
 		}
 		if err != nil {

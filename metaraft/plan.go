@@ -142,7 +142,7 @@ func (p *planner) planRemovals() {
 		case !p.mayGo(n):
 		case n.Group != "":
 			p.change(p.Map.Leave(n.ID, n.Incarnation))
-		case !p.Map.IsFormer(n.ID): // otherwise that group, which is ending, goes first
+		case !p.Map.IsFormer(n.ID): // a former member stays until its ending group is removed
 			p.change(slotmap.RemoveNode(n.ID))
 		}
 	}

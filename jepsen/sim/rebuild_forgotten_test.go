@@ -370,7 +370,7 @@ func TestLostNodesReturnToARegrownCluster(t *testing.T) {
 				const added = 3
 				const library = "#!lua name=lib\nredis.register_function('f', function() end)"
 				left := 1
-				if c.Node(1).Self() < c.Node(2).Self() == newHasLowerID {
+				if (c.Node(1).Self() < c.Node(2).Self()) == newHasLowerID {
 					left = 2 // a new node with the wanted id is likelier then
 				}
 				lost := c.allBut(left)
@@ -390,7 +390,7 @@ func TestLostNodesReturnToARegrownCluster(t *testing.T) {
 				if err := c.addSpares(1); err != nil {
 					t.Fatal(err)
 				}
-				for c.Node(added).Self() < c.Node(left).Self() != newHasLowerID {
+				for (c.Node(added).Self() < c.Node(left).Self()) != newHasLowerID {
 					do(t, c, added, "CLUSTER", "RESET", "HARD")
 				}
 				do(t, c, added, "FUNCTION", "LOAD", library) // as redis-cli's add-node does

@@ -405,7 +405,7 @@ func TestServingNodeKeepsItsUsers(t *testing.T) {
 	for _, hasLowerID := range []bool{true, false} {
 		bare(t, 2, func(t *testing.T, c *Cluster) {
 			serving := 0
-			if c.Node(0).Self() < c.Node(1).Self() != hasLowerID {
+			if (c.Node(0).Self() < c.Node(1).Self()) != hasLowerID {
 				serving = 1
 			}
 			added := 1 - serving

@@ -196,11 +196,16 @@ func (s *Server) clientCount() int {
 	return len(s.clients.conns)
 }
 
-// isLocal reports whether a peer counts as local, as redis-server decides it: by 127.0.0.1 and ::1
-// alone, the other loopback addresses do not. What has no IP address is local: unix sockets, pipes.
+// isLocal reports whether a peer counts as local. What has no IP address does: unix sockets, pipes.
 func isLocal(a net.Addr) bool {
 	t, ok := a.(*net.TCPAddr)
-	return !ok || t.IP.Equal(net.IPv4(127, 0, 0, 1)) || t.IP.Equal(net.IPv6loopback)
+	return !ok || IsLocalIP(t.IP)
+}
+
+// IsLocalIP reports whether protected mode admits calls from ip. As in redis-server, the other
+// loopback addresses do not count: a proxy may pass on strangers' calls from there.
+func IsLocalIP(ip net.IP) bool {
+	return ip.Equal(net.IPv4(127, 0, 0, 1)) || ip.Equal(net.IPv6loopback)
 }
 
 func keepAlive(nc net.Conn, every time.Duration) {

@@ -65,6 +65,16 @@ func (ad *admin) change(ctx context.Context, c slotmap.Change) (*slotmap.Map, er
 	return m, clientError(err)
 }
 
+// AwaitLatestMap implements cluster.SlotAdmin. It commits a change without effect, which comes
+// after all earlier ones.
+func (ad *admin) AwaitLatestMap(ctx context.Context) error {
+	if !ad.topology.Map().Allows(slotmap.LevelSecond) {
+		return nil // older builds do not know the change, so the map may stay stale
+	}
+	_, err := ad.change(ctx, slotmap.BeginMigrations())
+	return err
+}
+
 // clientError turns the error of a change of the map into a reply. The frontend rewords the errors
 // for which Redis has a text of its own.
 func clientError(err error) error {

@@ -155,7 +155,7 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 		return err
 	}
 	if lost := lostUsers(gs.topology.Map(), m); len(lost) > 0 {
-		gs.log.Warn("the cluster's users replace those of this node, and lack some", "users", lost)
+		gs.log.Warn("joining the cluster drops users of this node", "users", lost)
 	}
 	gs.topology.replace(m)
 	if err := gs.openMeta(m); err != nil {

@@ -86,7 +86,7 @@ type nodeInfo struct {
 	Open           bool           `json:"open,omitempty"`    // its default user needs no password
 	Run            string         `json:"run,omitempty"`     // names the process
 	NoSlots        bool           `json:"noslots,omitempty"` // its cluster has none; only for askWho
-	Stake          int            `json:"stake,omitempty"`   // see stakeOf; 0 from an older build
+	Stake          stake          `json:"stake,omitempty"`   // decides which of two lone nodes moves
 	Joining        bool           `json:"joining,omitempty"` // another cluster may have added it
 
 	// These are for checkMove. Older builds leave them out.
@@ -121,8 +121,8 @@ var (
 		"RESET the nodes of one of them and let them meet one by one")
 	errStillListed = errors.New("that cluster lists this node, whose join was given up: " +
 		"forget it there first")
-	errRebuiltStays = errors.New("this node has rebuilt its cluster, and would lose that cluster's " +
-		"id by joining one without slots: RESET the nodes there, and let them meet this one")
+	errRebuiltStays = errors.New("this node has a rebuilt metadata group, and would lose its " +
+		"cluster's id by joining one without slots: RESET the nodes there, and let them meet this one")
 	errBusy = replyError("ERR this node is joining another cluster right now, try again")
 )
 
@@ -200,21 +200,30 @@ func (ms *membership) nodeInfo() nodeInfo {
 	}
 }
 
-// The lowest and the highest result of stakeOf.
-const minStake, maxStake = 1, 4
-
-// stakeOf ranks what a lone node would lose by moving into another cluster. With slots it has
+// stake ranks what a lone node would lose by moving into another cluster. With slots it has
 // clients, who need its users. After a rebuild, forgotten nodes that come back need its cluster's
 // id and key to learn of that, or they serve their old keys for ever.
-func stakeOf(m *slotmap.Map) int {
-	stake := minStake
-	if m.Assigned() > 0 {
-		stake += 2
+type stake int
+
+// The stakes, from low to high. Nodes send each other these numbers.
+const (
+	stakeUnknown stake = iota // of an older build
+	stakeNone
+	stakeRebuilt
+	stakeSlots
+	stakeRebuiltSlots
+)
+
+func stakeOf(m *slotmap.Map) stake {
+	switch slots, rebuilt := m.Assigned() > 0, m.MetaGroup() != 0; {
+	case slots && rebuilt:
+		return stakeRebuiltSlots
+	case slots:
+		return stakeSlots
+	case rebuilt:
+		return stakeRebuilt
 	}
-	if m.MetaGroup() != 0 {
-		stake++
-	}
-	return stake
+	return stakeNone
 }
 
 // meeting is a MEET that goes on in the background.
@@ -496,7 +505,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if err := ms.checkOpenCluster(them); err != nil && !open {
 		return false, fmt.Errorf("%w: %w", errRefused, err)
 	}
-	if !open && stakeOf(ms.topology.Map()) == maxStake && them.Stake == minStake {
+	if !open && stakeOf(ms.topology.Map()) == stakeRebuiltSlots && them.Stake == stakeNone {
 		return false, fmt.Errorf("%w: %w", errRefused, errRebuiltStays)
 	}
 	change, err := ms.topology.Map().Join()

@@ -58,7 +58,7 @@ func (h nodeInfo) mustJoin(other nodeInfo) bool {
 		return h.Known == 1
 	case h.Level != other.Level:
 		return h.Level < other.Level
-	case h.Stake != other.Stake && min(h.Stake, other.Stake) > 0: // an older build goes by the ids
+	case h.Stake != other.Stake && h.Stake != stakeUnknown && other.Stake != stakeUnknown:
 		return h.Stake < other.Stake
 	}
 	return other.Node < h.Node

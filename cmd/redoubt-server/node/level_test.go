@@ -43,8 +43,10 @@ func TestLevelOfConfigFile(t *testing.T) {
 
 // Of two lone nodes exactly one moves, and both know which.
 func TestStakesOfMeetingNodes(t *testing.T) {
-	for stakes, aMoves := range map[[2]int]bool{
-		{1, 3}: true, {3, 4}: true, {3, 1}: false, {3, 3}: false, {0, 3}: false, {3, 0}: false,
+	for stakes, aMoves := range map[[2]stake]bool{
+		{stakeNone, stakeSlots}: true, {stakeSlots, stakeRebuiltSlots}: true,
+		{stakeSlots, stakeNone}: false, {stakeSlots, stakeSlots}: false,
+		{stakeUnknown, stakeSlots}: false, {stakeSlots, stakeUnknown}: false,
 	} {
 		a := nodeInfo{Node: "a", Known: 1, Stake: stakes[0]}
 		b := nodeInfo{Node: "b", Known: 1, Stake: stakes[1]}

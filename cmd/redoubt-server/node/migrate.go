@@ -15,16 +15,6 @@ var (
 	errNoMigration = replyError("ERR No such slot migration")
 )
 
-// AwaitLatestMap implements cluster.MigrationAdmin. It commits a change without effect, which comes
-// after all earlier ones.
-func (ad *admin) AwaitLatestMap(ctx context.Context) error {
-	if !ad.topology.Map().Allows(slotmap.LevelSecond) {
-		return nil // there are no migrations yet, and older builds do not know the change
-	}
-	_, err := ad.change(ctx, slotmap.BeginMigrations())
-	return err
-}
-
 // StartMigrations implements cluster.MigrationAdmin.
 func (ad *admin) StartMigrations(
 	ctx context.Context, list []slotmap.Migration,

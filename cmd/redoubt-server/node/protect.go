@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
+	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -59,12 +60,10 @@ func (p *process) admitStranger(remote net.Addr) error {
 	return errProtected
 }
 
-// isLocal reports whether a caller counts as one of this machine. As at the client port, the other
-// loopback addresses do not: a proxy may pass on strangers' calls from there.
+// isLocal reports whether a caller counts as one of this machine, as at the client port.
 func isLocal(caller net.Addr) bool {
 	host, _, _ := net.SplitHostPort(caller.String())
-	ip := net.ParseIP(host)
-	return ip.Equal(net.IPv4(127, 0, 0, 1)) || ip.Equal(net.IPv6loopback)
+	return server.IsLocalIP(net.ParseIP(host))
 }
 
 // callerAt returns the address from which the node that listens at addr is expected to call.

@@ -82,6 +82,9 @@ const (
 
 // SlotAdmin gives slots to this node's group and takes them away.
 type SlotAdmin interface {
+	// AwaitLatestMap returns when this node's map has all changes that were committed before the
+	// call, by any node. At the first level it does nothing.
+	AwaitLatestMap(ctx context.Context) error
 	AddSlots(ctx context.Context, ranges []slotmap.Range) error
 	DelSlots(ctx context.Context, ranges []slotmap.Range) error
 	FlushSlots(ctx context.Context) error
@@ -91,9 +94,6 @@ type SlotAdmin interface {
 // they are, and why one failed, stands in the map: slotmap.Map.Migrations. All of it may be asked
 // of any node.
 type MigrationAdmin interface {
-	// AwaitLatestMap returns when this node's map has all changes that were committed before the
-	// call, by any node. At the first level it does nothing.
-	AwaitLatestMap(ctx context.Context) error
 	// StartMigrations begins all of the migrations or none, and returns their ids in the same
 	// order. Slots, To and For count; From is found from the slots, which must have one owner in
 	// each of them. The migrations go on by themselves.

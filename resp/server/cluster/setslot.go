@@ -209,17 +209,15 @@ func (v *view) refuseTarget(id []byte, unknownF string) string {
 
 // assignSlot is SETSLOT NODE.
 func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node) error {
-	v, patience := h.glance(), informedLimit
-	announced, marked := h.open.get(slot)
-	if to.ID == v.self {
+	patience := informedLimit
+	if to.ID == h.node.Topology.Self() {
 		patience = gatherTime
-		if arrived := marked && !announced.sameOwner(v.Map); v.owns(slot) && !arrived {
-			if err := h.checkNotGivenUp(ctx, slot); err != nil {
-				return err
-			}
-			v = h.glance()
+		if err := h.confirmOwner(ctx, slot); err != nil {
+			return err
 		}
 	}
+	v := h.glance()
+	announced, marked := h.open.get(slot)
 	open := marked && announced.sameOwner(v.Map)
 	switch owner := v.Owner(slot); {
 	case owner == "" && to.ID == v.self:
@@ -246,9 +244,14 @@ func (h *Handler) assignSlot(ctx context.Context, slot uint16, to *slotmap.Node)
 	return nil
 }
 
-// checkNotGivenUp fetches the latest map, and fails if DELSLOTS is at work on a slot. SETSLOT NODE
-// of a slot that this node has already may be meant to undo a command of unknown outcome.
-func (h *Handler) checkNotGivenUp(ctx context.Context, slot uint16) error {
+// confirmOwner fetches the latest map if SETSLOT NODE gives this node a slot that it has already:
+// that may be meant to undo a command of unknown outcome. It fails while DELSLOTS is at work on the
+// slot. A slot that has just been imported needs no check, so a reshard does not pay for it.
+func (h *Handler) confirmOwner(ctx context.Context, slot uint16) error {
+	v := h.glance()
+	if announced, marked := h.open.get(slot); !v.owns(slot) || marked && !announced.sameOwner(v.Map) {
+		return nil
+	}
 	if err := h.node.Admin.AwaitLatestMap(ctx); err != nil {
 		return err
 	}
