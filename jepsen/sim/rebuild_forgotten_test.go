@@ -361,8 +361,26 @@ func TestRebuildMissesThatALeavingNodeWasAddedAgain(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// Two of three nodes are lost. The operator does what operations.md says: REBUILD-METADATA,
-// TAKEOVER, FORGET, and a new node. Then the lost nodes are started again, one at a time.
+// loseAllBut kills all nodes but one, and does there what operations.md says: REBUILD-METADATA,
+// TAKEOVER and FORGET.
+func loseAllBut(t *testing.T, c *Cluster, left int) {
+	t.Helper()
+	var ids []string
+	for _, h := range c.allBut(left) {
+		ids = append(ids, string(c.Node(h).Self()))
+	}
+	time.Sleep(5 * time.Second) // all have saved the map
+	c.Kill(c.allBut(left)...)
+	time.Sleep(10 * time.Second) // the one that is left takes them for lost
+	c.rebuildMeta(t, left)
+	takeOver(t, c, left)
+	for _, id := range ids {
+		do(t, c, left, "CLUSTER", "FORGET", id)
+	}
+}
+
+// Two of three nodes are lost, and the third gets a new peer. Then the lost nodes are started
+// again, one at a time.
 func TestLostNodesReturnToARegrownCluster(t *testing.T) {
 	for name, newHasLowerID := range map[string]bool{"higher id": false, "lower id": true} {
 		t.Run(name, func(t *testing.T) {
@@ -374,19 +392,11 @@ func TestLostNodesReturnToARegrownCluster(t *testing.T) {
 					left = 2 // a new node with the wanted id is likelier then
 				}
 				lost := c.allBut(left)
-				ids := []string{string(c.Node(lost[0]).Self()), string(c.Node(lost[1]).Self())}
 				home := c.Node(0).Map().ClusterID
 				do(t, c, 0, "FUNCTION", "LOAD", library)
 				do(t, c, 0, "SET", "key", "old")
 				do(t, c, 0, "WAIT", "2", "5000")
-				time.Sleep(5 * time.Second)
-				c.Kill(lost...)
-				time.Sleep(10 * time.Second)
-				c.rebuildMeta(t, left)
-				takeOver(t, c, left)
-				for _, id := range ids {
-					do(t, c, left, "CLUSTER", "FORGET", id)
-				}
+				loseAllBut(t, c, left)
 				if err := c.addSpares(1); err != nil {
 					t.Fatal(err)
 				}
@@ -420,16 +430,8 @@ func TestLostNodesReturnToARegrownCluster(t *testing.T) {
 func TestRebuiltNodeJoinsNoNewPair(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		const left, first, second = 2, 3, 4
-		ids := []string{string(c.Node(0).Self()), string(c.Node(1).Self())}
 		home := c.Node(left).Map().ClusterID
-		time.Sleep(5 * time.Second)
-		c.Kill(0, 1)
-		time.Sleep(10 * time.Second)
-		c.rebuildMeta(t, left)
-		takeOver(t, c, left)
-		for _, id := range ids {
-			do(t, c, left, "CLUSTER", "FORGET", id)
-		}
+		loseAllBut(t, c, left)
 		if err := c.addSpares(2); err != nil {
 			t.Fatal(err)
 		}
