@@ -90,6 +90,19 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
+// A node has got another address since its upgrade, as a pod does. It can go back all the same.
+func TestMovedNodeGoesBack(t *testing.T) {
+	older, newer := oldBuild(t), serverBinary(t)
+	c := clusterOf(t, older, 6, 1)
+	l := StartLoad(c, 1, clientTimeout)
+	exchange(t, c, l, 0, newer)
+	if r := c.Call(0, "CONFIG", "SET", "cluster-announce-hostname", "localhost"); r.Err != nil {
+		t.Fatal(r.Err)
+	}
+	exchange(t, c, l, 0, older)
+	audit(t, l)
+}
+
 // exchange restarts a node with another program, under load.
 func exchange(t *testing.T, c *Cluster, l *Load, i int, server string) {
 	t.Helper()

@@ -256,7 +256,7 @@ type record struct {
 	FormerIDs     []string `json:"was,omitempty"`
 
 	Starts uint64 `json:"starts,omitempty"` // how often this node has started: old_data.go
-	Sum    uint32 `json:"sum"`              // crc32c of the other fields, except Starts
+	Sum    uint32 `json:"sum"`              // crc32c of the other fields: see sum
 
 	// provisional says that no file has Incarnation yet: rejoin.go.
 	provisional bool
@@ -345,8 +345,18 @@ func (r *record) serverIDs() (ids []string) {
 	return ids
 }
 
-// sum is the record's checksum. It leaves out Starts, which older builds do not read.
+// sum is the record's checksum. It leaves out what older builds do not read: Starts, and at the
+// first level Announced.
 func (r *record) sum() (uint32, error) {
+	c := *r
+	if c.Version == recordVersion {
+		c.Announced = nil
+	}
+	return c.wholeSum()
+}
+
+// wholeSum is the checksum with Announced, which some builds have written at the first level too.
+func (r *record) wholeSum() (uint32, error) {
 	c := *r
 	c.Starts, c.Sum = 0, 0
 	plain, err := json.Marshal(&c)
@@ -376,10 +386,11 @@ func decodeRecord(b []byte) (*record, error) {
 		return nil, err
 	}
 	sum, err := r.sum()
-	if err != nil {
+	whole, err2 := r.wholeSum()
+	if err := errors.Join(err, err2); err != nil {
 		return nil, err
 	}
-	if sum != r.Sum {
+	if sum != r.Sum && whole != r.Sum {
 		return nil, errors.New("its checksum does not match: it was edited or damaged")
 	}
 	return &r, nil
