@@ -268,3 +268,41 @@ func TestBuildsMeet(t *testing.T) {
 		t.Errorf("the old node is not what it was: %v", r.Err)
 	}
 }
+
+// RESET takes a node back to the first level. Its new metadata log must not name its zone: a node
+// of the older build that joins would end there.
+func TestOlderBuildJoinsAResetNode(t *testing.T) {
+	older, newer := oldBuild(t), serverBinary(t)
+	c, err := New(newer, t.TempDir(), 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	for i, program := range []string{newer, older} {
+		c.Use(program)
+		if err := c.Start(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	do := func(i int, words ...string) string {
+		r := c.Call(i, words...)
+		if r.Err != nil {
+			t.Fatalf("%q: %v", words, r.Err)
+		}
+		return r.Value.String()
+	}
+	for do(0, "CLUSTER", "MYID") > do(1, "CLUSTER", "MYID") { // the one with the higher id moves
+		do(0, "CLUSTER", "RESET", "HARD")
+		do(1, "CLUSTER", "RESET", "HARD")
+	}
+	do(0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	do(0, "CONFIG", "SET", "availability-zone", "north")
+	do(0, "CLUSTER", "RESET")
+	do(0, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Port(1)))
+	if Until(2*time.Second, func() bool { return !c.Running(1) }) {
+		t.Fatalf("the older build has ended: %s", c.LogTail(1))
+	}
+	if known := c.Info(1, "cluster_known_nodes", "CLUSTER", "INFO"); known != "2" {
+		t.Errorf("it knows %s nodes", known)
+	}
+}

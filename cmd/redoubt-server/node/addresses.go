@@ -85,10 +85,13 @@ func (v *addresses) announced() config.Announce {
 }
 
 // self describes this process for the map.
-func (v *addresses) self() slotmap.Node {
+func (v *addresses) self() slotmap.Node { return v.selfAt(v.topology.Map().Level) }
+
+// selfAt describes this process for a map of that level.
+func (v *addresses) selfAt(level slotmap.Level) slotmap.Node {
 	a := v.announced()
 	n := describe(v.config.Load(), v.identity.record(), a, v.ownHost())
-	if v.topology.Map().Allows(slotmap.LevelSecond) {
+	if level >= slotmap.LevelSecond {
 		n.Zone = a.Zone
 		if plain, tls := v.config.Load().ClientPorts(a); tls != 0 {
 			n.PlainPort, n.TLSPort = plain, tls

@@ -208,7 +208,7 @@ func (gs *groups) wipe(hard bool) error {
 	clear(gs.older)
 	gs.absent, gs.undeleted = nil, nil
 	gs.addresses.forgetHost()
-	m := singleNodeMap(gs.identity.record(), gs.addresses.self())
+	m := singleNodeMap(gs.identity.record(), gs.addresses.selfAt(slotmap.LevelFirst))
 	gs.topology.replace(m)
 	gs.topology.allowChanges()
 	return gs.openMeta(m)
