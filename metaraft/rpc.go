@@ -79,13 +79,16 @@ func (m *Member) serveChange(ctx context.Context, _ bus.Identity, body []byte) (
 }
 
 // serveMap hands out this node's map if it is newer than the asker's. Older builds name no version.
-func (m *Member) serveMap(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+func (m *Member) serveMap(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	now := m.Map()
 	if now == nil {
 		return nil, withCode(ErrNoMap)
 	}
 	if version, err := strconv.ParseUint(string(body), 10, 64); err == nil && now.Version <= version {
 		return nil, nil
+	}
+	if len(body) == 0 {
+		now = now.ForOlderBuild(slotmap.NodeID(from.Node))
 	}
 	return now.MarshalJSON()
 }

@@ -56,6 +56,21 @@ func (m *Map) Rises(newest Level) bool {
 	return m.Level < newest && (len(m.nodes) > 1 || m.index.assigned == SlotCount)
 }
 
+// ForOlderBuild returns the map for a node whose build may know only the first level. If that node
+// was forgotten while it was down, the level may have risen since. It could not decode m then, and
+// would serve its old keys for ever. So it gets a map of the first level, which only shows that it
+// is out. That is not done after a rebuild, which may have missed a node that is to return.
+func (m *Map) ForOlderBuild(asker NodeID) *Map {
+	if m.Level == LevelFirst || m.Node(asker) != nil || m.MetaGroup() != 0 {
+		return m
+	}
+	n := m.nodes[0]
+	plain := Node{ID: n.ID, Incarnation: n.Incarnation, Host: n.Host, Port: n.Port, BusPort: n.BusPort}
+	short := NewMap(m.ClusterID, plain, Group{ID: GroupID(n.ID)})
+	short.Version = m.Version
+	return short
+}
+
 // CheckLevel returns ErrLevel, with what to do about it, if a build that knows the levels up to
 // newest cannot be a part of a cluster.
 func CheckLevel(cluster, newest Level) error {

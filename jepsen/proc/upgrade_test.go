@@ -306,3 +306,55 @@ func TestOlderBuildJoinsAResetNode(t *testing.T) {
 		t.Errorf("it knows %s nodes", known)
 	}
 }
+
+// The last node of the older build is forgotten while it is down, and so the level rises. When it
+// is back it has to learn of that: as a master without replicas it would serve its old keys.
+func TestOlderBuildLearnsThatItWasForgotten(t *testing.T) {
+	older, newer := oldBuild(t), serverBinary(t)
+	c, err := New(newer, t.TempDir(), 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	for i, program := range []string{newer, newer, older} {
+		c.Use(program)
+		if err := c.Start(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const old = 2
+	succeeds := func(i int, words ...string) {
+		eventually(t, strings.Join(words, " "), func() bool { return c.Call(i, words...).Err == nil })
+	}
+	knows := func(i int, nodes string) {
+		eventually(t, "it knows "+nodes+" nodes", func() bool {
+			return c.Info(i, "cluster_known_nodes", "CLUSTER", "INFO") == nodes
+		})
+	}
+	id := c.Call(old, "CLUSTER", "MYID").Value.String()
+	succeeds(old, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	for i := range old {
+		succeeds(i, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Port(old)))
+		knows(old, strconv.Itoa(i+2))
+	}
+	settle(t, c)
+	succeeds(old, "SET", "key", "old")
+	if err := c.Signal(old, syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	succeeds(0, "CLUSTER", "REPLICATE", id)
+	succeeds(0, "CLUSTER", "FAILOVER", "TAKEOVER")
+	succeeds(0, "CLUSTER", "FORGET", id)
+	for i := range old {
+		eventually(t, "the level rises", func() bool {
+			return c.Info(i, "cluster_level", "CLUSTER", "INFO") != "1"
+		})
+	}
+	if err := c.Start(old); err != nil {
+		t.Fatal(err)
+	}
+	knows(old, "1")
+	if r := c.Call(old, "GET", "key"); r.Err == nil {
+		t.Errorf("the forgotten node reads %q", r.Value)
+	}
+}
