@@ -358,3 +358,33 @@ func TestOlderBuildLearnsThatItWasForgotten(t *testing.T) {
 		t.Errorf("the forgotten node reads %q", r.Value)
 	}
 }
+
+// Commands about functions must leave no entry in a log of the first level, even if they are
+// refused or change nothing. All nodes of the older build would end there.
+func TestFunctionsDuringAnUpgrade(t *testing.T) {
+	older, newer := oldBuild(t), serverBinary(t)
+	c := clusterOf(t, older, 6, 1)
+	l := StartLoad(c, 1, clientTimeout)
+	for i := range c.Len() - 1 {
+		exchange(t, c, l, i, newer)
+	}
+	last := c.Len() - 1
+	exchange(t, c, l, last, older) // an older metadata leader would refuse the changes
+	const library = "#!lua name=lib\nredis.register_function('f', function() end)"
+	for i := range last {
+		if c.Role(i) != "master" {
+			continue
+		}
+		if r := c.Call(i, "FUNCTION", "LOAD", library); !strings.Contains(fmt.Sprint(r.Err), "level") {
+			t.Errorf("FUNCTION LOAD: %v", r.Err)
+		}
+		c.Call(i, "FUNCTION", "DELETE", "lib")
+		if r := c.Call(i, "FUNCTION", "FLUSH"); r.Err != nil {
+			t.Errorf("FUNCTION FLUSH: %v", r.Err)
+		}
+	}
+	if Until(2*time.Second, func() bool { return !c.Running(last) }) {
+		t.Fatalf("the older build has ended: %s", c.LogTail(last))
+	}
+	audit(t, l)
+}
