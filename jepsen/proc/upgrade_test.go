@@ -316,12 +316,15 @@ func TestOlderBuildLearnsThatItWasForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	for i, program := range []string{newer, newer, older} {
-		c.Use(program)
-		if err := c.Start(i); err != nil {
-			t.Fatal(err)
+	startAll := func() {
+		for i, program := range []string{newer, newer, older} {
+			c.Use(program)
+			if err := c.Start(i); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
+	startAll()
 	const old = 2
 	succeeds := func(i int, words ...string) {
 		eventually(t, strings.Join(words, " "), func() bool { return c.Call(i, words...).Err == nil })
@@ -350,9 +353,21 @@ func TestOlderBuildLearnsThatItWasForgotten(t *testing.T) {
 			return c.Info(i, "cluster_level", "CLUSTER", "INFO") != "1"
 		})
 	}
-	if err := c.Start(old); err != nil {
-		t.Fatal(err)
+	// For some seconds the Raft library may still send entries to a removed server, and the older
+	// build ends at the rise (docs/testing.md has that as open). Restarts stand for a longer absence.
+	for i := range old {
+		eventually(t, "no group has the node", func() bool {
+			r := c.Call(i, "CLUSTER", "GROUPS")
+			groups, port := r.Value.String(), fmt.Sprintf(":%d ", c.Port(old))
+			return r.Err == nil && !strings.Contains(groups, id) && !strings.Contains(groups, port)
+		})
 	}
+	for i := range old {
+		if err := c.Signal(i, syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+	}
+	startAll()
 	knows(old, "1")
 	if r := c.Call(old, "GET", "key"); r.Err == nil {
 		t.Errorf("the forgotten node reads %q", r.Value)
