@@ -207,21 +207,34 @@ func oldBuild(t *testing.T) string {
 	return filepath.Join(dir, "redoubt-server")
 }
 
-// A node of the present build joins a cluster of an older one. The other way round it does so only
-// until the cluster's level has risen; then it is refused, and stays what it was.
-func TestBuildsMeet(t *testing.T) {
-	older, newer := oldBuild(t), serverBinary(t)
-	c, err := New(newer, t.TempDir(), 4)
+// loneNodes starts a node with each program. They have not met.
+func loneNodes(t *testing.T, programs ...string) *Cluster {
+	t.Helper()
+	c, err := New(programs[0], t.TempDir(), len(programs))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	for i, program := range []string{older, newer, newer, older} {
+	startEach(t, c, programs...)
+	return c
+}
+
+// startEach starts node i with programs[i].
+func startEach(t *testing.T, c *Cluster, programs ...string) {
+	t.Helper()
+	for i, program := range programs {
 		c.Use(program)
 		if err := c.Start(i); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+// A node of the present build joins a cluster of an older one. The other way round it does so only
+// until the cluster's level has risen; then it is refused, and stays what it was.
+func TestBuildsMeet(t *testing.T) {
+	older, newer := oldBuild(t), serverBinary(t)
+	c := loneNodes(t, older, newer, newer, older)
 	meet := func(a, b int) error {
 		return c.Call(a, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Port(b))).Err
 	}
@@ -273,17 +286,7 @@ func TestBuildsMeet(t *testing.T) {
 // of the older build that joins would end there.
 func TestOlderBuildJoinsAResetNode(t *testing.T) {
 	older, newer := oldBuild(t), serverBinary(t)
-	c, err := New(newer, t.TempDir(), 2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	for i, program := range []string{newer, older} {
-		c.Use(program)
-		if err := c.Start(i); err != nil {
-			t.Fatal(err)
-		}
-	}
+	c := loneNodes(t, newer, older)
 	do := func(i int, words ...string) string {
 		r := c.Call(i, words...)
 		if r.Err != nil {
@@ -311,20 +314,7 @@ func TestOlderBuildJoinsAResetNode(t *testing.T) {
 // is back it has to learn of that: as a master without replicas it would serve its old keys.
 func TestOlderBuildLearnsThatItWasForgotten(t *testing.T) {
 	older, newer := oldBuild(t), serverBinary(t)
-	c, err := New(newer, t.TempDir(), 3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	startAll := func() {
-		for i, program := range []string{newer, newer, older} {
-			c.Use(program)
-			if err := c.Start(i); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	startAll()
+	c := loneNodes(t, newer, newer, older)
 	const old = 2
 	succeeds := func(i int, words ...string) {
 		eventually(t, strings.Join(words, " "), func() bool { return c.Call(i, words...).Err == nil })
@@ -367,7 +357,7 @@ func TestOlderBuildLearnsThatItWasForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	startAll()
+	startEach(t, c, newer, newer, older)
 	knows(old, "1")
 	if r := c.Call(old, "GET", "key"); r.Err == nil {
 		t.Errorf("the forgotten node reads %q", r.Value)
