@@ -38,6 +38,8 @@ func (m *Member) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, er
 	defer cancel()
 	a, err := m.submit(ctx, c)
 	switch {
+	case errors.Is(err, slotmap.ErrUnknownKind), errors.Is(err, slotmap.ErrCodec):
+		return m.answerForOlderLeader(c, err)
 	case err != nil:
 		return nil, err
 	case a.Map != nil:
@@ -137,7 +139,7 @@ func (m *Member) proposeChange(ctx context.Context, c slotmap.Change) (index uin
 			return 0, fmt.Errorf("%w: %w", ErrNotRun, err)
 		}
 	}
-	index, err = m.propose(ctx, entry{}, &c)
+	index, err = m.proposeAtLevel(ctx, c)
 	if err == nil && c.Kind.OfUsersOrLibraries() && len(m.Map().Nodes()) > 1 {
 		ctx, cancel := context.WithTimeout(ctx, emptyEntryWait)
 		defer cancel()
@@ -150,17 +152,38 @@ func (m *Member) proposeChange(ctx context.Context, c slotmap.Change) (index uin
 func (m *Member) propose(
 	ctx context.Context, e entry, c *slotmap.Change,
 ) (index uint64, err error) {
+	p, err := m.enqueue(e, c)
+	if err != nil {
+		return 0, err
+	}
+	return m.awaitResult(ctx, p)
+}
+
+// proposal is an entry on its way into the log.
+type proposal struct {
+	*replica.Proposal
+	ticket ticket
+	result <-chan outcome
+}
+
+// enqueue gives an entry its place behind all earlier ones. The caller must call awaitResult.
+func (m *Member) enqueue(e entry, c *slotmap.Change) (proposal, error) {
 	t := ticket{proposer: m.opt.Self + "/" + m.run, seq: m.seq.Add(1)}
 	e.Proposer, e.Seq = t.proposer, t.seq
 	data, err := encodeEntry(e, c)
 	if err != nil {
-		return 0, err
+		return proposal{}, err
 	}
 	result := m.machine.await(t)
-	defer m.machine.forget(t)
-	err = m.replica.Propose(data).Wait(ctx)
+	return proposal{Proposal: m.replica.Propose(data), ticket: t, result: result}, nil
+}
+
+// awaitResult returns the index of a proposal's entry and the error of its change.
+func (m *Member) awaitResult(ctx context.Context, p proposal) (index uint64, err error) {
+	defer m.machine.forget(p.ticket)
+	err = p.Wait(ctx)
 	select {
-	case r := <-result: // applied here, whatever Wait says
+	case r := <-p.result: // applied here, whatever Wait says
 		if errors.Is(r.err, ErrNoMap) { // applied before the genesis entry, without effect
 			return 0, fmt.Errorf("%w: %w", ErrNotRun, r.err)
 		}

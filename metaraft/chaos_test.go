@@ -142,7 +142,7 @@ func (x *chaos) rejoin(n *node) {
 	x.mustChange(slotmap.Leave(slotmap.NodeID(n.name), n.inc))
 	x.kill(n)
 	n.inc += "+"
-	x.blank(n, n.joining)
+	x.blank(n, func() slotmap.Change { return n.joining(x.c.eventuallySame()) })
 }
 
 // blank starts a node on a new disk with the map that a change led to.

@@ -3,6 +3,7 @@ package metaraft_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -87,11 +88,23 @@ func (n *node) self() slotmap.Node {
 		BusPort: 17000}
 }
 
-// joining is the change with which the node joins.
-func (n *node) joining() slotmap.Change {
+// joining is the change with which the node joins a cluster that has this map.
+func (n *node) joining(m *slotmap.Map) slotmap.Change {
 	c := slotmap.AddNode(n.self(), slotmap.Group{ID: groupOf(n.name)}, nil, 0, 0)
-	c.Level = slotmap.NewestLevel
+	if m.Allows(slotmap.LevelSecond) && n.newest != slotmap.LevelFirst {
+		c.Level = slotmap.NewestLevel
+	}
 	return c
+}
+
+// askToJoin adds the node to the map through n1. It asks again if the level has risen meanwhile.
+func (n *node) askToJoin() (*slotmap.Map, error) {
+	contact := n.c.nodes["n1"].member
+	m, err := contact.Change(context.Background(), n.joining(contact.Map()))
+	if errors.Is(err, slotmap.ErrLevel) {
+		return contact.Change(context.Background(), n.joining(contact.Map()))
+	}
+	return m, err
 }
 
 func (n *node) serverID() string { self := n.self(); return self.ServerID() }
@@ -125,7 +138,10 @@ func (c *cluster) found(name string) {
 func (c *cluster) join(name string) {
 	c.t.Helper()
 	n := c.node(name)
-	known := c.change("n1", n.joining())
+	known, err := n.askToJoin()
+	if err != nil {
+		c.t.Fatalf("%s cannot join: %v", name, err)
+	}
 	n.start(nil, known)
 }
 

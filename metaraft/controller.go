@@ -106,7 +106,7 @@ func (c *controller) run(ctx context.Context) {
 // prepare commits an entry of this term, so that everything committed before is applied here, and
 // the first map if there is none.
 func (c *controller) prepare(ctx context.Context) bool {
-	if !c.commit(ctx, entry{}, nil) {
+	if !c.commit(ctx, entry{}) {
 		return false
 	}
 	if now, _ := c.m.machine.state(); now != nil {
@@ -117,13 +117,13 @@ func (c *controller) prepare(ctx context.Context) bool {
 		c.m.log.Error("leading the metadata group without a map")
 		return false
 	}
-	return c.commit(ctx, entry{Genesis: first}, nil)
+	return c.commit(ctx, entry{Genesis: first})
 }
 
-func (c *controller) commit(ctx context.Context, e entry, change *slotmap.Change) bool {
+func (c *controller) commit(ctx context.Context, e entry) bool {
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
-	_, err := c.m.propose(ctx, e, change)
+	_, err := c.m.propose(ctx, e, nil)
 	return err == nil
 }
 
@@ -216,7 +216,7 @@ func (c *controller) act(ctx context.Context, a Action) error {
 	r := c.m.replica
 	switch a.Kind {
 	case ActChange:
-		_, err := c.m.propose(ctx, entry{}, &a.Change)
+		_, err := c.m.proposeAtLevel(ctx, a.Change)
 		return err
 	case ActLearn:
 		c.m.addedIn.Store(a.Server, r.Term())

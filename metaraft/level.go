@@ -18,7 +18,7 @@ import (
 // nodes of the map, about once a second, which is the highest one that each of them knows. If every
 // one has answered, and the lowest answer is above the cluster's level, the leader commits that
 // one. The change names the version of the map whose nodes were asked, so it has no effect if
-// another node has come meanwhile.
+// another node has come meanwhile. Nor does it get into the log then (first_level.go).
 //
 // A node that does not answer is waited for, also one that has failed: it may come back with any
 // build. A build from before there were levels lacks the method, and so keeps the level where it
@@ -135,11 +135,12 @@ func (c *controller) raiseLevel(ctx context.Context, now *slotmap.Map) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
-	change := slotmap.RaiseLevel(level, now.Version)
-	_, err := c.m.propose(ctx, entry{}, &change)
+	_, err := c.m.proposeAtLevel(ctx, slotmap.RaiseLevel(level, now.Version))
 	switch {
 	case err == nil:
 		c.m.log.Info("the cluster's level has risen", "level", level)
+	case errors.Is(err, errUnlistedServer):
+		return false
 	case !errors.Is(err, slotmap.ErrVersion) && ctx.Err() == nil:
 		c.m.log.Warn("the cluster's level could not be raised", "level", level, "error", err)
 		return false

@@ -305,6 +305,10 @@ func CancelHandoff(slots []Range, epoch uint64) Change {
 	return Change{Kind: KindCancelHandoff, Slots: slots, Epoch: epoch}
 }
 
+// NoChange has no effect, and all builds know it. Once it is applied, so is every change that was
+// committed before it was proposed.
+func NoChange() Change { return CancelHandoff(nil, 0) }
+
 // SetHealth marks a node as failed or not.
 func SetHealth(id NodeID, failed bool) Change {
 	return Change{Kind: KindSetHealth, ID: id, Failed: failed}

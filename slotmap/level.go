@@ -1,6 +1,9 @@
 package slotmap
 
-import "fmt"
+import (
+	"bytes"
+	"fmt"
+)
 
 // Level is the number of a set of things that all nodes of a cluster must understand alike. A node
 // is upgraded by being restarted with a newer build, one node after another, while the cluster
@@ -16,7 +19,7 @@ import "fmt"
 // of change.
 //
 //  1. Is there a level above that of the last release? Use it, and add to its comment. Otherwise
-//     make the next one, and set NewestLevel.
+//     make the next one, set NewestLevel, and extend Change.Needs.
 //  2. Write the new thing only where Map.Allows says so, or Ctx.Level, or the level of a machine
 //     that is frozen. A command needs no more than the level in its Spec.
 //  3. Read it without asking for the level: what is in a log or a snapshot was allowed there.
@@ -69,6 +72,49 @@ func (m *Map) ForOlderBuild(asker NodeID) *Map {
 	short := NewMap(m.ClusterID, plain, Group{ID: GroupID(n.ID)})
 	short.Version = m.Version
 	return short
+}
+
+// Needs returns the level that a build must know to decode the change.
+func (c Change) Needs() Level {
+	switch c.Kind {
+	case KindAddNode, KindRemoveNode, KindLeave, KindSetLeaving, KindDropMember, KindDropFormer,
+		KindMoveNode, KindAssignSlots, KindUnassignSlots, KindBeginHandoff, KindFinishHandoff,
+		KindCancelHandoff, KindSetHealth, KindReportLeader, KindSetWitness, KindSetAddress,
+		KindRenewIncarnation, KindBumpEpoch, KindSetConfigEpoch, KindTakeover, KindSkipEntry:
+		whole, _ := EncodeChange(c) // cannot fail for this type
+		if part, _ := EncodeChange(c.firstLevelPart()); bytes.Equal(whole, part) {
+			return LevelFirst
+		}
+	}
+	return LevelSecond
+}
+
+// firstLevelPart returns the change without the fields that came after LevelFirst. It lists those
+// that it keeps, so it is right for any field that is added later.
+func (c Change) firstLevelPart() Change {
+	part := Change{
+		Kind: c.Kind, ID: c.ID, Group: c.Group, To: c.To, Slots: c.Slots, Term: c.Term,
+		Epoch: c.Epoch, Failed: c.Failed, Force: c.Force, Incarnation: c.Incarnation, Old: c.Old,
+		Lost: c.Lost, By: c.By, Generation: c.Generation, Entry: c.Entry, Agreed: c.Agreed,
+		Version: c.Version,
+	}
+	if n := c.Node; n != nil {
+		part.Node = &Node{
+			ID: n.ID, Incarnation: n.Incarnation, Host: n.Host, Port: n.Port, BusPort: n.BusPort,
+			AnnounceHost: n.AnnounceHost, AnnouncePort: n.AnnouncePort,
+			AnnounceBusPort: n.AnnounceBusPort, Hostname: n.Hostname, Moved: n.Moved,
+			Group: n.Group, Failed: n.Failed, Leaving: n.Leaving,
+		}
+	}
+	if j := c.Joiner; j != nil {
+		g := j.Group
+		part.Joiner = &Joiner{Slots: j.Slots, Epoch: j.Epoch, Fence: j.Fence, Group: Group{
+			ID: g.ID, Members: g.Members, Witness: g.Witness, Leader: g.Leader, Term: g.Term,
+			Epoch: g.Epoch, Former: g.Former, Generation: g.Generation, Origin: g.Origin,
+			Skipped: g.Skipped,
+		}}
+	}
+	return part
 }
 
 // CheckLevel returns ErrLevel, with what to do about it, if a build that knows the levels up to

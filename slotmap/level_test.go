@@ -51,3 +51,30 @@ func TestRises(t *testing.T) {
 		t.Error("a cluster of two rises once")
 	}
 }
+
+func TestNeeds(t *testing.T) {
+	plain := slotmap.Node{ID: "n1", Incarnation: "1", Host: "a", Hostname: "b", Moved: 1}
+	zoned := plain
+	zoned.Zone = "north"
+	join := slotmap.AddNode(plain, slotmap.Group{ID: "g1", Leader: "n1", Term: 2}, nil, 1, 1)
+	withLevel := join
+	withLevel.Level = slotmap.LevelSecond
+	for name, test := range map[string]struct {
+		change slotmap.Change
+		want   slotmap.Level
+	}{
+		"no change":            {slotmap.NoChange(), slotmap.LevelFirst},
+		"a join":               {join, slotmap.LevelFirst},
+		"a newer kind":         {slotmap.SetLibraries(nil), slotmap.LevelSecond},
+		"a newer field":        {withLevel, slotmap.LevelSecond},
+		"a node's newer field": {slotmap.SetAddress(zoned), slotmap.LevelSecond},
+		"a group's newer field": {
+			slotmap.AddNode(plain, slotmap.Group{ID: "g1", AsksWitness: true}, nil, 0, 0),
+			slotmap.LevelSecond,
+		},
+	} {
+		if got := test.change.Needs(); got != test.want {
+			t.Errorf("%s needs level %d, want %d", name, got, test.want)
+		}
+	}
+}

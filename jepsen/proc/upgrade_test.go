@@ -343,21 +343,10 @@ func TestOlderBuildLearnsThatItWasForgotten(t *testing.T) {
 			return c.Info(i, "cluster_level", "CLUSTER", "INFO") != "1"
 		})
 	}
-	// For some seconds the Raft library may still send entries to a removed server, and the older
-	// build ends at the rise (docs/testing.md has that as open). Restarts stand for a longer absence.
-	for i := range old {
-		eventually(t, "no group has the node", func() bool {
-			r := c.Call(i, "CLUSTER", "GROUPS")
-			groups, port := r.Value.String(), fmt.Sprintf(":%d ", c.Port(old))
-			return r.Err == nil && !strings.Contains(groups, id) && !strings.Contains(groups, port)
-		})
+	c.Use(older)
+	if err := c.Start(old); err != nil {
+		t.Fatal(err)
 	}
-	for i := range old {
-		if err := c.Signal(i, syscall.SIGTERM); err != nil {
-			t.Fatal(err)
-		}
-	}
-	startEach(t, c, newer, newer, older)
 	knows(old, "1")
 	if r := c.Call(old, "GET", "key"); r.Err == nil {
 		t.Errorf("the forgotten node reads %q", r.Value)
@@ -375,21 +364,46 @@ func TestFunctionsDuringAnUpgrade(t *testing.T) {
 	}
 	last := c.Len() - 1
 	exchange(t, c, l, last, older) // an older metadata leader would refuse the changes
-	const library = "#!lua name=lib\nredis.register_function('f', function() end)"
 	for i := range last {
-		if c.Role(i) != "master" {
-			continue
-		}
-		if r := c.Call(i, "FUNCTION", "LOAD", library); !strings.Contains(fmt.Sprint(r.Err), "level") {
-			t.Errorf("FUNCTION LOAD: %v", r.Err)
-		}
-		c.Call(i, "FUNCTION", "DELETE", "lib")
-		if r := c.Call(i, "FUNCTION", "FLUSH"); r.Err != nil {
-			t.Errorf("FUNCTION FLUSH: %v", r.Err)
+		if c.Role(i) == "master" {
+			changeFunctionsAtFirstLevel(t, c, i)
 		}
 	}
 	if Until(2*time.Second, func() bool { return !c.Running(last) }) {
 		t.Fatalf("the older build has ended: %s", c.LogTail(last))
 	}
 	audit(t, l)
+}
+
+// An older metadata leader knows no functions. Clients get the same answers as from a newer one.
+func TestFunctionsUnderAnOlderLeader(t *testing.T) {
+	older := oldBuild(t)
+	c := loneNodes(t, older, older, serverBinary(t))
+	for i := 1; i < c.Len(); i++ { // the newer node comes last, so it cannot be the founder
+		if r := c.Call(i, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Port(0))); r.Err != nil {
+			t.Fatal(r.Err)
+		}
+		eventually(t, "the nodes know each other", func() bool {
+			known := strconv.Itoa(i + 1)
+			return c.Info(0, "cluster_known_nodes", "CLUSTER", "INFO") == known &&
+				c.Info(i, "cluster_known_nodes", "CLUSTER", "INFO") == known
+		})
+	}
+	changeFunctionsAtFirstLevel(t, c, 2)
+}
+
+// changeFunctionsAtFirstLevel sends a master the commands that change functions.
+func changeFunctionsAtFirstLevel(t *testing.T, c *Cluster, i int) {
+	t.Helper()
+	const library = "#!lua name=lib\nredis.register_function('f', function() end)"
+	if r := c.Call(i, "FUNCTION", "LOAD", library); !strings.Contains(fmt.Sprint(r.Err), "level") {
+		t.Errorf("FUNCTION LOAD: %v", r.Err)
+	}
+	r := c.Call(i, "FUNCTION", "DELETE", "lib")
+	if fmt.Sprint(r.Err) != "ERR Library not found" {
+		t.Errorf("FUNCTION DELETE: %v", r.Err)
+	}
+	if r := c.Call(i, "FUNCTION", "FLUSH"); r.Err != nil {
+		t.Errorf("FUNCTION FLUSH: %v", r.Err)
+	}
 }

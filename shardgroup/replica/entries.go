@@ -404,6 +404,9 @@ func (p *pipeline) AppendEntries(
 	if err := p.transport.feeder.member.delayEntries(p.peer, req); err != nil {
 		return nil, err
 	}
+	if err := p.transport.feeder.member.cutAtRemoval(p.peer, req); err != nil {
+		return nil, err
+	}
 	if err := p.transport.maySend(req.Term); err != nil {
 		return nil, err
 	}

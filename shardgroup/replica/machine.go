@@ -62,6 +62,7 @@ type machine struct {
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
 	applyNanos  atomic.Int64                  // that those entries took
 	config      atomic.Pointer[Configuration] // the latest that is committed
+	configIndex atomic.Uint64                 // of config's entry, or a later one; 0 if it came with a snapshot
 	recipients  atomic.Pointer[Configuration] // config; during a hold, all servers since its entry
 	exposed     hazards
 
@@ -133,6 +134,7 @@ func (m *machine) StoreConfiguration(index uint64, c raft.Configuration) {
 	if m.halted.Load() {
 		return
 	}
+	m.configIndex.Store(index)
 	m.noteConfiguration(c)
 	if _, held := m.suspects.held(); !held {
 		m.applied.Store(index)

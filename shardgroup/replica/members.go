@@ -540,6 +540,26 @@ func (r *Replica) tooEarlyFor(peer string, req *raft.AppendEntriesRequest) bool 
 	})
 }
 
+// cutAtRemoval takes the entries after its removal out of a request to a former member. The library
+// may send it a few more requests. But nobody has asked any more what its build can decode, and it
+// would end at an entry of a higher level.
+func (r *Replica) cutAtRemoval(peer string, req *raft.AppendEntriesRequest) error {
+	committed := r.CommittedConfiguration()
+	if len(req.Entries) == 0 || committed == nil {
+		return nil
+	}
+	// A member is found without a call of Configuration, which allocates.
+	if _, in := committed.Find(peer); in || !hasLeft(peer, committed, r.Configuration()) {
+		return nil
+	}
+	last, first := r.machine.configIndex.Load(), req.Entries[0].Index
+	if first > last {
+		return ErrNoMember
+	}
+	req.Entries = req.Entries[:min(uint64(len(req.Entries)), last-first+1)]
+	return nil
+}
+
 // hasCommittedIn reports whether this member knows an entry of a term to be committed.
 func (r *Replica) hasCommittedIn(term uint64) bool {
 	if r.machine.term.Load() == term { // the usual case, which needs no read of the log

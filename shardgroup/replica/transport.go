@@ -23,6 +23,7 @@ import (
 //   - An AppendEntries is repeated until it arrives or the leadership ends. Its success is
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
+//   - A removed peer gets no entries from after its removal (cutAtRemoval).
 //   - A member does not ask for votes while its own voting is suspended (filter.go).
 //   - TimeoutNow carries the term whose lease the leader gave up for it (transfer.go).
 //
@@ -111,6 +112,9 @@ func (t *transport) AppendEntries(
 		t.feeder.fill(req, t.feeder.entryLimit(string(id), req.Term))
 	}
 	if err := t.feeder.member.delayEntries(string(id), req); err != nil {
+		return err
+	}
+	if err := t.feeder.member.cutAtRemoval(string(id), req); err != nil {
 		return err
 	}
 	pause := minUnreachable

@@ -65,13 +65,9 @@ func (ad *admin) change(ctx context.Context, c slotmap.Change) (*slotmap.Map, er
 	return m, clientError(err)
 }
 
-// AwaitLatestMap implements cluster.SlotAdmin. It commits a change without effect, which comes
-// after all earlier ones.
+// AwaitLatestMap implements cluster.SlotAdmin.
 func (ad *admin) AwaitLatestMap(ctx context.Context) error {
-	if !ad.topology.Map().Allows(slotmap.LevelSecond) {
-		return nil // older builds do not know the change, so the map may stay stale
-	}
-	_, err := ad.change(ctx, slotmap.BeginMigrations())
+	_, err := ad.change(ctx, slotmap.NoChange())
 	return err
 }
 

@@ -35,29 +35,11 @@ const (
 // changeEverywhere commits a change, and waits until the nodes have it.
 func (ad *admin) changeEverywhere(ctx context.Context, c slotmap.Change) error {
 	c.Cluster = cmp.Or(c.Cluster, ad.topology.Map().ClusterID)
-	if done, err := ad.tryAtFirstLevel(ctx, c); done {
-		return err
-	}
 	m, err := ad.change(ctx, c)
 	if err == nil {
 		ad.awaitEverywhere(ctx, m)
 	}
 	return err
-}
-
-// tryAtFirstLevel keeps a change out of a log of the first level, unless it raises the level. Older
-// builds end at its entry, even if the map refuses it or stays as it is. done means that err is the
-// change's result.
-func (ad *admin) tryAtFirstLevel(ctx context.Context, c slotmap.Change) (done bool, err error) {
-	if ad.topology.Map().Allows(slotmap.LevelSecond) {
-		return false, nil
-	}
-	m, err := ad.change(ctx, slotmap.SetHealth(ad.topology.Self(), false)) // as in currentMap
-	if err != nil || m.ClusterID != c.Cluster || m.Allows(slotmap.LevelSecond) {
-		return err != nil, err
-	}
-	next, err := m.Apply(c)
-	return err != nil || !next.Allows(slotmap.LevelSecond), clientError(err)
 }
 
 // awaitEverywhere waits until the nodes that are not marked as failed have the map m. It does not

@@ -176,10 +176,9 @@ func (t *topology) noJoins() bool {
 	return t.joins == 0
 }
 
-// currentMap returns a map with all changes that were committed before the call. To get it, it
-// commits that this node has not failed, which as a rule changes nothing.
+// currentMap returns a map with all changes that were committed before the call.
 func (t *topology) currentMap(ctx context.Context) (*slotmap.Map, error) {
-	return t.Change(ctx, slotmap.SetHealth(t.Self(), false))
+	return t.Change(ctx, slotmap.NoChange())
 }
 
 // Change commits a change in the metadata group and returns when Map shows it.

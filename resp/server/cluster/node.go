@@ -83,7 +83,7 @@ const (
 // SlotAdmin gives slots to this node's group and takes them away.
 type SlotAdmin interface {
 	// AwaitLatestMap returns when this node's map has all changes that were committed before the
-	// call, by any node. At the first level it does nothing.
+	// call, by any node.
 	AwaitLatestMap(ctx context.Context) error
 	AddSlots(ctx context.Context, ranges []slotmap.Range) error
 	DelSlots(ctx context.Context, ranges []slotmap.Range) error
