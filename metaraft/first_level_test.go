@@ -26,6 +26,12 @@ func (c *cluster) olderNode(name string) *node {
 	return n
 }
 
+// addLibrary returns a change that needs the second level.
+func addLibrary() slotmap.Change {
+	library := slotmap.Library{Name: "lib", Code: "code", Functions: []slotmap.Function{{Name: "f"}}}
+	return slotmap.AddLibraries([]slotmap.Library{library}, false)
+}
+
 // goesOn fails the test if the node ends soon.
 func (n *node) goesOn() {
 	n.c.t.Helper()
@@ -72,19 +78,19 @@ func TestNewerChangesStayOutOfTheLog(t *testing.T) {
 		c.join("n3")
 		zoned := c.nodes["n3"].self()
 		zoned.Zone = "north"
-		library := slotmap.Library{Name: "lib", Code: "code", Functions: []slotmap.Function{{Name: "f"}}}
 		for _, test := range []struct {
 			change slotmap.Change
 			want   error
 		}{
-			{slotmap.AddLibraries([]slotmap.Library{library}, false), slotmap.ErrLevel},
+			{addLibrary(), slotmap.ErrLevel},
 			{slotmap.DropLibrary("lib"), slotmap.ErrNoLibrary},
 			{slotmap.SetLibraries(nil), nil},
 			{slotmap.SetDiskFull("n3", true), slotmap.ErrLevel},
 			{slotmap.SetAddress(zoned), slotmap.ErrLevel},
 		} {
 			for _, name := range []string{"n1", "n3"} {
-				if _, err := c.nodes[name].member.Change(t.Context(), test.change); !errors.Is(err, test.want) {
+				_, err := c.nodes[name].member.Change(t.Context(), test.change)
+				if !errors.Is(err, test.want) {
 					t.Errorf("%s through %s: %v, want %v", test.change.Kind, name, err, test.want)
 				}
 			}
@@ -102,11 +108,31 @@ func TestOlderBuildLeavesAsTheLevelRises(t *testing.T) {
 		c.join("n2")
 		c.change("n2", slotmap.NoChange())
 		c.change("n1", slotmap.Leave("n2", ""))
-		library := slotmap.Library{Name: "lib", Code: "code", Functions: []slotmap.Function{{Name: "f"}}}
-		m := c.change("n1", slotmap.AddLibraries([]slotmap.Library{library}, false))
+		m := c.change("n1", addLibrary())
 		if m.Level == slotmap.LevelFirst {
 			t.Error("the level has not risen")
 		}
 		older.goesOn()
 	})
+}
+
+// The same with a slow link, and with another node that joins right after the rise. The last
+// requests to the older node are made when its removal is no longer the latest configuration.
+func TestOlderBuildLeavesOverASlowLink(t *testing.T) {
+	for range 20 { // the library chooses at random whether it sends another request
+		inBubble(t, 1, func(t *testing.T, c *cluster) {
+			older := c.olderNode("n2")
+			c.join("n2")
+			time.Sleep(3 * nodeTimeout)
+			c.net.Delay("n1", "n2", 20*linkDelay)
+			for range 3 { // fills the pipeline
+				c.change("n1", slotmap.NoChange())
+				time.Sleep(time.Millisecond)
+			}
+			c.change("n1", slotmap.Leave("n2", ""))
+			c.change("n1", addLibrary())
+			c.join("n3")
+			older.goesOn()
+		})
+	}
 }

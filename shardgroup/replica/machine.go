@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -62,8 +63,8 @@ type machine struct {
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
 	applyNanos  atomic.Int64                  // that those entries took
 	config      atomic.Pointer[Configuration] // the latest that is committed
-	configIndex atomic.Uint64                 // of config's entry, or a later one; 0 if it came with a snapshot
 	recipients  atomic.Pointer[Configuration] // config; during a hold, all servers since its entry
+	removals    sync.Map                      // server id -> index of the entry that removed it
 	exposed     hazards
 
 	suspects *suspects // nil: every entry is applied
@@ -134,11 +135,31 @@ func (m *machine) StoreConfiguration(index uint64, c raft.Configuration) {
 	if m.halted.Load() {
 		return
 	}
-	m.configIndex.Store(index)
+	m.noteRemovals(index, fromRaft(c)) // first: cutAtRemoval reads them when it sees the new config
 	m.noteConfiguration(c)
 	if _, held := m.suspects.held(); !held {
 		m.applied.Store(index)
 	}
+}
+
+// noteRemovals records the servers that the configuration at an index takes out of the group.
+func (m *machine) noteRemovals(index uint64, next Configuration) {
+	before := m.config.Load()
+	if before == nil {
+		return
+	}
+	for _, s := range before.Servers {
+		if _, stays := next.Find(s.ID); !stays {
+			m.removals.Store(s.ID, index)
+		}
+	}
+}
+
+// removedAt returns the index of a server's latest removal, 0 if this machine has applied none.
+func (m *machine) removedAt(id string) uint64 {
+	v, _ := m.removals.Load(id)
+	index, _ := v.(uint64)
+	return index
 }
 
 func (m *machine) noteConfiguration(c raft.Configuration) {

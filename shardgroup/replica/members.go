@@ -540,9 +540,9 @@ func (r *Replica) tooEarlyFor(peer string, req *raft.AppendEntriesRequest) bool 
 	})
 }
 
-// cutAtRemoval takes the entries after its removal out of a request to a former member. The library
-// may send it a few more requests. But nobody has asked any more what its build can decode, and it
-// would end at an entry of a higher level.
+// cutAtRemoval shortens a request to a removed peer, so that it ends with the entry that removed
+// the peer. It returns ErrNoMember if no entry is left. The library may send such a peer a few more
+// requests, and the peer's build may be unable to decode what was written after it had left.
 func (r *Replica) cutAtRemoval(peer string, req *raft.AppendEntriesRequest) error {
 	committed := r.CommittedConfiguration()
 	if len(req.Entries) == 0 || committed == nil {
@@ -552,7 +552,7 @@ func (r *Replica) cutAtRemoval(peer string, req *raft.AppendEntriesRequest) erro
 	if _, in := committed.Find(peer); in || !hasLeft(peer, committed, r.Configuration()) {
 		return nil
 	}
-	last, first := r.machine.configIndex.Load(), req.Entries[0].Index
+	last, first := r.machine.removedAt(peer), req.Entries[0].Index
 	if first > last {
 		return ErrNoMember
 	}
