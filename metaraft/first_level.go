@@ -17,14 +17,20 @@ import (
 // a change gets into the log only if it raises the level: RaiseLevel, or the first user or function
 // of a lone node. From then on no older build can join.
 //
-// To know that beforehand, the leader lets no other change in, commits an empty entry, and tries
-// the change on the map, which is the latest one by then. If the level would stay, the result of
-// that trial is the answer. Otherwise the change is the next entry.
+// To know that beforehand, the leader holds back all other changes (Member.turn), commits an empty
+// entry, and tries the change on the map, which is the latest one by then. If the level would stay,
+// the result of that trial is the answer. Otherwise the change is the next entry.
+//
+// Only the nodes of the map are asked for their levels. A node that has left the map gets entries
+// until it is removed from the Raft configuration, so until then a rise fails with ErrNotRun and is
+// tried again. Package replica sends it no entry from after that removal.
 
-// errUnlistedServer puts off a rise of the level. Nobody has asked such a server for its build.
+// errUnlistedServer is returned when the level would rise while the Raft configuration has a server
+// that the map lacks.
 var errUnlistedServer = errors.New("a node that has left the map still gets entries")
 
-// proposeAtLevel is propose for a change, which it keeps out of the log if a node might end there.
+// proposeAtLevel proposes a change and waits for its result. At the first level, a change that
+// needs a higher one gets an entry only if it raises the level.
 func (m *Member) proposeAtLevel(ctx context.Context, c slotmap.Change) (index uint64, err error) {
 	if now, _ := m.machine.state(); now != nil && now.Allows(slotmap.LevelSecond) {
 		return m.propose(ctx, entry{}, &c)

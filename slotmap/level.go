@@ -19,7 +19,8 @@ import (
 // of change.
 //
 //  1. Is there a level above that of the last release? Use it, and add to its comment. Otherwise
-//     make the next one, set NewestLevel, and extend Change.Needs.
+//     make the next one, set NewestLevel, and extend Change.Needs and metaraft/first_level.go,
+//     which checks changes only at the first level.
 //  2. Write the new thing only where Map.Allows says so, or Ctx.Level, or the level of a machine
 //     that is frozen. A command needs no more than the level in its Spec.
 //  3. Read it without asking for the level: what is in a log or a snapshot was allowed there.

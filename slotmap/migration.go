@@ -101,8 +101,7 @@ func (m *Map) CameBy(slot uint16) uint64 { return m.slot(slot).came }
 
 // BeginMigrations begins all of these migrations or none. It uses the fields ID, Slots, From, To,
 // For and Began, and skips a migration whose ID the map has already. Errors: ErrNotOwner,
-// ErrMigrating, ErrHandoffActive, ErrNoGroup, ErrLeaving, and ErrLevel below LevelSecond. The
-// caller must check Map.Allows(LevelSecond) first: older builds do not know this change.
+// ErrMigrating, ErrHandoffActive, ErrNoGroup, ErrLeaving, and ErrLevel below LevelSecond.
 func BeginMigrations(list ...Migration) Change {
 	return Change{Kind: KindBeginMigrations, Migrations: list}
 }
