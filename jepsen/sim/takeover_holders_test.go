@@ -353,3 +353,33 @@ func TestTakeoverAsksWhetherAMemberLeads(t *testing.T) {
 		refused(t, c, replica, "has a leader", "CLUSTER", "FAILOVER", "TAKEOVER")
 	})
 }
+
+// The same, but the master is distant, and needs a round trip of its own for the proof that it
+// leads. If TAKEOVER were accepted, a write in that moment would make the master the origin, and
+// that would wait for the replica which it cannot call.
+func TestTakeoverWaitsForADistantMastersProof(t *testing.T) {
+	for _, roundTrip := range []time.Duration{450 * time.Millisecond, 600 * time.Millisecond} {
+		t.Run(roundTrip.String(), func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				master := (metaLeader(c) + 1) % 3
+				replica, key := master+3, keyOf(c.firstSlot(master))
+				c.moveAway(roundTrip, master)
+				time.Sleep(100 * time.Second) // the ticks of an idle group become rare
+				c.Net.DropDials(c.Name(master), c.Name(replica), busPort)
+				c.Net.Reset(c.Name(master), c.Name(replica))
+				await(t, "no leader", c.Node(replica).Leaderless)
+				go func() {
+					Until(30*time.Second, func() bool {
+						return c.Node(replica).Map().Group(groupOf(c, replica)).Generation > 0
+					})
+					c.Call(master, "SET", key, "1")
+				}()
+				for range 2 { // the first attempt may find no connection
+					c.Call(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+				}
+				time.Sleep(2 * time.Minute)
+				do(t, c, master, "SET", key, "2")
+			}, "--cluster-node-timeout", "5000")
+		})
+	}
+}

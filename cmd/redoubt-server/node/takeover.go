@@ -199,6 +199,10 @@ func (ad *admin) rebuild(
 // cluster-node-timeout, which may be longer than the command may take.
 const lostNodeTimeout = time.Second
 
+// proofTimeout is how long a node that answers may take to prove that it leads. Without a lease, as
+// over distant links, it has to ask its group first.
+const proofTimeout = 3 * lostNodeTimeout
+
 // logPeer is another node that may have part of a group's log, with what askLogPeer found out.
 type logPeer struct {
 	*slotmap.Node
@@ -291,12 +295,14 @@ func (gs *groups) askLogPeers(
 		}
 		h := &logPeer{Node: node}
 		others = append(others, h)
-		wg.Go(func() { gs.askLogPeer(ctx, g, h) })
+		proving, stop := context.WithTimeout(ctx, proofTimeout)
+		defer stop()
 		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, lostNodeTimeout)
-			defer cancel()
-			h.leads = g.PeerLeads(ctx, node.ServerID())
+			if gs.askLogPeer(ctx, g, h); !h.answers {
+				stop()
+			}
 		})
+		wg.Go(func() { h.leads = g.PeerLeads(proving, node.ServerID()) })
 		if node.Failed {
 			wg.Go(func() { h.runs = gs.addresses.isRunning(node) })
 		}
