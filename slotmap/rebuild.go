@@ -163,6 +163,15 @@ func (m *Map) MetaGroup() uint64 {
 	return m.rebuilds[len(m.rebuilds)-1].Began
 }
 
+// VersionBeforeRebuilds is the newest version that the cluster's first metadata group is known to
+// have committed.
+func (m *Map) VersionBeforeRebuilds() uint64 {
+	if len(m.rebuilds) == 0 {
+		return m.Version
+	}
+	return m.rebuilds[0].From
+}
+
 // firstGeneration is the lowest generation that TAKEOVER begins in this metadata group.
 func (m *Map) firstGeneration() uint64 { return m.MetaGroup() }
 

@@ -202,6 +202,112 @@ func TestCopyFromBeforeTheCluster(t *testing.T) {
 	}
 }
 
+// The same, but the first node is dead, and the copy is to replace it. It has that node's name in
+// its group, and a log in which it is the only voter. It would serve the group's slots empty, and
+// the real master would end, since a leader lacks what that one has applied.
+func TestCopyFromBeforeTheClusterReplacesTheDead(t *testing.T) {
+	for name, how := range map[string]struct{ founder, asked, slots, late, forgotten bool }{
+		"of a joiner":            {},
+		"of a joiner, asked":     {asked: true},
+		"of the founder":         {founder: true},
+		"of the founder, asked":  {founder: true, asked: true},
+		"with slots":             {founder: true, slots: true},
+		"that starts late":       {founder: true, asked: true, late: true},
+		"of a forgotten founder": {founder: true, forgotten: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 5, func(t *testing.T, c *Cluster) {
+				const replica, peer, copied = 2, 3, 4
+				first := 0
+				if (c.Node(0).Self() < c.Node(1).Self()) != how.founder {
+					first = 1
+				}
+				if how.slots { // its level rises
+					do(t, c, first, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+				}
+				c.Kill(copied)
+				c.hosts[copied].disk = c.hosts[first].disk.Copy()
+				for _, h := range []int{1, replica, peer} {
+					do(t, c, h, "CLUSTER", "MEET", c.IP(0), "7000")
+				}
+				together(t, c, 4, c.allBut(copied)...)
+				if !how.slots {
+					do(t, c, first, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+				}
+				id := string(c.Node(first).Self())
+				do(t, c, replica, "CLUSTER", "REPLICATE", id)
+				settled(t, c)
+				c.Kill(first)
+				await(t, "the replica serves", func() bool {
+					return c.Call(replica, "SET", "a", "1").Err == nil
+				})
+				if how.forgotten {
+					await(t, "it is forgotten", func() bool {
+						return c.Call(peer, "CLUSTER", "FORGET", id).Err == nil
+					})
+				}
+				for range 3 { // its terms rise
+					back(t, c, copied)
+					time.Sleep(time.Second)
+					c.Stop(copied)
+				}
+				from, to := copied, peer
+				if how.asked {
+					from, to = to, from
+				}
+				if how.late {
+					do(t, c, from, "CLUSTER", "MEET", c.IP(to), "7000")
+				}
+				back(t, c, copied)
+				time.Sleep(2 * time.Second)
+				refused(t, c, from, "copied", "CLUSTER", "MEET", c.IP(to), "7000")
+				if Until(10*time.Second, func() bool { return c.Node(replica).Err() != nil }) {
+					t.Fatalf("the master ends: %v", c.Node(replica).Err())
+				}
+				if n := len(c.Node(copied).Map().Nodes()); n > 1 {
+					t.Fatalf("the copy knows %d nodes", n)
+				}
+				do(t, c, copied, "CLUSTER", "RESET", "HARD")
+				do(t, c, from, "CLUSTER", "MEET", c.IP(to), "7000")
+				together(t, c, len(c.Node(peer).Map().Nodes()), copied, peer)
+				if got := do(t, c, replica, "GET", "a"); got != "1" {
+					t.Errorf("the key is %q", got)
+				}
+			})
+		})
+	}
+}
+
+// A copy of the founder was reset, and so remembers the cluster as ended. It has joined it since.
+// A new node asks it to join, and loses the answer. That node is no copy, though it is listed.
+func TestAnswerOfAResetCopyIsLost(t *testing.T) {
+	const founder, copied, joiner = 0, 1, 2
+	lost := 0
+	for at := 20 * time.Millisecond; at <= 200*time.Millisecond; at += 10 * time.Millisecond {
+		bare(t, 3, func(t *testing.T, c *Cluster) {
+			do(t, c, founder, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+			c.Kill(copied)
+			c.hosts[copied].disk = c.hosts[founder].disk.Copy()
+			back(t, c, copied)
+			do(t, c, copied, "CLUSTER", "RESET", "HARD")
+			do(t, c, copied, "CLUSTER", "MEET", c.IP(founder), "7000")
+			c.moveAway(20*time.Millisecond, joiner)
+			time.AfterFunc(at, func() { c.Isolate(joiner) })
+			meet(t, c, joiner, copied)
+			time.Sleep(20 * time.Second) // the meeting is over
+			listed := c.Node(founder).Map().Node(c.Node(joiner).Self()) != nil
+			if listed && len(c.Node(joiner).Map().Nodes()) == 1 {
+				lost++
+				c.Net.HealAll()
+				together(t, c, 3, c.allBut()...)
+			}
+		})
+	}
+	if lost == 0 {
+		t.Error("no answer was lost: the test shows nothing")
+	}
+}
+
 // The clone of a machine starts its node before its network is up.
 func TestCopyStartsWithoutANetwork(t *testing.T) {
 	t.Run("with the data", func(t *testing.T) { testCopyStartsWithoutANetwork(t, true) })

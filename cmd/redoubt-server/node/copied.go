@@ -27,8 +27,13 @@ import (
 // that did not reach the original checks again until the map decides (recheckMoves).
 //
 // A node also looks for itself, when it starts and while it asks for such a change: older builds
-// refuse nothing, and a copy at an address that the original has left asks for nothing. A copy made
-// while the node was alone has no peers, and is detected at CLUSTER MEET.
+// refuse nothing, and a copy at an address that the original has left asks for nothing.
+//
+// A copy made while the node was alone has no peers, and is detected at CLUSTER MEET. It is refused
+// even if the original is dead: it is the only voter in its logs, and would lead beside the real
+// leaders. If the original has joined another cluster, that one lists the copy before it has asked
+// (joinOnce). If others have joined the original, they have maps that the copy's log lacks
+// (meetsCopyOfFounder).
 //
 // The process at the map's address may itself be the copy, if the node has moved while there was no
 // metadata leader. So a process stops no move until it has looked for an original (checkAtStart).
@@ -54,6 +59,11 @@ var errCopies = replyError("ERR that node has the id of this one, as its files w
 // errLoneCopy refuses to let a copy into the cluster of the first process.
 var errLoneCopy = replyError("ERR the node that is alone has the id of one that runs in the " +
 	"cluster, as its files were copied: send it CLUSTER RESET HARD first")
+
+// errCopyOfMember is errLoneCopy for a first process that need not run.
+var errCopyOfMember = errors.New("the node that is alone has been a member of that cluster, " +
+	"and its files do not show it: if they were copied, send it CLUSTER RESET HARD first; " +
+	"otherwise FORGET it there")
 
 var errIsCopy = errors.New("another process runs as this node")
 
@@ -279,4 +289,26 @@ func (ms *membership) meetsLoneCopy(them *nodeInfo) bool {
 	}
 	first := ms.addresses.inquire(addr, ms.bus.CallAddr)
 	return first.isCopy(lone.Node, lone.Run)
+}
+
+// loneVersion returns the version of m if this node is alone, and no newer map can exist: it leads
+// the cluster's first metadata group, and has applied its log. Otherwise it returns 0.
+func (ms *membership) loneVersion(m *slotmap.Map) uint64 {
+	member := ms.topology.metaMember()
+	if len(m.Nodes()) > 1 || m.MetaGroup() != 0 || member == nil || !member.IsLeader() ||
+		m.Version < member.MaxAppliedVersion() {
+		return 0
+	}
+	return m.Version
+}
+
+// meetsCopyOfFounder reports whether one side of a MEET is alone, and lacks a map that the other
+// side knows to be committed in the same cluster. before describes this node before them was asked
+// for: the lone side must be looked at last, since a node may be joining it.
+func (ms *membership) meetsCopyOfFounder(before, them *nodeInfo) bool {
+	lacks := func(lone, other *nodeInfo) bool {
+		return lone.Cluster == other.Cluster && lone.LoneVersion != 0 &&
+			lone.LoneVersion < other.Committed
+	}
+	return lacks(them, before) || lacks(new(ms.nodeInfo()), them)
 }

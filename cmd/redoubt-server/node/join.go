@@ -93,6 +93,11 @@ type nodeInfo struct {
 	Incarnation string `json:"incarnation,omitempty"`
 	Location    string `json:"location,omitempty"`
 	Unchecked   bool   `json:"unchecked,omitempty"` // it is starting, and may be a copy
+
+	// These tell a copy from when a node was alone (copied.go). Older builds leave them out.
+	ListedAs    string `json:"as,omitempty"`        // the caller's incarnation in its map
+	Committed   uint64 `json:"committed,omitempty"` // slotmap.Map.VersionBeforeRebuilds
+	LoneVersion uint64 `json:"lone,omitempty"`      // see loneVersion
 }
 
 // invitation asks a node that is alone to join the inviter's cluster.
@@ -177,7 +182,7 @@ func (ms *membership) serveNodeInfo(
 	h.Incarnation, h.Location = ms.identity.record().Incarnation, ms.addresses.ownLocation()
 	h.Unchecked = !ms.addresses.checked.Load()
 	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
-		h.Listed, h.ListedAt = true, ms.addresses.busAddr(asker)
+		h.Listed, h.ListedAt, h.ListedAs = true, ms.addresses.busAddr(asker), asker.Incarnation
 	}
 	for _, peer := range m.Nodes() {
 		if peer.ID != h.Node && !peer.Failed && len(h.Peers) < maxPeersTold {
@@ -197,6 +202,7 @@ func (ms *membership) nodeInfo() nodeInfo {
 		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.AbandonedJoins,
 		Level: m.Level, Newest: ms.newest, Open: needNoPassword(m.Users()), Run: ms.run,
 		Stake: stakeOf(m), Joining: ms.identity.isJoining(),
+		Committed: m.VersionBeforeRebuilds(), LoneVersion: ms.loneVersion(m),
 	}
 }
 
@@ -277,6 +283,7 @@ func (ms *membership) hasMet(ctx context.Context, mt *meeting) bool {
 // time-out and then given up, as in Redis. With a node of the same cluster, which may have moved,
 // only addresses are exchanged, and the result is nil.
 func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, error) {
+	before := ms.nodeInfo()
 	them, err := ms.askNodeInfo(ctx, addr)
 	refusal := refusedMeeting(err)
 	if err == nil {
@@ -287,6 +294,9 @@ func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, 
 	}
 	if err == nil && ms.meetsLoneCopy(&them) {
 		return nil, errLoneCopy
+	}
+	if err == nil && ms.meetsCopyOfFounder(&before, &them) {
+		return nil, fmt.Errorf("ERR %w", errCopyOfMember)
 	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
 		if ms.addresses.swapAddresses(ctx, addr, joinCallTimeout) == nil {
@@ -372,6 +382,7 @@ func (ms *membership) meet(mt *meeting) {
 func (ms *membership) meetOnce(
 	ctx context.Context, mt *meeting, serverID string,
 ) (done bool, err error) {
+	before := ms.nodeInfo()
 	them, err := ms.askNodeInfo(ctx, mt.addr)
 	if err != nil {
 		return false, err
@@ -383,6 +394,8 @@ func (ms *membership) meetOnce(
 	switch {
 	case me.Node == them.Node:
 		return true, nil
+	case ms.meetsCopyOfFounder(&before, &them):
+		return false, fmt.Errorf("%w: %w", errRefused, errCopyOfMember)
 	case me.Cluster == them.Cluster:
 		if mt.other == "" { // beginMeeting has not reached it, and either node may have moved
 			_ = ms.addresses.swapAddresses(ctx, mt.addr, joinCallTimeout)
@@ -461,8 +474,10 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	}
 	defer ms.groups.changing.finish()
 	pending := ms.identity.record().openJoin.JoinCluster
-	// open: an earlier attempt may have added this node to a cluster that still exists.
-	open := pending != "" && !slices.Contains(them.EndedClusters, pending)
+	// open: an earlier attempt may have added this node to a cluster that still exists. A copy of
+	// its founder that was reset takes it for ended, and may be a member all the same.
+	ended := pending != them.Cluster && slices.Contains(them.EndedClusters, pending)
+	open := pending != "" && !ended
 	if !open { // a note that stayed would keep the level, and block changes after the next start
 		if err := ms.identity.noteJoin(openJoin{}); err != nil {
 			return false, err
@@ -511,6 +526,9 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	change, err := ms.topology.Map().Join()
 	if err != nil {
 		return false, err // another node has joined this one: the next attempt finds out who has to move
+	}
+	if !open && them.ListedAs == change.Node.Incarnation { // though this node has not asked
+		return false, fmt.Errorf("%w: %w", errRefused, errCopyOfMember)
 	}
 	change.Level = ms.newest
 	others := slices.Concat(them.Names, them.Peers)
