@@ -349,6 +349,34 @@ func testCopyStartsWithoutANetwork(t *testing.T, withData bool) {
 	})
 }
 
+// The same clone is emptied to make a new node, and its network comes up meanwhile. What it asks of
+// the cluster would be done to the node, which would delete its keys.
+func TestCopyIsEmptiedAsItsNetworkComesUp(t *testing.T) {
+	for _, command := range []string{"CLUSTER RESET HARD", "CLUSTER FLUSHSLOTS"} {
+		for _, bind := range []string{itself, "0.0.0.0"} {
+			t.Run(command+", bind "+bind, func(t *testing.T) {
+				simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+					master := (metaLeader(c) + 1) % 3
+					key := keyOf(c.firstSlot(master))
+					do(t, c, master, "SET", key, "1")
+					copied := copyOutOfReach(t, c, master)
+					c.hosts[copied].args = []string{"--bind", bind}
+					c.Isolate(copied)
+					back(t, c, copied)
+					time.Sleep(5 * time.Second) // it looks for the node only now and then
+					do(t, c, copied, "FLUSHALL")
+					time.AfterFunc(1500*time.Millisecond, c.Net.HealAll)
+					c.Call(copied, strings.Fields(command)...)
+					time.Sleep(10 * time.Second) // the node would have heard of it
+					if r := c.Call(master, "GET", key); r.Value.String() != "1" {
+						t.Errorf("the node answers %q", r.Value.String())
+					}
+				})
+			})
+		}
+	}
+}
+
 // The copy reaches the cluster, but not the node. The others do, and refuse it.
 func TestCopyDoesNotReachTheNode(t *testing.T) {
 	for name, how := range map[string]struct {

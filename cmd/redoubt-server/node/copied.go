@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -34,6 +36,10 @@ import (
 // leaders. If the original has joined another cluster, that one lists the copy before it has asked
 // (joinOnce). If others have joined the original, they have maps that the copy's log lacks
 // (meetsCopyOfFounder).
+//
+// Until a copy is refused it answers clients, who may empty and reset it. If it then gave up its
+// slots, the original would delete its keys. So a node has its new address accepted before it asks
+// for other changes (checkOwnChange).
 //
 // The process at the map's address may itself be the copy, if the node has moved while there was no
 // metadata leader. So a process stops no move until it has looked for an original (checkAtStart).
@@ -261,6 +267,40 @@ func (v *addresses) isOriginal(them nodeInfo) bool {
 	me := v.identity.record()
 	replaced := me.Replaces == "" && slices.Contains(me.LostToo, them.Incarnation)
 	return them.isCopy(me.Node, v.run) && !replaced
+}
+
+// checkOwnChange holds a change back until this process is known not to be a copy. Changes that
+// bring a node into its place, or only tell clients of a new master, do not wait.
+func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error {
+	switch c.Kind {
+	case slotmap.KindSetAddress, slotmap.KindAddNode, slotmap.KindRenewIncarnation,
+		slotmap.KindReturnNode, slotmap.KindReportLeader:
+		return nil
+	}
+	err := v.awaitOwnLocation(ctx)
+	if err == nil || errors.Is(err, errChanging) || errors.Is(err, metaraft.ErrNotRun) {
+		return err
+	}
+	// Not wrapped: whatever becomes of the address, the outcome of c is known.
+	return fmt.Errorf("%w: the map lacks this node's address: %s", metaraft.ErrNotRun, err.Error())
+}
+
+// awaitOwnLocation returns nil when the map has the location of this process. If that is a new one,
+// the metadata leader has looked for an original. That leader itself has nobody to ask.
+func (v *addresses) awaitOwnLocation(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	exempt := func() bool {
+		return v.listedAmongPeers() == nil || v.topology.MetaLeader() == v.topology.Self() ||
+			v.config.Changing() // the configuration may be older than the map: see shown
+	}
+	if !v.until(ctx, func() bool { return exempt() || v.ownLocation() != "" }) {
+		return fmt.Errorf("%w: %w", metaraft.ErrNotRun, metaraft.ErrNoLeader) // it has reached no peer
+	}
+	if known := v.listedAmongPeers(); known == nil || exempt() || location(known) == v.ownLocation() {
+		return nil
+	}
+	return v.setAddress(ctx)
 }
 
 // listedAmongPeers returns this node as the map has it, nil if it is alone or forgotten.
