@@ -518,7 +518,9 @@ func TestResetWhileTheMasterIsBackForAMoment(t *testing.T) {
 			c.Kill(0)
 			err := <-answer
 			back(t, c, 0)
-			if c.Call(c.masterSoon("a"), "GET", "a").Err != nil {
+			// The replica may have been elected, and be about to lose its office: then it redirects.
+			served := func() bool { return c.Call(c.masterSoon("a"), "GET", "a").Value.String() == "1" }
+			if !Until(20*time.Second, served) {
 				t.Errorf("back %v after RESET, which answered %v: the group has no master", at, err)
 			}
 		})
