@@ -329,7 +329,13 @@ func (r *leaderTerm) known(group *slotmap.Group) bool {
 // so after a restart every node may have an older one. With such a map a leader would add a
 // forgotten server that will never vote, remove a new member that would then delete its data, or
 // let a node be forgotten that is a voter again.
+//
+// A map that has this node elsewhere does not count: this process may run on a copy of its files,
+// and would send the real members a log that is not theirs.
 func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
+	if here := r.g.dep.ListedHere; here != nil && !here(m) {
+		return false
+	}
 	group, answered := m.Group(r.g.opt.ID), r.answered.Load()
 	return group != nil && (r.known(group) || answered != 0 && m.Version >= answered)
 }

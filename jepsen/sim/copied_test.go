@@ -377,6 +377,64 @@ func TestCopyIsEmptiedAsItsNetworkComesUp(t *testing.T) {
 	}
 }
 
+// A master without a replica was cloned, and has got one since. The clone leads by its own log, and
+// its network comes up late. If it learned of the replica it would send it that log. If the map
+// took its term, the replica's election in the same term would never be shown.
+func TestCopyLeadsAsItsNetworkComesUp(t *testing.T) {
+	for name, restarted := range map[string]bool{"in a later term": false, "in the same": true} {
+		t.Run(name, func(t *testing.T) {
+			for at := 11 * time.Second; at < 19*time.Second; at += 700 * time.Millisecond {
+				simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+					testCopyLeads(t, c, restarted, at)
+				}, "--cluster-node-timeout", "5000")
+			}
+		})
+	}
+}
+
+func testCopyLeads(t *testing.T, c *Cluster, restarted bool, networkAt time.Duration) {
+	leader := metaLeader(c)
+	master := (leader + 1) % 3
+	key, copied := keyOf(c.firstSlot(master)), copyOutOfReach(t, c, master)
+	if restarted {
+		c.Stop(master)
+		back(t, c, master)
+	}
+	replica := addReplica(t, c, master)
+	do(t, c, master, "SET", key, "1")
+	term := func() uint64 { return c.Node(leader).Map().Group(groupOf(c, master)).Term }
+	before := term()
+	c.Isolate(copied)
+	back(t, c, copied)
+	time.Sleep(networkAt)
+	// The copy does not reach the node, so that only the peers' refusals end it.
+	for _, h := range c.allBut(master, copied) {
+		c.Net.HealBoth(c.Name(copied), c.Name(h))
+	}
+	await(t, "the copy is refused", func() bool { return c.Node(copied).Err() != nil })
+	time.Sleep(time.Second) // it takes a while to stop
+	c.Stop(copied)
+	if err := c.Node(replica).Err(); err != nil {
+		t.Fatalf("after %v: the replica ends: %v", networkAt, err)
+	}
+	if now := term(); now != before {
+		t.Fatalf("after %v: the map has term %d in place of %d", networkAt, now, before)
+	}
+}
+
+// addReplica adds a host that replicates a master.
+func addReplica(t *testing.T, c *Cluster, master int) int {
+	t.Helper()
+	i, nodes := len(c.hosts), len(c.Node(master).Map().Nodes())
+	c.addHost(i, c.hosts[0].args)
+	back(t, c, i)
+	meet(t, c, i, master)
+	together(t, c, nodes+1, i, master)
+	do(t, c, i, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+	settled(t, c)
+	return i
+}
+
 // The copy reaches the cluster, but not the node. The others do, and refuse it.
 func TestCopyDoesNotReachTheNode(t *testing.T) {
 	for name, how := range map[string]struct {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ import (
 //
 // Until a copy is refused it answers clients, who may empty and reset it. If it then gave up its
 // slots, the original would delete its keys. So a node has its new address accepted before it asks
-// for other changes (checkOwnChange).
+// for other changes (checkOwnChange), and before it adds members to a group (isListedHere).
 //
 // The process at the map's address may itself be the copy, if the node has moved while there was no
 // metadata leader. So a process stops no move until it has looked for an original (checkAtStart).
@@ -270,14 +271,19 @@ func (v *addresses) isOriginal(them nodeInfo) bool {
 }
 
 // checkOwnChange holds a change back until this process is known not to be a copy. Changes that
-// bring a node into its place, or only tell clients of a new master, do not wait.
+// bring a node into its place, or tell clients of a new master, do not wait. A master that leads
+// again does: a copy would put a term into the map that the group has not reached.
 func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error {
 	switch c.Kind {
 	case slotmap.KindSetAddress, slotmap.KindAddNode, slotmap.KindRenewIncarnation,
-		slotmap.KindReturnNode, slotmap.KindReportLeader:
+		slotmap.KindReturnNode:
 		return nil
+	case slotmap.KindReportLeader:
+		if masterOf(v.topology.Map().Group(c.Group)) != c.ID {
+			return nil
+		}
 	}
-	err := v.awaitOwnLocation(ctx)
+	err := v.awaitOwnLocation(ctx, c)
 	if err == nil || errors.Is(err, errChanging) || errors.Is(err, metaraft.ErrNotRun) {
 		return err
 	}
@@ -287,7 +293,7 @@ func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error 
 
 // awaitOwnLocation returns nil when the map has the location of this process. If that is a new one,
 // the metadata leader has looked for an original. That leader itself has nobody to ask.
-func (v *addresses) awaitOwnLocation(ctx context.Context) error {
+func (v *addresses) awaitOwnLocation(ctx context.Context, c slotmap.Change) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	exempt := func() bool {
@@ -297,10 +303,23 @@ func (v *addresses) awaitOwnLocation(ctx context.Context) error {
 	if !v.until(ctx, func() bool { return exempt() || v.ownLocation() != "" }) {
 		return fmt.Errorf("%w: %w", metaraft.ErrNotRun, metaraft.ErrNoLeader) // it has reached no peer
 	}
-	if known := v.listedAmongPeers(); known == nil || exempt() || location(known) == v.ownLocation() {
+	listed := func() bool { return exempt() || v.isListedHere(v.topology.Map()) }
+	switch {
+	case listed():
+		return nil
+	case c.Kind != slotmap.KindReportLeader:
+		return v.setAddress(ctx)
+	case v.until(ctx, listed): // no client waits, so publishAddress can ask the peers first
 		return nil
 	}
-	return v.setAddress(ctx)
+	return cmp.Or(ctx.Err(), v.ctx.Err())
+}
+
+// isListedHere reports whether no other process can be the node that m lists: m has the location of
+// this one, or no peers.
+func (v *addresses) isListedHere(m *slotmap.Map) bool {
+	known := m.Node(v.topology.Self())
+	return known == nil || len(m.Nodes()) == 1 || location(known) == v.ownLocation()
 }
 
 // listedAmongPeers returns this node as the map has it, nil if it is alone or forgotten.
