@@ -377,6 +377,31 @@ func TestCopyIsEmptiedAsItsNetworkComesUp(t *testing.T) {
 	}
 }
 
+// The same on a machine from which the node has moved away. The map in its files has its address.
+func TestFormerMachineIsEmptiedAsItsNetworkComesUp(t *testing.T) {
+	for at := time.Duration(0); at < 400*time.Millisecond; at += 100 * time.Millisecond {
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			former := (metaLeader(c) + 1) % 3
+			key := keyOf(c.firstSlot(former))
+			do(t, c, former, "SET", key, "1")
+			moved := copyOutOfReach(t, c, former)
+			c.Stop(former)
+			back(t, c, moved)
+			settled(t, c)
+			c.Isolate(former)
+			back(t, c, former)
+			time.Sleep(11 * time.Second) // it relays by now, but has not asked for a newer map yet
+			do(t, c, former, "FLUSHALL")
+			time.AfterFunc(at, c.Net.HealAll)
+			c.Call(former, "CLUSTER", "RESET", "HARD")
+			time.Sleep(10 * time.Second) // the node would have heard of it
+			if r := c.Call(moved, "GET", key); r.Value.String() != "1" {
+				t.Errorf("after %v: the node answers %q", at, r.Value.String())
+			}
+		}, "--cluster-node-timeout", "5000")
+	}
+}
+
 // A master without a replica was cloned, and has got one since. The clone leads by its own log, and
 // its network comes up late. If it learned of the replica it would send it that log. If the map
 // took its term, the replica's election in the same term would never be shown.

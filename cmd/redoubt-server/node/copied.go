@@ -288,7 +288,7 @@ func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error 
 		return err
 	}
 	// Not wrapped: whatever becomes of the address, the outcome of c is known.
-	return fmt.Errorf("%w: the map lacks this node's address: %s", metaraft.ErrNotRun, err.Error())
+	return fmt.Errorf("%w: this node's address is not confirmed: %s", metaraft.ErrNotRun, err.Error())
 }
 
 // awaitOwnLocation returns nil when the map has the location of this process. If that is a new one,
@@ -302,6 +302,12 @@ func (v *addresses) awaitOwnLocation(ctx context.Context, c slotmap.Change) erro
 	}
 	if !v.until(ctx, func() bool { return exempt() || v.ownLocation() != "" }) {
 		return fmt.Errorf("%w: %w", metaraft.ErrNotRun, metaraft.ErrNoLeader) // it has reached no peer
+	}
+	// A process that no leader calls may be at an address that the node has left since this map.
+	if !exempt() && v.topology.MetaLeader() == "" {
+		if _, err := v.topology.commit(ctx, v.topology.metaMember(), slotmap.NoChange()); err != nil {
+			return err
+		}
 	}
 	listed := func() bool { return exempt() || v.isListedHere(v.topology.Map()) }
 	switch {
