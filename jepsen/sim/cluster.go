@@ -70,6 +70,8 @@ type host struct {
 	cost  atomic.Pointer[entryCost]
 	// newest is the highest level that its next node knows, as if its build were older; 0: all.
 	newest slotmap.Level
+	// inner is the address from which its node seems to call, as in a container; "": its name.
+	inner string
 
 	stale atomic.Pointer[staleName]
 	noDNS atomic.Int64 // if not 0, the time after which its lookups fail
@@ -212,8 +214,20 @@ func (n named) Dial(ctx context.Context, addr string) (net.Conn, error) {
 			}
 		}
 	}
-	return n.Host.Dial(ctx, addr)
+	conn, err := n.Host.Dial(ctx, addr)
+	if err != nil || n.self.inner == "" {
+		return conn, err
+	}
+	return innerConn{conn, &net.TCPAddr{IP: net.ParseIP(n.self.inner)}}, nil
 }
+
+// innerConn is a connection of a node behind address translation.
+type innerConn struct {
+	net.Conn
+	local net.Addr
+}
+
+func (c innerConn) LocalAddr() net.Addr { return c.local }
 
 // Dial is how clients connect. They know hosts by name: whatever address they were told, they
 // reach the host that it belongs or belonged to, which the last number says.

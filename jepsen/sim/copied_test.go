@@ -402,6 +402,45 @@ func TestFormerMachineIsEmptiedAsItsNetworkComesUp(t *testing.T) {
 	}
 }
 
+// The node runs in a container, and announces its machine's address. In a clone of that machine it
+// has the same address inside, and announces the same. So it has nothing new to tell its peers.
+func TestCopyWithTheSameAddresses(t *testing.T) {
+	for name, emptied := range map[string]bool{"left alone": false, "emptied": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				const inner = "172.17.0.2"
+				master := (metaLeader(c) + 1) % 3
+				key, id := keyOf(c.firstSlot(master)), c.Node(master).Self()
+				args := slices.Concat(c.hosts[master].args,
+					[]string{"--bind", "0.0.0.0", "--cluster-announce-ip", c.IP(master)})
+				c.Stop(master)
+				c.hosts[master].inner, c.hosts[master].args = inner, args
+				back(t, c, master)
+				await(t, "the map has the inner address", func() bool {
+					return c.Node(master).Map().Node(id).Host == inner
+				})
+				do(t, c, master, "SET", key, "1")
+				copied := copyOutOfReach(t, c, master)
+				c.hosts[copied].inner, c.hosts[copied].args = inner, args
+				c.Isolate(copied)
+				back(t, c, copied)
+				time.Sleep(5 * time.Second) // it has looked for the node in vain
+				c.Net.HealAll()
+				if emptied {
+					c.Call(copied, "FLUSHALL")
+					c.Call(copied, "CLUSTER", "RESET", "HARD")
+					time.Sleep(10 * time.Second) // the node would have heard of it
+				} else {
+					awaitEndOfCopy(t, c, copied)
+				}
+				if r := c.Call(master, "GET", key); r.Value.String() != "1" {
+					t.Errorf("the node answers %q", r.Value.String())
+				}
+			})
+		})
+	}
+}
+
 // A master without a replica was cloned, and has got one since. The clone leads by its own log, and
 // its network comes up late. If it learned of the replica it would send it that log. If the map
 // took its term, the replica's election in the same term would never be shown.

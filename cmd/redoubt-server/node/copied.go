@@ -30,7 +30,8 @@ import (
 // that did not reach the original checks again until the map decides (recheckMoves).
 //
 // A node also looks for itself, when it starts and while it asks for such a change: older builds
-// refuse nothing, and a copy at an address that the original has left asks for nothing.
+// refuse nothing, and a copy at an address that the original has left asks for nothing. Nor does a
+// copy that announces the original's address, so it looks while it hears no metadata leader.
 //
 // A copy made while the node was alone has no peers, and is detected at CLUSTER MEET. It is refused
 // even if the original is dead: it is the only voter in its logs, and would lead beside the real
@@ -303,9 +304,8 @@ func (v *addresses) awaitOwnLocation(ctx context.Context, c slotmap.Change) erro
 	if !v.until(ctx, func() bool { return exempt() || v.ownLocation() != "" }) {
 		return fmt.Errorf("%w: %w", metaraft.ErrNotRun, metaraft.ErrNoLeader) // it has reached no peer
 	}
-	// A process that no leader calls may be at an address that the node has left since this map.
 	if !exempt() && v.topology.MetaLeader() == "" {
-		if _, err := v.topology.commit(ctx, v.topology.metaMember(), slotmap.NoChange()); err != nil {
+		if err := v.checkUncalled(ctx); err != nil {
 			return err
 		}
 	}
@@ -321,8 +321,32 @@ func (v *addresses) awaitOwnLocation(ctx context.Context, c slotmap.Change) erro
 	return cmp.Or(ctx.Err(), v.ctx.Err())
 }
 
-// isListedHere reports whether no other process can be the node that m lists: m has the location of
-// this one, or no peers.
+// checkUncalled fetches the present map for a process that no metadata leader calls: the node may
+// have left its address since. Or that address leads to the original. It looks for that one after
+// the fetch, which shows that the network works.
+func (v *addresses) checkUncalled(ctx context.Context) error {
+	member := v.topology.metaMember()
+	if member == nil {
+		return errChanging
+	}
+	m, err := member.Change(ctx, slotmap.NoChange())
+	if err != nil {
+		return err
+	}
+	if v.endIfAnnouncingOriginal() {
+		return errIsCopy
+	}
+	v.topology.show(m)
+	return nil
+}
+
+// endIfAnnouncingOriginal is endIfOriginalRuns for a process that has no new address to publish. In
+// a container a copy has the same address as the original, and may announce the same one too.
+func (v *addresses) endIfAnnouncingOriginal() bool {
+	return v.announced().Host != "" && v.isListedHere(v.topology.Map()) && v.endIfOriginalRuns()
+}
+
+// isListedHere reports whether m has this node at the location of this process, or has no peers.
 func (v *addresses) isListedHere(m *slotmap.Map) bool {
 	known := m.Node(v.topology.Self())
 	return known == nil || len(m.Nodes()) == 1 || location(known) == v.ownLocation()

@@ -162,6 +162,9 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 		}
 		return
 	}
+	if ms.addresses.endIfAnnouncingOriginal() {
+		return
+	}
 	ms.topology.showApplied(member)
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
