@@ -526,3 +526,29 @@ func TestResetWhileTheMasterIsBackForAMoment(t *testing.T) {
 		})
 	}
 }
+
+// A node with keys has joined, and is cut off before it gets an entry of the metadata log. If the
+// only voter were reset now, that node could never change its map: at the first level it cannot
+// rebuild the group, and with keys it cannot be reset.
+func TestResetBesideAJoinerWithSlots(t *testing.T) {
+	bare(t, 2, func(t *testing.T, c *Cluster) {
+		founder, joiner := c.byID(0, 1)
+		do(t, c, founder, "CLUSTER", "ADDSLOTSRANGE", "0", "8000")
+		do(t, c, joiner, "CLUSTER", "ADDSLOTSRANGE", "8001", "16383")
+		do(t, c, joiner, "SET", "a", "1")
+		c.moveAway(20*time.Millisecond, joiner)
+		go c.Call(joiner, "CLUSTER", "MEET", c.IP(founder), "7000")
+		for end := time.Now().Add(time.Second); len(c.Node(joiner).Map().Nodes()) < 2; {
+			if time.Sleep(time.Millisecond); time.Now().After(end) {
+				t.Fatal("it has not joined")
+			}
+		}
+		c.Isolate(joiner)
+		time.Sleep(10 * time.Second) // the meeting is over
+		refused(t, c, founder, "without this one's vote", "CLUSTER", "RESET")
+		c.Net.HealAll()
+		await(t, "the joiner can change its map", func() bool {
+			return c.Call(joiner, "CLUSTER", "BUMPEPOCH").Err == nil
+		})
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -498,11 +498,12 @@ func (ms *membership) othersNeedVote(ctx context.Context, m *slotmap.Map) (need 
 	return need
 }
 
-// hasNoEntry reports whether a peer has got nothing of the metadata log, and so does not know that
-// it was added. Only the group's sole voter can tell.
+// hasNoEntry reports whether a peer has got nothing of the metadata log, and so can be left behind:
+// it does not know that it was added, or can be reset. One with slots may know, and have keys. Only
+// the group's sole voter can tell.
 func (ms *membership) hasNoEntry(member *metaraft.Member, peer *slotmap.Node) bool {
 	added := ms.topology.first.Load().ByServerID(peer.ServerID()) == nil
-	return added && member.HasNoEntry(peer.ServerID())
+	return added && ms.topology.Map().Count(peer.Group) == 0 && member.HasNoEntry(peer.ServerID())
 }
 
 // sendLeave commits the change that marks this node as leaving. As with FORGET the node stays in
