@@ -330,10 +330,10 @@ func (r *leaderTerm) known(group *slotmap.Group) bool {
 // forgotten server that will never vote, remove a new member that would then delete its data, or
 // let a node be forgotten that is a voter again.
 //
-// A map that has this node elsewhere does not count: this process may run on a copy of its files,
-// and would send the real members a log that is not theirs.
+// No map counts while this process may run on a copy of its node's files (Deps.InPlace): it would
+// send the real members a log that is not theirs.
 func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
-	if here := r.g.dep.ListedHere; here != nil && !here(m) {
+	if inPlace := r.g.dep.InPlace; inPlace != nil && !inPlace(m) {
 		return false
 	}
 	group, answered := m.Group(r.g.opt.ID), r.answered.Load()

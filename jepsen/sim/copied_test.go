@@ -408,20 +408,12 @@ func TestCopyWithTheSameAddresses(t *testing.T) {
 	for name, emptied := range map[string]bool{"left alone": false, "emptied": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
-				const inner = "172.17.0.2"
 				master := (metaLeader(c) + 1) % 3
-				key, id := keyOf(c.firstSlot(master)), c.Node(master).Self()
-				args := slices.Concat(c.hosts[master].args,
-					[]string{"--bind", "0.0.0.0", "--cluster-announce-ip", c.IP(master)})
-				c.Stop(master)
-				c.hosts[master].inner, c.hosts[master].args = inner, args
-				back(t, c, master)
-				await(t, "the map has the inner address", func() bool {
-					return c.Node(master).Map().Node(id).Host == inner
-				})
+				key := keyOf(c.firstSlot(master))
+				putInContainer(t, c, master)
 				do(t, c, master, "SET", key, "1")
 				copied := copyOutOfReach(t, c, master)
-				c.hosts[copied].inner, c.hosts[copied].args = inner, args
+				c.hosts[copied].inner, c.hosts[copied].args = c.hosts[master].inner, c.hosts[master].args
 				c.Isolate(copied)
 				back(t, c, copied)
 				time.Sleep(5 * time.Second) // it has looked for the node in vain
@@ -439,6 +431,20 @@ func TestCopyWithTheSameAddresses(t *testing.T) {
 			})
 		})
 	}
+}
+
+// putInContainer restarts a node behind address translation, with its machine's address announced.
+func putInContainer(t *testing.T, c *Cluster, i int) {
+	t.Helper()
+	const inner = "172.17.0.2"
+	id, h := c.Node(i).Self(), c.hosts[i]
+	c.Stop(i)
+	h.inner = inner
+	h.args = slices.Concat(h.args, []string{"--bind", "0.0.0.0", "--cluster-announce-ip", c.IP(i)})
+	back(t, c, i)
+	await(t, "the map has the inner address", func() bool {
+		return c.Node(i).Map().Node(id).Host == inner
+	})
 }
 
 // A master without a replica was cloned, and has got one since. The clone leads by its own log, and
@@ -480,6 +486,52 @@ func testCopyLeads(t *testing.T, c *Cluster, restarted bool, networkAt time.Dura
 	c.Stop(copied)
 	if err := c.Node(replica).Err(); err != nil {
 		t.Fatalf("after %v: the replica ends: %v", networkAt, err)
+	}
+	if now := term(); now != before {
+		t.Fatalf("after %v: the map has term %d in place of %d", networkAt, now, before)
+	}
+}
+
+// The same after a failover to that replica, and the clone may have its original's addresses. It
+// fetches the present map, as any node without a metadata leader does, and finds another master.
+func TestCopyLeadsBesideANewMaster(t *testing.T) {
+	for name, container := range map[string]bool{"in a container": true, "on a machine": false} {
+		t.Run(name, func(t *testing.T) {
+			for at := 11 * time.Second; at < 14*time.Second; at += 300 * time.Millisecond {
+				simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+					testCopyLeadsBesideANewMaster(t, c, container, at)
+				})
+			}
+		})
+	}
+}
+
+func testCopyLeadsBesideANewMaster(
+	t *testing.T, c *Cluster, container bool, networkAt time.Duration,
+) {
+	const first = 1 // not host 0, whose arguments the replica gets
+	if container {
+		putInContainer(t, c, first)
+	}
+	copied := copyOutOfReach(t, c, first)
+	c.hosts[copied].inner, c.hosts[copied].args = c.hosts[first].inner, c.hosts[first].args
+	second := addReplica(t, c, first)
+	do(t, c, second, "CLUSTER", "FAILOVER")
+	settled(t, c)
+	term := func() uint64 { return c.Node(0).Map().Group(groupOf(c, first)).Term }
+	before := term()
+	c.Isolate(copied)
+	back(t, c, copied)
+	time.Sleep(time.Second) // its term rises with each start
+	c.Stop(copied)
+	back(t, c, copied)
+	time.Sleep(networkAt)
+	c.Net.HealAll()
+	await(t, "the copy finds the node", func() bool { return c.Node(copied).Err() != nil })
+	time.Sleep(time.Second) // it takes a while to stop
+	c.Stop(copied)
+	if err := c.Node(second).Err(); err != nil {
+		t.Fatalf("after %v: the master ends: %v", networkAt, err)
 	}
 	if now := term(); now != before {
 		t.Fatalf("after %v: the map has term %d in place of %d", networkAt, now, before)

@@ -49,6 +49,7 @@ type addresses struct {
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
 	checked   atomic.Bool                     // checkAtStart has found no original
+	confirmed atomic.Bool                     // no original shares this location: see isInPlace
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -382,6 +383,7 @@ func (v *addresses) publishAddress() {
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
 			if v.topology.MetaLeader() != "" { // otherwise findNewerMap needs them
 				v.forgetContacts()
+				v.confirmed.Store(true)
 			}
 			select {
 			case <-v.ctx.Done():

@@ -41,7 +41,8 @@ import (
 //
 // Until a copy is refused it answers clients, who may empty and reset it. If it then gave up its
 // slots, the original would delete its keys. So a node has its new address accepted before it asks
-// for other changes (checkOwnChange), and before it adds members to a group (isListedHere).
+// for other changes (checkOwnChange), and before it adds members to a group (isInPlace). Its map
+// is no proof of that: a copy fetches the present one from its peers, like any node.
 //
 // The process at the map's address may itself be the copy, if the node has moved while there was no
 // metadata leader. So a process stops no move until it has looked for an original (checkAtStart).
@@ -272,15 +273,15 @@ func (v *addresses) isOriginal(them nodeInfo) bool {
 }
 
 // checkOwnChange holds a change back until this process is known not to be a copy. Changes that
-// bring a node into its place, or tell clients of a new master, do not wait. A master that leads
-// again does: a copy would put a term into the map that the group has not reached.
+// bring a node into its place do not wait. Nor does the report of a new master that is in its
+// place. Other reports do: a copy would put a term into the map that the group has not reached.
 func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error {
 	switch c.Kind {
 	case slotmap.KindSetAddress, slotmap.KindAddNode, slotmap.KindRenewIncarnation,
 		slotmap.KindReturnNode:
 		return nil
 	case slotmap.KindReportLeader:
-		if masterOf(v.topology.Map().Group(c.Group)) != c.ID {
+		if m := v.topology.Map(); masterOf(m.Group(c.Group)) != c.ID && v.isInPlace(m) {
 			return nil
 		}
 	}
@@ -333,10 +334,11 @@ func (v *addresses) checkUncalled(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	v.topology.show(m)
 	if v.endIfAnnouncingOriginal() {
 		return errIsCopy
 	}
-	v.topology.show(m)
+	v.confirmed.Store(true)
 	return nil
 }
 
@@ -344,6 +346,12 @@ func (v *addresses) checkUncalled(ctx context.Context) error {
 // a container a copy has the same address as the original, and may announce the same one too.
 func (v *addresses) endIfAnnouncingOriginal() bool {
 	return v.announced().Host != "" && v.isListedHere(v.topology.Map()) && v.endIfOriginalRuns()
+}
+
+// isInPlace is isListedHere for a process that does not share its location with an original: a
+// metadata leader has called it, or it has looked for one while its network worked (checkUncalled).
+func (v *addresses) isInPlace(m *slotmap.Map) bool {
+	return v.isListedHere(m) && (v.confirmed.Load() || v.topology.MetaLeader() != "")
 }
 
 // isListedHere reports whether m has this node at the location of this process, or has no peers.
