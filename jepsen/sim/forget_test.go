@@ -465,3 +465,18 @@ func TestForgetOfAResetNodeWithALongTimeout(t *testing.T) {
 		do(t, c, 0, "CLUSTER", "FORGET", string(id))
 	}, "--cluster-node-timeout", "11000")
 }
+
+// A node without bind learns its address from a connection to a peer. The only survivor has none
+// after a restart, and must be able to forget the others all the same.
+func TestSurvivorWithoutBindForgets(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		lost := []string{string(c.Node(1).Self()), string(c.Node(2).Self())}
+		c.KillAll()
+		back(t, c, 0)
+		c.rebuildMeta(t, 0)
+		takeOver(t, c, 0)
+		for _, id := range lost {
+			do(t, c, 0, "CLUSTER", "FORGET", id)
+		}
+	}, "--bind", "0.0.0.0")
+}

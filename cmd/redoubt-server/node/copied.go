@@ -350,8 +350,13 @@ func (v *addresses) endIfAnnouncingOriginal() bool {
 
 // isInPlace is isListedHere for a process that does not share its location with an original: a
 // metadata leader has called it, or it has looked for one while its network worked (checkUncalled).
+// The last node that is left may never learn its location, which takes a peer.
 func (v *addresses) isInPlace(m *slotmap.Map) bool {
-	return v.isListedHere(m) && (v.confirmed.Load() || v.topology.MetaLeader() != "")
+	leader := v.topology.MetaLeader()
+	if leader == v.topology.Self() && v.ownLocation() == "" {
+		return true
+	}
+	return v.isListedHere(m) && (v.confirmed.Load() || leader != "")
 }
 
 // isListedHere reports whether m has this node at the location of this process, or has no peers.
