@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -119,4 +120,24 @@ func TestFlushSlotsRightAfterSetSlot(t *testing.T) {
 			t.Error("FLUSHSLOTS has answered OK, and the node gets a slot")
 		}
 	})
+}
+
+// DELSLOTS has timed out while the group had no leader, and is sent again for more slots. The first
+// of them is given up by the earlier command. The others stay, since one has a key.
+func TestDelSlotsBehindAnEarlierOne(t *testing.T) {
+	simulate(t, 5, 4, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 4
+		do(t, c, master, "SET", keyOf(7), "1")
+		witness := c.witnessOf(master, groupOf(c, master))
+		c.Kill(replica, witness)
+		await(t, "the master steps down", func() bool { return c.Master(7) < 0 })
+		refused(t, c, master, "may still do it", "CLUSTER", "DELSLOTS", "5")
+		answer := make(chan error, 1)
+		go func() { answer <- c.Call(master, "CLUSTER", "DELSLOTSRANGE", "5", "10").Err }()
+		time.Sleep(time.Second) // the second hand-over has begun
+		back(t, c, replica, witness)
+		if err := <-answer; err == nil || !strings.Contains(err.Error(), "have keys") {
+			t.Errorf("slot 7 is served by host %d, and the answer is %v", c.Master(7), err)
+		}
+	}, "--cluster-require-full-coverage", "no")
 }

@@ -149,8 +149,8 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 	if !ad.until(ctx, func() bool { return handoversEnded(begun, ad.topology.Map(), ranges) }) {
 		return errTimedOut
 	}
-	for _, r := range ranges {
-		if ad.topology.Map().Owner(r.Start) == mine {
+	for s := range slotmap.SlotsOf(ranges) { // some may have been in an earlier hand-over
+		if ad.topology.Map().Owner(s) == mine {
 			return errSlotsInUse
 		}
 	}
