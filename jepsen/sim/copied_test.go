@@ -433,6 +433,36 @@ func TestCopyWithTheSameAddresses(t *testing.T) {
 	}
 }
 
+// The metadata leader dies as the network of such a clone comes up, and the clone is elected.
+func TestCopyWithTheSameAddressesIsElected(t *testing.T) {
+	elected := 0
+	for at := time.Duration(0); at < 2*time.Second; at += 200 * time.Millisecond {
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			leader := metaLeader(c)
+			master, third := (leader+1)%3, (leader+2)%3
+			putInContainer(t, c, master)
+			time.Sleep(3 * time.Second) // the metadata log stands still
+			copied := copyOutOfReach(t, c, master)
+			c.hosts[copied].inner, c.hosts[copied].args = c.hosts[master].inner, c.hosts[master].args
+			c.Isolate(copied)
+			back(t, c, copied)
+			time.Sleep(4*time.Second + at)
+			c.Kill(leader)
+			c.Net.CutBoth(c.Name(master), c.Name(third)) // so that neither of the two wins
+			time.Sleep(time.Second)                      // the leader is missed
+			c.Net.HealBoth(c.Name(copied), c.Name(third))
+			c.Net.HealBoth(c.Name(copied), c.Name(master))
+			if Until(3*time.Second, func() bool { return c.leadsMeta(copied) }) {
+				elected++
+			}
+			awaitEndOfCopy(t, c, copied)
+		})
+	}
+	if elected == 0 {
+		t.Error("no copy was elected: the test shows nothing")
+	}
+}
+
 // putInContainer restarts a node behind address translation, with its machine's address announced.
 func putInContainer(t *testing.T, c *Cluster, i int) {
 	t.Helper()

@@ -50,6 +50,7 @@ type addresses struct {
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
 	checked   atomic.Bool                     // checkAtStart has found no original
 	confirmed atomic.Bool                     // no original shares this location: see isInPlace
+	looked    atomic.Bool                     // endIfElectedCopy has found no original
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -381,6 +382,9 @@ func (v *addresses) publishAddress() {
 		v.checkHost()
 		v.expectPeers()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
+			if v.endIfElectedCopy() {
+				return
+			}
 			if v.topology.MetaLeader() != "" { // otherwise findNewerMap needs them
 				v.forgetContacts()
 				v.confirmed.Store(true)

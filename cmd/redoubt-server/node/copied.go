@@ -305,6 +305,9 @@ func (v *addresses) awaitOwnLocation(ctx context.Context, c slotmap.Change) erro
 	if !v.until(ctx, func() bool { return exempt() || v.ownLocation() != "" }) {
 		return fmt.Errorf("%w: %w", metaraft.ErrNotRun, metaraft.ErrNoLeader) // it has reached no peer
 	}
+	if v.endIfElectedCopy() {
+		return errIsCopy
+	}
 	if !exempt() && v.topology.MetaLeader() == "" {
 		if err := v.checkUncalled(ctx); err != nil {
 			return err
@@ -346,6 +349,17 @@ func (v *addresses) checkUncalled(ctx context.Context) error {
 // a container a copy has the same address as the original, and may announce the same one too.
 func (v *addresses) endIfAnnouncingOriginal() bool {
 	return v.announced().Host != "" && v.isListedHere(v.topology.Map()) && v.endIfOriginalRuns()
+}
+
+// endIfElectedCopy is endIfAnnouncingOriginal for the metadata leader, whom nobody calls. It looks
+// once: the election has shown that the network works.
+func (v *addresses) endIfElectedCopy() bool {
+	if v.topology.MetaLeader() != v.topology.Self() || v.looked.Load() {
+		return false
+	}
+	isCopy := v.endIfAnnouncingOriginal()
+	v.looked.Store(!isCopy)
+	return isCopy
 }
 
 // isInPlace is isListedHere for a process that does not share its location with an original: a
