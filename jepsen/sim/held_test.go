@@ -9,34 +9,54 @@ import (
 // the replica has applied it. Nor can they when it is forgotten. The operator gives the entry up,
 // and the group goes on.
 func TestHeldWithoutItsReplica(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) { testHeldWithoutItsReplica(t, c, func() {}) })
+}
+
+// Without a replica the group needs no witness, whose store is being deleted when TAKEOVER comes.
+func TestTakeoverWhileTheWitnessIsDeleted(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		set(t, c, 0, "b", 0, 20)
-		gone := c.Node(3).Self()
-		c.Kill(3)
-		c.Plant("deadly", 0, 1, 2, 3, 4, 5)
-		_ = c.Call(0, "SET", "{b}", "deadly")
-		for restarts := 0; restarts < 3; {
-			time.Sleep(50 * time.Millisecond)
-			n, err := c.Supervise()
-			if err != nil {
-				t.Fatal(err)
+		group := groupOf(c, 0)
+		witness := c.witnessOf(0, group)
+		node := c.Node(witness)
+		closed := func() bool { return node.WitnessLog(group) == 0 }
+		c.hosts[witness].disk.SetFault(func(what, _ string) error {
+			if what == "file" { // the list of stores, which is written before one is deleted
+				time.Sleep(5 * time.Second)
 			}
-			restarts += n
-		}
-		time.Sleep(10 * time.Second)
-		if c.Master(3300) >= 0 {
-			t.Fatal("somebody serves, though the replica may have applied the entry")
-		}
-		do(t, c, 1, "CLUSTER", "FORGET", string(gone))
-		supervised(t, c, "the operator's turn", func() bool { return c.waitsForOperator(0) })
-		do(t, c, 0, "CLUSTER", "FAILOVER", "TAKEOVER")
-		if !Until(time.Minute, func() bool { return c.Master(3300) >= 0 }) {
-			t.Fatalf("nobody serves: %s", c.unsettled())
-		}
-		if got := do(t, c, 0, "GET", "{b}19"); got != "19" {
-			t.Errorf("a key is %q", got)
-		}
+			return nil
+		})
+		testHeldWithoutItsReplica(t, c, func() { supervised(t, c, "the witness's end", closed) })
 	})
+}
+
+func testHeldWithoutItsReplica(t *testing.T, c *Cluster, beforeTakeover func()) {
+	set(t, c, 0, "b", 0, 20)
+	gone := c.Node(3).Self()
+	c.Kill(3)
+	c.Plant("deadly", 0, 1, 2, 3, 4, 5)
+	_ = c.Call(0, "SET", "{b}", "deadly")
+	for restarts := 0; restarts < 3; {
+		time.Sleep(50 * time.Millisecond)
+		n, err := c.Supervise()
+		if err != nil {
+			t.Fatal(err)
+		}
+		restarts += n
+	}
+	time.Sleep(10 * time.Second)
+	if c.Master(3300) >= 0 {
+		t.Fatal("somebody serves, though the replica may have applied the entry")
+	}
+	do(t, c, 1, "CLUSTER", "FORGET", string(gone))
+	supervised(t, c, "the operator's turn", func() bool { return c.waitsForOperator(0) })
+	beforeTakeover()
+	do(t, c, 0, "CLUSTER", "FAILOVER", "TAKEOVER")
+	if !Until(time.Minute, func() bool { return c.Master(3300) >= 0 }) {
+		t.Fatalf("nobody serves: %s", c.unsettled())
+	}
+	if got := do(t, c, 0, "GET", "{b}19"); got != "19" {
+		t.Errorf("a key is %q", got)
+	}
 }
 
 // The replica is held at an entry that its master has acknowledged, and the master at a later one.

@@ -114,6 +114,7 @@ type groups struct {
 	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 	restarts  atomic.Int32                    // calls of restartMembers that are not over
+	deleting  atomic.Pointer[memberKey]       // the member that stopGroup is removing
 	links     followerLinks
 
 	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
@@ -549,6 +550,10 @@ func (gs *groups) bootstrapOwn(s memberKey, store *persistence.GroupStore) error
 
 // stopGroup closes a member and, with wipe, removes its data. The caller holds mu.
 func (gs *groups) stopGroup(s memberKey, wipe bool) {
+	if wipe {
+		gs.deleting.Store(&s)
+		defer gs.deleting.Store(nil)
+	}
 	g := gs.open[s]
 	delete(gs.open, s)
 	gs.openChanged()

@@ -230,14 +230,15 @@ func (gs *groups) askStored(ctx context.Context, n *slotmap.Node, key memberKey)
 
 // serveStored answers methodStored. It does not take mu, which is held for as long as a member
 // loads its keys. For a data member the store of an older generation counts too: the node may be
-// loading it.
+// loading it. A store that is being deleted does not count: nobody can get its entries.
 func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([]byte, error) {
 	asked, _ := memberOfStore(string(name))
 	member := asked.role == roleData && gs.topology.myGroup(gs.topology.Map()) == asked.group
+	deleting := gs.deleting.Load() // first, or a deletion could end between the two
 	stored, err := gs.storedMembers()
 	if slices.ContainsFunc(stored, func(s memberKey) bool {
 		older := s.group == asked.group && s.role == roleData && s.generation < asked.generation
-		return s == asked || member && older
+		return (s == asked || member && older) && (deleting == nil || s != *deleting)
 	}) {
 		return []byte("yes"), nil
 	}
