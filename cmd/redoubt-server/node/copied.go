@@ -329,15 +329,9 @@ func (v *addresses) awaitOwnLocation(ctx context.Context, c slotmap.Change) erro
 // have left its address since. Or that address leads to the original. It looks for that one after
 // the fetch, which shows that the network works.
 func (v *addresses) checkUncalled(ctx context.Context) error {
-	member := v.topology.metaMember()
-	if member == nil {
-		return errChanging
-	}
-	m, err := member.Change(ctx, slotmap.NoChange())
-	if err != nil {
+	if _, err := v.topology.commit(ctx, v.topology.metaMember(), slotmap.NoChange()); err != nil {
 		return err
 	}
-	v.topology.show(m)
 	if v.endIfAnnouncingOriginal() {
 		return errIsCopy
 	}

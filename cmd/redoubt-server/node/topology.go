@@ -217,8 +217,8 @@ func (t *topology) finished(join int) {
 	}
 }
 
-// commit is Change without the check of blockChanges, for the changes that a join itself makes.
-// member is nil while it is being restarted.
+// commit is Change without the checks of blockChanges and mayAsk, for the changes that a join or
+// mayAsk itself makes. member is nil while it is being restarted.
 func (t *topology) commit(
 	ctx context.Context, member *metaraft.Member, c slotmap.Change,
 ) (*slotmap.Map, error) {
