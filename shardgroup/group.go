@@ -44,9 +44,6 @@ type Deps struct {
 	Applying func(entry []byte) // for tests: called before each entry is applied; may be nil
 	Probe    MigrationProbe     // for tests; may be nil
 
-	// InPlace reports whether a map shows that this process is the node, and no copy; nil: all do.
-	InPlace func(*slotmap.Map) bool
-
 	AwaitGC   func(context.Context) // waits while garbage is collected; nil: no waiting
 	CountLong func(more int)        // 1 before a command that takes long, -1 after it; may be nil
 

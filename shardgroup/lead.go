@@ -329,13 +329,7 @@ func (r *leaderTerm) known(group *slotmap.Group) bool {
 // so after a restart every node may have an older one. With such a map a leader would add a
 // forgotten server that will never vote, remove a new member that would then delete its data, or
 // let a node be forgotten that is a voter again.
-//
-// No map counts while this process may run on a copy of its node's files (Deps.InPlace): it would
-// send the real members a log that is not theirs.
 func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
-	if inPlace := r.g.dep.InPlace; inPlace != nil && !inPlace(m) {
-		return false
-	}
 	group, answered := m.Group(r.g.opt.ID), r.answered.Load()
 	return group != nil && (r.known(group) || answered != 0 && m.Version >= answered)
 }

@@ -433,9 +433,8 @@ func TestCopyWithTheSameAddresses(t *testing.T) {
 	}
 }
 
-// The metadata leader dies as the network of such a clone comes up, and the clone is elected.
-func TestCopyWithTheSameAddressesIsElected(t *testing.T) {
-	elected := 0
+// The metadata leader dies as the network of such a clone comes up, and only the clone could win.
+func TestCopyWithTheSameAddressesIsNotElected(t *testing.T) {
 	for at := time.Duration(0); at < 2*time.Second; at += 200 * time.Millisecond {
 		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 			leader := metaLeader(c)
@@ -453,13 +452,98 @@ func TestCopyWithTheSameAddressesIsElected(t *testing.T) {
 			c.Net.HealBoth(c.Name(copied), c.Name(third))
 			c.Net.HealBoth(c.Name(copied), c.Name(master))
 			if Until(3*time.Second, func() bool { return c.leadsMeta(copied) }) {
-				elected++
+				t.Errorf("after %v: the copy leads the metadata group", at)
 			}
 			awaitEndOfCopy(t, c, copied)
 		})
 	}
-	if elected == 0 {
-		t.Error("no copy was elected: the test shows nothing")
+}
+
+// The clone of the only metadata voter elects itself while it has no network, and with bind it puts
+// its address into its own map. So does any clone that is sent REBUILD-METADATA there.
+func TestCopyLeadsTheMetadataAsItsNetworkComesUp(t *testing.T) {
+	for name, how := range map[string]struct {
+		hosts     int
+		bind      string
+		restarted bool
+	}{
+		"the only voter":            {hosts: 2, bind: itself},
+		"the only voter, no bind":   {hosts: 2, bind: "0.0.0.0"},
+		"the only voter, restarted": {hosts: 2, bind: itself, restarted: true},
+		"rebuilt":                   {hosts: 3, bind: itself},
+		"rebuilt, no bind":          {hosts: 3, bind: "0.0.0.0"},
+		"rebuilt and restarted":     {hosts: 3, bind: itself, restarted: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, how.hosts, how.hosts, func(t *testing.T, c *Cluster) {
+				master := metaLeader(c)
+				key, copied := keyOf(c.firstSlot(master)), copyOutOfReach(t, c, master)
+				c.hosts[copied].args = []string{"--bind", how.bind}
+				do(t, c, master, "SET", key, "1")
+				do(t, c, master, "ACL", "SETUSER", "alice")
+				c.Isolate(copied)
+				back(t, c, copied)
+				c.rebuildMetaIfLeaderless(t, copied)
+				time.Sleep(5 * time.Second) // it saves its map
+				if how.restarted {
+					c.Stop(copied)
+					back(t, c, copied)
+				}
+				c.Net.HealAll()
+				awaitCopyEndsAlone(t, c, copied)
+				sees(t, c, master, "bob", c.allBut(copied)...)
+				if m := c.Node(master).Map(); m.MetaGroup() != 0 {
+					t.Error("the cluster follows the copy's rebuild")
+				}
+				if got := do(t, c, master, "GET", key); got != "1" {
+					t.Errorf("the key is %q", got)
+				}
+			})
+		})
+	}
+}
+
+// A master was cloned while its new replica had no vote. The clone leads alone, and knows where to
+// send its log.
+func TestCopyLeadsWithALearner(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		const master = 1
+		key, replica := keyOf(c.firstSlot(master)), len(c.hosts)
+		c.addHost(replica, c.hosts[0].args)
+		back(t, c, replica)
+		meet(t, c, replica, master)
+		together(t, c, replica+1, replica, master)
+		c.slowDisk(replica, 300*time.Millisecond) // so that it takes a while to get its vote
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+		await(t, "the replica is being sent the log", func() bool {
+			return c.Info(master, "connected_slaves", "INFO", "replication") == "1"
+		})
+		copied := copyOutOfReach(t, c, master)
+		c.slowDisk(replica, 0)
+		settled(t, c)
+		do(t, c, master, "SET", key, "1")
+		c.Isolate(copied)
+		back(t, c, copied)
+		await(t, "the copy leads", func() bool { return c.Call(copied, "SET", key, "2").Err == nil })
+		time.Sleep(5 * time.Second) // it looks for the node only now and then
+		c.Net.HealAll()
+		awaitCopyEndsAlone(t, c, copied)
+		do(t, c, master, "SET", key, "3")
+		settled(t, c)
+	})
+}
+
+// awaitCopyEndsAlone stops a copy when it has ended, and checks that no other node has.
+func awaitCopyEndsAlone(t *testing.T, c *Cluster, copied int) {
+	t.Helper()
+	await(t, "the copy ends", func() bool { return c.Node(copied).Err() != nil })
+	time.Sleep(time.Second) // it takes a while to stop
+	c.Stop(copied)
+	time.Sleep(5 * time.Second) // whatever it has sent the others shows by now
+	for _, h := range c.allBut(copied) {
+		if err := c.Node(h).Err(); err != nil {
+			t.Fatalf("host %d ends: %v", h, err)
+		}
 	}
 }
 
@@ -500,7 +584,7 @@ func testCopyLeads(t *testing.T, c *Cluster, restarted bool, networkAt time.Dura
 		c.Stop(master)
 		back(t, c, master)
 	}
-	replica := addReplica(t, c, master)
+	addReplica(t, c, master)
 	do(t, c, master, "SET", key, "1")
 	term := func() uint64 { return c.Node(leader).Map().Group(groupOf(c, master)).Term }
 	before := term()
@@ -511,12 +595,7 @@ func testCopyLeads(t *testing.T, c *Cluster, restarted bool, networkAt time.Dura
 	for _, h := range c.allBut(master, copied) {
 		c.Net.HealBoth(c.Name(copied), c.Name(h))
 	}
-	await(t, "the copy is refused", func() bool { return c.Node(copied).Err() != nil })
-	time.Sleep(time.Second) // it takes a while to stop
-	c.Stop(copied)
-	if err := c.Node(replica).Err(); err != nil {
-		t.Fatalf("after %v: the replica ends: %v", networkAt, err)
-	}
+	awaitCopyEndsAlone(t, c, copied)
 	if now := term(); now != before {
 		t.Fatalf("after %v: the map has term %d in place of %d", networkAt, now, before)
 	}
@@ -557,12 +636,7 @@ func testCopyLeadsBesideANewMaster(
 	back(t, c, copied)
 	time.Sleep(networkAt)
 	c.Net.HealAll()
-	await(t, "the copy finds the node", func() bool { return c.Node(copied).Err() != nil })
-	time.Sleep(time.Second) // it takes a while to stop
-	c.Stop(copied)
-	if err := c.Node(second).Err(); err != nil {
-		t.Fatalf("after %v: the master ends: %v", networkAt, err)
-	}
+	awaitCopyEndsAlone(t, c, copied)
 	if now := term(); now != before {
 		t.Fatalf("after %v: the map has term %d in place of %d", networkAt, now, before)
 	}
@@ -602,8 +676,12 @@ func TestCopyDoesNotReachTheNode(t *testing.T) {
 					c.Wipe(copied, false)
 				}
 				c.moveAway(how.roundTrip, 0, 1, 2)
-				back(t, c, copied)
-				awaitEndOfCopy(t, c, copied)
+				if how.wiped { // it is refused when it asks for its new incarnation
+					back(t, c, copied)
+					awaitEndOfCopy(t, c, copied)
+				} else {
+					refusedAsCopy(t, c, copied)
+				}
 				if Until(5*time.Second, func() bool {
 					now := c.Node(leader).Map().ByServerID(before.ServerID())
 					return now == nil || now.Moved != before.Moved || c.Node(master).Err() != nil
@@ -732,7 +810,11 @@ func TestRefusedCopyAsksNoFurther(t *testing.T) {
 		master := (leader + 1) % 3
 		id, copied := c.Node(master).Self(), copyOutOfReach(t, c, master)
 		c.Net.CutBoth(c.Name(leader), c.Name(master))
+		c.Isolate(copied)
 		back(t, c, copied)
+		for _, h := range c.allBut(master, copied) {
+			c.Net.HealBoth(c.Name(copied), c.Name(h))
+		}
 		await(t, "the copy is refused", func() bool { return c.Node(copied).Err() != nil })
 		replaced := func() bool { return c.Node(leader).Map().Node(id).Host != c.IP(master) }
 		if Until(10*time.Second, replaced) {

@@ -139,9 +139,6 @@ func (n *Nemesis) clone(st Step, h int) string {
 	if !n.hasPeers(h) {
 		return "it is alone"
 	}
-	if len(n.c.Node(h).Map().Nodes()) == 2 && n.c.Node(h).MetaLeader() == n.c.Node(h).Self() {
-		return "its clone would elect itself" // see "Files and full disks" in docs/testing.md
-	}
 	clone := n.copyMachine(st, h)
 	name := clone.name
 	n.cutOff(clone)

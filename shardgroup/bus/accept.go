@@ -48,6 +48,9 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 	var strangerPlace *limitedConn
 	l, h, err := b.acceptHandshake(conn, self, func(h *preamble) error {
 		err := b.judge(h, self, conn)
+		if err == nil {
+			err = b.awaitReady(b.ctx, h) // before the verdict, so that no call waits in the connection
+		}
 		if err == nil && h.stranger() {
 			// Before the verdict is sent, or strangers who came earlier could be counted later, and
 			// push this one out.

@@ -193,6 +193,19 @@ func (b *Bus) admit(from Identity, ch Channel) error {
 	return b.deps.Admit(from, ch)
 }
 
+// awaitReady calls Deps.AwaitReady for a connection by name.
+func (b *Bus) awaitReady(ctx context.Context, h *preamble) error {
+	if b.deps.AwaitReady == nil || h.access() != accessMember {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
+	defer cancel()
+	if err := b.deps.AwaitReady(ctx); err != nil {
+		return fmt.Errorf("%w: %w", ErrBusy, err)
+	}
+	return nil
+}
+
 // Handle registers the handler of a method for members of our cluster.
 func (b *Bus) Handle(name string, h Handler) { b.register(name, method{handler: h}) }
 

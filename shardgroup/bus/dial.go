@@ -75,6 +75,9 @@ func (b *Bus) dial(ctx context.Context, addr string) (*link, error) {
 // handshake makes the handshake of a connection that was dialed, and closes it if that fails.
 func (b *Bus) handshake(ctx context.Context, l *link, h *preamble) error {
 	peer, err := b.greetWithin(ctx, l, h)
+	if err == nil {
+		err = b.awaitReady(ctx, h)
+	}
 	if err != nil {
 		_ = l.Close()
 		return fmt.Errorf("bus: %s: %w", l.RemoteAddr(), err)

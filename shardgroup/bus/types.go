@@ -172,6 +172,9 @@ type Deps struct {
 	// Admit reports whether a peer of our own cluster may use a channel. It is
 	// asked at the handshake, and for calls again at every call. nil admits.
 	Admit func(from Identity, ch Channel) error
+	// AwaitReady holds back each connection by name with a member, in either direction, once that
+	// member has proved the key. An error refuses the connection. nil holds none back.
+	AwaitReady func(context.Context) error
 	// AdmitStranger reports whether a stranger at that address may call open methods; its
 	// reason reaches the stranger. nil admits.
 	AdmitStranger func(remote net.Addr) error

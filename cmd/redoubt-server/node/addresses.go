@@ -48,9 +48,8 @@ type addresses struct {
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
-	checked   atomic.Bool                     // checkAtStart has found no original
-	confirmed atomic.Bool                     // no original shares this location: see isInPlace
-	looked    atomic.Bool                     // endIfElectedCopy has found no original
+	reached   chan struct{}                   // has a token once a peer was connected: copied.go
+	checked   chan struct{}                   // closed when this process is known not to be a copy
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -335,13 +334,13 @@ func namedAddr(n *slotmap.Node) string {
 // the addresses that have answered.
 func (v *addresses) tellPeers(more ...string) (answered []string) {
 	var mu sync.Mutex // guards answered
-	v.callPeers(func(addr string) {
+	callAll(append(v.peerAddrs(), more...), func(addr string) {
 		if v.swapAddresses(v.ctx, addr, v.contactTimeout()) == nil {
 			mu.Lock()
 			defer mu.Unlock()
 			answered = append(answered, addr)
 		}
-	}, more...)
+	})
 	return answered
 }
 
@@ -360,10 +359,10 @@ func (v *addresses) tellPeersWhile(load func()) {
 	load()
 }
 
-// callPeers runs call for the addresses of all peers and for more, all at once, and waits for it.
-func (v *addresses) callPeers(call func(addr string), more ...string) {
+// callAll runs call for all addresses at once, and waits for it.
+func callAll(addrs []string, call func(addr string)) {
 	var wg sync.WaitGroup
-	for _, addr := range append(v.peerAddrs(), more...) {
+	for _, addr := range addrs {
 		wg.Go(func() { call(addr) })
 	}
 	wg.Wait()
@@ -382,12 +381,8 @@ func (v *addresses) publishAddress() {
 		v.checkHost()
 		v.expectPeers()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
-			if v.endIfElectedCopy() {
-				return
-			}
 			if v.topology.MetaLeader() != "" { // otherwise findNewerMap needs them
 				v.forgetContacts()
-				v.confirmed.Store(true)
 			}
 			select {
 			case <-v.ctx.Done():
@@ -454,11 +449,8 @@ func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
 	return err
 }
 
-// putInMap is setAddress, with its error worded for a client.
-func (v *addresses) putInMap(ctx context.Context) error { return clientError(v.setAddress(ctx)) }
-
-// setAddress brings this node's addresses in the map up to date.
-func (v *addresses) setAddress(ctx context.Context) error {
+// putInMap brings this node's addresses in the map up to date.
+func (v *addresses) putInMap(ctx context.Context) error {
 	known := v.topology.Map().Node(v.topology.Self())
 	if known == nil {
 		return nil
@@ -469,7 +461,7 @@ func (v *addresses) setAddress(ctx context.Context) error {
 	}
 	_, err := v.topology.Change(ctx, slotmap.SetAddress(*me))
 	v.endIfRefused(err)
-	return err
+	return clientError(err)
 }
 
 // errNotInMap is returned while a node has been forgotten and does not have a map of its own yet.

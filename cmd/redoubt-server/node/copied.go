@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -20,36 +19,33 @@ import (
 // An operator may copy a node's files, or just its cluster-config-file, to make another node, or
 // start a clone of a whole machine. To the cluster that looks like a node that has moved or lost
 // its disk. It would shut out the original and go on with the copy, which lacks the writes
-// acknowledged since.
+// acknowledged since. Or the copy's clients empty and reset it, and the original deletes its keys.
 //
-// So whoever records a node's new address or incarnation first calls the address in the map. A new
-// address is refused if the node answers there, and gives another one as its own (checkMove). A new
-// incarnation is refused if the old one answers. Each peer checks when it is told an address
-// (learnAddresses), and the metadata leader before it changes the map (checkChange). The refusal
-// names the process that answered, and any other process that gets it exits (endIfRefused). A peer
-// that did not reach the original checks again until the map decides (recheckMoves).
+// So a process takes no part in its cluster until it has been checked: it neither votes, nor sends
+// a log, nor asks for a change (awaitChecked). The check has two steps (check):
 //
-// A node also looks for itself, when it starts and while it asks for such a change: older builds
-// refuse nothing, and a copy at an address that the original has left asks for nothing. Nor does a
-// copy that announces the original's address, so it looks while it hears no metadata leader.
+//  1. The process asks its peers where they know the node, and looks there for another process.
+//  2. It tells them its own address. If that is a new one they look at the former (checkMove).
+//
+// A process that finds another one exits, and so does one that a peer refuses (endIfRefused). The
+// check counts only if it begins when the network works, which a clone's may not yet. So it runs at
+// the start, and if no peer answers then, again at the first connection with one. Until then the
+// process serves what it can serve alone.
+//
+// The process at the map's address may itself be the copy, if the node has moved while there was no
+// metadata leader. So one that is not checked makes no checked process exit, and stops no move.
+//
+// The original may be out of reach during the check. So the search goes on until the map has the
+// new address or incarnation: the process looks again (endIfOriginalRuns), so do its peers
+// (recheckMoves), and at last the metadata leader (checkChange). An original that none of them
+// reaches cannot be told from a dead one, and is replaced. It ends when it reaches its successor
+// (endIfOriginalRuns, or endIfSuccessorRuns in rejoin.go if that has a new incarnation).
 //
 // A copy made while the node was alone has no peers, and is detected at CLUSTER MEET. It is refused
 // even if the original is dead: it is the only voter in its logs, and would lead beside the real
 // leaders. If the original has joined another cluster, that one lists the copy before it has asked
 // (joinOnce). If others have joined the original, they have maps that the copy's log lacks
 // (meetsCopyOfFounder).
-//
-// Until a copy is refused it answers clients, who may empty and reset it. If it then gave up its
-// slots, the original would delete its keys. So a node has its new address accepted before it asks
-// for other changes (checkOwnChange), and before it adds members to a group (isInPlace). Its map
-// is no proof of that: a copy fetches the present one from its peers, like any node.
-//
-// The process at the map's address may itself be the copy, if the node has moved while there was no
-// metadata leader. So a process stops no move until it has looked for an original (checkAtStart).
-//
-// An original that none of them reaches cannot be told from a dead one, and is replaced. If that
-// has given the node a new incarnation, the old process ends when it reaches the new one
-// (endIfSuccessorRuns in rejoin.go).
 
 // copyTimeout bounds the wait for a connection to an address that a node has left. It is short
 // because normally no process answers there.
@@ -74,7 +70,10 @@ var errCopyOfMember = errors.New("the node that is alone has been a member of th
 	"and its files do not show it: if they were copied, send it CLUSTER RESET HARD first; " +
 	"otherwise FORGET it there")
 
-var errIsCopy = errors.New("another process runs as this node")
+var (
+	errIsCopy    = errors.New("another process runs as this node")
+	errUnchecked = errors.New("the node is making sure that no other process runs under its id")
+)
 
 // isCopy reports whether h describes the node id, but another process than run.
 func (h *nodeInfo) isCopy(id slotmap.NodeID, run string) bool {
@@ -92,6 +91,140 @@ func (v *addresses) ownLocation() string {
 		return location(&me)
 	}
 	return ""
+}
+
+// checkAtStart returns an error if another process runs as this node. Each step of the check may
+// delay the start by copyTimeout, if a peer or a former address is silent.
+func (v *addresses) checkAtStart() error {
+	counts := v.check()
+	switch err := v.Err(); {
+	case err != nil:
+		return err
+	case counts:
+		close(v.checked)
+	default:
+		v.background(v.checkWhenReached)
+	}
+	return nil
+}
+
+// checkWhenReached repeats the check when there is a connection with a peer. It counts whether or
+// not one answers: a firewall may let only the peers call.
+func (v *addresses) checkWhenReached() {
+	select {
+	case <-v.reached:
+	case <-v.ctx.Done():
+		return
+	}
+	if v.check(); v.Err() == nil && v.ctx.Err() == nil {
+		close(v.checked)
+	}
+}
+
+// awaitChecked returns nil when this process may take part in its cluster. The caller has just been
+// connected with a member.
+func (v *addresses) awaitChecked(ctx context.Context) error {
+	if v.isChecked() {
+		return nil
+	}
+	select {
+	case v.reached <- struct{}{}:
+	default:
+	}
+	select {
+	case <-v.checked:
+		return nil
+	case <-v.Done():
+	case <-ctx.Done():
+	}
+	return errUnchecked
+}
+
+func (v *addresses) isChecked() bool {
+	select {
+	case <-v.checked:
+		return true
+	default:
+		return false
+	}
+}
+
+// callChecked is Bus.CallMember for a call that changes something. The bus itself holds back only
+// the connections by name, since the check has to call by address.
+func (v *addresses) callChecked(
+	ctx context.Context, addr, method string, body []byte,
+) ([]byte, error) {
+	if !v.isChecked() {
+		if _, err := callForInfo(ctx, v.bus.CallMember, addr, methodNodeInfo); err != nil {
+			return nil, err
+		}
+		if err := v.awaitChecked(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return v.bus.CallMember(ctx, addr, method, body)
+}
+
+// check ends this process if another one runs as the same node. It reports whether it counts: a
+// peer has answered, or there is none.
+func (v *addresses) check() (counts bool) {
+	known := v.listedAmongPeers()
+	if known == nil {
+		return true
+	}
+	entries, answered := v.askPeersFor(known)
+	if addr := v.findOriginal(entries); addr != "" {
+		v.endAsCopy(addr)
+		return true
+	}
+	callAll(answered, func(addr string) { _ = v.swapAddresses(v.ctx, addr, joinCallTimeout) })
+	return len(answered) > 0
+}
+
+// askPeersFor returns known and the peers' entries of that node, under any incarnation: it may have
+// moved, or been replaced, since these files were written. The peers are told no address.
+func (v *addresses) askPeersFor(known *slotmap.Node) (entries []*slotmap.Node, answered []string) {
+	var mu sync.Mutex // guards the results
+	entries = []*slotmap.Node{known}
+	callAll(append(v.peerAddrs(), v.contacts()...), func(addr string) {
+		ctx, cancel := v.dialForDeadline(addr, copyTimeout)
+		defer cancel()
+		told, err := v.sendAddresses(ctx, addr, nil)
+		if err != nil {
+			return
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		answered = append(answered, addr)
+		for _, n := range told {
+			if n.ID == known.ID {
+				entries = append(entries, n)
+			}
+		}
+	})
+	return entries, answered
+}
+
+// findOriginal returns the address of an entry at which another process of this node answers, ""
+// for none. Of two that are not checked, the one at the newest address stays. A checked one stays
+// at any address: a copy that is its own metadata leader may have given itself a newer one.
+func (v *addresses) findOriginal(entries []*slotmap.Node) (found string) {
+	newest := slices.MaxFunc(entries, func(a, b *slotmap.Node) int {
+		return cmp.Compare(a.Moved, b.Moved)
+	})
+	addrs := make(map[string]bool)
+	for _, n := range entries {
+		addrs[n.BusAddr()] = true
+	}
+	var first sync.Once
+	callAll(slices.Collect(maps.Keys(addrs)), func(addr string) {
+		// Not whoIsAt, which may share a call from before the network worked.
+		them := v.inquire(addr, v.bus.CallMember)
+		if v.isOriginal(them) && (!them.Unchecked || addr == newest.BusAddr()) {
+			first.Do(func() { found = addr })
+		}
+	})
+	return found
 }
 
 // checkChange refuses a change of the map that would put a copy in a running node's place.
@@ -200,8 +333,8 @@ func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
 	return them
 }
 
-// endIfRefused ends this process if err is a refusal in favour of another one. A peer whose map is
-// older than this node's does not count: it may have found a copy at a former address.
+// endIfRefused ends this process if err is a refusal in favour of another one. Once it is checked,
+// a peer with an older map does not count: that may have found a copy at a former address.
 func (v *addresses) endIfRefused(err error) {
 	known := v.topology.Map().Node(v.topology.Self())
 	if err == nil || known == nil {
@@ -211,43 +344,9 @@ func (v *addresses) endIfRefused(err error) {
 	var moved uint64
 	_, text, _ := strings.Cut(err.Error(), stillRuns)
 	_, err = fmt.Sscanf(text, stillRunsFormat, &run, &addr, &moved)
-	if err == nil && run != v.run && moved >= known.Moved {
+	if err == nil && run != v.run && (moved >= known.Moved || !v.isChecked()) {
 		v.endAsCopy(addr)
 	}
-}
-
-// checkAtStart returns an error if another process runs as this node. No member is started before
-// that is known: the copy of a group's only voter would lead at once, and contradict the others'
-// logs. Silent peers delay the start by copyTimeout, and so does a silent former address.
-func (v *addresses) checkAtStart() error {
-	if known := v.listedAmongPeers(); known != nil {
-		addr := v.askPeersFor(known).BusAddr()
-		if v.isOriginal(v.whoIsAt(addr)) {
-			v.endAsCopy(addr)
-			return v.Err()
-		}
-	}
-	v.checked.Store(true)
-	return nil
-}
-
-// askPeersFor returns a node with the newest address that a peer knows, under any incarnation: it
-// may have moved, or been replaced, since these files were written. The peers are told no address.
-func (v *addresses) askPeersFor(known *slotmap.Node) *slotmap.Node {
-	var mu sync.Mutex // guards known
-	v.callPeers(func(addr string) {
-		ctx, cancel := v.dialForDeadline(addr, copyTimeout)
-		defer cancel()
-		told, _ := v.sendAddresses(ctx, addr, nil)
-		mu.Lock()
-		defer mu.Unlock()
-		for _, n := range told {
-			if n.ID == known.ID && n.Moved > known.Moved {
-				known = n
-			}
-		}
-	})
-	return v.newest(known)
 }
 
 // endIfOriginalRuns ends this process, and returns true, if another one runs as the same node. It
@@ -270,107 +369,6 @@ func (v *addresses) isOriginal(them nodeInfo) bool {
 	me := v.identity.record()
 	replaced := me.Replaces == "" && slices.Contains(me.LostToo, them.Incarnation)
 	return them.isCopy(me.Node, v.run) && !replaced
-}
-
-// checkOwnChange holds a change back until this process is known not to be a copy. Changes that
-// bring a node into its place do not wait. Nor does the report of a new master that is in its
-// place. Other reports do: a copy would put a term into the map that the group has not reached.
-func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error {
-	switch c.Kind {
-	case slotmap.KindSetAddress, slotmap.KindAddNode, slotmap.KindRenewIncarnation,
-		slotmap.KindReturnNode:
-		return nil
-	case slotmap.KindReportLeader:
-		if m := v.topology.Map(); masterOf(m.Group(c.Group)) != c.ID && v.isInPlace(m) {
-			return nil
-		}
-	}
-	err := v.awaitOwnLocation(ctx, c)
-	if err == nil || errors.Is(err, errChanging) || errors.Is(err, metaraft.ErrNotRun) {
-		return err
-	}
-	// Not wrapped: whatever becomes of the address, the outcome of c is known.
-	return fmt.Errorf("%w: this node's address is not confirmed: %s", metaraft.ErrNotRun, err.Error())
-}
-
-// awaitOwnLocation returns nil when the map has the location of this process. If that is a new one,
-// the metadata leader has looked for an original. That leader itself has nobody to ask.
-func (v *addresses) awaitOwnLocation(ctx context.Context, c slotmap.Change) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
-	defer cancel()
-	exempt := func() bool {
-		return v.listedAmongPeers() == nil || v.topology.MetaLeader() == v.topology.Self() ||
-			v.config.Changing() // the configuration may be older than the map: see shown
-	}
-	if !v.until(ctx, func() bool { return exempt() || v.ownLocation() != "" }) {
-		return fmt.Errorf("%w: %w", metaraft.ErrNotRun, metaraft.ErrNoLeader) // it has reached no peer
-	}
-	if v.endIfElectedCopy() {
-		return errIsCopy
-	}
-	if !exempt() && v.topology.MetaLeader() == "" {
-		if err := v.checkUncalled(ctx); err != nil {
-			return err
-		}
-	}
-	listed := func() bool { return exempt() || v.isListedHere(v.topology.Map()) }
-	switch {
-	case listed():
-		return nil
-	case c.Kind != slotmap.KindReportLeader:
-		return v.setAddress(ctx)
-	case v.until(ctx, listed): // no client waits, so publishAddress can ask the peers first
-		return nil
-	}
-	return cmp.Or(ctx.Err(), v.ctx.Err())
-}
-
-// checkUncalled fetches the present map for a process that no metadata leader calls: the node may
-// have left its address since. Or that address leads to the original. It looks for that one after
-// the fetch, which shows that the network works.
-func (v *addresses) checkUncalled(ctx context.Context) error {
-	if _, err := v.topology.commit(ctx, v.topology.metaMember(), slotmap.NoChange()); err != nil {
-		return err
-	}
-	if v.endIfAnnouncingOriginal() {
-		return errIsCopy
-	}
-	v.confirmed.Store(true)
-	return nil
-}
-
-// endIfAnnouncingOriginal is endIfOriginalRuns for a process that has no new address to publish. In
-// a container a copy has the same address as the original, and may announce the same one too.
-func (v *addresses) endIfAnnouncingOriginal() bool {
-	return v.announced().Host != "" && v.isListedHere(v.topology.Map()) && v.endIfOriginalRuns()
-}
-
-// endIfElectedCopy is endIfAnnouncingOriginal for the metadata leader, whom nobody calls. It looks
-// once: the election has shown that the network works.
-func (v *addresses) endIfElectedCopy() bool {
-	if v.topology.MetaLeader() != v.topology.Self() || v.looked.Load() {
-		return false
-	}
-	isCopy := v.endIfAnnouncingOriginal()
-	v.looked.Store(!isCopy)
-	return isCopy
-}
-
-// isInPlace is isListedHere for a process that does not share its location with an original: a
-// metadata leader has called it, or it has looked for one while its network worked (checkUncalled).
-// The last node that is left may never learn its location, which takes a peer.
-func (v *addresses) isInPlace(m *slotmap.Map) bool {
-	leader := v.topology.MetaLeader()
-	if leader == v.topology.Self() && v.ownLocation() == "" {
-		return true
-	}
-	return v.isListedHere(m) && (v.confirmed.Load() || leader != "")
-}
-
-// isListedHere reports whether m has this node at the location of this process, or has no peers.
-func (v *addresses) isListedHere(m *slotmap.Map) bool {
-	known := m.Node(v.topology.Self())
-	return known == nil || len(m.Nodes()) == 1 || location(known) == v.ownLocation()
 }
 
 // listedAmongPeers returns this node as the map has it, nil if it is alone or forgotten.

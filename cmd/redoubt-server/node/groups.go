@@ -514,7 +514,7 @@ func (gs *groups) startGroup(s memberKey) error {
 		Events: gs.events, Databases: gs.databases, Memory: gs.rules.Load,
 		Compact: gs.compactLimits, Nodes: gs.nodeLimits,
 		Logger: gs.log, Room: gs.diskRoom, Applying: gs.dep.Applying, Probe: gs.dep.Probe,
-		AwaitGC: gs.dep.AwaitGC, CountLong: gs.dep.CountLong, InPlace: gs.addresses.isInPlace,
+		AwaitGC: gs.dep.AwaitGC, CountLong: gs.dep.CountLong,
 		Fail: func(err error) { gs.groupFailed(s, err) },
 	}, shardgroup.Options{
 		ID: s.group, Generation: s.generation, Node: gs.identity.record().Node,

@@ -92,7 +92,7 @@ type nodeInfo struct {
 	// These are for checkMove. Older builds leave them out.
 	Incarnation string `json:"incarnation,omitempty"`
 	Location    string `json:"location,omitempty"`
-	Unchecked   bool   `json:"unchecked,omitempty"` // it is starting, and may be a copy
+	Unchecked   bool   `json:"unchecked,omitempty"` // it may be a copy
 
 	// These tell a copy from when a node was alone (copied.go). Older builds leave them out.
 	ListedAs    string `json:"as,omitempty"`        // the caller's incarnation in its map
@@ -180,7 +180,7 @@ func (ms *membership) serveNodeInfo(
 ) ([]byte, error) {
 	h, m := ms.nodeInfo(), ms.topology.Map()
 	h.Incarnation, h.Location = ms.identity.record().Incarnation, ms.addresses.ownLocation()
-	h.Unchecked = !ms.addresses.checked.Load()
+	h.Unchecked = !ms.addresses.isChecked()
 	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
 		h.Listed, h.ListedAt, h.ListedAs = true, ms.addresses.busAddr(asker), asker.Incarnation
 	}

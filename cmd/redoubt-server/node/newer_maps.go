@@ -162,7 +162,8 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 		}
 		return
 	}
-	if ms.addresses.endIfAnnouncingOriginal() {
+	// A copy in a container has the original's addresses, so publishAddress does not look for that.
+	if ms.addresses.announced().Host != "" && ms.addresses.endIfOriginalRuns() {
 		return
 	}
 	ms.topology.showApplied(member)
@@ -181,11 +182,7 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 
 // askContactsForMap asks all contacts at once, and waits for them.
 func (ms *membership) askContactsForMap() {
-	var wg sync.WaitGroup
-	for _, addr := range ms.addresses.contacts() {
-		wg.Go(func() { ms.askContactForMap(addr) })
-	}
-	wg.Wait()
+	callAll(ms.addresses.contacts(), ms.askContactForMap)
 }
 
 // askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this

@@ -8,7 +8,8 @@
 //   - identity: who this node is, in the cluster config file and in the data directory
 //     (identity.go, old_data.go, rescue.go)
 //   - topology: the newest map (topology.go)
-//   - addresses: where this node and the others are found (addresses.go, own_host.go)
+//   - addresses: where this node and the others are found (addresses.go, own_host.go), and whether
+//     this process is a copy (copied.go)
 //   - shard: this node's own data group, as the frontend uses it (shard.go)
 //   - groups: which members of Raft groups run here, and in which cluster (groups.go, cluster.go,
 //     restart.go)
@@ -184,8 +185,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	})
 	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs
 	n.addresses = &addresses{process: p, identity: n.identity, topology: n.topology,
-		forgotten: forgotten}
-	n.topology.mayAsk = n.addresses.checkOwnChange
+		forgotten: forgotten, reached: make(chan struct{}, 1), checked: make(chan struct{})}
 	events := &fsm.Events{}
 	n.shard = &shard{
 		stale: p.staleReplicaReads, sleep: sleep, events: events, topology: n.topology,
@@ -223,7 +223,7 @@ func (n *Node) startCluster() error {
 		Self: n.identity.onBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
 		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStranger,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
-		Files: n.config.Load().ReservedFiles(),
+		AwaitReady: n.addresses.awaitChecked, Files: n.config.Load().ReservedFiles(),
 	})
 	if err != nil {
 		return fmt.Errorf("opening the cluster bus: %w", err)

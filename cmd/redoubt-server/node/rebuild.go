@@ -521,7 +521,7 @@ func (ms *membership) sendMap(m *slotmap.Map, nodes []*slotmap.Node) {
 			continue
 		}
 		wg.Go(func() {
-			_, err := ms.bus.CallMember(ctx, ms.addresses.busAddr(n), methodNewer, body)
+			_, err := ms.addresses.callChecked(ctx, ms.addresses.busAddr(n), methodNewer, body)
 			if errors.Is(decodeError(err), slotmap.ErrForgotten) && ms.excluded.CompareAndSwap(false, true) {
 				ms.log.Error("THE CLUSTER IS WELL AND HAS FORGOTTEN THIS NODE, which has rebuilt the "+
 					"metadata group: they are two clusters now", "peer", n.ID)
@@ -601,7 +601,7 @@ func failedLast(nodes []*slotmap.Node) []*slotmap.Node {
 func (ms *membership) askReturn(addr string, body []byte) (*slotmap.Map, error) {
 	ctx, cancel := context.WithTimeout(ms.ctx, joinCallTimeout)
 	defer cancel()
-	answer, err := ms.bus.CallMember(ctx, addr, methodReturn, body)
+	answer, err := ms.addresses.callChecked(ctx, addr, methodReturn, body)
 	if err != nil {
 		return nil, decodeError(err)
 	}

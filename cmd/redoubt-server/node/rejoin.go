@@ -104,9 +104,6 @@ func (ms *membership) confirmIncarnation(addr string, me *record) error {
 	if err != nil && !errors.Is(err, slotmap.ErrIncarnation) && !errors.Is(err, slotmap.ErrNoNode) {
 		return err
 	}
-	if ms.addresses.endIfOriginalRuns() { // the network may have been down at the start
-		return errIsCopy
-	}
 	if err := ms.identity.makeFinal(); err != nil {
 		if !persistence.IsDiskFull(err) {
 			ms.fail(err)
@@ -170,7 +167,7 @@ func (ms *membership) askRejoin(addr string, r rejoinRequest) (*slotmap.Map, err
 	}
 	ctx, cancel := context.WithTimeout(ms.ctx, joinCallTimeout)
 	defer cancel()
-	answer, err := ms.bus.CallMember(ctx, addr, methodRejoin, body)
+	answer, err := ms.addresses.callChecked(ctx, addr, methodRejoin, body)
 	if err != nil {
 		ms.addresses.endIfRefused(err)
 		return nil, decodeError(err)
