@@ -97,6 +97,38 @@ func TestNodesWithFullDisksComeAndGo(t *testing.T) {
 	})
 }
 
+// A node with keys joins a cluster, and has no space for a config file with that cluster's map. It
+// serves its keys, takes no other slots, and finishes the join when there is space.
+func TestJoinWaitsForSpace(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		const h = 2
+		do(t, c, 0, "CLUSTER", "MEET", c.IP(1), "7000")
+		do(t, c, 0, "CLUSTER", "ADDSLOTS", "0")
+		do(t, c, h, "CLUSTER", "ADDSLOTS", "15495")
+		do(t, c, h, "SET", "a", "1")
+		contact, id := c.Node(0), c.Node(h).Self()
+		c.hosts[h].disk.SetFault(func(what, _ string) error {
+			if what == "config" && contact.Map().Node(id) != nil {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		meet(t, c, h, 0)
+		time.Sleep(30 * time.Second)
+		if err := c.Node(h).Err(); err != nil {
+			t.Fatalf("the node has ended: %v", err)
+		}
+		do(t, c, h, "INCR", "a")
+		refused(t, c, h, "is joining", "CLUSTER", "ADDSLOTS", "0")
+		runsOn(t, c, h)
+		together(t, c, 3, 0, 1, h)
+		settled(t, c)
+		if got := do(t, c, h, "GET", "a"); got != "2" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // startWipedAndCutOff starts a host without its data. It cannot rejoin until the network is healed.
 func startWipedAndCutOff(t *testing.T, c *Cluster, h int, forgotten bool) {
 	t.Helper()

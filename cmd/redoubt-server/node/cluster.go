@@ -134,7 +134,8 @@ func (gs *groups) closeMeta() {
 
 // moveTo makes this node a member of the cluster of m, which has it in it already, with the
 // cluster's key. The config file is the point of no return; the former cluster's log is garbage
-// after it.
+// after it. If the disk is full the node stays where it is, and the caller has to ask again. That
+// write may still have reached the disk; a restart goes by the config file.
 func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 	gs.mu.lock()
 	defer gs.mu.unlock()
@@ -147,11 +148,7 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 	}
 	gs.closeMeta()
 	if err := gs.identity.move(m.ClusterID, key, raw); err != nil {
-		if gs.identity.record().Replaces != "" {
-			gs.failUnlessFull(err) // a node that rejoins has no members yet, and asks again
-		} else {
-			gs.fail(err) // the member is closed; a restart goes by the config file
-		}
+		gs.failUnlessFull(err)
 		return err
 	}
 	if lost := lostUsers(gs.topology.Map(), m); len(lost) > 0 {

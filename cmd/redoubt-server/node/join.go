@@ -42,7 +42,7 @@ import (
 //
 // If the answer is lost the cluster may have the joiner in its map or not. It keeps asking until it
 // knows (finishJoining), and refuses to do anything else with its map until then, unless an
-// operator ends the join (giveUpJoin).
+// operator ends the join (giveUpJoin). So does a joiner that has no space for step 4.
 
 const (
 	// joinRetry is the pause between two attempts to join.
@@ -544,8 +544,10 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 		return false, errors.Join(ms.identity.noteJoin(openJoin{}),
 			fmt.Errorf("%w: %w", errRefused, errStillListed))
 	case err == nil:
-		open = false
-		return true, ms.groups.moveTo(m, key)
+		if err = ms.groups.moveTo(m, key); !ms.identity.isJoining() { // or else the disk is full
+			open = false
+			return true, err
+		}
 	case errors.As(err, &conflict):
 		open = false
 		return false, errors.Join(ms.identity.noteJoin(openJoin{}),
