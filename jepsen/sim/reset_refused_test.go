@@ -552,3 +552,29 @@ func TestResetBesideAJoinerWithSlots(t *testing.T) {
 		})
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A master without keys is reset while its only replica has no vote yet, and is not marked as
+// failed. That replica can never be elected, so the slots must not stay with its group.
+func TestResetBesideAReplicaWithoutAVote(t *testing.T) {
+	simulate(t, 4, 4, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		master, replica := (leader+1)%4, (leader+2)%4
+		slot, id := c.firstSlot(master), string(c.Node(master).Self())
+		do(t, c, replica, "CLUSTER", "FLUSHSLOTS")
+		c.Net.CutBoth(c.Name(master), c.Name(replica))
+		do(t, c, replica, "CLUSTER", "REPLICATE", id)
+		time.Sleep(time.Second)
+		do(t, c, master, "CLUSTER", "RESET")
+		c.Net.HealAll()
+		await(t, "the slots become unassigned", func() bool {
+			return c.Node(leader).Map().Owner(slot) == ""
+		})
+		do(t, c, leader, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, leader, "SET", keyOf(slot), "1")
+		do(t, c, leader, "CLUSTER", "FORGET", id)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(leader).Self()))
+		await(t, "the replica follows its new master", func() bool {
+			return !c.Node(replica).Leaderless()
+		})
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -235,7 +235,7 @@ func (ms *membership) leaveInOrder(
 		if err := ms.leave(ctx, m); err != nil {
 			return err
 		}
-		if err := ms.abandonSlotsIfOthersFailed(ctx); err != nil {
+		if err := ms.abandonSlotsIfNoSuccessor(ctx); err != nil {
 			return err
 		}
 	}
@@ -277,14 +277,19 @@ func (ms *membership) giveUpSlots(ctx context.Context) error {
 	return ms.shutSlots(ctx)
 }
 
-// abandonSlotsIfOthersFailed calls abandonSlots if this node leads a group whose other staying
-// members have all failed. Otherwise the slots would remain with those members, and could not be
-// reassigned if they never come back.
-func (ms *membership) abandonSlotsIfOthersFailed(ctx context.Context) error {
+// abandonSlotsIfNoSuccessor calls abandonSlots if this node leads a group whose other staying
+// members have all failed, or have no vote yet. Otherwise the slots would remain with those
+// members, and could not be reassigned if they never come back, or can never be elected.
+func (ms *membership) abandonSlotsIfNoSuccessor(ctx context.Context) error {
 	self := ms.topology.Self()
 	m, own := ms.topology.Map(), ms.groups.ownMember()
 	g := m.GroupOf(self)
-	if own == nil || !own.Leading() || g == nil || !m.OthersFailed(g, self) {
+	if own == nil || !own.Leading() || g == nil {
+		return nil
+	}
+	// With keys RESET is refused by the caller, whose error says that the node may still leave.
+	onlyLearners := m.Staying(g.ID, self) > 0 && own.OnlyDataVoter() && !own.MayHaveKeys()
+	if !m.OthersFailed(g, self) && !(onlyLearners && m.Count(g.ID) > 0) {
 		return nil
 	}
 	return ms.abandonSlots(ctx, g.ID)
