@@ -533,6 +533,29 @@ func TestCopyLeadsWithALearner(t *testing.T) {
 	})
 }
 
+// A node and its clone start together, and their network comes up late. So neither is checked.
+func TestCopyAndOriginalStartWithoutANetwork(t *testing.T) {
+	for _, bind := range []string{itself, "0.0.0.0"} {
+		for at := time.Duration(0); at < 2*time.Second; at += 400 * time.Millisecond {
+			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+				master := (metaLeader(c) + 1) % 3
+				key, copied := keyOf(c.firstSlot(master)), copyOutOfReach(t, c, master)
+				c.hosts[copied].args = []string{"--bind", bind}
+				do(t, c, master, "SET", key, "1")
+				c.Stop(master)
+				c.Isolate(master)
+				c.Isolate(copied)
+				back(t, c, copied)
+				back(t, c, master)
+				time.Sleep(5*time.Second + at)
+				c.moveAway(40*time.Millisecond, master) // so that the copy is the first to call
+				c.Net.HealAll()
+				awaitCopyEndsAlone(t, c, copied)
+			})
+		}
+	}
+}
+
 // awaitCopyEndsAlone stops a copy when it has ended, and checks that no other node has.
 func awaitCopyEndsAlone(t *testing.T, c *Cluster, copied int) {
 	t.Helper()

@@ -189,10 +189,24 @@ func (v *addresses) list() (list []*slotmap.Node) {
 }
 
 // swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
-// knows. limit bounds the call.
+// knows. limit bounds the call. A process that is not checked only learns, and waits for the check:
+// if the original is not checked either, the peer would accept a copy's address.
 func (v *addresses) swapAddresses(ctx context.Context, addr string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	if !v.isChecked() {
+		if _, err := v.sendAddresses(ctx, addr, nil); err != nil {
+			return err
+		}
+		if err := v.awaitChecked(ctx); err != nil {
+			return err
+		}
+	}
+	return v.tellAddresses(ctx, addr)
+}
+
+// tellAddresses is swapAddresses for the check itself.
+func (v *addresses) tellAddresses(ctx context.Context, addr string) error {
 	if err := v.learnHost(ctx, addr); err != nil {
 		return err
 	}

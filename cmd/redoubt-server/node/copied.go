@@ -177,7 +177,11 @@ func (v *addresses) check() (counts bool) {
 		v.endAsCopy(addr)
 		return true
 	}
-	callAll(answered, func(addr string) { _ = v.swapAddresses(v.ctx, addr, joinCallTimeout) })
+	callAll(answered, func(addr string) {
+		ctx, cancel := context.WithTimeout(v.ctx, joinCallTimeout)
+		defer cancel()
+		_ = v.tellAddresses(ctx, addr)
+	})
 	return len(answered) > 0
 }
 
