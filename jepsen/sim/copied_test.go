@@ -556,6 +556,42 @@ func TestCopyAndOriginalStartWithoutANetwork(t *testing.T) {
 	}
 }
 
+// A zone was down, and one of its nodes has moved. Its former machine comes back with a peer that
+// has missed the move, and is checked by that one. It must not keep the node from starting.
+func TestFormerMachineAndAStalePeer(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const former, stale = 1, 2
+		id, key := c.Node(former).Self(), keyOf(c.firstSlot(former))
+		moved := copyOutOfReach(t, c, former)
+		c.Kill(former, stale)
+		c.Net.HealAll()
+		back(t, c, moved)
+		await(t, "it has moved, and serves", func() bool {
+			return c.Node(moved).Map().Node(id).Host == c.IP(moved) &&
+				c.Call(moved, "SET", key, "1").Err == nil
+		})
+		do(t, c, moved, "CLUSTER", "SAVECONFIG")
+		cutOffTogether(c, former, stale)
+		back(t, c, stale)
+		back(t, c, former)
+		time.Sleep(5 * time.Second) // they call the others only now and then
+		c.Kill(moved)
+		c.Net.HealAll()
+		back(t, c, moved)
+		awaitCopyEndsAlone(t, c, former)
+		if got := do(t, c, moved, "GET", key); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// cutOffTogether leaves two hosts only the link between them.
+func cutOffTogether(c *Cluster, a, b int) {
+	c.Isolate(a)
+	c.Isolate(b)
+	c.Net.HealBoth(c.Name(a), c.Name(b))
+}
+
 // awaitCopyEndsAlone stops a copy when it has ended, and checks that no other node has.
 func awaitCopyEndsAlone(t *testing.T, c *Cluster, copied int) {
 	t.Helper()

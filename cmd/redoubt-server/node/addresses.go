@@ -51,6 +51,8 @@ type addresses struct {
 	reached   chan struct{}                   // has a token once a peer was connected: copied.go
 	checked   chan struct{}                   // closed when this process is known not to be a copy
 
+	movedSince atomic.Uint64 // the check passes over this node's addresses with a lower number
+
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
 

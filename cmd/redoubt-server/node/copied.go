@@ -173,6 +173,14 @@ func (v *addresses) check() (counts bool) {
 		return true
 	}
 	entries, answered := v.askPeersFor(known)
+	// An address does not count if both this map and a peer have a newer one. A former machine may
+	// run there, checked by a peer that has missed the move.
+	var since uint64
+	for _, n := range entries[1:] {
+		since = max(since, min(n.Moved, known.Moved))
+	}
+	v.movedSince.Store(since)
+	entries = slices.DeleteFunc(entries, func(n *slotmap.Node) bool { return n.Moved < since })
 	if addr := v.findOriginal(entries); addr != "" {
 		v.endAsCopy(addr)
 		return true
@@ -185,8 +193,8 @@ func (v *addresses) check() (counts bool) {
 	return len(answered) > 0
 }
 
-// askPeersFor returns known and the peers' entries of that node, under any incarnation: it may have
-// moved, or been replaced, since these files were written. The peers are told no address.
+// askPeersFor returns known, then the peers' entries of that node under any incarnation: it may
+// have moved, or been replaced, since these files were written. The peers are told no address.
 func (v *addresses) askPeersFor(known *slotmap.Node) (entries []*slotmap.Node, answered []string) {
 	var mu sync.Mutex // guards the results
 	entries = []*slotmap.Node{known}
@@ -337,8 +345,9 @@ func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
 	return them
 }
 
-// endIfRefused ends this process if err is a refusal in favour of another one. Once it is checked,
-// a peer with an older map does not count: that may have found a copy at a former address.
+// endIfRefused ends this process if err is a refusal in favour of another one. A peer with an
+// older map may have found a copy at a former address. It counts only before this process is
+// checked, and if no other peer has confirmed the move.
 func (v *addresses) endIfRefused(err error) {
 	known := v.topology.Map().Node(v.topology.Self())
 	if err == nil || known == nil {
@@ -348,7 +357,8 @@ func (v *addresses) endIfRefused(err error) {
 	var moved uint64
 	_, text, _ := strings.Cut(err.Error(), stillRuns)
 	_, err = fmt.Sscanf(text, stillRunsFormat, &run, &addr, &moved)
-	if err == nil && run != v.run && (moved >= known.Moved || !v.isChecked()) {
+	counts := moved >= known.Moved || !v.isChecked() && moved >= v.movedSince.Load()
+	if err == nil && run != v.run && counts {
 		v.endAsCopy(addr)
 	}
 }
