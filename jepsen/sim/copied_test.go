@@ -576,13 +576,43 @@ func TestFormerMachineAndAStalePeer(t *testing.T) {
 		back(t, c, former)
 		time.Sleep(5 * time.Second) // they call the others only now and then
 		c.Kill(moved)
-		c.Net.HealAll()
+		c.Net.HealBoth(c.Name(moved), c.Name(former))
+		c.Net.HealBoth(c.Name(moved), c.Name(stale))
 		back(t, c, moved)
+		c.Net.HealAll()
 		awaitCopyEndsAlone(t, c, former)
 		if got := do(t, c, moved, "GET", key); got != "1" {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// A clone is checked by a peer that is cut off with it, and is emptied as the others come in reach.
+func TestCopyIsCheckedByACutOffPeer(t *testing.T) {
+	for _, command := range []string{"CLUSTER RESET HARD", "CLUSTER FLUSHSLOTS"} {
+		t.Run(command, func(t *testing.T) {
+			for at := time.Second; at < 3*time.Second; at += 300 * time.Millisecond {
+				simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+					master, peer := (metaLeader(c)+1)%5, (metaLeader(c)+2)%5
+					key := keyOf(c.firstSlot(master))
+					do(t, c, master, "SET", key, "1")
+					copied := copyOutOfReach(t, c, master)
+					cutOffTogether(c, copied, peer)
+					back(t, c, copied)
+					time.Sleep(5 * time.Second) // it looks for the node only now and then
+					do(t, c, copied, "FLUSHALL")
+					time.AfterFunc(at, c.Net.HealAll)
+					for range 3 {
+						c.Call(copied, strings.Fields(command)...)
+					}
+					time.Sleep(5 * time.Second) // the node would have heard of it
+					if r := c.Call(master, "GET", key); r.Value.String() != "1" {
+						t.Errorf("after %v: the node answers %q", at, r.Value.String())
+					}
+				}, "--cluster-require-full-coverage", "no")
+			}
+		})
+	}
 }
 
 // cutOffTogether leaves two hosts only the link between them.

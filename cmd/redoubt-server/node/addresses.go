@@ -465,8 +465,11 @@ func (v *addresses) Announce(ctx context.Context, a config.Announce) error {
 	return err
 }
 
-// putInMap brings this node's addresses in the map up to date.
-func (v *addresses) putInMap(ctx context.Context) error {
+// putInMap is setAddress, with its error worded for a client.
+func (v *addresses) putInMap(ctx context.Context) error { return clientError(v.setAddress(ctx)) }
+
+// setAddress brings this node's addresses in the map up to date.
+func (v *addresses) setAddress(ctx context.Context) error {
 	known := v.topology.Map().Node(v.topology.Self())
 	if known == nil {
 		return nil
@@ -477,7 +480,7 @@ func (v *addresses) putInMap(ctx context.Context) error {
 	}
 	_, err := v.topology.Change(ctx, slotmap.SetAddress(*me))
 	v.endIfRefused(err)
-	return clientError(err)
+	return err
 }
 
 // errNotInMap is returned while a node has been forgotten and does not have a map of its own yet.

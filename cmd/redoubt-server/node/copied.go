@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -237,6 +238,48 @@ func (v *addresses) findOriginal(entries []*slotmap.Node) (found string) {
 		}
 	})
 	return found
+}
+
+// checkOwnChange holds a change back until the metadata leader has accepted this process: the check
+// may have reached only a peer that was cut off from the original too. Changes that bring a node
+// into its place do not wait.
+func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error {
+	switch c.Kind {
+	case slotmap.KindSetAddress, slotmap.KindAddNode, slotmap.KindRenewIncarnation,
+		slotmap.KindReturnNode:
+		return nil
+	}
+	err := v.takePlace(ctx, c)
+	if err == nil || errors.Is(err, errChanging) || errors.Is(err, metaraft.ErrNotRun) {
+		return err
+	}
+	// Not wrapped: whatever becomes of the address, the outcome of c is known.
+	return fmt.Errorf("%w: this node's address is not confirmed: %s", metaraft.ErrNotRun, err.Error())
+}
+
+// takePlace returns nil when the present map has the location of this process, if that is known.
+func (v *addresses) takePlace(ctx context.Context, c slotmap.Change) error {
+	if v.listedAmongPeers() != nil && v.topology.MetaLeader() == "" { // it may call another process
+		if _, err := v.topology.commit(ctx, v.topology.metaMember(), slotmap.NoChange()); err != nil {
+			return err
+		}
+		if v.endIfOriginalRuns() {
+			return errIsCopy
+		}
+	}
+	listed := func() bool {
+		known, here := v.listedAmongPeers(), v.ownLocation()
+		return known == nil || here == "" || here == location(known) || v.config.Changing()
+	}
+	switch {
+	case listed():
+		return nil
+	case c.Kind != slotmap.KindReportLeader:
+		return v.setAddress(ctx)
+	case v.untilTimeout(ctx, listed): // no client waits, so publishAddress can ask the peers first
+		return nil
+	}
+	return errors.New("the map has another one")
 }
 
 // checkChange refuses a change of the map that would put a copy in a running node's place.
