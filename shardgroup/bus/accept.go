@@ -48,8 +48,10 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 	var strangerPlace *limitedConn
 	l, h, err := b.acceptHandshake(conn, self, func(h *preamble) error {
 		err := b.judge(h, self, conn)
-		if err == nil {
-			err = b.awaitReady(b.ctx, h) // before the verdict, so that no call waits in the connection
+		if err == nil { // wait before the verdict, so that no call lies in the connection meanwhile
+			if err = b.awaitReady(b.ctx, h); err != nil {
+				err = fmt.Errorf("%w: %w", ErrBusy, err)
+			}
 		}
 		if err == nil && h.stranger() {
 			// Before the verdict is sent, or strangers who came earlier could be counted later, and

@@ -193,17 +193,14 @@ func (b *Bus) admit(from Identity, ch Channel) error {
 	return b.deps.Admit(from, ch)
 }
 
-// awaitReady calls Deps.AwaitReady for a connection by name.
+// awaitReady calls Deps.AwaitReady for a connection by server id.
 func (b *Bus) awaitReady(ctx context.Context, h *preamble) error {
 	if b.deps.AwaitReady == nil || h.access() != accessMember {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
 	defer cancel()
-	if err := b.deps.AwaitReady(ctx); err != nil {
-		return fmt.Errorf("%w: %w", ErrBusy, err)
-	}
-	return nil
+	return b.deps.AwaitReady(ctx)
 }
 
 // Handle registers the handler of a method for members of our cluster.

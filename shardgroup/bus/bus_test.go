@@ -113,7 +113,7 @@ func TestCall(t *testing.T) {
 	}
 }
 
-// While either end is not ready only calls by address pass. One by name waits, and is not sent.
+// While either end is not ready only calls by address pass. One by id waits, and is not sent.
 func TestAwaitReady(t *testing.T) {
 	for _, end := range []string{"a", "b"} {
 		inBubble(t, func(t *testing.T, f *fleet) {
@@ -126,7 +126,7 @@ func TestAwaitReady(t *testing.T) {
 				t.Errorf("%s is not ready, a call by address: %v", end, err)
 			}
 			if _, err := a.Call(t.Context(), "b:1", "echo", nil); !errors.Is(err, bus.ErrNotSent) {
-				t.Errorf("%s is not ready, a call by name: %v", end, err)
+				t.Errorf("%s is not ready, a call by id: %v", end, err)
 			}
 			if _, err := from.Dial("b:1", time.Minute); err == nil {
 				t.Errorf("%s is not ready, and a stream is opened", end)

@@ -38,7 +38,7 @@ var (
 	ErrNoChannel = errors.New("no such channel")
 	// ErrDenied is returned when the peer does not admit us to the channel.
 	ErrDenied = errors.New("not admitted")
-	// ErrBusy is returned when the peer has too many connections or calls, or an end is not ready.
+	// ErrBusy is returned when the peer has too many connections or calls, or is not ready.
 	ErrBusy = errors.New("peer is busy")
 	// ErrNoMethod is returned when the peer has no handler for the method.
 	ErrNoMethod = errors.New("no such method")

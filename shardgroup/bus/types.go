@@ -172,8 +172,8 @@ type Deps struct {
 	// Admit reports whether a peer of our own cluster may use a channel. It is
 	// asked at the handshake, and for calls again at every call. nil admits.
 	Admit func(from Identity, ch Channel) error
-	// AwaitReady holds back each connection by name with a member, in either direction, once that
-	// member has proved the key. An error refuses the connection. nil holds none back.
+	// AwaitReady holds back each connection by server id, in either direction, once the other end has
+	// proved the key. Calls by address pass. An error refuses the connection. nil holds none back.
 	AwaitReady func(context.Context) error
 	// AdmitStranger reports whether a stranger at that address may call open methods; its
 	// reason reaches the stranger. nil admits.

@@ -49,9 +49,7 @@ type addresses struct {
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
 	reached   chan struct{}                   // has a token once a peer was connected: copied.go
-	checked   chan struct{}                   // closed when this process is known not to be a copy
-
-	movedSince atomic.Uint64 // the check passes over this node's addresses with a lower number
+	checked   chan struct{}                   // closed when the check has found no other process
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -191,18 +189,13 @@ func (v *addresses) list() (list []*slotmap.Node) {
 }
 
 // swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
-// knows. limit bounds the call. A process that is not checked only learns, and waits for the check:
-// if the original is not checked either, the peer would accept a copy's address.
+// knows. limit bounds the call. It waits until this process is checked: if the original is not
+// checked either, the peer would accept a copy's address.
 func (v *addresses) swapAddresses(ctx context.Context, addr string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if !v.isChecked() {
-		if _, err := v.sendAddresses(ctx, addr, nil); err != nil {
-			return err
-		}
-		if err := v.awaitChecked(ctx); err != nil {
-			return err
-		}
+	if err := v.awaitCheckedVia(ctx, addr); err != nil {
+		return err
 	}
 	return v.tellAddresses(ctx, addr)
 }

@@ -94,7 +94,7 @@ type nodeInfo struct {
 	Location    string `json:"location,omitempty"`
 	Unchecked   bool   `json:"unchecked,omitempty"` // it may be a copy
 
-	// These tell a copy from when a node was alone (copied.go). Older builds leave them out.
+	// These tell a copy from when a node was alone (lone_copy.go). Older builds leave them out.
 	ListedAs    string `json:"as,omitempty"`        // the caller's incarnation in its map
 	Committed   uint64 `json:"committed,omitempty"` // slotmap.Map.VersionBeforeRebuilds
 	LoneVersion uint64 `json:"lone,omitempty"`      // see loneVersion

@@ -15,8 +15,8 @@
 //     restart.go)
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, leave.go,
-//     rejoin.go), how it asks others for their maps (newer_maps.go), who may speak to it
-//     (protect.go), who is at its peers' addresses (displaced.go), and whether clients reach a
+//     rejoin.go, lone_copy.go), how it asks others for their maps (newer_maps.go), who may speak to
+//     it (protect.go), who is at its peers' addresses (displaced.go), and whether clients reach a
 //     master that is marked as failed (marked_masters.go)
 //   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
 //     rebuild.go)
@@ -237,7 +237,7 @@ func (n *Node) startCluster() error {
 	n.wg.Go(n.portsLoop)
 	n.groups.removeStrayStores()
 	saved := n.topology.Map() // a peer may send a rebuilt map during the check: reconcile follows it
-	if err := n.addresses.checkAtStart(); err != nil {
+	if err := n.addresses.lookAtStart(); err != nil {
 		return err
 	}
 	return n.groups.openMeta(saved)
