@@ -504,32 +504,67 @@ func TestCopyLeadsTheMetadataAsItsNetworkComesUp(t *testing.T) {
 }
 
 // A master was cloned while its new replica had no vote. The clone leads alone, and knows where to
-// send its log.
+// send its log. If it has got the address of a dead node, it reaches itself in place of that peer.
 func TestCopyLeadsWithALearner(t *testing.T) {
-	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
-		const master = 1
-		key, replica := keyOf(c.firstSlot(master)), len(c.hosts)
-		c.addHost(replica, c.hosts[0].args)
-		back(t, c, replica)
-		meet(t, c, replica, master)
-		together(t, c, replica+1, replica, master)
-		c.slowDisk(replica, 300*time.Millisecond) // so that it takes a while to get its vote
-		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
-		await(t, "the replica is being sent the log", func() bool {
-			return c.Info(master, "connected_slaves", "INFO", "replication") == "1"
+	for name, replaces := range map[string]bool{"at a new address": false, "at a peer's": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 4, 3, func(t *testing.T, c *Cluster) { testCopyLeadsWithALearner(t, c, replaces) })
 		})
-		copied := copyOutOfReach(t, c, master)
-		c.slowDisk(replica, 0)
-		settled(t, c)
+	}
+}
+
+func testCopyLeadsWithALearner(t *testing.T, c *Cluster, replaces bool) {
+	const master, dead = 1, 3
+	key, replica := keyOf(c.firstSlot(master)), len(c.hosts)
+	c.addHost(replica, c.hosts[0].args)
+	back(t, c, replica)
+	meet(t, c, replica, master)
+	together(t, c, replica+1, replica, master)
+	c.slowDisk(replica, 300*time.Millisecond) // so that it takes a while to get its vote
+	do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+	await(t, "the replica is being sent the log", func() bool {
+		return c.Info(master, "connected_slaves", "INFO", "replication") == "1"
+	})
+	copied := copyOutOfReach(t, c, master)
+	c.slowDisk(replica, 0)
+	settled(t, c)
+	do(t, c, master, "SET", key, "1")
+	if replaces {
+		c.Kill(dead)
+		c.hosts[copied].addr = c.IP(dead)
+	}
+	c.Isolate(copied)
+	back(t, c, copied)
+	await(t, "the copy leads", func() bool { return c.Call(copied, "SET", key, "2").Err == nil })
+	time.Sleep(5 * time.Second) // it looks for the node only now and then
+	c.Net.HealAll()
+	awaitCopyEndsAlone(t, c, copied)
+	do(t, c, master, "SET", key, "3")
+	if replaces {
+		back(t, c, dead)
+	}
+	settled(t, c)
+}
+
+// A clone gets the address of a dead node, and is sent REBUILD-METADATA before its network is up.
+// That it reaches itself at a peer's address does not show that the network works.
+func TestCopyAtAPeersAddress(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		master := metaLeader(c)
+		dead := (master + 1) % 3
+		key, copied := keyOf(c.firstSlot(master)), copyOutOfReach(t, c, master)
 		do(t, c, master, "SET", key, "1")
+		c.Kill(dead)
+		c.hosts[copied].addr = c.IP(dead)
 		c.Isolate(copied)
 		back(t, c, copied)
-		await(t, "the copy leads", func() bool { return c.Call(copied, "SET", key, "2").Err == nil })
-		time.Sleep(5 * time.Second) // it looks for the node only now and then
+		c.rebuildMetaIfLeaderless(t, copied)
+		time.Sleep(5 * time.Second) // it has put its address into its map
 		c.Net.HealAll()
 		awaitCopyEndsAlone(t, c, copied)
-		do(t, c, master, "SET", key, "3")
-		settled(t, c)
+		if got := do(t, c, master, "GET", key); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
 	})
 }
 
@@ -630,8 +665,8 @@ func awaitCopyEndsAlone(t *testing.T, c *Cluster, copied int) {
 	c.Stop(copied)
 	time.Sleep(5 * time.Second) // whatever it has sent the others shows by now
 	for _, h := range c.allBut(copied) {
-		if err := c.Node(h).Err(); err != nil {
-			t.Fatalf("host %d ends: %v", h, err)
+		if n := c.Node(h); n != nil && n.Err() != nil {
+			t.Fatalf("host %d ends: %v", h, n.Err())
 		}
 	}
 }
