@@ -459,6 +459,36 @@ func TestCopyWithTheSameAddressesIsNotElected(t *testing.T) {
 	}
 }
 
+// The machine was shut down to be cloned, and the clone starts first. It finds no original, and is
+// elected the metadata leader. The others' changes would go to the node, which does not lead. And
+// RESET on the clone would make the node delete its keys.
+func TestCopyWithTheSameAddressesStartsFirst(t *testing.T) {
+	for name, hosts := range map[string]int{"the only voter": 2, "one of three voters": 3} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, hosts, hosts, func(t *testing.T, c *Cluster) {
+				master := metaLeader(c)
+				peer, key := (master+1)%hosts, keyOf(c.firstSlot(master))
+				putInContainer(t, c, master)
+				time.Sleep(3 * time.Second) // the metadata log stands still
+				copied := copyOutOfReach(t, c, master)
+				c.hosts[copied].inner, c.hosts[copied].args = c.hosts[master].inner, c.hosts[master].args
+				c.KillAll()
+				c.Net.HealAll()
+				back(t, c, peer, copied)
+				await(t, "the copy is elected", func() bool { return c.leadsMeta(copied) })
+				time.Sleep(2 * time.Second) // it has looked for the node in vain
+				back(t, c, c.allBut(peer, copied)...)
+				await(t, "it serves", func() bool { return c.Call(master, "SET", key, "1").Err == nil })
+				awaitCopyEndsAlone(t, c, copied)
+				sees(t, c, peer, "alice", c.allBut(copied)...)
+				if got := do(t, c, master, "GET", key); got != "1" {
+					t.Errorf("the key is %q", got)
+				}
+			})
+		})
+	}
+}
+
 // The clone of the only metadata voter elects itself while it has no network, and with bind it puts
 // its address into its own map. So does any clone that is sent REBUILD-METADATA there.
 func TestCopyLeadsTheMetadataAsItsNetworkComesUp(t *testing.T) {

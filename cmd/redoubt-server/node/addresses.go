@@ -405,6 +405,9 @@ func (v *addresses) publishAddress() {
 				return
 			case <-changed: // a higher level may allow more fields, such as the zone
 			case <-time.After(replica.UntilAligned(settledInterval)):
+				if v.topology.MetaLeader() == v.topology.Self() && v.endIfOriginalIsAnnounced() {
+					return
+				}
 			}
 			pause = joinRetry
 			v.checkHost()

@@ -251,6 +251,14 @@ func (v *addresses) endIfOriginalRuns() bool {
 	return true
 }
 
+// endIfOriginalIsAnnounced is endIfOriginalRuns for a process that announces its address. A copy in
+// a container has the original's addresses, so it has no move that anybody could refuse. And the
+// original may have been down during the check. Nobody calls such a copy, so it looks for as long
+// as it knows no metadata leader (findNewerMap), or is that leader (publishAddress).
+func (v *addresses) endIfOriginalIsAnnounced() bool {
+	return v.announced().Host != "" && v.endIfOriginalRuns()
+}
+
 // checkOwnChange holds a change back until the map has the location of this process: the check may
 // have reached only a peer that was cut off from the original too. Changes that bring a node into
 // its place do not wait.

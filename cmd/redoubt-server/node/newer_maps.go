@@ -162,8 +162,7 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 		}
 		return
 	}
-	// A copy in a container has the original's addresses, so publishAddress does not look for that.
-	if ms.addresses.announced().Host != "" && ms.addresses.endIfOriginalRuns() {
+	if ms.addresses.endIfOriginalIsAnnounced() {
 		return
 	}
 	ms.topology.showApplied(member)
