@@ -598,6 +598,33 @@ func TestCopyAtAPeersAddress(t *testing.T) {
 	})
 }
 
+// A clone without a network is made to serve, as for a look at its keys. During the TAKEOVER it
+// calls itself by name, which does not show that the network works either.
+func TestCopyTakesOverWithoutANetwork(t *testing.T) {
+	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
+		const master = 0 // host 3 is its replica
+		key, copied := keyOf(c.firstSlot(master)), copyOutOfReach(t, c, master)
+		do(t, c, master, "SET", key, "1")
+		c.Isolate(copied)
+		back(t, c, copied)
+		c.rebuildMetaIfLeaderless(t, copied)
+		await(t, "the copy takes over", func() bool {
+			return c.Call(copied, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		})
+		c.Net.HealAll()
+		await(t, "one of the two ends", func() bool {
+			return c.Node(copied).Err() != nil || c.Node(master).Err() != nil
+		})
+		if err := c.Node(master).Err(); err != nil {
+			t.Fatalf("the node ends, and the copy has %q", c.Call(copied, "GET", key).Value.String())
+		}
+		awaitCopyEndsAlone(t, c, copied)
+		if got := do(t, c, master, "GET", key); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	})
+}
+
 // A node and its clone start together, and their network comes up late. So neither is checked.
 func TestCopyAndOriginalStartWithoutANetwork(t *testing.T) {
 	for _, bind := range []string{itself, "0.0.0.0"} {

@@ -195,7 +195,7 @@ func (b *Bus) admit(from Identity, ch Channel) error {
 
 // awaitReady calls Deps.AwaitReady for a connection by server id.
 func (b *Bus) awaitReady(ctx context.Context, h *preamble) error {
-	if b.deps.AwaitReady == nil || h.access() != accessMember {
+	if b.deps.AwaitReady == nil || h.access() != accessMember || h.from.Node == h.to.Node {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)

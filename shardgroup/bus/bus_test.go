@@ -131,6 +131,9 @@ func TestAwaitReady(t *testing.T) {
 			if _, err := from.Dial("b:1", time.Minute); err == nil {
 				t.Errorf("%s is not ready, and a stream is opened", end)
 			}
+			if _, err := b.Call(t.Context(), "b:1", "echo", nil); err != nil {
+				t.Errorf("%s is not ready, a call of b to itself: %v", end, err)
+			}
 			time.AfterFunc(time.Second, func() { f.nodes[end].unready.Store(false) })
 			if _, err := a.Call(t.Context(), "b:1", "echo", nil); err != nil {
 				t.Errorf("%s gets ready during a call: %v", end, err)

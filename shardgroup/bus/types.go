@@ -173,7 +173,8 @@ type Deps struct {
 	// asked at the handshake, and for calls again at every call. nil admits.
 	Admit func(from Identity, ch Channel) error
 	// AwaitReady holds back each connection by server id, in either direction, once the other end has
-	// proved the key. Calls by address pass. An error refuses the connection. nil holds none back.
+	// proved the key. Calls by address pass, and so do a node's connections with itself: they do not
+	// show that the network works. An error refuses the connection. nil holds none back.
 	AwaitReady func(context.Context) error
 	// AdmitStranger reports whether a stranger at that address may call open methods; its
 	// reason reaches the stranger. nil admits.
