@@ -44,6 +44,7 @@ import (
 // group that has the keys would delete them. So the slot's owner according to the map first checks
 // its own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed). Ending
 // the group would delete the keys too, so FORGET of its last member asks it first (HasSlots).
+// So would a join, which gives all slots of a lone node new epochs (HasMissedSteps).
 //
 // The map may also have missed that a group was rebuilt from one member (TAKEOVER). Then the leader
 // of the missed generation has the map begin yet another generation, from the leader's own node
@@ -175,6 +176,16 @@ func (g *Group) MayHaveLeft(slots []slotmap.Range) bool {
 		}
 	}
 	return false
+}
+
+// HasMissedSteps reports whether the map has yet to be corrected by what this member has applied.
+func (g *Group) HasMissedSteps() bool {
+	m, machine := g.dep.Topology.Map(), g.Machine()
+	var plan gatesPlan
+	for s := range uint16(slotmap.SlotCount) {
+		plan.slot(m, g.opt.ID, machine, s)
+	}
+	return len(plan.claimed) > 0 || len(missedReleases(m, machine, plan.underWay)) > 0
 }
 
 // CheckUnclaimed returns an error unless the leaders of all groups say that their groups neither

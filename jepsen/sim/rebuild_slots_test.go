@@ -614,3 +614,44 @@ func TestAddSlotsAsksManyDistantGroups(t *testing.T) {
 		})
 	}, "--cluster-node-timeout", "5000")
 }
+
+// A master has released a slot when all other nodes are lost. It must take the slot up again before
+// it joins another cluster, whose epochs would make its keys stale.
+func TestSurvivorWithReleasedSlotsJoinsLater(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const source, target, third, first, second = 0, 1, 2, 3, 4
+		const slot = 15495
+		do(t, c, source, "CLUSTER", "ADDSLOTS", strconv.Itoa(slot))
+		do(t, c, source, "SET", "a", "1")
+		do(t, c, source, "CLUSTER", "MEET", c.IP(target), "7000")
+		do(t, c, source, "CLUSTER", "MEET", c.IP(third), "7000")
+		do(t, c, first, "CLUSTER", "ADDSLOTS", "0")
+		do(t, c, first, "CLUSTER", "MEET", c.IP(second), "7000")
+		settled(t, c)
+		var released atomic.Bool
+		at := func(s shardgroup.MigrationStep) {
+			if s == shardgroup.StepReleased && released.CompareAndSwap(false, true) {
+				c.Isolate(source)
+			}
+		}
+		c.probe.at.Store(&at)
+		c.Call(target, "CLUSTER", "MIGRATION", "IMPORT", strconv.Itoa(slot), strconv.Itoa(slot))
+		await(t, "the release", released.Load)
+		lost := []slotmap.NodeID{c.Node(target).Self(), c.Node(third).Self()}
+		c.Kill(target, third)
+		c.Net.HealAll()
+		c.rebuildMeta(t, source)
+		for _, id := range lost {
+			do(t, c, source, "CLUSTER", "FORGET", string(id))
+		}
+		refused(t, c, source, "on their way", "CLUSTER", "MEET", c.IP(first), "7000")
+		refused(t, c, first, "on their way", "CLUSTER", "MEET", c.IP(source), "7000")
+		await(t, "the slot", func() bool { return c.Node(source).Serves(slot) })
+		do(t, c, source, "CLUSTER", "MEET", c.IP(first), "7000")
+		together(t, c, 3, source, first, second)
+		settled(t, c)
+		if got := do(t, c, source, "GET", "a"); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -128,6 +128,8 @@ var (
 		"forget it there first")
 	errRebuiltStays = errors.New("this node has a rebuilt metadata group, and would lose its " +
 		"cluster's id by joining one without slots: RESET the nodes there, and let them meet this one")
+	errMissedSteps = errors.New("slots of the joining node were on their way when its metadata " +
+		"group was rebuilt: try again when it serves them, which takes some seconds")
 	errBusy = replyError("ERR this node is joining another cluster right now, try again")
 )
 
@@ -523,6 +525,9 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if !open && stakeOf(ms.topology.Map()) == stakeRebuiltSlots && them.Stake == stakeNone {
 		return false, fmt.Errorf("%w: %w", errRefused, errRebuiltStays)
 	}
+	if err := ms.checkCorrected(); err != nil && !open {
+		return false, err
+	}
 	change, err := ms.topology.Map().Join()
 	if err != nil {
 		return false, err // another node has joined this one: the next attempt finds out who has to move
@@ -569,6 +574,19 @@ func (ms *membership) checkCaughtUp() error {
 		return errors.New("the metadata log is not applied yet")
 	case !ms.shard.servesMap(m, ms.topology.myGroup(m)):
 		return errors.New("the group has not opened all of its slots yet")
+	}
+	return nil
+}
+
+// checkCorrected returns an error while a rebuilt map may have missed steps of this node's slots.
+// The other cluster's epochs would overrule those steps, and the group would delete its keys.
+func (ms *membership) checkCorrected() error {
+	switch g := ms.shard.group.Load(); {
+	case ms.topology.Map().MetaGroup() == 0:
+	case g == nil || !g.Leading():
+		return errors.New("the group has not applied its log yet")
+	case g.HasMissedSteps():
+		return fmt.Errorf("%w: %w", errRefused, errMissedSteps)
 	}
 	return nil
 }
