@@ -291,6 +291,23 @@ func TestResetOfWhoIsElectedMeanwhile(t *testing.T) {
 	}, "--cluster-node-timeout", "15000")
 }
 
+// A master dies as its only replica is being reset. The replica is elected, and cannot leave with
+// the keys. It does leave when the master is back, so its answer must not be a plain refusal.
+func TestResetOfWhoIsElectedSaysThatItLeaves(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		master := (metaLeader(c) + 1) % 3
+		reset, key := master+3, keyOf(c.firstSlot(master))
+		do(t, c, master, "SET", key, "1")
+		c.Kill(master)
+		refused(t, c, reset, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+		back(t, c, master)
+		together(t, c, 1, reset)
+		if got := do(t, c, master, "GET", key); got != "1" {
+			t.Errorf("the key is %q", got)
+		}
+	})
+}
+
 // The client of a RESET that would be refused is killed, so that all calls to other nodes fail.
 func TestResetThatIsCancelled(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {

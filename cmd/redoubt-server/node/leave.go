@@ -150,6 +150,9 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 		for _, member := range ms.groups.running(nil) { // g may have been opened anew
 			member.CancelGiveUp()
 		}
+		if errors.Is(err, errKeysInside) && ms.mayBeLeaving == ms.identity.record().serverID() {
+			return ErrOnlyCopy // it was elected, or got keys, meanwhile, and will still leave
+		}
 		return err
 	}
 	if err := ms.groups.beginAnew(hard); err != nil {
@@ -324,7 +327,7 @@ func (ms *membership) shutSlots(ctx context.Context) error {
 	case errors.Is(err, shardgroup.ErrSlotsNotEmpty):
 		return errKeysInside
 	case err != nil:
-		return fmt.Errorf("ERR this node's slots could not be given up: %w", err)
+		return fmt.Errorf("ERR this node's slots could not be given up, though it may still leave: %w", err)
 	}
 	return nil
 }
