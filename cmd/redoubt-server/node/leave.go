@@ -327,7 +327,7 @@ func (ms *membership) shutSlots(ctx context.Context) error {
 	case errors.Is(err, shardgroup.ErrSlotsNotEmpty):
 		return errKeysInside
 	case err != nil:
-		return fmt.Errorf("ERR this node's slots could not be given up, though it may still leave: %w", err)
+		return fmt.Errorf("ERR this node's slots were not given up, though it may still leave: %w", err)
 	}
 	return nil
 }
