@@ -639,6 +639,7 @@ func TestCopyAndOriginalStartWithoutANetwork(t *testing.T) {
 				c.Isolate(copied)
 				back(t, c, copied)
 				back(t, c, master)
+				// Both call their peers only now and then; at decides whose turn comes first.
 				time.Sleep(5*time.Second + at)
 				c.moveAway(40*time.Millisecond, master) // so that the copy is the first to call
 				c.Net.HealAll()

@@ -44,7 +44,8 @@ import (
 // is replaced. It ends when it reaches its successor (endIfOriginalRuns, or endIfSuccessorRuns in
 // rejoin.go if that has a new incarnation).
 //
-// A copy from when the node was alone has no peers: see lone_copy.go.
+// A copy that announces the original's address makes no move, so only it can find the other one
+// (endIfOriginalIsAnnounced). A copy from when the node was alone has no peers: see lone_copy.go.
 
 // copyTimeout bounds the wait for a connection to a silent peer, or to an address that a node has
 // left. It is short because a start waits for it.
