@@ -471,11 +471,11 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 // have slots that the map has missed, and the node their last copy.
 func (d *draft) moveBack(n *Node, j Joiner) {
 	former, group := n.Group, j.Group.ID
-	if former == group || n.Leaving {
+	if former == group {
 		return
 	}
-	if d.Group(group) != nil && former != "" && d.needs(n) {
-		d.addFormer(group, n.ID) // it may have the only copy: FORGET and TAKEOVER have to ask it
+	if n.Leaving || d.Group(group) != nil && former != "" && d.needs(n) {
+		d.addFormer(group, n.ID) // it may have a vote or the only copy: FORGET and TAKEOVER need to know
 		return
 	}
 	d.leaveGroup(n)

@@ -135,3 +135,34 @@ func TestNodeThatIsNotMovedBackKeepsItsKeys(t *testing.T) {
 		})
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A replica goes to another master. A rebuild misses that, and FORGET of the replica begins before
+// it returns. Its former group lets it go, but its present one needs its vote: the witness is dead.
+func TestForgetWaitsForAGroupThatARebuildHasMissed(t *testing.T) {
+	simulate(t, 4, 4, func(t *testing.T, c *Cluster) {
+		const master, former, left = 0, 1, 2
+		replica := addReplica(t, c, former)
+		id, key := c.Node(replica).Self(), keyOf(c.firstSlot(master))
+		c.Isolate(left)
+		await(t, "it is sent on", func() bool {
+			return c.Call(replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self())).Err == nil
+		})
+		time.Sleep(15 * time.Second) // the group has a witness
+		do(t, c, master, "SET", key, "1")
+		witness := c.hostOf(c.Node(master).Map().GroupOf(id).Witness)
+		c.rebuildMeta(t, left)
+		refused(t, c, left, "not forgotten yet", "CLUSTER", "FORGET", string(id))
+		c.Net.HealAll()
+		c.Isolate(master)
+		await(t, "its former group lets it go", func() bool {
+			return c.Node(left).Map().GroupOf(id) == nil
+		})
+		time.Sleep(5 * time.Second) // it would have left by now
+		c.Kill(witness)
+		c.Net.HealAll()
+		await(t, "the key is served", func() bool {
+			return c.Call(master, "GET", key).Value.String() == "1"
+		})
+		await(t, "it is forgotten", func() bool { return c.Node(left).Map().Node(id) == nil })
+	}, "--cluster-require-full-coverage", "no")
+}
