@@ -412,8 +412,7 @@ func TestCopyWithTheSameAddresses(t *testing.T) {
 				key := keyOf(c.firstSlot(master))
 				putInContainer(t, c, master)
 				do(t, c, master, "SET", key, "1")
-				copied := copyOutOfReach(t, c, master)
-				c.hosts[copied].inner, c.hosts[copied].args = c.hosts[master].inner, c.hosts[master].args
+				copied := cloneContainer(t, c, master)
 				c.Isolate(copied)
 				back(t, c, copied)
 				time.Sleep(5 * time.Second) // it has looked for the node in vain
@@ -441,8 +440,7 @@ func TestCopyWithTheSameAddressesIsNotElected(t *testing.T) {
 			master, third := (leader+1)%3, (leader+2)%3
 			putInContainer(t, c, master)
 			time.Sleep(3 * time.Second) // the metadata log stands still
-			copied := copyOutOfReach(t, c, master)
-			c.hosts[copied].inner, c.hosts[copied].args = c.hosts[master].inner, c.hosts[master].args
+			copied := cloneContainer(t, c, master)
 			c.Isolate(copied)
 			back(t, c, copied)
 			time.Sleep(4*time.Second + at)
@@ -459,33 +457,101 @@ func TestCopyWithTheSameAddressesIsNotElected(t *testing.T) {
 	}
 }
 
-// The machine was shut down to be cloned, and the clone starts first. It finds no original, and is
-// elected the metadata leader. The others' changes would go to the node, which does not lead. And
-// RESET on the clone would make the node delete its keys.
+// The machine was shut down to be cloned, and the clone starts first. It finds no original. If it
+// were elected, the node would not know of that vote. With the witness, which has missed it too, it
+// could lead in the same term.
 func TestCopyWithTheSameAddressesStartsFirst(t *testing.T) {
-	for name, hosts := range map[string]int{"the only voter": 2, "one of three voters": 3} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, hosts, hosts, func(t *testing.T, c *Cluster) {
-				master := metaLeader(c)
-				peer, key := (master+1)%hosts, keyOf(c.firstSlot(master))
-				putInContainer(t, c, master)
-				time.Sleep(3 * time.Second) // the metadata log stands still
-				copied := copyOutOfReach(t, c, master)
-				c.hosts[copied].inner, c.hosts[copied].args = c.hosts[master].inner, c.hosts[master].args
-				c.KillAll()
-				c.Net.HealAll()
-				back(t, c, peer, copied)
-				await(t, "the copy is elected", func() bool { return c.leadsMeta(copied) })
-				time.Sleep(2 * time.Second) // it has looked for the node in vain
-				back(t, c, c.allBut(peer, copied)...)
-				await(t, "it serves", func() bool { return c.Call(master, "SET", key, "1").Err == nil })
-				awaitCopyEndsAlone(t, c, copied)
-				sees(t, c, peer, "alice", c.allBut(copied)...)
-				if got := do(t, c, master, "GET", key); got != "1" {
-					t.Errorf("the key is %q", got)
-				}
-			})
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		master := metaLeader(c)
+		replica, key := addReplica(t, c, master), keyOf(c.firstSlot(master))
+		putInContainer(t, c, master)
+		settled(t, c)
+		c.Kill(replica) // it misses a write, and so cannot win
+		await(t, "a write", func() bool { return c.Call(master, "SET", key, "1").Err == nil })
+		copied := cloneContainer(t, c, master)
+		c.KillAll()
+		c.Net.HealAll()
+		back(t, c, replica, copied)
+		leads := func() bool { return c.leadsMeta(copied) || c.Call(copied, "GET", key).Err == nil }
+		if Until(15*time.Second, leads) {
+			t.Error("the copy is elected")
+		}
+		back(t, c, c.allBut(replica, copied)...)
+		awaitCopyEndsAlone(t, c, copied)
+		await(t, "the key is served", func() bool {
+			return c.Call(master, "GET", key).Value.String() == "1"
 		})
+	})
+}
+
+// Such a clone of the only metadata voter needs no votes. The node will lead in the same term, so
+// the learner must not get the clone's entries.
+func TestCopyOfTheOnlyVoterStartsFirst(t *testing.T) {
+	simulate(t, 2, 2, func(t *testing.T, c *Cluster) {
+		master := metaLeader(c)
+		peer := 1 - master
+		putInContainer(t, c, master)
+		copied := cloneContainer(t, c, master)
+		c.KillAll()
+		c.Net.HealAll()
+		back(t, c, peer, copied)
+		await(t, "the copy is elected", func() bool { return c.leadsMeta(copied) })
+		c.Call(copied, "ACL", "SETUSER", "mallory")
+		time.Sleep(2 * time.Second) // it has looked for the node in vain
+		originalReturns(t, c, master, peer, copied)
+	})
+}
+
+// A node that no peer can call is taken for such a clone. The operator can still correct it.
+func TestWrongAnnouncedAddressIsCorrected(t *testing.T) {
+	oneGroupWithLogs(t, func(t *testing.T, c *Cluster, logs *logBuffer) {
+		wrong := (metaLeader(c) + 1) % 3
+		c.Stop(wrong)
+		c.hosts[wrong].args = []string{"--cluster-announce-ip", "10.9.9.9"}
+		back(t, c, wrong)
+		wantLogged(t, logs, "no peer reaches this node", c.Name(wrong))
+		do(t, c, wrong, "CONFIG", "SET", "cluster-announce-ip", c.IP(wrong))
+		settled(t, c)
+		shown(t, c)
+	})
+}
+
+// The announced name leads to a clone while the node is down, and the clone is elected the metadata
+// leader. Then the name leads to the node again. The others' changes would go to the node, which
+// does not lead. And RESET on the clone would make the node delete its keys.
+func TestAnnouncedNameLeavesACopy(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		master := metaLeader(c)
+		peer, h := (master+1)%3, c.hosts[master]
+		c.Stop(master)
+		h.inner = innerAddr
+		h.args = []string{"--bind", "0.0.0.0", "--cluster-announce-ip", h.name + domain}
+		back(t, c, master)
+		settled(t, c)
+		c.Kill(peer) // it misses a change, and so cannot win
+		sees(t, c, master, "bob", c.allBut(peer)...)
+		copied := cloneContainer(t, c, master)
+		c.KillAll()
+		c.Net.HealAll()
+		h.stale.Store(&staleName{c.IP(copied), time.Now().Add(time.Hour)})
+		back(t, c, peer, copied)
+		await(t, "the copy is elected", func() bool { return c.leadsMeta(copied) })
+		h.stale.Store(nil)
+		originalReturns(t, c, master, peer, copied)
+	})
+}
+
+// originalReturns starts the hosts that are down beside a peer and the copy of a master. The copy
+// has to end, and leave a cluster that works.
+func originalReturns(t *testing.T, c *Cluster, master, peer, copied int) {
+	t.Helper()
+	back(t, c, c.allBut(peer, copied)...)
+	key := keyOf(c.firstSlot(master))
+	await(t, "it serves", func() bool { return c.Call(master, "SET", key, "1").Err == nil })
+	awaitCopyEndsAlone(t, c, copied)
+	sees(t, c, peer, "alice", c.allBut(copied)...)
+	if got := do(t, c, master, "GET", key); got != "1" {
+		t.Errorf("the key is %q", got)
 	}
 }
 
@@ -729,17 +795,19 @@ func awaitCopyEndsAlone(t *testing.T, c *Cluster, copied int) {
 	}
 }
 
+// innerAddr is the address that each machine gives its first container.
+const innerAddr = "172.17.0.2"
+
 // putInContainer restarts a node behind address translation, with its machine's address announced.
 func putInContainer(t *testing.T, c *Cluster, i int) {
 	t.Helper()
-	const inner = "172.17.0.2"
 	id, h := c.Node(i).Self(), c.hosts[i]
 	c.Stop(i)
-	h.inner = inner
+	h.inner = innerAddr
 	h.args = slices.Concat(h.args, []string{"--bind", "0.0.0.0", "--cluster-announce-ip", c.IP(i)})
 	back(t, c, i)
 	await(t, "the map has the inner address", func() bool {
-		return c.Node(i).Map().Node(id).Host == inner
+		return c.Node(i).Map().Node(id).Host == innerAddr
 	})
 }
 
@@ -883,6 +951,14 @@ func copyOutOfReach(t *testing.T, c *Cluster, of int) int {
 	c.addHost(i, c.hosts[0].args)
 	c.hosts[i].spare, c.hosts[i].disk = true, c.hosts[of].disk.Copy()
 	c.Net.CutBoth(c.Name(i), c.Name(of))
+	return i
+}
+
+// cloneContainer is copyOutOfReach for a node in a container: the copy has the same addresses.
+func cloneContainer(t *testing.T, c *Cluster, of int) int {
+	t.Helper()
+	i := copyOutOfReach(t, c, of)
+	c.hosts[i].inner, c.hosts[i].args = c.hosts[of].inner, c.hosts[of].args
 	return i
 }
 

@@ -32,7 +32,7 @@ const renewalLimit = time.Minute
 func (st Step) isSingle() bool {
 	return slices.Contains([]Kind{
 		KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing, KindDisplace,
-		KindMissedJoin, KindGiveUp,
+		KindMissedJoin, KindGiveUp, KindEarlyClone,
 	}, st.Kind)
 }
 
@@ -61,6 +61,9 @@ func (c *chance) singleFaults() {
 	}
 	if c.Trip <= maxStartTrip {
 		add(KindGiveUp, c.some(1), nil, 0, "")
+		if slices.Contains(c.Args, "--cluster-announce-ip") {
+			add(KindEarlyClone, c.some(1), nil, c.between(0, 8000), "")
+		}
 	}
 }
 
@@ -140,16 +143,32 @@ func (n *Nemesis) clone(st Step, h int) string {
 		return "it is alone"
 	}
 	clone := n.copyMachine(st, h)
-	name := clone.name
 	n.cutOff(clone)
+	return n.runClone(clone, h, st.D, n.c.Net.HealAll)
+}
+
+// cloneEarly is clone for a copy that starts before its original, and announces the same address.
+func (n *Nemesis) cloneEarly(st Step, h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	n.c.Call(h, "CLUSTER", "SAVECONFIG")
+	n.kill([]int{h})
+	return n.runClone(n.copyMachine(st, h), h, st.D, func() { n.restart(h) })
+}
+
+// runClone starts the clone of a host. After d, reveal lets it reach the original.
+func (n *Nemesis) runClone(clone *host, h int, d time.Duration, reveal func()) string {
 	if err := n.c.startOn(clone, h); err != nil {
 		n.complain("the clone of host %d cannot be started: %v", h, err)
 		return "failed"
 	}
 	defer clone.node.Kill()
-	n.pass(time.Now().Add(st.D))
-	n.c.Net.HealAll()
-	listed := func() bool { return n.inAnyMap(func(m *slotmap.Node) bool { return m.Host == name }) }
+	n.pass(time.Now().Add(d))
+	reveal()
+	listed := func() bool {
+		return n.inAnyMap(func(m *slotmap.Node) bool { return m.Host == clone.name })
+	}
 	n.await(singleLimit, func() bool { return listed() || clone.node.Err() != nil })
 	if err := clone.node.Err(); listed() {
 		n.complain("the clone of host %d has taken its place", h)

@@ -9,9 +9,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -23,11 +25,14 @@ import (
 // acknowledged since. Or the copy's clients empty and reset it, and the original deletes its keys.
 //
 // So a process neither votes, nor sends a log, nor asks for a change, until it is checked
-// (awaitChecked). The check has two steps (lookForOriginal):
+// (awaitChecked). The check has up to three steps:
 //
 //  1. The process asks its peers where they know the node. It looks for another process there, and
-//     at the address in its own map.
+//     at the address in its own map (lookForOriginal).
 //  2. It tells them its own address. If that is a new one they look at the former (checkMove).
+//  3. If it announces an address, a peer has to reach it there (awaitCallBack). A clone in a
+//     container announces the original's. No address leads to it, so if the original were down now,
+//     it would not find the clone at its own start, and both would vote.
 //
 // A process that finds another one exits, and so does one that a peer refuses (endIfRefused). The
 // check counts only if it begins when the network works, which a clone's may not yet. So it runs at
@@ -44,8 +49,17 @@ import (
 // is replaced. It ends when it reaches its successor (endIfOriginalRuns, or endIfSuccessorRuns in
 // rejoin.go if that has a new incarnation).
 //
-// A copy that announces the original's address makes no move, so only it can find the other one
-// (endIfOriginalIsAnnounced). A copy from when the node was alone has no peers: see lone_copy.go.
+// An announced address may also lead to a copy at first, and then to the original. That is no move,
+// so only the copy can find the other one (endIfOriginalIsAnnounced). A copy from when the node was
+// alone has no peers: see lone_copy.go.
+
+// methodCallBack asks a peer which process it reaches at an address.
+const methodCallBack = "node.call-back"
+
+const (
+	callBackRetry       = 500 * time.Millisecond
+	callBackLogInterval = 10 * time.Second
+)
 
 // copyTimeout bounds the wait for a connection to a silent peer, or to an address that a node has
 // left. It is short because a start waits for it.
@@ -64,40 +78,44 @@ var (
 
 // lookAtStart returns an error if another process runs as this node.
 func (v *addresses) lookAtStart() error {
-	alone := v.listedAmongPeers() == nil
 	answered := v.lookForOriginal()
 	switch err := v.Err(); {
 	case err != nil:
 		return err
-	case alone || answered:
+	case v.listedAmongPeers() == nil || len(answered) > 0 && v.announced().Host == "":
 		close(v.checked)
 	default:
-		v.log.Info("no peer answers: this node will look for another process under its id when one does")
-		v.background(v.lookWhenReached)
+		v.background(func() { v.finishCheck(answered) })
 	}
 	return nil
 }
 
-// lookWhenReached repeats the check when there is a connection with a peer. It counts whether or
-// not one answers: a firewall may let only the peers call.
-func (v *addresses) lookWhenReached() {
-	select {
-	case <-v.reached:
-	case <-v.ctx.Done():
-		return
+// finishCheck goes on with a check that the start must not wait for. answered are the peers that
+// have answered so far.
+func (v *addresses) finishCheck(answered []string) {
+	if len(answered) == 0 {
+		v.log.Info("no peer answers: this node will look for another process under its id when one does")
+		select {
+		case <-v.reached:
+		case <-v.ctx.Done():
+			return
+		}
+		answered = v.lookForOriginal()
 	}
-	v.lookForOriginal()
+	if len(answered) > 0 { // it counts without an answer too: a firewall may let only the peers call
+		v.awaitCallBack(answered)
+	}
 	if v.Err() == nil && v.ctx.Err() == nil {
 		close(v.checked)
 	}
 }
 
-// lookForOriginal ends this process if another one runs as the same node. It reports whether a peer
-// has answered.
-func (v *addresses) lookForOriginal() bool {
+// lookForOriginal ends this process if another one runs as the same node. It returns the peers that
+// have answered.
+func (v *addresses) lookForOriginal() (answered []string) {
 	known := v.listedAmongPeers()
 	if known == nil {
-		return false
+		return nil
 	}
 	entries, answered := v.askPeersFor(known)
 	if addr := v.findOriginal(entries); addr != "" {
@@ -107,7 +125,52 @@ func (v *addresses) lookForOriginal() bool {
 		defer cancel()
 		callAll(answered, func(addr string) { _ = v.tellAddresses(ctx, addr) })
 	}
-	return len(answered) > 0
+	return answered
+}
+
+// awaitCallBack repeats the check until a peer reaches this process at the address that it
+// announces, or the node ends. CONFIG SET may correct the address meanwhile.
+func (v *addresses) awaitCallBack(peers []string) {
+	var logged time.Time
+	for v.Err() == nil && v.listedAmongPeers() != nil && v.announced().Host != "" {
+		addr := new(v.self()).BusAddr()
+		if v.isCalledBack(peers, addr) || !sleep(v.ctx, callBackRetry) {
+			return
+		}
+		if time.Since(logged) >= callBackLogInterval {
+			logged = time.Now()
+			v.log.Warn("no peer reaches this node at its announced address: it takes no part in the "+
+				"cluster until one does. Check cluster-announce-ip and the bus port", "address", addr)
+		}
+		peers = v.lookForOriginal()
+	}
+}
+
+// isCalledBack reports whether any of the peers reaches this process at addr. A call of its own
+// would prove nothing: an address may lead elsewhere from inside a container.
+func (v *addresses) isCalledBack(peers []string, addr string) bool {
+	ctx, cancel := context.WithTimeout(v.ctx, joinCallTimeout)
+	defer cancel()
+	var called atomic.Bool
+	callAll(peers, func(peer string) {
+		run, err := v.bus.CallMember(ctx, peer, methodCallBack, []byte(addr))
+		if string(run) == v.run || errors.Is(err, bus.ErrNoMethod) { // an older build cannot tell
+			called.Store(true)
+			cancel()
+		}
+	})
+	return called.Load()
+}
+
+// serveCallBack answers with the name of the process at an address. It waits longer than whoIsAt:
+// a slow link or lookup must not keep a node out for good.
+func (v *addresses) serveCallBack(
+	ctx context.Context, _ bus.Identity, addr []byte,
+) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinCallTimeout)
+	defer cancel()
+	them, err := callForInfo(ctx, v.bus.CallMember, string(addr), methodNodeInfo)
+	return []byte(them.Run), err
 }
 
 // listedAmongPeers returns this node as the map has it, nil if it is alone or forgotten.
@@ -252,10 +315,10 @@ func (v *addresses) endIfOriginalRuns() bool {
 	return true
 }
 
-// endIfOriginalIsAnnounced is endIfOriginalRuns for a process that announces its address. A copy in
-// a container has the original's addresses, so it has no move that anybody could refuse. And the
-// original may have been down during the check. Nobody calls such a copy, so it looks for as long
-// as it knows no metadata leader (findNewerMap), or is that leader (publishAddress).
+// endIfOriginalIsAnnounced is endIfOriginalRuns for a process that announces its address. A name or
+// a floating address may have gone back to the original since the check. Nobody calls the copy
+// then, so it looks for as long as it knows no metadata leader (findNewerMap), or is that leader
+// (publishAddress).
 func (v *addresses) endIfOriginalIsAnnounced() bool {
 	return v.announced().Host != "" && v.endIfOriginalRuns()
 }

@@ -166,6 +166,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleOpen(methodWhole, ms.serveWhole)
 	ms.bus.HandleReturning(methodRejoin, ms.serveRejoin)
 	ms.bus.HandleReturning(methodAddresses, ms.addresses.serveAddresses)
+	ms.bus.HandleReturning(methodCallBack, ms.addresses.serveCallBack)
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodShouldLead, ms.serveShouldLead)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
