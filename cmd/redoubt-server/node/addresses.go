@@ -375,11 +375,11 @@ func (v *addresses) tellPeersWhile(load func()) {
 	load()
 }
 
-// callAll runs call for all addresses at once, and waits for it.
-func callAll(addrs []string, call func(addr string)) {
+// callAll runs call for all peers at once, and waits for it.
+func callAll[Peer any](peers []Peer, call func(Peer)) {
 	var wg sync.WaitGroup
-	for _, addr := range addrs {
-		wg.Go(func() { call(addr) })
+	for _, peer := range peers {
+		wg.Go(func() { call(peer) })
 	}
 	wg.Wait()
 }

@@ -407,13 +407,11 @@ func (ms *membership) askPosition(
 
 // askOthers calls ask for all other nodes of a map at once, and waits for it.
 func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
-	var wg sync.WaitGroup
-	for _, n := range m.Nodes() {
+	callAll(m.Nodes(), func(n *slotmap.Node) {
 		if n.ID != ms.topology.Self() {
-			wg.Go(func() { ask(n) })
+			ask(n)
 		}
-	}
-	wg.Wait()
+	})
 }
 
 // errEmptied is returned for a node that has come back without its data, and so has no map.
