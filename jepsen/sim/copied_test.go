@@ -665,7 +665,7 @@ func TestCopyAtAPeersAddress(t *testing.T) {
 }
 
 // A clone without a network is made to serve, as for a look at its keys. During the TAKEOVER it
-// calls itself by name, which does not show that the network works either.
+// calls itself by its id, which does not show that the network works either.
 func TestCopyTakesOverWithoutANetwork(t *testing.T) {
 	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {
 		const master = 0 // host 3 is its replica

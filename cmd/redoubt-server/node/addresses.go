@@ -49,7 +49,7 @@ type addresses struct {
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
 	reached   chan struct{}                   // has a token once a peer was connected: copied.go
-	checked   chan struct{}                   // closed when the check has found no other process
+	checked   chan struct{}                   // closed when this process is checked: copied.go
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id

@@ -25,29 +25,28 @@ import (
 // acknowledged since. Or the copy's clients empty and reset it, and the original deletes its keys.
 //
 // So a process neither votes, nor sends a log, nor asks for a change, until it is checked
-// (awaitChecked). The check has up to three steps:
+// (awaitChecked). Until then it serves what it can serve alone. The check has up to three steps:
 //
 //  1. The process asks its peers where they know the node. It looks for another process there, and
 //     at the address in its own map (lookForOriginal).
-//  2. It tells them its own address. If that is a new one they look at the former (checkMove).
-//  3. If it announces an address, a peer has to reach it there (awaitCallBack). A clone in a
-//     container announces the original's. No address leads to it, so if the original were down now,
-//     it would not find the clone at its own start, and both would vote.
+//  2. It tells them its own address. If that is new, they look at the former one (checkMove).
+//  3. With cluster-announce-ip, a peer has to reach it at that address (awaitCallBack). A copy in a
+//     container announces the original's address, so nobody can call it. An original that is down
+//     now would not find it at its next start, and both would vote.
 //
 // A process that finds another one exits, and so does one that a peer refuses (endIfRefused). The
-// check counts only if it begins when the network works, which a clone's may not yet. So it runs at
-// the start, and if no peer answers then, again at the first connection with one. Until then the
-// process serves what it can serve alone.
+// check counts only if it begins when the network works, and a cloned machine's may come up late.
+// So it runs at the start, and if no peer answers then, again at the first connection with one.
 //
 // The process at the map's address may itself be the copy, if the node has moved while there was no
 // metadata leader. So a checked process, and a peer that judges a move, ignore an unchecked one.
 //
 // The original may be out of reach during the check. So the search goes on until the map has the
 // new address or incarnation: the process looks again (endIfOriginalRuns), so do its peers
-// (recheckMoves), and at last the metadata leader (checkChange). Other changes of the map wait for
-// that (checkOwnChange). An original that none of them reaches cannot be told from a dead one, and
-// is replaced. It ends when it reaches its successor (endIfOriginalRuns, or endIfSuccessorRuns in
-// rejoin.go if that has a new incarnation).
+// (recheckMoves), and at last the metadata leader (checkChange). The process asks for no other
+// change of the map until then (checkOwnChange). An original that none of them reaches cannot be
+// told from a dead one, and is replaced. It ends when it reaches its successor (endIfOriginalRuns,
+// or endIfSuccessorRuns in rejoin.go if that has a new incarnation).
 //
 // An announced address may also lead to a copy at first, and then to the original. That is no move,
 // so only the copy can find the other one (endIfOriginalIsAnnounced). A copy from when the node was
@@ -57,8 +56,8 @@ import (
 const methodCallBack = "node.call-back"
 
 const (
-	callBackRetry       = 500 * time.Millisecond
-	callBackLogInterval = 10 * time.Second
+	callBackRetry       = 500 * time.Millisecond // the pause before awaitCallBack asks again
+	callBackLogInterval = 10 * time.Second       // the pause before it warns again
 )
 
 // copyTimeout bounds the wait for a connection to a silent peer, or to an address that a node has
@@ -76,7 +75,8 @@ var (
 	errUnchecked = errors.New("this node is still looking for another process under its id")
 )
 
-// lookAtStart returns an error if another process runs as this node.
+// lookAtStart begins the check, and returns an error if another process runs as this node. What has
+// to wait for a peer goes on in the background.
 func (v *addresses) lookAtStart() error {
 	answered := v.lookForOriginal()
 	switch err := v.Err(); {
@@ -102,7 +102,9 @@ func (v *addresses) finishCheck(answered []string) {
 		}
 		answered = v.lookForOriginal()
 	}
-	if len(answered) > 0 { // it counts without an answer too: a firewall may let only the peers call
+	// If still nobody answers, the process is checked without a call back. It has been connected with
+	// a peer, and a firewall may let only incoming calls pass.
+	if len(answered) > 0 {
 		v.awaitCallBack(answered)
 	}
 	if v.Err() == nil && v.ctx.Err() == nil {
@@ -110,8 +112,8 @@ func (v *addresses) finishCheck(answered []string) {
 	}
 }
 
-// lookForOriginal ends this process if another one runs as the same node. It returns the peers that
-// have answered.
+// lookForOriginal ends this process if another one runs as the same node, and otherwise tells the
+// peers its address: steps 1 and 2 of the check. It returns the addresses of those that answered.
 func (v *addresses) lookForOriginal() (answered []string) {
 	known := v.listedAmongPeers()
 	if known == nil {
@@ -162,8 +164,8 @@ func (v *addresses) isCalledBack(peers []string, addr string) bool {
 	return called.Load()
 }
 
-// serveCallBack answers with the name of the process at an address. It waits longer than whoIsAt:
-// a slow link or lookup must not keep a node out for good.
+// serveCallBack answers with the random id of the process at an address. It waits longer than
+// whoIsAt: a slow link or lookup must not keep a node out for good.
 func (v *addresses) serveCallBack(
 	ctx context.Context, _ bus.Identity, addr []byte,
 ) ([]byte, error) {
@@ -184,8 +186,8 @@ func (v *addresses) listedAmongPeers() *slotmap.Node {
 // askPeersFor returns known and the peers' entries of that node, under any incarnation: it may have
 // moved, or been replaced, since these files were written. The peers are told no address.
 //
-// An entry is left out if both known and a peer's are newer. A former machine may run there,
-// checked by a peer that has missed the move.
+// An entry is left out if the node has left that address both by this map and by a peer's. Its
+// former machine may run there, and may have been checked by a peer that has missed the move.
 func (v *addresses) askPeersFor(known *slotmap.Node) (entries []*slotmap.Node, answered []string) {
 	var mu sync.Mutex // guards agreed and the results
 	var agreed uint64 // the newest move that both this map and a peer know
@@ -279,8 +281,8 @@ func (v *addresses) awaitChecked(ctx context.Context) error {
 	return errUnchecked
 }
 
-// awaitCheckedVia is awaitChecked for one who is about to call the member at addr. The bus holds
-// back only connections by server id, since the check itself has to call by address.
+// awaitCheckedVia is awaitChecked before a call of the member at addr. The bus holds back only
+// connections by server id, since the check itself has to call by address.
 func (v *addresses) awaitCheckedVia(ctx context.Context, addr string) error {
 	if v.isChecked() {
 		return nil
@@ -324,8 +326,8 @@ func (v *addresses) endIfOriginalIsAnnounced() bool {
 }
 
 // checkOwnChange holds a change back until the map has the location of this process: the check may
-// have reached only a peer that was cut off from the original too. Changes that bring a node into
-// its place do not wait.
+// have reached only a peer that was cut off from the original too. Changes that put a node or its
+// address into the map do not wait.
 func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error {
 	var err error
 	switch c.Kind {
@@ -345,8 +347,9 @@ func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error 
 	return fmt.Errorf("%w: this node's address is not confirmed: %s", metaraft.ErrNotRun, err.Error())
 }
 
-// takePlace has the present map show the location of this process. If no metadata leader calls
-// here, its own map may be old, or the address in it may lead to the original.
+// takePlace puts the location of this process into the map, unless it is there. A process that
+// knows no metadata leader may have an old map, or be a copy that nobody calls. So it first fetches
+// the current map, and looks for the original at the address in it.
 func (v *addresses) takePlace(ctx context.Context) error {
 	if v.listedAmongPeers() != nil && v.topology.MetaLeader() == "" {
 		if _, err := v.topology.commit(ctx, v.topology.metaMember(), slotmap.NoChange()); err != nil {

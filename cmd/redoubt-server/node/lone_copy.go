@@ -18,11 +18,11 @@ import (
 var errCopies = replyError("ERR that node has the id of this one, as its files were copied: " +
 	"send one of them CLUSTER RESET HARD first")
 
-// errLoneCopy refuses to let a copy into the cluster of the first process.
+// errLoneCopy refuses to let a copy into the cluster of its original.
 var errLoneCopy = replyError("ERR the node that is alone has the id of one that runs in the " +
 	"cluster, as its files were copied: send it CLUSTER RESET HARD first")
 
-// errCopyOfMember is errLoneCopy for a first process that need not run.
+// errCopyOfMember is errLoneCopy for an original that need not run.
 var errCopyOfMember = errors.New("the node that is alone has been a member of that cluster, " +
 	"and its files do not show it: if they were copied, send it CLUSTER RESET HARD first; " +
 	"otherwise FORGET it there")
@@ -37,8 +37,8 @@ func (ms *membership) meetsLoneCopy(them *nodeInfo) bool {
 	if lone.Known > 1 || addr == "" {
 		return false
 	}
-	first := ms.addresses.inquire(addr, ms.bus.CallAddr)
-	return first.isCopy(lone.Node, lone.Run)
+	listed := ms.addresses.inquire(addr, ms.bus.CallAddr)
+	return listed.isCopy(lone.Node, lone.Run)
 }
 
 // loneVersion returns the version of m if this node is alone, and no newer map can exist: it leads
@@ -53,8 +53,8 @@ func (ms *membership) loneVersion(m *slotmap.Map) uint64 {
 }
 
 // meetsCopyOfFounder reports whether one side of a MEET is alone, and lacks a map that the other
-// side knows to be committed in the same cluster. before describes this node before them was asked
-// for: the lone side must be looked at last, since a node may be joining it.
+// side knows to be committed in the same cluster. before describes this node as it was before it
+// called the other one: the lone side must be looked at last, since a node may be joining it.
 func (ms *membership) meetsCopyOfFounder(before, them *nodeInfo) bool {
 	lacks := func(lone, other *nodeInfo) bool {
 		return lone.Cluster == other.Cluster && lone.LoneVersion != 0 &&
