@@ -230,9 +230,9 @@ func (v *addresses) sendAddresses(
 	return told, v.learnAddresses(told, "")
 }
 
-// errNoPeer is returned when a node calls a peer's address, and has that address itself by now. An
+// errOwnCall is returned when a node calls a peer's address, and has that address itself by now. An
 // answer would count as the peer's, though it needs no network (copied.go).
-var errNoPeer = errors.New("the caller has the id of this node")
+var errOwnCall = errors.New("the caller has the id of this node")
 
 // serveAddresses is the other side of swapAddresses. It answers with what it knew before: a copy
 // that has just heard of the original's address would give its own a greater number (copied.go).
@@ -240,7 +240,7 @@ func (v *addresses) serveAddresses(
 	_ context.Context, from bus.Identity, body []byte,
 ) ([]byte, error) {
 	if slotmap.NodeID(from.Node) == v.topology.Self() {
-		return nil, errNoPeer
+		return nil, errOwnCall
 	}
 	told, err := decodeAddresses(body)
 	if err != nil {

@@ -421,6 +421,22 @@ func refuseCopy(listed *slotmap.Node, them nodeInfo) error {
 		them.Run, listed.BusAddr(), listed.Moved)
 }
 
+// endIfRefused ends this process if err is a refusal in favour of another one. A peer whose map is
+// older than this node's does not count: it may have found a copy at a former address.
+func (v *addresses) endIfRefused(err error) {
+	known := v.topology.Map().Node(v.topology.Self())
+	if err == nil || known == nil {
+		return
+	}
+	var run, addr string
+	var moved uint64
+	_, text, _ := strings.Cut(err.Error(), stillRuns)
+	_, err = fmt.Sscanf(text, stillRunsFormat, &run, &addr, &moved)
+	if err == nil && run != v.run && moved >= known.Moved {
+		v.endAsCopy(addr)
+	}
+}
+
 // checkMoves runs checkMove for several nodes at once, and returns the refusals.
 func (v *addresses) checkMoves(moves []*slotmap.Node) map[slotmap.NodeID]error {
 	var wg sync.WaitGroup
@@ -489,20 +505,4 @@ func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
 	defer cancel()
 	them, _ := callForInfo(ctx, call, addr, methodNodeInfo)
 	return them
-}
-
-// endIfRefused ends this process if err is a refusal in favour of another one. A peer whose map is
-// older than this node's does not count: it may have found a copy at a former address.
-func (v *addresses) endIfRefused(err error) {
-	known := v.topology.Map().Node(v.topology.Self())
-	if err == nil || known == nil {
-		return
-	}
-	var run, addr string
-	var moved uint64
-	_, text, _ := strings.Cut(err.Error(), stillRuns)
-	_, err = fmt.Sscanf(text, stillRunsFormat, &run, &addr, &moved)
-	if err == nil && run != v.run && moved >= known.Moved {
-		v.endAsCopy(addr)
-	}
 }

@@ -186,7 +186,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs
 	n.addresses = &addresses{process: p, identity: n.identity, topology: n.topology,
 		forgotten: forgotten, reached: make(chan struct{}, 1), checked: make(chan struct{})}
-	n.topology.mayAsk = n.addresses.checkOwnChange
+	n.topology.beforeChange = n.addresses.checkOwnChange
 	events := &fsm.Events{}
 	n.shard = &shard{
 		stale: p.staleReplicaReads, sleep: sleep, events: events, topology: n.topology,

@@ -23,8 +23,8 @@ type topology struct {
 	checkedAt atomic.Pointer[time.Time]   // when a peer last knew a metadata leader
 	// onNewer is called with mu held, before a newer map of the same cluster is shown.
 	onNewer func(before, now *slotmap.Map)
-	// mayAsk is called before a change is sent, and may refuse it: addresses.checkOwnChange.
-	mayAsk func(context.Context, slotmap.Change) error
+	// beforeChange may delay or refuse a change that is about to be sent: addresses.checkOwnChange.
+	beforeChange func(context.Context, slotmap.Change) error
 
 	mu      sync.Mutex // guards what follows
 	member  *metaraft.Member
@@ -185,7 +185,7 @@ func (t *topology) currentMap(ctx context.Context) (*slotmap.Map, error) {
 
 // Change commits a change in the metadata group and returns when Map shows it.
 func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
-	if err := t.mayAsk(ctx, c); err != nil {
+	if err := t.beforeChange(ctx, c); err != nil {
 		return nil, err
 	}
 	t.mu.Lock()
@@ -217,8 +217,8 @@ func (t *topology) finished(join int) {
 	}
 }
 
-// commit is Change without the checks of blockChanges and mayAsk, for the changes that a join or
-// mayAsk itself makes. member is nil while it is being restarted.
+// commit is Change without the checks of blockChanges and beforeChange, for the changes that a join
+// or beforeChange itself makes. member is nil while it is being restarted.
 func (t *topology) commit(
 	ctx context.Context, member *metaraft.Member, c slotmap.Change,
 ) (*slotmap.Map, error) {
