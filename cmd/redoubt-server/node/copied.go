@@ -72,7 +72,8 @@ const (
 
 var (
 	errIsCopy    = errors.New("another process runs as this node")
-	errUnchecked = errors.New("this node is still looking for another process under its id")
+	errUnchecked = errors.New("this node is still looking for another process under its id, " +
+		"or no peer has reached it at its announced address yet")
 )
 
 // lookAtStart begins the check, and returns an error if another process runs as this node. What has
