@@ -510,6 +510,9 @@ func TestWrongAnnouncedAddressIsCorrected(t *testing.T) {
 		c.hosts[wrong].args = []string{"--cluster-announce-ip", "10.9.9.9"}
 		back(t, c, wrong)
 		wantLogged(t, logs, "no peer reaches this node", c.Name(wrong))
+		if info := do(t, c, wrong, "INFO", "raft"); !strings.Contains(info, "pending:no peer reaches") {
+			t.Errorf("INFO does not name the cause:\n%s", info)
+		}
 		do(t, c, wrong, "CONFIG", "SET", "cluster-announce-ip", c.IP(wrong))
 		settled(t, c)
 		shown(t, c)

@@ -50,6 +50,7 @@ type addresses struct {
 	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
 	reached   chan struct{}                   // has a token once a peer was connected: copied.go
 	checked   chan struct{}                   // closed when this process is checked: copied.go
+	uncalled  atomic.Bool                     // the peers have tried in vain to call it back
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id

@@ -60,6 +60,10 @@ const (
 	callBackLogInterval = 10 * time.Second       // the pause before it warns again
 )
 
+// whyUncalled is what the log and CLUSTER GROUPS say during awaitCallBack.
+const whyUncalled = "no peer reaches this node at its announced address, so it neither votes nor " +
+	"replicates: check cluster-announce-ip and the bus port"
+
 // copyTimeout bounds the wait for a connection to a silent peer, or to an address that a node has
 // left. It is short because a start waits for it.
 const copyTimeout = 500 * time.Millisecond
@@ -134,16 +138,17 @@ func (v *addresses) lookForOriginal() (answered []string) {
 // awaitCallBack repeats the check until a peer reaches this process at the address that it
 // announces, or the node ends. CONFIG SET may correct the address meanwhile.
 func (v *addresses) awaitCallBack(peers []string) {
+	defer v.uncalled.Store(false)
 	var logged time.Time
 	for v.Err() == nil && v.listedAmongPeers() != nil && v.announced().Host != "" {
 		addr := new(v.self()).BusAddr()
 		if v.isCalledBack(peers, addr) || !sleep(v.ctx, callBackRetry) {
 			return
 		}
+		v.uncalled.Store(true)
 		if time.Since(logged) >= callBackLogInterval {
 			logged = time.Now()
-			v.log.Warn("no peer reaches this node at its announced address: it takes no part in the "+
-				"cluster until one does. Check cluster-announce-ip and the bus port", "address", addr)
+			v.log.Warn(whyUncalled, "address", addr)
 		}
 		peers = v.lookForOriginal()
 	}

@@ -66,6 +66,11 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			others = append(others, in.statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
 		}
 	}
+	if in.groups.addresses.uncalled.Load() { // the cause of whatever else is pending
+		for i := range out {
+			out[i].Pending = whyUncalled
+		}
+	}
 	return append(out, others...)
 }
 
