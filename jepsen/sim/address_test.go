@@ -224,7 +224,7 @@ func TestMovesThereAndBack(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		c.Kill(h)
-		c.hosts[h].addr = before
+		c.hosts[h].moveTo(before)
 		if err := c.Start(h); err != nil {
 			t.Fatal(err)
 		}
@@ -247,12 +247,12 @@ func TestAddressesChangePlaces(t *testing.T) {
 	for _, hosts := range [][]int{{0, 1}, {1, 2}, {0, 1, 2}, {0, 1, 2, 3}} {
 		simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
 			c.Kill(hosts...)
-			first := c.hosts[hosts[0]].addr
+			first := c.IP(hosts[0])
 			for n, i := range hosts {
 				if n+1 < len(hosts) {
-					c.hosts[i].addr = c.hosts[hosts[n+1]].addr
+					c.hosts[i].moveTo(c.IP(hosts[n+1]))
 				} else {
-					c.hosts[i].addr = first
+					c.hosts[i].moveTo(first)
 				}
 			}
 			for _, i := range hosts {

@@ -7,6 +7,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,6 @@ type Cluster struct {
 // host is one machine: its disk outlives its node.
 type host struct {
 	name  string // of the machine on the network: what links are cut by
-	addr  string // where its node listens: its name, until the host moves
 	disk  *persistence.Memory
 	args  []string
 	node  *node.Node   // nil while it is down
@@ -73,11 +73,17 @@ type host struct {
 	// inner is the address from which its node seems to call, as in a container; "": its name.
 	inner string
 
+	moved atomic.Pointer[string] // see addr
 	stale atomic.Pointer[staleName]
 	noDNS atomic.Int64 // if not 0, the time after which its lookups fail
 
 	snapshots persistence.SnapshotFaults // of its data members
 }
+
+// addr is where the host's node listens: its name, until the host moves.
+func (h *host) addr() string { return *cmp.Or(h.moved.Load(), &h.name) }
+
+func (h *host) moveTo(addr string) { h.moved.Store(&addr) }
 
 // staleName is the former address of a host, to which its name leads until some time.
 type staleName struct {
@@ -90,7 +96,7 @@ func (h *host) lookUp() string {
 	if s := h.stale.Load(); s != nil && time.Now().Before(s.until) {
 		return s.addr
 	}
-	return h.addr
+	return h.addr()
 }
 
 // storage is a host's disk as its node sees it.
@@ -123,18 +129,18 @@ func New(n int, w io.Writer, args ...string) *Cluster {
 
 func (c *Cluster) addHost(i int, args []string) {
 	name := fmt.Sprintf("10.0.0.%d", i+1)
-	c.hosts = append(c.hosts, &host{name: name, addr: name, disk: c.newDisk(), args: args})
+	c.hosts = append(c.hosts, &host{name: name, disk: c.newDisk(), args: args})
 }
 
 // Move gives host i, whose node is down, an address that no host has had before.
 func (c *Cluster) Move(i int) {
 	c.moves++
 	c.hosts[i].stale.Store(&staleName{c.hosts[i].lookUp(), time.Now().Add(c.dnsLag)})
-	c.hosts[i].addr = fmt.Sprintf("10.%d.%d.%d", 1+c.moves/250, c.moves%250, i+1)
+	c.hosts[i].moveTo(fmt.Sprintf("10.%d.%d.%d", 1+c.moves/250, c.moves%250, i+1))
 }
 
 // IP is the address of host i, which its name is until it moves.
-func (c *Cluster) IP(i int) string { return c.hosts[i].addr }
+func (c *Cluster) IP(i int) string { return c.hosts[i].addr() }
 
 // newDisk is an empty disk. Each has its own seed, which decides what a crash leaves of unfinished
 // writes.
@@ -255,7 +261,7 @@ func (c *Cluster) startOn(h *host, i int) error {
 	}
 	h.disk.Reopen()
 	h.disk.SetSnapshotFaults("group-", &h.snapshots)
-	args := []string{"--port", strconv.Itoa(clientPort), "--bind", h.addr, "--protected-mode", "no",
+	args := []string{"--port", strconv.Itoa(clientPort), "--bind", h.addr(), "--protected-mode", "no",
 		"--enable-debug-command", "yes", "--databases", "16"}
 	own := strings.NewReplacer(itself, c.Name(i), itsZone, "zone-"+strconv.Itoa(i/2%3))
 	for _, arg := range h.args {

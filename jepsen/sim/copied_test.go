@@ -72,7 +72,7 @@ func TestCopyFromBeforeAMove(t *testing.T) {
 				c.Wipe(3, false)
 			}
 			if how.inPlace {
-				c.hosts[3].addr = before
+				c.hosts[3].moveTo(before)
 			}
 			if how.distant {
 				c.moveAway(300*time.Millisecond, 3)
@@ -630,7 +630,7 @@ func testCopyLeadsWithALearner(t *testing.T, c *Cluster, replaces bool) {
 	do(t, c, master, "SET", key, "1")
 	if replaces {
 		c.Kill(dead)
-		c.hosts[copied].addr = c.IP(dead)
+		c.hosts[copied].moveTo(c.IP(dead))
 	}
 	c.Isolate(copied)
 	back(t, c, copied)
@@ -654,7 +654,7 @@ func TestCopyAtAPeersAddress(t *testing.T) {
 		key, copied := keyOf(c.firstSlot(master)), copyOutOfReach(t, c, master)
 		do(t, c, master, "SET", key, "1")
 		c.Kill(dead)
-		c.hosts[copied].addr = c.IP(dead)
+		c.hosts[copied].moveTo(c.IP(dead))
 		c.Isolate(copied)
 		back(t, c, copied)
 		c.rebuildMetaIfLeaderless(t, copied)

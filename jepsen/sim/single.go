@@ -115,7 +115,7 @@ func (n *Nemesis) insist(h int, words ...string) bool {
 // copyMachine returns a further machine with a copy of a host's files. Clients do not know it.
 func (n *Nemesis) copyMachine(st Step, h int) *host {
 	name, original := "10.255.0."+strconv.Itoa(h+1), n.c.hosts[h]
-	machine := &host{name: name, addr: name, disk: original.disk.Copy(), args: original.args}
+	machine := &host{name: name, disk: original.disk.Copy(), args: original.args}
 	if st.What == byWipe {
 		n.c.wipe(machine, false)
 	}
@@ -213,7 +213,7 @@ func (n *Nemesis) replace(st Step, h int) string {
 	n.c.Call(h, "CLUSTER", "SAVECONFIG")
 	n.kill([]int{h})
 	old := n.copyMachine(st, h)
-	old.addr = n.c.IP(h)
+	old.moveTo(n.c.IP(h))
 	n.emptyDisk(h)
 	n.c.Move(h)
 	n.cutOff(old)
@@ -256,8 +256,9 @@ func (n *Nemesis) displace(h int) string {
 		defer n.restart(member)
 	}
 	other := n.copyMachine(Step{}, h)
-	other.addr, other.disk = n.c.IP(h), n.c.newDisk()
-	other.args = append(slices.Clone(other.args), "--bind", other.addr)
+	other.disk = n.c.newDisk()
+	other.moveTo(n.c.IP(h))
+	other.args = append(slices.Clone(other.args), "--bind", other.addr())
 	n.c.Net.CutBoth(other.name, clientHost)
 	defer n.c.Net.HealAll()
 	if err := n.c.startOn(other, h); err != nil {
@@ -269,7 +270,7 @@ func (n *Nemesis) displace(h int) string {
 		n.complain("the node at the address of host %d takes no slot: %v", h, err)
 		return "failed"
 	}
-	endpoint := other.addr + " " + strconv.Itoa(clientPort)
+	endpoint := other.addr() + " " + strconv.Itoa(clientPort)
 	names := func(peer int) bool {
 		return n.atHome(peer) &&
 			strings.Contains(n.c.Call(peer, "CLUSTER", "SLOTS").Value.String(), endpoint)
