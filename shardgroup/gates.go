@@ -148,9 +148,13 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		// Step 4; also for a newly assigned slot, or one whose hand-over was cancelled.
 		p.change(slot, fsm.GateChange{Gate: fsm.GateOwned, Epoch: epoch})
 	case mine && shut && epoch == at:
-		// Shut with the epoch of its assignment: the group has given the slot up (reset.go).
+		// Shut with the epoch of its assignment: the group has given the slot up (reset.go). The map
+		// refuses that during a migration. Asking again and again would keep this leader from
+		// reporting itself, and the target would never find it.
 		p.busy[slotmap.PageOf(slot)] = true
-		p.givenUp = appendSlot(p.givenUp, slot)
+		if m.MigrationOf(slot) == nil {
+			p.givenUp = appendSlot(p.givenUp, slot)
+		}
 	case !mine && !shut && epoch > at:
 		// The map has taken the slot away without a release in this log.
 		p.change(slot, fsm.GateChange{Epoch: epoch})

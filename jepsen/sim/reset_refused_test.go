@@ -595,3 +595,33 @@ func TestResetBesideAReplicaWithoutAVote(t *testing.T) {
 		})
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A master without keys is reset while its replica has no vote yet, so it shuts its slots. One of
+// them is in a migration, and cannot be given back. The replica gets its vote and is elected. The
+// map has to show that, or the migration never ends, and no slot of the group is served again.
+func TestResetOfASourceWhoseReplicaIsElected(t *testing.T) {
+	simulate(t, 4, 4, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		source, replica, target := (leader+1)%4, (leader+2)%4, (leader+3)%4
+		slot := c.firstSlot(source)
+		moving, other := strconv.Itoa(int(slot)), strconv.Itoa(int(slot)+1)
+		do(t, c, replica, "CLUSTER", "FLUSHSLOTS")
+		c.Net.Delay(c.Name(replica), c.Name(leader), time.Millisecond) // a change has to take time
+		c.Net.CutBoth(c.Name(source), c.Name(target))
+		c.Net.CutBoth(c.Name(source), c.Name(replica))
+		do(t, c, target, "CLUSTER", "MIGRATION", "IMPORT", moving, moving)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(source).Self()))
+		var reset sync.WaitGroup
+		defer reset.Wait()
+		reset.Go(func() { c.Call(source, "CLUSTER", "RESET") })
+		time.Sleep(100 * time.Millisecond)
+		c.Net.HealBoth(c.Name(source), c.Name(replica))
+		await(t, "the replica is elected", func() bool { return len(c.Node(replica).Leaderships()) > 0 })
+		c.Net.HealBoth(c.Name(source), c.Name(target))
+		await(t, "the migration ends", func() bool { return c.Master(slot) == target })
+		await(t, "the other slots become unassigned", func() bool {
+			return c.Node(target).Map().Owner(slot+1) == ""
+		})
+		do(t, c, target, "CLUSTER", "ADDSLOTS", other)
+	}, "--cluster-require-full-coverage", "no")
+}
