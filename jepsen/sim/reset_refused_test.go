@@ -625,3 +625,32 @@ func TestResetOfASourceWhoseReplicaIsElected(t *testing.T) {
 		do(t, c, target, "CLUSTER", "ADDSLOTS", other)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A group of two has no leader, as the master's disk hangs, so RESET of the replica is refused. It
+// still is if a new cluster-node-timeout restarts the replica's member while RESET asks it.
+func TestResetWhileTheMembersAreRestarted(t *testing.T) {
+	simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 1
+		mended := make(chan struct{})
+		c.hosts[master].disk.SetFault(func(string, string) error { <-mended; return nil })
+		c.Isolate(master)
+		time.Sleep(3 * time.Second)
+		c.Net.HealAll()
+		time.Sleep(3 * time.Second)
+		delay := 4500 * time.Millisecond // RESET asks whether its vote is needed in its fifth second
+		if c.Node(replica).Map().Nodes()[0].ID != c.Node(replica).Self() {
+			delay -= time.Second // the second node restarts its members that much later
+		}
+		var change sync.WaitGroup
+		change.Go(func() {
+			time.Sleep(delay)
+			if r := c.Call(replica, "CONFIG", "SET", "cluster-node-timeout", "1200"); r.Err != nil {
+				t.Error(r.Err)
+			}
+		})
+		refused(t, c, replica, "vote", "CLUSTER", "RESET")
+		change.Wait()
+		close(mended)
+		await(t, "the group has a master again", func() bool { return c.Master(0) >= 0 })
+	})
+}

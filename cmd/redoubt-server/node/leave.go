@@ -367,17 +367,31 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 	return nil
 }
 
-// groupsNeedVote reports whether a group that has not removed this node in time needs it.
+// groupsNeedVote reports whether a group that has not removed this node in time needs it. A member
+// that is closed meanwhile cannot tell, so it asks again if members have been opened anew.
 func (ms *membership) groupsNeedVote(ctx context.Context) bool {
-	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
-		if ms.goesOn(g) && g.VoteNeeded(ctx) {
+	needs := func(g *shardgroup.Group) bool { return ms.groupNeedsVote(ctx, g) }
+	for {
+		asked := ms.groups.running(nil)
+		if slices.ContainsFunc(asked, needs) {
 			return true
 		}
-		// A group that ends needs no writes, unless a rebuilt map has missed that it has slots.
-		mayServe := ms.goesOn(g) || ms.topology.Map().MetaGroup() != 0
-		needed := g.MayHaveWrites() || ms.majorityNeedsWitness(g)
-		return mayServe && needed && ms.dataMemberRemains(ctx, g)
-	})
+		isNew := func(g *shardgroup.Group) bool { return !slices.Contains(asked, g) }
+		if len(ms.groups.running(isNew)) == 0 {
+			return false
+		}
+	}
+}
+
+// groupNeedsVote is groupsNeedVote for one member.
+func (ms *membership) groupNeedsVote(ctx context.Context, g *shardgroup.Group) bool {
+	if ms.goesOn(g) && g.VoteNeeded(ctx) {
+		return true
+	}
+	// A group that ends needs no writes, unless a rebuilt map has missed that it has slots.
+	mayServe := ms.goesOn(g) || ms.topology.Map().MetaGroup() != 0
+	needed := g.MayHaveWrites() || ms.majorityNeedsWitness(g)
+	return mayServe && needed && ms.dataMemberRemains(ctx, g)
 }
 
 // majorityNeedsWitness reports whether g is a witness in a group with slots, whose other voters may
@@ -414,7 +428,9 @@ func (ms *membership) goesOn(g *shardgroup.Group) bool {
 // A voter also stays while a majority answers. The group can remove it then, but its election may
 // take longer than RESET waits, and the other voters may be reset meanwhile.
 func (ms *membership) metaNeedsVote(ctx context.Context) bool {
+	ms.groups.mu.lock() // there is no member while it is being restarted
 	m, member := ms.topology.Map(), ms.topology.metaMember()
+	ms.groups.mu.unlock()
 	me := m.Node(ms.topology.Self())
 	if member == nil || me == nil {
 		return false
