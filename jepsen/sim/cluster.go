@@ -420,7 +420,9 @@ func (c *Cluster) callFrom(machine string, i int, words ...string) client.Reply 
 	}
 	defer conn.Close()
 	if p := c.hosts[i].password(); p != "" {
-		conn.Do("AUTH", p)
+		if r := conn.Do("AUTH", p); client.Broken(r) { // a late OK would pass for the next answer
+			return client.Reply{Outcome: client.Failed, Err: r.Err}
+		}
 	}
 	return conn.Do(words...)
 }
