@@ -589,6 +589,9 @@ func TestResetBesideAReplicaWithoutAVote(t *testing.T) {
 		do(t, c, leader, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
 		do(t, c, leader, "SET", keyOf(slot), "1")
 		do(t, c, leader, "CLUSTER", "FORGET", id)
+		await(t, "the replica names the way out", func() bool {
+			return strings.Contains(c.Info(replica, "raft_pending", "INFO"), "REPLICATE another master")
+		})
 		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(leader).Self()))
 		await(t, "the replica follows its new master", func() bool {
 			return !c.Node(replica).Leaderless()

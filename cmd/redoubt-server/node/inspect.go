@@ -377,12 +377,18 @@ func (in *inspector) leaderPending(m *slotmap.Map, g *shardgroup.Group) string {
 		return "this node has yet to copy the group's data"
 	}
 	const why = "the group has no leader"
-	if in.shard.knownLeader() != "" || !masterLostData(m, g) ||
-		g.Replica().LeaderSilence() < detectionTimeouts*in.nodeTimeout() {
-		return why
+	switch group := m.Group(g.ID()); {
+	case in.shard.knownLeader() != "":
+	case g.Replica().LeaderSilence() < detectionTimeouts*in.nodeTimeout():
+	case masterLostData(m, g):
+		return why + ", and its master has lost its data: start its nodes that are down; " +
+			"if no majority has kept its data, send this node CLUSTER FAILOVER TAKEOVER"
+	case len(group.Members) == 1 && g.Replica().LastIndex() == 0:
+		return why + ", and this node, its only data member, has none of its log: " +
+			"start the nodes that are down; if that does not help, REPLICATE another master, " +
+			"or send this node CLUSTER FAILOVER TAKEOVER"
 	}
-	return why + ", and its master has lost its data: start its nodes that are down; " +
-		"if no majority has kept its data, send this node CLUSTER FAILOVER TAKEOVER"
+	return why
 }
 
 // failedLearner returns a staying member that has failed and has no vote, "" if there is none.
