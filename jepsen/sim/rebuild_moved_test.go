@@ -147,11 +147,16 @@ func TestForgetWaitsForAGroupThatARebuildHasMissed(t *testing.T) {
 		await(t, "it is sent on", func() bool {
 			return c.Call(replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self())).Err == nil
 		})
-		time.Sleep(15 * time.Second) // the group has a witness
+		await(t, "the group has a witness", func() bool {
+			g := c.Node(master).Map().Group(groupOf(c, master))
+			return g.Witness != "" && g.Witness != c.Node(left).Self() && c.Node(master).Unsettled() == ""
+		})
 		do(t, c, master, "SET", key, "1")
 		witness := c.hostOf(c.Node(master).Map().GroupOf(id).Witness)
 		c.rebuildMeta(t, left)
 		refused(t, c, left, "not forgotten yet", "CLUSTER", "FORGET", string(id))
+		cutOffTogether(c, left, replica) // once the FORGET has ended, it is too late to return
+		await(t, "it returns", func() bool { return c.Node(replica).Map().MetaGroup() != 0 })
 		c.Net.HealAll()
 		c.Isolate(master)
 		await(t, "its former group lets it go", func() bool {
