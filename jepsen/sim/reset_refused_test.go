@@ -657,3 +657,38 @@ func TestResetWhileTheMembersAreRestarted(t *testing.T) {
 		await(t, "the group has a master again", func() bool { return c.Master(0) >= 0 })
 	})
 }
+
+// A replica is sent to another master and then reset, while its former group cannot remove it yet:
+// the witness has just gone down. The former master loses its disk while RESET waits. The replica
+// has the only copy now, and with the witness it is a majority.
+func TestResetOfAMovedReplicaWhoseMasterDies(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		time.Sleep(5 * time.Second) // until the votes are spread
+		voters := c.Node(0).MetaVoters()
+		votes := func(h *host) bool { return slices.Contains(voters, h.node.Self()) }
+		// The metadata group has to do without the master, the replica and the witness.
+		master := slices.IndexFunc(c.hosts, func(h *host) bool { return !votes(h) })
+		replica := (master + 3) % 6
+		if master > replica {
+			do(t, c, master, "CLUSTER", "FAILOVER")
+			time.Sleep(time.Second) // until all know the new master
+		}
+		key := keyOf(c.firstSlot(master))
+		witness := c.witnessOf(master, c.Node(master).Map().GroupOf(c.Node(master).Self()).ID)
+		other := c.Node(3 - master%3 - witness%3).Self() // the master of the third group
+		do(t, c, master, "SET", key, "1")
+		do(t, c, master, "WAIT", "1", "5000")
+		c.Stop(witness)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(other))
+		var reset sync.WaitGroup
+		reset.Go(func() { refused(t, c, replica, "all of this one's keys", "CLUSTER", "RESET") })
+		time.Sleep(100 * time.Millisecond)
+		c.Kill(master)
+		c.Wipe(master, false)
+		reset.Wait()
+		back(t, c, witness, master)
+		await(t, "the key is served again", func() bool {
+			return c.Call(master, "GET", key).Value.String() == "1"
+		})
+	})
+}

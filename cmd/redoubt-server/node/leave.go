@@ -249,8 +249,9 @@ func (ms *membership) leaveInOrder(
 	wasMaster := now != nil && now.Leading()
 	needed := ms.groupsNeedVote(ctx) || ms.metaNeedsVote(ctx)
 	// While this node waited for silent nodes, it may have taken writes as the master. Or the member
-	// that had its keys has fallen silent too, and so could not say that it needs the vote.
-	if (wasMaster || !needed) && ms.isOnlyCopy(ctx, now) {
+	// that had its keys has fallen silent too, and so could not say that it needs the vote. That may
+	// also be in a group from which this node has moved away.
+	if (wasMaster || !needed) && ms.isOnlyCopy(ctx, now) || !needed && ms.hasFormerKeys(ctx) {
 		return ErrOnlyCopy
 	}
 	if !needed && now != nil && now.MayServe() { // after all waits: it may have been elected
