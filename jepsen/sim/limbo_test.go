@@ -527,3 +527,46 @@ func TestTwoNodesDoNotJoinEachOther(t *testing.T) {
 		})
 	}
 }
+
+// A node has once given up joining a cluster. It joins again, and its disk is slow to store the
+// answer. FORGET must not take it for a node that has stayed alone: it would end its join, learn
+// that it was forgotten, and delete its keys.
+func TestForgetOfANodeThatJoinsAgain(t *testing.T) {
+	for at := 100 * time.Millisecond; at <= 200*time.Millisecond; at += 10 * time.Millisecond {
+		waited := false
+		bare(t, 3, func(t *testing.T, c *Cluster) {
+			const contact, joiner = 0, 2
+			id := c.Node(joiner).Self()
+			listed := func() bool { return c.Node(contact).Map().Node(id) != nil }
+			do(t, c, joiner, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+			do(t, c, joiner, "SET", "a", "1")
+			meet(t, c, 1, contact)
+			together(t, c, 2, 0, 1)
+			if waited = lostAnswer(t, c, joiner, contact, at); !waited {
+				return
+			}
+			do(t, c, joiner, "CLUSTER", "FORGET", string(c.Node(contact).Self()))
+			c.Net.HealAll()
+			if listed() {
+				do(t, c, contact, "CLUSTER", "FORGET", string(id))
+			}
+			c.hosts[joiner].disk.SetFault(func(what, _ string) error {
+				if what == "config" {
+					time.Sleep(time.Second)
+				}
+				return nil
+			})
+			go c.Call(joiner, "CLUSTER", "MEET", c.IP(contact), "7000")
+			await(t, "the cluster lists the joiner", listed)
+			refused(t, c, contact, "only copy", "CLUSTER", "FORGET", string(id))
+			time.Sleep(20 * time.Second)
+			if r := c.Call(joiner, "GET", "a"); r.Value.String() != "1" {
+				t.Errorf("the key is %q, %v", r.Value, r.Err)
+			}
+		})
+		if waited {
+			return
+		}
+	}
+	t.Error("no answer was lost: the test shows nothing")
+}

@@ -329,6 +329,14 @@ func (r *record) serverID() string { return slotmap.ServerID(r.Node, r.Incarnati
 // has left it.
 func (r *record) noteClusterEnded() { r.EndedClusters = appendBounded(r.EndedClusters, r.Cluster) }
 
+// stillAbandoned returns AbandonedJoins without a cluster that this node is joining again, or has
+// joined since. That one must not take it for a node that has stayed alone (hasLeft).
+func (r *record) stillAbandoned() []string {
+	return slices.DeleteFunc(slices.Clone(r.AbandonedJoins), func(cluster string) bool {
+		return cluster == r.JoinCluster || cluster == r.Cluster
+	})
+}
+
 // appendBounded appends to a copy of ids, and keeps the newest maxRemembered.
 func appendBounded(ids []string, more ...string) []string {
 	ids = append(slices.Clone(ids), more...)

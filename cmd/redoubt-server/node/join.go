@@ -202,7 +202,7 @@ func (ms *membership) nodeInfo() nodeInfo {
 	m, me := ms.topology.Map(), ms.identity.record()
 	return nodeInfo{
 		Cluster: m.ClusterID, Node: me.Node, Known: len(m.Nodes()),
-		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.AbandonedJoins,
+		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.stillAbandoned(),
 		Level: m.Level, Newest: ms.newest, Open: needNoPassword(m.Users()), Run: ms.run,
 		Stake: stakeOf(m), Joining: ms.identity.isJoining(),
 		Committed: m.VersionBeforeRebuilds(), LoneVersion: ms.loneVersion(m),
