@@ -692,3 +692,30 @@ func TestResetOfAMovedReplicaWhoseMasterDies(t *testing.T) {
 		})
 	})
 }
+
+// The link between the two nodes of a cluster flaps while the replica is reset. The master answers
+// whenever it is asked for the keys, and is silent when it is asked whether it needs the vote.
+func TestResetBehindAFlappingLink(t *testing.T) {
+	for at := 3500 * time.Millisecond; at < 5500*time.Millisecond; at += 200 * time.Millisecond {
+		simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+			const master, replica = 0, 1
+			do(t, c, master, "SET", "a", "1")
+			time.Sleep(time.Second)
+			c.Isolate(replica)
+			time.Sleep(2 * time.Second)
+			answer := make(chan error, 1)
+			go func() { answer <- c.Call(replica, "CLUSTER", "RESET").Err }()
+			time.Sleep(at)
+			c.Net.HealAll()
+			time.Sleep(100 * time.Millisecond)
+			c.Isolate(replica)
+			time.Sleep(2500 * time.Millisecond)
+			c.Net.HealAll()
+			err := <-answer
+			served := func() bool { return c.Call(c.masterSoon("a"), "GET", "a").Value.String() == "1" }
+			if !Until(20*time.Second, served) {
+				t.Errorf("up %v after RESET, which answered %v: the group has no master", at, err)
+			}
+		})
+	}
+}

@@ -254,6 +254,8 @@ func (ms *membership) leaveInOrder(
 	if (wasMaster || !needed) && ms.isOnlyCopy(ctx, now) || !needed && ms.hasFormerKeys(ctx) {
 		return ErrOnlyCopy
 	}
+	// If another member has confirmed the keys, its silence about the vote was only for a moment.
+	needed = needed || ms.isMemberWithKeys(ctx)
 	if !needed && now != nil && now.MayServe() { // after all waits: it may have been elected
 		if err := ms.giveUpSlots(ctx); err != nil { // its replicas may have left meanwhile
 			return err
@@ -393,6 +395,15 @@ func (ms *membership) groupNeedsVote(ctx context.Context, g *shardgroup.Group) b
 	mayServe := ms.goesOn(g) || ms.topology.Map().MetaGroup() != 0
 	needed := g.MayHaveWrites() || ms.majorityNeedsWitness(g)
 	return mayServe && needed && ms.dataMemberRemains(ctx, g)
+}
+
+// isMemberWithKeys reports whether this node may have keys of a group that goes on, and that is not
+// known to have removed it.
+func (ms *membership) isMemberWithKeys(ctx context.Context) bool {
+	return slices.ContainsFunc(ms.groups.running(nil), func(g *shardgroup.Group) bool {
+		return !g.Witness() && ms.goesOn(g) && g.MayHaveKeys() && !ms.groups.isRemoved(ctx, g) &&
+			ms.groups.mayStoreData(g.ID())
+	})
 }
 
 // majorityNeedsWitness reports whether g is a witness in a group with slots, whose other voters may
