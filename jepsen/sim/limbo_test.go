@@ -376,7 +376,7 @@ func TestJoinAgainByAnOldMap(t *testing.T) {
 				c.Net.HealAll()
 			}()
 			meet(t, c, joiner, behind)
-			time.Sleep(20 * time.Second)
+			time.Sleep(20 * time.Second) // it would have deleted its keys by now
 			if r := c.Call(joiner, "GET", "a"); r.Value.String() != "1" {
 				t.Errorf("cut off %v after MEET: the key is %q, %v", at, r.Value, r.Err)
 			}

@@ -700,9 +700,9 @@ func TestResetBehindAFlappingLink(t *testing.T) {
 		simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
 			const master, replica = 0, 1
 			do(t, c, master, "SET", "a", "1")
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // the replica has applied it
 			c.Isolate(replica)
-			time.Sleep(2 * time.Second)
+			time.Sleep(2 * time.Second) // the master has stepped down
 			answer := make(chan error, 1)
 			go func() { answer <- c.Call(replica, "CLUSTER", "RESET").Err }()
 			time.Sleep(at)

@@ -254,7 +254,7 @@ func (ms *membership) leaveInOrder(
 	if (wasMaster || !needed) && ms.isOnlyCopy(ctx, now) || !needed && ms.hasFormerKeys(ctx) {
 		return ErrOnlyCopy
 	}
-	// If another member has confirmed the keys, its silence about the vote was only for a moment.
+	// A member that has just confirmed the keys is alive, even if it was silent about the vote.
 	needed = needed || ms.isMemberWithKeys(ctx)
 	if !needed && now != nil && now.MayServe() { // after all waits: it may have been elected
 		if err := ms.giveUpSlots(ctx); err != nil { // its replicas may have left meanwhile
