@@ -496,8 +496,8 @@ func TestCopyOfTheOnlyVoterStartsFirst(t *testing.T) {
 		c.Net.HealAll()
 		back(t, c, peer, copied)
 		await(t, "the copy is elected", func() bool { return c.leadsMeta(copied) })
-		c.Call(copied, "ACL", "SETUSER", "mallory")
-		time.Sleep(2 * time.Second) // it has looked for the node in vain
+		c.Call(copied, "ACL", "SETUSER", "mallory") // an entry that the node lacks, if it is let in
+		time.Sleep(2 * time.Second)                 // it has looked for the node in vain
 		originalReturns(t, c, master, peer, copied)
 	})
 }

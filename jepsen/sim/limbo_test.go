@@ -376,7 +376,7 @@ func TestJoinAgainByAnOldMap(t *testing.T) {
 				c.Net.HealAll()
 			}()
 			meet(t, c, joiner, behind)
-			time.Sleep(20 * time.Second) // it would have deleted its keys by now
+			time.Sleep(20 * time.Second)
 			if r := c.Call(joiner, "GET", "a"); r.Value.String() != "1" {
 				t.Errorf("cut off %v after MEET: the key is %q, %v", at, r.Value, r.Err)
 			}
@@ -552,14 +552,14 @@ func TestForgetOfANodeThatJoinsAgain(t *testing.T) {
 			}
 			c.hosts[joiner].disk.SetFault(func(what, _ string) error {
 				if what == "config" {
-					time.Sleep(time.Second)
+					time.Sleep(time.Second) // FORGET comes before the answer is stored
 				}
 				return nil
 			})
 			go c.Call(joiner, "CLUSTER", "MEET", c.IP(contact), "7000")
 			await(t, "the cluster lists the joiner", listed)
 			refused(t, c, contact, "only copy", "CLUSTER", "FORGET", string(id))
-			time.Sleep(20 * time.Second)
+			time.Sleep(20 * time.Second) // it would have deleted its keys by now
 			if r := c.Call(joiner, "GET", "a"); r.Value.String() != "1" {
 				t.Errorf("the key is %q, %v", r.Value, r.Err)
 			}

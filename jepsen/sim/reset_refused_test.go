@@ -617,7 +617,7 @@ func TestResetOfASourceWhoseReplicaIsElected(t *testing.T) {
 		var reset sync.WaitGroup
 		defer reset.Wait()
 		reset.Go(func() { c.Call(source, "CLUSTER", "RESET") })
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond) // RESET has shut the slots
 		c.Net.HealBoth(c.Name(source), c.Name(replica))
 		await(t, "the replica is elected", func() bool { return len(c.Node(replica).Leaderships()) > 0 })
 		c.Net.HealBoth(c.Name(source), c.Name(target))
@@ -637,9 +637,9 @@ func TestResetWhileTheMembersAreRestarted(t *testing.T) {
 		mended := make(chan struct{})
 		c.hosts[master].disk.SetFault(func(string, string) error { <-mended; return nil })
 		c.Isolate(master)
-		time.Sleep(3 * time.Second)
+		time.Sleep(3 * time.Second) // the master steps down
 		c.Net.HealAll()
-		time.Sleep(3 * time.Second)
+		time.Sleep(3 * time.Second)      // it answers again, but cannot store a vote
 		delay := 4500 * time.Millisecond // RESET asks whether its vote is needed in its fifth second
 		if c.Node(replica).Map().Nodes()[0].ID != c.Node(replica).Self() {
 			delay -= time.Second // the second node restarts its members that much later
@@ -682,7 +682,7 @@ func TestResetOfAMovedReplicaWhoseMasterDies(t *testing.T) {
 		do(t, c, replica, "CLUSTER", "REPLICATE", string(other))
 		var reset sync.WaitGroup
 		reset.Go(func() { refused(t, c, replica, "all of this one's keys", "CLUSTER", "RESET") })
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond) // RESET has passed its first check for the only copy
 		c.Kill(master)
 		c.Wipe(master, false)
 		reset.Wait()
@@ -707,9 +707,9 @@ func TestResetBehindAFlappingLink(t *testing.T) {
 			go func() { answer <- c.Call(replica, "CLUSTER", "RESET").Err }()
 			time.Sleep(at)
 			c.Net.HealAll()
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond) // long enough for the question about the keys
 			c.Isolate(replica)
-			time.Sleep(2500 * time.Millisecond)
+			time.Sleep(2500 * time.Millisecond) // the question about the vote times out
 			c.Net.HealAll()
 			err := <-answer
 			served := func() bool { return c.Call(c.masterSoon("a"), "GET", "a").Value.String() == "1" }
