@@ -5,14 +5,39 @@ import (
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// A group's part in CLUSTER RESET (cmd/redoubt-server/node/leave.go). Before a node deletes its
-// data it asks each of its members whether acknowledged writes would be lost (OnlyCopy,
-// MayHaveKeys, MayHaveWrites). The last data member of a group also shuts all gates by one entry,
-// which has no effect if a slot has keys (GiveUp). Any other master has to hand over first
-// (MayServe). So no write is acknowledged after the check.
+// A group's part in CLUSTER RESET (cmd/redoubt-server/node/reset.go). Before a node deletes its
+// data it asks each of its members whether its vote (AskToLeave) or acknowledged writes would be
+// lost (OnlyCopy, MayHaveKeys, MayHaveWrites). The last data member of a group also shuts all gates
+// by one entry, which has no effect if a slot has keys (GiveUp). Any other master has to hand over
+// first (MayServe). So no write is acknowledged after the check.
+
+// AskToLeave asks whether the leader has removed this member, and if not, whether its vote is still
+// needed: the leader counts it; or the others answer and have no leader yet, for which it waits a
+// node time-out at most; or this member leads, and has yet to hand over to a data voter that
+// answers. Both are false if none answers.
+func (g *Group) AskToLeave(ctx context.Context) (removed, voteNeeded bool) {
+	asking, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
+	defer cancel()
+	for !g.replica.IsLeader() {
+		if answer := g.askLeader(asking); answer != "" {
+			return answer == "no", answer == "yes"
+		}
+		if !g.pause(asking, catchUpPoll) {
+			break
+		}
+	}
+	leads := g.replica.IsLeader()
+	return false, slices.ContainsFunc(g.replica.Configuration().Servers, func(s replica.Server) bool {
+		if s.ID == g.opt.ServerID || leads && (!s.Voter || slotmap.IsWitnessID(s.ID)) {
+			return false
+		}
+		return g.askReady(ctx, s.ID).answers
+	})
+}
 
 // OnlyDataVoter reports whether this member is the only voter that holds the group's data.
 func (g *Group) OnlyDataVoter() bool {

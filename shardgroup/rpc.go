@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"slices"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -120,34 +119,6 @@ func decodeIndex(answer []byte, err error) (uint64, error) {
 
 // Removed asks the group's leader whether this member is out of the configuration.
 func (g *Group) Removed(ctx context.Context) bool { return g.askLeader(ctx) == "no" }
-
-// VoteNeeded reports whether this member's vote is still needed: a leader counts it; or the others
-// answer and have no leader yet, for which it waits a node time-out at most; or this member leads,
-// and has yet to hand over to a data voter that answers. False if none answers.
-func (g *Group) VoteNeeded(ctx context.Context) bool {
-	asking, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
-	defer cancel()
-	for !g.replica.IsLeader() {
-		if answer := g.askLeader(asking); answer != "" {
-			return answer == "yes"
-		}
-		if !g.pause(asking, catchUpPoll) {
-			break
-		}
-	}
-	select {
-	case <-g.stop: // the member was closed meanwhile
-		return false
-	default:
-	}
-	leads := g.replica.IsLeader()
-	return slices.ContainsFunc(g.replica.Configuration().Servers, func(s replica.Server) bool {
-		if s.ID == g.opt.ServerID || leads && (!s.Voter || slotmap.IsWitnessID(s.ID)) {
-			return false
-		}
-		return g.askReady(ctx, s.ID).answers
-	})
-}
 
 // askLeader returns the leader's answer from serveMember, "" if there is none. A member that was
 // removed while it was away hears from no leader, so it looks the leader up in the map.

@@ -630,32 +630,41 @@ func TestResetOfASourceWhoseReplicaIsElected(t *testing.T) {
 }
 
 // A group of two has no leader, as the master's disk hangs, so RESET of the replica is refused. It
-// still is if a new cluster-node-timeout restarts the replica's member while RESET asks it.
+// still is if a new cluster-node-timeout restarts the replica's member at any moment of the RESET,
+// even if the member cannot be opened again.
 func TestResetWhileTheMembersAreRestarted(t *testing.T) {
-	simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
-		const master, replica = 0, 1
-		mended := make(chan struct{})
-		c.hosts[master].disk.SetFault(func(string, string) error { <-mended; return nil })
-		c.Isolate(master)
-		time.Sleep(3 * time.Second) // the master steps down
-		c.Net.HealAll()
-		time.Sleep(3 * time.Second)      // it answers again, but cannot store a vote
-		delay := 4500 * time.Millisecond // RESET asks whether its vote is needed in its fifth second
-		if c.Node(replica).Map().Nodes()[0].ID != c.Node(replica).Self() {
-			delay -= time.Second // the second node restarts its members that much later
+	for at := time.Duration(0); at < 6*time.Second; at += 500 * time.Millisecond {
+		for _, opening := range []error{nil, syscall.ENOSPC} {
+			simulate(t, 2, 1, func(t *testing.T, c *Cluster) { resetDuringRestart(t, c, at, opening) })
 		}
-		var change sync.WaitGroup
-		change.Go(func() {
-			time.Sleep(delay)
-			if r := c.Call(replica, "CONFIG", "SET", "cluster-node-timeout", "1200"); r.Err != nil {
-				t.Error(r.Err)
-			}
-		})
-		refused(t, c, replica, "vote", "CLUSTER", "RESET")
-		change.Wait()
-		close(mended)
-		await(t, "the group has a master again", func() bool { return c.Master(0) >= 0 })
+	}
+}
+
+func resetDuringRestart(t *testing.T, c *Cluster, at time.Duration, opening error) {
+	const master, replica = 0, 1
+	mended := make(chan struct{})
+	c.hosts[master].disk.SetFault(func(string, string) error { <-mended; return nil })
+	c.Isolate(master)
+	time.Sleep(3 * time.Second) // the master steps down
+	c.Net.HealAll()
+	time.Sleep(3 * time.Second) // it answers again, but cannot store a vote
+	c.hosts[replica].disk.SetFault(func(what, name string) error {
+		if what == "open" && strings.HasPrefix(name, "group-") {
+			return opening
+		}
+		return nil
 	})
+	answer := make(chan error, 1)
+	go func() { answer <- c.Call(replica, "CLUSTER", "RESET").Err }()
+	time.Sleep(at)
+	do(t, c, replica, "CONFIG", "SET", "cluster-node-timeout", "1200")
+	err := <-answer
+	close(mended)
+	c.hosts[replica].disk.SetFault(nil)
+	if err == nil {
+		t.Fatalf("with a restart after %v, and %v at the opening, RESET answers OK", at, opening)
+	}
+	await(t, "the group has a master again", func() bool { return c.Master(0) >= 0 })
 }
 
 // A replica is sent to another master and then reset, while its former group cannot remove it yet:
@@ -693,23 +702,24 @@ func TestResetOfAMovedReplicaWhoseMasterDies(t *testing.T) {
 	})
 }
 
-// The link between the two nodes of a cluster flaps while the replica is reset. The master answers
-// whenever it is asked for the keys, and is silent when it is asked whether it needs the vote.
-func TestResetBehindAFlappingLink(t *testing.T) {
-	for at := 3500 * time.Millisecond; at < 5500*time.Millisecond; at += 200 * time.Millisecond {
+// The replica in a cluster of two is reset behind a cut link, which heals at any moment of the
+// RESET. So the master may be silent about the vote, and then confirm that it has the keys.
+func TestResetBehindALinkThatHeals(t *testing.T) {
+	for at, late := time.Duration(0), false; !late && !t.Failed(); at += 250 * time.Millisecond {
 		simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
-			const master, replica = 0, 1
-			do(t, c, master, "SET", "a", "1")
+			replica := 1
+			if metaLeader(c) == replica { // its RESET would be refused anyway
+				do(t, c, replica, "CLUSTER", "FAILOVER")
+				replica = 0
+			}
+			do(t, c, 1-replica, "SET", "a", "1")
 			time.Sleep(time.Second) // the replica has applied it
 			c.Isolate(replica)
 			time.Sleep(2 * time.Second) // the master has stepped down
 			answer := make(chan error, 1)
 			go func() { answer <- c.Call(replica, "CLUSTER", "RESET").Err }()
 			time.Sleep(at)
-			c.Net.HealAll()
-			time.Sleep(100 * time.Millisecond) // long enough for the question about the keys
-			c.Isolate(replica)
-			time.Sleep(2500 * time.Millisecond) // the question about the vote times out
+			late = len(answer) > 0
 			c.Net.HealAll()
 			err := <-answer
 			served := func() bool { return c.Call(c.masterSoon("a"), "GET", "a").Value.String() == "1" }

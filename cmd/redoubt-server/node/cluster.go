@@ -180,6 +180,10 @@ func lostUsers(m, next *slotmap.Map) (names []string) {
 func (gs *groups) beginAnew(hard bool) error {
 	gs.mu.lock()
 	defer gs.mu.unlock()
+	return gs.beginAnewLocked(hard)
+}
+
+func (gs *groups) beginAnewLocked(hard bool) error {
 	if gs.closing {
 		return nil
 	}

@@ -98,6 +98,10 @@ func (gs *groups) reportDiskFull(space *spaceHistory) {
 func (gs *groups) hasUnopened() bool {
 	gs.mu.lock()
 	defer gs.mu.unlock()
+	return gs.hasUnopenedLocked()
+}
+
+func (gs *groups) hasUnopenedLocked() bool {
 	if !gs.lacksSpace {
 		return false
 	}

@@ -637,6 +637,10 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 func (gs *groups) hasOlderCopy() bool {
 	gs.mu.lock()
 	defer gs.mu.unlock()
+	return gs.hasOlderCopyLocked()
+}
+
+func (gs *groups) hasOlderCopyLocked() bool {
 	m := gs.topology.Map()
 	for s := range gs.older {
 		if s.role == roleData && !gs.replaced(m, s) {
