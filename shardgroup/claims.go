@@ -131,7 +131,7 @@ func (r *leaderTerm) claimGeneration(ctx context.Context, m *slotmap.Map) bool {
 		!slices.Contains(group.Members, r.g.opt.Node) {
 		return false
 	}
-	r.changeOf(ctx, group.Generation,
+	r.changeOf(ctx, &r.calls.report, group.Generation,
 		slotmap.Takeover(group.ID, r.g.opt.Node, r.g.opt.Generation+1))
 	return true
 }

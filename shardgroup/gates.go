@@ -149,8 +149,7 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		p.change(slot, fsm.GateChange{Gate: fsm.GateOwned, Epoch: epoch})
 	case mine && shut && epoch == at:
 		// Shut with the epoch of its assignment: the group has given the slot up (reset.go). The map
-		// refuses that during a migration. Asking again and again would keep this leader from
-		// reporting itself, and the target would never find it.
+		// refuses to take it back during a migration.
 		p.busy[slotmap.PageOf(slot)] = true
 		if m.MigrationOf(slot) == nil {
 			p.givenUp = appendSlot(p.givenUp, slot)
@@ -279,7 +278,7 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) (underWay []hand
 		plan = planGates(m, g.opt.ID, machine, &pages)
 	}
 	forMap = append(forMap, plan.mapChanges(m, g.opt.ID)...)
-	r.change(ctx, forMap...)
+	r.change(ctx, &r.calls.gates, forMap...)
 	r.unfinished = len(plan.changes) > 0 && len(forMap) == 0
 	for i, looked := range pages {
 		switch {

@@ -128,8 +128,8 @@ type leaderTerm struct {
 	since  map[string]time.Time // when it first saw each server in the configuration
 	quiet  gatesSeen            // with these gates and this map there was nothing to do
 	safe   safeIndex            // see safe.go
-	calls  busy                 // metadata calls
-	config busy                 // Raft configuration changes
+	calls  mapCalls
+	config busy // Raft configuration changes
 	wg     sync.WaitGroup
 	// answered is the map's version after this leader's ReportLeader; 0: not answered yet
 	answered atomic.Uint64
@@ -316,7 +316,7 @@ func (r *leaderTerm) report(ctx context.Context, m *slotmap.Map) {
 		r.upToDate(m) && !slices.Contains(group.Members, r.g.opt.Node) {
 		return
 	}
-	r.change(ctx, slotmap.ReportLeader(r.g.opt.ID, r.g.opt.Node, r.term))
+	r.change(ctx, &r.calls.report, slotmap.ReportLeader(r.g.opt.ID, r.g.opt.Node, r.term))
 }
 
 // known reports whether the map's entry of this group says that this member leads.
@@ -334,21 +334,25 @@ func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
 	return group != nil && (r.known(group) || answered != 0 && m.Version >= answered)
 }
 
-// change sends changes to the metadata group in the background. It drops them if a call is in
-// flight: the next round of duties repeats them.
-func (r *leaderTerm) change(ctx context.Context, changes ...slotmap.Change) {
-	r.changeOf(ctx, r.g.opt.Generation, changes...)
+// mapCalls has a flag for each duty that changes the map, set while its call is in flight. With one
+// flag for all, a change that is refused again and again would keep the later duties from calling.
+type mapCalls struct{ gates, migrations, removals, witness, report busy }
+
+// change sends changes to the metadata group in the background. It drops them if the duty's last
+// call is in flight: the next round of duties repeats them.
+func (r *leaderTerm) change(ctx context.Context, call *busy, changes ...slotmap.Change) {
+	r.changeOf(ctx, call, r.g.opt.Generation, changes...)
 }
 
 // changeOf is change, for changes that count only while the map has that generation of the group.
 func (r *leaderTerm) changeOf(
-	ctx context.Context, generation uint64, changes ...slotmap.Change,
+	ctx context.Context, call *busy, generation uint64, changes ...slotmap.Change,
 ) {
-	if len(changes) == 0 || !r.calls.start() {
+	if len(changes) == 0 || !call.start() {
 		return
 	}
 	r.wg.Go(func() {
-		defer r.calls.finish()
+		defer call.finish()
 		ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
 		defer cancel()
 		for _, c := range changes {

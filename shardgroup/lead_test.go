@@ -137,3 +137,22 @@ func TestKeysThatExpireTogetherGetNoExtraTicks(t *testing.T) {
 		}
 	})
 }
+
+// The metadata group never takes the change that one duty asks for. A new leader reports itself all
+// the same.
+func TestFailingChangeHoldsUpNoOtherDuty(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		g.hangs.Store(new(slotmap.KindBeginHandoff))
+		former := g.leader()
+		if err := former.GiveUp(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := former.Transfer(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		g.until("the map names the new leader", func() bool {
+			l := g.leader()
+			return l != nil && l != former && g.Map().Group(testGroup).Leader == l.node
+		})
+	})
+}

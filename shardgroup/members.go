@@ -99,9 +99,9 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 	switch {
 	case removed == "" && former == "" || !member.ChangesCommitted(r.term):
 	case removed != "":
-		r.change(ctx, m.DropMember(removed, id))
+		r.change(ctx, &r.calls.removals, m.DropMember(removed, id))
 	default:
-		r.change(ctx, m.DropFormer(former, id))
+		r.change(ctx, &r.calls.removals, m.DropFormer(former, id))
 	}
 }
 
@@ -132,7 +132,7 @@ func (r *leaderTerm) askWitness(
 	}
 	lacksVote := len(data)%2 != 0 && voters > 0 && voters%2 == 0
 	if asks := lacksVote && (failure || group.AsksWitness); asks != group.AsksWitness {
-		r.change(ctx, slotmap.AskWitness(group.ID, asks, witness))
+		r.change(ctx, &r.calls.witness, slotmap.AskWitness(group.ID, asks, witness))
 	}
 }
 

@@ -204,7 +204,8 @@ func (r *leaderTerm) migrations(ctx context.Context, m *slotmap.Map) {
 			r.receive(ctx, mig.ID)
 		case mig.From == g.opt.ID && mig.Phase == slotmap.MigrationReleasing:
 			if g.departures.overdue(mig) {
-				r.change(ctx, slotmap.ReturnMigration(mig.ID, mig.Handoff, time.Now().UnixMilli()))
+				r.change(ctx, &r.calls.migrations,
+					slotmap.ReturnMigration(mig.ID, mig.Handoff, time.Now().UnixMilli()))
 			}
 		}
 	}

@@ -37,8 +37,9 @@ type trio struct {
 	applying atomic.Pointer[func(s *testMember)] // nil, or called before each entry
 	memory   atomic.Pointer[fsm.MemoryRules]     // nil: no maxmemory
 
-	cutOff atomic.Bool                 // the metadata group takes no changes
-	old    atomic.Pointer[slotmap.Map] // nil, or the map that all members still have
+	cutOff atomic.Bool                  // the metadata group takes no changes
+	old    atomic.Pointer[slotmap.Map]  // nil, or the map that all members still have
+	hangs  atomic.Pointer[slotmap.Kind] // nil, or the changes that get no answer
 
 	mu       sync.Mutex // guards topology
 	topology *slotmap.Map
@@ -137,7 +138,11 @@ func (g *trio) Map() *slotmap.Map {
 
 func (g *trio) Changed() <-chan struct{} { return nil }
 
-func (g *trio) Change(_ context.Context, c slotmap.Change) (*slotmap.Map, error) {
+func (g *trio) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
+	if kind := g.hangs.Load(); kind != nil && c.Kind == *kind {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	if g.cutOff.Load() {
 		return nil, errors.New("cut off")
 	}
