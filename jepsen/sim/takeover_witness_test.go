@@ -393,3 +393,63 @@ func TestTakeoverCopiesFromADistantWitness(t *testing.T) {
 		})
 	}
 }
+
+// witnessIsLeft kills a master and its only replica when their witness has the key "a". A node
+// without keys, origin, then joins their group. The witness's node has a live peer in its own.
+func witnessIsLeft(t *testing.T, f func(t *testing.T, c *Cluster, origin, witness int)) {
+	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
+		const master, replica = 3, 7 // slot 15495
+		do(t, c, master, "SET", "a", "1")
+		lost, witness := c.Node(master).Self(), c.witnessOf(master, groupOf(c, master))
+		await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
+		ids := []slotmap.NodeID{lost, c.Node(replica).Self()}
+		c.Kill(master, replica)
+		awaitFailed(t, c, ids...)
+		origin := 4
+		if groupOf(c, origin) == groupOf(c, witness) {
+			origin = 5
+		}
+		do(t, c, origin, "CLUSTER", "REPLICATE", string(lost))
+		f(t, c, origin, witness)
+		awaitValue(t, c, origin, "a", "1")
+		await(t, "the witness's node leaves", func() bool {
+			return len(c.Node(witness).Map().Nodes()) == 1
+		})
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The witness's node is leaving, and waits for its group, which has no leader. The TAKEOVER must
+// not let it go before its log is copied.
+func TestTakeoverCopiesFromALeavingWitness(t *testing.T) {
+	t.Run("FORGET", func(t *testing.T) {
+		witnessIsLeft(t, func(t *testing.T, c *Cluster, origin, witness int) {
+			refused(t, c, origin, "not forgotten yet",
+				"CLUSTER", "FORGET", string(c.Node(witness).Self()))
+			takeOver(t, c, origin)
+		})
+	})
+	t.Run("RESET", func(t *testing.T) {
+		witnessIsLeft(t, func(t *testing.T, c *Cluster, origin, witness int) {
+			refused(t, c, witness, "as soon as it can", "CLUSTER", "RESET")
+			takeOver(t, c, origin)
+		})
+	})
+}
+
+// The witness is closed, and the TAKEOVER waits for its log, when its node is told to leave.
+func TestWitnessStaysWhileATakeoverWaitsForIt(t *testing.T) {
+	for _, command := range []string{"FORGET", "RESET"} {
+		t.Run(command, func(t *testing.T) {
+			witnessIsLeft(t, func(t *testing.T, c *Cluster, origin, witness int) {
+				c.fill(witness, "witness-"+string(groupOf(c, origin)), "open")
+				beginTakeover(t, c, origin)
+				if command == "FORGET" {
+					c.Call(origin, "CLUSTER", "FORGET", string(c.Node(witness).Self()))
+				} else {
+					c.Call(witness, "CLUSTER", "RESET")
+				}
+				c.hosts[witness].disk.SetFault(nil)
+			})
+		})
+	}
+}
