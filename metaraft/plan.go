@@ -154,13 +154,13 @@ func (p *planner) mayGo(n *slotmap.Node) bool {
 	return n.Leaving && !p.isSelf(n) && !p.needed(n) && (g == nil || p.Map.IsEnding(g))
 }
 
-// needed reports whether a node votes in the metadata group, or may still be in the Raft
-// configuration of a data group that is not abandoned, as its witness or a former member.
+// needed reports whether a node votes in the metadata group, or a data group that is not abandoned
+// may need its vote or its log.
 func (p *planner) needed(n *slotmap.Node) bool {
 	if s, _ := p.Config.Find(n.ServerID()); s.Voter {
 		return true
 	}
 	return slices.ContainsFunc(p.Map.Groups(), func(g *slotmap.Group) bool {
-		return !p.Map.IsEnding(g) && (g.Witness == n.ID || slices.Contains(g.Former, n.ID))
+		return !p.Map.IsEnding(g) && g.MayNeed(n.ID)
 	})
 }

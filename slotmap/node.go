@@ -3,6 +3,7 @@ package slotmap
 import (
 	"cmp"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -176,6 +177,12 @@ type Group struct {
 	// Skipped are the entries of the group's log, by index, that no member may apply (see
 	// SkipEntry).
 	Skipped []LogEntry `json:"skipped,omitempty"`
+}
+
+// MayNeed reports whether the group may need the vote or the log of a node besides its members: of
+// its witness, a former member or witness, or a witness from which a TAKEOVER has yet to copy.
+func (g *Group) MayNeed(id NodeID) bool {
+	return g.Witness == id || slices.Contains(g.Former, id) || slices.Contains(g.OlderWitnesses, id)
 }
 
 // LogEntry names an entry of a group's log.

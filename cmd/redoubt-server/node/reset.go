@@ -425,7 +425,7 @@ func (ms *membership) hasLostGroup(g *slotmap.Group) bool {
 // needsWitness reports whether a group with a failed member has, or had, its witness on a node.
 func needsWitness(m *slotmap.Map, id slotmap.NodeID) bool {
 	return slices.ContainsFunc(m.Groups(), func(g *slotmap.Group) bool {
-		return (g.Witness == id || slices.Contains(g.Former, id)) &&
+		return g.MayNeed(id) &&
 			slices.ContainsFunc(g.Members, func(member slotmap.NodeID) bool { return m.Node(member).Failed })
 	})
 }
@@ -473,6 +473,7 @@ const (
 // answers are what this node's groups have said about its leaving.
 type answers struct {
 	groups        map[*shardgroup.Group]groupAnswer
+	deserted      []slotmap.GroupID // those of awaitedWitnesses whose members have all left
 	metaNeedsVote bool
 }
 
@@ -495,11 +496,28 @@ func (ms *membership) askGroups(ctx context.Context) answers {
 		asking.Go(func() { got[i] = ms.askGroup(ctx, g) })
 	}
 	asking.Wait()
-	all := answers{make(map[*shardgroup.Group]groupAnswer), ms.metaNeedsVote(ctx)}
+	all := answers{groups: make(map[*shardgroup.Group]groupAnswer)}
 	for i, g := range members {
 		all.groups[g] = got[i]
 	}
+	all.deserted = ms.desertedTakeovers(ctx)
+	all.metaNeedsVote = ms.metaNeedsVote(ctx)
 	return all
+}
+
+// desertedTakeovers returns the groups of awaitedWitnesses whose other members have all left the
+// cluster, so that nobody will copy.
+func (ms *membership) desertedTakeovers(ctx context.Context) []slotmap.GroupID {
+	ms.groups.mu.lock()
+	m := ms.topology.Map()
+	awaited := ms.groups.awaitedWitnesses(m)
+	ms.groups.mu.unlock()
+	remains := func(id slotmap.NodeID) bool {
+		return id != ms.topology.Self() && !ms.hasLeft(ctx, m.Node(id))
+	}
+	return slices.DeleteFunc(awaited, func(id slotmap.GroupID) bool {
+		return slices.ContainsFunc(m.Group(id).Members, remains)
+	})
 }
 
 func (ms *membership) askGroup(ctx context.Context, g *shardgroup.Group) groupAnswer {
@@ -527,6 +545,11 @@ func (ms *membership) wipeIfFree(ctx context.Context, all answers, hard bool) (v
 	v := mayGo
 	if all.metaNeedsVote {
 		v = voteNeeded
+	}
+	for _, id := range gs.awaitedWitnesses(ms.topology.Map()) {
+		if !slices.Contains(all.deserted, id) {
+			v = voteNeeded
+		}
 	}
 	if gs.hasUnopenedLocked() || gs.hasOlderCopyLocked() {
 		v = onlyCopy

@@ -650,6 +650,17 @@ func (gs *groups) hasOlderCopyLocked() bool {
 	return false
 }
 
+// awaitedWitnesses lists the groups whose TAKEOVER may still copy from a closed witness of this
+// node: they have slots, and no master yet. The caller holds mu.
+func (gs *groups) awaitedWitnesses(m *slotmap.Map) (ids []slotmap.GroupID) {
+	for s := range gs.older {
+		if s.role == roleWitness && !gs.replaced(m, s) && m.Count(s.group) > 0 {
+			ids = append(ids, s.group)
+		}
+	}
+	return ids
+}
+
 // replaced reports whether an older generation's store is not needed any more: in the present one
 // this node has a vote, and so all data, or it is not a member and the group has a leader. A
 // witness's store is needed until the group has a leader: the origin may copy from its log.

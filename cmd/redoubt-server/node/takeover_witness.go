@@ -29,7 +29,8 @@ import (
 //     (Group.AskCanCopy). If not, it is refused. Otherwise the origin records that witness in its
 //     store before the map is changed. The change notes in the map which nodes may have been
 //     witnesses (Group.OlderWitnesses).
-//  2. The witness's node keeps the store until the group has a leader again (closedWitnesses).
+//  2. The witness's node keeps the store until the group has a leader again (closedWitnesses). It
+//     stays in the cluster for as long, even if it is forgotten or reset.
 //  3. Before it rebuilds the group, the origin asks all nodes, itself too, where such a log ends.
 //     It waits until those that the map lists answer, or are marked as failed. A node that has the
 //     store, and has not read it since it started, counts as having more. So does the recorded one.
