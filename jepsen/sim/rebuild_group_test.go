@@ -132,21 +132,30 @@ func TestLastCopyOfMissedSlotsStays(t *testing.T) {
 	}
 }
 
+// missSlots gives hosts 1 and 4, master and replica, a slot with a key. The host left does not hear
+// of that, and rebuilds the metadata group when the master and the witness are down.
+func missSlots(t *testing.T, c *Cluster) (left, witness int, slot uint16) {
+	t.Helper()
+	const master, replica = 1, 4
+	slot, witness = c.firstSlot(master), c.witnessOf(master, groupOf(c, master))
+	left = slices.DeleteFunc(c.allBut(master, replica, witness), c.leadsMeta)[0]
+	do(t, c, master, "CLUSTER", "FLUSHSLOTS")
+	await(t, "no owner", func() bool { return c.Node(left).Map().Owner(slot) == "" })
+	c.Isolate(left)
+	do(t, c, master, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+	do(t, c, master, "SET", keyOf(slot), "kept")
+	do(t, c, master, "WAIT", "1", "5000")
+	c.Kill(master, witness)
+	c.rebuildMeta(t, left)
+	c.Net.HealAll()
+	return left, witness, slot
+}
+
 func testLastCopyOfMissedSlotsStays(t *testing.T, command string) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const master, replica = 1, 4
-		id, slot := c.Node(master).Self(), c.firstSlot(master)
-		witness := c.hostOf(c.Node(master).Map().GroupOf(id).Witness)
-		left := slices.DeleteFunc(c.allBut(master, replica, witness), c.leadsMeta)[0]
-		do(t, c, master, "CLUSTER", "FLUSHSLOTS")
-		await(t, "no owner", func() bool { return c.Node(left).Map().Owner(slot) == "" })
-		c.Isolate(left)
-		do(t, c, master, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
-		do(t, c, master, "SET", keyOf(slot), "kept")
-		do(t, c, master, "WAIT", "1", "5000")
-		c.Kill(master, witness)
-		c.rebuildMeta(t, left)
-		c.Net.HealAll()
+		id := c.Node(master).Self()
+		left, witness, slot := missSlots(t, c)
 		go c.Call(left, "CLUSTER", "FORGET", string(id)) // waits for a leader
 		await(t, "FORGET", func() bool { return c.Node(replica).Map().Node(id).Leaving })
 		time.Sleep(5 * time.Second) // virtual; the other groups have reported their masters
@@ -155,6 +164,40 @@ func testLastCopyOfMissedSlotsStays(t *testing.T, command string) {
 			words = append(words, string(c.Node(replica).Map().GroupOf(c.Node(left).Self()).Leader))
 		}
 		refused(t, c, replica, "only copy", words...)
+		back(t, c, witness)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The same, but the replica is told to leave first, and waits for a leader. The master, which is
+// dead or has lost its disk, is then the last member that stays, and must not end the group.
+func TestLeavingReplicaKeepsMissedSlots(t *testing.T) {
+	for _, command := range []string{"FORGET", "RESET", "REPLICATE"} {
+		t.Run(command, func(t *testing.T) { testLeavingReplicaKeepsMissedSlots(t, command) })
+	}
+}
+
+func testLeavingReplicaKeepsMissedSlots(t *testing.T, command string) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 1, 4
+		id := c.Node(master).Self()
+		left, witness, slot := missSlots(t, c)
+		awaitFailed(t, c, id)
+		if command != "FORGET" {
+			c.Wipe(master, false)
+			back(t, c, master)
+			await(t, "a rejoin", func() bool { return c.Node(master).MetaLeader() != "" })
+		}
+		refused(t, c, left, "not forgotten yet", "CLUSTER", "FORGET", string(c.Node(replica).Self()))
+		switch other := c.Node(left).Map().GroupOf(c.Node(left).Self()).Leader; command {
+		case "FORGET":
+			c.Call(left, "CLUSTER", command, string(id))
+		case "RESET":
+			c.Call(master, "CLUSTER", command)
+		case "REPLICATE":
+			c.Call(master, "CLUSTER", command, string(other))
+		}
+		time.Sleep(5 * time.Second) // the group would end meanwhile
 		back(t, c, witness)
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
