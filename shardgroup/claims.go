@@ -44,6 +44,7 @@ import (
 // group that has the keys would delete them. So the slot's owner according to the map first checks
 // its own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed). Ending
 // the group would delete the keys too, so FORGET of its last member asks it first (HasSlots).
+// Without a leader, the members that are leaving or have moved away are asked (KeysMethod).
 // A join gives all slots of a lone node new epochs, so that node asks its group (HasMissedSteps).
 //
 // The map may also have missed that a group was rebuilt from one member (TAKEOVER). Then the leader

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -71,6 +72,16 @@ func (g *Group) OnlyCopy(ctx context.Context) bool {
 func (g *Group) MayHaveKeys() bool {
 	inside := !g.HasState() || g.Machine().Keys() > 0 || HasCompleteStage(g.Machine())
 	return inside || !g.Leading() && g.replica.HasUnapplied(bringsKeys)
+}
+
+// KeysMethod asks a data member for MayHaveKeys. The answer is "yes" or "no".
+const KeysMethod = "keys"
+
+func (g *Group) serveKeys(context.Context, bus.Identity, []byte) ([]byte, error) {
+	if g.witness == nil && g.MayHaveKeys() {
+		return []byte("yes"), nil
+	}
+	return []byte("no"), nil
 }
 
 // MayServe reports whether this data member may acknowledge a write at any moment: it is elected,

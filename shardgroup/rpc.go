@@ -34,6 +34,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 		prepareMethod: g.servePrepare,
 		canCopyMethod: g.serveCanCopy,
 		stallsMethod:  g.serveStalls,
+		KeysMethod:    g.serveKeys,
 	}
 }
 

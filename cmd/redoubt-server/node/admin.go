@@ -265,8 +265,8 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	if me := m.Node(self); me != nil && isLastLiveMember(m, me) {
 		return errOthersFailed
 	}
-	if ad.membership.mayHaveUnclaimedKeys() {
-		return errUnclaimedKeys
+	if err := ad.membership.checkUnclaimedKeys(ctx); err != nil {
+		return err
 	}
 	if ad.groups.hasOlderCopy() {
 		return errFormerKeys

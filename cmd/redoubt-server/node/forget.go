@@ -31,15 +31,6 @@ var errForgetOnlyStaying = replyError("ERR all other nodes are leaving the clust
 	"has to stay: start it if it is down. " +
 	"If it is gone for good, stop the remaining nodes and remove their files")
 
-// Errors of FORGET for the last member of a group that has no slots according to a rebuilt map.
-var (
-	errForgetClaims = replyError("ERR the metadata group was rebuilt, and has missed that the node " +
-		"to be forgotten has slots: the map will show them when all groups have a master")
-	errForgetUnasked = replyError("ERR the metadata group was rebuilt, and the node to be " +
-		"forgotten may have slots that the map has missed: try again when its group has a master " +
-		"that answers, or when the node is stopped and marked as failed")
-)
-
 // errForgetWaits is errTimedOut for FORGET.
 var errForgetWaits = replyError("ERR the node is not forgotten yet, and the work goes on: one of " +
 	"its groups copies data or has no leader, which CLUSTER GROUPS on their other members shows, " +
@@ -112,45 +103,6 @@ func (ms *membership) awaitAlone(ctx context.Context, node *slotmap.Node) {
 		them, err := ms.askWho(ctx, node.BusAddr())
 		return err != nil || them.Node != node.ID || them.Cluster != ms.topology.Map().ClusterID
 	})
-}
-
-// awaitNoMissedSlots repeats checkMissedSlots while the group does not answer: it may be electing a
-// leader, or the node may have just died.
-func (ms *membership) awaitNoMissedSlots(ctx context.Context, id slotmap.NodeID) error {
-	for {
-		err := ms.checkMissedSlots(ctx, ms.topology.Map(), id)
-		if !errors.Is(err, errForgetUnasked) || !sleep(ctx, leavePollInterval) {
-			return err
-		}
-	}
-}
-
-// checkMissedSlots refuses a FORGET that would end a group whose slots a rebuilt map has missed
-// (shardgroup/claims.go). It goes without the group's answer only if the node is dead or has left.
-func (ms *membership) checkMissedSlots(
-	ctx context.Context, m *slotmap.Map, id slotmap.NodeID,
-) error {
-	n, g := m.Node(id), m.GroupOf(id)
-	if m.MetaGroup() == 0 || g == nil || n.Leaving || m.Count(g.ID) > 0 || m.Staying(g.ID, n.ID) > 0 {
-		return nil
-	}
-	if own := ms.shard.group.Load(); own != nil {
-		switch has, err := own.HasSlots(ctx, m, g); {
-		case has:
-			return errForgetClaims
-		case err == nil:
-			return nil
-		}
-	}
-	// A node that was just started is still marked as failed.
-	them, err := ms.askWho(ctx, ms.addresses.busAddr(n))
-	runs := err == nil && them.Node == n.ID && them.Cluster == m.ClusterID
-	dead := n.Failed && !runs && ctx.Err() == nil // a call that was cut short proves nothing
-	left := err == nil && them.hasLeft(n, m.ClusterID)
-	if dead || left {
-		return nil
-	}
-	return errForgetUnasked
 }
 
 // removeDirectly takes a node that has left out of the map, without waiting for its groups. Its

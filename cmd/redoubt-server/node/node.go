@@ -15,9 +15,10 @@
 //     restart.go)
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, forget.go,
-//     reset.go, rejoin.go, lone_copy.go), how it asks others for their maps (newer_maps.go), who
-//     may speak to it (protect.go), who is at its peers' addresses (displaced.go), and whether
-//     clients reach a master that is marked as failed (marked_masters.go)
+//     reset.go, unclaimed.go, rejoin.go, lone_copy.go), how it asks others for their maps
+//     (newer_maps.go), who may speak to it (protect.go), who is at its peers' addresses
+//     (displaced.go), and whether clients reach a master that is marked as failed
+//     (marked_masters.go)
 //   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
 //     rebuild.go)
 //   - inspector: what the frontend shows (inspect.go)

@@ -71,11 +71,6 @@ var errFormerKeys = replyError("ERR this node may have the only copy of keys, of
 	"it replicated before, or from before a TAKEOVER: start another node that has them, " +
 	"or REPLICATE that master again if need be, and take the group over")
 
-// errUnclaimedKeys refuses RESET and REPLICATE: see mayHaveUnclaimedKeys.
-var errUnclaimedKeys = replyError("ERR the metadata group was rebuilt, and this node may have " +
-	"the only copy of keys whose slots the map has missed: start the other nodes of its group, " +
-	"or send it CLUSTER FAILOVER TAKEOVER, and try again when the group has a master")
-
 // errNotOpen refuses RESET while a store cannot be opened: it may have the only copy of keys.
 var errNotOpen = replyError("ERR the disk is full, and what this node has on it cannot be " +
 	"opened: make room first. To discard everything, stop this node and remove its files")
@@ -148,8 +143,8 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
 		return errMayHaveLeft
 	}
-	if ms.mayHaveUnclaimedKeys() {
-		return errUnclaimedKeys
+	if err := ms.checkUnclaimedKeys(ctx); err != nil {
+		return err
 	}
 	if ms.groups.hasUnopened() {
 		return errNotOpen
@@ -161,19 +156,6 @@ func (ms *membership) checkReset(ctx context.Context) error {
 		return errFormerKeys
 	}
 	return ms.checkMovedAway(ctx, ms.groups.ownMember())
-}
-
-// mayHaveUnclaimedKeys reports whether this node may have the only copy of keys whose slots a
-// rebuilt map has missed. Only a leader can claim those slots. Until then the map would let the
-// group end, and its members delete their keys.
-func (ms *membership) mayHaveUnclaimedKeys() bool {
-	g := ms.groups.ownMember()
-	m, self := ms.topology.Map(), ms.topology.Self()
-	group := m.GroupOf(self)
-	if m.MetaGroup() == 0 || g == nil || group == nil || m.Count(group.ID) > 0 {
-		return false
-	}
-	return (m.Staying(group.ID, self) == 0 || m.OthersFailed(group, self)) && g.MayHaveKeys()
 }
 
 // hasFormerKeys reports whether this node has moved away from a group, and has the only copy of its
