@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"sync"
 	"testing"
 	"time"
 
@@ -382,4 +383,53 @@ func TestTakeoverWaitsForADistantMastersProof(t *testing.T) {
 			}, "--cluster-node-timeout", "5000")
 		})
 	}
+}
+
+// A TAKEOVER is committed, and its origin waits for a member that has fallen silent. The origin
+// must not move away meanwhile: nobody else would begin the generation.
+func TestWaitingOriginStaysInItsGroup(t *testing.T) {
+	simulate(t, 6, 2, func(t *testing.T, c *Cluster) {
+		time.Sleep(5 * time.Second) // until the votes are spread
+		leader := metaLeader(c)
+		master := 1 - leader%2
+		silent, origin, key := master+2, master+4, keyOf(c.firstSlot(master))
+		group := groupOf(c, master)
+		do(t, c, master, "SET", key, "1")
+		do(t, c, master, "WAIT", "2", "5000")
+		mended := make(chan struct{})
+		c.hosts[silent].disk.SetFault(func(_, name string) error {
+			if name == "group-"+string(group) { // it answers, but cannot store a vote
+				<-mended
+			}
+			return nil
+		})
+		killUntilFailed(t, c, master)
+		c.Net.Delay(c.Name(leader), c.Name(origin), 200*time.Millisecond)
+		var operator sync.WaitGroup
+		operator.Go(func() { beginTakeover(t, c, origin) })
+		await(t, "the commit", func() bool { return c.Node(leader).Map().Group(group).Generation > 0 })
+		c.Net.CutBoth(c.Name(origin), c.Name(silent))
+		close(mended)
+		operator.Wait()
+		refused(t, c, origin, "only copy", "CLUSTER", "REPLICATE", string(c.Node(1-master).Self()))
+		c.Net.HealAll()
+		awaitValue(t, c, origin, key, "1")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// The node with a group's keys has moved away, and is down during a TAKEOVER, whose origin is lost
+// before it leads. That node can still go back, as its refusal of RESET advises.
+func TestNodeGoesBackWithAnOlderGeneration(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		group, _ := movedAway(t, c, master, replica)
+		killUntilFailed(t, c, replica)
+		c.fill(master, "group-"+string(group.ID)+".", "group")
+		beginTakeover(t, c, master)
+		killUntilFailed(t, c, master)
+		back(t, c, replica)
+		await(t, "the news", func() bool { return c.Node(replica).Map().Group(group.ID).Generation > 0 })
+		refused(t, c, replica, "REPLICATE that master again", "CLUSTER", "RESET")
+		comeBack(t, c, replica, group)
+	}, "--cluster-require-full-coverage", "no")
 }

@@ -453,3 +453,17 @@ func TestWitnessStaysWhileATakeoverWaitsForIt(t *testing.T) {
 		})
 	}
 }
+
+// Both data members come back without their disks, so the witness has the only copy of the keys.
+func TestResetOfAWitnessWhoseMembersLostTheirDisks(t *testing.T) {
+	witnessIsLeft(t, func(t *testing.T, c *Cluster, origin, witness int) {
+		for _, h := range []int{3, 7} {
+			c.Wipe(h, false)
+			back(t, c, h)
+			await(t, "a rejoin", func() bool { return c.Node(h).MetaLeader() != "" })
+		}
+		time.Sleep(time.Second) // until the witness's map has the new incarnations
+		refused(t, c, witness, "as soon as it can", "CLUSTER", "RESET")
+		takeOver(t, c, origin)
+	})
+}

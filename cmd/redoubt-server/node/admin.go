@@ -268,7 +268,7 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	if err := ad.membership.checkUnclaimedKeys(ctx); err != nil {
 		return err
 	}
-	if ad.groups.hasOlderCopy() {
+	if ad.groups.hasOlderCopy(target.Group) {
 		return errFormerKeys
 	}
 	if err := ad.passWitness(ctx, target.Group); err != nil {

@@ -152,7 +152,7 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	if err := ms.identity.checkWritable(); err != nil { // the wipe would fail after leaving
 		return fmt.Errorf("ERR %w", err)
 	}
-	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy() {
+	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy("") {
 		return errFormerKeys
 	}
 	return ms.checkMovedAway(ctx, ms.groups.ownMember())
@@ -533,7 +533,7 @@ func (ms *membership) wipeIfFree(ctx context.Context, all answers, hard bool) (v
 			v = voteNeeded
 		}
 	}
-	if gs.hasUnopenedLocked() || gs.hasOlderCopyLocked() {
+	if gs.hasUnopenedLocked() || gs.hasOlderCopyLocked("") {
 		v = onlyCopy
 	}
 	for _, g := range gs.open {
@@ -587,12 +587,15 @@ func (ms *membership) mayNeedWitness(g *shardgroup.Group) bool {
 }
 
 // dataMemberRemains reports whether a witness's group has a data member that is not known to have
-// left the cluster.
+// left the cluster. One that Raft's configuration lacks counts too: a node without data can take
+// the group over, and copy from the witness.
 func (ms *membership) dataMemberRemains(ctx context.Context, g *shardgroup.Group) bool {
 	m := ms.topology.Map()
-	return slices.ContainsFunc(g.Replica().Configuration().Servers, func(s replica.Server) bool {
-		node := m.ByServerID(s.ID)
-		return node != nil && !slotmap.IsWitnessID(s.ID) && !ms.hasLeft(ctx, node)
+	c := g.Replica().Configuration()
+	return slices.ContainsFunc(m.Nodes(), func(n *slotmap.Node) bool {
+		_, configured := c.Find(n.ServerID())
+		listed := n.Group == g.ID() && n.ID != ms.topology.Self()
+		return (configured || listed) && !ms.hasLeft(ctx, n)
 	})
 }
 

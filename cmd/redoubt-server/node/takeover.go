@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -632,22 +633,22 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 	return len(gs.older) == 0
 }
 
-// hasOlderCopy reports whether this node still has the data of an older generation of its group, as
-// it has not copied the present one's yet.
-func (gs *groups) hasOlderCopy() bool {
+// hasOlderCopy reports whether this node has data of an older generation that a group may still
+// need. The group except, which may be "", does not count.
+func (gs *groups) hasOlderCopy(except slotmap.GroupID) bool {
 	gs.mu.lock()
 	defer gs.mu.unlock()
-	return gs.hasOlderCopyLocked()
+	return gs.hasOlderCopyLocked(except)
 }
 
-func (gs *groups) hasOlderCopyLocked() bool {
+func (gs *groups) hasOlderCopyLocked(except slotmap.GroupID) bool {
 	m := gs.topology.Map()
-	for s := range gs.older {
-		if s.role == roleData && !gs.replaced(m, s) {
-			return true
-		}
-	}
-	return false
+	members := slices.Collect(maps.Keys(gs.older))
+	members = slices.AppendSeq(members, maps.Keys(gs.open)) // the origin's may still run: keepsOlder
+	return slices.ContainsFunc(members, func(s memberKey) bool {
+		older := s.role == roleData && s.generation < generationOf(m, s.group)
+		return older && s.group != except && !gs.replaced(m, s)
+	})
 }
 
 // awaitedWitnesses lists the groups whose TAKEOVER may still copy from a closed witness of this
