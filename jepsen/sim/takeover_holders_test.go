@@ -392,8 +392,9 @@ func TestWaitingOriginStaysInItsGroup(t *testing.T) {
 		time.Sleep(5 * time.Second) // until the votes are spread
 		leader := metaLeader(c)
 		master := 1 - leader%2
-		silent, origin, key := master+2, master+4, keyOf(c.firstSlot(master))
-		group := groupOf(c, master)
+		// Without a leader the first member is shown as the master, and refuses REPLICATE anyway.
+		silent, origin := c.byID(master+2, master+4)
+		group, key := groupOf(c, master), keyOf(c.firstSlot(master))
 		do(t, c, master, "SET", key, "1")
 		do(t, c, master, "WAIT", "2", "5000")
 		mended := make(chan struct{})
