@@ -121,15 +121,15 @@ func (g *Group) proposeNewTerm(ctx context.Context, term uint64) error {
 }
 
 // leaderTerm is the state of one term's duties. Calls to the metadata group run in the background,
-// one at a time, since the metadata group may be slow or without majority.
+// one at a time for each duty, since the metadata group may be slow or without majority.
 type leaderTerm struct {
 	g      *Group
 	term   uint64
 	since  map[string]time.Time // when it first saw each server in the configuration
 	quiet  gatesSeen            // with these gates and this map there was nothing to do
 	safe   safeIndex            // see safe.go
-	calls  mapCalls
-	config busy // Raft configuration changes
+	calls  mapCalls             // calls to the metadata group
+	config busy                 // Raft configuration changes
 	wg     sync.WaitGroup
 	// answered is the map's version after this leader's ReportLeader; 0: not answered yet
 	answered atomic.Uint64

@@ -17,15 +17,17 @@ import (
 // first (MayServe). So no write is acknowledged after the check.
 
 // AskToLeave asks whether the leader has removed this member, and if not, whether its vote is still
-// needed: the leader counts it; or the others answer and have no leader yet, for which it waits a
-// node time-out at most; or this member leads, and has yet to hand over to a data voter that
-// answers. Both are false if none answers.
+// needed. Both are false if nobody answers. The vote is needed if
+//
+//   - the leader counts it;
+//   - others answer, and have elected no leader within a node time-out; or
+//   - this member leads, and has yet to hand over to a data voter that answers.
 func (g *Group) AskToLeave(ctx context.Context) (removed, voteNeeded bool) {
 	asking, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
 	defer cancel()
 	for !g.replica.IsLeader() {
 		if answer := g.askLeader(asking); answer != "" {
-			return answer == "no", answer == "yes"
+			return answer == "no", answer == "yes" // "yes": it is still a member
 		}
 		if !g.pause(asking, catchUpPoll) {
 			break
@@ -56,7 +58,8 @@ func (g *Group) OnlyDataVoter() bool {
 }
 
 // OnlyCopy reports whether this data member has keys, and no other data member confirms that it has
-// them too: the others may have lost its disk, and be catching up, or not answer.
+// them too: the others may have lost their disks, and be catching up, or not answer. It is false if
+// the map lacks the group.
 func (g *Group) OnlyCopy(ctx context.Context) bool {
 	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok || !g.MayHaveKeys() {

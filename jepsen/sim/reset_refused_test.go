@@ -299,7 +299,9 @@ func TestResetOfWhoIsElectedSaysThatItLeaves(t *testing.T) {
 		reset, key := master+3, keyOf(c.firstSlot(master))
 		do(t, c, master, "SET", key, "1")
 		c.Kill(master)
-		refused(t, c, reset, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+		for range 2 { // the second time it is the master from the start
+			refused(t, c, reset, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+		}
 		back(t, c, master)
 		together(t, c, 1, reset)
 		if got := do(t, c, master, "GET", key); got != "1" {

@@ -18,24 +18,27 @@ import (
 
 // CLUSTER RESET deletes all that a node has. It has three steps.
 //
-//  1. checkReset refuses it, without any effect, if the node has keys that it must keep.
-//  2. leave has the cluster forget the node, and waits a few seconds for that.
-//  3. resetIfFree asks each of the node's groups once more, and deletes or refuses. After a refusal
-//     the node may still leave by itself, as a forgotten one does.
+//  1. checkReset and othersNeedVote refuse it, without any effect, if the node has to stay.
+//  2. giveUpSlots ends the service of a group that has no other data member. leave has the cluster
+//     forget the node, and waits a few seconds for that.
+//  3. resetUnlessNeeded asks each of the node's groups once more, and deletes or refuses. After a
+//     refusal the node may still leave by itself, as a forgotten one does.
 //
-// The third step has one rule: a member goes only if its group says that it has removed it. There
-// are two exceptions, so that the rest of a dead cluster can be reset (verdictOn):
+// The third step has one rule: a member goes only if its group says that it has removed it
+// (verdictOn). These are the exceptions, by which the rest of a dead cluster can be reset:
 //
 //   - The member has nothing to keep, and no other member that answers needs its vote.
-//   - Its group ends, and another member has its keys too.
+//   - It is a witness, and all data members have left the cluster.
+//   - Its group has ended; or it is about to, and another member has its keys too.
+//   - The map no longer has this node, which then begins anew in any case.
 //
 // The metadata group has a rule of its own (metaNeedsVote), since it can be rebuilt.
 //
-// Members run on while the node waits for answers: they get writes, are elected, or are opened
-// anew. So the node asks first, and looks at its members last, under the lock under which it also
-// closes them. An answer counts only for the member and the log that it was asked with. Asking and
-// looking in turn, for one danger after the other, does not work: each wait makes the earlier looks
-// stale.
+// Members keep running while the node waits for answers: they get writes, are elected, or are
+// opened anew. So the node asks first, and looks at its members last, under the lock under which it
+// also closes them. An answer counts only for the member and the log that it was asked with.
+// Checking one condition after another does not work: while the node waits for one answer, the
+// earlier results become stale.
 
 // errKeysInside refuses RESET of a master with keys.
 var errKeysInside = replyError(cluster.ErrResetKeys)
@@ -115,7 +118,7 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	}
 	err := ms.leave(ctx, m)
 	if err == nil {
-		err = ms.resetIfFree(ctx, hard)
+		err = ms.resetUnlessNeeded(ctx, hard)
 	}
 	if err == nil {
 		return nil
@@ -135,6 +138,9 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	group := ms.topology.Map().GroupOf(self)
 	mine := masterOf(group) == self || group != nil && len(group.Members) == 1
 	if mine && g != nil && g.MayHaveKeys() {
+		if me := ms.topology.Map().Node(self); me != nil && me.Leaving {
+			return ErrOnlyCopy // errKeysInside would hide that it is going to leave
+		}
 		return errKeysInside
 	}
 	// This member may not have applied the release yet, and RESET cannot wait for a leader. If the
@@ -251,6 +257,10 @@ func (ms *membership) abandonSlots(ctx context.Context, id slotmap.GroupID) erro
 		m := ms.topology.Map() // read first, so that shutSlots covers all slots of m
 		if err := ms.shutSlots(ctx); err != nil {
 			return err
+		}
+		if m.Count(id) > 0 {
+			ms.log.Warn("RESET gives up this group's slots, since no other member can take them over: "+
+				"assign them with ADDSLOTS", "slots", m.Count(id))
 		}
 		err := ms.changeBriefly(ctx, m.Abandon(id))
 		if err != nil || ms.topology.Map().Count(id) == 0 {
@@ -388,7 +398,7 @@ func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 		if own != nil && own.OnlyCopy(ctx) {
 			return ErrOnlyCopy
 		}
-		if own != nil && own.Leading() || needsWitness(m, me.Node) {
+		if own != nil && own.Leading() || failedGroupMayNeed(m, me.Node) {
 			return nil // a leader removes the other members first
 		}
 		_ = ms.changeBriefly(ctx, m.Leave(me.Node, me.Incarnation))
@@ -404,8 +414,8 @@ func (ms *membership) hasLostGroup(g *slotmap.Group) bool {
 		len(g.Former) == 0 && len(own.Replica().Configuration().Servers) == 0
 }
 
-// needsWitness reports whether a group with a failed member has, or had, its witness on a node.
-func needsWitness(m *slotmap.Map, id slotmap.NodeID) bool {
+// failedGroupMayNeed reports whether a group with a failed member may need a node's vote or log.
+func failedGroupMayNeed(m *slotmap.Map, id slotmap.NodeID) bool {
 	return slices.ContainsFunc(m.Groups(), func(g *slotmap.Group) bool {
 		return g.MayNeed(id) &&
 			slices.ContainsFunc(g.Members, func(member slotmap.NodeID) bool { return m.Node(member).Failed })
@@ -419,8 +429,8 @@ func (ms *membership) changeBriefly(ctx context.Context, c slotmap.Change) error
 	return err
 }
 
-// resetIfFree deletes all that this node has, unless a group still needs it.
-func (ms *membership) resetIfFree(ctx context.Context, hard bool) (err error) {
+// resetUnlessNeeded deletes all that this node has, unless a group still needs it.
+func (ms *membership) resetUnlessNeeded(ctx context.Context, hard bool) (err error) {
 	v := askAgain
 	for round := 0; v == askAgain && round < resetRounds; round++ {
 		if g := ms.groups.ownMember(); g != nil && g.MayServe() {
@@ -428,7 +438,7 @@ func (ms *membership) resetIfFree(ctx context.Context, hard bool) (err error) {
 				return err
 			}
 		}
-		if v, err = ms.wipeIfFree(ctx, ms.askGroups(ctx), hard); v == mayGo || err != nil {
+		if v, err = ms.wipeUnlessNeeded(ctx, ms.askGroups(ctx), hard); v == mayGo || err != nil {
 			return err
 		}
 	}
@@ -452,25 +462,25 @@ const (
 	onlyCopy           // nobody else is known to have its keys
 )
 
-// answers are what this node's groups have said about its leaving.
-type answers struct {
+// leaveAnswers are what this node's groups have said about its leaving.
+type leaveAnswers struct {
 	groups        map[*shardgroup.Group]groupAnswer
-	deserted      []slotmap.GroupID // those of awaitedWitnesses whose members have all left
+	membersLeft   []slotmap.GroupID // see takeoversWithoutMembers
 	metaNeedsVote bool
 }
 
 // groupAnswer is what one data group has said. If it was silent, only lastIndex is set.
 type groupAnswer struct {
-	lastIndex uint64 // of the member's log before the group was asked
-	removed   bool   // the leader has removed the member
-	needsVote bool   // a member that answers needs its vote
-	copied    bool   // another data member has its keys too
-	deserted  bool   // it is a witness, and all data members have left the cluster
+	lastIndex   uint64 // of the member's log before the group was asked
+	removed     bool   // the leader has removed the member
+	needsVote   bool   // a member that answers needs its vote
+	copied      bool   // another data member has its keys too, or the map lacks the group
+	membersLeft bool   // it is a witness, and all data members have left the cluster
 }
 
 // askGroups asks all data groups at once. It asks the metadata group last, which removes a node
 // only after them.
-func (ms *membership) askGroups(ctx context.Context) answers {
+func (ms *membership) askGroups(ctx context.Context) leaveAnswers {
 	members := ms.groups.running(nil)
 	got := make([]groupAnswer, len(members))
 	var asking sync.WaitGroup
@@ -478,21 +488,21 @@ func (ms *membership) askGroups(ctx context.Context) answers {
 		asking.Go(func() { got[i] = ms.askGroup(ctx, g) })
 	}
 	asking.Wait()
-	all := answers{groups: make(map[*shardgroup.Group]groupAnswer)}
+	all := leaveAnswers{groups: make(map[*shardgroup.Group]groupAnswer)}
 	for i, g := range members {
 		all.groups[g] = got[i]
 	}
-	all.deserted = ms.desertedTakeovers(ctx)
+	all.membersLeft = ms.takeoversWithoutMembers(ctx)
 	all.metaNeedsVote = ms.metaNeedsVote(ctx)
 	return all
 }
 
-// desertedTakeovers returns the groups of awaitedWitnesses whose other members have all left the
-// cluster, so that nobody will copy.
-func (ms *membership) desertedTakeovers(ctx context.Context) []slotmap.GroupID {
+// takeoversWithoutMembers returns those of groupsAwaitingWitness whose other members have all left
+// the cluster, so that nobody will copy.
+func (ms *membership) takeoversWithoutMembers(ctx context.Context) []slotmap.GroupID {
 	ms.groups.mu.lock()
 	m := ms.topology.Map()
-	awaited := ms.groups.awaitedWitnesses(m)
+	awaited := ms.groups.groupsAwaitingWitness(m)
 	ms.groups.mu.unlock()
 	remains := func(id slotmap.NodeID) bool {
 		return id != ms.topology.Self() && !ms.hasLeft(ctx, m.Node(id))
@@ -512,15 +522,17 @@ func (ms *membership) askGroup(ctx context.Context, g *shardgroup.Group) groupAn
 	switch {
 	case a.removed:
 	case g.Witness():
-		a.deserted = !a.needsVote && ms.mayNeedWitness(g) && !ms.dataMemberRemains(ctx, g)
+		a.membersLeft = !a.needsVote && ms.mayNeedWitness(g) && !ms.dataMemberRemains(ctx, g)
 	default:
 		a.copied = g.MayHaveKeys() && !g.OnlyCopy(ctx)
 	}
 	return a
 }
 
-// wipeIfFree judges all members by the answers, and deletes them if all may go.
-func (ms *membership) wipeIfFree(ctx context.Context, all answers, hard bool) (verdict, error) {
+// wipeUnlessNeeded judges all members by the answers, and deletes them if all may go.
+func (ms *membership) wipeUnlessNeeded(
+	ctx context.Context, all leaveAnswers, hard bool,
+) (verdict, error) {
 	gs := ms.groups
 	gs.mu.lock()
 	defer gs.mu.unlock()
@@ -528,8 +540,8 @@ func (ms *membership) wipeIfFree(ctx context.Context, all answers, hard bool) (v
 	if all.metaNeedsVote {
 		v = voteNeeded
 	}
-	for _, id := range gs.awaitedWitnesses(ms.topology.Map()) {
-		if !slices.Contains(all.deserted, id) {
+	for _, id := range gs.groupsAwaitingWitness(ms.topology.Map()) {
+		if !slices.Contains(all.membersLeft, id) {
 			v = voteNeeded
 		}
 	}
@@ -565,7 +577,7 @@ func (ms *membership) verdictOn(g *shardgroup.Group, a groupAnswer) verdict {
 		switch {
 		case hasKeys && !a.copied:
 			return onlyCopy
-		case a.needsVote, hasKeys && ms.goesOn(g), ms.mayNeedWitness(g) && !a.deserted:
+		case a.needsVote, hasKeys && ms.goesOn(g), ms.mayNeedWitness(g) && !a.membersLeft:
 			return voteNeeded
 		}
 	}
@@ -582,8 +594,8 @@ func (ms *membership) verdictOn(g *shardgroup.Group, a groupAnswer) verdict {
 // A group that ends needs neither, unless a rebuilt map has missed that it has slots.
 func (ms *membership) mayNeedWitness(g *shardgroup.Group) bool {
 	m := ms.topology.Map()
-	mayServe := m.Group(g.ID()) != nil && (ms.goesOn(g) || m.MetaGroup() != 0)
-	return mayServe && (g.MayHaveWrites() || ms.majorityNeedsWitness(g))
+	mayHaveSlots := m.Group(g.ID()) != nil && (ms.goesOn(g) || m.MetaGroup() != 0)
+	return mayHaveSlots && (g.MayHaveWrites() || ms.majorityNeedsWitness(g))
 }
 
 // dataMemberRemains reports whether a witness's group has a data member that is not known to have

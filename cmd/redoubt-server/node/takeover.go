@@ -634,7 +634,7 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 }
 
 // hasOlderCopy reports whether this node has data of an older generation that a group may still
-// need. The group except, which may be "", does not count.
+// need. It ignores the group named by except, if any.
 func (gs *groups) hasOlderCopy(except slotmap.GroupID) bool {
 	gs.mu.lock()
 	defer gs.mu.unlock()
@@ -651,9 +651,9 @@ func (gs *groups) hasOlderCopyLocked(except slotmap.GroupID) bool {
 	})
 }
 
-// awaitedWitnesses lists the groups whose TAKEOVER may still copy from a closed witness of this
-// node: they have slots, and no master yet. The caller holds mu.
-func (gs *groups) awaitedWitnesses(m *slotmap.Map) (ids []slotmap.GroupID) {
+// groupsAwaitingWitness lists the groups whose TAKEOVER may still copy from a closed witness of
+// this node: they have slots, and no master yet. The caller holds mu.
+func (gs *groups) groupsAwaitingWitness(m *slotmap.Map) (ids []slotmap.GroupID) {
 	for s := range gs.older {
 		if s.role == roleWitness && !gs.replaced(m, s) && m.Count(s.group) > 0 {
 			ids = append(ids, s.group)

@@ -106,12 +106,17 @@ func (ms *membership) checkUnclaimedCopies(
 		return nil // it has all keys itself
 	}
 	for _, other := range slices.Concat(g.Members, g.Former) {
-		if other != id && ms.mayHaveKeysOf(ctx, m.Node(other), g) {
-			return fmt.Errorf("ERR the metadata group was rebuilt, and node %s may have the only copy "+
-				"of keys whose slots the map has missed: start the other nodes of that group, or send "+
-				"that one CLUSTER FAILOVER TAKEOVER, and try again when the group has a master. "+
-				"If that node is gone for good, wait until it is marked as failed", other)
+		if other == id || !ms.mayHaveKeysOf(ctx, m.Node(other), g) {
+			continue
 		}
+		commands := "CLUSTER FAILOVER TAKEOVER"
+		if !slices.Contains(g.Members, other) {
+			commands = "CLUSTER REPLICATE " + string(replicateTarget(g)) + " and then " + commands
+		}
+		return fmt.Errorf("ERR the metadata group was rebuilt, and node %s may have the only copy "+
+			"of keys whose slots the map has missed: start the other nodes of that group, or send "+
+			"that one %s, and try again when the group has a master. "+
+			"If that node is gone for good, wait until it is marked as failed", other, commands)
 	}
 	return nil
 }

@@ -220,7 +220,8 @@ func (h *Handler) reset(ctx context.Context, args [][]byte, w *resp.Writer) {
 		}
 	}
 	v := h.view()
-	if me := v.Node(v.self); me != nil && v.isMaster(me) {
+	// A master that is leaving is refused by Reset, whose error says that it will leave.
+	if me := v.Node(v.self); me != nil && v.isMaster(me) && !me.Leaving {
 		if keys, _ := h.node.Data().Keys(); keys > 0 {
 			w.Error(ErrResetKeys)
 			return
