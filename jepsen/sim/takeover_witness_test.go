@@ -467,3 +467,17 @@ func TestResetOfAWitnessWhoseMembersLostTheirDisks(t *testing.T) {
 		takeOver(t, c, origin)
 	})
 }
+
+// The origin loses its disk while it copies from the witness. It comes back without a store of the
+// witness's generation, as a new node would, and takes the group over again.
+func TestNextOriginHasNoStoreOfTheWitnessesGeneration(t *testing.T) {
+	testTakeoverOverANarrowLink(t, func(t *testing.T, c *Cluster, origin, _ int) {
+		c.Kill(origin)
+		c.Wipe(origin, false)
+		back(t, c, origin)
+		await(t, "a second TAKEOVER", func() bool {
+			c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+			return c.Node(origin).Map().GroupOf(c.Node(origin).Self()).Generation > 1
+		})
+	})
+}
