@@ -434,3 +434,37 @@ func TestNodeGoesBackWithAnOlderGeneration(t *testing.T) {
 		comeBack(t, c, replica, group)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// Master and witness have just been started, and have no leader yet, when the replica is told to
+// take over. They answer it, but are cut off from the metadata leader, and hear of the new
+// generation late. Until then they can elect the master, whose writes must stay.
+func TestTakeoverWaitsUntilTheMembersKnow(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		s := shardWithoutMetaLeader(t, c)
+		key, leader := keyOf(s.slot), metaLeader(c)
+		do(t, c, s.master, "SET", key, "0")
+		time.Sleep(40 * time.Second) // the ticks of an idle group become rare
+		c.Kill(s.master, s.witness)
+		time.Sleep(10 * time.Second) // the metadata group replaces their votes
+		c.Net.CutBoth(c.Name(leader), c.Name(s.master))
+		c.Net.CutBoth(c.Name(leader), c.Name(s.witness))
+		var calls sync.WaitGroup
+		calls.Go(func() { back(t, c, s.master) })
+		back(t, c, s.witness)
+		calls.Wait()
+		calls.Go(func() { c.Call(s.replica, "CLUSTER", "FAILOVER", "TAKEOVER") })
+		acked := 0
+		for range 100 {
+			if c.Node(s.master).Serves(s.slot) && c.Call(s.master, "INCR", key).Err == nil {
+				acked++
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		calls.Wait()
+		c.Net.HealAll()
+		start(t, c)
+		if got, _ := strconv.Atoi(do(t, c, c.masterSoon(key), "GET", key)); got < acked {
+			t.Errorf("%d of %d acknowledged writes are left", got, acked)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
