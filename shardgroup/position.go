@@ -45,10 +45,17 @@ func (g *Group) lastPosition() Position {
 // withGeneration asks Position.serve for the generation too. Older builds neither send nor read it.
 const withGeneration = "with generation"
 
+// ifSuperseded is withGeneration, but a member that has not heard of a later generation refuses
+// with codeCurrent: it may yet be elected, and acknowledge writes beyond its answer.
+const (
+	ifSuperseded = "with generation, if superseded"
+	codeCurrent  = "current"
+)
+
 // serve answers with term, index and, if asked for, generation: eight bytes each, big-endian.
 func (p Position) serve(_ context.Context, _ bus.Identity, body []byte) ([]byte, error) {
 	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, p.entry.Term), p.entry.Index)
-	if string(body) == withGeneration {
+	if string(body) == withGeneration || string(body) == ifSuperseded {
 		b = binary.BigEndian.AppendUint64(b, p.generation)
 	}
 	return b, nil
@@ -67,5 +74,8 @@ func decodePosition(b []byte) (Position, error) {
 
 // serveLast answers with lastPosition.
 func (g *Group) serveLast(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
+	if string(body) == ifSuperseded && !g.superseded.Load() {
+		return nil, &bus.RemoteError{Code: codeCurrent, Msg: "no later generation is known here"}
+	}
 	return g.lastPosition().serve(ctx, from, body)
 }

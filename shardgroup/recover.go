@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -172,7 +173,7 @@ func AwaitedWitness(store *persistence.GroupStore) (slotmap.NodeID, error) {
 // than this member's. A node that has closed its member remembers where the log ended
 // (keepAnsweringLast), and so does its member of the later generation. A node that answers but
 // runs no such member is asked again until ctx ends, and is then returned in notRunning: it may be
-// loading its keys.
+// loading its keys. So is one whose member has not heard of the later generation.
 //
 // Nodes that do not answer are returned in silent. If a witness has more than every node that
 // answers, and more than RecordWitness has recorded, a silent voter must have sent it those
@@ -220,6 +221,25 @@ func (g *Group) LongestLog(
 	return most, notRunning, silent
 }
 
+// NotSuperseded returns a data member that answers, and has not heard of the later generation; nil
+// if there is none.
+func (g *Group) NotSuperseded(ctx context.Context, later *slotmap.Group) *slotmap.Node {
+	var found atomic.Pointer[slotmap.Node]
+	var wg sync.WaitGroup
+	method := methodOf(g.opt.ID, g.opt.Generation, "last", false)
+	for _, id := range later.Members {
+		if n := g.dep.Topology.Map().Node(id); n != nil && id != g.opt.Node {
+			wg.Go(func() {
+				if askLogEnd(ctx, g.dep.Bus, n.ServerID(), method, ifSuperseded).state == endCurrent {
+					found.Store(n)
+				}
+			})
+		}
+	}
+	wg.Wait()
+	return found.Load()
+}
+
 // logEnd is what a node has said about where the log of one of its members ends.
 type logEnd struct {
 	state endState
@@ -231,6 +251,7 @@ type endState uint8
 const (
 	endSilent   endState = iota // the node has not answered
 	endNoMember                 // it has answered that it knows no such member
+	endCurrent                  // its member has refused ifSuperseded
 	endKnown
 )
 
@@ -239,12 +260,15 @@ const (
 const logEndTimeout = time.Second
 
 // askLogEnd calls a method that answers with a lastPosition.
-func askLogEnd(ctx context.Context, b *bus.Bus, server, method string) logEnd {
+func askLogEnd(ctx context.Context, b *bus.Bus, server, method, request string) logEnd {
 	ctx, cancel := context.WithTimeout(ctx, logEndTimeout)
 	defer cancel()
-	body, err := b.Call(ctx, server, method, []byte(withGeneration))
+	body, err := b.Call(ctx, server, method, []byte(request))
 	if errors.Is(err, bus.ErrNoMethod) {
 		return logEnd{state: endNoMember}
+	}
+	if refusal := new(bus.RemoteError); errors.As(err, &refusal) && refusal.Code == codeCurrent {
+		return logEnd{state: endCurrent}
 	}
 	last, malformed := decodePosition(body)
 	if err != nil || malformed != nil {
@@ -272,31 +296,32 @@ func lastOfWitness(
 	ctx context.Context, b *bus.Bus, node string, id slotmap.GroupID, generation uint64,
 ) logEnd {
 	began := time.Now()
-	end := askLogEnd(ctx, b, node, methodOf(id, generation, "last", true))
+	end := askLogEnd(ctx, b, node, methodOf(id, generation, "last", true), withGeneration)
 	if end.state == endKnown || end.state == endSilent && time.Since(began) >= logEndTimeout {
 		return end
 	}
-	return askLogEnd(ctx, b, node, methodOf(id, generation, endedMethod, true))
+	return askLogEnd(ctx, b, node, methodOf(id, generation, endedMethod, true), withGeneration)
 }
 
 // lastOf asks a node for the lastPosition of its data member, of this generation or a later one.
 // While the node answers that it runs no such member, it is asked again until ctx ends. That answer
 // stands if the node falls silent afterwards.
 func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) logEnd {
-	methods := []string{
-		methodOf(g.opt.ID, g.opt.Generation, "last", false), methodOf(g.opt.ID, later, "last", false),
-		methodOf(g.opt.ID, g.opt.Generation, endedMethod, false),
+	calls := []struct{ method, request string }{
+		{methodOf(g.opt.ID, g.opt.Generation, "last", false), ifSuperseded},
+		{methodOf(g.opt.ID, later, "last", false), withGeneration},
+		{methodOf(g.opt.ID, g.opt.Generation, endedMethod, false), withGeneration},
 	}
 	unknown := logEnd{state: endSilent}
 	for {
-		for _, method := range methods {
-			switch end := askLogEnd(ctx, g.dep.Bus, n.ServerID(), method); end.state {
+		for _, c := range calls {
+			switch end := askLogEnd(ctx, g.dep.Bus, n.ServerID(), c.method, c.request); end.state {
 			case endKnown:
 				return end
 			case endSilent:
 				return unknown
-			case endNoMember:
-				unknown = end
+			case endNoMember, endCurrent:
+				unknown = logEnd{state: endNoMember}
 			}
 		}
 		if !g.pause(ctx, catchUpPoll) {

@@ -38,9 +38,10 @@ import (
 // the origin does not begin the generation, and leaves the group to the member with the longest log
 // (keepsOlder). A member that is silent and marked as failed counts as lost, as the operator has
 // declared, unless the witness has entries that the command did not know of. Other silent members
-// are waited for, and so is a node that is still loading its keys. If the member with the longest
-// log is lost after all, only the closed witness may have its last writes, and the next origin
-// copies them from there (takeover_witness.go).
+// are waited for. So is a node that is still loading its keys, or has not seen the change yet and
+// could still be elected. If the member with the longest log is lost after all, only the closed
+// witness may have its last writes, and the next origin copies them from there
+// (takeover_witness.go).
 //
 // Each generation has its own stores and bus channels, so old members have no vote in the new
 // generation. If a majority of the old members comes back and does not hear of the new map, it may
@@ -398,7 +399,7 @@ func (gs *groups) originatesFrom(m *slotmap.Map, s memberKey) bool {
 // a longer log, the group begins yet another generation, with that member as the origin. The caller
 // holds mu.
 func (gs *groups) keepsOlder(m *slotmap.Map, s memberKey, g *shardgroup.Group) bool {
-	if !gs.originatesFrom(m, s) || g.Held() != 0 || g.Leader() == gs.identity.record().Node {
+	if !gs.originatesFrom(m, s) || g.Held() != 0 {
 		return false
 	}
 	group := m.Group(s.group)
@@ -425,12 +426,22 @@ func (gs *groups) takeoverPending(m *slotmap.Map, s memberKey, stored []memberKe
 	return gs.originatesFrom(m, s) && !gs.older[s] && !slices.ContainsFunc(stored, later)
 }
 
+// waitsForMember is a line of the log.
+const waitsForMember = "TAKEOVER waits for a node that has not opened its keys, " +
+	"or lacks the new map"
+
 // askBeforeBeginning lets a group's new generation begin on this node, unless another member of the
 // older generation leads it or has a longer log. In that case it commits a further generation, with
 // that member as the origin.
 func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Group) {
 	from := older.Leader()
-	if from == gs.identity.record().Node || !slices.Contains(group.Members, from) {
+	if from == gs.identity.record().Node { // nobody has more, but another member could succeed it
+		if n := older.NotSuperseded(gs.ctx, group); n != nil {
+			gs.log.Warn(waitsForMember, "group", group.ID, "node", n.ID)
+			return
+		}
+		from = ""
+	} else if !slices.Contains(group.Members, from) {
 		ctx, cancel := context.WithTimeout(gs.ctx, gs.contactTimeout()) // for three calls in a row
 		longest, notRunning, silent := older.LongestLog(ctx, group)
 		cancel()
@@ -458,13 +469,12 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 }
 
 // mustWait reports whether the origin has to wait for a member that has not said where its log
-// ends, and logs why. A node that runs no such member, but has its store, is loading its keys or
-// waiting for disk space.
+// ends, and logs why. A node of notRunning that has the store is loading its keys, waiting for disk
+// space, or has an older map.
 func (gs *groups) mustWait(older *shardgroup.Group, notRunning, silent []*slotmap.Node) bool {
 	unopened, fellSilent := gs.askWhoStores(notRunning, memberKeyOf(older))
 	if len(unopened) > 0 {
-		gs.log.Warn("TAKEOVER waits for a node that has not opened its keys yet",
-			"group", older.ID(), "node", unopened[0].ID)
+		gs.log.Warn(waitsForMember, "group", older.ID(), "node", unopened[0].ID)
 		return true
 	}
 	err := gs.checkMarked(append(silent, fellSilent...))
