@@ -170,6 +170,7 @@ func (ms *membership) handleCalls() {
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodShouldLead, ms.serveShouldLead)
 	ms.bus.Handle(methodStored, ms.groups.serveStored)
+	ms.bus.Handle(methodWitnessed, ms.groups.serveWitnessed)
 	ms.bus.Handle(methodEntries, ms.groups.serveWitness((*witnessStore).entries))
 	ms.bus.Handle(methodSnapshot, ms.groups.serveWitness((*witnessStore).snapshotPart))
 	ms.bus.Handle(methodAwaitMap, ms.topology.serveAwaitMap)

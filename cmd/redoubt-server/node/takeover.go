@@ -537,6 +537,11 @@ func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) 
 	if err != nil {
 		return err
 	}
+	if unfinished {
+		if older, err = gs.addWitnessedStore(m, older); err != nil {
+			return err
+		}
+	}
 	old, _, err := gs.latestStore(older, func(o memberKey, store *persistence.GroupStore) error {
 		if !unfinished {
 			return nil

@@ -41,6 +41,10 @@ import (
 //     yet, or that its disk is full, the origin waits without a limit. It does not for a node that
 //     only has such a store: that may be left over from long ago.
 //
+// An origin whose stores are all empty may have joined, or lost its disk, after an earlier TAKEOVER
+// that never finished its copy. It asks the listed nodes for the generations of their witnesses,
+// and copies the latest into a store of that generation (addWitnessedStore).
+//
 // The map's list is not enough: it is empty at the first level, and a rebuilt map may have missed a
 // witness. The command asks only the witness of the origin's last generation. If the origin
 // rebuilds from an earlier one, it waits until every node answers or is marked as failed. It holds
@@ -52,6 +56,9 @@ const (
 	methodEntries = "node.entries"
 	// methodSnapshot asks for a part of that witness's snapshot, by the same request.
 	methodSnapshot = "node.snapshot"
+	// methodWitnessed takes a group's id. The answer lists the generations of which the node has a
+	// witness's store, in JSON.
+	methodWitnessed = "node.witnessed"
 	// entriesTimeout is how long the origin keeps asking for one portion, until it begins to come.
 	entriesTimeout = 10 * time.Second
 	entriesRetry   = 200 * time.Millisecond
@@ -85,6 +92,81 @@ type witnessRequest struct {
 	Index uint64 `json:"index"`
 	// Offset is how many bytes of the portion, or of the snapshot, the caller has already.
 	Offset int64 `json:"offset,omitempty"`
+}
+
+// addWitnessedStore returns the origin's older stores. If all are blank, it first copies from the
+// latest witness that has anything, into a store that it adds if need be. The caller holds mu.
+func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]memberKey, error) {
+	if blank, err := gs.areBlank(older, nil); err != nil || !blank {
+		return older, err
+	}
+	witnessed, err := gs.witnessedStores(m, m.Group(older[0].group))
+	if err != nil || len(witnessed) == 0 {
+		return older, err
+	}
+	_, err = gs.areBlank(witnessed, func(s memberKey, store *persistence.GroupStore) error {
+		if !slices.Contains(older, s) {
+			older, gs.older[s] = append(older, s), true
+		}
+		return gs.copyFromWitness(m, s, store, []memberKey{s})
+	})
+	return older, err
+}
+
+// areBlank reports whether latestStore finds only blank stores. The caller holds mu.
+func (gs *groups) areBlank(
+	stores []memberKey, extend func(memberKey, *persistence.GroupStore) error,
+) (bool, error) {
+	store, _, err := gs.latestStore(stores, extend)
+	if err != nil {
+		return false, err
+	}
+	blank, err := replica.IsBlank(store)
+	return blank, errors.Join(err, store.Close())
+}
+
+// witnessedStores names a data member's store for each older generation of which one of the group's
+// OlderWitnesses has the witness's store. It fails if one of them has to be waited for.
+func (gs *groups) witnessedStores(m *slotmap.Map, g *slotmap.Group) ([]memberKey, error) {
+	var stores []memberKey
+	for _, id := range g.OlderWitnesses {
+		n := m.Node(id)
+		if n == nil {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(gs.ctx, lostNodeTimeout)
+		answer, err := gs.bus.Call(ctx, n.ServerID(), methodWitnessed, []byte(g.ID))
+		cancel()
+		var generations []uint64
+		if err == nil {
+			err = json.Unmarshal(answer, &generations)
+		}
+		if err != nil && !errors.Is(err, bus.ErrNoMethod) && gs.isAwaited(n) {
+			return nil, fmt.Errorf("%w: %s", errWaitsForNode, id)
+		}
+		for _, generation := range generations {
+			s := memberKey{g.ID, roleData, generation}
+			if generation < g.Generation && !slices.Contains(stores, s) {
+				stores = append(stores, s)
+			}
+		}
+	}
+	return stores, gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
+}
+
+// serveWitnessed answers methodWitnessed.
+func (gs *groups) serveWitnessed(_ context.Context, _ bus.Identity, id []byte) ([]byte, error) {
+	stored, err := gs.storedMembers()
+	if err != nil {
+		return nil, err
+	}
+	var generations []uint64
+	for _, s := range stored {
+		if s.role == roleWitness && s.group == slotmap.GroupID(id) {
+			generations = append(generations, s.generation)
+		}
+	}
+	return json.Marshal(generations)
 }
 
 // copyFromWitness adds to the store of the closed member s what a witness of its generation has
