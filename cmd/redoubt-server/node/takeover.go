@@ -426,32 +426,19 @@ func (gs *groups) takeoverPending(m *slotmap.Map, s memberKey, stored []memberKe
 	return gs.originatesFrom(m, s) && !gs.older[s] && !slices.ContainsFunc(stored, later)
 }
 
-// waitsForMember is a line of the log.
-const waitsForMember = "TAKEOVER waits for a node that has not opened its keys, " +
-	"or lacks the new map"
-
 // askBeforeBeginning lets a group's new generation begin on this node, unless another member of the
 // older generation leads it or has a longer log. In that case it commits a further generation, with
 // that member as the origin.
 func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Group) {
-	from := older.Leader()
-	if from == gs.identity.record().Node { // nobody has more, but another member could succeed it
-		if n := older.NotSuperseded(gs.ctx, group); n != nil {
-			gs.log.Warn(waitsForMember, "group", group.ID, "node", n.ID)
-			return
-		}
-		from = ""
-	} else if !slices.Contains(group.Members, from) {
-		ctx, cancel := context.WithTimeout(gs.ctx, gs.contactTimeout()) // for three calls in a row
-		longest, notRunning, silent := older.LongestLog(ctx, group)
-		cancel()
-		from = longest
-		if from == "" && gs.mustWait(older, notRunning, silent) {
-			return // the next reconcile asks again
-		}
-	}
+	from, err := gs.whoHasMore(group, older)
 	if gs.ctx.Err() != nil {
 		return // this node is stopping, so the lack of answers proves nothing
+	}
+	if err != nil {
+		gs.mu.lock()
+		defer gs.mu.unlock()
+		gs.warnOfWait(group.ID, err)
+		return // the next reconcile asks again
 	}
 	if from == "" {
 		gs.mu.lock()
@@ -462,28 +449,37 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 	}
 	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
 	defer cancel()
-	_, err := gs.topology.Change(ctx,
+	_, err = gs.topology.Change(ctx,
 		slotmap.Takeover(group.ID, from, group.Generation+1).MadeBy(group.ID, group.Generation))
 	gs.log.Warn("TAKEOVER comes late, as another node has more of the group's log: it is taken back",
 		"group", group.ID, "node", from, "error", err)
 }
 
-// mustWait reports whether the origin has to wait for a member that has not said where its log
-// ends, and logs why. A node of notRunning that has the store is loading its keys, waiting for disk
-// space, or has an older map.
-func (gs *groups) mustWait(older *shardgroup.Group, notRunning, silent []*slotmap.Node) bool {
+// whoHasMore returns the other member of the older generation that leads it or has the longest log;
+// nobody if this node has the most. It fails if the origin has to wait for a member.
+func (gs *groups) whoHasMore(
+	group *slotmap.Group, older *shardgroup.Group,
+) (slotmap.NodeID, error) {
+	switch leader := older.Leader(); {
+	case leader == gs.identity.record().Node: // nobody has more, but a member could succeed it
+		if n := older.NotSuperseded(gs.ctx, group); n != nil {
+			return "", fmt.Errorf("node %s lacks the new map", n.ID)
+		}
+		return "", nil
+	case slices.Contains(group.Members, leader):
+		return leader, nil
+	}
+	ctx, cancel := context.WithTimeout(gs.ctx, gs.contactTimeout()) // for three calls in a row
+	longest, notRunning, silent := older.LongestLog(ctx, group)
+	cancel()
+	if longest != "" {
+		return longest, nil
+	}
 	unopened, fellSilent := gs.askWhoStores(notRunning, memberKeyOf(older))
 	if len(unopened) > 0 {
-		gs.log.Warn(waitsForMember, "group", older.ID(), "node", unopened[0].ID)
-		return true
+		return "", fmt.Errorf("node %s has not opened its keys, or lacks the new map", unopened[0].ID)
 	}
-	err := gs.checkMarked(append(silent, fellSilent...))
-	if err != nil {
-		gs.mu.lock()
-		defer gs.mu.unlock()
-		gs.warnOfWait(older.ID(), err)
-	}
-	return err != nil
+	return "", gs.checkMarked(append(silent, fellSilent...))
 }
 
 // checkMarked returns an error unless the current map has all silent nodes marked as failed. This
