@@ -601,6 +601,38 @@ func TestResetBesideAReplicaWithoutAVote(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// A master without keys is cut off, and its group is taken over. It is reset, and the cut heals
+// while it asks to unassign the slots that it has shut in the old generation's log.
+func TestResetOfAMasterThatWasTakenOver(t *testing.T) {
+	for _, late := range []time.Duration{200, 500, 800} {
+		simulate(t, 4, 4, func(t *testing.T, c *Cluster) {
+			leader := metaLeader(c)
+			master, replica := (leader+1)%4, (leader+2)%4
+			key := keyOf(c.firstSlot(master))
+			do(t, c, replica, "CLUSTER", "FLUSHSLOTS")
+			c.Net.CutBoth(c.Name(master), c.Name(replica))
+			do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+			time.Sleep(time.Second)
+			c.Isolate(master)
+			takeOver(t, c, replica)
+			do(t, c, replica, "SET", key, "acknowledged")
+			time.Sleep(3 * time.Second)
+			var reset sync.WaitGroup
+			reset.Go(func() { c.Call(master, "CLUSTER", "RESET") })
+			time.Sleep(3*time.Second + late*time.Millisecond) // it has waited for its removal in vain
+			c.Net.HealAll()
+			reset.Wait()
+			time.Sleep(5 * time.Second)
+			if n := do(t, c, replica, "DBSIZE"); n != "1" {
+				t.Errorf("the new master has %s keys", n)
+			}
+			if got := do(t, c, replica, "GET", key); got != "acknowledged" {
+				t.Errorf("the key is %q", got)
+			}
+		}, "--cluster-require-full-coverage", "no")
+	}
+}
+
 // A master without keys is reset while its replica has no vote yet, so it shuts its slots. One of
 // them is in a migration, and cannot be given back. The replica gets its vote and is elected. The
 // map has to show that, or the migration never ends, and no slot of the group is served again.
