@@ -247,14 +247,20 @@ func (ms *membership) abandonSlotsIfNoSuccessor(ctx context.Context) error {
 	if !m.OthersFailed(g, self) && !(onlyLearners && m.Count(g.ID) > 0) {
 		return nil
 	}
-	return ms.abandonSlots(ctx, g.ID)
+	return ms.abandonSlots(ctx, g.ID, own.Generation())
 }
 
 // abandonSlots shuts the slots of this node's group in its log, if they are empty, and then
 // unassigns them in the map. It repeats this if the group was given more slots in the meantime.
-func (ms *membership) abandonSlots(ctx context.Context, id slotmap.GroupID) error {
+// It ends when the map has another generation of the group, whose gates this node has not shut.
+func (ms *membership) abandonSlots(
+	ctx context.Context, id slotmap.GroupID, generation uint64,
+) error {
 	for {
 		m := ms.topology.Map() // read first, so that shutSlots covers all slots of m
+		if generationOf(m, id) != generation {
+			return nil
+		}
 		if err := ms.shutSlots(ctx); err != nil {
 			return err
 		}
@@ -387,7 +393,7 @@ func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 	case len(g.Members) == 1:
 		if ms.hasLostGroup(g) { // there is no leader to wait for
 			_ = ms.changeBriefly(ctx, m.Abandon(g.ID))
-		} else if err := ms.abandonSlots(ctx, g.ID); err != nil {
+		} else if err := ms.abandonSlots(ctx, g.ID, g.Generation); err != nil {
 			return err
 		}
 		_ = ms.markLeaving(ctx, me)
