@@ -564,3 +564,28 @@ func TestRebuildAsksANodeThatItsMapLacks(t *testing.T) {
 		}
 	})
 }
+
+// Two nodes rebuild the metadata group behind a partition, and its only voter is lost. The old
+// group's leader has changed its data group meanwhile, so it follows only when the rebuilt one has
+// entered that. That takes another rebuild, which this leader must not prevent.
+func TestRebuildAgainBesideTheOldLeader(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		lost, left, master := (leader+1)%5, (leader+2)%5, (leader+3)%5
+		do(t, c, leader, "CLUSTER", "FLUSHSLOTS")
+		c.Net.Partition(c.names([]int{lost, left}), c.names(c.allBut(lost, left)))
+		do(t, c, leader, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+		c.rebuildMeta(t, lost)
+		await(t, "the other node follows", func() bool {
+			return c.Node(left).MetaLeader() == c.Node(lost).Self()
+		})
+		c.Kill(lost)
+		c.Net.HealAll()
+		time.Sleep(30 * time.Second)
+		c.rebuildMeta(t, left)
+		sees(t, c, left, "afterwards", c.allBut(lost)...)
+		if groupOf(c, leader) != groupOf(c, master) {
+			t.Error("the former leader has not returned to its group")
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
