@@ -40,10 +40,10 @@ import (
 // them comes back, the leader that they elect fetches it from the nodes that it does not hear.
 //
 // Only an operator can know that a majority is gone and not just unreachable. The command is
-// refused while any node reports a leader, or a majority answers. If a script sent it to all nodes
-// of a healthy cluster, only a node that is cut off would accept it; so a node that reaches none of
-// several peers requires FORCE. A cluster that has forgotten all participants of a rebuild does not
-// adopt their map (adopt).
+// refused while a node reports a leader of the latest group, or a majority answers. If a script
+// sent it to all nodes of a healthy cluster, only a node that is cut off would accept it; so a node
+// that reaches none of several peers requires FORCE. A cluster that has forgotten all participants
+// of a rebuild does not adopt their map (adopt).
 
 const (
 	methodMetaState = "meta.latest" // a stateRequest; the answer is a metaState
@@ -200,17 +200,20 @@ func (ms *membership) mapsFor(
 }
 
 // bestAnswers returns the answer with the latest log, and the one with the newest committed map. It
-// fails if the group needs no rebuild.
+// fails if the group needs no rebuild. The leader of a group from before a rebuild does not count:
+// it may be waiting for a leader of the later group, to be entered there again (adopt).
 func bestAnswers(answers map[string]*metaState) (last, newest *metaState, err error) {
 	for _, a := range answers {
-		if a.Leader != "" {
-			return nil, nil, ErrMetaHasLeader
-		}
 		if last == nil || a.compare(last) > 0 {
 			last = a
 		}
 		if newest == nil || a.Version > newest.Version {
 			newest = a
+		}
+	}
+	for _, a := range answers {
+		if a.Leader != "" && a.Group == last.Group {
+			return nil, nil, ErrMetaHasLeader
 		}
 	}
 	if majorityAnswered(last.Voters, answers) {
