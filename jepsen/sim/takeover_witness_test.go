@@ -481,3 +481,51 @@ func TestNextOriginHasNoStoreOfTheWitnessesGeneration(t *testing.T) {
 		})
 	})
 }
+
+// A TAKEOVER waits for the witness, which has the only copy of the keys, when a map arrives that
+// was rebuilt without it. Origin and witness have closed their members, and go back to them.
+func TestRebuildMissesATakeoverThatWaits(t *testing.T) {
+	t.Run("for room", func(t *testing.T) { testMissedTakeoverWaits(t, false) })
+	t.Run("for a link", func(t *testing.T) { testMissedTakeoverWaits(t, true) })
+}
+
+func testMissedTakeoverWaits(t *testing.T, cut bool) {
+	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
+		const master, replica = 3, 7 // slot 15495
+		do(t, c, master, "SET", "a", "1")
+		group := groupOf(c, master)
+		ids := []slotmap.NodeID{c.Node(master).Self(), c.Node(replica).Self()}
+		witness := c.witnessOf(master, group)
+		await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
+		c.Kill(master, replica)
+		awaitFailed(t, c, ids...)
+		apart := slices.DeleteFunc([]int{4, 5, 6}, func(h int) bool {
+			return groupOf(c, h) == groupOf(c, witness)
+		})
+		origin, rebuilder := apart[0], apart[1]
+		do(t, c, origin, "CLUSTER", "REPLICATE", string(ids[0]))
+		time.Sleep(10 * time.Second) // other votes have replaced the lost ones
+		c.Isolate(rebuilder)
+		c.fill(witness, "witness-"+string(group), "open")
+		beginTakeover(t, c, origin)
+		c.rebuildMeta(t, rebuilder)
+		c.Net.HealAll()
+		if cut {
+			c.Net.CutBoth(c.Name(origin), c.Name(witness))
+			c.hosts[witness].disk.SetFault(nil)
+		}
+		time.Sleep(40 * time.Second)
+		if err := c.Node(origin).Err(); err != nil {
+			t.Fatal("the origin has ended:", err)
+		}
+		c.Kill(origin) // its empty store of the missed generation must not count at the next start
+		back(t, c, origin)
+		c.Net.HealAll()
+		c.hosts[witness].disk.SetFault(nil)
+		time.Sleep(10 * time.Second)
+		if c.Node(origin).Leaderless() {
+			takeOver(t, c, origin)
+		}
+		awaitValue(t, c, origin, "a", "1")
+	}, "--cluster-require-full-coverage", "no")
+}
