@@ -213,6 +213,7 @@ func (gs *groups) reconcile() (settled bool) {
 		return false // the map's roles, such as the origin of a TAKEOVER, are the successor's
 	}
 	gs.retryDeletions(m)
+	gs.resumeOlder(m)
 	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt, or not yet
 	lacksSpace, err := gs.startFormerMembers(m, kept)
 	if err != nil {

@@ -623,6 +623,40 @@ func (gs *groups) foundOlder(s memberKey) {
 	gs.witnesses.add(s)
 }
 
+// resumeOlder lets closed members run again whose generation is the latest once more: a rebuilt map
+// has missed the TAKEOVER, and no later member runs here. Their stores may have the only copy of
+// keys, and the map's leader says nothing about the missed generation. The caller holds mu.
+func (gs *groups) resumeOlder(m *slotmap.Map) {
+	for s := range gs.older {
+		if m.Group(s.group) == nil || s.generation < gs.latestGeneration(m, s.group) {
+			continue
+		}
+		if err := gs.dropUnbegun(s); err != nil {
+			gs.log.Warn("removing the empty store of a missed TAKEOVER", "group", s.group, "error", err)
+		}
+		gs.witnesses.remove(s)
+		delete(gs.older, s)
+		gs.formerStarted = false // the map need not list it
+	}
+}
+
+// dropUnbegun removes the blank stores of later generations than s, as an origin has one while it
+// waits. They would be started in place of s. The caller holds mu.
+func (gs *groups) dropUnbegun(s memberKey) error {
+	stored, err := gs.storedMembers()
+	for _, later := range stored {
+		if later.group != s.group || later.generation <= s.generation {
+			continue
+		}
+		blank, failed := gs.areBlank([]memberKey{later}, nil)
+		if blank && failed == nil {
+			failed = gs.identity.dropStore(later.store())
+		}
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
 // dropOlder removes the stores of older generations that are no longer needed. It reports whether
 // none is left. The caller holds mu.
 func (gs *groups) dropOlder(m *slotmap.Map) bool {
@@ -680,6 +714,9 @@ func (gs *groups) replaced(m *slotmap.Map, s memberKey) bool {
 	group := m.Group(s.group)
 	if group == nil {
 		return true
+	}
+	if s.generation >= group.Generation { // a rebuilt map has missed the TAKEOVER
+		return false
 	}
 	now := memberKey{s.group, roleOf(m, gs.identity.record().Node, s.group), group.Generation}
 	if now.role == roleNone || s.role == roleWitness {
