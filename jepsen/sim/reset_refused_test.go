@@ -633,6 +633,44 @@ func TestResetOfAMasterThatWasTakenOver(t *testing.T) {
 	}
 }
 
+// A master without keys is reset while its replica is down, and unassigns its slots. The replica
+// comes back just then, gets another slot, and is elected. The master has not shut that slot.
+func TestResetWhileTheReplicaGetsASlot(t *testing.T) {
+	simulate(t, 5, 4, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 4
+		witness, leader, group := c.witnessApart(t)
+		if c.hostOf(group.Leader) != master {
+			handOver(t, c, master)
+		}
+		slot := c.firstSlot(leader)
+		number := strconv.Itoa(int(slot))
+		do(t, c, leader, "CLUSTER", "DELSLOTS", number)
+		c.Isolate(replica)
+		time.Sleep(2 * time.Second)
+		var reset sync.WaitGroup
+		defer reset.Wait()
+		reset.Go(func() { c.Call(master, "CLUSTER", "RESET") })
+		time.Sleep(2700 * time.Millisecond)
+		c.Net.Delay(c.Name(master), c.Name(leader), 450*time.Millisecond)
+		time.Sleep(400 * time.Millisecond) // it has waited for its removal, and has shut its slots
+		for _, h := range c.allBut(master, replica) {
+			c.Net.HealBoth(c.Name(h), c.Name(replica))
+		}
+		c.Net.CutBoth(c.Name(master), c.Name(witness))
+		do(t, c, replica, "CLUSTER", "ADDSLOTS", number)
+		c.Net.Delay(c.Name(master), c.Name(leader), 0)
+		c.Net.Partition(c.names([]int{replica, witness}), c.names(c.allBut(replica, witness)))
+		await(t, "the replica serves", func() bool { return c.Node(replica).Serves(slot) })
+		do(t, c, replica, "SET", keyOf(slot), "acknowledged")
+		reset.Wait()
+		c.Net.HealAll()
+		time.Sleep(10 * time.Second)
+		if n := do(t, c, replica, "DBSIZE"); n != "1" {
+			t.Errorf("the new master has %s keys", n)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // A master without keys is reset while its replica has no vote yet, so it shuts its slots. One of
 // them is in a migration, and cannot be given back. The replica gets its vote and is elected. The
 // map has to show that, or the migration never ends, and no slot of the group is served again.
