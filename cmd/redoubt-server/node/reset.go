@@ -229,7 +229,8 @@ func (ms *membership) giveUpSlots(ctx context.Context) error {
 	if g := ms.groups.ownMember(); g == nil || !g.OnlyDataVoter() {
 		return nil
 	}
-	return ms.shutSlots(ctx)
+	_, err := ms.shutSlots(ctx)
+	return err
 }
 
 // abandonSlotsIfNoSuccessor calls abandonSlots if this node leads a group whose other staying
@@ -261,8 +262,8 @@ func (ms *membership) abandonSlots(
 		if generationOf(m, id) != generation {
 			return nil
 		}
-		if err := ms.shutSlots(ctx); err != nil {
-			return err
+		if shut, err := ms.shutSlots(ctx); !shut {
+			return err // a leader that this node does not hear may serve the slots
 		}
 		if m.Count(id) > 0 {
 			ms.log.Warn("RESET gives up this group's slots, since no other member can take them over: "+
@@ -276,22 +277,23 @@ func (ms *membership) abandonSlots(
 }
 
 // shutSlots commits an entry that shuts the gates of all slots of this node's group, if they are
-// empty. It does nothing if the group has no leader, since such a group acknowledges no writes.
-func (ms *membership) shutSlots(ctx context.Context) error {
+// empty. It does nothing if this node knows no leader of the group.
+func (ms *membership) shutSlots(ctx context.Context) (shut bool, err error) {
 	g := ms.groups.ownMember()
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	if g == nil || !ms.until(ctx, g.Leading) && g.Leader() == "" {
-		return nil
+		return false, nil
 	}
-	err := g.GiveUp(ctx)
+	err = g.GiveUp(ctx)
 	switch {
 	case errors.Is(err, shardgroup.ErrSlotsNotEmpty):
-		return errKeysInside
+		return false, errKeysInside
 	case err != nil:
-		return fmt.Errorf("ERR this node's slots were not given up, though it may still leave: %w", err)
+		return false,
+			fmt.Errorf("ERR this node's slots were not given up, though it may still leave: %w", err)
 	}
-	return nil
+	return true, nil
 }
 
 // leave has the cluster of the map m forget this node, as far as it can in a few seconds. An error
