@@ -130,7 +130,7 @@ var (
 		"cluster's id by joining one without slots: RESET the nodes there, and let them meet this one")
 	errMissedSteps = errors.New("slots of the joining node were on their way when its metadata " +
 		"group was rebuilt: try again when it serves them, which takes some seconds")
-	errBusy = replyError("ERR this node is joining another cluster right now, try again")
+	errBusy = replyError("ERR this node is busy with a join, a RESET or a rebuild, try again")
 )
 
 // membership is how this node comes into a cluster and leaves it.

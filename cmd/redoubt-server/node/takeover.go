@@ -43,6 +43,9 @@ import (
 // witness may have its last writes, and the next origin copies them from there
 // (takeover_witness.go).
 //
+// A rebuilt metadata group may have missed the change. A node that runs no member of the new
+// generation yet then goes back to the one that it has closed (resumeOlder).
+//
 // Each generation has its own stores and bus channels, so old members have no vote in the new
 // generation. If a majority of the old members comes back and does not hear of the new map, it may
 // go on acknowledging writes, which are lost. That is why the command is refused while another
