@@ -529,3 +529,41 @@ func testMissedTakeoverWaits(t *testing.T, cut bool) {
 		awaitValue(t, c, origin, "a", "1")
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The same, but the rebuilt map lacks the whole group until the origin has returned. The witness's
+// node must not take that for the end of the group.
+func TestRebuildMissesAGroupWhoseTakeoverWaits(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const master = 5
+		contact := metaLeader(c)
+		rebuilder := (contact + 1) % 5
+		slot := c.firstSlot(contact)
+		do(t, c, contact, "CLUSTER", "DELSLOTS", strconv.Itoa(int(slot)))
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		const origin = master + 1
+		c.Isolate(rebuilder)
+		meet(t, c, master, contact)
+		meet(t, c, origin, contact)
+		together(t, c, 7, c.allBut(rebuilder)...)
+		lost, group := c.Node(master).Self(), groupOf(c, master)
+		do(t, c, master, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, origin, "CLUSTER", "REPLICATE", string(lost))
+		do(t, c, master, "SET", keyOf(slot), "kept")
+		time.Sleep(10 * time.Second)
+		await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
+		witness := c.witnessOf(master, group)
+		c.Kill(master, origin)
+		c.Wipe(origin, false)
+		back(t, c, origin)
+		time.Sleep(10 * time.Second) // other votes have replaced the lost ones
+		c.fill(witness, "witness-"+string(group), "open")
+		beginTakeover(t, c, origin)
+		c.rebuildMeta(t, rebuilder)
+		c.Net.HealAll()
+		time.Sleep(20 * time.Second)
+		c.hosts[witness].disk.SetFault(nil)
+		awaitValue(t, c, origin, keyOf(slot), "kept")
+	}, "--cluster-require-full-coverage", "no")
+}
