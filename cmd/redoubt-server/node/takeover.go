@@ -716,7 +716,7 @@ func (gs *groups) groupsAwaitingWitness(m *slotmap.Map) (ids []slotmap.GroupID) 
 func (gs *groups) replaced(m *slotmap.Map, s memberKey) bool {
 	group := m.Group(s.group)
 	if group == nil {
-		return true
+		return gs.topology.hasEnded(s.group) // a rebuilt map may lack it until a member returns
 	}
 	if s.generation >= group.Generation { // a rebuilt map has missed the TAKEOVER
 		return false
