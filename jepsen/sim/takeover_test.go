@@ -883,3 +883,33 @@ func TestNemesisDoesNotWaitForATakeover(t *testing.T) {
 		await(t, "the TAKEOVER ends", func() bool { return c.Master(15495) == replica })
 	})
 }
+
+// A new node has no space for the log of its first group. It gets slots and a replica all the same,
+// which takes the group over. When there is space, the node must not found that generation too.
+func TestFounderStartsAfterATakeover(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		const founder, replica = 0, 1
+		c.Kill(founder)
+		c.Wipe(founder, true)
+		c.fill(founder, "group-", "group")
+		back(t, c, founder)
+		do(t, c, founder, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		meet(t, c, replica, founder)
+		meet(t, c, 2, founder)
+		together(t, c, 3, 0, 1, 2)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(founder).Self()))
+		takeOver(t, c, replica)
+		awaitValue(t, c, replica, "a", "")
+		do(t, c, replica, "SET", "a", "1")
+		await(t, "the founder hears of it", func() bool { return c.knowsOfTakeover(founder) })
+		c.hosts[founder].disk.SetFault(nil)
+		if Until(10*time.Second, func() bool { return c.Node(founder).Serves(0) }) {
+			t.Errorf("the slots have two masters; GET on the founder: %v", c.Call(founder, "GET", "a"))
+		}
+		time.Sleep(10 * time.Second)
+		runsOn(t, c, founder)
+		runsOn(t, c, replica)
+		settled(t, c)
+		awaitOnAnyHost(t, c, "a", "1")
+	})
+}
