@@ -538,9 +538,10 @@ func (gs *groups) startGroup(s memberKey) error {
 
 // bootstrapOwn makes this node the first member of its own group, once. If it comes back to that
 // group later it is a learner like every other node: with a configuration of its own it would lead,
-// and serve the group's slots, until the real leader reaches it. The caller holds mu.
+// and serve the group's slots, until the real leader reaches it. The same holds if the group was
+// taken over while this node had no space to found it. The caller holds mu.
 func (gs *groups) bootstrapOwn(s memberKey, store *persistence.GroupStore) error {
-	if r := gs.identity.record(); r.Founding != s.group || r.Founded || s.role != roleData {
+	if r := gs.identity.record(); r.Founded || s != (memberKey{r.Founding, roleData, 0}) {
 		return nil
 	}
 	if err := shardgroup.Bootstrap(store, gs.serverID(s)); err != nil {
