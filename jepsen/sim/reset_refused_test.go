@@ -671,6 +671,40 @@ func TestResetWhileTheReplicaGetsASlot(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The machines of a master and its replica are switched off. The witness's node, an empty master,
+// is sent REPLICATE, and RESET while that waits for the silent master. It still leads its former
+// group then, whose gates say nothing about the slots of the new one.
+func TestResetRightAfterReplicate(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 1
+		do(t, c, master, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		for _, h := range c.allBut(master) {
+			meet(t, c, h, master)
+		}
+		together(t, c, 6, c.allBut()...)
+		ids := []slotmap.NodeID{c.Node(master).Self(), c.Node(replica).Self()}
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(ids[0]))
+		settled(t, c)
+		do(t, c, master, "SET", "a", "1")
+		group := groupOf(c, master)
+		witness := c.witnessOf(master, group)
+		c.silenceDeadHosts()
+		c.Kill(master, replica)
+		awaitFailed(t, c, ids...)
+		time.Sleep(time.Minute) // other votes have replaced the lost ones
+		var replicate sync.WaitGroup
+		replicate.Go(func() { c.Call(witness, "CLUSTER", "REPLICATE", string(ids[0])) })
+		await(t, "the move", func() bool { return groupOf(c, witness) == group })
+		c.Call(witness, "CLUSTER", "RESET")
+		replicate.Wait()
+		back(t, c, master, replica)
+		time.Sleep(time.Minute)
+		if n := do(t, c, master, "DBSIZE"); n != "1" {
+			t.Errorf("the master has %s keys", n)
+		}
+	}, "--cluster-node-timeout", "15000")
+}
+
 // A master without keys is reset while its replica has no vote yet, so it shuts its slots. One of
 // them is in a migration, and cannot be given back. The replica gets its vote and is elected. The
 // map has to show that, or the migration never ends, and no slot of the group is served again.
