@@ -226,10 +226,11 @@ func (ms *membership) hasNoEntry(member *metaraft.Member, peer *slotmap.Node) bo
 
 // giveUpSlots ends the service of this node's group if the node is its only data member.
 func (ms *membership) giveUpSlots(ctx context.Context) error {
-	if g := ms.groups.ownMember(); g == nil || !g.OnlyDataVoter() {
+	g := ms.groups.ownMember()
+	if g == nil || !g.OnlyDataVoter() {
 		return nil
 	}
-	_, err := ms.shutSlots(ctx)
+	_, err := ms.shutSlots(ctx, g)
 	return err
 }
 
@@ -248,21 +249,21 @@ func (ms *membership) abandonSlotsIfNoSuccessor(ctx context.Context) error {
 	if !m.OthersFailed(g, self) && !(onlyLearners && m.Count(g.ID) > 0) {
 		return nil
 	}
-	return ms.abandonSlots(ctx, g.ID, own.Generation())
+	return ms.abandonSlots(ctx, g.ID)
 }
 
 // abandonSlots shuts the slots of this node's group in its log, if they are empty, and then
 // unassigns them in the map. It repeats this if the group was given more slots in the meantime.
-// It ends when the map has another generation of the group, whose gates this node has not shut.
-func (ms *membership) abandonSlots(
-	ctx context.Context, id slotmap.GroupID, generation uint64,
-) error {
+// It ends if the running member is of another group or generation, as just after REPLICATE or a
+// TAKEOVER: the gates that it would shut are not those of the map's group.
+func (ms *membership) abandonSlots(ctx context.Context, id slotmap.GroupID) error {
 	for {
+		g := ms.groups.ownMember()
 		m := ms.topology.Map() // read first, so that shutSlots covers all slots of m
-		if generationOf(m, id) != generation {
+		if g == nil || g.ID() != id || g.Generation() != generationOf(m, id) {
 			return nil
 		}
-		if shut, err := ms.shutSlots(ctx); !shut {
+		if shut, err := ms.shutSlots(ctx, g); !shut {
 			return err // a leader that this node does not hear may serve the slots
 		}
 		if m.Count(id) > 0 {
@@ -276,13 +277,12 @@ func (ms *membership) abandonSlots(
 	}
 }
 
-// shutSlots commits an entry that shuts the gates of all slots of this node's group, if they are
-// empty. It does nothing if this node knows no leader of the group.
-func (ms *membership) shutSlots(ctx context.Context) (shut bool, err error) {
-	g := ms.groups.ownMember()
+// shutSlots commits an entry that shuts the gates of all slots of g's group, if they are empty. It
+// does nothing if g knows no leader.
+func (ms *membership) shutSlots(ctx context.Context, g *shardgroup.Group) (shut bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
-	if g == nil || !ms.until(ctx, g.Leading) && g.Leader() == "" {
+	if !ms.until(ctx, g.Leading) && g.Leader() == "" {
 		return false, nil
 	}
 	err = g.GiveUp(ctx)
@@ -395,7 +395,7 @@ func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
 	case len(g.Members) == 1:
 		if ms.hasLostGroup(g) { // there is no leader to wait for
 			_ = ms.changeBriefly(ctx, m.Abandon(g.ID))
-		} else if err := ms.abandonSlots(ctx, g.ID, g.Generation); err != nil {
+		} else if err := ms.abandonSlots(ctx, g.ID); err != nil {
 			return err
 		}
 		_ = ms.markLeaving(ctx, me)
