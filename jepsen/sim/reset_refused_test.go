@@ -705,6 +705,37 @@ func TestResetRightAfterReplicate(t *testing.T) {
 	}, "--cluster-node-timeout", "15000")
 }
 
+// A master has released all its slots for a migration when it dies, and so does the target. Its
+// replica is reset just then, and elected. All gates are shut already, but the slots have keys.
+func TestResetWhileAllSlotsAreReleased(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 1
+		do(t, c, master, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		for _, h := range c.allBut(master) {
+			meet(t, c, h, master)
+		}
+		together(t, c, 6, c.allBut()...)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+		settled(t, c)
+		do(t, c, master, "SET", keyOf(0), "kept")
+		target := c.allBut(master, replica, c.witnessOf(master, groupOf(c, master)))[0]
+		c.Net.Delay(c.Name(target), c.Name(master), 200*time.Millisecond)
+		do(t, c, target, "CLUSTER", "MIGRATION", "IMPORT", "0", "16383")
+		await(t, "the release", func() bool { return !c.Node(master).Serves(0) })
+		c.Kill(master, target)
+		if err := c.Call(replica, "CLUSTER", "RESET").Err; err == nil {
+			t.Error("the last live copy was reset")
+		}
+		c.Net.Delay(c.Name(target), c.Name(master), 0)
+		back(t, c, master, target)
+		time.Sleep(10 * time.Second)
+		if do(t, c, master, "DBSIZE") == "0" && do(t, c, target, "DBSIZE") == "0" {
+			t.Fatal("the key was deleted")
+		}
+		mustKeep(t, c, 0)
+	})
+}
+
 // A master without keys is reset while its replica has no vote yet, so it shuts its slots. One of
 // them is in a migration, and cannot be given back. The replica gets its vote and is elected. The
 // map has to show that, or the migration never ends, and no slot of the group is served again.
