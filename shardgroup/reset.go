@@ -150,8 +150,12 @@ func (g *Group) giveUp(ctx context.Context) error {
 		return err
 	}
 	for _, c := range changes {
-		if gate, at := machine.Gate(c.From); gate != fsm.GateNone || at < c.Epoch {
-			return ErrSlotsNotEmpty
+		for slot := range slotmap.SlotsOf([]slotmap.Range{{Start: c.From, End: c.To}}) {
+			// A slot that is released for a migration was shut before the entry, and has its keys.
+			gate, at := machine.Gate(slot)
+			if gate != fsm.GateNone || at < c.Epoch || machine.SlotLen(slot) > 0 {
+				return ErrSlotsNotEmpty
+			}
 		}
 	}
 	g.gaveUp.Store(true)
