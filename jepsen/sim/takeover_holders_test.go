@@ -468,3 +468,47 @@ func TestTakeoverWaitsUntilTheMembersKnow(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The new master of a TAKEOVER loses its disk before the old one is back. Both then run empty
+// members of the new generation, when a map arrives that was rebuilt without it. The old master's
+// closed store is the only copy of the keys, also after a restart.
+func TestClosedStoreOutlivesAMissedTakeover(t *testing.T) {
+	for _, command := range []string{"RESET", "TAKEOVER"} {
+		t.Run(command, func(t *testing.T) { testClosedStoreOutlivesAMissedTakeover(t, command) })
+	}
+}
+
+func testClosedStoreOutlivesAMissedTakeover(t *testing.T, command string) {
+	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
+		const master, replica = 3, 7 // slot 15495
+		do(t, c, master, "SET", "a", "1")
+		witness := c.witnessOf(master, groupOf(c, master))
+		rebuilder := c.allBut(master, replica, witness)[0]
+		c.Isolate(rebuilder)
+		time.Sleep(10 * time.Second) // other votes have replaced its own
+		c.Kill(master, witness)
+		c.Wipe(witness, false)
+		takeOver(t, c, replica)
+		c.Kill(replica)
+		c.Wipe(replica, false)
+		back(t, c, master, replica, witness)
+		time.Sleep(10 * time.Second)
+		c.rebuildMeta(t, rebuilder)
+		c.Net.HealAll()
+		time.Sleep(20 * time.Second)
+		if command == "RESET" {
+			refused(t, c, master, "the only copy", "CLUSTER", "RESET")
+		}
+		c.Kill(master)
+		back(t, c, master)
+		time.Sleep(5 * time.Second)
+		if command == "RESET" {
+			refused(t, c, master, "the only copy", "CLUSTER", "RESET")
+		} else {
+			refused(t, c, replica, "may hold acknowledged writes", "CLUSTER", "FAILOVER", "TAKEOVER")
+		}
+		c.Call(master, "CLUSTER", "FAILOVER", "TAKEOVER")
+		time.Sleep(10 * time.Second)
+		awaitOnAnyHost(t, c, "a", "1")
+	}, "--cluster-require-full-coverage", "no")
+}
