@@ -371,6 +371,13 @@ func (gs *groups) startFormerMembers(
 			kept[s.group] = true
 		}
 	}
+	// A store stays closed while a member of a later generation runs, which the map has missed.
+	for _, s := range members {
+		if gs.open[s] == nil && m.Group(s.group) != nil && s.generation >= generationOf(m, s.group) &&
+			s.generation < gs.latestGeneration(m, s.group) && !slices.Contains(gs.undeleted, s) {
+			gs.foundOlder(s)
+		}
+	}
 	return lacksSpace, nil
 }
 

@@ -594,14 +594,16 @@ func (gs *groups) latestStore(
 // olderPosition returns the end of the log in this node's newest store of an older generation of
 // s's group; zero if there is none, or s is a witness. The caller holds mu.
 func (gs *groups) olderPosition(s memberKey) (shardgroup.Position, error) {
-	var older []memberKey
-	for o := range gs.older {
-		if o.group == s.group && o.role == roleData && s.role == roleData {
-			older = append(older, o)
-		}
-	}
-	if len(older) == 0 {
+	if s.role != roleData || s.generation == 0 {
 		return shardgroup.Position{}, nil
+	}
+	stored, err := gs.storedMembers() // at a start gs.older lacks those of a rebuilt map's generation
+	older := slices.DeleteFunc(stored, func(o memberKey) bool {
+		return o.group != s.group || o.role != roleData || o.generation >= s.generation ||
+			gs.open[o] != nil
+	})
+	if err != nil || len(older) == 0 {
+		return shardgroup.Position{}, err
 	}
 	store, generation, err := gs.latestStore(older, nil)
 	if err != nil {
@@ -694,7 +696,7 @@ func (gs *groups) hasOlderCopyLocked(except slotmap.GroupID) bool {
 	members := slices.Collect(maps.Keys(gs.older))
 	members = slices.AppendSeq(members, maps.Keys(gs.open)) // the origin's may still run: keepsOlder
 	return slices.ContainsFunc(members, func(s memberKey) bool {
-		older := s.role == roleData && s.generation < generationOf(m, s.group)
+		older := s.role == roleData && s.generation < gs.latestGeneration(m, s.group)
 		return older && s.group != except && !gs.replaced(m, s)
 	})
 }
