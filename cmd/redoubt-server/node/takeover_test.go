@@ -130,10 +130,12 @@ func TestWitnessThatWasNotRemovedStaysListed(t *testing.T) {
 	gs := &groups{
 		process:  &process{dep: Deps{Storage: disk}, log: slog.New(slog.DiscardHandler)},
 		identity: newIdentity(disk, &record{}), witnesses: newClosedWitnesses(),
-		older: map[memberKey]bool{key: true},
+		older: map[memberKey]bool{key: true}, topology: new(topology),
 	}
+	m := slotmap.NewMap("c", slotmap.Node{ID: "n", Group: "g"}, slotmap.Group{ID: "g"})
+	gs.topology.current.Store(m)
 	gs.witnesses.add(key)
-	if gs.dropOlder(slotmap.NewMap("c", slotmap.Node{ID: "n", Group: "g"}, slotmap.Group{ID: "g"})) {
+	if gs.dropOlder(m) {
 		t.Fatal("the store counts as removed")
 	}
 	if gs.witnesses.stores[key] == nil {
