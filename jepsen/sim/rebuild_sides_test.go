@@ -581,7 +581,7 @@ func TestRebuildAgainBesideTheOldLeader(t *testing.T) {
 		})
 		c.Kill(lost)
 		c.Net.HealAll()
-		time.Sleep(30 * time.Second)
+		time.Sleep(30 * time.Second) // the old group's leader asks to return, in vain
 		c.rebuildMeta(t, left)
 		sees(t, c, left, "afterwards", c.allBut(lost)...)
 		if groupOf(c, leader) != groupOf(c, master) {

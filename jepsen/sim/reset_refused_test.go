@@ -612,17 +612,17 @@ func TestResetOfAMasterThatWasTakenOver(t *testing.T) {
 			do(t, c, replica, "CLUSTER", "FLUSHSLOTS")
 			c.Net.CutBoth(c.Name(master), c.Name(replica))
 			do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // until the map has moved the replica
 			c.Isolate(master)
 			takeOver(t, c, replica)
 			do(t, c, replica, "SET", key, "acknowledged")
-			time.Sleep(3 * time.Second)
+			time.Sleep(3 * time.Second) // until the old master knows that it is alone
 			var reset sync.WaitGroup
 			reset.Go(func() { c.Call(master, "CLUSTER", "RESET") })
 			time.Sleep(3*time.Second + late*time.Millisecond) // it has waited for its removal in vain
 			c.Net.HealAll()
 			reset.Wait()
-			time.Sleep(5 * time.Second)
+			time.Sleep(5 * time.Second) // time to delete the key
 			if n := do(t, c, replica, "DBSIZE"); n != "1" {
 				t.Errorf("the new master has %s keys", n)
 			}
@@ -646,11 +646,11 @@ func TestResetWhileTheReplicaGetsASlot(t *testing.T) {
 		number := strconv.Itoa(int(slot))
 		do(t, c, leader, "CLUSTER", "DELSLOTS", number)
 		c.Isolate(replica)
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * time.Second) // until the replica is marked as failed
 		var reset sync.WaitGroup
 		defer reset.Wait()
 		reset.Go(func() { c.Call(master, "CLUSTER", "RESET") })
-		time.Sleep(2700 * time.Millisecond)
+		time.Sleep(2700 * time.Millisecond) // almost as long as RESET waits for its removal
 		c.Net.Delay(c.Name(master), c.Name(leader), 450*time.Millisecond)
 		time.Sleep(400 * time.Millisecond) // it has waited for its removal, and has shut its slots
 		for _, h := range c.allBut(master, replica) {
@@ -664,7 +664,7 @@ func TestResetWhileTheReplicaGetsASlot(t *testing.T) {
 		do(t, c, replica, "SET", keyOf(slot), "acknowledged")
 		reset.Wait()
 		c.Net.HealAll()
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // time to delete the key
 		if n := do(t, c, replica, "DBSIZE"); n != "1" {
 			t.Errorf("the new master has %s keys", n)
 		}
@@ -698,7 +698,7 @@ func TestResetRightAfterReplicate(t *testing.T) {
 		c.Call(witness, "CLUSTER", "RESET")
 		replicate.Wait()
 		back(t, c, master, replica)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // time to delete the key
 		if n := do(t, c, master, "DBSIZE"); n != "1" {
 			t.Errorf("the master has %s keys", n)
 		}
@@ -728,7 +728,7 @@ func TestResetWhileAllSlotsAreReleased(t *testing.T) {
 		}
 		c.Net.Delay(c.Name(target), c.Name(master), 0)
 		back(t, c, master, target)
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // time to delete the key
 		if do(t, c, master, "DBSIZE") == "0" && do(t, c, target, "DBSIZE") == "0" {
 			t.Fatal("the key was deleted")
 		}

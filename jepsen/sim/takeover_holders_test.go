@@ -492,23 +492,23 @@ func testClosedStoreOutlivesAMissedTakeover(t *testing.T, command string) {
 		c.Kill(replica)
 		c.Wipe(replica, false)
 		back(t, c, master, replica, witness)
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // they open members of the new generation
 		c.rebuildMeta(t, rebuilder)
 		c.Net.HealAll()
-		time.Sleep(20 * time.Second)
+		time.Sleep(20 * time.Second) // until all follow the rebuilt map
 		if command == "RESET" {
 			refused(t, c, master, "the only copy", "CLUSTER", "RESET")
 		}
 		c.Kill(master)
 		back(t, c, master)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // until it has looked at its stores
 		if command == "RESET" {
 			refused(t, c, master, "the only copy", "CLUSTER", "RESET")
 		} else {
 			refused(t, c, replica, "may hold acknowledged writes", "CLUSTER", "FAILOVER", "TAKEOVER")
 		}
 		c.Call(master, "CLUSTER", "FAILOVER", "TAKEOVER")
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // time to delete the key
 		awaitOnAnyHost(t, c, "a", "1")
 	}, "--cluster-require-full-coverage", "no")
 }

@@ -906,7 +906,7 @@ func TestFounderStartsAfterATakeover(t *testing.T) {
 		if Until(10*time.Second, func() bool { return c.Node(founder).Serves(0) }) {
 			t.Errorf("the slots have two masters; GET on the founder: %v", c.Call(founder, "GET", "a"))
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // time for the two generations to clash
 		runsOn(t, c, founder)
 		runsOn(t, c, replica)
 		settled(t, c)

@@ -514,7 +514,7 @@ func testMissedTakeoverWaits(t *testing.T, cut bool) {
 			c.Net.CutBoth(c.Name(origin), c.Name(witness))
 			c.hosts[witness].disk.SetFault(nil)
 		}
-		time.Sleep(40 * time.Second)
+		time.Sleep(40 * time.Second) // all follow the rebuilt map, and may delete stores
 		if err := c.Node(origin).Err(); err != nil {
 			t.Fatal("the origin has ended:", err)
 		}
@@ -522,7 +522,7 @@ func testMissedTakeoverWaits(t *testing.T, cut bool) {
 		back(t, c, origin)
 		c.Net.HealAll()
 		c.hosts[witness].disk.SetFault(nil)
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // time for an election
 		if c.Node(origin).Leaderless() {
 			takeOver(t, c, origin)
 		}
@@ -551,7 +551,7 @@ func TestRebuildMissesAGroupWhoseTakeoverWaits(t *testing.T) {
 		do(t, c, master, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
 		do(t, c, origin, "CLUSTER", "REPLICATE", string(lost))
 		do(t, c, master, "SET", keyOf(slot), "kept")
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // until the replica's move has settled
 		await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
 		witness := c.witnessOf(master, group)
 		c.Kill(master, origin)
@@ -562,7 +562,7 @@ func TestRebuildMissesAGroupWhoseTakeoverWaits(t *testing.T) {
 		beginTakeover(t, c, origin)
 		c.rebuildMeta(t, rebuilder)
 		c.Net.HealAll()
-		time.Sleep(20 * time.Second)
+		time.Sleep(20 * time.Second) // the witness's node follows the rebuilt map
 		c.hosts[witness].disk.SetFault(nil)
 		awaitValue(t, c, origin, keyOf(slot), "kept")
 	}, "--cluster-require-full-coverage", "no")
