@@ -671,20 +671,27 @@ func TestResetWhileTheReplicaGetsASlot(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// formOneShard joins bare nodes into a cluster in which one master, with one replica, has all
+// slots. The other nodes stay empty masters.
+func formOneShard(t *testing.T, c *Cluster, master, replica int) {
+	t.Helper()
+	do(t, c, master, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	for _, h := range c.allBut(master) {
+		meet(t, c, h, master)
+	}
+	together(t, c, len(c.hosts), c.allBut()...)
+	do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
+	settled(t, c)
+}
+
 // The machines of a master and its replica are switched off. The witness's node, an empty master,
 // is sent REPLICATE, and RESET while that waits for the silent master. It still leads its former
 // group then, whose gates say nothing about the slots of the new one.
 func TestResetRightAfterReplicate(t *testing.T) {
 	bare(t, 6, func(t *testing.T, c *Cluster) {
 		const master, replica = 0, 1
-		do(t, c, master, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
-		for _, h := range c.allBut(master) {
-			meet(t, c, h, master)
-		}
-		together(t, c, 6, c.allBut()...)
+		formOneShard(t, c, master, replica)
 		ids := []slotmap.NodeID{c.Node(master).Self(), c.Node(replica).Self()}
-		do(t, c, replica, "CLUSTER", "REPLICATE", string(ids[0]))
-		settled(t, c)
 		do(t, c, master, "SET", "a", "1")
 		group := groupOf(c, master)
 		witness := c.witnessOf(master, group)
@@ -710,13 +717,7 @@ func TestResetRightAfterReplicate(t *testing.T) {
 func TestResetWhileAllSlotsAreReleased(t *testing.T) {
 	bare(t, 6, func(t *testing.T, c *Cluster) {
 		const master, replica = 0, 1
-		do(t, c, master, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
-		for _, h := range c.allBut(master) {
-			meet(t, c, h, master)
-		}
-		together(t, c, 6, c.allBut()...)
-		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self()))
-		settled(t, c)
+		formOneShard(t, c, master, replica)
 		do(t, c, master, "SET", keyOf(0), "kept")
 		target := c.allBut(master, replica, c.witnessOf(master, groupOf(c, master)))[0]
 		c.Net.Delay(c.Name(target), c.Name(master), 200*time.Millisecond)
