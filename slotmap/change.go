@@ -119,6 +119,10 @@ type Joiner struct {
 
 	Libraries []Library `json:"libraries,omitempty"`
 	Users     []*User   `json:"users,omitempty"`
+
+	// Holders is for ReturnNode: the present and former members, by the node's own map, of the other
+	// group in which the rebuilt map lists it. It is empty if that group has ended.
+	Holders []NodeID `json:"holders,omitempty"`
 }
 
 // AddNode lets a node join with its group and slots. The node again with the same incarnation: no

@@ -64,6 +64,8 @@ import (
 //
 //   - A node that joined, or changed its group, by a missed change has itself entered again with
 //     that group (ReturnNode), unless it has been forgotten since (Rebuild.Gone).
+//   - That may leave a group without members, until its present ones return. It is out of the map
+//     meanwhile, but has not ended, so nobody deletes a copy or a vote of it (Rebuild.Awaited).
 //   - A FORGET from before the rebuild holds only for the incarnation that the map lists. It may
 //     have ended long ago, and the node may have joined again and got slots.
 //   - An incarnation that has ended since does not replace its successor (Rebuild.Ended). The old
@@ -82,6 +84,8 @@ type Rebuild struct {
 	Gone []NodeID `json:"gone,omitempty"` // nodes whose FORGET or RESET has begun since
 
 	Ended []string `json:"ended,omitempty"` // server ids that have left, or were replaced, since
+
+	Awaited []GroupID `json:"awaited,omitempty"` // see Map.Awaits
 }
 
 // rebuildGap is the least amount by which a rebuild advances the version and the fence. It is more
@@ -408,6 +412,9 @@ func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
 	if listed := rebuilt.Node(id); listed != nil {
 		c.Old, c.To = listed.Incarnation, listed.Group
 	}
+	if left := m.Group(c.To); left != nil && left.ID != c.Joiner.Group.ID {
+		c.Joiner.Holders = slices.Concat(left.Members, left.Former)
+	}
 	return c
 }
 
@@ -456,6 +463,7 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 	}
 	d.editNode(id).Group = j.Group.ID
 	d.admitGroup(id, j)
+	d.stopAwaiting(j.Group.ID)
 	g := d.editGroup(j.Group.ID)
 	if j.Group.Leader != id {
 		g.Leader = ""
@@ -465,22 +473,61 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 	}
 }
 
-// moveBack moves a node to the group j.Group, unless the node is leaving, or its present group
-// needs it. If the map lacks j.Group, a needed node moves all the same: it may be the last node
-// that can bring that group back. A group whose members are all leaving takes the node too: it may
-// have slots that the map has missed, and the node their last copy.
+// moveBack moves a node to the group j.Group, even if this map has it as the master or the last
+// member of another one: the node's own map is the newer. So when all nodes have returned, in
+// whatever order, each has its place again. There are two exceptions, in which the node is only
+// listed as a former member of j.Group, so that FORGET and TAKEOVER know of its vote and its copy:
+//
+//   - It is leaving.
+//   - Its present group may have to be restored by a TAKEOVER (needsForCopy). But if the map lacks
+//     j.Group the node moves all the same: it may be the last one that can bring that group back.
+//
+// A group whose members are all leaving takes the node too: it may have slots that the map has
+// missed, and the node their last copy.
 func (d *draft) moveBack(n *Node, j Joiner) {
 	former, group := n.Group, j.Group.ID
 	if former == group {
 		return
 	}
-	if n.Leaving || d.Group(group) != nil && former != "" && d.needs(n) {
-		d.addFormer(group, n.ID) // it may have a vote or the only copy: FORGET and TAKEOVER need to know
+	if n.Leaving || d.Group(group) != nil && former != "" && d.needsForCopy(n, j.Holders) {
+		d.addFormer(group, n.ID)
 		return
 	}
 	d.leaveGroup(n)
 	d.addFormer(former, n.ID)
+	if former != "" && d.Group(former) == nil && len(j.Holders) > 0 {
+		last := d.editLastRebuild()
+		last.Awaited = append(slices.Clone(last.Awaited), former)
+	}
 	d.returnTo(n.ID, j)
+}
+
+// needsForCopy reports whether a node is the last member of a group with slots, and either it or a
+// former member is among the holders of that group's data. The group's other members may never
+// return, and a copy is of no use if the map lacks its group.
+func (d *draft) needsForCopy(n *Node, holders []NodeID) bool {
+	g := d.Group(n.Group)
+	return len(g.Members) == 1 && d.ownsOrAwaits(g.ID) &&
+		slices.ContainsFunc(holders, func(id NodeID) bool {
+			return id == n.ID || slices.Contains(g.Former, id)
+		})
+}
+
+// Awaits reports whether a group is missing only because its members have yet to return: those that
+// a rebuilt map had listed have returned to other groups.
+func (m *Map) Awaits(id GroupID) bool {
+	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
+		return slices.Contains(r.Awaited, id)
+	})
+}
+
+// stopAwaiting notes that a group is in the map again.
+func (d *draft) stopAwaiting(id GroupID) {
+	d.rebuilds = slices.Clone(d.rebuilds)
+	for i, r := range d.rebuilds {
+		d.rebuilds[i].Awaited = slices.DeleteFunc(slices.Clone(r.Awaited),
+			func(other GroupID) bool { return other == id })
+	}
 }
 
 func checkRebuilds(m *Map) error {

@@ -5,6 +5,8 @@ import (
 	"math"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -95,6 +97,42 @@ func TestReturnUnderANewName(t *testing.T) {
 	if n := m.Node("n2"); n.Incarnation != "2" || n.Group != "gn1" {
 		t.Errorf("it is listed as %+v", n)
 	}
+}
+
+// Nodes change groups and masters at will, and a rebuild misses it. They return in any order. No
+// group counts as ended meanwhile unless it has, and in the end each node has its place again.
+func TestAllReturnToTheirPlaces(t *testing.T) {
+	ids := []slotmap.NodeID{"n1", "n2", "n3", "n4", "n5"}
+	rapid.Check(t, func(r *rapid.T) {
+		left := applyAll(t, startMap(), addNode("n1"), addNode("n2"), addNode("n3"),
+			slotmap.AssignSlots("gn1", []slotmap.Range{{Start: 7, End: 7}}),
+			slotmap.AssignSlots("gn2", []slotmap.Range{{Start: 8, End: 8}}))
+		lost := applyAll(t, left, addNode("n4"), addNode("n5"))
+		for term := range rapid.Uint64Range(1, 12).Draw(r, "moves") {
+			id := rapid.SampledFrom(ids).Draw(r, "node")
+			from, to := lost.GroupOf(id).ID, rapid.SampledFrom(lost.Groups()).Draw(r, "group").ID
+			if len(lost.GroupOf(id).Members) == 1 {
+				lost = applyAll(t, lost, lost.Abandon(from))
+			}
+			if moved, err := lost.Apply(slotmap.MoveNode(id, to)); err == nil {
+				lost = applyAll(t, moved, moved.DropFormer(id, from), slotmap.ReportLeader(to, id, term+2))
+			}
+		}
+		m := left.Rebuilt(left, 0, 1)
+		for _, id := range rapid.Permutation(ids).Draw(r, "order") {
+			m = applyAll(t, m, lost.ReturnNode(id, m))
+			for _, g := range left.Groups() {
+				if lost.Group(g.ID) != nil && m.Group(g.ID) == nil && !m.Awaits(g.ID) {
+					r.Fatalf("group %s has ended\n%s%s", g.ID, render(lost), render(m))
+				}
+			}
+		}
+		for _, id := range ids {
+			if g := m.GroupOf(id).ID; g != lost.GroupOf(id).ID || m.Awaits(g) {
+				r.Fatalf("node %s is in %s\n%s%s", id, g, render(lost), render(m))
+			}
+		}
+	})
 }
 
 // An incarnation that has got a successor since the rebuild does not take its place back.

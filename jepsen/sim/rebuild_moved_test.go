@@ -10,7 +10,7 @@ import (
 // A new node becomes a replica, and one node does not hear of it. That one rebuilds the metadata
 // group while it reaches nobody, and has the new node in a group of its own, of which nothing is
 // left. When all see each other the node is a replica again. If it had a slot, which it gave back
-// before, the map has that too, and an operator lets it take the group over, empty.
+// before, that is without an owner again.
 func TestRebuildMissesAReplica(t *testing.T) {
 	for _, hadSlot := range []bool{false, true} {
 		simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
@@ -51,14 +51,14 @@ func TestRebuildMissesAReplica(t *testing.T) {
 			if !Until(time.Minute, func() bool { return c.Node(6).Map().MetaGroup() != 0 }) {
 				t.Fatal("it does not hear of the rebuilt metadata group")
 			}
-			if hadSlot {
-				takeOver(t, c, 6)
-			}
 			if err := c.Settle(time.Minute); err != nil {
 				t.Error(err)
 			}
-			if !hadSlot && !Until(20*time.Second, isReplica) {
+			if !Until(20*time.Second, isReplica) {
 				t.Errorf("it is in %+v", c.Node(0).Map().GroupOf(c.Node(6).Self()))
+			}
+			if hadSlot {
+				do(t, c, c.hostOf(master), "CLUSTER", "ADDSLOTS", slot)
 			}
 			verify(t, c)
 		}, "--cluster-require-full-coverage", "no")
@@ -98,9 +98,9 @@ func TestReturnToAGroupThatIsBeingForgotten(t *testing.T) {
 }
 
 // A master has given its slots to another one, and has then taken that one's place. A rebuild
-// misses it all, and leaves the node in its former group, which seems to need it. FORGET of the
-// master that has left must not end the group whose keys the node has.
-func TestNodeThatIsNotMovedBackKeepsItsKeys(t *testing.T) {
+// misses it all, and has the node in its former group, which seems to need it. FORGET of the master
+// that has left must not end the group whose keys the node has.
+func TestMovedMasterKeepsItsKeys(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		const left, moved, by = 0, 1, 2
 		id, key, former := string(c.Node(left).Self()), keyOf(c.firstSlot(left)), groupOf(c, moved)
@@ -111,8 +111,7 @@ func TestNodeThatIsNotMovedBackKeepsItsKeys(t *testing.T) {
 		sees(t, c, left, "missed", moved)
 		do(t, c, left, "CLUSTER", "MIGRATION", "IMPORT",
 			strconv.Itoa(int(slots.Start)), strconv.Itoa(int(slots.End)))
-		replicates := func() bool { return c.Call(moved, "CLUSTER", "REPLICATE", id).Err == nil }
-		await(t, "it is a replica", replicates)
+		replicateSoon(t, c, moved, left)
 		await(t, "it is the master", func() bool {
 			c.Call(moved, "CLUSTER", "FAILOVER")
 			return c.Master(slots.Start) == moved
@@ -128,8 +127,7 @@ func TestNodeThatIsNotMovedBackKeepsItsKeys(t *testing.T) {
 		c.rebuildMeta(t, by)
 		back(t, c, moved)
 		await(t, "the slots are claimed", func() bool { return c.Node(by).Map().Count(former) == 0 })
-		refused(t, c, by, "only copy", "CLUSTER", "FORGET", id)
-		await(t, "it goes back", replicates)
+		await(t, "FORGET", func() bool { return c.Call(by, "CLUSTER", "FORGET", id).Err == nil })
 		await(t, "the key is served", func() bool {
 			return c.Call(moved, "GET", key).Value.String() == "1"
 		})
@@ -144,9 +142,7 @@ func TestForgetWaitsForAGroupThatARebuildHasMissed(t *testing.T) {
 		replica := addReplica(t, c, former)
 		id, key := c.Node(replica).Self(), keyOf(c.firstSlot(master))
 		c.Isolate(left)
-		await(t, "it is sent on", func() bool {
-			return c.Call(replica, "CLUSTER", "REPLICATE", string(c.Node(master).Self())).Err == nil
-		})
+		replicateSoon(t, c, replica, master)
 		await(t, "the group has a witness", func() bool {
 			g := c.Node(master).Map().Group(groupOf(c, master))
 			return g.Witness != "" && g.Witness != c.Node(left).Self() && c.Node(master).Unsettled() == ""
@@ -169,5 +165,139 @@ func TestForgetWaitsForAGroupThatARebuildHasMissed(t *testing.T) {
 			return c.Call(master, "GET", key).Value.String() == "1"
 		})
 		await(t, "it is forgotten", func() bool { return c.Node(left).Map().Node(id) == nil })
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// isolateUntilFailed cuts a host off, and waits until another one has it as failed. So the metadata
+// group has a leader again.
+func isolateUntilFailed(t *testing.T, c *Cluster, h, other int) {
+	t.Helper()
+	c.Isolate(h)
+	await(t, "the failure", func() bool { return c.Node(other).Map().Node(c.Node(h).Self()).Failed })
+}
+
+// replicateSoon repeats REPLICATE until it is accepted.
+func replicateSoon(t *testing.T, c *Cluster, h, master int) {
+	t.Helper()
+	await(t, "REPLICATE", func() bool {
+		return c.Call(h, "CLUSTER", "REPLICATE", string(c.Node(master).Self())).Err == nil
+	})
+}
+
+// changePlaces lets the master moved give its slots to the lone node added, which ends its group,
+// and take the place of the master replaced. That one becomes a replica of added.
+func changePlaces(t *testing.T, c *Cluster, moved, replaced, added int) {
+	t.Helper()
+	slots := c.Node(moved).Map().Ranges(groupOf(c, moved))[0]
+	meet(t, c, added, moved)
+	await(t, "the slots go", func() bool {
+		return c.Call(added, "CLUSTER", "MIGRATION", "IMPORT",
+			strconv.Itoa(int(slots.Start)), strconv.Itoa(int(slots.End))).Err == nil
+	})
+	replicateSoon(t, c, moved, replaced)
+	await(t, "it is the master", func() bool {
+		c.Call(moved, "CLUSTER", "FAILOVER")
+		return c.leadsGroup(moved, groupOf(c, replaced))
+	})
+	replicateSoon(t, c, replaced, added)
+	await(t, "its former group lets it go", func() bool {
+		return len(c.Node(replaced).Map().Group(groupOf(c, moved)).Former) == 0
+	})
+}
+
+// returnInOrder lets hosts hear of the rebuild on the host by, one after the other. Those that have
+// heard of it are cut off from the rest.
+func returnInOrder(t *testing.T, c *Cluster, by int, hosts ...int) {
+	t.Helper()
+	for i, h := range hosts {
+		heard := append([]int{by}, hosts[:i+1]...)
+		c.Net.HealAll()
+		c.Net.Partition(c.names(heard), c.names(c.allBut(heard...)))
+		await(t, "it returns", func() bool { return c.Node(h).Map().MetaGroup() != 0 })
+		time.Sleep(3 * time.Second) // it would have deleted a store by now
+	}
+}
+
+// A rebuild has missed that two masters have changed places. In whatever order they return, each
+// gets its place back, the group that has ended ends again, and all keys are served.
+func TestRebuildMissesThatMastersChangedPlaces(t *testing.T) {
+	const by, moved, replaced, added = 0, 1, 2, 3
+	for _, order := range [][]int{
+		{moved, replaced, added}, {replaced, moved, added}, {added, replaced, moved},
+	} {
+		simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+			if err := c.addSpares(1); err != nil {
+				t.Fatal(err)
+			}
+			slots := []uint16{c.firstSlot(moved), c.firstSlot(replaced)}
+			do(t, c, moved, "SET", keyOf(slots[0]), "kept")
+			do(t, c, replaced, "SET", keyOf(slots[1]), "kept")
+			isolateUntilFailed(t, c, by, moved)
+			changePlaces(t, c, moved, replaced, added)
+			c.rebuildMeta(t, by)
+			returnInOrder(t, c, by, order...)
+			mustKeep(t, c, slots[0])
+			mustKeep(t, c, slots[1])
+			if err := c.Settle(time.Minute); err != nil {
+				t.Error(order, err)
+			}
+		}, "--cluster-require-full-coverage", "no")
+	}
+}
+
+// As before, and the group of the replaced master gets a replica and a witness. The witness returns
+// first. Then the replaced master takes that group out of the map, until a present member returns.
+// Its master is dead, so the replica needs the witness.
+func TestWitnessStaysWhileItsGroupIsAwaited(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		const by, moved, replaced, added, replica = 0, 1, 2, 3, 4
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		slot, id := c.firstSlot(replaced), groupOf(c, replaced)
+		isolateUntilFailed(t, c, by, moved)
+		changePlaces(t, c, moved, replaced, added)
+		meet(t, c, replica, moved)
+		replicateSoon(t, c, replica, moved)
+		c.Kill(replaced) // so that added gets the witness
+		await(t, "the group has a witness", func() bool {
+			g := c.Node(moved).Map().Group(id)
+			return g.Witness == c.Node(added).Self() && len(g.Former) == 0 &&
+				c.Node(moved).Unsettled() == ""
+		})
+		do(t, c, moved, "SET", keyOf(slot), "kept")
+		c.Kill(moved)
+		c.Isolate(replica)
+		c.rebuildMeta(t, by)
+		returnInOrder(t, c, by, added)
+		back(t, c, replaced)
+		returnInOrder(t, c, by, added, replaced, replica)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// A master hands over to a new replica, and moves to another group just after that one is lost for
+// good. A rebuild has missed it all. The node has the only copy, so it stays, and takes over.
+func TestNodeWithTheOnlyCopyIsNotMovedBack(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const by, moved, other, lost = 0, 1, 2, 5
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		slot, id := c.firstSlot(moved), groupOf(c, moved)
+		do(t, c, moved, "SET", keyOf(slot), "kept")
+		isolateUntilFailed(t, c, by, moved)
+		meet(t, c, lost, moved)
+		replicateSoon(t, c, lost, moved)
+		await(t, "it is the master", func() bool {
+			c.Call(lost, "CLUSTER", "FAILOVER")
+			return c.Node(moved).Map().Group(id).Leader == c.Node(lost).Self()
+		})
+		c.Kill(lost)
+		replicateSoon(t, c, moved, other)
+		c.rebuildMeta(t, by)
+		returnInOrder(t, c, by, moved)
+		takeOver(t, c, moved)
+		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }

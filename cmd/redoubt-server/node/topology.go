@@ -93,7 +93,8 @@ func (t *topology) withMap(f func(*slotmap.Map)) {
 func (t *topology) hasEnded(id slotmap.GroupID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.current.Load().Group(id) == nil && !slices.Contains(t.missed, id)
+	m := t.current.Load()
+	return m.Group(id) == nil && !m.Awaits(id) && !slices.Contains(t.missed, id)
 }
 
 // lacksThisNode reports whether m comes from a rebuild that has missed now, this node's map, and
