@@ -346,10 +346,13 @@ func (v *addresses) checkOwnChange(ctx context.Context, c slotmap.Change) error 
 	default:
 		err = v.takePlace(ctx)
 	}
-	if err == nil || errors.Is(err, errChanging) || errors.Is(err, metaraft.ErrNotRun) {
+	// Other errors are not wrapped: whatever becomes of the address, the outcome of c is known.
+	switch {
+	case err == nil, errors.Is(err, errChanging), errors.Is(err, metaraft.ErrNotRun):
 		return err
+	case errors.Is(err, metaraft.ErrUnknownOutcome):
+		return fmt.Errorf("%w: this node's address is not confirmed yet", metaraft.ErrNotRun)
 	}
-	// Not wrapped: whatever becomes of the address, the outcome of c is known.
 	return fmt.Errorf("%w: this node's address is not confirmed: %s", metaraft.ErrNotRun, err.Error())
 }
 

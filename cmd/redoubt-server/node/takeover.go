@@ -653,7 +653,7 @@ func (gs *groups) dropUnbegun(s memberKey) error {
 		if later.group != s.group || later.generation <= s.generation {
 			continue
 		}
-		blank, failed := gs.areBlank([]memberKey{later}, nil)
+		blank, failed := gs.areBlank(later)
 		if blank && failed == nil {
 			failed = gs.identity.dropStore(later.store())
 		}

@@ -97,32 +97,38 @@ type witnessRequest struct {
 // addWitnessedStore returns the origin's older stores. If all are blank, it first copies from the
 // latest witness that has anything, into a store that it adds if need be. The caller holds mu.
 func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]memberKey, error) {
-	if blank, err := gs.areBlank(older, nil); err != nil || !blank {
+	if blank, err := gs.areBlank(older...); err != nil || !blank {
 		return older, err
 	}
 	witnessed, err := gs.witnessedStores(m, m.Group(older[0].group))
 	if err != nil || len(witnessed) == 0 {
 		return older, err
 	}
-	_, err = gs.areBlank(witnessed, func(s memberKey, store *persistence.GroupStore) error {
+	fill := func(s memberKey, store *persistence.GroupStore) error {
 		if !slices.Contains(older, s) {
 			older, gs.older[s] = append(older, s), true
 		}
 		return gs.copyFromWitness(m, s, store, []memberKey{s})
-	})
-	return older, err
+	}
+	store, _, err := gs.latestStore(witnessed, fill)
+	if err != nil {
+		return older, err
+	}
+	return older, store.Close()
 }
 
-// areBlank reports whether latestStore finds only blank stores. The caller holds mu.
-func (gs *groups) areBlank(
-	stores []memberKey, extend func(memberKey, *persistence.GroupStore) error,
-) (bool, error) {
-	store, _, err := gs.latestStore(stores, extend)
-	if err != nil {
-		return false, err
+// areBlank reports whether none of the stores has anything. The caller holds mu.
+func (gs *groups) areBlank(stores ...memberKey) (blank bool, err error) {
+	for _, s := range stores {
+		err = gs.withStore(s, func(store *persistence.GroupStore) (err error) {
+			blank, err = replica.IsBlank(store)
+			return err
+		})
+		if err != nil || !blank {
+			return false, err
+		}
 	}
-	blank, err := replica.IsBlank(store)
-	return blank, errors.Join(err, store.Close())
+	return true, nil
 }
 
 // witnessedStores names a data member's store for each older generation of which one of the group's
