@@ -202,3 +202,23 @@ func testLeavingReplicaKeepsMissedSlots(t *testing.T, command string) {
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The same, but the master has lost its disk, and the replica has moved to another group. RESET of
+// the master names the replica, and how to get the keys from it.
+func TestMovedReplicaKeepsMissedSlots(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 1, 4
+		left, witness, slot := missSlots(t, c)
+		c.Wipe(master, false)
+		back(t, c, master)
+		await(t, "a rejoin", func() bool { return c.Node(master).MetaLeader() != "" })
+		replicateSoon(t, c, replica, c.hostOf(c.Node(left).Map().GroupOf(c.Node(left).Self()).Leader))
+		await(t, "the master hears of it", func() bool {
+			return len(c.Node(master).Map().Group(groupOf(c, master)).Members) == 1
+		})
+		refused(t, c, master, "and then CLUSTER FAILOVER TAKEOVER", "CLUSTER", "RESET")
+		replicateSoon(t, c, replica, master)
+		back(t, c, witness)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
