@@ -151,15 +151,16 @@ func (r reshaper) forgetStrangers() (none bool) {
 	r.pass(time.Now().Add(time.Second))
 	m := r.c.newestMap(r.home)
 	var strangers []slotmap.NodeID
-	member := -1
+	var members []int
 	for _, n := range m.Nodes() {
 		if h := r.c.hostOf(n.ID); h >= 0 && r.c.Node(h).Map().ClusterID == r.home {
-			member = h
+			members = append(members, h)
 		} else {
 			strangers = append(strangers, n.ID)
 		}
 	}
 	for _, id := range strangers {
+		member := members[r.rng.IntN(len(members))] // a replica does not forget its master
 		r.note("FORGET %s: %v", id, r.c.Call(member, "CLUSTER", "FORGET", string(id)).Err)
 	}
 	return strangers == nil
