@@ -222,3 +222,40 @@ func TestMovedReplicaKeepsMissedSlots(t *testing.T) {
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A rebuild has missed a group. Its replica returns first, without keys, and does not reach the
+// witness. It must not end the group: the witness would go too, and leave the master alone.
+func TestFirstToReturnDoesNotEndItsGroup(t *testing.T) {
+	for _, command := range []string{"REPLICATE", "RESET"} {
+		t.Run(command, func(t *testing.T) { testFirstToReturnDoesNotEndItsGroup(t, command) })
+	}
+}
+
+func testFirstToReturnDoesNotEndItsGroup(t *testing.T, command string) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master = 6
+		left, replica, slot := missAGroup(t, c)
+		do(t, c, master, "DEL", keyOf(slot))
+		witness := c.witnessOf(master, groupOf(c, master))
+		c.rebuildMeta(t, left)
+		c.Kill(master)
+		c.Net.HealAll()
+		c.Net.CutBoth(c.Name(replica), c.Name(witness))
+		await(t, "the return", func() bool {
+			return c.Node(replica).Map().MetaGroup() != 0 &&
+				c.Node(witness).Map().Version == c.Node(replica).Map().Version
+		})
+		words := []string{"CLUSTER", command}
+		if command == "REPLICATE" {
+			words = append(words, string(c.Node(left).Map().GroupOf(c.Node(left).Self()).Leader))
+		}
+		refused(t, c, replica, "has not returned", words...)
+		time.Sleep(5 * time.Second) // the witness would go meanwhile
+		c.Net.HealAll()
+		back(t, c, master)
+		await(t, "the slot is served", func() bool {
+			h := c.Master(slot)
+			return h >= 0 && c.Call(h, "SET", keyOf(slot), "1").Err == nil
+		})
+	}, "--cluster-require-full-coverage", "no")
+}

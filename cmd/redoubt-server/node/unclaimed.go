@@ -15,7 +15,8 @@ import (
 // former, delete their data. But a rebuilt map may have missed that the group has slots, and only a
 // leader can claim them (shardgroup/claims.go). So after a rebuild that last member is held back:
 //
-//   - RESET and REPLICATE are refused if it may have keys itself (checkUnclaimedKeys).
+//   - RESET and REPLICATE are refused if it may have keys itself (checkUnclaimedKeys), or if its
+//     log names a data voter that has yet to return, and may be the master (unreturnedVoter).
 //   - FORGET asks its group for slots, unless the node is dead or has left (checkMissedSlots).
 //   - Without a leader, all three ask the members that are leaving or have moved away whether they
 //     have keys (checkUnclaimedCopies).
@@ -39,6 +40,10 @@ func (ms *membership) checkUnclaimedKeys(ctx context.Context) error {
 	if ms.mayHaveUnclaimedKeys() {
 		return errUnclaimedKeys
 	}
+	if id := ms.unreturnedVoter(); id != "" {
+		return fmt.Errorf("ERR the metadata group was rebuilt, and node %s of this one's group has "+
+			"not returned: start it, or, if it is gone for good, send CLUSTER FAILOVER TAKEOVER", id)
+	}
 	return ms.checkUnclaimedCopies(ctx, ms.topology.Map(), ms.topology.Self())
 }
 
@@ -52,6 +57,27 @@ func (ms *membership) mayHaveUnclaimedKeys() bool {
 		return false
 	}
 	return (m.Staying(group.ID, self) == 0 || m.OthersFailed(group, self)) && g.MayHaveKeys()
+}
+
+// unreturnedVoter returns a data voter of this node's group that a rebuilt map does not list there,
+// if this node is the last that stays; "" if there is none.
+func (ms *membership) unreturnedVoter() slotmap.NodeID {
+	g := ms.groups.ownMember()
+	m, self := ms.topology.Map(), ms.topology.Self()
+	group := m.GroupOf(self)
+	if m.MetaGroup() == 0 || g == nil || group == nil || g.ID() != group.ID ||
+		m.Count(group.ID) > 0 || m.Staying(group.ID, self) > 0 {
+		return ""
+	}
+	listed := slices.Concat(group.Members, group.Former)
+	for _, voter := range g.Replica().Configuration().VoterIDs() {
+		id, incarnation, _ := slotmap.SplitServerID(voter)
+		forgotten := m.HasForgotten(&slotmap.Node{ID: id, Incarnation: incarnation}, 0)
+		if !slotmap.IsWitnessID(voter) && !slices.Contains(listed, id) && !forgotten {
+			return id
+		}
+	}
+	return ""
 }
 
 // awaitNoMissedSlots repeats checkMissedSlots while the group does not answer: it may be electing a
