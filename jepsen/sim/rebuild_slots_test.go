@@ -534,6 +534,74 @@ func TestRebuildMissesThatAMasterWasReplaced(t *testing.T) {
 	})
 }
 
+// A master got a replica, and was lost. The rebuilt map has missed that replica, which is down. The
+// master comes back without its disk and is reset, as all that is left of its group.
+func TestResetBesideAMissedReplica(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		successor := m.addReplica()
+		time.Sleep(5 * time.Second) // it has a vote, and has saved the map
+		m.c.Kill(moveSource)
+		m.servedBy(successor, "acknowledged")
+		m.c.Kill(successor)
+		m.c.Wipe(moveSource, false)
+		m.rebuild()
+		m.start(moveSource)
+		time.Sleep(5 * time.Second) // it is back under a new incarnation
+		do(m.t, m.c, moveSource, "CLUSTER", "RESET")
+		m.start(successor)
+		m.takeOverUntilServed(successor) // the witness has taken the group for ended
+		m.servedBy(successor, "acknowledged")
+	})
+}
+
+// A master without keys was cut off, and a new node took its group over and was written to. The
+// rebuilt map has missed that node, which is down. The old master is reset.
+func TestResetBesideAMissedTakeover(t *testing.T) {
+	missMove(t, func(m *missedMove) {
+		do(m.t, m.c, moveSource, "DEL", m.key)
+		m.c.Kill(moveSource)
+		successor := m.addReplica()
+		m.takeOverUntilServed(successor)
+		do(m.t, m.c, successor, "SET", m.key, "acknowledged")
+		m.c.Kill(successor)
+		m.rebuild()
+		m.start(moveSource)
+		time.Sleep(5 * time.Second) // it follows the rebuilt map
+		do(m.t, m.c, moveSource, "CLUSTER", "RESET")
+		m.start(successor)
+		m.within("the return", func() bool { return m.c.Node(successor).Map().MetaGroup() != 0 })
+		time.Sleep(time.Second) // its gates follow that map
+		m.servedBy(successor, "acknowledged")
+	})
+}
+
+// addReplica lets a new node join the group of the source.
+func (m *missedMove) addReplica() (host int) {
+	m.t.Helper()
+	host = len(m.c.hosts)
+	if err := m.c.addSpares(1); err != nil {
+		m.t.Fatal(err)
+	}
+	m.c.Net.CutBoth(m.c.Name(host), m.c.Name(moveRebuilder))
+	meet(m.t, m.c, host, 0)
+	owners := m.c.Node(0).Map()
+	master := owners.Group(owners.Owner(m.slots.Start)).Leader
+	m.within("REPLICATE", func() bool {
+		return m.c.Call(host, "CLUSTER", "REPLICATE", string(master)).Err == nil
+	})
+	return host
+}
+
+// takeOverUntilServed repeats TAKEOVER until a host serves the slots.
+func (m *missedMove) takeOverUntilServed(host int) {
+	m.t.Helper()
+	m.within("the service", func() bool {
+		time.Sleep(time.Second)
+		m.c.Call(host, "CLUSTER", "FAILOVER", "TAKEOVER")
+		return m.c.Master(m.slots.Start) == host
+	})
+}
+
 // While the target stays down the source says now and then what it waits for.
 func TestWaitingSlotsDoNotFillTheLog(t *testing.T) {
 	missMove(t, func(m *missedMove) {
