@@ -55,10 +55,20 @@ func applyUnassignSlots(d *draft, c Change) error {
 	for i := range SlotsOf(c.Slots) {
 		late := c.Epoch != 0 && d.slot(i).epoch > c.Epoch // see Abandon
 		if d.slot(i).owner == c.Group && !late {
-			d.seize(i, d.slot(i).lastStep()+1)
+			d.seize(i, d.slot(i).firstClaim())
 		}
 	}
 	return nil
+}
+
+// firstClaim is the lowest epoch that can claim the slot after it is unassigned. The epoch of its
+// assignment can, unless a hand-over has overruled it: the owner may serve the slot by a member, or
+// a generation, that a rebuilt map has missed.
+func (s slot) firstClaim() uint64 {
+	if s.handoff != 0 {
+		return s.handoff + 1
+	}
+	return s.epoch
 }
 
 // cancel ends a slot's hand-over. The owner keeps the slot under a new epoch, with which it can

@@ -54,8 +54,8 @@ import (
 //
 //   - Besides those of SeizeSlots, this applies to slots that are unassigned in the first map,
 //     which the old group may have assigned, and to those of an owner that is reset or forgotten,
-//     which may have given them away long ago. If the owner's group is removed from the map, it can
-//     claim them too: it may return with a member that the map has missed.
+//     which may have given them away long ago. The owner's group can claim them too: it may return
+//     with a member, or a generation, that the map has missed.
 //   - Assigning a seized slot, also to a joining node, does overrule claims, so all groups are
 //     asked first (AllowSeized).
 //

@@ -192,8 +192,7 @@ func TestReturnAfterTwoRebuilds(t *testing.T) {
 }
 
 // A slot that a rebuilt map has taken from its owner by force can still be claimed, but only by a
-// step that the map has missed, or by the last one if the owner's group has ended, and only until
-// it is assigned.
+// step that the map has missed, or by the last one, and only until it is assigned.
 func TestSeizedSlot(t *testing.T) {
 	slots := []slotmap.Range{{Start: 7, End: 7}}
 	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"), addNode("n3"),
@@ -218,7 +217,7 @@ func TestSeizedSlot(t *testing.T) {
 	}
 	abandoned := old.Rebuilt(old, 0, 1)
 	abandoned = applyAll(t, abandoned, abandoned.Abandon("gn1"))
-	for epoch, want := range map[uint64]slotmap.GroupID{known: "", known + 1: "gn1"} {
+	for epoch, want := range map[uint64]slotmap.GroupID{known - 1: "", known: "gn1"} {
 		if got := applyAll(t, abandoned, slotmap.ClaimSlots("gn1", slots, epoch)).Owner(7); got != want {
 			t.Errorf("after a claim of epoch %d the owner of an abandoned slot is %q", epoch, got)
 		}
