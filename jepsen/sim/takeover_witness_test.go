@@ -482,6 +482,41 @@ func TestNextOriginHasNoStoreOfTheWitnessesGeneration(t *testing.T) {
 	})
 }
 
+// A map that was rebuilt without a TAKEOVER arrives just as the origin makes the store of the new
+// generation. The origin goes back to its old member, which is a majority with the old master.
+func TestRebuildMissesATakeoverThatBegins(t *testing.T) {
+	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
+		const master, origin = 3, 7 // slot 15495
+		do(t, c, master, "SET", "a", "1")
+		do(t, c, master, "WAIT", "1", "0")
+		group := groupOf(c, master)
+		witness := c.witnessOf(master, group)
+		ids := []slotmap.NodeID{c.Node(master).Self(), c.Node(witness).Self()}
+		c.Kill(master, witness)
+		awaitFailed(t, c, ids...)
+		time.Sleep(10 * time.Second) // other votes have replaced the lost ones
+		rebuilder := c.allBut(master, origin, witness)[0]
+		isolateUntilFailed(t, c, rebuilder, origin)
+		c.rebuildMeta(t, rebuilder)
+		node := c.Node(origin)
+		rebuilt := func() bool { return node.Map().MetaGroup() != 0 }
+		c.hosts[origin].disk.SetFault(func(what, name string) error {
+			if what == "group" && strings.HasPrefix(name, "group-"+string(group)+".") {
+				c.Net.HealAll()
+				Until(time.Minute, rebuilt)
+			}
+			return nil
+		})
+		await(t, "the rebuilt map", func() bool {
+			c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+			return rebuilt()
+		})
+		back(t, c, master)
+		await(t, "a master", func() bool { return c.Master(15495) >= 0 })
+		awaitValue(t, c, c.Master(15495), "a", "1")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // A TAKEOVER waits for the witness, which has the only copy of the keys, when a map arrives that
 // was rebuilt without it. Origin and witness have closed their members, and go back to them.
 func TestRebuildMissesATakeoverThatWaits(t *testing.T) {
