@@ -224,14 +224,14 @@ func TestMovedReplicaKeepsMissedSlots(t *testing.T) {
 }
 
 // A rebuild has missed a group. Its replica returns first, without keys, and does not reach the
-// witness. It must not end the group: the witness would go too, and leave the master alone.
-func TestFirstToReturnDoesNotEndItsGroup(t *testing.T) {
+// witness. It leaves, which ends the group in the map. The witness has to stay for the master.
+func TestFirstToReturnLeavesItsGroup(t *testing.T) {
 	for _, command := range []string{"REPLICATE", "RESET"} {
-		t.Run(command, func(t *testing.T) { testFirstToReturnDoesNotEndItsGroup(t, command) })
+		t.Run(command, func(t *testing.T) { testFirstToReturnLeavesItsGroup(t, command) })
 	}
 }
 
-func testFirstToReturnDoesNotEndItsGroup(t *testing.T, command string) {
+func testFirstToReturnLeavesItsGroup(t *testing.T, command string) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const master = 6
 		left, replica, slot := missAGroup(t, c)
@@ -249,7 +249,7 @@ func testFirstToReturnDoesNotEndItsGroup(t *testing.T, command string) {
 		if command == "REPLICATE" {
 			words = append(words, string(c.Node(left).Map().GroupOf(c.Node(left).Self()).Leader))
 		}
-		refused(t, c, replica, "has not returned", words...)
+		do(t, c, replica, words...)
 		time.Sleep(5 * time.Second) // the witness would go meanwhile
 		c.Net.HealAll()
 		back(t, c, master)

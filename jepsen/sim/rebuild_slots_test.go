@@ -534,23 +534,24 @@ func TestRebuildMissesThatAMasterWasReplaced(t *testing.T) {
 	})
 }
 
-// A master got a replica, and was lost. The rebuilt map has missed that replica, which is down. The
-// master comes back without its disk and is reset, as all that is left of its group.
+// A master got a replica, and was lost. The rebuilt map has missed that replica, which is down, and
+// lacks the last write. The master comes back without its disk and is reset, as all that is left of
+// its group. The replica and the witness still have it all.
 func TestResetBesideAMissedReplica(t *testing.T) {
 	missMove(t, func(m *missedMove) {
 		successor := m.addReplica()
 		time.Sleep(5 * time.Second) // it has a vote, and has saved the map
-		m.c.Kill(moveSource)
-		m.servedBy(successor, "acknowledged")
 		m.c.Kill(successor)
+		do(m.t, m.c, moveSource, "SET", m.key, "later")
+		m.c.Kill(moveSource)
 		m.c.Wipe(moveSource, false)
 		m.rebuild()
 		m.start(moveSource)
 		time.Sleep(5 * time.Second) // it is back under a new incarnation
 		do(m.t, m.c, moveSource, "CLUSTER", "RESET")
+		time.Sleep(3 * time.Second) // the witness would delete its log meanwhile
 		m.start(successor)
-		m.takeOverUntilServed(successor) // the witness has taken the group for ended
-		m.servedBy(successor, "acknowledged")
+		m.servedBy(successor, "later")
 	})
 }
 

@@ -602,3 +602,34 @@ func TestRebuildMissesAGroupWhoseTakeoverWaits(t *testing.T) {
 		awaitValue(t, c, origin, keyOf(slot), "kept")
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The new master of a TAKEOVER is lost for good before the others are back. They hear of it, and
+// open empty members, but then a map arrives that was rebuilt without it. They are a majority of
+// the old generation, and go back to that.
+func TestEmptyMembersOfAMissedTakeoverGoBack(t *testing.T) {
+	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
+		const master = 1 // slot 15495
+		do(t, c, master, "SET", "a", "1")
+		do(t, c, master, "WAIT", "3", "0")
+		group := c.Node(master).Map().Group(groupOf(c, master))
+		var members []int
+		for _, id := range group.Members {
+			members = append(members, c.hostOf(id))
+		}
+		origin, others := members[0], members[1:]
+		rebuilder := c.allBut(members...)[0]
+		isolateUntilFailed(t, c, rebuilder, origin)
+		for _, h := range others {
+			time.Sleep(10 * time.Second) // other votes have replaced the lost ones
+			c.Kill(h)
+		}
+		takeOver(t, c, origin)
+		c.Kill(origin)
+		back(t, c, others...)
+		time.Sleep(10 * time.Second) // they open members of the new generation
+		c.rebuildMeta(t, rebuilder)
+		c.Net.HealAll()
+		await(t, "a master", func() bool { return c.Master(15495) >= 0 })
+		awaitValue(t, c, c.Master(15495), "a", "1")
+	}, "--cluster-require-full-coverage", "no")
+}

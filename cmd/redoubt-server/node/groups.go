@@ -411,7 +411,8 @@ func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 			continue
 		}
 		last := g.Replica().LastIndex()
-		removals[g] = removal{gs.topology.hasEnded(g.ID()) || gs.isRemoved(gs.ctx, g), last}
+		ended := gs.topology.hasEnded(g.ID()) && !mayComeBack(m, g)
+		removals[g] = removal{ended || gs.isRemoved(gs.ctx, g), last}
 	}
 	return removals
 }

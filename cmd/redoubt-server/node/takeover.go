@@ -43,7 +43,7 @@ import (
 // witness may have its last writes, and the next origin copies them from there
 // (takeover_witness.go).
 //
-// A rebuilt metadata group may have missed the change. A node that runs no member of the new
+// A rebuilt metadata group may have missed the change. A node that has nothing of the new
 // generation yet then goes back to the one that it has closed (resumeOlder).
 //
 // Each generation has its own stores and bus channels, so old members have no vote in the new
@@ -629,11 +629,12 @@ func (gs *groups) foundOlder(s memberKey) {
 }
 
 // resumeOlder lets closed members run again whose generation is the latest once more: a rebuilt map
-// has missed the TAKEOVER, and no later member runs here. Their stores may have the only copy of
-// keys, and the map's leader says nothing about the missed generation. The caller holds mu.
+// has missed the TAKEOVER, and nothing of a later generation has arrived here. Their stores may
+// have the only copy of keys, and the map's leader says nothing about the missed generation. The
+// caller holds mu.
 func (gs *groups) resumeOlder(m *slotmap.Map) {
 	for s := range gs.older {
-		if m.Group(s.group) == nil || s.generation < gs.latestGeneration(m, s.group) {
+		if g := m.Group(s.group); g == nil || s.generation < g.Generation || !gs.stopUnbegun(s) {
 			continue
 		}
 		if err := gs.dropUnbegun(s); err != nil {
@@ -643,6 +644,25 @@ func (gs *groups) resumeOlder(m *slotmap.Map) {
 		delete(gs.older, s)
 		gs.formerStarted = false // the map need not list it
 	}
+}
+
+// stopUnbegun closes the members of later generations than s, unless one of them has an entry. It
+// reports whether none runs any more. The caller holds mu.
+func (gs *groups) stopUnbegun(s memberKey) bool {
+	var unbegun []memberKey
+	for later, g := range gs.open {
+		if later.group != s.group || later.generation <= s.generation {
+			continue
+		}
+		if g.Replica().LastIndex() > 0 {
+			return false
+		}
+		unbegun = append(unbegun, later)
+	}
+	for _, later := range unbegun {
+		gs.stopGroup(later, false) // an entry may still arrive: dropUnbegun looks at the store
+	}
+	return true
 }
 
 // dropUnbegun removes the blank stores of later generations than s, as an origin has one while it

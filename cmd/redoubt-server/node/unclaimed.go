@@ -15,11 +15,13 @@ import (
 // former, delete their data. But a rebuilt map may have missed that the group has slots, and only a
 // leader can claim them (shardgroup/claims.go). So after a rebuild that last member is held back:
 //
-//   - RESET and REPLICATE are refused if it may have keys itself (checkUnclaimedKeys), or if its
-//     log names a data voter that has yet to return, and may be the master (unreturnedVoter).
+//   - RESET and REPLICATE are refused if it may have keys itself (checkUnclaimedKeys).
 //   - FORGET asks its group for slots, unless the node is dead or has left (checkMissedSlots).
 //   - Without a leader, all three ask the members that are leaving or have moved away whether they
 //     have keys (checkUnclaimedCopies).
+//
+// The map may also have missed a member, which brings the group back when it returns. So the others
+// keep their logs and votes while one of their data voters is missing (mayComeBack).
 
 // errUnclaimedKeys refuses RESET and REPLICATE: see mayHaveUnclaimedKeys.
 var errUnclaimedKeys = replyError("ERR the metadata group was rebuilt, and this node may have " +
@@ -40,10 +42,6 @@ func (ms *membership) checkUnclaimedKeys(ctx context.Context) error {
 	if ms.mayHaveUnclaimedKeys() {
 		return errUnclaimedKeys
 	}
-	if id := ms.unreturnedVoter(); id != "" {
-		return fmt.Errorf("ERR the metadata group was rebuilt, and node %s of this one's group has "+
-			"not returned: start it, or, if it is gone for good, send CLUSTER FAILOVER TAKEOVER", id)
-	}
 	return ms.checkUnclaimedCopies(ctx, ms.topology.Map(), ms.topology.Self())
 }
 
@@ -57,27 +55,6 @@ func (ms *membership) mayHaveUnclaimedKeys() bool {
 		return false
 	}
 	return (m.Staying(group.ID, self) == 0 || m.OthersFailed(group, self)) && g.MayHaveKeys()
-}
-
-// unreturnedVoter returns a data voter of this node's group that a rebuilt map does not list there,
-// if this node is the last that stays; "" if there is none.
-func (ms *membership) unreturnedVoter() slotmap.NodeID {
-	g := ms.groups.ownMember()
-	m, self := ms.topology.Map(), ms.topology.Self()
-	group := m.GroupOf(self)
-	if m.MetaGroup() == 0 || g == nil || group == nil || g.ID() != group.ID ||
-		m.Count(group.ID) > 0 || m.Staying(group.ID, self) > 0 {
-		return ""
-	}
-	listed := slices.Concat(group.Members, group.Former)
-	for _, voter := range g.Replica().Configuration().VoterIDs() {
-		id, incarnation, _ := slotmap.SplitServerID(voter)
-		forgotten := m.HasForgotten(&slotmap.Node{ID: id, Incarnation: incarnation}, 0)
-		if !slotmap.IsWitnessID(voter) && !slices.Contains(listed, id) && !forgotten {
-			return id
-		}
-	}
-	return ""
 }
 
 // awaitNoMissedSlots repeats checkMissedSlots while the group does not answer: it may be electing a
@@ -161,4 +138,22 @@ func (ms *membership) mayHaveKeysOf(ctx context.Context, n *slotmap.Node, g *slo
 		return ms.mayHaveCopy(ctx, n, g)
 	}
 	return ctx.Err() != nil || !n.Failed && !ms.hasLeft(ctx, n)
+}
+
+// mayComeBack reports whether a group that a rebuilt map lacks has a data voter that may yet return
+// to it: one that the map has as failed, or has never heard of.
+func mayComeBack(m *slotmap.Map, g *shardgroup.Group) bool {
+	if m.MetaGroup() == 0 {
+		return false
+	}
+	return slices.ContainsFunc(g.Replica().Configuration().VoterIDs(), func(voter string) bool {
+		if slotmap.IsWitnessID(voter) {
+			return false
+		}
+		id, incarnation, _ := slotmap.SplitServerID(voter)
+		if n := m.Node(id); n != nil {
+			return n.Failed
+		}
+		return !m.HasForgotten(&slotmap.Node{ID: id, Incarnation: incarnation}, 0)
+	})
 }
