@@ -385,8 +385,8 @@ func (in *inspector) leaderPending(m *slotmap.Map, g *shardgroup.Group) string {
 			"if no majority has kept its data, send this node CLUSTER FAILOVER TAKEOVER"
 	case len(group.Members) == 1 && g.Replica().LastIndex() == 0:
 		return why + ", and this node, its only data member, has none of its log: " +
-			"start the nodes that are down; if that does not help, REPLICATE another master, " +
-			"or send this node CLUSTER FAILOVER TAKEOVER"
+			"start the nodes that are down; if that does not help, send this node " +
+			"CLUSTER FAILOVER TAKEOVER, or, if the group has no slots, REPLICATE another master"
 	}
 	return why
 }
