@@ -242,7 +242,7 @@ func testFirstToReturnLeavesItsGroup(t *testing.T, command string) {
 		c.Net.HealAll()
 		c.Net.CutBoth(c.Name(replica), c.Name(witness))
 		await(t, "the return", func() bool {
-			return c.Node(replica).Map().MetaGroup() != 0 &&
+			return c.Node(replica).MetaLeader() == c.Node(left).Self() &&
 				c.Node(witness).Map().Version == c.Node(replica).Map().Version
 		})
 		words := []string{"CLUSTER", command}
