@@ -1,6 +1,9 @@
 package sim
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // backUpConfig copies the config file of a host. putBack is for when its node is down.
 func (c *Cluster) backUpConfig(t *testing.T, host int) (putBack func()) {
@@ -41,4 +44,39 @@ func TestOldConfigFileAfterARebuild(t *testing.T) {
 		}
 		sees(t, c, stays, "after", 0, 1)
 	})
+}
+
+// A copy of a replica's config file is from the time that a rebuild has missed. The node returns,
+// and later becomes the only member of another group. The old file does not take it out of that.
+func TestOldConfigFileDoesNotMoveAMaster(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const by, first, second, added = 0, 1, 2, 5
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		slot, id := c.firstSlot(second), groupOf(c, second)
+		do(t, c, second, "SET", keyOf(slot), "kept")
+		isolateUntilFailed(t, c, by, first)
+		meet(t, c, added, first)
+		replicateSoon(t, c, added, first)
+		time.Sleep(5 * time.Second) // it has saved the map
+		putBack := c.backUpConfig(t, added)
+		c.rebuildMeta(t, by)
+		c.Net.HealAll()
+		await(t, "the return", func() bool { return c.Node(added).Map().MetaGroup() != 0 })
+		replicateSoon(t, c, added, second)
+		await(t, "it is the master", func() bool {
+			c.Call(added, "CLUSTER", "FAILOVER")
+			return c.leadsGroup(added, id)
+		})
+		replicateSoon(t, c, second, first)
+		await(t, "it is the only member", func() bool {
+			g := c.Node(added).Map().Group(id)
+			return len(g.Members) == 1 && len(g.Former) == 0 && g.Witness == ""
+		})
+		c.Kill(added)
+		putBack()
+		back(t, c, added)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
 }
