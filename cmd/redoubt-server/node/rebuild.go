@@ -548,7 +548,7 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 	if now.ClusterID == m.ClusterID && m.ByForgotten(now) {
 		return slotmap.ErrForgotten
 	}
-	if !ms.topology.lacksThisNode(now, m) {
+	if !ms.topology.lacksThisNode(now, m) || ms.hasReturnedTo(m) {
 		ms.topology.show(m)
 		return nil
 	}
@@ -584,6 +584,17 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 		}
 	})
 	return nil
+}
+
+// hasReturnedTo reports whether m lists this node, which has the store of m's metadata group. If
+// the node's own map is from before that rebuild, it comes from an old copy of the config file, and
+// must not undo what the node has done since.
+func (ms *membership) hasReturnedTo(m *slotmap.Map) bool {
+	if m.ByServerID(ms.identity.record().serverID()) == nil {
+		return false
+	}
+	names, err := ms.dep.Storage.GroupNames()
+	return err == nil && slices.Contains(names, metaStore(m))
 }
 
 // failedLast returns the nodes, those marked as failed last: a call to one may cost a time-out.
