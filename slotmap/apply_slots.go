@@ -61,9 +61,9 @@ func applyUnassignSlots(d *draft, c Change) error {
 	return nil
 }
 
-// firstClaim is the lowest epoch that can claim the slot after it is unassigned. The epoch of its
-// assignment can, unless a hand-over has overruled it: the owner may serve the slot by a member, or
-// a generation, that a rebuilt map has missed.
+// firstClaim is the lowest epoch that can claim the slot after it is unassigned. After a hand-over
+// only a later step can. Otherwise the owner can too: it may still serve the slot, by a member or a
+// generation that a rebuilt map has missed.
 func (s slot) firstClaim() uint64 {
 	if s.handoff != 0 {
 		return s.handoff + 1

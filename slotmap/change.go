@@ -101,6 +101,8 @@ type Change struct {
 
 	Node   *Node   `json:"node,omitempty"`   // AddNode, SetAddress, ReturnNode
 	Joiner *Joiner `json:"joiner,omitempty"` // AddNode, ReturnNode
+	// ReturnNode: the group To, which the node has left, as its own map has it; nil if it has ended.
+	Left *Group `json:"left,omitempty"`
 }
 
 // MadeBy records that the leader of this generation of a group proposes the change. The change has
@@ -119,10 +121,6 @@ type Joiner struct {
 
 	Libraries []Library `json:"libraries,omitempty"`
 	Users     []*User   `json:"users,omitempty"`
-
-	// Holders is for ReturnNode: the present and former members, by the node's own map, of the other
-	// group in which the rebuilt map lists it. It is empty if that group has ended.
-	Holders []NodeID `json:"holders,omitempty"`
 }
 
 // AddNode lets a node join with its group and slots. The node again with the same incarnation: no

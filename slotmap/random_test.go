@@ -309,7 +309,7 @@ func mustBeAllowed(t *rapid.T, m, next *slotmap.Map, c slotmap.Change, slot uint
 		ok = ok && after == "" && slices.Equal(m.Group(before).Members, []slotmap.NodeID{c.ID})
 	case slotmap.KindReturnNode:
 		ok = ok && after == "" && slices.Equal(m.Group(before).Members, []slotmap.NodeID{c.Node.ID}) &&
-			next.Awaits(before) == (len(c.Joiner.Holders) > 0)
+			next.IsAwaited(before) == (c.Left != nil)
 	case slotmap.KindClaimSlots:
 		ok = after == c.Group && m.Missed(slot, c.Epoch)
 	case slotmap.KindRetakeSlots, slotmap.KindSeizeSlots:

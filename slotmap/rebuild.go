@@ -85,7 +85,7 @@ type Rebuild struct {
 
 	Ended []string `json:"ended,omitempty"` // server ids that have left, or were replaced, since
 
-	Awaited []GroupID `json:"awaited,omitempty"` // see Map.Awaits
+	Awaited []GroupID `json:"awaited,omitempty"` // see Map.IsAwaited
 }
 
 // rebuildGap is the least amount by which a rebuild advances the version and the fence. It is more
@@ -412,8 +412,8 @@ func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
 	if listed := rebuilt.Node(id); listed != nil {
 		c.Old, c.To = listed.Incarnation, listed.Group
 	}
-	if left := m.Group(c.To); left != nil && left.ID != c.Joiner.Group.ID {
-		c.Joiner.Holders = slices.Concat(left.Members, left.Former)
+	if c.To != c.Joiner.Group.ID {
+		c.Left = m.Group(c.To)
 	}
 	return c
 }
@@ -444,7 +444,7 @@ func applyReturnNode(d *draft, c Change) error {
 			n.Incarnation = c.Node.Incarnation
 			n.Leaving = n.Leaving && d.goneAfter(n.ID, c.Version) // an earlier FORGET is not for it
 		}
-		d.moveBack(d.Node(known.ID), *c.Joiner)
+		d.moveBack(d.Node(known.ID), *c.Joiner, c.Left)
 		return nil
 	}
 	n := *c.Node
@@ -474,48 +474,49 @@ func (d *draft) returnTo(id NodeID, j Joiner) {
 }
 
 // moveBack moves a node to the group j.Group, even if this map has it as the master or the last
-// member of another one: the node's own map is the newer. So when all nodes have returned, in
-// whatever order, each has its place again. There are two exceptions, in which the node is only
-// listed as a former member of j.Group, so that FORGET and TAKEOVER know of its vote and its copy:
+// member of another one: a node returns only once, and this map has missed its move. left is that
+// other group as the node knows it. In two cases the node is only listed as a former member of
+// j.Group, so that FORGET and TAKEOVER know of its vote and its copy:
 //
 //   - It is leaving.
-//   - Its present group may have to be restored by a TAKEOVER (needsForCopy). But if the map lacks
-//     j.Group the node moves all the same: it may be the last one that can bring that group back.
+//   - It has to stay for a TAKEOVER of the other group. But if the map lacks j.Group the node moves
+//     all the same: it may be the last one that can bring that group back.
 //
 // A group whose members are all leaving takes the node too: it may have slots that the map has
 // missed, and the node their last copy.
-func (d *draft) moveBack(n *Node, j Joiner) {
+func (d *draft) moveBack(n *Node, j Joiner, left *Group) {
 	former, group := n.Group, j.Group.ID
 	if former == group {
 		return
 	}
-	if n.Leaving || d.Group(group) != nil && former != "" && d.needsForCopy(n, j.Holders) {
+	if n.Leaving || d.Group(group) != nil && d.mustStayForTakeover(n, left) {
 		d.addFormer(group, n.ID)
 		return
 	}
 	d.leaveGroup(n)
 	d.addFormer(former, n.ID)
-	if former != "" && d.Group(former) == nil && len(j.Holders) > 0 {
+	if left != nil && former != "" && d.Group(former) == nil {
 		last := d.editLastRebuild()
 		last.Awaited = append(slices.Clone(last.Awaited), former)
 	}
 	d.returnTo(n.ID, j)
 }
 
-// needsForCopy reports whether a node is the last member of a group with slots, and either it or a
-// former member is among the holders of that group's data. The group's other members may never
-// return, and a copy is of no use if the map lacks its group.
-func (d *draft) needsForCopy(n *Node, holders []NodeID) bool {
+// mustStayForTakeover reports whether a node is the last member of a group with slots, whose data
+// may be on a node that will not bring the group back: one that has moved away from it, or that has
+// returned and was not moved. The present members may be lost, and TAKEOVER needs the group listed.
+func (d *draft) mustStayForTakeover(n *Node, left *Group) bool {
 	g := d.Group(n.Group)
-	return len(g.Members) == 1 && d.ownsOrAwaits(g.ID) &&
-		slices.ContainsFunc(holders, func(id NodeID) bool {
-			return id == n.ID || slices.Contains(g.Former, id)
-		})
+	if left == nil || g == nil || len(g.Members) > 1 || !d.ownsOrAwaits(g.ID) {
+		return false
+	}
+	return len(left.Former) > 0 ||
+		slices.ContainsFunc(left.Members, func(id NodeID) bool { return slices.Contains(g.Former, id) })
 }
 
-// Awaits reports whether a group is missing only because its members have yet to return: those that
-// a rebuilt map had listed have returned to other groups.
-func (m *Map) Awaits(id GroupID) bool {
+// IsAwaited reports whether a group is missing only because the members that a rebuilt map had
+// listed have returned to other groups. Its present members may yet return.
+func (m *Map) IsAwaited(id GroupID) bool {
 	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
 		return slices.Contains(r.Awaited, id)
 	})

@@ -122,13 +122,13 @@ func TestAllReturnToTheirPlaces(t *testing.T) {
 		for _, id := range rapid.Permutation(ids).Draw(r, "order") {
 			m = applyAll(t, m, lost.ReturnNode(id, m))
 			for _, g := range left.Groups() {
-				if lost.Group(g.ID) != nil && m.Group(g.ID) == nil && !m.Awaits(g.ID) {
+				if lost.Group(g.ID) != nil && m.Group(g.ID) == nil && !m.IsAwaited(g.ID) {
 					r.Fatalf("group %s has ended\n%s%s", g.ID, render(lost), render(m))
 				}
 			}
 		}
 		for _, id := range ids {
-			if g := m.GroupOf(id).ID; g != lost.GroupOf(id).ID || m.Awaits(g) {
+			if g := m.GroupOf(id).ID; g != lost.GroupOf(id).ID || m.IsAwaited(g) {
 				r.Fatalf("node %s is in %s\n%s%s", id, g, render(lost), render(m))
 			}
 		}

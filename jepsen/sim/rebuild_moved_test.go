@@ -284,15 +284,10 @@ func TestNodeWithTheOnlyCopyIsNotMovedBack(t *testing.T) {
 		if err := c.addSpares(1); err != nil {
 			t.Fatal(err)
 		}
-		slot, id := c.firstSlot(moved), groupOf(c, moved)
+		slot := c.firstSlot(moved)
 		do(t, c, moved, "SET", keyOf(slot), "kept")
 		isolateUntilFailed(t, c, by, moved)
-		meet(t, c, lost, moved)
-		replicateSoon(t, c, lost, moved)
-		await(t, "it is the master", func() bool {
-			c.Call(lost, "CLUSTER", "FAILOVER")
-			return c.Node(moved).Map().Group(id).Leader == c.Node(lost).Self()
-		})
+		succeed(t, c, lost, moved)
 		c.Kill(lost)
 		replicateSoon(t, c, moved, other)
 		c.rebuildMeta(t, by)
@@ -300,4 +295,42 @@ func TestNodeWithTheOnlyCopyIsNotMovedBack(t *testing.T) {
 		takeOver(t, c, moved)
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// The same, but the only copy is on a master in between, which the rebuilt map never had in that
+// group. The first master stays there, so that the other one can be sent back.
+func TestNodeStaysForTheCopyOfAnother(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const by, moved, other, holder, lost = 0, 1, 2, 5, 6
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		slot, id := c.firstSlot(moved), groupOf(c, moved)
+		do(t, c, moved, "SET", keyOf(slot), "kept")
+		isolateUntilFailed(t, c, by, moved)
+		succeed(t, c, holder, moved)
+		replicateSoon(t, c, moved, other)
+		await(t, "the group lets it go", func() bool {
+			return len(c.Node(moved).Map().Group(id).Former) == 0
+		})
+		succeed(t, c, lost, holder)
+		c.Kill(lost)
+		replicateSoon(t, c, holder, other)
+		c.rebuildMeta(t, by)
+		returnInOrder(t, c, by, other, moved, holder, 3, 4)
+		replicateSoon(t, c, holder, moved)
+		takeOver(t, c, holder)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// succeed lets a lone node join, and take the place of a master, which becomes its replica.
+func succeed(t *testing.T, c *Cluster, h, master int) {
+	t.Helper()
+	meet(t, c, h, master)
+	replicateSoon(t, c, h, master)
+	await(t, "it is the master", func() bool {
+		c.Call(h, "CLUSTER", "FAILOVER")
+		return c.Node(master).Map().GroupOf(c.Node(master).Self()).Leader == c.Node(h).Self()
+	})
 }

@@ -471,7 +471,7 @@ func TestTakeoverWaitsUntilTheMembersKnow(t *testing.T) {
 
 // The new master of a TAKEOVER loses its disk before the old one is back. Both then run empty
 // members of the new generation, when a map arrives that was rebuilt without it. The old master's
-// closed store is the only copy of the keys: it opens that again, also after a restart.
+// closed store is the only copy of the keys, also after a restart.
 func TestClosedStoreOutlivesAMissedTakeover(t *testing.T) {
 	for _, command := range []string{"RESET", "TAKEOVER"} {
 		t.Run(command, func(t *testing.T) { testClosedStoreOutlivesAMissedTakeover(t, command) })
@@ -497,13 +497,13 @@ func testClosedStoreOutlivesAMissedTakeover(t *testing.T, command string) {
 		c.Net.HealAll()
 		time.Sleep(20 * time.Second) // until all follow the rebuilt map
 		if command == "RESET" {
-			refused(t, c, master, "containing keys", "CLUSTER", "RESET")
+			refused(t, c, master, "the only copy", "CLUSTER", "RESET")
 		}
 		c.Kill(master)
 		back(t, c, master)
 		time.Sleep(5 * time.Second) // until it has looked at its stores
 		if command == "RESET" {
-			refused(t, c, master, "containing keys", "CLUSTER", "RESET")
+			refused(t, c, master, "the only copy", "CLUSTER", "RESET")
 		} else {
 			refused(t, c, replica, "may hold acknowledged writes", "CLUSTER", "FAILOVER", "TAKEOVER")
 		}

@@ -603,10 +603,10 @@ func TestRebuildMissesAGroupWhoseTakeoverWaits(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// The new master of a TAKEOVER is lost for good before the others are back. They hear of it, and
-// open empty members, but then a map arrives that was rebuilt without it. They are a majority of
-// the old generation, and go back to that.
-func TestEmptyMembersOfAMissedTakeoverGoBack(t *testing.T) {
+// The new master of a TAKEOVER is down when the others come back. They hear of it, and open empty
+// members, but then a map arrives that was rebuilt without it. They are a majority of the old
+// generation, and must not go back to that: its keys are stale.
+func TestEmptyMembersOfAMissedTakeoverWait(t *testing.T) {
 	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
 		const master = 1 // slot 15495
 		do(t, c, master, "SET", "a", "1")
@@ -624,12 +624,16 @@ func TestEmptyMembersOfAMissedTakeoverGoBack(t *testing.T) {
 			c.Kill(h)
 		}
 		takeOver(t, c, origin)
+		do(t, c, origin, "SET", "a", "2")
 		c.Kill(origin)
 		back(t, c, others...)
 		time.Sleep(10 * time.Second) // they open members of the new generation
 		c.rebuildMeta(t, rebuilder)
 		c.Net.HealAll()
-		await(t, "a master", func() bool { return c.Master(15495) >= 0 })
-		awaitValue(t, c, c.Master(15495), "a", "1")
+		if Until(20*time.Second, func() bool { return c.Master(15495) >= 0 }) {
+			t.Fatal("the old generation serves")
+		}
+		back(t, c, origin)
+		awaitOnAnyHost(t, c, "a", "2")
 	}, "--cluster-require-full-coverage", "no")
 }

@@ -237,7 +237,7 @@ func (gs *groups) reconcile() (settled bool) {
 		if kept[s.group] {
 			continue
 		}
-		waits, err := gs.tryStart(s)
+		waits, err := gs.tryStart(m, s)
 		if err != nil {
 			gs.fail(err)
 			return false
@@ -361,7 +361,7 @@ func (gs *groups) startFormerMembers(
 			roleOf(m, gs.identity.record().Node, s.group) == s.role:
 			continue
 		}
-		waits, err := gs.tryStart(s)
+		waits, err := gs.tryStart(m, s)
 		if err != nil {
 			return false, err
 		}
@@ -399,7 +399,8 @@ func (r removal) stillValid(g *shardgroup.Group) bool {
 }
 
 // checkRemovals returns a removal for each running member that the map no longer lists. It is
-// confirmed if the group is gone, or its leader has taken the member out of Raft's configuration.
+// confirmed if the group has ended and cannot come back, or if its leader has taken the member out
+// of Raft's configuration.
 func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 	removals := make(map[*shardgroup.Group]removal)
 	m := gs.topology.Map()
@@ -479,14 +480,14 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	return store, nil
 }
 
-// tryStart is startGroup, but returns no error for a full disk (space.go) or a TAKEOVER that waits
-// (takeover_witness.go). After both, reconcile tries again. The caller holds mu.
-func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
+// tryStart is startGroup, but returns no error for a full disk (space.go), or a TAKEOVER that waits
+// (takeover_witness.go) or was missed. Then reconcile tries again. The caller holds mu.
+func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err error) {
 	began := time.Now()
 	if began.Before(gs.retryAt[s]) {
 		return true, nil
 	}
-	err = gs.startGroup(s)
+	err = gs.startGroup(m, s)
 	switch {
 	case persistence.IsDiskFull(err):
 		gs.retryAt[s] = time.Now().Add(retryDelay(time.Since(began)))
@@ -496,14 +497,16 @@ func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
 		return true, nil
 	case errors.Is(err, errWaitsForNode):
 		gs.warnOfWait(s.group, err)
+	case errors.Is(err, errTakeoverMissed): // see resumeOlder
 	case err != nil:
 		return false, fmt.Errorf("group %s cannot be started: %w", s.group, err)
 	}
 	return false, nil
 }
 
-// startGroup opens this node's member of a group. The caller holds mu.
-func (gs *groups) startGroup(s memberKey) error {
+// startGroup opens this node's member of a group; m is the map by which the caller has decided on
+// that. The caller holds mu.
+func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
 	gs.witnesses.remove(s)
 	if err := gs.saveNewGeneration(s); err != nil {
 		return err
@@ -514,7 +517,8 @@ func (gs *groups) startGroup(s memberKey) error {
 	}
 	cfg := gs.config.Load()
 	olderLast, err := gs.olderPosition(s)
-	if err := errors.Join(err, gs.bootstrapOwn(s, store), gs.fillNewGeneration(s, store)); err != nil {
+	err = errors.Join(err, gs.bootstrapOwn(s, store), gs.fillNewGeneration(m, s, store))
+	if err != nil {
 		_ = store.Close()
 		return fmt.Errorf("founding group %s: %w", s.group, err)
 	}

@@ -64,7 +64,7 @@ func (gs *groups) reopen(g *shardgroup.Group, between func(*persistence.GroupSto
 	gs.stopGroup(s, false)
 	err := gs.withStore(s, between)
 	if err == nil {
-		err = gs.startGroup(s)
+		err = gs.startGroup(gs.topology.Map(), s)
 	}
 	if err != nil {
 		gs.failUnlessFull(err)

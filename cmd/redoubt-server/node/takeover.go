@@ -43,8 +43,9 @@ import (
 // witness may have its last writes, and the next origin copies them from there
 // (takeover_witness.go).
 //
-// A rebuilt metadata group may have missed the change. A node that has nothing of the new
-// generation yet then goes back to the one that it has closed (resumeOlder).
+// A rebuilt metadata group may have missed the change. A node that runs no member of the new
+// generation yet then goes back to the one that it has closed (resumeOlder). One that does waits,
+// even if that member is empty: the origin may be serving, out of reach.
 //
 // Each generation has its own stores and bus channels, so old members have no vote in the new
 // generation. If a majority of the old members comes back and does not hear of the new map, it may
@@ -515,10 +516,23 @@ func (gs *groups) saveNewGeneration(s memberKey) error {
 	return gs.saveMapLocked()
 }
 
+// errTakeoverMissed is returned when a rebuilt map arrives that lacks the generation which this
+// node was about to begin. An empty member of it would keep the older one closed for good.
+var errTakeoverMissed = errors.New("a rebuilt map has missed the TAKEOVER")
+
 // fillNewGeneration copies the state of the older generation into the store of one that is rebuilt
-// from this node, and removes the older stores. The caller holds mu.
-func (gs *groups) fillNewGeneration(s memberKey, fresh *persistence.GroupStore) error {
+// from this node, and removes the older stores. before is the map by which s is being started. The
+// caller holds mu.
+func (gs *groups) fillNewGeneration(
+	before *slotmap.Map, s memberKey, fresh *persistence.GroupStore,
+) error {
 	m := gs.topology.Map()
+	if g := m.Group(s.group); g != nil && g.Generation < s.generation &&
+		gs.originatesFrom(before, memberKey{s.group, s.role, g.Generation}) {
+		if blank, err := replica.IsBlank(fresh); err != nil || blank {
+			return cmp.Or(err, errTakeoverMissed)
+		}
+	}
 	if generationOf(m, s.group) != s.generation {
 		return nil // a later one has begun meanwhile, which may originate from this very member
 	}
@@ -629,12 +643,11 @@ func (gs *groups) foundOlder(s memberKey) {
 }
 
 // resumeOlder lets closed members run again whose generation is the latest once more: a rebuilt map
-// has missed the TAKEOVER, and nothing of a later generation has arrived here. Their stores may
-// have the only copy of keys, and the map's leader says nothing about the missed generation. The
-// caller holds mu.
+// has missed the TAKEOVER, and no later member runs here. Their stores may have the only copy of
+// keys, and the map's leader says nothing about the missed generation. The caller holds mu.
 func (gs *groups) resumeOlder(m *slotmap.Map) {
 	for s := range gs.older {
-		if g := m.Group(s.group); g == nil || s.generation < g.Generation || !gs.stopUnbegun(s) {
+		if m.Group(s.group) == nil || s.generation < gs.latestGeneration(m, s.group) {
 			continue
 		}
 		if err := gs.dropUnbegun(s); err != nil {
@@ -644,25 +657,6 @@ func (gs *groups) resumeOlder(m *slotmap.Map) {
 		delete(gs.older, s)
 		gs.formerStarted = false // the map need not list it
 	}
-}
-
-// stopUnbegun closes the members of later generations than s, unless one of them has an entry. It
-// reports whether none runs any more. The caller holds mu.
-func (gs *groups) stopUnbegun(s memberKey) bool {
-	var unbegun []memberKey
-	for later, g := range gs.open {
-		if later.group != s.group || later.generation <= s.generation {
-			continue
-		}
-		if g.Replica().LastIndex() > 0 {
-			return false
-		}
-		unbegun = append(unbegun, later)
-	}
-	for _, later := range unbegun {
-		gs.stopGroup(later, false) // an entry may still arrive: dropUnbegun looks at the store
-	}
-	return true
 }
 
 // dropUnbegun removes the blank stores of later generations than s, as an origin has one while it

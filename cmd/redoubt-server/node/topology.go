@@ -94,7 +94,7 @@ func (t *topology) hasEnded(id slotmap.GroupID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m := t.current.Load()
-	return m.Group(id) == nil && !m.Awaits(id) && !slices.Contains(t.missed, id)
+	return m.Group(id) == nil && !m.IsAwaited(id) && !slices.Contains(t.missed, id)
 }
 
 // lacksThisNode reports whether m comes from a rebuild that has missed now, this node's map, and

@@ -142,6 +142,7 @@ func (ms *membership) mayHaveKeysOf(ctx context.Context, n *slotmap.Node, g *slo
 
 // mayComeBack reports whether a group that a rebuilt map lacks has a data voter that may yet return
 // to it: one that the map has as failed, or has never heard of.
+// That may be years after the rebuild.
 func mayComeBack(m *slotmap.Map, g *shardgroup.Group) bool {
 	if m.MetaGroup() == 0 {
 		return false
@@ -154,6 +155,7 @@ func mayComeBack(m *slotmap.Map, g *shardgroup.Group) bool {
 		if n := m.Node(id); n != nil {
 			return n.Failed
 		}
-		return !m.HasForgotten(&slotmap.Node{ID: id, Incarnation: incarnation}, 0)
+		const sinceAnyRebuild = 0
+		return !m.HasForgotten(&slotmap.Node{ID: id, Incarnation: incarnation}, sinceAnyRebuild)
 	})
 }
