@@ -141,8 +141,8 @@ func (ms *membership) mayHaveKeysOf(ctx context.Context, n *slotmap.Node, g *slo
 }
 
 // mayComeBack reports whether a group that a rebuilt map lacks has a data voter that may yet return
-// to it: one that the map has as failed, or has never heard of.
-// That may be years after the rebuild.
+// to it: one that the map has as failed, or has never heard of. That holds however long ago the
+// rebuild was.
 func mayComeBack(m *slotmap.Map, g *shardgroup.Group) bool {
 	if m.MetaGroup() == 0 {
 		return false
