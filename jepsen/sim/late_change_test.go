@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -62,15 +63,25 @@ func TestRelayedChangeGivenUpEarlyIsNotRun(t *testing.T) {
 			c.Net.HealBoth(c.Name(from), c.Name(via))
 			time.Sleep(10 * time.Second)        // its other connections are given up
 			do(t, c, from, "FUNCTION", "FLUSH") // the connection to the leader is in use
-			c.Net.CutBoth(c.Name(via), c.Name(leader))
-			answer := make(chan error)
+			// The node first has its address confirmed by an empty change. Each of the two changes takes
+			// two calls, one to find a relay and one through it. The link is cut before the last call.
+			const call = 300 * time.Millisecond
+			c.Net.Delay(c.IP(from), c.IP(via), call)
+			answer, began := make(chan error), time.Now()
 			go func() { answer <- c.Call(from, "FUNCTION", "FLUSH").Err }()
+			time.Sleep(3 * call)
+			c.Net.CutBoth(c.Name(via), c.Name(leader))
 			if stops {
-				time.Sleep(700 * time.Millisecond) // the change is on its way
+				time.Sleep(2 * call) // the change is on its way
 				c.Stop(via)
 			}
-			if err := <-answer; err == nil || !strings.Contains(err.Error(), "is unknown") {
+			unknown := "ERR " + metaraft.ErrUnknownOutcome.Error()
+			if err := <-answer; err == nil || !strings.HasPrefix(err.Error(), unknown) {
 				t.Fatalf("the change does not hang in the cut link: %v", err)
+			}
+			const deadline = 10 * time.Second // of a change
+			if took := time.Since(began); took < deadline {
+				t.Errorf("stops %t: answered after %v, while the change can still arrive", stops, took)
 			}
 			do(t, c, leader, loadIncr("")...)
 			c.Net.HealAll()
