@@ -223,6 +223,46 @@ func takeoverIsMissed(t *testing.T, after time.Duration) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The master of a missed TAKEOVER is cut off from its group just as it has told the rebuilt map.
+// The others elect a successor, whose writes stay: nobody has declared them lost.
+func TestMasterOfAMissedTakeoverIsCutOff(t *testing.T) {
+	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
+		const master, slot = 1, 15495 // of the key "a"
+		id := groupOf(c, master)
+		var others []int
+		for _, member := range c.Node(master).Map().Group(id).Members {
+			others = append(others, c.hostOf(member))
+		}
+		rebuilder := c.allBut(others...)[0]
+		others = slices.DeleteFunc(others, func(h int) bool { return h == master })
+		isolateUntilFailed(t, c, rebuilder, master)
+		time.Sleep(10 * time.Second) // another vote has replaced its vote
+		c.Kill(others...)
+		c.rebuildMetaIfLost(t, master)
+		takeOver(t, c, master)
+		back(t, c, others...)
+		await(t, "the votes", func() bool {
+			return !slices.ContainsFunc(others, func(h int) bool { return !c.votes(master, h) })
+		})
+		time.Sleep(10 * time.Second) // so that this rebuild is the later one
+		c.rebuildMeta(t, rebuilder)
+		c.Net.HealBoth(c.Name(rebuilder), c.Name(master))
+		await(t, "the claim", func() bool { return c.Node(rebuilder).Map().Group(id).Generation > 0 })
+		c.Net.Partition(c.names([]int{rebuilder, master}), c.names(c.allBut(rebuilder, master)))
+		await(t, "a successor", func() bool {
+			return slices.ContainsFunc(others, func(h int) bool {
+				return c.Call(h, "SET", "a", "kept").Err == nil
+			})
+		})
+		if Until(20*time.Second, func() bool { return c.Node(master).Serves(slot) }) {
+			t.Error("the slot has two masters")
+		}
+		c.Net.HealAll()
+		time.Sleep(20 * time.Second) // all follow the rebuilt map
+		awaitOnAnyHost(t, c, "a", "kept")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // What people see of the cluster's users and functions is one thing on all nodes after a partition
 // in which both sides have changed them: the rebuilt metadata group's.
 func TestBothSidesChangeUsersAndFunctions(t *testing.T) {
