@@ -48,8 +48,9 @@ import (
 // A join gives all slots of a lone node new epochs, so that node asks its group (HasMissedSteps).
 //
 // The map may also have missed that a group was rebuilt from one member (TAKEOVER). Then the leader
-// of the missed generation has the map begin yet another generation, from the leader's own node
-// (claimGeneration). That ends the generation which the map knows, as the TAKEOVER had done.
+// of the missed generation has it entered into the map (claimGeneration), and the group goes on with
+// its members and its log. A further TAKEOVER from that leader would not do: it may have lost its
+// majority just then, and the others may have a successor.
 
 // A leader leaves other groups claimTimeouts node time-outs plus claimTime to claim a slot. A node
 // that has lost the metadata leader waits several node time-outs before it asks other nodes.
@@ -124,16 +125,15 @@ func strandedSlots(m *slotmap.Map, machine gateView, s fsm.StageInfo) []slotmap.
 	return slotmap.RangesOf(slots)
 }
 
-// claimGeneration reports whether the map has missed this generation of the group, and if so has it
-// begin a newer one. It returns false on a node that the map does not list in the group.
+// claimGeneration reports whether the map has missed this generation of the group, and if so claims
+// it. It returns false on a node that the map does not list in the group.
 func (r *leaderTerm) claimGeneration(ctx context.Context, m *slotmap.Map) bool {
 	group := m.Group(r.g.opt.ID)
 	if group == nil || group.Generation >= r.g.opt.Generation ||
 		!slices.Contains(group.Members, r.g.opt.Node) {
 		return false
 	}
-	r.changeOf(ctx, &r.calls.report, group.Generation,
-		slotmap.Takeover(group.ID, r.g.opt.Node, r.g.opt.Generation+1))
+	r.change(ctx, &r.calls.report, slotmap.ClaimGeneration(group.ID, r.g.opt.Node, r.term))
 	return true
 }
 

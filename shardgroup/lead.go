@@ -341,13 +341,6 @@ type mapCalls struct{ gates, migrations, removals, witness, report busy }
 // change sends changes to the metadata group in the background. It drops them if the duty's last
 // call is in flight: the next round of duties repeats them.
 func (r *leaderTerm) change(ctx context.Context, call *busy, changes ...slotmap.Change) {
-	r.changeOf(ctx, call, r.g.opt.Generation, changes...)
-}
-
-// changeOf is change, for changes that count only while the map has that generation of the group.
-func (r *leaderTerm) changeOf(
-	ctx context.Context, call *busy, generation uint64, changes ...slotmap.Change,
-) {
 	if len(changes) == 0 || !call.start() {
 		return
 	}
@@ -356,7 +349,7 @@ func (r *leaderTerm) changeOf(
 		ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
 		defer cancel()
 		for _, c := range changes {
-			c = c.MadeBy(r.g.opt.ID, generation)
+			c = c.MadeBy(r.g.opt.ID, r.g.opt.Generation)
 			now, err := r.g.dep.Topology.Change(ctx, c)
 			switch {
 			case err == nil && c.Kind == slotmap.KindReportLeader:

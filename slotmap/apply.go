@@ -16,7 +16,8 @@ func (m *Map) Apply(c Change) (*Map, error) {
 	if err := checkRanges(c.Slots); err != nil {
 		return nil, err
 	}
-	if g := m.Group(c.By); g != nil && g.Generation != c.Generation {
+	if g := m.Group(c.By); g != nil && g.Generation != c.Generation &&
+		c.Kind != KindClaimGeneration {
 		return m, nil
 	}
 	d := newDraft(m)
@@ -103,6 +104,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyDropLibrary
 	case KindClaimSlots:
 		return applyClaimSlots
+	case KindClaimGeneration:
+		return applyClaimGeneration
 	case KindRetakeSlots:
 		return applyRetakeSlots
 	case KindSeizeSlots:

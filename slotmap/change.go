@@ -40,6 +40,7 @@ const (
 	KindSetLibraries     Kind = "set-libraries"
 	KindDropLibrary      Kind = "drop-library"
 	KindClaimSlots       Kind = "claim-slots"
+	KindClaimGeneration  Kind = "claim-generation"
 	KindRetakeSlots      Kind = "retake-slots"
 	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"
@@ -106,7 +107,7 @@ type Change struct {
 }
 
 // MadeBy records that the leader of this generation of a group proposes the change. The change has
-// no effect if the group has another generation when it is applied.
+// no effect if the group has another generation when it is applied, except for ClaimGeneration.
 func (c Change) MadeBy(group GroupID, generation uint64) Change {
 	c.By, c.Generation = group, generation
 	return c

@@ -165,7 +165,7 @@ type Group struct {
 
 	// Generation grows when the group is rebuilt from one member (FAILOVER TAKEOVER), the origin:
 	// what is left of an older generation must not act any more. Origin is "" once that member has
-	// left the group.
+	// left the group, or if a rebuilt map has missed the TAKEOVER.
 	Generation uint64 `json:"generation,omitempty"`
 	Origin     NodeID `json:"origin,omitempty"`
 

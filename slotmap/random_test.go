@@ -121,6 +121,9 @@ func drawReturn(t *rapid.T, known, m *slotmap.Map) slotmap.Change {
 		return slotmap.ClaimSlots(n.Group, []slotmap.Range{{Start: slot, End: slot}},
 			known.SlotEpoch(slot))
 	}
+	if g := known.Group(n.Group); rapid.IntRange(0, 3).Draw(t, "leads") == 0 {
+		return slotmap.ClaimGeneration(g.ID, n.ID, g.Term).MadeBy(g.ID, g.Generation)
+	}
 	return known.ReturnNode(n.ID, m)
 }
 
@@ -268,7 +271,12 @@ func mustFollow(t *rapid.T, m, next *slotmap.Map, c slotmap.Change) {
 		t.Fatalf("%+v: counters\n%s%s", c, render(m), render(next))
 	}
 	for _, g := range m.Groups() {
-		if after := next.Group(g.ID); after != nil && (after.Epoch < g.Epoch || after.Term < g.Term) {
+		after := next.Group(g.ID)
+		if after == nil {
+			continue
+		}
+		claimed := c.Kind == slotmap.KindClaimGeneration && after.Generation > g.Generation
+		if after.Epoch < g.Epoch || after.Generation < g.Generation || after.Term < g.Term && !claimed {
 			t.Fatalf("%+v: group counters\n%s%s", c, render(m), render(next))
 		}
 	}

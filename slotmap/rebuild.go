@@ -48,6 +48,7 @@ import (
 //   - A group that serves a slot by a missed step claims it (ClaimSlots).
 //   - If a slot was released and no group serves it, the last group to have its keys takes it
 //     (RetakeSlots). If no group has them, the slot becomes unassigned (SeizeSlots).
+//   - The leader of a generation that a missed TAKEOVER has begun claims that (ClaimGeneration).
 //
 // Unassigning a slot without a hand-over overrules no step either. Such a slot is seized: it has no
 // owner, but can still be claimed.
@@ -384,6 +385,32 @@ func applySeizeSlots(d *draft, c Change) error {
 			d.seize(i, c.Epoch)
 		}
 	}
+	return nil
+}
+
+// ClaimGeneration is ReportLeader from a generation that the map has missed; MadeBy says which. That
+// ends the generation which the map knows, as the TAKEOVER had done. It has no effect if the group
+// has reached the claimed one.
+func ClaimGeneration(group GroupID, leader NodeID, term uint64) Change {
+	return Change{Kind: KindClaimGeneration, Group: group, ID: leader, Term: term}
+}
+
+func applyClaimGeneration(d *draft, c Change) error {
+	g := d.Group(c.Group)
+	switch {
+	case g == nil:
+		return ErrNoGroup
+	case g.Generation >= c.Generation:
+		return nil
+	case !slices.Contains(g.Members, c.ID):
+		return ErrNotMember
+	}
+	g = d.editGroup(c.Group)
+	g.Generation, g.Origin, g.OlderWitnesses = c.Generation, "", nil
+	g.Leader, g.Term = c.ID, c.Term // the older generation may have gone on to a higher term
+	d.newConfigEpoch(g.ID)
+	d.editNode(c.ID).Leaving = false
+	d.endMigrationsOf(g.ID)
 	return nil
 }
 
