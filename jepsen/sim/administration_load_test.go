@@ -18,43 +18,66 @@ import (
 type keyWriter struct {
 	key   string
 	may   []string
+	sent  int
 	acked int
 }
 
-// writeKeys begins to write to six keys. check ends that, and compares them with what was answered.
-func writeKeys(c *Cluster) (check func(t *testing.T, home string, seed uint64)) {
-	keys := make([]*keyWriter, 6)
-	stop := make(chan struct{})
-	var writers sync.WaitGroup
-	for i := range keys {
-		keys[i] = &keyWriter{key: fmt.Sprint("k", i), may: []string{""}}
-		writers.Go(func() { keys[i].write(c, stop) })
+// keyWriters write six keys.
+type keyWriters struct {
+	c       *Cluster
+	keys    []*keyWriter
+	stop    chan struct{}
+	running sync.WaitGroup
+}
+
+// writeKeys begins to write.
+func writeKeys(c *Cluster) *keyWriters {
+	w := &keyWriters{c: c}
+	for i := range 6 {
+		w.keys = append(w.keys, &keyWriter{key: fmt.Sprint("k", i), may: []string{""}})
 	}
-	return func(t *testing.T, home string, seed uint64) {
-		t.Helper()
-		close(stop)
-		writers.Wait()
-		for _, k := range keys {
-			k.check(t, c, home, seed)
-		}
+	w.resume()
+	return w
+}
+
+func (w *keyWriters) resume() {
+	w.stop = make(chan struct{})
+	for _, k := range w.keys {
+		w.running.Go(func() { k.write(w.c, w.stop) })
+	}
+}
+
+func (w *keyWriters) pause() {
+	close(w.stop)
+	w.running.Wait()
+}
+
+// check ends the writes, and compares the keys with what was answered.
+func (w *keyWriters) check(t *testing.T, home string, seed uint64) {
+	t.Helper()
+	w.pause()
+	for _, k := range w.keys {
+		k.check(t, w.c, home, seed)
 	}
 }
 
 func (k *keyWriter) write(c *Cluster, stop <-chan struct{}) {
 	conn := client.NewCluster(c.Dial, c.formed(), 2*time.Second)
 	defer conn.Close()
-	for n := 0; ; n++ {
+	for {
 		select {
 		case <-stop:
 			return
 		case <-time.After(15 * time.Millisecond):
 		}
-		switch r := conn.Do(context.Background(), "SET", k.key, strconv.Itoa(n)); r.Outcome {
+		k.sent++
+		value := strconv.Itoa(k.sent)
+		switch r := conn.Do(context.Background(), "SET", k.key, value); r.Outcome {
 		case client.Done:
-			k.may = []string{strconv.Itoa(n)}
+			k.may = []string{value}
 			k.acked++
 		case client.Unknown:
-			k.may = append(k.may, strconv.Itoa(n))
+			k.may = append(k.may, value)
 		}
 	}
 }
@@ -69,7 +92,7 @@ func TestAdministrationLosesNothing(t *testing.T) {
 		hosts := 4 + rng.IntN(4)
 		masters := 1 + rng.IntN(hosts/2)
 		simulate(t, hosts, masters, func(t *testing.T, c *Cluster) {
-			checkKeys := writeKeys(c)
+			writers := writeKeys(c)
 			home := c.Node(0).Map().ClusterID
 			n := NewNemesis(c, &Schedule{})
 			for _, h := range n.hosts() {
@@ -85,7 +108,7 @@ func TestAdministrationLosesNothing(t *testing.T) {
 				n.restart(h)
 			}
 			time.Sleep(5 * time.Second)
-			checkKeys(t, home, seed)
+			writers.check(t, home, seed)
 			if t.Failed() {
 				t.Logf("seed %d:\n%s", seed, n.Diary())
 			}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -14,17 +15,27 @@ import (
 // take each other's slots, and some are killed. Then that node rebuilds the metadata group from its
 // old map. The others return in any order, and the operator goes on. No disk is lost and no group
 // is taken over, so whatever was acknowledged stays, and is served.
-func TestAdministrationThatARebuildMisses(t *testing.T) {
+func TestAdministrationThatARebuildMisses(t *testing.T) { reshapeAndRebuild(t, false) }
+
+// The same, and disks are lost, or all members of a group but one, which takes it over. Each loss
+// leaves a member that has all acknowledged writes, so these still have to stay.
+func TestLossesThatARebuildMisses(t *testing.T) { reshapeAndRebuild(t, true) }
+
+func reshapeAndRebuild(t *testing.T, loses bool) {
 	first := uint64(number(t, "SIM_SEED", 0))
 	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 4)); seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 13))
 			hosts := 3 + rng.IntN(3)
-			simulate(t, hosts, 1+rng.IntN(hosts), func(t *testing.T, c *Cluster) {
+			masters := 1 + rng.IntN(hosts)
+			if loses {
+				hosts += 3 // replicas
+			}
+			simulate(t, hosts, masters, func(t *testing.T, c *Cluster) {
 				if err := c.addSpares(1 + rng.IntN(3)); err != nil {
 					t.Fatal(err)
 				}
-				r := reshaper{NewNemesis(c, &Schedule{}), rng, rng.IntN(hosts)}
+				r := reshaper{NewNemesis(c, &Schedule{}), rng, rng.IntN(hosts), loses, writeKeys(c)}
 				r.play(t, seed)
 			}, "--cluster-require-full-coverage", "no")
 		})
@@ -34,17 +45,24 @@ func TestAdministrationThatARebuildMisses(t *testing.T) {
 // reshaper is an operator who sends each node what it is likely to accept.
 type reshaper struct {
 	*Nemesis
-	rng  *rand.Rand
-	away int // the host that is cut off, and rebuilds
+	rng     *rand.Rand
+	away    int  // the host that is cut off, and rebuilds
+	loses   bool // disks and members are lost while it is cut off
+	writers *keyWriters
 }
 
 func (r reshaper) play(t *testing.T, seed uint64) {
-	checkKeys := writeKeys(r.c)
 	r.delay(r.hosts(), r.hosts(), r.upTo(20*time.Millisecond))
 	r.pass(time.Now().Add(time.Second)) // so that each key is written
 	r.note("host %d is cut off", r.away)
 	r.c.Isolate(r.away)
-	r.reshape(20+r.rng.IntN(40), r.c.allBut(r.away))
+	for range 3 {
+		r.reshape(6+r.rng.IntN(14), r.c.allBut(r.away))
+		if r.loses {
+			r.loseSomething()
+		}
+	}
+	r.reshape(r.rng.IntN(6), r.c.allBut(r.away))
 	r.commands.Wait()
 	r.repeatRebuild(takeoverLimit, r.away, "FORCE")
 	r.returnOneByOne()
@@ -56,7 +74,7 @@ func (r reshaper) play(t *testing.T, seed uint64) {
 	if !Until(time.Minute, r.ownersHaveMasters) {
 		t.Error("a group with slots has no master")
 	}
-	checkKeys(t, r.home, seed)
+	r.writers.check(t, r.home, seed)
 	for _, w := range r.Wrong() {
 		t.Error(w)
 	}
@@ -119,7 +137,11 @@ func (r reshaper) commandFor(h, other int) []string {
 	var commands [][]string
 	switch {
 	case r.rng.IntN(8) == 0:
-		commands = [][]string{{"RESET"}, {"FORGET", string(b.Self())}}
+		commands = [][]string{{"FORGET", string(b.Self())}}
+		// RESET gives up empty slots. If that is missed and the node is replaced, they look lost.
+		if !r.loses || m.Count(own.ID) == 0 || len(own.Members) > 1 {
+			commands = append(commands, []string{"RESET"})
+		}
 	case own.Leader != a.Self():
 		commands = [][]string{{"FAILOVER"}, replicate}
 	case m.Count(own.ID) == 0:
@@ -128,6 +150,96 @@ func (r reshaper) commandFor(h, other int) []string {
 		commands = [][]string{fetch, fetchAll}
 	}
 	return commands[r.rng.IntN(len(commands))]
+}
+
+// loseSomething chooses a host that has all of its group's writes. Another member of that group
+// loses its disk, or all others are lost.
+func (r reshaper) loseSomething() {
+	r.commands.Wait()
+	r.writers.pause()
+	defer r.writers.resume()
+	r.pass(time.Now().Add(5 * time.Second)) // the groups settle
+	for _, h := range r.rng.Perm(len(r.c.hosts)) {
+		members, witness := r.othersInGroup(h)
+		if members == nil {
+			continue
+		}
+		if r.rng.IntN(3) == 0 {
+			r.loseDisk(members[r.rng.IntN(len(members))], h)
+		} else {
+			r.loseAllBut(h, members, witness)
+		}
+		return
+	}
+}
+
+// othersInGroup returns the hosts of the other data members of h's group, and that of its witness
+// if it has one. They are nil unless the group has slots, and all its members are settled.
+func (r reshaper) othersInGroup(h int) (members, witness []int) {
+	m := r.c.newestMap(r.home)
+	g := m.GroupOf(r.c.Node(h).Self())
+	if h == r.away || g == nil || m.Count(g.ID) == 0 || len(g.Former) > 0 || g.Leader == "" {
+		return nil, nil
+	}
+	for _, id := range g.Members {
+		i := r.c.hostOf(id)
+		if i < 0 || i == r.away || r.c.Info(i, "raft_pending", "INFO", "raft") != "" {
+			return nil, nil
+		}
+		if i != h {
+			members = append(members, i)
+		}
+	}
+	if i := r.c.hostOf(g.Witness); i >= 0 && i != r.away {
+		witness = []int{i}
+	}
+	return members, witness
+}
+
+// isNeededElsewhere reports whether another group than its own may need a host's disk: the host has
+// moved away from that group, or is the witness beside the member that is cut off.
+func (r reshaper) isNeededElsewhere(h int) bool {
+	n := r.c.Node(h)
+	isAway := func(m cluster.MemberStatus) bool { return m.Node == r.c.Node(r.away).Self() }
+	return slices.ContainsFunc(n.Groups(), func(g cluster.GroupStatus) bool {
+		other := g.ID != "" && g.ID != groupOf(r.c, h)
+		return other && (g.Kind == cluster.GroupData || slices.ContainsFunc(g.Members, isAway))
+	})
+}
+
+// loseDisk restarts a host with nothing but its config file.
+func (r reshaper) loseDisk(victim, survivor int) {
+	if !r.metaSurvives(survivor, []int{victim, r.away}) || r.isNeededElsewhere(victim) {
+		return
+	}
+	r.note("host %d loses its disk", victim)
+	r.kill([]int{victim})
+	r.c.Wipe(victim, false)
+	r.restart(victim)
+}
+
+// loseAllBut kills the rest of a group and has h take it over. Then the hosts return one at a time,
+// some of the members as new nodes.
+func (r reshaper) loseAllBut(h int, members, witness []int) {
+	victims := slices.Concat(members, witness)
+	if !r.metaSurvives(h, append(slices.Clone(victims), r.away)) {
+		return
+	}
+	replaced := slices.DeleteFunc(slices.Clone(members), func(v int) bool {
+		return r.rng.IntN(3) > 0 || r.isNeededElsewhere(v)
+	})
+	r.note("hosts %v are lost, %v for good", victims, replaced)
+	r.kill(victims)
+	r.takeOver(h, &loss{})
+	r.writers.resume()
+	defer r.writers.pause()
+	for _, v := range victims {
+		if slices.Contains(replaced, v) {
+			r.c.Wipe(v, true)
+		}
+		r.restart(v)
+		r.pass(time.Now().Add(2*time.Second + r.upTo(2*time.Second)))
+	}
 }
 
 // returnOneByOne lets the hosts hear of the rebuild, each while the rest is still apart.
@@ -145,15 +257,16 @@ func (r reshaper) returnOneByOne() {
 	}
 }
 
-// forgetStrangers sends FORGET for the nodes that have left the cluster and are still listed. It
-// reports whether there are none.
+// forgetStrangers sends FORGET for the nodes that are still listed, and have left the cluster or
+// run under another incarnation. It reports whether there are none.
 func (r reshaper) forgetStrangers() (none bool) {
 	r.pass(time.Now().Add(time.Second))
 	m := r.c.newestMap(r.home)
 	var strangers []slotmap.NodeID
 	var members []int
 	for _, n := range m.Nodes() {
-		if h := r.c.hostOf(n.ID); h >= 0 && r.c.Node(h).Map().ClusterID == r.home {
+		if h := r.c.hostOf(n.ID); h >= 0 && r.c.Node(h).Map().ClusterID == r.home &&
+			r.c.Node(h).ServerID() == n.ServerID() {
 			members = append(members, h)
 		} else {
 			strangers = append(strangers, n.ID)

@@ -25,7 +25,7 @@ func TestAllComeBackWithOldMaps(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 13))
 		hosts := 4 + rng.IntN(4)
 		simulate(t, hosts, 1+rng.IntN(hosts/2), func(t *testing.T, c *Cluster) {
-			checkKeys := writeKeys(c)
+			writers := writeKeys(c)
 			o := &oldMaps{Nemesis: NewNemesis(c, &Schedule{}), rng: rng,
 				files: make(map[int]oldConfig), copies: make(map[string]uint64)}
 			o.keepConfigs(1)
@@ -36,7 +36,7 @@ func TestAllComeBackWithOldMaps(t *testing.T) {
 			}
 			o.commands.Wait()
 			o.watch(5 * time.Second)
-			checkKeys(t, o.home, seed)
+			writers.check(t, o.home, seed)
 			for _, w := range o.Wrong() {
 				t.Errorf("seed %d: %s", seed, w)
 			}
