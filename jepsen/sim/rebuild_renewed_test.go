@@ -248,3 +248,31 @@ func TestRebuildAsksRenewedNodesOverDistantLinks(t *testing.T) {
 		refused(t, c, away, "has a leader", "CLUSTER", rebuildMetadata, "FORCE")
 	})
 }
+
+// A node has been a replica in another group and has moved back. That group keeps its vote, since
+// its other replica has none yet. A rebuilt map has missed all this, and must not let the node go.
+func TestRebuildMissesAFormerVoter(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const rebuilder, master, home, moved, replica = 2, 0, 1, 4, 3
+		isolateUntilFailed(t, c, rebuilder, master)
+		replicateSoon(t, c, moved, master)
+		await(t, "the vote", func() bool { return c.votes(master, moved) })
+		replicateSoon(t, c, replica, home)
+		await(t, "the removal", func() bool { return !c.votes(master, replica) })
+		c.Net.CutBoth(c.Name(replica), c.Name(master))
+		replicateSoon(t, c, replica, master)
+		replicateSoon(t, c, moved, home)
+		time.Sleep(10 * time.Second) // the groups settle as far as they can
+		c.rebuildMeta(t, rebuilder)
+		for _, h := range c.allBut(rebuilder) {
+			c.Net.HealBoth(c.Name(rebuilder), c.Name(h))
+		}
+		time.Sleep(10 * time.Second) // all follow the rebuilt map
+		if !c.votes(master, moved) {
+			t.Fatal("the group has let the vote go")
+		}
+		if c.Call(moved, "CLUSTER", "RESET").Err == nil && c.votes(master, moved) {
+			t.Error("the node has deleted a copy whose vote counts")
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
