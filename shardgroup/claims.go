@@ -51,6 +51,9 @@ import (
 // of the missed generation has it entered into the map (claimGeneration), and the group goes on with
 // its members and its log. A further TAKEOVER from that leader would not do: it may have lost its
 // majority just then, and the others may have a successor.
+//
+// Or it may have missed that a node votes in a group, as a former member or a witness. FORGET and
+// RESET would then delete a copy that counts. So the leader has that node listed (claimVoter).
 
 // A leader leaves other groups claimTimeouts node time-outs plus claimTime to claim a slot. A node
 // that has lost the metadata leader waits several node time-outs before it asks other nodes.
@@ -135,6 +138,21 @@ func (r *leaderTerm) claimGeneration(ctx context.Context, m *slotmap.Map) bool {
 	}
 	r.change(ctx, &r.calls.report, slotmap.ClaimGeneration(group.ID, r.g.opt.Node, r.term))
 	return true
+}
+
+// claimVoter has the map list a voter of this group, if there is one that it has missed.
+func (r *leaderTerm) claimVoter(ctx context.Context, m *slotmap.Map) {
+	group := m.Group(r.g.opt.ID)
+	if group == nil || m.MetaGroup() == 0 || !r.upToDate(m) {
+		return
+	}
+	for _, voter := range r.g.replica.Configuration().VoterIDs() {
+		id, incarnation, _ := slotmap.SplitServerID(voter)
+		if n := m.Node(id); n != nil && n.Incarnation == incarnation && !group.Lists(id) {
+			r.change(ctx, &r.calls.removals, slotmap.ClaimVoter(group.ID, id))
+			return
+		}
+	}
 }
 
 // serveServed answers with servedSlots. It reads the gates with a proof of leadership, so no newer

@@ -196,6 +196,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 		r.migrations(ctx, m)
 	}
 	r.evict(ctx)
+	r.claimVoter(ctx, m)
 	r.members(ctx, m)
 	r.report(ctx, m)
 	r.space(ctx)

@@ -106,6 +106,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyClaimSlots
 	case KindClaimGeneration:
 		return applyClaimGeneration
+	case KindClaimVoter:
+		return applyClaimVoter
 	case KindRetakeSlots:
 		return applyRetakeSlots
 	case KindSeizeSlots:

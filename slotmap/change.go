@@ -41,6 +41,7 @@ const (
 	KindDropLibrary      Kind = "drop-library"
 	KindClaimSlots       Kind = "claim-slots"
 	KindClaimGeneration  Kind = "claim-generation"
+	KindClaimVoter       Kind = "claim-voter"
 	KindRetakeSlots      Kind = "retake-slots"
 	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"

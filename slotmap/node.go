@@ -185,6 +185,11 @@ func (g *Group) MayNeed(id NodeID) bool {
 	return g.Witness == id || slices.Contains(g.Former, id) || slices.Contains(g.OlderWitnesses, id)
 }
 
+// Lists reports whether a node is a member of the group or its witness, or a former one.
+func (g *Group) Lists(id NodeID) bool {
+	return slices.Contains(g.Members, id) || g.Witness == id || slices.Contains(g.Former, id)
+}
+
 // LogEntry names an entry of a group's log.
 type LogEntry struct {
 	Index uint64 `json:"index"`

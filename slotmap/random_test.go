@@ -121,8 +121,11 @@ func drawReturn(t *rapid.T, known, m *slotmap.Map) slotmap.Change {
 		return slotmap.ClaimSlots(n.Group, []slotmap.Range{{Start: slot, End: slot}},
 			known.SlotEpoch(slot))
 	}
-	if g := known.Group(n.Group); rapid.IntRange(0, 3).Draw(t, "leads") == 0 {
+	switch g := known.Group(n.Group); rapid.IntRange(0, 5).Draw(t, "as") {
+	case 0:
 		return slotmap.ClaimGeneration(g.ID, n.ID, g.Term).MadeBy(g.ID, g.Generation)
+	case 1:
+		return slotmap.ClaimVoter(g.ID, n.ID)
 	}
 	return known.ReturnNode(n.ID, m)
 }

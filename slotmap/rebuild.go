@@ -49,6 +49,7 @@ import (
 //   - If a slot was released and no group serves it, the last group to have its keys takes it
 //     (RetakeSlots). If no group has them, the slot becomes unassigned (SeizeSlots).
 //   - The leader of a generation that a missed TAKEOVER has begun claims that (ClaimGeneration).
+//   - A node that still votes in a group is listed as a former member of it (ClaimVoter).
 //
 // Unassigning a slot without a hand-over overrules no step either. Such a slot is seized: it has no
 // owner, but can still be claimed.
@@ -411,6 +412,19 @@ func applyClaimGeneration(d *draft, c Change) error {
 	d.newConfigEpoch(g.ID)
 	d.editNode(c.ID).Leaving = false
 	d.endMigrationsOf(g.ID)
+	return nil
+}
+
+// ClaimVoter lists a node as a former member of a group, in which it has a vote that the map has
+// missed. Then it is not forgotten until the group's leader has removed it (DropFormer).
+func ClaimVoter(group GroupID, id NodeID) Change {
+	return Change{Kind: KindClaimVoter, Group: group, ID: id}
+}
+
+func applyClaimVoter(d *draft, c Change) error {
+	if g := d.Group(c.Group); g != nil && d.Node(c.ID) != nil && !g.Lists(c.ID) {
+		d.addFormer(g.ID, c.ID)
+	}
 	return nil
 }
 
