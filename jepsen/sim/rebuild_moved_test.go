@@ -324,6 +324,69 @@ func TestNodeStaysForTheCopyOfAnother(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// A master hands over to a replica that is down afterwards, takes the place of an empty master, and
+// gets a slot there. A rebuild has missed it all, and the node stays in its first group.
+// The empty master returns before the slot is claimed, and must not take that group out of the map:
+// its only member has returned already.
+func TestGroupStaysForAMemberThatWasNotMovedBack(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const by, moved, empty, other, successor = 0, 1, 2, 3, 5
+		slot := emptyMasterAndSpare(t, c, empty, by)
+		id := groupOf(c, empty)
+		isolateUntilFailed(t, c, by, moved)
+		succeed(t, c, successor, moved)
+		c.Kill(successor)
+		succeed(t, c, moved, empty)
+		replicateSoon(t, c, empty, other)
+		await(t, "the group lets it go", func() bool {
+			return len(c.Node(moved).Map().Group(id).Former) == 0
+		})
+		do(t, c, moved, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, moved, "SET", keyOf(slot), "kept")
+		c.rebuildMeta(t, by)
+		c.Net.Delay(c.Name(moved), c.Name(by), 100*time.Millisecond) // the claim takes that long
+		cutOffTogether(c, by, moved)
+		await(t, "it returns", func() bool { return c.Node(moved).Map().MetaGroup() != 0 })
+		c.Isolate(moved)
+		returnInOrder(t, c, by, empty)
+		c.Net.HealAll()
+		back(t, c, successor)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// As TestNodeWithTheOnlyCopyIsNotMovedBack, but the rebuild has also missed that the group has got
+// its slot.
+func TestNodeWithTheOnlyCopyOfMissedSlotsIsNotMovedBack(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		const by, moved, other, lost = 0, 1, 2, 5
+		slot := emptyMasterAndSpare(t, c, moved, by)
+		isolateUntilFailed(t, c, by, moved)
+		do(t, c, moved, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, moved, "SET", keyOf(slot), "kept")
+		succeed(t, c, lost, moved)
+		c.Kill(lost)
+		replicateSoon(t, c, moved, other)
+		c.rebuildMeta(t, by)
+		returnInOrder(t, c, by, moved)
+		takeOver(t, c, moved)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// emptyMasterAndSpare adds a spare host, and takes all slots from a master. It returns one of them,
+// when the host observer has heard of that.
+func emptyMasterAndSpare(t *testing.T, c *Cluster, master, observer int) (slot uint16) {
+	t.Helper()
+	if err := c.addSpares(1); err != nil {
+		t.Fatal(err)
+	}
+	slot = c.firstSlot(master)
+	do(t, c, master, "CLUSTER", "FLUSHSLOTS")
+	await(t, "no owner", func() bool { return c.Node(observer).Map().Owner(slot) == "" })
+	return slot
+}
+
 // succeed lets a lone node join, and take the place of a master, which becomes its replica.
 func succeed(t *testing.T, c *Cluster, h, master int) {
 	t.Helper()
