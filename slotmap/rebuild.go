@@ -543,12 +543,13 @@ func (d *draft) moveBack(n *Node, j Joiner, left *Group) {
 	d.returnTo(n.ID, j)
 }
 
-// mustStayForTakeover reports whether a node is the last member of a group with slots, whose data
-// may be on a node that will not bring the group back: one that has moved away from it, or that has
-// returned and was not moved. The present members may be lost, and TAKEOVER needs the group listed.
+// mustStayForTakeover reports whether a node is the last member of a group whose data may be on a
+// node that will not bring the group back: one that has moved away from it, or that has returned
+// and was not moved. The present members may be lost, and TAKEOVER needs the group listed. So does
+// a claim: this map may have missed that the group has slots.
 func (d *draft) mustStayForTakeover(n *Node, left *Group) bool {
 	g := d.Group(n.Group)
-	if left == nil || g == nil || len(g.Members) > 1 || !d.ownsOrAwaits(g.ID) {
+	if left == nil || g == nil || len(g.Members) > 1 {
 		return false
 	}
 	return len(left.Former) > 0 ||
