@@ -355,6 +355,43 @@ func TestGroupStaysForAMemberThatWasNotMovedBack(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// As before, but the group has its slots all the time. Its first master has been down since before
+// the node came, and does not know that the node is a member.
+func TestGroupStaysForAMemberThatItsFirstMasterHasMissed(t *testing.T) {
+	simulate(t, 6, 6, func(t *testing.T, c *Cluster) {
+		const by, moved, first, other, successor, second = 0, 1, 2, 3, 6, 7
+		if err := c.addSpares(2); err != nil {
+			t.Fatal(err)
+		}
+		slot, id := c.firstSlot(first), groupOf(c, first)
+		leave := func(h int) {
+			replicateSoon(t, c, h, other)
+			await(t, "the group lets it go", func() bool {
+				return len(c.Node(h).Map().Group(id).Former) == 0
+			})
+		}
+		do(t, c, first, "SET", keyOf(slot), "kept")
+		isolateUntilFailed(t, c, by, moved)
+		succeed(t, c, second, first)
+		leave(first)
+		do(t, c, first, "CLUSTER", "SAVECONFIG")
+		isolateUntilFailed(t, c, first, moved)
+		c.Kill(first)
+		succeed(t, c, successor, moved)
+		c.Kill(successor)
+		succeed(t, c, moved, second)
+		leave(second)
+		c.rebuildMeta(t, by)
+		returnInOrder(t, c, by, moved)
+		c.Isolate(moved)
+		back(t, c, first)
+		returnInOrder(t, c, by, first)
+		c.Net.HealAll()
+		back(t, c, successor)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // As TestNodeWithTheOnlyCopyIsNotMovedBack, but the rebuild has also missed that the group has got
 // its slot.
 func TestNodeWithTheOnlyCopyOfMissedSlotsIsNotMovedBack(t *testing.T) {
