@@ -88,6 +88,8 @@ type Rebuild struct {
 	Ended []string `json:"ended,omitempty"` // server ids that have left, or were replaced, since
 
 	Awaited []GroupID `json:"awaited,omitempty"` // see Map.IsAwaited
+
+	Unmoved []NodeID `json:"unmoved,omitempty"` // nodes that have returned, and were not moved back
 }
 
 // rebuildGap is the least amount by which a rebuild advances the version and the fence. It is more
@@ -532,6 +534,8 @@ func (d *draft) moveBack(n *Node, j Joiner, left *Group) {
 	}
 	if n.Leaving || d.Group(group) != nil && d.mustStayForTakeover(n, left) {
 		d.addFormer(group, n.ID)
+		last := d.editLastRebuild()
+		last.Unmoved = append(slices.Clone(last.Unmoved), n.ID)
 		return
 	}
 	d.leaveGroup(n)
@@ -552,8 +556,15 @@ func (d *draft) mustStayForTakeover(n *Node, left *Group) bool {
 	if left == nil || g == nil || len(g.Members) > 1 {
 		return false
 	}
-	return len(left.Former) > 0 ||
-		slices.ContainsFunc(left.Members, func(id NodeID) bool { return slices.Contains(g.Former, id) })
+	hasData := func(id NodeID) bool { return slices.Contains(left.Members, id) || d.isUnmoved(id) }
+	return len(left.Former) > 0 || slices.ContainsFunc(g.Former, hasData)
+}
+
+// isUnmoved reports whether a node has returned, and moveBack has left it in the wrong group.
+func (m *Map) isUnmoved(id NodeID) bool {
+	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
+		return slices.Contains(r.Unmoved, id)
+	})
 }
 
 // IsAwaited reports whether a group is missing only because the members that a rebuilt map had
