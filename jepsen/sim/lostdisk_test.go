@@ -918,3 +918,31 @@ func TestReplacedIncarnationEndsNoSuccessor(t *testing.T) {
 		settled(t, c)
 	})
 }
+
+// A node joins before its first election, and loses its disk before the map has it as the leader.
+// It is told to send TAKEOVER, and that is accepted.
+func TestTakeoverOfAGroupThatWasNeverLed(t *testing.T) {
+	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
+		const added = 3
+		c.addHost(added, c.hosts[0].args)
+		c.hosts[added].disk.SetFault(func(what, store string) error {
+			if what == "log" && strings.HasPrefix(store, "group-") {
+				time.Sleep(3 * time.Second)
+			}
+			return nil
+		})
+		back(t, c, added)
+		meet(t, c, added, 0)
+		together(t, c, 4, 0, added)
+		if term := c.Node(0).Map().Group(groupOf(c, added)).Term; term != 0 {
+			t.Fatalf("the map has a leader of term %d", term)
+		}
+		c.Kill(added)
+		c.Wipe(added, false)
+		back(t, c, added)
+		await(t, "the advice", func() bool {
+			return strings.Contains(c.Node(added).Unsettled(), "TAKEOVER")
+		})
+		do(t, c, added, "CLUSTER", "FAILOVER", "TAKEOVER")
+	})
+}
