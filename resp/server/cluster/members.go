@@ -177,8 +177,8 @@ func parseFailover(args [][]byte) (FailoverMode, bool) {
 func (v *view) refuseFailover(mode FailoverMode) string {
 	me := v.Node(v.self)
 	switch {
-	case mode == FailoverTakeover && me != nil && v.ledBefore(me):
-		return "" // possibly a master that has lost its majority: Admin decides
+	case mode == FailoverTakeover && me != nil && (v.ledBefore(me) || v.leader != v.self):
+		return "" // possibly a master that has lost its majority, or its disk: Admin decides
 	case mode == FailoverTakeover && me != nil && me.Group == "":
 		return "" // this node is being forgotten, and may hold a former group's last copy
 	case me == nil || v.isMaster(me):
