@@ -48,9 +48,9 @@ import (
 // A join gives all slots of a lone node new epochs, so that node asks its group (HasMissedSteps).
 //
 // The map may also have missed that a group was rebuilt from one member (TAKEOVER). Then the leader
-// of the missed generation has it entered into the map (claimGeneration), and the group goes on with
-// its members and its log. A further TAKEOVER from that leader would not do: it may have lost its
-// majority just then, and the others may have a successor.
+// of the missed generation has it entered into the map (claimGeneration), and the group goes on
+// with its members and its log. A further TAKEOVER from that leader would not do: it may have lost
+// its majority just then, and the others may have a successor.
 //
 // Or it may have missed that a node votes in a group, as a former member or a witness. FORGET and
 // RESET would then delete a copy that counts. So the leader has that node listed (claimVoter).

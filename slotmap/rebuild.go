@@ -391,9 +391,9 @@ func applySeizeSlots(d *draft, c Change) error {
 	return nil
 }
 
-// ClaimGeneration is ReportLeader from a generation that the map has missed; MadeBy says which. That
-// ends the generation which the map knows, as the TAKEOVER had done. It has no effect if the group
-// has reached the claimed one.
+// ClaimGeneration is ReportLeader from a generation that the map has missed; MadeBy says which.
+// That ends the generation which the map knows, as the TAKEOVER had done. It has no effect if the
+// group has reached the claimed one.
 func ClaimGeneration(group GroupID, leader NodeID, term uint64) Change {
 	return Change{Kind: KindClaimGeneration, Group: group, ID: leader, Term: term}
 }
