@@ -197,13 +197,17 @@ func (r reshaper) othersInGroup(h int) (members, witness []int) {
 }
 
 // isNeededElsewhere reports whether another group than its own may need a host's disk: the host has
-// moved away from that group, or is the witness beside the member that is cut off.
+// moved away from that group, or is its witness, and the group has no vote to spare.
 func (r reshaper) isNeededElsewhere(h int) bool {
-	n := r.c.Node(h)
-	isAway := func(m cluster.MemberStatus) bool { return m.Node == r.c.Node(r.away).Self() }
-	return slices.ContainsFunc(n.Groups(), func(g cluster.GroupStatus) bool {
+	return slices.ContainsFunc(r.c.Node(h).Groups(), func(g cluster.GroupStatus) bool {
+		votes := 0
+		for _, m := range g.Members {
+			if m.Voter && m.Node != r.c.Node(r.away).Self() {
+				votes++
+			}
+		}
 		other := g.ID != "" && g.ID != groupOf(r.c, h)
-		return other && (g.Kind == cluster.GroupData || slices.ContainsFunc(g.Members, isAway))
+		return other && (g.Kind == cluster.GroupData || votes < 3)
 	})
 }
 
