@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,7 +24,9 @@ func TestLossesThatARebuildMisses(t *testing.T) { reshapeAndRebuild(t, true) }
 
 func reshapeAndRebuild(t *testing.T, loses bool) {
 	first := uint64(number(t, "SIM_SEED", 0))
-	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 4)); seed++ {
+	const usualRuns = 4
+	runs, losses := number(t, "SIM_RUNS", usualRuns), 0
+	for seed := first; seed < first+uint64(runs); seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 13))
 			hosts := 3 + rng.IntN(3)
@@ -37,8 +40,13 @@ func reshapeAndRebuild(t *testing.T, loses bool) {
 				}
 				r := reshaper{NewNemesis(c, &Schedule{}), rng, rng.IntN(hosts), loses, writeKeys(c)}
 				r.play(t, seed)
+				losses += strings.Count(r.Diary(), "loses its disk") + strings.Count(r.Diary(), "are lost")
 			}, "--cluster-require-full-coverage", "no")
 		})
+	}
+	t.Logf("%d losses", losses)
+	if loses && runs >= usualRuns && losses == 0 {
+		t.Error("no run has lost anything")
 	}
 }
 
@@ -68,6 +76,7 @@ func (r reshaper) play(t *testing.T, seed uint64) {
 	r.returnOneByOne()
 	r.reshape(r.rng.IntN(10), r.hosts())
 	r.commands.Wait()
+	Until(30*time.Second, r.allFollowRebuild) // a node that is forgotten first loses its keys
 	if !Until(time.Minute, r.forgetStrangers) {
 		t.Error("nodes that have left cannot be forgotten")
 	}
@@ -261,6 +270,15 @@ func (r reshaper) returnOneByOne() {
 	}
 }
 
+// allFollowRebuild reports whether each host is in the rebuilt metadata group, or in another
+// cluster. A node's return takes five seconds more for each peer that it calls in vain.
+func (r reshaper) allFollowRebuild() bool {
+	return !slices.ContainsFunc(r.hosts(), func(h int) bool {
+		m := r.c.Node(h).Map()
+		return m.ClusterID == r.home && m.MetaGroup() == 0
+	})
+}
+
 // forgetStrangers sends FORGET for the nodes that are still listed, and have left the cluster or
 // run under another incarnation. It reports whether there are none.
 func (r reshaper) forgetStrangers() (none bool) {
@@ -278,9 +296,24 @@ func (r reshaper) forgetStrangers() (none bool) {
 	}
 	for _, id := range strangers {
 		member := members[r.rng.IntN(len(members))] // a replica does not forget its master
-		r.note("FORGET %s: %v", id, r.c.Call(member, "CLUSTER", "FORGET", string(id)).Err)
+		err := r.c.Call(member, "CLUSTER", "FORGET", string(id)).Err
+		r.note("FORGET %s: %v", id, err)
+		if err != nil {
+			r.takeOverIdleGroups(members)
+		}
 	}
 	return strangers == nil
+}
+
+// takeOverIdleGroups sends TAKEOVER to those hosts whose group has neither slots nor a leader, as
+// the refusal of FORGET advises. The side that the rebuild has missed may have reset its other
+// voters. A group with slots has to elect a master by itself.
+func (r reshaper) takeOverIdleGroups(hosts []int) {
+	for _, h := range hosts {
+		if n := r.c.Node(h); n.Leaderless() && n.Map().Count(groupOf(r.c, h)) == 0 {
+			r.note("TAKEOVER on host %d: %v", h, r.c.Call(h, "CLUSTER", "FAILOVER", "TAKEOVER").Err)
+		}
+	}
 }
 
 // ownersHaveMasters reports whether all members of the groups with slots know a leader.
