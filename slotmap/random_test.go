@@ -123,9 +123,10 @@ func drawReturn(t *rapid.T, known, m *slotmap.Map) slotmap.Change {
 	}
 	switch g := known.Group(n.Group); rapid.IntRange(0, 5).Draw(t, "as") {
 	case 0:
-		return slotmap.ClaimGeneration(g.ID, n.ID, g.Term).MadeBy(g.ID, g.Generation)
+		missed := rapid.Uint64Range(0, 2).Draw(t, "generations")
+		return slotmap.ClaimGeneration(g.ID, n.ID, g.Term).MadeBy(g.ID, g.Generation+missed)
 	case 1:
-		return slotmap.ClaimVoter(g.ID, n.ID)
+		return slotmap.ClaimVoter(rapid.SampledFrom(known.Groups()).Draw(t, "votes in").ID, n.ID)
 	}
 	return known.ReturnNode(n.ID, m)
 }

@@ -65,9 +65,11 @@ import (
 // not.
 //
 //   - A node that joined, or changed its group, by a missed change has itself entered again with
-//     that group (ReturnNode), unless it has been forgotten since (Rebuild.Gone).
+//     that group (ReturnNode, in return.go), unless it has been forgotten since (Rebuild.Gone).
 //   - That may leave a group without members, until its present ones return. It is out of the map
 //     meanwhile, but has not ended, so nobody deletes a copy or a vote of it (Rebuild.Awaited).
+//   - A node that is leaving, or that keeps its listed group in the map, is not moved
+//     (Rebuild.Unmoved).
 //   - A FORGET from before the rebuild holds only for the incarnation that the map lists. It may
 //     have ended long ago, and the node may have joined again and got slots.
 //   - An incarnation that has ended since does not replace its successor (Rebuild.Ended). The old
@@ -435,153 +437,6 @@ func (m *Map) CalledOff(slot uint16) bool {
 	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
 		return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
 	})
-}
-
-// ReturnNode makes the change that enters a node into the rebuilt map as m, the node's own map, has
-// it. If the rebuilt map lists another incarnation, that is replaced. If it lists the node in
-// another group, the node moves (see moveBack for the exceptions). The change fails with ErrNoNode
-// if the node is missing because it was forgotten: the rebuilt map descends from m, or has removed
-// the node since the rebuild. It fails with ErrIncarnation if the rebuilt map has had the node's
-// incarnation, and has a later one.
-//
-// The change may arrive late, after the node has returned and then changed its group or lost its
-// disk. So it records the node's group and incarnation in the rebuilt map. If either has changed it
-// has no effect, and fails with ErrVersion if the incarnation is not that of m.
-func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
-	c := Change{
-		Kind: KindReturnNode, Node: m.Node(id), Version: m.Version,
-		Joiner: &Joiner{Group: *m.GroupOf(id), Epoch: m.Epoch, Fence: m.Fence},
-	}
-	if listed := rebuilt.Node(id); listed != nil {
-		c.Old, c.To = listed.Incarnation, listed.Group
-	}
-	if c.To != c.Joiner.Group.ID {
-		c.Left = m.Group(c.To)
-	}
-	return c
-}
-
-func applyReturnNode(d *draft, c Change) error {
-	if c.Node == nil || c.Joiner == nil || c.Node.ID == "" || c.Joiner.Group.ID == "" {
-		return fmt.Errorf("%w: who returns is a node with a group", ErrBadChange)
-	}
-	known := d.Node(c.Node.ID)
-	same := known != nil && known.Incarnation == c.Node.Incarnation
-	late := known != nil && (known.Incarnation != c.Old || known.Group != c.To)
-	switch {
-	case same && (late || !d.LacksVersion(c.Version)):
-		return nil
-	case !d.LacksVersion(c.Version), d.HasForgotten(c.Node, c.Version):
-		return ErrNoNode
-	case late:
-		return ErrVersion
-	case !same && d.hasEnded(c.Node):
-		return ErrIncarnation
-	}
-	d.raiseFence(c.Joiner.Fence)
-	d.Epoch = max(d.Epoch, c.Joiner.Epoch)
-	if known != nil {
-		if !same {
-			d.noteEnded(known)
-			n := d.editNode(known.ID)
-			n.Incarnation = c.Node.Incarnation
-			n.Leaving = n.Leaving && d.goneAfter(n.ID, c.Version) // an earlier FORGET is not for it
-		}
-		d.moveBack(d.Node(known.ID), *c.Joiner, c.Left)
-		return nil
-	}
-	n := *c.Node
-	n.Group, n.Failed, n.Leaving = "", false, false
-	d.insertNode(&n)
-	d.returnTo(n.ID, *c.Joiner)
-	return nil
-}
-
-// returnTo enters a node into the group j.Group, which is added if the map lacks it. In an added
-// group Leader and Origin stay empty unless they name this node: other members may never return.
-func (d *draft) returnTo(id NodeID, j Joiner) {
-	if d.Group(j.Group.ID) != nil {
-		d.enterGroup(id, j.Group.ID)
-		return
-	}
-	d.editNode(id).Group = j.Group.ID
-	d.admitGroup(id, j)
-	d.stopAwaiting(j.Group.ID)
-	g := d.editGroup(j.Group.ID)
-	if j.Group.Leader != id {
-		g.Leader = ""
-	}
-	if g.Origin != id {
-		g.Origin = ""
-	}
-}
-
-// moveBack moves a node to the group j.Group, even if this map has it as the master or the last
-// member of another one: a node returns only once, and this map has missed its move. left is that
-// other group as the node knows it. In two cases the node is only listed as a former member of
-// j.Group, so that FORGET and TAKEOVER know of its vote and its copy:
-//
-//   - It is leaving.
-//   - It has to stay for a TAKEOVER of the other group. But if the map lacks j.Group the node moves
-//     all the same: it may be the last one that can bring that group back.
-//
-// A group whose members are all leaving takes the node too: it may have slots that the map has
-// missed, and the node their last copy.
-func (d *draft) moveBack(n *Node, j Joiner, left *Group) {
-	former, group := n.Group, j.Group.ID
-	if former == group {
-		return
-	}
-	if n.Leaving || d.Group(group) != nil && d.mustStayForTakeover(n, left) {
-		d.addFormer(group, n.ID)
-		last := d.editLastRebuild()
-		last.Unmoved = append(slices.Clone(last.Unmoved), n.ID)
-		return
-	}
-	d.leaveGroup(n)
-	d.addFormer(former, n.ID)
-	if left != nil && former != "" && d.Group(former) == nil {
-		last := d.editLastRebuild()
-		last.Awaited = append(slices.Clone(last.Awaited), former)
-	}
-	d.returnTo(n.ID, j)
-}
-
-// mustStayForTakeover reports whether a node is the last member of a group whose data may be on a
-// node that will not bring the group back: one that has moved away from it, or that has returned
-// and was not moved. The present members may be lost, and TAKEOVER needs the group listed. So does
-// a claim: this map may have missed that the group has slots.
-func (d *draft) mustStayForTakeover(n *Node, left *Group) bool {
-	g := d.Group(n.Group)
-	if left == nil || g == nil || len(g.Members) > 1 {
-		return false
-	}
-	hasData := func(id NodeID) bool { return slices.Contains(left.Members, id) || d.isUnmoved(id) }
-	return len(left.Former) > 0 || slices.ContainsFunc(g.Former, hasData)
-}
-
-// isUnmoved reports whether a node has returned, and moveBack has left it in the wrong group.
-func (m *Map) isUnmoved(id NodeID) bool {
-	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
-		return slices.Contains(r.Unmoved, id)
-	})
-}
-
-// IsAwaited reports whether a group is missing only because the members that a rebuilt map had
-// listed have returned to other groups. Its present members may yet return.
-func (m *Map) IsAwaited(id GroupID) bool {
-	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
-		return slices.Contains(r.Awaited, id)
-	})
-}
-
-// stopAwaiting notes that a group is in the map again.
-func (d *draft) stopAwaiting(id GroupID) {
-	d.rebuilds = slices.Clone(d.rebuilds)
-	for i, r := range d.rebuilds {
-		d.rebuilds[i].Awaited = slices.DeleteFunc(slices.Clone(r.Awaited),
-			func(other GroupID) bool { return other == id })
-	}
 }
 
 func checkRebuilds(m *Map) error {

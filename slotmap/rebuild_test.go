@@ -3,6 +3,7 @@ package slotmap_test
 import (
 	"errors"
 	"math"
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -351,5 +352,38 @@ func TestReturnAfterAnEarlierForget(t *testing.T) {
 				t.Error("a removal that was planned before its return takes effect")
 			}
 		})
+	}
+}
+
+// The leader of a missed generation has it entered as it is, even with a lower term. Nobody else
+// can, and a claim that comes again or late has no effect.
+func TestClaimGeneration(t *testing.T) {
+	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"), slotmap.MoveNode("n1", "g0"),
+		slotmap.ReportLeader("g0", "n0", 9))
+	rebuilt := old.Rebuilt(old, 0, 1)
+	claim := func(leader slotmap.NodeID, generation uint64) slotmap.Change {
+		return slotmap.ClaimGeneration("g0", leader, 4).MadeBy("g0", generation)
+	}
+	if _, err := rebuilt.Apply(claim("n2", 2)); !errors.Is(err, slotmap.ErrNotMember) {
+		t.Errorf("a stranger's claim: %v", err)
+	}
+	m := applyAll(t, rebuilt, claim("n1", 2))
+	if g := m.Group("g0"); g.Generation != 2 || g.Leader != "n1" || g.Term != 4 || g.Origin != "" {
+		t.Errorf("after the claim: %+v", g)
+	}
+	if applyAll(t, m, claim("n0", 2), claim("n0", 1)) != m {
+		t.Error("a late claim has changed the map")
+	}
+}
+
+// A missed voter becomes a former member, once. A member and an unknown node do not.
+func TestClaimVoter(t *testing.T) {
+	old := applyAll(t, startMap(), addNode("n1"))
+	m := old.Rebuilt(old, 0, 1)
+	for _, id := range []slotmap.NodeID{"n0", "n1", "n1", "unknown"} {
+		m = applyAll(t, m, slotmap.ClaimVoter("g0", id))
+	}
+	if former := m.Group("g0").Former; !slices.Equal(former, []slotmap.NodeID{"n1"}) {
+		t.Errorf("the former members are %v", former)
 	}
 }

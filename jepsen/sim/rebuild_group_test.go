@@ -41,7 +41,7 @@ func missAGroup(t *testing.T, c *Cluster) (left, replica int, slot uint16) {
 	return left, replica, slot
 }
 
-// mustKeep waits until a slot of missAGroup is served with its key.
+// mustKeep waits until keyOf(slot) is served with the value "kept".
 func mustKeep(t *testing.T, c *Cluster, slot uint16) {
 	t.Helper()
 	if !Until(time.Minute, func() bool {

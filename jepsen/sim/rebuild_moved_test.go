@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // A new node becomes a replica, and one node does not hear of it. That one rebuilds the metadata
@@ -200,9 +202,7 @@ func changePlaces(t *testing.T, c *Cluster, moved, replaced, added int) {
 		return c.leadsGroup(moved, groupOf(c, replaced))
 	})
 	replicateSoon(t, c, replaced, added)
-	await(t, "its former group lets it go", func() bool {
-		return len(c.Node(replaced).Map().Group(groupOf(c, moved)).Former) == 0
-	})
+	awaitNoFormer(t, c, replaced, groupOf(c, moved))
 }
 
 // returnInOrder lets hosts hear of the rebuild on the host by, one after the other. Those that have
@@ -287,7 +287,7 @@ func TestNodeWithTheOnlyCopyIsNotMovedBack(t *testing.T) {
 		slot := c.firstSlot(moved)
 		do(t, c, moved, "SET", keyOf(slot), "kept")
 		isolateUntilFailed(t, c, by, moved)
-		succeed(t, c, lost, moved)
+		replaceMaster(t, c, lost, moved)
 		c.Kill(lost)
 		replicateSoon(t, c, moved, other)
 		c.rebuildMeta(t, by)
@@ -308,12 +308,10 @@ func TestNodeStaysForTheCopyOfAnother(t *testing.T) {
 		slot, id := c.firstSlot(moved), groupOf(c, moved)
 		do(t, c, moved, "SET", keyOf(slot), "kept")
 		isolateUntilFailed(t, c, by, moved)
-		succeed(t, c, holder, moved)
+		replaceMaster(t, c, holder, moved)
 		replicateSoon(t, c, moved, other)
-		await(t, "the group lets it go", func() bool {
-			return len(c.Node(moved).Map().Group(id).Former) == 0
-		})
-		succeed(t, c, lost, holder)
+		awaitNoFormer(t, c, moved, id)
+		replaceMaster(t, c, lost, holder)
 		c.Kill(lost)
 		replicateSoon(t, c, holder, other)
 		c.rebuildMeta(t, by)
@@ -334,13 +332,11 @@ func TestGroupStaysForAMemberThatWasNotMovedBack(t *testing.T) {
 		slot := emptyMasterAndSpare(t, c, empty, by)
 		id := groupOf(c, empty)
 		isolateUntilFailed(t, c, by, moved)
-		succeed(t, c, successor, moved)
+		replaceMaster(t, c, successor, moved)
 		c.Kill(successor)
-		succeed(t, c, moved, empty)
+		replaceMaster(t, c, moved, empty)
 		replicateSoon(t, c, empty, other)
-		await(t, "the group lets it go", func() bool {
-			return len(c.Node(moved).Map().Group(id).Former) == 0
-		})
+		awaitNoFormer(t, c, moved, id)
 		do(t, c, moved, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
 		do(t, c, moved, "SET", keyOf(slot), "kept")
 		c.rebuildMeta(t, by)
@@ -366,20 +362,18 @@ func TestGroupStaysForAMemberThatItsFirstMasterHasMissed(t *testing.T) {
 		slot, id := c.firstSlot(first), groupOf(c, first)
 		leave := func(h int) {
 			replicateSoon(t, c, h, other)
-			await(t, "the group lets it go", func() bool {
-				return len(c.Node(h).Map().Group(id).Former) == 0
-			})
+			awaitNoFormer(t, c, h, id)
 		}
 		do(t, c, first, "SET", keyOf(slot), "kept")
 		isolateUntilFailed(t, c, by, moved)
-		succeed(t, c, second, first)
+		replaceMaster(t, c, second, first)
 		leave(first)
 		do(t, c, first, "CLUSTER", "SAVECONFIG")
 		isolateUntilFailed(t, c, first, moved)
 		c.Kill(first)
-		succeed(t, c, successor, moved)
+		replaceMaster(t, c, successor, moved)
 		c.Kill(successor)
-		succeed(t, c, moved, second)
+		replaceMaster(t, c, moved, second)
 		leave(second)
 		c.rebuildMeta(t, by)
 		returnInOrder(t, c, by, moved)
@@ -401,7 +395,7 @@ func TestNodeWithTheOnlyCopyOfMissedSlotsIsNotMovedBack(t *testing.T) {
 		isolateUntilFailed(t, c, by, moved)
 		do(t, c, moved, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
 		do(t, c, moved, "SET", keyOf(slot), "kept")
-		succeed(t, c, lost, moved)
+		replaceMaster(t, c, lost, moved)
 		c.Kill(lost)
 		replicateSoon(t, c, moved, other)
 		c.rebuildMeta(t, by)
@@ -424,8 +418,17 @@ func emptyMasterAndSpare(t *testing.T, c *Cluster, master, observer int) (slot u
 	return slot
 }
 
-// succeed lets a lone node join, and take the place of a master, which becomes its replica.
-func succeed(t *testing.T, c *Cluster, h, master int) {
+// awaitNoFormer waits until, by a host's map, a group has let all its former members go.
+func awaitNoFormer(t *testing.T, c *Cluster, h int, id slotmap.GroupID) {
+	t.Helper()
+	await(t, "the group lets them go", func() bool {
+		return len(c.Node(h).Map().Group(id).Former) == 0
+	})
+}
+
+// replaceMaster lets a node join, if need be, and take the place of a master, which becomes its
+// replica.
+func replaceMaster(t *testing.T, c *Cluster, h, master int) {
 	t.Helper()
 	meet(t, c, h, master)
 	replicateSoon(t, c, h, master)

@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 )
 
 // All other nodes have lost their disks while one was away, one after the other, and came back
@@ -271,8 +273,11 @@ func TestRebuildMissesAFormerVoter(t *testing.T) {
 		if !c.votes(master, moved) {
 			t.Fatal("the group has let the vote go")
 		}
-		if c.Call(moved, "CLUSTER", "RESET").Err == nil && c.votes(master, moved) {
+		switch err := c.Call(moved, "CLUSTER", "RESET").Err; {
+		case err == nil && c.votes(master, moved):
 			t.Error("the node has deleted a copy whose vote counts")
+		case err != nil && err.Error() != node.ErrVoteNeeded.Error():
+			t.Errorf("RESET: %v", err)
 		}
 	}, "--cluster-require-full-coverage", "no")
 }

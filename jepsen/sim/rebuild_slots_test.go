@@ -534,9 +534,9 @@ func TestRebuildMissesThatAMasterWasReplaced(t *testing.T) {
 	})
 }
 
-// A master got a replica, and was lost. The rebuilt map has missed that replica, which is down, and
-// lacks the last write. The master comes back without its disk and is reset, as all that is left of
-// its group. The replica and the witness still have it all.
+// A master got a replica, and was lost. That replica is down and lacks the last write, and the
+// rebuilt map has missed it. The master comes back without its disk and is reset, as all that is
+// left of its group. The replica and the witness still have it all.
 func TestResetBesideAMissedReplica(t *testing.T) {
 	missMove(t, func(m *missedMove) {
 		successor := m.addReplica()

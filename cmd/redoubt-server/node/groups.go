@@ -399,8 +399,8 @@ func (r removal) stillValid(g *shardgroup.Group) bool {
 }
 
 // checkRemovals returns a removal for each running member that the map no longer lists. It is
-// confirmed if the group has ended and cannot come back, or if its leader has taken the member out
-// of Raft's configuration.
+// confirmed if the group has ended and no missed member can bring it back, or if its leader has
+// taken the member out of Raft's configuration.
 func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 	removals := make(map[*shardgroup.Group]removal)
 	m := gs.topology.Map()

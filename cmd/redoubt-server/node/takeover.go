@@ -520,18 +520,31 @@ func (gs *groups) saveNewGeneration(s memberKey) error {
 // node was about to begin. An empty member of it would keep the older one closed for good.
 var errTakeoverMissed = errors.New("a rebuilt map has missed the TAKEOVER")
 
+// checkTakeoverMissed returns errTakeoverMissed if this node is the origin of s by the map decided,
+// has not filled its store yet, and the map now is back at an older generation.
+func (gs *groups) checkTakeoverMissed(
+	decided, now *slotmap.Map, s memberKey, fresh *persistence.GroupStore,
+) error {
+	g := now.Group(s.group)
+	if g == nil || g.Generation >= s.generation ||
+		!gs.originatesFrom(decided, memberKey{s.group, s.role, g.Generation}) {
+		return nil
+	}
+	if blank, err := replica.IsBlank(fresh); err != nil || !blank {
+		return err
+	}
+	return errTakeoverMissed
+}
+
 // fillNewGeneration copies the state of the older generation into the store of one that is rebuilt
-// from this node, and removes the older stores. before is the map by which s is being started. The
+// from this node, and removes the older stores. decided is the map by which s is being started. The
 // caller holds mu.
 func (gs *groups) fillNewGeneration(
-	before *slotmap.Map, s memberKey, fresh *persistence.GroupStore,
+	decided *slotmap.Map, s memberKey, fresh *persistence.GroupStore,
 ) error {
 	m := gs.topology.Map()
-	if g := m.Group(s.group); g != nil && g.Generation < s.generation &&
-		gs.originatesFrom(before, memberKey{s.group, s.role, g.Generation}) {
-		if blank, err := replica.IsBlank(fresh); err != nil || blank {
-			return cmp.Or(err, errTakeoverMissed)
-		}
+	if err := gs.checkTakeoverMissed(decided, m, s, fresh); err != nil {
+		return err
 	}
 	if generationOf(m, s.group) != s.generation {
 		return nil // a later one has begun meanwhile, which may originate from this very member

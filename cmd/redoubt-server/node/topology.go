@@ -89,7 +89,8 @@ func (t *topology) withMap(f func(*slotmap.Map)) {
 
 // hasEnded reports whether a group no longer exists. A group that a rebuilt metadata group has only
 // missed has not ended: it is added again when its first member returns, and then needs the other
-// members' votes.
+// members' votes. Nor has an awaited one. A group that has ended in a rebuilt map can still be
+// brought back by a member that the map has missed (mayComeBack).
 func (t *topology) hasEnded(id slotmap.GroupID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

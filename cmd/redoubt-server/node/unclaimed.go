@@ -21,7 +21,8 @@ import (
 //     have keys (checkUnclaimedCopies).
 //
 // The map may also have missed a member, which brings the group back when it returns. So the others
-// keep their logs and votes while one of their data voters is missing (mayComeBack).
+// keep their logs and votes while one of their data voters is missing (mayComeBack). That does not
+// hold back RESET of such a node, nor keep the closed store of an older generation.
 
 // errUnclaimedKeys refuses RESET and REPLICATE: see mayHaveUnclaimedKeys.
 var errUnclaimedKeys = replyError("ERR the metadata group was rebuilt, and this node may have " +

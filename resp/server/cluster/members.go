@@ -178,7 +178,9 @@ func (v *view) refuseFailover(mode FailoverMode) string {
 	me := v.Node(v.self)
 	switch {
 	case mode == FailoverTakeover && me != nil && (v.ledBefore(me) || v.leader != v.self):
-		return "" // possibly a master that has lost its majority, or its disk: Admin decides
+		// Admin decides: what looks like a master may have lost its majority, or its disk. Only one
+		// that leads for the first time, which the map does not have yet, is refused here.
+		return ""
 	case mode == FailoverTakeover && me != nil && me.Group == "":
 		return "" // this node is being forgotten, and may hold a former group's last copy
 	case me == nil || v.isMaster(me):
