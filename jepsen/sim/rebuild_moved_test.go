@@ -405,6 +405,39 @@ func TestNodeWithTheOnlyCopyOfMissedSlotsIsNotMovedBack(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// An empty master hands over to a replica that is down afterwards, moves to another group, and
+// takes that one over. A rebuild has missed it all, and the node stays in its first group. It still
+// has to claim its generation, or a TAKEOVER by the old master is accepted, and deletes its writes.
+func TestMasterOfAMissedTakeoverIsNotMovedBack(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		const by, moved, old, successor = 0, 1, 2, 7
+		emptyMasterAndSpare(t, c, moved, by)
+		slot, id := c.firstSlot(old), groupOf(c, old)
+		isolateUntilFailed(t, c, by, moved)
+		succeed(t, c, successor, moved)
+		c.Kill(successor)
+		replicateSoon(t, c, moved, old)
+		time.Sleep(10 * time.Second) // the groups settle as far as they can
+		witness := c.witnessOf(moved, id)
+		c.Kill(old, witness)
+		takeOver(t, c, moved)
+		do(t, c, moved, "SET", keyOf(slot), "kept")
+		back(t, c, witness)
+		c.rebuildMeta(t, by)
+		returnInOrder(t, c, by, moved)
+		c.Net.HealAll()
+		back(t, c, successor)
+		time.Sleep(10 * time.Second) // all follow the rebuilt map
+		back(t, c, old)
+		time.Sleep(20 * time.Second) // it would have a master by now
+		if c.Node(old).Leaderless() {
+			t.Errorf("the group has no master: %s", c.Node(old).Unsettled())
+			takeOver(t, c, old)
+		}
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // emptyMasterAndSpare adds a spare host, and takes all slots from a master. It returns one of them,
 // when the host observer has heard of that.
 func emptyMasterAndSpare(t *testing.T, c *Cluster, master, observer int) (slot uint16) {
