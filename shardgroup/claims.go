@@ -129,11 +129,10 @@ func strandedSlots(m *slotmap.Map, machine gateView, s fsm.StageInfo) []slotmap.
 }
 
 // claimGeneration reports whether the map has missed this generation of the group, and if so claims
-// it. It returns false on a node that the map does not list in the group.
+// it, even on a node that the map lists in another group.
 func (r *leaderTerm) claimGeneration(ctx context.Context, m *slotmap.Map) bool {
 	group := m.Group(r.g.opt.ID)
-	if group == nil || group.Generation >= r.g.opt.Generation ||
-		!slices.Contains(group.Members, r.g.opt.Node) {
+	if group == nil || group.Generation >= r.g.opt.Generation {
 		return false
 	}
 	r.change(ctx, &r.calls.report, slotmap.ClaimGeneration(group.ID, r.g.opt.Node, r.term))

@@ -395,7 +395,8 @@ func applySeizeSlots(d *draft, c Change) error {
 
 // ClaimGeneration is ReportLeader from a generation that the map has missed; MadeBy says which.
 // That ends the generation which the map knows, as the TAKEOVER had done. It has no effect if the
-// group has reached the claimed one.
+// group has reached the claimed one. A leader that is no member (see moveBack) is listed as a
+// former one, and hands over when a member has its data.
 func ClaimGeneration(group GroupID, leader NodeID, term uint64) Change {
 	return Change{Kind: KindClaimGeneration, Group: group, ID: leader, Term: term}
 }
@@ -407,14 +408,19 @@ func applyClaimGeneration(d *draft, c Change) error {
 		return ErrNoGroup
 	case g.Generation >= c.Generation:
 		return nil
-	case !slices.Contains(g.Members, c.ID):
-		return ErrNotMember
+	case d.Node(c.ID) == nil:
+		return ErrNoNode
 	}
 	g = d.editGroup(c.Group)
 	g.Generation, g.Origin, g.OlderWitnesses = c.Generation, "", nil
-	g.Leader, g.Term = c.ID, c.Term // the older generation may have gone on to a higher term
+	g.Leader, g.Term = "", c.Term // the older generation may have gone on to a higher term
+	if slices.Contains(g.Members, c.ID) {
+		g.Leader = c.ID
+		d.editNode(c.ID).Leaving = false
+	} else {
+		d.addFormer(g.ID, c.ID)
+	}
 	d.newConfigEpoch(g.ID)
-	d.editNode(c.ID).Leaving = false
 	d.endMigrationsOf(g.ID)
 	return nil
 }

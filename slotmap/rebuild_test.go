@@ -355,8 +355,8 @@ func TestReturnAfterAnEarlierForget(t *testing.T) {
 	}
 }
 
-// The leader of a missed generation has it entered as it is, even with a lower term. Nobody else
-// can, and a claim that comes again or late has no effect.
+// The leader of a missed generation has it entered as it is, even with a lower term. If it is
+// listed in another group it becomes a former member. A claim that comes late has no effect.
 func TestClaimGeneration(t *testing.T) {
 	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"), slotmap.MoveNode("n1", "g0"),
 		slotmap.ReportLeader("g0", "n0", 9))
@@ -364,8 +364,12 @@ func TestClaimGeneration(t *testing.T) {
 	claim := func(leader slotmap.NodeID, generation uint64) slotmap.Change {
 		return slotmap.ClaimGeneration("g0", leader, 4).MadeBy("g0", generation)
 	}
-	if _, err := rebuilt.Apply(claim("n2", 2)); !errors.Is(err, slotmap.ErrNotMember) {
+	if _, err := rebuilt.Apply(claim("unknown", 2)); !errors.Is(err, slotmap.ErrNoNode) {
 		t.Errorf("a stranger's claim: %v", err)
+	}
+	if g := applyAll(t, rebuilt, claim("n2", 2)).Group("g0"); g.Generation != 2 || g.Leader != "" ||
+		!slices.Contains(g.Former, "n2") {
+		t.Errorf("after a claim from another group: %+v", g)
 	}
 	m := applyAll(t, rebuilt, claim("n1", 2))
 	if g := m.Group("g0"); g.Generation != 2 || g.Leader != "n1" || g.Term != 4 || g.Origin != "" {

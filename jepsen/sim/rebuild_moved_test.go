@@ -414,7 +414,7 @@ func TestMasterOfAMissedTakeoverIsNotMovedBack(t *testing.T) {
 		emptyMasterAndSpare(t, c, moved, by)
 		slot, id := c.firstSlot(old), groupOf(c, old)
 		isolateUntilFailed(t, c, by, moved)
-		succeed(t, c, successor, moved)
+		replaceMaster(t, c, successor, moved)
 		c.Kill(successor)
 		replicateSoon(t, c, moved, old)
 		time.Sleep(10 * time.Second) // the groups settle as far as they can
