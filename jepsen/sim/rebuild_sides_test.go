@@ -263,6 +263,43 @@ func TestMasterOfAMissedTakeoverIsCutOff(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// A rebuild has missed a TAKEOVER, and the generation that it began has lost its majority since, so
+// nobody claims it. The old master is back, and is sent TAKEOVER. The group has to be rebuilt from
+// the member with the later keys, even if that one is slow to follow.
+func TestMissedGenerationHasNoMaster(t *testing.T) {
+	for _, disk := range []time.Duration{5 * time.Millisecond, 1500 * time.Millisecond} {
+		t.Run(disk.String(), func(t *testing.T) { missedGenerationHasNoMaster(t, disk) })
+	}
+}
+
+func missedGenerationHasNoMaster(t *testing.T, disk time.Duration) {
+	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
+		const by, old, origin, third = 1, 0, 3, 6
+		slot, id := c.firstSlot(old), groupOf(c, old)
+		isolateUntilFailed(t, c, by, origin)
+		time.Sleep(10 * time.Second) // another vote has replaced its vote
+		c.Kill(old, third)
+		takeOver(t, c, origin)
+		back(t, c, third)
+		time.Sleep(10 * time.Second) // the group settles as far as it can
+		do(t, c, origin, "SET", keyOf(slot), "kept")
+		c.Kill(third, c.witnessOf(origin, id))
+		c.rebuildMeta(t, by)
+		c.Net.HealAll()
+		time.Sleep(10 * time.Second) // all follow the rebuilt map
+		back(t, c, old)
+		time.Sleep(10 * time.Second) // it is no longer marked as failed
+		c.hosts[origin].disk.SetFault(func(what, _ string) error {
+			if what == "config" {
+				time.Sleep(disk)
+			}
+			return nil
+		})
+		c.Call(old, "CLUSTER", "FAILOVER", "TAKEOVER")
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // What people see of the cluster's users and functions is one thing on all nodes after a partition
 // in which both sides have changed them: the rebuilt metadata group's.
 func TestBothSidesChangeUsersAndFunctions(t *testing.T) {
