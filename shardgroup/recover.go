@@ -333,7 +333,7 @@ func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) logEn
 const endedMethod = "ended"
 
 // keepAnsweringLast is called when the member closes. If a later generation has begun, it leaves a
-// handler on the bus that answers with this member's lastPosition for as long as the node runs.
+// handler on the bus that answers with this member's lastPosition, until StopAnsweringLast.
 // Opening the next generation's member may take longer than LongestLog waits.
 func (g *Group) keepAnsweringLast() {
 	now := g.dep.Topology.Map().Group(g.opt.ID)
@@ -341,6 +341,12 @@ func (g *Group) keepAnsweringLast() {
 		return
 	}
 	g.dep.Bus.Handle(g.method(endedMethod), g.lastPosition().serve)
+}
+
+// StopAnsweringLast ends keepAnsweringLast for a data member whose store is removed. Its answer
+// would hide that the node has a later log.
+func StopAnsweringLast(b *bus.Bus, id slotmap.GroupID, generation uint64) {
+	b.Unhandle(methodOf(id, generation, endedMethod, false))
 }
 
 // AnswerForWitness lets a restarted node tell others where the log of its witness of an older

@@ -236,14 +236,17 @@ func (gs *groups) askStored(ctx context.Context, n *slotmap.Node, key memberKey)
 
 // serveStored answers methodStored. It does not take mu, which is held for as long as a member
 // loads its keys. For a data member the store of an older generation counts too: the node may be
-// loading it. A store that is being deleted does not count: nobody can get its entries.
+// loading it. Older is meant by the question or by the map, since the asker may have missed a
+// generation. A store that is being deleted does not count: nobody can get its entries.
 func (gs *groups) serveStored(_ context.Context, _ bus.Identity, name []byte) ([]byte, error) {
 	asked, _ := memberOfStore(string(name))
-	member := asked.role == roleData && gs.topology.myGroup(gs.topology.Map()) == asked.group
+	m := gs.topology.Map()
+	member := asked.role == roleData && gs.topology.myGroup(m) == asked.group
+	present := max(asked.generation, generationOf(m, asked.group))
 	deleting := gs.deleting.Load() // first, or a deletion could end between the two
 	stored, err := gs.storedMembers()
 	if slices.ContainsFunc(stored, func(s memberKey) bool {
-		older := s.group == asked.group && s.role == roleData && s.generation < asked.generation
+		older := s.group == asked.group && s.role == roleData && s.generation < present
 		return (s == asked || member && older) && (deleting == nil || s != *deleting)
 	}) {
 		return []byte("yes"), nil
@@ -585,9 +588,17 @@ func (gs *groups) fillNewGeneration(
 		if err := gs.identity.dropStore(o.store()); err != nil {
 			return err
 		}
-		delete(gs.older, o)
+		gs.noteDropped(o)
 	}
 	return nil
+}
+
+// noteDropped records that the store of an older generation is removed. The caller holds mu.
+func (gs *groups) noteDropped(s memberKey) {
+	delete(gs.older, s)
+	if s.role == roleData {
+		shardgroup.StopAnsweringLast(gs.bus, s.group, s.generation)
+	}
 }
 
 // latestStore opens the store of the newest of these generations that is not blank, or of the
@@ -705,7 +716,7 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 			}
 			continue
 		}
-		delete(gs.older, s)
+		gs.noteDropped(s)
 	}
 	return len(gs.older) == 0
 }
