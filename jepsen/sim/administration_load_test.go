@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,12 +15,12 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// keyWriter writes one key of a cluster, wherever that is, and knows what it may hold.
+// keyWriter appends numbers to one key of a cluster, wherever that is, and knows what it must hold.
+// With SET, each write would hide the loss of all earlier ones.
 type keyWriter struct {
 	key   string
-	may   []string
 	sent  int
-	acked int
+	acked []string
 }
 
 // keyWriters write six keys.
@@ -34,7 +35,7 @@ type keyWriters struct {
 func writeKeys(c *Cluster) *keyWriters {
 	w := &keyWriters{c: c}
 	for i := range 6 {
-		w.keys = append(w.keys, &keyWriter{key: fmt.Sprint("k", i), may: []string{""}})
+		w.keys = append(w.keys, &keyWriter{key: fmt.Sprint("k", i)})
 	}
 	w.resume()
 	return w
@@ -72,12 +73,8 @@ func (k *keyWriter) write(c *Cluster, stop <-chan struct{}) {
 		}
 		k.sent++
 		value := strconv.Itoa(k.sent)
-		switch r := conn.Do(context.Background(), "SET", k.key, value); r.Outcome {
-		case client.Done:
-			k.may = []string{value}
-			k.acked++
-		case client.Unknown:
-			k.may = append(k.may, value)
+		if conn.Do(context.Background(), "APPEND", k.key, value+" ").Outcome == client.Done {
+			k.acked = append(k.acked, value)
 		}
 	}
 }
@@ -182,12 +179,13 @@ func (k *keyWriter) check(t *testing.T, c *Cluster, home string, seed uint64) {
 		t.Errorf("seed %d: %s cannot be read: %v", seed, k.key, r.Err)
 		return
 	}
-	got := ""
-	if !r.Nil() {
-		got = r.Value.String()
+	times := make(map[string]int)
+	for value := range strings.FieldsSeq(r.Value.String()) {
+		times[value]++
 	}
-	if !slices.Contains(k.may, got) {
-		t.Errorf("seed %d: %s is %q, not one of %q; %d writes were acknowledged",
-			seed, k.key, got, k.may, k.acked)
+	wrong := slices.DeleteFunc(slices.Clone(k.acked), func(v string) bool { return times[v] == 1 })
+	if len(wrong) > 0 {
+		t.Errorf("seed %d: %s has lost or doubled %d of %d acknowledged writes, first %s",
+			seed, k.key, len(wrong), len(k.acked), wrong[0])
 	}
 }
