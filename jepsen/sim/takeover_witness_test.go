@@ -302,6 +302,31 @@ func TestTakeoverOnAVoterThatLags(t *testing.T) {
 	})
 }
 
+// The origin is a former master, whose last entry was never committed. The witness has cut its log,
+// but still has all that comes after the entries that they have in common.
+func TestTakeoverOnAVoterWithAnUncommittedEntry(t *testing.T) {
+	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
+		const origin, slot, writes = 0, 3300, 500 // hosts 0, 2, 4 and 6
+		countSlowly(t, c, origin, "b", writes-10)
+		c.Isolate(origin)
+		c.Call(origin, "INCRBY", "b", "1000") // never acknowledged
+		c.Kill(origin)
+		await(t, "a new master", func() bool { return c.Master(slot) >= 0 })
+		c.Net.HealAll()
+		master := c.Master(slot)
+		countSlowly(t, c, master, "b", 10)
+		await(t, "a witness with the writes", func() bool { return c.witnessHasAll(master) })
+		lost := []slotmap.NodeID{c.Node(2).Self(), c.Node(4).Self(), c.Node(6).Self()}
+		c.Kill(2, 4, 6)
+		back(t, c, origin)
+		c.rebuildMetaIfLost(t, 1)
+		awaitFailed(t, c, lost...)
+		takeOver(t, c, origin)
+		awaitValue(t, c, origin, "b", strconv.Itoa(writes))
+	}, "--cluster-require-full-coverage", "no",
+		"--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
+
 // The origin is restarted before it has copied anything, and does not reach the witness at first.
 // It still knows that it has to wait for that node.
 func TestTakeoverRemembersTheWitness(t *testing.T) {
