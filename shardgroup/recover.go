@@ -95,8 +95,9 @@ func (g *Group) PeerLeads(ctx context.Context, serverID string) bool {
 const canCopyMethod = "cancopy"
 
 type canCopyAnswer struct {
+	First      replica.Entry `json:"first"` // of its log; older builds leave it out
 	Last       replica.Entry `json:"last"`
-	Suffices   bool          `json:"suffices"`    // the witness has all that the caller lacks
+	Suffices   bool          `json:"suffices"`    // it has the caller's last entry, or keys
 	BeganEmpty bool          `json:"began_empty"` // its log begins with the first entry of all
 }
 
@@ -119,7 +120,7 @@ func (g *Group) AskCanCopy(ctx context.Context, witness string) (replica.Witness
 	switch {
 	case err != nil && !errors.Is(err, bus.ErrNoMethod): // an older build cannot tell
 		return replica.WitnessLog{}, err
-	case !answer.Suffices:
+	case !answer.Suffices && !g.replica.Covers(answer.First): // the copy drops what conflicts
 		return replica.WitnessLog{}, replica.ErrCompacted
 	case answer.BeganEmpty && last.Index == 0 && g.opt.OlderLast.entry.Index > 0:
 		return replica.WitnessLog{}, ErrBeganEmpty
@@ -140,6 +141,7 @@ func (g *Group) serveCanCopy(_ context.Context, _ bus.Identity, body []byte) ([]
 	}
 	hasKeys := g.replica.SnapshotBytes() > markerBytes
 	return json.Marshal(canCopyAnswer{
+		First:      g.replica.First(),
 		Last:       g.replica.Last(),
 		Suffices:   hasKeys || g.replica.HasEntriesAfter(theirs),
 		BeganEmpty: g.replica.HasEntriesAfter(replica.Entry{}),

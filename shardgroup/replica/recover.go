@@ -279,6 +279,22 @@ func (r *Replica) HasEntriesAfter(last Entry) bool {
 	return err == nil && (first == 1 || found && term == last.Term)
 }
 
+// First is the first entry of this log, zero if it is empty.
+func (r *Replica) First() Entry {
+	first, err := r.entries.FirstIndex()
+	if term, found := r.termOf(first); err == nil && found {
+		return Entry{first, term}
+	}
+	return Entry{}
+}
+
+// Covers reports whether this member has an entry in its log, or a snapshot that goes beyond it.
+// Then a log that begins with that entry can continue this one, perhaps after DropLast.
+func (r *Replica) Covers(e Entry) bool {
+	term, found := r.termOf(e.Index)
+	return e.Index > 0 && (e.Index < r.SnapshotIndex() || found && term == e.Term)
+}
+
 // WitnessLog says where the log of a witness ends.
 type WitnessLog struct {
 	ID   string `json:"id"` // the witness's server id
