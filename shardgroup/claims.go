@@ -146,9 +146,8 @@ func (r *leaderTerm) claimVoter(ctx context.Context, m *slotmap.Map) {
 		return
 	}
 	for _, voter := range r.g.replica.Configuration().VoterIDs() {
-		id, incarnation, _ := slotmap.SplitServerID(voter)
-		if n := m.Node(id); n != nil && n.Incarnation == incarnation && !group.Lists(id) {
-			r.change(ctx, &r.calls.removals, slotmap.ClaimVoter(group.ID, id))
+		if n := m.ByServerID(voter); n != nil && !group.Lists(n.ID) {
+			r.change(ctx, &r.calls.removals, slotmap.ClaimVoter(group.ID, n.ID))
 			return
 		}
 	}
