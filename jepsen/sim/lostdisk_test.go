@@ -927,7 +927,7 @@ func TestTakeoverOfAGroupThatWasNeverLed(t *testing.T) {
 		c.addHost(added, c.hosts[0].args)
 		c.hosts[added].disk.SetFault(func(what, store string) error {
 			if what == "log" && strings.HasPrefix(store, "group-") {
-				time.Sleep(3 * time.Second)
+				time.Sleep(3 * time.Second) // so that the join ends before the election
 			}
 			return nil
 		})

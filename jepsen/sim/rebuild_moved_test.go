@@ -287,13 +287,7 @@ func TestNodeWithTheOnlyCopyIsNotMovedBack(t *testing.T) {
 		slot := c.firstSlot(moved)
 		do(t, c, moved, "SET", keyOf(slot), "kept")
 		isolateUntilFailed(t, c, by, moved)
-		replaceMaster(t, c, lost, moved)
-		c.Kill(lost)
-		replicateSoon(t, c, moved, other)
-		c.rebuildMeta(t, by)
-		returnInOrder(t, c, by, moved)
-		takeOver(t, c, moved)
-		mustKeep(t, c, slot)
+		onlyCopyMovesAndReturns(t, c, slot, by, moved, other, lost)
 	}, "--cluster-require-full-coverage", "no")
 }
 
@@ -395,14 +389,21 @@ func TestNodeWithTheOnlyCopyOfMissedSlotsIsNotMovedBack(t *testing.T) {
 		isolateUntilFailed(t, c, by, moved)
 		do(t, c, moved, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
 		do(t, c, moved, "SET", keyOf(slot), "kept")
-		replaceMaster(t, c, lost, moved)
-		c.Kill(lost)
-		replicateSoon(t, c, moved, other)
-		c.rebuildMeta(t, by)
-		returnInOrder(t, c, by, moved)
-		takeOver(t, c, moved)
-		mustKeep(t, c, slot)
+		onlyCopyMovesAndReturns(t, c, slot, by, moved, other, lost)
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// onlyCopyMovesAndReturns lets the master moved hand over to the host lost, which dies, and become
+// a replica of other. After a rebuild on by it takes its first group over, and must have the key.
+func onlyCopyMovesAndReturns(t *testing.T, c *Cluster, slot uint16, by, moved, other, lost int) {
+	t.Helper()
+	replaceMaster(t, c, lost, moved)
+	c.Kill(lost)
+	replicateSoon(t, c, moved, other)
+	c.rebuildMeta(t, by)
+	returnInOrder(t, c, by, moved)
+	takeOver(t, c, moved)
+	mustKeep(t, c, slot)
 }
 
 // An empty master hands over to a replica that is down afterwards, moves to another group, and
