@@ -294,6 +294,17 @@ func TestNodeWithTheOnlyCopyIsNotMovedBack(t *testing.T) {
 // The same, but the only copy is on a master in between, which the rebuilt map never had in that
 // group. The first master stays there, so that the other one can be sent back.
 func TestNodeStaysForTheCopyOfAnother(t *testing.T) {
+	for range 20 {
+		if nodeStaysForTheCopyOfAnother(t) {
+			return
+		}
+	}
+	t.Fatal("no run has come to a TAKEOVER")
+}
+
+// nodeStaysForTheCopyOfAnother reports whether the holder has moved away, come back and taken over.
+// By chance it may not get to move, or the group may elect a master by itself.
+func nodeStaysForTheCopyOfAnother(t *testing.T) (tookOver bool) {
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
 		const by, moved, other, holder, lost = 0, 1, 2, 5, 6
 		if err := c.addSpares(2); err != nil {
@@ -307,13 +318,21 @@ func TestNodeStaysForTheCopyOfAnother(t *testing.T) {
 		awaitNoFormer(t, c, moved, id)
 		replaceMaster(t, c, lost, holder)
 		c.Kill(lost)
-		replicateSoon(t, c, holder, other)
+		if !Until(5*time.Second, func() bool {
+			return c.Call(holder, "CLUSTER", "REPLICATE", string(c.Node(other).Self())).Err == nil
+		}) || Until(5*time.Second, func() bool { return c.Master(slot) >= 0 }) {
+			return
+		}
 		c.rebuildMeta(t, by)
 		returnInOrder(t, c, by, other, moved, holder, 3, 4)
 		replicateSoon(t, c, holder, moved)
-		takeOver(t, c, holder)
+		await(t, "a master", func() bool {
+			tookOver = c.Call(holder, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+			return tookOver || c.Master(slot) >= 0
+		})
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
+	return tookOver
 }
 
 // A master hands over to a replica that is down afterwards, takes the place of an empty master, and
