@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"testing"
@@ -294,17 +295,6 @@ func TestNodeWithTheOnlyCopyIsNotMovedBack(t *testing.T) {
 // The same, but the only copy is on a master in between, which the rebuilt map never had in that
 // group. The first master stays there, so that the other one can be sent back.
 func TestNodeStaysForTheCopyOfAnother(t *testing.T) {
-	for range 20 {
-		if nodeStaysForTheCopyOfAnother(t) {
-			return
-		}
-	}
-	t.Fatal("no run has come to a TAKEOVER")
-}
-
-// nodeStaysForTheCopyOfAnother reports whether the holder has moved away, come back and taken over.
-// By chance it may not get to move, or the group may elect a master by itself.
-func nodeStaysForTheCopyOfAnother(t *testing.T) (tookOver bool) {
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
 		const by, moved, other, holder, lost = 0, 1, 2, 5, 6
 		if err := c.addSpares(2); err != nil {
@@ -316,23 +306,14 @@ func nodeStaysForTheCopyOfAnother(t *testing.T) (tookOver bool) {
 		replaceMaster(t, c, holder, moved)
 		replicateSoon(t, c, moved, other)
 		awaitNoFormer(t, c, moved, id)
-		replaceMaster(t, c, lost, holder)
-		c.Kill(lost)
-		if !Until(5*time.Second, func() bool {
-			return c.Call(holder, "CLUSTER", "REPLICATE", string(c.Node(other).Self())).Err == nil
-		}) || Until(5*time.Second, func() bool { return c.Master(slot) >= 0 }) {
-			return
-		}
+		loseSuccessor(t, c, lost, holder)
+		replicateSoon(t, c, holder, other)
 		c.rebuildMeta(t, by)
 		returnInOrder(t, c, by, other, moved, holder, 3, 4)
 		replicateSoon(t, c, holder, moved)
-		await(t, "a master", func() bool {
-			tookOver = c.Call(holder, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-			return tookOver || c.Master(slot) >= 0
-		})
+		takeOver(t, c, holder)
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
-	return tookOver
 }
 
 // A master hands over to a replica that is down afterwards, takes the place of an empty master, and
@@ -345,8 +326,7 @@ func TestGroupStaysForAMemberThatWasNotMovedBack(t *testing.T) {
 		slot := emptyMasterAndSpare(t, c, empty, by)
 		id := groupOf(c, empty)
 		isolateUntilFailed(t, c, by, moved)
-		replaceMaster(t, c, successor, moved)
-		c.Kill(successor)
+		loseSuccessor(t, c, successor, moved)
 		replaceMaster(t, c, moved, empty)
 		replicateSoon(t, c, empty, other)
 		awaitNoFormer(t, c, moved, id)
@@ -384,8 +364,7 @@ func TestGroupStaysForAMemberThatItsFirstMasterHasMissed(t *testing.T) {
 		do(t, c, first, "CLUSTER", "SAVECONFIG")
 		isolateUntilFailed(t, c, first, moved)
 		c.Kill(first)
-		replaceMaster(t, c, successor, moved)
-		c.Kill(successor)
+		loseSuccessor(t, c, successor, moved)
 		replaceMaster(t, c, moved, second)
 		leave(second)
 		c.rebuildMeta(t, by)
@@ -416,8 +395,7 @@ func TestNodeWithTheOnlyCopyOfMissedSlotsIsNotMovedBack(t *testing.T) {
 // a replica of other. After a rebuild on by it takes its first group over, and must have the key.
 func onlyCopyMovesAndReturns(t *testing.T, c *Cluster, slot uint16, by, moved, other, lost int) {
 	t.Helper()
-	replaceMaster(t, c, lost, moved)
-	c.Kill(lost)
+	loseSuccessor(t, c, lost, moved)
 	replicateSoon(t, c, moved, other)
 	c.rebuildMeta(t, by)
 	returnInOrder(t, c, by, moved)
@@ -434,8 +412,7 @@ func TestMasterOfAMissedTakeoverIsNotMovedBack(t *testing.T) {
 		emptyMasterAndSpare(t, c, moved, by)
 		slot, id := c.firstSlot(old), groupOf(c, old)
 		isolateUntilFailed(t, c, by, moved)
-		replaceMaster(t, c, successor, moved)
-		c.Kill(successor)
+		loseSuccessor(t, c, successor, moved)
 		replicateSoon(t, c, moved, old)
 		time.Sleep(10 * time.Second) // the groups settle as far as they can
 		witness := c.witnessOf(moved, id)
@@ -489,4 +466,27 @@ func replaceMaster(t *testing.T, c *Cluster, h, master int) {
 		c.Call(h, "CLUSTER", "FAILOVER")
 		return c.Node(master).Map().GroupOf(c.Node(master).Self()).Leader == c.Node(h).Self()
 	})
+}
+
+// loseSuccessor lets a node take the place of a master without replicas, and kills it. No witness
+// of the group can make a store until then, so none has a vote, and the group is left without a
+// majority. Otherwise chance would decide whether the former master is elected again.
+func loseSuccessor(t *testing.T, c *Cluster, successor, master int) {
+	t.Helper()
+	witness := "witness-" + string(groupOf(c, master))
+	for _, h := range c.hosts {
+		await(t, "an earlier witness is gone", func() bool {
+			stores, _ := h.disk.GroupNames()
+			return !slices.Contains(stores, witness)
+		})
+		h.disk.SetFault(func(what, name string) error {
+			if what == "group" && name == witness {
+				return errors.New("too many open files")
+			}
+			return nil
+		})
+		defer h.disk.SetFault(nil)
+	}
+	replaceMaster(t, c, successor, master)
+	c.Kill(successor)
 }
