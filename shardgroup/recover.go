@@ -335,8 +335,9 @@ func (g *Group) lastOf(ctx context.Context, n *slotmap.Node, later uint64) logEn
 const endedMethod = "ended"
 
 // keepAnsweringLast is called when the member closes. If a later generation has begun, it leaves a
-// handler on the bus that answers with this member's lastPosition, until StopAnsweringLast.
-// Opening the next generation's member may take longer than LongestLog waits.
+// handler on the bus that answers with this member's lastPosition, until StopAnsweringLast or
+// until the member runs again. Opening the next generation's member may take longer than LongestLog
+// waits.
 func (g *Group) keepAnsweringLast() {
 	now := g.dep.Topology.Map().Group(g.opt.ID)
 	if now == nil || now.Generation <= g.opt.Generation {

@@ -39,6 +39,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 }
 
 func (g *Group) handle() {
+	g.dep.Bus.Unhandle(g.method(endedMethod)) // it may have been closed before: keepAnsweringLast
 	for name, h := range g.handlers() {
 		g.dep.Bus.Handle(g.method(name), h)
 	}

@@ -188,6 +188,13 @@ func (g *trio) start(s *testMember, witness, founds bool) {
 	if err != nil {
 		g.t.Fatal(err)
 	}
+	g.openMember(s, witness, founds)
+}
+
+// openMember opens the member of a node whose bus runs.
+func (g *trio) openMember(s *testMember, witness, founds bool) {
+	g.t.Helper()
+	name := string(s.node)
 	id, check := name+":1", CheckDataSnapshot
 	if witness {
 		id, check = id+"~w", CheckWitnessSnapshot

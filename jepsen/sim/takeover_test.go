@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -727,7 +729,7 @@ func TestTakeoverOnAMemberThatIsSuperseded(t *testing.T) {
 		takeOver(t, c, origin)
 		c.Net.HealAll()
 		await(t, "the map comes", func() bool { return c.knowsOfTakeover(old) })
-		refused(t, c, old, "no data group at the moment", "CLUSTER", "FAILOVER", "TAKEOVER")
+		refused(t, c, old, "rebuilt from another", "CLUSTER", "FAILOVER", "TAKEOVER")
 	})
 }
 
@@ -912,4 +914,45 @@ func TestFounderStartsAfterATakeover(t *testing.T) {
 		settled(t, c)
 		awaitOnAnyHost(t, c, "a", "1")
 	})
+}
+
+// Both members that are left get TAKEOVER at once. The one that comes second is told so.
+func TestTwoTakeoversAtOnce(t *testing.T) {
+	simulate(t, 8, 2, func(t *testing.T, c *Cluster) {
+		const master, first, second, dead = 0, 2, 4, 6
+		slot := c.firstSlot(master)
+		do(t, c, master, "SET", keyOf(slot), "kept")
+		do(t, c, master, "WAIT", "3", "5000")
+		lost := []int{master, dead, c.witnessOf(master, groupOf(c, master))}
+		var ids []slotmap.NodeID
+		for _, h := range lost {
+			ids = append(ids, c.Node(h).Self())
+		}
+		c.Kill(lost...)
+		c.rebuildMetaIfLost(t, first)
+		for _, id := range ids {
+			await(t, "the failure", func() bool {
+				return c.all(func(h int) bool { return c.Node(h).Map().Node(id).Failed })
+			})
+		}
+		await(t, "another witness runs", func() bool {
+			h := c.witnessOf(first, groupOf(c, first))
+			return h >= 0 && slices.ContainsFunc(c.Node(h).Groups(), func(g cluster.GroupStatus) bool {
+				return g.ID == groupOf(c, first)
+			})
+		})
+		for _, h := range c.allBut(lost...) {
+			c.slowDisk(h, 100*time.Millisecond) // both have asked around before a change is committed
+		}
+		answers := make(chan error)
+		for _, h := range []int{first, second} {
+			go func() { answers <- c.Call(h, "CLUSTER", "FAILOVER", "TAKEOVER").Err }()
+		}
+		a, b := <-answers, <-answers
+		if err := cmp.Or(a, b); a != nil && b != nil || err == nil ||
+			!strings.Contains(err.Error(), "rebuilt from another") {
+			t.Errorf("the answers are %v and %v", a, b)
+		}
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
 }

@@ -206,7 +206,9 @@ func (gs *groups) wipe(hard bool) error {
 	if err := gs.identity.beginAnew(hard, ended); err != nil {
 		return err
 	}
-	clear(gs.older)
+	for s := range gs.older {
+		gs.noteDropped(s)
+	}
 	gs.absent, gs.undeleted = nil, nil
 	gs.addresses.forgetHost()
 	m := singleNodeMap(gs.identity.record(), gs.addresses.selfAt(slotmap.LevelFirst))
