@@ -105,6 +105,8 @@ type Change struct {
 	Joiner *Joiner `json:"joiner,omitempty"` // AddNode, ReturnNode
 	// ReturnNode: the group To, which the node has left, as its own map has it; nil if it has ended.
 	Left *Group `json:"left,omitempty"`
+	// ReturnNode of a leaving node without a group, in place of Joiner: the groups that may need it.
+	NeededBy []GroupID `json:"needed_by,omitempty"`
 }
 
 // MadeBy records that the leader of this generation of a group proposes the change. The change has

@@ -109,6 +109,9 @@ func drawDrop(t *rapid.T, m *slotmap.Map, other slotmap.Change) slotmap.Change {
 // it.
 func drawReturn(t *rapid.T, known, m *slotmap.Map) slotmap.Change {
 	n := rapid.SampledFrom(known.Nodes()).Draw(t, "returns")
+	if n.Group == "" && len(known.NeededBy(n.ID)) > 0 {
+		return known.ReturnNode(n.ID, m)
+	}
 	if n.Group == "" || rapid.Bool().Draw(t, "claims") {
 		slot := rapid.SampledFrom([]uint16{0, 3, 250, 256, 300}).Draw(t, "slot")
 		if rapid.IntRange(0, 3).Draw(t, "seizes") == 0 {

@@ -23,6 +23,9 @@ import (
 // disk. So it records the node's group and incarnation in the rebuilt map. If either has changed it
 // has no effect, and fails with ErrVersion if the incarnation is not that of m.
 func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
+	if n := m.Node(id); n.Group == "" { // see applyReturnLeaving
+		return Change{Kind: KindReturnNode, Node: n, Version: m.Version, NeededBy: m.NeededBy(id)}
+	}
 	c := Change{
 		Kind: KindReturnNode, Node: m.Node(id), Version: m.Version,
 		Joiner: &Joiner{Group: *m.GroupOf(id), Epoch: m.Epoch, Fence: m.Fence},
@@ -37,6 +40,9 @@ func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
 }
 
 func applyReturnNode(d *draft, c Change) error {
+	if len(c.NeededBy) > 0 {
+		return applyReturnLeaving(d, c)
+	}
 	if c.Node == nil || c.Joiner == nil || c.Node.ID == "" || c.Joiner.Group.ID == "" {
 		return fmt.Errorf("%w: who returns is a node with a group", ErrBadChange)
 	}
@@ -70,6 +76,37 @@ func applyReturnNode(d *draft, c Change) error {
 	d.insertNode(&n)
 	d.returnTo(n.ID, *c.Joiner)
 	return nil
+}
+
+// applyReturnLeaving enters a node whose own group has let it go, and which only waits for others
+// that need its vote or its log. It goes on leaving, as a former member of those that the map has.
+func applyReturnLeaving(d *draft, c Change) error {
+	switch {
+	case c.Node == nil || c.Node.ID == "":
+		return fmt.Errorf("%w: who returns is a node", ErrBadChange)
+	case d.Node(c.Node.ID) != nil:
+		return nil
+	case !d.LacksVersion(c.Version), d.HasForgotten(c.Node, c.Version):
+		return ErrNoNode
+	}
+	n := *c.Node
+	n.Group, n.Failed, n.Leaving = "", false, true
+	d.insertNode(&n)
+	d.noteGone(n.ID)
+	for _, group := range c.NeededBy {
+		d.addFormer(group, n.ID)
+	}
+	return nil
+}
+
+// NeededBy lists the groups that may need the vote or the log of a node that is not their member.
+func (m *Map) NeededBy(id NodeID) (ids []GroupID) {
+	for _, g := range m.groups {
+		if g.MayNeed(id) {
+			ids = append(ids, g.ID)
+		}
+	}
+	return ids
 }
 
 // returnTo enters a node into the group j.Group, which is added if the map lacks it. In an added

@@ -1,6 +1,7 @@
 package slotmap_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -32,5 +33,22 @@ func TestLastListedMemberReturns(t *testing.T) {
 		if got := m.Node("n1").Group; got != c.want || m.IsAwaited("gn1") != (got == "g0") {
 			t.Errorf("%s: n1 is in %s, and gn1 awaited: %v", c.name, got, m.IsAwaited("gn1"))
 		}
+	}
+}
+
+// A rebuilt map has missed the join of n2, which is leaving, and only waits for its former group.
+func TestLeavingNodeReturns(t *testing.T) {
+	old := applyAll(t, startMap(), addNode("n1"))
+	own := applyAll(t, old, addNode("n2"), slotmap.MoveNode("n2", "gn1"), slotmap.MoveNode("n2", "g0"),
+		slotmap.SetLeaving("n2"), slotmap.DropMember("n2", "g0"))
+	rebuilt := old.Rebuilt(old, 0, 1)
+	request := own.ReturnNode("n2", rebuilt)
+	m := applyAll(t, rebuilt, request)
+	if n := m.Node("n2"); !n.Leaving || n.Group != "" || !m.Group("gn1").MayNeed("n2") {
+		t.Errorf("it returns as %+v, to %+v", n, m.Group("gn1"))
+	}
+	m = applyAll(t, m, slotmap.DropFormer("n2", "gn1"), request, slotmap.RemoveNode("n2"))
+	if _, err := m.Apply(request); !errors.Is(err, slotmap.ErrNoNode) {
+		t.Errorf("a late request, when it has left: %v", err)
 	}
 }

@@ -171,12 +171,61 @@ func TestForgetWaitsForAGroupThatARebuildHasMissed(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// A new replica moves to another master, and is being forgotten. Its former group needs its vote:
+// the witness is dead. A rebuild has missed that it has joined. It has to return, and stay so long.
+func TestLeavingNodeReturnsWhileItsVoteIsNeeded(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		const by, master, replica = 0, 1, 7
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		slot, id := c.firstSlot(master), c.Node(replica).Self()
+		isolateUntilReplaced(t, c, by, master)
+		meet(t, c, replica, master)
+		replicateSoon(t, c, replica, master)
+		witness := -1
+		await(t, "three votes", func() bool {
+			witness = c.witnessOf(master, groupOf(c, master))
+			return witness >= 0 && c.votes(master, witness) && c.votes(master, replica)
+		})
+		do(t, c, master, "SET", keyOf(slot), "kept")
+		c.Kill(witness)
+		c.Net.CutBoth(c.Name(master), c.Name(replica))
+		others := c.allBut(by, master, witness)
+		replicateSoon(t, c, replica, others[0])
+		refused(t, c, others[1], "not forgotten yet", "CLUSTER", "FORGET", string(id))
+		await(t, "it only waits", func() bool { return c.Node(replica).Map().GroupOf(id) == nil })
+		c.rebuildMeta(t, by)
+		for _, h := range c.allBut(by) {
+			c.Net.HealBoth(c.Name(by), c.Name(h))
+		}
+		await(t, "it hears of the rebuild", func() bool {
+			return c.Node(replica).Map().MetaGroup() != 0 || len(c.Node(replica).Map().Nodes()) == 1
+		})
+		time.Sleep(5 * time.Second) // it would have left by now
+		c.Net.HealAll()
+		mustKeep(t, c, slot)
+		await(t, "it is forgotten", func() bool { return len(c.Node(replica).Map().Nodes()) == 1 })
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // isolateUntilFailed cuts a host off, and waits until another one has it as failed. So the metadata
 // group has a leader again.
 func isolateUntilFailed(t *testing.T, c *Cluster, h, other int) {
 	t.Helper()
 	c.Isolate(h)
 	await(t, "the failure", func() bool { return c.Node(other).Map().Node(c.Node(h).Self()).Failed })
+}
+
+// isolateUntilReplaced is isolateUntilFailed, and waits until the host has no vote in the metadata
+// group, which can then lose another node.
+func isolateUntilReplaced(t *testing.T, c *Cluster, h, other int) {
+	t.Helper()
+	isolateUntilFailed(t, c, h, other)
+	await(t, "another node has its vote", func() bool {
+		voters := c.Node(other).MetaVoters()
+		return len(voters)%2 == 1 && !slices.Contains(voters, c.Node(h).Self())
+	})
 }
 
 // replicateSoon repeats REPLICATE until it is accepted.

@@ -235,8 +235,7 @@ func TestMasterOfAMissedTakeoverIsCutOff(t *testing.T) {
 		}
 		rebuilder := c.allBut(others...)[0]
 		others = slices.DeleteFunc(others, func(h int) bool { return h == master })
-		isolateUntilFailed(t, c, rebuilder, master)
-		time.Sleep(10 * time.Second) // another vote has replaced its vote
+		isolateUntilReplaced(t, c, rebuilder, master)
 		c.Kill(others...)
 		c.rebuildMetaIfLost(t, master)
 		takeOver(t, c, master)
@@ -276,8 +275,7 @@ func missedGenerationHasNoMaster(t *testing.T, disk time.Duration) {
 	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
 		const by, old, origin, third = 1, 0, 3, 6
 		slot, id := c.firstSlot(old), groupOf(c, old)
-		isolateUntilFailed(t, c, by, origin)
-		time.Sleep(10 * time.Second) // another vote has replaced its vote
+		isolateUntilReplaced(t, c, by, origin)
 		c.Kill(old, third)
 		takeOver(t, c, origin)
 		back(t, c, third)

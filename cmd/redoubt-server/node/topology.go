@@ -107,8 +107,11 @@ func (t *topology) lacksThisNode(now, m *slotmap.Map) bool {
 		return false
 	}
 	mine, listed := now.ByServerID(me.serverID()), m.ByServerID(me.serverID())
-	if mine == nil || mine.Group == "" || m.HasForgotten(mine, now.Version) {
+	if mine == nil || m.HasForgotten(mine, now.Version) {
 		return false
+	}
+	if mine.Group == "" { // it is leaving, and only stays for groups that need it
+		return m.Node(me.Node) == nil && len(now.NeededBy(me.Node)) > 0
 	}
 	return listed == nil || listed.Group != mine.Group
 }
