@@ -4,7 +4,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -38,9 +37,8 @@ func reshapeAndRebuild(t *testing.T, loses bool) {
 				if err := c.addSpares(1 + rng.IntN(3)); err != nil {
 					t.Fatal(err)
 				}
-				r := reshaper{NewNemesis(c, &Schedule{}), rng, rng.IntN(hosts), loses, writeKeys(c)}
-				r.play(t, seed)
-				losses += strings.Count(r.Diary(), "loses its disk") + strings.Count(r.Diary(), "are lost")
+				nemesis := NewNemesis(c, &Schedule{})
+				reshaper{nemesis, rng, rng.IntN(hosts), loses, &losses, writeKeys(c)}.play(t, seed)
 			}, "--cluster-require-full-coverage", "no")
 		})
 	}
@@ -56,6 +54,7 @@ type reshaper struct {
 	rng     *rand.Rand
 	away    int  // the host that is cut off, and rebuilds
 	loses   bool // disks and members are lost while it is cut off
+	losses  *int // how often that has happened
 	writers *keyWriters
 }
 
@@ -226,6 +225,7 @@ func (r reshaper) loseDisk(victim, survivor int) {
 		return
 	}
 	r.note("host %d loses its disk", victim)
+	*r.losses++
 	r.kill([]int{victim})
 	r.c.Wipe(victim, false)
 	r.restart(victim)
@@ -242,6 +242,7 @@ func (r reshaper) loseAllBut(h int, members, witness []int) {
 		return r.rng.IntN(3) > 0 || r.isNeededElsewhere(v)
 	})
 	r.note("hosts %v are lost, %v for good", victims, replaced)
+	*r.losses++
 	r.kill(victims)
 	r.takeOver(h, &loss{})
 	r.writers.resume()
