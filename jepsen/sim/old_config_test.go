@@ -46,6 +46,30 @@ func TestOldConfigFileAfterARebuild(t *testing.T) {
 	})
 }
 
+// The same on the last node of a cluster, so that no peer can send the rebuilt map. The node finds
+// it in its data directory.
+func TestOldConfigFileOfTheLastNode(t *testing.T) {
+	simulate(t, 2, 1, func(t *testing.T, c *Cluster) {
+		stays := 0
+		if c.leadsMeta(0) {
+			stays = 1
+		}
+		lost := c.Node(1 - stays).Self()
+		putBack := c.backUpConfig(t, stays)
+		c.Kill(1 - stays)
+		takeOverAlone(t, c, stays)
+		do(t, c, stays, "CLUSTER", "FORGET", string(lost))
+		sees(t, c, stays, "before", stays)
+		c.Kill(stays)
+		putBack()
+		back(t, c, stays)
+		sees(t, c, stays, "after", stays)
+		if m := c.Node(stays).Map(); m.User("before") == nil || m.Node(lost) != nil {
+			t.Error("the node goes by the map from before the rebuild")
+		}
+	})
+}
+
 // A copy of a replica's config file is from the time that a rebuild has missed. The node returns,
 // and later becomes the only member of another group. The old file does not take it out of that.
 func TestOldConfigFileDoesNotMoveAMaster(t *testing.T) {
