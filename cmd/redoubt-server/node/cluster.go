@@ -27,7 +27,7 @@ const (
 )
 
 // initialMap returns the map to use until the metadata group delivers one: the map in the config
-// file, or else that of a lone node.
+// file (but see rebuiltSince), or else that of a lone node.
 func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 	if len(r.Map) > 0 {
 		m, err := slotmap.Decode(r.Map)
@@ -35,11 +35,40 @@ func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 			return nil, fmt.Errorf("the map in the cluster config file cannot be used: %w", err)
 		}
 		if m.ClusterID == r.Cluster {
-			return m, nil
+			return p.rebuiltSince(m, r), nil
 		}
 	}
 	c := p.config.Load()
 	return singleNodeMap(r, describe(c, r, c.Cluster.Announce, p.ports.OwnHost())), nil
+}
+
+// rebuiltSince returns the map in the store of a later metadata group than that of the saved map,
+// or else the saved one. The config file may be an old copy, and no peer may have a newer map.
+func (p *process) rebuiltSince(saved *slotmap.Map, r *record) *slotmap.Map {
+	newest := saved
+	names, _ := p.dep.Storage.GroupNames() // loadRecord has just listed them
+	for _, name := range names {
+		if !strings.HasPrefix(name, metaPrefix) || name == metaStore(saved) || isStrayMeta(name, saved) {
+			continue
+		}
+		m, err := storedMap(p.dep.Storage, name)
+		if err != nil { // an interrupted rebuild may have left it, and the node can do without
+			p.log.Warn("the log of a later metadata group cannot be read", "store", name, "error", err)
+		} else if m != nil && m.ByServerID(r.serverID()) != nil && m.Version > newest.Version {
+			newest = m
+		}
+	}
+	return newest
+}
+
+// storedMap is metaraft.StoredMap for the store of that name.
+func storedMap(s persistence.Storage, name string) (*slotmap.Map, error) {
+	store, err := s.OpenGroup(name, metaraft.StoreOptions())
+	if err != nil {
+		return nil, err
+	}
+	m, err := metaraft.StoredMap(store)
+	return m, errors.Join(err, store.Close())
 }
 
 // singleNodeMap is the map of a node that is by itself a whole cluster.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -67,12 +66,8 @@ func recordFromData(s persistence.Storage, disk *diskIdentity) (record, error) {
 		if !strings.HasPrefix(name, metaPrefix) {
 			continue
 		}
-		store, err := s.OpenGroup(name, metaraft.StoreOptions())
+		m, err := storedMap(s, name)
 		if err != nil {
-			return record{}, err
-		}
-		m, err := metaraft.StoredMap(store)
-		if err := errors.Join(err, store.Close()); err != nil {
 			return record{}, err
 		}
 		if m != nil && m.Node(disk.Node) != nil && (newest == nil || m.Version > newest.Version) {
