@@ -179,34 +179,65 @@ func TestLeavingNodeReturnsWhileItsVoteIsNeeded(t *testing.T) {
 		if err := c.addSpares(1); err != nil {
 			t.Fatal(err)
 		}
-		slot, id := c.firstSlot(master), c.Node(replica).Self()
 		isolateUntilReplaced(t, c, by, master)
 		meet(t, c, replica, master)
 		replicateSoon(t, c, replica, master)
-		witness := -1
-		await(t, "three votes", func() bool {
-			witness = c.witnessOf(master, groupOf(c, master))
-			return witness >= 0 && c.votes(master, witness) && c.votes(master, replica)
-		})
-		do(t, c, master, "SET", keyOf(slot), "kept")
-		c.Kill(witness)
-		c.Net.CutBoth(c.Name(master), c.Name(replica))
-		others := c.allBut(by, master, witness)
-		replicateSoon(t, c, replica, others[0])
-		refused(t, c, others[1], "not forgotten yet", "CLUSTER", "FORGET", string(id))
-		await(t, "it only waits", func() bool { return c.Node(replica).Map().GroupOf(id) == nil })
-		c.rebuildMeta(t, by)
-		for _, h := range c.allBut(by) {
-			c.Net.HealBoth(c.Name(by), c.Name(h))
-		}
-		await(t, "it hears of the rebuild", func() bool {
-			return c.Node(replica).Map().MetaGroup() != 0 || len(c.Node(replica).Map().Nodes()) == 1
-		})
-		time.Sleep(5 * time.Second) // it would have left by now
-		c.Net.HealAll()
-		mustKeep(t, c, slot)
+		rebuildWhileItLeaves(t, c, by, master, replica)
 		await(t, "it is forgotten", func() bool { return len(c.Node(replica).Map().Nodes()) == 1 })
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// The same with a replica that the rebuilt map lists, but from before it lost its disk.
+func TestLeavingNodeReturnsWithANewIncarnation(t *testing.T) {
+	simulate(t, 8, 7, func(t *testing.T, c *Cluster) {
+		const by, master, replica = 1, 0, 7
+		isolateUntilReplaced(t, c, by, master)
+		awaitThreeVotes(t, c, by, master, replica)
+		c.Kill(replica)
+		c.Wipe(replica, false)
+		back(t, c, replica)
+		await(t, "it has copied the keys", func() bool {
+			n := c.Node(replica)
+			return n.Map().ByServerID(n.ServerID()) != nil && n.Unsettled() == ""
+		})
+		rebuildWhileItLeaves(t, c, by, master, replica)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// rebuildWhileItLeaves has the only replica of a master move away and be forgotten, while the
+// group cannot spare its vote. After a rebuild on by, which is cut off, the group has to serve.
+func rebuildWhileItLeaves(t *testing.T, c *Cluster, by, master, replica int) {
+	t.Helper()
+	slot, id := c.firstSlot(master), c.Node(replica).Self()
+	witness := awaitThreeVotes(t, c, by, master, replica)
+	do(t, c, master, "SET", keyOf(slot), "kept")
+	c.Kill(witness)
+	c.Net.CutBoth(c.Name(master), c.Name(replica))
+	others := c.allBut(by, master, witness)
+	replicateSoon(t, c, replica, others[0])
+	refused(t, c, others[1], "not forgotten yet", "CLUSTER", "FORGET", string(id))
+	await(t, "it only waits", func() bool { return c.Node(replica).Map().GroupOf(id) == nil })
+	c.rebuildMeta(t, by)
+	for _, h := range c.allBut(by) {
+		c.Net.HealBoth(c.Name(by), c.Name(h))
+	}
+	await(t, "it hears of the rebuild", func() bool {
+		return c.Node(replica).Map().MetaGroup() != 0 || len(c.Node(replica).Map().Nodes()) == 1
+	})
+	time.Sleep(5 * time.Second) // it would have left by now
+	c.Net.HealAll()
+	mustKeep(t, c, slot)
+}
+
+// awaitThreeVotes waits until a master's replica and a witness vote, and the host away does not.
+func awaitThreeVotes(t *testing.T, c *Cluster, away, master, replica int) (witness int) {
+	t.Helper()
+	await(t, "three votes", func() bool {
+		witness = c.witnessOf(master, groupOf(c, master))
+		return witness >= 0 && witness != away && c.votes(master, witness) &&
+			c.votes(master, replica) && !c.votes(master, away)
+	})
+	return witness
 }
 
 // isolateUntilFailed cuts a host off, and waits until another one has it as failed. So the metadata
