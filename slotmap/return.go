@@ -23,16 +23,15 @@ import (
 // disk. So it records the node's group and incarnation in the rebuilt map. If either has changed it
 // has no effect, and fails with ErrVersion if the incarnation is not that of m.
 func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
-	if n := m.Node(id); n.Group == "" { // see applyReturnLeaving
-		return Change{Kind: KindReturnNode, Node: n, Version: m.Version, NeededBy: m.NeededBy(id)}
-	}
-	c := Change{
-		Kind: KindReturnNode, Node: m.Node(id), Version: m.Version,
-		Joiner: &Joiner{Group: *m.GroupOf(id), Epoch: m.Epoch, Fence: m.Fence},
-	}
+	c := Change{Kind: KindReturnNode, Node: m.Node(id), Version: m.Version}
 	if listed := rebuilt.Node(id); listed != nil {
 		c.Old, c.To = listed.Incarnation, listed.Group
 	}
+	if c.Node.Group == "" { // see returnLeaving
+		c.NeededBy = m.NeededBy(id)
+		return c
+	}
+	c.Joiner = &Joiner{Group: *m.GroupOf(id), Epoch: m.Epoch, Fence: m.Fence}
 	if c.To != c.Joiner.Group.ID {
 		c.Left = m.Group(c.To)
 	}
@@ -40,17 +39,15 @@ func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
 }
 
 func applyReturnNode(d *draft, c Change) error {
-	if len(c.NeededBy) > 0 {
-		return applyReturnLeaving(d, c)
-	}
-	if c.Node == nil || c.Joiner == nil || c.Node.ID == "" || c.Joiner.Group.ID == "" {
-		return fmt.Errorf("%w: who returns is a node with a group", ErrBadChange)
+	leaving := len(c.NeededBy) > 0
+	if c.Node == nil || c.Node.ID == "" || !leaving && (c.Joiner == nil || c.Joiner.Group.ID == "") {
+		return fmt.Errorf("%w: who returns is a node with a group, or one that is needed", ErrBadChange)
 	}
 	known := d.Node(c.Node.ID)
 	same := known != nil && known.Incarnation == c.Node.Incarnation
 	late := known != nil && (known.Incarnation != c.Old || known.Group != c.To)
 	switch {
-	case same && (late || !d.LacksVersion(c.Version)):
+	case same && (late || leaving || !d.LacksVersion(c.Version)):
 		return nil
 	case !d.LacksVersion(c.Version), d.HasForgotten(c.Node, c.Version):
 		return ErrNoNode
@@ -59,15 +56,19 @@ func applyReturnNode(d *draft, c Change) error {
 	case !same && d.hasEnded(c.Node):
 		return ErrIncarnation
 	}
+	if known != nil && !same {
+		d.noteEnded(known)
+		n := d.editNode(known.ID)
+		n.Incarnation = c.Node.Incarnation
+		n.Leaving = n.Leaving && d.goneAfter(n.ID, c.Version) // an earlier FORGET is not for it
+	}
+	if leaving {
+		d.returnLeaving(*c.Node, c.NeededBy)
+		return nil
+	}
 	d.raiseFence(c.Joiner.Fence)
 	d.Epoch = max(d.Epoch, c.Joiner.Epoch)
 	if known != nil {
-		if !same {
-			d.noteEnded(known)
-			n := d.editNode(known.ID)
-			n.Incarnation = c.Node.Incarnation
-			n.Leaving = n.Leaving && d.goneAfter(n.ID, c.Version) // an earlier FORGET is not for it
-		}
 		d.moveBack(d.Node(known.ID), *c.Joiner, c.Left)
 		return nil
 	}
@@ -78,25 +79,23 @@ func applyReturnNode(d *draft, c Change) error {
 	return nil
 }
 
-// applyReturnLeaving enters a node whose own group has let it go, and which only waits for others
-// that need its vote or its log. It goes on leaving, as a former member of those that the map has.
-func applyReturnLeaving(d *draft, c Change) error {
-	switch {
-	case c.Node == nil || c.Node.ID == "":
-		return fmt.Errorf("%w: who returns is a node", ErrBadChange)
-	case d.Node(c.Node.ID) != nil:
-		return nil
-	case !d.LacksVersion(c.Version), d.HasForgotten(c.Node, c.Version):
-		return ErrNoNode
+// returnLeaving enters a node whose own group has let it go, and which only waits for others that
+// need its vote or its log. It becomes a former member of those that the map has. It goes on
+// leaving, unless the map has it in a group: then the FORGET is one more change that was missed.
+func (d *draft) returnLeaving(n Node, neededBy []GroupID) {
+	if d.Node(n.ID) == nil {
+		n.Group, n.Failed = "", false
+		d.insertNode(&n)
 	}
-	n := *c.Node
-	n.Group, n.Failed, n.Leaving = "", false, true
-	d.insertNode(&n)
-	d.noteGone(n.ID)
-	for _, group := range c.NeededBy {
-		d.addFormer(group, n.ID)
+	if listed := d.editNode(n.ID); listed.Group == "" {
+		listed.Leaving = true
+		d.noteGone(n.ID)
 	}
-	return nil
+	for _, group := range neededBy {
+		if group != d.Node(n.ID).Group {
+			d.addFormer(group, n.ID)
+		}
+	}
 }
 
 // NeededBy lists the groups that may need the vote or the log of a node that is not their member.

@@ -52,3 +52,16 @@ func TestLeavingNodeReturns(t *testing.T) {
 		t.Errorf("a late request, when it has left: %v", err)
 	}
 }
+
+// The same, but the rebuilt map has n2 in its first group, and from before it lost its disk.
+func TestLeavingNodeReturnsWithANewIncarnation(t *testing.T) {
+	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
+	own := applyAll(t, old, slotmap.RenewIncarnation("n2", "", "new"), slotmap.MoveNode("n2", "gn1"),
+		slotmap.MoveNode("n2", "g0"), slotmap.SetLeaving("n2"), slotmap.DropMember("n2", "g0"))
+	rebuilt := old.Rebuilt(old, 0, 1)
+	m := applyAll(t, rebuilt, own.ReturnNode("n2", rebuilt))
+	n := m.Node("n2")
+	if n.Incarnation != "new" || n.Leaving || n.Group != "gn2" || !m.Group("gn1").MayNeed("n2") {
+		t.Errorf("it returns as %+v, to %+v", n, m.Group("gn1"))
+	}
+}

@@ -111,7 +111,7 @@ func (t *topology) lacksThisNode(now, m *slotmap.Map) bool {
 		return false
 	}
 	if mine.Group == "" { // it is leaving, and only stays for groups that need it
-		return m.Node(me.Node) == nil && len(now.NeededBy(me.Node)) > 0
+		return listed == nil && len(now.NeededBy(me.Node)) > 0
 	}
 	return listed == nil || listed.Group != mine.Group
 }
