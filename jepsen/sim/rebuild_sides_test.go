@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // bothRebuild parts the cluster, which has lost one of the five voters of its metadata group, so
@@ -282,18 +284,56 @@ func missedGenerationHasNoMaster(t *testing.T, disk time.Duration) {
 		time.Sleep(10 * time.Second) // the group settles as far as it can
 		do(t, c, origin, "SET", keyOf(slot), "kept")
 		c.Kill(third, c.witnessOf(origin, id))
-		c.rebuildMeta(t, by)
-		c.Net.HealAll()
-		time.Sleep(10 * time.Second) // all follow the rebuilt map
-		back(t, c, old)
-		time.Sleep(10 * time.Second) // it is no longer marked as failed
-		c.hosts[origin].disk.SetFault(func(what, _ string) error {
-			if what == "config" {
-				time.Sleep(disk)
-			}
-			return nil
+		oldMasterTakesOver(t, c, by, old, origin, disk)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// oldMasterTakesOver rebuilds the metadata group on by, starts old, and sends it TAKEOVER. The host
+// holder has later keys, and takes the time disk to write its config file.
+func oldMasterTakesOver(t *testing.T, c *Cluster, by, old, holder int, disk time.Duration) {
+	t.Helper()
+	c.rebuildMeta(t, by)
+	c.Net.HealAll()
+	await(t, "all follow the rebuilt map", func() bool { return c.all(c.hasLatestMetaGroup) })
+	back(t, c, old)
+	await(t, "only the dead are marked as failed", func() bool {
+		m := c.Node(old).Map()
+		return m.MetaGroup() != 0 && !slices.ContainsFunc(m.Nodes(), func(n *slotmap.Node) bool {
+			return n.Failed != (c.hostOf(n.ID) < 0)
 		})
-		c.Call(old, "CLUSTER", "FAILOVER", "TAKEOVER")
+	})
+	c.hosts[holder].disk.SetFault(func(what, _ string) error {
+		if what == "config" {
+			time.Sleep(disk)
+		}
+		return nil
+	})
+	c.Call(old, "CLUSTER", "FAILOVER", "TAKEOVER")
+}
+
+// The same, and the member with the later keys was lost at the first TAKEOVER, forgotten, and added
+// again. It must not tell where the log ended that it has deleted then.
+func TestMissedGenerationIsOnANodeThatWasForgotten(t *testing.T) {
+	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
+		const by, old, origin, again = 1, 0, 3, 6
+		slot, id, forgotten := c.firstSlot(old), groupOf(c, old), c.Node(again).Self()
+		isolateUntilReplaced(t, c, by, origin)
+		c.Kill(old, again)
+		takeOver(t, c, origin)
+		do(t, c, origin, "CLUSTER", "FORGET", string(forgotten))
+		back(t, c, again)
+		await(t, "it begins anew", func() bool { return len(c.Node(again).Map().Nodes()) == 1 })
+		do(t, c, again, "CLUSTER", "MEET", c.IP(origin), strconv.Itoa(clientPort))
+		replicateSoon(t, c, again, origin)
+		await(t, "its vote", func() bool { return c.votes(origin, again) })
+		do(t, c, origin, "SET", keyOf(slot), "kept")
+		do(t, c, origin, "WAIT", "1", "5000")
+		c.Kill(origin)
+		if witness := c.witnessOf(again, id); witness >= 0 {
+			c.Kill(witness)
+		}
+		oldMasterTakesOver(t, c, by, old, again, 5*time.Millisecond)
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }
