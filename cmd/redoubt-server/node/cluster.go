@@ -27,7 +27,7 @@ const (
 )
 
 // initialMap returns the map to use until the metadata group delivers one: the map in the config
-// file (but see rebuiltSince), or else that of a lone node.
+// file (but see orRebuiltMap), or else that of a lone node.
 func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 	if len(r.Map) > 0 {
 		m, err := slotmap.Decode(r.Map)
@@ -35,16 +35,16 @@ func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 			return nil, fmt.Errorf("the map in the cluster config file cannot be used: %w", err)
 		}
 		if m.ClusterID == r.Cluster {
-			return p.rebuiltSince(m, r), nil
+			return p.orRebuiltMap(m, r), nil
 		}
 	}
 	c := p.config.Load()
 	return singleNodeMap(r, describe(c, r, c.Cluster.Announce, p.ports.OwnHost())), nil
 }
 
-// rebuiltSince returns the map in the store of a later metadata group than that of the saved map,
+// orRebuiltMap returns the map in the store of a later metadata group than that of the saved map,
 // or else the saved one. The config file may be an old copy, and no peer may have a newer map.
-func (p *process) rebuiltSince(saved *slotmap.Map, r *record) *slotmap.Map {
+func (p *process) orRebuiltMap(saved *slotmap.Map, r *record) *slotmap.Map {
 	newest := saved
 	names, _ := p.dep.Storage.GroupNames() // loadRecord has just listed them
 	for _, name := range names {

@@ -62,8 +62,8 @@ var (
 	errNoData   = replyError("ERR this node holds no data of a group")
 	errRebuilds = replyError("ERR the group is being rebuilt from this node, and has no master yet: " +
 		"that goes on by itself; if it waits for another node, the log names that one")
-	errOtherOrigin = replyError("ERR the group is being rebuilt from another of its nodes, and " +
-		"needs no second TAKEOVER: CLUSTER NODES will show its master")
+	errOtherOrigin = replyError("ERR the group is being rebuilt from another of its nodes: " +
+		"repeat this only if that one is lost, and CLUSTER NODES shows no master")
 
 	// ErrMovedAway is followed by the id of a node.
 	ErrMovedAway = replyError("ERR the group that this node was in before has no leader. " +
@@ -83,29 +83,30 @@ func (ad *admin) takeover(ctx context.Context, g *shardgroup.Group) error {
 	if group == nil || group.ID != g.ID() || g.Witness() {
 		return errNoData
 	}
-	if group.Generation <= g.Generation() { // otherwise one is under way
-		if err := ad.rebuild(ctx, m, group, g); err != nil {
-			return cmp.Or(ad.checkOrigin(g), err)
+	if group.Generation <= g.Generation() { // otherwise a TAKEOVER is under way
+		if err := ad.rebuild(ctx, m, group, g); err != nil && !ad.hasOtherOrigin(g) {
+			return err
 		}
 	}
 	leads := func() bool {
 		now := ad.shard.group.Load()
 		return now != nil && now.Generation() > g.Generation() && now.Leading()
 	}
-	if ad.until(ctx, func() bool { return leads() || ad.checkOrigin(g) != nil }) && leads() {
+	ad.until(ctx, func() bool { return leads() || ad.hasOtherOrigin(g) })
+	switch {
+	case leads():
 		return nil
+	case ad.hasOtherOrigin(g):
+		return errOtherOrigin
 	}
-	return cmp.Or(ad.checkOrigin(g), error(errRebuilds))
+	return errRebuilds
 }
 
-// checkOrigin returns an error if the generation after g's is made from another node: its TAKEOVER
+// hasOtherOrigin reports whether the generation after g's is made from another node: its TAKEOVER
 // came first, or it has turned out to have more of the log.
-func (ad *admin) checkOrigin(g *shardgroup.Group) error {
+func (ad *admin) hasOtherOrigin(g *shardgroup.Group) bool {
 	group := ad.topology.Map().Group(g.ID())
-	if group == nil || group.Generation <= g.Generation() || group.Origin == ad.topology.Self() {
-		return nil
-	}
-	return errOtherOrigin
+	return group != nil && group.Generation > g.Generation() && group.Origin != ad.topology.Self()
 }
 
 // refuseTakeover returns ErrMovedAway, with the node to REPLICATE, if a former group of this node
@@ -376,8 +377,8 @@ func (ad *admin) beginGeneration(
 	if err != nil {
 		return clientError(err)
 	}
-	if err := ad.checkOrigin(g); err != nil {
-		return err // the change has had no effect
+	if ad.hasOtherOrigin(g) {
+		return errOtherOrigin // the change has had no effect
 	}
 	ad.log.Error("TAKEOVER: the group is rebuilt from this member; "+
 		"ACKNOWLEDGED WRITES MAY BE LOST", "group", g.ID(), "lost", lost)
