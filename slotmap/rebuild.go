@@ -68,7 +68,8 @@ import (
 //     that group (ReturnNode, in return.go), unless it has been forgotten since (Rebuild.Gone).
 //   - That may leave a group without members, until its present ones return. It is out of the map
 //     meanwhile, but has not ended, so nobody deletes a copy or a vote of it (Rebuild.Awaited).
-//   - A node that its own group has let go returns too, as leaving, while other groups may need it.
+//   - A leaving node that its own group has let go returns too, while other groups may need it
+//     (returnLeaving).
 //   - A node that is leaving, or that keeps its listed group in the map, is not moved
 //     (Rebuild.Unmoved).
 //   - A FORGET from before the rebuild holds only for the incarnation that the map lists. It may

@@ -172,7 +172,7 @@ func TestForgetWaitsForAGroupThatARebuildHasMissed(t *testing.T) {
 }
 
 // A new replica moves to another master, and is being forgotten. Its former group needs its vote:
-// the witness is dead. A rebuild has missed that it has joined. It has to return, and stay so long.
+// the witness is dead. A rebuild has missed its join. It has to return, and keep its copy.
 func TestLeavingNodeReturnsWhileItsVoteIsNeeded(t *testing.T) {
 	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
 		const by, master, replica = 0, 1, 7

@@ -305,7 +305,7 @@ func oldMasterTakesOver(t *testing.T, c *Cluster, by, old, holder int, disk time
 	})
 	c.hosts[holder].disk.SetFault(func(what, _ string) error {
 		if what == "config" {
-			time.Sleep(disk)
+			time.Sleep(disk) // so it follows the new generation late
 		}
 		return nil
 	})

@@ -227,7 +227,7 @@ func (gs *groups) beginAnewLocked(hard bool) error {
 func (gs *groups) wipe(hard bool) error {
 	for s := range gs.open {
 		gs.stopGroup(s, false) // keep the data until the config file has the new identity
-		gs.noteDropped(s)      // the map may show a TAKEOVER, which this node has missed
+		gs.noteDropped(s)      // closing it may have left an answer for a TAKEOVER
 	}
 	gs.witnesses.removeAll()
 	last := gs.topology.Map() // may list only this node while the others are still voters

@@ -606,7 +606,8 @@ func (gs *groups) fillNewGeneration(
 	return nil
 }
 
-// noteDropped records that the store of an older generation is removed. The caller holds mu.
+// noteDropped records that a closed member's store is removed, or is about to be: a TAKEOVER must
+// no longer be told where its log ended. The caller holds mu.
 func (gs *groups) noteDropped(s memberKey) {
 	delete(gs.older, s)
 	if s.role == roleData {
