@@ -424,9 +424,17 @@ func TestUncalledMasterPassesOverASlowReplica(t *testing.T) {
 		const master, slow, far = 0, 1, 2
 		c.slowApply(slow, "costly", 200*time.Millisecond)
 		defer c.slowApply(slow, "costly", 0)
+		// It gets the entries in a few large appends. Many small ones may fill Raft's queue to the
+		// state machine: it then stores no more, and is no use to the next master's majority.
+		c.Net.CutBoth(c.Name(master), c.Name(slow))
 		for range 1000 {
 			do(t, c, master, "SET", "key", "costly")
 		}
+		c.Net.HealAll()
+		await(t, "the slow replica has the log", func() bool {
+			last := func(h int) string { return c.Info(h, "raft_last_index", "INFO", "raft") }
+			return last(slow) == last(master)
+		})
 		c.moveAway(10*time.Millisecond, far)
 		blockCallsTo(c, master, clientPort)
 		defer c.Net.HealAll()
