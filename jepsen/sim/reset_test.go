@@ -50,6 +50,20 @@ func TestResetOthersAtOnce(t *testing.T) {
 	}
 }
 
+// The nodes are far from each other, and all are well. The one that leads its group and the
+// metadata group needs many seconds to leave, and RESET waits for that.
+func TestResetOverSlowLinks(t *testing.T) {
+	for _, roundTrip := range []time.Duration{100 * time.Millisecond, 200 * time.Millisecond} {
+		t.Run(roundTrip.String(), func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				leader := metaLeader(c)
+				c.moveAway(roundTrip, 0, 1, 2, 3, 4, 5)
+				do(t, c, leader, "CLUSTER", "RESET")
+			})
+		})
+	}
+}
+
 // Of two nodes one has the only vote in the metadata group. Whichever is reset, the other one goes
 // on: it has its keys, and takes new nodes in.
 func TestResetOneOfTwo(t *testing.T) {

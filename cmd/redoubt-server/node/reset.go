@@ -315,7 +315,7 @@ func (ms *membership) leave(ctx context.Context, m *slotmap.Map) error {
 // removed it: a group of two whose member vanished before that could never commit anything again.
 // The wait is bounded, and what fails is left undone.
 func (ms *membership) awaitRemoval(ctx context.Context, m *slotmap.Map) error {
-	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ms.removalTimeout(ctx, m))
 	defer cancel()
 	ms.groups.handOver(ctx)
 	for removed := false; !removed && ctx.Err() == nil; {
@@ -343,6 +343,26 @@ func (ms *membership) awaitRemoval(ctx context.Context, m *slotmap.Map) error {
 		}
 	}
 	return nil
+}
+
+// removalTimeout returns how long awaitRemoval waits. Handing over and leaving take about fifty
+// round trips, so it grows with the time that it takes to connect to most of the nodes.
+func (ms *membership) removalTimeout(ctx context.Context, m *slotmap.Map) time.Duration {
+	const (
+		maxConnects = 25 // each takes two round trips at least
+		longest     = 20 * time.Second
+	)
+	var nodes []string
+	for _, n := range m.Nodes() {
+		nodes = append(nodes, n.ServerID())
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaveAnswerTimeout)
+	defer cancel()
+	began := time.Now()
+	if !ms.bus.ConnectsToMajority(ctx, nodes) {
+		return leaveTimeout
+	}
+	return min(leaveTimeout+maxConnects*time.Since(began), longest)
 }
 
 // sendLeave commits the change that marks this node as leaving. As with FORGET the node stays in
