@@ -586,11 +586,30 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 	if err := gs.saveMapLocked(); err != nil {
 		gs.log.Warn("the cluster config file cannot be written", "error", err)
 	}
-	if err := gs.identity.dropStore(s.store()); err != nil {
+	if err := gs.deleteStore(s); err != nil {
 		gs.log.Error("removing a group's data", "group", s.group, "error", err)
 		if persistence.IsDiskFull(err) {
 			gs.undeleted = append(gs.undeleted, s)
 		}
+	}
+}
+
+// deleteStore removes the store of a closed member. Only wipe removes stores in another way. The
+// caller holds mu.
+func (gs *groups) deleteStore(s memberKey) error {
+	if err := gs.identity.dropStore(s.store()); err != nil {
+		return err
+	}
+	gs.noteDropped(s)
+	return nil
+}
+
+// noteDropped records that a closed member's store is removed, or is about to be: a TAKEOVER must
+// no longer be told where a data member's log ended. The caller holds mu.
+func (gs *groups) noteDropped(s memberKey) {
+	delete(gs.older, s)
+	if s.role == roleData {
+		shardgroup.StopAnsweringLast(gs.bus, s.group, s.generation)
 	}
 }
 
@@ -601,7 +620,7 @@ func (gs *groups) retryDeletions(m *slotmap.Map) {
 		if roleOf(m, gs.identity.record().Node, s.group) == s.role {
 			return true
 		}
-		return gs.saveMapLocked() == nil && gs.identity.dropStore(s.store()) == nil
+		return gs.saveMapLocked() == nil && gs.deleteStore(s) == nil
 	})
 }
 

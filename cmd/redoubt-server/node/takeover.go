@@ -598,21 +598,11 @@ func (gs *groups) fillNewGeneration(
 		return err
 	}
 	for _, o := range older {
-		if err := gs.identity.dropStore(o.store()); err != nil {
+		if err := gs.deleteStore(o); err != nil {
 			return err
 		}
-		gs.noteDropped(o)
 	}
 	return nil
-}
-
-// noteDropped records that a closed member's store is removed, or is about to be: a TAKEOVER must
-// no longer be told where its log ended. The caller holds mu.
-func (gs *groups) noteDropped(s memberKey) {
-	delete(gs.older, s)
-	if s.role == roleData {
-		shardgroup.StopAnsweringLast(gs.bus, s.group, s.generation)
-	}
 }
 
 // latestStore opens the store of the newest of these generations that is not blank, or of the
@@ -707,7 +697,7 @@ func (gs *groups) dropUnbegun(s memberKey) error {
 		}
 		blank, failed := gs.areBlank(later)
 		if blank && failed == nil {
-			failed = gs.identity.dropStore(later.store())
+			failed = gs.deleteStore(later)
 		}
 		err = errors.Join(err, failed)
 	}
@@ -723,14 +713,12 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 		}
 		gs.log.Info("removing what is left of an older generation of the group", "group", s.group)
 		gs.witnesses.remove(s)
-		if err := gs.identity.dropStore(s.store()); err != nil {
+		if err := gs.deleteStore(s); err != nil {
 			gs.log.Error("removing a group's data", "group", s.group, "error", err)
 			if stored, err := gs.storedMembers(); err != nil || slices.Contains(stored, s) {
 				gs.witnesses.add(s) // or the origin of a later TAKEOVER would wait for it for ever
 			}
-			continue
 		}
-		gs.noteDropped(s)
 	}
 	return len(gs.older) == 0
 }
