@@ -104,3 +104,48 @@ func TestOldConfigFileDoesNotMoveAMaster(t *testing.T) {
 		mustKeep(t, c, slot)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// An old config file has a password that was revoked since. Whoever logged in with it at the start
+// would stay logged in. The founder's file may be from when it had no peers to ask.
+func TestOldConfigFileHasARevokedPassword(t *testing.T) {
+	const founder = 0
+	withOldPassword := func(t *testing.T, c *Cluster) {
+		do(t, c, founder, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		do(t, c, founder, "ACL", "SETUSER", "u", "on", ">old")
+	}
+	grow := func(t *testing.T, c *Cluster) {
+		meet(t, c, 1, founder)
+		meet(t, c, 2, founder)
+		together(t, c, 3, c.allBut()...)
+		settled(t, c)
+	}
+	t.Run("the founder", func(t *testing.T) {
+		bare(t, 3, func(t *testing.T, c *Cluster) {
+			withOldPassword(t, c)
+			putBack := c.backUpConfig(t, founder)
+			grow(t, c)
+			killUntilFailed(t, c, founder)
+			do(t, c, 1, "ACL", "SETUSER", "u", "resetpass", ">new")
+			putBack()
+			back(t, c, founder)
+			refused(t, c, founder, "WRONGPASS", "AUTH", "u", "old")
+		})
+	})
+	t.Run("all nodes", func(t *testing.T) {
+		bare(t, 3, func(t *testing.T, c *Cluster) {
+			withOldPassword(t, c)
+			grow(t, c)
+			var putBack []func()
+			for h := range c.hosts {
+				putBack = append(putBack, c.backUpConfig(t, h))
+			}
+			do(t, c, founder, "ACL", "SETUSER", "u", "resetpass", ">new")
+			c.KillAll()
+			for h := range c.hosts {
+				putBack[h]()
+				back(t, c, h)
+				refused(t, c, h, "WRONGPASS", "AUTH", "u", "old")
+			}
+		})
+	})
+}
