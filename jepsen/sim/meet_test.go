@@ -430,9 +430,6 @@ func TestSavedMapLacksAllPeers(t *testing.T) {
 		c.PowerCut()
 		putBack()
 		back(t, c, founder, behind)
-		if len(c.Node(founder).Map().Nodes()) > 1 {
-			t.Fatal("the node knows its peers already")
-		}
 		await(t, "there is a leader", func() bool { return c.Node(behind).MetaLeader() != "" })
 	})
 }

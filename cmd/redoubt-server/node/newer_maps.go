@@ -165,7 +165,7 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	if ms.addresses.endIfOriginalIsAnnounced() {
 		return
 	}
-	ms.topology.showApplied(member)
+	ms.topology.show(ms.topology.appliedMap(member))
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	// Each silent peer costs a time-out, which must not delay the next tellPeers. Only that call
@@ -199,14 +199,23 @@ func (ms *membership) askContactForMap(addr string) {
 	}
 }
 
-// showApplied shows the map that a former process has applied, if it has saved only an older one.
-// That may lack the nodes whose votes this one needs, and without a leader no entry is applied.
-func (t *topology) showApplied(member *metaraft.Member) {
-	if member.MaxAppliedVersion() <= t.Map().Version {
-		return
+// appliedMap returns the map that a former process has applied, if it has saved only an older one,
+// and otherwise the current map. Without a leader no entry is applied.
+func (t *topology) appliedMap(member *metaraft.Member) *slotmap.Map {
+	if member != nil && member.MaxAppliedVersion() > t.Map().Version {
+		if _, committed := member.Latest(); committed != nil {
+			return committed
+		}
 	}
-	if _, committed := member.Latest(); committed != nil {
-		t.show(committed)
+	return t.Map()
+}
+
+// correctOldConfig shows appliedMap at the start, if that has other users, functions or peers than
+// the saved map. An old copy of the config file may have revoked passwords, and no peer to ask.
+func (t *topology) correctOldConfig() {
+	saved, m := t.Map(), t.appliedMap(t.metaMember())
+	if !samePeers(saved, m) || !sameUsers(saved, m) || !sameLibraries(saved, m) {
+		t.show(m)
 	}
 }
 

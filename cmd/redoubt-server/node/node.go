@@ -241,7 +241,11 @@ func (n *Node) startCluster() error {
 	if err := n.addresses.lookAtStart(); err != nil {
 		return err
 	}
-	return n.groups.openMeta(saved)
+	if err := n.groups.openMeta(saved); err != nil {
+		return err
+	}
+	n.topology.correctOldConfig()
+	return nil
 }
 
 // administration is what the frontend may change.
