@@ -566,6 +566,32 @@ func TestTakeoverMissesARelease(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The same, and the new owner has begun to hand a slot over since, and taken that back. The old
+// keys are deleted all the same.
+func TestTakeoverMissesAReleaseAndACancellation(t *testing.T) {
+	simulate(t, 6, 2, func(t *testing.T, c *Cluster) {
+		const replica, third = 2, 4
+		slot, key := movingSlots().Start, "06S" // its slot is 0
+		master := c.Master(slot)
+		do(t, c, master, "SET", key, "old")
+		do(t, c, master, "WAIT", "2", "5000")
+		killUntilFailed(t, c, replica)
+		if g := awaitMigration(t, c, migrate(t, c)); g.Phase != slotmap.MigrationDone {
+			t.Fatalf("the migration ended as %s: %s", g.Phase, g.Why)
+		}
+		await(t, "the slot is served", func() bool { return c.Master(slot) >= 0 })
+		do(t, c, c.Master(slot), "SET", key, "new")
+		refused(t, c, c.Master(slot), "have keys", "CLUSTER", "DELSLOTS", "0")
+		c.Kill(master, third)
+		back(t, c, replica)
+		takeOver(t, c, replica)
+		start(t, c, master, third)
+		if keys := do(t, c, replica, "DBSIZE"); keys != "0" {
+			t.Errorf("the rebuilt group has %s keys", keys)
+		}
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // The member from which a group is rebuilt has the keys of slots that have just come to the group,
 // but not the entry that says so. Their source has deleted them.
 func TestTakeoverMissesAnArrival(t *testing.T) {
