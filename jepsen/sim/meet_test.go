@@ -429,6 +429,9 @@ func TestSavedMapLacksAllPeers(t *testing.T) {
 		do(t, c, founder, "ACL", "SETUSER", "last")
 		c.PowerCut()
 		putBack()
+		// A peer that calls the node would tell it of the others.
+		c.Net.DropDials(c.Name(behind), c.Name(founder), busPort)
+		defer c.Net.HealAll()
 		back(t, c, founder, behind)
 		await(t, "there is a leader", func() bool { return c.Node(behind).MetaLeader() != "" })
 	})

@@ -30,6 +30,9 @@ import (
 // Nodes answer only with committed maps, so a newer one can be trusted, even if it says that this
 // node was removed. That does not hold across a rebuild, which may have missed this node, or be the
 // work of forgotten nodes: see adopt in rebuild.go.
+//
+// The node's own log may have a newer map than its config file, too. It takes that one at its start
+// if it must (correctOldConfig), and otherwise while it lacks a leader.
 
 // startMapTimeout is how long a starting node waits for a silent peer before it goes by its map.
 const startMapTimeout = 500 * time.Millisecond
