@@ -724,3 +724,29 @@ func TestSurvivorWithReleasedSlotsJoinsLater(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The rebuilt map has missed that a slot was given to a new node, and the operator gives it to
+// another one. That one begins to hand it over, and takes that back. When the new node returns, its
+// keys are deleted all the same.
+func TestSlotOfAMissedNodeIsGivenAway(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		m, number := freeSlot(t, c, moveSource)
+		m.cutOff()
+		missed := spareWith(t, c, number)
+		c.Net.Cut(c.Name(missed), c.Name(moveRebuilder))
+		meet(t, c, missed, moveThird)
+		together(t, c, 8, missed, moveThird)
+		m.within("the slot", func() bool { return c.Call(missed, "SET", m.key, "old").Err == nil })
+		c.Kill(missed)
+		m.rebuild()
+		m.within("ADDSLOTS", func() bool {
+			return c.Call(moveTarget, "CLUSTER", "ADDSLOTS", number).Err == nil
+		})
+		do(t, c, moveTarget, "SET", m.key, "new")
+		refused(t, c, moveTarget, "have keys", "CLUSTER", "DELSLOTS", number)
+		m.start(missed)
+		together(t, c, 8, missed, moveThird)
+		m.within("the deletion", m.hasNoKeys(missed))
+		m.servedBy(moveTarget, "new")
+	}, "--cluster-require-full-coverage", "no")
+}
