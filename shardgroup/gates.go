@@ -156,8 +156,18 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		}
 	case !mine && !shut && epoch > at:
 		// The map has taken the slot away without a release in this log.
-		p.change(slot, fsm.GateChange{Epoch: epoch})
+		p.change(slot, shutLost(m, slot, at))
 	}
+}
+
+// shutLost returns the change that shuts the gate of a slot which has left the group without a
+// release in its log; at is the gate's epoch. Keys count as stale only if their gate was shut no
+// later than Map.OwnedSince, and a cancelled hand-over raises the slot's epoch above that.
+func shutLost(m *slotmap.Map, slot uint16, at uint64) fsm.GateChange {
+	if since := m.OwnedSince(slot); at <= since {
+		return fsm.GateChange{Epoch: since}
+	}
+	return fsm.GateChange{Epoch: max(at, m.SlotEpoch(slot))} // the keys are newer than the owner's
 }
 
 // openWithKeys opens a slot whose keys have come with it. If this group still has keys from before,

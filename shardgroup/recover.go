@@ -65,8 +65,8 @@ func planLost(
 		case gate == fsm.GateNone || mine && !back || m.Missed(slot, at): // claims.go
 		case mine:
 			changes = appendChange(changes, slot, fsm.GateChange{Epoch: at})
-		default: // with a later epoch the keys would not count as stale: gatesPlan.slot
-			changes = appendChange(changes, slot, fsm.GateChange{Epoch: max(at, m.OwnedSince(slot))})
+		default:
+			changes = appendChange(changes, slot, shutLost(m, slot, at))
 		}
 	}
 	return changes
