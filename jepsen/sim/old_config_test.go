@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -147,5 +148,48 @@ func TestOldConfigFileHasARevokedPassword(t *testing.T) {
 				refused(t, c, h, "WRONGPASS", "AUTH", "u", "old")
 			}
 		})
+	})
+}
+
+// A master is cut off, and does not notice: a long time-out stands for a pause here. Its replica
+// succeeds it, hands over, moves away and removes its copy. By an old config file that node would
+// be an empty member of the group again, and the two would be a majority.
+func TestOldConfigFileGivesNoMajorityToADeposedMaster(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const deposed, other, moved, successor = 0, 1, 3, 4
+		id, key := groupOf(c, deposed), keyOf(0)
+		c.Stop(deposed)
+		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
+		start(t, c, deposed)
+		failOverTo(t, c, deposed)
+		do(t, c, deposed, "SET", key, "old")
+		do(t, c, moved, "CLUSTER", "SAVECONFIG")
+		putBack := c.backUpConfig(t, moved)
+
+		isolateUntilFailed(t, c, deposed, other)
+		replicateSoon(t, c, successor, moved)
+		await(t, "the successor leads", func() bool {
+			c.Call(successor, "CLUSTER", "FAILOVER")
+			return c.leadsGroup(successor, id)
+		})
+		replicateSoon(t, c, moved, other)
+		await(t, "the copy is removed", func() bool {
+			names, err := c.hosts[moved].disk.GroupNames()
+			return err == nil && !slices.Contains(names, "group-"+string(id))
+		})
+		do(t, c, successor, "SET", key, "new")
+
+		c.Kill(moved)
+		putBack()
+		c.Net.HealAll()
+		for _, h := range c.allBut(deposed, moved) {
+			c.Net.CutBoth(c.Name(h), c.Name(deposed))
+			c.Net.CutBoth(c.Name(h), c.Name(moved))
+		}
+		back(t, c, moved)
+		if Until(20*time.Second, func() bool { return c.Call(deposed, "GET", key).Err == nil }) {
+			t.Errorf("the deposed master answers GET with %q, and SET with %q",
+				do(t, c, deposed, "GET", key), do(t, c, deposed, "SET", key, "lost"))
+		}
 	})
 }
