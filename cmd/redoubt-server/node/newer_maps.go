@@ -213,13 +213,26 @@ func (t *topology) appliedMap(member *metaraft.Member) *slotmap.Map {
 	return t.Map()
 }
 
-// correctOldConfig shows appliedMap at the start, if that has other users, functions or peers than
-// the saved map. An old copy of the config file may have revoked passwords, and no peer to ask.
-func (t *topology) correctOldConfig() {
+// correctOldConfig shows appliedMap at the start, where the saved map would do harm. An old copy of
+// the config file may have revoked passwords, and no peer to ask. It may also list a member whose
+// store was removed since: that would begin empty, and might follow a deposed leader.
+func (gs *groups) correctOldConfig() {
+	t := gs.topology
 	saved, m := t.Map(), t.appliedMap(t.metaMember())
-	if !samePeers(saved, m) || !sameUsers(saved, m) || !sameLibraries(saved, m) {
+	if !samePeers(saved, m) || !sameUsers(saved, m) || !sameLibraries(saved, m) ||
+		gs.lacksStore(saved) {
 		t.show(m)
 	}
+}
+
+// lacksStore reports whether a map wants a member here that may have no store.
+func (gs *groups) lacksStore(m *slotmap.Map) bool {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	stored, err := gs.storedMembers()
+	return err != nil || slices.ContainsFunc(gs.missing(m), func(s memberKey) bool {
+		return !slices.Contains(stored, s)
+	})
 }
 
 // askPeersForMap asks one node after the other, until it has adopted a newer map.
