@@ -383,8 +383,8 @@ func TestMeetFromLoopback(t *testing.T) {
 	})
 }
 
-// A lone node dies before its config file has its slots, and is told to join as soon as it runs
-// again. It has to wait for its metadata log, or it would join without the slots.
+// A lone node dies before its config file or its mark has its slots, and is told to join as soon as
+// it runs again. It has to wait for its metadata log, or it would join without the slots.
 func TestMeetBeforeTheLogIsApplied(t *testing.T) {
 	bare(t, 3, func(t *testing.T, c *Cluster) {
 		const joiner = 2
@@ -395,7 +395,7 @@ func TestMeetBeforeTheLogIsApplied(t *testing.T) {
 		do(t, c, joiner, "CLUSTER", "ADDSLOTS", "15495")
 		do(t, c, joiner, "SET", "a", "1")
 		synctest.Wait()
-		c.Kill(joiner)
+		c.killBeforeMark(t, joiner)
 		putBack()
 		c.hosts[joiner].disk.SetFault(func(what, _ string) error {
 			if what == "log" {

@@ -186,23 +186,38 @@ func (o *oldMaps) countEntries() {
 	o.copies = now
 }
 
+// changeMark changes the version of the map that a dead node has noted as applied.
+func (c *Cluster) changeMark(t *testing.T, host int, cluster string, f func(uint64) uint64) {
+	t.Helper()
+	disk := c.hosts[host].disk
+	disk.Reopen()
+	store, err := disk.OpenGroup("meta-"+cluster, metaraft.StoreOptions())
+	if err != nil {
+		t.Fatal(err)
+	}
+	store.Marks.Store(0, f(store.Marks.Load(0)))
+	if err := errors.Join(store.Marks.Sync(), store.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// killBeforeMark kills a node as if it had not noted yet which maps it has applied.
+func (c *Cluster) killBeforeMark(t *testing.T, host int) {
+	t.Helper()
+	cluster := c.Node(host).Map().ClusterID
+	c.Kill(host)
+	c.changeMark(t, host, cluster, func(uint64) uint64 { return 0 })
+}
+
 // A bit has flipped in the mark that says which map a node has applied. The node is cut off as the
 // metadata leader, with an ADDSLOTS in its log. It must not take that entry for committed.
 func TestDamagedMarkCommitsNothing(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		do(t, c, 2, "CLUSTER", "DELSLOTS", "15495")
-		name := "meta-" + c.Node(0).Map().ClusterID
+		cluster := c.Node(0).Map().ClusterID
 		c.KillAll()
-		for _, h := range c.hosts { // any of them may lead next
-			h.disk.Reopen()
-			store, err := h.disk.OpenGroup(name, metaraft.StoreOptions())
-			if err != nil {
-				t.Fatal(err)
-			}
-			store.Marks.Store(0, store.Marks.Load(0)^1<<20)
-			if err := errors.Join(store.Marks.Sync(), store.Close()); err != nil {
-				t.Fatal(err)
-			}
+		for h := range c.hosts { // any of them may lead next
+			c.changeMark(t, h, cluster, func(version uint64) uint64 { return version ^ 1<<20 })
 		}
 		back(t, c, c.allBut()...)
 		settled(t, c)

@@ -346,7 +346,7 @@ func TestResetOfAVoterWhoseLogSaysItLeaves(t *testing.T) {
 				}
 				await(t, "two voters", func() bool { return len(c.Node(leader).MetaVoters()) == 2 })
 				c.Isolate(reset)
-				c.Kill(reset)
+				c.killBeforeMark(t, reset)
 				putBack()
 				back(t, c, reset)
 				if c.Node(reset).Map().Node(id).Leaving ||
