@@ -594,8 +594,8 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 	}
 }
 
-// deleteStore removes the store of a closed member. Only wipe removes stores in another way. The
-// caller holds mu.
+// deleteStore removes the store of a closed member. Only wipe, which removes all stores, does
+// without it. The caller holds mu.
 func (gs *groups) deleteStore(s memberKey) error {
 	if err := gs.identity.dropStore(s.store()); err != nil {
 		return err

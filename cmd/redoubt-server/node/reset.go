@@ -349,8 +349,8 @@ func (ms *membership) awaitRemoval(ctx context.Context, m *slotmap.Map) error {
 // round trips, so it grows with the time that it takes to connect to most of the nodes.
 func (ms *membership) removalTimeout(ctx context.Context, m *slotmap.Map) time.Duration {
 	const (
-		maxConnects = 25 // each takes two round trips at least
-		longest     = 20 * time.Second
+		factor  = 25 // a new connection takes two round trips at least
+		longest = 20 * time.Second
 	)
 	var nodes []string
 	for _, n := range m.Nodes() {
@@ -362,7 +362,7 @@ func (ms *membership) removalTimeout(ctx context.Context, m *slotmap.Map) time.D
 	if !ms.bus.ConnectsToMajority(ctx, nodes) {
 		return leaveTimeout
 	}
-	return min(leaveTimeout+maxConnects*time.Since(began), longest)
+	return min(leaveTimeout+factor*time.Since(began), longest)
 }
 
 // sendLeave commits the change that marks this node as leaving. As with FORGET the node stays in
