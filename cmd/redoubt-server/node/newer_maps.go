@@ -31,7 +31,8 @@ import (
 // node was removed. That does not hold across a rebuild, which may have missed this node, or be the
 // work of forgotten nodes: see adopt in rebuild.go.
 //
-// Before it asks anybody, a starting node takes the newest map that it has applied (showApplied).
+// The node's own log may have a newer map than its config file, too. It takes that one at its start
+// if it must (correctOldConfig), and otherwise while it lacks a leader.
 
 // startMapTimeout is how long a starting node waits for a silent peer before it goes by its map.
 const startMapTimeout = 500 * time.Millisecond
@@ -167,6 +168,7 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	if ms.addresses.endIfOriginalIsAnnounced() {
 		return
 	}
+	ms.topology.show(ms.topology.appliedMap(member))
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	// Each silent peer costs a time-out, which must not delay the next tellPeers. Only that call
@@ -200,17 +202,37 @@ func (ms *membership) askContactForMap(addr string) {
 	}
 }
 
-// showApplied shows the map that a former process has applied, if the config file has an older one.
-// That may have revoked passwords, or lack the nodes whose votes this one needs. It may also list a
-// member whose store was removed since, which would begin empty and might follow a deposed leader.
-func (t *topology) showApplied() {
-	member := t.metaMember()
-	if member == nil || member.MaxAppliedVersion() <= t.Map().Version {
-		return
+// appliedMap returns the map that a former process has applied, if it has saved only an older one,
+// and otherwise the current map. Without a leader no entry is applied.
+func (t *topology) appliedMap(member *metaraft.Member) *slotmap.Map {
+	if member != nil && member.MaxAppliedVersion() > t.Map().Version {
+		if _, committed := member.Latest(); committed != nil {
+			return committed
+		}
 	}
-	if _, committed := member.Latest(); committed != nil {
-		t.show(committed)
+	return t.Map()
+}
+
+// correctOldConfig shows appliedMap at the start, where the saved map would do harm. An old copy of
+// the config file may have revoked passwords, and no peer to ask. It may also list a member whose
+// store was removed since: that would begin empty, and might follow a deposed leader.
+func (gs *groups) correctOldConfig() {
+	t := gs.topology
+	saved, m := t.Map(), t.appliedMap(t.metaMember())
+	if !samePeers(saved, m) || !sameUsers(saved, m) || !sameLibraries(saved, m) ||
+		gs.lacksStore(saved) {
+		t.show(m)
 	}
+}
+
+// lacksStore reports whether a map wants a member here that may have no store.
+func (gs *groups) lacksStore(m *slotmap.Map) bool {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	stored, err := gs.storedMembers()
+	return err != nil || slices.ContainsFunc(gs.missing(m), func(s memberKey) bool {
+		return !slices.Contains(stored, s)
+	})
 }
 
 // askPeersForMap asks one node after the other, until it has adopted a newer map.

@@ -244,7 +244,7 @@ func (n *Node) startCluster() error {
 	if err := n.groups.openMeta(saved); err != nil {
 		return err
 	}
-	n.topology.showApplied()
+	n.groups.correctOldConfig()
 	return nil
 }
 
