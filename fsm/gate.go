@@ -30,10 +30,7 @@ type GateChange struct {
 }
 
 func (c *GateChange) valid() bool {
-	drops := !c.Drop || c.Gate == GateNone && !c.IfEmpty
-	if c.Came != 0 && c.Gate != GateOwned {
-		return false
-	}
+	drops := !c.Drop || c.Gate == GateNone && !c.IfEmpty && c.Came == 0
 	return c.From <= c.To && c.To < slotmap.SlotCount && c.Gate <= gateLast && drops
 }
 

@@ -585,6 +585,23 @@ func TestKeysOfAStageWithoutItsEndAreKept(t *testing.T) {
 	identical(t, to, restored(t, to))
 }
 
+// A slot may get its staged keys while its gate stays shut. They are there when it opens.
+func TestStagedKeysWaitBehindAShutGate(t *testing.T) {
+	r, to := newRig(t), New(Options{Table: testTable(t)})
+	r.run("SET a 1")
+	slot := slotmap.KeySlot([]byte("a"))
+	mv := newMove(t, r.m, to, slot)
+	mv.complete()
+	mv.gates(to, GateChange{Epoch: 102, Came: 100})
+	if gate, _ := to.Gate(slot); gate != GateNone || to.SlotLen(slot) != 1 {
+		t.Errorf("the gate is %d, with %d keys", gate, to.SlotLen(slot))
+	}
+	identical(t, to, restored(t, to))
+	if mv.gates(to, GateChange{Gate: GateOwned, Epoch: 103}); to.Keys() != 1 {
+		t.Errorf("%d keys are there", to.Keys())
+	}
+}
+
 // A group was rebuilt from a member that lacks the end of a stage. FLUSHDB comes before its leader
 // has seen to that, and empties its own database only: the source has deleted the keys of the
 // others.

@@ -40,10 +40,15 @@ import (
 //   - But if it has no keys, and the map knows no target, they may be in a group that the map
 //     lacks. The slot becomes unassigned, and that group can still claim it (SeizeSlots).
 //
-// Giving such a slot away would give it a newer epoch: the map would then ignore the claim, and the
-// group that has the keys would delete them. So the slot's owner according to the map first checks
-// its own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed). Ending
-// the group would delete the keys too, so FORGET of its last member asks it first (HasSlots).
+// A TAKEOVER may lose the release. So if the rebuild has called off a migration of a slot, a source
+// that is rebuilt acts as if it had released that slot (assumeRelease). It serves its other slots
+// at once, although the map may have missed a whole migration: to wait for all groups would let one
+// that is lost stop the recovery of all others.
+//
+// Giving a slot in transit away would give it a newer epoch: the map would then ignore the claim,
+// and the group that has the keys would delete them. So the slot's owner according to the map first
+// checks its own gate (MayHaveLeft). If that owner is gone, all groups are asked (CheckUnclaimed).
+// Ending the group would delete the keys too, so FORGET of its last member asks it (HasSlots).
 // Without a leader, the members that are leaving or have moved away are asked (KeysMethod).
 // A join gives all slots of a lone node new epochs, so that node asks its group (HasMissedSteps).
 //
@@ -111,6 +116,12 @@ func missedReleases(
 		}
 	}
 	return all
+}
+
+// assumeRelease returns the change that shuts a gate as a release would that the map has missed.
+// Its epoch is the lowest that such a release can have, so that any real step outranks it.
+func assumeRelease(m *slotmap.Map, slot uint16) fsm.GateChange {
+	return fsm.GateChange{Epoch: m.SlotEpoch(slot) + 1}
 }
 
 // strandedSlots returns the slots of a complete stage whose hand-over the map has missed, and which

@@ -146,7 +146,7 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		// The gate was opened after this hand-over began, so m is stale. Wait for a newer map.
 	case mine && epoch > at:
 		// Step 4; also for a newly assigned slot, or one whose hand-over was cancelled.
-		p.change(slot, fsm.GateChange{Gate: fsm.GateOwned, Epoch: epoch})
+		p.change(slot, acquire(m, slot))
 	case mine && shut && epoch == at:
 		// Shut with the epoch of its assignment: the group has given the slot up (reset.go). The map
 		// refuses to take it back during a migration.
@@ -177,9 +177,18 @@ func (p *gatesPlan) openWithKeys(m *slotmap.Map, slot uint16, shut bool, at uint
 		p.change(slot, fsm.GateChange{Epoch: at})
 		return
 	}
-	p.change(slot, fsm.GateChange{
-		Gate: fsm.GateOwned, Epoch: m.SlotEpoch(slot), Came: m.CameBy(slot),
-	})
+	c := acquire(m, slot)
+	c.Came = m.CameBy(slot)
+	p.change(slot, c)
+}
+
+// acquire returns the change for step 4. It opens the gate, unless the group may have released the
+// slot again by an entry that its log has lost.
+func acquire(m *slotmap.Map, slot uint16) fsm.GateChange {
+	if m.MayHaveMigrated(slot) {
+		return assumeRelease(m, slot)
+	}
+	return fsm.GateChange{Gate: fsm.GateOwned, Epoch: m.SlotEpoch(slot)}
 }
 
 // change adds a change of one slot's gate. An entry makes all of its IfEmpty changes or none, so a

@@ -53,7 +53,7 @@ func (l *lastMember) Snapshot() (replica.Snapshot, error) {
 
 // planLost shuts the open gates of slots that have left the group according to the map: their
 // release was lost with the end of the log. That includes slots that have migrated back since,
-// because the keys from before they left are stale.
+// because the keys from before they left are stale, and slots that may have left (assumeRelease).
 func planLost(
 	m *slotmap.Map, id slotmap.GroupID, machine gateView,
 ) (changes []fsm.GateChange) {
@@ -62,11 +62,13 @@ func planLost(
 		gate, at := machine.Gate(slot)
 		mine, back := m.Owner(slot) == id, at < m.OwnedSince(slot) && m.CameBy(slot) != 0
 		switch {
-		case gate == fsm.GateNone || mine && !back || m.Missed(slot, at): // claims.go
-		case mine:
-			changes = appendChange(changes, slot, fsm.GateChange{Epoch: at})
-		default:
+		case gate == fsm.GateNone || m.Missed(slot, at): // claims.go
+		case !mine:
 			changes = appendChange(changes, slot, shutLost(m, slot, at))
+		case back:
+			changes = appendChange(changes, slot, fsm.GateChange{Epoch: at})
+		case m.MayHaveMigrated(slot):
+			changes = appendChange(changes, slot, assumeRelease(m, slot))
 		}
 	}
 	return changes

@@ -111,11 +111,11 @@ const maxRebuildTimeMs = (1 << 62) / 1_000_000
 func (m *Map) Rebuilt(committed *Map, now int64, random uint32, by ...NodeID) *Map {
 	d := newDraft(m)
 	nanoseconds := uint64(min(max(now, 0), maxRebuildTimeMs)) * 1_000_000
-	farAbove := func(n uint64) uint64 { return max(n+rebuildGap, nanoseconds) + uint64(random) }
-	began := farAbove(m.Version)
+	highest := max(m.Version, m.Fence, committed.Fence)
+	began := max(highest+rebuildGap, nanoseconds) + uint64(random)
 	d.rebuilds = append(slices.Clone(m.rebuilds),
 		Rebuild{From: committed.Version, Began: began, By: by})
-	d.Version, d.Fence, d.dirty = began-1, farAbove(max(m.Fence, committed.Fence)), true
+	d.Version, d.Fence, d.dirty = began-1, began, true
 	for _, g := range m.migrations {
 		known := committed.Migration(g.ID)
 		if g.Phase.Active() || known != nil && known.Phase == MigrationReleasing {
@@ -167,7 +167,7 @@ func (d *draft) keepMembers(g *Group, committed *Map) {
 const whyRebuilt = "the metadata group was rebuilt"
 
 // MetaGroup identifies the metadata group: it is the version of the first map after the latest
-// rebuild, 0 if there was none.
+// rebuild, 0 if there was none. That group's steps have higher epochs, all earlier ones lower.
 func (m *Map) MetaGroup() uint64 {
 	if len(m.rebuilds) == 0 {
 		return 0
@@ -445,6 +445,12 @@ func (m *Map) CalledOff(slot uint16) bool {
 	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
 		return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
 	})
+}
+
+// MayHaveMigrated reports whether the slot's migration was called off by a rebuild, and the map has
+// taken no step with the slot since. The old metadata group may have finished that migration.
+func (m *Map) MayHaveMigrated(slot uint16) bool {
+	return m.SlotEpoch(slot) < m.MetaGroup() && m.CalledOff(slot)
 }
 
 func checkRebuilds(m *Map) error {

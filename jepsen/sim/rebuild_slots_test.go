@@ -276,6 +276,95 @@ func TestTakeoverEndsAStrandedStage(t *testing.T) {
 	})
 }
 
+// The rebuilt map has missed the end of a migration that it knows, and the target is down. The
+// source gets a TAKEOVER on a member that lacks the release. It must not serve those slots until
+// the target has answered: one of the two groups would lose what it has acknowledged.
+func TestTakeoverWaitsForTheTargetOfAMigration(t *testing.T) {
+	for name, s := range map[string]struct {
+		dies  shardgroup.MigrationStep
+		empty bool // the source has lost its disk, and has no replica
+		came  bool // the source has got the slots by a migration
+	}{
+		"replica, staged": {dies: shardgroup.StepOpen},
+		"replica, served": {dies: shardgroup.StepOpened},
+		"empty, staged":   {dies: shardgroup.StepOpen, empty: true},
+		"empty, served":   {dies: shardgroup.StepOpened, empty: true, came: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+				m := moveAllButLast(t, c)
+				if s.came {
+					m.moveTo(moveThird, "")
+					m.moveTo(moveSource, "")
+				}
+				origin := m.takeOverMidway(s.dies, s.empty)
+				time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+				if c.Call(origin, "SET", m.key, "later").Err == nil {
+					t.Error("the source serves a slot that the target may have")
+				}
+				m.start(moveTarget)
+				m.servedBy(moveTarget, "acknowledged")
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
+}
+
+// The same, but the target did not get all keys. The source serves its own when it has heard that.
+func TestTakeoverKeepsTheSlotsOfAnUnfinishedMigration(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		m := moveAllButLast(t, c)
+		origin := m.takeOverMidway(shardgroup.StepHandOver, false)
+		m.start(moveTarget)
+		m.servedBy(origin, "acknowledged")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// moveAllButLast returns a move that leaves the source its last slot.
+func moveAllButLast(t *testing.T, c *Cluster) *missedMove {
+	all := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0]
+	return &missedMove{t, c, slotmap.Range{Start: all.Start, End: all.End - 1}, keyOf(all.Start)}
+}
+
+// takeOverMidway cuts the rebuilder off when the migration has begun. The target dies at a step,
+// and the source after it. Then the source's group is taken over: by the source without its disk if
+// empty, or else by the rebuilder as its replica. It returns that host when it serves the slot that
+// was to stay.
+func (m *missedMove) takeOverMidway(dies shardgroup.MigrationStep, empty bool) (origin int) {
+	t, c := m.t, m.c
+	origin = moveSource
+	if !empty {
+		origin = moveRebuilder
+		do(t, c, origin, "CLUSTER", "FLUSHSLOTS")
+		do(t, c, origin, "CLUSTER", "REPLICATE", string(c.Node(moveSource).Self()))
+		settled(t, c)
+	}
+	do(t, c, moveSource, "SET", m.key, "acknowledged")
+	var cut atomic.Bool
+	m.moveStepwise(moveTarget, dies, func(s shardgroup.MigrationStep) {
+		if s == shardgroup.StepSeen && cut.CompareAndSwap(false, true) {
+			time.Sleep(time.Second) // all hear of the migration
+			c.Isolate(moveRebuilder)
+		}
+	})
+	c.Kill(moveSource)
+	c.rebuildMeta(t, moveRebuilder)
+	if !c.Node(moveRebuilder).Map().CalledOff(m.slots.Start) {
+		t.Fatal("the rebuilt map does not know the migration: the test shows nothing")
+	}
+	if empty {
+		c.Net.HealAll()
+		c.Wipe(origin, false)
+		m.start(origin)
+	}
+	m.within("the slot that stays", func() bool {
+		time.Sleep(time.Second)
+		c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+		return c.Call(origin, "GET", keyOf(m.slots.End+1)).Err == nil
+	})
+	c.Net.HealAll()
+	return origin
+}
+
 // Slots that nobody has can be given away in a rebuilt cluster, as soon as all groups have said so
 // or are forgotten.
 func TestSlotsOfAResetMasterAfterARebuild(t *testing.T) {
