@@ -383,9 +383,11 @@ func TestMeetFromLoopback(t *testing.T) {
 	})
 }
 
-// A lone node dies before its config file or its mark has its slots, and is told to join as soon as
-// it runs again. It has to wait for its metadata log, or it would join without the slots.
-func TestMeetBeforeTheLogIsApplied(t *testing.T) {
+// A lone node dies before its config file has its slots, and is told to join as soon as it runs
+// again. It has to go by its metadata log, or it would join without the slots.
+func TestMeetBeforeTheLogIsApplied(t *testing.T) { notedOrNot(t, meetBeforeTheLogIsApplied) }
+
+func meetBeforeTheLogIsApplied(t *testing.T, noted bool) {
 	bare(t, 3, func(t *testing.T, c *Cluster) {
 		const joiner = 2
 		meet(t, c, 1, 0)
@@ -395,7 +397,10 @@ func TestMeetBeforeTheLogIsApplied(t *testing.T) {
 		do(t, c, joiner, "CLUSTER", "ADDSLOTS", "15495")
 		do(t, c, joiner, "SET", "a", "1")
 		synctest.Wait()
-		c.killBeforeMark(t, joiner)
+		c.Kill(joiner)
+		if !noted {
+			c.loseAppliedVersion(t, joiner)
+		}
 		putBack()
 		c.hosts[joiner].disk.SetFault(func(what, _ string) error {
 			if what == "log" {
@@ -404,8 +409,8 @@ func TestMeetBeforeTheLogIsApplied(t *testing.T) {
 			return nil
 		})
 		back(t, c, joiner)
-		if c.Node(joiner).Map().Assigned() > 0 {
-			t.Fatal("the node knows its slots already")
+		if knows := c.Node(joiner).Map().Assigned() > 0; knows != noted {
+			t.Fatalf("the node knows its slots: %t", knows)
 		}
 		meet(t, c, joiner, 0)
 		together(t, c, 3, 0, 1, joiner)

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -186,12 +187,17 @@ func (o *oldMaps) countEntries() {
 	o.copies = now
 }
 
-// changeMark changes the version of the map that a dead node has noted as applied.
-func (c *Cluster) changeMark(t *testing.T, host int, cluster string, f func(uint64) uint64) {
+// changeAppliedVersion changes the version of the map that a dead node has noted as applied.
+func (c *Cluster) changeAppliedVersion(t *testing.T, host int, f func(uint64) uint64) {
 	t.Helper()
 	disk := c.hosts[host].disk
 	disk.Reopen()
-	store, err := disk.OpenGroup("meta-"+cluster, metaraft.StoreOptions())
+	names, err := disk.GroupNames()
+	names = slices.DeleteFunc(names, func(s string) bool { return !strings.HasPrefix(s, "meta-") })
+	if err != nil || len(names) != 1 {
+		t.Fatalf("the stores of metadata groups: %q, %v", names, err)
+	}
+	store, err := disk.OpenGroup(names[0], metaraft.StoreOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,12 +207,16 @@ func (c *Cluster) changeMark(t *testing.T, host int, cluster string, f func(uint
 	}
 }
 
-// killBeforeMark kills a node as if it had not noted yet which maps it has applied.
-func (c *Cluster) killBeforeMark(t *testing.T, host int) {
+// loseAppliedVersion makes it as if a dead node had died before it noted which maps it has applied.
+func (c *Cluster) loseAppliedVersion(t *testing.T, host int) {
 	t.Helper()
-	cluster := c.Node(host).Map().ClusterID
-	c.Kill(host)
-	c.changeMark(t, host, cluster, func(uint64) uint64 { return 0 })
+	c.changeAppliedVersion(t, host, func(uint64) uint64 { return 0 })
+}
+
+// notedOrNot runs a test with a node that has noted which maps it has applied, and without.
+func notedOrNot(t *testing.T, test func(t *testing.T, noted bool)) {
+	t.Run("noted", func(t *testing.T) { test(t, true) })
+	t.Run("not noted", func(t *testing.T) { test(t, false) })
 }
 
 // A bit has flipped in the mark that says which map a node has applied. The node is cut off as the
@@ -214,10 +224,9 @@ func (c *Cluster) killBeforeMark(t *testing.T, host int) {
 func TestDamagedMarkCommitsNothing(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		do(t, c, 2, "CLUSTER", "DELSLOTS", "15495")
-		cluster := c.Node(0).Map().ClusterID
 		c.KillAll()
 		for h := range c.hosts { // any of them may lead next
-			c.changeMark(t, h, cluster, func(version uint64) uint64 { return version ^ 1<<20 })
+			c.changeAppliedVersion(t, h, func(v uint64) uint64 { return v ^ 1<<20 })
 		}
 		back(t, c, c.allBut()...)
 		settled(t, c)

@@ -78,6 +78,20 @@ func (m *missedMove) moveStepwise(
 	m.c.Kill(host)
 }
 
+// moveUntilOpening moves the slots to the target, which dies before it opens them. noted says
+// whether it has noted the end of the migration as applied by then.
+func (m *missedMove) moveUntilOpening(noted bool) {
+	m.t.Helper()
+	m.moveStepwise(moveTarget, shardgroup.StepOpen, func(s shardgroup.MigrationStep) {
+		if s == shardgroup.StepOpen && noted {
+			time.Sleep(500 * time.Millisecond) // its metadata log gets that end
+		}
+	})
+	if !noted {
+		m.c.loseAppliedVersion(m.t, moveTarget)
+	}
+}
+
 func (m *missedMove) hasNoKeys(host int) func() bool {
 	return func() bool { return m.c.Call(host, "DBSIZE").Value.String() == "0" }
 }
@@ -120,12 +134,14 @@ func (m *missedMove) servedBy(host int, value string) {
 // The target dies before it opens the slots, and the source deletes the keys. They are only in the
 // target's stage then, of a migration that the rebuilt map does not know.
 func TestRebuildMissesTheEndOfAMigration(t *testing.T) {
-	missMove(t, func(m *missedMove) {
-		m.moveTo(moveTarget, shardgroup.StepOpen)
-		m.within("the deletion", m.hasNoKeys(moveSource))
-		m.rebuild()
-		m.start(moveTarget)
-		m.servedBy(moveTarget, "acknowledged")
+	notedOrNot(t, func(t *testing.T, noted bool) {
+		missMove(t, func(m *missedMove) {
+			m.moveUntilOpening(noted)
+			m.within("the deletion", m.hasNoKeys(moveSource))
+			m.rebuild()
+			m.start(moveTarget)
+			m.servedBy(moveTarget, "acknowledged")
+		})
 	})
 }
 
@@ -137,7 +153,7 @@ func (m *missedMove) stageAtNewMaster() {
 	})
 	time.Sleep(time.Second) // all hear of it
 	m.cutOff()
-	m.moveTo(moveTarget, shardgroup.StepOpen)
+	m.moveUntilOpening(false)
 	m.within("the deletion", m.hasNoKeys(moveSource))
 	m.rebuild()
 	m.start(moveTarget)
@@ -253,11 +269,15 @@ func TestRebuildMissesThatTheSourceHasLeft(t *testing.T) {
 	}
 }
 
-// The source loses its disk and is rebuilt by TAKEOVER, without the release, and written to. It
-// keeps the slots then, and the target does not keep its stage for ever.
-func TestTakeoverEndsAStrandedStage(t *testing.T) {
+// The rebuilt map has missed a whole migration. The source loses its disk and is rebuilt by
+// TAKEOVER, without the release, and written to. One group's keys are lost then (docs/adr/0028),
+// but the slots get one owner, and no stage stays for ever. A target that has not noted the end of
+// the migration leaves the slots to the source. One that has opens them, and claims them.
+func TestTakeoverEndsAStrandedStage(t *testing.T) { notedOrNot(t, takeOverBesideAStage) }
+
+func takeOverBesideAStage(t *testing.T, noted bool) {
 	missMove(t, func(m *missedMove) {
-		m.moveTo(moveTarget, shardgroup.StepOpen)
+		m.moveUntilOpening(noted)
 		m.c.Kill(moveSource)
 		m.c.Wipe(moveSource, false)
 		m.rebuild()
@@ -268,11 +288,19 @@ func TestTakeoverEndsAStrandedStage(t *testing.T) {
 		m.within("a write", func() bool {
 			return m.c.Call(moveSource, "SET", m.key, "later").Err == nil
 		})
+		m.c.Isolate(moveTarget) // it goes by its own map at first
 		m.start(moveTarget)
+		time.Sleep(5 * time.Second)
+		m.c.Net.HealAll()
 		if err := m.c.Settle(time.Minute); err != nil {
 			m.t.Error(err)
 		}
-		m.servedBy(moveSource, "later")
+		if noted {
+			m.within("the claim", m.hasNoKeys(moveSource))
+			m.servedBy(moveTarget, "acknowledged")
+		} else {
+			m.servedBy(moveSource, "later")
+		}
 	})
 }
 

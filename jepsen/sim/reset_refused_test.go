@@ -327,7 +327,9 @@ func TestResetThatIsCancelled(t *testing.T) {
 // One of three voters of the metadata group is dead, and another is to leave, by FORGET or by its
 // own RESET. The leader takes the dead node's vote first. Just then the other is restarted, cut
 // off, with a saved map from before: only its log says that it leaves.
-func TestResetOfAVoterWhoseLogSaysItLeaves(t *testing.T) {
+func TestResetOfAVoterWhoseLogSaysItLeaves(t *testing.T) { notedOrNot(t, resetOfALeavingVoter) }
+
+func resetOfALeavingVoter(t *testing.T, noted bool) {
 	for _, first := range []string{"FORGET", "RESET"} {
 		t.Run(first, func(t *testing.T) {
 			simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
@@ -346,10 +348,13 @@ func TestResetOfAVoterWhoseLogSaysItLeaves(t *testing.T) {
 				}
 				await(t, "two voters", func() bool { return len(c.Node(leader).MetaVoters()) == 2 })
 				c.Isolate(reset)
-				c.killBeforeMark(t, reset)
+				c.Kill(reset)
+				if !noted {
+					c.loseAppliedVersion(t, reset)
+				}
 				putBack()
 				back(t, c, reset)
-				if c.Node(reset).Map().Node(id).Leaving ||
+				if !noted && c.Node(reset).Map().Node(id).Leaving ||
 					!slices.Contains(c.Node(leader).MetaVoters(), id) {
 					t.Fatal("its map shows that it leaves, or it has no vote: the test shows nothing")
 				}

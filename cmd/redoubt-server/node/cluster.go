@@ -114,7 +114,7 @@ func (gs *groups) openMetaStore(
 }
 
 // openMeta starts this node's member of the metadata group. m stays the current map until the
-// group's log has caught up with it. The caller holds mu, except during Start.
+// group's log has a newer one. The caller holds mu, except during Start.
 func (gs *groups) openMeta(m *slotmap.Map) error {
 	me := gs.identity.record()
 	if me.Replaces != "" {
@@ -146,6 +146,7 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 		}
 	})
 	gs.topology.setMember(member)
+	gs.topology.showApplied(member)
 	return nil
 }
 

@@ -572,19 +572,12 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 func (ms *membership) checkCaughtUp() error {
 	member, m := ms.topology.metaMember(), ms.topology.Map()
 	switch {
-	case member == nil || m.Version < member.MaxAppliedVersion() || logLeadsBeyond(member, m):
+	case member == nil || m.Version < member.MaxAppliedVersion() || afterLog(member, m) != m:
 		return errors.New("the metadata log is not applied yet")
 	case !ms.shard.servesMap(m, ms.topology.myGroup(m)):
 		return errors.New("the group has not opened all of its slots yet")
 	}
 	return nil
-}
-
-// logLeadsBeyond reports whether the metadata log leads to a newer map than m. Every entry counts:
-// a former process may have applied it, and died before it noted that.
-func logLeadsBeyond(member *metaraft.Member, m *slotmap.Map) bool {
-	latest, _ := member.Latest()
-	return latest != nil && latest.Version > m.Version
 }
 
 // checkCorrected returns an error while a rebuilt map may have missed steps of this node's slots.

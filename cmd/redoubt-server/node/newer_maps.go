@@ -31,8 +31,7 @@ import (
 // node was removed. That does not hold across a rebuild, which may have missed this node, or be the
 // work of forgotten nodes: see adopt in rebuild.go.
 //
-// The node's own log may have a newer map than its config file, too. It takes that one at its start
-// if it must (correctOldConfig), and otherwise while it lacks a leader.
+// Before it asks anybody, a starting node takes the newest map that it has applied (showApplied).
 
 // startMapTimeout is how long a starting node waits for a silent peer before it goes by its map.
 const startMapTimeout = 500 * time.Millisecond
@@ -168,7 +167,6 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	if ms.addresses.endIfOriginalIsAnnounced() {
 		return
 	}
-	ms.topology.show(ms.topology.appliedMap(member))
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	// Each silent peer costs a time-out, which must not delay the next tellPeers. Only that call
@@ -202,37 +200,25 @@ func (ms *membership) askContactForMap(addr string) {
 	}
 }
 
-// appliedMap returns the map that a former process has applied, if it has saved only an older one,
-// and otherwise the current map. Without a leader no entry is applied.
-func (t *topology) appliedMap(member *metaraft.Member) *slotmap.Map {
-	if member != nil && member.MaxAppliedVersion() > t.Map().Version {
-		if _, committed := member.Latest(); committed != nil {
-			return committed
-		}
+// showApplied shows the map that a former process has applied, if the config file has an older one.
+// That may have revoked passwords, or lack the nodes whose votes this one needs. It may also list a
+// member whose store was removed since, which would begin empty and might follow a deposed leader.
+func (t *topology) showApplied(member *metaraft.Member) {
+	if member.MaxAppliedVersion() <= t.Map().Version {
+		return
 	}
-	return t.Map()
-}
-
-// correctOldConfig shows appliedMap at the start, where the saved map would do harm. An old copy of
-// the config file may have revoked passwords, and no peer to ask. It may also list a member whose
-// store was removed since: that would begin empty, and might follow a deposed leader.
-func (gs *groups) correctOldConfig() {
-	t := gs.topology
-	saved, m := t.Map(), t.appliedMap(t.metaMember())
-	if !samePeers(saved, m) || !sameUsers(saved, m) || !sameLibraries(saved, m) ||
-		gs.lacksStore(saved) {
-		t.show(m)
+	if _, committed := member.Latest(); committed != nil {
+		t.show(committed)
 	}
 }
 
-// lacksStore reports whether a map wants a member here that may have no store.
-func (gs *groups) lacksStore(m *slotmap.Map) bool {
-	gs.mu.lock()
-	defer gs.mu.unlock()
-	stored, err := gs.storedMembers()
-	return err != nil || slices.ContainsFunc(gs.missing(m), func(s memberKey) bool {
-		return !slices.Contains(stored, s)
-	})
+// afterLog returns the map to which the whole metadata log leads, or m if that is no newer. Every
+// entry counts: a former process may have applied it, and died before it noted that.
+func afterLog(member *metaraft.Member, m *slotmap.Map) *slotmap.Map {
+	if latest, _ := member.Latest(); latest != nil && latest.Version > m.Version {
+		return latest
+	}
+	return m
 }
 
 // askPeersForMap asks one node after the other, until it has adopted a newer map.

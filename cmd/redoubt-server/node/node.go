@@ -241,11 +241,7 @@ func (n *Node) startCluster() error {
 	if err := n.addresses.lookAtStart(); err != nil {
 		return err
 	}
-	if err := n.groups.openMeta(saved); err != nil {
-		return err
-	}
-	n.groups.correctOldConfig()
-	return nil
+	return n.groups.openMeta(saved)
 }
 
 // administration is what the frontend may change.
