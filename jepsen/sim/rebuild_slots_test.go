@@ -347,6 +347,46 @@ func TestTakeoverKeepsTheSlotsOfAnUnfinishedMigration(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The metadata leader is cut off with the cancellation of a migration in its log, and the others
+// finish that migration. The map that it rebuilds must not take the cancellation for certain: after
+// a TAKEOVER the source would serve the slots without waiting for the target.
+func TestTakeoverAfterACancellationThatNeverCounted(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		origin := metaLeader(c)
+		source, target := (origin+1)%7, (origin+2)%7
+		slots := c.Node(source).Map().Ranges(groupOf(c, source))[0]
+		m := &missedMove{t, c, slots, keyOf(slots.Start)}
+		do(t, c, origin, "CLUSTER", "FLUSHSLOTS")
+		replicateSoon(t, c, origin, source)
+		settled(t, c)
+		do(t, c, source, "SET", m.key, "acknowledged")
+		var cut atomic.Bool
+		m.moveStepwise(target, shardgroup.StepOpened, func(s shardgroup.MigrationStep) {
+			if s == shardgroup.StepSeen && cut.CompareAndSwap(false, true) {
+				time.Sleep(time.Second) // all hear of the migration
+				if c.Node(origin).MetaLeader() != c.Node(origin).Self() {
+					t.Error("another node leads the metadata group: the test shows nothing")
+				}
+				c.Isolate(origin)
+				c.Call(origin, "CLUSTER", "CANCELSLOTMIGRATIONS")
+			}
+		})
+		c.Kill(source)
+		c.rebuildMeta(t, origin)
+		m.within("TAKEOVER", func() bool {
+			time.Sleep(time.Second)
+			return c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		})
+		c.Net.HealAll()
+		time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+		if c.Call(origin, "SET", m.key, "later").Err == nil {
+			t.Error("the source serves a slot that the target may have")
+		}
+		m.start(target)
+		m.servedBy(target, "acknowledged")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // moveAllButLast returns a move that leaves the source its last slot.
 func moveAllButLast(t *testing.T, c *Cluster) *missedMove {
 	all := c.Node(moveSource).Map().Ranges(groupOf(c, moveSource))[0]
