@@ -117,8 +117,8 @@ func (m *Map) Rebuilt(committed *Map, now int64, random uint32, by ...NodeID) *M
 		Rebuild{From: committed.Version, Began: began, By: by})
 	d.Version, d.Fence, d.dirty = began-1, began, true
 	for _, g := range m.migrations {
-		known := committed.Migration(g.ID)
-		if g.Phase.Active() || known != nil && known.Phase == MigrationReleasing {
+		known := committed.Migration(g.ID) // the old group may have ended it in another way than m
+		if g.Phase.Active() || known != nil && known.Phase.Active() {
 			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = whyRebuilt
 		}
 	}
