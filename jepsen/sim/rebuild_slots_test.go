@@ -330,6 +330,9 @@ func TestTakeoverWaitsForTheTargetOfAMigration(t *testing.T) {
 				if c.Call(origin, "SET", m.key, "later").Err == nil {
 					t.Error("the source serves a slot that the target may have")
 				}
+				if s.empty { // otherwise raft_pending names the lost member
+					m.within("raft_pending", func() bool { return c.pendingHas(origin, "all groups") })
+				}
 				m.start(moveTarget)
 				m.servedBy(moveTarget, "acknowledged")
 			}, "--cluster-require-full-coverage", "no")
