@@ -197,7 +197,11 @@ var ErrMayHaveLeft = errors.New("some of these slots may have been on their way 
 // MayHaveLeft reports whether the group has released one of the slots by a step that the map does
 // not know. It looks at what this member has applied, which may be behind: see CatchUp.
 func (g *Group) MayHaveLeft(slots []slotmap.Range) bool {
-	m, machine := g.dep.Topology.Map(), g.Machine()
+	return MayHaveLeft(g.dep.Topology.Map(), g.Machine(), slots)
+}
+
+// MayHaveLeft is Group.MayHaveLeft for a given map and machine.
+func MayHaveLeft(m *slotmap.Map, machine *fsm.Machine, slots []slotmap.Range) bool {
 	for slot := range slotmap.SlotsOf(slots) {
 		if gate, at := machine.Gate(slot); gate == fsm.GateNone && m.Missed(slot, at) {
 			return true

@@ -360,11 +360,20 @@ func (in *inspector) groupPending() string {
 	if why := witnessPending(m, group, c); why != "" {
 		return why
 	}
-	if g.Leading() && !in.shard.servesMap(m, me.Group) {
-		return "slots are not served yet"
+	return in.slotsPending(m, g)
+}
+
+// slotsPending is the part of groupPending that compares a leader's gates with the map.
+func (in *inspector) slotsPending(m *slotmap.Map, g *shardgroup.Group) string {
+	if !g.Leading() {
+		return ""
 	}
-	if g.Leading() &&
-		(in.shard.compareGates(m, me.Group).formerKeys || len(g.Machine().Stages()) > 0) {
+	switch gates := in.shard.compareGates(m, g.ID()); {
+	case !gates.all:
+		return "slots are not served yet"
+	case gates.inTransit:
+		return "slots that were on their way are not served until all groups have a master"
+	case gates.formerKeys || len(g.Machine().Stages()) > 0:
 		return "keys of slots are on their way"
 	}
 	return ""

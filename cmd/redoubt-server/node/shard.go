@@ -361,6 +361,7 @@ type gateComparison struct {
 	shown      *slotmap.Map
 	all        bool // all slots that the map gives to the group have current gates
 	formerKeys bool // there are keys of slots that have gone to another group
+	inTransit  bool // the group has released slots by steps that a rebuilt map has missed
 }
 
 // servesMap reports whether the gates of all slots that the map gives to the group are open here.
@@ -381,6 +382,7 @@ func (s *shard) compareGates(m *slotmap.Map, group slotmap.GroupID) gateComparis
 		return *last
 	}
 	now.all, now.formerKeys = gatesCurrent(machine, m, m.Ranges(group)), hasKeysNotServed(machine)
+	now.inTransit = shardgroup.MayHaveLeft(m, machine, m.Ranges(group))
 	s.compared.Store(&now)
 	return now
 }
