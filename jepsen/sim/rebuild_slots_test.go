@@ -357,12 +357,7 @@ func TestTakeoverAfterACancellationThatNeverCounted(t *testing.T) {
 	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
 		origin := metaLeader(c)
 		source, target := (origin+1)%7, (origin+2)%7
-		slots := c.Node(source).Map().Ranges(groupOf(c, source))[0]
-		m := &missedMove{t, c, slots, keyOf(slots.Start)}
-		do(t, c, origin, "CLUSTER", "FLUSHSLOTS")
-		replicateSoon(t, c, origin, source)
-		settled(t, c)
-		do(t, c, source, "SET", m.key, "acknowledged")
+		m := replicatedMove(t, c, source, origin)
 		var cut atomic.Bool
 		m.moveStepwise(target, shardgroup.StepOpened, func(s shardgroup.MigrationStep) {
 			if s == shardgroup.StepSeen && cut.CompareAndSwap(false, true) {
@@ -374,20 +369,58 @@ func TestTakeoverAfterACancellationThatNeverCounted(t *testing.T) {
 				c.Call(origin, "CLUSTER", "CANCELSLOTMIGRATIONS")
 			}
 		})
-		c.Kill(source)
-		c.rebuildMeta(t, origin)
-		m.within("TAKEOVER", func() bool {
-			time.Sleep(time.Second)
-			return c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-		})
-		c.Net.HealAll()
-		time.Sleep(30 * time.Second) // longer than a slot waits for a claim
-		if c.Call(origin, "SET", m.key, "later").Err == nil {
-			t.Error("the source serves a slot that the target may have")
-		}
-		m.start(target)
-		m.servedBy(target, "acknowledged")
+		m.takeOverWithoutTarget(source, target, origin)
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// A hand-over takes too long, and the source opens the slots again. Its replica has that entry, but
+// misses the map that goes with it, and the second hand-over. After a TAKEOVER it must not claim
+// the slots by that entry.
+func TestTakeoverMissesTheSecondHandOver(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		origin, source, target := (leader+1)%7, (leader+2)%7, (leader+3)%7
+		m := replicatedMove(t, c, source, origin)
+		var slow atomic.Bool
+		m.moveStepwise(target, shardgroup.StepOpened, func(s shardgroup.MigrationStep) {
+			if s == shardgroup.StepComplete && slow.CompareAndSwap(false, true) {
+				time.Sleep(4 * time.Second) // the slots go back after five
+				c.Net.CutBoth(c.Name(origin), c.Name(leader))
+				time.Sleep(1500 * time.Millisecond)
+				c.Isolate(origin)
+			}
+		})
+		m.takeOverWithoutTarget(source, target, origin)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// replicatedMove makes a master the replica of the source, and returns a move of all of its slots.
+func replicatedMove(t *testing.T, c *Cluster, source, replica int) *missedMove {
+	slots := c.Node(source).Map().Ranges(groupOf(c, source))[0]
+	do(t, c, replica, "CLUSTER", "FLUSHSLOTS")
+	replicateSoon(t, c, replica, source)
+	settled(t, c)
+	do(t, c, source, "SET", keyOf(slots.Start), "acknowledged")
+	return &missedMove{t, c, slots, keyOf(slots.Start)}
+}
+
+// takeOverWithoutTarget kills the source. Its replica, which is cut off, rebuilds the metadata
+// group and its own. It has to leave the slots to the target, which is started later.
+func (m *missedMove) takeOverWithoutTarget(source, target, origin int) {
+	t, c := m.t, m.c
+	c.Kill(source)
+	c.rebuildMeta(t, origin)
+	m.within("TAKEOVER", func() bool {
+		time.Sleep(time.Second)
+		return c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+	})
+	c.Net.HealAll()
+	time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+	if c.Call(origin, "SET", m.key, "later").Err == nil {
+		t.Error("the source serves a slot that the target may have")
+	}
+	m.start(target)
+	m.servedBy(target, "acknowledged")
 }
 
 // moveAllButLast returns a move that leaves the source its last slot.
