@@ -119,10 +119,9 @@ func missedReleases(
 }
 
 // assumeRelease returns the change that shuts a gate as a release would that the map has missed.
-// Its epoch is the lowest that such a release can have, so that any real step outranks it.
-func assumeRelease(m *slotmap.Map, slot uint16) fsm.GateChange {
-	return fsm.GateChange{Epoch: m.SlotEpoch(slot) + 1}
-}
+// last is the epoch of the slot's last known step. The change has the lowest epoch that such a
+// release can have, so that any real step after that one outranks it.
+func assumeRelease(last uint64) fsm.GateChange { return fsm.GateChange{Epoch: last + 1} }
 
 // strandedSlots returns the slots of a complete stage whose hand-over the map has missed, and which
 // the group has not acquired.

@@ -186,7 +186,7 @@ func (p *gatesPlan) openWithKeys(m *slotmap.Map, slot uint16, shut bool, at uint
 // slot again by an entry that its log has lost.
 func acquire(m *slotmap.Map, slot uint16) fsm.GateChange {
 	if m.MayHaveMigrated(slot) {
-		return assumeRelease(m, slot)
+		return assumeRelease(m.SlotEpoch(slot))
 	}
 	return fsm.GateChange{Gate: fsm.GateOwned, Epoch: m.SlotEpoch(slot)}
 }

@@ -62,13 +62,14 @@ func planLost(
 		gate, at := machine.Gate(slot)
 		mine, back := m.Owner(slot) == id, at < m.OwnedSince(slot) && m.CameBy(slot) != 0
 		switch {
-		case gate == fsm.GateNone || m.Missed(slot, at): // claims.go
+		case gate == fsm.GateNone:
+		case mine && !back && m.MayHaveMigrated(slot): // even if the map has missed the opening
+			changes = appendChange(changes, slot, assumeRelease(max(at, m.SlotEpoch(slot))))
+		case m.Missed(slot, at): // claims.go
 		case !mine:
 			changes = appendChange(changes, slot, shutLost(m, slot, at))
 		case back:
 			changes = appendChange(changes, slot, fsm.GateChange{Epoch: at})
-		case m.MayHaveMigrated(slot):
-			changes = appendChange(changes, slot, assumeRelease(m, slot))
 		}
 	}
 	return changes
