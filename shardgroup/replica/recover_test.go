@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"io"
 	"log/slog"
 	"slices"
 	"strings"
@@ -72,6 +73,43 @@ func TestRecoverGivesUpDeadlyEntries(t *testing.T) {
 			t.Errorf("%s: the state is %q", name, got)
 		}
 	}
+}
+
+// Recover says why it cannot load the old snapshot. The library only says that none was restored.
+func TestRecoverNamesTheFaultOfASnapshot(t *testing.T) {
+	disk := persistence.NewMemory()
+	old, fresh := openStore(t, disk, "old"), openStore(t, disk, "fresh")
+	_, transport := raft.NewInmemTransport("a:1")
+	sink, err := old.Snapshots.Create(1, 5, 1, toRaft(Configuration{[]Server{{"a:1", true}}}), 1,
+		transport)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := sink.Close(); err != nil {
+		t.Fatal(err)
+	}
+	log := slog.New(slog.DiscardHandler)
+	if err := Recover(old, fresh, "a:1", 1, unloadable{}, log); !errors.Is(err, errUnreadable) {
+		t.Errorf("a snapshot that does not load: %v", err)
+	}
+	old.Snapshots = unopenable{old.Snapshots}
+	if err := Recover(old, fresh, "a:1", 1, &list{}, log); !errors.Is(err, errUnreadable) {
+		t.Errorf("a snapshot that does not open: %v", err)
+	}
+}
+
+var errUnreadable = errors.New("the snapshot is unreadable")
+
+// unloadable is a state machine that loads no snapshot.
+type unloadable struct{ StateMachine }
+
+func (unloadable) Restore(io.Reader) error { return errUnreadable }
+
+// unopenable is a store that opens no snapshot.
+type unopenable struct{ raft.SnapshotStore }
+
+func (unopenable) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	return nil, nil, errUnreadable
 }
 
 // mortal is a state machine whose process dies at the entry "die".
