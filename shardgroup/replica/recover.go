@@ -55,8 +55,8 @@ func Recover(
 		return err
 	}
 	snapshots := &splitSnapshots{SnapshotStore: newestSnapshot{old.Snapshots}, to: fresh.Snapshots}
-	err = raft.RecoverCluster(conf, recovering{fsm, suspects, log}, readOnlyLog{old.Log}, old.Stable,
-		snapshots, transport, alone)
+	err = raft.RecoverCluster(conf, recovering{fsm, suspects, log, &snapshots.unread},
+		readOnlyLog{old.Log}, old.Stable, snapshots, transport, alone)
 	if err = errors.Join(snapshots.end(err), unmarked); err != nil {
 		return fmt.Errorf("rebuilding the group from this member: %w", err)
 	}
@@ -333,8 +333,14 @@ func (readOnlyLog) DeleteRange(uint64, uint64) error { return nil }
 // splitSnapshots reads snapshots of one store and writes them to another one.
 type splitSnapshots struct {
 	raft.SnapshotStore
-	to   raft.SnapshotStore
-	sink watchedSink
+	to     raft.SnapshotStore
+	sink   watchedSink
+	unread error // why the old snapshot could not be opened or loaded
+}
+
+func (m *splitSnapshots) Open(id string) (meta *raft.SnapshotMeta, r io.ReadCloser, _ error) {
+	meta, r, m.unread = m.SnapshotStore.Open(id)
+	return meta, r, m.unread
 }
 
 func (m *splitSnapshots) Create(
@@ -345,9 +351,10 @@ func (m *splitSnapshots) Create(
 }
 
 // end cancels an unfinished snapshot, which the library leaves open. It prefers the store's error
-// to the library's, err: the library passes on only the text, which hides a full disk.
+// to the library's, err: the library passes on only the text, which hides a full disk. Of a failed
+// read it passes on nothing.
 func (m *splitSnapshots) end(err error) error {
-	if err = cmp.Or(m.sink.err, err); err == nil || m.sink.SnapshotSink == nil {
+	if err = cmp.Or(m.unread, m.sink.err, err); err == nil || m.sink.SnapshotSink == nil {
 		return err
 	}
 	return errors.Join(err, m.sink.Cancel())
@@ -375,6 +382,7 @@ type recovering struct {
 	fsm      StateMachine
 	suspects *suspects
 	log      *slog.Logger
+	unread   *error // gets the error of Restore
 }
 
 var _ raft.FSM = recovering{}
@@ -420,7 +428,8 @@ func (r recovering) Snapshot() (raft.FSMSnapshot, error) {
 
 func (r recovering) Restore(rc io.ReadCloser) error {
 	defer rc.Close()
-	return r.fsm.Restore(rc)
+	*r.unread = r.fsm.Restore(rc)
+	return *r.unread
 }
 
 // recovered writes the captured state.
