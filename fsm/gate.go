@@ -24,7 +24,7 @@ type GateChange struct {
 	Epoch    uint64
 	IfEmpty  bool // an entry makes all such changes, or none if one of their slots has a key
 	// Came, if it is not 0, gives the slot the keys that are staged for the hand-over of this epoch.
-	// The gate does not change while the slot has other keys.
+	// The gate may stay shut. It does not change while the slot has other keys.
 	Came uint64
 	Drop bool // deletes the keys of slots shut with exactly this epoch; see dropMaxKeys
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// What a member can tell of its log without a leader, for a rebuild (slotmap/rebuild.go).
+// What a member can tell of its log without a leader, for a start or a rebuild
+// (slotmap/rebuild.go).
 //
 // A restarted member applies nothing before a leader says how much is committed, and the map that
 // its node has saved may be old: it is written a second late, and not at all on a full disk. A

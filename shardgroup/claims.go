@@ -40,10 +40,10 @@ import (
 //   - But if it has no keys, and the map knows no target, they may be in a group that the map
 //     lacks. The slot becomes unassigned, and that group can still claim it (SeizeSlots).
 //
-// A TAKEOVER may lose the release. So if the rebuild has called off a migration of a slot, a source
-// that is rebuilt acts as if it had released that slot (assumeRelease). It serves its other slots
-// at once, although the map may have missed a whole migration: to wait for all groups would let one
-// that is lost stop the recovery of all others.
+// A TAKEOVER may lose the source's release. So if a migration was under way when the metadata group
+// was rebuilt, the new generation treats its slots as released (assumeRelease). It serves its other
+// slots at once, even though the map may have missed a whole migration: otherwise one lost group
+// would block the recovery of all others.
 //
 // Giving a slot in transit away would give it a newer epoch: the map would then ignore the claim,
 // and the group that has the keys would delete them. So the slot's owner according to the map first
@@ -118,9 +118,9 @@ func missedReleases(
 	return all
 }
 
-// assumeRelease returns the change that shuts a gate as a release would that the map has missed.
-// last is the epoch of the slot's last known step. The change has the lowest epoch that such a
-// release can have, so that any real step after that one outranks it.
+// assumeRelease returns a change that shuts the gate as if the map had missed a release after the
+// step with the epoch last. It uses the lowest epoch that such a release can have, so the target's
+// stage or open gate wins.
 func assumeRelease(last uint64) fsm.GateChange { return fsm.GateChange{Epoch: last + 1} }
 
 // strandedSlots returns the slots of a complete stage whose hand-over the map has missed, and which

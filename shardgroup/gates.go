@@ -32,6 +32,7 @@ import (
 // are stale: they are deleted, and only then does the gate open.
 //
 // Where the metadata group was rebuilt the map may not know of some steps: see claims.go.
+// Step 4 may leave the gate shut then (openOrAssumeRelease).
 //
 // A node that is reset gives up all slots of its group on its own (reset.go): it may not reach the
 // metadata group.
@@ -133,7 +134,7 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		p.change(slot, fsm.GateChange{Epoch: at, Drop: true})
 	case mine && at < m.OwnedSince(slot) && m.CameBy(slot) != 0:
 		// Step 4, for a slot that a migration has brought with its keys.
-		p.openWithKeys(m, slot, shut, at)
+		p.acquireWithKeys(m, slot, shut, at)
 	case mine && leaving && m.HandoffEpoch(slot) > at:
 		// Step 2: the release is not in the log yet.
 		p.change(slot, fsm.GateChange{Epoch: m.HandoffEpoch(slot), IfEmpty: to == ""})
@@ -146,7 +147,7 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		// The gate was opened after this hand-over began, so m is stale. Wait for a newer map.
 	case mine && epoch > at:
 		// Step 4; also for a newly assigned slot, or one whose hand-over was cancelled.
-		p.change(slot, acquire(m, slot))
+		p.change(slot, openOrAssumeRelease(m, slot))
 	case mine && shut && epoch == at:
 		// Shut with the epoch of its assignment: the group has given the slot up (reset.go). The map
 		// refuses to take it back during a migration.
@@ -170,21 +171,21 @@ func shutLost(m *slotmap.Map, slot uint16, at uint64) fsm.GateChange {
 	return fsm.GateChange{Epoch: max(at, m.SlotEpoch(slot))} // the keys are newer than the owner's
 }
 
-// openWithKeys opens a slot whose keys have come with it. If this group still has keys from before,
-// when it missed that it lost the slot, these are deleted first.
-func (p *gatesPlan) openWithKeys(m *slotmap.Map, slot uint16, shut bool, at uint64) {
+// acquireWithKeys is step 4 for a slot whose keys have come with it. If this group still has keys
+// from before, when it missed that it lost the slot, these are deleted first.
+func (p *gatesPlan) acquireWithKeys(m *slotmap.Map, slot uint16, shut bool, at uint64) {
 	if !shut {
 		p.change(slot, fsm.GateChange{Epoch: at})
 		return
 	}
-	c := acquire(m, slot)
+	c := openOrAssumeRelease(m, slot)
 	c.Came = m.CameBy(slot)
 	p.change(slot, c)
 }
 
-// acquire returns the change for step 4. It opens the gate, unless the group may have released the
-// slot again by an entry that its log has lost.
-func acquire(m *slotmap.Map, slot uint16) fsm.GateChange {
+// openOrAssumeRelease returns the change for step 4. It opens the gate, unless the group may have
+// released the slot again by an entry that its log has lost.
+func openOrAssumeRelease(m *slotmap.Map, slot uint16) fsm.GateChange {
 	if m.MayHaveMigrated(slot) {
 		return assumeRelease(m.SlotEpoch(slot))
 	}

@@ -21,8 +21,8 @@ import (
 // Recover fills the fresh store of a group that is rebuilt from this member alone with all that its
 // old store has; see replica.Recover. It is the operator's last resort when the group's majority is
 // gone for good; acknowledged writes that only the others had are lost. One of them may have been
-// the release of a slot, so slots that have left the group by the map are shut. A fresh store that
-// has been filled already is left as it is.
+// the release of a slot, so slots that have left the group, or may have, are shut (planLost). A
+// fresh store that has been filled already is left as it is.
 func Recover(
 	old, fresh *persistence.GroupStore, serverID string, id slotmap.GroupID, m *slotmap.Map,
 	t *command.Table, log *slog.Logger,

@@ -38,7 +38,7 @@ import (
 //     epoch of an uncommitted step, which no claim could correct, whereas a committed step that is
 //     left out is just another missed step.
 //   - Hand-overs and migrations under way are dropped, but their slots keep their epochs: only the
-//     groups' logs show how far they got.
+//     groups' logs show how far they got. The migrations stay listed as failed (MayHaveMigrated).
 //   - A member's FORGET is cancelled unless it is known to be committed, and so is any FORGET that
 //     would end a group which is not ending in the committed map. The old group may have given
 //     that group slots instead.
@@ -167,7 +167,8 @@ func (d *draft) keepMembers(g *Group, committed *Map) {
 const whyRebuilt = "the metadata group was rebuilt"
 
 // MetaGroup identifies the metadata group: it is the version of the first map after the latest
-// rebuild, 0 if there was none. That group's steps have higher epochs, all earlier ones lower.
+// rebuild, 0 if there was none. Steps of that group have epochs above this number, steps of earlier
+// groups below it.
 func (m *Map) MetaGroup() uint64 {
 	if len(m.rebuilds) == 0 {
 		return 0
@@ -442,15 +443,22 @@ func applyClaimVoter(d *draft, c Change) error {
 
 // CalledOff reports whether the slot was in a migration when the metadata group was rebuilt.
 func (m *Map) CalledOff(slot uint16) bool {
-	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
-		return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
-	})
+	return m.calledOffAt(slot) != 0
 }
 
-// MayHaveMigrated reports whether the slot's migration was called off by a rebuild, and the map has
-// taken no step with the slot since. The old metadata group may have finished that migration.
-func (m *Map) MayHaveMigrated(slot uint16) bool {
-	return m.SlotEpoch(slot) < m.MetaGroup() && m.CalledOff(slot)
+// MayHaveMigrated reports whether CalledOff is true, and the map has taken no step with the slot
+// since that rebuild. The old metadata group may have finished the migration.
+func (m *Map) MayHaveMigrated(slot uint16) bool { return m.SlotEpoch(slot) < m.calledOffAt(slot) }
+
+// calledOffAt returns the MetaGroup of the last rebuild at which the slot's owner was migrating it;
+// 0 if there was none, or the map no longer remembers that migration.
+func (m *Map) calledOffAt(slot uint16) (began uint64) {
+	for _, g := range m.migrations {
+		if g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot) {
+			began = max(began, g.Ended)
+		}
+	}
+	return began
 }
 
 func checkRebuilds(m *Map) error {

@@ -207,7 +207,7 @@ func (c *Cluster) changeAppliedVersion(t *testing.T, host int, f func(uint64) ui
 	}
 }
 
-// loseAppliedVersion makes it as if a dead node had died before it noted which maps it has applied.
+// loseAppliedVersion resets that version, as if the node had died before it noted any.
 func (c *Cluster) loseAppliedVersion(t *testing.T, host int) {
 	t.Helper()
 	c.changeAppliedVersion(t, host, func(uint64) uint64 { return 0 })

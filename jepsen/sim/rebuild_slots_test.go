@@ -17,7 +17,7 @@ import (
 type missedMove struct {
 	t     *testing.T
 	c     *Cluster
-	slots slotmap.Range // all that the source has
+	slots slotmap.Range // the slots that move
 	key   string        // in the first of them
 }
 
@@ -272,10 +272,12 @@ func TestRebuildMissesThatTheSourceHasLeft(t *testing.T) {
 // The rebuilt map has missed a whole migration. The source loses its disk and is rebuilt by
 // TAKEOVER, without the release, and written to. One group's keys are lost then (docs/adr/0028),
 // but the slots get one owner, and no stage stays for ever. A target that has not noted the end of
-// the migration leaves the slots to the source. One that has opens them, and claims them.
-func TestTakeoverEndsAStrandedStage(t *testing.T) { notedOrNot(t, takeOverBesideAStage) }
+// the migration leaves the slots to the source. A target that has noted it opens and claims them.
+func TestTakeoverAfterAMissedMigrationLeavesOneOwner(t *testing.T) {
+	notedOrNot(t, takeOverAfterMissedMigration)
+}
 
-func takeOverBesideAStage(t *testing.T, noted bool) {
+func takeOverAfterMissedMigration(t *testing.T, noted bool) {
 	missMove(t, func(m *missedMove) {
 		m.moveUntilOpening(noted)
 		m.c.Kill(moveSource)
@@ -326,10 +328,7 @@ func TestTakeoverWaitsForTheTargetOfAMigration(t *testing.T) {
 					m.moveTo(moveSource, "")
 				}
 				origin := m.takeOverMidway(s.dies, s.empty)
-				time.Sleep(30 * time.Second) // longer than a slot waits for a claim
-				if c.Call(origin, "SET", m.key, "later").Err == nil {
-					t.Error("the source serves a slot that the target may have")
-				}
+				m.staysShut(origin)
 				if s.empty { // otherwise raft_pending names the lost member
 					m.within("raft_pending", func() bool { return c.pendingHas(origin, "all groups") })
 				}
@@ -345,6 +344,7 @@ func TestTakeoverKeepsTheSlotsOfAnUnfinishedMigration(t *testing.T) {
 	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
 		m := moveAllButLast(t, c)
 		origin := m.takeOverMidway(shardgroup.StepHandOver, false)
+		m.staysShut(origin)
 		m.start(moveTarget)
 		m.servedBy(origin, "acknowledged")
 	}, "--cluster-require-full-coverage", "no")
@@ -415,12 +415,18 @@ func (m *missedMove) takeOverWithoutTarget(source, target, origin int) {
 		return c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
 	})
 	c.Net.HealAll()
-	time.Sleep(30 * time.Second) // longer than a slot waits for a claim
-	if c.Call(origin, "SET", m.key, "later").Err == nil {
-		t.Error("the source serves a slot that the target may have")
-	}
+	m.staysShut(origin)
 	m.start(target)
 	m.servedBy(target, "acknowledged")
+}
+
+// staysShut checks that a host does not take the slots up while the target is down.
+func (m *missedMove) staysShut(host int) {
+	m.t.Helper()
+	time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+	if m.c.Call(host, "SET", m.key, "later").Err == nil {
+		m.t.Error("the source serves a slot that the target may have")
+	}
 }
 
 // moveAllButLast returns a move that leaves the source its last slot.

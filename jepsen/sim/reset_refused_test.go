@@ -346,7 +346,10 @@ func resetOfALeavingVoter(t *testing.T, noted bool) {
 				} else {
 					go c.Call(reset, "CLUSTER", "RESET")
 				}
-				await(t, "two voters", func() bool { return len(c.Node(leader).MetaVoters()) == 2 })
+				await(t, "two voters", func() bool {
+					return len(c.Node(leader).MetaVoters()) == 2 &&
+						(!noted || c.Node(reset).Map().Node(id).Leaving)
+				})
 				c.Isolate(reset)
 				c.Kill(reset)
 				if !noted {
@@ -354,9 +357,9 @@ func resetOfALeavingVoter(t *testing.T, noted bool) {
 				}
 				putBack()
 				back(t, c, reset)
-				if !noted && c.Node(reset).Map().Node(id).Leaving ||
+				if c.Node(reset).Map().Node(id).Leaving != noted ||
 					!slices.Contains(c.Node(leader).MetaVoters(), id) {
-					t.Fatal("its map shows that it leaves, or it has no vote: the test shows nothing")
+					t.Fatal("its map is not the intended one, or it has no vote: the test shows nothing")
 				}
 				refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
 				c.Net.HealAll()

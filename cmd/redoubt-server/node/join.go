@@ -572,7 +572,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 func (ms *membership) checkCaughtUp() error {
 	member, m := ms.topology.metaMember(), ms.topology.Map()
 	switch {
-	case member == nil || m.Version < member.MaxAppliedVersion() || afterLog(member, m) != m:
+	case member == nil || m.Version < max(member.MaxAppliedVersion(), latestMap(member, m).Version):
 		return errors.New("the metadata log is not applied yet")
 	case !ms.shard.servesMap(m, ms.topology.myGroup(m)):
 		return errors.New("the group has not opened all of its slots yet")

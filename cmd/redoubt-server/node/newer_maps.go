@@ -200,9 +200,10 @@ func (ms *membership) askContactForMap(addr string) {
 	}
 }
 
-// showApplied shows the map that a former process has applied, if the config file has an older one.
-// That may have revoked passwords, or lack the nodes whose votes this one needs. It may also list a
-// member whose store was removed since, which would begin empty and might follow a deposed leader.
+// showApplied makes the map that a former process has applied the current one, if the config file
+// has an older one. The older map may still accept revoked passwords, or lack the nodes whose votes
+// this one needs. It may also list a member whose store was removed since, which would begin empty
+// and might follow a deposed leader.
 func (t *topology) showApplied(member *metaraft.Member) {
 	if member.MaxAppliedVersion() <= t.Map().Version {
 		return
@@ -212,9 +213,9 @@ func (t *topology) showApplied(member *metaraft.Member) {
 	}
 }
 
-// afterLog returns the map to which the whole metadata log leads, or m if that is no newer. Every
+// latestMap returns the map to which the whole metadata log leads, or m if that is no newer. Every
 // entry counts: a former process may have applied it, and died before it noted that.
-func afterLog(member *metaraft.Member, m *slotmap.Map) *slotmap.Map {
+func latestMap(member *metaraft.Member, m *slotmap.Map) *slotmap.Map {
 	if latest, _ := member.Latest(); latest != nil && latest.Version > m.Version {
 		return latest
 	}

@@ -709,7 +709,7 @@ func (ms *membership) metaMajorityAnswers(
 // mayHaveTwoVoters reports whether the metadata group has two voters, or may have by now: the
 // leader takes the votes of nodes that leave or have lost their disks.
 func mayHaveTwoVoters(m *slotmap.Map, member *metaraft.Member) bool {
-	m = afterLog(member, m)
+	m = latestMap(member, m)
 	c, staying := member.Replica().Configuration(), 0
 	for _, s := range c.Servers {
 		if n := m.ByServerID(s.ID); s.Voter && n != nil && !n.Leaving {
