@@ -115,6 +115,34 @@ func TestTakeoverAfterACancellationThatNeverCounted(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The rebuilder's log has a whole migration, but it dies before it notes any of that as applied.
+// The rebuilt map leaves the slots to the source, so it must not list the migration as done.
+func TestTakeoverAfterAMigrationThatIsOnlyInTheLog(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		m := moveAllButLast(t, c)
+		do(t, c, moveSource, "SET", m.key, "acknowledged")
+		do(t, c, moveRebuilder, "CLUSTER", "SAVECONFIG")
+		putBack := c.backUpConfig(t, moveRebuilder)
+		m.moveTo(moveTarget, "")
+		time.Sleep(time.Second) // all store its end
+		c.Kill(moveSource, moveTarget, moveRebuilder)
+		c.Wipe(moveSource, false)
+		putBack()
+		c.loseAppliedVersion(t, moveRebuilder)
+		c.Isolate(moveRebuilder)
+		m.start(moveRebuilder)
+		m.rebuild()
+		m.start(moveSource)
+		m.within("TAKEOVER", func() bool {
+			time.Sleep(time.Second)
+			return c.Call(moveSource, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+		})
+		m.staysShut(moveSource)
+		m.start(moveTarget)
+		m.servedBy(moveTarget, "acknowledged")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // A hand-over takes too long, and the source opens the slots again. Its replica has that entry, but
 // misses the map that goes with it, and the second hand-over. After a TAKEOVER it must not claim
 // the slots by that entry.
