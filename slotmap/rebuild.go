@@ -118,7 +118,7 @@ func (m *Map) Rebuilt(committed *Map, now int64, random uint32, by ...NodeID) *M
 	d.Version, d.Fence, d.dirty = began-1, began, true
 	for _, g := range m.migrations {
 		known := committed.Migration(g.ID) // the old group may have ended it in another way than m
-		if g.Phase.Active() || known != nil && known.Phase.Active() {
+		if g.Phase.Active() || g.Ended > committed.Version || known != nil && known.Phase.Active() {
 			d.editMigration(g.ID, MigrationFailed, g.Changed).Why = whyRebuilt
 		}
 	}
