@@ -471,6 +471,37 @@ func TestRebuildMissesTheTarget(t *testing.T) {
 	}
 }
 
+// The rebuilt map knows the beginning of a migration. It has missed its end, and that the target
+// has passed the slots on to a new node, which is down. The source must not take them up empty.
+func TestRebuildMissesThatTheTargetPassedSlotsOn(t *testing.T) {
+	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
+		m := moveAllButLast(t, c)
+		do(t, c, moveSource, "SET", m.key, "acknowledged")
+		var cut atomic.Bool
+		m.moveStepwise(moveTarget, "", func(s shardgroup.MigrationStep) {
+			if s == shardgroup.StepSeen && cut.CompareAndSwap(false, true) {
+				time.Sleep(time.Second) // all hear of the migration
+				c.Isolate(moveRebuilder)
+			}
+		})
+		const late = 7
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		m.cutOff()
+		meet(t, c, late, moveTarget)
+		together(t, c, 8, moveTarget, late)
+		m.moveTo(late, "")
+		m.within("the deletion", m.hasNoKeys(moveSource))
+		m.within("the deletion", m.hasNoKeys(moveTarget))
+		c.Kill(late)
+		m.rebuild()
+		time.Sleep(30 * time.Second) // longer than a slot waits for a claim
+		m.start(late)
+		m.servedBy(late, "acknowledged")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // A slot was given back, which the rebuilt map has missed. It can be assigned again.
 func TestRebuildMissesDelSlots(t *testing.T) {
 	missMove(t, func(m *missedMove) {
