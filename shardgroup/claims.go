@@ -37,8 +37,9 @@ import (
 //
 //   - If another group serves the slot or has a later step, the slot is left to that group.
 //   - Otherwise this group has the latest keys, and takes the slot (RetakeSlots).
-//   - But if it has no keys, and the map knows no target, they may be in a group that the map
-//     lacks. The slot becomes unassigned, and that group can still claim it (SeizeSlots).
+//   - But if it has no keys, and the map knows no target or that has passed the slot on, they may
+//     be in a group that the map lacks. The slot becomes unassigned, and that group can still claim
+//     it (SeizeSlots).
 //
 // A TAKEOVER may lose the source's release. So if a migration was under way when the metadata group
 // was rebuilt, the new generation treats its slots as released (assumeRelease). It serves its other
@@ -77,6 +78,9 @@ type servedSlots struct {
 	Meta     uint64          `json:"meta"`
 	Slots    []slotmap.Range `json:"slots,omitempty"`
 	UnderWay []missedRelease `json:"under_way,omitempty"`
+	// Released has all missed releases, also of slots of which nothing is left in the group. Older
+	// builds leave it out.
+	Released []missedRelease `json:"released,omitempty"`
 }
 
 // missedRelease is a release of slots that the map has missed, as its source or target knows it.
@@ -84,8 +88,7 @@ type missedRelease struct {
 	Slots  []slotmap.Range `json:"slots"`
 	Epoch  uint64          `json:"epoch"`
 	Staged bool            `json:"staged,omitempty"` // the group is the target, with a complete stage
-	// The source has no keys in the slots, and the map knows no target: it may lack that group.
-	gone bool
+	empty  bool            // the group is the source, and has no keys in the slots
 }
 
 // after reports whether s is a later step than other.
@@ -101,14 +104,35 @@ func (a *servedSlots) has(slot uint16, than missedRelease) bool {
 		})
 }
 
+// passedOn reports whether the group has released a slot after the given step.
+func (a *servedSlots) passedOn(slot uint16, after missedRelease) bool {
+	return slices.ContainsFunc(a.Released, func(s missedRelease) bool {
+		return s.Epoch > after.Epoch && slotmap.Contains(s.Slots, slot)
+	})
+}
+
+// allMissedReleases lists the gates that were shut by steps that the map does not know.
+func allMissedReleases(m *slotmap.Map, machine gateView) (all []missedRelease) {
+	var plan gatesPlan
+	for slot := range uint16(slotmap.SlotCount) {
+		if gate, at := machine.Gate(slot); gate == fsm.GateNone && m.Missed(slot, at) {
+			plan.release(slot, "", at)
+		}
+	}
+	for _, h := range plan.released {
+		all = append(all, missedRelease{Slots: h.slots, Epoch: h.epoch})
+	}
+	return all
+}
+
 // missedReleases lists what a group has released, and what it has staged, by steps that the map
 // does not know.
 func missedReleases(
 	m *slotmap.Map, machine *fsm.Machine, released []handover,
 ) (all []missedRelease) {
 	for _, h := range released {
-		gone := slotKeys(machine, h.slots) == 0 && !m.CalledOff(h.slots[0].Start)
-		all = append(all, missedRelease{Slots: h.slots, Epoch: h.epoch, gone: gone})
+		empty := slotKeys(machine, h.slots) == 0
+		all = append(all, missedRelease{Slots: h.slots, Epoch: h.epoch, empty: empty})
 	}
 	for _, s := range machine.Stages() {
 		if slots := strandedSlots(m, machine, s); len(slots) > 0 {
@@ -175,6 +199,7 @@ func (g *Group) serveServed(ctx context.Context, _ bus.Identity, _ []byte) ([]by
 			plan.slot(m, g.opt.ID, machine, s)
 		}
 		answer.UnderWay = missedReleases(m, machine, plan.underWay)
+		answer.Released = allMissedReleases(m, machine)
 		for s := range uint16(slotmap.SlotCount) { // last: a gate may be opened meanwhile
 			if gate, _ := machine.Gate(s); gate != fsm.GateNone {
 				answer.Slots = appendSlot(answer.Slots, s)
@@ -300,25 +325,28 @@ func planRetaking(
 	answers map[slotmap.GroupID]*servedSlots,
 ) (changes []slotmap.Change) {
 	for _, step := range steps {
-		var left []uint16
+		var left, gone []uint16
+		noTarget := !m.CalledOff(step.Slots[0].Start)
 		kept := make(map[slotmap.GroupID][]uint16)
 		for slot := range slotmap.SlotsOf(step.Slots) {
-			elsewhere := false
+			elsewhere, passedOn := false, false
 			for _, a := range answers {
 				elsewhere = elsewhere || a.has(slot, step)
+				passedOn = passedOn || a.passedOn(slot, step)
 			}
 			switch owner := m.Owner(slot); {
+			case !elsewhere && step.empty && (noTarget || passedOn):
+				gone = append(gone, slot)
 			case !elsewhere:
 				left = append(left, slot)
 			case owner != "" && slotmap.Contains(answers[owner].Slots, slot):
 				kept[owner] = append(kept[owner], slot)
 			}
 		}
-		switch {
-		case len(left) == 0:
-		case step.gone:
-			changes = append(changes, slotmap.SeizeSlots(slotmap.RangesOf(left), step.Epoch))
-		default:
+		if len(gone) > 0 {
+			changes = append(changes, slotmap.SeizeSlots(slotmap.RangesOf(gone), step.Epoch))
+		}
+		if len(left) > 0 {
 			changes = append(changes,
 				slotmap.RetakeSlots(id, slotmap.RangesOf(left), step.Epoch, step.Staged))
 		}
