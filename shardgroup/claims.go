@@ -37,9 +37,9 @@ import (
 //
 //   - If another group serves the slot or has a later step, the slot is left to that group.
 //   - Otherwise this group has the latest keys, and takes the slot (RetakeSlots).
-//   - But if it has no keys, and the map knows no target or that has passed the slot on, they may
-//     be in a group that the map lacks. The slot becomes unassigned, and that group can still claim
-//     it (SeizeSlots).
+//   - But if it has no keys, they may be in a group that the map lacks: the map knows no target, or
+//     the target has passed the slot on. Then the slot becomes unassigned, and that group can still
+//     claim it (SeizeSlots).
 //
 // A TAKEOVER may lose the source's release. So if a migration was under way when the metadata group
 // was rebuilt, the new generation treats its slots as released (assumeRelease). It serves its other
