@@ -26,15 +26,13 @@ func takeOverAfterMissedMigration(t *testing.T, noted bool) {
 		m.c.Wipe(moveSource, false)
 		m.rebuild()
 		m.start(moveSource)
-		m.within("TAKEOVER", func() bool {
-			return m.c.Call(moveSource, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-		})
+		takeOver(m.t, m.c, moveSource)
 		m.within("a write", func() bool {
 			return m.c.Call(moveSource, "SET", m.key, "later").Err == nil
 		})
 		m.c.Isolate(moveTarget) // it goes by its own map at first
 		m.start(moveTarget)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // it is elected, and opens the slots if that map says so
 		m.c.Net.HealAll()
 		if err := m.c.Settle(time.Minute); err != nil {
 			m.t.Error(err)
@@ -133,10 +131,7 @@ func TestTakeoverAfterAMigrationThatIsOnlyInTheLog(t *testing.T) {
 		m.start(moveRebuilder)
 		m.rebuild()
 		m.start(moveSource)
-		m.within("TAKEOVER", func() bool {
-			time.Sleep(time.Second)
-			return c.Call(moveSource, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-		})
+		takeOver(t, c, moveSource)
 		m.staysShut(moveSource)
 		m.start(moveTarget)
 		m.servedBy(moveTarget, "acknowledged")
@@ -156,7 +151,7 @@ func TestTakeoverMissesTheSecondHandOver(t *testing.T) {
 			if s == shardgroup.StepComplete && slow.CompareAndSwap(false, true) {
 				time.Sleep(4 * time.Second) // the slots go back after five
 				c.Net.CutBoth(c.Name(origin), c.Name(leader))
-				time.Sleep(1500 * time.Millisecond)
+				time.Sleep(1500 * time.Millisecond) // the replica gets the reopening, but no map
 				c.Isolate(origin)
 			}
 		})
@@ -180,10 +175,7 @@ func (m *missedMove) takeOverWithoutTarget(source, target, origin int) {
 	t, c := m.t, m.c
 	c.Kill(source)
 	c.rebuildMeta(t, origin)
-	m.within("TAKEOVER", func() bool {
-		time.Sleep(time.Second)
-		return c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-	})
+	takeOver(t, c, origin)
 	c.Net.HealAll()
 	m.staysShut(origin)
 	m.start(target)
@@ -237,7 +229,7 @@ func (m *missedMove) takeOverMidway(dies shardgroup.MigrationStep, empty bool) (
 		m.start(origin)
 	}
 	m.within("the slot that stays", func() bool {
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // a TAKEOVER that was accepted has time to end
 		c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
 		return c.Call(origin, "GET", keyOf(m.slots.End+1)).Err == nil
 	})
