@@ -272,6 +272,10 @@ func TestAddressesChangePlaces(t *testing.T) {
 // not take the map for wrong, and announce the old value again.
 func TestAnnouncementIsNotTakenBack(t *testing.T) {
 	simulate(t, 1, 1, func(t *testing.T, c *Cluster) {
+		// The master's report of its first term is a change too, and may come after Settle.
+		if !Until(time.Minute, func() bool { return c.Node(0).Map().Groups()[0].Term > 0 }) {
+			t.Fatal("the master has not reported its term")
+		}
 		for i := range 100 {
 			name := "name-" + strconv.Itoa(i)
 			before := c.Node(0).Map().Version
