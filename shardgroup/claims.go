@@ -111,12 +111,19 @@ func (a *servedSlots) passedOn(slot uint16, after missedRelease) bool {
 	})
 }
 
+// shutByMissedStep reports whether a step that the map does not know has shut the slot's gate, and
+// returns the gate's epoch.
+func shutByMissedStep(m *slotmap.Map, machine gateView, slot uint16) (epoch uint64, ok bool) {
+	gate, epoch := machine.Gate(slot)
+	return epoch, gate == fsm.GateNone && m.Missed(slot, epoch)
+}
+
 // allMissedReleases lists the gates that were shut by steps that the map does not know.
 func allMissedReleases(m *slotmap.Map, machine gateView) (all []missedRelease) {
 	var plan gatesPlan
 	for slot := range uint16(slotmap.SlotCount) {
-		if gate, at := machine.Gate(slot); gate == fsm.GateNone && m.Missed(slot, at) {
-			plan.release(slot, "", at)
+		if epoch, ok := shutByMissedStep(m, machine, slot); ok {
+			plan.release(slot, "", epoch)
 		}
 	}
 	for _, h := range plan.released {
@@ -218,16 +225,14 @@ var ErrMayHaveLeft = errors.New("some of these slots may have been on their way 
 	"metadata group was rebuilt, and another group may have them: " +
 	"try again when all groups have a master")
 
-// MayHaveLeft reports whether the group has released one of the slots by a step that the map does
-// not know. It looks at what this member has applied, which may be behind: see CatchUp.
-func (g *Group) MayHaveLeft(slots []slotmap.Range) bool {
-	return MayHaveLeft(g.dep.Topology.Map(), g.Machine(), slots)
-}
-
-// MayHaveLeft is Group.MayHaveLeft for a given map and machine.
+// MayHaveLeft reports whether a group has released one of the slots by a step that the map does not
+// know. The machine of a member may be behind its group's log: see CatchUp.
 func MayHaveLeft(m *slotmap.Map, machine *fsm.Machine, slots []slotmap.Range) bool {
+	if m.MetaGroup() == 0 { // never rebuilt
+		return false
+	}
 	for slot := range slotmap.SlotsOf(slots) {
-		if gate, at := machine.Gate(slot); gate == fsm.GateNone && m.Missed(slot, at) {
+		if _, ok := shutByMissedStep(m, machine, slot); ok {
 			return true
 		}
 	}

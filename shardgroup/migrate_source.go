@@ -268,7 +268,7 @@ func (ds *departures) get(
 	if awaitsAcquire(g.dep.Topology.Map(), g.opt.ID, machine, mig.Slots) {
 		return nil, errNotYetOurs
 	}
-	if g.MayHaveLeft(mig.Slots) {
+	if MayHaveLeft(g.dep.Topology.Map(), g.Machine(), mig.Slots) {
 		return nil, ErrMayHaveLeft
 	}
 	if d != nil {

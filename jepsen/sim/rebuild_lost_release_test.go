@@ -98,17 +98,13 @@ func TestTakeoverAfterACancellationThatNeverCounted(t *testing.T) {
 		origin := metaLeader(c)
 		source, target := (origin+1)%7, (origin+2)%7
 		m := replicatedMove(t, c, source, origin)
-		var cut atomic.Bool
-		m.moveStepwise(target, shardgroup.StepOpened, func(s shardgroup.MigrationStep) {
-			if s == shardgroup.StepSeen && cut.CompareAndSwap(false, true) {
-				time.Sleep(time.Second) // all hear of the migration
-				if c.Node(origin).MetaLeader() != c.Node(origin).Self() {
-					t.Error("another node leads the metadata group: the test shows nothing")
-				}
-				c.Isolate(origin)
-				c.Call(origin, "CLUSTER", "CANCELSLOTMIGRATIONS")
+		m.moveStepwise(target, shardgroup.StepOpened, onceBegun(func() {
+			if c.Node(origin).MetaLeader() != c.Node(origin).Self() {
+				t.Error("another node leads the metadata group: the test shows nothing")
 			}
-		})
+			c.Isolate(origin)
+			c.Call(origin, "CLUSTER", "CANCELSLOTMIGRATIONS")
+		}))
 		m.takeOverWithoutTarget(source, target, origin)
 	}, "--cluster-require-full-coverage", "no")
 }
@@ -162,11 +158,17 @@ func TestTakeoverMissesTheSecondHandOver(t *testing.T) {
 // replicatedMove makes a master the replica of the source, and returns a move of all of its slots.
 func replicatedMove(t *testing.T, c *Cluster, source, replica int) *missedMove {
 	slots := c.Node(source).Map().Ranges(groupOf(c, source))[0]
-	do(t, c, replica, "CLUSTER", "FLUSHSLOTS")
-	replicateSoon(t, c, replica, source)
-	settled(t, c)
+	demote(t, c, replica, source)
 	do(t, c, source, "SET", keyOf(slots.Start), "acknowledged")
 	return &missedMove{t, c, slots, keyOf(slots.Start)}
+}
+
+// demote has the master h give up its slots, and become the replica of another one.
+func demote(t *testing.T, c *Cluster, h, master int) {
+	t.Helper()
+	do(t, c, h, "CLUSTER", "FLUSHSLOTS")
+	replicateSoon(t, c, h, master)
+	settled(t, c)
 }
 
 // takeOverWithoutTarget kills the source. Its replica, which is cut off, rebuilds the metadata
@@ -206,18 +208,10 @@ func (m *missedMove) takeOverMidway(dies shardgroup.MigrationStep, empty bool) (
 	origin = moveSource
 	if !empty {
 		origin = moveRebuilder
-		do(t, c, origin, "CLUSTER", "FLUSHSLOTS")
-		do(t, c, origin, "CLUSTER", "REPLICATE", string(c.Node(moveSource).Self()))
-		settled(t, c)
+		demote(t, c, origin, moveSource)
 	}
 	do(t, c, moveSource, "SET", m.key, "acknowledged")
-	var cut atomic.Bool
-	m.moveStepwise(moveTarget, dies, func(s shardgroup.MigrationStep) {
-		if s == shardgroup.StepSeen && cut.CompareAndSwap(false, true) {
-			time.Sleep(time.Second) // all hear of the migration
-			c.Isolate(moveRebuilder)
-		}
-	})
+	m.moveStepwise(moveTarget, dies, onceBegun(func() { c.Isolate(moveRebuilder) }))
 	c.Kill(moveSource)
 	c.rebuildMeta(t, moveRebuilder)
 	if !c.Node(moveRebuilder).Map().CalledOff(m.slots.Start) {

@@ -78,6 +78,17 @@ func (m *missedMove) moveStepwise(
 	m.c.Kill(host)
 }
 
+// onceBegun returns a function for moveStepwise that calls f when all have heard of the migration.
+func onceBegun(f func()) func(shardgroup.MigrationStep) {
+	var called atomic.Bool
+	return func(s shardgroup.MigrationStep) {
+		if s == shardgroup.StepSeen && called.CompareAndSwap(false, true) {
+			time.Sleep(time.Second) // the map with the migration spreads
+			f()
+		}
+	}
+}
+
 // moveUntilOpening moves the slots to the target, which dies before it opens them. noted says
 // whether it has noted the end of the migration as applied by then.
 func (m *missedMove) moveUntilOpening(noted bool) {
@@ -477,13 +488,7 @@ func TestRebuildMissesThatTheTargetPassedSlotsOn(t *testing.T) {
 	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
 		m := moveAllButLast(t, c)
 		do(t, c, moveSource, "SET", m.key, "acknowledged")
-		var cut atomic.Bool
-		m.moveStepwise(moveTarget, "", func(s shardgroup.MigrationStep) {
-			if s == shardgroup.StepSeen && cut.CompareAndSwap(false, true) {
-				time.Sleep(time.Second) // all hear of the migration
-				c.Isolate(moveRebuilder)
-			}
-		})
+		m.moveStepwise(moveTarget, "", onceBegun(func() { c.Isolate(moveRebuilder) }))
 		const late = 7
 		if err := c.addSpares(1); err != nil {
 			t.Fatal(err)

@@ -166,7 +166,8 @@ func (ad *admin) mayHaveLeft(ctx context.Context, id slotmap.GroupID, ranges []s
 		return false
 	}
 	g := ad.shard.group.Load()
-	return g == nil || g.ID() != id || g.CatchUp(ctx) != nil || g.MayHaveLeft(ranges)
+	return g == nil || g.ID() != id || g.CatchUp(ctx) != nil ||
+		shardgroup.MayHaveLeft(ad.topology.Map(), g.Machine(), ranges)
 }
 
 // othersSlot is the answer to DELSLOTS of a slot that this node's group does not own.

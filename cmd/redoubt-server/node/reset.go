@@ -146,7 +146,8 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	// This member may not have applied the release yet, and RESET cannot wait for a leader. If the
 	// check misses it, the slots are seized, and the group that has them can still claim them
 	// (slotmap/rebuild.go).
-	if mine && g != nil && g.MayHaveLeft(ms.topology.Map().Ranges(group.ID)) {
+	m := ms.topology.Map()
+	if mine && g != nil && shardgroup.MayHaveLeft(m, g.Machine(), m.Ranges(group.ID)) {
 		return errMayHaveLeft
 	}
 	if err := ms.checkUnclaimedKeys(ctx); err != nil {
