@@ -248,7 +248,8 @@ func (s *sender) send(ctx context.Context, requests []*request, answered answere
 			last = time.Now()
 		}
 		if time.Since(last) > retryTimeout {
-			return fmt.Errorf("no success for %v: %w", retryTimeout, cause)
+			return fmt.Errorf("no success for %v: %w (if a group has no master, raft_pending in "+
+				"INFO raft says so on its nodes: see Failover in docs/operations.md)", retryTimeout, cause)
 		}
 		requests = left
 		select {
