@@ -329,11 +329,12 @@ func TestTakeoverPrefersTheLaterGeneration(t *testing.T) {
 			voters := c.metaVoters()
 			return len(voters) == 5 && slices.Min(voters) >= 0
 		})
-		c.Kill(origin, c.hostOf(c.Node(origin).Map().GroupOf(id).Witness))
+		witness := c.Node(origin).Map().GroupOf(id).Witness
+		c.Kill(origin, c.hostOf(witness))
 		back(t, c, old)
-		await(t, "the map", func() bool {
+		await(t, "the map", func() bool { // or the refusal may name one of the dead
 			m := c.Node(old).Map()
-			return m.Node(id).Failed && !m.Node(c.Node(old).Self()).Failed
+			return m.Node(id).Failed && m.Node(witness).Failed && !m.Node(c.Node(old).Self()).Failed
 		})
 		refused(t, c, old, string(c.Node(fresh).Self()), "CLUSTER", "FAILOVER", "TAKEOVER")
 		takeOver(t, c, fresh)
