@@ -79,10 +79,13 @@ func (m *missedMove) moveStepwise(
 }
 
 // onceBegun returns a function for moveStepwise that calls f when all have heard of the migration.
-func onceBegun(f func()) func(shardgroup.MigrationStep) {
+func onceBegun(f func()) func(shardgroup.MigrationStep) { return onceAt(shardgroup.StepSeen, f) }
+
+// onceAt is onceBegun for any step.
+func onceAt(step shardgroup.MigrationStep, f func()) func(shardgroup.MigrationStep) {
 	var called atomic.Bool
 	return func(s shardgroup.MigrationStep) {
-		if s == shardgroup.StepSeen && called.CompareAndSwap(false, true) {
+		if s == step && called.CompareAndSwap(false, true) {
 			time.Sleep(time.Second) // the map with the migration spreads
 			f()
 		}
@@ -482,13 +485,63 @@ func TestRebuildMissesTheTarget(t *testing.T) {
 	}
 }
 
-// The rebuilt map knows the beginning of a migration. It has missed its end, and that the target
-// has passed the slots on to a new node, which is down. The source must not take them up empty.
+// The rebuilt map knows the beginning of a migration, or its release too. It has missed its end,
+// and that the target has passed the slots on to a new node, which is down. The source must not
+// take them up empty.
 func TestRebuildMissesThatTheTargetPassedSlotsOn(t *testing.T) {
+	for name, known := range map[string]shardgroup.MigrationStep{
+		"begun": shardgroup.StepSeen, "released": shardgroup.StepFinish,
+	} {
+		t.Run(name, func(t *testing.T) {
+			missLateOwner(t, func(m *missedMove) {
+				m.moveStepwise(moveTarget, "", onceAt(known, func() { m.c.Isolate(moveRebuilder) }))
+			})
+		})
+	}
+}
+
+// The same, but the slots have gone to the new node from the source itself. The migration that the
+// map knows was cancelled, or called off by an earlier rebuild, so its target has nothing to tell.
+func TestRebuildKnowsOnlyAnEarlierMigration(t *testing.T) {
+	for name, end := range map[string]func(m *missedMove){
+		"cancelled": func(m *missedMove) {
+			m.c.Isolate(moveRebuilder)
+			m.within("the cancellation", func() bool {
+				return m.c.Call(moveSource, "CLUSTER", "CANCELSLOTMIGRATIONS").Err == nil
+			})
+		},
+		"called off": func(m *missedMove) {
+			m.cutOff()
+			m.rebuild()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			missLateOwner(t, func(m *missedMove) {
+				m.c.Net.CutBoth(m.c.Name(moveSource), m.c.Name(moveTarget)) // no key is copied
+				do(m.t, m.c, moveTarget, "CLUSTER", "MIGRATION", "IMPORT",
+					strconv.Itoa(int(m.slots.Start)), strconv.Itoa(int(m.slots.End)))
+				do(m.t, m.c, moveTarget, "CLUSTER", "MIGRATION", "PAUSE", "ALL")
+				m.c.Net.HealAll()
+				m.within("the migration in all maps", func() bool {
+					return m.c.all(func(h int) bool {
+						return m.c.Node(h).Map().MigrationOf(m.slots.Start) != nil
+					})
+				})
+				end(m)
+			})
+		})
+	}
+}
+
+// missLateOwner calls first. Then the slots move to a new node, of which the rebuilder does not
+// hear, and which is down at the rebuild. It has to have its key when it returns.
+func missLateOwner(t *testing.T, first func(*missedMove)) {
 	simulate(t, 7, 7, func(t *testing.T, c *Cluster) {
 		m := moveAllButLast(t, c)
 		do(t, c, moveSource, "SET", m.key, "acknowledged")
-		m.moveStepwise(moveTarget, "", onceBegun(func() { c.Isolate(moveRebuilder) }))
+		// Or the release could have the epoch of one that a TAKEOVER assumes: see Map.KnowsTarget.
+		do(t, c, moveThird, "CLUSTER", "FLUSHSLOTS")
+		first(m)
 		const late = 7
 		if err := c.addSpares(1); err != nil {
 			t.Fatal(err)
