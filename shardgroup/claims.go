@@ -37,9 +37,9 @@ import (
 //
 //   - If another group serves the slot or has a later step, the slot is left to that group.
 //   - Otherwise this group has the latest keys, and takes the slot (RetakeSlots).
-//   - But if it has no keys, they may be in a group that the map lacks: the map knows no target, or
-//     the target has passed the slot on. Then the slot becomes unassigned, and that group can still
-//     claim it (SeizeSlots).
+//   - But if it has no keys, they may be in a group that the map lacks: the map knows no target of
+//     this release, or the target has passed the slot on. Then the slot becomes unassigned, and
+//     that group can still claim it (SeizeSlots).
 //
 // A TAKEOVER may lose the source's release. So if a migration was under way when the metadata group
 // was rebuilt, the new generation treats its slots as released (assumeRelease). It serves its other
@@ -331,7 +331,7 @@ func planRetaking(
 ) (changes []slotmap.Change) {
 	for _, step := range steps {
 		var left, gone []uint16
-		noTarget := !m.CalledOff(step.Slots[0].Start)
+		noTarget := !m.KnowsTarget(step.Slots[0].Start, step.Epoch)
 		kept := make(map[slotmap.GroupID][]uint16)
 		for slot := range slotmap.SlotsOf(step.Slots) {
 			elsewhere, passedOn := false, false

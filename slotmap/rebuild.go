@@ -441,20 +441,31 @@ func applyClaimVoter(d *draft, c Change) error {
 	return nil
 }
 
-// CalledOff reports whether the slot was in a migration when the metadata group was rebuilt.
-func (m *Map) CalledOff(slot uint16) bool {
-	return m.calledOffAt(slot) != 0
+// MayHaveMigrated reports whether the slot was in a migration when the metadata group was rebuilt,
+// and the map has taken no step with it since. The old metadata group may have finished the
+// migration.
+func (m *Map) MayHaveMigrated(slot uint16) bool { return m.SlotEpoch(slot) < m.calledOffAt(slot) }
+
+// KnowsTarget reports whether a missed release of the slot, with this epoch, belongs to a migration
+// that a rebuild has called off. That is so for the migration's own hand-over, and for the epoch
+// after the slot's, which a source takes when it only assumes a release. Any other release may
+// belong to a later migration, whose target the map lacks.
+func (m *Map) KnowsTarget(slot uint16, release uint64) bool {
+	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
+		return m.calledOff(g, slot) && (release == g.Handoff || release == m.SlotEpoch(slot)+1)
+	})
 }
 
-// MayHaveMigrated reports whether CalledOff is true, and the map has taken no step with the slot
-// since that rebuild. The old metadata group may have finished the migration.
-func (m *Map) MayHaveMigrated(slot uint16) bool { return m.SlotEpoch(slot) < m.calledOffAt(slot) }
+// calledOff reports whether a rebuild has called g off, and the slot's owner was moving it by g.
+func (m *Map) calledOff(g *Migration, slot uint16) bool {
+	return g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot)
+}
 
 // calledOffAt returns the MetaGroup of the last rebuild at which the slot's owner was migrating it;
 // 0 if there was none, or the map no longer remembers that migration.
 func (m *Map) calledOffAt(slot uint16) (began uint64) {
 	for _, g := range m.migrations {
-		if g.Why == whyRebuilt && g.From == m.Owner(slot) && Contains(g.Slots, slot) {
+		if m.calledOff(g, slot) {
 			began = max(began, g.Ended)
 		}
 	}

@@ -214,7 +214,7 @@ func (m *missedMove) takeOverMidway(dies shardgroup.MigrationStep, empty bool) (
 	m.moveStepwise(moveTarget, dies, onceBegun(func() { c.Isolate(moveRebuilder) }))
 	c.Kill(moveSource)
 	c.rebuildMeta(t, moveRebuilder)
-	if !c.Node(moveRebuilder).Map().CalledOff(m.slots.Start) {
+	if !c.Node(moveRebuilder).Map().MayHaveMigrated(m.slots.Start) {
 		t.Fatal("the rebuilt map does not know the migration: the test shows nothing")
 	}
 	if empty {
