@@ -593,8 +593,17 @@ func TestTakeoverMissesAReleaseAndACancellation(t *testing.T) {
 }
 
 // The member from which a group is rebuilt has the keys of slots that have just come to the group,
-// but not the entry that says so. Their source has deleted them.
+// but not the entry that says so. Or it has them for a hand-over that was taken back, and lacks the
+// second one. Their source has deleted them.
 func TestTakeoverMissesAnArrival(t *testing.T) {
+	t.Run("end", func(t *testing.T) { missArrival(t, shardgroup.StepComplete, 0) })
+	t.Run("second hand-over", func(t *testing.T) {
+		missArrival(t, shardgroup.StepFinish, 6*time.Second) // the slots go back after five
+	})
+}
+
+// missArrival cuts the target's replica off at a step, which then takes as long as delay.
+func missArrival(t *testing.T, cut shardgroup.MigrationStep, delay time.Duration) {
 	simulate(t, 6, 2, func(t *testing.T, c *Cluster) {
 		slot, key := movingSlots().Start, "06S" // its slot is 0
 		do(t, c, c.Master(slot), "SET", key, "here")
@@ -605,11 +614,13 @@ func TestTakeoverMissesAnArrival(t *testing.T) {
 		if replica == metaLeader(c) { // which the master has to reach
 			replica, third = third, replica
 		}
+		var done atomic.Bool
 		at := func(s shardgroup.MigrationStep) {
-			if s == shardgroup.StepComplete {
+			if s == cut && done.CompareAndSwap(false, true) {
 				time.Sleep(100 * time.Millisecond) // the replica has all before that
 				c.Net.CutBoth(c.Name(replica), c.Name(master))
 				c.Net.CutBoth(c.Name(replica), c.Name(third))
+				time.Sleep(delay)
 			}
 		}
 		c.probe.at.Store(&at)
