@@ -177,7 +177,8 @@ func (m *Machine) applyStage(body []byte) error {
 		m.stages = slices.Delete(m.stages, i, i+1)
 	case c.Step == StageSalvage && m.stages[i].Handoff == 0:
 		m.stages[i].Handoff, m.stages[i].rev = c.Handoff, m.stages[i].keys.KeepWhole()
-	case c.Step == StageSalvage:
+	case c.Step == StageSalvage: // complete, but perhaps for a hand-over that was taken back
+		m.stages[i].Handoff = max(m.stages[i].Handoff, c.Handoff)
 	case c.Number == m.stages[i].Next && m.stages[i].Handoff == 0:
 		err = m.stages[i].take(&c, m.Now())
 	}

@@ -687,13 +687,13 @@ func HasCompleteStage(m *fsm.Machine) bool {
 
 // salvageStages completes stages whose end was lost with the rest of the log, when the group was
 // rebuilt from one member (TAKEOVER). The slots are the group's, and their source has deleted the
-// keys: what has come is all there is. Until that is done no gate may be opened: it would leave
-// these keys behind.
+// keys: what has come is all there is. That may be a stage for an earlier hand-over, which was
+// taken back. Until this is done no gate may be opened: it would leave these keys behind.
 func (r *leaderTerm) salvageStages(ctx context.Context, m *slotmap.Map) (done bool) {
 	for _, s := range r.g.Machine().Stages() {
 		mig := m.Migration(s.Migration)
-		if s.Handoff != 0 || mig == nil || mig.Phase != slotmap.MigrationDone || mig.To != r.g.opt.ID ||
-			!awaitsAcquire(m, r.g.opt.ID, r.g.Machine(), s.Slots) {
+		if mig == nil || mig.Phase != slotmap.MigrationDone || mig.To != r.g.opt.ID ||
+			s.Handoff >= mig.Handoff || !awaitsAcquire(m, r.g.opt.ID, r.g.Machine(), s.Slots) {
 			continue
 		}
 		r.g.log.Error("KEYS OF SLOTS THAT HAVE JUST COME MAY BE LOST, since the end of the log is: the "+
