@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -40,6 +42,58 @@ func TestOneVoteForEachNode(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With many keys REPLICATE does not wait until another witness has copied them, so the witness's
+// node gets a second vote. It must not keep both while some other member copies: the group has to
+// survive the loss of that node.
+func TestSecondVoteDoesNotLast(t *testing.T) {
+	for name, other := range map[string]func(c *Cluster, spare int) command{
+		"a third replica copies": func(c *Cluster, spare int) command {
+			return on(spare, "REPLICATE", string(c.Node(0).Self()))
+		},
+		"the first replica moves away": func(c *Cluster, spare int) command {
+			return on(1, "REPLICATE", string(c.Node(spare).Self()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 6, func(t *testing.T, c *Cluster) {
+				witness, spare := witnessBesideSlowSpares(t, c)
+				do(t, c, witness, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+				d := other(c, spare)
+				do(t, c, d.host, d.words...)
+				await(t, "the witness's node has two votes", func() bool { return c.twoVotes() != "" })
+				if !Until(2*time.Second, func() bool { return c.twoVotes() == "" }) {
+					t.Error(c.twoVotes())
+				}
+				killUntilFailed(t, c, witness)
+				await(t, "a write is acknowledged", func() bool {
+					return c.Master(0) >= 0 && c.Call(c.Master(0), "SET", "key", "value").Err == nil
+				})
+			})
+		})
+	}
+}
+
+// witnessBesideSlowSpares gives host 0 a megabyte of keys and a replica on host 1. A copy takes ten
+// seconds to the witness's host, and minutes to the others, of which it returns one.
+func witnessBesideSlowSpares(t *testing.T, c *Cluster) (witness, spare int) {
+	t.Helper()
+	masterAndSpares(t, c)
+	do(t, c, 1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+	settled(t, c)
+	for i := range 1000 {
+		do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
+	}
+	witness = c.witnessOf(0, groupOf(c, 0))
+	for _, spare = range c.allBut(0, 1, witness) {
+		c.Net.Narrow(c.Name(0), c.Name(spare), 10_000)
+	}
+	c.Net.Narrow(c.Name(0), c.Name(witness), 100_000)
+	for _, h := range []int{1, witness} { // so that the moment of two votes can be seen
+		c.Net.Delay(c.Name(h), c.Name(0), 40*time.Millisecond)
+	}
+	return witness, spare
 }
 
 // A witness's node is told to become a replica of that group, and its link to the metadata leader
