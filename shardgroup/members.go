@@ -29,9 +29,11 @@ import (
 // every majority needs a data member. If a step would break that rule, or an older build has, a
 // witness is removed first.
 //
-// No node has two votes, as the witness and as a data member, or its loss could end a group of four
-// votes. So a witness goes to another node before its node becomes a data member (admin.Replicate),
-// and is not placed on a node that has just left the group, if there is a choice.
+// A node should not have two votes, as the witness and as a data member: its loss could end a group
+// of four votes. So a witness goes to another node before its node becomes a data member
+// (admin.Replicate), and is not placed on a node that has just left the group, if there is a
+// choice. If there is no other node, or the copy takes too long, the witness is removed as soon as
+// its node votes as a data member (secondVote).
 //
 // The map does not know who votes. It drops the witness as soon as a third member is listed, and
 // that witness votes on until the member does. If either of the two fails before, the leader asks
@@ -391,9 +393,9 @@ func (w *wanted) spareWitness(have replica.Configuration, peers map[string]peerS
 }
 
 // wantedStep decides the one change that brings the configuration closer to what is wanted. Order:
-// first out are servers that can never vote again, since they only weaken the quorum; then data
-// members come in, then the witness; then the other unwanted servers go, where the group can spare
-// the vote.
+// first out are servers that can never vote again, and a node's second vote, since they only weaken
+// the quorum; then data members come in, then the witness; then the other unwanted servers go,
+// where the group can spare the vote.
 func wantedStep(
 	self string, have replica.Configuration, w wanted, peers map[string]peerState,
 ) step {
@@ -415,6 +417,9 @@ func wantedStep(
 			return step{stepRemove, id}
 		}
 	}
+	if id := secondVote(have, in, unwanted, peers); id != "" {
+		return step{stepRemove, id}
+	}
 	if s := nextData(self, in, w.data, peers); s.kind != stepNone {
 		return s
 	}
@@ -435,6 +440,24 @@ func wantedStep(
 		return handOver(in, w.data, peers)
 	}
 	return step{}
+}
+
+// secondVote returns an unwanted witness whose node also votes as a data member, "" if there is
+// none that should go first. It stays if the voters would be even in number without it. It also
+// stays while a voter is dead, whose removal helps more.
+func secondVote(
+	have replica.Configuration, in map[string]bool, unwanted []string, peers map[string]peerState,
+) string {
+	dead := func(id string) bool { return peers[id].dead }
+	if have.Voters()%2 != 0 || slices.ContainsFunc(have.VoterIDs(), dead) {
+		return ""
+	}
+	for _, id := range unwanted {
+		if slotmap.IsWitnessID(id) && in[id] && in[nodeServer(id)] {
+			return id
+		}
+	}
+	return ""
 }
 
 // blocksLearner reports whether a dead server is being forgotten while a data member is too slow
