@@ -75,9 +75,9 @@ func TestSecondVoteDoesNotLast(t *testing.T) {
 	}
 }
 
-// witnessBesideSlowSpares gives host 0 a megabyte of keys and a replica on host 1. A copy takes ten
-// seconds to the witness's host, and minutes to the others, of which it returns one.
-func witnessBesideSlowSpares(t *testing.T, c *Cluster) (witness, spare int) {
+// pairWithKeys gives host 0 a megabyte of keys and a replica on host 1. It returns the host of
+// their witness.
+func pairWithKeys(t *testing.T, c *Cluster) (witness int) {
 	t.Helper()
 	masterAndSpares(t, c)
 	do(t, c, 1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
@@ -85,7 +85,14 @@ func witnessBesideSlowSpares(t *testing.T, c *Cluster) (witness, spare int) {
 	for i := range 1000 {
 		do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
 	}
-	witness = c.witnessOf(0, groupOf(c, 0))
+	return c.witnessOf(0, groupOf(c, 0))
+}
+
+// witnessBesideSlowSpares is pairWithKeys. A copy takes ten seconds to the witness's host, and
+// minutes to the others, of which it returns one.
+func witnessBesideSlowSpares(t *testing.T, c *Cluster) (witness, spare int) {
+	t.Helper()
+	witness = pairWithKeys(t, c)
 	for _, spare = range c.allBut(0, 1, witness) {
 		c.Net.Narrow(c.Name(0), c.Name(spare), 10_000)
 	}
@@ -127,6 +134,29 @@ func (c *Cluster) twoVotes() string {
 		}
 	}
 	return ""
+}
+
+// A master is forgotten, and hands over while it sends its snapshot to a new replica. That one
+// answers the next master nothing until it has the snapshot, but is not dead. The forgotten vote
+// stays, or one disk would have the only copy of the keys.
+func TestForgottenMasterVotesUntilReplaced(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		witness := pairWithKeys(t, c)
+		master, group, spare := c.Node(0).Self(), groupOf(c, 0), c.allBut(0, 1, witness)[0]
+		for _, h := range c.allBut(0, 1) {
+			c.Net.Narrow(c.Name(0), c.Name(h), 200_000)
+		}
+		do(t, c, spare, "CLUSTER", "REPLICATE", string(master))
+		await(t, "the replica is added", func() bool { return c.counts(0, group, c.Node(spare).Self()) })
+		done := make(chan error, 1)
+		go func() { done <- c.Call(witness, "CLUSTER", "FORGET", string(master)).Err }()
+		await(t, "the master is forgotten", func() bool {
+			if !c.counts(1, group, master) && !c.votes(1, spare) {
+				t.Fatal("the master is removed before the new replica votes")
+			}
+			return len(done) > 0 && c.Node(1).Map().Node(master) == nil
+		})
+	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
 }
 
 // A replica of three is forgotten, and the witness that comes in its place needs a while for its
