@@ -138,6 +138,8 @@ type leaderTerm struct {
 	wantedBy *slotmap.Map // that map; nil: none yet
 	applying sync.Map     // by server id, the time.Time at which waitsForApplying last held
 
+	installing sync.Map // likewise for findsCopying
+
 	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 
 	unfinished  bool // gate changes or evictions remain, so the next duties are due soon

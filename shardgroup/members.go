@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -66,6 +67,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	c := g.replica.Configuration()
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
 	r.markUnfit(peers)
+	r.markCopying(peers)
 	r.askWitness(ctx, m, c, peers)
 	s := nextStep(g.opt.ServerID, c, w, peers)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
@@ -81,6 +83,9 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 		}
 		if g.waitsForApplying(ctx, s) {
 			r.applying.Store(s.server, time.Now())
+			return
+		}
+		if r.findsCopying(ctx, w.notAwaited(s, m, c, peers)) {
 			return
 		}
 		if err := g.takeStep(ctx, s); err != nil {
@@ -183,7 +188,8 @@ func (g *Group) waitsForApplying(ctx context.Context, s step) bool {
 		g.askApplied(ctx, s.server, "").catchesUp()
 }
 
-// applyingTime is for how long a learner that still applies its log is not asked again.
+// applyingTime is for how long a learner that still applies its log, or installs a snapshot, is not
+// asked again.
 const applyingTime = 2 * time.Second
 
 // markUnfit notes which learners may not vote yet. The steps for other servers go first then.
@@ -192,6 +198,60 @@ func (r *leaderTerm) markUnfit(peers map[string]peerState) {
 		asked, ok := r.applying.Load(id)
 		applies := ok && time.Since(asked.(time.Time)) < applyingTime
 		p.unfit = p.tooSlow || applies || !r.hasSafe(id)
+		peers[id] = p
+	}
+}
+
+// installsMethod asks a member whether it receives or loads a snapshot. The answer is "yes" or
+// "no". Older builds lack the method.
+const installsMethod = "installs"
+
+func (g *Group) serveInstalls(context.Context, bus.Identity, []byte) ([]byte, error) {
+	if g.replica.Installing() {
+		return []byte("yes"), nil
+	}
+	return []byte("no"), nil
+}
+
+// notAwaited returns the wanted learners that s does not wait for, if it takes the vote of a
+// forgotten server. They seem dead, though their nodes are not marked as failed.
+func (w *wanted) notAwaited(
+	s step, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
+) (learners []string) {
+	out, _ := c.Find(s.server)
+	if s.kind != stepRemove || !out.Voter || !slices.Contains(w.leaving, s.server) {
+		return nil
+	}
+	for _, l := range c.Servers {
+		isWanted := l.ID == w.witness || slices.Contains(w.data, l.ID)
+		if p := peers[l.ID]; isWanted && !l.Voter && p.dead && !p.copying &&
+			!m.Node(nodeOf(l.ID)).Failed {
+			learners = append(learners, l.ID)
+		}
+	}
+	return learners
+}
+
+// findsCopying asks silent learners whether they install a snapshot, and reports whether one does.
+// This leader does not see the snapshot of a former one, which goes on after a hand-over.
+func (r *leaderTerm) findsCopying(ctx context.Context, learners []string) (found bool) {
+	for _, id := range learners {
+		asking, cancel := context.WithTimeout(ctx, r.g.opt.NodeTimeout)
+		answer, err := r.g.call(asking, id, installsMethod, nil)
+		cancel()
+		if err == nil && string(answer) == "yes" {
+			r.installing.Store(id, time.Now())
+			found = true
+		}
+	}
+	return found
+}
+
+// markCopying notes what findsCopying has found, for applyingTime.
+func (r *leaderTerm) markCopying(peers map[string]peerState) {
+	for id, p := range peers {
+		asked, ok := r.installing.Load(id)
+		p.copying = p.copying || ok && time.Since(asked.(time.Time)) < applyingTime
 		peers[id] = p
 	}
 }

@@ -35,6 +35,8 @@ func (g *Group) handlers() map[string]bus.Handler {
 		canCopyMethod: g.serveCanCopy,
 		stallsMethod:  g.serveStalls,
 		KeysMethod:    g.serveKeys,
+
+		installsMethod: g.serveInstalls,
 	}
 }
 
