@@ -159,6 +159,59 @@ func TestForgottenMasterVotesUntilReplaced(t *testing.T) {
 	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
 }
 
+// The same holds when the new replica has just got the snapshot, and its first answer to the next
+// master is still on its way.
+func TestForgottenVoteOutlastsTheSnapshot(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		witness := pairWithKeys(t, c)
+		master, group := c.Node(0).Self(), groupOf(c, 0)
+		spare := c.allBut(0, 1, witness, metaLeader(c))[0]
+		for _, h := range c.allBut(0, 1) {
+			c.Net.Narrow(c.Name(0), c.Name(h), 100_000)
+		}
+		do(t, c, spare, "CLUSTER", "REPLICATE", string(master))
+		await(t, "the replica is added", func() bool { return c.counts(0, group, c.Node(spare).Self()) })
+		do(t, c, 1, "CLUSTER", "FAILOVER")
+		c.Net.Delay(c.Name(spare), c.Name(1), time.Second)
+		await(t, "the replica has the snapshot", func() bool { return c.counts(spare, group, master) })
+		go c.Call(1, "CLUSTER", "FORGET", string(master))
+		await(t, "the former master is removed", func() bool { return !c.counts(1, group, master) })
+		if !c.votes(1, spare) {
+			t.Error("the new replica has no vote yet")
+		}
+	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10",
+		"--cluster-node-timeout", "5000")
+}
+
+// A replica of three is forgotten, and the witness is placed on a node that still loads its own
+// keys. It is silent until then, but not dead: the group must survive the loss of its master.
+func TestForgottenVoteWaitsForALoadingNode(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		masterAndSpares(t, c)
+		master, replica, loading := c.Node(0).Self(), c.Node(2).Self(), c.Node(3).Self()
+		for _, h := range []int{1, 2} {
+			do(t, c, h, "CLUSTER", "REPLICATE", string(master))
+		}
+		settled(t, c)
+		await(t, "host 3 is no witness any more", func() bool { return len(c.Node(3).Groups()) == 2 })
+		opened := c.hasManyKeys(3)
+		killUntilFailed(t, c, 3)
+		started := make(chan error, 1)
+		go func() { started <- c.Start(3) }()
+		await(t, "the node is up, and loads", func() bool {
+			return opened.Load() > 0 && !c.Node(0).Map().Node(loading).Failed
+		})
+		answer := c.Call(0, "CLUSTER", "FORGET", string(replica))
+		c.Kill(0)
+		if err := <-started; err != nil {
+			t.Fatal(err)
+		}
+		if !Until(time.Minute, func() bool { return c.Call(1, "SET", "key", "value").Err == nil }) {
+			t.Errorf("the group has no master; FORGET has answered %q", answer.Value.String())
+		}
+	})
+}
+
 // A replica of three is forgotten, and the witness that comes in its place needs a while for its
 // copy. The replica's vote counts until then: two voters could not lose one.
 func TestForgottenVoteStaysUntilReplaced(t *testing.T) {
