@@ -212,6 +212,23 @@ func TestForgottenVoteWaitsForALoadingNode(t *testing.T) {
 	})
 }
 
+// The disk of a new replica hangs in the middle of the snapshot. FORGET of a dead replica does not
+// wait for that copy.
+func TestForgetDoesNotWaitForAHangingCopy(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		witness := pairWithKeys(t, c)
+		spare := c.allBut(0, 1, witness, metaLeader(c))[0]
+		c.Net.Narrow(c.Name(0), c.Name(spare), 100_000)
+		do(t, c, spare, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		await(t, "the replica copies", func() bool { return c.pendingHas(spare, "yet to copy") })
+		defer c.hang(spare)()
+		dead := killUntilFailed(t, c, 1)
+		await(t, "the dead replica is forgotten", func() bool {
+			return c.Call(0, "CLUSTER", "FORGET", string(dead)).Err == nil
+		})
+	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
+
 // A replica of three is forgotten, and the witness that comes in its place needs a while for its
 // copy. The replica's vote counts until then: two voters could not lose one.
 func TestForgottenVoteStaysUntilReplaced(t *testing.T) {
