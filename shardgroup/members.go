@@ -2,6 +2,7 @@ package shardgroup
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -85,7 +86,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 			r.applying.Store(s.server, time.Now())
 			return
 		}
-		if r.findsCopying(ctx, w.notAwaited(s, m, c, peers)) {
+		if r.findsCopying(ctx, m, w.notAwaited(s, m, c, peers)) {
 			return
 		}
 		if err := g.takeStep(ctx, s); err != nil {
@@ -202,19 +203,20 @@ func (r *leaderTerm) markUnfit(peers map[string]peerState) {
 	}
 }
 
-// installsMethod asks a member whether it receives or loads a snapshot. The answer is "yes" or
-// "no". Older builds lack the method.
+// installsMethod asks a member whether it receives or loads a snapshot, or has just done so.
+// The answer is "yes" or "no". Older builds lack the method.
 const installsMethod = "installs"
 
 func (g *Group) serveInstalls(context.Context, bus.Identity, []byte) ([]byte, error) {
-	if g.replica.Installing() {
+	if g.replica.RecentlyInstalling() {
 		return []byte("yes"), nil
 	}
 	return []byte("no"), nil
 }
 
 // notAwaited returns the wanted learners that s does not wait for, if it takes the vote of a
-// forgotten server. They seem dead, though their nodes are not marked as failed.
+// forgotten server. They seem dead, though the map marks neither their nodes as failed nor their
+// disks as hanging.
 func (w *wanted) notAwaited(
 	s step, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) (learners []string) {
@@ -224,8 +226,8 @@ func (w *wanted) notAwaited(
 	}
 	for _, l := range c.Servers {
 		isWanted := l.ID == w.witness || slices.Contains(w.data, l.ID)
-		if p := peers[l.ID]; isWanted && !l.Voter && p.dead && !p.copying &&
-			!m.Node(nodeOf(l.ID)).Failed {
+		p, n := peers[l.ID], m.Node(nodeOf(l.ID))
+		if isWanted && !l.Voter && p.dead && !p.copying && !n.Failed && !n.DiskHangs {
 			learners = append(learners, l.ID)
 		}
 	}
@@ -234,12 +236,18 @@ func (w *wanted) notAwaited(
 
 // findsCopying asks silent learners whether they install a snapshot, and reports whether one does.
 // This leader does not see the snapshot of a former one, which goes on after a hand-over.
-func (r *leaderTerm) findsCopying(ctx context.Context, learners []string) (found bool) {
+//
+// A learner also counts if its node lacks the method. That node has an older build, or has yet to
+// start the member, which it does after it has loaded its own keys, unless its disk is full.
+func (r *leaderTerm) findsCopying(
+	ctx context.Context, m *slotmap.Map, learners []string,
+) (found bool) {
 	for _, id := range learners {
 		asking, cancel := context.WithTimeout(ctx, r.g.opt.NodeTimeout)
 		answer, err := r.g.call(asking, id, installsMethod, nil)
 		cancel()
-		if err == nil && string(answer) == "yes" {
+		unopened := errors.Is(err, bus.ErrNoMethod) && !m.Node(nodeOf(id)).DiskFull
+		if unopened || err == nil && string(answer) == "yes" {
 			r.installing.Store(id, time.Now())
 			found = true
 		}

@@ -222,7 +222,11 @@ func (r *Replica) witness(id string) bool {
 
 func (r *Replica) snapshot() position    { return r.snapshots.position() }
 func (r *Replica) appliedByRaft() uint64 { return r.raft.AppliedIndex() }
-func (r *Replica) installing(yes bool)   { r.stores.installing.Store(yes) }
+
+func (r *Replica) installing(yes bool) {
+	r.stores.installedAt.Store(new(time.Now()))
+	r.stores.installing.Store(yes)
+}
 
 // candidateStatus is what our configuration says of a candidate.
 func (r *Replica) candidateStatus(id string) candidateStatus {

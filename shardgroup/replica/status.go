@@ -243,6 +243,16 @@ func (r *Replica) Restored() bool {
 // Installing reports whether a leader's snapshot is being received or loaded.
 func (r *Replica) Installing() bool { return r.stores.installing.Load() }
 
+// RecentlyInstalling reports whether Installing is true, or was within a node time-out. The leader
+// may not have heard this member since.
+func (r *Replica) RecentlyInstalling() bool {
+	if r.Installing() {
+		return true
+	}
+	at := r.stores.installedAt.Load()
+	return at != nil && time.Since(*at) < r.options.NodeTimeout
+}
+
 // IsPast reports whether an entry was in the log when this member started, or was copied while it
 // was a newcomer.
 func (r *Replica) IsPast(index uint64) bool { return r.newcomer.Load() || index <= r.past.Load() }

@@ -52,6 +52,7 @@ type stores struct {
 	over    atomic.Bool // failed, or shut down
 	// installing: the library installs a snapshot.
 	installing  atomic.Bool
+	installedAt atomic.Pointer[time.Time] // when that last began or ended
 	writing     atomic.Pointer[time.Time] // start of the present write to the log, plus its allowance
 	marking     stopwatch                 // runs while marks are written (suspect.go)
 	stableWrite stopwatch                 // runs while the term or a vote is written
