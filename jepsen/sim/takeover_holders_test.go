@@ -513,3 +513,34 @@ func testClosedStoreOutlivesAMissedTakeover(t *testing.T, command string) {
 		awaitOnAnyHost(t, c, "a", "1")
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// A master is lost while two new replicas copy. One has stored its snapshot, and is still loading
+// it. TAKEOVER on the other one, which has nothing, must not discard those keys.
+func TestTakeoverCountsASnapshotThatIsBeingLoaded(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const loading, empty = 1, 2
+		masterAndSpares(t, c)
+		for i := range 1000 {
+			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
+		}
+		for _, h := range c.allBut(0, loading) {
+			c.Net.Narrow(c.Name(0), c.Name(h), 50_000)
+		}
+		c.hosts[loading].snapshots.ReadTime.Store(int64(loadingTime))
+		for _, h := range []int{loading, empty} {
+			do(t, c, h, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		}
+		await(t, "the snapshot is stored", func() bool {
+			return c.Info(loading, "raft_snapshot_index", "INFO", "raft") > "0"
+		})
+		killUntilFailed(t, c, 0)
+		refusedForLong(t, c, empty, string(c.Node(loading).Self()))
+		await(t, "the other replica takes over", func() bool {
+			c.Call(loading, "CLUSTER", "FAILOVER", "TAKEOVER")
+			return c.Master(0) >= 0
+		})
+		if r := c.Call(c.Master(0), "EXISTS", "0"); r.Value.Integer() != 1 {
+			t.Errorf("host %d serves without the keys (%v)", c.Master(0), r.Err)
+		}
+	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
