@@ -36,7 +36,7 @@ func (p Position) before(other Position) bool {
 // lastPosition is where this member's log ends. While the log is empty it is the end of the older
 // generation's log that the node still has, and could rebuild the group from.
 func (g *Group) lastPosition() Position {
-	if last := g.replica.Last(); last.Index > 0 {
+	if last := g.replica.LastStored(); last.Index > 0 {
 		return PositionIn(g.opt.Generation, last)
 	}
 	return g.opt.OlderLast

@@ -113,7 +113,7 @@ var ErrBeganEmpty = errors.New("shardgroup: the witness's generation began witho
 // witness's store, once both are closed. replica.ErrCompacted and ErrBeganEmpty are final; other
 // errors may pass.
 func (g *Group) AskCanCopy(ctx context.Context, witness string) (replica.WitnessLog, error) {
-	last := g.replica.Last()
+	last := g.replica.LastStored()
 	own, _ := json.Marshal(last) // numbers cannot fail
 	var answer canCopyAnswer
 	body, err := g.call(ctx, witness, canCopyMethod, own)
@@ -145,7 +145,7 @@ func (g *Group) serveCanCopy(_ context.Context, _ bus.Identity, body []byte) ([]
 	hasKeys := g.replica.SnapshotBytes() > markerBytes
 	return json.Marshal(canCopyAnswer{
 		First:      g.replica.First(),
-		Last:       g.replica.Last(),
+		Last:       g.replica.LastStored(),
 		Suffices:   hasKeys || g.replica.HasEntriesAfter(theirs),
 		BeganEmpty: g.replica.HasEntriesAfter(replica.Entry{}),
 	})

@@ -194,6 +194,16 @@ func (r *Replica) Last() Entry {
 	return snapshot
 }
 
+// LastStored is Last, but a leader's snapshot counts as soon as it is stored. The library counts it
+// only when it is loaded, which may take minutes.
+func (r *Replica) LastStored() Entry {
+	last, snapshot := r.Last(), r.snapshots.position()
+	if stored := (Entry{Index: snapshot.index, Term: snapshot.term}); last.Before(stored) {
+		return stored
+	}
+	return last
+}
+
 // ends returns what the library takes for the last entries of the log and of the newest snapshot.
 func (r *Replica) ends() (log, snapshot Entry) {
 	stats := r.raft.Stats() // the library tells the terms nowhere else
