@@ -158,6 +158,9 @@ func (n *Nemesis) give(to int) string {
 			n.traffic.clearMoved()
 			r := n.c.Call(from, "CLUSTER", "DELSLOTS", slot)
 			n.note("host %d was to give up slot %s: %q %v", from, slot, r.Value.String(), r.Err)
+			if r.Outcome == client.Unknown {
+				n.mayBeFree.Store(true)
+			}
 			if r.Outcome != client.Done {
 				return
 			}

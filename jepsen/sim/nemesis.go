@@ -38,6 +38,7 @@ type Nemesis struct {
 	ambushes  []ambush     // that wait; see states.go
 	hits      Hits         // of all faults so far
 	giving    atomic.Bool  // that slot is on its way
+	mayBeFree atomic.Bool  // a DELSLOTS of that slot had an unknown outcome
 	taker     int          // the host to which it goes, or went last
 	claims    []*claim     // what hosts took while they were alone
 	met       map[int]bool // hosts that have met others since the cluster was formed

@@ -202,6 +202,9 @@ func (r *run) checkService(t *testing.T, c *Cluster) {
 		var last client.Reply
 		if !Until(serviceLimit-time.Since(began), func() bool {
 			r.n.supervise()
+			if r.n.mayBeFree.Load() {
+				r.n.adopted() // the DELSLOTS may take effect only now, and rightly close the cluster
+			}
 			last = conn.Do(context.Background(), "SET", key, "x")
 			return last.Outcome == client.Done
 		}) {
