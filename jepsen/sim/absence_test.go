@@ -183,3 +183,31 @@ func TestSlowSnapshotOutlastsAnElection(t *testing.T) {
 		}
 	}, "--raft-trailing-entries", "16")
 }
+
+// The same holds if the snapshot pauses now and then for more than a node time-out, as when the
+// master's disk is slow. Otherwise each attempt would end at its first pause.
+func TestPausingSnapshotOutlastsAnElection(t *testing.T) {
+	for _, hosts := range []int{3, 5} { // of five, a third voter asks for votes too
+		t.Run(strconv.Itoa(hosts), func(t *testing.T) {
+			simulate(t, hosts, 1, func(t *testing.T, c *Cluster) {
+				const master, receiver = 0, 1
+				c.Kill(receiver)
+				for i := range 500 {
+					do(t, c, master, "SET", strconv.Itoa(i), strings.Repeat("v", 2000))
+				}
+				for _, h := range c.allBut(receiver) {
+					do(t, c, h, "SAVE")
+					c.hosts[h].snapshots.ReadTime.Store(int64(10 * time.Second))
+				}
+				c.Kill(c.allBut(master, receiver)[:hosts/2]...)
+				back(t, c, receiver)
+				await(t, "a write", func() bool {
+					return c.Master(0) >= 0 && c.Call(c.Master(0), "SET", "a", "1").Err == nil
+				})
+				if snapshotIndex(c, receiver) == 0 {
+					t.Error("the receiver has needed no snapshot")
+				}
+			}, "--raft-trailing-entries", "16")
+		})
+	}
+}
