@@ -103,6 +103,7 @@ type filter struct {
 	syncing      func() <-chan struct{} // closed when the log is durable; nil: it is
 	exposed      hazards
 	offered      atomic.Uint64 // last index of the latest snapshot given to the library
+	offeredBy    []byte        // the sender of that snapshot
 
 	// What is committed and not yet told to the library: see limitCommit.
 	rest         *raft.AppendEntriesRequest // a request with the full commit index; nil: none is due
@@ -495,7 +496,8 @@ func (f *filter) answerOrKeep(rpc raft.RPC) {
 		return again
 	})
 	f.kept = append(f.kept, rpc)
-	if _, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && f.silence() > f.silenceLimit {
+	if _, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && f.silence() > f.silenceLimit &&
+		!f.senderCampaigns() {
 		f.member.abandonSnapshot()
 	}
 }

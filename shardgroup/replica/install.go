@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"bytes"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -46,6 +48,7 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	makeRoom := sync.OnceFunc(func() { f.member.makeRoom(uint64(req.Size)) })
 	rpc.RespChan, rpc.Reader = answer, incomingSnapshot{rpc.Reader, f.member, makeRoom}
 	f.offered.Store(req.LastLogIndex)
+	f.offeredBy = req.ID
 	f.member.installing(true)
 	defer f.member.installing(false)
 	if !f.pass(*rpc, stop) {
@@ -167,6 +170,16 @@ func (r *Replica) abandonSnapshot() {
 	if r.stores.installing.Load() {
 		r.transport.streams.closeSilent()
 	}
+}
+
+// senderCampaigns reports whether the sender of the snapshot waits for our pre-vote. Then it has
+// not vanished: it has stepped down, since its majority needs this member. That majority commits
+// nothing before the snapshot is through, so a pause must not make it begin again.
+func (f *filter) senderCampaigns() bool {
+	return slices.ContainsFunc(f.kept, func(rpc raft.RPC) bool {
+		req, ok := rpc.Command.(*raft.RequestPreVoteRequest)
+		return ok && bytes.Equal(req.ID, f.offeredBy)
+	})
 }
 
 // failIfNotLoaded fails this member if an installation has ended after the snapshot was stored. The
