@@ -321,3 +321,51 @@ func TestVotersStayInThreeZones(t *testing.T) {
 		}
 	})
 }
+
+// The only node outside a group of three has a disk that hangs, and so gets no witness. FORGET of a
+// dead replica does not wait for one.
+func TestForgetWaitsForNoWitnessOnAHangingDisk(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const dead, outside = 2, 3
+		newNode(t, c)
+		settled(t, c)
+		defer c.hang(outside)()
+		await(t, "the disk is marked, and the three have the votes", func() bool {
+			c.Call(0, "ACL", "SETUSER", "a") // something to write
+			return c.Node(0).Map().Node(c.Node(outside).Self()).DiskHangs &&
+				len(c.Node(0).MetaVoters()) == 3 && !slices.Contains(c.metaVoters(), outside)
+		})
+		id := c.Node(dead).Self()
+		c.Kill(dead)
+		await(t, "the dead replica is forgotten", func() bool {
+			return c.Call(0, "CLUSTER", "FORGET", string(id)).Err == nil
+		})
+	})
+}
+
+// A replica of three is forgotten, and the witness that comes in its place dies during its copy.
+// Another node gets that role in a moment, so the replica's vote stays: two could not lose one.
+func TestForgottenVoteWaitsForTheNextWitness(t *testing.T) {
+	bare(t, 7, func(t *testing.T, c *Cluster) {
+		const forgotten = 2
+		pairWithKeys(t, c)
+		do(t, c, forgotten, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		settled(t, c)
+		group, id := groupOf(c, 0), c.Node(forgotten).Self()
+		awaitNoFormer(t, c, 0, group)
+		for _, h := range c.allBut(0, 1, forgotten) {
+			c.Net.Narrow(c.Name(0), c.Name(h), 100_000)
+		}
+		go c.Call(0, "CLUSTER", "FORGET", string(id))
+		await(t, "a witness is added", func() bool {
+			witness := c.Node(0).Map().Group(group).Witness
+			return witness != "" && c.counts(0, group, witness)
+		})
+		time.Sleep(3 * time.Second) // a third of the copy
+		c.Kill(c.witnessOf(0, group))
+		await(t, "the replica is removed", func() bool { return !c.counts(0, group, id) })
+		if witness := c.witnessOf(0, group); witness < 0 || !c.votes(0, witness) {
+			t.Error("only the master and one replica vote")
+		}
+	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
