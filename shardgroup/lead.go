@@ -139,6 +139,8 @@ type leaderTerm struct {
 	applying   sync.Map     // by server id, the time.Time at which waitsForApplying last held
 	installing sync.Map     // likewise for findsCopying
 
+	witnessLived time.Time // when markReplacedSoon last found that the map's witness is not dead
+
 	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 
 	unfinished  bool // gate changes or evictions remain, so the next duties are due soon

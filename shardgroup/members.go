@@ -69,6 +69,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
 	r.markUnfit(peers)
 	r.markCopying(peers)
+	r.markReplacedSoon(w, peers)
 	r.askWitness(ctx, m, c, peers)
 	s := nextStep(g.opt.ServerID, c, w, peers)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
@@ -264,6 +265,23 @@ func (r *leaderTerm) markCopying(peers map[string]peerState) {
 	}
 }
 
+// replacementTimeouts is how many node time-outs the metadata group gets to replace a dead witness.
+// It may have to elect a leader first.
+const replacementTimeouts = 5
+
+// markReplacedSoon notes that the map's witness has just died, if another node could take the role.
+// This leader often notices that before the map names the next witness.
+func (r *leaderTerm) markReplacedSoon(w wanted, peers map[string]peerState) {
+	p := peers[w.witness]
+	if !p.dead || p.copying {
+		r.witnessLived = time.Now()
+		return
+	}
+	recent := time.Since(r.witnessLived) < replacementTimeouts*r.g.opt.NodeTimeout
+	p.replacedSoon = recent && w.otherHost
+	peers[w.witness] = p
+}
+
 // stepKind is one change of a Raft configuration.
 type stepKind uint8
 
@@ -292,8 +310,9 @@ type wanted struct {
 	witness string   // "" none
 	leaving []string // servers of nodes that are being forgotten
 
-	nodes  map[string]bool // both server ids of every node in the map: these may come back
-	placed bool            // the map names a witness, or will not place one
+	nodes     map[string]bool // both server ids of every node in the map: these may come back
+	placed    bool            // the map names a witness, or will not place one
+	otherHost bool            // a node besides that of the map's witness could take the role
 }
 
 // want reads a group's membership from the map.
@@ -320,12 +339,12 @@ func want(m *slotmap.Map, id slotmap.GroupID) (wanted, bool) {
 	if n := m.Node(g.Witness); n != nil && !n.Leaving {
 		w.witness = n.WitnessID()
 	}
-	candidate := false
 	for _, n := range m.Nodes() {
 		w.nodes[n.ServerID()], w.nodes[n.WitnessID()] = true, true
-		candidate = candidate || n.Group != id && n.Group != "" && !n.Failed && !n.Leaving
+		fit := n.Group != id && n.Group != "" && !n.Failed && !n.DiskHangs && !n.Leaving
+		w.otherHost = w.otherHost || fit && n.ID != g.Witness
 	}
-	w.placed = w.witness != "" || !candidate || len(w.data)%2 != 0
+	w.placed = w.witness != "" || !w.otherHost || len(w.data)%2 != 0
 	return w, true
 }
 
@@ -390,6 +409,7 @@ type peerState struct {
 	recentlyCaughtUp bool // see replica.Peer
 	tooSlow          bool // see replica.Peer
 	unfit            bool // if it is a learner, it is too slow, or has to store or apply more first
+	replacedSoon     bool // see markReplacedSoon
 }
 
 // within reports whether the server answers, and lacks at most so many entries or only the latest.
@@ -550,13 +570,14 @@ func superseded(id string, have replica.Configuration, peers map[string]peerStat
 // complete reports whether every wanted server is a voter. Until then no voter is removed from an
 // odd number of voters, even a dead one that may come back: three voters tolerate one failure, two
 // tolerate none. If out is being forgotten, dead servers are not waited for, nor is a witness that
-// cannot vote before they do.
+// cannot vote before they do. The exception is a dead witness that is about to be replaced.
 func (w *wanted) complete(
 	out string, in map[string]bool, wantedIDs []string, peers map[string]peerState,
 ) bool {
 	forgotten := slices.Contains(w.leaving, out)
 	for _, id := range wantedIDs {
-		waits := peers[id].dead && !peers[id].copying || id == w.witness && !w.witnessMayVote(in)
+		p := peers[id]
+		waits := p.dead && !p.copying && !p.replacedSoon || id == w.witness && !w.witnessMayVote(in)
 		if !in[id] && !(forgotten && waits) {
 			return false
 		}
