@@ -369,3 +369,29 @@ func TestForgottenVoteWaitsForTheNextWitness(t *testing.T) {
 		}
 	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
 }
+
+// A lone master gets two replicas. It hands over to the first and moves to another group, while it
+// still sends its snapshot to the second. It keeps its vote and its keys until that one has them.
+func TestMovedMasterVotesUntilReplaced(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const quick, slow, other = 1, 2, 3
+		masterAndSpares(t, c)
+		for i := range 1000 {
+			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
+		}
+		master, group := c.Node(0).Self(), groupOf(c, 0)
+		for _, h := range c.allBut(0, quick) {
+			c.Net.Narrow(c.Name(0), c.Name(h), 100_000)
+		}
+		for _, h := range []int{slow, quick} {
+			do(t, c, h, "CLUSTER", "REPLICATE", string(master))
+		}
+		await(t, "a replica votes", func() bool { return c.votes(0, quick) })
+		do(t, c, quick, "CLUSTER", "FAILOVER")
+		replicateSoon(t, c, 0, other)
+		await(t, "the former master is removed", func() bool { return !c.counts(quick, group, master) })
+		if !c.votes(quick, slow) {
+			t.Error("one disk has the only copy of the keys")
+		}
+	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
