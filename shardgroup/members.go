@@ -216,13 +216,14 @@ func (g *Group) serveInstalls(context.Context, bus.Identity, []byte) ([]byte, er
 }
 
 // notAwaited returns the wanted learners that s does not wait for, if it takes the vote of a
-// forgotten server. They seem dead, though the map marks neither their nodes as failed nor their
-// disks as hanging.
+// forgotten server, or of a live one with keys. They seem dead, though the map marks neither their
+// nodes as failed nor their disks as hanging.
 func (w *wanted) notAwaited(
 	s step, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) (learners []string) {
 	out, _ := c.Find(s.server)
-	if s.kind != stepRemove || !out.Voter || !slices.Contains(w.leaving, s.server) {
+	liveCopy := !slotmap.IsWitnessID(out.ID) && !peers[out.ID].dead
+	if s.kind != stepRemove || !out.Voter || !liveCopy && !slices.Contains(w.leaving, out.ID) {
 		return nil
 	}
 	for _, l := range c.Servers {
@@ -665,12 +666,12 @@ func votes(in map[string]bool, servers []string) (n int) {
 	return n
 }
 
-// catchingUp reports whether a live data member has yet to be promoted. Unwanted servers stay until
-// then, since their votes may be needed. A witness whose successor votes need not stay: it would
-// only enlarge the quorum.
+// catchingUp reports whether a data member that is not known to be dead has yet to be promoted.
+// Unwanted servers stay until then, since their votes may be needed. A witness whose successor
+// votes need not stay: it would only enlarge the quorum.
 func catchingUp(in map[string]bool, data []string, peers map[string]peerState) bool {
 	for _, id := range data {
-		if !in[id] && (peers[id].alive || peers[id].copying) {
+		if !in[id] && (!peers[id].dead || peers[id].copying) {
 			return true
 		}
 	}
