@@ -395,3 +395,51 @@ func TestMovedMasterVotesUntilReplaced(t *testing.T) {
 		}
 	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
 }
+
+// One of four voters is dead, and not wanted any more. It goes though a new replica still copies
+// the data: until then the group needs each of the other three, and could replace none of them.
+func TestDeadFourthVoteDoesNotLast(t *testing.T) {
+	for name, lose := range map[string]func(t *testing.T, c *Cluster, quick, slow int){
+		"a replica is replaced": forgetBesideACopy,
+		"the witness dies":      loseWitnessBesideACopy,
+	} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 7, func(t *testing.T, c *Cluster) {
+				spares := c.allBut(0, 1, pairWithKeys(t, c))
+				c.Net.Narrow(c.Name(0), c.Name(spares[1]), 100_000)
+				lose(t, c, spares[0], spares[1])
+				time.Sleep(3 * time.Second) // the copy takes ten
+				c.Kill(1)
+				if !Until(20*time.Second, func() bool { return c.Call(0, "SET", "k", "v").Err == nil }) {
+					t.Error("the group has not survived the loss of a replica")
+				}
+			}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10",
+				"--cluster-node-timeout", "3000")
+		})
+	}
+}
+
+// forgetBesideACopy gives host 0 a second replica, which dies, and is forgotten while the slow host
+// copies the data in its place. The witness that comes meanwhile is the fourth voter.
+func forgetBesideACopy(t *testing.T, c *Cluster, quick, slow int) {
+	t.Helper()
+	do(t, c, quick, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+	settled(t, c)
+	dead := killUntilFailed(t, c, quick)
+	replicateSoon(t, c, slow, 0)
+	go c.Call(0, "CLUSTER", "FORGET", string(dead))
+}
+
+// loseWitnessBesideACopy gives host 0 two more replicas, and kills its witness when one votes.
+func loseWitnessBesideACopy(t *testing.T, c *Cluster, quick, slow int) {
+	t.Helper()
+	witness := c.witnessOf(0, groupOf(c, 0))
+	for _, h := range []int{slow, quick} {
+		do(t, c, h, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+	}
+	await(t, "a second replica votes", func() bool { return c.votes(0, quick) })
+	if !c.votes(0, witness) {
+		t.Fatal("the witness has lost its vote")
+	}
+	killUntilFailed(t, c, witness)
+}
