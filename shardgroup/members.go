@@ -517,7 +517,8 @@ func wantedStep(
 	}
 	for _, out := range w.removalOrder(unwanted) {
 		replaced := slotmap.IsWitnessID(out) && in[w.witness]
-		if catchingUp(in, w.data, peers) && !replaced {
+		surplus := in[out] && peers[out].dead && have.Voters()%2 == 0
+		if catchingUp(in, w.data, peers) && !replaced && !surplus {
 			continue
 		}
 		if !in[out] || canSpare(have, out, peers) &&
@@ -667,8 +668,8 @@ func votes(in map[string]bool, servers []string) (n int) {
 }
 
 // catchingUp reports whether a data member that is not known to be dead has yet to be promoted.
-// Unwanted servers stay until then, since their votes may be needed. A witness whose successor
-// votes need not stay: it would only enlarge the quorum.
+// Unwanted servers stay until then, since their votes may be needed. Two need not stay, since they
+// only enlarge the quorum: a witness whose successor votes, and a dead voter of an even number.
 func catchingUp(in map[string]bool, data []string, peers map[string]peerState) bool {
 	for _, id := range data {
 		if !in[id] && (!peers[id].dead || peers[id].copying) {
