@@ -7,8 +7,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -442,4 +444,30 @@ func loseWitnessBesideACopy(t *testing.T, c *Cluster, quick, slow int) {
 		t.Fatal("the witness has lost its vote")
 	}
 	killUntilFailed(t, c, witness)
+}
+
+// A master's only replica is forgotten. The master needs the witness's vote until that is removed
+// too, so it must not say that nothing is pending: somebody might then stop the witness's node.
+func TestLoneMasterIsPendingWhileItNeedsTheWitness(t *testing.T) {
+	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
+		const master, other, replica = 0, 1, 2
+		for _, h := range c.allBut() {
+			c.slowDisk(h, 20*time.Millisecond)
+		}
+		id := groupOf(c, master)
+		go c.Call(other, "CLUSTER", "FORGET", string(c.Node(replica).Self()))
+		for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+			synctest.Wait() // so that the two looks are of one moment
+			groups, pending := c.Node(master).Groups(), c.Node(master).Unsettled()
+			own := slices.IndexFunc(groups, func(g cluster.GroupStatus) bool { return g.ID == id })
+			switch members := groups[own].Members; {
+			case pending != "":
+			case len(members) == 2:
+				t.Fatalf("nothing is pending, and the group needs both of %+v", members)
+			case len(members) == 1:
+				return
+			}
+		}
+		t.Error("the master is not left alone")
+	})
 }
