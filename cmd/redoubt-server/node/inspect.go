@@ -417,6 +417,9 @@ func witnessPending(m *slotmap.Map, g *slotmap.Group, c replica.Configuration) s
 	if witness == nil {
 		return ""
 	}
+	if len(g.Members) == 1 { // until then the group needs both votes
+		return "the group's witness is about to be removed"
+	}
 	if s, _ := c.Find(witness.WitnessID()); !s.Voter {
 		return "the group's witness has no vote yet"
 	}
