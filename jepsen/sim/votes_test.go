@@ -471,3 +471,59 @@ func TestLoneMasterIsPendingWhileItNeedsTheWitness(t *testing.T) {
 		t.Error("the master is not left alone")
 	})
 }
+
+// The only replica in a cluster of two is forgotten while a new node copies the data in its place.
+// With a short node time-out a pause makes it seem dead before the master steps down. It stays, or
+// one disk would have the only copy of the keys.
+func TestForgottenSecondVoterOutlastsAPause(t *testing.T) {
+	for name, story := range map[string]struct {
+		snapshotEntries string
+		pause           func(c *Cluster) (resume func())
+	}{
+		"its disk hangs beside a snapshot": {"100", func(c *Cluster) func() { return c.hang(1) }},
+		"the master is cut off while it sends its log": {"100000", func(c *Cluster) func() {
+			c.Isolate(0)
+			return c.Net.HealAll
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 2, 1, func(t *testing.T, c *Cluster) { forgetSecondVoter(t, c, story.pause) },
+				"--raft-snapshot-entries", story.snapshotEntries, "--raft-trailing-entries", "10",
+				"--cluster-node-timeout", "300")
+		})
+	}
+}
+
+func forgetSecondVoter(t *testing.T, c *Cluster, pause func(c *Cluster) (resume func())) {
+	const forgotten, spare = 1, 2
+	for i := range 1000 {
+		do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
+	}
+	if err := c.addSpares(1); err != nil {
+		t.Fatal(err)
+	}
+	c.Net.Narrow(c.Name(0), c.Name(spare), 30_000)
+	meet(t, c, spare, 0)
+	replicateSoon(t, c, spare, 0)
+	c.Net.Delay(c.Name(forgotten), c.Name(0), 100*time.Millisecond)
+	group, id := groupOf(c, 0), c.Node(forgotten).Self()
+	go c.Call(0, "CLUSTER", "FORGET", string(id))
+	time.Sleep(3 * time.Second) // a tenth of the copy
+	if !c.counts(0, group, id) {
+		t.Fatal("the replica is removed without a pause")
+	}
+	resume := pause(c)
+	go c.Call(0, "SET", "key", "value")
+	time.Sleep(2 * time.Second)
+	resume()
+	if !Until(3*time.Minute, func() bool { return !c.counts(0, group, id) }) {
+		t.Fatal("the replica is not removed")
+	}
+	if !slices.ContainsFunc(c.Node(0).Groups(), func(g cluster.GroupStatus) bool {
+		return g.ID == group && slices.ContainsFunc(g.Members, func(m cluster.MemberStatus) bool {
+			return m.Node == c.Node(spare).Self() && m.Voter && !m.Witness
+		})
+	}) {
+		t.Error("one disk has the only copy of the keys")
+	}
+}
