@@ -604,14 +604,18 @@ func (w *wanted) removalOrder(unwanted []string) []string {
 	return unwanted
 }
 
-// canSpare reports whether a majority of the voters other than out is not dead. out is never the
-// leader itself.
+// canSpare reports whether a majority of the voters is not dead, with out and without it. out is
+// never the leader itself. A leader without a majority is about to step down: those that seem dead
+// to it may only have paused, or it is cut off itself.
 func canSpare(have replica.Configuration, out string, peers map[string]peerState) bool {
 	living := 0
 	for _, s := range have.Servers {
 		if s.Voter && s.ID != out && !peers[s.ID].dead {
 			living++
 		}
+	}
+	if peers[out].dead {
+		return 2*living > have.Voters()
 	}
 	return 2*living > have.Voters()-1
 }
