@@ -527,3 +527,24 @@ func forgetSecondVoter(t *testing.T, c *Cluster, pause func(c *Cluster) (resume 
 		t.Error("one disk has the only copy of the keys")
 	}
 }
+
+// A replica of three is forgotten, and the only node for a witness is far away. With a new
+// connection its first answer takes more than a node time-out. The replica's vote stays.
+func TestForgottenVoteWaitsForADistantWitness(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const forgotten, distant = 2, 3
+		for i := range 500 {
+			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
+		}
+		newNode(t, c)
+		settled(t, c)
+		c.Net.Narrow(c.Name(0), c.Name(distant), 100_000)
+		c.Net.Delay(c.Name(distant), c.Name(0), 250*time.Millisecond)
+		group, id := groupOf(c, 0), c.Node(forgotten).Self()
+		go c.Call(0, "CLUSTER", "FORGET", string(id))
+		await(t, "the replica is removed", func() bool { return !c.counts(0, group, id) })
+		if !c.votes(0, distant) {
+			t.Error("only the master and one replica vote")
+		}
+	})
+}
