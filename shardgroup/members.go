@@ -72,7 +72,8 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	r.markReplacedSoon(w, peers)
 	r.askWitness(ctx, m, c, peers)
 	s := nextStep(g.opt.ServerID, c, w, peers)
-	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
+	silent := w.notAwaited(s, m, c, peers)
+	if s.kind == stepNone || r.tooEarly(s, m) || r.mayConnect(silent) || !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
@@ -87,7 +88,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 			r.applying.Store(s.server, time.Now())
 			return
 		}
-		if r.findsCopying(ctx, m, w.notAwaited(s, m, c, peers)) {
+		if r.findsCopying(ctx, m, silent) {
 			return
 		}
 		if err := g.takeStep(ctx, s); err != nil {
@@ -234,6 +235,18 @@ func (w *wanted) notAwaited(
 		}
 	}
 	return learners
+}
+
+// connectTimeouts is how many node time-outs a learner gets for its first answer to a leader. With
+// a new connection that takes five round trips or more, each of up to half a node time-out.
+const connectTimeouts = 5
+
+// mayConnect reports whether one of the silent learners is so new to this leader that it may only
+// be far away.
+func (r *leaderTerm) mayConnect(learners []string) bool {
+	return slices.ContainsFunc(learners, func(id string) bool {
+		return time.Since(r.since[id]) < connectTimeouts*r.g.opt.NodeTimeout
+	})
 }
 
 // findsCopying asks silent learners whether they install a snapshot, and reports whether one does.
