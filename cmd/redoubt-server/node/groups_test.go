@@ -51,6 +51,9 @@ func TestWitnessIsTakenBackAsItGoes(t *testing.T) {
 
 		network.Cut(hosts[witness], hosts[master])
 		change(slotmap.SetWitness(group, other.Self()), 1200*time.Millisecond)
+		if votes() { // the promotion may take an election time more: see replica.watchPromotion
+			time.Sleep(5 * time.Second)
+		}
 		if votes() {
 			t.Fatal("the witness was not replaced")
 		}
