@@ -92,7 +92,7 @@ func (p *planner) silent(id slotmap.NodeID) bool {
 // alive reports whether a node can be given work: it is neither silent nor marked as failed, and
 // its disk does not hang. The leader itself always is.
 func (p *planner) alive(n *slotmap.Node) bool {
-	return p.isSelf(n) || !n.Failed && !p.silent(n.ID) && !n.DiskHangs && !p.Health[n.ID].hangs()
+	return p.isSelf(n) || !n.HasFault() && !p.silent(n.ID) && !p.Health[n.ID].hangs()
 }
 
 // isSelf reports whether the node is the one that plans.

@@ -167,7 +167,7 @@ func (p *planner) witnessHost(
 	var best *slotmap.Node
 	var bestCost []int
 	for _, n := range p.Map.Nodes() {
-		if n.Group == g.ID || n.Group == "" || slices.Contains(but, n.ID) || n.Leaving || !p.alive(n) {
+		if !n.MayWitness(g.ID) || slices.Contains(but, n.ID) || !p.alive(n) {
 			continue
 		}
 		former := 0

@@ -54,6 +54,15 @@ type Node struct {
 	DiskHangs bool `json:"disk_hangs,omitempty"`
 }
 
+// HasFault reports whether the node is marked as failed, or its disk as hanging.
+func (n *Node) HasFault() bool { return n.Failed || n.DiskHangs }
+
+// MayWitness reports whether the node's place in the cluster lets it be a group's witness: it is a
+// member of another group, and stays. Its health is not considered.
+func (n *Node) MayWitness(group GroupID) bool {
+	return n.Group != group && n.Group != "" && !n.Leaving
+}
+
 // ServerID is the node's name in every Raft group. A node that lost its disk has another one.
 func (n *Node) ServerID() string { return ServerID(n.ID, n.Incarnation) }
 
