@@ -134,12 +134,9 @@ type leaderTerm struct {
 	// answered is the map's version after this leader's ReportLeader; 0: not answered yet
 	answered atomic.Uint64
 
-	wanted     wanted       // the membership that a map asks for
-	wantedBy   *slotmap.Map // that map; nil: none yet
-	applying   sync.Map     // by server id, the time.Time at which waitsForApplying last held
-	installing sync.Map     // likewise for findsCopying
-
-	witnessLived time.Time // when markReplacedSoon last found that the map's witness is not dead
+	wanted   wanted       // the membership that a map asks for
+	wantedBy *slotmap.Map // that map; nil: none yet
+	learners learners
 
 	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 

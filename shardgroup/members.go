@@ -2,12 +2,10 @@ package shardgroup
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -23,6 +21,9 @@ import (
 //  3. So does the witness, as soon as the data members that vote are even in number.
 //  4. A member that is not wanted any more is removed when the group can spare its vote.
 //  5. A leader that is not wanted itself hands over first.
+//
+// Step 4 may wait for the votes of steps 2 and 3. learners.go tells when a learner may vote, and
+// how long a silent one is waited for.
 //
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
 // from after its election (upToDate).
@@ -68,12 +69,10 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	c := g.replica.Configuration()
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
 	r.markUnfit(peers)
-	r.markCopying(peers)
-	r.markReplacedSoon(w, peers)
+	r.markExpected(ctx, m, c, peers)
 	r.askWitness(ctx, m, c, peers)
 	s := nextStep(g.opt.ServerID, c, w, peers)
-	silent := w.notAwaited(s, m, c, peers)
-	if s.kind == stepNone || r.tooEarly(s, m) || r.mayConnect(silent) || !r.config.start() {
+	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
@@ -84,11 +83,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 			})
 			return
 		}
-		if g.waitsForApplying(ctx, s) {
-			r.applying.Store(s.server, time.Now())
-			return
-		}
-		if r.findsCopying(ctx, m, silent) {
+		if r.waitsForApplying(ctx, s) {
 			return
 		}
 		if err := g.takeStep(ctx, s); err != nil {
@@ -184,118 +179,6 @@ func (g *Group) takeStep(ctx context.Context, s step) error {
 	}
 }
 
-// waitsForApplying reports whether a learner has to apply more of its log before it is promoted. As
-// a voter it would delay commits.
-func (g *Group) waitsForApplying(ctx context.Context, s step) bool {
-	return s.kind == stepPromote && !slotmap.IsWitnessID(s.server) &&
-		g.askApplied(ctx, s.server, "").catchesUp()
-}
-
-// applyingTime is for how long a learner that still applies its log, or installs a snapshot, is not
-// asked again.
-const applyingTime = 2 * time.Second
-
-// markUnfit notes which learners may not vote yet. The steps for other servers go first then.
-func (r *leaderTerm) markUnfit(peers map[string]peerState) {
-	for id, p := range peers {
-		asked, ok := r.applying.Load(id)
-		applies := ok && time.Since(asked.(time.Time)) < applyingTime
-		p.unfit = p.tooSlow || applies || !r.hasSafe(id)
-		peers[id] = p
-	}
-}
-
-// installsMethod asks a member whether it receives or loads a snapshot, or has just done so.
-// The answer is "yes" or "no". Older builds lack the method.
-const installsMethod = "installs"
-
-func (g *Group) serveInstalls(context.Context, bus.Identity, []byte) ([]byte, error) {
-	if g.replica.RecentlyInstalling() {
-		return []byte("yes"), nil
-	}
-	return []byte("no"), nil
-}
-
-// notAwaited returns the wanted learners that s does not wait for, if it takes the vote of a
-// forgotten server, or of a live one with keys. They seem dead, though the map marks neither their
-// nodes as failed nor their disks as hanging.
-func (w *wanted) notAwaited(
-	s step, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
-) (learners []string) {
-	out, _ := c.Find(s.server)
-	liveCopy := !slotmap.IsWitnessID(out.ID) && !peers[out.ID].dead
-	if s.kind != stepRemove || !out.Voter || !liveCopy && !slices.Contains(w.leaving, out.ID) {
-		return nil
-	}
-	for _, l := range c.Servers {
-		isWanted := l.ID == w.witness || slices.Contains(w.data, l.ID)
-		p, n := peers[l.ID], m.Node(nodeOf(l.ID))
-		if isWanted && !l.Voter && p.dead && !p.copying && !n.Failed && !n.DiskHangs {
-			learners = append(learners, l.ID)
-		}
-	}
-	return learners
-}
-
-// connectTimeouts is how many node time-outs a learner gets for its first answer to a leader. With
-// a new connection that takes five round trips or more, each of up to half a node time-out.
-const connectTimeouts = 5
-
-// mayConnect reports whether one of the silent learners is so new to this leader that it may only
-// be far away.
-func (r *leaderTerm) mayConnect(learners []string) bool {
-	return slices.ContainsFunc(learners, func(id string) bool {
-		return time.Since(r.since[id]) < connectTimeouts*r.g.opt.NodeTimeout
-	})
-}
-
-// findsCopying asks silent learners whether they install a snapshot, and reports whether one does.
-// This leader does not see the snapshot of a former one, which goes on after a hand-over.
-//
-// A learner also counts if its node lacks the method. That node has an older build, or has yet to
-// start the member, which it does after it has loaded its own keys, unless its disk is full.
-func (r *leaderTerm) findsCopying(
-	ctx context.Context, m *slotmap.Map, learners []string,
-) (found bool) {
-	for _, id := range learners {
-		asking, cancel := context.WithTimeout(ctx, r.g.opt.NodeTimeout)
-		answer, err := r.g.call(asking, id, installsMethod, nil)
-		cancel()
-		unopened := errors.Is(err, bus.ErrNoMethod) && !m.Node(nodeOf(id)).DiskFull
-		if unopened || err == nil && string(answer) == "yes" {
-			r.installing.Store(id, time.Now())
-			found = true
-		}
-	}
-	return found
-}
-
-// markCopying notes what findsCopying has found, for applyingTime.
-func (r *leaderTerm) markCopying(peers map[string]peerState) {
-	for id, p := range peers {
-		asked, ok := r.installing.Load(id)
-		p.copying = p.copying || ok && time.Since(asked.(time.Time)) < applyingTime
-		peers[id] = p
-	}
-}
-
-// replacementTimeouts is how many node time-outs the metadata group gets to replace a dead witness.
-// It may have to elect a leader first.
-const replacementTimeouts = 5
-
-// markReplacedSoon notes that the map's witness has just died, if another node could take the role.
-// This leader often notices that before the map names the next witness.
-func (r *leaderTerm) markReplacedSoon(w wanted, peers map[string]peerState) {
-	p := peers[w.witness]
-	if !p.dead || p.copying {
-		r.witnessLived = time.Now()
-		return
-	}
-	recent := time.Since(r.witnessLived) < replacementTimeouts*r.g.opt.NodeTimeout
-	p.replacedSoon = recent && w.otherHost
-	peers[w.witness] = p
-}
-
 // stepKind is one change of a Raft configuration.
 type stepKind uint8
 
@@ -355,11 +238,18 @@ func want(m *slotmap.Map, id slotmap.GroupID) (wanted, bool) {
 	}
 	for _, n := range m.Nodes() {
 		w.nodes[n.ServerID()], w.nodes[n.WitnessID()] = true, true
-		fit := n.Group != id && n.Group != "" && !n.Failed && !n.DiskHangs && !n.Leaving
-		w.otherHost = w.otherHost || fit && n.ID != g.Witness
+		w.otherHost = w.otherHost || n.ID != g.Witness && n.MayWitness(id) && !n.HasFault()
 	}
 	w.placed = w.witness != "" || !w.otherHost || len(w.data)%2 != 0
 	return w, true
+}
+
+// servers lists the wanted servers.
+func (w *wanted) servers() []string {
+	if w.witness == "" {
+		return slices.Clone(w.data)
+	}
+	return append(slices.Clone(w.data), w.witness)
 }
 
 // removedMember finds a data member that is being forgotten and is out of Raft's configuration
@@ -423,8 +313,11 @@ type peerState struct {
 	recentlyCaughtUp bool // see replica.Peer
 	tooSlow          bool // see replica.Peer
 	unfit            bool // if it is a learner, it is too slow, or has to store or apply more first
-	replacedSoon     bool // see markReplacedSoon
+	expected         bool // if it is a dead learner, it is worth waiting for all the same
 }
+
+// givenUp reports whether a learner is not waited for any more.
+func (p peerState) givenUp() bool { return p.dead && !p.expected }
 
 // within reports whether the server answers, and lacks at most so many entries or only the latest.
 func (p peerState) within(entries uint64) bool {
@@ -501,10 +394,7 @@ func (w *wanted) spareWitness(have replica.Configuration, peers map[string]peerS
 func wantedStep(
 	self string, have replica.Configuration, w wanted, peers map[string]peerState,
 ) step {
-	wantedIDs := append(slices.Clone(w.data), w.witness)
-	if w.witness == "" {
-		wantedIDs = w.data
-	}
+	wantedIDs := w.servers()
 	var unwanted []string
 	in := make(map[string]bool, len(have.Servers)) // id -> voter
 	for _, s := range have.Servers {
@@ -535,7 +425,7 @@ func wantedStep(
 			continue
 		}
 		if !in[out] || canSpare(have, out, peers) &&
-			(have.Voters()%2 == 0 || w.complete(out, in, wantedIDs, peers)) {
+			(have.Voters()%2 == 0 || w.complete(out, in, peers)) {
 			return step{stepRemove, out}
 		}
 	}
@@ -584,16 +474,13 @@ func superseded(id string, have replica.Configuration, peers map[string]peerStat
 
 // complete reports whether every wanted server is a voter. Until then no voter is removed from an
 // odd number of voters, even a dead one that may come back: three voters tolerate one failure, two
-// tolerate none. If out is being forgotten, dead servers are not waited for, nor is a witness that
-// cannot vote before they do. The exception is a dead witness that is about to be replaced.
-func (w *wanted) complete(
-	out string, in map[string]bool, wantedIDs []string, peers map[string]peerState,
-) bool {
+// tolerate none. If out is being forgotten, learners that are given up are not waited for, nor is a
+// witness that cannot vote before they do.
+func (w *wanted) complete(out string, in map[string]bool, peers map[string]peerState) bool {
 	forgotten := slices.Contains(w.leaving, out)
-	for _, id := range wantedIDs {
-		p := peers[id]
-		waits := p.dead && !p.copying && !p.replacedSoon || id == w.witness && !w.witnessMayVote(in)
-		if !in[id] && !(forgotten && waits) {
+	for _, id := range w.servers() {
+		stuck := peers[id].givenUp() || id == w.witness && !w.witnessMayVote(in)
+		if !in[id] && !(forgotten && stuck) {
 			return false
 		}
 	}
@@ -684,12 +571,12 @@ func votes(in map[string]bool, servers []string) (n int) {
 	return n
 }
 
-// catchingUp reports whether a data member that is not known to be dead has yet to be promoted.
+// catchingUp reports whether a data member that is not given up has yet to be promoted.
 // Unwanted servers stay until then, since their votes may be needed. Two need not stay, since they
 // only enlarge the quorum: a witness whose successor votes, and a dead voter of an even number.
 func catchingUp(in map[string]bool, data []string, peers map[string]peerState) bool {
 	for _, id := range data {
-		if !in[id] && (!peers[id].dead || peers[id].copying) {
+		if !in[id] && !peers[id].givenUp() {
 			return true
 		}
 	}

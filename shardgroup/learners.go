@@ -1,0 +1,166 @@
+package shardgroup
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// What a leader finds out about its learners before it chooses a step (members.go). There are two
+// questions, and each answer is a field of peerState.
+//
+// May a learner that answers get its vote? Not while it is unfit: it is too slow, lacks entries
+// that the witness has dropped, or still applies its log.
+//
+// Is a learner that seems dead worth waiting for? The vote that it replaces stays meanwhile. If the
+// leader gives up too soon, the group has too few voters, or one copy of the keys. If it never
+// does, FORGET never ends. Silence says little, since a learner answers nothing while it gets a
+// snapshot. So it is expected in these cases:
+//
+//  1. This leader sends it a snapshot.
+//  2. It is the witness, has only just died, and the map is about to name another.
+//  3. The map knows of no fault of its node, and it is new to this leader: it may be far away.
+//  4. The map knows of no fault of its node, and it says that it gets ready, or has yet to be asked.
+//     It may receive the snapshot of a former leader, which goes on after a hand-over.
+
+const (
+	// askAgain is how long a learner's answer counts.
+	askAgain = 2 * time.Second
+	// patientTimeouts is how many node time-outs cases 2 and 3 last. The metadata group may have to
+	// elect a leader first. A first answer on a new connection takes five round trips or more, each
+	// of up to half a node time-out.
+	patientTimeouts = 5
+)
+
+// learners is what a leader remembers of its learners, by server id.
+type learners struct {
+	applying     sync.Map  // the time.Time at which waitsForApplying last held
+	witnessLived time.Time // the last sign of life of the map's witness
+
+	inquiries map[string]*inquiry // of the silent ones only
+}
+
+// markUnfit notes which learners may not vote yet. The steps for other servers go first then.
+func (r *leaderTerm) markUnfit(peers map[string]peerState) {
+	for id, p := range peers {
+		asked, ok := r.learners.applying.Load(id)
+		applies := ok && time.Since(asked.(time.Time)) < askAgain
+		p.unfit = p.tooSlow || applies || !r.hasSafe(id)
+		peers[id] = p
+	}
+}
+
+// waitsForApplying reports whether a learner has to apply more of its log before it is promoted. As
+// a voter it would delay commits.
+func (r *leaderTerm) waitsForApplying(ctx context.Context, s step) bool {
+	waits := s.kind == stepPromote && !slotmap.IsWitnessID(s.server) &&
+		r.g.askApplied(ctx, s.server, "").catchesUp()
+	if waits {
+		r.learners.applying.Store(s.server, time.Now())
+	}
+	return waits
+}
+
+// markExpected notes which dead learners are worth waiting for, by the four cases above.
+func (r *leaderTerm) markExpected(
+	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
+) {
+	w, l := r.want(m), &r.learners
+	recent := func(t time.Time) bool { return time.Since(t) < patientTimeouts*r.g.opt.NodeTimeout }
+	unexplained := slices.DeleteFunc(w.servers(), func(id string) bool {
+		s, _ := c.Find(id)
+		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
+	})
+	answers := r.inquire(ctx, m, unexplained)
+	if p := peers[w.witness]; !p.dead || p.copying || answers[w.witness] == getsReady {
+		l.witnessLived = time.Now()
+	}
+	for id, p := range peers {
+		answer, asked := answers[id]
+		p.expected = p.copying ||
+			id == w.witness && w.otherHost && recent(l.witnessLived) ||
+			asked && (recent(r.since[id]) || answer != idle)
+		peers[id] = p
+	}
+}
+
+// activity is what a silent learner was last found to do.
+type activity uint8
+
+const (
+	unknown   activity = iota // the first question is still open
+	getsReady                 // it installs a snapshot, or its node is about to start it
+	idle                      // it does neither, or has not answered
+)
+
+// inquiry is the repeated question to one silent learner.
+type inquiry struct {
+	mu     sync.Mutex
+	open   bool // a call is under way
+	answer activity
+	at     time.Time // of the answer
+}
+
+// inquire returns the latest answers of these learners, and asks again in the background where one
+// is old. It forgets the answers of all others.
+func (r *leaderTerm) inquire(
+	ctx context.Context, m *slotmap.Map, ids []string,
+) map[string]activity {
+	l := &r.learners
+	if l.inquiries == nil {
+		l.inquiries = make(map[string]*inquiry)
+	}
+	maps.DeleteFunc(l.inquiries, func(id string, _ *inquiry) bool { return !slices.Contains(ids, id) })
+	answers := make(map[string]activity)
+	for _, id := range ids {
+		if l.inquiries[id] == nil {
+			l.inquiries[id] = new(inquiry)
+		}
+		q := l.inquiries[id]
+		q.mu.Lock()
+		answers[id] = q.answer
+		if !q.open && time.Since(q.at) >= askAgain {
+			q.open = true
+			r.wg.Go(func() { q.close(r.g.askActivity(ctx, m, id)) })
+		}
+		q.mu.Unlock()
+	}
+	return answers
+}
+
+func (q *inquiry) close(answer activity) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.open, q.answer, q.at = false, answer, time.Now()
+}
+
+// installsMethod asks a member whether it receives or loads a snapshot, or has just done so.
+// The answer is "yes" or "no". Older builds lack the method.
+const installsMethod = "installs"
+
+func (g *Group) serveInstalls(context.Context, bus.Identity, []byte) ([]byte, error) {
+	if g.replica.RecentlyInstalling() {
+		return []byte("yes"), nil
+	}
+	return []byte("no"), nil
+}
+
+// askActivity calls installsMethod. A node that lacks the method has an older build, or has yet to
+// start the member, which it does after it has loaded its own keys, unless its disk is full.
+func (g *Group) askActivity(ctx context.Context, m *slotmap.Map, id string) activity {
+	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
+	defer cancel()
+	answer, err := g.call(ctx, id, installsMethod, nil)
+	unopened := errors.Is(err, bus.ErrNoMethod) && !m.Node(nodeOf(id)).DiskFull
+	if unopened || err == nil && string(answer) == "yes" {
+		return getsReady
+	}
+	return idle
+}
