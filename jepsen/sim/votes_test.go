@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,10 +82,16 @@ func pairWithKeys(t *testing.T, c *Cluster) (witness int) {
 	masterAndSpares(t, c)
 	do(t, c, 1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
 	settled(t, c)
-	for i := range 1000 {
-		do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
-	}
+	fill(t, c, 0, 1000)
 	return c.witnessOf(0, groupOf(c, 0))
+}
+
+// letCopy lets three seconds pass of a copy from host 0 that must take longer.
+func letCopy(t *testing.T, c *Cluster, to int) {
+	t.Helper()
+	if Until(3*time.Second, func() bool { return c.votes(0, to) }) {
+		t.Fatalf("host %d has its copy too soon", to)
+	}
 }
 
 // witnessBesideSlowSpares is pairWithKeys. A copy takes ten seconds to the witness's host, and
@@ -363,8 +367,9 @@ func TestForgottenVoteWaitsForTheNextWitness(t *testing.T) {
 			witness := c.Node(0).Map().Group(group).Witness
 			return witness != "" && c.counts(0, group, witness)
 		})
-		time.Sleep(3 * time.Second) // a third of the copy
-		c.Kill(c.witnessOf(0, group))
+		first := c.witnessOf(0, group)
+		letCopy(t, c, first)
+		c.Kill(first)
 		await(t, "the replica is removed", func() bool { return !c.counts(0, group, id) })
 		if witness := c.witnessOf(0, group); witness < 0 || !c.votes(0, witness) {
 			t.Error("only the master and one replica vote")
@@ -378,9 +383,7 @@ func TestMovedMasterVotesUntilReplaced(t *testing.T) {
 	bare(t, 5, func(t *testing.T, c *Cluster) {
 		const quick, slow, other = 1, 2, 3
 		masterAndSpares(t, c)
-		for i := range 1000 {
-			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
-		}
+		fill(t, c, 0, 1000)
 		master, group := c.Node(0).Self(), groupOf(c, 0)
 		for _, h := range c.allBut(0, quick) {
 			c.Net.Narrow(c.Name(0), c.Name(h), 100_000)
@@ -410,7 +413,7 @@ func TestDeadFourthVoteDoesNotLast(t *testing.T) {
 				spares := c.allBut(0, 1, pairWithKeys(t, c))
 				c.Net.Narrow(c.Name(0), c.Name(spares[1]), 100_000)
 				lose(t, c, spares[0], spares[1])
-				time.Sleep(3 * time.Second) // the copy takes ten
+				letCopy(t, c, spares[1])
 				c.Kill(1)
 				if !Until(20*time.Second, func() bool { return c.Call(0, "SET", "k", "v").Err == nil }) {
 					t.Error("the group has not survived the loss of a replica")
@@ -496,9 +499,7 @@ func TestForgottenSecondVoterOutlastsAPause(t *testing.T) {
 
 func forgetSecondVoter(t *testing.T, c *Cluster, pause func(c *Cluster) (resume func())) {
 	const forgotten, spare = 1, 2
-	for i := range 1000 {
-		do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
-	}
+	fill(t, c, 0, 1000)
 	if err := c.addSpares(1); err != nil {
 		t.Fatal(err)
 	}
@@ -508,22 +509,18 @@ func forgetSecondVoter(t *testing.T, c *Cluster, pause func(c *Cluster) (resume 
 	c.Net.Delay(c.Name(forgotten), c.Name(0), 100*time.Millisecond)
 	group, id := groupOf(c, 0), c.Node(forgotten).Self()
 	go c.Call(0, "CLUSTER", "FORGET", string(id))
-	time.Sleep(3 * time.Second) // a tenth of the copy
+	letCopy(t, c, spare)
 	if !c.counts(0, group, id) {
 		t.Fatal("the replica is removed without a pause")
 	}
 	resume := pause(c)
 	go c.Call(0, "SET", "key", "value")
-	time.Sleep(2 * time.Second)
+	time.Sleep(2 * time.Second) // the length of the pause
 	resume()
 	if !Until(3*time.Minute, func() bool { return !c.counts(0, group, id) }) {
 		t.Fatal("the replica is not removed")
 	}
-	if !slices.ContainsFunc(c.Node(0).Groups(), func(g cluster.GroupStatus) bool {
-		return g.ID == group && slices.ContainsFunc(g.Members, func(m cluster.MemberStatus) bool {
-			return m.Node == c.Node(spare).Self() && m.Voter && !m.Witness
-		})
-	}) {
+	if !c.votesWithKeys(0, spare) {
 		t.Error("one disk has the only copy of the keys")
 	}
 }
@@ -533,9 +530,7 @@ func forgetSecondVoter(t *testing.T, c *Cluster, pause func(c *Cluster) (resume 
 func TestForgottenVoteWaitsForADistantWitness(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		const forgotten, distant = 2, 3
-		for i := range 500 {
-			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
-		}
+		fill(t, c, 0, 500)
 		newNode(t, c)
 		settled(t, c)
 		c.Net.Narrow(c.Name(0), c.Name(distant), 100_000)

@@ -37,6 +37,16 @@ func (c *Cluster) votes(master, host int) bool {
 	return false
 }
 
+// votesWithKeys is votes, but a witness's vote does not count.
+func (c *Cluster) votesWithKeys(master, host int) bool {
+	return slices.ContainsFunc(c.Node(master).Groups(), func(g cluster.GroupStatus) bool {
+		return g.ID == groupOf(c, master) &&
+			slices.ContainsFunc(g.Members, func(m cluster.MemberStatus) bool {
+				return m.Node == c.Node(host).Self() && m.Voter && !m.Witness
+			})
+	})
+}
+
 // leads reports whether a host leads a group, in whatever term.
 func (c *Cluster) leads(host int, group node.Leadership) bool {
 	return slices.ContainsFunc(c.Node(host).Leaderships(), func(l node.Leadership) bool {
@@ -49,6 +59,14 @@ func set(t *testing.T, c *Cluster, host int, tag string, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
 		do(t, c, host, "SET", "{"+tag+"}"+strconv.Itoa(i), strconv.Itoa(i))
+	}
+}
+
+// fill writes so many keys of a kilobyte to a master of all slots.
+func fill(t *testing.T, c *Cluster, master, kilobytes int) {
+	t.Helper()
+	for i := range kilobytes {
+		do(t, c, master, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
 	}
 }
 
@@ -450,9 +468,7 @@ func TestWitnessIsReplacedBesideALearner(t *testing.T) {
 func TestWitnessIsReplacedDuringALongCopy(t *testing.T) {
 	bare(t, 7, func(t *testing.T, c *Cluster) {
 		late, witness := addLearner(t, c)
-		for i := range 1000 {
-			do(t, c, 0, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
-		}
+		fill(t, c, 0, 1000)
 		c.Net.Narrow(c.Name(0), c.Name(late), 10_000)
 		c.Net.HealBoth(c.Name(0), c.Name(late))
 		time.Sleep(5 * time.Second) // the master hears the replica again

@@ -44,6 +44,13 @@ func TestWitnessIsTakenBackAsItGoes(t *testing.T) {
 			s, _ := member(master).Replica().Configuration().Find(id)
 			return s.Voter
 		}
+		// A promotion may take an election time more: see replica.watchPromotion.
+		comesToVote := func(want bool) bool {
+			for end := time.Now().Add(5 * time.Second); votes() != want && time.Now().Before(end); {
+				time.Sleep(10 * time.Millisecond)
+			}
+			return votes() == want
+		}
 		change(slotmap.MoveNode(replica.Self(), group), 10*time.Second)
 		change(slotmap.SetWitness(group, witness.Self()), 10*time.Second)
 		before := member(witness)
@@ -51,10 +58,7 @@ func TestWitnessIsTakenBackAsItGoes(t *testing.T) {
 
 		network.Cut(hosts[witness], hosts[master])
 		change(slotmap.SetWitness(group, other.Self()), 1200*time.Millisecond)
-		if votes() { // the promotion may take an election time more: see replica.watchPromotion
-			time.Sleep(5 * time.Second)
-		}
-		if votes() {
+		if !comesToVote(false) {
 			t.Fatal("the witness was not replaced")
 		}
 		network.Delay(hosts[master], hosts[witness], 1500*time.Millisecond)
@@ -63,7 +67,7 @@ func TestWitnessIsTakenBackAsItGoes(t *testing.T) {
 		network.Delay(hosts[master], hosts[witness], 0)
 		network.Cut(hosts[meta], hosts[witness])
 		change(slotmap.SetWitness(group, witness.Self()), 1200*time.Millisecond)
-		if !votes() {
+		if !comesToVote(true) {
 			t.Fatal("the witness was not taken back")
 		}
 		time.Sleep(time.Second) // the answer arrives
