@@ -27,7 +27,7 @@ import (
 //  1. This leader sends it a snapshot.
 //  2. It is the witness, has only just died, and the map is about to name another.
 //  3. The map knows of no fault of its node, and it is new to this leader: it may be far away.
-//  4. The map knows of no fault of its node, and it says that it gets ready, or has yet to be asked.
+//  4. The map knows of no fault of its node, and it says that it gets ready, or is still asked.
 //     It may receive the snapshot of a former leader, which goes on after a hand-over.
 
 const (
