@@ -193,21 +193,8 @@ func TestForgottenVoteOutlastsTheSnapshot(t *testing.T) {
 // keys. It is silent until then, but not dead: the group must survive the loss of its master.
 func TestForgottenVoteWaitsForALoadingNode(t *testing.T) {
 	bare(t, 4, func(t *testing.T, c *Cluster) {
-		masterAndSpares(t, c)
-		master, replica, loading := c.Node(0).Self(), c.Node(2).Self(), c.Node(3).Self()
-		for _, h := range []int{1, 2} {
-			do(t, c, h, "CLUSTER", "REPLICATE", string(master))
-		}
-		settled(t, c)
-		await(t, "host 3 is no witness any more", func() bool { return len(c.Node(3).Groups()) == 2 })
-		opened := c.hasManyKeys(3)
-		killUntilFailed(t, c, 3)
-		started := make(chan error, 1)
-		go func() { started <- c.Start(3) }()
-		await(t, "the node is up, and loads", func() bool {
-			return opened.Load() > 0 && !c.Node(0).Map().Node(loading).Failed
-		})
-		answer := c.Call(0, "CLUSTER", "FORGET", string(replica))
+		started := trioBesideALoadingNode(t, c)
+		answer := c.Call(0, "CLUSTER", "FORGET", string(c.Node(2).Self()))
 		c.Kill(0)
 		if err := <-started; err != nil {
 			t.Fatal(err)
@@ -216,6 +203,50 @@ func TestForgottenVoteWaitsForALoadingNode(t *testing.T) {
 			t.Errorf("the group has no master; FORGET has answered %q", answer.Value.String())
 		}
 	})
+}
+
+// When that node has loaded its keys and started the witness, it no longer says that it gets ready.
+// The master has yet to connect to the witness then, and the forgotten vote stays.
+func TestForgottenVoteOutlastsTheLoading(t *testing.T) {
+	const forgotten, loading = 2, 3
+	// The master asks every two seconds. In one of these runs it does so just after the start.
+	for phase := time.Duration(0); phase < 2400*time.Millisecond; phase += 400 * time.Millisecond {
+		bare(t, 4, func(t *testing.T, c *Cluster) {
+			started := trioBesideALoadingNode(t, c)
+			c.Net.Delay(c.Name(loading), c.Name(0), 200*time.Millisecond)
+			time.Sleep(phase)
+			group, id := groupOf(c, 0), c.Node(forgotten).Self()
+			go c.Call(0, "CLUSTER", "FORGET", string(id))
+			await(t, "the replica is removed", func() bool { return !c.counts(0, group, id) })
+			if !c.votes(0, loading) {
+				t.Error("only the master and one replica vote")
+			}
+			if err := <-started; err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+// trioBesideALoadingNode gives host 0 replicas on hosts 1 and 2, and restarts host 3. It returns
+// while that one loads its keys; started has the result of its start.
+func trioBesideALoadingNode(t *testing.T, c *Cluster) (started chan error) {
+	t.Helper()
+	masterAndSpares(t, c)
+	master, loading := c.Node(0).Self(), c.Node(3).Self()
+	for _, h := range []int{1, 2} {
+		do(t, c, h, "CLUSTER", "REPLICATE", string(master))
+	}
+	settled(t, c)
+	await(t, "host 3 is no witness any more", func() bool { return len(c.Node(3).Groups()) == 2 })
+	opened := c.hasManyKeys(3)
+	killUntilFailed(t, c, 3)
+	started = make(chan error, 1)
+	go func() { started <- c.Start(3) }()
+	await(t, "the node is up, and loads", func() bool {
+		return opened.Load() > 0 && !c.Node(0).Map().Node(loading).Failed
+	})
+	return started
 }
 
 // The disk of a new replica hangs in the middle of the snapshot. FORGET of a dead replica does not
