@@ -28,7 +28,8 @@ import (
 //  2. It is the witness, has only just died, and the map is about to name another.
 //  3. The map knows of no fault of its node, and it is new to this leader: it may be far away.
 //  4. The map knows of no fault of its node, and it says that it gets ready, or is still asked.
-//     It may receive the snapshot of a former leader, which goes on after a hand-over.
+//     It may receive the snapshot of a former leader, which goes on after a hand-over. When it is
+//     ready it counts as new again, since this leader may have yet to connect to it.
 
 const (
 	// askAgain is how long a learner's answer counts.
@@ -86,7 +87,7 @@ func (r *leaderTerm) markExpected(
 		answer, asked := answers[id]
 		p.expected = p.copying ||
 			id == w.witness && w.otherHost && recent(l.witnessLived) ||
-			asked && (recent(r.since[id]) || answer != idle)
+			asked && (recent(r.since[id]) || answer != idle || recent(l.inquiries[id].gotReady))
 		peers[id] = p
 	}
 }
@@ -102,8 +103,10 @@ const (
 
 // inquiry is the repeated question to one silent learner.
 type inquiry struct {
-	mu     sync.Mutex
-	open   bool // a call is under way
+	gotReady time.Time // when inquire last found that the answer is getsReady
+
+	mu     sync.Mutex // guards what follows
+	open   bool       // a call is under way
 	answer activity
 	at     time.Time // of the answer
 }
@@ -126,6 +129,9 @@ func (r *leaderTerm) inquire(
 		q := l.inquiries[id]
 		q.mu.Lock()
 		answers[id] = q.answer
+		if q.answer == getsReady {
+			q.gotReady = time.Now()
+		}
 		if !q.open && time.Since(q.at) >= askAgain {
 			q.open = true
 			r.wg.Go(func() { q.close(r.g.askActivity(ctx, m, id)) })
