@@ -574,3 +574,20 @@ func TestForgottenVoteWaitsForADistantWitness(t *testing.T) {
 		}
 	})
 }
+
+// A dead replica of three is forgotten. The witness that comes in its place is sent the keys, since
+// the dead one lacks some, and has no room for them. FORGET does not wait for that copy.
+func TestForgetWaitsForNoWitnessWithoutRoom(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const dead, outside = 2, 3
+		newNode(t, c)
+		settled(t, c)
+		id := killUntilFailed(t, c, dead)
+		fill(t, c, 0, 100)
+		do(t, c, 0, "SAVE")
+		c.fill(outside, "witness-", "snapshot")
+		await(t, "the dead replica is forgotten", func() bool {
+			return c.Call(0, "CLUSTER", "FORGET", string(id)).Err == nil
+		})
+	}, "--raft-trailing-entries", "10")
+}
