@@ -310,6 +310,7 @@ type peerState struct {
 	unreachable bool
 	// copying says that it is sent a snapshot, which may take minutes. It answers nothing meanwhile.
 	copying          bool
+	noRoom           bool // see replica.Peer
 	recentlyCaughtUp bool // see replica.Peer
 	tooSlow          bool // see replica.Peer
 	unfit            bool // if it is a learner, it is too slow, or has to store or apply more first
@@ -340,7 +341,7 @@ func peerStates(
 		known, ok := since[p.ID]
 		states[p.ID] = peerState{lag: lag, alive: !silent, dead: silent && ok && now.Sub(known) >= limit,
 			copying: now.Sub(p.Delivery) < limit, recentlyCaughtUp: p.RecentlyCaughtUp,
-			unreachable: p.Unreachable, tooSlow: p.TooSlow}
+			noRoom: p.NoRoom, unreachable: p.Unreachable, tooSlow: p.TooSlow}
 	}
 	return states
 }
@@ -475,11 +476,13 @@ func superseded(id string, have replica.Configuration, peers map[string]peerStat
 // complete reports whether every wanted server is a voter. Until then no voter is removed from an
 // odd number of voters, even a dead one that may come back: three voters tolerate one failure, two
 // tolerate none. If out is being forgotten, learners that are given up are not waited for, nor is a
-// witness that cannot vote before they do.
+// witness that cannot vote before they do. Nor does a dead one wait for a witness without room for
+// the keys. They are sent only because the dead one lacks some; afterwards a marker is enough.
 func (w *wanted) complete(out string, in map[string]bool, peers map[string]peerState) bool {
 	forgotten := slices.Contains(w.leaving, out)
 	for _, id := range w.servers() {
-		stuck := peers[id].givenUp() || id == w.witness && !w.witnessMayVote(in)
+		stuck := peers[id].givenUp() ||
+			id == w.witness && (!w.witnessMayVote(in) || peers[id].noRoom && peers[out].dead)
 		if !in[id] && !(forgotten && stuck) {
 			return false
 		}
@@ -540,10 +543,10 @@ func nextWitness(in map[string]bool, w wanted, peers map[string]peerState) step 
 		return step{}
 	}
 	voter, member := in[w.witness]
-	switch {
+	switch p := peers[w.witness]; {
 	case !member:
 		return step{stepLearner, w.witness}
-	case !voter && w.witnessMayVote(in) && peers[w.witness].within(caughtUpEntries):
+	case !voter && w.witnessMayVote(in) && p.within(caughtUpEntries) && !p.noRoom:
 		return step{stepPromote, w.witness}
 	}
 	return step{}

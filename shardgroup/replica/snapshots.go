@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -410,6 +411,7 @@ type delivery struct {
 	index uint64    // of its last entry
 	ended time.Time // zero: it is under way
 	taken bool      // the member has it
+	full  bool      // the member's disk had no room for it
 }
 
 func (d *deliveries) begin(peer string, index uint64) {
@@ -421,10 +423,11 @@ func (d *deliveries) begin(peer string, index uint64) {
 	d.to[peer] = delivery{index: index}
 }
 
-func (d *deliveries) end(peer string, taken bool) {
+func (d *deliveries) end(peer string, taken bool, err error) {
+	full := hasTextOf(err, syscall.ENOSPC) || hasTextOf(err, syscall.EDQUOT)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.to[peer] = delivery{d.to[peer].index, time.Now(), taken}
+	d.to[peer] = delivery{d.to[peer].index, time.Now(), taken, full}
 }
 
 // time returns the value of Peer.Delivery.
@@ -436,6 +439,12 @@ func (d *deliveries) time(peer string) time.Time {
 		return sent.ended
 	}
 	return time.Time{}
+}
+
+// noRoom returns the value of Peer.NoRoom.
+func (d *deliveries) noRoom(peer string, matched uint64) bool {
+	sent, _ := d.latest(peer)
+	return sent.full && matched < sent.index
 }
 
 // latest returns what a peer was sent last, if anything was.

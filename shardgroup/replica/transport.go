@@ -229,7 +229,7 @@ func (t *transport) InstallSnapshot(
 	err := t.NetworkTransport.InstallSnapshot(id, target, req, resp, content)
 	t.streams.extensions.note(string(target), int(req.Size), time.Since(began), err)
 	taken := err == nil && resp.Success && resp.Term == req.Term
-	t.deliveries.end(string(id), taken)
+	t.deliveries.end(string(id), taken, err)
 	if taken {
 		t.evidence.noteMatched(string(id), req.Term, req.LastLogIndex)
 	}
