@@ -591,3 +591,26 @@ func TestForgetWaitsForNoWitnessWithoutRoom(t *testing.T) {
 		})
 	}, "--raft-trailing-entries", "10")
 }
+
+// A master's only replica is forgotten while its replacement copies the log. The link to that one
+// is cut for a moment, and its node is well. The forgotten vote stays.
+func TestForgottenVoteOutlastsAShortCut(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		const forgotten = 1
+		witness := pairWithKeys(t, c)
+		spare := c.allBut(0, forgotten, witness, metaLeader(c))[0]
+		c.Net.Narrow(c.Name(0), c.Name(spare), 50_000)
+		replicateSoon(t, c, spare, 0)
+		group, id := groupOf(c, 0), c.Node(forgotten).Self()
+		go c.Call(0, "CLUSTER", "FORGET", string(id))
+		letCopy(t, c, spare)
+		letCopy(t, c, spare) // it is not new any more
+		c.Net.CutBoth(c.Name(0), c.Name(spare))
+		time.Sleep(3 * time.Second) // the length of the cut
+		c.Net.HealAll()
+		await(t, "the replica is removed", func() bool { return !c.counts(0, group, id) })
+		if !c.votesWithKeys(0, spare) {
+			t.Error("one disk has the only copy of the keys")
+		}
+	})
+}
