@@ -26,10 +26,10 @@ import (
 //
 //  1. This leader sends it a snapshot.
 //  2. It is the witness, has only just died, and the map is about to name another.
-//  3. The map knows of no fault of its node, and it is new to this leader: it may be far away.
+//  3. The map knows of no fault of its node, and its last sign of life is recent. It may be new and
+//     far away, or have just been started, or the link to it may be cut for a moment.
 //  4. The map knows of no fault of its node, and it says that it gets ready, or is still asked.
-//     It may receive the snapshot of a former leader, which goes on after a hand-over. When it is
-//     ready it counts as new again, since this leader may have yet to connect to it.
+//     It may receive the snapshot of a former leader, which goes on after a hand-over.
 
 const (
 	// askAgain is how long a learner's answer counts.
@@ -42,10 +42,9 @@ const (
 
 // learners is what a leader remembers of its learners, by server id.
 type learners struct {
-	applying     sync.Map  // the time.Time at which waitsForApplying last held
-	witnessLived time.Time // the last sign of life of the map's witness
-
-	inquiries map[string]*inquiry // of the silent ones only
+	applying  sync.Map             // the time.Time at which waitsForApplying last held
+	lived     map[string]time.Time // when it last was not dead, was sent a snapshot, or got ready
+	inquiries map[string]*inquiry  // of the silent ones only
 }
 
 // markUnfit notes which learners may not vote yet. The steps for other servers go first then.
@@ -80,14 +79,15 @@ func (r *leaderTerm) markExpected(
 		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
 	})
 	answers := r.inquire(ctx, m, unexplained)
-	if p := peers[w.witness]; !p.dead || p.copying || answers[w.witness] == getsReady {
-		l.witnessLived = time.Now()
-	}
+	before := l.lived
+	l.lived = make(map[string]time.Time, len(peers))
 	for id, p := range peers {
 		answer, asked := answers[id]
-		p.expected = p.copying ||
-			id == w.witness && w.otherHost && recent(l.witnessLived) ||
-			asked && (recent(r.since[id]) || answer != idle || recent(l.inquiries[id].gotReady))
+		if l.lived[id] = before[id]; !p.dead || p.copying || answer == getsReady {
+			l.lived[id] = time.Now()
+		}
+		replaced := id == w.witness && w.otherHost
+		p.expected = p.copying || (replaced || asked) && recent(l.lived[id]) || asked && answer != idle
 		peers[id] = p
 	}
 }
@@ -103,10 +103,8 @@ const (
 
 // inquiry is the repeated question to one silent learner.
 type inquiry struct {
-	gotReady time.Time // when inquire last found that the answer is getsReady
-
-	mu     sync.Mutex // guards what follows
-	open   bool       // a call is under way
+	mu     sync.Mutex
+	open   bool // a call is under way
 	answer activity
 	at     time.Time // of the answer
 }
@@ -129,9 +127,6 @@ func (r *leaderTerm) inquire(
 		q := l.inquiries[id]
 		q.mu.Lock()
 		answers[id] = q.answer
-		if q.answer == getsReady {
-			q.gotReady = time.Now()
-		}
 		if !q.open && time.Since(q.at) >= askAgain {
 			q.open = true
 			r.wg.Go(func() { q.close(r.g.askActivity(ctx, m, id)) })
