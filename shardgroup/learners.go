@@ -35,8 +35,8 @@ const (
 	// askAgain is how long a learner's answer counts.
 	askAgain = 2 * time.Second
 	// patientTimeouts is how many node time-outs cases 2 and 3 last. The metadata group may have to
-	// elect a leader first. A first answer on a new connection takes five round trips or more, each
-	// of up to half a node time-out.
+	// elect a leader first. A first answer on a new connection takes five round trips or more, and
+	// the first attempt may fail.
 	patientTimeouts = 5
 )
 

@@ -614,3 +614,54 @@ func TestForgottenVoteOutlastsAShortCut(t *testing.T) {
 		}
 	})
 }
+
+// masterBesideMetaLeader returns the master of hosts 0 and 1, after a FAILOVER if that has led the
+// metadata group too.
+func masterBesideMetaLeader(t *testing.T, c *Cluster) int {
+	t.Helper()
+	if metaLeader(c) != 0 {
+		return 0
+	}
+	do(t, c, 1, "CLUSTER", "FAILOVER")
+	await(t, "host 1 is the master", func() bool { return c.Master(0) == 1 })
+	return 1
+}
+
+// A replica of three is forgotten, and the master's first connections to the only node for a
+// witness fail. The replica's vote stays.
+func TestForgottenVoteWaitsForTheFirstConnection(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
+		const forgotten, outside = 2, 3
+		newNode(t, c)
+		settled(t, c)
+		master := masterBesideMetaLeader(t, c)
+		group, id := groupOf(c, master), c.Node(forgotten).Self()
+		c.Net.CutBoth(c.Name(master), c.Name(outside))
+		go c.Call(master, "CLUSTER", "FORGET", string(id))
+		if Until(4*time.Second, func() bool { return !c.counts(master, group, id) }) {
+			t.Fatal("only the master and one replica vote")
+		}
+		c.Net.HealAll()
+		await(t, "the replica is removed", func() bool { return !c.counts(master, group, id) })
+	})
+}
+
+// A new replica is cut off from its master, but not from the metadata leader, so the map knows of
+// no fault. FORGET of the other replica does not wait for it for ever.
+func TestForgetDoesNotWaitForALearnerOutOfReach(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		witness := pairWithKeys(t, c)
+		master := masterBesideMetaLeader(t, c)
+		replica, spare := c.Node(1-master).Self(), c.allBut(0, 1, witness, metaLeader(c))[0]
+		c.Net.Narrow(c.Name(master), c.Name(spare), 100_000)
+		replicateSoon(t, c, spare, master)
+		group, learner := groupOf(c, master), c.Node(spare).Self()
+		await(t, "the replica is added", func() bool { return c.counts(master, group, learner) })
+		c.Net.CutBoth(c.Name(master), c.Name(spare))
+		go c.Call(master, "CLUSTER", "FORGET", string(replica))
+		await(t, "the other replica is removed", func() bool { return !c.counts(master, group, replica) })
+		if c.Node(master).Map().Node(learner).HasFault() {
+			t.Error("the map has marked the new replica")
+		}
+	})
+}
