@@ -73,7 +73,6 @@ func (r *leaderTerm) markExpected(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) {
 	w, l := r.want(m), &r.learners
-	recent := func(t time.Time) bool { return time.Since(t) < patientTimeouts*r.g.opt.NodeTimeout }
 	unexplained := slices.DeleteFunc(w.servers(), func(id string) bool {
 		s, _ := c.Find(id)
 		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
@@ -83,11 +82,15 @@ func (r *leaderTerm) markExpected(
 	l.lived = make(map[string]time.Time, len(peers))
 	for id, p := range peers {
 		answer, asked := answers[id]
-		if l.lived[id] = before[id]; !p.dead || p.copying || answer == getsReady {
+		l.lived[id] = before[id]
+		if !p.dead || p.copying || answer == getsReady {
 			l.lived[id] = time.Now()
 		}
-		replaced := id == w.witness && w.otherHost
-		p.expected = p.copying || (replaced || asked) && recent(l.lived[id]) || asked && answer != idle
+		recent := time.Since(l.lived[id]) < patientTimeouts*r.g.opt.NodeTimeout
+		p.expected = p.copying ||
+			id == w.witness && w.otherHost && recent ||
+			asked && recent ||
+			asked && answer != idle
 		peers[id] = p
 	}
 }
