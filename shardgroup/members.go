@@ -70,7 +70,9 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
 	r.markUnfit(peers)
 	r.markExpected(ctx, m, c, peers)
-	r.askWitness(ctx, m, c, peers)
+	if r.askWitness(ctx, m, c, peers) && w.witness == "" && w.otherHost {
+		w.placed = false // the map is about to name one
+	}
 	s := nextStep(g.opt.ServerID, c, w, peers)
 	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
@@ -113,12 +115,12 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 // askWitness updates slotmap.Group.AsksWitness. A group lacks a vote while it has an odd number of
 // data members, of which an even number vote. It begins to ask when a member without a vote, or a
 // voting witness, has failed, and stops when it lacks no vote. Without a failure a new witness
-// would only copy the data beside the new member.
+// would only copy the data beside the new member. askWitness reports whether the group asks.
 func (r *leaderTerm) askWitness(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
-) {
+) bool {
 	if !m.Allows(slotmap.LevelSecond) || !r.upToDate(m) {
-		return
+		return false
 	}
 	group, data := m.Group(r.g.opt.ID), r.want(m).data
 	voters, failure, witness := 0, false, slotmap.NodeID("")
@@ -136,9 +138,11 @@ func (r *leaderTerm) askWitness(
 		}
 	}
 	lacksVote := len(data)%2 != 0 && voters > 0 && voters%2 == 0
-	if asks := lacksVote && (failure || group.AsksWitness); asks != group.AsksWitness {
+	asks := lacksVote && (failure || group.AsksWitness)
+	if asks != group.AsksWitness {
 		r.change(ctx, &r.calls.witness, slotmap.AskWitness(group.ID, asks, witness))
 	}
+	return asks
 }
 
 // firstSeen records when this leader first saw each server of c, and returns these times. A server

@@ -665,3 +665,25 @@ func TestForgetDoesNotWaitForALearnerOutOfReach(t *testing.T) {
 		}
 	})
 }
+
+// The witness's node is forgotten while a second replica copies the data, and that replica dies.
+// The group is about to get another witness, so the forgotten vote stays.
+func TestForgottenVoteWaitsForTheWitnessAskedFor(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		witness := pairWithKeys(t, c)
+		spare := c.allBut(0, 1, witness, metaLeader(c))[0]
+		for _, h := range c.allBut(0, 1, witness) {
+			c.Net.Narrow(c.Name(0), c.Name(h), 100_000)
+		}
+		replicateSoon(t, c, spare, 0)
+		group, id := groupOf(c, 0), c.Node(witness).Self()
+		await(t, "the map drops the witness", func() bool { return c.witnessOf(0, group) < 0 })
+		go c.Call(0, "CLUSTER", "FORGET", string(id))
+		letCopy(t, c, spare)
+		c.Kill(spare)
+		await(t, "the witness is removed", func() bool { return !c.counts(0, group, id) })
+		if next := c.witnessOf(0, group); next < 0 || !c.votes(0, next) {
+			t.Error("only the master and one replica vote")
+		}
+	})
+}
