@@ -36,7 +36,8 @@ import (
 // of four votes. So a witness goes to another node before its node becomes a data member
 // (admin.Replicate), and is not placed on a node that has just left the group, if there is a
 // choice. If there is no other node, or the copy takes too long, the witness is removed as soon as
-// its node votes as a data member (secondVote).
+// its node votes as a data member (secondVote). A witness on a node that has just left the group
+// gets its vote only when the former one can go (doublesVote).
 //
 // The map does not know who votes. It drops the witness as soon as a third member is listed, and
 // that witness votes on until the member does. If either of the two fails before, the leader asks
@@ -420,7 +421,7 @@ func wantedStep(
 	if s := nextData(self, in, w.data, peers); s.kind != stepNone {
 		return s
 	}
-	if s := nextWitness(in, w, peers); s.kind != stepNone {
+	if s := nextWitness(in, w, peers); s.kind != stepNone && !w.doublesVote(s, have, in, peers) {
 		return s
 	}
 	for _, out := range w.removalOrder(unwanted) {
@@ -456,6 +457,17 @@ func secondVote(
 		}
 	}
 	return ""
+}
+
+// doublesVote reports whether a step promotes a witness whose node still votes as a former data
+// member, and goes on doing so until a new one has caught up. As in secondVote, that is accepted if
+// the voters are even in number, or one is dead.
+func (w *wanted) doublesVote(
+	s step, have replica.Configuration, in map[string]bool, peers map[string]peerState,
+) bool {
+	dead := func(id string) bool { return peers[id].dead }
+	return s.kind == stepPromote && in[nodeServer(s.server)] && catchingUp(in, w.data, peers) &&
+		have.Voters()%2 != 0 && !slices.ContainsFunc(have.VoterIDs(), dead)
 }
 
 // blocksLearner reports whether a dead server is being forgotten while a data member is too slow

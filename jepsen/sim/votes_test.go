@@ -687,3 +687,25 @@ func TestForgottenVoteWaitsForTheWitnessAskedFor(t *testing.T) {
 		}
 	})
 }
+
+// A replica moves away and another is forgotten, while a new one copies the data. The only node for
+// a witness is the one that has moved. It has a vote already, and the group must survive its loss.
+func TestMovedReplicaGetsNoSecondVote(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const moved, forgotten, added, other = 1, 2, 3, 4
+		masterAndSpares(t, c)
+		replicateSoon(t, c, moved, 0)
+		replicateSoon(t, c, forgotten, 0)
+		settled(t, c)
+		fill(t, c, 0, 1000)
+		c.Net.Narrow(c.Name(0), c.Name(added), 50_000)
+		replicateSoon(t, c, added, 0)
+		replicateSoon(t, c, moved, other)
+		killUntilFailed(t, c, other)
+		go c.Call(0, "CLUSTER", "FORGET", string(c.Node(forgotten).Self()))
+		await(t, "the witness is placed", func() bool { return c.witnessOf(0, groupOf(c, 0)) == moved })
+		letCopy(t, c, added)
+		c.Kill(moved)
+		await(t, "the new replica votes", func() bool { return c.votes(0, added) })
+	})
+}
