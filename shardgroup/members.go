@@ -115,8 +115,8 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 
 // askWitness updates slotmap.Group.AsksWitness. A group lacks a vote while it has an odd number of
 // data members, of which an even number vote. It begins to ask when a member without a vote, or a
-// voting witness, has failed, and stops when it lacks no vote. Without a failure a new witness
-// would only copy the data beside the new member. askWitness reports whether the group asks.
+// voting witness, has failed or its disk hangs, and stops when it lacks no vote. Without a failure
+// a new witness would only copy the data beside the new member. It reports whether the group asks.
 func (r *leaderTerm) askWitness(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) bool {
@@ -127,7 +127,7 @@ func (r *leaderTerm) askWitness(
 	voters, failure, witness := 0, false, slotmap.NodeID("")
 	for _, s := range c.Servers {
 		n, member := m.Node(nodeOf(s.ID)), slices.Contains(data, s.ID)
-		failed := n != nil && n.Failed && peers[s.ID].dead
+		failed := n != nil && n.HasFault() && peers[s.ID].dead
 		votingWitness := s.Voter && slotmap.IsWitnessID(s.ID)
 		switch {
 		case member && s.Voter:

@@ -709,3 +709,27 @@ func TestMovedReplicaGetsNoSecondVote(t *testing.T) {
 		await(t, "the new replica votes", func() bool { return c.votes(0, added) })
 	})
 }
+
+// A lone master gets two replicas, and the disk of one hangs during its copy. The other two must
+// not be the only voters for as long as that lasts.
+func TestWitnessComesForAReplicaWhoseDiskHangs(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		masterAndSpares(t, c)
+		fill(t, c, 0, 1000)
+		spares := c.allBut(0, metaLeader(c))
+		quick, slow := spares[0], spares[1]
+		c.Net.Narrow(c.Name(0), c.Name(slow), 100_000)
+		replicateSoon(t, c, slow, 0)
+		replicateSoon(t, c, quick, 0)
+		letCopy(t, c, slow)
+		defer c.hang(slow)()
+		await(t, "the disk is marked", func() bool {
+			c.Call(0, "ACL", "SETUSER", "a") // something to write
+			return c.Node(0).Map().Node(c.Node(slow).Self()).DiskHangs
+		})
+		await(t, "a witness votes", func() bool {
+			witness := c.witnessOf(0, groupOf(c, 0))
+			return witness >= 0 && c.votes(0, witness)
+		})
+	})
+}
