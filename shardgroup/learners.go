@@ -25,7 +25,8 @@ import (
 // snapshot. So it is expected in these cases:
 //
 //  1. This leader sends it a snapshot.
-//  2. It is the witness, has only just died, and the map is about to name another.
+//  2. It is the witness, and the map is about to name another: soon if its node has failed, later
+//     if only this leader does not reach it (node/cut_links.go).
 //  3. The map knows of no fault of its node, and its last sign of life is recent. It may be new and
 //     far away, or have just been started, or the link to it may be cut for a moment.
 //  4. The map knows of no fault of its node, and it says that it gets ready, or is still asked.
@@ -34,9 +35,11 @@ import (
 const (
 	// askAgain is how long a learner's answer counts.
 	askAgain = 2 * time.Second
-	// patientTimeouts is how many node time-outs cases 2 and 3 last. The metadata group may have to
-	// elect a leader first. A first answer on a new connection takes five round trips or more, and
-	// the first attempt may fail.
+	// witnessTimeouts is how many node time-outs case 2 lasts. That is five more than
+	// metaraft.LastingSilence, since the metadata group may have to elect a leader first.
+	witnessTimeouts = 20
+	// patientTimeouts is how many node time-outs case 3 lasts. A first answer on a new connection
+	// takes five round trips or more, and the first attempt may fail.
 	patientTimeouts = 5
 )
 
@@ -86,10 +89,10 @@ func (r *leaderTerm) markExpected(
 		if !p.dead || p.copying || answer == getsReady {
 			l.lived[id] = time.Now()
 		}
-		recent := time.Since(l.lived[id]) < patientTimeouts*r.g.opt.NodeTimeout
+		silence := time.Since(l.lived[id])
 		p.expected = p.copying ||
-			id == w.witness && w.otherHost && recent ||
-			asked && recent ||
+			id == w.witness && w.otherHost && silence < witnessTimeouts*r.g.opt.NodeTimeout ||
+			asked && silence < patientTimeouts*r.g.opt.NodeTimeout ||
 			asked && answer != idle
 		peers[id] = p
 	}

@@ -733,3 +733,27 @@ func TestWitnessComesForAReplicaWhoseDiskHangs(t *testing.T) {
 		})
 	})
 }
+
+// A replica of three is forgotten, and the master's link to the witness that comes in its place is
+// cut. The master has that one replaced, so the replica's vote stays.
+func TestForgottenVoteOutlastsAWitnessBehindACutLink(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		const forgotten = 2
+		pairWithKeys(t, c)
+		master := masterBesideMetaLeader(t, c)
+		replicateSoon(t, c, forgotten, master)
+		settled(t, c)
+		group, id := groupOf(c, master), c.Node(forgotten).Self()
+		awaitNoFormer(t, c, master, group)
+		for _, h := range c.allBut(0, 1, forgotten) {
+			c.Net.Narrow(c.Name(master), c.Name(h), 200_000)
+		}
+		go c.Call(master, "CLUSTER", "FORGET", string(id))
+		await(t, "a witness is placed", func() bool { return c.witnessOf(master, group) >= 0 })
+		c.Net.CutBoth(c.Name(master), c.Name(c.witnessOf(master, group)))
+		await(t, "the replica is removed", func() bool { return !c.counts(master, group, id) })
+		if !c.votes(master, c.witnessOf(master, group)) {
+			t.Error("only the master and one replica vote")
+		}
+	})
+}
