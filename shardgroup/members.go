@@ -286,6 +286,9 @@ func removedMember(
 // formerMember finds a node that the map has taken out of the group, as a member or as its witness,
 // and that is out of Raft's configuration too, the latest and the one that is committed: it may be
 // forgotten.
+//
+// A node that could be the witness stays in Group.Former until the present one votes. Otherwise the
+// witness might be moved back behind a cut link, again and again, and no copy would ever end.
 func formerMember(
 	m *slotmap.Map, id slotmap.GroupID, w wanted, have ...replica.Configuration,
 ) slotmap.NodeID {
@@ -293,7 +296,13 @@ func formerMember(
 	if g == nil {
 		return ""
 	}
+	copies := w.witness != "" && slices.ContainsFunc(have, func(c replica.Configuration) bool {
+		return !slices.Contains(c.VoterIDs(), w.witness)
+	})
 	for _, node := range g.Former {
+		if n := m.Node(node); copies && n != nil && n.MayWitness(id) && !n.HasFault() {
+			continue
+		}
 		ofNode := func(s replica.Server) bool {
 			return nodeOf(s.ID) == node && s.ID != w.witness && !slices.Contains(w.data, s.ID)
 		}

@@ -757,3 +757,23 @@ func TestForgottenVoteOutlastsAWitnessBehindACutLink(t *testing.T) {
 		}
 	})
 }
+
+// A master gets a replica, and does not reach the safest node for their witness. It has the witness
+// moved to the replica's zone. That one must not be moved back before it has its copy and its vote.
+func TestMovedWitnessGetsItsVote(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const replica, safest, reached = 1, 2, 3
+		masterAndSpares(t, c)
+		for host, zone := range []string{"a", "b", "c", "b"} {
+			do(t, c, host, "CONFIG", "SET", "availability-zone", zone)
+		}
+		fill(t, c, 0, 1000)
+		settled(t, c)
+		c.Net.CutBoth(c.Name(0), c.Name(safest))
+		c.Net.Narrow(c.Name(0), c.Name(reached), 100_000)
+		replicateSoon(t, c, replica, 0)
+		if !Until(2*time.Minute, func() bool { return c.votes(0, reached) }) {
+			t.Error("only the master and the replica vote")
+		}
+	})
+}

@@ -17,9 +17,10 @@ import (
 // its master alone: the link between the two is cut, or its disk hangs while the metadata group has
 // nothing to write. The group would not survive another failure, so the master has it replaced.
 //
-// The metadata leader may later move the witness back, to a safer zone or to spread the witnesses.
-// There it stays a learner for as long as it is silent, and the former witness keeps its vote. The
-// master leaves it at that, so the role does not move back and forth.
+// Once the new witness votes (shardgroup.formerMember), the metadata leader may move the role back,
+// to a safer zone or to spread the witnesses. There it stays a learner for as long as it is silent,
+// and the former witness keeps its vote. The master leaves it at that, so the role does not move
+// back and forth.
 //
 // The followers of a group, such as a replica and its witness, send each other nothing until the
 // master dies. Then they need each other's votes. So each calls the others now and then, and tells
