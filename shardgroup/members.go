@@ -456,8 +456,7 @@ func wantedStep(
 func secondVote(
 	have replica.Configuration, in map[string]bool, unwanted []string, peers map[string]peerState,
 ) string {
-	dead := func(id string) bool { return peers[id].dead }
-	if have.Voters()%2 != 0 || slices.ContainsFunc(have.VoterIDs(), dead) {
+	if have.Voters()%2 != 0 || hasDeadVoter(have, peers) {
 		return ""
 	}
 	for _, id := range unwanted {
@@ -474,9 +473,12 @@ func secondVote(
 func (w *wanted) doublesVote(
 	s step, have replica.Configuration, in map[string]bool, peers map[string]peerState,
 ) bool {
-	dead := func(id string) bool { return peers[id].dead }
 	return s.kind == stepPromote && in[nodeServer(s.server)] && catchingUp(in, w.data, peers) &&
-		have.Voters()%2 != 0 && !slices.ContainsFunc(have.VoterIDs(), dead)
+		have.Voters()%2 != 0 && !hasDeadVoter(have, peers)
+}
+
+func hasDeadVoter(have replica.Configuration, peers map[string]peerState) bool {
+	return slices.ContainsFunc(have.VoterIDs(), func(id string) bool { return peers[id].dead })
 }
 
 // blocksLearner reports whether a dead server is being forgotten while a data member is too slow
