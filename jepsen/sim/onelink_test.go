@@ -479,13 +479,20 @@ func TestSlotsMoveBehindACutLink(t *testing.T) {
 	})
 }
 
-// The replica of a master that cannot reach the metadata leader is forgotten.
+// The replica of a master that cannot reach the metadata leader is forgotten. It may be the witness
+// of the metadata leader's own group, and that role may go to the other end of the cut link. Only
+// then does FORGET outlast its answer: the vote stays until the witness has moved once more.
 func TestForgetBehindACutLink(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		s, leader := shardWithoutMetaLeader(t, c), metaLeader(c)
 		cutFromMetaLeader(c, s.master)
 		defer c.Net.HealAll()
-		do(t, c, leader, "CLUSTER", "FORGET", string(c.Node(s.replica).Self()))
+		group, id := groupOf(c, leader), c.Node(s.replica).Self()
+		err := c.Call(leader, "CLUSTER", "FORGET", string(id)).Err
+		if err != nil && c.witnessOf(leader, group) != s.master {
+			t.Fatal(err)
+		}
+		await(t, "the replica is forgotten", func() bool { return c.Node(leader).Map().Node(id) == nil })
 	})
 }
 
