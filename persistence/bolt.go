@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -202,10 +201,8 @@ func boltWriteError(err error) error {
 	if err == nil || !strings.HasPrefix(err.Error(), "file resize error") {
 		return nil
 	}
-	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} { // bolt keeps only their text
-		if text, ok := strings.CutSuffix(err.Error(), full.Error()); ok {
-			return fmt.Errorf("%s%w", text, full)
-		}
+	if err = RewrapDiskFull(err); IsDiskFull(err) {
+		return err
 	}
 	return nil
 }

@@ -2,9 +2,11 @@ package persistence
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -239,4 +241,18 @@ func (w *spaceWait) await(write func() error) error {
 // IsDiskFull reports whether a write found no space.
 func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// RewrapDiskFull makes IsDiskFull work for an error of bolt or of the Raft library, which keep only
+// the text of a cause. Other errors are returned as they are.
+func RewrapDiskFull(err error) error {
+	if err == nil {
+		return nil
+	}
+	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
+		if text, ok := strings.CutSuffix(err.Error(), full.Error()); ok {
+			return fmt.Errorf("%s%w", text, full)
+		}
+	}
+	return err
 }

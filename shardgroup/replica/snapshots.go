@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -424,7 +423,7 @@ func (d *deliveries) begin(peer string, index uint64) {
 }
 
 func (d *deliveries) end(peer string, taken bool, err error) {
-	full := hasTextOf(err, syscall.ENOSPC) || hasTextOf(err, syscall.EDQUOT)
+	full := persistence.IsDiskFull(persistence.RewrapDiskFull(err))
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.to[peer] = delivery{d.to[peer].index, time.Now(), taken, full}
