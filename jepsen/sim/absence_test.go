@@ -170,7 +170,7 @@ func TestSlowSnapshotOutlastsAnElection(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		const master, other, receiver = 0, 1, 2
 		c.Kill(receiver)
-		fill(t, c, master, 200) // more than the request that is being repeated
+		setKilobytes(t, c, master, 200) // more than the request that is being repeated
 		do(t, c, master, "SAVE")
 		c.Kill(other)
 		c.Net.Narrow(c.Name(master), c.Name(receiver), 32<<10)

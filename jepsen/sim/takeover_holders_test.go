@@ -520,7 +520,7 @@ func TestTakeoverCountsASnapshotThatIsBeingLoaded(t *testing.T) {
 	bare(t, 5, func(t *testing.T, c *Cluster) {
 		const loading, empty = 1, 2
 		masterAndSpares(t, c)
-		fill(t, c, 0, 1000)
+		setKilobytes(t, c, 0, 1000)
 		for _, h := range c.allBut(0, loading) {
 			c.Net.Narrow(c.Name(0), c.Name(h), 50_000)
 		}

@@ -141,7 +141,7 @@ func TestForgottenVoteStaysUntilReplaced(t *testing.T) {
 		for _, i := range []int{1, 3} { // one of them will be the witness
 			c.hosts[i].disk.SetFault(func(what, _ string) error {
 				if what == "snapshot" {
-					time.Sleep(700 * time.Millisecond)
+					time.Sleep(700 * time.Millisecond) // the copy outlasts several rounds of duties
 				}
 				return nil
 			})
@@ -241,7 +241,7 @@ func TestForgottenSecondVoterOutlastsAPause(t *testing.T) {
 
 func forgetSecondVoter(t *testing.T, c *Cluster, pause func(c *Cluster) (resume func())) {
 	const forgotten, spare = 1, 2
-	fill(t, c, 0, 1000)
+	setKilobytes(t, c, 0, 1000)
 	if err := c.addSpares(1); err != nil {
 		t.Fatal(err)
 	}
@@ -272,7 +272,7 @@ func forgetSecondVoter(t *testing.T, c *Cluster, pause func(c *Cluster) (resume 
 func TestForgottenVoteWaitsForADistantWitness(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		const forgotten, distant = 2, 3
-		fill(t, c, 0, 500)
+		setKilobytes(t, c, 0, 500)
 		newNode(t, c)
 		settled(t, c)
 		c.Net.Narrow(c.Name(0), c.Name(distant), 100_000)
@@ -294,7 +294,7 @@ func TestForgetWaitsForNoWitnessWithoutRoom(t *testing.T) {
 		newNode(t, c)
 		settled(t, c)
 		id := killUntilFailed(t, c, dead)
-		fill(t, c, 0, 100)
+		setKilobytes(t, c, 0, 100)
 		do(t, c, 0, "SAVE")
 		c.fill(outside, "witness-", "snapshot")
 		await(t, "the dead replica is forgotten", func() bool {

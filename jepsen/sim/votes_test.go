@@ -82,7 +82,7 @@ func pairWithKeys(t *testing.T, c *Cluster) (witness int) {
 	masterAndSpares(t, c)
 	do(t, c, 1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
 	settled(t, c)
-	fill(t, c, 0, 1000)
+	setKilobytes(t, c, 0, 1000)
 	return c.witnessOf(0, groupOf(c, 0))
 }
 
@@ -174,7 +174,7 @@ func TestVotersWithHangingDisksAreReplaced(t *testing.T) {
 		defer c.hang(voters[0])()
 		defer c.hang(voters[1])()
 		do(t, c, leader, "ACL", "SETUSER", "before")
-		time.Sleep(20 * time.Second) // beyond metaraft.LastingSilence
+		time.Sleep(20 * time.Second) // beyond slotmap.LastingSilence
 		if c.Node(leader).Map().Node(c.Node(voters[0]).Self()).Failed {
 			t.Error("a node that may still serve reads is marked as failed")
 		}
@@ -205,7 +205,7 @@ func TestMovedMasterVotesUntilReplaced(t *testing.T) {
 	bare(t, 5, func(t *testing.T, c *Cluster) {
 		const quick, slow, other = 1, 2, 3
 		masterAndSpares(t, c)
-		fill(t, c, 0, 1000)
+		setKilobytes(t, c, 0, 1000)
 		master, group := c.Node(0).Self(), groupOf(c, 0)
 		for _, h := range c.allBut(0, quick) {
 			c.Net.Narrow(c.Name(0), c.Name(h), 100_000)
@@ -306,7 +306,7 @@ func TestMovedReplicaGetsNoSecondVote(t *testing.T) {
 		replicateSoon(t, c, moved, 0)
 		replicateSoon(t, c, forgotten, 0)
 		settled(t, c)
-		fill(t, c, 0, 1000)
+		setKilobytes(t, c, 0, 1000)
 		c.Net.Narrow(c.Name(0), c.Name(added), 50_000)
 		replicateSoon(t, c, added, 0)
 		replicateSoon(t, c, moved, other)
@@ -324,7 +324,7 @@ func TestMovedReplicaGetsNoSecondVote(t *testing.T) {
 func TestWitnessComesForAReplicaWhoseDiskHangs(t *testing.T) {
 	bare(t, 5, func(t *testing.T, c *Cluster) {
 		masterAndSpares(t, c)
-		fill(t, c, 0, 1000)
+		setKilobytes(t, c, 0, 1000)
 		spares := c.allBut(0, metaLeader(c))
 		quick, slow := spares[0], spares[1]
 		c.Net.Narrow(c.Name(0), c.Name(slow), 100_000)
@@ -352,7 +352,7 @@ func TestMovedWitnessGetsItsVote(t *testing.T) {
 		for host, zone := range []string{"a", "b", "c", "b"} {
 			do(t, c, host, "CONFIG", "SET", "availability-zone", zone)
 		}
-		fill(t, c, 0, 1000)
+		setKilobytes(t, c, 0, 1000)
 		settled(t, c)
 		c.Net.CutBoth(c.Name(0), c.Name(safest))
 		c.Net.Narrow(c.Name(0), c.Name(reached), 100_000)

@@ -62,8 +62,8 @@ func set(t *testing.T, c *Cluster, host int, tag string, from, to int) {
 	}
 }
 
-// fill writes so many keys of a kilobyte to a master of all slots.
-func fill(t *testing.T, c *Cluster, master, kilobytes int) {
+// setKilobytes writes so many keys of a kilobyte to a master of all slots.
+func setKilobytes(t *testing.T, c *Cluster, master, kilobytes int) {
 	t.Helper()
 	for i := range kilobytes {
 		do(t, c, master, "SET", strconv.Itoa(i), strings.Repeat("x", 1000))
@@ -468,7 +468,7 @@ func TestWitnessIsReplacedBesideALearner(t *testing.T) {
 func TestWitnessIsReplacedDuringALongCopy(t *testing.T) {
 	bare(t, 7, func(t *testing.T, c *Cluster) {
 		late, witness := addLearner(t, c)
-		fill(t, c, 0, 1000)
+		setKilobytes(t, c, 0, 1000)
 		c.Net.Narrow(c.Name(0), c.Name(late), 10_000)
 		c.Net.HealBoth(c.Name(0), c.Name(late))
 		time.Sleep(5 * time.Second) // the master hears the replica again
