@@ -280,7 +280,7 @@ func (c *controller) health(now time.Time, serverID string, lastContact time.Tim
 		c.since[serverID] = now
 	}
 	reached := c.reachability.last(serverID)
-	unheard := min(now.Sub(since), now.Sub(lastContact)) > LastingSilence*c.m.opt.NodeTimeout
+	unheard := min(now.Sub(since), now.Sub(lastContact)) > slotmap.LastingSilence*c.m.opt.NodeTimeout
 	stalled := reached.stalled && reached.at.After(lastContact)
 	if reached.at.After(lastContact) {
 		lastContact = reached.at

@@ -30,7 +30,7 @@ type Health struct {
 	Heard   bool          // the leader has heard it at all
 	Stalled bool          // the latest news of it is that its disk hangs
 
-	OutOfContact bool // it has not answered the leader itself for LastingSilence
+	OutOfContact bool // it has not answered the leader itself for slotmap.LastingSilence
 }
 
 // hangs reports whether the node's disk has hung for long.

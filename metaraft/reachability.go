@@ -21,10 +21,6 @@ import (
 //
 // A node behind a broken link sends its changes through a third node: see relay.go.
 
-// LastingSilence is after how many node time-outs a silent voter or witness is replaced although
-// its node has not failed.
-const LastingSilence = 15
-
 // pingResult is what a ping has shown, and the answer to methodReach.
 type pingResult string
 

@@ -35,9 +35,9 @@ import (
 const (
 	// askAgain is how long a learner's answer counts.
 	askAgain = 2 * time.Second
-	// witnessTimeouts is how many node time-outs case 2 lasts. That is five more than
-	// metaraft.LastingSilence, since the metadata group may have to elect a leader first.
-	witnessTimeouts = 20
+	// witnessTimeouts is how many node time-outs case 2 lasts. The metadata group may have to elect
+	// a leader before it replaces the witness.
+	witnessTimeouts = slotmap.LastingSilence + 5
 	// patientTimeouts is how many node time-outs case 3 lasts. A first answer on a new connection
 	// takes five round trips or more, and the first attempt may fail.
 	patientTimeouts = 5
@@ -76,15 +76,18 @@ func (r *leaderTerm) markExpected(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) {
 	w, l := r.want(m), &r.learners
-	unexplained := slices.DeleteFunc(w.servers(), func(id string) bool {
+	if c.Voters() == len(c.Servers) {
+		l.lived, l.inquiries = nil, nil
+		return
+	}
+	answers := r.inquire(ctx, m, slices.DeleteFunc(w.servers(), func(id string) bool {
 		s, _ := c.Find(id)
 		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
-	})
-	answers := r.inquire(ctx, m, unexplained)
+	}))
 	before := l.lived
 	l.lived = make(map[string]time.Time, len(peers))
 	for id, p := range peers {
-		answer, asked := answers[id]
+		answer, noFault := answers[id]
 		l.lived[id] = before[id]
 		if !p.dead || p.copying || answer == getsReady {
 			l.lived[id] = time.Now()
@@ -92,8 +95,8 @@ func (r *leaderTerm) markExpected(
 		silence := time.Since(l.lived[id])
 		p.expected = p.copying ||
 			id == w.witness && w.otherHost && silence < witnessTimeouts*r.g.opt.NodeTimeout ||
-			asked && silence < patientTimeouts*r.g.opt.NodeTimeout ||
-			asked && answer != idle
+			noFault && silence < patientTimeouts*r.g.opt.NodeTimeout ||
+			noFault && answer != idle
 		peers[id] = p
 	}
 }

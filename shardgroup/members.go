@@ -243,10 +243,15 @@ func want(m *slotmap.Map, id slotmap.GroupID) (wanted, bool) {
 	}
 	for _, n := range m.Nodes() {
 		w.nodes[n.ServerID()], w.nodes[n.WitnessID()] = true, true
-		w.otherHost = w.otherHost || n.ID != g.Witness && n.MayWitness(id) && !n.HasFault()
+		w.otherHost = w.otherHost || n.ID != g.Witness && canWitness(n, id)
 	}
 	w.placed = w.witness != "" || !w.otherHost || len(w.data)%2 != 0
 	return w, true
+}
+
+// canWitness reports whether the metadata leader could place the group's witness on n now.
+func canWitness(n *slotmap.Node, group slotmap.GroupID) bool {
+	return n.MayWitness(group) && !n.HasFault()
 }
 
 // servers lists the wanted servers.
@@ -296,11 +301,11 @@ func formerMember(
 	if g == nil {
 		return ""
 	}
-	copies := w.witness != "" && slices.ContainsFunc(have, func(c replica.Configuration) bool {
+	witnessLearns := w.witness != "" && slices.ContainsFunc(have, func(c replica.Configuration) bool {
 		return !slices.Contains(c.VoterIDs(), w.witness)
 	})
 	for _, node := range g.Former {
-		if n := m.Node(node); copies && n != nil && n.MayWitness(id) && !n.HasFault() {
+		if n := m.Node(node); witnessLearns && n != nil && canWitness(n, id) {
 			continue
 		}
 		ofNode := func(s replica.Server) bool {

@@ -54,6 +54,10 @@ type Node struct {
 	DiskHangs bool `json:"disk_hangs,omitempty"`
 }
 
+// LastingSilence is after how many node time-outs a silent voter or witness is replaced although
+// its node has not failed.
+const LastingSilence = 15
+
 // HasFault reports whether the node is marked as failed, or its disk as hanging.
 func (n *Node) HasFault() bool { return n.Failed || n.DiskHangs }
 

@@ -52,7 +52,7 @@ func (f lastingFault) play(t *testing.T, c *Cluster, dead int) {
 	for _, slot := range slots {
 		f.wantServed(t, c, slot)
 	}
-	time.Sleep(30 * time.Second) // well beyond metaraft.LastingSilence
+	time.Sleep(30 * time.Second) // well beyond slotmap.LastingSilence
 	m := c.newestMap(c.Node(0).Map().ClusterID)
 	slots = slices.DeleteFunc(slots, func(slot uint16) bool {
 		g := m.Group(m.Owner(slot))

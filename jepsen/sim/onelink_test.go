@@ -168,7 +168,7 @@ func TestSilentWitnessIsReplaced(t *testing.T) {
 				defer c.Net.HealAll()
 			}
 			do(t, c, s.master, "INCR", keyOf(s.slot))
-			time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
+			time.Sleep(time.Minute) // well beyond slotmap.LastingSilence
 			c.Kill(s.replica)
 			do(t, c, s.master, "INCR", keyOf(s.slot))
 		})
@@ -185,7 +185,7 @@ func TestWitnessMovesWithinReach(t *testing.T) {
 			}
 		}
 		defer c.Net.HealAll()
-		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
+		time.Sleep(time.Minute) // well beyond slotmap.LastingSilence
 		c.Kill(s.replica)
 		do(t, c, s.master, "INCR", keyOf(s.slot))
 	})
@@ -201,7 +201,7 @@ func TestSilentWitnessStaysInItsZone(t *testing.T) {
 		}
 		c.Net.CutBoth(c.Name(s.master), c.Name(s.witness))
 		defer c.Net.HealAll()
-		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
+		time.Sleep(time.Minute) // well beyond slotmap.LastingSilence
 		for h := range c.hosts {
 			if zones[h] == "" {
 				c.Kill(h)
@@ -538,7 +538,7 @@ func TestVoterBehindACutLinkIsReplaced(t *testing.T) {
 		leader, voters := metaLeader(c), slices.DeleteFunc(c.metaVoters(), c.leadsMeta)
 		c.Net.CutBoth(c.Name(leader), c.Name(voters[0]))
 		defer c.Net.HealAll()
-		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
+		time.Sleep(time.Minute) // well beyond slotmap.LastingSilence
 		c.Kill(voters[1])
 		do(t, c, leader, "ACL", "SETUSER", "after")
 	})
@@ -554,7 +554,7 @@ func TestZoneFailsAfterACutLink(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second) // the map has the zones
 		c.Net.Partition(c.names(hosts[:2]), c.names(hosts[3:]))
-		time.Sleep(time.Minute) // well beyond metaraft.LastingSilence
+		time.Sleep(time.Minute) // well beyond slotmap.LastingSilence
 		c.Kill(hosts[:2]...)
 		c.Net.HealAll()
 		sees(t, c, hosts[2], "after", hosts[2:]...)

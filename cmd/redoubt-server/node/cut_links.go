@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -43,7 +42,7 @@ func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 	if silence.since.IsZero() || silence.node != g.Witness {
 		*silence = witnessSilence{g.Witness, time.Now()}
 	}
-	if time.Since(silence.since) < metaraft.LastingSilence*gs.nodeTimeout() {
+	if time.Since(silence.since) < slotmap.LastingSilence*gs.nodeTimeout() {
 		return
 	}
 	*silence = witnessSilence{} // if this attempt fails, the next one follows after as long again

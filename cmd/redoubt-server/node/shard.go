@@ -10,7 +10,6 @@ import (
 	"weak"
 
 	"github.com/redoubtdb/redoubt/fsm"
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -271,7 +270,7 @@ func (s *shard) unreachableLeader() slotmap.NodeID {
 	g, m := s.group.Load(), s.topology.Map()
 	if g == nil || m.Group(g.ID()) == nil ||
 		g.Replica().LeaderSilence() < detectionTimeouts*s.nodeTimeout() ||
-		!s.topology.getsMapUpdates(metaraft.LastingSilence*s.nodeTimeout()) {
+		!s.topology.getsMapUpdates(slotmap.LastingSilence*s.nodeTimeout()) {
 		return ""
 	}
 	leader := m.Node(m.Group(g.ID()).Leader)
