@@ -114,9 +114,10 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 }
 
 // askWitness updates slotmap.Group.AsksWitness. A group lacks a vote while it has an odd number of
-// data members, of which an even number vote. It begins to ask when a member without a vote, or a
-// voting witness, has failed or its disk hangs, and stops when it lacks no vote. Without a failure
-// a new witness would only copy the data beside the new member. It reports whether the group asks.
+// data members, of which an even number vote. It begins to ask when a member without a vote is
+// given up, or it or a voting witness has a fault, and stops when it lacks no vote. Without a
+// failure a new witness would only copy the data beside the new member. It reports whether the
+// group asks.
 func (r *leaderTerm) askWitness(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) bool {
@@ -132,7 +133,7 @@ func (r *leaderTerm) askWitness(
 		switch {
 		case member && s.Voter:
 			voters++
-		case failed && (member || votingWitness):
+		case failed && (member || votingWitness), member && peers[s.ID].givenUp():
 			failure = true
 		case votingWitness:
 			witness = nodeOf(s.ID)

@@ -343,6 +343,28 @@ func TestWitnessComesForAReplicaWhoseDiskHangs(t *testing.T) {
 	})
 }
 
+// The witness's node is forgotten while a second replica copies the data, and the master's link to
+// that replica is cut. The map knows of no fault, but the group has to get another witness.
+func TestWitnessComesForAReplicaBehindACutLink(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		witness := pairWithKeys(t, c)
+		master := masterBesideMetaLeader(t, c)
+		spare := c.allBut(0, 1, witness, metaLeader(c))[0]
+		c.Net.Narrow(c.Name(master), c.Name(spare), 100_000)
+		replicateSoon(t, c, spare, master)
+		group, id := groupOf(c, master), c.Node(witness).Self()
+		await(t, "the replica is added", func() bool {
+			return c.counts(master, group, c.Node(spare).Self())
+		})
+		c.Net.CutBoth(c.Name(master), c.Name(spare))
+		go c.Call(master, "CLUSTER", "FORGET", string(id))
+		await(t, "the witness is removed", func() bool { return !c.counts(master, group, id) })
+		if next := c.witnessOf(master, group); next < 0 || !c.votes(master, next) {
+			t.Error("only the master and one replica vote")
+		}
+	})
+}
+
 // A master gets a replica, and does not reach the safest node for their witness. It has the witness
 // moved to the replica's zone. That one must not be moved back before it has its copy and its vote.
 func TestMovedWitnessGetsItsVote(t *testing.T) {
