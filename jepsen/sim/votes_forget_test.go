@@ -422,3 +422,25 @@ func TestForgottenVoteOutlastsAWitnessBehindACutLink(t *testing.T) {
 		}
 	})
 }
+
+// The witness's node is forgotten, and the master's link to the next witness is cut. The master has
+// that one replaced although the forgotten one answers, whose vote stays until then.
+func TestForgottenWitnessOutlastsASuccessorBehindACutLink(t *testing.T) {
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		forgotten := pairWithKeys(t, c)
+		master := masterBesideMetaLeader(t, c)
+		group, id := groupOf(c, master), c.Node(forgotten).Self()
+		for _, h := range c.allBut(0, 1, forgotten) {
+			c.Net.Narrow(c.Name(master), c.Name(h), 200_000)
+		}
+		go c.Call(master, "CLUSTER", "FORGET", string(id))
+		await(t, "another witness is placed", func() bool {
+			return !slices.Contains([]int{-1, forgotten}, c.witnessOf(master, group))
+		})
+		c.Net.CutBoth(c.Name(master), c.Name(c.witnessOf(master, group)))
+		await(t, "the witness is removed", func() bool { return !c.counts(master, group, id) })
+		if !c.votes(master, c.witnessOf(master, group)) {
+			t.Error("only the master and one replica vote")
+		}
+	})
+}

@@ -384,3 +384,47 @@ func TestMovedWitnessGetsItsVote(t *testing.T) {
 		}
 	})
 }
+
+// The map has moved a witness back behind a cut link, so the former one keeps its vote. When that
+// one's disk is full, or its node is forgotten, a third node gets the vote.
+func TestWitnessThatKeptItsVoteIsReplaced(t *testing.T) {
+	for name, end := range map[string]func(c *Cluster, host int){
+		"full": func(c *Cluster, host int) { c.hosts[host].full.Store(true) },
+		"forgotten": func(c *Cluster, host int) {
+			go c.Call(0, "CLUSTER", "FORGET", string(c.Node(host).Self()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 5, func(t *testing.T, c *Cluster) {
+				voter, third := witnessMovedBack(t, c)
+				group, id := groupOf(c, 0), c.Node(voter).Self()
+				end(c, voter)
+				await(t, "the witness is removed", func() bool { return !c.counts(0, group, id) })
+				if !c.votes(0, third) {
+					t.Error("only the master and the replica vote")
+				}
+			})
+		})
+	}
+}
+
+// witnessMovedBack gives host 0 a replica, and cuts its link to the safest node for their witness.
+// It returns when the map names that node again, while one of the two others votes.
+func witnessMovedBack(t *testing.T, c *Cluster) (voter, third int) {
+	t.Helper()
+	const replica, safest = 1, 2
+	masterAndSpares(t, c)
+	for host, zone := range []string{"a", "b", "c", "b", "b"} {
+		do(t, c, host, "CONFIG", "SET", "availability-zone", zone)
+	}
+	settled(t, c)
+	c.Net.CutBoth(c.Name(0), c.Name(safest))
+	replicateSoon(t, c, replica, 0)
+	await(t, "the witness is moved back", func() bool {
+		return (c.votes(0, 3) || c.votes(0, 4)) && c.witnessOf(0, groupOf(c, 0)) == safest
+	})
+	if c.votes(0, 3) {
+		return 3, 4
+	}
+	return 4, 3
+}
