@@ -192,12 +192,23 @@ func (m *Member) servePing(context.Context, bus.Identity, []byte) ([]byte, error
 }
 
 // ReachableWitness returns the best node that this master reaches, to replace the witness of its
-// group; "" if there is none.
+// group; "" if there is none. It pings all at once: a whole zone may be out of reach, and FORGET
+// does not wait long for the move.
 func (m *Member) ReachableWitness(
 	ctx context.Context, now *slotmap.Map, g *slotmap.Group, master slotmap.NodeID,
 ) slotmap.NodeID {
-	for _, n := range otherWitnesses(now, g, master) {
-		if m.pingWithin(ctx, n.ServerID(), m.opt.NodeTimeout) == pingOK {
+	ctx, cancel := context.WithTimeout(ctx, m.opt.NodeTimeout)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel() // before the wait
+	nodes := otherWitnesses(now, g, master)
+	results := make([]chan pingResult, len(nodes))
+	for i, n := range nodes {
+		results[i] = make(chan pingResult, 1)
+		wg.Go(func() { results[i] <- m.ping(ctx, n.ServerID()) })
+	}
+	for i, n := range nodes {
+		if <-results[i] == pingOK {
 			return n.ID
 		}
 	}

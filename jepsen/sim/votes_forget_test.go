@@ -444,3 +444,29 @@ func TestForgottenWitnessOutlastsASuccessorBehindACutLink(t *testing.T) {
 		}
 	})
 }
+
+// A replica of three is forgotten, and the master reaches no node of the safest zone for a witness.
+// However many they are, it finds another node before it gives up the replica's vote.
+func TestForgottenVoteOutlastsAZoneBehindCutLinks(t *testing.T) {
+	bare(t, 12, func(t *testing.T, c *Cluster) {
+		const forgotten, reached = 2, 3
+		masterAndSpares(t, c)
+		for host, zone := range "abaacccccccc" {
+			do(t, c, host, "CONFIG", "SET", "availability-zone", string(zone))
+		}
+		replicateSoon(t, c, 1, 0)
+		replicateSoon(t, c, forgotten, 0)
+		settled(t, c)
+		master := masterBesideMetaLeader(t, c)
+		group, id := groupOf(c, master), c.Node(forgotten).Self()
+		awaitNoFormer(t, c, master, group)
+		for _, h := range c.allBut(0, 1, forgotten, reached) {
+			c.Net.CutBoth(c.Name(master), c.Name(h))
+		}
+		go c.Call(master, "CLUSTER", "FORGET", string(id))
+		await(t, "the replica is removed", func() bool { return !c.counts(master, group, id) })
+		if !c.votes(master, reached) {
+			t.Error("only the master and one replica vote")
+		}
+	})
+}
