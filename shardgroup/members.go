@@ -294,7 +294,8 @@ func removedMember(
 // forgotten.
 //
 // A node that could be the witness stays in Group.Former until the present one votes. Otherwise the
-// witness might be moved back behind a cut link, again and again, and no copy would ever end.
+// witness might be moved back behind a cut link, again and again, and no copy would ever end. But
+// a witness with a full disk has to move, and that node may be the only place for it.
 func formerMember(
 	m *slotmap.Map, id slotmap.GroupID, w wanted, have ...replica.Configuration,
 ) slotmap.NodeID {
@@ -302,9 +303,9 @@ func formerMember(
 	if g == nil {
 		return ""
 	}
-	witnessLearns := w.witness != "" && slices.ContainsFunc(have, func(c replica.Configuration) bool {
-		return !slices.Contains(c.VoterIDs(), w.witness)
-	})
+	lacksVote := func(c replica.Configuration) bool { return !slices.Contains(c.VoterIDs(), w.witness) }
+	witnessLearns := w.witness != "" && !m.Node(g.Witness).DiskFull &&
+		slices.ContainsFunc(have, lacksVote)
 	for _, node := range g.Former {
 		if n := m.Node(node); witnessLearns && n != nil && canWitness(n, id) {
 			continue

@@ -428,3 +428,30 @@ func witnessMovedBack(t *testing.T, c *Cluster) (voter, third int) {
 	}
 	return 4, 3
 }
+
+// A new witness moves away from a full disk before it has a vote, but the next disk is full too.
+// When the first one has room again, the witness goes back there.
+func TestWitnessWithoutRoomGoesBack(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const replica = 1
+		masterAndSpares(t, c)
+		setKilobytes(t, c, 0, 200)
+		do(t, c, 0, "SAVE")
+		group := groupOf(c, 0)
+		for _, h := range c.allBut(0, replica) {
+			c.fill(h, "witness-", "snapshot")
+		}
+		replicateSoon(t, c, replica, 0)
+		await(t, "a witness is placed", func() bool { return c.witnessOf(0, group) >= 0 })
+		first := c.witnessOf(0, group)
+		second := c.allBut(0, replica, first)[0]
+		c.hosts[first].full.Store(true)
+		await(t, "the witness has moved", func() bool { return c.witnessOf(0, group) == second })
+		c.hosts[second].full.Store(true)
+		c.hosts[first].full.Store(false)
+		runsOn(t, c, first)
+		if !Until(3*time.Minute, func() bool { return c.votes(0, first) }) {
+			t.Error("only the master and the replica vote")
+		}
+	}, "--raft-trailing-entries", "10")
+}
