@@ -303,9 +303,10 @@ func formerMember(
 	if g == nil {
 		return ""
 	}
-	lacksVote := func(c replica.Configuration) bool { return !slices.Contains(c.VoterIDs(), w.witness) }
 	witnessLearns := w.witness != "" && !m.Node(g.Witness).DiskFull &&
-		slices.ContainsFunc(have, lacksVote)
+		slices.ContainsFunc(have, func(c replica.Configuration) bool {
+			return !slices.Contains(c.VoterIDs(), w.witness)
+		})
 	for _, node := range g.Former {
 		if n := m.Node(node); witnessLearns && n != nil && canWitness(n, id) {
 			continue
