@@ -1,0 +1,321 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// One group changes its members while each copy of its keys takes seconds, and a fault strikes one
+// node meanwhile, mostly the one that copies. A group is safe if it could lose any node that is
+// well. It can be safe if two members and a third node are well, and stay. The test demands:
+//
+//  1. A safe group stays so while it can be safe, unless the fault strikes a voter.
+//  2. In the end it is safe if it can be, unless a member that stays has a vote and is not well.
+//  3. In the end no node that is being forgotten is left in it.
+//  4. Whatever was acknowledged stays.
+func TestAdministrationBesideAFault(t *testing.T) {
+	first := uint64(number(t, "SIM_SEED", 0))
+	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 12)); seed++ {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			rng := rand.New(rand.NewPCG(seed, 16))
+			entries := []string{"100", "100000"}[rng.IntN(2)] // a copy is a snapshot, or the log
+			bare(t, 5+rng.IntN(3), func(t *testing.T, c *Cluster) {
+				masterAndSpares(t, c)
+				for h := range []int{0, 1, 1, 2, 2}[rng.IntN(5)] {
+					replicateSoon(t, c, h+1, 0)
+				}
+				settled(t, c)
+				setKilobytes(t, c, 0, 500)
+				g := &changingGroup{
+					reshaper: reshaper{Nemesis: NewNemesis(c, &Schedule{}), rng: rng, writers: writeKeys(c)},
+					id:       groupOf(c, 0), ill: -1, cutFrom: -1, heal: func() {},
+				}
+				for _, h := range c.hosts {
+					g.nodes = append(g.nodes, h.node.Self())
+				}
+				g.play(t, seed)
+			}, "--raft-snapshot-entries", entries, "--raft-trailing-entries", "10")
+		})
+	}
+}
+
+// changingGroup is the group with all slots, its operator, and its one fault.
+type changingGroup struct {
+	reshaper
+	id    slotmap.GroupID
+	nodes []slotmap.NodeID // by host
+	gone  []int            // hosts for which FORGET was sent
+
+	ill     int    // the host with a lasting fault; -1: none
+	cutFrom int    // the fault is a cut link to this host; -1: it is another
+	heal    func() // ends the fault
+
+	// These are of the last look at which the group had a master.
+	master  int
+	m       *slotmap.Map
+	status  cluster.GroupStatus
+	members []int     // those that stay and are well
+
+	safeAt    time.Time // when the group last was safe; zero: demand 1 does not apply
+	excusedAt time.Time // when it last had a reason not to be
+}
+
+func (g *changingGroup) play(t *testing.T, seed uint64) {
+	g.watch(time.Second) // so that each key is written
+	g.writers.pause()    // the copies alone fill the links
+	g.slowLinks()
+	g.changeMembers(1 + g.rng.IntN(2) + g.rng.IntN(2))
+	g.watch(g.upTo(2 * time.Second))
+	g.strike()
+	g.changeMembers(g.rng.IntN(2) * g.rng.IntN(3))
+	g.watch(20 * time.Second)
+	for end := time.Now().Add(2 * time.Minute); g.unfinished() != "" && time.Now().Before(end); {
+		g.watch(time.Second)
+	}
+	if why := g.unfinished(); why != "" {
+		g.complain("%s: %s", why, g.describe())
+	}
+	g.heal()
+	g.commands.Wait()
+	g.writers.resume()
+	g.writers.check(t, g.home, seed)
+	for _, w := range g.Wrong() {
+		t.Error(w)
+	}
+	if t.Failed() {
+		t.Logf("seed %d:\n%s", seed, g.Diary())
+	}
+}
+
+// slowLinks makes most copies take five to ten seconds. Some hosts are far away too.
+func (g *changingGroup) slowLinks() {
+	for _, to := range g.hosts() {
+		rate := []int{50_000, 100_000, 100_000, 1_000_000}[g.rng.IntN(4)]
+		delay := []time.Duration{0, 0, 10, 120}[g.rng.IntN(4)] * time.Millisecond
+		g.note("host %d receives %d bytes a second from each other, %v late", to, rate, delay)
+		for _, from := range g.c.allBut(to) {
+			g.c.Net.Narrow(g.c.Name(from), g.c.Name(to), rate)
+			g.c.Net.Delay(g.c.Name(from), g.c.Name(to), delay)
+		}
+	}
+}
+
+// changeMembers sends so many commands, without waiting for the copies that they cause.
+func (g *changingGroup) changeMembers(commands int) {
+	for range commands {
+		if h, words := g.anyChange(); h >= 0 {
+			g.command(h, append([]string{"CLUSTER"}, words...)...)
+		}
+		g.watch(g.upTo(2 * time.Second))
+	}
+}
+
+// anyChange makes up a command, and names the host for it; -1 if it has found none. It leaves the
+// cluster four nodes.
+func (g *changingGroup) anyChange() (host int, words []string) {
+	replica, other := g.oneOf(g.members, g.master), g.oneOf(g.usable(), g.members...)
+	victim := g.oneOf(g.voters(), append(slices.Clone(g.gone), g.master)...)
+	switch n := g.rng.IntN(12); {
+	case n < 6 && victim >= 0 && len(g.nodes)-len(g.gone) > 4:
+		host = g.master
+		if n == 0 && other >= 0 {
+			host, victim = other, g.master
+		}
+		g.note("host %d is forgotten", victim)
+		g.gone = append(g.gone, victim)
+		return host, []string{"FORGET", string(g.nodes[victim])}
+	case n == 6 && other >= 0:
+		return replica, []string{"REPLICATE", string(g.nodes[other])}
+	case n == 7:
+		return replica, []string{"FAILOVER"}
+	}
+	return other, []string{"REPLICATE", string(g.nodes[g.master])}
+}
+
+// strike plays the fault, on a learner if there is one, or else on a voter that can be spared.
+func (g *changingGroup) strike() {
+	victim := g.oneOf(g.learners())
+	if victim < 0 || g.rng.IntN(4) == 0 {
+		victim = g.oneOf(g.voters())
+	}
+	if !g.survives(victim) || !g.metaSurvives(g.master, []int{victim}) {
+		return
+	}
+	master, name := g.c.Name(g.master), g.c.Name(victim)
+	switch n := g.rng.IntN(4); {
+	case n == 0 || victim == g.master:
+		g.ill, g.heal = victim, func() { g.restart(victim) }
+		g.note("host %d dies", victim)
+		g.kill([]int{victim})
+	case n == 1:
+		g.note("the disk of host %d hangs", victim)
+		g.ill, g.heal = victim, g.c.hang(victim)
+		g.command(g.master, "ACL", "SETUSER", "a") // only a write to the metadata log shows a hang
+	case n == 2:
+		g.note("the link between hosts %d and %d is cut", g.master, victim)
+		g.c.Net.CutBoth(master, name)
+		g.ill, g.cutFrom, g.heal = victim, g.master, func() { g.c.Net.HealBoth(master, name) }
+	default:
+		g.note("the link between hosts %d and %d is cut for three seconds", g.master, victim)
+		g.c.Net.CutBoth(master, name)
+		g.watch(3 * time.Second)
+		g.c.Net.HealBoth(master, name)
+	}
+}
+
+// watch lets time pass, and checks demand 1. A few changes of the configuration may lead through
+// one that is not safe, so it allows three seconds for that.
+func (g *changingGroup) watch(d time.Duration) {
+	for end := time.Now().Add(d); ; g.pass(time.Now().Add(100 * time.Millisecond)) {
+		before, master := g.members, g.master
+		if g.lookAtGroup() {
+			kept := slices.DeleteFunc(slices.Clone(before), func(h int) bool {
+				return !slices.Contains(g.members, h)
+			})
+			switch {
+			case !g.canBeSafe(kept) || g.illVotes() || g.cutFrom >= 0 && master != g.master:
+				g.safeAt, g.excusedAt = time.Time{}, time.Now()
+			case time.Since(g.excusedAt) < time.Second: // a step of that time may be under way
+			case g.isSafe():
+				g.safeAt = time.Now()
+			case !g.safeAt.IsZero() && time.Since(g.safeAt) > 3*time.Second:
+				g.complain("the group has come to depend on one node: %s", g.describe())
+				g.safeAt = time.Time{}
+			}
+		}
+		if !time.Now().Before(end) {
+			return
+		}
+	}
+}
+
+// unfinished says which of the demands 2 and 3 is not met; "" if both are.
+func (g *changingGroup) unfinished() string {
+	if !g.lookAtGroup() {
+		return "the group has no master"
+	}
+	for _, h := range g.voters() {
+		if n := g.m.Node(g.nodes[h]); !g.isWell(h) && n != nil && n.Group == g.id && !n.Leaving {
+			return "" // that takes a FORGET
+		}
+	}
+	for _, s := range g.status.Members {
+		if n := g.m.Node(s.Node); n == nil || n.Leaving {
+			return "a forgotten node is still in the group"
+		}
+	}
+	if g.canBeSafe(g.members) && !g.isSafe() {
+		return "the group depends on one node"
+	}
+	return ""
+}
+
+// lookAtGroup notes the view of the latest master. It reports whether there is one.
+func (g *changingGroup) lookAtGroup() (found bool) {
+	before := g.describe()
+	for h, host := range g.c.hosts {
+		if host.node == nil {
+			continue
+		}
+		for _, s := range host.node.Groups() {
+			if s.ID == g.id && s.Kind == cluster.GroupData && leads(s) && s.Term >= g.status.Term {
+				g.master, g.m, g.status, found = h, host.node.Map(), s, true
+			}
+		}
+	}
+	g.members = slices.DeleteFunc(g.usable(), func(h int) bool {
+		return g.m.Node(g.nodes[h]).Group != g.id
+	})
+	if now := g.describe(); now != before {
+		g.note("%s", now)
+	}
+	return found
+}
+
+// usable returns the hosts that are well, and stay in the cluster by the master's map.
+func (g *changingGroup) usable() []int {
+	return slices.DeleteFunc(g.hosts(), func(h int) bool {
+		n := g.m.Node(g.nodes[h])
+		return n == nil || n.Leaving || !g.isWell(h)
+	})
+}
+
+// isWell reports whether a host is of use to the present master.
+func (g *changingGroup) isWell(h int) bool {
+	if g.cutFrom >= 0 {
+		return (g.master != g.cutFrom || h != g.ill) && (g.master != g.ill || h != g.cutFrom)
+	}
+	return h != g.ill
+}
+
+// illVotes reports whether a voter is not well.
+func (g *changingGroup) illVotes() bool {
+	return slices.ContainsFunc(g.voters(), func(h int) bool { return !g.isWell(h) })
+}
+
+func (g *changingGroup) canBeSafe(members []int) bool {
+	return len(members) >= 2 && len(g.usable()) >= 3
+}
+
+func (g *changingGroup) isSafe() bool {
+	return !slices.ContainsFunc(g.hosts(), func(h int) bool { return !g.survives(h) })
+}
+
+// survives reports whether the hosts that are well keep a majority, and a voter with the keys,
+// without this one.
+func (g *changingGroup) survives(lost int) bool {
+	all, left, keys := 0, 0, false
+	for _, m := range g.status.Members {
+		if h := slices.Index(g.nodes, m.Node); m.Voter {
+			all++
+			if h != lost && g.isWell(h) {
+				left, keys = left+1, keys || !m.Witness
+			}
+		}
+	}
+	return 2*left > all && keys
+}
+
+func (g *changingGroup) voters() []int   { return g.servers(true) }
+func (g *changingGroup) learners() []int { return g.servers(false) }
+
+// servers returns the hosts of the group's servers with a vote, or of those without.
+func (g *changingGroup) servers(voter bool) (hosts []int) {
+	for _, m := range g.status.Members {
+		if m.Voter == voter {
+			hosts = append(hosts, slices.Index(g.nodes, m.Node))
+		}
+	}
+	return hosts
+}
+
+// oneOf draws one of the hosts, with some exceptions; -1 if there is none.
+func (g *changingGroup) oneOf(hosts []int, but ...int) int {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h int) bool { return slices.Contains(but, h) })
+	if len(hosts) == 0 {
+		return -1
+	}
+	return hosts[g.rng.IntN(len(hosts))]
+}
+
+// describe lists the group's servers by their hosts.
+func (g *changingGroup) describe() string {
+	text := "master " + strconv.Itoa(g.master) + " has"
+	for _, m := range g.status.Members {
+		server := strconv.Itoa(slices.Index(g.nodes, m.Node))
+		if m.Witness {
+			server += "w"
+		}
+		if !m.Voter {
+			server = "(" + server + ")"
+		}
+		text += " " + server
+	}
+	return text
+}
