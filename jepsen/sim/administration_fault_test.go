@@ -60,7 +60,7 @@ type changingGroup struct {
 	master  int
 	m       *slotmap.Map
 	status  cluster.GroupStatus
-	members []int     // those that stay and are well
+	members []int // those that stay and are well
 
 	safeAt    time.Time // when the group last was safe; zero: demand 1 does not apply
 	excusedAt time.Time // when it last had a reason not to be
