@@ -74,7 +74,7 @@ type Replica struct {
 	wg       sync.WaitGroup // our goroutines
 
 	proposals   atomic.Int64 // in flight
-	started     atomic.Bool  // the library runs; until then errors are Start's
+	started     atomic.Bool  // raft is set, and the member takes part
 	failed      atomic.Bool
 	failure     chan error        // has room for the one error
 	leadership  chan LeaderChange // to its one reader
@@ -100,6 +100,16 @@ type Replica struct {
 
 // Start opens the member and lets it take part.
 func Start(d Deps, o Options) (*Replica, error) {
+	r, err := newReplica(d, o)
+	if err != nil {
+		return nil, err
+	}
+	r.takePart()
+	return r, nil
+}
+
+// newReplica returns a member whose library runs, but neither gets nor sends requests.
+func newReplica(d Deps, o Options) (*Replica, error) {
 	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
@@ -126,6 +136,11 @@ func Start(d Deps, o Options) (*Replica, error) {
 		r.stop()
 		return nil, fmt.Errorf("replica: start: %w", err)
 	}
+	return r, nil
+}
+
+// takePart starts the goroutines that work around the library.
+func (r *Replica) takePart() {
 	r.started.Store(true)
 	r.spawn(func() { r.filter.run(r.transport.NetworkTransport.Consumer(), r.ctx.Done()) })
 	r.spawn(r.followLeadership)
@@ -133,7 +148,6 @@ func Start(d Deps, o Options) (*Replica, error) {
 	r.spawn(r.snapshotLoop)
 	r.spawn(r.watchLeader)
 	r.spawn(r.firstElection)
-	return r, nil
 }
 
 // spawn runs f as a goroutine that Shutdown waits for; once Shutdown has begun f is not run.
@@ -147,7 +161,7 @@ func (r *Replica) spawn(f func()) {
 
 // open builds what the library needs, and the library on top of it.
 func (r *Replica) open(d Deps) (err error) {
-	r.stores, r.stable = &stores{fail: r.fail, started: &r.started}, d.Store.Stable
+	r.stores, r.stable = &stores{fail: r.fail}, d.Store.Stable
 	r.syncLog = d.Store.SyncLog
 	r.stores.marking.born, r.stores.stableWrite.born = time.Now(), time.Now()
 	newest := newestSnapshot{d.Store.Snapshots}
@@ -240,6 +254,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		noteCandidacy:   r.candidacies.note,
 		elected:         r.staysElected,
 		leads:           r.leadsPeer,
+		libraryRuns:     &r.stores.libraryRuns,
 		done:            r.ctx.Done(),
 		exposed:         r.options.exposed,
 	}
@@ -268,7 +283,7 @@ func (r *Replica) newRaft(c *raft.Config, log raft.LogStore, stable raft.StableS
 		}
 	}()
 	r.raft, err = raft.NewRaft(c, r.machine, log, stable, r.snapshots, r.transport)
-	if r.machine.halted.Load() {
+	if err != nil && r.machine.halted.Load() {
 		return *r.machine.haltedBy.Load() // the library says only that no snapshot could be loaded
 	}
 	if err == nil {
@@ -281,7 +296,7 @@ func (r *Replica) newRaft(c *raft.Config, log raft.LogStore, stable raft.StableS
 // candidate, and its state machine gets nothing more. The first error is
 // delivered by Failed.
 func (r *Replica) fail(err error) {
-	if !r.started.Load() {
+	if !r.stores.libraryRuns.Load() {
 		return
 	}
 	first := r.ctx.Err() == nil && r.failed.CompareAndSwap(false, true)

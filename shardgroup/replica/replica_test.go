@@ -276,7 +276,7 @@ func TestFailedDeliversTheCause(t *testing.T) {
 		log: slog.New(slog.DiscardHandler), machine: &machine{}, stores: &stores{},
 		filter: newFilter(nil, 0), failure: make(chan error, 1),
 	}
-	r.started.Store(true)
+	r.stores.libraryRuns.Store(true)
 	r.ctx = hookedContext{t.Context(), func() { // in the middle of Fail
 		r.ctx = t.Context()
 		if r.stores.over.Load() {

@@ -27,7 +27,8 @@ import (
 //   - A read of the log finds empty entries. They go nowhere: a failed replica
 //     sends nothing as leader and gives its state machine nothing.
 //
-// While the library starts, on our own goroutine, errors are just returned.
+// While the library starts, on our own goroutine, errors are just returned. That ends before it
+// starts its own goroutines (transport.SetHeartbeatHandler): they may write before Start returns.
 //
 // Syncs. The library writes a leader's entries to its disk before it sends them, so that a write
 // would wait for two disks one after the other. A leader here stores them without waiting for its
@@ -47,9 +48,9 @@ import (
 // stores is what the log, the stable store and the snapshots share: whether they may be used, and
 // since when a write has been under way.
 type stores struct {
-	fail    func(error) // sets over
-	started *atomic.Bool
-	over    atomic.Bool // failed, or shut down
+	fail        func(error) // sets over
+	libraryRuns atomic.Bool // on its own goroutines; until then errors are Start's
+	over        atomic.Bool // failed, or shut down
 	// installing: the library installs a snapshot.
 	installing  atomic.Bool
 	installedAt atomic.Pointer[time.Time] // when that last began or ended
@@ -78,7 +79,7 @@ func (s *stores) check(what string, err error) error {
 		return nil
 	}
 	err = fmt.Errorf("%w: %s: %w", ErrStore, what, err)
-	if s.started.Load() {
+	if s.libraryRuns.Load() {
 		s.fail(err)
 	}
 	return err

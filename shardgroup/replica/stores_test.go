@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
 // A disk that fails ends the member, not the process; the others go on.
@@ -49,6 +50,31 @@ func TestDiskFailure(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The library's timers run before Start has returned. If Start is held up, a lone voter begins an
+// election. A write that fails then ends the member, not the process.
+func TestDiskFailsDuringTheStart(t *testing.T) {
+	inBubble(t, "a", func(t *testing.T, g *trio) {
+		m := g.leader()
+		m.shutdown()
+		m.open()
+		defer func() { _, _ = m.bus.Close(), m.store.Close() }()
+		layer, err := m.bus.Layer(bus.Channel{Kind: bus.KindGroup, Group: "g"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := newReplica(Deps{Store: m.store, Layer: layer, FSM: &list{}}, m.options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = r.Shutdown() }()
+		m.disk.SetFault(func(string, string) error { return errors.New("input/output error") })
+		if err := <-r.Failed(); !errors.Is(err, ErrStore) {
+			t.Errorf("failure: %v", err)
+		}
+		r.takePart()
+	})
 }
 
 // unreadableLog is a log of which nothing can be read once it is broken.
@@ -285,7 +311,7 @@ func TestRetainLimit(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			inner := raft.NewInmemStore()
 			l := &logStore{
-				inner: inner, newEntries: &entrySignal{}, stores: &stores{started: new(atomic.Bool)},
+				inner: inner, newEntries: &entrySignal{}, stores: &stores{},
 				snapshots: &snapshotStore{newest: position{index: 50}},
 				retain:    func() uint64 { return c.keep }, trailing: func() uint64 { return 1 },
 				flusher: &flusher{log: syncedLog{inner}}, deferred: func([]*raft.Log) bool { return false },
@@ -327,7 +353,7 @@ func TestLogSuffices(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		l := &logStore{inner: inner, stores: &stores{started: new(atomic.Bool)},
+		l := &logStore{inner: inner, stores: &stores{},
 			retain: func() uint64 { return c.keep }}
 		if got := l.suffices(); got != c.want {
 			t.Errorf("%s: %v", c.name, got)

@@ -59,6 +59,7 @@ type transport struct {
 	elected         func(term uint64) bool              // Replica.staysElected
 	leads           func(term uint64, peer string) bool // in that term, and the peer is in the group
 	done            <-chan struct{}                     // closed when the member stops
+	libraryRuns     *atomic.Bool                        // see stores
 	streams         *streams
 	entryConns      entryConns
 	newEntries      *entrySignal
@@ -76,10 +77,11 @@ var (
 // Consumer gives the library the requests that the filter lets through.
 func (t *transport) Consumer() <-chan raft.RPC { return t.filter.out }
 
-// SetHeartbeatHandler does nothing. With a handler, heartbeats would be handled on the connection's
+// SetHeartbeatHandler drops the handler. With it, heartbeats would be handled on the connection's
 // goroutine, racing with the main loop (hashicorp/raft #695). Without it they take the same way as
-// every request.
+// every request. This call is the library's last before it starts its goroutines.
 func (t *transport) SetHeartbeatHandler(f func(raft.RPC)) {
+	t.libraryRuns.Store(true)
 	if t.exposed.has(hazardHeartbeats) {
 		t.NetworkTransport.SetHeartbeatHandler(f)
 	}
