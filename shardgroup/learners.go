@@ -26,7 +26,8 @@ import (
 //
 //  1. This leader sends it a snapshot.
 //  2. It is the witness, and the map is about to name another: soon if its node has failed, later
-//     if only this leader does not reach it (node/cut_links.go).
+//     if only this leader does not reach it (node/cut_links.go). That is not begun while a former
+//     witness votes in its place, so the time counts anew when that one is forgotten.
 //  3. The map knows of no fault of its node, and its last sign of life is recent. It may be new and
 //     far away, or have just been started, or the link to it may be cut for a moment.
 //  4. The map knows of no fault of its node, and it says that it gets ready, or is being asked.
@@ -48,6 +49,8 @@ type learners struct {
 	applying  sync.Map             // the time.Time at which waitsForApplying last held
 	lived     map[string]time.Time // when it last was not dead, was sent a snapshot, or got ready
 	inquiries map[string]*inquiry  // of the silent ones only
+
+	witnessLeft bool // at the last look a voting witness was being forgotten
 }
 
 // markUnfit notes which learners may not vote yet. The steps for other servers go first then.
@@ -77,19 +80,25 @@ func (r *leaderTerm) markExpected(
 ) {
 	w, l := r.want(m), &r.learners
 	if c.Voters() == len(c.Servers) {
-		l.lived, l.inquiries = nil, nil
+		l.lived, l.inquiries = nil, nil // an idle group makes no maps
 		return
 	}
-	answers := r.inquire(ctx, m, slices.DeleteFunc(w.servers(), func(id string) bool {
+	witnessLeaves := slices.ContainsFunc(c.VoterIDs(), func(id string) bool {
+		return slotmap.IsWitnessID(id) && slices.Contains(w.leaving, id)
+	})
+	countAnew := witnessLeaves && !l.witnessLeft
+	l.witnessLeft = witnessLeaves
+	silentWithoutFault := slices.DeleteFunc(w.servers(), func(id string) bool {
 		s, _ := c.Find(id)
 		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
-	}))
+	})
+	answers := r.inquire(ctx, m, silentWithoutFault)
 	before := l.lived
 	l.lived = make(map[string]time.Time, len(peers))
 	for id, p := range peers {
 		answer, noFault := answers[id]
 		l.lived[id] = before[id]
-		if !p.dead || p.copying || answer == getsReady {
+		if !p.dead || p.copying || answer == getsReady || countAnew && id == w.witness {
 			l.lived[id] = time.Now()
 		}
 		silence := time.Since(l.lived[id])

@@ -398,6 +398,7 @@ func TestWitnessThatKeptItsVoteIsReplaced(t *testing.T) {
 			bare(t, 5, func(t *testing.T, c *Cluster) {
 				voter, third := witnessMovedBack(t, c)
 				group, id := groupOf(c, 0), c.Node(voter).Self()
+				time.Sleep(time.Minute) // the silent witness has long been given up
 				end(c, voter)
 				await(t, "the witness is removed", func() bool { return !c.counts(0, group, id) })
 				if !c.votes(0, third) {
