@@ -11,17 +11,22 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
+// copiedKeys is how many keys of a kilobyte the changing group has.
+const copiedKeys = 500
+
 // One group changes its members while each copy of its keys takes seconds, and a fault strikes one
 // node meanwhile, mostly the one that copies. A group is safe if it could lose any node that is
 // well. It can be safe if two members and a third node are well, and stay. The test demands:
 //
 //  1. A safe group stays so while it can be safe, unless the fault strikes a voter.
-//  2. In the end it is safe if it can be, unless a member that stays has a vote and is not well.
-//  3. In the end no node that is being forgotten is left in it.
-//  4. Whatever was acknowledged stays.
+//  2. In the end it is safe if it can be, and Raft's configuration has no forgotten node. That is
+//     not demanded while a member that stays has a vote, and is not well.
+//  3. Whatever was acknowledged stays.
 func TestAdministrationBesideAFault(t *testing.T) {
 	first := uint64(number(t, "SIM_SEED", 0))
-	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 12)); seed++ {
+	const usualRuns = 12
+	runs, faults := int(number(t, "SIM_RUNS", usualRuns)), 0
+	for seed := first; seed < first+uint64(runs); seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 16))
 			entries := []string{"100", "100000"}[rng.IntN(2)] // a copy is a snapshot, or the log
@@ -31,28 +36,33 @@ func TestAdministrationBesideAFault(t *testing.T) {
 					replicateSoon(t, c, h+1, 0)
 				}
 				settled(t, c)
-				setKilobytes(t, c, 0, 500)
+				setKilobytes(t, c, 0, copiedKeys)
 				g := &changingGroup{
 					reshaper: reshaper{Nemesis: NewNemesis(c, &Schedule{}), rng: rng, writers: writeKeys(c)},
-					id:       groupOf(c, 0), ill: -1, cutFrom: -1, heal: func() {},
+					id:       groupOf(c, 0), faulty: -1, cutFrom: -1, heal: func() {},
 				}
 				for _, h := range c.hosts {
 					g.nodes = append(g.nodes, h.node.Self())
 				}
-				g.play(t, seed)
+				if g.play(t, seed) {
+					faults++
+				}
 			}, "--raft-snapshot-entries", entries, "--raft-trailing-entries", "10")
 		})
+	}
+	if runs >= usualRuns && faults < runs/2 {
+		t.Errorf("only %d of %d runs had a fault", faults, runs)
 	}
 }
 
 // changingGroup is the group with all slots, its operator, and its one fault.
 type changingGroup struct {
 	reshaper
-	id    slotmap.GroupID
-	nodes []slotmap.NodeID // by host
-	gone  []int            // hosts for which FORGET was sent
+	id        slotmap.GroupID
+	nodes     []slotmap.NodeID // by host
+	forgotten []int            // hosts for which FORGET was sent
 
-	ill     int    // the host with a lasting fault; -1: none
+	faulty  int    // the host with a lasting fault; -1: none
 	cutFrom int    // the fault is a cut link to this host; -1: it is another
 	heal    func() // ends the fault
 
@@ -62,17 +72,20 @@ type changingGroup struct {
 	status  cluster.GroupStatus
 	members []int // those that stay and are well
 
-	safeAt    time.Time // when the group last was safe; zero: demand 1 does not apply
-	excusedAt time.Time // when it last had a reason not to be
+	safeAt   time.Time // when the group last was safe; zero: demand 1 does not apply
+	exemptAt time.Time // when it last had a reason not to be
 }
 
-func (g *changingGroup) play(t *testing.T, seed uint64) {
+// play reports whether there was a fault.
+func (g *changingGroup) play(t *testing.T, seed uint64) (fault bool) {
 	g.watch(time.Second) // so that each key is written
-	g.writers.pause()    // the copies alone fill the links
+	g.writers.pause()
+	g.writers.every = time.Second // the copies alone fill the links
+	g.writers.resume()
 	g.slowLinks()
 	g.changeMembers(1 + g.rng.IntN(2) + g.rng.IntN(2))
 	g.watch(g.upTo(2 * time.Second))
-	g.strike()
+	fault = g.injectFault()
 	g.changeMembers(g.rng.IntN(2) * g.rng.IntN(3))
 	g.watch(20 * time.Second)
 	for end := time.Now().Add(2 * time.Minute); g.unfinished() != "" && time.Now().Before(end); {
@@ -83,14 +96,23 @@ func (g *changingGroup) play(t *testing.T, seed uint64) {
 	}
 	g.heal()
 	g.commands.Wait()
-	g.writers.resume()
 	g.writers.check(t, g.home, seed)
+	if !Until(time.Minute, g.hasAllKeys) {
+		t.Error("the master lacks keys")
+	}
 	for _, w := range g.Wrong() {
 		t.Error(w)
 	}
 	if t.Failed() {
 		t.Logf("seed %d:\n%s", seed, g.Diary())
 	}
+	return fault
+}
+
+func (g *changingGroup) hasAllKeys() bool {
+	master := g.c.Master(0)
+	return master >= 0 &&
+		g.c.Call(master, "DBSIZE").Value.String() == strconv.Itoa(copiedKeys+len(g.writers.keys))
 }
 
 // slowLinks makes most copies take five to ten seconds. Some hosts are far away too.
@@ -120,15 +142,15 @@ func (g *changingGroup) changeMembers(commands int) {
 // cluster four nodes.
 func (g *changingGroup) anyChange() (host int, words []string) {
 	replica, other := g.oneOf(g.members, g.master), g.oneOf(g.usable(), g.members...)
-	victim := g.oneOf(g.voters(), append(slices.Clone(g.gone), g.master)...)
+	victim := g.oneOf(g.voters(), append(slices.Clone(g.forgotten), g.master)...)
 	switch n := g.rng.IntN(12); {
-	case n < 6 && victim >= 0 && len(g.nodes)-len(g.gone) > 4:
+	case n < 6 && victim >= 0 && len(g.nodes)-len(g.forgotten) > 4:
 		host = g.master
 		if n == 0 && other >= 0 {
 			host, victim = other, g.master
 		}
 		g.note("host %d is forgotten", victim)
-		g.gone = append(g.gone, victim)
+		g.forgotten = append(g.forgotten, victim)
 		return host, []string{"FORGET", string(g.nodes[victim])}
 	case n == 6 && other >= 0:
 		return replica, []string{"REPLICATE", string(g.nodes[other])}
@@ -138,35 +160,38 @@ func (g *changingGroup) anyChange() (host int, words []string) {
 	return other, []string{"REPLICATE", string(g.nodes[g.master])}
 }
 
-// strike plays the fault, on a learner if there is one, or else on a voter that can be spared.
-func (g *changingGroup) strike() {
+// injectFault plays the fault, mostly on a learner. It reports false, and does nothing, if the
+// group or the metadata group cannot spare the node that it has drawn.
+func (g *changingGroup) injectFault() bool {
 	victim := g.oneOf(g.learners())
 	if victim < 0 || g.rng.IntN(4) == 0 {
 		victim = g.oneOf(g.voters())
 	}
 	if !g.survives(victim) || !g.metaSurvives(g.master, []int{victim}) {
-		return
+		g.note("no fault: host %d cannot be spared", victim)
+		return false
 	}
 	master, name := g.c.Name(g.master), g.c.Name(victim)
 	switch n := g.rng.IntN(4); {
 	case n == 0 || victim == g.master:
-		g.ill, g.heal = victim, func() { g.restart(victim) }
+		g.faulty, g.heal = victim, func() { g.restart(victim) }
 		g.note("host %d dies", victim)
 		g.kill([]int{victim})
 	case n == 1:
 		g.note("the disk of host %d hangs", victim)
-		g.ill, g.heal = victim, g.c.hang(victim)
+		g.faulty, g.heal = victim, g.c.hang(victim)
 		g.command(g.master, "ACL", "SETUSER", "a") // only a write to the metadata log shows a hang
 	case n == 2:
 		g.note("the link between hosts %d and %d is cut", g.master, victim)
 		g.c.Net.CutBoth(master, name)
-		g.ill, g.cutFrom, g.heal = victim, g.master, func() { g.c.Net.HealBoth(master, name) }
+		g.faulty, g.cutFrom, g.heal = victim, g.master, func() { g.c.Net.HealBoth(master, name) }
 	default:
 		g.note("the link between hosts %d and %d is cut for three seconds", g.master, victim)
 		g.c.Net.CutBoth(master, name)
 		g.watch(3 * time.Second)
 		g.c.Net.HealBoth(master, name)
 	}
+	return true
 }
 
 // watch lets time pass, and checks demand 1. A few changes of the configuration may lead through
@@ -179,9 +204,9 @@ func (g *changingGroup) watch(d time.Duration) {
 				return !slices.Contains(g.members, h)
 			})
 			switch {
-			case !g.canBeSafe(kept) || g.illVotes() || g.cutFrom >= 0 && master != g.master:
-				g.safeAt, g.excusedAt = time.Time{}, time.Now()
-			case time.Since(g.excusedAt) < time.Second: // a step of that time may be under way
+			case !g.canBeSafe(kept) || g.hasFaultyVoter() || g.cutFrom >= 0 && master != g.master:
+				g.safeAt, g.exemptAt = time.Time{}, time.Now()
+			case time.Since(g.exemptAt) < time.Second: // a step of that time may be under way
 			case g.isSafe():
 				g.safeAt = time.Now()
 			case !g.safeAt.IsZero() && time.Since(g.safeAt) > 3*time.Second:
@@ -195,7 +220,7 @@ func (g *changingGroup) watch(d time.Duration) {
 	}
 }
 
-// unfinished says which of the demands 2 and 3 is not met; "" if both are.
+// unfinished says why demand 2 is not met; "" if it is.
 func (g *changingGroup) unfinished() string {
 	if !g.lookAtGroup() {
 		return "the group has no master"
@@ -238,24 +263,26 @@ func (g *changingGroup) lookAtGroup() (found bool) {
 	return found
 }
 
-// usable returns the hosts that are well, and stay in the cluster by the master's map.
+// usable returns the hosts that are well, and stay in the cluster by the master's map. A distant
+// node behind a cut link is marked as failed for a moment, and given up then: see "What is open" in
+// docs/testing.md. So such a mark counts too.
 func (g *changingGroup) usable() []int {
 	return slices.DeleteFunc(g.hosts(), func(h int) bool {
 		n := g.m.Node(g.nodes[h])
-		return n == nil || n.Leaving || !g.isWell(h)
+		return n == nil || n.Leaving || n.Failed || !g.isWell(h)
 	})
 }
 
 // isWell reports whether a host is of use to the present master.
 func (g *changingGroup) isWell(h int) bool {
 	if g.cutFrom >= 0 {
-		return (g.master != g.cutFrom || h != g.ill) && (g.master != g.ill || h != g.cutFrom)
+		return (g.master != g.cutFrom || h != g.faulty) && (g.master != g.faulty || h != g.cutFrom)
 	}
-	return h != g.ill
+	return h != g.faulty
 }
 
-// illVotes reports whether a voter is not well.
-func (g *changingGroup) illVotes() bool {
+// hasFaultyVoter reports whether a voter is not well.
+func (g *changingGroup) hasFaultyVoter() bool {
 	return slices.ContainsFunc(g.voters(), func(h int) bool { return !g.isWell(h) })
 }
 

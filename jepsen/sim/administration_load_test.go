@@ -27,13 +27,14 @@ type keyWriter struct {
 type keyWriters struct {
 	c       *Cluster
 	keys    []*keyWriter
+	every   time.Duration // each key is written; change it only during a pause
 	stop    chan struct{}
 	running sync.WaitGroup
 }
 
 // writeKeys begins to write.
 func writeKeys(c *Cluster) *keyWriters {
-	w := &keyWriters{c: c}
+	w := &keyWriters{c: c, every: 15 * time.Millisecond}
 	for i := range 6 {
 		w.keys = append(w.keys, &keyWriter{key: fmt.Sprint("k", i)})
 	}
@@ -44,7 +45,7 @@ func writeKeys(c *Cluster) *keyWriters {
 func (w *keyWriters) resume() {
 	w.stop = make(chan struct{})
 	for _, k := range w.keys {
-		w.running.Go(func() { k.write(w.c, w.stop) })
+		w.running.Go(func() { k.write(w.c, w.every, w.stop) })
 	}
 }
 
@@ -62,14 +63,14 @@ func (w *keyWriters) check(t *testing.T, home string, seed uint64) {
 	}
 }
 
-func (k *keyWriter) write(c *Cluster, stop <-chan struct{}) {
+func (k *keyWriter) write(c *Cluster, every time.Duration, stop <-chan struct{}) {
 	conn := client.NewCluster(c.Dial, c.formed(), 2*time.Second)
 	defer conn.Close()
 	for {
 		select {
 		case <-stop:
 			return
-		case <-time.After(15 * time.Millisecond):
+		case <-time.After(every):
 		}
 		k.sent++
 		value := strconv.Itoa(k.sent)
