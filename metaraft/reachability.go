@@ -192,8 +192,8 @@ func (m *Member) servePing(context.Context, bus.Identity, []byte) ([]byte, error
 }
 
 // ReachableWitness returns the best node that this master reaches, to replace the witness of its
-// group; "" if there is none. It pings all at once: a whole zone may be out of reach, and FORGET
-// does not wait long for the move.
+// group; "" if there is none. It pings all candidates at once, with a goroutine each: a whole zone
+// may be out of reach, and FORGET waits only five node time-outs for the move.
 func (m *Member) ReachableWitness(
 	ctx context.Context, now *slotmap.Map, g *slotmap.Group, master slotmap.NodeID,
 ) slotmap.NodeID {

@@ -40,8 +40,8 @@ import (
 // gets its vote only when the former one can go (doublesVote).
 //
 // The map does not know who votes. It drops the witness as soon as a third member is listed, and
-// that witness votes on until the member does. If either of the two fails before, the leader asks
-// for a witness (askWitness), which the metadata leader then looks after like any other.
+// that witness votes on until the member does. If either has a fault before, or the member is given
+// up, the leader asks for a witness (askWitness). The metadata leader treats it like any other.
 //
 // When a node is out of the configuration the leader tells the metadata group (removedMember,
 // formerMember). Only then may the node forget what it has: its vote may have been needed.
@@ -114,10 +114,10 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 }
 
 // askWitness updates slotmap.Group.AsksWitness. A group lacks a vote while it has an odd number of
-// data members, of which an even number vote. It begins to ask when a member without a vote is
-// given up, or it or a voting witness has a fault, and stops when it lacks no vote. Without a
-// failure a new witness would only copy the data beside the new member. It reports whether the
-// group asks.
+// data members, of which an even number vote. The leader begins to ask when it has given up a
+// member without a vote, or when such a member or a voting witness has a fault. Before that a new
+// witness would only copy the data beside the new member. It stops when the group lacks no vote.
+// askWitness reports whether the group asks.
 func (r *leaderTerm) askWitness(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) bool {
@@ -244,14 +244,15 @@ func want(m *slotmap.Map, id slotmap.GroupID) (wanted, bool) {
 	}
 	for _, n := range m.Nodes() {
 		w.nodes[n.ServerID()], w.nodes[n.WitnessID()] = true, true
-		w.otherHost = w.otherHost || n.ID != g.Witness && canWitness(n, id)
+		w.otherHost = w.otherHost || n.ID != g.Witness && isWitnessCandidate(n, id)
 	}
 	w.placed = w.witness != "" || !w.otherHost || len(w.data)%2 != 0
 	return w, true
 }
 
-// canWitness reports whether the metadata leader could place the group's witness on n now.
-func canWitness(n *slotmap.Node, group slotmap.GroupID) bool {
+// isWitnessCandidate reports whether n may be the group's witness, and has no fault. Its disk may
+// be full.
+func isWitnessCandidate(n *slotmap.Node, group slotmap.GroupID) bool {
 	return n.MayWitness(group) && !n.HasFault()
 }
 
@@ -303,12 +304,12 @@ func formerMember(
 	if g == nil {
 		return ""
 	}
-	witnessLearns := w.witness != "" && !m.Node(g.Witness).DiskFull &&
+	awaitsVote := w.witness != "" && !m.Node(g.Witness).DiskFull &&
 		slices.ContainsFunc(have, func(c replica.Configuration) bool {
 			return !slices.Contains(c.VoterIDs(), w.witness)
 		})
 	for _, node := range g.Former {
-		if n := m.Node(node); witnessLearns && n != nil && canWitness(n, id) {
+		if n := m.Node(node); awaitsVote && n != nil && isWitnessCandidate(n, id) {
 			continue
 		}
 		ofNode := func(s replica.Server) bool {

@@ -124,7 +124,7 @@ func (m *machine) decide(l *raft.Log) decision {
 
 func (m *machine) halt(err error) error {
 	err = fmt.Errorf("%w: %w", ErrHalted, err)
-	m.haltedBy.Store(&err) // first: Start reads it when it sees halted
+	m.haltedBy.Store(&err) // first: newRaft reads it when it sees halted
 	m.halted.Store(true)
 	m.fail(err)
 	return err

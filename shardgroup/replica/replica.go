@@ -139,7 +139,7 @@ func newReplica(d Deps, o Options) (*Replica, error) {
 	return r, nil
 }
 
-// takePart starts the goroutines that work around the library.
+// takePart lets the member get and send requests, and starts this package's goroutines.
 func (r *Replica) takePart() {
 	r.started.Store(true)
 	r.spawn(func() { r.filter.run(r.transport.NetworkTransport.Consumer(), r.ctx.Done()) })
@@ -283,7 +283,7 @@ func (r *Replica) newRaft(c *raft.Config, log raft.LogStore, stable raft.StableS
 		}
 	}()
 	r.raft, err = raft.NewRaft(c, r.machine, log, stable, r.snapshots, r.transport)
-	if err != nil && r.machine.halted.Load() {
+	if err != nil && r.machine.halted.Load() { // without an error, Failed delivers the halt
 		return *r.machine.haltedBy.Load() // the library says only that no snapshot could be loaded
 	}
 	if err == nil {

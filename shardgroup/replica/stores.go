@@ -49,7 +49,7 @@ import (
 // since when a write has been under way.
 type stores struct {
 	fail        func(error) // sets over
-	libraryRuns atomic.Bool // on its own goroutines; until then errors are Start's
+	libraryRuns atomic.Bool // it has goroutines of its own; until then Start returns the errors
 	over        atomic.Bool // failed, or shut down
 	// installing: the library installs a snapshot.
 	installing  atomic.Bool

@@ -19,7 +19,7 @@ import (
 // Once the new witness votes (shardgroup.formerMember), the metadata leader may move the role back,
 // to a safer zone or to spread the witnesses. There it stays a learner for as long as it is silent,
 // and the former witness keeps its vote. The master leaves it at that, so the role does not move
-// back and forth. That ends when the former witness has to go, as when its node is forgotten.
+// back and forth. That ends when the former witness's node is forgotten, or its disk is full.
 //
 // The followers of a group, such as a replica and its witness, send each other nothing until the
 // master dies. Then they need each other's votes. So each calls the others now and then, and tells
@@ -35,7 +35,7 @@ type witnessSilence struct {
 func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 	m := gs.topology.Map()
 	g := m.GroupOf(gs.topology.Self())
-	if g == nil || g.Witness == "" || !gs.witnessesAreSilent(m, g) {
+	if g == nil || g.Witness == "" || !gs.needsOtherWitness(m, g) {
 		*silence = witnessSilence{}
 		return
 	}
@@ -62,20 +62,20 @@ func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
 	})
 }
 
-// witnessesAreSilent reports whether this node leads the group g, and no witness that can stay
-// answers or is sent a snapshot.
-func (gs *groups) witnessesAreSilent(m *slotmap.Map, g *slotmap.Group) bool {
+// needsOtherWitness reports whether this node leads the group g, and no witness that can keep a
+// vote answers or is sent a snapshot.
+func (gs *groups) needsOtherWitness(m *slotmap.Map, g *slotmap.Group) bool {
 	own := gs.shard.group.Load()
 	return own != nil && own.Leading() &&
 		!slices.ContainsFunc(own.Replica().Progress(), func(p replica.Peer) bool {
-			return slotmap.IsWitnessID(p.ID) && canStayWitness(m.ByServerID(p.ID), g) &&
+			return slotmap.IsWitnessID(p.ID) && keepsWitnessVote(m.ByServerID(p.ID), g) &&
 				min(time.Since(p.LastContact), time.Since(p.Delivery)) < gs.nodeTimeout()
 		})
 }
 
-// canStayWitness reports whether n is the witness of g, or can vote in its place for good. n may be
-// nil.
-func canStayWitness(n *slotmap.Node, g *slotmap.Group) bool {
+// keepsWitnessVote reports whether n is the witness of g, or can vote in its place for good. n may
+// be nil.
+func keepsWitnessVote(n *slotmap.Node, g *slotmap.Group) bool {
 	return n != nil && (n.ID == g.Witness || n.MayWitness(g.ID) && !n.DiskFull)
 }
 
