@@ -196,17 +196,9 @@ func TestTakeoverKeepsKeysThatTheWitnessNeverHad(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const old, empty = 2, 5
 		do(t, c, old, "SET", "a", "1")
-		group := groupOf(c, old)
-		first := c.witnessOf(old, group)
-		do(t, c, old, "CLUSTER", "SAVECONFIG")
-		c.Kill(old, empty, first)
-		c.Wipe(empty, false)
-		c.Wipe(first, false)
-		back(t, c, empty, first)
-		c.rebuildMetaIfLost(t, c.allBut(old, empty, first)[0])
-		takeOver(t, c, empty)
+		takeOverWithoutKeys(t, c, old, empty)
 		await(t, "a witness", func() bool { return c.witnessHasAll(empty) })
-		witness := c.witnessOf(empty, group)
+		witness := c.witnessOf(empty, groupOf(c, empty))
 		c.Kill(empty)
 		back(t, c, old)
 		refusedForLong(t, c, old, "began anew")
@@ -216,6 +208,20 @@ func TestTakeoverKeepsKeysThatTheWitnessNeverHad(t *testing.T) {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// takeOverWithoutKeys kills the master old. Its replica and its witness lose their disks, and the
+// replica takes the group over.
+func takeOverWithoutKeys(t *testing.T, c *Cluster, old, empty int) {
+	t.Helper()
+	first := c.witnessOf(old, groupOf(c, old))
+	do(t, c, old, "CLUSTER", "SAVECONFIG")
+	c.Kill(old, empty, first)
+	c.Wipe(empty, false)
+	c.Wipe(first, false)
+	back(t, c, empty, first)
+	c.rebuildMetaIfLost(t, c.allBut(old, empty, first)[0])
+	takeOver(t, c, empty)
 }
 
 // countSlowly increments a key n times. The pauses let ticks tell the witness how much of its log
@@ -504,6 +510,75 @@ func TestNextOriginHasNoStoreOfTheWitnessesGeneration(t *testing.T) {
 			c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
 			return c.Node(origin).Map().GroupOf(c.Node(origin).Self()).Generation > 1
 		})
+	})
+}
+
+// The second master is lost, and so is a new node that waits for the witness. The first master has
+// older keys, and takes the group over. It has an empty store of the witness's generation, or none.
+func TestNextOriginHasOlderKeysThanTheWitness(t *testing.T) {
+	for name, seen := range map[string]bool{"an empty store": true, "no store": false} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+				const old, second = 2, 5
+				do(t, c, old, "SET", "a", "1")
+				do(t, c, old, "WAIT", "1", "5000")
+				_, firstWitness := loseMajority(t, c, second)
+				back(t, c, firstWitness)
+				do(t, c, second, "SET", "a", "2")
+				loseMasterAndNextOrigin(t, c, second, func() {
+					if seen {
+						back(t, c, old)
+						await(t, "an empty member", func() bool { return c.hasStore(old, ".1") })
+						c.Kill(old)
+					}
+				})
+				back(t, c, old)
+				takeOver(t, c, old)
+				awaitValue(t, c, old, "a", "2")
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
+}
+
+// As before, but the witness's generation began without keys. The first master keeps its own.
+func TestNextOriginKeepsKeysThatTheWitnessNeverHad(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const old, empty = 2, 5
+		do(t, c, old, "SET", "a", "1")
+		takeOverWithoutKeys(t, c, old, empty)
+		loseMasterAndNextOrigin(t, c, empty, func() {})
+		back(t, c, old)
+		takeOver(t, c, old)
+		awaitValue(t, c, old, "a", "1")
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// loseMasterAndNextOrigin kills a master whose witness has all its writes, and calls between. Then
+// a replica of another master takes the group over, and is killed while it waits for that witness.
+func loseMasterAndNextOrigin(t *testing.T, c *Cluster, master int, between func()) {
+	t.Helper()
+	await(t, "a witness with the writes", func() bool { return c.witnessHasAll(master) })
+	witness := c.witnessOf(master, groupOf(c, master))
+	lost := killUntilFailed(t, c, master)
+	between()
+	origin := slices.IndexFunc(c.hosts, func(h *host) bool {
+		return h.node != nil && h != c.hosts[witness] &&
+			h.node.Map().GroupOf(h.node.Self()).Leader != h.node.Self()
+	})
+	await(t, "REPLICATE", func() bool {
+		return c.Call(origin, "CLUSTER", "REPLICATE", string(lost)).Err == nil
+	})
+	c.fill(witness, "witness-"+string(groupOf(c, origin)), "open")
+	beginTakeover(t, c, origin)
+	killUntilFailed(t, c, origin)
+	c.hosts[witness].disk.SetFault(nil)
+}
+
+// hasStore reports whether a host has a data member's store whose name has this ending.
+func (c *Cluster) hasStore(host int, ending string) bool {
+	names, _ := c.hosts[host].disk.GroupNames()
+	return slices.ContainsFunc(names, func(name string) bool {
+		return strings.HasPrefix(name, "group-") && strings.HasSuffix(name, ending)
 	})
 }
 

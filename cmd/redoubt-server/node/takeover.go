@@ -588,7 +588,7 @@ func (gs *groups) fillNewGeneration(
 		if !unfinished {
 			return nil
 		}
-		return gs.copyFromWitness(m, o, store, older)
+		return gs.copyFromWitness(m, o, store, older, false)
 	})
 	if err != nil {
 		return err
@@ -695,7 +695,7 @@ func (gs *groups) dropUnbegun(s memberKey) error {
 		if later.group != s.group || later.generation <= s.generation {
 			continue
 		}
-		blank, failed := gs.areBlank(later)
+		blank, failed := gs.isBlank(later)
 		if blank && failed == nil {
 			failed = gs.deleteStore(later)
 		}

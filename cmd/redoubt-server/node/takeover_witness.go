@@ -41,9 +41,10 @@ import (
 //     yet, or that its disk is full, the origin waits without a limit. It does not for a node that
 //     only has such a store: that may be left over from long ago.
 //
-// An origin whose stores are all empty may have joined, or lost its disk, after an earlier TAKEOVER
-// that never finished its copy. It asks the listed nodes for the generations of their witnesses,
-// and copies the latest into a store of that generation (addWitnessedStore).
+// An origin whose newest store is empty may follow an earlier TAKEOVER that never finished its copy.
+// It asks the listed nodes for the generations of their witnesses. If one is later than all that it
+// has, it copies that into a store of that generation (addWitnessedStore). Like the command, it
+// does not replace its own keys by a generation that began without any.
 //
 // The map's list is not enough: it is empty at the first level, and a rebuilt map may have missed a
 // witness. The command asks only the witness of the origin's last generation. If the origin
@@ -94,13 +95,17 @@ type witnessRequest struct {
 	Offset int64 `json:"offset,omitempty"`
 }
 
-// addWitnessedStore returns the origin's older stores. If all are blank, it first copies from the
-// latest witness that has anything, into a store that it adds if need be. The caller holds mu.
+// addWitnessedStore returns the origin's older stores. If the newest is blank, it first copies from
+// the latest witness that has anything of a later generation than the origin has, into a store that
+// it adds if need be. The caller holds mu.
 func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]memberKey, error) {
-	if blank, err := gs.areBlank(older...); err != nil || !blank {
+	lacked, err := gs.firstLackedGeneration(older)
+	if err != nil || !slices.ContainsFunc(older, func(s memberKey) bool {
+		return s.generation >= lacked
+	}) {
 		return older, err
 	}
-	witnessed, err := gs.witnessedStores(m, m.Group(older[0].group))
+	witnessed, err := gs.witnessedStores(m, m.Group(older[0].group), lacked)
 	if err != nil || len(witnessed) == 0 {
 		return older, err
 	}
@@ -108,7 +113,7 @@ func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]member
 		if !slices.Contains(older, s) {
 			older, gs.older[s] = append(older, s), true
 		}
-		return gs.copyFromWitness(m, s, store, []memberKey{s})
+		return gs.copyFromWitness(m, s, store, []memberKey{s}, lacked > 0)
 	}
 	store, _, err := gs.latestStore(witnessed, fill)
 	if err != nil {
@@ -117,23 +122,36 @@ func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]member
 	return older, store.Close()
 }
 
-// areBlank reports whether none of the stores has anything. The caller holds mu.
-func (gs *groups) areBlank(stores ...memberKey) (blank bool, err error) {
+// firstLackedGeneration returns the generation after that of the latest store that has anything, 0
+// if all are blank. The caller holds mu.
+func (gs *groups) firstLackedGeneration(stores []memberKey) (uint64, error) {
+	var lacked uint64
 	for _, s := range stores {
-		err = gs.withStore(s, func(store *persistence.GroupStore) (err error) {
-			blank, err = replica.IsBlank(store)
-			return err
-		})
-		if err != nil || !blank {
-			return false, err
+		blank, err := gs.isBlank(s)
+		if err != nil {
+			return 0, err
+		}
+		if !blank {
+			lacked = max(lacked, s.generation+1)
 		}
 	}
-	return true, nil
+	return lacked, nil
 }
 
-// witnessedStores names a data member's store for each older generation of which one of the group's
-// OlderWitnesses has the witness's store. It fails if one of them has to be waited for.
-func (gs *groups) witnessedStores(m *slotmap.Map, g *slotmap.Group) ([]memberKey, error) {
+// isBlank reports whether the store of a closed member has nothing. The caller holds mu.
+func (gs *groups) isBlank(s memberKey) (blank bool, err error) {
+	err = gs.withStore(s, func(store *persistence.GroupStore) (err error) {
+		blank, err = replica.IsBlank(store)
+		return err
+	})
+	return blank, err
+}
+
+// witnessedStores names a data member's store for each older generation, from first on, of which
+// one of the group's OlderWitnesses has the witness's store. It fails if one has to be waited for.
+func (gs *groups) witnessedStores(
+	m *slotmap.Map, g *slotmap.Group, first uint64,
+) ([]memberKey, error) {
 	var stores []memberKey
 	for _, id := range g.OlderWitnesses {
 		n := m.Node(id)
@@ -152,7 +170,7 @@ func (gs *groups) witnessedStores(m *slotmap.Map, g *slotmap.Group) ([]memberKey
 		}
 		for _, generation := range generations {
 			s := memberKey{g.ID, roleData, generation}
-			if generation < g.Generation && !slices.Contains(stores, s) {
+			if first <= generation && generation < g.Generation && !slices.Contains(stores, s) {
 				stores = append(stores, s)
 			}
 		}
@@ -176,9 +194,10 @@ func (gs *groups) serveWitnessed(_ context.Context, _ bus.Identity, id []byte) (
 }
 
 // copyFromWitness adds to the store of the closed member s what a witness of its generation has
-// beyond it. older lists all of the origin's stores, the newest first. The caller holds mu.
+// beyond it. older lists all of the origin's stores, the newest first. For replacesKeys see
+// witnessCopy. The caller holds mu.
 func (gs *groups) copyFromWitness(
-	m *slotmap.Map, s memberKey, old *persistence.GroupStore, older []memberKey,
+	m *slotmap.Map, s memberKey, old *persistence.GroupStore, older []memberKey, replacesKeys bool,
 ) error {
 	last, err := replica.LastOf(old)
 	if err != nil {
@@ -207,10 +226,10 @@ func (gs *groups) copyFromWitness(
 	}
 	for _, n := range witnesses {
 		needed := n == longest || n.ID == awaited || slices.Contains(listed, n.ID)
-		switch err := (witnessCopy{gs, n, key, old, needed}).run(); {
+		switch err := (witnessCopy{gs, n, key, old, needed, replacesKeys}).run(); {
 		case gs.ctx.Err() != nil:
 		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
-			errors.Is(err, replica.ErrCommitted):
+			errors.Is(err, replica.ErrCommitted), errors.Is(err, shardgroup.ErrBeganEmpty):
 			gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
 				"node", n.ID, "error", err)
 		case err != nil:
@@ -272,6 +291,8 @@ type witnessCopy struct {
 	from   memberKey
 	to     *persistence.GroupStore
 	needed bool // the store is known not to be a leftover: see step 5 above
+	// replacesKeys says that the copy is to take the place of the origin's earlier generation.
+	replacesKeys bool
 }
 
 // run copies all that the witness has beyond the origin's log.
@@ -296,6 +317,8 @@ func (c witnessCopy) step(last replica.Entry) (more bool, err error) {
 	entries, err := c.askPortion(r)
 	var remote *bus.RemoteError
 	switch answered := errors.As(err, &remote); {
+	case err == nil && last.Index == 0 && c.replacesKeys: // the log begins without a snapshot
+		return false, shardgroup.ErrBeganEmpty
 	case err == nil && c.gs.diskRoom() < int64(len(entries)):
 		return false, syscall.ENOSPC // the log would wait for space, with mu held
 	case answered && remote.Code == codeNeverCommitted:
