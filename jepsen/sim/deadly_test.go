@@ -128,6 +128,33 @@ func TestSkippedEntryOfAJoiner(t *testing.T) {
 	})
 }
 
+// Master and replica skip an entry, and are lost. The origin of a TAKEOVER loses its disk, so the
+// next one copies the witness's log into a store that no member has used. It skips that entry too.
+func TestSkippedEntryInACopyFromTheWitness(t *testing.T) {
+	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
+		const master, replica = 2, 5
+		do(t, c, master, "SET", "a", "1")
+		c.Plant("deadly", master, replica)
+		c.Call(master, "APPEND", "a", "deadly")
+		supervised(t, c, "the entry is skipped", func() bool {
+			return len(c.Node(0).Map().GroupOf(c.Node(master).Self()).Skipped) > 0 &&
+				c.unsettled() == ""
+		})
+		c.Call(master, "CLUSTER", "FAILOVER") // refused if it is the master still
+		await(t, "the master", func() bool { return c.Call(master, "GET", "a").Err == nil })
+		do(t, c, master, "APPEND", "a", "2")
+		origin, witness := leaveOnlyTheWitness(t, c)
+		c.fill(witness, "witness-"+string(groupOf(c, origin)), "open")
+		beginTakeover(t, c, origin)
+		c.Kill(origin)
+		c.Wipe(origin, false)
+		c.hosts[witness].disk.SetFault(nil)
+		back(t, c, origin)
+		takeOver(t, c, origin)
+		awaitValue(t, c, origin, "a", "12")
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // TestDeadlyEntryAndNewcomer: a node becomes a member by the map while the leader is held, and so
 // takes nobody in. It promises to hold at the entry as well, and the group goes on without it.
 func TestDeadlyEntryAndNewcomer(t *testing.T) {

@@ -346,7 +346,7 @@ func TestWrongTailEndsWithTheSnapshot(t *testing.T) {
 			old.crash()
 			state, fresh := &list{}, openStore(t, persistence.NewMemory(), "fresh")
 			old.edit(func(store *persistence.GroupStore) error {
-				return Recover(store, fresh, old.options.ID, 1, state, slog.New(slog.DiscardHandler))
+				return Recover(store, fresh, old.options.ID, 1, nil, state, slog.New(slog.DiscardHandler))
 			})
 			if !slices.Equal(state.all(), g.acked) {
 				t.Errorf("recovered %q", state.all())

@@ -18,13 +18,15 @@ import (
 // Recover makes the first snapshot of a group that begins anew with one member: the state after all
 // that the old store has, its snapshot and its whole log, committed or not, with a configuration
 // that names this member alone. Where the old store has nothing it founds an empty group. Terms go
-// on above the given one. fsm must be empty; it is not used afterwards.
+// on above the given one. skipped is Options.Skipped: a store that has only a copy from a witness
+// has no marks. fsm must be empty; it is not used afterwards.
 //
 // The old store stays as it is, and the fresh one counts as blank until the last write. So Recover
 // can be repeated after a crash, and does nothing once it has completed. Only the old store's marks
 // change: an entry at which a member would be held (suspect.go) is skipped.
 func Recover(
-	old, fresh *persistence.GroupStore, id string, term uint64, fsm StateMachine, log *slog.Logger,
+	old, fresh *persistence.GroupStore, id string, term uint64, skipped []Entry, fsm StateMachine,
+	log *slog.Logger,
 ) error {
 	if blank, err := IsBlank(fresh); err != nil || !blank {
 		return err
@@ -50,7 +52,7 @@ func Recover(
 	conf.Logger = newHclog(log)
 	_, transport := raft.NewInmemTransport(raft.ServerAddress(id)) // only encodes addresses
 	var unmarked error
-	suspects, err := newSuspects(old.Marks, 0, nil, func(err error) { unmarked = err })
+	suspects, err := newSuspects(old.Marks, 0, skipped, func(err error) { unmarked = err })
 	if err != nil {
 		return err
 	}

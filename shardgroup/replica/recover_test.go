@@ -24,7 +24,7 @@ func TestRecoverWithoutEntries(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := Recover(old, fresh, "a:1", c.known, nil, testLogger("a")); err != nil {
+		if err := Recover(old, fresh, "a:1", c.known, nil, nil, testLogger("a")); err != nil {
 			t.Fatal(err)
 		}
 		last, _ := fresh.Log.LastIndex()
@@ -61,7 +61,7 @@ func TestRecoverGivesUpDeadlyEntries(t *testing.T) {
 			disk.Reopen()
 			state = &list{}
 			old, fresh := openStore(t, disk, "old"), openStore(t, disk, "fresh")
-			return Recover(old, fresh, "a:1", 1, mortal{state}, slog.New(slog.DiscardHandler)) == nil
+			return Recover(old, fresh, "a:1", 1, nil, mortal{state}, slog.New(slog.DiscardHandler)) == nil
 		}
 		for starts := 1; !start(); starts++ {
 			if starts > 2*deadlyStarts {
@@ -89,11 +89,11 @@ func TestRecoverNamesTheFaultOfASnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
-	if err := Recover(old, fresh, "a:1", 1, unloadable{}, log); !errors.Is(err, errUnreadable) {
+	if err := Recover(old, fresh, "a:1", 1, nil, unloadable{}, log); !errors.Is(err, errUnreadable) {
 		t.Errorf("a snapshot that does not load: %v", err)
 	}
 	old.Snapshots = unopenable{old.Snapshots}
-	if err := Recover(old, fresh, "a:1", 1, &list{}, log); !errors.Is(err, errUnreadable) {
+	if err := Recover(old, fresh, "a:1", 1, nil, &list{}, log); !errors.Is(err, errUnreadable) {
 		t.Errorf("a snapshot that does not open: %v", err)
 	}
 }

@@ -381,7 +381,7 @@ func TestOlderSnapshotIsNoSubstitute(t *testing.T) {
 		}
 		d.Store.Snapshots = busySnapshots{newest}
 		fresh := openStore(t, persistence.NewMemory(), "fresh")
-		err := Recover(d.Store, fresh, l.options.ID, 1, &list{}, slog.New(slog.DiscardHandler))
+		err := Recover(d.Store, fresh, l.options.ID, 1, nil, &list{}, slog.New(slog.DiscardHandler))
 		if err == nil {
 			t.Error("recovered from an older snapshot")
 		}

@@ -41,10 +41,10 @@ import (
 //     yet, or that its disk is full, the origin waits without a limit. It does not for a node that
 //     only has such a store: that may be left over from long ago.
 //
-// An origin whose newest store is empty may follow an earlier TAKEOVER that never finished its copy.
-// It asks the listed nodes for the generations of their witnesses. If one is later than all that it
-// has, it copies that into a store of that generation (addWitnessedStore). Like the command, it
-// does not replace its own keys by a generation that began without any.
+// An origin whose newest store is empty may follow another origin, which was lost before it had its
+// copy. It asks the listed nodes for the generations of their witnesses. If one is later than all
+// that it has, it copies that into a store of that generation (addWitnessedStore). Like the
+// command, it does not replace its own keys by a generation that began without any.
 //
 // The map's list is not enough: it is empty at the first level, and a rebuilt map may have missed a
 // witness. The command asks only the witness of the origin's last generation. If the origin
