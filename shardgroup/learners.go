@@ -50,7 +50,7 @@ type learners struct {
 	lived     map[string]time.Time // when it last was not dead, was sent a snapshot, or got ready
 	inquiries map[string]*inquiry  // of the silent ones only
 
-	witnessLeft bool // at the last look a voting witness was being forgotten
+	witnessLeaves bool // at the last look a voting witness was being forgotten
 }
 
 // markUnfit notes which learners may not vote yet. The steps for other servers go first then.
@@ -83,11 +83,7 @@ func (r *leaderTerm) markExpected(
 		l.lived, l.inquiries = nil, nil // an idle group makes no maps
 		return
 	}
-	witnessLeaves := slices.ContainsFunc(c.VoterIDs(), func(id string) bool {
-		return slotmap.IsWitnessID(id) && slices.Contains(w.leaving, id)
-	})
-	countAnew := witnessLeaves && !l.witnessLeft
-	l.witnessLeft = witnessLeaves
+	countAnew := l.witnessBeginsToLeave(c, w)
 	silentWithoutFault := slices.DeleteFunc(w.servers(), func(id string) bool {
 		s, _ := c.Find(id)
 		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
@@ -108,6 +104,16 @@ func (r *leaderTerm) markExpected(
 			noFault && answer != idle
 		peers[id] = p
 	}
+}
+
+// witnessBeginsToLeave reports whether a voting witness is being forgotten, and none was at the
+// last call.
+func (l *learners) witnessBeginsToLeave(c replica.Configuration, w wanted) bool {
+	before := l.witnessLeaves
+	l.witnessLeaves = slices.ContainsFunc(c.VoterIDs(), func(id string) bool {
+		return slotmap.IsWitnessID(id) && slices.Contains(w.leaving, id)
+	})
+	return l.witnessLeaves && !before
 }
 
 // activity is what a silent learner was last found to do.

@@ -100,9 +100,10 @@ type witnessRequest struct {
 // it adds if need be. The caller holds mu.
 func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]memberKey, error) {
 	lacked, err := gs.firstLackedGeneration(older)
-	if err != nil || !slices.ContainsFunc(older, func(s memberKey) bool {
+	newestIsBlank := slices.ContainsFunc(older, func(s memberKey) bool {
 		return s.generation >= lacked
-	}) {
+	})
+	if err != nil || !newestIsBlank {
 		return older, err
 	}
 	witnessed, err := gs.witnessedStores(m, m.Group(older[0].group), lacked)
