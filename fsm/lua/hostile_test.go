@@ -190,7 +190,7 @@ local x = ('x'):rep(1e5) redis.call('BEGUN') `
 		"s:byte(1)", "table.sort({s, r})", "s:lower()", "redis.sha1hex(s)",
 		"redis.call('exists', s)", "loadstring(s)",
 		"pcall(cjson.decode, '[' .. s)", "cjson.encode(s)", "cmsgpack.unpack(cmsgpack.pack(s))",
-		"struct.pack(s)", "s:format()",
+		"pcall(struct.pack, s)", "s:format()",
 		"cjson.encode(dead)", "cmsgpack.pack(dead)", "cmsgpack.pack(holes)", "table.maxn(holes)",
 		"table.foreach(dead, type)", "for _ in pairs(dead) do end", "next(holes)", "f(1, many(1))",
 		"local function g(...) f(...) end g(many(1))",
