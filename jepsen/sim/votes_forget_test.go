@@ -408,18 +408,8 @@ func TestForgottenVoteOutlastsAWitnessBehindACutLink(t *testing.T) {
 		master := masterBesideMetaLeader(t, c)
 		replicateSoon(t, c, forgotten, master)
 		settled(t, c)
-		group, id := groupOf(c, master), c.Node(forgotten).Self()
-		awaitNoFormer(t, c, master, group)
-		for _, h := range c.allBut(0, 1, forgotten) {
-			c.Net.Narrow(c.Name(master), c.Name(h), 200_000)
-		}
-		go c.Call(master, "CLUSTER", "FORGET", string(id))
-		await(t, "a witness is placed", func() bool { return c.witnessOf(master, group) >= 0 })
-		c.Net.CutBoth(c.Name(master), c.Name(c.witnessOf(master, group)))
-		await(t, "the replica is removed", func() bool { return !c.counts(master, group, id) })
-		if !c.votes(master, c.witnessOf(master, group)) {
-			t.Error("only the master and one replica vote")
-		}
+		awaitNoFormer(t, c, master, groupOf(c, master))
+		forgetAndCutOffSuccessor(t, c, master, forgotten)
 	})
 }
 
@@ -428,21 +418,27 @@ func TestForgottenVoteOutlastsAWitnessBehindACutLink(t *testing.T) {
 func TestForgottenWitnessOutlastsASuccessorBehindACutLink(t *testing.T) {
 	bare(t, 6, func(t *testing.T, c *Cluster) {
 		forgotten := pairWithKeys(t, c)
-		master := masterBesideMetaLeader(t, c)
-		group, id := groupOf(c, master), c.Node(forgotten).Self()
-		for _, h := range c.allBut(0, 1, forgotten) {
-			c.Net.Narrow(c.Name(master), c.Name(h), 200_000)
-		}
-		go c.Call(master, "CLUSTER", "FORGET", string(id))
-		await(t, "another witness is placed", func() bool {
-			return !slices.Contains([]int{-1, forgotten}, c.witnessOf(master, group))
-		})
-		c.Net.CutBoth(c.Name(master), c.Name(c.witnessOf(master, group)))
-		await(t, "the witness is removed", func() bool { return !c.counts(master, group, id) })
-		if !c.votes(master, c.witnessOf(master, group)) {
-			t.Error("only the master and one replica vote")
-		}
+		forgetAndCutOffSuccessor(t, c, masterBesideMetaLeader(t, c), forgotten)
 	})
+}
+
+// forgetAndCutOffSuccessor forgets the third voter of hosts 0 and 1, and cuts the master's link to
+// the witness that comes in its place. Another witness has to vote when the forgotten one is gone.
+func forgetAndCutOffSuccessor(t *testing.T, c *Cluster, master, forgotten int) {
+	t.Helper()
+	group, id := groupOf(c, master), c.Node(forgotten).Self()
+	for _, h := range c.allBut(0, 1, forgotten) {
+		c.Net.Narrow(c.Name(master), c.Name(h), 200_000)
+	}
+	go c.Call(master, "CLUSTER", "FORGET", string(id))
+	await(t, "a new witness is placed", func() bool {
+		return !slices.Contains([]int{-1, forgotten}, c.witnessOf(master, group))
+	})
+	c.Net.CutBoth(c.Name(master), c.Name(c.witnessOf(master, group)))
+	await(t, "the forgotten voter is removed", func() bool { return !c.counts(master, group, id) })
+	if !c.votes(master, c.witnessOf(master, group)) {
+		t.Error("only the master and one replica vote")
+	}
 }
 
 // A replica of three is forgotten, and the master reaches no node of the safest zone for a witness.
