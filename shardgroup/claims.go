@@ -60,6 +60,9 @@ import (
 //
 // Or it may have missed that a node votes in a group, as a former member or a witness. FORGET and
 // RESET would then delete a copy that counts. So the leader has that node listed (claimVoter).
+//
+// Or that the group has skipped an entry (hold.go). A witness may still have that entry, and give
+// it to a node that knows only the map. So the leader has it listed (claimSkipped).
 
 // A leader leaves other groups claimTimeouts node time-outs plus claimTime to claim a slot. A node
 // that has lost the metadata leader waits several node time-outs before it asks other nodes.
@@ -189,6 +192,20 @@ func (r *leaderTerm) claimVoter(ctx context.Context, m *slotmap.Map) {
 	for _, voter := range r.g.replica.Configuration().VoterIDs() {
 		if n := m.ByServerID(voter); n != nil && !group.Lists(n.ID) {
 			r.change(ctx, &r.calls.removals, slotmap.ClaimVoter(group.ID, n.ID))
+			return
+		}
+	}
+}
+
+// claimSkipped has the map list a skipped entry, if there is one that it has missed.
+func (r *leaderTerm) claimSkipped(ctx context.Context, m *slotmap.Map) {
+	group := m.Group(r.g.opt.ID)
+	if group == nil || m.MetaGroup() == 0 {
+		return
+	}
+	for _, e := range r.g.replica.Skipped() {
+		if e := slotmap.LogEntry(e); !slices.Contains(group.Skipped, e) {
+			r.change(ctx, &r.calls.skipped, slotmap.ClaimSkipped(group.ID, e))
 			return
 		}
 	}

@@ -197,6 +197,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	}
 	r.evict(ctx)
 	r.claimVoter(ctx, m)
+	r.claimSkipped(ctx, m)
 	r.members(ctx, m)
 	r.report(ctx, m)
 	r.space(ctx)
@@ -337,7 +338,7 @@ func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
 
 // mapCalls has a flag for each duty that changes the map, set while its call is in flight. With one
 // flag for all, a change that is refused again and again would keep the later duties from calling.
-type mapCalls struct{ gates, migrations, removals, witness, report busy }
+type mapCalls struct{ gates, migrations, removals, witness, skipped, report busy }
 
 // change sends changes to the metadata group in the background. It drops them if the duty's last
 // call is in flight: the next round of duties repeats them.

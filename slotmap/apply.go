@@ -108,6 +108,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyClaimGeneration
 	case KindClaimVoter:
 		return applyClaimVoter
+	case KindClaimSkipped:
+		return applyClaimSkipped
 	case KindRetakeSlots:
 		return applyRetakeSlots
 	case KindSeizeSlots:

@@ -42,6 +42,7 @@ const (
 	KindClaimSlots       Kind = "claim-slots"
 	KindClaimGeneration  Kind = "claim-generation"
 	KindClaimVoter       Kind = "claim-voter"
+	KindClaimSkipped     Kind = "claim-skipped"
 	KindRetakeSlots      Kind = "retake-slots"
 	KindSeizeSlots       Kind = "seize-slots"
 	KindReturnNode       Kind = "return-node"

@@ -50,6 +50,7 @@ import (
 //     (RetakeSlots). If no group has them, the slot becomes unassigned (SeizeSlots).
 //   - The leader of a generation that a missed TAKEOVER has begun claims that (ClaimGeneration).
 //   - A node that still votes in a group is listed as a former member of it (ClaimVoter).
+//   - An entry that a group has skipped is listed again (ClaimSkipped).
 //
 // Unassigning a slot without a hand-over overrules no step either. Such a slot is seized: it has no
 // owner, but can still be claimed.
@@ -437,6 +438,22 @@ func ClaimVoter(group GroupID, id NodeID) Change {
 func applyClaimVoter(d *draft, c Change) error {
 	if g := d.Group(c.Group); g != nil && d.Node(c.ID) != nil && !g.Lists(c.ID) {
 		d.addFormer(g.ID, c.ID)
+	}
+	return nil
+}
+
+// ClaimSkipped lists an entry that a group has skipped by a SkipEntry that the map has missed.
+func ClaimSkipped(group GroupID, e LogEntry) Change {
+	return Change{Kind: KindClaimSkipped, Group: group, Entry: &e}
+}
+
+func applyClaimSkipped(d *draft, c Change) error {
+	if c.Entry == nil {
+		return ErrBadChange
+	}
+	if g := d.Group(c.Group); g != nil && !slices.Contains(g.Skipped, *c.Entry) {
+		g = d.editGroup(g.ID)
+		g.Skipped = append(g.Skipped, *c.Entry)
 	}
 	return nil
 }

@@ -418,3 +418,13 @@ func TestClaimVoter(t *testing.T) {
 		t.Errorf("the former members are %v", former)
 	}
 }
+
+// A skipped entry is listed once, without anybody's agreement.
+func TestClaimSkipped(t *testing.T) {
+	old, e := startMap(), slotmap.LogEntry{Index: 7, Term: 2}
+	claim := slotmap.ClaimSkipped("g0", e)
+	m := applyAll(t, old.Rebuilt(old, 0, 1), claim, claim, slotmap.ClaimSkipped("unknown", e))
+	if skipped := m.Group("g0").Skipped; !slices.Equal(skipped, []slotmap.LogEntry{e}) {
+		t.Errorf("the skipped entries are %v", skipped)
+	}
+}

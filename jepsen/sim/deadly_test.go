@@ -155,6 +155,42 @@ func TestSkippedEntryInACopyFromTheWitness(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// A rebuilt map has missed that an entry was skipped, and a replica is added by that map before the
+// master can correct it. The replica does not apply the entry, and the map learns of it.
+func TestSkippedEntryThatARebuiltMapHasMissed(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const master, replica, stale = 0, 1, 4
+		masterAndSpares(t, c)
+		do(t, c, master, "SET", "a", "1")
+		c.Isolate(stale)
+		c.Plant("deadly", master)
+		c.Call(master, "APPEND", "a", "deadly")
+		supervised(t, c, "the entry is skipped", func() bool {
+			return c.Call(master, "GET", "a").Value.String() == "1"
+		})
+		do(t, c, master, "APPEND", "a", "2")
+		c.rebuildMeta(t, stale)
+		id, group := c.Node(master).Self(), groupOf(c, master)
+		c.Stop(master)
+		c.Net.HealAll()
+		await(t, "the rebuilt map", func() bool { return c.Node(replica).Map().MetaGroup() != 0 })
+		skipped := func() int { return len(c.Node(replica).Map().Group(group).Skipped) }
+		await(t, "REPLICATE", func() bool {
+			return c.Call(replica, "CLUSTER", "REPLICATE", string(id)).Err == nil
+		})
+		if skipped() != 0 {
+			t.Fatal("the map has missed nothing")
+		}
+		if err := c.Start(master); err != nil {
+			t.Fatal(err)
+		}
+		settled(t, c)
+		do(t, c, replica, "CLUSTER", "FAILOVER")
+		awaitValue(t, c, replica, "a", "12")
+		await(t, "the map lists the entry", func() bool { return skipped() == 1 })
+	})
+}
+
 // TestDeadlyEntryAndNewcomer: a node becomes a member by the map while the leader is held, and so
 // takes nobody in. It promises to hold at the entry as well, and the group goes on without it.
 func TestDeadlyEntryAndNewcomer(t *testing.T) {

@@ -411,6 +411,7 @@ func (p *pipeline) AppendEntries(
 		return nil, err
 	}
 	p.transport.flusher.capCommit(req)
+	p.transport.suspects.hideSkipped(req)
 	if p.isRedundant(req) && !p.transport.awaitEntries(p.peer, req, p.broken) {
 		return nil, nil
 	}

@@ -243,6 +243,7 @@ func (r *Replica) newTransport(d Deps) *transport {
 		filter:          r.filter,
 		flusher:         r.flusher,
 		feeder:          r.feeder,
+		suspects:        r.machine.suspects,
 		streams:         s,
 		newEntries:      &r.newEntries,
 		mute:            r.mute,

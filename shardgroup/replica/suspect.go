@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/redoubtdb/redoubt/persistence"
 )
 
@@ -50,7 +52,8 @@ import (
 //     others cannot wait until it has the entry: the group may have no majority to add it.
 //   - A node that becomes a member later knows what is skipped from the map that made it one, and
 //     notes it (markSkipped) before it applies anything: after a restart its map may be older for a
-//     while.
+//     while. A rebuilt map may have missed the skip, though. So a leader sends a no-op in place of
+//     an entry that it has skipped (hideSkipped), and has the map corrected (shardgroup/claims.go).
 
 // ErrHeld is what an entry is answered with that a member does not apply.
 var ErrHeld = errors.New("the state machine is held before an entry at which the process has died")
@@ -96,9 +99,9 @@ type Hold struct {
 // suspects decides for each entry whether it may be applied. The state machine's goroutine uses it.
 type suspects struct {
 	marks          *persistence.Marks
-	skipped        []Entry
-	died           uint64 // the entry at which the last process died; 0 once it is applied
-	markBeforeUpTo uint64 // entries up to this index are marked before they are applied, too
+	skipped        []Entry // fixed once a member runs, so any goroutine may read it
+	died           uint64  // the entry at which the last process died; 0 once it is applied
+	markBeforeUpTo uint64  // entries up to this index are marked before they are applied, too
 	fail           func(error)
 	writing        *stopwatch    // nil, or runs while the marks are written
 	begun          chan struct{} // signals that a hold has begun
@@ -216,6 +219,18 @@ func (s *suspects) decide(e Entry) decision {
 		s.markBefore(e)
 	}
 	return applyEntry
+}
+
+// hideSkipped replaces the skipped entries of a request by no-ops of the same index and term.
+func (s *suspects) hideSkipped(req *raft.AppendEntriesRequest) {
+	if s == nil || len(s.skipped) == 0 {
+		return
+	}
+	for i, e := range req.Entries {
+		if slices.Contains(s.skipped, Entry{e.Index, e.Term}) {
+			req.Entries[i] = &raft.Log{Index: e.Index, Term: e.Term, Type: raft.LogNoop}
+		}
+	}
 }
 
 // marksOnlyAfter reports whether the mark before each entry is being left out.
@@ -369,6 +384,15 @@ func (r *Replica) EverApplied() uint64 {
 		return 0
 	}
 	return r.machine.suspects.marks.Load(markApplied)
+}
+
+// Skipped returns the entries that this member skips: Options.Skipped of this and earlier starts.
+// The caller must not change them.
+func (r *Replica) Skipped() []Entry {
+	if r.machine.suspects == nil {
+		return nil
+	}
+	return r.machine.suspects.skipped
 }
 
 // Held returns where this member is held, if it is.

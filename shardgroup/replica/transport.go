@@ -24,6 +24,7 @@ import (
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
 //   - A removed peer gets no entries from after its removal (cutAtRemoval).
+//   - An entry that the group has skipped is sent as a no-op (suspect.go).
 //   - A member does not ask for votes while its own voting is suspended (filter.go).
 //   - TimeoutNow carries the term whose lease the leader gave up for it (transfer.go).
 //
@@ -48,6 +49,7 @@ type transport struct {
 	filter          *filter
 	flusher         *flusher
 	feeder          *feeder
+	suspects        *suspects // may be nil
 	mute            func() error
 	witness         func(id string) bool
 	forWitness      func(id string, index uint64, size int64) ([]byte, bool) // may be nil
@@ -176,6 +178,7 @@ func (t *transport) appendOnce(
 		return err
 	}
 	t.flusher.capCommit(req)
+	t.suspects.hideSkipped(req)
 	started := t.evidence.start()
 	err := t.exchange(id, target, req, resp)
 	if err == nil {
